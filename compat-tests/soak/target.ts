@@ -2,7 +2,7 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { Redis } from 'ioredis';
-import { freshDirectory, Server, sleep } from '../durability/server.ts';
+import { freshDirectory, Server, sleep, start } from '../durability/server.ts';
 import { freePort } from '../lib/servers.ts';
 import { type Member, TestCluster } from '../nemesis/cluster.ts';
 import { LASTING_KEYS, Load, SESSION_SECONDS, type Wait } from './load.ts';
@@ -51,6 +51,8 @@ export class Target {
   private readonly pauses: { from: number; to: number }[] = [];
   private nextPause = Date.now() + PAUSE_EVERY_MS / 2;
   private commands = 0;
+  /** The longest wait so far that no pause explains, in ms. */
+  private longestMs = 0;
   private sampledAt = Date.now();
 
   private constructor(parts: {
@@ -75,19 +77,27 @@ export class Target {
     const directory = freshDirectory('soak-redis-');
     const args = ['--port', String(port), '--dir', directory, '--appendonly', 'yes', '--save', ''];
     const server = await new Server('redis-server', args, port).ready();
-    const processes = [{ name: 'redis-server', pid: server.pid, directory }];
-    return new Target({ name: 'redis-server', ports: [port], processes, rate, end: () => server.stop() });
+    return Target.single('redis-server', server, directory, rate);
+  }
+
+  private static single(name: string, server: Server, directory: string, rate: number): Target {
+    const processes = [{ name, pid: server.pid, directory }];
+    return new Target({ name, ports: [server.port], processes, rate, end: () => server.stop() });
   }
 
   static async gramme(nodes: number, rate: number): Promise<Target> {
+    if (nodes === 1) {
+      const directory = freshDirectory('soak-gramme-');
+      return Target.single('one node', await start(directory), directory, rate);
+    }
     const cluster = await TestCluster.start(nodes);
     const processes = cluster.members.map((m, i) => ({
-      name: nodes === 1 ? 'one node' : `node ${i + 1} of ${nodes}`,
+      name: `node ${i + 1} of ${nodes}`,
       pid: m.server.pid,
       directory: m.directory,
     }));
     const ports = cluster.members.map((m) => m.port);
-    const name = nodes === 1 ? 'one node' : `${nodes} nodes`;
+    const name = `${nodes} nodes`;
     return new Target({ name, ports, processes, members: cluster.members, rate, end: () => cluster.end() });
   }
 
@@ -160,11 +170,12 @@ export class Target {
     const waits = this.load.takeWaits().filter((w) => !this.isExplained(w.end - w.ms, w.end));
     const longest = waits.reduce<Wait | null>((a, w) => (a === null || w.ms > a.ms ? w : a), null);
     this.add('longest wait', 'ms', 500, longest?.ms ?? 0);
+    this.longestMs = Math.max(this.longestMs, longest?.ms ?? 0);
     if (longest !== null && longest.ms > LONG_WAIT_MS)
       this.waits.push(`a client waited for ${longest.ms} ms at ${new Date(longest.end).toISOString().slice(11, 19)}`);
     const { keys, scanned, gap } = await this.count();
     this.add('gap between DBSIZE and SCAN', 'keys', 100, gap);
-    return `${this.name.padEnd(12)} ${Math.round(rate)} units/s, ${Math.round(memory / MB)} MB of memory, ${Math.round(files / MB)} MB of files, longest wait ${longest?.ms ?? 0} ms, DBSIZE ${keys}, SCAN ${scanned}`;
+    return `${this.name.padEnd(12)} ${Math.round(rate)} units/s, ${Math.round(memory / MB)} MB of memory, ${Math.round(files / MB)} MB of files, longest wait so far ${this.longestMs} ms, DBSIZE ${keys}, SCAN ${scanned}`;
   }
 
   /** Some seconds after the last deadline only keys without a deadline may be left, and all counts must agree. */
