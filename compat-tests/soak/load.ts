@@ -116,7 +116,10 @@ export class Load {
   }
 
   private async limit(redis: Redis): Promise<void> {
-    await redis.eval(LIMITER, 1, `limit:${random(USERS)}`, sessionSeconds() * 1000);
+    // a key for each minute, or one key that begins again all the time
+    const minute = Math.floor(Date.now() / 60_000);
+    if (random(4) > 0) await redis.eval(LIMITER, 1, `limit:${random(USERS)}:${minute}`, sessionSeconds() * 1000);
+    else await redis.eval(LIMITER, 1, 'limit:all', 200);
   }
 
   private async keep(redis: Redis): Promise<void> {

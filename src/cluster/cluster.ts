@@ -706,7 +706,7 @@ export class Cluster {
     // a frame holds what was written when it was sent: only an old one can hold something old
     const old = this.parts.clock.monotonic() - REAP_AGE_MS / 4;
     for (const peer of this.peers.byId.values()) if (peer.unacked.length > 0 && peer.unacked[0].at < old) return true;
-    return this.replicator.waiting > 0 || this.states.outstanding > 0 || this.receiver.isBehind;
+    return this.states.outstanding > 0 || this.receiver.isBehind;
   }
 
   place(db: number, key: string): KeyPlace {

@@ -1,24 +1,22 @@
 /**
  * Reaping: removes tombstones that are no longer needed.
  *
- * Tombstones go in rounds. The coordinator of a partition asks every member, and every node that has left and may still
- * have something to hand over. Each must promise that it holds nothing that could bring a deleted key back: no hint, no
- * unacknowledged frame, no state under way, no stray copy. The homes also report their roots, which must be equal; so
- * each of them has every tombstone that is old enough, and each may drop it. A home that dies first and keeps its
- * tombstone gives it back to the others, and the next round removes it again.
+ * Tombstones go in rounds. The coordinator of a partition names its old ones to every member, and to every node that
+ * has left and may still have something to hand over. Each must promise that it holds nothing that could bring these
+ * keys back: no hint, no old unacknowledged frame, no state under way, and no other version of the key. Each key is
+ * decided by itself, so writes to other keys hold nothing up. A home that misses the end of a round keeps its tombstone
+ * and gives it back to the others, and the next round removes it again.
  */
 import { breaks } from '../base/breaks.ts';
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { hlcOfMs } from '../causality/clock.ts';
 import type { Keyspace } from '../store/keyspace.ts';
-import type { StoredKey } from '../store/object.ts';
-import { isTombstone } from '../types/head.ts';
-import { NONE } from '../types/kinds.ts';
+import { type Tombstone, Tombstones } from '../store/tombstones.ts';
 import type { Governor } from './governor.ts';
 import type { Peers } from './peers.ts';
 import { CALL_MS, type RepairParts, type RepairStats } from './repair-parts.ts';
 import type { Ring } from './ring.ts';
-import { ASK_PROMISE, ASK_REAP } from './rpc.ts';
+import { ASK_PROMISE, ASK_REAP, ASK_TOMBSTONES, DROP_TOMBSTONES } from './rpc.ts';
 import type { Tenure } from './tenure.ts';
 import type { Trees } from './trees.ts';
 
@@ -28,6 +26,8 @@ export const REAP_PARTS = 64;
 export const REAP_AGE_MS = 20_000;
 /** Most partitions for which one part asks all members. */
 const REAP_ASKS = 32;
+/** Most tombstones in one question. */
+const ROUND_KEYS = 2048;
 
 export class Reaping {
   private reapHand = 0;
@@ -38,6 +38,7 @@ export class Reaping {
   private readonly trees: Trees;
   private readonly governor: Governor;
   private readonly tenure: Tenure;
+  private readonly tombstones: Tombstones;
   private readonly stats: RepairStats;
 
   constructor(parts: RepairParts, tenure: Tenure, stats: RepairStats) {
@@ -49,8 +50,14 @@ export class Reaping {
     this.governor = parts.governor;
     this.tenure = tenure;
     this.stats = stats;
-    parts.rpc.on(ASK_PROMISE, (_, r, w) => this.answerPromise(r, w));
-    parts.rpc.on(ASK_REAP, (_, r) => this.reap(r.varint(), r.u53()));
+    this.tombstones = new Tombstones(parts.store);
+    parts.rpc.on(ASK_TOMBSTONES, async (_, r, w) => {
+      const { p, list } = this.read(r);
+      for (const isFree of await this.promise(p, list)) w.u8(isFree ? 1 : 0);
+    });
+    parts.rpc.on(DROP_TOMBSTONES, (_, r) => this.drop(this.read(r).list));
+    parts.rpc.on(ASK_PROMISE, (_, r, w) => this.promiseAll(r, w));
+    parts.rpc.on(ASK_REAP, (_, r) => this.drop(this.tombstones.inMemory(r.varint(), r.u53())));
   }
 
   /** Looks at the next part of all partitions. */
@@ -62,12 +69,10 @@ export class Reaping {
     for (let i = 0; i < part && asks < REAP_ASKS && this.holdersToAsk() !== null; i++) {
       const p = this.reapHand++ % q;
       await this.governor.piece(async () => {
-        // only when its turn has come, since everybody at that time must be asked
-        const holders = this.holdersToAsk();
-        if (holders === null || !this.tenure.has(p) || !this.parts.coordinates(p)) return;
-        if (!this.hasTombstones(p, horizon)) return;
-        asks++;
-        await this.reapRound(p, holders, horizon);
+        if (!this.tenure.has(p) || !this.parts.coordinates(p)) return;
+        const found = await this.tombstones.upTo(p, horizon);
+        if (found.length > 0) asks++;
+        for (let at = 0; at < found.length; at += ROUND_KEYS) await this.round(p, found.slice(at, at + ROUND_KEYS));
       });
     }
   }
@@ -79,73 +84,70 @@ export class Reaping {
     return all.every((id) => this.peers.isHealthy(id)) ? all : null;
   }
 
-  private *tombstones(p: number, horizon: number): IterableIterator<StoredKey> {
-    for (const db of this.keys.databases) {
-      const shard = db.shards[p];
-      // a packed key is never a tombstone
-      for (const o of shard.objects.values()) {
-        if (o.type !== NONE || o.contextHash() === 0) continue;
-        const s = o.state;
-        if (s !== null && (!isTombstone(s) || s.gone !== null)) continue;
-        if (o.highest() <= horizon) yield o;
-      }
-    }
-  }
-
-  private hasTombstones(p: number, horizon: number): boolean {
-    for (const _ of this.tombstones(p, horizon)) return true;
-    return false;
-  }
-
-  private async reapRound(p: number, holders: readonly string[], horizon: number): Promise<void> {
-    await this.trees.settle();
-    if (this.parts.hasWork(p) || !this.trees.isReady(p)) return;
-    const root = this.trees.tree(p).root();
-    const homes = this.ring.homes(p);
+  private async round(p: number, list: readonly Tombstone[]): Promise<void> {
+    // everybody at this time must be asked
+    const holders = this.holdersToAsk();
+    if (holders === null || this.parts.hasWork(p)) return;
     const { epoch } = this.ring;
-    const promises = holders.map(async (id) => {
-      const r = await this.parts.rpc.call(this.peers.get(id), ASK_PROMISE, (w) => this.writePartition(w, p), CALL_MS);
-      if (r.u8() !== 1) return false;
-      const theirs = r.u53();
-      if (breaks.reapsDespiteCopies) return true;
-      return homes.includes(id) ? theirs === root : theirs === 0;
-    });
-    const promised = await Promise.all(promises.map((x) => x.catch(() => false)));
-    if (!promised.every((x) => x) || epoch !== this.ring.epoch) return;
-    for (const id of homes) {
-      if (id === this.peers.self) continue;
-      const fill = (w: ByteWriter) => {
-        w.varint(p);
-        w.u53(horizon);
-      };
-      await this.parts.rpc.call(this.peers.get(id), ASK_REAP, fill, CALL_MS).catch(() => {});
-    }
-    this.reap(p, horizon);
+    const ask = (id: string, what: number, named: readonly Tombstone[]) =>
+      this.parts.rpc.call(this.peers.get(id), what, (w) => this.write(w, p, named), CALL_MS);
+    const [own, ...answers] = await Promise.all([
+      this.promise(p, list),
+      ...holders.map((id) => ask(id, ASK_TOMBSTONES, list).then((r) => list.map(() => r.u8() === 1))),
+    ]);
+    const free = list.filter((x, i) => own[i] && answers.every((a) => a[i]) && this.tombstones.hashOf(x) === x.hash);
+    if (free.length === 0 || epoch !== this.ring.epoch) return;
+    // in one step, so that the next write of such a key finds all homes alike
+    const others = this.ring.homes(p).filter((id) => id !== this.peers.self);
+    const told = others.map((id) => ask(id, DROP_TOMBSTONES, free));
+    this.drop(free);
+    await Promise.allSettled(told);
   }
 
-  private writePartition(w: ByteWriter, p: number): void {
+  /** For each tombstone: is there nothing here that could bring its key back, even after a crash? */
+  private async promise(p: number, list: readonly Tombstone[]): Promise<boolean[]> {
+    const { journal, residency } = this.parts.store;
+    await residency.load([...list]);
+    if (this.parts.hasWork(p)) return list.map(() => false);
+    const isHome = this.ring.homes(p).includes(this.peers.self);
+    const free = list.map((x) => breaks.reapsDespiteCopies || this.tombstones.hashOf(x) === (isHome ? x.hash : 0));
+    await journal.flush();
+    await journal.sync(true);
+    return free;
+  }
+
+  private drop(list: readonly Tombstone[]): void {
+    for (const x of list) if (this.tombstones.drop(x)) this.stats.reaped++;
+  }
+
+  private write(w: ByteWriter, p: number, list: readonly Tombstone[]): void {
     w.varint(p);
     w.varint(this.ring.name.version);
     w.u53(this.ring.name.hash);
+    for (const { db, key, hash } of list) {
+      w.u8(db.index);
+      w.str(key);
+      w.u53(hash);
+    }
   }
 
-  private async answerPromise(r: ByteReader, w: ByteWriter): Promise<void> {
+  /** Reads a question. Throws if it was asked under another layout. */
+  private read(r: ByteReader): { p: number; list: Tombstone[] } {
     const p = r.varint();
-    const same = r.varint() === this.ring.name.version && r.u53() === this.ring.name.hash;
+    if (r.varint() !== this.ring.name.version || r.u53() !== this.ring.name.hash || p >= this.keys.partitions)
+      throw new Error('the layouts differ');
+    const list: Tombstone[] = [];
+    while (!r.done) list.push({ ...this.parts.store.placeOf(this.keys.databases[r.u8()], r.str()), hash: r.u53() });
+    return { p, list };
+  }
+
+  /** Earlier releases ask about a whole partition, and compare the roots of its trees. */
+  private async promiseAll(r: ByteReader, w: ByteWriter): Promise<void> {
+    const { p } = this.read(r);
     await this.trees.settle();
-    const free = same && p < this.keys.partitions && this.trees.isReady(p) && !this.parts.hasWork(p);
-    if (free) {
-      await this.parts.store.journal.flush();
-      await this.parts.store.journal.sync(true);
-    }
+    const free = this.trees.isReady(p) && !this.parts.hasWork(p);
+    if (free) await this.promise(p, []);
     w.u8(free ? 1 : 0);
     w.u53(free ? this.trees.tree(p).root() : 0);
-  }
-
-  private reap(p: number, horizon: number): void {
-    for (const o of [...this.tombstones(p, horizon)]) {
-      this.keys.incoming.forget(this.keys.databases[o.db], o);
-      this.stats.reaped++;
-    }
   }
 }

@@ -46,6 +46,9 @@ export const ASK_TIME = 30;
 export const ASK_SCAN_OF = 31;
 /** Directives that apply to all nodes (`session/settings-elsewhere`). */
 export const TELL_SETTINGS = 32;
+/** Which of these tombstones may go; and: drop these. */
+export const ASK_TOMBSTONES = 33;
+export const DROP_TOMBSTONES = 34;
 
 const OK = 0;
 const REFUSED = 1;

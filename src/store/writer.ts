@@ -128,7 +128,7 @@ export class Writer {
   overwrite(db: Database, o: StoredKey, adds: Addition[], to?: number, bulk?: Bulk): void {
     const { keys } = this;
     const s = keys.expand(o);
-    const all = keys.sole ? adds : [...adds, ...recordsForOverwrite(s)];
+    const all = keys.sole ? adds : [...adds, ...recordsForOverwrite(s, keys.actor, keys.chainStart)];
     this.commit(db, o, { covers: s.context.clone(), gone: s.goneList(), adds: all, bulk }, to);
   }
 

@@ -26,6 +26,8 @@ import type { Addition, Entry, KeyState } from './state.ts';
 const INTEGER = /^-?(0|[1-9]\d*)$/;
 export const INT64_MAX = 9223372036854775807n;
 export const INT64_MIN = -9223372036854775808n;
+/** An overwrite keeps the records of this many runs that its own writer has ended. */
+const KEPT_RUNS = 4;
 
 /** The field of a run: the actor, and the stamp of the run's first event. */
 export function runField(actor: number, hlc: number): string {
@@ -117,8 +119,12 @@ function recordedSum(state: KeyState, run: string): string | null {
 /**
  * The records that an overwrite of this state must add: the latest sum of each run that it sees, live or recorded
  * earlier.
+ *
+ * The writer knows that its own runs since its start have ended, and that its context covers all of them. Their records
+ * only matter to an undo, so only the latest stay. Otherwise a counter would grow with each reset.
+ * @param chainStart the writer's stamps up to this one come from an earlier process, and a crash may have lost some
  */
-export function recordsForOverwrite(state: KeyState): Addition[] {
+export function recordsForOverwrite(state: KeyState, actor: number, chainStart: number): Addition[] {
   const best = new Map<string, Addition>();
   for (const e of state.others()) {
     const kind = e.field.charAt(0);
@@ -130,5 +136,8 @@ export function recordsForOverwrite(state: KeyState): Addition[] {
       best.set(field, { field, data: kind === INCREMENT ? sumText(e) : e.data, num: at, aux: '' });
     }
   }
+  const own = RECORD + actorName(actor);
+  const ended = [...best.values()].filter(({ field }) => field.startsWith(own) && runStart(field) > chainStart);
+  for (const { field } of ended.sort((a, b) => b.num - a.num).slice(KEPT_RUNS)) best.delete(field);
   return [...best.values()];
 }
