@@ -2,8 +2,7 @@
  * `gramme import` from a real redis-server, by its files and as its replica, during writes; and the way back to Redis.
  */
 import assert from 'node:assert/strict';
-import { spawn, spawnSync } from 'node:child_process';
-import { once } from 'node:events';
+import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
@@ -15,6 +14,7 @@ import { ByteStream } from '../src/tool/byte-stream.ts';
 import { readSnapshot } from '../src/tool/snapshot.ts';
 import { killLeftovers, Server, start } from './durability/server.ts';
 import { freePort, hasRedisServer, type RunningServer, startGramme, startRedis } from './lib/servers.ts';
+import { run } from './lib/tool.ts';
 
 const TOOL = path.join(import.meta.dirname, '..', 'bin', 'gramme');
 const skip = !hasRedisServer() && 'no redis-server';
@@ -101,24 +101,6 @@ async function contentsOf(redis: Redis): Promise<Record<string, unknown>> {
 }
 
 const importFrom = (...args: string[]) => run('import', ...args);
-
-function run(...args: string[]) {
-  const child = spawn(process.execPath, [TOOL, ...args], { stdio: ['ignore', 'pipe', 'pipe'] });
-  let said = '';
-  const ended = once(child, 'close').then(([code]) => ({ code, said }));
-  const heard = (text: string) =>
-    new Promise<void>((resolve, reject) => {
-      const look = (chunk: Buffer) => {
-        said += chunk;
-        if (said.includes(text)) resolve();
-      };
-      child.stdout.on('data', look);
-      child.stderr.on('data', look);
-      void ended.then(() => reject(new Error(`it has ended: ${said}`)));
-    });
-  const done = heard('\0').catch(() => ended);
-  return { child, heard, done: done as Promise<{ code: number; said: string }> };
-}
 
 const url = (server: RunningServer) => `redis://127.0.0.1:${server.port}`;
 

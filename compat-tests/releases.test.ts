@@ -1,20 +1,24 @@
 /**
  * Data of other releases of Redis and Valkey is imported completely, from a file and from the running server, and these
- * releases can load our exports.
+ * releases can load our exports. Snapshots that they have written are in `recorded/snapshots`, for machines without
+ * them; `RECORD=1` writes these again.
  */
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
+import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { after, test } from 'node:test';
 import { Redis } from 'ioredis';
 import { killLeftovers } from './durability/server.ts';
+import { contents } from './lib/contents.ts';
 import { otherReleases, type Release, startRelease } from './lib/other-releases.ts';
 import { startGramme } from './lib/servers.ts';
 
 const TOOL = path.join(import.meta.dirname, '..', 'bin', 'gramme');
-const LATER = Date.now() + 100_000_000;
+const RECORDED = path.join('compat-tests', 'recorded', 'snapshots');
+const LATER = Date.UTC(2200, 0);
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-releases-'));
 after(killLeftovers);
 after(() => fs.rmSync(directory, { recursive: true, force: true }));
@@ -47,45 +51,25 @@ async function fill(redis: Redis, release: Release): Promise<void> {
   await redis.call('XADD', 'stream', 'IDMP', 'producer', 'one', '*', 'n', 'idempotent');
 }
 
-/** All data that a client can see, with the deadlines of keys and fields. */
-async function contents(redis: Redis): Promise<Record<string, unknown>> {
-  const all: Record<string, unknown> = {};
-  const ask = (...args: (string | number)[]) => redis.call(String(args[0]), args.slice(1));
-  for (const db of [0, 3]) {
-    await redis.select(db);
-    for (const key of (await redis.keys('*')).sort()) {
-      const type = await redis.type(key);
-      const value = {
-        string: async () => redis.getBuffer(key),
-        list: async () => redis.lrange(key, 0, -1),
-        set: async () => (await redis.smembers(key)).sort(),
-        zset: async () => redis.zrange(key, '0', '-1', 'WITHSCORES'),
-        hash: async () => {
-          const fields = (await redis.hkeys(key)).sort();
-          return [
-            fields,
-            await redis.hmget(key, ...fields),
-            await ask('HPEXPIRETIME', key, 'FIELDS', fields.length, ...fields),
-          ];
-        },
-        stream: async () => {
-          const pending = (await ask('XPENDING', key, 'readers', '-', '+', 10)) as unknown[][];
-          // entries that were given back belong to a consumer without a name in Gramme, and to none in the other server
-          const [[, name, , , , count, , last]] = (await ask('XINFO', 'GROUPS', key)) as unknown[][];
-          return [await redis.xrange(key, '-', '+'), pending.map(([id, who, , n]) => [id, who, n]), name, count, last];
-        },
-      }[type];
-      all[`${db} ${key}`] = [await value?.(), await ask('PEXPIRETIME', key)];
-    }
-  }
-  await redis.select(0);
-  return all;
+function digests(all: Record<string, unknown>): Record<string, string> {
+  const digest = (value: unknown) => createHash('sha1').update(JSON.stringify(value)).digest('hex');
+  return Object.fromEntries(Object.entries(all).map(([key, value]) => [key, digest(value)]));
 }
 
-const releases = otherReleases();
-test('there are other releases to test', { skip: releases.length === 0 && 'OTHER_SERVERS names none' }, () => {});
+for (const name of ['redis-8.8', 'valkey-9.1'])
+  test(`a recorded snapshot of ${name}`, async (t) => {
+    const ours = await startGramme();
+    const to = new Redis(ours.port);
+    t.after(() => Promise.all([to.disconnect(), ours.stop()]));
+    const { status, stderr } = gramme('import', path.join(RECORDED, `${name}.rdb`), '--port', String(ours.port));
+    assert.equal(status, 0, stderr);
+    assert.deepEqual(
+      digests(await contents(to)),
+      JSON.parse(fs.readFileSync(path.join(RECORDED, `${name}.json`), 'utf8')),
+    );
+  });
 
-for (const release of releases) {
+for (const release of otherReleases()) {
   test(`from ${release.name}: from its file, as its replica and key by key, and back`, async () => {
     const theirs = await startRelease(release, undefined, '--repl-diskless-sync-delay', '0');
     const from = new Redis(theirs.port);
@@ -93,6 +77,11 @@ for (const release of releases) {
     const expected = await contents(from);
     await from.save();
     const file = path.join(theirs.directory, 'dump.rdb');
+    if (process.env['RECORD']) {
+      const recorded = path.join(RECORDED, release.name.replace(' ', '-'));
+      fs.copyFileSync(file, `${recorded}.rdb`);
+      fs.writeFileSync(`${recorded}.json`, `${JSON.stringify(digests(expected), null, 2)}\n`);
+    }
     for (const source of [
       [file],
       [`redis://127.0.0.1:${theirs.port}`],

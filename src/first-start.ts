@@ -4,6 +4,7 @@
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import RedisParser from 'redis-parser';
 import { replaceFile, syncDirectory } from './platform/text-file.ts';
 import type { Log } from './ports/log.ts';
 import { Argv } from './resp/argv.ts';
@@ -11,7 +12,7 @@ import type { GrammeServer } from './server/gramme.ts';
 import { hasPeers } from './server/node.ts';
 import type { Config } from './session/config.ts';
 import { filesIn, takeFiles } from './tool/append-only.ts';
-import type { Reply } from './tool/connection.ts';
+import { latin1, type Reply } from './tool/connection.ts';
 import { Taker } from './tool/taker.ts';
 
 /** A file in each directory that this server has used. */
@@ -19,6 +20,8 @@ const OWN_FILE = 'node.db';
 /** This file is there while others are being imported: a start that finds it begins again. */
 const UNFINISHED = 'taking-over';
 const TELL_MS = 5000;
+const MOST_TOGETHER = 1000;
+const NO_DATABASE = new Error('ERR DB index is out of range');
 
 /**
  * What Redis has left in the server's directory, if this server has not used that yet; null for nothing. Must be called
@@ -91,8 +94,9 @@ class OwnCommands {
   readonly failure = null;
   private readonly server: GrammeServer;
   private db = 0;
-  /** Commands may depend on earlier ones; values by themselves don't. */
+  /** What the next command waits for, and the commands that run side by side behind that, by key. */
   private last: Promise<unknown> = Promise.resolve();
+  private readonly together = new Map<string, Promise<unknown>>();
 
   constructor(server: GrammeServer) {
     this.server = server;
@@ -102,19 +106,37 @@ class OwnCommands {
     const name = args[0].toLowerCase();
     if (name === 'select') {
       this.db = Number(args[1]);
-      return Promise.resolve('OK');
+      return this.db < this.server.keys.names.length ? Promise.resolve('OK') : Promise.reject(NO_DATABASE);
     }
+    if (this.db >= this.server.keys.names.length) return Promise.reject(NO_DATABASE);
     // no client is served yet that could see half of a transaction
     if (name === 'multi' || name === 'exec') return Promise.resolve('OK');
     const { db } = this;
-    const run = async () => {
-      const reply = await this.server.ask(Argv.from(args), db, 2);
-      if (reply[0] === 0x2d) throw new Error(reply.latin1Slice(1).trimEnd());
-      return 'OK';
-    };
-    if (name === 'restore') return run();
+    const run = async () => replyIn(await this.server.ask(Argv.from(args), db, 2));
+    // commands of a snapshot or a walk, which are about one key each, run side by side
+    const key = name === 'evalsha' ? args[3] : name === 'restore' || name === 'pexpiretime' ? args[1] : null;
+    if (key === null || this.together.has(key) || this.together.size === MOST_TOGETHER) {
+      this.last = Promise.allSettled([this.last, ...this.together.values()]).then(() => {});
+      this.together.clear();
+    }
     const done = this.last.then(run);
-    this.last = done.catch(() => {});
+    if (key === null) this.last = done.catch(() => {});
+    else this.together.set(key, done);
     return done;
   }
+}
+
+let parsed: Reply;
+const parser = new RedisParser({
+  returnBuffers: true,
+  returnReply: (reply: Reply) => {
+    parsed = latin1(reply);
+  },
+  returnError: () => {},
+});
+
+function replyIn(bytes: Buffer): Reply {
+  if (bytes[0] === 0x2d) throw new Error(bytes.latin1Slice(1).trimEnd());
+  parser.execute(bytes);
+  return parsed;
 }

@@ -21,16 +21,16 @@ export interface Release {
   version: number;
 }
 
+export function releaseOf(program: string): Release {
+  const text = spawnSync(program, ['--version'], { encoding: 'utf8' }).stdout;
+  const found = /^(Redis|Valkey) server v=(\d+\.\d+)/.exec(text);
+  if (found === null) throw new Error(`OTHER_SERVERS: ${program} is no server`);
+  const [, kind, version] = found;
+  return { name: `${kind.toLowerCase()} ${version}`, program, isValkey: kind === 'Valkey', version: Number(version) };
+}
+
 export function otherReleases(): Release[] {
-  const programs = (process.env['OTHER_SERVERS'] ?? '').split(':').filter((program) => program !== '');
-  return programs.map((program) => {
-    const text = spawnSync(program, ['--version'], { encoding: 'utf8' }).stdout;
-    const found = /^(Redis|Valkey) server v=(\d+\.\d+)/.exec(text);
-    if (found === null) throw new Error(`OTHER_SERVERS: ${program} is no server`);
-    const [, kind, version] = found;
-    const name = `${kind.toLowerCase()} ${version}`;
-    return { name, program, isValkey: kind === 'Valkey', version: Number(version) };
-  });
+  return (process.env['OTHER_SERVERS'] ?? '').split(':').flatMap((program) => (program ? releaseOf(program) : []));
 }
 
 export interface RunningRelease {

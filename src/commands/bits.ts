@@ -225,14 +225,35 @@ function bitpos(c: CommandContext): void {
 
 // ------------------------------------------------------------------ BITOP
 
-type Operation = 'and' | 'or' | 'xor' | 'not';
+/** Operations of the first source with the union of all others. */
+const WITH_OTHERS = new Map<string, (first: number, others: number) => number>([
+  ['diff', (first, others) => first & ~others],
+  ['diff1', (first, others) => ~first & others],
+  ['andor', (first, others) => first & others],
+]);
+const OPERATIONS = ['and', 'or', 'xor', 'not', 'one', ...WITH_OTHERS.keys()];
 
-function combine(operation: Operation, sources: Buffer[]): Buffer {
+function combine(operation: string, sources: Buffer[]): Buffer {
   const length = Math.max(...sources.map((s) => s.length));
   const result = Buffer.alloc(length);
   sources[0].copy(result);
   if (operation === 'not') {
     for (let i = 0; i < length; i++) result[i] = ~result[i];
+    return result;
+  }
+  const withOthers = WITH_OTHERS.get(operation);
+  if (withOthers !== undefined) {
+    const others = combine('or', sources.slice(1));
+    for (let i = 0; i < length; i++) result[i] = withOthers(result[i], i < others.length ? others[i] : 0);
+    return result;
+  }
+  if (operation === 'one') {
+    const twice = Buffer.alloc(length);
+    for (const source of sources.slice(1))
+      for (let i = 0; i < source.length; i++) {
+        twice[i] |= result[i] & source[i];
+        result[i] = (result[i] | source[i]) & ~twice[i];
+      }
     return result;
   }
   for (const source of sources.slice(1)) {
@@ -249,7 +270,9 @@ function combine(operation: Operation, sources: Buffer[]): Buffer {
 function bitop(c: CommandContext): void {
   const { argv, keys, db } = c;
   const operation = argv.lower(1);
-  if (operation !== 'and' && operation !== 'or' && operation !== 'xor' && operation !== 'not') throw SYNTAX_ERROR;
+  if (!OPERATIONS.includes(operation)) throw SYNTAX_ERROR;
+  if (WITH_OTHERS.has(operation) && argv.argc < 5)
+    throw new ReplyError(`ERR BITOP ${operation.toUpperCase()} must be called with at least two source keys.`);
   if (operation === 'not' && argv.argc !== 4) throw NOT_ONE_SOURCE;
   const sources: (StoredKey | null)[] = [];
   for (let i = 3; i < argv.argc; i++) sources.push(keys.findString(db, argv.str(i), c.slot(i)));
@@ -519,7 +542,7 @@ export const bitCommands: CommandSpec[] = [
       { flags: ['OW', 'update'], begin: 2, range: ONE },
       { flags: ['RO', 'access'], begin: 3, range: { last: -1, step: 1 } },
     ],
-    summary: 'Combines strings bit by bit into another.',
+    summary: 'Combines strings bit by bit into another: AND, OR, XOR, NOT, DIFF, DIFF1, ANDOR or ONE.',
     since: '2.6.0',
     group: 'bitmap',
     complexity: 'O(N)',

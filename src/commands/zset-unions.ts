@@ -18,6 +18,7 @@ type Aggregate = (a: number, b: number) => number;
 
 const AGGREGATES: Readonly<Record<string, Aggregate>> = {
   sum: (a, b) => orZero(a + b),
+  count: (a, b) => orZero(a + b),
   min: Math.min,
   max: Math.max,
 };
@@ -30,7 +31,8 @@ function orZero(n: number): number {
 /** One of the sets. */
 class Source extends Members {
   weight = 1;
-  private readonly isPlain: boolean;
+  /** Each member counts as 1. */
+  isPlain: boolean;
 
   constructor(items: Items | null) {
     super(items);
@@ -91,14 +93,15 @@ function readQuery(argv: Argv, from: number, sources: Source[], { operation, eve
     if (weighs && left >= sources.length && argv.is(i, 'WEIGHTS'))
       for (const source of sources) source.weight = double(argv, ++i, NOT_A_WEIGHT);
     else if (weighs && left > 0 && argv.is(i, 'AGGREGATE')) {
-      const aggregate = AGGREGATES[argv.lower(++i)];
-      if (aggregate === undefined) throw SYNTAX_ERROR;
-      query.aggregate = aggregate;
+      const name = argv.lower(++i);
+      if (!Object.hasOwn(AGGREGATES, name)) throw SYNTAX_ERROR;
+      query.aggregate = AGGREGATES[name];
     } else if (event === undefined && !counts && argv.is(i, 'WITHSCORES')) query.withScores = true;
     else if (counts && left > 0 && argv.is(i, 'LIMIT'))
       query.limit = integerFrom(argv, ++i, 0, "LIMIT can't be negative");
     else throw SYNTAX_ERROR;
   }
+  if (query.aggregate === AGGREGATES.count) for (const source of sources) source.isPlain = true;
   return query;
 }
 

@@ -44,20 +44,28 @@ export function filesIn(from: string): string[] {
 
 /** Sends the content of these files to a server. */
 export async function takeFiles(files: readonly string[], taker: Taker): Promise<void> {
-  for (const file of files) {
-    const input = new ByteStream(fs.createReadStream(file, { highWaterMark: READ_BYTES }));
-    const size = fs.statSync(file).size;
-    const head = Buffer.alloc(HEAD_BYTES);
-    const handle = fs.openSync(file, 'r');
-    fs.readSync(handle, head, 0, HEAD_BYTES, 0);
-    fs.closeSync(handle);
-    if (versionIn(head.latin1Slice()) !== null) await taker.all(readSnapshot(input));
-    else if (size > 0 && !COMMANDS.test(head.latin1Slice()))
-      throw new Error(`${file} is neither a snapshot of Redis or Valkey nor an append-only file`);
-    // a key must arrive before the commands that change it
-    await taker.idle();
-    if (input.passed < size) await takeCommands(input, size, file, taker);
+  // commands may follow any other snapshot
+  if (files.length > 1 || !files[0]?.endsWith('.rdb')) taker.postponed.begin();
+  try {
+    for (const file of files) await takeFile(file, taker);
+  } finally {
+    await taker.endPast();
   }
+}
+
+async function takeFile(file: string, taker: Taker): Promise<void> {
+  const input = new ByteStream(fs.createReadStream(file, { highWaterMark: READ_BYTES }));
+  const size = fs.statSync(file).size;
+  const head = Buffer.alloc(HEAD_BYTES);
+  const handle = fs.openSync(file, 'r');
+  fs.readSync(handle, head, 0, HEAD_BYTES, 0);
+  fs.closeSync(handle);
+  if (versionIn(head.latin1Slice()) !== null) await taker.all(readSnapshot(input));
+  else if (size > 0 && !COMMANDS.test(head.latin1Slice()))
+    throw new Error(`${file} is neither a snapshot of Redis or Valkey nor an append-only file`);
+  // a key must arrive before the commands that change it
+  await taker.idle();
+  if (input.passed < size) await takeCommands(input, size, file, taker);
 }
 
 async function takeCommands(input: ByteStream, size: number, file: string, taker: Taker): Promise<void> {

@@ -9,7 +9,7 @@ import RedisParser from 'redis-parser';
 export type Reply = string | number | null | Error | Reply[];
 
 /** Turns the buffers of a reply into strings of one character a byte. */
-function latin1(reply: Reply | Buffer): Reply {
+export function latin1(reply: Reply | Buffer): Reply {
   if (Buffer.isBuffer(reply)) return reply.latin1Slice();
   return Array.isArray(reply) ? reply.map(latin1) : reply;
 }

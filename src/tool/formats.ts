@@ -39,13 +39,23 @@ export function formatOf(info: Record<string, string>): Format | null {
   return formatNamed(valkey === undefined ? `redis-${info['redis_version']}` : `valkey-${valkey}`);
 }
 
-/** Converts a key to a format. `lost`: its fields had deadlines, which the format can't hold. */
-export function fitted(key: SnapshotKey, format: Format): { key: SnapshotKey; lost: boolean } {
+/**
+ * Converts a key to a format. `lost`: its fields had deadlines, which the format can't hold.
+ * @param wanted null for Gramme
+ * @param moved gives the deadline to write for that of a field
+ */
+export function fitted(
+  key: SnapshotKey,
+  wanted: Format | null,
+  moved = (deadline: number) => deadline,
+): { key: SnapshotKey; lost: boolean } {
   const { value, version } = key;
   const kind = value === null ? RDB.string : kindOf(value[0], version);
-  if (value === null || !isTimed(kind)) return { key: { ...key, version: format.version }, lost: false };
+  if (value === null || !isTimed(kind)) return { key: { ...key, version: wanted?.version ?? version }, lost: false };
+  const format = wanted ?? REDIS_7_4;
   const w = new ByteWriter(value.length * 2);
   const fields = readTimedFields(new ByteReader(value, 1), kind);
+  if (format.timed !== null) for (let i = 2; i < fields.length; i += 3) fields[i] = String(moved(Number(fields[i])));
   w.u8((format.timed ?? RDB.hash) & 0xff);
   let first = Number.MAX_SAFE_INTEGER;
   for (let i = 2; i < fields.length; i += 3) if (fields[i] !== '0') first = Math.min(first, Number(fields[i]));

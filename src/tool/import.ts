@@ -8,8 +8,8 @@
  * together.
  */
 import * as fs from 'node:fs';
-import RedisParser from 'redis-parser';
 import { filesIn, takeFiles } from './append-only.ts';
+import { Changes } from './changes.ts';
 import { ToolConnection } from './connection.ts';
 import { formatOf } from './formats.ts';
 import { KeyReader, login } from './key-reader.ts';
@@ -100,7 +100,8 @@ async function takeServers(address: Address, options: ImportOptions): Promise<Ta
   const followers = new Followers(sources.length);
   const take = (source: Source) =>
     withTaker(options, async (taker) => {
-      if (!options.scan && (await beReplica(source, taker, options.follow ? followers : null))) return;
+      const changes = options.follow ? new Changes(taker, followers, source, () => open(options)) : null;
+      if (!options.scan && (await beReplica(source, taker, changes).finally(() => changes?.end()))) return;
       if (options.follow) await mirror(source, taker, followers, options);
       else await takeKeys(source, taker);
     });
@@ -142,8 +143,8 @@ async function hasOthers(source: Source, copy: KeyReader): Promise<boolean> {
   return false;
 }
 
-/** Copies a server as its replica. Returns false if it takes none. @param followers null if changes are not followed */
-async function beReplica(source: Source, taker: Taker, followers: Followers | null): Promise<boolean> {
+/** Copies a server as its replica. Returns false if it takes none. @param changes null if they are not followed */
+async function beReplica(source: Source, taker: Taker, changes: Changes | null): Promise<boolean> {
   let replica: RedisReplica;
   try {
     replica = await RedisReplica.open(source.address);
@@ -152,6 +153,7 @@ async function beReplica(source: Source, taker: Taker, followers: Followers | nu
     tell(`${nameOf(source)} takes no replicas (${error.message}); its keys are read one by one`);
     return false;
   }
+  await changes?.fallBehind();
   try {
     await taker.all(readSnapshot(replica.input));
   } catch (error) {
@@ -160,14 +162,14 @@ async function beReplica(source: Source, taker: Taker, followers: Followers | nu
     tell(`${nameOf(source)}: ${error.message}; its keys are read one by one`);
     return false;
   }
-  if (followers === null) {
+  if (changes === null) {
     replica.close();
     return true;
   }
   await taker.idle();
   tell(`${taker.keys} keys are here; what changes there comes here, until you press ^C`);
+  const { followers } = changes;
   followers.add(() => replica.close());
-  const changes = new Changes(taker, followers, source);
   await changes.begin();
   for (;;) {
     const why = await changes.take(replica).then(
@@ -181,6 +183,7 @@ async function beReplica(source: Source, taker: Taker, followers: Followers | nu
     const next = await again(source, replica.position, followers);
     if (next === null) return true;
     replica = next;
+    await changes.fallBehind();
     if (!replica.goesOn) {
       tell(`${nameOf(source)} can't continue from where the link broke: everything is compared`);
       await takeAnew(replica, taker, source);
@@ -214,51 +217,4 @@ async function takeAnew(replica: RedisReplica, taker: Taker, source: Source): Pr
   }
   await taker.all(noted());
   await taker.keepOnly((db, key) => there.has(`${db} ${key}`) || !isOf(source, key));
-}
-
-/** Commands that are only about replication. */
-const THEIRS = new Set(['ping', 'replconf']);
-
-/** Repeats the changes of the other server. After a broken link they may go on in the middle of a command. */
-class Changes {
-  private readonly taker: Taker;
-  private readonly followers: Followers;
-  private readonly source: Source;
-  private isTold = false;
-  private commands: string[][] = [];
-  private parser!: RedisParser;
-
-  constructor(taker: Taker, followers: Followers, source: Source) {
-    this.taker = taker;
-    this.followers = followers;
-    this.source = source;
-  }
-
-  /** Called after each snapshot: changes start at a whole command, in database 0. */
-  async begin(): Promise<void> {
-    this.parser = new RedisParser({
-      returnBuffers: true,
-      returnReply: (args: Buffer[]) => this.commands.push(args.map((a) => a.latin1Slice())),
-      returnError: () => {},
-    });
-    await this.taker.change(['SELECT', '0']);
-  }
-
-  /** Resolves when the other server has closed the connection. */
-  async take(replica: RedisReplica): Promise<void> {
-    const { taker, source } = this;
-    for await (const bytes of replica.changes()) {
-      this.parser.execute(bytes);
-      for (const args of this.commands.splice(0)) {
-        const name = args[0].toLowerCase();
-        if (THEIRS.has(name)) continue;
-        if (source.slots !== null && /^flush(all|db)$/.test(name)) await taker.flush((key) => isOf(source, key));
-        else await taker.change(args);
-      }
-      if (this.isTold || !replica.isUpToDate) continue;
-      await taker.idle();
-      this.isTold = true;
-      this.followers.catchUp();
-    }
-  }
 }

@@ -5,6 +5,8 @@ import { framed } from '../commands/rdb.ts';
 import type { ToolConnection } from './connection.ts';
 import { type Format, fitted } from './formats.ts';
 import { KeyReader } from './key-reader.ts';
+import { understood } from './newer-commands.ts';
+import { Postponed } from './postponed.ts';
 import type { SnapshotKey, SnapshotLibrary } from './snapshot.ts';
 import { tell } from './target.ts';
 
@@ -27,6 +29,7 @@ export class Taker {
   failed = 0;
   /** Hashes that lost the deadlines of their fields, because the server does not know such deadlines. */
   private untimed = 0;
+  readonly postponed = new Postponed();
   private readonly node: Receiver;
   /** Replace keys that exist already? */
   replaces: boolean;
@@ -91,7 +94,11 @@ export class Taker {
   }
 
   async key(given: SnapshotKey): Promise<void> {
-    const { key: fits, lost } = this.format === null ? { key: given, lost: false } : fitted(given, this.format);
+    const { format, postponed } = this;
+    const { key: fits, lost } =
+      format === null && !postponed.isOn
+        ? { key: given, lost: false }
+        : fitted(given, format, (at) => postponed.of(at, true));
     const { db, key, deadline, value, version } = fits;
     const name = JSON.stringify(Buffer.from(key, 'latin1').toString());
     if (value === null) {
@@ -102,7 +109,7 @@ export class Taker {
     await this.select(db);
     const how = this.replaces ? ['ABSTTL', 'REPLACE'] : ['ABSTTL'];
     await this.send(
-      ['RESTORE', key, String(deadline), framed((w) => w.bytes(value), version).latin1Slice(), ...how],
+      ['RESTORE', key, String(postponed.of(deadline)), framed((w) => w.bytes(value), version).latin1Slice(), ...how],
       (why) => {
         if (why.startsWith('BUSYKEY')) this.there++;
         else this.complain(name, why);
@@ -150,7 +157,15 @@ export class Taker {
   async change(args: string[]): Promise<void> {
     if (args[0].toLowerCase() === 'select') this.db = Number(args[1]);
     const failed = (why: string) => this.complain(`${args[0]} ${args[1] ?? ''}`.trimEnd(), why);
-    await this.send(args, failed, () => this.changes++);
+    const known = this.format === null ? understood(args) : args;
+    if (known !== null) await this.send(this.postponed.command(known), failed, () => this.changes++);
+  }
+
+  /** The past is over, and nothing more is sent: keys get their real deadlines. */
+  async endPast(): Promise<void> {
+    this.postponed.end();
+    await this.idle();
+    await this.postponed.moveBack(this.node, () => true);
   }
 
   told(): Record<string, number> {
@@ -165,9 +180,9 @@ export class Taker {
     };
   }
 
-  /** Takes all of these, except keys that have expired. */
+  /** Takes all of these, except keys that have expired for good. */
   async all(parts: AsyncIterable<SnapshotKey | SnapshotLibrary>): Promise<void> {
-    const now = Date.now();
+    const now = this.postponed.isOn ? 0 : Date.now();
     for await (const part of parts) {
       if ('code' in part) await this.library(part.code);
       else if (part.deadline === 0 || part.deadline > now) await this.key(part);

@@ -1,0 +1,20 @@
+/** Runs `bin/gramme`, and lets a test wait for what it says. */
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { join } from 'node:path';
+
+const TOOL = join(import.meta.dirname, '..', '..', 'bin', 'gramme');
+
+export function run(...args: string[]) {
+  const child = spawn(process.execPath, [TOOL, ...args], { stdio: ['ignore', 'pipe', 'pipe'] });
+  let said = '';
+  const streams = [child.stdout, child.stderr];
+  for (const stream of streams) stream.on('data', (chunk) => (said += chunk));
+  const done = once(child, 'close').then(([code]) => ({ code: code as number, said }));
+  const heard = (text: string) =>
+    new Promise<void>((resolve, reject) => {
+      for (const stream of streams) stream.on('data', () => said.includes(text) && resolve());
+      void done.then(() => reject(new Error(`it has ended: ${said}`)));
+    });
+  return { child, heard, done };
+}
