@@ -184,9 +184,9 @@ export const KEPT_TESTS: readonly KeptTests[] = [
     reason: 'a command is in the slow log of the node that has run it',
   },
   {
-    tests: ['Keyspace notifications: evicted events', 'RESTORE can set LFU'],
+    tests: ['Keyspace notifications: evicted events'],
     onCluster: true,
-    reason: 'each node has a maxmemory and a maxmemory-policy of its own, and the test sets those of one',
+    reason: 'each node has a maxmemory of its own, and the test sets that of one',
   },
   {
     tests: ['Test both active and passive expires are skipped during client pause'],
@@ -199,14 +199,9 @@ export const KEPT_TESTS: readonly KeptTests[] = [
     reason: 'DBSIZE leaves out keys past their deadline that are still there',
   },
   {
-    tests: [
-      'Tracking NOLOOP mode in BCAST mode works',
-      'Tracking gets notification of expired keys',
-      'Tracking gets notification of lazy expired keys',
-      'Invalid keys should not be tracked for scripts in NOLOOP mode',
-    ],
+    tests: ['Tracking only occurs for scripts when a command calls a read-only command'],
     onCluster: true,
-    reason: 'with NOLOOP a client may be told of its own change all the same, if another node has run it',
+    reason: 'a script that runs at another node counts as reading and writing all keys that it names',
   },
   {
     tests: [

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { createClient } from 'redis';
 import { killLeftovers, sleep } from './durability/server.ts';
-import { RawConnection } from './lib/raw-connection.ts';
+import { encodeCommand, RawConnection } from './lib/raw-connection.ts';
 import { eventually, TestCluster } from './nemesis/cluster.ts';
 
 const KEYS = 24;
@@ -166,6 +166,38 @@ for (const nodes of [3, 5])
       const told = a.pushes.flatMap((push) => push.match(/once:\d+/g) ?? []);
       assert.deepEqual(told.sort(), Array.from({ length: 20 }, (_, i) => `once:${i}`).sort());
       await Promise.all([a.close(), b.close()]);
+    });
+
+    /** A client with these options sends lines at once for each of 20 keys. Returns the keys that it is told of. */
+    async function told(options: string, name: string, lines: string[], other?: string): Promise<string[]> {
+      const [a, b] = await Promise.all([0, 1].map((i) => RawConnection.connect('127.0.0.1', cluster.members[i].port)));
+      await a.send(['HELLO', '3']);
+      assert.equal(await a.send(`CLIENT TRACKING ${options}`.split(' ')), '+OK\r\n');
+      for (const key of twenty(name)) {
+        a.write(Buffer.concat(lines.map((line) => encodeCommand(line.replace('%', key).split(' ')))));
+        for (const _ of lines) assert.doesNotMatch(await a.next(), /^-/m);
+        if (other !== undefined) await b.send(other.replace('%', key).split(' '));
+      }
+      await sleep(MESSAGE_MS);
+      await Promise.all([a.close(), b.close()]);
+      return a.pushes.flatMap((push) => push.match(/\w+:\d+/g) ?? []).sort();
+    }
+    const twenty = (name: string) => Array.from({ length: 20 }, (_, i) => `${name}:${i}`).sort();
+
+    test('a client is told of its own writes once, and with NOLOOP of those of others', async () => {
+      const again = await told('ON NOLOOP', 'again', ['GET %', 'INCR %', 'GET %'], 'INCR %');
+      assert.deepEqual([...new Set(again)], twenty('again'));
+      assert.deepEqual(await told('ON', 'own', ['GET %', 'INCR %']), twenty('own'));
+      assert.deepEqual(await told('ON', 'read', ['MULTI', 'GET %', 'EXEC']), []);
+      // a node that is no home of a key does not learn who has changed it
+      if (nodes > 3) return;
+      assert.deepEqual(await told('ON BCAST PREFIX all:', 'all', ['INCR %']), twenty('all'));
+      assert.deepEqual(await told('ON NOLOOP', 'quiet', ['GET %', 'INCR %']), []);
+    });
+
+    test('what a script reads within a transaction is tracked', async () => {
+      const lines = ['MULTI', "EVAL return(redis.call('get',KEYS[1])) 1 %", 'EXEC'];
+      assert.deepEqual(await told('ON', 'script', lines, 'SET % 1'), twenty('script'));
     });
 
     test('clients drop an expired key before it is removed', async () => {

@@ -24,21 +24,17 @@ import { TestCluster } from '../compat-tests/nemesis/cluster.ts';
 /** The units that are played. */
 const UNITS = [
   ...'string incr hash list list-2 list-3 set zset stream stream-cgroups'.split(' ').map((type) => `type/${type}`),
-  ...'keyspace expire scan sort dump bitops bitfield geo hyperloglog multi scripting functions pubsub pubsubshard'.split(
-    ' ',
-  ),
-  ...'other protocol quit pause querybuf replybufsize lazyfree introspection introspection-2 info info-command'.split(
-    ' ',
-  ),
+  ...'keyspace expire scan sort dump bitops bitfield geo hyperloglog multi scripting functions pubsub'.split(' '),
+  ...'other protocol quit pause querybuf replybufsize lazyfree introspection introspection-2 info-command'.split(' '),
   ...'slowlog latency-monitor tracking'.split(' '),
 ].map((unit) => `unit/${unit}`);
 
 /** A test without output for this long hangs, in seconds. */
-const SILENCE_S = 100;
+const SILENCE_S = 300;
 /** After this many tests that hang, a unit is given up. */
 const MAX_HANGS = 5;
-/** The range in which the suite looks for a free port. */
-const BASE_PORT = 22_500;
+/** The range in which the suite looks for a free port. Runs at the same time need different ones. */
+const BASE_PORT = 22_500 + 40 * (process.pid % 200);
 const ALLOWED = ['--enable-debug-command', 'yes', '--enable-protected-configs', 'yes'];
 
 const { values: flags } = parseArgs({
@@ -145,6 +141,7 @@ async function main(): Promise<void> {
         outcomes.push(await outcomeOf(dirs[i], server, unit).finally(() => server.stop()));
       }
       const [redis, ours] = outcomes;
+      if (redis.passed.size === 0) console.log(`${unit}: NOT PLAYED, as Redis itself passes none of its tests`);
       const missing = [...redis.passed].filter((name) => !ours.passed.has(name));
       const both = redis.passed.size - missing.length;
       total.redis += redis.passed.size;

@@ -78,6 +78,8 @@ export class Receiver {
   /** Acknowledgements that wait for a journal batch. */
   private held: { batch: number; peer: Peer; bytes: Buffer }[] = [];
   private readonly head = new ByteWriter(256);
+  /** The name of the forwarded command whose write is being applied; the tag is 0 if there is none. */
+  readonly applying = { tag: 0, id: 0 };
   stats = { frames: 0, writes: 0, compares: 0, unclean: 0, refused: 0 };
 
   constructor(parts: { store: Store; log: Log; requests: Requests; events: ReceiverEvents }) {
@@ -221,6 +223,9 @@ export class Receiver {
       this.stats.refused++;
       d.refused = true;
     } else {
+      let tag = 0;
+      let id = 0;
+      let namedOp = -1;
       while (!r.done) {
         const kind = r.u8();
         const op = r.varint();
@@ -242,8 +247,9 @@ export class Receiver {
           continue;
         }
         const owner = kind & OP_HINT ? r.str() : null;
-        let tag = 0;
-        let id = 0;
+        // only the first record of a command has its name
+        if (op !== namedOp) tag = id = 0;
+        namedOp = op;
         let reply = 0;
         let replyEnd = 0;
         if (kind & OP_REQUEST) {
@@ -257,7 +263,10 @@ export class Receiver {
         const at = r.pos;
         const stop = at + 4 + buf.readUInt32LE(at);
         this.stats.writes++;
+        this.applying.tag = tag;
+        this.applying.id = id;
         const unclean = applyRecord(keys, buf, at, stop, basis, (kind & OP_FIRM) !== 0);
+        this.applying.tag = 0;
         r.pos = stop;
         if (unclean !== null) {
           const { key, before } = unclean;

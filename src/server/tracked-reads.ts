@@ -45,8 +45,21 @@ export class TrackedReads {
       this.command(client, command, argv);
       return;
     }
-    if (command.spec.name === BODY) for (const [, part] of partsOf(argv)) this.part(client, part, argv);
-    else if (command.internal && client.tracking!.prefixes === null) this.remember(client, command, argv);
+    if (command.spec.name !== BODY) {
+      this.writes(client, command, argv);
+      return;
+    }
+    for (const [, part] of partsOf(argv)) {
+      const one = this.table.resolve(part)!;
+      this.part(client, part, argv);
+      // a script may use any key of the transaction
+      if (one.internal) this.writes(client, command, argv);
+      else if (one.write) this.writes(client, one, part);
+    }
+  }
+
+  private writes(client: Client, command: Command, argv: Argv): void {
+    if (command.internal && client.tracking!.prefixes === null) this.remember(client, command, argv);
     this.server.tracking.writesElsewhere(client, this.keysOf(command, argv));
   }
 

@@ -46,9 +46,8 @@ export interface ElsewhereParts {
   timers: Timers;
   /** Something must be sent at the end of this tick. */
   wake: () => void;
-  /** A key has changed at another node, or any key may have. */
+  /** A key has changed at another node. */
   hear: (key: string) => void;
-  forget: () => void;
   /** Changes may have been missed. */
   doubt: () => void;
 }
@@ -194,7 +193,8 @@ export class ChangesElsewhere {
   take(r: ByteReader): void {
     while (!r.done) {
       if (r.u8() === 1) this.parts.hear(r.str());
-      else this.parts.forget();
+      // a flush comes to this node too, but clients may have read at the other one since
+      else this.parts.doubt();
     }
   }
 

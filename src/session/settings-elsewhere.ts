@@ -1,14 +1,19 @@
 /**
  * Directives that describe the behaviour of the whole cluster: set at one node, they apply to all. With
  * `notify-keyspace-events` at one node only, keys that others coordinate would send no notifications. The limits of
- * encodings are those of the node that coordinates a key.
+ * encodings and the policy of eviction are those of the node that coordinates a key.
  */
 import type { Cluster } from '../cluster/cluster.ts';
 import { TELL_SETTINGS } from '../cluster/rpc.ts';
 import type { Config } from './config.ts';
 
-const SHARED =
-  /^(cluster-coordinators|notify-keyspace-events|(hash|list|set|zset)-max-(listpack|ziplist|intset)-\w+|stream-node-max-\w+)$/;
+const SHARED = new RegExp(
+  `^(${[
+    'cluster-coordinators|notify-keyspace-events',
+    'maxmemory-policy|lfu-log-factor|lfu-decay-time',
+    '(hash|list|set|zset)-max-(listpack|ziplist|intset)-\\w+|stream-node-max-\\w+|hll-sparse-max-bytes',
+  ].join('|')})$`,
+);
 const TELL_MS = 2000;
 
 export type Settings = readonly (readonly [name: string, value: string])[];

@@ -36,11 +36,13 @@ export interface Tracked {
   late: (readonly string[] | null)[];
 }
 
-export interface TrackingParts extends Omit<ElsewhereParts, 'hear' | 'forget' | 'doubt'> {
+export interface TrackingParts extends Omit<ElsewhereParts, 'hear' | 'doubt'> {
   config: Config;
   clients: ReadonlyMap<number, Client>;
   /** The client whose command runs now. */
   changing: () => Client | null;
+  /** The client whose forwarded command names this key, if that command's write is being applied here now. */
+  forwarder: (key: string) => Client | null;
   push: (client: Client, write: (out: ReplyWriter) => void) => void;
 }
 
@@ -53,7 +55,7 @@ export class Tracking {
   readonly tracked = new Set<Client>();
   /** Readers of all keys. */
   items = 0;
-  /** Keys that have changed, with the client that has changed them, if it was a single one. */
+  /** Keys that have changed, each with the client that need not be told. */
   private changed = new Map<string, Client | null>();
   private spread = new Map<string, Client | null>();
   private allChanged = false;
@@ -68,7 +70,6 @@ export class Tracking {
     this.elsewhere = new ChangesElsewhere({
       ...parts,
       hear: (key) => this.change(key, null),
-      forget: () => this.forget(),
       doubt: () => this.doubt(),
     });
     parts.config.onChange('tracking-table-max-keys', () => this.soon());
@@ -136,6 +137,20 @@ export class Tracking {
     if (this.isFull) this.soon();
   }
 
+  /** The client is not told of the key's next change. */
+  private release(client: Client, key: string): void {
+    if (!this.hasRead(client, key)) return;
+    const readers = this.readers.get(key);
+    if (readers instanceof Set && readers.size > 1) readers.delete(client.id);
+    else this.readers.delete(key);
+    this.items--;
+  }
+
+  private hasRead(client: Client, key: string): boolean {
+    const readers = this.readers.get(key);
+    return readers === client.id || (readers instanceof Set && readers.has(client.id));
+  }
+
   private get isFull(): boolean {
     const most = this.parts.config.num('tracking-table-max-keys');
     return most > 0 && this.readers.size > most;
@@ -144,30 +159,37 @@ export class Tracking {
   // ------------------------------------------------------------------ what changes
 
   private readonly hear = (_db: number, key: string): void => {
-    this.change(key, this.parts.keys.isExpiring ? null : this.parts.changing());
+    const { keys, changing, forwarder } = this.parts;
+    const here = keys.isExpiring ? null : changing();
+    if (here?.tracking?.noLoop) {
+      this.change(key, here);
+      if (this.changed.get(key) === here) this.release(here, key);
+      return;
+    }
+    const client = keys.isExpiring || here !== null ? null : forwarder(key);
+    const tracking = client?.tracking;
+    this.change(key, tracking && (tracking.noLoop || isToldWithReply(tracking)) ? client : null);
   };
 
-  /** A key has changed, here or elsewhere. */
-  change(key: string, by: Client | null): void {
-    if (this.readers.has(key)) note(this.changed, key, by);
-    if (this.prefixes.size > 0) note(this.spread, key, by);
+  /** A key has changed, here or elsewhere. @param spared a client that need not be told */
+  change(key: string, spared: Client | null): void {
+    if (this.readers.has(key)) note(this.changed, key, spared);
+    if (this.prefixes.size > 0) note(this.spread, key, spared);
     if (this.changed.size > 0 || this.spread.size > 0) this.soon();
   }
 
   /**
-   * A client has another node run a command that may change these keys: it is told after the reply, whenever this node
-   * hears of the change.
+   * A client has another node run a command that may change these keys. It is told right behind the reply, and not
+   * again when the write arrives here.
    */
   writesElsewhere(client: Client, keys: readonly string[]): void {
-    const { noLoop, prefixes } = client.tracking!;
-    if (noLoop) return;
-    const isRead = (key: string) => {
-      const readers = this.readers.get(key);
-      return readers === client.id || (readers instanceof Set && readers.has(client.id));
-    };
+    if (!isToldWithReply(client.tracking!)) return;
+    const { prefixes } = client.tracking!;
     const isWatched = (key: string) => [...prefixes!].some((prefix) => key.startsWith(prefix));
-    const known = keys.filter(prefixes === null ? isRead : isWatched);
+    const known = [...new Set(keys)].filter(prefixes === null ? (key) => this.hasRead(client, key) : isWatched);
     if (known.length > 0) this.give(client, known);
+    // a command that waits for its keys may take for ever, and others may change them meanwhile
+    if (!client.waiting) for (const key of known) this.release(client, key);
   }
 
   /** Any key may have changed. */
@@ -206,13 +228,13 @@ export class Tracking {
     if (this.allChanged) {
       this.allChanged = false;
       // in a cluster another client may be reading at this moment and keep the old value: it is told of the next change
-      if (this.elsewhere.isAlone) this.forgetReaders();
+      if (this.elsewhere.isAlone || ![...this.tracked].some(isUnderWay)) this.forgetReaders();
       for (const client of this.tracked) this.give(client, null);
     }
     if (this.isInDoubt) this.tellAllRead();
     if (changed.size > 0) {
       this.changed = new Map();
-      for (const [key, by] of changed) this.invalidate(key, by);
+      for (const [key, spared] of changed) this.invalidate(key, spared);
     }
     while (this.isFull) this.invalidate(this.readers.keys().next().value!, null);
     this.broadcast();
@@ -235,7 +257,7 @@ export class Tracking {
   }
 
   /** Tells all clients that have read a key. */
-  private invalidate(key: string, by: Client | null): void {
+  private invalidate(key: string, spared: Client | null): void {
     const readers = this.readers.get(key);
     if (readers === undefined) return;
     this.readers.delete(key);
@@ -245,7 +267,9 @@ export class Tracking {
       const client = this.parts.clients.get(id);
       // what it has read before it changed to the other mode no longer matters
       if (client === undefined || client.tracking === null || client.tracking.prefixes !== null) continue;
-      if (client !== by || !client.tracking.noLoop) this.give(client, [key]);
+      // it may have read the key again since its write
+      if (client === spared) this.remember(client, [key]);
+      else this.give(client, [key]);
     }
   }
 
@@ -256,8 +280,7 @@ export class Tracking {
     for (const prefix of [...this.prefixes.keys()].sort()) {
       const changed = all.filter(([key]) => key.startsWith(prefix));
       for (const client of this.prefixes.get(prefix)!) {
-        const { noLoop } = client.tracking!;
-        const keys = changed.filter(([, by]) => !(noLoop && by === client)).map(([key]) => key);
+        const keys = changed.filter(([, spared]) => spared !== client).map(([key]) => key);
         if (keys.length > 0) this.give(client, keys);
       }
     }
@@ -312,7 +335,16 @@ export class Tracking {
   }
 }
 
-/** Records a change of a key, and the client that has made it; null if it was not a single client. */
-function note(changed: Map<string, Client | null>, key: string, by: Client | null): void {
-  changed.set(key, !changed.has(key) || changed.get(key) === by ? by : null);
+function isUnderWay(client: Client): boolean {
+  return client.holes > 0 || client.blocked !== 0;
+}
+
+/** Can a client be told of its write before that has run? On another connection the message would overtake the reply. */
+function isToldWithReply({ noLoop, redirect }: Tracked): boolean {
+  return !noLoop && redirect === 0;
+}
+
+/** Records a change of a key. A client is only spared if all changes of the key spare it. */
+function note(changed: Map<string, Client | null>, key: string, spared: Client | null): void {
+  changed.set(key, !changed.has(key) || changed.get(key) === spared ? spared : null);
 }
