@@ -205,7 +205,7 @@ test('collections are read a page at a time and changed item by item, and bytes 
   assert.ok(found.keys.some((k) => k.key === 'l') && found.cursor === '0');
 });
 
-test('a user has the buttons for what he may do, and the server checks all the same', async () => {
+test('users have the buttons for what they may do, and the server checks all the same', async () => {
   await redis.call('ACL', 'SETUSER', 'reader', 'on', '>secret', '~*', '+@read', '+info');
   await redis.set('k', 'v');
   const page = await consoleFor('reader', 'secret');

@@ -40,6 +40,9 @@ const LINES = `
   .trim()
   .split(/\s*[;\n]\s*/);
 
+/** What would leave the compared databases empty, and indexes of which newer servers read only 32 bits. */
+const LEFT_OUT = /^(select|flush|swapdb|lset .* -?\d{10})/is;
+
 /** Sends random commands. Many are refused, which changes nothing. */
 async function write(redis: Redis, random: Prng, count: number): Promise<void> {
   for (let i = 0; i < count; i++) {
@@ -48,7 +51,7 @@ async function write(redis: Redis, random: Prng, count: number): Promise<void> {
     // servers don't tell their replicas of a consumer that has claimed nothing
     if (words[0].endsWith('CLAIM')) await redis.call('XGROUP', 'CREATECONSUMER', ...words.slice(1, 4)).catch(() => {});
     const drawn = drawCommand(random, false);
-    for (const [name, ...args] of /^(select|flush|swapdb)/i.test(String(drawn[0])) ? [words] : [words, drawn])
+    for (const [name, ...args] of LEFT_OUT.test(drawn.join(' ')) ? [words] : [words, drawn])
       await redis.call(String(name), args).catch(() => {});
   }
 }

@@ -7,7 +7,7 @@
 
 const TWO_32 = 4294967296;
 /** Up to this many bytes a loop copies faster than a call, which first makes a view of the source. */
-const COPY_LOOP_BYTES = 32;
+const COPY_LOOP_BYTES = 64;
 
 /**
  * The last two sources that were copied from: a view of a typed array whose memory is known takes half the time, and a
@@ -40,9 +40,26 @@ function view(src: Uint8Array, start: number, end: number): Uint8Array {
 /** Copies src[start, end) to dst at `at`; returns where it ends. There must be room. */
 export function copyBytes(dst: Uint8Array, at: number, src: Uint8Array, start: number, end: number): number {
   const n = end - start;
-  if (n > COPY_LOOP_BYTES) dst.set(view(src, start, end), at);
-  else for (let i = 0; i < n; i++) dst[at + i] = src[start + i];
-  return at + n;
+  if (n > COPY_LOOP_BYTES) {
+    dst.set(view(src, start, end), at);
+    return at + n;
+  }
+  // a turn of a loop costs more than a byte
+  for (; start + 3 < end; start += 4, at += 4) {
+    dst[at] = src[start];
+    dst[at + 1] = src[start + 1];
+    dst[at + 2] = src[start + 2];
+    dst[at + 3] = src[start + 3];
+  }
+  while (start < end) dst[at++] = src[start++];
+  return at;
+}
+
+/** A copy of src[start, end). */
+export function copyOf(src: Uint8Array, start: number, end: number): Buffer {
+  const copy = Buffer.allocUnsafe(end - start);
+  copyBytes(copy, 0, src, start, end);
+  return copy;
 }
 
 /** Below zero when a[aStart, aEnd) sorts before b[bStart, bEnd), and 0 when both are the same. */

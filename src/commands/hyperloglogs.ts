@@ -3,6 +3,7 @@
  * (https://redis.io/docs/latest/commands/?group=hyperloglog). They are strings (`types/hll`). If two sides of a cut
  * have added to one, the result is the union.
  */
+import { copyOf } from '../base/bytes.ts';
 import { ReplyError } from '../base/errors.ts';
 import { RAW, type StoredKey } from '../store/object.ts';
 import { countOf, DamagedHllError, HyperLogLog, REGISTERS } from '../types/hll.ts';
@@ -20,7 +21,7 @@ function hllOf(c: CommandContext, o: StoredKey | null): HyperLogLog | null {
 function hllIn(c: CommandContext, a: number): HyperLogLog {
   const { packed } = c.keys;
   const start = packed.valueStart(a);
-  return hllFrom(c, Buffer.from(packed.bytes(a).subarray(start, start + packed.valueBytes(a))));
+  return hllFrom(c, copyOf(packed.bytes(a), start, start + packed.valueBytes(a)));
 }
 
 function hllFrom(c: CommandContext, bytes: Buffer): HyperLogLog {
@@ -70,7 +71,7 @@ function pfadd(c: CommandContext): void {
     hll.outdate();
     if (!keys.strings.remakeBytes(db, buf, offsets[2], offsets[3], slot, a, hll.bytes)) {
       const o = wasDense ? keys.object(db, key, slot) : null;
-      if (o === null || !keys.strings.raise(db, o, hll.raised, hll.bytes.latin1Slice())) write(c, 1, hll);
+      if (o === null || !keys.strings.raise(db, o, hll.raised!, hll.bytes.latin1Slice())) write(c, 1, hll);
     }
     keys.notify?.(db, 'pfadd', key, '$');
   }

@@ -201,6 +201,8 @@ class Run implements ScriptHost {
   /** When it began, and when it continued after a pause, in ms of the monotonic clock. */
   readonly began: number;
   private wentOn: number;
+  /** What earlier runs have waited for. */
+  private readonly waited: Waited | undefined;
   private hasWritten = false;
   /** The number of calls so far. */
   private calls = 0;
@@ -217,7 +219,8 @@ class Run implements ScriptHost {
     this.c = c;
     this.isPart = c.whole !== c.argv;
     this.wentOn = c.server.clock.monotonic();
-    this.began = before?.began ?? c.server.scripts.waited.get(c.client)?.began ?? this.wentOn;
+    this.waited = c.server.scripts.waited.get(c.client);
+    this.began = before?.began ?? this.waited?.began ?? this.wentOn;
     const { rights } = scriptOf(c.argv);
     this.rights = rights === null ? null : c.server.users.decode(rights);
     this.seed = seed;
@@ -262,19 +265,19 @@ class Run implements ScriptHost {
     const { c, part, reply } = this;
     const command = this.take(args);
     if (command === null || command.internal) return this.answer(UNKNOWN);
-    const { arity, spec } = command;
+    const { arity, name, spec } = command;
     if (arity > 0 ? part.argc !== arity : part.argc < -arity) return this.answer(WRONG_NUMBER);
-    if (spec.flags.includes('noscript') && !c.server.scripts.mayRunAll) return this.answer(NOT_ALLOWED);
+    if (command.noScript && !c.server.scripts.mayRunAll) return this.answer(NOT_ALLOWED);
     const forbidden = this.forbids(command);
     if (forbidden !== null) return this.answer(Buffer.from(`-${forbidden}\r\n`, 'latin1'));
     if (this.readOnly && (command.write || spec.flags.includes('may_replicate'))) return this.answer(READ_ONLY);
-    if (spec.blocks?.waits?.(part)) return this.answer(refused(`${part.str(0)} ${NO_BLOCK}`));
-    if (spec.name === 'time') return this.answer(this.time());
-    if (spec.name === 'select') return this.answer(this.select());
+    if (command.blocks && spec.blocks!.waits?.(part)) return this.answer(refused(`${part.str(0)} ${NO_BLOCK}`));
+    if (name === 'time') return this.answer(this.time());
+    if (name === 'select') return this.answer(this.select());
     if (command.keyed) this.need(command);
-    if (BEGUN.has(spec.name) && !c.server.coverage.isAlone) return this.answer(CAN_NOT_WAIT);
+    if (!c.server.coverage.isAlone && BEGUN.has(name)) return this.answer(CAN_NOT_WAIT);
     this.calls++;
-    const waited = c.server.scripts.waited.get(c.client)?.replies.get(this.nameOf());
+    const waited = this.waited?.replies.get(this.nameOf());
     if (waited !== undefined) return this.answer(waited);
     if (command.write) this.hasWritten = true;
     const { out } = c;

@@ -602,7 +602,7 @@ export const streamGroupCommands: CommandSpec[] = [
         arity: 5,
         flags: ['write'],
         keys: SUBCOMMAND_KEYS.delete,
-        summary: 'Deletes a consumer, and what is pending with him.',
+        summary: 'Deletes a consumer, and what is pending with it.',
         syntax: 'key groupname consumername',
         handler: groupDeleteConsumer,
       }),
@@ -634,7 +634,7 @@ export const streamGroupCommands: CommandSpec[] = [
     arity: -7,
     flags: ['blocking', 'write'],
     keys: [{ flags: ['RO', 'access'], begin: { keyword: 'STREAMS', from: 4 }, range: { last: -1, step: 1, limit: 2 } }],
-    summary: 'Gives a consumer what his group has not been given yet, of several streams.',
+    summary: 'Gives a consumer what its group has not been given yet, of several streams.',
     complexity:
       'For each stream mentioned: O(M) with M being the number of elements returned. If M is constant (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1). On the other side when XREADGROUP blocks, XADD will pay the O(N) time in order to serve the N clients blocked on the stream getting new data.',
     syntax:

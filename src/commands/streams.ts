@@ -7,7 +7,7 @@ import type { Item, Items } from '../types/items.ts';
 import { STREAM } from '../types/kinds.ts';
 import {
   DELETED,
-  encodeParts,
+  encodeArguments,
   entryField,
   FIRST_ID,
   firstRank,
@@ -220,14 +220,16 @@ function xadd(c: CommandContext): void {
   }
   const last = lastIdOf(stream.items);
   if (last === LAST_ID) throw EXHAUSTED;
-  const [ms, seq] = given ?? [BigInt(c.now), null];
+  const ms = given?.[0] ?? c.now;
+  const seq = given?.[1] ?? null;
   const own = seq === null;
   const id = own ? generateId(last, ms, given !== null, keys.sole ? 0 : keys.actor) : makeId(ms, seq);
   if (id === null || id <= last) throw TOO_SMALL;
-  const parts = argv.strings(first);
-  if (parts.reduce((n, part) => n + part.length, 0) > MAX_STREAM_ENTRY_BYTES) throw TOO_LARGE;
+  let bytes = 0;
+  for (let i = first; i < argv.argc; i++) bytes += argv.len(i);
+  if (bytes > MAX_STREAM_ENTRY_BYTES) throw TOO_LARGE;
   const field = entryField(id, own || keys.sole ? '' : tieOf(keys.actor, stream.stamp()));
-  stream.put(field, encodeParts(parts));
+  stream.insert(field, encodeArguments(argv, first, bytes));
   const trimmed = trim === null ? 0 : trimTo(c, stream, trim, field);
   if (trimmed > 0) stream.done('xadd', 'xtrim');
   else stream.done('xadd');

@@ -45,10 +45,9 @@ export class ReplyWriter {
     else if (n >= 0 && n < 100) {
       b[p++] = 48 + ((n / 10) | 0);
       b[p++] = 48 + (n % 10);
-    } else if (n >= 0 && n < 1000) {
-      b[p++] = 48 + ((n / 100) | 0);
-      b[p++] = 48 + (((n / 10) | 0) % 10);
-      b[p++] = 48 + (n % 10);
+    } else if (n >= 0 && n === (n | 0)) {
+      for (let rest = n | 0; rest > 0; rest = (rest / 10) | 0) p++;
+      for (let rest = n | 0, at = p; rest > 0; rest = (rest / 10) | 0) b[--at] = 48 + (rest % 10);
     } else {
       const s = String(n);
       for (let i = 0; i < s.length; i++) b[p++] = s.charCodeAt(i);
@@ -97,7 +96,8 @@ export class ReplyWriter {
   }
 
   bigint(n: bigint | number): void {
-    this.raw(`:${n}\r\n`);
+    if (typeof n === 'number') this.int(n);
+    else this.raw(`:${n}\r\n`);
   }
 
   bulk(s: string): void {

@@ -28,20 +28,19 @@ const CLOSE = 0x7d;
 
 /** Slot of the key at buf[start, end). */
 export function slotOfBytes(buf: Uint8Array, start: number, end: number): number {
-  let from = start;
-  let to = end;
-  for (let i = start; i < end; i++) {
-    if (buf[i] !== OPEN) continue;
-    let close = i + 1;
-    while (close < end && buf[close] !== CLOSE) close++;
-    if (close < end && close > i + 1) {
-      from = i + 1;
-      to = close;
-    }
-    break;
-  }
   let crc = 0;
-  for (let i = from; i < to; i++) crc = ((crc << 8) & 0xffff) ^ TABLE[(crc >>> 8) ^ buf[i]];
+  let hasBrace = false;
+  for (let i = start; i < end; i++) {
+    const c = buf[i];
+    if (c === OPEN && !hasBrace) {
+      hasBrace = true;
+      let close = i + 1;
+      while (close < end && buf[close] !== CLOSE) close++;
+      // a tag has no closing brace, so it has no tag itself
+      if (close < end && close > i + 1) return slotOfBytes(buf, i + 1, close);
+    }
+    crc = ((crc << 8) & 0xffff) ^ TABLE[(crc >>> 8) ^ c];
+  }
   return crc & (SLOTS - 1);
 }
 

@@ -19,6 +19,7 @@ import { InputBuffers } from './input-buffers.ts';
 import { weightOf } from './intake.ts';
 import type { Output } from './output.ts';
 import type { Router } from './router.ts';
+import { Warming } from './warming.ts';
 
 const DENIED =
   '-DENIED Gramme is running in protected mode because protected mode is enabled and no password is set for the default user. ' +
@@ -53,12 +54,14 @@ export class Connections {
   private readonly warned = new Map<string, number>();
   private readonly parsed = new Argv(1024);
   private readonly inputs = new InputBuffers();
+  private readonly warming: Warming;
   private readonly server: Server;
   private readonly output: Output;
   private readonly dispatch: Dispatch;
 
   constructor(server: Server, output: Output, dispatch: Dispatch) {
     this.server = server;
+    this.warming = new Warming(dispatch.keys.packed);
     this.output = output;
     this.dispatch = dispatch;
     this.dispatch.waiting.onFree = (client) => this.goOn(client);
@@ -302,6 +305,7 @@ export class Connections {
     const { parser } = client;
     const argv = this.parsed;
     let at = start;
+    let warm = start;
     while (at < end) {
       const next = parser.next(argv, buf, at, end);
       if (next === INCOMPLETE) break;
@@ -328,6 +332,7 @@ export class Connections {
       if (this.output.w.pos > 65536) {
         if (this.isUnread(client)) break;
       }
+      if (at >= warm && at < end) warm = this.warming.ahead(buf, at, end);
     }
     return at;
   }

@@ -18,7 +18,6 @@ import { Argv } from '../resp/argv.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
 import type { Kind } from '../session/channels.ts';
 import { type Client, type Hole, REPLY_ON } from '../session/client.ts';
-import type { Sla } from '../session/sla.ts';
 import type { Stats } from '../session/stats.ts';
 import { Change } from '../store/change.ts';
 import { type Lookup, lookUp, readItems } from '../store/collections.ts';
@@ -38,9 +37,6 @@ import type { Runner } from './runner.ts';
 import { TrackedReads } from './tracked-reads.ts';
 import { VirtualClient, VirtualClients } from './virtual.ts';
 import { type Reply, Waiting } from './waiting.ts';
-
-/** A command with more arguments than this may take long, whatever it does. */
-const MANY_ARGUMENTS = 16;
 
 export class Dispatch implements Runner, Whole {
   readonly server: Whole['server'];
@@ -75,11 +71,8 @@ export class Dispatch implements Runner, Whole {
   private readonly observation: Observation;
   private readonly trackedReads: TrackedReads;
   private readonly stats: Stats;
-  private readonly sla: Sla;
   /** A command is running. */
   isRunning = false;
-  /** The tick in which a command was last timed. Under low load, with one command a tick, all are timed. */
-  private timedTick = 0;
 
   constructor(server: Whole['server'], table: CommandTable, output: Output) {
     this.server = server;
@@ -92,7 +85,6 @@ export class Dispatch implements Runner, Whole {
     this.timers = server.timers;
     this.log = server.log;
     this.stats = server.stats;
-    this.sla = server.sla;
     this.blocking = new Blocking(this);
     this.gate = new Gate(this);
     this.missing = new Missing(this);
@@ -241,12 +233,7 @@ export class Dispatch implements Runner, Whole {
   private call(client: Client, command: Command, argv: Argv, out: ReplyWriter, before: number): void {
     const { stat } = command;
     const isOwn = client.id !== 0;
-    const timed =
-      !command.brief ||
-      argv.argc > MANY_ARGUMENTS ||
-      this.stats.timeAll ||
-      (isOwn && (this.sla.at !== this.timedTick || stat.calls >= stat.due));
-    this.timedTick = this.sla.at;
+    const timed = this.observation.isTimed(client, command, argv);
     const started = timed ? this.clock.monotonic() : 0;
     client.lastCommand = command.fullName;
     let failed = false;

@@ -13,11 +13,16 @@ import { formatMonitorLine } from '../session/monitor.ts';
 import type { CommandStat } from '../session/stats.ts';
 import type { Output } from './output.ts';
 
+/** A command with more arguments than this may take long, whatever it does. */
+const MANY_ARGUMENTS = 16;
+
 export class Observation {
   private readonly context: CommandContext;
   private readonly output: Output;
   /** The lines that the present command gives to monitors. */
   private readonly lines: string[] = [];
+  /** The tick of the last command. The first of each tick is timed, so under low load all are. */
+  private tick = 0;
 
   constructor(context: CommandContext, output: Output) {
     this.context = context;
@@ -27,6 +32,15 @@ export class Observation {
 
   // ------------------------------------------------------------------ what is counted
 
+  /** Must this call be timed? Of brief commands only a sample is, as reading the clock takes a good part of their time. */
+  isTimed(client: Client, { brief, stat }: Command, argv: Argv): boolean {
+    const { sla, stats } = this.context.server;
+    const isFirst = sla.at !== this.tick;
+    this.tick = sla.at;
+    if (!brief || argv.argc > MANY_ARGUMENTS || stats.timeAll) return true;
+    return client.id !== 0 && (isFirst || stat.calls >= stat.due);
+  }
+
   /** A command that began at this time is over. */
   took(client: Client, command: Command, argv: Argv, started: number): void {
     const { clock, stats } = this.context.server;
@@ -34,7 +48,7 @@ export class Observation {
     // the node that has sent it for its client counts it; but what has kept this node busy must be visible here
     if (client.id !== 0) stats.called(command.stat, ms * 1000);
     stats.latency(command.stat.event, ms);
-    if (!command.skipSlowlog) stats.slow(ms * 1000, withoutSecrets(command, argv), client);
+    if (!command.skipSlowlog && stats.isSlow(ms * 1000)) stats.slow(ms * 1000, withoutSecrets(command, argv), client);
   }
 
   /** Another node has run a client's command. It took as long as the client has waited. */

@@ -68,7 +68,8 @@ export class Parts {
     c.db = c.keys.names[db];
     const command = c.table.resolve(part)!;
     const before = out.pos;
-    const started = c.clock.monotonic();
+    const isTimed = this.observation.isTimed(client, command, part);
+    const started = isTimed ? c.clock.monotonic() : 0;
     const isSeen = c.server.monitors.size > 0 && client.id !== 0;
     // before the commands that it calls
     if (isSeen) this.observation.showScript(client, command, part);
@@ -79,7 +80,9 @@ export class Parts {
       this.errors.threw(client, command, out, before, error);
     }
     if (isSeen) this.observation.show(client, command, part, from);
-    if (c.deferred === null) this.observation.took(client, command, part, started);
+    if (c.deferred !== null) return;
+    if (isTimed) this.observation.took(client, command, part, started);
+    else if (client.id !== 0) command.stat.calls++;
   }
 
   /** Runs a transaction's commands. Their replies follow one another. */
@@ -92,12 +95,12 @@ export class Parts {
     const late: Promise<Reply>[] = [];
     try {
       for (const [number, part] of parts) {
-        const started = c.clock.monotonic();
         if (client.tracking !== null) this.trackedReads.part(client, part, argv);
         this.run(number, part);
         if (c.deferred === null) continue;
         const command = c.table.resolve(part)!;
         pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
+        const started = c.clock.monotonic();
         const own = part.copy();
         late.push(
           c.deferred

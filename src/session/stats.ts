@@ -273,7 +273,7 @@ export class Stats {
 
   /** Keeps the command if it was slow. */
   slow(usec: number, argv: Argv, client: Client): void {
-    if (this.slowerThan < 0 || usec < this.slowerThan || this.slowlogMax === 0) return;
+    if (!this.isSlow(usec)) return;
     const n = argv.argc;
     const shown = n > SLOWLOG_MAX_ARGS ? SLOWLOG_MAX_ARGS - 1 : n;
     const args: string[] = [];
@@ -292,6 +292,11 @@ export class Stats {
     const { name, connection } = client;
     this.slowlog.push({ id: this.nextSlowId++, time, usec: Math.round(usec), args, peer: connection.remote, name });
     if (this.slowlog.length > this.slowlogMax) this.slowlog.splice(0, this.slowlog.length - this.slowlogMax);
+  }
+
+  /** Does a command that took this long belong into the slow log? */
+  isSlow(usec: number): boolean {
+    return this.slowerThan >= 0 && usec >= this.slowerThan && this.slowlogMax > 0;
   }
 
   // ------------------------------------------------------------------ latency monitor

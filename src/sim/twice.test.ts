@@ -20,7 +20,7 @@ async function ranTwice(s: Scene, [first, second, third]: Machine[], ask: () => 
 
 for (const [what, writesAt, afterMs] of [
   ['when all have heard of both', 2, 5000],
-  ['where nobody has heard of the run that he read', 1, 0],
+  ['where nobody has heard of the run that the client read', 1, 0],
   ['where it was run, before that is undone', 0, 0],
 ] as const)
   test(`who has read the run that does not count, and replaces it, replaces the other: ${what}`, async () => {

@@ -40,6 +40,8 @@ export interface Arguments {
 }
 
 const NOTHING = new Context();
+/** A list before its first item. Most commands have one item, and pushing it would make room for sixteen more. */
+const NONE: never[] = [];
 /** Up to this many items of a command are told apart by their arguments. */
 const MOST_NAMED = 32;
 /** Stands in place of an argument: the item is removed, or has no data. */
@@ -88,13 +90,13 @@ export class Change {
   private lookedFor = '';
   private found: Entry | null = null;
   /** Fields that the command has written or removed, in order, and their new items; null for a removed one. */
-  private readonly fields: string[] = [];
-  private readonly fresh: (Addition | null)[] = [];
+  private fields: string[] = NONE;
+  private fresh: (Addition | null)[] = NONE;
   /**
    * The same for a small collection, while arguments name the items and are their data. Each item takes three numbers:
    * name, data, number. So no strings are needed.
    */
-  private named: number[] = [];
+  private named: number[] = NONE;
   private argv: Arguments | null = null;
   /**
    * The argument that was looked up last, its field if that is a string, whether there is such an item, and its number.
@@ -263,10 +265,10 @@ export class Change {
 
   /** Writes the item that was looked up last. @param data the argument that is its data, or `NO_DATA` */
   set(data: number, num: number): void {
-    const { argv, name } = this;
+    const { argv } = this;
     if (this.staysNamed) {
       if (!this.isThere) this.size++;
-      this.named.push(name, data, num);
+      this.appendNamed(data, num);
     } else this.put(this.field, data < 0 ? '' : argv!.str(data), num);
   }
 
@@ -275,7 +277,7 @@ export class Change {
     if (!this.isThere) return;
     if (this.staysNamed) {
       this.size--;
-      this.named.push(this.name, GONE, 0);
+      this.appendNamed(GONE, 0);
     } else this.remove(this.field);
   }
 
@@ -283,7 +285,7 @@ export class Change {
   private spell(): void {
     const { named, argv } = this;
     if (named.length === 0) return;
-    this.named = [];
+    this.named = NONE;
     this.size = this.record === 0 ? 0 : this.keys.packed.count(this.record);
     for (let k = 0; k < named.length; k += 3) {
       const field = namedField(COLLECTIONS[this.type].kind, argv!.str(named[k]));
@@ -313,12 +315,23 @@ export class Change {
       if (!keeps) this.expire(field, 0);
     }
     const i = this.placeOf(field);
-    if (i >= 0) {
-      this.fresh[i] = fresh;
+    if (i >= 0) this.fresh[i] = fresh;
+    else this.append(field, fresh);
+  }
+
+  private append(field: string, fresh: Addition | null): void {
+    if (this.fields === NONE) {
+      this.fields = [field];
+      this.fresh = [fresh];
       return;
     }
     this.fields.push(field);
     this.fresh.push(fresh);
+  }
+
+  private appendNamed(data: number, num: number): void {
+    if (this.named === NONE) this.named = [this.name, data, num];
+    else this.named.push(this.name, data, num);
   }
 
   /** The event removes all entries of a field, hidden siblings too. */
@@ -330,8 +343,7 @@ export class Change {
   insert(field: string, data: string, num = 0, aux = ''): void {
     this.spell();
     this.size++;
-    this.fields.push(field);
-    this.fresh.push({ field, data, num, aux });
+    this.append(field, { field, data, num, aux });
   }
 
   /**
@@ -526,7 +538,8 @@ export class Change {
     for (let i = 0; i < fields.length; i++) edits.write(fields[i], fresh[i]);
     for (let k = 0; k < named.length; k += 3) {
       const { buf, offsets } = this.argv!;
-      const [at, data] = [2 * named[k], 2 * named[k + 1]];
+      const at = 2 * named[k];
+      const data = 2 * named[k + 1];
       const end = data < 0 ? 0 : offsets[data + 1];
       const start = data < 0 ? (named[k + 1] === GONE ? -1 : 0) : offsets[data];
       edits.writeNamed(buf, offsets[at], offsets[at + 1], start, end, named[k + 2]);

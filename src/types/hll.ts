@@ -5,6 +5,7 @@
  * A register holds the longest run of zeros in the hashes of its elements. So the union of two HyperLogLogs has the
  * higher value of each register. If both versions of a string are HyperLogLogs, their union is shown (`types/view`).
  */
+import { compareBytes, copyBytes, copyOf } from '../base/bytes.ts';
 
 export const REGISTERS = 16384;
 const HEADER_BYTES = 16;
@@ -24,23 +25,26 @@ const STALE = 0x80;
 
 // ---------------------------------------------------------------------- hashing
 
-/** The last hash, as two words. */
+/** The last hash, as two words. They are signed, as the engine allocates larger numbers. */
 let high = 0;
 let low = 0;
 
 /** Multiplies by the constant of MurmurHash64A, 0xc6a4a7935bd1e995. */
 function multiply(): void {
-  const [a, b, c, d] = [low & 0xffff, low >>> 16, 0xe995, 0x5bd1];
+  const a = low & 0xffff;
+  const b = low >>> 16;
+  const c = 0xe995;
+  const d = 0x5bd1;
   const middle = b * c + ((a * c) >>> 16);
   const other = a * d + (middle & 0xffff);
-  const carry = b * d + Math.floor(middle / 65536) + Math.floor(other / 65536);
-  high = (carry + Math.imul(high, 0x5bd1e995) + Math.imul(low, 0xc6a4a793)) >>> 0;
-  low = Math.imul(low, 0x5bd1e995) >>> 0;
+  const carry = b * d + (middle >>> 16) + (other >>> 16);
+  high = (carry + Math.imul(high, 0x5bd1e995) + Math.imul(low, 0xc6a4a793)) | 0;
+  low = Math.imul(low, 0x5bd1e995);
 }
 
 /** h ^= h >>> 47 */
 function fold(): void {
-  low = (low ^ (high >>> 15)) >>> 0;
+  low = low ^ (high >>> 15);
 }
 
 /** Reads bytes as a number, the lowest first. */
@@ -59,19 +63,19 @@ function hash(buf: Uint8Array, start: number, end: number): void {
   let resultHigh = high;
   let at = start;
   for (; at + 8 <= end; at += 8) {
-    low = wordAt(buf, at, end) >>> 0;
-    high = wordAt(buf, at + 4, end) >>> 0;
+    low = wordAt(buf, at, end);
+    high = wordAt(buf, at + 4, end);
     multiply();
     fold();
     multiply();
-    low = (low ^ resultLow) >>> 0;
-    high = (high ^ resultHigh) >>> 0;
+    low = low ^ resultLow;
+    high = high ^ resultHigh;
     multiply();
     resultLow = low;
     resultHigh = high;
   }
-  low = (resultLow ^ wordAt(buf, at, end)) >>> 0;
-  high = (resultHigh ^ wordAt(buf, at + 4, end)) >>> 0;
+  low = resultLow ^ wordAt(buf, at, end);
+  high = resultHigh ^ wordAt(buf, at + 4, end);
   if (at < end) multiply();
   fold();
   multiply();
@@ -103,11 +107,29 @@ function runAt(buf: Uint8Array, at: number): Run {
   return { length: (b & 63) + 1, value: 0, bytes: 1 };
 }
 
-function bytesOfRun(value: number, length: number): number[] {
-  if (length === 0) return [];
-  if (value > 0) return [0x80 | ((value - 1) << 2) | (length - 1)];
-  return length > 64 ? [0x40 | ((length - 1) >> 8), (length - 1) & 255] : [length - 1];
+/** Appends the bytes of a run. */
+function addRun(to: number[], value: number, length: number): number[] {
+  if (length === 0) return to;
+  if (value > 0) to.push(0x80 | ((value - 1) << 2) | (length - 1));
+  else if (length > 64) to.push(0x40 | ((length - 1) >> 8), (length - 1) & 255);
+  else to.push(length - 1);
+  return to;
 }
+
+/** A copy with `runs` in place of `length` bytes at `at`. */
+function spliced(bytes: Buffer, at: number, length: number, runs: readonly number[]): Buffer {
+  // a damaged value may end within a run
+  const end = Math.min(at + length, bytes.length);
+  const next = Buffer.allocUnsafe(at + runs.length + bytes.length - end);
+  let to = copyBytes(next, 0, bytes, 0, at);
+  for (const byte of runs) next[to++] = byte;
+  copyBytes(next, to, bytes, end, bytes.length);
+  return next;
+}
+
+const EMPTY = spliced(Buffer.alloc(HEADER_BYTES), HEADER_BYTES, 0, addRun([], 0, REGISTERS));
+EMPTY.write('HYLL');
+EMPTY[FORM] = SPARSE;
 
 /** The sparse form does not cover all registers. */
 export class DamagedHllError extends Error {}
@@ -115,24 +137,17 @@ export class DamagedHllError extends Error {}
 export class HyperLogLog {
   bytes: Buffer;
   /** Registers of the dense form that were raised, with their new values. */
-  readonly raised = new Map<number, number>();
+  raised: Map<number, number> | null = null;
   private readonly sparseBytes: number;
 
   /** @param sparseBytes the longest sparse form */
   constructor(bytes: Buffer | null = null, sparseBytes = SPARSE_BYTES) {
     this.sparseBytes = sparseBytes;
-    if (bytes !== null) {
-      this.bytes = bytes;
-      return;
-    }
-    this.bytes = Buffer.alloc(HEADER_BYTES + 2);
-    this.bytes.write('HYLL');
-    this.bytes[FORM] = SPARSE;
-    this.bytes.set(bytesOfRun(0, REGISTERS), HEADER_BYTES);
+    this.bytes = bytes ?? copyOf(EMPTY, 0, EMPTY.length);
   }
 
   static isOne(bytes: Buffer): boolean {
-    if (bytes.length < HEADER_BYTES || bytes.latin1Slice(0, 4) !== 'HYLL') return false;
+    if (bytes.length < HEADER_BYTES || compareBytes(bytes, 0, FORM, EMPTY, 0, FORM) !== 0) return false;
     return bytes[FORM] === SPARSE || (bytes[FORM] === DENSE && bytes.length === DENSE_BYTES);
   }
 
@@ -167,6 +182,7 @@ export class HyperLogLog {
   private raiseDense(index: number, value: number): boolean {
     if (this.dense(index) >= value) return false;
     const { bytes } = this;
+    this.raised ??= new Map();
     this.raised.set(index, value);
     const at = HEADER_BYTES + ((index * 6) >> 3);
     const shift = (index * 6) & 7;
@@ -190,17 +206,15 @@ export class HyperLogLog {
     }
     if (at >= bytes.length) throw new DamagedHllError();
     if (run.value >= value) return false;
-    const parts = [
-      ...bytesOfRun(run.value, index - first),
-      ...(value > MOST_SPARSE ? [] : bytesOfRun(value, 1)),
-      ...bytesOfRun(run.value, first + run.length - 1 - index),
-    ];
+    const parts = addRun([], run.value, index - first);
+    if (value <= MOST_SPARSE) addRun(parts, value, 1);
+    addRun(parts, run.value, first + run.length - 1 - index);
     const longer = parts.length - run.bytes;
     if (value > MOST_SPARSE || (longer > 0 && bytes.length + longer > this.sparseBytes)) {
       this.makeDense();
       return this.raiseDense(index, value);
     }
-    this.bytes = Buffer.concat([bytes.subarray(0, at), Buffer.from(parts), bytes.subarray(at + run.bytes)]);
+    this.bytes = spliced(bytes, at, run.bytes, parts);
     this.joinRuns(before);
     return true;
   }
@@ -216,8 +230,7 @@ export class HyperLogLog {
         at += run.bytes;
         continue;
       }
-      const joined = Buffer.from(bytesOfRun(run.value, run.length + next.length));
-      this.bytes = Buffer.concat([bytes.subarray(0, at), joined, bytes.subarray(at + 2)]);
+      this.bytes = spliced(bytes, at, 2, addRun([], run.value, run.length + next.length));
     }
   }
 

@@ -35,7 +35,7 @@ function step(path: string, n: number, actor: number, index: number): string {
   scratch.reset();
   scratch.rawStr(path);
   putBytes((n < 0 ? 0 : 0x800000) + Math.floor(v / TWO_32), 3);
-  putBytes(v % TWO_32, 4);
+  putBytes(v | 0, 4);
   scratch.rawStr(actorName(actor));
   putBytes(index, 3);
   return scratch.latin1();
@@ -53,8 +53,8 @@ function putBytes(n: number, bytes: number): void {
 export function placesAtEnd(end: string | null, left: boolean, count: number, actor: number, stamp: number): string[] {
   const beyond = end === null ? 0 : (left ? -1 : 1) * numberAt(end, 1) + 1;
   const n = Math.max(stamp, beyond);
-  const places: string[] = [];
-  for (let i = 0; i < count; i++) places.push(step(kind, left ? -n : n, actor, i));
+  const places = new Array<string>(count);
+  for (let i = 0; i < count; i++) places[i] = step(kind, left ? -n : n, actor, i);
   return places;
 }
 

@@ -20,8 +20,8 @@ export type StreamId = string;
 
 const U64 = 2n ** 64n;
 export const MAX_U64 = U64 - 1n;
-/** The number of bits at the end of a generated sequence number that identify its node. */
-const ACTOR_BITS = 24n;
+/** The remainder of a generated sequence number by this identifies its node. */
+const ACTOR_MARKS = 2 ** 24;
 
 /** The first byte of an id: this plus the length of its first number. So entries come after everything else. */
 const ENTRY = 0x80;
@@ -40,10 +40,12 @@ export const REMOVED = `${STREAM_ITEMS}\x03`;
 
 const scratch = new ByteWriter(1024);
 
-function putNumber(n: bigint, flag: number): void {
-  // operations on a bigint take ten times as long
-  const high = Number(n >> 32n);
-  const low = Number(BigInt.asUintN(32, n));
+/** A part of an id. Operations on a bigint take ten times as long, so usual values are numbers. */
+type Part = bigint | number;
+
+function putNumber(n: Part, flag: number): void {
+  const high = typeof n === 'number' ? Math.floor(n / 2 ** 32) : Number(n >> 32n);
+  const low = typeof n === 'number' ? n >>> 0 : Number(BigInt.asUintN(32, n));
   const bytes = high > 0 ? 4 + bytesOf(high) : bytesOf(low);
   scratch.u8(flag + bytes);
   for (let i = bytes - 1; i >= 4; i--) scratch.u8(high >>> (8 * (i - 4)));
@@ -55,7 +57,7 @@ function bytesOf(n: number): number {
   return (39 - Math.clz32(n)) >> 3;
 }
 
-export function makeId(ms: bigint, seq: bigint): StreamId {
+export function makeId(ms: Part, seq: Part): StreamId {
   scratch.reset();
   putNumber(ms, ENTRY);
   putNumber(seq, 0);
@@ -66,7 +68,7 @@ export const FIRST_ID = makeId(0n, 0n);
 export const LAST_ID = makeId(MAX_U64, MAX_U64);
 
 /** Returns a bigint only for numbers that a double can't hold. */
-function numberAt(s: string, at: number): bigint | number {
+function numberAt(s: string, at: number): Part {
   const end = at + 1 + (s.charCodeAt(at) & 15);
   if (end - at <= 7) return numberOf(s, at + 1, end);
   return (BigInt(numberOf(s, at + 1, end - 4)) << 32n) + BigInt(numberOf(s, end - 4, end));
@@ -119,15 +121,17 @@ export function idBefore(id: StreamId): StreamId | null {
  * @param fixed the client has given the ms, so later ones are not allowed
  * @param actor identifies this node; 0 if it is the only one
  */
-export function generateId(last: StreamId, ms: bigint, fixed: boolean, actor: number): StreamId | null {
-  const mark = actor === 0 ? 0n : BigInt(hash32(actorName(actor))) & ((1n << ACTOR_BITS) - 1n);
-  const lastMs = msOf(last);
+export function generateId(last: StreamId, ms: Part, fixed: boolean, actor: number): StreamId | null {
+  const step = actor === 0 ? 1 : ACTOR_MARKS;
+  const mark = actor === 0 ? 0 : hash32(actorName(actor)) % step;
+  const lastMs = numberAt(last, 0);
   if (ms > lastMs) return makeId(ms, mark);
   if (fixed && ms < lastMs) return null;
-  const seq = seqOf(last);
-  const next = actor === 0 ? seq + 1n : (((seq >> ACTOR_BITS) + 1n) << ACTOR_BITS) + mark;
+  const seq = numberAt(last, secondAt(last, 0));
+  if (typeof seq === 'number') return makeId(lastMs, seq - (seq % step) + step + mark);
+  const next = seq - (seq % BigInt(step)) + BigInt(step + mark);
   if (next < U64) return makeId(lastMs, next);
-  return fixed || lastMs === MAX_U64 ? null : makeId(lastMs + 1n, mark);
+  return fixed || lastMs === MAX_U64 ? null : makeId(BigInt(lastMs) + 1n, mark);
 }
 
 // ---------------------------------------------------------------------- entries
@@ -170,6 +174,18 @@ export function encodeParts(parts: readonly string[]): string {
   w.reset();
   w.varint(parts.length);
   for (const part of parts) w.str(part);
+  return w.latin1();
+}
+
+/** The same for a command's arguments from `first` on. @param bytes their length together */
+export function encodeArguments(
+  argv: { write(w: ByteWriter, first: number): void },
+  first: number,
+  bytes: number,
+): string {
+  const w = bytes < scratch.buf.length ? scratch : new ByteWriter(bytes);
+  w.reset();
+  argv.write(w, first);
   return w.latin1();
 }
 
@@ -226,11 +242,16 @@ export function bottomId(items: Items): StreamId | null {
   return first === null ? null : idIn(first);
 }
 
+function beginsWithEntry(items: Items): boolean {
+  const { buffer, fieldAt } = items.leaves.look(0)!;
+  return buffer[fieldAt + 1] >= ENTRY;
+}
+
 /** The last generated or given id. */
 export function lastIdOf(items: Items | null): StreamId {
   const top = items === null ? null : topId(items);
   // usually there are only entries
-  if (top !== null && isEntry(items!.fieldAt(0)!)) return top;
+  if (top !== null && beginsWithEntry(items!)) return top;
   const kept = items?.get(LAST)?.data ?? FIRST_ID;
   return top === null ? kept : laterId(top, kept);
 }

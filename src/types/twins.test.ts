@@ -76,7 +76,7 @@ test('who has replaced none of them replaces none', () => {
   );
 });
 
-test('an undo that the writer has seen takes nothing with it that he has not', () => {
+test('an undo that the writer has seen takes nothing with it that the writer has not seen', () => {
   const covers = Context.of(a, 0, 1);
   covers.add(a, 4, 5);
   const events = [RUNS[0], RUNS[1], RUNS[3], event(d, 7, { covers, adds: version('w') })];

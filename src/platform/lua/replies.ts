@@ -76,7 +76,7 @@ export class Replies {
   /** The rest of the line, after the type. */
   private line(): string {
     const end = this.buf.indexOf(CR, this.at);
-    const text = Buffer.from(this.buf.subarray(this.at + 1, end)).latin1Slice();
+    const text = Buffer.prototype.latin1Slice.call(this.buf, this.at + 1, end);
     this.at = end + 2;
     return text;
   }
