@@ -8,6 +8,7 @@
 const TWO_32 = 4294967296;
 /** Up to this many bytes a loop copies faster than a call, which first makes a view of the source. */
 const COPY_LOOP_BYTES = 64;
+const TEXT_LOOP_BYTES = 24;
 
 /**
  * The last two sources that were copied from: a view of a typed array whose memory is known takes half the time, and a
@@ -53,6 +54,14 @@ export function copyBytes(dst: Uint8Array, at: number, src: Uint8Array, start: n
   }
   while (start < end) dst[at++] = src[start++];
   return at;
+}
+
+/** Writes a string's bytes at `at`; returns where they end. There must be room. */
+export function putText(dst: Buffer, at: number, text: string): number {
+  const n = text.length;
+  if (n > TEXT_LOOP_BYTES) dst.latin1Write(text, at, n);
+  else for (let i = 0; i < n; i++) dst[at + i] = text.charCodeAt(i);
+  return at + n;
 }
 
 /** A copy of src[start, end). */
@@ -171,17 +180,8 @@ export class ByteWriter {
 
   /** A string's bytes alone. */
   rawStr(s: string): void {
-    const n = s.length;
-    this.ensure(n);
-    if (n < 24) {
-      const b = this.buf;
-      let p = this.pos;
-      for (let i = 0; i < n; i++) b[p++] = s.charCodeAt(i);
-      this.pos = p;
-    } else {
-      this.buf.latin1Write(s, this.pos, n);
-      this.pos += n;
-    }
+    this.ensure(s.length);
+    this.pos = putText(this.buf, this.pos, s);
   }
 
   /** src[start, end). */

@@ -38,6 +38,7 @@ const MAX_ALONE_MS = 5000;
 
 /** The suffix of the command that EVAL and its relatives become. */
 const BODY = '|body';
+const READER_BODY = `_ro${BODY}`;
 
 // ---------------------------------------------------------------------- the arguments
 
@@ -102,7 +103,7 @@ function withKeys(argv: Argv, more: readonly NeededKey[]): Argv {
 
 /** The number of keys that a command names. Throws if it is wrong. */
 function keyCount(argv: Argv, how: By): number {
-  const n = parseInt64(argv.str(2));
+  const n = argv.int(2) || parseInt64(argv.str(2));
   if (n === null) throw how === 'function' ? new ReplyError('ERR Bad number of keys provided') : NOT_AN_INTEGER;
   if (n > argv.argc - 3) throw new ReplyError("ERR Number of keys can't be greater than number of args");
   if (n < 0) throw new ReplyError("ERR Number of keys can't be negative");
@@ -124,10 +125,9 @@ function bodyOf(c: CommandContext, how: By): Argv {
     const { buf, offsets } = argv;
     sha = server.scripts.add(buf.subarray(offsets[2], offsets[3]), false).sha;
   }
-  const seed = Math.floor(server.random.next() * 2 ** 32);
+  const seed = Math.floor(server.random.next() * 2 ** 31);
   const db = client.transaction?.db ?? client.db;
-  const fixed = [`${name}${BODY}`, '0', String(db), sha, String(seed), String(server.clock.now())];
-  return Argv.join([...fixed, argv.part(2, argv.argc - 2)]);
+  return Argv.join([name + BODY, '0', String(db), sha, String(seed), String(server.clock.now()), argv.part(2, argv.argc - 2)]);
 }
 
 /** The same for a transaction, where EXEC reports errors. */
@@ -215,13 +215,12 @@ class Run implements ScriptHost {
   private readonly rights: Rights | null;
 
   /** @param before the run that was paused. This one begins again, because keys may have changed meanwhile */
-  constructor(c: CommandContext, db: number, seed: number, timeMs: number, readOnly: boolean, before?: Run) {
+  constructor(c: CommandContext, db: number, seed: number, timeMs: number, readOnly: boolean, rights: string | null, before?: Run) {
     this.c = c;
     this.isPart = c.whole !== c.argv;
     this.wentOn = c.server.clock.monotonic();
     this.waited = c.server.scripts.waited.get(c.client);
     this.began = before?.began ?? this.waited?.began ?? this.wentOn;
-    const { rights } = scriptOf(c.argv);
     this.rights = rights === null ? null : c.server.users.decode(rights);
     this.seed = seed;
     this.db = db;
@@ -439,7 +438,7 @@ class Run implements ScriptHost {
 /** Is the script read-only, by its own flags or by the calling command? */
 function onlyReads({ server }: CommandContext, argv: Argv): boolean {
   const name = argv.lower(0);
-  if (name.endsWith(`_ro${BODY}`)) return true;
+  if (name.endsWith(READER_BODY)) return true;
   const which = scriptOf(argv).name;
   if (name.startsWith('fcall')) return server.functions.find(which)?.flags.includes('no-writes') ?? false;
   return server.scripts.get(which)?.flags.noWrites ?? false;
@@ -459,8 +458,9 @@ function body(c: CommandContext): void {
   const { argv, keys, out, server } = c;
   const { scripts } = server;
   const fixed = fixedAt(argv);
-  const { name: sha } = scriptOf(argv);
-  const isFunction = argv.lower(0).startsWith('fcall');
+  const { name: sha, rights } = scriptOf(argv);
+  const command = c.table.find(argv)!.name;
+  const isFunction = command.startsWith('fcall');
   const known = isFunction ? functionNamed(c, sha) : scripts.get(sha);
   if (known === undefined) {
     const { client } = c;
@@ -470,7 +470,7 @@ function body(c: CommandContext): void {
     throw new RunAgain(scripts.find(sha));
   }
   const { flags } = known;
-  const asReader = argv.lower(0).endsWith(`_ro${BODY}`);
+  const asReader = command.endsWith(READER_BODY);
   if (flags.noCluster && server.config.bool('cluster-enabled'))
     throw new ReplyError("ERR Can not run script on cluster, 'no-cluster' flag is set.");
   if (asReader && !flags.none && !flags.noWrites)
@@ -486,7 +486,7 @@ function body(c: CommandContext): void {
   const run =
     paused?.isFresh && before !== undefined
       ? before
-      : new Run(c, argv.int(fixed + DB), seed, argv.int(fixed + TIME), asReader || flags.noWrites, before);
+      : new Run(c, argv.int(fixed + DB), seed, argv.int(fixed + TIME), asReader || flags.noWrites, rights, before);
   const isAlone = c.whole === argv;
   try {
     const firstArg = firstKey + argv.int(fixed + KEYS);

@@ -7,7 +7,7 @@
  * A script that runs for longer than `busy-reply-threshold` is paused now and then as long as it has only read.
  * Meanwhile others get `-BUSY`, and may end it. If somebody has written in that time it begins again.
  */
-import { createHash } from 'node:crypto';
+import { hash } from 'node:crypto';
 import { ReplyError } from '../base/errors.ts';
 import { MAX_EVAL_SCRIPTS } from '../base/limits.ts';
 import type { Cluster } from '../cluster/cluster.ts';
@@ -115,7 +115,7 @@ export class Scripts {
 
   /** Compiles a script, keeps it, and tells the other nodes if it is new. Throws an error reply. */
   add(source: Buffer, loaded: boolean): KnownScript {
-    const sha = createHash('sha1').update(source).digest('hex');
+    const sha = hash('sha1', source);
     const known = this.known.get(sha);
     if (known === undefined || (loaded && !known.loaded)) this.tell(source, loaded);
     return this.put(sha, source, loaded);
@@ -219,7 +219,7 @@ export class Scripts {
   /** Another node knows this script. */
   private take(text: string, loaded: boolean): void {
     const source = Buffer.from(text, 'latin1');
-    this.put(createHash('sha1').update(source).digest('hex'), source, loaded);
+    this.put(hash('sha1', source), source, loaded);
   }
 
   private peers() {

@@ -26,7 +26,9 @@ export class Notes {
   /** Notes an event of a packed key, as `UndoLog.note` does for an object. */
   note(a: number, to: number): UndoRecord {
     const { packed } = this;
-    const o = this.of(a) ?? this.standIn(packed.key(a), packed.slot(a), packed.db(a));
+    const key = packed.key(a);
+    const known = packed.flags(a) & NOTED ? this.standIns[packed.db(a)]?.get(key) : undefined;
+    const o = known ?? this.standIn(key, packed.slot(a), packed.db(a));
     packed.setFlags(a, packed.flags(a) | NOTED);
     return this.undoLog.note(o, to);
   }
