@@ -127,7 +127,15 @@ function bodyOf(c: CommandContext, how: By): Argv {
   }
   const seed = Math.floor(server.random.next() * 2 ** 31);
   const db = client.transaction?.db ?? client.db;
-  return Argv.join([name + BODY, '0', String(db), sha, String(seed), String(server.clock.now()), argv.part(2, argv.argc - 2)]);
+  return Argv.join([
+    name + BODY,
+    '0',
+    String(db),
+    sha,
+    String(seed),
+    String(server.clock.now()),
+    argv.part(2, argv.argc - 2),
+  ]);
 }
 
 /** The same for a transaction, where EXEC reports errors. */
@@ -215,7 +223,15 @@ class Run implements ScriptHost {
   private readonly rights: Rights | null;
 
   /** @param before the run that was paused. This one begins again, because keys may have changed meanwhile */
-  constructor(c: CommandContext, db: number, seed: number, timeMs: number, readOnly: boolean, rights: string | null, before?: Run) {
+  constructor(
+    c: CommandContext,
+    db: number,
+    seed: number,
+    timeMs: number,
+    readOnly: boolean,
+    rights: string | null,
+    before?: Run,
+  ) {
     this.c = c;
     this.isPart = c.whole !== c.argv;
     this.wentOn = c.server.clock.monotonic();

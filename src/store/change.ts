@@ -181,9 +181,8 @@ export class Change {
       const items = this.record === 0 ? null : this.keys.packed.look(this.record);
       return items?.outermost(left) ? readEntries(items, null) : null;
     }
-    // looked up again, so that a removal finds its place
-    const field = this.endField(left);
-    return field === null ? null : this.items!.get(field);
+    const entries = this.items?.leaves.outermost(left) ?? null;
+    return entries === null ? null : shownOf(entries);
   }
 
   private dropDue(old: Items | null): void {

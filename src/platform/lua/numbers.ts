@@ -2,7 +2,8 @@
 
 /** `%.<digits>g`. */
 export function formatG(x: number, digits: number): string {
-  if (Number.isSafeInteger(x) && (digits > 15 || Math.abs(x) < 10 ** digits)) return Object.is(x, -0) ? '-0' : String(x);
+  if (Number.isSafeInteger(x) && (digits > 15 || Math.abs(x) < 10 ** digits))
+    return Object.is(x, -0) ? '-0' : String(x);
   if (!Number.isFinite(x)) return Number.isNaN(x) ? 'nan' : x > 0 ? 'inf' : '-inf';
   const text = exponential(x, digits - 1);
   const e = text.indexOf('e');
