@@ -1,6 +1,8 @@
 /** Deleted keys leave nothing behind in a cluster: whatever their type, however busy it is, and from disk too. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { REAP_AGE_MS } from '../cluster/reaping.ts';
+import { effort } from './effort.ts';
 import { Scene } from './scene.ts';
 
 const REAPED_MS = 30_000;
@@ -75,3 +77,33 @@ for (const reset of ['DEL n', 'SET n 0', 'PEXPIRE n 1'])
       }
       assert.deepEqual(sizes[39], sizes[9]);
     }));
+
+for (let seed = 1; seed <= effort(2, 20); seed++)
+  test(`seed ${seed}: counters begin again at 0 while they are being reaped`, async () => {
+    const s = new Scene({ seed, nodes: seed % 2 === 0 ? 3 : 5, partitions: 1, appendfsync: 'everysec' });
+    const verdicts = await s.play(async () => {
+      const { machines } = s.cluster;
+      const count = async (i: number) => {
+        const client = s.cluster.client();
+        const expect = async (name: string, reply: unknown) =>
+          assert.deepEqual(await client.call(machines[i % 3].address, [name, `n${i}`], 8000), { kind: 'ok', reply });
+        for (let life = 0; life < 3; life++) {
+          // each key at another moment of a round
+          if (life > 0) await s.sleep(REAP_AGE_MS + 2 * i);
+          await expect('INCR', 1);
+          await expect('INCR', 2);
+          await expect('GET', '2');
+          await expect('DEL', 1);
+        }
+      };
+      await Promise.all(Array.from({ length: 350 }, (_, i) => count(i)));
+      assert.ok(machines.some((m) => s.parts(m).repair.stats.reaped > 0));
+      await s.sleep(REAPED_MS);
+      assert.deepEqual((await rows(s)).flat(), []);
+      for (const m of machines) assert.equal(s.parts(m).repair.stats.damaged, 0);
+    });
+    assert.deepEqual(
+      verdicts.flatMap((v) => v.problems),
+      [],
+    );
+  });
