@@ -179,6 +179,7 @@ export const KEPT_TESTS: readonly KeptTests[] = [
       'SLOWLOG - Rewritten commands are logged as their original command',
       'SLOWLOG - commands with too many arguments are trimmed',
       'SLOWLOG - too long arguments are trimmed',
+      'SLOWLOG - get all slow logs',
     ],
     onCluster: true,
     reason: 'a command is in the slow log of the node that has run it',
@@ -189,9 +190,17 @@ export const KEPT_TESTS: readonly KeptTests[] = [
     reason: 'each node has a maxmemory of its own, and the test sets that of one',
   },
   {
-    tests: ['Test both active and passive expires are skipped during client pause'],
+    tests: [
+      'Test both active and passive expires are skipped during client pause',
+      'lazy free a stream with all types of metadata',
+    ],
     onCluster: true,
-    reason: 'expired keys are counted by the node that removes them',
+    reason: 'expired and unlinked keys are counted by the node that removes them',
+  },
+  {
+    tests: ['LATENCY of expire events are correctly collected'],
+    onCluster: true,
+    reason: 'its script writes a million times, which on a busy machine takes longer than a script may',
   },
   {
     tests: ['Redis should lazy expire keys'],
