@@ -203,7 +203,7 @@ export const bits: Family = {
       'BITOP NOT d a b',
       'BITOP NOT d',
       'BITOP NAND d a b',
-      'BITOP DIFF d a b',
+      'BITOP MINUS d a b',
       'BITOP',
       'BITOP AND',
       'BITOP AND d',
