@@ -49,7 +49,7 @@ export class DiskReserve {
       }
     }
     this.held = wanted;
-    return { reserved: wanted, free };
+    return { reserved: wanted, free: free - Math.max(0, wanted - there) };
   }
 
   /** A start writes a little: on a full disk this deletes the reserve before it. */

@@ -129,8 +129,9 @@ export class Journal {
 
   /** Called at the end of each tick. Returns the batch that replies of this tick must wait for; 0 for none. */
   tickEnd(): number {
-    // if the disk refuses, clients are told at once and do not wait
-    if (this.policy === 'always' && this.failure === null) {
+    // nothing is written while the disk refuses a batch, so reads and errors need not wait for it
+    if (!this.takesRemovals) return 0;
+    if (this.policy === 'always') {
       if (this.inFlight === null && this.w.pos > 0) this.seal();
       if (this.w.pos > 0) return this.sealed + 1;
       return this.sealed > this.committed ? this.sealed : 0;
@@ -201,9 +202,10 @@ export class Journal {
         const why = error instanceof Error ? error.message : String(error);
         if (this.takesRemovals)
           this.log.error({ error: why }, 'the journal can not be written; taking no writes until it can');
+        // first, so that the writes of the present tick still count as waiting
+        this.onFailure(batch.seq, why);
         this.takesRemovals = false;
         this.failure = why;
-        this.onFailure(batch.seq, why);
         await new Promise<void>((resolve) => this.schedule.after(RETRY_MS, resolve));
         if (!this.started) return;
       }
@@ -214,7 +216,8 @@ export class Journal {
       else this.recovered();
     }
     this.inFlight = null;
-    this.room.free -= batch.w.pos;
+    // SQLite writes it twice: to its log, and then to its file
+    this.room.free -= 2 * batch.w.pos;
     if (this.failure === null && this.isShort) this.isFull();
     this.committed = batch.seq;
     this.unsynced = true;

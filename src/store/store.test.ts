@@ -462,15 +462,31 @@ test('a disk that refuses: writes are kept and go out when it takes them again',
   assert.equal(second.keys.peek(second.keys.names[0], 'a')?.text(), '1');
 });
 
+test('on a full disk the reply to a removal waits for the journal; behind a refused batch no reply waits', async () => {
+  const time = new VirtualTime();
+  const engine = Object.assign(new MemoryEngine(), { keepRoom: async () => ({ reserved: 1e6, free: 0 }) });
+  const { journal, keys } = await open(engine, time);
+  assert.match(journal.failure ?? '', /the disk is full/, 'known before the first command');
+  await journal.setPolicy('always');
+  engine.failing = 'SQLITE_FULL: database or disk is full';
+  keys.flush(keys.names[0]);
+  assert.equal(journal.tickEnd(), journal.committed + 1);
+  journal.room.reserved = 0;
+  await time.advance(100);
+  assert.ok(journal.unwritten > 0);
+  assert.equal(journal.tickEnd(), 0);
+});
+
 test('a flush makes room on a full disk, also in the middle of a fold: the journal of void keys is deleted', async () => {
   const time = new VirtualTime();
-  const engine = Object.assign(new MemoryEngine(), {
+  const engine = new MemoryEngine();
+  const store = await open(engine, time);
+  Object.assign(engine, {
     keepRoom: async () => {
-      await new Promise<void>((resolve) => time.after(50, resolve));
+      await time.sleep(50);
       return { reserved: 0, free: 1e6 };
     },
   });
-  const store = await open(engine, time);
   const db = store.keys.names[0];
   await time.advance(1500);
   for (let i = 0; i < 100; i++) {

@@ -172,6 +172,8 @@ export class Store {
       this.journal.found(seq, bytes.length);
       await this.replayed.add(seq, bytes, seq > meta.swapsUpTo);
     });
+    // the reserve must be there before the first write: clients can fill a small disk within a second
+    await this.journal.look();
     this.replayed.read();
     this.replayed.ms = this.options.clock.monotonic() - started;
     this.journal.start(Math.max(lastSeq, meta.swapsUpTo));
