@@ -139,10 +139,11 @@ export const SCAN_DISK_ROWS = 256;
 /** Partitions a SCAN call may step over when they hold nothing. */
 export const SCAN_MAX_PARTITIONS = 4096;
 
-/** How often expired keys are looked for, in ms; how many are looked at, or removed, before clients have a turn. */
+/** How often expired keys are looked for, in ms. */
 export const EXPIRE_LOOK_MS = 125;
-export const EXPIRE_LOOK_KEYS = 2048;
+/** How many expired keys are removed before clients have a turn, and how many times as many are looked at. */
 export const EXPIRE_STEP_KEYS = 256;
+export const EXPIRE_LOOKS_PER_KEY = 8;
 /** The latest deadline of a hash's field, in ms since 1970: Redis has 46 bits for it. */
 export const MOST_TIMED_MS = 2 ** 46 - 1;
 /** Expired fields of one hash that are removed in a round, and by a command that writes to the hash. */

@@ -289,6 +289,11 @@ export class Cluster {
     store.keys.onOwn = () => this.ownRecords.flush();
     store.keys.mayRemove = (slot) => this.locks.isFree(slot) && this.mayRemove(store.keys.partitionOf(slot));
     store.expiry.settleMs = () => (this.isAlone ? 0 : options.expireSettle());
+    store.expiry.replicated = () => {
+      if (this.replicator.open !== null) this.server.flush();
+      peers.flush();
+      return this.replicator.caughtUp();
+    };
   }
 
   static async open(parts: ClusterParts): Promise<Cluster> {

@@ -116,6 +116,8 @@ export class Replicator {
   private readonly clock: Clock;
   private readonly events: ReplicatorEvents;
   private touched: Peer[] = [];
+  /** Background work that waits for peers to acknowledge these frames. */
+  private paced: { frames: { peer: Peer; seq: number }[]; resolve: () => void }[] = [];
   stats = { frames: 0, writes: 0, compares: 0, unclean: 0, degraded: 0, failed: 0, hedged: 0 };
 
   constructor(peers: Peers, undecided: Undecided, clock: Clock, events: ReplicatorEvents) {
@@ -546,12 +548,22 @@ export class Replicator {
     }
   }
 
-  // ------------------------------------------------------------------ who is content
+  // ------------------------------------------------------------------ which tickets are done
+
+  /**
+   * Resolves when every peer has acknowledged the frames so far, or is not waited for any longer; null if that is so
+   * now. A ticket needs only a quorum, so background work that went by tickets would overrun the slowest replica.
+   */
+  caughtUp(): Promise<void> | null {
+    const frames = [...this.peers.byId.values()].map((peer) => ({ peer, seq: peer.nextSeq - 1 }));
+    return frames.some(isAwaited) ? new Promise((resolve) => this.paced.push({ frames, resolve })) : null;
+  }
 
   /** Finishes the tickets that can be finished, in order. */
   check(): void {
+    while (this.paced.length > 0 && !this.paced[0].frames.some(isAwaited)) this.paced.shift()!.resolve();
     let done = 0;
-    while (done < this.queue.length && this.isContent(this.queue[done])) {
+    while (done < this.queue.length && this.isSatisfied(this.queue[done])) {
       this.queue[done].done = true;
       done++;
     }
@@ -595,7 +607,7 @@ export class Replicator {
     return true;
   }
 
-  private isContent(t: Ticket): boolean {
+  private isSatisfied(t: Ticket): boolean {
     const { groups } = t;
     let short = false;
     for (let g = 0; g < groups.length; g++) {
@@ -619,6 +631,10 @@ export class Replicator {
       this.events.failed(t, group);
     }
   }
+}
+
+function isAwaited({ peer, seq }: { peer: Peer; seq: number }): boolean {
+  return peer.mayAnswer && peer.unacked.length > 0 && peer.unacked[0].seq <= seq;
 }
 
 /** Changes the number at the beginning of a frame. */

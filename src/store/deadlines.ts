@@ -33,6 +33,8 @@ export class Deadlines {
   private hand = 0;
   private taken: Int32Array = NOTHING;
   private left = 0;
+  /** Entries that were ever put. */
+  puts = 0;
   /** The result of `next`. */
   hash = 0;
   db = 0;
@@ -66,6 +68,7 @@ export class Deadlines {
     bucket[n] = hash;
     bucket[n + 1] = (db << SLOT_BITS) | slot;
     this.sizes[b] = n + 2;
+    this.puts++;
     return b + 1;
   }
 

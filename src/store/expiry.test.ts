@@ -138,6 +138,17 @@ test('fields of hashes go as soon, however many of one', async () => {
   assert.equal(node.store.keys.stats.expiredFields, 32_500);
 });
 
+test('removal keeps up with clients that set thousands of deadlines in each tick', async () => {
+  const node = await Node.open();
+  const [tickMs, perTick] = [100, 3000];
+  node.time.endOfTick = (run) => void node.time.after(tickMs, run);
+  for (let tick = 0; tick < 40; tick++) {
+    for (let i = 0; i < perTick; i++) node.set(`key:${tick}:${i}`, 1);
+    await node.time.advance(tickMs);
+    assert.ok(node.db.keys <= 10 * perTick, `${node.db.keys} keys are more than were written in a second`);
+  }
+});
+
 test('a clock that is set delays nothing', async () => {
   const node = await Node.open();
   const { time } = node;

@@ -6,9 +6,13 @@
  *
  * Keys in memory are checked when they fall due (`deadlines`). Keys that are on disk only are loaded then, and removed
  * in the same way.
+ *
+ * Many keys are removed in slices, and clients have their turn between them. A slice grows by the deadlines that were
+ * set since the last one, so removal keeps up with any rate. In a cluster it also waits for the replicas: they would
+ * otherwise fall seconds behind, and clients' writes would queue behind the removals.
  */
 import { breaks } from '../base/breaks.ts';
-import { EXPIRE_LOOK_KEYS, EXPIRE_LOOK_MS, EXPIRE_STEP_KEYS } from '../base/limits.ts';
+import { EXPIRE_LOOK_MS, EXPIRE_LOOKS_PER_KEY, EXPIRE_STEP_KEYS } from '../base/limits.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
 import type { DueRow, Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
@@ -24,6 +28,10 @@ const AGAIN_MS = 1000;
 /** Interval in ms between passes over the rows. After a pass it rests a multiple of the time that the pass took. */
 const PASS_MS = 1000;
 const PASS_REST = 4;
+/** A slice grows by at most this many keys. */
+const MAX_EXTRA_KEYS = 16_384;
+/** Removals after which the replicas must have caught up. */
+const AHEAD_KEYS = 512;
 const TTL_SAMPLES = 1000;
 /** Rows that are read at once to count overdue keys. */
 const COUNT_ROWS = 10_000;
@@ -32,6 +40,10 @@ export class Expiry {
   active = true;
   /** A key is removed this many ms after its deadline. Alone it is 0, since there is only one clock. */
   settleMs: () => number = () => 0;
+  /** Resolves when the replicas have this node's writes so far; null if there is nothing to wait for. */
+  replicated: () => Promise<void> | null = () => null;
+  /** Removals since the replicas were last waited for. */
+  private ahead = 0;
   private timer: Timer | null = null;
   private timers!: Timers;
   private stopped = false;
@@ -57,7 +69,7 @@ export class Expiry {
   start(timers: Timers): void {
     this.timers = timers;
     this.timer = timers.every(EXPIRE_LOOK_MS, () => {
-      if (!this.goesOn) this.look();
+      if (!this.goesOn) this.look(0);
       if (this.clock.monotonic() >= this.nextPassMs) void this.pass();
     });
   }
@@ -67,15 +79,28 @@ export class Expiry {
     this.timer?.cancel();
   }
 
-  /** Removes what is due. A lot is removed in slices, and clients have their turn between them. */
-  private look(): void {
+  /** Removes what is due, beginning with a slice that has `extra` more keys than usual. */
+  private look(extra: number): void {
     try {
-      this.goesOn = this.step();
+      this.goesOn = this.step(extra);
     } catch (error) {
       this.goesOn = false;
       this.log.warn({ error: String(error) }, 'what has fallen due could not be removed');
     }
-    if (this.goesOn) this.timers.endOfTick(() => this.look());
+    const replicas = this.pace();
+    if (!this.goesOn) return;
+    const { deadlines } = this.keys;
+    const { puts } = deadlines;
+    const next = () => this.timers.endOfTick(() => this.look(Math.min(deadlines.puts - puts, MAX_EXTRA_KEYS)));
+    if (replicas === null) next();
+    else void replicas.then(next);
+  }
+
+  /** What the next slice has to wait for, if anything. */
+  private pace(): Promise<void> | null {
+    if (this.ahead < AHEAD_KEYS) return null;
+    this.ahead = 0;
+    return this.replicated();
   }
 
   private get mayGoOn(): boolean {
@@ -83,17 +108,18 @@ export class Expiry {
   }
 
   /** Removes one slice. Returns true if there is more. */
-  private step(): boolean {
+  private step(extra: number): boolean {
     const { keys } = this;
     if (!this.mayGoOn) return false;
     const { deadlines, packed } = keys;
     keys.now = this.clock.now();
-    let removed = 0;
-    for (let looked = 0; looked < EXPIRE_LOOK_KEYS && removed < EXPIRE_STEP_KEYS; looked++) {
+    const most = EXPIRE_STEP_KEYS + extra;
+    const end = this.ahead + most;
+    for (let looked = 0; looked < EXPIRE_LOOKS_PER_KEY * most && this.ahead < end; looked++) {
       if (this.unfinished !== null) {
         const o = this.unfinished;
         this.unfinished = null;
-        if (this.isHere(o)) removed += this.see(o);
+        if (this.isHere(o)) this.ahead += this.see(o);
         continue;
       }
       if (!deadlines.next(keys.now)) return false;
@@ -101,7 +127,7 @@ export class Expiry {
       if (x === null) continue;
       if (typeof x === 'number') packed.setMark(x, 0);
       else x.mark = 0;
-      removed += this.see(x);
+      this.ahead += this.see(x);
     }
     return true;
   }
@@ -186,10 +212,11 @@ export class Expiry {
         keys.now = this.clock.now();
         for (const { db, key, slot } of places) {
           const o = keys.shard(db, slot).get(key);
-          if (o !== undefined && this.mayGoOn) this.see(o);
+          if (o !== undefined && this.mayGoOn) this.ahead += this.see(o);
         }
         if (rows.length < EXPIRE_STEP_KEYS) break;
         after = rows[rows.length - 1];
+        await this.pace();
       }
     } catch (error) {
       if (!this.stopped)
