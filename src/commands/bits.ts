@@ -39,14 +39,10 @@ function byteAt(o: StoredKey | null, i: number): number {
 /** Argument i as the offset of a bit. With `width`, `#n` means the n-th field of that many bits. */
 function bitOffset(c: CommandContext, i: number, width = 0): number {
   const { argv } = c;
-  let text = argv.str(i);
-  const counted = width > 0 && text.charCodeAt(0) === 35;
-  if (counted) text = text.slice(1);
-  let n = parseInt64(text);
-  if (n === null) throw BIT_OFFSET;
-  if (counted) n *= BigInt(width);
-  if (n < 0n || n / 8n >= BigInt(c.server.config.num('proto-max-bulk-len'))) throw BIT_OFFSET;
-  return Number(n);
+  const counted = width > 0 && argv.str(i).startsWith('#');
+  const n = counted ? width * Number(parseInt64(argv.str(i).slice(1)) ?? Number.NaN) : argv.int(i);
+  if (!(n >= 0 && n / 8 < c.server.config.num('proto-max-bulk-len'))) throw BIT_OFFSET;
+  return n;
 }
 
 // ------------------------------------------------------------------ SETBIT, GETBIT

@@ -48,9 +48,9 @@ const unsubscribe = (kind: Kind) => (c: CommandContext) => {
 };
 
 const publish = (kind: Kind) => (c: CommandContext) => {
-  const [channel, message] = c.argv.strings(1);
+  const channel = c.argv.str(1);
   c.out.int(c.server.channels.audience(kind, channel));
-  c.publish(kind, channel, message);
+  c.publish(kind, channel, c.argv.str(2));
 };
 
 const listChannels = (kind: Kind) => (c: CommandContext) => {

@@ -30,7 +30,7 @@ export function readItems(
   type: number,
   other = type,
 ): Items | null {
-  const a = keys.findCollection(db, key, slot);
+  const a = keys.findCollection(db, key);
   if (a !== 0) {
     const found = keys.packed.type(a);
     if (found !== type && found !== other) throw WRONG_TYPE;
@@ -53,14 +53,8 @@ export interface Lookup {
  * Returns the items of a live collection in place. They are valid until the next write. Returns null, and counts
  * nothing, if the collection can't be read in place.
  */
-export function itemsInPlace(
-  keys: Keyspace,
-  db: Database,
-  key: string,
-  slot: number,
-  type: number,
-): EncodedItems | null {
-  const a = keys.findCollection(db, key, slot, type);
+export function itemsInPlace(keys: Keyspace, db: Database, key: string, type: number): EncodedItems | null {
+  const a = keys.findCollection(db, key, type);
   return a === 0 ? null : keys.packed.look(a);
 }
 
@@ -69,7 +63,7 @@ export function itemsInPlace(
  * the next write.
  */
 export function lookUp(keys: Keyspace, db: Database, key: string, slot: number, type: number): Lookup | null {
-  return itemsInPlace(keys, db, key, slot, type) ?? readItems(keys, db, key, slot, type);
+  return itemsInPlace(keys, db, key, type) ?? readItems(keys, db, key, slot, type);
 }
 
 /** A live key's own deadline, 0 for none. A hash may disappear earlier, with its last field. */
