@@ -37,7 +37,7 @@ test('half of the members are no majority', () => {
   assert.equal(a.awayMs('c'), 0);
 });
 
-test('it begins anew when the member is well, when anything comes from it, and when others have heard it', () => {
+test('it begins anew when the member is healthy, when anything comes from it, and when others have heard it', () => {
   const a = new Absences();
   const rest = [member('a'), member('b')];
   const signs: ((now: number) => Sighting)[] = [
@@ -84,7 +84,7 @@ function situation(fields: Partial<Situation> & { away: string }): Situation {
   };
 }
 
-test('the lowest of those that are well decides, and nobody before the time is over', () => {
+test('the lowest of those that are healthy decides, and nobody before the time is over', () => {
   assert.deepEqual(judge(situation({ away: 'd' })), { expel: 'd' });
   assert.equal(judge(situation({ away: 'd', self: 'b' })), null);
   assert.deepEqual(judge(situation({ away: 'a' })), { expel: 'a' });

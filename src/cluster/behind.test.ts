@@ -47,7 +47,7 @@ test('a node is behind for everybody from many hints on, until there are few', (
   assert.equal(b.peers.epoch, 2, 'routes are worked out anew when it changes, and only then');
 });
 
-test('who comes later is told, and what a lost node has said counts no more', () => {
+test('a node that comes later is told, and what a lost node has said counts no more', () => {
   const { a, b, hints } = pair();
   const { link } = a.peer;
   a.peer.link = null;

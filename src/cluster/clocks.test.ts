@@ -15,7 +15,7 @@ test('a clock that differs is told of once, until it has been right again', asyn
     w.f64(time.now() + ahead);
     return new ByteReader(w.take());
   };
-  const peers = { byId: new Map([['b', { id: 'b', isWell: true, link: null }]]) };
+  const peers = { byId: new Map([['b', { id: 'b', isHealthy: true, link: null }]]) };
   const clocks = new Clocks({
     ...{ clock: time, timers: time, log },
     ...({ peers, rpc: { on() {}, call } } as unknown as Pick<ClocksParts, 'peers' | 'rpc'>),

@@ -25,7 +25,7 @@ export class Clocks {
 
   start(): void {
     this.timer = this.parts.timers.every(CLOCKS_MS, () => {
-      for (const peer of this.parts.peers.byId.values()) if (peer.isWell) this.compare(peer).catch(() => {});
+      for (const peer of this.parts.peers.byId.values()) if (peer.isHealthy) this.compare(peer).catch(() => {});
     });
   }
 

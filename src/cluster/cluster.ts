@@ -241,7 +241,7 @@ export class Cluster {
       late: () => this.server.wake(),
       spare: (peer, db, key) => {
         const { read } = this.routes.of(this.store.keys.partitionOf(this.place(db, key).slot));
-        return [...read.targets, ...read.spares].find((x) => x !== peer && x.isWell) ?? null;
+        return [...read.targets, ...read.spares].find((x) => x !== peer && x.isHealthy) ?? null;
       },
       behind: (peer, db, key) => this.states.send(peer, this.place(db, key)),
       missed: (owner, buf, start, request) => {
@@ -489,10 +489,10 @@ export class Cluster {
 
   private peerChanged(peer: Peer, was: boolean): void {
     if (peer.isGone) this.server.lost(peer);
-    if (was === peer.isWell) return;
-    if (!peer.isWell) this.replicator.hedgeAll(peer);
+    if (was === peer.isHealthy) return;
+    if (!peer.isHealthy) this.replicator.hedgeAll(peer);
     this.repair.peerChanged(peer);
-    if (peer.isWell) {
+    if (peer.isHealthy) {
       this.nextHints = 0;
       this.governor.beginSlowly();
       // a peer that was silent has not been told everything
@@ -537,7 +537,7 @@ export class Cluster {
     if (now >= this.nextHints) {
       this.nextHints = now + HINTS_MS;
       // before the keys themselves, so that nobody knows of a write and not of its command
-      for (const peer of this.peers.byId.values()) if (peer.isWell) this.requests.tell(peer);
+      for (const peer of this.peers.byId.values()) if (peer.isHealthy) this.requests.tell(peer);
       this.hints.deliver(now);
       this.behind.sweep();
     }

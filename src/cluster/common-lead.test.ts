@@ -48,7 +48,7 @@ test('all nodes go over to one coordinator when commands keep borrowing keys, an
   assert.deepEqual([a.changes, b.changes], [[true], [true]]);
 });
 
-test('who comes later is told; the directive has the last word', () => {
+test('a node that comes later is told; the directive has the last word', () => {
   const modes: { a: Coordinators; b: Coordinators } = { a: 'auto', b: 'each' };
   const { a, b } = pair(modes);
   work(a, [200, 200, 200]);

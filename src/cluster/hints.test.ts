@@ -98,7 +98,7 @@ async function setUp(options: { engine?: MemoryEngine; limit?: number } = {}) {
 }
 
 /** A healthy peer. */
-function wellPeer(id: string, link: Partial<Link> = {}): Peer {
+function healthyPeer(id: string, link: Partial<Link> = {}): Peer {
   const peer = new Peer(id);
   peer.link = link as Link;
   peer.state = 'alive';
@@ -135,7 +135,7 @@ test('nothing is sent to who is away, and a hint is gone when its owner has the 
   hints.add('b', place('k'));
   await written();
   deliver();
-  const peer = wellPeer('b');
+  const peer = healthyPeer('b');
   peer.state = 'suspect';
   byId.set('b', peer);
   deliver();
@@ -167,7 +167,7 @@ test('nothing is sent to who is away, and a hint is gone when its owner has the 
 
 test('a key that is written while it is under way stays hinted, and goes once more', async () => {
   const { hints, byId, asked, place, rows, written, deliver } = await setUp();
-  byId.set('b', wellPeer('b'));
+  byId.set('b', healthyPeer('b'));
   hints.add('b', place('k'));
   await written();
   deliver();
@@ -184,7 +184,7 @@ test('a key that is written while it is under way stays hinted, and goes once mo
 
 test('the outcome of an earlier delivery says nothing of a later one', async () => {
   const { hints, byId, asked, place, deliver, time } = await setUp();
-  byId.set('b', wellPeer('b'));
+  byId.set('b', healthyPeer('b'));
   hints.add('b', place('k'));
   deliver();
   hints.add('b', place('k'));
@@ -204,7 +204,7 @@ test('the outcome of an earlier delivery says nothing of a later one', async () 
 
 test('what is delivered before it was written leaves no row behind; what is hinted again after that has one', async () => {
   const { hints, byId, asked, place, rows, written, deliver } = await setUp();
-  byId.set('b', wellPeer('b'));
+  byId.set('b', healthyPeer('b'));
   hints.add('b', place('once'));
   hints.add('b', place('again'));
   deliver();
@@ -216,7 +216,7 @@ test('what is delivered before it was written leaves no row behind; what is hint
 
 test('the hints for an owner who is gone are forgotten, the others stay', async () => {
   const { hints, byId, asked, members, place, rows, written, deliver } = await setUp();
-  byId.set('b', wellPeer('b'));
+  byId.set('b', healthyPeer('b'));
   for (const key of ['x', 'y']) hints.add('b', place(key));
   hints.add('c', place('x'));
   deliver();
@@ -258,7 +258,7 @@ test('a disk that takes no hints is no reason to lose those in memory', async ()
   hints.add('b', place('k'));
   await written();
   assert.equal(hints.count, 1);
-  byId.set('b', wellPeer('b'));
+  byId.set('b', healthyPeer('b'));
   deliver();
   asked[0].done(true);
   assert.equal(hints.count, 0);
@@ -299,7 +299,7 @@ test('hints.db: what was hinted is there after a restart, whatever the key; what
     };
     const hints = new Hints({
       store,
-      peers: { self: 'a', byId: new Map([['b', wellPeer('b')]]) } as unknown as Peers,
+      peers: { self: 'a', byId: new Map([['b', healthyPeer('b')]]) } as unknown as Peers,
       states: states as unknown as States,
       governor: unhurried(systemClock, systemTimers),
       clock: systemClock,
@@ -355,7 +355,7 @@ test('the owner says that it has a key when it has synced it, and the hint stays
   const log = new QuietLog();
   const sender = new States({ store: here, peers, clock: time, log, undecided: new Undecided() });
   const owner = new States({ store: there, peers, clock: time, log, undecided: new Undecided() });
-  const toOwner = wellPeer('b', {
+  const toOwner = healthyPeer('b', {
     send: (kind: number, buf: Buffer, start: number, end: number) => {
       assert.equal(kind, STATES);
       const bytes = Buffer.from(buf.subarray(start, end));
@@ -363,7 +363,7 @@ test('the owner says that it has a key when it has synced it, and the hint stays
       return true;
     },
   });
-  const toSender = wellPeer('a', {
+  const toSender = healthyPeer('a', {
     send: (kind: number, buf: Buffer, start: number, end: number) => {
       assert.equal(kind, STATES_TAKEN);
       sender.taken(toOwner, new ByteReader(Buffer.from(buf.subarray(start, end))));

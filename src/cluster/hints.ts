@@ -193,7 +193,7 @@ export class Hints {
         continue;
       }
       const peer = this.peers.byId.get(id);
-      if (peer === undefined || !peer.isWell) continue;
+      if (peer === undefined || !peer.isHealthy) continue;
       this.deliverTo(peer, o, now);
     }
   }

@@ -415,7 +415,7 @@ test('a lender dies: the transaction is put back, and the others have their keys
   assert.deepEqual([isHeld(a, 'a1'), isHeld(c, 'c1')], [false, false]);
 });
 
-test('who does not coordinate, or is starting, does not lend: the key is read instead', async () => {
+test('a node that does not coordinate, or is starting, does not lend: the key is read instead', async () => {
   const [a, b] = [new Node('a'), new Node('b'), new Node('c')];
   b.serves = false;
   const asked = a.borrow(['a1', 'b1', 'c1']);

@@ -343,7 +343,7 @@ export class Lends {
 
   /** May this peer be asked to lend? Not with an older bus protocol. */
   canLend(peer: Peer): boolean {
-    return peer.isWell && peer.link!.version >= LEND_VERSION;
+    return peer.isHealthy && peer.link!.version >= LEND_VERSION;
   }
 
   /** Asks for all keys at once. The outcome is told later. */

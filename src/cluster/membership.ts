@@ -404,7 +404,7 @@ export class Membership {
 
   /** Has any peer a link with this server? */
   get isLinked(): boolean {
-    for (const peer of this.parts.peers.byId.values()) if (peer.isWell) return true;
+    for (const peer of this.parts.peers.byId.values()) if (peer.isHealthy) return true;
     return false;
   }
 

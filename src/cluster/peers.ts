@@ -66,7 +66,7 @@ export class Peer {
   }
 
   /** Requests may be sent to it and waited for. */
-  get isWell(): boolean {
+  get isHealthy(): boolean {
     return this.link !== null && this.state === 'alive' && this.clock >= 0;
   }
 
@@ -143,12 +143,12 @@ export class Peers {
   }
 
   isHealthy(id: string): boolean {
-    return id === this.self || (this.byId.get(id)?.isWell ?? false);
+    return id === this.self || (this.byId.get(id)?.isHealthy ?? false);
   }
 
   attach(link: Link): void {
     const peer = this.get(link.nodeId);
-    const was = peer.isWell;
+    const was = peer.isHealthy;
     peer.link = link;
     peer.clock = -1;
     peer.hasRisen = peer.isGone;
@@ -168,7 +168,7 @@ export class Peers {
     const now = this.clock.monotonic();
     for (const peer of this.byId.values()) {
       if (peer.link === null || peer.clock < 0) continue;
-      const was = peer.isWell;
+      const was = peer.isHealthy;
       peer.clock = -1;
       peer.hasRisen = false;
       this.epoch++;
@@ -196,7 +196,7 @@ export class Peers {
   detach(link: Link): void {
     const peer = this.byId.get(link.nodeId);
     if (peer === undefined || peer.link !== link) return;
-    const was = peer.isWell;
+    const was = peer.isHealthy;
     peer.link = null;
     this.detector.disconnected(peer.id, this.clock.monotonic());
     peer.state = this.detector.state(peer.id);
@@ -208,7 +208,7 @@ export class Peers {
     for (const c of changes) {
       const peer = this.byId.get(c.peer);
       if (peer === undefined) continue;
-      const was = peer.isWell;
+      const was = peer.isHealthy;
       peer.state = c.to;
       if (c.to === 'alive') peer.isSilent = false;
       else peer.hasRisen = false;

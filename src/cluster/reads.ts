@@ -319,7 +319,7 @@ export class Reads {
     const listened = this.peers.listened(at);
     const hedgeAt = listened + this.peers.detector.hedgeMs(peer.id);
     // a suspected peer is asked, since the suspicion may be wrong, and hardly waited for
-    const usual = peer.isWell ? this.peers.timeoutMs(peer) : SUSPECT_MS;
+    const usual = peer.isHealthy ? this.peers.timeoutMs(peer) : SUSPECT_MS;
     const until = listened + (on.timeoutMs ? Math.min(on.timeoutMs, usual) : usual);
     this.waiting.set(id, { peer, place, at, until, hedgeAt, hedged: false, isComing: false, ...on });
   }
@@ -440,8 +440,8 @@ export class Reads {
         x.hedge();
       }
       // a large answer may be on its way
-      const mayCome = x.isComing ? x.peer.isWell && listened <= x.until : listened <= x.until;
-      if (mayCome || (x.peer.isWell && x.peer.link!.isReceiving(FETCHED))) continue;
+      const mayCome = x.isComing ? x.peer.isHealthy && listened <= x.until : listened <= x.until;
+      if (mayCome || (x.peer.isHealthy && x.peer.link!.isReceiving(FETCHED))) continue;
       this.waiting.delete(id);
       this.late.set(id, x);
       if (this.late.size > MAX_LATE) this.late.delete(this.late.keys().next().value!);

@@ -111,7 +111,7 @@ export class Repair {
   /** This peer was away or is gone: partitions that it shares with this node may have had another coordinator. */
   peerChanged(peer: Peer): void {
     this.tenures.peerChanged(peer);
-    if (peer.isWell) this.urgent.add(peer.id);
+    if (peer.isHealthy) this.urgent.add(peer.id);
   }
 
   /** Number of partitions with keys here that belong to others. */
@@ -175,7 +175,7 @@ export class Repair {
       if (isBehind(id) || isBehind(this.peers.self)) continue;
       this.urgent.delete(id);
       const peer = this.peers.byId.get(id);
-      if (!peer?.isWell) continue;
+      if (!peer?.isHealthy) continue;
       // an interrupted round is repeated, and so is one that could not compare everything yet
       const whole = this.trees.readyCount === this.tenure.length;
       const done = await this.round(peer).then(
@@ -192,7 +192,7 @@ export class Repair {
     this.nextRound = now + ROUND_MS * (0.5 + this.parts.random.next());
     if (busy && now - this.lastRound < ROUND_MS * BUSY_ROUNDS) return;
     this.lastRound = now;
-    const well = [...this.peers.byId.values()].filter((x) => x.isWell);
+    const well = [...this.peers.byId.values()].filter((x) => x.isHealthy);
     if (well.length > 0) await this.round(well[Math.floor(this.parts.random.next() * well.length)]);
   }
 
@@ -236,7 +236,7 @@ export class Repair {
   async repairAll(only: number | null): Promise<number> {
     const before = this.stats.differences;
     for (const peer of this.peers.byId.values()) {
-      if (!peer.isWell) continue;
+      if (!peer.isHealthy) continue;
       if (only === null) await this.round(peer, (work) => work());
       else if (this.ring.homes(only).includes(peer.id)) await this.exchanges.exchange(peer, only);
     }

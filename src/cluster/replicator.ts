@@ -50,7 +50,7 @@ export const MAX_UNACKED_BYTES = 32 * 1024 * 1024;
 /**
  * ... and a healthy one with more than this: it is taking them, and a single frame may be larger than the first limit.
  */
-export const MAX_UNACKED_WELL_BYTES = 512 * 1024 * 1024;
+export const MAX_UNACKED_HEALTHY_BYTES = 512 * 1024 * 1024;
 /** Bytes of an operation besides its record, its command's reply and its context. */
 const MAX_OPERATION_BYTES = 128;
 const SPARE_WRITERS = 64;
@@ -186,7 +186,7 @@ export class Replicator {
   private canSend(peer: Peer): boolean {
     const { unackedBytes } = peer;
     if (peer.link === null) return false;
-    return unackedBytes < MAX_UNACKED_BYTES || (peer.isWell && unackedBytes < MAX_UNACKED_WELL_BYTES);
+    return unackedBytes < MAX_UNACKED_BYTES || (peer.isHealthy && unackedBytes < MAX_UNACKED_HEALTHY_BYTES);
   }
 
   /**

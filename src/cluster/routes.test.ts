@@ -36,7 +36,7 @@ class World {
     epoch: 0,
     byId: this.byId,
     get: (id: string) => this.byId.get(id)!,
-    isHealthy: (id: string) => id === this.self || this.byId.get(id)!.isWell,
+    isHealthy: (id: string) => id === this.self || this.byId.get(id)!.isHealthy,
   };
   readonly journal = { failure: null as string | null };
   readonly options = { r: 2, w: 2, writeMin: () => 1, readMin: () => 1, durable: () => 0, evicts: () => false };
@@ -104,7 +104,7 @@ test('three nodes have three routes, whatever the orders in which partitions pre
   assert.equal(all[0].firmWrite, all[0].write, 'nobody stands in');
 });
 
-test('a node that has missed much coordinates nothing while another home is well, and is asked last', () => {
+test('a node that has missed much coordinates nothing while another home is healthy, and is asked last', () => {
   const w = new World(4);
   const lagging = idOf(2);
   w.behind.add(lagging);

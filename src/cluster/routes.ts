@@ -197,7 +197,7 @@ export class Routes {
         }
       }
     }
-    const missing = homes.filter((id) => id !== self && !peers.get(id).isWell);
+    const missing = homes.filter((id) => id !== self && !peers.get(id).isHealthy);
     // the next healthy nodes stand in (paper 4.6); this one too if it is no home and has to coordinate
     for (const owner of missing) {
       if (copies === 0 && !homes.includes(self)) {
@@ -226,7 +226,7 @@ export class Routes {
     }
     // always the same nodes, and those that are asked last to compare reads: an fsync then delays the fewest
     const wanted = this.options.durable();
-    const durable = wanted === 0 ? NO_PEERS : this.wellHomes(p).slice(-wanted);
+    const durable = wanted === 0 ? NO_PEERS : this.healthyHomes(p).slice(-wanted);
     if (durable.length > 0)
       quotas.push({ peers: durable, need: durable.length, standsFor: durable.map(() => null), durable: true });
     return this.intern({
@@ -251,10 +251,10 @@ export class Routes {
   }
 
   /** The other healthy homes in that order; those that have missed much come last. */
-  private wellHomes(p: number): Peer[] {
+  private healthyHomes(p: number): Peer[] {
     const well = this.inOrder(this.ring.homes(p))
       .map((id) => this.peers.get(id))
-      .filter((x) => x.isWell);
+      .filter((x) => x.isHealthy);
     if (this.behind.isEmpty) return well;
     const isBehind = (x: Peer) => this.behind.has(x.id);
     return [...well.filter((x) => !isBehind(x)), ...well.filter(isBehind)];
@@ -264,7 +264,7 @@ export class Routes {
   private readGroup(p: number, r: number, min: number, first: Peer | null): Group {
     const { ring, self } = this;
     const homes = ring.homes(p);
-    const all = this.wellHomes(p);
+    const all = this.healthyHomes(p);
     const well = first !== null && all.includes(first) ? [first, ...all.filter((x) => x !== first)] : all;
     const copies = homes.includes(self) ? 1 : 0;
     const need = Math.max(0, Math.min(r, homes.length) - copies);

@@ -153,7 +153,7 @@ export class Rpc {
 
   sweep(now: number): void {
     for (const [id, x] of [...this.waiting]) {
-      if (this.peers.listened(now) < x.until || (x.peer.isWell && x.peer.link!.isReceiving(ANSWER))) continue;
+      if (this.peers.listened(now) < x.until || (x.peer.isHealthy && x.peer.link!.isReceiving(ANSWER))) continue;
       this.waiting.delete(id);
       x.reject(new CallError('no answer in time', false));
     }

@@ -15,8 +15,8 @@ function start(share: number): { starting: Starting; byId: Map<string, Partial<P
   return { starting, byId };
 }
 
-test('a node serves when all are well, or gone, or have been waited for', () => {
-  for (const peer of [{ isWell: true }, { isGone: true }]) {
+test('a node serves when all are healthy, or gone, or have been waited for', () => {
+  for (const peer of [{ isHealthy: true }, { isGone: true }]) {
     const { starting, byId } = start(1);
     assert.ok(!starting.ends(100));
     byId.set('b', peer);

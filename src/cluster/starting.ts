@@ -52,7 +52,7 @@ export class Starting {
     const missing = layout.members.some((x) => {
       if (x.id === this.peers.self) return false;
       const peer = this.peers.byId.get(x.id);
-      return peer === undefined || !(peer.isWell || peer.isGone);
+      return peer === undefined || !(peer.isHealthy || peer.isGone);
     });
     if ((missing || this.undone > 0) && listened - this.since < START_MS) return false;
     this.isOn = false;

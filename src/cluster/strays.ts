@@ -93,7 +93,7 @@ export class Strays {
     for (let p = 0; p < this.ring.partitions; p++) {
       if (!this.isStray(p) || this.ring.isMoving(p)) continue;
       const homes = this.ring.homes(p);
-      const owners = homes.map((id) => this.peers.byId.get(id)).filter((x): x is Peer => x?.isWell ?? false);
+      const owners = homes.map((id) => this.peers.byId.get(id)).filter((x): x is Peer => x?.isHealthy ?? false);
       if (homes.length === 0 || owners.length < homes.length) continue;
       list.push({ p, homes, owners, sums: new Float64Array(TREE_BUCKETS), lacks: [] });
     }

@@ -63,7 +63,7 @@ export class Tenure {
     for (let p = 0; p < this.ring.partitions; p++) {
       if (!this.ring.homes(p).includes(peer.id)) continue;
       const credit = this.credit[p];
-      if (peer.isWell && peer.hasRisen && !credit.has(peer.id) && credit.size >= this.needed(p)) continue;
+      if (peer.isHealthy && peer.hasRisen && !credit.has(peer.id) && credit.size >= this.needed(p)) continue;
       this.held[p] = NONE_YET;
       this.credit[p].clear();
     }
@@ -92,7 +92,7 @@ export class Tenure {
     const well = this.ring
       .homes(p)
       .map((id) => this.peers.byId.get(id))
-      .filter((peer) => peer?.isWell && !credit.has(peer.id)) as Peer[];
+      .filter((peer) => peer?.isHealthy && !credit.has(peer.id)) as Peer[];
     const sound = well.filter((peer) => !this.parts.isBehind(peer.id));
     return credit.size + sound.length >= this.needed(p) ? sound : well;
   }

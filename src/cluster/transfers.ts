@@ -135,7 +135,7 @@ export class Transfers {
       );
       for (const m of list) if (!differ.has(m.p)) m.agreed.add(peer.id);
     };
-    const peers = [...this.peers.byId.values()].filter((x) => x.isWell);
+    const peers = [...this.peers.byId.values()].filter((x) => x.isHealthy);
     await Promise.all(peers.map((peer) => ask(peer).catch((error) => this.interrupted(null, error))));
   }
 
@@ -200,7 +200,7 @@ export class Transfers {
     const sources = this.ring
       .homes(p)
       .map((id) => this.peers.byId.get(id))
-      .filter((x): x is Peer => x?.isWell ?? false);
+      .filter((x): x is Peer => x?.isHealthy ?? false);
     if (!m.fetched) {
       // another node than those it agrees with, if there is one: if only one has a copy, the others have the rest
       const peer = sources.find((x) => !m.agreed.has(x.id));

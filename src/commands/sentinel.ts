@@ -35,7 +35,7 @@ function isReady({ server }: CommandContext): boolean {
 function others({ server }: CommandContext): string[] {
   if (server.router === null) return [];
   const { peers, ring } = server.router.cluster;
-  return [...peers.byId.values()].filter((peer) => peer.isWell && ring.isMember(peer.id)).map((peer) => peer.id);
+  return [...peers.byId.values()].filter((peer) => peer.isHealthy && ring.isMember(peer.id)).map((peer) => peer.id);
 }
 
 function nameOf({ server }: CommandContext): string {
@@ -184,7 +184,7 @@ export const sentinelCommands: CommandSpec[] = [
       }),
       sub({ name: 'myid', arity: 2, summary: "This node's id.", handler: (c) => c.out.bulk(c.server.nodeId) }),
       sub({ name: 'replicas', arity: 3, summary: 'Names no replicas.', since: '5.0.0', handler: noReplicas }),
-      sub({ name: 'sentinels', arity: 3, summary: 'Names the other nodes that are well.', handler: sentinels }),
+      sub({ name: 'sentinels', arity: 3, summary: 'Names the other nodes that are healthy.', handler: sentinels }),
       sub({ name: 'slaves', arity: 3, summary: 'Names no replicas.', handler: noReplicas }),
     ],
   },

@@ -391,7 +391,7 @@ export class Blocking {
     this.renewedAt = now;
     for (const b of this.blocked.values()) for (const place of b.places) this.say(b, place, what);
     for (const [name, list] of this.waiters) {
-      const left = list.filter((w) => w.peer === null || (w.peer.isWell && now - w.heardAt < 3 * RENEW_MS));
+      const left = list.filter((w) => w.peer === null || (w.peer.isHealthy && now - w.heardAt < 3 * RENEW_MS));
       if (left.length === 0) this.waiters.delete(name);
       else this.waiters.set(name, left);
     }

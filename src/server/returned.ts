@@ -141,7 +141,7 @@ export class Returned<C extends Command> {
       for (const id of ids) w.u53(id);
     };
     for (const id of ids) if (requests.get(this.tag, id)?.by === lost.id) underWay.hasRun(lost, id);
-    const others = [...peers.byId.values()].filter((peer) => peer !== lost && peer.id !== self && peer.isWell);
+    const others = [...peers.byId.values()].filter((peer) => peer !== lost && peer.id !== self && peer.isHealthy);
     const answers = others.map((peer) =>
       rpc.call(peer, ASK_RUN_BY, fill, ASK_MS + 2 * this.roundTrips(peer)).then(
         (r) => underWay.hasRun(lost, r.u53()),

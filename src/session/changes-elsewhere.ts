@@ -157,7 +157,7 @@ export class ChangesElsewhere {
   met(peer: Peer): void {
     if (this.wants === NOTHING) return;
     // nothing has arrived over a new link yet
-    if (!peer.isWell) this.lose();
+    if (!peer.isHealthy) this.lose();
     this.doubt();
     void this.say(peer);
   }

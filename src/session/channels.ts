@@ -240,7 +240,7 @@ export class Channels {
         this.confirmed = null;
         const names = this.changed.map((set) => [...set]);
         for (const set of this.changed) set.clear();
-        const peers = [...this.cluster!.peers.byId.values()].filter((peer) => peer.isWell);
+        const peers = [...this.cluster!.peers.byId.values()].filter((peer) => peer.isHealthy);
         Promise.all(peers.map((peer) => this.tellPeer(peer, names, false))).then(() => resolve());
       });
     });

@@ -142,7 +142,7 @@ export class Coverage {
   /** All other members that can be reached. */
   private others(): Peer[] {
     const { ring, peers } = this.cluster!;
-    return [...peers.byId.values()].filter((p) => p.isWell && ring.isMember(p.id));
+    return [...peers.byId.values()].filter((p) => p.isHealthy && ring.isMember(p.id));
   }
 
   // ------------------------------------------------------------------ walking
@@ -197,7 +197,7 @@ export class Coverage {
     const can = (p: number, id: string) => {
       if (id === self) return this.mayAnswer(p);
       const peer = peers.get(id);
-      return peer.isWell && !late.has(peer);
+      return peer.isHealthy && !late.has(peer);
     };
     const shares = new Map<Peer | null, Partitions>();
     const first = cursor < POSITIONS ? this.store.keys.partitionOf(slotOfPosition(cursor)) : ring.partitions;

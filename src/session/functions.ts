@@ -186,6 +186,6 @@ export class Functions {
 
   private async tellAll(): Promise<void> {
     if (this.cluster === null || this.cluster.isAlone) return;
-    await Promise.all([...this.cluster.peers.byId.values()].filter((p) => p.isWell).map((p) => this.tell(p)));
+    await Promise.all([...this.cluster.peers.byId.values()].filter((p) => p.isHealthy).map((p) => this.tell(p)));
   }
 }

@@ -20,7 +20,7 @@ export async function hearOthers(cluster: Cluster): Promise<void> {
     // a node notices only in a timer that it has stood still itself
     do await cluster.rest(LOOK_MS);
     while (cluster.starting.isOn);
-    const asked = [...cluster.peers.byId.values()].filter((peer) => peer.isWell);
+    const asked = [...cluster.peers.byId.values()].filter((peer) => peer.isHealthy);
     const answers = asked.map((peer) =>
       cluster.rpc
         .call(peer, ASK_TIME, () => {}, tries * ANSWER_MS)

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Scene } from './scene.ts';
 
-test('who waits for entries of a stream hears that it is gone, however soon it goes', async () => {
+test('a client that waits for entries of a stream hears that it is gone, however soon it goes', async () => {
   const s = new Scene({ seed: 9, nodes: 3, partitions: 16, appendfsync: 'everysec' });
   const waiting: string[] = [];
   await s.play(async () => {

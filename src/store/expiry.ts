@@ -85,7 +85,7 @@ export class Expiry {
       this.goesOn = this.step(extra);
     } catch (error) {
       this.goesOn = false;
-      this.log.warn({ error: String(error) }, 'what has fallen due could not be removed');
+      this.log.warn({ error: String(error) }, 'expired keys could not be removed');
     }
     const replicas = this.pace();
     if (!this.goesOn) return;
@@ -219,8 +219,7 @@ export class Expiry {
         await this.pace();
       }
     } catch (error) {
-      if (!this.stopped)
-        this.log.warn({ error: String(error) }, 'keys on disk that have fallen due could not be removed');
+      if (!this.stopped) this.log.warn({ error: String(error) }, 'expired keys on disk could not be removed');
     }
     const now = this.clock.monotonic();
     this.nextPassMs = now + Math.max(PASS_MS, (now - began) * PASS_REST);

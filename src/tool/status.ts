@@ -130,10 +130,10 @@ export async function statusOf(
   const members = nodes.filter((n) => n.member);
   const moving = num(ring['moving']);
   const layout = num(ring['layout']);
-  const wellSeen = members.every((n) => members.every((m) => m === n || n.sees[m.id] === 'alive'));
+  const allSeenAlive = members.every((n) => members.every((m) => m === n || n.sees[m.id] === 'alive'));
   const sameLayout = members.every((n) => n.layout === layout);
   const status: ClusterStatus = {
-    ok: members.length > 0 && members.every((n) => n.up) && wellSeen && sameLayout && moving === 0,
+    ok: members.length > 0 && members.every((n) => n.up) && allSeenAlive && sameLayout && moving === 0,
     nodes,
     members: members.length,
     up: nodes.filter((n) => n.up).length,

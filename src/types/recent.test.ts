@@ -24,7 +24,7 @@ function count(state: KeyState, from: number): number | null {
   return n;
 }
 
-test('who lacks a few events gets these, and who lacks more than is remembered is told so', () => {
+test('a node that lacks a few events gets these, and one that lacks more than is remembered is told so', () => {
   const s = new KeyState();
   for (let to = 1; to <= ITEMS; to++) s.apply(put(to), true);
   assert.ok(s.recentBytes > s.bytes / 20, 'what is remembered counts as memory');

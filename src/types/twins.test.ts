@@ -56,7 +56,7 @@ for (const [name, covers] of [
   ['the second', Context.of(b, 1, 2)],
   ['the last', Context.of(c, 2, 3)],
 ] as const)
-  test(`who has read ${name} of three runs, and replaces it, replaces all`, () => {
+  test(`a writer that has read ${name} of three runs, and replaces it, replaces all`, () => {
     const events = [...RUNS, event(d, 7, { covers, adds: version('w') })];
     fc.assert(
       fc.property(anyOrder(events), ([order, joins]) => {
@@ -66,7 +66,7 @@ for (const [name, covers] of [
     );
   });
 
-test('who has replaced none of them replaces none', () => {
+test('a writer that has replaced none of them replaces none', () => {
   const events = [...RUNS, event(d, 7, { covers: Context.of(d, 3, 4), adds: version('w') })];
   fc.assert(
     fc.property(anyOrder(events), ([order, joins]) => {
