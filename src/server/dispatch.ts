@@ -237,8 +237,6 @@ export class Dispatch implements Runner, Whole {
     const started = timed ? this.clock.monotonic() : 0;
     client.lastCommand = command.fullName;
     let failed = false;
-    const { undoLog, undo } = this.keys;
-    if (command.writesInTurn) undoLog.begin();
     try {
       command.handler(this);
     } catch (error) {
@@ -249,13 +247,10 @@ export class Dispatch implements Runner, Whole {
         else this.waiting.fetchAndRetry(client, command, argv);
         return;
       }
-      // a command that fails has written nothing
-      if (command.writesInTurn) undo.takeBack();
       this.errors.threw(client, command, out, before, error);
       failed = true;
     }
     if (this.router !== null) this.router.leave(client, command, argv, before, out.pos, failed);
-    else if (undoLog.isOn) undoLog.forget(undoLog.take());
     if (this.effects !== null) this.happen();
     if (this.server.monitors.size > 0 && isOwn) this.observation.ran(client, command, argv);
     const { deferred } = this;

@@ -74,6 +74,20 @@ for (const nodes of [1, 3])
         const was = await content();
         await assert.rejects(redis.call(name, ...args), /on purpose/);
         assert.deepEqual(await content(), was, name);
+
+        // as a part of another command, whose other writes stay
+        const replies = await redis
+          .multi()
+          .incr('n')
+          .call(name, ...args)
+          .incr('n')
+          .exec();
+        assert.match(String(replies![1][0]), /on purpose/);
+        assert.deepEqual(await content(), was, `${name} in a transaction`);
+        const script = "redis.call('incr', KEYS[3]); return redis.call(unpack(ARGV))";
+        await assert.rejects(redis.eval(script, 3, 'a', 'b', 'n', name, ...args), /on purpose/);
+        assert.deepEqual(await content(), was, `${name} in a script`);
+        assert.equal(await redis.get('n'), '3');
       }
     } finally {
       redis.disconnect();

@@ -284,6 +284,28 @@ test('a script that has done a hundred thousand things to a key is taken back at
   assert.equal(items.get(hashField('49999'))!.data, 'before');
 });
 
+test('a part that fails is undone alone, and the whole command can still be undone', async () => {
+  const { keys, db, object } = await setUp(true);
+  const put = (value: string) => {
+    const change = new Changing(keys, db, 'k', SLOT, HASH);
+    change.put(hashField('f'), value);
+    change.done();
+  };
+  const shown = () => object()!.state!.itemsOf(HASH)!.get(hashField('f'))!.data;
+  put('before');
+  keys.undoLog.begin();
+  put('first');
+  keys.undo.allOrNothing(() => put('second'));
+  const failing = () => {
+    put('third');
+    throw new Error('on purpose');
+  };
+  assert.throws(() => keys.undo.allOrNothing(failing), /on purpose/);
+  assert.equal(shown(), 'second');
+  keys.undo.takeBack();
+  assert.equal(shown(), 'before');
+});
+
 test('increments of a field are taken back one by one, in any order, and leave nothing of a field that they made', async () => {
   const op = fc.record({ by: fc.integer({ min: -9, max: 9 }), order: fc.nat(99), isUndone: fc.boolean() });
   await fc.assert(

@@ -63,6 +63,23 @@ export class Undo {
     return removes.length > 0 || fields.length === 0;
   }
 
+  /** Runs a command, or a part of a transaction or script. If it throws, what it has written is undone. */
+  allOrNothing(run: () => void): void {
+    const { undoLog } = this.keys;
+    const wasOn = undoLog.isOn;
+    const earlier = undoLog.take();
+    undoLog.begin();
+    try {
+      run();
+    } catch (error) {
+      this.takeBack();
+      throw error;
+    } finally {
+      if (wasOn) undoLog.resume(earlier);
+      else undoLog.forget(undoLog.take());
+    }
+  }
+
   /** Undoes the noted changes of the present command, which has failed halfway. */
   takeBack(): void {
     const { keys } = this;
