@@ -10,6 +10,7 @@
 import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { pathToFileURL } from 'node:url';
 
 function testsBelow(directory: string): string[] {
   return fs.readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {
@@ -73,7 +74,8 @@ function compiled(list: readonly string[]): string[] {
 function run(concurrency: number, list: readonly string[]): boolean {
   if (list.length === 0) return true;
   const limits = [`--test-concurrency=${concurrency}`, `--test-timeout=${MOST_MS}`];
-  const args = ['--enable-source-maps', '--test', ...limits, ...compiled(list)];
+  const leftOpen = `--import=${pathToFileURL(path.join(COMPILED, 'compat-tests/lib/left-open.js'))}`;
+  const args = ['--enable-source-maps', leftOpen, '--test', ...limits, ...compiled(list)];
   return spawnSync(process.execPath, args, { stdio: 'inherit' }).status === 0;
 }
 const results = [
