@@ -66,6 +66,7 @@ interface Step {
   floor: number;
 }
 
+/** The aims are higher than the floors: 0.5, 0.6, 0.5 and 0.4. */
 const STEPS: Step[] = [
   { name: 'SET', workload: 'set', pipeline: 1, floor: 0.35 },
   { name: 'GET', workload: 'get', pipeline: 1, floor: 0.4 },
@@ -141,7 +142,7 @@ async function rates(): Promise<void> {
   const shown = (list: Measured[]) =>
     `${thousands(median(list.map((m) => m.perSecond)))}/s (p99 ${median(list.map((m) => m.p99)).toFixed(1)} ms)`;
   for (const [where, ours] of [
-    ['client of one node', one],
+    ['one node', one],
     ['spread over three', three],
   ] as const) {
     STEPS.forEach(({ name, floor }, s) => {
@@ -172,7 +173,7 @@ async function sizes(): Promise<void> {
         }
         const ratio = median(ours.map((m, i) => m.perSecond / theirs[i].perSecond));
         const shown = (list: Measured[]) => `${thousands(median(list.map((m) => m.perSecond)))}/s`;
-        row(`SET of ${thousands(kb)} KB, client of one node`, shown(ours), shown(theirs), ratio.toFixed(2));
+        row(`SET of ${thousands(kb)} KB, one node`, shown(ours), shown(theirs), ratio.toFixed(2));
         if (ratio < SIZE_FLOOR) missed.push(`SET of ${kb} KB: ${ratio.toFixed(2)}, the floor is ${SIZE_FLOOR}`);
       }
     });
@@ -212,7 +213,7 @@ async function latency(): Promise<void> {
       ['p99', 'p99'],
       ['p99.9', 'p999'],
     ] as const) {
-      const what = `${name} at ${thousands(rate)}/s, SET and GET, spread (half of what three nodes can do)`;
+      const what = `${name} at ${thousands(rate)}/s, SET and GET, spread (half load)`;
       row(what, `${ours[of].toFixed(2)} ms`, `${theirs[of].toFixed(2)} ms`, (ours[of] / theirs[of]).toFixed(2));
     }
     if (ours.errors > 0) missed.push(`${ours.errors} error replies at half load`);
@@ -379,7 +380,7 @@ try {
   await killLeftovers();
 }
 const notes = [
-  `${machine()}; three nodes and redis-benchmark share the cores; redis-benchmark -c ${CLIENTS} -d 100 -r 1000000, median of ${rounds} rounds, servers in turn, AOF \`everysec\`, N = 3, R = W = 2`,
+  `${machine()}; redis-benchmark -c ${CLIENTS} -d 100 -r 1000000, median of ${rounds} rounds, servers in turn, AOF \`everysec\``,
 ];
 const table = markdown(rows, notes);
 console.log(`\n${table}`);

@@ -48,6 +48,10 @@ const missed: string[] = [];
 
 function row(what: string, gramme: string, redis: string, ratio: string): void {
   rows.push([what, gramme, redis, ratio]);
+  print(what, gramme, redis, ratio);
+}
+
+function print(what: string, gramme: string, redis: string, ratio: string): void {
   console.log(`${what.padEnd(44)} ${gramme.padStart(16)} ${redis.padStart(16)} ${ratio.padStart(8)}`);
 }
 
@@ -115,14 +119,15 @@ async function collections(requests: number): Promise<void> {
       const ratio = median(measured.gramme.map((m, i) => m.perSecond / measured.redis[i].perSecond));
       ratios.push(ratio);
       const shown = (list: Measured[]) => `${thousands(median(list.map((m) => m.perSecond)))}/s`;
-      row(`${test} -P 16, one key`, shown(measured.gramme), shown(measured.redis), ratio.toFixed(2));
+      // the page has these commands in the table of costs
+      print(`${test} -P 16, one key`, shown(measured.gramme), shown(measured.redis), ratio.toFixed(2));
       floor(test, ratio, COLLECTION_LEAST);
     }
   } finally {
     await endServer(servers.gramme);
     await endServer(servers.redis);
   }
-  row('median of these', '', '', median(ratios).toFixed(2));
+  row("redis-benchmark's tests of collections -P 16: median", '', '', median(ratios).toFixed(2));
   floor('collections in the median', median(ratios), COLLECTION_MEDIAN);
 }
 
