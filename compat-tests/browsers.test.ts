@@ -29,7 +29,8 @@ async function answerTo(port: number, pieces: readonly (string | Buffer)[]): Pro
     answer += bytes.toString('latin1');
   });
   socket.on('error', () => {});
-  const closed = once(socket, 'close');
+  // closing with unread bytes resets the connection, and `once` would reject on that
+  const closed = new Promise((resolve) => socket.on('close', resolve));
   for (const piece of pieces) {
     socket.write(piece);
     if (pieces.length > 1) await sleep(2);
