@@ -142,7 +142,7 @@ async function rates(): Promise<void> {
   const shown = (list: Measured[]) =>
     `${thousands(median(list.map((m) => m.perSecond)))}/s (p99 ${median(list.map((m) => m.p99)).toFixed(1)} ms)`;
   for (const [where, ours] of [
-    ['one node', one],
+    ['via one node', one],
     ['spread over three', three],
   ] as const) {
     STEPS.forEach(({ name, floor }, s) => {
@@ -173,7 +173,7 @@ async function sizes(): Promise<void> {
         }
         const ratio = median(ours.map((m, i) => m.perSecond / theirs[i].perSecond));
         const shown = (list: Measured[]) => `${thousands(median(list.map((m) => m.perSecond)))}/s`;
-        row(`SET of ${thousands(kb)} KB, one node`, shown(ours), shown(theirs), ratio.toFixed(2));
+        row(`SET of ${thousands(kb)} KB, via one node`, shown(ours), shown(theirs), ratio.toFixed(2));
         if (ratio < SIZE_FLOOR) missed.push(`SET of ${kb} KB: ${ratio.toFixed(2)}, the floor is ${SIZE_FLOOR}`);
       }
     });

@@ -184,7 +184,7 @@ test('a move that is interrupted goes on with what is missing', async () => {
   });
 });
 
-test('a node that has stood in for a node keeps none of its hashes when it is back, however long others take to say what they have', async () => {
+test('a node that has stood in for another keeps none of its hashes when it is back, however long others take to say what they have', async () => {
   const cluster = new SimCluster({ seed: 7, nodes: 3, n: 2, r: 1, w: 1, partitions: 1 });
   const { time } = cluster;
   const all = async () => {

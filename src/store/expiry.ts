@@ -8,7 +8,7 @@
  * in the same way.
  *
  * Many keys are removed in slices, and clients have their turn between them. A slice grows by the deadlines that were
- * set since the last one, so removal keeps up with any rate. In a cluster it also waits for the replicas: they would
+ * set since the last one, so removal keeps up with writers. In a cluster it also waits for the replicas: they would
  * otherwise fall seconds behind, and clients' writes would queue behind the removals.
  */
 import { breaks } from '../base/breaks.ts';
@@ -87,8 +87,8 @@ export class Expiry {
       this.goesOn = false;
       this.log.warn({ error: String(error) }, 'expired keys could not be removed');
     }
-    const replicas = this.pace();
     if (!this.goesOn) return;
+    const replicas = this.pace();
     const { deadlines } = this.keys;
     const { puts } = deadlines;
     const next = () => this.timers.endOfTick(() => this.look(Math.min(deadlines.puts - puts, MAX_EXTRA_KEYS)));
