@@ -20,6 +20,10 @@ test('a score stands for a place within a metre', () => {
   fc.assert(fc.property(position(85.05), (p) => geoDistance(p, geoPosition(geoScore(p))) < 1));
 });
 
+test('as in Redis, what rounds to longitude 180 has a score beyond the map, where no search looks', () => {
+  for (const longitude of [180, 179.99999999999997]) assert.equal(geoScore([longitude, 0]), 10133099161583616);
+});
+
 test('all that lies in an area is in one of its ranges, and the ranges do not overlap', () => {
   fc.assert(
     fc.property(
@@ -29,7 +33,7 @@ test('all that lies in an area is in one of its ranges, and the ranges do not ov
       (center, at, radius) => {
         const degrees = radius / 111_000;
         const near: Position = [center[0] + (at[0] % degrees || 0), center[1] + (at[1] % degrees || 0)];
-        if (Math.abs(near[0]) > 180) return;
+        if (near[0] < -180 || near[0] + 180 >= 360) return;
         const ranges = [...scoresAround({ center, radius })].sort(([a], [b]) => a - b);
         for (let i = 1; i < ranges.length; i++) assert.ok(ranges[i - 1][1] <= ranges[i][0]);
         const score = geoScore(near);
