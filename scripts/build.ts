@@ -3,11 +3,13 @@
  *
  * Modules that are shared go to `dist/parts`. So a module that looks for a file beside it names its folder too
  * (`../console/page/`), which is right from there as well. Constants must stay constants: with variables in their place
- * the engine makes writes a tenth slower.
+ * the engine makes writes a tenth slower. Likewise `tsconfig.json` turns `useDefineForClassFields` off: V8 knows no type
+ * of a field that began as undefined.
  */
 import { execSync } from 'node:child_process';
 import { cpSync, rmSync } from 'node:fs';
 import { rollup } from 'rollup';
+import { constantNames } from './constant-names.ts';
 
 const MODULES = 'dist/modules';
 
@@ -19,6 +21,7 @@ const entries = ['main', 'index', 'tool/main', 'tool/guard', 'platform/sqlite-th
 const bundle = await rollup({
   input: Object.fromEntries(entries.map((name) => [name, `${MODULES}/${name}.js`])),
   external: /^[^./]/,
+  plugins: [constantNames],
 });
 await bundle.write({ dir: 'dist', format: 'es', chunkFileNames: 'parts/[name]-[hash].js' });
 await bundle.close();
