@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { ByteReader, ByteWriter, TruncatedError } from './bytes.ts';
+import { ByteReader, ByteWriter, TruncatedError, textOf } from './bytes.ts';
 
 type Item =
   | { kind: 'u8' | 'u32' | 'u53' | 'varint' | 'f64'; value: number }
@@ -116,4 +116,11 @@ test('a writer that is reset starts over', () => {
   w.reset();
   w.u8(7);
   assert.deepEqual([...w.take()], [7]);
+});
+
+test('a text of any length has one character for each byte', () => {
+  const buf = Buffer.from(Array.from({ length: 300 }, (_, i) => i));
+  for (let start = 0; start < 256; start++)
+    for (let end = start; end < start + 40; end++)
+      assert.equal(textOf(buf, start, end), buf.toString('latin1', start, end));
 });

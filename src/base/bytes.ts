@@ -9,6 +9,7 @@ const TWO_32 = 4294967296;
 /** Up to this many bytes a loop copies faster than a call, which first makes a view of the source. */
 const COPY_LOOP_BYTES = 64;
 const TEXT_LOOP_BYTES = 24;
+const SHORT_TEXT_BYTES = 20;
 
 /**
  * The last two sources that were copied from: a view of a typed array whose memory is known takes half the time, and a
@@ -62,6 +63,18 @@ export function putText(dst: Buffer, at: number, text: string): number {
   if (n > TEXT_LOOP_BYTES) dst.latin1Write(text, at, n);
   else for (let i = 0; i < n; i++) dst[at + i] = text.charCodeAt(i);
   return at + n;
+}
+
+/** A list of character codes for each length of a short text. */
+const CODES = Array.from({ length: SHORT_TEXT_BYTES + 1 }, (_, n) => Array.from({ length: n }, () => 0));
+
+/** src[start, end) as a string. Short ones are made without leaving JavaScript, which takes a third to two thirds. */
+export function textOf(src: Buffer, start: number, end: number): string {
+  const n = end - start;
+  if (!(n > 0 && n <= SHORT_TEXT_BYTES)) return src.latin1Slice(start, end);
+  const codes = CODES[n];
+  for (let i = 0; i < n; i++) codes[i] = src[start + i];
+  return String.fromCharCode.apply(null, codes);
 }
 
 /** A copy of src[start, end). */
@@ -151,6 +164,11 @@ export class ByteWriter {
 
   /** LEB128, up to 53 bits. */
   varint(v: number): void {
+    if (v < 128) this.u8(v);
+    else this.longVarint(v);
+  }
+
+  private longVarint(v: number): void {
     this.ensure(8);
     const b = this.buf;
     let p = this.pos;
@@ -200,7 +218,7 @@ export class ByteWriter {
   }
 
   latin1(): string {
-    return this.buf.latin1Slice(0, this.pos);
+    return textOf(this.buf, 0, this.pos);
   }
 }
 
@@ -292,7 +310,7 @@ export class ByteReader {
 
   rawStr(n: number): string {
     this.need(n);
-    const s = this.buf.latin1Slice(this.pos, this.pos + n);
+    const s = textOf(this.buf, this.pos, this.pos + n);
     this.pos += n;
     return s;
   }

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { formatDouble, parseDouble } from './double.ts';
+import { formatDouble, parseDouble, parseShortDecimal } from './double.ts';
 
 test('doubles are printed with up to 17 digits', () => {
   const printed: [number, string][] = [
@@ -68,4 +68,13 @@ test('numbers are read as strtod reads them', () => {
     ['1e-999', 0],
   ];
   for (const [text, n] of read) assert.equal(parseDouble(text), n, text);
+});
+
+test('short decimals are read from bytes exactly as from text', () => {
+  const read = (text: string) => parseShortDecimal(Buffer.from(`-${text}9`), 1, 1 + text.length);
+  const same = (text: string) => assert.equal(read(text), parseDouble(text), text);
+  fc.assert(fc.property(fc.stringMatching(/^-?\d{1,7}(\.\d{0,7})?$/), same), { numRuns: 20_000 });
+  for (const text of ['-0', '-0.0', '007', '999999999999999', '0.0000000000001']) same(text);
+  for (const text of ['', '-', '.', '-.', '1.2.3', '1e3', '1 ', '--1', '1-', '9007199254740993'])
+    assert.equal(read(text), Number.NaN, text);
 });

@@ -4,6 +4,9 @@ import { parseLongDouble } from './longdouble.ts';
 const DECIMAL = /^[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?$/i;
 const HEXADECIMAL = /^[+-]?0x/i;
 const INFINITE = /^[+-]?inf(inity)?$/i;
+const MINUS = 45;
+const POINT = 46;
+const ZERO = 48;
 const DIGITS = 17;
 /** A double exactly halfway between two numbers of 17 digits is a multiple of this. */
 const HALFWAY_STEP = 2 ** -25;
@@ -14,6 +17,27 @@ export function parseDouble(text: string): number {
   if (INFINITE.test(text)) return text.startsWith('-') ? Number.NEGATIVE_INFINITY : Number.POSITIVE_INFINITY;
   const hex = HEXADECIMAL.test(text) ? parseLongDouble(text) : null;
   return hex === null ? Number.NaN : Number(hex.mantissa) * 2 ** hex.exponent;
+}
+
+/** A double holds integers of this many digits exactly, so dividing one by a power of ten rounds as `strtod` does. */
+const EXACT_DIGITS = 15;
+
+/** Reads buf[start, end) if it is a short number like -12.50; otherwise NaN. */
+export function parseShortDecimal(buf: Uint8Array, start: number, end: number): number {
+  const first = buf[start] === MINUS ? start + 1 : start;
+  if (end <= first || end - first > EXACT_DIGITS) return Number.NaN;
+  let n = 0;
+  // 0 before the point
+  let scale = 0;
+  for (let at = first; at < end; at++) {
+    const digit = buf[at] - ZERO;
+    if (digit >= 0 && digit <= 9) {
+      n = n * 10 + digit;
+      scale *= 10;
+    } else if (buf[at] === POINT && scale === 0 && at > first) scale = 1;
+    else return Number.NaN;
+  }
+  return (first > start ? -n : n) / (scale || 1);
 }
 
 export function formatDouble(n: number): string {

@@ -6,7 +6,7 @@ import { NOT_AN_INTEGER, ReplyError, WRONG_TYPE } from '../base/errors.ts';
 import { MOST_TIMED_MS } from '../base/limits.ts';
 import type { Argv } from '../resp/argv.ts';
 import type { Change } from '../store/change.ts';
-import { hashField } from '../types/hash.ts';
+import { fieldNamedBy } from '../types/arguments.ts';
 import { HASH } from '../types/kinds.ts';
 import { itemsShown, timedField } from '../types/timed.ts';
 import { invalidExpire, parseInt64 } from './args.ts';
@@ -78,7 +78,7 @@ function expire(name: string, seconds: boolean, relative: boolean): Handler {
     const first = fieldsAt(argv, condition === null ? 3 : 4, NOT_ABOVE_ZERO);
     const replies: number[] = [];
     for (let i = first; i < argv.argc; i++) {
-      const field = hashField(argv.str(i));
+      const field = fieldNamedBy(HASH, argv, i);
       if (hash.get(field) === null) replies.push(MISSING);
       else if (condition !== null && !condition(hash.deadlineOf(field), deadline)) replies.push(REFUSED);
       else replies.push(expireField(c, hash, field, deadline));
@@ -103,7 +103,7 @@ function remaining(seconds: boolean, absolute: boolean): Handler {
     const deadlines = state?.deadlines ?? null;
     out.array(argv.argc - first);
     for (let i = first; i < argv.argc; i++) {
-      const field = hashField(argv.str(i));
+      const field = fieldNamedBy(HASH, argv, i);
       const deadline = deadlines?.get(timedField(field))?.num ?? 0;
       if ((items?.get(field) ?? null) === null) out.int(MISSING);
       else if (deadline === 0) out.int(NO_DEADLINE);
@@ -121,7 +121,7 @@ function hpersist(c: CommandContext): void {
   const first = fieldsAt(argv, 2);
   const replies: number[] = [];
   for (let i = first; i < argv.argc; i++) {
-    const field = hashField(argv.str(i));
+    const field = fieldNamedBy(HASH, argv, i);
     if (hash.get(field) === null) replies.push(MISSING);
     else if (hash.deadlineOf(field) === 0) replies.push(NO_DEADLINE);
     else {
@@ -194,7 +194,7 @@ function hgetex(c: CommandContext): void {
   const values: (string | null)[] = [];
   let event = '';
   for (let i = first; i < end; i++) {
-    const field = hashField(argv.str(i));
+    const field = fieldNamedBy(HASH, argv, i);
     const item = hash.get(field);
     values.push(item?.data ?? null);
     if (item === null) continue;
@@ -221,13 +221,13 @@ function hsetex(c: CommandContext): void {
   const { deadline, keepsOrDrops, condition, first, end } = readOptions(c, 'hsetex', 'KEEPTTL', 2);
   const hash = c.change(1, HASH);
   for (let i = first; i < end && condition !== ''; i += 2) {
-    if ((hash.get(hashField(argv.str(i))) !== null) === (condition === 'FXX')) continue;
+    if ((hash.get(fieldNamedBy(HASH, argv, i)) !== null) === (condition === 'FXX')) continue;
     out.int(0);
     return;
   }
   const events = ['hset'];
   for (let i = first; i < end; i += 2) {
-    const field = hashField(argv.str(i));
+    const field = fieldNamedBy(HASH, argv, i);
     putField(c, hash, field, argv.str(i + 1), keepsOrDrops);
     if (deadline !== null) events[1] = expireField(c, hash, field, deadline) === DELETED ? 'hdel' : 'hexpire';
   }
@@ -241,7 +241,7 @@ function hgetdel(c: CommandContext): void {
   const first = fieldsAt(argv, 2);
   const values: (string | null)[] = [];
   for (let i = first; i < argv.argc; i++) {
-    const field = hashField(argv.str(i));
+    const field = fieldNamedBy(HASH, argv, i);
     values.push(hash.get(field)?.data ?? null);
     hash.remove(field);
   }

@@ -13,14 +13,14 @@ import { WRONG_TYPE } from '../base/errors.ts';
 import { BULK_ITEMS, COPY_AT_ONCE, EXPIRE_WRITE_FIELDS, SWEPT_ITEMS } from '../base/limits.ts';
 import { textsOf } from '../base/sorting.ts';
 import { Context } from '../causality/context.ts';
+import { type Arguments, fieldNamedBy } from '../types/arguments.ts';
 import { type Bulk, dotOf, Removals } from '../types/bulk.ts';
-import { ENTRIES, plainNumber, readEntries } from '../types/entry.ts';
+import { ENTRIES, type Looked, plainNumber, readEntries } from '../types/entry.ts';
 import { headDeadline, headField, isLarge, makeHead } from '../types/head.ts';
 import type { Item, Items } from '../types/items.ts';
 import { COLLECTIONS, HASH, KIND_CODES, RECORD } from '../types/kinds.ts';
 import type { Leaf } from '../types/leaf.ts';
 import { making } from '../types/making.ts';
-import { namedField } from '../types/named.ts';
 import { going } from '../types/removing.ts';
 import type { Addition, Entry, EntryRef, KeyState } from '../types/state.ts';
 import { auxOfIncrement, auxOfWrite, shownOf } from '../types/sums.ts';
@@ -31,13 +31,6 @@ import { overwrite, refOf } from './collections.ts';
 import type { Database, Keyspace } from './keyspace.ts';
 import { RAW, type StoredKey } from './object.ts';
 import type { ItemIncrement } from './undo-log.ts';
-
-/** The part of `resp/argv` that is used here. This folder can't import that one. */
-export interface Arguments {
-  readonly buf: Buffer;
-  readonly offsets: Int32Array;
-  str(i: number): string;
-}
 
 const NOTHING = new Context();
 /** A list before its first item. Most commands have one item, and pushing it would make room for sixteen more. */
@@ -110,7 +103,7 @@ export class Change {
   private places: Map<string, number> | null = null;
   private readonly removes: EntryRef[] = [];
   private bulk: Bulk | null = null;
-  private removals: Removals | undefined;
+  private removals: Removals | undefined = undefined;
   private to = 0;
   private incremented: ItemIncrement | null = null;
   /** Null if no field of the hash has or gets a deadline. */
@@ -169,17 +162,18 @@ export class Change {
     return this.old;
   }
 
-  /** The field of the first or last item, as it was before the command. */
-  endField(left: boolean): string | null {
-    if (this.isPacked) return this.record === 0 ? null : this.keys.packed.look(this.record).endField(left);
-    return this.items?.fieldAt(left ? 0 : this.items.size - 1) ?? null;
+  /** The bytes of the first or last item, as it was before the command. They are valid until the next lookup. */
+  endBytes(left: boolean): Looked | null {
+    if (!this.isPacked) return this.items?.leaves.look(left ? 0 : this.items.size - 1) ?? null;
+    const items = this.record === 0 ? null : this.keys.packed.look(this.record);
+    return items?.outermost(left) ? items : null;
   }
 
-  /** The first or last item, as it was before the command. */
+  /** The same item as an object. */
   end(left: boolean): Item | null {
     if (this.isPacked) {
-      const items = this.record === 0 ? null : this.keys.packed.look(this.record);
-      return items?.outermost(left) ? readEntries(items, null) : null;
+      const found = this.endBytes(left);
+      return found === null ? null : readEntries(found, null);
     }
     const entries = this.items?.leaves.outermost(left) ?? null;
     return entries === null ? null : shownOf(entries);
@@ -227,7 +221,7 @@ export class Change {
     this.name = i;
     this.staysNamed = this.isPacked && this.fields.length === 0 && !this.isNamed(i);
     if (!this.staysNamed) {
-      this.field = namedField(COLLECTIONS[type].kind, argv.str(i));
+      this.field = fieldNamedBy(type, argv, i);
       const item = this.get(this.field);
       this.num = item?.num ?? 0;
       return (this.isThere = item !== null);
@@ -240,7 +234,7 @@ export class Change {
     // in a cluster, replacing an increment requires a record of having seen it
     if (num === null && !keys.sole) {
       this.staysNamed = false;
-      this.field = namedField(COLLECTIONS[type].kind, argv.str(i));
+      this.field = fieldNamedBy(type, argv, i);
     }
     this.num = num ?? shownOf(readEntries(items, null)).num;
     return true;
@@ -287,7 +281,7 @@ export class Change {
     this.named = NONE;
     this.size = this.record === 0 ? 0 : this.keys.packed.count(this.record);
     for (let k = 0; k < named.length; k += 3) {
-      const field = namedField(COLLECTIONS[this.type].kind, argv!.str(named[k]));
+      const field = fieldNamedBy(this.type, argv!, named[k]);
       const data = named[k + 1];
       if (data === GONE) this.remove(field);
       else this.put(field, data < 0 ? '' : argv!.str(data), named[k + 2]);

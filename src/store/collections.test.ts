@@ -176,7 +176,7 @@ class World {
         const values = Array.from({ length: o.count }, () => this.value(o.bytes));
         await this.run(() => {
           const list = this.change(name, LIST);
-          const places = placesAtEnd(list.end(o.left)?.field ?? null, o.left, values.length, keys.actor, list.stamp());
+          const places = placesAtEnd(list.endBytes(o.left), o.left, values.length, keys.actor, list.stamp());
           values.forEach((v, i) => {
             list.put(places[i], v);
           });

@@ -15,11 +15,13 @@ export class Notes {
   private readonly packed: PackedKeys;
   private readonly undoLog: UndoLog;
 
-  constructor(packed: PackedKeys, undoLog: UndoLog) {
+  /** @param onFree called with a key's own object when it has no more noted changes */
+  constructor(packed: PackedKeys, undoLog: UndoLog, onFree: (o: StoredKey) => void) {
     this.packed = packed;
     this.undoLog = undoLog;
     undoLog.onFree = (o) => {
-      if (o.flags === STANDS_IN && this.standIns[o.db].get(o.key) === o) this.standIns[o.db].delete(o.key);
+      if (o.flags !== STANDS_IN) onFree(o);
+      else if (this.standIns[o.db].get(o.key) === o) this.standIns[o.db].delete(o.key);
     };
   }
 

@@ -11,12 +11,13 @@ import { above } from '../types/floor.ts';
 import { recordsForOverwrite } from '../types/increment.ts';
 import { CHUNK, DEADLINE, HASH, INCREMENT, NONE, REGISTER, STRING } from '../types/kinds.ts';
 import { alive, liveSiblings, shownSibling } from '../types/register.ts';
-import { type Addition, Displaced, type EntryRef, type KeyEvent, type KeyState } from '../types/state.ts';
+import { type Addition, Displaced, type Entry, type EntryRef, type KeyEvent, type KeyState } from '../types/state.ts';
 import { copyCollection, deadlineOf, setHead } from './collections.ts';
 import type { Database, Keyspace } from './keyspace.ts';
-import { COUNTER, FOLDING, RAW, ROW_EXISTS, type StoredKey } from './object.ts';
+import { COUNTER, DIRTY, FOLDING, FRESH, RAW, ROW_EXISTS, type StoredKey } from './object.ts';
 import { COLLECTION, NOTED, PLAIN } from './packed.ts';
 import { recordEvent } from './records.ts';
+import type { Removed } from './undo-log.ts';
 
 /** For this many seconds after a WATCH, deleted keys leave a trace, at least until the next fold. */
 const WATCH_SECONDS = 60;
@@ -132,8 +133,8 @@ export class Writer {
     this.commit(db, o, { covers: s.context.clone(), gone: s.goneList(), adds: all, bulk }, to);
   }
 
-  /** Removes the key, whatever its type. */
-  remove(db: Database, o: StoredKey): void {
+  /** Removes the key, whatever its type. @param content what it held, if the object lacks that and it may be needed */
+  remove(db: Database, o: StoredKey, content: Entry[] | Removed | null = null): void {
     const { keys } = this;
     const me = keys.actor;
     if (
@@ -142,7 +143,7 @@ export class Writer {
       o.actor === me &&
       (keys.sole || ((o.flags & COUNTER) === 0 && o.to > keys.chainStart))
     ) {
-      const displaced = keys.undoLog.isOn || o.changes !== null ? keys.strings.displacedBy(o) : null;
+      const displaced = content ?? keys.strings.displacedBy(o);
       const to = keys.clock.next();
       if (keys.made !== null) this.noteAfter(o.slot, o.contextHash(), o);
       recordEvent(keys.journal.w, db.index, o.key, {
@@ -217,12 +218,32 @@ export class Writer {
   /** Like `remove`, for a packed key. Returns false, with nothing changed, if its value is needed for that. */
   removeRecord(db: Database, a: number): boolean {
     const { keys } = this;
-    // a WATCH may look for its trace
-    if (keys.seconds - keys.watchedAt > WATCH_SECONDS && this.forget(db, a)) return true;
-    const o = keys.strip(db, a);
-    if (o === null) return false;
-    this.remove(db, o);
+    const { packed } = keys;
+    if (!this.isWatched && this.forget(db, a)) return true;
+    if (!keys.sole || packed.actor(a) !== keys.actor) return false;
+    if ((packed.flags(a) & (COLLECTION | PLAIN)) === COLLECTION) return false;
+    const content = keys.undoLog.isOn ? packed.entries(a) : null;
+    this.remove(db, keys.strip(db, a), content);
     return true;
+  }
+
+  /** A WATCH may look for the trace of a deleted key. */
+  private get isWatched(): boolean {
+    return this.keys.seconds - this.keys.watchedAt <= WATCH_SECONDS;
+  }
+
+  /** Like `forget`, afterwards: for a key whose deletion can't be undone any more. It leaves other keys alone. */
+  forgetDeleted(o: StoredKey): void {
+    const { keys } = this;
+    if (o.type !== NONE || !keys.sole || keys.made !== null || this.isWatched) return;
+    if (o.state !== null || o.rest !== null || o.actor !== keys.actor) return;
+    if ((o.flags & (DIRTY | FRESH | ROW_EXISTS | FOLDING)) !== DIRTY) return;
+    const db = keys.databases[o.db];
+    // a command that runs again must not have to ask the disk for it
+    if (!keys.shard(db, o.slot).complete) return;
+    o.flags &= ~DIRTY;
+    keys.evict(db, o);
+    keys.noteHusks(1);
   }
 
   /**

@@ -69,11 +69,6 @@ export class EncodedItems implements Looked {
     return true;
   }
 
-  /** The field of the first or last item; null if there is none. */
-  endField(first: boolean): string | null {
-    return this.outermost(first) ? this.buffer.latin1Slice(this.fieldAt, this.fieldEnd) : null;
-  }
-
   /** Searches for the field buf[start, end). If it does not exist, `recordAt` is the place for it. */
   seek(buf: Buffer, start: number, end: number): boolean {
     const b = this.buffer;

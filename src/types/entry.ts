@@ -6,7 +6,7 @@
  * follow one another. The place of a list's element usually contains its dot already (`types/list`), which halves its
  * size.
  */
-import { type ByteReader, ByteWriter, TruncatedError, u53At } from '../base/bytes.ts';
+import { type ByteReader, ByteWriter, TruncatedError, textOf, u53At } from '../base/bytes.ts';
 import { crcOf, spread52 } from '../base/hash.ts';
 import { ACTOR_BYTES, actorName, actorNumber, compareActors } from '../causality/actors.ts';
 import type { Shown } from './items.ts';
@@ -173,7 +173,7 @@ function actorAt(b: Buffer, at: number): number {
   if (low !== lastLow || high !== lastHigh || lastActor === 0) {
     lastLow = low;
     lastHigh = high;
-    lastActor = actorNumber(b.latin1Slice(at, at + ACTOR_BYTES));
+    lastActor = actorNumber(textOf(b, at, at + ACTOR_BYTES));
   }
   return lastActor;
 }
@@ -194,7 +194,7 @@ function lengthAt(b: Buffer): number {
 
 function textAt(b: Buffer, length: number): string {
   if (length === 0) return '';
-  const s = b.latin1Slice(at, at + length);
+  const s = textOf(b, at, at + length);
   at += length;
   return s;
 }
@@ -269,7 +269,7 @@ export function payloadBytes({ buffer: b, restAt }: Looked, actor: number, hlc: 
 
 /** The linked entries of the record that was read last. @param known its field, if that is known */
 export function readEntries({ buffer: b, fieldAt, fieldEnd, restAt, restEnd }: Looked, known: string | null): Entry {
-  const field = known ?? b.latin1Slice(fieldAt, fieldEnd);
+  const field = known ?? textOf(b, fieldAt, fieldEnd);
   at = restAt;
   const form = b[at++];
   if (form & PLACED)

@@ -9,7 +9,7 @@ import { isTooDeep, placeBetween, placesAtEnd } from './list.ts';
 import { stampAt, stampIn } from './place.ts';
 import { Entry, KeyState } from './state.ts';
 
-const outermost = (items: Items | null, left: boolean) => items?.fieldAt(left ? 0 : items.size - 1) ?? null;
+const outermost = (items: Items | null, left: boolean) => items?.leaves.look(left ? 0 : items.size - 1) ?? null;
 const ACTORS = ['one.....', 'two.....', 'three...'].map(actorNumber);
 
 test('a place is where it was asked for', () => {

@@ -9,12 +9,12 @@
  * A place between two others takes a number between theirs. If there is none, the place before gets another step, so a
  * place is a path. If paths become too long (`isTooDeep`), the list gets new numbers.
  */
-import { ByteWriter } from '../base/bytes.ts';
+import { ByteWriter, putText, textOf } from '../base/bytes.ts';
 import { actorName } from '../causality/actors.ts';
 import { Bulk } from './bulk.ts';
-import { encodePayload } from './entry.ts';
+import { encodePayload, type Looked } from './entry.ts';
 import { COLLECTIONS, LIST } from './kinds.ts';
-import { NUMBER_BYTES, numberAt } from './place.ts';
+import { firstNumberAt, NUMBER_BYTES, numberAt } from './place.ts';
 
 const { kind } = COLLECTIONS[LIST];
 const INDEX_BYTES = 3;
@@ -32,26 +32,30 @@ const scratch = new ByteWriter(256);
 /** Adds a step to a path: a number (negative ones sort first), an actor and an index. */
 function step(path: string, n: number, actor: number, index: number): string {
   const v = n < 0 ? n + TWO_53 : n;
+  const high = (n < 0 ? 0 : 0x800000) | (v / TWO_32);
   scratch.reset();
   scratch.rawStr(path);
-  putBytes((n < 0 ? 0 : 0x800000) + Math.floor(v / TWO_32), 3);
-  putBytes(v | 0, 4);
-  scratch.rawStr(actorName(actor));
-  putBytes(index, 3);
-  return scratch.latin1();
+  scratch.ensure(STEP_BYTES);
+  const { buf } = scratch;
+  let at = putThree(buf, putThree(buf, scratch.pos, high), v >>> 8);
+  buf[at++] = v;
+  return textOf(buf, 0, putThree(buf, putText(buf, at, actorName(actor)), index));
 }
 
-/** Writes a number in this many bytes, the highest first. */
-function putBytes(n: number, bytes: number): void {
-  for (let shift = 8 * (bytes - 1); shift >= 0; shift -= 8) scratch.u8(n >>> shift);
+/** Writes a number in three bytes, the highest first; returns where they end. */
+function putThree(buf: Buffer, at: number, n: number): number {
+  buf[at] = n >>> 16;
+  buf[at + 1] = n >>> 8;
+  buf[at + 2] = n;
+  return at + 3;
 }
 
 /**
  * Returns places for `count` elements at one end, in the order of the list.
- * @param end the outermost existing place, @param stamp the event's
+ * @param end the outermost existing element, @param stamp the event's
  */
-export function placesAtEnd(end: string | null, left: boolean, count: number, actor: number, stamp: number): string[] {
-  const beyond = end === null ? 0 : (left ? -1 : 1) * numberAt(end, 1) + 1;
+export function placesAtEnd(end: Looked | null, left: boolean, count: number, actor: number, stamp: number): string[] {
+  const beyond = end === null ? 0 : (left ? -1 : 1) * firstNumberAt(end.buffer, end.fieldAt) + 1;
   const n = Math.max(stamp, beyond);
   const places = new Array<string>(count);
   for (let i = 0; i < count; i++) places[i] = step(kind, left ? -n : n, actor, i);
@@ -80,8 +84,7 @@ export class ListWriter {
     const index = this.count % NUMBERED;
     if (index === 0) [this.place] = placesAtEnd(null, false, 1, this.actor, this.stamp + this.count / NUMBERED);
     w.str(this.place);
-    w.pos -= INDEX_BYTES;
-    for (let shift = 16; shift >= 0; shift -= 8) w.u8(index >>> shift);
+    putThree(w.buf, w.pos - INDEX_BYTES, index);
     encodePayload(w, element, 0, '');
     this.count++;
   }

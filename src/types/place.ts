@@ -25,8 +25,13 @@ export function stampIn(place: string): number {
 
 /** The same for a place whose bytes begin at `at`. */
 export function stampAt(b: Buffer, at: number): number {
+  return Math.abs(firstNumberAt(b, at));
+}
+
+/** The number of the first step of a place whose bytes begin at `at`. */
+export function firstNumberAt(b: Buffer, at: number): number {
   const high = ((b[at + 1] & 127) << 16) | (b[at + 2] << 8) | b[at + 3];
   const low = ((b[at + 4] << 24) | (b[at + 5] << 16) | (b[at + 6] << 8) | b[at + 7]) >>> 0;
   const v = high * TWO_32 + low;
-  return b[at + 1] >= 128 ? v : TWO_53 - v;
+  return b[at + 1] >= 128 ? v : v - TWO_53;
 }

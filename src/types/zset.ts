@@ -49,11 +49,15 @@ function putWord(w: ByteWriter, x: number): void {
   buf[w.pos++] = x;
 }
 
-/** Score and name as bytes that sort by both. */
-function rankedField(score: number, name: string): string {
+/** Score and name as bytes that sort by both. @param from where the name begins in the text */
+function rankedField(score: number, text: string, from = 0): string {
+  // the score is written over what comes before the name
+  scratch.pos = SCORE_BYTES - from;
+  scratch.rawStr(text);
+  const end = scratch.pos;
   scratch.reset();
   putScore(scratch, score);
-  scratch.rawStr(name);
+  scratch.pos = end;
   return scratch.latin1();
 }
 
@@ -77,7 +81,7 @@ function scoreIn({ buffer, fieldAt, restAt, restEnd }: Looked): number {
 
 /** Members by score and name. The rest of a record is the beginning of the item's field, and another byte for -0. */
 const RANKED: Codec<Item> = {
-  fieldOf: ({ field, num }) => rankedField(num, nameIn(field)),
+  fieldOf: ({ field, num }) => rankedField(num, field, PREFIX_BYTES),
   write(w, { field, num }) {
     for (let i = 0; i < PREFIX_BYTES; i++) w.u8(field.charCodeAt(i));
     if (Object.is(num, -0)) w.u8(0);
@@ -202,7 +206,7 @@ export class ByScore implements Order {
   }
 
   rank({ num, field }: Item): number {
-    return this.sorted.rank(rankedField(num, nameIn(field)));
+    return this.sorted.rank(rankedField(num, field, PREFIX_BYTES));
   }
 
   /** The number of members with a lower score; with `orEqual` also those with this score. */
