@@ -5,7 +5,7 @@ FROM node:24-bookworm-slim AS build
 WORKDIR /opt/gramme
 COPY package.json package-lock.json tsconfig.json tsconfig.build.json ./
 COPY src ./src
-COPY scripts/build.ts ./scripts/
+COPY scripts/build.ts scripts/constant-names.ts ./scripts/
 # nothing is compiled: Node.js brings its own SQLite
 RUN npm ci --ignore-scripts && npm run build && npm prune --omit=dev --omit=optional --ignore-scripts
 
