@@ -85,7 +85,7 @@ class Node {
     const db = keys.databases[n % 2];
     const name = NAMES[key];
     const slot = slotOf(name);
-    if (what === 'flush') keys.flush(db);
+    if (what === 'flush') keys.whole.flush(db);
     else if (what === 'object') keys.object(db, name, slot);
     else if (what === 'refresh') this.trees.refresh(n);
     else if (what === 'set') {

@@ -65,11 +65,11 @@ export class Trees {
     const q = this.keys.partitions;
     for (let p = 0; p < q; p++) this.trees.push(new MerkleTree(p, q));
     this.built = new Uint8Array(q);
-    this.keys.stale = [];
+    this.keys.pending.stale = [];
     this.keys.onLoaded = (o) => this.loaded(o);
     this.keys.onLeave = (o) => this.leave(o);
     this.keys.onLeaveRecord = (a) => this.leaveRecord(a);
-    this.keys.onFlushed.push((db) => this.flushed(db));
+    this.keys.whole.onFlushed.push((db) => this.flushed(db));
   }
 
   start(): void {
@@ -127,12 +127,12 @@ export class Trees {
   /** Works out the terms of what has changed. */
   refresh(limit: number): void {
     this.keys.settle();
-    const list = this.keys.stale;
+    const list = this.keys.pending.stale;
     if (list === null) return;
     const n = Math.min(limit, list.length);
     for (let i = list.length - n; i < list.length; i++) this.update(list[i]);
     list.length -= n;
-    const records = this.keys.staleRecords;
+    const records = this.keys.pending.staleRecords;
     const m = Math.min(limit - n, records.length);
     for (let i = records.length - m; i < records.length; i++) {
       const a = records[i];
@@ -155,7 +155,7 @@ export class Trees {
 
   /** Objects and records whose terms are not worked out. */
   private get waiting(): number {
-    return (this.keys.stale?.length ?? 0) + this.keys.staleRecords.length;
+    return (this.keys.pending.stale?.length ?? 0) + this.keys.pending.staleRecords.length;
   }
 
   private update(o: StoredKey): void {
@@ -220,9 +220,9 @@ export class Trees {
     this.builds++;
     this.built.fill(0);
     // objects that are gone count for nothing; evicted ones were worked out when they left
-    const { stale } = this.keys;
+    const { stale } = this.keys.pending;
     if (stale !== null)
-      this.keys.stale = stale.filter((o) => {
+      this.keys.pending.stale = stale.filter((o) => {
         if (o.db !== db.index || this.keys.shard(db, o.slot).objects.get(o.key) === o) return true;
         o.flags &= ~STALE;
         return false;

@@ -89,8 +89,8 @@ export class Blocking {
   /** From now on the keyspace reports changes of whole databases. */
   follow(keys: Keyspace): void {
     const { timers } = this.runner;
-    keys.onFlushed.push((db) => timers.endOfTick(() => this.flushed(db)));
-    keys.onSwap = () => timers.endOfTick(() => this.swapped());
+    keys.whole.onFlushed.push((db) => timers.endOfTick(() => this.flushed(db)));
+    keys.whole.onSwap = () => timers.endOfTick(() => this.swapped());
   }
 
   join(cluster: Cluster): void {

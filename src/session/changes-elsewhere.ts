@@ -78,7 +78,7 @@ export class ChangesElsewhere {
 
   constructor(parts: ElsewhereParts) {
     this.parts = parts;
-    parts.keys.onFlushed.push(() => {
+    parts.keys.whole.onFlushed.push(() => {
       for (const peer of this.followers.keys()) this.add(peer, null);
     });
   }

@@ -359,7 +359,7 @@ export class Coverage {
   flush(databases: readonly Database[]): Promise<void> | null {
     this.mustHaveJoined();
     const { keys } = this.store;
-    for (const db of databases) keys.flush(db);
+    for (const db of databases) keys.whole.flush(db);
     if (this.isAlone || this.cluster === null) return null;
     const fill = (w: ByteWriter) => this.writeFloors(w, databases);
     const { peers } = this.cluster;
@@ -423,7 +423,7 @@ export class Coverage {
       for (let p = 0; p < db.shards.length; p++) if (!db.shards[p].complete) await residency.loadPartition(db, p);
       if (db.floor >= floor) continue;
       const until = waitsMs === 0 ? 0 : floor + waitsMs * COUNTS_PER_MS + ahead;
-      keys.flushBelow(db, floor, until);
+      keys.whole.flushBelow(db, floor, until);
     }
   }
 }

@@ -73,7 +73,7 @@ export class Tracking {
       doubt: () => this.doubt(),
     });
     parts.config.onChange('tracking-table-max-keys', () => this.soon());
-    parts.keys.onFlushed.push(() => this.forget());
+    parts.keys.whole.onFlushed.push(() => this.forget());
   }
 
   get keyCount(): number {

@@ -257,7 +257,7 @@ class World {
         return;
       }
       case 'flush':
-        await this.run(() => keys.flush(db));
+        await this.run(() => keys.whole.flush(db));
         for (const name of [...this.hashes.keys(), ...this.lists.keys()]) this.forget(name);
         return;
       case 'crash':

@@ -6,6 +6,7 @@
  * batches are deleted only when the rows are fsynced. So rows and journal together always hold every acknowledged
  * write, and replaying a batch twice changes nothing.
  */
+
 import { ByteWriter } from '../base/bytes.ts';
 import {
   FOLD_BUSY_COMMANDS,
@@ -31,6 +32,7 @@ import { SLOTS } from '../ring/slots.ts';
 import { isTombstone } from '../types/head.ts';
 import { NONE } from '../types/kinds.ts';
 import { type Entry, type EntryRef, encodePayload } from '../types/state.ts';
+import { refresh } from './forms.ts';
 import type { Journal } from './journal.ts';
 import type { Database, Keyspace } from './keyspace.ts';
 import { DIRTY, FOLDING, ROW_EXISTS, ROW_EXPIRES, ROW_LIVE, type StoredKey } from './object.ts';
@@ -131,7 +133,7 @@ export class Fold {
     this.timers = parts.timers;
     this.log = parts.log;
     this.meta = parts.meta;
-    this.keys.onFlush = (db) => {
+    this.keys.whole.onFlush = (db) => {
       this.clears.add(db);
     };
   }
@@ -139,7 +141,7 @@ export class Fold {
   /** Starts a fold if one is due. Called every few ms. */
   poke(): void {
     if (this.running || this.held > 0 || this.failure !== null) return;
-    const { dirty, dirtyRecords } = this.keys;
+    const { dirty, dirtyRecords } = this.keys.pending;
     if (dirty.length + dirtyRecords.length === 0 && this.clears.size === 0 && this.journal.backlogBytes === 0) return;
     const now = this.clock.monotonic();
     if (this.firstDirtyMs === 0) this.firstDirtyMs = now;
@@ -229,16 +231,16 @@ export class Fold {
     const { expired } = keys;
     keys.expired = [];
     await this.foldList(expired);
-    keys.noteHusks(expired.length);
+    keys.pending.noteHusks(expired.length);
   }
 
   private async foldAll(): Promise<void> {
     const { keys } = this;
     keys.settle();
-    const written: (StoredKey | number)[] = keys.dirty;
-    for (const a of keys.dirtyRecords) written.push(a);
-    keys.dirty = [];
-    keys.dirtyRecords = [];
+    const written: (StoredKey | number)[] = keys.pending.dirty;
+    for (const a of keys.pending.dirtyRecords) written.push(a);
+    keys.pending.dirty = [];
+    keys.pending.dirtyRecords = [];
     keys.expired = [];
     await this.foldList(written);
   }
@@ -291,13 +293,13 @@ export class Fold {
     }
     if ((packed.flags(x) & LISTED_FOLD) === 0) {
       // its turn had not come
-      keys.dirtyRecords.push(x);
+      keys.pending.dirtyRecords.push(x);
       return;
     }
     const now = this.currentOf(x);
     if (typeof now === 'number') {
       const flags = packed.flags(now);
-      if ((flags & LISTED_DIRTY) === 0) keys.dirtyRecords.push(now);
+      if ((flags & LISTED_DIRTY) === 0) keys.pending.dirtyRecords.push(now);
       packed.setFlags(now, (flags & ~FOLDING) | DIRTY | LISTED_DIRTY);
     } else if (now !== null) this.putBackObject(now);
     packed.unlist(x, LISTED_FOLD);
@@ -307,7 +309,7 @@ export class Fold {
     o.flags = (o.flags & ~FOLDING) | DIRTY;
     if (o.state !== null) o.state.rows = null;
     // a key that was written again is on the list twice, and is encoded once
-    this.keys.dirty.push(o);
+    this.keys.pending.dirty.push(o);
   }
 
   /** The present form of a listed key: the same record or object, another one, or null if the key is gone. */
@@ -495,7 +497,8 @@ export class Fold {
 
   /** Encodes a record, unless it was encoded after it was listed. */
   private encodeRecord(a: number, batch: RowBatch): number {
-    const { packed, dirtyRecords } = this.keys;
+    const { packed } = this.keys;
+    const { dirtyRecords } = this.keys.pending;
     const flags = packed.flags(a);
     if ((flags & DIRTY) === 0) return -1;
     if (flags & FOLDING) {
@@ -527,7 +530,7 @@ export class Fold {
     if (wasSpread && !spread) {
       batch.entryClears.push(at);
       s.rows = null;
-      this.keys.refresh(o);
+      refresh(o, this.keys.now);
     }
     // alone, this node decides by itself when a tombstone can go
     const forgotten = o.state === null && o.to === 0 && o.rest === null;

@@ -81,7 +81,7 @@ async function open(engine: StoppingEngine, time: VirtualTime, sole: boolean): P
   store.fold.transactionRows = 2;
   // packing is the operations' own doing
   store.residency.packIdleSeconds = 1e9;
-  if (!sole) store.keys.stale = [];
+  if (!sole) store.keys.pending.stale = [];
   return store;
 }
 
@@ -208,12 +208,12 @@ class Driver {
       const d = store.keys.names[o.db];
       if (o.op === 'flushBelow' && (store.keys.sole || this.mark <= d.floor)) return;
       const floor = o.op === 'flush' ? Number.POSITIVE_INFINITY : this.mark;
-      if (o.op === 'flush') store.keys.flush(d);
+      if (o.op === 'flush') store.keys.whole.flush(d);
       else {
         // what is newer than the floor must be in memory, since all rows go
         for (let p = 0; p < PARTITIONS; p++)
           while (!d.shards[p].complete) await during(time, store.residency.loadPartition(d, p));
-        store.keys.flushBelow(d, floor);
+        store.keys.whole.flushBelow(d, floor);
       }
       for (const [name, seen] of this.model) {
         if (!name.startsWith(`${o.db}:`)) continue;
@@ -426,8 +426,8 @@ class Driver {
   /** As `cluster/trees` goes through its lists. */
   private refresh(): void {
     const { keys } = this.store;
-    for (const o of keys.stale?.splice(0) ?? []) o.flags &= ~STALE;
-    for (const a of keys.staleRecords.splice(0)) {
+    for (const o of keys.pending.stale?.splice(0) ?? []) o.flags &= ~STALE;
+    for (const a of keys.pending.staleRecords.splice(0)) {
       if ((keys.packed.flags(a) & DEAD) === 0) keys.packed.setFlags(a, keys.packed.flags(a) & ~STALE);
       keys.packed.unlist(a, LISTED_STALE);
     }
@@ -481,7 +481,7 @@ class Driver {
       records.add(a);
     }
     assert.deepEqual([keys.bytes, keys.goneBytes], [cost, gone], 'reckoned bytes');
-    for (const a of [...keys.dirtyRecords, ...keys.staleRecords]) {
+    for (const a of [...keys.pending.dirtyRecords, ...keys.pending.staleRecords]) {
       assert.notEqual(packed.flags(a), 0, 'a list names memory that is free');
       records.add(a);
     }
@@ -499,7 +499,10 @@ class Driver {
     await time.advance(1500);
     await during(time, fold.drain());
     this.refresh();
-    assert.deepEqual([keys.dirty.length, keys.dirtyRecords.length, keys.staleRecords.length], [0, 0, 0]);
+    assert.deepEqual(
+      [keys.pending.dirty.length, keys.pending.dirtyRecords.length, keys.pending.staleRecords.length],
+      [0, 0, 0],
+    );
     this.checkBytes();
     for (const a of this.records()) {
       const flags = keys.packed.flags(a);
@@ -671,7 +674,7 @@ for (const hand of ['pack', 'evict'] as const) {
     step();
     const after = d.shards.reduce((n, s) => n + s.objects.size, 0);
     assert.ok(after < before && after > 0, 'it stopped on its way');
-    keys.flush(d);
+    keys.whole.flush(d);
     for (const name of names) put(name, 'new');
     step();
     for (const name of names) assert.equal(keys.peek(d, name, slot)?.text(), 'new');

@@ -133,11 +133,11 @@ test('commands between a start and the end of its replay see all that was acknow
       await time.advance(20_000);
       if (flushed) {
         for (const o of unfolded.slice(0, 20)) await command(first, time, () => apply(first, model, o));
-        await command(first, time, () => first.keys.flush(first.keys.names[0]));
+        await command(first, time, () => first.keys.whole.flush(first.keys.names[0]));
         model.clear();
       }
-      if (swapped) first.keys.swap(0, 1);
-      if (swapped) first.keys.swap(1, 0);
+      if (swapped) first.keys.whole.swap(0, 1);
+      if (swapped) first.keys.whole.swap(1, 0);
       for (const o of unfolded) await command(first, time, () => apply(first, model, o));
       await time.advance(30);
 
@@ -200,10 +200,10 @@ test('a scan, a count and a flush wait for what they need', async () => {
       assert.equal(seen.size, KEYS);
     } else if (what === 'flush') {
       assert.throws(
-        () => store.keys.flush(db),
+        () => store.keys.whole.flush(db),
         (error) => error === MISS,
       );
-      await command(store, time, () => store.keys.flush(db));
+      await command(store, time, () => store.keys.whole.flush(db));
       assert.equal(db.keys, 0);
       assert.equal(await command(store, time, () => shown(store, 3)), null);
     } else {
@@ -330,7 +330,7 @@ test('a flush of another database between two writes: nobody sees a hash as the 
     });
   for (let k = 0; k < KEYS; k++) await put(first, 0, k, 'a');
   await put(first, 1, 0, 'a');
-  first.keys.flush(first.keys.names[1]);
+  first.keys.whole.flush(first.keys.names[1]);
   for (let k = 0; k < KEYS; k++) await put(first, 0, k, 'b');
   await first.journal.flush();
 
@@ -360,7 +360,7 @@ test("another node's flush takes no row with it that is newer", async () => {
   const floor = store.hlc.next();
   set(2);
   await until(store.fold.drain(), time);
-  keys.flushBelow(db, floor);
+  keys.whole.flushBelow(db, floor);
   assert.deepEqual([shown(store, 1), shown(store, 2)], [null, 'v']);
   await until(store.journal.flush(), time);
 

@@ -149,10 +149,10 @@ export class Replay {
         await this.catchUpAll();
         // another node's flush may leave newer rows. These must be in memory, because all rows will be deleted
         if (!this.keys.sole) for (let p = 0; p < db.shards.length; p++) await this.residency.loadPartition(db, p);
-        this.keys.applyFlush(db, record.floor);
+        this.keys.whole.applyFlush(db, record.floor);
       }
     } else if (record.kind === 'swap') {
-      if (swaps) this.keys.applySwap(record.a, record.b);
+      if (swaps) this.keys.whole.applySwap(record.a, record.b);
     } else {
       this.note(record.db, slotOf(record.key), place);
       if (record.kind === 'event') this.hlc.observe(record.event.to);

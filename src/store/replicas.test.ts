@@ -243,13 +243,13 @@ test('in whatever order a flush and the writes around it come, all replicas end 
         const live = found !== null && found.type !== NONE;
         if (o.op === 'join') keys.incoming.joinState(db, 'k', SLOT, stateOf(nodes[o.from]), true);
         else if (o.op === 'flush') {
-          keys.flush(db);
+          keys.whole.flush(db);
           const { floor } = db;
           for (const to of nodes)
             if (to !== node)
               flight.push(() => {
                 if (dbOf(to).floor >= floor) return;
-                to.store.keys.flushBelow(dbOf(to), floor, to.store.hlc.current());
+                to.store.keys.whole.flushBelow(dbOf(to), floor, to.store.hlc.current());
                 spread(to);
               });
         } else if (o.op === 'incr') {

@@ -631,7 +631,7 @@ export class Residency {
   pack(): void {
     const { keys } = this;
     keys.settle();
-    keys.buryDead();
+    keys.pending.buryDead();
     if (keys.seconds !== this.tidySeconds && !keys.packed.tidy()) this.tidySeconds = keys.seconds;
     const { databases, partitions } = keys;
     const isMany = keys.objectBytes > Math.min(MANY_OBJECTS_BYTES, this.objectLimit / 2);

@@ -4,6 +4,7 @@
  * The bytes are the canonical encoding of `types/state`. The most frequent simple form is written and read directly,
  * without a state. The result must be the same to the byte, and a test compares both.
  */
+
 import { type ByteReader, type ByteWriter, ByteReader as Reader } from '../base/bytes.ts';
 import { crcOf } from '../base/hash.ts';
 import { ENTRY_PAGE_ROWS } from '../base/limits.ts';
@@ -26,6 +27,7 @@ import {
   STATE_FORMAT,
 } from '../types/state.ts';
 import { earliestDeadline } from '../types/view.ts';
+import { refresh } from './forms.ts';
 import type { Keyspace } from './keyspace.ts';
 import { COUNTER, type StoredKey } from './object.ts';
 
@@ -76,7 +78,7 @@ export function decodeObject(keys: Keyspace, o: StoredKey, state: Buffer, entrie
   if (entries === null && decodeSimple(o, r)) return;
   r.pos = 0;
   o.state = decodeState(r, entries);
-  keys.refresh(o);
+  refresh(o, keys.now);
 }
 
 /**

@@ -159,7 +159,7 @@ class Driver {
     const { keys } = this.store;
     const db = keys.names[0];
     if (o.op === 'flush') {
-      keys.flush(db);
+      keys.whole.flush(db);
       return;
     }
     if (o.op === 'wait') return;
@@ -469,7 +469,7 @@ test('on a full disk the reply to a removal waits for the journal; behind a refu
   assert.match(journal.failure ?? '', /the disk is full/, 'known before the first command');
   await journal.setPolicy('always');
   engine.failing = 'SQLITE_FULL: database or disk is full';
-  keys.flush(keys.names[0]);
+  keys.whole.flush(keys.names[0]);
   assert.equal(journal.tickEnd(), journal.committed + 1);
   journal.room.reserved = 0;
   await time.advance(100);
@@ -494,7 +494,7 @@ test('a flush makes room on a full disk, also in the middle of a fold: the journ
     store.keys.strings.setBytes(db, Buffer.from(`${key}v`), 0, key.length, slotOf(key), key.length, key.length + 1, 0);
   }
   while (!store.fold.running) await time.advance(10);
-  store.keys.flush(db);
+  store.keys.whole.flush(db);
   await time.advance(10_000);
   assert.equal(store.fold.failure, null);
   assert.equal((await engine.size()).journal, 0);
@@ -694,7 +694,7 @@ test('a flush voids what a clock has stamped that is far ahead', async () => {
   keys.incoming.replay(db, 'k', { actor: actorNumber('another'), from: 0, to: ahead, ...event });
   keys.strings.set(db, null, 'mine', slotOf('mine'), 'v', 0);
   assert.equal(keys.peek(db, 'k')!.text(), 'v');
-  keys.flush(db);
+  keys.whole.flush(db);
   assert.deepEqual([keys.peek(db, 'k'), keys.peek(db, 'mine'), db.keys], [null, null, 0]);
 });
 

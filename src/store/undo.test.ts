@@ -142,6 +142,15 @@ const RENAMED_TWICE: Step[] = [
   { write: { op: 'del' }, undoneIn: 1, isNoted: false },
 ];
 
+/** The last deletion must cover what the first may bring back, so the counter keeps the old context. */
+const DELETED_TWICE: Step[] = [
+  { write: { op: 'incr', by: 0 }, undoneIn: null, isNoted: false },
+  { write: { op: 'del' }, undoneIn: 4, isNoted: false },
+  { write: { op: 'incr', by: 0 }, undoneIn: null, isNoted: false },
+  { write: { op: 'sibling', value: '0' }, undoneIn: null, isNoted: false },
+  { write: { op: 'del' }, undoneIn: null, isNoted: false },
+];
+
 test('what is undone, in whatever order, might as well never have been', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 12 }), fc.boolean(), async (script, sole) => {
@@ -170,7 +179,13 @@ test('what is undone, in whatever order, might as well never have been', async (
       }
       assert.deepEqual(real.shown(), oracle.shown());
     }),
-    { numRuns: runs(3000), examples: [[RENAMED_TWICE, false]] },
+    {
+      numRuns: runs(3000),
+      examples: [
+        [RENAMED_TWICE, false],
+        [DELETED_TWICE, true],
+      ],
+    },
   );
 });
 

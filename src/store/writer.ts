@@ -3,6 +3,7 @@
  * (docs/CAUSALITY.md). Simple changes of strings do not build an event (`strings`). A test replays the journal by the
  * general rules and must get the same states.
  */
+
 import { breaks } from '../base/breaks.ts';
 import { Context } from '../causality/context.ts';
 import type { Bulk, Removals } from '../types/bulk.ts';
@@ -13,6 +14,7 @@ import { CHUNK, DEADLINE, HASH, INCREMENT, NONE, REGISTER, STRING } from '../typ
 import { alive, liveSiblings, shownSibling } from '../types/register.ts';
 import { type Addition, Displaced, type Entry, type EntryRef, type KeyEvent, type KeyState } from '../types/state.ts';
 import { copyCollection, deadlineOf, setHead } from './collections.ts';
+import { expand, refresh } from './forms.ts';
 import type { Database, Keyspace } from './keyspace.ts';
 import { COUNTER, DIRTY, FOLDING, FRESH, RAW, ROW_EXISTS, type StoredKey } from './object.ts';
 import { COLLECTION, NOTED, PLAIN } from './packed.ts';
@@ -63,7 +65,7 @@ export class Writer {
     shown: string | null = null,
   ): void {
     const { keys } = this;
-    const s = keys.expand(o);
+    const s = expand(o);
     if (keys.made !== null) this.noteAfter(o.slot, s.context.hash(), s.context);
     const made: KeyEvent = {
       actor: keys.actor,
@@ -84,7 +86,7 @@ export class Writer {
     recordEvent(keys.journal.w, db.index, o.key, event);
     if (event.covers !== null) this.settleSole(o, isWhole);
     if (shown !== null) o.value = shown;
-    else if (!make.shows) keys.refresh(o);
+    else if (!make.shows) refresh(o, keys.now);
     keys.changed(db, o);
   }
 
@@ -128,7 +130,7 @@ export class Writer {
   /** Removes everything seen of the key, and adds these entries. */
   overwrite(db: Database, o: StoredKey, adds: Addition[], to?: number, bulk?: Bulk): void {
     const { keys } = this;
-    const s = keys.expand(o);
+    const s = expand(o);
     const all = keys.sole ? adds : [...adds, ...recordsForOverwrite(s, keys.actor, keys.chainStart)];
     this.commit(db, o, { covers: s.context.clone(), gone: s.goneList(), adds: all, bulk }, to);
   }
@@ -243,7 +245,7 @@ export class Writer {
     if (!keys.shard(db, o.slot).complete) return;
     o.flags &= ~DIRTY;
     keys.evict(db, o);
-    keys.noteHusks(1);
+    keys.pending.noteHusks(1);
   }
 
   /**
@@ -314,7 +316,7 @@ export class Writer {
       o.flags |= raw;
       return;
     }
-    const s = keys.expand(o);
+    const s = expand(o);
     const register = shownSibling(s, keys.now);
     const plain =
       register !== null && ![...s.fields.keys()].some((f) => f.charAt(0) === CHUNK || f.charAt(0) === INCREMENT);
