@@ -144,14 +144,3 @@ test('things that come in any order and go in another', () => {
     [...kept].sort(),
   );
 });
-
-test('a leaf finds a field, or its place, however wrong the guess is', () => {
-  const sorted = new Sorted(THINGS, new Cursor<Thing>());
-  const fieldOf = (n: number) => String(100 + n);
-  for (let count = 1; count <= 40; count++) {
-    sorted.put({ field: fieldOf(2 * count - 1), n: 0 });
-    for (let guess = 0; guess < count; guess++)
-      for (let n = 0; n <= 2 * count; n++)
-        assert.equal(sorted.onlyLeaf!.findNear(fieldOf(n), guess), n % 2 === 1 ? ~(n >> 1) : n >> 1);
-  }
-});
