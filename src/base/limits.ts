@@ -187,3 +187,8 @@ export const MAX_LISTED_KEYS = 1000;
 export const MAX_SCRIPT_WAITS = 1000;
 /** Time in which a library of functions must register them, in ms, as in Redis. */
 export const LIBRARY_LOAD_MS = 500;
+
+/** Copies of keys on which a command may have run twice (`server/left-alone`): how many, their size together, their age. */
+export const LEFT_ALONE_KEYS = 1000;
+export const LEFT_ALONE_BYTES = 32 * 1024 * 1024;
+export const LEFT_ALONE_MS = 600_000;

@@ -49,6 +49,8 @@ export const TELL_SETTINGS = 32;
 /** Which of these tombstones may go; and: drop these. */
 export const ASK_TOMBSTONES = 33;
 export const DROP_TOMBSTONES = 34;
+/** Which of these entries has a node not removed itself? (`server/left-alone`) */
+export const ASK_LEFT_ALONE = 35;
 
 const OK = 0;
 const REFUSED = 1;

@@ -3,7 +3,7 @@
  *
  * If a command has run twice, the run that does not count is undone. What that run had removed comes back, unless the
  * other run has removed it too, or would have found it gone. So a node that runs a command that may have run before
- * records what it had seen of its keys by then, and says so when asked.
+ * records what it had seen of its keys by then, and says so when asked. Of what it had seen, `left-alone` knows the rest.
  */
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { Context } from '../causality/context.ts';
@@ -12,6 +12,7 @@ import { ASK_RUN, CallError, type Rpc } from '../cluster/rpc.ts';
 import type { Timers } from '../ports/clock.ts';
 import type { KeyPlace, Keyspace } from '../store/keyspace.ts';
 import type { EntryRef } from '../types/state.ts';
+import { LeftAlone } from './left-alone.ts';
 import type { Operations } from './operations.ts';
 import type { VirtualClient } from './virtual.ts';
 
@@ -29,6 +30,7 @@ export type HasSeen = (key: number, e: EntryRef) => boolean;
 export const SEEN: HasSeen = () => true;
 
 export class OtherRuns {
+  readonly leftAlone: LeftAlone;
   private readonly rpc: Rpc;
   private readonly timers: Timers;
   private readonly keys: Keyspace;
@@ -41,6 +43,7 @@ export class OtherRuns {
     this.timers = timers;
     this.keys = keys;
     this.operations = operations;
+    this.leftAlone = new LeftAlone(rpc, keys);
     rpc.on(ASK_RUN, (_, r, w) => this.answer(r, w));
   }
 
@@ -48,10 +51,9 @@ export class OtherRuns {
   note({ tag, number }: VirtualClient, places: readonly KeyPlace[]): void {
     const { keys, seen } = this;
     const contexts = places.map(({ db, key, slot }) =>
-      keys.isResident(db, key, slot)
-        ? (keys.object(db, key, slot)?.copyState().context ?? new Context())
-        : new Context(),
+      keys.isResident(db, key, slot) ? (keys.object(db, key, slot)?.context() ?? new Context()) : new Context(),
     );
+    for (const place of places) this.leftAlone.note(place);
     seen.set(`${tag}/${number}`, contexts);
     if (seen.size > MAX_NOTED) seen.delete(seen.keys().next().value!);
   }

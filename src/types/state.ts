@@ -333,7 +333,7 @@ export class KeyState {
 
   // ------------------------------------------------------------------ removals
 
-  private removeOne(field: string, actor: number, hlc: number): void {
+  removeOne(field: string, actor: number, hlc: number): void {
     const e = this.find(field, actor, hlc);
     if (e !== null) this.delete(e);
     if (this.context.has(actor, hlc) || breaks.forgetsRemovals) return;

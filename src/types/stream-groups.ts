@@ -103,6 +103,14 @@ export function pendingField(group: string, id: StreamId): string {
   return fieldOf(PENDING, group, id);
 }
 
+export function isGroup(field: string): boolean {
+  return field.startsWith(STREAM_ITEMS) && field.charCodeAt(1) === GROUP;
+}
+
+export function isPending(field: string): boolean {
+  return field.startsWith(STREAM_ITEMS) && field.charCodeAt(1) === PENDING;
+}
+
 export interface Delivery {
   consumer: string;
   /** The number of deliveries. */
