@@ -59,7 +59,7 @@ interface Story {
   before: string;
   twice: string;
   after?: string;
-  /** What the command's client does next, before the links are back. */
+  /** What a client on the other side does next, before the links are back. */
   next?: string;
   finally: string[];
 }
@@ -74,7 +74,7 @@ async function told(story: Story): Promise<unknown[]> {
   };
   const verdicts = await s.play(async () => {
     const machines = s.cluster.homes('q');
-    const [first, , third] = machines;
+    const [first, second, third] = machines;
     for (const line of story.given) await call(third, line);
     await s.sleep(1000);
     const before = async () => {
@@ -84,7 +84,7 @@ async function told(story: Story): Promise<unknown[]> {
     replies.push(await ranTwice(s, machines, () => call(third, story.twice), before));
     await s.sleep(5000);
     if (story.after) await call(first, story.after);
-    if (story.next) await call(third, story.next);
+    if (story.next) await call(second, story.next);
     await s.sleep(10);
     s.cluster.network.healAll();
     await s.sleep(20_000);
