@@ -61,6 +61,7 @@ function start(number: number, port: number, directives: string[], directory: st
   const guard = import.meta.url.endsWith('.js') ? ['--import', new URL('../tool/guard.js', import.meta.url).href] : [];
   const args = [
     '--max-semi-space-size=32',
+    // these nodes share the machine's cores; one with a core to spare would lose by it
     '--no-parallel-scavenge',
     ...guard,
     SERVER,
