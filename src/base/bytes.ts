@@ -7,7 +7,8 @@
 
 const TWO_32 = 4294967296;
 /** Up to this many bytes a loop copies faster than a call, which first makes a view of the source. */
-const COPY_LOOP_BYTES = 64;
+const COPY_LOOP_BYTES = 48;
+const COPY_WORDS_BYTES = 192;
 const TEXT_LOOP_BYTES = 24;
 const SHORT_TEXT_BYTES = 20;
 
@@ -25,6 +26,7 @@ let otherOffset = 0;
 /** Bytes [start, end) of src. */
 function view(src: Uint8Array, start: number, end: number): Uint8Array {
   if (end > src.length) throw new TruncatedError();
+  if (src.words !== undefined) return new Uint8Array(src.words.buffer, start, end - start);
   if (src !== last) {
     const memory = otherMemory;
     const offset = otherOffset;
@@ -39,8 +41,31 @@ function view(src: Uint8Array, start: number, end: number): Uint8Array {
   return new Uint8Array(lastMemory, lastOffset + start, end - start);
 }
 
+/**
+ * Memory that lives long, and that many short pieces are copied to or from. It is not cleared. Its `words` let
+ * `copyBytes` and `crcOf` take four bytes at once, in a third of the time.
+ */
+export function workBuffer(bytes: number): Buffer {
+  const buf = Buffer.allocUnsafeSlow(bytes);
+  buf.words = new DataView(buf.buffer);
+  return buf;
+}
+
 /** Copies src[start, end) to dst at `at`; returns where it ends. There must be room. */
 export function copyBytes(dst: Uint8Array, at: number, src: Uint8Array, start: number, end: number): number {
+  const to = dst.words;
+  const from = src.words;
+  const last = end - 4;
+  if (to === undefined || from === undefined || last < start || end - start > COPY_WORDS_BYTES)
+    return copyAny(dst, at, src, start, end);
+  const by = at - start;
+  for (let i = start; i < last; i = (i + 4) | 0) to.setInt32((i + by) | 0, from.getInt32(i, true), true);
+  // the last word may overlap the one before it
+  to.setInt32(last + by, from.getInt32(last, true), true);
+  return end + by;
+}
+
+function copyAny(dst: Uint8Array, at: number, src: Uint8Array, start: number, end: number): number {
   const n = end - start;
   if (n > COPY_LOOP_BYTES) {
     dst.set(view(src, start, end), at);
@@ -121,12 +146,15 @@ export function putU53(buf: Buffer, at: number, v: number): number {
   return at + 7;
 }
 
+const FIRST_BYTES = 1024;
+const MOST_KEPT_BYTES = 1024 * 1024;
+
 export class ByteWriter {
   buf: Buffer;
   pos = 0;
 
-  constructor(capacity = 1024) {
-    this.buf = Buffer.allocUnsafeSlow(capacity);
+  constructor(capacity = FIRST_BYTES) {
+    this.buf = workBuffer(capacity);
   }
 
   /** Makes room for `n` more bytes. Call it before the unchecked `put*` methods. */
@@ -137,12 +165,18 @@ export class ByteWriter {
   private grow(n: number): void {
     let size = this.buf.length * 2;
     while (size < this.pos + n) size *= 2;
-    const next = Buffer.allocUnsafeSlow(size);
+    const next = workBuffer(size);
     this.buf.copy(next, 0, 0, this.pos);
     this.buf = next;
   }
 
   reset(): void {
+    this.pos = 0;
+  }
+
+  /** The same for a writer that is kept: it gives up the memory that a long value has needed. */
+  clear(): void {
+    if (this.buf.length > MOST_KEPT_BYTES) this.buf = workBuffer(FIRST_BYTES);
     this.pos = 0;
   }
 

@@ -9,9 +9,11 @@
  * Writes also go directly to the handle and bypass the socket's stream, which is only useful when the system does not
  * take all bytes at once, and it nearly always does. If Node's internals are not as expected, we use the stream.
  */
+
 import * as fs from 'node:fs';
 import * as net from 'node:net';
 import * as tls from 'node:tls';
+import { workBuffer } from '../base/bytes.ts';
 import { GrammeError } from '../base/errors.ts';
 import { READ_BUFFER_BYTES } from '../base/limits.ts';
 import type {
@@ -27,7 +29,7 @@ import { clientTls } from './tls.ts';
 import { TlsEntrance } from './tls-entrance.ts';
 
 /** One buffer for all sockets: its bytes are processed before the read callback returns. */
-const shared = Buffer.allocUnsafeSlow(READ_BUFFER_BYTES);
+const shared = workBuffer(READ_BUFFER_BYTES);
 
 const NOBODY: ConnectionHandler = { onData() {}, onEnd() {}, onDrain() {}, onClose() {} };
 

@@ -4,7 +4,7 @@
  * `resp3` belongs to the client whose reply is being written; RESP3 types fall back to what Redis sends a RESP2
  * client. Strings are latin1, one character a byte.
  */
-import { copyBytes } from '../base/bytes.ts';
+import { copyBytes, workBuffer } from '../base/bytes.ts';
 
 const CR = 13;
 const LF = 10;
@@ -18,7 +18,7 @@ export class ReplyWriter {
   onLong: () => void = () => {};
 
   constructor(capacity = 256 * 1024) {
-    this.buf = Buffer.allocUnsafeSlow(capacity);
+    this.buf = workBuffer(capacity);
   }
 
   ensure(n: number): void {
@@ -30,7 +30,7 @@ export class ReplyWriter {
     if (this.pos + n > this.limit && this.pos >= n) this.onLong();
     let size = this.buf.length * 2;
     while (size < this.pos + n) size *= 2;
-    const next = Buffer.allocUnsafeSlow(size);
+    const next = workBuffer(size);
     this.buf.copy(next, 0, 0, this.pos);
     this.buf = next;
   }

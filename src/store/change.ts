@@ -8,18 +8,19 @@
  * Nearly all changes are made to bytes (`edits`), the others in the general way (`writer`).
  */
 import { assert } from '../base/assert.ts';
-import { compareBytes } from '../base/bytes.ts';
+import { compareBytes, textOf } from '../base/bytes.ts';
 import { WRONG_TYPE } from '../base/errors.ts';
 import { BULK_ITEMS, COPY_AT_ONCE, EXPIRE_WRITE_FIELDS, SWEPT_ITEMS } from '../base/limits.ts';
 import { textsOf } from '../base/sorting.ts';
 import { Context } from '../causality/context.ts';
-import { type Arguments, fieldNamedBy } from '../types/arguments.ts';
+import { type Arguments, bytesNamedBy, fieldNamedBy, GONE } from '../types/arguments.ts';
 import { type Bulk, dotOf, Removals } from '../types/bulk.ts';
-import { ENTRIES, type Looked, plainNumber, readEntries } from '../types/entry.ts';
+import { dataStart, ENTRIES, type Looked, plainNumber, readEntries } from '../types/entry.ts';
 import { headDeadline, headField, isLarge, makeHead } from '../types/head.ts';
 import type { Item, Items } from '../types/items.ts';
-import { COLLECTIONS, HASH, KIND_CODES, RECORD } from '../types/kinds.ts';
+import { COLLECTIONS, HASH, LIST, RECORD } from '../types/kinds.ts';
 import type { Leaf } from '../types/leaf.ts';
+import { numberAtEnd, placeOf } from '../types/list.ts';
 import { making } from '../types/making.ts';
 import { going } from '../types/removing.ts';
 import type { Addition, Entry, EntryRef, KeyState } from '../types/state.ts';
@@ -37,9 +38,6 @@ const NOTHING = new Context();
 const NONE: never[] = [];
 /** Up to this many items of a command are told apart by their arguments. */
 const MOST_NAMED = 32;
-/** Stands in place of an argument: the item is removed, or has no data. */
-const GONE = -2;
-export const NO_DATA = -1;
 /** Up to this many fields of a command are searched one by one. */
 const FEW_FIELDS = 8;
 
@@ -86,8 +84,8 @@ export class Change {
   private fields: string[] = NONE;
   private fresh: (Addition | null)[] = NONE;
   /**
-   * The same for a small collection, while arguments name the items and are their data. Each item takes three numbers:
-   * name, data, number. So no strings are needed.
+   * The same without strings, while arguments name the items and are their data. Each item takes three numbers: name,
+   * data, number. For a list the first and last are index and number of the place; the number is negative on the left.
    */
   private named: number[] = NONE;
   private argv: Arguments | null = null;
@@ -164,19 +162,26 @@ export class Change {
 
   /** The bytes of the first or last item, as it was before the command. They are valid until the next lookup. */
   endBytes(left: boolean): Looked | null {
-    if (!this.isPacked) return this.items?.leaves.look(left ? 0 : this.items.size - 1) ?? null;
+    if (!this.isPacked) return this.items?.leaves.outermost(left) ?? null;
     const items = this.record === 0 ? null : this.keys.packed.look(this.record);
     return items?.outermost(left) ? items : null;
   }
 
-  /** The same item as an object. */
-  end(left: boolean): Item | null {
-    if (this.isPacked) {
-      const found = this.endBytes(left);
-      return found === null ? null : readEntries(found, null);
-    }
-    const entries = this.items?.leaves.outermost(left) ?? null;
-    return entries === null ? null : shownOf(entries);
+  /** Adds the arguments from `first` on at one end of a list, the last one outermost. It must be the first change. */
+  push(argv: Arguments, first: number, left: boolean): void {
+    const n = numberAtEnd(this.endBytes(left), left, this.stamp());
+    this.argv = argv;
+    this.size += argv.argc - first;
+    for (let i = first; i < argv.argc; i++) this.appendNamed(left ? argv.argc - 1 - i : i - first, i, n);
+  }
+
+  /** Takes the element at one end of a list that exists. It must be the first change. */
+  pop(left: boolean): string {
+    const end = this.endBytes(left)!;
+    const start = dataStart(end);
+    this.size--;
+    this.appendNamed(0, GONE, left ? -1 : 1);
+    return start < 0 ? shownOf(readEntries(end, null)).data : textOf(end.buffer, start, end.restEnd);
   }
 
   private dropDue(old: Items | null): void {
@@ -206,7 +211,7 @@ export class Change {
 
   /** What a field holds, including this command's changes. */
   get(field: string): Item | null {
-    const i = this.placeOf(field);
+    const i = this.indexOf(field);
     if (i >= 0) return this.fresh[i];
     if (this.timed?.hasMore && isDue(this.timed.old!, field, this.keys.now)) return null;
     if (this.isPacked) return this.entry(field);
@@ -215,29 +220,37 @@ export class Change {
 
   /** Looks up the item that argument `i` names. `num`, `set` and `drop` then refer to it. Returns whether it exists. */
   find(argv: Arguments, i: number): boolean {
-    const { buf, offsets } = argv;
-    const { record, type, keys } = this;
+    const { type, keys } = this;
     this.argv = argv;
     this.name = i;
-    this.staysNamed = this.isPacked && this.fields.length === 0 && !this.isNamed(i);
+    this.staysNamed = this.replaced === null && this.timed === null && this.fields.length === 0 && !this.isNamed(i);
     if (!this.staysNamed) {
       this.field = fieldNamedBy(type, argv, i);
       const item = this.get(this.field);
       this.num = item?.num ?? 0;
       return (this.isThere = item !== null);
     }
-    if (record === 0) return (this.isThere = false);
-    const items = keys.packed.look(record);
-    this.isThere = items.name(KIND_CODES[type], buf, offsets[2 * i], offsets[2 * i + 1]);
-    if (!this.isThere) return false;
-    const num = plainNumber(items);
+    const item = this.lookUp(argv, i);
+    this.isThere = item !== null;
+    if (item === null) return false;
+    const num = plainNumber(item);
     // in a cluster, replacing an increment requires a record of having seen it
     if (num === null && !keys.sole) {
       this.staysNamed = false;
       this.field = fieldNamedBy(type, argv, i);
     }
-    this.num = num ?? shownOf(readEntries(items, null)).num;
+    this.num = num ?? shownOf(readEntries(item, null)).num;
     return true;
+  }
+
+  /** The bytes of the item that argument `i` names, as it was before the command. */
+  private lookUp(argv: Arguments, i: number): Looked | null {
+    const { record, old } = this;
+    if (record === 0 && old === null) return null;
+    const { buf, pos } = bytesNamedBy(this.type, argv, i);
+    if (record === 0) return old!.leaves.find(buf, 0, pos);
+    const items = this.keys.packed.look(record);
+    return items.seek(buf, 0, pos) ? items : null;
   }
 
   /**
@@ -261,7 +274,7 @@ export class Change {
     const { argv } = this;
     if (this.staysNamed) {
       if (!this.isThere) this.size++;
-      this.appendNamed(data, num);
+      this.appendNamed(this.name, data, num);
     } else this.put(this.field, data < 0 ? '' : argv!.str(data), num);
   }
 
@@ -270,26 +283,30 @@ export class Change {
     if (!this.isThere) return;
     if (this.staysNamed) {
       this.size--;
-      this.appendNamed(GONE, 0);
+      this.appendNamed(this.name, GONE, 0);
     } else this.remove(this.field);
   }
 
   /** Converts the items that arguments name into strings. */
   private spell(): void {
-    const { named, argv } = this;
+    const { named, argv, type, size } = this;
     if (named.length === 0) return;
     this.named = NONE;
-    this.size = this.record === 0 ? 0 : this.keys.packed.count(this.record);
     for (let k = 0; k < named.length; k += 3) {
-      const field = fieldNamedBy(this.type, argv!, named[k]);
-      const data = named[k + 1];
-      if (data === GONE) this.remove(field);
-      else this.put(field, data < 0 ? '' : argv!.str(data), named[k + 2]);
+      const [name, data, num] = [named[k], named[k + 1], named[k + 2]];
+      if (type !== LIST) {
+        const field = fieldNamedBy(type, argv!, name);
+        if (data === GONE) this.remove(field);
+        else this.put(field, data < 0 ? '' : argv!.str(data), num);
+      } else if (data === GONE) this.remove(readEntries(this.endBytes(num < 0)!, null).field);
+      else this.insert(placeOf(num, this.keys.actor, name), argv!.str(data));
     }
+    // they were counted already
+    this.size = size;
   }
 
   /** The index of a field among the written ones; -1 if it is not among them. */
-  private placeOf(field: string): number {
+  private indexOf(field: string): number {
     this.spell();
     const { fields } = this;
     if (fields.length <= FEW_FIELDS) {
@@ -307,7 +324,7 @@ export class Change {
       this.timed.isIdle = false;
       if (!keeps) this.expire(field, 0);
     }
-    const i = this.placeOf(field);
+    const i = this.indexOf(field);
     if (i >= 0) this.fresh[i] = fresh;
     else this.append(field, fresh);
   }
@@ -322,9 +339,9 @@ export class Change {
     this.fresh.push(fresh);
   }
 
-  private appendNamed(data: number, num: number): void {
-    if (this.named === NONE) this.named = [this.name, data, num];
-    else this.named.push(this.name, data, num);
+  private appendNamed(name: number, data: number, num: number): void {
+    if (this.named === NONE) this.named = [name, data, num];
+    else this.named.push(name, data, num);
   }
 
   /** The event removes all entries of a field, hidden siblings too. */
@@ -530,12 +547,9 @@ export class Change {
     else edits.begin(db, key, slot, record, this.type, this.to || this.stamp(), this.large, null);
     for (let i = 0; i < fields.length; i++) edits.write(fields[i], fresh[i]);
     for (let k = 0; k < named.length; k += 3) {
-      const { buf, offsets } = this.argv!;
-      const at = 2 * named[k];
-      const data = 2 * named[k + 1];
-      const end = data < 0 ? 0 : offsets[data + 1];
-      const start = data < 0 ? (named[k + 1] === GONE ? -1 : 0) : offsets[data];
-      edits.writeNamed(buf, offsets[at], offsets[at + 1], start, end, named[k + 2]);
+      if (this.type !== LIST) edits.writeNamed(this.argv!, named[k], named[k + 1], named[k + 2]);
+      else if (named[k + 1] === GONE) edits.pop(named[k + 2] < 0);
+      else edits.push(this.argv!, named[k], named[k + 1], named[k + 2]);
     }
     return edits.done();
   }

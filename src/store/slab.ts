@@ -7,6 +7,7 @@
  * half empty, `sparse` finds one whose records should be moved. It is then closed, and takes no new records until it is
  * empty or `reopen` is called.
  */
+import { workBuffer } from '../base/bytes.ts';
 
 /** The size of a unit, and how many units a chunk can have. */
 const UNIT_SHIFT = 4;
@@ -128,7 +129,7 @@ export class Slab {
   private begin(k: number): number {
     const c = this.unused.pop() ?? this.words.length;
     const size = chunkFor(k, this.chunks[k]++ === 0 ? FIRST_CHUNK_BYTES : CHUNK_BYTES);
-    const memory = Buffer.allocUnsafeSlow(size);
+    const memory = workBuffer(size);
     this.bytes[c] = memory;
     this.words[c] = new Int32Array(memory.buffer, memory.byteOffset, size >> 2);
     this.chunkBytes += size;

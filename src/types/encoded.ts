@@ -5,7 +5,6 @@
 import { ByteWriter } from '../base/bytes.ts';
 import { type Entry, type Looked, numberIn, readEntries } from './entry.ts';
 import type { Item } from './items.ts';
-import { putNamed } from './named.ts';
 import { shownOf } from './sums.ts';
 
 const scratch = new ByteWriter(256);
@@ -100,13 +99,6 @@ export class EncodedItems implements Looked {
     }
     this.recordAt = stop;
     return false;
-  }
-
-  /** Searches for the item with the name buf[start, end). @param kind see `putNamed` */
-  name(kind: number, buf: Uint8Array, start: number, end: number): boolean {
-    scratch.reset();
-    putNamed(scratch, kind, buf, start, end);
-    return this.seek(scratch.buf, 0, scratch.pos);
   }
 
   /** The visible item of a field. */

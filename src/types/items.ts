@@ -32,6 +32,11 @@ export interface Shown extends Item, Dot {}
 export interface Index {
   /** One field has changed. @param before null if it was empty; @param after null if it is empty now */
   change(before: Shown | null, after: Shown | null): void;
+  /**
+   * The same without objects, for an index that only needs numbers. `Items.write` calls it instead; deadlines of fields
+   * are never written that way.
+   */
+  move?(item: Leaf, before: number | null, after: number | null): void;
   /** Adds all existing items at the start, if that can be done faster than one by one. */
   fill?(items: Items): void;
   /** The same for many removed items. */
@@ -155,14 +160,28 @@ export class Items {
     this.index?.change(before, e);
   }
 
-  /** Writes a record in place of what the field held; null removes it. @param rest in the form of `types/entry` */
-  write(field: string, rest: ByteWriter | null): void {
+  /** Writes a record in place of what `leaves` has just found, or where it found nothing. Null removes what it found. */
+  write(record: ByteWriter | null): void {
     const { index, sorted } = this;
     this.version++;
-    const before = index === null ? null : this.get(field);
-    if (rest === null) sorted.delete(field);
-    else sorted.write(field, rest);
-    index?.change(before, this.get(field));
+    if (index?.move !== undefined) {
+      const old = sorted.found();
+      const before = old === null ? null : numberShown(old);
+      if (record !== null) sorted.write(record);
+      const item = sorted.found()!;
+      index.move(item, before, record === null ? null : numberShown(item));
+      if (record === null) sorted.remove();
+      return;
+    }
+    const before = index === null ? null : this.current();
+    if (record === null) sorted.remove();
+    else sorted.write(record);
+    index?.change(before, this.current());
+  }
+
+  private current(): Shown | null {
+    const e = this.sorted.current();
+    return e === null ? null : shownOf(e);
   }
 
   /** Removes an entry that exists. */

@@ -9,7 +9,7 @@
  * A place between two others takes a number between theirs. If there is none, the place before gets another step, so a
  * place is a path. If paths become too long (`isTooDeep`), the list gets new numbers.
  */
-import { ByteWriter, putText, textOf } from '../base/bytes.ts';
+import { ByteWriter, putText } from '../base/bytes.ts';
 import { actorName } from '../causality/actors.ts';
 import { Bulk } from './bulk.ts';
 import { encodePayload, type Looked } from './entry.ts';
@@ -29,17 +29,23 @@ const GAP = 2 ** 20;
 // built in one piece, as in `types/named`
 const scratch = new ByteWriter(256);
 
-/** Adds a step to a path: a number (negative ones sort first), an actor and an index. */
+/** Adds a step to a path. */
 function step(path: string, n: number, actor: number, index: number): string {
-  const v = n < 0 ? n + TWO_53 : n;
-  const high = (n < 0 ? 0 : 0x800000) | (v / TWO_32);
   scratch.reset();
   scratch.rawStr(path);
-  scratch.ensure(STEP_BYTES);
-  const { buf } = scratch;
-  let at = putThree(buf, putThree(buf, scratch.pos, high), v >>> 8);
+  putStep(scratch, n, actor, index);
+  return scratch.latin1();
+}
+
+/** Writes a step: a number (negative ones sort first), an actor and an index. */
+export function putStep(w: ByteWriter, n: number, actor: number, index: number): void {
+  const v = n < 0 ? n + TWO_53 : n;
+  const high = (n < 0 ? 0 : 0x800000) | (v / TWO_32);
+  w.ensure(STEP_BYTES);
+  const { buf } = w;
+  let at = putThree(buf, putThree(buf, w.pos, high), v >>> 8);
   buf[at++] = v;
-  return textOf(buf, 0, putThree(buf, putText(buf, at, actorName(actor)), index));
+  w.pos = putThree(buf, putText(buf, at, actorName(actor)), index);
 }
 
 /** Writes a number in three bytes, the highest first; returns where they end. */
@@ -51,14 +57,24 @@ function putThree(buf: Buffer, at: number, n: number): number {
 }
 
 /**
- * Returns places for `count` elements at one end, in the order of the list.
+ * The number in the places of elements that are pushed at one end.
  * @param end the outermost existing element, @param stamp the event's
  */
+export function numberAtEnd(end: Looked | null, left: boolean, stamp: number): number {
+  const sign = left ? -1 : 1;
+  return sign * Math.max(stamp, end === null ? 0 : sign * firstNumberAt(end.buffer, end.fieldAt) + 1);
+}
+
+/** A place of one step. */
+export function placeOf(n: number, actor: number, index: number): string {
+  return step(kind, n, actor, index);
+}
+
+/** Returns places for `count` elements at one end, in the order of the list. */
 export function placesAtEnd(end: Looked | null, left: boolean, count: number, actor: number, stamp: number): string[] {
-  const beyond = end === null ? 0 : (left ? -1 : 1) * firstNumberAt(end.buffer, end.fieldAt) + 1;
-  const n = Math.max(stamp, beyond);
+  const n = numberAtEnd(end, left, stamp);
   const places = new Array<string>(count);
-  for (let i = 0; i < count; i++) places[i] = step(kind, left ? -n : n, actor, i);
+  for (let i = 0; i < count; i++) places[i] = placeOf(n, actor, i);
   return places;
 }
 

@@ -96,6 +96,24 @@ const RANKED: Codec<Item> = {
   },
 };
 
+/** Begins a member's record of `RANKED`. Returns where the field begins, behind its length. */
+function putRankedField(w: ByteWriter, score: number, { buffer, fieldAt, fieldEnd }: Looked): number {
+  const name = fieldAt + PREFIX_BYTES;
+  w.varint(SCORE_BYTES + fieldEnd - name);
+  const start = w.pos;
+  putScore(w, score);
+  w.copy(buffer, name, fieldEnd);
+  return start;
+}
+
+/** Completes it. */
+function putRankedRest(w: ByteWriter, score: number, { buffer, fieldAt }: Looked): void {
+  const isMinusZero = Object.is(score, -0);
+  w.varint(isMinusZero ? PREFIX_BYTES + 1 : PREFIX_BYTES);
+  w.copy(buffer, fieldAt, fieldAt + PREFIX_BYTES);
+  if (isMinusZero) w.u8(0);
+}
+
 /** Many records in the form that `RANKED` has in a leaf. */
 class Ranked {
   /** Their fields. */
@@ -114,19 +132,11 @@ class Ranked {
   }
 
   /** Adds the member that was read last. */
-  add(score: number, { buffer, fieldAt, fieldEnd }: Looked): void {
+  add(score: number, member: Looked): void {
     const { texts, records } = this;
     const { w } = texts;
-    const name = fieldAt + PREFIX_BYTES;
-    w.varint(SCORE_BYTES + fieldEnd - name);
-    const start = w.pos;
-    putScore(w, score);
-    w.copy(buffer, name, fieldEnd);
-    texts.end(start);
-    const isMinusZero = Object.is(score, -0);
-    w.varint(isMinusZero ? PREFIX_BYTES + 1 : PREFIX_BYTES);
-    w.copy(buffer, fieldAt, name);
-    if (isMinusZero) w.u8(0);
+    texts.end(putRankedField(w, score, member));
+    putRankedRest(w, score, member);
     records[texts.count] = w.pos;
   }
 }
@@ -178,6 +188,22 @@ export class ByScore implements Order {
     if (before !== null && Object.is(before.num, after?.num)) return;
     if (before !== null) this.sorted.delete(RANKED.fieldOf(before));
     if (after !== null) this.sorted.put(after);
+  }
+
+  move(member: Leaf, before: number | null, after: number | null): void {
+    if (Object.is(before, after)) return;
+    if (before !== null && this.find(before, member)) this.sorted.remove();
+    if (after === null) return;
+    this.find(after, member);
+    putRankedRest(scratch, after, member);
+    this.sorted.write(scratch);
+  }
+
+  /** Moves to the place of a member with this score, and leaves the beginning of its record in `scratch`. */
+  private find(score: number, member: Looked): boolean {
+    scratch.clear();
+    const start = putRankedField(scratch, score, member);
+    return this.sorted.find(scratch.buf, start, scratch.pos) !== null;
   }
 
   fill(items: Items): void {
