@@ -57,11 +57,10 @@ function checked(handler: Handler): Handler {
 
 function pfadd(c: CommandContext): void {
   const { argv, out, keys, db } = c;
-  const key = argv.str(1);
   const { buf, offsets } = argv;
   const slot = c.slot(1);
   const a = keys.editableString(db, buf, offsets[2], offsets[3], slot);
-  const old = a < 0 ? hllOf(c, keys.findStringForWrite(db, key, slot)) : a > 0 ? hllIn(c, a) : null;
+  const old = a < 0 ? hllOf(c, keys.findStringForWrite(db, argv.str(1), slot)) : a > 0 ? hllIn(c, a) : null;
   const hll = old ?? new HyperLogLog(null, c.server.config.num('hll-sparse-max-bytes'));
   const wasDense = old?.isDense ?? false;
   let changed = old === null;
@@ -70,10 +69,10 @@ function pfadd(c: CommandContext): void {
   if (changed) {
     hll.outdate();
     if (!keys.strings.remakeBytes(db, buf, offsets[2], offsets[3], slot, a, hll.bytes)) {
-      const o = wasDense ? keys.object(db, key, slot) : null;
+      const o = wasDense ? keys.object(db, argv.str(1), slot) : null;
       if (o === null || !keys.strings.raise(db, o, hll.raised!, hll.bytes.latin1Slice())) write(c, 1, hll);
     }
-    keys.notify?.(db, 'pfadd', key, '$');
+    keys.notify?.(db, 'pfadd', argv.str(1), '$');
   }
   out.int(changed ? 1 : 0);
 }

@@ -293,7 +293,7 @@ export class Dispatch implements Runner, Whole {
   }
 
   change(i: number, type: number, anew = false): Change {
-    return new Change(this.keys, this.db, this.argv.str(i), this.slot(i), type, anew);
+    return new Change(this.keys, this.db, this.argv, i, type, anew);
   }
 
   effect(run: () => void): void {

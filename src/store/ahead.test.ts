@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COPY_AT_ONCE } from '../base/limits.ts';
+import { Argv } from '../resp/argv.ts';
 import { slotOf } from '../ring/slots.ts';
 import { QuietLog } from '../sim/quiet-log.ts';
 import { SeededRandom } from '../sim/random.ts';
@@ -44,7 +45,7 @@ test('a large collection is copied though it leaves memory whenever it may', asy
   const { keys, residency } = store;
   const [db] = keys.databases;
   keys.now = time.now();
-  const hash = new Change(keys, db, 'from', slotOf('from'), HASH);
+  const hash = new Change(keys, db, Argv.from(['from']), 0, HASH);
   for (let i = 0; i < COUNT; i++) hash.put(hashField(`field${i}`), 'value');
   hash.done('hset');
   await during(store.reload());

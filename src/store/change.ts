@@ -29,7 +29,7 @@ import { eachDue, isDue, timedField } from '../types/timed.ts';
 import { Members, MemberWriter, type Run } from '../types/together.ts';
 import { type Waiter, workOut } from './ahead.ts';
 import { overwrite, refOf } from './collections.ts';
-import type { Database, Keyspace } from './keyspace.ts';
+import type { Database, KeyPlace, Keyspace } from './keyspace.ts';
 import { RAW, type StoredKey } from './object.ts';
 import type { ItemIncrement } from './undo-log.ts';
 
@@ -55,15 +55,18 @@ interface Timed {
 }
 
 /** A collection that a command is about to change, or to create in place of what its key holds. */
-export class Change {
-  readonly key: string;
+export class Change implements KeyPlace {
   /** How many items the collection will have. */
   size: number;
   /** The collection is too large for Redis's compact encoding. That never changes back. */
   large: boolean;
   private readonly keys: Keyspace;
-  private readonly db: Database;
-  private readonly slot: number;
+  readonly db: Database;
+  readonly slot: number;
+  private readonly argv: Arguments;
+  /** The argument with the key, and the key as a string, which a packed collection does not need. */
+  private readonly keyAt: number;
+  private keyText: string | null = null;
   private readonly type: number;
   /** The collection is small or new, and is changed as bytes (`edits`). */
   isPacked = false;
@@ -88,7 +91,6 @@ export class Change {
    * data, number. For a list the first and last are index and number of the place; the number is negative on the left.
    */
   private named: number[] = NONE;
-  private argv: Arguments | null = null;
   /**
    * The argument that was looked up last, its field if that is a string, whether there is such an item, and its number.
    */
@@ -109,17 +111,21 @@ export class Change {
 
   /**
    * Removes a key past its deadline first. Throws MISS and WRONGTYPE.
+   * @param i the argument with the key
    * @param anew replace whatever the key holds, with its deadline
    */
-  constructor(keys: Keyspace, db: Database, key: string, slot: number, type: number, anew = false) {
+  constructor(keys: Keyspace, db: Database, argv: Arguments, i: number, type: number, anew = false) {
+    const { packed } = keys;
+    const found = packed.find(db.index, argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1]);
     this.keys = keys;
     this.db = db;
-    this.key = key;
-    this.slot = slot;
+    this.argv = argv;
+    this.keyAt = i;
+    this.slot = found === 0 ? argv.slot(i) : packed.slot(found);
     this.type = type;
     this.size = 0;
     this.large = false;
-    const a = anew ? -1 : keys.editable(db, key, slot);
+    const a = anew ? -1 : keys.editable(this, found);
     if (a < 0) {
       this.take(anew);
       return;
@@ -127,10 +133,13 @@ export class Change {
     this.isPacked = true;
     this.record = a;
     if (a === 0) return;
-    const { packed } = keys;
     if (packed.type(a) !== type) throw WRONG_TYPE;
     this.size = packed.count(a);
     this.large = packed.hasOutgrown(a);
+  }
+
+  get key(): string {
+    return (this.keyText ??= this.argv.str(this.keyAt));
   }
 
   /** Takes the key's object as the base of the change. */
@@ -168,9 +177,9 @@ export class Change {
   }
 
   /** Adds the arguments from `first` on at one end of a list, the last one outermost. It must be the first change. */
-  push(argv: Arguments, first: number, left: boolean): void {
+  push(first: number, left: boolean): void {
     const n = numberAtEnd(this.endBytes(left), left, this.stamp());
-    this.argv = argv;
+    const { argv } = this;
     this.size += argv.argc - first;
     for (let i = first; i < argv.argc; i++) this.appendNamed(left ? argv.argc - 1 - i : i - first, i, n);
   }
@@ -219,9 +228,8 @@ export class Change {
   }
 
   /** Looks up the item that argument `i` names. `num`, `set` and `drop` then refer to it. Returns whether it exists. */
-  find(argv: Arguments, i: number): boolean {
-    const { type, keys } = this;
-    this.argv = argv;
+  find(i: number): boolean {
+    const { type, keys, argv } = this;
     this.name = i;
     this.staysNamed = this.replaced === null && this.timed === null && this.fields.length === 0 && !this.isNamed(i);
     if (!this.staysNamed) {
@@ -230,7 +238,7 @@ export class Change {
       this.num = item?.num ?? 0;
       return (this.isThere = item !== null);
     }
-    const item = this.lookUp(argv, i);
+    const item = this.lookUp(i);
     this.isThere = item !== null;
     if (item === null) return false;
     const num = plainNumber(item);
@@ -244,10 +252,10 @@ export class Change {
   }
 
   /** The bytes of the item that argument `i` names, as it was before the command. */
-  private lookUp(argv: Arguments, i: number): Looked | null {
+  private lookUp(i: number): Looked | null {
     const { record, old } = this;
     if (record === 0 && old === null) return null;
-    const { buf, pos } = bytesNamedBy(this.type, argv, i);
+    const { buf, pos } = bytesNamedBy(this.type, this.argv, i);
     if (record === 0) return old!.leaves.find(buf, 0, pos);
     const items = this.keys.packed.look(record);
     return items.seek(buf, 0, pos) ? items : null;
@@ -261,9 +269,9 @@ export class Change {
     const { named } = this;
     if (named.length === 0) return false;
     if (named.length > 3 * MOST_NAMED) return true;
-    const { buf, offsets } = this.argv!;
+    const { buf, offsets } = this.argv;
     for (let k = 0; k < named.length; k += 3) {
-      const at = 2 * named[k];
+      const at = 2 * (named[k] | 0);
       if (compareBytes(buf, offsets[at], offsets[at + 1], buf, offsets[2 * i], offsets[2 * i + 1]) === 0) return true;
     }
     return false;
@@ -275,7 +283,7 @@ export class Change {
     if (this.staysNamed) {
       if (!this.isThere) this.size++;
       this.appendNamed(this.name, data, num);
-    } else this.put(this.field, data < 0 ? '' : argv!.str(data), num);
+    } else this.put(this.field, data < 0 ? '' : argv.str(data), num);
   }
 
   /** Removes the item that was looked up last, if it exists. */
@@ -293,13 +301,13 @@ export class Change {
     if (named.length === 0) return;
     this.named = NONE;
     for (let k = 0; k < named.length; k += 3) {
-      const [name, data, num] = [named[k], named[k + 1], named[k + 2]];
+      const [name, data, num] = [named[k] | 0, named[k + 1] | 0, named[k + 2]];
       if (type !== LIST) {
-        const field = fieldNamedBy(type, argv!, name);
+        const field = fieldNamedBy(type, argv, name);
         if (data === GONE) this.remove(field);
-        else this.put(field, data < 0 ? '' : argv!.str(data), num);
+        else this.put(field, data < 0 ? '' : argv.str(data), num);
       } else if (data === GONE) this.remove(readEntries(this.endBytes(num < 0)!, null).field);
-      else this.insert(placeOf(num, this.keys.actor, name), argv!.str(data));
+      else this.insert(placeOf(num, this.keys.actor, name), argv.str(data));
     }
     // they were counted already
     this.size = size;
@@ -513,10 +521,10 @@ export class Change {
 
   /** Makes the event, if anything has changed. @param events its names in keyspace notifications */
   done(...events: string[]): void {
-    const { keys, db, key, type, replaced, timed, incremented } = this;
+    const { keys, db, type, replaced, timed, incremented } = this;
     if (replaced !== null && this.size === 0) {
       keys.writer.remove(db, replaced);
-      keys.notify?.(db, 'del', key, 'g');
+      keys.notify?.(db, 'del', this.key, 'g');
       return;
     }
     if (timed !== null && !timed.isIdle) keys.stats.expiredFields += timed.expired;
@@ -525,6 +533,7 @@ export class Change {
     if (!this.writeBytes() && !this.commit()) return;
     if (incremented !== null) keys.undoLog.noteIncrement(incremented);
     if (keys.notify === null) return;
+    const { key } = this;
     if (timed !== null && timed.expired > 0) keys.notify(db, 'hexpired', key, 'h');
     for (const event of events) keys.notify(db, event, key, COLLECTIONS[type].kind.toLowerCase());
     if (this.size === 0) keys.notify(db, 'del', key, 'g');
@@ -538,18 +547,22 @@ export class Change {
 
   /** Changes the collection as bytes. Returns false, with nothing changed, if that is not possible. */
   private writeBytes(): boolean {
-    const { keys, db, key, slot, record, o, fields, fresh, named } = this;
+    const { keys, db, argv, keyAt, slot, record, o, fields, fresh, named } = this;
     const { edits } = keys;
     if (this.timed !== null) return false;
+    edits.setKey(argv.buf, argv.offsets[2 * keyAt], argv.offsets[2 * keyAt + 1]);
     if (!this.isPacked) {
       if (o === null || !this.isPlain || !edits.beginIn(db, o, this.to || this.stamp())) return false;
     } else if (this.size === 0) return record !== 0 && keys.writer.removeRecord(db, record);
-    else edits.begin(db, key, slot, record, this.type, this.to || this.stamp(), this.large, null);
+    else edits.begin(db, slot, record, this.type, this.to || this.stamp(), this.large, null);
     for (let i = 0; i < fields.length; i++) edits.write(fields[i], fresh[i]);
     for (let k = 0; k < named.length; k += 3) {
-      if (this.type !== LIST) edits.writeNamed(this.argv!, named[k], named[k + 1], named[k + 2]);
-      else if (named[k + 1] === GONE) edits.pop(named[k + 2] < 0);
-      else edits.push(this.argv!, named[k], named[k + 1], named[k + 2]);
+      // the list holds doubles, which are slow as positions
+      const name = named[k] | 0;
+      const data = named[k + 1] | 0;
+      if (this.type !== LIST) edits.writeNamed(argv, name, data, named[k + 2]);
+      else if (data === GONE) edits.pop(named[k + 2] < 0);
+      else edits.push(argv, name, data, named[k + 2]);
     }
     return edits.done();
   }

@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
+import { Argv } from '../resp/argv.ts';
 import { slotOf } from '../ring/slots.ts';
 import { runs } from '../sim/effort.ts';
 import { QuietLog } from '../sim/quiet-log.ts';
@@ -110,7 +111,7 @@ class World {
 
   private change(name: string, type: number): Change {
     const { keys } = this.store;
-    return new Change(keys, keys.databases[0], name, slotOf(name), type);
+    return new Change(keys, keys.databases[0], Argv.from([name]), 0, type);
   }
 
   private value(bytes: number): string {

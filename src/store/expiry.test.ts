@@ -1,6 +1,7 @@
 /** What falls due is gone soon after: from memory, from disk and from the counts, however far off its deadline was. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { Argv } from '../resp/argv.ts';
 import { slotOf } from '../ring/slots.ts';
 import { QuietLog } from '../sim/quiet-log.ts';
 import { SeededRandom } from '../sim/random.ts';
@@ -68,7 +69,7 @@ class Node {
   setFields(key: string, fields: readonly string[], ttl: number): void {
     const { keys } = this.store;
     keys.now = this.time.now();
-    const change = new Change(keys, this.db, key, slotOf(key), HASH);
+    const change = new Change(keys, this.db, Argv.from([key]), 0, HASH);
     for (const f of fields) change.put(hashField(f), 'value');
     if (ttl > 0) for (const f of fields) change.expire(hashField(f), keys.now + ttl);
     change.done('hset');

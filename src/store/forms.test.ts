@@ -8,6 +8,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteWriter } from '../base/bytes.ts';
 import { actorNumber } from '../causality/actors.ts';
+import { Argv } from '../resp/argv.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
 import { runs } from '../sim/effort.ts';
@@ -370,7 +371,7 @@ class Driver {
   private changeHash(o: Extract<Op, { field: string }>): void {
     const { keys } = this.store;
     const name = NAMES[HASHES];
-    const hash = new Change(keys, keys.names[o.db], name, slotOf(name), HASH);
+    const hash = new Change(keys, keys.names[o.db], Argv.from([name]), 0, HASH);
     const id = `${o.db}:${name}`;
     const seen = this.model.get(id) ?? { text: null, writtenAt: 0, counted: 0, countedFrom: 0, fields: new Map() };
     const value = this.fresh(o.size);
@@ -600,7 +601,7 @@ test('a collection with a long item is not packed, written or not', async () => 
   const { keys } = store;
   const d = keys.names[0];
   const put = (name: string, value: string) => {
-    const hash = new Change(keys, d, name, slotOf(name), HASH);
+    const hash = new Change(keys, d, Argv.from([name]), 0, HASH);
     hash.put(hashField('f'), value);
     hash.done();
   };
@@ -619,7 +620,7 @@ test('hashes that are written again and again between two folds take no more mem
   let once = 0;
   for (let round = 0; round < 50; round++) {
     for (let k = 0; k < 200; k++) {
-      const hash = new Change(keys, d, `h${k}`, slotOf(`h${k}`), HASH);
+      const hash = new Change(keys, d, Argv.from([`h${k}`]), 0, HASH);
       hash.put(hashField('f'), 'v'.repeat(1000));
       hash.done();
     }
@@ -636,7 +637,7 @@ test('a partition that is set aside shows nothing, whatever is packed since', as
   const { keys } = await open(new StoppingEngine(), time, true);
   const d = keys.names[0];
   const slot = slotOf('hash');
-  const hash = new Change(keys, d, 'hash', slot, HASH);
+  const hash = new Change(keys, d, Argv.from(['hash']), 0, HASH);
   hash.put(hashField('f'), 'v');
   hash.done();
   keys.settle();

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { actorNumber } from '../causality/actors.ts';
 import { Context } from '../causality/context.ts';
+import { Argv } from '../resp/argv.ts';
 import { slotOf } from '../ring/slots.ts';
 import { QuietLog } from '../sim/quiet-log.ts';
 import { SeededRandom } from '../sim/random.ts';
@@ -37,7 +38,7 @@ async function setUp() {
   const [db] = keys.databases;
   const object = () => keys.object(db, 'k', SLOT)!;
   const write = (work: (change: Changing) => void) => {
-    const change = new Changing(keys, db, 'k', SLOT, HASH);
+    const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
     work(change);
     change.done();
   };

@@ -4,6 +4,7 @@ import { test } from 'node:test';
 import { ByteWriter } from '../base/bytes.ts';
 import { actorName } from '../causality/actors.ts';
 import type { EntryRow } from '../ports/engine.ts';
+import { Argv } from '../resp/argv.ts';
 import { positionOf } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
 import { QuietLog } from '../sim/quiet-log.ts';
@@ -69,7 +70,7 @@ class Node {
   change(key: string, type: number, make: (items: Change) => void): Promise<void> {
     const { keys } = this.store;
     return this.run(() => {
-      const items = new Change(keys, keys.databases[0], key, slotOf(key), type);
+      const items = new Change(keys, keys.databases[0], Argv.from([key]), 0, type);
       make(items);
       items.done('test');
     });

@@ -10,16 +10,8 @@ import { runs } from '../sim/effort.ts';
 import { NONE, STRING } from '../types/kinds.ts';
 import { secretHash, secretHashOfBytes } from './key-map.ts';
 import { COUNTED, COUNTED_EXPIRES, COUNTER, DIRTY, FOLDING, IN_TREE, RAW, StoredKey } from './object.ts';
-import {
-  canPack,
-  DEAD,
-  isPackable,
-  LISTED_DIRTY,
-  LISTED_FOLD,
-  LISTED_STALE,
-  PackedKeys,
-  RecordList,
-} from './packed.ts';
+import { canPack, DEAD, isPackable, LISTED_DIRTY, LISTED_FOLD, LISTED_STALE, PackedKeys } from './packed.ts';
+import { RecordList } from './record-list.ts';
 import { MAX_RECORD_BYTES } from './slab.ts';
 
 const ALL_BYTES = Buffer.from(Array.from({ length: 256 }, (_, i) => i)).latin1Slice();

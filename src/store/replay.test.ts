@@ -9,6 +9,7 @@ import { ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
 import { actorNumber } from '../causality/actors.ts';
 import type { Timers } from '../ports/clock.ts';
 import type { Engine } from '../ports/engine.ts';
+import { Argv } from '../resp/argv.ts';
 import { slotOf } from '../ring/slots.ts';
 import { runs } from '../sim/effort.ts';
 import { QuietLog } from '../sim/quiet-log.ts';
@@ -324,7 +325,7 @@ test('a flush of another database between two writes: nobody sees a hash as the 
   const first = await open(engine, time);
   const put = (store: Store, index: number, k: number, field: string) =>
     command(store, time, () => {
-      const hash = new Change(store.keys, store.keys.names[index], name(k), slotOf(name(k)), HASH);
+      const hash = new Change(store.keys, store.keys.names[index], Argv.from([name(k)]), 0, HASH);
       hash.put(hashField(field), 'v');
       hash.done();
     });

@@ -3,7 +3,8 @@ import { positionOf } from '../ring/position.ts';
 import type { KeyFilter } from './key-filter.ts';
 import { KeyMap } from './key-map.ts';
 import type { StoredKey } from './object.ts';
-import { type PackedKeys, RecordList } from './packed.ts';
+import type { PackedKeys } from './packed.ts';
+import { RecordList } from './record-list.ts';
 
 /** What the journal holds of a partition beyond its rows, after a start and until it is applied (`store/replay`). */
 export interface Behind {

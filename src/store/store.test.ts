@@ -10,6 +10,7 @@ import { CLOCK_LEASE_MS, CLOCK_SPARE_MS, MAX_CLOCK_DRIFT_MS } from '../base/limi
 import { addLongDouble, formatLongDouble, parseLongDouble } from '../base/longdouble.ts';
 import { actorNumber } from '../causality/actors.ts';
 import { hlcOfMs, msOfHlc } from '../causality/clock.ts';
+import { Argv } from '../resp/argv.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
 import { runs } from '../sim/effort.ts';
@@ -554,7 +555,7 @@ test('a fold waits while the machine is busy, but not for ever, and writes in or
 
 /** A hash with one field. @param anew in place of whatever is there: that makes an object */
 function putHash({ keys }: Store, name: string, value: string, anew = false): void {
-  const hash = new Change(keys, keys.names[0], name, slotOf(name), HASH, anew);
+  const hash = new Change(keys, keys.names[0], Argv.from([name]), 0, HASH, anew);
   hash.put(hashField('f'), value);
   hash.done();
 }

@@ -4,6 +4,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { actorNumber } from '../causality/actors.ts';
 import { Context } from '../causality/context.ts';
+import { Argv } from '../resp/argv.ts';
 import { slotOf } from '../ring/slots.ts';
 import { runs } from '../sim/effort.ts';
 import { QuietLog } from '../sim/quiet-log.ts';
@@ -219,7 +220,7 @@ test('all that has been done to a collection since some moment is undone, the la
         else if (w.op === 'set') write.set(String(n));
         else if (w.op === 'expire') write.expire(w.deadline);
         else if ('field' in w && (o === null || o.type === HASH)) {
-          const change = new Changing(keys, db, 'k', SLOT, HASH);
+          const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
           const field = hashField(w.field);
           const shown = change.get(field)?.data ?? '0';
           if (w.op === 'put') change.put(field, String(n));
@@ -262,17 +263,17 @@ test('all that has been done to a collection since some moment is undone, the la
 test('many items that went at once come back where nobody has written since', async () => {
   const { keys, db, noted, undo, object } = await setUp();
   const fields = Array.from({ length: 1000 }, (_, i) => hashField(String(i)));
-  const filled = new Changing(keys, db, 'k', SLOT, HASH);
+  const filled = new Changing(keys, db, Argv.from(['k']), 0, HASH);
   for (const field of fields) filled.put(field, 'before');
   filled.done();
   const items = () => object()!.state!.itemsOf(HASH)!;
   const changes = noted(() => {
-    const change = new Changing(keys, db, 'k', SLOT, HASH);
+    const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
     change.removeAll(fields.slice(0, 600).map((field) => items().get(field)!));
     change.done();
   });
   assert.equal(items().size, 400);
-  const later = new Changing(keys, db, 'k', SLOT, HASH);
+  const later = new Changing(keys, db, Argv.from(['k']), 0, HASH);
   later.put(fields[5], 'after');
   later.done();
   undo(changes);
@@ -284,7 +285,7 @@ test('many items that went at once come back where nobody has written since', as
 test('a script that has done a hundred thousand things to a key is taken back at once', async () => {
   const { keys, db, object } = await setUp(true);
   const put = (field: string, value: string) => {
-    const change = new Changing(keys, db, 'k', SLOT, HASH);
+    const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
     change.put(hashField(field), value);
     change.done();
   };
@@ -302,7 +303,7 @@ test('a script that has done a hundred thousand things to a key is taken back at
 test('a part that fails is undone alone, and the whole command can still be undone', async () => {
   const { keys, db, object } = await setUp(true);
   const put = (value: string) => {
-    const change = new Changing(keys, db, 'k', SLOT, HASH);
+    const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
     change.put(hashField('f'), value);
     change.done();
   };
@@ -328,13 +329,13 @@ test('increments of a field are taken back one by one, in any order, and leave n
       const { keys, db, noted, undo } = await setUp();
       const field = hashField('f');
       const change = (work: (c: Changing) => void) => {
-        const c = new Changing(keys, db, 'k', SLOT, HASH);
+        const c = new Changing(keys, db, Argv.from(['k']), 0, HASH);
         work(c);
         c.done();
       };
       change((c) => c.put(hashField('other'), 'x'));
       if (!isNew) change((c) => c.put(field, '100'));
-      const value = () => new Changing(keys, db, 'k', SLOT, HASH).get(field)?.data ?? null;
+      const value = () => new Changing(keys, db, Argv.from(['k']), 0, HASH).get(field)?.data ?? null;
       const made = ops.map(({ by, order, isUndone }) => {
         const result = String(Number(value() ?? 0) + by);
         return { by, order, isUndone, changes: noted(() => change((c) => c.increment(field, String(by), result))) };

@@ -290,16 +290,8 @@ export class Writer {
     const { packed, edits } = keys;
     if ((packed.flags(a) & COLLECTION) === 0) return keys.strings.expireBytes(db, a, deadline);
     if (!keys.isEditable(a)) return false;
-    edits.begin(
-      db,
-      packed.key(a),
-      packed.slot(a),
-      a,
-      packed.type(a),
-      keys.clock.next(),
-      packed.hasOutgrown(a),
-      deadline,
-    );
+    edits.setKey(packed.bytes(a), packed.keyStart(a), packed.keyStart(a) + packed.keyLength(a));
+    edits.begin(db, packed.slot(a), a, packed.type(a), keys.clock.next(), packed.hasOutgrown(a), deadline);
     return edits.done();
   }
 
