@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { ByteReader, ByteWriter, TruncatedError, textOf } from './bytes.ts';
+import { ByteReader, ByteWriter, copyBytes, TruncatedError, textOf, workBuffer } from './bytes.ts';
 
 type Item =
   | { kind: 'u8' | 'u32' | 'u53' | 'varint' | 'f64'; value: number }
@@ -123,4 +123,27 @@ test('a text of any length has one character for each byte', () => {
   for (let start = 0; start < 256; start++)
     for (let end = start; end < start + 40; end++)
       assert.equal(textOf(buf, start, end), buf.toString('latin1', start, end));
+});
+
+test('a copy of any length changes its own bytes and no others, with and without words', () => {
+  for (const source of [workBuffer, Buffer.allocUnsafe])
+    for (const target of [workBuffer, Buffer.allocUnsafe])
+      for (let n = 0; n < 250; n++)
+        for (const margin of [0, 3]) {
+          const src = source(n + margin);
+          for (let i = 0; i < src.length; i++) src[i] = i + 1;
+          const dst = target(n + 4 * margin).fill(0);
+          const around = Array(2 * margin).fill(0);
+          assert.equal(copyBytes(dst, 2 * margin, src, margin, src.length), 2 * margin + n);
+          assert.deepEqual([...dst], [...around, ...src.subarray(margin), ...around]);
+        }
+});
+
+test('a writer that is cleared gives up the memory of a long value', () => {
+  const w = new ByteWriter();
+  w.rawStr('x'.repeat(2_000_000));
+  w.clear();
+  w.str('a');
+  assert.equal(w.latin1(), '\x01a');
+  assert.ok(w.buf.length < 10_000);
 });

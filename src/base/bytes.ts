@@ -8,6 +8,7 @@
 const TWO_32 = 4294967296;
 /** Up to this many bytes a loop copies faster than a call, which first makes a view of the source. */
 const COPY_LOOP_BYTES = 48;
+/** The same for a loop over words. */
 const COPY_WORDS_BYTES = 192;
 const TEXT_LOOP_BYTES = 24;
 const SHORT_TEXT_BYTES = 20;
@@ -46,12 +47,16 @@ function view(src: Uint8Array, start: number, end: number): Uint8Array {
  * `copyBytes` and `crcOf` take four bytes at once, in a third of the time.
  */
 export function workBuffer(bytes: number): Buffer {
-  const buf = Buffer.allocUnsafeSlow(bytes);
+  return withWords(Buffer.allocUnsafeSlow(bytes));
+}
+
+/** The same for a buffer that exists. It must cover all of its memory. */
+export function withWords(buf: Buffer): Buffer {
   buf.words = new DataView(buf.buffer);
   return buf;
 }
 
-/** Copies src[start, end) to dst at `at`; returns where it ends. There must be room. */
+/** Copies src[start, end) to dst at `at`; returns where it ends. There must be room, and no overlap. */
 export function copyBytes(dst: Uint8Array, at: number, src: Uint8Array, start: number, end: number): number {
   const to = dst.words;
   const from = src.words;

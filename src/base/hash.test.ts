@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { crc32 } from 'node:zlib';
 import fc from 'fast-check';
+import { workBuffer } from './bytes.ts';
 import { addHash, crcOf, hash32, hash52, subtractHash } from './hash.ts';
 
 const BUCKETS = 1024;
@@ -115,4 +116,10 @@ test('a sum of hashes knows no order, and gives up what is taken out', () => {
 test('a checksum is the same whether a loop or a call works it out', () => {
   const bytes = Buffer.from(Array.from({ length: 300 }, (_, i) => (i * 37) & 255));
   for (const end of [10, 11, 138, 139, 300]) assert.equal(crcOf(bytes, 10, end), crc32(bytes.subarray(10, end)));
+});
+
+test('a checksum is the same when it is read in words', () => {
+  const bytes = workBuffer(300);
+  for (let i = 0; i < bytes.length; i++) bytes[i] = i * 37;
+  for (let end = 3; end <= 300; end++) assert.equal(crcOf(bytes, 3, end, 7), crc32(bytes.subarray(3, end), 7));
 });

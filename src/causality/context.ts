@@ -142,7 +142,9 @@ export class Context {
   encode(w: ByteWriter): void {
     const n = this.actors.length;
     w.varint(n);
-    for (const i of n > 1 ? this.canonical() : SINGLE.slice(0, n)) {
+    const order = n > 1 ? this.canonical() : null;
+    for (let k = 0; k < n; k++) {
+      const i = order === null ? k : order[k];
       w.rawStr(actorName(this.actors[i]));
       w.u53(this.froms[i]);
       w.varint(this.tos[i] - this.froms[i]);
@@ -170,5 +172,3 @@ export class Context {
     return sum;
   }
 }
-
-const SINGLE = [0];

@@ -245,7 +245,7 @@ class Run implements ScriptHost {
     this.random = new Seeded(seed);
   }
 
-  private answer(bytes: Uint8Array): ScriptBytes {
+  private answer(bytes: Buffer): ScriptBytes {
     this.reply.buf = bytes;
     this.reply.start = 0;
     this.reply.end = bytes.length;
@@ -355,13 +355,13 @@ class Run implements ScriptHost {
   }
 
   /** The time does not change while a script runs, and is the same in all of its runs. */
-  private time(): Uint8Array {
+  private time(): Buffer {
     const seconds = String(Math.floor(this.timeMs / 1000));
     const micros = String(Math.floor((this.timeMs % 1000) * 1000));
     return Buffer.from(`*2\r\n$${seconds.length}\r\n${seconds}\r\n$${micros.length}\r\n${micros}\r\n`, 'latin1');
   }
 
-  private select(): Uint8Array {
+  private select(): Buffer {
     const db = parseInt64(this.part.str(1));
     if (db === null) return refused('value is not an integer or out of range');
     if (db < 0 || db >= this.c.keys.names.length) return refused('DB index is out of range');

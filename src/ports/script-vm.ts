@@ -13,7 +13,7 @@ export interface ScriptArguments {
 
 /** buf[start, end), until the next call. */
 export interface ScriptBytes {
-  buf: Uint8Array;
+  buf: Buffer;
   start: number;
   end: number;
 }

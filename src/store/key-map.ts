@@ -137,6 +137,12 @@ export class KeyMap<T extends { readonly key: string }> {
   /** Resizes the table for its content, and drops removed pairs. */
   private grow(): void {
     const old = this.table;
+    if (old === NO_TABLE) {
+      // most maps are empty most of the time, so this is frequent
+      this.table = new Int32Array(2 * FIRST_PAIRS);
+      this.mask = FIRST_PAIRS - 1;
+      return;
+    }
     let pairs = FIRST_PAIRS;
     while (pairs < 4 * (this.size + 1)) pairs *= 2;
     const table = new Int32Array(2 * pairs);

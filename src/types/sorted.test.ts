@@ -144,3 +144,29 @@ test('things that come in any order and go in another', () => {
     [...kept].sort(),
   );
 });
+
+test('fields are found however they are spread, and whatever was looked for before', () => {
+  let seed = 1;
+  const below = (n: number) => Math.floor(((seed = (Math.imul(seed, 1103515245) + 12345) >>> 0) / 2 ** 32) * n);
+  const word = (n: number) => String.fromCharCode(n >>> 24, (n >>> 16) & 255, (n >>> 8) & 255, n & 255);
+  const spreads = [
+    () => word(below(2 ** 32)),
+    () => word(below(2 ** below(33))),
+    () => word(below(2 ** 32)).slice(below(5)) + '\0'.repeat(below(6)),
+    () => 'p'.repeat(below(9)) + word(below(5000)),
+    () => word(below(50) << 20) + 'q'.repeat(118 + below(4)) + word(below(5000)),
+  ];
+  for (const any of spreads) {
+    const sorted = new Sorted(THINGS, new Cursor());
+    const fields = Array.from({ length: 30_000 }, any);
+    const kept = new Set(fields.slice(0, 20_000));
+    for (const field of kept) sorted.put({ field, n: 0 });
+    const inOrder = [...new Set(fields)].sort();
+    let rank = 0;
+    const ranks = new Map(inOrder.map((f) => [f, kept.has(f) ? rank++ : rank]));
+    for (const f of [...fields, ...inOrder, ...[...inOrder].reverse()]) {
+      assert.equal(sorted.find(Buffer.from(`<${f}>`, 'latin1'), 1, f.length + 1) !== null, kept.has(f));
+      assert.equal(sorted.rank(f), ranks.get(f));
+    }
+  }
+});

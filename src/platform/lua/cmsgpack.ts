@@ -161,7 +161,7 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
   };
 
   const readTyped = (L: number, type: number): void => {
-    const fixed = FIXED_BYTES[type - 0xca];
+    const fixed = type >= 0xca && type <= 0xd3 ? FIXED_BYTES[type - 0xca] : 0;
     if (fixed > 0) {
       need(L, 1 + fixed);
       at += 1 + fixed;

@@ -7,7 +7,7 @@
  * can be used again. An exception from the middle of Lua's own code (stack overflow, or no memory outside of protected
  * calls) leaves the machine `broken`, and it is discarded.
  */
-import { copyBytes } from '../../base/bytes.ts';
+import { copyBytes, withWords } from '../../base/bytes.ts';
 import { LUA_CALL_MS, LUA_LOOP_TURNS, LUA_MEMORY_BYTES } from '../../base/limits.ts';
 import { IMPORTS, type LuaExports, luaModule, READ_ONLY_BIT, READ_ONLY_TEXT_AT } from './binary.ts';
 import { parsed, parseNumber } from './numbers.ts';
@@ -168,7 +168,7 @@ export class Machine {
 
   private view(): void {
     const { buffer } = this.ex.F;
-    this.u8 = Buffer.from(buffer);
+    this.u8 = withWords(Buffer.from(buffer));
     this.u32 = new Uint32Array(buffer);
     this.i32 = new Int32Array(buffer);
     this.f64 = new Float64Array(buffer);

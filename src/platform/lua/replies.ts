@@ -1,4 +1,5 @@
 /** Converts between RESP and Lua's values, in both directions, as Redis does. */
+import { textOf } from '../../base/bytes.ts';
 import { LUA_MEMORY_BYTES } from '../../base/limits.ts';
 import type { ScriptBytes } from '../../ports/script-vm.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -34,7 +35,7 @@ export function errorText(reply: string): string {
 
 export class Replies {
   private readonly m: Machine;
-  private buf!: Uint8Array;
+  private buf!: Buffer;
   private at = 0;
 
   constructor(m: Machine) {
@@ -75,8 +76,10 @@ export class Replies {
 
   /** The rest of the line, after the type. */
   private line(): string {
-    const end = this.buf.indexOf(CR, this.at);
-    const text = Buffer.prototype.latin1Slice.call(this.buf, this.at + 1, end);
+    const { buf } = this;
+    let end = this.at;
+    while (end < buf.length && buf[end] !== CR) end++;
+    const text = textOf(buf, this.at + 1, end);
     this.at = end + 2;
     return text;
   }
