@@ -10,7 +10,8 @@ export const constantNames: Plugin = {
   name: 'constant-names',
   renderChunk(code, chunk) {
     if (chunk.isEntry) return null;
-    const imported = new Set<string>();
+    // the global of this name is a getter, which would be called at each use
+    const imported = new Set(['Buffer']);
     const exported = new Set<string>();
     const variables = new Set<string>();
     const outside: string[] = [];

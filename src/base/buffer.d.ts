@@ -3,8 +3,3 @@ interface Buffer {
   latin1Slice(start?: number, end?: number): string;
   latin1Write(s: string, offset?: number, length?: number): number;
 }
-
-interface Uint8Array {
-  /** The same memory, if it comes from `workBuffer`. */
-  words?: DataView;
-}

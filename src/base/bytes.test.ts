@@ -2,7 +2,17 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { ByteReader, ByteWriter, copyBytes, TruncatedError, textOf, workBuffer } from './bytes.ts';
+import {
+  ByteReader,
+  ByteWriter,
+  copyBytes,
+  f64At,
+  moveBytes,
+  putF64,
+  TruncatedError,
+  textOf,
+  workBuffer,
+} from './bytes.ts';
 
 type Item =
   | { kind: 'u8' | 'u32' | 'u53' | 'varint' | 'f64'; value: number }
@@ -137,6 +147,28 @@ test('a copy of any length changes its own bytes and no others, with and without
           assert.equal(copyBytes(dst, 2 * margin, src, margin, src.length), 2 * margin + n);
           assert.deepEqual([...dst], [...around, ...src.subarray(margin), ...around]);
         }
+});
+
+test('bytes that are moved over themselves arrive as they were, with and without words', () => {
+  for (const make of [workBuffer, Buffer.allocUnsafe])
+    for (let n = 0; n < 220; n++)
+      for (const at of [0, 7, 9, 10, 11, 13, 20]) {
+        const buf = make(n + 20);
+        for (let i = 0; i < buf.length; i++) buf[i] = i + 1;
+        const expected = Buffer.from(buf).copyWithin(at, 10, 10 + n);
+        moveBytes(buf, at, 10, 10 + n);
+        assert.deepEqual([...buf], [...expected]);
+      }
+});
+
+test('a double has the same bytes with and without words', () => {
+  for (const make of [workBuffer, Buffer.allocUnsafe])
+    for (const x of [0, -0, 1.5, -1e300, Number.POSITIVE_INFINITY]) {
+      const buf = make(11);
+      assert.equal(putF64(buf, 3, x), 11);
+      assert.equal(buf.readDoubleLE(3), x);
+      assert.equal(f64At(buf, 3), x);
+    }
 });
 
 test('a writer that is cleared gives up the memory of a long value', () => {

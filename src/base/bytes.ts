@@ -14,6 +14,20 @@ const TEXT_LOOP_BYTES = 24;
 const SHORT_TEXT_BYTES = 20;
 
 /**
+ * The key of a work buffer's words. It is a symbol because of Node.js 20: there a name that a typed array inherits or
+ * lacks is looked up at each use. That is also why this file has functions in place of some of Buffer's methods.
+ */
+const WORDS = Symbol('words');
+type Worked = Uint8Array & { [WORDS]?: DataView };
+
+/** The same memory as words, if it comes from `workBuffer`. */
+export function wordsOf(buf: Worked): DataView | undefined {
+  return buf[WORDS];
+}
+
+const { latin1Slice, latin1Write, copyWithin, set } = Buffer.prototype as Buffer;
+
+/**
  * The last two sources that were copied from: a view of a typed array whose memory is known takes half the time, and a
  * tick copies again and again from the same two or three.
  */
@@ -27,7 +41,8 @@ let otherOffset = 0;
 /** Bytes [start, end) of src. */
 function view(src: Uint8Array, start: number, end: number): Uint8Array {
   if (end > src.length) throw new TruncatedError();
-  if (src.words !== undefined) return new Uint8Array(src.words.buffer, start, end - start);
+  const words = wordsOf(src);
+  if (words !== undefined) return new Uint8Array(words.buffer, start, end - start);
   if (src !== last) {
     const memory = otherMemory;
     const offset = otherOffset;
@@ -43,7 +58,7 @@ function view(src: Uint8Array, start: number, end: number): Uint8Array {
 }
 
 /**
- * Memory that lives long, and that many short pieces are copied to or from. It is not cleared. Its `words` let
+ * Memory that lives long, and that many short pieces are copied to or from. It is not cleared. Its words let
  * `copyBytes` and `crcOf` take four bytes at once, in a third of the time.
  */
 export function workBuffer(bytes: number): Buffer {
@@ -52,14 +67,14 @@ export function workBuffer(bytes: number): Buffer {
 
 /** The same for a buffer that exists. It must cover all of its memory. */
 export function withWords(buf: Buffer): Buffer {
-  buf.words = new DataView(buf.buffer);
+  (buf as Worked)[WORDS] = new DataView(buf.buffer);
   return buf;
 }
 
 /** Copies src[start, end) to dst at `at`; returns where it ends. There must be room, and no overlap. */
 export function copyBytes(dst: Uint8Array, at: number, src: Uint8Array, start: number, end: number): number {
-  const to = dst.words;
-  const from = src.words;
+  const to = wordsOf(dst);
+  const from = wordsOf(src);
   const last = end - 4;
   if (to === undefined || from === undefined || last < start || end - start > COPY_WORDS_BYTES)
     return copyAny(dst, at, src, start, end);
@@ -73,7 +88,7 @@ export function copyBytes(dst: Uint8Array, at: number, src: Uint8Array, start: n
 function copyAny(dst: Uint8Array, at: number, src: Uint8Array, start: number, end: number): number {
   const n = end - start;
   if (n > COPY_LOOP_BYTES) {
-    dst.set(view(src, start, end), at);
+    set.call(dst, view(src, start, end), at);
     return at + n;
   }
   // a turn of a loop costs more than a byte
@@ -87,10 +102,24 @@ function copyAny(dst: Uint8Array, at: number, src: Uint8Array, start: number, en
   return at;
 }
 
+/** Moves buf[start, end) to `at`. They may overlap. */
+export function moveBytes(buf: Buffer, at: number, start: number, end: number): void {
+  const words = wordsOf(buf);
+  if (words === undefined || end - start > COPY_WORDS_BYTES) copyWithin.call(buf, at, start, end);
+  else if (at < start) {
+    for (; start + 3 < end; start += 4, at += 4) words.setInt32(at, words.getInt32(start, true), true);
+    while (start < end) buf[at++] = buf[start++];
+  } else {
+    const by = at - start;
+    for (; start + 3 < end; end -= 4) words.setInt32(end - 4 + by, words.getInt32(end - 4, true), true);
+    for (; start < end; end--) buf[end - 1 + by] = buf[end - 1];
+  }
+}
+
 /** Writes a string's bytes at `at`; returns where they end. There must be room. */
 export function putText(dst: Buffer, at: number, text: string): number {
   const n = text.length;
-  if (n > TEXT_LOOP_BYTES) dst.latin1Write(text, at, n);
+  if (n > TEXT_LOOP_BYTES) latin1Write.call(dst, text, at, n);
   else for (let i = 0; i < n; i++) dst[at + i] = text.charCodeAt(i);
   return at + n;
 }
@@ -101,7 +130,7 @@ const CODES = Array.from({ length: SHORT_TEXT_BYTES + 1 }, (_, n) => Array.from(
 /** src[start, end) as a string. Short ones are made without leaving JavaScript, which takes a third to two thirds. */
 export function textOf(src: Buffer, start: number, end: number): string {
   const n = end - start;
-  if (!(n > 0 && n <= SHORT_TEXT_BYTES)) return src.latin1Slice(start, end);
+  if (!(n > 0 && n <= SHORT_TEXT_BYTES)) return latin1Slice.call(src, start, end);
   const codes = CODES[n];
   for (let i = 0; i < n; i++) codes[i] = src[start + i];
   return String.fromCharCode.apply(null, codes);
@@ -129,6 +158,20 @@ export function compareBytes(
     if (d !== 0) return d;
   }
   return aEnd - aStart - (bEnd - bStart);
+}
+
+/** A double, the lowest byte first. */
+export function f64At(buf: Buffer, at: number): number {
+  const words = wordsOf(buf);
+  return words === undefined ? buf.readDoubleLE(at) : words.getFloat64(at, true);
+}
+
+/** Writes what `f64At` reads; returns where it ends. There must be room. */
+export function putF64(buf: Buffer, at: number, v: number): number {
+  const words = wordsOf(buf);
+  if (words === undefined) buf.writeDoubleLE(v, at);
+  else words.setFloat64(at, v, true);
+  return at + 8;
 }
 
 /** Seven bytes, as `ByteWriter.u53` writes them. */
@@ -225,7 +268,7 @@ export class ByteWriter {
 
   f64(v: number): void {
     this.ensure(8);
-    this.pos = this.buf.writeDoubleLE(v, this.pos);
+    this.pos = putF64(this.buf, this.pos, v);
   }
 
   /** A string with its length before it. */
@@ -306,11 +349,9 @@ export class ByteReader {
 
   u53(): number {
     this.need(7);
-    const lo = this.buf.readUInt32LE(this.pos);
-    const hi = this.buf[this.pos + 4] | (this.buf[this.pos + 5] << 8) | (this.buf[this.pos + 6] << 16);
-    if (hi > 0x1fffff) throw new TruncatedError();
+    if (this.buf[this.pos + 6] > 0x1f) throw new TruncatedError();
     this.pos += 7;
-    return hi * TWO_32 + lo;
+    return u53At(this.buf, this.pos - 7);
   }
 
   varint(): number {
@@ -330,7 +371,7 @@ export class ByteReader {
 
   f64(): number {
     this.need(8);
-    const v = this.buf.readDoubleLE(this.pos);
+    const v = f64At(this.buf, this.pos);
     this.pos += 8;
     return v;
   }

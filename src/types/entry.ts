@@ -6,7 +6,7 @@
  * follow one another. The place of a list's element usually contains its dot already (`types/list`), which halves its
  * size.
  */
-import { type ByteReader, ByteWriter, TruncatedError, textOf, u53At } from '../base/bytes.ts';
+import { type ByteReader, ByteWriter, f64At, TruncatedError, textOf, u53At } from '../base/bytes.ts';
 import { crcOf, spread52 } from '../base/hash.ts';
 import { ACTOR_BYTES, actorName, actorNumber, compareActors } from '../causality/actors.ts';
 import type { Shown } from './items.ts';
@@ -203,7 +203,7 @@ function textAt(b: Buffer, length: number): string {
 function readPayload(b: Buffer, flags: number, end: number, field: string, actor: number, hlc: number): Entry {
   let num = 0;
   if (flags & HAS_NUM) {
-    num = b.readDoubleLE(at);
+    num = f64At(b, at);
     at += 8;
   }
   const aux = flags & HAS_AUX ? textAt(b, lengthAt(b)) : '';
@@ -241,7 +241,7 @@ export function dataStart({ buffer: b, restAt }: Looked): number {
 export function numberIn({ buffer: b, restAt }: Looked): number | null {
   if (b[restAt] !== PLAIN) return null;
   const payload = restAt + 1 + ACTOR_BYTES + HLC_BYTES;
-  return b[payload] & HAS_NUM ? b.readDoubleLE(payload + 1) : 0;
+  return b[payload] & HAS_NUM ? f64At(b, payload + 1) : 0;
 }
 
 /** The same for an item without a note; null for any other. */
