@@ -41,6 +41,9 @@ export const OUTPUT_PAUSE_BYTES = 8 * 1024 * 1024;
  */
 export const LARGE_CONTEXT_INTERVALS = 10;
 
+/** A small collection whose context has more intervals than this is not packed. */
+export const MOST_PACKED_INTERVALS = 256;
+
 /** How often the journal is handed to the engine under `everysec` and `no`, in ms. The promise is 50 ms. */
 export const JOURNAL_FLUSH_MS = 20;
 

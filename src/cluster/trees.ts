@@ -126,7 +126,6 @@ export class Trees {
 
   /** Works out the terms of what has changed. */
   refresh(limit: number): void {
-    this.keys.settle();
     const list = this.keys.pending.stale;
     if (list === null) return;
     const n = Math.min(limit, list.length);
@@ -147,10 +146,15 @@ export class Trees {
     const { packed } = this.keys;
     const flags = packed.flags(a);
     if ((flags & STALE) === 0) return;
-    const o = packed.copy(a);
-    this.update(o);
-    packed.setTerm(a, o.term);
-    packed.setFlags(a, (flags & ~(STALE | IN_TREE)) | (o.flags & IN_TREE));
+    const slot = packed.slot(a);
+    const pos = positionOf(slot, packed.key(a));
+    const sum = packed.isCollection(a) ? packed.checksum(a) : checksumOf(packed.copy(a));
+    const term = leafTerm(packed.db(a), pos, packed.contextHash(a), sum);
+    const tree = this.trees[this.keys.partitionOf(slot)];
+    if (flags & IN_TREE) tree.replace(pos, packed.term(a), term);
+    else tree.add(pos, term);
+    packed.setTerm(a, term);
+    packed.setFlags(a, (flags & ~STALE) | IN_TREE);
   }
 
   /** Objects and records whose terms are not worked out. */

@@ -66,8 +66,8 @@ function readScanOptions(argv: Argv, from: number, type = NONE): ScanOptions {
 /** Has the collection in argument 1 left the compact encoding? It does not return to it when it shrinks. */
 function isOutgrown({ argv, db, keys }: CommandContext): boolean {
   const a = keys.peekRecord(db, argv.buf, argv.offsets[2], argv.offsets[3]);
-  if (a !== 0 && keys.packed.isPlain(a)) return keys.packed.hasOutgrown(a);
-  const o = a === 0 ? keys.peek(db, argv.str(1), argv.slot(1)) : keys.packed.copy(a);
+  if (a !== 0) return keys.packed.hasOutgrown(a);
+  const o = keys.peek(db, argv.str(1), argv.slot(1));
   return o !== null && hasOutgrown(o);
 }
 

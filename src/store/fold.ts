@@ -227,7 +227,6 @@ export class Fold {
 
   private async foldExpired(): Promise<void> {
     const { keys } = this;
-    keys.settle();
     const { expired } = keys;
     keys.expired = [];
     await this.foldList(expired);
@@ -236,7 +235,6 @@ export class Fold {
 
   private async foldAll(): Promise<void> {
     const { keys } = this;
-    keys.settle();
     const written: (StoredKey | number)[] = keys.pending.dirty;
     for (const a of keys.pending.dirtyRecords) written.push(a);
     keys.pending.dirty = [];

@@ -257,7 +257,8 @@ class Driver {
         residency.packIdleSeconds = 1e9;
         return;
       case 'settle':
-        keys.settle();
+        // only collections
+        residency.pack();
         return;
       case 'age':
         // nobody has used them within this second: who writes one now has not just done so
@@ -634,17 +635,17 @@ test('hashes that are written again and again between two folds take no more mem
 
 test('a partition that is set aside shows nothing, whatever is packed since', async () => {
   const time = new VirtualTime();
-  const { keys } = await open(new StoppingEngine(), time, true);
+  const { keys, residency } = await open(new StoppingEngine(), time, true);
   const d = keys.names[0];
   const slot = slotOf('hash');
   const hash = new Change(keys, d, Argv.from(['hash']), 0, HASH);
   hash.put(hashField('f'), 'v');
   hash.done();
-  keys.settle();
+  residency.pack();
   keys.seconds++;
   const hidden = keys.shard(d, slot);
   keys.hideShard(d, keys.partitionOf(slot));
-  keys.settle();
+  residency.pack();
   assert.deepEqual([keys.shard(d, slot).has('hash'), hidden.has('hash')], [false, true]);
 });
 

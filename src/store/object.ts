@@ -37,8 +37,6 @@ export const IN_TREE = 4096;
 /** Its database's counts include it as live, and as having a deadline. */
 export const COUNTED = 128;
 export const COUNTED_EXPIRES = 256;
-/** It was just written and will be packed soon. Lists do not name it yet (`Keyspace.fresh`). */
-export const FRESH = 1 << 27;
 /** Eight bits for how often it is used, under an LFU policy (`eviction`). */
 export const USES_SHIFT = 19;
 export const USES = 0xff << USES_SHIFT;

@@ -1,5 +1,5 @@
 /** The lists of changed keys with work left: a row to write (`fold`), or a Merkle term to compute (`cluster/trees`). */
-import { DIRTY, FRESH, STALE, type StoredKey } from './object.ts';
+import { DIRTY, STALE, type StoredKey } from './object.ts';
 import { DEAD, LISTED, LISTED_DIRTY, LISTED_STALE, type PackedKeys } from './packed.ts';
 
 /** Lists are cleaned of packed objects when there are this many of them, and they make up half of the list. */
@@ -31,16 +31,15 @@ export class Pending {
     this.packed = packed;
   }
 
-  /** Notes that an object has changed. A FRESH one is listed later, if it can't be packed. */
+  /** Notes that an object has changed. */
   mark(o: StoredKey): void {
-    const isListed = (o.flags & FRESH) === 0;
     if (this.stale !== null && (o.flags & STALE) === 0) {
       o.flags |= STALE;
-      if (isListed) this.stale.push(o);
+      this.stale.push(o);
     }
     if ((o.flags & DIRTY) === 0) {
       o.flags |= DIRTY;
-      if (isListed) this.dirty.push(o);
+      this.dirty.push(o);
     }
   }
 

@@ -435,6 +435,7 @@ export class Replay {
 
   private applyOther(db: Database, buf: Buffer, at: number): void {
     const { keys } = this;
+    if (keys.edits.apply(buf, at, this.record.end, null)) return;
     const record = readRecord(new ByteReader(buf, at, this.record.end));
     if (record === null || !('key' in record)) throw new TruncatedError();
     if (record.kind === 'event') keys.incoming.replay(db, record.key, record.event);

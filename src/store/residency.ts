@@ -625,12 +625,16 @@ export class Residency {
   // ------------------------------------------------------------------ packing
 
   /**
-   * Packs unused objects, and frees memory. Called every few ms. Objects that can't be packed leave memory if the heap
+   * Packs small collections and unused strings, and frees memory. Called every few ms. Objects that can't be packed leave memory if the heap
    * has no room for so many.
    */
   pack(): void {
     const { keys } = this;
-    keys.settle();
+    // `COPY`, `RESTORE` and repairs make objects faster than the walk below would find them
+    for (const o of keys.newObjects.splice(0)) {
+      const shard = keys.shard(keys.databases[o.db], o.slot);
+      if (o.state !== null && shard.objects.get(o.key) === o) keys.repack(shard, o);
+    }
     keys.pending.buryDead();
     if (keys.seconds !== this.tidySeconds && !keys.packed.tidy()) this.tidySeconds = keys.seconds;
     const { databases, partitions } = keys;
@@ -662,7 +666,8 @@ export class Residency {
           const o = next.value;
           const { cost } = o;
           const idle = keys.seconds - o.used;
-          if (idle < idleSeconds) continue;
+          // a small collection is fastest as bytes, however often it is used
+          if (idle < idleSeconds && o.state === null) continue;
           keys.repack(shard, o);
           // a long value was copied, so it counts as many
           if (o.cost === 0) looked += cost >> 10;

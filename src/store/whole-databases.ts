@@ -9,7 +9,6 @@ import {
   COUNTED_EXPIRES,
   DIRTY,
   FOLDING,
-  FRESH,
   ROW_EXISTS,
   ROW_EXPIRES,
   ROW_LIVE,
@@ -64,7 +63,6 @@ export class WholeDatabases {
     db.floor = floor;
     const kept: StoredKey[] = [];
     const { packed } = keys;
-    keys.settle();
     // all remaining rows are below the floor, so an empty, complete shard is correct
     for (let i = 0; i < db.shards.length; i++) {
       const shard = db.shards[i];
@@ -86,7 +84,7 @@ export class WholeDatabases {
   private readopt(db: Database, o: StoredKey): void {
     const { keys } = this;
     o.cost = 0;
-    o.flags &= ~(COUNTED | COUNTED_EXPIRES | DIRTY | FOLDING | FRESH | ROW_EXISTS | ROW_LIVE | ROW_EXPIRES);
+    o.flags &= ~(COUNTED | COUNTED_EXPIRES | DIRTY | FOLDING | ROW_EXISTS | ROW_LIVE | ROW_EXPIRES);
     const s = expand(o);
     raise(s, db.floor);
     s.rows = null;

@@ -16,8 +16,8 @@ import { type Addition, Displaced, type Entry, type EntryRef, type KeyEvent, typ
 import { copyCollection, deadlineOf, setHead } from './collections.ts';
 import { expand, refresh } from './forms.ts';
 import type { Database, Keyspace } from './keyspace.ts';
-import { COUNTER, DIRTY, FOLDING, FRESH, RAW, ROW_EXISTS, type StoredKey } from './object.ts';
-import { COLLECTION, NOTED, PLAIN } from './packed.ts';
+import { COUNTER, DIRTY, FOLDING, RAW, ROW_EXISTS, type StoredKey } from './object.ts';
+import { COLLECTION, NOTED } from './packed.ts';
 import { recordEvent } from './records.ts';
 import type { Removed } from './undo-log.ts';
 
@@ -222,8 +222,7 @@ export class Writer {
     const { keys } = this;
     const { packed } = keys;
     if (!this.isWatched && this.forget(db, a)) return true;
-    if (!keys.sole || packed.actor(a) !== keys.actor) return false;
-    if ((packed.flags(a) & (COLLECTION | PLAIN)) === COLLECTION) return false;
+    if (!keys.sole || packed.actor(a) !== keys.actor || packed.hasOlder(a)) return false;
     const content = keys.undoLog.isOn ? packed.entries(a) : null;
     this.remove(db, keys.strip(db, a), content);
     return true;
@@ -239,7 +238,7 @@ export class Writer {
     const { keys } = this;
     if (o.type !== NONE || !keys.sole || keys.made !== null || this.isWatched) return;
     if (o.state !== null || o.rest !== null || o.actor !== keys.actor) return;
-    if ((o.flags & (DIRTY | FRESH | ROW_EXISTS | FOLDING)) !== DIRTY) return;
+    if ((o.flags & (DIRTY | ROW_EXISTS | FOLDING)) !== DIRTY) return;
     const db = keys.databases[o.db];
     // a command that runs again must not have to ask the disk for it
     if (!keys.shard(db, o.slot).complete) return;
@@ -258,7 +257,7 @@ export class Writer {
     const me = keys.actor;
     const flags = packed.flags(a);
     if (!keys.sole || keys.made !== null || keys.undoLog.isOn || packed.actor(a) !== me) return false;
-    if (flags & (ROW_EXISTS | FOLDING | NOTED) || (flags & (COLLECTION | PLAIN)) === COLLECTION) return false;
+    if (flags & (ROW_EXISTS | FOLDING | NOTED) || packed.hasOlder(a)) return false;
     const key = packed.key(a);
     const from = packed.to(a);
     recordEvent(keys.journal.w, db.index, key, {

@@ -148,9 +148,9 @@ export class KeyState {
   }
 
   /** Creates the state of one small collection: its items, and its other entries. */
-  static ofLeaf(context: Context, others: readonly Entry[], kind: string, leaf: Leaf): KeyState {
+  static ofLeaf(context: Context, head: Entry, kind: string, leaf: Leaf): KeyState {
     const s = new KeyState(context);
-    for (const e of others) s.link(e);
+    s.link(head);
     s.adoptLeaves(kind, [leaf], []);
     return s;
   }
