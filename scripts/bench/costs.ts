@@ -40,7 +40,9 @@ LRANGE l:__rand_int__ 0 -1
 LPUSH queue __data__
 RPOP queue
 XADD events * type click user __rand_int__
+XADD latest MAXLEN ~ 10000 * type click user __rand_int__
 PFADD pf:__rand_int__ __rand_int__
+PFADD visitors __rand_int__
 PUBLISH news hello
 DEL h:__rand_int__`;
 

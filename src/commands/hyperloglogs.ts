@@ -6,7 +6,7 @@
 import { copyOf } from '../base/bytes.ts';
 import { ReplyError } from '../base/errors.ts';
 import { RAW, type StoredKey } from '../store/object.ts';
-import { countOf, DamagedHllError, HyperLogLog, REGISTERS } from '../types/hll.ts';
+import { type ByteAt, countOf, DamagedHllError, HyperLogLog, hasCounted, isDense, REGISTERS } from '../types/hll.ts';
 import type { CommandContext, CommandSpec, Handler, KeySpec } from './command.ts';
 
 const NOT_ONE = new ReplyError('WRONGTYPE Key is not a valid HyperLogLog string value.');
@@ -55,12 +55,37 @@ function checked(handler: Handler): Handler {
   };
 }
 
+/**
+ * Is the key a dense HyperLogLog that PFADD's elements don't change? That is told without copying its 12 KB.
+ * @param a its record if it is packed, @param o its object otherwise
+ */
+function hasCountedAll({ argv, keys: { packed } }: CommandContext, a: number, o: StoredKey | null): boolean {
+  let byteAt: ByteAt;
+  if (o !== null) {
+    const text = o.text();
+    byteAt = (i) => text.charCodeAt(i);
+  } else if (a > 0) {
+    const bytes = packed.bytes(a);
+    const start = packed.valueStart(a);
+    byteAt = (i) => bytes[start + i];
+  } else return false;
+  if (!isDense(byteAt, o?.size() ?? packed.valueBytes(a))) return false;
+  for (let i = 2; i < argv.argc; i++)
+    if (!hasCounted(byteAt, argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1])) return false;
+  return true;
+}
+
 function pfadd(c: CommandContext): void {
   const { argv, out, keys, db } = c;
   const { buf, offsets } = argv;
   const slot = c.slot(1);
   const a = keys.editableString(db, buf, offsets[2], offsets[3], slot);
-  const old = a < 0 ? hllOf(c, keys.findStringForWrite(db, argv.str(1), slot)) : a > 0 ? hllIn(c, a) : null;
+  const found = a < 0 ? keys.findStringForWrite(db, argv.str(1), slot) : null;
+  if (hasCountedAll(c, a, found)) {
+    out.int(0);
+    return;
+  }
+  const old = a > 0 ? hllIn(c, a) : hllOf(c, found);
   const hll = old ?? new HyperLogLog(null, c.server.config.num('hll-sparse-max-bytes'));
   const wasDense = old?.isDense ?? false;
   let changed = old === null;

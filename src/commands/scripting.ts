@@ -120,7 +120,7 @@ function bodyOf(c: CommandContext, how: By): Argv {
   let sha = how === 'sha' ? argv.lower(1) : argv.str(1);
   if (how === 'function' && server.functions.find(sha) === undefined) throw NO_FUNCTION;
   keyCount(argv, how);
-  if (how === 'sha' && !SHA1.test(sha)) throw NO_SCRIPT;
+  if (how === 'sha' && server.scripts.get(sha) === undefined && !SHA1.test(sha)) throw NO_SCRIPT;
   if (how === 'source') {
     const { buf, offsets } = argv;
     sha = server.scripts.add(buf.subarray(offsets[2], offsets[3]), false).sha;
@@ -186,8 +186,7 @@ const CAN_NOT_WAIT = refused(
 /** The first character of an error reply: '-'. */
 const ERROR = 45;
 /** The first word of an error is its code, which clients use. A script may raise an error without one. */
-const BLANK = 32;
-const NAMELESS = Buffer.from('-ERR unknown error', 'latin1');
+const NAMELESS = '-ERR unknown error';
 const OK = Buffer.from('+OK\r\n', 'latin1');
 /** In a cluster these would have begun before it is known that a script can't wait for them. */
 const BEGUN = new Set(['flushall', 'flushdb']);
@@ -300,7 +299,7 @@ class Run implements ScriptHost {
     const before = out.pos;
     out.resp3 = resp3;
     const { argc } = c.whole;
-    const later = c.partOf(this.db, part, this.random);
+    const later = c.partOf(this.db, command, part, this.random);
     // it has needed more keys
     if (c.whole.argc !== argc) {
       this.nameKeys();
@@ -507,19 +506,19 @@ function body(c: CommandContext): void {
   try {
     const firstArg = firstKey + argv.int(fixed + KEYS);
     const how = { name: sha, args: argv, firstKey, firstArg, seed, resp3: out.resp3 };
-    run.goesOn();
+    if (run === before) run.goesOn();
     const reply = paused?.isFresh ? scripts.vm.resume() : scripts.vm.run(known.script, how, run);
     if (reply === null) {
       const call = isFunction ? [argv.str(0).slice(0, -BODY.length), sha, ...argv.strings(fixed + KEYS)] : null;
       scripts.pause(c.client, run, call, run.began, keys.stats.events);
       throw new RunAgain(nextTick());
     }
-    let text = reply.buf.subarray(reply.start, reply.end);
-    if (text[0] === ERROR) {
-      if (text[1] === BLANK) text = Buffer.concat([NAMELESS, text.subarray(1)]);
-      run.replied(Buffer.from(text).latin1Slice().trimEnd());
-    }
-    out.rawBytes(text);
+    if (reply.buf[reply.start] === ERROR) {
+      let text = reply.buf.latin1Slice(reply.start, reply.end);
+      if (text[1] === ' ') text = NAMELESS + text.slice(1);
+      run.replied(text.trimEnd());
+      out.raw(text);
+    } else out.rawBytes(reply.buf, reply.start, reply.end);
     scripts.waited.delete(c.client);
   } catch (error) {
     // a key that it has needed from disk will be in memory when it runs again

@@ -4,7 +4,7 @@
  * `resp3` belongs to the client whose reply is being written; RESP3 types fall back to what Redis sends a RESP2
  * client. Strings are latin1, one character a byte.
  */
-import { copyBytes, workBuffer } from '../base/bytes.ts';
+import { copyBytes, putText, workBuffer } from '../base/bytes.ts';
 
 const CR = 13;
 const LF = 10;
@@ -72,14 +72,12 @@ export class ReplyWriter {
   /** Bytes as they are. */
   raw(s: string): void {
     this.ensure(s.length);
-    this.buf.latin1Write(s, this.pos);
-    this.pos += s.length;
+    this.pos = putText(this.buf, this.pos, s);
   }
 
-  rawBytes(b: Uint8Array): void {
-    this.ensure(b.length);
-    this.buf.set(b, this.pos);
-    this.pos += b.length;
+  rawBytes(b: Uint8Array, start = 0, end = b.length): void {
+    this.ensure(end - start);
+    this.pos = copyBytes(this.buf, this.pos, b, start, end);
   }
 
   simple(s: string): void {
@@ -105,13 +103,7 @@ export class ReplyWriter {
     this.header(36, n);
     this.ensure(n + 2);
     const b = this.buf;
-    let p = this.pos;
-    if (n < 16) {
-      for (let i = 0; i < n; i++) b[p++] = s.charCodeAt(i);
-    } else {
-      b.latin1Write(s, p, n);
-      p += n;
-    }
+    let p = putText(b, this.pos, s);
     b[p++] = CR;
     b[p++] = LF;
     this.pos = p;

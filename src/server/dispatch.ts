@@ -289,7 +289,7 @@ export class Dispatch implements Runner, Whole {
   }
 
   look(i: number, type: number): Lookup | null {
-    return lookUp(this.keys, this.db, this.argv.str(i), this.slot(i), type);
+    return lookUp(this.keys, this.db, this.argv, i, type);
   }
 
   change(i: number, type: number, anew = false): Change {
@@ -340,8 +340,8 @@ export class Dispatch implements Runner, Whole {
     this.deferred = work;
   }
 
-  partOf(db: number, part: Argv, random: Random): Promise<Reply> | null {
-    return this.parts.call(db, part, random);
+  partOf(db: number, command: Command, part: Argv, random: Random): Promise<Reply> | null {
+    return this.parts.call(db, command, part, random);
   }
 
   inOne(parts: readonly (readonly [db: number, argv: Argv])[]): void {

@@ -1,6 +1,7 @@
 /** Commands that run as parts of another one: those of a transaction, and those that a script calls. */
 import { ReplyError } from '../base/errors.ts';
 import { type CommandContext, RunAgain } from '../commands/command.ts';
+import type { Command } from '../commands/table.ts';
 import type { Random } from '../ports/clock.ts';
 import type { Argv } from '../resp/argv.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
@@ -39,7 +40,7 @@ export class Parts {
   }
 
   /** Runs a script's call. Returns what will write its reply, if that comes later. */
-  call(db: number, part: Argv, random: Random): Promise<Reply> | null {
+  call(db: number, command: Command, part: Argv, random: Random): Promise<Reply> | null {
     const c = this.whole;
     const { argv, db: ownDb, parent, server } = c;
     const usual = server.random;
@@ -48,7 +49,7 @@ export class Parts {
     server.random = random;
     c.isScripted = true;
     try {
-      this.run(db, part, 'lua');
+      this.run(db, command, part, 'lua');
     } finally {
       c.argv = argv;
       c.db = ownDb;
@@ -61,12 +62,11 @@ export class Parts {
     return deferred;
   }
 
-  private run(db: number, part: Argv, from?: string): void {
+  private run(db: number, command: Command, part: Argv, from?: string): void {
     const c = this.whole;
     const { client, out } = c;
     c.argv = part;
     c.db = c.keys.names[db];
-    const command = c.table.resolve(part)!;
     const before = out.pos;
     const isTimed = this.observation.isTimed(client, command, part);
     const started = isTimed ? c.clock.monotonic() : 0;
@@ -96,9 +96,9 @@ export class Parts {
     try {
       for (const [number, part] of parts) {
         if (client.tracking !== null) this.trackedReads.part(client, part, argv);
-        this.run(number, part);
-        if (c.deferred === null) continue;
         const command = c.table.resolve(part)!;
+        this.run(number, command, part);
+        if (c.deferred === null) continue;
         pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
         const started = c.clock.monotonic();
         const own = part.copy();

@@ -4,6 +4,7 @@
 import { WRONG_TYPE } from '../base/errors.ts';
 import { COPY_AT_ONCE, COPY_PASSES, EXPIRE_ROUND_FIELDS } from '../base/limits.ts';
 import { Context } from '../causality/context.ts';
+import type { Arguments } from '../types/arguments.ts';
 import { Bulk } from '../types/bulk.ts';
 import { Copying } from '../types/copying.ts';
 import type { EncodedItems } from '../types/encoded.ts';
@@ -50,20 +51,29 @@ export interface Lookup {
 }
 
 /**
- * Returns the items of a live collection in place. They are valid until the next write. Returns null, and counts
+ * Returns the items of the live collection in argument `i` in place. They are valid until the next write. Returns null, and counts
  * nothing, if the collection can't be read in place.
  */
-export function itemsInPlace(keys: Keyspace, db: Database, key: string, type: number): EncodedItems | null {
-  const a = keys.findCollection(db, key, type);
-  return a === 0 ? null : keys.packed.look(a);
+export function itemsInPlace(
+  keys: Keyspace,
+  db: Database,
+  { buf, offsets }: Arguments,
+  i: number,
+  type: number,
+): EncodedItems | null {
+  const a = keys.peekRecord(db, buf, offsets[2 * i], offsets[2 * i + 1]);
+  if (a === 0 || keys.packed.type(a) !== type) return null;
+  keys.useRecord(a);
+  keys.stats.hits++;
+  return keys.packed.look(a);
 }
 
 /**
  * Like `readItems`, for questions about single items. Those of a small collection are read in place and are valid until
  * the next write.
  */
-export function lookUp(keys: Keyspace, db: Database, key: string, slot: number, type: number): Lookup | null {
-  return itemsInPlace(keys, db, key, type) ?? readItems(keys, db, key, slot, type);
+export function lookUp(keys: Keyspace, db: Database, argv: Arguments, i: number, type: number): Lookup | null {
+  return itemsInPlace(keys, db, argv, i, type) ?? readItems(keys, db, argv.str(i), argv.slot(i), type);
 }
 
 /** A live key's own deadline, 0 for none. A hash may disappear earlier, with its last field. */

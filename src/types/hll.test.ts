@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { runs } from '../sim/effort.ts';
 import { race } from '../sim/sides.ts';
-import { countOf, HyperLogLog, unionOf } from './hll.ts';
+import { countOf, HyperLogLog, hasCounted, isDense, unionOf } from './hll.ts';
 
 function madeOf(elements: readonly number[], dense: boolean): HyperLogLog {
   const hll = new HyperLogLog();
@@ -42,6 +42,18 @@ test('the sparse and the dense form have the same registers, and the union has t
     }),
     { numRuns: runs(60) },
   );
+});
+
+test('whether an element changes a dense one is told without changing it', () => {
+  const hll = madeOf([], true);
+  const byteAt = (i: number) => hll.bytes[i];
+  assert.ok(isDense(byteAt, hll.bytes.length));
+  // enough to reach every register, the last one too
+  for (let n = 0; n < 300_000; n++) {
+    const element = Buffer.from(String(n));
+    assert.equal(hasCounted(byteAt, element, 0, element.length), !hll.add(element, 0, element.length));
+  }
+  for (const at of [0, 3, 4]) assert.ok(!isDense((i) => (i === at ? 1 : byteAt(i)), hll.bytes.length));
 });
 
 test('what both sides of a cut add is counted', async () => {

@@ -131,6 +131,25 @@ const EMPTY = spliced(Buffer.alloc(HEADER_BYTES), HEADER_BYTES, 0, addRun([], 0,
 EMPTY.write('HYLL');
 EMPTY[FORM] = SPARSE;
 
+/** Gives a string's byte at an index. */
+export type ByteAt = (i: number) => number;
+
+/** Is this string a HyperLogLog in the dense form? */
+export function isDense(byteAt: ByteAt, length: number): boolean {
+  if (length !== DENSE_BYTES) return false;
+  for (let i = 0; i < FORM; i++) if (byteAt(i) !== EMPTY[i]) return false;
+  return byteAt(FORM) === DENSE;
+}
+
+/** Would adding the element buf[start, end) leave a dense one as it is? For most elements it does. */
+export function hasCounted(byteAt: ByteAt, buf: Uint8Array, start: number, end: number): boolean {
+  hash(buf, start, end);
+  const bit = (low & (REGISTERS - 1)) * 6;
+  const at = HEADER_BYTES + (bit >> 3);
+  const next = at + 1 < DENSE_BYTES ? byteAt(at + 1) : 0;
+  return (((byteAt(at) | (next << 8)) >> (bit & 7)) & 63) >= runLength();
+}
+
 /** The sparse form does not cover all registers. */
 export class DamagedHllError extends Error {}
 

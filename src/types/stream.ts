@@ -242,16 +242,16 @@ export function bottomId(items: Items): StreamId | null {
   return first === null ? null : idIn(first);
 }
 
-function beginsWithEntry(items: Items): boolean {
+/** `LAST` sorts before all other items. */
+function hasLast(items: Items): boolean {
   const { buffer, fieldAt } = items.leaves.look(0)!;
-  return buffer[fieldAt + 1] >= ENTRY;
+  return buffer[fieldAt + 1] === LAST.charCodeAt(1);
 }
 
 /** The last generated or given id. */
 export function lastIdOf(items: Items | null): StreamId {
   const top = items === null ? null : topId(items);
-  // usually there are only entries
-  if (top !== null && beginsWithEntry(items!)) return top;
+  if (top !== null && !hasLast(items!)) return top;
   const kept = items?.get(LAST)?.data ?? FIRST_ID;
   return top === null ? kept : laterId(top, kept);
 }

@@ -7,7 +7,7 @@
  * can be used again. An exception from the middle of Lua's own code (stack overflow, or no memory outside of protected
  * calls) leaves the machine `broken`, and it is discarded.
  */
-import { copyBytes, withWords } from '../../base/bytes.ts';
+import { copyBytes, moveBytes, putText, withWords } from '../../base/bytes.ts';
 import { LUA_CALL_MS, LUA_LOOP_TURNS, LUA_MEMORY_BYTES } from '../../base/limits.ts';
 import { IMPORTS, type LuaExports, luaModule, READ_ONLY_BIT, READ_ONLY_TEXT_AT } from './binary.ts';
 import { parsed, parseNumber } from './numbers.ts';
@@ -133,7 +133,7 @@ export class Machine {
     };
     a[IMPORTS.growMemory] = (bytes) => this.grow(bytes >>> 0, maxBytes);
     a[IMPORTS.copyMemory] = (to, from, bytes) => {
-      this.u8.copyWithin(to, from, from + bytes);
+      moveBytes(this.u8, to, from, from + bytes);
       this.worked(bytes);
       return to;
     };
@@ -506,8 +506,7 @@ export class Machine {
   /** Pushes a string that has one character a byte. */
   pushString(L: number, s: string): void {
     const at = this.room(s.length);
-    if (s.length < 16) for (let i = 0; i < s.length; i++) this.u8[at + i] = s.charCodeAt(i);
-    else this.u8.latin1Write(s, at);
+    putText(this.u8, at, s);
     this.ex.pushlstring(L, at, s.length);
   }
   pushBytes(L: number, bytes: Uint8Array, from: number, to: number): void {

@@ -85,7 +85,7 @@ export class RedisApi {
     const reply: ScriptBytes = m.leave(() => host.call(this.args, this.resp3));
     m.ex.I(L, 0);
     const failed = reply.buf[reply.start] === ERROR;
-    replies.push(L, reply);
+    replies.push(L, reply, this.resp3);
     return failed && raise ? m.raise(L) : 1;
   }
 

@@ -37,13 +37,16 @@ export class Replies {
   private readonly m: Machine;
   private buf!: Buffer;
   private at = 0;
+  /** Only a null of RESP3 becomes nil. */
+  private mayHaveHoles = false;
 
   constructor(m: Machine) {
     this.m = m;
   }
 
   /** Pushes a command's reply as one value. */
-  push(L: number, reply: ScriptBytes): void {
+  push(L: number, reply: ScriptBytes, resp3: boolean): void {
+    this.mayHaveHoles = resp3;
     this.buf = reply.buf;
     this.at = reply.start;
     this.value(L);
@@ -119,7 +122,8 @@ export class Replies {
           m.pushBoolean(L, false);
           return;
         }
-        ex.createtable(L, 0, 0);
+        // without holes it would grow to the next power of two
+        ex.createtable(L, this.mayHaveHoles || n === 0 ? 0 : 1 << (32 - Math.clz32(n - 1)), 0);
         for (let i = 1; i <= n; i++) {
           this.value(L);
           ex.rawseti(L, -2, i);
