@@ -138,6 +138,14 @@ export class StoredKey {
     return this.type !== NONE && (this.deadline === 0 || this.deadline > now);
   }
 
+  /**
+   * Should it be packed even while it is in use, if it can be? Small collections are fastest as bytes. But a hash whose
+   * fields have had deadlines will probably get more, and would be unpacked again.
+   */
+  get isBetterPacked(): boolean {
+    return this.state !== null && !this.state.isTimed;
+  }
+
   /** When the next part of it falls due after a time: the key, a sibling, or a field of a hash. 0 for never. */
   dueAfter(time: number): number {
     let due = this.deadline > time ? this.deadline : 0;

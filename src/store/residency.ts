@@ -633,7 +633,7 @@ export class Residency {
     // `COPY`, `RESTORE` and repairs make objects faster than the walk below would find them
     for (const o of keys.newObjects.splice(0)) {
       const shard = keys.shard(keys.databases[o.db], o.slot);
-      if (o.state !== null && shard.objects.get(o.key) === o) keys.repack(shard, o);
+      if (o.isBetterPacked && shard.objects.get(o.key) === o) keys.repack(shard, o);
     }
     keys.pending.buryDead();
     if (keys.seconds !== this.tidySeconds && !keys.packed.tidy()) this.tidySeconds = keys.seconds;
@@ -666,8 +666,7 @@ export class Residency {
           const o = next.value;
           const { cost } = o;
           const idle = keys.seconds - o.used;
-          // a small collection is fastest as bytes, however often it is used
-          if (idle < idleSeconds && o.state === null) continue;
+          if (idle < idleSeconds && !o.isBetterPacked) continue;
           keys.repack(shard, o);
           // a long value was copied, so it counts as many
           if (o.cost === 0) looked += cost >> 10;
