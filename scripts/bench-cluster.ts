@@ -18,7 +18,7 @@ import { killLeftovers, sleep } from '../compat-tests/durability/server.ts';
 import { converged } from '../compat-tests/nemesis/check.ts';
 import { TestCluster } from '../compat-tests/nemesis/cluster.ts';
 import { Crowd, type Stretch } from './bench/crowd.ts';
-import { fill, type Measured, run } from './bench/load.ts';
+import { fill, type Measured, run, type Workload } from './bench/load.ts';
 import { paced } from './bench/paced.ts';
 import { endServer, isInstalled, startServer } from './bench/servers.ts';
 import { machine, markdown, median, type Row, thousands, updatePage } from './bench/table.ts';
@@ -61,17 +61,18 @@ function row(what: string, gramme: string, redis: string, ratio: string): void {
 
 interface Step {
   name: string;
-  workload: 'set' | 'get';
+  workload: Workload;
   pipeline: number;
   floor: number;
 }
 
-/** The aims are higher than the floors: 0.5, 0.6, 0.5 and 0.4. */
+/** The aims for strings are higher than the floors: 0.5, 0.6, 0.5 and 0.4. */
 const STEPS: Step[] = [
   { name: 'SET', workload: 'set', pipeline: 1, floor: 0.35 },
   { name: 'GET', workload: 'get', pipeline: 1, floor: 0.4 },
   { name: 'SET -P 16', workload: 'set', pipeline: 16, floor: 0.3 },
   { name: 'GET -P 16', workload: 'get', pipeline: 16, floor: 0.25 },
+  { name: 'HSET of 4 fields -P 16', workload: 'hset', pipeline: 16, floor: 0.15 },
 ];
 const REQUESTS = quick ? 40_000 : 200_000;
 

@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
 import { after, test } from 'node:test';
+import { Redis } from 'ioredis';
 import { effort } from '../../src/sim/effort.ts';
 import { Ledger } from './ledger.ts';
 import { info, Pipeline, sendAll } from './pipeline.ts';
@@ -82,5 +83,78 @@ test('kill -9 loses no long values, which have files of their own', async () => 
     await again.kill();
   }
   assert.ok(acknowledged.length > 20, `only ${acknowledged.length} acknowledged writes`);
+  removeDirectory(directory);
+});
+
+test('kill -9 during a storm of writes to small collections leaves exactly the writes up to some point', async () => {
+  const KEYS = 499;
+  /** Step n writes the keys with the number n % KEYS, and then says that it is done. */
+  const step = (n: number, k = n % KEYS) => [
+    ['HSET', `hash:${k}`, `f${n % 3}`, `${n}`],
+    ['HINCRBY', `hash:${k}`, 'sum', `${n}`],
+    ['PEXPIREAT', `hash:${k}`, `${4e12 + n}`],
+    ['SADD', `set:${k}`, `${n % 7}`],
+    ['SREM', `set:${k}`, `${(n + 1) % 7}`],
+    ['ZADD', `zset:${k}`, `${n}`, `m${n % 5}`],
+    ['RPUSH', `list:${k}`, `${n}`],
+    ['LTRIM', `list:${k}`, '-4', '-1'],
+    ['SET', 'done', `${n}`],
+  ];
+  const expected = (steps: number[]) => {
+    const hash: Record<string, string> = { sum: `${steps.reduce((sum, n) => sum + n, 0)}` };
+    const set = new Set<string>();
+    const scores = new Map<string, number>();
+    for (const n of steps) {
+      hash[`f${n % 3}`] = `${n}`;
+      set.add(`${n % 7}`).delete(`${(n + 1) % 7}`);
+      scores.set(`m${n % 5}`, n);
+    }
+    const zset = [...scores].sort((a, b) => a[1] - b[1]).flatMap(([member, n]) => [member, `${n}`]);
+    return [hash, 4e12 + steps.at(-1)!, [...set].sort(), zset, steps.slice(-4).map(String)];
+  };
+  const directory = freshDirectory();
+  const stepsOf = Array.from({ length: KEYS }, (): number[] => []);
+  let next = 0;
+  for (let round = 0; round < effort(3, 12); round++) {
+    const server = await start(directory, '--appendfsync', 'always');
+    const client = await Pipeline.connect(server.port);
+    let acknowledged = next - 1;
+    const load = (async () => {
+      for (let n = next; !client.closed; n++) {
+        for (const command of step(n))
+          client.send(command, (reply) => {
+            if (command[0] === 'SET' && reply === '+OK\r\n') acknowledged = n;
+          });
+        await client.room(500);
+      }
+    })();
+    while (acknowledged < next + KEYS) await sleep(20);
+    // before and after the first fold
+    await sleep(Math.random() * (round % 2 === 0 ? 500 : 2500));
+    await server.kill();
+    await load;
+
+    const again = await start(directory, '--appendfsync', 'always');
+    const redis = new Redis(again.port);
+    const done = Number(await redis.get('done'));
+    assert.ok(done >= acknowledged, `step ${acknowledged} was acknowledged, and the last is ${done}`);
+    for (; next <= done; next++) stepsOf[next % KEYS].push(next);
+    // the step after it may be done in part
+    await redis.del(['hash', 'set', 'zset', 'list'].map((type) => `${type}:${next % KEYS}`));
+    stepsOf[next % KEYS] = [];
+    for (const [k, steps] of stepsOf.entries()) {
+      if (steps.length === 0) continue;
+      const found = await Promise.all([
+        redis.hgetall(`hash:${k}`),
+        redis.pexpiretime(`hash:${k}`),
+        redis.smembers(`set:${k}`).then((members) => members.sort()),
+        redis.zrange(`zset:${k}`, '0', '-1', 'WITHSCORES'),
+        redis.lrange(`list:${k}`, 0, -1),
+      ]);
+      assert.deepEqual(found, expected(steps), `keys ${k} after step ${done}`);
+    }
+    redis.disconnect();
+    await again.kill();
+  }
   removeDirectory(directory);
 });

@@ -9,6 +9,7 @@ export const WORKLOADS = {
   set: ['SET key:__rand_int__ __data__'],
   get: ['GET key:__rand_int__'],
   incr: ['INCR counter:__rand_int__'],
+  hset: ['HSET user:__rand_int__ name ada age 36 city ulm mail ada@example.org'],
   // a redis-benchmark process sends only one command, so a mix needs several processes at the same time
   mix: ['GET key:__rand_int__', 'GET key:__rand_int__', 'GET key:__rand_int__', 'SET key:__rand_int__ __data__'],
 } as const;
