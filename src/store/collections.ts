@@ -51,8 +51,8 @@ export interface Lookup {
 }
 
 /**
- * Returns the items of the live collection in argument `i` in place. They are valid until the next write. Returns null, and counts
- * nothing, if the collection can't be read in place.
+ * Returns the items of the live collection in argument `i` in place. They are valid until the next write.
+ * Returns null, and counts nothing, if the collection can't be read in place.
  */
 export function itemsInPlace(
   keys: Keyspace,
