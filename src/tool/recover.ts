@@ -187,7 +187,12 @@ class Cluster {
     return (await Promise.all(all.map((command) => this.ask(...command)))).at(-1) as Reply[];
   }
 
-  readonly seen = async (key: string): Promise<Seen> => seenIn(await this.ask('DYNAMO', 'EXPLAIN', key));
+  /** A busy replica may miss the second that it has to answer, so it is asked once more. */
+  readonly seen = async (key: string): Promise<Seen> => {
+    const explain = async () => seenIn(await this.ask('DYNAMO', 'EXPLAIN', key));
+    const first = await explain();
+    return first.whole ? first : explain();
+  };
 
   close(): void {
     this.node.close();
