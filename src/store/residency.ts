@@ -625,8 +625,8 @@ export class Residency {
   // ------------------------------------------------------------------ packing
 
   /**
-   * Packs small collections and unused strings, and frees memory. Called every few ms. Objects that can't be packed leave memory if the heap
-   * has no room for so many.
+   * Packs small collections and unused strings, and frees memory. Called every few ms. Objects that can't be packed
+   * leave memory if the heap has no room for so many.
    */
   pack(): void {
     const { keys } = this;
