@@ -214,8 +214,17 @@ class OpenSalvage implements Salvage {
 
   async *keys(): AsyncGenerator<SalvagedKey> {
     const { names } = this.store.keys;
-    for (let n = 0; n < names.length; n++)
-      for (let p = 0; p < PARTITIONS; p++) for await (const key of this.partition(names[n], n, p)) yield key;
+    for (const [n, db] of names.entries()) {
+      if (await this.isEmpty(db)) continue;
+      for (let p = 0; p < PARTITIONS; p++) yield* this.partition(db, n, p);
+    }
+  }
+
+  /** Asks the rows themselves: the counts of a damaged directory may be wrong. */
+  private async isEmpty(db: Database): Promise<boolean> {
+    if (db.shards.some((shard) => shard.size > 0)) return false;
+    const rows = await this.store.engine.range(db.index, 0, POSITIONS, 1).catch(() => null);
+    return rows?.length === 0;
   }
 
   private async *partition(db: Database, n: number, p: number): AsyncGenerator<SalvagedKey> {
