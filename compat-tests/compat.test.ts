@@ -9,7 +9,7 @@ import { KEPT_DIFFERENCES } from './kept-differences.ts';
 import { compareFamily, type FamilyResult, KeptList, liveReference, type Reference } from './lib/compare.ts';
 import { PROTOCOLS } from './lib/play.ts';
 import { compareRandom, RANDOM_FAMILY } from './lib/random.ts';
-import { recordedReference } from './lib/recorded.ts';
+import { NOT_RECORDED, recordedReference } from './lib/recorded.ts';
 import { describeAll } from './lib/report.ts';
 import { hasRedisServer, type RunningServer, startGramme, startRedis } from './lib/servers.ts';
 
@@ -56,4 +56,15 @@ describe('replies are those of Redis', () => {
       check(await compareRandom(seeds, { server, reference: redis!, protocol }, kept, { shrink: true }));
     });
   }
+});
+
+test('every sequence has recorded replies, for machines without a redis-server', async () => {
+  const recorded = recordedReference();
+  const missing: string[] = [];
+  for (const { name, sequences } of FAMILIES)
+    for (const sequence of sequences)
+      for (const protocol of sequence.only ? [sequence.only] : PROTOCOLS)
+        if ((await recorded.transcript(name, sequence, protocol)).includes(NOT_RECORDED))
+          missing.push(`${name}: ${sequence.name} (RESP${protocol})`);
+  assert.deepEqual(missing, [], NOT_RECORDED);
 });

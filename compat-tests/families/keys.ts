@@ -5,6 +5,7 @@ import { about, anyInteger, hasMembers, helpText, sorted } from '../lib/normalis
 import {
   computed,
   type Family,
+  inTime,
   keep,
   on,
   pause,
@@ -234,8 +235,7 @@ export const keys: Family = {
       'SET at v',
       computed('PEXPIREAT at <in 50 ms>', () => ['PEXPIREAT', 'at', String(Date.now() + 50)]),
       'SET keep v',
-      'PEXPIRE keep 400',
-      'PERSIST keep',
+      inTime('PEXPIRE keep 400', 'PERSIST keep'),
       pause(450),
       'GET k',
       'TTL at',

@@ -1,7 +1,7 @@
 // Strings: SET with every option and error path, its relatives, ranges, LCS.
 
 import { about, aboutNow } from '../lib/normalise.ts';
-import { type Family, pause, sequence, step } from '../lib/sequence.ts';
+import { type Family, inTime, pause, sequence, step } from '../lib/sequence.ts';
 
 const FAR = '33177117420';
 const FAR_MS = '33177117420000';
@@ -168,11 +168,7 @@ export const strings: Family = {
       'GET k',
     ]),
     sequence('SET expiry runs out', [
-      'SET k v PX 300',
-      'SET l v PX 300',
-      'SET m v',
-      'PEXPIRE m 300',
-      'GET k',
+      inTime('SET k v PX 300', 'SET l v PX 300', 'SET m v', 'PEXPIRE m 300', 'GET k'),
       pause(350),
       'GET k',
       'EXISTS l',

@@ -3,6 +3,7 @@
 import { anyInteger, replaced, typeOnly } from '../lib/normalise.ts';
 import {
   type Family,
+  inTime,
   keep,
   on,
   pause,
@@ -26,6 +27,7 @@ const hushed: Step = {
     return '';
   },
 };
+const expiring = [inTime('SET a 1 PX 300', 'GET a'), pause(500), 'GET a'];
 const hello3 = step('HELLO 3', typeOnly);
 const noIds = replaced(/^\d+$/, 'some id');
 
@@ -132,14 +134,8 @@ export const tracking: Family = {
       other('GETDEL c'),
     ]),
     told('its own changes, after the reply', ['CLIENT TRACKING ON', 'SET a 1', 'GET a', 'SET a 2', 'GET a', 'INCR a']),
-    told('expired keys', ['CLIENT TRACKING ON', 'SET a 1 PX 30', 'GET a', pause(300), 'GET a']),
-    told('expired keys, though it has set them itself', [
-      'CLIENT TRACKING ON NOLOOP',
-      'SET a 1 PX 30',
-      'GET a',
-      pause(300),
-      'GET a',
-    ]),
+    told('expired keys', ['CLIENT TRACKING ON', ...expiring]),
+    told('expired keys, though it has set them itself', ['CLIENT TRACKING ON NOLOOP', ...expiring]),
     told('in another database, by the name', ['CLIENT TRACKING ON', 'GET a', other('SELECT 1'), other('SET a 1')]),
     told('everything', ['CLIENT TRACKING ON', 'GET a', other('FLUSHALL'), other('SET a 1')]),
     told('everything, also of one database', ['CLIENT TRACKING ON', 'GET a', other('SELECT 1'), other('FLUSHDB')]),

@@ -1,6 +1,6 @@
 // MULTI, EXEC, DISCARD and WATCH: queued commands, errors, and changes that make EXEC fail.
 
-import { type Family, on, pause, sequence } from '../lib/sequence.ts';
+import { type Family, inTime, on, pause, sequence } from '../lib/sequence.ts';
 
 /** Does EXEC run after these commands on the watched key `k`? */
 const watched = (name: string, before: string[], meanwhile: string[]) =>
@@ -114,7 +114,7 @@ export const transactions: Family = {
     watched('another database', ['SET k 1'], ['SELECT 1', 'SET k 1', 'SELECT 0']),
     watched('RENAME onto it', ['MSET k 1 a 2'], ['RENAME a k']),
     watched('a field', ['HSET k a 1'], ['HSET k b 1']),
-    sequence('a watched key expires', ['SET k 1 PX 300', 'WATCH k', pause(400), 'MULTI', 'PING', 'EXEC']),
+    sequence('a watched key expires', [inTime('SET k 1 PX 300', 'WATCH k'), pause(400), 'MULTI', 'PING', 'EXEC']),
     sequence('a key that had expired is watched', ['SET k 1 PX 30', pause(60), 'WATCH k', 'MULTI', 'PING', 'EXEC']),
     sequence('its own write counts too', ['WATCH k', 'SET k 1', 'MULTI', 'PING', 'EXEC', 'MULTI', 'PING', 'EXEC']),
     sequence('UNWATCH and DISCARD forget what is watched', [

@@ -13,6 +13,8 @@ interface Recording {
   sequences: Record<string, string[]>;
 }
 
+export const NOT_RECORDED = '<not recorded: run npm run compat -- --record>';
+
 const FOLDER = fileURLToPath(new URL('../recorded/', import.meta.url));
 
 function fileOf(family: string, protocol: Protocol): string {
@@ -34,7 +36,7 @@ export function recordedReference(): Reference {
       }
       const replies = recording.sequences[sequence.name];
       if (replies?.length === sequence.steps.length) return replies;
-      return sequence.steps.map(() => '<not recorded: run npm run compat -- --record>');
+      return sequence.steps.map(() => NOT_RECORDED);
     },
   };
 }

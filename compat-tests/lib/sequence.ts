@@ -207,6 +207,11 @@ export function pipelined(label: string, commands: readonly (string | readonly A
   };
 }
 
+/** Commands that must run before a short deadline. They are sent at once: on a busy machine a round trip can outlast it. */
+export function inTime(...lines: string[]): Step {
+  return pipelined(lines.join('; '), lines);
+}
+
 /** Follows the cursor of a SCAN to its end. Gives the elements sorted, each once. `{cursor}` stands for the cursor. */
 export function scanned(command: string | readonly Argument[]): Step {
   const template = argumentsOf(command);
@@ -251,6 +256,8 @@ export function pushed(normalise?: Normaliser): Step {
     connection: MAIN,
     run: async (connection) => {
       await new Promise((resolve) => setTimeout(resolve, 50));
+      // if this process had to wait for a processor, the timer fires before the socket is read
+      await new Promise(setImmediate);
       return connection.pushes.map((push) => normalised(push, normalise)).join('');
     },
   };
