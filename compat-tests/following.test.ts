@@ -103,7 +103,7 @@ async function say(redis: Redis, lines: string): Promise<void> {
   );
 }
 
-for (const release of releases)
+for (const release of effort(releases.slice(0, 2), releases))
   test(`${release.name}: keys whose first deadlines have passed, and were prolonged in time`, async (t) => {
     const options = '--appendonly yes --appendfsync always --repl-diskless-sync-delay 1'.split(' ');
     const source = await startRelease(release, undefined, ...options);

@@ -69,6 +69,24 @@ for (const name of ['redis-8.8', 'valkey-9.1'])
     );
   });
 
+/** Our keys go to a file that the release loads, and then directly to its running server. */
+async function wayBack(release: Release, port: number, expected: unknown): Promise<void> {
+  const back = path.join(directory, release.name);
+  fs.mkdirSync(back);
+  const exported = gramme('export', path.join(back, 'dump.rdb'), '--for', release.name, '--port', String(port));
+  assert.equal(exported.status, 0, exported.stdout + exported.stderr);
+  const again = await startRelease(release, back);
+  const copy = new Redis(again.port);
+  assert.deepEqual(await contents(copy), expected, 'from a snapshot');
+
+  await copy.flushall();
+  const returned = gramme('import', `redis://127.0.0.1:${port}`, '--port', String(again.port));
+  assert.equal(returned.status, 0, returned.stdout + returned.stderr);
+  assert.deepEqual(await contents(copy), expected, 'straight');
+  copy.disconnect();
+  await again.stop();
+}
+
 for (const release of otherReleases()) {
   test(`from ${release.name}: from its file, as its replica and key by key, and back`, async () => {
     const theirs = await startRelease(release, undefined, '--repl-diskless-sync-delay', '0');
@@ -93,31 +111,9 @@ for (const release of otherReleases()) {
       assert.equal(status, 0, stdout + stderr);
       assert.deepEqual(await contents(to), expected, source.join(' '));
       assert.equal(await to.fcall('seven', 0), 7);
-
-      // to a file that this release loads
-      const back = path.join(directory, `${release.name} ${source.length}${source[0].length}`);
-      fs.mkdirSync(back);
-      const exported = gramme(
-        'export',
-        path.join(back, 'dump.rdb'),
-        '--for',
-        release.name,
-        '--port',
-        String(ours.port),
-      );
-      assert.equal(exported.status, 0, exported.stdout + exported.stderr);
-      const again = await startRelease(release, back);
-      const copy = new Redis(again.port);
-      assert.deepEqual(await contents(copy), expected, 'from a snapshot');
-
-      // directly to the running server
-      await copy.flushall();
-      const returned = gramme('import', `redis://127.0.0.1:${ours.port}`, '--port', String(again.port));
-      assert.equal(returned.status, 0, returned.stdout + returned.stderr);
-      assert.deepEqual(await contents(copy), expected, 'straight');
-      copy.disconnect();
+      // all sources have left the same keys, so the way back is the same
+      if (source[0] === file) await wayBack(release, ours.port, expected);
       to.disconnect();
-      await again.stop();
       await ours.stop();
     }
     from.disconnect();

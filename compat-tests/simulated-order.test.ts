@@ -13,7 +13,7 @@ test('a command that runs again is followed by all later commands on its keys', 
   assert.equal(await findDisorder(272, { pause: false, kill: true, meanMs: 1 }), null);
 });
 
-for (const seed of effort([10022, 10139], [10022, 10064, 10124, 10139])) {
+for (const seed of effort([10022], [10022, 10064, 10124, 10139])) {
   test(`nodes are paused, die and come back: seed ${seed}`, async () => {
     assert.equal(await findDisorder(seed, SLOW), null);
   });

@@ -101,7 +101,7 @@ async function tryOn(version: string): Promise<void> {
   console.log(`${name}: the README's test passes`);
 
   if (!withTests) return;
-  execFileSync(path.join(bin, 'node'), ['--import', 'tsx', '--test', '--test-concurrency=1', ...ENGINE_TESTS], {
+  execFileSync(path.join(bin, 'node'), ['--import', 'tsx', '--test', '--test-concurrency=2', ...ENGINE_TESTS], {
     cwd: ROOT,
     env: { ...env, PATH: `${bin}:${process.env['PATH']}`, GRAMME_SQLITE: 'node:sqlite' },
     stdio: 'inherit',

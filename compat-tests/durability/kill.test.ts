@@ -115,7 +115,7 @@ test('kill -9 during a storm of writes to small collections leaves exactly the w
   const directory = freshDirectory();
   const stepsOf = Array.from({ length: KEYS }, (): number[] => []);
   let next = 0;
-  for (let round = 0; round < effort(3, 12); round++) {
+  for (let round = 0; round < effort(2, 12); round++) {
     const server = await start(directory, '--appendfsync', 'always');
     const client = await Pipeline.connect(server.port);
     let acknowledged = next - 1;

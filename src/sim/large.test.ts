@@ -6,6 +6,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { checkConvergence } from './checkers/convergence.ts';
 import { type ClusterOptions, type Machine, mix, SimCluster } from './cluster.ts';
+import { effort } from './effort.ts';
 import { SeededRandom } from './random.ts';
 
 const ITEMS = 5000;
@@ -81,7 +82,7 @@ async function play(
 
 const pushOrPop = (name: string, n: number) => (n % 2 === 0 ? ['RPUSH', 'l', item(name)] : ['LPOP', 'l']);
 
-for (const seed of [1, 2]) {
+for (const seed of effort([1], [1, 2])) {
   test(`nodes that stutter tell one another what is missing of a large list (seed ${seed})`, async () => {
     const { commands, bytes } = await play({ seed }, pushOrPop);
     assert.ok(bytes < commands * BYTES_PER_COMMAND, `${bytes} bytes for ${commands} commands`);
@@ -89,7 +90,7 @@ for (const seed of [1, 2]) {
 }
 
 test('a node that has missed all of it gets it once', async () => {
-  for (const seed of [1, 2]) {
+  for (const seed of effort([1], [1, 2])) {
     const { commands, bytes } = await play({ seed }, pushOrPop, true);
     const most = commands * BYTES_PER_COMMAND + 1.5 * ITEMS * ITEM_BYTES;
     assert.ok(bytes < most, `${bytes} bytes for ${commands} commands`);

@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Machine } from './cluster.ts';
+import { effort } from './effort.ts';
 import { Scene } from './scene.ts';
 
 /** Long enough for a round of reaping, and for what it takes to be old enough. */
@@ -19,7 +20,7 @@ async function leaves(s: Scene, leaver: Machine, at: Machine, unreached: Machine
   leaver.member = false;
 }
 
-for (const unreached of [0, 1]) {
+for (const unreached of effort([1], [0, 1])) {
   test(`traces of deletes stay while a node that has left holds a copy: it does not reach owner ${unreached}`, async () => {
     const s = new Scene({ seed: 1, nodes: 4, partitions: 1, appendfsync: 'always' });
     const verdicts = await s.play(async () => {

@@ -96,7 +96,7 @@ for (const reset of ['DEL n', 'SET n 0', 'PEXPIRE n 1'])
       assert.deepEqual(sizes[39], sizes[9]);
     }));
 
-for (let seed = 1; seed <= effort(2, 20); seed++)
+for (let seed = 1; seed <= effort(1, 20); seed++)
   test(`seed ${seed}: counters begin again at 0 while they are being reaped`, async () => {
     const s = new Scene({ seed, nodes: seed % 2 === 0 ? 3 : 5, partitions: 1, appendfsync: 'everysec' });
     const verdicts = await s.play(async () => {

@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Machine, SimCluster } from './cluster.ts';
+import { effort } from './effort.ts';
 
 const SECONDS = 3;
 const FIRST_WAIT_MS = 600;
@@ -15,11 +16,13 @@ type Waits = number[][];
 
 const sorted = (list: readonly number[]) => [...list].sort((a, b) => a - b);
 
-for (const [what, nodes, away, paused] of [
-  ['five nodes cut into three and two', 5, 2, false],
+const SCENES = [
   ['one node of three cut off', 3, 1, false],
   ['two nodes of five paused', 5, 2, true],
-] as const) {
+  ['five nodes cut into three and two', 5, 2, false],
+] as const;
+
+for (const [what, nodes, away, paused] of SCENES.slice(0, effort(2, SCENES.length))) {
   test(`${what}: clients wait for a moment, and then no longer than before`, async () => {
     const cluster = new SimCluster({ seed: 1, nodes, partitions: 64 });
     const { time, machines, network } = cluster;

@@ -33,7 +33,7 @@ test('one seed, one run: the same trace to the byte; another seed, another', asy
 
 test('a single node, killed, cut from power, paused, its disk full: every promise holds', async () => {
   const seen = new Set<string>();
-  for (let seed = 1; seed <= 6; seed++) {
+  for (let seed = 1; seed <= effort(3, 6); seed++) {
     const result = await runSeed({ ...ALONE, seed, cluster: { appendfsync: 'always' } });
     assert.ok(result.passed, explain(result));
     for (const v of result.verdicts) if (v.judged > 0) seen.add(v.checker);
@@ -62,7 +62,7 @@ test('three nodes, nothing wrong: order, siblings and increments are exact, and 
 const CLUSTERS: { faults: Fault[]; seeds: number[]; nodes: number; direct?: number }[] = [
   { faults: ['kill', 'power', 'clock'], seeds: [1, 2], nodes: 3 },
   { faults: ['join', 'leave', 'kill'], seeds: [1], nodes: 4 },
-  { faults: ['full'], seeds: [1], nodes: 4 },
+  ...effort([], [{ faults: ['full' as const], seeds: [1], nodes: 4 }]),
   { faults: ['cut', 'pause', 'kill', 'full'], seeds: [1, 2], nodes: 5, direct: 1 },
   { faults: ['slow', 'loss', 'swizzle', 'slowdisk'], seeds: [1, 2], nodes: 3, direct: 1 },
 ];
@@ -195,11 +195,13 @@ test('transfers are made whole or not at all, while nodes are cut off, stand sti
 /** Clients that tell of what they have written, at once or in scripts and transactions, and others who go and look. */
 const NEWS = { classes: { p: 90, r: 10 } };
 
-for (const [faults, seed, nodes] of [
-  [[], 1, 3],
+const NEWS_RUNS = [
   [['pause', 'kill'], 2, 3],
+  [[], 1, 3],
   [['cut', 'slow'], 3, 5],
-] as const)
+] as const;
+
+for (const [faults, seed, nodes] of NEWS_RUNS.slice(0, effort(1, NEWS_RUNS.length)))
   test(`${nodes} nodes, ${faults.join(', ') || 'nothing wrong'}: whoever hears of a write can read it, and hears all in order`, async () => {
     const result = await runSeed({ seed, nodes, seconds: 3, faults: [...faults], workload: NEWS });
     assert.ok(result.passed, explain(result));
