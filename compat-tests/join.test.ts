@@ -14,7 +14,7 @@ const SETTLE_MS = 120_000;
 let cluster: TestCluster;
 
 before(async () => {
-  cluster = await TestCluster.start(3);
+  cluster = await TestCluster.start(3, '--cluster-partitions', effort('128', '1024'));
 });
 after(async () => {
   await cluster.end();

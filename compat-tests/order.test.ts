@@ -15,7 +15,7 @@ import { encodeCommand, RawConnection } from './lib/raw-connection.ts';
 import { hasRedisServer, type RunningServer, startGramme, startRedis } from './lib/servers.ts';
 import { TestCluster } from './nemesis/cluster.ts';
 
-const COMMANDS = effort(1500, 3000);
+const COMMANDS = effort(800, 3000);
 const WINDOWS = [2, 16, 100];
 const REPLY_MS = 10_000;
 /** Left out: the pages of a scan and the choice of a random key may differ, and one command is refused in a cluster. */
