@@ -310,7 +310,9 @@ export function claim(old: Layout | null, members: readonly Member[], options: C
   );
   if (before.every((o) => o < 0)) lay(owners, shape, quota, n);
   else move(owners, shape, quota, n);
-  if (shape.weighted > 1) {
+  // N equal members or fewer hold everything: spreading would search for half a second, and find nothing to balance
+  const isEven = shape.weighted <= n && sorted.every((m) => m.weight === sorted[0].weight);
+  if (shape.weighted > 1 && !isEven) {
     const fair = fairShares(sorted, partitions, n);
     spread(new Draft(owners, shape, fair, Math.min(n, shape.weighted)), before);
   }
