@@ -146,6 +146,8 @@ export class Dispatch implements Runner, Whole {
     } catch (error) {
       this.abandon(client, argv, error);
     }
+    // `serving` holds it for a forwarded command
+    this.keys.clock.release();
     this.isRunning = false;
   }
 

@@ -144,6 +144,8 @@ export class Serving {
   /** Has a forwarded command arrived in time, and has no node run it? If not, it has been taken care of. */
   mayBegin(client: VirtualClient): boolean {
     if (client.deadline > 0) {
+      // If this node stands still after the check, another runs the command and later ones. It must not look newer.
+      this.runner.keys.clock.hold();
       const now = this.runner.clock.monotonic();
       if (now > client.deadline && !this.isWorkedOn(client, now)) {
         // it does not begin, so the sender asks again
