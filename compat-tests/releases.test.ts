@@ -11,6 +11,7 @@ import * as os from 'node:os';
 import * as path from 'node:path';
 import { after, test } from 'node:test';
 import { Redis } from 'ioredis';
+import { effort } from '../src/sim/effort.ts';
 import { killLeftovers } from './durability/server.ts';
 import { contents } from './lib/contents.ts';
 import { otherReleases, type Release, startRelease } from './lib/other-releases.ts';
@@ -71,8 +72,7 @@ for (const name of ['redis-8.8', 'valkey-9.1'])
 
 /** Our keys go to a file that the release loads, and then directly to its running server. */
 async function wayBack(release: Release, port: number, expected: unknown): Promise<void> {
-  const back = path.join(directory, release.name);
-  fs.mkdirSync(back);
+  const back = fs.mkdtempSync(path.join(directory, 'back-'));
   const exported = gramme('export', path.join(back, 'dump.rdb'), '--for', release.name, '--port', String(port));
   assert.equal(exported.status, 0, exported.stdout + exported.stderr);
   const again = await startRelease(release, back);
@@ -111,8 +111,7 @@ for (const release of otherReleases()) {
       assert.equal(status, 0, stdout + stderr);
       assert.deepEqual(await contents(to), expected, source.join(' '));
       assert.equal(await to.fcall('seven', 0), 7);
-      // all sources have left the same keys, so the way back is the same
-      if (source[0] === file) await wayBack(release, ours.port, expected);
+      if (effort(source[0] === file, true)) await wayBack(release, ours.port, expected);
       to.disconnect();
       await ours.stop();
     }

@@ -298,6 +298,7 @@ export const users: Family = {
       `EVAL "return redis.acl_check_cmd('nosuch')" 0`,
       'EVAL "return 1" 1 b',
       'EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 1 b',
+      'EVALSHA e0e1f9fabfc9d4800c877a703b8["u","+@all"] 1 a',
       'EVAL "return 1" 1 a',
       'EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 1 a',
     ]),

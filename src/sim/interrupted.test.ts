@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { msOfHlc } from '../causality/clock.ts';
 import { type Machine, SimCluster } from './cluster.ts';
 
 const STILL_MS = 1000;
@@ -45,6 +46,10 @@ for (const seed of [5, 14, 32])
       cluster.skew(first, 0);
       cluster.resume(first);
       for (let n = 1; n <= 20; n++) assert.equal(await call('INCR', 'k'), n);
+      // the clock is held for one command only
+      await time.sleep(10_000);
+      const { keys } = first.server!;
+      assert.ok(msOfHlc(keys.clock.next()) >= Math.floor(first.time!.now()), 'stamps follow the wall clock again');
     };
     await time.until(scene(), 120_000);
     assert.deepEqual(cluster.problems, []);
