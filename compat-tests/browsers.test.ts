@@ -7,8 +7,8 @@ import { connect } from 'node:net';
 import { after, before, test } from 'node:test';
 import { connect as connectTls } from 'node:tls';
 import { freshDirectory, killLeftovers, type Server, sleep, start } from './durability/server.ts';
+import { freePort } from './lib/ports.ts';
 import { RawConnection } from './lib/raw-connection.ts';
-import { freePort } from './lib/servers.ts';
 
 const timeout = 30_000;
 const COMMANDS = '\r\nSET stolen yes\r\n*3\r\n$3\r\nSET\r\n$6\r\nstolen\r\n$3\r\nyes\r\n';

@@ -7,8 +7,8 @@ import { after, before, test } from 'node:test';
 import { connect, type TLSSocket } from 'node:tls';
 import { freshDirectory, killLeftovers, type Server, sleep, start } from './durability/server.ts';
 import { Certificates, hasOpenssl } from './lib/certificates.ts';
+import { freePort } from './lib/ports.ts';
 import { RawConnection } from './lib/raw-connection.ts';
-import { freePort } from './lib/servers.ts';
 
 const skip = hasOpenssl() ? false : 'there is no openssl here';
 const timeout = 60_000;

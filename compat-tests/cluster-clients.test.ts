@@ -4,21 +4,18 @@
 import assert from 'node:assert/strict';
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { Redis } from 'ioredis';
+import { freePort } from './lib/ports.ts';
 import { hasTool } from './lib/servers.ts';
 import { IOREDIS } from './programs/clients.ts';
 
 const TOOL = fileURLToPath(new URL('../bin/gramme', import.meta.url));
 const NODES = 3;
-const BUS_PORT_OFFSET = 10_000;
 const READY_MS = 15_000;
-/** Below the range of ports that the system gives to outgoing connections. */
-const [FIRST_PORT, LAST_PORT] = [20_000, 22_000];
 const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms));
 
 interface Outcome {
@@ -37,23 +34,6 @@ function run(file: string, args: string[]): Promise<Outcome> {
 }
 
 const gramme = (...args: string[]) => run(process.execPath, [TOOL, ...args]);
-
-function isFree(port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    const probe = createServer();
-    probe.once('error', () => resolve(false));
-    probe.listen(port, '127.0.0.1', () => probe.close(() => resolve(true)));
-  });
-}
-
-/** Finds a row of free ports whose bus ports are free as well, and returns the first. */
-async function freePorts(count: number): Promise<number> {
-  for (let first = FIRST_PORT + (process.pid % 1500); first < LAST_PORT + 1500; first += count) {
-    const ports = Array.from({ length: count }, (_, i) => [first + i, first + i + BUS_PORT_OFFSET]).flat();
-    if ((await Promise.all(ports.map(isFree))).every((x) => x)) return first;
-  }
-  throw new Error('no free ports');
-}
 
 /** `gramme local`, with the processes that it has started. */
 class LocalCluster {
@@ -77,7 +57,7 @@ class LocalCluster {
   }
 
   static async start(): Promise<LocalCluster> {
-    const cluster = new LocalCluster(await freePorts(NODES));
+    const cluster = new LocalCluster(await freePort(NODES));
     const until = Date.now() + READY_MS;
     while (!cluster.output.includes('cluster ready')) {
       if (Date.now() > until || cluster.child.exitCode !== null) {

@@ -2,12 +2,13 @@
 
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { after, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { freshDirectory, killLeftovers, launch, type Server, sleep, start } from './durability/server.ts';
+import { freePort } from './lib/ports.ts';
 import { RawConnection } from './lib/raw-connection.ts';
-import { freePort } from './lib/servers.ts';
 
 const TOOL = fileURLToPath(new URL('../bin/gramme', import.meta.url));
 const timeout = 60_000;
@@ -60,15 +61,9 @@ test('the log says so when a seed is a port for clients', { timeout }, async () 
 });
 
 test('gramme local names the port that is taken, and leaves nothing behind', { timeout }, async () => {
-  const taken = createServer();
-  // the bus port is 10,000 higher, so the port must be low
-  let port = 23_000 + (process.pid % 3000);
-  const listens = () =>
-    new Promise<boolean>((resolve) => {
-      taken.once('error', () => resolve(false));
-      taken.listen(port, '127.0.0.1', () => resolve(true));
-    });
-  while (!(await listens())) port++;
+  const port = (await freePort(3)) + 2;
+  const taken = createServer().listen(port, '127.0.0.1');
+  await once(taken, 'listening');
   const args = [TOOL, 'local', '3', '--port', String(port - 2), '--dir', freshDirectory()];
   const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'pipe'] });
   let errors = '';

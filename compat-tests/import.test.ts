@@ -13,7 +13,8 @@ import { Cluster, Redis } from 'ioredis';
 import { ByteStream } from '../src/tool/byte-stream.ts';
 import { readSnapshot } from '../src/tool/snapshot.ts';
 import { killLeftovers, Server, start } from './durability/server.ts';
-import { freePort, hasRedisServer, type RunningServer, startGramme, startRedis } from './lib/servers.ts';
+import { freePort } from './lib/ports.ts';
+import { hasRedisServer, type RunningServer, startGramme, startRedis } from './lib/servers.ts';
 import { run } from './lib/tool.ts';
 
 const TOOL = path.join(import.meta.dirname, '..', 'bin', 'gramme');

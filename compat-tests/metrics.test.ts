@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto';
 import { after, test } from 'node:test';
 import { Redis } from 'ioredis';
 import { freshDirectory, killLeftovers, start } from './durability/server.ts';
-import { freePort } from './lib/servers.ts';
+import { freePort } from './lib/ports.ts';
 import { eventually, type Member, PAGES, TestCluster } from './nemesis/cluster.ts';
 
 after(killLeftovers);

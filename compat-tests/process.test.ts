@@ -10,8 +10,8 @@ import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { freshDirectory, killLeftovers, launch, Server, sleep, start } from './durability/server.ts';
+import { freePort } from './lib/ports.ts';
 import { RawConnection } from './lib/raw-connection.ts';
-import { freePort } from './lib/servers.ts';
 
 const SERVER = fileURLToPath(new URL('../bin/gramme-server', import.meta.url));
 const WAIT_MS = 15_000;

@@ -10,7 +10,7 @@ import * as path from 'node:path';
 import { after, test } from 'node:test';
 import { Redis } from 'ioredis';
 import { freshDirectory, killLeftovers, Server, sleep } from './durability/server.ts';
-import { freePort } from './lib/servers.ts';
+import { freePort } from './lib/ports.ts';
 
 const OLD = '89a336e';
 /** The project itself, not the copy of it in which compiled tests run. */

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Redis } from 'ioredis';
 import { freshDirectory, killLeftovers, removeDirectory, Server, sleep } from './durability/server.ts';
-import { freePort } from './lib/servers.ts';
+import { freePort } from './lib/ports.ts';
 import { connectTo, usable } from './nemesis/cluster.ts';
 
 const BUSY_AFTER_MS = 200;

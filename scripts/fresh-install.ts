@@ -11,9 +11,10 @@ import { once } from 'node:events';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
+import { freePort } from '../compat-tests/lib/ports.ts';
 
 const ROOT = path.join(import.meta.dirname, '..');
-const PORT = 16379;
+const PORT = await freePort();
 const COMPILERS = /^(python|pypy|gcc|g\+\+|cc|c\+\+|c89|c99|clang|make|gmake|cmake|x86_64-|aarch64-)|^(node|npm|npx)$/;
 /** Tests that use files, and must pass with either SQLite. */
 const ENGINE_TESTS = [

@@ -11,7 +11,7 @@ import { mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Server } from '../durability/server.ts';
-import { freePort } from './servers.ts';
+import { freePort } from './ports.ts';
 
 export interface Release {
   /** `redis 8.8.0`, `valkey 9.1.0`. */

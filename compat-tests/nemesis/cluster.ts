@@ -1,27 +1,20 @@
 /**
  * A cluster of real processes on this machine. Its members can be killed, paused, cut off, emptied, added and removed.
  * Every process is ended by its process id, at the latest when the test's process ends.
- *
- * The ports are below those that the system gives to outgoing connections. Otherwise such a connection could take the
- * port of a killed node before the node comes back.
  */
 import { rmSync } from 'node:fs';
-import { createServer } from 'node:net';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { Redis } from 'ioredis';
 import { freshDirectory, removeDirectory, Server, sleep } from '../durability/server.ts';
+import { BUS_OFFSET, freePort } from '../lib/ports.ts';
 
 const ROOT = fileURLToPath(new URL('../../', import.meta.url));
 /** The program under test. `GRAMME_SERVER` can name another build. */
 const SERVER = resolve(process.env['GRAMME_SERVER'] ?? join(ROOT, 'bin/gramme-server'));
-const FIRST_PORT = Number(process.env['NEMESIS_PORT'] ?? 7501);
-/** Size of the range of client ports. The ports of the bus and of the pages are in the next two ranges of this size. */
-const PORTS = Number(process.env['NEMESIS_PORTS'] ?? 300);
-const BUS_OFFSET = PORTS;
-const PAGES_OFFSET = 2 * PORTS;
-/** Ports that a cluster reserves, for its nodes and for those that may be added. */
-const BLOCK = 12;
+/** A node has two ports in a row: one for clients, and one for its pages. */
+const NODE_PORTS = 2;
+const PAGES_OFFSET = 1;
 const CALL_TIMEOUT_MS = 5000;
 const FORM_TIMEOUT_MS = 20_000;
 const POLL_MS = 50;
@@ -93,7 +86,7 @@ export class Member {
       '--port',
       String(port),
     ];
-    this.args.push('--cluster-port', String(port + BUS_OFFSET), '--dir', this.directory);
+    this.args.push('--dir', this.directory);
     for (const arg of args) this.args.push(typeof arg === 'string' ? arg : arg(port));
     this.server = this.spawn();
   }
@@ -166,45 +159,24 @@ export class Member {
   }
 }
 
-/** Finds a block of free ports, whose ports for the bus and the pages are free as well. Returns the first. */
-async function freeBlock(): Promise<number> {
-  const isFree = (port: number) =>
-    new Promise<boolean>((done) => {
-      const probe = createServer();
-      probe.once('error', () => done(false));
-      probe.listen(port, '127.0.0.1', () => probe.close(() => done(true)));
-    });
-  // the process id decides where to start, so that processes that search at the same time find different blocks
-  const blocks = Math.floor(PORTS / BLOCK);
-  for (let i = 0; i < blocks; i++) {
-    const first = FIRST_PORT + ((process.pid + i) % blocks) * BLOCK;
-    const ports = Array.from({ length: BLOCK }, (_, i) => first + i);
-    const free = await Promise.all(ports.flatMap((p) => [p, p + BUS_OFFSET, p + PAGES_OFFSET].map(isFree)));
-    if (free.every((x) => x)) return first;
-  }
-  throw new Error(`no ${BLOCK} free ports between ${FIRST_PORT} and ${FIRST_PORT + PORTS}`);
-}
-
 export class TestCluster {
   /** Its members, without nodes that have left. */
   members: Member[] = [];
   private readonly args: readonly Argument[];
-  private nextPort: number;
 
-  private constructor(first: number, args: readonly Argument[]) {
+  private constructor(args: readonly Argument[]) {
     this.args = args;
-    this.nextPort = first;
   }
 
   /** Starts a number of nodes at once, and waits until they form a cluster. */
   static async start(nodes: number, ...directives: Argument[]): Promise<TestCluster> {
-    const first = await freeBlock();
-    const seeds = Array.from({ length: nodes }, (_, i) => `127.0.0.1:${first + i + BUS_OFFSET}`).join(' ');
+    const ports = await Promise.all(Array.from({ length: nodes }, () => freePort(NODE_PORTS)));
+    const seeds = ports.map((port) => `127.0.0.1:${port + BUS_OFFSET}`).join(' ');
     const args: Argument[] = ['--cluster-seeds', seeds, '--cluster-auto-join', 'yes', '--cluster-secret', 'nemesis'];
     args.push('--enable-debug-command', 'yes', ...directives);
-    const cluster = new TestCluster(first, args);
+    const cluster = new TestCluster(args);
     try {
-      for (let i = 0; i < nodes; i++) cluster.members.push(new Member(cluster.nextPort++, args));
+      for (const port of ports) cluster.members.push(new Member(port, args));
       await Promise.all(cluster.members.map((m) => m.ready()));
       await cluster.settled();
       return cluster;
@@ -241,7 +213,7 @@ export class TestCluster {
 
   /** Adds a new node, which joins by itself. */
   async add(): Promise<Member> {
-    const member = new Member(this.nextPort++, this.args);
+    const member = new Member(await freePort(NODE_PORTS), this.args);
     try {
       await member.ready();
     } catch (error) {

@@ -3,7 +3,7 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { Redis } from 'ioredis';
 import { freshDirectory, Server, sleep, start } from '../durability/server.ts';
-import { freePort } from '../lib/servers.ts';
+import { freePort } from '../lib/ports.ts';
 import { type Member, TestCluster } from '../nemesis/cluster.ts';
 import { LASTING_KEYS, Load, SESSION_SECONDS, type Wait } from './load.ts';
 import { growth, type Series } from './trend.ts';
