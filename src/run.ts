@@ -7,7 +7,7 @@ import { type OpenLog, openLog } from './platform/log.ts';
 import { LuaVM } from './platform/lua/vm.ts';
 import { writePidFile } from './platform/pid-file.ts';
 import type { Signals } from './platform/signals.ts';
-import { keepHeapTight, systemClock, systemHost, systemRandom, systemTimers } from './platform/system.ts';
+import { inlineMore, keepHeapTight, systemClock, systemHost, systemRandom, systemTimers } from './platform/system.ts';
 import { TcpTransport } from './platform/tcp.ts';
 import { replaceFile } from './platform/text-file.ts';
 import { engineOf, ready, type Serving, serve } from './serve.ts';
@@ -165,6 +165,7 @@ async function untilStopped(config: Config, log: OpenLog, signals: Signals): Pro
       },
     );
     const serving = await listening;
+    inlineMore();
     void done.then(() => serving.pages?.close());
     const pidFile = config.get('pidfile');
     if (pidFile !== '') removePidFile = writePidFile(path.resolve(config.get('dir'), pidFile), log);
