@@ -4,12 +4,15 @@
  *   npm test -- src/store      those whose path contains a word
  * They are compiled into `.tests` first, which looks like the project: a loader that compiles would cost each of the
  * two hundred files more processor time than most of their tests do.
- * Files that judge times run one after the other, the rest two at a time. Both groups end with the summary of
- * node:test. The exit code is 1 if any test has failed.
+ * Files that judge times run one after the other, and the simulator's get the processor time that these leave. Then the
+ * rest run two at a time. Each group ends with the summary of node:test. The exit code is 1 if any test has failed.
  */
-import { spawnSync } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import * as fs from 'node:fs';
+import * as os from 'node:os';
 import * as path from 'node:path';
+import { text } from 'node:stream/consumers';
 import { pathToFileURL } from 'node:url';
 
 function testsBelow(directory: string): string[] {
@@ -54,6 +57,9 @@ const ALONE = new RegExp(
   ].join('|'),
 );
 
+/** Tests that live in simulated time, and so may wait for the processor. */
+const SIMULATED = /^src\/sim\//;
+
 /** The longest time of a test file, in ms. After it the file has failed, as something in it hangs. */
 const MOST_MS = (process.env['TEST_EFFORT'] === 'long' ? 120 : 15) * 60_000;
 
@@ -71,21 +77,22 @@ function compiled(list: readonly string[]): string[] {
   return [all, ...others];
 }
 
-function run(concurrency: number, list: readonly string[]): boolean {
-  if (list.length === 0) return true;
+/** @param isBeside the files run beside others: with the lowest priority, and their output is returned */
+async function run(concurrency: number, list: readonly string[], isBeside = false) {
+  if (list.length === 0) return { passed: true, output: '' };
   const limits = [`--test-concurrency=${concurrency}`, `--test-timeout=${MOST_MS}`];
   const leftOpen = `--import=${pathToFileURL(path.join(COMPILED, 'compat-tests/lib/left-open.js'))}`;
   const args = ['--enable-source-maps', leftOpen, '--test', ...limits, ...compiled(list)];
-  return spawnSync(process.execPath, args, { stdio: 'inherit' }).status === 0;
+  const child = spawn(process.execPath, args, { stdio: ['inherit', isBeside ? 'pipe' : 'inherit', 'inherit'] });
+  if (isBeside) os.setPriority(child.pid!, os.constants.priority.PRIORITY_LOW);
+  const [output, [code]] = await Promise.all([child.stdout === null ? '' : text(child.stdout), once(child, 'close')]);
+  return { passed: code === 0, output };
 }
-const results = [
-  run(
-    1,
-    files.filter((file) => ALONE.test(file)),
-  ),
-  run(
-    2,
-    files.filter((file) => !ALONE.test(file)),
-  ),
-];
-process.exit(results.every((passed) => passed) ? 0 : 1);
+
+const alone = files.filter((file) => ALONE.test(file));
+const beside = alone.length === 0 ? [] : files.filter((file) => SIMULATED.test(file));
+const rest = files.filter((file) => !alone.includes(file) && !beside.includes(file));
+const results = await Promise.all([run(1, alone), run(2, beside, true)]);
+await new Promise((written) => process.stdout.write(results[1].output, written));
+results.push(await run(2, rest));
+process.exit(results.every(({ passed }) => passed) ? 0 : 1);
