@@ -15,10 +15,7 @@ export function keepHeapTight(): void {
   v8.setFlagsFromString('--heap-growing-percent=25');
 }
 
-/**
- * Makes V8 compile about twice as much into one function. A command passes through many small functions, and the usual
- * budget ends half way. Threads that start after a change of flags can't use Node's cache of compiled code.
- */
+/** Lets V8 compile about twice as much into one function, since a command passes through many small ones. */
 export function inlineMore(): void {
   v8.setFlagsFromString('--max-inlined-bytecode-size=700 --max-inlined-bytecode-size-cumulative=2000');
 }
