@@ -101,9 +101,12 @@ export function counterValue(state: KeyState, base: string | null): string | nul
   }
   if (base !== null && parseLongDouble(base) === null) return null;
   let total = base ?? '0';
-  for (const e of state.others()) {
-    if (e.field.charAt(0) !== INCREMENT) continue;
-    const recorded = recordedSum(state, e.field.slice(1));
+  for (const [field, head] of state.fields) {
+    if (field.charAt(0) !== INCREMENT) continue;
+    // a replica that has missed a step still has the sum from before it
+    let e = head;
+    for (let x = head.next; x !== null; x = x.next) if (x.hlc > e.hlc) e = x;
+    const recorded = recordedSum(state, field.slice(1));
     total = add(total, recorded === null ? sumText(e) : subtract(sumText(e), recorded));
   }
   return total;
