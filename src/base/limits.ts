@@ -191,6 +191,9 @@ export const MAX_SCRIPT_WAITS = 1000;
 /** Time in which a library of functions must register them, in ms, as in Redis. */
 export const LIBRARY_LOAD_MS = 500;
 
+/** Writes that no replica has taken are erased in keys up to this size (`store/erase`): the journal gets all of the key. */
+export const MAX_ERASED_BYTES = 4 * 1024 * 1024;
+
 /** Copies of keys on which a command may have run twice (`server/left-alone`): how many, their size together, their age. */
 export const LEFT_ALONE_KEYS = 1000;
 export const LEFT_ALONE_BYTES = 32 * 1024 * 1024;

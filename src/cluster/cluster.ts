@@ -17,6 +17,7 @@ import { Behind } from './behind.ts';
 import { Bus, type Link } from './bus.ts';
 import { Clocks } from './clocks.ts';
 import { CommonLead, type Coordinators } from './common-lead.ts';
+import { Fences } from './fences.ts';
 import { type Foreground, Governor } from './governor.ts';
 import type { Versions } from './handshake.ts';
 import { Hints } from './hints.ts';
@@ -106,6 +107,8 @@ export interface ClusterServer extends Omit<ReplicatorEvents, 'missed' | 'behind
   sweep(now: number): void;
   /** A forwarded command ran here, but another run of it counts. */
   undoByName(tag: number, id: number, done: Done): void;
+  /** Has a forwarded command run here, and may that run still be undone? */
+  isUnderWay(tag: number, id: number): boolean;
   /** A peer's link is up. */
   met(peer: Peer): void;
   /** Another node's client waits for a key, or one of this node's clients need not wait any longer. */
@@ -136,6 +139,7 @@ export class Cluster {
   readonly ownRecords: OwnRecords;
   readonly undecided = new Undecided();
   readonly receiver: Receiver;
+  readonly fences: Fences;
   readonly reads: Reads;
   readonly states: States;
   readonly governor: Governor;
@@ -187,6 +191,7 @@ export class Cluster {
       states: this.states,
       undecided: this.undecided,
       isBehind: (id) => this.behind.has(id),
+      isUnderWay: (tag, id) => this.server.isUnderWay(tag, id),
     });
     this.hints = new Hints({
       store,
@@ -251,9 +256,11 @@ export class Cluster {
     });
     const { replicator, routes, undecided } = this;
     this.ownRecords = new OwnRecords({ store, log, ring, routes, replicator, undecided });
+    this.fences = new Fences(rpc, timers, (peer, tell) => this.receiver.whenTaken(peer, tell));
     this.receiver = new Receiver({
       store,
       log,
+      fences: this.fences,
       requests: this.requests,
       events: {
         hint: (owner, place) => this.hints.add(owner, place),

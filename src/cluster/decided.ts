@@ -10,7 +10,10 @@ import type { Undecided } from './undecided.ts';
 /** How often it waits for writes to be decided. */
 const MAX_WAITS = 3;
 
-/** @param look takes what is needed of the key, as it is at that moment; null for nothing */
+/**
+ * Rejects if the key does not come to rest.
+ * @param look takes what is needed of the key, as it is at that moment; null for nothing
+ */
 export async function whenDecided<T>(
   { keys, residency }: Store,
   undecided: Undecided,
@@ -24,6 +27,7 @@ export async function whenDecided<T>(
     const undone = keys.undoneAt[slot];
     await undecided.decided(slot);
     // what was there when it was asked for is final now
-    if (keys.undoneAt[slot] === undone || tries >= MAX_WAITS) return found;
+    if (keys.undoneAt[slot] === undone) return found;
+    if (tries >= MAX_WAITS) throw new Error('writes to the key are undone again and again');
   }
 }

@@ -64,6 +64,11 @@ export const ORDER_VERSION = 4;
 
 /** First protocol version in which nodes say what they have seen of a key, and get what they lack of it. */
 export const SEEN_VERSION = 5;
+/**
+ * First protocol version in which a write may be refused because another node has run its command, or will; and in which
+ * a command that goes back names its turn.
+ */
+export const ONCE_VERSION = 5;
 
 /** What an ACK says of an operation that was not clean. Here: the state follows. */
 export const UNCLEAN_STATE = 1;

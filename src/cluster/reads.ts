@@ -106,6 +106,8 @@ export class Reads {
   private readonly states: States;
   private readonly undecided: Undecided;
   private readonly isBehind: (id: string) => boolean;
+  /** May this node's run of a forwarded command still be undone? */
+  private readonly isUnderWay: (tag: number, id: number) => boolean;
   stats = { reads: 0, fetched: 0, merged: 0, repairs: 0, failed: 0, hedged: 0 };
 
   constructor(parts: {
@@ -118,6 +120,7 @@ export class Reads {
     states: States;
     undecided: Undecided;
     isBehind: (id: string) => boolean;
+    isUnderWay: (tag: number, id: number) => boolean;
   }) {
     this.store = parts.store;
     this.keys = parts.store.keys;
@@ -129,6 +132,7 @@ export class Reads {
     this.states = parts.states;
     this.undecided = parts.undecided;
     this.isBehind = parts.isBehind;
+    this.isUnderWay = parts.isUnderWay;
   }
 
   get outstanding(): number {
@@ -349,7 +353,8 @@ export class Reads {
     }
     const w = new ByteWriter(256);
     w.u53(id);
-    const done = request === null ? undefined : this.requests.get(request.tag, request.id);
+    const isTold = request !== null && !this.isUnderWay(request.tag, request.id);
+    const done = isTold ? this.requests.get(request.tag, request.id) : undefined;
     w.u8(done === undefined ? 0 : 1);
     if (done !== undefined) {
       w.str(done.by);

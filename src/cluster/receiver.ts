@@ -13,10 +13,12 @@ import { itemsOfRecord } from '../store/records.ts';
 import { applyRecord, keyOfRecord, type Told, toldOf } from '../store/replica.ts';
 import type { Store } from '../store/store.ts';
 import { encodeState, KeyState } from '../types/state.ts';
+import type { Fences } from './fences.ts';
 import { readBasis, skipRecord, skipRequest, skipToRecord } from './frame-operations.ts';
 import { TAIL_KEPT_BYTES } from './frames.ts';
 import {
   ACK,
+  ONCE_VERSION,
   OP_ANSWERS,
   OP_COMPARE,
   OP_FIRM,
@@ -72,6 +74,7 @@ export class Receiver {
   private readonly store: Store;
   private readonly log: Log;
   private readonly requests: Requests;
+  private readonly fences: Fences;
   private readonly events: ReceiverEvents;
   private readonly debts = new Map<Peer, Debt>();
   private due: Debt[] = [];
@@ -82,7 +85,8 @@ export class Receiver {
   readonly applying = { tag: 0, id: 0 };
   stats = { frames: 0, writes: 0, compares: 0, unclean: 0, refused: 0 };
 
-  constructor(parts: { store: Store; log: Log; requests: Requests; events: ReceiverEvents }) {
+  constructor(parts: { store: Store; log: Log; requests: Requests; fences: Fences; events: ReceiverEvents }) {
+    this.fences = parts.fences;
     this.requests = parts.requests;
     this.store = parts.store;
     this.log = parts.log;
@@ -263,6 +267,14 @@ export class Receiver {
         const at = r.pos;
         const stop = at + 4 + buf.readUInt32LE(at);
         this.stats.writes++;
+        // an undo has a name without a reply
+        const isUndo = (kind & OP_REQUEST) !== 0 && replyEnd === reply;
+        if ((tag !== 0 || this.fences.has(d.peer)) && !isUndo && this.isKeptOut(d.peer, kind, tag, id, buf, at)) {
+          const { db, key } = keyOfRecord(keys, buf, at);
+          this.unclean(d, ticket, op, REFUSED_WRITE, db.index, key, null);
+          r.pos = stop;
+          continue;
+        }
         this.applying.tag = tag;
         this.applying.id = id;
         const unclean = applyRecord(keys, buf, at, stop, basis, (kind & OP_FIRM) !== 0);
@@ -291,6 +303,17 @@ export class Receiver {
       this.due.push(d);
     }
     this.events.wake();
+  }
+
+  /** Is a write refused, whatever it was made on? @param at its record */
+  private isKeptOut(peer: Peer, kind: number, tag: number, id: number, buf: Buffer, at: number): boolean {
+    const { requests, fences } = this;
+    if ((peer.link?.version ?? 0) < ONCE_VERSION) return false;
+    // of two runs of a command only one is taken, so only one can have enough copies
+    const isSecond = tag !== 0 && (requests.get(tag, id)?.by ?? peer.id) !== peer.id;
+    if (!fences.has(peer)) return isSecond;
+    const { db, key } = keyOfRecord(this.store.keys, buf, at);
+    return fences.stops(peer, tag, id, `${db.index}:${key}`, (kind & OP_FIRM) !== 0, isSecond);
   }
 
   /** Remembers the forwarded command behind a write. If two nodes have run it, the first one heard of is remembered. */

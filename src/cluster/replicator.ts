@@ -14,6 +14,7 @@ import { breaks } from '../base/breaks.ts';
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { Context } from '../causality/context.ts';
 import type { Clock } from '../ports/clock.ts';
+import { slotOf } from '../ring/slots.ts';
 import type { Basis, Told } from '../store/replica.ts';
 import { decodeState } from '../types/state.ts';
 import { SILENT_MS } from './detector.ts';
@@ -41,7 +42,7 @@ import {
 } from './messages.ts';
 import { transferMs } from './parts.ts';
 import type { Peer, Peers, Sent } from './peers.ts';
-import { copies, isEnough, lacksDurable, SATISFIED, verdict, WAITS } from './tally.ts';
+import { copies, isEnough, isHeardOut, lacksDurable, SATISFIED, verdict, WAITS } from './tally.ts';
 import { type Group, type Refusal, type RequestName, Ticket } from './ticket.ts';
 import type { Undecided } from './undecided.ts';
 
@@ -356,6 +357,8 @@ export class Replicator {
     if (kind === REFUSED_WRITE) {
       if (ticket === null) this.events.behind(peer, db, key);
       else (ticket.refusals ??= []).push({ op, peer, db, key });
+      // nothing more is built on it
+      this.undecided.hasNews(slotOf(key));
       return;
     }
     if (kind === UNCLEAN_OPEN) {
@@ -456,6 +459,11 @@ export class Replicator {
   /** Tickets whose replies have not gone out, oldest first. */
   unanswered(): readonly Ticket[] {
     return this.queue;
+  }
+
+  /** The ticket is not done before the peers have answered all tickets so far, and `decide` has been called then. */
+  doubt(ticket: Ticket, decide: () => void): void {
+    (ticket.doubts ??= []).push({ upTo: this.queue[this.queue.length - 1], decide });
   }
 
   /** Nobody waits for this peer any longer: others compare what it was to compare. */
@@ -594,14 +602,16 @@ export class Replicator {
       if (seen.has(op)) continue;
       seen.add(op);
       const groups = this.events.groupsOf(t, op);
-      if (groups === null) continue;
-      const stands = breaks.repliesDespiteNews || verdict(t, op, groups);
-      if (stands === null) return false;
+      const stands = groups !== null && (breaks.repliesDespiteNews || verdict(t, op, groups));
+      // how it is taken back depends on whether anybody has it
+      if (stands === null || (!stands && !isHeardOut(t))) return false;
       if (stands) standing.add(op);
-      else doomed.push(refusal);
+      else if (groups !== null) doomed.push(refusal);
     }
     const refusals = t.refusals!;
     t.refusals = null;
+    t.refused = new Map();
+    for (const x of refusals) if (t.refused.get(x.op)?.push(x) === undefined) t.refused.set(x.op, [x]);
     for (const x of refusals) if (standing.has(x.op)) this.events.behind(x.peer, x.db, x.key);
     for (const x of doomed) this.events.refused(t, x);
     return true;
@@ -615,7 +625,9 @@ export class Replicator {
       if (got === WAITS) return false;
       if (got !== SATISFIED) short = true;
     }
+    if (t.doubts?.some(({ upTo }) => !isHeardOut(upTo))) return false;
     if (t.refusals !== null && !this.decide(t)) return false;
+    if (t.doubts !== null) for (const { decide } of t.doubts.splice(0)) decide();
     if (short) this.settleShort(t);
     return true;
   }

@@ -160,6 +160,12 @@ export class Requests {
     return done?.by === this.self && done.reply.length === 0;
   }
 
+  /** This node's run does not count, and will not run again by itself. */
+  drop(tag: number, id: number): void {
+    this.undo(tag, id);
+    this.settled(tag, id);
+  }
+
   /** It has run again, or will not. */
   settled(tag: number, id: number): void {
     if (this.isUndone(tag, id)) this.byTag.get(tag)!.drop(id);

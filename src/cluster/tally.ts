@@ -25,7 +25,7 @@ export function verdict(t: Ticket, op: number, groups: readonly Group[]): boolea
         if (k < 0 || peer.failedUpTo >= t.seqs[k]) continue;
         const owner = standsFor[i];
         if (group.firm && owner !== null && hasAcked(t, owner)) continue;
-        if (t.refusals!.some((x) => x.op === op && x.peer === peer)) continue;
+        if ((t.refused?.get(op) ?? t.refusals)?.some((x) => x.op === op && x.peer === peer)) continue;
         if (peer.acked >= t.seqs[k]) got++;
         else if (peer.mayAnswer && !t.expired?.includes(group)) asked++;
       }
@@ -34,6 +34,18 @@ export function verdict(t: Ticket, op: number, groups: readonly Group[]): boolea
       open = true;
     }
   return open ? null : true;
+}
+
+/** Has every peer that is waited for answered what it was sent of the ticket? */
+export function isHeardOut(t: Ticket): boolean {
+  return t.expired !== null || t.peers.every((peer) => hasAcked(t, peer) || hasFailed(t, peer));
+}
+
+/** Is it certain that no replica has applied what an operation wrote to a key? */
+export function isUntaken(t: Ticket, op: number, groups: readonly Group[], db: number, key: string): boolean {
+  const refusals = t.refused?.get(op) ?? [];
+  const hasRefused = (peer: Peer) => refusals.some((x) => x.peer === peer && x.db === db && x.key === key);
+  return groups.every(({ targets }) => targets.every((peer) => !t.peers.includes(peer) || hasRefused(peer)));
 }
 
 /** Copies that a group has: WAITS while it may still get what it needs, SATISFIED when it has that. */

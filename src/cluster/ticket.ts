@@ -81,6 +81,10 @@ export class Ticket {
   hedges: Peer[] | null = null;
   /** Replicas that have refused a firm write, until its fate is decided. */
   refusals: Refusal[] | null = null;
+  /** The same afterwards, by operation. */
+  refused: Map<number, Refusal[]> | null = null;
+  /** What must be decided before it is done, once the peers have answered all tickets up to this one. */
+  doubts: { upTo: Ticket; decide: () => void }[] | null = null;
   /** What the owner of the replies knows about the operations. */
   table: unknown = null;
 

@@ -95,9 +95,14 @@ export class Undecided {
 
   /** Resolves when everything written to the slot's keys until now is decided, and undone if need be. */
   async decided(slot: number): Promise<void> {
-    const n = this.openTicket(slot);
-    if (n > 0) await new Promise<void>((tell) => this.watchers.push({ n, tell }));
+    await this.answered(slot);
     await this.settling.get(slot);
+  }
+
+  /** Resolves when the replicas have taken or refused everything written to the slot's keys until now. */
+  answered(slot: number): Promise<void> {
+    const n = this.openTicket(slot);
+    return n === 0 ? Promise.resolve() : new Promise((tell) => this.watchers.push({ n, tell }));
   }
 
   /** All tickets up to this one are done. */

@@ -24,10 +24,23 @@ export const ORDER_HEADER = 8;
 export const FIXED_BYTES = 24;
 const LENGTH_BYTES = 8;
 
-/** In place of a reply: the command has not begun. */
-export const NOT_BEGUN = Buffer.alloc(0);
-/** The same, because the disk refuses writes. No reply is one byte long. */
+/** In place of a reply: the disk refuses writes. No reply is one byte long. */
 export const REFUSED = Buffer.from('!', 'latin1');
+/** No reply begins with this byte. */
+const NOT_BEGUN = 0x3c;
+const NOT_BEGUN_BYTES = 5;
+
+/** In place of a reply: nothing of the command is here. It says in which turn the command came, as it may come again. */
+export function notBegun(turn: number): Buffer {
+  const buf = Buffer.alloc(NOT_BEGUN_BYTES, NOT_BEGUN);
+  buf.writeUInt32LE(turn, 1);
+  return buf;
+}
+
+/** The turn that `notBegun` has named; negative for any other reply. */
+export function turnNotBegun(buf: Buffer, start: number, end: number): number {
+  return end - start === NOT_BEGUN_BYTES && buf[start] === NOT_BEGUN ? buf.readUInt32LE(start + 1) : -1;
+}
 
 /** Room that a command needs in a slab. */
 export function bytesOf(argv: Argv): number {

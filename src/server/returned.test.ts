@@ -23,6 +23,7 @@ async function comeBack(
     self: 'self',
     peers: { byId: new Map([lost, other].map((peer) => [peer.id, peer])), latencyMs: () => 0 },
     requests: { get: () => undefined },
+    fences: { raise() {} },
     starting: { isOn: true },
     rpc: {
       on() {},
@@ -50,7 +51,8 @@ async function comeBack(
   connection.underWay.away = 1;
   for (const [id, write, early] of commands) {
     const reply = early ? Buffer.from('$-1\r\n') : null;
-    returned.add({ id, connection, write, early: reply, earlyBy: early ? lost : null, tried: [lost] }, connection);
+    const earlyBy = early ? lost : null;
+    returned.add({ id, connection, write, early: reply, earlyBy, tried: [lost], isAsked: false }, connection);
   }
   assert.equal(released.length, 0, 'they wait for what is at other nodes');
   connection.underWay.away = 0;

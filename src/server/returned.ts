@@ -8,7 +8,8 @@
  * A command that has written nothing has left its name nowhere. When its node is lost, later commands of its connection
  * may have written already, and a second run would see that. So its reply is sent early, before any of those writes
  * leaves the node (`Serving.replyEarly`). The early reply counts if the lost node has written something later; the
- * replicas that hold copies are asked about that. Otherwise it does not count, because nobody has compared it.
+ * replicas that hold copies are asked about that, and take no such write afterwards (`cluster/fences`). Otherwise it does
+ * not count, because nobody has compared it.
  */
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import type { Cluster } from '../cluster/cluster.ts';
@@ -33,6 +34,8 @@ interface Command {
   /** The early reply of a node, and which node that is. */
   early: Buffer | null;
   readonly earlyBy: Peer | null;
+  /** Nobody need be asked what has run after it: that was done since it was last sent, or it has not begun. */
+  isAsked: boolean;
   /** Its former nodes. */
   readonly tried: readonly Peer[] | null;
 }
@@ -80,10 +83,15 @@ export class Returned<C extends Command> {
     return connection !== null && (this.byConnection.get(connection)?.delete(id) ?? false);
   }
 
-  /** Has the command's connection sent a write before it? */
-  isBefore({ id, connection }: C): boolean {
+  /** Has a write come back that the command's connection has sent before it? */
+  isBefore(command: C): boolean {
+    return this.hasEarlier(command, true);
+  }
+
+  /** The same for any command. */
+  hasEarlier({ id, connection }: C, mustWrite = false): boolean {
     const list = connection === null ? undefined : this.byConnection.get(connection);
-    if (list !== undefined) for (const x of list.values()) if (x.write && x.id < id) return true;
+    if (list !== undefined) for (const x of list.values()) if (x.id < id && (x.write || !mustWrite)) return true;
     return false;
   }
 
@@ -119,27 +127,33 @@ export class Returned<C extends Command> {
     });
   }
 
-  /** Writes that may have run after a command whose early reply is known, by the node where both were. */
+  /** Writes that may have run after another of the commands, by their former node. */
   private lostBefore({ underWay }: Client, list: ReadonlyMap<number, C>): Map<Peer, number[]> {
     const lost = new Map<Peer, number[]>();
     const all = inOrder(list);
-    // of several the earliest: what is asked for it is valid for the others as well
-    for (const { id, early, earlyBy } of all) {
-      if (early === null || earlyBy === null || underWay.hasRunAfter(earlyBy, id) || lost.has(earlyBy)) continue;
-      const ids = all.filter((x) => x.write && x.id > id && x.tried?.includes(earlyBy)).map((x) => x.id);
-      if (ids.length > 0) lost.set(earlyBy, ids);
+    for (const { id, early, earlyBy, tried, isAsked } of all) {
+      // of several the earliest: what is asked for it is valid for the others as well
+      for (const peer of isAsked ? [] : (tried ?? [])) {
+        // from a node that is gone no reply will come any more
+        if (lost.has(peer) || underWay.hasRunAfter(peer, id) || (peer.link === null && !(early && earlyBy === peer)))
+          continue;
+        const ids = all.filter((x) => x.write && x.id > id && x.tried?.includes(peer)).map((x) => x.id);
+        lost.set(peer, ids);
+      }
     }
-    return lost;
+    for (const command of all) command.isAsked = true;
+    return new Map([...lost].filter(([, ids]) => ids.length > 0));
   }
 
   private async ask({ underWay }: Client, lost: Peer, ids: readonly number[]): Promise<void> {
-    const { peers, requests, rpc, self } = this.cluster;
+    const { fences, peers, requests, rpc, self } = this.cluster;
     const fill = (w: ByteWriter) => {
       w.str(lost.id);
       w.u32(this.tag);
       w.varint(ids.length);
       for (const id of ids) w.u53(id);
     };
+    fences.raise(lost, this.tag, ids[ids.length - 1]);
     for (const id of ids) if (requests.get(this.tag, id)?.by === lost.id) underWay.hasRun(lost, id);
     const others = [...peers.byId.values()].filter((peer) => peer !== lost && peer.id !== self && peer.isHealthy);
     const answers = others.map((peer) =>
@@ -153,14 +167,15 @@ export class Returned<C extends Command> {
 
   /** Says which of some writes is the last that a node has run to which the asker has no link; 0 for none. */
   private async answer(r: ByteReader, w: ByteWriter): Promise<void> {
-    const { peers, requests } = this.cluster;
+    const { fences, peers, requests } = this.cluster;
     const lost = peers.get(r.str());
     const tag = r.u32();
     const ids = Array.from({ length: r.varint() }, () => r.u53());
     const lingerMs = LINGER_MS + this.roundTrips(lost);
     for (let ms = 0; ms < lingerMs && lost.mayAnswer; ms += LOOK_MS)
       await new Promise<void>((resolve) => void this.timers.after(LOOK_MS, resolve));
-    w.u53(Math.max(0, ...ids.filter((id) => requests.get(tag, id)?.by === lost.id)));
+    fences.raise(lost, tag, ids.at(-1) ?? 0);
+    w.u53(ids.findLast((id) => requests.get(tag, id)?.by === lost.id) ?? 0);
   }
 
   /** Two of them, in ms. */

@@ -6,7 +6,7 @@ import { ByteWriter, TruncatedError, u53At } from '../base/bytes.ts';
 import { REPLY_TOO_LONG } from '../base/errors.ts';
 import { MAX_MESSAGE_BYTES } from '../base/limits.ts';
 import type { Cluster } from '../cluster/cluster.ts';
-import { FORWARDED, FORWARDED_BY, FORWARDED_EARLY, PUBLISHES } from '../cluster/messages.ts';
+import { FORWARDED, FORWARDED_BY, FORWARDED_EARLY, ONCE_VERSION, PUBLISHES } from '../cluster/messages.ts';
 import type { Peer } from '../cluster/peers.ts';
 import { Argv } from '../resp/argv.ts';
 import { type Kind, writeMessage } from '../session/channels.ts';
@@ -15,18 +15,21 @@ import {
   BEGIN_MS,
   FIXED_BYTES,
   FORWARD_HEADER,
-  NOT_BEGUN,
+  notBegun,
   ORDER_HEADER,
   REFUSED,
   RETRY,
   RIDES,
   readCommand,
+  turnNotBegun,
 } from './forward-frame.ts';
 import type { Operations } from './operations.ts';
 import type { Runner } from './runner.ts';
 import type { Turns } from './turns.ts';
 import { VirtualClient, type VirtualClients } from './virtual.ts';
 
+/** A command that comes again while its first run is not decided looks again after this long, in ms. */
+const LOOK_MS = 5;
 const WRITER_BYTES = 16 * 1024;
 /** A writer that has grown beyond this size is not kept, in bytes. */
 const MAX_KEPT_BYTES = 1024 * 1024;
@@ -66,7 +69,8 @@ export class Serving {
     const turn = inOrder ? buf.readUInt32LE(start + 4) : 0;
     if (inOrder) {
       if (this.turns.isOver(tag, connection, turn)) {
-        this.reply(peer, id, NOT_BEGUN, 0, 0, '');
+        const back = notBegun(turn);
+        this.reply(peer, id, back, 0, back.length, '');
         return;
       }
       const behind = this.turns.behind(tag, connection);
@@ -102,12 +106,13 @@ export class Serving {
     this.hasEarly = true;
   }
 
-  /** Returns a forwarded command without having run it; later ones of its connection will go back too. */
+  /** Returns a forwarded command of which nothing is left here; later ones of its connection will go back too. */
   private sendBack(client: VirtualClient, how: Buffer): void {
-    const { peer, number, tag, connectionId, turn } = client;
+    const { peer, sink, number, tag, connectionId, turn } = client;
     if (connectionId > 0) this.turns.refuse(tag, connectionId, turn, this.runner.clock.monotonic());
     this.virtuals.recycle(client);
     if (peer !== null) this.reply(peer, number, how, 0, how.length, '');
+    else sink?.(how, 0, how.length, '');
   }
 
   /**
@@ -125,7 +130,8 @@ export class Serving {
     w.reset();
     w.u53(id);
     if (by !== '') w.str(by);
-    w.copy(buf, start, end);
+    // earlier versions say it by an empty reply
+    if (turnNotBegun(buf, start, end) < 0 || (peer.link?.version ?? 0) >= ONCE_VERSION) w.copy(buf, start, end);
     if (peer.link?.send(by === '' ? FORWARDED : FORWARDED_BY, w.buf, 0, w.pos)) {
       this.runner.output.wake();
       this.cluster.peers.push(w.pos);
@@ -142,20 +148,22 @@ export class Serving {
   }
 
   /** Has a forwarded command arrived in time, and has no node run it? If not, it has been taken care of. */
-  mayBegin(client: VirtualClient): boolean {
+  mayBegin(client: VirtualClient, argv: Argv): boolean {
     if (client.deadline > 0) {
       // If this node stands still after the check, another runs the command and later ones. It must not look newer.
       this.runner.keys.clock.hold();
       const now = this.runner.clock.monotonic();
-      if (now > client.deadline && !this.isWorkedOn(client, now)) {
+      const isLate = now > client.deadline && !this.isWorkedOn(client, now);
+      if (isLate || this.turns.isOver(client.tag, client.connectionId, client.turn)) {
         // it does not begin, so the sender asks again
         this.stats.expired++;
-        this.sendBack(client, NOT_BEGUN);
+        this.sendBack(client, notBegun(client.turn));
         return false;
       }
     }
-    if (client.retry && client.peer !== null && client.reruns === 0 && this.isUnderWay(client)) {
-      this.virtuals.recycle(client);
+    if (client.retry && client.peer !== null && client.reruns === 0 && this.isUnderWay(client.tag, client.number)) {
+      this.runner.suspend(client, argv);
+      this.runner.timers.after(LOOK_MS, () => this.runner.retry(client));
       return false;
     }
     const done = this.cluster.requests.get(client.tag, client.number);
@@ -168,12 +176,11 @@ export class Serving {
     return false;
   }
 
-  /** Has it run here, and may that run have to be repeated? Then that run will answer the sender. */
-  private isUnderWay({ tag, number }: VirtualClient): boolean {
+  /** Has it run here, and may that run have to be undone or repeated? */
+  isUnderWay(tag: number, number: number): boolean {
     if (this.cluster.requests.isUndone(tag, number)) return true;
     const run = this.operations.find(tag, number);
-    if (run === null || run.ticket.done) return false;
-    return run.op.again && !run.op.replaced;
+    return run !== null && !run.ticket.done && !run.op.replaced;
   }
 
   /**

@@ -50,6 +50,6 @@ export class Turns {
   refuse(tag: number, connection: number, turn: number, now: number): void {
     if (this.refused.size >= MANY_REFUSED)
       for (const [name, { at }] of this.refused) if (now - at > REFUSED_MS) this.refused.delete(name);
-    this.refused.set(nameOf(tag, connection), { turn, at: now });
+    if (!this.isOver(tag, connection, turn)) this.refused.set(nameOf(tag, connection), { turn, at: now });
   }
 }

@@ -88,7 +88,7 @@ async function told(story: Story): Promise<unknown[]> {
     await s.sleep(10);
     s.cluster.network.healAll();
     await s.sleep(20_000);
-    assert.equal(first.server!.router!['verdicts'].stats.twice, 1);
+    assert.equal(first.server!.router!.stats.twice, 1);
     for (const line of story.finally) replies.push(await call(third, line));
   });
   assert.deepEqual(

@@ -11,23 +11,26 @@ import { QuietLog } from '../sim/quiet-log.ts';
 import { SeededRandom } from '../sim/random.ts';
 import { VirtualTime } from '../sim/time.ts';
 import { hashField } from '../types/hash.ts';
+import { runField } from '../types/increment.ts';
 import { HASH, NONE } from '../types/kinds.ts';
 import { liveSiblings } from '../types/register.ts';
-import { KeyState } from '../types/state.ts';
+import { fingerprint, KeyState } from '../types/state.ts';
 import { timedField } from '../types/timed.ts';
 import { Change as Changing } from './change.ts';
 import { deadlineOf } from './collections.ts';
+import { erase } from './erase.ts';
 import { MemoryEngine } from './memory-engine.ts';
+import { applyRecord } from './replica.ts';
 import { Store } from './store.ts';
 import type { ComesBack, UndoRecord } from './undo-log.ts';
 
 const SLOT = slotOf('k');
 const OTHER = actorNumber('another1');
 
-async function setUp(sole = false) {
+async function setUp(sole = false, engine = new MemoryEngine()) {
   const time = new VirtualTime();
   const store = await Store.open({
-    engine: new MemoryEngine(),
+    engine,
     clock: time,
     timers: time,
     random: new SeededRandom(7),
@@ -84,7 +87,7 @@ async function setUp(sole = false) {
     if (siblings.length > 1) return { siblings: siblings.sort() };
     return { text: o.text(), deadline: o.deadline, siblings };
   };
-  return { store, keys, hlc, db, write, noted, undo, text, shown, object };
+  return { store, time, engine, keys, hlc, db, write, noted, undo, text, shown, object };
 }
 
 type Write =
@@ -499,4 +502,66 @@ test('what was there before comes back though the write in its place was past it
     undo(changes);
     assert.equal(text(), 'old');
   }
+});
+
+test('erased writes leave the entries that were there, without those that others have removed, also after a restart', async () => {
+  const writes = fc.array(step, { maxLength: 6 }).map((steps) => steps.map((s) => s.write));
+  await fc.assert(
+    fc.asyncProperty(writes, writes, fc.boolean(), async (before, since, isDeleted) => {
+      const { store, time, engine, keys, db, write, noted, object } = await setUp();
+      const run = (w: Write) => {
+        if (w.op === 'set') write.set(w.value, w.deadline);
+        else if (w.op === 'incr') write.incr(w.by);
+        else if (w.op === 'del') write.del();
+        else if (w.op === 'append') write.append(w.text);
+        else if (w.op === 'expire') write.expire(w.deadline);
+        else write.sibling(w.value);
+      };
+      for (const w of before) run(w);
+      const expected = object()?.copyState() ?? new KeyState();
+      const changes: UndoRecord[] = [];
+      const latest = noted(() => [...since, { op: 'incr', by: 1 } as const].forEach(run));
+      for (let c = latest; c !== null; c = c.next) changes.push(c);
+      if (isDeleted) {
+        const to = keys.clock.next();
+        const covers = expected.context.clone();
+        const event = { actor: OTHER, from: to - 1, to, covers, coversGone: [], removes: [], adds: [] };
+        keys.incoming.replay(db, 'k', event);
+        expected.apply(event);
+      }
+      expected.context = object()!.context().clone();
+      assert.ok(erase(keys, changes));
+      assert.equal(fingerprint(object()!.toState()), fingerprint(expected));
+      await time.until(store.journal.flush(), 1000);
+      const next = await setUp(false, engine.leave(new MemoryEngine()));
+      await next.time.until(next.store.residency.load([{ db: next.db, key: 'k', slot: SLOT }]), 1000);
+      assert.equal(fingerprint(next.object()!.toState()), fingerprint(expected));
+    }),
+    { numRuns: runs(600) },
+  );
+});
+
+test('a write is not erased from under a later one', async () => {
+  const { keys, write, noted, text } = await setUp();
+  const first = noted(() => write.incr(1))!;
+  const second = noted(() => write.incr(2))!;
+  assert.equal(erase(keys, [first]), false);
+  keys.undoLog.forget(second);
+  assert.equal(erase(keys, [first]), false);
+  assert.equal(text(), '3');
+});
+
+test('a replica that has missed an increment and gets its undo counts the run once', async () => {
+  const [coordinator, replica] = [await setUp(), await setUp()];
+  const { keys, db } = replica;
+  coordinator.write.incr(400);
+  keys.incoming.joinState(db, 'k', SLOT, coordinator.object()!.copyState(), true);
+  const other = { actor: OTHER, from: 1, to: 2, covers: null, coversGone: [], removes: [] };
+  keys.incoming.replay(db, 'k', { ...other, adds: [{ field: runField(OTHER, 2), data: '', num: 20, aux: '' }] });
+  const missed = coordinator.noted(() => coordinator.write.incr(1));
+  const { w } = coordinator.keys.journal;
+  const at = w.pos;
+  coordinator.undo(missed);
+  applyRecord(keys, w.buf, at, w.pos, 0, false);
+  assert.equal(replica.text(), '420');
 });

@@ -143,11 +143,13 @@ export class Undo {
       const last = rest.length === 0;
       if (last && names.size > 0) {
         for (const a of adds) if (a.field === DEADLINE) a.aux = names.get(a.aux) ?? a.aux;
-        for (let c = o.changes; c !== null; c = c.earlier)
+        for (let c = o.changes; c !== null; c = c.earlier) {
+          c.isRewritten = true;
           c.displaced = c.displaced.map((e) => {
             const aux = e.field === DEADLINE ? names.get(e.aux) : undefined;
             return aux === undefined ? e : new Entry(e.field, e.actor, e.hlc, e.data, e.num, aux);
           });
+        }
         for (let e = o.state?.get(DEADLINE) ?? null; e !== null; e = e.next) {
           const aux = names.get(e.aux);
           if (aux === undefined) continue;
@@ -171,7 +173,8 @@ export class Undo {
     const run = s.get(field);
     if (run === null) {
       // removed with the whole key, and must not be restored with it
-      for (let c = change.later; c !== null; c = c.later)
+      for (let c = change.later; c !== null; c = c.later) {
+        c.isRewritten = true;
         c.displaced = c.displaced.flatMap((e) => {
           if (e.field !== field) return [e];
           const sum = subtractDecimals(sumText(e), by);
@@ -179,6 +182,7 @@ export class Undo {
           const payload = sumPayload(sum);
           return [new Entry(field, e.actor, e.hlc, payload.data, payload.num)];
         });
+      }
       return false;
     }
     // an overwrite that has seen the increment has already taken it back

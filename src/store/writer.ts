@@ -95,7 +95,7 @@ export class Writer {
     const { keys } = this;
     const { covers } = event;
     if (!keys.undoLog.isOn) {
-      if (o.changes !== null && covers !== null) keys.undoLog.lose(o, (e) => covers.has(e.actor, e.hlc));
+      if (o.changes !== null && covers !== null) keys.undoLog.lose(o, keys.actor, (e) => covers.has(e.actor, e.hlc));
       return s.apply(event, keys.made !== null);
     }
     const change = keys.undoLog.note(o, event.to);

@@ -44,9 +44,9 @@ export interface KeyEvent {
 }
 
 /** Returns a function that tells whether an event removes an entry. */
-export function takerOf({ covers, removes, removals }: KeyEvent): (e: EntryRef) => boolean {
+export function takerOf({ covers, coversGone, removes, removals }: KeyEvent): (e: EntryRef) => boolean {
   const nameOf = ({ field, actor, hlc }: EntryRef) => `${hlc}:${actor}:${field}`;
-  const names = new Set(removes.map(nameOf));
+  const names = new Set([...removes, ...coversGone].map(nameOf));
   for (let i = 0; i < (removals?.count ?? 0); i++) names.add(nameOf(removals!.ref(i)));
   return (e) => (covers?.has(e.actor, e.hlc) ?? false) || names.has(nameOf(e));
 }
@@ -77,6 +77,9 @@ export function decodeRefs(r: ByteReader): EntryRef[] {
 export const COVERS = 1;
 export const REMOVES = 2;
 export const ADDS = 4;
+
+/** An event without any of these parts: flags, actor and two stamps. */
+export const EMPTY_EVENT_BYTES = 1 + ACTOR_BYTES + 2 * 7;
 
 /** Does an event cover anything? Its first byte tells. */
 export function hasCovers(flags: number): boolean {

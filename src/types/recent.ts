@@ -8,7 +8,7 @@
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { ACTOR_BYTES, actorNumber } from '../causality/actors.ts';
 import { Context } from '../causality/context.ts';
-import { decodeEvent, encodeEvent, hasCovers, type KeyEvent } from './event.ts';
+import { decodeEvent, EMPTY_EVENT_BYTES, encodeEvent, hasCovers, type KeyEvent } from './event.ts';
 
 /**
  * From this size on a collection is large. The events of smaller ones are not remembered, and they are sent as a whole.
@@ -28,6 +28,12 @@ interface Found {
   buf: Buffer;
   start: number;
   end: number;
+}
+
+/** The event that ends here, with its length. */
+function eventBefore(buf: Buffer, at: number): Found {
+  const end = at - LENGTH_BYTES;
+  return { buf, start: end - buf.readUInt32LE(end), end };
 }
 
 function dataBytes({ adds, bulk, removals }: KeyEvent): number {
@@ -77,6 +83,25 @@ export class Recent {
     this.newer.u32(end - start);
   }
 
+  /** Leaves nothing but their dots of these events of an actor, which have been erased. */
+  erase(actor: number, stamps: ReadonlySet<number>): void {
+    for (const w of [this.older, this.newer]) {
+      if (w === null) continue;
+      const buf = Buffer.from(w.buf.subarray(0, w.pos));
+      const found: Found[] = [];
+      for (let end = buf.length; end > 0; end = found[found.length - 1].start) found.push(eventBefore(buf, end));
+      w.reset();
+      for (const { start, end } of found.reverse()) {
+        const r = new ByteReader(buf, start + 1, end);
+        const isErased = actorNumber(r.rawStr(ACTOR_BYTES)) === actor && stamps.has(r.u53());
+        const stop = isErased ? start + EMPTY_EVENT_BYTES : end;
+        w.u8(isErased ? 0 : buf[start]);
+        w.copy(buf, start + 1, stop);
+        w.u32(stop - start);
+      }
+    }
+  }
+
   /** The events that lead from one context to another or beyond it; null if that would need older ones. */
   between(seen: Context, all: Context): Missed | null {
     const reached = seen.clone();
@@ -84,9 +109,7 @@ export class Recent {
     let bytes = 0;
     for (const w of [this.newer, this.older]) {
       for (let end = w?.pos ?? 0; end > 0 && !reached.covers(all); ) {
-        const { buf } = w!;
-        const stop = end - LENGTH_BYTES;
-        const start = stop - buf.readUInt32LE(stop);
+        const { buf, start, end: stop } = eventBefore(w!.buf, end);
         end = start;
         const r = new ByteReader(buf, start, stop);
         const isWhole = hasCovers(r.u8());

@@ -464,6 +464,11 @@ export class KeyState {
     else this.recent = null;
   }
 
+  /** These events have been erased: a replica that has missed them gets nothing but their dots. */
+  forgetEvents(actor: number, stamps: ReadonlySet<number>): void {
+    this.recent?.erase(actor, stamps);
+  }
+
   /** The size of the latest events that a large collection remembers. */
   get recentBytes(): number {
     return this.recent?.bytes ?? 0;

@@ -1,0 +1,64 @@
+/**
+ * Erases the latest events of a key that no other node has taken. Their dots stay in the context, as events that did
+ * nothing.
+ *
+ * An undo (`undo`) brings back what was removed as something new. Another coordinator may be replacing the original at
+ * that moment, and the new entry would outlive that write or hide it. Here the original itself comes back, so whatever
+ * others do to it holds.
+ */
+import { MAX_ERASED_BYTES } from '../base/limits.ts';
+import { isVoid } from '../types/floor.ts';
+import { runField, subtractDecimals, sumPayload, sumText } from '../types/increment.ts';
+import { Entry, type KeyState } from '../types/state.ts';
+import { expand, refresh } from './forms.ts';
+import type { Keyspace } from './keyspace.ts';
+import { recordForget, recordState } from './records.ts';
+import type { UndoRecord } from './undo-log.ts';
+
+/**
+ * Returns false, with nothing changed, if the changes must be undone instead. Nobody may be sent the key until the
+ * journal has this on disk: after a crash the events would count again.
+ * @param changes of one key in memory, the latest first
+ */
+export function erase(keys: Keyspace, changes: readonly UndoRecord[]): boolean {
+  const { key, slot } = changes[0].o;
+  const db = keys.databases[changes[0].o.db];
+  const o = keys.ensure(db, key, slot);
+  const areLatest = changes.every((c, i) => c === (i === 0 ? o.changes : changes[i - 1].earlier));
+  if (!areLatest || !changes.every(isExact) || (o.state?.bytes ?? 0) > MAX_ERASED_BYTES) return false;
+  const s = expand(o);
+  // whether a step is still the last of its run shows on the way
+  if (changes.some((c) => c.run !== 0) && !takeOut(s.clone(), changes, keys.actor, db.floor)) return false;
+  takeOut(s, changes, keys.actor, db.floor);
+  s.forgetEvents(keys.actor, new Set(changes.map((c) => c.to)));
+  // a join would not bring anything back
+  recordForget(keys.journal.w, db.index, key);
+  recordState(keys.journal.w, db.index, key, s);
+  refresh(o, keys.now);
+  keys.changed(db, o);
+  return true;
+}
+
+/** Does the note still say exactly what the event added and removed? */
+function isExact(c: UndoRecord): boolean {
+  return c.fields !== null && c.returned === null && !c.isRewritten;
+}
+
+/** Returns false if it meets a step whose run has gone on. */
+function takeOut(s: KeyState, changes: readonly UndoRecord[], me: number, floor: number): boolean {
+  for (const c of changes) {
+    const fields = c.run === 0 ? c.fields! : [runField(me, c.run)];
+    const made = fields.flatMap((field) => s.find(field, me, c.to) ?? []);
+    if (c.run !== 0 && made.length === 0) return false;
+    for (const e of made) s.removeOne(e.field, e.actor, e.hlc);
+    for (const e of c.run === 0 ? c.displaced : stepBefore(made[0], c))
+      if (!isVoid(e.field, e.hlc, floor)) s.insert(new Entry(e.field, e.actor, e.hlc, e.data, e.num, e.aux));
+  }
+  return true;
+}
+
+function stepBefore(step: Entry, { before, by }: UndoRecord): Entry[] {
+  if (typeof before !== 'number') return [before];
+  const { data, num } = sumPayload(subtractDecimals(sumText(step), String(by)));
+  return before === 0 ? [] : [new Entry(step.field, step.actor, before, data, num)];
+}
