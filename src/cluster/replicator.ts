@@ -87,7 +87,7 @@ export interface ReplicatorEvents {
   undecided(peer: Peer, ticket: Ticket | null, op: number, db: number, key: string): void;
   /** An operation's groups; null if nobody waits for its reply. */
   groupsOf(ticket: Ticket, op: number): readonly Group[] | null;
-  /** Too many have refused a firm write: it must be undone. Nothing may run before this returns. */
+  /** Too many have refused a write: it must be undone. Nothing may run before this returns. */
   refused(ticket: Ticket, refusal: Refusal): void;
   /** Something is queued outside of a tick's end. */
   late(): void;
@@ -611,7 +611,8 @@ export class Replicator {
     const refusals = t.refusals!;
     t.refusals = null;
     t.refused = new Map();
-    for (const x of refusals) if (t.refused.get(x.op)?.push(x) === undefined) t.refused.set(x.op, [x]);
+    for (const op of seen) t.refused.set(op, []);
+    for (const x of refusals) t.refused.get(x.op)!.push(x);
     for (const x of refusals) if (standing.has(x.op)) this.events.behind(x.peer, x.db, x.key);
     for (const x of doomed) this.events.refused(t, x);
     return true;

@@ -79,7 +79,7 @@ export class Ticket {
   kept = false;
   /** Peers that were asked to compare in place of a late one. */
   hedges: Peer[] | null = null;
-  /** Replicas that have refused a firm write, until its fate is decided. */
+  /** Replicas that have refused a write, until its fate is decided. */
   refusals: Refusal[] | null = null;
   /** The same afterwards, by operation. */
   refused: Map<number, Refusal[]> | null = null;
@@ -93,7 +93,7 @@ export class Ticket {
   }
 }
 
-/** A replica that had seen more of a key than a firm write was made on. */
+/** A replica that had seen more of a key than a firm write was made on, or that keeps the write's command out. */
 export interface Refusal {
   readonly op: number;
   readonly peer: Peer;

@@ -134,7 +134,7 @@ export class Returned<C extends Command> {
     for (const { id, early, earlyBy, tried, isAsked } of all) {
       // of several the earliest: what is asked for it is valid for the others as well
       for (const peer of isAsked ? [] : (tried ?? [])) {
-        // from a node that is gone no reply will come any more
+        // without a link nothing late can come: only an early reply is left to be judged
         if (lost.has(peer) || underWay.hasRunAfter(peer, id) || (peer.link === null && !(early && earlyBy === peer)))
           continue;
         const ids = all.filter((x) => x.write && x.id > id && x.tried?.includes(peer)).map((x) => x.id);

@@ -62,7 +62,7 @@ function commandOf(line: string, key: string, n: number): string[] {
   return line.split(' ').map((word, i) => (i === 0 ? word : (words[word] ?? word.replace(/(?<![A-Z])N/, String(n)))));
 }
 
-for (const seed of effort([4, 14, 17, 20, 21], upTo(100)))
+for (const seed of effort([4, 14, 17, 20, 21, 59], upTo(100)))
   test(`a connection gets the replies that it would get in a calm cluster (seed ${seed})`, () =>
     play(seed, async (cluster, random, standStill) => {
       const [first, ...others] = cluster.homes('k');
@@ -71,7 +71,9 @@ for (const seed of effort([4, 14, 17, 20, 21], upTo(100)))
         const script = upTo(36).map(() => lines[random.int(lines.length)]);
         const ask = async ({ address }: Machine, key: string, from: number, to: number) => {
           const commands = script.map((line, i) => commandOf(line, key, i + 1)).slice(from, to);
-          return (await client.pipeline(address, commands, REPLY_MS)).map(shown);
+          const outcomes = await client.pipeline(address, commands, REPLY_MS);
+          for (const outcome of outcomes) assert.equal(outcome.kind, 'ok', String(shown(outcome)));
+          return outcomes.map(shown);
         };
         const at = others[random.int(2)];
         const key = `k${round}`;
