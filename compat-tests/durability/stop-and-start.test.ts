@@ -5,8 +5,9 @@ import assert from 'node:assert/strict';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
+import { Redis } from 'ioredis';
 import { contentOf, Ledger } from './ledger.ts';
-import { Pipeline, sendAll } from './pipeline.ts';
+import { info, Pipeline, sendAll } from './pipeline.ts';
 import { freshDirectory, killLeftovers, refused, sleep, start } from './server.ts';
 
 after(killLeftovers);
@@ -105,4 +106,35 @@ test('a backup of a running node has all writes that were acknowledged before it
   }
   await ledger.check(server.port, performance.now(), performance.now());
   assert.equal(await server.stop(), 0, server.output.slice(-2000));
+});
+
+test('jobs that were taken from their queues while a fold ran stay away after the next start', async () => {
+  const queues = Array.from({ length: 30 }, (): string[] => []);
+  const directory = freshDirectory();
+  // with little memory the fold begins after a megabyte, however busy the server is
+  const server = await start(directory, '--maxmemory', '8mb');
+  const client = await Pipeline.connect(server.port);
+  let isFolded = false;
+  const load = (async () => {
+    for (let job = 0; !isFolded; job++) {
+      const i = Math.floor(Math.random() * queues.length);
+      const isEmpty = queues[i].length === 0;
+      client.send(isEmpty ? ['RPUSH', `queue:${i}`, `${job}`] : ['LPOP', `queue:${i}`], () => {});
+      queues[i] = isEmpty ? [`${job}`] : [];
+      // these keep the fold busy
+      client.send(['SET', `job:${job}`, 'x'], () => {});
+      await client.room(500);
+    }
+  })();
+  while (!isFolded) isFolded = Number((await info(client, 'dynamo')).get('folded_rows')) > 0;
+  await load;
+  await client.drained();
+  client.close();
+  assert.equal(await server.stop(), 0, server.output.slice(-2000));
+
+  const again = await start(directory);
+  const redis = new Redis(again.port);
+  const left = Promise.all(queues.map((_, i) => redis.lrange(`queue:${i}`, 0, -1)));
+  assert.deepEqual(await left.finally(() => redis.disconnect()), queues);
+  assert.equal(await again.stop(), 0, again.output.slice(-2000));
 });

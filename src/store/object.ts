@@ -177,6 +177,12 @@ export class StoredKey {
     return this.rest === null ? this.to : Math.max(this.to, this.rest.highest());
   }
 
+  /** The stamp before the first one of this actor in the key's context; 0 if it has none. */
+  earliest(actor: number): number {
+    const { actors, froms } = this.state?.context ?? this.context();
+    return froms[actors.indexOf(actor)] ?? 0;
+  }
+
   /** The hash of the context, without building one. */
   contextHash(): number {
     if (this.state !== null) return this.state.context.hash();

@@ -9,6 +9,9 @@
  *
  * Records of two partitions are independent of each other, except for a flush, which concerns all. Everything before it
  * is applied first.
+ *
+ * A key's row may be newer than some of its records. Its context does not always tell, because a node that is alone
+ * forgets what it has deleted or overwritten (docs/STORAGE.md, *One node, and a member of a cluster*).
  */
 import { ByteReader, TruncatedError } from '../base/bytes.ts';
 import { GrammeError } from '../base/errors.ts';
@@ -18,7 +21,9 @@ import type { Log } from '../ports/log.ts';
 import { positionOf } from '../ring/position.ts';
 import { slotOf, slotOfBytes } from '../ring/slots.ts';
 import { NONE } from '../types/kinds.ts';
+import type { KeyEvent } from '../types/state.ts';
 import type { Database, Keyspace } from './keyspace.ts';
+import { DIRTY, type StoredKey } from './object.ts';
 import { COLLECTION } from './packed.ts';
 import { CompactRecord, OVERWRITE, readRecord } from './records.ts';
 import { replayCompact } from './replica.ts';
@@ -407,9 +412,9 @@ export class Replay {
       }
       // an interrupted fold has written it into its key's row
       if (!complete && this.isSeen(db, buf)) continue;
-      if (keys.sole && record.start === (record.kind === OVERWRITE ? record.from : record.to)) this.beginAnew(db, buf);
       const left = replayCompact(keys, db, record, buf);
-      if (left !== null) keys.incoming.replay(db, left.key, left.event);
+      if (left === null) continue;
+      this.applyEvent(db, left.key, left.event, record.start === (record.kind === OVERWRITE ? record.from : record.to));
     }
     this.events += places.length;
   }
@@ -423,12 +428,27 @@ export class Replay {
     return record.to > packed.from(a) && record.to <= packed.to(a);
   }
 
-  /** A single node keeps nothing of a deleted key, so this record's write did not know of anything earlier. */
-  private beginAnew(db: Database, buf: Buffer): void {
-    const { keyStart, keyEnd } = this.record;
-    const shard = this.keys.shard(db, slotOfBytes(buf, keyStart, keyEnd));
-    const o = shard.objects.size === 0 ? undefined : shard.objects.get(buf.latin1Slice(keyStart, keyEnd));
-    if (o === undefined || o.type !== NONE || o.state !== null) return;
+  /** @param isFirst its maker knew nothing of the key */
+  private applyEvent(db: Database, key: string, event: KeyEvent, isFirst: boolean): void {
+    const { keys } = this;
+    const { actor, to } = event;
+    const o = keys.object(db, key, slotOf(key));
+    const isChanged = o !== null && (o.flags & DIRTY) !== 0;
+    // a node's own events are in its journal in the order in which it made them
+    if (o !== null && (keys.sole || actor === keys.actor)) {
+      // the row shows the key after it was deleted and made again
+      if (!isChanged && to <= o.earliest(actor)) return;
+      if (isFirst && o.type === NONE) this.beginAnew(o, event);
+    }
+    // earlier records may have brought back what this event has removed from the row
+    keys.incoming.replay(db, key, event, isChanged);
+  }
+
+  /** Forgets a tombstone, as the event's maker had. Otherwise the context gains an interval with each life of the key. */
+  private beginAnew(o: StoredKey, { actor, to }: KeyEvent): void {
+    if (o.state !== null || to <= o.highest()) return;
+    // the event may have come back from a peer, and others still need what they have deleted
+    if (!this.keys.sole && (o.rest !== null || o.actor !== actor)) return;
     o.rest = null;
     o.actor = o.from = o.to = 0;
   }
@@ -438,7 +458,7 @@ export class Replay {
     if (keys.edits.apply(buf, at, this.record.end, null)) return;
     const record = readRecord(new ByteReader(buf, at, this.record.end));
     if (record === null || !('key' in record)) throw new TruncatedError();
-    if (record.kind === 'event') keys.incoming.replay(db, record.key, record.event);
+    if (record.kind === 'event') this.applyEvent(db, record.key, record.event, record.event.covers?.size === 0);
     else if (record.kind === 'state') keys.incoming.joinState(db, record.key, slotOf(record.key), record.state, false);
     else if (record.kind === 'forget') {
       const o = keys.object(db, record.key, slotOf(record.key));
