@@ -4,8 +4,9 @@
  *   npm test -- src/store      those whose path contains a word
  * They are compiled into `.tests` first, which looks like the project: a loader that compiles would cost each of the
  * two hundred files more processor time than most of their tests do.
- * Files that judge times run one after the other, and the simulator's get the processor time that these leave. Then the
- * rest run two at a time. Each group ends with the summary of node:test. The exit code is 1 if any test has failed.
+ * Files that judge times run one after the other, and then the rest two at a time. Those in simulated time get the
+ * processor time that the others leave. Each group ends with the summary of node:test. The exit code is 1 if any test
+ * has failed.
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -58,7 +59,7 @@ const ALONE = new RegExp(
 );
 
 /** Tests that live in simulated time, and so may wait for the processor. */
-const SIMULATED = /^src\/sim\//;
+const SIMULATED = /^src\/(cluster\/(?!bus|hints)|(commands|merkle|ring|sim|store|types)\/)/;
 
 /** The longest time of a test file, in ms. After it the file has failed, as something in it hangs. */
 const MOST_MS = (process.env['TEST_EFFORT'] === 'long' ? 120 : 15) * 60_000;
@@ -77,12 +78,13 @@ function compiled(list: readonly string[]): string[] {
   return [all, ...others];
 }
 
-/** @param isBeside the files run beside others: with the lowest priority, and their output is returned */
+/** @param isBeside the files run beside others, with the lowest priority. Their output is returned */
 async function run(concurrency: number, list: readonly string[], isBeside = false) {
   if (list.length === 0) return { passed: true, output: '' };
   const limits = [`--test-concurrency=${concurrency}`, `--test-timeout=${MOST_MS}`];
-  const leftOpen = `--import=${pathToFileURL(path.join(COMPILED, 'compat-tests/lib/left-open.js'))}`;
-  const args = ['--enable-source-maps', leftOpen, '--test', ...limits, ...compiled(list)];
+  const first = list.every((file) => SIMULATED.test(file)) ? ['untracked', 'left-open'] : ['left-open'];
+  const imports = first.map((name) => `--import=${pathToFileURL(path.join(COMPILED, `compat-tests/lib/${name}.js`))}`);
+  const args = ['--enable-source-maps', ...imports, '--test', ...limits, ...compiled(list)];
   const child = spawn(process.execPath, args, { stdio: ['inherit', isBeside ? 'pipe' : 'inherit', 'inherit'] });
   if (isBeside) os.setPriority(child.pid!, os.constants.priority.PRIORITY_LOW);
   const [output, [code]] = await Promise.all([child.stdout === null ? '' : text(child.stdout), once(child, 'close')]);
@@ -90,9 +92,9 @@ async function run(concurrency: number, list: readonly string[], isBeside = fals
 }
 
 const alone = files.filter((file) => ALONE.test(file));
-const beside = alone.length === 0 ? [] : files.filter((file) => SIMULATED.test(file));
-const rest = files.filter((file) => !alone.includes(file) && !beside.includes(file));
-const results = await Promise.all([run(1, alone), run(2, beside, true)]);
-await new Promise((written) => process.stdout.write(results[1].output, written));
-results.push(await run(2, rest));
+const simulated = files.filter((file) => SIMULATED.test(file));
+const rest = files.filter((file) => !ALONE.test(file) && !SIMULATED.test(file));
+const beside = run(2, simulated, simulated.length < files.length);
+const results = [await run(1, alone), await run(2, rest), await beside];
+await new Promise((written) => process.stdout.write(results[2].output, written));
 process.exit(results.every(({ passed }) => passed) ? 0 : 1);

@@ -5,12 +5,13 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
 
-function run(body: string) {
+function run(body: string, first = ['left-open.ts']) {
   const directory = mkdtempSync(join(tmpdir(), 'left-open-'));
   try {
     const file = join(directory, 'one.test.mjs');
     writeFileSync(file, `import net from 'node:net'; import { test } from 'node:test'; test('one', () => ${body});`);
-    const args = ['--import', 'tsx', '--import', new URL('left-open.ts', import.meta.url).href, '--test', file];
+    const imports = first.map((name) => `--import=${new URL(name, import.meta.url)}`);
+    const args = ['--import', 'tsx', ...imports, '--test', file];
     const env = { ...process.env, NODE_TEST_CONTEXT: undefined, TEST_CLOSING_MS: '500' };
     return spawnSync(process.execPath, args, { env, encoding: 'utf8', timeout: 60_000 });
   } finally {
@@ -26,4 +27,12 @@ test('a test file that leaves a socket open fails soon, and says so', () => {
 
 test('a slow test is left alone', () => {
   assert.equal(run('new Promise((resolve) => setTimeout(resolve, 1500))').status, 0);
+});
+
+test('an error that nobody catches fails a file whose promises are not followed', () => {
+  const first = ['untracked.ts', 'left-open.ts'];
+  const { status, stdout } = run("void Promise.reject(new Error('on purpose'))", first);
+  assert.equal(status, 1);
+  assert.match(stdout, /on purpose/);
+  assert.equal(run('Promise.resolve()', first).status, 0);
 });

@@ -295,9 +295,9 @@ test('a script that has done a hundred thousand things to a key is taken back at
   for (let i = 0; i < 50_000; i++) put(String(i), 'before');
   keys.undoLog.begin();
   for (let i = 0; i < 100_000; i++) put(String(i), 'after');
-  const began = performance.now();
+  const began = process.cpuUsage();
   keys.undo.takeBack();
-  assert.ok(performance.now() - began < 10_000, 'what it takes grows with the square');
+  assert.ok(process.cpuUsage(began).user < 10_000_000, 'what it takes grows with the square');
   const items = object()!.state!.itemsOf(HASH)!;
   assert.equal(items.size, 50_000);
   assert.equal(items.get(hashField('49999'))!.data, 'before');
