@@ -61,7 +61,7 @@ const ALONE = new RegExp(
 /** Tests that live in simulated time, and so may wait for the processor. */
 const SIMULATED = /^src\/(cluster\/(?!bus|hints)|(commands|merkle|ring|sim|store|types)\/)/;
 
-/** The longest time of a test file, in ms. After it the file has failed, as something in it hangs. */
+/** After this many ms a test file has failed, as something in it hangs. One that waits for the processor has twice that. */
 const MOST_MS = (process.env['TEST_EFFORT'] === 'long' ? 120 : 15) * 60_000;
 
 /** Programs that share their servers, and so run in one process (`compat-tests/programs/targets`). */
@@ -81,7 +81,7 @@ function compiled(list: readonly string[]): string[] {
 /** @param isBeside the files run beside others, with the lowest priority. Their output is returned */
 async function run(concurrency: number, list: readonly string[], isBeside = false) {
   if (list.length === 0) return { passed: true, output: '' };
-  const limits = [`--test-concurrency=${concurrency}`, `--test-timeout=${MOST_MS}`];
+  const limits = [`--test-concurrency=${concurrency}`, `--test-timeout=${isBeside ? 2 * MOST_MS : MOST_MS}`];
   const first = list.every((file) => SIMULATED.test(file)) ? ['untracked', 'left-open'] : ['left-open'];
   const imports = first.map((name) => `--import=${pathToFileURL(path.join(COMPILED, `compat-tests/lib/${name}.js`))}`);
   const args = ['--enable-source-maps', ...imports, '--test', ...limits, ...compiled(list)];
