@@ -23,7 +23,7 @@ import { slotOf, slotOfBytes } from '../ring/slots.ts';
 import { NONE } from '../types/kinds.ts';
 import type { KeyEvent } from '../types/state.ts';
 import type { Database, Keyspace } from './keyspace.ts';
-import { DIRTY, type StoredKey } from './object.ts';
+import { DIRTY } from './object.ts';
 import { COLLECTION } from './packed.ts';
 import { CompactRecord, OVERWRITE, readRecord } from './records.ts';
 import { replayCompact } from './replica.ts';
@@ -412,9 +412,9 @@ export class Replay {
       }
       // an interrupted fold has written it into its key's row
       if (!complete && this.isSeen(db, buf)) continue;
+      if (record.start === (record.kind === OVERWRITE ? record.from : record.to)) this.beginAnew(db, buf, record);
       const left = replayCompact(keys, db, record, buf);
-      if (left === null) continue;
-      this.applyEvent(db, left.key, left.event, record.start === (record.kind === OVERWRITE ? record.from : record.to));
+      if (left !== null) this.applyEvent(db, left.key, left.event);
     }
     this.events += places.length;
   }
@@ -428,25 +428,30 @@ export class Replay {
     return record.to > packed.from(a) && record.to <= packed.to(a);
   }
 
-  /** @param isFirst its maker knew nothing of the key */
-  private applyEvent(db: Database, key: string, event: KeyEvent, isFirst: boolean): void {
+  /** Are this actor's records in the journal in the order in which they were made? */
+  private isInOrder(actor: number): boolean {
+    return this.keys.sole || actor === this.keys.actor;
+  }
+
+  private applyEvent(db: Database, key: string, event: KeyEvent): void {
     const { keys } = this;
-    const { actor, to } = event;
     const o = keys.object(db, key, slotOf(key));
     const isChanged = o !== null && (o.flags & DIRTY) !== 0;
-    // a node's own events are in its journal in the order in which it made them
-    if (o !== null && (keys.sole || actor === keys.actor)) {
-      // the row shows the key after it was deleted and made again
-      if (!isChanged && to <= o.earliest(actor)) return;
-      if (isFirst && o.type === NONE) this.beginAnew(o, event);
-    }
+    // the row shows the key after it was deleted and made again
+    if (o !== null && !isChanged && this.isInOrder(event.actor) && event.to <= o.earliest(event.actor)) return;
     // earlier records may have brought back what this event has removed from the row
     keys.incoming.replay(db, key, event, isChanged);
   }
 
-  /** Forgets a tombstone, as the event's maker had. Otherwise the context gains an interval with each life of the key. */
-  private beginAnew(o: StoredKey, { actor, to }: KeyEvent): void {
-    if (o.state !== null || to <= o.highest()) return;
+  /**
+   * The present record's maker knew nothing of its key, so a tombstone is forgotten here too. Otherwise the context
+   * gains an interval with each life of the key.
+   */
+  private beginAnew(db: Database, buf: Buffer, { actor, to }: { actor: number; to: number }): void {
+    const { keyStart, keyEnd } = this.record;
+    const shard = this.keys.shard(db, slotOfBytes(buf, keyStart, keyEnd));
+    const o = shard.objects.size === 0 ? undefined : shard.objects.get(buf.latin1Slice(keyStart, keyEnd));
+    if (o === undefined || o.type !== NONE || o.state !== null || !this.isInOrder(actor) || to <= o.highest()) return;
     // the event may have come back from a peer, and others still need what they have deleted
     if (!this.keys.sole && (o.rest !== null || o.actor !== actor)) return;
     o.rest = null;
@@ -458,8 +463,11 @@ export class Replay {
     if (keys.edits.apply(buf, at, this.record.end, null)) return;
     const record = readRecord(new ByteReader(buf, at, this.record.end));
     if (record === null || !('key' in record)) throw new TruncatedError();
-    if (record.kind === 'event') this.applyEvent(db, record.key, record.event, record.event.covers?.size === 0);
-    else if (record.kind === 'state') keys.incoming.joinState(db, record.key, slotOf(record.key), record.state, false);
+    if (record.kind === 'event') {
+      if (record.event.covers?.size === 0) this.beginAnew(db, buf, record.event);
+      this.applyEvent(db, record.key, record.event);
+    } else if (record.kind === 'state')
+      keys.incoming.joinState(db, record.key, slotOf(record.key), record.state, false);
     else if (record.kind === 'forget') {
       const o = keys.object(db, record.key, slotOf(record.key));
       if (o !== null) keys.incoming.forget(db, o);
