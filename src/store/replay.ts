@@ -56,6 +56,8 @@ export class Replay {
   batches = 0;
   events = 0;
   ms = 0;
+  /** The node's actor before this start. After a restore it has another one. */
+  lastActor = 0;
 
   /** The journal's bytes. A record's place is its offset in all of them. */
   private blocks: Buffer[] = [];
@@ -428,9 +430,9 @@ export class Replay {
     return record.to > packed.from(a) && record.to <= packed.to(a);
   }
 
-  /** Are this actor's records in the journal in the order in which they were made? */
-  private isInOrder(actor: number): boolean {
-    return this.keys.sole || actor === this.keys.actor;
+  /** Only a node's own records are in its journal in the order in which they were made. */
+  private isOwn(actor: number): boolean {
+    return actor === this.keys.actor || actor === this.lastActor;
   }
 
   private applyEvent(db: Database, key: string, event: KeyEvent): void {
@@ -438,7 +440,7 @@ export class Replay {
     const o = keys.object(db, key, slotOf(key));
     const isChanged = o !== null && (o.flags & DIRTY) !== 0;
     // the row shows the key after it was deleted and made again
-    if (o !== null && !isChanged && this.isInOrder(event.actor) && event.to <= o.earliest(event.actor)) return;
+    if (o !== null && !isChanged && this.isOwn(event.actor) && event.to <= o.earliest(event.actor)) return;
     // earlier records may have brought back what this event has removed from the row
     keys.incoming.replay(db, key, event, isChanged);
   }
@@ -451,9 +453,9 @@ export class Replay {
     const { keyStart, keyEnd } = this.record;
     const shard = this.keys.shard(db, slotOfBytes(buf, keyStart, keyEnd));
     const o = shard.objects.size === 0 ? undefined : shard.objects.get(buf.latin1Slice(keyStart, keyEnd));
-    if (o === undefined || o.type !== NONE || o.state !== null || !this.isInOrder(actor) || to <= o.highest()) return;
+    if (o === undefined || o.type !== NONE || o.state !== null || to <= o.highest()) return;
     // the event may have come back from a peer, and others still need what they have deleted
-    if (!this.keys.sole && (o.rest !== null || o.actor !== actor)) return;
+    if (!this.keys.sole && (!this.isOwn(actor) || o.rest !== null || o.actor !== actor)) return;
     o.rest = null;
     o.actor = o.from = o.to = 0;
   }

@@ -47,6 +47,9 @@ const READS = [
   'XRANGE @ - +',
 ];
 
+/** The errors that come from what a key holds. After any other one a write would have tested nothing. */
+const REFUSALS = /^WRONGTYPE |^INVALIDOBJ |no such key|not an integer|not a valid float|would overflow|siblings/i;
+
 class Node {
   private readonly time = new VirtualTime();
   way: Way;
@@ -123,12 +126,13 @@ class Node {
     else if (line === 'DGET k') {
       const reply = await this.reply(line);
       if (Array.isArray(reply)) this.token = reply[0];
-    } else
-      await this.reply(
-        line
-          .replaceAll('#', () => String(++this.written))
-          .replace(' CONTEXT', this.token === '' ? '' : ` CONTEXT ${this.token}`),
-      );
+    } else {
+      const filled = line
+        .replaceAll('#', () => String(++this.written))
+        .replace(' CONTEXT', this.token === '' ? '' : ` CONTEXT ${this.token}`);
+      const reply = String(await this.reply(filled));
+      if (/^[A-Z]{3,} /.test(reply)) assert.match(reply, REFUSALS);
+    }
   }
 }
 
@@ -213,18 +217,23 @@ for (const [start, way] of [
       }
   });
 
-test('with peers, a write that came after a later one of its maker is there after a start', async () => {
-  const peer = await Side.open(100, new VirtualTime());
-  for (const member of 'abc') peer.run(`SADD k ${member}`);
-  const [first, , third] = peer.made;
-  const node = new Node(WAYS['with peers']);
-  await node.start();
-  node.receive(third.record);
-  for (const line of ['fold', 'drop']) await node.step(line);
-  node.receive(first.record);
-  await node.step('restart');
-  assert.equal(node.intervals, 2);
-});
+for (const [start, name] of [
+  ['restart', 'with peers'],
+  ['restore', 'alone'],
+] as const)
+  test(`a peer's write that came after a later one is there after a ${start} ${name}`, async () => {
+    const peer = await Side.open(100, new VirtualTime());
+    for (const member of 'abc') peer.run(`SADD k ${member}`);
+    const [first, , third] = peer.made;
+    const node = new Node(WAYS['with peers']);
+    await node.start();
+    node.receive(third.record);
+    for (const line of ['fold', 'drop']) await node.step(line);
+    node.receive(first.record);
+    node.way = WAYS[name];
+    await node.step(start);
+    assert.equal(node.intervals, 2);
+  });
 
 test("with peers, a write of this node that comes back to it leaves a peer's tombstone alone", async () => {
   const time = new VirtualTime();

@@ -94,7 +94,7 @@ export class Store {
     this.hlc = new HybridClock(clock, lease);
     this.journal = new Journal(engine, clock, timers, log, options.sync);
     this.keys = new Keyspace({
-      actor: actorNumber(Buffer.from(identity.actor, 'hex').latin1Slice()),
+      actor: actorOf(identity.actor),
       clock: this.hlc,
       journal: this.journal,
       databases: options.databases,
@@ -123,7 +123,7 @@ export class Store {
     const { engine } = options;
     await engine.open();
     await engine.setSync(options.sync);
-    const identity = await readIdentity(engine, options.random);
+    const { identity, lastActor } = await readIdentity(engine, options.random);
     const lease = Number((await engine.getMeta('clock'))?.latin1Slice() ?? 0);
     const metaBytes = await engine.getMeta('rows.meta');
     const zeros = () => new Array<number>(options.databases).fill(0);
@@ -143,6 +143,7 @@ export class Store {
     }
     for (const list of [meta.keys, meta.expires, meta.floors]) while (list.length < options.databases) list.push(0);
     const store = new Store(options, identity, lease, meta, await engine.isEmpty());
+    store.replayed.lastActor = actorOf(lastActor);
     await store.replay(meta);
     await store.start();
     return store;
@@ -335,7 +336,7 @@ export class Store {
     const { identity } = this;
     identity.session = Math.max(identity.session, session) + 1;
     identity.actor = this.options.random.bytes(ACTOR_BYTES).toString('hex');
-    this.keys.actor = actorNumber(Buffer.from(identity.actor, 'hex').latin1Slice());
+    this.keys.actor = actorOf(identity.actor);
     this.keys.chainStart = this.hlc.current();
     await this.engine.setMeta('identity', Buffer.from(JSON.stringify(identity)));
   }
@@ -367,18 +368,23 @@ export class Store {
   }
 }
 
-async function readIdentity(engine: Engine, random: Random): Promise<Identity> {
+function actorOf(hex: string): number {
+  return actorNumber(Buffer.from(hex, 'hex').latin1Slice());
+}
+
+async function readIdentity(engine: Engine, random: Random): Promise<{ identity: Identity; lastActor: string }> {
   const bytes = await engine.getMeta('identity');
   const hex = (n: number) => random.bytes(n).toString('hex');
   const identity: Identity =
     bytes === null
       ? { nodeId: hex(20), clusterId: hex(8), actor: hex(ACTOR_BYTES), tokenKey: hex(32), session: 0 }
       : JSON.parse(bytes.latin1Slice());
+  const lastActor = identity.actor;
   // a restored copy must not use the actor of the original
   const restored = await engine.getMeta('restored');
   if (restored !== null && restored.length > 0) identity.actor = hex(ACTOR_BYTES);
   identity.session++;
   await engine.setMeta('identity', Buffer.from(JSON.stringify(identity)));
   if (restored !== null && restored.length > 0) await engine.setMeta('restored', Buffer.alloc(0));
-  return identity;
+  return { identity, lastActor };
 }
