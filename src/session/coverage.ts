@@ -1,5 +1,5 @@
 /**
- * Commands about all keys: SCAN, KEYS, RANDOMKEY, DBSIZE, FLUSHDB and FLUSHALL.
+ * Commands that read all keys: SCAN, KEYS, RANDOMKEY and DBSIZE.
  *
  * A single node walks its own store. In a cluster the node that is asked divides the partitions among the members: each
  * is walked by its coordinator, or by another home if that does not answer. So no key is left out because two nodes
@@ -7,27 +7,20 @@
  * nodes at once for what they have from the cursor on, and goes as far as the node that got least far. A cursor is a
  * position on the ring, valid on every node.
  *
- * A flush is a floor: everything older is void, also on nodes that are away, as soon as they hear of it. Each node that
- * can be reached also removes what it has written itself since the floor was drawn: it did not know of the flush, and
- * an `APPEND` or `EXPIRE` has built on what is void now.
- *
  * Clients of a Redis Cluster ask every node and add up the answers. For them (`cluster-enabled`) a node only reports
  * what it coordinates.
  */
-import { type ByteReader, ByteWriter } from '../base/bytes.ts';
+import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { ReplyError } from '../base/errors.ts';
-import { COUNTS_PER_MS } from '../causality/clock.ts';
 import type { Cluster } from '../cluster/cluster.ts';
-import { FLOORS } from '../cluster/messages.ts';
 import type { Peer } from '../cluster/peers.ts';
-import { ASK_COUNT, ASK_FLUSH, ASK_SCAN, ASK_SCAN_OF, CallError } from '../cluster/rpc.ts';
+import { ASK_COUNT, ASK_SCAN, ASK_SCAN_OF, CallError } from '../cluster/rpc.ts';
 import { POSITIONS, positionOf, slotOfPosition } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
 import type { Database } from '../store/keyspace.ts';
 import { randomKey, type ScanStep } from '../store/scan.ts';
 import type { Store } from '../store/store.ts';
 import type { Config } from './config.ts';
-import { hearSettings } from './settings-elsewhere.ts';
 
 const COUNT_MS = 5000;
 /**
@@ -37,7 +30,6 @@ const SCAN_MS = 1000;
 const SCAN_TRIES = 6;
 /** Pause before a partition is tried again that no node can answer for, in ms. */
 const SCAN_REST_MS = 250;
-const FLUSH_MS = 2000;
 /** A smaller database than this is read in one go, in keys. */
 const FEW_KEYS = 10_000;
 
@@ -105,7 +97,6 @@ export class Coverage {
 
   join(cluster: Cluster): void {
     this.cluster = cluster;
-    hearSettings(cluster, this.config);
     cluster.rpc.on(ASK_SCAN, (_, r, w) => this.answerScan(r, w, (p) => cluster.routes.coordinates(p)));
     cluster.rpc.on(ASK_SCAN_OF, (_, r, w) => {
       const asked = new Partitions(Buffer.from(r.rawStr(r.varint()), 'latin1'));
@@ -117,7 +108,6 @@ export class Coverage {
       const db = this.store.keys.databases[r.u8()];
       w.varint(db === undefined ? 0 : await this.held(db));
     });
-    cluster.rpc.on(ASK_FLUSH, (_, r) => this.takeFloors(r, FLUSH_MS));
   }
 
   get isAlone(): boolean {
@@ -349,81 +339,5 @@ export class Coverage {
       if (ring.homes(p).includes(self)) homes++;
     }
     return Math.round(((await this.held(db)) * own) / Math.max(1, own, homes));
-  }
-
-  // ------------------------------------------------------------------ flushing
-
-  /**
-   * Voids what these databases hold. In a cluster the promise resolves when all nodes that can be reached have done so.
-   */
-  flush(databases: readonly Database[]): Promise<void> | null {
-    this.mustHaveJoined();
-    const { keys } = this.store;
-    for (const db of databases) keys.whole.flush(db);
-    if (this.isAlone || this.cluster === null) return null;
-    const fill = (w: ByteWriter) => this.writeFloors(w, databases);
-    const { peers } = this.cluster;
-    const others = this.others();
-    // a node that stands still finds it first when it continues
-    for (const peer of peers.byId.values()) if (!others.includes(peer)) this.sayFloors(peer);
-    return Promise.all(others.map((peer) => this.askToFlush(peer, fill))).then(
-      () => {},
-      () => {
-        throw new ReplyError('NOREPLICAS a node did not confirm the flush in time; it will follow');
-      },
-    );
-  }
-
-  /** A link may be replaced by another one at that moment; a node without a link follows when it is back. */
-  private async askToFlush(peer: Peer, fill: (w: ByteWriter) => void): Promise<void> {
-    for (;;) {
-      const { link } = peer;
-      try {
-        await this.cluster!.rpc.call(peer, ASK_FLUSH, fill, FLUSH_MS);
-        return;
-      } catch (error) {
-        if (peer.link === link) throw error;
-        if (peer.link === null) return;
-      }
-    }
-  }
-
-  private writeFloors(w: ByteWriter, databases: readonly Database[]): void {
-    const list = databases.filter((db) => db.floor > 0);
-    w.varint(list.length);
-    for (const db of list) {
-      w.u8(db.index);
-      w.u53(db.floor);
-    }
-  }
-
-  /** Tells a peer that is back what has been flushed meanwhile. */
-  sayFloors(peer: Peer): void {
-    const w = new ByteWriter(64);
-    this.writeFloors(w, this.store.keys.databases);
-    peer.link?.send(FLOORS, w.buf, 0, w.pos);
-  }
-
-  /**
-   * Takes floors from another node.
-   * @param waitsMs how long the other node waits for this one: what this node has written by then is removed as well
-   */
-  async takeFloors(r: ByteReader, waitsMs = 0): Promise<void> {
-    const { keys, residency } = this.store;
-    const floors: [db: Database | undefined, floor: number][] = [];
-    for (let n = r.varint(); n > 0; n--) floors.push([keys.databases[r.u8()], r.u53()]);
-    // of this node's own clock, and not of stamps that it hears of here
-    const ahead = keys.clock.ahead();
-    // what is written from now on comes later, even if the floor has to wait for rows and is ahead of the time
-    for (const [, floor] of floors) keys.clock.observe(floor);
-    for (const [db, floor] of floors) {
-      if (db === undefined || db.floor >= floor) continue;
-      // what is newer than the floor must be in memory, because all rows go
-      if (db.keys < FEW_KEYS) await residency.loadPartitions(db, 0, db.shards.length);
-      for (let p = 0; p < db.shards.length; p++) if (!db.shards[p].complete) await residency.loadPartition(db, p);
-      if (db.floor >= floor) continue;
-      const until = waitsMs === 0 ? 0 : floor + waitsMs * COUNTS_PER_MS + ahead;
-      keys.whole.flushBelow(db, floor, until);
-    }
   }
 }

@@ -96,13 +96,13 @@ test('what is written behind a flush stays, though that has to wait for rows and
   const s = new Scene({ seed: 13, nodes: 3, partitions: 16, appendfsync: 'everysec' });
   let value: unknown = null;
   await s.play(async () => {
-    const { store, coverage } = s.cluster.machines[0].server!;
+    const { store, flushes } = s.cluster.machines[0].server!;
     const { keys } = store;
     const w = new ByteWriter(16);
     w.varint(1);
     w.u8(0);
     w.u53(keys.clock.next() + 5000 * COUNTS_PER_MS);
-    const taken = coverage.takeFloors(new ByteReader(w.take()));
+    const taken = flushes.takeFloors(new ByteReader(w.take()));
     const { db, key, slot } = store.placeOf(keys.databases[0], 'r1');
     keys.strings.set(db, keys.object(db, key, slot), key, slot, 'new', 0);
     await taken;

@@ -3,15 +3,14 @@
  * the others.
  */
 import type { ClusterStatus, NodeStatus } from './cluster-status.ts';
-import { type Reply, ToolConnection } from './connection.ts';
+import type { Reply, ToolConnection } from './connection.ts';
 import { problemsOf } from './problems.ts';
 import { type Reason, whyNot } from './reach.ts';
 import {
-  CONNECT_MS,
+  connectTo,
   type Fields,
   infoFields,
   listOf,
-  loginOf,
   pairs,
   percent,
   say,
@@ -97,10 +96,8 @@ function nodeStatus(about: Fields, answers: Answers | null, reason: Reason | '')
 
 export async function clusterStatus(target: Target): Promise<ClusterStatus> {
   const ring = await withNode(target, async (node) => pairs(await node.call('DYNAMO', 'RING')));
-  const login = loginOf(target);
   return statusOf(ring, `${target.host}:${target.port}`, async (address) => {
-    const { host, port } = splitAddress(address);
-    const node = await ToolConnection.open(host, port, login, CONNECT_MS);
+    const node = await connectTo(target, address);
     return askNode(node).finally(() => node.close());
   });
 }

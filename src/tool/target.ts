@@ -2,6 +2,7 @@
  * What all commands of the tool share: the options that name a node, and functions that read its answers and print
  * them, as tables for people or JSON for scripts.
  */
+import type { Command } from 'commander';
 import { type Reply, ToolConnection } from './connection.ts';
 
 export interface Target {
@@ -20,6 +21,13 @@ export const TARGET_OPTIONS: [string, string, string?][] = [
   ['--json', 'print JSON for scripts'],
 ];
 
+/** Adds a command that talks to a node. */
+export function nodeCommand(program: Command, name: string, description: string): Command {
+  const command = program.command(name).description(description).helpOption('--help', 'show this help');
+  for (const [flags, text, initial] of TARGET_OPTIONS) command.option(flags, text, initial);
+  return command;
+}
+
 /** How long connecting to a node may take, in ms. */
 export const CONNECT_MS = 3000;
 
@@ -30,8 +38,18 @@ export function loginOf({ user, password }: Pick<Target, 'user' | 'password'>): 
   return given === undefined ? undefined : [given];
 }
 
+/**
+ * Connects to the target, or in the same way to another node of its cluster.
+ * @param address `host:port`, as `DYNAMO RING` has it
+ * @param binary replies are bytes
+ */
+export function connectTo(target: Target, address?: string, binary = false): Promise<ToolConnection> {
+  const { host, port } = address === undefined ? target : splitAddress(address);
+  return ToolConnection.open(host, Number(port), loginOf(target), CONNECT_MS, binary);
+}
+
 export async function withNode<T>(target: Target, work: (node: ToolConnection) => Promise<T>): Promise<T> {
-  const node = await ToolConnection.open(target.host, Number(target.port), loginOf(target), CONNECT_MS);
+  const node = await connectTo(target);
   try {
     return await work(node);
   } finally {
