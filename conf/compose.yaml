@@ -1,0 +1,63 @@
+# A cluster of three on one machine, at 127.0.0.1:7001 to 7003. docs/DEPLOYING.md says how to look after it.
+#
+# No password is in this file: Compose reads both secrets from conf/.env, and refuses to start without them.
+#   printf 'GRAMME_PASSWORD=%s\nGRAMME_CLUSTER_SECRET=%s\n' $(openssl rand -hex 24) $(openssl rand -hex 24) > conf/.env
+#   docker compose -f conf/compose.yaml up --build --wait
+name: gramme
+
+x-node: &node
+  build: ..
+  # What all nodes are told. Each adds its name: a node that returns with an empty volume replaces the member of that name.
+  entrypoint:
+    - gramme-server
+    - conf/container.conf
+    # The alias below, which has the addresses of all nodes. The seeds stay the same at any number of nodes.
+    - --cluster-seeds
+    - gramme:16379
+    - --cluster-auto-join
+    - "yes"
+    - --cluster-secret
+    - ${GRAMME_CLUSTER_SECRET:?put it into conf/.env, as the first lines of compose.yaml show}
+    - --requirepass
+    - ${GRAMME_PASSWORD:?put it into conf/.env, as the first lines of compose.yaml show}
+  environment:
+    # For the operator's tool: `docker compose exec gramme-1 gramme status`.
+    GRAMME_PASSWORD: ${GRAMME_PASSWORD}
+  networks:
+    default:
+      aliases: [gramme]
+  # Healthy means that the node serves and has its data, so `up --wait` and `depends_on` wait for that.
+  healthcheck:
+    test: [CMD, gramme, ping, --ready]
+    interval: 5s
+    timeout: 5s
+    start_period: 10m
+  restart: unless-stopped
+  stop_grace_period: 1m
+  # The server fits itself into this. What does not fit is read from the volume.
+  mem_limit: 1g
+  read_only: true
+  tmpfs: [/tmp]
+  cap_drop: [ALL]
+
+services:
+  gramme-1:
+    <<: *node
+    command: [--cluster-announce-hostname, gramme-1]
+    ports: ["127.0.0.1:7001:6379"]
+    volumes: ["data-1:/data"]
+  gramme-2:
+    <<: *node
+    command: [--cluster-announce-hostname, gramme-2]
+    ports: ["127.0.0.1:7002:6379"]
+    volumes: ["data-2:/data"]
+  gramme-3:
+    <<: *node
+    command: [--cluster-announce-hostname, gramme-3]
+    ports: ["127.0.0.1:7003:6379"]
+    volumes: ["data-3:/data"]
+
+volumes:
+  data-1:
+  data-2:
+  data-3:

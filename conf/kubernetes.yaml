@@ -1,0 +1,195 @@
+# A cluster of three on Kubernetes. docs/DEPLOYING.md says how to scale, upgrade and back it up.
+#
+# Name your image below, make the secret, and apply. No password is in this file: the pods wait until the secret exists.
+#   kubectl create secret generic gramme --from-literal=password=$(openssl rand -hex 24) --from-literal=cluster-secret=$(openssl rand -hex 24)
+#   kubectl apply -f conf/kubernetes.yaml
+
+# For clients: redis://:PASSWORD@gramme:6379 leads to a pod that is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: gramme
+spec:
+  selector:
+    app.kubernetes.io/name: gramme
+  ports:
+    - name: redis
+      port: 6379
+      targetPort: redis
+---
+# For the nodes: one name with the addresses of all pods, and a name for each pod.
+apiVersion: v1
+kind: Service
+metadata:
+  name: gramme-nodes
+spec:
+  clusterIP: None
+  # A node must find the others in order to become ready.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: gramme
+  ports:
+    - name: bus
+      port: 16379
+      targetPort: bus
+    - name: metrics
+      port: 9121
+      targetPort: metrics
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: gramme
+spec:
+  # A write is on two nodes when it is acknowledged, so one may be away.
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: gramme
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: gramme
+spec:
+  # Before you lower this, run `gramme leave` in each pod that is to go.
+  replicas: 3
+  serviceName: gramme-nodes
+  # No pod may wait for another to be ready: that one may need its data. Updates still go one pod at a time.
+  podManagementPolicy: Parallel
+  # Time for a restarted node to get the writes that it has missed, before the next one stops.
+  minReadySeconds: 10
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: gramme
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: gramme
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        runAsGroup: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          # Preferred, so that it also runs on one machine. Copies on one machine are lost together.
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: gramme
+      containers:
+        - name: gramme
+          # Built from the Dockerfile, and pushed to a registry of yours.
+          image: registry.example/gramme:0.1.0
+          args:
+            # The seeds say which cluster this is. They stay the same at any number of pods.
+            - --cluster-seeds
+            - gramme-nodes.$(POD_NAMESPACE).svc:16379
+            # A pod that returns with an empty volume replaces the member of this name.
+            - --cluster-announce-hostname
+            - $(POD_NAME).gramme-nodes.$(POD_NAMESPACE).svc
+            - --cluster-auto-join
+            - "yes"
+            - --cluster-secret
+            - $(GRAMME_CLUSTER_SECRET)
+            - --requirepass
+            - $(GRAMME_PASSWORD)
+            # If the password is empty by mistake, clients are refused.
+            - --protected-mode
+            - "yes"
+            - --metrics-port
+            - "9121"
+            - --metrics-bind
+            - $(POD_IP)
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+            - name: POD_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
+            - name: GRAMME_CLUSTER_SECRET
+              valueFrom:
+                secretKeyRef:
+                  name: gramme
+                  key: cluster-secret
+            # The operator's tool reads this one too: `kubectl exec gramme-0 -- gramme status`.
+            - name: GRAMME_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: gramme
+                  key: password
+          ports:
+            - name: redis
+              containerPort: 6379
+            - name: bus
+              containerPort: 16379
+            - name: metrics
+              containerPort: 9121
+          # A start after a crash reads the journal, and may take ten minutes.
+          startupProbe:
+            httpGet:
+              path: /alive
+              port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet:
+              path: /alive
+              port: metrics
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet:
+              path: /ready
+              port: metrics
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 3
+          resources:
+            requests:
+              cpu: 500m
+              memory: 1Gi
+            # The server fits itself into this. What does not fit is read from the volume.
+            limits:
+              memory: 1Gi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - name: data
+              mountPath: /data
+            - name: tmp
+              mountPath: /tmp
+      volumes:
+        - name: tmp
+          emptyDir: {}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 10Gi
