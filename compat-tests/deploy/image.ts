@@ -1,0 +1,71 @@
+/**
+ * The image that the Dockerfile's last stage describes, as a directory. The machine's own system and Node.js stand in
+ * for the base image, and the checkout's `dist` and `node_modules` for what the first stage builds.
+ */
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+import { scratchDirectory } from './isolation.ts';
+import { ROOT, read } from './project.ts';
+
+export interface Image {
+  root: string;
+  workdir: string;
+  /** `uid:gid` */
+  user: string;
+  env: Record<string, string>;
+  entrypoint: string[];
+  healthcheck: string[];
+}
+
+const SYSTEM_PATH = '/node/bin:/usr/sbin:/usr/bin:/sbin:/bin';
+
+function share(from: string, to: string): void {
+  fs.mkdirSync(to, { recursive: true });
+  execFileSync('mount', ['--bind', '-o', 'ro', from, to]);
+}
+
+function baseImage(): string {
+  const root = scratchDirectory('image');
+  for (const name of ['/usr', '/bin', '/sbin', '/lib', '/lib64']) if (fs.existsSync(name)) share(name, root + name);
+  share(path.join(process.execPath, '..', '..'), `${root}/node`);
+  for (const name of ['dev', 'etc', 'proc', 'tmp']) fs.mkdirSync(path.join(root, name));
+  execFileSync('mount', ['--bind', '/dev', `${root}/dev`]);
+  return root;
+}
+
+function copy(image: Image, words: string[]): void {
+  const isBuilt = words[0] === '--from=build';
+  const target = words.at(-1)!;
+  for (const source of words.slice(isBuilt ? 1 : 0, -1)) {
+    const from = path.join(ROOT, isBuilt ? path.relative(image.workdir, source) : source);
+    const to = path.join(image.root, image.workdir, target, target.endsWith('/') ? path.basename(source) : '');
+    if (path.basename(from) === 'node_modules') share(from, to);
+    else fs.cpSync(from, to, { recursive: true });
+  }
+}
+
+/** The instructions of each stage: a name, and the rest of the line. */
+export function stages(): [string, string][][] {
+  return read('Dockerfile')
+    .split(/^FROM .*$/m)
+    .slice(1)
+    .map((stage) => [...stage.matchAll(/^([A-Z]+) (.*)$/gm)].map(([, name, rest]) => [name, rest]));
+}
+
+export function buildImage(): Image {
+  const image: Image = { root: baseImage(), workdir: '/', user: '0:0', env: {}, entrypoint: [], healthcheck: [] };
+  for (const [name, rest] of stages().at(-1)!) {
+    if (name === 'ENV')
+      image.env = Object.fromEntries(rest.split(' ').map((pair) => pair.replace('$PATH', SYSTEM_PATH).split('=')));
+    else if (name === 'WORKDIR') image.workdir = rest;
+    else if (name === 'COPY') copy(image, rest.split(' '));
+    else if (name === 'USER') image.user = rest;
+    else if (name === 'VOLUME') fs.mkdirSync(image.root + rest);
+    else if (name === 'ENTRYPOINT') image.entrypoint = JSON.parse(rest);
+    else if (name === 'HEALTHCHECK') image.healthcheck = JSON.parse(rest.split(' CMD ')[1]);
+    else assert.match(name, /^(RUN|EXPOSE)$/, 'an instruction that the tests do not know');
+  }
+  return image;
+}

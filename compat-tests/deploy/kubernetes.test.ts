@@ -1,0 +1,91 @@
+/**
+ * The life of a cluster that is started from conf/kubernetes.yaml and looked after as docs/DEPLOYING.md says. Clients
+ * write all the while, and after each step every acknowledged write is read at every pod.
+ */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { buildImage } from './image.ts';
+import { isolate } from './isolation.ts';
+import { assertHas, Load, ownCopy, withClient } from './load.ts';
+import { newSecret } from './manifest.ts';
+import { Network } from './network.ts';
+import { Namespace } from './stateful-set.ts';
+import { stepsOf } from './steps.ts';
+import { allIsWell } from './waiting.ts';
+
+test('a cluster on Kubernetes loses nothing', { skip: isolate() }, async (t) => {
+  const [image, network, secret] = [buildImage(), new Network(), newSecret()];
+  const live = new Namespace('live', image, network, secret);
+  // the careless drill: with the same secret, on the same network
+  const drill = new Namespace('drill', image, network, secret);
+  const load = new Load(() => live.endpoints());
+  t.after(() => Promise.all([load.stop(), live.killAll(), drill.killAll()]));
+  const step = stepsOf(t, () => [...live.pods, ...drill.pods]);
+
+  const nothingIsLost = async (pods: number) => {
+    await allIsWell(live.pods);
+    assert.equal(live.endpoints().length, pods);
+    await load.check();
+    for (const pod of live.pods)
+      assert.ok(!pod.hasFailedLiveness, `${pod.spec.hostname} has said that it is not alive`);
+  };
+  const ask = (command: string, ...args: string[]) =>
+    withClient(live.endpoints()[0], (client) => client.call(command, ...args));
+  const scaleDown = async () => {
+    await live.pod(4).succeeds('gramme', 'leave');
+    await live.pod(3).succeeds('gramme', 'leave');
+    await live.scale(3);
+    await nothingIsLost(3);
+  };
+  /** With three pods each has all keys. */
+  const emptyVolumeOf = async (ordinal: number) => {
+    const before = await load.acknowledged();
+    await live.replace([ordinal], 'empty');
+    const endpoint = live.endpoints().find(({ host }) => host === live.pod(ordinal).address)!;
+    await assertHas(endpoint, before, ownCopy);
+  };
+  const names = Array.from({ length: 50 }, (_, i) => `name:${i}`);
+
+  await step('three pods become a cluster, which wants the password', async () => {
+    await live.scale();
+    await nothingIsLost(3);
+    const { host, port } = live.endpoints()[0];
+    await assert.rejects(withClient({ host, port }, (client) => client.get('key:0')));
+    await ask('MSET', ...names.flatMap((name) => [name, 'first']));
+  });
+
+  await step('all restart at once, at new addresses', async () => {
+    await live.replace([0, 1, 2], 'kept');
+    await nothingIsLost(3);
+  });
+
+  await step('two more join, at addresses that others had', async () => {
+    network.reusesAddresses = true;
+    await live.scale(5);
+    await nothingIsLost(5);
+  });
+
+  await step('these two leave', scaleDown);
+
+  await step('they come back with their old volumes, and bring back nothing that was deleted', async () => {
+    const [deleted, changed] = [names.slice(0, 25), names.slice(25)];
+    assert.equal(await ask('DEL', ...deleted), deleted.length);
+    await ask('MSET', ...changed.flatMap((name) => [name, 'second']));
+    await live.scale(5);
+    await nothingIsLost(5);
+    const expected = [...deleted.map(() => null), ...changed.map(() => 'second')];
+    for (const endpoint of live.endpoints())
+      assert.deepEqual(await withClient(endpoint, (client) => client.mget(names)), expected);
+    await scaleDown();
+  });
+
+  await step('a pod with a new volume is ready when it has its data again', async () => {
+    await emptyVolumeOf(0);
+    await nothingIsLost(3);
+  });
+
+  await step('a rolling restart that empties every volume waits for nothing but readiness', async () => {
+    for (const ordinal of [2, 1, 0]) await emptyVolumeOf(ordinal);
+    await nothingIsLost(3);
+  });
+});

@@ -1,0 +1,71 @@
+/** Reads conf/kubernetes.yaml. The types have only the fields that the tests act on. */
+import assert from 'node:assert/strict';
+import { execSync } from 'node:child_process';
+import { parseAllDocuments } from 'yaml';
+import { commandInHeader, read } from './project.ts';
+
+export const MANIFEST = 'conf/kubernetes.yaml';
+
+export type Labels = Record<string, string>;
+
+export interface Probe {
+  httpGet: { path: string; port: string };
+  timeoutSeconds: number;
+}
+
+export interface Variable {
+  name: string;
+  valueFrom: { fieldRef?: { fieldPath: string }; secretKeyRef?: { name: string; key: string } };
+}
+
+export interface PodSpec {
+  securityContext: { runAsUser: number; runAsGroup: number; fsGroup: number };
+  volumes: { name: string }[];
+  containers: {
+    command?: string[];
+    args: string[];
+    env: Variable[];
+    ports: { name: string; containerPort: number }[];
+    startupProbe: Probe;
+    livenessProbe: Probe;
+    readinessProbe: Probe;
+    securityContext: { readOnlyRootFilesystem?: boolean };
+    volumeMounts: { name: string; mountPath: string }[];
+  }[];
+}
+
+export interface StatefulSet {
+  metadata: { name: string };
+  spec: {
+    replicas: number;
+    serviceName: string;
+    podManagementPolicy?: string;
+    template: { metadata: { labels: Labels }; spec: PodSpec };
+    volumeClaimTemplates: { metadata: { name: string } }[];
+  };
+}
+
+export interface Service {
+  metadata: { name: string };
+  spec: { clusterIP?: string; publishNotReadyAddresses?: boolean; selector: Labels; ports: { targetPort: string }[] };
+}
+
+export function objectsOf<T>(kind: string): T[] {
+  return parseAllDocuments(read(MANIFEST))
+    .map((document) => document.toJS())
+    .filter((object) => object.kind === kind);
+}
+
+export interface Secret {
+  name: string;
+  data: Record<string, string>;
+}
+
+/** What the command in the manifest's header would store. */
+export function newSecret(): Secret {
+  const command = commandInHeader(MANIFEST, 'kubectl create secret');
+  const [name, ...options] = execSync(`echo ${command}`, { encoding: 'utf8' }).trim().split(' ').slice(4);
+  const data = Object.fromEntries(options.map((option) => option.split('=').slice(1)));
+  for (const value of Object.values(data)) assert.notEqual(value, '');
+  return { name, data };
+}

@@ -1,0 +1,104 @@
+/** What a kubelet does for one pod: it starts the container as the pod's spec says, and probes it. */
+import assert from 'node:assert/strict';
+import * as fs from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Container } from './container.ts';
+import type { Image } from './image.ts';
+import { scratchDirectory } from './isolation.ts';
+import type { PodSpec, Probe, Secret, Variable } from './manifest.ts';
+import type { Link } from './network.ts';
+
+export const DOMAIN = 'cluster.local';
+/** Much more often than the manifest asks: a pod that says too early that it is ready is caught. */
+const PROBE_MS = 100;
+
+export interface Placement {
+  name: string;
+  namespace: string;
+  subdomain: string;
+  link: Link;
+  secret: Secret;
+  /** The directory of each claimed volume. */
+  claims: Record<string, string>;
+}
+
+function resolve({ name, valueFrom: { fieldRef, secretKeyRef } }: Variable, at: Placement): string {
+  const fields: Record<string, string> = {
+    'metadata.name': at.name,
+    'metadata.namespace': at.namespace,
+    'status.podIP': at.link.address,
+  };
+  const value =
+    secretKeyRef?.name === at.secret.name ? at.secret.data[secretKeyRef.key] : fields[fieldRef?.fieldPath ?? ''];
+  assert.ok(value !== undefined, `${name} has no value`);
+  return value;
+}
+
+function directoryOf(volume: string, spec: PodSpec, at: Placement): string {
+  if (volume in at.claims) return at.claims[volume];
+  assert.ok(
+    spec.volumes.some(({ name }) => name === volume),
+    `there is no volume ${volume}`,
+  );
+  const empty = scratchDirectory(volume);
+  fs.chmodSync(empty, 0o777);
+  return empty;
+}
+
+export class Pod extends Container {
+  isReady = false;
+  /** Whether it has started, and later answered the liveness probe with a no. */
+  hasFailedLiveness = false;
+
+  constructor(
+    image: Image,
+    private readonly pod: PodSpec,
+    at: Placement,
+  ) {
+    const [container] = pod.containers;
+    const env = Object.fromEntries(container.env.map((variable) => [variable.name, resolve(variable, at)]));
+    const expand = (word: string) => word.replace(/\$\((\w+)\)/g, (whole, name) => env[name] ?? whole);
+    super(image, at.link, {
+      hostname: at.name,
+      ownNames: [`${at.name}.${at.subdomain}.${at.namespace}.svc.${DOMAIN}`, at.name],
+      resolver: [`search ${at.namespace}.svc.${DOMAIN} svc.${DOMAIN} ${DOMAIN}`, 'options ndots:5'],
+      command: [...(container.command ?? image.entrypoint), ...container.args].map(expand),
+      env,
+      user: `${pod.securityContext.runAsUser}:${pod.securityContext.runAsGroup}`,
+      isReadOnly: container.securityContext.readOnlyRootFilesystem === true,
+      mounts: Object.fromEntries(
+        container.volumeMounts.map(({ name, mountPath }) => [mountPath, directoryOf(name, pod, at)]),
+      ),
+    });
+    void this.keepProbing();
+  }
+
+  portNamed(name: string): number {
+    const port = this.pod.containers[0].ports.find((port) => port.name === name);
+    assert.ok(port !== undefined, `no port has the name ${name}`);
+    return port.containerPort;
+  }
+
+  private async ask({ httpGet, timeoutSeconds }: Probe): Promise<'yes' | 'no' | 'no answer'> {
+    const url = `http://${this.address}:${this.portNamed(httpGet.port)}${httpGet.path}`;
+    try {
+      const signal = AbortSignal.timeout(timeoutSeconds * 1000);
+      const response = await fetch(url, { signal, headers: { connection: 'close' } });
+      await response.arrayBuffer();
+      return response.ok ? 'yes' : 'no';
+    } catch {
+      return 'no answer';
+    }
+  }
+
+  private async keepProbing(): Promise<void> {
+    const { startupProbe, livenessProbe, readinessProbe } = this.pod.containers[0];
+    while (this.isRunning && (await this.ask(startupProbe)) !== 'yes') await sleep(PROBE_MS);
+    while (this.isRunning) {
+      this.isReady = (await this.ask(readinessProbe)) === 'yes';
+      if ((await this.ask(livenessProbe)) === 'no' && !this.isStopping) this.hasFailedLiveness = true;
+      await sleep(this.isReady ? 5 * PROBE_MS : PROBE_MS);
+    }
+    this.isReady = false;
+  }
+}

@@ -1,0 +1,18 @@
+/** The project's files to deploy with, and the commands in their headers that make the secrets. */
+import assert from 'node:assert/strict';
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+
+/** The project itself, not the copy of it in which compiled tests run. */
+export const ROOT = path.dirname(fs.realpathSync(path.join(import.meta.dirname, '..', '..', 'package.json')));
+
+export function read(file: string): string {
+  return fs.readFileSync(path.join(ROOT, file), 'utf8');
+}
+
+/** The shell command in a file's header that begins with these words. */
+export function commandInHeader(file: string, beginning: string): string {
+  const command = new RegExp(`^# +(${beginning} .*)$`, 'm').exec(read(file))?.[1];
+  assert.ok(command !== undefined, `${file} has no command that begins with ${beginning}`);
+  return command;
+}

@@ -1,0 +1,122 @@
+/** What Kubernetes does with conf/kubernetes.yaml in one namespace: it keeps pods, their volumes and their names. */
+import assert from 'node:assert/strict';
+import { newVolume } from './container.ts';
+import type { Image } from './image.ts';
+import type { Endpoint } from './load.ts';
+import { objectsOf, type Secret, type Service, type StatefulSet } from './manifest.ts';
+import type { Network } from './network.ts';
+import { DOMAIN, Pod } from './pod.ts';
+import { eventually } from './waiting.ts';
+
+const [{ metadata, spec }] = objectsOf<StatefulSet>('StatefulSet');
+const selects = ({ spec: { selector } }: Service) =>
+  Object.entries(selector).every(([label, value]) => spec.template.metadata.labels[label] === value);
+const services = objectsOf<Service>('Service').filter(selects);
+
+export class Namespace {
+  /** By ordinal. */
+  private readonly running = new Map<number, Pod>();
+  private readonly claims = new Map<number, Record<string, string>>();
+
+  constructor(
+    private readonly name: string,
+    private readonly image: Image,
+    private readonly network: Network,
+    private readonly secret: Secret,
+  ) {
+    assert.equal(spec.podManagementPolicy, 'Parallel', 'pods are started here without waiting for each other');
+    network.zones.push((name) => this.lookUp(name));
+  }
+
+  get pods(): Pod[] {
+    return [...this.running.values()];
+  }
+
+  pod(ordinal: number): Pod {
+    return this.running.get(ordinal)!;
+  }
+
+  /** Where the service for clients leads to now. */
+  endpoints(): Endpoint[] {
+    const service = services.find(({ spec }) => spec.clusterIP !== 'None')!;
+    return this.behind(service).map((pod) => ({
+      host: pod.address,
+      port: pod.portNamed(service.spec.ports[0].targetPort),
+      password: this.secret.data['password'],
+    }));
+  }
+
+  /** Without a number: as many pods as the manifest says. Volumes stay when their pods go. */
+  async scale(replicas = spec.replicas): Promise<void> {
+    await this.remove([...this.running.keys()].filter((ordinal) => ordinal >= replicas));
+    for (let ordinal = 0; ordinal < replicas; ordinal++) if (!this.running.has(ordinal)) this.create(ordinal);
+    await this.ready();
+  }
+
+  /** Deletes these pods at once, and waits until those that take their places are ready. */
+  async replace(ordinals: number[], volumes: 'kept' | 'empty'): Promise<void> {
+    await this.remove(ordinals);
+    for (const ordinal of ordinals) {
+      if (volumes === 'empty') this.claims.delete(ordinal);
+      this.create(ordinal);
+    }
+    await this.ready();
+  }
+
+  async killAll(): Promise<void> {
+    await Promise.all(this.pods.map((pod) => pod.remove('SIGKILL')));
+    this.running.clear();
+  }
+
+  private ready(): Promise<void> {
+    return eventually(() => {
+      for (const pod of this.pods) assert.ok(pod.isReady, `${pod.spec.hostname} is not ready`);
+    }, this.pods);
+  }
+
+  private async remove(ordinals: number[]): Promise<void> {
+    const stop = async (ordinal: number) => {
+      const pod = this.pod(ordinal);
+      assert.ok(!pod.hasFailedLiveness, `${pod.spec.hostname} has said that it is not alive`);
+      assert.equal(await pod.remove('SIGTERM'), 0, pod.log);
+      this.running.delete(ordinal);
+    };
+    await Promise.all(ordinals.map(stop));
+  }
+
+  private create(ordinal: number): void {
+    const { fsGroup } = spec.template.spec.securityContext;
+    const claims =
+      this.claims.get(ordinal) ??
+      Object.fromEntries(
+        spec.volumeClaimTemplates.map(({ metadata }) => [metadata.name, newVolume(0, fsGroup, 0o2775)]),
+      );
+    this.claims.set(ordinal, claims);
+    const pod = new Pod(this.image, spec.template.spec, {
+      name: `${metadata.name}-${ordinal}`,
+      namespace: this.name,
+      subdomain: spec.serviceName,
+      link: this.network.attach(),
+      secret: this.secret,
+      claims,
+    });
+    this.running.set(ordinal, pod);
+  }
+
+  private behind(service: Service): Pod[] {
+    return this.pods.filter((pod) => service.spec.publishNotReadyAddresses || (pod.isReady && !pod.isStopping));
+  }
+
+  /** A headless service has the addresses of its pods. The set's own service also gives each pod a name. */
+  private lookUp(name: string): string[] {
+    return services
+      .filter((service) => service.spec.clusterIP === 'None')
+      .flatMap((service) => {
+        const own = `${service.metadata.name}.${this.name}.svc.${DOMAIN}`;
+        const isNamed = (pod: Pod) =>
+          service.metadata.name === spec.serviceName && name === `${pod.spec.hostname}.${own}`;
+        return this.behind(service).filter((pod) => name === own || isNamed(pod));
+      })
+      .map((pod) => pod.address);
+  }
+}

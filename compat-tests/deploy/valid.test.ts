@@ -1,0 +1,152 @@
+/**
+ * The files to deploy with are valid by the word of their own tools: Compose, and a real API server of Kubernetes on
+ * loopback. Without these on the PATH the tests are skipped; conda-forge has them as docker-compose, kubernetes-server,
+ * kubernetes-client and etcd.
+ */
+import assert from 'node:assert/strict';
+import { exec, spawn, spawnSync } from 'node:child_process';
+import { generateKeyPairSync, randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import * as fs from 'node:fs';
+import * as os from 'node:os';
+import * as path from 'node:path';
+import { after, type TestContext, test } from 'node:test';
+import { promisify } from 'node:util';
+import { freePort } from '../lib/ports.ts';
+import { hasTool } from '../lib/servers.ts';
+import { COMPOSE_FILE, newVariables, servicesWith } from './compose.ts';
+import { stages } from './image.ts';
+import { MANIFEST, objectsOf, type StatefulSet } from './manifest.ts';
+import { commandInHeader, ROOT, read } from './project.ts';
+import { eventually } from './waiting.ts';
+
+const work = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-valid-'));
+after(() => fs.rmSync(work, { recursive: true, force: true }));
+
+function needs(...tools: string[]) {
+  const missing = tools.filter((tool) => !hasTool(tool));
+  return { skip: missing.length > 0 && `not installed: ${missing.join(', ')}` };
+}
+
+function write(name: string, content: string): string {
+  fs.writeFileSync(path.join(work, name), content);
+  return path.join(work, name);
+}
+
+test('the Dockerfile copies exactly what .dockerignore lets through', () => {
+  const copied = stages()
+    .flat()
+    .filter(([name, rest]) => name === 'COPY' && !rest.startsWith('--from'))
+    .flatMap(([, rest]) => rest.split(' ').slice(0, -1));
+  const [all, ...exceptions] = read('.dockerignore').trim().split('\n');
+  assert.equal(all, '*');
+  assert.deepEqual(new Set(exceptions), new Set(copied.map((file) => `!${file}`)));
+  for (const file of copied) assert.ok(fs.existsSync(path.join(ROOT, file)), file);
+});
+
+function composeConfig(variables: Record<string, string>) {
+  const args = ['--file', COMPOSE_FILE, '--env-file', write('empty.env', ''), 'config', '--format', 'json'];
+  const env = { PATH: process.env['PATH'], HOME: work, ...variables };
+  return spawnSync('docker-compose', args, { cwd: ROOT, env, encoding: 'utf8' });
+}
+
+test('Compose reads its file as the other tests do', needs('docker-compose'), () => {
+  const variables = newVariables();
+  const { status, stdout, stderr } = composeConfig(variables);
+  assert.deepEqual({ status, stderr }, { status: 0, stderr: '' });
+  const { services } = JSON.parse(stdout);
+  const ours = servicesWith(variables);
+  assert.deepEqual(Object.keys(services), Object.keys(ours));
+  for (const [name, service] of Object.entries(ours)) {
+    for (const field of ['entrypoint', 'command', 'environment', 'networks'] as const)
+      assert.deepEqual(services[name][field], service[field]);
+    assert.deepEqual(services[name].healthcheck.test, service.healthcheck.test);
+    assert.equal(services[name].build.context, ROOT);
+  }
+});
+
+test('Compose refuses to start without either secret', needs('docker-compose'), () => {
+  for (const name of ['GRAMME_PASSWORD', 'GRAMME_CLUSTER_SECRET']) {
+    const { status, stderr } = composeConfig({ ...newVariables(), [name]: '' });
+    assert.notEqual(status, 0);
+    assert.match(stderr, new RegExp(`${name} is missing a value`));
+  }
+});
+
+function daemon(t: TestContext, program: string, options: Record<string, string | number>): void {
+  const args = Object.entries(options).map(([name, value]) => `--${name}=${value}`);
+  const child = spawn(program, args, { stdio: 'ignore' });
+  const ended = once(child, 'exit');
+  t.after(() => {
+    child.kill('SIGKILL');
+    return ended;
+  });
+}
+
+/** Starts an API server. Resolves with a shell whose `kubectl` knows this server and no other. */
+async function startApiServer(t: TestContext): Promise<(command: string) => Promise<string>> {
+  const port = await freePort(3);
+  const [server, store, peers] = [`https://127.0.0.1:${port}`, ...[1, 2].map((i) => `http://127.0.0.1:${port + i}`)];
+  const token = randomUUID();
+  const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
+  const key = write('accounts.key', String(privateKey.export({ type: 'sec1', format: 'pem' })));
+  daemon(t, 'etcd', {
+    'data-dir': path.join(work, 'etcd'),
+    'listen-client-urls': store,
+    'advertise-client-urls': store,
+    'listen-peer-urls': peers,
+    'initial-advertise-peer-urls': peers,
+    'initial-cluster': `default=${peers}`,
+  });
+  daemon(t, 'kube-apiserver', {
+    'etcd-servers': store,
+    'bind-address': '127.0.0.1',
+    'advertise-address': '127.0.0.1',
+    'endpoint-reconciler-type': 'none',
+    'secure-port': port,
+    'cert-dir': work,
+    'token-auth-file': write('tokens.csv', `${token},admin,admin,system:masters\n`),
+    'service-account-issuer': server,
+    'service-account-key-file': key,
+    'service-account-signing-key-file': key,
+    'service-cluster-ip-range': '198.51.100.0/24',
+  });
+  const config = {
+    clusters: [{ name: 'test', cluster: { server, 'certificate-authority': path.join(work, 'apiserver.crt') } }],
+    users: [{ name: 'test', user: { token } }],
+    contexts: [{ name: 'test', context: { cluster: 'test', user: 'test', namespace: 'live' } }],
+    'current-context': 'test',
+  };
+  const env = { PATH: process.env['PATH'], HOME: work, KUBECONFIG: write('kubeconfig', JSON.stringify(config)) };
+  const shell = async (command: string) => (await promisify(exec)(command, { cwd: ROOT, env })).stdout;
+  await eventually(() => shell('kubectl get --raw /readyz'));
+  return shell;
+}
+
+test(
+  'Kubernetes takes the manifest, under its strictest rules',
+  needs('kube-apiserver', 'etcd', 'kubectl'),
+  async (t) => {
+    const shell = await startApiServer(t);
+    await shell('kubectl create namespace live');
+    await shell('kubectl label namespace live pod-security.kubernetes.io/warn=restricted');
+    const applied = await shell(`${commandInHeader(MANIFEST, 'kubectl apply')} --validate=strict --warnings-as-errors`);
+    assert.deepEqual(applied.trim().split('\n'), [
+      'service/gramme created',
+      'service/gramme-nodes created',
+      'poddisruptionbudget.policy/gramme created',
+      'statefulset.apps/gramme created',
+    ]);
+
+    // the pods need a secret that only the operator can make
+    const [set] = objectsOf<StatefulSet>('StatefulSet');
+    const wanted = set.spec.template.spec.containers[0].env.flatMap(({ valueFrom }) => valueFrom.secretKeyRef ?? []);
+    const secret = JSON.parse(await shell(`${commandInHeader(MANIFEST, 'kubectl create secret')} --output json`));
+    assert.deepEqual(
+      wanted.map(({ name, key }) => `${name}/${key}`).sort(),
+      Object.keys(secret.data).map((key) => `${secret.metadata.name}/${key}`),
+    );
+    const [budget] = objectsOf<{ spec: { selector: unknown } }>('PodDisruptionBudget');
+    assert.deepEqual(budget.spec.selector, { matchLabels: set.spec.template.metadata.labels });
+  },
+);
