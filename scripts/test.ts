@@ -54,7 +54,7 @@ const ALONE = new RegExp(
   [
     '^src/cluster/bus\\.test',
     '^compat-tests/(cluster-clients|cut|join|large|nemesis|order|overload|quorum|tracking)\\.test',
-    '^compat-tests/(hostile/|programs/failover)',
+    '^compat-tests/(hostile/|programs/failover|deploy/(compose|kubernetes))',
   ].join('|'),
 );
 

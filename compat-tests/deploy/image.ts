@@ -35,12 +35,17 @@ function baseImage(): string {
   return root;
 }
 
-function copy(image: Image, words: string[]): void {
-  const isBuilt = words[0] === '--from=build';
-  const target = words.at(-1)!;
-  for (const source of words.slice(isBuilt ? 1 : 0, -1)) {
-    const from = path.join(ROOT, isBuilt ? path.relative(image.workdir, source) : source);
-    const to = path.join(image.root, image.workdir, target, target.endsWith('/') ? path.basename(source) : '');
+/** The sources of a `COPY`, each with its target. */
+export function copiesOf(instruction: string): [string, string][] {
+  const sources = instruction.split(' ').filter((word) => !word.startsWith('--'));
+  const target = sources.pop()!;
+  return sources.map((source) => [source, target.endsWith('/') ? target + path.basename(source) : target]);
+}
+
+function copy(image: Image, instruction: string): void {
+  for (const [source, target] of copiesOf(instruction)) {
+    const from = path.join(ROOT, instruction.startsWith('--from') ? path.relative(image.workdir, source) : source);
+    const to = path.join(image.root, image.workdir, target);
     if (path.basename(from) === 'node_modules') share(from, to);
     else fs.cpSync(from, to, { recursive: true });
   }
@@ -60,7 +65,7 @@ export function buildImage(): Image {
     if (name === 'ENV')
       image.env = Object.fromEntries(rest.split(' ').map((pair) => pair.replace('$PATH', SYSTEM_PATH).split('=')));
     else if (name === 'WORKDIR') image.workdir = rest;
-    else if (name === 'COPY') copy(image, rest.split(' '));
+    else if (name === 'COPY') copy(image, rest);
     else if (name === 'USER') image.user = rest;
     else if (name === 'VOLUME') fs.mkdirSync(image.root + rest);
     else if (name === 'ENTRYPOINT') image.entrypoint = JSON.parse(rest);

@@ -12,10 +12,11 @@ import * as os from 'node:os';
 import * as path from 'node:path';
 import { after, type TestContext, test } from 'node:test';
 import { promisify } from 'node:util';
+import { longTest } from '../../src/sim/effort.ts';
 import { freePort } from '../lib/ports.ts';
 import { hasTool } from '../lib/servers.ts';
 import { COMPOSE_FILE, newVariables, servicesWith } from './compose.ts';
-import { stages } from './image.ts';
+import { copiesOf, stages } from './image.ts';
 import { MANIFEST, objectsOf, type StatefulSet } from './manifest.ts';
 import { commandInHeader, ROOT, read } from './project.ts';
 import { eventually } from './waiting.ts';
@@ -37,11 +38,30 @@ test('the Dockerfile copies exactly what .dockerignore lets through', () => {
   const copied = stages()
     .flat()
     .filter(([name, rest]) => name === 'COPY' && !rest.startsWith('--from'))
-    .flatMap(([, rest]) => rest.split(' ').slice(0, -1));
+    .flatMap(([, rest]) => copiesOf(rest).map(([from]) => from));
   const [all, ...exceptions] = read('.dockerignore').trim().split('\n');
   assert.equal(all, '*');
   assert.deepEqual(new Set(exceptions), new Set(copied.map((file) => `!${file}`)));
   for (const file of copied) assert.ok(fs.existsSync(path.join(ROOT, file)), file);
+});
+
+longTest("the Dockerfile's first stage builds from the files that it copies", async () => {
+  const stage = path.join(work, 'stage');
+  // npm sets variables about this project for its scripts
+  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(npm_|NODE_TEST)/.test(name)));
+  for (const [name, rest] of stages()[0]) {
+    if (name === 'COPY')
+      for (const [from, to] of copiesOf(rest))
+        fs.cpSync(path.join(ROOT, from), path.join(stage, to), { recursive: true });
+    if (name === 'RUN') await promisify(exec)(rest, { cwd: stage, env });
+  }
+  const use = "import { start } from './dist/index.js'; await (await start()).stop(); console.log('it runs')";
+  const { stdout, stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', use], {
+    cwd: stage,
+    env,
+    encoding: 'utf8',
+  });
+  assert.equal(stdout, 'it runs\n', stderr);
 });
 
 function composeConfig(variables: Record<string, string>) {
