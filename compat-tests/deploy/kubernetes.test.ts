@@ -3,6 +3,7 @@
  * write all the while, and after each step every acknowledged write is read at every pod.
  */
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
 import { buildImage } from './image.ts';
 import { isolate } from './isolation.ts';
@@ -87,5 +88,26 @@ test('a cluster on Kubernetes loses nothing', { skip: isolate() }, async (t) => 
   await step('a rolling restart that empties every volume waits for nothing but readiness', async () => {
     for (const ordinal of [2, 1, 0]) await emptyVolumeOf(ordinal);
     await nothingIsLost(3);
+  });
+
+  await step('a backup is restored in another namespace', async () => {
+    const before = await load.acknowledged();
+    await live.pod(0).succeeds('gramme', 'backup', '/tmp/backup', '--cluster');
+    await drill.scale();
+    await allIsWell(drill.pods);
+    // as `kubectl cp` does, out of one pod and into the other
+    const [from, to] = [live, drill].map((namespace) => `${namespace.pod(0).spec.mounts['/tmp']}/backup`);
+    execFileSync('cp', ['--archive', from, to]);
+    await drill.pod(0).succeeds('gramme', 'restore', '/tmp/backup');
+    for (const endpoint of drill.endpoints()) await assertHas(endpoint, before);
+  });
+
+  await step('the copy is flushed while a pod of the original restarts', async () => {
+    const flush = () => withClient(drill.endpoints()[0], (client) => client.flushall());
+    await Promise.all([live.replace([0], 'kept'), flush()]);
+    await flush();
+    await nothingIsLost(3);
+    await allIsWell(drill.pods);
+    for (const endpoint of drill.endpoints()) assert.equal(await withClient(endpoint, (client) => client.dbsize()), 0);
   });
 });
