@@ -13,6 +13,7 @@ import { fitMaxClients } from './server/max-clients.ts';
 import { planMemory, tellMemory } from './server/memory.ts';
 import { registerMetrics } from './server/metrics.ts';
 import { type NodePorts, openNode } from './server/node.ts';
+import { probePages } from './server/probes.ts';
 import { ringPages } from './server/ring-page.ts';
 import type { Config } from './session/config.ts';
 import { fileBytes } from './session/file-bytes.ts';
@@ -65,7 +66,7 @@ export async function serve(
       const { PrometheusMetrics } = await import('./platform/metrics.ts');
       const metrics = new PrometheusMetrics();
       registerMetrics(server, metrics);
-      pages = new HttpPages([...ringPages(server), metrics.page]);
+      pages = new HttpPages([...ringPages(server), metrics.page, ...probePages(server)]);
       addresses.push(`http://${await pages.listen(config.get('metrics-bind'), config.num('metrics-port'))}`);
     }
     return { server, addresses, pages };

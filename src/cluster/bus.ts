@@ -13,6 +13,7 @@
  * The frame path allocates nothing per frame: the frames of a tick are collected in one buffer and written at its end,
  * and incoming ones are read in place.
  */
+import { parseAddress } from '../base/address.ts';
 import { GrammeError } from '../base/errors.ts';
 import type { Clock, Random, Timer, Timers } from '../ports/clock.ts';
 import type { Log } from '../ports/log.ts';
@@ -36,6 +37,7 @@ import {
   type Versions,
 } from './handshake.ts';
 import { PART_BYTES } from './parts.ts';
+import { KNOWN_NODE, type Reason } from './standing.ts';
 import { DOWN, LINK_BUFFER_BYTES, PROVEN, SHAKING, UP, type Want, Wire } from './wire.ts';
 
 export { BUS_VERSION, type Hello, MIN_BUS_VERSION, type Versions } from './handshake.ts';
@@ -53,7 +55,8 @@ export const CONNECT_TIMEOUT_MS = 2000;
 export const REDIAL_FIRST_MS = 50;
 export const REDIAL_LAST_MS = 1000;
 /**
- * An address whose node is linked by another address is tried again after this long, in ms: it may have changed hands.
+ * An address that leads to this node, or to one that is linked by another address, is tried again after this long, in
+ * ms: it may have changed hands.
  */
 export const REDIAL_ALIAS_MS = 30_000;
 /** Time for a challenged link to give a sign of life, in ms. */
@@ -83,8 +86,8 @@ export interface BusOptions {
   timers: Timers;
   random: Random;
   log: Log;
-  /** This node as it is now. The node id never changes. */
-  hello: () => Omit<Hello, 'run'>;
+  /** This node as it is now, for a connection with this local end. The node id never changes. */
+  hello: (local: string, reason: Reason) => Omit<Hello, 'run'>;
   /** `cluster-secret`; '' for none. */
   secret: string;
   tls: TlsOptions | null;
@@ -100,6 +103,9 @@ export interface Link {
   readonly version: number;
   /** What the peer said of itself when the link was made. */
   readonly hello: Hello;
+  /** What this node said then, and its own end of the connection. */
+  readonly own: Hello;
+  readonly local: string;
   /** The address that was dialled; for an accepted link, the one that the peer announces. */
   readonly address: string;
   /**
@@ -196,6 +202,7 @@ export class Bus {
   private readonly sweeper: Timer;
   private swept: number;
   private closed = false;
+  private suspended = false;
   private dirty: Wire[] = [];
   private dirtyBefore: Wire[] = [];
   private readonly spare: Buffer[] = [];
@@ -206,7 +213,7 @@ export class Bus {
     this.tls = o.tls;
     this.partBytes = o.partBytes ?? PART_BYTES;
     this.versions = o.versions ?? [MIN_BUS_VERSION, BUS_VERSION];
-    this.ownId = o.hello().nodeId;
+    this.ownId = o.hello('', KNOWN_NODE).nodeId;
     this.swept = o.clock.monotonic();
     this.sweeper = o.timers.every(SWEEP_MS, () => this.sweep());
   }
@@ -274,18 +281,20 @@ export class Bus {
   // ------------------------------------------------------------------ dialling
 
   /** Stays connected to the node at `address` (`host:port`) until `forget`. */
-  want(address: string): void {
-    if (this.closed || this.wants.has(address)) return;
-    const m = /^(?:\[([^\]]+)\]|([^:]+)):(\d{1,5})$/.exec(address);
-    if (m === null || Number(m[3]) > 65535 || Number(m[3]) === 0) {
+  want(address: string, reason: Reason = KNOWN_NODE): void {
+    const wanted = this.wants.get(address);
+    if (wanted !== undefined) wanted.reason = reason;
+    if (this.closed || wanted !== undefined) return;
+    const parsed = parseAddress(address);
+    if (parsed === null) {
       this.refused(address, 'not an address: it should be host:port', 'warn');
       return;
     }
-    const known = [...this.nodes.values()].find((n) => n.hello.bus === address || n.want?.address === address);
+    const known = this.linkAt(address);
     const w: Want = {
       address,
-      host: m[1] ?? m[2],
-      port: Number(m[3]),
+      ...parsed,
+      reason,
       nodeId: known?.nodeId ?? '',
       self: false,
       failures: 0,
@@ -295,6 +304,31 @@ export class Bus {
     };
     this.wants.set(address, w);
     this.dial(w);
+  }
+
+  /** The link with the node that announces this address, or was last found there. */
+  linkAt(address: string): Link | null {
+    const found = [...this.nodes.values()].find((n) => n.hello.bus === address || n.want?.address === address);
+    return found ?? this.nodes.get(this.wants.get(address)?.nodeId ?? '') ?? null;
+  }
+
+  /** Did this node meet itself at a wanted address? */
+  isSelf(address: string): boolean {
+    return this.wants.get(address)?.self ?? false;
+  }
+
+  /** Ends all connections, and makes none until `resume`: what this node has said of itself is about to change. */
+  suspend(): void {
+    this.suspended = true;
+    for (const wire of [...this.wires]) this.end(wire, true);
+  }
+
+  resume(): void {
+    this.suspended = false;
+    for (const w of this.wants.values()) {
+      w.failures = 0;
+      this.dial(w);
+    }
   }
 
   /** Why the last attempt to reach a wanted address failed; null if none has. */
@@ -326,7 +360,7 @@ export class Bus {
   private dial(w: Want): void {
     w.timer?.cancel();
     w.timer = null;
-    if (this.wants.get(w.address) !== w || w.connecting || w.wire !== null || w.self) return;
+    if (this.wants.get(w.address) !== w || w.connecting || w.wire !== null || this.suspended) return;
     const linked = this.nodes.get(w.nodeId);
     if (linked !== undefined && (linked.hello.bus === w.address || linked.want?.address === w.address)) return;
     if (this.cuts.has(w.nodeId)) return;
@@ -337,7 +371,7 @@ export class Bus {
     this.o.transport.connect({ host, port, timeoutMs, tls, keepAliveSeconds: KEEPALIVE_SECONDS }).then(
       (connection) => {
         w.connecting = false;
-        if (this.closed || this.wants.get(w.address) !== w) connection.destroy();
+        if (this.closed || this.suspended || this.wants.get(w.address) !== w) connection.destroy();
         else this.begin('dial', connection, w);
       },
       (error: unknown) => {
@@ -356,10 +390,10 @@ export class Bus {
 
   /** After a failed dial, or the end of a link. */
   private redial(w: Want): void {
-    if (this.closed || this.wants.get(w.address) !== w || w.self) return;
+    if (this.closed || this.wants.get(w.address) !== w) return;
     w.timer?.cancel();
     const pause =
-      this.retired || this.nodes.has(w.nodeId)
+      this.retired || w.self || this.nodes.has(w.nodeId)
         ? REDIAL_ALIAS_MS
         : Math.min(REDIAL_LAST_MS, REDIAL_FIRST_MS * 2 ** Math.min(w.failures++, 16));
     w.timer = this.o.timers.after(pause * (0.5 + this.o.random.next() / 2), () => this.dial(w));
@@ -368,7 +402,7 @@ export class Bus {
   // ------------------------------------------------------------------ shaking hands
 
   private accept(connection: Connection): void {
-    if (this.closed) {
+    if (this.closed || this.suspended) {
       connection.destroy();
       return;
     }
@@ -386,7 +420,8 @@ export class Bus {
     const nonce = this.o.random.bytes(NONCE_BYTES);
     // the first nonce names the run: it is as random as another number
     if (this.run === 0) this.run = nonce.readUInt32LE(0);
-    const shake = new Handshake(role, this.key, this.versions, { ...this.o.hello(), run: this.run }, nonce);
+    const hello = this.o.hello(connection.local, want?.reason ?? KNOWN_NODE);
+    const shake = new Handshake(role, this.key, this.versions, { ...hello, run: this.run }, nonce);
     const deadline = this.o.timers.after(HANDSHAKE_MS, () => {
       if (wire.muted) this.end(wire);
       else this.refuse(wire, 'timeout', CLOSE_TEXTS.timeout);
@@ -478,7 +513,7 @@ export class Bus {
     this.strangers.delete(wire);
     wire.phase = PROVEN;
     const peer = wire.hello;
-    if (wire.want !== null) wire.want.nodeId = peer.nodeId;
+    if (wire.want !== null) Object.assign(wire.want, { nodeId: peer.nodeId, self: false });
     const old = this.nodes.get(peer.nodeId);
     if (old !== undefined && this.isTwin(old, wire)) return;
     if (this.ownId > peer.nodeId) return;
@@ -558,13 +593,11 @@ export class Bus {
     if (wire.phase !== UP) return;
     this.nodes.set(nodeId, wire);
     this.stats.links++;
-    if (wire.want !== null) {
-      wire.want.wire = null;
-      this.troubles.delete(wire.want.address);
-    }
+    if (wire.want !== null) wire.want.wire = null;
     for (const w of this.wants.values()) {
       if (w !== wire.want && w.address !== bus) continue;
       w.nodeId = nodeId;
+      this.troubles.delete(w.address);
       w.timer?.cancel();
       w.timer = null;
     }
@@ -645,7 +678,8 @@ export class Bus {
     const address = wire.want?.address ?? wire.connection.remote;
     if (tell) wire.say(KIND_CLOSE, Buffer.of(CLOSE_CODES[reason]));
     this.end(wire, true);
-    this.refused(address, why, 'warn', wire.want === null ? address.replace(/:\d+$/, '') : address);
+    const about = wire.want === null ? address.replace(/:\d+$/, '') : address;
+    this.refused(address, why, reason === 'stranger' ? 'debug' : 'warn', about);
   }
 
   private refused(address: string, why: string, level: 'warn' | 'debug', about = address): void {

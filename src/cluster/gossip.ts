@@ -78,6 +78,13 @@ export type GossipChange =
   /** This incarnation of the data no longer belongs to a member: join again empty. */
   | { kind: 'expelled' };
 
+export interface Received {
+  reply: Buffer | null;
+  changes: GossipChange[];
+  /** Who has asked for the expulsion that it tells of; '' if it does not say. */
+  by: string;
+}
+
 /** The mark that applies to the entry's present incarnation. */
 export function effectiveMark(e: Entry): Mark {
   return e.markedIncarnation >= e.facts.incarnation ? e.mark : 'none';
@@ -261,10 +268,17 @@ export class Gossip {
     this.known.set(id, mergeEntries(e, { ...e, markedIncarnation: e.facts.incarnation, mark }));
   }
 
+  /** Forgets all other nodes, and what they have said of this one. */
+  clear(): void {
+    const { facts } = this.self;
+    this.known.clear();
+    this.known.set(this.id, { id: this.id, facts, markedIncarnation: 0, mark: 'none' });
+  }
+
   /** A message with what is known of one node, for a peer that has not asked. */
-  tell(id: string): Buffer | null {
+  tell(id: string, by = ''): Buffer | null {
     const e = this.known.get(id);
-    return e === undefined ? null : this.message(ENTRIES, [e], []);
+    return e === undefined ? null : this.message(ENTRIES, [e], [], by);
   }
 
   // ------------------------------------------------------------------ rounds
@@ -310,8 +324,9 @@ export class Gossip {
   /**
    * Takes a message. Returns the reply, if there is one, and what has changed. Throws `TruncatedError` if it is
    * malformed.
+   * @param mayMark may the sender say of this node that it has left or is expelled?
    */
-  receive(bytes: Buffer): { reply: Buffer | null; changes: GossipChange[] } {
+  receive(bytes: Buffer, mayMark: (id: string) => boolean = () => true): Received {
     const r = new ByteReader(bytes);
     if (r.u8() !== GOSSIP_FORMAT) throw new TruncatedError();
     const kind = r.u8();
@@ -319,13 +334,16 @@ export class Gossip {
     if (kind !== ANSWER && kind !== ENTRIES) throw new TruncatedError();
     const entries = Array.from({ length: decodeCount(r) }, () => decodeEntry(r));
     const wanted = kind === ANSWER ? Array.from({ length: decodeCount(r) }, () => decodeId(r)) : [];
-    const changes = entries.flatMap((e) => this.merge(e));
+    const changes = entries.flatMap((e) =>
+      this.merge(mayMark(e.id) ? e : { ...e, markedIncarnation: 0, mark: 'none' }),
+    );
+    const by = r.done ? '' : field(r);
     const asked = wanted.flatMap((id) => this.known.get(id) ?? []);
-    return { reply: asked.length > 0 ? this.message(ENTRIES, asked, []) : null, changes };
+    return { reply: asked.length > 0 ? this.message(ENTRIES, asked, []) : null, changes, by };
   }
 
   /** The answer to a digest: the entries that are newer here, and the ids that are newer there. */
-  private answer(r: ByteReader): { reply: Buffer | null; changes: GossipChange[] } {
+  private answer(r: ByteReader): Received {
     const send: Entry[] = [];
     const want: string[] = [];
     const named = new Set<string>();
@@ -356,10 +374,10 @@ export class Gossip {
     }
     for (const e of this.known.values()) if (!named.has(e.id)) send.push(e);
     const reply = send.length > 0 || want.length > 0 ? this.message(ANSWER, send, want) : null;
-    return { reply, changes: [] };
+    return { reply, changes: [], by: '' };
   }
 
-  private message(kind: number, entries: Entry[], wanted: string[]): Buffer {
+  private message(kind: number, entries: Entry[], wanted: string[], by = ''): Buffer {
     const w = new ByteWriter(1024);
     w.u8(GOSSIP_FORMAT);
     w.u8(kind);
@@ -369,6 +387,7 @@ export class Gossip {
       w.varint(wanted.length);
       for (const id of wanted) encodeId(w, id);
     }
+    if (by !== '') w.str(by.slice(0, MAX_MEMBER_FIELD_CHARS));
     return w.take();
   }
 
@@ -424,15 +443,16 @@ export class Gossip {
 
   /**
    * Takes the history of an earlier session. This node's own entry in it is older than the present session and only
-   * provides its mark.
+   * provides its mark. Returns the entries as they were saved.
    */
-  restore(bytes: Buffer): GossipChange[] {
+  restore(bytes: Buffer): Entry[] {
     const r = new ByteReader(bytes);
     if (r.u8() !== HISTORY_FORMAT) throw new TruncatedError();
     const seeds = Array.from({ length: decodeCount(r) }, () => r.str());
     const entries = Array.from({ length: decodeCount(r) }, () => decodeEntry(r));
     if (!r.done) throw new TruncatedError();
     this.addSeeds(seeds);
-    return entries.flatMap((e) => this.merge(e));
+    for (const e of entries) this.merge(e);
+    return entries;
   }
 }

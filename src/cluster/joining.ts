@@ -1,118 +1,242 @@
 /**
- * How a node joins a cluster (paper 4.8).
+ * How a node finds its cluster (paper 4.8). `admitting` is the other side.
  *
- * A node without seeds founds a cluster of its own. One with seeds asks a member to take it in; the member plans the
- * next layout and commits it (`cluster-auto-join yes`), or an operator does. Fresh nodes that know only each other
- * agree on a founder: the one with the lowest id, once all seeds have been reached or some time has passed.
+ * A node without seeds founds a cluster of its own. One with seeds asks a member to take it in. Fresh nodes that know
+ * only each other agree on a founder: the one with the lowest id, once all seeds have been reached or some time has
+ * passed. The first seed may begin alone. If several clusters come of that, they merge when they meet (`merging`).
+ *
+ * Links with strangers (`standing`) end here: nothing but JOIN is asked or answered on them.
  */
-import type { ByteReader, ByteWriter } from '../base/bytes.ts';
-import type { Timer } from '../ports/clock.ts';
+import { ByteReader } from '../base/bytes.ts';
 import { claim } from '../ring/claim.ts';
 import type { Member } from '../ring/layout.ts';
+import { Admitting } from './admitting.ts';
 import type { Link } from './bus.ts';
+import { CLOSE_TEXTS } from './handshake.ts';
+import { type JoinAnswer, type JoinRequest, readAnswer, writeRequest } from './join-message.ts';
 import type { Membership, MembershipOptions, MembershipParts } from './membership.ts';
-import { Ring } from './ring.ts';
-import { ASK_JOIN } from './rpc.ts';
+import { ANSWER, CALL, GOSSIP, RING } from './messages.ts';
+import { Peer } from './peers.ts';
+import { ASK_JOIN, Rpc } from './rpc.ts';
+import { compareClusters } from './standing.ts';
 
 /** How long a fresh node waits for its seeds before the nodes that are there found the cluster, in ms. */
 const FOUND_AFTER_MS = 3000;
-/** Once all seeds are linked: how long it waits for the others to link with each other, in ms. */
+/** How long its links must have stayed the same before it founds one, in ms. */
 const SETTLE_MS = 300;
 const JOIN_RETRY_MS = 700;
 const JOIN_TIMEOUT_MS = 3000;
+/** A node that has a cluster shakes hands with a stranger anew after this long, in ms: one of them may have changed. */
+const STRANGER_MS = 2000;
 /** The log says what a node waits for after this long, and then when it changes or each minute, in ms. */
 const TELL_AFTER_MS = 3000;
 const TELL_AGAIN_MS = 60_000;
-/** Nodes that ask within this time join with one layout, in ms. */
-const JOIN_BATCH_MS = 150;
+
+interface Stranger {
+  readonly peer: Peer;
+  readonly link: Link;
+  /** Since when this node has both the link and a cluster, in monotonic ms. */
+  since: number;
+  /** It has a cluster: it said so in its HELLO, or has founded one since. */
+  belongs: boolean;
+}
 
 export class Joining {
+  /** This node takes the place of its former self. */
+  succeeds = false;
+  /** What it waits for, as the log has it; '' if it has not had to say. */
+  told = '';
   private readonly parts: MembershipParts;
   private readonly options: MembershipOptions;
   private readonly membership: Membership;
-  /** Bus addresses of the other nodes, from the configuration. */
-  private readonly seeds: readonly string[];
-  private readonly started: number;
-  private allLinkedSince = 0;
+  private readonly admitting: Admitting;
+  private readonly strangers = new Map<string, Stranger>();
+  /** For questions to strangers and theirs. */
+  private readonly rpc: Rpc;
+  /** Since when it looks for a cluster, and when a link came or went, in monotonic ms. */
+  private started: number;
+  private linksChanged = 0;
   private asking = false;
   private nextAsk = 0;
-  private told = '';
   private toldAt = 0;
-  /** Nodes that have asked this node. */
-  private readonly joiners = new Map<string, Member>();
-  private commitTimer: Timer | null = null;
 
   constructor(parts: MembershipParts, options: MembershipOptions, membership: Membership) {
     this.parts = parts;
     this.options = options;
     this.membership = membership;
-    this.seeds = options.seeds.filter((s) => s !== options.bus);
     this.started = parts.clock.monotonic();
-    parts.rpc.on(ASK_JOIN, (_, r, w) => this.answer(r, w));
+    this.admitting = new Admitting(parts, membership);
+    this.rpc = new Rpc({ listened: (now) => parts.peers.listened(now), answered() {} }, parts.clock);
+    for (const rpc of [this.rpc, parts.rpc]) rpc.on(ASK_JOIN, (peer, r, w) => this.admitting.answer(peer, r, w));
   }
 
   start(): void {
-    if (this.membership.ring.layout === null && this.seeds.length === 0) this.found([]);
-    for (const seed of this.seeds) this.parts.bus.want(seed);
+    const { seeds, own } = this.parts;
+    this.started = this.parts.clock.monotonic();
+    if (this.membership.ring.layout === null && seeds.list.every((seed) => seed === own.bus)) this.found([]);
   }
 
   stop(): void {
-    this.commitTimer?.cancel();
+    this.admitting.stop();
   }
 
-  private me(): Member {
-    const { host, zone, weight, bus, client } = this.options;
-    return { id: this.membership.self, host: host === '' ? this.membership.self : host, zone, weight, bus, client };
+  // ------------------------------------------------------------------ links with strangers
+
+  linkUp(link: Link): void {
+    const peer = new Peer(link.nodeId);
+    peer.link = link;
+    this.linksChanged = this.parts.clock.monotonic();
+    this.strangers.set(peer.id, { peer, link, since: this.linksChanged, belongs: link.hello.clusterId !== '' });
+    if (this.areBothFresh(link)) this.membership.linkUp(link);
+    else this.nextAsk = 0;
   }
+
+  /** Returns false if it was no stranger's. */
+  linkDown(link: Link): boolean {
+    const stranger = this.strangers.get(link.nodeId);
+    if (stranger?.link !== link) return false;
+    this.strangers.delete(link.nodeId);
+    this.linksChanged = this.parts.clock.monotonic();
+    this.rpc.lost(stranger.peer);
+    return true;
+  }
+
+  isStranger(link: Link): boolean {
+    return this.strangers.get(link.nodeId)?.link === link;
+  }
+
+  /** Fresh nodes gossip with each other, so that one of them can make a layout of all. */
+  areBothFresh(link: Link): boolean {
+    return this.membership.ring.layout === null && this.strangers.get(link.nodeId)?.belongs === false;
+  }
+
+  take(link: Link, kind: number, bytes: Buffer): void {
+    const stranger = this.strangers.get(link.nodeId)!;
+    if (kind === CALL) this.rpc.take(stranger.peer, new ByteReader(bytes)).catch(() => link.destroy());
+    else if (kind === ANSWER) this.rpc.taken(stranger.peer, new ByteReader(bytes));
+    else if (kind === GOSSIP && this.areBothFresh(link)) this.membership.take(link, kind, bytes, 0, bytes.length);
+    else if (kind === RING && !stranger.belongs) {
+      stranger.belongs = true;
+      this.nextAsk = 0;
+    }
+  }
+
+  // ------------------------------------------------------------------ steps
+
+  step(): void {
+    const { membership } = this;
+    const now = this.parts.clock.monotonic();
+    this.rpc.sweep(now);
+    if (membership.merging.isChanging || membership.isExpelled) return;
+    const strangers = [...this.strangers.values()];
+    if (membership.ring.layout === null) {
+      for (const x of strangers) x.since = now;
+      const contact = strangers.filter((x) => x.belongs).sort((a, b) => compareContacts(a.link, b.link))[0];
+      if (contact === undefined) this.seekFounder(now);
+      else this.ask(this.rpc, contact.peer);
+      return;
+    }
+    const older = strangers.find((x) => membership.merging.isOlder(x.link));
+    const later = strangers.find(
+      ({ link }) => link.hello.clusterId === link.own.clusterId && compareClusters(link.hello, link.own) < 0,
+    );
+    if (older !== undefined) this.leaveFor(older.link);
+    else if (later?.link.own.clusterId === membership.clusterId) this.ask(this.rpc, later.peer);
+    else if (this.wantsIn) {
+      const id = membership.ring.members.find((x) => this.parts.peers.isHealthy(x));
+      if (id !== undefined) this.ask(this.parts.rpc, this.parts.peers.get(id));
+    }
+    for (const { link, since } of strangers) {
+      const isWaitingJoiner = link.hello.clusterId === '' && link.own.clusterId !== '';
+      if (now - since > STRANGER_MS && !isWaitingJoiner && !this.asking) link.destroy();
+    }
+  }
+
+  /** Does this node wait to be made a member, without an operator? */
+  get wantsIn(): boolean {
+    const { membership } = this;
+    return this.options.autoJoin && !membership.isLeaving(membership.self) && !membership.isMember;
+  }
+
+  private leaveFor(link: Link): void {
+    const { clock, log } = this.parts;
+    this.started = clock.monotonic();
+    this.membership.merging
+      .leaveFor(link)
+      .catch((error) => log.error({ error: String(error) }, 'this node could not leave its cluster'))
+      .finally(() => {
+        this.started = clock.monotonic();
+      });
+  }
+
+  // ------------------------------------------------------------------ founding
 
   /** The first layout of a new cluster. */
   private found(others: Member[]): void {
-    const layout = claim(null, [this.me(), ...others], {
+    const { membership } = this;
+    const layout = claim(null, [membership.memberOf(membership.self)!, ...others], {
       n: this.options.n,
       partitions: this.parts.store.keys.partitions,
     });
     this.parts.log.info({ members: layout.members.length }, 'founding a cluster');
-    this.membership.advance(layout);
+    membership.advance(layout);
   }
 
-  /** For a node without a layout: a member takes it in, or one of the fresh nodes founds a cluster. */
-  seekCluster(): void {
-    const { bus, clock } = this.parts;
-    const links = [...bus.links()];
-    if (links.some((l) => this.hasLayout(l))) {
-      this.ask();
+  /** No node in reach has a cluster: one of them founds it. */
+  private seekFounder(now: number): void {
+    const { book, self } = this.membership;
+    const reached = this.parts.seeds.list.map((seed) => book.reach(seed));
+    const waited = now - this.started;
+    if (waited > TELL_AFTER_MS) this.tell(this.reason());
+    if (!this.options.autoJoin || now - this.linksChanged < SETTLE_MS) return;
+    const fresh = [...this.strangers.keys()];
+    if (fresh.length === 0) {
+      if (reached[0]?.isOwn !== false && waited > 2 * FOUND_AFTER_MS) this.found([]);
       return;
     }
-    const now = clock.monotonic();
-    if (now - this.started > TELL_AFTER_MS) this.tell(this.reason(links));
-    if (!this.options.autoJoin) return;
-    const linked = new Set(links.map((l) => l.hello.bus));
-    for (const l of links) linked.add(l.address);
-    const all = this.seeds.every((s) => linked.has(s));
-    if (!all || links.length === 0) this.allLinkedSince = 0;
-    else if (this.allLinkedSince === 0) this.allLinkedSince = now;
-    const patient = now - this.started < FOUND_AFTER_MS;
-    if (all ? this.allLinkedSince === 0 || now - this.allLinkedSince < SETTLE_MS : patient) return;
-    if (links.length === 0) {
-      // alone: only the first seed may begin without the others
-      if (this.options.seeds[0] === this.options.bus && now - this.started > 2 * FOUND_AFTER_MS) this.found([]);
-      return;
-    }
-    const fresh = links.map((l) => l.nodeId);
-    if (fresh.some((id) => id < this.membership.self)) return;
-    const others = fresh.map((id) => this.membership.memberOf(id)).filter((m): m is Member => m !== null);
+    if (fresh.some((id) => id < self) || (waited < FOUND_AFTER_MS && !reached.every((x) => x.isComplete))) return;
+    const others = fresh.map((id) => this.membership.memberOf(id)).filter((m) => m !== null);
     if (others.length === fresh.length) this.found(others);
   }
 
+  /** For each seed that leads to no node: why not. */
+  private unreached(): string[] {
+    const { bus, seeds } = this.parts;
+    return seeds.list.flatMap((seed) => {
+      const { isOwn, isLinked } = this.membership.book.reach(seed);
+      const troubles = [seeds.troubleWith(seed), ...seeds.addressesOf(seed).map((x) => bus.troubleWith(x))];
+      return isOwn || isLinked ? [] : [`${seed}: ${troubles.find((x) => x !== null) ?? 'no answer'}`];
+    });
+  }
+
   /** Why there is no cluster yet. */
-  private reason(links: readonly Link[]): string {
-    const { bus } = this.parts;
-    const missing = this.seeds.filter((s) => !links.some((l) => l.hello.bus === s || l.address === s));
-    const whys = missing.map((s) => `${s}: ${bus.troubleWith(s) ?? 'no answer'}`);
+  private reason(): string {
+    const whys = this.unreached();
     if (whys.length > 0) return `seeds can't be reached: ${whys.join('; ')}`;
     return this.options.autoJoin
       ? 'no node that was reached belongs to one'
       : 'no node that was reached belongs to one: gramme plan and gramme commit make a cluster of them';
+  }
+
+  /** Why there may be another cluster that this one should be one with; null if nothing says so. */
+  get split(): string | null {
+    const { bus, seeds } = this.parts;
+    const { ring, clusterId, book, self } = this.membership;
+    if (ring.layout === null) return null;
+    for (const { link } of this.strangers.values())
+      if (link.hello.clusterId !== '' && link.hello.clusterId !== clusterId)
+        return `${link.hello.bus} belongs to another cluster with the same seeds`;
+    for (const seed of seeds.list)
+      for (const address of seeds.addressesOf(seed)) {
+        const trouble = bus.troubleWith(address) ?? '';
+        if (trouble.endsWith(CLOSE_TEXTS.cluster) || trouble.endsWith(CLOSE_TEXTS.copy))
+          return `seed ${seed}: ${trouble}`;
+      }
+    if (ring.name.version > 1 || !ring.isSole(self)) return null;
+    const silent = seeds.list.find((seed) => seeds.addressesOf(seed).length > 0 && !book.reach(seed).isComplete);
+    return silent === undefined || book.reach(silent).isOwn
+      ? null
+      : `it has begun alone, and has not met its seed ${silent}`;
   }
 
   /** Logs what it waits for, in one line. */
@@ -124,90 +248,59 @@ export class Joining {
     this.parts.log.warn({}, `waiting to join a cluster: ${why}`);
   }
 
-  private hasLayout(l: Link): boolean {
-    const e = this.membership.gossip.entry(l.nodeId);
-    return l.hello.clusterId !== '' || (e !== null && e.facts.layout.version > 0);
-  }
+  // ------------------------------------------------------------------ asking
 
-  ask(): void {
-    const { bus, clock, peers, rpc } = this.parts;
-    const now = clock.monotonic();
+  private ask(rpc: Rpc, contact: Peer): void {
+    const now = this.parts.clock.monotonic();
     if (this.asking || now < this.nextAsk) return;
-    if (this.membership.ring.layout === null && !this.options.autoJoin) {
-      // an operator decides; until then this node forwards, and needs the layout for that
-      this.nextAsk = now + JOIN_RETRY_MS;
-    }
-    const members = [...bus.links()].filter((l) => this.hasLayout(l)).sort((a, b) => (a.nodeId < b.nodeId ? -1 : 1));
-    if (members.length === 0) return;
     this.asking = true;
     this.nextAsk = now + JOIN_RETRY_MS;
+    const request = this.request(contact.link!);
     rpc
-      .call(
-        peers.get(members[0].nodeId),
-        ASK_JOIN,
-        (w) => {
-          w.u8(this.options.autoJoin ? 1 : 0);
-          const m = this.me();
-          for (const s of [m.id, m.host, m.zone, m.bus, m.client]) w.str(s);
-          w.varint(m.weight);
-          w.varint(this.parts.store.keys.partitions);
-        },
-        JOIN_TIMEOUT_MS,
-      )
-      .then(async (r) => {
-        const clusterId = r.str();
-        const tokenKey = r.str();
-        await this.parts.store.adoptCluster(clusterId, tokenKey);
-        const ring = Ring.decode(r);
-        if (ring !== null) this.membership.takeRing(ring);
-      })
+      .call(contact, ASK_JOIN, (w) => writeRequest(w, request), JOIN_TIMEOUT_MS)
+      .then((r) => this.answered(readAnswer(r), contact.id))
       .catch((error) => this.tell(String((error as Error).message)))
       .finally(() => {
         this.asking = false;
       });
   }
 
-  /** Another node has a layout: it is asked at once. */
-  askSoon(): void {
-    this.nextAsk = 0;
+  private request({ hello }: Link): JoinRequest {
+    const { membership } = this;
+    const { store, own, seeds } = this.parts;
+    const { identity, keys } = store;
+    // a restored node that returns to its cluster brings nothing of its own
+    const bringsKeys = membership.ring.layout === null && !identity.origins.includes(hello.clusterId);
+    return {
+      wants: this.wantsIn,
+      member: membership.memberOf(membership.self)!,
+      partitions: keys.partitions,
+      name: own.name || seeds.nameOf(own.bus),
+      databases: bringsKeys ? keys.databases.filter((db) => db.keys > 0).map((db) => db.index) : [],
+      since: identity.since,
+    };
   }
 
-  private answer(r: ByteReader, w: ByteWriter): void {
-    const wants = r.u8() === 1;
-    const [id, host, zone, bus, client] = [r.str(), r.str(), r.str(), r.str(), r.str()];
-    const weight = r.varint();
-    const partitions = r.varint();
-    const { layout } = this.membership.ring;
-    if (layout === null) throw new Error('this node belongs to no cluster itself');
-    if (partitions !== layout.partitions)
-      throw new Error(`the cluster has ${layout.partitions} partitions: set cluster-partitions ${layout.partitions}`);
-    const e = this.membership.gossip.entry(id);
-    if (this.membership.hasExpelled(id))
-      throw new Error('this node was expelled: it can join again with an empty directory');
-    if (wants && !(e?.facts.leaving ?? false) && !this.membership.ring.isMember(id)) {
-      this.joiners.set(id, { id, host, zone, weight, bus, client });
-      this.commitTimer ??= this.parts.timers.after(JOIN_BATCH_MS, () => this.takeIn());
-    }
+  private async answered({ charter, ring, succeeds, delay, names }: JoinAnswer, from: string): Promise<void> {
+    const { membership } = this;
     const { identity } = this.parts.store;
-    w.str(identity.clusterId);
-    w.str(identity.tokenKey);
-    this.membership.ring.encode(w);
+    const isFresh = membership.ring.layout === null;
+    if (ring === null) throw new Error('the layout of the cluster can not be read');
+    if (membership.merging.isChanging || (!isFresh && charter.clusterId !== identity.clusterId)) return;
+    if (!membership.isMember) this.succeeds = succeeds;
+    if (delay !== '' && this.parts.clock.monotonic() - this.started > TELL_AFTER_MS) this.tell(delay);
+    if (!isFresh && charter.era <= identity.era) return membership.takeRing(ring, from);
+    await membership.merging.adopt(charter, () => {
+      for (const [id, name] of names) membership.book.names.set(id, name);
+      if (isFresh) membership.takeRing(ring, from);
+    });
   }
+}
 
-  /** Commits a layout with all nodes that have asked. */
-  private takeIn(): void {
-    this.commitTimer = null;
-    const { layout } = this.membership.ring;
-    if (layout === null) return;
-    const joiners = [...this.joiners.values()].filter((m) => !layout.members.some((x) => x.id === m.id));
-    this.joiners.clear();
-    if (joiners.length === 0) return;
-    // the former node at a joiner's address is gone: its disk was wiped or set aside, and it comes back as another node
-    const replaced = layout.members.filter((m) => joiners.some((j) => j.bus === m.bus));
-    for (const m of replaced) this.membership.expel(m.id);
-    const members = [...layout.members.filter((m) => !replaced.includes(m)), ...joiners];
-    const next = claim(layout, members, { n: this.options.n });
-    this.parts.log.info({ version: next.version, members: members.length }, 'new members: a new layout');
-    this.membership.advance(next);
-  }
+/** Whom a fresh node asks first: the oldest cluster, a member, the lowest id. So nodes that ask at once ask the same. */
+function compareContacts(a: Link, b: Link): number {
+  const isGuest = ({ hello }: Link) => (hello.clusterId !== '' && hello.standing?.isMember === false ? 1 : 0);
+  const isNew = ({ hello }: Link) => (hello.clusterId === '' ? 1 : 0);
+  const byCluster = isNew(a) - isNew(b) || compareClusters(a.hello, b.hello);
+  return isGuest(a) - isGuest(b) || byCluster || (a.nodeId < b.nodeId ? -1 : 1);
 }

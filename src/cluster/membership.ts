@@ -7,49 +7,41 @@
  *
  * A member that has been away for longer than `tombstone-grace` is expelled, by the rules of `absence`.
  *
- * Two servers may run with one identity, because somebody has copied a data directory. The one that has links keeps
- * them. The other is told so by every peer that it dials, and gives way: it serves nothing until it is started again.
+ * Only a member may say that another is no longer one (`believes`), and every node logs who has asked for that.
  */
+import { isIp, parseAddress } from '../base/address.ts';
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import type { Clock, Random, Timer, Timers } from '../ports/clock.ts';
 import type { Log } from '../ports/log.ts';
 import { claim } from '../ring/claim.ts';
-import type { Layout, Member } from '../ring/layout.ts';
+import { type Layout, layoutHash, type Member } from '../ring/layout.ts';
 import { type Plan, plan as planMoves } from '../ring/plan.ts';
 import type { Store } from '../store/store.ts';
 import { Absences, isNews, judge, type Sighting, seesMajority } from './absence.ts';
+import { AddressBook } from './address-book.ts';
 import type { Bus, Link } from './bus.ts';
-import { effectiveMark, type Facts, GOSSIP_MS, Gossip, type GossipChange } from './gossip.ts';
+import { type Entry, effectiveMark, type Facts, GOSSIP_MS, Gossip, type GossipChange } from './gossip.ts';
+import type { Hello } from './handshake.ts';
 import { Joining } from './joining.ts';
+import { Merging, type Past } from './merging.ts';
 import { GOSSIP, RING, RING_NAME } from './messages.ts';
+import type { OwnAddress } from './own-address.ts';
 import type { Peers } from './peers.ts';
-import { Ring } from './ring.ts';
+import { Ring, type RingState } from './ring.ts';
 import type { Rpc } from './rpc.ts';
+import { LOOKUP_CALM_MS, LOOKUP_MS, type Seeds, seedsText } from './seeds.ts';
+import { KNOWN_NODE, MET, type Reason } from './standing.ts';
+import { Twin } from './twin.ts';
 
 const STEP_MS = 100;
 /** How often the members' absences are saved, in ms. */
 const ABSENCES_MS = 60_000;
 /** A node that is not a member counts as up for this long after the last news of it, in ms. */
 const OUTSIDER_MS = 10_000;
-/** A node that is superseded again within this time is superseded for the same reason, in ms. */
-const SUPERSEDED_MS = 60_000;
-/**
- * A node that is superseded this often for the same reason gives way: another server answers each of its sessions. One
- * whose disk went back is superseded once for each session that peers remember.
- */
-const MAX_SUPERSEDED = 5;
-/**
- * A node gives way when its peers have had links with another server instead for this long, in ms. Before, the other may
- * be the dying process that this one replaces.
- */
-export const TWIN_PATIENCE_MS = 5000;
-/** Sessions that two servers begin at the same moment differ by chance, by up to this. */
-const SESSION_LEAP = 1000;
 /** A layout that names an expelled node is followed by one without it after this long, in ms. */
 const EXPELLED_MS = 3000;
 
 export interface MembershipOptions {
-  seeds: readonly string[];
   autoJoin: boolean;
   host: string;
   zone: string;
@@ -59,21 +51,22 @@ export interface MembershipOptions {
   w: number;
   /** How long a member may be away before it is expelled, in ms; 0 for ever. */
   grace: () => number;
-  bus: string;
-  client: string;
 }
 
 export class Membership {
   readonly gossip: Gossip;
   readonly ring: Ring;
-  /** Resolves when this node has a layout: its own or its cluster's. */
-  readonly ready: Promise<void>;
-  private becomeReady: () => void = () => {};
+  readonly book: AddressBook;
+  readonly joining: Joining;
+  readonly merging: Merging;
+  readonly twin: Twin;
   /** Resolves when this node is a member, or has to wait for an operator. */
   readonly joined: Promise<void>;
   private haveJoined: () => void = () => {};
   /** Called when the layout has changed, or the nodes that serve partitions. */
   onRing: (what: 'layout' | 'serving') => void = () => {};
+  /** Called when a peer has changed to another layout: it may not have taken this node's word before. */
+  onPeerLayout: (id: string) => void = () => {};
   /** Called when peers have expelled this node. */
   onExpelled: () => void = () => {};
   /** Called for a node that will not come back as what it was. */
@@ -81,23 +74,21 @@ export class Membership {
   private readonly parts: MembershipParts;
   private readonly options: MembershipOptions;
   private readonly timersOn: Timer[] = [];
-  private readonly joining: Joining;
   private saving: Promise<void> = Promise.resolve();
   private leaving = false;
   private readonly absences = new Absences();
   private absencesSaved = 0;
-  private supersededAt = Number.NEGATIVE_INFINITY;
-  private timesSuperseded = 0;
-  /** A new session is being saved. */
-  private renewing = false;
-  /** Since when peers have links with another server instead of this one; null if they have not. */
-  private twinSince: number | null = null;
-  /** Another server runs with this node's identity, and this one serves nothing any more. */
-  hasGivenWay = false;
+  /** When this node started, and when the seeds were last looked up, in monotonic ms. */
+  private started = 0;
+  private lookedUp = Number.NEGATIVE_INFINITY;
+  /** This node was a member of the layout before the present one. */
+  private wasMember = false;
   /** Members that the log has named as kept despite their absence. */
   private readonly kept = new Set<string>();
-  /** Nodes that use our layout and are not members, by id: when there was last news of them. */
-  private readonly outside = new Map<string, { pulse: Facts; at: number }>();
+  /** For each node of this cluster: when gossip last brought news of it. */
+  private readonly news = new Map<string, { pulse: Facts; at: number }>();
+  /** For each link: the hash of the layout that last came over it. */
+  private readonly layoutsHeard = new WeakMap<Link, number>();
   /** The layout that names an expelled node, and since when that is known. */
   private stale: { hash: number; at: number } | null = null;
   /** The last result of `plan`. */
@@ -107,9 +98,6 @@ export class Membership {
     this.parts = parts;
     this.options = options;
     this.ring = ring;
-    this.ready = new Promise((resolve) => {
-      this.becomeReady = resolve;
-    });
     this.joined = new Promise((resolve) => {
       this.haveJoined = resolve;
     });
@@ -119,58 +107,100 @@ export class Membership {
         session,
         nonce,
         incarnation: 0,
-        bus: options.bus,
-        client: options.client,
+        bus: parts.own.bus,
+        client: parts.own.client,
         host: options.host,
         zone: options.zone,
         weight: options.weight,
         layout: ring.name,
         leaving: false,
       },
-      options.seeds,
+      parts.seeds.list,
     );
+    this.book = new AddressBook(parts.bus, parts.seeds, parts.own);
+    this.merging = new Merging(parts, this);
+    this.twin = new Twin(parts);
+    this.twin.onGiveWay = () => this.onExpelled();
     this.joining = new Joining(parts, options, this);
   }
 
   static async open(parts: MembershipParts, options: MembershipOptions): Promise<Membership> {
     const { store } = parts;
-    const ring = new Ring(options.n);
-    const saved = await store.engine.getMeta('ring');
-    if (saved !== null && saved.length > 0) {
-      const r = Ring.decode(new ByteReader(saved));
-      if (r !== null) ring.merge(r);
-    }
+    const ring = await Ring.load(store.engine, options.n);
     const nonce = parts.random.bytes(4).readUInt32LE(0);
     const m = new Membership(parts, options, ring, store.identity.session, nonce);
-    const history = await store.engine.getMeta('members');
-    if (history !== null && history.length > 0) {
+    const read = async (name: string, take: (bytes: Buffer) => void, otherwise: string) => {
+      const bytes = await store.engine.getMeta(name);
+      if (bytes === null || bytes.length === 0) return false;
       try {
-        m.gossip.restore(history);
+        take(bytes);
       } catch (error) {
-        parts.log.warn(
-          { error: String(error) },
-          'the membership history can not be read; other nodes will tell it again',
-        );
+        parts.log.warn({ error: String(error) }, otherwise);
       }
-    }
-    const absences = await store.engine.getMeta('absences');
-    if (absences !== null && absences.length > 0) {
-      try {
-        m.absences.restore(new ByteReader(absences));
-      } catch (error) {
-        parts.log.warn(
-          { error: String(error) },
-          'the saved absences of members can not be read; counting begins again',
-        );
-      }
-    }
-    m.lookForOutsiders();
+      return true;
+    };
+    let history: Entry[] = [];
+    await read(
+      'members',
+      (bytes) => (history = ring.layout === null ? [] : m.gossip.restore(bytes)),
+      'the membership history can not be read; other nodes will tell it again',
+    );
+    await read(
+      'absences',
+      (bytes) => m.absences.restore(new ByteReader(bytes)),
+      'the saved absences of members can not be read; counting begins again',
+    );
+    const hasBook = await read(
+      'addresses',
+      (bytes) => m.book.restore(bytes, m.clusterId),
+      "the other nodes' addresses can not be read; the seeds will tell them again",
+    );
+    if (!hasBook && store.identity.origins.length === 0) m.bookFrom(history);
+    m.gossip.change({ bus: parts.own.bus, client: parts.own.client });
+    if (!m.isExpelled && (store.identity.ranAlone || !m.isMember)) await m.merging.forgetPast();
+    if (store.identity.ranAlone) await store.changeIdentity({ ranAlone: false });
+    m.wasMember = m.isMember;
+    m.noteNews();
     return m;
+  }
+
+  /** Earlier releases keep addresses in the history only, with all seeds that the node has ever had. */
+  private bookFrom(history: readonly Entry[]): void {
+    const own = history.find((e) => e.id === this.self);
+    const others = history.filter((e) => e !== own && effectiveMark(e) === 'none');
+    const hasSameSeeds = seedsText(this.gossip.seeds) === seedsText(this.parts.seeds.list);
+    this.book.resume(new Map(others.map((e) => [e.id, e.facts.bus])), own?.facts.bus ?? '', hasSameSeeds);
   }
 
   /** This server no longer belongs to the cluster: the node was expelled, or another server has its identity. */
   get isExpelled(): boolean {
     return this.hasGivenWay || effectiveMark(this.gossip.self) === 'expelled';
+  }
+
+  /** Another server runs with this node's identity, and this one serves nothing any more. */
+  get hasGivenWay(): boolean {
+    return this.twin.hasGivenWay;
+  }
+
+  get isMember(): boolean {
+    return this.ring.isMember(this.self) && !this.isExpelled;
+  }
+
+  /** Does this node's word count? */
+  hasMember(id: string): boolean {
+    return this.ring.isMember(id) && !this.hasExpelled(id);
+  }
+
+  /**
+   * May this node tell of members that are gone? A member may. One that has been away for long may know none of today's
+   * members: while it has no link with one that it knows, it believes a node with a later layout.
+   */
+  private believes(id: string, version: number): boolean {
+    const { layout } = this.ring;
+    if (layout === null || this.hasMember(id)) return true;
+    const others = layout.members.filter((m) => m.id !== this.self);
+    const isLost = others.length > 0 && others.every((m) => (this.parts.peers.byId.get(m.id)?.link ?? null) === null);
+    return isLost && !this.isGone(id) && version > layout.version;
   }
 
   hasExpelled(id: string): boolean {
@@ -193,12 +223,37 @@ export class Membership {
     return this.ring.layout === null ? '' : this.parts.store.identity.clusterId;
   }
 
+  /** What this node says of itself on a connection with this local end. */
+  hello(local: string, reason: Reason): Omit<Hello, 'run'> {
+    const { store, own, seeds } = this.parts;
+    const { nodeId, session, founded, era, origins } = store.identity;
+    const at = own.at(local);
+    // the seeds of two clusters that have swapped addresses look alike, if each node adds the address that it has now
+    const joinedAt = this.ring.layout?.members.find((m) => m.id === nodeId)?.bus ?? at.bus;
+    const names = [own.name, joinedAt === at.bus || seeds.list.length === 0 ? at.bus : ''].filter((x) => x !== '');
+    const seeks = !this.isExpelled && (seeds.list.length > 0 || (this.options.autoJoin && this.ring.isSole(nodeId)));
+    const standing = {
+      reason,
+      isMember: this.isMember,
+      founded,
+      era,
+      origins,
+      hasForked: origins.length > 0 && store.identity.seeds !== seedsText(seeds.list),
+      seeds: seeks ? seeds.hashes(names, store.keys.partitions) : [],
+      name: own.name,
+    };
+    return { nodeId, clusterId: this.clusterId, session, ...at, standing };
+  }
+
   start(): void {
-    const { timers } = this.parts;
+    const { timers, clock, seeds } = this.parts;
+    this.started = clock.monotonic();
+    seeds.onChange = () => this.book.dial();
     this.joining.start();
-    for (const e of this.gossip.entries()) this.wantEntry(e.facts.bus, effectiveMark(e) === 'none');
-    if (this.ring.layout !== null) this.becomeReady();
+    this.book.dial();
+    this.lookUpSeeds();
     if (!this.options.autoJoin || this.ring.isMember(this.self)) this.haveJoined();
+    if (this.ring.layout !== null) this.save();
     this.timersOn.push(timers.every(STEP_MS, () => this.step()));
     this.timersOn.push(timers.every(GOSSIP_MS, () => this.round()));
   }
@@ -208,10 +263,22 @@ export class Membership {
     this.joining.stop();
   }
 
-  private wantEntry(address: string, wanted: boolean): void {
-    if (address === '' || address === this.options.bus) return;
-    if (wanted) this.parts.bus.want(address);
-    else if (!this.options.seeds.includes(address)) this.parts.bus.forget(address);
+  private lookUpSeeds(): void {
+    const { clock, seeds } = this.parts;
+    const now = clock.monotonic();
+    if (now - this.lookedUp < LOOKUP_MS) return;
+    const isCalm =
+      seeds.list.every((seed) => this.book.reach(seed).isComplete) &&
+      this.ring.members.length > 1 &&
+      this.ring.members.every((id) => this.parts.peers.isHealthy(id));
+    if (isCalm && now - this.lookedUp < LOOKUP_CALM_MS) return;
+    this.lookedUp = now;
+    seeds.lookUp();
+  }
+
+  /** Dials a node where gossip says that it is, unless it is gone. */
+  private follow(e: Entry): void {
+    if (this.book.note(e.id, effectiveMark(e) === 'none' ? e.facts.bus : '')) this.book.dial();
   }
 
   /** A node as a layout names it; null for an unknown one. */
@@ -223,54 +290,77 @@ export class Membership {
   }
 
   private step(): void {
-    this.lookForTwin();
-    if (this.ring.layout === null) this.joining.seekCluster();
-    else if (this.options.autoJoin && !this.leaving && !this.isExpelled && !this.ring.isMember(this.self))
-      this.joining.ask();
+    this.twin.step(this.isLinked);
+    this.lookUpSeeds();
+    if (this.book.settle(this.parts.clock.monotonic() - this.started)) this.save();
+    this.joining.step();
   }
 
   // ------------------------------------------------------------------ layouts
 
   /** Changes to a new layout and tells everybody. */
   advance(layout: Layout): void {
+    const before = this.ring.members;
+    if (this.ring.layout === null) {
+      const { store, clock } = this.parts;
+      this.inTurn('the identity', () => store.changeIdentity({}));
+      store.identity.founded = clock.now();
+    }
     this.ring.advance(layout);
-    this.ringChanged('layout');
-    this.push();
+    this.layoutChanged(before, this.self);
   }
 
-  private ringChanged(what: 'layout' | 'serving'): void {
-    const { name, layout } = this.ring;
-    if (what === 'layout') {
-      this.gossip.change({ layout: name });
-      for (const m of layout?.members ?? []) this.wantEntry(m.bus, true);
-      this.planned = null;
-    }
-    this.lookForOutsiders();
+  /** @param before the members until now */
+  private layoutChanged(before: readonly string[], from: string): void {
+    const { log } = this.parts;
+    this.gossip.change({ layout: this.ring.name });
+    this.planned = null;
+    for (const id of before.filter((x) => !this.ring.isMember(x)))
+      log.warn({ node: id.slice(0, 8), from: from.slice(0, 8) }, 'a node is no member any more');
+    // what it has flushed while the others went on without it is no member's word
+    if (this.wasMember && !this.isMember && !this.isExpelled)
+      this.merging.forgetPast().catch((error) => log.error({ error: String(error) }, 'the floors could not be lifted'));
+    this.wasMember = this.isMember;
+    this.noteNews();
     this.save();
-    this.onRing(what);
-    this.becomeReady();
+    const bytes = this.ring.bytes();
+    for (const link of this.parts.bus.links()) link.send(RING, bytes, 0, bytes.length);
+    this.onRing('layout');
     if (this.ring.isMember(this.self)) this.haveJoined();
+  }
+
+  /** Forgets its cluster, to join another. Resolves when that is on disk. */
+  forgetCluster(): Promise<void> {
+    this.ring.clear();
+    this.gossip.clear();
+    this.gossip.change({ layout: this.ring.name });
+    this.book.clear();
+    this.news.clear();
+    this.planned = null;
+    this.wasMember = false;
+    this.onRing('layout');
+    this.save();
+    return this.saving;
+  }
+
+  private inTurn(what: string, write: () => Promise<void>): void {
+    this.saving = this.saving
+      .then(write)
+      .catch((error) => this.parts.log.warn({ error: String(error) }, `${what} could not be saved`));
   }
 
   private save(): void {
     const { engine } = this.parts.store;
-    this.saving = this.saving
-      .then(async () => {
-        if (this.ring.layout !== null) await engine.setMeta('ring', this.ring.bytes());
-        await engine.setMeta('members', this.gossip.history());
-      })
-      .catch((error) => this.parts.log.warn({ error: String(error) }, 'the layout could not be saved'));
+    this.inTurn('the layout', async () => {
+      await engine.setMeta('ring', this.ring.layout === null ? Buffer.alloc(0) : this.ring.bytes());
+      await engine.setMeta('members', this.gossip.history());
+      await engine.setMeta('addresses', this.book.bytes(this.clusterId));
+    });
   }
 
   /** Resolves when everything known is on disk. */
   saved(): Promise<void> {
     return this.saving;
-  }
-
-  /** Sends the ring to all peers. */
-  private push(): void {
-    const bytes = this.ring.bytes();
-    for (const link of this.parts.bus.links()) link.send(RING, bytes, 0, bytes.length);
   }
 
   /** Other nodes serve some partitions now: saves that, and tells the peers that may not have heard why. */
@@ -280,21 +370,57 @@ export class Membership {
   }
 
   /** Takes another node's ring. */
-  takeRing(other: NonNullable<ReturnType<typeof Ring.decode>>): void {
+  takeRing(other: RingState, from: string): void {
     if (this.parts.store.keys.partitions !== other.layout.partitions) return;
+    const before = this.ring.members;
+    const ids = new Set(other.layout.members.map((m) => m.id));
+    const onlyAdds = before.every((id) => ids.has(id)) && !this.isGone(from);
+    if (!onlyAdds && !this.believes(from, other.layout.version)) return;
     const changed = this.ring.merge(other);
     if (changed === null) return;
     this.parts.log.info({ version: this.ring.name.version, what: changed }, 'the ring has changed');
-    this.ringChanged(changed);
-    if (changed === 'layout') this.push();
+    if (changed === 'layout') this.layoutChanged(before, from);
+    else this.settled();
   }
 
   // ------------------------------------------------------------------ gossip
 
+  /** The links over which this node gossips. */
+  private links(): Link[] {
+    return [...this.parts.bus.links()].filter((l) => !this.joining.isStranger(l) || this.joining.areBothFresh(l));
+  }
+
+  /** Any link tells a node by which address it is reached. */
+  learnAddress(link: Link): void {
+    const { own } = this.parts;
+    if (own.learn(link.local)) this.gossip.change({ bus: own.bus, client: own.client });
+  }
+
   linkUp(link: Link): void {
+    if (!this.isGone(link.nodeId) && this.book.note(link.nodeId, link.hello.bus)) {
+      this.book.dial();
+      this.save();
+    }
+    this.noteName(link);
+    this.beginGossip(link);
+  }
+
+  private beginGossip(link: Link): void {
     const bytes = this.gossip.digest();
     link.send(GOSSIP, bytes, 0, bytes.length);
     if (this.ring.layout !== null) this.sayRingName(link);
+  }
+
+  /** Keeps a node's stable name for the day when it comes back without its disk. */
+  private noteName({ nodeId, hello }: Link): void {
+    const { names } = this.book;
+    const name = hello.standing?.name || this.parts.seeds.nameOf(hello.bus);
+    // DNS may forget a node before it ends, but an address that it has left is not its name any more
+    const known = names.get(nodeId);
+    if (name === known || (name === '' && (known === undefined || !isIp(parseAddress(known)?.host ?? '')))) return;
+    if (name === '') names.delete(nodeId);
+    else names.set(nodeId, name);
+    this.save();
   }
 
   private sayRingName(link: Link): void {
@@ -306,31 +432,33 @@ export class Membership {
   }
 
   private round(): void {
-    const { bus, random } = this.parts;
     this.gossip.beat();
-    const links = new Map([...bus.links()].map((l) => [l.hello.bus, l]));
-    for (const address of this.gossip.partners(random)) {
-      const link = links.get(address) ?? [...bus.links()].find((l) => l.address === address);
-      if (link === undefined) continue;
-      const bytes = this.gossip.digest();
-      link.send(GOSSIP, bytes, 0, bytes.length);
-      if (this.ring.layout !== null) this.sayRingName(link);
+    const links = this.links();
+    for (const address of this.gossip.partners(this.parts.random)) {
+      const link = links.find((l) => l.address === address || this.gossip.entry(l.nodeId)?.facts.bus === address);
+      if (link !== undefined) this.beginGossip(link);
     }
-    this.lookForOutsiders();
+    for (const link of links) this.noteName(link);
+    this.noteNews();
     this.lookForExpelled();
     this.lookForAbsent();
   }
 
   take(link: Link, kind: number, buf: Buffer, start: number, end: number): void {
     if (kind === GOSSIP) {
-      const { reply, changes } = this.gossip.receive(Buffer.from(buf.subarray(start, end)));
+      const isBelieved = this.believes(link.nodeId, this.gossip.entry(link.nodeId)?.facts.layout.version ?? 0);
+      const mayMark = (id: string) =>
+        isBelieved || (id !== this.self && !this.ring.isMember(id) && !this.isGone(link.nodeId));
+      const { reply, changes, by } = this.gossip.receive(Buffer.from(buf.subarray(start, end)), mayMark);
       if (reply !== null) link.send(GOSSIP, reply, 0, reply.length);
-      this.heard(changes);
+      this.heard(changes, by || `a member, as node ${link.nodeId.slice(0, 8)} tells`);
     } else if (kind === RING) {
       const ring = Ring.decode(new ByteReader(buf, start, end));
-      // without a cluster yet, the layout comes as the answer to our request
-      if (ring !== null && this.ring.layout !== null) this.takeRing(ring);
-      else if (ring !== null) this.joining.askSoon();
+      if (ring === null) return;
+      this.takeRing(ring, link.nodeId);
+      const hash = layoutHash(ring.layout);
+      if (this.layoutsHeard.get(link) !== hash) this.onPeerLayout(link.nodeId);
+      this.layoutsHeard.set(link, hash);
     } else if (kind === RING_NAME) {
       const r = new ByteReader(buf, start, end);
       r.varint();
@@ -341,27 +469,28 @@ export class Membership {
     }
   }
 
-  private heard(changes: GossipChange[]): void {
+  /** @param by who has asked for an expulsion among them */
+  private heard(changes: GossipChange[], by: string): void {
     let save = false;
     for (const c of changes) {
-      if (c.kind === 'node' || c.kind === 'moved') {
-        this.wantEntry(c.entry.facts.bus, effectiveMark(c.entry) === 'none');
+      if (c.kind === 'node' || c.kind === 'moved' || c.kind === 'restarted') {
+        this.follow(c.entry);
         save = true;
       } else if (c.kind === 'marked') {
-        this.wantEntry(c.entry.facts.bus, effectiveMark(c.entry) === 'none');
-        if (effectiveMark(c.entry) !== 'none') this.onGone(c.entry.id);
-        if (effectiveMark(c.entry) === 'expelled') this.tellAll(c.entry.id);
+        this.follow(c.entry);
+        if (effectiveMark(c.entry) === 'expelled') this.expelled(c.entry.id, by);
+        else if (effectiveMark(c.entry) === 'left') this.onGone(c.entry.id);
         save = true;
       } else if (c.kind === 'superseded') {
-        // if a copy runs there, it answers with our id, and the bus says so
-        if (c.bus !== this.options.bus) this.parts.bus.want(c.bus);
-        this.supersede(c.session);
+        this.lookForTwin(c.bus);
+        this.twin.supersede(c.session);
       } else if (c.kind === 'expelled') {
         this.parts.log.error(
-          {},
+          { by },
           'this node was expelled from its cluster while it was away: it serves nothing, and shares none of its data',
         );
         this.onExpelled();
+        save = true;
       }
     }
     if (save) this.save();
@@ -369,60 +498,21 @@ export class Membership {
 
   // ------------------------------------------------------------------ another server with this identity
 
-  /** Peers know a later session of this node. */
-  private supersede(session: number): void {
-    if (this.hasGivenWay || this.renewing) return;
-    const { clock, log, random } = this.parts;
-    const now = clock.monotonic();
-    if (now - this.supersededAt > SUPERSEDED_MS) {
-      this.timesSuperseded = 0;
-      log.error(
-        { session },
-        'peers know a later session of this node: its disk went back, or another server runs with a copy of its data directory. ' +
-          'It goes on as a new session; if there is another server, stop one of them and start it with an empty directory',
-      );
-    }
-    this.supersededAt = now;
-    if (++this.timesSuperseded < MAX_SUPERSEDED) this.renew(session + Math.floor(random.next() * SESSION_LEAP));
-    else this.giveWay();
-  }
-
-  private renew(session: number): void {
-    this.renewing = true;
-    this.parts.superseded(session).finally(() => {
-      this.renewing = false;
-    });
+  /** If a copy runs there, it answers with our id, and the bus says so. */
+  private lookForTwin(address: string): void {
+    this.book.add(address, KNOWN_NODE);
   }
 
   /** A peer has no link for this server, because it has one with another of the same identity, at `address`. */
   twinFound(address: string): void {
-    // both may have been started with the same actor
-    if (this.twinSince === null && !this.renewing) this.renew(this.gossip.self.facts.session);
-    this.twinSince ??= this.parts.clock.monotonic();
-    if (address !== '' && address !== this.options.bus) this.parts.bus.want(address);
+    this.twin.found(this.gossip.self.facts.session);
+    this.lookForTwin(address);
   }
 
   /** Has any peer a link with this server? */
   get isLinked(): boolean {
     for (const peer of this.parts.peers.byId.values()) if (peer.isHealthy) return true;
     return false;
-  }
-
-  private lookForTwin(): void {
-    if (this.twinSince === null || this.hasGivenWay) return;
-    if (this.isLinked) this.twinSince = null;
-    else if (this.parts.clock.monotonic() - this.twinSince > TWIN_PATIENCE_MS) this.giveWay();
-  }
-
-  private giveWay(): void {
-    this.hasGivenWay = true;
-    this.parts.log.error(
-      {},
-      'another server runs with the identity of this node: one of them has a copy of the data directory. ' +
-        'This one serves nothing any more. Stop it, and start it with an empty directory',
-    );
-    this.parts.bus.retire();
-    this.onExpelled();
   }
 
   // ------------------------------------------------------------------ what operators ask for
@@ -468,19 +558,30 @@ export class Membership {
     return this.planned?.plan ?? null;
   }
 
-  /** Changes to the last plan. Returns the new version, or null if nothing is planned. */
-  commit(without: readonly string[]): number | null {
+  /**
+   * Changes to the last plan. Returns the new version, or null if nothing is planned.
+   * @param by who asks for it
+   */
+  commit(without: readonly string[], by = 'an operator'): number | null {
     const next = this.planned?.next;
     if (next === undefined || next.version !== (this.ring.layout?.version ?? 0) + 1) return null;
-    for (const id of without) this.expel(id);
+    for (const id of without) this.expel(id, by);
     this.advance(next);
     return next.version;
   }
 
-  expel(id: string): void {
+  /** Would the last plan take anybody out? Only a member may commit that. */
+  get plansRemoval(): boolean {
+    const next = this.planned?.next;
+    return next !== undefined && this.ring.members.some((id) => !next.members.some((m) => m.id === id));
+  }
+
+  /** @param by who asks for it */
+  expel(id: string, by: string): void {
     this.gossip.mark(id, 'expelled');
-    this.tellAll(id);
-    this.onGone(id);
+    this.book.note(id, '');
+    this.book.dial();
+    this.expelled(id, `${by}, at node ${this.self.slice(0, 8)}`);
   }
 
   /**
@@ -488,22 +589,31 @@ export class Membership {
    * before the layout without the node. A node that had the layout and not the mark would take the expelled node's keys
    * for strays, and would take them over if it came back at that moment.
    */
-  private tellAll(id: string): void {
-    const bytes = this.gossip.tell(id);
-    if (bytes === null) return;
-    for (const link of this.parts.bus.links()) link.send(GOSSIP, bytes, 0, bytes.length);
+  private expelled(id: string, by: string): void {
+    this.parts.log.warn({ node: id.slice(0, 8), by }, 'a node is expelled: what it holds no longer counts');
+    this.book.names.delete(id);
+    const bytes = this.gossip.tell(id, by);
+    if (bytes !== null) for (const link of this.links()) link.send(GOSSIP, bytes, 0, bytes.length);
+    this.onGone(id);
   }
 
-  // ------------------------------------------------------------------ who is there and no member
+  // ------------------------------------------------------------------ who is there
 
-  private lookForOutsiders(): void {
+  private noteNews(): void {
     const now = this.parts.clock.monotonic();
-    for (const id of this.outside.keys()) if (this.ring.isMember(id)) this.outside.delete(id);
     for (const { id, facts } of this.known()) {
-      if (id === this.self || facts.layout.version === 0 || this.ring.isMember(id)) continue;
-      const before = this.outside.get(id);
-      if (before === undefined || isNews(facts, before.pulse)) this.outside.set(id, { pulse: facts, at: now });
+      if (id === this.self || facts.layout.version === 0) continue;
+      const before = this.news.get(id);
+      if (before === undefined || isNews(facts, before.pulse)) this.news.set(id, { pulse: facts, at: now });
     }
+  }
+
+  /** For how long nothing has been heard of a node, from itself or from others, in ms. */
+  silentMs(id: string): number {
+    const { clock, peers } = this.parts;
+    if (peers.isHealthy(id)) return 0;
+    this.noteNews();
+    return clock.monotonic() - Math.max(this.started, this.news.get(id)?.at ?? 0, peers.detector.heardAt(id) ?? 0);
   }
 
   /**
@@ -513,7 +623,8 @@ export class Membership {
   outsiders(): string[] {
     const now = this.parts.clock.monotonic();
     const isUp = (id: string, at: number) => now - at < OUTSIDER_MS || this.parts.peers.isHealthy(id);
-    return [...this.outside].filter(([id, { at }]) => isUp(id, at) && !this.hasExpelled(id)).map(([id]) => id);
+    const outside = [...this.news].filter(([id]) => !this.ring.isMember(id) && !this.hasExpelled(id));
+    return outside.filter(([id, { at }]) => isUp(id, at)).map(([id]) => id);
   }
 
   // ------------------------------------------------------------------ who has been away for too long
@@ -596,21 +707,20 @@ export class Membership {
       },
       'a member has been away for longer than tombstone-grace: it is expelled, and what it alone holds is set aside',
     );
-    this.expel(verdict.expel);
+    this.expel(verdict.expel, 'tombstone-grace');
     this.advance(next);
   }
 
   private saveAbsences(): void {
     const bytes = this.absences.bytes();
-    this.saving = this.saving
-      .then(() => this.parts.store.engine.setMeta('absences', bytes))
-      .catch((error) => this.parts.log.warn({ error: String(error) }, 'the absence of members could not be saved'));
+    this.inTurn('the absence of members', () => this.parts.store.engine.setMeta('absences', bytes));
   }
 
   /** Begins a new session of this node, later than any that peers know. */
   restart(session: number): void {
     const nonce = this.parts.random.bytes(4).readUInt32LE(0);
-    const { bus, client, host, zone, weight } = this.options;
+    const { host, zone, weight } = this.options;
+    const { bus, client } = this.parts.own;
     // what gossip knows of this node may come from another server that runs with a copy of its data
     this.gossip.restart({ ...this.gossip.self.facts, bus, client, host, zone, weight, session, nonce });
     this.gossip.change({ layout: this.ring.name });
@@ -620,20 +730,19 @@ export class Membership {
   leave(): void {
     this.leaving = true;
     this.gossip.change({ leaving: true });
-    for (const link of this.parts.bus.links()) this.linkUp(link);
+    for (const link of this.links()) this.beginGossip(link);
   }
 
   /** Contacts the node at this bus address. */
   meet(address: string): void {
-    this.gossip.addSeeds([address]);
-    this.parts.bus.want(address);
-    this.save();
+    this.book.add(address, MET);
   }
 
   /** Stops looking for a node that is not a member, here and on other nodes. */
   forget(id: string): void {
     this.gossip.mark(id, 'left');
-    this.wantEntry(this.gossip.entry(id)?.facts.bus ?? '', false);
+    this.book.note(id, '');
+    this.book.dial();
     this.save();
   }
 
@@ -648,6 +757,9 @@ export interface MembershipParts {
   bus: Bus;
   peers: Peers;
   rpc: Rpc;
+  own: OwnAddress;
+  seeds: Seeds;
+  past: Past;
   clock: Clock;
   timers: Timers;
   random: Random;

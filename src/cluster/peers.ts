@@ -8,7 +8,7 @@
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
 import type { Clock, Random, Timer, Timers } from '../ports/clock.ts';
 import type { Log } from '../ports/log.ts';
-import type { Bus, Link } from './bus.ts';
+import type { Link } from './bus.ts';
 import { FailureDetector, type PeerState, type StateChange } from './detector.ts';
 import { PING, PONG } from './messages.ts';
 
@@ -92,7 +92,6 @@ export class Peers {
   onStall: (ms: number) => void = () => {};
   /** Called each SWEEP_MS. */
   onSweep: (now: number) => void = () => {};
-  private readonly bus: Bus;
   private readonly clock: Clock;
   private readonly log: Log;
   private readonly w = new ByteWriter(64);
@@ -102,9 +101,8 @@ export class Peers {
   /** Bytes that links have been given and not yet told to send. */
   private unsent = 0;
 
-  constructor(parts: { self: string; bus: Bus; clock: Clock; timers: Timers; random: Random; log: Log }) {
+  constructor(parts: { self: string; clock: Clock; timers: Timers; random: Random; log: Log }) {
     this.self = parts.self;
-    this.bus = parts.bus;
     this.clock = parts.clock;
     this.log = parts.log;
     this.lastSweep = parts.clock.monotonic();
@@ -322,11 +320,6 @@ export class Peers {
     if (peer.isGone) return;
     peer.isGone = true;
     this.onChange(peer, false);
-  }
-
-  /** Dials a peer again that should be there. */
-  want(address: string): void {
-    this.bus.want(address);
   }
 }
 

@@ -6,8 +6,9 @@
  * nodes with the same layout that know of different confirmations agree as soon as they talk: served by the new homes
  * wins.
  */
-import { type ByteReader, ByteWriter } from '../base/bytes.ts';
+import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { hash52 } from '../base/hash.ts';
+import type { Engine } from '../ports/engine.ts';
 import {
   compareLayouts,
   decodeLayout,
@@ -24,6 +25,12 @@ const NOBODY: readonly string[] = [];
 /** This many homes, whichever they are, together have everything that W of them have acknowledged. */
 export function fewestWithAll(homes: number, w: number): number {
   return Math.max(1, homes - Math.min(w, homes) + 1);
+}
+
+/** A ring as nodes send and store it. */
+export interface RingState {
+  readonly layout: Layout;
+  readonly serving: readonly (readonly string[] | null)[];
 }
 
 export class Ring {
@@ -47,6 +54,15 @@ export class Ring {
 
   constructor(n: number) {
     this.n = n;
+  }
+
+  /** The ring that a node has saved; one without a layout if it has none. */
+  static async load(engine: Pick<Engine, 'getMeta'>, n: number): Promise<Ring> {
+    const ring = new Ring(n);
+    const saved = await engine.getMeta('ring');
+    const state = saved === null || saved.length === 0 ? null : Ring.decode(new ByteReader(saved));
+    if (state !== null) ring.merge(state);
+    return ring;
   }
 
   get partitions(): number {
@@ -157,6 +173,16 @@ export class Ring {
     this.changed();
   }
 
+  /** This node belongs to no cluster any more. */
+  clear(): void {
+    this.layout = this.preferences = null;
+    this.name = { version: 0, hash: 0 };
+    this.targets = [];
+    this.serving = [];
+    this.confirmed.clear();
+    this.changed();
+  }
+
   private settleIfNobodyGains(p: number): void {
     if (this.serving[p] !== null && this.gaining(p).length === 0) this.serving[p] = null;
   }
@@ -188,7 +214,7 @@ export class Ring {
   }
 
   /** Takes another node's ring. Returns what has changed: the layout, the serving nodes, or nothing. */
-  merge(other: { layout: Layout; serving: (readonly string[] | null)[] }): 'layout' | 'serving' | null {
+  merge(other: RingState): 'layout' | 'serving' | null {
     const order = this.layout === null ? 1 : compareLayouts(layoutName(other.layout), this.name);
     if (order < 0) return null;
     if (order > 0) {
@@ -220,7 +246,7 @@ export class Ring {
     }
   }
 
-  static decode(r: ByteReader): { layout: Layout; serving: (readonly string[] | null)[] } | null {
+  static decode(r: ByteReader): RingState | null {
     if (r.u8() !== RING_FORMAT) return null;
     const layout = decodeLayout(r);
     const names: string[] = [];

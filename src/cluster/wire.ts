@@ -22,6 +22,7 @@ import {
 } from './frames.ts';
 import { type Handshake, type Hello, KIND_CLOSE, KIND_CONFIRM, KIND_PING, KIND_PONG } from './handshake.ts';
 import { Incoming, KIND_PART, Outgoing, PARTS_VERSION } from './parts.ts';
+import type { Reason } from './standing.ts';
 
 /** With more bytes than this waiting for a peer `send` refuses. */
 export const MAX_LINK_QUEUE_BYTES = 64 * 1024 * 1024;
@@ -48,9 +49,10 @@ export interface Want {
   readonly address: string;
   readonly host: string;
   readonly port: number;
+  reason: Reason;
   /** The node that was last found there; '' for none. */
   nodeId: string;
-  /** It is our own address. */
+  /** This node itself was last found there. */
   self: boolean;
   failures: number;
   connecting: boolean;
@@ -97,6 +99,14 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     this.deadline = deadline;
     this.reader = new FrameReader(this, MAX_UNPROVEN_FRAME_BYTES);
     connection.handler = this;
+  }
+
+  get own(): Hello {
+    return this.shake.own;
+  }
+
+  get local(): string {
+    return this.connection.local;
   }
 
   get nodeId(): string {

@@ -50,3 +50,8 @@ export function describeClient(c: CommandContext, client: Client): string {
     ` user=${client.user?.name ?? '(superuser)'} redir=${client.tracking?.redirect ?? -1} resp=${client.resp} lib-name=${client.libName} lib-ver=${client.libVersion}`
   );
 }
+
+/** Names a client in the log, for what it removes. */
+export function whoIs({ user, connection }: Client): string {
+  return `user ${user?.name ?? 'default'} from ${connection.remote}`;
+}

@@ -1,10 +1,12 @@
 /** FUNCTION and FCALL (https://redis.io/docs/latest/develop/interact/programmability/functions-intro/). */
+
 import { ByteReader } from '../base/bytes.ts';
 import { ReplyError } from '../base/errors.ts';
 import { globMatch } from '../base/glob.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
 import type { Library } from '../session/functions.ts';
 import { wrongArguments } from './args.ts';
+import { whoIs } from './client-line.ts';
 import type { CommandContext, CommandSpec } from './command.ts';
 import { containerAlone, helpCommand } from './help.ts';
 import { informed, replyInformed } from './informed.ts';
@@ -18,9 +20,11 @@ const RDB_FUNCTION = 245;
 const DUMP_END_BYTES = 10;
 
 /** Changes the libraries, after this node has learnt those of the others. */
-function change(c: CommandContext, work: () => Promise<(out: ReplyWriter) => void>): void {
-  const heard = informed(c);
-  c.defer(heard === null ? work() : heard.then(work));
+function change(c: CommandContext, work: (by: string) => Promise<(out: ReplyWriter) => void>): void {
+  c.server.coverage.mustHaveJoined();
+  c.server.router?.cluster.mustBeMember();
+  const [by, heard] = [whoIs(c.client), informed(c)];
+  c.defer(heard === null ? work(by) : heard.then(() => work(by)));
 }
 
 const ok = (out: ReplyWriter) => out.ok();
@@ -36,10 +40,10 @@ function load(c: CommandContext): void {
   const source = Buffer.from(argv.str(last), 'latin1');
   const { functions } = server;
   const library = functions.prepare(source);
-  change(c, async () => {
+  change(c, async (by) => {
     if (!replace && functions.libraries.has(library.name))
       throw new ReplyError(`ERR Library '${library.name}' already exists`);
-    await functions.keep([library]);
+    await functions.keep([library], [], by);
     return (out) => out.bulk(library.name);
   });
 }
@@ -47,9 +51,9 @@ function load(c: CommandContext): void {
 function remove(c: CommandContext): void {
   const name = c.argv.str(2);
   const { functions } = c.server;
-  change(c, async () => {
+  change(c, async (by) => {
     if (!functions.libraries.has(name)) throw new ReplyError('ERR Library not found');
-    await functions.keep([], [name]);
+    await functions.keep([], [name], by);
     return ok;
   });
 }
@@ -60,8 +64,8 @@ function flush(c: CommandContext): void {
   if (argv.argc === 3 && !argv.is(2, 'SYNC') && !argv.is(2, 'ASYNC'))
     throw new ReplyError('ERR FUNCTION FLUSH only supports SYNC|ASYNC option');
   const { functions } = server;
-  change(c, async () => {
-    await functions.keep([], [...functions.libraries.keys()]);
+  change(c, async (by) => {
+    await functions.keep([], [...functions.libraries.keys()], by);
     return ok;
   });
 }
@@ -167,10 +171,10 @@ function restore(c: CommandContext): void {
     if (source === null) throw new ReplyError('ERR failed loading the given functions payload');
     libraries.push(functions.prepare(Buffer.from(source, 'latin1')));
   }
-  change(c, async () => {
+  change(c, async (by) => {
     const there = libraries.find((l) => functions.libraries.has(l.name));
     if (how === 'append' && there !== undefined) throw new ReplyError(`ERR Library ${there.name} already exists`);
-    await functions.keep(libraries, how === 'flush' ? [...functions.libraries.keys()] : []);
+    await functions.keep(libraries, how === 'flush' ? [...functions.libraries.keys()] : [], by);
     return ok;
   });
 }

@@ -44,7 +44,9 @@ export class HttpPages {
       return;
     }
     try {
-      send(response, 200, page.type, await page.body(), page.headers);
+      const why = page.whyUnavailable?.() ?? null;
+      if (why !== null) send(response, 503, PLAIN, `${why}\n`);
+      else send(response, 200, page.type, await page.body(), page.headers);
     } catch (error) {
       send(response, 500, PLAIN, `${String(error)}\n`);
     }

@@ -186,6 +186,15 @@ export const systemHost: Host = {
   heapUsedBytes: () => process.memoryUsage().heapUsed,
   heapLimitBytes: () => v8.getHeapStatistics().heap_size_limit,
   totalMemoryBytes: () => memoryBytes,
+  addresses() {
+    try {
+      const all = Object.values(os.networkInterfaces()).flatMap((list) => list ?? []);
+      return all.filter((x) => !x.internal && !/^(fe80:|169\.254\.)/i.test(x.address)).map((x) => x.address);
+    } catch {
+      // a sandbox may forbid the question
+      return [];
+    }
+  },
   idleShare: () => idleCpu.look(performance.now()),
   cpu() {
     const { user, system } = process.cpuUsage();

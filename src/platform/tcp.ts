@@ -10,9 +10,11 @@
  * take all bytes at once, and it nearly always does. If Node's internals are not as expected, we use the stream.
  */
 
+import * as dns from 'node:dns/promises';
 import * as fs from 'node:fs';
 import * as net from 'node:net';
 import * as tls from 'node:tls';
+import { formatAddress } from '../base/address.ts';
 import { workBuffer } from '../base/bytes.ts';
 import { GrammeError } from '../base/errors.ts';
 import { READ_BUFFER_BYTES } from '../base/limits.ts';
@@ -175,8 +177,7 @@ class SocketConnection implements Connection {
 }
 
 function endpoint(host: string | undefined, port: number | undefined): string {
-  const address = (host ?? '?').replace(/^::ffff:/, '');
-  return address.includes(':') ? `[${address}]:${port ?? 0}` : `${address}:${port ?? 0}`;
+  return formatAddress((host ?? '?').replace(/^::ffff:/, ''), port ?? 0);
 }
 
 function fdOf(socket: net.Socket): number {
@@ -220,6 +221,10 @@ function acceptTls(accepted: tls.TLSSocket, port: number, keepAlive: number): Co
 export class TcpTransport implements Transport {
   readTls(options: TlsOptions): void {
     clientTls(options);
+  }
+
+  async lookup(host: string): Promise<string[]> {
+    return (await dns.lookup(host, { all: true })).map((found) => found.address);
   }
 
   connect(options: ConnectOptions): Promise<Connection> {

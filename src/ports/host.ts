@@ -14,5 +14,7 @@ export interface Host {
   idleShare(): number;
   /** CPU seconds of the process. */
   cpu(): { user: number; system: number };
+  /** The machine's IP addresses, other than loopback and link-local ones. */
+  addresses(): string[];
   readonly executable: string;
 }

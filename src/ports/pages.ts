@@ -8,6 +8,8 @@ export interface Page {
   /** Of the content, with its character set. */
   readonly type: string;
   readonly headers?: Readonly<Record<string, string>>;
+  /** For probes: why the page is not there now (status 503); null if it is. */
+  whyUnavailable?(): string | null;
   /** The page as it is now. */
   body(): string | Promise<string>;
 }

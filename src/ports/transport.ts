@@ -92,6 +92,8 @@ export interface Transport {
    * an IO error, or with CONFIG if an operator has to correct something first, such as a certificate.
    */
   connect(options: ConnectOptions): Promise<Connection>;
+  /** All IP addresses that a name has now. Rejects if it has none. */
+  lookup?(host: string): Promise<string[]>;
   /** Reads the files of the settings for outgoing connections. Throws CONFIG if they are invalid. */
   readTls?(tls: TlsOptions): void;
 }

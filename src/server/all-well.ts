@@ -47,6 +47,9 @@ export interface AllWell {
   readonly advice: readonly Advice[];
 }
 
+/** For a node that may not show all keys. */
+export const DOUBT_ADVICE = 'start all nodes of the cluster, with the same cluster-seeds and cluster-secret';
+
 const DAY_MS = 86_400_000;
 /** Nodes that advice is given for one by one. */
 const MOST_ADVISED = 3;

@@ -4,6 +4,9 @@
  * A flush is a floor: everything older is void, also on nodes that are away, as soon as they hear of it. Each node that
  * can be reached also removes what it has written itself since the floor was drawn: it did not know of the flush, and
  * an `APPEND` or `EXPIRE` has built on what is void now.
+ *
+ * Only a member may flush, and every node logs who has asked. Floors never cross from one cluster to another
+ * (`cluster/merging`).
  */
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
 import { ReplyError } from '../base/errors.ts';
@@ -12,6 +15,7 @@ import type { Cluster } from '../cluster/cluster.ts';
 import { FLOORS } from '../cluster/messages.ts';
 import type { Peer } from '../cluster/peers.ts';
 import { ASK_FLUSH } from '../cluster/rpc.ts';
+import type { Log } from '../ports/log.ts';
 import type { Database } from '../store/keyspace.ts';
 import type { Store } from '../store/store.ts';
 
@@ -23,21 +27,32 @@ export class Flushes {
   private readonly store: Store;
   private cluster: Cluster | null = null;
 
-  constructor(store: Store) {
+  private readonly log: Log;
+  /** Who has asked for the last flush that this process knows of. */
+  private askedBy = '';
+  /** Floors are raised and lifted one after the other. */
+  private turn: Promise<unknown> = Promise.resolve();
+
+  constructor(store: Store, log: Log) {
     this.store = store;
+    this.log = log;
   }
 
   join(cluster: Cluster): void {
     this.cluster = cluster;
-    cluster.rpc.on(ASK_FLUSH, (_, r) => this.takeFloors(r, FLUSH_MS));
+    cluster.rpc.on(ASK_FLUSH, (peer, r) => this.takeFloors(peer.id, r, FLUSH_MS));
   }
 
   /**
    * Voids what these databases hold. In a cluster the promise resolves when all nodes that can be reached have done so.
+   * @param by the client that asks
    */
-  flush(databases: readonly Database[]): Promise<void> | null {
+  flush(databases: readonly Database[], by: string): Promise<void> | null {
     const { keys } = this.store;
+    const held = databases.reduce((n, db) => n + db.keys, 0);
     for (const db of databases) keys.whole.flush(db);
+    this.askedBy = `${by}, at node ${this.store.identity.nodeId.slice(0, 8)}`;
+    this.say(databases, held);
     if (this.cluster === null || this.cluster.isAlone) return null;
     const fill = (w: ByteWriter) => this.writeFloors(w, databases);
     const { peers, ring } = this.cluster;
@@ -50,6 +65,11 @@ export class Flushes {
         throw new ReplyError('NOREPLICAS a node did not confirm the flush in time; it will follow');
       },
     );
+  }
+
+  private say(databases: readonly Database[], keys: number): void {
+    if (databases.length > 0)
+      this.log.info({ databases: databases.map((db) => db.index), keys, by: this.askedBy }, 'databases are flushed');
   }
 
   /** A link may be replaced by another one at that moment; a node without a link follows when it is back. */
@@ -73,6 +93,7 @@ export class Flushes {
       w.u8(db.index);
       w.u53(db.floor);
     }
+    w.str(this.askedBy);
   }
 
   /** Tells a peer that is back what has been flushed meanwhile. */
@@ -86,22 +107,52 @@ export class Flushes {
    * Takes floors from another node.
    * @param waitsMs how long the other node waits for this one: what this node has written by then is removed as well
    */
-  async takeFloors(r: ByteReader, waitsMs = 0): Promise<void> {
-    const { keys, residency } = this.store;
-    const floors: [db: Database | undefined, floor: number][] = [];
-    for (let n = r.varint(); n > 0; n--) floors.push([keys.databases[r.u8()], r.u53()]);
+  takeFloors(from: string, r: ByteReader, waitsMs = 0): Promise<void> {
+    const floors: number[] = [];
+    for (let n = r.varint(); n > 0; n--) floors[r.u8()] = r.u53();
+    const by = (r.done ? '' : r.str()) || `a member, as node ${from.slice(0, 8)} tells`;
+    const { clock } = this.store.keys;
     // of this node's own clock, and not of stamps that it hears of here
-    const ahead = keys.clock.ahead();
+    const margin = waitsMs === 0 ? 0 : waitsMs * COUNTS_PER_MS + clock.ahead();
     // what is written from now on comes later, even if the floor has to wait for rows and is ahead of the time
-    for (const [, floor] of floors) keys.clock.observe(floor);
-    for (const [db, floor] of floors) {
-      if (db === undefined || db.floor >= floor) continue;
+    for (const floor of floors) clock.observe(floor ?? 0);
+    return this.inTurn(() => this.raise(floors, by, margin));
+  }
+
+  /** As `Past.liftFloors` (`cluster/merging`). */
+  liftFloors(first: readonly number[] = []): Promise<number[]> {
+    return this.inTurn(async () => {
+      await this.raise(first, 'a member, while this node was away', 0);
+      const floors = this.store.keys.databases.map((db) => db.floor);
+      await this.store.liftFloors();
+      return floors;
+    });
+  }
+
+  private inTurn<T>(work: () => Promise<T>): Promise<T> {
+    const done = this.turn.then(work);
+    this.turn = done.catch(() => {});
+    return done;
+  }
+
+  /** @param margin this node's own writes go too, up to so far above the floor */
+  private async raise(floors: readonly number[], by: string, margin: number): Promise<void> {
+    const { keys, residency } = this.store;
+    const flushed: Database[] = [];
+    let removed = 0;
+    for (const db of keys.databases) {
+      const floor = floors[db.index] ?? 0;
+      if (db.floor >= floor) continue;
       // what is newer than the floor must be in memory, because all rows go
       if (db.keys < FEW_KEYS) await residency.loadPartitions(db, 0, db.shards.length);
       for (let p = 0; p < db.shards.length; p++) if (!db.shards[p].complete) await residency.loadPartition(db, p);
       if (db.floor >= floor) continue;
-      const until = waitsMs === 0 ? 0 : floor + waitsMs * COUNTS_PER_MS + ahead;
-      keys.whole.flushBelow(db, floor, until);
+      removed += db.keys;
+      keys.whole.flushBelow(db, floor, margin === 0 ? 0 : floor + margin);
+      removed -= db.keys;
+      flushed.push(db);
+      this.askedBy = by;
     }
+    this.say(flushed, removed);
   }
 }

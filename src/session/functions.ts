@@ -3,10 +3,11 @@
  *
  * Each library is kept with the stamp of its last change, deleted ones too. So of two changes the later one wins on
  * every node, in whatever order they arrive. The node that changes one tells all members and waits for those that can
- * be reached; when a link comes up, the rest follows.
+ * be reached; when a link comes up, the rest follows. Only a member's word counts.
  */
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { ReplyError } from '../base/errors.ts';
+import { hash52 } from '../base/hash.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import type { Peer } from '../cluster/peers.ts';
 import { TELL_FUNCTIONS } from '../cluster/rpc.ts';
@@ -16,6 +17,8 @@ import { ScriptError, type ScriptFunction, type ScriptVM } from '../ports/script
 
 /** Time for a peer to answer, in ms. */
 const ANSWER_MS = 1000;
+/** Stamps up to this one are from the first minutes of 2020, and stand for none. */
+const YIELDED_STAMPS = 2 ** 30;
 /** The name under which the node keeps them. */
 const META = 'functions';
 
@@ -65,6 +68,8 @@ export class Functions {
   private readonly nextStamp: () => number;
   private engine: Pick<Engine, 'setMeta'> | null = null;
   private cluster: Cluster | null = null;
+  /** Who has asked for the last change. */
+  private askedBy = '';
 
   constructor(vm: ScriptVM, log: Log, nextStamp: () => number) {
     this.vm = vm;
@@ -103,8 +108,9 @@ export class Functions {
   /**
    * Keeps libraries, here and on all nodes, in place of those with the same names. Throws if a function's name belongs
    * to another library.
+   * @param by the client that asks
    */
-  async keep(list: readonly Library[], gone: readonly string[] = []): Promise<void> {
+  async keep(list: readonly Library[], gone: readonly string[] = [], by = ''): Promise<void> {
     const leaves = new Set([...gone, ...list.map((l) => l.name)]);
     const taken = new Set<string>();
     for (const library of this.libraries.values())
@@ -114,6 +120,7 @@ export class Functions {
         if (taken.has(name.toLowerCase())) throw new ReplyError(`ERR Function ${name} already exists`);
         taken.add(name.toLowerCase());
       }
+    this.askedBy = this.cluster === null ? by : `${by}, at node ${this.cluster.self.slice(0, 8)}`;
     for (const name of leaves) this.put(name, { stamp: this.nextStamp(), source: null }, null);
     for (const library of list) this.put(library.name, { stamp: this.nextStamp(), source: library.source }, library);
     await this.save();
@@ -122,6 +129,9 @@ export class Functions {
 
   private put(name: string, entry: Entry, library: Library | null): void {
     this.entries.set(name, entry);
+    const before = this.libraries.get(name);
+    if (before !== undefined && !entry.source?.equals(before.source))
+      this.log.info({ library: name, by: this.askedBy }, 'a library of functions is deleted or replaced');
     this.libraries.delete(name);
     if (library !== null) this.libraries.set(name, library);
     this.byName.clear();
@@ -142,14 +152,15 @@ export class Functions {
   }
 
   /** Takes what is newer. Returns whether anything was. */
-  private take(r: ByteReader): boolean {
-    let news = false;
+  private take(r: ByteReader, from = ''): boolean {
+    const news: [string, Entry][] = [];
     for (let n = r.varint(); n > 0; n--) {
-      const name = r.str();
-      const stamp = r.u53();
+      const [name, stamp] = [r.str(), r.u53()];
       const source = r.u8() === 0 ? null : Buffer.from(r.str(), 'latin1');
-      if (stamp <= (this.entries.get(name)?.stamp ?? 0)) continue;
-      news = true;
+      if (stamp > (this.entries.get(name)?.stamp ?? 0)) news.push([name, { stamp, source }]);
+    }
+    if (news.length > 0) this.askedBy = (r.done ? '' : r.str()) || `a member, as node ${from.slice(0, 8)} tells`;
+    for (const [name, { stamp, source }] of news) {
       let library: Library | null = null;
       try {
         library = source === null ? null : this.prepare(source);
@@ -158,7 +169,16 @@ export class Functions {
       }
       this.put(name, { stamp, source }, library);
     }
-    return news;
+    return news.length > 0;
+  }
+
+  /** As `Past.yieldFunctions` (`cluster/merging`). Its stamps become lower than any real one, and differ by source. */
+  async yield(): Promise<void> {
+    if (this.entries.size === 0) return;
+    for (const [name, { source }] of this.entries)
+      if (source === null) this.entries.delete(name);
+      else this.entries.set(name, { stamp: 1 + (hash52(source.latin1Slice()) % YIELDED_STAMPS), source });
+    await this.save();
   }
 
   private async save(): Promise<void> {
@@ -169,8 +189,8 @@ export class Functions {
 
   join(cluster: Cluster): void {
     this.cluster = cluster;
-    cluster.rpc.on(TELL_FUNCTIONS, async (_, r) => {
-      if (this.take(r)) await this.save();
+    cluster.rpc.on(TELL_FUNCTIONS, async (peer, r) => {
+      if (this.take(r, peer.id)) await this.save();
     });
   }
 
@@ -180,8 +200,12 @@ export class Functions {
   }
 
   private tell(peer: Peer): Promise<unknown> {
+    const fill = (w: ByteWriter) => {
+      this.write(w);
+      w.str(this.askedBy);
+    };
     // a peer that does not answer is told when its link is up again
-    return this.cluster!.rpc.call(peer, TELL_FUNCTIONS, (w) => this.write(w), ANSWER_MS).catch(() => {});
+    return this.cluster!.rpc.call(peer, TELL_FUNCTIONS, fill, ANSWER_MS).catch(() => {});
   }
 
   private async tellAll(): Promise<void> {

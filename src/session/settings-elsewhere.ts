@@ -5,6 +5,7 @@
  */
 import type { Cluster } from '../cluster/cluster.ts';
 import { TELL_SETTINGS } from '../cluster/rpc.ts';
+import type { Log } from '../ports/log.ts';
 import type { Config } from './config.ts';
 
 const SHARED = new RegExp(
@@ -19,8 +20,8 @@ const TELL_MS = 2000;
 export type Settings = readonly (readonly [name: string, value: string])[];
 
 /** Takes the settings that other nodes send. */
-export function hearSettings(cluster: Cluster, config: Config): void {
-  cluster.rpc.on(TELL_SETTINGS, (_, r) => {
+export function hearSettings(cluster: Cluster, config: Config, log: Log): void {
+  cluster.rpc.on(TELL_SETTINGS, (peer, r) => {
     const pairs: [string, string][] = [];
     for (let n = r.varint(); n > 0; n--) pairs.push([r.str(), r.str()]);
     const refused = config.set(
@@ -28,6 +29,7 @@ export function hearSettings(cluster: Cluster, config: Config): void {
       true,
     );
     if (refused !== null) throw new Error(refused);
+    log.info({ settings: pairs, from: peer.id.slice(0, 8) }, 'a member has changed settings of the cluster');
   });
 }
 

@@ -24,6 +24,7 @@ import type { Log } from '../ports/log.ts';
 import { slotOf } from '../ring/slots.ts';
 import { Expiry } from './expiry.ts';
 import { Fold, type RowsMeta } from './fold.ts';
+import { type Identity, openIdentity, saveIdentity } from './identity.ts';
 import { Journal } from './journal.ts';
 import { type Database, type KeyPlace, Keyspace } from './keyspace.ts';
 import { COUNTED_TYPES, recount } from './recount.ts';
@@ -46,16 +47,8 @@ export interface StoreOptions {
    * others must still learn what a single node could forget.
    */
   sole?: boolean;
-}
-
-/** Permanent facts about a node, in `node.db`. */
-interface Identity {
-  nodeId: string;
-  clusterId: string;
-  actor: string;
-  /** Signs client tokens; hex. */
-  tokenKey: string;
-  session: number;
+  /** The seeds of a node with peers, as one text. */
+  seeds?: string;
 }
 
 const POKE_MS = 20;
@@ -89,7 +82,7 @@ export class Store {
     this.options = options;
     this.engine = engine;
     this.identity = identity;
-    this.tokens = new TokenMint(identity.clusterId, identity.tokenKey);
+    this.tokens = new TokenMint(identity.tokenCluster, identity.tokenKey);
     this.lease = lease;
     this.hlc = new HybridClock(clock, lease);
     this.journal = new Journal(engine, clock, timers, log, options.sync);
@@ -123,7 +116,12 @@ export class Store {
     const { engine } = options;
     await engine.open();
     await engine.setSync(options.sync);
-    const { identity, lastActor } = await readIdentity(engine, options.random);
+    const { identity, lastActor } = await openIdentity(
+      engine,
+      options.random,
+      options.clock.now(),
+      options.seeds ?? null,
+    );
     const lease = Number((await engine.getMeta('clock'))?.latin1Slice() ?? 0);
     const metaBytes = await engine.getMeta('rows.meta');
     const zeros = () => new Array<number>(options.databases).fill(0);
@@ -265,12 +263,16 @@ export class Store {
 
   /** Writes everything to disk and removes it from memory, so that it is read back when it is used. */
   async reload(): Promise<void> {
+    await this.foldAll();
+    this.residency.clear();
+  }
+
+  private async foldAll(): Promise<void> {
     const { politeBytes } = this.fold;
     await this.journal.flush();
     await this.fold.drain().finally(() => {
       this.fold.politeBytes = politeBytes;
     });
-    this.residency.clear();
   }
 
   /**
@@ -338,17 +340,37 @@ export class Store {
     identity.actor = this.options.random.bytes(ACTOR_BYTES).toString('hex');
     this.keys.actor = actorOf(identity.actor);
     this.keys.chainStart = this.hlc.current();
-    await this.engine.setMeta('identity', Buffer.from(JSON.stringify(identity)));
+    await saveIdentity(this.engine, identity);
   }
 
-  /** Joins a cluster. From now on its key signs and checks tokens. */
-  async adoptCluster(clusterId: string, tokenKey: string): Promise<void> {
-    const { identity } = this;
-    if (identity.clusterId === clusterId && identity.tokenKey === tokenKey) return;
-    identity.clusterId = clusterId;
-    identity.tokenKey = tokenKey;
-    this.tokens = new TokenMint(clusterId, tokenKey);
-    await this.engine.setMeta('identity', Buffer.from(JSON.stringify(identity)));
+  /** Resolves when it is on disk. With another charter, that cluster's key signs and checks tokens from now on. */
+  changeIdentity(changes: Partial<Identity>): Promise<void> {
+    const identity = Object.assign(this.identity, changes);
+    this.tokens = new TokenMint(identity.tokenCluster, identity.tokenKey);
+    return saveIdentity(this.engine, identity);
+  }
+
+  /**
+   * Lifts the floors of all databases, so that older keys can come from elsewhere. What is void stays away: it is taken
+   * out of the files first. Nobody may flush meanwhile.
+   */
+  async liftFloors(): Promise<void> {
+    const { engine, fold, keys } = this;
+    if (keys.databases.every((db) => db.floor === 0)) return;
+    await this.foldAll();
+    // a replay must not find the flush again
+    await engine.syncJournal();
+    await fold.hold(async () => {
+      const meta = { ...fold.meta, floors: fold.meta.floors.map(() => 0) };
+      await engine.beginRows();
+      await engine.commitRows({ 'rows.meta': Buffer.from(JSON.stringify(meta)) }).catch(async (error) => {
+        await engine.rollbackRows();
+        throw error;
+      });
+      await engine.syncRows();
+      fold.meta = meta;
+      for (const db of keys.databases) db.floor = 0;
+    });
   }
 
   placeOf(db: Database, key: string): KeyPlace {
@@ -370,21 +392,4 @@ export class Store {
 
 function actorOf(hex: string): number {
   return actorNumber(Buffer.from(hex, 'hex').latin1Slice());
-}
-
-async function readIdentity(engine: Engine, random: Random): Promise<{ identity: Identity; lastActor: string }> {
-  const bytes = await engine.getMeta('identity');
-  const hex = (n: number) => random.bytes(n).toString('hex');
-  const identity: Identity =
-    bytes === null
-      ? { nodeId: hex(20), clusterId: hex(8), actor: hex(ACTOR_BYTES), tokenKey: hex(32), session: 0 }
-      : JSON.parse(bytes.latin1Slice());
-  const lastActor = identity.actor;
-  // a restored copy must not use the actor of the original
-  const restored = await engine.getMeta('restored');
-  if (restored !== null && restored.length > 0) identity.actor = hex(ACTOR_BYTES);
-  identity.session++;
-  await engine.setMeta('identity', Buffer.from(JSON.stringify(identity)));
-  if (restored !== null && restored.length > 0) await engine.setMeta('restored', Buffer.alloc(0));
-  return { identity, lastActor };
 }

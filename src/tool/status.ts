@@ -91,6 +91,7 @@ function nodeStatus(about: Fields, answers: Answers | null, reason: Reason | '')
     troubles,
     clockOffset: answers?.clockOffset ?? 0,
     disk: info['disk_trouble'] ?? '',
+    doubt: info['cluster_trouble'] ?? '',
   };
 }
 
