@@ -32,12 +32,6 @@ test('a cluster on Kubernetes loses nothing', { skip: isolate() }, async (t) => 
   };
   const ask = (command: string, ...args: string[]) =>
     withClient(live.endpoints()[0], (client) => client.call(command, ...args));
-  const scaleDown = async () => {
-    await live.pod(4).succeeds('gramme', 'leave');
-    await live.pod(3).succeeds('gramme', 'leave');
-    await live.scale(3);
-    await nothingIsLost(3);
-  };
   /** With three pods each has all keys. */
   const emptyVolumeOf = async (ordinal: number) => {
     const before = await load.acknowledged();
@@ -66,18 +60,11 @@ test('a cluster on Kubernetes loses nothing', { skip: isolate() }, async (t) => 
     await nothingIsLost(5);
   });
 
-  await step('these two leave', scaleDown);
-
-  await step('they come back with their old volumes, and bring back nothing that was deleted', async () => {
-    const [deleted, changed] = [names.slice(0, 25), names.slice(25)];
-    assert.equal(await ask('DEL', ...deleted), deleted.length);
-    await ask('MSET', ...changed.flatMap((name) => [name, 'second']));
-    await live.scale(5);
-    await nothingIsLost(5);
-    const expected = [...deleted.map(() => null), ...changed.map(() => 'second')];
-    for (const endpoint of live.endpoints())
-      assert.deepEqual(await withClient(endpoint, (client) => client.mget(names)), expected);
-    await scaleDown();
+  await step('these two leave', async () => {
+    await live.pod(4).succeeds('gramme', 'leave');
+    await live.pod(3).succeeds('gramme', 'leave');
+    await live.scale(3);
+    await nothingIsLost(3);
   });
 
   await step('a pod with a new volume is ready when it has its data again', async () => {
@@ -98,7 +85,7 @@ test('a cluster on Kubernetes loses nothing', { skip: isolate() }, async (t) => 
     // as `kubectl cp` does, out of one pod and into the other
     const [from, to] = [live, drill].map((namespace) => `${namespace.pod(0).spec.mounts['/tmp']}/backup`);
     execFileSync('cp', ['--archive', from, to]);
-    await drill.pod(0).succeeds('gramme', 'restore', '/tmp/backup');
+    await drill.pod(0).succeeds('gramme', 'restore', '/tmp/backup', '--port', '6379');
     for (const endpoint of drill.endpoints()) await assertHas(endpoint, before);
   });
 
@@ -109,5 +96,17 @@ test('a cluster on Kubernetes loses nothing', { skip: isolate() }, async (t) => 
     await nothingIsLost(3);
     await allIsWell(drill.pods);
     for (const endpoint of drill.endpoints()) assert.equal(await withClient(endpoint, (client) => client.dbsize()), 0);
+  });
+
+  await step('the two that left return on their old volumes, and bring back nothing that was deleted', async () => {
+    await drill.killAll();
+    const [deleted, changed] = [names.slice(0, 25), names.slice(25)];
+    assert.equal(await ask('DEL', ...deleted), deleted.length);
+    await ask('MSET', ...changed.flatMap((name) => [name, 'second']));
+    await live.scale(5);
+    await nothingIsLost(5);
+    const expected = [...deleted.map(() => null), ...changed.map(() => 'second')];
+    for (const endpoint of live.endpoints())
+      assert.deepEqual(await withClient(endpoint, (client) => client.mget(names)), expected);
   });
 });
