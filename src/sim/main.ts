@@ -7,11 +7,13 @@
 import { parseArgs } from 'node:util';
 import { show } from './history.ts';
 import { FAULTS, type Fault, USUAL_FAULTS } from './nemesis.ts';
+import { runOperators } from './operators.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
 import { withShare } from './workload.ts';
 
 const USAGE = `Usage: npm run sim -- --seed N [--nodes M] [--seconds S] [--faults a,b,...|none|all] [--strict] [--mixed] [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--parts BYTES] [--trace] [--history KEY]
        npm run sim:soak -- --seeds A-B [--nodes M,...] [--seconds S] [--faults ...] [--mixed] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--parts BYTES]
+       npm run sim -- --operators ACTIONS (--seed N | --seeds A-B) [--trace]
 Faults: ${FAULTS.join(' ')}
 `;
 
@@ -36,6 +38,7 @@ interface Asked {
   messages: number | null;
   /** Longer messages between nodes go in parts of so many bytes. */
   parts: number | null;
+  operators: number | null;
   trace: boolean;
   history: string | null;
 }
@@ -57,6 +60,7 @@ function read(argv: string[]): Asked | null {
       transfers: { type: 'string' },
       messages: { type: 'string' },
       parts: { type: 'string' },
+      operators: { type: 'string' },
       trace: { type: 'boolean', default: false },
       history: { type: 'string' },
     },
@@ -80,6 +84,7 @@ function read(argv: string[]): Asked | null {
     transfers: values.transfers === undefined ? null : Number(values.transfers),
     messages: values.messages === undefined ? null : Number(values.messages),
     parts: values.parts === undefined ? null : Number(values.parts),
+    operators: values.operators === undefined ? null : Number(values.operators),
     trace: values.trace,
     history: values.history ?? null,
   };
@@ -115,6 +120,16 @@ async function main(argv: string[]): Promise<number> {
   let runs = 0;
   const started = performance.now();
   for (let seed = from; seed <= to; seed++) {
+    if (asked.operators !== null) {
+      const problem = await runOperators(seed, asked.operators, print).then(
+        () => null,
+        (error: Error) => error.message,
+      );
+      runs++;
+      if (problem !== null) failed.push(String(seed));
+      console.log(`seed ${seed}  ${problem === null ? 'ok' : `FAIL ${problem}`}`);
+      continue;
+    }
     const nodes = asked.nodes[seed % asked.nodes.length];
     const options: RunOptions = { seed, nodes, seconds: asked.seconds, faults: asked.faults, print };
     if (asked.strict) options.strict = true;

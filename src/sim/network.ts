@@ -147,6 +147,8 @@ class End implements Session {
 
 export class SimNetwork {
   readonly stats: NetworkStats = { sent: 0, delivered: 0, lost: 0, doubled: 0, broken: 0 };
+  /** DNS: the addresses of each name. */
+  readonly names = new Map<string, readonly string[]>();
   private readonly time: Clock & Timers;
   private readonly random: SeededRandom;
   private readonly nodes = new Map<string, SimNode>();

@@ -247,6 +247,16 @@ export class SimTransport implements Transport {
     });
   }
 
+  lookup(host: string): Promise<string[]> {
+    return new Promise((resolve, reject) => {
+      this.time.after(1, () => {
+        const found = this.network.names.get(host);
+        if (found === undefined) reject(new GrammeError('IO', `no such name: ${host}`));
+        else resolve([...found]);
+      });
+    });
+  }
+
   connect(options: ConnectOptions): Promise<Connection> {
     const { host, port, timeoutMs } = options;
     return new Promise((resolve, reject) => {

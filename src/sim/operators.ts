@@ -1,0 +1,208 @@
+/**
+ * What operators and schedulers do to a cluster, in an order that a seed chooses. No action destroys the last copy of a
+ * write, so after each the cluster must be whole again by itself, with every acknowledged write (`pods`).
+ */
+import type { Pod } from './pods.ts';
+import { Pods } from './pods.ts';
+import { SeededRandom } from './random.ts';
+
+const SET = 'live';
+const MOST_PODS = 5;
+const ACTIONS = [
+  'moveAll',
+  'moveOne',
+  'emptyVolumes',
+  'firstComesBackEmpty',
+  'strangerJoins',
+  'scaleDown',
+  'drill',
+  'flush',
+] as const;
+
+class Operator {
+  private readonly world: Pods;
+  private readonly random: SeededRandom;
+  private readonly pods: Pod[] = [];
+  /** Addresses that pods have had, and nobody has now. */
+  private readonly free: string[] = [];
+  private drills = 0;
+
+  constructor(world: Pods, seed: number) {
+    this.world = world;
+    this.random = new SeededRandom(seed);
+  }
+
+  private pick<T>(list: readonly T[]): T {
+    return list[this.random.int(list.length)];
+  }
+
+  private shuffled<T>(list: readonly T[]): T[] {
+    const rest = [...list];
+    return list.map(() => rest.splice(this.random.int(rest.length), 1)[0]);
+  }
+
+  /** Mostly at an address that somebody else has had. */
+  private start(pod: Pod): Promise<void> {
+    const reuses = this.free.length > 0 && this.random.next() < 0.7;
+    return this.world.start(pod, reuses ? this.free.splice(this.random.int(this.free.length), 1)[0] : undefined);
+  }
+
+  private async stop(pod: Pod): Promise<void> {
+    await this.world.stop(pod);
+    this.free.push(pod.host);
+  }
+
+  /** Lets up to so many ms pass, with writes at pods that run. */
+  private async goOn(mostMs: number): Promise<void> {
+    await this.world.sleep(this.random.next() * mostMs);
+    const up = this.pods.filter((pod) => pod.state === 'up');
+    if (up.length > 0) await this.world.write(this.pick(up));
+  }
+
+  async run(actions: number): Promise<void> {
+    const { world, pods } = this;
+    await this.begin();
+    for (let i = 0; ; i++) {
+      await world.whole(pods);
+      await world.write(this.pick(pods));
+      // a round of anti-entropy, for keys that a merge has left with one home
+      await world.sleep(2000);
+      await world.check(pods);
+      if (i === actions) return;
+      const action = this.pick(ACTIONS);
+      world.cluster.trace.note(`operator: ${action}`);
+      await this[action]();
+    }
+  }
+
+  /** In any order. Each pod may be cut off at first, and believe that it is the only one behind the seeds' name. */
+  private async begin(): Promise<void> {
+    const { world, pods } = this;
+    const { network } = world.cluster;
+    pods.push(...[0, 1, 2].map((i) => world.pod(SET, i)));
+    for (const pod of this.shuffled(pods)) {
+      const address = world.newAddress();
+      const others = pods.filter((x) => x.state === 'up').map((x) => x.host);
+      if (this.random.next() < 0.5) network.partition([address], others);
+      await world.start(pod, address);
+      if (this.random.next() < 0.5) network.names.set(`${SET}-0.${SET}`, [address]);
+      await this.goOn(12_000);
+    }
+    for (const pod of pods) network.names.set(pod.dnsName, [pod.host]);
+    network.healAll();
+    await this.goOn(1000);
+  }
+
+  private async moveAll(): Promise<void> {
+    for (const pod of this.pods) await this.stop(pod);
+    for (const pod of this.shuffled(this.pods)) {
+      await this.start(pod);
+      await this.goOn(8000);
+    }
+  }
+
+  private async moveOne(): Promise<void> {
+    const pod = this.pick(this.pods);
+    await this.stop(pod);
+    await this.goOn(8000);
+    await this.start(pod);
+  }
+
+  /** A rolling restart without lasting volumes, which waits for nothing but the probe. */
+  private async emptyVolumes(): Promise<void> {
+    for (const pod of this.pods.toReversed()) {
+      await this.stop(pod);
+      pod.disk.wipe();
+      await this.goOn(3000);
+      await this.start(pod);
+      await this.goOn(3000);
+      await this.world.ready(pod);
+    }
+  }
+
+  /** It begins a cluster of its own, where somebody may flush, before the others are back. */
+  private async firstComesBackEmpty(): Promise<void> {
+    const { world } = this;
+    const [first, ...others] = this.pods;
+    for (const pod of this.pods) await this.stop(pod);
+    first.disk.wipe();
+    await this.start(first);
+    await world.ready(first);
+    await this.haveAPast(first);
+    for (const pod of this.shuffled(others)) {
+      await this.start(pod);
+      await this.goOn(3000);
+    }
+  }
+
+  private async haveAPast(pod: Pod): Promise<void> {
+    const { world } = this;
+    const tried = await world.write(pod);
+    if (this.random.next() < 0.7 && (await world.ask(pod, 'FLUSHALL')) === 'OK') world.forget(tried);
+    if (this.random.next() < 0.7) await world.write(pod);
+  }
+
+  /** It has run alone before, and the cluster may have been flushed since. */
+  private async strangerJoins(): Promise<void> {
+    const { world, pods } = this;
+    if (pods.length === MOST_PODS) return;
+    const before = [...world.written];
+    const pod = world.pod(SET, pods.length);
+    world.configure(pod, null);
+    await this.start(pod);
+    await this.haveAPast(pod);
+    await this.stop(pod);
+    if (this.random.next() < 0.5) await this.flush(before);
+    world.configure(pod, SET);
+    await this.start(pod);
+    pods.push(pod);
+    await this.goOn(500);
+  }
+
+  private async scaleDown(): Promise<void> {
+    const { world, pods } = this;
+    if (pods.length === 3) return;
+    const pod = pods.pop()!;
+    for (const words of [['LEAVE'], ['PLAN'], ['COMMIT']]) await world.ask(pod, 'DYNAMO', ...words);
+    await world.whole(pods);
+    await world.until('it has handed all over', () => world.parts(pod).isQuiet());
+    await this.stop(pod);
+  }
+
+  /** A copy with other seeds runs while its original restarts, and does its worst. */
+  private async drill(): Promise<void> {
+    const { world, pods } = this;
+    const original = this.pick(pods);
+    const copy = world.pod(`drill${this.drills++}`, 0);
+    const isRestored = this.random.next() < 0.7;
+    await this.stop(original);
+    if (isRestored) world.restore(original, copy);
+    else copy.disk.copy(original.disk);
+    // a plain copy of a volume at an address of the cluster can't be told from its original
+    await (isRestored ? this.start(copy) : world.start(copy));
+    await this.goOn(15_000);
+    const others = pods.filter((pod) => pod !== original).map((pod) => pod.server!.nodeId);
+    await world.ask(copy, 'DEL', ...world.written);
+    await world.ask(copy, 'FLUSHALL');
+    await world.ask(copy, 'DYNAMO', 'PLAN', 'REMOVE', ...others);
+    await world.ask(copy, 'DYNAMO', 'COMMIT');
+    await this.start(original);
+    await this.goOn(15_000);
+    await this.stop(copy);
+  }
+
+  private async flush(keys: Iterable<string> = this.world.written): Promise<void> {
+    const reply = await this.world.ask(this.pick(this.pods), 'FLUSHALL');
+    if (reply !== 'OK') throw new Error(`FLUSHALL: ${reply}`);
+    this.world.forget(keys);
+    // a write at the moment of a flush may go with it
+    await this.world.sleep(3000);
+  }
+}
+
+/** Throws if a write is lost, or the cluster does not become whole. Resolves with the number of writes. */
+export async function runOperators(seed: number, actions: number, print?: (line: string) => void): Promise<number> {
+  const world = new Pods(seed, print);
+  await world.play(() => new Operator(world, seed).run(actions));
+  return world.written.size + world.flushed.size;
+}
