@@ -18,6 +18,7 @@ import {
   type Role,
   type Versions,
 } from './handshake.ts';
+import { SEED } from './standing.ts';
 
 const random = new SeededRandom(1);
 const idOf = (i: number) => i.toString(16).padStart(40, '0');
@@ -158,11 +159,21 @@ test('a proof covers every byte of both hellos', () => {
 
 test('what a later version adds to its hello is covered and otherwise left alone', () => {
   const key = busKey('s');
-  const a = end('dial', 1);
+  const standing = {
+    reason: SEED,
+    isMember: true,
+    founded: 7,
+    era: 1,
+    origins: ['ab'],
+    hasForked: false,
+    seeds: [5],
+    name: 'n:1',
+  } as const;
+  const a = end('dial', 1, { hello: { standing } });
   const b = end('accept', 2);
   const longer = Buffer.concat([a.start().payload, Buffer.from('more')]);
   assert.notEqual(give(b, { kind: KIND_HELLO, payload: longer }).reply, null);
-  assert.deepEqual(b.peer, helloOf(1));
+  assert.deepEqual(b.peer, helloOf(1, { standing }));
   assert.equal(key.length, 32);
 });
 

@@ -231,7 +231,8 @@ export class Membership {
     // the seeds of two clusters that have swapped addresses look alike, if each node adds the address that it has now
     const joinedAt = this.ring.layout?.members.find((m) => m.id === nodeId)?.bus ?? at.bus;
     const names = [own.name, joinedAt === at.bus || seeds.list.length === 0 ? at.bus : ''].filter((x) => x !== '');
-    const seeks = !this.isExpelled && (seeds.list.length > 0 || (this.options.autoJoin && this.ring.isSole(nodeId)));
+    const seeks =
+      !this.isExpelled && (seeds.list.length > 0 || (this.options.autoJoin && this.ring.members.length <= 1));
     const standing = {
       reason,
       isMember: this.isMember,

@@ -39,6 +39,9 @@ function ownKeys(m: Machine): [string, string] {
 test("own records are found among others', however many a command makes", () =>
   run(3, async (cluster) => {
     const [a, b, c] = cluster.machines;
+    // the comparisons after a start would spread the other node's keys too
+    while (!cluster.machines.every((m) => parts(m).repair.stats.rounds >= 3)) await cluster.time.sleep(100);
+    await cluster.time.sleep(100);
     const { store } = a.server!;
     const { keys, journal } = store;
     const db = keys.databases[0];
