@@ -63,7 +63,7 @@ export class Admitting {
       ...(membership.memberOf(m.id) ?? m),
       name: book.names.get(m.id) ?? '',
     }));
-    const former = predecessorOf({ ...member, name }, members);
+    const former = predecessorOf({ ...member, name: name || this.parts.seeds.nameOf(member.bus) }, members);
     if (former === null || former === membership.self) return { replaces: null, delay: '' };
     const now = this.parts.clock.monotonic();
     const askedAt = this.askedAt.get(member.id) ?? now;
