@@ -1,6 +1,7 @@
 /** The image by itself, and a cluster from conf/compose.yaml under a load whose acknowledged writes are checked. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { allIsWell } from './all-is-well.ts';
 import { ComposeProject } from './compose.ts';
 import { Container, newVolume } from './container.ts';
 import { buildImage } from './image.ts';
@@ -8,14 +9,14 @@ import { isolate } from './isolation.ts';
 import { assertHas, Load, ownCopy, withClient } from './load.ts';
 import { Network } from './network.ts';
 import { stepsOf } from './steps.ts';
-import { allIsWell, eventually } from './waiting.ts';
+import { eventually } from './waiting.ts';
 
 test('containers lose nothing', { skip: isolate() }, async (t) => {
   const [image, network] = [buildImage(), new Network()];
   const project = new ComposeProject(image, network);
   const load = new Load(() => project.endpoints());
   t.after(() => Promise.all([load.stop(), project.killAll()]));
-  const step = stepsOf(t, () => project.containers);
+  const { step } = stepsOf(t, () => project.containers);
   const nothingIsLost = async () => {
     assert.equal(project.containers.length, 3);
     await allIsWell(project.containers);

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { execSync } from 'node:child_process';
 import { parse } from 'yaml';
-import { Container, newVolume } from './container.ts';
+import { Container, FEWER_PARTITIONS, newVolume } from './container.ts';
 import type { Image } from './image.ts';
 import type { Endpoint } from './load.ts';
 import type { Network } from './network.ts';
@@ -121,7 +121,7 @@ export class ComposeProject {
       hostname,
       ownNames: [hostname],
       resolver: ['options ndots:0'],
-      command: [...service.entrypoint, ...service.command],
+      command: [...service.entrypoint, ...service.command, ...FEWER_PARTITIONS],
       env: service.environment,
       user: this.image.user,
       isReadOnly: service.read_only === true,

@@ -9,9 +9,13 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import type { Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
+import { effort } from '../../src/sim/effort.ts';
 import type { Image } from './image.ts';
 import { scratchDirectory } from './isolation.ts';
 import { GATEWAY, type Link } from './network.ts';
+
+/** Moving a thousand partitions takes its time even when they are empty. The long tests add nothing to the files. */
+export const FEWER_PARTITIONS = effort(['--cluster-partitions', '32'], []);
 
 export interface ContainerSpec {
   hostname: string;

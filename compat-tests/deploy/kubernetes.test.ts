@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
+import { allIsWell } from './all-is-well.ts';
 import { buildImage } from './image.ts';
 import { isolate } from './isolation.ts';
 import { assertHas, Load, ownCopy, withClient } from './load.ts';
@@ -12,7 +13,6 @@ import { newSecret } from './manifest.ts';
 import { Network } from './network.ts';
 import { Namespace } from './stateful-set.ts';
 import { stepsOf } from './steps.ts';
-import { allIsWell } from './waiting.ts';
 
 test('a cluster on Kubernetes loses nothing', { skip: isolate() }, async (t) => {
   const [image, network, secret] = [buildImage(), new Network(), newSecret()];
@@ -21,7 +21,7 @@ test('a cluster on Kubernetes loses nothing', { skip: isolate() }, async (t) => 
   const drill = new Namespace('drill', image, network, secret);
   const load = new Load(() => live.endpoints());
   t.after(() => Promise.all([load.stop(), live.killAll(), drill.killAll()]));
-  const step = stepsOf(t, () => [...live.pods, ...drill.pods]);
+  const { step, longStep } = stepsOf(t, () => [...live.pods, ...drill.pods]);
 
   const nothingIsLost = async (pods: number) => {
     await allIsWell(live.pods);
@@ -67,12 +67,12 @@ test('a cluster on Kubernetes loses nothing', { skip: isolate() }, async (t) => 
     await nothingIsLost(3);
   });
 
-  await step('a pod with a new volume is ready when it has its data again', async () => {
+  await longStep('one volume is replaced', async () => {
     await emptyVolumeOf(0);
     await nothingIsLost(3);
   });
 
-  await step('a rolling restart that empties every volume waits for nothing but readiness', async () => {
+  await step('a rolling restart replaces every volume: a pod is ready when it has its data again', async () => {
     for (const ordinal of [2, 1, 0]) await emptyVolumeOf(ordinal);
     await nothingIsLost(3);
   });
@@ -108,5 +108,17 @@ test('a cluster on Kubernetes loses nothing', { skip: isolate() }, async (t) => 
     const expected = [...deleted.map(() => null), ...changed.map(() => 'second')];
     for (const endpoint of live.endpoints())
       assert.deepEqual(await withClient(endpoint, (client) => client.mget(names)), expected);
+  });
+
+  await longStep('scaling down without leave is mended by scaling up', async () => {
+    await live.scale(3);
+    await load.acknowledged();
+    await live.scale(5);
+    await nothingIsLost(5);
+  });
+
+  await longStep('a rolling restart replaces every volume of five', async () => {
+    for (const ordinal of [4, 3, 2, 1, 0]) await live.replace([ordinal], 'empty');
+    await nothingIsLost(5);
   });
 });

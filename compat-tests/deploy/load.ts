@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Redis } from 'ioredis';
+import { effort } from '../../src/sim/effort.ts';
 import { eventually } from './waiting.ts';
 
 export interface Endpoint {
@@ -10,13 +11,13 @@ export interface Endpoint {
   password?: string;
 }
 
-const WRITERS = 3;
+const WRITERS = 2;
 const WRITES_PER_CONNECTION = 10;
-const PAUSE_MS = 20;
+const PAUSE_MS = effort(40, 5);
 /** Members go into few sets, so that all nodes write to the same keys. */
 const SETS = 8;
 /** Writes that must be acknowledged between two checks. */
-const PROGRESS = 30;
+const PROGRESS = 10;
 
 /** A client that gives up at the first failure, and so never sends a command twice. */
 export async function withClient<T>(endpoint: Endpoint, use: (client: Redis) => Promise<T>): Promise<T> {

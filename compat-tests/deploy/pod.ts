@@ -1,8 +1,9 @@
 /** What a kubelet does for one pod: it starts the container as the pod's spec says, and probes it. */
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
+import { get } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Container } from './container.ts';
+import { Container, FEWER_PARTITIONS } from './container.ts';
 import type { Image } from './image.ts';
 import { scratchDirectory } from './isolation.ts';
 import type { PodSpec, Probe, Secret, Variable } from './manifest.ts';
@@ -62,7 +63,7 @@ export class Pod extends Container {
       hostname: at.name,
       ownNames: [`${at.name}.${at.subdomain}.${at.namespace}.svc.${DOMAIN}`, at.name],
       resolver: [`search ${at.namespace}.svc.${DOMAIN} svc.${DOMAIN} ${DOMAIN}`, 'options ndots:5'],
-      command: [...(container.command ?? image.entrypoint), ...container.args].map(expand),
+      command: [...(container.command ?? image.entrypoint), ...container.args, ...FEWER_PARTITIONS].map(expand),
       env,
       user: `${pod.securityContext.runAsUser}:${pod.securityContext.runAsGroup}`,
       isReadOnly: container.securityContext.readOnlyRootFilesystem === true,
@@ -79,16 +80,13 @@ export class Pod extends Container {
     return port.containerPort;
   }
 
-  private async ask({ httpGet, timeoutSeconds }: Probe): Promise<'yes' | 'no' | 'no answer'> {
-    const url = `http://${this.address}:${this.portNamed(httpGet.port)}${httpGet.path}`;
-    try {
-      const signal = AbortSignal.timeout(timeoutSeconds * 1000);
-      const response = await fetch(url, { signal, headers: { connection: 'close' } });
-      await response.arrayBuffer();
-      return response.ok ? 'yes' : 'no';
-    } catch {
-      return 'no answer';
-    }
+  private ask({ httpGet, timeoutSeconds }: Probe): Promise<'yes' | 'no' | 'no answer'> {
+    const target = { host: this.address, port: this.portNamed(httpGet.port), path: httpGet.path };
+    return new Promise((resolve) => {
+      get({ ...target, agent: false, signal: AbortSignal.timeout(timeoutSeconds * 1000) }, (response) =>
+        resolve(response.resume().statusCode! < 400 ? 'yes' : 'no'),
+      ).on('error', () => resolve('no answer'));
+    });
   }
 
   private async keepProbing(): Promise<void> {
@@ -97,7 +95,7 @@ export class Pod extends Container {
     while (this.isRunning) {
       this.isReady = (await this.ask(readinessProbe)) === 'yes';
       if ((await this.ask(livenessProbe)) === 'no' && !this.isStopping) this.hasFailedLiveness = true;
-      await sleep(this.isReady ? 5 * PROBE_MS : PROBE_MS);
+      await sleep(this.isReady ? 10 * PROBE_MS : PROBE_MS);
     }
     this.isReady = false;
   }

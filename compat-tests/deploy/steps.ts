@@ -1,15 +1,18 @@
 /** Steps of a story that build on each other. When one fails, the containers' logs are shown and the rest is skipped. */
 import type { TestContext } from 'node:test';
+import { effort } from '../../src/sim/effort.ts';
 import type { Container } from './container.ts';
 
 const LOG_LINES = 40;
 
-export function stepsOf(t: TestContext, containers: () => Container[]) {
+type Step = (name: string, action: () => Promise<void>) => Promise<void>;
+
+export function stepsOf(t: TestContext, containers: () => Container[]): { step: Step; longStep: Step } {
   let hasFailed = false;
-  return (name: string, step: () => Promise<void>) =>
+  const step: Step = (name, action) =>
     t.test(name, { skip: hasFailed && 'an earlier step has failed' }, async () => {
       try {
-        await step();
+        await action();
       } catch (error) {
         hasFailed = true;
         for (const { spec, address, log } of containers())
@@ -17,4 +20,5 @@ export function stepsOf(t: TestContext, containers: () => Container[]) {
         throw error;
       }
     });
+  return { step, longStep: effort<Step>((name) => t.test(name, { skip: 'only in the long tests' }), step) };
 }

@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Container } from './container.ts';
 
 const PATIENCE_MS = 90_000;
+/** The pause between two checks is as long as the last one took, and at least this. */
 const PAUSE_MS = 100;
 
 /**
@@ -14,27 +15,13 @@ export async function eventually(check: () => unknown, needed: Container[] = [])
   const deadline = Date.now() + PATIENCE_MS;
   for (;;) {
     for (const { isRunning, spec, log } of needed) assert.ok(isRunning, `${spec.hostname} has ended: ${log}`);
+    const began = Date.now();
     try {
       await check();
       return;
     } catch (error) {
       if (Date.now() > deadline) throw error;
     }
-    await sleep(PAUSE_MS);
+    await sleep(Math.max(PAUSE_MS, Date.now() - began));
   }
-}
-
-/** Waits until the operator's tool says that all is well, and that these are the members. No hint waits then. */
-export function allIsWell(containers: Container[]): Promise<void> {
-  return eventually(async () => {
-    const { nodes } = JSON.parse(await containers[0].succeeds('gramme', 'status', '--check', '--json')) as {
-      nodes: { address: string; member: boolean; hints: Record<string, number> }[];
-    };
-    const members = nodes.filter((node) => node.member);
-    assert.deepEqual(
-      members.map((node) => node.address.split(':')[0]).sort(),
-      containers.map((container) => container.address).sort(),
-    );
-    for (const { address, hints } of members) assert.deepEqual(hints, {}, `hints wait at ${address}`);
-  }, containers);
 }
