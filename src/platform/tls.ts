@@ -36,26 +36,31 @@ function read(file: string, what: string): Buffer {
 const PEM_CERTIFICATE = /-----BEGIN (TRUSTED |X509 )?CERTIFICATE-----/;
 
 /** Reads a CA file. Node accepts one without certificates silently, and then trusts nobody. */
-function authority(file: string): Buffer {
-  const bytes = read(file, 'tls-ca-cert-file');
+function authority(file: string, what: string): Buffer {
+  const bytes = read(file, what);
   try {
     if (!PEM_CERTIFICATE.test(bytes.latin1Slice())) throw new Error('none is in PEM format');
     new X509Certificate(bytes);
   } catch (error) {
-    throw new GrammeError('CONFIG', `tls-ca-cert-file ${file} holds no certificate: ${(error as Error).message}`);
+    throw new GrammeError('CONFIG', `${what} ${file} holds no certificate: ${(error as Error).message}`);
   }
   return bytes;
 }
 
-function authorities({ caFile, caDir }: TlsOptions): Buffer[] | undefined {
+/** @param fileName, dirName what the settings are called in errors */
+export function authorities(
+  { caFile, caDir }: Pick<TlsOptions, 'caFile' | 'caDir'>,
+  fileName = 'tls-ca-cert-file',
+  dirName = 'tls-ca-cert-dir',
+): Buffer[] | undefined {
   const found: Buffer[] = [];
-  if (caFile) found.push(authority(caFile));
+  if (caFile) found.push(authority(caFile, fileName));
   if (caDir) {
     let names: string[];
     try {
       names = fs.readdirSync(caDir).sort();
     } catch (error) {
-      throw new GrammeError('CONFIG', `can't read tls-ca-cert-dir ${caDir}: ${(error as Error).message}`);
+      throw new GrammeError('CONFIG', `can't read ${dirName} ${caDir}: ${(error as Error).message}`);
     }
     for (const name of names) {
       const file = path.join(caDir, name);
@@ -81,7 +86,7 @@ function protocols(text: string): tls.SecureContextOptions {
 }
 
 /** Node has one list for `tls-ciphers` and `tls-ciphersuites`. The names of TLS 1.3 suites begin with `TLS_`. */
-function cipherList(ciphers: string | undefined, suites: string | undefined): string {
+export function cipherList(ciphers: string | undefined, suites: string | undefined): string {
   const defaults = tls.DEFAULT_CIPHERS.split(':');
   const isSuite = (name: string) => name.startsWith('TLS_');
   return [
