@@ -6,24 +6,16 @@
  * that answers for a Sentinel, and expect no data there.
  */
 import { ReplyError } from '../base/errors.ts';
-import { placeOf } from './cluster.ts';
+import type { Endpoint } from '../session/endpoints.ts';
 import type { CommandContext, CommandSpec } from './command.ts';
 import { containerAlone, helpCommand } from './help.ts';
 
 const NO_MASTER = new ReplyError('ERR No such master with that name');
 const DOWN_AFTER_MS = 30_000;
 
-interface Place {
-  host: string;
-  port: number;
-}
-
-/** The address of this node for clients. */
-function ownPlace({ server, client }: CommandContext): Place {
-  if (server.router !== null) return placeOf(server.router.cluster, server.nodeId);
-  const { local } = client.connection;
-  const colon = local.lastIndexOf(':');
-  return { host: local.slice(0, colon).replace(/^\[|\]$/g, ''), port: Number(local.slice(colon + 1)) };
+/** The address of this node for the client. */
+function ownPlace({ server, client: { connection } }: CommandContext): Endpoint {
+  return server.router === null ? server.endpoints.alone(connection) : server.endpoints.of(server.nodeId, connection);
 }
 
 /** Does this node serve clients? It must have joined its cluster. */
@@ -87,7 +79,7 @@ function sentinels(c: CommandContext): void {
   const ids = others(c);
   c.out.array(ids.length);
   for (const id of ids) {
-    const { host, port } = placeOf(c.server.router!.cluster, id);
+    const { host, port } = c.server.endpoints.of(id, c.client.connection);
     reply(c, [
       ['name', id],
       ['ip', host],

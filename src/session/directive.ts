@@ -148,6 +148,12 @@ export function only(value: string, why: string, read: Form = text): Form {
   };
 }
 
+export const hostname: Form = (t) => {
+  if (t.length >= 256) throw 'Hostnames must be less than 256 characters';
+  if (!/^[a-z\d.-]*$/i.test(t)) throw 'Hostnames may only contain alphanumeric characters, hyphens or dots';
+  return t;
+};
+
 export const tlsProtocols: Form = (t) => {
   const names = t.split(/[\s,]+/).filter((name) => name !== '');
   if (!names.every((name) => /^TLSv1(\.[123])?$/i.test(name))) {
