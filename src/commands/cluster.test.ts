@@ -4,14 +4,15 @@ import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { decodeHolding, encodeHolding, type Holding } from '../cluster/operator.ts';
 import { SLOTS } from '../ring/slots.ts';
-import { clusterCommands, slotRanges } from './cluster.ts';
+import { clusterCommands } from './cluster.ts';
+import { isMasterOf, masterRanges, slotRanges } from './slot-map.ts';
 
 /** A cluster of 8 partitions with these homes, in which some nodes are not well. */
 function cluster(homes: string[][], ill: string[] = [], self = 'a'): Cluster & { peers: { epoch: number } } {
   const isHealthy = (id: string) => id === self || !ill.includes(id);
   const fake = {
     self,
-    ring: { partitions: homes.length, epoch: 1, homes: (p: number) => homes[p] },
+    ring: { partitions: homes.length, epoch: 1, homes: (p: number) => homes[p], members: [...new Set(homes.flat())] },
     peers: { epoch: 1, isHealthy },
     routes: {
       of: (p: number) => {
@@ -63,6 +64,24 @@ test('the view is worked out anew when an opinion has changed, and only then', (
 
 test('one node alone serves everything', () => {
   assert.deepEqual(slotRanges(cluster([['a'], ['a'], ['a'], ['a']])), [{ start: 0, end: SLOTS - 1, nodes: ['a'] }]);
+});
+
+test('for clients that add up, each healthy member is a master of some slot, and none is a replica', () => {
+  assert.deepEqual(masterRanges(cluster([AB, ['a', 'c'], BC, ['c', 'a', 'b']])), [
+    { start: 0, end: 8191, nodes: ['a'] },
+    { start: 8192, end: 12287, nodes: ['b'] },
+    { start: 12288, end: 16383, nodes: ['c'] },
+  ]);
+  const led = cluster([[...AB, 'd']], ['d'], 'c');
+  assert.deepEqual(masterRanges(led), [
+    { start: 0, end: 16381, nodes: ['a'] },
+    { start: 16382, end: 16382, nodes: ['c'] },
+    { start: 16383, end: 16383, nodes: ['b'] },
+  ]);
+  assert.deepEqual(
+    [16381, 16382, 16383].map((slot) => isMasterOf(led, slot)),
+    [false, true, false],
+  );
 });
 
 test('CLUSTER knows what Redis 7 knows', () => {

@@ -7,6 +7,8 @@ import { ReplyError, SYNTAX_ERROR } from '../base/errors.ts';
 import { globMatch } from '../base/glob.ts';
 import type { Argv } from '../resp/argv.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
+import { slotOf } from '../ring/slots.ts';
+import type { Portion } from '../session/coverage.ts';
 import { hasOutgrown } from '../store/collections.ts';
 import type { ScanStep } from '../store/scan.ts';
 import type { Item, Items } from '../types/items.ts';
@@ -14,6 +16,7 @@ import { COLLECTIONS, HASH, NONE, TYPE_NAMES, ZSET } from '../types/kinds.ts';
 import { nameIn, placeField, placeIn } from '../types/named.ts';
 import { integer } from './args.ts';
 import type { CommandContext, CommandSpec } from './command.ts';
+import { isMasterOf } from './slot-map.ts';
 
 /** What strtoul accepts, without blanks before it. */
 const CURSOR = /^[+-]?\d*$/;
@@ -122,15 +125,27 @@ export function scanItems(
   }
 }
 
+/**
+ * Programs look for the keys of a hash tag at the master of its slot alone. So that node lists them, whether or not
+ * they are in its portion.
+ */
+function withTag({ server }: CommandContext, pattern: string | null): (portion: Portion) => Portion {
+  const tag = /^[^{]*(\{[^}*?[\\]+\})/.exec(pattern ?? '')?.[1];
+  if (tag === undefined || !isMasterOf(server.router!.cluster, slotOf(tag))) return (portion) => portion;
+  const partition = server.keys.partitionOf(slotOf(tag));
+  return (portion) => ({ ...portion, has: (p) => p === partition || portion.has(p) });
+}
+
 function scan(c: CommandContext): void {
-  const { argv, db } = c;
+  const { argv, client, db } = c;
   const cursor = readCursor(argv, 1);
-  const { count, pattern, type } = readScanOptions(argv, 2);
+  const options = readScanOptions(argv, 2);
+  const { pattern, type } = options;
+  const count = Math.min(options.count, 100_000);
   const { coverage } = c.server;
-  const step =
-    type === null
-      ? coverage.step(db, cursor, Math.min(count, 100_000))
-      : coverage.typed(db, cursor, Math.min(count, 100_000));
+  let step: ScanStep | Promise<ScanStep>;
+  if (coverage.addsUp(client)) step = coverage.scan(client, db, cursor, count, withTag(c, pattern));
+  else step = type === null ? coverage.step(db, cursor, count) : coverage.typed(db, cursor, count);
   const reply = (out: ReplyWriter, { keys: all, cursor: next, types }: ScanStep & { types?: number[] }) => {
     const found = type === null ? all : all.filter((_, i) => TYPE_NAMES[types![i]] === type);
     const list = pattern === null ? found : found.filter((key) => globMatch(pattern, key));
@@ -168,7 +183,8 @@ function keysCommand(c: CommandContext): void {
   const pattern = c.argv.str(1);
   const { coverage } = c.server;
   const { db } = c;
-  const all = c.isScripted ? allAtOnce(c) : null;
+  const portion = coverage.addsUp(c.client) ? coverage.portion(c.client).then(withTag(c, pattern)) : null;
+  const all = c.isScripted && portion === null ? allAtOnce(c) : null;
   if (all !== null) {
     const list = all.filter((key) => globMatch(pattern, key));
     c.out.array(list.length);
@@ -177,7 +193,7 @@ function keysCommand(c: CommandContext): void {
   }
   const collect = async () => {
     const found: string[] = [];
-    for await (const page of coverage.all(db))
+    for await (const page of coverage.all(db, await portion))
       for (const key of page) if (pattern === '*' || globMatch(pattern, key)) found.push(key);
     return (out: ReplyWriter) => {
       out.array(found.length);
@@ -189,7 +205,7 @@ function keysCommand(c: CommandContext): void {
 
 function randomkey(c: CommandContext): void {
   c.keys.needsAll();
-  const found = c.server.coverage.random(c.db, c.server.random.next());
+  const found = c.server.coverage.random(c.db, c.server.random.next(), c.client);
   c.defer(
     found.then((key) => (out) => {
       if (key === null) out.nil();

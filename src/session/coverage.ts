@@ -7,20 +7,24 @@
  * nodes at once for what they have from the cursor on, and goes as far as the node that got least far. A cursor is a
  * position on the ring, valid on every node.
  *
- * Clients of a Redis Cluster ask every node and add up the answers. For them (`cluster-enabled`) a node only reports
- * what it coordinates.
+ * Clients of a Redis Cluster ask every node and add up the answers. For them (`cluster-enabled`) a node walks only
+ * its portion of the partitions, in the same way. `listers` says which that is.
  */
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
-import { ReplyError } from '../base/errors.ts';
+import { PARTS_CHANGED, ReplyError } from '../base/errors.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import type { Peer } from '../cluster/peers.ts';
 import { ASK_COUNT, ASK_SCAN, ASK_SCAN_OF, CallError } from '../cluster/rpc.ts';
+import type { Clock } from '../ports/clock.ts';
 import { POSITIONS, positionOf, slotOfPosition } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
 import type { Database } from '../store/keyspace.ts';
 import { randomKey, type ScanStep } from '../store/scan.ts';
 import type { Store } from '../store/store.ts';
+import type { Client } from './client.ts';
 import type { Config } from './config.ts';
+import { hostAndPort } from './endpoints.ts';
+import { type Division, Listers } from './listers.ts';
 
 const COUNT_MS = 5000;
 /**
@@ -32,10 +36,20 @@ const SCAN_TRIES = 6;
 const SCAN_REST_MS = 250;
 /** A smaller database than this is read in one go, in keys. */
 const FEW_KEYS = 10_000;
+/** A larger one is not walked to be counted, even if the count is then an estimate, in keys. */
+const MANY_KEYS = 1_000_000;
+const PAGE_KEYS = 4096;
 
 /** A step of a walk, with each key's type. */
 export interface TypedStep extends ScanStep {
   types: number[];
+}
+
+/** The partitions that this node walks for a client that asks every node. */
+export interface Portion {
+  has(partition: number): boolean;
+  /** Null if it is what this node coordinates. */
+  division: Division | null;
 }
 
 interface Found {
@@ -85,18 +99,34 @@ function together(parts: readonly Part[]): TypedStep {
   return { keys: list.map((f) => f.key), types: list.map((f) => f.type), cursor: upTo >= POSITIONS ? 0 : upTo };
 }
 
+/** Of these homes, those that lack the least. A node that has just come back lacks what was written meanwhile. */
+function longestThere(homes: string[], division: Division | null): string[] {
+  if (division === null || division.isCalm) return homes;
+  const first = Math.min(...homes.map(division.missed));
+  return homes.filter((id) => division.missed(id) === first);
+}
+
 export class Coverage {
   private readonly store: Store;
   private readonly config: Config;
+  private readonly clock: Clock;
   private cluster: Cluster | null = null;
+  /** Null unless clients ask every node themselves. */
+  listers: Listers | null = null;
+  /** Clients that want all keys from this node all the same. */
+  readonly askOnlyHere = new WeakSet<Client>();
+  /** The SCAN that a client has begun last. */
+  private readonly scans = new WeakMap<Client, { cursor: number; portion: Portion }>();
 
-  constructor(store: Store, config: Config) {
+  constructor(store: Store, config: Config, clock: Clock) {
     this.store = store;
     this.config = config;
+    this.clock = clock;
   }
 
   join(cluster: Cluster): void {
     this.cluster = cluster;
+    if (this.config.bool('cluster-enabled')) this.listers = new Listers(cluster, this.clock);
     cluster.rpc.on(ASK_SCAN, (_, r, w) => this.answerScan(r, w, (p) => cluster.routes.coordinates(p)));
     cluster.rpc.on(ASK_SCAN_OF, (_, r, w) => {
       const asked = new Partitions(Buffer.from(r.rawStr(r.varint()), 'latin1'));
@@ -124,9 +154,19 @@ export class Coverage {
     if (this.isWaiting) throw WAITING_TO_JOIN;
   }
 
-  /** Do clients ask every node themselves? */
-  private get isForEach(): boolean {
-    return this.config.bool('cluster-enabled');
+  /** Does this client ask every node, and add up? */
+  addsUp(client: Client): boolean {
+    return this.listers !== null && !this.isAlone && !this.askOnlyHere.has(client);
+  }
+
+  private get coordinated(): Portion {
+    return { has: (p) => this.cluster!.routes.coordinates(p), division: null };
+  }
+
+  /** This node's portion for a client that adds up. */
+  async portion(client: Client): Promise<Portion> {
+    const division = await this.listers!.agreed(hostAndPort(client.connection.remote).host);
+    return division === null ? this.coordinated : { has: division.has, division };
   }
 
   /** All other members that can be reached. */
@@ -137,21 +177,44 @@ export class Coverage {
 
   // ------------------------------------------------------------------ walking
 
-  /** Live keys from `cursor` on, about `count` of them. Returned at once if everything is in memory. */
-  step(db: Database, cursor: number, count: number): ScanStep | Promise<ScanStep> {
+  /**
+   * Live keys from `cursor` on, about `count` of them. Returned at once if everything is in memory.
+   * @param portion null for all partitions
+   */
+  step(db: Database, cursor: number, count: number, portion: Portion | null = null): ScanStep | Promise<ScanStep> {
     this.mustHaveJoined();
-    return this.isAlone ? this.store.scanner.step(db, cursor, count) : this.typed(db, cursor, count);
+    return this.isAlone ? this.store.scanner.step(db, cursor, count) : this.typed(db, cursor, count, portion);
   }
 
-  /** The same with types. */
-  async typed(db: Database, cursor: number, count: number): Promise<TypedStep> {
+  /**
+   * A step of the SCAN of a client that adds up. Its scans at the other nodes fit this one only while the keys are
+   * divided in the same way.
+   * @param widen adds partitions to the portion
+   */
+  async scan(
+    client: Client,
+    db: Database,
+    cursor: number,
+    count: number,
+    widen: (portion: Portion) => Portion,
+  ): Promise<TypedStep> {
+    const last = this.scans.get(client);
+    const portion = cursor !== 0 && last?.cursor === cursor ? last.portion : await this.portion(client);
+    if (portion.division !== null && portion.division.name !== this.listers!.name && cursor !== 0) throw PARTS_CHANGED;
+    const step = await this.typed(db, cursor, count, widen(portion));
+    this.scans.set(client, { cursor: step.cursor, portion });
+    return step;
+  }
+
+  /** The same as `step`, with types. */
+  async typed(db: Database, cursor: number, count: number, portion: Portion | null = null): Promise<TypedStep> {
     this.mustHaveJoined();
     const { cluster } = this;
     if (this.isAlone || cluster === null) return together([await this.local(db, cursor, count)]);
-    if (this.isForEach) return together([await this.local(db, cursor, count, (p) => cluster.routes.coordinates(p))]);
+    if (portion?.division === null) return together([await this.local(db, cursor, count, portion.has)]);
     const late = new Set<Peer>();
     for (let tries = 1; tries <= SCAN_TRIES; tries++) {
-      const shares = this.share(cursor, late);
+      const shares = this.share(cursor, late, portion);
       if (shares === null) {
         if (late.size === 0) await cluster.rest(SCAN_REST_MS);
         late.clear();
@@ -182,7 +245,7 @@ export class Coverage {
    * Which node answers for which partitions from the cursor on; null stands for this node. Returns null if no node can
    * be asked for one of them.
    */
-  private share(cursor: number, late: ReadonlySet<Peer>): Map<Peer | null, Partitions> | null {
+  private share(cursor: number, late: ReadonlySet<Peer>, portion: Portion | null): Map<Peer | null, Partitions> | null {
     const { ring, routes, peers, behind, self } = this.cluster!;
     const can = (p: number, id: string) => {
       if (id === self) return this.mayAnswer(p);
@@ -192,10 +255,14 @@ export class Coverage {
     const shares = new Map<Peer | null, Partitions>();
     const first = cursor < POSITIONS ? this.store.keys.partitionOf(slotOfPosition(cursor)) : ring.partitions;
     for (let p = first; p < ring.partitions; p++) {
+      if (portion !== null && !portion.has(p)) continue;
       const { coordinator, nobody } = routes.of(p);
       const homes = ring.homes(p);
       const lead = coordinator?.id ?? self;
-      const able = homes.filter((id) => can(p, id));
+      const able = longestThere(
+        homes.filter((id) => can(p, id)),
+        portion?.division ?? null,
+      );
       const id = !nobody && able.includes(lead) ? lead : (able.find((x) => !behind.has(x)) ?? able[0]);
       if (id === undefined) return null;
       const who = id === self ? null : peers.get(id);
@@ -272,20 +339,22 @@ export class Coverage {
   }
 
   /** All live keys, a page at a time. */
-  async *all(db: Database): AsyncIterableIterator<string[]> {
+  async *all(db: Database, portion: Portion | null = null): AsyncIterableIterator<string[]> {
     let cursor = 0;
     do {
-      const step = await this.step(db, cursor, 4096);
+      const step = await this.step(db, cursor, PAGE_KEYS, portion);
       yield step.keys;
       cursor = step.cursor;
     } while (cursor !== 0);
   }
 
   /** A live key near a random position, or null if there is none. */
-  async random(db: Database, fraction: number): Promise<string | null> {
+  async random(db: Database, fraction: number, client: Client): Promise<string | null> {
     this.mustHaveJoined();
     if (this.isAlone && db.keys === 0) return null;
-    return randomKey((cursor) => this.step(db, cursor, 1), fraction);
+    // nothing is added up here, so a node that lists nothing has keys too
+    const portion = this.addsUp(client) ? this.coordinated : null;
+    return randomKey((cursor) => this.step(db, cursor, 1, portion), fraction);
   }
 
   // ------------------------------------------------------------------ counting
@@ -295,19 +364,27 @@ export class Coverage {
     return db.expires === 0 ? db.keys : this.store.expiry.overdue(db).then((n) => Math.max(0, db.keys - n));
   }
 
-  /**
-   * Keys of the database. Exact if this node holds every key. Otherwise the sum over all nodes that are up, divided by
-   * how many of them hold a key; hints and moving partitions make that inexact.
-   */
-  count(db: Database): number | Promise<number> {
+  /** Keys of the database; for a client that adds up, this node's part of them. */
+  count(db: Database, client: Client): number | Promise<number> {
     this.mustHaveJoined();
-    const { cluster } = this;
-    if (this.isAlone || cluster === null) return db.keys;
-    if (this.isForEach) return this.coordinated(db);
+    if (this.isAlone) return db.keys;
+    return this.addsUp(client) ? this.countPortion(db, client) : this.total(db);
+  }
+
+  private get holdsAll(): boolean {
+    const { ring, self } = this.cluster!;
+    for (let p = 0; p < ring.partitions; p++) if (!ring.homes(p).includes(self)) return false;
+    return true;
+  }
+
+  /**
+   * Exact if this node holds every key. Otherwise the sum over all nodes that are up, divided by how many of them hold
+   * a key; absent nodes, hints and moving partitions make that inexact.
+   */
+  private total(db: Database): number | Promise<number> {
+    if (this.holdsAll) return this.held(db);
+    const cluster = this.cluster!;
     const { ring } = cluster;
-    let everything = true;
-    for (let p = 0; p < ring.partitions && everything; p++) everything = ring.homes(p).includes(cluster.self);
-    if (everything) return this.held(db);
     const asked = this.others();
     const answering = new Set([cluster.self, ...asked.map((peer) => peer.id)]);
     let copies = 0;
@@ -325,14 +402,30 @@ export class Coverage {
     );
   }
 
-  /** Keys that this node coordinates. If there are many, this is estimated from its share of what it holds. */
-  private async coordinated(db: Database): Promise<number> {
+  /**
+   * Nobody counts keys by partition, and a walk takes long. So of many keys each lister reports an equal part of the
+   * total, where that is exact: the sum is what clients want.
+   */
+  private async countPortion(db: Database, client: Client): Promise<number> {
+    const portion = await this.portion(client);
+    const { division } = portion;
+    if (division === null) return db.keys < FEW_KEYS ? this.walked(db, portion) : this.estimateCoordinated(db);
+    const { index, count, isCalm } = division;
+    if (index < 0) return 0;
+    const total = await this.total(db);
+    if (total < (isCalm || this.holdsAll ? FEW_KEYS : MANY_KEYS)) return this.walked(db, portion);
+    return Math.floor((total * (index + 1)) / count) - Math.floor((total * index) / count);
+  }
+
+  private async walked(db: Database, portion: Portion): Promise<number> {
+    let n = 0;
+    for await (const page of this.all(db, portion)) n += page.length;
+    return n;
+  }
+
+  /** Keys that this node coordinates, from its share of what it holds. */
+  private async estimateCoordinated(db: Database): Promise<number> {
     const { ring, routes, self } = this.cluster!;
-    if (db.keys < FEW_KEYS) {
-      let n = 0;
-      for await (const page of this.all(db)) n += page.length;
-      return n;
-    }
     let [own, homes] = [0, 0];
     for (let p = 0; p < ring.partitions; p++) {
       if (routes.coordinates(p)) own++;
