@@ -1,7 +1,7 @@
 /** The console: puts its parts together, and names the questions that the page may ask. */
 import { z } from 'zod';
 import { RING_STYLE } from '../server/ring-drawing.ts';
-import type { Address } from '../tool/redis-replica.ts';
+import type { Address } from '../tool/target.ts';
 import { activity } from './activity.ts';
 import { type Answer, ConsoleServer, Refused } from './http.ts';
 import { type Change, change, databases, pageOf, search } from './keys.ts';

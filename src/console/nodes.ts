@@ -2,9 +2,12 @@
  * The console's connections to the nodes: ordinary clients with the rights of one user, opened when they are needed and
  * opened anew when they are lost. While the node that was named is away, any other takes its place.
  */
+
+import { addressOf } from '../session/endpoints.ts';
 import { type Reply, ToolConnection } from '../tool/connection.ts';
-import { type Address, connect } from '../tool/redis-replica.ts';
-import { splitAddress } from '../tool/target.ts';
+import { dial } from '../tool/dial.ts';
+import { askForAllKeys } from '../tool/key-reader.ts';
+import { type Address, CONNECT_MS, splitAddress } from '../tool/target.ts';
 
 /** What a node says that has just been started, or does not belong to its cluster any more: others know better. */
 const NOT_READY = /\b(LOADING|CLUSTERDOWN)\b/;
@@ -25,11 +28,12 @@ export const ask = (node: ToolConnection, ...args: string[]): Promise<Reply> => 
 
 async function opened(address: Address): Promise<ToolConnection> {
   const { user, password } = address;
-  const node = new ToolConnection(await connect(address), true);
+  const node = new ToolConnection(await dial(address, CONNECT_MS), true);
   try {
     if (password !== '') await ask(node, 'AUTH', ...(user === '' ? [] : [user]), password);
     // only a name, which some users may not give
     await ask(node, 'CLIENT', 'SETNAME', CLIENT_NAME).catch(() => null);
+    await askForAllKeys({ call: (...args) => ask(node, ...args) });
     return node;
   } catch (error) {
     node.close();
@@ -48,7 +52,7 @@ export class Nodes {
 
   constructor(address: Address) {
     this.address = address;
-    this.named = `${address.host.includes(':') ? `[${address.host}]` : address.host}:${address.port}`;
+    this.named = addressOf(address);
     this.known = [this.named];
   }
 

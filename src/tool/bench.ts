@@ -3,6 +3,7 @@
  * redis-benchmark or memtier, which work with Gramme unchanged.
  */
 import { Cluster, Redis } from 'ioredis';
+import { connectionOptions } from './dial.ts';
 import { infoFields, loginOf, print, type Target, withNode } from './target.ts';
 
 export interface BenchOptions extends Target {
@@ -32,8 +33,12 @@ export async function bench(options: BenchOptions): Promise<void> {
   });
   const node = { host: options.host, port: Number(options.port) };
   const [password, username] = loginOf(options)?.reverse() ?? [];
-  const login = { username, password };
-  const redis = isCluster ? new Cluster([node], { redisOptions: login }) : new Redis({ ...node, ...login });
+  const access = { username, password, tls: options.tls ? connectionOptions(options) : undefined };
+  // a certificate may be for the name, so names stay names
+  const dnsLookup = (name: string, found: (error: null, address: string) => void) => found(null, name);
+  const redis = isCluster
+    ? new Cluster([node], { redisOptions: access, dnsLookup })
+    : new Redis({ ...node, ...access });
   redis.on('error', () => {});
   const value = 'x'.repeat(size);
   const times: number[] = [];

@@ -3,8 +3,9 @@
  *
  * That parser is not made for hostile input. This is fine here: the operator chooses the server.
  */
-import * as net from 'node:net';
+import type * as net from 'node:net';
 import RedisParser from 'redis-parser';
+import { dial, inWords, type Place } from './dial.ts';
 
 export type Reply = string | number | null | Error | Reply[];
 
@@ -39,7 +40,7 @@ export class ToolConnection {
       this.failure ??= error;
       for (const w of this.waiting.splice(0)) w.reject(this.failure);
     };
-    socket.on('error', lose);
+    socket.on('error', (error) => lose(new Error(inWords(error))));
     socket.on('close', () => lose(new Error('the server closed the connection')));
   }
 
@@ -49,11 +50,7 @@ export class ToolConnection {
     else this.waiting.shift()?.resolve(reply);
   }
 
-  /**
-   * @param login a password, or a user and a password
-   * @param timeoutMs for connecting; 0 for no limit
-   * @param bytes strings hold one character a byte, in both directions: for keys and values that may not be text
-   */
+  /** Connects without TLS. The rest is as in `to`. */
   static open(
     host: string,
     port: number,
@@ -61,31 +58,30 @@ export class ToolConnection {
     timeoutMs = 0,
     bytes = false,
   ): Promise<ToolConnection> {
-    return new Promise((resolve, reject) => {
-      const socket = net.connect({ host, port });
-      const failed = (why: string) => reject(new Error(`can't connect to ${host}:${port}: ${why}`));
-      socket.setTimeout(timeoutMs, () => {
-        failed('no answer in time');
-        socket.destroy();
-      });
-      socket.once('error', (error: NodeJS.ErrnoException) => failed(error.message || String(error.code)));
-      socket.once('connect', () => {
-        socket.removeAllListeners('error');
-        socket.setTimeout(0);
-        socket.removeAllListeners('timeout');
-        const connection = new ToolConnection(socket, bytes);
-        if (login === undefined) resolve(connection);
-        else
-          connection.call('AUTH', ...login).then(
-            () => resolve(connection),
-            (error) => {
-              // an open connection would keep the process from ending
-              connection.close();
-              reject(error);
-            },
-          );
-      });
-    });
+    return ToolConnection.to({ host, port, isSecure: false }, login, timeoutMs, bytes);
+  }
+
+  /**
+   * @param login a password, or a user and a password
+   * @param timeoutMs for connecting, and for logging in; 0 for no limit
+   * @param bytes strings hold one character a byte, in both directions: for keys and values that may not be text
+   */
+  static async to(
+    place: Place,
+    login: readonly string[] | undefined,
+    timeoutMs: number,
+    bytes = false,
+  ): Promise<ToolConnection> {
+    const connection = new ToolConnection(await dial(place, timeoutMs), bytes);
+    try {
+      if (login !== undefined)
+        await (timeoutMs > 0 ? connection.ask(timeoutMs, 'AUTH', ...login) : connection.call('AUTH', ...login));
+      return connection;
+    } catch (error) {
+      // an open connection would keep the process from ending
+      connection.close();
+      throw error;
+    }
   }
 
   /** Sends one command; rejects on an error reply. */

@@ -1,7 +1,6 @@
 /** `gramme console`: a page in the browser, for as long as the command runs. */
 import { spawn } from 'node:child_process';
-import { type Address, addressIn } from './redis-replica.ts';
-import { say, type Target, tell } from './target.ts';
+import { type Address, placeOf, say, type Target, tell } from './target.ts';
 
 /** How long connections have to close, in ms. */
 const END_MS = 300;
@@ -24,23 +23,19 @@ function openBrowser(url: string): void {
   browser.unref();
 }
 
-function addressOf(server: string | undefined, target: Target): Address {
+function addressOf(target: Target): Address {
   const password = target.password ?? process.env['GRAMME_PASSWORD'] ?? '';
-  if (server === undefined)
-    return { host: target.host, port: Number(target.port), user: target.user ?? '', password, isSecure: false };
-  const address = addressIn(server);
-  if (address === null) throw new Error(`${server} is no address: redis://[[user]:password@]host[:port]`);
-  return { ...address, user: address.user || (target.user ?? ''), password: address.password || password };
+  return { ...placeOf(target), user: target.user ?? '', password };
 }
 
 /** Resolves when the command is ended. */
-export async function openConsole(server: string | undefined, options: ConsoleOptions): Promise<void> {
+export async function openConsole(options: ConsoleOptions): Promise<void> {
   const port = options.listen === undefined ? null : Number(options.listen);
   if (port !== null && !(Number.isInteger(port) && port >= 0 && port < 65536))
     throw new Error(`${options.listen} is no port`);
   // the other commands start faster without it
   const { startConsole } = await import('../console/console.ts');
-  const page = await startConsole(addressOf(server, options), port);
+  const page = await startConsole(addressOf(options), port);
   say(page.url);
   if (options.open) openBrowser(page.ticket());
   else if (process.stdout.isTTY) tell('open it in a browser on this machine; ^C ends it');

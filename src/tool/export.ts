@@ -1,11 +1,10 @@
 /** `gramme export`: writes the keys of a server or a cluster to a snapshot that Redis and Valkey load at their start. */
 import { RDB_VERSION } from '../commands/rdb.ts';
 import { isTimed, kindOf } from '../commands/rdb-values.ts';
-import { ToolConnection } from './connection.ts';
 import { fitted, formatNamed } from './formats.ts';
-import { KeyReader } from './key-reader.ts';
+import { askForAllKeys, KeyReader } from './key-reader.ts';
 import { SnapshotFile } from './snapshot-file.ts';
-import { CONNECT_MS, loginOf, print, type Target, tell } from './target.ts';
+import { connectTo, infoFields, print, type Target, tell } from './target.ts';
 
 export interface ExportOptions extends Target {
   /** The release that will read the snapshot. */
@@ -14,11 +13,16 @@ export interface ExportOptions extends Target {
 
 export async function exportTo(path: string, options: ExportOptions): Promise<void> {
   const format = options.for === undefined ? null : formatNamed(options.for);
-  const node = await ToolConnection.open(options.host, Number(options.port), loginOf(options), CONNECT_MS, true);
+  const node = await connectTo(options, undefined, true);
   const began = performance.now();
   let keys = 0;
   let timed = 0;
   try {
+    const { cluster_enabled } = infoFields(String(await node.call('INFO', 'cluster')));
+    if (cluster_enabled === '1' && !(await askForAllKeys(node)))
+      tell(
+        'this node of a cluster lists only its part of the keys, and refuses DYNAMO ALLKEYS: the others are left out',
+      );
     const file = await SnapshotFile.open(path, format?.version ?? RDB_VERSION);
     try {
       for await (const part of new KeyReader(node).all()) {

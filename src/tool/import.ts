@@ -10,15 +10,15 @@
 import * as fs from 'node:fs';
 import { filesIn, takeFiles } from './append-only.ts';
 import { Changes } from './changes.ts';
-import { ToolConnection } from './connection.ts';
+import type { TlsChoices } from './dial.ts';
 import { formatOf } from './formats.ts';
 import { KeyReader, login } from './key-reader.ts';
 import { Mirror } from './mirror.ts';
-import { type Address, addressIn, type Position, RedisReplica, Refused } from './redis-replica.ts';
+import { type Position, RedisReplica, Refused } from './redis-replica.ts';
 import { readSnapshot, UnknownKind } from './snapshot.ts';
 import { Followers, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
 import { Taker } from './taker.ts';
-import { CONNECT_MS, infoFields, loginOf, print, sleep, type Target, tell } from './target.ts';
+import { type Address, addressIn, connectTo, infoFields, print, sleep, type Target, tell } from './target.ts';
 
 /** How often progress is shown: on a terminal, and in a log. */
 const SHOW_MS = 1000;
@@ -30,6 +30,23 @@ export interface ImportOptions extends Target {
   follow?: boolean;
   replace?: boolean;
   scan?: boolean;
+  sourceCacert?: string;
+  sourceCert?: string;
+  sourceKey?: string;
+  sourceSni?: string;
+  sourceInsecure?: boolean;
+}
+
+/** The options for TLS apply to the source too, except where it has its own. */
+function sourceTls(options: ImportOptions): TlsChoices {
+  const { sourceCacert, sourceCert, sourceKey, sourceSni, sourceInsecure } = options;
+  return {
+    ...options,
+    ...(sourceCacert === undefined ? {} : { cacert: sourceCacert, cacertdir: '' }),
+    ...(sourceCert === undefined ? {} : { cert: sourceCert, key: sourceKey }),
+    sni: sourceSni ?? options.sni,
+    insecure: sourceInsecure ?? options.insecure,
+  };
 }
 
 export async function importFrom(from: string, options: ImportOptions): Promise<number> {
@@ -37,7 +54,10 @@ export async function importFrom(from: string, options: ImportOptions): Promise<
   if (address === null) expectFile(from);
   if (options.follow && address === null) throw new Error("a file can't be followed: give the address of the server");
   const began = performance.now();
-  const takers = address === null ? [await takeFile(from, options)] : await takeServers(address, options);
+  const takers =
+    address === null
+      ? [await takeFile(from, options)]
+      : await takeServers({ ...address, tls: sourceTls(options) }, options);
   const told: Record<string, number> = {};
   for (const taker of takers) for (const [what, n] of Object.entries(taker.told())) told[what] = (told[what] ?? 0) + n;
   print(options, { ...told, seconds: ((performance.now() - began) / 1000).toFixed(1) });
@@ -50,8 +70,7 @@ function expectFile(from: string): void {
   throw new Error(`there is no file ${from}${isAddress ? `; a running server is redis://${from}` : ''}`);
 }
 
-const open = (options: Target) =>
-  ToolConnection.open(options.host, Number(options.port), loginOf(options), CONNECT_MS, true);
+const open = (options: Target) => connectTo(options, undefined, true);
 
 /** Connects to the importing server, and calls `give` with what writes to it. */
 async function withTaker(options: ImportOptions, give: (taker: Taker) => Promise<void>): Promise<Taker> {

@@ -1,9 +1,8 @@
 /** Reads the keys of a running server with ordinary commands, so any server that speaks Redis's protocol will do. */
 import { FRAME_BYTES, RDB_VERSION, versionOf } from '../commands/rdb.ts';
 import { type Reply, ToolConnection } from './connection.ts';
-import { type Address, connect } from './redis-replica.ts';
 import type { SnapshotKey, SnapshotLibrary } from './snapshot.ts';
-import { infoFields, tell } from './target.ts';
+import { type Address, CONNECT_MS, infoFields, tell } from './target.ts';
 
 const SCAN_KEYS = 500;
 /** Databases that are asked for at once. */
@@ -14,9 +13,16 @@ const VALUES = 100;
 /** A connection that is logged in. */
 export async function login(address: Address): Promise<ToolConnection> {
   const { user, password } = address;
-  const connection = new ToolConnection(await connect(address), true);
-  if (password !== '') await connection.call('AUTH', ...(user === '' ? [] : [user]), password);
-  return connection;
+  const words = password === '' ? undefined : [...(user === '' ? [] : [user]), password];
+  return ToolConnection.to(address, words, CONNECT_MS, true);
+}
+
+/** Has a node of Gramme list the keys of all nodes on this connection. False if the server does not do that. */
+export function askForAllKeys(server: Pick<ToolConnection, 'call'>): Promise<boolean> {
+  return server.call('DYNAMO', 'ALLKEYS').then(
+    () => true,
+    () => false,
+  );
 }
 
 export class KeyReader {
@@ -31,7 +37,10 @@ export class KeyReader {
 
   /** Databases that have keys. */
   async databases(): Promise<number[]> {
-    this.isOurs ??= infoFields(String(await this.server.call('INFO', 'server')))['gramme_version'] !== undefined;
+    if (this.isOurs === null) {
+      this.isOurs = infoFields(String(await this.server.call('INFO', 'server')))['gramme_version'] !== undefined;
+      if (this.isOurs) await askForAllKeys(this.server);
+    }
     if (this.isOurs) return this.databasesOfAll();
     const fields = infoFields(String(await this.server.call('INFO', 'keyspace')));
     return Object.keys(fields).map((name) => Number(name.slice(2)));

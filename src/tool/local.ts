@@ -88,7 +88,13 @@ function lastWords({ log, logFrom }: LocalNode): string {
 }
 
 /** Ports that nodes on one machine can't share: each node gets the next number. */
-const OWN_PORTS = ['tls-port', 'metrics-port', 'cluster-announce-port', 'cluster-announce-bus-port'];
+const OWN_PORTS = [
+  'tls-port',
+  'metrics-port',
+  'cluster-announce-port',
+  'cluster-announce-tls-port',
+  'cluster-announce-bus-port',
+];
 
 /** Turns the directives for all nodes into those of node `i` (from 0). */
 export function directivesOf(i: number, directives: readonly string[]): string[] {

@@ -23,7 +23,7 @@ import { Context } from '../causality/context.ts';
 import type { Item } from '../types/items.ts';
 import { NONE, TYPE_NAMES } from '../types/kinds.ts';
 import { KINDS, type Stands } from './collections.ts';
-import { type Reply, ToolConnection } from './connection.ts';
+import type { Reply, ToolConnection } from './connection.ts';
 import {
   openSalvage,
   type SalvagedCollection,
@@ -33,22 +33,20 @@ import {
   type Sibling,
   type Written,
 } from './salvage.ts';
-import { CONNECT_MS, listOf, loginOf, pairs, splitAddress } from './target.ts';
+import { addressIn, connectTo, listOf, pairs, splitAddress, type Target, targetIn } from './target.ts';
 
 /** Keys that are compared at once. A large collection is compared alone. */
 const BATCH_KEYS = 64;
 /** How long the cluster may take for a command, in ms. */
 const BATCH_MS = 60_000;
 
-export interface RecoverOptions {
+export interface RecoverOptions extends Omit<Target, 'host' | 'port'> {
   out?: string;
   to?: string;
   yes?: boolean;
   since?: string;
   includeDeleted?: boolean;
   work?: string;
-  user?: string;
-  password?: string;
 }
 
 export const OUTCOMES = ['has', 'replaced', 'deleted', 'lacks', 'no trace', 'expired', 'by hand', 'unknown'] as const;
@@ -167,10 +165,12 @@ class Cluster {
     this.node = node;
   }
 
-  static async open(address: string, login: string[] | undefined): Promise<Cluster> {
-    const { host, port } = splitAddress(address);
-    if (host === '' || !Number.isInteger(port)) throw new Error(`--to takes HOST:PORT, not '${address}'`);
-    return new Cluster(await ToolConnection.open(host, port, login, CONNECT_MS, true));
+  static async open(to: string, options: RecoverOptions): Promise<Cluster> {
+    const { host, port } = splitAddress(to);
+    const isUrl = addressIn(to) !== null;
+    if (!isUrl && (host === '' || port === 0)) throw new Error(`--to takes HOST:PORT or a URL, not '${to}'`);
+    const target = { ...options, ...(isUrl ? targetIn(to) : { host, port: String(port) }) };
+    return new Cluster(await connectTo(target, undefined, true));
   }
 
   async use(db: number): Promise<void> {
@@ -239,7 +239,7 @@ class Lines {
 export async function recover(directory: string, options: RecoverOptions): Promise<number> {
   const since = sinceOf(options.since);
   if (options.yes && options.to === undefined) throw new Error('--yes needs --to');
-  const cluster = options.to === undefined ? null : await Cluster.open(options.to, loginOf(options));
+  const cluster = options.to === undefined ? null : await Cluster.open(options.to, options);
   try {
     const salvage = await openSalvage(directory, options.work);
     try {

@@ -1,33 +1,11 @@
 /**
  * Connects to a running Redis server as a replica: it gets a snapshot, and then every command that changes something.
  */
-import * as net from 'node:net';
-import * as tls from 'node:tls';
+import type * as net from 'node:net';
 import { ByteStream } from './byte-stream.ts';
+import { dial } from './dial.ts';
 import { Spool } from './spool.ts';
-import { CONNECT_MS } from './target.ts';
-
-/** A server's address, and the user to log in as. */
-export interface Address {
-  host: string;
-  port: number;
-  user: string;
-  password: string;
-  isSecure: boolean;
-}
-
-/** `redis://[[user]:password@]host[:port]`, or `rediss://` for TLS; null for anything else. */
-export function addressIn(text: string): Address | null {
-  if (!/^rediss?:\/\//.test(text)) return null;
-  const url = new URL(text);
-  return {
-    host: url.hostname.replace(/^\[|\]$/g, ''),
-    port: Number(url.port) || 6379,
-    user: decodeURIComponent(url.username),
-    password: decodeURIComponent(url.password),
-    isSecure: url.protocol === 'rediss:',
-  };
-}
+import { type Address, CONNECT_MS } from './target.ts';
 
 /** The release that we claim to be: Valkey sends a snapshot that it can read. Redis ignores it. */
 const VALKEY_RELEASE = '9.0.0';
@@ -35,24 +13,6 @@ const VALKEY_RELEASE = '9.0.0';
 const ACK_MS = 1000;
 /** Length of the mark behind a snapshot that the server sends without knowing its size. */
 const MARK_BYTES = 40;
-
-export function connect({ host, port, isSecure }: Address): Promise<net.Socket> {
-  return new Promise((resolve, reject) => {
-    const socket = isSecure
-      ? tls.connect({ host, port, servername: net.isIP(host) ? '' : host })
-      : net.connect({ host, port });
-    const failed = (why: string) => reject(new Error(`can't connect to ${host}:${port}: ${why}`));
-    const timer = setTimeout(() => {
-      failed('no answer in time');
-      socket.destroy();
-    }, CONNECT_MS);
-    socket.once('error', (error) => failed(error.message));
-    socket.once(isSecure ? 'secureConnect' : 'connect', () => {
-      clearTimeout(timer);
-      resolve(socket);
-    });
-  });
-}
 
 /** How far a replica is in a server's stream of changes. */
 export interface Position {
@@ -87,7 +47,7 @@ export class RedisReplica {
    * @throws Refused when the server does not accept this replica
    */
   static async open(address: Address, from: Position | null = null): Promise<RedisReplica> {
-    const replica = new RedisReplica(await connect(address));
+    const replica = new RedisReplica(await dial(address, CONNECT_MS));
     try {
       await replica.begin(address, from);
     } catch (error) {

@@ -1,9 +1,8 @@
 /** The servers that `gramme import` copies together: a single one, or all masters of a Redis Cluster. */
 import { SLOTS, slotOf } from '../ring/slots.ts';
 import type { Reply } from './connection.ts';
-import { login } from './key-reader.ts';
-import type { Address } from './redis-replica.ts';
-import { infoFields, tell } from './target.ts';
+import { askForAllKeys, login } from './key-reader.ts';
+import { type Address, infoFields, tell } from './target.ts';
 
 export interface Source {
   address: Address;
@@ -17,12 +16,12 @@ export function isOf({ slots }: Source, key: string): boolean {
 
 export const nameOf = ({ address }: Source): string => `${address.host}:${address.port}`;
 
-/** The server at this address, or all masters of its cluster. */
+/** The server at this address, or all masters of its cluster. A node of Gramme answers for all others. */
 export async function sourcesAt(address: Address): Promise<Source[]> {
   const server = await login(address);
   try {
     const info = infoFields(String(await server.call('INFO', 'cluster').catch(() => '')));
-    if (info['cluster_enabled'] !== '1') return [{ address, slots: null }];
+    if (info['cluster_enabled'] !== '1' || (await askForAllKeys(server))) return [{ address, slots: null }];
     const masters = new Map<string, Source>();
     for (const range of (await server.call('CLUSTER', 'SLOTS')) as [number, number, Reply[]][]) {
       const [first, last, [host, port]] = range;
