@@ -57,7 +57,7 @@ export async function importFrom(from: string, options: ImportOptions): Promise<
   const takers =
     address === null
       ? [await takeFile(from, options)]
-      : await takeServers({ ...address, tls: sourceTls(options) }, options);
+      : await takeServers({ ...address, tls: sourceTls(options), named: address.host }, options);
   const told: Record<string, number> = {};
   for (const taker of takers) for (const [what, n] of Object.entries(taker.told())) told[what] = (told[what] ?? 0) + n;
   print(options, { ...told, seconds: ((performance.now() - began) / 1000).toFixed(1) });

@@ -44,7 +44,7 @@ export function addressIn(text: string): Address | null {
 
 /** The error leaves out the password, since it may end in a log. */
 function noAddress(text: string): Error {
-  return new Error(`${text.replace(/[^/]*@/, '')} is no address: ${URL_FORM}`);
+  return new Error(`${text.replace(/^(\w+:\/\/)?.*@/, '$1')} is no address: ${URL_FORM}`);
 }
 
 /** The options of `redis-cli` for TLS: flags, help, and the variable of the environment that stands in for it. */
