@@ -193,7 +193,8 @@ function keysCommand(c: CommandContext): void {
   }
   const collect = async () => {
     const found: string[] = [];
-    for await (const page of coverage.all(db, await portion))
+    // without a portion nothing is awaited first, so the walk begins before the next command of a transaction
+    for await (const page of coverage.all(db, portion === null ? null : await portion))
       for (const key of page) if (pattern === '*' || globMatch(pattern, key)) found.push(key);
     return (out: ReplyWriter) => {
       out.array(found.length);

@@ -4,6 +4,7 @@ import { test } from 'node:test';
 import { slotOf } from '../ring/slots.ts';
 import type { SimClient } from './client.ts';
 import type { Machine } from './cluster.ts';
+import { effort } from './effort.ts';
 import { Scene } from './scene.ts';
 
 type Slots = [start: number, end: number, master: [host: string]][];
@@ -76,23 +77,27 @@ async function back(s: Scene, machine: Machine): Promise<void> {
   await s.until('it serves', () => !s.parts(machine).starting.isOn);
 }
 
-for (const nodes of [3, 5])
-  test(`old and new maps of ${nodes} nodes count more than 10,000 keys exactly`, () =>
-    play(nodes, 10_501, async (s, client) => {
+// above 10,000 keys a node does not walk them to count
+for (const [nodes, keys] of [
+  [3, 10_501],
+  [5, effort(501, 10_501)],
+])
+  test(`old and new maps of ${nodes} nodes count ${keys} keys exactly`, () =>
+    play(nodes, keys, async (s, client) => {
       const { machines } = s.cluster;
       const [first, second] = machines;
-      await client.expect(await client.map(first), 10_501, 'calm');
+      await client.expect(await client.map(first), keys, 'calm');
       await away(s, second);
       const old = await client.map(first);
       assert.equal(old.length, nodes - 1);
-      await client.write(first, 10_501, 10_700);
-      await client.expect(old, 10_700, 'one is away');
+      await client.write(first, keys, keys + 199);
+      await client.expect(old, keys + 199, 'one is away');
       await back(s, second);
-      await client.expect(old, 10_700, 'it is just back');
+      await client.expect(old, keys + 199, 'it is just back');
       await s.sleep(10_000);
-      await client.expect(old, 10_700, 'the old map');
+      await client.expect(old, keys + 199, 'the old map');
       assert.deepEqual(await client.map(second), machines);
-      await client.expect(machines, 10_700, 'a new map');
+      await client.expect(machines, keys + 199, 'a new map');
     }));
 
 test('a node lists its own slots until one is missed, and the keys of its hash tags always', () =>
