@@ -5,6 +5,8 @@
  * in few large transactions. Before a transaction commits, the journal holds everything that its rows show. Journal
  * batches are deleted only when the rows are fsynced. So rows and journal together always hold every acknowledged
  * write, and replaying a batch twice changes nothing.
+ *
+ * A fold that fails is tried again. If it keeps failing, the server refuses writes, as on a full disk, and serves reads.
  */
 
 import { ByteWriter } from '../base/bytes.ts';
@@ -40,6 +42,8 @@ import { DEAD, LISTED_DIRTY, LISTED_FOLD } from './packed.ts';
 import { encodeLeaf, encodeLeafName, encodeObject, rowDeadline, type TakenLeaves, takeLeaves } from './rows.ts';
 
 const RETRY_MS = 1000;
+/** After this many failures in a row, writes are refused until a fold succeeds. */
+const MOST_FAILURES = 3;
 /**
  * The fold leaves this much of the disk to the journal and to the next start. It leaves more if the reserve is used up.
  */
@@ -78,6 +82,7 @@ export class Fold {
   rows = 0;
   lastMs = 0;
   running = false;
+  /** Why the last fold failed, or null. */
   failure: string | null = null;
   meta: RowsMeta;
   /** The fold starts when the journal has this many bytes. With little memory it is less. */
@@ -99,6 +104,9 @@ export class Fold {
   /** Databases that were flushed since the last fold began. Their encoded rows are void. */
   private clears = new Set<Database>();
   private held = 0;
+  /** Failures in a row, and when the next try is due. */
+  private failures = 0;
+  private retryMs = 0;
   private firstDirtyMs = 0;
   /** When expired keys were last folded. */
   private expiredMs = 0;
@@ -140,7 +148,11 @@ export class Fold {
 
   /** Starts a fold if one is due. Called every few ms. */
   poke(): void {
-    if (this.running || this.held > 0 || this.failure !== null) return;
+    if (this.running || this.held > 0) return;
+    if (this.failure !== null) {
+      if (this.clock.monotonic() >= this.retryMs) void this.run();
+      return;
+    }
     const { dirty, dirtyRecords } = this.keys.pending;
     if (dirty.length + dirtyRecords.length === 0 && this.clears.size === 0 && this.journal.backlogBytes === 0) return;
     const now = this.clock.monotonic();
@@ -206,23 +218,31 @@ export class Fold {
         if (this.clears.size === 0) await this.journal.drop(upTo);
         this.keys.stats.saved = events;
       }
-      this.failure = null;
+      this.succeeded();
     } catch (error) {
-      if (this.stopped) return;
-      this.failure = error instanceof Error ? error.message : String(error);
-      this.log.error(
-        { error: this.failure },
-        'the fold was interrupted; its journal is kept and it will be tried again',
-      );
-      this.timers.after(RETRY_MS, () => {
-        this.failure = null;
-      });
+      if (!this.stopped) this.failed(error instanceof Error ? error.message : String(error));
     } finally {
       this.running = false;
       this.lastMs = this.clock.monotonic() - started;
       for (const resolve of this.idle.splice(0)) resolve();
       this.onProgress();
     }
+  }
+
+  private succeeded(): void {
+    if (this.failures >= MOST_FAILURES) this.log.info({ failures: this.failures }, 'the fold works again');
+    this.failures = 0;
+    this.failure = this.journal.stuck = null;
+  }
+
+  private failed(error: string): void {
+    if (error !== this.failure)
+      this.log.error({ error }, 'the fold was interrupted; its journal is kept and it will be tried again');
+    this.failure = error;
+    this.retryMs = this.clock.monotonic() + RETRY_MS;
+    if (++this.failures === MOST_FAILURES)
+      this.log.error({ error }, 'the fold keeps failing: only commands that free memory are taken until it works');
+    if (this.failures >= MOST_FAILURES) this.journal.stuck = `the journal can't be folded into rows: ${error}`;
   }
 
   private async foldExpired(): Promise<void> {
@@ -433,7 +453,8 @@ export class Fold {
     const commands = this.commands();
     const rate = (commands - this.sliceCommands) / Math.max(1, worked);
     const room = 1 - this.journal.backlogBytes / Math.min(this.politeBytes, Math.max(1, this.journal.room.free));
-    if (room > 0 && (rate * 1000 > FOLD_BUSY_COMMANDS || this.idleShare() < FOLD_IDLE_SHARE)) {
+    // writes may be refused until this fold has ended
+    if (room > 0 && this.failure === null && (rate * 1000 > FOLD_BUSY_COMMANDS || this.idleShare() < FOLD_IDLE_SHARE)) {
       const rest = Math.min(200, worked * FOLD_REST * Math.min(1, room * 4));
       await new Promise<void>((resolve) => this.timers.after(rest, resolve));
     }
