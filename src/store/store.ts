@@ -314,6 +314,8 @@ export class Store {
 
   /** True if writes come faster than they can be written or folded. Input waits until it is false again. */
   overloaded(): boolean {
+    // nobody waits for a fold that keeps failing: writes are refused instead
+    if (this.journal.stuck !== null) return this.journal.unwritten > JOURNAL_UNWRITTEN_BYTES;
     // input does not wait for a fold that is not due yet, however little memory there is
     const most = Math.max(2 * this.fold.startBytes, Math.min(JOURNAL_LIMIT_BYTES, this.residency.limit));
     return (
