@@ -63,6 +63,11 @@ function gather(rows: Row[]): ArrayBuffer[] {
   return size > 0 ? [all.buffer, ...moved] : moved;
 }
 
+/** Before Node.js 22.20 and 24.7, numbered parameters (`?1`) can only be bound by their names. */
+export function valuesFor(sql: string, params: unknown[]): unknown[] {
+  return sql.includes('?1') ? [Object.fromEntries(params.map((value, i) => [`?${i + 1}`, value]))] : params;
+}
+
 async function serve(port: MessagePort): Promise<void> {
   const { DatabaseSync } = await import('node:sqlite');
   const open = new Map<number, { db: DatabaseSync; statements: Map<string, StatementSync> }>();
@@ -87,8 +92,9 @@ async function serve(port: MessagePort): Promise<void> {
     }
     let statement = statements.get(sql);
     if (statement === undefined) statements.set(sql, (statement = db.prepare(sql)));
-    if (action === 'all') return statement.all(...params);
-    statement.run(...params);
+    const values = valuesFor(sql, params);
+    if (action === 'all') return statement.all(...values);
+    statement.run(...values);
     return [];
   };
   port.on('message', (question: Question) => {
