@@ -2,8 +2,8 @@
  * A connection through `node:sqlite`. That library blocks while it waits for the disk, so it runs in threads
  * (`sqlite-thread`).
  *
- * A process has only three threads, as each takes 10 MB: one reads, one writes rows, and one does everything else.
- * Nodes in the same process share them. A thread answers questions in their order.
+ * A process has only three threads, as each takes 10 MB: one reads, one writes rows, and one does everything else. The
+ * first backup adds a fourth. Nodes in the same process share them. A thread answers questions in their order.
  */
 import * as path from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -82,6 +82,11 @@ function copyOf(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
   return copy.subarray(0, bytes.length);
 }
 
+function threadFor(file: string, mode: Mode): string {
+  if (mode === 'writer') return path.basename(file) === 'data.db' ? 'rows' : 'journal';
+  return mode === 'copier' ? 'backups' : 'reads';
+}
+
 let connections = 0;
 
 export class BuiltInConnection implements Connection {
@@ -93,7 +98,7 @@ export class BuiltInConnection implements Connection {
   }
 
   async open(file: string, mode: Mode): Promise<void> {
-    this.thread = Thread.named(mode !== 'writer' ? 'reads' : path.basename(file) === 'data.db' ? 'rows' : 'journal');
+    this.thread = Thread.named(threadFor(file, mode));
     await this.ask('open', file, [mode === 'observer', mode === 'writer']);
   }
 

@@ -7,8 +7,8 @@
 import { isBuiltin } from 'node:module';
 import { GrammeError } from '../base/errors.ts';
 
-/** A `writer` creates a missing file; an `observer` can't change it. */
-export type Mode = 'writer' | 'reader' | 'observer';
+/** A `writer` creates a missing file; an `observer` can't change it; no other connection waits for a `copier`. */
+export type Mode = 'writer' | 'reader' | 'observer' | 'copier';
 
 /** Errors have SQLite's name (`SQLITE_BUSY`) as `code` and at the start of their message. */
 export interface Connection {

@@ -13,6 +13,7 @@ import type { KeyRow, RowBatch } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { SqliteEngine } from './sqlite.ts';
 import { sqliteDriver } from './sqlite-connection.ts';
+import { valuesFor } from './sqlite-thread.ts';
 
 const MB = 1024 * 1024;
 const NO_LOG: Log = { debug() {}, info() {}, warn() {}, error() {} };
@@ -465,10 +466,85 @@ test('a backup is complete, can be opened, and never overwrites another', async 
   assert.deepEqual(await journal(other), [[5, 'five']]);
   assert.deepEqual(await other.getMeta('identity'), Buffer.from('me'));
   await other.close();
-  // the original still works: its reader is read-only again, and it takes writes
+  // the original still works: it takes writes
   await transaction(engine, batch({ puts: [{ pos: 2, key: 'k2', state: 's' }] }));
   assert.equal((await engine.load([0, 1, 0, 2])).length, 2);
   await engine.close();
+});
+
+test('a staged backup has the batches that folds drop before it is sealed, and leaves nothing', async () => {
+  const directory = freshDirectory();
+  const engine = await open(directory);
+  const long = 'x'.repeat(200_000);
+  await append(engine, 1, 'one');
+  const backup = engine.stageBackup();
+  await backup.copyRows();
+  await append(engine, 2, long);
+  await transaction(engine, batch({ puts: [{ pos: 1, key: 'k', state: 's' }] }));
+  await engine.dropJournal(2);
+  await append(engine, 3, 'three');
+  await backup.seal();
+  assert.deepEqual(await journal(engine), [[3, 'three']]);
+  const copy = freshDirectory();
+  fs.mkdirSync(copy);
+  for (const name of ['data.db', 'journal.db', 'journal.db-2', 'node.db'])
+    fs.writeFileSync(path.join(copy, name), await backup.read(name, 0, MB));
+  await assert.rejects(backup.read('../node.db', 0, MB), /no such file/);
+  const other = await open(copy);
+  assert.deepEqual(await journal(other), [
+    [1, 'one'],
+    [2, long],
+    [3, 'three'],
+  ]);
+  await other.close();
+  await engine.close();
+  assert.deepEqual(fs.readdirSync(directory).sort(), ['data.db', 'journal.db', 'node.db']);
+});
+
+test('keys are read while a backup copies the rows', async () => {
+  const directory = freshDirectory();
+  const engine = await open(directory);
+  const state = 's'.repeat(MB);
+  for (let pos = 0; pos < 40; pos++) await transaction(engine, batch({ puts: [{ pos, key: 'k', state }] }));
+  await transaction(engine, batch({ puts: [{ pos: 100, key: 'small', state: 's' }] }));
+  const copy = path.join(freshDirectory(), 'data.db');
+  let isOver = false;
+  const work = engine.backup(path.dirname(copy)).finally(() => (isOver = true));
+  const isHalf = () => (fs.statSync(copy, { throwIfNoEntry: false })?.size ?? 40 * MB) < 40 * MB;
+  let during = 0;
+  while (!isOver) {
+    const wasHalf = isHalf();
+    await engine.load([0, 100]);
+    if (wasHalf && isHalf()) during++;
+  }
+  await work;
+  assert.ok(during > 0);
+  await engine.close();
+});
+
+test('a backup that was not finished is not opened, and one that a crash has left staged is removed', async () => {
+  const directory = freshDirectory();
+  fs.mkdirSync(path.join(directory, 'backup-to-download-abc'), { recursive: true });
+  await (await open(directory)).close();
+  assert.deepEqual(fs.readdirSync(directory).sort(), ['data.db', 'journal.db', 'node.db']);
+  fs.writeFileSync(path.join(directory, 'gramme-backup.sha256'), '');
+  await assert.rejects(open(directory), isCode('DATA_DIR', /not finished/));
+});
+
+test('a page of rows ends at a number of rows or of bytes, and has at least one', async () => {
+  const engine = await open(freshDirectory());
+  const puts = [10, 20, 30, 40].map((pos) => ({ pos, key: 'k', state: 's'.repeat(99) }));
+  await transaction(engine, batch({ puts }));
+  assert.equal(await engine.pageEnd(0, 0, 3, MB), 31);
+  assert.equal(await engine.pageEnd(0, 11, 100, 200), 31);
+  assert.equal(await engine.pageEnd(0, 0, 100, 1), 11);
+  assert.equal(await engine.pageEnd(0, 41, 100, MB), null);
+  await engine.close();
+});
+
+test('numbered parameters are given to node:sqlite by name, as its early versions need', () => {
+  assert.deepEqual(valuesFor('SELECT ?2, ?1', ['a', 'b']), [{ '?1': 'a', '?2': 'b' }]);
+  assert.deepEqual(valuesFor('SELECT ?, ?', ['a', 'b']), ['a', 'b']);
 });
 
 for (const name of ['data.db', 'journal.db', 'node.db']) {

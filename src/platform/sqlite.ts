@@ -11,6 +11,7 @@ import { crc32 } from 'node:zlib';
 import { GrammeError } from '../base/errors.ts';
 import { ENTRY_PAGE_ROWS, JOURNAL_FILE_BYTES, JOURNAL_LONG_BYTES } from '../base/limits.ts';
 import type {
+  Backup,
   DueRow,
   Engine,
   EntryRow,
@@ -24,6 +25,7 @@ import type {
 import type { Log } from '../ports/log.ts';
 import { DiskReserve, isFull } from './disk-reserve.ts';
 import { LongBatches, longSuffixes, Place } from './long-batches.ts';
+import { clearBackups, expectFinished, SqliteBackup } from './sqlite-backup.ts';
 import { sqliteDriver } from './sqlite-connection.ts';
 import { DATA, DataFiles, Handle, JOURNAL, JOURNAL_PAGE_BYTES, LOCK, NODE } from './sqlite-files.ts';
 import { HintsFile } from './sqlite-hints.ts';
@@ -45,6 +47,8 @@ import {
   READ_PLACES,
   READ_RANGE,
 } from './sqlite-rows.ts';
+
+const DATA_PAGE_BYTES = 4096;
 
 /** Largest share of the disk for a write-ahead log, and its smallest limit in pages. */
 const LOG_SHARE = 1 / 16;
@@ -122,6 +126,10 @@ export class SqliteEngine implements Engine {
   private readonly reserve: DiskReserve;
   /** Inodes of the open files, to notice when one is deleted or moved. */
   private readonly inodes = new Map<string, number>();
+  /** Backups under way, those of them that need all batches of the journal, and the last batch that is in rows. */
+  private readonly backups = new Set<Backup>();
+  private readonly keeping = new Set<Backup>();
+  private folded = 0;
   onFull: (() => void) | null = null;
   /** A transaction of `beginRows` is open. */
   private inRows = false;
@@ -149,10 +157,12 @@ export class SqliteEngine implements Engine {
     } catch (error) {
       throw new GrammeError('DATA_DIR', `can't use the data directory ${directory}: ${(error as Error).message}`);
     }
+    expectFinished(directory);
     this.reserve.makeWay();
     await this.files.open(this.node, NODE, NODE_SCHEMA, 'FULL', 'EXCLUSIVE');
     fs.writeFileSync(path.join(directory, LOCK), String(process.pid));
     this.owner = true;
+    clearBackups(directory);
     const [{ version }] = await this.node.all<{ version: string }>('SELECT sqlite_version() AS version');
     this.options.log.info({ sqlite: version, driver: (await sqliteDriver()).name }, 'the data directory is open');
     for (const name of [JOURNAL, DATA]) await this.files.inspectLog(name);
@@ -228,6 +238,7 @@ export class SqliteEngine implements Engine {
   }
 
   async close(): Promise<void> {
+    await Promise.allSettled([...this.backups].map((backup) => backup.end()));
     for (const fd of this.wal.values()) fs.closeSync(fd);
     this.wal.clear();
     await this.reader.close();
@@ -387,6 +398,8 @@ export class SqliteEngine implements Engine {
   }
 
   async dropJournal(upTo: number): Promise<void> {
+    this.folded = upTo;
+    if (this.keeping.size > 0) return;
     await this.journal.run('DELETE FROM batches WHERE seq <= ?', upTo);
     if (!this.long.mayDrop(upTo)) return;
     // the rows must be gone for good before their files are
@@ -487,6 +500,24 @@ export class SqliteEngine implements Engine {
     return rows;
   }
 
+  /**
+   * Where a page of rows ends that begins at `from` and has about this many rows or bytes, whichever is less; null if
+   * no row is left. It is for a caller of `range` that can't know how large the values are.
+   */
+  async pageEnd(db: number, from: number, rows: number, bytes: number): Promise<number | null> {
+    const [{ last }] = await this.reader.all<{ last: number | null }>(
+      `SELECT max(pos) AS last FROM (
+        SELECT pos, sum(size) OVER (ORDER BY pos ROWS UNBOUNDED PRECEDING) - size AS earlier FROM (
+          SELECT pos, length(key) + length(state) AS size FROM keys WHERE db = ? AND pos >= ? ORDER BY pos LIMIT ?))
+        WHERE earlier < ?`,
+      db,
+      from,
+      rows,
+      bytes,
+    );
+    return last === null ? null : last + 1;
+  }
+
   async keyNames(db: number, from: number, to: number): Promise<string[]> {
     const rows = await this.reader.all<{ key: Buffer }>(
       'SELECT key FROM keys WHERE db = ? AND pos >= ? AND pos < ?',
@@ -548,26 +579,39 @@ export class SqliteEngine implements Engine {
   // ------------------------------------------------------------------ care
 
   async backup(directory: string): Promise<void> {
-    fs.mkdirSync(directory, { recursive: true });
-    for (const name of [DATA, JOURNAL, NODE]) {
-      const file = path.join(directory, name);
-      if (fs.existsSync(file)) throw new GrammeError('DATA_DIR', `${file} exists already; give an empty directory`);
+    const backup = this.newBackup(path.resolve(directory));
+    try {
+      await backup.copyRows();
+      await backup.seal();
+    } finally {
+      await backup.end();
     }
-    const quote = (file: string) => `'${file.replaceAll("'", "''")}'`;
-    // rows first, then the journal: what a fold moves meanwhile is in both, and replaying it again changes nothing
-    await this.reader.exec(
-      `PRAGMA query_only = 0; VACUUM INTO ${quote(path.join(directory, DATA))}; PRAGMA query_only = 1`,
-    );
-    await this.journal.exec(`VACUUM INTO ${quote(path.join(directory, JOURNAL))}`);
-    const journal = path.join(this.options.directory, JOURNAL);
-    for (const suffix of longSuffixes(journal)) {
-      await fs.promises.copyFile(
-        journal + suffix,
-        path.join(directory, JOURNAL + suffix),
-        fs.constants.COPYFILE_FICLONE,
-      );
-    }
-    await this.node.exec(`VACUUM INTO ${quote(path.join(directory, NODE))}`);
+  }
+
+  stageBackup(): Backup {
+    return this.newBackup(null);
+  }
+
+  private newBackup(directory: string | null): Backup {
+    const { journal, node, options } = this;
+    const bytes = async () => {
+      const { pages, empty } = await this.pages();
+      return (pages - empty) * DATA_PAGE_BYTES + (await this.size()).journal;
+    };
+    const keepJournal = async () => {
+      // the rows are opened by their name
+      await this.checkFiles();
+      this.keeping.add(backup);
+    };
+    const releaseJournal = async () => {
+      if (!this.keeping.delete(backup)) return;
+      // if this fails, the next fold drops them
+      await this.dropJournal(this.folded).catch(() => {});
+    };
+    const original = { directory: options.directory, journal, node, bytes, keepJournal, releaseJournal };
+    const backup: Backup = new SqliteBackup(original, directory, () => this.backups.delete(backup));
+    this.backups.add(backup);
+    return backup;
   }
 
   /**

@@ -65,6 +65,18 @@ export interface Room {
   free: number;
 }
 
+/** A backup that is made step by step, so that those of several nodes can show the same moment. */
+export interface Backup {
+  /** The long part. From here until `seal` or `end` the journal keeps all its batches. */
+  copyRows(): Promise<void>;
+  /** Adds the journal as it is now, and the rest. */
+  seal(): Promise<void>;
+  /** Bytes of one of its files, once it is sealed; none at the file's end. */
+  read(name: string, at: number, most: number): Promise<Buffer>;
+  /** Removes it, finished or not. */
+  end(): Promise<void>;
+}
+
 export interface Engine {
   /** Opens or creates the files; checks and migrates the schema. */
   open(): Promise<void>;
@@ -111,8 +123,10 @@ export interface Engine {
   dropHints(hints: HintRow[]): Promise<void>;
   readHints(): Promise<HintRow[]>;
 
-  /** Copies everything consistently into another directory while the server runs. */
+  /** Copies everything consistently into another directory. Reads, writes and folds go on. */
   backup(directory: string): Promise<void>;
+  /** A backup beside the data, to be downloaded. Missing without a disk. */
+  stageBackup?(): Backup;
   /** Reads everything and compares checksums; resolves with a description of the damage, or null. */
   verify(): Promise<string | null>;
   /**

@@ -1,0 +1,36 @@
+/**
+ * The file that says whether a node's backup is whole: the SHA-256 of each of its files, as `sha256sum` writes them.
+ *
+ * It is made first, empty, and gets its lines last. So a backup that was interrupted is known by its empty list.
+ * Backups of earlier releases have no such file.
+ */
+import { createHash } from 'node:crypto';
+import * as fs from 'node:fs';
+
+export const CHECKSUMS = 'gramme-backup.sha256';
+
+const READ_BYTES = 1024 * 1024;
+/** Only the files of a data directory: a name from elsewhere must not lead out of the backup. */
+const LINE = /^([0-9a-f]{64}) {2}((?:data|node|journal)\.db|journal\.db-\d+)$/;
+
+export async function checksumOf(file: string): Promise<string> {
+  const hash = createHash('sha256');
+  for await (const chunk of fs.createReadStream(file, { highWaterMark: READ_BYTES })) hash.update(chunk);
+  return hash.digest('hex');
+}
+
+export function checksumLine(name: string, checksum: string): string {
+  return `${checksum}  ${name}\n`;
+}
+
+/** Checksums by the names of their files; null if the text is empty, cut off or no such list. */
+export function checksumsIn(text: string): Map<string, string> | null {
+  if (!text.endsWith('\n')) return null;
+  const checksums = new Map<string, string>();
+  for (const line of text.slice(0, -1).split('\n')) {
+    const found = LINE.exec(line);
+    if (found === null) return null;
+    checksums.set(found[2], found[1]);
+  }
+  return checksums;
+}
