@@ -359,10 +359,8 @@ export class Store {
 
   /** Makes a consistent copy in another directory while serving clients. */
   async backup(directory: string): Promise<void> {
-    await this.fold.hold(async () => {
-      await this.journal.flush();
-      await this.engine.backup(directory);
-    });
+    await this.journal.flush();
+    await this.engine.backup(directory);
   }
 
   get actorHex(): string {
