@@ -73,7 +73,7 @@ export function rowDeadline(o: StoredKey): number {
  * Reads a state into a new object. Throws `TruncatedError` or `DamagedStateError`.
  * @param entries the result of `readEntries`
  */
-export function decodeObject(keys: Keyspace, o: StoredKey, state: Buffer, entries: Spread | null): void {
+export function decodeObject(keys: Pick<Keyspace, 'now'>, o: StoredKey, state: Buffer, entries: Spread | null): void {
   const r = new Reader(state);
   if (entries === null && decodeSimple(o, r)) return;
   r.pos = 0;
