@@ -1,6 +1,6 @@
 /**
- * What `gramme recover` needs for each type of collection: how to print an item, what the cluster has in its place, and
- * the command that adds it without replacing anything.
+ * What `gramme recover` and `gramme restore` need for each type of collection: how to print an item, what the cluster has
+ * in its place, and the command that adds it without replacing anything. For strings that is a sibling.
  */
 import { formatDouble } from '../base/double.ts';
 import { hash52 } from '../base/hash.ts';
@@ -44,6 +44,11 @@ async function elementsOf(ask: Ask, key: string): Promise<Map<number, number>> {
     for (const hash of page.map(hash52)) counts.set(hash, (counts.get(hash) ?? 0) + 1);
     if (page.length < PAGE_ELEMENTS) return counts;
   }
+}
+
+/** Writes a sibling that replaces nothing. */
+export function siblingCommand(key: string, { value, deadline }: { value: string; deadline: number }): string[] {
+  return ['DSET', key, value, ...(deadline === 0 ? [] : ['PX', String(Math.max(1, deadline - Date.now()))])];
 }
 
 export const KINDS: Readonly<Record<number, Kind>> = {

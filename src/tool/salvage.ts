@@ -96,6 +96,12 @@ export interface Salvage {
   close(): Promise<void>;
 }
 
+/** The original may be kept read-only. */
+export function copyWritable(from: string, to: string): void {
+  fs.copyFileSync(from, to, fs.constants.COPYFILE_FICLONE);
+  fs.chmodSync(to, fs.statSync(to).mode | 0o600);
+}
+
 /** Copies the files into an empty directory. For a missing one it takes the latest that was set aside as damaged. */
 function copyFiles(from: string, to: string, damage: string[]): void {
   const names = fs.readdirSync(from);
@@ -114,14 +120,13 @@ function copyFiles(from: string, to: string, damage: string[]): void {
     if (name !== 'node.db') found++;
     for (const suffix of [...SUFFIXES, ...longSuffixes(path.join(from, source))]) {
       if (!names.includes(source + suffix)) continue;
-      const target = path.join(to, name + suffix);
-      fs.copyFileSync(path.join(from, source + suffix), target, fs.constants.COPYFILE_FICLONE);
+      copyWritable(path.join(from, source + suffix), path.join(to, name + suffix));
     }
   }
   if (found === 0) throw new Error(`${from} is not a data directory: it has neither data.db nor journal.db`);
 }
 
-async function refuseIfInUse(directory: string): Promise<void> {
+export async function refuseIfInUse(directory: string): Promise<void> {
   if (await isInUse(directory)) throw new Error(`${directory} is in use by a server; stop it first`);
 }
 
@@ -171,12 +176,28 @@ async function openStore(directory: string, log: Log): Promise<Store> {
   }
 }
 
-/** @param work directory for the copy, which is removed by `close` or when the process ends */
-export async function openSalvage(directory: string, work: string = os.tmpdir()): Promise<Salvage> {
+/** A store on a copy of a directory. */
+export interface Copy {
+  store: Store;
+  directory: string;
+  /** Descriptions of what could not be read. */
+  damage: string[];
+  remove(): void;
+}
+
+export async function openSalvage(directory: string, work?: string): Promise<Salvage> {
+  return new OpenSalvage(await openCopy(directory, work));
+}
+
+/** @param work directory for the copy, which is removed by `remove` or when the process ends */
+export async function openCopy(directory: string, work: string = os.tmpdir()): Promise<Copy> {
   if (!fs.existsSync(directory)) throw new Error(`${directory} does not exist`);
   await refuseIfInUse(directory);
   const copy = fs.mkdtempSync(path.join(work, 'gramme-recover-'));
-  const remove = () => fs.rmSync(copy, { recursive: true, force: true });
+  const remove = () => {
+    process.off('exit', remove);
+    fs.rmSync(copy, { recursive: true, force: true });
+  };
   process.once('exit', remove);
   const damage: string[] = [];
   const found = (fields: object, message: string) => {
@@ -189,7 +210,7 @@ export async function openSalvage(directory: string, work: string = os.tmpdir())
     await refuseIfInUse(directory);
     for (let tries = 1; ; tries++) {
       try {
-        return new OpenSalvage(await openStore(copy, log), damage, remove);
+        return { store: await openStore(copy, log), directory: copy, damage, remove };
       } catch (error) {
         if (!(error instanceof GrammeError) || error.code !== 'DATA_DAMAGED' || tries === MAX_OPENS) throw error;
         damage.push(error.message.replace(/ and has been set aside.*/, ': the rest is read without it'));
@@ -206,7 +227,7 @@ class OpenSalvage implements Salvage {
   private readonly store: Store;
   private readonly remove: () => void;
 
-  constructor(store: Store, damage: string[], remove: () => void) {
+  constructor({ store, damage, remove }: Copy) {
     this.store = store;
     this.damage = damage;
     this.remove = remove;
@@ -281,7 +302,7 @@ class OpenSalvage implements Salvage {
 }
 
 /** Null for a tombstone. */
-function salvaged(o: StoredKey, db: number): SalvagedKey | null {
+export function salvaged(o: StoredKey, db: number): SalvagedKey | null {
   if (o.type === NONE || slotOf(o.key) !== o.slot) return null;
   const key = { db, key: o.key, deadline: deadlineOf(o) };
   if (o.type !== STRING) {
