@@ -22,7 +22,7 @@ import { ACTOR_BYTES, actorNumber } from '../causality/actors.ts';
 import { Context } from '../causality/context.ts';
 import type { Item } from '../types/items.ts';
 import { NONE, TYPE_NAMES } from '../types/kinds.ts';
-import { KINDS, type Stands } from './collections.ts';
+import { KINDS, type Stands, siblingCommand } from './collections.ts';
 import { type Reply, ToolConnection } from './connection.ts';
 import {
   openSalvage,
@@ -30,7 +30,6 @@ import {
   type SalvagedItem,
   type SalvagedKey,
   type SalvagedString,
-  type Sibling,
   type Written,
 } from './salvage.ts';
 import { CONNECT_MS, listOf, loginOf, pairs, splitAddress } from './target.ts';
@@ -274,11 +273,6 @@ function isLarge(k: SalvagedKey): boolean {
 /** Is the value missing in the cluster? Values that were replaced there are not. */
 function isMissing(o: Outcome): boolean {
   return o !== 'has' && o !== 'replaced';
-}
-
-/** Writes a sibling that replaces nothing. */
-function siblingCommand(key: string, { value, deadline }: Sibling): string[] {
-  return ['DSET', key, value, ...(deadline === 0 ? [] : ['PX', String(Math.max(1, deadline - Date.now()))])];
 }
 
 function nullIfWrongType(error: Error): null {
