@@ -76,7 +76,7 @@ export class ToolConnection {
         const connection = new ToolConnection(socket, bytes);
         if (login === undefined) resolve(connection);
         else
-          connection.call('AUTH', ...login).then(
+          connection.call('AUTH', ...login.map((word) => (bytes ? Buffer.from(word).latin1Slice() : word))).then(
             () => resolve(connection),
             (error) => {
               // an open connection would keep the process from ending
