@@ -24,6 +24,8 @@ import { openCopy } from './salvage.ts';
 const PAGE_ROWS = 1000;
 const PAGE_BYTES = 4 * 1024 * 1024;
 const CACHE_BYTES = 8 * 1024 * 1024;
+/** The store only folds, so it need not keep keys in memory. */
+const KEYS_BYTES = 16 * 1024 * 1024;
 
 /** One node's backup, with everything in rows. */
 interface Folded {
@@ -40,9 +42,17 @@ interface Folded {
 
 async function folded(backup: string, work: string | undefined, log: Log): Promise<Folded> {
   const { store, directory, damage, remove } = await openCopy(backup, work);
+  store.setMemoryLimit(KEYS_BYTES);
   try {
-    await store.fold.drain().finally(() => store.close());
-    if (damage.length > 0) throw new Error(`${backup} is damaged ('gramme recover' reads the rest): ${damage[0]}`);
+    try {
+      await store.fold.drain().catch((error: Error) => {
+        throw new Error(`the copy of ${backup} in ${directory} can't be written: ${error.message}`);
+      });
+      // before the close, which interrupts the store's reading in the background: that is logged too
+      if (damage.length > 0) throw new Error(`${backup} is damaged ('gramme recover' reads the rest): ${damage[0]}`);
+    } finally {
+      await store.close();
+    }
     const { nodeId, clusterId } = store.identity;
     const { names } = store.keys;
     const databases = store.keys.databases.map((db) => ({ floor: db.floor, keys: db.keys, number: names.indexOf(db) }));
