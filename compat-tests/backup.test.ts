@@ -189,6 +189,12 @@ test("one node's backup goes where a relative path of any letters says, and come
   assert.equal(await (await connected((await start(data)).port)).get('only'), 'here');
 });
 
+test('a password may have any letters', async () => {
+  await target.config('SET', 'requirepass', 'schlüssel');
+  await succeeds('backup', path.join(base, 'guarded'), '--cluster', '--port', targetPort, '-a', 'schlüssel');
+  await target.config('SET', 'requirepass', '');
+});
+
 test('a download is for one connection, gives only its own files, and ends with the connection', async () => {
   const [member] = cluster.members;
   const redis = await connected(member.port);

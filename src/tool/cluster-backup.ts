@@ -3,7 +3,7 @@
  *
  * No single node need have a write, so all members are asked. They copy their rows first, and are then sealed together:
  * the backups show nearly the same moment. A write that is on its way from one node to another might be missed at both,
- * so no partition may move, and what stand-ins held when the backup began must have been handed over.
+ * so while they are sealed no partition may move, and no stand-in may hand over what it held when the backup began.
  */
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
@@ -17,8 +17,8 @@ import { connectTo, infoFields, listOf, pairs, sleep, type Target } from './targ
 /** How long a node may take for an answer, and the pause between two questions about a step, in ms. */
 const ANSWER_MS = 60_000;
 const POLL_MS = 50;
-/** How long nodes may take to hand over what they hold for others, in ms. */
-const HAND_OVER_MS = 15_000;
+/** How long the backup waits for nodes to hand over what they hold for others, in ms. */
+const HAND_OVER_MS = 3000;
 
 /** A node's view of its cluster. */
 export interface View {
@@ -50,6 +50,8 @@ class Source {
   readonly address: string;
   node: ToolConnection | null;
   bytes = 0;
+  private hasHandedOver = false;
+  private dropped = 0;
 
   constructor({ id, address }: View['members'][number], node: ToolConnection | null) {
     this.id = id;
@@ -73,14 +75,30 @@ class Source {
     if (view.moving > 0) throw new Error(`${view.moving} partitions are moving; try again when that is over`);
   }
 
-  async handedOver(): Promise<void> {
+  /** What it holds for other nodes, and how many keys it has dropped because those have them. */
+  private async strays(): Promise<{ held: number; dropped: number }> {
+    const info = infoFields(String(await this.node!.ask(ANSWER_MS, 'INFO', 'dynamo')));
+    const count = (name: string) => Number(info[name] ?? 0);
+    return { held: count('hints_held') + count('partitions_stray'), dropped: count('strays_handed_over') };
+  }
+
+  /** Once it has held nothing for others, all that it hands over later was written after the backup began. */
+  async awaitHandOver(): Promise<void> {
     for (const until = performance.now() + HAND_OVER_MS; ; await sleep(POLL_MS)) {
-      const info = infoFields(String(await this.node!.ask(ANSWER_MS, 'INFO', 'dynamo')));
-      const [hints, strays] = ['hints_held', 'partitions_stray'].map((name) => Number(info[name] ?? 0));
-      if (hints + strays === 0) return;
-      if (performance.now() > until)
-        throw new Error(`it has not handed over ${hints} hints and keys of ${strays} partitions yet; try again later`);
+      this.hasHandedOver = (await this.strays()).held === 0;
+      if (this.hasHandedOver || performance.now() > until) return;
     }
+  }
+
+  async noteStrays(): Promise<void> {
+    const { held, dropped } = await this.strays();
+    this.hasHandedOver ||= held === 0;
+    this.dropped = dropped;
+  }
+
+  async expectNoneDropped(): Promise<void> {
+    if (!this.hasHandedOver && (await this.strays()).dropped !== this.dropped)
+      throw new Error('it is handing over keys that it took for other nodes; try again when that is over');
   }
 
   private async *pieces(name: string): AsyncGenerator<Buffer> {
@@ -157,7 +175,7 @@ export async function backUpCluster(directory: string, target: Target): Promise<
       source.node ??= await connectTo(target, source.address, true);
       await source.expectCalm(view);
     });
-    await withAll(sources, (source) => source.handedOver());
+    await withAll(sources, (source) => source.awaitHandOver());
     fs.mkdirSync(directory, { recursive: true });
     for (const { id } of sources) {
       // it holds all data, and the key that signs contexts
@@ -165,8 +183,9 @@ export async function backUpCluster(directory: string, target: Target): Promise<
       made.push(path.join(directory, id));
     }
     await together(sources, 'BEGIN', 'copied');
+    await withAll(sources, (source) => source.noteStrays());
     await together(sources, 'SEAL', 'sealed');
-    await withAll(sources, (source) => source.expectCalm(view));
+    await withAll(sources, (source) => source.expectCalm(view).then(() => source.expectNoneDropped()));
     const nodes = await withAll(sources, async (source) => {
       const { id, address } = source;
       await source.download(path.join(directory, id));
