@@ -74,8 +74,9 @@ export class ToolConnection {
   ): Promise<ToolConnection> {
     const connection = new ToolConnection(await dial(place, timeoutMs), bytes);
     try {
-      if (login !== undefined)
-        await (timeoutMs > 0 ? connection.ask(timeoutMs, 'AUTH', ...login) : connection.call('AUTH', ...login));
+      const words = login?.map((word) => (bytes ? Buffer.from(word).latin1Slice() : word));
+      if (words !== undefined)
+        await (timeoutMs > 0 ? connection.ask(timeoutMs, 'AUTH', ...words) : connection.call('AUTH', ...words));
       return connection;
     } catch (error) {
       // an open connection would keep the process from ending
