@@ -7,15 +7,18 @@
 import { isBuiltin } from 'node:module';
 import { GrammeError } from '../base/errors.ts';
 
-/** A `writer` creates a missing file; an `observer` can't change it. */
-export type Mode = 'writer' | 'reader' | 'observer';
+/** A `writer` creates a missing file; an `observer` can't change it; no other connection waits for a `copier`. */
+export type Mode = 'writer' | 'reader' | 'observer' | 'copier';
 
 /** Errors have SQLite's name (`SQLITE_BUSY`) as `code` and at the start of their message. */
 export interface Connection {
   open(file: string, mode: Mode): Promise<void>;
   /** Runs statements without parameters. */
   exec(sql: string): Promise<void>;
-  /** Runs one statement, which stays prepared. The caller may change its buffers at once. */
+  /**
+   * Runs one statement, which stays prepared. Its parameters are all `?`, or all numbered from `?1` on. The caller may
+   * change its buffers at once.
+   */
   run(sql: string, ...params: unknown[]): Promise<void>;
   /** As `run`, and returns the rows. Blobs are Buffers. */
   all<T>(sql: string, ...params: unknown[]): Promise<T[]>;
