@@ -81,7 +81,7 @@ async function tryOn(version: string): Promise<void> {
     const server = spawn(bins, ['--port', String(PORT)], { cwd: project, env, stdio: ['ignore', 'pipe', 'inherit'] });
     const ended = once(server, 'exit');
     let log = '';
-    for await (const chunk of server.stdout) {
+    for await (const chunk of server.stdout.iterator({ destroyOnReturn: false })) {
       log += chunk;
       if (log.includes('Ready to accept connections')) break;
     }
