@@ -18,6 +18,8 @@ const CLIENTS_PER_NODE = 4;
 const STALL_MS = 800;
 /** Each command goes to two replicas, and what is missed goes there again. The list has as many as five hundred of them. */
 const BYTES_PER_COMMAND = 10 * ITEM_BYTES;
+/** A seed with which replicas miss writes to the list. */
+const MISSES = 2;
 
 const item = (name: string) => name.padEnd(ITEM_BYTES, 'x');
 
@@ -82,7 +84,7 @@ async function play(
 
 const pushOrPop = (name: string, n: number) => (n % 2 === 0 ? ['RPUSH', 'l', item(name)] : ['LPOP', 'l']);
 
-for (const seed of effort([1], [1, 2])) {
+for (const seed of effort([MISSES], [1, MISSES])) {
   test(`nodes that stutter tell one another what is missing of a large list (seed ${seed})`, async () => {
     const { commands, bytes } = await play({ seed }, pushOrPop);
     assert.ok(bytes < commands * BYTES_PER_COMMAND, `${bytes} bytes for ${commands} commands`);
@@ -112,7 +114,7 @@ test('a node of the release before is spoken to in its own way', async () => {
   const tamper: ClusterOptions['tamper'] = (ports, machine) => {
     if (machine.index === 0) ports.busVersions = [1, 4];
   };
-  const { commands, bytes } = await play({ seed: 1, tamper }, pushOrPop);
+  const { commands, bytes } = await play({ seed: MISSES, tamper }, pushOrPop);
   // it knows no more than to send all of it
   assert.ok(bytes > commands * BYTES_PER_COMMAND);
 });
