@@ -185,11 +185,11 @@ test('three nodes: /metrics of each counts its own work, and the page shows the 
       assert.equal(grown(i, 'gramme_writes_failed_total'), 0);
     }
 
-    // a write that may be undone, or must be on disk first, is answered by the coordinator
+    // so does a write that depends on the old value; one that must be on disk first is answered by the coordinator
     const rode = async () => sample(await read(`${first.pages}/metrics`), 'gramme_commands_answered_by_writes_total');
+    for (let i = 0; i < 60; i++) await first.call('APPEND', `k${i}`, 'v');
     const rodeBefore = await rode();
-    for (let i = 0; i < 20; i++) await first.call('INCR', `n${i}`);
-    assert.equal(await rode(), rodeBefore);
+    assert.equal(rodeBefore - sample(afterwards[0], 'gramme_commands_answered_by_writes_total'), sentOn);
     const policy = async (to: string, ...members: Member[]) => {
       for (const m of members) await m.call('CONFIG', 'SET', 'appendfsync', to);
       // the setting applies after it has reached the files

@@ -54,13 +54,14 @@ test('nodes are upgraded one by one', { skip: hasHistory ? false : 'no history h
   };
   try {
     await upgrade(0);
+    // the upgraded node comes to coordinate all keys; until then the others say that they lack the command
     let written = 0;
-    for (let i = 0; i < 60; i++) {
-      const outcome = await clients[0].hset(`h${i}`, 'f', 'v').catch((error: Error) => error.message);
+    for (const end = Date.now() + WAIT_MS; written < 60; ) {
+      const outcome = await clients[0].hset(`h${written}`, 'f', 'v').catch((error: Error) => error.message);
       if (outcome === 1) written++;
       else assert.match(String(outcome), /runs an older release, which does not know the command/);
+      assert.ok(Date.now() < end, `${written} of 60`);
     }
-    assert.ok(written > 0 && written < 60, `${written} of 60`);
     await upgrade(1);
     await upgrade(2);
     const counts = () => Promise.all(clients.map((c) => c.dbsize()));

@@ -13,8 +13,9 @@ function pair(isStarting = () => false) {
   const hints = new Map<string, number>();
   const make = (other: string, byOwner: Map<string, number>) => {
     const peer = new Peer(other);
-    const peers = { self: other === 'a' ? 'b' : 'a', epoch: 0, byId: new Map([[other, peer]]) };
-    const starts = other === 'b' ? isStarting : () => false;
+    const byId = new Map([[other, peer]]);
+    const peers = { self: other === 'a' ? 'b' : 'a', epoch: 0, byId, isHealthy: (): boolean => true };
+    const starts = () => (other === 'b' && isStarting() ? [peers.self] : []);
     const behind = new Behind(peers as unknown as Peers, { byOwner: () => byOwner } as unknown as Hints, starts);
     return { peer, peers, behind };
   };
@@ -59,6 +60,15 @@ test('a node that comes later is told, and what a lost node has said counts no m
   assert.ok(b.behind.has('c'));
   b.behind.linkDown(b.peer);
   assert.ok(!b.behind.has('c') && b.behind.isEmpty);
+});
+
+test('what a node has said does not count while it is not heard', () => {
+  const { a, b, hints } = pair();
+  hints.set('c', 5000);
+  a.behind.sweep();
+  assert.ok(b.behind.has('c'));
+  b.peers.isHealthy = () => false;
+  assert.ok(!b.behind.has('c'));
 });
 
 test('a node that has just started is behind until it serves', () => {

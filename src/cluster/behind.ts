@@ -17,20 +17,22 @@ const FEW_HINTS = 100;
 export class Behind {
   private readonly peers: Peers;
   private readonly hints: Hints;
-  private readonly isStarting: () => boolean;
+  /** Nodes that must not coordinate for other reasons: this one until it serves, ends of a dead link, earlier releases. */
+  private readonly aside: () => Iterable<string>;
   /** Nodes for which this node keeps many hints, and those for which others do. */
   private own: ReadonlySet<string> = new Set();
   private readonly others = new Map<string, ReadonlySet<string>>();
 
-  constructor(peers: Peers, hints: Hints, isStarting: () => boolean) {
+  constructor(peers: Peers, hints: Hints, aside: () => Iterable<string>) {
     this.peers = peers;
     this.hints = hints;
-    this.isStarting = isStarting;
+    this.aside = aside;
   }
 
   has(id: string): boolean {
     if (this.own.has(id)) return true;
-    for (const ids of this.others.values()) if (ids.has(id)) return true;
+    // a node that is not heard can't take back what it has said
+    for (const [by, ids] of this.others) if (ids.has(id) && this.peers.isHealthy(by)) return true;
     return false;
   }
 
@@ -38,9 +40,9 @@ export class Behind {
     return this.own.size === 0 && this.others.size === 0;
   }
 
-  /** Looks at the hints, and at whether this node serves. */
+  /** Looks at the hints, and at who steps aside. */
   sweep(): void {
-    const now = new Set<string>(this.isStarting() ? [this.peers.self] : []);
+    const now = new Set(this.aside());
     for (const [id, n] of this.hints.byOwner()) if (n >= (this.own.has(id) ? FEW_HINTS : MANY_HINTS)) now.add(id);
     if (now.size === this.own.size && [...now].every((id) => this.own.has(id))) return;
     this.own = now;

@@ -754,6 +754,12 @@ export class Bus {
     for (const wire of this.wires) if (wire.nodeId === nodeId) wire.mute();
   }
 
+  /** The same, and the link goes down at once. */
+  sever(nodeId: string): void {
+    this.cut(nodeId);
+    for (const wire of [...this.wires]) if (wire.nodeId === nodeId) this.end(wire);
+  }
+
   /** Ends the cut. A link that was cut has lost frames, so it is closed and a new one is made. */
   heal(nodeId: string): void {
     if (!this.cuts.delete(nodeId)) return;

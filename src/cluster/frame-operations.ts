@@ -2,7 +2,16 @@
 import type { ByteReader } from '../base/bytes.ts';
 import { Context } from '../causality/context.ts';
 import { type Basis, SAID_BY_RECORD } from '../store/replica.ts';
-import { OP_COMPARE, OP_HINT, OP_KIND, OP_REQUEST, OP_SYNC, OP_WRITE_AFTER, OP_WRITE_UPON } from './messages.ts';
+import {
+  OP_BASE,
+  OP_COMPARE,
+  OP_HINT,
+  OP_KIND,
+  OP_REQUEST,
+  OP_SYNC,
+  OP_WRITE_AFTER,
+  OP_WRITE_UPON,
+} from './messages.ts';
 
 /** Name and reply of the forwarded command behind a write. */
 export function skipRequest(r: ByteReader): void {
@@ -11,11 +20,16 @@ export function skipRequest(r: ByteReader): void {
   r.pos += n;
 }
 
-/** The context that a write was made on. */
+/** Is it an operation with a database, a key and a basis, and no record? */
+export function namesKey(kind: number): boolean {
+  return (kind & OP_KIND) === OP_COMPARE || (kind & OP_KIND) === OP_BASE;
+}
+
+/** The context that a write was made on, or that a key was read with. */
 export function readBasis(kind: number, r: ByteReader): Basis {
   const plain = kind & OP_KIND;
-  if (plain === OP_WRITE_AFTER) return r.u53();
-  return plain === OP_WRITE_UPON ? Context.decode(r) : SAID_BY_RECORD;
+  if (plain === OP_WRITE_AFTER || plain === OP_COMPARE) return r.u53();
+  return plain === OP_WRITE_UPON || plain === OP_BASE ? Context.decode(r) : SAID_BY_RECORD;
 }
 
 /** A record, which begins with its length. */
@@ -26,10 +40,10 @@ export function skipRecord(r: ByteReader): void {
 /** Skips an operation after its kind and number. For a write it stops at the record and returns true. */
 export function skipToRecord(kind: number, r: ByteReader): boolean {
   if (kind === OP_SYNC) return false;
-  if ((kind & OP_KIND) === OP_COMPARE) {
+  if (namesKey(kind)) {
     r.u8();
     r.str();
-    r.u53();
+    readBasis(kind, r);
     return false;
   }
   if (kind & OP_HINT) r.str();

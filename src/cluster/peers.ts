@@ -40,9 +40,13 @@ export class Peer {
   /** The frame must be on disk before it is acknowledged. */
   syncs = false;
   nextSeq = 1;
+  /** It has taken the frames up to this one; and has them on disk, as far as it must. */
   acked = 0;
+  stored = 0;
   /** Frames up to this one will not be acknowledged any more: their keys are hinted. */
   failedUpTo = 0;
+  /** It has refused a write in this frame or an earlier one. */
+  refusedUpTo = 0;
   unacked: Sent[] = [];
   unackedBytes = 0;
   /** Its monotonic clock, as last told on this link, and when that arrived; -1 before. */

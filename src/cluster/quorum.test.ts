@@ -75,13 +75,15 @@ function checkRead(c: ReadCase, events: ReadEvent[]): ReadEvent[] {
       settled.set(e.node, isHome(e.node) || (holds.get(e.node) ?? false));
     } else if (e.kind === 'failed') waiting.delete(e.node);
   }
-  const replicas = [...settled.values()].filter(Boolean).length;
+  const isStrict = Math.min(c.min, r) > 1;
+  const replicas = [...settled].filter(([node, counts]) => (isStrict ? isHome(node) : counts)).length;
   const end = outcomes[0];
   if (end === undefined) {
     assert.ok(waiting.size > 0, 'open with nobody to wait for');
     assert.ok(settled.size < r || replicas < Math.min(c.min, r), 'there is enough and no answer');
   } else if (end.do === 'answer') {
     assert.ok(end.replicas >= 1, 'a made-up nil');
+    if (isStrict) assert.ok(replicas >= Math.min(c.min, r), 'a minimum counts homes only');
     assert.ok(end.degraded || end.replicas >= Math.min(c.min, r));
     // every home that is known to be behind is repaired
     for (const e of events) {

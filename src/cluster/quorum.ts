@@ -74,7 +74,7 @@ export class ReadQuorum {
   constructor(options: ReadOptions) {
     assert(options.r >= 1, 'a read wants a replica');
     this.options = options;
-    this.r = Math.max(1, Math.min(options.r, options.replicas.homes));
+    this.r = Math.max(1, Math.min(Math.max(options.r, options.min), options.replicas.homes));
     this.min = Math.max(1, Math.min(options.min, this.r));
   }
 
@@ -175,7 +175,12 @@ export class ReadQuorum {
   }
 
   private expectedReplicas(): number {
-    return this.countSources((s) => (s.state === 'settled' && (s.home || s.holds)) || (isWaiting(s) && !s.doubted));
+    return this.countSources((s) => this.isReplica(s) || (isWaiting(s) && !s.doubted && (s.home || this.min === 1)));
+  }
+
+  /** Has it answered with a copy that counts? For a minimum above 1 only homes do. */
+  private isReplica(s: Source): boolean {
+    return s.state === 'settled' && (s.home || (s.holds && this.min === 1));
   }
 
   private countSources(what: (s: Source) => boolean): number {
@@ -187,7 +192,7 @@ export class ReadQuorum {
   private proceed(actions: ReadAction[]): ReadAction[] {
     if (this.outcome === 'open') {
       const settled = this.countSources((s) => s.state === 'settled');
-      const replicas = this.countSources((s) => s.state === 'settled' && (s.home || s.holds));
+      const replicas = this.countSources((s) => this.isReplica(s));
       const homes = this.countSources((s) => s.state === 'settled' && s.home);
       if (settled >= this.r && replicas >= this.min) {
         this.outcome = 'answered';

@@ -45,7 +45,7 @@ export class Ring {
   private preferences: Preferences | null = null;
   private lists: (readonly string[] | undefined)[] = [];
   private targets: (readonly string[] | undefined)[] = [];
-  private owners: Set<string> | null = null;
+  private ownerIds: Set<string> | null = null;
   /** The only owner, if there is just one: every command asks whether this node is alone. */
   private sole = '';
   private led = false;
@@ -91,27 +91,27 @@ export class Ring {
   private changed(): void {
     this.epoch++;
     this.lists = [];
-    this.owners = null;
+    this.ownerIds = null;
   }
 
-  private ownerSet(): Set<string> {
-    if (this.owners === null) {
-      this.owners = new Set(this.members);
-      for (const list of this.serving) for (const x of list ?? NOBODY) this.owners.add(x);
-      this.sole = this.owners.size === 1 ? [...this.owners][0] : '';
+  /** The members, and the nodes that serve partitions until these do. */
+  get owners(): ReadonlySet<string> {
+    if (this.ownerIds === null) {
+      this.ownerIds = new Set(this.members);
+      for (const list of this.serving) for (const x of list ?? NOBODY) this.ownerIds.add(x);
+      this.sole = this.ownerIds.size === 1 ? [...this.ownerIds][0] : '';
     }
-    return this.owners;
+    return this.ownerIds;
   }
 
   /** Does this node hold partitions, or serve some until others do? */
   isOwner(id: string): boolean {
-    return this.ownerSet().has(id);
+    return this.owners.has(id);
   }
 
   /** Is this node the only owner? */
   isSole(id: string): boolean {
-    if (this.owners === null) this.ownerSet();
-    return this.sole === id;
+    return this.owners.size === 1 && this.sole === id;
   }
 
   /** The homes under the layout. */

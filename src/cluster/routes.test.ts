@@ -180,7 +180,12 @@ test('the next healthy nodes stand in for those that are gone, each for one', ()
     );
     const hinted = write.targets.filter((_, i) => write.hintFor[i] !== null);
     if (homes.includes(w.self)) {
-      assert.ok(firmWrite.firm && !write.firm);
+      const names = firmWrite.targets.map((x) => x.id);
+      assert.deepEqual(
+        names,
+        homes.filter((id) => id !== gone && id !== w.self),
+        'a firm write stays with the homes while enough of them answer',
+      );
       const first = w.ring.list(p).find((id) => !homes.includes(id) && w.peers.isHealthy(id));
       assert.deepEqual(
         hinted.map((x) => x.id),

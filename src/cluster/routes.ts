@@ -20,7 +20,7 @@ export interface RouteOptions {
   /** Replicas that a read asks, and that a write waits for. */
   r: number;
   w: number;
-  /** With fewer copies a write, or a read, has failed. */
+  /** With fewer copies a write, or a read, has failed. Above 1 only homes count. */
   writeMin: () => number;
   readMin: () => number;
   /** Other nodes that must have a write on disk before it is acknowledged. */
@@ -48,9 +48,15 @@ export interface Route {
   nobody: boolean;
   /** This node is one of those that serve. */
   home: boolean;
+  /** There are two homes at least, so a forwarded write does not stand alone. */
+  isReplicated: boolean;
+  /** The homes other than this node, if too few of them are healthy for a minimum; otherwise null. */
+  doubtful: readonly Peer[] | null;
   write: Group;
-  /** For writes whose replies depend on the old value. The same as `write` if nobody stands in. */
+  /** For writes that replicas may refuse. The same as `write` if all are healthy. */
   firmWrite: Group;
+  /** For those that another node has sent: they need a second copy, whatever W is. */
+  forwardedWrite: Group;
   read: Group;
 }
 
@@ -83,6 +89,14 @@ export class Routes {
   /** Counts changes of the ring and of who is healthy. */
   get epoch(): number {
     return this.peers.epoch + this.ring.epoch;
+  }
+
+  writeMin(): number {
+    return this.options.writeMin();
+  }
+
+  readMin(): number {
+    return this.options.readMin();
   }
 
   /** Who does what for partition p now. */
@@ -144,17 +158,27 @@ export class Routes {
       if (!nobody) break;
     }
     const { r, w, writeMin, readMin } = this.options;
+    const homes = ring.homes(p);
+    const isShort =
+      homes.filter((id) => peers.isHealthy(id)).length < Math.min(homes.length, Math.max(writeMin(), readMin()));
     const route: Route = {
       epoch: this.epoch,
       coordinator,
       nobody,
-      home: ring.homes(p).includes(self),
+      home: homes.includes(self),
+      isReplicated: Math.min(homes.length, ring.target(p).length) > 1,
+      doubtful:
+        isShort && Math.max(writeMin(), readMin()) > 1
+          ? homes.filter((id) => id !== self).map((id) => peers.get(id))
+          : null,
       write: this.writeGroup(p, w, writeMin(), false),
       firmWrite: this.writeGroup(p, w, writeMin(), true),
+      forwardedWrite: this.writeGroup(p, Math.max(2, w), writeMin(), true),
       read: this.readGroup(p, r, readMin(), this.options.evicts() ? coordinator : null),
     };
-    const groups = [route.write, route.firmWrite, route.read].map((g) => this.numbers.get(g));
-    const name = `${nobody ? '' : (coordinator?.id ?? self)}|${route.home}|${groups.join()}`;
+    const groups = [route.write, route.firmWrite, route.forwardedWrite, route.read].map((g) => this.numbers.get(g));
+    const doubtful = route.doubtful === null ? '' : homes.join();
+    const name = `${nobody ? '' : (coordinator?.id ?? self)}|${route.home}|${route.isReplicated}|${doubtful}|${groups.join()}`;
     const known = this.shared.get(name);
     if (known !== undefined) return known;
     this.shared.set(name, route);
@@ -172,9 +196,14 @@ export class Routes {
     return !r.nobody && r.coordinator === null;
   }
 
-  /** The nodes that take part in a write. @param min with fewer copies it has failed */
-  writeGroup(p: number, w: number, min: number, firm: boolean): Group {
-    const { ring, peers, self } = this;
+  /**
+   * The nodes that take part in a write.
+   * @param min with fewer copies it has failed
+   * @param mayStandIn other nodes than homes count
+   */
+  writeGroup(p: number, usual: number, min: number, firm: boolean, mayStandIn = min === 1): Group {
+    const w = Math.max(usual, min);
+    const { ring, peers, self, behind } = this;
     const homes = ring.homes(p);
     const gaining = ring.gaining(p);
     const list = ring.list(p);
@@ -185,9 +214,13 @@ export class Routes {
     const standsFor: (Peer | null)[] = [];
     const used = new Set<string>([...homes, ...gaining, self]);
     let copies = homes.includes(self) ? 1 : 0;
+    // a write that is refused can be erased only if everybody answers who was sent it: if there are enough
+    // others, a suspected node is not, nor the other end of a dead link (`detours`)
+    const answers = (id: string) => id === self || (peers.isHealthy(id) && !(behind.has(self) && behind.has(id)));
+    const isAmongHealthy = firm && homes.filter(answers).length >= Math.max(2, Math.min(w, homes.length));
     for (const id of this.inOrder([...homes, ...gaining])) {
       const peer = peers.get(id);
-      if (peer.link === null) absent.push(id);
+      if (peer.link === null || (isAmongHealthy && !answers(id))) absent.push(id);
       else {
         targets.push(peer);
         hintFor.push(null);
@@ -199,7 +232,7 @@ export class Routes {
     }
     const missing = homes.filter((id) => id !== self && !peers.get(id).isHealthy);
     // the next healthy nodes stand in (paper 4.6); this one too if it is no home and has to coordinate
-    for (const owner of missing) {
+    for (const owner of mayStandIn && !isAmongHealthy ? missing : []) {
       if (copies === 0 && !homes.includes(self)) {
         copies = 1;
         if (!absent.includes(owner)) absent.push(owner);
@@ -264,16 +297,24 @@ export class Routes {
   private readGroup(p: number, r: number, min: number, first: Peer | null): Group {
     const { ring, self } = this;
     const homes = ring.homes(p);
-    const all = this.healthyHomes(p);
+    const healthy = this.healthyHomes(p);
+    // for a minimum a suspicion is not enough: it may be wrong
+    const suspected =
+      min > 1
+        ? this.inOrder(homes)
+            .map((id) => this.peers.get(id))
+            .filter((x) => !x.isHealthy)
+        : [];
+    const all = [...healthy, ...suspected];
     const well = first !== null && all.includes(first) ? [first, ...all.filter((x) => x !== first)] : all;
     const copies = homes.includes(self) ? 1 : 0;
-    const need = Math.max(0, Math.min(r, homes.length) - copies);
+    const need = Math.max(0, Math.min(Math.max(r, min), homes.length) - copies);
     return this.intern({
       targets: well.slice(0, need),
       spares: well.slice(need),
       hintFor: well.slice(0, need).map(() => null),
       quotas: [{ peers: well.slice(0, need), need, standsFor: well.slice(0, need).map(() => null), durable: false }],
-      self: 1,
+      self: min > 1 ? copies : 1,
       durable: NO_PEERS,
       firm: false,
       min: Math.min(min, homes.length),
@@ -303,4 +344,9 @@ export class Routes {
     this.numbers.set(g, this.numbers.size);
     return g;
   }
+}
+
+/** Are too few homes left that may answer for this group of the route? */
+export function lacksHomes({ doubtful, home }: Route, { min }: Group): boolean {
+  return doubtful !== null && min > 1 && doubtful.filter((peer) => peer.mayAnswer).length + (home ? 1 : 0) < min;
 }

@@ -131,6 +131,8 @@ export class States {
   private readonly clock: Clock;
   private readonly log: Log;
   private readonly undecided: Undecided;
+  /** Is this node no home of the slot's keys? */
+  isStray: (peer: Peer, slot: number) => boolean = () => false;
   stats = { sent: 0, bytes: 0, received: 0, news: 0 };
 
   constructor(parts: { store: Store; peers: Peers; clock: Clock; log: Log; undecided: Undecided }) {
@@ -396,7 +398,7 @@ export class States {
           continue;
         }
         this.stats.received++;
-        if (this.apply(item, buf)) this.stats.news++;
+        if (this.apply(item, buf, this.isStray(peer, place.slot))) this.stats.news++;
       }
       if (flags & DURABLE && ok) {
         await this.store.journal.flush();
@@ -433,7 +435,7 @@ export class States {
   }
 
   /** Joins what came for a key in memory, or replaces a damaged copy. Returns whether it was news. */
-  private apply({ place, replace, start, end, what }: Item, buf: Buffer): boolean {
+  private apply({ place, replace, start, end, what }: Item, buf: Buffer, isStray: boolean): boolean {
     const { db, key, slot } = place;
     const { incoming } = this.keys;
     if (what instanceof Missed) {
@@ -449,7 +451,7 @@ export class States {
       incoming.replaceState(db, key, slot, state);
       return false;
     }
-    return incoming.joinState(db, key, slot, state, buf.subarray(start, end));
+    return incoming.joinState(db, key, slot, state, buf.subarray(start, end), isStray);
   }
 
   taken(peer: Peer, r: ByteReader): void {

@@ -14,7 +14,7 @@ function ticketOf(said: readonly Said[]): { ticket: Ticket; peers: Peer[] } {
     const peer = new Peer(`n${i}`);
     peer.link = {} as Peer['link'];
     peer.isSilent = how === 'silent';
-    peer.acked = how === 'acked' ? 1 : 0;
+    peer.acked = peer.stored = how === 'acked' ? 1 : 0;
     peer.failedUpTo = how === 'failed' ? 1 : 0;
     ticket.peers.push(peer);
     ticket.seqs.push(1);
@@ -88,6 +88,8 @@ test('what was to be on disk is only counted where it is; a reply rides on a wri
   const { ticket, peers } = ticketOf(['acked', 'failed']);
   assert.ok(lacksDurable(ticket, groupOf(peers, 2, { durable: true })));
   assert.ok(!lacksDurable(ticket, groupOf(peers, 1, { durable: true })));
+  peers[0].stored = 0;
+  assert.ok(lacksDurable(ticket, groupOf(peers, 1, { durable: true })), 'taken is not stored');
   assert.ok(isEnough(groupOf(peers, 1), peers[0]));
   assert.ok(!isEnough(groupOf(peers, 2), peers[0]));
   assert.ok(!isEnough(groupOf(peers, 1, { durable: true }), peers[0]));

@@ -2,7 +2,7 @@
  * What commands have done to each slot's keys that is not decided yet. A *firm* write, whose reply depends on the old
  * value, may still be refused and undone; a read may have to run again. Until then no other node may build on either.
  *
- * A ticket is decided when it and all before it are done, so for each slot the number of its last ticket is enough.
+ * Tickets are decided in order, so for each slot the number of its last ticket is enough.
  * Every command asks for that, so it is two lookups in arrays; the first one, by stretches of slots, stays in the
  * processor's cache.
  */
@@ -102,7 +102,12 @@ export class Undecided {
   /** Resolves when the replicas have taken or refused everything written to the slot's keys until now. */
   answered(slot: number): Promise<void> {
     const n = this.openTicket(slot);
-    return n === 0 ? Promise.resolve() : new Promise((tell) => this.watchers.push({ n, tell }));
+    return this.reached(n);
+  }
+
+  /** Resolves when this ticket is decided. */
+  reached(n: number): Promise<void> {
+    return n <= this.doneUpTo ? Promise.resolve() : new Promise((tell) => this.watchers.push({ n, tell }));
   }
 
   /** All tickets up to this one are done. */

@@ -117,7 +117,7 @@ export class LocalCluster implements RunningCluster {
       if (a.state === 'down' || a.id === '') continue;
       for (const b of this.places) {
         if (b === a || b.id === '') continue;
-        if (this.areCut(a, b)) a.cluster.bus.cut(b.id);
+        if (this.areCut(a, b)) a.cluster.bus.sever(b.id);
         else a.cluster.bus.heal(b.id);
       }
     }

@@ -144,7 +144,7 @@ export class Blocking {
     const ask = (...args: string[]) => this.runner.virtuals.ask(Argv.from(args), db, 2);
     // both at once: what others write from now on counts as later
     const begun = first ? b.blocks.begun?.(b.argv, ask) : undefined;
-    const reply = await this.runner.virtuals.ask(b.argv, b.client.db, b.client.resp);
+    const reply = await this.runner.virtuals.ask(b.argv, b.client.db, b.client.resp, b.client.written);
     if (begun !== undefined) b.argv = await begun;
     const error = !first && reply[0] === 45 ? await b.blocks.lost?.(reply.latin1Slice(), ask) : undefined;
     b.runs = false;

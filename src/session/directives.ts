@@ -479,6 +479,14 @@ const SECTIONS: Record<string, Row[]> = {
       'Fewest nodes that must answer a read when others are down; fewer is an error.',
     ],
     [
+      'majority-keys',
+      '',
+      'run',
+      text,
+      'Patterns of keys that are only read and written with a majority of their homes: locks, queues, balances.',
+      several,
+    ],
+    [
       'durable-writes',
       '0',
       'run',

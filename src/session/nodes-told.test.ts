@@ -47,8 +47,9 @@ for (const stallMs of [450, 3000, 15_000])
         await s.sleep(5000);
         for (const at of cluster.machines)
           assert.equal(await call(at, 'PUBLISH news', at.name), 1, `${at.name}, later`);
+        // a message that has not left its node when that stands still may be lost with the link
+        await s.sleep(100);
       }
-      await s.sleep(100);
       assert.equal(heard.length, 18);
       // a new process has no subscribers, and says so
       cluster.kill(there);

@@ -10,7 +10,7 @@ import type { Config } from './config.ts';
 
 const SHARED = new RegExp(
   `^(${[
-    'cluster-coordinators|notify-keyspace-events',
+    'cluster-coordinators|majority-keys|notify-keyspace-events',
     'maxmemory-policy|lfu-log-factor|lfu-decay-time',
     '(hash|list|set|zset)-max-(listpack|ziplist|intset)-\\w+|stream-node-max-\\w+|hll-sparse-max-bytes',
   ].join('|')})$`,

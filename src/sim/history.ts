@@ -10,6 +10,12 @@ export type OpName =
   | 'append'
   | 'push'
   | 'pop'
+  | 'move'
+  | 'deliver'
+  | 'ack'
+  // the last reads of a queue or a stream: its content, and what its group has pending
+  | 'rest'
+  | 'pending'
   | 'pexpire'
   | 'dget'
   | 'dset'
@@ -29,7 +35,7 @@ export interface Op {
   invokeMs: number;
   respondMs: number;
   result: 'ok' | 'error' | 'unknown';
-  /** What was answered, when `ok`: text, a number's text, or null. For DGET the values. */
+  /** What was answered, when `ok`: text, a number's text, or null. For DGET the values; of a stream, entries as `id=value`. */
   reply: string | null;
   values: string[] | null;
   /** DGET, DSET, DDEL: the context that was given back. */

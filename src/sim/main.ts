@@ -6,18 +6,26 @@
  */
 import { parseArgs } from 'node:util';
 import { show } from './history.ts';
-import { FAULTS, type Fault, USUAL_FAULTS } from './nemesis.ts';
+import { FAULTS, type Fault, NAMED_FAULTS, USUAL_FAULTS } from './nemesis.ts';
 import { runOperators } from './operators.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
-import { withShare } from './workload.ts';
+import { USUAL, type WorkloadOptions, withShare } from './workload.ts';
 
-const USAGE = `Usage: npm run sim -- --seed N [--nodes M] [--seconds S] [--faults a,b,...|none|all] [--strict] [--mixed] [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--parts BYTES] [--trace] [--history KEY]
-       npm run sim:soak -- --seeds A-B [--nodes M,...] [--seconds S] [--faults ...] [--mixed] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--parts BYTES]
+const USAGE = `Usage: npm run sim -- --seed N [--nodes M] [--seconds S] [--faults a,b,...|none|all] [--strict] [--mixed] [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--parts BYTES] [--trace] [--history KEY]
+       npm run sim:soak -- --seeds A-B [--nodes M,...] [--seconds S] [--faults ...] [--mixed] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--parts BYTES]
        npm run sim -- --operators ACTIONS (--seed N | --seeds A-B) [--trace]
-Faults: ${FAULTS.join(' ')}
+Faults: ${NAMED_FAULTS.join(' ')}
 `;
 
 const MAX_PROBLEMS_SHOWN = 12;
+/** The options that add a class of keys. */
+const CLASSES = [
+  ['multi', 'm'],
+  ['transfers', 't'],
+  ['messages', 'p'],
+  ['jobs', 'j'],
+  ['groups', 'g'],
+] as const;
 
 interface Asked {
   seeds: [number, number];
@@ -30,12 +38,7 @@ interface Asked {
   direct: number | null;
   /** Share of increments that come as pipelines. */
   bursts: number | null;
-  /** Share of operations that are on families of keys. */
-  multi: number | null;
-  /** Share of operations that are transfers between accounts. */
-  transfers: number | null;
-  /** Share of operations that others are told of. */
-  messages: number | null;
+  classes: WorkloadOptions['classes'];
   /** Longer messages between nodes go in parts of so many bytes. */
   parts: number | null;
   operators: number | null;
@@ -59,6 +62,8 @@ function read(argv: string[]): Asked | null {
       multi: { type: 'string' },
       transfers: { type: 'string' },
       messages: { type: 'string' },
+      jobs: { type: 'string' },
+      groups: { type: 'string' },
       parts: { type: 'string' },
       operators: { type: 'string' },
       trace: { type: 'boolean', default: false },
@@ -70,7 +75,9 @@ function read(argv: string[]): Asked | null {
   const named = values.faults;
   const list =
     named === undefined ? USUAL_FAULTS : named === 'all' ? [...FAULTS] : named === 'none' ? [] : named.split(',');
-  for (const f of list) if (!(FAULTS as readonly string[]).includes(f)) return null;
+  for (const f of list) if (!(NAMED_FAULTS as readonly string[]).includes(f)) return null;
+  let { classes } = USUAL;
+  for (const [name, kind] of CLASSES) if (values[name]) classes = withShare(kind, Number(values[name]), classes);
   return {
     seeds: [Number(range[1]), Number(range[2] ?? range[1])],
     nodes: values.nodes.split(',').map(Number),
@@ -80,9 +87,7 @@ function read(argv: string[]): Asked | null {
     mixed: values.mixed,
     direct: values.direct === undefined ? null : Number(values.direct),
     bursts: values.bursts === undefined ? null : Number(values.bursts),
-    multi: values.multi === undefined ? null : Number(values.multi),
-    transfers: values.transfers === undefined ? null : Number(values.transfers),
-    messages: values.messages === undefined ? null : Number(values.messages),
+    classes,
     parts: values.parts === undefined ? null : Number(values.parts),
     operators: values.operators === undefined ? null : Number(values.operators),
     trace: values.trace,
@@ -138,9 +143,7 @@ async function main(argv: string[]): Promise<number> {
     options.workload = {
       ...(asked.direct !== null && { direct: asked.direct }),
       ...(asked.bursts !== null && { bursts: asked.bursts }),
-      ...(asked.multi !== null && { classes: withShare('m', asked.multi) }),
-      ...(asked.transfers !== null && { classes: withShare('t', asked.transfers) }),
-      ...(asked.messages !== null && { classes: withShare('p', asked.messages) }),
+      classes: asked.classes,
     };
     const began = performance.now();
     const result = await runSeed(options);

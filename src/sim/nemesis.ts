@@ -30,7 +30,10 @@ export const FAULTS = [
   'wipe',
 ] as const;
 
-export type Fault = (typeof FAULTS)[number];
+/** With those that a run has only if it names them: seeds that tests rely on draw from the list above. */
+export const NAMED_FAULTS = [...FAULTS, 'link'] as const;
+
+export type Fault = (typeof NAMED_FAULTS)[number];
 
 /** All faults that need only the existing nodes. */
 export const USUAL_FAULTS: Fault[] = FAULTS.filter((f) => !['join', 'leave', 'wipe'].includes(f));
@@ -41,11 +44,15 @@ const DEADLY: ReadonlySet<Fault> = new Set<Fault>(['kill', 'power', 'wipe']);
 const MOVING: ReadonlySet<Fault> = new Set<Fault>(['join', 'leave', 'wipe']);
 /** Faults under which order still holds (`cluster/tenure`). */
 export const ORDERLY: ReadonlySet<Fault> = new Set<Fault>(['slow', 'pause', 'stutter', 'lead', 'join', 'slowdisk']);
+/** Faults that leave a majority together, unless another comes on top. */
+const SINGLE: ReadonlySet<Fault> = new Set<Fault>(['link', 'kill', 'power']);
 /** Faults that need several nodes. */
-const SOCIAL: ReadonlySet<Fault> = new Set<Fault>(['cut', 'clog', 'swizzle', 'join', 'leave', 'wipe']);
+const SOCIAL: ReadonlySet<Fault> = new Set<Fault>(['cut', 'clog', 'swizzle', 'join', 'leave', 'wipe', 'link']);
 
 /** How long all nodes must have been healthy before a deadly fault, in ms. */
 const REST_MS = 4000;
+/** How long nodes may still be apart after a fault has ended, in ms. */
+const MENDING_MS = 5000;
 const MOVE_LIMIT_MS = 30_000;
 const MAX_EXTRA_NODES = 2;
 /** Longest time for which a stuttering node stands still, and runs, in ms. */
@@ -123,6 +130,13 @@ export class Nemesis {
     }
   }
 
+  /** May there have been two sides that did not know of each other's writes, at some moment between these? */
+  wasSplit(fromMs: number, toMs: number): boolean {
+    const splits = (faults: Fault[]) =>
+      !faults.every((f) => ORDERLY.has(f)) && !(faults.length === 1 && SINGLE.has(faults[0]));
+    return this.episodes.some((e) => splits(e.faults) && e.fromMs <= toMs && fromMs <= e.toMs + MENDING_MS);
+  }
+
   /** Ends everything that is still wrong. */
   heal(): void {
     const { cluster } = this;
@@ -169,6 +183,8 @@ export class Nemesis {
         return;
       case 'cut':
         return this.cut(ms);
+      case 'link':
+        return this.link(victims, ms * 2);
       case 'clog': {
         const links: [string, string][] = [];
         for (const a of cluster.machines) {
@@ -293,6 +309,19 @@ export class Nemesis {
         cluster.network.heal(b, a);
       }
     }
+  }
+
+  /** Takes down the link between two nodes. All others are up before and after: a second one would make it a cut. */
+  private async link([a, b, third]: Machine[], ms: number): Promise<void> {
+    const { cluster } = this;
+    if (third === undefined) return;
+    await cluster.ready(MENDING_MS);
+    cluster.trace.note(`link down: ${a.name} ${b.name}`);
+    cluster.network.partition([a.host], [b.host]);
+    await this.time.sleep(ms);
+    cluster.network.heal(a.host, b.host);
+    cluster.network.heal(b.host, a.host);
+    await cluster.ready(MENDING_MS);
   }
 
   /** Stops nodes' links one by one and lets them go in another order (FoundationDB's "swizzle-clogging"). */

@@ -4,6 +4,7 @@
 import { checkBounded, type Gauges } from './checkers/bounded.ts';
 import { checkConvergence, checkSameContextSameState } from './checkers/convergence.ts';
 import { checkIsolation } from './checkers/isolation.ts';
+import { checkGroups, checkJobs } from './checkers/jobs.ts';
 import {
   checkAppends,
   checkIncrements,
@@ -147,6 +148,11 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
       const untilMs = nemesis.episodes[0]?.fromMs ?? healedMs;
       verdicts.push(checkQueues(of('q'), final, (_, toMs) => toMs <= untilMs));
     }
+    if (workload.options.classes.j || workload.options.classes.g) await workload.readRest();
+    const all = (kind: string) => workload.history.filter((o) => o.key.startsWith(kind));
+    const wasSplit = (fromMs: number, toMs: number) => !options.strict && nemesis.wasSplit(fromMs, toMs);
+    if (workload.options.classes.j) verdicts.push(checkJobs(all('j'), wasSplit, cluster.machines.length > cluster.n));
+    if (workload.options.classes.g) verdicts.push(checkGroups(all('g'), wasSplit));
     verdicts.push(checkBounded(cluster.gauges(), FLOORS));
 
     // afterwards it is calm again; registers are only read, so that what was judged stays
@@ -156,7 +162,8 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     await workload.stop();
     const endMs = cluster.time.monotonic();
     const firstFaultMs = nemesis.episodes[0]?.fromMs ?? troubleMs;
-    const orderly = options.strict ?? options.faults.every((f) => ORDERLY.has(f));
+    const { faults } = options;
+    const orderly = options.strict ?? (faults.every((f) => ORDERLY.has(f)) || faults.every((f) => f === 'link'));
     const windows: Window[] = orderly
       ? [{ fromMs: 0, toMs: endMs }]
       : [

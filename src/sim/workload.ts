@@ -9,18 +9,38 @@
  * - only on request: `m` families of keys under commands over several of them (MSETNX, RENAME, COPY, BITOP, LCS ...),
  *   `h` and `z` counters that are fields of hashes and scores, `f` fields with short deadlines, `l`, `s` and `o` lists,
  *   sets and streams that are added to, `t` accounts between which transactions and scripts move amounts, `q` queues
- *   that some push to and others wait at, `p` numbers that others are told of (`messages`).
+ *   that some push to and others wait at, `p` numbers that others are told of (`messages`), `j` queues of jobs that
+ *   are moved to a second list, `g` streams that a group reads.
  *
  * A few keys of each class are hot.
  */
 import { NO_SUCH_KEY } from './checkers/isolation.ts';
-import type { Outcome, SimClient } from './client.ts';
+import { DELIVERED_AT_ONCE } from './checkers/jobs.ts';
+import type { Outcome, Reply, SimClient } from './client.ts';
 import { mix, type SimCluster } from './cluster.ts';
 import type { FamilyOp, Op, OpName } from './history.ts';
 import { Messages, readNumber } from './messages.ts';
 import { SeededRandom } from './random.ts';
 
-export type KeyClass = 'r' | 'c' | 'x' | 'd' | 'a' | 'e' | 'm' | 'h' | 'f' | 'l' | 't' | 'q' | 'z' | 's' | 'o' | 'p';
+export type KeyClass =
+  | 'r'
+  | 'c'
+  | 'x'
+  | 'd'
+  | 'a'
+  | 'e'
+  | 'm'
+  | 'h'
+  | 'f'
+  | 'l'
+  | 't'
+  | 'q'
+  | 'z'
+  | 's'
+  | 'o'
+  | 'p'
+  | 'j'
+  | 'g';
 
 export interface WorkloadOptions {
   clients: number;
@@ -54,10 +74,10 @@ export const USUAL: WorkloadOptions = {
   bursts: 0,
 };
 
-/** The usual classes, with so large a share of another. */
-export function withShare(kind: KeyClass, share: number): WorkloadOptions['classes'] {
-  const others = Object.values(USUAL.classes).reduce((sum, x) => sum + x, 0);
-  return { ...USUAL.classes, [kind]: (others * share) / (1 - share) };
+/** These classes, with so large a share of another. */
+export function withShare(kind: KeyClass, share: number, classes = USUAL.classes): WorkloadOptions['classes'] {
+  const others = Object.values(classes).reduce((sum, x) => sum + x, 0);
+  return { ...classes, [kind]: (others * share) / (1 - share) };
 }
 
 /** Increments that are sent at once. */
@@ -66,6 +86,12 @@ const BURST = 4;
 /** Families at a time, and the keys of one. */
 const FAMILIES = 3;
 const FAMILY = ['a', 'b', 'c'];
+
+/** Queues of jobs, and streams with a group. */
+const QUEUES = 4;
+const STREAMS = 2;
+/** Every third job has at least so many bytes. */
+const LARGE_BYTES = 5000;
 
 /** Share of a client's operations that go to the node which it asked last. */
 const STAY_SHARE = 0.8;
@@ -98,6 +124,7 @@ export class Workload {
   private readonly clients: Client[] = [];
   private nextId = 1;
   private stopped = false;
+  private groups: Promise<void> | null = null;
   private running: Promise<void>[] = [];
 
   constructor(cluster: SimCluster, seed: number, options: WorkloadOptions) {
@@ -114,6 +141,7 @@ export class Workload {
   start(classes = this.options.classes, readOnly: readonly KeyClass[] = []): void {
     this.stopped = false;
     if (this.generation++ === 0 && this.options.classes.p) this.messages.listen();
+    if (classes.g) this.groups ??= this.makeGroups();
     this.running = this.clients.map((c) => this.client(c, classes, readOnly));
   }
 
@@ -143,6 +171,10 @@ export class Workload {
       }
       if (kind === 'm' || kind === 't') {
         await (kind === 'm' ? this.family(c) : this.transfer(c));
+        continue;
+      }
+      if (kind === 'j' || kind === 'g') {
+        await (kind === 'j' ? this.job(c) : this.entry(c));
         continue;
       }
       const hot = c.random.next() < options.hotShare;
@@ -224,6 +256,53 @@ export class Workload {
     if (dice < 0.86) return this.run(c, 'del', key, ['DEL', key]);
     if (dice < 0.92) return this.run(c, 'getdel', key, ['GETDEL', key]);
     return this.several(c, [...new Set([key, `r${other}`, `r${(other * 7 + 1) % this.options.coldKeys}`])]);
+  }
+
+  /** A job is pushed, moved to the queue's second list, or popped from either. */
+  private job(c: Client): Promise<void> {
+    const key = `j${c.random.int(QUEUES)}`;
+    const dice = c.random.next();
+    const wait = c.random.next() < 0.2 ? [WAIT_SECONDS] : [];
+    const b = wait.length > 0 ? 'B' : '';
+    const value = `v${this.nextId}`;
+    if (dice < 0.45) return this.run(c, 'push', key, ['RPUSH', key, padded(value)], { value });
+    if (dice < 0.8) return this.run(c, 'move', key, [`${b}LMOVE`, key, secondOf(key), 'LEFT', 'RIGHT', ...wait]);
+    const list = dice < 0.88 ? key : secondOf(key);
+    return this.run(c, 'pop', list, [`${b}LPOP`, list, ...wait]);
+  }
+
+  private async makeGroups(): Promise<void> {
+    const { cluster } = this;
+    for (let i = 0; i < STREAMS; i++)
+      await cluster.ask(cluster.machines[0], ['XGROUP', 'CREATE', `g${i}`, 'all', '0', 'MKSTREAM']);
+  }
+
+  /** An entry is added; or the group's next ones are read, and mostly acknowledged. */
+  private async entry(c: Client): Promise<void> {
+    await this.groups;
+    const key = `g${c.random.int(STREAMS)}`;
+    const dice = c.random.next();
+    const value = `v${this.nextId}`;
+    if (dice < 0.55) return this.run(c, 'push', key, ['XADD', key, '*', 'job', padded(value)], { value });
+    const read = this.begin(c, 'deliver', key, {});
+    const how = ['COUNT', String(DELIVERED_AT_ONCE), ...(dice < 0.65 ? ['BLOCK', '300'] : [])];
+    await this.record(c, [read], ['XREADGROUP', 'GROUP', 'all', `c${c.index}`, ...how, 'STREAMS', key, '>']);
+    for (const [id] of dice < 0.95 ? (read.values ?? []).map((x) => x.split('=')) : [])
+      await this.run(c, 'ack', key, ['XACK', key, 'all', id], { value: id });
+  }
+
+  /** Adds to the history what is left in queues of jobs and in streams with a group. */
+  async readRest(): Promise<void> {
+    const [c] = this.clients;
+    c.node = this.cluster.members[0].index;
+    for (let i = 0; i < QUEUES && this.options.classes.j; i++)
+      for (const key of [`j${i}`, secondOf(`j${i}`)]) await this.run(c, 'rest', key, readAll(key));
+    for (let i = 0; i < STREAMS && this.options.classes.g; i++) {
+      const key = `g${i}`;
+      await this.run(c, 'deliver', key, ['XREADGROUP', 'GROUP', 'all', 'last', 'STREAMS', key, '>']);
+      await this.run(c, 'pending', key, ['XPENDING', key, 'all', '-', '+', '1000000']);
+      await this.run(c, 'rest', key, readAll(key));
+    }
   }
 
   /** A command on a family, mostly over several of its keys. */
@@ -351,7 +430,7 @@ export class Workload {
   private async record(c: Client, ops: Op[], args: string[]): Promise<void> {
     const { cluster } = this;
     const machine = cluster.machines[c.node];
-    cluster.trace.note(`c${c.index} > ${machine.name} ${args.join(' ')}`);
+    cluster.trace.note(`c${c.index} > ${machine.name} ${unpadded(args.join(' '))}`);
     this.note(c, ops, args, await c.sim.call(machine.address, args, this.options.timeoutMs));
   }
 
@@ -359,7 +438,7 @@ export class Workload {
   private note(c: Client, ops: Op[], args: readonly string[], outcome: Outcome): void {
     const { cluster } = this;
     const machine = cluster.machines[c.node];
-    cluster.trace.note(`c${c.index} < ${machine.name} ${JSON.stringify(outcome)}`);
+    cluster.trace.note(`c${c.index} < ${machine.name} ${unpadded(JSON.stringify(outcome))}`);
     if (outcome.kind === 'unknown' && /internal error/.test(outcome.message))
       cluster.problems.push(`${machine.name}: ${args[0]}: ${outcome.message}`);
     // a command on several keys is several writes: when one was refused, others may have been made
@@ -376,7 +455,11 @@ export class Workload {
       } else if (o.name === 'dset' || o.name === 'ddel') {
         o.token = String(reply);
         c.writes.set(o.key, o);
-      } else if (o.name === 'pop') o.reply = Array.isArray(reply) ? String(reply[1]) : null;
+      } else if (o.name === 'pop' || o.name === 'move')
+        o.reply = reply === null ? null : unpadded(String(Array.isArray(reply) ? reply[1] : reply));
+      else if (o.name === 'rest') o.values = valuesOf(o.key, reply);
+      else if (o.name === 'deliver') o.values = valuesOf(o.key, (reply as Reply[][] | null)?.[0][1] ?? []);
+      else if (o.name === 'pending') o.values = (reply as string[][]).map(([id]) => id);
       else if (o.name === 'setnx') o.reply = reply === null ? '0' : '1';
       else {
         // of commands about fields there is a list
@@ -395,7 +478,7 @@ export class Workload {
       const machines = this.cluster.members;
       const machine = machines[random.int(machines.length)];
       const outcome = await client.call(machine.address, readAll(key), this.options.timeoutMs);
-      this.cluster.trace.note(`final ${key} ${JSON.stringify(outcome)}`);
+      this.cluster.trace.note(`final ${key} ${unpadded(JSON.stringify(outcome))}`);
       found.set(key, outcome.kind === 'ok' ? valuesOf(key, outcome.reply) : null);
     }
     return found;
@@ -407,20 +490,36 @@ export function isAddedTo(key: string): boolean {
   return /^[lso]/.test(key);
 }
 
+/** Where a queue's jobs are moved to. For every other queue that is in the same slot. */
+function secondOf(key: string): string {
+  return Number(key.slice(1)) % 2 === 0 ? `${key}:{${key}}` : `${key}:moved`;
+}
+
+function padded(value: string): string {
+  const n = Number(value.slice(1));
+  return n % 3 === 0 ? value.padEnd(LARGE_BYTES * (1 + (n % 4)), '~') : value;
+}
+
+/** Without the padding of jobs. A job that is not whole keeps a mark, so that no checker knows it. */
+function unpadded(text: string): string {
+  return text.replace(/(v\d+)~+/g, (all, value) => (all === padded(value) ? value : `${value}~`));
+}
+
 /** The command that tells all there is of a key, and what its reply comes to. */
 function readAll(key: string): string[] {
   if (key.startsWith('p')) return readNumber(key);
   if (/^[hf]/.test(key)) return ['HGET', key, 'n'];
   if (key.startsWith('z')) return ['ZSCORE', key, 'n'];
   if (key.startsWith('s')) return ['SMEMBERS', key];
-  if (key.startsWith('o')) return ['XRANGE', key, '-', '+'];
-  return /^[lq]/.test(key) ? ['LRANGE', key, '0', '-1'] : ['DGET', key];
+  if (/^[og]/.test(key)) return ['XRANGE', key, '-', '+'];
+  return /^[lqj]/.test(key) ? ['LRANGE', key, '0', '-1'] : ['DGET', key];
 }
 
 function valuesOf(key: string, reply: unknown): string[] {
   if (/^[hfzp]/.test(key)) return reply === null ? [] : [String(reply)];
   if (isAddedTo(key)) return [String(reply)];
-  if (key.startsWith('q')) return reply as string[];
+  if (/^[qj]/.test(key)) return (reply as string[]).map(unpadded);
+  if (key.startsWith('g')) return (reply as [string, string[]][]).map(([id, [, job]]) => `${id}=${unpadded(job)}`);
   return ((reply as [string, string[]])[1] ?? []).map(String);
 }
 

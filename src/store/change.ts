@@ -16,6 +16,7 @@ import { Context } from '../causality/context.ts';
 import { type Arguments, bytesNamedBy, fieldNamedBy, GONE } from '../types/arguments.ts';
 import { type Bulk, dotOf, Removals } from '../types/bulk.ts';
 import { dataStart, ENTRIES, type Looked, plainNumber, readEntries } from '../types/entry.ts';
+import { carriedNotes, isNote } from '../types/expired.ts';
 import { headDeadline, headField, isLarge, makeHead } from '../types/head.ts';
 import type { Item, Items } from '../types/items.ts';
 import { COLLECTIONS, HASH, LIST, RECORD } from '../types/kinds.ts';
@@ -28,7 +29,7 @@ import { auxOfIncrement, auxOfWrite, shownOf } from '../types/sums.ts';
 import { eachDue, isDue, timedField } from '../types/timed.ts';
 import { Members, MemberWriter, type Run } from '../types/together.ts';
 import { type Waiter, workOut } from './ahead.ts';
-import { overwrite, refOf } from './collections.ts';
+import { noteFields, overwrite, refOf } from './collections.ts';
 import type { Database, KeyPlace, Keyspace } from './keyspace.ts';
 import { RAW, type StoredKey } from './object.ts';
 import type { ItemIncrement } from './undo-log.ts';
@@ -68,6 +69,7 @@ export class Change implements KeyPlace {
   private readonly keyAt: number;
   private keyText: string | null = null;
   private readonly type: number;
+  private readonly anew: boolean;
   /** The collection is small or new, and is changed as bytes (`edits`). */
   isPacked = false;
   /** Its record, if it is packed and exists. */
@@ -123,6 +125,7 @@ export class Change implements KeyPlace {
     this.keyAt = i;
     this.slot = found === 0 ? argv.slot(i) : packed.slot(found);
     this.type = type;
+    this.anew = anew;
     this.size = 0;
     this.large = false;
     const a = anew ? -1 : keys.editable(this, found);
@@ -585,13 +588,17 @@ export class Change implements KeyPlace {
     if (state === null) {
       if (size === 0) return false;
       // only a tombstone is left: its deadline must not pass to the new head
-      overwrite(keys, db, o, makeHead(type, 0, large), this.bulk ?? adds, to);
+      const notes = keys.mayMissWrites && !this.anew && o.state !== null ? carriedNotes(o.state) : [];
+      overwrite(keys, db, o, [makeHead(type, 0, large), ...notes], this.bulk ?? adds, to);
       const deadlines = timed === null ? [] : this.deadlinesOf(timed, []);
       if (deadlines.length > 0) keys.writer.commit(db, o, { adds: deadlines });
     } else if (size === 0 && keys.sole) keys.writer.remove(db, o);
     else {
       const shows = this.settle(state, adds) && timed === null;
-      if (timed !== null) adds.push(...this.deadlinesOf(timed, this.removes));
+      if (timed !== null) {
+        const expired = this.fields.slice(0, timed.expired).map((field) => ({ field }));
+        adds.push(...this.deadlinesOf(timed, this.removes), ...noteFields(keys, state, expired, this.removes));
+      }
       keys.writer.commit(db, o, { removes: this.removes, removals: this.removals, adds, shows }, to);
     }
     return true;
@@ -606,7 +613,8 @@ export class Change implements KeyPlace {
     const head = state.get(headField(type));
     if (head !== null && state.isOneCollection && large === this.wasLarge) return this.size > 0;
     for (const e of state.others())
-      if (e.field.charAt(0) !== RECORD && e.field !== headField(type)) removes.push(refOf(e));
+      if (e.field.charAt(0) !== RECORD && e.field !== headField(type) && !(isNote(e) && this.keys.mayMissWrites))
+        removes.push(refOf(e));
     for (const other of Object.keys(COLLECTIONS))
       if (Number(other) !== type) for (const e of state.itemsOf(Number(other))?.all() ?? []) removes.push(refOf(e));
     if (this.size === 0 || (head !== null && large === this.wasLarge)) return false;

@@ -8,10 +8,11 @@ import type { Arguments } from '../types/arguments.ts';
 import { Bulk } from '../types/bulk.ts';
 import { Copying } from '../types/copying.ts';
 import type { EncodedItems } from '../types/encoded.ts';
+import { Expired, FIELDS_EXPIRED } from '../types/expired.ts';
 import { headDeadline, headField, isLarge, makeHead } from '../types/head.ts';
 import type { Item, Items } from '../types/items.ts';
 import { COLLECTIONS, HASH } from '../types/kinds.ts';
-import type { Addition, Entry, EntryRef } from '../types/state.ts';
+import type { Addition, Entry, EntryRef, KeyState } from '../types/state.ts';
 import { auxOfIncrement, hasIncrement, shownOf, without } from '../types/sums.ts';
 import { eachDue, firstDue, itemsShown, timedField } from '../types/timed.ts';
 import type { Database, Keyspace } from './keyspace.ts';
@@ -128,10 +129,23 @@ export function expireFields(keys: Keyspace, db: Database, o: StoredKey, until: 
   }
   keys.stats.expiredFields += fields;
   keys.isExpiring = true;
-  keys.writer.commit(db, o, { removes: [...removes, ...timed] });
+  const adds = noteFields(keys, state!, removes, timed);
+  keys.writer.commit(db, o, { removes: [...removes, ...timed], adds });
   keys.isExpiring = false;
   keys.expired.push(o);
   if (fields > 0) keys.notify?.(db, 'hexpired', o.key, 'h');
+}
+
+/** The note for fields that expire, if one is needed. The note that it replaces is added to `removes`. */
+export function noteFields(
+  keys: Keyspace,
+  state: KeyState,
+  fields: readonly { field: string }[],
+  removes: EntryRef[],
+): Addition[] {
+  if (!keys.mayMissWrites || fields.length === 0) return [];
+  for (let e = state.get(FIELDS_EXPIRED); e !== null; e = e.next) removes.push(refOf(e));
+  return [Expired.ofFields(state, fields).entry];
 }
 
 /**
@@ -183,7 +197,7 @@ export interface Whole {
 export function replaceCollection(keys: Keyspace, db: Database, o: StoredKey, whole: Whole, to: number): void {
   const { type, deadline, large, items, timed = [] } = whole;
   const adds = items instanceof Bulk ? items : items.map(({ field, data, num }) => ({ field, data, num, aux: '' }));
-  overwrite(keys, db, o, makeHead(type, deadline, large), adds, to);
+  overwrite(keys, db, o, [makeHead(type, deadline, large)], adds, to);
   if (timed.length > 0) keys.writer.commit(db, o, { adds: timed.map((item) => ({ ...item, aux: '' })) });
 }
 
@@ -191,14 +205,14 @@ export function overwrite(
   keys: Keyspace,
   db: Database,
   o: StoredKey,
-  head: Addition,
+  others: Addition[],
   items: Addition[] | Bulk,
   to: number,
 ): void {
   o.flags &= ~RAW;
   const bulk = items instanceof Bulk ? items : Bulk.of(items);
-  if (bulk === null) keys.writer.overwrite(db, o, [head, ...(items as Addition[])], to);
-  else keys.writer.overwrite(db, o, [head], to, bulk);
+  if (bulk === null) keys.writer.overwrite(db, o, [...others, ...(items as Addition[])], to);
+  else keys.writer.overwrite(db, o, others, to, bulk);
 }
 
 /** Unfinished copies, by the items that are copied. */

@@ -12,6 +12,7 @@ import { Context } from '../causality/context.ts';
 import { byTime } from '../types/by-time.ts';
 import { runField } from '../types/increment.ts';
 import { NONE, REGISTER, STRING } from '../types/kinds.ts';
+import { endOf } from '../types/register.ts';
 import { Entry, KeyState } from '../types/state.ts';
 import type { UndoRecord } from './undo-log.ts';
 
@@ -154,7 +155,7 @@ export class StoredKey {
     const note = (at: number) => {
       if (at > time && (due === 0 || at < due)) due = at;
     };
-    for (let e = state.get(REGISTER); e !== null; e = e.next) note(e.num);
+    for (let e = state.get(REGISTER); e !== null; e = e.next) note(endOf(state, e));
     const { deadlines } = state;
     if (deadlines === null) return due;
     const order = byTime(deadlines);

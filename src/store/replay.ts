@@ -442,7 +442,7 @@ export class Replay {
     // the row shows the key after it was deleted and made again
     if (o !== null && !isChanged && this.isOwn(event.actor) && event.to <= o.earliest(event.actor)) return;
     // earlier records may have brought back what this event has removed from the row
-    keys.incoming.replay(db, key, event, isChanged);
+    keys.incoming.replay(db, key, event, isChanged, true);
   }
 
   /**

@@ -8,12 +8,13 @@ import { breaks } from '../base/breaks.ts';
 import { Context } from '../causality/context.ts';
 import type { Bulk, Removals } from '../types/bulk.ts';
 import { registerName } from '../types/deadline.ts';
+import { carriedNotes, Expired } from '../types/expired.ts';
 import { above } from '../types/floor.ts';
 import { recordsForOverwrite } from '../types/increment.ts';
 import { CHUNK, DEADLINE, HASH, INCREMENT, NONE, REGISTER, STRING } from '../types/kinds.ts';
-import { alive, liveSiblings, shownSibling } from '../types/register.ts';
+import { alive, endOf, liveSiblings, shownSibling } from '../types/register.ts';
 import { type Addition, Displaced, type Entry, type EntryRef, type KeyEvent, type KeyState } from '../types/state.ts';
-import { copyCollection, deadlineOf, setHead } from './collections.ts';
+import { copyCollection, deadlineOf, refOf, setHead } from './collections.ts';
 import { expand, refresh } from './forms.ts';
 import type { Database, Keyspace } from './keyspace.ts';
 import { COUNTER, DIRTY, FOLDING, RAW, ROW_EXISTS, type StoredKey } from './object.ts';
@@ -102,6 +103,7 @@ export class Writer {
     change.fields = event.adds.map((a) => a.field);
     change.bulk = event.bulk;
     change.covers = covers;
+    if (covers !== null && !s.context.covers(covers)) change.unseen = covers.without(s.context);
     change.whole = covers?.covers(s.context) ?? false;
     const displaced = new Displaced();
     change.displaced = s.displaced = displaced;
@@ -173,7 +175,7 @@ export class Writer {
   dropExpiredSiblings(db: Database, o: StoredKey, until: number): void {
     const removes: EntryRef[] = [];
     for (let e = o.state?.get(REGISTER) ?? null; e !== null; e = e.next) {
-      if (!alive(e, until)) removes.push({ field: REGISTER, actor: e.actor, hlc: e.hlc });
+      if (!alive(o.state!, e, until)) removes.push({ field: REGISTER, actor: e.actor, hlc: e.hlc });
     }
     if (removes.length > 0) this.commit(db, o, { removes });
   }
@@ -188,13 +190,18 @@ export class Writer {
     const own = deadlineOf(o);
     const fields = o.type === HASH ? o.state!.itemsOf(HASH)!.size : 0;
     if (o.changes === null) keys.undoLog.isOn = false;
+    // a hash whose last fields have expired
+    const byFields = own === 0 || own > keys.now;
     keys.isExpiring = true;
-    this.remove(db, o);
+    if (keys.mayMissWrites) {
+      const s = expand(o);
+      const note = byFields ? Expired.ofFields(s, s.itemsOf(HASH)?.all() ?? []) : Expired.ofKey(s, own);
+      this.overwrite(db, o, carriedNotes(s, note.entry));
+    } else this.remove(db, o);
     keys.isExpiring = false;
     keys.undoLog.isOn = isOn;
     keys.expired.push(o);
-    if (own === 0 || own > keys.now) {
-      // a hash whose last fields have expired
+    if (byFields) {
       keys.stats.expiredFields += fields;
       keys.notify?.(db, 'hexpired', o.key, 'h');
       keys.notify?.(db, 'del', o.key, 'g');
@@ -202,6 +209,11 @@ export class Writer {
     }
     keys.stats.expired++;
     keys.notify?.(db, 'expired', o.key, 'x');
+  }
+
+  /** Deletes a key that is not there. If it has expired here, it must not come back with a later deadline. */
+  removeExpired(db: Database, o: StoredKey | null): void {
+    if (o?.state && carriedNotes(o.state).length > 0) this.remove(db, o);
   }
 
   /** Like `expire`, for a packed key. Returns false, with nothing changed, in the cases that `forget` describes. */
@@ -312,13 +324,16 @@ export class Writer {
     const plain =
       register !== null && ![...s.fields.keys()].some((f) => f.charAt(0) === CHUNK || f.charAt(0) === INCREMENT);
     const removes: EntryRef[] = [];
+    // expired siblings must not be prolonged
+    for (let e = s.get(REGISTER); e !== null; e = e.next)
+      if (e !== register && !alive(s, e, keys.now)) removes.push(refOf(e));
     // the deadline of a key with siblings applies to all of them: the others must not appear when the visible one
     // expires
     if (plain && (deadline === 0 || s.get(REGISTER)!.next === null)) {
       removes.push({ field: REGISTER, actor: register.actor, hlc: register.hlc });
       for (let e = s.get(DEADLINE); e !== null; e = e.next)
         removes.push({ field: DEADLINE, actor: e.actor, hlc: e.hlc });
-      this.commit(db, o, { removes, adds: [{ field: REGISTER, data: register.data, num: deadline, aux: '' }] });
+      this.commit(db, o, { removes, adds: [{ field: REGISTER, data: o.text(), num: deadline, aux: '' }] });
       return;
     }
     for (let e = s.get(DEADLINE); e !== null; e = e.next) removes.push({ field: DEADLINE, actor: e.actor, hlc: e.hlc });
@@ -343,7 +358,7 @@ export class Writer {
       copied.flags |= source.flags & RAW;
       return;
     }
-    const list = siblings.map((e) => ({ data: e.data, num: e.num })).reverse();
+    const list = siblings.map((e) => ({ data: e.data, num: endOf(source.state!, e) })).reverse();
     const o = keys.strings.set(targetDb, old, key, slot, list[0].data, list[0].num);
     for (const { data, num } of list.slice(1))
       this.commit(targetDb, o, { adds: [{ field: REGISTER, data, num, aux: '' }] });

@@ -6,7 +6,7 @@
  * deadline. Deleting the collection or creating it again replaces the head.
  */
 import { laterDot } from '../causality/dot.ts';
-import { COLLECTIONS, HEAD, NONE, RECORD, typeOfField } from './kinds.ts';
+import { COLLECTIONS, EXPIRED, HEAD, NONE, RECORD, typeOfField } from './kinds.ts';
 import type { Addition, Entry, KeyState } from './state.ts';
 
 /** In a head: the collection has become too large for the compact encoding, and stays so. */
@@ -66,8 +66,9 @@ function hasFull(state: KeyState, type: number): boolean {
 
 const TYPES = Object.keys(COLLECTIONS).map(Number);
 
-/** Are only heads left, and records of a counter's sums? They are not visible, and can be forgotten like any tombstone. */
+/** Are only heads, notes and records of sums left? They are not visible, and can be forgotten like any tombstone. */
 export function isTombstone(state: KeyState): boolean {
-  for (const field of state.fields.keys()) if (field.charAt(0) !== HEAD && field.charAt(0) !== RECORD) return false;
+  for (const field of state.fields.keys())
+    if (field[0] !== HEAD && field[0] !== RECORD && field[0] !== EXPIRED) return false;
   return TYPES.every((type) => state.itemsOf(type) === null);
 }

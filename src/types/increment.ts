@@ -113,7 +113,7 @@ export function counterValue(state: KeyState, base: string | null): string | nul
 }
 
 /** The sum of a run that overwrites saw: the latest record counts. */
-function recordedSum(state: KeyState, run: string): string | null {
+export function recordedSum(state: KeyState, run: string): string | null {
   let best: Entry | null = null;
   for (let e = state.get(RECORD + run); e !== null; e = e.next) if (best === null || e.num > best.num) best = e;
   return best?.data ?? null;

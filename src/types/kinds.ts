@@ -53,6 +53,8 @@ export const TWIN = 't';
  * dot).
  */
 export const DEADLINE = 'd';
+/** What an expiry has removed while a later deadline may have been set elsewhere (see `types/expired`). */
+export const EXPIRED = 'e';
 
 /**
  * The facts about a collection beside its items (field: 'h' + their kind, payload: num = deadline in ms or 0 for never,

@@ -327,6 +327,15 @@ export function copiedItem({ field }: Item, items: Items, seen: Context): string
   return encodePositions([{ last: groupsOf(items).get(name)!.safeLast(items), seen }]);
 }
 
+/**
+ * The item for a group whose entries are written again under the dot `seen`, so that they are not delivered again.
+ * @param items these entries as they were, and the group's items
+ */
+export function regrouped(group: Group, items: Items, actor: number, seen: Context): Item {
+  const data = encodePositions([...group.positions, { last: group.safeLast(items), seen }]);
+  return { field: groupField(group.name, actor), data, num: group.read };
+}
+
 /** The ranks of a group's pending entries. */
 export function pendingRanks(items: Items, group: string): [from: number, to: number] {
   return [items.rank(pendingField(group, '')), items.rank(pendingField(group, '\xff'))];

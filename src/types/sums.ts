@@ -170,6 +170,11 @@ function startOf(name: string): number {
   return ByteReader.latin1(name.slice(ACTOR_BYTES)).u53();
 }
 
+/** What one entry must record to stand for these, under another dot. */
+export function auxOfAll(head: Entry): string {
+  return encode(merge(head), false);
+}
+
 /** What a plain write over these entries must record: the increments that it has seen. */
 export function auxOfWrite(head: Entry | null): string {
   let plain = true;

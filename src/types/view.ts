@@ -6,7 +6,7 @@ import { headDeadline, shownType } from './head.ts';
 import { unionOf } from './hll.ts';
 import { counterValue } from './increment.ts';
 import { DEADLINE, HASH, NONE, RAISED, REGISTER, STRING } from './kinds.ts';
-import { alive, liveSiblings, shownSibling } from './register.ts';
+import { alive, endOf, liveSiblings, shownSibling } from './register.ts';
 import type { Entry, KeyState } from './state.ts';
 import { firstDue, lastDue } from './timed.ts';
 
@@ -42,7 +42,8 @@ function earlier(a: number, b: number): number {
 function shownData(state: KeyState, register: Entry | null, now: number): string | null {
   const raised = raisedIn(state);
   const data = register?.data ?? null;
-  if (register === null ? raised.size === 0 : !register.data.startsWith('HYLL') || !alive(register, now)) return data;
+  if (register === null ? raised.size === 0 : !register.data.startsWith('HYLL') || !alive(state, register, now))
+    return data;
   if (raised.size === 0 && state.get(REGISTER)!.next === null) return data;
   return unionOf(
     liveSiblings(state, now).map((e) => e.data),
@@ -71,7 +72,8 @@ export function earliestDeadline(state: KeyState): number {
   let earliest = type === NONE || type === STRING ? 0 : headDeadline(state, type);
   for (const e of state.others()) {
     const kind = e.field.charAt(0);
-    if (kind === REGISTER || kind === DEADLINE) earliest = earlier(earliest, e.num);
+    if (kind === REGISTER || kind === DEADLINE)
+      earliest = earlier(earliest, kind === REGISTER ? endOf(state, e) : e.num);
   }
   const { deadlines } = state;
   return deadlines === null ? earliest : earlier(earliest, firstDue(deadlines));

@@ -1,0 +1,141 @@
+/**
+ * What an expiry has taken. A node that removes a key or a field while it may have missed a later deadline leaves this
+ * note in the same event. It tells the removal from a delete: a replica that has the later deadline puts back what the
+ * note names, and nothing else (`store/kept-alive`).
+ *
+ * A note stays while the key expires again or is created anew. A delete or an overwrite removes it like any entry.
+ */
+import { ByteReader, ByteWriter } from '../base/bytes.ts';
+import { hash32 } from '../base/hash.ts';
+import { EXPIRED_NAMES } from '../base/limits.ts';
+import { ACTOR_BYTES, actorName, actorNumber } from '../causality/actors.ts';
+import { Context } from '../causality/context.ts';
+import type { Dot } from '../causality/dot.ts';
+import { registerName } from './deadline.ts';
+import { runStart } from './increment.ts';
+import { EXPIRED, INCREMENT, isItem, RECORD } from './kinds.ts';
+import type { Addition, Entry, KeyState } from './state.ts';
+import { timedField } from './timed.ts';
+
+/** The fields of the two notes: the key has expired, or fields of a hash have. */
+export const KEY_EXPIRED = `${EXPIRED}k`;
+export const FIELDS_EXPIRED = `${EXPIRED}f`;
+
+export function isNote({ field }: { field: string }): boolean {
+  return field.charAt(0) === EXPIRED;
+}
+
+/** An item that has expired. */
+export interface Taken {
+  /** Its writes up to this stamp were removed. */
+  until: number;
+  /** The name of the field's own deadline; '' if it went with the key. */
+  timed: string;
+}
+
+export class Expired {
+  /** The latest deadline of the key that has passed, and the key's context at that time. */
+  deadline = 0;
+  readonly seen = new Context();
+  /** A write that the key still had. A replica that has not seen it holds something that was deleted before. */
+  witness: Dot | null = null;
+  /** The items by the hashes of their fields; null if there were too many, so that it names all. */
+  private names: Map<number, Taken> | null = new Map();
+  private readonly field: string;
+
+  /** Reads and combines the notes with this field among the entries. */
+  constructor(field: string, entries: Iterable<Addition>) {
+    this.field = field;
+    for (const e of entries) {
+      if (e.field !== field) continue;
+      const r = ByteReader.latin1(e.data);
+      this.deadline = Math.max(this.deadline, e.num);
+      this.seen.join(Context.decode(r));
+      this.show({ actor: actorNumber(r.rawStr(ACTOR_BYTES)), hlc: r.u53() });
+      if (r.u8() === 0) this.names = null;
+      while (!r.done) this.name(r.varint(), { until: r.u53(), timed: r.str() });
+    }
+  }
+
+  /** The note for a key that expires at this deadline. */
+  static ofKey(state: KeyState, deadline: number): Expired {
+    const note = Expired.after(KEY_EXPIRED, state);
+    note.deadline = Math.max(note.deadline, deadline);
+    if (state.count > EXPIRED_NAMES) note.names = null;
+    const taken = { until: state.context.highest(), timed: '' };
+    if (note.names !== null) for (const e of state.entries()) if (isItem(e.field)) note.name(hash32(e.field), taken);
+    return note;
+  }
+
+  /** The note for these fields of a hash, which are due. */
+  static ofFields(state: KeyState, fields: Iterable<{ field: string }>): Expired {
+    const note = Expired.after(FIELDS_EXPIRED, state);
+    const until = state.context.highest();
+    for (const { field } of fields) {
+      if (note.names === null) break;
+      note.name(hash32(field), { until, timed: registerName(state.deadlines!.get(timedField(field))) });
+    }
+    return note;
+  }
+
+  /** Goes on from the state's earlier notes. */
+  private static after(field: string, state: KeyState): Expired {
+    const note = new Expired(field, state.others());
+    note.seen.join(state.context);
+    if (note.witness !== null) return note;
+    // any would do, and the oldest is the one that most replicas have seen
+    let left = EXPIRED_NAMES;
+    for (const e of state.entries()) {
+      if (e.field.charAt(0) !== RECORD && !isNote(e)) note.show(firstWrite(e));
+      if (--left < 0 && note.witness !== null) break;
+    }
+    return note;
+  }
+
+  private show(dot: Dot): void {
+    if (this.witness === null || dot.hlc < this.witness.hlc) this.witness = dot;
+  }
+
+  private name(hash: number, taken: Taken): void {
+    if (this.names === null || (this.names.get(hash)?.until ?? 0) > taken.until) return;
+    if (this.names.set(hash, taken).size > EXPIRED_NAMES) this.names = null;
+  }
+
+  /** How this item has expired; null if it was removed otherwise. */
+  took({ field, actor, hlc }: Entry): Taken | null {
+    if (this.names === null) return this.seen.has(actor, hlc) ? { until: hlc, timed: '' } : null;
+    const taken = this.names.get(hash32(field));
+    return taken !== undefined && hlc <= taken.until ? taken : null;
+  }
+
+  /** These items are back. No other replica may put them back once more, since they may be deleted by then. */
+  forget(items: readonly Addition[]): void {
+    if (this.field === KEY_EXPIRED) this.names ??= new Map();
+    for (const { field } of items) this.names?.delete(hash32(field));
+  }
+
+  get entry(): Addition {
+    const w = new ByteWriter(256);
+    this.seen.encode(w);
+    w.rawStr(actorName(this.witness!.actor));
+    w.u53(this.witness!.hlc);
+    w.u8(this.names === null ? 0 : 1);
+    for (const [hash, { until, timed }] of this.names ?? []) {
+      w.varint(hash);
+      w.u53(until);
+      w.str(timed);
+    }
+    return { field: this.field, data: w.latin1(), num: this.deadline, aux: '' };
+  }
+}
+
+/** An entry's dot; for a run of increments, that of its first step. */
+export function firstWrite({ field, actor, hlc }: Entry): Dot {
+  return { actor, hlc: field.charAt(0) === INCREMENT ? runStart(field) : hlc };
+}
+
+/** The notes of a state, for an event that covers it. @param fresh takes the place of those with its field */
+export function carriedNotes(state: KeyState, fresh: Addition | null = null): Addition[] {
+  const fields = [KEY_EXPIRED, FIELDS_EXPIRED].filter((field) => field === fresh?.field || state.get(field) !== null);
+  return fields.map((field) => (field === fresh?.field ? fresh : new Expired(field, state.others()).entry));
+}
