@@ -2,7 +2,8 @@
  * Nodes that have missed much. A node that comes back lacks what was written meanwhile, and is busy receiving it. As a
  * coordinator it would keep clients waiting and take back most of its replies. So a node that keeps many hints for
  * another says so to everybody, and until few are left others coordinate that node's keys (`routes`), if they can. A
- * node that has just started says so of itself, until it serves.
+ * node that has just started says so of itself, until it serves. The same is said of the ends of a dead link (`detours`),
+ * and of nodes of an earlier release.
  */
 import type { ByteReader } from '../base/bytes.ts';
 import { ByteWriter } from '../base/bytes.ts';
