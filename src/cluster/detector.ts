@@ -222,6 +222,11 @@ export class FailureDetector {
     return now - Math.max(p.askedAt, this.excusedBefore) >= SILENT_MS + Math.max(0, p.mean);
   }
 
+  /** Has this node itself stood still, until so many ms ago at most? */
+  hasStalled(now: number, withinMs: number): boolean {
+    return now - (this.lastTick ?? now) > STALL_MS || now - this.excusedBefore < withinMs;
+  }
+
   /** When anything last arrived from the peer; null for an unknown one. */
   heardAt(id: string): number | null {
     return this.peers.get(id)?.lastHeard ?? null;

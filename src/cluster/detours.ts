@@ -42,7 +42,7 @@ export class Detours {
   holds = 0;
   private readonly parts: Parts;
   /** Dead links by `nameOf`, and until when their ends step aside, in monotonic ms. */
-  private readonly dead = new Map<string, { ends: string[]; until: number }>();
+  private readonly dead = new Map<string, { ends: string[]; via: string; until: number }>();
   /** Members that are not reached, and from when on they are asked about. */
   private missing = new Map<string, number>();
   private nextAsk = 0;
@@ -54,6 +54,12 @@ export class Detours {
 
   get aside(): Iterable<string> {
     return [...this.dead.values()].flatMap(({ ends }) => ends);
+  }
+
+  /** The node that reaches this one and the other, if the link between them is dead. */
+  via(other: string): Peer | undefined {
+    const { peers } = this.parts;
+    return peers.byId.get(this.dead.get(nameOf(peers.self, other))?.via ?? '');
   }
 
   /** A peer that was healthy is not any more. */
@@ -96,9 +102,10 @@ export class Detours {
   }
 
   private async answer(from: string, asker: string, lost: string): Promise<void> {
-    const { peers } = this.parts;
+    const { peers, clock } = this.parts;
     if (!peers.isHealthy(lost)) throw new Error('it is not reached from here either');
     if (lost !== peers.self) await this.call(lost, asker, lost);
+    else if (peers.detector.hasStalled(clock.monotonic(), ASK_MS)) throw new Error('this node has stood still');
     this.found(lost === peers.self ? from : peers.self, asker, lost);
   }
 
@@ -107,7 +114,7 @@ export class Detours {
     const { clock, log, changed } = this.parts;
     const mended = [one, other].filter((end) => this.dead.delete(nameOf(via, end)));
     const isNew = !this.dead.has(nameOf(one, other));
-    this.dead.set(nameOf(one, other), { ends: [one, other], until: clock.monotonic() + ASIDE_MS });
+    this.dead.set(nameOf(one, other), { ends: [one, other], via, until: clock.monotonic() + ASIDE_MS });
     const ends = { one: one.slice(0, 8), other: other.slice(0, 8) };
     if (isNew) log.info(ends, 'two nodes do not reach each other: others coordinate');
     if (isNew || mended.length > 0) changed();

@@ -1,6 +1,6 @@
 /**
- * Busy connections at every node, and one fault at a time. A single pause or kill costs no error and little time, nor
- * does a dead link among three nodes; and under any fault a command takes effect once at most.
+ * Busy connections at every node, and one fault at a time. A single pause, kill or dead link costs no error and
+ * little time; and under any fault a command takes effect once at most.
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -172,7 +172,7 @@ for (const seed of effort([1], [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]))
     [5, 'everysec'],
   ] as const) {
     const where = `seed ${seed}, ${nodes} nodes, ${appendfsync}`;
-    for (const fault of ['pause', 'kill', ...(nodes === 3 ? LINKS : [])])
+    for (const fault of ['pause', 'kill', ...LINKS])
       test(`${where}: one ${fault} costs no error, and little time`, async () => {
         const result = await run({ seed, nodes, fault, appendfsync });
         const calls = result.calls.filter((c) => LINKS.includes(fault) || c.at !== result.victim);
@@ -185,7 +185,7 @@ for (const seed of effort([1], [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]))
         assert.ok(longest <= (LINKS.includes(fault) ? LONGEST_DETOUR_MS : LONGEST_WAIT_MS), `${longest} ms`);
       });
 
-    for (const fault of ['isolate', 'isolate and kill', ...(nodes === 3 ? [] : LINKS)])
+    for (const fault of ['isolate', 'isolate and kill'])
       test(`${where}: after "${fault}" nothing counts twice`, async () => {
         tookEffectOnce(await run({ seed, nodes, fault, appendfsync }), false);
       });

@@ -1,0 +1,84 @@
+/**
+ * Single steps of withdrawing and dropping. With a write goes everything that has seen it, and nothing that came before
+ * it.
+ */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { type ClusterOptions, type Machine, SimCluster } from './cluster.ts';
+
+type Call = (at: Machine, ...args: string[]) => Promise<unknown>;
+
+async function play(
+  options: Partial<ClusterOptions>,
+  scene: (cluster: SimCluster, homes: Machine[], call: Call) => Promise<void>,
+): Promise<void> {
+  const cluster = new SimCluster({ seed: 1, nodes: 3, partitions: 1, ...options });
+  const call: Call = async (at, ...args) => {
+    const outcome = await cluster.client().call(at.address, args, 8000);
+    return outcome.kind === 'ok' ? outcome.reply : outcome.message;
+  };
+  const work = async () => {
+    assert.ok(await cluster.startAll(60_000));
+    await cluster.time.sleep(2000);
+    await scene(cluster, cluster.homes('k'), call);
+  };
+  await cluster.time.until(work(), 120_000);
+  assert.deepEqual(cluster.problems, []);
+}
+
+test('a write that the replicas have taken stands, though a later one of its tick is refused', () =>
+  play({}, async (cluster, [first, second], call) => {
+    assert.equal(await call(first, 'INCR', 'k'), 1);
+    const [own, other] = [cluster.client(), cluster.client()];
+    await own.call(first.address, ['PING'], 1000);
+    await other.call(second.address, ['PING'], 1000);
+    // the others take no forwarded write of it, as after a withdrawal
+    for (const m of cluster.machines.filter((x) => x !== first)) m.server!.router!.cluster.requests.isShut = () => true;
+    cluster.pause(first);
+    const mine = own.call(first.address, ['INCR', 'k'], 8000);
+    await cluster.time.sleep(20);
+    void other.call(second.address, ['INCR', 'k'], 8000);
+    await cluster.time.sleep(20);
+    cluster.resume(first);
+    assert.deepEqual(await mine, { kind: 'ok', reply: 2 });
+    await cluster.time.sleep(100);
+    const { undone, byEvent } = first.server!.router!.stats;
+    assert.ok(undone > 0, 'the later one was taken back');
+    assert.equal(byEvent, 0);
+  }));
+
+for (const [r, read, nothing] of [
+  [1, ['GET', 'k'], null],
+  [1, ['MGET', 'k', 'other'], [null, null]],
+  [1, ['EVAL_RO', 'return redis.call("GET", "k")', '0'], null],
+  [2, ['GET', 'k'], null],
+] as const)
+  test(`a dropped write is not read, whoever compares: ${read[0]}, R ${r}`, () =>
+    play({ r }, async (cluster, [first, ...others], call) => {
+      const { network, time } = cluster;
+      for (const m of others) network.cut(first.host, m.host);
+      const written = call(others[0], 'SET', 'k', 'v');
+      await time.sleep(50);
+      for (const m of others) network.cut(m.host, first.host);
+      assert.deepEqual(await call(first, ...read), nothing);
+      assert.equal(first.server!.router!.stats.dropped, 1);
+      assert.equal(await written, 'OK');
+    }));
+
+test('a node that was paused is not taken for the end of a dead link', () =>
+  play({}, async (cluster, [first, second], call) => {
+    cluster.pause(first);
+    assert.equal(await call(second, 'INCR', 'k'), 1);
+    cluster.resume(first);
+    await cluster.time.sleep(100);
+    for (const m of cluster.machines) assert.deepEqual([...m.server!.router!.cluster.detours.aside], []);
+  }));
+
+test('a command is withdrawn from a member at the other end of a dead link too', () =>
+  play({ nodes: 5 }, async (cluster, homes, call) => {
+    const [origin, other] = cluster.machines.filter((m) => !homes.includes(m));
+    cluster.network.partition([origin.host], [other.host]);
+    await cluster.time.sleep(1000);
+    cluster.pause(homes[0]);
+    assert.equal(await call(origin, 'INCR', 'k'), 1);
+  }));
