@@ -5,8 +5,8 @@
  * They are compiled into `.tests` first, which looks like the project: a loader that compiles would cost each of the
  * two hundred files more processor time than most of their tests do.
  * Files that judge times run one after the other, and then the rest two at a time. Those in simulated time get the
- * processor time that the others leave. Each group ends with the summary of node:test. The exit code is 1 if any test
- * has failed.
+ * processor time that the others leave. Each file gets a line; failures follow in full, and then one summary. The exit
+ * code is 1 if any test has failed.
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -15,6 +15,7 @@ import * as os from 'node:os';
 import * as path from 'node:path';
 import { text } from 'node:stream/consumers';
 import { pathToFileURL } from 'node:url';
+import { stripVTControlCharacters } from 'node:util';
 
 function testsBelow(directory: string): string[] {
   return fs.readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {
@@ -54,7 +55,7 @@ const ALONE = new RegExp(
   [
     '^src/cluster/bus\\.test',
     '^compat-tests/(cluster-clients|cut|join|large|nemesis|order|overload|quorum|tracking)\\.test',
-    '^compat-tests/(hostile/|programs/failover|deploy/(compose|kubernetes))',
+    '^compat-tests/(hostile/|durability/kill\\.|programs/failover|deploy/(compose|kubernetes))',
   ].join('|'),
 );
 
@@ -78,23 +79,45 @@ function compiled(list: readonly string[]): string[] {
   return [all, ...others];
 }
 
-/** @param isBeside the files run beside others, with the lowest priority. Their output is returned */
-async function run(concurrency: number, list: readonly string[], isBeside = false) {
-  if (list.length === 0) return { passed: true, output: '' };
-  const limits = [`--test-concurrency=${concurrency}`, `--test-timeout=${isBeside ? 2 * MOST_MS : MOST_MS}`];
-  const first = list.every((file) => SIMULATED.test(file)) ? ['untracked', 'left-open'] : ['left-open'];
-  const imports = first.map((name) => `--import=${pathToFileURL(path.join(COMPILED, `compat-tests/lib/${name}.js`))}`);
-  const args = ['--enable-source-maps', ...imports, '--test', ...limits, ...compiled(list)];
-  const child = spawn(process.execPath, args, { stdio: ['inherit', isBeside ? 'pipe' : 'inherit', 'inherit'] });
+const KINDS = ['pass', 'fail', 'cancelled', 'skipped'] as const;
+const totals = { pass: 0, fail: 0, cancelled: 0, skipped: 0 };
+const failures: { name: string; output: string }[] = [];
+
+/** @param isBeside it runs beside others, with the lowest priority */
+async function runFile(file: string, isBeside: boolean): Promise<void> {
+  const name = path.relative(COMPILED, file).replace(/\.js$/, '.ts');
+  const first = SIMULATED.test(name) ? ['untracked', 'left-open'] : ['left-open'];
+  const imports = first.map((lib) => `--import=${pathToFileURL(path.join(COMPILED, `compat-tests/lib/${lib}.js`))}`);
+  const options = ['--test', '--test-reporter=spec', `--test-timeout=${isBeside ? 2 * MOST_MS : MOST_MS}`];
+  const began = performance.now();
+  const child = spawn(process.execPath, ['--enable-source-maps', ...imports, ...options, file]);
   if (isBeside) os.setPriority(child.pid!, os.constants.priority.PRIORITY_LOW);
-  const [output, [code]] = await Promise.all([child.stdout === null ? '' : text(child.stdout), once(child, 'close')]);
-  return { passed: code === 0, output };
+  const [out, errors, [code]] = await Promise.all([text(child.stdout), text(child.stderr), once(child, 'close')]);
+  const output = stripVTControlCharacters(out + errors);
+  const count = (kind: string) => Number(new RegExp(`^ℹ ${kind} (\\d+)$`, 'm').exec(output)?.[1] ?? 0);
+  for (const kind of KINDS) totals[kind] += count(kind);
+  const seconds = ((performance.now() - began) / 1000).toFixed(0);
+  const skipped = count('skipped') > 0 ? `, ${count('skipped')} skipped` : '';
+  console.log(`${code === 0 ? 'ok  ' : 'FAIL'} ${name}: ${count('pass')} passed${skipped}, ${seconds} s`);
+  if (code !== 0) failures.push({ name, output: output.replace(/^\s*[✔﹣].*\n/gm, '') });
+}
+
+async function run(concurrency: number, list: readonly string[], isBeside = false): Promise<void> {
+  const queue = compiled(list);
+  const lane = async () => {
+    for (let file = queue.shift(); file !== undefined; file = queue.shift()) await runFile(file, isBeside);
+  };
+  await Promise.all(Array.from({ length: concurrency }, lane));
 }
 
 const alone = files.filter((file) => ALONE.test(file));
 const simulated = files.filter((file) => SIMULATED.test(file));
 const rest = files.filter((file) => !ALONE.test(file) && !SIMULATED.test(file));
 const beside = run(2, simulated, simulated.length < files.length);
-const results = [await run(1, alone), await run(2, rest), await beside];
-await new Promise((written) => process.stdout.write(results[2].output, written));
-process.exit(results.every(({ passed }) => passed) ? 0 : 1);
+await run(1, alone);
+await run(2, rest);
+await beside;
+for (const { name, output } of failures) console.log(`\n===== ${name}\n${output}`);
+console.log(`\n${totals.pass} passed, ${totals.fail + totals.cancelled} failed, ${totals.skipped} skipped`);
+for (const { name } of failures) console.log(`FAIL ${name}`);
+process.exitCode = failures.length === 0 ? 0 : 1;
