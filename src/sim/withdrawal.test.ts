@@ -82,3 +82,24 @@ test('a command is withdrawn from a member at the other end of a dead link too',
     cluster.pause(homes[0]);
     assert.equal(await call(origin, 'INCR', 'k'), 1);
   }));
+
+for (const seed of [1, 2])
+  test(`a read of several keys that runs again takes no other client's write with it (seed ${seed})`, () =>
+    play({ seed, partitions: 64, settings: [['cluster-coordinators', 'each']] }, async (cluster, _, call) => {
+      const { network, machines } = cluster;
+      network.faults = { ...network.faults, delay: { kind: 'exponential', min: 0.1, mean: 2 } };
+      for (let round = 0; round < 100; round++) {
+        const [a, b, c] = ['a', 'b', 'c'].map((key) => key + round);
+        const commands = [
+          ['MSETNX', a, '1', b, '1', c, '1'],
+          ['INCR', a],
+          ['APPEND', b, 'x'],
+        ];
+        const replies = await Promise.all(machines.flatMap((m) => commands.map((words) => call(m, ...words))));
+        assert.deepEqual(
+          replies.filter((reply) => typeof reply !== 'number'),
+          [],
+        );
+      }
+      for (const m of machines) assert.equal(m.server!.router!.stats.dropped + m.server!.router!.stats.byEvent, 0);
+    }));
