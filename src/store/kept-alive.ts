@@ -4,12 +4,15 @@
  * When the removal reaches it, it writes them again, in the same step.
  *
  * So setting a deadline costs nothing more, nobody waits for a node that is away, and a delete, which leaves no note,
- * wins. Two replicas may both write the contents again: what they write merges into one.
+ * wins: the contents get dots from before the expiry, which it covers. Two replicas may both write the contents again: what they write merges into one.
  */
+import { hash32 } from '../base/hash.ts';
+import { REVIVER_STAMPS } from '../base/limits.ts';
 import { parseLongDouble } from '../base/longdouble.ts';
+import { actorName } from '../causality/actors.ts';
 import { Context } from '../causality/context.ts';
 import { keyDeadline, laterDeadline, namedDot, registerName } from '../types/deadline.ts';
-import { Expired, FIELDS_EXPIRED, firstWrite, isNote, KEY_EXPIRED } from '../types/expired.ts';
+import { Expired, FIELDS_EXPIRED, firstWrite, isNote, KEY_EXPIRED, REVIVER } from '../types/expired.ts';
 import { headDeadline, headField, isLarge, makeHead } from '../types/head.ts';
 import { addDecimals, recordedSum, subtractDecimals, sumText } from '../types/increment.ts';
 import {
@@ -61,6 +64,8 @@ export class KeptAlive {
   /** The notes that apply: the key has expired at an earlier deadline than this copy's; fields have expired. */
   readonly key: Expired | null;
   private readonly fields: Expired | null;
+  /** The stamp of the latest note. */
+  private readonly notedAt: number;
 
   /** Null unless something may have to be put back. @param news entries that come from elsewhere */
   static of(copy: KeyState, news: Iterable<Entry>, now: number): KeptAlive | null {
@@ -70,9 +75,10 @@ export class KeptAlive {
     return kept.key === null && kept.fields === null ? null : kept;
   }
 
-  private constructor(copy: KeyState, notes: readonly Addition[], now: number) {
+  private constructor(copy: KeyState, notes: readonly Entry[], now: number) {
     const { type, deadline } = viewOf(copy, now);
     this.type = type;
+    this.notedAt = Math.max(...notes.map((e) => e.hlc));
     this.held = new KeyState(copy.context.clone());
     for (const e of copy.others()) this.held.insert(copyOf(e));
     if (type === STRING || type === NONE) {
@@ -110,6 +116,19 @@ export class KeptAlive {
     keys.onOwn?.();
   }
 
+  /**
+   * The dot for what is put back: a stamp by chance, since another replica may be drawing one too. If there are few
+   * between what it must follow and the note, it is an ordinary write of this node.
+   */
+  private draw(keys: Keyspace, db: Database, o: StoredKey): { actor?: number; to: number } {
+    const to = keys.clock.next();
+    const values = siblings(this.held, REGISTER).map((e) => e.hlc);
+    const after = Math.max(db.floor, o.context().max(REVIVER), this.notedAt - REVIVER_STAMPS, ...values);
+    const room = this.notedAt - after;
+    if (room < REVIVER_STAMPS / 1024) return { to };
+    return { actor: REVIVER, to: this.notedAt - ((hash32(actorName(keys.actor) + to) >>> 0) % room) };
+  }
+
   private restoreString(keys: Keyspace, db: Database, o: StoredKey): void {
     const { held, dated } = this;
     const { seen, witness } = this.key!;
@@ -145,6 +164,10 @@ export class KeptAlive {
         aux: '',
       });
     }
+    const put = (make: { removes?: EntryRef[]; adds: Addition[] }) => {
+      const { actor, to } = this.draw(keys, db, o);
+      keys.writer.commit(db, o, { ...make, actor }, to);
+    };
     const adds: Addition[] = [];
     for (const field of new Set(expired.map((e) => e.field)))
       if ((field[0] === CHUNK || field[0] === RAISED) && s.get(field) === null)
@@ -156,7 +179,7 @@ export class KeptAlive {
     if (needsBase || (isCounted && counted !== '0')) {
       const num = o.type === STRING && o.deadline !== 0 ? laterDeadline(o.deadline, this.deadline) : this.deadline;
       for (const e of liveSiblings(held, keys.now).reverse())
-        if (e !== register && isLost(e)) keys.writer.commit(db, o, { adds: [{ ...e, num }] });
+        if (e !== register && isLost(e)) put({ adds: [{ ...e, num }] });
       const base = register?.data ?? '0';
       adds.push({
         field: REGISTER,
@@ -168,7 +191,7 @@ export class KeptAlive {
       removes.push(...records.flatMap(({ field }) => siblings(s, field).map(refOf)));
       removes.push(...siblings(s, DEADLINE).map(refOf), ...(register === null ? [] : [refOf(register)]));
     }
-    if (adds.length > 0) keys.writer.commit(db, o, { removes, adds });
+    if (adds.length > 0) put({ removes, adds });
   }
 
   private restoreItems(keys: Keyspace, db: Database, o: StoredKey): void {
@@ -200,14 +223,14 @@ export class KeptAlive {
         adds.push({ field: head.field, data: '', num: shownOf(head).num, aux: '' });
     }
     if (adds.length === 0 && !(type === STREAM && [...lost.entries()].some((e) => this.key!.took(e)))) return;
-    const to = keys.clock.next();
+    const { actor, to } = this.draw(keys, db, o);
     const removes: EntryRef[] = [];
     if (type === STREAM) {
       const [items, merged] = [lost.itemsOf(STREAM)!, s.itemsOf(STREAM)];
       for (const group of merged === null ? [] : groupsOf(merged).all())
         for (const e of group.fields().flatMap((field) => siblings(s, field))) lost.insert(copyOf(e));
       for (const group of groupsOf(items).all()) {
-        const item = regrouped(group, items, keys.actor, Context.of(keys.actor, to - 1, to));
+        const item = regrouped(group, items, keys.actor, Context.of(actor ?? keys.actor, to - 1, to));
         adds.push({ ...item, aux: '' });
         removes.push(...siblings(s, item.field).map(refOf));
       }
@@ -222,7 +245,7 @@ export class KeptAlive {
     const head = s.get(headField(type));
     if (head === null || laterDeadline(headDeadline(s, type), this.deadline) !== headDeadline(s, type))
       adds.push(makeHead(type, this.deadline, isLarge(held, type)));
-    keys.writer.commit(db, o, { removes, adds }, to);
+    keys.writer.commit(db, o, { removes, adds, actor }, to);
   }
 
   /** Has a field expired at a deadline that this copy has replaced by a later one, or taken away? */

@@ -8,7 +8,7 @@ import { breaks } from '../base/breaks.ts';
 import { Context } from '../causality/context.ts';
 import type { Bulk, Removals } from '../types/bulk.ts';
 import { registerName } from '../types/deadline.ts';
-import { carriedNotes, Expired } from '../types/expired.ts';
+import { carriedNotes, Expired, hasNotes, isNote, REVIVER } from '../types/expired.ts';
 import { above } from '../types/floor.ts';
 import { recordsForOverwrite } from '../types/increment.ts';
 import { CHUNK, DEADLINE, HASH, INCREMENT, NONE, REGISTER, STRING } from '../types/kinds.ts';
@@ -47,7 +47,7 @@ export class Writer {
 
   /**
    * Makes an event, applies it, and records it.
-   * @param make `shows`: the key shows the same type and deadline as before
+   * @param make `shows`: the key shows the same type and deadline as before. `actor`: if it is not this node's
    * @param shown the string's new value, if the caller knows it
    */
   commit(
@@ -61,6 +61,7 @@ export class Writer {
       adds?: Addition[];
       bulk?: Bulk;
       shows?: boolean;
+      actor?: number;
     },
     to = this.keys.clock.next(),
     shown: string | null = null,
@@ -69,8 +70,8 @@ export class Writer {
     const s = expand(o);
     if (keys.made !== null) this.noteAfter(o.slot, s.context.hash(), s.context);
     const made: KeyEvent = {
-      actor: keys.actor,
-      from: this.chainFrom(s.context.max(keys.actor), to),
+      actor: make.actor ?? keys.actor,
+      from: make.actor === undefined ? this.chainFrom(s.context.max(keys.actor), to) : to - 1,
       to,
       covers: make.covers ?? null,
       coversGone: make.gone ?? [],
@@ -130,11 +131,13 @@ export class Writer {
   }
 
   /** Removes everything seen of the key, and adds these entries. */
-  overwrite(db: Database, o: StoredKey, adds: Addition[], to?: number, bulk?: Bulk): void {
+  overwrite(db: Database, o: StoredKey, adds: Addition[], to = this.keys.clock.next(), bulk?: Bulk): void {
     const { keys } = this;
     const s = expand(o);
     const all = keys.sole ? adds : [...adds, ...recordsForOverwrite(s, keys.actor, keys.chainStart)];
-    this.commit(db, o, { covers: s.context.clone(), gone: s.goneList(), adds: all, bulk }, to);
+    const covers = s.context.clone();
+    if (hasNotes(s) && !adds.some(isNote)) covers.add(REVIVER, 0, to);
+    this.commit(db, o, { covers, gone: s.goneList(), adds: all, bulk }, to);
   }
 
   /** Removes the key, whatever its type. @param content what it held, if the object lacks that and it may be needed */
@@ -213,7 +216,7 @@ export class Writer {
 
   /** Deletes a key that is not there. If it has expired here, it must not come back with a later deadline. */
   removeExpired(db: Database, o: StoredKey | null): void {
-    if (o?.state && carriedNotes(o.state).length > 0) this.remove(db, o);
+    if (o?.state && hasNotes(o.state)) this.remove(db, o);
   }
 
   /** Like `expire`, for a packed key. Returns false, with nothing changed, in the cases that `forget` describes. */

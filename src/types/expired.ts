@@ -3,7 +3,8 @@
  * note in the same event. It tells the removal from a delete: a replica that has the later deadline puts back what the
  * note names, and nothing else (`store/kept-alive`).
  *
- * A note stays while the key expires again or is created anew. A delete or an overwrite removes it like any entry.
+ * A note stays while the key expires again or is created anew. A delete or an overwrite removes it like any entry,
+ * and covers whatever is put back for it.
  */
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { hash32 } from '../base/hash.ts';
@@ -21,8 +22,18 @@ import { timedField } from './timed.ts';
 export const KEY_EXPIRED = `${EXPIRED}k`;
 export const FIELDS_EXPIRED = `${EXPIRED}f`;
 
+/**
+ * The actor of what is put back, whichever node does it. Its stamps lie before the expiry, so a delete can cover them
+ * before it has heard of them.
+ */
+export const REVIVER = actorNumber('\0revived');
+
 export function isNote({ field }: { field: string }): boolean {
   return field.charAt(0) === EXPIRED;
+}
+
+export function hasNotes({ fields }: KeyState): boolean {
+  return fields.has(KEY_EXPIRED) || fields.has(FIELDS_EXPIRED);
 }
 
 /** An item that has expired. */
