@@ -12,6 +12,7 @@ import { compareBytes, textOf } from '../base/bytes.ts';
 import { WRONG_TYPE } from '../base/errors.ts';
 import { BULK_ITEMS, COPY_AT_ONCE, EXPIRE_WRITE_FIELDS, SWEPT_ITEMS } from '../base/limits.ts';
 import { textsOf } from '../base/sorting.ts';
+import { msOfHlc } from '../causality/clock.ts';
 import { Context } from '../causality/context.ts';
 import { type Arguments, bytesNamedBy, fieldNamedBy, GONE } from '../types/arguments.ts';
 import { type Bulk, dotOf, Removals } from '../types/bulk.ts';
@@ -588,7 +589,7 @@ export class Change implements KeyPlace {
     if (state === null) {
       if (size === 0) return false;
       // only a tombstone is left: its deadline must not pass to the new head
-      const notes = keys.mayMissWrites && !this.anew && o.state !== null ? carriedNotes(o.state) : [];
+      const notes = !this.anew && o.state !== null && this.keepsNotes(o.state) ? carriedNotes(o.state) : [];
       overwrite(keys, db, o, [makeHead(type, 0, large), ...notes], this.bulk ?? adds, to);
       const deadlines = timed === null ? [] : this.deadlinesOf(timed, []);
       if (deadlines.length > 0) keys.writer.commit(db, o, { adds: deadlines });
@@ -604,6 +605,11 @@ export class Change implements KeyPlace {
     return true;
   }
 
+  /** May a note of an expiry still be needed? */
+  private keepsNotes(state: KeyState): boolean {
+    return [...state.others()].some((e) => isNote(e) && this.keys.mayHaveMissed(msOfHlc(e.hlc)));
+  }
+
   /**
    * Removes what concurrent writes of other types have left, and adds a head if there is none or another one. Returns
    * whether type and deadline stay the same.
@@ -613,7 +619,7 @@ export class Change implements KeyPlace {
     const head = state.get(headField(type));
     if (head !== null && state.isOneCollection && large === this.wasLarge) return this.size > 0;
     for (const e of state.others())
-      if (e.field.charAt(0) !== RECORD && e.field !== headField(type) && !(isNote(e) && this.keys.mayMissWrites))
+      if (e.field.charAt(0) !== RECORD && e.field !== headField(type) && !(isNote(e) && this.keepsNotes(state)))
         removes.push(refOf(e));
     for (const other of Object.keys(COLLECTIONS))
       if (Number(other) !== type) for (const e of state.itemsOf(Number(other))?.all() ?? []) removes.push(refOf(e));

@@ -143,7 +143,7 @@ export function noteFields(
   fields: readonly { field: string }[],
   removes: EntryRef[],
 ): Addition[] {
-  if (!keys.mayMissWrites || fields.length === 0) return [];
+  if (!fields.some(({ field }) => keys.mayHaveMissed(state.deadlines?.get(timedField(field))?.num ?? 0))) return [];
   for (let e = state.get(FIELDS_EXPIRED); e !== null; e = e.next) removes.push(refOf(e));
   return [Expired.ofFields(state, fields).entry];
 }

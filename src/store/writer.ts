@@ -196,7 +196,7 @@ export class Writer {
     // a hash whose last fields have expired
     const byFields = own === 0 || own > keys.now;
     keys.isExpiring = true;
-    if (keys.mayMissWrites) {
+    if (keys.mayHaveMissed(o.deadline)) {
       const s = expand(o);
       const note = byFields ? Expired.ofFields(s, s.itemsOf(HASH)?.all() ?? []) : Expired.ofKey(s, own);
       this.overwrite(db, o, carriedNotes(s, note.entry));
