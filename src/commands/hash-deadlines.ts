@@ -125,7 +125,7 @@ function hpersist(c: CommandContext): void {
     if (hash.get(field) === null) replies.push(MISSING);
     else if (hash.deadlineOf(field) === 0) replies.push(NO_DEADLINE);
     else {
-      hash.expire(field, 0);
+      hash.persist(field);
       replies.push(DONE);
     }
   }
@@ -200,7 +200,7 @@ function hgetex(c: CommandContext): void {
     if (item === null) continue;
     if (deadline !== null) event = expireField(c, hash, field, deadline) === DELETED ? 'hdel' : 'hexpire';
     else if (keepsOrDrops && hash.deadlineOf(field) !== 0) {
-      hash.expire(field, 0);
+      hash.persist(field);
       event = 'hpersist';
     }
   }

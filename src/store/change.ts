@@ -26,7 +26,7 @@ import { numberAtEnd, placeOf } from '../types/list.ts';
 import { making } from '../types/making.ts';
 import { going } from '../types/removing.ts';
 import type { Addition, Entry, EntryRef, KeyState } from '../types/state.ts';
-import { auxOfIncrement, auxOfWrite, shownOf } from '../types/sums.ts';
+import { auxOfAll, auxOfIncrement, auxOfWrite, shownOf } from '../types/sums.ts';
 import { eachDue, isDue, timedField } from '../types/timed.ts';
 import { Members, MemberWriter, type Run } from '../types/together.ts';
 import { type Waiter, workOut } from './ahead.ts';
@@ -416,6 +416,14 @@ export class Change implements KeyPlace {
     this.timed ??= { old: null, given: new Map(), expired: 0, hasMore: false, isIdle: false };
     this.timed.isIdle = false;
     this.timed.given.set(timedField(field), deadline);
+  }
+
+  /** Takes a field's deadline away. That leaves no entry, so the value is written again, to outlive an expiry elsewhere. */
+  persist(field: string): void {
+    const head = this.entry(field)!;
+    const { data, num } = shownOf(head);
+    if (!this.keys.sole) this.add(field, data, num, auxOfAll(head), true);
+    this.expire(field, 0);
   }
 
   /** The deadline of a hash's field, including this command's changes; 0 for none. */

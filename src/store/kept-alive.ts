@@ -11,7 +11,7 @@ import { REVIVER_STAMPS } from '../base/limits.ts';
 import { parseLongDouble } from '../base/longdouble.ts';
 import { actorName } from '../causality/actors.ts';
 import { Context } from '../causality/context.ts';
-import { keyDeadline, laterDeadline, namedDot, registerName } from '../types/deadline.ts';
+import { keyDeadline, laterDeadline } from '../types/deadline.ts';
 import { Expired, FIELDS_EXPIRED, firstWrite, isNote, KEY_EXPIRED, REVIVER } from '../types/expired.ts';
 import { headDeadline, headField, isLarge, makeHead } from '../types/head.ts';
 import { addDecimals, recordedSum, subtractDecimals, sumText } from '../types/increment.ts';
@@ -205,7 +205,7 @@ export class KeptAlive {
     for (const head of lost.itemsOf(type)?.all() ?? []) {
       const { field } = head;
       const all = siblings(lost, field);
-      if (!all.some((e) => this.key?.took(e) || this.hasOutlived(e, lost, s, keys.now))) continue;
+      if (!all.some((e) => this.key?.took(e) || this.hasOutlived(e, s, keys.now))) continue;
       // a value remembers when it was written, so that the later one of two still wins, and increments count once
       const isValue = type === HASH || type === ZSET || all.some((e) => e.aux !== '');
       const { data, num } = shownOf(head);
@@ -248,16 +248,9 @@ export class KeptAlive {
     keys.writer.commit(db, o, { removes, adds, actor }, to);
   }
 
-  /** Has a field expired at a deadline that this copy has replaced by a later one, or taken away? */
-  private hasOutlived(e: Entry, lost: KeyState, merged: KeyState, now: number): boolean {
-    const taken = this.fields?.took(e);
-    if (!taken) return false;
-    const { context } = this.held;
-    const stays = siblings(merged, timedField(e.field)).filter((x) => context.has(x.actor, x.hlc));
-    const had = [...stays, ...siblings(lost, timedField(e.field))];
-    if (had.length > 0 && had.every((x) => x.num <= now)) return false;
-    if (stays.length > 0 || taken.timed === '') return stays.length > 0;
-    const { actor, hlc } = namedDot(taken.timed);
-    return context.has(actor, hlc) && !had.some((x) => registerName(x) === taken.timed);
+  /** Has a field expired at a deadline that this copy has replaced by a later one? */
+  private hasOutlived(e: Entry, merged: KeyState, now: number): boolean {
+    if (!this.fields?.took(e)) return false;
+    return siblings(merged, timedField(e.field)).some((x) => x.num > now && this.held.context.has(x.actor, x.hlc));
   }
 }

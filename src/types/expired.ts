@@ -12,11 +12,9 @@ import { EXPIRED_NAMES } from '../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../causality/actors.ts';
 import { Context } from '../causality/context.ts';
 import type { Dot } from '../causality/dot.ts';
-import { registerName } from './deadline.ts';
 import { runStart } from './increment.ts';
 import { EXPIRED, INCREMENT, isItem, RECORD } from './kinds.ts';
 import type { Addition, Entry, KeyState } from './state.ts';
-import { timedField } from './timed.ts';
 
 /** The fields of the two notes: the key has expired, or fields of a hash have. */
 export const KEY_EXPIRED = `${EXPIRED}k`;
@@ -36,22 +34,14 @@ export function hasNotes({ fields }: KeyState): boolean {
   return fields.has(KEY_EXPIRED) || fields.has(FIELDS_EXPIRED);
 }
 
-/** An item that has expired. */
-export interface Taken {
-  /** Its writes up to this stamp were removed. */
-  until: number;
-  /** The name of the field's own deadline; '' if it went with the key. */
-  timed: string;
-}
-
 export class Expired {
   /** The latest deadline of the key that has passed, and the key's context at that time. */
   deadline = 0;
   readonly seen = new Context();
   /** A write that the key still had. A replica that has not seen it holds something that was deleted before. */
   witness: Dot | null = null;
-  /** The items by the hashes of their fields; null if there were too many, so that it names all. */
-  private names: Map<number, Taken> | null = new Map();
+  /** Up to which stamp items were taken, by the hashes of their fields; null if there were too many: it names all. */
+  private names: Map<number, number> | null = new Map();
   private readonly field: string;
 
   /** Reads and combines the notes with this field among the entries. */
@@ -64,7 +54,7 @@ export class Expired {
       this.seen.join(Context.decode(r));
       this.show({ actor: actorNumber(r.rawStr(ACTOR_BYTES)), hlc: r.u53() });
       if (r.u8() === 0) this.names = null;
-      while (!r.done) this.name(r.varint(), { until: r.u53(), timed: r.str() });
+      while (!r.done) this.name(r.varint(), r.u53());
     }
   }
 
@@ -73,8 +63,8 @@ export class Expired {
     const note = Expired.after(KEY_EXPIRED, state);
     note.deadline = Math.max(note.deadline, deadline);
     if (state.count > EXPIRED_NAMES) note.names = null;
-    const taken = { until: state.context.highest(), timed: '' };
-    if (note.names !== null) for (const e of state.entries()) if (isItem(e.field)) note.name(hash32(e.field), taken);
+    const until = state.context.highest();
+    if (note.names !== null) for (const e of state.entries()) if (isItem(e.field)) note.name(hash32(e.field), until);
     return note;
   }
 
@@ -84,7 +74,7 @@ export class Expired {
     const until = state.context.highest();
     for (const { field } of fields) {
       if (note.names === null) break;
-      note.name(hash32(field), { until, timed: registerName(state.deadlines!.get(timedField(field))) });
+      note.name(hash32(field), until);
     }
     return note;
   }
@@ -107,16 +97,14 @@ export class Expired {
     if (this.witness === null || dot.hlc < this.witness.hlc) this.witness = dot;
   }
 
-  private name(hash: number, taken: Taken): void {
-    if (this.names === null || (this.names.get(hash)?.until ?? 0) > taken.until) return;
-    if (this.names.set(hash, taken).size > EXPIRED_NAMES) this.names = null;
+  private name(hash: number, until: number): void {
+    if (this.names === null || (this.names.get(hash) ?? 0) > until) return;
+    if (this.names.set(hash, until).size > EXPIRED_NAMES) this.names = null;
   }
 
-  /** How this item has expired; null if it was removed otherwise. */
-  took({ field, actor, hlc }: Entry): Taken | null {
-    if (this.names === null) return this.seen.has(actor, hlc) ? { until: hlc, timed: '' } : null;
-    const taken = this.names.get(hash32(field));
-    return taken !== undefined && hlc <= taken.until ? taken : null;
+  /** Has this item expired? It may have been removed otherwise. */
+  took({ field, actor, hlc }: Entry): boolean {
+    return this.names === null ? this.seen.has(actor, hlc) : hlc <= (this.names.get(hash32(field)) ?? 0);
   }
 
   /** These items are back. No other replica may put them back once more, since they may be deleted by then. */
@@ -131,10 +119,9 @@ export class Expired {
     w.rawStr(actorName(this.witness!.actor));
     w.u53(this.witness!.hlc);
     w.u8(this.names === null ? 0 : 1);
-    for (const [hash, { until, timed }] of this.names ?? []) {
+    for (const [hash, until] of this.names ?? []) {
       w.varint(hash);
       w.u53(until);
-      w.str(timed);
     }
     return { field: this.field, data: w.latin1(), num: this.deadline, aux: '' };
   }
