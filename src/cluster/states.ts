@@ -132,7 +132,7 @@ export class States {
   private readonly log: Log;
   private readonly undecided: Undecided;
   /** Is this node no home of the slot's keys? */
-  isStray: (peer: Peer, slot: number) => boolean = () => false;
+  isStray: (node: { id: string }, slot: number) => boolean = () => false;
   stats = { sent: 0, bytes: 0, received: 0, news: 0 };
 
   constructor(parts: { store: Store; peers: Peers; clock: Clock; log: Log; undecided: Undecided }) {
@@ -257,7 +257,7 @@ export class States {
           void this.decide(peer, q, want);
           continue;
         }
-        if (isLarge(o)) want.lacking = lackingOf(o, want);
+        if (isLarge(o)) want.lacking = this.lackingOf(o, want);
       }
       if (want.lacking instanceof KeyState && isLong(want.lacking)) {
         long.push(want);
@@ -304,7 +304,7 @@ export class States {
   /** Waits until what was written to the key here is decided; then sends it. */
   private async decide(peer: Peer, q: Queue, want: Want): Promise<void> {
     try {
-      want.lacking = await whenDecided(this.store, this.undecided, want.place, (o) => lackingOf(o, want));
+      want.lacking = await whenDecided(this.store, this.undecided, want.place, (o) => this.lackingOf(o, want));
     } catch (error) {
       this.log.warn({ error: String(error) }, 'a state could not be read');
       finish(q, want, false);
@@ -313,6 +313,13 @@ export class States {
     if (!isUnderWay(q, want)) return;
     q.ready.push(want);
     void this.pump(peer, q);
+  }
+
+  /** A stray that differs both ways goes whole: its home may have to put the contents back (`store/kept-alive`). */
+  private lackingOf(o: StoredKey | null, { seen, place }: Want): Lacking {
+    const own = o?.state?.context;
+    const differs = own && seen && !own.covers(seen) && !seen.covers(own);
+    return (differs && this.isStray({ id: this.peers.self }, place.slot) ? null : missedOf(o, seen)) ?? allOf(o);
   }
 
   private sendFrame(peer: Peer, q: Queue, id: number, wants: Want[], w: ByteWriter): void {
@@ -477,10 +484,6 @@ export class States {
 
 function isLong(state: KeyState): boolean {
   return state.count > AHEAD_ITEMS || state.bytes > PART_BYTES;
-}
-
-function lackingOf(o: StoredKey | null, { seen }: Want): Lacking {
-  return missedOf(o, seen) ?? allOf(o);
 }
 
 function writeName(w: ByteWriter, { place }: Want, form: number): void {

@@ -135,6 +135,19 @@ const STORIES: Record<string, Story> = {
     other: ['DEL k', `HSET k ${many(300, (i) => `b${i} 2`)}`, SOON],
     after: { 'HGET k a': null },
   },
+  'DEL of a hash that has expired wins': { before: ['HSET k a 1', SOON], late: ['DEL k'], after: { 'EXISTS k': 0 } },
+  'a hash that is made after a DEL has nothing of the old one': {
+    before: ['HSET k a 1', SOON],
+    late: ['DEL k', 'HSET k b 2'],
+    after: { 'HGETALL k': ['b', '2'] },
+  },
+  'HPERSIST hides no write of the other side, and outlives its HDEL': {
+    before: ['HSET k a 1 b 2', 'HINCRBY k n 5', 'HEXPIRE k 100 FIELDS 3 a b n'],
+    one: ['HPERSIST k FIELDS 4 a b n n'],
+    other: ['HSET k a new', 'HDEL k b', 'HINCRBY k n 1'],
+    after: { 'HMGET k a b n': ['new', '2', '6'] },
+  },
+  'SET wins over a hash': { before: ['HSET k a 1', SOON], late: ['SET k new'], after: { 'GET k': 'new' } },
   'SET wins': { before: ['INCR k', SOON], late: ['SET k new'], after: { 'GET k': 'new' } },
   'a removed member stays removed': {
     before: ['SADD k a b', SOON],
@@ -172,16 +185,21 @@ test('a large HyperLogLog keeps the registers that were raised', async () => {
   await tell({ before, late: ['PFADD k 1'], after: { 'PFCOUNT k': alone.run('PFCOUNT k') } });
 });
 
-test('a note is a tombstone, and there is none while no member is away', async () => {
-  for (const isAway of [true, false]) {
+test('a note is a tombstone, and there is none once it is known that no member is away', async () => {
+  for (const [isAway, settleMs, notes] of [
+    [true, 5000, 1],
+    [false, 0, 1],
+    [false, 5000, 0],
+  ] as const) {
     const time = new VirtualTime();
     const side = await Side.open(1, time);
     side.store.keys.mayMissWrites = isAway;
+    side.store.expiry.settleMs = () => settleMs;
     side.run('SADD k a');
     side.run(SOON);
-    await time.advance(1500);
+    await time.advance(1500 + settleMs);
     side.run('SREM k a');
-    assert.equal(side.state('k').count, isAway ? 1 : 0);
+    assert.equal(side.state('k').count, notes);
     assert.ok(isTombstone(side.state('k')));
   }
 });

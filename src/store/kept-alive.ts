@@ -222,7 +222,10 @@ export class KeptAlive {
       if (back.has(fieldOfTimed(head.field)) || (values.length > 0 && this.key?.took(head)))
         adds.push({ field: head.field, data: '', num: shownOf(head).num, aux: '' });
     }
-    if (adds.length === 0 && !(type === STREAM && [...lost.entries()].some((e) => this.key!.took(e)))) return;
+    const head = s.get(headField(type));
+    const needsHead = head === null && s.itemsOf(type) !== null;
+    if (adds.length === 0 && !needsHead && !(type === STREAM && [...lost.entries()].some((e) => this.key!.took(e))))
+      return;
     const { actor, to } = this.draw(keys, db, o);
     const removes: EntryRef[] = [];
     if (type === STREAM) {
@@ -242,7 +245,6 @@ export class KeptAlive {
       removes.push(...siblings(s, field).map(refOf));
       adds.push(note.entry);
     }
-    const head = s.get(headField(type));
     if (head === null || laterDeadline(headDeadline(s, type), this.deadline) !== headDeadline(s, type))
       adds.push(makeHead(type, this.deadline, isLarge(held, type)));
     keys.writer.commit(db, o, { removes, adds, actor }, to);
