@@ -12,6 +12,7 @@ import { compareBytes, textOf } from '../base/bytes.ts';
 import { WRONG_TYPE } from '../base/errors.ts';
 import { BULK_ITEMS, COPY_AT_ONCE, EXPIRE_WRITE_FIELDS, SWEPT_ITEMS } from '../base/limits.ts';
 import { textsOf } from '../base/sorting.ts';
+import { msOfHlc } from '../causality/clock.ts';
 import { Context } from '../causality/context.ts';
 import { type Arguments, bytesNamedBy, fieldNamedBy, GONE } from '../types/arguments.ts';
 import { type Bulk, dotOf, Removals } from '../types/bulk.ts';
@@ -25,7 +26,7 @@ import { numberAtEnd, placeOf } from '../types/list.ts';
 import { making } from '../types/making.ts';
 import { going } from '../types/removing.ts';
 import type { Addition, Entry, EntryRef, KeyState } from '../types/state.ts';
-import { auxOfIncrement, auxOfWrite, shownOf } from '../types/sums.ts';
+import { auxOfAll, auxOfIncrement, auxOfWrite, shownOf } from '../types/sums.ts';
 import { eachDue, isDue, timedField } from '../types/timed.ts';
 import { Members, MemberWriter, type Run } from '../types/together.ts';
 import { type Waiter, workOut } from './ahead.ts';
@@ -417,6 +418,14 @@ export class Change implements KeyPlace {
     this.timed.given.set(timedField(field), deadline);
   }
 
+  /** Takes a field's deadline away. That leaves no entry, so the value is written again, to outlive an expiry elsewhere. */
+  persist(field: string): void {
+    const head = this.entry(field)!;
+    const { data, num } = shownOf(head);
+    if (!this.keys.sole) this.add(field, data, num, auxOfAll(head), true);
+    this.expire(field, 0);
+  }
+
   /** The deadline of a hash's field, including this command's changes; 0 for none. */
   deadlineOf(field: string): number {
     const { old, given } = this.timed ?? { old: null, given: null };
@@ -588,7 +597,7 @@ export class Change implements KeyPlace {
     if (state === null) {
       if (size === 0) return false;
       // only a tombstone is left: its deadline must not pass to the new head
-      const notes = keys.mayMissWrites && !this.anew && o.state !== null ? carriedNotes(o.state) : [];
+      const notes = !this.anew && o.state !== null && this.keepsNotes(o.state) ? carriedNotes(o.state) : [];
       overwrite(keys, db, o, [makeHead(type, 0, large), ...notes], this.bulk ?? adds, to);
       const deadlines = timed === null ? [] : this.deadlinesOf(timed, []);
       if (deadlines.length > 0) keys.writer.commit(db, o, { adds: deadlines });
@@ -604,6 +613,11 @@ export class Change implements KeyPlace {
     return true;
   }
 
+  /** May a note of an expiry still be needed? */
+  private keepsNotes(state: KeyState): boolean {
+    return [...state.others()].some((e) => isNote(e) && this.keys.mayHaveMissed(msOfHlc(e.hlc)));
+  }
+
   /**
    * Removes what concurrent writes of other types have left, and adds a head if there is none or another one. Returns
    * whether type and deadline stay the same.
@@ -613,7 +627,7 @@ export class Change implements KeyPlace {
     const head = state.get(headField(type));
     if (head !== null && state.isOneCollection && large === this.wasLarge) return this.size > 0;
     for (const e of state.others())
-      if (e.field.charAt(0) !== RECORD && e.field !== headField(type) && !(isNote(e) && this.keys.mayMissWrites))
+      if (e.field.charAt(0) !== RECORD && e.field !== headField(type) && !(isNote(e) && this.keepsNotes(state)))
         removes.push(refOf(e));
     for (const other of Object.keys(COLLECTIONS))
       if (Number(other) !== type) for (const e of state.itemsOf(Number(other))?.all() ?? []) removes.push(refOf(e));
