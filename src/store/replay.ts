@@ -472,7 +472,7 @@ export class Replay {
       keys.incoming.joinState(db, record.key, slotOf(record.key), record.state, false);
     else if (record.kind === 'forget') {
       const o = keys.object(db, record.key, slotOf(record.key));
-      if (o !== null) keys.incoming.forget(db, o);
+      if (o !== null) keys.incoming.forget(db, o, true);
     }
   }
 }
