@@ -416,6 +416,7 @@ export class Fold {
       this.sliceMs = this.clock.monotonic();
       this.sliceCommands = this.commands();
       await this.journal.flush();
+      if (this.journal.hasErasure) await this.journal.sync(true);
       meta.names = this.keys.names.map((db) => db.index);
       meta.swapsUpTo = this.journal.committed;
       for (let i = start; i < end; i++) this.account(meta, list[i], rowFlags[i - start]);

@@ -22,6 +22,7 @@ import { positionOf } from '../ring/position.ts';
 import { slotOf, slotOfBytes } from '../ring/slots.ts';
 import { NONE } from '../types/kinds.ts';
 import type { KeyEvent } from '../types/state.ts';
+import { replayErasure } from './erase.ts';
 import type { Database, Keyspace } from './keyspace.ts';
 import { DIRTY } from './object.ts';
 import { COLLECTION } from './packed.ts';
@@ -470,6 +471,7 @@ export class Replay {
       this.applyEvent(db, record.key, record.event);
     } else if (record.kind === 'state')
       keys.incoming.joinState(db, record.key, slotOf(record.key), record.state, false);
+    else if (record.kind === 'erasure') replayErasure(keys, db, record.key, record.erasure);
     else if (record.kind === 'forget') {
       const o = keys.object(db, record.key, slotOf(record.key));
       if (o !== null) keys.incoming.forget(db, o, true);

@@ -26,6 +26,8 @@ import type { Removed } from './undo-log.ts';
 const WATCH_SECONDS = 60;
 
 export class Writer {
+  /** The latest event without a note on a key that had noted changes: an expiry, for example. */
+  lastUnnoted = 0;
   private readonly keys: Keyspace;
 
   constructor(keys: Keyspace) {
@@ -96,6 +98,7 @@ export class Writer {
     const { keys } = this;
     const { covers } = event;
     if (!keys.undoLog.isOn) {
+      if (o.changes !== null) this.lastUnnoted = event.to;
       if (o.changes !== null && covers !== null) keys.undoLog.lose(o, keys.actor, (e) => covers.has(e.actor, e.hlc));
       return s.apply(event, keys.made !== null);
     }

@@ -78,9 +78,6 @@ export const COVERS = 1;
 export const REMOVES = 2;
 export const ADDS = 4;
 
-/** An event without any of these parts: flags, actor and two stamps. */
-export const EMPTY_EVENT_BYTES = 1 + ACTOR_BYTES + 2 * 7;
-
 /** Does an event cover anything? Its first byte tells. */
 export function hasCovers(flags: number): boolean {
   return (flags & COVERS) !== 0;

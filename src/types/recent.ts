@@ -8,7 +8,7 @@
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { ACTOR_BYTES, actorNumber } from '../causality/actors.ts';
 import { Context } from '../causality/context.ts';
-import { decodeEvent, EMPTY_EVENT_BYTES, encodeEvent, hasCovers, type KeyEvent } from './event.ts';
+import { decodeEvent, encodeEvent, hasCovers, type KeyEvent } from './event.ts';
 
 /**
  * From this size on a collection is large. The events of smaller ones are not remembered, and they are sent as a whole.
@@ -83,21 +83,34 @@ export class Recent {
     this.newer.u32(end - start);
   }
 
-  /** Leaves nothing but their dots of these events of an actor, which have been erased. */
-  erase(actor: number, stamps: ReadonlySet<number>): void {
-    for (const w of [this.older, this.newer]) {
+  /** Leaves of erased events only what the context keeps: their dots, or if they are dropped the stamps before them. */
+  erase(actor: number, stamps: Set<number>, drops: boolean): void {
+    for (const w of [this.newer, this.older]) {
       if (w === null) continue;
-      const buf = Buffer.from(w.buf.subarray(0, w.pos));
-      const found: Found[] = [];
-      for (let end = buf.length; end > 0; end = found[found.length - 1].start) found.push(eventBefore(buf, end));
-      w.reset();
-      for (const { start, end } of found.reverse()) {
+      const kept: Buffer[] = [];
+      while (w.pos > 0 && stamps.size > 0) {
+        const { buf, start, end } = eventBefore(w.buf, w.pos);
         const r = new ByteReader(buf, start + 1, end);
-        const isErased = actorNumber(r.rawStr(ACTOR_BYTES)) === actor && stamps.has(r.u53());
-        const stop = isErased ? start + EMPTY_EVENT_BYTES : end;
-        w.u8(isErased ? 0 : buf[start]);
-        w.copy(buf, start + 1, stop);
-        w.u32(stop - start);
+        const [by, to, from] = [actorNumber(r.rawStr(ACTOR_BYTES)), r.u53(), r.u53()];
+        w.pos = start;
+        if (by !== actor || !stamps.delete(to)) kept.push(Buffer.from(buf.subarray(start, end)));
+        else if (!drops || (stamps.size === 0 && from < to - 1)) {
+          scratch.reset();
+          encodeEvent(scratch, {
+            actor,
+            from,
+            to: to - Number(drops),
+            covers: null,
+            coversGone: [],
+            removes: [],
+            adds: [],
+          });
+          kept.push(Buffer.from(scratch.buf.subarray(0, scratch.pos)));
+        }
+      }
+      for (const event of kept.reverse()) {
+        w.copy(event, 0, event.length);
+        w.u32(event.length);
       }
     }
   }
