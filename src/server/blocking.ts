@@ -71,6 +71,8 @@ const nameOf = (db: number, key: string) => `${db}:${key}`;
 const isNothing = (reply: Buffer) => /^([*$]-1|_)\r\n$/.test(reply.toString('latin1', 0, Math.min(reply.length, 6)));
 
 export class Blocking {
+  /** Clients in WAIT or WAITAOF (`copies`), and how CLIENT UNBLOCK ends that. */
+  readonly counting = new Map<Client, (error?: ReplyError) => void>();
   private readonly blocked = new Map<number, Blocked>();
   /** By the key's name; the longest-waiting clients come first. */
   private readonly waiters = new Map<string, Waiter[]>();
@@ -209,7 +211,9 @@ export class Blocking {
   /** CLIENT UNBLOCK. False if the client does not wait, which may have to be found out. */
   unblock(client: Client, withError: boolean): boolean | Promise<boolean> {
     const b = this.blocked.get(client.blocked);
-    if (b === undefined) return false;
+    const endCount = this.counting.get(client);
+    endCount?.(withError ? UNBLOCKED : undefined);
+    if (b === undefined) return endCount !== undefined;
     const end = () => {
       if (withError) this.end(b, (out) => out.error(UNBLOCKED.message));
       else this.giveUp(b);

@@ -4,7 +4,7 @@
  * Writes leave only a note of their partitions and of the nodes that ran them (`session/written`). WAIT asks each such
  * *holder* to *vouch* for each home: to compare those partitions' trees with it, and to send it the keys of the buckets
  * that differ. The home then has all that the holder had. So nothing rests on acknowledgements or hints, which a crash
- * can lose.
+ * can lose. The price is two round trips, and a third if a partition is being written.
  *
  * A home counts when this node, the home itself and all holders have vouched for it. A holder that is away, or has
  * started again, may be replaced by all other members together: a forwarded write is at two nodes.
@@ -80,28 +80,32 @@ export class Copies {
 
   /** Resolves with the copies besides one, when there are enough or the time is over (0: never). */
   count(client: Client, wanted: number, timeoutMs: number, onDisk: boolean): Promise<number> {
-    const { timers } = this.runner;
+    const { timers, blocking } = this.runner;
     const ledger = this.ledgerOf(client);
-    return new Promise((resolve) => {
+    return new Promise((resolve, reject) => {
       let inquiries = new Map<string, Inquiry>();
-      let [round, epoch, underWay, isLate, isOver] = [-1, -1, 0, false, false];
-      const end = () => {
-        isOver = true;
+      let [round, epoch, underWay, isLate] = [-1, -1, 0, false];
+      const end = (error?: unknown) => {
+        blocking.counting.delete(client);
         client.isBlocked = false;
         timer.cancel();
         limit?.cancel();
-        resolve(this.tally(ledger, onDisk).copies);
+        if (error === undefined) resolve(this.tally(ledger, onDisk).copies);
+        else reject(error);
       };
       const judge = () => {
-        if (!isOver && (isLate || underWay === 0) && this.tally(ledger, onDisk).copies >= wanted) end();
+        const isDue = blocking.counting.get(client) === end && (isLate || underWay === 0);
+        if (isDue && this.tally(ledger, onDisk).copies >= wanted) end();
       };
       const look = () => {
         this.follow(ledger);
         if (round !== ledger.round || epoch !== ledger.epoch) inquiries = this.inquiriesOf(ledger, onDisk);
         ({ round, epoch } = ledger);
+        const holders = [...(ledger.open.holders?.keys() ?? [])];
+        if (isLate || !holders.every((node) => this.isUp(node))) holders.push(...this.cluster.ring.owners);
         for (const [home, inquiry] of inquiries)
-          for (const holder of this.toAsk(ledger, home, onDisk, isLate)) {
-            if (inquiry.asked.has(holder)) continue;
+          for (const holder of [...this.needed(ledger, home, onDisk), ...holders]) {
+            if (inquiry.asked.has(holder) || !this.isUp(holder)) continue;
             underWay++;
             this.ask(ledger, holder, home, inquiry, onDisk)
               .catch((error) => {
@@ -123,7 +127,8 @@ export class Copies {
         look();
       };
       let timer = timers.after(FIRST_LOOK_MS, again);
-      const limit = timeoutMs > 0 ? timers.after(timeoutMs, end) : null;
+      const limit = timeoutMs > 0 ? timers.after(timeoutMs, () => end()) : null;
+      blocking.counting.set(client, end);
       client.isBlocked = true;
       look();
     });
@@ -201,12 +206,6 @@ export class Copies {
     return [self, home, ...holders.map(([node]) => node), ...[...ring.owners].filter((x) => isAnew && this.isUp(x))];
   }
 
-  private toAsk(ledger: Ledger, home: string, onDisk: boolean, isLate: boolean): string[] {
-    const holders = [...(ledger.open.holders?.keys() ?? [])];
-    const others = isLate || !holders.every((node) => this.isUp(node)) ? this.cluster.ring.owners : [];
-    return [...this.needed(ledger, home, onDisk), ...holders, ...others].filter((node) => this.isUp(node));
-  }
-
   /** Has one node vouch for a home, and counts the home if that was the last one that it lacked. */
   private async ask(ledger: Ledger, node: string, home: string, inquiry: Inquiry, onDisk: boolean): Promise<void> {
     const { rpc, peers, ring, self } = this.cluster;
@@ -241,7 +240,8 @@ export class Copies {
   private async vouch(home: string, partitions: readonly number[], onDisk: boolean): Promise<Ages> {
     const { trees, self } = this.cluster;
     if (home !== self) {
-      await this.settle(partitions);
+      await trees.settle();
+      this.expectBuilt(partitions);
       const held = partitions.filter((p) => trees.tree(p).count() > 0);
       while (held.length > 0) await this.bringUp(home, held.splice(0, COMPARED_AT_ONCE), onDisk);
     } else if (onDisk) await this.store();
@@ -272,14 +272,15 @@ export class Copies {
       if (taken.includes(false)) throw new Error('the home has not taken everything');
     }
     // a flush empties the trees for a while
-    await this.settle(partitions);
+    this.expectBuilt(partitions);
   }
 
   /** Answers with the buckets of each partition whose root is another here. */
   private async answerComparison(onDisk: boolean, r: ByteReader, w: ByteWriter): Promise<void> {
     const roots = new Map<number, number>();
     while (!r.done) roots.set(r.varint(), r.u53());
-    await this.settle([...roots.keys()]);
+    await this.cluster.trees.settle();
+    this.expectBuilt([...roots.keys()]);
     for (const [p, root] of roots) {
       const tree = this.cluster.trees.tree(p);
       if (tree.root() === root) continue;
@@ -289,10 +290,8 @@ export class Copies {
     if (onDisk) await this.store();
   }
 
-  private async settle(partitions: readonly number[]): Promise<void> {
-    const { trees } = this.cluster;
-    await trees.settle();
-    if (!partitions.every((p) => trees.isReady(p))) throw new Error('the trees are not built yet');
+  private expectBuilt(partitions: readonly number[]): void {
+    if (!partitions.every((p) => this.cluster.trees.isReady(p))) throw new Error('the trees are not built yet');
   }
 
   private async store(): Promise<void> {

@@ -170,3 +170,25 @@ test('it does not wait within MULTI, for a client that has gone, or for an earli
     const key = Array.from({ length: 50 }, (_, i) => `k${i}`).find((k) => s.cluster.homes(k)[0] === a);
     assert.deepEqual(await within(s, 200, connect(a)(`SET ${key} 2`, 'WAIT 2 0')), [1, true]);
   }));
+
+test('CLIENT UNBLOCK ends it with the count so far, or with an error', () =>
+  play(3, async (s, connect) => {
+    const [a] = s.cluster.machines;
+    const [client, other] = [s.cluster.client(), connect(a)];
+    const call = (text: string) => client.call(a.address, text.split(' '), 30_000);
+    const { reply: id } = (await call('CLIENT ID')) as { reply: number };
+    for (const [command, count] of [
+      ['WAIT 3 0', 2],
+      ['WAITAOF 1 3 0', [1, 2]],
+    ] as const)
+      for (const how of ['', ' TIMEOUT', ' ERROR']) {
+        await call('INCR k');
+        const waiting = call(command);
+        await s.sleep(500);
+        assert.equal(await other(`CLIENT UNBLOCK ${id}${how}`), 1);
+        const outcome = await waiting;
+        if (how === ' ERROR') assert.match(JSON.stringify(outcome), /UNBLOCKED client unblocked via CLIENT UNBLOCK/);
+        else assert.deepEqual((outcome as { reply: Reply }).reply, count);
+        assert.equal(await other(`CLIENT UNBLOCK ${id}`), 0);
+      }
+  }));
