@@ -5,7 +5,7 @@
  * They are kept as bytes in two parts, older and newer ones; when the newer part is full it replaces the older one.
  * Contexts alone decide whether the events are enough. So a missing event can cause a transfer, but never lose a write.
  */
-import { ByteReader, ByteWriter } from '../base/bytes.ts';
+import { ByteReader, ByteWriter, putU53 } from '../base/bytes.ts';
 import { ACTOR_BYTES, actorNumber } from '../causality/actors.ts';
 import { Context } from '../causality/context.ts';
 import { decodeEvent, encodeEvent, hasCovers, type KeyEvent } from './event.ts';
@@ -95,17 +95,9 @@ export class Recent {
         w.pos = start;
         if (by !== actor || !stamps.delete(to)) kept.push(Buffer.from(buf.subarray(start, end)));
         else if (!drops || (stamps.size === 0 && from < to - 1)) {
-          scratch.reset();
-          encodeEvent(scratch, {
-            actor,
-            from,
-            to: to - Number(drops),
-            covers: null,
-            coversGone: [],
-            removes: [],
-            adds: [],
-          });
-          kept.push(Buffer.from(scratch.buf.subarray(0, scratch.pos)));
+          buf[start] = 0;
+          if (drops) putU53(buf, start + 1 + ACTOR_BYTES, to - 1);
+          kept.push(Buffer.from(buf.subarray(start, r.pos)));
         }
       }
       for (const event of kept.reverse()) {
