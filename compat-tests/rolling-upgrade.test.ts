@@ -1,7 +1,6 @@
 /**
- * Nodes of an old release that only knows strings are upgraded one by one while clients write. Afterwards all counts
- * are right, and commands that the old nodes lack have failed with an error that says so. The test needs the
- * repository's history.
+ * Nodes of the last release are upgraded one by one, and clients write at old and new ones. Afterwards all counts are
+ * right. The test needs the repository's history.
  */
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
@@ -12,7 +11,7 @@ import { Redis } from 'ioredis';
 import { freshDirectory, killLeftovers, Server, sleep } from './durability/server.ts';
 import { freePort } from './lib/ports.ts';
 
-const OLD = '89a336e';
+const OLD = '7ae78e5';
 /** The project itself, not the copy of it in which compiled tests run. */
 const ROOT = path.dirname(fs.realpathSync(path.join(import.meta.dirname, '..', 'package.json')));
 const hasHistory = spawnSync('git', ['cat-file', '-e', `${OLD}^{commit}`], { cwd: ROOT }).status === 0;
@@ -27,9 +26,7 @@ function build(): string {
   const archive = execFileSync('git', ['archive', OLD], { cwd: ROOT, maxBuffer: 2 ** 28 });
   execFileSync('tar', ['-x', '-C', to], { input: archive });
   fs.symlinkSync(path.join(ROOT, 'node_modules'), path.join(to, 'node_modules'));
-  execFileSync(process.execPath, [path.join(ROOT, 'node_modules/typescript/bin/tsc'), '-p', 'tsconfig.build.json'], {
-    cwd: to,
-  });
+  execFileSync(process.execPath, ['--import', 'tsx', 'scripts/build.ts'], { cwd: to });
   return to;
 }
 
@@ -54,14 +51,8 @@ test('nodes are upgraded one by one', { skip: hasHistory ? false : 'no history h
   };
   try {
     await upgrade(0);
-    // the upgraded node comes to coordinate all keys; until then the others say that they lack the command
-    let written = 0;
-    for (const end = Date.now() + WAIT_MS; written < 60; ) {
-      const outcome = await clients[0].hset(`h${written}`, 'f', 'v').catch((error: Error) => error.message);
-      if (outcome === 1) written++;
-      else assert.match(String(outcome), /runs an older release, which does not know the command/);
-      assert.ok(Date.now() < end, `${written} of 60`);
-    }
+    const written = 60;
+    for (let i = 0; i < written; i++) assert.equal(await clients[i % 3].hset(`h${i}`, 'f', 'v'), 1);
     await upgrade(1);
     await upgrade(2);
     const counts = () => Promise.all(clients.map((c) => c.dbsize()));
@@ -70,7 +61,7 @@ test('nodes are upgraded one by one', { skip: hasHistory ? false : 'no history h
         assert.ok(Date.now() < end, `${await counts()} instead of ${n}`);
     };
     await comeTo(written);
-    await clients[1].del(...Array.from({ length: 60 }, (_, i) => `h${i}`));
+    await clients[1].del(...Array.from({ length: written }, (_, i) => `h${i}`));
     await comeTo(0);
   } finally {
     for (const c of clients) c.disconnect();

@@ -23,7 +23,6 @@ import {
 } from './bus.ts';
 import { FRAME_HEADER_BYTES, FrameReader, MAX_FRAME_BYTES, writeFrame } from './frames.ts';
 import { encodeHello, KIND_CLOSE, KIND_HELLO, KIND_PROOF } from './handshake.ts';
-import { PARTS_VERSION } from './parts.ts';
 import { MAX_LINK_QUEUE_BYTES, type Wire } from './wire.ts';
 
 const tcp = new TcpTransport();
@@ -703,18 +702,6 @@ test('a message of any size arrives; meanwhile others pass it, but not those of 
   await close(a, b);
 });
 
-test('what is longer than a peer can take is refused, and the link stays', async () => {
-  const [a, b] = [await node(1, { versions: [1, PARTS_VERSION - 1] }), await node(2)];
-  a.bus.want(b.address);
-  await linked(a, b);
-  for (const link of [a.bus.link(b.id)!, b.bus.link(a.id)!]) {
-    assert.equal(link.send(18, Buffer.alloc(MAX_FRAME_BYTES + 1), 0, MAX_FRAME_BYTES + 1), false);
-    assert.ok(link.send(18, Buffer.alloc(1_000_000), 0, 1_000_000));
-  }
-  await until(() => a.events.length === 2 && b.events.length === 2, 'what fits a frame');
-  await close(a, b);
-});
-
 test('small frames for a peer that lags are gathered, not piled up one by one', async () => {
   const held: Connection[] = [];
   let writes = 0;
@@ -815,6 +802,16 @@ test('versions: an old and a new node speak the older; two with none in common d
   await close(old, both, both2, late);
 });
 
+test('a node from before the last release is refused, and the log says how to upgrade', async () => {
+  const old = await node(1, { versions: [1, MIN_BUS_VERSION - 1] });
+  const now = await node(2);
+  now.bus.want(old.address);
+  await until(() => now.refusals.length > 0, 'the refusal');
+  assert.match(now.refusals[0], /it speaks versions 1 to 4, this node versions 5 to 6\. Upgrade all nodes from one/);
+  assert.equal(now.bus.link(old.id), null);
+  await close(old, now);
+});
+
 test('this build and the one before it speak what that one knows', async () => {
   const before = await node(1, { versions: [MIN_BUS_VERSION, BUS_VERSION - 1] });
   const now = await node(2);
@@ -855,7 +852,10 @@ test('a node that is told its own words back is not convinced', async () => {
       for (const f of frames) {
         if (f.kind === KIND_HELLO) {
           const hello = { nodeId: idOf(9), clusterId: '', session: 1, run: 0, bus: '', client: '' };
-          raw.frame(KIND_HELLO, encodeHello([1, 1], Buffer.from(f.payload.subarray(12, 44)), hello));
+          raw.frame(
+            KIND_HELLO,
+            encodeHello([BUS_VERSION, BUS_VERSION], Buffer.from(f.payload.subarray(12, 44)), hello),
+          );
         } else if (f.kind === KIND_PROOF) {
           proofs++;
           raw.frame(KIND_PROOF, f.payload);
@@ -868,7 +868,7 @@ test('a node that is told its own words back is not convinced', async () => {
   const honest = await tcp.listen({ host: '127.0.0.1', port: 0 }, (connection) => {
     const raw = new Raw(connection);
     const hello = { nodeId: idOf(8), clusterId: '', session: 1, run: 0, bus: '', client: '' };
-    raw.frame(KIND_HELLO, encodeHello([1, 1], systemRandom.bytes(32), hello));
+    raw.frame(KIND_HELLO, encodeHello([BUS_VERSION, BUS_VERSION], systemRandom.bytes(32), hello));
     const timer = setInterval(() => {
       const proof = raw.frames.find((f) => f.kind === KIND_PROOF);
       if (raw.closed || proof !== undefined) clearInterval(timer);
@@ -891,7 +891,7 @@ test('strangers with random bytes, huge lengths and bits of handshakes get nowhe
   const a = await node(1);
   const b = await node(2);
   const random = new SeededRandom(11);
-  const hello = encodeHello([1, 1], systemRandom.bytes(32), { ...b.hello, nodeId: idOf(5) });
+  const hello = encodeHello([BUS_VERSION, BUS_VERSION], systemRandom.bytes(32), { ...b.hello, nodeId: idOf(5) });
   const before = process.memoryUsage().external;
   const raws: Raw[] = [];
   for (let i = 0; i < 120; i++) {

@@ -527,7 +527,7 @@ export class Bus {
    */
   private isTwin(old: Wire, wire: Wire): boolean {
     const { run } = wire.hello;
-    if (run === old.hello.run || run === 0 || old.hello.run === 0) return false;
+    if (run === old.hello.run) return false;
     const now = this.o.clock.monotonic();
     const isAsked = old.rival === run;
     const answers = isAsked && old.hasAnswered;

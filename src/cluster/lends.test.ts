@@ -63,7 +63,9 @@ class Node {
       partitionOf: (slot: number) => slot,
       isResident: () => true,
       object: (_: unknown, key: string) =>
-        this.news.has(key) ? { contextHash: () => 7, copyState: () => new KeyState() } : null,
+        this.news.has(key)
+          ? { contextHash: () => 7, state: { bytes: 0, missedBy: () => null }, copyState: () => new KeyState() }
+          : null,
       looksOf: ({ key }: KeyPlace) => this.looks.get(key) ?? 0,
       setLooks: ({ key }: KeyPlace, looks: number) => this.looks.set(key, looks),
     };
@@ -159,7 +161,7 @@ function connect(from: Node, to: Node): void {
     else queueMicrotask(arrive);
     return true;
   };
-  peer.link = { send, version: m.LEND_VERSION } as unknown as Link;
+  peer.link = { send } as unknown as Link;
   from.peers.set(to, peer);
 }
 
@@ -426,17 +428,6 @@ test('a node that does not coordinate, or is starting, does not lend: the key is
   a.lends.giveBack(asked.transaction!);
   await soon();
   nothingLeft();
-});
-
-test('a peer with an older protocol, or that is not well, is not asked', () => {
-  const [a, b] = [new Node('a'), new Node('b')];
-  const peer = a.peer(b);
-  assert.equal(a.lends.canLend(peer), true);
-  peer.state = 'suspect';
-  assert.equal(a.lends.canLend(peer), false);
-  peer.state = 'alive';
-  (peer.link as { version: number }).version = m.LEND_VERSION - 1;
-  assert.equal(a.lends.canLend(peer), false);
 });
 
 test('nobody sees a key before what its borrower has written is applied', async () => {

@@ -3,7 +3,7 @@
  * ends are here; `server/borrowing` runs the commands.
  *
  *     borrower                                    lender
- *     LEND   number, age, keys, hashes      ->    later work on the keys waits (`locks`)
+ *     LEND   number, age, keys, contexts    ->    later work on the keys waits (`locks`)
  *                                           <-    LENT   what the borrower lacks of them
  *     PIN    number                         ->    nobody can take the lend away any more
  *                                           <-    PINNED
@@ -17,7 +17,7 @@
  *
  * Lends only provide isolation. A command's writes stand or fall as a whole because they are firm: a lender that has
  * served its key again refuses them. So a lost lend is never an error and needs no repair. Where no lend can be had
- * (the peer is suspected, speaks an older protocol, does not believe that it coordinates the key, or has too many
+ * (the peer is suspected, does not believe that it coordinates the key, or has too many
  * lends), the key is read from R replicas and the command runs all the same: atomic, but not isolated.
  */
 import { type ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
@@ -31,7 +31,7 @@ import { Missed } from '../types/recent.ts';
 import { decodeState } from '../types/state.ts';
 import { allOf, applyAhead, isLong, type Lacking, missedOf } from './lacking.ts';
 import { Claim, type Locks } from './locks.ts';
-import { LEND, LEND_VERSION, LENT, PIN, PINNED, RECALL, RETURN, SEEN_VERSION } from './messages.ts';
+import { LEND, LENT, PIN, PINNED, RECALL, RETURN } from './messages.ts';
 import { PART_BYTES } from './parts.ts';
 import type { Peer, Peers } from './peers.ts';
 
@@ -51,7 +51,7 @@ export const ASK_MS = 1000;
 /** Lends that a node may have given, or may be asked for, at one time. Beyond that it lends nothing. */
 export const MAX_LENDS = 4096;
 
-/** Flags of a LEND: it is pinned as soon as it is given; it has the contexts of the keys instead of their hashes. */
+/** Flags of a LEND: it is pinned as soon as it is given; it has the contexts of the keys, which is always so. */
 const PINS = 1;
 const SEEN = 2;
 const GRANTED = 0;
@@ -66,8 +66,8 @@ interface Lend {
   readonly peer: Peer;
   readonly number: number;
   readonly claim: Claim;
-  /** What the borrower has seen of the keys: contexts, or their hashes. */
-  readonly theirs: (Context | number)[];
+  /** What the borrower has seen of the keys. */
+  readonly theirs: Context[];
   readonly pins: boolean;
   /** When its time is over, on the listening clock; infinite before it is given. */
   until: number;
@@ -193,15 +193,14 @@ export class Lends {
     const { keys } = this.parts.store;
     const number = r.u53();
     const age = r.u53();
-    const flags = r.u8();
-    const pins = (flags & PINS) !== 0;
+    const pins = (r.u8() & PINS) !== 0;
     const places: KeyPlace[] = [];
-    const theirs: (Context | number)[] = [];
+    const theirs: Context[] = [];
     while (!r.done) {
       const db = keys.databases[r.u8()];
       if (db === undefined) throw new TruncatedError();
       places.push(this.parts.store.placeOf(db, r.str()));
-      theirs.push(flags & SEEN ? Context.decode(r) : r.u53());
+      theirs.push(Context.decode(r));
     }
     const may = places.every((p) => this.parts.mayLend(keys.partitionOf(p.slot)));
     if (!may || this.lends.size >= MAX_LENDS) {
@@ -282,7 +281,7 @@ export class Lends {
       const seen = theirs[i];
       while (!keys.isResident(db, key, slot)) await store.residency.load([place]);
       const o = keys.object(db, key, slot);
-      if (typeof seen === 'number' || !isLong(o) || missedOf(o, seen) !== null) continue;
+      if (!isLong(o) || missedOf(o, seen) !== null) continue;
       const all = o!.context();
       if (claim.over) return;
       if (!(await sendAll(peer, place))) throw new Error('the key could not be sent');
@@ -341,11 +340,6 @@ export class Lends {
 
   // ------------------------------------------------------------------ the borrower
 
-  /** May this peer be asked to lend? Not with an older bus protocol. */
-  canLend(peer: Peer): boolean {
-    return peer.isHealthy && peer.link!.version >= LEND_VERSION;
-  }
-
   /** Asks for all keys at once. The outcome is told later. */
   borrow(wish: Wish, fate: Fate): void {
     const age = wish.age || hlcOfMs(this.parts.clock.now());
@@ -386,14 +380,12 @@ export class Lends {
       w.reset();
       w.u53(t.number);
       w.u53(t.age);
-      const tells = (peer.link?.version ?? 0) >= SEEN_VERSION;
-      w.u8((alone ? PINS : 0) | (tells ? SEEN : 0));
+      w.u8((alone ? PINS : 0) | SEEN);
       for (const { db, key, slot } of places) {
         w.u8(db.index);
         w.str(key);
         const o = keys.isResident(db, key, slot) ? keys.object(db, key, slot) : null;
-        if (tells) (o?.context() ?? new Context()).encode(w);
-        else w.u53(o?.contextHash() ?? 0);
+        (o?.context() ?? new Context()).encode(w);
       }
       if (this.send(peer, LEND)) t.lenders.set(peer, { peer, places, lacking: null, looks: [], pinned: alone });
       else t.unlent.push(...places);
@@ -577,10 +569,9 @@ export class Lends {
 }
 
 /** What a borrower lacks of a key; null if it has the same. */
-function lackingOf(o: StoredKey | null, theirs: Context | number): Lacking | null {
-  const hash = typeof theirs === 'number' ? theirs : theirs.hash();
-  if ((o?.contextHash() ?? 0) === hash) return null;
-  return missedOf(o, typeof theirs === 'number' ? null : theirs) ?? allOf(o);
+function lackingOf(o: StoredKey | null, theirs: Context): Lacking | null {
+  if ((o?.contextHash() ?? 0) === theirs.hash()) return null;
+  return missedOf(o, theirs) ?? allOf(o);
 }
 
 /** How keys are encoded: at the end of a message, if the peer says it. */

@@ -12,8 +12,6 @@ import { laneOf } from './messages.ts';
 
 /** The bus's frame for a part of a message. */
 export const KIND_PART = 7;
-/** First protocol version with parts. */
-export const PARTS_VERSION = 4;
 /** Bytes of a message in one part: nobody waits for longer than it takes to send that many. */
 export const PART_BYTES = 256 * 1024;
 

@@ -16,9 +16,8 @@ import type { Governor } from './governor.ts';
 import type { Peers } from './peers.ts';
 import { CALL_MS, type RepairParts, type RepairStats } from './repair-parts.ts';
 import type { Ring } from './ring.ts';
-import { ASK_PROMISE, ASK_REAP, ASK_TOMBSTONES, DROP_TOMBSTONES } from './rpc.ts';
+import { ASK_TOMBSTONES, DROP_TOMBSTONES } from './rpc.ts';
 import type { Tenure } from './tenure.ts';
-import type { Trees } from './trees.ts';
 
 /** Parts in which all partitions are looked at. */
 export const REAP_PARTS = 64;
@@ -35,7 +34,6 @@ export class Reaping {
   private readonly keys: Keyspace;
   private readonly peers: Peers;
   private readonly ring: Ring;
-  private readonly trees: Trees;
   private readonly governor: Governor;
   private readonly tenure: Tenure;
   private readonly tombstones: Tombstones;
@@ -46,7 +44,6 @@ export class Reaping {
     this.keys = parts.store.keys;
     this.peers = parts.peers;
     this.ring = parts.ring;
-    this.trees = parts.trees;
     this.governor = parts.governor;
     this.tenure = tenure;
     this.stats = stats;
@@ -56,8 +53,6 @@ export class Reaping {
       for (const isFree of await this.promise(p, list)) w.u8(isFree ? 1 : 0);
     });
     parts.rpc.on(DROP_TOMBSTONES, (_, r) => this.drop(this.read(r).list));
-    parts.rpc.on(ASK_PROMISE, (_, r, w) => this.promiseAll(r, w));
-    parts.rpc.on(ASK_REAP, (_, r) => this.drop(this.tombstones.inMemory(r.varint(), r.u53())));
   }
 
   /** Looks at the next part of all partitions. */
@@ -139,15 +134,5 @@ export class Reaping {
     const list: Tombstone[] = [];
     while (!r.done) list.push({ ...this.parts.store.placeOf(this.keys.databases[r.u8()], r.str()), hash: r.u53() });
     return { p, list };
-  }
-
-  /** Earlier releases ask about a whole partition, and compare the roots of its trees. */
-  private async promiseAll(r: ByteReader, w: ByteWriter): Promise<void> {
-    const { p } = this.read(r);
-    await this.trees.settle();
-    const free = this.trees.isReady(p) && !this.parts.hasWork(p);
-    if (free) await this.promise(p, []);
-    w.u8(free ? 1 : 0);
-    w.u53(free ? this.trees.tree(p).root() : 0);
   }
 }

@@ -23,7 +23,7 @@ import { Missed } from '../types/recent.ts';
 import { decodeState, encodeState, KeyState } from '../types/state.ts';
 import { whenDecided } from './decided.ts';
 import { allOf, applyAhead, isLarge, type Lacking, missedOf } from './lacking.ts';
-import { SEEN_VERSION, STATES, STATES_TAKEN } from './messages.ts';
+import { STATES, STATES_TAKEN } from './messages.ts';
 import { PART_BYTES, transferMs } from './parts.ts';
 import type { Peer, Peers } from './peers.ts';
 import type { Undecided } from './undecided.ts';
@@ -251,7 +251,7 @@ export class States {
         continue;
       }
       const o = this.keys.object(db, key, slot);
-      const isOffered = want.seen === null && !want.replace && isLarge(o) && peer.link!.version >= SEEN_VERSION;
+      const isOffered = want.seen === null && !want.replace && isLarge(o);
       if (!isOffered && want.lacking === null) {
         if (this.undecided.isOpen(slot)) {
           void this.decide(peer, q, want);

@@ -196,10 +196,8 @@ export class Strays {
       try {
         const r = await this.rpc.call(peer, ASK_PARTS_HELD, (w) => fill(w, strays), CALL_MS);
         for (const s of strays) if (r.u8() === 1) s.lacks[s.owners.indexOf(peer)] = readBits(r, TREE_BUCKETS);
-      } catch (error) {
-        if (!(error instanceof CallError && error.isUnknown)) return;
-        // an older version: it is sent everything
-        for (const s of strays) s.lacks[s.owners.indexOf(peer)] = new Uint8Array(TREE_BUCKETS).fill(1);
+      } catch {
+        // another round asks again
       }
     };
     await Promise.all([...byOwner].map(([peer, strays]) => ask(peer, strays)));

@@ -262,9 +262,8 @@ export class Transfers {
   private async answerTransfer(peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
     const p = r.varint();
     await this.trees.settle();
-    // an older version does not say what it has, and gets everything
     const tree = this.trees.tree(p);
-    const differ = r.done || !this.trees.isReady(p) ? null : tree.otherSums(r);
+    const differ = this.trees.isReady(p) ? tree.otherSums(r) : null;
     const sendAll = async (places: KeyPlace[]): Promise<void> => {
       const oks = await Promise.all(places.map((place) => this.parts.states.sendToAll([peer], place, false)));
       if (!oks.every((ok) => ok)) throw new Error('the transfer was interrupted');

@@ -21,7 +21,7 @@ import {
   writeFrame,
 } from './frames.ts';
 import { type Handshake, type Hello, KIND_CLOSE, KIND_CONFIRM, KIND_PING, KIND_PONG } from './handshake.ts';
-import { Incoming, KIND_PART, Outgoing, PARTS_VERSION } from './parts.ts';
+import { Incoming, KIND_PART, Outgoing } from './parts.ts';
 import type { Reason } from './standing.ts';
 
 /** With more bytes than this waiting for a peer `send` refuses. */
@@ -177,14 +177,13 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
       return true;
     }
     const n = end - start + FRAME_HEADER_BYTES;
-    const inParts = n > this.bus.partBytes || this.outgoing?.isBusy(kind) === true;
-    if (inParts && this.version >= PARTS_VERSION) {
+    if (n > this.bus.partBytes || this.outgoing?.isBusy(kind) === true) {
       if (!this.addParts(kind, buf, start, end)) {
         stats.full++;
         return false;
       }
     } else {
-      if (n > MAX_FRAME_BYTES || (this.waiting + this.used + n > MAX_LINK_QUEUE_BYTES && !this.hasRoom(n))) {
+      if (this.waiting + this.used + n > MAX_LINK_QUEUE_BYTES && !this.hasRoom(n)) {
         stats.full++;
         return false;
       }

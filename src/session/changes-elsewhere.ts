@@ -16,11 +16,10 @@
  * Messages of `channels` may be lost with a link. Here that would leave a client with an old value for ever.
  */
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
-import { ReplyError } from '../base/errors.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { CHANGED } from '../cluster/messages.ts';
 import type { Peer } from '../cluster/peers.ts';
-import { CallError, TELL_FOLLOWING } from '../cluster/rpc.ts';
+import { TELL_FOLLOWING } from '../cluster/rpc.ts';
 import type { Clock, Timers } from '../ports/clock.ts';
 import { slotOf } from '../ring/slots.ts';
 import type { Keyspace } from '../store/keyspace.ts';
@@ -37,8 +36,6 @@ const CONFIRM_MS = 1000;
  * arrived.
  */
 const CALM_MS = 1000;
-
-const TOO_OLD = new ReplyError('ERR CLIENT TRACKING has to wait until all nodes run this version');
 
 export interface ElsewhereParts {
   keys: Keyspace;
@@ -103,12 +100,9 @@ export class ChangesElsewhere {
     this.ringEpoch = cluster.ring.epoch;
     this.wants = !wanted ? NOTHING : this.isCalm() ? MISSED : ALL;
     this.confirmed = null;
-    const told = this.sayAll().then((isOld) => {
+    const told = this.sayAll().then(() => {
       if (this.confirmed === told) this.confirmed = null;
-      if (isOld) throw TOO_OLD;
     });
-    // the caller that waits for it gets the error
-    told.catch(() => {});
     if (wanted && !this.isAlone) this.confirmed = told;
     return this.confirmed;
   }
@@ -118,20 +112,14 @@ export class ChangesElsewhere {
     return ring.members.every((id) => id === self || peers.isHealthy(id));
   }
 
-  /** @returns whether some node's version knows nothing of this */
-  private async sayAll(): Promise<boolean> {
+  private async sayAll(): Promise<void> {
     const peers = [...this.cluster!.peers.byId.values()].filter((peer) => peer.link !== null);
-    return (await Promise.all(peers.map((peer) => this.say(peer)))).includes(true);
+    await Promise.all(peers.map((peer) => this.say(peer)));
   }
 
-  private async say(peer: Peer): Promise<boolean> {
+  private async say(peer: Peer): Promise<void> {
     const { wants } = this;
-    try {
-      await this.cluster!.rpc.call(peer, TELL_FOLLOWING, (w) => w.u8(wants), CONFIRM_MS);
-    } catch (error) {
-      return error instanceof CallError && error.isUnknown;
-    }
-    return false;
+    await this.cluster!.rpc.call(peer, TELL_FOLLOWING, (w) => w.u8(wants), CONFIRM_MS).catch(() => {});
   }
 
   /** A node's health or the serving nodes have changed. Called before anything is sent to others because of that. */

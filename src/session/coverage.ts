@@ -14,7 +14,7 @@ import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { PARTS_CHANGED, ReplyError } from '../base/errors.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import type { Peer } from '../cluster/peers.ts';
-import { ASK_COUNT, ASK_SCAN, ASK_SCAN_OF, CallError } from '../cluster/rpc.ts';
+import { ASK_COUNT, ASK_SCAN_OF, CallError } from '../cluster/rpc.ts';
 import type { Clock } from '../ports/clock.ts';
 import { POSITIONS, positionOf, slotOfPosition } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
@@ -127,12 +127,11 @@ export class Coverage {
   join(cluster: Cluster): void {
     this.cluster = cluster;
     if (this.config.bool('cluster-enabled')) this.listers = new Listers(cluster, this.clock);
-    cluster.rpc.on(ASK_SCAN, (_, r, w) => this.answerScan(r, w, (p) => cluster.routes.coordinates(p)));
     cluster.rpc.on(ASK_SCAN_OF, (_, r, w) => {
       const asked = new Partitions(Buffer.from(r.rawStr(r.varint()), 'latin1'));
       for (let p = 0; p < cluster.ring.partitions; p++)
         if (asked.has(p) && !this.mayAnswer(p)) throw new CallError('not a home of it', true);
-      return this.answerScan(r, w, (p) => asked.has(p));
+      return this.answerScan(r, w, asked);
     });
     cluster.rpc.on(ASK_COUNT, async (_, r, w) => {
       const db = this.store.keys.databases[r.u8()];
@@ -302,21 +301,14 @@ export class Coverage {
     timeoutMs: number,
   ): Promise<Part> {
     const { rpc } = this.cluster!;
-    const step = (w: ByteWriter) => {
+    const fill = (w: ByteWriter) => {
+      w.varint(asked.bits.length);
+      w.bytes(asked.bits);
       w.u8(db.index);
       w.u53(cursor);
       w.varint(count);
     };
-    const fill = (w: ByteWriter) => {
-      w.varint(asked.bits.length);
-      w.bytes(asked.bits);
-      step(w);
-    };
-    const r = await rpc.call(peer, ASK_SCAN_OF, fill, timeoutMs).catch((error: unknown) => {
-      // an older release reports what it believes to coordinate
-      if (error instanceof CallError && error.isUnknown) return rpc.call(peer, ASK_SCAN, step, timeoutMs);
-      throw error;
-    });
+    const r = await rpc.call(peer, ASK_SCAN_OF, fill, timeoutMs);
     const upTo = r.u8() === 1 ? POSITIONS : r.u53();
     const found: Found[] = [];
     while (!r.done) {
@@ -326,10 +318,10 @@ export class Coverage {
     return { found, upTo };
   }
 
-  private async answerScan(r: ByteReader, w: ByteWriter, wanted: (partition: number) => boolean): Promise<void> {
+  private async answerScan(r: ByteReader, w: ByteWriter, asked: Partitions): Promise<void> {
     const db = this.store.keys.databases[r.u8()];
     const cursor = r.u53();
-    const { found, upTo } = await this.local(db, cursor, r.varint(), wanted);
+    const { found, upTo } = await this.local(db, cursor, r.varint(), (p) => asked.has(p));
     w.u8(upTo >= POSITIONS ? 1 : 0);
     if (upTo < POSITIONS) w.u53(upTo);
     for (const f of found) {

@@ -5,7 +5,7 @@
  */
 import { OTHERS_SILENT } from '../base/errors.ts';
 import type { Cluster } from '../cluster/cluster.ts';
-import { ASK_TIME, CallError } from '../cluster/rpc.ts';
+import { ASK_TIME } from '../cluster/rpc.ts';
 
 /** Time for a node to answer, in ms; longer each time. One that has failed meanwhile is not asked again. */
 const ANSWER_MS = 500;
@@ -21,16 +21,10 @@ export async function hearOthers(cluster: Cluster): Promise<void> {
     do await cluster.rest(LOOK_MS);
     while (cluster.starting.isOn);
     const asked = [...cluster.peers.byId.values()].filter((peer) => peer.isHealthy);
-    const answers = asked.map((peer) =>
-      cluster.rpc
-        .call(peer, ASK_TIME, () => {}, tries * ANSWER_MS)
-        .then(
-          () => true,
-          // an older release answers that it does not know the question
-          (error) => error instanceof CallError && error.refused,
-        ),
+    const answers = await Promise.allSettled(
+      asked.map((peer) => cluster.rpc.call(peer, ASK_TIME, () => {}, tries * ANSWER_MS)),
     );
-    if (!(await Promise.all(answers)).includes(false)) return;
+    if (answers.every(({ status }) => status === 'fulfilled')) return;
   }
   throw OTHERS_SILENT;
 }

@@ -86,15 +86,6 @@ const MESSAGES: Record<string, Message> = {
     },
     hasEffect: isReaped,
   },
-  REAP: {
-    kind: m.CALL,
-    question: rpc.ASK_REAP,
-    write(w, stage) {
-      w.varint(tombstoneOf(stage).p);
-      w.u53(stampOf(stage));
-    },
-    hasEffect: isReaped,
-  },
   'GOSSIP with an expulsion': {
     kind: m.GOSSIP,
     write(w, { world, target, victim }) {

@@ -109,12 +109,3 @@ test('so do those that lend it', async () => {
   );
   assert.ok(bytes < commands * BYTES_PER_COMMAND, `${bytes} bytes for ${commands} commands`);
 });
-
-test('a node of the release before is spoken to in its own way', async () => {
-  const tamper: ClusterOptions['tamper'] = (ports, machine) => {
-    if (machine.index === 0) ports.busVersions = [1, 4];
-  };
-  const { commands, bytes } = await play({ seed: MISSES, tamper }, pushOrPop);
-  // it knows no more than to send all of it
-  assert.ok(bytes > commands * BYTES_PER_COMMAND);
-});

@@ -209,27 +209,6 @@ for (const [faults, seed, nodes] of NEWS_RUNS.slice(0, effort(1, NEWS_RUNS.lengt
     assert.ok(judged('messages') > 1000 && judged('heard, and there') > 300);
   });
 
-test('a node that speaks an older bus protocol is not asked to lend, and commands over several keys run all the same', async () => {
-  const given: number[] = [];
-  const result = await runSeed({
-    seed: 1,
-    nodes: 3,
-    seconds: 3,
-    faults: [],
-    // alone in the cluster: what is not lent is not isolated
-    workload: { ...FAMILIES, clients: 1 },
-    cluster: {
-      tamper: (ports, machine) => {
-        if (machine.index === 0) ports.busVersions = [1, 2];
-      },
-      atEnd: (machine) => given.push(machine.server!.router!.cluster.lends.stats.given),
-    },
-  });
-  assert.ok(result.passed, explain(result));
-  assert.equal(given[0], 0);
-  assert.ok(given[1] > 0 && given[2] > 0, 'those who can, lend to each other');
-});
-
 /** Seeds that failed once, with what was wrong then: they stay. */
 const FAILED_ONCE: {
   faults: Fault[];

@@ -41,7 +41,7 @@ export class Tombstones {
     return found;
   }
 
-  inMemory(p: number, horizon: number): Tombstone[] {
+  private inMemory(p: number, horizon: number): Tombstone[] {
     const found: Tombstone[] = [];
     // a packed key is never a tombstone
     for (const db of this.store.keys.databases)
