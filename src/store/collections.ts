@@ -169,7 +169,7 @@ export function undoItemIncrement(
   if (maker !== change) owners.push(...(maker === null ? [] : [maker]));
   else
     for (let c = change.earlier; c !== null; c = c.earlier) {
-      if (!c.fields?.includes(field)) continue;
+      if (!c.fields.includes(field)) continue;
       owners.push(c);
       if (!c.undone) break;
     }
