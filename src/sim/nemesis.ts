@@ -171,9 +171,9 @@ export class Nemesis {
         return;
       case 'loss': {
         const share = this.between(0.02, 0.3);
-        network.faults = { ...network.faults, loss: share, duplication: share, reordering: share };
+        network.faults = { ...network.faults, loss: share };
         await time.sleep(ms);
-        network.faults = { ...network.faults, loss: 0, duplication: 0, reordering: 0 };
+        network.faults = { ...network.faults, loss: 0 };
         return;
       }
       case 'break':

@@ -22,7 +22,6 @@ function setup(names: string[], seed = 1, faults: LinkFaults = FIXED) {
   };
   const start = (name: string) =>
     net.add(name, {
-      onDatagram: (from, bytes) => note(`${name} got ${bytes} from ${from}`),
       onSession: (s) => attach(name, s),
     });
   for (const name of names) start(name);
@@ -45,14 +44,14 @@ test('one seed, one history; another seed, another', async () => {
   const wild: LinkFaults = {
     delay: { kind: 'exponential', min: 1, mean: 20 },
     loss: 0.1,
-    duplication: 0.1,
-    reordering: 0.2,
     breakage: 0.01,
   };
   const history = async (seed: number) => {
-    const { time, net, log, connect } = setup(['a', 'b', 'c'], seed, wild);
+    const { time, net, log, connect } = setup(['a', 'b', 'c'], seed);
+    const sessions = [await connect('a', 'c'), await connect('a', 'b')];
+    net.faults = wild;
     for (let i = 0; i < 200; i++) {
-      net.send('a', i % 2 ? 'b' : 'c', text(`m${i}`));
+      sessions[i % 2].send(text(`m${i}`));
       if (i % 50 === 10) net.cut('a', 'b');
       if (i % 50 === 20) net.heal('a', 'b');
       await time.advance(1);
@@ -68,33 +67,21 @@ test('one seed, one history; another seed, another', async () => {
   assert.notEqual(await history(6), first);
 });
 
-test('datagrams are lost, doubled and overtaken as often as was asked', async () => {
-  const faults = { ...FIXED, loss: 0.2, duplication: 0.1, reordering: 0.1, delay: { kind: 'uniform', min: 1, max: 9 } };
-  const { time, net, log } = setup(['a', 'b'], 3, faults as LinkFaults);
-  for (let i = 0; i < 2000; i++) net.send('a', 'b', text(`${i}`));
-  await time.advance(100);
-  const { stats } = net;
-  assert.ok(Math.abs(stats.lost / 2000 - 0.2) < 0.03 && Math.abs(stats.doubled / 2000 - 0.08) < 0.03);
-  assert.equal(stats.delivered, 2000 - stats.lost + stats.doubled);
-  assert.equal(log.length, stats.delivered);
-  const order = log.map((l) => Number(l.split(' ')[3]));
-  assert.ok(order.some((x, i) => i > 0 && x < order[i - 1]));
-});
-
 test('a cut is one way, and loses what is under way even if it heals in time', async () => {
-  const { time, net, log } = setup(['a', 'b']);
-  net.send('a', 'b', text('under way'));
+  const { time, net, log, connect, sessions } = setup(['a', 'b']);
+  const [first, second] = [await connect('a', 'b'), await connect('a', 'b')];
+  first.send(text('under way'));
+  sessions.get('b')![1].send(text('other way'));
   await time.advance(5);
   net.cut('a', 'b');
-  net.send('b', 'a', text('other way'));
   net.heal('a', 'b');
-  net.send('a', 'b', text('after'));
+  second.send(text('after'));
   await time.advance(20);
-  assert.deepEqual(log, ['15.000 a got other way from b', '15.000 b got after from a']);
+  assert.deepEqual(log, ['110.000 a got other way', '115.000 b got after']);
 });
 
 test('a session keeps order whatever the delays, and delivers once', async () => {
-  const jitter: LinkFaults = { ...CALM, delay: { kind: 'uniform', min: 0, max: 40 }, loss: 0.2, duplication: 0.5 };
+  const jitter: LinkFaults = { ...CALM, delay: { kind: 'uniform', min: 0, max: 40 }, loss: 0.2 };
   const { time, net, log, connect } = setup(['a', 'b'], 9, jitter);
   net.faults = { ...jitter, delay: { kind: 'fixed', ms: 1 } };
   const s = await connect('a', 'b');
@@ -171,13 +158,13 @@ test('a clogged link holds everything back, in order', async () => {
   const s = await connect('a', 'b');
   net.clog('a', 'b');
   s.send(text('1'));
-  net.send('a', 'b', text('2'));
+  s.send(text('2'));
   await time.advance(1000);
   assert.deepEqual(log, []);
   net.unclog('a', 'b');
   s.send(text('3'));
   await time.advance(10);
-  assert.deepEqual(log, ['1050.000 b got 1', '1050.000 b got 2 from a', '1060.000 b got 3']);
+  assert.deepEqual(log, ['1050.000 b got 1', '1050.000 b got 2', '1060.000 b got 3']);
   net.clog('a', 'b');
   s.send(text('4'));
   await time.advance(20);

@@ -2,10 +2,9 @@
  * A network in one process: named nodes, virtual time, and every fault that a seed can bring (after TigerBeetle's packet
  * simulator and FoundationDB's clogging).
  *
- * Two ways to send. `send` is a datagram: it may be lost, doubled and overtaken. `connect` is a session like TCP's: what
- * arrives does so once and in order; what is under way when the link is cut is lost, nothing arrives after it, and both
- * ends learn of the break some time later. A session that nobody uses meanwhile outlives a cut. The bus runs over sessions; datagrams are for what has to bear
- * more than TCP would do to it.
+ * `connect` opens a session like TCP's: what arrives does so once and in order; what is under way when the link is cut is
+ * lost, nothing arrives after it, and both ends learn of the break some time later. A session that nobody uses meanwhile
+ * outlives a cut.
  *
  * Links are directed, so that a cut can be asymmetric. All chance comes from the seed, and is drawn in the order in which
  * messages are sent: the same seed and the same sends are the same history.
@@ -23,32 +22,27 @@ export type Delay =
 /** What may happen to a link's messages. Shares are from 0 to 1. */
 export interface LinkFaults {
   delay: Delay;
-  /** Of datagrams: lost, doubled, and delayed once more so that later ones overtake them. */
+  /** The share of packets that are lost, and sent again. */
   loss: number;
-  duplication: number;
-  reordering: number;
-  /** Of messages of sessions: the share at which the session breaks. */
+  /** The share of messages at which the session breaks. */
   breakage: number;
 }
 
 export const CALM: LinkFaults = {
   delay: { kind: 'uniform', min: 0.2, max: 1 },
   loss: 0,
-  duplication: 0,
-  reordering: 0,
   breakage: 0,
 };
 
 /** Ends of a session that lost something hear of it after this, in ms: what TCP's user timeout would be set to. */
 export const CUT_NOTICE_MS = 5000;
-/** Messages that wait on one clogged link, at most; later datagrams are lost, sessions break. */
+/** Messages that wait on one clogged link, at most; then its sessions break. */
 export const MAX_CLOGGED = 100_000;
 /** What a lost packet costs a session: the first retransmission, in ms; each further one takes twice as long. */
 export const RETRANSMIT_MS = 200;
 const MAX_RETRANSMITS = 6;
 
 export interface NodeHandler {
-  onDatagram?(from: string, bytes: Buffer): void;
   /** Whether anybody listens there; without it, every port is open. */
   accepts?(port: number): boolean;
   /** A session that a peer has opened. Set its handler before returning. */
@@ -73,14 +67,6 @@ export interface Session {
   /** Tells the other end that so many of its bytes have been taken. */
   take(bytes: number): void;
   close(): void;
-}
-
-export interface NetworkStats {
-  sent: number;
-  delivered: number;
-  lost: number;
-  doubled: number;
-  broken: number;
 }
 
 /** Something that is under way: exactly one of the two is called. */
@@ -146,7 +132,7 @@ class End implements Session {
 }
 
 export class SimNetwork {
-  readonly stats: NetworkStats = { sent: 0, delivered: 0, lost: 0, doubled: 0, broken: 0 };
+  readonly stats = { delivered: 0, broken: 0 };
   /** DNS: the addresses of each name. */
   readonly names = new Map<string, readonly string[]>();
   private readonly time: Clock & Timers;
@@ -294,38 +280,6 @@ export class SimNetwork {
     for (const parcel of waiting) this.hand(to, parcel.deliver);
   }
 
-  // ------------------------------------------------------------------ datagrams
-
-  send(from: string, to: string, bytes: Buffer): void {
-    const faults = this.faultsOf(from, to);
-    this.stats.sent++;
-    // every draw is made whatever comes of it, so that one fault more does not change all that follow
-    const lost = this.random.next() < faults.loss;
-    const doubled = this.random.next() < faults.duplication;
-    const overtaken = this.random.next() < faults.reordering;
-    const delays = [this.delay(faults), this.delay(faults), this.delay(faults)];
-    if (lost || !this.isUp(from) || this.isCut(from, to)) {
-      this.stats.lost++;
-      return;
-    }
-    const copy = Buffer.from(bytes);
-    const deliver = () => {
-      const node = this.nodes.get(to);
-      if (node === undefined || !node.up) this.stats.lost++;
-      else {
-        this.stats.delivered++;
-        this.onDelivered?.(from, to, copy);
-        node.handler.onDatagram?.(from, Buffer.from(copy));
-      }
-    };
-    const parcel = { deliver, lost: () => void this.stats.lost++ };
-    this.travel(from, to, delays[0] + (overtaken ? 2 * delays[1] : 0), parcel);
-    if (doubled) {
-      this.stats.doubled++;
-      this.travel(from, to, delays[0] + delays[2], parcel);
-    }
-  }
-
   // ------------------------------------------------------------------ sessions
 
   /**
@@ -377,7 +331,6 @@ export class SimNetwork {
   /** @internal one message of a session */
   carry(end: End, bytes: Buffer): void {
     const faults = this.faultsOf(end.local, end.remote);
-    this.stats.sent++;
     const breaks = this.random.next() < faults.breakage;
     const loss = this.random.next();
     let delay = this.delay(faults);
@@ -385,25 +338,21 @@ export class SimNetwork {
     for (let i = 0, p = faults.loss; loss < p && i < MAX_RETRANSMITS; i++, p *= faults.loss)
       delay += RETRANSMIT_MS << i;
     if (breaks) {
-      this.stats.lost++;
       this.breakSession(end);
       return;
     }
     const copy = Buffer.from(bytes);
     const deliver = () => {
-      if (!end.other.isOpen) {
-        this.stats.lost++;
-        return;
-      }
+      if (!end.other.isOpen) return;
       this.stats.delivered++;
       this.onDelivered?.(end.local, end.remote, copy);
       end.other.handler?.onMessage(copy);
     };
-    this.enqueue(end, delay, deliver, () => void this.stats.lost++);
+    this.enqueue(end, delay, deliver);
   }
 
   /** Sends something behind everything that the session has under way. */
-  private enqueue(end: End, delay: number, run: () => void, lost: () => void): void {
+  private enqueue(end: End, delay: number, run: () => void, lost = () => {}): void {
     const now = this.time.monotonic();
     end.lastArrival = Math.max(now + delay, end.lastArrival);
     end.underWay.push(run);
@@ -455,12 +404,7 @@ export class SimNetwork {
     end.isOpen = false;
     this.ends.delete(end);
     const delay = this.delay(this.faultsOf(end.local, end.remote));
-    this.enqueue(
-      end,
-      delay,
-      () => this.breakEnd(end.other),
-      () => {},
-    );
+    this.enqueue(end, delay, () => this.breakEnd(end.other));
   }
 
   // ------------------------------------------------------------------ on the way
