@@ -3,9 +3,11 @@
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type Comparison, type ReadAction, ReadQuorum } from './quorum.ts';
+import { type Difference, type ReadAction, ReadQuorum } from './quorum.ts';
 
 const LIST = ['a', 'b', 'c', 'd', 'e'];
+
+const BEHIND: Difference = { news: false, behind: true };
 
 const all = () => true;
 const ends = (actions: { do: string }[]) => actions.map((x) => x.do).filter((x) => x !== 'ask');
@@ -25,8 +27,7 @@ interface ReadCase {
 }
 
 type ReadEvent =
-  | { node: string; kind: 'reply'; comparison: Comparison; holds: boolean }
-  | { node: string; kind: 'fetched'; news: boolean; behind: boolean }
+  | { node: string; kind: 'reply'; difference?: Difference; holds: boolean }
   | { node: string; kind: 'failed' | 'hedge' };
 
 function replayRead(c: ReadCase, events: ReadEvent[]) {
@@ -42,8 +43,7 @@ function replayRead(c: ReadCase, events: ReadEvent[]) {
   });
   const log: ReadAction[][] = [q.start()];
   for (const e of events) {
-    if (e.kind === 'reply') log.push(q.replied(e.node, e.comparison, e.holds));
-    else if (e.kind === 'fetched') log.push(q.fetched(e.node, e.news, e.behind));
+    if (e.kind === 'reply') log.push(q.replied(e.node, e.holds, e.difference));
     else log.push(e.kind === 'failed' ? q.failed(e.node) : q.hedge(e.node));
   }
   return { q, log, list, homes };
@@ -60,19 +60,11 @@ function checkRead(c: ReadCase, events: ReadEvent[]): ReadEvent[] {
   const r = Math.min(c.r, homes);
   const isHome = (x: string) => list.indexOf(x) < homes;
   const settled = new Map<string, boolean>([[c.self, isHome(c.self) || c.selfHolds]]);
-  const holds = new Map<string, boolean>();
-  const waiting = new Map<string, 'asked' | 'fetching'>(asked.map((x) => [x, 'asked']));
+  const waiting = new Set(asked);
   for (const e of events) {
     if (e.kind === 'reply') {
-      holds.set(e.node, e.holds);
-      if (e.comparison === 'differs') waiting.set(e.node, 'fetching');
-      else {
-        waiting.delete(e.node);
-        settled.set(e.node, isHome(e.node) || e.holds);
-      }
-    } else if (e.kind === 'fetched') {
       waiting.delete(e.node);
-      settled.set(e.node, isHome(e.node) || (holds.get(e.node) ?? false));
+      settled.set(e.node, isHome(e.node) || e.holds);
     } else if (e.kind === 'failed') waiting.delete(e.node);
   }
   const isStrict = Math.min(c.min, r) > 1;
@@ -87,7 +79,7 @@ function checkRead(c: ReadCase, events: ReadEvent[]): ReadEvent[] {
     assert.ok(end.degraded || end.replicas >= Math.min(c.min, r));
     // every home that is known to be behind is repaired
     for (const e of events) {
-      if (e.kind === 'reply' && e.comparison === 'behind' && isHome(e.node))
+      if (e.kind === 'reply' && e.difference?.behind && isHome(e.node))
         assert.ok(actions.some((x) => x.do === 'repair' && x.node === e.node));
     }
   } else {
@@ -98,15 +90,12 @@ function checkRead(c: ReadCase, events: ReadEvent[]): ReadEvent[] {
   }
   if (!q.isOpen) return [];
   const next: ReadEvent[] = [];
-  for (const [node, state] of waiting) {
+  for (const node of waiting) {
     next.push({ node, kind: 'failed' });
-    if (state === 'fetching') next.push({ node, kind: 'fetched', news: true, behind: true });
-    else {
-      next.push({ node, kind: 'reply', comparison: 'equal', holds: c.selfHolds });
-      next.push({ node, kind: 'reply', comparison: 'behind', holds: false });
-      next.push({ node, kind: 'reply', comparison: 'differs', holds: true });
-      if (!events.some((e) => e.kind === 'hedge')) next.push({ node, kind: 'hedge' });
-    }
+    next.push({ node, kind: 'reply', holds: c.selfHolds });
+    next.push({ node, kind: 'reply', difference: BEHIND, holds: false });
+    next.push({ node, kind: 'reply', difference: { news: true, behind: true }, holds: true });
+    if (!events.some((e) => e.kind === 'hedge')) next.push({ node, kind: 'hedge' });
   }
   return next;
 }
@@ -151,28 +140,26 @@ const read = (over: Partial<ConstructorParameters<typeof ReadQuorum>[0]> = {}) =
 test('the calm read asks R - 1 and answers at once', () => {
   const q = read();
   assert.deepEqual(q.start(), [{ do: 'ask', node: 'b' }]);
-  assert.deepEqual(q.replied('b', 'equal', true), [{ do: 'answer', replicas: 2, homes: 2, degraded: false }]);
+  assert.deepEqual(q.replied('b', true), [{ do: 'answer', replicas: 2, homes: 2, degraded: false }]);
   assert.deepEqual(read({ r: 1 }).start(), [{ do: 'answer', replicas: 1, homes: 1, degraded: false }]);
 });
 
-test('a peer that is behind is repaired, one that differs is fetched first, and then who is behind that', () => {
+test('a peer that is behind is repaired, and one that brings news and lacks nothing is not', () => {
   const q = read({ r: 3 });
   q.start();
-  assert.deepEqual(q.replied('b', 'behind', true), []);
-  assert.deepEqual(q.replied('c', 'differs', true), [{ do: 'fetch', node: 'c' }]);
-  assert.deepEqual(q.fetched('c', true, false), [
+  assert.deepEqual(q.replied('b', true, BEHIND), []);
+  assert.deepEqual(q.replied('c', true, { news: true, behind: false }), [
     { do: 'answer', replicas: 3, homes: 3, degraded: false },
     { do: 'repair', node: 'b' },
   ]);
 });
 
-test('whoever was equal before a fetch brought news is behind after it', () => {
+test('whoever was equal before a reply brought news is behind after it', () => {
   const q = read({ r: 3 });
   q.start();
-  q.replied('b', 'equal', true);
-  q.replied('c', 'differs', true);
+  q.replied('b', true);
   assert.deepEqual(
-    q.fetched('c', true, true).flatMap((x) => (x.do === 'repair' ? [x.node] : [])),
+    q.replied('c', true, { news: true, behind: true }).flatMap((x) => (x.do === 'repair' ? [x.node] : [])),
     ['b', 'c'],
   );
 });
@@ -181,8 +168,8 @@ test('a slow peer: another is asked, the first to come counts, the late one is r
   const q = read();
   q.start();
   assert.deepEqual(q.hedge('b'), [{ do: 'ask', node: 'c' }]);
-  assert.deepEqual(ends(q.replied('c', 'equal', true)), ['answer']);
-  assert.deepEqual(q.replied('b', 'behind', true), [{ do: 'repair', node: 'b' }]);
+  assert.deepEqual(ends(q.replied('c', true)), ['answer']);
+  assert.deepEqual(q.replied('b', true, BEHIND), [{ do: 'repair', node: 'b' }]);
 });
 
 test('cut off with nothing: an error, and with a hinted copy its content', () => {
@@ -202,7 +189,7 @@ test('cut off with nothing: an error, and with a hinted copy its content', () =>
 test('a client that insists on R replicas gets them or an error', () => {
   const q = read({ min: 2, isHealthy: (x) => x === 'a' || x === 'd' });
   q.start();
-  q.replied('d', 'behind', false);
+  q.replied('d', false, BEHIND);
   q.failed('b');
   assert.deepEqual(ends(q.failed('c')), ['fail']);
 });

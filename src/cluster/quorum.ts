@@ -32,17 +32,17 @@ export interface ReadOptions {
   readonly isHealthy: Health;
 }
 
-/**
- * A peer's context compared with the coordinator's: the same; covered by it; or with something that the coordinator has
- * not seen.
- */
-export type Comparison = 'equal' | 'behind' | 'differs';
+/** How a peer's copy has differed from the coordinator's, into which it is merged by now. */
+export interface Difference {
+  /** It had something that nobody else was known to have, so those that replied before are behind now. */
+  readonly news: boolean;
+  /** It lacks something of the merged state. */
+  readonly behind: boolean;
+}
 
 export type ReadAction =
   /** Send the key and the hash of the coordinator's context. */
   | { do: 'ask'; node: string }
-  /** Fetch from the peer what is missing here, merge it, then call `fetched`. */
-  | { do: 'fetch'; node: string }
   /** `homes`: number of homes that the answer is based on. With R of them a coordinator has tenure of the key. */
   | { do: 'answer'; replicas: number; homes: number; degraded: boolean }
   | { do: 'fail'; replicas: number }
@@ -51,7 +51,7 @@ export type ReadAction =
 
 interface Source {
   readonly home: boolean;
-  state: 'asked' | 'fetching' | 'settled' | 'failed';
+  state: 'asked' | 'settled' | 'failed';
   /** Late, or not healthy to begin with: another is asked as well. */
   doubted: boolean;
   holds: boolean;
@@ -59,8 +59,8 @@ interface Source {
 }
 
 /**
- * One read. The coordinator's own copy is one of R; the others compare contexts. A peer that is equal or only behind
- * costs nothing more; from one that differs the news is fetched before it counts. Late replies are used too, for read
+ * One read. The coordinator's own copy is one of R; the others compare contexts. A peer that differs sends
+ * what the coordinator lacks, and that is merged before it counts. Late replies are used too, for read
  * repair (paper 5).
  */
 export class ReadQuorum {
@@ -69,7 +69,6 @@ export class ReadQuorum {
   private readonly r: number;
   private readonly min: number;
   private outcome: 'open' | 'answered' | 'failed' = 'open';
-  private expired = false;
 
   constructor(options: ReadOptions) {
     assert(options.r >= 1, 'a read wants a replica');
@@ -86,58 +85,32 @@ export class ReadQuorum {
     const { self, selfHolds } = this.options;
     const home = this.isHome(self);
     this.sources.set(self, { home, state: 'settled', doubted: false, holds: selfHolds, behind: false });
-    return this.proceed([]);
+    return this.proceed();
   }
 
   /** @param holds false if the peer has nothing of the key */
-  replied(node: string, comparison: Comparison, holds: boolean): ReadAction[] {
+  replied(node: string, holds: boolean, difference?: Difference): ReadAction[] {
     const s = this.sources.get(node);
-    if (s === undefined || s.state === 'settled' || s.state === 'fetching') return [];
+    if (s === undefined || s.state === 'settled') return [];
     s.holds = holds;
-    if (comparison === 'differs') {
-      s.state = 'fetching';
-      return this.proceed([{ do: 'fetch', node }]);
-    }
     s.state = 'settled';
-    s.behind = comparison === 'behind';
-    return this.proceed([]);
-  }
-
-  /**
-   * What the peer had is merged.
-   * @param news it had something that nobody else was known to have, so those that replied before are behind now
-   * @param behind it lacks something of the merged state
-   */
-  fetched(node: string, news: boolean, behind: boolean): ReadAction[] {
-    const s = this.sources.get(node);
-    if (s === undefined || s.state !== 'fetching') return [];
-    s.state = 'settled';
-    if (news) for (const other of this.sources.values()) if (other.state === 'settled') other.behind = true;
-    s.behind = behind;
-    // the coordinator's own copy has just been merged
-    this.sources.get(this.options.self)!.behind = false;
-    return this.proceed([]);
+    if (difference?.news) for (const other of this.sources.values()) if (other.state === 'settled') other.behind = true;
+    s.behind = difference?.behind ?? false;
+    return this.proceed();
   }
 
   failed(node: string): ReadAction[] {
     const s = this.sources.get(node);
-    if (s === undefined || s.state === 'settled' || s.state === 'failed') return [];
+    if (s === undefined || s.state !== 'asked') return [];
     s.state = 'failed';
-    return this.proceed([]);
+    return this.proceed();
   }
 
   /** The peer is past its 99th percentile: another is asked as well. */
   hedge(node: string): ReadAction[] {
     const s = this.sources.get(node);
     if (s !== undefined) s.doubted = true;
-    return this.proceed([]);
-  }
-
-  /** The request's own deadline has passed. */
-  expire(): ReadAction[] {
-    this.expired = true;
-    for (const s of this.sources.values()) if (s.state === 'asked' || s.state === 'fetching') s.state = 'failed';
-    return this.proceed([]);
+    return this.proceed();
   }
 
   private isHome(node: string): boolean {
@@ -148,7 +121,6 @@ export class ReadQuorum {
 
   /** Asks as many as may still be needed: healthy homes, then doubted ones together with fallbacks. */
   private askMore(actions: ReadAction[]): void {
-    if (this.expired) return;
     const { list, homes } = this.options.replicas;
     const ask = (node: string, doubted: boolean) => {
       this.sources.set(node, { home: this.isHome(node), state: 'asked', doubted, holds: false, behind: false });
@@ -189,7 +161,8 @@ export class ReadQuorum {
     return count;
   }
 
-  private proceed(actions: ReadAction[]): ReadAction[] {
+  private proceed(): ReadAction[] {
+    const actions: ReadAction[] = [];
     if (this.outcome === 'open') {
       const settled = this.countSources((s) => s.state === 'settled');
       const replicas = this.countSources((s) => this.isReplica(s));
@@ -221,5 +194,5 @@ export class ReadQuorum {
 }
 
 function isWaiting(s: Source): boolean {
-  return s.state === 'asked' || s.state === 'fetching';
+  return s.state === 'asked';
 }
