@@ -133,6 +133,4 @@ test('probes: heartbeats where it is quiet, ever rarer retries where it is silen
   assert.ok(Math.abs(pauses.at(-1)! - MAX_RETRY_MS) <= 10);
   assert.equal(d.answered(P, 200_000, 2)[0].to, 'alive');
   assert.deepEqual(d.probes(200_000 + HEARTBEAT_MS), [P]);
-  d.forget(P);
-  assert.deepEqual(d.probes(1e9), []);
 });

@@ -103,10 +103,6 @@ export class FailureDetector {
     });
   }
 
-  forget(id: string): void {
-    this.peers.delete(id);
-  }
-
   // ------------------------------------------------------------------ what has happened
 
   /**

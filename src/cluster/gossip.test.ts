@@ -205,13 +205,3 @@ test('a disk that went back and counted up to the same session is found out, who
     }
   }
 });
-
-test('whoever hears of a better layout is told where it is', () => {
-  const a = node(1, [], { layout: { version: 3, hash: 10 } });
-  const b = node(2, [], { layout: { version: 3, hash: 11 } });
-  const changes = exchange(a, b);
-  assert.deepEqual(
-    changes.filter((c) => c.kind === 'layout'),
-    [{ kind: 'layout', id: idOf(2), layout: { version: 3, hash: 11 } }],
-  );
-});

@@ -15,7 +15,7 @@
  */
 import { ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
 import type { Random } from '../ports/clock.ts';
-import { compareLayouts, type LayoutName, MAX_MEMBER_FIELD_CHARS, MAX_WEIGHT, NODE_ID_DIGITS } from '../ring/layout.ts';
+import { type LayoutName, MAX_MEMBER_FIELD_CHARS, MAX_WEIGHT, NODE_ID_DIGITS } from '../ring/layout.ts';
 
 /** A node gossips with a random peer this often, in ms (paper 4.8.1: each second). */
 export const GOSSIP_MS = 1000;
@@ -65,10 +65,8 @@ export interface Entry {
 export type GossipChange =
   | { kind: 'node'; entry: Entry }
   /** A known node has restarted, or has moved to other addresses. */
-  | { kind: 'restarted' | 'moved'; entry: Entry; before: Entry }
-  | { kind: 'leaving' | 'marked'; entry: Entry }
-  /** `id` uses a layout that replaces ours (`ring/layout`). */
-  | { kind: 'layout'; id: string; layout: LayoutName }
+  | { kind: 'restarted' | 'moved'; entry: Entry }
+  | { kind: 'marked'; entry: Entry }
   /**
    * Peers know a session of this node that is later than the present one, or the same one started at another time.
    * Either its disk went back, or two servers run with copies of it, the other one at `bus`. Call `restart` with a
@@ -397,7 +395,7 @@ export class Gossip {
     if (before === undefined) {
       if (this.known.size >= MAX_KNOWN_NODES) return [];
       this.known.set(e.id, e);
-      return [{ kind: 'node', entry: e }, ...this.layoutChange(e)];
+      return [{ kind: 'node', entry: e }];
     }
     const after = mergeEntries(before, e);
     this.known.set(e.id, after);
@@ -415,17 +413,10 @@ export class Gossip {
     }
     const was = before.facts;
     const is = after.facts;
-    if (is.session !== was.session || is.nonce !== was.nonce) changes.push({ kind: 'restarted', entry: after, before });
-    if (is.bus !== was.bus || is.client !== was.client) changes.push({ kind: 'moved', entry: after, before });
-    if (is.leaving !== was.leaving) changes.push({ kind: 'leaving', entry: after });
+    if (is.session !== was.session || is.nonce !== was.nonce) changes.push({ kind: 'restarted', entry: after });
+    if (is.bus !== was.bus || is.client !== was.client) changes.push({ kind: 'moved', entry: after });
     if (effectiveMark(after) !== effectiveMark(before)) changes.push({ kind: 'marked', entry: after });
-    if (compareLayouts(is.layout, was.layout) !== 0) changes.push(...this.layoutChange(after));
     return changes;
-  }
-
-  private layoutChange(e: Entry): GossipChange[] {
-    if (compareLayouts(e.facts.layout, this.self.facts.layout) <= 0) return [];
-    return [{ kind: 'layout', id: e.id, layout: e.facts.layout }];
   }
 
   // ------------------------------------------------------------------ history

@@ -353,8 +353,8 @@ test('the owner says that it has a key when it has synced it, and the hint stays
   for (const store of [here, there]) store.keys.sole = false;
   const peers = { self: 'a', byId: new Map<string, Peer>() } as unknown as Peers;
   const log = new QuietLog();
-  const sender = new States({ store: here, peers, clock: time, log, undecided: new Undecided() });
-  const owner = new States({ store: there, peers, clock: time, log, undecided: new Undecided() });
+  const sender = new States({ store: here, clock: time, log, undecided: new Undecided() });
+  const owner = new States({ store: there, clock: time, log, undecided: new Undecided() });
   const toOwner = healthyPeer('b', {
     send: (kind: number, buf: Buffer, start: number, end: number) => {
       assert.equal(kind, STATES);

@@ -163,10 +163,8 @@ export interface LendsParts {
 }
 
 export class Lends {
-  /**
-   * Lends: given, refused, taken back for an older transaction, timed out, returned too late; borrowed, and put back.
-   */
-  readonly stats = { given: 0, refused: 0, recalled: 0, expired: 0, late: 0, taken: 0, putBack: 0 };
+  /** Lends: given, refused, taken back for an older transaction, timed out, returned too late; borrowed. */
+  readonly stats = { given: 0, refused: 0, recalled: 0, expired: 0, late: 0, taken: 0 };
   private readonly lends = new Map<string, Lend>();
   private readonly transactions = new Map<number, Transaction>();
   private lastNumber = 0;
@@ -520,7 +518,6 @@ export class Lends {
   /** Gives its keys back before any effect shows. */
   private putBack(t: Transaction): void {
     if (t.isOver) return;
-    this.stats.putBack++;
     this.giveBack(t);
     queueMicrotask(() => t.fate.putBack(t));
   }

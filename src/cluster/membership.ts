@@ -75,7 +75,6 @@ export class Membership {
   private readonly options: MembershipOptions;
   private readonly timersOn: Timer[] = [];
   private saving: Promise<void> = Promise.resolve();
-  private leaving = false;
   private readonly absences = new Absences();
   private absencesSaved = 0;
   /** When this node started, and when the seeds were last looked up, in monotonic ms. */
@@ -729,7 +728,6 @@ export class Membership {
 
   /** This node wants to leave; the next plan leaves it out. */
   leave(): void {
-    this.leaving = true;
     this.gossip.change({ leaving: true });
     for (const link of this.links()) this.beginGossip(link);
   }

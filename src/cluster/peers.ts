@@ -6,7 +6,7 @@
  */
 
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
-import type { Clock, Random, Timer, Timers } from '../ports/clock.ts';
+import type { Clock, Timer, Timers } from '../ports/clock.ts';
 import type { Log } from '../ports/log.ts';
 import type { Link } from './bus.ts';
 import { FailureDetector, type PeerState, type StateChange } from './detector.ts';
@@ -105,7 +105,7 @@ export class Peers {
   /** Bytes that links have been given and not yet told to send. */
   private unsent = 0;
 
-  constructor(parts: { self: string; clock: Clock; timers: Timers; random: Random; log: Log }) {
+  constructor(parts: { self: string; clock: Clock; timers: Timers; log: Log }) {
     this.self = parts.self;
     this.clock = parts.clock;
     this.log = parts.log;

@@ -103,9 +103,9 @@ export class Repair {
 
   // ------------------------------------------------------------------ what others ask and tell
 
-  /** Something may have been missed: of one partition, or of all. */
-  loseTenure(p?: number): void {
-    this.tenures.lose(p);
+  /** Something may have been missed. */
+  loseTenure(): void {
+    this.tenures.lose();
   }
 
   /** This peer was away or is gone: partitions that it shares with this node may have had another coordinator. */

@@ -25,7 +25,7 @@ import { whenDecided } from './decided.ts';
 import { allOf, applyAhead, isLarge, type Lacking, missedOf } from './lacking.ts';
 import { STATES, STATES_TAKEN } from './messages.ts';
 import { PART_BYTES, transferMs } from './parts.ts';
-import type { Peer, Peers } from './peers.ts';
+import type { Peer } from './peers.ts';
 import type { Undecided } from './undecided.ts';
 
 /** Bytes of one frame of states (a single key may have more), and the limits of what is under way to one peer. */
@@ -127,18 +127,16 @@ export class States {
   private lastId = 0;
   private readonly store: Store;
   private readonly keys: Keyspace;
-  private readonly peers: Peers;
   private readonly clock: Clock;
   private readonly log: Log;
   private readonly undecided: Undecided;
   /** Is this node no home of the slot's keys? */
   isStray: (peer: Peer, slot: number) => boolean = () => false;
-  stats = { sent: 0, bytes: 0, received: 0, news: 0 };
+  stats = { sent: 0, received: 0 };
 
-  constructor(parts: { store: Store; peers: Peers; clock: Clock; log: Log; undecided: Undecided }) {
+  constructor(parts: { store: Store; clock: Clock; log: Log; undecided: Undecided }) {
     this.store = parts.store;
     this.keys = parts.store.keys;
-    this.peers = parts.peers;
     this.clock = parts.clock;
     this.log = parts.log;
     this.undecided = parts.undecided;
@@ -317,7 +315,6 @@ export class States {
 
   private sendFrame(peer: Peer, q: Queue, id: number, wants: Want[], w: ByteWriter): void {
     this.stats.sent += wants.length;
-    this.stats.bytes += w.pos;
     q.frames.set(id, { wants, bytes: w.pos, until: this.clock.monotonic() + RETRY_MS + transferMs(w.pos) });
     for (const want of wants) want.lacking = null;
     if (peer.link === null || !peer.link.send(STATES, w.buf, 0, w.pos)) this.lost(peer);
@@ -398,7 +395,7 @@ export class States {
           continue;
         }
         this.stats.received++;
-        if (this.apply(item, buf, this.isStray(peer, place.slot))) this.stats.news++;
+        this.apply(item, buf, this.isStray(peer, place.slot));
       }
       if (flags & DURABLE && ok) {
         await this.store.journal.flush();
@@ -435,23 +432,22 @@ export class States {
   }
 
   /** Joins what came for a key in memory, or replaces a damaged copy. Returns whether it was news. */
-  private apply({ place, replace, start, end, what }: Item, buf: Buffer, isStray: boolean): boolean {
+  private apply({ place, replace, start, end, what }: Item, buf: Buffer, isStray: boolean): void {
     const { db, key, slot } = place;
     const { incoming } = this.keys;
     if (what instanceof Missed) {
       incoming.catchUp(db, key, slot, what);
-      return what.hasNews;
+      return;
     }
     if (what instanceof StoredKey) {
-      const news = incoming.takeSimple(db, what, buf, start, end);
-      return news ?? incoming.joinState(db, key, slot, what.toState(), true);
+      if (incoming.takeSimple(db, what, buf, start, end) === null)
+        incoming.joinState(db, key, slot, what.toState(), true);
+      return;
     }
     const state = what as KeyState;
-    if (replace && this.keys.object(db, key, slot)?.contextHash() === state.context.hash()) {
+    if (replace && this.keys.object(db, key, slot)?.contextHash() === state.context.hash())
       incoming.replaceState(db, key, slot, state);
-      return false;
-    }
-    return incoming.joinState(db, key, slot, state, buf.subarray(start, end), isStray);
+    else incoming.joinState(db, key, slot, state, buf.subarray(start, end), isStray);
   }
 
   taken(peer: Peer, r: ByteReader): void {

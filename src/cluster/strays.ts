@@ -18,7 +18,7 @@ import type { Governor } from './governor.ts';
 import type { Peer, Peers } from './peers.ts';
 import { CALL_MS, type RepairParts, type RepairStats } from './repair-parts.ts';
 import type { Ring } from './ring.ts';
-import { ASK_KEYS_HELD, ASK_PARTS_HELD, CallError, type Rpc } from './rpc.ts';
+import { ASK_KEYS_HELD, ASK_PARTS_HELD, type Rpc } from './rpc.ts';
 import { checksumOf, type Trees } from './trees.ts';
 
 /** Keys of a stray partition that are looked at in one go. */

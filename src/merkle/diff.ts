@@ -104,10 +104,6 @@ export class Exchange {
     this.maxLevel = Math.floor(Math.log2(tree.span) / Math.log2(TREE_FANOUT));
   }
 
-  get isDone(): boolean {
-    return this.finished;
-  }
-
   /** The initiator's first message: the root. */
   start(): ExchangeEffect[] {
     this.out.push({ kind: 'root', sum: this.tree.root() });

@@ -59,30 +59,6 @@ test('sums and counts of every range are those of the keys in it, in whatever or
   );
 });
 
-test('a saved tree comes back, a damaged one is refused and leaves the tree empty', () => {
-  fc.assert(
-    fc.property(changes, fc.nat(), fc.integer({ min: 1, max: 255 }), (list, at, flip) => {
-      const { tree } = build(list);
-      const bytes = tree.save();
-      const copy = new MerkleTree(PARTITION, PARTITIONS);
-      copy.restore(bytes);
-      assert.deepEqual(copy.save(), bytes);
-      const damaged = Buffer.from(bytes);
-      damaged[at % bytes.length] ^= flip;
-      const other = new MerkleTree(PARTITION, PARTITIONS);
-      try {
-        other.restore(damaged);
-        // only counts carry no check: a wrong one costs bytes in an exchange and nothing else
-        assert.equal(other.root(), tree.root());
-      } catch {
-        assert.equal(other.root(), 0);
-        assert.equal(other.count(), 0);
-      }
-      assert.throws(() => new MerkleTree(PARTITION + 1, PARTITIONS).restore(bytes));
-    }),
-  );
-});
-
 test('terms are spread over all 52 bits by every input alone', () => {
   const SAMPLES = 5000;
   const inputs: Record<string, (i: number) => number> = {

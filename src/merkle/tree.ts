@@ -12,7 +12,7 @@
  * The shape, TREE_FANOUT and TREE_DEPTH, is chosen for 1024 partitions with some thousand keys each: 256 buckets are 3
  * KiB a partition, and hold a few keys each. What an exchange costs is worked out in `diff`, where finer ranges come in.
  */
-import { ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
+import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { addHash, subtractHash } from '../base/hash.ts';
 import { POSITIONS } from '../ring/position.ts';
 
@@ -22,10 +22,6 @@ export const TREE_FANOUT = 16;
 export const TREE_DEPTH = 2;
 /** Buckets of one tree. */
 export const TREE_BUCKETS = TREE_FANOUT ** TREE_DEPTH;
-
-/** Sums are taken modulo this. */
-const SUM_SPAN = 2 ** 52;
-const TREE_FORMAT = 1;
 
 function mix32(h: number): number {
   h ^= h >>> 16;
@@ -191,55 +187,5 @@ export class MerkleTree {
       if (sum !== (this.sums?.[b] ?? 0)) differ[b] = 1;
     }
     return differ;
-  }
-
-  /** Bytes for a clean stop: the buckets that hold something, and the root as a check on them. */
-  save(): Buffer {
-    const w = new ByteWriter(2048);
-    w.u8(TREE_FORMAT);
-    w.varint(this.partition);
-    w.varint(TREE_BUCKETS);
-    w.u53(this.root());
-    const { sums, counts } = this;
-    const used = counts === null ? [] : Array.from(counts.keys()).filter((b) => counts[b] > 0);
-    w.varint(used.length);
-    for (const b of used) {
-      w.varint(b);
-      w.varint(counts![b]);
-      w.u53(sums![b]);
-    }
-    return w.take();
-  }
-
-  /** Takes what `save` gave. Throws `TruncatedError` when that is damaged or of another shape: rebuild from the rows. */
-  restore(bytes: Buffer): void {
-    this.clear();
-    try {
-      this.read(new ByteReader(bytes));
-    } catch (error) {
-      this.clear();
-      throw error;
-    }
-  }
-
-  private read(r: ByteReader): void {
-    if (r.u8() !== TREE_FORMAT || r.varint() !== this.partition || r.varint() !== TREE_BUCKETS)
-      throw new TruncatedError();
-    const root = r.u53();
-    const used = r.varint();
-    if (used > 0) {
-      this.sums = new Float64Array(TREE_BUCKETS);
-      this.counts = new Uint32Array(TREE_BUCKETS);
-    }
-    for (let i = 0; i < used; i++) {
-      const b = r.varint();
-      const count = r.varint();
-      const sum = r.u53();
-      if (b >= TREE_BUCKETS || count === 0 || sum >= SUM_SPAN) throw new TruncatedError();
-      this.sums![b] = sum;
-      this.counts![b] = count;
-      this.dirty |= 1 << Math.floor(b / TREE_FANOUT);
-    }
-    if (!r.done || this.root() !== root) throw new TruncatedError();
   }
 }

@@ -15,7 +15,7 @@ export interface KeyRow {
   key: string;
   /** When the first thing in the state falls due, in ms; 0 for never. */
   deadline: number;
-  /** Encoded state (`types/codec`). When `spread`, the entries are in rows of their own. */
+  /** Encoded state (`encodeState` in `types/state`). When `spread`, the entries are in rows of their own. */
   state: Buffer;
   spread: boolean;
 }

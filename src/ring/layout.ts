@@ -159,9 +159,7 @@ export function layoutFromBytes(bytes: Buffer): Layout {
 
 /** 52 bits over the canonical bytes: with the version, a layout's name in gossip and frames. */
 export function layoutHash(layout: Layout): number {
-  const w = new ByteWriter(4096);
-  encodeLayout(w, layout);
-  return hash52(w.latin1());
+  return hash52(layoutBytes(layout).latin1Slice());
 }
 
 /** A layout's name: what gossip carries instead of the layout. */

@@ -205,10 +205,6 @@ export class Preferences {
     return Array.from(out);
   }
 
-  isHome(partition: number, n: number, member: number): boolean {
-    return this.homes(partition, n).includes(member);
-  }
-
   /** How many homes of N there can be in this layout. */
   replicas(n: number): number {
     return Math.min(n, this.shape.weighted);

@@ -97,11 +97,6 @@ export class Blocking {
     this.cluster = cluster;
   }
 
-  /** Clients that wait. */
-  get count(): number {
-    return this.blocked.size;
-  }
-
   // ------------------------------------------------------------------ a client's side
 
   /** Runs a client's command until it finds something or its time is over. */

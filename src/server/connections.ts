@@ -238,7 +238,6 @@ export class Connections {
   private input(client: Client, buf: Buffer, start: number, end: number): void {
     this.dispatch.beginTick();
     this.server.stats.netIn += end - start;
-    client.bytesIn += end - start;
     client.lastMs = this.dispatch.now;
     if (client.closing) return;
     if (client.pending === null && !client.waiting && !client.held) {

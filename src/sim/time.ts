@@ -206,9 +206,3 @@ export class VirtualTime implements Clock, Timers {
 function before(a: Due, b: Due): boolean {
   return a.at < b.at || (a.at === b.at && a.order < b.order);
 }
-
-/** Lets promises that are ready run to where they wait for something else. */
-export async function settle(): Promise<void> {
-  // an immediate runs when no microtask is left
-  await new Promise((resolve) => setImmediate(resolve));
-}

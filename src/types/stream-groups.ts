@@ -107,10 +107,6 @@ export function isGroup(field: string): boolean {
   return field.startsWith(STREAM_ITEMS) && field.charCodeAt(1) === GROUP;
 }
 
-export function isPending(field: string): boolean {
-  return field.startsWith(STREAM_ITEMS) && field.charCodeAt(1) === PENDING;
-}
-
 export interface Delivery {
   consumer: string;
   /** The number of deliveries. */
