@@ -10,12 +10,12 @@
  * Entries are never dropped: a dropped one could come back from a node that was cut off. Seeds are contacted for ever,
  * known or not, so that no two parts of a cluster can exist side by side without hearing of each other.
  *
- * Gossip carries the name of the layout and not the layout itself; a node that hears of a better one fetches it. It
- * does not say who is up: that is `cluster/detector`.
+ * Gossip carries the name of the layout and not the layout itself. It does not say who is up:
+ * that is `cluster/detector`.
  */
 import { ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
 import type { Random } from '../ports/clock.ts';
-import { type LayoutName, MAX_MEMBER_FIELD_CHARS, MAX_WEIGHT, NODE_ID_DIGITS } from '../ring/layout.ts';
+import { type LayoutName, MAX_MEMBER_FIELD_CHARS, MAX_WEIGHT, NODE_ID_DIGITS, readField } from '../ring/layout.ts';
 
 /** A node gossips with a random peer this often, in ms (paper 4.8.1: each second). */
 export const GOSSIP_MS = 1000;
@@ -66,7 +66,7 @@ export type GossipChange =
   | { kind: 'node'; entry: Entry }
   /** A known node has restarted, or has moved to other addresses. */
   | { kind: 'restarted' | 'moved'; entry: Entry }
-  | { kind: 'marked'; entry: Entry }
+  | { kind: 'leaving' | 'marked'; entry: Entry }
   /**
    * Peers know a session of this node that is later than the present one, or the same one started at another time.
    * Either its disk went back, or two servers run with copies of it, the other one at `bus`. Call `restart` with a
@@ -139,21 +139,15 @@ function factBytes(f: Facts): string {
   return scratch.latin1();
 }
 
-function field(r: ByteReader): string {
-  const n = r.varint();
-  if (n > MAX_MEMBER_FIELD_CHARS) throw new TruncatedError();
-  return r.rawStr(n);
-}
-
 function decodeFacts(r: ByteReader): Facts {
   const session = r.varint();
   const nonce = r.u32();
   const heartbeat = r.varint();
   const incarnation = r.varint();
-  const bus = field(r);
-  const client = field(r);
-  const host = field(r);
-  const zone = field(r);
+  const bus = readField(r);
+  const client = readField(r);
+  const host = readField(r);
+  const zone = readField(r);
   const weight = r.varint();
   if (weight > MAX_WEIGHT) throw new TruncatedError();
   const layout = { version: r.varint(), hash: r.u53() };
@@ -335,7 +329,7 @@ export class Gossip {
     const changes = entries.flatMap((e) =>
       this.merge(mayMark(e.id) ? e : { ...e, markedIncarnation: 0, mark: 'none' }),
     );
-    const by = r.done ? '' : field(r);
+    const by = r.done ? '' : readField(r);
     const asked = wanted.flatMap((id) => this.known.get(id) ?? []);
     return { reply: asked.length > 0 ? this.message(ENTRIES, asked, []) : null, changes, by };
   }
@@ -415,6 +409,7 @@ export class Gossip {
     const is = after.facts;
     if (is.session !== was.session || is.nonce !== was.nonce) changes.push({ kind: 'restarted', entry: after });
     if (is.bus !== was.bus || is.client !== was.client) changes.push({ kind: 'moved', entry: after });
+    if (is.leaving !== was.leaving) changes.push({ kind: 'leaving', entry: after });
     if (effectiveMark(after) !== effectiveMark(before)) changes.push({ kind: 'marked', entry: after });
     return changes;
   }

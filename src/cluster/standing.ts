@@ -6,7 +6,7 @@
  * reached through a seed or by `CLUSTER MEET`, and a node that has a cluster must have the same seeds as the other.
  */
 import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.ts';
-import { MAX_MEMBER_FIELD_CHARS } from '../ring/layout.ts';
+import { MAX_MEMBER_FIELD_CHARS, readField } from '../ring/layout.ts';
 import { MAX_ORIGINS } from '../store/identity.ts';
 import type { Hello } from './handshake.ts';
 
@@ -53,7 +53,6 @@ export function decodeStanding(r: ByteReader): Standing {
     if (n > most) throw new TruncatedError();
     return n;
   };
-  const text = () => r.rawStr(atMost(MAX_MEMBER_FIELD_CHARS));
   const [reason, flags, founded, era] = [r.u8(), r.u8(), r.u53(), r.varint()];
   return {
     reason: reason === SEED || reason === MET ? reason : KNOWN_NODE,
@@ -61,9 +60,9 @@ export function decodeStanding(r: ByteReader): Standing {
     hasForked: (flags & 2) !== 0,
     founded,
     era,
-    origins: Array.from({ length: atMost(MAX_ORIGINS) }, text),
+    origins: Array.from({ length: atMost(MAX_ORIGINS) }, () => readField(r)),
     seeds: Array.from({ length: atMost(MAX_SEED_HASHES) }, () => r.u53()),
-    name: text(),
+    name: readField(r),
   };
 }
 

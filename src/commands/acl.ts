@@ -5,10 +5,10 @@ import { Argv } from '../resp/argv.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
 import { BadRule, CATEGORIES, hasBlanks, type Selector } from '../session/rules.ts';
 import { denialOf } from './access.ts';
-import { container, specs } from './admin.ts';
+import { specs } from './admin.ts';
 import { integer, wrongArguments } from './args.ts';
 import type { CommandContext, CommandSpec } from './command.ts';
-import { helpCommand } from './help.ts';
+import { container, helpCommand } from './help.ts';
 
 const GENPASS_BITS = new ReplyError(
   'ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096',

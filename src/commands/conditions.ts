@@ -7,7 +7,7 @@ import { xxh3 } from '../base/xxh3.ts';
 import type { Argv } from '../resp/argv.ts';
 import type { StoredKey } from '../store/object.ts';
 import { STRING } from '../types/kinds.ts';
-import type { CommandContext, CommandSpec } from './command.ts';
+import { type CommandContext, type CommandSpec, RO_ACCESS, RW_DELETE } from './command.ts';
 
 const WORDS = ['IFEQ', 'IFNE', 'IFDEQ', 'IFDNE'];
 const DIGEST_LENGTH = 16;
@@ -82,7 +82,7 @@ export const conditionCommands: CommandSpec[] = [
     arity: -2,
     flags: ['write', 'fast'],
     categories: ['string'],
-    keys: [{ flags: ['RW', 'delete'], begin: 1, range: { last: 0, step: 1 } }],
+    keys: RW_DELETE,
     summary: 'Deletes a key; a string only where it holds, or does not hold, a value, or one with a digest.',
     since: '8.4.0',
     group: 'string',
@@ -108,7 +108,7 @@ export const conditionCommands: CommandSpec[] = [
     arity: 2,
     flags: ['readonly', 'fast'],
     categories: ['string'],
-    keys: [{ flags: ['RO', 'access'], begin: 1, range: { last: 0, step: 1 } }],
+    keys: RO_ACCESS,
     summary: 'Gives the digest of a string: XXH3, 16 hexadecimal digits.',
     since: '8.4.0',
     group: 'string',

@@ -10,7 +10,7 @@ import { Bulk, dotOf } from '../types/bulk.ts';
 import { STRING, ZSET } from '../types/kinds.ts';
 import { loading } from '../types/making.ts';
 import { clampDeadline, integer, integer64, waiterOf } from './args.ts';
-import type { CommandContext, CommandSpec } from './command.ts';
+import { type CommandContext, type CommandSpec, RO_ACCESS } from './command.ts';
 import { isLong, replyParts } from './long-replies.ts';
 import { type Place, verifying } from './rdb.ts';
 import { dumpValue, type Restored, readValue } from './rdb-values.ts';
@@ -144,7 +144,7 @@ export const dumpCommands: CommandSpec[] = [
     arity: 2,
     flags: ['readonly'],
     categories: ['keyspace'],
-    keys: [{ flags: ['RO', 'access'], begin: 1, range: { last: 0, step: 1 } }],
+    keys: RO_ACCESS,
     tips: ['nondeterministic_output'],
     summary: "Gives a key's value in Redis's dump format.",
     since: '2.6.0',

@@ -20,11 +20,9 @@ import { nameIn } from '../types/named.ts';
 import { areFew, Members, picked } from '../types/together.ts';
 import { byScore, scoredField } from '../types/zset.ts';
 import { double, integer, waiterOf } from './args.ts';
-import type { CommandContext, CommandSpec, Handler, KeySpec } from './command.ts';
+import { type CommandContext, type CommandSpec, type Handler, type KeySpec, RO_ACCESS, RW_UPDATE } from './command.ts';
 import { store, storeMembers } from './zset-ranges.ts';
 import { addScores, CH, NX, ranksOf, type Scored, XX } from './zsets.ts';
-
-const RO_ACCESS: KeySpec[] = [{ flags: ['RO', 'access'], begin: 1, range: { last: 0, step: 1 } }];
 
 const NO_UNIT = new ReplyError('ERR unsupported unit provided. please use M, KM, FT, MI');
 const NO_RADIUS = new ReplyError('ERR need numeric radius');
@@ -398,7 +396,7 @@ export const geoCommands: CommandSpec[] = [
     arity: -5,
     flags: ['write', 'denyoom'],
     categories: ['geo'],
-    keys: [{ flags: ['RW', 'update'], begin: 1, range: { last: 0, step: 1 } }],
+    keys: RW_UPDATE,
     summary: 'Puts members in a geographical index, each with its place.',
     since: '3.2.0',
     group: 'geo',

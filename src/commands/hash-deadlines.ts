@@ -10,11 +10,15 @@ import { fieldNamedBy } from '../types/arguments.ts';
 import { HASH } from '../types/kinds.ts';
 import { itemsShown, timedField } from '../types/timed.ts';
 import { invalidExpire, parseInt64 } from './args.ts';
-import type { CommandContext, CommandSpec, Handler, KeySpec } from './command.ts';
+import {
+  type CommandContext,
+  type CommandSpec,
+  type Handler,
+  RO_ACCESS,
+  RW_ACCESS_DELETE,
+  RW_UPDATE,
+} from './command.ts';
 import { putField } from './hashes.ts';
-
-const RO: KeySpec[] = [{ flags: ['RO', 'access'], begin: 1, range: { last: 0, step: 1 } }];
-const RW: KeySpec[] = [{ flags: ['RW', 'update'], begin: 1, range: { last: 0, step: 1 } }];
 
 const NEGATIVE = new ReplyError('ERR invalid expire time, must be >= 0');
 const NO_FIELDS = new ReplyError('ERR Mandatory argument FIELDS is missing or not at the right position');
@@ -261,7 +265,7 @@ function command(spec: Partial<CommandSpec> & Pick<CommandSpec, 'name' | 'summar
     arity: -5,
     flags: ['readonly', 'fast'],
     categories: ['hash'],
-    keys: RO,
+    keys: RO_ACCESS,
     since: '7.4.0',
     group: 'hash',
     complexity: 'O(N) where N is the number of specified fields',
@@ -275,7 +279,7 @@ function expireCommand(name: string, time: string, summary: string, seconds: boo
     name,
     arity: -6,
     flags: ['write', 'denyoom', 'fast'],
-    keys: RW,
+    keys: RW_UPDATE,
     syntax: `key ${time} ${CONDITION} ${FIELDS}`,
     summary,
     handler: expire(name, seconds, relative),
@@ -316,14 +320,14 @@ export const hashDeadlineCommands: CommandSpec[] = [
   command({
     name: 'hpersist',
     flags: ['write', 'fast'],
-    keys: RW,
+    keys: RW_UPDATE,
     summary: 'Takes the deadlines of fields away.',
     handler: hpersist,
   }),
   command({
     name: 'hgetdel',
     flags: ['write', 'fast'],
-    keys: [{ flags: ['RW', 'access', 'delete'], begin: 1, range: { last: 0, step: 1 } }],
+    keys: RW_ACCESS_DELETE,
     since: '8.0.0',
     summary: 'Gives the values of fields and deletes them; the last one takes the key with it.',
     handler: hgetdel,
@@ -348,7 +352,7 @@ export const hashDeadlineCommands: CommandSpec[] = [
     name: 'hsetex',
     arity: -6,
     flags: ['write', 'denyoom', 'fast'],
-    keys: RW,
+    keys: RW_UPDATE,
     since: '8.0.0',
     complexity: 'O(N) where N is the number of fields being set.',
     syntax: `key [condition:<FNX | FXX>] [expiration:<${EXPIRATION} | KEEPTTL>] FIELDS numfields field value [field value ...]`,

@@ -7,7 +7,7 @@ import { copyOf } from '../base/bytes.ts';
 import { ReplyError } from '../base/errors.ts';
 import { RAW, type StoredKey } from '../store/object.ts';
 import { type ByteAt, countOf, DamagedHllError, HyperLogLog, hasCounted, isDense, REGISTERS } from '../types/hll.ts';
-import type { CommandContext, CommandSpec, Handler, KeySpec } from './command.ts';
+import { type CommandContext, type CommandSpec, type Handler, RW_INSERT } from './command.ts';
 
 const NOT_ONE = new ReplyError('WRONGTYPE Key is not a valid HyperLogLog string value.');
 const DAMAGED = new ReplyError('INVALIDOBJ Corrupted HLL object detected');
@@ -187,15 +187,13 @@ function pfselftest(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- the table's part
 
-const INSERT: KeySpec[] = [{ flags: ['RW', 'insert'], begin: 1, range: { last: 0, step: 1 } }];
-
 export const hyperLogLogCommands: CommandSpec[] = [
   {
     name: 'pfadd',
     arity: -2,
     flags: ['write', 'denyoom', 'fast'],
     categories: ['hyperloglog'],
-    keys: INSERT,
+    keys: RW_INSERT,
     summary: 'Adds elements to a HyperLogLog.',
     since: '2.8.9',
     group: 'hyperloglog',

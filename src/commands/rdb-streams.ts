@@ -83,7 +83,7 @@ function readId(r: ByteReader): StreamId {
 }
 
 /** Ms since 1970, the lowest byte first. */
-function writeTime(w: ByteWriter, ms: number): void {
+export function writeTime(w: ByteWriter, ms: number): void {
   w.ensure(8);
   w.pos = w.buf.writeBigInt64LE(BigInt(Math.trunc(ms)), w.pos);
 }

@@ -9,7 +9,7 @@ import { STREAM } from '../types/kinds.ts';
 import type { StreamId } from '../types/stream.ts';
 import { groupsOf, pendingField } from '../types/stream-groups.ts';
 import { parseInt64 } from './args.ts';
-import type { CommandContext, CommandSpec } from './command.ts';
+import { type CommandContext, type CommandSpec, RW_DELETE } from './command.ts';
 import { readId, streamCommand, WAYS } from './stream-args.ts';
 import { entriesAt, isAwaited, removeEntries } from './streams.ts';
 
@@ -82,7 +82,7 @@ export const streamDeletionCommands: CommandSpec[] = [
     name: 'xdelex',
     arity: -5,
     flags: ['write', 'fast'],
-    keys: [{ flags: ['RW', 'delete'], begin: 1, range: { last: 0, step: 1 } }],
+    keys: RW_DELETE,
     since: '8.2.0',
     summary: 'Takes entries out of a stream, with a say in what becomes of those that groups have pending.',
     complexity: 'O(1) for each single item to delete in the stream, regardless of the stream size.',

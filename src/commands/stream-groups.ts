@@ -36,7 +36,7 @@ import {
   UNKNOWN,
 } from '../types/stream-groups.ts';
 import { integer, integerFrom, wrongArguments } from './args.ts';
-import type { CommandContext, CommandSpec, KeySpec } from './command.ts';
+import { type CommandContext, type CommandSpec, RW_DELETE, RW_UPDATE } from './command.ts';
 import { containerAlone } from './help.ts';
 import { help } from './keys.ts';
 import {
@@ -54,9 +54,6 @@ import {
   SUBCOMMAND_KEYS,
   streamCommand,
 } from './stream-args.ts';
-
-const RW_UPDATE: KeySpec[] = [{ flags: ['RW', 'update'], begin: 1, range: { last: 0, step: 1 } }];
-const RW_DELETE: KeySpec[] = [{ flags: ['RW', 'delete'], begin: 1, range: { last: 0, step: 1 } }];
 
 /** Writes a group's progress, in place of everything stored about it. */
 function writeGroup(

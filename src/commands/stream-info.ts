@@ -18,7 +18,7 @@ import {
   UNKNOWN,
 } from '../types/stream-groups.ts';
 import { integer, wrongArguments } from './args.ts';
-import type { CommandContext, CommandSpec } from './command.ts';
+import { type CommandContext, type CommandSpec, RO_ACCESS } from './command.ts';
 import { containerAlone } from './help.ts';
 import { help } from './keys.ts';
 import {
@@ -343,7 +343,7 @@ export const streamInfoCommands: CommandSpec[] = [
     name: 'xpending',
     arity: -3,
     flags: ['readonly'],
-    keys: [{ flags: ['RO', 'access'], begin: 1, range: { last: 0, step: 1 } }],
+    keys: RO_ACCESS,
     tips: ['nondeterministic_output'],
     summary: 'Tells what has been delivered and not acknowledged.',
     complexity:

@@ -30,7 +30,7 @@ import {
 } from '../types/stream.ts';
 import { type Group, groupsOf, pendingField } from '../types/stream-groups.ts';
 import { integer } from './args.ts';
-import type { CommandContext, CommandSpec, Handler, KeySpec } from './command.ts';
+import { type CommandContext, type CommandSpec, type Handler, RO, RO_ACCESS, RW_DELETE, RW_UPDATE } from './command.ts';
 import {
   blocks,
   pieceEntries,
@@ -43,11 +43,6 @@ import {
   replyStream,
   WAYS,
 } from './stream-args.ts';
-
-const RO: KeySpec[] = [{ flags: ['RO'], begin: 1, range: { last: 0, step: 1 } }];
-const RO_ACCESS: KeySpec[] = [{ flags: ['RO', 'access'], begin: 1, range: { last: 0, step: 1 } }];
-const RW_UPDATE: KeySpec[] = [{ flags: ['RW', 'update'], begin: 1, range: { last: 0, step: 1 } }];
-const RW_DELETE: KeySpec[] = [{ flags: ['RW', 'delete'], begin: 1, range: { last: 0, step: 1 } }];
 
 const TWO_STRATEGIES = new ReplyError('ERR syntax error, MAXLEN and MINID options at the same time are not compatible');
 const ZERO_ID = new ReplyError('ERR The ID specified in XADD must be greater than 0-0');

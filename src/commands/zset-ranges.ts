@@ -14,12 +14,9 @@ import { nameIn } from '../types/named.ts';
 import { inRange, Members } from '../types/together.ts';
 import type { ByScore } from '../types/zset.ts';
 import { integer, waiterOf } from './args.ts';
-import type { CommandContext, CommandSpec, Handler, KeySpec } from './command.ts';
+import { type CommandContext, type CommandSpec, type Handler, RO_ACCESS, RW_DELETE } from './command.ts';
 import { isLong, replyLong } from './long-replies.ts';
 import { memberWriter, ranksOf, readOrder } from './zsets.ts';
-
-const RO_ACCESS: KeySpec[] = [{ flags: ['RO', 'access'], begin: 1, range: { last: 0, step: 1 } }];
-const RW_DELETE: KeySpec[] = [{ flags: ['RW', 'delete'], begin: 1, range: { last: 0, step: 1 } }];
 
 const NOT_A_SCORE = new ReplyError('ERR min or max is not a float');
 const NOT_A_NAME = new ReplyError('ERR min or max not valid string range item');

@@ -2,18 +2,17 @@
  * The sockets of one of several nodes in this process: they are paused and closed together with the node, as if it had
  * a process of its own.
  */
-import type {
-  Connection,
-  ConnectionHandler,
-  ConnectOptions,
-  Listener,
-  ListenOptions,
-  TlsOptions,
-  Transport,
+import {
+  type Connection,
+  type ConnectionHandler,
+  type ConnectOptions,
+  type Listener,
+  type ListenOptions,
+  NOBODY,
+  type TlsOptions,
+  type Transport,
 } from '../ports/transport.ts';
 import type { NodeTime } from '../server/node-time.ts';
-
-const NOBODY: ConnectionHandler = { onData() {}, onEnd() {}, onDrain() {}, onClose() {} };
 
 class NodeConnection implements Connection {
   handler: ConnectionHandler = NOBODY;

@@ -18,22 +18,21 @@ import { formatAddress } from '../base/address.ts';
 import { workBuffer } from '../base/bytes.ts';
 import { GrammeError } from '../base/errors.ts';
 import { READ_BUFFER_BYTES } from '../base/limits.ts';
-import type {
-  Connection,
-  ConnectionHandler,
-  ConnectOptions,
-  Listener,
-  ListenOptions,
-  TlsOptions,
-  Transport,
+import {
+  type Connection,
+  type ConnectionHandler,
+  type ConnectOptions,
+  type Listener,
+  type ListenOptions,
+  NOBODY,
+  type TlsOptions,
+  type Transport,
 } from '../ports/transport.ts';
 import { clientTls } from './tls.ts';
 import { TlsEntrance } from './tls-entrance.ts';
 
 /** One buffer for all sockets: its bytes are processed before the read callback returns. */
 const shared = workBuffer(READ_BUFFER_BYTES);
-
-const NOBODY: ConnectionHandler = { onData() {}, onEnd() {}, onDrain() {}, onClose() {} };
 
 const BAD_CERTIFICATE = 'its certificate is not accepted here: compare tls-cert-file there with tls-ca-cert-file here';
 

@@ -34,6 +34,9 @@ export interface ConnectionHandler {
   onClose(): void;
 }
 
+/** The handler of a connection that nobody has taken. */
+export const NOBODY: ConnectionHandler = { onData() {}, onEnd() {}, onDrain() {}, onClose() {} };
+
 /** Files and choices of TLS, as Redis's `tls-*` directives name them. */
 export interface TlsOptions {
   certFile: string;

@@ -144,6 +144,13 @@ export function decodeLayout(r: ByteReader): Layout {
   return { version, partitions, members, owners };
 }
 
+/** A string that a node says of itself. Throws `TruncatedError` if it is too long. */
+export function readField(r: ByteReader): string {
+  const n = r.varint();
+  if (n > MAX_MEMBER_FIELD_CHARS) throw new TruncatedError();
+  return r.rawStr(n);
+}
+
 export function layoutBytes(layout: Layout): Buffer {
   const w = new ByteWriter(4096);
   encodeLayout(w, layout);

@@ -7,13 +7,14 @@
  * buffer, as with TCP's windows.
  */
 import { GrammeError } from '../base/errors.ts';
-import type {
-  Connection,
-  ConnectionHandler,
-  ConnectOptions,
-  Listener,
-  ListenOptions,
-  Transport,
+import {
+  type Connection,
+  type ConnectionHandler,
+  type ConnectOptions,
+  type Listener,
+  type ListenOptions,
+  NOBODY,
+  type Transport,
 } from '../ports/transport.ts';
 import type { NodeTime } from '../server/node-time.ts';
 import type { Session, SimNetwork } from './network.ts';
@@ -29,8 +30,6 @@ const SPOILT = 0xdb;
 const DATA = 0;
 const FIN = 1;
 const FIN_FRAME = Buffer.from([FIN]);
-
-const NOBODY: ConnectionHandler = { onData() {}, onEnd() {}, onDrain() {}, onClose() {} };
 
 class SimConnection implements Connection {
   handler: ConnectionHandler = NOBODY;

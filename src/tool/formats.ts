@@ -2,8 +2,10 @@
  * Which form of Redis's format a server reads. Only hashes whose fields have deadlines differ between releases. All
  * other values are written as in Redis 7.0, which later releases and Valkey read.
  */
+
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { RDB_VERSION, TIMED_RDB_VERSION, VALKEY_RDB_VERSION, writeLength, writeString } from '../commands/rdb.ts';
+import { writeTime } from '../commands/rdb-streams.ts';
 import { isTimed, kindOf, RDB, readTimedFields } from '../commands/rdb-values.ts';
 import type { SnapshotKey } from './snapshot.ts';
 
@@ -70,9 +72,4 @@ export function fitted(
   }
   const written = Buffer.from(w.buf.subarray(0, w.pos));
   return { key: { ...key, value: written, version: format.version }, lost: format.timed === null };
-}
-
-function writeTime(w: ByteWriter, ms: number): void {
-  w.ensure(8);
-  w.pos = w.buf.writeBigInt64LE(BigInt(ms), w.pos);
 }
