@@ -20,7 +20,7 @@ import { nameIn } from '../types/named.ts';
 import { areFew, Members, picked } from '../types/together.ts';
 import { byScore, scoredField } from '../types/zset.ts';
 import { double, integer, waiterOf } from './args.ts';
-import { type CommandContext, type CommandSpec, type Handler, type KeySpec, RO_ACCESS, RW_UPDATE } from './command.ts';
+import { type CommandContext, family, type Handler, type KeySpec, RO_ACCESS, RW_UPDATE } from './command.ts';
 import { store, storeMembers } from './zset-ranges.ts';
 import { addScores, CH, NX, ranksOf, type Scored, XX } from './zsets.ts';
 
@@ -390,16 +390,14 @@ const keysFrom = (from: number) => (argv: Argv) => {
   return target === 0 ? [1] : [1, target];
 };
 
-export const geoCommands: CommandSpec[] = [
+export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
   {
     name: 'geoadd',
     arity: -5,
     flags: ['write', 'denyoom'],
-    categories: ['geo'],
     keys: RW_UPDATE,
     summary: 'Puts members in a geographical index, each with its place.',
     since: '3.2.0',
-    group: 'geo',
     complexity: 'O(log(N)) for each item added, where N is the number of elements in the sorted set.',
     syntax: 'key [NX | XX] [change:CH] longitude latitude member [longitude latitude member ...]',
     history: [['6.2.0', 'Added the `CH`, `NX` and `XX` options.']],
@@ -409,11 +407,9 @@ export const geoCommands: CommandSpec[] = [
     name: 'geodist',
     arity: -4,
     flags: ['readonly'],
-    categories: ['geo'],
     keys: RO_ACCESS,
     summary: 'Gives the distance between two members.',
     since: '3.2.0',
-    group: 'geo',
     complexity: 'O(log(N))',
     syntax: 'key member1 member2 [M | KM | FT | MI]',
     handler: geodist,
@@ -422,11 +418,9 @@ export const geoCommands: CommandSpec[] = [
     name: 'geohash',
     arity: -2,
     flags: ['readonly'],
-    categories: ['geo'],
     keys: RO_ACCESS,
     summary: 'Gives the places of members as geohashes.',
     since: '3.2.0',
-    group: 'geo',
     complexity: 'O(log(N)) for each member requested, where N is the number of elements in the sorted set.',
     syntax: 'key member [member ...]',
     handler: geohashCommand,
@@ -435,11 +429,9 @@ export const geoCommands: CommandSpec[] = [
     name: 'geopos',
     arity: -2,
     flags: ['readonly'],
-    categories: ['geo'],
     keys: RO_ACCESS,
     summary: 'Gives the longitudes and latitudes of members.',
     since: '3.2.0',
-    group: 'geo',
     complexity: 'O(N) where N is the number of members requested.',
     syntax: 'key member [member ...]',
     handler: geopos,
@@ -448,12 +440,10 @@ export const geoCommands: CommandSpec[] = [
     name: 'georadius',
     arity: -6,
     flags: ['write', 'denyoom'],
-    categories: ['geo'],
     keys: withStores(6),
     getKeys: keysFrom(6),
     summary: 'Finds the members within a distance of a place, and may store them.',
     since: '3.2.0',
-    group: 'geo',
     complexity: IN_CIRCLE,
     syntax: `key longitude latitude radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC] [STORE key] [STOREDIST key]`,
     history: [ANY, UPPERCASE],
@@ -464,11 +454,9 @@ export const geoCommands: CommandSpec[] = [
     name: 'georadius_ro',
     arity: -6,
     flags: ['readonly'],
-    categories: ['geo'],
     keys: RO_ACCESS,
     summary: 'Finds the members within a distance of a place.',
     since: '3.2.10',
-    group: 'geo',
     complexity: IN_CIRCLE,
     syntax: `key longitude latitude radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC]`,
     history: [ANY],
@@ -479,12 +467,10 @@ export const geoCommands: CommandSpec[] = [
     name: 'georadiusbymember',
     arity: -5,
     flags: ['write', 'denyoom'],
-    categories: ['geo'],
     keys: withStores(5),
     getKeys: keysFrom(5),
     summary: 'Finds the members within a distance of another member, and may store them.',
     since: '3.2.0',
-    group: 'geo',
     complexity: IN_CIRCLE,
     syntax: `key member radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC] [STORE key] [STOREDIST key]`,
     history: [UPPERCASE],
@@ -498,11 +484,9 @@ export const geoCommands: CommandSpec[] = [
     name: 'georadiusbymember_ro',
     arity: -5,
     flags: ['readonly'],
-    categories: ['geo'],
     keys: RO_ACCESS,
     summary: 'Finds the members within a distance of another member.',
     since: '3.2.10',
-    group: 'geo',
     complexity: IN_CIRCLE,
     syntax: `key member radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC]`,
     deprecated: { since: '6.2.0', replacedBy: '`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments' },
@@ -512,11 +496,9 @@ export const geoCommands: CommandSpec[] = [
     name: 'geosearch',
     arity: -7,
     flags: ['readonly'],
-    categories: ['geo'],
     keys: RO_ACCESS,
     summary: 'Finds the members in a circle or in a box.',
     since: '6.2.0',
-    group: 'geo',
     complexity: IN_BOX,
     syntax: `key ${WHERE} [ASC | DESC] ${COUNT} ${WITH}`,
     history: [UPPERCASE],
@@ -526,17 +508,15 @@ export const geoCommands: CommandSpec[] = [
     name: 'geosearchstore',
     arity: -8,
     flags: ['write', 'denyoom'],
-    categories: ['geo'],
     keys: [
       { flags: ['OW', 'update'], begin: 1, range: { last: 0, step: 1 } },
       { flags: ['RO', 'access'], begin: 2, range: { last: 0, step: 1 } },
     ],
     summary: 'Stores the members in a circle or in a box.',
     since: '6.2.0',
-    group: 'geo',
     complexity: IN_BOX,
     syntax: `destination source ${WHERE} [ASC | DESC] ${COUNT} [STOREDIST]`,
     history: [UPPERCASE],
     handler: geosearch({ by: 'words', target: true }),
   },
-];
+]);

@@ -7,7 +7,7 @@ import { copyOf } from '../base/bytes.ts';
 import { ReplyError } from '../base/errors.ts';
 import { RAW, type StoredKey } from '../store/object.ts';
 import { type ByteAt, countOf, DamagedHllError, HyperLogLog, hasCounted, isDense, REGISTERS } from '../types/hll.ts';
-import { type CommandContext, type CommandSpec, type Handler, RW_INSERT } from './command.ts';
+import { type CommandContext, family, type Handler, RW_INSERT } from './command.ts';
 
 const NOT_ONE = new ReplyError('WRONGTYPE Key is not a valid HyperLogLog string value.');
 const DAMAGED = new ReplyError('INVALIDOBJ Corrupted HLL object detected');
@@ -187,16 +187,14 @@ function pfselftest(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- the table's part
 
-export const hyperLogLogCommands: CommandSpec[] = [
+export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['hyperloglog'] }, [
   {
     name: 'pfadd',
     arity: -2,
     flags: ['write', 'denyoom', 'fast'],
-    categories: ['hyperloglog'],
     keys: RW_INSERT,
     summary: 'Adds elements to a HyperLogLog.',
     since: '2.8.9',
-    group: 'hyperloglog',
     complexity: 'O(1) to add every element.',
     syntax: 'key [element [element ...]]',
     handler: checked(pfadd),
@@ -206,7 +204,6 @@ export const hyperLogLogCommands: CommandSpec[] = [
     arity: -2,
     flags: ['readonly'],
     alsoWrites: true,
-    categories: ['hyperloglog'],
     keys: [
       {
         flags: ['RW', 'access'],
@@ -217,7 +214,6 @@ export const hyperLogLogCommands: CommandSpec[] = [
     ],
     summary: 'Tells about how many different elements there have been, in all of several HyperLogLogs.',
     since: '2.8.9',
-    group: 'hyperloglog',
     complexity:
       'O(1) with a very small average constant time when called with a single key. O(N) with N being the number of keys, and much bigger constant times, when called with multiple keys.',
     syntax: 'key [key ...]',
@@ -227,11 +223,9 @@ export const hyperLogLogCommands: CommandSpec[] = [
     name: 'pfdebug',
     arity: 3,
     flags: ['write', 'denyoom', 'admin'],
-    categories: ['hyperloglog'],
     keys: [{ flags: ['RW', 'access'], begin: 2, range: { last: 0, step: 1 } }],
     summary: 'Shows how a HyperLogLog is kept.',
     since: '2.8.9',
-    group: 'hyperloglog',
     complexity: 'N/A',
     syntax: 'subcommand key',
     handler: checked(pfdebug),
@@ -240,14 +234,12 @@ export const hyperLogLogCommands: CommandSpec[] = [
     name: 'pfmerge',
     arity: -2,
     flags: ['write', 'denyoom'],
-    categories: ['hyperloglog'],
     keys: [
       { flags: ['RW', 'access', 'insert'], begin: 1, range: { last: 0, step: 1 } },
       { flags: ['RO', 'access'], begin: 2, range: { last: -1, step: 1 } },
     ],
     summary: 'Puts the union of HyperLogLogs into one.',
     since: '2.8.9',
-    group: 'hyperloglog',
     complexity: 'O(N) to merge N HyperLogLogs, but with high constant times.',
     syntax: 'destkey sourcekey [sourcekey ...]',
     handler: checked(pfmerge),
@@ -256,12 +248,10 @@ export const hyperLogLogCommands: CommandSpec[] = [
     name: 'pfselftest',
     arity: 1,
     flags: ['admin'],
-    categories: ['hyperloglog'],
     summary: 'Tests whether counting counts.',
     since: '2.8.9',
-    group: 'hyperloglog',
     complexity: 'N/A',
     syntax: '',
     handler: pfselftest,
   },
-];
+]);

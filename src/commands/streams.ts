@@ -30,7 +30,7 @@ import {
 } from '../types/stream.ts';
 import { type Group, groupsOf, pendingField } from '../types/stream-groups.ts';
 import { integer } from './args.ts';
-import { type CommandContext, type CommandSpec, type Handler, RO, RO_ACCESS, RW_DELETE, RW_UPDATE } from './command.ts';
+import { type CommandContext, family, type Handler, RO, RO_ACCESS, RW_DELETE, RW_UPDATE } from './command.ts';
 import {
   blocks,
   pieceEntries,
@@ -361,18 +361,16 @@ const WAY = '[condition:<KEEPREF | DELREF | ACKED>]';
 const RANGE_COMPLEXITY = (returned: string) =>
   `O(N) with N being the number of elements ${returned}. If N is constant (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1).`;
 
-export const streamCommands: CommandSpec[] = [
+export const streamCommands = family({ group: 'stream', categories: ['stream'] }, [
   {
     name: 'xadd',
     arity: -5,
     flags: ['write', 'denyoom', 'fast'],
-    categories: ['stream'],
     keys: [{ ...RW_UPDATE[0], notes: 'UPDATE instead of INSERT because of the optional trimming feature' }],
     signal: true,
     tips: ['nondeterministic_output'],
     summary: 'Adds an entry at the end of a stream.',
     since: '5.0.0',
-    group: 'stream',
     complexity: 'O(1) when adding a new entry, O(N) when trimming where N being the number of entries evicted.',
     syntax: `key [NOMKSTREAM] ${WAY} [${TRIM}] <* | id> field value [field value ...]`,
     history: [
@@ -386,11 +384,9 @@ export const streamCommands: CommandSpec[] = [
     name: 'xdel',
     arity: -3,
     flags: ['write', 'fast'],
-    categories: ['stream'],
     keys: RW_DELETE,
     summary: 'Takes entries out of a stream.',
     since: '5.0.0',
-    group: 'stream',
     complexity: 'O(1) for each single item to delete in the stream, regardless of the stream size.',
     syntax: 'key id [id ...]',
     handler: xdel,
@@ -399,11 +395,9 @@ export const streamCommands: CommandSpec[] = [
     name: 'xlen',
     arity: 2,
     flags: ['readonly', 'fast'],
-    categories: ['stream'],
     keys: RO,
     summary: 'Gives the number of entries in a stream.',
     since: '5.0.0',
-    group: 'stream',
     complexity: 'O(1)',
     syntax: 'key',
     handler: xlen,
@@ -412,11 +406,9 @@ export const streamCommands: CommandSpec[] = [
     name: 'xrange',
     arity: -4,
     flags: ['readonly'],
-    categories: ['stream'],
     keys: RO_ACCESS,
     summary: 'Gives the entries of a range of ids.',
     since: '5.0.0',
-    group: 'stream',
     complexity: RANGE_COMPLEXITY('being returned'),
     syntax: 'key start:string end:string [COUNT count]',
     history: [['6.2.0', 'Added exclusive ranges.']],
@@ -426,11 +418,9 @@ export const streamCommands: CommandSpec[] = [
     name: 'xread',
     arity: -4,
     flags: ['blocking', 'readonly'],
-    categories: ['stream'],
     keys: [{ flags: ['RO', 'access'], begin: { keyword: 'STREAMS', from: 1 }, range: { last: -1, step: 1, limit: 2 } }],
     summary: 'Gives the entries behind an id, of several streams.',
     since: '5.0.0',
-    group: 'stream',
     complexity:
       'For each stream mentioned: O(N) with N being the number of elements being returned, it means that XREAD-ing with a fixed COUNT is O(1). Note that when the BLOCK option is used, XADD will pay O(M) time in order to serve the M clients blocked on the stream getting new data.',
     syntax: '[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]',
@@ -442,11 +432,9 @@ export const streamCommands: CommandSpec[] = [
     name: 'xrevrange',
     arity: -4,
     flags: ['readonly'],
-    categories: ['stream'],
     keys: RO_ACCESS,
     summary: 'Gives the entries of a range of ids, the last first.',
     since: '5.0.0',
-    group: 'stream',
     complexity: RANGE_COMPLEXITY('returned'),
     syntax: 'key end:string start:string [COUNT count]',
     history: [['6.2.0', 'Added exclusive ranges.']],
@@ -456,11 +444,9 @@ export const streamCommands: CommandSpec[] = [
     name: 'xsetid',
     arity: -3,
     flags: ['write', 'denyoom', 'fast'],
-    categories: ['stream'],
     keys: RW_UPDATE,
     summary: 'Sets the last id that a stream has given.',
     since: '5.0.0',
-    group: 'stream',
     complexity: 'O(1)',
     syntax: 'key last-id [ENTRIESADDED entries_added:integer] [MAXDELETEDID max_deleted_entry_id]',
     history: [['7.0.0', 'Added the `entries_added` and `max_deleted_entry_id` arguments.']],
@@ -470,12 +456,10 @@ export const streamCommands: CommandSpec[] = [
     name: 'xtrim',
     arity: -4,
     flags: ['write'],
-    categories: ['stream'],
     keys: RW_DELETE,
     tips: ['nondeterministic_output'],
     summary: 'Takes the oldest entries out of a stream.',
     since: '5.0.0',
-    group: 'stream',
     complexity:
       'O(N), with N being the number of evicted entries. Constant times are very small however, since entries are organized in macro nodes containing multiple entries that can be released with a single deallocation.',
     syntax: `key <${TRIM}> ${WAY}`,
@@ -485,4 +469,4 @@ export const streamCommands: CommandSpec[] = [
     ],
     handler: xtrim,
   },
-];
+]);

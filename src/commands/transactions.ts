@@ -20,7 +20,7 @@ import { type Database, type Keyspace, MISS } from '../store/keyspace.ts';
 import type { StoredKey } from '../store/object.ts';
 import { NONE, SET, ZSET } from '../types/kinds.ts';
 import { denialOf, deniedSince, optionDenied, remember, withRights } from './access.ts';
-import { type CommandContext, type CommandSpec, type NeededKey, RunAgain } from './command.ts';
+import { type CommandContext, family, type NeededKey, RunAgain } from './command.ts';
 import type { Command, CommandTable } from './table.ts';
 
 const NESTED = new ReplyError('ERR MULTI calls can not be nested');
@@ -344,15 +344,13 @@ function watch(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- the table
 
-export const transactionCommands: CommandSpec[] = [
+export const transactionCommands = family({ group: 'transactions', categories: ['transaction'] }, [
   {
     name: 'multi',
     arity: 1,
     flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
-    categories: ['transaction'],
     summary: 'Begins a transaction: commands are queued until EXEC.',
     since: '1.2.0',
-    group: 'transactions',
     complexity: 'O(1)',
     syntax: '',
     handler: (c) => {
@@ -365,10 +363,8 @@ export const transactionCommands: CommandSpec[] = [
     name: 'exec',
     arity: 1,
     flags: ['noscript', 'loading', 'stale', 'skip_slowlog'],
-    categories: ['transaction'],
     summary: 'Runs all queued commands as one.',
     since: '1.2.0',
-    group: 'transactions',
     complexity: 'Depends on the commands',
     syntax: '',
     handler: () => {
@@ -379,10 +375,8 @@ export const transactionCommands: CommandSpec[] = [
     name: 'discard',
     arity: 1,
     flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
-    categories: ['transaction'],
     summary: 'Forgets what has been queued, and what is watched.',
     since: '2.0.0',
-    group: 'transactions',
     complexity: 'O(N), where N is the number of queued commands',
     syntax: '',
     handler: (c) => {
@@ -397,11 +391,9 @@ export const transactionCommands: CommandSpec[] = [
     flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
     follows: true,
     own: true,
-    categories: ['transaction'],
     keys: [{ flags: ['RO'], begin: 1, range: { last: -1, step: 1 } }],
     summary: 'Lets the next EXEC do nothing if somebody writes to one of these keys before it.',
     since: '2.2.0',
-    group: 'transactions',
     complexity: 'O(1) for every key',
     syntax: 'key [key ...]',
     handler: watch,
@@ -410,10 +402,8 @@ export const transactionCommands: CommandSpec[] = [
     name: 'unwatch',
     arity: 1,
     flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
-    categories: ['transaction'],
     summary: 'Forgets what is watched.',
     since: '2.2.0',
-    group: 'transactions',
     complexity: 'O(1)',
     syntax: '',
     handler: (c) => {
@@ -433,7 +423,6 @@ export const transactionCommands: CommandSpec[] = [
     onlyReads,
     summary: 'What EXEC becomes.',
     since: '1.2.0',
-    group: 'transactions',
     complexity: 'Depends on the commands',
     syntax: '',
     handler: body,
@@ -446,7 +435,6 @@ export const transactionCommands: CommandSpec[] = [
     categories: [],
     summary: 'What EXEC says in place of a command that has been forbidden since it was queued.',
     since: '6.0.0',
-    group: 'transactions',
     complexity: 'O(1)',
     syntax: 'error',
     handler: (c) => {
@@ -464,9 +452,8 @@ export const transactionCommands: CommandSpec[] = [
     tips: ['request_policy:multi_shard'],
     summary: 'What WATCH remembers of keys.',
     since: '2.2.0',
-    group: 'transactions',
     complexity: 'O(1) for every key',
     syntax: 'key [key ...]',
     handler: marks,
   },
-];
+]);

@@ -7,7 +7,7 @@ import { nameIn } from '../types/named.ts';
 import { difference, intersection, Members, mostOf, type Operation, type Run, union } from '../types/together.ts';
 import { isScored } from '../types/zset.ts';
 import { double, integer, integerFrom, waiterOf } from './args.ts';
-import type { CommandContext, CommandSpec, Handler, KeySpec } from './command.ts';
+import { type CommandContext, family, type Handler, type KeySpec } from './command.ts';
 import { store } from './zset-ranges.ts';
 import { replyMembers } from './zsets.ts';
 
@@ -147,16 +147,14 @@ const INTERSECTING =
 const SUBTRACTING =
   'O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the size of the first set, and K is the size of the result set.';
 
-export const zsetUnionCommands: CommandSpec[] = [
+export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sortedset'] }, [
   {
     name: 'zdiff',
     arity: -3,
     flags: ['readonly'],
-    categories: ['sortedset'],
     keys: SOURCES,
     summary: 'Gives the members of the first sorted set that are in none of the others.',
     since: '6.2.0',
-    group: 'sorted-set',
     complexity: SUBTRACTING,
     syntax: 'numkeys key [key ...] [WITHSCORES]',
     handler: together({ operation: difference }),
@@ -165,11 +163,9 @@ export const zsetUnionCommands: CommandSpec[] = [
     name: 'zdiffstore',
     arity: -4,
     flags: ['write', 'denyoom'],
-    categories: ['sortedset'],
     keys: TARGET_AND_SOURCES,
     summary: 'Stores the members of the first sorted set that are in none of the others.',
     since: '6.2.0',
-    group: 'sorted-set',
     complexity: SUBTRACTING,
     syntax: 'destination numkeys key [key ...]',
     handler: together({ operation: difference, event: 'zdiffstore' }),
@@ -178,11 +174,9 @@ export const zsetUnionCommands: CommandSpec[] = [
     name: 'zinter',
     arity: -3,
     flags: ['readonly'],
-    categories: ['sortedset'],
     keys: SOURCES,
     summary: 'Gives the members that several sorted sets have in common.',
     since: '6.2.0',
-    group: 'sorted-set',
     complexity: INTERSECTING,
     syntax: `${WEIGHED} [WITHSCORES]`,
     handler: together({ operation: intersection }),
@@ -191,11 +185,9 @@ export const zsetUnionCommands: CommandSpec[] = [
     name: 'zintercard',
     arity: -3,
     flags: ['readonly'],
-    categories: ['sortedset'],
     keys: SOURCES,
     summary: 'Counts the members that several sorted sets have in common.',
     since: '7.0.0',
-    group: 'sorted-set',
     complexity:
       'O(N*K) worst case with N being the smallest input sorted set, K being the number of input sorted sets.',
     syntax: 'numkeys key [key ...] [LIMIT limit:integer]',
@@ -205,11 +197,9 @@ export const zsetUnionCommands: CommandSpec[] = [
     name: 'zinterstore',
     arity: -4,
     flags: ['write', 'denyoom'],
-    categories: ['sortedset'],
     keys: TARGET_AND_SOURCES,
     summary: 'Stores the members that several sorted sets have in common.',
     since: '2.0.0',
-    group: 'sorted-set',
     complexity: INTERSECTING,
     syntax: `destination ${WEIGHED}`,
     handler: together({ operation: intersection, event: 'zinterstore' }),
@@ -218,11 +208,9 @@ export const zsetUnionCommands: CommandSpec[] = [
     name: 'zunion',
     arity: -3,
     flags: ['readonly'],
-    categories: ['sortedset'],
     keys: SOURCES,
     summary: 'Gives the members of all given sorted sets.',
     since: '6.2.0',
-    group: 'sorted-set',
     complexity: UNITING,
     syntax: `${WEIGHED} [WITHSCORES]`,
     handler: together({ operation: union }),
@@ -231,14 +219,12 @@ export const zsetUnionCommands: CommandSpec[] = [
     name: 'zunionstore',
     arity: -4,
     flags: ['write', 'denyoom'],
-    categories: ['sortedset'],
     keys: TARGET_AND_SOURCES,
     summary: 'Stores the members of all given sorted sets.',
     since: '2.0.0',
-    group: 'sorted-set',
     complexity:
       'O(N)+O(M log(M)) with N being the sum of the sizes of the input sorted sets, and M being the number of elements in the resulting sorted set.',
     syntax: `destination ${WEIGHED}`,
     handler: together({ operation: union, event: 'zunionstore' }),
   },
-];
+]);
