@@ -26,7 +26,7 @@ function build(): string {
   const archive = execFileSync('git', ['archive', OLD], { cwd: ROOT, maxBuffer: 2 ** 28 });
   execFileSync('tar', ['-x', '-C', to], { input: archive });
   fs.symlinkSync(path.join(ROOT, 'node_modules'), path.join(to, 'node_modules'));
-  execFileSync(process.execPath, ['--import', 'tsx', 'scripts/build.ts'], { cwd: to });
+  execFileSync('npm', ['run', '-s', 'build'], { cwd: to });
   return to;
 }
 
