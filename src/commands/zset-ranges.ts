@@ -14,12 +14,9 @@ import { nameIn } from '../types/named.ts';
 import { inRange, Members } from '../types/together.ts';
 import type { ByScore } from '../types/zset.ts';
 import { integer, waiterOf } from './args.ts';
-import type { CommandContext, CommandSpec, Handler, KeySpec } from './command.ts';
+import { type CommandContext, family, type Handler, RO_ACCESS, RW_DELETE } from './command.ts';
 import { isLong, replyLong } from './long-replies.ts';
 import { memberWriter, ranksOf, readOrder } from './zsets.ts';
-
-const RO_ACCESS: KeySpec[] = [{ flags: ['RO', 'access'], begin: 1, range: { last: 0, step: 1 } }];
-const RW_DELETE: KeySpec[] = [{ flags: ['RW', 'delete'], begin: 1, range: { last: 0, step: 1 } }];
 
 const NOT_A_SCORE = new ReplyError('ERR min or max is not a float');
 const NOT_A_NAME = new ReplyError('ERR min or max not valid string range item');
@@ -229,16 +226,14 @@ const BEING_RETURNED =
 const REMOVED =
   'O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements removed by the operation.';
 
-export const zsetRangeCommands: CommandSpec[] = [
+export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sortedset'] }, [
   {
     name: 'zcount',
     arity: 4,
     flags: ['readonly', 'fast'],
-    categories: ['sortedset'],
     keys: RO_ACCESS,
     summary: 'Counts the members with scores in a range.',
     since: '2.0.0',
-    group: 'sorted-set',
     complexity: LOGARITHMIC,
     syntax: 'key min:double max:double',
     handler: count(ofScores),
@@ -247,11 +242,9 @@ export const zsetRangeCommands: CommandSpec[] = [
     name: 'zlexcount',
     arity: 4,
     flags: ['readonly', 'fast'],
-    categories: ['sortedset'],
     keys: RO_ACCESS,
     summary: 'Counts the members with names in a range, where all have one score.',
     since: '2.8.9',
-    group: 'sorted-set',
     complexity: LOGARITHMIC,
     syntax: 'key min max',
     handler: count(ofNames),
@@ -260,11 +253,9 @@ export const zsetRangeCommands: CommandSpec[] = [
     name: 'zrange',
     arity: -4,
     flags: ['readonly'],
-    categories: ['sortedset'],
     keys: RO_ACCESS,
     summary: 'Gives a range of members: by rank, by score or by name.',
     since: '1.2.0',
-    group: 'sorted-set',
     complexity: RETURNED,
     syntax: 'key start:string stop:string [sortby:<BYSCORE | BYLEX>] [REV] [LIMIT offset count] [WITHSCORES]',
     history: [['6.2.0', 'Added the `REV`, `BYSCORE`, `BYLEX` and `LIMIT` options.']],
@@ -274,11 +265,9 @@ export const zsetRangeCommands: CommandSpec[] = [
     name: 'zrangebylex',
     arity: -4,
     flags: ['readonly'],
-    categories: ['sortedset'],
     keys: RO_ACCESS,
     summary: 'Gives the members with names in a range, where all have one score.',
     since: '2.8.9',
-    group: 'sorted-set',
     complexity: BEING_RETURNED,
     syntax: 'key min max [LIMIT offset count]',
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `BYLEX` argument' },
@@ -288,11 +277,9 @@ export const zsetRangeCommands: CommandSpec[] = [
     name: 'zrangebyscore',
     arity: -4,
     flags: ['readonly'],
-    categories: ['sortedset'],
     keys: RO_ACCESS,
     summary: 'Gives the members with scores in a range.',
     since: '1.0.5',
-    group: 'sorted-set',
     complexity: BEING_RETURNED,
     syntax: 'key min:double max:double [WITHSCORES] [LIMIT offset count]',
     history: [['2.0.0', 'Added the `WITHSCORES` modifier.']],
@@ -303,14 +290,12 @@ export const zsetRangeCommands: CommandSpec[] = [
     name: 'zrangestore',
     arity: -5,
     flags: ['write', 'denyoom'],
-    categories: ['sortedset'],
     keys: [
       { flags: ['OW', 'update'], begin: 1, range: { last: 0, step: 1 } },
       { flags: ['RO', 'access'], begin: 2, range: { last: 0, step: 1 } },
     ],
     summary: 'Stores a range of members in another key.',
     since: '6.2.0',
-    group: 'sorted-set',
     complexity:
       'O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements stored into the destination key.',
     syntax: 'dst:key src:key min max [sortby:<BYSCORE | BYLEX>] [REV] [LIMIT offset count]',
@@ -320,11 +305,9 @@ export const zsetRangeCommands: CommandSpec[] = [
     name: 'zremrangebylex',
     arity: 4,
     flags: ['write'],
-    categories: ['sortedset'],
     keys: RW_DELETE,
     summary: 'Deletes the members with names in a range, where all have one score.',
     since: '2.8.9',
-    group: 'sorted-set',
     complexity: REMOVED,
     syntax: 'key min max',
     handler: remove(ofNames, 'zremrangebylex'),
@@ -333,11 +316,9 @@ export const zsetRangeCommands: CommandSpec[] = [
     name: 'zremrangebyrank',
     arity: 4,
     flags: ['write'],
-    categories: ['sortedset'],
     keys: RW_DELETE,
     summary: 'Deletes the members in a range of ranks.',
     since: '2.0.0',
-    group: 'sorted-set',
     complexity: REMOVED,
     syntax: 'key start stop:integer',
     handler: remove(byRank, 'zremrangebyrank'),
@@ -346,11 +327,9 @@ export const zsetRangeCommands: CommandSpec[] = [
     name: 'zremrangebyscore',
     arity: 4,
     flags: ['write'],
-    categories: ['sortedset'],
     keys: RW_DELETE,
     summary: 'Deletes the members with scores in a range.',
     since: '1.2.0',
-    group: 'sorted-set',
     complexity: REMOVED,
     syntax: 'key min:double max:double',
     handler: remove(ofScores, 'zremrangebyscore'),
@@ -359,11 +338,9 @@ export const zsetRangeCommands: CommandSpec[] = [
     name: 'zrevrange',
     arity: -4,
     flags: ['readonly'],
-    categories: ['sortedset'],
     keys: RO_ACCESS,
     summary: 'Gives a range of members by rank, the highest score first.',
     since: '1.2.0',
-    group: 'sorted-set',
     complexity: RETURNED,
     syntax: 'key start stop:integer [WITHSCORES]',
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `REV` argument' },
@@ -373,11 +350,9 @@ export const zsetRangeCommands: CommandSpec[] = [
     name: 'zrevrangebylex',
     arity: -4,
     flags: ['readonly'],
-    categories: ['sortedset'],
     keys: RO_ACCESS,
     summary: 'Gives the members with names in a range, the last name first, where all have one score.',
     since: '2.8.9',
-    group: 'sorted-set',
     complexity: BEING_RETURNED,
     syntax: 'key max min [LIMIT offset count]',
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `REV` and `BYLEX` arguments' },
@@ -387,15 +362,13 @@ export const zsetRangeCommands: CommandSpec[] = [
     name: 'zrevrangebyscore',
     arity: -4,
     flags: ['readonly'],
-    categories: ['sortedset'],
     keys: RO_ACCESS,
     summary: 'Gives the members with scores in a range, the highest first.',
     since: '2.2.0',
-    group: 'sorted-set',
     complexity: BEING_RETURNED,
     syntax: 'key max:double min:double [WITHSCORES] [LIMIT offset count]',
     history: [['2.1.6', '`min` and `max` can be exclusive.']],
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `REV` and `BYSCORE` arguments' },
     handler: zrange({ by: ofScores, reverse: true }),
   },
-];
+]);

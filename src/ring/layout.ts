@@ -144,6 +144,13 @@ export function decodeLayout(r: ByteReader): Layout {
   return { version, partitions, members, owners };
 }
 
+/** A string that a node says of itself. Throws `TruncatedError` if it is too long. */
+export function readField(r: ByteReader): string {
+  const n = r.varint();
+  if (n > MAX_MEMBER_FIELD_CHARS) throw new TruncatedError();
+  return r.rawStr(n);
+}
+
 export function layoutBytes(layout: Layout): Buffer {
   const w = new ByteWriter(4096);
   encodeLayout(w, layout);
@@ -159,9 +166,7 @@ export function layoutFromBytes(bytes: Buffer): Layout {
 
 /** 52 bits over the canonical bytes: with the version, a layout's name in gossip and frames. */
 export function layoutHash(layout: Layout): number {
-  const w = new ByteWriter(4096);
-  encodeLayout(w, layout);
-  return hash52(w.latin1());
+  return hash52(layoutBytes(layout).latin1Slice());
 }
 
 /** A layout's name: what gossip carries instead of the layout. */
