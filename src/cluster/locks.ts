@@ -63,7 +63,7 @@ interface Lock {
   hasHeir: boolean;
 }
 
-const nameOf = ({ db, key }: KeyPlace) => `${db.index}:${key}`;
+export const nameOf = ({ db, key }: KeyPlace) => `${db.index}:${key}`;
 
 export class Locks {
   /** How many keys are held or claimed: while it is 0 a command looks at nothing else. And how many of each slot. */

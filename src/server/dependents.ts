@@ -3,9 +3,11 @@
  * and on their other keys those of the same connection, whose order must hold. Anything else stands, since replicas may
  * have taken it.
  */
+
+import { nameOf } from '../cluster/locks.ts';
 import type { KeyPlace } from '../store/keyspace.ts';
 import type { Operation } from './operations.ts';
-import { nameOf, type Taken } from './undoing.ts';
+import type { Taken } from './undoing.ts';
 import { VirtualClient } from './virtual.ts';
 
 /** The same for all commands of a client's connection, wherever they run; null for a command of none. */
