@@ -3,9 +3,10 @@
  * these would have two coordinators for as long as it lasts. So both ends *step aside* (`behind`), and a node that all
  * reach coordinates.
  *
- * A node that loses a peer asks other members whether they reach it. One that does has the peer step aside, and then
+ * A node that loses a peer asks other members whether they reach it. One that does has the peer step aside. Each end
  * tells everybody of both. The asker runs no command until it has an answer, for at most HOLD_MS: a node that has died
- * or stands still gives none. It asks again while the link is down, and the ends come back when it stops asking.
+ * or stands still gives none. It asks again while the link is down, and the ends come back when it is up
+ * again or nobody asks any more.
  */
 import type { ByteWriter } from '../base/bytes.ts';
 import type { Clock, Timers } from '../ports/clock.ts';
@@ -35,14 +36,12 @@ interface Parts {
   changed: () => void;
 }
 
-const nameOf = (...ends: string[]) => ends.sort().join();
-
 export class Detours {
   /** Questions that commands wait for. */
   holds = 0;
   private readonly parts: Parts;
-  /** Dead links by `nameOf`, and until when their ends step aside, in monotonic ms. */
-  private readonly dead = new Map<string, { ends: string[]; via: string; until: number }>();
+  /** This node's dead links by their other end: a node that reaches both, and until when that holds, in monotonic ms. */
+  private readonly dead = new Map<string, { via: string; until: number }>();
   /** Members that are not reached, and from when on they are asked about. */
   private missing = new Map<string, number>();
   private nextAsk = 0;
@@ -53,13 +52,17 @@ export class Detours {
   }
 
   get aside(): Iterable<string> {
-    return [...this.dead.values()].flatMap(({ ends }) => ends);
+    return this.dead.size === 0 ? [] : [this.parts.peers.self, ...this.dead.keys()];
   }
 
   /** The node that reaches this one and the other, if the link between them is dead. */
   via(other: string): Peer | undefined {
-    const { peers } = this.parts;
-    return peers.byId.get(this.dead.get(nameOf(peers.self, other))?.via ?? '');
+    return this.parts.peers.byId.get(this.dead.get(other)?.via ?? '');
+  }
+
+  /** A peer that was not healthy is again. */
+  met(peer: Peer): void {
+    if (this.dead.delete(peer.id)) this.parts.changed();
   }
 
   /** A peer that was healthy is not any more. */
@@ -90,7 +93,7 @@ export class Detours {
   private ask(lost: string): Promise<unknown>[] {
     const { peers, ring } = this.parts;
     const others = ring.members.filter((id) => id !== peers.self && peers.isHealthy(id)).slice(0, MOST_ASKED);
-    return others.map((id) => this.call(id, peers.self, lost).then(() => this.found(id, peers.self, lost)));
+    return others.map((id) => this.call(id, peers.self, lost).then(() => this.found(id, lost)));
   }
 
   private call(id: string, asker: string, lost: string): Promise<unknown> {
@@ -106,17 +109,16 @@ export class Detours {
     if (!peers.isHealthy(lost)) throw new Error('it is not reached from here either');
     if (lost !== peers.self) await this.call(lost, asker, lost);
     else if (peers.detector.hasStalled(clock.monotonic(), ASK_MS)) throw new Error('this node has stood still');
-    this.found(lost === peers.self ? from : peers.self, asker, lost);
+    else this.found(from, asker);
   }
 
-  /** The link between two nodes is dead, and both of theirs to `via` are not. */
-  private found(via: string, one: string, other: string): void {
+  /** The link to another node is dead, and `via` reaches both. */
+  private found(via: string, other: string): void {
     const { clock, log, changed } = this.parts;
-    const mended = [one, other].filter((end) => this.dead.delete(nameOf(via, end)));
-    const isNew = !this.dead.has(nameOf(one, other));
-    this.dead.set(nameOf(one, other), { ends: [one, other], via, until: clock.monotonic() + ASIDE_MS });
-    const ends = { one: one.slice(0, 8), other: other.slice(0, 8) };
-    if (isNew) log.info(ends, 'two nodes do not reach each other: others coordinate');
-    if (isNew || mended.length > 0) changed();
+    const isNew = !this.dead.has(other);
+    this.dead.set(other, { via, until: clock.monotonic() + ASIDE_MS });
+    if (!isNew) return;
+    log.info({ peer: other.slice(0, 8) }, 'the link to a node is down, and others reach both: these coordinate');
+    changed();
   }
 }
