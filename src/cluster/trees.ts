@@ -13,6 +13,7 @@ import type { Timer, Timers } from '../ports/clock.ts';
 import type { Engine, KeyRow } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { positionOf } from '../ring/position.ts';
+import { isMisplaced } from '../store/damage.ts';
 import type { Database, Keyspace } from '../store/keyspace.ts';
 import { COUNTER, IN_TREE, STALE, StoredKey } from '../store/object.ts';
 import { DEAD, LISTED_STALE } from '../store/packed.ts';
@@ -21,6 +22,7 @@ import { REGISTER, STRING } from '../types/kinds.ts';
 import { Entry, hashEntry, summaryOf } from '../types/state.ts';
 
 type Summary = ReturnType<typeof summaryOf>;
+const NOTHING: Summary = { contextHash: 0, checksum: 0 };
 
 /** Objects whose terms are worked out in one go, and how often, in ms. */
 const SLICE_OBJECTS = 1000;
@@ -219,10 +221,6 @@ export class Trees {
   }
 
   private flushed(db: Database): void {
-    // a floor affects all partitions: build the trees again from what is left
-    this.building = -1;
-    this.builds++;
-    this.built.fill(0);
     // objects that are gone count for nothing; evicted ones were worked out when they left
     const { stale } = this.keys.pending;
     if (stale !== null)
@@ -231,6 +229,15 @@ export class Trees {
         o.flags &= ~STALE;
         return false;
       });
+    // a floor affects all partitions
+    this.rebuild();
+  }
+
+  /** Builds the trees again from what there is: it is not known what is gone, or what a damaged row had added. */
+  rebuild(): void {
+    this.building = -1;
+    this.builds++;
+    this.built.fill(0);
     // once for all databases of a FLUSHALL
     if (this.startsAnew) return;
     this.startsAnew = true;
@@ -306,15 +313,8 @@ export class Trees {
       const next = rows.length < RANGE_PAGE_ROWS ? end : rows[rows.length - 1].pos + 1;
       for (const row of rows) {
         if (shard.has(row.key)) continue;
-        let summary: Summary;
-        try {
-          summary = this.summaryOf(row);
-        } catch {
-          continue;
-        }
-        const { contextHash, checksum } = summary;
-        if (contextHash !== 0 && !shard.has(row.key))
-          this.trees[p].add(row.pos, leafTerm(row.db, row.pos, contextHash, checksum));
+        const { contextHash, checksum } = this.summaryOf(row);
+        if (contextHash !== 0) this.trees[p].add(row.pos, leafTerm(row.db, row.pos, contextHash, checksum));
       }
       this.builtTo = next;
       if (next >= end) return;
@@ -322,14 +322,17 @@ export class Trees {
     }
   }
 
-  /**
-   * What a row adds to its tree. Entries in rows of their own need not be read for that. Throws if the row is damaged.
-   */
+  /** What a row adds to its tree: nothing if it is damaged. Entries in rows of their own need not be read for that. */
   private summaryOf(row: KeyRow): Summary {
-    if (row.spread) return summaryOf(new ByteReader(row.state));
-    const o = new StoredKey(row.key, 0, row.db);
-    decodeObject(this.keys, o, row.state, null);
-    return { contextHash: o.contextHash(), checksum: checksumOf(o) };
+    try {
+      if (isMisplaced(row)) return NOTHING;
+      if (row.spread) return summaryOf(new ByteReader(row.state));
+      const o = new StoredKey(row.key, 0, row.db);
+      decodeObject(this.keys, o, row.state, null);
+      return { contextHash: o.contextHash(), checksum: checksumOf(o) };
+    } catch {
+      return NOTHING;
+    }
   }
 
   // ------------------------------------------------------------------ scanning

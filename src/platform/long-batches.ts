@@ -46,6 +46,10 @@ export class Place {
     return new Place(file, at, length, synced);
   }
 
+  syncedTo(seq: number): Place {
+    return new Place(this.file, this.at, this.length, seq);
+  }
+
   toString(): string {
     return `${this.file} ${this.at} ${this.length} ${this.synced}`;
   }

@@ -8,13 +8,14 @@ import { GrammeError } from '../base/errors.ts';
 import type { Log } from '../ports/log.ts';
 import { longSuffixes } from './long-batches.ts';
 import { type Connection, type Mode, sqliteDriver } from './sqlite-connection.ts';
+import { addChecksums } from './sqlite-meta.ts';
 import { findBadFrame } from './wal.ts';
 
 /**
  * 2: rows hold leaves of a collection instead of single items. 3: long batches of the journal are files beside it, and
- * their rows say where. Data of older versions is read as it is.
+ * their rows say where. 4: keys and named values have checksums. Data of older versions is read as it is.
  */
-const SCHEMA_VERSION = 3;
+const SCHEMA_VERSION = 4;
 /** A batch is one long blob. With pages of 4 KB SQLite takes half as much time again. */
 export const JOURNAL_PAGE_BYTES = 16_384;
 export const DATA = 'data.db';
@@ -49,6 +50,12 @@ export class Handle {
     return this.connection!.all(sql, ...params);
   }
 
+  /** Has SQLite check the structure of all pages. Resolves with the first fault, or null. */
+  async check(): Promise<string | null> {
+    const [{ integrity_check: found }] = await this.all<{ integrity_check: string }>('PRAGMA integrity_check(1)');
+    return found === 'ok' ? null : found.replace(/^\*.*\n/, '').replace(/\s+/g, ' ');
+  }
+
   async close(): Promise<void> {
     const { connection } = this;
     this.connection = null;
@@ -75,12 +82,15 @@ export class DataFiles {
   async open(handle: Handle, name: string, schema: string, sync: string, locking: string): Promise<void> {
     try {
       await this.tryOpen(handle, name, schema, sync, locking);
+      // the scrub checks the one file that may be large
+      const damage = name === DATA ? null : await handle.check();
+      if (damage !== null) throw new Error(`SQLITE_CORRUPT: ${damage}`);
       return;
     } catch (error) {
       const message = (error as Error).message;
       await handle.close().catch(() => {});
       if (name === NODE && /SQLITE_BUSY/.test(message)) throw new GrammeError('DATA_DIR', this.inUse());
-      if (error instanceof GrammeError || !/SQLITE_(CORRUPT|NOTADB)/.test(message)) {
+      if (!isCorrupt(error)) {
         throw error instanceof GrammeError ? error : new GrammeError('IO', `can't open ${handle.file}: ${message}`);
       }
       throw new GrammeError('DATA_DAMAGED', this.damaged(name, message));
@@ -102,7 +112,9 @@ export class DataFiles {
     // nothing to do, so nothing is written: the disk may be full
     if (version === SCHEMA_VERSION) return;
     // migrations from older versions belong here: a step for each version, in one transaction
-    await handle.exec(`BEGIN IMMEDIATE; ${schema} PRAGMA user_version = ${SCHEMA_VERSION}; COMMIT`);
+    await handle.exec(`BEGIN IMMEDIATE; ${schema}`);
+    await addChecksums(handle);
+    await handle.exec(`PRAGMA user_version = ${SCHEMA_VERSION}; COMMIT`);
   }
 
   /** Sets a damaged file aside. Returns the error text. */
@@ -114,6 +126,17 @@ export class DataFiles {
     }
     this.setAside.push(aside);
     return `${name} is damaged (${why}) and has been set aside as ${aside}; restore a backup, or start again to begin without it`;
+  }
+
+  /** Keeps a copy of the open journal, of which something is about to be deleted. Returns its name. */
+  async keepCopy(journal: Handle): Promise<string> {
+    const aside = `${JOURNAL}.damaged-${stamp()}`;
+    const copy = path.join(this.directory, aside);
+    await journal.run('VACUUM INTO ?', copy);
+    for (const suffix of longSuffixes(journal.file))
+      await fs.promises.copyFile(journal.file + suffix, copy + suffix, fs.constants.COPYFILE_FICLONE);
+    this.setAside.push(aside);
+    return aside;
   }
 
   /** The error for a second server on a directory. The lock file only serves to name the first one's pid. */
@@ -141,6 +164,11 @@ export class DataFiles {
       "a write-ahead log is damaged: what follows the damage can't be read, and acknowledged writes may be missing; a copy is kept",
     );
   }
+}
+
+/** Has SQLite, or the reading of its rows, found the structure of a file damaged? */
+export function isCorrupt(error: unknown): boolean {
+  return /SQLITE_(CORRUPT|NOTADB)|no such (table|column)|unsupported file format/.test((error as Error).message);
 }
 
 function stamp(): string {

@@ -20,7 +20,12 @@ export class HintsFile {
   }
 
   private open(): Promise<void> {
-    this.opening ??= this.files.open(this.handle, HINTS, SCHEMA, 'NORMAL', 'EXCLUSIVE');
+    const open = () => this.files.open(this.handle, HINTS, SCHEMA, 'NORMAL', 'EXCLUSIVE');
+    // a damaged file has been set aside; the Merkle trees find what it had named
+    this.opening ??= open().catch((error) => {
+      if (error.code !== 'DATA_DAMAGED') throw error;
+      return open();
+    });
     return this.opening;
   }
 

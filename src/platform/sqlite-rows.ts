@@ -2,8 +2,9 @@
  * Reads and writes many rows of `data.db` in one statement: their numbers and bytes are packed into a few blobs, which
  * the SQL takes apart. Binding values row by row, or making an object for each row, costs several times as much.
  */
+import { crcOf } from '../base/hash.ts';
 import { ACTOR_BYTES } from '../causality/actors.ts';
-import type { EntryRow, KeyRow } from '../ports/engine.ts';
+import type { EntryRow, KeyRow, RowBatch } from '../ports/engine.ts';
 
 /** Most rows of one statement. Each has a number in a temporary table: reading these is faster than counting in SQL. */
 export const MOST_ROWS = 4096;
@@ -60,16 +61,18 @@ const EACH_ROW = 'FROM temp.numbers WHERE n < ?3';
 const part = (start: string, length: string) => `substr(?1, ${start} + 1, ${length})`;
 
 /**
- * Columns of `RowBatch.puts`: db, place, start and length of the key, deadline, start and length of the state, spread.
+ * Columns of `RowBatch.puts`: db, place, start and length of the key, deadline, start and length of the state, spread;
+ * and the checksum.
  */
-export const KEY_DIGITS = new Digits([4, 16, 10, 10, 16, 10, 10, 1]);
+export const KEY_DIGITS = new Digits([4, 16, 10, 10, 16, 10, 10, 1, 10]);
 /** Columns of `RowBatch.entryPuts`: db, place, key, field, start of the actor, hlc, payload. */
 export const ENTRY_DIGITS = new Digits([4, 16, 10, 10, 10, 10, 10, 16, 10, 10]);
 
 function putKeysSql(): string {
-  const [db, pos, key, keyLength, deadline, state, stateLength, spread] = KEY_DIGITS.columns;
-  return `INSERT OR REPLACE INTO keys (db, pos, key, deadline, spread, state)
-  SELECT ${db}, ${pos}, ${part(key, keyLength)}, ${deadline}, ${spread}, ${part(state, stateLength)} ${EACH_ROW}`;
+  const [db, pos, key, keyLength, deadline, state, stateLength, spread, crc] = KEY_DIGITS.columns;
+  return `INSERT OR REPLACE INTO keys (db, pos, key, deadline, spread, state, crc)
+  SELECT ${db}, ${pos}, ${part(key, keyLength)}, ${deadline}, ${spread}, ${part(state, stateLength)}, ${crc}
+  ${EACH_ROW}`;
 }
 
 function putEntriesSql(): string {
@@ -77,6 +80,20 @@ function putEntriesSql(): string {
   return `INSERT OR REPLACE INTO entries (db, pos, key, field, actor, hlc, payload)
   SELECT ${db}, ${pos}, ${part(key, keyLength)}, ${part(field, fieldLength)}, ${part(actor, '8')}, ${hlc},
     ${part(payload, payloadLength)} ${EACH_ROW}`;
+}
+
+/** What a row's numbers add to its checksum. Its place is checked against its name (`store/damage`). */
+function mixOf(db: number, deadline: number, spread: number): number {
+  return Math.imul(2 * db + spread, 0x9e3779b1) ^ Math.imul(deadline / 2 ** 32, 0x85ebca6b) ^ deadline;
+}
+
+/** Adds its checksum to each of `RowBatch.puts`. */
+export function addRowChecksums({ bytes, puts }: RowBatch): void {
+  for (const row of puts) {
+    const [db, , key, keyLength, deadline, state, stateLength, spread] = row;
+    const crc = crcOf(bytes, state, state + stateLength, crcOf(bytes, key, key + keyLength));
+    row[8] = (crc ^ mixOf(db, deadline, spread)) >>> 0;
+  }
 }
 
 export const PUT_KEYS = putKeysSql();
@@ -100,6 +117,8 @@ export function entriesIn(bytes: Buffer): EntryRow[] {
     const fieldBytes = number(8);
     const hlc = number(14);
     const payloadBytes = number(8);
+    // the key's checksum reveals that the rest is missing
+    if (!(at + ACTOR_BYTES + fieldBytes + payloadBytes <= bytes.length && fieldBytes >= 0 && payloadBytes >= 0)) break;
     const actor = text(ACTOR_BYTES);
     const field = text(fieldBytes);
     rows.push({ field, actor, hlc, payload: bytes.subarray(at, (at += payloadBytes)) as Buffer });
@@ -107,11 +126,27 @@ export function entriesIn(bytes: Buffer): EntryRow[] {
   return rows;
 }
 
-/** Reads key rows as one blob in the same way, with decimal digits. @param rows a query for all columns */
-const readKeys = (rows: string) => `SELECT CAST(group_concat(
-    printf('%04d%016d%016d%d%010d%010d', db, pos, deadline, spread, length(key), length(state)) || key || state, '') AS BLOB) AS bytes
+/** In place of a checksum: the row was written before there were any. */
+const NO_CRC = 2 ** 32;
+/** In place of a row that is none of ours. */
+const MALFORMED = '!';
+const LARGEST = Number.MAX_SAFE_INTEGER;
+/** A damaged number of a database is looked for among this many. */
+const LIKELY_DATABASES = 256;
+
+/**
+ * Reads key rows as one blob in the same way, with decimal digits. A damaged number must not take more of them.
+ * @param rows a query for all columns
+ */
+const readKeys = (rows: string) => `SELECT CAST(group_concat(iif(
+    typeof(key) = 'blob' AND typeof(state) = 'blob' AND db BETWEEN 0 AND 9999 AND pos BETWEEN 0 AND ${LARGEST},
+    printf('%04d%016d%016d%d%010d%010d%010d', db, pos, deadline & ${LARGEST}, spread & 1,
+      ifnull(crc & ${NO_CRC - 1}, ${NO_CRC}), length(key), length(state)) || key || state,
+    '${MALFORMED}'), '') AS BLOB) AS bytes
   FROM (${rows})`;
 
+export const READ_FIRST = readKeys('SELECT * FROM keys ORDER BY db, pos LIMIT 1');
+export const READ_LAST = readKeys('SELECT * FROM keys ORDER BY db DESC, pos DESC LIMIT 1');
 export const READ_PLACE = readKeys('SELECT * FROM keys WHERE db = ? AND pos = ?');
 export const READ_PLACES = readKeys(
   'SELECT k.* FROM json_each(?) j CROSS JOIN keys k ON k.db = j.value->>0 AND k.pos = j.value->>1',
@@ -128,11 +163,19 @@ export function keysIn(bytes: Buffer): KeyRow[] {
     return n;
   };
   while (at < bytes.length) {
-    const [db, pos, deadline] = [number(4), number(16), number(16)];
-    const spread = number(1) === 1;
-    const [keyBytes, stateBytes] = [number(10), number(10)];
+    if (bytes[at] === MALFORMED.charCodeAt(0)) throw new Error('SQLITE_CORRUPT: a row is malformed');
+    const [db, pos, deadline, spread] = [number(4), number(16), number(16), number(1)];
+    const [crc, keyBytes, stateBytes] = [number(10), number(10), number(10)];
+    const mix = crc === NO_CRC ? mixOf(db, deadline, spread) : crc ^ crcOf(bytes, at, at + keyBytes + stateBytes);
     const key = bytes.latin1Slice(at, (at += keyBytes));
-    rows.push({ db, pos, key, deadline, spread, state: bytes.subarray(at, (at += stateBytes)) as Buffer });
+    const state = bytes.subarray(at, (at += stateBytes)) as Buffer;
+    if (mix === mixOf(db, deadline, spread)) {
+      rows.push({ db, pos, key, deadline, spread: spread === 1, state });
+      continue;
+    }
+    for (let other = 0; other < LIKELY_DATABASES; other++)
+      if (mix === mixOf(other, deadline, spread)) throw new Error('SQLITE_CORRUPT: a row is in the wrong database');
+    rows.push({ db, pos, key, deadline, spread: false, state: Buffer.alloc(0) });
   }
   return rows;
 }

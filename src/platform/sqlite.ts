@@ -9,7 +9,7 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { crc32 } from 'node:zlib';
 import { GrammeError } from '../base/errors.ts';
-import { ENTRY_PAGE_ROWS, JOURNAL_FILE_BYTES, JOURNAL_LONG_BYTES } from '../base/limits.ts';
+import { CHECK_PAGES_BYTES, ENTRY_PAGE_ROWS, JOURNAL_FILE_BYTES, JOURNAL_LONG_BYTES } from '../base/limits.ts';
 import type {
   Backup,
   DueRow,
@@ -27,9 +27,11 @@ import { DiskReserve, isFull } from './disk-reserve.ts';
 import { LongBatches, longSuffixes, Place } from './long-batches.ts';
 import { clearBackups, expectFinished, SqliteBackup } from './sqlite-backup.ts';
 import { sqliteDriver } from './sqlite-connection.ts';
-import { DATA, DataFiles, Handle, JOURNAL, JOURNAL_PAGE_BYTES, LOCK, NODE } from './sqlite-files.ts';
+import { DATA, DataFiles, Handle, isCorrupt, JOURNAL, JOURNAL_PAGE_BYTES, LOCK, NODE } from './sqlite-files.ts';
 import { HintsFile } from './sqlite-hints.ts';
+import { isSound, META_SCHEMA, putMeta, readMeta } from './sqlite-meta.ts';
 import {
+  addRowChecksums,
   CLEAR_ENTRIES,
   DELETE_ENTRIES,
   DELETE_KEYS,
@@ -43,6 +45,8 @@ import {
   PUT_ENTRIES,
   PUT_KEYS,
   READ_ENTRIES,
+  READ_FIRST,
+  READ_LAST,
   READ_PLACE,
   READ_PLACES,
   READ_RANGE,
@@ -60,31 +64,29 @@ const RETURNED_PAGES = 2000;
 /** A file of an earlier release is rewritten if it has no more pages than this, which takes some tenths of a second. */
 const REWRITTEN_PAGES = 5000;
 
-/** Rows that `verify` checks at once. */
-const VERIFY_ROWS = 10_000;
-
 /** Batches of the journal that are read at once. */
 const JOURNAL_PAGE_BATCHES = 16;
 
 const DATA_SCHEMA = `
   CREATE TABLE IF NOT EXISTS keys (
     db INTEGER NOT NULL, pos INTEGER NOT NULL, key BLOB NOT NULL,
-    deadline INTEGER NOT NULL, spread INTEGER NOT NULL, state BLOB NOT NULL,
+    deadline INTEGER NOT NULL, spread INTEGER NOT NULL, state BLOB NOT NULL, crc INTEGER,
     PRIMARY KEY (db, pos, key)) WITHOUT ROWID;
   CREATE INDEX IF NOT EXISTS keys_deadline ON keys (deadline) WHERE deadline > 0;
   CREATE TABLE IF NOT EXISTS entries (
     db INTEGER NOT NULL, pos INTEGER NOT NULL, key BLOB NOT NULL, field BLOB NOT NULL,
     actor BLOB NOT NULL, hlc INTEGER NOT NULL, payload BLOB NOT NULL,
     PRIMARY KEY (db, pos, key, field, actor, hlc)) WITHOUT ROWID;
-  CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;`;
+  ${META_SCHEMA}`;
 const JOURNAL_SCHEMA = `CREATE TABLE IF NOT EXISTS batches (seq INTEGER PRIMARY KEY, crc INTEGER NOT NULL, bytes BLOB NOT NULL);`;
-const NODE_SCHEMA = `CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;`;
 
 export interface SqliteOptions {
   directory: string;
   log: Log;
   /** Page cache of the writer, in bytes; the reader has a quarter of that. */
   cacheBytes: number;
+  /** The directory is a copy that is being read out: a damaged named value is logged, and counts as missing. */
+  isSalvage?: boolean;
 }
 
 /**
@@ -131,6 +133,9 @@ export class SqliteEngine implements Engine {
   private readonly keeping = new Set<Backup>();
   private folded = 0;
   onFull: (() => void) | null = null;
+  onDamage: ((why: string) => void) | null = null;
+  /** The last long batch, while its row does not say that it is on disk. */
+  private unsynced: { seq: number; place: Place } | null = null;
   /** A transaction of `beginRows` is open. */
   private inRows = false;
   private sync: SyncPolicy = 'everysec';
@@ -159,7 +164,7 @@ export class SqliteEngine implements Engine {
     }
     expectFinished(directory);
     this.reserve.makeWay();
-    await this.files.open(this.node, NODE, NODE_SCHEMA, 'FULL', 'EXCLUSIVE');
+    await this.files.open(this.node, NODE, META_SCHEMA, 'FULL', 'EXCLUSIVE');
     fs.writeFileSync(path.join(directory, LOCK), String(process.pid));
     this.owner = true;
     clearBackups(directory);
@@ -169,6 +174,8 @@ export class SqliteEngine implements Engine {
     await this.files.open(this.journal, JOURNAL, JOURNAL_SCHEMA, 'NORMAL', 'EXCLUSIVE');
     await this.files.open(this.data, DATA, DATA_SCHEMA, 'NORMAL', 'NORMAL');
     await this.letShrink();
+    await this.metaOf(this.node);
+    await this.metaOf(this.data);
     for (const name of [NODE, JOURNAL, DATA]) this.inodes.set(name, fs.statSync(path.join(directory, name)).ino);
     const { blocks, bsize } = await fs.promises.statfs(directory);
     this.long.fileBytes = Math.min(JOURNAL_FILE_BYTES, blocks * bsize * LOG_SHARE);
@@ -183,7 +190,7 @@ export class SqliteEngine implements Engine {
     );
     await this.reader.open('reader');
     await this.reader.exec(
-      `PRAGMA query_only = 1; PRAGMA busy_timeout = 5000; PRAGMA cache_size = -${Math.ceil(this.options.cacheBytes / 4096)}; PRAGMA mmap_size = 0`,
+      `PRAGMA query_only = 1; PRAGMA cell_size_check = 1; PRAGMA busy_timeout = 5000; PRAGMA cache_size = -${Math.ceil(this.options.cacheBytes / 4096)}; PRAGMA mmap_size = 0`,
     );
   }
 
@@ -269,14 +276,27 @@ export class SqliteEngine implements Engine {
   }
 
   async getMeta(name: string): Promise<Buffer | null> {
-    const db = name.startsWith('rows.') ? this.data : this.node;
-    const rows = await db.all<{ value: Buffer }>('SELECT value FROM meta WHERE name = ?', name);
-    return rows[0]?.value ?? null;
+    return (await this.metaOf(name.startsWith('rows.') ? this.data : this.node)).get(name) ?? null;
+  }
+
+  /** All values are checked, since one with a damaged name would look missing. */
+  private async metaOf(file: Handle): Promise<Map<string, Buffer>> {
+    const damaged = (what: string) => {
+      const why = `${path.basename(file.file)} is damaged (${what})`;
+      if (this.options.isSalvage) return this.options.log.error({}, why);
+      throw new GrammeError('DATA_DAMAGED', `${why}; restore a backup, or read the keys out with 'gramme recover'`);
+    };
+    const rows = await readMeta(file).catch((error) => {
+      if (!isCorrupt(error)) throw error;
+      damaged(error.message);
+      return [];
+    });
+    for (const row of rows) if (!isSound(row)) damaged(`the value ${JSON.stringify(row.name)} fails its checksum`);
+    return new Map(rows.filter(isSound).map(({ name, value }) => [name, value]));
   }
 
   setMeta(name: string, value: Buffer): Promise<void> {
-    const sql = 'INSERT OR REPLACE INTO meta (name, value) VALUES (?, ?)';
-    return this.withReserve(() => this.node.run(sql, name, value));
+    return this.withReserve(() => putMeta(this.node, name, value));
   }
 
   // ------------------------------------------------------------------ journal
@@ -287,10 +307,15 @@ export class SqliteEngine implements Engine {
 
   private async appendOnce(seq: number, bytes: Buffer, length: number): Promise<void> {
     const blob = bytes.subarray(0, length);
-    const crc = crc32(blob);
-    const isLong = length > JOURNAL_LONG_BYTES;
-    const content = isLong ? String(await this.long.write(seq, blob, this.sync === 'always')) : blob;
-    await this.journal.run('INSERT INTO batches (seq, crc, bytes) VALUES (?, ?, ?)', seq, crc, content);
+    const crc = crc32(blob, seq >>> 0);
+    const place = length > JOURNAL_LONG_BYTES ? await this.long.write(seq, blob, this.sync === 'always') : null;
+    await this.journal.run(
+      'INSERT INTO batches (seq, crc, bytes) VALUES (?, ?, ?)',
+      seq,
+      crc,
+      place?.toString() ?? blob,
+    );
+    if (place !== null && place.synced < seq) this.unsynced = { seq, place };
   }
 
   async setSync(policy: SyncPolicy): Promise<void> {
@@ -300,7 +325,15 @@ export class SqliteEngine implements Engine {
 
   async syncJournal(): Promise<void> {
     if (this.sync === 'always') return;
+    const { unsynced } = this;
     await this.long.sync();
+    if (unsynced !== null) {
+      // from now on bytes that fail their checksum are damage, and not what a power cut has left
+      const { seq, place } = unsynced;
+      const note = () => this.journal.run('UPDATE batches SET bytes = ? WHERE seq = ?', `${place.syncedTo(seq)}`, seq);
+      await this.withReserve(note);
+      if (this.unsynced === unsynced) this.unsynced = null;
+    }
     await this.fsyncWal(JOURNAL);
   }
 
@@ -362,7 +395,8 @@ export class SqliteEngine implements Engine {
       // `each` may throw before the next page is awaited
       next.catch(() => {});
       for (const { seq, crc, bytes, place } of batches) {
-        if (crc32(bytes) !== crc) {
+        // before schema 4 the checksum did not cover the number
+        if (!Buffer.isBuffer(bytes) || (crc32(bytes, seq >>> 0) !== crc && crc32(bytes) !== crc)) {
           await next.catch(() => {});
           if (place !== null && !(await this.wasSynced(seq))) {
             await this.endBefore(seq);
@@ -373,27 +407,29 @@ export class SqliteEngine implements Engine {
           throw new GrammeError('DATA_DAMAGED', this.files.damaged(JOURNAL, `batch ${seq} fails its checksum`));
         }
         place?.note(seq, files);
+        if (place !== null) this.unsynced = place.synced < seq ? { seq, place } : null;
         await each({ seq, bytes });
       }
     }
     this.long.found(files);
   }
 
-  /** Was a long batch certainly on disk? Rows of later long batches say so, and under `always` its own row. */
+  /** Was a long batch certainly on disk? Its own row says so, or that of a later one. A damaged row counts as a yes. */
   private async wasSynced(seq: number): Promise<boolean> {
     const rows = await this.journal.all<{ bytes: string }>(
       "SELECT bytes FROM batches WHERE seq >= ? AND typeof(bytes) = 'text'",
       seq,
     );
-    return rows.some(({ bytes }) => Place.parse(bytes).synced >= seq);
+    return rows.some(({ bytes }) => !(Place.parse(bytes).synced < seq));
   }
 
   /** After a power cut, the row of a long batch may exist without its bytes. Then the journal ends before it. */
   private async endBefore(seq: number): Promise<void> {
+    const copy = await this.files.keepCopy(this.journal);
     await this.journal.run('DELETE FROM batches WHERE seq >= ?', seq);
     this.options.log.error(
-      { batch: seq },
-      'the last batches of the journal are incomplete, as after a power cut: writes acknowledged right before it may be missing',
+      { batch: seq, copy },
+      'the last batches of the journal are incomplete, as after a power cut: writes acknowledged right before it may be missing; a copy is kept',
     );
   }
 
@@ -430,13 +466,12 @@ export class SqliteEngine implements Engine {
       }
     };
     await put(PUT_ENTRIES, ENTRY_DIGITS, batch.entryPuts);
+    addRowChecksums(batch);
     await put(PUT_KEYS, KEY_DIGITS, batch.puts);
   }
 
   async commitRows(meta: Record<string, Buffer>): Promise<void> {
-    for (const [name, value] of Object.entries(meta)) {
-      await this.data.run('INSERT OR REPLACE INTO meta (name, value) VALUES (?, ?)', name, value);
-    }
+    for (const [name, value] of Object.entries(meta)) await putMeta(this.data, name, value);
     await this.data.exec('COMMIT');
     this.inRows = false;
   }
@@ -463,8 +498,17 @@ export class SqliteEngine implements Engine {
 
   /** Runs one of the `READ_` queries for keys. Callers halve their request when the result is too large for a blob. */
   private async readKeys(sql: string, ...params: unknown[]): Promise<KeyRow[]> {
-    const [{ bytes }] = await this.reader.all<{ bytes: Buffer | null }>(sql, ...params);
-    return bytes === null ? [] : keysIn(bytes);
+    try {
+      const [{ bytes }] = await this.reader.all<{ bytes: Buffer | null }>(sql, ...params);
+      return bytes === null ? [] : keysIn(bytes);
+    } catch (error) {
+      throw this.noted(error);
+    }
+  }
+
+  private noted(error: unknown): unknown {
+    if (isCorrupt(error)) this.onDamage?.((error as Error).message);
+    return error;
   }
 
   async load(places: number[]): Promise<KeyRow[]> {
@@ -549,7 +593,7 @@ export class SqliteEngine implements Engine {
       const [{ bytes }] = await read;
       return bytes === null ? [] : entriesIn(bytes);
     } catch (error) {
-      if (!isTooBig(error) || limit < 2) throw error;
+      if (!isTooBig(error) || limit < 2) throw this.noted(error);
       // too large for a blob: read half of the rows, then the rest
       const most = Math.min(limit, ENTRY_PAGE_ROWS);
       const first = await this.entries(db, pos, key, after, most >> 1);
@@ -573,7 +617,11 @@ export class SqliteEngine implements Engine {
   }
 
   async isEmpty(): Promise<boolean> {
-    return (await this.reader.all('SELECT 1 FROM keys LIMIT 1')).length === 0;
+    const rows = await this.reader.all('SELECT 1 FROM keys LIMIT 1').catch((error) => {
+      if (isCorrupt(error)) return null;
+      throw error;
+    });
+    return rows?.length === 0;
   }
 
   // ------------------------------------------------------------------ care
@@ -614,31 +662,21 @@ export class SqliteEngine implements Engine {
     return backup;
   }
 
-  /**
-   * Each slice of a table is a separate read, because the write-ahead log can't start over during a read, and grows
-   * with every write. The content of a row is checked when it is used.
-   */
   async verify(): Promise<string | null> {
+    // a connection of its own, or clients' reads would wait
+    const checker = new Handle(this.data.file);
     try {
-      for (const [table, blob] of [
-        ['keys', 'state'],
-        ['entries', 'payload'],
-      ]) {
-        const end = `SELECT db, pos FROM ${table} WHERE (db, pos) > (?, ?) ORDER BY db, pos LIMIT 1 OFFSET ${VERIFY_ROWS}`;
-        // reading the last byte of a blob makes SQLite go through all of its pages
-        const read = `SELECT max(substr(${blob}, -1)) FROM ${table} WHERE (db, pos) > (?, ?) AND (db, pos) <= (?, ?)`;
-        for (let from = [-1, -1]; from[0] < Number.MAX_SAFE_INTEGER; ) {
-          const [next] = await this.reader.all<{ db: number; pos: number }>(end, ...from);
-          const to = next === undefined ? [Number.MAX_SAFE_INTEGER, 0] : [next.db, next.pos];
-          await this.reader.all(read, ...from, ...to);
-          from = to;
-        }
-      }
-      await this.reader.all('SELECT count(*) FROM keys INDEXED BY keys_deadline WHERE deadline > 0');
-      return null;
+      // a row in a database that is not configured would never be read
+      for (const sql of [READ_FIRST, READ_LAST]) await this.readKeys(sql);
+      if ((await this.size()).data > CHECK_PAGES_BYTES) return null;
+      await checker.open('copier');
+      await checker.exec('PRAGMA busy_timeout = 5000');
+      return await checker.check();
     } catch (error) {
-      if (/SQLITE_(CORRUPT|NOTADB|IOERR)/.test((error as Error).message)) return (error as Error).message;
+      if (isCorrupt(error) || /SQLITE_IOERR/.test((error as Error).message)) return (error as Error).message;
       throw error;
+    } finally {
+      await checker.close();
     }
   }
 

@@ -15,7 +15,7 @@ export interface KeyRow {
   key: string;
   /** When the first thing in the state falls due, in ms; 0 for never. */
   deadline: number;
-  /** Encoded state (`encodeState` in `types/state`). When `spread`, the entries are in rows of their own. */
+  /** Encoded state (`encodeState` in `types/state`). When `spread`, the entries are in rows of their own. Empty if the row fails its checksum. */
   state: Buffer;
   spread: boolean;
 }
@@ -127,8 +127,12 @@ export interface Engine {
   backup(directory: string): Promise<void>;
   /** A backup beside the data, to be downloaded. Missing without a disk. */
   stageBackup?(): Backup;
-  /** Reads everything and compares checksums; resolves with a description of the damage, or null. */
+  /** Checks the structure that holds the rows; resolves with a description of the damage, or null. */
   verify(): Promise<string | null>;
+  /** Called when a read has met such damage. */
+  onDamage?: ((why: string) => void) | null;
+  /** Copies of files that the start found damaged. It has gone on without a part of each. */
+  readonly setAside?: readonly string[];
   /**
    * Called each second: reserves room, and returns emptied space to the system. Rejects with `DATA_GONE` when the files are no
    * longer there. Missing without a disk.

@@ -50,6 +50,8 @@ export interface AllWell {
 /** For a node that may not show all keys. */
 export const DOUBT_ADVICE = 'start all nodes of the cluster, with the same cluster-seeds and cluster-secret';
 
+export const DAMAGE_ADVICE = 'its log says more, and docs/STORAGE.md what to do';
+
 const DAY_MS = 86_400_000;
 /** Nodes that advice is given for one by one. */
 const MOST_ADVISED = 3;

@@ -8,6 +8,7 @@ import type { Command } from '../commands/table.ts';
 import { BODY } from '../commands/transactions.ts';
 import { Argv } from '../resp/argv.ts';
 import { RequestParser } from '../resp/parser.ts';
+import { DamagedKeyError } from '../store/damage.ts';
 import type { KeyPlace } from '../store/keyspace.ts';
 import type { Runner } from './runner.ts';
 
@@ -40,6 +41,17 @@ export class Missing {
 
   /** Reads the key that the present command has missed, and all others that it names. */
   fetch(command: Command, argv: Argv): Promise<void> {
+    const loaded = this.load(command, argv);
+    const { deletes, group } = command.spec;
+    if (deletes !== true && (group !== 'string' || !command.write || command.restsOnState(argv))) return loaded;
+    // it replaces its keys whatever they hold
+    return loaded.catch((error) => {
+      if (!(error instanceof DamagedKeyError) || error.lost === null) throw error;
+      this.runner.store.damage.discard(error.lost);
+    });
+  }
+
+  private load(command: Command, argv: Argv): Promise<void> {
     const { keys, store } = this.runner;
     this.isMet = true;
     const places: KeyPlace[] = [keys.missing!, ...keys.alsoMissing];

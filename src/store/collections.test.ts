@@ -333,7 +333,7 @@ class World {
     for (let k = 0; k < 3; k++) await this.run(() => keys.peekForWrite(keys.databases[0], `h${k}`, slotOf(`h${k}`)));
     for (let k = 0; k < 3; k++) this.fallDue(`h${k}`);
     assert.equal(keys.databases[0].keys, this.hashes.size + this.lists.size);
-    assert.equal(this.store.residency.damaged, 0);
+    assert.equal(this.store.damage.open().length, 0);
   }
 }
 

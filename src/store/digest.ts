@@ -92,7 +92,7 @@ async function addPartition(store: Store, digest: Digest, name: number, db: Data
     const end = first + span;
     for (let from = first; from < end; ) {
       const rows = await engine.range(db.index, from, end, RANGE_PAGE_ROWS);
-      for (const row of rows) {
+      for (const row of store.damage.listed(rows)) {
         if (seen.has(row.key)) continue;
         let o = shard.peek(row.key);
         if (o === undefined) {

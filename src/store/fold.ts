@@ -27,13 +27,14 @@ import {
 } from '../base/limits.ts';
 import { actorName } from '../causality/actors.ts';
 import type { Clock, Timers } from '../ports/clock.ts';
-import type { Engine, RowBatch } from '../ports/engine.ts';
+import type { DueRow, Engine, RowBatch } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { positionOf } from '../ring/position.ts';
 import { SLOTS } from '../ring/slots.ts';
 import { isTombstone } from '../types/head.ts';
 import { NONE } from '../types/kinds.ts';
 import { type Entry, type EntryRef, encodePayload } from '../types/state.ts';
+import type { Damage } from './damage.ts';
 import { refresh } from './forms.ts';
 import type { Journal } from './journal.ts';
 import type { Database, Keyspace } from './keyspace.ts';
@@ -101,6 +102,8 @@ export class Fold {
   private readonly w = new ByteWriter(FOLD_WRITE_BYTES * 2);
   /** Entries whose rows belong to the present transaction. */
   private spread: { o: StoredKey; added: Entry[]; removed: EntryRef[]; leaves: TakenLeaves | null }[] = [];
+  /** Damaged rows that it deletes. */
+  private replaced: DueRow[] = [];
   /** Databases that were flushed since the last fold began. Their encoded rows are void. */
   private clears = new Set<Database>();
   private held = 0;
@@ -121,6 +124,7 @@ export class Fold {
   private readonly engine: Engine;
   private readonly keys: Keyspace;
   private readonly journal: Journal;
+  private readonly damage: Damage;
   private readonly clock: Clock;
   private readonly timers: Timers;
   private readonly log: Log;
@@ -129,6 +133,7 @@ export class Fold {
     engine: Engine;
     keys: Keyspace;
     journal: Journal;
+    damage: Damage;
     clock: Clock;
     timers: Timers;
     log: Log;
@@ -137,6 +142,7 @@ export class Fold {
     this.engine = parts.engine;
     this.keys = parts.keys;
     this.journal = parts.journal;
+    this.damage = parts.damage;
     this.clock = parts.clock;
     this.timers = parts.timers;
     this.log = parts.log;
@@ -208,6 +214,8 @@ export class Fold {
     const started = this.clock.monotonic();
     const { events } = this.keys.stats;
     try {
+      // what is written into a damaged tree may not be found again
+      if (this.damage.file !== null) throw new Error(this.damage.file);
       await this.journal.flush();
       const upTo = this.journal.committed;
       if (expired) await this.foldExpired();
@@ -232,7 +240,8 @@ export class Fold {
   private succeeded(): void {
     if (this.failures >= MOST_FAILURES) this.log.info({ failures: this.failures }, 'the fold works again');
     this.failures = 0;
-    this.failure = this.journal.stuck = null;
+    this.failure = null;
+    this.journal.stuck = this.damage.file;
   }
 
   private failed(error: string): void {
@@ -423,10 +432,12 @@ export class Fold {
       await this.engine.commitRows({ 'rows.meta': Buffer.from(JSON.stringify(meta)) });
     } catch (error) {
       this.spread = [];
+      this.replaced = [];
       await this.engine.rollbackRows();
       throw error;
     }
     this.meta = meta;
+    this.damage.forget(this.replaced.splice(0));
     for (let i = start; i < end; i++) this.settle(list[i], rowFlags[i - start]);
     for (const flags of rowFlags) if (flags >= 0) this.rows++;
     await this.giveWay();
@@ -544,6 +555,12 @@ export class Fold {
     const key = w.pos;
     w.rawStr(o.key);
     const at = [o.db, pos, key, o.key.length];
+    for (const row of this.damage.replacedBy(o)) {
+      this.replaced.push(row);
+      batch.deletes.push(at, [row.db, row.pos, w.pos, row.key.length]);
+      w.rawStr(row.key);
+      if (o.state !== null) o.state.rows = null;
+    }
     const s = o.state;
     const wasSpread = s !== null && s.rows !== null;
     const spread = s !== null && s.count > 1 && s.bytes > INLINE_STATE_BYTES;

@@ -5,6 +5,7 @@
  * nothing done to it reaches the original. That id is derived, so the backups of one cluster belong together again.
  */
 import { createHash } from 'node:crypto';
+import { GrammeError } from '../base/errors.ts';
 import { ACTOR_BYTES } from '../causality/actors.ts';
 import { hlcOfMs } from '../causality/clock.ts';
 import type { Random } from '../ports/clock.ts';
@@ -50,6 +51,15 @@ export function newCharter(random: Random): Charter {
   return { clusterId, tokenCluster: clusterId, tokenKey, founded: 0, era: 0, lifted: [], origins: [] };
 }
 
+/** Earlier releases wrote named values without checksums, so one may be damaged without failing its own. */
+export function parseMeta<T>(name: string, bytes: Buffer): T {
+  try {
+    return JSON.parse(bytes.latin1Slice());
+  } catch {
+    throw new GrammeError('DATA_DAMAGED', `the stored value "${name}" is damaged; restore a backup`);
+  }
+}
+
 export function saveIdentity(engine: Engine, identity: Identity): Promise<void> {
   return engine.setMeta('identity', Buffer.from(JSON.stringify(identity)));
 }
@@ -69,7 +79,7 @@ export async function openIdentity(
   const saved: Partial<Identity> & Pick<Identity, 'nodeId' | 'clusterId' | 'actor' | 'tokenKey' | 'session'> =
     bytes === null
       ? { nodeId: hex(20), ...newCharter(random), actor: hex(ACTOR_BYTES), session: 0, since: hlcOfMs(nowMs) }
-      : JSON.parse(bytes.latin1Slice());
+      : parseMeta('identity', bytes);
   const unknown = { founded: 0, era: 0, lifted: [], origins: [], since: 0, seeds: '', ranAlone: false };
   const identity: Identity = { tokenCluster: saved.clusterId, ...unknown, ...saved };
   const isMarked = ((await engine.getMeta('restored'))?.length ?? 0) > 0;

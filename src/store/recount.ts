@@ -33,7 +33,9 @@ export async function recount(engine: Engine, keys: Keyspace, meta: RowsMeta, ma
         try {
           decodeObject(keys, o, row.state, await readEntries(engine, row));
         } catch {
-          // a damaged row is reported when its key is needed
+          // as `damage` counts it when it is replaced
+          live++;
+          if (row.deadline !== 0) expires++;
           continue;
         }
         if (o.type === NONE || o.highest() <= floor) continue;

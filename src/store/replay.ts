@@ -22,11 +22,12 @@ import { positionOf } from '../ring/position.ts';
 import { slotOf, slotOfBytes } from '../ring/slots.ts';
 import { NONE } from '../types/kinds.ts';
 import type { KeyEvent } from '../types/state.ts';
+import type { Damage } from './damage.ts';
 import { replayErasure } from './erase.ts';
 import type { Database, Keyspace } from './keyspace.ts';
 import { DIRTY } from './object.ts';
 import { COLLECTION } from './packed.ts';
-import { CompactRecord, OVERWRITE, readRecord } from './records.ts';
+import { CompactRecord, type JournalRecord, OVERWRITE, readRecord } from './records.ts';
 import { replayCompact } from './replica.ts';
 import type { Residency } from './residency.ts';
 import type { Behind, Shard } from './shard.ts';
@@ -85,6 +86,7 @@ export class Replay {
   private readonly record = new CompactRecord();
   private readonly keys: Keyspace;
   private readonly residency: Residency;
+  private readonly damage: Damage;
   private readonly hlc: HybridClock;
   private readonly clock: Clock;
   private readonly timers: Timers;
@@ -93,6 +95,7 @@ export class Replay {
   constructor(parts: {
     keys: Keyspace;
     residency: Residency;
+    damage: Damage;
     hlc: HybridClock;
     clock: Clock;
     timers: Timers;
@@ -100,6 +103,7 @@ export class Replay {
   }) {
     this.keys = parts.keys;
     this.residency = parts.residency;
+    this.damage = parts.damage;
     this.hlc = parts.hlc;
     this.clock = parts.clock;
     this.timers = parts.timers;
@@ -364,8 +368,10 @@ export class Replay {
 
   private async apply({ db, partition }: Part, behind: Behind): Promise<void> {
     // an interrupted fold may have written some partitions and not others
-    const complete = behind.complete || (await this.residency.hasNoRows(db, partition));
-    const found = complete ? [] : await this.residency.fetch(db, this.placesOf(behind));
+    const hasNoRows = behind.complete || (await this.residency.hasNoRows(db, partition));
+    const found = hasNoRows ? [] : await this.residency.fetch(db, this.placesOf(behind));
+    const isDamaged = this.damage.touches(db, partition);
+    const complete = hasNoRows && !isDamaged;
     const shard = behind.kept ?? db.shards[partition];
     // from here on nothing waits, so nobody sees an unfinished partition
     this.keys.showShard(db, partition, shard);
@@ -378,7 +384,7 @@ export class Replay {
         this.keys.onLoaded?.(o);
         this.keys.admit(shard, o);
       }
-      this.applyAll(db, behind.places, complete);
+      this.applyAll(db, behind.places, complete, isDamaged);
       shard.complete = complete;
       this.keys.behind--;
     } catch (error) {
@@ -403,12 +409,13 @@ export class Replay {
   }
 
   /** @param complete the partition has no rows */
-  private applyAll(db: Database, places: Float64Array, complete: boolean): void {
+  private applyAll(db: Database, places: Float64Array, complete: boolean, isDamaged: boolean): void {
     const { keys, record } = this;
     const block = new Cursor(this.blocks, this.starts);
     for (const place of places) {
       const at = block.seek(place);
       const { buf } = block;
+      if (isDamaged && !this.hasBase(db, buf, at)) continue;
       if (!record.read(buf, at, buf.length)) {
         this.applyOther(db, buf, at);
         continue;
@@ -420,6 +427,19 @@ export class Replay {
       if (left !== null) this.applyEvent(db, left.key, left.event);
     }
     this.events += places.length;
+  }
+
+  /** A record of a damaged key is passed over, unless it does not depend on what the key was. */
+  private hasBase(db: Database, buf: Buffer, at: number): boolean {
+    const { keys, damage } = this;
+    const record = readRecord(new ByteReader(buf, at, buf.length)) as JournalRecord & { key: string };
+    const place = { db, key: record.key, slot: slotOf(record.key) };
+    if (keys.shard(db, place.slot).has(place.key) || !damage.covers(place)) return true;
+    const isOverwrite = record.kind === 'overwrite' || (record.kind === 'event' && record.event.covers !== null);
+    // an overwrite in a cluster leaves the versions that it has not seen
+    if (!(isOverwrite && keys.sole) && record.kind !== 'forget') return false;
+    damage.replace(place, true);
+    return true;
   }
 
   /** Does the packed key's context include the present record? */

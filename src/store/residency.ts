@@ -19,6 +19,7 @@ import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../r
 import { SLOTS } from '../ring/slots.ts';
 import { NONE } from '../types/kinds.ts';
 import { encodeState, itemsOfState, type KeyState, type Spread, StateEncoder } from '../types/state.ts';
+import { type Damage, isMisplaced } from './damage.ts';
 import { Eviction } from './eviction.ts';
 import { KeyFilter } from './key-filter.ts';
 import type { Ahead, Database, KeyPlace, Keyspace } from './keyspace.ts';
@@ -48,22 +49,12 @@ interface Waiting {
   reject: (error: unknown) => void;
 }
 
-/** A key's row can't be read. The command fails, and others go on. */
-class DamagedKeyError extends Error {
-  constructor(key: string) {
-    super(`the row of key ${JSON.stringify(key)} is damaged`);
-    this.name = 'DamagedKeyError';
-  }
-}
-
 export class Residency {
   /** The limit for all keys in memory, and for those that are objects in the JavaScript heap. */
   limit = Number.MAX_SAFE_INTEGER;
   objectLimit = Number.MAX_SAFE_INTEGER;
   loads = 0;
   evictions = 0;
-  /** The number of damaged keys, and their names for the log and INFO. */
-  damaged = 0;
   warming = false;
 
   private queue: Waiting[] = [];
@@ -102,12 +93,14 @@ export class Residency {
   private evictionsWhenWhole = 0;
   private wholeChecked = -1;
   readonly eviction: Eviction;
+  private readonly damage: Damage;
   private readonly engine: Engine;
   private readonly keys: Keyspace;
   private readonly timers: Timers;
   private readonly log: Log;
 
-  constructor(engine: Engine, keys: Keyspace, timers: Timers, log: Log) {
+  constructor(engine: Engine, keys: Keyspace, damage: Damage, timers: Timers, log: Log) {
+    this.damage = damage;
     this.engine = engine;
     this.keys = keys;
     this.timers = timers;
@@ -127,6 +120,7 @@ export class Residency {
 
   /** Everything is in memory, so nothing can be missing. */
   get isWhole(): boolean {
+    if (!this.damage.isEmpty) return (this.whole = false);
     if (this.whole && this.evictions === this.evictionsWhenWhole) return true;
     if (this.wholeChecked === this.keys.seconds) return this.whole && this.evictions === this.evictionsWhenWhole;
     this.wholeChecked = this.keys.seconds;
@@ -242,27 +236,36 @@ export class Residency {
         flat.push(p.db.index, positionOf(p.slot, p.key));
       }
     }
-    const damaged = new Set<string>();
     try {
       if (wanted.size > 0) {
         this.loads += wanted.size;
         await this.read(async (read) => {
-          for (const row of await this.engine.load(flat)) {
+          for (const row of await this.rowsAt(flat)) {
             const name = `${row.db}:${row.key}`;
-            if (!wanted.has(name)) continue;
-            if (!(await this.install(row, read))) damaged.add(name);
-            wanted.delete(name);
+            if ((wanted.has(name) || isMisplaced(row)) && (await this.install(row, read))) wanted.delete(name);
           }
-          for (const p of wanted.values()) this.installAbsent(p, read);
+          for (const p of wanted.values()) if (!this.damage.covers(p)) this.installAbsent(p, read);
         });
       }
       for (const w of queue) {
-        const bad = damaged.size > 0 && w.places.find((p) => damaged.has(`${p.db.index}:${p.key}`));
-        if (bad) w.reject(new DamagedKeyError(bad.key));
-        else w.resolve();
+        const isDamaged = (p: KeyPlace) => wanted.has(`${p.db.index}:${p.key}`) && this.damage.covers(p);
+        if (this.damage.isEmpty) w.resolve();
+        else Promise.all(w.places.filter(isDamaged).map((p) => this.damage.heal(p))).then(() => w.resolve(), w.reject);
       }
     } catch (error) {
-      for (const w of queue) w.reject(error);
+      for (const w of queue) w.reject(this.damage.fileError ?? error);
+    }
+  }
+
+  /** In a damaged file, the rows that can be read. @param places flat pairs of database and place */
+  private async rowsAt(places: number[]): Promise<KeyRow[]> {
+    try {
+      return await this.engine.load(places);
+    } catch (error) {
+      if (this.damage.file === null) throw error;
+      if (places.length === 2) return [];
+      const half = 2 * (places.length >> 2);
+      return [...(await this.rowsAt(places.slice(0, half))), ...(await this.rowsAt(places.slice(half)))];
     }
   }
 
@@ -292,6 +295,7 @@ export class Residency {
   }
 
   /**
+   * Returns false if the row is damaged.
    * @param unasked nobody asked for the key. In a cache it is then as old as its last write, since it may have to leave
    *   before others
    */
@@ -300,6 +304,10 @@ export class Residency {
     const slot = slotOfPosition(row.pos);
     const entries = await readEntries(this.engine, row);
     const shard = this.keys.shard(db, slot);
+    if (isMisplaced(row)) {
+      this.damage.found(row);
+      return false;
+    }
     if (shard.has(row.key) || this.isStale(`${row.db}:${row.key}`, read)) return true;
     const o = this.objectOf(row, slot, entries);
     if (o === null) return false;
@@ -318,9 +326,8 @@ export class Residency {
     const o = new StoredKey(row.key, slot, row.db);
     try {
       decodeObject(this.keys, o, row.state, entries);
-    } catch (error) {
-      this.damaged++;
-      this.log.error({ key: row.key, db: row.db, error: String(error) }, 'the row of a key is damaged');
+    } catch {
+      this.damage.found(row);
       return null;
     }
     if (o.highest() <= this.keys.databases[row.db].floor) {
@@ -344,6 +351,7 @@ export class Residency {
 
   /** Is there no row of this partition? */
   async hasNoRows(db: Database, partition: number): Promise<boolean> {
+    if (this.damage.file !== null) return false;
     const slots = SLOTS / this.keys.partitions;
     const [from, to] = [partition, partition + 1].map((p) => firstPositionOfSlot(p * slots));
     return (await this.engine.range(db.index, from, to, 1)).length === 0;
@@ -351,17 +359,20 @@ export class Residency {
 
   /**
    * Reads the rows at these places into objects that are in no partition yet. The partition must be behind, so that
-   * nothing else loads them. Rejects if a row is damaged.
+   * nothing else loads them. Damaged rows are left out.
    */
   async fetch(db: Database, places: Float64Array): Promise<StoredKey[]> {
     const found: StoredKey[] = [];
     for (let at = 0; at < places.length; at += FETCH_KEYS) {
       const flat: number[] = [];
       for (const pos of places.subarray(at, at + FETCH_KEYS)) flat.push(db.index, pos);
-      for (const row of await this.engine.load(flat)) {
+      for (const row of await this.rowsAt(flat)) {
+        if (isMisplaced(row)) {
+          this.damage.found(row);
+          continue;
+        }
         const o = this.objectOf(row, slotOfPosition(row.pos), await readEntries(this.engine, row));
-        if (o === null) throw new DamagedKeyError(row.key);
-        if (o.flags & ROW_EXISTS) found.push(o);
+        if (o !== null && o.flags & ROW_EXISTS) found.push(o);
       }
       this.loads += flat.length >> 1;
     }
@@ -391,22 +402,21 @@ export class Residency {
     const end = firstPositionOfSlot(last * slots);
     let from = firstPositionOfSlot(first * slots);
     const evictions = this.evictions;
-    let whole = true;
     await this.read(async (read) => {
       for (;;) {
         const rows = await this.engine.range(db.index, from, end, RANGE_PAGE_ROWS);
         for (const row of rows) {
           const shard = db.shards[this.keys.partitionOf(slotOfPosition(row.pos))];
-          if (!shard.complete && !(await this.install(row, read, this.eviction.coversAll))) whole = false;
+          if (!shard.complete) await this.install(row, read, this.eviction.coversAll);
         }
         if (rows.length < RANGE_PAGE_ROWS) break;
         from = rows[rows.length - 1].pos + 1;
       }
     });
     // a partition with damaged keys is never complete, or they would look missing
-    if (whole && evictions === this.evictions)
+    if (evictions === this.evictions)
       for (const [i, shard] of shards.entries()) {
-        if (db.shards[first + i] !== shard) continue;
+        if (db.shards[first + i] !== shard || this.damage.touches(db, first + i)) continue;
         shard.complete = true;
         shard.filter = null;
       }
@@ -429,7 +439,7 @@ export class Residency {
       for (const [name, at] of this.dropped)
         if (at >= read && name.startsWith(prefix)) filter.add(name.slice(prefix.length));
     });
-    if (db.shards[partition] === shard && !shard.complete) shard.filter = filter;
+    if (db.shards[partition] === shard && !shard.complete && !this.damage.touches(db, partition)) shard.filter = filter;
   }
 
   /** After a start: loads partitions while there is room. */
@@ -439,7 +449,7 @@ export class Residency {
     let partly = false;
     try {
       for (const db of this.keys.databases) {
-        if (db.keys === 0) {
+        if (db.keys === 0 && this.damage.isEmpty) {
           // the counts are exact, so a database without keys needs no reading, unless it has tombstones
           const bare = this.keys.sole || (await this.engine.range(db.index, 0, POSITIONS, 1)).length === 0;
           if (bare) for (const shard of db.shards) if (shard.size === 0) shard.complete = true;

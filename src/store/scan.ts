@@ -10,6 +10,7 @@ import type { Engine, KeyRow } from '../ports/engine.ts';
 import { firstPositionOfSlot, POSITIONS, slotOfPosition } from '../ring/position.ts';
 import { SLOTS } from '../ring/slots.ts';
 import type { Spread } from '../types/state.ts';
+import type { Damage } from './damage.ts';
 import type { Database, Keyspace } from './keyspace.ts';
 import { StoredKey } from './object.ts';
 import type { Residency } from './residency.ts';
@@ -29,8 +30,10 @@ export class Scanner {
   private readonly keys: Keyspace;
   private readonly engine: Engine;
   private readonly residency: Residency;
+  private readonly damage: Damage;
 
-  constructor(keys: Keyspace, engine: Engine, residency: Residency) {
+  constructor(keys: Keyspace, engine: Engine, residency: Residency, damage: Damage) {
+    this.damage = damage;
     this.keys = keys;
     this.engine = engine;
     this.residency = residency;
@@ -62,6 +65,7 @@ export class Scanner {
         continue;
       }
       if (!shard.complete) {
+        if (this.damage.fileError !== null) return Promise.reject(this.damage.fileError);
         // the keys found in memory are enough for one reply
         if (found.length > 0) return { keys: found, cursor: at };
         if (shard.behind !== null) return this.keys.catchUp(db, partition).then(() => this.step(db, at, count, wanted));
@@ -112,10 +116,10 @@ export class Scanner {
     // reading from disk takes longer than a few more keys
     const most = Math.max(count, SCAN_DISK_ROWS);
     const rows = await this.engine.range(db.index, at, end, most);
-    if (db.shards[partition] !== shard) return this.step(db, at, count, wanted);
+    if (db.shards[partition] !== shard || this.damage.file !== null) return this.step(db, at, count, wanted);
     const upTo = rows.length >= most ? rows[rows.length - 1].pos + 1 : end;
     const found = new Set<string>();
-    for (const row of rows) {
+    for (const row of this.damage.listed(rows)) {
       const lives = shard.has(row.key) ? keys.livesIn(shard, row.key) : this.rowLives(row);
       if (typeof lives === 'boolean' ? lives : await lives) found.add(row.key);
     }

@@ -14,6 +14,7 @@ import {
   FOLD_START_BYTES,
   JOURNAL_LIMIT_BYTES,
   JOURNAL_UNWRITTEN_BYTES,
+  SCRUB_FIRST_BYTES,
 } from '../base/limits.ts';
 import { ACTOR_BYTES, actorHex, actorNumber } from '../causality/actors.ts';
 import { COUNTS_PER_MS, HybridClock, hlcOfMs } from '../causality/clock.ts';
@@ -22,15 +23,17 @@ import type { Clock, Random, Timer, Timers } from '../ports/clock.ts';
 import type { Engine, SyncPolicy } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { slotOf } from '../ring/slots.ts';
+import { Damage } from './damage.ts';
 import { Expiry } from './expiry.ts';
 import { Fold, type RowsMeta } from './fold.ts';
-import { type Identity, openIdentity, saveIdentity } from './identity.ts';
+import { type Identity, openIdentity, parseMeta, saveIdentity } from './identity.ts';
 import { Journal } from './journal.ts';
 import { type Database, type KeyPlace, Keyspace } from './keyspace.ts';
 import { COUNTED_TYPES, recount } from './recount.ts';
 import { Replay } from './replay.ts';
 import { Residency } from './residency.ts';
 import { Scanner } from './scan.ts';
+import { Scrub } from './scrub.ts';
 
 export interface StoreOptions {
   engine: Engine;
@@ -49,6 +52,8 @@ export interface StoreOptions {
   sole?: boolean;
   /** The seeds of a node with peers, as one text. */
   seeds?: string;
+  /** The files are a copy, of which as much as possible is read: the structure of `data.db` is taken on trust. */
+  isSalvage?: boolean;
 }
 
 const POKE_MS = 20;
@@ -68,8 +73,10 @@ export class Store {
   tokens: TokenMint;
   /** The replay of the journal, and its figures. */
   readonly replayed: Replay;
-  /** The result of the background check of the whole file: null until it ends, then 'ok' or the damage. */
-  integrity: string | null = null;
+  readonly damage: Damage;
+  readonly scrub: Scrub;
+  /** What the start found missing in the journal. */
+  private gap: string | null = null;
 
   private readonly options: StoreOptions;
   private readonly timers: Timer[] = [];
@@ -105,11 +112,15 @@ export class Store {
       db.floor = meta.floors[i] ?? 0;
     });
     this.keys.names = this.keys.databases.map((_, i) => this.keys.databases[meta.names[i] ?? i]);
-    this.fold = new Fold({ engine, keys: this.keys, journal: this.journal, clock, timers, log, meta });
-    this.residency = new Residency(engine, this.keys, timers, log);
-    this.replayed = new Replay({ keys: this.keys, residency: this.residency, hlc: this.hlc, clock, timers, log });
+    const { keys, journal, hlc } = this;
+    const damage = (this.damage = new Damage(keys, timers, log));
+    if (!options.isSalvage) engine.onDamage = (why) => damage.fileIsDamaged(why);
+    this.fold = new Fold({ engine, keys, journal, damage, clock, timers, log, meta });
+    this.residency = new Residency(engine, keys, damage, timers, log);
+    this.replayed = new Replay({ keys, residency: this.residency, damage, hlc, clock, timers, log });
+    this.scrub = new Scrub(this, options);
     this.expiry = new Expiry({ keys: this.keys, engine, residency: this.residency, clock, log });
-    this.scanner = new Scanner(this.keys, engine, this.residency);
+    this.scanner = new Scanner(keys, engine, this.residency, damage);
   }
 
   static async open(options: StoreOptions): Promise<Store> {
@@ -135,13 +146,14 @@ export class Store {
             swapsUpTo: 0,
             types: COUNTED_TYPES,
           }
-        : JSON.parse(metaBytes.latin1Slice());
+        : parseMeta('rows.meta', metaBytes);
     if (meta.keys.some((n, i) => n > 0 && i >= options.databases)) {
       throw new GrammeError('CONFIG', `there are keys in databases beyond ${options.databases}; raise 'databases'`);
     }
     for (const list of [meta.keys, meta.expires, meta.floors]) while (list.length < options.databases) list.push(0);
     const store = new Store(options, identity, lease, meta, await engine.isEmpty());
     store.replayed.lastActor = actorOf(lastActor);
+    if (!options.isSalvage && (await engine.size()).data <= SCRUB_FIRST_BYTES) await store.scrub.pass(false);
     await store.replay(meta);
     await store.start();
     return store;
@@ -165,7 +177,7 @@ export class Store {
           { from, to: seq - 1 },
           'journal batches are missing: data.db or journal.db was damaged, or put here from elsewhere; acknowledged writes may be missing',
         );
-        this.integrity = `journal batches ${from} to ${seq - 1} are missing`;
+        this.gap = `journal batches ${from} to ${seq - 1} are missing`;
       }
       lastSeq = seq;
       this.journal.found(seq, bytes.length);
@@ -217,7 +229,7 @@ export class Store {
     void this.finishReplay()
       .then(() => this.recount())
       .then(() => this.residency.warmUp())
-      .then(() => this.check());
+      .then(() => this.options.isSalvage || this.scrub.start());
   }
 
   private async recount(): Promise<void> {
@@ -231,17 +243,11 @@ export class Store {
       });
   }
 
-  /** Checks the whole data file in the background. The journal was checked when it was read. */
-  private async check(): Promise<void> {
-    if (this.closed) return;
-    try {
-      const damage = await this.engine.verify();
-      this.integrity = damage ?? this.integrity ?? 'ok';
-      if (damage !== null)
-        this.options.log.error({ damage }, 'the data file is damaged: restore a backup; reads of damaged keys fail');
-    } catch (error) {
-      if (!this.closed) this.integrity = String(error);
-    }
+  /** What was found damaged and is not mended, for operators; null for nothing. */
+  get trouble(): string | null {
+    const [aside] = this.engine.setAside?.filter((name) => !name.startsWith('hints')) ?? [];
+    const cut = aside === undefined ? null : `the start could not read all of a file, and has kept it as ${aside}`;
+    return this.damage.trouble ?? this.gap ?? cut;
   }
 
   private async renewLease(): Promise<void> {
@@ -284,6 +290,7 @@ export class Store {
     this.closed = true;
     for (const t of this.timers) t.cancel();
     this.expiry.stop();
+    this.scrub.stop();
     this.residency.stop();
     try {
       await this.replayed.stop();

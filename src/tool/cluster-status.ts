@@ -43,6 +43,8 @@ export interface NodeStatus {
   clockOffset: number;
   /** Why it takes no writes, or ''. */
   disk: string;
+  /** What is damaged on its disk, or ''. */
+  damage: string;
   /** Why what it shows may not be all that its cluster has, or ''. */
   doubt: string;
 }

@@ -13,6 +13,7 @@ import type { KeyRow } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import { Functions } from '../session/functions.ts';
+import { isMisplaced } from '../store/damage.ts';
 import { refresh } from '../store/forms.ts';
 import { StoredKey } from '../store/object.ts';
 import { decodeObject, readEntries } from '../store/rows.ts';
@@ -165,6 +166,7 @@ async function joined(copies: Copies, floor: number, damaged: (key: string, why:
     if (taken.some((state) => state.equals(row.state))) continue;
     const copy = fresh();
     try {
+      if (isMisplaced(row)) throw new Error('its name may be wrong');
       decodeObject({ now }, copy, row.state, await readEntries(engine, row));
     } catch (error) {
       damaged(key, `a copy of it is damaged (${String(error)})`);

@@ -1,6 +1,6 @@
 /** Finds what is wrong with a cluster. Each problem is a sentence, with advice on what to do about it. */
 import { CLOCK_SECONDS } from '../cluster/clocks.ts';
-import { DOUBT_ADVICE } from '../server/all-well.ts';
+import { DAMAGE_ADVICE, DOUBT_ADVICE } from '../server/all-well.ts';
 import type { ClusterStatus, NodeStatus, Problem } from './cluster-status.ts';
 
 const ADVICE: Record<Exclude<NodeStatus['reason'], ''>, { what: string; advice: string }> = {
@@ -26,6 +26,7 @@ export function problemsOf({ nodes }: ClusterStatus): Problem[] {
     ...members.flatMap((n) => (n.reason === '' ? [] : [about(n, ADVICE[n.reason].what, ADVICE[n.reason].advice)])),
     ...twins(nodes),
     ...nodes.filter((n) => n.disk !== '').map((n) => about(n, `takes no writes: ${n.disk}`, 'its log says more')),
+    ...nodes.filter((n) => n.damage).map((n) => about(n, `has damage: ${n.damage}`, DAMAGE_ADVICE)),
     ...nodes.filter((n) => n.doubt).map((n) => about(n, `may not show all keys: ${n.doubt}`, DOUBT_ADVICE)),
     ...clocks(nodes.filter((n) => n.up)),
     ...strangers(members),

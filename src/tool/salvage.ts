@@ -143,7 +143,7 @@ async function databasesIn(engine: SqliteEngine): Promise<number> {
 }
 
 async function openStore(directory: string, log: Log): Promise<Store> {
-  const make = () => new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES });
+  const make = () => new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES, isSalvage: true });
   const first = make();
   let databases: number;
   try {
@@ -165,6 +165,7 @@ async function openStore(directory: string, log: Log): Promise<Store> {
       maxSiblings: Number.MAX_SAFE_INTEGER,
       sync: 'no',
       sole: false,
+      isSalvage: true,
     });
     // expired keys are reported, too
     store.expiry.active = false;

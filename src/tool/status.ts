@@ -91,6 +91,7 @@ function nodeStatus(about: Fields, answers: Answers | null, reason: Reason | '')
     troubles,
     clockOffset: answers?.clockOffset ?? 0,
     disk: info['disk_trouble'] ?? '',
+    damage: /^(ok|running)$/.test(info['integrity_check'] ?? 'ok') ? '' : info['integrity_check'],
     doubt: info['cluster_trouble'] ?? '',
   };
 }

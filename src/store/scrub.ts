@@ -1,0 +1,117 @@
+/**
+ * The scrub reads all rows and checks them, so that damage is found while good copies exist, and before a client needs
+ * the key (`damage`). It runs after a start and once a day. A small file is checked before the server serves.
+ */
+import { SCRUB_MS, SCRUB_PAGE_ROWS, SCRUB_REST } from '../base/limits.ts';
+import type { Clock, Timer, Timers } from '../ports/clock.ts';
+import type { KeyRow } from '../ports/engine.ts';
+import type { Log } from '../ports/log.ts';
+import { POSITIONS } from '../ring/position.ts';
+import { slotOf } from '../ring/slots.ts';
+import { isMisplaced } from './damage.ts';
+import type { Database } from './keyspace.ts';
+import { StoredKey } from './object.ts';
+import { decodeObject, readEntries } from './rows.ts';
+import type { Store } from './store.ts';
+
+/** How often the replicas are asked for damaged keys, in ms, and for how many at a time. */
+const HEAL_MS = 1000;
+const HEAL_KEYS = 256;
+
+type Parts = Pick<Store, 'engine' | 'keys' | 'fold' | 'damage'>;
+
+export class Scrub {
+  /** Passes that have ended. */
+  passes = 0;
+  /** Why the last one has not ended; null if it has. */
+  failure: string | null = null;
+  private timer: Timer | null = null;
+  private nextPass = 0;
+  private healed = 0;
+  private stopped = false;
+  private readonly store: Parts;
+  private readonly clock: Clock;
+  private readonly timers: Timers;
+  private readonly log: Log;
+
+  constructor(store: Parts, { clock, timers, log }: { clock: Clock; timers: Timers; log: Log }) {
+    this.store = store;
+    this.clock = clock;
+    this.timers = timers;
+    this.log = log;
+  }
+
+  start(): void {
+    if (!this.stopped) this.timer = this.timers.every(HEAL_MS, () => this.tick());
+  }
+
+  stop(): void {
+    this.stopped = true;
+    this.timer?.cancel();
+  }
+
+  private tick(): void {
+    if (this.clock.monotonic() >= this.nextPass) void this.pass(true);
+    const { damage, keys } = this.store;
+    if (damage.copiesOf === null) return;
+    const open = damage.open();
+    // in turns, so that keys which nobody has do not keep the others waiting
+    for (let i = 0; i < Math.min(HEAL_KEYS, open.length); i++) {
+      const { db, key } = open[this.healed++ % open.length];
+      damage.heal({ db: keys.databases[db], key, slot: slotOf(key) }).catch(() => {});
+    }
+  }
+
+  /** @param rests clients are being served */
+  async pass(rests: boolean): Promise<void> {
+    const { engine, keys, damage } = this.store;
+    this.nextPass = Number.POSITIVE_INFINITY;
+    try {
+      const found = await engine.verify();
+      if (found !== null) damage.fileIsDamaged(found);
+      for (const db of (await engine.isEmpty()) ? [] : keys.databases) await this.checkRows(db, rests);
+      this.failure = null;
+    } catch (error) {
+      this.failure = String(error);
+      if (!this.stopped) this.log.error({ error: this.failure }, 'the scrub was interrupted');
+    }
+    this.passes++;
+    this.nextPass = this.clock.monotonic() + SCRUB_MS;
+  }
+
+  private async checkRows(db: Database, rests: boolean): Promise<void> {
+    const { engine, damage } = this.store;
+    for (let at = 0; at < POSITIONS && !this.stopped && damage.file === null; ) {
+      const began = this.clock.monotonic();
+      const rows = await engine.range(db.index, at, POSITIONS, SCRUB_PAGE_ROWS);
+      for (const row of rows) {
+        if (row.pos < at) damage.fileIsDamaged('its rows are out of order');
+        at = row.pos;
+        if (!(await this.isSound(row))) await this.confirm(db, row.pos);
+      }
+      at = rows.length < SCRUB_PAGE_ROWS ? POSITIONS : at + 1;
+      const rest = (this.clock.monotonic() - began) * SCRUB_REST;
+      if (rests && at < POSITIONS) await new Promise<void>((resolve) => this.timers.after(rest, resolve));
+    }
+  }
+
+  private async isSound(row: KeyRow): Promise<boolean> {
+    const entries = await readEntries(this.store.engine, row);
+    try {
+      decodeObject(this.store.keys, new StoredKey(row.key, 0, row.db), row.state, entries);
+      return !isMisplaced(row);
+    } catch {
+      return false;
+    }
+  }
+
+  /** A fold may have changed a key between two reads, so the place is read again while none runs. */
+  private confirm(db: Database, pos: number): Promise<void> {
+    const { engine, fold, damage } = this.store;
+    return fold.hold(async () => {
+      // the rows of a flushed database go anyway
+      for (const row of await engine.load([db.index, pos]))
+        if (!(await this.isSound(row)) && db.floor === fold.meta.floors[db.index]) damage.found(row);
+    });
+  }
+}
