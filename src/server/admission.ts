@@ -99,7 +99,7 @@ export class Admission {
     }
     const { journal } = context.store;
     if (journal.failure === null || (journal.takesRemovals && !command.spec.flags.includes('denyoom'))) return true;
-    if (router?.refuse(client)) return false;
+    if (router?.serving.refuse(client)) return false;
     this.errors.refused(client, command, context.output.select(client), READ_ONLY_DISK.message);
     return false;
   }

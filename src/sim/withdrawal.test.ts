@@ -103,3 +103,37 @@ for (const seed of [1, 2])
       }
       for (const m of machines) assert.equal(m.server!.router!.stats.dropped + m.server!.router!.stats.byEvent, 0);
     }));
+
+for (const [what, up, down] of [
+  ['counters', '"INCRBY", KEYS[1]', '"INCRBY", KEYS[2]'],
+  ['fields', '"HINCRBY", KEYS[1], "f"', '"HINCRBY", KEYS[2], "f"'],
+])
+  test(`no half remains of a transfer between ${what} that reaches the homes of one key only`, () =>
+    play({ nodes: 5, partitions: 64 }, async (cluster, [first, ...replicas], call) => {
+      const { network, time, machines } = cluster;
+      const [origin, taker] = machines.filter((m) => m !== first && !replicas.includes(m));
+      const names = Array.from({ length: 500 }, (_, i) => `other${i}`);
+      const other = names.find((key) => cluster.homes(key)[0] !== origin && cluster.homes(key).includes(taker))!;
+      const script = `return redis.call(${up}, ARGV[1]) + redis.call(${down}, -ARGV[1])`;
+      const transfer = (at: Machine, by: number) => call(at, 'EVAL', script, '2', 'k', other, `${by}`);
+      assert.equal(await transfer(first, 1), 0);
+      const { replicator } = first.server!.router!.cluster;
+      const { write } = replicator;
+      replicator.write = (...args) => {
+        replicator.write = write;
+        for (const m of [origin, ...replicas]) network.cut(first.host, m.host);
+        network.cut(taker.host, first.host);
+        replicator.write(...args);
+      };
+      const moved = transfer(origin, 10);
+      await time.sleep(50);
+      network.partition(
+        [first.host],
+        machines.filter((m) => m !== first).map((m) => m.host),
+      );
+      assert.match(String(await moved), /may have run/);
+      await time.sleep(1000);
+      network.healAll();
+      await time.sleep(15_000);
+      for (const m of machines) assert.equal(await transfer(m, 1), 0);
+    }));
