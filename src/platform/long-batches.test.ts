@@ -137,6 +137,27 @@ for (const [what, damage] of [
   });
 }
 
+test('a long batch that was fsynced is damaged and not torn, though no other long one follows', async () => {
+  const directory = freshDirectory();
+  const engine = await open(directory);
+  await put(engine, 1, long(1));
+  await put(engine, 2, short(2));
+  const unsynced = killed(directory);
+  await engine.syncJournal();
+  await engine.close();
+  for (const one of [directory, unsynced]) fs.truncateSync(path.join(one, 'journal.db-1'), 1000);
+  const damaged = await open(directory);
+  await assert.rejects(read(damaged), /batch 1 fails its checksum/);
+  await damaged.close();
+
+  const torn = await open(unsynced);
+  assert.deepEqual(await read(torn), []);
+  await torn.close();
+  const [aside] = torn.setAside;
+  assert.ok(fs.readFileSync(path.join(unsynced, aside)).includes('batch 2'), 'what follows is kept');
+  assert.equal(fs.statSync(path.join(unsynced, `${aside}-1`)).size, 1000);
+});
+
 test('after a failed fsync the same bytes are written again', async () => {
   const directory = freshDirectory();
   const engine = await open(directory);

@@ -11,8 +11,10 @@ export interface MetaRow {
   crc: number | null;
 }
 
+const checksumOf = (name: string, value: Buffer) => crc32(Buffer.concat([Buffer.from(name), value]));
+
 export function isSound({ name, value, crc }: MetaRow): boolean {
-  return typeof name === 'string' && Buffer.isBuffer(value) && crc === crc32(value, crc32(name));
+  return typeof name === 'string' && Buffer.isBuffer(value) && crc === checksumOf(name, value);
 }
 
 export function readMeta(file: Handle): Promise<MetaRow[]> {
@@ -21,7 +23,7 @@ export function readMeta(file: Handle): Promise<MetaRow[]> {
 
 export function putMeta(file: Handle, name: string, value: Buffer): Promise<void> {
   const sql = 'INSERT OR REPLACE INTO meta (name, value, crc) VALUES (?, ?, ?)';
-  return file.run(sql, name, value, crc32(value, crc32(name)));
+  return file.run(sql, name, value, checksumOf(name, value));
 }
 
 /** Schema 4 adds a column to the tables that a file has. Rows of keys get their checksum when they are written next. */

@@ -47,7 +47,7 @@ export class Missing {
     // it replaces its keys whatever they hold
     return loaded.catch((error) => {
       if (!(error instanceof DamagedKeyError) || error.lost === null) throw error;
-      this.runner.store.damage.discard(error.lost);
+      this.runner.store.damage.discard(error.lost, deletes === true);
     });
   }
 

@@ -5,7 +5,6 @@
  * what a client writes over it. Until then its key is neither there nor missing, and whatever needs it fails.
  */
 import { ReplyError } from '../base/errors.ts';
-import type { Timers } from '../ports/clock.ts';
 import type { DueRow } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { positionOf, slotOfPosition } from '../ring/position.ts';
@@ -60,15 +59,13 @@ export class Damage {
   /** Misplaced rows that are gone. A read that began before may still bring them. */
   private readonly deleted = new Set<string>();
   private readonly healing = new Map<string, Promise<void>>();
-  /** Keys that were discarded in this tick. */
+  /** Keys that were discarded for a deletion, which has not counted them yet. */
   private readonly discarded = new Set<string>();
   private readonly keys: Keyspace;
-  private readonly timers: Timers;
   private readonly log: Log;
 
-  constructor(keys: Keyspace, timers: Timers, log: Log) {
+  constructor(keys: Keyspace, log: Log) {
     this.keys = keys;
-    this.timers = timers;
     this.log = log;
     keys.whole.onFlushed.push((db) => this.forget([...this.rows].filter((row) => row.db === db.index)));
   }
@@ -203,16 +200,14 @@ export class Damage {
   }
 
   /** A client's command is about to write over a key of which there is no good copy. */
-  discard(place: KeyPlace): void {
+  discard(place: KeyPlace, deletes: boolean): void {
     if (this.rowsOf(place).length === 0) return;
-    const name = nameOf(place.db.index, place.key);
     this.replace(place);
-    this.discarded.add(name);
-    this.timers.endOfTick(() => this.discarded.delete(name));
+    if (deletes) this.discarded.add(nameOf(place.db.index, place.key));
     this.log.warn({ key: place.key, db: place.db.index }, 'a damaged key is overwritten or deleted');
   }
 
-  /** Is the key missing only because the present command has discarded it? It says so once. */
+  /** Is the key missing only because it was discarded for the present deletion? It says so once. */
   wasDiscarded(db: Database, argv: { str(i: number): string }, i: number): boolean {
     return this.discarded.size > 0 && this.discarded.delete(nameOf(db.index, argv.str(i)));
   }

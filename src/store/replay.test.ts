@@ -244,10 +244,9 @@ test('the journal stays until all of it has been replayed', async () => {
   assert.equal(await command(store, time, () => shown(store, 0)), 'v2');
 });
 
-test('a damaged row: its partition can not be used, others can, and the journal outlives the stop', async () => {
+test('a damaged row holds up no replay, and an overwrite in the journal replaces it', async () => {
   const { time, engine: before } = await behind();
   const engine = left(before);
-  const { journal } = await engine.size();
   const load = engine.load.bind(engine);
   engine.load = async (places) =>
     (await load(places)).map((row) => {
@@ -258,15 +257,11 @@ test('a damaged row: its partition can not be used, others can, and the journal 
     });
   const store = await open(engine, time);
   await time.advance(30_000);
-  assert.equal(store.keys.behind, 1);
-  const bad = slotOf(name(0)) >> 10;
-  for (let k = 0; k < KEYS; k++) {
-    const got = command(store, time, () => shown(store, k));
-    if (slotOf(name(k)) >> 10 === bad) await assert.rejects(got, /damaged/);
-    else assert.equal(await got, 'v2');
-  }
+  assert.equal(store.keys.behind, 0);
+  assert.equal(store.trouble, null);
+  assert.equal(store.keys.databases[0].keys, KEYS);
+  for (let k = 0; k < KEYS; k++) assert.equal(await command(store, time, () => shown(store, k)), 'v2');
   await until(store.close(), time);
-  assert.ok((await engine.size()).journal >= journal);
 });
 
 test('a compact record that is read in place says what the general reader says', () => {

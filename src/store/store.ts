@@ -113,7 +113,7 @@ export class Store {
     });
     this.keys.names = this.keys.databases.map((_, i) => this.keys.databases[meta.names[i] ?? i]);
     const { keys, journal, hlc } = this;
-    const damage = (this.damage = new Damage(keys, timers, log));
+    const damage = (this.damage = new Damage(keys, log));
     if (!options.isSalvage) engine.onDamage = (why) => damage.fileIsDamaged(why);
     this.fold = new Fold({ engine, keys, journal, damage, clock, timers, log, meta });
     this.residency = new Residency(engine, keys, damage, timers, log);
