@@ -48,10 +48,13 @@ export class WholeDatabases {
     const { keys } = this;
     keys.clock.observe(floor);
     recordFlush(keys.journal.w, db.index, floor);
+    const isVoid = (e: EntryRef) => e.actor === keys.actor && e.hlc <= until;
     for (const o of this.applyFlush(db, floor)) {
       const removes: EntryRef[] = [];
       for (const e of o.toState().entries())
-        if (e.actor === keys.actor && e.hlc <= until) removes.push({ field: e.field, actor: e.actor, hlc: e.hlc });
+        if (isVoid(e)) removes.push({ field: e.field, actor: e.actor, hlc: e.hlc });
+      // nor may such a write come back when a later one is taken back
+      if (o.changes !== null) keys.undoLog.lose(o, keys.actor, isVoid);
       if (removes.length > 0) keys.writer.commit(db, o, { removes });
     }
     keys.onOwn?.();
