@@ -137,3 +137,12 @@ for (const [what, up, down] of [
       await time.sleep(15_000);
       for (const m of machines) assert.equal(await transfer(m, 1), 0);
     }));
+
+test('a dropped write is not waited for when two members are silent, though its coordinator answers', () =>
+  play({ nodes: 5 }, async (cluster, [first, ...replicas], call) => {
+    const origin = cluster.machines.find((m) => m !== first && !replicas.includes(m))!;
+    for (const m of replicas) cluster.pause(m);
+    const began = cluster.time.monotonic();
+    assert.match(String(await call(origin, 'INCR', 'k')), /may have run/);
+    assert.ok(cluster.time.monotonic() - began < 700, `${cluster.time.monotonic() - began} ms`);
+  }));
