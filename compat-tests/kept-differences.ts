@@ -104,7 +104,7 @@ export const KEPT_TESTS: readonly KeptTests[] = [
   },
   {
     tests: ['not enough good replicas'],
-    reason: '`min-replicas-to-write` is `write-min-nodes`',
+    reason: '`min-replicas-to-write` raises `write-min-nodes`, which asks for no more copies than a key has homes',
   },
   {
     tests: ['Timedout read-only scripts can be killed by SCRIPT KILL even when use pcall'],

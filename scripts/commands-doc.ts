@@ -79,7 +79,7 @@ export function page(): string {
     '| `WAIT` | on a cluster it counts the homes that have all earlier writes of the connection, less one: 2 if three have them. Over several keys it is the least; a command counts for all keys that it names, and a flush or a script that may have used other keys for all there are. On a single node and within `MULTI` it is 0 at once. It does not wait for nodes of an earlier release, and does not count them |',
     '| `WAITAOF` | `numlocal` 1 waits until the node that the client is connected to has everything on disk, whatever `appendfsync` says. Replicas are counted as in `WAIT`, once they have the writes on disk, which they are asked to do at once |',
     '| `HEXPIRE` | a field that has fallen due is gone for every command; in Redis `HLEN` counts it, and `EXISTS` sees a hash that has no other, until it is removed |',
-    '| `SYNC`, `PSYNC`, `REPLICAOF` | nodes are no replicas of one another and speak a protocol of their own; `min-replicas-to-write` is `write-min-nodes`. A Redis may follow a cluster all the same: `gramme import --follow` |',
+    '| `SYNC`, `PSYNC`, `REPLICAOF` | nodes are no replicas of one another and speak a protocol of their own; `min-replicas-to-write` raises `write-min-nodes`. A Redis may follow a cluster all the same: `gramme import --follow` |',
     '| `MIGRATE`, `FAILOVER` | there is nothing to fail over. `gramme import` takes keys from one server to another, in both directions |',
     '| hashes and sets | `HGETALL`, `SMEMBERS` and their like give items in an order of their own, small ones too |',
     '| `WATCH` | a key that was not there, and by `SWAPDB` is one past its deadline, has changed |',

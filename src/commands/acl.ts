@@ -100,7 +100,8 @@ function dryrun(c: CommandContext): void {
   const user = server.users.get(argv.str(2));
   if (user === undefined) throw new ReplyError(`ERR User '${argv.str(2)}' not found`);
   const request = Argv.from(argv.strings(3));
-  const command = table.resolve(request);
+  const usual = table.fromClient(request);
+  const command = usual === null ? null : table.resolve(usual);
   const isContainer = command?.subcommands != null && request.argc > 1;
   if (command === null || command.internal || isContainer)
     throw new ReplyError(`ERR Command '${argv.str(3)}' not found`);

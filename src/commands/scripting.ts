@@ -22,6 +22,7 @@ import { denialOf, deniedInScript, optionDenied, remember } from './access.ts';
 import { parseInt64 } from './args.ts';
 import { type CommandContext, type CommandSpec, type NeededKey, RunAgain } from './command.ts';
 import { container, helpCommand } from './help.ts';
+import { CommandNames } from './names.ts';
 import type { Command } from './table.ts';
 import { addKeys, namedBy, noted } from './transactions.ts';
 
@@ -54,19 +55,44 @@ const FIRST_KEY = 5;
 
 const fixedAt = (argv: Argv) => 2 + 2 * argv.int(1);
 
+/** Which script or function, and what it takes along to the node that runs it. */
+interface Called {
+  name: string;
+  /** Those of a restricted user (`User.encode`). */
+  rights: string | null;
+  /** The names of commands at its client's node (`CommandNames.text`). */
+  names: string | null;
+}
+
 /**
- * Which script or function. It is followed by the rights of a restricted user. A node that does not know of rights
- * would not find the script.
+ * The rights follow the script's name. The names of commands are written as a last selector that allows nothing, so
+ * that a node of the release before still runs the script.
  */
-function scriptOf(argv: Argv): { name: string; rights: string | null } {
+const NAMES_BEGIN = ',["resetkeys","~';
+const NAMES_END = '"]]';
+const ALL_RIGHTS = '["",["~*","&*","+@all"]]';
+
+function calledText({ name, rights, names }: Called): string {
+  if (names === null) return name + (rights ?? '');
+  return name + (rights ?? ALL_RIGHTS).slice(0, -1) + NAMES_BEGIN + names + NAMES_END;
+}
+
+function scriptOf(argv: Argv): Called {
   const text = argv.str(fixedAt(argv) + SHA);
   const at = text.indexOf('[');
-  return at < 0 ? { name: text, rights: null } : { name: text.slice(0, at), rights: text.slice(at) };
+  if (at < 0) return { name: text, rights: null, names: null };
+  const name = text.slice(0, at);
+  const end = text.indexOf(NAMES_BEGIN, at);
+  if (end < 0) return { name, rights: text.slice(at), names: null };
+  const rights = `${text.slice(at, end)}]`;
+  const names = text.slice(end + NAMES_BEGIN.length, -NAMES_END.length);
+  return { name, rights: rights === ALL_RIGHTS ? null : rights, names };
 }
 
 function withRights(argv: Argv, rights: string): Argv {
   const at = fixedAt(argv) + SHA;
-  return Argv.join([argv.part(0, at), scriptOf(argv).name + rights, argv.part(at + 1, argv.argc - at - 1)]);
+  const text = calledText({ ...scriptOf(argv), rights });
+  return Argv.join([argv.part(0, at), text, argv.part(at + 1, argv.argc - at - 1)]);
 }
 
 function asSent({ server }: CommandContext, argv: Argv): Argv {
@@ -127,11 +153,13 @@ function bodyOf(c: CommandContext, how: By): Argv {
   }
   const seed = Math.floor(server.random.next() * 2 ** 31);
   const db = client.transaction?.db ?? client.db;
+  // the server's own scripts use the usual names
+  const names = client.id === 0 ? null : (c.table.names?.text ?? null);
   return Argv.join([
     name + BODY,
     '0',
     String(db),
-    sha,
+    calledText({ name: sha, rights: null, names }),
     String(seed),
     String(server.clock.now()),
     argv.part(2, argv.argc - 2),
@@ -220,6 +248,7 @@ class Run implements ScriptHost {
   private readonly isPart: boolean;
   /** The user's rights; null for all rights. */
   private readonly rights: Rights | null;
+  private readonly names: CommandNames | null;
 
   /** @param before the run that was paused. This one begins again, because keys may have changed meanwhile */
   constructor(
@@ -228,7 +257,7 @@ class Run implements ScriptHost {
     seed: number,
     timeMs: number,
     readOnly: boolean,
-    rights: string | null,
+    { rights, names }: Called,
     before?: Run,
   ) {
     this.c = c;
@@ -237,6 +266,7 @@ class Run implements ScriptHost {
     this.waited = c.server.scripts.waited.get(c.client);
     this.began = before?.began ?? this.waited?.began ?? this.wentOn;
     this.rights = rights === null ? null : c.server.users.decode(rights);
+    this.names = names === null ? null : CommandNames.decode(names);
     this.seed = seed;
     this.db = db;
     this.timeMs = timeMs;
@@ -256,6 +286,10 @@ class Run implements ScriptHost {
     this.part.offsets = offsets;
     this.part.argc = argc;
     this.part.databases = null;
+    const usual = this.names === null ? this.part : this.names.read(this.part, this.c.table);
+    if (usual === null) return null;
+    this.part.buf = usual.buf;
+    this.part.offsets = usual.offsets;
     return this.c.table.resolve(this.part);
   }
 
@@ -473,7 +507,8 @@ function body(c: CommandContext): void {
   const { argv, keys, out, server } = c;
   const { scripts } = server;
   const fixed = fixedAt(argv);
-  const { name: sha, rights } = scriptOf(argv);
+  const called = scriptOf(argv);
+  const sha = called.name;
   const command = c.table.find(argv)!.name;
   const isFunction = command.startsWith('fcall');
   const known = isFunction ? functionNamed(c, sha) : scripts.get(sha);
@@ -501,7 +536,7 @@ function body(c: CommandContext): void {
   const run =
     paused?.isFresh && before !== undefined
       ? before
-      : new Run(c, argv.int(fixed + DB), seed, argv.int(fixed + TIME), asReader || flags.noWrites, rights, before);
+      : new Run(c, argv.int(fixed + DB), seed, argv.int(fixed + TIME), asReader || flags.noWrites, called, before);
   const isAlone = c.whole === argv;
   try {
     const firstArg = firstKey + argv.int(fixed + KEYS);

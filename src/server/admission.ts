@@ -34,8 +34,8 @@ export class Admission {
   }
 
   /** The command that a client has sent, if it exists, has its arguments and is allowed to the client. Replies if not. */
-  commandFor(client: Client, argv: Argv, out: ReplyWriter): Command | null {
-    let command = this.context.table.find(argv);
+  commandFor(client: Client, argv: Argv, out: ReplyWriter, isOffered: boolean): Command | null {
+    let command = isOffered ? this.context.table.find(argv) : null;
     if (command?.internal && !client.executes && client.id !== 0) command = null;
     if (command === null) {
       this.errors.failed(client, null, out, unknownCommand(argv));

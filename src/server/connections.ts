@@ -316,7 +316,7 @@ export class Connections {
       at = next;
       if (argv.argc === 0) continue;
       if (this.router !== null) this.router.intake.taken += 1 + weightOf(bytes);
-      this.dispatch.execute(client, argv);
+      this.dispatch.receive(client, argv);
       if (client.waiting || client.closing || client.closed) {
         this.dispatch.missing.fetchBehind(buf, at, end);
         break;

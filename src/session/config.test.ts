@@ -2,10 +2,12 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { GrammeError } from '../base/errors.ts';
+import { QuietLog } from '../sim/quiet-log.ts';
 import { Config, parseArguments, parseConfigText, type Setting } from './config.ts';
 import { readValue } from './directive.ts';
 import { DIRECTIVES } from './directives.ts';
 import { fileBytes } from './file-bytes.ts';
+import { followReplicaDirectives, writeMinOf } from './replica-directives.ts';
 
 const none = (path: string): never => {
   throw new Error(`no ${path}`);
@@ -350,6 +352,38 @@ test('what later releases say is taken, and told once', () => {
   assert.match(
     refused(() => read('tls-auth-clients-user CN')),
     /log in with AUTH/,
+  );
+});
+
+test('files of a byte or two are read', () => {
+  for (const text of ['', '\n', '\r\n']) assert.equal(fileBytes(Buffer.from(text)), text);
+});
+
+test('what only tunes Redis is accepted and listed', () => {
+  const lines = ['activedefrag yes', 'syslog-enabled yes', 'server_cpulist 0-7:2', 'tls-dh-params-file dh.pem'];
+  lines.push('shutdown-on-sigterm save failover', 'propagation-error-behavior panic', 'repl-diskless-load flushdb');
+  assert.deepEqual(
+    [...read(lines.join('\n')).idle],
+    lines.map((line) => line.split(' ')[0]),
+  );
+});
+
+test('what is promised about replicas holds for nodes, or is said not to', () => {
+  assert.equal(writeMinOf(read('min-slaves-to-write 1')), 2);
+  assert.equal(writeMinOf(read('min-replicas-to-write 1\nwrite-min-nodes 3')), 3);
+  assert.equal(writeMinOf(read('min-replicas-to-write 1\nmin-replicas-max-lag 0')), 1);
+  const warnings = (text: string, hasPeers: boolean) => {
+    const said: string[] = [];
+    const log = Object.assign(new QuietLog(), { warn: (_: unknown, line: string) => said.push(line) });
+    followReplicaDirectives(read(text), hasPeers, log);
+    return said.join();
+  };
+  assert.match(warnings('min-replicas-to-write 1', false), /more copies than there are/);
+  assert.equal(warnings('min-replicas-to-write 2', true), '');
+  assert.equal(warnings('tls-replication yes', false) + warnings('tls-replication yes\ntls-cluster yes', true), '');
+  assert.match(
+    refused(() => warnings('tls-replication yes', true)),
+    /only tls-cluster yes encrypts/,
   );
 });
 

@@ -68,6 +68,10 @@ export class Config {
   /** What the settings say about users (`users`), and what must be written about them. */
   users: Setting[] = [];
   userLines: () => string[] = () => [];
+  /** What `rename-command` says, in order: each has a name and its new one. */
+  readonly renames: Setting[] = [];
+  /** Does the Redis that these settings were written for load append-only files? Null if they don't say. */
+  saysAppendOnly: boolean | null = null;
 
   private readonly includedUsers: readonly string[];
   private readonly slots = new Map<string, Slot>();
@@ -98,6 +102,10 @@ export class Config {
       this.users.push({ ...setting, values: more.length > 0 ? setting.values : (splitInline(first ?? '') ?? []) });
       return;
     }
+    if (name === 'rename-command') {
+      this.loadRenames(setting);
+      return;
+    }
     if (directive === undefined) {
       const fixed = DEFAULT_ALONE[name];
       if (FOREIGN.has(name) || fixed?.[0] === setting.values.join(' ').toLowerCase()) {
@@ -114,6 +122,7 @@ export class Config {
     if (directive.words && words.length === 1 && words[0] !== '') words = splitInline(words[0]) ?? words;
     if (directive.words && words.length === 0) words = [''];
     const text = words.join(' ');
+    if (name === 'appendonly') this.saysAppendOnly = text.toLowerCase() === 'yes';
     const tolerated = directive.tolerated;
     if (tolerated?.values.includes(text.toLowerCase())) {
       this.warnings.push(`${setting.where}: ${name} ${text}: ${tolerated.why}`);
@@ -124,6 +133,14 @@ export class Config {
     if (refusal !== null) throw problem(setting.where, refusal);
     put(slot, directive.merge?.(slot.text, value, seen.has(directive)) ?? value);
     seen.add(directive);
+  }
+
+  /** A program can give a directive only once, so there may be several pairs. */
+  private loadRenames(setting: Setting): void {
+    const { values, where } = setting;
+    const words = values.length === 1 ? (splitInline(values[0]) ?? []) : values;
+    if (words.length === 0 || words.length % 2 === 1) throw problem(where, 'wrong number of arguments');
+    for (let i = 0; i < words.length; i += 2) this.renames.push({ ...setting, values: words.slice(i, i + 2) });
   }
 
   private slot(name: string): Slot {

@@ -5,7 +5,7 @@
 
 /** The file without its byte order mark. UTF-16, which some editors call Unicode, becomes UTF-8. */
 export function fileBytes(file: Buffer): string {
-  const start = file.latin1Slice(0, 3);
+  const start = file.toString('latin1', 0, 3);
   if (start.startsWith('\xff\xfe')) return Buffer.from(file.toString('utf16le', 2)).latin1Slice();
   return file.latin1Slice(start === '\xef\xbb\xbf' ? 3 : 0);
 }

@@ -51,6 +51,10 @@ function fixed(list: Record<string, [initial: string, why: string]>): Row[] {
   ]);
 }
 
+const redisWays = someOf('default', 'save', 'nosave', 'now', 'force');
+/** `safe` and `failover` are Valkey's, and are about replicas. */
+const shutdownWays: Form = (t) => redisWays(t.replace(/\b(safe|failover)\b/gi, 'default'));
+
 export const IDLE_SECTIONS: Record<string, Row[]> = {
   'Redis files and replicas: accepted so that a redis.conf works; they rule nothing here': [
     ['dbfilename', 'dump.rdb', 'protected', text, 'Accepted; name of a snapshot.'],
@@ -73,7 +77,14 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
     ['repl-diskless-sync', 'yes', 'run', yesNo, 'Accepted.'],
     ['repl-diskless-sync-delay', '5', 'run', count, 'Accepted.'],
     ['repl-diskless-sync-max-replicas', '0', 'run', count, 'Accepted.'],
-    ['repl-diskless-load', 'disabled', 'run', oneOf('disabled', 'on-empty-db', 'swapdb'), 'Accepted.'],
+    [
+      'repl-diskless-load',
+      'disabled',
+      'run',
+      oneOf('disabled', 'on-empty-db', 'swapdb'),
+      'Accepted.',
+      { tolerated: { values: ['flushdb', 'flush-before-load'], why: 'there is no master to load from' } },
+    ],
     ['repl-disable-tcp-nodelay', 'no', 'run', yesNo, 'Accepted.'],
     [
       'repl-ping-replica-period',
@@ -114,30 +125,11 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       'Accepted; a service manager sets the OOM score.',
     ],
     ['oom-score-adj-values', '0 200 800', 'run', text, 'Accepted; see oom-score-adj.', several],
-    [
-      'syslog-enabled',
-      'no',
-      'start',
-      only('no', 'the log goes to standard output or to logfile; a service manager brings it to syslog', yesNo),
-      'Always no: the log goes to standard output or to logfile.',
-    ],
+    ['syslog-enabled', 'no', 'start', yesNo, 'Accepted; the log goes to standard output or to logfile.'],
+    ['tls-replication', 'no', 'run', yesNo, 'Accepted; in a cluster yes needs tls-cluster yes.'],
     ['shutdown-timeout', '10', 'run', count, 'Accepted; there are no replicas to wait for.'],
-    [
-      'shutdown-on-sigint',
-      'default',
-      'run',
-      someOf('default', 'save', 'nosave', 'now', 'force'),
-      'Accepted; a stop is always clean.',
-      several,
-    ],
-    [
-      'shutdown-on-sigterm',
-      'default',
-      'run',
-      someOf('default', 'save', 'nosave', 'now', 'force'),
-      'Accepted; a stop is always clean.',
-      several,
-    ],
+    ['shutdown-on-sigint', 'default', 'run', shutdownWays, 'Accepted; a stop is always clean.', several],
+    ['shutdown-on-sigterm', 'default', 'run', shutdownWays, 'Accepted; a stop is always clean.', several],
     ...idle('run', {
       'active-defrag-cycle-max': ['25', integer(1n, 99n)],
       'active-defrag-cycle-min': ['1', integer(1n, 99n)],
@@ -146,6 +138,9 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       'active-defrag-threshold-lower': ['10', integer(0n, 1000n)],
       'active-defrag-threshold-upper': ['100', integer(0n, 1000n)],
       'aof-disable-auto-gc': ['no', yesNo],
+      aof_rewrite_cpulist: ['', text],
+      bgsave_cpulist: ['', text],
+      bio_cpulist: ['', text],
       'cluster-allow-pubsubshard-when-down': ['yes', yesNo],
       'cluster-allow-reads-when-down': ['no', yesNo],
       'cluster-allow-replica-migration': ['yes', yesNo],
@@ -155,12 +150,14 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       'cluster-replica-validity-factor': ['10', count, { aliases: ['cluster-slave-validity-factor'] }],
       'crash-memcheck-enabled': ['yes', yesNo],
       'ignore-warnings': ['', text],
-      'propagation-error-behavior': ['ignore', oneOf('ignore', 'panic-on-replicas', 'panic-on-all-errors')],
+      'propagation-error-behavior': ['ignore', oneOf('ignore', 'panic', 'panic-on-replicas', 'panic-on-all-errors')],
       'replica-announce-ip': ['', text, { aliases: ['slave-announce-ip'] }],
       'replica-announce-port': ['0', port, { aliases: ['slave-announce-port'] }],
       'replica-announced': ['yes', yesNo],
       'replica-ignore-disk-write-errors': ['no', yesNo],
       'replica-ignore-maxmemory': ['yes', yesNo, { aliases: ['slave-ignore-maxmemory'] }],
+      server_cpulist: ['', text],
+      'tls-dh-params-file': ['', text],
       'tls-session-cache-size': ['20480', count],
       'tls-session-cache-timeout': ['300', count],
       'tls-session-caching': ['yes', yesNo],
@@ -173,17 +170,11 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
   ],
   'Always as they are: what they would change is not done here': [
     ...fixed({
-      aof_rewrite_cpulist: ['', 'processors are bound by whoever starts the server (taskset)'],
-      bgsave_cpulist: ['', 'processors are bound by whoever starts the server (taskset)'],
-      bio_cpulist: ['', 'processors are bound by whoever starts the server (taskset)'],
-      server_cpulist: ['', 'processors are bound by whoever starts the server (taskset)'],
       'bind-source-addr': ['', 'the system chooses the address that connections to other nodes come from'],
       'socket-mark-id': ['0', 'sockets are not marked'],
       'tls-client-cert-file': ['', 'nodes show one another tls-cert-file'],
       'tls-client-key-file': ['', 'nodes show one another tls-cert-file'],
       'tls-client-key-file-pass': ['', 'nodes show one another tls-cert-file'],
-      'tls-dh-params-file': ['', 'the parameters of Diffie-Hellman are those of OpenSSL'],
-      'tls-replication': ['no', 'there are no replicas of a master; tls-cluster is about the links between nodes'],
     }),
   ],
 };
@@ -273,6 +264,5 @@ export const DEFAULT_ALONE: Readonly<Record<string, [initial: string, why: strin
 /** Directives of Redis whose promise can't be kept: refused with the reason. */
 export const UNSUPPORTED: Readonly<Record<string, string>> = {
   loadmodule: 'there are no modules',
-  'rename-command': 'commands keep their names; deny them to users instead',
   sentinel: 'this is not a Sentinel, but answers as one: see sentinel-master-name',
 };

@@ -6,6 +6,7 @@
  */
 import { globMatch } from '../base/glob.ts';
 import type { Argv } from '../resp/argv.ts';
+import { isAbsent } from './absent-commands.ts';
 
 /** Categories of commands in Redis's order. */
 export const CATEGORIES = [
@@ -57,15 +58,13 @@ export class BadRule extends Error {
 }
 
 const UNKNOWN = 'Unknown command or category name in ACL';
+const BY_DATABASE = 'Users can not be restricted to databases';
 const SYNTAX = 'Syntax error';
 const OF_SUBCOMMAND = 'Allowing first-arg of a subcommand is not supported';
 const afterAll = (flag: string, reset: string, what: string) =>
   `Adding a pattern after the * pattern (or the '${flag}' flag) is not valid and does not have any effect. Try '${reset}' to start with an empty list of ${what}`;
 const AFTER_ALL_KEYS = afterAll('allkeys', 'resetkeys', 'patterns');
 const AFTER_ALL_CHANNELS = afterAll('allchannels', 'resetchannels', 'channels');
-
-/** Commands that only Redis has: files from there have rules about them, which change nothing here. */
-const ELSEWHERE = new Set(['failover', 'migrate', 'psync', 'replconf', 'sync']);
 
 /** Names and patterns are written in lines of words. */
 export const hasBlanks = (text: string) => /[\0\t-\r ]/.test(text);
@@ -152,7 +151,10 @@ export class Selector {
     else if (word === 'nocommands' || word === '-@all') this.resetCommands(false);
     else if (rule[0] === '~' || rule[0] === '%') this.addKeys(rule);
     else if (rule[0] === '&') this.addChannels(rule.slice(1));
-    else if (/^[+-]/.test(rule) && ELSEWHERE.has(word.slice(1))) return;
+    else if (/^[+-]/.test(rule) && isAbsent(word.slice(1))) return;
+    // Valkey writes this for every user; here all have all databases
+    else if (word === 'alldbs') return;
+    else if (word === 'resetdbs' || word.startsWith('db=')) throw new BadRule(BY_DATABASE);
     else if (/^[+-]@/.test(rule)) this.setCategory(word.slice(2), word[0] === '+');
     else if (rule[0] === '+') this.allow(word.slice(1));
     else if (rule[0] === '-') this.change(this.find(word.slice(1)), false);

@@ -340,7 +340,8 @@ export class Users {
     const users = new Map<string, User>();
     const wrong: string[] = [];
     text.split('\n').forEach((line, i) => {
-      if (trimmed(line) !== '') this.loadLine(trimmed(line), `${file}:${i + 1}`, users, wrong);
+      const rules = trimmed(line);
+      if (rules !== '' && !rules.startsWith('#')) this.loadLine(rules, `${file}:${i + 1}`, users, wrong);
     });
     if (wrong.length > 0) return [...wrong, NOTHING_CHANGED].join(' ');
     const former = this.byName;
