@@ -8,6 +8,8 @@ import { parseInt64 } from './args.ts';
 const END = 0xff;
 /** The total length, and the number of elements. */
 const HEADER_BYTES = 6;
+/** In place of that number: they have to be counted. */
+const MANY = 0xffff;
 
 // ---------------------------------------------------------------------- listpacks
 
@@ -44,24 +46,45 @@ function putString(w: ByteWriter, s: string): void {
   w.rawStr(s);
 }
 
-/** Writes an element's length behind it, for reading backwards. */
-function putLengthBehind(w: ByteWriter, n: number): void {
+/**
+ * Behind each element is its length, for reading backwards, in groups of seven bits. For the highest length of two,
+ * three and four groups, releases differ: Redis before 8.8 and Valkey before 9.1 put a group of zeros in front. A server
+ * crashes on the other form. Both are read here, and the *padded* one is written, as in Redis 7.0.
+ */
+const DISPUTED = [2 ** 14 - 1, 2 ** 21 - 1, 2 ** 28 - 1];
+/** Before a string of such a length: its type and its length. */
+const LONG_HEAD_BYTES = 5;
+
+/** Do releases differ in how a listpack holds this? */
+export function isDisputed(element: string): boolean {
+  return DISPUTED.includes(element.length + LONG_HEAD_BYTES);
+}
+
+function putLengthBehind(w: ByteWriter, n: number, isPadded: boolean): void {
   const groups = [n & 127];
   for (let rest = Math.floor(n / 128); rest > 0; rest = Math.floor(rest / 128)) groups.push(rest & 127);
+  if (isPadded && DISPUTED.includes(n)) groups.push(0);
   for (let i = groups.length - 1; i >= 0; i--) w.u8(i === groups.length - 1 ? groups[i] : groups[i] | 128);
 }
 
-function bytesBehind(n: number): number {
-  let bytes = 1;
-  for (let rest = Math.floor(n / 128); rest > 0; rest = Math.floor(rest / 128)) bytes++;
-  return bytes;
+function expectLengthBehind(r: ByteReader, n: number): void {
+  let found = r.u8();
+  if (found > 127 || (found === 0 && !DISPUTED.includes(n))) throw new TruncatedError();
+  while (found < n) {
+    const group = r.u8();
+    if (group < 128) throw new TruncatedError();
+    found = found * 128 + (group & 127);
+  }
+  if (found !== n) throw new TruncatedError();
 }
 
 export class ListpackWriter {
   private readonly w = new ByteWriter(256);
   private count = 0;
+  private readonly isPadded: boolean;
 
-  constructor() {
+  constructor(isPadded = true) {
+    this.isPadded = isPadded;
     this.w.pos = HEADER_BYTES;
   }
 
@@ -87,7 +110,7 @@ export class ListpackWriter {
   }
 
   private end(start: number): void {
-    putLengthBehind(this.w, this.w.pos - start);
+    putLengthBehind(this.w, this.w.pos - start, this.isPadded);
     this.count++;
   }
 
@@ -95,13 +118,13 @@ export class ListpackWriter {
     const { w } = this;
     w.u8(END);
     w.buf.writeUInt32LE(w.pos, 0);
-    w.buf.writeUInt16LE(Math.min(this.count, 0xffff), 4);
+    w.buf.writeUInt16LE(Math.min(this.count, MANY), 4);
     return w.latin1();
   }
 }
 
-export function listpackOf(elements: readonly string[]): string {
-  const w = new ListpackWriter();
+export function listpackOf(elements: readonly string[], isPadded = true): string {
+  const w = new ListpackWriter(isPadded);
   for (const element of elements) w.string(element);
   return w.take();
 }
@@ -129,14 +152,14 @@ function readElement(r: ByteReader): string {
 export function readListpack(bytes: string): string[] {
   const r = ByteReader.latin1(bytes);
   if (r.u32() !== bytes.length) throw new TruncatedError();
-  r.skip(2);
+  const count = r.u8() | (r.u8() << 8);
   const elements: string[] = [];
   while (r.pos < r.end - 1) {
     const start = r.pos;
     elements.push(readElement(r));
-    r.skip(bytesBehind(r.pos - start));
+    expectLengthBehind(r, r.pos - start);
   }
-  if (r.u8() !== END) throw new TruncatedError();
+  if (r.u8() !== END || (count !== MANY && count !== elements.length)) throw new TruncatedError();
   return elements;
 }
 

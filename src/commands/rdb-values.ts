@@ -1,6 +1,6 @@
 /**
  * Values of every type in Redis's dump format (`rdb`). They are written as Redis 7.0 does, and read in the forms of
- * other releases too. Streams are in `rdb-streams`.
+ * other releases too. What releases pack differently (`isDisputed`) is not packed. Streams are in `rdb-streams`.
  *
  * Input may be hostile. Anything unexpected throws TruncatedError.
  */
@@ -18,7 +18,7 @@ import { namedField, nameIn } from '../types/named.ts';
 import { firstDue, itemsShown, timedField } from '../types/timed.ts';
 import { byScore } from '../types/zset.ts';
 import { INFINITY, parseInt64 } from './args.ts';
-import { intsetOf, ListpackWriter, listpackOf, readIntset, readListpack, readZiplist } from './listpack.ts';
+import { intsetOf, isDisputed, ListpackWriter, listpackOf, readIntset, readListpack, readZiplist } from './listpack.ts';
 import {
   framing,
   inside,
@@ -77,13 +77,13 @@ export function kindOf(kind: number, version: number): number {
 }
 
 /** Each contains more about its groups than the one before. */
-const STREAMS: readonly number[] = [RDB.stream, RDB.stream2, RDB.stream3, RDB.stream4, RDB.stream5];
+export const STREAMS: readonly number[] = [RDB.stream, RDB.stream2, RDB.stream3, RDB.stream4, RDB.stream5];
 
 /** The size of the pieces of a list. */
 const PIECE_BYTES = 8192;
 /** How a piece is stored: as one element, or as a listpack of many. */
 const PLAIN = 1;
-const PACKED = 2;
+export const PACKED = 2;
 
 export type Restored = { value: string } | Whole;
 
@@ -125,12 +125,23 @@ export function dumpList(elements: readonly string[]): Buffer {
 
 function* writeList(w: ByteWriter, each: (add: (element: string) => void) => Work<void>): Work<void> {
   const pieces: ListpackWriter[] = [];
+  let count = 0;
+  let isPlain = false;
   yield* each((element) => {
+    count++;
+    isPlain ||= isDisputed(element);
+    if (isPlain) return;
     const last = pieces.at(-1);
     const piece = last === undefined || last.bytes + element.length > PIECE_BYTES ? new ListpackWriter() : last;
     if (piece !== last) pieces.push(piece);
     piece.string(element);
   });
+  if (isPlain) {
+    w.u8(RDB.list);
+    writeLength(w, count);
+    yield* each((element) => writeString(w, element));
+    return;
+  }
   w.u8(RDB.quicklist2);
   writeLength(w, pieces.length);
   yield* inSlices(pieces.length, (from, to) => {
@@ -161,10 +172,10 @@ function* writeSet(w: ByteWriter, items: Items, mostIntegers: number): Work<void
 
 function* writeSortedSet(w: ByteWriter, items: Items, large: boolean): Work<void> {
   const order = byScore(items);
-  if (!large) {
-    const members = order.slice(0, order.size);
+  const packed = large ? null : order.slice(0, order.size).flatMap(({ field, num }) => [nameIn(field), scoreText(num)]);
+  if (packed !== null && !packed.some(isDisputed)) {
     w.u8(RDB.zsetListpack);
-    writeString(w, listpackOf(members.flatMap(({ field, num }) => [nameIn(field), scoreText(num)])));
+    writeString(w, listpackOf(packed));
     return;
   }
   w.u8(RDB.zset);
@@ -181,9 +192,10 @@ function scoreText(score: number): string {
 }
 
 function* writeHash(w: ByteWriter, items: Items, large: boolean): Work<void> {
-  if (!large) {
+  const packed = large ? null : inOrderOfArrival(items).flatMap(({ field, data }) => [nameIn(field), data]);
+  if (packed !== null && !packed.some(isDisputed)) {
     w.u8(RDB.hashListpack);
-    writeString(w, listpackOf(inOrderOfArrival(items).flatMap(({ field, data }) => [nameIn(field), data])));
+    writeString(w, listpackOf(packed));
     return;
   }
   w.u8(RDB.hash);

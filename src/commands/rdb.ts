@@ -40,7 +40,7 @@ for (let i = 0; i < 256; i++) {
   CRC_LOW[i] = Number(crc & 0xffffffffn);
 }
 
-type Crc = readonly [high: number, low: number];
+export type Crc = readonly [high: number, low: number];
 
 /** CRC-64 (Jones). @param before the checksum of the bytes before these */
 export function crc64(bytes: Uint8Array, before: Crc = [0, 0]): Crc {
@@ -125,6 +125,11 @@ function frameOf(crc: Crc, version: number): Buffer {
   return frame;
 }
 
+/** Is this version of the format later than those that can be read? */
+export function isTooNew(version: number): boolean {
+  return version > (version < VALKEY_RDB_VERSION ? LATEST_RDB_VERSION : LATEST_VALKEY_RDB_VERSION);
+}
+
 /** Are the payload's version and checksum valid? */
 export function verifyDump(payload: Buffer): boolean {
   return atOnce(verifying(payload));
@@ -134,7 +139,7 @@ export function* verifying(payload: Buffer): Work<boolean> {
   if (payload.length < FRAME_BYTES) return false;
   const foot = payload.length - FRAME_BYTES;
   const version = payload.readUInt16LE(foot);
-  if (version > (version < VALKEY_RDB_VERSION ? LATEST_RDB_VERSION : LATEST_VALKEY_RDB_VERSION)) return false;
+  if (isTooNew(version)) return false;
   const [high, low] = yield* crcOf(payload.subarray(0, foot + 2));
   return payload.readUInt32LE(foot + 2) === low && payload.readUInt32LE(foot + 6) === high;
 }

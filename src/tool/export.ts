@@ -1,7 +1,7 @@
 /** `gramme export`: writes the keys of a server or a cluster to a snapshot that Redis and Valkey load at their start. */
 import { RDB_VERSION } from '../commands/rdb.ts';
 import { isTimed, kindOf } from '../commands/rdb-values.ts';
-import { fitted, formatNamed } from './formats.ts';
+import { fitted, formatNamed, repacked } from './formats.ts';
 import { askForAllKeys, KeyReader } from './key-reader.ts';
 import { SnapshotFile } from './snapshot-file.ts';
 import { connectTo, infoFields, print, type Target, tell } from './target.ts';
@@ -17,6 +17,7 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   const began = performance.now();
   let keys = 0;
   let timed = 0;
+  let padded = 0;
   try {
     const { cluster_enabled } = infoFields(String(await node.call('INFO', 'cluster')));
     if (cluster_enabled === '1' && !(await askForAllKeys(node)))
@@ -31,7 +32,9 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
           continue;
         }
         if (part.value !== null && isTimed(kindOf(part.value[0], part.version))) timed++;
-        await file.key(format === null ? part : fitted(part, format).key);
+        const value = format === null && part.value !== null ? repacked(part.value, true) : null;
+        if (value !== null) padded++;
+        await file.key(format === null ? { ...part, value: value ?? part.value } : fitted(part, format).key);
         keys++;
       }
       await file.finish();
@@ -46,6 +49,8 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
     tell(
       `${timed} hashes have fields with deadlines, which only Redis 7.4 and later can read: for others use --for 7.0`,
     );
+  if (padded > 0)
+    tell(`${padded} keys have values that crash Redis 8.8 and Valkey 9.1 in this form: for these use --for`);
   const lost = format !== null && format.timed === null && timed > 0;
   print(options, {
     keys,

@@ -1,12 +1,22 @@
 /**
- * Which form of Redis's format a server reads. Only hashes whose fields have deadlines differ between releases. All
- * other values are written as in Redis 7.0, which later releases and Valkey read.
+ * Which form of Redis's format a server reads. Releases differ in hashes whose fields have deadlines, and in listpacks
+ * with elements of three lengths (`isDisputed`). All other values are written as in Redis 7.0, which later releases and Valkey read.
  */
 
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
-import { RDB_VERSION, TIMED_RDB_VERSION, VALKEY_RDB_VERSION, writeLength, writeString } from '../commands/rdb.ts';
+import { isDisputed, listpackOf, readListpack } from '../commands/listpack.ts';
+import {
+  RDB_VERSION,
+  readLength,
+  readString,
+  skipString,
+  TIMED_RDB_VERSION,
+  VALKEY_RDB_VERSION,
+  writeLength,
+  writeString,
+} from '../commands/rdb.ts';
 import { writeTime } from '../commands/rdb-streams.ts';
-import { isTimed, kindOf, RDB, readTimedFields } from '../commands/rdb-values.ts';
+import { isTimed, kindOf, PACKED, RDB, readTimedFields, STREAMS } from '../commands/rdb-values.ts';
 import type { SnapshotKey } from './snapshot.ts';
 
 export interface Format {
@@ -14,16 +24,20 @@ export interface Format {
   version: number;
   /** The type for hashes whose fields have deadlines; null when the deadlines must be left out. */
   timed: typeof RDB.timedFields | typeof RDB.valkeyTimedFields | null;
+  /** The form of its listpacks. */
+  isPadded: boolean;
 }
 
-const REDIS_7: Format = { version: RDB_VERSION, timed: null };
-const REDIS_7_4: Format = { version: TIMED_RDB_VERSION, timed: RDB.timedFields };
-const VALKEY_9: Format = { version: VALKEY_RDB_VERSION, timed: RDB.valkeyTimedFields };
+const REDIS_7: Format = { version: RDB_VERSION, timed: null, isPadded: true };
+const REDIS_7_4: Format = { version: TIMED_RDB_VERSION, timed: RDB.timedFields, isPadded: true };
+const VALKEY_9: Format = { version: VALKEY_RDB_VERSION, timed: RDB.valkeyTimedFields, isPadded: true };
 
-function formatFor(name: string, release: number): Format {
-  if (release < 7) throw new Error(`${name} ${release} can't read this format: Redis 7.0 and later can, and Valkey`);
-  if (name === 'valkey') return release >= 9 ? VALKEY_9 : REDIS_7;
-  return release >= 7.4 ? REDIS_7_4 : REDIS_7;
+function formatFor(name: string, release: string): Format {
+  const [major, minor = 0] = release.split('.').map(Number);
+  const isSince = (a: number, b: number) => major > a || (major === a && minor >= b);
+  if (major < 7) throw new Error(`${name} ${release} can't read this format: Redis 7.0 and later can, and Valkey`);
+  if (name === 'valkey') return isSince(9, 0) ? { ...VALKEY_9, isPadded: !isSince(9, 1) } : REDIS_7;
+  return isSince(7, 4) ? { ...REDIS_7_4, isPadded: !isSince(8, 8) } : REDIS_7;
 }
 
 /** @param text `7.0`, `redis-8.8`, `valkey-9` */
@@ -31,7 +45,7 @@ export function formatNamed(text: string): Format {
   const found = /^(?:(redis|valkey)[- ]?)?(\d+(?:\.\d+)?)(?:\.\d+)*$/i.exec(text.trim());
   if (found === null)
     throw new Error(`'${text}' is not a release of Redis or Valkey: try 7.0, redis-8.2 or valkey-9.0`);
-  return formatFor((found[1] ?? 'redis').toLowerCase(), Number(found[2]));
+  return formatFor((found[1] ?? 'redis').toLowerCase(), found[2]);
 }
 
 /** The format for a running server; null for Gramme, which reads all of them. @param info fields of its INFO */
@@ -39,6 +53,39 @@ export function formatOf(info: Record<string, string>): Format | null {
   if (info['gramme_version'] !== undefined) return null;
   const valkey = info['valkey_version'];
   return formatNamed(valkey === undefined ? `redis-${info['redis_version']}` : `valkey-${valkey}`);
+}
+
+const ONE_LISTPACK: readonly number[] = [RDB.hashListpack, RDB.zsetListpack, RDB.setListpack];
+/** No shorter listpack has an element in which releases differ. */
+const DISPUTED_BYTES = 16_383;
+
+/** A value with its listpacks in this form; null if it is the same in both. */
+export function repacked(value: Buffer, isPadded: boolean): Buffer | null {
+  const r = new ByteReader(value, 1);
+  const parts: Buffer[] = [];
+  let copied = 0;
+  const listpack = () => {
+    const from = r.pos;
+    const bytes = readString(r);
+    const elements = bytes.length < DISPUTED_BYTES ? [] : readListpack(bytes);
+    if (!elements.some(isDisputed)) return;
+    const w = new ByteWriter(bytes.length + 16);
+    writeString(w, listpackOf(elements, isPadded));
+    parts.push(value.subarray(copied, from), w.buf.subarray(0, w.pos));
+    copied = r.pos;
+  };
+  if (ONE_LISTPACK.includes(value[0])) listpack();
+  else if (value[0] === RDB.quicklist2)
+    for (let n = readLength(r); n > 0; n--) {
+      if (readLength(r) === PACKED) listpack();
+      else skipString(r);
+    }
+  else if (STREAMS.includes(value[0]))
+    for (let n = readLength(r); n > 0; n--) {
+      skipString(r);
+      listpack();
+    }
+  return parts.length === 0 ? null : Buffer.concat([...parts, value.subarray(copied)]);
 }
 
 /**
@@ -53,7 +100,10 @@ export function fitted(
 ): { key: SnapshotKey; lost: boolean } {
   const { value, version } = key;
   const kind = value === null ? RDB.string : kindOf(value[0], version);
-  if (value === null || !isTimed(kind)) return { key: { ...key, version: wanted?.version ?? version }, lost: false };
+  if (value === null || !isTimed(kind)) {
+    const packed = value === null || wanted === null ? null : repacked(value, wanted.isPadded);
+    return { key: { ...key, value: packed ?? value, version: wanted?.version ?? version }, lost: false };
+  }
   const format = wanted ?? REDIS_7_4;
   const w = new ByteWriter(value.length * 2);
   const fields = readTimedFields(new ByteReader(value, 1), kind);
