@@ -20,6 +20,8 @@ import { eventually } from './nemesis/cluster.ts';
 after(killLeftovers);
 
 const QUICK = ['--repl-diskless-sync-delay', '0', '--repl-ping-replica-period', '1'];
+/** Approximate trimming only removes whole nodes. */
+const SMALL_NODES = ['--stream-node-max-entries', '2'];
 
 /** Commands that reach a replica in another form, or that only some releases know. Each # becomes a digit. */
 const LINES = `
@@ -36,7 +38,14 @@ const LINES = `
   SET t# # EX #000; SET t# # IFEQ #; DELEX t# IFEQ #; DELIFEQ t# #; MSETEX 2 t# # t# # EX #000; GETEX t# PX #000000
   INCREX t# BYINT # EX #000; INCRBYFLOAT t# 0.#; BITOP DIFF b# t# t#; BITOP ONE b# t# t# t#; BITOP ANDOR b# t# t#
   BITOP DIFF1 b# t# t#; SADD m# ## ##; SPOP m# #; ZADD z# # m#; ZUNIONSTORE z# 2 z# z# AGGREGATE COUNT
-  GEOADD geo #.# #.# m#; GEOSEARCHSTORE near geo FROMLONLAT # # BYRADIUS #00 km; COPY h# h# DB 3 REPLACE`
+  GEOADD geo #.# #.# m#; GEOSEARCHSTORE near geo FROMLONLAT # # BYRADIUS #00 km; COPY h# h# DB 3 REPLACE
+  XADD s# MAXLEN ~ # LIMIT # * f #; XADD s# NOMKSTREAM MINID ~ ID LIMIT 1# * LIMIT #; XADD s# MAXLEN ~ # LIMIT 0 * f #
+  XTRIM s# MAXLEN ~ # LIMIT #; XTRIM s# LIMIT # MINID ~ ID; XTRIM s# MINID ~ 9999999999999 LIMIT #
+  XADD s# DELREF MAXLEN ~ # LIMIT # * f #; XTRIM s# MAXLEN ~ # LIMIT # ACKED; XGROUP SETID s# g# $ ENTRIESREAD #
+  XCLAIM s# g# c# 0 ID FORCE RETRYCOUNT # JUSTID; XGROUP DESTROY s# g#
+  PFADD p# # ##; PFMERGE p# p# p#; PFCOUNT p#; SORT m# LIMIT 0 # STORE l#; SPOP m#; BLMOVE l# l# LEFT RIGHT 0.001
+  BLMPOP 0.001 2 l# l# LEFT COUNT #; BZMPOP 0.001 1 z# MIN COUNT #; BZPOPMAX z# 0.001; BRPOP l# 0.001; RPUSH l# # #
+  GEORADIUS geo # # #00 km STORE near; PUBLISH news #; SET t# # NX GET PXAT 1; GETEX t# PERSIST; MOVE t# 3`
   .trim()
   .split(/\s*[;\n]\s*/);
 
@@ -77,7 +86,7 @@ const releases = [...(hasRedisServer() ? [releaseOf('redis-server')] : []), ...o
 
 for (const release of releases)
   test(`from ${release.name} and back, while a program writes`, async (t) => {
-    const servers = [await startRelease(release, undefined, ...QUICK), await startGramme()];
+    const servers = [await startRelease(release, undefined, ...QUICK, ...SMALL_NODES), await startGramme()];
     const [theirs, ours] = servers.map(({ port }) => new Redis({ port, protocol: 2 }));
     t.after(() => Promise.all([theirs.disconnect(), ours.disconnect(), ...servers.map((server) => server.stop())]));
     const random = new Prng(Number(process.env['SEED'] ?? 1));
@@ -86,6 +95,33 @@ for (const release of releases)
     // Redis 7.0 can't take deadlines of fields
     if (release.version < 7.4) await ours.call('ACL', 'SETUSER', 'default', '-hexpire', '-hsetex', '-hgetex');
     await follow(t, ours, theirs, random);
+  });
+
+for (const release of releases)
+  test(`the append-only files of ${release.name} after random commands, also when they are rewritten`, async (t) => {
+    const options = '--appendonly yes --appendfsync no --aof-use-rdb-preamble no --enable-debug-command yes';
+    const source = await startRelease(release, freshDirectory(), ...options.split(' '), ...SMALL_NODES);
+    const target = await startGramme();
+    const [theirs, ours] = [source, target].map(({ port }) => new Redis({ port, protocol: 2 }));
+    t.after(() => Promise.all([theirs.disconnect(), ours.disconnect(), source.stop(), target.stop()]));
+    const random = new Prng(Number(process.env['SEED'] ?? 2));
+    const isSame = async () => {
+      await ours.flushall();
+      const { code, said } = await run('import', `${source.directory}/appendonlydir`, '--port', `${target.port}`).done;
+      assert.equal(code, 0, said);
+      // a server does not write down all that it does: what counts is what it loads. Releases differ in whether a
+      // claim of a deleted entry makes a consumer
+      await theirs.call('DEBUG', 'LOADAOF');
+      assert.deepEqual(await contents(ours, false), await contents(theirs, false));
+    };
+    for (let round = 0; round < effort(1, 10); round++) {
+      await write(theirs, random, effort(300, 1000));
+      await isSame();
+      await theirs.bgrewriteaof();
+      const isDone = async () => /aof_rewrite_in_progress:0\s+aof_rewrite_scheduled:0/.test(await theirs.info());
+      assert.ok(await eventually(10_000, isDone));
+      await isSame();
+    }
   });
 
 const SOON_MS = 4000;

@@ -5,14 +5,18 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import RedisParser from 'redis-parser';
+import { GrammeError } from './base/errors.ts';
 import { replaceFile, syncDirectory } from './platform/text-file.ts';
 import type { Log } from './ports/log.ts';
 import { Argv } from './resp/argv.ts';
 import type { GrammeServer } from './server/gramme.ts';
 import { hasPeers } from './server/node.ts';
+import { isAbsent } from './session/absent-commands.ts';
 import type { Config } from './session/config.ts';
-import { filesIn, takeFiles } from './tool/append-only.ts';
+import { takeFiles } from './tool/append-only.ts';
 import { latin1, type Reply } from './tool/connection.ts';
+import { isSnapshotLater } from './tool/later-files.ts';
+import { filesIn, MANIFEST } from './tool/redis-files.ts';
 import { Taker } from './tool/taker.ts';
 
 /** A file in each directory that this server has used. */
@@ -21,59 +25,105 @@ const OWN_FILE = 'node.db';
 const UNFINISHED = 'taking-over';
 const TELL_MS = 5000;
 const MOST_TOGETHER = 1000;
+const DAMAGED = /^ERR (Bad data format|unknown command)/;
 const NO_DATABASE = new Error('ERR DB index is out of range');
+
+/** What is there of the two kinds of files. */
+interface Left {
+  snapshot: string | null;
+  /** A manifest, or the one file of a release before Redis 7. */
+  appendOnly: string | null;
+}
+
+const namesIn = ({ appendOnly, snapshot }: Left) => [appendOnly, snapshot].filter((name) => name !== null);
 
 /**
  * What Redis has left in the server's directory, if this server has not used that yet; null for nothing. Must be called
  * before the data is opened: from then on the directory looks like ours, even if a crash comes before the first key.
  */
-export async function leftByRedis(config: Config): Promise<string | null> {
+export async function leftByRedis(config: Config): Promise<Left | null> {
   const directory = path.resolve(config.get('dir'));
   const mark = path.join(directory, UNFINISHED);
   if (config.get('engine') === 'memory') return null;
   const isMarked = fs.existsSync(mark);
   if (fs.existsSync(path.join(directory, OWN_FILE)) && !isMarked) return null;
-  const left = newestIn(directory, config);
+  const left = leftIn(directory, config);
   // a mark that nobody takes away would cost a later start what has been written by then
   if (left === null || hasPeers(config)) {
     if (isMarked) fs.rmSync(mark);
-  } else await replaceFile(mark, left);
+  } else await replaceFile(mark, namesIn(left).join('\n'));
   return left;
 }
 
-/** If there are both, the one that was written last is what Redis would have started with. */
-function newestIn(directory: string, config: Config): string | null {
-  const names = [config.get('appenddirname'), config.get('appendfilename'), config.get('dbfilename')];
-  const found = names.flatMap((name) => {
-    const file = path.join(directory, name);
-    const parts = fs.existsSync(file) ? filesIn(file).filter((part) => fs.existsSync(part)) : [];
-    return parts.length === 0 ? [] : [{ file, at: Math.max(...parts.map((part) => fs.statSync(part).mtimeMs)) }];
-  });
-  found.sort((a, b) => b.at - a.at);
-  return found[0]?.file ?? null;
+function leftIn(directory: string, config: Config): Left | null {
+  const folder = path.resolve(directory, config.get('appenddirname'));
+  const name = config.get('appendfilename');
+  const there = (...parts: string[]) => (fs.existsSync(path.resolve(...parts)) ? path.resolve(...parts) : null);
+  // a folder without that manifest is found too, so that its files are not left behind in silence
+  const hasFiles = fs.existsSync(folder) && fs.readdirSync(folder).length > 0;
+  const left = {
+    snapshot: there(directory, config.get('dbfilename')),
+    appendOnly: there(folder, name + MANIFEST) ?? there(directory, name) ?? (hasFiles ? folder : null),
+  };
+  return namesIn(left).length === 0 ? null : left;
 }
 
-/** @param left what `leftByRedis` has found */
-export async function takeOver(server: GrammeServer, left: string | null): Promise<void> {
-  const { config, log, store } = server;
-  if (left === null) return;
-  if (hasPeers(config)) {
-    log.warn(
-      { files: left },
-      `Redis has left data here, and a cluster does not take it over by itself: gramme import ${left}`,
+/** What Redis loads with this configuration; if that does not say, what it has written last. Throws in doubt. */
+function chosenIn({ snapshot, appendOnly }: Left, { saysAppendOnly }: Config): string {
+  if (snapshot === null || appendOnly === null) return (snapshot ?? appendOnly)!;
+  const takesSnapshot = saysAppendOnly === null ? isSnapshotLater(snapshot, filesIn(appendOnly)) : !saysAppendOnly;
+  if (takesSnapshot === null)
+    throw new Error(
+      `it is unknown which was written last: say --appendonly yes for ${appendOnly}, or --appendonly no for ${snapshot}`,
     );
-    return;
-  }
-  log.info({ files: left }, 'Redis has left data here, and this server has none: taking it over');
+  return takesSnapshot ? snapshot : appendOnly;
+}
+
+async function clear(server: GrammeServer): Promise<void> {
+  const own = new OwnCommands(server);
+  await own.call('FLUSHALL');
+  await own.call('FUNCTION', 'FLUSH');
+}
+
+async function take(server: GrammeServer, left: Left): Promise<Taker> {
+  const { config, log, dispatch } = server;
+  const files = chosenIn(left, config);
+  log.info({ files }, 'Redis has left data here, and this server has none: taking it over');
+  for (const other of namesIn(left).filter((name) => name !== files))
+    log.warn({}, `${other} is not read: Redis loads only one kind of files, and appendonly says which`);
   const taker = new Taker(new OwnCommands(server), true, null, (line) => log.warn({}, line));
   // of an earlier start, which was interrupted
-  await taker.change(['FLUSHALL']);
+  await clear(server);
   const timer = setInterval(() => log.info({ keys: taker.keys, changes: taker.changes }, 'taking over'), TELL_MS);
   try {
-    await takeFiles(filesIn(left), taker);
+    await takeFiles(files === left.snapshot ? [{ file: files, isSnapshot: true }] : filesIn(files), taker, {
+      mayBeCut: config.bool('aof-load-truncated'),
+      // Redis writes some commands as clients have named them, and others by their usual names
+      usualName: (name) => dispatch.table.names?.usualOf(name.toLowerCase()) ?? name,
+    });
   } finally {
     clearInterval(timer);
   }
+  return taker;
+}
+
+/** @param left what `leftByRedis` has found */
+export async function takeOver(server: GrammeServer, left: Left | null): Promise<void> {
+  const { config, log, store } = server;
+  if (left === null) return;
+  if (hasPeers(config)) {
+    const files = (config.saysAppendOnly === null ? namesIn(left) : [chosenIn(left, config)]).join(' or ');
+    log.warn(
+      { files },
+      `Redis has left data here, and a cluster does not take it over by itself: gramme import ${files}`,
+    );
+    return;
+  }
+  const taker = await take(server, left).catch(async (error: Error) => {
+    // if the files are moved away, the next start must not serve a part of them
+    await clear(server).catch(() => {});
+    throw new GrammeError('DATA_DIR', `the data of Redis can't be taken over: ${error.message}`);
+  });
   await store.journal.flush();
   await store.journal.sync(true);
   const directory = path.resolve(config.get('dir'));
@@ -91,7 +141,8 @@ function tellEnd(log: Log, taker: Taker): void {
 
 /** Runs commands within this server, as a connection would. */
 class OwnCommands {
-  readonly failure = null;
+  /** Set when a reply shows that a file is damaged: Redis would not start with it. */
+  failure: Error | null = null;
   private readonly server: GrammeServer;
   private db = 0;
   /** What the next command waits for, and the commands that run side by side behind that, by key. */
@@ -112,7 +163,14 @@ class OwnCommands {
     // no client is served yet that could see half of a transaction
     if (name === 'multi' || name === 'exec') return Promise.resolve('OK');
     const { db } = this;
-    const run = async () => replyIn(await this.server.ask(Argv.from(args), db, 2));
+    const run = async () => {
+      const bytes = await this.server.ask(Argv.from(args), db, 2);
+      if (bytes[0] !== 0x2d) return replyIn(bytes);
+      const why = bytes.latin1Slice(1).trimEnd();
+      if (DAMAGED.test(why) && !isAbsent(name))
+        this.failure ??= new Error(`${args[0]} ${JSON.stringify(args[1] ?? '')}: ${why}. gramme import takes the rest`);
+      throw new Error(why);
+    };
     // commands of a snapshot or a walk, which are about one key each, run side by side
     const key = name === 'evalsha' ? args[3] : name === 'restore' || name === 'pexpiretime' ? args[1] : null;
     if (key === null || this.together.has(key) || this.together.size === MOST_TOGETHER) {
@@ -136,7 +194,6 @@ const parser = new RedisParser({
 });
 
 function replyIn(bytes: Buffer): Reply {
-  if (bytes[0] === 0x2d) throw new Error(bytes.latin1Slice(1).trimEnd());
   parser.execute(bytes);
   return parsed;
 }

@@ -12,18 +12,18 @@ async function hashOf(redis: Redis, key: Buffer): Promise<unknown> {
   return [fields.map(String), await redis.hmget(key, ...fields), deadlines];
 }
 
-async function streamOf(redis: Redis, key: Buffer): Promise<unknown> {
+async function streamOf(redis: Redis, key: Buffer, withIdle: boolean): Promise<unknown> {
   const groups = [];
   for (const [, name, , , , count, , last] of (await redis.xinfo('GROUPS', key)) as string[][]) {
     const pending = (await redis.xpending(key, name, '-', '+', 1000)) as unknown[][];
     // entries that were given back belong to a consumer without a name in Gramme, and to none in Redis
     const consumers = ((await redis.xinfo('CONSUMERS', key, name)) as string[][]).flatMap(([, who]) => who || []);
-    groups.push([name, count, last, consumers, pending.map(([id, who, , n]) => `${id} ${who} ${n}`)]);
+    groups.push([name, count, last, withIdle ? consumers : [], pending.map(([id, who, , n]) => `${id} ${who} ${n}`)]);
   }
   return [(await redis.xrange(key, '-', '+')).map(String), groups];
 }
 
-const READERS: Record<string, (redis: Redis, key: Buffer) => Promise<unknown>> = {
+const READERS: Record<string, (redis: Redis, key: Buffer, withIdle: boolean) => Promise<unknown>> = {
   string: async (redis, key) => (await redis.getBuffer(key))?.toString('latin1'),
   list: (redis, key) => redis.lrange(key, 0, -1),
   set: async (redis, key) => (await redis.smembers(key)).sort(),
@@ -36,13 +36,14 @@ const READERS: Record<string, (redis: Redis, key: Buffer) => Promise<unknown>> =
   stream: streamOf,
 };
 
-export async function contents(redis: Redis): Promise<Record<string, unknown>> {
+/** @param withIdle also consumers that have nothing pending */
+export async function contents(redis: Redis, withIdle = true): Promise<Record<string, unknown>> {
   const all: Record<string, unknown> = {};
   for (const db of [3, 0]) {
     await redis.select(db);
     for (const key of await redis.keysBuffer('*'))
       all[`${db} ${key}`] = [
-        await READERS[await redis.type(key)](redis, key),
+        await READERS[await redis.type(key)](redis, key, withIdle),
         Math.min(await redis.pexpiretime(key), FARTHEST),
       ];
   }

@@ -1,96 +1,144 @@
 /**
- * Reads what a Redis with `appendonly yes` writes: a folder with a snapshot and the commands since, whose order is in a
- * manifest; or, before Redis 7, one file, which may begin with a snapshot.
+ * Reads the files of a Redis (`redis-files`): each has a snapshot, commands, or the one behind the other.
+ *
+ * All files are read twice. The first time finds what Redis would refuse them for, before anything is written.
  */
 import * as fs from 'node:fs';
-import * as path from 'node:path';
 import { type ByteReader, TruncatedError } from '../base/bytes.ts';
-import { ByteStream } from './byte-stream.ts';
-import { HEAD_BYTES, readSnapshot, versionIn } from './snapshot.ts';
+import { ByteStream, EndsEarly } from './byte-stream.ts';
+import type { RedisFile } from './redis-files.ts';
+import { repeatedIn } from './repeated-keys.ts';
+import { HEAD_BYTES, readSnapshot, type SnapshotKey, type SnapshotLibrary, versionIn } from './snapshot.ts';
 import type { Taker } from './taker.ts';
-import { tell } from './target.ts';
 
 const READ_BYTES = 1024 * 1024;
-const MANIFEST = '.manifest';
-/** Types of files in a manifest. `b`: the base. `i`: what came after it. `h` is not read: a later base replaces it. */
-const NEEDED = ['b', 'i'];
 const STAR = 0x2a;
 const DOLLAR = 0x24;
 const HASH = 0x23;
-/** A file of commands begins with a command or with a timestamp. */
-const COMMANDS = /^(\*\d|#TS:)/;
+/** A file of commands begins with a command or with a timestamp, or as much of it as has been written. */
+const COMMANDS = /^(\*(\d|$)|#(TS:|T?S?$))/;
 
-/** The files to read, in order. @param from a snapshot, an append-only file, or a folder with a manifest */
-export function filesIn(from: string): string[] {
-  if (!fs.statSync(from).isDirectory()) return [from];
-  const manifest = fs.readdirSync(from).find((name) => name.endsWith(MANIFEST));
-  if (manifest === undefined)
-    throw new Error(`${from} is not a folder of append-only files: it has no ${MANIFEST} file`);
-  const parts = fs
-    .readFileSync(path.join(from, manifest), 'utf8')
-    .split(/\r?\n/)
-    .filter((line) => line.trim() !== '' && !line.startsWith('#'))
-    .map((line) => {
-      // a name with spaces is quoted
-      const found = /^file\s+(?:"((?:[^"\\]|\\.)*)"|(\S+))\s+seq\s+(\d+)\s+type\s+(\w)/.exec(line);
-      if (found === null) throw new Error(`${manifest}: can't read '${line}'`);
-      return { name: found[1]?.replace(/\\(.)/g, '$1') ?? found[2], seq: Number(found[3]), type: found[4] };
-    });
-  return parts
-    .filter(({ type }) => NEEDED.includes(type))
-    .sort((a, b) => NEEDED.indexOf(a.type) - NEEDED.indexOf(b.type) || a.seq - b.seq)
-    .map(({ name }) => path.join(from, name));
+export interface Reading {
+  /** The last file may end in the middle of a command, as with `aof-load-truncated yes`. */
+  mayBeCut: boolean;
+  /** The usual name of a command, if the server had `rename-command`. */
+  usualName(name: string): string;
 }
 
-/** Sends the content of these files to a server. */
-export async function takeFiles(files: readonly string[], taker: Taker): Promise<void> {
+const AS_USUAL: Reading = { mayBeCut: true, usualName: (name) => name };
+
+/** The end of a file that is not a whole command or transaction: the server died while writing it. */
+interface Cut {
+  cutAt: number;
+  size: number;
+}
+
+/** A command that stands alone, or those between MULTI and EXEC. */
+type Part = SnapshotKey | SnapshotLibrary | { command: string[] } | { transaction: string[][] } | Cut;
+
+/** Sends the content of these files to a server. Throws before that if one of them is damaged. */
+export async function takeFiles(files: readonly RedisFile[], taker: Taker, how = AS_USUAL): Promise<void> {
+  for (const one of files)
+    await check(one, how, one === files.at(-1)).catch((error: Error) => {
+      throw new Error(`${one.file}: ${error.message}. Nothing has been imported`);
+    });
   // commands may follow any other snapshot
-  if (files.length > 1 || !files[0]?.endsWith('.rdb')) taker.postponed.begin();
+  if (files.length > 1 || !files[0].isSnapshot) taker.postponed.begin();
   try {
-    for (const file of files) await takeFile(file, taker);
+    for (const one of files) await takeFile(one, taker, how);
   } finally {
     await taker.endPast();
   }
 }
 
-async function takeFile(file: string, taker: Taker): Promise<void> {
-  const input = new ByteStream(fs.createReadStream(file, { highWaterMark: READ_BYTES }));
-  const size = fs.statSync(file).size;
-  const head = Buffer.alloc(HEAD_BYTES);
-  const handle = fs.openSync(file, 'r');
-  fs.readSync(handle, head, 0, HEAD_BYTES, 0);
-  fs.closeSync(handle);
-  if (versionIn(head.latin1Slice()) !== null) await taker.all(readSnapshot(input));
-  else if (size > 0 && !COMMANDS.test(head.latin1Slice()))
-    throw new Error(`${file} is neither a snapshot of Redis or Valkey nor an append-only file`);
-  // a key must arrive before the commands that change it
-  await taker.idle();
-  if (input.passed < size) await takeCommands(input, size, file, taker);
+async function check(one: RedisFile, how: Reading, isLast: boolean): Promise<void> {
+  const twice = await repeatedIn(async function* () {
+    for await (const part of partsOf(one, how)) {
+      if ('key' in part) yield `${JSON.stringify(part.key)} of database ${part.db}`;
+      if (!('cutAt' in part) || (isLast && how.mayBeCut)) continue;
+      const why = isLast ? 'aof-load-truncated is no' : 'other files follow';
+      throw new Error(`it ends in the middle of a command or transaction, at byte ${part.cutAt}, and ${why}`);
+    }
+  });
+  if (twice !== null) throw new Error(`it is damaged: the key ${twice} is in it twice`);
 }
 
-async function takeCommands(input: ByteStream, size: number, file: string, taker: Taker): Promise<void> {
-  await taker.change(['SELECT', '0']);
-  // a transaction without its EXEC is dropped: the server died while writing it
-  let transaction: string[][] | null = null;
-  while (input.passed < size) {
-    const at = input.passed;
-    const command = await input.parse(readCommand).catch((error: Error) => {
-      if (!(error instanceof Damaged)) tell(`${file} ends in the middle of a command, at byte ${at}`);
-      else throw new Error(`${file} is damaged at byte ${at}: everything before that has been imported`);
-      return null;
-    });
-    if (command === null) break;
-    if (command.length === 0) continue;
-    const name = command[0].toLowerCase();
-    if (name === 'multi') transaction = [];
-    transaction?.push(command);
-    if (transaction === null) await taker.change(command);
-    else if (name === 'exec') {
-      for (const one of transaction) await taker.change(one);
-      transaction = null;
+async function takeFile(one: RedisFile, taker: Taker, how: Reading): Promise<void> {
+  let hasBegun = false;
+  for await (const part of partsOf(one, how)) {
+    if ('key' in part || 'code' in part) await taker.part(part);
+    else if ('cutAt' in part)
+      taker.say(
+        `${one.file} ends in the middle of a command or transaction: its last ${part.size - part.cutAt} bytes are left out, as Redis would`,
+      );
+    else {
+      if (!hasBegun) {
+        // a key must arrive before the commands that change it
+        await taker.idle();
+        await taker.change(['SELECT', '0']);
+        hasBegun = true;
+      }
+      await ('command' in part ? taker.change(part.command) : taker.transaction(part.transaction));
     }
   }
   await taker.idle();
+}
+
+function textAt(file: string, at: number): string {
+  const head = Buffer.alloc(HEAD_BYTES);
+  const handle = fs.openSync(file, 'r');
+  try {
+    return head.latin1Slice(0, fs.readSync(handle, head, 0, HEAD_BYTES, at));
+  } finally {
+    fs.closeSync(handle);
+  }
+}
+
+async function* partsOf({ file, isSnapshot }: RedisFile, how: Reading): AsyncGenerator<Part> {
+  const stat = fs.statSync(file);
+  if (!stat.isFile()) throw new Error("it is no ordinary file, so it can't be checked first");
+  const { size } = stat;
+  const head = textAt(file, 0);
+  const hasSnapshot = versionIn(head) !== null;
+  if (size === 0 && isSnapshot) throw new Error('it is empty');
+  if (size === 0) return;
+  if (!hasSnapshot && !COMMANDS.test(head))
+    throw new Error('it is neither a snapshot of Redis or Valkey nor an append-only file');
+  const stream = fs.createReadStream(file, { highWaterMark: READ_BYTES });
+  try {
+    const input = new ByteStream(stream);
+    if (hasSnapshot) yield* readSnapshot(input);
+    // Redis does not look behind the checksum of a dump.rdb
+    if (!isSnapshot || COMMANDS.test(textAt(file, input.passed))) yield* commandsOf(input, size, how);
+  } finally {
+    stream.destroy();
+  }
+}
+
+async function* commandsOf(input: ByteStream, size: number, how: Reading): AsyncGenerator<Part> {
+  let transaction: string[][] | null = null;
+  let whole = input.passed;
+  while (input.passed < size) {
+    const at = input.passed;
+    const command = await input.parse(readCommand).catch((error: Error) => {
+      if (error instanceof EndsEarly) return null;
+      throw error instanceof Damaged ? new Error(`it is damaged at byte ${at}`) : error;
+    });
+    if (command === null) break;
+    if (command.length > 0) {
+      command[0] = how.usualName(command[0]);
+      const name = command[0].toLowerCase();
+      if (name === 'multi' && transaction === null) transaction = [];
+      else if (transaction === null) yield { command };
+      else if (name !== 'exec') transaction.push(command);
+      else {
+        yield { transaction };
+        transaction = null;
+      }
+    }
+    if (transaction === null) whole = input.passed;
+  }
+  if (whole < size) yield { cutAt: whole, size };
 }
 
 class Damaged extends Error {}
@@ -104,7 +152,9 @@ function readCommand(r: ByteReader): string[] {
   }
   if (kind !== STAR) throw new Damaged();
   const args: string[] = [];
-  for (let left = numberIn(readLine(r)); left > 0; left--) {
+  const count = numberIn(readLine(r));
+  if (count === 0) throw new Damaged();
+  for (let left = count; left > 0; left--) {
     if (r.u8() !== DOLLAR) throw new Damaged();
     args.push(r.rawStr(numberIn(readLine(r))));
     if (r.rawStr(2) !== '\r\n') throw new Damaged();
@@ -113,14 +163,12 @@ function readCommand(r: ByteReader): string[] {
 }
 
 function readLine(r: ByteReader): string {
-  const end = r.buf.indexOf('\r\n', r.pos, 'latin1');
+  const end = r.buf.indexOf(0x0a, r.pos);
   if (end < 0) throw new TruncatedError();
-  const line = r.rawStr(end - r.pos);
-  r.skip(2);
-  return line;
+  return r.rawStr(end + 1 - r.pos);
 }
 
 function numberIn(text: string): number {
-  if (!/^\d+$/.test(text)) throw new Damaged();
+  if (!/^\d+\r\n$/.test(text)) throw new Damaged();
   return Number(text);
 }

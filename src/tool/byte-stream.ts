@@ -11,6 +11,9 @@ const MOST_BYTES = 2 ** 31;
  */
 const SILENCE_MS = 20;
 
+/** The stream has ended without an error, and more bytes were needed. */
+export class EndsEarly extends Error {}
+
 export class ByteStream {
   /** Bytes that have been used. */
   passed = 0;
@@ -81,7 +84,7 @@ export class ByteStream {
         if (!(error instanceof TruncatedError)) throw error;
       }
       if (this.buf.length - this.pos > MOST_BYTES) throw new Error('this is not a snapshot of a Redis server');
-      if (!(await this.more())) throw new Error('it ends in the middle');
+      if (!(await this.more())) throw new EndsEarly('it ends in the middle');
     }
   }
 

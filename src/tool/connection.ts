@@ -111,6 +111,11 @@ export class ToolConnection {
     }
   }
 
+  /** Closes without waiting for the server, which may stand still. */
+  drop(): void {
+    this.socket.destroy();
+  }
+
   close(): void {
     this.socket.end();
   }

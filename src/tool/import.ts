@@ -8,16 +8,17 @@
  * together.
  */
 import * as fs from 'node:fs';
-import { filesIn, takeFiles } from './append-only.ts';
+import { takeFiles } from './append-only.ts';
 import { Changes } from './changes.ts';
 import type { TlsChoices } from './dial.ts';
 import { formatOf } from './formats.ts';
 import { KeyReader, login } from './key-reader.ts';
 import { Mirror } from './mirror.ts';
+import { filesIn } from './redis-files.ts';
 import { type Position, RedisReplica, Refused } from './redis-replica.ts';
 import { readSnapshot, UnknownKind } from './snapshot.ts';
 import { Followers, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
-import { Taker } from './taker.ts';
+import { NoDatabase, Taker } from './taker.ts';
 import { type Address, addressIn, connectTo, infoFields, print, sleep, type Target, tell } from './target.ts';
 
 /** How often progress is shown: on a terminal, and in a log. */
@@ -116,7 +117,7 @@ function takeFile(from: string, options: ImportOptions): Promise<Taker> {
 async function takeServers(address: Address, options: ImportOptions): Promise<Taker[]> {
   const sources = await sourcesAt(address);
   if (sources.length > 1) tell(`a cluster: ${sources.map(nameOf).join(', ')}`);
-  const followers = new Followers(sources.length);
+  const followers = new Followers(sources);
   const take = (source: Source) =>
     withTaker(options, async (taker) => {
       const changes = options.follow ? new Changes(taker, followers, source, () => open(options)) : null;
@@ -192,13 +193,15 @@ async function beReplica(source: Source, taker: Taker, changes: Changes | null):
   await changes.begin();
   for (;;) {
     const why = await changes.take(replica).then(
-      () => 'it closed the connection',
-      (error: Error) => error.message,
+      () => new Error('it closed the connection'),
+      (error: Error) => error,
     );
     replica.close();
+    if (why instanceof NoDatabase) throw why;
     if (followers.isStopped) return true;
-    if (taker.isGone) throw new Error(`the server that imports is gone: ${why}`);
-    tell(`${nameOf(source)} is gone (${why}): trying again until it answers`);
+    if (taker.isGone) throw new Error(`the server that imports is gone: ${why.message}`);
+    followers.lose(source);
+    tell(`${nameOf(source)} is gone (${why.message}): trying again until it answers`);
     const next = await again(source, replica.position, followers);
     if (next === null) return true;
     replica = next;

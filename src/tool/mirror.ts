@@ -8,7 +8,7 @@
 import type { ToolConnection } from './connection.ts';
 import { KeyReader, login } from './key-reader.ts';
 import { type Followers, isOf, type Source } from './sources.ts';
-import type { Taker } from './taker.ts';
+import { NoDatabase, type Taker } from './taker.ts';
 import { sleep, tell } from './target.ts';
 
 /** Pause between two rounds of reading changed keys, in ms. */
@@ -26,7 +26,7 @@ export class Mirror {
   private readonly changed = new Set<string>();
   /** Any key may have changed. */
   private isUnsure = true;
-  private isTold = false;
+  private isAdded = false;
   /** Databases that have had keys. */
   private readonly databases = new Set<number>();
   private readonly followers: Followers;
@@ -54,7 +54,8 @@ export class Mirror {
           listener.close();
         }
       } catch (error) {
-        if (!wasThere || this.taker.isGone) throw error;
+        if (!wasThere || this.taker.isGone || error instanceof NoDatabase) throw error;
+        this.followers.lose(this.source);
         if (!this.isUnsure) tell(`${(error as Error).message}: trying again until it answers`);
         this.isUnsure = true;
         await sleep(AGAIN_MS);
@@ -76,15 +77,18 @@ export class Mirror {
     const { taker, changed, followers } = this;
     const there = new KeyReader(source);
     for (; !followers.isStopped; await sleep(ROUND_MS)) {
-      if (this.isUnsure) await this.compare(there);
-      else if (changed.size > 0) await this.take(there);
-      else {
-        await Promise.all([source.ask(ANSWER_MS, 'PING'), listener.ask(ANSWER_MS, 'PING'), taker.idle()]);
-        if (this.isTold) continue;
-        this.isTold = true;
-        followers.add(() => {});
-        followers.catchUp();
+      const askedAt = performance.now();
+      // what has changed before this is named before the listener's answer
+      await Promise.all([source.ask(ANSWER_MS, 'PING'), listener.ask(ANSWER_MS, 'PING')]);
+      if (this.isUnsure) {
+        await this.compare(there);
+        continue;
       }
+      if (changed.size > 0) await this.take(there);
+      await taker.idle();
+      if (!this.isAdded) followers.add(() => {});
+      this.isAdded = true;
+      if (!this.isUnsure) followers.hear(this.source, askedAt);
     }
     await this.take(there);
   }

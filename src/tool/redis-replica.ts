@@ -11,6 +11,8 @@ import { type Address, CONNECT_MS } from './target.ts';
 const VALKEY_RELEASE = '9.0.0';
 /** How often the server is told how far we are, in ms. */
 const ACK_MS = 1000;
+/** After this many of those without a byte the link counts as dead, as with Redis's `repl-timeout`. */
+const SILENT_ACKS = 60;
 /** Length of the mark behind a snapshot that the server sends without knowing its size. */
 const MARK_BYTES = 40;
 
@@ -32,12 +34,17 @@ export class RedisReplica {
   private hasMark = false;
   /** Bytes of the stream of changes that have been used, as the server counts them. */
   private offset = 0;
-  private timer: NodeJS.Timeout | null = null;
+  private isAccepted = false;
+  private silentAcks = 0;
+  private readonly timer = setInterval(() => this.beat(), ACK_MS);
 
   private constructor(socket: net.Socket) {
     this.socket = socket;
     this.input = new ByteStream(this.spool.chunks());
-    socket.on('data', (bytes) => this.spool.append(bytes));
+    socket.on('data', (bytes) => {
+      this.silentAcks = 0;
+      this.spool.append(bytes);
+    });
     socket.on('error', (error) => this.spool.end(error));
     socket.on('close', () => this.spool.end());
   }
@@ -97,7 +104,7 @@ export class RedisReplica {
       this.id = id;
       this.offset = Number(offset);
     }
-    this.timer = setInterval(() => this.acknowledge(), ACK_MS);
+    this.isAccepted = true;
     if (this.goesOn) return;
     const length = await this.line();
     if (length.startsWith('-')) throw new Refused(length.slice(1));
@@ -108,12 +115,21 @@ export class RedisReplica {
     return { id: this.id, offset: this.offset };
   }
 
+  private beat(): void {
+    if (++this.silentAcks > SILENT_ACKS) this.socket.destroy(new Error('it has been silent for a minute'));
+    else if (this.isAccepted) this.acknowledge();
+  }
+
   private acknowledge(): void {
     this.send('REPLCONF', 'ACK', String(this.offset));
   }
 
+  get isOpen(): boolean {
+    return !this.socket.destroyed;
+  }
+
   /** Everything that has arrived has been used. */
-  get isUpToDate(): boolean {
+  get isDrained(): boolean {
     return this.spool.isEmpty;
   }
 
@@ -129,7 +145,7 @@ export class RedisReplica {
 
   /** Closes the connection. Bytes that have arrived can still be read. */
   close(): void {
-    if (this.timer !== null) clearInterval(this.timer);
+    clearInterval(this.timer);
     this.socket.destroy();
   }
 }

@@ -5,7 +5,16 @@
  * and also reports those that are damaged.
  */
 import type { ByteReader } from '../base/bytes.ts';
-import { RDB_VERSION, readNumber, readString, skipString, VALKEY_RDB_VERSION } from '../commands/rdb.ts';
+import {
+  type Crc,
+  crc64,
+  isTooNew,
+  RDB_VERSION,
+  readNumber,
+  readString,
+  skipString,
+  VALKEY_RDB_VERSION,
+} from '../commands/rdb.ts';
 import { skipProducers } from '../commands/rdb-streams.ts';
 import { kindOf, RDB } from '../commands/rdb-values.ts';
 import type { ByteStream } from './byte-stream.ts';
@@ -23,6 +32,9 @@ export const DEADLINE_MS = 252;
 const DEADLINE_SECONDS = 253;
 export const DATABASE = 254;
 export const END = 255;
+
+/** Snapshots end with a checksum since this version. */
+const CHECKSUM_VERSION = 5;
 
 /** Values that only a module understands. */
 const OF_MODULE = 7;
@@ -68,15 +80,24 @@ export const HEAD_BYTES = 9;
 
 /** Gives all keys and libraries. @param input starts at the snapshot, and is right behind it afterwards */
 export async function* readSnapshot(input: ByteStream): AsyncGenerator<SnapshotKey | SnapshotLibrary> {
-  const version = versionIn(await input.parse((r) => r.rawStr(HEAD_BYTES)));
+  const head = await input.parse((r) => r.rawStr(HEAD_BYTES));
+  const version = versionIn(head);
   if (version === null) throw new Error('this is not a snapshot of a Redis or Valkey server');
+  if (version === 0 || isTooNew(version) || head.startsWith('VALKEY') !== version >= VALKEY_RDB_VERSION)
+    throw new Error(`the format ${head} is unknown: the snapshot is from a later release, or damaged`);
+  let crc = crc64(Buffer.from(head, 'latin1'));
+  const next = (r: ByteReader) => {
+    const from = r.pos;
+    const part = readPart(r, version);
+    crc = crc64(r.buf.subarray(from, r.pos), crc);
+    return part;
+  };
   let db = 0;
   let deadline = 0;
   for (;;) {
-    const part = await input.parse((r) => readPart(r, version));
+    const part = await input.parse(next);
     if (part === null) {
-      // a checksum, since version 5
-      if (version >= 5) await input.parse((r) => r.skip(8));
+      if (version >= CHECKSUM_VERSION) await input.parse((r) => expectChecksum(r, crc));
       return;
     }
     if ('db' in part) db = part.db;
@@ -87,6 +108,13 @@ export async function* readSnapshot(input: ByteStream): AsyncGenerator<SnapshotK
       deadline = 0;
     }
   }
+}
+
+/** A server with `rdbchecksum no` writes 0. */
+function expectChecksum(r: ByteReader, [high, low]: Crc): void {
+  const written = r.buf.readBigUInt64LE(r.skip(8));
+  if (written !== 0n && written !== ((BigInt(high) << 32n) | BigInt(low)))
+    throw new Error('the snapshot is damaged: its checksum is wrong');
 }
 
 type Part =

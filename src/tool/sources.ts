@@ -38,26 +38,58 @@ export async function sourcesAt(address: Address): Promise<Source[]> {
   }
 }
 
-/** Counts the sources that are being followed, reports when all are up to date, and stops them together. */
+/** What a source had this many ms ago must have been copied, or it is not up to date. */
+const FRESH_MS = 2000;
+/** When that is this long ago, in ms, the word is taken back. */
+const STALE_MS = 5000;
+const LOOK_MS = 500;
+
+/** Knows how far the sources have been copied, reports when all are up to date, and stops them together. */
 export class Followers {
   isStopped = false;
-  private behind: number;
+  private isUpToDate = false;
+  private readonly sources: readonly Source[];
+  /** For the sources that are heard: since when, and the moment up to which everything is here (`performance.now`). */
+  private readonly copied = new Map<Source, { since: number; upTo: number }>();
   private readonly ends: (() => void)[] = [];
 
-  constructor(count: number) {
-    this.behind = count;
+  constructor(sources: readonly Source[]) {
+    this.sources = sources;
   }
 
   /** A source has been copied, and its changes are followed from now on. @param end called to stop following */
   add(end: () => void): void {
-    if (this.ends.length === 0) process.once('SIGINT', () => this.stop());
+    if (this.ends.length === 0) {
+      process.once('SIGINT', () => this.stop());
+      setInterval(() => this.look(), LOOK_MS).unref();
+    }
     this.ends.push(end);
     if (this.isStopped) end();
   }
 
-  /** A source is up to date. */
-  catchUp(): void {
-    if (--this.behind === 0) tell('up to date: programs may be moved now, and changes are copied until you press ^C');
+  /** A source was asked at this moment and has answered, and all that it had then is here. */
+  hear(source: Source, askedAt: number): void {
+    const { copied } = this;
+    if (!this.isUpToDate && performance.now() - askedAt > FRESH_MS) return;
+    copied.set(source, { since: copied.get(source)?.since ?? askedAt, upTo: askedAt });
+    if (this.isUpToDate || this.isStopped || copied.size < this.sources.length) return;
+    // the others may have fallen silent while this one caught up
+    const last = Math.max(...[...copied.values()].map(({ since }) => since));
+    if ([...copied.values()].some(({ upTo }) => upTo < last)) return;
+    this.isUpToDate = true;
+    tell('up to date: programs may be moved now, and changes are copied until you press ^C');
+  }
+
+  /** A source can't be followed at the moment. */
+  lose(source: Source): void {
+    this.copied.delete(source);
+    if (this.isUpToDate && !this.isStopped)
+      tell(`behind ${nameOf(source)}, which is silent or too fast: don't move programs now`);
+    this.isUpToDate = false;
+  }
+
+  private look(): void {
+    for (const [source, { upTo }] of this.copied) if (performance.now() - upTo > STALE_MS) this.lose(source);
   }
 
   stop(): void {

@@ -2,10 +2,10 @@
  * Writes keys and commands of another server to this one. Keys go by RESTORE, so their values are never decoded here.
  */
 import { framed } from '../commands/rdb.ts';
-import type { ToolConnection } from './connection.ts';
+import type { Reply, ToolConnection } from './connection.ts';
 import { type Format, fitted } from './formats.ts';
 import { KeyReader } from './key-reader.ts';
-import { understood } from './newer-commands.ts';
+import { forClients, understood } from './newer-commands.ts';
 import { Postponed } from './postponed.ts';
 import type { SnapshotKey, SnapshotLibrary } from './snapshot.ts';
 import { tell } from './target.ts';
@@ -18,6 +18,9 @@ const MOST_COMPLAINTS = 20;
 
 /** What the commands are sent to: a connection, or a server in this process. */
 export type Receiver = Pick<ToolConnection, 'call' | 'failure'>;
+
+/** The server lacks a database of the source. */
+export class NoDatabase extends Error {}
 
 /** Sends many commands at once, in their order. */
 export class Taker {
@@ -34,13 +37,17 @@ export class Taker {
   /** Replace keys that exist already? */
   replaces: boolean;
   private db = 0;
+  /** Databases that the server is known to have. */
+  private readonly databases = new Set([0]);
+  /** Resolves when the commands so far have their replies. */
+  answered: Promise<void> = Promise.resolve();
   private underWay = 0;
   private bytes = 0;
   private waiting: (() => void)[] = [];
 
   private readonly format: Format | null;
   /** Reports failures. */
-  private readonly say: (line: string) => void;
+  readonly say: (line: string) => void;
 
   /** @param format the one that the server reads; null when it reads all */
   constructor(node: Receiver, replaces: boolean, format: Format | null, say: (line: string) => void = tell) {
@@ -51,7 +58,11 @@ export class Taker {
   }
 
   /** Sends a command; resolves when there is room for another. Throws when the server is gone. */
-  private async send(args: string[], failed: (why: string) => void, done: () => void = () => {}): Promise<void> {
+  private async send(
+    args: string[],
+    failed: (why: string) => void,
+    done: (reply: Reply) => void = () => {},
+  ): Promise<void> {
     const bytes = args.reduce((sum, a) => sum + a.length, 0);
     this.underWay++;
     this.bytes += bytes;
@@ -60,7 +71,7 @@ export class Taker {
       this.bytes -= bytes;
       for (const look of this.waiting.splice(0)) look();
     };
-    this.node
+    this.answered = this.node
       .call(...args)
       .then(done, (error: Error) => this.isGone || failed(error.message))
       .then(over);
@@ -88,9 +99,18 @@ export class Taker {
   }
 
   private async select(db: number): Promise<void> {
-    if (db === this.db) return;
+    if (db !== this.db) await this.selectAgain(db);
+  }
+
+  /** Throws if there is no such database: what follows would go to another one. */
+  private async selectAgain(db: number): Promise<void> {
+    if (this.databases.has(db)) await this.send(['SELECT', String(db)], (why) => this.complain(`database ${db}`, why));
+    else
+      await this.node.call('SELECT', String(db)).catch((error: Error) => {
+        throw this.isGone ? error : new NoDatabase(`the import has stopped at database ${db}: ${error.message}`);
+      });
+    this.databases.add(db);
     this.db = db;
-    await this.send(['SELECT', String(db)], (why) => this.complain(`database ${db}`, why));
   }
 
   async key(given: SnapshotKey): Promise<void> {
@@ -155,10 +175,47 @@ export class Taker {
 
   /** Runs a command that the other server has run. */
   async change(args: string[]): Promise<void> {
-    if (args[0].toLowerCase() === 'select') this.db = Number(args[1]);
-    const failed = (why: string) => this.complain(`${args[0]} ${args[1] ?? ''}`.trimEnd(), why);
-    const known = this.format === null ? understood(args) : args;
-    if (known !== null) await this.send(this.postponed.command(known), failed, () => this.changes++);
+    if (isSelect(args)) {
+      await this.selectAgain(Number(args[1]));
+      this.changes++;
+      return;
+    }
+    const known = this.toSend(args);
+    if (known !== null) await this.send(known, this.blame(args), () => this.changes++);
+  }
+
+  /** Runs the commands that the other server has run between MULTI and EXEC. */
+  async transaction(commands: readonly string[][]): Promise<void> {
+    const { db } = this;
+    for (const args of commands)
+      if (isSelect(args) && !this.databases.has(Number(args[1]))) await this.selectAgain(Number(args[1]));
+    await this.select(db);
+    await this.change(['MULTI']);
+    const sent: string[][] = [];
+    for (const args of commands) {
+      if (isSelect(args)) this.db = Number(args[1]);
+      const known = this.toSend(args);
+      if (known === null) continue;
+      sent.push(args);
+      await this.send(known, this.blame(args), () => this.changes++);
+    }
+    await this.send(['EXEC'], this.blame(['EXEC']), (replies) => {
+      this.changes++;
+      if (!Array.isArray(replies)) return;
+      for (const [i, reply] of replies.entries()) if (reply instanceof Error) this.blame(sent[i])(reply.message);
+    });
+    // if the transaction is refused, its SELECT is too
+    if (commands.some(isSelect)) await this.selectAgain(this.db);
+  }
+
+  /** Null for nothing. */
+  private toSend(args: string[]): string[] | null {
+    const known = this.format === null ? understood(forClients(args)) : forClients(args);
+    return known === null ? null : this.postponed.command(known);
+  }
+
+  private blame(args: readonly string[]): (why: string) => void {
+    return (why) => this.complain(`${args[0]} ${args[1] ?? ''}`.trimEnd(), why);
   }
 
   /** The past is over, and nothing more is sent: keys get their real deadlines. */
@@ -180,12 +237,15 @@ export class Taker {
     };
   }
 
-  /** Takes all of these, except keys that have expired for good. */
+  /** Takes this, unless it is a key that has expired for good. */
+  async part(part: SnapshotKey | SnapshotLibrary): Promise<void> {
+    if ('code' in part) await this.library(part.code);
+    else if (part.deadline === 0 || part.deadline > (this.postponed.isOn ? 0 : Date.now())) await this.key(part);
+  }
+
   async all(parts: AsyncIterable<SnapshotKey | SnapshotLibrary>): Promise<void> {
-    const now = this.postponed.isOn ? 0 : Date.now();
-    for await (const part of parts) {
-      if ('code' in part) await this.library(part.code);
-      else if (part.deadline === 0 || part.deadline > now) await this.key(part);
-    }
+    for await (const part of parts) await this.part(part);
   }
 }
+
+const isSelect = (args: readonly string[]) => args[0].toLowerCase() === 'select';

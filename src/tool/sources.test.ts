@@ -1,0 +1,21 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Followers, type Source } from './sources.ts';
+
+test('all sources must have been heard since the last one caught up', (t) => {
+  const write = t.mock.method(process.stderr, 'write', () => true);
+  const said = () => write.mock.calls.map((call) => String(call.arguments[0]).split(/[:,]/)[0]).join();
+  const [a, b] = ['a', 'b'].map((host) => ({ address: { host, port: 1 }, slots: null }) as Source);
+  const followers = new Followers([a, b]);
+  const now = performance.now();
+  followers.hear(a, now - 2);
+  followers.hear(b, now - 1);
+  assert.equal(said(), '');
+  followers.hear(a, now);
+  assert.equal(said(), 'up to date');
+  followers.lose(a);
+  followers.hear(b, now);
+  // an answer from long ago, whose changes have only now been copied
+  followers.hear(a, now - 60_000);
+  assert.equal(said(), 'up to date,behind a');
+});
