@@ -62,9 +62,9 @@ const part = (start: string, length: string) => `substr(?1, ${start} + 1, ${leng
 /**
  * Columns of `RowBatch.puts`: db, place, start and length of the key, deadline, start and length of the state, spread.
  */
-export const KEY_DIGITS = new Digits([4, 16, 10, 10, 16, 10, 10, 1]);
+export const KEY_DIGITS = new Digits([5, 16, 10, 10, 16, 10, 10, 1]);
 /** Columns of `RowBatch.entryPuts`: db, place, key, field, start of the actor, hlc, payload. */
-export const ENTRY_DIGITS = new Digits([4, 16, 10, 10, 10, 10, 10, 16, 10, 10]);
+export const ENTRY_DIGITS = new Digits([5, 16, 10, 10, 10, 10, 10, 16, 10, 10]);
 
 function putKeysSql(): string {
   const [db, pos, key, keyLength, deadline, state, stateLength, spread] = KEY_DIGITS.columns;
@@ -109,7 +109,7 @@ export function entriesIn(bytes: Buffer): EntryRow[] {
 
 /** Reads key rows as one blob in the same way, with decimal digits. @param rows a query for all columns */
 const readKeys = (rows: string) => `SELECT CAST(group_concat(
-    printf('%04d%016d%016d%d%010d%010d', db, pos, deadline, spread, length(key), length(state)) || key || state, '') AS BLOB) AS bytes
+    printf('%05d%016d%016d%d%010d%010d', db, pos, deadline, spread, length(key), length(state)) || key || state, '') AS BLOB) AS bytes
   FROM (${rows})`;
 
 export const READ_PLACE = readKeys('SELECT * FROM keys WHERE db = ? AND pos = ?');
@@ -128,7 +128,7 @@ export function keysIn(bytes: Buffer): KeyRow[] {
     return n;
   };
   while (at < bytes.length) {
-    const [db, pos, deadline] = [number(4), number(16), number(16)];
+    const [db, pos, deadline] = [number(5), number(16), number(16)];
     const spread = number(1) === 1;
     const [keyBytes, stateBytes] = [number(10), number(10)];
     const key = bytes.latin1Slice(at, (at += keyBytes));

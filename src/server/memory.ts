@@ -2,9 +2,12 @@
  * Divides the memory that a server has, that of its container or of the heap: a part is for keys, the rest for
  * everything else. Keys that don't fit are on disk only, so a small machine serves more data than it has memory.
  */
+import { GrammeError } from '../base/errors.ts';
+import { MOST_SHARDS, SHARD_BYTES, SHARDS_SHARE } from '../base/limits.ts';
 import type { Host } from '../ports/host.ts';
 import type { Log } from '../ports/log.ts';
 import type { Config } from '../session/config.ts';
+import { fewerPartitions } from '../store/shard.ts';
 
 const MB = 1024 * 1024;
 /** Memory of the program itself, without keys and clients, in bytes. */
@@ -69,11 +72,29 @@ export function planMemory(config: Config, host: Sizes): MemoryPlan {
   };
 }
 
+/** The number of partitions. Rows do not depend on it, so a single node may choose; the nodes of a cluster must agree. */
+export function planPartitions(config: Config, host: Sizes, hasPeers: boolean): number {
+  const [databases, partitions] = [config.num('databases'), config.num('cluster-partitions')];
+  const memory = Math.min(host.totalMemoryBytes(), host.heapLimitBytes());
+  if (!hasPeers)
+    return fewerPartitions(databases, partitions, Math.min(MOST_SHARDS, (memory * SHARDS_SHARE) / SHARD_BYTES));
+  const bytes = databases * partitions * SHARD_BYTES;
+  if (bytes > memory)
+    throw new GrammeError(
+      'CONFIG',
+      `databases: ${databases} of ${partitions} partitions each take ${mb(bytes)} without any key, and there are ${mb(memory)}; lower 'databases'`,
+    );
+  return partitions;
+}
+
+function mb(bytes: number): string {
+  return `${Math.floor(bytes / MB)} MB`;
+}
+
 /** Logs how the memory is used, and what was asked for in vain. */
 export function tellMemory(config: Config, host: Sizes, log: Log): void {
   const { keys } = planMemory(config, host);
   const total = host.totalMemoryBytes();
-  const mb = (bytes: number) => `${Math.floor(bytes / MB)} MB`;
   if (config.num('maxmemory') === 0)
     log.info(
       { memory: total, heap: host.heapLimitBytes(), keys: Math.floor(keys) },

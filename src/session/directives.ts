@@ -5,7 +5,7 @@
  * here. Those without an effect here are in `idle-directives`. `conf/gramme.conf` shows the whole table, and a test
  * compares the two.
  */
-import { MAX_STRING_BYTES } from '../base/limits.ts';
+import { BYTE_DATABASES, MAX_DATABASES, MAX_STRING_BYTES } from '../base/limits.ts';
 import {
   amount,
   bytes,
@@ -127,7 +127,7 @@ const SECTIONS: Record<string, Row[]> = {
     ['tls-prefer-server-ciphers', 'no', 'run', yesNo, "Follow this server's order of ciphers and not the client's."],
   ],
   General: [
-    ['databases', '16', 'start', integer(1n, 16384n), 'Databases that SELECT can choose from.'],
+    ['databases', '16', 'start', integer(1n, BigInt(MAX_DATABASES)), `Databases that SELECT can choose from; in a cluster at most ${BYTE_DATABASES}.`],
     [
       'loglevel',
       'notice',

@@ -24,6 +24,8 @@ export const COUNTED_TYPES = 1;
 export async function recount(engine: Engine, keys: Keyspace, meta: RowsMeta, mayGoOn: () => boolean): Promise<void> {
   for (const db of keys.databases) {
     const { floor } = db;
+    // a flush is not folded yet: all rows will be deleted, and the database's counts are without them already
+    if (floor !== meta.floors[db.index]) continue;
     let [live, expires] = [0, 0];
     for (let at = 0; at < POSITIONS; ) {
       if (!mayGoOn()) return;

@@ -160,7 +160,7 @@ export class Replay {
         this.keys.whole.applyFlush(db, record.floor);
       }
     } else if (record.kind === 'swap') {
-      if (swaps) this.keys.whole.applySwap(record.a, record.b);
+      if (swaps) this.keys.whole.applySwap(this.database(record.a).index, this.database(record.b).index);
     } else {
       this.note(record.db, slotOf(record.key), place);
       if (record.kind === 'event') this.hlc.observe(record.event.to);

@@ -28,6 +28,13 @@ export function firstAt(places: Float64Array, place: number): number {
   return lo;
 }
 
+/** Halves the number of partitions until all databases together have at most so many shards. */
+export function fewerPartitions(databases: number, partitions: number, mostShards: number): number {
+  let n = partitions;
+  while (n > 1 && databases * n > mostShards) n /= 2;
+  return n;
+}
+
 /** Turns a packed key into an object, which represents the key from then on. */
 export type Unpack = (shard: Shard, record: number) => StoredKey;
 

@@ -139,6 +139,8 @@ export class Store {
     if (meta.keys.some((n, i) => n > 0 && i >= options.databases)) {
       throw new GrammeError('CONFIG', `there are keys in databases beyond ${options.databases}; raise 'databases'`);
     }
+    if (meta.names.some((index, i) => i < options.databases && index >= options.databases))
+      throw new GrammeError('CONFIG', `SWAPDB has used databases beyond ${options.databases}; raise 'databases'`);
     for (const list of [meta.keys, meta.expires, meta.floors]) while (list.length < options.databases) list.push(0);
     const store = new Store(options, identity, lease, meta, await engine.isEmpty());
     store.replayed.lastActor = actorOf(lastActor);

@@ -9,6 +9,7 @@ import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { ByteReader } from '../base/bytes.ts';
+import { MOST_SHARDS } from '../base/limits.ts';
 import { GrammeError } from '../base/errors.ts';
 import { msOfHlc } from '../causality/clock.ts';
 import type { Dot } from '../causality/dot.ts';
@@ -22,6 +23,7 @@ import { deadlineOf } from '../store/collections.ts';
 import type { Database, KeyPlace } from '../store/keyspace.ts';
 import { COUNTER, type StoredKey } from '../store/object.ts';
 import { readRecord } from '../store/records.ts';
+import { fewerPartitions } from '../store/shard.ts';
 import { Store } from '../store/store.ts';
 import type { Item, Items } from '../types/items.ts';
 import { INCREMENT, NONE, RAISED, STREAM, STRING } from '../types/kinds.ts';
@@ -137,7 +139,7 @@ async function databasesIn(engine: SqliteEngine): Promise<number> {
   await engine.readJournal(async ({ bytes }) => {
     const r = new ByteReader(bytes);
     for (let record = readRecord(r); record !== null; record = readRecord(r))
-      if ('db' in record) n = Math.max(n, record.db + 1);
+      n = Math.max(n, 1 + ('db' in record ? record.db : Math.max(record.a, record.b)));
   });
   return n;
 }
@@ -161,7 +163,7 @@ async function openStore(directory: string, log: Log): Promise<Store> {
       random: systemRandom,
       log,
       databases,
-      partitions: PARTITIONS,
+      partitions: fewerPartitions(databases, PARTITIONS, MOST_SHARDS),
       maxSiblings: Number.MAX_SAFE_INTEGER,
       sync: 'no',
       sole: false,
@@ -237,7 +239,7 @@ class OpenSalvage implements Salvage {
     const { names } = this.store.keys;
     for (const [n, db] of names.entries()) {
       if (await this.isEmpty(db)) continue;
-      for (let p = 0; p < PARTITIONS; p++) yield* this.partition(db, n, p);
+      for (let p = 0; p < db.shards.length; p++) yield* this.partition(db, n, p);
     }
   }
 
@@ -265,12 +267,12 @@ class OpenSalvage implements Salvage {
 
   /** Names of the keys in rows, and of those that were only in the journal. */
   private async namesIn(db: Database, p: number): Promise<string[]> {
-    const span = POSITIONS / PARTITIONS;
+    const span = POSITIONS / db.shards.length;
     const names = new Set<string>(db.shards[p].names());
     try {
       for (const key of await this.store.engine.keyNames(db.index, p * span, (p + 1) * span)) names.add(key);
     } catch (error) {
-      this.damage.push(`a part of data.db can't be read (partition ${p} of ${PARTITIONS}): ${String(error)}`);
+      this.damage.push(`a part of data.db can't be read (partition ${p} of ${db.shards.length}): ${String(error)}`);
     }
     return [...names];
   }
