@@ -210,7 +210,7 @@ export class ByteWriter {
     if (this.pos + n > this.buf.length) this.grow(n);
   }
 
-  private grow(n: number): void {
+  protected grow(n: number): void {
     let size = this.buf.length * 2;
     while (size < this.pos + n) size *= 2;
     const next = workBuffer(size);

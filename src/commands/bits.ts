@@ -9,8 +9,9 @@ import { NOT_AN_INTEGER, ReplyError, STRING_TOO_LONG, SYNTAX_ERROR } from '../ba
 import { CHUNK_BYTES, MAX_STRING_BYTES } from '../base/limits.ts';
 import type { Argv } from '../resp/argv.ts';
 import { RAW, type StoredKey } from '../store/object.ts';
-import { checkLength, integer, parseInt64 } from './args.ts';
+import { integer, parseInt64 } from './args.ts';
 import type { CommandContext, CommandSpec, KeySpec } from './command.ts';
+import { checkLength, checkRepeats, checkRoom } from './too-much.ts';
 
 const BIT_OFFSET = new ReplyError('ERR bit offset is not an integer or out of range');
 const BIT_VALUE = new ReplyError('ERR bit is not an integer or out of range');
@@ -59,6 +60,7 @@ function setbit(c: CommandContext): void {
   const at = Math.floor(offset / 8);
   const mask = 128 >> (offset % 8);
   const size = a > 0 ? keys.packed.valueBytes(a) : (o?.size() ?? 0);
+  if (at >= size) checkRoom(c, at + 1);
   const old = a > 0 && at < size ? keys.packed.bytes(a)[keys.packed.valueStart(a) + at] : byteAt(o, at);
   const was = (old & mask) === 0 ? 0 : 1;
   if (at >= size || was !== on) {
@@ -229,30 +231,32 @@ const WITH_OTHERS = new Map<string, (first: number, others: number) => number>([
 ]);
 const OPERATIONS = ['and', 'or', 'xor', 'not', 'one', ...WITH_OTHERS.keys()];
 
-function combine(operation: string, sources: Buffer[]): Buffer {
-  const length = Math.max(...sources.map((s) => s.length));
+function combine(operation: string, sources: (StoredKey | null)[], length: number): Buffer {
   const result = Buffer.alloc(length);
-  sources[0].copy(result);
+  bytesOf(sources[0]).copy(result);
   if (operation === 'not') {
     for (let i = 0; i < length; i++) result[i] = ~result[i];
     return result;
   }
   const withOthers = WITH_OTHERS.get(operation);
   if (withOthers !== undefined) {
-    const others = combine('or', sources.slice(1));
-    for (let i = 0; i < length; i++) result[i] = withOthers(result[i], i < others.length ? others[i] : 0);
+    const others = combine('or', sources.slice(1), length);
+    for (let i = 0; i < length; i++) result[i] = withOthers(result[i], others[i]);
     return result;
   }
   if (operation === 'one') {
     const twice = Buffer.alloc(length);
-    for (const source of sources.slice(1))
+    for (const o of sources.slice(1)) {
+      const source = bytesOf(o);
       for (let i = 0; i < source.length; i++) {
         twice[i] |= result[i] & source[i];
         result[i] = (result[i] | source[i]) & ~twice[i];
       }
+    }
     return result;
   }
-  for (const source of sources.slice(1)) {
+  for (const o of sources.slice(1)) {
+    const source = bytesOf(o);
     const n = source.length;
     if (operation === 'and') {
       for (let i = 0; i < n; i++) result[i] &= source[i];
@@ -276,10 +280,11 @@ function bitop(c: CommandContext): void {
   const slot = c.slot(2);
   const target = keys.peekForWrite(db, key, slot);
   const length = sources.reduce((n, o) => Math.max(n, o === null ? 0 : o.size()), 0);
-  checkLength(c, length);
+  checkLength(c, 0, length);
   // the result is one register, which is one string of the JavaScript engine
   if (length > MAX_STRING_BYTES) throw STRING_TOO_LONG;
-  const result = combine(operation, sources.map(bytesOf));
+  checkRepeats(c, 3, argv.argc);
+  const result = combine(operation, sources, length);
   if (result.length > 0) {
     keys.strings.set(db, target ?? keys.object(db, key, slot), key, slot, result.latin1Slice(), 0).flags |= RAW;
     keys.notify?.(db, 'set', key, '$');
@@ -422,6 +427,8 @@ function bitfieldOf(c: CommandContext, readonly: boolean): void {
   let o = writes ? keys.findStringForWrite(db, key, slot) : keys.findString(db, key, slot);
   const firstByte = (op: FieldOperation) => Math.floor(op.offset / 8);
   const endByte = (op: FieldOperation) => Math.floor((op.offset + op.width - 1) / 8) + 1;
+  const end = operations.reduce((n, op) => (op.kind === 'get' ? n : Math.max(n, endByte(op))), 0);
+  if (end > (o?.size() ?? 0)) checkRoom(c, end);
   const replies: (bigint | null)[] = [];
   let changes = 0;
   const runAll = (list: FieldOperation[]) => {
@@ -444,13 +451,10 @@ function bitfieldOf(c: CommandContext, readonly: boolean): void {
     if (span <= WINDOW_BYTES) runAll(operations);
     else for (const op of operations) runAll([op]);
   }
-  if (writes) {
-    // the string grows up to the last field of a write, even if OVERFLOW FAIL has left that unchanged
-    const end = Math.max(...operations.filter((op) => op.kind !== 'get').map(endByte));
-    if (end > (o === null ? 0 : o.size())) {
-      keys.strings.patch(db, o, key, slot, end - 1, '\0');
-      changes++;
-    }
+  // the string grows up to the last field of a write, even if OVERFLOW FAIL has left that unchanged
+  if (end > (o === null ? 0 : o.size())) {
+    keys.strings.patch(db, o, key, slot, end - 1, '\0');
+    changes++;
   }
   if (changes > 0) keys.notify?.(db, 'setbit', key, '$');
   out.array(replies.length);

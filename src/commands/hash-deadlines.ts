@@ -19,6 +19,7 @@ import {
   RW_UPDATE,
 } from './command.ts';
 import { putField } from './hashes.ts';
+import { checkReply } from './too-much.ts';
 
 const NEGATIVE = new ReplyError('ERR invalid expire time, must be >= 0');
 const NO_FIELDS = new ReplyError('ERR Mandatory argument FIELDS is missing or not at the right position');
@@ -197,11 +198,14 @@ function hgetex(c: CommandContext): void {
   const { deadline, keepsOrDrops, first, end } = readOptions(c, 'hgetex', 'PERSIST', 1);
   const values: (string | null)[] = [];
   let event = '';
+  let bytes = 0;
   for (let i = first; i < end; i++) {
     const field = fieldNamedBy(HASH, argv, i);
     const item = hash.get(field);
     values.push(item?.data ?? null);
     if (item === null) continue;
+    checkReply(c, bytes);
+    bytes += item.data.length;
     if (deadline !== null) event = expireField(c, hash, field, deadline) === DELETED ? 'hdel' : 'hexpire';
     else if (keepsOrDrops && hash.deadlineOf(field) !== 0) {
       hash.persist(field);

@@ -8,6 +8,7 @@ import { ReplyError } from '../base/errors.ts';
 import { RAW, type StoredKey } from '../store/object.ts';
 import { type ByteAt, countOf, DamagedHllError, HyperLogLog, hasCounted, isDense, REGISTERS } from '../types/hll.ts';
 import { type CommandContext, family, type Handler, RW_INSERT } from './command.ts';
+import { checkRepeats } from './too-much.ts';
 
 const NOT_ONE = new ReplyError('WRONGTYPE Key is not a valid HyperLogLog string value.');
 const DAMAGED = new ReplyError('INVALIDOBJ Corrupted HLL object detected');
@@ -115,6 +116,7 @@ function pfcount(c: CommandContext): void {
     }
     return;
   }
+  checkRepeats(c, 1, argv.argc, REGISTERS);
   const registers = new Uint8Array(REGISTERS);
   for (let i = 1; i < argv.argc; i++) readHll(c, i)?.registers(registers);
   out.int(countOf(registers));
@@ -122,6 +124,7 @@ function pfcount(c: CommandContext): void {
 
 function pfmerge(c: CommandContext): void {
   const { argv, out, keys, db } = c;
+  checkRepeats(c, 1, argv.argc, REGISTERS);
   const registers = new Uint8Array(REGISTERS);
   let dense = false;
   for (let i = argv.argc - 1; i > 0; i--) {

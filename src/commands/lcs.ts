@@ -83,7 +83,7 @@ function lcs(c: CommandContext): void {
   if (indexes && length) throw LENGTH_AND_INDEXES;
   const a = first?.text() ?? '';
   const b = second?.text() ?? '';
-  if ((a.length + 1) * (b.length + 1) > MAX_CELLS) throw TOO_LARGE;
+  if ((a.length + 1) * (b.length + 1) > Math.min(MAX_CELLS, c.server.memory.objects / 4)) throw TOO_LARGE;
   const cells = lengths(a, b);
   const total = cells[cells.length - 1];
   if (length) {

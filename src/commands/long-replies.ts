@@ -2,7 +2,7 @@
  * Long replies about large collections. They are built in slices while others have their turn, and show the collection
  * as it was at one moment after the command arrived.
  */
-import { ReplyError } from '../base/errors.ts';
+import { longReply, ReplyError } from '../base/errors.ts';
 import { COPY_AT_ONCE } from '../base/limits.ts';
 import { joined, type Work, written } from '../base/slices.ts';
 import { ReplyWriter } from '../resp/reply.ts';
@@ -13,12 +13,6 @@ import type { CommandContext } from './command.ts';
 
 /** The initial size of a slice of a reply. */
 const SLICE_BYTES = 65_536;
-
-/** @param limit in bytes */
-export function longReply(limit: number): ReplyError {
-  const mb = Math.floor(limit / 2 ** 20);
-  return new ReplyError(`ERR the reply is longer than the ${mb} MB that there is memory for; ask for less at a time`);
-}
 
 /** Are there so many items that others should have their turn meanwhile? */
 export function isLong(c: CommandContext, count: number): boolean {

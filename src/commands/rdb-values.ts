@@ -215,7 +215,7 @@ function* writeTimedHash(w: ByteWriter, items: Items, deadlines: Items, large: b
 
 /** The value of a verified payload; null if it is damaged, or has an unknown type or encoding. */
 export function* readValue(payload: Buffer, place: Place): Work<Restored | null> {
-  const r = inside(payload);
+  const r = inside(payload, place.mostBytes);
   try {
     const value = yield* readTyped(r, kindOf(r.u8(), versionOf(payload)), place);
     return r.done ? value : null;

@@ -5,6 +5,7 @@
  * CRC-64 (Jones). Strings are written plain or as integers. Compressed ones (LZF) are read too.
  */
 import { ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
+import { valueTooLarge } from '../base/errors.ts';
 import { MAX_STRING_BYTES } from '../base/limits.ts';
 import { atOnce, inSlices, type Work, written } from '../base/slices.ts';
 import { parseInt64 } from './args.ts';
@@ -23,6 +24,8 @@ export interface Place {
   actor: number;
   /** The event's stamp, or a unique one. */
   to: number;
+  /** The most bytes that its compressed strings may become. */
+  mostBytes?: number;
 }
 
 /** Version and checksum behind a value. */
@@ -145,8 +148,21 @@ export function versionOf(payload: Buffer): number {
 }
 
 /** The content of a verified payload's frame. */
-export function inside(payload: Buffer): ByteReader {
-  return new ByteReader(payload, 0, payload.length - FRAME_BYTES);
+export function inside(payload: Buffer, mostBytes = Number.POSITIVE_INFINITY): ByteReader {
+  const r = new PayloadReader(payload, 0, payload.length - FRAME_BYTES);
+  r.mostBytes = mostBytes;
+  return r;
+}
+
+/** Counts what compressed strings become: that may be 88 times what the client has sent. */
+class PayloadReader extends ByteReader {
+  mostBytes = 0;
+  private expanded = 0;
+
+  expands(bytes: number): void {
+    this.expanded += bytes;
+    if (this.expanded > this.mostBytes) throw valueTooLarge(this.mostBytes);
+  }
 }
 
 /** Reads a length, or the number of an encoding in its place. */
@@ -210,6 +226,7 @@ export function skipString(r: ByteReader): void {
 function expandLzf(r: ByteReader, packed: number, length: number): string {
   // a reference has three bytes and stands for at most 264
   if (length > MAX_STRING_BYTES || length > packed * 264) throw new TruncatedError();
+  if (r instanceof PayloadReader) r.expands(length);
   const out = Buffer.alloc(length);
   const end = r.pos + packed;
   let at = 0;

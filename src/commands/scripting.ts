@@ -9,7 +9,7 @@
  * A key that the script has not named is noticed when it is used. If this node has it to itself anyway, the script
  * continues. Otherwise it stops, its changes are undone, and it runs again with that key among its named ones.
  */
-import { NOT_AN_INTEGER, ReplyError } from '../base/errors.ts';
+import { NOT_AN_INTEGER, ReplyError, TooMuch, writesTooMuch } from '../base/errors.ts';
 import { MAX_LISTED_KEYS, MAX_SCRIPT_WAITS, MAX_UNNAMED_KEYS } from '../base/limits.ts';
 import type { Random } from '../ports/clock.ts';
 import type { ScriptArguments, ScriptBytes, ScriptHost } from '../ports/script-vm.ts';
@@ -211,6 +211,10 @@ class Run implements ScriptHost {
   /** What earlier runs have waited for. */
   private readonly waited: Waited | undefined;
   private hasWritten = false;
+  /** The bytes that it has put into the journal, or published. */
+  private written = 0;
+  /** The number of flushes and swaps when it first wrote. */
+  private wholeDone = 0;
   /** The number of calls so far. */
   private calls = 0;
   private readonly seed: number;
@@ -293,13 +297,17 @@ class Run implements ScriptHost {
     this.calls++;
     const waited = this.waited?.replies.get(this.nameOf());
     if (waited !== undefined) return this.answer(waited);
+    if (command.write || spec.flags.includes('may_replicate')) this.countWrite(command);
     if (command.write) this.hasWritten = true;
     const { out } = c;
     const was = out.resp3;
     const before = out.pos;
     out.resp3 = resp3;
     const { argc } = c.whole;
+    const { journal } = c.keys;
+    const journaled = journal.w.pos;
     const later = c.partOf(this.db, command, part, this.random);
+    if (command.write) this.written += journal.w.pos - journaled;
     // it has needed more keys
     if (c.whole.argc !== argc) {
       this.nameKeys();
@@ -313,6 +321,21 @@ class Run implements ScriptHost {
     if (later !== null) return this.wait(later, resp3);
     if (reply.buf[before] === ERROR) this.counted = out.buf.latin1Slice(before, reply.end - 2);
     return reply;
+  }
+
+  /** All that a script writes or publishes stays in memory until it ends. Throws if the present call is too much. */
+  private countWrite(command: Command): void {
+    const { part } = this;
+    const most = this.c.server.memory.command;
+    let bytes = 0;
+    for (let i = 1; i < part.argc; i++) bytes += part.len(i);
+    if (!this.hasWritten) this.wholeDone = this.c.keys.whole.done;
+    if (this.written + bytes > most && this.mayBeUndone) throw writesTooMuch(most);
+    if (!command.write) this.written += bytes;
+  }
+
+  get mayBeUndone(): boolean {
+    return !this.hasWritten || this.wholeDone === this.c.keys.whole.done;
   }
 
   /** The name of the present call, which is the same in every run of the script. */
@@ -523,7 +546,7 @@ function body(c: CommandContext): void {
   } catch (error) {
     // a key that it has needed from disk will be in memory when it runs again
     if (error === MISS) addKeys(c, [[keys.names.indexOf(keys.missing!.db), keys.missing!.key]]);
-    if (error === TOO_LONG && isAlone) keys.undo.takeBack();
+    if ((error === TOO_LONG || (error instanceof TooMuch && run.mayBeUndone)) && isAlone) keys.undo.takeBack();
     throw error;
   } finally {
     run.nameKeys();

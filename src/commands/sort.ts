@@ -7,8 +7,8 @@
  * script or transaction they are treated like its other keys, and it runs again with them.
  */
 import RedisParser from 'redis-parser';
-import { ReplyError, SYNTAX_ERROR, WRONG_TYPE } from '../base/errors.ts';
-import { COPY_AT_ONCE } from '../base/limits.ts';
+import { ReplyError, SYNTAX_ERROR, sortsTooMuch, WRONG_TYPE } from '../base/errors.ts';
+import { COPY_AT_ONCE, SORT_VALUE_BYTES } from '../base/limits.ts';
 import { atOnce, inSlices, type Work } from '../base/slices.ts';
 import { Texts, textsOf } from '../base/sorting.ts';
 import { Argv } from '../resp/argv.ts';
@@ -102,6 +102,27 @@ function wantedBy(pattern: string, element: string): Wanted | null {
   };
 }
 
+/** Counts the memory that BY and GET take. It grows with the product of elements and patterns, whatever is stored. */
+class Budget {
+  private readonly most: number;
+  private used = 0;
+
+  constructor({ memory }: Server) {
+    this.most = memory.objects;
+  }
+
+  take(bytes: number): void {
+    this.used += bytes;
+    if (this.used > this.most) throw sortsTooMuch(this.most);
+  }
+
+  /** Counts a value that was looked up, and returns it. */
+  keep(value: string | null): string | null {
+    this.take(value?.length ?? 0);
+    return value;
+  }
+}
+
 /** A number of values. */
 interface Found {
   count: number;
@@ -111,11 +132,16 @@ interface Found {
 /**
  * Yields the values that it needs looked up, and returns the result. If it yields nothing, others may have their turn.
  */
-function* sorted(elements: Texts, options: Options): Generator<(Wanted | null)[] | undefined, Found, Values> {
+function* sorted(
+  elements: Texts,
+  options: Options,
+  budget: Budget,
+): Generator<(Wanted | null)[] | undefined, Found, Values> {
   const { by, gets, unsorted, alpha, descending } = options;
   const { count } = elements;
   let order: Uint32Array | null = null;
   if (!unsorted) {
+    if (by !== null) budget.take(count * (SORT_VALUE_BYTES + by.length));
     const weights = by === null ? null : yield Array.from({ length: count }, (_, i) => wantedBy(by, elements.at(i)));
     order = yield* inOrder(elements, weights, alpha);
     if (descending) order.reverse();
@@ -125,6 +151,13 @@ function* sorted(elements: Texts, options: Options): Generator<(Wanted | null)[]
   const shown = (i: number) => elements.at(order === null ? start + i : order[start + i]);
   if (gets.length === 0) return { count: end - start, at: shown };
   const values = (end - start) * gets.length;
+  // the elements themselves are there anyway, once
+  for (const get of gets)
+    if (get !== '#' || gets.length > 1) budget.take((end - start) * (SORT_VALUE_BYTES + get.length));
+  if (gets.length > 1)
+    yield* inSlices(end - start, (from, to) => {
+      for (let i = from; i < to; i++) budget.take(shown(i).length * (gets.length - 1));
+    });
   const elementOf = (i: number) => shown(Math.floor(i / gets.length));
   const found = gets.every((get) => get === '#')
     ? []
@@ -192,7 +225,7 @@ function* elementsOf(items: Items, type: number, options: Options, isScripted: b
 }
 
 /** Looks values up on this node. Those on disk are first read together. */
-function lookUp(c: CommandContext, wanted: readonly (Wanted | null)[]): Values {
+function lookUp(c: CommandContext, wanted: readonly (Wanted | null)[], budget: Budget): Values {
   const { keys, db } = c;
   if (!c.server.coverage.isAlone)
     needKeys(
@@ -206,17 +239,19 @@ function lookUp(c: CommandContext, wanted: readonly (Wanted | null)[]): Values {
   return wanted.map((w) => {
     const o = w === null ? null : keys.find(db, w.key, slotOf(w.key));
     if (o === null || o.type !== (w!.field === null ? STRING : HASH)) return null;
-    return w!.field === null ? o.text() : (itemsShown(o.state!, HASH, c.now)?.get(hashField(w!.field))?.data ?? null);
+    if (w!.field === null) return budget.keep(o.text());
+    return budget.keep(itemsShown(o.state!, HASH, c.now)?.get(hashField(w!.field))?.data ?? null);
   });
 }
 
 /** The result for these elements, with values from this node. */
 function* found(c: CommandContext, elements: Texts, options: Options): Work<Found> {
-  const steps = sorted(elements, options);
+  const budget = new Budget(c.server);
+  const steps = sorted(elements, options, budget);
   let step = steps.next([]);
   while (!step.done) {
     if (step.value === undefined) yield;
-    step = steps.next(step.value === undefined ? [] : lookUp(c, step.value));
+    step = steps.next(step.value === undefined ? [] : lookUp(c, step.value, budget));
   }
   return step.value;
 }
@@ -328,7 +363,8 @@ async function sortAnywhere(c: CommandContext, options: Options): Promise<(out: 
   const order = options.unsorted && options.descending ? ['DESC'] : [];
   const elements = await ask(server, db, 'SORT_RO', key, 'BY', 'nosort', ...order);
   if (elements instanceof ReplyError) throw elements;
-  const steps = sorted(textsOf((elements as Buffer[]).map((e) => e.latin1Slice())), options);
+  const budget = new Budget(server);
+  const steps = sorted(textsOf((elements as Buffer[]).map((e) => e.latin1Slice())), options, budget);
   let step = steps.next([]);
   while (!step.done) {
     const wanted = step.value ?? [];
@@ -337,11 +373,14 @@ async function sortAnywhere(c: CommandContext, options: Options): Promise<(out: 
     const found = strings.length === 0 ? [] : ask(server, db, 'MGET', ...strings.map((i) => wanted[i]!.key));
     await Promise.all(
       wanted.map(async (w, i) => {
-        if (w !== null && w.field !== null) values[i] = textOf(await ask(server, db, 'HGET', w.key, w.field));
+        if (w !== null && w.field !== null)
+          values[i] = budget.keep(textOf(await ask(server, db, 'HGET', w.key, w.field)));
       }),
     );
-    ((await found) as unknown[]).forEach((value, i) => {
-      values[strings[i]] = textOf(value);
+    const texts = await found;
+    if (texts instanceof ReplyError) throw texts;
+    (texts as unknown[]).forEach((value, i) => {
+      values[strings[i]] = budget.keep(textOf(value));
     });
     step = steps.next(values);
   }

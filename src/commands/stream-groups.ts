@@ -54,6 +54,7 @@ import {
   SUBCOMMAND_KEYS,
   streamCommand,
 } from './stream-args.ts';
+import { checkRepeats, checkReply } from './too-much.ts';
 
 /** Writes a group's progress, in place of everything stored about it. */
 function writeGroup(
@@ -137,6 +138,7 @@ function findIdle(items: Items, group: string, until: number, count: number): Id
 function xreadgroup(c: CommandContext): void {
   const { argv, out, now } = c;
   const { first, keys, count, group: name, consumer, noack, claim } = readReading(argv, true);
+  checkRepeats(c, first, first + keys);
   const group = name!;
   const ids: (StreamId | null)[] = [];
   for (let key = first; key < first + keys; key++) {
@@ -328,6 +330,7 @@ function xclaim(c: CommandContext): void {
   const { at, count, force, idsOnly, last } = readClaimOptions(c, i);
   if (last > group.last) writeGroup(c, stream, name, [{ last, seen: stream.seen }], group.read);
   const claim = new Claim(c, stream, group);
+  let bytes = 0;
   for (const id of ids) {
     const field = pendingField(name, id);
     const pending = stream.get(field);
@@ -335,7 +338,14 @@ function xclaim(c: CommandContext): void {
     if (entry === null) stream.remove(field);
     else if (pending === null ? force : now - pending.num >= idle) {
       const before = pending === null ? 1 : decodeDelivery(pending.data).count;
-      claim.take(entry, field, count >= 0 ? count : idsOnly ? before : before + 1, at);
+      checkReply(c, bytes);
+      if (!idsOnly) bytes += entry.data.length;
+      claim.take(
+        idsOnly ? { ...entry, data: '' } : entry,
+        field,
+        count >= 0 ? count : idsOnly ? before : before + 1,
+        at,
+      );
     }
   }
   claim.done();

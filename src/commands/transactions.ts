@@ -9,7 +9,7 @@
  * the mark when it has all keys to itself. If its own writes had to be undone first, the mark has changed too, and the
  * client is told of a conflict, after which it will try again.
  */
-import { ReplyError } from '../base/errors.ts';
+import { ReplyError, TooMuch, writesTooMuch } from '../base/errors.ts';
 import { addHash, hash52 } from '../base/hash.ts';
 import { Argv } from '../resp/argv.ts';
 import { slotOf } from '../ring/slots.ts';
@@ -53,12 +53,13 @@ export function isQueued(client: Client, command: Command): boolean {
 }
 
 /** Queues a command whose name and arity are valid. */
-export function queue(client: Client, command: Command, argv: Argv, limitBytes: number, databases: number): void {
+export function queue({ client, keys, server }: CommandContext, command: Command, argv: Argv): void {
   const transaction = client.transaction!;
   if (command.spec.flags.includes('no_multi')) throw NOT_INSIDE;
   const own = argv.copy();
   transaction.bytes += own.buf.length;
-  if (transaction.bytes > limitBytes) throw TOO_LARGE;
+  if (transaction.bytes > server.config.num('client-query-buffer-limit')) throw TOO_LARGE;
+  if (transaction.bytes > server.memory.command) throw writesTooMuch(server.memory.command);
   transaction.parts.push({ db: transaction.db, argv: own });
   const { group, name } = command.spec;
   // messages can be published from any node; users belong to this node
@@ -66,7 +67,7 @@ export function queue(client: Client, command: Command, argv: Argv, limitBytes: 
   if (isOwn || command.fullName.startsWith('acl|')) transaction.own = true;
   if (name !== 'select') return;
   const db = own.int(1);
-  if (db >= 0 && db < databases) transaction.db = db;
+  if (db >= 0 && db < keys.names.length) transaction.db = db;
 }
 
 /** Ends what MULTI has begun. */
@@ -171,14 +172,25 @@ function body(c: CommandContext): void {
   }
   const parts = partsOf(argv);
   out.array(parts.length);
-  const run = () => c.inOne(parts);
-  // a script may need more keys, and commands on all keys wait for the replay: then everything runs again
-  const mayNeedMore = ([, part]: [number, Argv]) => {
+  // a script may need more keys, and commands on all keys wait for the replay: then everything runs again. What copies
+  // one key to another may write too much
+  const mayBeUndone = ([, part]: [number, Argv]) => {
     const spec = c.table.resolve(part)?.spec;
-    return spec?.withKeys !== undefined || spec?.findsKeys === true || spec?.follows === true;
+    const copies = (spec?.keys?.length ?? 0) > 1;
+    return copies || spec?.withKeys !== undefined || spec?.findsKeys === true || spec?.follows === true;
   };
-  if (parts.some(mayNeedMore)) noted(keys, run);
-  else run();
+  if (!parts.some(mayBeUndone)) {
+    c.inOne(parts, Number.POSITIVE_INFINITY);
+    return;
+  }
+  noted(keys, () => {
+    try {
+      c.inOne(parts, c.server.memory.command);
+    } catch (error) {
+      if (error instanceof TooMuch) keys.undo.takeBack();
+      throw error;
+    }
+  });
 }
 
 /** EXEC as its client has sent it. */

@@ -8,6 +8,7 @@ import { difference, intersection, Members, mostOf, type Operation, type Run, un
 import { isScored } from '../types/zset.ts';
 import { double, integer, integerFrom, waiterOf } from './args.ts';
 import { type CommandContext, family, type Handler, type KeySpec } from './command.ts';
+import { checkRepeats } from './too-much.ts';
 import { store } from './zset-ranges.ts';
 import { replyMembers } from './zsets.ts';
 
@@ -82,6 +83,7 @@ function readSources(c: CommandContext, at: number): Source[] {
   const count = integer(argv, at);
   if (count < 1) throw new ReplyError(`ERR at least 1 input key is needed for '${argv.lower(0)}' command`);
   if (at + count >= argv.argc) throw SYNTAX_ERROR;
+  checkRepeats(c, at + 1, at + 1 + count);
   return Array.from({ length: count }, (_, i) => new Source(c.read(at + 1 + i, ZSET, SET)));
 }
 

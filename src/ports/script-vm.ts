@@ -70,6 +70,8 @@ export interface ScriptFunction {
 }
 
 export interface ScriptVM {
+  /** Sets the bytes that a script may fill, and those of its reply. A run with a longer reply throws `TooMuch`. */
+  limit(memory: number, reply: number): void;
   /** Runs a library that registers functions. Throws `ScriptError`. */
   library(source: Uint8Array): ScriptFunction[];
   /** Throws `ScriptError`. */

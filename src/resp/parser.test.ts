@@ -355,3 +355,28 @@ test('copied arguments have bytes of their own', () => {
   assert.ok(copy.is(0, 'SET') && !copy.is(1, 'SET'));
   assert.deepEqual(Argv.from(['a', '', '\xff']).strings(), ['a', '', '\xff']);
 });
+
+test('a command that is dropped ends where it would have, however its bytes arrive', () => {
+  const input = Buffer.from(
+    `*4\r\n$3\r\nSET\r\n$0\r\n\r\n$120\r\n${'*1\r\n'.repeat(30)}\r\n$2\r\nNX\r\n*1\r\n$4\r\nPING\r\n`,
+  );
+  for (let step = 1; step < 60; step++) {
+    const [parser, argv] = [new RequestParser(), new Argv()];
+    const found: string[] = [];
+    for (let at = 0, end = 0; end < input.length; ) {
+      end = Math.min(input.length, end + step);
+      while (end - at >= parser.wanted()) {
+        const next = parser.next(argv, input, at, end);
+        if (next === INCOMPLETE) {
+          if (parser.hasDropped || parser.wanted() > 100) at += parser.drop(end - at);
+          if (parser.hasDropped) assert.ok(end - at < 8);
+          break;
+        }
+        found.push(parser.hasDropped ? 'dropped' : argv.str(0));
+        parser.reset();
+        at = next;
+      }
+    }
+    assert.deepEqual(found, ['dropped', 'PING'], `${step} at a time`);
+  }
+});

@@ -42,6 +42,8 @@ export class RequestParser {
   /** Larger arguments are refused; unauthenticated clients have limits of their own. */
   maxBulkBytes = DEFAULT_MAX_BULK_BYTES;
   authenticated = true;
+  /** Parts of the present command were dropped, so its arguments mean nothing. Whoever refuses it resets this. */
+  hasDropped = false;
 
   /** Number of arguments still expected of the present command; 0 between commands. */
   private expected = 0;
@@ -59,6 +61,23 @@ export class RequestParser {
     this.bulk = -1;
     this.at = 0;
     this.saved = null;
+    this.hasDropped = false;
+  }
+
+  /**
+   * After INCOMPLETE: gives the command up, and from now on only looks for its end. Returns how many of its bytes must
+   * not be offered again.
+   * @param offered its bytes so far
+   */
+  drop(offered: number): number {
+    const ofArgument = this.bulk < 0 ? 0 : Math.min(this.bulk, offered - this.at);
+    const dropped = this.at + ofArgument;
+    this.bulk -= ofArgument;
+    this.expected -= this.found;
+    this.found = this.at = 0;
+    this.saved = null;
+    this.hasDropped = true;
+    return dropped;
   }
 
   /**
@@ -66,7 +85,7 @@ export class RequestParser {
    * keeps them, and a reason not to try earlier.
    */
   wanted(): number {
-    return this.bulk >= 0 ? this.at + this.bulk + 2 : this.at + 1;
+    return this.bulk >= 0 && !this.hasDropped ? this.at + this.bulk + 2 : this.at + 1;
   }
 
   /**

@@ -307,13 +307,21 @@ export class Connections {
     let warm = start;
     while (at < end) {
       const next = parser.next(argv, buf, at, end);
-      if (next === INCOMPLETE) break;
+      if (next === INCOMPLETE) {
+        if (parser.hasDropped || parser.wanted() > this.server.memory.command) at += parser.drop(end - at);
+        break;
+      }
       if (next < 0) {
         this.refuseInput(client, next);
         return end;
       }
       const bytes = next - at;
       at = next;
+      if (parser.hasDropped) {
+        parser.reset();
+        this.dispatch.refuseDropped(client);
+        continue;
+      }
       if (argv.argc === 0) continue;
       if (this.router !== null) this.router.intake.taken += 1 + weightOf(bytes);
       this.dispatch.execute(client, argv);

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { memoryLimit } from '../platform/system.ts';
 import { Config } from '../session/config.ts';
 import { QuietLog } from '../sim/quiet-log.ts';
-import { planMemory, tellMemory } from './memory.ts';
+import { planMemory, planPartitions, tellMemory } from './memory.ts';
 
 const MB = 2 ** 20;
 const configOf = (directives: Record<string, string>) =>
@@ -59,4 +59,12 @@ test('the memory of a container is the least of what its groups may have', () =>
   } finally {
     fs.rmSync(root, { recursive: true });
   }
+});
+
+test('a single node with many databases takes fewer partitions, and a member that has no room for its own is refused', () => {
+  const partitions = (databases: number, total: number, hasPeers = false) =>
+    planPartitions(configOf({ databases: String(databases) }), host(total, 4144), hasPeers);
+  assert.deepEqual([partitions(16, 256), partitions(256, 24_000), partitions(256, 512, true)], [1024, 1024, 1024]);
+  assert.deepEqual([partitions(1000, 24_000), partitions(16_384, 24_000), partitions(16_384, 512)], [256, 16, 4]);
+  assert.throws(() => partitions(256, 128, true), /lower 'databases'/);
 });

@@ -3,7 +3,16 @@
  * everything else. Keys that don't fit are on disk only, so a small machine serves more data than it has memory.
  */
 import { GrammeError } from '../base/errors.ts';
-import { MOST_SHARDS, SHARD_BYTES, SHARDS_SHARE } from '../base/limits.ts';
+import {
+  COMMAND_SHARE,
+  LUA_MEMORY_BYTES,
+  LUA_SHARE,
+  MAX_COMMAND_BYTES,
+  MIN_COMMAND_BYTES,
+  MOST_SHARDS,
+  SHARD_BYTES,
+  SHARDS_SHARE,
+} from '../base/limits.ts';
 import type { Host } from '../ports/host.ts';
 import type { Log } from '../ports/log.ts';
 import type { Config } from '../session/config.ts';
@@ -37,6 +46,10 @@ export interface MemoryPlan {
   cache: number;
   /** The longest reply to one command. */
   reply: number;
+  /** The longest command and string, and the most that a transaction or script writes. */
+  command: number;
+  /** What a script may fill. */
+  script: number;
   /** What clients may take together (`maxmemory-clients`). */
   clients: number;
   isTight: boolean;
@@ -67,6 +80,8 @@ export function planMemory(config: Config, host: Sizes): MemoryPlan {
     objects: Math.min(heap, Math.max(room, MIN_KEYS_BYTES)),
     cache: Math.min(MAX_CACHE_BYTES, Math.max(MIN_CACHE_BYTES, Math.min(keys, room) / 4)),
     reply: Math.min(MAX_REPLY_BYTES, Math.max(MIN_REPLY_BYTES, total * REPLY_SHARE)),
+    command: Math.min(MAX_COMMAND_BYTES, Math.max(MIN_COMMAND_BYTES, (total - OWN_BYTES) * COMMAND_SHARE)),
+    script: Math.min(LUA_MEMORY_BYTES, total * LUA_SHARE),
     clients: clientBytes(config, keys) || Math.max(MIN_CLIENTS_BYTES, total * CLIENTS_SHARE),
     isTight: Math.min(keys, room) < TIGHT_BELOW_BYTES,
   };

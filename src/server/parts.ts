@@ -1,5 +1,5 @@
 /** Commands that run as parts of another one: those of a transaction, and those that a script calls. */
-import { ReplyError } from '../base/errors.ts';
+import { ReplyError, writesTooMuch } from '../base/errors.ts';
 import { type CommandContext, RunAgain } from '../commands/command.ts';
 import type { Command } from '../commands/table.ts';
 import type { Random } from '../ports/clock.ts';
@@ -86,9 +86,12 @@ export class Parts {
   }
 
   /** Runs a transaction's commands. Their replies follow one another. */
-  all(parts: readonly (readonly [db: number, argv: Argv])[]): void {
+  all(parts: readonly (readonly [db: number, argv: Argv])[], mostBytes: number): void {
     const c = this.whole;
     const { argv, client, db, out, replyStart } = c;
+    const { journal, whole } = c.keys;
+    const { done } = whole;
+    const began = journal.w.pos;
     c.parent = argv;
     // later replies are put in their places then
     const pieces: Buffer[] = [];
@@ -98,6 +101,7 @@ export class Parts {
         if (client.tracking !== null) this.trackedReads.part(client, part, argv);
         const command = c.table.resolve(part)!;
         this.run(number, command, part);
+        if (journal.w.pos - began > mostBytes && whole.done === done) throw writesTooMuch(mostBytes);
         if (c.deferred === null) continue;
         pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
         const started = c.clock.monotonic();

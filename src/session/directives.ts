@@ -127,7 +127,13 @@ const SECTIONS: Record<string, Row[]> = {
     ['tls-prefer-server-ciphers', 'no', 'run', yesNo, "Follow this server's order of ciphers and not the client's."],
   ],
   General: [
-    ['databases', '16', 'start', integer(1n, BigInt(MAX_DATABASES)), `Databases that SELECT can choose from; in a cluster at most ${BYTE_DATABASES}.`],
+    [
+      'databases',
+      '16',
+      'start',
+      integer(1n, BigInt(MAX_DATABASES)),
+      `Databases that SELECT can choose from; in a cluster at most ${BYTE_DATABASES}.`,
+    ],
     [
       'loglevel',
       'notice',

@@ -7,11 +7,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { runs } from '../sim/effort.ts';
+import { QuietLog } from '../sim/quiet-log.ts';
+import { SeededRandom } from '../sim/random.ts';
 import { Side } from '../sim/sides.ts';
 import { VirtualTime } from '../sim/time.ts';
 import { MISS } from './keyspace.ts';
 import { MemoryEngine } from './memory-engine.ts';
 import { applyRecord } from './replica.ts';
+import { Store } from './store.ts';
 
 /** Keeps the batches that folds have asked it to drop, until `catchUp`. */
 class LateEngine extends MemoryEngine {
@@ -248,3 +251,15 @@ test("with peers, a write of this node that comes back to it leaves a peer's tom
   await node.step('restart');
   assert.equal(node.intervals, 2);
 });
+
+for (const where of ['the journal', 'rows'])
+  test(`a start with fewer databases than a SWAPDB in ${where} has used is refused`, async () => {
+    const [time, engine] = [new VirtualTime(), new MemoryEngine()];
+    const { store } = await time.until(Side.open(1, time, true, engine), 10_000);
+    store.keys.whole.swap(0, 1);
+    if (where === 'rows') await time.until(store.reload(), 10_000);
+    await time.until(store.close(), 10_000);
+    const ports = { engine, clock: time, timers: time, random: new SeededRandom(2), log: new QuietLog() };
+    const opening = Store.open({ ...ports, databases: 1, partitions: 1, maxSiblings: 10, sync: 'everysec' });
+    await assert.rejects(time.until(opening, 10_000), /raise 'databases'/);
+  });

@@ -21,6 +21,8 @@ export class WholeDatabases {
   onFlush: (db: Database) => void = () => {};
   onSwap: () => void = () => {};
   readonly onFlushed: ((db: Database) => void)[] = [];
+  /** Counts the flushes and swaps of commands. These can't be undone. */
+  done = 0;
   private readonly keys: Keyspace;
 
   constructor(keys: Keyspace) {
@@ -31,6 +33,7 @@ export class WholeDatabases {
   flush(db: Database): void {
     const { keys } = this;
     keys.needsAll();
+    this.done++;
     const floor = keys.clock.next();
     recordFlush(keys.journal.w, db.index, floor);
     // a clock far ahead has stamped these keys, and no floor of this node is above them
@@ -96,6 +99,7 @@ export class WholeDatabases {
   /** Swaps the numbers by which clients know two databases. */
   swap(a: number, b: number): void {
     const { keys } = this;
+    this.done++;
     recordSwap(keys.journal.w, a, b);
     this.applySwap(a, b);
   }

@@ -86,7 +86,7 @@ export class Cjson {
     encode: (L) => {
       const { m, out } = this;
       if (m.count(L) !== 1) m.failArgument(L, 1, 'expected 1 argument');
-      out.begin();
+      out.begin(L);
       this.encode(L, this.of(L), m.at(L, 1), 0);
       return out.result(L);
     },
@@ -208,7 +208,7 @@ export class Cjson {
   private encodeTable(L: number, s: Settings, table: number, depth: number): void {
     const { m, out } = this;
     if (depth > s.encodeDepth || depth > MAX_DEPTH) m.fail(L, `Cannot serialise, excessive nesting (${depth})`);
-    out.check(L);
+    m.turn();
     const n = this.arrayLength(L, s, table);
     if (n > 0) {
       out.u8(91);
@@ -344,7 +344,7 @@ export class Cjson {
       return 'string';
     }
     const out = this.unescaped;
-    out.begin();
+    out.begin(L);
     for (;;) {
       out.copy(u8, this.at, at);
       this.at = at;

@@ -74,7 +74,7 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
     } else if (type === NUMBER) writeNumber(m.number(value));
     else if (type === BOOLEAN) out.u8(m.word(value) === 0 ? 0xc2 : 0xc3);
     else if (type === TABLE && level < MAX_NESTING) {
-      out.check(L);
+      m.turn();
       const table = m.word(value);
       const n = arrayLength(table);
       if (n >= 0) {
@@ -100,7 +100,7 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
   const pack: HostFunction = (L) => {
     const n = m.count(L);
     if (n === 0) m.failArgument(L, 0, 'MessagePack pack needs input.');
-    out.begin();
+    out.begin(L);
     for (let i = 1; i <= n; i++) write(L, m.at(L, i), 0);
     return out.result(L);
   };

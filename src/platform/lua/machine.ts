@@ -117,8 +117,11 @@ export class Machine {
   private turns = 0;
   /** The exception that `leave` has let through. */
   private leaving: unknown = null;
+  /** The limit of its memory. */
+  readonly mostBytes: () => number;
 
-  constructor(now: () => number, maxBytes = LUA_MEMORY_BYTES) {
+  constructor(now: () => number, mostBytes = () => LUA_MEMORY_BYTES) {
+    this.mostBytes = mostBytes;
     this.now = now;
     const a: Record<string, (...args: number[]) => number | undefined> = {};
     const module = luaModule();
@@ -131,7 +134,7 @@ export class Machine {
       this.hook(state);
       return undefined;
     };
-    a[IMPORTS.growMemory] = (bytes) => this.grow(bytes >>> 0, maxBytes);
+    a[IMPORTS.growMemory] = (bytes) => this.grow(bytes >>> 0);
     a[IMPORTS.copyMemory] = (to, from, bytes) => {
       moveBytes(this.u8, to, from, from + bytes);
       this.worked(bytes);
@@ -174,8 +177,8 @@ export class Machine {
     this.f64 = new Float64Array(buffer);
   }
 
-  private grow(bytes: number, maxBytes: number): number {
-    if (bytes > maxBytes) return 0;
+  private grow(bytes: number): number {
+    if (bytes > this.mostBytes()) return 0;
     try {
       this.ex.F.grow((bytes - this.u8.length + 65535) >>> 16);
     } catch {

@@ -3,29 +3,31 @@
  * string.
  */
 import { ByteWriter } from '../../base/bytes.ts';
-import { LUA_MEMORY_BYTES } from '../../base/limits.ts';
 import type { Machine } from './machine.ts';
 
 /** A buffer with more bytes than this is not kept for the next call. */
-const KEPT_BYTES = 1024 * 1024;
+export const KEPT_BYTES = 1024 * 1024;
 
 export class Output extends ByteWriter {
   private readonly m: Machine;
+  /** The state that has called the library. */
+  private L = 0;
 
   constructor(m: Machine) {
     super(16 * 1024);
     this.m = m;
   }
 
-  begin(): void {
+  begin(L: number): void {
+    this.L = L;
     this.pos = 0;
     if (this.buf.length > KEPT_BYTES) this.buf = Buffer.allocUnsafeSlow(KEPT_BYTES);
   }
 
-  /** Must be called for each table that is written. */
-  check(L: number): void {
-    this.m.turn();
-    if (this.pos > LUA_MEMORY_BYTES) this.m.fail(L, 'not enough memory');
+  /** The string is in this buffer and then in the machine as well, so it may have half of a script's memory. */
+  protected override grow(n: number): void {
+    if (this.pos + n > this.m.mostBytes() / 2) this.m.fail(this.L, 'not enough memory');
+    super.grow(n);
   }
 
   /** Pushes the string, as a function's only result. */

@@ -1,5 +1,6 @@
 /** The table `redis` of scripts. */
 import { createHash } from 'node:crypto';
+import { LUA_LOG_BYTES } from '../../base/limits.ts';
 import type { ScriptBytes, ScriptHost } from '../../ports/script-vm.ts';
 import { Argv } from '../../resp/argv.ts';
 import { REDIS_VERSION } from '../../session/version.ts';
@@ -126,10 +127,12 @@ export class RedisApi {
       if (Number.isNaN(level)) this.raise(L, 'First argument must be a number (log level).');
       if (level < 0 || level > LOG_WARNING) this.raise(L, 'Invalid debug level.');
       const words: string[] = [];
-      for (let i = 2; i <= argc; i++) {
+      for (let i = 2, left = LUA_LOG_BYTES; i <= argc && left > 0; i++) {
         if (!m.isString(m.at(L, i))) continue;
         m.ex.checkString(L, i, 0);
-        words.push(m.string(m.at(L, i)));
+        const word = m.string(m.at(L, i)).slice(0, left);
+        words.push(word);
+        left -= word.length;
       }
       this.host?.log(level, words.join(' '));
       return 0;

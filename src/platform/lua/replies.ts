@@ -1,6 +1,5 @@
 /** Converts between RESP and Lua's values, in both directions, as Redis does. */
 import { textOf } from '../../base/bytes.ts';
-import { LUA_MEMORY_BYTES } from '../../base/limits.ts';
 import type { ScriptBytes } from '../../ports/script-vm.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { BOOLEAN, type Machine, NUMBER, STRING, TABLE } from './machine.ts';
@@ -213,7 +212,7 @@ export class Replies {
   private writeTable(out: ReplyWriter, table: number, resp3: boolean, depth: number): void {
     const { m } = this;
     m.turn();
-    if (depth > MAX_NESTING || out.pos > LUA_MEMORY_BYTES) {
+    if (depth > MAX_NESTING) {
       out.error('ERR reached lua stack limit');
       return;
     }

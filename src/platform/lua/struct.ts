@@ -96,7 +96,7 @@ export function structLibrary(m: Machine, out: Output): Record<string, HostFunct
     let arg = 2;
     // a missing argument must be nil, and not absent: error texts show the difference
     m.pushNil(L);
-    out.begin();
+    out.begin(L);
     while (f.next()) {
       for (let n = f.padding(out.pos); n > 0; n--) out.u8(0);
       const { option } = f;
@@ -118,7 +118,7 @@ export function structLibrary(m: Machine, out: Output): Record<string, HostFunct
         out.copy(m.u8, from, from + size);
         if (option === 's') out.u8(0);
       } else f.control();
-      out.check(L);
+      m.turn();
     }
     return out.result(L);
   };

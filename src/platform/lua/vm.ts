@@ -5,7 +5,9 @@
  * A machine that is broken or has grown too large is discarded. The next script gets a new one, and scripts are
  * compiled again when they are called.
  */
-import { LIBRARY_LOAD_MS, LUA_KEPT_BYTES } from '../../base/limits.ts';
+import { workBuffer } from '../../base/bytes.ts';
+import { longReply } from '../../base/errors.ts';
+import { LIBRARY_LOAD_MS, LUA_KEPT_BYTES, LUA_MEMORY_BYTES } from '../../base/limits.ts';
 import type { Clock } from '../../ports/clock.ts';
 import {
   type Script,
@@ -22,7 +24,7 @@ import { Cjson } from './cjson.ts';
 import { cmsgpackLibrary } from './cmsgpack.ts';
 import { Libraries, type Registered } from './libraries.ts';
 import { BOOLEAN, LUA_ERROR, Machine, NIL, REGISTRY, STRING, Stuck, TABLE } from './machine.ts';
-import { Output } from './output.ts';
+import { KEPT_BYTES, Output } from './output.ts';
 import { REDIS_CONSTANTS, RedisApi } from './redis-api.ts';
 import { Replies } from './replies.ts';
 import { Random, Sandbox } from './sandbox.ts';
@@ -31,6 +33,8 @@ import { structLibrary } from './struct.ts';
 /** Registry indexes of the script's coroutine and of compiled scripts. */
 const THREAD = 1;
 const FIRST_SCRIPT = 1_000_000;
+/** The buffer for replies begins with this size. One that has grown beyond KEPT_BYTES is not used again. */
+const REPLY_BYTES = 16 * 1024;
 
 /** A machine with everything that scripts use. */
 class Place {
@@ -43,8 +47,8 @@ class Place {
   readonly libraries: Libraries;
   private lastNumber = FIRST_SCRIPT;
 
-  constructor(clock: Clock) {
-    const m = (this.m = new Machine(() => clock.monotonic()));
+  constructor(clock: Clock, mostBytes: () => number) {
+    const m = (this.m = new Machine(() => clock.monotonic(), mostBytes));
     this.replies = new Replies(m);
     this.api = new RedisApi(m, this.replies);
     const out = new Output(m);
@@ -96,13 +100,28 @@ interface Compiled extends Script {
 
 export class LuaVM implements ScriptVM {
   private place: Place | null = null;
-  private readonly out = new ReplyWriter(16 * 1024);
+  private readonly out = new ReplyWriter(REPLY_BYTES);
   private readonly reply: ScriptBytes = { buf: this.out.buf, start: 0, end: 0 };
   private name = '';
+  private memory = LUA_MEMORY_BYTES;
   private readonly clock: Clock;
 
   constructor(clock: Clock) {
     this.clock = clock;
+    this.out.limit = LUA_MEMORY_BYTES;
+    this.out.onLong = () => {
+      throw longReply(this.out.limit);
+    };
+  }
+
+  limit(memory: number, reply: number): void {
+    this.memory = memory;
+    this.out.limit = reply;
+  }
+
+  private ready(): Place {
+    this.place ??= new Place(this.clock, () => this.memory);
+    return this.place;
   }
 
   compile(source: Uint8Array): Script {
@@ -127,7 +146,7 @@ export class LuaVM implements ScriptVM {
   }
 
   private register(library: Library): Registered[] {
-    const place = (this.place ??= new Place(this.clock));
+    const place = this.ready();
     const { m, sandbox, libraries } = place;
     const until = this.clock.monotonic() + LIBRARY_LOAD_MS;
     m.atSafePoint = () => {
@@ -154,7 +173,7 @@ export class LuaVM implements ScriptVM {
   private load(script: Compiled): Place {
     const { library } = script;
     if (library !== null && (library.place === null || library.place !== this.place)) this.register(library);
-    const place = (this.place ??= new Place(this.clock));
+    const place = this.ready();
     if (library !== null) {
       script.number = library.numbers.get(script.name)!;
       return place;
@@ -228,6 +247,7 @@ export class LuaVM implements ScriptVM {
     const { out } = this;
     let ended = false;
     out.pos = 0;
+    if (out.buf.length > KEPT_BYTES) out.buf = workBuffer(REPLY_BYTES);
     try {
       const results = go();
       if (m.paused) return null;
