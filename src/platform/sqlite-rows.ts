@@ -64,9 +64,9 @@ const part = (start: string, length: string) => `substr(?1, ${start} + 1, ${leng
  * Columns of `RowBatch.puts`: db, place, start and length of the key, deadline, start and length of the state, spread;
  * and the checksum.
  */
-export const KEY_DIGITS = new Digits([4, 16, 10, 10, 16, 10, 10, 1, 10]);
+export const KEY_DIGITS = new Digits([5, 16, 10, 10, 16, 10, 10, 1, 10]);
 /** Columns of `RowBatch.entryPuts`: db, place, key, field, start of the actor, hlc, payload. */
-export const ENTRY_DIGITS = new Digits([4, 16, 10, 10, 10, 10, 10, 16, 10, 10]);
+export const ENTRY_DIGITS = new Digits([5, 16, 10, 10, 10, 10, 10, 16, 10, 10]);
 
 function putKeysSql(): string {
   const [db, pos, key, keyLength, deadline, state, stateLength, spread, crc] = KEY_DIGITS.columns;
@@ -139,8 +139,8 @@ const LIKELY_DATABASES = 256;
  * @param rows a query for all columns
  */
 const readKeys = (rows: string) => `SELECT CAST(group_concat(iif(
-    typeof(key) = 'blob' AND typeof(state) = 'blob' AND db BETWEEN 0 AND 9999 AND pos BETWEEN 0 AND ${LARGEST},
-    printf('%04d%016d%016d%d%010d%010d%010d', db, pos, deadline & ${LARGEST}, spread & 1,
+    typeof(key) = 'blob' AND typeof(state) = 'blob' AND db BETWEEN 0 AND 99999 AND pos BETWEEN 0 AND ${LARGEST},
+    printf('%05d%016d%016d%d%010d%010d%010d', db, pos, deadline & ${LARGEST}, spread & 1,
       ifnull(crc & ${NO_CRC - 1}, ${NO_CRC}), length(key), length(state)) || key || state,
     '${MALFORMED}'), '') AS BLOB) AS bytes
   FROM (${rows})`;
@@ -164,7 +164,7 @@ export function keysIn(bytes: Buffer): KeyRow[] {
   };
   while (at < bytes.length) {
     if (bytes[at] === MALFORMED.charCodeAt(0)) throw new Error('SQLITE_CORRUPT: a row is malformed');
-    const [db, pos, deadline, spread] = [number(4), number(16), number(16), number(1)];
+    const [db, pos, deadline, spread] = [number(5), number(16), number(16), number(1)];
     const [crc, keyBytes, stateBytes] = [number(10), number(10), number(10)];
     const mix = crc === NO_CRC ? mixOf(db, deadline, spread) : crc ^ crcOf(bytes, at, at + keyBytes + stateBytes);
     const key = bytes.latin1Slice(at, (at += keyBytes));

@@ -2,9 +2,21 @@
  * Divides the memory that a server has, that of its container or of the heap: a part is for keys, the rest for
  * everything else. Keys that don't fit are on disk only, so a small machine serves more data than it has memory.
  */
+import { GrammeError } from '../base/errors.ts';
+import {
+  COMMAND_SHARE,
+  LUA_MEMORY_BYTES,
+  LUA_SHARE,
+  MAX_COMMAND_BYTES,
+  MIN_COMMAND_BYTES,
+  MOST_SHARDS,
+  SHARD_BYTES,
+  SHARDS_SHARE,
+} from '../base/limits.ts';
 import type { Host } from '../ports/host.ts';
 import type { Log } from '../ports/log.ts';
 import type { Config } from '../session/config.ts';
+import { fewerPartitions } from '../store/shard.ts';
 
 const MB = 1024 * 1024;
 /** Memory of the program itself, without keys and clients, in bytes. */
@@ -34,6 +46,10 @@ export interface MemoryPlan {
   cache: number;
   /** The longest reply to one command. */
   reply: number;
+  /** The longest command and string, and the most that a transaction or script writes. */
+  command: number;
+  /** What a script may fill. */
+  script: number;
   /** What clients may take together (`maxmemory-clients`). */
   clients: number;
   isTight: boolean;
@@ -64,16 +80,36 @@ export function planMemory(config: Config, host: Sizes): MemoryPlan {
     objects: Math.min(heap, Math.max(room, MIN_KEYS_BYTES)),
     cache: Math.min(MAX_CACHE_BYTES, Math.max(MIN_CACHE_BYTES, Math.min(keys, room) / 4)),
     reply: Math.min(MAX_REPLY_BYTES, Math.max(MIN_REPLY_BYTES, total * REPLY_SHARE)),
+    command: Math.min(MAX_COMMAND_BYTES, Math.max(MIN_COMMAND_BYTES, (total - OWN_BYTES) * COMMAND_SHARE)),
+    script: Math.min(LUA_MEMORY_BYTES, total * LUA_SHARE),
     clients: clientBytes(config, keys) || Math.max(MIN_CLIENTS_BYTES, total * CLIENTS_SHARE),
     isTight: Math.min(keys, room) < TIGHT_BELOW_BYTES,
   };
+}
+
+/** The number of partitions. Rows do not depend on it, so a single node may choose; the nodes of a cluster must agree. */
+export function planPartitions(config: Config, host: Sizes, hasPeers: boolean): number {
+  const [databases, partitions] = [config.num('databases'), config.num('cluster-partitions')];
+  const memory = Math.min(host.totalMemoryBytes(), host.heapLimitBytes());
+  if (!hasPeers)
+    return fewerPartitions(databases, partitions, Math.min(MOST_SHARDS, (memory * SHARDS_SHARE) / SHARD_BYTES));
+  const bytes = databases * partitions * SHARD_BYTES;
+  if (bytes > memory)
+    throw new GrammeError(
+      'CONFIG',
+      `databases: ${databases} of ${partitions} partitions each take ${mb(bytes)} without any key, and there are ${mb(memory)}; lower 'databases'`,
+    );
+  return partitions;
+}
+
+function mb(bytes: number): string {
+  return `${Math.floor(bytes / MB)} MB`;
 }
 
 /** Logs how the memory is used, and what was asked for in vain. */
 export function tellMemory(config: Config, host: Sizes, log: Log): void {
   const { keys } = planMemory(config, host);
   const total = host.totalMemoryBytes();
-  const mb = (bytes: number) => `${Math.floor(bytes / MB)} MB`;
   if (config.num('maxmemory') === 0)
     log.info(
       { memory: total, heap: host.heapLimitBytes(), keys: Math.floor(keys) },

@@ -17,6 +17,8 @@ import type { Store } from './store.ts';
 /** How often the replicas are asked for damaged keys, in ms, and for how many at a time. */
 const HEAL_MS = 1000;
 const HEAL_KEYS = 256;
+/** Databases from this one on have no tombstones, as no cluster has so many: without keys they are not read. */
+const ALWAYS_READ = 256;
 
 type Parts = Pick<Store, 'engine' | 'keys' | 'fold' | 'damage'>;
 
@@ -69,7 +71,9 @@ export class Scrub {
     try {
       const found = await engine.verify();
       if (found !== null) damage.fileIsDamaged(found);
-      for (const db of (await engine.isEmpty()) ? [] : keys.databases) await this.checkRows(db, rests);
+      const mayHaveRows = (db: Database) => db.index < ALWAYS_READ || db.keys > 0;
+      for (const db of (await engine.isEmpty()) ? [] : keys.databases.filter(mayHaveRows))
+        await this.checkRows(db, rests);
       this.failure = null;
     } catch (error) {
       this.failure = String(error);
