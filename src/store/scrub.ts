@@ -2,7 +2,7 @@
  * The scrub reads all rows and checks them, so that damage is found while good copies exist, and before a client needs
  * the key (`damage`). It runs after a start and once a day. A small file is checked before the server serves.
  */
-import { SCRUB_MS, SCRUB_PAGE_ROWS, SCRUB_REST } from '../base/limits.ts';
+import { BYTE_DATABASES, SCRUB_MS, SCRUB_PAGE_ROWS, SCRUB_REST } from '../base/limits.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
 import type { KeyRow } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
@@ -17,8 +17,6 @@ import type { Store } from './store.ts';
 /** How often the replicas are asked for damaged keys, in ms, and for how many at a time. */
 const HEAL_MS = 1000;
 const HEAL_KEYS = 256;
-/** Databases from this one on have no tombstones, as no cluster has so many: without keys they are not read. */
-const ALWAYS_READ = 256;
 
 type Parts = Pick<Store, 'engine' | 'keys' | 'fold' | 'damage'>;
 
@@ -71,7 +69,8 @@ export class Scrub {
     try {
       const found = await engine.verify();
       if (found !== null) damage.fileIsDamaged(found);
-      const mayHaveRows = (db: Database) => db.index < ALWAYS_READ || db.keys > 0;
+      // no cluster has more databases, so the others have no tombstones
+      const mayHaveRows = (db: Database) => db.index < BYTE_DATABASES || db.keys > 0;
       for (const db of (await engine.isEmpty()) ? [] : keys.databases.filter(mayHaveRows))
         await this.checkRows(db, rests);
       this.failure = null;
