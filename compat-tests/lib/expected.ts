@@ -17,7 +17,8 @@ export type Expected = number | string | null | readonly Expected[] | ((reply: u
 
 export type ExpectedSequences = Readonly<Record<string, readonly (readonly [command: string, reply: Expected])[]>>;
 
-function plain(reply: Reply): unknown {
+/** A reply in the form of `Expected`. */
+export function plain(reply: Reply): unknown {
   if (isAggregate(reply)) return reply.items === null ? null : reply.items.map(plain);
   if (reply.type === ':') return Number(reply.text);
   if (reply.type === '-') return `-${reply.text}`;
@@ -65,7 +66,7 @@ async function play(sequence: ExpectedSequences[string], send: Send, way: Send):
 /**
  * The port of a newer redis-server. If it is set, the expected replies are checked with that server instead of Gramme.
  */
-const REFERENCE = Number(process.env['NEWER_REDIS'] ?? 0);
+export const REFERENCE = Number(process.env['NEWER_REDIS'] ?? 0);
 
 /** Defines tests that play all sequences in every way. */
 export function testExpected(sequences: ExpectedSequences): void {

@@ -21,6 +21,7 @@ import {
   rankOf,
   type StreamId,
 } from '../types/stream.ts';
+import { groupIn, hasNew } from '../types/stream-groups.ts';
 import { integer, integerFrom } from './args.ts';
 import type { Blocks, CommandContext, CommandSpec, Handler, KeySpec } from './command.ts';
 
@@ -251,18 +252,35 @@ export function blocks(grouped: boolean): Blocks {
       const isThere = key !== undefined && (await ask('EXISTS', key)).latin1Slice() === ':1\r\n';
       return isThere ? GROUP_GONE : STREAM_GONE;
     },
-    begun: async (argv, ask) => {
-      const { first, keys } = readReading(argv, grouped);
-      const args = argv.strings();
-      const from = grouped ? args.length : first + keys;
-      const ids = args.slice(from).map(async (id, i) => {
-        // if there is an entry, `+` does not wait
-        if (id !== '$' && id !== '+') return id;
-        return /\r\n(\d+-\d+)\r\n/.exec(await lastEntry(args[from + i - keys], ask))?.[1] ?? '0';
-      });
-      return Argv.from([...args.slice(0, from), ...(await Promise.all(ids))]);
-    },
+    needsKey: grouped,
+    hasNothingIn: grouped ? groupHasNothing : readerHasNothing,
+    begun: grouped ? undefined : withLastIds,
   };
+}
+
+function groupHasNothing(argv: Argv, _key: string, items: Items): boolean {
+  const { group: name, claim } = readReading(argv, true);
+  const group = groupIn(items, name!);
+  return claim === null && group !== null && !hasNew(items, group);
+}
+
+function readerHasNothing(argv: Argv, key: string, items: Items): boolean {
+  const { first, keys } = readReading(argv, false);
+  for (let i = first; i < first + keys; i++)
+    if (argv.str(i) === key && rankAfter(items, readId(argv.str(i + keys))) < items.size) return false;
+  return true;
+}
+
+/** XREAD with ids in the place of `$` and `+`. */
+async function withLastIds(argv: Argv, ask: (...args: string[]) => Promise<Buffer>): Promise<Argv> {
+  const { first, keys } = readReading(argv, false);
+  const args = argv.strings();
+  const ids = args.slice(first + keys).map(async (id, i) => {
+    // if there is an entry, `+` does not wait
+    if (id !== '$' && id !== '+') return id;
+    return /\r\n(\d+-\d+)\r\n/.exec(await lastEntry(args[first + i], ask))?.[1] ?? '0';
+  });
+  return Argv.from([...args.slice(0, first + keys), ...(await Promise.all(ids))]);
 }
 
 /** The last id of a stream, without later writes of this client. */

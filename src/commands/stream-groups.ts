@@ -6,18 +6,7 @@ import { ReplyError, SYNTAX_ERROR } from '../base/errors.ts';
 import type { Change } from '../store/change.ts';
 import type { Item, Items } from '../types/items.ts';
 import { STREAM } from '../types/kinds.ts';
-import {
-  FIRST_ID,
-  idAfter,
-  idIn,
-  idText,
-  LAST,
-  lastIdOf,
-  laterId,
-  rankAfter,
-  type StreamId,
-  topId,
-} from '../types/stream.ts';
+import { FIRST_ID, idAfter, idIn, idText, LAST, lastIdOf, laterId, rankAfter, type StreamId } from '../types/stream.ts';
 import {
   type Consumer,
   Counts,
@@ -29,6 +18,7 @@ import {
   type Group,
   groupField,
   groupIn,
+  hasNew,
   type Position,
   pendingField,
   pendingId,
@@ -84,10 +74,6 @@ interface Found {
 }
 
 const NOTHING_NEW: Found = { entries: [], positions: [], read: 0 };
-
-function hasNew(items: Items, group: Group): boolean {
-  return (topId(items) ?? FIRST_ID) > group.last || group.lateOnes(items, 1).length > 0;
-}
 
 /** Entries that a group has not got yet: first late ones, then those behind the last delivered one. */
 function findNew(stream: Change, items: Items, group: Group, count: number): Found {

@@ -91,6 +91,7 @@ export class Admission {
     const { context, gate, router } = this;
     if (gate.untilMs > 0 && gate.holds(context, command, argv)) return false;
     if (this.isBusyFor(client, command)) return false;
+    if (context.blocking.inTurn.size > 0 && context.blocking.holds(client, command, argv)) return false;
     // in a cluster another node may take what this node's disk refuses
     if (router !== null && !router.enter(client, command, argv)) return false;
     if (!command.write) {

@@ -6,6 +6,9 @@
  * longest-waiting client is *rung*, one for each new element; clients that read without taking are always rung. Then
  * the command runs again as an ordinary one: placed, replicated, retried and undone like any other. So nothing is taken
  * out before somebody has asked for it, and a node that dies while its clients wait loses nothing.
+ *
+ * On a node that is alone a waiter has its turn before the next command begins, as in Redis. Its reply is sent later,
+ * but what it has found is nearly always known at once. Until that is known, other commands on its keys wait.
  */
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
 import { ReplyError } from '../base/errors.ts';
@@ -18,7 +21,9 @@ import type { Timer } from '../ports/clock.ts';
 import { Argv } from '../resp/argv.ts';
 import { bulksOf, type ReplyWriter } from '../resp/reply.ts';
 import type { Client } from '../session/client.ts';
+import type { Waits } from '../session/server.ts';
 import type { Database, KeyPlace, Keyspace } from '../store/keyspace.ts';
+import type { Items } from '../types/items.ts';
 import { COLLECTIONS, NONE, STREAM } from '../types/kinds.ts';
 import type { Runner } from './runner.ts';
 
@@ -68,16 +73,36 @@ interface Waiter {
 const nameOf = (db: number, key: string) => `${db}:${key}`;
 
 /** Has a command found nothing to take? */
-const isNothing = (reply: Buffer) => /^([*$]-1|_)\r\n$/.test(reply.toString('latin1', 0, Math.min(reply.length, 6)));
+const isNothing = (buf: Buffer, at = 0) => /^([*$]-1|_)\r\n/.test(buf.toString('latin1', at, at + 5));
+/** The first character of an error reply: '-'. */
+const ERROR = 45;
+
+/** A command that is run for a waiting client. */
+interface Asked {
+  readonly reply: Promise<Buffer>;
+  /** Has it found something? Null if only the reply will tell. */
+  readonly found: boolean | null;
+  /** It waits for the end of CLIENT PAUSE, like all that could overtake it. */
+  readonly isPaused: boolean;
+}
 
 export class Blocking {
   /** Clients in WAIT or WAITAOF (`copies`), and how CLIENT UNBLOCK ends that. */
   readonly counting = new Map<Client, (error?: ReplyError) => void>();
+  /** Something has changed that may serve a waiter. */
+  isDue = false;
+  /** Rung clients of a node that is alone, while it is unknown what they find. */
+  readonly inTurn = new Set<Blocked>();
+  /** Clients whose commands wait for those. */
+  private readonly behind: Client[] = [];
   private readonly blocked = new Map<number, Blocked>();
   /** By the key's name; the longest-waiting clients come first. */
   private readonly waiters = new Map<string, Waiter[]>();
   private readonly touched = new Map<string, { db: number; key: string }>();
+  /** What must be done because whole databases have changed. */
+  private readonly chores: (() => void)[] = [];
   private looks = false;
+  private looksAtTickEnd = false;
   private lastId = 0;
   private epoch = 0;
   private renewedAt = 0;
@@ -90,13 +115,56 @@ export class Blocking {
 
   /** From now on the keyspace reports changes of whole databases. */
   follow(keys: Keyspace): void {
-    const { timers } = this.runner;
-    keys.whole.onFlushed.push((db) => timers.endOfTick(() => this.flushed(db)));
-    keys.whole.onSwap = () => timers.endOfTick(() => this.swapped());
+    const soon = (chore: () => void) => {
+      this.chores.push(chore);
+      this.lookSoon();
+    };
+    keys.whole.onFlushed.push((db) => soon(() => this.flushed(db)));
+    keys.whole.onSwap = () => soon(() => this.swapped());
   }
 
   join(cluster: Cluster): void {
     this.cluster = cluster;
+  }
+
+  private get isAlone(): boolean {
+    return this.cluster === null || this.cluster.isAlone;
+  }
+
+  /** What this node's clients wait for. */
+  waits(): Waits {
+    const keys = new Set<string>();
+    const needed = new Set<string>();
+    for (const { places, blocks } of this.blocked.values())
+      for (const { db, key } of places) {
+        keys.add(nameOf(db.index, key));
+        if (blocks.needsKey) needed.add(nameOf(db.index, key));
+      }
+    return { keys: keys.size, neededKeys: needed.size };
+  }
+
+  // ------------------------------------------------------------------ waiters come first
+
+  /** Called before a command begins, if something is due. */
+  serve(): void {
+    if (this.isAlone) this.lookAll();
+  }
+
+  /** Must the present command let a waiter have its turn? Then it runs again later. */
+  holds(client: Client, command: Command, argv: Argv): boolean {
+    const { runner } = this;
+    const inTurn = [...this.inTurn];
+    if (!command.keyed || inTurn.some((b) => b.client === client.standsFor)) return false;
+    const names = new Set(inTurn.flatMap((b) => b.places.map(({ db, key }) => nameOf(db.index, key))));
+    const positions = runner.table.keyPositions(command.spec, argv) ?? [];
+    if (!positions.some((i) => names.has(nameOf(runner.dbOf(argv, i).index, argv.str(i))))) return false;
+    runner.suspend(client, argv);
+    this.behind.push(client);
+    return true;
+  }
+
+  private endTurn(b: Blocked): void {
+    if (this.inTurn.delete(b)) for (const client of this.behind.splice(0)) this.runner.retry(client);
   }
 
   // ------------------------------------------------------------------ a client's side
@@ -128,36 +196,76 @@ export class Blocking {
       };
       client.blocked = b.id;
       this.blocked.set(b.id, b);
-      void this.attempt(b, true);
+      this.attempt(b, true);
     });
   }
 
-  private async attempt(b: Blocked, first: boolean): Promise<void> {
+  /** Runs a command for a waiting client, wherever its keys are. */
+  private ask({ client }: Blocked, argv: Argv, resp: 2 | 3, written: Client['written']): Asked {
+    const { output, server, virtuals } = this.runner;
+    const virtual = virtuals.take(client.db, resp, false);
+    virtual.written = written;
+    virtual.standsFor = client;
+    const reply = new Promise<Buffer>((resolve) => {
+      virtual.sink = (buf, start, end) => resolve(Buffer.from(buf.subarray(start, end)));
+    });
+    // the client's command has been counted
+    server.stats.commands--;
+    virtuals.run(virtual, argv);
+    const { buf, pos } = output.w;
+    const start = this.runner.replyStart;
+    // in a cluster the reply may still be taken back
+    const isKnown = this.isAlone && !virtual.waiting && pos > start && buf[start] !== ERROR;
+    return { reply, found: isKnown ? !isNothing(buf, start) : null, isPaused: server.waitingForGate.has(virtual) };
+  }
+
+  private askerFor(b: Blocked): (...args: string[]) => Promise<Buffer> {
+    return (...args) => this.ask(b, Argv.from(args), 2, null).reply;
+  }
+
+  private attempt(b: Blocked, first: boolean): void {
     b.runs = true;
     b.rung = false;
     // it has a command under way, like any other client
     b.client.isBlocked = false;
-    const { db } = b.client;
-    const ask = (...args: string[]) => this.runner.virtuals.ask(Argv.from(args), db, 2);
     // both at once: what others write from now on counts as later
-    const begun = first ? b.blocks.begun?.(b.argv, ask) : undefined;
-    const reply = await this.runner.virtuals.ask(b.argv, b.client.db, b.client.resp, b.client.written);
+    const begun = first ? b.blocks.begun?.(b.argv, this.askerFor(b)) : undefined;
+    const { reply, found, isPaused } = this.ask(b, b.argv, b.client.resp, b.client.written);
+    if (found === false && begun === undefined) {
+      b.runs = false;
+      this.waitOn(b, first);
+      return;
+    }
+    if (found) {
+      // it only waits for its reply
+      for (const place of b.places) this.say(b, place, GONE);
+      b.places = [];
+    } else if (!first && !isPaused && this.isAlone) this.inTurn.add(b);
+    void this.conclude(b, first, reply, begun);
+  }
+
+  private async conclude(b: Blocked, first: boolean, asked: Promise<Buffer>, begun?: Promise<Argv>): Promise<void> {
+    const reply = await asked;
     if (begun !== undefined) b.argv = await begun;
-    const error = !first && reply[0] === 45 ? await b.blocks.lost?.(reply.latin1Slice(), ask) : undefined;
+    const failed = reply[0] === ERROR;
+    const error = !first && failed ? await b.blocks.lost?.(reply.latin1Slice(), this.askerFor(b)) : undefined;
     b.runs = false;
     const nothing = isNothing(reply) || error === null;
     if (b.over) {
       // its client has gone meanwhile: what was taken for it goes back
-      const back = nothing || reply[0] === 45 ? null : b.blocks.giveBack?.(b.argv, bulksOf(reply));
+      const back = nothing || failed ? null : b.blocks.giveBack?.(b.argv, bulksOf(reply));
       if (back) void this.runner.virtuals.ask(back, b.client.db, 2);
-      return;
-    }
-    if (!nothing) {
-      this.end(b, (out) => (error ? out.error(error) : out.rawBytes(reply)));
-      return;
-    }
+    } else if (nothing) this.waitOn(b, first);
+    else this.end(b, (out) => (error ? out.error(error) : out.rawBytes(reply)));
+    // it may have been rung again: then that run ends its turn
+    if (!b.runs) this.endTurn(b);
+  }
+
+  /** The command has found nothing. */
+  private waitOn(b: Blocked, first: boolean): void {
     if (first) {
       const ms = b.blocks.timeoutMs(b.argv);
+      b.client.hasTimeout = ms > 0;
       if (ms > 0)
         b.timer = this.runner.timers.after(ms, () => {
           // what is being taken for it at the moment is still given to it
@@ -176,7 +284,7 @@ export class Blocking {
     b.again?.cancel();
     const againMs = b.blocks.againMs?.(b.argv) ?? 0;
     if (againMs > 0) b.again = this.runner.timers.after(againMs, () => this.ring(b.id));
-    if (b.rung) void this.attempt(b, false);
+    if (b.rung) this.attempt(b, false);
   }
 
   private giveUp(b: Blocked): void {
@@ -200,6 +308,8 @@ export class Blocking {
     b.timer?.cancel();
     b.again?.cancel();
     this.blocked.delete(b.id);
+    // its reply may never come
+    if (b.runs && this.inTurn.has(b)) this.runner.timers.endOfTick(() => this.endTurn(b));
     for (const place of b.places) this.say(b, place, GONE);
   }
 
@@ -229,7 +339,7 @@ export class Blocking {
     const b = this.blocked.get(id);
     if (b === undefined) return;
     if (b.runs) b.rung = true;
-    else void this.attempt(b, false);
+    else this.attempt(b, false);
   }
 
   /** Databases have changed names: a client that waits for a key now waits for the one of that name in its database. */
@@ -294,7 +404,10 @@ export class Blocking {
       list[at].rungAt = 0;
     }
     // something may have arrived before the waiter was known here; and one that leaves may have left something
-    if (what === COMES || type !== STREAM) this.look(name, db, key);
+    if (what !== COMES && type === STREAM) return;
+    if (!this.isAlone) this.look(name, db, key);
+    // one that has just been rung in vain has left nothing
+    else if (what !== STAYS || !this.looks) this.touch(db, key);
   }
 
   private now(): number {
@@ -309,17 +422,30 @@ export class Blocking {
   private readonly touch = (db: number, key: string): void => {
     const name = nameOf(db, key);
     if (!this.waiters.has(name)) return;
-    if (this.touched.size === 0 && !this.looks) this.runner.timers.endOfTick(() => this.lookAll());
     this.touched.set(name, { db, key });
+    this.lookSoon();
   };
+
+  private lookSoon(): void {
+    this.isDue = true;
+    if (this.looksAtTickEnd || this.looks) return;
+    this.looksAtTickEnd = true;
+    this.runner.timers.endOfTick(() => {
+      this.looksAtTickEnd = false;
+      this.lookAll();
+    });
+  }
 
   /**
    * A client that is served may put something where another one waits: that one is served before anything else happens.
    */
   private lookAll(): void {
+    if (this.looks) return;
     this.looks = true;
     try {
-      while (this.touched.size > 0) {
+      while (this.isDue) {
+        this.isDue = false;
+        for (const chore of this.chores.splice(0)) chore();
         const all = [...this.touched];
         this.touched.clear();
         for (const [name, { db, key }] of all) this.look(name, db, key);
@@ -332,7 +458,7 @@ export class Blocking {
   /** Clients that wait for a stream are told that it is gone. */
   private flushed(db: Database): void {
     for (const [name, list] of this.waiters)
-      if (name.startsWith(nameOf(db.index, ''))) for (const w of list) if (w.type === STREAM) this.call(w);
+      if (name.startsWith(nameOf(db.index, ''))) for (const w of list.slice()) if (w.type === STREAM) this.call(w);
   }
 
   /** Rings as many clients as there are elements. */
@@ -361,9 +487,15 @@ export class Blocking {
           if (now - waiter.rungAt > RUNG_MS) left++;
           continue;
         }
-      }
+      } else if (type === STREAM && this.wouldFindNothing(waiter, key, o.state!.itemsOf(STREAM)!)) continue;
       this.call(waiter);
     }
+  }
+
+  /** A node that is alone looks after every change, so it spares the runs that would be in vain. */
+  private wouldFindNothing({ id, peer }: Waiter, key: string, items: Items): boolean {
+    const b = peer === null && this.isAlone ? this.blocked.get(id) : undefined;
+    return b?.blocks.hasNothingIn?.(b.argv, key, items) ?? false;
   }
 
   private call(waiter: Waiter): void {

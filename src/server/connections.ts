@@ -120,8 +120,8 @@ export class Connections {
   /** The other end has finished sending: it still gets its replies. */
   private inputEnded(client: Client): void {
     if (client.closed) return;
-    // nobody is left to receive what it waits for
-    if (client.blocked !== 0) {
+    // nobody is left to receive what it waits for; and a command that it has given up must not run after the pause
+    if (client.blocked !== 0 || this.dispatch.gate.waiting.has(client)) {
       this.close(client, false);
     } else if (client.waiting || client.held) client.endAfterWaiting = true;
     else this.close(client, true);

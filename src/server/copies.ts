@@ -80,7 +80,8 @@ export class Copies {
 
   /** Resolves with the copies besides one, when there are enough or the time is over (0: never). */
   count(client: Client, wanted: number, timeoutMs: number, onDisk: boolean): Promise<number> {
-    const { timers, blocking } = this.runner;
+    const { timers, blocking, clock } = this.runner;
+    const began = clock.monotonic();
     const ledger = this.ledgerOf(client);
     return new Promise((resolve, reject) => {
       let inquiries = new Map<string, Inquiry>();
@@ -88,6 +89,7 @@ export class Copies {
       const end = (error?: unknown) => {
         blocking.counting.delete(client);
         client.isBlocked = false;
+        client.extraMs = began - clock.monotonic();
         timer.cancel();
         limit?.cancel();
         if (error === undefined) resolve(this.tally(ledger, onDisk).copies);
@@ -130,6 +132,7 @@ export class Copies {
       const limit = timeoutMs > 0 ? timers.after(timeoutMs, () => end()) : null;
       blocking.counting.set(client, end);
       client.isBlocked = true;
+      client.hasTimeout = limit !== null;
       look();
     });
   }

@@ -6,6 +6,11 @@ import type { Argv } from '../resp/argv.ts';
 import type { Client } from '../session/client.ts';
 import type { Runner } from './runner.ts';
 
+/** An operator can always look at clients and end a pause. Another pause waits for its turn, as in Redis. */
+function passes({ fullName }: Command): boolean {
+  return fullName === 'client' || (fullName.startsWith('client|') && fullName !== 'client|pause');
+}
+
 export class Gate {
   /** Wall-clock ms; 0 while nothing is paused. */
   untilMs = 0;
@@ -17,11 +22,14 @@ export class Gate {
     this.runner = runner;
   }
 
-  /** @param untilMs 0 ends a pause */
+  /**
+   * Two pauses together last as long as the longer one, and hold what the stricter one holds.
+   * @param untilMs 0 ends a pause
+   */
   pause(untilMs: number, writesOnly: boolean): void {
     const { keys, timers } = this.runner;
-    this.untilMs = untilMs;
-    this.writesOnly = writesOnly;
+    this.writesOnly = writesOnly && (this.untilMs === 0 || this.writesOnly);
+    this.untilMs = untilMs === 0 ? 0 : Math.max(untilMs, this.untilMs);
     keys.keepsExpired = untilMs > 0;
     // not within the command that ends the pause: commands run one at a time
     if (untilMs === 0) timers.endOfTick(() => this.open());
@@ -35,15 +43,16 @@ export class Gate {
   /** Must the present command wait? Then it runs again later. */
   holds(c: CommandContext, command: Command, argv: Argv): boolean {
     this.look(c.now);
-    if (this.untilMs === 0 || command.spec.name === 'client' || command.fullName.startsWith('client|')) return false;
+    if (this.untilMs === 0 || passes(command)) return false;
     if (this.writesOnly && !mayWrite(c, command, argv)) return false;
+    c.client.lastCommand = command.fullName;
     this.runner.suspend(c.client, argv);
     this.waiting.add(c.client);
     return true;
   }
 
+  /** If another pause has begun meanwhile, it holds those again that it is meant for. */
   private open(): void {
-    if (this.untilMs > 0) return;
     const clients = [...this.waiting];
     this.waiting.clear();
     for (const client of clients) this.runner.retry(client);

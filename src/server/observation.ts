@@ -44,7 +44,12 @@ export class Observation {
   /** A command that began at this time is over. */
   took(client: Client, command: Command, argv: Argv, started: number): void {
     const { clock, stats } = this.context.server;
-    const ms = clock.monotonic() - started;
+    const ms = Math.max(0, clock.monotonic() - started + client.extraMs);
+    client.extraMs = 0;
+    if (client.standsFor !== null) {
+      client.standsFor.extraMs += ms;
+      return;
+    }
     // the node that has sent it for its client counts it; but what has kept this node busy must be visible here
     if (client.id !== 0) stats.called(command.stat, ms * 1000);
     stats.latency(command.stat.event, ms);

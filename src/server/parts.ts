@@ -22,8 +22,6 @@ export interface Whole extends CommandContext, Runner {
   parent: Argv | null;
   /** What will write the part's reply, if that comes later. */
   deferred: Promise<Reply> | null;
-  /** Where the whole command's reply begins. */
-  readonly replyStart: number;
 }
 
 export class Parts {

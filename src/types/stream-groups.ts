@@ -30,6 +30,7 @@ import {
   removedOf,
   STREAM_ITEMS,
   type StreamId,
+  topId,
 } from './stream.ts';
 
 // the second characters of their fields
@@ -314,6 +315,11 @@ export function groupsOf(items: Items): Groups {
 /** The group with this name; null if there is none. */
 export function groupIn(items: Items | null, name: string): Group | null {
   return items === null ? null : groupsOf(items).get(name);
+}
+
+/** Are there entries that a group has not got yet? */
+export function hasNew(items: Items, group: Group): boolean {
+  return (topId(items) ?? FIRST_ID) > group.last || group.lateOnes(items, 1).length > 0;
 }
 
 /** A group's content in a copy of its stream, whose entries have the context `seen`; null for any other item. */
