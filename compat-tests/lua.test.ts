@@ -297,7 +297,6 @@ test('errors have the same texts as in Redis', { skip }, async () => {
       return _G[{}]
       return _G[1]
       return rawget(_G, 'nope')
-      return type(os)
       return type(io)
       return type(debug)
       return type(package)
@@ -378,8 +377,8 @@ test('errors have the same texts as in Redis', { skip }, async () => {
       return redis.debug('x')
       return redis.acl_check_cmd('get', 'x')
       redis.acl_check_cmd()
-      return {redis.REDIS_VERSION_NUM, redis.REPL_ALL, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_NONE}
-      return {redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING, redis.REDIS_VERSION}
+      return {redis.REPL_ALL, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_NONE}
+      return {redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING}
     `),
   );
 });

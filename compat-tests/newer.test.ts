@@ -2,6 +2,10 @@
  * Commands and options that are newer than Redis 7.0, except deadlines of hash fields. The expected replies are those
  * of Redis 7.2 to 8.4, or of Valkey for commands that only it has.
  */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Redis } from 'ioredis';
+import { start } from '../src/index.ts';
 import { type ExpectedSequences, testExpected } from './lib/expected.ts';
 
 const WRONG_TYPE = '-WRONGTYPE Operation against a key holding the wrong kind of value';
@@ -9,6 +13,8 @@ const SYNTAX = '-ERR syntax error';
 const HELLO = '9555e8555c62dcfd';
 const between = (low: number, high: number) => (n: unknown) => typeof n === 'number' && n >= low && n <= high;
 const has = (text: string) => (reply: unknown) => String(reply).includes(text);
+const matches = (pattern: RegExp) => (reply: unknown) => pattern.test(String(reply));
+const script = (args: string) => `EVAL "return redis.call(${args})" 0`;
 
 const SEQUENCES: ExpectedSequences = {
   'ZRANK WITHSCORE': [
@@ -218,6 +224,48 @@ const SEQUENCES: ExpectedSequences = {
     ['CLIENT NO-TOUCH ON', 'OK'],
     ['CLIENT KILL MAXAGE 1000', 0],
   ],
+  'the version': [
+    ['INFO server', matches(/^redis_version:7\.4\.7\r$/m)],
+    ['HELLO', has('version,7.4.7')],
+    ['EVAL "return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM}" 0', ['7.4.7', 0x070407]],
+  ],
+  'commands that wait do not in scripts': [
+    ['RPUSH l a b', 2],
+    [script("'BLPOP', 'l', 0"), ['l', 'a']],
+    [script("'BLMOVE', 'l', 'm', 'LEFT', 'LEFT', 0"), 'b'],
+    [script("'BRPOP', 'l', 0"), null],
+    [script("'BRPOPLPUSH', 'l', 'm', 0"), null],
+    [script("'BZPOPMIN', 'z', 0"), null],
+    [script("'BZPOPMAX', 'z', 0"), null],
+    ['XGROUP CREATE s g 0 MKSTREAM', 'OK'],
+    [script("'XREAD', 'BLOCK', 0, 'STREAMS', 's', '$'"), null],
+    [script("'XREADGROUP', 'GROUP', 'g', 'c', 'BLOCK', 0, 'STREAMS', 's', '>'"), null],
+    [script("'WAIT', 5, 0"), 0],
+  ],
+  'os.clock, and nothing else of os': [
+    ['EVAL "local began = os.clock() while os.clock() - began < 0.002 do end return 1" 0', 1],
+    ['EVAL "local names = {} for name in pairs(os) do table.insert(names, name) end return names" 0', ['clock']],
+    ['EVAL "os.clock = 1" 0', has('readonly table')],
+  ],
+  "Valkey's name for the table redis": [
+    [`EVAL "return server.call('SET', KEYS[1], 'v')" 1 k`, 'OK'],
+    ['EVAL "return server == redis" 0', 1],
+  ],
+  'when a consumer last got an entry': [
+    ['XGROUP CREATE s g 0 MKSTREAM', 'OK'],
+    ['XGROUP CREATECONSUMER s g c', 1],
+    ['XREADGROUP GROUP g c STREAMS s 0', [['s', []]]],
+    ['XINFO CONSUMERS s g', matches(/^name,c,pending,0,idle,\d+,inactive,-1$/)],
+    ['XINFO STREAM s FULL', matches(/seen-time,\d+,active-time,-1,pel-count/)],
+    ['XADD s 1-0 f v', '1-0'],
+    ['XREADGROUP GROUP g c STREAMS s >', has('1-0')],
+    ['XINFO STREAM s FULL', matches(/seen-time,(\d+),active-time,\1,/)],
+    ['PAUSE 10', null],
+    ['XREADGROUP GROUP g c STREAMS s 0', has('1-0')],
+    ['XINFO CONSUMERS s g', (reply) => (reply as number[][]).every((c) => c[7] > c[5])],
+    ['XCLAIM s g d 0 1-0 JUSTID', ['1-0']],
+    ['XINFO STREAM s FULL', matches(/name,d,seen-time,(\d+),active-time,\1,/)],
+  ],
   WAITAOF: [
     ['SET k v', 'OK'],
     ['WAITAOF 2 0 0', '-ERR value is out of range, value must between 0 and 1'],
@@ -230,3 +278,39 @@ const SEQUENCES: ExpectedSequences = {
 };
 
 testExpected(SEQUENCES);
+
+test('what concerns one node: fields of INFO, CLIENT INFO and ACL LOG, and a library for Valkey', async (t) => {
+  const server = await start();
+  const [redis, other] = [new Redis(server.port), new Redis(server.port)];
+  t.after(async () => {
+    redis.disconnect();
+    other.disconnect();
+    await server.stop();
+  });
+  const shows = async (...lines: string[]) => {
+    const info = await redis.info();
+    for (const line of lines) assert.match(info, new RegExp(`^${line}\r$`, 'm'));
+  };
+  await redis.watch('a', 'b', 'a');
+  await other.subscribe('news');
+  assert.match(String(await redis.client('INFO')), / multi=-1 watch=2 /);
+  await shows('watching_clients:1', 'total_watched_keys:2', 'pubsub_clients:1', 'eventloop_cycles:[1-9]\\d*');
+  await shows(`listener0:name=tcp,bind=127.0.0.1.*,port=${server.port}`);
+
+  const began = Date.now();
+  for (const user of ['a', 'b', 'a']) await assert.rejects(redis.auth(user, 'wrong'), /WRONGPASS/);
+  const [again, once] = ((await redis.acl('LOG')) as unknown[][]).map((entry) => entry.slice(-6));
+  assert.deepEqual([again[0], again[2], again[4]], ['entry-id', 'timestamp-created', 'timestamp-last-updated']);
+  assert.deepEqual([again[1], once[1]], [0, 1]);
+  const times = [began, again[3], once[3], once[5], again[5], Date.now()].map(Number);
+  assert.deepEqual(times, [...times].sort());
+  await shows('acl_access_denied_auth:3', 'acl_access_denied_cmd:0');
+  await redis.config('RESETSTAT');
+  await shows('acl_access_denied_auth:0');
+
+  await redis.function(
+    'LOAD',
+    "#!lua name=l\nserver.register_function('f', function() return server.call('PING') end)",
+  );
+  assert.equal(await redis.fcall('f', 0), 'PONG');
+});

@@ -47,7 +47,8 @@ export function page(): string {
     '',
     'Made from the command table by `npm run docs`. Replies and error texts are those of Redis 7.0, compared byte for byte',
     'with a real server by the suite in `compat-tests`; what differs on purpose is at the end. Of what came later, in Redis 7.2',
-    'to 8.4 and in Valkey, the commands and options listed here are there.',
+    'to 8.4 and in Valkey, the commands and options listed here are there. `INFO` and `HELLO` report Redis 7.4, so that client',
+    "libraries use them. Scripts have `os.clock`, and Valkey's name `server` for the table `redis`.",
   ];
   for (const [group, title] of Object.entries(TITLES)) {
     const specs = groups.get(group);
@@ -69,6 +70,9 @@ export function page(): string {
     out.push(`| ${where} | ${kept.reason} |`);
   }
   out.push(
+    '| Redis 7.4 | what it has changed, and not added, is as in 7.0: the digits of floating point numbers, error texts, the names that `OBJECT ENCODING` gives, and the format of `DUMP`. `INFO keyspace` has no `subexpiry`, and `CONFIG GET` lists the directives of 7.0 |',
+    '| `XREADGROUP`, `XINFO` | a read that finds nothing writes nothing, as in Redis 7.0: it makes no consumer, and `idle` and `seen-time` stay as they are |',
+    '| `os.clock` | it counts the time that passes, and not that of the processor |',
     '| random access | `RANDOMKEY` takes a key near a random place on the ring: nearly, not exactly, evenly |',
     '| timing | of commands that are done in a moment, pipelined ones are not all timed: the others are taken to have taken as long as the next one that is |',
     '| `maxmemory` | it counts keys, not clients and their output. What no policy deletes and does not fit is on disk, so no write is refused with `OOM`, and the flag `allow-oom` of scripts changes nothing |',

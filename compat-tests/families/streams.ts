@@ -2,7 +2,7 @@
 // entries.
 
 import { described } from '../lib/described.ts';
-import { each, type Normaliser } from '../lib/normalise.ts';
+import { each, inOrder, type Normaliser, withoutFields } from '../lib/normalise.ts';
 import { blob, isAggregate, textOf } from '../lib/reply.ts';
 import { type Family, type StepLike, sequence, step } from '../lib/sequence.ts';
 
@@ -24,6 +24,8 @@ const withoutTimes: Normaliser = (reply) => {
   const items = reply.items.map((item, i) => (names[i - 1] === 'idle' ? blob('(some ms)') : withoutTimes(item)));
   return { ...reply, items };
 };
+
+const withoutActivity = inOrder(withoutFields('inactive', 'active-time'), withoutTimes);
 
 /** The third field of a pending entry is the time since its delivery. */
 const withoutIdleTimes = each((reply) => {
@@ -462,13 +464,13 @@ export const streams: Family = {
       'XREADGROUP GROUP g b COUNT 1 STREAMS k >',
       'XREADGROUP GROUP h a COUNT 1 STREAMS k >',
       'XINFO GROUPS k',
-      step('XINFO CONSUMERS k g', withoutTimes),
+      step('XINFO CONSUMERS k g', withoutActivity),
       'XINFO CONSUMERS k missing',
       'XINFO CONSUMERS missing g',
-      step('XINFO STREAM k FULL', withoutTimes),
-      step('XINFO STREAM k FULL COUNT 1', withoutTimes),
-      step('XINFO STREAM k FULL COUNT 0', withoutTimes),
-      step('XINFO STREAM k FULL COUNT -1', withoutTimes),
+      step('XINFO STREAM k FULL', withoutActivity),
+      step('XINFO STREAM k FULL COUNT 1', withoutActivity),
+      step('XINFO STREAM k FULL COUNT 0', withoutActivity),
+      step('XINFO STREAM k FULL COUNT -1', withoutActivity),
       'XINFO STREAM k FULL COUNT x',
       'XINFO STREAM k FULL COUNT',
       'XINFO STREAM k FULL BOGUS 1',

@@ -1,6 +1,6 @@
 // Users: the effect of rules, the errors for missing rights, and what happens to open connections.
 
-import { anyInteger, each, replaced, sorted, valuesOf } from '../lib/normalise.ts';
+import { anyInteger, each, inOrder, replaced, sorted, valuesOf, withoutFields } from '../lib/normalise.ts';
 import { type Family, on, pipelined, receive, type StepLike, sequence, step } from '../lib/sequence.ts';
 
 /** Makes a user `u` with these rules, plays steps on a connection of this user, and deletes the user. */
@@ -24,11 +24,18 @@ const dryRuns = (name: string, rules: string, commands: string[]) =>
     'ACL DELUSER u',
   ]);
 
-const entries = each(
-  valuesOf({ 'age-seconds': replaced(/^.*$/, 'some'), 'client-info': replaced(/^.* (cmd=\S+ user=\S+).*\n?$/s, '$1') }),
+const entries = inOrder(
+  withoutFields('entry-id', 'timestamp-created', 'timestamp-last-updated'),
+  each(
+    valuesOf({
+      'age-seconds': replaced(/^.*$/, 'some'),
+      'client-info': replaced(/^.* (cmd=\S+ user=\S+).*\n?$/s, '$1'),
+    }),
+  ),
 );
 
-const greeting = valuesOf({ id: anyInteger });
+// Gramme names a later release than the one that it is compared with
+const greeting = valuesOf({ id: anyInteger, version: replaced(/^7\.[04]\.\d+$/, '7.0.15') });
 const monitored = replaced(/^\d+\.\d+ \[(\d+) [^\]]+\]/, 'time [$1 address]');
 
 const KEYED = [

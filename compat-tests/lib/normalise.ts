@@ -109,6 +109,16 @@ export function valuesOf(changes: Record<string, Normaliser>): Normaliser {
   });
 }
 
+/** Leaves out fields that later releases have added to maps, at every depth. `newer.test.ts` checks those. */
+export function withoutFields(...names: string[]): Normaliser {
+  const change: Normaliser = (reply) => {
+    if (!isAggregate(reply) || !reply.items) return reply;
+    const isLater = (name: Reply) => !isAggregate(name) && names.includes(textOf(name));
+    return { ...reply, items: reply.items.filter((_, i, all) => !isLater(all[i - (i % 2)])).map(change) };
+  };
+  return change;
+}
+
 /** Rewrites the text of every leaf. */
 export function replaced(pattern: RegExp, by: string): Normaliser {
   const change: Normaliser = (reply) => {

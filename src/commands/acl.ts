@@ -186,7 +186,7 @@ function log(c: CommandContext): void {
   const entries = aclLog.entries.slice(0, count);
   out.array(entries.length);
   for (const entry of entries) {
-    out.map(7);
+    out.map(10);
     out.bulk('count');
     out.int(entry.count);
     for (const [name, text] of [
@@ -202,6 +202,12 @@ function log(c: CommandContext): void {
     out.double(formatDouble((c.now - entry.at) / 1000));
     out.bulk('client-info');
     out.bulk(entry.client);
+    out.bulk('entry-id');
+    out.int(entry.id);
+    out.bulk('timestamp-created');
+    out.int(entry.firstAt);
+    out.bulk('timestamp-last-updated');
+    out.int(entry.at);
   }
 }
 

@@ -83,7 +83,7 @@ const ofSet = (timeoutMs: Blocks['timeoutMs'], giveBack?: Blocks['giveBack']): B
 const scoreBack: Blocks['giveBack'] = (_, [key, member, score]) => Argv.from(['ZADD', key, score, member]);
 
 const common = {
-  flags: ['write', 'noscript', 'blocking'],
+  flags: ['write', 'blocking'],
   categories: ['list'],
   group: 'list',
   follows: true,
@@ -125,7 +125,7 @@ export const blockingCommands: CommandSpec[] = [
     ...common,
     name: 'blmove',
     arity: 6,
-    flags: ['write', 'denyoom', 'noscript', 'blocking'],
+    flags: ['write', 'denyoom', 'blocking'],
     keys: FROM_TO,
     blocks: { ...ofList(lastSeconds), moves: true },
     summary: 'Moves an element from one list to another; waits for one where there is none.',
@@ -138,7 +138,7 @@ export const blockingCommands: CommandSpec[] = [
     ...common,
     name: 'brpoplpush',
     arity: 4,
-    flags: ['write', 'denyoom', 'noscript', 'blocking'],
+    flags: ['write', 'denyoom', 'blocking'],
     keys: FROM_TO,
     blocks: { ...ofList(lastSeconds), moves: true },
     summary: 'Moves the last element of a list to the front of another; waits for one where there is none.',
@@ -170,7 +170,7 @@ export const blockingCommands: CommandSpec[] = [
       ...common,
       name: `bzpop${end}`,
       arity: -3,
-      flags: ['write', 'noscript', 'blocking', 'fast'],
+      flags: ['write', 'blocking', 'fast'],
       categories: ['sortedset'],
       group: 'sorted-set',
       keys: ALL_BUT_LAST,

@@ -30,6 +30,11 @@ function requestBytes(argv: Argv): number {
   return bytes;
 }
 
+/** The keys that a client watches, each once, with their databases. */
+export function watchedBy(client: Client): Set<string> {
+  return new Set(client.watched?.map(({ db, key }) => `${db}:${key}`));
+}
+
 /** The line of CLIENT LIST, without its end. */
 export function describeClient(c: CommandContext, client: Client): string {
   const { connection } = client;
@@ -44,7 +49,7 @@ export function describeClient(c: CommandContext, client: Client): string {
   return (
     `id=${client.id} addr=${connection.remote} laddr=${connection.local} fd=${connection.fd} name=${client.name}` +
     ` age=${seconds(client.createdMs)} idle=${seconds(client.lastMs)} flags=${flagsOf(client)} db=${client.db}` +
-    ` sub=${names?.[CHANNEL].size ?? 0} psub=${names?.[PATTERN].size ?? 0} ssub=${names?.[SHARD].size ?? 0} multi=${client.transaction?.parts.length ?? -1} qbuf=${input} qbuf-free=${room} argv-mem=${argument} multi-mem=${client.transaction?.bytes ?? 0} rbs=0 rbp=0` +
+    ` sub=${names?.[CHANNEL].size ?? 0} psub=${names?.[PATTERN].size ?? 0} ssub=${names?.[SHARD].size ?? 0} multi=${client.transaction?.parts.length ?? -1} watch=${watchedBy(client).size} qbuf=${input} qbuf-free=${room} argv-mem=${argument} multi-mem=${client.transaction?.bytes ?? 0} rbs=0 rbp=0` +
     ` obl=0 oll=${unsent > 0 ? 1 : 0} omem=${unsent} tot-mem=${CLIENT_BYTES + input + room + unsent}` +
     ` events=${client.paused ? '' : 'r'}${unsent > 0 ? 'w' : ''} cmd=${client.lastCommand || 'NULL'}` +
     ` user=${client.user?.name ?? '(superuser)'} redir=${client.tracking?.redirect ?? -1} resp=${client.resp} lib-name=${client.libName} lib-ver=${client.libVersion}`

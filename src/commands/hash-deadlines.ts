@@ -2,7 +2,7 @@
  * Deadlines of hashes' fields (since Redis 7.4), and commands that read, write or delete fields together with their
  * deadlines (since 8.0). `types/timed` describes how they are stored.
  */
-import { NOT_AN_INTEGER, ReplyError, WRONG_TYPE } from '../base/errors.ts';
+import { NOT_AN_INTEGER, ReplyError, SYNTAX_ERROR, WRONG_TYPE } from '../base/errors.ts';
 import { MOST_TIMED_MS } from '../base/limits.ts';
 import type { Argv } from '../resp/argv.ts';
 import type { Change } from '../store/change.ts';
@@ -147,6 +147,8 @@ interface Options {
   keepsOrDrops: boolean;
   /** FNX or FXX; '' for neither. */
   condition: string;
+  /** Valkey's NX or XX, about the key; '' for neither. */
+  keyCondition: string;
   /** The argument of the first field, and the end of the fields. */
   first: number;
   end: number;
@@ -162,7 +164,7 @@ const TIMES: Readonly<Record<string, readonly [seconds: boolean, relative: boole
 /** The options of HGETEX and HSETEX, in any order. @param per the number of arguments for each field */
 function readOptions(c: CommandContext, name: string, other: 'PERSIST' | 'KEEPTTL', per: number): Options {
   const { argv } = c;
-  const options: Options = { deadline: null, keepsOrDrops: false, condition: '', first: 0, end: 0 };
+  const options: Options = { deadline: null, keepsOrDrops: false, condition: '', keyCondition: '', first: 0, end: 0 };
   for (let i = 2; i < argv.argc; i++) {
     const word = argv.str(i).toUpperCase();
     if (word === 'FIELDS') {
@@ -185,6 +187,9 @@ function readOptions(c: CommandContext, name: string, other: 'PERSIST' | 'KEEPTT
     } else if (other === 'KEEPTTL' && (word === 'FNX' || word === 'FXX')) {
       if (options.condition !== '') throw new ReplyError('ERR Only one of FXX or FNX arguments can be specified');
       options.condition = word;
+    } else if (other === 'KEEPTTL' && (word === 'NX' || word === 'XX')) {
+      if (options.keyCondition !== '' && options.keyCondition !== word) throw SYNTAX_ERROR;
+      options.keyCondition = word;
     } else throw new ReplyError(`ERR unknown argument: ${argv.str(i)}`);
   }
   if (options.first === 0) throw new ReplyError('ERR missing FIELDS argument');
@@ -222,8 +227,12 @@ function replyValues({ out }: CommandContext, values: readonly (string | null)[]
 
 function hsetex(c: CommandContext): void {
   const { argv, out } = c;
-  const { deadline, keepsOrDrops, condition, first, end } = readOptions(c, 'hsetex', 'KEEPTTL', 2);
+  const { deadline, keepsOrDrops, condition, keyCondition, first, end } = readOptions(c, 'hsetex', 'KEEPTTL', 2);
   const hash = c.change(1, HASH);
+  if (keyCondition === (hash.size > 0 ? 'NX' : 'XX')) {
+    out.int(0);
+    return;
+  }
   for (let i = first; i < end && condition !== ''; i += 2) {
     if ((hash.get(fieldNamedBy(HASH, argv, i)) !== null) === (condition === 'FXX')) continue;
     out.int(0);
@@ -355,7 +364,7 @@ export const hashDeadlineCommands: CommandSpec[] = [
     keys: RW_UPDATE,
     since: '8.0.0',
     complexity: 'O(N) where N is the number of fields being set.',
-    syntax: `key [condition:<FNX | FXX>] [expiration:<${EXPIRATION} | KEEPTTL>] FIELDS numfields field value [field value ...]`,
+    syntax: `key [key-condition:<NX | XX>] [condition:<FNX | FXX>] [expiration:<${EXPIRATION} | KEEPTTL>] FIELDS numfields field value [field value ...]`,
     summary: 'Sets fields of a hash with a deadline, and if all of them exist or none does.',
     handler: hsetex,
   }),

@@ -31,6 +31,7 @@ import {
   Counts,
   consumerField,
   decodeDelivery,
+  encodeActivity,
   encodeDelivery,
   encodePositions,
   type Group,
@@ -303,9 +304,9 @@ function readGroup(
     const consumer = readString(r);
     if (consumers.has(consumer)) throw new TruncatedError();
     consumers.add(consumer);
-    items.push({ field: consumerField(name, consumer), data: '', num: readTime(r) });
-    // and the last time when it got an entry
-    if (edition >= TELLS_ACTIVITY) readTime(r);
+    const seen = readTime(r);
+    const active = edition >= TELLS_ACTIVITY ? readTime(r) : seen;
+    items.push({ field: consumerField(name, consumer), data: encodeActivity(seen, active), num: seen });
     for (let m = readLength(r); m > 0; m--) {
       const id = r.rawStr(ID_BYTES);
       const delivery = pending.get(id);

@@ -179,7 +179,6 @@ const UNKNOWN = refused('Unknown Redis command called from script');
 const WRONG_NUMBER = refused('Wrong number of args calling Redis command from script');
 const NOT_ALLOWED = refused('This Redis command is not allowed from script');
 const READ_ONLY = refused('Write commands are not allowed from read-only scripts.');
-const NO_BLOCK = 'command is not allowed with BLOCK option from scripts';
 const CAN_NOT_WAIT = refused(
   'This command has to wait for other nodes or for the disk: a script may do so before it writes',
 );
@@ -285,7 +284,6 @@ class Run implements ScriptHost {
     const forbidden = this.forbids(command);
     if (forbidden !== null) return this.answer(Buffer.from(`-${forbidden}\r\n`, 'latin1'));
     if (this.readOnly && (command.write || spec.flags.includes('may_replicate'))) return this.answer(READ_ONLY);
-    if (command.blocks && spec.blocks!.waits?.(part)) return this.answer(refused(`${part.str(0)} ${NO_BLOCK}`));
     if (name === 'time') return this.answer(this.time());
     if (name === 'select') return this.answer(this.select());
     if (command.keyed) this.need(command);

@@ -12,6 +12,7 @@ import {
   Counts,
   consumerField,
   decodeDelivery,
+  encodeActivity,
   encodeDelivery,
   encodePositions,
   extentOf,
@@ -19,6 +20,7 @@ import {
   groupField,
   groupIn,
   hasNew,
+  NEVER,
   type Position,
   pendingField,
   pendingId,
@@ -58,9 +60,13 @@ function writeGroup(
   stream.put(own, encodePositions(positions), read);
 }
 
-/** Notes that a consumer is active. @returns the event to report if the consumer is new */
-function see(c: CommandContext, stream: Change, group: Group, name: string): string[] {
-  stream.put(consumerField(group.name, name), '', c.now);
+/**
+ * Notes that a consumer is there. Returns the event to report if it is new.
+ * @param gets it gets an entry that it did not have
+ */
+function see(c: CommandContext, stream: Change, group: Group, name: string, gets: boolean): string[] {
+  const active = gets ? c.now : (group.consumers.get(name)?.active ?? NEVER);
+  stream.put(consumerField(group.name, name), encodeActivity(c.now, active), c.now);
   return group.consumers.has(name) ? [] : ['xgroup-createconsumer'];
 }
 
@@ -152,9 +158,9 @@ function xreadgroup(c: CommandContext): void {
     const stream = c.change(key, STREAM);
     const items = stream.items!;
     const from = groupIn(items, group)!;
-    const events = see(c, stream, from, consumer);
-    replyStream(c, key);
     const after = ids[key - first];
+    const events = see(c, stream, from, consumer, after === null);
+    replyStream(c, key);
     if (after !== null) replyHistory(c, stream, from, from.consumers.get(consumer), after, count);
     else {
       const claimed = idle[key - first];
@@ -250,7 +256,7 @@ class Claim {
   }
 
   take(entry: Item, field: string, count: number, at: number): void {
-    if (this.claimed.length === 0) this.events = see(this.c, this.stream, this.group, this.consumer);
+    if (this.claimed.length === 0) this.events = see(this.c, this.stream, this.group, this.consumer, true);
     this.stream.put(field, encodeDelivery({ consumer: this.consumer, count }), at);
     this.claimed.push(entry);
   }
@@ -476,7 +482,7 @@ function groupDestroy(c: CommandContext): void {
 function groupCreateConsumer(c: CommandContext): void {
   const { stream, group } = openGroup(c);
   const isNew = !group.consumers.has(c.argv.str(4));
-  if (isNew) stream.done(...see(c, stream, group, c.argv.str(4)));
+  if (isNew) stream.done(...see(c, stream, group, c.argv.str(4), false));
   c.out.int(isNew ? 1 : 0);
 }
 

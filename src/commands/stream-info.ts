@@ -12,6 +12,7 @@ import {
   type Group,
   groupIn,
   groupsOf,
+  NEVER,
   pendingField,
   pendingId,
   pendingRanks,
@@ -129,14 +130,16 @@ function infoConsumers(c: CommandContext): void {
   if (group === null) throw noSuchGroup(c);
   const consumers = consumersOf(group);
   out.array(consumers.length);
-  for (const { name, pending, seen } of consumers) {
-    out.map(3);
+  for (const { name, pending, seen, active } of consumers) {
+    out.map(4);
     out.bulk('name');
     out.bulk(name);
     out.bulk('pending');
     out.int(pending.size);
     out.bulk('idle');
     out.int(Math.max(0, now - seen));
+    out.bulk('inactive');
+    out.int(active === NEVER ? NEVER : Math.max(0, now - active));
   }
 }
 
@@ -248,12 +251,14 @@ function replyFull(c: CommandContext, items: Items, count: number): void {
     const consumers = consumersOf(group);
     out.bulk('consumers');
     out.array(consumers.length);
-    for (const { name, seen, pending } of consumers) {
-      out.map(4);
+    for (const { name, seen, active, pending } of consumers) {
+      out.map(5);
       out.bulk('name');
       out.bulk(name);
       out.bulk('seen-time');
       out.int(seen);
+      out.bulk('active-time');
+      out.int(active);
       out.bulk('pel-count');
       out.int(pending.size);
       out.bulk('pending');

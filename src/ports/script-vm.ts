@@ -1,7 +1,7 @@
 /**
  * The script port: a Lua 5.1 machine as Redis has it. It takes and returns bytes. Everything that a script calls, and
  * everything that could differ between two runs of it, comes from the host: so a script can run again with the same
- * result.
+ * result. Only `os.clock` is the machine's own, since it measures the run itself.
  */
 
 /** A command's arguments: argument i is buf[offsets[2i], offsets[2i + 1]). */

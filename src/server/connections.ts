@@ -215,6 +215,7 @@ export class Connections {
       bytes += client.bytes;
       if (!isTooSlow(client, config, now)) continue;
       const unsent = client.connection.pending();
+      stats.outputLimitDisconnections++;
       log.warn({ client: client.id, bytes: unsent }, 'closing a client that reached client-output-buffer-limit');
       this.close(client, false);
     }
@@ -259,6 +260,7 @@ export class Connections {
       client.pendingStart = client.pendingEnd = used = 0;
     }
     if (used + n > Math.min(this.mostBytes, this.server.config.num('client-query-buffer-limit'))) {
+      this.server.stats.inputLimitDisconnections++;
       this.server.log.warn(
         { client: client.id, bytes: used + n },
         'closing a client that reached client-query-buffer-limit',

@@ -15,8 +15,10 @@ interface Refusal {
 }
 
 export interface Entry extends Refusal {
+  readonly id: number;
   count: number;
-  /** Wall-clock ms of the last time. */
+  /** Wall-clock ms of the first time, and of the last. */
+  readonly firstAt: number;
   at: number;
 }
 
@@ -27,6 +29,9 @@ const LOOKED_AT = 10;
 export class AclLog {
   /** The latest comes first. */
   entries: Entry[] = [];
+  /** All refusals, also those that have left the log. */
+  readonly counts: Record<Reason, number> = { auth: 0, command: 0, key: 0, channel: 0 };
+  private nextId = 0;
   private readonly config: Config;
 
   constructor(config: Config) {
@@ -45,9 +50,16 @@ export class AclLog {
           e.user === refusal.user &&
           now - e.at <= SAME_MS,
       );
-    const count = same < 0 ? 1 : entries.splice(same, 1)[0].count + 1;
-    entries.unshift({ ...refusal, count, at: now });
+    const { id, count, firstAt } =
+      same < 0 ? { id: this.nextId++, count: 0, firstAt: now } : entries.splice(same, 1)[0];
+    entries.unshift({ ...refusal, id, count: count + 1, firstAt, at: now });
+    this.counts[refusal.reason]++;
     const most = this.config.num('acllog-max-len');
     if (entries.length > most) entries.length = most;
+  }
+
+  resetCounts(): void {
+    const { counts } = this;
+    counts.auth = counts.command = counts.key = counts.channel = 0;
   }
 }

@@ -91,6 +91,8 @@ interface Paused {
 }
 
 export class Scripts {
+  /** Scripts that were forgotten to make room for others. */
+  evicted = 0;
   readonly vm: ScriptVM;
   /** The paused script; other clients are refused meanwhile. */
   busy: Paused | null = null;
@@ -148,6 +150,7 @@ export class Scripts {
       if (n <= 0) return;
       if (known.loaded) continue;
       n--;
+      this.evicted++;
       this.known.delete(known.sha);
       this.vm.drop(known.script);
     }

@@ -175,6 +175,12 @@ export class Stats {
   connectionsRejected = 0;
   /** Clients that were closed because all together took too much memory. */
   evictedClients = 0;
+  /** Clients that were closed because they had sent too much, or taken too little. */
+  inputLimitDisconnections = 0;
+  outputLimitDisconnections = 0;
+  /** Ticks that had something to do, and their time. */
+  ticks = 0;
+  tickUsec = 0;
   /** Large keys that UNLINK has removed. */
   lazyFreed = 0;
   commands = 0;
@@ -210,6 +216,8 @@ export class Stats {
   private readonly operations = new Rate();
   private readonly input = new Rate();
   private readonly output = new Rate();
+  private readonly tickRate = new Rate();
+  private readonly tickUsecRate = new Rate();
 
   constructor(clock: Clock, config: Config) {
     this.clock = clock;
@@ -255,10 +263,21 @@ export class Stats {
     this.operations.sample(now, this.commands);
     this.input.sample(now, this.netIn);
     this.output.sample(now, this.netOut);
+    this.tickRate.sample(now, this.ticks);
+    this.tickUsecRate.sample(now, this.tickUsec);
   }
 
   operationsPerSecond(): number {
     return Math.floor(this.operations.perSecond());
+  }
+
+  ticksPerSecond(): number {
+    return Math.floor(this.tickRate.perSecond());
+  }
+
+  usecPerTick(): number {
+    const ticks = this.tickRate.perSecond();
+    return ticks > 0 ? Math.floor(this.tickUsecRate.perSecond() / ticks) : 0;
   }
 
   inputKbps(): number {
@@ -339,6 +358,9 @@ export class Stats {
     this.operations.restart();
     this.input.restart();
     this.output.restart();
+    this.tickRate.restart();
+    this.tickUsecRate.restart();
+    this.ticks = this.tickUsec = this.inputLimitDisconnections = this.outputLimitDisconnections = 0;
     this.errors.clear();
     this.lazyFreed = 0;
     for (const stat of commands) stat.clear();

@@ -40,6 +40,8 @@ const PENDING = 0x12;
 
 /** Stands for an unknown number of entries read. */
 export const UNKNOWN = -1;
+/** The time of activity of a consumer that has got no entry yet. */
+export const NEVER = -1;
 
 export interface Position {
   /** Everything up to this id was delivered ... */
@@ -132,13 +134,20 @@ export function pendingId(field: string): StreamId {
   return partsOf(field)[1];
 }
 
+/** The data of a consumer's item, whose number is `seen`. It is empty if both times are the same. */
+export function encodeActivity(seen: number, active: number): string {
+  return active === seen ? '' : String(active);
+}
+
 // ---------------------------------------------------------------------- the index
 
 const CURSOR = new Cursor<Shown>();
 
 export class Consumer {
   readonly name: string;
+  /** When it last read or claimed, or was made; and when it last got an entry, or NEVER. */
   seen = 0;
+  active = NEVER;
   readonly pending = new Sorted(SHOWN, CURSOR);
   /** The consumer has an item of its own. Another one may still have pending entries, from the other side of a cut. */
   named = false;
@@ -256,6 +265,7 @@ export class Group {
     const consumer = this.consumer(name);
     consumer.named = item !== null;
     consumer.seen = item?.num ?? 0;
+    consumer.active = item === null ? NEVER : Number(item.data || item.num);
     this.settle(consumer);
   }
 

@@ -6,7 +6,7 @@
  */
 import { ScriptError, type ScriptFunction } from '../../ports/script-vm.ts';
 import { FUNCTION, GLOBALS, type HostFunction, type Machine, NIL, REGISTRY, STRING, TABLE } from './machine.ts';
-import { REDIS_CONSTANTS, type RedisApi } from './redis-api.ts';
+import { REDIS_CONSTANTS, type RedisApi, VALKEY_NAME } from './redis-api.ts';
 import { errorText, type Replies } from './replies.ts';
 
 /** Registry index of the functions' globals. */
@@ -60,6 +60,8 @@ export class Libraries {
     }
     strict();
     m.readOnly(m.word(m.at(L, -1)), true);
+    ex.M(L, -1);
+    put(-3, VALKEY_NAME);
     put(-2, 'redis');
     strict();
     m.readOnly(m.word(m.at(L, -1)), true);

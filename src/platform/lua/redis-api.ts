@@ -11,6 +11,9 @@ const ERROR = 45;
 const REPL_ALL = 3;
 const LOG_WARNING = 3;
 
+/** The name of the table in scripts that are written for Valkey. */
+export const VALKEY_NAME = 'server';
+
 export const REDIS_CONSTANTS = {
   LOG_DEBUG: 0,
   LOG_VERBOSE: 1,

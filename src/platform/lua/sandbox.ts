@@ -69,6 +69,12 @@ export class Sandbox {
     m.ex.I(m.L, 0);
   }
 
+  /** Gives a library a second name. */
+  alias(library: string, name: string): void {
+    const { m } = this;
+    this.set(GLOBALS, name, () => m.ex.T(m.L, GLOBALS, m.text(library)));
+  }
+
   /** Makes everything that can be reached from the globals read-only, and reading an unknown global an error. */
   lock(): void {
     const { m } = this;

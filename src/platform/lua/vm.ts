@@ -21,9 +21,9 @@ import { bitLibrary } from './bit.ts';
 import { Cjson } from './cjson.ts';
 import { cmsgpackLibrary } from './cmsgpack.ts';
 import { Libraries, type Registered } from './libraries.ts';
-import { BOOLEAN, LUA_ERROR, Machine, NIL, REGISTRY, STRING, Stuck, TABLE } from './machine.ts';
+import { BOOLEAN, type HostFunction, LUA_ERROR, Machine, NIL, REGISTRY, STRING, Stuck, TABLE } from './machine.ts';
 import { Output } from './output.ts';
-import { REDIS_CONSTANTS, RedisApi } from './redis-api.ts';
+import { REDIS_CONSTANTS, RedisApi, VALKEY_NAME } from './redis-api.ts';
 import { Replies } from './replies.ts';
 import { Random, Sandbox } from './sandbox.ts';
 import { structLibrary } from './struct.ts';
@@ -31,6 +31,15 @@ import { structLibrary } from './struct.ts';
 /** Registry indexes of the script's coroutine and of compiled scripts. */
 const THREAD = 1;
 const FIRST_SCRIPT = 1_000_000;
+
+/** `os.clock`: seconds, to measure how long something takes. Unlike TIME it goes on while a script runs. */
+function osClock(m: Machine, clock: Clock): HostFunction {
+  const began = clock.monotonic();
+  return (L) => {
+    m.pushNumber(L, (clock.monotonic() - began) / 1000);
+    return 1;
+  };
+}
 
 /** A machine with everything that scripts use. */
 class Place {
@@ -56,11 +65,13 @@ class Place {
         bit: bitLibrary(m),
         struct: structLibrary(m, out),
         cmsgpack: cmsgpackLibrary(m, out),
+        os: { clock: osClock(m, clock) },
         redis: this.api.functions,
       },
       this.cjson,
     );
     this.sandbox.constants('redis', REDIS_CONSTANTS);
+    this.sandbox.alias('redis', VALKEY_NAME);
     this.sandbox.constants('cmsgpack', {
       _NAME: 'cmsgpack',
       _VERSION: 'lua-cmsgpack 0.4.0',
