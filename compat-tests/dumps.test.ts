@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { withoutFields } from './lib/normalise.ts';
 import { RawConnection } from './lib/raw-connection.ts';
 import { parseReply, type Reply, textOf } from './lib/reply.ts';
 import { hasRedisServer, startGramme, startRedis } from './lib/servers.ts';
@@ -74,6 +75,9 @@ function withoutNodes(reply: Reply): Reply {
   return { ...reply, items: reply.items.filter((_, i) => !names[i - 1]?.startsWith('radix-tree')).map(withoutNodes) };
 }
 
+/** Dumps have the format of Redis 7.0, which lacks this time. */
+const withoutActivity = withoutFields('active-time');
+
 test('dumps work in both directions', { skip: !hasRedisServer() && 'no redis-server here' }, async (t) => {
   const servers = [await startRedis(), await startGramme()];
   const connections = await Promise.all(servers.map((s) => RawConnection.connect(s.host, s.port)));
@@ -83,7 +87,8 @@ test('dumps work in both directions', { skip: !hasRedisServer() && 'no redis-ser
       if (known.some((list) => !list.includes(`\r\n${String(writes[0][0]).toLowerCase()}\r\n`))) continue;
       for (const [from, to] of [connections, [...connections].reverse(), [connections[1], connections[1]]]) {
         await t.test(`${name} from ${from === connections[0] ? 'redis-server' : 'gramme'}`, async () => {
-          const run = async (c: RawConnection, command: Command) => withoutNodes(parseReply(await c.send(command)));
+          const run = async (c: RawConnection, command: Command) =>
+            withoutActivity(withoutNodes(parseReply(await c.send(command))));
           for (const command of [['FLUSHALL'], ...writes]) await from.send(command);
           const dump = Buffer.from(textOf(await run(from, ['DUMP', 'k'])), 'latin1');
           const wanted: Reply[] = [];

@@ -384,8 +384,9 @@ test('errors have the same texts as in Redis', { skip }, async () => {
 });
 
 test("the library has the same functions as Redis's", { skip }, async () => {
+  // `os` and `server` are newer than Redis 7.0: newer.test.ts has them
   const names = (table: string) =>
-    `local t = {} for k, v in pairs(${table}) do if k ~= '__redis__err__handler' then t[#t + 1] = k .. ':' .. type(v) end end table.sort(t) return t`;
+    `local t = {} for k, v in pairs(${table}) do if k ~= '__redis__err__handler' and k ~= 'os' and k ~= 'server' then t[#t + 1] = k .. ':' .. type(v) end end table.sort(t) return t`;
   await compare(
     ['_G', 'redis', 'string', 'math', 'table', 'coroutine', 'cjson', 'cmsgpack', 'struct', 'bit'].map((table) => ({
       source: names(table),

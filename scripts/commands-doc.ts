@@ -71,7 +71,7 @@ export function page(): string {
   }
   out.push(
     '| Redis 7.4 | what it has changed, and not added, is as in 7.0: the digits of floating point numbers, error texts, the names that `OBJECT ENCODING` gives, and the format of `DUMP`. `INFO keyspace` has no `subexpiry`, and `CONFIG GET` lists the directives of 7.0 |',
-    '| `XREADGROUP`, `XINFO` | a read that finds nothing writes nothing, as in Redis 7.0: it makes no consumer, and `idle` and `seen-time` stay as they are |',
+    '| `XREADGROUP`, `XINFO` | a read that finds nothing writes nothing, as in Redis 7.0: it makes no consumer, and `idle` and `seen-time` stay as they are. `DUMP` and exports lack `active-time`: afterwards it is `seen-time` |',
     '| `os.clock` | it counts the time that passes, and not that of the processor |',
     '| random access | `RANDOMKEY` takes a key near a random place on the ring: nearly, not exactly, evenly |',
     '| timing | of commands that are done in a moment, pipelined ones are not all timed: the others are taken to have taken as long as the next one that is |',

@@ -46,7 +46,7 @@ function start(source: string, host = quiet, args: string[] = [], keys = 0, seed
 function assertClean(): void {
   assert.equal(
     start('local n = 0 for k in pairs(_G) do n = n + 1 end return n .. type(string.len) .. #KEYS'),
-    '$11\r\n34function0\r\n',
+    '$11\r\n36function0\r\n',
   );
 }
 
@@ -196,7 +196,6 @@ test('a script cannot change anything for others', () => {
   assert.equal(start('return cjson.encode({{{}}})'), '$8\r\n[[{}]]\r\n'.replace('$8', '$6'));
   assert.equal(start('return false'), '$-1\r\n');
   for (const name of [
-    'os',
     'io',
     'debug',
     'package',
