@@ -297,7 +297,6 @@ test('errors have the same texts as in Redis', { skip }, async () => {
       return _G[{}]
       return _G[1]
       return rawget(_G, 'nope')
-      return type(os)
       return type(io)
       return type(debug)
       return type(package)
@@ -378,15 +377,16 @@ test('errors have the same texts as in Redis', { skip }, async () => {
       return redis.debug('x')
       return redis.acl_check_cmd('get', 'x')
       redis.acl_check_cmd()
-      return {redis.REDIS_VERSION_NUM, redis.REPL_ALL, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_NONE}
-      return {redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING, redis.REDIS_VERSION}
+      return {redis.REPL_ALL, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_NONE}
+      return {redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING}
     `),
   );
 });
 
 test("the library has the same functions as Redis's", { skip }, async () => {
+  // `os` and `server` are newer than Redis 7.0: newer.test.ts has them
   const names = (table: string) =>
-    `local t = {} for k, v in pairs(${table}) do if k ~= '__redis__err__handler' then t[#t + 1] = k .. ':' .. type(v) end end table.sort(t) return t`;
+    `local t = {} for k, v in pairs(${table}) do if k ~= '__redis__err__handler' and k ~= 'os' and k ~= 'server' then t[#t + 1] = k .. ':' .. type(v) end end table.sort(t) return t`;
   await compare(
     ['_G', 'redis', 'string', 'math', 'table', 'coroutine', 'cjson', 'cmsgpack', 'struct', 'bit'].map((table) => ({
       source: names(table),

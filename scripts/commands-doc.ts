@@ -47,7 +47,8 @@ export function page(): string {
     '',
     'Made from the command table by `npm run docs`. Replies and error texts are those of Redis 7.0, compared byte for byte',
     'with a real server by the suite in `compat-tests`; what differs on purpose is at the end. Of what came later, in Redis 7.2',
-    'to 8.4 and in Valkey, the commands and options listed here are there.',
+    'to 8.4 and in Valkey, the commands and options listed here are there. `INFO` and `HELLO` report Redis 7.4, so that client',
+    "libraries use them. Scripts have `os.clock`, and Valkey's name `server` for the table `redis`.",
   ];
   for (const [group, title] of Object.entries(TITLES)) {
     const specs = groups.get(group);
@@ -69,6 +70,9 @@ export function page(): string {
     out.push(`| ${where} | ${kept.reason} |`);
   }
   out.push(
+    '| Redis 7.4 | what it has changed, and not added, is as in 7.0: the digits of floating point numbers, error texts, the names that `OBJECT ENCODING` gives, and the format of `DUMP`. `INFO keyspace` has no `subexpiry`, and `CONFIG GET` lists the directives of 7.0 |',
+    '| `XREADGROUP`, `XINFO` | a read that finds nothing writes nothing, as in Redis 7.0: it makes no consumer, and `idle` and `seen-time` stay as they are. `DUMP` and exports lack `active-time`: afterwards it is `seen-time` |',
+    '| `os.clock` | it counts the time that passes, and not that of the processor |',
     '| random access | `RANDOMKEY` takes a key near a random place on the ring: nearly, not exactly, evenly |',
     '| timing | of commands that are done in a moment, pipelined ones are not all timed: the others are taken to have taken as long as the next one that is |',
     '| `maxmemory` | it counts keys, not clients and their output. What no policy deletes and does not fit is on disk, so no write is refused with `OOM`, and the flag `allow-oom` of scripts changes nothing |',
@@ -76,6 +80,7 @@ export function page(): string {
     '| `CLIENT TRACKING` | with tens of commands in one write, a client is told of their changes behind all of them. On a cluster a change may be told more than once, and with more nodes than copies also one of its own under `NOLOOP`; of a script at another node only the keys that it names are tracked; `REDIRECT` takes clients of the same node; keys that move to another node may be told though nobody has changed them |',
     '| `PUBSUB`, `FUNCTION` | on a cluster they answer for all nodes. Subscribers of a node that has fallen silent are listed for five minutes more, as it may only be standing still |',
     '| `MONITOR`, `INFO commandstats`, `SLOWLOG` | on a cluster the node that a client is connected to shows and counts its commands, but not what its scripts call at another node. A slow command is in the log of the node that has run it |',
+    '| `CLIENT PAUSE` | it holds no `CLIENT` command except another `PAUSE`, so `CLIENT UNPAUSE` also ends a pause of all commands |',
     '| `WAIT` | on a cluster it counts the homes that have all earlier writes of the connection, less one: 2 if three have them. Over several keys it is the least; a command counts for all keys that it names, and a flush or a script that may have used other keys for all there are. On a single node and within `MULTI` it is 0 at once. It does not wait for nodes of an earlier release, and does not count them |',
     '| `WAITAOF` | `numlocal` 1 waits until the node that the client is connected to has everything on disk, whatever `appendfsync` says. Replicas are counted as in `WAIT`, once they have the writes on disk, which they are asked to do at once |',
     '| `HEXPIRE` | a field that has fallen due is gone for every command; in Redis `HLEN` counts it, and `EXISTS` sees a hash that has no other, until it is removed |',

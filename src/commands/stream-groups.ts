@@ -6,29 +6,21 @@ import { ReplyError, SYNTAX_ERROR } from '../base/errors.ts';
 import type { Change } from '../store/change.ts';
 import type { Item, Items } from '../types/items.ts';
 import { STREAM } from '../types/kinds.ts';
-import {
-  FIRST_ID,
-  idAfter,
-  idIn,
-  idText,
-  LAST,
-  lastIdOf,
-  laterId,
-  rankAfter,
-  type StreamId,
-  topId,
-} from '../types/stream.ts';
+import { FIRST_ID, idAfter, idIn, idText, LAST, lastIdOf, laterId, rankAfter, type StreamId } from '../types/stream.ts';
 import {
   type Consumer,
   Counts,
   consumerField,
   decodeDelivery,
+  encodeActivity,
   encodeDelivery,
   encodePositions,
   extentOf,
   type Group,
   groupField,
   groupIn,
+  hasNew,
+  NEVER,
   type Position,
   pendingField,
   pendingId,
@@ -69,9 +61,13 @@ function writeGroup(
   stream.put(own, encodePositions(positions), read);
 }
 
-/** Notes that a consumer is active. @returns the event to report if the consumer is new */
-function see(c: CommandContext, stream: Change, group: Group, name: string): string[] {
-  stream.put(consumerField(group.name, name), '', c.now);
+/**
+ * Notes that a consumer is there. Returns the event to report if it is new.
+ * @param gets it gets an entry that it did not have
+ */
+function see(c: CommandContext, stream: Change, group: Group, name: string, gets: boolean): string[] {
+  const active = gets ? c.now : (group.consumers.get(name)?.active ?? NEVER);
+  stream.put(consumerField(group.name, name), encodeActivity(c.now, active), c.now);
   return group.consumers.has(name) ? [] : ['xgroup-createconsumer'];
 }
 
@@ -85,10 +81,6 @@ interface Found {
 }
 
 const NOTHING_NEW: Found = { entries: [], positions: [], read: 0 };
-
-function hasNew(items: Items, group: Group): boolean {
-  return (topId(items) ?? FIRST_ID) > group.last || group.lateOnes(items, 1).length > 0;
-}
 
 /** Entries that a group has not got yet: first late ones, then those behind the last delivered one. */
 function findNew(stream: Change, items: Items, group: Group, count: number): Found {
@@ -168,9 +160,9 @@ function xreadgroup(c: CommandContext): void {
     const stream = c.change(key, STREAM);
     const items = stream.items!;
     const from = groupIn(items, group)!;
-    const events = see(c, stream, from, consumer);
-    replyStream(c, key);
     const after = ids[key - first];
+    const events = see(c, stream, from, consumer, after === null);
+    replyStream(c, key);
     if (after !== null) replyHistory(c, stream, from, from.consumers.get(consumer), after, count);
     else {
       const claimed = idle[key - first];
@@ -266,7 +258,7 @@ class Claim {
   }
 
   take(entry: Item, field: string, count: number, at: number): void {
-    if (this.claimed.length === 0) this.events = see(this.c, this.stream, this.group, this.consumer);
+    if (this.claimed.length === 0) this.events = see(this.c, this.stream, this.group, this.consumer, true);
     this.stream.put(field, encodeDelivery({ consumer: this.consumer, count }), at);
     this.claimed.push(entry);
   }
@@ -500,7 +492,7 @@ function groupDestroy(c: CommandContext): void {
 function groupCreateConsumer(c: CommandContext): void {
   const { stream, group } = openGroup(c);
   const isNew = !group.consumers.has(c.argv.str(4));
-  if (isNew) stream.done(...see(c, stream, group, c.argv.str(4)));
+  if (isNew) stream.done(...see(c, stream, group, c.argv.str(4), false));
   c.out.int(isNew ? 1 : 0);
 }
 

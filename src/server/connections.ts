@@ -120,8 +120,8 @@ export class Connections {
   /** The other end has finished sending: it still gets its replies. */
   private inputEnded(client: Client): void {
     if (client.closed) return;
-    // nobody is left to receive what it waits for
-    if (client.blocked !== 0) {
+    // nobody is left to receive what it waits for; and a command that it has given up must not run after the pause
+    if (client.blocked !== 0 || this.dispatch.gate.waiting.has(client)) {
       this.close(client, false);
     } else if (client.waiting || client.held) client.endAfterWaiting = true;
     else this.close(client, true);
@@ -215,6 +215,7 @@ export class Connections {
       bytes += client.bytes;
       if (!isTooSlow(client, config, now)) continue;
       const unsent = client.connection.pending();
+      stats.outputLimitDisconnections++;
       log.warn({ client: client.id, bytes: unsent }, 'closing a client that reached client-output-buffer-limit');
       this.close(client, false);
     }
@@ -259,6 +260,7 @@ export class Connections {
       client.pendingStart = client.pendingEnd = used = 0;
     }
     if (used + n > Math.min(this.mostBytes, this.server.config.num('client-query-buffer-limit'))) {
+      this.server.stats.inputLimitDisconnections++;
       this.server.log.warn(
         { client: client.id, bytes: used + n },
         'closing a client that reached client-query-buffer-limit',

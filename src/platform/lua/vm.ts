@@ -23,9 +23,9 @@ import { bitLibrary } from './bit.ts';
 import { Cjson } from './cjson.ts';
 import { cmsgpackLibrary } from './cmsgpack.ts';
 import { Libraries, type Registered } from './libraries.ts';
-import { BOOLEAN, LUA_ERROR, Machine, NIL, REGISTRY, STRING, Stuck, TABLE } from './machine.ts';
+import { BOOLEAN, type HostFunction, LUA_ERROR, Machine, NIL, REGISTRY, STRING, Stuck, TABLE } from './machine.ts';
 import { KEPT_BYTES, Output } from './output.ts';
-import { REDIS_CONSTANTS, RedisApi } from './redis-api.ts';
+import { REDIS_CONSTANTS, RedisApi, VALKEY_NAME } from './redis-api.ts';
 import { Replies } from './replies.ts';
 import { Random, Sandbox } from './sandbox.ts';
 import { structLibrary } from './struct.ts';
@@ -35,6 +35,15 @@ const THREAD = 1;
 const FIRST_SCRIPT = 1_000_000;
 /** The buffer for replies begins with this size. One that has grown beyond KEPT_BYTES is not used again. */
 const REPLY_BYTES = 16 * 1024;
+
+/** `os.clock`: seconds, to measure how long something takes. Unlike TIME it goes on while a script runs. */
+function osClock(m: Machine, clock: Clock): HostFunction {
+  const began = clock.monotonic();
+  return (L) => {
+    m.pushNumber(L, (clock.monotonic() - began) / 1000);
+    return 1;
+  };
+}
 
 /** A machine with everything that scripts use. */
 class Place {
@@ -60,11 +69,13 @@ class Place {
         bit: bitLibrary(m),
         struct: structLibrary(m, out),
         cmsgpack: cmsgpackLibrary(m, out),
+        os: { clock: osClock(m, clock) },
         redis: this.api.functions,
       },
       this.cjson,
     );
     this.sandbox.constants('redis', REDIS_CONSTANTS);
+    this.sandbox.alias('redis', VALKEY_NAME);
     this.sandbox.constants('cmsgpack', {
       _NAME: 'cmsgpack',
       _VERSION: 'lua-cmsgpack 0.4.0',
