@@ -253,22 +253,26 @@ export function blocks(grouped: boolean): Blocks {
       return isThere ? GROUP_GONE : STREAM_GONE;
     },
     needsKey: grouped,
-    hasNothingIn: grouped ? groupHasNothing : readerHasNothing,
+    nothingTest: grouped ? nothingForGroup : nothingForReader,
     begun: grouped ? undefined : withLastIds,
   };
 }
 
-function groupHasNothing(argv: Argv, _key: string, items: Items): boolean {
+function nothingForGroup(argv: Argv): (key: string, items: Items) => boolean {
   const { group: name, claim } = readReading(argv, true);
-  const group = groupIn(items, name!);
-  return claim === null && group !== null && !hasNew(items, group);
+  return (_, items) => {
+    const group = groupIn(items, name!);
+    return claim === null && group !== null && !hasNew(items, group);
+  };
 }
 
-function readerHasNothing(argv: Argv, key: string, items: Items): boolean {
+function nothingForReader(argv: Argv): (key: string, items: Items) => boolean {
   const { first, keys } = readReading(argv, false);
-  for (let i = first; i < first + keys; i++)
-    if (argv.str(i) === key && rankAfter(items, readId(argv.str(i + keys))) < items.size) return false;
-  return true;
+  const after = Array.from({ length: keys }, (_, i) => ({
+    key: argv.str(first + i),
+    id: readId(argv.str(first + keys + i)),
+  }));
+  return (key, items) => after.every((one) => one.key !== key || rankAfter(items, one.id) === items.size);
 }
 
 /** XREAD with ids in the place of `$` and `+`. */

@@ -45,6 +45,8 @@ interface Blocked {
   argv: Argv;
   readonly blocks: Blocks;
   places: readonly KeyPlace[];
+  /** From `Blocks.nothingTest`, once it waits. */
+  hasNothingIn: ((key: string, items: Items) => boolean) | null;
   readonly settle: (write: (out: ReplyWriter) => void) => void;
   timer: Timer | null;
   /** When to look again although nothing has arrived. */
@@ -185,6 +187,7 @@ export class Blocking {
         argv: own,
         blocks,
         places,
+        hasNothingIn: null,
         settle,
         timer: null,
         again: null,
@@ -266,6 +269,7 @@ export class Blocking {
     if (first) {
       const ms = b.blocks.timeoutMs(b.argv);
       b.client.hasTimeout = ms > 0;
+      b.hasNothingIn = b.blocks.nothingTest?.(b.argv) ?? null;
       if (ms > 0)
         b.timer = this.runner.timers.after(ms, () => {
           // what is being taken for it at the moment is still given to it
@@ -495,7 +499,7 @@ export class Blocking {
   /** A node that is alone looks after every change, so it spares the runs that would be in vain. */
   private wouldFindNothing({ id, peer }: Waiter, key: string, items: Items): boolean {
     const b = peer === null && this.isAlone ? this.blocked.get(id) : undefined;
-    return b?.blocks.hasNothingIn?.(b.argv, key, items) ?? false;
+    return b?.hasNothingIn?.(key, items) ?? false;
   }
 
   private call(waiter: Waiter): void {
