@@ -119,6 +119,19 @@ export const KEPT_TESTS: readonly KeptTests[] = [
     reason: 'DEBUG SLEEP stops nobody else, so a script can only call it before it writes',
   },
   {
+    tests: [
+      ...['blpop', 'brpop', 'brpoplpush', 'blmove', 'bzpopmin', 'bzpopmax'].map(
+        (name) => `EVAL - Scripts can't run ${name} command`,
+      ),
+      "EVAL - Scripts can't run XREAD and XREADGROUP with BLOCK option",
+    ],
+    reason: IN_SCRIPTS,
+  },
+  {
+    tests: ['CLIENT LIST', 'CLIENT INFO'],
+    reason: 'a line has the field `watch`, as in Redis 7.4',
+  },
+  {
     tests: ['MIGRATE command is marked with movablekeys'],
     reason: 'there is no MIGRATE; `gramme import` takes keys from one server to another',
   },
