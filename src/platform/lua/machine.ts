@@ -297,11 +297,12 @@ export class Machine {
 
   /** Makes a coroutine with an empty stack. The registry keeps it under `n`. */
   newThread(n: number): number {
-    const { ex, L, u32 } = this;
+    const { ex, L } = this;
     ex.I(L, 0);
     this.load(Buffer.from(''), 'thread');
     ex.createThread(L);
-    const thread = u32[this.at(L, -1) >> 2];
+    // the memory may have grown, which ends earlier views of it
+    const thread = this.word(this.at(L, -1));
     ex.rawseti(L, REGISTRY, n);
     ex.I(thread, 0);
     ex.I(L, 0);
@@ -312,12 +313,12 @@ export class Machine {
    * The place of the error that ended `thread`: in the innermost function, or in its caller if that was a C function.
    */
   errorPlace(thread: number): { source: string; line: number } | null {
-    const { ex, i32 } = this;
+    const { ex } = this;
     const info = this.room(DEBUG_BYTES);
     for (let level = 0; level < 2; level++) {
       if (ex.getstack(thread, level, info) !== 1) return null;
       ex.getinfo(thread, this.text('Sl'), info);
-      const line = i32[(info + DEBUG_LINE) >> 2];
+      const line = this.i32[(info + DEBUG_LINE) >> 2];
       const source = this.u32[(info + DEBUG_SOURCE) >> 2];
       if (line >= 0 || level === 1) return { source: this.u8.latin1Slice(source, this.u8.indexOf(0, source)), line };
     }
@@ -407,8 +408,8 @@ export class Machine {
 
   /** Address of a table's field by name; 0 if there is none. Metatables are ignored. */
   field(table: number, name: string): number {
-    const { u8, u32 } = this;
     const key = this.names.get(name) ?? this.intern(name);
+    const { u8, u32 } = this;
     let node = u32[(table + NODES) >> 2] + NODE * (u32[(key + STRING_HASH) >> 2] & ((1 << u8[table + NODES_LOG2]) - 1));
     while (node !== 0) {
       if (u32[(node + NODE_KEY) >> 2] === key && this.type(node + NODE_KEY) === STRING)
@@ -457,13 +458,12 @@ export class Machine {
    * stored: `key` is 0 there, and `index` is the key.
    */
   pairs(table: number, visit: (index: number, key: number, value: number) => boolean): boolean {
-    const { u8, u32 } = this;
-    const array = u32[(table + ARRAY) >> 2];
-    const length = u32[(table + ARRAY_LENGTH) >> 2];
+    const array = this.u32[(table + ARRAY) >> 2];
+    const length = this.u32[(table + ARRAY_LENGTH) >> 2];
     for (let i = 0; i < length; i++)
       if (this.type(array + VALUE * i) !== NIL && !visit(i + 1, 0, array + VALUE * i)) return false;
-    const nodes = u32[(table + NODES) >> 2];
-    const size = 1 << u8[table + NODES_LOG2];
+    const nodes = this.u32[(table + NODES) >> 2];
+    const size = 1 << this.u8[table + NODES_LOG2];
     for (let i = 0; i < size; i++) {
       const node = nodes + NODE * i;
       if (this.type(node) !== NIL && !visit(0, node + NODE_KEY, node)) return false;

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { LUA_CALL_MS, LUA_KEPT_BYTES } from '../../base/limits.ts';
 import { type ScriptArguments, ScriptError, type ScriptHost } from '../../ports/script-vm.ts';
 import { Argv } from '../../resp/argv.ts';
-import type { Machine } from './machine.ts';
+import { Machine } from './machine.ts';
 import { Random } from './sandbox.ts';
 import { LuaVM } from './vm.ts';
 
@@ -285,4 +285,10 @@ test('a long script can be paused, but not within a call', () => {
   assert.equal(start(count, host), null);
   vm.abandon();
   assertClean();
+});
+
+test('a coroutine can be made at the moment when the memory grows', () => {
+  const m = new Machine(() => 0);
+  const { size } = m;
+  for (let n = 10_000; m.size === size; n++) assert.ok(m.newThread(n) > 0);
 });
