@@ -5,7 +5,7 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { after, before, test } from 'node:test';
 import type { Redis } from 'ioredis';
-import { restoreLive } from '../src/tool/live-restore.ts';
+import { restoreLive } from '../src/cli/recover/live-restore.ts';
 import { freshDirectory, killLeftovers, start } from './durability/server.ts';
 import { contents } from './lib/contents.ts';
 import { run } from './lib/tool.ts';

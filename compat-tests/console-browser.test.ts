@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
 import { chromium, type Page } from 'playwright-core';
-import { startConsole } from '../src/console/console.ts';
+import { startConsole } from '../src/cli/console/console.ts';
 import { eventually, TestCluster } from './nemesis/cluster.ts';
 
 const EVIL = '<img src=x onerror=alert(1)>';

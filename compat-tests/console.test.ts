@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import * as http from 'node:http';
 import { after, before, test } from 'node:test';
 import { Redis } from 'ioredis';
-import { type Console, startConsole } from '../src/console/console.ts';
+import { type Console, startConsole } from '../src/cli/console/console.ts';
 import { freshDirectory, killLeftovers, type Server, start } from './durability/server.ts';
 
 const EVIL = '<img src=x onerror=alert(1)>';
@@ -221,7 +221,7 @@ test('users have the buttons for what they may do, and the server checks all the
 });
 
 test('the page shows bytes as people read them, and what only one of two versions has', async () => {
-  const web = (name: string) => import(new URL(`../src/console/page/${name}.js`, import.meta.url).href);
+  const web = (name: string) => import(new URL(`../src/cli/console/page/${name}.js`, import.meta.url).href);
   const { formattedJson, fromHex, hexOf, nameOf, bytesOf, textOf } = await web('words');
   const { compared } = await web('diff');
   // a number that a program would round, and punctuation within a string

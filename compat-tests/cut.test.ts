@@ -16,7 +16,7 @@ const LAPS = 2;
 const RATE_SHARE = 0.35;
 /**
  * The longest wait allowed: this many ms, plus this many times the calm one. A client that waits until a node is
- * suspected waits for several things in turn, and each takes longer on a busy machine. `src/sim/silent.test.ts` is
+ * suspected waits for several things in turn, and each takes longer on a busy machine. `src/sim/scenarios/unreachable-node.test.ts` is
  * strict.
  */
 const FIRST_WAIT_MS = 900;

@@ -5,8 +5,8 @@
  */
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { LuaVM } from '../src/platform/lua/vm.ts';
-import { systemClock } from '../src/platform/system.ts';
+import { LuaVM } from '../src/lua/vm.ts';
+import { systemClock } from '../src/platform/os/system.ts';
 import type { ScriptHost } from '../src/ports/script-vm.ts';
 import { Argv } from '../src/resp/argv.ts';
 import { Prng } from './lib/prng.ts';

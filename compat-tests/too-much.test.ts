@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict';
 import { after, before, mock, test } from 'node:test';
 import { Redis } from 'ioredis';
-import { framed } from '../src/commands/rdb.ts';
 import { type RunningServer, start } from '../src/index.ts';
-import { systemHost } from '../src/platform/system.ts';
+import { systemHost } from '../src/platform/os/system.ts';
+import { framed } from '../src/rdb/encoding.ts';
 
 type Words = (string | number | Buffer)[];
 

@@ -17,9 +17,9 @@ rmSync('dist', { recursive: true, force: true });
 // the types of the package's interface keep their comments, and the code has none
 execSync(`tsc -p tsconfig.build.json --outDir ${MODULES} --emitDeclarationOnly`, { stdio: 'inherit' });
 execSync(`tsc -p tsconfig.build.json --outDir ${MODULES} --removeComments --declaration false`, { stdio: 'inherit' });
-const entries = ['main', 'index', 'tool/main', 'tool/guard', 'platform/sqlite-thread'];
+const entries = ['main', 'index', 'cli/main', 'cli/parent-guard', 'platform/sqlite/thread'];
 const bundle = await rollup({
-  input: Object.fromEntries(entries.map((name) => [name, `${MODULES}/${name}.js`])),
+  input: Object.fromEntries(entries.map((name) => [name.replace('platform/', ''), `${MODULES}/${name}.js`])),
   external: /^[^./]/,
   plugins: [constantNames],
 });
@@ -27,5 +27,5 @@ await bundle.write({ dir: 'dist', format: 'es', chunkFileNames: 'parts/[name]-[h
 await bundle.close();
 // the package's interface, and the console's page
 for (const file of ['index.cjs', 'index.d.ts', 'index.d.cts']) cpSync(`${MODULES}/${file}`, `dist/${file}`);
-cpSync('src/console/page', 'dist/console/page', { recursive: true });
+cpSync('src/cli/console/page', 'dist/console/page', { recursive: true });
 rmSync(MODULES, { recursive: true });

@@ -7,9 +7,9 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { KEPT_DIFFERENCES, KEPT_TESTS } from '../compat-tests/kept-differences.ts';
-import type { CommandSpec } from '../src/commands/command.ts';
+import type { CommandSpec } from '../src/commands/core/command.ts';
+import { plainSyntax } from '../src/commands/core/syntax.ts';
 import { COMMANDS } from '../src/commands/index.ts';
-import { plainSyntax } from '../src/commands/syntax.ts';
 
 const PAGE = path.join(import.meta.dirname, '..', 'docs', 'COMMANDS.md');
 const TITLES: Record<string, string> = {

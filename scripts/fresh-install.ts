@@ -18,7 +18,7 @@ const PORT = await freePort();
 const COMPILERS = /^(python|pypy|gcc|g\+\+|cc|c\+\+|c89|c99|clang|make|gmake|cmake|x86_64-|aarch64-)|^(node|npm|npx)$/;
 /** Tests that use files, and must pass with either SQLite. */
 const ENGINE_TESTS = [
-  'src/platform/sqlite.test.ts',
+  'src/platform/sqlite/engine.test.ts',
   ...['damage', 'kill'].map((name) => `compat-tests/durability/${name}.test.ts`),
 ];
 

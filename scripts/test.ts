@@ -53,14 +53,14 @@ compile();
 /** Tests that judge how long something takes, or keep both cores busy by themselves. They run one after the other. */
 const ALONE = new RegExp(
   [
-    '^src/cluster/bus\\.test',
+    '^src/cluster/bus/bus\\.test',
     '^compat-tests/(cluster-clients|cut|join|large|nemesis|order|overload|quorum|tracking)\\.test',
     '^compat-tests/(hostile/|durability/kill\\.|programs/failover|deploy/(compose|kubernetes))',
   ].join('|'),
 );
 
 /** Tests that live in simulated time, and so may wait for the processor. */
-const SIMULATED = /^src\/(cluster\/(?!bus|hints)|(commands|merkle|ring|sim|store|types)\/)/;
+const SIMULATED = /^src\/(cluster\/(?!bus\/bus|repair\/hinted)|(commands|crdt|merkle|ring|sim|store)\/)/;
 
 /** After this many ms a test file has failed, as something in it hangs. One that waits for the processor has twice that. */
 const MOST_MS = (process.env['TEST_EFFORT'] === 'long' ? 120 : 15) * 60_000;

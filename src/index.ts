@@ -76,7 +76,9 @@ export interface RunningCluster {
   stop(): Promise<void>;
 }
 
-/** Starts a server in this process; resolves when it serves. Its data is in memory only, unless `engine` says otherwise. */
+/**
+ * Starts a server in this process; resolves when it serves. Its data is in memory only, unless `engine` says otherwise.
+ */
 export function start(directives: Directives = {}): Promise<RunningServer> {
   return launch(directives);
 }

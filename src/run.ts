@@ -3,19 +3,26 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { GrammeError } from './base/errors.ts';
 import { globMatch, isPattern } from './base/glob.ts';
-import { type OpenLog, openLog } from './platform/log.ts';
-import { LuaVM } from './platform/lua/vm.ts';
-import { writePidFile } from './platform/pid-file.ts';
-import type { Signals } from './platform/signals.ts';
-import { inlineMore, keepHeapTight, systemClock, systemHost, systemRandom, systemTimers } from './platform/system.ts';
-import { TcpTransport } from './platform/tcp.ts';
-import { replaceFile } from './platform/text-file.ts';
+import { VERSION } from './base/version.ts';
+import { Config, parseArguments, parseConfigText, type Setting } from './config/config.ts';
+import { fileBytes } from './config/file-text.ts';
+import { LuaVM } from './lua/vm.ts';
+import { TcpTransport } from './platform/net/tcp.ts';
+import { type OpenLog, openLog } from './platform/os/log.ts';
+import { writePidFile } from './platform/os/pid-file.ts';
+import { replaceFile } from './platform/os/replace-file.ts';
+import type { Signals } from './platform/os/signals.ts';
+import {
+  inlineMore,
+  keepHeapTight,
+  systemClock,
+  systemHost,
+  systemRandom,
+  systemTimers,
+} from './platform/os/system.ts';
 import { engineOf, ready, type Serving, serve } from './serve.ts';
-import type { GrammeServer } from './server/gramme.ts';
-import { planMemory } from './server/memory.ts';
-import { Config, parseArguments, parseConfigText, type Setting } from './session/config.ts';
-import { fileBytes } from './session/file-bytes.ts';
-import { VERSION } from './session/version.ts';
+import { planMemory } from './server/memory-plan.ts';
+import type { GrammeServer } from './server/server.ts';
 
 /** A file that each data directory has. */
 const OWN_FILE = 'node.db';

@@ -2,28 +2,28 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { GrammeError } from './base/errors.ts';
-import { leftByRedis, takeOver } from './first-start.ts';
-import { HttpPages } from './platform/http.ts';
-import { openFilesLimit, systemHost } from './platform/system.ts';
-import { replaceFile } from './platform/text-file.ts';
+import { VERSION } from './base/version.ts';
+import type { Config } from './config/config.ts';
+import { fileBytes } from './config/file-text.ts';
+import { HttpPages } from './platform/net/http.ts';
+import { replaceFile } from './platform/os/replace-file.ts';
+import { openFilesLimit, systemHost } from './platform/os/system.ts';
 import type { Engine } from './ports/engine.ts';
 import type { Log } from './ports/log.ts';
-import type { GrammeServer } from './server/gramme.ts';
+import { leftByRedis, takeOver } from './redis-takeover.ts';
 import { fitMaxClients } from './server/max-clients.ts';
-import { planMemory, tellMemory } from './server/memory.ts';
-import { registerMetrics } from './server/metrics.ts';
+import { planMemory, tellMemory } from './server/memory-plan.ts';
 import { type NodePorts, openNode } from './server/node.ts';
-import { probePages } from './server/probes.ts';
-import { ringPages } from './server/ring-page.ts';
-import type { Config } from './session/config.ts';
-import { fileBytes } from './session/file-bytes.ts';
-import { VERSION } from './session/version.ts';
-import { MemoryEngine } from './store/memory-engine.ts';
+import type { GrammeServer } from './server/server.ts';
+import { registerMetrics } from './status/metrics.ts';
+import { probePages } from './status/probes.ts';
+import { ringPages } from './status/ring-page.ts';
+import { MemoryEngine } from './store/engine/memory-engine.ts';
 
 /** The engine that `engine` and `dir` ask for. What only one of them needs is only loaded for that one. */
 export async function engineOf(config: Config, log: Log): Promise<Engine> {
   if (config.get('engine') === 'memory') return new MemoryEngine();
-  const { SqliteEngine } = await import('./platform/sqlite.ts');
+  const { SqliteEngine } = await import('./platform/sqlite/engine.ts');
   const cacheBytes = planMemory(config, systemHost).cache;
   return new SqliteEngine({ directory: path.resolve(config.get('dir')), log, cacheBytes });
 }
@@ -63,7 +63,7 @@ export async function serve(
     let pages: HttpPages | null = null;
     const addresses = await server.listen();
     if (config.num('metrics-port') > 0) {
-      const { PrometheusMetrics } = await import('./platform/metrics.ts');
+      const { PrometheusMetrics } = await import('./platform/net/prometheus.ts');
       const metrics = new PrometheusMetrics();
       registerMetrics(server, metrics);
       pages = new HttpPages([...ringPages(server), metrics.page, ...probePages(server)]);

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { before, test } from 'node:test';
 import { start } from '../../src/index.ts';
 import { effort } from '../../src/sim/effort.ts';
-import { SeededRandom } from '../../src/sim/random.ts';
+import { SeededRandom } from '../../src/sim/world/random.ts';
 import { Pipeline } from './pipeline.ts';
 import { freshDirectory, removeDirectory } from './server.ts';
 

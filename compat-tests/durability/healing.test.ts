@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { configOf, logOf } from '../../src/embed/directives.ts';
 import { HostedNode } from '../../src/embed/hosted-node.ts';
-import type { SqliteEngine } from '../../src/platform/sqlite.ts';
+import type { SqliteEngine } from '../../src/platform/sqlite/engine.ts';
 import { engineOf } from '../../src/serve.ts';
 import { eventually, TestCluster } from '../nemesis/cluster.ts';
 import { info, Pipeline, text } from './pipeline.ts';

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
 import { Redis } from 'ioredis';
-import { readValue } from '../../src/session/directive.ts';
-import { DIRECTIVES } from '../../src/session/directives.ts';
+import { DIRECTIVES } from '../../src/config/directives.ts';
+import { readValue } from '../../src/config/value-forms.ts';
 import { freshDirectory, killLeftovers, type Server, start } from './server.ts';
 
 after(killLeftovers);

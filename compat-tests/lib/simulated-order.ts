@@ -4,7 +4,7 @@
  * The simulation finds errors sooner than real processes do, and repeats them from their seeds.
  */
 import { type Machine, SimCluster } from '../../src/sim/cluster.ts';
-import { SeededRandom } from '../../src/sim/random.ts';
+import { SeededRandom } from '../../src/sim/world/random.ts';
 import { Prng } from './prng.ts';
 import { drawCommand } from './random-commands.ts';
 

@@ -67,3 +67,6 @@ function place(digits: string, exponent: number): string {
   if (digits.length <= exponent + 1) return digits.padEnd(exponent + 1, '0');
   return `${digits.slice(0, exponent + 1)}.${digits.slice(exponent + 1)}`;
 }
+
+/** What Redis accepts as an infinite number. */
+export const INFINITY = /^[+-]?inf(inity)?$/i;

@@ -5,7 +5,7 @@
  * a few bytes of each string and its position make a number; strings that begin alike continue with the next few bytes.
  */
 import { ByteWriter, compareBytes } from './bytes.ts';
-import { atOnce, inSlices, type Work } from './slices.ts';
+import { atOnce, inSlices, type Work } from './time-slices.ts';
 
 /** Fewer strings than this are compared with each other, and so are strings that share this many first bytes. */
 const FEW = 24;

@@ -1,7 +1,8 @@
 /** Directives as a program gives them: an object, and a few defaults that a server within a program has. */
+
+import { asBytes, Config, SECRET, type Setting } from '../config/config.ts';
 import type { Directives, DirectiveValue } from '../index.ts';
-import { type OpenLog, openLog } from '../platform/log.ts';
-import { asBytes, Config, SECRET, type Setting } from '../session/config.ts';
+import { type OpenLog, openLog } from '../platform/os/log.ts';
 
 /** Clients in the same program find it here, and no others. */
 export const HOST = '127.0.0.1';

@@ -2,15 +2,16 @@
  * One server within this process, with a life of its own: it can be paused and killed like a process, and leaves no
  * timer, socket or handler behind.
  */
-import { LuaVM } from '../platform/lua/vm.ts';
-import { PassingTime, systemHost, systemRandom } from '../platform/system.ts';
-import { TcpTransport } from '../platform/tcp.ts';
+
+import type { Config } from '../config/config.ts';
+import { LuaVM } from '../lua/vm.ts';
+import { TcpTransport } from '../platform/net/tcp.ts';
+import { PassingTime, systemHost, systemRandom } from '../platform/os/system.ts';
 import type { Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
+import { NodeTime } from '../ports/pausable-time.ts';
 import { ready, type Serving, serve } from '../serve.ts';
-import type { GrammeServer } from '../server/gramme.ts';
-import { NodeTime } from '../server/node-time.ts';
-import type { Config } from '../session/config.ts';
+import type { GrammeServer } from '../server/server.ts';
 import { NodeTransport } from './node-transport.ts';
 
 /** The same engine for one process: once the process is dead its calls have no effect, and are never answered. */

@@ -8,11 +8,11 @@ import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { GrammeError } from '../base/errors.ts';
 import type { Cluster } from '../cluster/cluster.ts';
+import type { Config } from '../config/config.ts';
 import type { Directives, RunningCluster, RunningNode } from '../index.ts';
-import type { OpenLog } from '../platform/log.ts';
-import type { Config } from '../session/config.ts';
+import type { OpenLog } from '../platform/os/log.ts';
 import { digestOf } from '../store/digest.ts';
-import { MemoryEngine } from '../store/memory-engine.ts';
+import { MemoryEngine } from '../store/engine/memory-engine.ts';
 import { configOf, HOST, logOf, urlOf } from './directives.ts';
 import { HostedNode } from './hosted-node.ts';
 

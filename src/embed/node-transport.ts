@@ -2,6 +2,8 @@
  * The sockets of one of several nodes in this process: they are paused and closed together with the node, as if it had
  * a process of its own.
  */
+
+import type { NodeTime } from '../ports/pausable-time.ts';
 import {
   type Connection,
   type ConnectionHandler,
@@ -12,7 +14,6 @@ import {
   type TlsOptions,
   type Transport,
 } from '../ports/transport.ts';
-import type { NodeTime } from '../server/node-time.ts';
 
 class NodeConnection implements Connection {
   handler: ConnectionHandler = NOBODY;

@@ -12,12 +12,12 @@
  * Ranges finer than a bucket are added up from rows, so a partition that holds a million keys, or all its keys in one
  * slot, is compared as cheaply as one that holds a thousand.
  *
- * Cost, measured for 1,000 differing keys of 1,000,000 (`diff.test`). At 1024 partitions: roots 1024 x 15 bytes; some 640
- * partitions differ, by 1.6 keys each, and each sends 16 sums of 7 bytes, then 16 more and a list of some 4 keys for
- * every key that differs: 0.33 MB and 3 round trips. With all keys in one partition, or in one slot: 0.28 MB, 7 round
- * trips, and rows are read up to four times over. The requirement, 1 % of the whole and ten times what differs, is 0.64
- * MB if a key is its name (16 bytes) and its hashes alone, and 2.6 MB with values of 100 bytes. A fan-out of 4 would
- * save a third of the bytes for twice the round trips; 64 would double them.
+ * Cost, measured for 1,000 differing keys of 1,000,000 (`diff.test`). At 1024 partitions: roots 1024 x 15 bytes; some
+ * 640 partitions differ, by 1.6 keys each, and each sends 16 sums of 7 bytes, then 16 more and a list of some 4 keys
+ * for every key that differs: 0.33 MB and 3 round trips. With all keys in one partition, or in one slot: 0.28 MB, 7
+ * round trips, and rows are read up to four times over. The requirement, 1 % of the whole and ten times what differs,
+ * is 0.64 MB if a key is its name (16 bytes) and its hashes alone, and 2.6 MB with values of 100 bytes. A fan-out of 4
+ * would save a third of the bytes for twice the round trips; 64 would double them.
  */
 import { ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
 import { addHash } from '../base/hash.ts';

@@ -10,7 +10,8 @@
  * numbers. Two different sets of keys have equal sums once in 2^52.
  *
  * The shape, TREE_FANOUT and TREE_DEPTH, is chosen for 1024 partitions with some thousand keys each: 256 buckets are 3
- * KiB a partition, and hold a few keys each. What an exchange costs is worked out in `diff`, where finer ranges come in.
+ * KiB a partition, and hold a few keys each. What an exchange costs is worked out in `diff`, where finer ranges come
+ * in.
  */
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { addHash, subtractHash } from '../base/hash.ts';

@@ -15,7 +15,10 @@ export interface KeyRow {
   key: string;
   /** When the first thing in the state falls due, in ms; 0 for never. */
   deadline: number;
-  /** Encoded state (`encodeState` in `types/state`). When `spread`, the entries are in rows of their own. Empty if the row fails its checksum. */
+  /**
+   * Encoded state (`encodeState` in `crdt/core/state`). When `spread`, the entries are in rows of their own. Empty if
+   * the row fails its checksum.
+   */
   state: Buffer;
   spread: boolean;
 }
@@ -37,7 +40,10 @@ export interface RowBatch {
   puts: number[][];
   /** Key rows to delete, with all their entries: [db, pos, keyStart, keyLength]. */
   deletes: number[][];
-  /** Entry rows to put: [db, pos, keyStart, keyLength, fieldStart, fieldLength, actorStart, hlc, payloadStart, payloadLength]. */
+  /**
+   * Entry rows to put: [db, pos, keyStart, keyLength, fieldStart, fieldLength, actorStart, hlc, payloadStart,
+   * payloadLength].
+   */
   entryPuts: number[][];
   /** Entry rows to delete: [db, pos, keyStart, keyLength, fieldStart, fieldLength, actorStart, hlc]. */
   entryDeletes: number[][];
@@ -134,8 +140,8 @@ export interface Engine {
   /** Copies of files that the start found damaged. It has gone on without a part of each. */
   readonly setAside?: readonly string[];
   /**
-   * Called each second: reserves room, and returns emptied space to the system. Rejects with `DATA_GONE` when the files are no
-   * longer there. Missing without a disk.
+   * Called each second: reserves room, and returns emptied space to the system. Rejects with `DATA_GONE` when the files
+   * are no longer there. Missing without a disk.
    */
   keepRoom?(): Promise<Room>;
   /** Called when the disk is full and that room is being used. */

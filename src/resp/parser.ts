@@ -6,8 +6,8 @@
  * command that arrives in a thousand pieces is still read once. Errors have Redis 7's own texts (networking.c,
  * processMultibulkBuffer and processInlineBuffer) and end the connection.
  *
- * `redis-parser` is half as fast (`scripts/bench/parser.ts`), and a header of a few bytes can make it reserve hundreds of
- * megabytes. It parses replies in the operator's tool, and the tests compare this parser with it.
+ * `redis-parser` is half as fast (`scripts/bench/parser.ts`), and a header of a few bytes can make it reserve hundreds
+ * of megabytes. It parses replies in the operator's tool, and the tests compare this parser with it.
  */
 import { parseInteger } from '../base/integer.ts';
 import {
@@ -17,7 +17,7 @@ import {
   MAX_UNAUTHENTICATED_ARGS,
   MAX_UNAUTHENTICATED_BULK_BYTES,
 } from '../base/limits.ts';
-import { beginsWithHello } from '../cluster/handshake.ts';
+import { beginsWithHello } from '../cluster/bus/handshake.ts';
 import type { Argv } from './argv.ts';
 
 /** `next` needs more bytes. */
@@ -90,8 +90,8 @@ export class RequestParser {
 
   /**
    * Reads the command that begins at `start`. Returns the position after it (its arguments are in `argv`; none for
-   * an empty line), INCOMPLETE, INVALID, HTTP, TLS or BUS. After INCOMPLETE the next call must offer the same bytes again, with
-   * more behind them, though not necessarily in the same place.
+   * an empty line), INCOMPLETE, INVALID, HTTP, TLS or BUS. After INCOMPLETE the next call must offer the same bytes
+   * again, with more behind them, though not necessarily in the same place.
    */
   next(argv: Argv, buf: Buffer, start: number, end: number): number {
     if (start >= end) return INCOMPLETE;
@@ -233,7 +233,10 @@ const O = 111;
 /** What a request's second word begins with: a path, `*`, or the whole address. */
 const REQUEST_TARGET = /^(\/|\*$|[a-z]+:\/\/)/i;
 
-/** Is the line a request's first one, as in `GET /key HTTP/1.1`, or one that Redis takes for HTTP, whatever stands around it? */
+/**
+ * Is the line a request's first one, as in `GET /key HTTP/1.1`, or one that Redis takes for HTTP, whatever stands
+ * around it?
+ */
 function isHttp(words: readonly string[]): boolean {
   if (words.length === 0) return false;
   if (words.length === 3 && words[2].startsWith('HTTP/') && REQUEST_TARGET.test(words[1])) return true;

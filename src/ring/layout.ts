@@ -16,7 +16,9 @@ export const DEFAULT_PARTITIONS = 1024;
 export const MAX_PARTITIONS = SLOTS;
 /** Most members of one layout. */
 export const MAX_MEMBERS = 4096;
-/** Largest weight. Weights are whole numbers; 0 is a member that holds no replicas (it still forwards and keeps hints). */
+/**
+ * Largest weight. Weights are whole numbers; 0 is a member that holds no replicas (it still forwards and keeps hints).
+ */
 export const MAX_WEIGHT = 1_000_000;
 /** Longest host, zone or address, in characters. */
 export const MAX_MEMBER_FIELD_CHARS = 255;
@@ -116,7 +118,9 @@ export function encodeLayout(w: ByteWriter, layout: Layout): void {
   for (const owner of layout.owners) w.varint(owner);
 }
 
-/** Reads and checks a layout. Throws `TruncatedError` for bytes that end early, `LayoutError` for ones that cannot be. */
+/**
+ * Reads and checks a layout. Throws `TruncatedError` for bytes that end early, `LayoutError` for ones that cannot be.
+ */
 export function decodeLayout(r: ByteReader): Layout {
   if (r.u8() !== LAYOUT_FORMAT) throw new TruncatedError();
   const version = r.varint();

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Config } from '../session/config.ts';
-import { QuietLog } from '../sim/quiet-log.ts';
+import { Config } from '../config/config.ts';
+import { QuietLog } from '../sim/world/quiet-log.ts';
 import { fitMaxClients } from './max-clients.ts';
 
 const configOf = (directives: Record<string, string>) =>

@@ -2,8 +2,9 @@
  * `maxclients` never promises more than the limit on open files allows, with Redis's log texts: clients that take the
  * last files would leave none for the data.
  */
+
+import type { Config } from '../config/config.ts';
 import type { Log } from '../ports/log.ts';
-import type { Config } from '../session/config.ts';
 import { hasPeers } from './node.ts';
 
 /**

@@ -1,5 +1,5 @@
 /** `ACL LOG`: commands that were refused lately, and logins that failed. Repetitions are counted. */
-import type { Config } from './config.ts';
+import type { Config } from '../config/config.ts';
 
 export type Reason = 'command' | 'key' | 'channel' | 'auth';
 export type Context = 'toplevel' | 'multi' | 'lua';

@@ -6,17 +6,17 @@
  * an `APPEND` or `EXPIRE` has built on what is void now.
  *
  * Only a member may flush, and every node logs who has asked. Floors never cross from one cluster to another
- * (`cluster/merging`).
+ * (`cluster/membership/cluster-merge`).
  */
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
 import { ReplyError } from '../base/errors.ts';
 import { COUNTS_PER_MS } from '../causality/clock.ts';
+import { FLOORS } from '../cluster/bus/messages.ts';
+import type { Peer } from '../cluster/bus/peers.ts';
+import { ASK_FLUSH } from '../cluster/bus/rpc.ts';
 import type { Cluster } from '../cluster/cluster.ts';
-import { FLOORS } from '../cluster/messages.ts';
-import type { Peer } from '../cluster/peers.ts';
-import { ASK_FLUSH } from '../cluster/rpc.ts';
 import type { Log } from '../ports/log.ts';
-import type { Database } from '../store/keyspace.ts';
+import type { Database } from '../store/memory/keyspace.ts';
 import type { Store } from '../store/store.ts';
 
 const FLUSH_MS = 2000;
@@ -119,7 +119,7 @@ export class Flushes {
     return this.inTurn(() => this.raise(floors, by, margin));
   }
 
-  /** As `Past.liftFloors` (`cluster/merging`). */
+  /** As `Past.liftFloors` (`cluster/membership/cluster-merge`). */
   liftFloors(first: readonly number[] = []): Promise<number[]> {
     return this.inTurn(async () => {
       await this.raise(first, 'a member, while this node was away', 0);

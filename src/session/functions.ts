@@ -8,9 +8,9 @@
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { ReplyError } from '../base/errors.ts';
 import { hash52 } from '../base/hash.ts';
+import type { Peer } from '../cluster/bus/peers.ts';
+import { TELL_FUNCTIONS } from '../cluster/bus/rpc.ts';
 import type { Cluster } from '../cluster/cluster.ts';
-import type { Peer } from '../cluster/peers.ts';
-import { TELL_FUNCTIONS } from '../cluster/rpc.ts';
 import type { Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { ScriptError, type ScriptFunction, type ScriptVM } from '../ports/script-vm.ts';
@@ -172,7 +172,10 @@ export class Functions {
     return news.length > 0;
   }
 
-  /** As `Past.yieldFunctions` (`cluster/merging`). Its stamps become lower than any real one, and differ by source. */
+  /**
+   * As `Past.yieldFunctions` (`cluster/membership/cluster-merge`). Its stamps become lower than any real one, and
+   * differ by source.
+   */
   async yield(): Promise<void> {
     if (this.entries.size === 0) return;
     for (const [name, { source }] of this.entries)

@@ -2,8 +2,9 @@
  * `client-output-buffer-limit`: closes clients that take too little of what they are sent, before that fills the
  * memory.
  */
+
+import type { Config } from '../config/config.ts';
 import type { Client } from './client.ts';
-import type { Config } from './config.ts';
 
 /** Positions in the directive's words: the name, the hard limit, the soft one, and seconds of each class. */
 const NORMAL = 0;

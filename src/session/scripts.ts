@@ -10,8 +10,8 @@
 import { hash } from 'node:crypto';
 import { ReplyError } from '../base/errors.ts';
 import { MAX_EVAL_SCRIPTS } from '../base/limits.ts';
+import { ASK_SCRIPT, FORGET_SCRIPTS, TELL_SCRIPT } from '../cluster/bus/rpc.ts';
 import type { Cluster } from '../cluster/cluster.ts';
-import { ASK_SCRIPT, FORGET_SCRIPTS, TELL_SCRIPT } from '../cluster/rpc.ts';
 import { type Script, ScriptError, type ScriptHost, type ScriptVM } from '../ports/script-vm.ts';
 import type { Client } from './client.ts';
 

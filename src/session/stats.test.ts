@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { Config } from '../config/config.ts';
 import { Argv } from '../resp/argv.ts';
 import type { Client } from './client.ts';
-import { Config } from './config.ts';
 import { CommandStat, Stats } from './stats.ts';
 
 const client = { name: 'n', connection: { remote: '127.0.0.1:5' } } as unknown as Client;

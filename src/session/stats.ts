@@ -6,10 +6,10 @@
  * counters are one object that the command table keeps: a call allocates nothing.
  */
 import { bucketAt, bucketEnd, bucketOf } from '../base/histogram.ts';
+import type { Config } from '../config/config.ts';
 import type { Clock } from '../ports/clock.ts';
 import type { Argv } from '../resp/argv.ts';
 import type { Client } from './client.ts';
-import type { Config } from './config.ts';
 
 /** The latency histogram of a command has four buckets to each power of two. */
 const HISTOGRAM_BITS = 2;

@@ -7,15 +7,20 @@
  * forgotten, until it reads the key again. A client in broadcasting mode is not remembered: it is told of every key
  * that begins with one of its prefixes.
  *
- * `server/tracked-reads` says which keys a command reads; `changes-elsewhere` brings the changes of other nodes.
+ * `server/execution/tracked-reads` says which keys a command reads; `session/cluster-wide/invalidation` brings the
+ * changes of other nodes.
  */
+
+import type { Config } from '../config/config.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
-import { ChangesElsewhere, type ElsewhereParts } from './changes-elsewhere.ts';
 import type { Client } from './client.ts';
-import type { Config } from './config.ts';
+import { ChangesElsewhere, type ElsewhereParts } from './cluster-wide/invalidation.ts';
 
 const CHANNEL_NAME = '__redis__:invalidate';
-/** So many keys of readers are named when any of them may have changed; where there are more, clients are told to forget all. */
+/**
+ * So many keys of readers are named when any of them may have changed; where there are more, clients are told to forget
+ * all.
+ */
 const MOST_NAMED = 20_000;
 
 /** What a client has asked for. */
@@ -200,8 +205,9 @@ export class Tracking {
   }
 
   /**
-   * Changes may have been missed. Clients are told the names of what they have read, and not to forget everything: on that, `redis`
-   * on npm forgets what it has, but it keeps the answer to a read that is under way, and misses the next change of that key.
+   * Changes may have been missed. Clients are told the names of what they have read, and not to forget everything: on
+   * that, `redis` on npm forgets what it has, but it keeps the answer to a read that is under way, and misses the next
+   * change of that key.
    */
   private doubt(): void {
     if (this.items > MOST_NAMED) {
@@ -240,7 +246,10 @@ export class Tracking {
     this.broadcast();
   };
 
-  /** Tells each client about every key that it has read. They stay remembered: a read that is under way may still bring an old value. */
+  /**
+   * Tells each client about every key that it has read. They stay remembered: a read that is under way may still bring
+   * an old value.
+   */
   private tellAllRead(): void {
     this.isInDoubt = false;
     const read = new Map<number, string[]>();
@@ -339,7 +348,9 @@ function isUnderWay(client: Client): boolean {
   return client.holes > 0 || client.blocked !== 0;
 }
 
-/** Can a client be told of its write before that has run? On another connection the message would overtake the reply. */
+/**
+ * Can a client be told of its write before that has run? On another connection the message would overtake the reply.
+ */
 function isToldWithReply({ noLoop, redirect }: Tracked): boolean {
   return !noLoop && redirect === 0;
 }

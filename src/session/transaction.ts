@@ -30,6 +30,6 @@ export class Transaction {
 export interface Watched {
   readonly db: number;
   readonly key: string;
-  /** See `commands/transactions`. */
+  /** See `commands/scripting/transactions`. */
   readonly mark: string;
 }

@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { denialOf } from '../commands/access.ts';
+import { denialOf } from '../commands/core/acl-check.ts';
+import { CommandTable } from '../commands/core/table.ts';
 import { COMMANDS } from '../commands/index.ts';
-import { CommandTable } from '../commands/table.ts';
+import { Config, parseConfigText } from '../config/config.ts';
 import { Argv } from '../resp/argv.ts';
-import { QuietLog } from '../sim/quiet-log.ts';
-import { Config, parseConfigText } from './config.ts';
-import { CATEGORIES } from './rules.ts';
+import { QuietLog } from '../sim/world/quiet-log.ts';
+import { CATEGORIES } from './acl-rules.ts';
 import { Users } from './users.ts';
 
 const quietLog = new QuietLog();

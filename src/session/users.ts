@@ -7,12 +7,12 @@
  */
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { GrammeError } from '../base/errors.ts';
+import type { Config } from '../config/config.ts';
+import { trimmed } from '../config/file-text.ts';
 import type { Log } from '../ports/log.ts';
-import { PATTERN } from './channels.ts';
+import { BadRule, type Catalogue, hasBlanks, Selector } from './acl-rules.ts';
 import type { Client } from './client.ts';
-import type { Config } from './config.ts';
-import { trimmed } from './file-bytes.ts';
-import { BadRule, type Catalogue, hasBlanks, Selector } from './rules.ts';
+import { PATTERN } from './pubsub.ts';
 
 /** Everything that at least one of these selectors allows. */
 export interface Rights {

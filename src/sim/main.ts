@@ -5,7 +5,7 @@
  * A run is a function of its arguments and of the code: the same ones give the same digest.
  */
 import { parseArgs } from 'node:util';
-import { show } from './history.ts';
+import { show } from './checkers/history.ts';
 import { FAULTS, type Fault, NAMED_FAULTS, USUAL_FAULTS } from './nemesis.ts';
 import { runOperators } from './operators.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';

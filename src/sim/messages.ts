@@ -5,10 +5,11 @@
  * Each publisher has keys of its own, on which it writes 1, 2, 3 ... So a subscriber that hears of a number must find
  * that number or a later one.
  */
+
+import type { Heard, Listening, Told } from './checkers/history.ts';
 import type { Outcome, SimClient } from './client.ts';
 import { type Machine, mix, type SimCluster } from './cluster.ts';
-import type { Heard, Listening, Told } from './history.ts';
-import { SeededRandom } from './random.ts';
+import { SeededRandom } from './world/random.ts';
 
 const CHANNEL = 'news';
 const TIMEOUT_MS = 4000;

@@ -6,9 +6,9 @@
  * but one stay. Under `always` anything may die at any time. A disk is lost only when everything else is whole.
  */
 import type { Machine, SimCluster } from './cluster.ts';
-import { FAST_DISK, SLOW_DISK } from './disk.ts';
-import { CALM } from './network.ts';
-import type { SeededRandom } from './random.ts';
+import { FAST_DISK, SLOW_DISK } from './world/disk.ts';
+import { CALM } from './world/network.ts';
+import type { SeededRandom } from './world/random.ts';
 
 export const FAULTS = [
   'slow',
@@ -42,7 +42,7 @@ export const USUAL_FAULTS: Fault[] = FAULTS.filter((f) => !['join', 'leave', 'wi
 const DEADLY: ReadonlySet<Fault> = new Set<Fault>(['kill', 'power', 'wipe']);
 /** Faults that change who holds what: one at a time, and with time to move. */
 const MOVING: ReadonlySet<Fault> = new Set<Fault>(['join', 'leave', 'wipe']);
-/** Faults under which order still holds (`cluster/tenure`). */
+/** Faults under which order still holds (`cluster/repair/tenure`). */
 export const ORDERLY: ReadonlySet<Fault> = new Set<Fault>(['slow', 'pause', 'stutter', 'lead', 'join', 'slowdisk']);
 /** Faults that leave a majority together, unless another comes on top. */
 const SINGLE: ReadonlySet<Fault> = new Set<Fault>(['link', 'kill', 'power']);

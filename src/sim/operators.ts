@@ -4,7 +4,7 @@
  */
 import type { Pod } from './pods.ts';
 import { Pods } from './pods.ts';
-import { SeededRandom } from './random.ts';
+import { SeededRandom } from './world/random.ts';
 
 const SET = 'live';
 const MOST_PODS = 5;

@@ -3,6 +3,7 @@
  */
 import { checkBounded, type Gauges } from './checkers/bounded.ts';
 import { checkConvergence, checkSameContextSameState } from './checkers/convergence.ts';
+import type { Op } from './checkers/history.ts';
 import { checkIsolation } from './checkers/isolation.ts';
 import { checkGroups, checkJobs } from './checkers/jobs.ts';
 import {
@@ -19,10 +20,9 @@ import { checkSiblingReads, checkSiblings } from './checkers/siblings.ts';
 import { checkNothingUndead } from './checkers/undead.ts';
 import { type Verdict, verdict } from './checkers/verdict.ts';
 import { type ClusterOptions, mix, SimCluster } from './cluster.ts';
-import type { Op } from './history.ts';
 import { type Fault, Nemesis, ORDERLY } from './nemesis.ts';
-import { SeededRandom } from './random.ts';
 import { isAddedTo, USUAL, Workload, type WorkloadOptions } from './workload.ts';
+import { SeededRandom } from './world/random.ts';
 
 export interface RunOptions {
   seed: number;

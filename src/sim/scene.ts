@@ -3,15 +3,15 @@
  * causes too rarely.
  */
 import type { Cluster } from '../cluster/cluster.ts';
-import type { KeyPlace } from '../store/keyspace.ts';
+import type { KeyPlace } from '../store/memory/keyspace.ts';
 import { checkConvergence, checkSameContextSameState } from './checkers/convergence.ts';
+import { type Op, type OpName, op } from './checkers/history.ts';
 import { checkIncrements, checkNothingLost } from './checkers/lost.ts';
 import { checkOrder } from './checkers/order.ts';
 import { checkSiblings } from './checkers/siblings.ts';
 import { checkNothingUndead } from './checkers/undead.ts';
 import { type Verdict, verdict } from './checkers/verdict.ts';
 import { type ClusterOptions, type Machine, SimCluster } from './cluster.ts';
-import { type Op, type OpName, op } from './history.ts';
 
 const READY_MS = 60_000;
 const CONVERGE_MS = 60_000;

@@ -14,13 +14,14 @@
  *
  * A few keys of each class are hot.
  */
+
+import type { FamilyOp, Op, OpName } from './checkers/history.ts';
 import { NO_SUCH_KEY } from './checkers/isolation.ts';
 import { DELIVERED_AT_ONCE } from './checkers/jobs.ts';
 import type { Outcome, Reply, SimClient } from './client.ts';
 import { mix, type SimCluster } from './cluster.ts';
-import type { FamilyOp, Op, OpName } from './history.ts';
 import { Messages, readNumber } from './messages.ts';
-import { SeededRandom } from './random.ts';
+import { SeededRandom } from './world/random.ts';
 
 export type KeyClass =
   | 'r'

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { slotOf } from '../ring/slots.ts';
-import { QuietLog } from '../sim/quiet-log.ts';
-import { SeededRandom } from '../sim/random.ts';
-import { VirtualTime } from '../sim/time.ts';
+import { QuietLog } from '../sim/world/quiet-log.ts';
+import { SeededRandom } from '../sim/world/random.ts';
+import { VirtualTime } from '../sim/world/time.ts';
 import { digestOf } from './digest.ts';
-import { MemoryEngine } from './memory-engine.ts';
+import { MemoryEngine } from './engine/memory-engine.ts';
 import { Store } from './store.ts';
 
 const NOTHING = '0'.repeat(40);

@@ -7,17 +7,17 @@
  */
 import { createHash } from 'node:crypto';
 import { RANGE_PAGE_ROWS } from '../base/limits.ts';
+import { itemsShown } from '../crdt/collections/field-expiry.ts';
+import { STRING } from '../crdt/core/kinds.ts';
+import { liveSiblings } from '../crdt/strings/register.ts';
 import { partitionRange } from '../merkle/tree.ts';
 import type { Timers } from '../ports/clock.ts';
 import { slotOfPosition } from '../ring/position.ts';
-import { STRING } from '../types/kinds.ts';
-import { liveSiblings } from '../types/register.ts';
-import { itemsShown } from '../types/timed.ts';
-import { deadlineOf } from './collections.ts';
-import type { Database } from './keyspace.ts';
-import { StoredKey } from './object.ts';
-import { decodeObject, readEntries } from './rows.ts';
+import { decodeObject, readEntries } from './disk/rows.ts';
+import type { Database } from './memory/keyspace.ts';
+import { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
+import { deadlineOf } from './write/collections.ts';
 
 const DIGEST_BYTES = 20;
 /** After this many keys other clients have their turn. */

@@ -1,16 +1,16 @@
 /** What falls due is gone soon after: from memory, from disk and from the counts, however far off its deadline was. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { hashField } from '../crdt/collections/hash.ts';
+import { HASH } from '../crdt/core/kinds.ts';
 import { Argv } from '../resp/argv.ts';
 import { slotOf } from '../ring/slots.ts';
-import { QuietLog } from '../sim/quiet-log.ts';
-import { SeededRandom } from '../sim/random.ts';
-import { VirtualTime } from '../sim/time.ts';
-import { hashField } from '../types/hash.ts';
-import { HASH } from '../types/kinds.ts';
-import { Change } from './change.ts';
-import { MemoryEngine } from './memory-engine.ts';
+import { QuietLog } from '../sim/world/quiet-log.ts';
+import { SeededRandom } from '../sim/world/random.ts';
+import { VirtualTime } from '../sim/world/time.ts';
+import { MemoryEngine } from './engine/memory-engine.ts';
 import { Store } from './store.ts';
+import { Change } from './write/collection-change.ts';
 
 /** Keys are gone so many ms after their deadlines. */
 const SOON_MS = 3000;

@@ -4,24 +4,25 @@
  * In a cluster that event comes `expire-settle` later. Each node hides keys by its own clock. A coordinator whose clock
  * is a little ahead would otherwise remove keys that others still show, and whose deadline a client may still extend.
  *
- * Keys in memory are checked when they fall due (`deadlines`). Keys that are on disk only are loaded then, and removed
- * in the same way.
+ * Keys in memory are checked when they fall due (`store/memory/timing-wheel`). Keys that are on disk only are loaded
+ * then, and removed in the same way.
  *
  * Many keys are removed in slices, and clients have their turn between them. A slice grows by the deadlines that were
  * set since the last one, so removal keeps up with writers. In a cluster it also waits for the replicas: they would
  * otherwise fall seconds behind, and clients' writes would queue behind the removals.
  */
-import { breaks } from '../base/breaks.ts';
+
 import { EXPIRE_LOOK_MS, EXPIRE_LOOKS_PER_KEY, EXPIRE_STEP_KEYS } from '../base/limits.ts';
+import { breaks } from '../base/planted-bugs.ts';
+import { NONE } from '../crdt/core/kinds.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
 import type { DueRow, Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { slotOfPosition } from '../ring/position.ts';
-import { NONE } from '../types/kinds.ts';
-import { expireFields } from './collections.ts';
-import type { Database, KeyPlace, Keyspace } from './keyspace.ts';
-import type { StoredKey } from './object.ts';
-import type { Residency } from './residency.ts';
+import type { Residency } from './disk/key-cache.ts';
+import type { Database, KeyPlace, Keyspace } from './memory/keyspace.ts';
+import type { StoredKey } from './memory/stored-key.ts';
+import { expireFields } from './write/collections.ts';
 
 /** After this many ms a key is checked again that another node must remove, or that can't be removed now. */
 const AGAIN_MS = 1000;

@@ -6,18 +6,20 @@
  * loads the partitions that it reaches. Keys with the same place are never divided between two steps.
  */
 import { SCAN_DISK_ROWS, SCAN_MAX_PARTITIONS } from '../base/limits.ts';
+import type { Spread } from '../crdt/core/state.ts';
 import type { Engine, KeyRow } from '../ports/engine.ts';
 import { firstPositionOfSlot, POSITIONS, slotOfPosition } from '../ring/position.ts';
 import { SLOTS } from '../ring/slots.ts';
-import type { Spread } from '../types/state.ts';
-import type { Damage } from './damage.ts';
-import type { Database, Keyspace } from './keyspace.ts';
-import { StoredKey } from './object.ts';
-import type { Residency } from './residency.ts';
-import { decodeObject, readEntries } from './rows.ts';
-import { firstAt, type Shard } from './shard.ts';
+import type { Damage } from './disk/damage.ts';
+import type { Residency } from './disk/key-cache.ts';
+import { decodeObject, readEntries } from './disk/rows.ts';
+import type { Database, Keyspace } from './memory/keyspace.ts';
+import { firstAt, type Shard } from './memory/shard.ts';
+import { StoredKey } from './memory/stored-key.ts';
 
-/** The sorted view of a partition with more keys than this is dropped when a walk has passed it: it takes much memory. */
+/**
+ * The sorted view of a partition with more keys than this is dropped when a walk has passed it: it takes much memory.
+ */
 const MOST_KEPT_NAMES = 2000;
 
 export interface ScanStep {

@@ -1,6 +1,7 @@
 /**
  * The scrub reads all rows and checks them, so that damage is found while good copies exist, and before a client needs
- * the key (`damage`). It runs after a start and once a day. A small file is checked before the server serves.
+ * the key (`store/disk/damage`). It runs after a start and once a day. A small file is checked before the server
+ * serves.
  */
 import { BYTE_DATABASES, SCRUB_MS, SCRUB_PAGE_ROWS, SCRUB_REST } from '../base/limits.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
@@ -8,10 +9,10 @@ import type { KeyRow } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { POSITIONS } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
-import { isMisplaced } from './damage.ts';
-import type { Database } from './keyspace.ts';
-import { StoredKey } from './object.ts';
-import { decodeObject, readEntries } from './rows.ts';
+import { isMisplaced } from './disk/damage.ts';
+import { decodeObject, readEntries } from './disk/rows.ts';
+import type { Database } from './memory/keyspace.ts';
+import { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 
 /** How often the replicas are asked for damaged keys, in ms, and for how many at a time. */

@@ -1,6 +1,6 @@
 /**
  * One node's data over the memory engine and virtual time: the fast paths against the general rules, replay, fold,
- * eviction, deadlines, scans. What a real disk does is in `platform/sqlite.test.ts` and the black-box tests.
+ * eviction, deadlines, scans. What a real disk does is in `platform/sqlite/engine.test.ts` and the black-box tests.
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -10,25 +10,25 @@ import { CLOCK_LEASE_MS, CLOCK_SPARE_MS, MAX_CLOCK_DRIFT_MS } from '../base/limi
 import { addLongDouble, formatLongDouble, parseLongDouble } from '../base/longdouble.ts';
 import { actorNumber } from '../causality/actors.ts';
 import { hlcOfMs, msOfHlc } from '../causality/clock.ts';
+import { hashField } from '../crdt/collections/hash.ts';
+import { HASH, REGISTER } from '../crdt/core/kinds.ts';
+import { decodeState, encodeState, fingerprint, KeyState } from '../crdt/core/state.ts';
 import { Argv } from '../resp/argv.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
 import { runs } from '../sim/effort.ts';
-import { QuietLog } from '../sim/quiet-log.ts';
-import { SeededRandom } from '../sim/random.ts';
-import { VirtualTime } from '../sim/time.ts';
-import { hashField } from '../types/hash.ts';
-import { HASH, REGISTER } from '../types/kinds.ts';
-import { decodeState, encodeState, fingerprint, KeyState } from '../types/state.ts';
-import { Change } from './change.ts';
-import { readItems } from './collections.ts';
-import { MISS } from './keyspace.ts';
-import { MemoryEngine } from './memory-engine.ts';
-import { StoredKey } from './object.ts';
-import { eventOf, readRecord } from './records.ts';
-import { decodeObject, encodeObject } from './rows.ts';
+import { QuietLog } from '../sim/world/quiet-log.ts';
+import { SeededRandom } from '../sim/world/random.ts';
+import { VirtualTime } from '../sim/world/time.ts';
+import { decodeObject, encodeObject } from './disk/rows.ts';
+import { MemoryEngine } from './engine/memory-engine.ts';
+import { eventOf, readRecord } from './journal/records.ts';
+import { MISS } from './memory/keyspace.ts';
+import { StoredKey } from './memory/stored-key.ts';
 import { Store } from './store.ts';
-import type { Seen } from './strings.ts';
+import { Change } from './write/collection-change.ts';
+import { readItems } from './write/collections.ts';
+import type { Seen } from './write/strings.ts';
 
 async function open(engine: MemoryEngine, time: VirtualTime, options: { sole?: boolean } = {}): Promise<Store> {
   const opening = Store.open({

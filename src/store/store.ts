@@ -3,7 +3,7 @@
  *
  * Commands use `keys`. Everything else here keeps the disk up to date.
  */
-import { breaks } from '../base/breaks.ts';
+
 import { GrammeError } from '../base/errors.ts';
 import {
   CLOCK_LEASE_MS,
@@ -16,6 +16,7 @@ import {
   JOURNAL_UNWRITTEN_BYTES,
   SCRUB_FIRST_BYTES,
 } from '../base/limits.ts';
+import { breaks } from '../base/planted-bugs.ts';
 import { ACTOR_BYTES, actorHex, actorNumber } from '../causality/actors.ts';
 import { COUNTS_PER_MS, HybridClock, hlcOfMs } from '../causality/clock.ts';
 import { TokenMint } from '../causality/token.ts';
@@ -23,15 +24,15 @@ import type { Clock, Random, Timer, Timers } from '../ports/clock.ts';
 import type { Engine, SyncPolicy } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { slotOf } from '../ring/slots.ts';
-import { Damage } from './damage.ts';
+import { Damage } from './disk/damage.ts';
+import { Fold, type RowsMeta } from './disk/fold.ts';
+import { Residency } from './disk/key-cache.ts';
+import { COUNTED_TYPES, recount } from './disk/recount.ts';
+import { Replay } from './disk/replay.ts';
 import { Expiry } from './expiry.ts';
-import { Fold, type RowsMeta } from './fold.ts';
 import { type Identity, openIdentity, parseMeta, saveIdentity } from './identity.ts';
-import { Journal } from './journal.ts';
-import { type Database, type KeyPlace, Keyspace } from './keyspace.ts';
-import { COUNTED_TYPES, recount } from './recount.ts';
-import { Replay } from './replay.ts';
-import { Residency } from './residency.ts';
+import { Journal } from './journal/journal.ts';
+import { type Database, type KeyPlace, Keyspace } from './memory/keyspace.ts';
 import { Scanner } from './scan.ts';
 import { Scrub } from './scrub.ts';
 
@@ -165,8 +166,8 @@ export class Store {
 
   /**
    * Reads the journal. A single node then serves clients, and each partition is brought up to date before somebody sees
-   * it (`store/replay`). A member of a cluster applies everything before it serves, because other nodes read partitions
-   * in more ways than commands do.
+   * it (`store/disk/replay`). A member of a cluster applies everything before it serves, because other nodes read
+   * partitions in more ways than commands do.
    */
   private async replay(meta: RowsMeta): Promise<void> {
     const started = this.options.clock.monotonic();

@@ -1,14 +1,16 @@
 /**
- * Finds the tombstones of a partition, in memory and on disk, and drops them. `cluster/reaping` decides when they may
- * go. No index tells which rows are tombstones, so each look reads a few more rows, and many while it finds some.
+ * Finds the tombstones of a partition, in memory and on disk, and drops them. `cluster/repair/tombstone-gc` decides
+ * when they may go. No index tells which rows are tombstones, so each look reads a few more rows, and many while it
+ * finds some.
  */
+
+import { isTombstone } from '../crdt/collections/head.ts';
+import { NONE } from '../crdt/core/kinds.ts';
 import { partitionRange } from '../merkle/tree.ts';
 import type { KeyRow } from '../ports/engine.ts';
-import { isTombstone } from '../types/head.ts';
-import { NONE } from '../types/kinds.ts';
-import type { Database, KeyPlace } from './keyspace.ts';
-import { StoredKey } from './object.ts';
-import { decodeObject } from './rows.ts';
+import { decodeObject } from './disk/rows.ts';
+import type { Database, KeyPlace } from './memory/keyspace.ts';
+import { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 
 /** Rows that a look reads at first, and at most at once. */

@@ -1,10 +1,10 @@
 /** Each checker on histories made by hand: it accepts what is right and names what is wrong. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type FamilyOp, type Heard, type Op, op, type Told } from '../history.ts';
-import { SeededRandom } from '../random.ts';
+import { SeededRandom } from '../world/random.ts';
 import { checkBounded } from './bounded.ts';
 import { type Copy, checkConvergence, checkSameContextSameState } from './convergence.ts';
+import { type FamilyOp, type Heard, type Op, op, type Told } from './history.ts';
 import { checkIsolation } from './isolation.ts';
 import { checkAppends, checkIncrements, checkNothingLost, checkQueues, checkTransfers } from './lost.ts';
 import { checkHeard, checkMessages } from './messages.ts';

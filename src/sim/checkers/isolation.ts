@@ -3,7 +3,7 @@
  * coordinators, with such commands and plain ones. It is judged as one register (`order`): each command must fit
  * somewhere between its call and its answer, in one order for the whole family.
  */
-import type { FamilyOp } from '../history.ts';
+import type { FamilyOp } from './history.ts';
 import { linearizeBy, NO, type State, type Window } from './order.ts';
 import { type Verdict, verdict } from './verdict.ts';
 

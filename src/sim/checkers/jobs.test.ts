@@ -1,7 +1,7 @@
 /** The checkers of jobs and groups on histories made by hand, each judged as calm and as cut in two. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type Op, op } from '../history.ts';
+import { type Op, op } from './history.ts';
 import { checkGroups, checkJobs } from './jobs.ts';
 
 type Step = Partial<Op> & Pick<Op, 'name'>;

@@ -7,7 +7,7 @@
  *
  * Jobs are unique. The history ends with reads of what is left (`rest`, `pending`).
  */
-import { byKey, type Op, show } from '../history.ts';
+import { byKey, type Op, show } from './history.ts';
 import { type Verdict, verdict } from './verdict.ts';
 
 /** Most entries that one read of a group asks for. */

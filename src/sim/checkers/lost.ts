@@ -5,7 +5,7 @@
  * turn or is left: as a visible value, or as a removal. So a write that began after everything which is left had
  * ended can't be gone.
  */
-import { byKey, type FamilyOp, type Op, show } from '../history.ts';
+import { byKey, type FamilyOp, type Op, show } from './history.ts';
 import { type Verdict, verdict } from './verdict.ts';
 
 /** Values that a key shows at the end, all siblings; empty when it is absent. */
@@ -81,8 +81,8 @@ export function checkPushes(history: readonly Op[], final: FinalValues): Verdict
 }
 
 /**
- * Queues: whatever was acknowledged is there, or somebody has got it (perhaps one who was not answered); and nobody gets
- * what another has got.
+ * Queues: whatever was acknowledged is there, or somebody has got it (perhaps one who was not answered); and nobody
+ * gets what another has got.
  * @param isCalm when the second was promised: two sides of a cut may both have an element
  */
 export function checkQueues(

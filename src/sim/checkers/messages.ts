@@ -2,7 +2,7 @@
  * *Messages*: those of one connection arrive in order, and none twice; in calm times none is lost. *Heard, and there*:
  * what a message tells of can be read at any node.
  */
-import type { Heard, Listening, Told } from '../history.ts';
+import type { Heard, Listening, Told } from './history.ts';
 import type { Window } from './order.ts';
 import { type Verdict, verdict } from './verdict.ts';
 

@@ -6,7 +6,7 @@
  * it. An operation whose outcome nobody knows may take effect at any time after its call, or never. A window's first
  * state is unknown when something went before it.
  */
-import { byKey, type Op, show, WRITES } from '../history.ts';
+import { byKey, type Op, show, WRITES } from './history.ts';
 import { type Verdict, verdict } from './verdict.ts';
 
 /** Configurations looked at before a key is given up as undecided. */

@@ -5,7 +5,7 @@
  * context covers what it was given and itself. A version is there unless a write replaced it whose context covered it.
  * Doubtful writes may or may not count, both as versions and as replacements.
  */
-import { byKey, type Op, show } from '../history.ts';
+import { byKey, type Op, show } from './history.ts';
 import type { FinalValues } from './lost.ts';
 import { type Verdict, verdict } from './verdict.ts';
 

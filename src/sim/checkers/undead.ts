@@ -4,7 +4,7 @@
  * That it was seen is known when the operation said so (GETDEL gave the value), and for operations that began after
  * `orderedFromMs`, from when on everybody knew everything (0 for a run in which nothing failed).
  */
-import { byKey, type Op, show } from '../history.ts';
+import { byKey, type Op, show } from './history.ts';
 import type { FinalValues } from './lost.ts';
 import { type Verdict, verdict } from './verdict.ts';
 

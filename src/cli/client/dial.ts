@@ -1,0 +1,98 @@
+/**
+ * Opens the tool's sockets, with TLS or without.
+ *
+ * With authorities of one's own, a certificate is checked against them and not against a host name, as `redis-cli` and
+ * the bus do it: nodes are found at addresses that change. The system's authorities sign for anybody, so with them the
+ * name has to fit too.
+ */
+import * as fs from 'node:fs';
+import * as net from 'node:net';
+import * as tls from 'node:tls';
+import { authorities, cipherList } from '../../platform/net/tls.ts';
+import { addressOf } from '../../session/cluster-wide/endpoints.ts';
+
+/** The options of `redis-cli` for TLS. */
+export interface TlsChoices {
+  cacert?: string;
+  cacertdir?: string;
+  cert?: string;
+  key?: string;
+  sni?: string;
+  insecure?: boolean;
+  tlsCiphers?: string;
+  tlsCiphersuites?: string;
+}
+
+export interface Place {
+  host: string;
+  port: number;
+  isSecure: boolean;
+  /** Without them the system's authorities count, and no certificate is shown. */
+  tls?: TlsChoices;
+  /** The host that the user has named. A node that was found by its IP address may show a certificate for that. */
+  named?: string;
+}
+
+function read(file: string, option: string): Buffer {
+  try {
+    return fs.readFileSync(file);
+  } catch (error) {
+    throw new Error(`can't read ${option} ${file}: ${(error as Error).message}`);
+  }
+}
+
+/** The choices as Node takes them. Throws when the files can't be read. */
+export function connectionOptions(choices: TlsChoices = {}): tls.ConnectionOptions {
+  const { cacert, cacertdir, cert, key, sni } = choices;
+  if (key && !cert) throw new Error('--key needs --cert');
+  const ca = authorities({ caFile: cacert, caDir: cacertdir }, '--cacert', '--cacertdir');
+  if (cacertdir && ca === undefined) throw new Error(`--cacertdir ${cacertdir} holds no certificate`);
+  return {
+    ca,
+    ...(cert ? { cert: read(cert, '--cert'), key: read(key || cert, '--key') } : {}),
+    ...(sni ? { servername: sni } : {}),
+    ...(ca === undefined ? {} : { checkServerIdentity: () => undefined }),
+    ciphers: cipherList(choices.tlsCiphers, choices.tlsCiphersuites),
+    rejectUnauthorized: !choices.insecure,
+  };
+}
+
+/** What helps against errors of TLS, by their codes. */
+const ADVICE: [RegExp, string][] = [
+  [/SELF_SIGNED|UNABLE_TO_(VERIFY|GET_ISSUER)/, '--cacert names the authority that has signed its certificate'],
+  [/CERT_ALTNAME/, '--sni gives the name in its certificate'],
+  [/CERTIFICATE_REQUIRED/, 'it wants a certificate: --cert and --key'],
+  [/WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG/, 'that port may not speak TLS'],
+];
+
+/** An error of a socket in one line. OpenSSL's own text names its source files. */
+export function inWords(error: NodeJS.ErrnoException & { reason?: string; library?: string }): string {
+  const text = (error.library !== undefined && error.reason) || error.message || String(error.code);
+  const advice = ADVICE.find(([code]) => code.test(error.code ?? ''))?.[1];
+  return advice === undefined ? text : `${text} (${advice})`;
+}
+
+/** @param timeoutMs 0 for no limit */
+export function dial(
+  { host, port, isSecure, tls: choices, named = '' }: Place,
+  timeoutMs: number,
+): Promise<net.Socket> {
+  const servername = [host, named].find((name) => !net.isIP(name)) ?? '';
+  return new Promise((resolve, reject) => {
+    const socket = isSecure
+      ? tls.connect({ host, port, servername, ...connectionOptions(choices) })
+      : net.connect({ host, port });
+    const fail = (error: Error) => {
+      clearTimeout(timer);
+      socket.destroy();
+      reject(new Error(`can't connect to ${addressOf({ host, port })}: ${inWords(error)}`));
+    };
+    const timer = timeoutMs > 0 ? setTimeout(() => fail(new Error('no answer in time')), timeoutMs) : undefined;
+    socket.once('error', fail);
+    socket.once(isSecure ? 'secureConnect' : 'connect', () => {
+      clearTimeout(timer);
+      socket.off('error', fail);
+      resolve(socket);
+    });
+  });
+}

@@ -1,0 +1,212 @@
+/**
+ * What all commands of the tool share: the options that name a node, and functions that read its answers and print
+ * them, as tables for people or JSON for scripts.
+ */
+import { type Command, Option } from 'commander';
+import { hostAndPort } from '../../session/cluster-wide/endpoints.ts';
+import { type Reply, ToolConnection } from './connection.ts';
+import type { Place, TlsChoices } from './dial.ts';
+
+/** How to reach the node. A URL is worked into these fields before a command runs. */
+export interface Target extends TlsChoices {
+  host: string;
+  port: string;
+  user?: string;
+  password?: string;
+  tls?: boolean;
+  json?: boolean;
+}
+
+/** A server's address, and the user to log in as. */
+export interface Address extends Place {
+  user: string;
+  password: string;
+}
+
+export const URL_FORM = 'redis://[[user]:password@]host[:port], rediss:// for TLS';
+
+/** The address in a URL; null for a text that is none. Throws if it begins as one and can't be read. */
+export function addressIn(text: string): Address | null {
+  if (!/^rediss?:\/\//.test(text)) return null;
+  try {
+    const url = new URL(text);
+    return {
+      host: url.hostname.replace(/^\[|\]$/g, ''),
+      port: Number(url.port) || 6379,
+      user: decodeURIComponent(url.username),
+      password: decodeURIComponent(url.password),
+      isSecure: url.protocol === 'rediss:',
+    };
+  } catch {
+    throw noAddress(text);
+  }
+}
+
+/** The error leaves out the password, since it may end in a log. */
+function noAddress(text: string): Error {
+  return new Error(`${text.replace(/^(\w+:\/\/)?.*@/, '$1')} is no address: ${URL_FORM}`);
+}
+
+/** The options of `redis-cli` for TLS: flags, help, and the variable of the environment that stands in for it. */
+const TLS_OPTIONS: readonly (readonly [flags: string, text: string, variable?: string])[] = [
+  ['--cacert <file>', "the authority that has signed the node's certificate; the system's unless set", 'GRAMME_CACERT'],
+  ['--cacertdir <directory>', 'a directory of such authorities'],
+  ['--cert <file>', 'the certificate to show', 'GRAMME_CERT'],
+  ['--key <file>', 'its private key', 'GRAMME_KEY'],
+  ['--sni <name>', 'the name to ask for in the handshake'],
+  ['--insecure', 'accept any certificate'],
+  ['--tls-ciphers <list>', 'ciphers up to TLS 1.2'],
+  ['--tls-ciphersuites <list>', 'cipher suites of TLS 1.3'],
+];
+
+/** Adds the options for logging in and for TLS. */
+export function accessOptions(command: Command): Command {
+  command
+    .option('--user <name>', 'user to log in as; the default user unless set')
+    .option('-a, --password <password>', "the user's password (or GRAMME_PASSWORD)")
+    .option('--tls', 'speak TLS');
+  for (const [flags, text, variable] of TLS_OPTIONS) {
+    const option = new Option(flags, text);
+    command.addOption(variable === undefined ? option : option.env(variable));
+  }
+  return command;
+}
+
+/** The fields of a target that a URL gives. */
+export function targetIn(url: string): Pick<Target, 'host' | 'port' | 'user' | 'password' | 'tls'> {
+  const address = addressIn(url);
+  if (address === null) throw noAddress(url);
+  const { host, port, user, password, isSecure } = address;
+  return {
+    host: host || '127.0.0.1',
+    port: String(port),
+    ...(user === '' ? {} : { user }),
+    ...(password === '' ? {} : { password }),
+    ...(isSecure ? { tls: true } : {}),
+  };
+}
+
+/** Works the URL into the other options. One in the command line goes before them, one in the environment after. */
+function takeUrl(command: Command): void {
+  const argument = command.args[command.registeredArguments.findIndex((a) => a.name() === 'server')];
+  const url: string = argument ?? command.getOptionValue('url') ?? '';
+  if (url === '') return;
+  const goesFirst = argument !== undefined || command.getOptionValueSource('url') === 'cli';
+  for (const [name, value] of Object.entries(targetIn(url)))
+    if (goesFirst || command.getOptionValueSource(name) !== 'cli') command.setOptionValue(name, value);
+}
+
+/** Adds a command that talks to a node. If it gets an argument named `server`, that is the node's URL. */
+export function nodeCommand(program: Command, name: string, description: string): Command {
+  const command = program
+    .command(name)
+    .description(description)
+    .helpOption('--help', 'show this help')
+    .option('-h, --host <host>', "the node's address", '127.0.0.1')
+    .option('-p, --port <port>', "the node's client port", '6379')
+    .addOption(new Option('-u, --url <url>', URL_FORM).env('GRAMME_URL'));
+  return accessOptions(command).option('--json', 'print JSON for scripts').hook('preAction', takeUrl);
+}
+
+/** How long connecting to a node may take, in ms. */
+export const CONNECT_MS = 3000;
+
+/** The arguments of AUTH; undefined when no login is needed. */
+export function loginOf({ user, password }: Pick<Target, 'user' | 'password'>): string[] | undefined {
+  const given = password ?? process.env['GRAMME_PASSWORD'];
+  if (user !== undefined) return [user, given ?? ''];
+  return given === undefined ? undefined : [given];
+}
+
+/** Where the target is, or another node of its cluster. @param address `host:port`, as `DYNAMO RING` has it */
+export function placeOf(target: Target, address?: string): Place {
+  const { host, port } = address === undefined ? target : splitAddress(address);
+  return { host, port: Number(port), isSecure: target.tls === true, tls: target, named: target.host };
+}
+
+/**
+ * Connects to the target, or in the same way to another node of its cluster.
+ * @param address `host:port`, as `DYNAMO RING` has it
+ * @param binary replies are bytes
+ */
+export function connectTo(target: Target, address?: string, binary = false): Promise<ToolConnection> {
+  return ToolConnection.to(placeOf(target, address), loginOf(target), CONNECT_MS, binary);
+}
+
+export async function withNode<T>(target: Target, work: (node: ToolConnection) => Promise<T>): Promise<T> {
+  const node = await connectTo(target);
+  try {
+    return await work(node);
+  } finally {
+    node.close();
+  }
+}
+
+/** Splits `host:port`; an IPv6 address is in brackets. */
+export const splitAddress = hostAndPort;
+
+export type Fields = Record<string, Reply>;
+
+/** Turns a flat list (name, value, name, value ...) into an object. */
+export function pairs(reply: Reply): Fields {
+  const list = (reply ?? []) as Reply[];
+  const out: Fields = {};
+  for (let i = 0; i + 1 < list.length; i += 2) out[String(list[i])] = list[i + 1];
+  return out;
+}
+
+export function listOf(reply: Reply): Fields[] {
+  return ((reply ?? []) as Reply[]).map(pairs);
+}
+
+export function infoFields(text: string): Record<string, string> {
+  const fields: Record<string, string> = {};
+  for (const line of text.split('\r\n')) {
+    const colon = line.indexOf(':');
+    if (colon > 0 && !line.startsWith('#')) fields[line.slice(0, colon)] = line.slice(colon + 1);
+  }
+  return fields;
+}
+
+export function say(line: string): void {
+  process.stdout.write(`${line}\n`);
+}
+
+/** Prints progress and warnings: to standard error, so that standard output holds only the answer. */
+export function tell(line: string): void {
+  process.stderr.write(`${line}\n`);
+}
+
+export function sayJson(value: unknown): void {
+  say(JSON.stringify(value, null, 2));
+}
+
+/** Prints one name and value a line, or a JSON object. */
+export function print(target: Target, fields: Record<string, unknown>): void {
+  if (target.json) {
+    sayJson(fields);
+    return;
+  }
+  const width = Math.max(...Object.keys(fields).map((name) => name.length));
+  for (const [name, value] of Object.entries(fields)) {
+    const text = Array.isArray(value) ? value.join(' ') : String(value);
+    say(`${name.padEnd(width)}  ${text}`.trimEnd());
+  }
+}
+
+/** A table with numbers aligned to the right. */
+export function table(head: readonly string[], rows: readonly (readonly (string | number)[])[]): string {
+  const widths = head.map((h, i) => Math.max(h.length, ...rows.map((r) => String(r[i]).length)));
+  const line = (cells: readonly (string | number)[]) =>
+    cells
+      .map((cell, i) => (typeof cell === 'number' ? String(cell).padStart(widths[i]) : cell.padEnd(widths[i])))
+      .join('  ')
+      .trimEnd();
+  return [line(head), ...rows.map(line)].join('\n');
+}
+
+export const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms));
+
+export function percent(share: number): string {
+  return `${(share * 100).toFixed(1)} %`;
+}

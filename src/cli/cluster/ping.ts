@@ -1,0 +1,43 @@
+/** `gramme ping`: for health checks. A node is alive when it answers at all, and ready when it serves its keys. */
+import { ToolConnection } from '../client/connection.ts';
+import { CONNECT_MS, connectTo, infoFields, placeOf, print, type Target } from '../client/node-options.ts';
+
+export interface PingOptions extends Target {
+  ready?: boolean;
+}
+
+/** Whoever must give a password, or wait, has been answered too. */
+async function alive(target: Target): Promise<void> {
+  const node = await ToolConnection.to(placeOf(target), undefined, CONNECT_MS);
+  try {
+    await node.ask(CONNECT_MS, 'PING').catch((error: Error) => {
+      if (!/^(NOAUTH|LOADING)/.test(error.message)) throw error;
+    });
+  } finally {
+    node.close();
+  }
+}
+
+/**
+ * Why a server is not ready, by its `INFO persistence`; null if it is. One without `ready` is ready unless it loads.
+ */
+export function whyNotReady(info: Record<string, string>): string | null {
+  if (info['ready'] === undefined) return info['loading'] === '0' ? null : 'it is loading';
+  return info['ready'] === '1' ? null : info['not_ready'] || 'it gives no reason';
+}
+
+async function ready(target: Target): Promise<void> {
+  const node = await connectTo(target);
+  try {
+    const why = whyNotReady(infoFields(String(await node.ask(CONNECT_MS, 'INFO', 'persistence'))));
+    if (why !== null) throw new Error(`not ready: ${why}`);
+  } finally {
+    node.close();
+  }
+}
+
+/** Rejects with the reason if the node is not alive, or with `--ready` not ready. */
+export async function ping(options: PingOptions): Promise<void> {
+  await (options.ready ? ready(options) : alive(options));
+  print(options, { answer: options.ready ? 'READY' : 'PONG' });
+}

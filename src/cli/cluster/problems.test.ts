@@ -1,0 +1,31 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { problemsOf } from './problems.ts';
+import type { ClusterStatus, NodeStatus } from './status-model.ts';
+
+const IDS = ['a', 'b'];
+
+/** The problems of two nodes that run. @param troubles what each node says of the others */
+function problems(troubles: Record<string, string>[], state: string): string[] {
+  const nodes = IDS.map((id, i) => ({
+    ...{ id, address: `${id}:6379`, up: true, member: true, reason: '', clockOffset: 0, disk: '' },
+    sees: { [IDS[1 - i]]: state },
+    troubles: troubles[i],
+  }));
+  return problemsOf({ nodes: nodes as unknown as NodeStatus[] } as ClusterStatus).map((p) => `${p.what}. ${p.advice}`);
+}
+
+test('nodes that do not reach each other are named, with the reason that they give', () => {
+  const what = "a:6379 and b:6379 run, but don't reach each other. ";
+  assert.deepEqual(problems([{ b: 'its certificate is not accepted here' }, {}], 'down'), [
+    `${what}a:6379 says of b:6379: its certificate is not accepted here`,
+  ]);
+  assert.match(problems([{}, {}], 'down')[0], /their logs say why/);
+  assert.deepEqual(problems([{}, {}], 'alive'), []);
+});
+
+test('two servers with the same id are a problem, whatever the others see', () => {
+  const found = problems([{ a: '' }, { b: '127.0.0.1:16380' }], 'alive');
+  assert.equal(found.length, 1);
+  assert.match(found[0], /^b:6379 runs with the data directory of another server.* at 127\.0\.0\.1:16380/);
+});

@@ -1,0 +1,91 @@
+/** Finds what is wrong with a cluster. Each problem is a sentence, with advice on what to do about it. */
+import { CLOCK_SECONDS } from '../../cluster/membership/clock-skew.ts';
+import { DAMAGE_ADVICE, DOUBT_ADVICE } from '../../status/health.ts';
+import type { ClusterStatus, NodeStatus, Problem } from './status-model.ts';
+
+const ADVICE: Record<Exclude<NodeStatus['reason'], ''>, { what: string; advice: string }> = {
+  'process down': { what: 'is not running', advice: 'start it again: it gets what it has missed' },
+  'host down': { what: 'is on a machine that does not answer', advice: 'start the machine, or look at the network' },
+  'no answer': {
+    what: 'does not answer',
+    advice: 'look at its log, and at the network and firewalls between you and it',
+  },
+  'other password': {
+    what: 'refuses the password that the other nodes take',
+    advice: 'give all nodes the same requirepass and users',
+  },
+  replaced: {
+    what: 'is gone: another node answers at its address',
+    advice: 'make a plan without the lost node: gramme plan --remove ID',
+  },
+};
+
+export function problemsOf({ nodes }: ClusterStatus): Problem[] {
+  const members = nodes.filter((n) => n.member);
+  return [
+    ...members.flatMap((n) => (n.reason === '' ? [] : [about(n, ADVICE[n.reason].what, ADVICE[n.reason].advice)])),
+    ...twins(nodes),
+    ...nodes.filter((n) => n.disk !== '').map((n) => about(n, `takes no writes: ${n.disk}`, 'its log says more')),
+    ...nodes.filter((n) => n.damage).map((n) => about(n, `has damage: ${n.damage}`, DAMAGE_ADVICE)),
+    ...nodes.filter((n) => n.doubt).map((n) => about(n, `may not show all keys: ${n.doubt}`, DOUBT_ADVICE)),
+    ...clocks(nodes.filter((n) => n.up)),
+    ...strangers(members),
+  ];
+}
+
+const about = (n: NodeStatus, what: string, advice: string): Problem => ({ what: `${n.address} ${what}`, advice });
+
+/** Finds two processes that run with the data of one node. */
+function twins(nodes: readonly NodeStatus[]): Problem[] {
+  return nodes.flatMap((n) => {
+    const other = n.troubles[n.id] ?? '';
+    if (other === '') return [];
+    return [
+      about(
+        n,
+        `runs with the data directory of another server, or with a copy of it; the other's bus is at ${other}`,
+        'one of the two answers -CLUSTERDOWN: stop that one, and start it with an empty directory',
+      ),
+    ];
+  });
+}
+
+function clocks(up: readonly NodeStatus[]): Problem[] {
+  const offsets = up.map((n) => n.clockOffset).sort((a, b) => a - b);
+  const usual = offsets[offsets.length >> 1] ?? 0;
+  return up.flatMap((n) => {
+    const off = Math.round(n.clockOffset - usual);
+    if (Math.abs(off) < CLOCK_SECONDS) return [];
+    const word = off > 0 ? 'ahead' : 'behind';
+    return [
+      about(
+        n,
+        `has a clock that is ${Math.abs(off)} s ${word}: keys expire at the wrong time there`,
+        'set the clock, and keep it right with NTP',
+      ),
+    ];
+  });
+}
+
+/** Finds pairs of nodes that run but have no link. */
+function strangers(members: readonly NodeStatus[]): Problem[] {
+  const up = members.filter((n) => n.up);
+  const pairs = up.flatMap((n, i) =>
+    up
+      .slice(i + 1)
+      .filter((m) => n.sees[m.id] !== 'alive' && m.sees[n.id] !== 'alive')
+      .map((m) => [n, m]),
+  );
+  return pairs.map(([n, m]) => {
+    const says = (a: NodeStatus, b: NodeStatus) =>
+      a.troubles[b.id] ? [`${a.address} says of ${b.address}: ${a.troubles[b.id]}`] : [];
+    const reasons = [...says(n, m), ...says(m, n)];
+    return {
+      what: `${n.address} and ${m.address} run, but don't reach each other`,
+      advice:
+        reasons.length > 0
+          ? reasons.join('; ')
+          : 'their logs say why: the network, cluster-secret, or certificates of different authorities',
+    };
+  });
+}

@@ -1,0 +1,64 @@
+/** What `gramme status` and `gramme console` know of a cluster. */
+import type { Reason } from './reachability.ts';
+
+/** What is wrong, and what to do about it. */
+export interface Problem {
+  what: string;
+  advice: string;
+}
+
+export interface NodeStatus {
+  id: string;
+  address: string;
+  up: boolean;
+  /** Why it is not up, or ''. */
+  reason: Reason | '';
+  member: boolean;
+  leaving: boolean;
+  zone: string;
+  weight: string;
+  /** Partitions whose token it owns, that it is a home of, and that it coordinates now. */
+  partitions: number;
+  replicas: number;
+  coordinates: number;
+  /** Share of all copies, and how far that is off the fair share. */
+  share: number;
+  off: number;
+  keys: number;
+  memory: string;
+  uptimeSeconds: number;
+  opsPerSecond: number;
+  version: string;
+  layout: number;
+  /** Hints that it holds, by owner. */
+  hints: Record<string, number>;
+  /** Partitions that it has to fetch. */
+  fetching: number;
+  treesReady: string;
+  /** How it sees the others: alive, suspect, down or cut. */
+  sees: Record<string, string>;
+  /** Why it has no link with another; of itself, where another server runs with its id. */
+  troubles: Record<string, string>;
+  /** Seconds by which its clock is ahead of this machine's. */
+  clockOffset: number;
+  /** Why it takes no writes, or ''. */
+  disk: string;
+  /** What is damaged on its disk, or ''. */
+  damage: string;
+  /** Why what it shows may not be all that its cluster has, or ''. */
+  doubt: string;
+}
+
+export interface ClusterStatus {
+  ok: boolean;
+  nodes: NodeStatus[];
+  members: number;
+  up: number;
+  layout: number;
+  partitions: number;
+  n: number;
+  imbalance: number;
+  moving: number;
+  hints: number;
+  problems: Problem[];
+}

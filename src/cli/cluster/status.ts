@@ -1,0 +1,215 @@
+/**
+ * `gramme status`: how the whole cluster is, asked of every node and not just of one, since each has its own opinion of
+ * the others.
+ */
+
+import type { Reply, ToolConnection } from '../client/connection.ts';
+import {
+  connectTo,
+  type Fields,
+  infoFields,
+  listOf,
+  pairs,
+  percent,
+  say,
+  sayJson,
+  splitAddress,
+  type Target,
+  table,
+  withNode,
+} from '../client/node-options.ts';
+import { problemsOf } from './problems.ts';
+import { type Reason, whyNot } from './reachability.ts';
+import type { ClusterStatus, NodeStatus } from './status-model.ts';
+
+/** How long a node has for each answer, in ms. */
+const ANSWER_MS = 3000;
+
+/** What one node says. */
+export interface Answers {
+  clockOffset: number;
+  info: Record<string, string>;
+  ring: Fields;
+  hints: Fields;
+}
+
+export async function askNode(node: Pick<ToolConnection, 'ask'>): Promise<Answers> {
+  const asked = Date.now();
+  const info = infoFields(String(await node.ask(ANSWER_MS, 'INFO', 'everything')));
+  const clockOffset = Number(info['server_time_usec']) / 1e6 - (asked + Date.now()) / 2000;
+  const [ring, hints] = await Promise.all([
+    node.ask(ANSWER_MS, 'DYNAMO', 'RING'),
+    node.ask(ANSWER_MS, 'DYNAMO', 'HINTS'),
+  ]);
+  return { clockOffset, info, ring: pairs(ring), hints: pairs(hints) };
+}
+
+/** Keys of all databases. */
+function keysOf(info: Record<string, string>): number {
+  let n = 0;
+  for (const [name, value] of Object.entries(info))
+    if (/^db\d+$/.test(name)) n += Number(/keys=(\d+)/.exec(value)?.[1] ?? 0);
+  return n;
+}
+
+const num = (v: Reply | undefined) => Number(v ?? 0);
+
+function nodeStatus(about: Fields, answers: Answers | null, reason: Reason | ''): NodeStatus {
+  const info = answers?.info ?? {};
+  const hints: Record<string, number> = {};
+  for (const [owner, n] of Object.entries(answers?.hints ?? {})) hints[owner] = num(n);
+  const sees: Record<string, string> = {};
+  const troubles: Record<string, string> = {};
+  for (const other of listOf(answers?.ring['nodes'] ?? null)) {
+    if (other['state'] !== 'self') sees[String(other['id'])] = String(other['state']);
+    // a release without this field says nothing
+    troubles[String(other['id'])] = String(other['trouble'] ?? '');
+  }
+  return {
+    id: String(about['id']),
+    address: String(about['address']),
+    up: answers !== null,
+    reason,
+    member: num(about['member']) === 1,
+    leaving: num(about['leaving']) === 1,
+    zone: String(about['zone']),
+    weight: String(about['weight']),
+    partitions: num(about['partitions']),
+    replicas: num(about['replicas']),
+    coordinates: num(info['partitions_coordinated'] ?? (answers === null ? 0 : about['partitions'])),
+    share: num(about['share']),
+    off: num(about['off']),
+    keys: keysOf(info),
+    memory: info['used_memory_human'] ?? '',
+    uptimeSeconds: num(info['uptime_in_seconds']),
+    opsPerSecond: num(info['instantaneous_ops_per_sec']),
+    version: info['gramme_version'] ?? '',
+    layout: num(answers?.ring['layout']),
+    hints,
+    fetching: num(about['moving']),
+    treesReady: info['trees_ready'] ?? '',
+    sees,
+    troubles,
+    clockOffset: answers?.clockOffset ?? 0,
+    disk: info['disk_trouble'] ?? '',
+    damage: /^(ok|running)$/.test(info['integrity_check'] ?? 'ok') ? '' : info['integrity_check'],
+    doubt: info['cluster_trouble'] ?? '',
+  };
+}
+
+export async function clusterStatus(target: Target): Promise<ClusterStatus> {
+  const ring = await withNode(target, async (node) => pairs(await node.call('DYNAMO', 'RING')));
+  return statusOf(ring, `${target.host}:${target.port}`, async (address) => {
+    const node = await connectTo(target, address);
+    return askNode(node).finally(() => node.close());
+  });
+}
+
+/**
+ * @param ring what one node says of the ring
+ * @param entry where that node was found, whatever it says of itself
+ * @param ask rejects when there is no answer
+ */
+export async function statusOf(
+  ring: Fields,
+  entry: string,
+  ask: (address: string) => Promise<Answers>,
+): Promise<ClusterStatus> {
+  const nodes = await Promise.all(
+    listOf(ring['nodes']).map(async (about) => {
+      const address = about['state'] === 'self' ? entry : String(about['address']);
+      try {
+        const answers = await ask(address);
+        if (answers.info['node_id'] !== about['id']) return nodeStatus(about, null, 'replaced');
+        return nodeStatus(about, answers, '');
+      } catch (error) {
+        return nodeStatus(about, null, await whyNot(splitAddress(address).host, error));
+      }
+    }),
+  );
+  const members = nodes.filter((n) => n.member);
+  const moving = num(ring['moving']);
+  const layout = num(ring['layout']);
+  const allSeenAlive = members.every((n) => members.every((m) => m === n || n.sees[m.id] === 'alive'));
+  const sameLayout = members.every((n) => n.layout === layout);
+  const status: ClusterStatus = {
+    ok: members.length > 0 && members.every((n) => n.up) && allSeenAlive && sameLayout && moving === 0,
+    nodes,
+    members: members.length,
+    up: nodes.filter((n) => n.up).length,
+    layout,
+    partitions: num(ring['partitions']),
+    n: num(ring['n']),
+    imbalance: num(ring['imbalance']),
+    moving,
+    hints: nodes.reduce((sum, n) => sum + Object.values(n.hints).reduce((a, b) => a + b, 0), 0),
+    problems: [],
+  };
+  status.problems = problemsOf(status);
+  status.ok &&= status.problems.length === 0;
+  return status;
+}
+
+/** What a node is called in tables. */
+export const shortId = (id: string) => id.slice(0, 8);
+
+function stateWords(n: NodeStatus): string {
+  const words = [n.up ? 'up' : n.reason];
+  if (!n.member) words.push('no member');
+  if (n.leaving) words.push('leaving');
+  return words.join(', ');
+}
+
+/** One letter for each node, in the table's order: how this one sees it. */
+function letters(n: NodeStatus, nodes: readonly NodeStatus[]): string {
+  if (!n.up) return '?'.repeat(nodes.length);
+  return nodes.map((m) => (m === n ? '-' : (n.sees[m.id]?.charAt(0) ?? '?'))).join('');
+}
+
+/** @returns whether all is well */
+export async function status(target: Target): Promise<boolean> {
+  const s = await clusterStatus(target);
+  if (target.json) {
+    sayJson(s);
+    return s.ok;
+  }
+  const rows = s.nodes.map((n) => [
+    shortId(n.id),
+    n.address,
+    stateWords(n),
+    n.zone === '' ? '-' : n.zone,
+    percent(n.share),
+    `${n.off >= 0 ? '+' : ''}${percent(n.off)}`,
+    n.replicas,
+    n.coordinates,
+    n.keys,
+    n.memory === '' ? '-' : n.memory,
+    n.opsPerSecond,
+    Object.values(n.hints).reduce((a, b) => a + b, 0),
+    n.fetching,
+    letters(n, s.nodes),
+  ]);
+  say(
+    table(
+      [
+        ...['node', 'address', 'state', 'zone', 'share', 'off', 'replicas', 'coordinates', 'keys', 'memory'],
+        ...['ops/s', 'hints', 'fetching', 'sees'],
+      ],
+      rows,
+    ),
+  );
+  say('');
+  say(`members        ${s.members} (${s.up} of ${s.nodes.length} known nodes up)`);
+  say(`layout         ${s.layout}, ${s.partitions} partitions, N = ${s.n}, imbalance ${percent(s.imbalance)}`);
+  say(`in transfer    ${s.moving} partitions`);
+  say(`hints waiting  ${s.hints}`);
+  for (const n of s.nodes) {
+    for (const [owner, count] of Object.entries(n.hints)) {
+      const to = s.nodes.find((m) => m.id === owner)?.address ?? shortId(owner);
+      say(`               ${count} at ${n.address} for ${to}`);
+    }
+  }
+  for (const { what, advice } of s.problems) say(`problem        ${what}\n               ${advice}`);
+  say(`verdict        ${s.ok ? 'all is well' : 'not all is well'}`);
+  return s.ok;
+}

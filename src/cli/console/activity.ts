@@ -1,0 +1,122 @@
+/** What the nodes are busy with: slow commands, clients and errors of all of them, in one list each. */
+import type { Reply } from '../client/connection.ts';
+import { ask, CLIENT_NAME, type Nodes, textOf } from './nodes.ts';
+import type { Observer } from './observer.ts';
+
+/** Entries of each node's slow log that are asked for. */
+const SLOW_COMMANDS = 64;
+/** Rows that a list has at most: the slowest, and the busiest clients. */
+const ROWS = 500;
+/** Longest command that is shown, in characters. */
+const COMMAND_CHARS = 500;
+
+export interface SlowCommand {
+  node: string;
+  /** Ms since 1970. */
+  at: number;
+  ms: number;
+  command: string;
+  client: string;
+}
+
+export interface ListedClient {
+  node: string;
+  address: string;
+  name: string;
+  user: string;
+  command: string;
+  /** Seconds. */
+  age: number;
+  idle: number;
+  /** Bytes. */
+  memory: number;
+}
+
+export interface CountedError {
+  node: string;
+  error: string;
+  count: number;
+  /** When it was counted last, in ms since 1970; 0 for before the console was started. */
+  at: number;
+}
+
+export interface Activity {
+  slow: SlowCommand[];
+  clients: ListedClient[];
+  /** All that there are, shown or not. */
+  clientCount: number;
+  errors: CountedError[];
+  /** What could not be asked, and why. */
+  refused: string[];
+}
+
+export async function activity(nodes: Nodes, observer: Observer): Promise<Activity> {
+  const up = observer.status.nodes.filter((n) => n.up);
+  const refused = new Map<string, string[]>();
+  const all = async <T>(command: string[], read: (reply: Reply, node: string) => T[]): Promise<T[]> => {
+    const lists = await Promise.all(
+      up.map(async ({ address, id }) => {
+        try {
+          // the node that was named is asked where it was found
+          const at = observer.isEntry(id) ? nodes.entry : address;
+          return read(textOf(await ask(await nodes.at(at, 'activity'), ...command)), address);
+        } catch (error) {
+          const why = error instanceof Error ? error.message : String(error);
+          refused.set(why, [...(refused.get(why) ?? []), address]);
+          return [];
+        }
+      }),
+    );
+    return lists.flat();
+  };
+  const [slow, clients] = await Promise.all([
+    all(['SLOWLOG', 'GET', String(SLOW_COMMANDS)], slowCommands),
+    all(['CLIENT', 'LIST'], clientList),
+  ]);
+  return {
+    slow: slow.sort((a, b) => b.ms - a.ms).slice(0, ROWS),
+    clients: clients.sort((a, b) => isOwn(a) - isOwn(b) || a.idle - b.idle || b.memory - a.memory).slice(0, ROWS),
+    clientCount: clients.length,
+    errors: errorCounts(observer).sort((a, b) => b.at - a.at || b.count - a.count),
+    refused: [...refused].map(([why, addresses]) => `${addresses.sort().join(', ')}: ${why}`),
+  };
+}
+
+/** The console's own connections come last. */
+const isOwn = ({ name }: ListedClient) => Number(name === CLIENT_NAME);
+
+function slowCommands(reply: Reply, node: string): SlowCommand[] {
+  // what the console asks itself is nobody's trouble
+  const others = ((reply ?? []) as Reply[][]).filter((entry) => entry[5] !== CLIENT_NAME);
+  return others.map(([, at, micros, args, client]) => ({
+    ...{ node, at: Number(at) * 1000, ms: Number(micros) / 1000, client: String(client ?? '') },
+    command: (args as string[]).join(' ').slice(0, COMMAND_CHARS),
+  }));
+}
+
+function clientList(reply: Reply, node: string): ListedClient[] {
+  return String(reply)
+    .split('\n')
+    .filter((line) => line !== '')
+    .map((line) => {
+      const fields = new Map(line.split(' ').map((f) => [f.slice(0, f.indexOf('=')), f.slice(f.indexOf('=') + 1)]));
+      const text = (name: string) => fields.get(name) ?? '';
+      return {
+        ...{ node, address: text('addr'), name: text('name'), user: text('user') },
+        command: text('cmd').replace('|', ' '),
+        ...{ age: Number(text('age')), idle: Number(text('idle')), memory: Number(text('tot-mem')) },
+      };
+    });
+}
+
+/** As of the last look. */
+function errorCounts({ status, info, errorAt }: Observer): CountedError[] {
+  return status.nodes.flatMap(({ id, address }) =>
+    Object.entries(info.get(id) ?? {}).flatMap(([name, value]) => {
+      const found = /^errorstat_(.+)$/.exec(name);
+      if (found === null) return [];
+      const count = Number(value.replace('count=', ''));
+      return [{ node: address, error: found[1], count, at: errorAt.get(`${id} ${name}`) ?? 0 }];
+    }),
+  );
+}

@@ -1,0 +1,49 @@
+/** `gramme console`: a page in the browser, for as long as the command runs. */
+import { spawn } from 'node:child_process';
+import { type Address, placeOf, say, type Target, tell } from '../client/node-options.ts';
+
+/** How long connections have to close, in ms. */
+const END_MS = 300;
+
+export interface ConsoleOptions extends Target {
+  listen?: string;
+  open?: boolean;
+}
+
+/** What opens a page in the user's browser. */
+const OPENERS: Partial<Record<NodeJS.Platform, string[]>> = {
+  darwin: ['open'],
+  win32: ['rundll32', 'url.dll,FileProtocolHandler'],
+};
+
+function openBrowser(url: string): void {
+  const [program, ...args] = OPENERS[process.platform] ?? ['xdg-open'];
+  const browser = spawn(program, [...args, url], { stdio: 'ignore', detached: true });
+  browser.on('error', (error) => tell(`no browser could be opened: ${error.message}`));
+  browser.unref();
+}
+
+function addressOf(target: Target): Address {
+  const password = target.password ?? process.env['GRAMME_PASSWORD'] ?? '';
+  return { ...placeOf(target), user: target.user ?? '', password };
+}
+
+/** Resolves when the command is ended. */
+export async function openConsole(options: ConsoleOptions): Promise<void> {
+  const port = options.listen === undefined ? null : Number(options.listen);
+  if (port !== null && !(Number.isInteger(port) && port >= 0 && port < 65536))
+    throw new Error(`${options.listen} is no port`);
+  // the other commands start faster without it
+  const { startConsole } = await import('./console.ts');
+  const page = await startConsole(addressOf(options), port);
+  say(page.url);
+  if (options.open) openBrowser(page.ticket());
+  else if (process.stdout.isTTY) tell('open it in a browser on this machine; ^C ends it');
+  await new Promise<void>((resolve) => {
+    process.once('SIGINT', () => resolve());
+    process.once('SIGTERM', () => resolve());
+  });
+  page.stop();
+  // a node that stands still does not close its end
+  setTimeout(() => process.exit(), END_MS).unref();
+}

@@ -1,0 +1,112 @@
+/** The console: puts its parts together, and names the questions that the page may ask. */
+import { z } from 'zod';
+import { RING_STYLE } from '../../status/ring-svg.ts';
+import type { Address } from '../client/node-options.ts';
+import { activity } from './activity.ts';
+import { type Answer, ConsoleServer, Refused } from './http.ts';
+import { type Change, change, databases, pageOf, search } from './keys.ts';
+import { MembershipSteps, type ShownPlan, type Step } from './membership.ts';
+import { Nodes } from './nodes.ts';
+import { Observer } from './observer.ts';
+import { rightsOf } from './rights.ts';
+import { MEASURES } from './series.ts';
+import { Versions } from './versions.ts';
+
+/** The first port that is tried for the page. */
+const FIRST_PORT = 8600;
+
+/** Bytes, one character each. */
+const bytes = z.string().regex(/^[\0-\xff]*$/);
+const db = z.number().int().min(0).max(65535);
+const time = z.number().int().min(0);
+const id = z.string().regex(/^[0-9a-f]{40}$/);
+const named = <T extends string>(what: T) => ({ do: z.literal(what), name: bytes });
+
+const CHANGE = z.discriminatedUnion('do', [
+  z.object({ do: z.literal('remove') }),
+  z.object({ do: z.literal('expire'), deadline: time }),
+  z.object({ ...named('set-field'), value: bytes, old: bytes.nullable() }),
+  z.object(named('remove-field')),
+  z.object(named('add-member')),
+  z.object(named('remove-member')),
+  z.object({ ...named('set-score'), value: bytes }),
+  z.object(named('remove-scored')),
+  z.object({ ...named('set-element'), value: bytes, old: bytes }),
+  z.object({ do: z.literal('add-element'), value: bytes }),
+  z.object(named('remove-entry')),
+]);
+const STEP = z.discriminatedUnion('kind', [
+  z.object({ kind: z.literal('join') }),
+  z.object({ kind: z.literal('remove'), id }),
+  z.object({ kind: z.literal('leave'), id }),
+]);
+
+function question<T>(shape: z.ZodType<T>, answer: (asked: T) => Promise<unknown>): Answer {
+  return (given) => {
+    const asked = shape.safeParse(given);
+    if (!asked.success) throw new Refused(`that can't be asked so: ${z.prettifyError(asked.error)}`);
+    return answer(asked.data);
+  };
+}
+
+export interface Console {
+  /** The page's address, with its key. */
+  readonly url: string;
+  /** An address that opens the page once, for a browser that is started with it. */
+  ticket(): string;
+  stop(): void;
+}
+
+/**
+ * Resolves when the page is served; rejects when the node can't be asked.
+ * @param port 0 for any; null for the first free one from 8600 on
+ */
+export async function startConsole(address: Address, port: number | null = null): Promise<Console> {
+  const nodes = new Nodes(address);
+  const observer = new Observer(nodes);
+  const versions = new Versions(nodes, observer);
+  const steps = new MembershipSteps(nodes, observer);
+  const key = { db, key: bytes };
+  const answers: Record<string, Answer> = {
+    about: question(z.object({}), async () => ({
+      rights: await rightsOf(await nodes.any('watch'), nodes.user),
+      databases: await databases(nodes),
+      measures: MEASURES,
+    })),
+    overview: question(z.object({ after: time }), async ({ after }) => observer.overview(after)),
+    search: question(z.object({ db, text: bytes, cursor: z.string().regex(/^\d+$/) }), (q) =>
+      search(nodes, q.db, q.text, q.cursor),
+    ),
+    read: question(z.object(key), (q) => versions.read(q.db, q.key)),
+    page: question(z.object({ ...key, match: bytes, from: z.string() }), (q) =>
+      pageOf(nodes, q.db, q.key, q.match, q.from),
+    ),
+    change: question(z.object({ ...key, change: CHANGE }), async (q) => {
+      await change(nodes, q.db, q.key, q.change as Change);
+      return {};
+    }),
+    settle: question(z.object({ ...key, value: bytes, context: z.string(), deadline: time }), (q) =>
+      versions.settle(q.db, q.key, q.value, q.context, q.deadline),
+    ),
+    where: question(z.object(key), (q) => versions.where(q.db, q.key)),
+    activity: question(z.object({}), () => activity(nodes, observer)),
+    preview: question(z.object({ step: STEP }), ({ step }) => steps.preview(step as Step)),
+    commit: question(z.object({ step: STEP, shown: z.unknown() }), ({ step, shown }) =>
+      steps.commit(step as Step, shown as ShownPlan),
+    ),
+  };
+  const server = new ConsoleServer(answers, { 'ring.css': RING_STYLE });
+  const stop = () => {
+    observer.stop();
+    server.close();
+    nodes.close();
+  };
+  try {
+    await observer.start();
+    const url = await server.listen(port, FIRST_PORT);
+    return { url, ticket: () => server.ticketFor(url), stop };
+  } catch (error) {
+    stop();
+    throw error;
+  }
+}

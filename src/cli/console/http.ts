@@ -1,0 +1,175 @@
+/**
+ * The console's side towards the browser: the page's files, and one kind of question: `POST api/NAME` with JSON, which
+ * is answered with JSON. On loopback alone, and for whoever `access` lets in.
+ */
+import * as fs from 'node:fs';
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
+import { createRequire } from 'node:module';
+import * as path from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { Access } from './access.ts';
+
+export type Answer = (question: unknown) => Promise<unknown>;
+
+/** A question is refused, with words for people. */
+export class Refused extends Error {}
+
+const HOST = '127.0.0.1';
+/** Ports that are tried when none was named, one after the other. */
+const PORTS = 20;
+/** Longest question: the largest value that may be written on the page, as JSON. */
+const MAX_QUESTION_BYTES = 16 * 1024 * 1024;
+
+/** The page's own files, and those of the chart library. */
+const PAGE = fileURLToPath(new URL('../console/page/', import.meta.url));
+const CHARTS = path.dirname(createRequire(import.meta.url).resolve('uplot'));
+const FILES: Readonly<Record<string, string>> = {
+  'uPlot.js': path.join(CHARTS, 'uPlot.esm.js'),
+  'uPlot.css': path.join(CHARTS, 'uPlot.min.css'),
+};
+const TYPES: Record<string, string> = {
+  '.html': 'text/html',
+  '.js': 'text/javascript',
+  '.css': 'text/css',
+  '.svg': 'image/svg+xml',
+};
+
+/** Nothing but what is served here. */
+const HEADERS = {
+  'content-security-policy':
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+  'referrer-policy': 'no-referrer',
+  'x-content-type-options': 'nosniff',
+  'cross-origin-resource-policy': 'same-origin',
+  'cross-origin-opener-policy': 'same-origin',
+  'cache-control': 'no-store',
+};
+
+export class ConsoleServer {
+  private readonly access = new Access();
+  private readonly answers: Readonly<Record<string, Answer>>;
+  /** Text of files that are made and not read, by name. */
+  private readonly made: Readonly<Record<string, string>>;
+  private server: Server | null = null;
+
+  constructor(answers: Readonly<Record<string, Answer>>, made: Readonly<Record<string, string>> = {}) {
+    this.answers = answers;
+    this.made = made;
+  }
+
+  /**
+   * Resolves with the page's address, key and all.
+   * @param port 0 for any; null for the first free one from `first` on
+   */
+  async listen(port: number | null, first: number): Promise<string> {
+    const ports = port === null ? Array.from({ length: PORTS }, (_, i) => first + i) : [port];
+    for (const p of ports) {
+      const bound = await this.bind(p, p === ports.at(-1));
+      if (bound !== null) return `http://${HOST}:${bound}/?key=${this.access.key}`;
+    }
+    throw new Error('no port is free');
+  }
+
+  /** As the address that `listen` gave, but it opens the page once. */
+  ticketFor(url: string): string {
+    return `${new URL(url).origin}/?ticket=${this.access.newTicket()}`;
+  }
+
+  private bind(port: number, isLast: boolean): Promise<number | null> {
+    const server = createServer((request, response) => void this.take(request, response));
+    return new Promise((resolve, reject) => {
+      server.once('error', (error: NodeJS.ErrnoException) => {
+        if (error.code === 'EADDRINUSE' && !isLast) resolve(null);
+        else reject(new Error(`can't serve the page on ${HOST}:${port}: ${error.message}`));
+      });
+      server.listen(port, HOST, () => {
+        this.server = server;
+        resolve((server.address() as { port: number }).port);
+      });
+    });
+  }
+
+  private async take(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    try {
+      await this.respond(request, response);
+    } catch (error) {
+      send(response, 500, 'text/plain', String(error));
+    }
+  }
+
+  private async respond(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    const refusal = this.access.refusal(request.headers);
+    if (refusal !== null) return send(response, 403, 'text/plain', `${refusal}\n`);
+    const asked = this.access.pathIn(request.url ?? '/');
+    if (asked === null)
+      return send(
+        response,
+        403,
+        'text/plain',
+        'the address that `gramme console` has printed has a key in it: use that\n',
+      );
+    if (asked.isEntrance) {
+      response.writeHead(302, { ...HEADERS, location: `/${this.access.key}/` });
+      response.end();
+      return;
+    }
+    if (asked.path.startsWith('api/')) return this.answer(asked.path.slice(4), request, response);
+    if (request.method !== 'GET' && request.method !== 'HEAD') return send(response, 405, 'text/plain', 'GET only\n');
+    const name = asked.path || 'index.html';
+    if (Object.hasOwn(this.made, name)) return send(response, 200, typeOf(name), this.made[name]);
+    const file = Object.hasOwn(FILES, name) ? FILES[name] : /^[\w-]+\.\w+$/.test(name) ? path.join(PAGE, name) : '';
+    const text = file === '' || typeOf(name) === '' ? null : await fs.promises.readFile(file).catch(() => null);
+    if (text === null) return send(response, 404, 'text/plain', 'there is no such file\n');
+    send(response, 200, typeOf(name), text);
+  }
+
+  private async answer(name: string, request: IncomingMessage, response: ServerResponse): Promise<void> {
+    const json = (status: number, value: unknown) => send(response, status, 'application/json', JSON.stringify(value));
+    if (!Object.hasOwn(this.answers, name)) return json(404, { error: 'there is no such question' });
+    if (request.method !== 'POST') return json(405, { error: 'questions are POSTed' });
+    // a form of another page can't send this
+    if (request.headers['content-type'] !== 'application/json') return json(415, { error: 'questions are JSON' });
+    const body = await read(request);
+    if (body === null) return json(413, { error: 'that is too much for this page: use a client' });
+    let question: unknown;
+    try {
+      question = JSON.parse(body);
+    } catch {
+      return json(400, { error: 'that is no JSON' });
+    }
+    try {
+      json(200, await this.answers[name](question));
+    } catch (error) {
+      json(error instanceof Refused ? 400 : 502, { error: error instanceof Error ? error.message : String(error) });
+    }
+  }
+
+  close(): void {
+    this.server?.close();
+    this.server?.closeAllConnections();
+  }
+}
+
+const typeOf = (name: string) => TYPES[path.extname(name)] ?? '';
+
+/** A request's text; null when it is too long. */
+async function read(request: IncomingMessage): Promise<string | null> {
+  const parts: Buffer[] = [];
+  let size = 0;
+  for await (const part of request) {
+    size += part.length;
+    // the rest is taken too, since a browser hears no answer before it has said everything
+    if (size <= MAX_QUESTION_BYTES) parts.push(part);
+    else parts.length = 0;
+  }
+  return size > MAX_QUESTION_BYTES ? null : Buffer.concat(parts).toString('utf8');
+}
+
+function send(response: ServerResponse, status: number, type: string, body: string | Buffer): void {
+  response.writeHead(status, {
+    ...HEADERS,
+    'content-type': `${type}; charset=utf-8`,
+    'content-length': Buffer.byteLength(body),
+  });
+  response.end(body);
+}

@@ -1,0 +1,265 @@
+/**
+ * Keys for the page: found by pattern, and read page by page, however large they are. Every command here takes a small
+ * step, so nobody else waits: SCAN and its kin, ranges, and never KEYS, HGETALL or SMEMBERS.
+ *
+ * Keys and values are bytes, one character each, here and in what the page is told.
+ */
+import type { Reply, ToolConnection } from '../client/connection.ts';
+import { KeyReader } from '../migrate/key-reader.ts';
+import { Refused } from './http.ts';
+import { ask, type Nodes } from './nodes.ts';
+
+/** Keys that a search gives at a time, and how long it looks for them, in ms. */
+const FOUND_KEYS = 100;
+const SEARCH_MS = 700;
+/** Keys, or items, that each node looks at in one step: few at first, since all of them may be found, and then more. */
+const FIRST_STEP = 50;
+const SCAN_STEP = 1000;
+/** Items of a collection that a page of it has. */
+const PAGE_ITEMS = 100;
+/** Longest item that is shown whole, in bytes. */
+const ITEM_BYTES = 8192;
+
+export interface FoundKey {
+  key: string;
+  type: string;
+  /** Ms since 1970; 0 for never. */
+  deadline: number;
+  /** Memory in bytes; null where the user may not ask. */
+  bytes: number | null;
+}
+
+export interface Found {
+  keys: FoundKey[];
+  /** Where to go on; '0' when all have been looked at. */
+  cursor: string;
+}
+
+/** An item of a collection: fields have values, members of a sorted set scores. */
+export interface Item {
+  name: string;
+  value: string | null;
+  /** What was cut off, in bytes. */
+  cut: number;
+}
+
+export interface ItemPage {
+  items: Item[];
+  /** Where to go on; '' at the end. */
+  next: string;
+}
+
+/** Databases that have keys; of a user who may not select, the one that commands are about. */
+export async function databases(nodes: Nodes): Promise<number[]> {
+  return new KeyReader(await nodes.any('databases')).databases().catch(() => [0]);
+}
+
+/** What people mean who type no pattern: keys that contain the text. */
+function patternOf(text: string): string {
+  if (text === '') return '*';
+  return /[*?[]/.test(text) ? text : `*${text.replace(/\\/g, '\\\\')}*`;
+}
+
+export async function search(nodes: Nodes, db: number, text: string, cursor: string): Promise<Found> {
+  const node = await nodes.database(db, 'search');
+  const until = Date.now() + SEARCH_MS;
+  const names = new Set<string>();
+  // who types a whole name sees that key at once
+  if (cursor === '0' && text !== '' && (await ask(node, 'EXISTS', text)) === 1) names.add(text);
+  let next = cursor;
+  let step = FIRST_STEP;
+  do {
+    const [after, found] = (await ask(node, 'SCAN', next, 'MATCH', patternOf(text), 'COUNT', String(step))) as [
+      string,
+      string[],
+    ];
+    for (const name of found) names.add(name);
+    next = after;
+    step = Math.min(2 * step, SCAN_STEP);
+  } while (next !== '0' && names.size < FOUND_KEYS && Date.now() < until);
+  const about = await Promise.all([...names].map((key) => aboutKey(node, key)));
+  return { keys: about.filter((k) => k.type !== 'none'), cursor: next };
+}
+
+export async function aboutKey(node: ToolConnection, key: string): Promise<FoundKey> {
+  const [type, deadline, bytes] = await Promise.all([
+    ask(node, 'TYPE', key),
+    ask(node, 'PEXPIRETIME', key),
+    ask(node, 'MEMORY', 'USAGE', key).catch(() => null),
+  ]);
+  return {
+    key,
+    type: String(type),
+    deadline: Math.max(0, Number(deadline)),
+    bytes: bytes === null ? null : Number(bytes),
+  };
+}
+
+const SIZES: Record<string, string> = {
+  string: 'STRLEN',
+  hash: 'HLEN',
+  set: 'SCARD',
+  zset: 'ZCARD',
+  list: 'LLEN',
+  stream: 'XLEN',
+};
+
+/** Bytes of a string, or items of anything else. */
+export async function sizeOf(node: ToolConnection, { key, type }: FoundKey): Promise<number> {
+  const command = SIZES[type];
+  return command === undefined ? 0 : Number(await ask(node, command, key));
+}
+
+function item(name: string, value: string | null = null): Item {
+  const whole = value ?? name;
+  const cut = Math.max(0, whole.length - ITEM_BYTES);
+  if (value === null) return { name: name.slice(0, ITEM_BYTES), value, cut };
+  return { name, value: value.slice(0, ITEM_BYTES), cut };
+}
+
+const inPairs = (list: string[]): Item[] =>
+  list.flatMap((name, i) => (i % 2 === 0 ? [item(name, String(list[i + 1]))] : []));
+
+/** @param from '' for the beginning, or what the page before gave as `next` */
+export async function pageOf(nodes: Nodes, db: number, key: string, match: string, from: string): Promise<ItemPage> {
+  const node = await nodes.database(db);
+  const type = String(await ask(node, 'TYPE', key));
+  if (type === 'hash' || type === 'set' || (type === 'zset' && match !== ''))
+    return scanned(node, type, key, match, from);
+  const start = Number(from || 0);
+  const last = String(start + PAGE_ITEMS - 1);
+  const following = (items: Item[]) => ({ items, next: items.length < PAGE_ITEMS ? '' : String(start + PAGE_ITEMS) });
+  if (type === 'zset')
+    return following(inPairs((await ask(node, 'ZRANGE', key, String(start), last, 'WITHSCORES')) as string[]));
+  if (type === 'list') {
+    const values = (await ask(node, 'LRANGE', key, String(start), last)) as string[];
+    return following(values.map((value, i) => item(String(start + i), value)));
+  }
+  if (type === 'stream') return entries(node, key, from);
+  if (type === 'none') throw new Refused('the key is gone');
+  throw new Refused(`a ${type} has no pages`);
+}
+
+const SCANS: Record<string, string> = { hash: 'HSCAN', set: 'SSCAN', zset: 'ZSCAN' };
+
+async function scanned(
+  node: ToolConnection,
+  type: string,
+  key: string,
+  match: string,
+  from: string,
+): Promise<ItemPage> {
+  const until = Date.now() + SEARCH_MS;
+  // who types a whole name sees that item at once
+  const items = from === '' && match !== '' ? await exactly(node, type, key, match) : [];
+  const first = items[0]?.name;
+  let cursor = from || '0';
+  const count = String(match === '' ? PAGE_ITEMS : SCAN_STEP);
+  do {
+    const [next, found] = (await ask(node, SCANS[type], key, cursor, 'MATCH', patternOf(match), 'COUNT', count)) as [
+      string,
+      string[],
+    ];
+    const those = type === 'set' ? found.map((member) => item(member)) : inPairs(found);
+    items.push(...those.filter((i) => i.name !== first));
+    cursor = next;
+  } while (cursor !== '0' && items.length < PAGE_ITEMS && Date.now() < until);
+  return { items, next: cursor === '0' ? '' : cursor };
+}
+
+const READS: Record<string, string> = { hash: 'HGET', set: 'SISMEMBER', zset: 'ZSCORE' };
+
+async function exactly(node: ToolConnection, type: string, key: string, name: string): Promise<Item[]> {
+  const found = await ask(node, READS[type], key, name);
+  if (type === 'set') return found === 1 ? [item(name)] : [];
+  return found === null ? [] : [item(name, String(found))];
+}
+
+/** The latest first, as people read a log. */
+async function entries(node: ToolConnection, key: string, from: string): Promise<ItemPage> {
+  const count = String(PAGE_ITEMS);
+  const list = (await ask(node, 'XREVRANGE', key, from === '' ? '+' : `(${from}`, '-', 'COUNT', count)) as [
+    string,
+    Reply[],
+  ][];
+  const items = list.map(([id, fields]) => item(id, lines(fields as string[])));
+  return { items, next: list.length < PAGE_ITEMS ? '' : list[list.length - 1][0] };
+}
+
+const lines = (fields: string[]) =>
+  fields.flatMap((name, i) => (i % 2 === 0 ? [`${name}: ${fields[i + 1]}`] : [])).join('\n');
+
+// ---------------------------------------------------------------------- changes
+
+/** What the page can do to a key, and the commands that do it. `old` is what the page showed. */
+export type Change =
+  | { do: 'remove' }
+  | { do: 'expire'; deadline: number }
+  | { do: 'set-field'; name: string; value: string; old: string | null }
+  | { do: 'remove-field'; name: string }
+  | { do: 'add-member' | 'remove-member'; name: string }
+  | { do: 'set-score'; name: string; value: string }
+  | { do: 'remove-scored'; name: string }
+  | { do: 'set-element'; name: string; value: string; old: string }
+  | { do: 'add-element'; value: string }
+  | { do: 'remove-entry'; name: string };
+
+export async function change(nodes: Nodes, db: number, key: string, what: Change): Promise<void> {
+  const node = await nodes.database(db);
+  switch (what.do) {
+    case 'remove':
+      await ask(node, 'UNLINK', key);
+      return;
+    case 'expire':
+      if (what.deadline === 0) await ask(node, 'PERSIST', key);
+      else await ask(node, 'PEXPIREAT', key, String(what.deadline));
+      return;
+    case 'set-field':
+      return unlessChanged(node, key, ['HGET', key, what.name], what.old, ['HSET', key, what.name, what.value]);
+    case 'remove-field':
+      return done(await ask(node, 'HDEL', key, what.name));
+    case 'add-member':
+      await ask(node, 'SADD', key, what.name);
+      return;
+    case 'remove-member':
+      return done(await ask(node, 'SREM', key, what.name));
+    case 'set-score':
+      await ask(node, 'ZADD', key, what.value, what.name);
+      return;
+    case 'remove-scored':
+      return done(await ask(node, 'ZREM', key, what.name));
+    case 'set-element':
+      return unlessChanged(node, key, ['LINDEX', key, what.name], what.old, ['LSET', key, what.name, what.value]);
+    case 'add-element':
+      await ask(node, 'RPUSH', key, what.value);
+      return;
+    case 'remove-entry':
+      return done(await ask(node, 'XDEL', key, what.name));
+  }
+}
+
+const CHANGED = 'somebody else has changed it meanwhile: look again';
+
+function done(count: Reply): void {
+  if (count === 0) throw new Refused(CHANGED);
+}
+
+/** Writes when the item still is what the page showed. */
+async function unlessChanged(
+  node: ToolConnection,
+  key: string,
+  read: string[],
+  old: string | null,
+  write: string[],
+): Promise<void> {
+  await ask(node, 'WATCH', key);
+  if ((await ask(node, ...read)) !== old) {
+    await ask(node, 'UNWATCH');
+    throw new Refused(old === null ? 'there is one of that name already: change that' : CHANGED);
+  }
+  // sent in one go, so that nothing else of this connection gets between them
+  const replies = await Promise.allSettled([ask(node, 'MULTI'), ask(node, ...write), ask(node, 'EXEC')]);
+  const failed = replies.find((r) => r.status === 'rejected');
+  if (failed !== undefined) throw failed.reason;
+  if ((replies[2] as PromiseFulfilledResult<Reply>).value === null) throw new Refused(CHANGED);
+}

@@ -1,0 +1,114 @@
+/**
+ * Who belongs to the cluster, changed from the page: each step first shows what would move, and then does exactly that.
+ *
+ * A plan belongs to the node that made it. So before a commit it is made anew, and when it is no longer what was shown,
+ * the new one is shown instead.
+ */
+import { byAddress } from '../../status/ring-svg.ts';
+import type { Reply, ToolConnection } from '../client/connection.ts';
+import { listOf, pairs } from '../client/node-options.ts';
+import { Refused } from './http.ts';
+import { ask, type Nodes } from './nodes.ts';
+import type { Observer } from './observer.ts';
+
+export interface PlannedNode {
+  node: string;
+  change: string;
+  before: number;
+  after: number;
+  gains: number;
+  loses: number;
+}
+
+export interface ShownPlan {
+  from: number;
+  to: number;
+  partitions: number;
+  moved: number;
+  copies: number;
+  nodes: PlannedNode[];
+}
+
+/**
+ * `join`: everybody who is known. `remove`: without nodes that are lost. `leave`: a node that runs hands over what it
+ * has.
+ */
+export type Step = { kind: 'join' } | { kind: 'remove' | 'leave'; id: string };
+
+export class MembershipSteps {
+  private readonly nodes: Nodes;
+  private readonly observer: Observer;
+
+  constructor(nodes: Nodes, observer: Observer) {
+    this.nodes = nodes;
+    this.observer = observer;
+  }
+
+  /** What a step would move; null for nothing. */
+  async preview(step: Step): Promise<ShownPlan | null> {
+    return this.previewOn(await this.planner(step), step);
+  }
+
+  /** @param shown what `preview` gave @returns null when it is done; another plan when that is what would happen now */
+  async commit(step: Step, shown: ShownPlan): Promise<ShownPlan | null> {
+    const planner = await this.planner(step);
+    const now = await this.previewOn(planner, step);
+    if (now === null) throw new Refused('there is nothing to change any more');
+    if (JSON.stringify(now) !== JSON.stringify(shown)) return now;
+    if (step.kind !== 'leave') {
+      await ask(planner, 'DYNAMO', 'COMMIT');
+      return null;
+    }
+    const node = await this.nodes.at(this.addressOf(step.id), 'plan');
+    await ask(node, 'DYNAMO', 'LEAVE');
+    if ((await ask(node, 'DYNAMO', 'PLAN')) !== null) await ask(node, 'DYNAMO', 'COMMIT');
+    return null;
+  }
+
+  private planner(step: Step): Promise<ToolConnection> {
+    return step.kind === 'join' ? this.nodes.any('plan') : this.another(step.id);
+  }
+
+  private async previewOn(node: ToolConnection, step: Step): Promise<ShownPlan | null> {
+    const plan = await this.plan(node, step);
+    // nobody is to commit this: it would expel a node that runs
+    if (step.kind === 'leave') await ask(node, 'DYNAMO', 'PLAN');
+    return this.shown(plan);
+  }
+
+  private plan(node: ToolConnection, step: Step): Promise<Reply> {
+    return ask(node, 'DYNAMO', 'PLAN', ...(step.kind === 'join' ? [] : ['REMOVE', step.id]));
+  }
+
+  private addressOf(id: string): string {
+    const node = this.observer.status.nodes.find((n) => n.id === id);
+    if (node === undefined) throw new Refused('there is no such node');
+    return this.observer.isEntry(id) ? this.nodes.entry : node.address;
+  }
+
+  /** A member that is up and is not this one: a node can't plan without itself. */
+  private async another(id: string): Promise<ToolConnection> {
+    const other = this.observer.status.nodes.find((n) => n.id !== id && n.up && n.member);
+    if (other === undefined) throw new Refused('it is the only node that is up: nobody could take over what it has');
+    return this.nodes.at(this.addressOf(other.id), 'plan');
+  }
+
+  private shown(reply: Reply): ShownPlan | null {
+    if (reply === null) return null;
+    const p = pairs(reply);
+    const num = (value: Reply | undefined) => Number(value ?? 0);
+    const addresses = new Map(this.observer.status.nodes.map((n) => [n.id, n.address]));
+    return {
+      ...{ from: num(p['from']), to: num(p['to']), partitions: num(p['partitions']) },
+      ...{ moved: num(p['partitions-moved']), copies: num(p['replicas-moved']) },
+      nodes: listOf(p['nodes'])
+        .map((n) => ({
+          node: addresses.get(String(n['id'])) ?? String(n['id']).slice(0, 8),
+          change: String(n['change']),
+          ...{ before: num(n['replicas-before']), after: num(n['replicas-after']) },
+          ...{ gains: num(n['gains']), loses: num(n['loses']) },
+        }))
+        .sort((a, b) => byAddress({ address: a.node }, { address: b.node })),
+    };
+  }
+}

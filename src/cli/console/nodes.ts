@@ -1,0 +1,134 @@
+/**
+ * The console's connections to the nodes: ordinary clients with the rights of one user, opened when they are needed and
+ * opened anew when they are lost. While the node that was named is away, any other takes its place.
+ */
+
+import { addressOf } from '../../session/cluster-wide/endpoints.ts';
+import { type Reply, ToolConnection } from '../client/connection.ts';
+import { dial } from '../client/dial.ts';
+import { type Address, CONNECT_MS, splitAddress } from '../client/node-options.ts';
+import { askForAllKeys } from '../migrate/key-reader.ts';
+
+/** What a node says that has just been started, or does not belong to its cluster any more: others know better. */
+const NOT_READY = /\b(LOADING|CLUSTERDOWN)\b/;
+
+/** What these connections are called in lists of clients. */
+export const CLIENT_NAME = 'gramme-console';
+/** How long a node has for each answer, in ms. */
+export const ANSWER_MS = 5000;
+
+/** Strings of replies are bytes, one character each. This is their text, wherever bytes are of no interest. */
+export function textOf(reply: Reply): Reply {
+  if (typeof reply === 'string') return Buffer.from(reply, 'latin1').toString('utf8');
+  return Array.isArray(reply) ? reply.map(textOf) : reply;
+}
+
+/** Sends one command, whose strings are bytes. */
+export const ask = (node: ToolConnection, ...args: string[]): Promise<Reply> => node.ask(ANSWER_MS, ...args);
+
+async function opened(address: Address): Promise<ToolConnection> {
+  const { user, password } = address;
+  const node = new ToolConnection(await dial(address, CONNECT_MS), true);
+  try {
+    if (password !== '') await ask(node, 'AUTH', ...(user === '' ? [] : [user]), password);
+    // only a name, which some users may not give
+    await ask(node, 'CLIENT', 'SETNAME', CLIENT_NAME).catch(() => null);
+    await askForAllKeys({ call: (...args) => ask(node, ...args) });
+    return node;
+  } catch (error) {
+    node.close();
+    throw error;
+  }
+}
+
+export class Nodes {
+  /** The node that was named. */
+  readonly named: string;
+  private readonly address: Address;
+  /** Where the cluster's nodes are, the one that is asked first. */
+  private known: string[];
+  private readonly open = new Map<string, Promise<ToolConnection>>();
+  private isClosed = false;
+
+  constructor(address: Address) {
+    this.address = address;
+    this.named = addressOf(address);
+    this.known = [this.named];
+  }
+
+  /** The node that is asked for the whole cluster. */
+  get entry(): string {
+    return this.known[0];
+  }
+
+  get user(): string {
+    return this.address.user || 'default';
+  }
+
+  /** Takes note of the cluster's nodes: those that answer are asked first. */
+  learn(up: readonly string[], others: readonly string[]): void {
+    const first = up.includes(this.entry) ? [this.entry] : [];
+    this.known = [...new Set([...first, ...up, this.named, ...others])];
+  }
+
+  /**
+   * A connection to one node, which stays open.
+   * @param purpose connections for different purposes do not wait for one another
+   */
+  async at(address: string, purpose: string): Promise<ToolConnection> {
+    if (this.isClosed) throw new Error('the console has ended');
+    const name = `${purpose} ${address}`;
+    const there = this.open.get(name);
+    if (there !== undefined) {
+      const node = await there.catch(() => null);
+      if (node !== null && node.failure === null) return node;
+      // whoever comes first opens it anew
+      if (this.open.get(name) === there) this.open.delete(name);
+      return this.at(address, purpose);
+    }
+    const opening = opened({ ...this.address, ...splitAddress(address) });
+    this.open.set(name, opening);
+    opening.catch(() => this.open.get(name) === opening && this.open.delete(name));
+    return opening;
+  }
+
+  /** A connection to the node that was named, or to the first other one that takes it. */
+  any(purpose: string): Promise<ToolConnection> {
+    return this.first(purpose, async (node) => node);
+  }
+
+  /**
+   * Asks the node that was named, or the first other one that answers: that one is asked first from then on. A node
+   * that stands still takes connections, too, so only an answer counts. What a node refuses is refused.
+   */
+  async first<T>(purpose: string, question: (node: ToolConnection) => Promise<T>): Promise<T> {
+    let failure: unknown = null;
+    for (const address of [...this.known]) {
+      let node: ToolConnection | null = null;
+      try {
+        node = await this.at(address, purpose);
+        const answer = await question(node);
+        this.known = [address, ...this.known.filter((a) => a !== address)];
+        return answer;
+      } catch (error) {
+        if (node !== null && node.failure === null && !NOT_READY.test(String(error))) throw error;
+        failure ??= error;
+      }
+    }
+    throw failure;
+  }
+
+  /** A connection for a database's keys. */
+  async database(db: number, purpose = 'keys'): Promise<ToolConnection> {
+    const node = await this.any(`${purpose} ${db}`);
+    // only the first time does anything, and users who may not select see database 0
+    if (db > 0) await ask(node, 'SELECT', String(db));
+    return node;
+  }
+
+  close(): void {
+    this.isClosed = true;
+    for (const node of this.open.values()) node.then((n) => n.close()).catch(() => {});
+    this.open.clear();
+  }
+}

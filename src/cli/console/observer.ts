@@ -1,0 +1,209 @@
+/**
+ * Looks at all nodes every other second, for as long as the console runs: whether all is well, what the ring is, and
+ * the numbers for the charts. What a node said last is kept, so that the page can tell since when it has been away.
+ */
+import { type AllWell, allWell, type Seen, type SeenNode } from '../../status/health.ts';
+import type { Drawn } from '../../status/markup.ts';
+import { byAddress, drawRing } from '../../status/ring-svg.ts';
+import { type Fields, listOf, pairs } from '../client/node-options.ts';
+import { askNode, statusOf } from '../cluster/status.ts';
+import type { ClusterStatus, NodeStatus } from '../cluster/status-model.ts';
+import { type Nodes, textOf } from './nodes.ts';
+import { type Sample, Series } from './series.ts';
+
+/** Pause between two looks, in ms; longer where there are many nodes. */
+const LOOK_MS = 2000;
+const LOOK_MS_A_NODE = 40;
+/** How long a node has to tell of the ring before another one is asked, in ms. */
+const RING_MS = 2000;
+/** A transfer's speed is known after so many ms. */
+const SPEED_MS = 3000;
+
+/** A node as the page lists it: not what it says of each other one, which grows with their square. */
+export interface ListedNode extends Omit<NodeStatus, 'hints' | 'sees' | 'troubles'> {
+  number: number;
+  /** Keys that others keep for it. */
+  waiting: number;
+  /** Partitions that it has keys of without being a home: what a node that leaves has yet to hand over. */
+  strays: number;
+}
+
+export interface Overview {
+  now: number;
+  entry: string;
+  allWell: AllWell;
+  ring: Drawn;
+  nodes: ListedNode[];
+  keys: number;
+  moving: number;
+  partitions: number;
+  layout: number;
+  samples: Sample[];
+}
+
+interface Look {
+  at: number;
+  status: ClusterStatus;
+  ring: Fields;
+}
+
+export class Observer {
+  private readonly nodes: Nodes;
+  private readonly series = new Series();
+  private last: Look | null = null;
+  private failure: unknown = null;
+  private timer: NodeJS.Timeout | null = null;
+  private isStopped = false;
+  /** What each node has said of itself last, and when. */
+  readonly info = new Map<string, Record<string, string>>();
+  /** When an error was counted last, by node and name, since the console was started. */
+  readonly errorAt = new Map<string, number>();
+  private readonly heardAt = new Map<string, number>();
+  /** Since when partitions have been moving, and how many there were. */
+  private transfer: { at: number; moving: number } | null = null;
+
+  constructor(nodes: Nodes) {
+    this.nodes = nodes;
+  }
+
+  /** Resolves after the first look; rejects when nobody can be asked. */
+  async start(): Promise<void> {
+    await this.look();
+    if (this.last === null) throw this.failure;
+    this.lookAgain();
+  }
+
+  private lookAgain(): void {
+    if (this.isStopped) return;
+    const pause = Math.max(LOOK_MS, (this.last?.status.nodes.length ?? 0) * LOOK_MS_A_NODE);
+    this.timer = setTimeout(() => void this.look().finally(() => this.lookAgain()), pause);
+  }
+
+  stop(): void {
+    this.isStopped = true;
+    if (this.timer !== null) clearTimeout(this.timer);
+  }
+
+  /** How the cluster was at the last look. */
+  get status(): ClusterStatus {
+    if (this.last === null) throw new Error('nobody has answered yet');
+    return this.last.status;
+  }
+
+  /** Is it the node that is asked for the whole cluster? It is found where it was named, whatever it says of itself. */
+  isEntry(id: string): boolean {
+    return listOf(this.last?.ring['nodes'] ?? null).some((n) => n['id'] === id && n['state'] === 'self');
+  }
+
+  private async look(): Promise<void> {
+    try {
+      const ring = pairs(textOf(await this.nodes.first('watch', (node) => node.ask(RING_MS, 'DYNAMO', 'RING'))));
+      await this.takeRing(ring, this.nodes.entry);
+      this.failure = null;
+    } catch (error) {
+      this.failure = error;
+      // an error reply is an answer: the user may not ask any more, say
+      if ((error as Error).name !== 'ReplyError') this.loseAll();
+    }
+  }
+
+  private async takeRing(ring: Fields, entry: string): Promise<void> {
+    const answered = new Map<string, Record<string, string>>();
+    const status = await statusOf(ring, entry, async (address) => {
+      const node = await this.nodes.at(address, 'watch');
+      const answers = await askNode({ ask: async (ms, ...args) => textOf(await node.ask(ms, ...args)) });
+      answered.set(answers.info['node_id'], answers.info);
+      return answers;
+    });
+    const now = Date.now();
+    for (const [id, info] of answered) {
+      this.noteErrors(id, info, now);
+      this.info.set(id, info);
+      this.heardAt.set(id, now);
+    }
+    this.last = { at: now, status, ring };
+    const addresses = (isUp: boolean) => status.nodes.filter((n) => n.up === isUp).map((n) => n.address);
+    this.nodes.learn(addresses(true), addresses(false));
+    const asked = listOf(ring['nodes'] ?? null).find((n) => n['state'] === 'self');
+    this.series.add(now, status.nodes, answered, String(asked?.['id']), status.n);
+    if (status.moving === 0) this.transfer = null;
+    else if (this.transfer === null || status.moving > this.transfer.moving)
+      this.transfer = { at: now, moving: status.moving };
+  }
+
+  private noteErrors(id: string, info: Record<string, string>, now: number): void {
+    const before = this.info.get(id);
+    if (before === undefined) return;
+    for (const [name, count] of Object.entries(info))
+      if (name.startsWith('errorstat_') && count !== before[name]) this.errorAt.set(`${id} ${name}`, now);
+  }
+
+  /** Nobody can be asked: all that is known is that. */
+  private loseAll(): void {
+    if (this.last === null) return;
+    const { status } = this.last;
+    const nodes = status.nodes.map((n): NodeStatus => ({ ...n, up: false, reason: n.reason || 'no answer' }));
+    this.last = { ...this.last, status: { ...status, nodes, up: 0, ok: false, problems: [] } };
+    this.series.add(Date.now(), nodes, new Map(), '', status.n);
+  }
+
+  /** How long partitions will go on moving, judged by how many have arrived. */
+  private secondsLeft(): number | null {
+    const { at, status } = this.last!;
+    if (this.transfer === null || at - this.transfer.at < SPEED_MS) return null;
+    const done = this.transfer.moving - status.moving;
+    return done <= 0 ? null : (status.moving * (at - this.transfer.at)) / done / 1000;
+  }
+
+  /** @param after samples that are newer, in ms since 1970 */
+  overview(after: number): Overview {
+    if ((this.failure as Error | null)?.name === 'ReplyError') throw this.failure;
+    const { status, ring, at } = this.last!;
+    const secondsLeft = this.secondsLeft();
+    const nodes = [...status.nodes].sort(byAddress).map(({ hints: _, sees: __, troubles: ___, ...node }, i) => ({
+      ...node,
+      number: i + 1,
+      waiting: status.nodes.reduce((sum, other) => sum + (other.hints[node.id] ?? 0), 0),
+      strays: Number(this.info.get(node.id)?.['partitions_stray'] ?? 0),
+    }));
+    const silent = new Map(listOf(ring['nodes'] ?? null).map((n) => [String(n['id']), n['silent'] ?? null]));
+    const seen: Seen = {
+      hasLayout: status.layout > 0,
+      n: status.n,
+      partitions: status.partitions,
+      nodes: nodes.map((n) => this.seenNode(n, silent.get(n.id) ?? null, at)),
+      moving: status.moving,
+      secondsLeft,
+      waiting: status.hints,
+      // what is said of nodes that are away is said already
+      problems: status.problems.filter((p) => !nodes.some((n) => !n.up && p.what.startsWith(`${n.address} `))),
+      target: targetOf(this.nodes.entry),
+    };
+    const { moving, partitions, layout } = status;
+    return {
+      now: Date.now(),
+      entry: this.nodes.entry,
+      allWell: allWell(seen, Date.now()),
+      ring: drawRing({ nodes, partitions, moving, secondsLeft }),
+      nodes,
+      keys: this.series.keys,
+      ...{ moving, partitions, layout },
+      samples: this.series.since(after),
+    };
+  }
+
+  private seenNode(n: ListedNode, silent: unknown, at: number): SeenNode {
+    const heardAt = this.heardAt.get(n.id) ?? (typeof silent === 'number' ? at - silent * 1000 : null);
+    const { executable, config_file: file } = this.info.get(n.id) ?? {};
+    const start = executable && file ? `${executable} ${file}` : '';
+    const { id, address, member, leaving, up } = n;
+    return { id, address, member, leaving, up, heardAt, start };
+  }
+}
+
+/** What tells `gramme` to ask this node. */
+export function targetOf(address: string): string {
+  const colon = address.lastIndexOf(':');
+  const [host, port] = [address.slice(0, colon).replace(/^\[|\]$/g, ''), address.slice(colon + 1)];
+  return host === '127.0.0.1' ? `--port ${port}` : `--host ${host} --port ${port}`;
+}

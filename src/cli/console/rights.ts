@@ -1,0 +1,49 @@
+/**
+ * What the console's user may do, so that the page has no buttons that would be refused. The servers check every
+ * command all the same.
+ */
+import { randomBytes } from 'node:crypto';
+import type { ToolConnection } from '../client/connection.ts';
+import { ask } from './nodes.ts';
+
+export interface Rights {
+  user: string;
+  /** Values of all types. */
+  write: boolean;
+  remove: boolean;
+  settle: boolean;
+  /** Plans, commits and leaves. */
+  members: boolean;
+}
+
+export async function rightsOf(node: ToolConnection, user: string): Promise<Rights> {
+  // a key that nobody has: what is tried changes nothing
+  const key = `gramme:console:${randomBytes(16).toString('hex')}`;
+  const may = async (...command: string[]) => {
+    try {
+      const answer = await ask(node, 'ACL', 'DRYRUN', user, ...command);
+      return answer === 'OK' || /access.*key/i.test(String(answer));
+    } catch {
+      return tried(node, command);
+    }
+  };
+  const [set, hset, remove, settle, members] = await Promise.all([
+    may('SET', key, 'x', 'XX'),
+    may('HDEL', key, 'x'),
+    may('UNLINK', key),
+    may('DSET', key, 'x', 'CONTEXT', 'none'),
+    may('DYNAMO', 'PLAN', 'REMOVE', 'none'),
+  ]);
+  return { user, write: set && hset, remove, settle, members };
+}
+
+/** Who may not ask about rights finds out: by commands that have nothing to change. */
+async function tried(node: ToolConnection, command: string[]): Promise<boolean> {
+  try {
+    await ask(node, ...command);
+    return true;
+  } catch (error) {
+    const { message } = error as Error;
+    return !message.startsWith('NOPERM') || /access.*key/i.test(message);
+  }
+}

@@ -1,0 +1,124 @@
+/**
+ * The versions of a string, and how somebody settles them: DGET with who wrote each, and DSET with exactly the context
+ * that the page showed. So nothing is overwritten that its reader has not seen.
+ */
+import type { Reply, ToolConnection } from '../client/connection.ts';
+import { listOf, pairs } from '../client/node-options.ts';
+import { aboutKey, type FoundKey, sizeOf } from './keys.ts';
+import { ask, type Nodes } from './nodes.ts';
+import type { Observer } from './observer.ts';
+
+/** Strings beyond this are shown in part, and not edited on a page, in bytes. All versions count. */
+const WHOLE_BYTES = 2 * 1024 * 1024;
+const PART_BYTES = 64 * 1024;
+
+export interface Version {
+  value: string;
+  /** Ms since 1970; 0 when nobody knows, as of a node of an earlier release. */
+  at: number;
+  /** Address of the node that took it, or '' when that is gone. */
+  node: string;
+  deadline: number;
+}
+
+export interface ShownKey extends FoundKey {
+  /** Bytes of a string, or items of anything else. */
+  size: number;
+  /** Of a string: all versions, latest first; only the beginning of one that is too long. */
+  versions: Version[];
+  /** '' where nothing can be settled here. */
+  context: string;
+}
+
+export class Versions {
+  private readonly nodes: Nodes;
+  private readonly observer: Observer;
+
+  constructor(nodes: Nodes, observer: Observer) {
+    this.nodes = nodes;
+    this.observer = observer;
+  }
+
+  async read(db: number, key: string): Promise<ShownKey> {
+    const node = await this.nodes.database(db);
+    const about = await aboutKey(node, key);
+    const size = await sizeOf(node, about);
+    if (about.type !== 'string') return { ...about, size, versions: [], context: '' };
+    if (Math.max(size, about.bytes ?? 0) > WHOLE_BYTES) {
+      const value = String(await ask(node, 'GETRANGE', key, '0', String(PART_BYTES - 1)));
+      return { ...about, size, versions: [{ value, at: 0, node: '', deadline: about.deadline }], context: '' };
+    }
+    return { ...about, size, ...(await this.versionsOf(node, key)) };
+  }
+
+  private async versionsOf(node: ToolConnection, key: string): Promise<Pick<ShownKey, 'versions' | 'context'>> {
+    const [context, values, dots] = (await ask(node, 'DGET', key, 'WITHDOTS').catch((error: Error) => {
+      // a node of an earlier release
+      if (!/syntax/i.test(error.message)) throw error;
+      return ask(node, 'DGET', key);
+    })) as [string, string[], Reply[][] | undefined];
+    const versions = values.map((value, i): Version => {
+      const [actor, at, deadline] = dots?.[i] ?? ['', 0, 0];
+      return { value, at: Number(at), node: this.writer(String(actor)), deadline: Number(deadline) };
+    });
+    return { context, versions };
+  }
+
+  /** The node that writes as this actor. */
+  private writer(actor: string): string {
+    const { nodes } = this.observer.status;
+    return nodes.find((n) => this.observer.info.get(n.id)?.['actor'] === actor)?.address ?? '';
+  }
+
+  /**
+   * Writes one version in place of those that the context covers, and keeps the deadline that the page showed.
+   * @returns the versions that are there now: more than one when somebody else has written meanwhile
+   */
+  async settle(db: number, key: string, value: string, context: string, deadline: number): Promise<ShownKey> {
+    const node = await this.nodes.database(db);
+    const left = deadline === 0 ? [] : ['PX', String(Math.max(1, deadline - Date.now()))];
+    await ask(node, 'DSET', key, value, ...(context === '' ? [] : ['CONTEXT', context]), ...left);
+    return this.read(db, key);
+  }
+
+  /** Deletes what the context covers. */
+  async remove(db: number, key: string, context: string): Promise<ShownKey> {
+    await ask(await this.nodes.database(db), 'DDEL', key, 'CONTEXT', context);
+    return this.read(db, key);
+  }
+
+  /** Where a key lives: what `gramme explain` tells. */
+  async where(db: number, key: string): Promise<Where> {
+    const { context, hinted, ...rest } = pairs(await ask(await this.nodes.database(db), 'DYNAMO', 'EXPLAIN', key));
+    const { nodes } = this.observer.status;
+    const name = (id: Reply) => nodes.find((n) => n.id === id)?.address ?? String(id).slice(0, 8);
+    const states = new Map<string, number>();
+    const holders = listOf(context).map((h) => {
+      const state = `${h['hash']} ${h['checksum']}`;
+      if (!states.has(state) && h['context']) states.set(state, states.size);
+      const holds = h['context'] === null ? 'no answer' : h['context'] === '' ? 'nothing' : 'a copy';
+      return {
+        ...{ node: name(h['node']), role: String(h['role']), holds, copy: states.get(state) ?? -1 },
+        siblings: Number(h['siblings']),
+        isCoordinator: h['node'] === rest['coordinator'],
+      };
+    });
+    return {
+      partition: Number(rest['partition']),
+      slot: Number(rest['slot']),
+      agree: rest['agree'] === 1,
+      holders,
+      hints: listOf(hinted).map((h) => ({ owner: name(h['owner']), heldBy: name(h['held-by']) })),
+    };
+  }
+}
+
+export interface Where {
+  partition: number;
+  slot: number;
+  /** All homes that answer have the same. */
+  agree: boolean;
+  /** `copy`: those with the same number hold the same; -1 for none. */
+  holders: { node: string; role: string; holds: string; copy: number; siblings: number; isCoordinator: boolean }[];
+  hints: { owner: string; heldBy: string }[];
+}

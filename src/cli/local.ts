@@ -1,0 +1,265 @@
+/**
+ * `gramme local`: a whole cluster on this machine, for trying things out. It runs as long as the command does.
+ *
+ * The servers are ordinary ones, each with a directory and a log below `--dir`. A server that ends is not restarted, so
+ * you can kill one and see what happens.
+ */
+import { type ChildProcess, spawn } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { parseArguments } from '../config/config.ts';
+import { ToolConnection } from './client/connection.ts';
+import { type Fields, listOf, pairs, say, sayJson, sleep, tell } from './client/node-options.ts';
+
+const BUS_PORT_OFFSET = 10_000;
+const MAX_NODES = 64;
+const POLL_MS = 100;
+const LOOK_MS = 300;
+/** How long servers have to stop before they are killed, in ms. */
+const STOP_MS = 20_000;
+const CONNECT_MS = 1000;
+
+export interface LocalOptions {
+  port: string;
+  dir: string;
+  n?: string;
+  r?: string;
+  w?: string;
+  partitions?: string;
+  password?: string;
+  json?: boolean;
+}
+
+interface LocalNode {
+  number: number;
+  port: number;
+  child: ChildProcess;
+  ended: boolean;
+  /** Its log file, and the offset at which this start's lines begin. */
+  log: string;
+  logFrom: number;
+}
+
+const SERVER = fileURLToPath(new URL('../../bin/gramme-server', import.meta.url));
+
+/** The cluster's secret. It is kept with the data, so that the same cluster can be started again. */
+function secretIn(directory: string): string {
+  const file = path.join(directory, 'secret');
+  if (!fs.existsSync(file)) fs.writeFileSync(file, randomBytes(32).toString('hex'), { mode: 0o600 });
+  return fs.readFileSync(file, 'utf8').trim();
+}
+
+function start(number: number, port: number, directives: string[], directory: string): LocalNode {
+  const file = path.join(directory, `node-${number}.log`);
+  const log = fs.openSync(file, 'a');
+  const logFrom = fs.fstatSync(log).size;
+  const data = path.join(directory, `node-${number}`);
+  fs.mkdirSync(data, { recursive: true });
+  // plain node can load the guard only when it is compiled
+  const guard = import.meta.url.endsWith('.js')
+    ? ['--import', new URL('../cli/parent-guard.js', import.meta.url).href]
+    : [];
+  const args = [
+    '--max-semi-space-size=32',
+    // these nodes share the machine's cores; one with a core to spare would lose by it
+    '--no-parallel-scavenge',
+    ...guard,
+    SERVER,
+    '--port',
+    String(port),
+    '--dir',
+    data,
+    ...directives,
+  ];
+  const child = spawn(process.execPath, args, { stdio: ['ignore', log, log] });
+  fs.closeSync(log);
+  return { number, port, child, ended: false, log: file, logFrom };
+}
+
+/** The last error that a server printed before it ended. */
+function lastWords({ log, logFrom }: LocalNode): string {
+  const said = fs.readFileSync(log).subarray(logFrom).toString();
+  return (
+    said
+      .match(/^gramme-server: .*/gm)
+      ?.at(-1)
+      ?.replace('gramme-server: ', '') ?? `${log} says why`
+  );
+}
+
+/** Ports that nodes on one machine can't share: each node gets the next number. */
+const OWN_PORTS = [
+  'tls-port',
+  'metrics-port',
+  'cluster-announce-port',
+  'cluster-announce-tls-port',
+  'cluster-announce-bus-port',
+];
+
+/** Turns the directives for all nodes into those of node `i` (from 0). */
+export function directivesOf(i: number, directives: readonly string[]): string[] {
+  const { file, settings } = parseArguments(directives);
+  if (file !== null) throw new Error(`'${file}': expected a directive, as in --appendfsync always`);
+  return settings.flatMap(({ name, values }) => [
+    `--${name}`,
+    ...(OWN_PORTS.includes(name) && Number(values[0]) > 0 ? [String(Number(values[0]) + i)] : values),
+  ]);
+}
+
+/** The ring as a node sees it; null when the node does not answer. */
+async function ringOf(port: number, password: string | undefined): Promise<Fields | null> {
+  try {
+    const node = await ToolConnection.open(
+      '127.0.0.1',
+      port,
+      password === undefined ? undefined : [password],
+      CONNECT_MS,
+    );
+    try {
+      return pairs(await node.ask(CONNECT_MS, 'DYNAMO', 'RING'));
+    } finally {
+      node.close();
+    }
+  } catch {
+    return null;
+  }
+}
+
+/** Does every node own partitions, have their data, and see the others? */
+async function isReady(nodes: readonly LocalNode[], password: string | undefined): Promise<boolean> {
+  const rings = await Promise.all(nodes.map((n) => ringOf(n.port, password)));
+  const ids = rings.map((r) => String(listOf(r?.['nodes'] ?? null).find((x) => x['state'] === 'self')?.['id'] ?? ''));
+  return rings.every((r) => {
+    if (r === null || Number(r['moving']) !== 0 || r['layout'] !== rings[0]?.['layout']) return false;
+    const list = listOf(r['nodes']);
+    return ids.every((id) => {
+      const x = list.find((y) => y['id'] === id);
+      return x !== undefined && Number(x['partitions']) > 0 && (x['state'] === 'self' || x['state'] === 'alive');
+    });
+  });
+}
+
+/** Resolves with the exit code once all servers have ended. */
+export async function local(count: string, directives: string[], options: LocalOptions): Promise<number> {
+  const size = Number(count);
+  const first = Number(options.port);
+  if (!Number.isInteger(size) || size < 1 || size > MAX_NODES) throw new Error(`NODES is a number up to ${MAX_NODES}`);
+  if (!Number.isInteger(first) || first < 1 || first + size + BUS_PORT_OFFSET > 65_536)
+    throw new Error(`--port must leave room for the bus ports, ${BUS_PORT_OFFSET} above the client ports`);
+  const directory = path.resolve(options.dir);
+  fs.mkdirSync(directory, { recursive: true });
+  const ports = Array.from({ length: size }, (_, i) => first + i);
+  const common = ['--cluster-seeds', ports.map((p) => `127.0.0.1:${p + BUS_PORT_OFFSET}`).join(' ')];
+  common.push('--cluster-auto-join', 'yes', '--cluster-secret', secretIn(directory), '--bind', '127.0.0.1');
+  if (options.password !== undefined) common.push('--requirepass', options.password);
+  for (const name of ['n', 'r', 'w', 'partitions'] as const)
+    if (options[name] !== undefined) common.push(`--cluster-${name}`, options[name]);
+  const nodes = ports.map((port, i) =>
+    start(
+      i + 1,
+      port,
+      [...common, '--cluster-port', String(port + BUS_PORT_OFFSET), ...directivesOf(i, directives)],
+      directory,
+    ),
+  );
+  return new Cluster(nodes, options).run();
+}
+
+class Cluster {
+  private readonly nodes: LocalNode[];
+  private readonly options: LocalOptions;
+  private stopping = false;
+  private ready = false;
+  private failed = false;
+
+  constructor(nodes: LocalNode[], options: LocalOptions) {
+    this.nodes = nodes;
+    this.options = options;
+  }
+
+  private get running(): LocalNode[] {
+    return this.nodes.filter((n) => !n.ended);
+  }
+
+  private signal(name: 'SIGTERM' | 'SIGKILL'): void {
+    for (const n of this.running) n.child.kill(name);
+  }
+
+  private readonly stop = (): void => {
+    // the second signal kills
+    this.signal(this.stopping ? 'SIGKILL' : 'SIGTERM');
+    if (this.stopping) return;
+    this.stopping = true;
+    setTimeout(() => this.signal('SIGKILL'), STOP_MS).unref();
+  };
+
+  /** A node could not start, so the cluster will never be complete: the others are stopped. */
+  private giveUp(node: LocalNode): void {
+    tell(`gramme: node ${node.number} could not start: ${lastWords(node)}`);
+    this.failed = true;
+    this.stop();
+  }
+
+  /** Stops when the parent process is gone, or when the pipe at standard input is closed. */
+  private followParent(): void {
+    const parent = process.ppid;
+    setInterval(() => {
+      if (process.ppid !== parent && !this.stopping) this.stop();
+    }, LOOK_MS).unref();
+    let piped = false;
+    try {
+      const input = fs.fstatSync(0);
+      piped = input.isFIFO() || input.isSocket();
+    } catch {
+      // standard input is closed
+    }
+    if (!piped) return;
+    // an input that ends before the cluster is ready was empty from the start, and means nothing
+    process.stdin.on('end', () => {
+      if (this.ready && !this.stopping) this.stop();
+    });
+    process.stdin.on('error', () => {});
+    process.stdin.resume();
+    process.stdin.unref?.();
+  }
+
+  async run(): Promise<number> {
+    const over = Promise.all(
+      this.nodes.map(
+        (n) =>
+          new Promise<void>((resolve) => {
+            n.child.once('error', (error) => say(`node ${n.number} could not be started: ${error.message}`));
+            n.child.once('close', (code, signal) => {
+              n.ended = true;
+              if (!this.stopping) say(`node ${n.number} has ended: ${signal ?? `exit code ${code}`}`);
+              if (!this.stopping && !this.ready && (code ?? 0) !== 0) this.giveUp(n);
+              resolve();
+            });
+          }),
+      ),
+    );
+    for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP'] as const) process.on(signal, this.stop);
+    process.once('exit', () => this.signal('SIGKILL'));
+    this.followParent();
+    for (const n of this.nodes)
+      if (!this.options.json) say(`node ${n.number}  127.0.0.1:${n.port}  pid ${n.child.pid}`);
+    void this.announce();
+    await over;
+    return this.stopping && !this.failed ? 0 : 1;
+  }
+
+  private async announce(): Promise<void> {
+    while (!this.stopping && this.running.length === this.nodes.length) {
+      if (await isReady(this.nodes, this.options.password)) {
+        this.ready = true;
+        if (this.options.json)
+          sayJson({ nodes: this.nodes.map((n) => ({ number: n.number, port: n.port, pid: n.child.pid })) });
+        say('cluster ready');
+        return;
+      }
+      await sleep(POLL_MS);
+    }
+  }
+}

@@ -1,0 +1,138 @@
+/**
+ * The operator's tool: what `bin/gramme` runs. Exit codes: 0 done, 1 failed, 2 misused; `status --check` also gives 1
+ * when not all is well.
+ */
+import { Command, CommanderError } from 'commander';
+import { VERSION } from '../base/version.ts';
+import { type BenchOptions, bench } from './bench.ts';
+import { accessOptions, nodeCommand, type Target, URL_FORM } from './client/node-options.ts';
+import { type PingOptions, ping } from './cluster/ping.ts';
+import { commit, explain, leave, plan, repair, type WaitOptions } from './cluster/plan.ts';
+import { status } from './cluster/status.ts';
+import { type ConsoleOptions, openConsole } from './console/command.ts';
+import { type LocalOptions, local } from './local.ts';
+import { type ExportOptions, exportTo } from './migrate/export.ts';
+import { type ImportOptions, importFrom } from './migrate/import.ts';
+import { addBackupCommands } from './recover/backup.ts';
+import { type RecoverOptions, recover } from './recover/recover.ts';
+
+export async function main(argv: string[]): Promise<number> {
+  let code = 0;
+  const program = new Command('gramme')
+    .description('Looks after Gramme servers.')
+    .version(VERSION, '-v, --version')
+    .exitOverride()
+    .showHelpAfterError()
+    .helpOption('--help', 'show this help');
+  const onNode = (name: string, description: string) => nodeCommand(program, name, description);
+  /** A command without other arguments takes the node's URL as one. Its action finds that in the options. */
+  const onServer = (name: string, description: string) =>
+    onNode(name, description).argument('[server]', 'the same as --url');
+  const waiting = (command: Command) =>
+    command
+      .option('--no-wait', "don't wait until every partition is where it belongs")
+      .option('--timeout <seconds>', 'give up waiting after this long; the transfer goes on');
+  onServer('status', 'tell how the cluster is, as each of its nodes sees it')
+    .option('--check', 'exit with 1 unless all is well')
+    .action(async (_, target: Target & { check?: boolean }) => {
+      const ok = await status(target);
+      if (target.check && !ok) code = 1;
+    });
+  onServer('console', 'show the cluster and its keys in a browser on this machine, until ^C')
+    .option('--listen <port>', 'the port of the page; the first free one from 8600 on unless set')
+    .option('--open', 'open it in your browser')
+    .action((_, options: ConsoleOptions) => openConsole(options));
+  onServer('ping', 'tell whether the node answers at all: for health checks')
+    .option('--ready', 'exit with 1 unless it also serves its keys')
+    .action((_, options: PingOptions) => ping(options));
+  onNode('explain', 'tell where a key lives and which node holds what of it')
+    .argument('<key>')
+    .action((key: string, target: Target) => explain(key, target));
+  onServer('plan', 'show what would move if everybody who is known became, or stayed, a member')
+    .option('--remove <id...>', 'leave out these nodes, which are lost for good')
+    .action((_, target: Target & { remove?: string[] }) => plan(target));
+  waiting(onServer('commit', 'do what was planned on this node')).action((_, target: Target & WaitOptions) =>
+    commit(target),
+  );
+  waiting(onServer('leave', 'have this node hand over what it holds, and leave the cluster')).action(
+    (_, target: Target & WaitOptions) => leave(target),
+  );
+  onNode('repair', 'compare with the other replicas now, and repair what differs')
+    .argument('[partition]')
+    .action((partition: string | undefined, target: Target) => repair(partition, target));
+  onServer('bench', 'put some load on a node or a cluster')
+    .option('--seconds <n>', 'how long', '5')
+    .option('--clients <n>', 'requests under way at once', '50')
+    .option('--keys <n>', 'different keys', '100000')
+    .option('--size <bytes>', 'bytes of a value', '100')
+    .option('--reads <percent>', 'share of reads', '50')
+    .action((_, options: BenchOptions) => bench(options));
+  addBackupCommands(program);
+  onNode('import', 'take over what is in a Redis or Valkey server, which may go on serving meanwhile')
+    .argument('<source>', `${URL_FORM}; or a file: dump.rdb, appendonly.aof, or the folder appendonlydir`)
+    .option('--follow', 'go on with what changes there until ^C, so that programs can be moved without a pause')
+    .option('--replace', 'replace keys that are there already')
+    .option('--scan', 'read the keys one by one: for servers that take no replicas')
+    .option('--source-cacert <file>', "--cacert for the source, if it differs; '' for the system's authorities")
+    .option('--source-cert <file>', '--cert for the source, if it differs')
+    .option('--source-key <file>', 'the private key of that')
+    .option('--source-sni <name>', '--sni for the source, if it differs')
+    .option('--source-insecure', 'accept any certificate of the source')
+    .action(async (from: string, options: ImportOptions) => {
+      code = await importFrom(from, options);
+    });
+  onNode('export', 'write all that is there into a snapshot, which Redis or Valkey reads when it starts')
+    .argument('<file>', 'dump.rdb')
+    .option('--for <release>', 'the release that is to read it: 7.0, redis-8.2, valkey-9.0')
+    .action((file: string, options: ExportOptions) => exportTo(file, options));
+  program
+    .command('local')
+    .description('run a cluster on this machine, for as long as this command runs')
+    .argument('<nodes>', 'how many')
+    .argument('[directives...]', "directives for every server, after '--'")
+    .option('-p, --port <port>', "the first node's client port; the others follow, the bus is 10000 above", '7001')
+    .requiredOption('--dir <directory>', 'where the nodes keep their data, logs and secret')
+    .option('--n <n>', 'nodes that hold each key')
+    .option('--r <r>', 'nodes that answer a read')
+    .option('--w <w>', 'nodes that hold a write before it is acknowledged')
+    .option('--partitions <q>', 'partitions of the ring')
+    .option('-a, --password <password>', 'password of the default user')
+    .option('--json', 'tell about the nodes as JSON')
+    .helpOption('--help', 'show this help')
+    .action(async (nodes: string, directives: string[], options: LocalOptions) => {
+      code = await local(nodes, directives, options);
+    });
+  accessOptions(program.command('recover'))
+    .description('tell what the directory of an expelled node holds, and bring back what the cluster lacks of it')
+    .argument('<directory>', 'a data directory; no server may run on it, and nothing in it is changed')
+    .option('--out <file>', 'write the lines there and not to the standard output')
+    .option('--to <host:port>', 'compare with the cluster of this node; a URL will do too')
+    .option('--yes', 'write what the cluster lacks, and replace nothing')
+    .option('--since <time>', 'what was written then or later (ISO 8601) was never in the cluster, trace or no trace')
+    .option('--include-deleted', 'write what the cluster has deleted as well, and what it has no trace of')
+    .option(
+      '--work <directory>',
+      'where the files are copied to for reading; the directory for temporary files unless set',
+    )
+    .helpOption('--help', 'show this help')
+    .action(async (directory: string, options: RecoverOptions) => {
+      code = await recover(directory, options);
+    });
+  // `gramme status | head` is no failure
+  process.stdout.on('error', (error: NodeJS.ErrnoException) => {
+    if (error.code === 'EPIPE') process.exit(code);
+    throw error;
+  });
+  if (argv.length === 0) {
+    program.outputHelp();
+    return 0;
+  }
+  try {
+    await program.parseAsync(argv, { from: 'user' });
+    return code;
+  } catch (error) {
+    if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : 2;
+    process.stderr.write(`gramme: ${error instanceof Error ? error.message : String(error)}\n`);
+    return 1;
+  }
+}

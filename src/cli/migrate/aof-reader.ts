@@ -1,0 +1,180 @@
+/**
+ * Reads the files of a Redis (`cli/redis-files/manifest`): each has a snapshot, commands, or the one behind the other.
+ *
+ * All files are read twice. The first time finds what Redis would refuse them for, before anything is written.
+ */
+import * as fs from 'node:fs';
+import { type ByteReader, TruncatedError } from '../../base/bytes.ts';
+import { ByteStream, EndsEarly } from '../redis-files/byte-stream.ts';
+import { repeatedIn } from '../redis-files/duplicate-keys.ts';
+import type { RedisFile } from '../redis-files/manifest.ts';
+import {
+  HEAD_BYTES,
+  readSnapshot,
+  type SnapshotKey,
+  type SnapshotLibrary,
+  versionIn,
+} from '../redis-files/rdb-reader.ts';
+import type { Taker } from './target-writer.ts';
+
+const READ_BYTES = 1024 * 1024;
+const STAR = 0x2a;
+const DOLLAR = 0x24;
+const HASH = 0x23;
+/** A file of commands begins with a command or with a timestamp, or as much of it as has been written. */
+const COMMANDS = /^(\*(\d|$)|#(TS:|T?S?$))/;
+
+export interface Reading {
+  /** The last file may end in the middle of a command, as with `aof-load-truncated yes`. */
+  mayBeCut: boolean;
+  /** The usual name of a command, if the server had `rename-command`. */
+  usualName(name: string): string;
+}
+
+const AS_USUAL: Reading = { mayBeCut: true, usualName: (name) => name };
+
+/** The end of a file that is not a whole command or transaction: the server died while writing it. */
+interface Cut {
+  cutAt: number;
+  size: number;
+}
+
+/** A command that stands alone, or those between MULTI and EXEC. */
+type Part = SnapshotKey | SnapshotLibrary | { command: string[] } | { transaction: string[][] } | Cut;
+
+/** Sends the content of these files to a server. Throws before that if one of them is damaged. */
+export async function takeFiles(files: readonly RedisFile[], taker: Taker, how = AS_USUAL): Promise<void> {
+  for (const one of files)
+    await check(one, how, one === files.at(-1)).catch((error: Error) => {
+      throw new Error(`${one.file}: ${error.message}. Nothing has been imported`);
+    });
+  // commands may follow any other snapshot
+  if (files.length > 1 || !files[0].isSnapshot) taker.postponed.begin();
+  try {
+    for (const one of files) await takeFile(one, taker, how);
+  } finally {
+    await taker.endPast();
+  }
+}
+
+async function check(one: RedisFile, how: Reading, isLast: boolean): Promise<void> {
+  const twice = await repeatedIn(async function* () {
+    for await (const part of partsOf(one, how)) {
+      if ('key' in part) yield `${JSON.stringify(part.key)} of database ${part.db}`;
+      if (!('cutAt' in part) || (isLast && how.mayBeCut)) continue;
+      const why = isLast ? 'aof-load-truncated is no' : 'other files follow';
+      throw new Error(`it ends in the middle of a command or transaction, at byte ${part.cutAt}, and ${why}`);
+    }
+  });
+  if (twice !== null) throw new Error(`it is damaged: the key ${twice} is in it twice`);
+}
+
+async function takeFile(one: RedisFile, taker: Taker, how: Reading): Promise<void> {
+  let hasBegun = false;
+  for await (const part of partsOf(one, how)) {
+    if ('key' in part || 'code' in part) await taker.part(part);
+    else if ('cutAt' in part)
+      taker.say(
+        `${one.file} ends in the middle of a command or transaction: its last ${part.size - part.cutAt} bytes are left out, as Redis would`,
+      );
+    else {
+      if (!hasBegun) {
+        // a key must arrive before the commands that change it
+        await taker.idle();
+        await taker.change(['SELECT', '0']);
+        hasBegun = true;
+      }
+      await ('command' in part ? taker.change(part.command) : taker.transaction(part.transaction));
+    }
+  }
+  await taker.idle();
+}
+
+function textAt(file: string, at: number): string {
+  const head = Buffer.alloc(HEAD_BYTES);
+  const handle = fs.openSync(file, 'r');
+  try {
+    return head.latin1Slice(0, fs.readSync(handle, head, 0, HEAD_BYTES, at));
+  } finally {
+    fs.closeSync(handle);
+  }
+}
+
+async function* partsOf({ file, isSnapshot }: RedisFile, how: Reading): AsyncGenerator<Part> {
+  const stat = fs.statSync(file);
+  if (!stat.isFile()) throw new Error("it is no ordinary file, so it can't be checked first");
+  const { size } = stat;
+  const head = textAt(file, 0);
+  const hasSnapshot = versionIn(head) !== null;
+  if (size === 0 && isSnapshot) throw new Error('it is empty');
+  if (size === 0) return;
+  if (!hasSnapshot && !COMMANDS.test(head))
+    throw new Error('it is neither a snapshot of Redis or Valkey nor an append-only file');
+  const stream = fs.createReadStream(file, { highWaterMark: READ_BYTES });
+  try {
+    const input = new ByteStream(stream);
+    if (hasSnapshot) yield* readSnapshot(input);
+    // Redis does not look behind the checksum of a dump.rdb
+    if (!isSnapshot || COMMANDS.test(textAt(file, input.passed))) yield* commandsOf(input, size, how);
+  } finally {
+    stream.destroy();
+  }
+}
+
+async function* commandsOf(input: ByteStream, size: number, how: Reading): AsyncGenerator<Part> {
+  let transaction: string[][] | null = null;
+  let whole = input.passed;
+  while (input.passed < size) {
+    const at = input.passed;
+    const command = await input.parse(readCommand).catch((error: Error) => {
+      if (error instanceof EndsEarly) return null;
+      throw error instanceof Damaged ? new Error(`it is damaged at byte ${at}`) : error;
+    });
+    if (command === null) break;
+    if (command.length > 0) {
+      command[0] = how.usualName(command[0]);
+      const name = command[0].toLowerCase();
+      if (name === 'multi' && transaction === null) transaction = [];
+      else if (transaction === null) yield { command };
+      else if (name !== 'exec') transaction.push(command);
+      else {
+        yield { transaction };
+        transaction = null;
+      }
+    }
+    if (transaction === null) whole = input.passed;
+  }
+  if (whole < size) yield { cutAt: whole, size };
+}
+
+class Damaged extends Error {}
+
+/** The next command; empty for an annotation, such as a timestamp. */
+function readCommand(r: ByteReader): string[] {
+  const kind = r.u8();
+  if (kind === HASH) {
+    readLine(r);
+    return [];
+  }
+  if (kind !== STAR) throw new Damaged();
+  const args: string[] = [];
+  const count = numberIn(readLine(r));
+  if (count === 0) throw new Damaged();
+  for (let left = count; left > 0; left--) {
+    if (r.u8() !== DOLLAR) throw new Damaged();
+    args.push(r.rawStr(numberIn(readLine(r))));
+    if (r.rawStr(2) !== '\r\n') throw new Damaged();
+  }
+  return args;
+}
+
+function readLine(r: ByteReader): string {
+  const end = r.buf.indexOf(0x0a, r.pos);
+  if (end < 0) throw new TruncatedError();
+  return r.rawStr(end + 1 - r.pos);
+}
+
+function numberIn(text: string): number {
+  if (!/^\d+\r\n$/.test(text)) throw new Damaged();
+  return Number(text);
+}

@@ -1,0 +1,62 @@
+/**
+ * `gramme export`: writes the keys of a server or a cluster to a snapshot that Redis and Valkey load at their start.
+ */
+import { RDB_VERSION } from '../../rdb/encoding.ts';
+import { isTimed, kindOf } from '../../rdb/values.ts';
+import { connectTo, infoFields, print, type Target, tell } from '../client/node-options.ts';
+import { fitted, formatNamed, repacked } from '../redis-files/rdb-formats.ts';
+import { SnapshotFile } from '../redis-files/rdb-writer.ts';
+import { askForAllKeys, KeyReader } from './key-reader.ts';
+
+export interface ExportOptions extends Target {
+  /** The release that will read the snapshot. */
+  for?: string;
+}
+
+export async function exportTo(path: string, options: ExportOptions): Promise<void> {
+  const format = options.for === undefined ? null : formatNamed(options.for);
+  const node = await connectTo(options, undefined, true);
+  const began = performance.now();
+  let keys = 0;
+  let timed = 0;
+  let padded = 0;
+  try {
+    const { cluster_enabled } = infoFields(String(await node.call('INFO', 'cluster')));
+    if (cluster_enabled === '1' && !(await askForAllKeys(node)))
+      tell(
+        'this node of a cluster lists only its part of the keys, and refuses DYNAMO ALLKEYS: the others are left out',
+      );
+    const file = await SnapshotFile.open(path, format?.version ?? RDB_VERSION);
+    try {
+      for await (const part of new KeyReader(node).all()) {
+        if ('code' in part) {
+          file.library(part.code);
+          continue;
+        }
+        if (part.value !== null && isTimed(kindOf(part.value[0], part.version))) timed++;
+        const value = format === null && part.value !== null ? repacked(part.value, true) : null;
+        if (value !== null) padded++;
+        await file.key(format === null ? { ...part, value: value ?? part.value } : fitted(part, format).key);
+        keys++;
+      }
+      await file.finish();
+    } catch (error) {
+      await file.drop();
+      throw error;
+    }
+  } finally {
+    node.close();
+  }
+  if (timed > 0 && format === null)
+    tell(
+      `${timed} hashes have fields with deadlines, which only Redis 7.4 and later can read: for others use --for 7.0`,
+    );
+  if (padded > 0)
+    tell(`${padded} keys have values that crash Redis 8.8 and Valkey 9.1 in this form: for these use --for`);
+  const lost = format !== null && format.timed === null && timed > 0;
+  print(options, {
+    keys,
+    ...(lost ? { 'hashes without the deadlines of their fields': timed } : {}),
+    seconds: ((performance.now() - began) / 1000).toFixed(1),
+  });
+}

@@ -1,0 +1,251 @@
+/**
+ * `gramme import`: copies the keys of a Redis server, from its files or from the running server, which goes on serving
+ * meanwhile. With `--follow` it then copies every change, as a replica does, so that programs can be moved without a
+ * pause.
+ *
+ * Some servers accept no replicas: many hosted ones, and Gramme itself. These are read key by key and followed through
+ * `CLIENT TRACKING` (`tracking-mirror`). So the same command is the way back to Redis. All masters of a Redis Cluster
+ * are copied together.
+ */
+import * as fs from 'node:fs';
+import type { TlsChoices } from '../client/dial.ts';
+import {
+  type Address,
+  addressIn,
+  connectTo,
+  infoFields,
+  print,
+  sleep,
+  type Target,
+  tell,
+} from '../client/node-options.ts';
+import { filesIn } from '../redis-files/manifest.ts';
+import { formatOf } from '../redis-files/rdb-formats.ts';
+import { readSnapshot, UnknownKind } from '../redis-files/rdb-reader.ts';
+import { takeFiles } from './aof-reader.ts';
+import { Changes } from './change-stream.ts';
+import { KeyReader, login } from './key-reader.ts';
+import { type Position, RedisReplica, Refused } from './redis-replica.ts';
+import { Followers, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
+import { NoDatabase, Taker } from './target-writer.ts';
+import { Mirror } from './tracking-mirror.ts';
+
+/** How often progress is shown: on a terminal, and in a log. */
+const SHOW_MS = 1000;
+const LOG_MS = 10_000;
+/** Pause before connecting again to a server that is gone, in ms. */
+const AGAIN_MS = 1000;
+
+export interface ImportOptions extends Target {
+  follow?: boolean;
+  replace?: boolean;
+  scan?: boolean;
+  sourceCacert?: string;
+  sourceCert?: string;
+  sourceKey?: string;
+  sourceSni?: string;
+  sourceInsecure?: boolean;
+}
+
+/** The options for TLS apply to the source too, except where it has its own. */
+function sourceTls(options: ImportOptions): TlsChoices {
+  const { sourceCacert, sourceCert, sourceKey, sourceSni, sourceInsecure } = options;
+  return {
+    ...options,
+    ...(sourceCacert === undefined ? {} : { cacert: sourceCacert, cacertdir: '' }),
+    ...(sourceCert === undefined ? {} : { cert: sourceCert, key: sourceKey }),
+    sni: sourceSni ?? options.sni,
+    insecure: sourceInsecure ?? options.insecure,
+  };
+}
+
+export async function importFrom(from: string, options: ImportOptions): Promise<number> {
+  const address = addressIn(from);
+  if (address === null) expectFile(from);
+  if (options.follow && address === null) throw new Error("a file can't be followed: give the address of the server");
+  const began = performance.now();
+  const takers =
+    address === null
+      ? [await takeFile(from, options)]
+      : await takeServers({ ...address, tls: sourceTls(options), named: address.host }, options);
+  const told: Record<string, number> = {};
+  for (const taker of takers) for (const [what, n] of Object.entries(taker.told())) told[what] = (told[what] ?? 0) + n;
+  print(options, { ...told, seconds: ((performance.now() - began) / 1000).toFixed(1) });
+  return told['failed'] === 0 ? 0 : 1;
+}
+
+function expectFile(from: string): void {
+  if (fs.existsSync(from)) return;
+  const isAddress = /^(\S+@)?(\[[\da-f:]+\]|[\w.-]+)(:\d+)?$/i.test(from) && !/\.(rdb|aof)$/i.test(from);
+  throw new Error(`there is no file ${from}${isAddress ? `; a running server is redis://${from}` : ''}`);
+}
+
+const open = (options: Target) => connectTo(options, undefined, true);
+
+/** Connects to the importing server, and calls `give` with what writes to it. */
+async function withTaker(options: ImportOptions, give: (taker: Taker) => Promise<void>): Promise<Taker> {
+  const node = await open(options);
+  try {
+    const format = formatOf(infoFields(String(await node.call('INFO', 'server'))));
+    const taker = new Taker(node, options.replace === true, format);
+    const end = showProgress(taker);
+    await give(taker).finally(end);
+    await taker.idle();
+    return taker;
+  } finally {
+    node.close();
+  }
+}
+
+/** Shows progress until the returned function is called. */
+function showProgress(taker: Taker): () => void {
+  const { isTTY } = process.stderr;
+  let told = -1;
+  const show = () => {
+    const done = taker.keys + taker.changes;
+    if (done === told) return;
+    told = done;
+    const text = `${taker.keys} keys${taker.changes > 0 ? `, ${taker.changes} changes` : ''} so far`;
+    if (isTTY) process.stderr.write(`\r${text}\x1b[K`);
+    else tell(text);
+  };
+  const timer = setInterval(show, isTTY ? SHOW_MS : LOG_MS);
+  return () => {
+    clearInterval(timer);
+    if (isTTY && told >= 0) process.stderr.write('\r\x1b[K');
+  };
+}
+
+function takeFile(from: string, options: ImportOptions): Promise<Taker> {
+  const files = filesIn(from);
+  return withTaker(options, (taker) => takeFiles(files, taker));
+}
+
+// ---------------------------------------------------------------------- running servers
+
+async function takeServers(address: Address, options: ImportOptions): Promise<Taker[]> {
+  const sources = await sourcesAt(address);
+  if (sources.length > 1) tell(`a cluster: ${sources.map(nameOf).join(', ')}`);
+  const followers = new Followers(sources);
+  const take = (source: Source) =>
+    withTaker(options, async (taker) => {
+      const changes = options.follow ? new Changes(taker, followers, source, () => open(options)) : null;
+      if (!options.scan && (await beReplica(source, taker, changes).finally(() => changes?.end()))) return;
+      if (options.follow) await mirror(source, taker, followers, options);
+      else await takeKeys(source, taker);
+    });
+  try {
+    return await Promise.all(sources.map(take));
+  } catch (error) {
+    followers.stop();
+    throw error;
+  }
+}
+
+async function takeKeys({ address }: Source, taker: Taker): Promise<void> {
+  const server = await login(address);
+  try {
+    await taker.all(new KeyReader(server).all());
+  } finally {
+    server.close();
+  }
+}
+
+async function mirror(source: Source, taker: Taker, followers: Followers, options: ImportOptions): Promise<void> {
+  const copy = await open(options);
+  try {
+    if (!options.replace && (await hasOthers(source, new KeyReader(copy))))
+      throw new Error(
+        'the other server takes no replicas, so this one would become its copy and lose the keys that it has: say --replace if they may go',
+      );
+    taker.replaces = true;
+    await new Mirror(source, taker, copy, followers).run();
+  } finally {
+    copy.close();
+  }
+}
+
+/** Does the copy have keys in the slots of this source? */
+async function hasOthers(source: Source, copy: KeyReader): Promise<boolean> {
+  for (const db of await copy.databases())
+    for await (const names of copy.names(db)) if (names.some((name) => isOf(source, name))) return true;
+  return false;
+}
+
+/** Copies a server as its replica. Returns false if it takes none. @param changes null if they are not followed */
+async function beReplica(source: Source, taker: Taker, changes: Changes | null): Promise<boolean> {
+  let replica: RedisReplica;
+  try {
+    replica = await RedisReplica.open(source.address);
+  } catch (error) {
+    if (!(error instanceof Refused)) throw error;
+    tell(`${nameOf(source)} takes no replicas (${error.message}); its keys are read one by one`);
+    return false;
+  }
+  await changes?.fallBehind();
+  try {
+    await taker.all(readSnapshot(replica.input));
+  } catch (error) {
+    replica.close();
+    if (!(error instanceof UnknownKind)) throw error;
+    tell(`${nameOf(source)}: ${error.message}; its keys are read one by one`);
+    return false;
+  }
+  if (changes === null) {
+    replica.close();
+    return true;
+  }
+  await taker.idle();
+  tell(`${taker.keys} keys are here; what changes there comes here, until you press ^C`);
+  const { followers } = changes;
+  followers.add(() => replica.close());
+  await changes.begin();
+  for (;;) {
+    const why = await changes.take(replica).then(
+      () => new Error('it closed the connection'),
+      (error: Error) => error,
+    );
+    replica.close();
+    if (why instanceof NoDatabase) throw why;
+    if (followers.isStopped) return true;
+    if (taker.isGone) throw new Error(`the server that imports is gone: ${why.message}`);
+    followers.lose(source);
+    tell(`${nameOf(source)} is gone (${why.message}): trying again until it answers`);
+    const next = await again(source, replica.position, followers);
+    if (next === null) return true;
+    replica = next;
+    await changes.fallBehind();
+    if (!replica.goesOn) {
+      tell(`${nameOf(source)} can't continue from where the link broke: everything is compared`);
+      await takeAnew(replica, taker, source);
+      await changes.begin();
+    }
+    tell(`${nameOf(source)} is followed again`);
+  }
+}
+
+/**
+ * Connects again, to continue where the last replica stopped. Tries until it works; null when following was stopped.
+ */
+async function again(source: Source, from: Position, followers: Followers): Promise<RedisReplica | null> {
+  while (!followers.isStopped) {
+    await sleep(AGAIN_MS);
+    const replica = await RedisReplica.open(source.address, from).catch(() => null);
+    if (replica !== null) return replica;
+  }
+  return null;
+}
+
+/** Takes a new snapshot: its keys replace those that are here, and keys that it lacks are removed. */
+async function takeAnew(replica: RedisReplica, taker: Taker, source: Source): Promise<void> {
+  const there = new Set<string>();
+  taker.replaces = true;
+  async function* noted() {
+    for await (const part of readSnapshot(replica.input)) {
+      if ('key' in part) there.add(`${part.db} ${part.key}`);
+      yield part;
+    }
+  }
+  await taker.all(noted());
+  await taker.keepOnly((db, key) => there.has(`${db} ${key}`) || !isOf(source, key));
+}

@@ -1,0 +1,133 @@
+/** Reads the keys of a running server with ordinary commands, so any server that speaks Redis's protocol will do. */
+import { FRAME_BYTES, RDB_VERSION, versionOf } from '../../rdb/encoding.ts';
+import { type Reply, ToolConnection } from '../client/connection.ts';
+import { type Address, CONNECT_MS, infoFields, tell } from '../client/node-options.ts';
+import type { SnapshotKey, SnapshotLibrary } from '../redis-files/rdb-reader.ts';
+
+const SCAN_KEYS = 500;
+/** Databases that are asked for at once. */
+const DATABASES = 16;
+/** Values that are requested at once. */
+const VALUES = 100;
+
+/** A connection that is logged in. */
+export async function login(address: Address): Promise<ToolConnection> {
+  const { user, password } = address;
+  const words = password === '' ? undefined : [...(user === '' ? [] : [user]), password];
+  return ToolConnection.to(address, words, CONNECT_MS, true);
+}
+
+/** Has a node of Gramme list the keys of all nodes on this connection. False if the server does not do that. */
+export function askForAllKeys(server: Pick<ToolConnection, 'call'>): Promise<boolean> {
+  return server.call('DYNAMO', 'ALLKEYS').then(
+    () => true,
+    () => false,
+  );
+}
+
+export class KeyReader {
+  private readonly server: Pick<ToolConnection, 'call'>;
+  private tellsDeadlines = true;
+  private isOurs: boolean | null = null;
+
+  /** @param server a connection on which no other code sends SELECT */
+  constructor(server: Pick<ToolConnection, 'call'>) {
+    this.server = server;
+  }
+
+  /** Databases that have keys. */
+  async databases(): Promise<number[]> {
+    if (this.isOurs === null) {
+      this.isOurs = infoFields(String(await this.server.call('INFO', 'server')))['gramme_version'] !== undefined;
+      if (this.isOurs) await askForAllKeys(this.server);
+    }
+    if (this.isOurs) return this.databasesOfAll();
+    const fields = infoFields(String(await this.server.call('INFO', 'keyspace')));
+    return Object.keys(fields).map((name) => Number(name.slice(2)));
+  }
+
+  /** For Gramme: `INFO` counts the keys of one node, `DBSIZE` those of the whole cluster. */
+  private async databasesOfAll(): Promise<number[]> {
+    const found: number[] = [];
+    for (let first = 0; ; first += DATABASES) {
+      const sizes = await Promise.all(
+        Array.from({ length: DATABASES }, async (_, i) => {
+          const [there, size] = await Promise.allSettled([
+            this.server.call('SELECT', String(first + i)),
+            this.server.call('DBSIZE'),
+          ]);
+          if (there.status === 'rejected') {
+            if (/out of range/.test(there.reason.message)) return null;
+            throw there.reason;
+          }
+          if (size.status === 'rejected') throw size.reason;
+          return Number(size.value);
+        }),
+      );
+      for (const [i, size] of sizes.entries()) if (size) found.push(first + i);
+      if (sizes.includes(null)) return found;
+    }
+  }
+
+  /** All libraries and keys. This is no snapshot: a key that changes meanwhile is given in its old or its new state. */
+  async *all(): AsyncGenerator<SnapshotKey | SnapshotLibrary> {
+    const libraries = await this.server.call('FUNCTION', 'LIST', 'WITHCODE').catch((error: Error) => {
+      // FUNCTION exists since Redis 7.0
+      if (!/unknown command/i.test(error.message)) tell(`functions are left out: ${error.message}`);
+      return [];
+    });
+    for (const library of libraries as Reply[][]) yield { code: String(library[library.indexOf('library_code') + 1]) };
+    for (const db of await this.databases())
+      for await (const names of this.names(db))
+        for await (const key of this.values(db, names)) if (key.value !== null) yield key;
+  }
+
+  /** The names of a database's keys, in batches. */
+  async *names(db: number): AsyncGenerator<string[]> {
+    for (let cursor = '0', isFirst = true; isFirst || cursor !== '0'; isFirst = false) {
+      await this.server.call('SELECT', String(db));
+      const [next, names] = (await this.server.call('SCAN', cursor, 'COUNT', String(SCAN_KEYS))) as [string, string[]];
+      cursor = next;
+      yield names;
+    }
+  }
+
+  /** These keys as they are now, in the same order. A key that does not exist has the value null. */
+  async *values(db: number, names: readonly string[]): AsyncGenerator<SnapshotKey> {
+    await this.server.call('SELECT', String(db));
+    for (let i = 0; i < names.length; i += VALUES)
+      yield* await Promise.all(names.slice(i, i + VALUES).map((key) => this.value(db, key)));
+  }
+
+  private async value(db: number, key: string): Promise<SnapshotKey> {
+    const [dump, deadline] = await Promise.all([this.server.call('DUMP', key), this.deadline(key)]);
+    // the key may have been deleted between the two commands
+    if (dump === null || deadline === null) return { db, key, deadline: 0, value: null, version: RDB_VERSION };
+    const payload = Buffer.from(String(dump), 'latin1');
+    const version = versionOf(payload);
+    return { db, key, deadline, value: payload.subarray(0, payload.length - FRAME_BYTES), version };
+  }
+
+  /** A key's deadline, 0 for none; null when the key does not exist. */
+  private async deadline(key: string): Promise<number | null> {
+    if (this.tellsDeadlines) {
+      try {
+        const at = Number(await this.server.call('PEXPIRETIME', key));
+        return at === -2 ? null : Math.max(0, at);
+      } catch (error) {
+        // PEXPIRETIME exists since Redis 7.0. PTTL is less exact: its answer is late by the time it travels
+        if (!/unknown command/i.test((error as Error).message)) throw error;
+        this.tellsDeadlines = false;
+      }
+    }
+    const left = Number(await this.server.call('PTTL', key));
+    return left === -2 ? null : left < 0 ? 0 : Date.now() + left;
+  }
+
+  /** Which of these keys do not exist? */
+  async missing(db: number, names: readonly string[]): Promise<string[]> {
+    await this.server.call('SELECT', String(db));
+    const found = await Promise.all(names.map((key) => this.server.call('EXISTS', key)));
+    return names.filter((_, i) => found[i] === 0);
+  }
+}

@@ -1,0 +1,154 @@
+/**
+ * Connects to a running Redis server as a replica: it gets a snapshot, and then every command that changes something.
+ */
+import type * as net from 'node:net';
+import { dial } from '../client/dial.ts';
+import { type Address, CONNECT_MS } from '../client/node-options.ts';
+import { ByteStream } from '../redis-files/byte-stream.ts';
+import { Spool } from './spool.ts';
+
+/** The release that we claim to be: Valkey sends a snapshot that it can read. Redis ignores it. */
+const VALKEY_RELEASE = '9.0.0';
+/** How often the server is told how far we are, in ms. */
+const ACK_MS = 1000;
+/** After this many of those without a byte the link counts as dead, as with Redis's `repl-timeout`. */
+const SILENT_ACKS = 60;
+/** Length of the mark behind a snapshot that the server sends without knowing its size. */
+const MARK_BYTES = 40;
+
+/** How far a replica is in a server's stream of changes. */
+export interface Position {
+  id: string;
+  offset: number;
+}
+
+export class RedisReplica {
+  /** This replica continues where an earlier one stopped: there is no snapshot. */
+  goesOn = false;
+  /** The id of the stream of changes. */
+  private id = '';
+  /** Begins with the snapshot; what follows is read through `change-stream`. */
+  readonly input: ByteStream;
+  private readonly spool = new Spool();
+  private readonly socket: net.Socket;
+  private hasMark = false;
+  /** Bytes of the stream of changes that have been used, as the server counts them. */
+  private offset = 0;
+  private isAccepted = false;
+  private silentAcks = 0;
+  private readonly timer = setInterval(() => this.beat(), ACK_MS);
+
+  private constructor(socket: net.Socket) {
+    this.socket = socket;
+    this.input = new ByteStream(this.spool.chunks());
+    socket.on('data', (bytes) => {
+      this.silentAcks = 0;
+      this.spool.append(bytes);
+    });
+    socket.on('error', (error) => this.spool.end(error));
+    socket.on('close', () => this.spool.end());
+  }
+
+  /**
+   * @param from where an earlier replica stopped; the server continues there if it still can
+   * @throws Refused when the server does not accept this replica
+   */
+  static async open(address: Address, from: Position | null = null): Promise<RedisReplica> {
+    const replica = new RedisReplica(await dial(address, CONNECT_MS));
+    try {
+      await replica.begin(address, from);
+    } catch (error) {
+      replica.close();
+      throw error;
+    }
+    return replica;
+  }
+
+  private send(...args: string[]): void {
+    this.socket.write(`*${args.length}\r\n${args.map((a) => `$${Buffer.byteLength(a)}\r\n${a}\r\n`).join('')}`);
+  }
+
+  /** The next line that is not empty. Empty lines only show that the server is still at work. */
+  private line(): Promise<string> {
+    return this.input.parse((r) => {
+      for (;;) {
+        let line = '';
+        for (let c = r.u8(); c !== 10; c = r.u8()) line += String.fromCharCode(c);
+        if (line.trimEnd() !== '') return line.trimEnd();
+      }
+    });
+  }
+
+  private async ask(...args: string[]): Promise<string> {
+    this.send(...args);
+    const line = await this.line();
+    if (line.startsWith('-')) throw new Refused(line.slice(1));
+    return line;
+  }
+
+  private async begin({ user, password }: Address, from: Position | null): Promise<void> {
+    if (password !== '') await this.ask('AUTH', ...(user === '' ? [] : [user]), password);
+    await this.ask('REPLCONF', 'capa', 'eof', 'capa', 'psync2');
+    await this.ask('REPLCONF', 'version', VALKEY_RELEASE).catch((error) => {
+      if (!(error instanceof Refused)) throw error;
+    });
+    const [how, id, offset] = (
+      await this.ask('PSYNC', from?.id ?? '?', String(from === null ? -1 : from.offset + 1))
+    ).split(' ');
+    this.goesOn = from !== null && how === '+CONTINUE';
+    if (this.goesOn) {
+      this.id = id ?? from!.id;
+      this.offset = from!.offset;
+    } else {
+      if (how !== '+FULLRESYNC') throw new Refused(how.slice(1));
+      this.id = id;
+      this.offset = Number(offset);
+    }
+    this.isAccepted = true;
+    if (this.goesOn) return;
+    const length = await this.line();
+    if (length.startsWith('-')) throw new Refused(length.slice(1));
+    this.hasMark = length.startsWith('$EOF:');
+  }
+
+  get position(): Position {
+    return { id: this.id, offset: this.offset };
+  }
+
+  private beat(): void {
+    if (++this.silentAcks > SILENT_ACKS) this.socket.destroy(new Error('it has been silent for a minute'));
+    else if (this.isAccepted) this.acknowledge();
+  }
+
+  private acknowledge(): void {
+    this.send('REPLCONF', 'ACK', String(this.offset));
+  }
+
+  get isOpen(): boolean {
+    return !this.socket.destroyed;
+  }
+
+  /** Everything that has arrived has been used. */
+  get isDrained(): boolean {
+    return this.spool.isEmpty;
+  }
+
+  /** The bytes that follow the snapshot, until the server closes the connection or `close` is called. */
+  async *changes(): AsyncGenerator<Buffer> {
+    if (this.hasMark) await this.input.parse((r) => r.skip(MARK_BYTES));
+    this.acknowledge();
+    for await (const bytes of this.input.rest()) {
+      yield bytes;
+      this.offset += bytes.length;
+    }
+  }
+
+  /** Closes the connection. Bytes that have arrived can still be read. */
+  close(): void {
+    clearInterval(this.timer);
+    this.socket.destroy();
+  }
+}
+
+/** The server answered with an error. */
+export class Refused extends Error {}

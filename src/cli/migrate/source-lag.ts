@@ -1,0 +1,72 @@
+/**
+ * Asks a followed server again and again how far its stream of changes is, and waits until that much has been copied.
+ * The link of a replica alone can't tell a server that has nothing to say from one that is no longer heard.
+ */
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { ToolConnection } from '../client/connection.ts';
+import { type Address, infoFields } from '../client/node-options.ts';
+import { login } from './key-reader.ts';
+import type { RedisReplica } from './redis-replica.ts';
+import type { Taker } from './target-writer.ts';
+
+/** Pause between two questions, and between two looks at what has been copied; the wait for an answer. In ms. */
+const ASK_MS = 250;
+const LOOK_MS = 10;
+const ANSWER_MS = 5000;
+/** A user who may only replicate gets such an answer. It still shows that the server is there. */
+const NOT_TOLD = /^(NOPERM|ERR unknown command)/;
+
+export class Pulse {
+  private readonly replica: RedisReplica;
+  private readonly taker: Taker;
+  private readonly heard: (askedAt: number) => void;
+  private server: ToolConnection | null = null;
+  private isStopped = false;
+
+  /** @param heard is called when all is here that the server had at this moment (`performance.now`) */
+  constructor(address: Address, replica: RedisReplica, taker: Taker, heard: (askedAt: number) => void) {
+    this.replica = replica;
+    this.taker = taker;
+    this.heard = heard;
+    void this.run(address);
+  }
+
+  stop(): void {
+    this.isStopped = true;
+    this.server?.drop();
+  }
+
+  private get isOn(): boolean {
+    return !this.isStopped && this.replica.isOpen;
+  }
+
+  private async run(address: Address): Promise<void> {
+    for (; this.isOn; await sleep(ASK_MS, null, { ref: false })) {
+      try {
+        this.server ??= await login(address);
+        if (this.isOn) await this.beat(this.server);
+      } catch {
+        // a server that does not answer is not heard, and `Followers` says so
+        this.server?.drop();
+        this.server = null;
+      }
+    }
+    this.server?.drop();
+  }
+
+  private async beat(server: ToolConnection): Promise<void> {
+    const { replica } = this;
+    const askedAt = performance.now();
+    const text = await server.ask(ANSWER_MS, 'INFO', 'replication').catch((error: Error) => {
+      if (!NOT_TOLD.test(error.message)) throw error;
+      return '';
+    });
+    const { master_replid: id, master_repl_offset: offset } = infoFields(String(text));
+    // another server has its address now
+    if (id !== undefined && id !== replica.position.id) return;
+    const isHere = () => (offset === undefined ? replica.isDrained : replica.position.offset >= Number(offset));
+    while (this.isOn && !isHere()) await sleep(LOOK_MS);
+    await this.taker.answered;
+    if (this.isOn) this.heard(askedAt);
+  }
+}

@@ -1,0 +1,99 @@
+/** The servers that `gramme import` copies together: a single one, or all masters of a Redis Cluster. */
+import { SLOTS, slotOf } from '../../ring/slots.ts';
+import type { Reply } from '../client/connection.ts';
+import { type Address, infoFields, tell } from '../client/node-options.ts';
+import { askForAllKeys, login } from './key-reader.ts';
+
+export interface Source {
+  address: Address;
+  /** The slots that it serves, as flags; null for all. */
+  slots: Uint8Array | null;
+}
+
+export function isOf({ slots }: Source, key: string): boolean {
+  return slots === null || slots[slotOf(key)] === 1;
+}
+
+export const nameOf = ({ address }: Source): string => `${address.host}:${address.port}`;
+
+/** The server at this address, or all masters of its cluster. A node of Gramme answers for all others. */
+export async function sourcesAt(address: Address): Promise<Source[]> {
+  const server = await login(address);
+  try {
+    const info = infoFields(String(await server.call('INFO', 'cluster').catch(() => '')));
+    if (info['cluster_enabled'] !== '1' || (await askForAllKeys(server))) return [{ address, slots: null }];
+    const masters = new Map<string, Source>();
+    for (const range of (await server.call('CLUSTER', 'SLOTS')) as [number, number, Reply[]][]) {
+      const [first, last, [host, port]] = range;
+      // a node that does not know its own address leaves it out
+      const found = { ...address, host: String(host ?? '') || address.host, port: Number(port) };
+      const name = `${found.host}:${found.port}`;
+      const source = masters.get(name) ?? { address: found, slots: new Uint8Array(SLOTS) };
+      masters.set(name, source);
+      source.slots!.fill(1, first, last + 1);
+    }
+    return [...masters.values()];
+  } finally {
+    server.close();
+  }
+}
+
+/** What a source had this many ms ago must have been copied, or it is not up to date. */
+const FRESH_MS = 2000;
+/** When that is this long ago, in ms, the word is taken back. */
+const STALE_MS = 5000;
+const LOOK_MS = 500;
+
+/** Knows how far the sources have been copied, reports when all are up to date, and stops them together. */
+export class Followers {
+  isStopped = false;
+  private isUpToDate = false;
+  private readonly sources: readonly Source[];
+  /** For the sources that are heard: since when, and the moment up to which everything is here (`performance.now`). */
+  private readonly copied = new Map<Source, { since: number; upTo: number }>();
+  private readonly ends: (() => void)[] = [];
+
+  constructor(sources: readonly Source[]) {
+    this.sources = sources;
+  }
+
+  /** A source has been copied, and its changes are followed from now on. @param end called to stop following */
+  add(end: () => void): void {
+    if (this.ends.length === 0) {
+      process.once('SIGINT', () => this.stop());
+      setInterval(() => this.look(), LOOK_MS).unref();
+    }
+    this.ends.push(end);
+    if (this.isStopped) end();
+  }
+
+  /** A source was asked at this moment and has answered, and all that it had then is here. */
+  hear(source: Source, askedAt: number): void {
+    const { copied } = this;
+    if (!this.isUpToDate && performance.now() - askedAt > FRESH_MS) return;
+    copied.set(source, { since: copied.get(source)?.since ?? askedAt, upTo: askedAt });
+    if (this.isUpToDate || this.isStopped || copied.size < this.sources.length) return;
+    // the others may have fallen silent while this one caught up
+    const last = Math.max(...[...copied.values()].map(({ since }) => since));
+    if ([...copied.values()].some(({ upTo }) => upTo < last)) return;
+    this.isUpToDate = true;
+    tell('up to date: programs may be moved now, and changes are copied until you press ^C');
+  }
+
+  /** A source can't be followed at the moment. */
+  lose(source: Source): void {
+    this.copied.delete(source);
+    if (this.isUpToDate && !this.isStopped)
+      tell(`behind ${nameOf(source)}, which is silent or too fast: don't move programs now`);
+    this.isUpToDate = false;
+  }
+
+  private look(): void {
+    for (const [source, { upTo }] of this.copied) if (performance.now() - upTo > STALE_MS) this.lose(source);
+  }
+
+  stop(): void {
+    this.isStopped = true;
+    for (const end of this.ends) end();
+  }
+}

@@ -1,0 +1,251 @@
+/**
+ * Writes keys and commands of another server to this one. Keys go by RESTORE, so their values are never decoded here.
+ */
+import { framed } from '../../rdb/encoding.ts';
+import type { Reply, ToolConnection } from '../client/connection.ts';
+import { tell } from '../client/node-options.ts';
+import { type Format, fitted } from '../redis-files/rdb-formats.ts';
+import type { SnapshotKey, SnapshotLibrary } from '../redis-files/rdb-reader.ts';
+import { forClients, understood } from './command-rewrites.ts';
+import { KeyReader } from './key-reader.ts';
+import { Postponed } from './ttl-shift.ts';
+
+/** How many commands may wait for replies, and how many bytes of them. */
+const MOST_UNDER_WAY = 1000;
+const MOST_BYTES_UNDER_WAY = 16 * 1024 * 1024;
+/** Failures that are reported one by one; further ones are only counted. */
+const MOST_COMPLAINTS = 20;
+
+/** What the commands are sent to: a connection, or a server in this process. */
+export type Receiver = Pick<ToolConnection, 'call' | 'failure'>;
+
+/** The server lacks a database of the source. */
+export class NoDatabase extends Error {}
+
+/** Sends many commands at once, in their order. */
+export class Taker {
+  keys = 0;
+  libraries = 0;
+  changes = 0;
+  /** Keys that the server had already, and kept. */
+  there = 0;
+  failed = 0;
+  /** Hashes that lost the deadlines of their fields, because the server does not know such deadlines. */
+  private untimed = 0;
+  readonly postponed = new Postponed();
+  private readonly node: Receiver;
+  /** Replace keys that exist already? */
+  replaces: boolean;
+  private db = 0;
+  /** Databases that the server is known to have. */
+  private readonly databases = new Set([0]);
+  /** Resolves when the commands so far have their replies. */
+  answered: Promise<void> = Promise.resolve();
+  private underWay = 0;
+  private bytes = 0;
+  private waiting: (() => void)[] = [];
+
+  private readonly format: Format | null;
+  /** Reports failures. */
+  readonly say: (line: string) => void;
+
+  /** @param format the one that the server reads; null when it reads all */
+  constructor(node: Receiver, replaces: boolean, format: Format | null, say: (line: string) => void = tell) {
+    this.node = node;
+    this.replaces = replaces;
+    this.format = format;
+    this.say = say;
+  }
+
+  /** Sends a command; resolves when there is room for another. Throws when the server is gone. */
+  private async send(
+    args: string[],
+    failed: (why: string) => void,
+    done: (reply: Reply) => void = () => {},
+  ): Promise<void> {
+    const bytes = args.reduce((sum, a) => sum + a.length, 0);
+    this.underWay++;
+    this.bytes += bytes;
+    const over = () => {
+      this.underWay--;
+      this.bytes -= bytes;
+      for (const look of this.waiting.splice(0)) look();
+    };
+    this.answered = this.node
+      .call(...args)
+      .then(done, (error: Error) => this.isGone || failed(error.message))
+      .then(over);
+    await this.until(() => this.underWay < MOST_UNDER_WAY && this.bytes < MOST_BYTES_UNDER_WAY);
+    if (this.isGone) throw this.node.failure;
+  }
+
+  get isGone(): boolean {
+    return this.node.failure !== null;
+  }
+
+  private async until(isSo: () => boolean): Promise<void> {
+    while (!isSo()) await new Promise<void>((look) => this.waiting.push(look));
+  }
+
+  /** Resolves when every command has its reply. */
+  async idle(): Promise<void> {
+    await this.until(() => this.underWay === 0);
+    if (this.isGone) throw this.node.failure;
+  }
+
+  complain(what: string, why: string): void {
+    if (++this.failed <= MOST_COMPLAINTS) this.say(`${what}: ${why}`);
+    if (this.failed === MOST_COMPLAINTS) this.say('... further failures are only counted');
+  }
+
+  private async select(db: number): Promise<void> {
+    if (db !== this.db) await this.selectAgain(db);
+  }
+
+  /** Throws if there is no such database: what follows would go to another one. */
+  private async selectAgain(db: number): Promise<void> {
+    if (this.databases.has(db)) await this.send(['SELECT', String(db)], (why) => this.complain(`database ${db}`, why));
+    else
+      await this.node.call('SELECT', String(db)).catch((error: Error) => {
+        throw this.isGone ? error : new NoDatabase(`the import has stopped at database ${db}: ${error.message}`);
+      });
+    this.databases.add(db);
+    this.db = db;
+  }
+
+  async key(given: SnapshotKey): Promise<void> {
+    const { format, postponed } = this;
+    const { key: fits, lost } =
+      format === null && !postponed.isOn
+        ? { key: given, lost: false }
+        : fitted(given, format, (at) => postponed.of(at, true));
+    const { db, key, deadline, value, version } = fits;
+    const name = JSON.stringify(Buffer.from(key, 'latin1').toString());
+    if (value === null) {
+      this.complain(name, given.why ?? 'it has no value');
+      return;
+    }
+    if (lost) this.untimed++;
+    await this.select(db);
+    const how = this.replaces ? ['ABSTTL', 'REPLACE'] : ['ABSTTL'];
+    await this.send(
+      ['RESTORE', key, String(postponed.of(deadline)), framed((w) => w.bytes(value), version).latin1Slice(), ...how],
+      (why) => {
+        if (why.startsWith('BUSYKEY')) this.there++;
+        else this.complain(name, why);
+      },
+      () => this.keys++,
+    );
+  }
+
+  /** Removes keys that the source does not have any more. */
+  async remove(db: number, keys: readonly string[]): Promise<void> {
+    if (keys.length === 0) return;
+    await this.select(db);
+    await this.send(['UNLINK', ...keys], (why) => this.complain(`${keys.length} keys to be removed`, why));
+  }
+
+  /** One master of a Redis Cluster has been flushed: removes only the keys that belong to it. */
+  async flush(isTheirs: (key: string) => boolean): Promise<void> {
+    await this.idle();
+    for await (const names of new KeyReader(this.node).names(this.db))
+      await this.remove(this.db, names.filter(isTheirs));
+    this.changes++;
+  }
+
+  /** Removes all keys but these. */
+  async keepOnly(stays: (db: number, key: string) => boolean): Promise<void> {
+    await this.idle();
+    const here = new KeyReader(this.node);
+    for (const db of await here.databases())
+      for await (const names of here.names(db)) {
+        // reading the names has selected the database on this connection
+        this.db = db;
+        await this.remove(
+          db,
+          names.filter((key) => !stays(db, key)),
+        );
+      }
+  }
+
+  async library(code: string): Promise<void> {
+    const failed = (why: string) => this.complain('a library of functions', why);
+    await this.send(['FUNCTION', 'LOAD', 'REPLACE', code], failed, () => this.libraries++);
+  }
+
+  /** Runs a command that the other server has run. */
+  async change(args: string[]): Promise<void> {
+    if (isSelect(args)) {
+      await this.selectAgain(Number(args[1]));
+      this.changes++;
+      return;
+    }
+    const known = this.toSend(args);
+    if (known !== null) await this.send(known, this.blame(args), () => this.changes++);
+  }
+
+  /** Runs the commands that the other server has run between MULTI and EXEC. */
+  async transaction(commands: readonly string[][]): Promise<void> {
+    const { db } = this;
+    for (const args of commands)
+      if (isSelect(args) && !this.databases.has(Number(args[1]))) await this.selectAgain(Number(args[1]));
+    await this.select(db);
+    await this.change(['MULTI']);
+    const sent: string[][] = [];
+    for (const args of commands) {
+      if (isSelect(args)) this.db = Number(args[1]);
+      const known = this.toSend(args);
+      if (known === null) continue;
+      sent.push(args);
+      await this.send(known, this.blame(args), () => this.changes++);
+    }
+    await this.send(['EXEC'], this.blame(['EXEC']), (replies) => {
+      this.changes++;
+      if (!Array.isArray(replies)) return;
+      for (const [i, reply] of replies.entries()) if (reply instanceof Error) this.blame(sent[i])(reply.message);
+    });
+    // if the transaction is refused, its SELECT is too
+    if (commands.some(isSelect)) await this.selectAgain(this.db);
+  }
+
+  /** Null for nothing. */
+  private toSend(args: string[]): string[] | null {
+    const known = this.format === null ? understood(forClients(args)) : forClients(args);
+    return known === null ? null : this.postponed.command(known);
+  }
+
+  private blame(args: readonly string[]): (why: string) => void {
+    return (why) => this.complain(`${args[0]} ${args[1] ?? ''}`.trimEnd(), why);
+  }
+
+  /** The past is over, and nothing more is sent: keys get their real deadlines. */
+  async endPast(): Promise<void> {
+    this.postponed.end();
+    await this.idle();
+    await this.postponed.moveBack(this.node, () => true);
+  }
+
+  told(): Record<string, number> {
+    const { keys, there, libraries, changes, untimed, failed } = this;
+    return {
+      keys,
+      ...(there > 0 ? { 'left alone, for they were there': there } : {}),
+      ...(libraries > 0 ? { libraries } : {}),
+      ...(changes > 0 ? { changes } : {}),
+      ...(untimed > 0 ? { 'hashes without the deadlines of their fields': untimed } : {}),
+      failed,
+    };
+  }
+
+  /** Takes this, unless it is a key that has expired for good. */
+  async part(part: SnapshotKey | SnapshotLibrary): Promise<void> {
+    if ('code' in part) await this.library(part.code);
+    else if (part.deadline === 0 || part.deadline > (this.postponed.isOn ? 0 : Date.now())) await this.key(part);
+  }
+
+  async all(parts: AsyncIterable<SnapshotKey | SnapshotLibrary>): Promise<void> {
+    for await (const part of parts) await this.part(part);
+  }
+}
+
+const isSelect = (args: readonly string[]) => args[0].toLowerCase() === 'select';

@@ -1,0 +1,122 @@
+/**
+ * Keeps one server a copy of another that accepts no replicas.
+ *
+ * The source names the keys that have changed (`CLIENT TRACKING ... BCAST`, since Redis 6), and each is read in its
+ * present state. After a flush or a broken link, all keys are compared. So a copy that has fallen behind repairs
+ * itself.
+ */
+import type { ToolConnection } from '../client/connection.ts';
+import { sleep, tell } from '../client/node-options.ts';
+import { KeyReader, login } from './key-reader.ts';
+import { type Followers, isOf, type Source } from './sources.ts';
+import { NoDatabase, type Taker } from './target-writer.ts';
+
+/** Pause between two rounds of reading changed keys, in ms. */
+const ROUND_MS = 100;
+/** A source that is silent for this long, in ms, counts as gone; and the pause before connecting again. */
+const ANSWER_MS = 10_000;
+const AGAIN_MS = 1000;
+
+export class Mirror {
+  private readonly source: Source;
+  private readonly taker: Taker;
+  /** Reads the copy. */
+  private readonly copy: KeyReader;
+  /** Keys that have changed since they were read. */
+  private readonly changed = new Set<string>();
+  /** Any key may have changed. */
+  private isUnsure = true;
+  private isAdded = false;
+  /** Databases that have had keys. */
+  private readonly databases = new Set<number>();
+  private readonly followers: Followers;
+
+  /** @param taker must replace existing keys */
+  constructor(source: Source, taker: Taker, copy: ToolConnection, followers: Followers) {
+    this.source = source;
+    this.followers = followers;
+    this.taker = taker;
+    this.copy = new KeyReader(copy);
+  }
+
+  /** Runs until ^C. Fails when the source can't be followed at all, or when the copy is gone. */
+  async run(): Promise<void> {
+    const { address } = this.source;
+    for (let wasThere = false; !this.followers.isStopped; ) {
+      try {
+        const [source, listener] = [await login(address), await login(address)];
+        try {
+          await this.listen(source, listener);
+          wasThere = true;
+          await this.follow(source, listener);
+        } finally {
+          source.close();
+          listener.close();
+        }
+      } catch (error) {
+        if (!wasThere || this.taker.isGone || error instanceof NoDatabase) throw error;
+        this.followers.lose(this.source);
+        if (!this.isUnsure) tell(`${(error as Error).message}: trying again until it answers`);
+        this.isUnsure = true;
+        await sleep(AGAIN_MS);
+      }
+    }
+  }
+
+  private async listen(source: ToolConnection, listener: ToolConnection): Promise<void> {
+    listener.onMessage = ([, , names]) => {
+      if (names === null) this.isUnsure = true;
+      else for (const name of names as string[]) this.changed.add(name);
+    };
+    const id = await listener.call('CLIENT', 'ID');
+    await listener.call('SUBSCRIBE', '__redis__:invalidate');
+    await source.call('CLIENT', 'TRACKING', 'ON', 'REDIRECT', String(id), 'BCAST');
+  }
+
+  private async follow(source: ToolConnection, listener: ToolConnection): Promise<void> {
+    const { taker, changed, followers } = this;
+    const there = new KeyReader(source);
+    for (; !followers.isStopped; await sleep(ROUND_MS)) {
+      const askedAt = performance.now();
+      // what has changed before this is named before the listener's answer
+      await Promise.all([source.ask(ANSWER_MS, 'PING'), listener.ask(ANSWER_MS, 'PING')]);
+      if (this.isUnsure) {
+        await this.compare(there);
+        continue;
+      }
+      if (changed.size > 0) await this.take(there);
+      await taker.idle();
+      if (!this.isAdded) followers.add(() => {});
+      this.isAdded = true;
+      if (!this.isUnsure) followers.hear(this.source, askedAt);
+    }
+    await this.take(there);
+  }
+
+  /** Copies all keys, and removes those that the source does not have. */
+  private async compare(there: KeyReader): Promise<void> {
+    const { taker, copy, source } = this;
+    this.isUnsure = false;
+    await taker.all(there.all());
+    for (const db of await copy.databases())
+      for await (const names of copy.names(db)) {
+        const own = names.filter((name) => isOf(source, name));
+        await taker.remove(db, await there.missing(db, own));
+      }
+  }
+
+  private async take(there: KeyReader): Promise<void> {
+    // a server may name keys of other masters, too
+    const names = [...this.changed].filter((name) => isOf(this.source, name));
+    this.changed.clear();
+    for (const db of await there.databases()) this.databases.add(db);
+    // the source does not say in which database a key has changed
+    for (const db of this.databases) {
+      const gone: string[] = [];
+      for await (const key of there.values(db, names))
+        if (key.value === null) gone.push(key.key);
+        else await this.taker.key(key);
+      await this.taker.remove(db, gone);
+    }
+  }
+}

@@ -1,0 +1,82 @@
+/**
+ * What a backup's directory holds, and whether it is whole (docs/BACKUP.md).
+ *
+ * A node's backup has the files of a data directory and their checksums. A cluster's has one such backup for each
+ * member, and a list of them, which is written last.
+ */
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+import { z } from 'zod';
+import { CHECKSUMS, checksumOf, checksumsIn } from '../../platform/sqlite/backup-checksums.ts';
+import { DATA, JOURNAL, NODE } from '../../platform/sqlite/files.ts';
+import { longSuffixes } from '../../platform/sqlite/long-batches.ts';
+
+export const CLUSTER_LIST = 'gramme-cluster.json';
+export const LIST_FORMAT = 1;
+export const NODE_ID = /^[0-9a-f]{40}$/;
+
+const ClusterList = z.object({
+  format: z.literal(LIST_FORMAT),
+  began: z.string(),
+  /** `checksum` is that of the node's list of checksums. */
+  nodes: z.array(z.object({ id: z.string().regex(NODE_ID), address: z.string(), checksum: z.string() })).min(1),
+});
+export type ClusterList = z.infer<typeof ClusterList>;
+
+export function isOfCluster(directory: string): boolean {
+  return fs.existsSync(path.join(directory, CLUSTER_LIST));
+}
+
+function readList(file: string): ClusterList {
+  const text = fs.readFileSync(file, 'utf8');
+  try {
+    return ClusterList.parse(JSON.parse(text));
+  } catch {
+    throw new Error(`${file} is damaged, or was written by a newer version`);
+  }
+}
+
+/** The backups of nodes that a directory stands for. Throws unless all of them are whole. */
+export async function checkedNodes(directory: string): Promise<string[]> {
+  if (!fs.existsSync(directory)) throw new Error(`${directory} does not exist`);
+  if (!isOfCluster(directory)) {
+    await checkNode(directory);
+    return [directory];
+  }
+  const found: string[] = [];
+  for (const { id, checksum } of readList(path.join(directory, CLUSTER_LIST)).nodes) {
+    const node = path.join(directory, id);
+    const checksums = path.join(node, CHECKSUMS);
+    if (!fs.existsSync(checksums)) throw new Error(`${directory} is incomplete: ${checksums} is missing`);
+    if ((await checksumOf(checksums)) !== checksum)
+      throw new Error(`${checksums} is damaged, or belongs to another backup`);
+    await checkNode(node);
+    found.push(node);
+  }
+  return found;
+}
+
+/** The names of the files in a node's backup. Only a data directory of a killed server has write-ahead logs. */
+export function filesOf(node: string): string[] {
+  return [NODE, JOURNAL, DATA]
+    .flatMap((name) => ['', '-wal', ...longSuffixes(path.join(node, name))].map((suffix) => name + suffix))
+    .filter((name) => fs.existsSync(path.join(node, name)));
+}
+
+async function checkNode(node: string): Promise<void> {
+  const fileOf = (name: string) => path.join(node, name);
+  const hasChecksums = fs.existsSync(fileOf(CHECKSUMS));
+  if (!hasChecksums && !fs.existsSync(fileOf(DATA)) && fs.readdirSync(node).some((name) => NODE_ID.test(name)))
+    throw new Error(`${node} is a cluster's backup that was not finished: it has no ${CLUSTER_LIST}`);
+  const checksums = hasChecksums ? checksumsIn(fs.readFileSync(fileOf(CHECKSUMS), 'latin1')) : new Map();
+  if (checksums === null) throw new Error(`${node} is a backup that was not finished, or its ${CHECKSUMS} is damaged`);
+  for (const name of [DATA, JOURNAL, NODE, ...checksums.keys()]) {
+    if (!fs.existsSync(fileOf(name))) throw new Error(`${node} is not a backup, or not a whole one: it has no ${name}`);
+    // SQLite would take an empty file for an empty database
+    if (fs.statSync(fileOf(name)).size === 0) throw new Error(`${fileOf(name)} is damaged: it is empty`);
+  }
+  if (!hasChecksums) return;
+  for (const name of filesOf(node))
+    if (checksums.get(name) !== (await checksumOf(fileOf(name))))
+      throw new Error(`${fileOf(name)} is damaged: it is not what the backup wrote`);
+}

@@ -1,0 +1,64 @@
+/** The command lines of `gramme backup` and `gramme restore` (docs/BACKUP.md). */
+import * as os from 'node:os';
+import * as path from 'node:path';
+import { type Command, Option } from 'commander';
+import { nodeCommand, print, type Target, withNode } from '../client/node-options.ts';
+import { backUpCluster } from './cluster-backup.ts';
+import { checkBackups, type RestoreOptions, restoreLive } from './live-restore.ts';
+import { restore } from './restore.ts';
+
+async function backup(given: string, options: Target & { cluster?: boolean }): Promise<void> {
+  if (given === '') throw new Error('the name of the directory is empty');
+  // the server has another working directory
+  const directory = path.resolve(given);
+  const started = Date.now();
+  const told = options.cluster
+    ? await backUpCluster(directory, options)
+    : await withNode(options, (node) => node.call('DYNAMO', 'BACKUP', directory).then(() => ({})));
+  print(options, { backup: directory, ...told, seconds: (Date.now() - started) / 1000 });
+}
+
+type Options = RestoreOptions & { dir?: string; check?: boolean };
+
+async function restoreAny(backups: string[], options: Options): Promise<void> {
+  // copies of the backups are removed when the process exits, which a signal would skip
+  for (const signal of ['SIGINT', 'SIGTERM'] as const)
+    process.once(signal, () => process.exit(128 + os.constants.signals[signal]));
+  if (options.dir !== undefined) return restore(backups[0], options.dir);
+  const started = Date.now();
+  const told = await (options.check ? checkBackups : restoreLive)(backups, options);
+  print(options, { ...told, seconds: (Date.now() - started) / 1000 });
+  if (told['failed'] > 0) throw new Error(options.check ? 'the backup is damaged' : 'not everything was restored');
+}
+
+export function addBackupCommands(program: Command): void {
+  nodeCommand(program, 'backup', 'copy the data of a running node into an empty directory on its machine')
+    .argument('<directory>')
+    .option('--cluster', "back up all nodes of its cluster, into a directory on this machine and not on the node's")
+    .action(backup);
+  const command = nodeCommand(program, 'restore', 'put a backup into a running cluster, or into a data directory');
+  const naming = command.options.map((option) => option.attributeName()).filter((name) => name !== 'json');
+  command
+    .argument('<backup...>', "a cluster's backup, or those of its nodes")
+    .addOption(new Option('--keep', 'the target may have keys: add only those that it lacks').conflicts('replace'))
+    .option('--replace', 'the target may have keys: overwrite those that the backup has too')
+    .option('--partial', 'go on although the backups of some members are missing')
+    .option('--work <directory>', 'where the backup is copied for reading; the one for temporary files unless set')
+    .addOption(new Option('--check', 'read the whole backup, and restore nothing').conflicts(['keep', 'replace']))
+    .addOption(
+      new Option('--dir <directory>', "put one node's backup into the empty data directory of a server").conflicts([
+        'keep',
+        'replace',
+        'partial',
+        'check',
+      ]),
+    )
+    .action((backups: string[], options: Options) => {
+      // nothing is written to whatever happens to run at the usual port
+      const isNamed = naming.some((name) => command.getOptionValueSource(name) === 'cli');
+      if (isNamed === (options.dir !== undefined || options.check === true))
+        command.error('error: give one of these: --port or --host of a running node, --dir, --check');
+      if (options.dir !== undefined && backups.length > 1) command.error("error: --dir takes one node's backup");
+      return restoreAny(backups, options);
+    });
+}

@@ -1,0 +1,203 @@
+/**
+ * `gramme backup --cluster`: downloads a backup of every member over client connections (docs/BACKUP.md).
+ *
+ * No single node need have a write, so all members are asked. They copy their rows first, and are then sealed together:
+ * the backups show nearly the same moment. A write that is on its way from one node to another might be missed at both,
+ * so while they are sealed no partition may move, and no stand-in may hand over what it held when the backup began.
+ */
+import { createHash } from 'node:crypto';
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+import { replaceFile, syncDirectory } from '../../platform/os/replace-file.ts';
+import { CHECKSUMS, checksumOf, checksumsIn } from '../../platform/sqlite/backup-checksums.ts';
+import type { Reply, ToolConnection } from '../client/connection.ts';
+import { connectTo, infoFields, listOf, pairs, sleep, type Target } from '../client/node-options.ts';
+import { CLUSTER_LIST, type ClusterList, LIST_FORMAT, NODE_ID } from './backup-directory.ts';
+
+/** How long a node may take for an answer, and the pause between two questions about a step, in ms. */
+const ANSWER_MS = 60_000;
+const POLL_MS = 50;
+/** How long the backup waits for nodes to hand over what they hold for others, in ms. */
+const HAND_OVER_MS = 3000;
+
+/** A node's view of its cluster. */
+export interface View {
+  self: string;
+  /** The version of the layout; 0 before it has joined. */
+  layout: number;
+  moving: number;
+  members: { id: string; address: string }[];
+}
+
+export async function viewOf(node: ToolConnection): Promise<View> {
+  const ring = pairs(await node.ask(ANSWER_MS, 'DYNAMO', 'RING'));
+  const nodes = listOf(ring['nodes']);
+  return {
+    self: String(nodes.find((n) => n['state'] === 'self')?.['id']),
+    layout: Number(ring['layout']),
+    moving: Number(ring['moving']),
+    members: nodes
+      .filter((n) => n['member'] === 1)
+      .map((n) => ({ id: String(n['id']), address: String(n['address']) })),
+  };
+}
+
+const layoutIn = ({ layout, members }: View) => `${layout} ${members.map(({ id }) => id).sort()}`;
+
+/** One member, and the backup that it makes. */
+class Source {
+  readonly id: string;
+  readonly address: string;
+  node: ToolConnection | null;
+  bytes = 0;
+  private hasHandedOver = false;
+  private dropped = 0;
+
+  constructor({ id, address }: View['members'][number], node: ToolConnection | null) {
+    this.id = id;
+    this.address = address;
+    this.node = node;
+  }
+
+  async step(...args: string[]): Promise<Reply> {
+    return this.node!.ask(ANSWER_MS, 'DYNAMO', 'DOWNLOAD', ...args).catch((error: Error) => {
+      if (/unknown subcommand/i.test(error.message))
+        throw new Error('it runs an earlier release: upgrade it, or make a backup on each node without --cluster');
+      // replies are bytes
+      throw new Error(Buffer.from(error.message, 'latin1').toString());
+    });
+  }
+
+  async expectCalm(first: View): Promise<void> {
+    const view = await viewOf(this.node!);
+    if (view.self !== this.id) throw new Error('another node answers at its address');
+    if (layoutIn(view) !== layoutIn(first)) throw new Error('the layout is changing; try again when that is over');
+    if (view.moving > 0) throw new Error(`${view.moving} partitions are moving; try again when that is over`);
+  }
+
+  /** What it holds for other nodes, and how many keys it has dropped because those have them. */
+  private async strays(): Promise<{ held: number; dropped: number }> {
+    const info = infoFields(String(await this.node!.ask(ANSWER_MS, 'INFO', 'dynamo')));
+    const count = (name: string) => Number(info[name] ?? 0);
+    return { held: count('hints_held') + count('partitions_stray'), dropped: count('strays_handed_over') };
+  }
+
+  /** Once it has held nothing for others, all that it hands over later was written after the backup began. */
+  async awaitHandOver(): Promise<void> {
+    for (const until = performance.now() + HAND_OVER_MS; ; await sleep(POLL_MS)) {
+      this.hasHandedOver = (await this.strays()).held === 0;
+      if (this.hasHandedOver || performance.now() > until) return;
+    }
+  }
+
+  async noteStrays(): Promise<void> {
+    const { held, dropped } = await this.strays();
+    this.hasHandedOver ||= held === 0;
+    this.dropped = dropped;
+  }
+
+  async expectNoneDropped(): Promise<void> {
+    if (!this.hasHandedOver && (await this.strays()).dropped !== this.dropped)
+      throw new Error('it is handing over keys that it took for other nodes; try again when that is over');
+  }
+
+  private async *pieces(name: string): AsyncGenerator<Buffer> {
+    for (let at = 0; ; ) {
+      const piece = Buffer.from(String(await this.step('READ', name, String(at))), 'latin1');
+      if (piece.length === 0) return;
+      at += piece.length;
+      yield piece;
+    }
+  }
+
+  async download(directory: string): Promise<void> {
+    let list = '';
+    for await (const piece of this.pieces(CHECKSUMS)) list += piece.latin1Slice();
+    const checksums = checksumsIn(list);
+    if (checksums === null) throw new Error("its list of files can't be read");
+    await fs.promises.writeFile(path.join(directory, CHECKSUMS), '', { flush: true });
+    for (const [name, checksum] of checksums) {
+      const hash = createHash('sha256');
+      const file = await fs.promises.open(path.join(directory, name), 'wx');
+      try {
+        for await (const piece of this.pieces(name)) {
+          hash.update(piece);
+          this.bytes += piece.length;
+          await file.appendFile(piece);
+        }
+        await file.sync();
+      } finally {
+        await file.close();
+      }
+      if (hash.digest('hex') !== checksum) throw new Error(`${name} was damaged on its way`);
+    }
+    await replaceFile(path.join(directory, CHECKSUMS), list);
+    await this.step('END');
+  }
+}
+
+/** Does something with all members at once. Its error names each one that has failed. */
+async function withAll<T>(sources: readonly Source[], work: (source: Source) => Promise<T>): Promise<T[]> {
+  const results = await Promise.allSettled(sources.map(work));
+  const failures = results.flatMap((result, i) => {
+    const { address, id } = sources[i];
+    return result.status === 'rejected' ? [`\n  ${address} (${id.slice(0, 8)}): ${result.reason.message}`] : [];
+  });
+  if (failures.length > 0) throw new Error(`no backup was made, for it needs every member:${failures.join('')}`);
+  return results.map((result) => (result as PromiseFulfilledResult<T>).value);
+}
+
+/** Has all members begin a step, and waits for its end. Those that are done are asked too, so that they wait. */
+async function together(sources: readonly Source[], step: string, done: string): Promise<void> {
+  let states = await withAll(sources, (source) => source.step(step));
+  while (states.some((state) => state !== done)) {
+    await sleep(POLL_MS);
+    states = await withAll(sources, (source) => source.step('STATUS'));
+  }
+}
+
+/** Returns the number of nodes and of bytes. What a failure leaves is removed. */
+export async function backUpCluster(directory: string, target: Target): Promise<{ nodes: number; bytes: number }> {
+  const began = new Date().toISOString();
+  // the top of a volume is never quite empty
+  if (fs.existsSync(directory) && fs.readdirSync(directory).some((name) => name !== 'lost+found'))
+    throw new Error(`${directory} is not empty`);
+  const first = await connectTo(target, undefined, true);
+  const made: string[] = [];
+  let sources: Source[] = [];
+  try {
+    const view = await viewOf(first);
+    if (view.layout === 0) throw new Error('this node has not joined a cluster yet');
+    if (!view.members.every(({ id }) => NODE_ID.test(id))) throw new Error("the ids of the members can't be read");
+    // the node that was named may not know the address by which it is reached from here
+    sources = view.members.map((member) => new Source(member, member.id === view.self ? first : null));
+    await withAll(sources, async (source) => {
+      source.node ??= await connectTo(target, source.address, true);
+      await source.expectCalm(view);
+    });
+    await withAll(sources, (source) => source.awaitHandOver());
+    fs.mkdirSync(directory, { recursive: true });
+    for (const { id } of sources) {
+      // it holds all data, and the key that signs contexts
+      fs.mkdirSync(path.join(directory, id), { mode: 0o700 });
+      made.push(path.join(directory, id));
+    }
+    await together(sources, 'BEGIN', 'copied');
+    await withAll(sources, (source) => source.noteStrays());
+    await together(sources, 'SEAL', 'sealed');
+    await withAll(sources, (source) => source.expectCalm(view).then(() => source.expectNoneDropped()));
+    const nodes = await withAll(sources, async (source) => {
+      const { id, address } = source;
+      await source.download(path.join(directory, id));
+      return { id, address, checksum: await checksumOf(path.join(directory, id, CHECKSUMS)) };
+    });
+    const list: ClusterList = { format: LIST_FORMAT, began, nodes };
+    await replaceFile(path.join(directory, CLUSTER_LIST), `${JSON.stringify(list, null, 2)}\n`);
+    made.length = 0;
+    await syncDirectory(path.dirname(directory)).catch(() => {});
+    return { nodes: nodes.length, bytes: sources.reduce((sum, source) => sum + source.bytes, 0) };
+  } finally {
+    for (const node of new Set([first, ...sources.map((source) => source.node)])) node?.close();
+    for (const node of made) fs.rmSync(node, { recursive: true, force: true });
+  }
+}

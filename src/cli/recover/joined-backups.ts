@@ -1,0 +1,186 @@
+/**
+ * Reads the backups of a cluster's nodes as one: each key is the join of its copies, as replicas would come to it. So
+ * a delete or a flush that only some nodes had heard of holds, and writes that did not see each other are siblings.
+ *
+ * Memory does not grow with the data. One backup after the other is copied and its journal folded. Then the rows of all
+ * are read side by side, a page at a time.
+ */
+import { ByteReader } from '../../base/bytes.ts';
+import { Ring } from '../../cluster/membership/ring-state.ts';
+import type { KeyState } from '../../crdt/core/state.ts';
+import { raise } from '../../crdt/flush-floor.ts';
+import { systemClock } from '../../platform/os/system.ts';
+import { SqliteEngine } from '../../platform/sqlite/engine.ts';
+import type { KeyRow } from '../../ports/engine.ts';
+import type { Log } from '../../ports/log.ts';
+import { slotOfPosition } from '../../ring/position.ts';
+import { Functions } from '../../session/functions.ts';
+import { isMisplaced } from '../../store/disk/damage.ts';
+import { decodeObject, readEntries } from '../../store/disk/rows.ts';
+import { refresh } from '../../store/memory/simple-forms.ts';
+import { StoredKey } from '../../store/memory/stored-key.ts';
+import { openCopy } from './salvage.ts';
+
+/** The size of a page of one backup's rows. Larger collections have rows of their own, and are read one at a time. */
+const PAGE_ROWS = 1000;
+const PAGE_BYTES = 4 * 1024 * 1024;
+const CACHE_BYTES = 8 * 1024 * 1024;
+/** The store only folds, so it need not keep keys in memory. */
+const KEYS_BYTES = 16 * 1024 * 1024;
+
+/** One node's backup, with everything in rows. */
+interface Folded {
+  backup: string;
+  engine: SqliteEngine;
+  remove(): void;
+  nodeId: string;
+  clusterId: string;
+  /** The ids of its cluster's members. */
+  members: string[];
+  /** By a database's number in rows: its flush floor, its count of keys, and its number for clients. */
+  databases: { floor: number; keys: number; number: number }[];
+}
+
+async function folded(backup: string, work: string | undefined, log: Log): Promise<Folded> {
+  const { store, directory, damage, remove } = await openCopy(backup, work);
+  store.setMemoryLimit(KEYS_BYTES);
+  try {
+    try {
+      await store.fold.drain().catch((error: Error) => {
+        throw new Error(`the copy of ${backup} in ${directory} can't be written: ${error.message}`);
+      });
+      // before the close, which interrupts the store's reading in the background: that is logged too
+      if (damage.length > 0) throw new Error(`${backup} is damaged ('gramme recover' reads the rest): ${damage[0]}`);
+    } finally {
+      await store.close();
+    }
+    const { nodeId, clusterId } = store.identity;
+    const { names } = store.keys;
+    const databases = store.keys.databases.map((db) => ({ floor: db.floor, keys: db.keys, number: names.indexOf(db) }));
+    const engine = new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES });
+    await engine.open();
+    const ring = await engine.getMeta('ring');
+    const layout = ring === null || ring.length === 0 ? undefined : Ring.decode(new ByteReader(ring))?.layout;
+    const members = layout?.members.map(({ id }) => id) ?? [nodeId];
+    return { backup, engine, remove, nodeId, clusterId, members, databases };
+  } catch (error) {
+    remove();
+    throw error;
+  }
+}
+
+type Copies = { engine: SqliteEngine; row: KeyRow }[];
+
+export class JoinedBackups {
+  /** The code of each library of functions, by its name; one character a byte. */
+  readonly libraries = new Map<string, string>();
+  private readonly nodes: Folded[] = [];
+
+  /** @param work where the backups are copied to */
+  static async open(backups: readonly string[], work: string | undefined): Promise<JoinedBackups> {
+    const all = new JoinedBackups();
+    const refuse = (fields: object, message: string) => {
+      throw new Error(`${message} ${JSON.stringify(fields)}`);
+    };
+    const log: Log = { debug() {}, info() {}, warn() {}, error: refuse };
+    // the other commands of the tool start sooner without it
+    const { LuaVM } = await import('../../lua/vm.ts');
+    const functions = new Functions(new LuaVM(systemClock), log, () => 0);
+    try {
+      for (const backup of backups) {
+        const node = await folded(backup, work, log);
+        all.nodes.push(node);
+        // a flush in one cluster would void the keys of the other
+        if (node.clusterId !== all.nodes[0].clusterId)
+          throw new Error(`${backups[0]} and ${backup} are of different clusters: restore one after the other`);
+        await functions.open(node.engine);
+      }
+    } catch (error) {
+      await all.close();
+      throw error;
+    }
+    for (const [name, { source }] of functions.libraries) all.libraries.set(name, source.latin1Slice());
+    return all;
+  }
+
+  /** The ids of members whose backups are not among these. */
+  get missing(): string[] {
+    const members = new Set(this.nodes.flatMap((node) => node.members));
+    for (const { nodeId } of this.nodes) members.delete(nodeId);
+    return [...members];
+  }
+
+  /** How many databases a server needs for the keys. */
+  get databases(): number {
+    return Math.max(0, ...this.nodes.flatMap((node) => node.databases.map((db) => (db.keys > 0 ? db.number + 1 : 0))));
+  }
+
+  /**
+   * All keys that are live now, with their database's number.
+   * @param damaged is told of each copy that can't be read; the key is joined from the others
+   */
+  async *keys(damaged: (key: string, why: string) => void): AsyncGenerator<[db: number, o: StoredKey]> {
+    const { databases } = this.nodes.reduce((a, b) => (b.databases.length > a.databases.length ? b : a));
+    for (const [index, { number }] of databases.entries()) {
+      const floor = Math.max(...this.nodes.map((node) => node.databases[index]?.floor ?? 0));
+      for await (const page of this.pages(index))
+        for (const copies of page) {
+          const o = await joined(copies, floor, damaged);
+          if (o !== null) yield [number, o];
+        }
+    }
+  }
+
+  private async *pages(db: number): AsyncGenerator<Iterable<Copies>> {
+    const engines = this.nodes.map((node) => node.engine);
+    for (let from = 0; ; ) {
+      const ends = await Promise.all(engines.map((engine) => engine.pageEnd(db, from, PAGE_ROWS, PAGE_BYTES)));
+      if (ends.every((end) => end === null)) return;
+      const to = Math.min(...ends.filter((end) => end !== null));
+      const page = new Map<string, Copies>();
+      for (const engine of engines)
+        for (const row of await engine.range(db, from, to, PAGE_ROWS))
+          page.set(row.key, [...(page.get(row.key) ?? []), { engine, row }]);
+      yield page.values();
+      from = to;
+    }
+  }
+
+  async close(): Promise<void> {
+    for (const { engine, remove } of this.nodes.splice(0)) {
+      await engine.close().catch(() => {});
+      remove();
+    }
+  }
+}
+
+/** Null for a key that is deleted or has expired. */
+async function joined(copies: Copies, floor: number, damaged: (key: string, why: string) => void) {
+  const { key, pos, db } = copies[0].row;
+  const now = Date.now();
+  const fresh = () => new StoredKey(key, slotOfPosition(pos), db);
+  const taken: Buffer[] = [];
+  let all: KeyState | null = null;
+  for (const { engine, row } of copies) {
+    // most copies are the same
+    if (taken.some((state) => state.equals(row.state))) continue;
+    const copy = fresh();
+    try {
+      if (isMisplaced(row)) throw new Error('its name may be wrong');
+      decodeObject({ now }, copy, row.state, await readEntries(engine, row));
+    } catch (error) {
+      damaged(key, `a copy of it is damaged (${String(error)})`);
+      continue;
+    }
+    taken.push(row.state);
+    const state = copy.toState();
+    raise(state, floor);
+    if (all === null) all = state;
+    else all.join(state);
+  }
+  if (all === null) return null;
+  const o = fresh();
+  o.state = all;
+  refresh(o, now);
+  return o.isLive(now) ? o : null;
+}

@@ -1,0 +1,431 @@
+/**
+ * `gramme recover`: lists what only an expelled node's directory holds, and writes it to the cluster when asked to.
+ *
+ * Nothing is merged silently. The other nodes may have deleted a value long ago and forgotten the delete. So each
+ * sibling of a string and each item of a collection is compared with what the cluster knows of its key *now*, by the
+ * dots of the writes that made it:
+ *
+ *   has       it is there
+ *   replaced  the cluster has seen the write, and replaced it
+ *   deleted   the cluster has seen the write, and deleted what it wrote
+ *   lacks     the cluster knows the key but has never seen the write: `--yes` writes it
+ *   no trace  the cluster knows nothing of the key: it never got there, or its delete has been forgotten
+ *   expired   its deadline has passed
+ *   by hand   another value is there and leaves no room: a counter that went on, a field that both sides wrote
+ *   unknown   a replica of the key does not answer, so nothing is certain
+ *
+ * A written value replaces nothing. For a string it becomes a sibling, by a DSET without a context; clients see it with
+ * DGET and resolve it. For a collection it is an item that does not exist there (`item-kinds`).
+ */
+import * as fs from 'node:fs';
+import { ACTOR_BYTES, actorNumber } from '../../causality/actors.ts';
+import { Context } from '../../causality/context.ts';
+import type { Item } from '../../crdt/core/items.ts';
+import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
+import type { Reply, ToolConnection } from '../client/connection.ts';
+import { addressIn, connectTo, listOf, pairs, splitAddress, type Target, targetIn } from '../client/node-options.ts';
+import { KINDS, type Stands, siblingCommand } from './item-kinds.ts';
+import {
+  openSalvage,
+  type SalvagedCollection,
+  type SalvagedItem,
+  type SalvagedKey,
+  type SalvagedString,
+  type Written,
+} from './salvage.ts';
+
+/** Keys that are compared at once. A large collection is compared alone. */
+const BATCH_KEYS = 64;
+/** How long the cluster may take for a command, in ms. */
+const BATCH_MS = 60_000;
+
+export interface RecoverOptions extends Omit<Target, 'host' | 'port'> {
+  out?: string;
+  to?: string;
+  yes?: boolean;
+  since?: string;
+  includeDeleted?: boolean;
+  work?: string;
+}
+
+export const OUTCOMES = ['has', 'replaced', 'deleted', 'lacks', 'no trace', 'expired', 'by hand', 'unknown'] as const;
+export type Outcome = (typeof OUTCOMES)[number];
+
+// ---------------------------------------------------------------------- lines
+
+/** Bytes as text if they are valid UTF-8, else as `{ base64 }`. */
+export function shown(bytes: string): string | { base64: string } {
+  const buffer = Buffer.from(bytes, 'latin1');
+  const text = buffer.toString('utf8');
+  return Buffer.from(text, 'utf8').equals(buffer) ? text : { base64: buffer.toString('base64') };
+}
+
+/** Applies `shown` to all strings of an object. */
+function shownIn(fields: Record<string, string | number | string[]>): object {
+  const value = (x: string | number | string[]) =>
+    typeof x === 'string' ? shown(x) : Array.isArray(x) ? x.map(shown) : x;
+  return Object.fromEntries(Object.entries(fields).map(([name, x]) => [name, value(x)]));
+}
+
+function timeOf({ at }: Written): string {
+  return new Date(at).toISOString();
+}
+
+function orNull(deadline: number): number | null {
+  return deadline === 0 ? null : deadline;
+}
+
+function lineOf(k: SalvagedString, outcomes: readonly Outcome[] | null): string {
+  return JSON.stringify({
+    db: k.db,
+    key: shown(k.key),
+    ...(k.counter && { counter: true }),
+    siblings: k.siblings.map((s, i) => ({
+      value: shown(s.value),
+      written: timeOf(s),
+      deadline: orNull(s.deadline),
+      cluster: outcomes?.[i],
+    })),
+    deadline: orNull(k.deadline),
+  });
+}
+
+/** Builds the line of a collection in pieces, as it may be longer than a string can be. */
+class LongLine {
+  private readonly k: SalvagedCollection;
+  private text = '';
+  private items = 0;
+
+  constructor(k: SalvagedCollection) {
+    this.k = k;
+  }
+
+  add(x: SalvagedItem, outcome: Outcome | undefined): void {
+    const { db, key, type } = this.k;
+    if (this.items++ > 0) this.text += ',';
+    else this.text = `${JSON.stringify({ db, key: shown(key), type: TYPE_NAMES[type] }).slice(0, -1)},"items":[`;
+    const deadline = x.ownDeadline === 0 ? undefined : x.ownDeadline;
+    this.text += JSON.stringify({
+      ...shownIn(KINDS[type].told(x.item)),
+      deadline,
+      written: timeOf(x),
+      cluster: outcome,
+    });
+  }
+
+  /** The text since the last call. */
+  take(): string {
+    const { text } = this;
+    this.text = '';
+    return text;
+  }
+
+  /** The rest of the line; '' when there were no items. */
+  end(): string {
+    return this.items === 0 ? '' : `${this.take()}],"deadline":${orNull(this.k.deadline)}}\n`;
+  }
+}
+
+// ---------------------------------------------------------------------- what the cluster knows
+
+/** What the replicas that answer have seen of a key. */
+export interface Seen {
+  context: Context;
+  /** Did all of them answer? */
+  whole: boolean;
+}
+
+function seenIn(explained: Reply): Seen {
+  const contexts = listOf(pairs(explained)['context']).map((x) => x['context']);
+  const context = new Context();
+  for (const text of contexts)
+    for (const [, actor, from, to] of String(text ?? '').matchAll(/([0-9a-f]{16}):\((\d+),(\d+)\]/g))
+      context.add(actorNumber(Buffer.from(actor, 'hex').latin1Slice(0, ACTOR_BYTES)), Number(from), Number(to));
+  return { context, whole: !contexts.includes(null) };
+}
+
+/** @param since the time of `--since`: writes from then on never reached the cluster; null when not given */
+export function judge(w: Written, there: Stands, { context, whole }: Seen, now: number, since: number | null): Outcome {
+  if (there === 'same') return 'has';
+  if (w.deadline !== 0 && w.deadline <= now) return 'expired';
+  if (w.dots.every((dot) => context.has(dot.actor, dot.hlc))) return there === 'nothing' ? 'deleted' : 'replaced';
+  if (!whole) return 'unknown';
+  if (there === 'instead') return 'by hand';
+  if (context.size > 0) return 'lacks';
+  return since !== null && w.at >= since ? 'lacks' : 'no trace';
+}
+
+/** A connection to a node of the cluster. */
+class Cluster {
+  private readonly node: ToolConnection;
+  private db = 0;
+
+  private constructor(node: ToolConnection) {
+    this.node = node;
+  }
+
+  static async open(to: string, options: RecoverOptions): Promise<Cluster> {
+    const { host, port } = splitAddress(to);
+    const isUrl = addressIn(to) !== null;
+    if (!isUrl && (host === '' || port === 0)) throw new Error(`--to takes HOST:PORT or a URL, not '${to}'`);
+    const target = { ...options, ...(isUrl ? targetIn(to) : { host, port: String(port) }) };
+    return new Cluster(await connectTo(target, undefined, true));
+  }
+
+  async use(db: number): Promise<void> {
+    if (db === this.db) return;
+    await this.ask('SELECT', String(db));
+    this.db = db;
+  }
+
+  readonly ask = (...args: string[]): Promise<Reply> => this.node.ask(BATCH_MS, ...args);
+
+  /** Runs commands in one transaction, which is a single write for the cluster, and returns their replies. */
+  async transact(commands: readonly string[][]): Promise<Reply[]> {
+    const all = [['MULTI'], ...commands, ['EXEC']];
+    return (await Promise.all(all.map((command) => this.ask(...command)))).at(-1) as Reply[];
+  }
+
+  /** A busy replica may miss the second that it has to answer, so it is asked once more. */
+  readonly seen = async (key: string): Promise<Seen> => {
+    const explain = async () => seenIn(await this.ask('DYNAMO', 'EXPLAIN', key));
+    const first = await explain();
+    return first.whole ? first : explain();
+  };
+
+  close(): void {
+    this.node.close();
+  }
+}
+
+// ---------------------------------------------------------------------- the command
+
+function sinceOf(text: string | undefined): number | null {
+  if (text === undefined) return null;
+  const ms = Date.parse(text);
+  if (Number.isNaN(ms)) throw new Error(`--since takes a time as in 2026-01-31T12:00:00Z, not '${text}'`);
+  return ms;
+}
+
+function tell(line: string): void {
+  process.stderr.write(`${line}\n`);
+}
+
+/** Writes to standard output or to a file. The file gets its name when it is complete. */
+class Lines {
+  private readonly file: string | null;
+  private readonly fd: number;
+
+  constructor(file: string | undefined) {
+    this.file = file ?? null;
+    this.fd = file === undefined ? 1 : fs.openSync(`${file}.part`, 'w', 0o600);
+  }
+
+  write(text: string): void {
+    if (this.file === null) process.stdout.write(text);
+    else fs.writeSync(this.fd, text);
+  }
+
+  end(): void {
+    if (this.file === null) return;
+    fs.fsyncSync(this.fd);
+    fs.closeSync(this.fd);
+    fs.renameSync(`${this.file}.part`, this.file);
+  }
+}
+
+/** Resolves with the exit code: 1 when something could not be read, compared or written. */
+export async function recover(directory: string, options: RecoverOptions): Promise<number> {
+  const since = sinceOf(options.since);
+  if (options.yes && options.to === undefined) throw new Error('--yes needs --to');
+  const cluster = options.to === undefined ? null : await Cluster.open(options.to, options);
+  try {
+    const salvage = await openSalvage(directory, options.work);
+    try {
+      const run = new Recovery(cluster, options, since);
+      let batch: SalvagedKey[] = [];
+      for await (const key of salvage.keys()) {
+        const [first] = batch;
+        if (
+          batch.length === BATCH_KEYS ||
+          (first !== undefined && (first.db !== key.db || isLarge(first) || isLarge(key)))
+        ) {
+          await run.take(batch);
+          batch = [];
+        }
+        batch.push(key);
+      }
+      await run.take(batch);
+      for (const line of salvage.damage) tell(`damage: ${line}`);
+      return run.end() && salvage.damage.length === 0 ? 0 : 1;
+    } finally {
+      await salvage.close();
+    }
+  } finally {
+    cluster?.close();
+  }
+}
+
+function isLarge(k: SalvagedKey): boolean {
+  return 'isLarge' in k && k.isLarge;
+}
+
+/** Is the value missing in the cluster? Values that were replaced there are not. */
+function isMissing(o: Outcome): boolean {
+  return o !== 'has' && o !== 'replaced';
+}
+
+function nullIfWrongType(error: Error): null {
+  if (error.message.startsWith('WRONGTYPE')) return null;
+  throw error;
+}
+
+/** What the cluster has of a collection. */
+interface Known {
+  seen: Seen;
+  isAbsent: boolean;
+  look(items: readonly Item[]): Promise<Stands[]>;
+}
+
+async function knownOf({ key, type }: SalvagedCollection, cluster: Cluster): Promise<Known> {
+  const [shows, seen] = await Promise.all([cluster.ask('TYPE', key), cluster.seen(key)]);
+  const isAbsent = shows === TYPE_NAMES[NONE];
+  if (shows === TYPE_NAMES[type]) return { seen, isAbsent, look: await KINDS[type].look(cluster.ask, key) };
+  return { seen, isAbsent, look: async (items) => items.map(() => (isAbsent ? 'nothing' : 'instead')) };
+}
+
+function notKnown(error: Error): Known {
+  return { seen: { context: new Context(), whole: false }, isAbsent: false, look: () => Promise.reject(error) };
+}
+
+class Recovery {
+  private readonly cluster: Cluster | null;
+  private readonly options: RecoverOptions;
+  private readonly since: number | null;
+  private readonly lines: Lines;
+  private readonly counts = new Map<Outcome, number>();
+  private keys = 0;
+  private siblings = 0;
+  private items = 0;
+  private wanted = 0;
+  private written = 0;
+  private failed = 0;
+
+  constructor(cluster: Cluster | null, options: RecoverOptions, since: number | null) {
+    this.cluster = cluster;
+    this.options = options;
+    this.since = since;
+    this.lines = new Lines(options.out);
+  }
+
+  /** Compares and writes keys of one database, all at once. */
+  async take(batch: readonly SalvagedKey[]): Promise<void> {
+    if (batch.length === 0) return;
+    await this.cluster?.use(batch[0].db);
+    await Promise.all(batch.map((k) => ('siblings' in k ? this.takeString(k) : this.takeCollection(k))));
+  }
+
+  private async takeString(k: SalvagedString): Promise<void> {
+    this.keys++;
+    this.siblings += k.siblings.length;
+    const outcomes = this.cluster && (await this.compare(k, this.cluster));
+    if (outcomes === null || outcomes.some(isMissing)) this.lines.write(`${lineOf(k, outcomes)}\n`);
+    // the oldest first, so that GET shows the latest
+    const wanted = k.siblings.filter((_, i) => this.isWanted(outcomes?.[i])).reverse();
+    await this.add(
+      k,
+      wanted.map((s) => siblingCommand(k.key, s)),
+    );
+  }
+
+  private async compare(k: SalvagedString, { ask, seen }: Cluster): Promise<Outcome[]> {
+    try {
+      const [got, known] = await Promise.all([ask('DGET', k.key).catch(nullIfWrongType), seen(k.key)]);
+      // null when the key has another type now
+      const values = got === null ? null : ((got as Reply[])[1] as string[]);
+      const other = values?.length === 0 ? 'nothing' : values === null || k.counter ? 'instead' : 'beside';
+      const there = k.siblings.map((s) => (values?.includes(s.value) ? 'same' : other));
+      return this.judged(k.siblings, there, known);
+    } catch (error) {
+      return this.notCompared(k, k.siblings, error as Error);
+    }
+  }
+
+  private async takeCollection(k: SalvagedCollection): Promise<void> {
+    this.keys++;
+    const known = this.cluster && (await knownOf(k, this.cluster).catch(notKnown));
+    const line = new LongLine(k);
+    for (const items of k.batches()) {
+      this.items += items.length;
+      const outcomes = known && (await this.compareItems(k, items, known));
+      for (const [i, x] of items.entries()) if (outcomes === null || isMissing(outcomes[i])) line.add(x, outcomes?.[i]);
+      if (k.isLarge) this.lines.write(line.take());
+      const wanted = items.filter((_, i) => this.isWanted(outcomes?.[i]));
+      await this.add(
+        k,
+        wanted.map(({ item, ownDeadline }) => KINDS[k.type].add(k.key, item, ownDeadline)),
+        known?.isAbsent ? k.deadline : 0,
+      );
+    }
+    this.lines.write(line.end());
+  }
+
+  private async compareItems(k: SalvagedKey, items: SalvagedItem[], known: Known): Promise<Outcome[]> {
+    try {
+      return this.judged(items, await known.look(items.map(({ item }) => item)), known.seen);
+    } catch (error) {
+      return this.notCompared(k, items, error as Error);
+    }
+  }
+
+  private judged(all: readonly Written[], there: readonly Stands[], seen: Seen): Outcome[] {
+    const now = Date.now();
+    return this.counted(all.map((w, i) => judge(w, there[i], seen, now, this.since)));
+  }
+
+  private notCompared(k: SalvagedKey, all: readonly Written[], error: Error): Outcome[] {
+    this.failed++;
+    tell(`${JSON.stringify(shown(k.key))} can't be compared: ${error.message}`);
+    return this.counted(all.map(() => 'unknown'));
+  }
+
+  private counted(outcomes: Outcome[]): Outcome[] {
+    for (const o of outcomes) this.counts.set(o, (this.counts.get(o) ?? 0) + 1);
+    return outcomes;
+  }
+
+  private isWanted(o: Outcome | undefined): boolean {
+    return o === 'lacks' || (this.options.includeDeleted === true && (o === 'deleted' || o === 'no trace'));
+  }
+
+  /**
+   * Sends commands that each add one value.
+   * @param deadline for the key that they create; 0 for none, or when the key exists
+   */
+  private async add(k: SalvagedKey, commands: string[][], deadline = 0): Promise<void> {
+    this.wanted += commands.length;
+    if (!this.options.yes || commands.length === 0) return;
+    const dated = deadline === 0 ? [] : [['PEXPIREAT', k.key, String(deadline), 'NX']];
+    try {
+      const replies = await this.cluster!.transact([...commands, ...dated]);
+      // 0: another client has written a value there meanwhile
+      this.written += replies.slice(0, commands.length).filter((r) => r !== 0 && !(r instanceof Error)).length;
+      const error = replies.find((r) => r instanceof Error);
+      if (error !== undefined) throw error;
+    } catch (error) {
+      this.failed++;
+      tell(`${JSON.stringify(shown(k.key))} can't be written: ${(error as Error).message}`);
+    }
+  }
+
+  /** Prints the totals. Returns false when something has failed. */
+  end(): boolean {
+    this.lines.end();
+    tell(`${this.keys} keys with ${this.siblings} siblings and ${this.items} items`);
+    if (this.cluster === null) return true;
+    for (const o of OUTCOMES) if (this.counts.has(o)) tell(`${o.padEnd(8)}  ${this.counts.get(o)}`);
+    if (this.options.yes) tell(`${this.written} of ${this.wanted} written`);
+    else tell(`${this.wanted} to write; nothing is written without --yes`);
+    return this.failed === 0 && !this.counts.has('unknown');
+  }
+}

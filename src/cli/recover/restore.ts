@@ -1,0 +1,60 @@
+/**
+ * `gramme restore --dir`: copies the files of one node's backup into an empty data directory.
+ *
+ * The copy is marked as restored, so that the server starts under a new actor. Other nodes may know writes that this
+ * node made after the backup; new writes must not get the same dots. The files get their places only when they have
+ * been checked and marked.
+ */
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+import { syncDirectory } from '../../platform/os/replace-file.ts';
+import { systemRandom } from '../../platform/os/system.ts';
+import { syncFile } from '../../platform/sqlite/backup.ts';
+import { SqliteEngine } from '../../platform/sqlite/engine.ts';
+import type { Log } from '../../ports/log.ts';
+import { checkedNodes, filesOf } from './backup-directory.ts';
+import { copyWritable, refuseIfInUse } from './salvage.ts';
+
+const CACHE_BYTES = 8 * 1024 * 1024;
+
+export async function restore(backup: string, directory: string): Promise<void> {
+  const [there] = fs.existsSync(directory) ? filesOf(directory) : [];
+  if (there !== undefined) throw new Error(`${path.join(directory, there)} exists; restore into an empty directory`);
+  const [node, ...others] = await checkedNodes(backup);
+  if (others.length > 0)
+    throw new Error(
+      `${backup} is the backup of ${others.length + 1} nodes: restore it into a running cluster with --port, or name one node's, such as ${node}`,
+    );
+  await refuseIfInUse(node);
+  fs.mkdirSync(directory, { recursive: true });
+  const copy = fs.mkdtempSync(path.join(directory, 'restoring-'));
+  const remove = () => fs.rmSync(copy, { recursive: true, force: true });
+  process.once('exit', remove);
+  try {
+    for (const name of filesOf(node)) copyWritable(path.join(node, name), path.join(copy, name));
+    await checkAndMark(copy).catch((error: Error) => {
+      throw new Error(`${node} can't be restored: ${error.message.replace(/ and has been set aside.*/, '')}`);
+    });
+    const names = filesOf(copy);
+    for (const name of names) await syncFile(path.join(copy, name));
+    for (const name of names) fs.renameSync(path.join(copy, name), path.join(directory, name));
+    await syncDirectory(directory);
+  } finally {
+    remove();
+  }
+}
+
+async function checkAndMark(directory: string): Promise<void> {
+  const damage: string[] = [];
+  const log: Log = { debug() {}, info() {}, warn() {}, error: (_, message) => void damage.push(message) };
+  const engine = new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES });
+  try {
+    await engine.open();
+    await engine.readJournal(async () => {});
+    const found = damage[0] ?? (await engine.verify());
+    if (found !== null) throw new Error(`it is damaged: ${found}`);
+    await engine.setMeta('restored', systemRandom.bytes(8));
+  } finally {
+    await engine.close();
+  }
+}

@@ -1,0 +1,355 @@
+/**
+ * Reads all keys of a data directory that no server uses, with their siblings and with what is only in the journal.
+ *
+ * It opens a copy of the files, as a server would. Reading a write-ahead log writes files beside it, and replaying a
+ * journal changes the store, but the original must stay as it was found. Of damaged files it gives what can be read,
+ * and reports the rest.
+ */
+import * as fs from 'node:fs';
+import * as os from 'node:os';
+import * as path from 'node:path';
+import { ByteReader } from '../../base/bytes.ts';
+import { GrammeError } from '../../base/errors.ts';
+import { MOST_SHARDS } from '../../base/limits.ts';
+import { msOfHlc } from '../../causality/clock.ts';
+import type { Dot } from '../../causality/dot.ts';
+import { timedField } from '../../crdt/collections/field-expiry.ts';
+import { firstRank } from '../../crdt/collections/stream.ts';
+import { shownOf } from '../../crdt/core/item-counter.ts';
+import type { Item, Items } from '../../crdt/core/items.ts';
+import { INCREMENT, NONE, RAISED, STREAM, STRING } from '../../crdt/core/kinds.ts';
+import type { Entry } from '../../crdt/core/state.ts';
+import { liveSiblings } from '../../crdt/strings/register.ts';
+import { systemClock, systemRandom, systemTimers } from '../../platform/os/system.ts';
+import { isInUse, SqliteEngine } from '../../platform/sqlite/engine.ts';
+import { longSuffixes } from '../../platform/sqlite/long-batches.ts';
+import type { Log } from '../../ports/log.ts';
+import { POSITIONS } from '../../ring/position.ts';
+import { slotOf } from '../../ring/slots.ts';
+import { readRecord } from '../../store/journal/records.ts';
+import type { Database, KeyPlace } from '../../store/memory/keyspace.ts';
+import { fewerPartitions } from '../../store/memory/shard.ts';
+import { COUNTER, type StoredKey } from '../../store/memory/stored-key.ts';
+import { Store } from '../../store/store.ts';
+import { deadlineOf } from '../../store/write/collections.ts';
+
+const FILES = ['data.db', 'journal.db', 'node.db'];
+const SUFFIXES = ['', '-wal'];
+const PARTITIONS = 1024;
+const DATABASES = 16;
+const LOAD_KEYS = 256;
+const MEMORY_BYTES = 256 * 1024 * 1024;
+const CACHE_BYTES = 32 * 1024 * 1024;
+/** Each failed try sets one damaged file aside, and there are three files. */
+const MAX_OPENS = 4;
+
+/** Size of a batch, in items and in (about) bytes. */
+const BATCH_ITEMS = 1000;
+const BATCH_BYTES = 1024 * 1024;
+
+export interface Written {
+  /** The writes that made it: one, unless it was incremented, patched, or has siblings. */
+  dots: Dot[];
+  /** Time of the last write, in ms since 1970. */
+  at: number;
+  /** Ms since 1970; 0 for never. */
+  deadline: number;
+}
+
+export interface Sibling extends Written {
+  value: string;
+}
+
+export interface SalvagedItem extends Written {
+  item: Item;
+  /** The item's own deadline, which only fields of hashes have; 0 for none. */
+  ownDeadline: number;
+}
+
+interface Salvaged {
+  /** The database's number, as clients know it. */
+  db: number;
+  /** One character a byte, as in values. */
+  key: string;
+  deadline: number;
+}
+
+export interface SalvagedString extends Salvaged {
+  type: typeof STRING;
+  /** The value contains increments, so it can't be a sibling beside another count. */
+  counter: boolean;
+  siblings: Sibling[];
+}
+
+/** A hash, a list ... There may be millions of items, so they are decoded batch by batch. */
+export interface SalvagedCollection extends Salvaged {
+  type: number;
+  /** There may be more than one batch. */
+  isLarge: boolean;
+  batches(): Generator<SalvagedItem[]>;
+}
+
+export type SalvagedKey = SalvagedString | SalvagedCollection;
+
+export interface Salvage {
+  keys(): AsyncGenerator<SalvagedKey>;
+  /** Descriptions of what could not be read. */
+  readonly damage: string[];
+  close(): Promise<void>;
+}
+
+/** The original may be kept read-only. */
+export function copyWritable(from: string, to: string): void {
+  fs.copyFileSync(from, to, fs.constants.COPYFILE_FICLONE);
+  fs.chmodSync(to, fs.statSync(to).mode | 0o600);
+}
+
+/** Copies the files into an empty directory. For a missing one it takes the latest that was set aside as damaged. */
+function copyFiles(from: string, to: string, damage: string[]): void {
+  const names = fs.readdirSync(from);
+  const isBeside = (file: string) =>
+    /-(wal|shm|\d+)$/.test(file) && names.includes(file.slice(0, file.lastIndexOf('-')));
+  let found = 0;
+  for (const name of FILES) {
+    let source = name;
+    if (!names.includes(name)) {
+      // a damaged file was set aside with the time in its name
+      const aside = names.filter((n) => n.startsWith(`${name}.damaged-`) && !isBeside(n)).sort();
+      if (aside.length === 0) continue;
+      source = aside[aside.length - 1];
+      damage.push(`there is no ${name}: ${source} is read instead`);
+    }
+    if (name !== 'node.db') found++;
+    for (const suffix of [...SUFFIXES, ...longSuffixes(path.join(from, source))]) {
+      if (!names.includes(source + suffix)) continue;
+      copyWritable(path.join(from, source + suffix), path.join(to, name + suffix));
+    }
+  }
+  if (found === 0) throw new Error(`${from} is not a data directory: it has neither data.db nor journal.db`);
+}
+
+export async function refuseIfInUse(directory: string): Promise<void> {
+  if (await isInUse(directory)) throw new Error(`${directory} is in use by a server; stop it first`);
+}
+
+/** How many databases the rows and the journal have. */
+async function databasesIn(engine: SqliteEngine): Promise<number> {
+  const meta = await engine.getMeta('rows.meta');
+  let n = meta === null ? DATABASES : (JSON.parse(meta.latin1Slice()) as { keys: number[] }).keys.length;
+  await engine.readJournal(async ({ bytes }) => {
+    const r = new ByteReader(bytes);
+    for (let record = readRecord(r); record !== null; record = readRecord(r))
+      n = Math.max(n, 1 + ('db' in record ? record.db : Math.max(record.a, record.b)));
+  });
+  return n;
+}
+
+async function openStore(directory: string, log: Log): Promise<Store> {
+  const make = () => new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES, isSalvage: true });
+  const first = make();
+  let databases: number;
+  try {
+    await first.open();
+    databases = await databasesIn(first);
+  } finally {
+    await first.close().catch(() => {});
+  }
+  const engine = make();
+  try {
+    const store = await Store.open({
+      engine,
+      clock: systemClock,
+      timers: systemTimers,
+      random: systemRandom,
+      log,
+      databases,
+      partitions: fewerPartitions(databases, PARTITIONS, MOST_SHARDS),
+      maxSiblings: Number.MAX_SAFE_INTEGER,
+      sync: 'no',
+      sole: false,
+      isSalvage: true,
+    });
+    // expired keys are reported, too
+    store.expiry.active = false;
+    store.setMemoryLimit(MEMORY_BYTES);
+    return store;
+  } catch (error) {
+    await engine.close().catch(() => {});
+    throw error;
+  }
+}
+
+/** A store on a copy of a directory. */
+export interface Copy {
+  store: Store;
+  directory: string;
+  /** Descriptions of what could not be read. */
+  damage: string[];
+  remove(): void;
+}
+
+export async function openSalvage(directory: string, work?: string): Promise<Salvage> {
+  return new OpenSalvage(await openCopy(directory, work));
+}
+
+/** @param work directory for the copy, which is removed by `remove` or when the process ends */
+export async function openCopy(directory: string, work: string = os.tmpdir()): Promise<Copy> {
+  if (!fs.existsSync(directory)) throw new Error(`${directory} does not exist`);
+  await refuseIfInUse(directory);
+  const copy = fs.mkdtempSync(path.join(work, 'gramme-recover-'));
+  const remove = () => {
+    process.off('exit', remove);
+    fs.rmSync(copy, { recursive: true, force: true });
+  };
+  process.once('exit', remove);
+  const damage: string[] = [];
+  const found = (fields: object, message: string) => {
+    damage.push(`${message} ${JSON.stringify(fields)}`);
+  };
+  const log: Log = { debug() {}, info() {}, warn: found, error: found };
+  try {
+    copyFiles(directory, copy, damage);
+    // a server that started meanwhile may have written during the copy
+    await refuseIfInUse(directory);
+    for (let tries = 1; ; tries++) {
+      try {
+        return { store: await openStore(copy, log), directory: copy, damage, remove };
+      } catch (error) {
+        if (!(error instanceof GrammeError) || error.code !== 'DATA_DAMAGED' || tries === MAX_OPENS) throw error;
+        damage.push(error.message.replace(/ and has been set aside.*/, ': the rest is read without it'));
+      }
+    }
+  } catch (error) {
+    remove();
+    throw error;
+  }
+}
+
+class OpenSalvage implements Salvage {
+  readonly damage: string[];
+  private readonly store: Store;
+  private readonly remove: () => void;
+
+  constructor({ store, damage, remove }: Copy) {
+    this.store = store;
+    this.damage = damage;
+    this.remove = remove;
+  }
+
+  async *keys(): AsyncGenerator<SalvagedKey> {
+    const { names } = this.store.keys;
+    for (const [n, db] of names.entries()) {
+      if (await this.isEmpty(db)) continue;
+      for (let p = 0; p < db.shards.length; p++) yield* this.partition(db, n, p);
+    }
+  }
+
+  /** Asks the rows themselves: the counts of a damaged directory may be wrong. */
+  private async isEmpty(db: Database): Promise<boolean> {
+    if (db.shards.some((shard) => shard.size > 0)) return false;
+    const rows = await this.store.engine.range(db.index, 0, POSITIONS, 1).catch(() => null);
+    return rows?.length === 0;
+  }
+
+  private async *partition(db: Database, n: number, p: number): AsyncGenerator<SalvagedKey> {
+    const names = await this.namesIn(db, p);
+    for (let i = 0; i < names.length; i += LOAD_KEYS) {
+      const places = names.slice(i, i + LOAD_KEYS).map((key) => this.store.placeOf(db, key));
+      const bad = await this.load(places);
+      for (const place of places) {
+        // with little memory a key may have been unloaded before its turn
+        if (bad.has(place.key) || (await this.load([place])).size > 0) continue;
+        const o = this.store.keys.shard(db, place.slot).get(place.key);
+        const key = o === undefined ? null : salvaged(o, n);
+        if (key !== null) yield key;
+      }
+    }
+  }
+
+  /** Names of the keys in rows, and of those that were only in the journal. */
+  private async namesIn(db: Database, p: number): Promise<string[]> {
+    const span = POSITIONS / db.shards.length;
+    const names = new Set<string>(db.shards[p].names());
+    try {
+      for (const key of await this.store.engine.keyNames(db.index, p * span, (p + 1) * span)) names.add(key);
+    } catch (error) {
+      this.damage.push(`a part of data.db can't be read (partition ${p} of ${db.shards.length}): ${String(error)}`);
+    }
+    return [...names];
+  }
+
+  /** Loads keys into memory. Returns those that can't be read. */
+  private async load(places: KeyPlace[]): Promise<Set<string>> {
+    const { keys, residency } = this.store;
+    const bad = new Set<string>();
+    const missing = places.filter((x) => !keys.isResident(x.db, x.key, x.slot));
+    if (missing.length === 0) return bad;
+    try {
+      await residency.load(missing);
+    } catch {
+      for (const place of missing) {
+        await residency.load([place]).catch((error) => {
+          bad.add(place.key);
+          this.damage.push(`a key can't be read: ${JSON.stringify(place.key)}: ${String(error)}`);
+        });
+      }
+    }
+    return bad;
+  }
+
+  async close(): Promise<void> {
+    // the copy is removed even if closing it fails
+    await this.store.close().catch(() => {});
+    this.remove();
+  }
+}
+
+/** Null for a tombstone. */
+export function salvaged(o: StoredKey, db: number): SalvagedKey | null {
+  if (o.type === NONE || slotOf(o.key) !== o.slot) return null;
+  const key = { db, key: o.key, deadline: deadlineOf(o) };
+  if (o.type !== STRING) {
+    const state = o.state!;
+    const items = state.itemsOf(o.type)!;
+    const isLarge = items.size > BATCH_ITEMS || state.bytes > BATCH_BYTES;
+    // the items before a stream's entries describe the stream itself
+    const first = o.type === STREAM ? firstRank(items) : 0;
+    return { ...key, type: o.type, isLarge, batches: () => batchesOf(items, first, key.deadline, state.deadlines) };
+  }
+  const { counter, siblings } = siblingsOf(o);
+  return siblings.length === 0 ? null : { ...key, type: STRING, counter, siblings };
+}
+
+function written(entries: readonly Entry[], deadline: number): Written {
+  const highest = entries.reduce((h, e) => Math.max(h, e.hlc), 0);
+  return { dots: entries.map(({ actor, hlc }) => ({ actor, hlc })), at: Math.floor(msOfHlc(highest)), deadline };
+}
+
+function siblingsOf(o: StoredKey): { counter: boolean; siblings: Sibling[] } {
+  const state = o.toState();
+  const all = [...state.entries()];
+  const counter = o.state === null ? (o.flags & COUNTER) !== 0 : all.some((e) => e.field.charAt(0) === INCREMENT);
+  // with time 0 none is expired: the caller decides about deadlines
+  const siblings = liveSiblings(state, 0).map((e) => ({ value: e.data, ...written([e], e.num) }));
+  // a value made by several writes replaces the latest sibling
+  if (counter || o.bytes !== null || all.some((e) => e.field.charAt(0) === RAISED))
+    siblings.splice(0, 1, { value: o.text(), ...written(all, o.deadline) });
+  return { counter, siblings };
+}
+
+function* batchesOf(items: Items, first: number, deadline: number, deadlines: Items | null): Generator<SalvagedItem[]> {
+  for (let rank = first; rank < items.size; ) {
+    const batch: SalvagedItem[] = [];
+    let bytes = 0;
+    items.leaves.walk(rank, 1, (head) => {
+      const entries: Entry[] = [];
+      for (let e: Entry | null = head; e !== null; e = e.next) entries.push(e);
+      const ownDeadline = deadlines?.get(timedField(head.field))?.num ?? 0;
+      batch.push({ item: shownOf(head), ownDeadline, ...written(entries, ownDeadline || deadline) });
+      bytes += head.field.length + head.data.length;
+      return batch.length < BATCH_ITEMS && bytes < BATCH_BYTES;
+    });
+    rank += batch.length;
+    yield batch;
+  }
+}

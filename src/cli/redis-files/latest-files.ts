@@ -1,0 +1,46 @@
+/**
+ * Which was written last, a snapshot or the append-only files? The time of a file says little, since a copy has a new
+ * one. But a snapshot has the time of its making inside, which also shows whether it has been copied.
+ */
+import * as fs from 'node:fs';
+import { ByteReader } from '../../base/bytes.ts';
+import { readString } from '../../rdb/encoding.ts';
+import type { RedisFile } from './manifest.ts';
+
+/** The note with the time, which is among the first of a snapshot. */
+const MADE_AT = '\xfa\x05ctime';
+const HEAD_BYTES = 256;
+/** No server takes longer to write a snapshot than this many ms, and one more for so many bytes. */
+const WRITE_MS = 5000;
+const BYTES_PER_MS = 5000;
+
+/** When a snapshot was begun, in ms since 1970; null if it does not say. */
+function madeAt(file: string): number | null {
+  const head = Buffer.alloc(2 * HEAD_BYTES);
+  const handle = fs.openSync(file, 'r');
+  fs.readSync(handle, head, 0, HEAD_BYTES, 0);
+  fs.closeSync(handle);
+  const at = head.indexOf(MADE_AT, 0, 'latin1');
+  try {
+    return at < 0 ? null : Number(readString(new ByteReader(head, at + MADE_AT.length))) * 1000 || null;
+  } catch {
+    return null;
+  }
+}
+
+function hasOwnTime(snapshot: string): boolean {
+  const { mtimeMs, size } = fs.statSync(snapshot);
+  const made = madeAt(snapshot);
+  return made !== null && mtimeMs - made < WRITE_MS + size / BYTES_PER_MS;
+}
+
+/** Null if that can't be told. */
+export function isSnapshotLater(snapshot: string, appendOnly: readonly RedisFile[]): boolean | null {
+  const made = madeAt(snapshot);
+  if (made === null) return null;
+  // a copy only makes these times later
+  if (appendOnly.every(({ file }) => fs.statSync(file).mtimeMs < made)) return true;
+  const first = appendOnly[0].file;
+  if ((madeAt(first) ?? 0) > made) return false;
+  return hasOwnTime(snapshot) && (!first.endsWith('.rdb') || hasOwnTime(first)) ? false : null;
+}

@@ -1,0 +1,126 @@
+/**
+ * Which form of Redis's format a server reads. Releases differ in hashes whose fields have deadlines, and in listpacks
+ * with elements of three lengths (`isDisputed`). All other values are written as in Redis 7.0, which later releases and
+ * Valkey read.
+ */
+
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import {
+  RDB_VERSION,
+  readLength,
+  readString,
+  skipString,
+  TIMED_RDB_VERSION,
+  VALKEY_RDB_VERSION,
+  writeLength,
+  writeString,
+} from '../../rdb/encoding.ts';
+import { isDisputed, listpackOf, readListpack } from '../../rdb/listpack.ts';
+import { writeTime } from '../../rdb/streams.ts';
+import { isTimed, kindOf, PACKED, RDB, readTimedFields, STREAMS } from '../../rdb/values.ts';
+import type { SnapshotKey } from './rdb-reader.ts';
+
+export interface Format {
+  /** The version that payloads and snapshots name. */
+  version: number;
+  /** The type for hashes whose fields have deadlines; null when the deadlines must be left out. */
+  timed: typeof RDB.timedFields | typeof RDB.valkeyTimedFields | null;
+  /** The form of its listpacks. */
+  isPadded: boolean;
+}
+
+const REDIS_7: Format = { version: RDB_VERSION, timed: null, isPadded: true };
+const REDIS_7_4: Format = { version: TIMED_RDB_VERSION, timed: RDB.timedFields, isPadded: true };
+const VALKEY_9: Format = { version: VALKEY_RDB_VERSION, timed: RDB.valkeyTimedFields, isPadded: true };
+
+function formatFor(name: string, release: string): Format {
+  const [major, minor = 0] = release.split('.').map(Number);
+  const isSince = (a: number, b: number) => major > a || (major === a && minor >= b);
+  if (major < 7) throw new Error(`${name} ${release} can't read this format: Redis 7.0 and later can, and Valkey`);
+  if (name === 'valkey') return isSince(9, 0) ? { ...VALKEY_9, isPadded: !isSince(9, 1) } : REDIS_7;
+  return isSince(7, 4) ? { ...REDIS_7_4, isPadded: !isSince(8, 8) } : REDIS_7;
+}
+
+/** @param text `7.0`, `redis-8.8`, `valkey-9` */
+export function formatNamed(text: string): Format {
+  const found = /^(?:(redis|valkey)[- ]?)?(\d+(?:\.\d+)?)(?:\.\d+)*$/i.exec(text.trim());
+  if (found === null)
+    throw new Error(`'${text}' is not a release of Redis or Valkey: try 7.0, redis-8.2 or valkey-9.0`);
+  return formatFor((found[1] ?? 'redis').toLowerCase(), found[2]);
+}
+
+/** The format for a running server; null for Gramme, which reads all of them. @param info fields of its INFO */
+export function formatOf(info: Record<string, string>): Format | null {
+  if (info['gramme_version'] !== undefined) return null;
+  const valkey = info['valkey_version'];
+  return formatNamed(valkey === undefined ? `redis-${info['redis_version']}` : `valkey-${valkey}`);
+}
+
+const ONE_LISTPACK: readonly number[] = [RDB.hashListpack, RDB.zsetListpack, RDB.setListpack];
+/** No shorter listpack has an element in which releases differ. */
+const DISPUTED_BYTES = 16_383;
+
+/** A value with its listpacks in this form; null if it is the same in both. */
+export function repacked(value: Buffer, isPadded: boolean): Buffer | null {
+  const r = new ByteReader(value, 1);
+  const parts: Buffer[] = [];
+  let copied = 0;
+  const listpack = () => {
+    const from = r.pos;
+    const bytes = readString(r);
+    const elements = bytes.length < DISPUTED_BYTES ? [] : readListpack(bytes);
+    if (!elements.some(isDisputed)) return;
+    const w = new ByteWriter(bytes.length + 16);
+    writeString(w, listpackOf(elements, isPadded));
+    parts.push(value.subarray(copied, from), w.buf.subarray(0, w.pos));
+    copied = r.pos;
+  };
+  if (ONE_LISTPACK.includes(value[0])) listpack();
+  else if (value[0] === RDB.quicklist2)
+    for (let n = readLength(r); n > 0; n--) {
+      if (readLength(r) === PACKED) listpack();
+      else skipString(r);
+    }
+  else if (STREAMS.includes(value[0]))
+    for (let n = readLength(r); n > 0; n--) {
+      skipString(r);
+      listpack();
+    }
+  return parts.length === 0 ? null : Buffer.concat([...parts, value.subarray(copied)]);
+}
+
+/**
+ * Converts a key to a format. `lost`: its fields had deadlines, which the format can't hold.
+ * @param wanted null for Gramme
+ * @param moved gives the deadline to write for that of a field
+ */
+export function fitted(
+  key: SnapshotKey,
+  wanted: Format | null,
+  moved = (deadline: number) => deadline,
+): { key: SnapshotKey; lost: boolean } {
+  const { value, version } = key;
+  const kind = value === null ? RDB.string : kindOf(value[0], version);
+  if (value === null || !isTimed(kind)) {
+    const packed = value === null || wanted === null ? null : repacked(value, wanted.isPadded);
+    return { key: { ...key, value: packed ?? value, version: wanted?.version ?? version }, lost: false };
+  }
+  const format = wanted ?? REDIS_7_4;
+  const w = new ByteWriter(value.length * 2);
+  const fields = readTimedFields(new ByteReader(value, 1), kind);
+  if (format.timed !== null) for (let i = 2; i < fields.length; i += 3) fields[i] = String(moved(Number(fields[i])));
+  w.u8((format.timed ?? RDB.hash) & 0xff);
+  let first = Number.MAX_SAFE_INTEGER;
+  for (let i = 2; i < fields.length; i += 3) if (fields[i] !== '0') first = Math.min(first, Number(fields[i]));
+  if (format.timed === RDB.timedFields) writeTime(w, first);
+  writeLength(w, fields.length / 3);
+  for (let i = 0; i < fields.length; i += 3) {
+    const deadline = Number(fields[i + 2]);
+    if (format.timed === RDB.timedFields) writeLength(w, deadline === 0 ? 0 : deadline - first + 1);
+    writeString(w, fields[i]);
+    writeString(w, fields[i + 1]);
+    if (format.timed === RDB.valkeyTimedFields) writeTime(w, deadline === 0 ? -1 : deadline);
+  }
+  const written = Buffer.from(w.buf.subarray(0, w.pos));
+  return { key: { ...key, value: written, version: format.version }, lost: format.timed === null };
+}

@@ -1,0 +1,308 @@
+/**
+ * Reads a snapshot of a Redis or Valkey server, from `dump.rdb` or as a replica, key by key as the bytes arrive.
+ *
+ * Values are skipped and not decoded: `RESTORE` takes the same bytes in a frame. So the server decodes each value once,
+ * and also reports those that are damaged.
+ */
+import type { ByteReader } from '../../base/bytes.ts';
+import {
+  type Crc,
+  crc64,
+  isTooNew,
+  RDB_VERSION,
+  readNumber,
+  readString,
+  skipString,
+  VALKEY_RDB_VERSION,
+} from '../../rdb/encoding.ts';
+import { skipProducers } from '../../rdb/streams.ts';
+import { kindOf, RDB } from '../../rdb/values.ts';
+import type { ByteStream } from './byte-stream.ts';
+
+/** Opcodes: they stand where a value's type would. */
+const KEY_NOTES = 243;
+const SLOT_SIZES = 244;
+export const LIBRARY = 245;
+const MODULE = 247;
+const IDLE = 248;
+const FREQUENCY = 249;
+const NOTE = 250;
+const SIZES = 251;
+export const DEADLINE_MS = 252;
+const DEADLINE_SECONDS = 253;
+export const DATABASE = 254;
+export const END = 255;
+
+/** Snapshots end with a checksum since this version. */
+const CHECKSUM_VERSION = 5;
+
+/** Values that only a module understands. */
+const OF_MODULE = 7;
+/** Small hashes of Redis 2.4 and before. */
+const ZIPMAP = 9;
+/** Arrays of Redis 8.8: numbered elements, with gaps. */
+const ARRAY = 28;
+const ARRAY_TEXTS = [0n, 3n];
+
+export interface SnapshotKey {
+  db: number;
+  key: string;
+  /** Ms since 1970; 0 for none. */
+  deadline: number;
+  /** What `RESTORE` takes, without its frame; null for a value that can't be imported. */
+  value: Buffer | null;
+  /** The version of the value's format. */
+  version: number;
+  /** Why there is no value. */
+  why?: string;
+}
+
+/** The length of a value of an unknown type is unknown, so nothing behind it can be read. */
+export class UnknownKind extends Error {
+  constructor(key: string, kind: number) {
+    super(`${JSON.stringify(key)} has the unknown type ${kind}: the snapshot is from a later release, or damaged`);
+  }
+}
+
+/** A library of functions. */
+export interface SnapshotLibrary {
+  code: string;
+}
+
+/** The version in the first bytes of a snapshot; null when this is no snapshot. */
+export function versionIn(head: string): number | null {
+  const found = /^(?:REDIS(\d{4})|VALKEY(\d{3}))$/.exec(head);
+  return found === null ? null : Number(found[1] ?? found[2]);
+}
+
+/** How many bytes `versionIn` looks at. */
+export const HEAD_BYTES = 9;
+
+/** Gives all keys and libraries. @param input starts at the snapshot, and is right behind it afterwards */
+export async function* readSnapshot(input: ByteStream): AsyncGenerator<SnapshotKey | SnapshotLibrary> {
+  const head = await input.parse((r) => r.rawStr(HEAD_BYTES));
+  const version = versionIn(head);
+  if (version === null) throw new Error('this is not a snapshot of a Redis or Valkey server');
+  if (version === 0 || isTooNew(version) || head.startsWith('VALKEY') !== version >= VALKEY_RDB_VERSION)
+    throw new Error(`the format ${head} is unknown: the snapshot is from a later release, or damaged`);
+  let crc = crc64(Buffer.from(head, 'latin1'));
+  const next = (r: ByteReader) => {
+    const from = r.pos;
+    const part = readPart(r, version);
+    crc = crc64(r.buf.subarray(from, r.pos), crc);
+    return part;
+  };
+  let db = 0;
+  let deadline = 0;
+  for (;;) {
+    const part = await input.parse(next);
+    if (part === null) {
+      if (version >= CHECKSUM_VERSION) await input.parse((r) => expectChecksum(r, crc));
+      return;
+    }
+    if ('db' in part) db = part.db;
+    else if ('deadline' in part) deadline = part.deadline;
+    else if ('code' in part) yield part;
+    else if ('key' in part) {
+      yield { db, deadline, version: Math.max(version, RDB_VERSION), ...part };
+      deadline = 0;
+    }
+  }
+}
+
+/** A server with `rdbchecksum no` writes 0. */
+function expectChecksum(r: ByteReader, [high, low]: Crc): void {
+  const written = r.buf.readBigUInt64LE(r.skip(8));
+  if (written !== 0n && written !== ((BigInt(high) << 32n) | BigInt(low)))
+    throw new Error('the snapshot is damaged: its checksum is wrong');
+}
+
+type Part =
+  | { db: number }
+  | { deadline: number }
+  | { code: string }
+  | { key: string; value: Buffer | null; why?: string }
+  | Record<never, never>;
+
+const NOTHING = {};
+
+/** The next part of the snapshot; null at its end. */
+function readPart(r: ByteReader, version: number): Part | null {
+  const kind = r.u8();
+  switch (kind) {
+    case END:
+      return null;
+    case DATABASE:
+      return { db: Number(readNumber(r)) };
+    case DEADLINE_MS:
+      return { deadline: Number(r.buf.readBigInt64LE(r.skip(8))) };
+    case DEADLINE_SECONDS:
+      return { deadline: r.buf.readInt32LE(r.skip(4)) * 1000 };
+    case LIBRARY:
+      return { code: readString(r) };
+    case NOTE:
+      repeat(2, () => skipString(r));
+      return NOTHING;
+    case SIZES:
+    case SLOT_SIZES:
+      repeat(kind === SIZES ? 2 : 3, () => readNumber(r));
+      return NOTHING;
+    case IDLE:
+      readNumber(r);
+      return NOTHING;
+    case FREQUENCY:
+      r.skip(1);
+      return NOTHING;
+    case MODULE:
+      repeat(3, () => readNumber(r));
+      skipModule(r);
+      return NOTHING;
+    case KEY_NOTES:
+      // Valkey uses this opcode for something else, which it only sends to nodes of its own cluster
+      if (version >= VALKEY_RDB_VERSION) throw new UnknownKind('', kind);
+      repeat(r.u8(), () => {
+        r.skip(4);
+        skipModule(r);
+      });
+      return NOTHING;
+    default: {
+      const key = readString(r);
+      const from = r.pos;
+      const why = skipValue(r, kindOf(kind, version), key);
+      if (why !== null) return { key, value: null, why };
+      return { key, value: Buffer.concat([Buffer.of(kind), r.buf.subarray(from, r.pos)]) };
+    }
+  }
+}
+
+function repeat(n: number | bigint, skip: () => unknown): void {
+  for (let i = 0; i < n; i++) skip();
+}
+
+/** Skips a value. Returns why it can't be imported, or null when it can. */
+function skipValue(r: ByteReader, kind: number, key: string): string | null {
+  const string = () => skipString(r);
+  switch (kind) {
+    case RDB.string:
+    case RDB.ziplist:
+    case RDB.intset:
+    case RDB.zsetZiplist:
+    case RDB.hashZiplist:
+    case RDB.hashListpack:
+    case RDB.zsetListpack:
+    case RDB.setListpack:
+      string();
+      return null;
+    case RDB.list:
+    case RDB.set:
+    case RDB.quicklist:
+      repeat(readNumber(r), string);
+      return null;
+    case RDB.hash:
+      repeat(2n * readNumber(r), string);
+      return null;
+    case RDB.quicklist2:
+      repeat(readNumber(r), () => {
+        readNumber(r);
+        string();
+      });
+      return null;
+    case RDB.scoresAsText:
+      repeat(readNumber(r), () => {
+        string();
+        const length = r.u8();
+        if (length < 253) r.skip(length);
+      });
+      return null;
+    case RDB.zset:
+      repeat(readNumber(r), () => {
+        string();
+        r.skip(8);
+      });
+      return null;
+    case RDB.stream:
+    case RDB.stream2:
+    case RDB.stream3:
+    case RDB.stream4:
+    case RDB.stream5:
+      skipStream(r, kind);
+      return null;
+    case OF_MODULE:
+      readNumber(r);
+      skipModule(r);
+      return 'its value belongs to a module';
+    case ARRAY:
+      skipArray(r);
+      return 'it is an array, which only Redis 8.8 has';
+    case ZIPMAP:
+      string();
+      return 'it was written by Redis 2.4 or before';
+    case RDB.timedFieldsEarly:
+    case RDB.timedFields:
+      if (kind === RDB.timedFields) r.skip(8);
+      repeat(readNumber(r), () => {
+        readNumber(r);
+        repeat(2, string);
+      });
+      return null;
+    case RDB.timedListpackEarly:
+    case RDB.timedListpack:
+      if (kind === RDB.timedListpack) r.skip(8);
+      string();
+      return null;
+    case RDB.valkeyTimedFields:
+      repeat(readNumber(r), () => {
+        repeat(2, string);
+        r.skip(8);
+      });
+      return null;
+    default:
+      throw new UnknownKind(key, kind);
+  }
+}
+
+const ID_BYTES = 16;
+const TIME_BYTES = 8;
+
+function skipStream(r: ByteReader, kind: number): void {
+  const numbers = (n: number) => repeat(n, () => readNumber(r));
+  repeat(2n * readNumber(r), () => skipString(r));
+  // length and last id; since Redis 7 also the first id, the highest deleted id, and how many entries were ever added
+  numbers(kind === RDB.stream ? 3 : 8);
+  repeat(readNumber(r), () => {
+    skipString(r);
+    numbers(kind === RDB.stream ? 2 : 3);
+    repeat(readNumber(r), () => {
+      r.skip(ID_BYTES + TIME_BYTES);
+      readNumber(r);
+    });
+    repeat(readNumber(r), () => {
+      skipString(r);
+      r.skip(kind >= RDB.stream3 ? 2 * TIME_BYTES : TIME_BYTES);
+      r.skip(Number(readNumber(r)) * ID_BYTES);
+    });
+    if (kind === RDB.stream5) r.skip(Number(readNumber(r)) * ID_BYTES);
+  });
+  if (kind >= RDB.stream4) skipProducers(r);
+}
+
+function skipArray(r: ByteReader): void {
+  const elements = readNumber(r);
+  if (readNumber(r) === 1n) readNumber(r);
+  repeat(elements, () => {
+    readNumber(r);
+    if (ARRAY_TEXTS.includes(readNumber(r))) skipString(r);
+    else r.skip(8);
+  });
+}
+
+/** Skips a module's data: before each element a number gives its type. */
+function skipModule(r: ByteReader): void {
+  for (let what = readNumber(r); what !== 0n; what = readNumber(r)) {
+    if (what === 1n || what === 2n) readNumber(r);
+    else if (what === 3n) r.skip(4);
+    else if (what === 4n) r.skip(8);
+    else if (what === 5n) skipString(r);
+    else throw new Error('the data of a module is damaged');
+  }
+}

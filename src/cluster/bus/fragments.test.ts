@@ -1,0 +1,92 @@
+/** Messages cut into parts and put together again: all of them, in the order of their lanes, whatever is cut where. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { MAX_MESSAGE_BYTES } from '../../base/limits.ts';
+import { Incoming, KIND_PART, Outgoing } from './fragments.ts';
+import { FrameReader, MAX_FRAME_BYTES } from './frames.ts';
+import { laneOf, REPLICATE, RETURN, STATES } from './messages.ts';
+
+const PART = 16;
+
+interface Sent {
+  kind: number;
+  text: string;
+}
+
+/** What the other end makes of everything that is to be sent. */
+function carry(outgoing: Outgoing): Sent[] {
+  const incoming = new Incoming();
+  const got: Sent[] = [];
+  const reader = new FrameReader(
+    {
+      frame(kind, buf, start, end) {
+        assert.ok(end - start <= PART + 5, 'a frame is longer than a part');
+        if (kind !== KIND_PART) got.push({ kind, text: buf.latin1Slice(start, end) });
+        else {
+          const done = incoming.take(buf, start, end);
+          if (done !== null) got.push({ kind: done.kind, text: done.buf.latin1Slice(0, done.used) });
+        }
+      },
+    },
+    MAX_FRAME_BYTES,
+  );
+  while (!outgoing.isEmpty) outgoing.next((buf, start, end) => assert.ok(reader.read(buf, start, end)));
+  assert.equal(outgoing.bytes, 0);
+  return got;
+}
+
+test('every message comes whole, and those of a lane in their order', () => {
+  const message = fc.record({
+    kind: fc.constantFrom(REPLICATE, RETURN, STATES, 200),
+    text: fc.string({ maxLength: 5 * PART }),
+  });
+  fc.assert(
+    fc.property(fc.array(message, { maxLength: 30 }), (messages) => {
+      const outgoing = new Outgoing(PART);
+      const sent = messages.map(({ kind, text }) => ({ kind, text: Buffer.from(text).latin1Slice() }));
+      for (const { kind, text } of sent) {
+        const bytes = Buffer.from(text, 'latin1');
+        outgoing.add(kind, bytes, 0, bytes.length);
+        assert.ok(outgoing.isBusy(kind));
+      }
+      const got = carry(outgoing);
+      for (const lane of new Set(sent.map((x) => laneOf(x.kind)))) {
+        const of = (list: Sent[]) => list.filter((x) => laneOf(x.kind) === lane);
+        assert.deepEqual(of(got), of(sent));
+      }
+      assert.equal(got.length, sent.length);
+    }),
+  );
+});
+
+test('lanes take turns, so that a short message does not wait for a long one', () => {
+  const outgoing = new Outgoing(PART);
+  outgoing.add(STATES, Buffer.alloc(50 * PART), 0, 50 * PART);
+  outgoing.add(REPLICATE, Buffer.alloc(2 * PART), 0, 2 * PART);
+  assert.deepEqual(
+    carry(outgoing).map((x) => x.kind),
+    [REPLICATE, STATES],
+  );
+});
+
+test('parts that make no message are refused', () => {
+  const part = (kind: number, rest: number, bytes: number) => {
+    const w = new ByteWriter();
+    w.u8(kind);
+    w.u32(rest);
+    w.bytes(Buffer.alloc(bytes));
+    return w.take();
+  };
+  const take = (incoming: Incoming, bytes: Buffer) => incoming.take(bytes, 0, bytes.length);
+  const refused = (incoming: Incoming, bytes: Buffer) => assert.throws(() => take(incoming, bytes), TruncatedError);
+  refused(new Incoming(), part(3, 10, 10));
+  refused(new Incoming(), Buffer.of(18, 0));
+  refused(new Incoming(), part(18, MAX_MESSAGE_BYTES, 1));
+  const incoming = new Incoming();
+  assert.equal(take(incoming, part(18, 30, 10)), null);
+  refused(incoming, part(18, 25, 10));
+  refused(incoming, part(19, MAX_MESSAGE_BYTES - 20, 1));
+  assert.equal(take(incoming, part(18, 20, 10)), null);
+});

@@ -1,0 +1,343 @@
+/**
+ * The other nodes, each with its link and this node's opinion of it.
+ *
+ * A peer exists from the moment it is first heard of; its link comes and goes. `epoch` counts changes of links and
+ * opinions: anything derived from who is healthy is stale when it has changed.
+ */
+
+import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { Clock, Timer, Timers } from '../../ports/clock.ts';
+import type { Log } from '../../ports/log.ts';
+import type { Link } from './bus.ts';
+import { FailureDetector, type PeerState, type StateChange } from './failure-detector.ts';
+import { PING, PONG } from './messages.ts';
+
+/** How often timeouts are checked, in ms, while anything is outstanding. */
+export const SWEEP_MS = 20;
+
+/** Bytes for other nodes above which they are sent before the tick is over. */
+export const PUSH_BYTES = 32 * 1024;
+
+/** A frame that was sent and is not acknowledged yet. */
+export interface Sent {
+  seq: number;
+  w: ByteWriter;
+  at: number;
+  /** When it was sent, on the listening clock (`Peers.listened`). */
+  listened: number;
+  /** Another peer has been asked to compare the keys in it. */
+  hedged: boolean;
+}
+
+export class Peer {
+  readonly id: string;
+  link: Link | null = null;
+  state: PeerState = 'down';
+  /** It has been silent for so long that nobody waits for it. It is still sent everything. */
+  isSilent = false;
+  /** The replication frame of this tick, and where its operations begin. */
+  frame: ByteWriter | null = null;
+  /** The frame must be on disk before it is acknowledged. */
+  syncs = false;
+  nextSeq = 1;
+  /** It has taken the frames up to this one; and has them on disk, as far as it must. */
+  acked = 0;
+  stored = 0;
+  /** Frames up to this one will not be acknowledged any more: their keys are hinted. */
+  failedUpTo = 0;
+  /** It has refused a write in this frame or an earlier one. */
+  refusedUpTo = 0;
+  unacked: Sent[] = [];
+  unackedBytes = 0;
+  /** Its monotonic clock, as last told on this link, and when that arrived; -1 before. */
+  clock = -1;
+  clockHeard = 0;
+  /** Its process is known to be gone, so nothing that was sent to it will still be done. */
+  isGone = false;
+  /**
+   * Its process was gone until this link came up, and it has been healthy since: it has coordinated nothing while it
+   * was away.
+   */
+  hasRisen = false;
+  lastPing = 0;
+  /** When its last sign of life was recorded. */
+  heardAt = 0;
+  /** Its disk refuses writes: until then, in monotonic ms, others are asked to coordinate them. */
+  refusesUntil = 0;
+
+  constructor(id: string) {
+    this.id = id;
+  }
+
+  /** Requests may be sent to it and waited for. */
+  get isHealthy(): boolean {
+    return this.link !== null && this.state === 'alive' && this.clock >= 0;
+  }
+
+  /** It may still acknowledge what it was sent: a suspicion alone may be wrong. */
+  get mayAnswer(): boolean {
+    return this.link !== null && !this.isSilent;
+  }
+
+  /** The least that its monotonic clock can show when ours shows `now`. */
+  clockAt(now: number): number {
+    return this.clock + (now - this.clockHeard);
+  }
+}
+
+export class Peers {
+  readonly self: string;
+  readonly detector = new FailureDetector();
+  readonly byId = new Map<string, Peer>();
+  epoch = 0;
+  /** Called when a peer's link or this node's opinion of it has changed. */
+  onChange: (peer: Peer, was: boolean) => void = () => {};
+  /** Called when this node notices that it has stalled. */
+  onStall: (ms: number) => void = () => {};
+  /** Called each SWEEP_MS. */
+  onSweep: (now: number) => void = () => {};
+  private readonly clock: Clock;
+  private readonly log: Log;
+  private readonly w = new ByteWriter(64);
+  private lastSweep = 0;
+  private listenedThen = 0;
+  private timer: Timer | null = null;
+  /** Bytes that links have been given and not yet told to send. */
+  private unsent = 0;
+
+  constructor(parts: { self: string; clock: Clock; timers: Timers; log: Log }) {
+    this.self = parts.self;
+    this.clock = parts.clock;
+    this.log = parts.log;
+    this.lastSweep = parts.clock.monotonic();
+    this.timer = parts.timers.every(SWEEP_MS, () => this.sweep());
+  }
+
+  stop(): void {
+    this.timer?.cancel();
+    this.timer = null;
+  }
+
+  get(id: string): Peer {
+    let peer = this.byId.get(id);
+    if (peer === undefined) {
+      peer = new Peer(id);
+      this.byId.set(id, peer);
+    }
+    return peer;
+  }
+
+  /** Sends everything that the tick has for the peers, in one write each. */
+  flush(): void {
+    for (const peer of this.byId.values()) peer.link?.flush();
+  }
+
+  /**
+   * Counts bytes that links have been given. In the middle of a long tick it sends them, so that the other nodes work
+   * while this one continues. Otherwise a tick's commands would travel as one herd, and only one node would be busy at
+   * a time.
+   */
+  push(bytes: number): void {
+    this.unsent += bytes;
+    if (this.unsent < PUSH_BYTES) return;
+    this.unsent = 0;
+    this.flush();
+  }
+
+  isHealthy(id: string): boolean {
+    return id === this.self || (this.byId.get(id)?.isHealthy ?? false);
+  }
+
+  attach(link: Link): void {
+    const peer = this.get(link.nodeId);
+    const was = peer.isHealthy;
+    peer.link = link;
+    peer.clock = -1;
+    peer.hasRisen = peer.isGone;
+    peer.isGone = false;
+    const now = this.clock.monotonic();
+    this.detector.add(peer.id, now);
+    this.detector.heard(peer.id, now);
+    peer.state = this.detector.state(peer.id);
+    peer.isSilent = false;
+    this.epoch++;
+    this.onChange(peer, was);
+    this.ping(peer, now);
+  }
+
+  /** After a stall of this node: no peer counts as healthy before a new sign of life. */
+  doubtAll(): void {
+    const now = this.clock.monotonic();
+    for (const peer of this.byId.values()) {
+      if (peer.link === null || peer.clock < 0) continue;
+      const was = peer.isHealthy;
+      peer.clock = -1;
+      peer.hasRisen = false;
+      this.epoch++;
+      this.ping(peer, now);
+      if (was) this.onChange(peer, true);
+    }
+  }
+
+  /** The peer has said that it can't take writes. */
+  refuses(peer: Peer): void {
+    const known = peer.refusesUntil > 0;
+    peer.refusesUntil = this.clock.monotonic() + REFUSAL_MS;
+    if (known) return;
+    this.epoch++;
+    this.log.warn({ peer: peer.id.slice(0, 8) }, 'a peer takes no writes; others coordinate them');
+  }
+
+  private ping(peer: Peer, now: number): boolean {
+    this.w.reset();
+    this.w.f64(now);
+    peer.lastPing = now;
+    return peer.link?.send(PING, this.w.buf, 0, this.w.pos) ?? false;
+  }
+
+  detach(link: Link): void {
+    const peer = this.byId.get(link.nodeId);
+    if (peer === undefined || peer.link !== link) return;
+    const was = peer.isHealthy;
+    peer.link = null;
+    this.detector.disconnected(peer.id, this.clock.monotonic());
+    peer.state = this.detector.state(peer.id);
+    this.epoch++;
+    this.onChange(peer, was);
+  }
+
+  private apply(changes: StateChange[]): void {
+    for (const c of changes) {
+      const peer = this.byId.get(c.peer);
+      if (peer === undefined) continue;
+      const was = peer.isHealthy;
+      peer.state = c.to;
+      if (c.to === 'alive') peer.isSilent = false;
+      else peer.hasRisen = false;
+      this.epoch++;
+      this.log.info({ peer: peer.id.slice(0, 8), from: c.from, to: c.to }, 'the opinion of a peer has changed');
+      this.onChange(peer, was);
+    }
+  }
+
+  answered(peer: Peer, now: number, latencyMs: number | null): void {
+    const changes = this.detector.answered(peer.id, now, latencyMs);
+    if (changes.length > 0) this.apply(changes);
+  }
+
+  /** Records a sign of life that says nothing about latency. Many arrive in a tick, and one counts. */
+  heard(peer: Peer, now: number): void {
+    if (now - peer.heardAt < HEARD_MS && peer.state === 'alive') return;
+    peer.heardAt = now;
+    this.answered(peer, now, null);
+  }
+
+  timedOut(peer: Peer, now: number, sentAt: number): void {
+    this.apply(this.detector.timedOut(peer.id, now, sentAt));
+  }
+
+  timeoutMs(peer: Peer): number {
+    return this.detector.timeoutMs(peer.id);
+  }
+
+  /** Duration of a round trip, in ms; 0 while it is unknown. */
+  latencyMs(peer: Peer): number {
+    return this.detector.latencyMs(peer.id) ?? 0;
+  }
+
+  /**
+   * A clock in ms that stands still while this process does. Waits for answers are measured by it: after a stall the
+   * answers of that time are still unread, and nobody is late.
+   */
+  listened(now: number): number {
+    return this.listenedThen + Math.min(now - this.lastSweep, MAX_LISTENED_MS);
+  }
+
+  // ------------------------------------------------------------------ heartbeats
+
+  private readonly pings = new Map<string, number>();
+
+  private sweep(): void {
+    const now = this.clock.monotonic();
+    const gap = now - this.lastSweep;
+    this.listenedThen = this.listened(now);
+    this.lastSweep = now;
+    this.apply(this.detector.tick(now));
+    if (gap > STALL_NOTICE_MS) this.onStall(gap);
+    for (const [id, at] of this.pings) {
+      const peer = this.byId.get(id);
+      if (peer === undefined || peer.link === null) this.pings.delete(id);
+      else if (this.listened(now) - at > this.timeoutMs(peer)) {
+        this.pings.delete(id);
+        this.timedOut(peer, now, now - (this.listened(now) - at));
+      }
+    }
+    for (const id of this.detector.probes(now)) {
+      const peer = this.byId.get(id);
+      if (peer === undefined || peer.link === null || this.pings.has(id)) continue;
+      if (this.ping(peer, now)) this.pings.set(id, this.listened(now));
+    }
+    for (const peer of this.byId.values()) {
+      peer.isSilent = this.detector.isSilent(peer.id, now);
+      if (peer.link !== null && now - peer.lastPing > CLOCK_MS) this.ping(peer, now);
+      if (peer.refusesUntil === 0 || now < peer.refusesUntil) continue;
+      peer.refusesUntil = 0;
+      this.epoch++;
+    }
+    this.onSweep(now);
+  }
+
+  /** Takes a frame; returns true if it was a heartbeat. */
+  take(link: Link, kind: number, r: ByteReader): boolean {
+    if (kind === PING) {
+      this.w.reset();
+      this.w.f64(r.f64());
+      this.w.f64(this.clock.monotonic());
+      link.send(PONG, this.w.buf, 0, this.w.pos);
+      return true;
+    }
+    if (kind !== PONG) return false;
+    const peer = this.byId.get(link.nodeId);
+    this.pings.delete(link.nodeId);
+    const now = this.clock.monotonic();
+    if (peer === undefined || peer.link !== link) return true;
+    const sent = r.f64();
+    const theirs = r.f64();
+    const first = peer.clock < 0;
+    if (first || theirs > peer.clockAt(now)) {
+      peer.clock = theirs;
+      peer.clockHeard = now;
+    }
+    this.answered(peer, now, now - sent);
+    if (first) {
+      this.epoch++;
+      this.onChange(peer, false);
+    }
+    return true;
+  }
+
+  /** A connection to the node was refused: its machine is there, its process is not. */
+  refused(id: string): void {
+    const peer = this.byId.get(id);
+    if (peer === undefined || peer.link !== null) return;
+    this.apply(this.detector.refused(id, this.clock.monotonic()));
+    if (peer.isGone) return;
+    peer.isGone = true;
+    this.onChange(peer, false);
+  }
+}
+
+/** Longest time between two sweeps in which this node can have listened, in ms; anything beyond is a stall. */
+const MAX_LISTENED_MS = 3 * SWEEP_MS;
+
+/** Signs of life that are closer together than this count as one, in ms. */
+const HEARD_MS = 5;
+
+/** A peer that refuses writes is asked again after this long, in ms. */
+const REFUSAL_MS = 2000;
+
+/** How often a peer is asked for its clock, in ms. */
+const CLOCK_MS = 500;
+
+/** A gap this long between two sweeps is a stall, in ms: others may have taken over meanwhile. */
+const STALL_NOTICE_MS = 400;

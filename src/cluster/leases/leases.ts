@@ -1,0 +1,583 @@
+/**
+ * Keys that one node lends to another, so that a command over keys of several coordinators has them for itself. Both
+ * ends are here; `server/routing/multi-key-leases` runs the commands.
+ *
+ *     borrower                                    lender
+ *     LEND   number, age, keys, contexts    ->    later work on the keys waits (`lock-table`)
+ *                                           <-    LENT   what the borrower lacks of them
+ *     PIN    number                         ->    nobody can take the lend away any more
+ *                                           <-    PINNED
+ *     REPLICATE, as any write
+ *     RETURN number                         ->    work on the keys continues
+ *                                           <-    RECALL number: the lend is over before its time
+ *
+ * With a single lender the lend is pinned at once, which saves a round trip. A lend ends by RETURN. While it is not
+ * pinned it also ends when an older transaction wants the keys or when the borrower is suspected; and in any case when
+ * its time is over or the link is lost.
+ *
+ * Lends only provide isolation. A command's writes stand or fall as a whole because they are firm: a lender that has
+ * served its key again refuses them. So a lost lend is never an error and needs no repair. Where no lend can be had
+ * (the peer is suspected, does not believe that it coordinates the key, or has too many
+ * lends), the key is read from R replicas and the command runs all the same: atomic, but not isolated.
+ */
+import { type ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { hlcOfMs } from '../../causality/clock.ts';
+import { Context } from '../../causality/context.ts';
+import { Missed } from '../../crdt/core/recent-events.ts';
+import { decodeState } from '../../crdt/core/state.ts';
+import type { Clock } from '../../ports/clock.ts';
+import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { StoredKey } from '../../store/memory/stored-key.ts';
+import type { Store } from '../../store/store.ts';
+import { PART_BYTES } from '../bus/fragments.ts';
+import { LEND, LENT, PIN, PINNED, RECALL, RETURN } from '../bus/messages.ts';
+import type { Peer, Peers } from '../bus/peers.ts';
+import { allOf, applyAhead, isLong, type Lacking, missedOf } from '../replication/delta.ts';
+import { Claim, type Locks } from './lock-table.ts';
+
+/** A lend that is not pinned ends after this long on the lender's clock, in ms. It should last two round trips. */
+export const LEND_MS = 1000;
+/**
+ * The same for a pinned one: longer than a healthy borrower needs. A borrower that stands still keeps others waiting
+ * for this long.
+ */
+export const PINNED_MS = 3000;
+/**
+ * The borrower writes within this time of asking to pin, in ms, or asks again: well before its lenders' time is over.
+ */
+export const COMMIT_MS = 1500;
+/** How long it waits for its lenders, in ms. */
+export const ASK_MS = 1000;
+/** Lends that a node may have given, or may be asked for, at one time. Beyond that it lends nothing. */
+export const MAX_LENDS = 4096;
+
+/** Flags of a LEND: it is pinned as soon as it is given; it has the contexts of the keys, which is always so. */
+const PINS = 1;
+const SEEN = 2;
+const GRANTED = 0;
+const REFUSED = 1;
+/** What a LENT brings for a key: nothing, its state, or events. */
+const EQUAL = 0;
+const DIFFERS = 1;
+const MISSED = 2;
+
+/** A lend, as its lender sees it. */
+interface Lend {
+  readonly peer: Peer;
+  readonly number: number;
+  readonly claim: Claim;
+  /** What the borrower has seen of the keys. */
+  readonly theirs: Context[];
+  readonly pins: boolean;
+  /** When its time is over, on the listening clock; infinite before it is given. */
+  until: number;
+}
+
+/** The keys that a transaction needs. Each key is in one list only. */
+export interface Wish {
+  /** Keys that this node coordinates itself. */
+  readonly own: readonly KeyPlace[];
+  readonly lent: ReadonlyMap<Peer, readonly KeyPlace[]>;
+  /** Stays the same when the transaction is tried again; 0 for a new one. */
+  readonly age: number;
+  /**
+   * What has to be read from R replicas, as it looks now.
+   * @param unlent keys that nobody has lent
+   */
+  readonly toRead: (unlent: readonly KeyPlace[]) => readonly KeyPlace[];
+  readonly read: (places: readonly KeyPlace[]) => Promise<unknown>;
+}
+
+/** The outcome of a transaction. One of these is called, once, and never from within `borrow`. */
+export interface Fate {
+  /** It has its keys, with everything there is of them: it runs now or not at all. */
+  ready(t: Transaction): void;
+  /** It has been put back and may be tried again. */
+  putBack(t: Transaction): void;
+  /** The keys could not be read. */
+  failed(error: unknown): void;
+}
+
+interface Lender {
+  readonly peer: Peer;
+  readonly places: readonly KeyPlace[];
+  /** What the lender has that was missing here, key by key; null before it has answered. */
+  lacking: (Lacking | null)[] | null;
+  /** How the keys are encoded (`Keyspace.looksOf`); empty from a lender that does not say. */
+  looks: number[];
+  pinned: boolean;
+}
+
+/** A command over keys of several coordinators, at the node that runs it. */
+export class Transaction {
+  readonly number: number;
+  readonly age: number;
+  readonly wish: Wish;
+  readonly fate: Fate;
+  readonly lenders = new Map<Peer, Lender>();
+  /** Keys that nobody lends. */
+  readonly unlent: KeyPlace[] = [];
+  claim: Claim | null = null;
+  /** It waits for lenders until then, and may run until then. */
+  until: number;
+  isAsked = false;
+  isReady = false;
+  isReading = false;
+  isPinning = false;
+  /** It has run, or was put back. */
+  isOver = false;
+
+  constructor(number: number, wish: Wish, age: number, fate: Fate, until: number) {
+    this.number = number;
+    this.wish = wish;
+    this.age = age;
+    this.fate = fate;
+    this.until = until;
+  }
+}
+
+export interface LendsParts {
+  store: Store;
+  self: string;
+  peers: Pick<Peers, 'listened'>;
+  clock: Clock;
+  locks: Locks;
+  /** May this node lend keys of the partition: is it a home that coordinates, and does it serve? */
+  mayLend(partition: number): boolean;
+  /** Does this node know that it has missed no write to the partition? */
+  hasTenure(partition: number): boolean;
+  /** Reads a key from R replicas. */
+  read(place: KeyPlace): Promise<unknown>;
+  /** Resolves when everything written to the slot's keys so far stands or is undone; null if it does already. */
+  decided(slot: number): Promise<void> | null;
+  /** Sends what this tick has written, before what is sent next. */
+  flush(): void;
+  /** Sends a borrower all of a long key; resolves when it has arrived. */
+  sendAll(peer: Peer, place: KeyPlace): Promise<boolean>;
+  /** Joins what a lender has. */
+  merge(place: KeyPlace, theirs: Lacking): void;
+  /** Calls back when everything that the peer has sent is applied. */
+  whenTaken(peer: Peer, tell: () => void): void;
+  /** Something must be sent at the end of the tick. */
+  wake(): void;
+}
+
+export class Lends {
+  /** Lends: given, refused, taken back for an older transaction, timed out, returned too late; borrowed. */
+  readonly stats = { given: 0, refused: 0, recalled: 0, expired: 0, late: 0, taken: 0 };
+  private readonly lends = new Map<string, Lend>();
+  private readonly transactions = new Map<number, Transaction>();
+  private lastNumber = 0;
+  private readonly w = new ByteWriter(4096);
+  private readonly parts: LendsParts;
+
+  constructor(parts: LendsParts) {
+    this.parts = parts;
+  }
+
+  /** Lends given, and transactions under way. */
+  get outstanding(): number {
+    return this.lends.size + this.transactions.size;
+  }
+
+  private get now(): number {
+    return this.parts.peers.listened(this.parts.clock.monotonic());
+  }
+
+  // ------------------------------------------------------------------ the lender
+
+  /** Takes a LEND. */
+  takeLend(peer: Peer, r: ByteReader): void {
+    const { keys } = this.parts.store;
+    const number = r.u53();
+    const age = r.u53();
+    const pins = (r.u8() & PINS) !== 0;
+    const places: KeyPlace[] = [];
+    const theirs: Context[] = [];
+    while (!r.done) {
+      const db = keys.databases[r.u8()];
+      if (db === undefined) throw new TruncatedError();
+      places.push(this.parts.store.placeOf(db, r.str()));
+      theirs.push(Context.decode(r));
+    }
+    const may = places.every((p) => this.parts.mayLend(keys.partitionOf(p.slot)));
+    if (!may || this.lends.size >= MAX_LENDS) {
+      this.refuse(peer, number);
+      return;
+    }
+    const name = { age, by: peer.id, number };
+    const granted = () => {
+      this.prepare(lend).catch(() => {
+        if (!lend.claim.over) this.refuse(peer, number);
+        this.end(lend);
+      });
+    };
+    const wounded = () => {
+      this.stats.recalled++;
+      this.recall(lend);
+    };
+    const claim = new Claim(name, places, granted, wounded);
+    const lend: Lend = { peer, number, claim, theirs, pins, until: Number.POSITIVE_INFINITY };
+    this.lends.set(nameOf(peer, number), lend);
+    this.parts.locks.take(claim);
+  }
+
+  private refuse(peer: Peer, number: number): void {
+    this.stats.refused++;
+    const { w } = this;
+    w.reset();
+    w.u53(number);
+    w.u8(REFUSED);
+    this.send(peer, LENT);
+  }
+
+  /** The keys belong to the borrower: it gets what there is of them once that is final. */
+  private async prepare(lend: Lend): Promise<void> {
+    const { store, hasTenure, read, decided, flush } = this.parts;
+    const { keys } = store;
+    const { claim, peer } = lend;
+    for (const place of claim.places) {
+      const open = decided(place.slot);
+      if (open !== null) await open;
+      if (claim.over) return;
+      if (!hasTenure(keys.partitionOf(place.slot))) await read(place);
+      if (claim.over) return;
+    }
+    await this.sendLong(lend);
+    while (claim.places.some((p) => !keys.isResident(p.db, p.key, p.slot)))
+      await store.residency.load([...claim.places]);
+    if (claim.over) return;
+    // nobody may learn of a write of this tick from this message before the write itself arrives
+    flush();
+    const looks = claim.places.map((place) => keys.looksOf(place));
+    const lacking = claim.places.map(({ db, key, slot }, i) => lackingOf(keys.object(db, key, slot), lend.theirs[i]));
+    const w = new ByteWriter(1024);
+    w.u53(lend.number);
+    w.u8(GRANTED);
+    for (const one of lacking) {
+      w.u8(one === null ? EQUAL : one instanceof Missed ? MISSED : DIFFERS);
+      if (one instanceof Missed) one.encode(w);
+      else if (one !== null) await store.residency.encode(w, one);
+    }
+    if (claim.over) return;
+    for (const one of looks) w.u8(one);
+    this.stats.given++;
+    claim.pinned = lend.pins;
+    lend.until = this.now + (lend.pins ? PINNED_MS : LEND_MS);
+    this.send(peer, LENT, w);
+  }
+
+  /**
+   * Sends a long key ahead if the borrower lacks more of it than is remembered. The borrower may have given up by then;
+   * when it asks again it has the key.
+   */
+  private async sendLong({ claim, theirs, peer }: Lend): Promise<void> {
+    const { store, sendAll } = this.parts;
+    const { keys } = store;
+    for (const [i, place] of claim.places.entries()) {
+      const { db, key, slot } = place;
+      const seen = theirs[i];
+      while (!keys.isResident(db, key, slot)) await store.residency.load([place]);
+      const o = keys.object(db, key, slot);
+      if (!isLong(o) || missedOf(o, seen) !== null) continue;
+      const all = o!.context();
+      if (claim.over) return;
+      if (!(await sendAll(peer, place))) throw new Error('the key could not be sent');
+      theirs[i] = all;
+    }
+  }
+
+  /** Takes a PIN. */
+  takePin(peer: Peer, r: ByteReader): void {
+    const number = r.u53();
+    const lend = this.lends.get(nameOf(peer, number));
+    const holds = lend?.claim.held && !lend.claim.over;
+    if (holds) {
+      lend.claim.pinned = true;
+      lend.until = this.now + PINNED_MS;
+    }
+    const { w } = this;
+    w.reset();
+    w.u53(number);
+    w.u8(holds ? GRANTED : REFUSED);
+    this.send(peer, PINNED);
+  }
+
+  /** Takes a RETURN. What the borrower has written came before it, and is applied before anybody sees the keys. */
+  takeReturn(peer: Peer, r: ByteReader): void {
+    const lend = this.lends.get(nameOf(peer, r.u53()));
+    const looks = readLooks(r);
+    if (lend === undefined) {
+      this.stats.late++;
+      return;
+    }
+    this.parts.whenTaken(peer, () => {
+      if (!lend.claim.over) this.setLooks(lend.claim.places, looks);
+      this.end(lend);
+    });
+  }
+
+  private setLooks(places: readonly KeyPlace[], looks: readonly number[]): void {
+    for (const [i, one] of looks.entries()) if (i < places.length) this.parts.store.keys.setLooks(places[i], one);
+  }
+
+  private end(lend: Lend): void {
+    const name = nameOf(lend.peer, lend.number);
+    if (this.lends.get(name) === lend) this.lends.delete(name);
+    this.parts.locks.end(lend.claim);
+  }
+
+  /** Ends a lend that the borrower has not returned. */
+  private recall(lend: Lend): void {
+    this.end(lend);
+    const { w } = this;
+    w.reset();
+    w.u53(lend.number);
+    this.send(lend.peer, RECALL);
+  }
+
+  // ------------------------------------------------------------------ the borrower
+
+  /** Asks for all keys at once. The outcome is told later. */
+  borrow(wish: Wish, fate: Fate): void {
+    const age = wish.age || hlcOfMs(this.parts.clock.now());
+    const t = new Transaction(++this.lastNumber, wish, age, fate, this.now + ASK_MS);
+    this.transactions.set(t.number, t);
+    const { keys, residency } = this.parts.store;
+    const begin = () => {
+      if (!t.isOver) this.ask(t);
+    };
+    // a key on disk can't be compared, and the command would have to wait for it while it holds the others
+    const all = [...wish.own, ...[...wish.lent.values()].flat()];
+    const missing = all.filter((p) => !keys.isResident(p.db, p.key, p.slot));
+    if (missing.length === 0) queueMicrotask(begin);
+    else residency.load(missing).then(begin, (error) => this.fail(t, error));
+  }
+
+  /** Has a command that will run here borrowed this key, or asked for it? */
+  isBorrowed({ db, key }: KeyPlace): boolean {
+    if (this.transactions.size === 0) return false;
+    const isIt = (p: KeyPlace) => p.key === key && p.db === db;
+    for (const t of this.transactions.values())
+      if (!t.isOver) for (const places of t.wish.lent.values()) if (places.some(isIt)) return true;
+    return false;
+  }
+
+  private ask(t: Transaction): void {
+    const { own, lent } = t.wish;
+    const { w } = this;
+    const { keys } = this.parts.store;
+    if (own.length > 0) {
+      const granted = () => this.goOn(t);
+      t.claim = new Claim({ age: t.age, by: this.parts.self, number: t.number }, own, granted, () => this.putBack(t));
+      this.parts.locks.take(t.claim);
+      if (t.isOver) return;
+    }
+    const alone = lent.size === 1 && (t.claim === null || t.claim.held) && t.wish.toRead([]).length === 0;
+    for (const [peer, places] of lent) {
+      w.reset();
+      w.u53(t.number);
+      w.u53(t.age);
+      w.u8((alone ? PINS : 0) | SEEN);
+      for (const { db, key, slot } of places) {
+        w.u8(db.index);
+        w.str(key);
+        const o = keys.isResident(db, key, slot) ? keys.object(db, key, slot) : null;
+        (o?.context() ?? new Context()).encode(w);
+      }
+      if (this.send(peer, LEND)) t.lenders.set(peer, { peer, places, lacking: null, looks: [], pinned: alone });
+      else t.unlent.push(...places);
+    }
+    if (alone) this.commitsBy(t);
+    t.isAsked = true;
+    this.goOn(t);
+  }
+
+  /** Asks to pin now; from here on it has this long to write. */
+  private commitsBy(t: Transaction): void {
+    t.until = this.now + COMMIT_MS;
+  }
+
+  /** Takes a LENT. */
+  async takeLent(peer: Peer, r: ByteReader): Promise<void> {
+    const t = this.transactions.get(r.u53());
+    const lender = t?.lenders.get(peer);
+    if (t === undefined || lender === undefined || t.isOver) return;
+    if (r.u8() === REFUSED) {
+      t.lenders.delete(peer);
+      t.unlent.push(...lender.places);
+    } else {
+      const lacking: (Lacking | null)[] = [];
+      for (let n = lender.places.length; n > 0; n--) {
+        const form = r.u8();
+        if (form === DIFFERS && r.end - r.pos > PART_BYTES) await this.parts.store.residency.readAhead(r.buf, r.pos);
+        lacking.push(form === EQUAL ? null : form === MISSED ? Missed.decode(r) : decodeState(r));
+      }
+      this.stats.taken++;
+      lender.lacking = lacking;
+      lender.looks = readLooks(r);
+    }
+    this.goOn(t);
+  }
+
+  /** Takes a PINNED. */
+  takePinned(peer: Peer, r: ByteReader): void {
+    const t = this.transactions.get(r.u53());
+    const lender = t?.lenders.get(peer);
+    if (t === undefined || lender === undefined || t.isOver) return;
+    if (r.u8() === REFUSED) {
+      this.putBack(t);
+      return;
+    }
+    lender.pinned = true;
+    this.goOn(t);
+  }
+
+  /** Takes a RECALL. A transaction that has run continues without this lender: its writes are firm. */
+  takeRecall(peer: Peer, r: ByteReader): void {
+    const t = this.transactions.get(r.u53());
+    if (t === undefined || !t.lenders.has(peer) || t.isOver) return;
+    if (t.isReady) t.lenders.delete(peer);
+    else this.putBack(t);
+  }
+
+  /** Takes the next step, if it is known. */
+  private goOn(t: Transaction): void {
+    if (!t.isAsked || t.isOver || t.isReady || t.isReading) return;
+    if (t.claim !== null && !t.claim.held) return;
+    for (const { lacking } of t.lenders.values()) if (lacking === null) return;
+    if (!t.isPinning) {
+      t.isReading = true;
+      this.gather(t).then(
+        () => {
+          t.isReading = false;
+          if (!t.isOver) this.pin(t);
+        },
+        (error) => this.fail(t, error),
+      );
+      return;
+    }
+    for (const { pinned } of t.lenders.values()) if (!pinned) return;
+    t.isReady = true;
+    if (t.claim !== null) t.claim.pinned = true;
+    t.fate.ready(t);
+  }
+
+  /** Merges everything there is of the keys. */
+  private async gather(t: Transaction): Promise<void> {
+    const { store, merge } = this.parts;
+    for (const { places, lacking, looks } of t.lenders.values()) {
+      for (let i = 0; i < places.length; i++) {
+        const { db, key, slot } = places[i];
+        const theirs = lacking![i];
+        if (theirs === null) continue;
+        if (theirs instanceof Missed) await applyAhead(store, places[i], theirs);
+        while (!store.keys.isResident(db, key, slot)) await store.residency.load([places[i]]);
+        merge(places[i], theirs);
+      }
+      this.setLooks(places, looks);
+    }
+    const places = t.wish.toRead(t.unlent);
+    if (places.length > 0) await t.wish.read(places);
+  }
+
+  private pin(t: Transaction): void {
+    t.isPinning = true;
+    const { w } = this;
+    for (const lender of t.lenders.values()) {
+      if (lender.pinned) continue;
+      this.commitsBy(t);
+      w.reset();
+      w.u53(t.number);
+      this.send(lender.peer, PIN);
+    }
+    if (t.lenders.size === 0) this.commitsBy(t);
+    this.goOn(t);
+  }
+
+  /** May it run now? Its lenders keep their keys for longer than that. */
+  mayRun(t: Transaction): boolean {
+    return t.isReady && !t.isOver && this.now <= t.until;
+  }
+
+  /** It has run and its reply may go out, or it will not run: work on its keys continues. */
+  giveBack(t: Transaction): void {
+    t.isOver = true;
+    this.transactions.delete(t.number);
+    const { w } = this;
+    for (const { peer, places } of t.lenders.values()) {
+      w.reset();
+      w.u53(t.number);
+      // what has not been merged says nothing
+      if (t.isReady) for (const place of places) w.u8(this.parts.store.keys.looksOf(place));
+      this.send(peer, RETURN);
+    }
+    if (t.claim !== null) this.parts.locks.end(t.claim);
+  }
+
+  /** Gives its keys back before any effect shows. */
+  private putBack(t: Transaction): void {
+    if (t.isOver) return;
+    this.giveBack(t);
+    queueMicrotask(() => t.fate.putBack(t));
+  }
+
+  private fail(t: Transaction, error: unknown): void {
+    if (t.isOver) return;
+    this.giveBack(t);
+    t.fate.failed(error);
+  }
+
+  // ------------------------------------------------------------------ failures
+
+  /** The peer's link is gone: it is no longer a borrower or a lender. */
+  lost(peer: Peer): void {
+    for (const lend of [...this.lends.values()]) if (lend.peer === peer) this.end(lend);
+    this.withoutLender(peer);
+  }
+
+  /** The peer is not waited for any longer. It may be writing to pinned keys at this moment, so these stay lent. */
+  suspected(peer: Peer): void {
+    for (const lend of [...this.lends.values()]) if (lend.peer === peer && !lend.claim.pinned) this.recall(lend);
+    this.withoutLender(peer);
+  }
+
+  private withoutLender(peer: Peer): void {
+    for (const t of [...this.transactions.values()]) if (t.lenders.has(peer) && !t.isReady) this.putBack(t);
+  }
+
+  /** Ends what takes too long. Called every few ms. */
+  sweep(): void {
+    if (this.outstanding === 0) return;
+    const { now } = this;
+    for (const lend of [...this.lends.values()]) {
+      if (now <= lend.until) continue;
+      this.stats.expired++;
+      this.recall(lend);
+    }
+    for (const t of [...this.transactions.values()]) if (!t.isReady && now > t.until) this.putBack(t);
+  }
+
+  private send(peer: Peer, kind: number, w = this.w): boolean {
+    const sent = peer.link?.send(kind, w.buf, 0, w.pos) ?? false;
+    if (sent) this.parts.wake();
+    return sent;
+  }
+}
+
+/** What a borrower lacks of a key; null if it has the same. */
+function lackingOf(o: StoredKey | null, theirs: Context): Lacking | null {
+  if ((o?.contextHash() ?? 0) === theirs.hash()) return null;
+  return missedOf(o, theirs) ?? allOf(o);
+}
+
+/** How keys are encoded: at the end of a message, if the peer says it. */
+function readLooks(r: ByteReader): number[] {
+  const looks: number[] = [];
+  while (!r.done) looks.push(r.u8());
+  return looks;
+}
+
+function nameOf(peer: Peer, number: number): string {
+  return `${peer.id}/${number}`;
+}

@@ -1,0 +1,126 @@
+/**
+ * One link is down, and both of its ends reach the other nodes. Each end would take over the other's partitions, and
+ * these would have two coordinators for as long as it lasts. So both ends *step aside*
+ * (`cluster/repair/lagging-peers`), and a node that all reach coordinates.
+ *
+ * A node that loses a peer asks other members whether they reach it. One that does has the peer step aside. Each end
+ * tells everybody of both. The asker runs no command until it has an answer, for at most HOLD_MS: a node that has died
+ * or stands still gives none. It asks again while the link is down, and the ends come back when it is up
+ * again or nobody asks any more.
+ */
+import type { ByteWriter } from '../../base/bytes.ts';
+import type { Clock, Timers } from '../../ports/clock.ts';
+import type { Log } from '../../ports/log.ts';
+import type { Peer, Peers } from '../bus/peers.ts';
+import { ASK_DETOUR, type Rpc } from '../bus/rpc.ts';
+import type { Ring } from './ring-state.ts';
+
+/** Commands wait this long for an answer, in ms, besides two round trips. */
+export const HOLD_MS = 50;
+/** How often a node asks, and how long an answer holds, in ms. */
+const ASK_MS = 250;
+const ASIDE_MS = 750;
+/** A member that was never reached has this long for its link, in ms: it has just joined, or this node has. */
+const MEET_MS = 1500;
+/** Members that are asked. */
+const MOST_ASKED = 3;
+
+interface Parts {
+  peers: Peers;
+  ring: Ring;
+  rpc: Rpc;
+  clock: Clock;
+  timers: Timers;
+  log: Log;
+  /** Other nodes are aside now, or commands need not wait any longer. */
+  changed: () => void;
+}
+
+export class Detours {
+  /** Questions that commands wait for. */
+  holds = 0;
+  private readonly parts: Parts;
+  /**
+   * This node's dead links by their other end: a node that reaches both, and until when that holds, in monotonic ms.
+   */
+  private readonly dead = new Map<string, { via: string; until: number }>();
+  /** Members that are not reached, and from when on they are asked about. */
+  private missing = new Map<string, number>();
+  private nextAsk = 0;
+
+  constructor(parts: Parts) {
+    this.parts = parts;
+    parts.rpc.on(ASK_DETOUR, (from, r) => this.answer(from.id, r.str(), r.str()));
+  }
+
+  get aside(): Iterable<string> {
+    return this.dead.size === 0 ? [] : [this.parts.peers.self, ...this.dead.keys()];
+  }
+
+  /** The node that reaches this one and the other, if the link between them is dead. */
+  via(other: string): Peer | undefined {
+    return this.parts.peers.byId.get(this.dead.get(other)?.via ?? '');
+  }
+
+  /** A peer that was not healthy is again. */
+  met(peer: Peer): void {
+    if (this.dead.delete(peer.id)) this.parts.changed();
+  }
+
+  /** A peer that was healthy is not any more. */
+  lost(peer: Peer): void {
+    const { peers, ring, timers, changed } = this.parts;
+    this.missing.set(peer.id, 0);
+    const asked = ring.isOwner(peer.id) ? this.ask(peer.id) : [];
+    if (asked.length === 0) return;
+    this.holds++;
+    const late = new Promise<void>((resolve) => timers.after(HOLD_MS + 2 * peers.latencyMs(peer), resolve));
+    void Promise.race([late, Promise.any(asked).catch(() => {})]).then(() => {
+      if (--this.holds === 0) changed();
+    });
+  }
+
+  sweep(now: number): void {
+    const { peers, ring, changed } = this.parts;
+    if (now < this.nextAsk) return;
+    this.nextAsk = now + ASK_MS;
+    const missing = ring.members.filter((id) => !peers.isHealthy(id));
+    this.missing = new Map(missing.map((id) => [id, this.missing.get(id) ?? now + MEET_MS]));
+    for (const [id, from] of this.missing) if (from <= now) void Promise.allSettled(this.ask(id));
+    const over = [...this.dead].filter(([, { until }]) => until <= now);
+    for (const [name] of over) this.dead.delete(name);
+    if (over.length > 0) changed();
+  }
+
+  private ask(lost: string): Promise<unknown>[] {
+    const { peers, ring } = this.parts;
+    const others = ring.members.filter((id) => id !== peers.self && peers.isHealthy(id)).slice(0, MOST_ASKED);
+    return others.map((id) => this.call(id, peers.self, lost).then(() => this.found(id, lost)));
+  }
+
+  private call(id: string, asker: string, lost: string): Promise<unknown> {
+    const fill = (w: ByteWriter) => {
+      w.str(asker);
+      w.str(lost);
+    };
+    return this.parts.rpc.call(this.parts.peers.get(id), ASK_DETOUR, fill, ASK_MS);
+  }
+
+  private async answer(from: string, asker: string, lost: string): Promise<void> {
+    const { peers, clock } = this.parts;
+    if (!peers.isHealthy(lost)) throw new Error('it is not reached from here either');
+    if (lost !== peers.self) await this.call(lost, asker, lost);
+    else if (peers.detector.hasStalled(clock.monotonic(), ASK_MS)) throw new Error('this node has stood still');
+    else this.found(from, asker);
+  }
+
+  /** The link to another node is dead, and `via` reaches both. */
+  private found(via: string, other: string): void {
+    const { clock, log, changed } = this.parts;
+    const isNew = !this.dead.has(other);
+    this.dead.set(other, { via, until: clock.monotonic() + ASIDE_MS });
+    if (!isNew) return;
+    log.info({ peer: other.slice(0, 8) }, 'the link to a node is down, and others reach both: these coordinate');
+    changed();
+  }
+}

@@ -1,0 +1,86 @@
+/**
+ * Two servers may run with one identity, because somebody has copied a data directory. The one that has links keeps
+ * them. The other is told so by every peer that it dials, and gives way: it serves nothing until it is started again.
+ */
+import type { MembershipParts } from './membership.ts';
+
+/** A node that is superseded again within this time is superseded for the same reason, in ms. */
+const SUPERSEDED_MS = 60_000;
+/**
+ * A node that is superseded this often for the same reason gives way: another server answers each of its sessions. One
+ * whose disk went back is superseded once for each session that peers remember.
+ */
+const MAX_SUPERSEDED = 5;
+/**
+ * A node gives way when its peers have had links with another server instead for this long, in ms. Before, the other
+ * may be the dying process that this one replaces.
+ */
+export const TWIN_PATIENCE_MS = 5000;
+/** Sessions that two servers begin at the same moment differ by chance, by up to this. */
+const SESSION_LEAP = 1000;
+
+export class Twin {
+  /** Another server runs with this node's identity, and this one serves nothing any more. */
+  hasGivenWay = false;
+  onGiveWay: () => void = () => {};
+  private readonly parts: MembershipParts;
+  private supersededAt = Number.NEGATIVE_INFINITY;
+  private timesSuperseded = 0;
+  /** A new session is being saved. */
+  private renewing = false;
+  /** Since when peers have links with another server instead of this one; null if they have not. */
+  private since: number | null = null;
+
+  constructor(parts: MembershipParts) {
+    this.parts = parts;
+  }
+
+  /** Peers know a later session of this node. */
+  supersede(session: number): void {
+    if (this.hasGivenWay || this.renewing) return;
+    const { clock, log, random } = this.parts;
+    const now = clock.monotonic();
+    if (now - this.supersededAt > SUPERSEDED_MS) {
+      this.timesSuperseded = 0;
+      log.error(
+        { session },
+        'peers know a later session of this node: its disk went back, or another server runs with a copy of its data directory. ' +
+          'It goes on as a new session; if there is another server, stop one of them and start it with an empty directory',
+      );
+    }
+    this.supersededAt = now;
+    if (++this.timesSuperseded < MAX_SUPERSEDED) this.renew(session + Math.floor(random.next() * SESSION_LEAP));
+    else this.giveWay();
+  }
+
+  private renew(session: number): void {
+    this.renewing = true;
+    this.parts.superseded(session).finally(() => {
+      this.renewing = false;
+    });
+  }
+
+  /** A peer has no link for this server, because it has one with another of the same identity. */
+  found(session: number): void {
+    // both may have been started with the same actor
+    if (this.since === null && !this.renewing) this.renew(session);
+    this.since ??= this.parts.clock.monotonic();
+  }
+
+  step(isLinked: boolean): void {
+    if (this.since === null || this.hasGivenWay) return;
+    if (isLinked) this.since = null;
+    else if (this.parts.clock.monotonic() - this.since > TWIN_PATIENCE_MS) this.giveWay();
+  }
+
+  private giveWay(): void {
+    this.hasGivenWay = true;
+    this.parts.log.error(
+      {},
+      'another server runs with the identity of this node: one of them has a copy of the data directory. ' +
+        'This one serves nothing any more. Stop it, and start it with an empty directory',
+    );
+    this.parts.bus.retire();
+    this.onGiveWay();
+  }
+}

@@ -1,0 +1,106 @@
+/**
+ * A member's side of joining (paper 4.8): it gives the asker the charter and the layout, and with `cluster-auto-join
+ * yes` commits a layout that has it in, in place of its former self if it has one (`member-replacement`).
+ */
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { Timer } from '../../ports/clock.ts';
+import { claim } from '../../ring/claim.ts';
+import { canonicalMembers } from '../../ring/layout.ts';
+import type { Peer } from '../bus/peers.ts';
+import { type JoinRequest, readRequest, writeAnswer } from './join-message.ts';
+import { othersHaveAll, predecessorOf, SILENT_MS } from './member-replacement.ts';
+import type { Membership, MembershipParts } from './membership.ts';
+
+/** Nodes that ask within this time join with one layout, in ms. */
+const JOIN_BATCH_MS = 150;
+
+export class Admitting {
+  private readonly parts: MembershipParts;
+  private readonly membership: Membership;
+  private readonly joiners = new Map<string, JoinRequest>();
+  /** For joiners that have a namesake: since when they ask, in monotonic ms. */
+  private readonly askedAt = new Map<string, number>();
+  private timer: Timer | null = null;
+
+  constructor(parts: MembershipParts, membership: Membership) {
+    this.parts = parts;
+    this.membership = membership;
+  }
+
+  stop(): void {
+    this.timer?.cancel();
+  }
+
+  answer(peer: Peer, r: ByteReader, w: ByteWriter): void {
+    const { membership } = this;
+    const { ring } = membership;
+    const request = readRequest(r);
+    const { id } = canonicalMembers([{ ...request.member, weight: 1 }])[0];
+    if (id !== peer.id) throw new Error('a node asks for itself');
+    if (ring.layout === null || membership.isExpelled) throw new Error('the node that was asked belongs to no cluster');
+    if (request.partitions !== ring.partitions)
+      throw new Error(`the cluster has ${ring.partitions} partitions: set cluster-partitions ${ring.partitions}`);
+    if (membership.hasExpelled(id))
+      throw new Error('this node was expelled: it can join again with an empty directory');
+    const { identity, keys } = this.parts.store;
+    if (membership.merging.isChanging) throw new Error('the node that was asked is busy with another one');
+    if (request.databases.some((db) => (keys.databases[db]?.floor ?? 0) >= Math.max(1, request.since)))
+      throw new Error(membership.merging.makeRoomFor(id));
+    const isNew = request.wants && !ring.isMember(id) && !membership.isLeaving(id) && membership.isMember;
+    const { replaces, delay } = isNew ? this.judge(request) : { replaces: null, delay: '' };
+    if (isNew && delay === '') {
+      this.joiners.set(id, request);
+      this.timer ??= this.parts.timers.after(JOIN_BATCH_MS, () => this.takeIn());
+    }
+    writeAnswer(w, ring, { charter: identity, succeeds: replaces !== null, delay, names: membership.book.names });
+  }
+
+  /** Whose place the joiner takes, and why it has to wait for that. */
+  private judge({ member, name }: JoinRequest): { replaces: string | null; delay: string } {
+    const { membership } = this;
+    const { ring, book } = membership;
+    const members = ring.layout!.members.map((m) => ({
+      ...(membership.memberOf(m.id) ?? m),
+      name: book.names.get(m.id) ?? '',
+    }));
+    const former = predecessorOf({ ...member, name: name || this.parts.seeds.nameOf(member.bus) }, members);
+    if (former === null || former === membership.self) return { replaces: null, delay: '' };
+    const now = this.parts.clock.monotonic();
+    const askedAt = this.askedAt.get(member.id) ?? now;
+    this.askedAt.set(member.id, askedAt);
+    const silentMs = membership.silentMs(former);
+    // what is heard of it later than this can't have been under way when the joiner came
+    if (now - silentMs > askedAt + SILENT_MS) return { replaces: null, delay: '' };
+    const who = `member ${former.slice(0, 8)} has the name of this node`;
+    if (silentMs < SILENT_MS) return { replaces: former, delay: `${who}, and was heard of a moment ago` };
+    if (othersHaveAll(former, ring, (id) => this.parts.peers.isHealthy(id) && !membership.hasExpelled(id)))
+      return { replaces: former, delay: '' };
+    const advice = `start the other members, or give it up with gramme plan --remove ${former.slice(0, 8)}`;
+    return { replaces: former, delay: `${who}, and no other home of some of its partitions is up: ${advice}` };
+  }
+
+  /** Commits a layout with all nodes that have asked. */
+  private takeIn(): void {
+    this.timer = null;
+    const { membership } = this;
+    const { layout } = membership.ring;
+    const asked = [...this.joiners.values()];
+    this.joiners.clear();
+    if (layout === null || !membership.isMember) return;
+    let members = [...layout.members];
+    let joined = 0;
+    for (const request of asked) {
+      const { id } = request.member;
+      const { replaces, delay } = this.judge(request);
+      if (delay !== '' || members.some((m) => m.id === id)) continue;
+      if (replaces !== null) membership.expel(replaces, `node ${id.slice(0, 8)}, which has come in its place`);
+      members = [...members.filter((m) => m.id !== replaces), request.member];
+      this.askedAt.delete(id);
+      joined++;
+    }
+    if (joined === 0) return;
+    const next = claim(layout, members, { n: membership.ring.n });
+    this.parts.log.info({ version: next.version, members: members.length }, 'new members: a new layout');
+    membership.advance(next);
+  }
+}

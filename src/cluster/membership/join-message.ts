@@ -1,0 +1,93 @@
+/** The question JOIN and its answer (docs/BUS.md). Earlier releases end both before the fields that they don't know. */
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { Member } from '../../ring/layout.ts';
+import type { Charter } from '../../store/identity.ts';
+import { readTexts, writeTexts } from './address-book.ts';
+import { Ring, type RingState } from './ring-state.ts';
+
+export interface JoinRequest {
+  /** It wants to be a member; otherwise it only needs the charter and the layout. */
+  readonly wants: boolean;
+  readonly member: Member;
+  readonly partitions: number;
+  /** Its stable name (`member-replacement`); '' for none. */
+  readonly name: string;
+  /** The databases in which it brings keys of its own, and a stamp that none of these is older than. */
+  readonly databases: readonly number[];
+  readonly since: number;
+}
+
+export interface JoinAnswer {
+  readonly charter: Charter;
+  readonly ring: RingState | null;
+  /** The asker is to take a member's place. */
+  readonly succeeds: boolean;
+  /** Why it is not made a member yet; '' if nothing is in the way. */
+  readonly delay: string;
+  /** Stable names by node id. */
+  readonly names: ReadonlyMap<string, string>;
+}
+
+function readList<T>(r: ByteReader, read: () => T): T[] {
+  const list: T[] = [];
+  for (let n = r.varint(); n > 0; n--) list.push(read());
+  return list;
+}
+
+export function writeRequest(
+  w: ByteWriter,
+  { wants, member: m, partitions, name, databases, since }: JoinRequest,
+): void {
+  w.u8(wants ? 1 : 0);
+  for (const s of [m.id, m.host, m.zone, m.bus, m.client]) w.str(s);
+  w.varint(m.weight);
+  w.varint(partitions);
+  w.str(name);
+  w.u53(since);
+  w.varint(databases.length);
+  for (const db of databases) w.varint(db);
+}
+
+export function readRequest(r: ByteReader): JoinRequest {
+  const wants = r.u8() === 1;
+  const member = { id: r.str(), host: r.str(), zone: r.str(), bus: r.str(), client: r.str(), weight: r.varint() };
+  const partitions = r.varint();
+  if (r.done) return { wants, member, partitions, name: '', since: 0, databases: [] };
+  return { wants, member, partitions, name: r.str(), since: r.u53(), databases: readList(r, () => r.varint()) };
+}
+
+export function writeAnswer(w: ByteWriter, ring: Ring, answer: Omit<JoinAnswer, 'ring'>): void {
+  const { charter } = answer;
+  w.str(charter.clusterId);
+  w.str(charter.tokenKey);
+  ring.encode(w);
+  w.str(charter.tokenCluster);
+  w.u53(charter.founded);
+  w.varint(charter.era);
+  w.varint(charter.lifted.length);
+  for (const floor of charter.lifted) w.u53(floor);
+  w.varint(charter.origins.length);
+  for (const id of charter.origins) w.str(id);
+  w.u8(answer.succeeds ? 1 : 0);
+  w.str(answer.delay);
+  writeTexts(w, answer.names);
+}
+
+export function readAnswer(r: ByteReader): JoinAnswer {
+  const [clusterId, tokenKey] = [r.str(), r.str()];
+  const ring = Ring.decode(r);
+  if (ring === null || r.done) {
+    const charter = { clusterId, tokenKey, tokenCluster: clusterId, founded: 0, era: 0, lifted: [], origins: [] };
+    return { charter, ring, succeeds: false, delay: '', names: new Map() };
+  }
+  const charter = {
+    clusterId,
+    tokenKey,
+    tokenCluster: r.str(),
+    founded: r.u53(),
+    era: r.varint(),
+    lifted: readList(r, () => r.u53()),
+    origins: readList(r, () => r.str()),
+  };
+  return { charter, ring, succeeds: r.u8() === 1, delay: r.str(), names: readTexts(r) };
+}

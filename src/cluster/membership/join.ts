@@ -1,0 +1,309 @@
+/**
+ * How a node finds its cluster (paper 4.8). `join-acceptor` is the other side.
+ *
+ * A node without seeds founds a cluster of its own. One with seeds asks a member to take it in. Fresh nodes that know
+ * only each other agree on a founder: the one with the lowest id, once all seeds have been reached or some time has
+ * passed. The first seed may begin alone. If several clusters come of that, they merge when they meet
+ * (`cluster-merge`).
+ *
+ * Links with strangers (`cluster/bus/link-policy`) end here: nothing but JOIN is asked or answered on them.
+ */
+import { ByteReader } from '../../base/bytes.ts';
+import { claim } from '../../ring/claim.ts';
+import type { Member } from '../../ring/layout.ts';
+import type { Link } from '../bus/bus.ts';
+import { CLOSE_TEXTS } from '../bus/handshake.ts';
+import { compareClusters } from '../bus/link-policy.ts';
+import { ANSWER, CALL, GOSSIP, RING } from '../bus/messages.ts';
+import { Peer } from '../bus/peers.ts';
+import { ASK_JOIN, Rpc } from '../bus/rpc.ts';
+import { Admitting } from './join-acceptor.ts';
+import { type JoinAnswer, type JoinRequest, readAnswer, writeRequest } from './join-message.ts';
+import type { Membership, MembershipOptions, MembershipParts } from './membership.ts';
+
+/** How long a fresh node waits for its seeds before the nodes that are there found the cluster, in ms. */
+const FOUND_AFTER_MS = 3000;
+/** How long its links must have stayed the same before it founds one, in ms. */
+const SETTLE_MS = 300;
+const JOIN_RETRY_MS = 700;
+const JOIN_TIMEOUT_MS = 3000;
+/** A node that has a cluster shakes hands with a stranger anew after this long, in ms: one of them may have changed. */
+const STRANGER_MS = 2000;
+/** The log says what a node waits for after this long, and then when it changes or each minute, in ms. */
+const TELL_AFTER_MS = 3000;
+const TELL_AGAIN_MS = 60_000;
+
+interface Stranger {
+  readonly peer: Peer;
+  readonly link: Link;
+  /** Since when this node has both the link and a cluster, in monotonic ms. */
+  since: number;
+  /** It has a cluster: it said so in its HELLO, or has founded one since. */
+  belongs: boolean;
+}
+
+export class Joining {
+  /** This node takes the place of its former self. */
+  succeeds = false;
+  /** What it waits for, as the log has it; '' if it has not had to say. */
+  told = '';
+  private readonly parts: MembershipParts;
+  private readonly options: MembershipOptions;
+  private readonly membership: Membership;
+  private readonly admitting: Admitting;
+  private readonly strangers = new Map<string, Stranger>();
+  /** For questions to strangers and theirs. */
+  private readonly rpc: Rpc;
+  /** Since when it looks for a cluster, and when a link came or went, in monotonic ms. */
+  private started: number;
+  private linksChanged = 0;
+  private asking = false;
+  private nextAsk = 0;
+  private toldAt = 0;
+
+  constructor(parts: MembershipParts, options: MembershipOptions, membership: Membership) {
+    this.parts = parts;
+    this.options = options;
+    this.membership = membership;
+    this.started = parts.clock.monotonic();
+    this.admitting = new Admitting(parts, membership);
+    this.rpc = new Rpc({ listened: (now) => parts.peers.listened(now), answered() {} }, parts.clock);
+    for (const rpc of [this.rpc, parts.rpc]) rpc.on(ASK_JOIN, (peer, r, w) => this.admitting.answer(peer, r, w));
+  }
+
+  start(): void {
+    const { seeds, own } = this.parts;
+    this.started = this.parts.clock.monotonic();
+    if (this.membership.ring.layout === null && seeds.list.every((seed) => seed === own.bus)) this.found([]);
+  }
+
+  stop(): void {
+    this.admitting.stop();
+  }
+
+  // ------------------------------------------------------------------ links with strangers
+
+  linkUp(link: Link): void {
+    const peer = new Peer(link.nodeId);
+    peer.link = link;
+    this.linksChanged = this.parts.clock.monotonic();
+    this.strangers.set(peer.id, { peer, link, since: this.linksChanged, belongs: link.hello.clusterId !== '' });
+    if (this.areBothFresh(link)) this.membership.linkUp(link);
+    else this.nextAsk = 0;
+  }
+
+  /** Returns false if it was no stranger's. */
+  linkDown(link: Link): boolean {
+    const stranger = this.strangers.get(link.nodeId);
+    if (stranger?.link !== link) return false;
+    this.strangers.delete(link.nodeId);
+    this.linksChanged = this.parts.clock.monotonic();
+    this.rpc.lost(stranger.peer);
+    return true;
+  }
+
+  isStranger(link: Link): boolean {
+    return this.strangers.get(link.nodeId)?.link === link;
+  }
+
+  /** Fresh nodes gossip with each other, so that one of them can make a layout of all. */
+  areBothFresh(link: Link): boolean {
+    return this.membership.ring.layout === null && this.strangers.get(link.nodeId)?.belongs === false;
+  }
+
+  take(link: Link, kind: number, bytes: Buffer): void {
+    const stranger = this.strangers.get(link.nodeId)!;
+    if (kind === CALL) this.rpc.take(stranger.peer, new ByteReader(bytes)).catch(() => link.destroy());
+    else if (kind === ANSWER) this.rpc.taken(stranger.peer, new ByteReader(bytes));
+    else if (kind === GOSSIP && this.areBothFresh(link)) this.membership.take(link, kind, bytes, 0, bytes.length);
+    else if (kind === RING && !stranger.belongs) {
+      stranger.belongs = true;
+      this.nextAsk = 0;
+    }
+  }
+
+  // ------------------------------------------------------------------ steps
+
+  step(): void {
+    const { membership } = this;
+    const now = this.parts.clock.monotonic();
+    this.rpc.sweep(now);
+    if (membership.merging.isChanging || membership.isExpelled) return;
+    const strangers = [...this.strangers.values()];
+    if (membership.ring.layout === null) {
+      for (const x of strangers) x.since = now;
+      const contact = strangers.filter((x) => x.belongs).sort((a, b) => compareContacts(a.link, b.link))[0];
+      if (contact === undefined) this.seekFounder(now);
+      else this.ask(this.rpc, contact.peer);
+      return;
+    }
+    const older = strangers.find((x) => membership.merging.isOlder(x.link));
+    const later = strangers.find(
+      ({ link }) => link.hello.clusterId === link.own.clusterId && compareClusters(link.hello, link.own) < 0,
+    );
+    if (older !== undefined) this.leaveFor(older.link);
+    else if (later?.link.own.clusterId === membership.clusterId) this.ask(this.rpc, later.peer);
+    else if (this.wantsIn) {
+      const id = membership.ring.members.find((x) => this.parts.peers.isHealthy(x));
+      if (id !== undefined) this.ask(this.parts.rpc, this.parts.peers.get(id));
+    }
+    for (const { link, since } of strangers) {
+      const isWaitingJoiner = link.hello.clusterId === '' && link.own.clusterId !== '';
+      if (now - since > STRANGER_MS && !isWaitingJoiner && !this.asking) link.destroy();
+    }
+  }
+
+  /** Does this node wait to be made a member, without an operator? */
+  get wantsIn(): boolean {
+    const { membership } = this;
+    return this.options.autoJoin && !membership.isLeaving(membership.self) && !membership.isMember;
+  }
+
+  private leaveFor(link: Link): void {
+    const { clock, log } = this.parts;
+    this.started = clock.monotonic();
+    this.membership.merging
+      .leaveFor(link)
+      .catch((error) => log.error({ error: String(error) }, 'this node could not leave its cluster'))
+      .finally(() => {
+        this.started = clock.monotonic();
+      });
+  }
+
+  // ------------------------------------------------------------------ founding
+
+  /** The first layout of a new cluster. */
+  private found(others: Member[]): void {
+    const { membership } = this;
+    const layout = claim(null, [membership.memberOf(membership.self)!, ...others], {
+      n: this.options.n,
+      partitions: this.parts.store.keys.partitions,
+    });
+    this.parts.log.info({ members: layout.members.length }, 'founding a cluster');
+    membership.advance(layout);
+  }
+
+  /** No node in reach has a cluster: one of them founds it. */
+  private seekFounder(now: number): void {
+    const { book, self } = this.membership;
+    const reached = this.parts.seeds.list.map((seed) => book.reach(seed));
+    const waited = now - this.started;
+    if (waited > TELL_AFTER_MS) this.tell(this.reason());
+    if (!this.options.autoJoin || now - this.linksChanged < SETTLE_MS) return;
+    const fresh = [...this.strangers.keys()];
+    if (fresh.length === 0) {
+      if (reached[0]?.isOwn !== false && waited > 2 * FOUND_AFTER_MS) this.found([]);
+      return;
+    }
+    if (fresh.some((id) => id < self) || (waited < FOUND_AFTER_MS && !reached.every((x) => x.isComplete))) return;
+    const others = fresh.map((id) => this.membership.memberOf(id)).filter((m) => m !== null);
+    if (others.length === fresh.length) this.found(others);
+  }
+
+  /** For each seed that leads to no node: why not. */
+  private unreached(): string[] {
+    const { bus, seeds } = this.parts;
+    return seeds.list.flatMap((seed) => {
+      const { isOwn, isLinked } = this.membership.book.reach(seed);
+      const troubles = [seeds.troubleWith(seed), ...seeds.addressesOf(seed).map((x) => bus.troubleWith(x))];
+      return isOwn || isLinked ? [] : [`${seed}: ${troubles.find((x) => x !== null) ?? 'no answer'}`];
+    });
+  }
+
+  /** Why there is no cluster yet. */
+  private reason(): string {
+    const whys = this.unreached();
+    if (whys.length > 0) return `seeds can't be reached: ${whys.join('; ')}`;
+    return this.options.autoJoin
+      ? 'no node that was reached belongs to one'
+      : 'no node that was reached belongs to one: gramme plan and gramme commit make a cluster of them';
+  }
+
+  /** Why there may be another cluster that this one should be one with; null if nothing says so. */
+  get split(): string | null {
+    const { bus, seeds } = this.parts;
+    const { ring, clusterId, book, self } = this.membership;
+    if (ring.layout === null) return null;
+    for (const { link } of this.strangers.values())
+      if (link.hello.clusterId !== '' && link.hello.clusterId !== clusterId)
+        return `${link.hello.bus} belongs to another cluster with the same seeds`;
+    for (const seed of seeds.list)
+      for (const address of seeds.addressesOf(seed)) {
+        const trouble = bus.troubleWith(address) ?? '';
+        if (trouble.endsWith(CLOSE_TEXTS.cluster) || trouble.endsWith(CLOSE_TEXTS.copy))
+          return `seed ${seed}: ${trouble}`;
+      }
+    if (ring.name.version > 1 || !ring.isSole(self)) return null;
+    const silent = seeds.list.find((seed) => seeds.addressesOf(seed).length > 0 && !book.reach(seed).isComplete);
+    return silent === undefined || book.reach(silent).isOwn
+      ? null
+      : `it has begun alone, and has not met its seed ${silent}`;
+  }
+
+  /** Logs what it waits for, in one line. */
+  private tell(why: string): void {
+    const now = this.parts.clock.monotonic();
+    if (why === this.told && now - this.toldAt < TELL_AGAIN_MS) return;
+    this.told = why;
+    this.toldAt = now;
+    this.parts.log.warn({}, `waiting to join a cluster: ${why}`);
+  }
+
+  // ------------------------------------------------------------------ asking
+
+  private ask(rpc: Rpc, contact: Peer): void {
+    const now = this.parts.clock.monotonic();
+    if (this.asking || now < this.nextAsk) return;
+    this.asking = true;
+    this.nextAsk = now + JOIN_RETRY_MS;
+    const request = this.request(contact.link!);
+    rpc
+      .call(contact, ASK_JOIN, (w) => writeRequest(w, request), JOIN_TIMEOUT_MS)
+      .then((r) => this.answered(readAnswer(r), contact.id))
+      .catch((error) => this.tell(String((error as Error).message)))
+      .finally(() => {
+        this.asking = false;
+      });
+  }
+
+  private request({ hello }: Link): JoinRequest {
+    const { membership } = this;
+    const { store, own, seeds } = this.parts;
+    const { identity, keys } = store;
+    // a restored node that returns to its cluster brings nothing of its own
+    const bringsKeys = membership.ring.layout === null && !identity.origins.includes(hello.clusterId);
+    return {
+      wants: this.wantsIn,
+      member: membership.memberOf(membership.self)!,
+      partitions: keys.partitions,
+      name: own.name || seeds.nameOf(own.bus),
+      databases: bringsKeys ? keys.databases.filter((db) => db.keys > 0).map((db) => db.index) : [],
+      since: identity.since,
+    };
+  }
+
+  private async answered({ charter, ring, succeeds, delay, names }: JoinAnswer, from: string): Promise<void> {
+    const { membership } = this;
+    const { identity } = this.parts.store;
+    const isFresh = membership.ring.layout === null;
+    if (ring === null) throw new Error('the layout of the cluster can not be read');
+    if (membership.merging.isChanging || (!isFresh && charter.clusterId !== identity.clusterId)) return;
+    if (!membership.isMember) this.succeeds = succeeds;
+    if (delay !== '' && this.parts.clock.monotonic() - this.started > TELL_AFTER_MS) this.tell(delay);
+    if (!isFresh && charter.era <= identity.era) return membership.takeRing(ring, from);
+    await membership.merging.adopt(charter, () => {
+      for (const [id, name] of names) membership.book.names.set(id, name);
+      if (isFresh) membership.takeRing(ring, from);
+    });
+  }
+}
+
+/**
+ * Whom a fresh node asks first: the oldest cluster, a member, the lowest id. So nodes that ask at once ask the same.
+ */
+function compareContacts(a: Link, b: Link): number {
+  const isGuest = ({ hello }: Link) => (hello.clusterId !== '' && hello.standing?.isMember === false ? 1 : 0);
+  const isNew = ({ hello }: Link) => (hello.clusterId === '' ? 1 : 0);
+  const byCluster = isNew(a) - isNew(b) || compareClusters(a.hello, b.hello);
+  return isGuest(a) - isGuest(b) || byCluster || (a.nodeId < b.nodeId ? -1 : 1);
+}

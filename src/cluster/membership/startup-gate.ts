@@ -1,0 +1,62 @@
+/**
+ * A member that has just started waits for its links before it serves anything: its data is old, and others may have
+ * taken over. So does a node that was stalled, since its links may be gone without its knowledge. It does not wait for
+ * long, because the others may be gone.
+ */
+import type { Peers } from '../bus/peers.ts';
+import type { Ring } from './ring-state.ts';
+
+/** How long it listens for the others, in ms. While it stands still itself, their answers are not read. */
+const START_MS = 1500;
+
+export class Starting {
+  /** Is this node waiting? */
+  isOn = true;
+  /** Resolves when this node serves. */
+  readonly over: Promise<void>;
+  private end: () => void = () => {};
+  private since = 0;
+  /** Work in progress that must be finished first. */
+  private undone = 0;
+  private readonly ring: Ring;
+  private readonly peers: Peers;
+
+  constructor(ring: Ring, peers: Peers) {
+    this.ring = ring;
+    this.peers = peers;
+    this.over = new Promise((resolve) => {
+      this.end = resolve;
+    });
+  }
+
+  begin(now: number): void {
+    this.isOn = true;
+    this.since = this.peers.listened(now);
+  }
+
+  /** This must be finished before the node serves. */
+  waitFor(work: Promise<void>): void {
+    this.undone++;
+    work.finally(() => this.undone--);
+  }
+
+  /** Checks whether it may serve; returns true when it has just stopped waiting. */
+  ends(now: number): boolean {
+    if (!this.isOn) return false;
+    const { layout } = this.ring;
+    const listened = this.peers.listened(now);
+    if (layout === null) {
+      this.since = listened;
+      return false;
+    }
+    const missing = layout.members.some((x) => {
+      if (x.id === this.peers.self) return false;
+      const peer = this.peers.byId.get(x.id);
+      return peer === undefined || !(peer.isHealthy || peer.isGone);
+    });
+    if ((missing || this.undone > 0) && listened - this.since < START_MS) return false;
+    this.isOn = false;
+    this.end();
+    return true;
+  }
+}

@@ -1,0 +1,249 @@
+/**
+ * Anti-entropy (paper 4.7 and 4.9): replicas compare their trees and bring each other up to date. This file decides
+ * when each part has its turn:
+ *
+ * - *Rounds*: regularly with a random peer, and at once with one that has come back, the roots of all partitions that
+ *   both hold are compared; those that differ go through an exchange (`merkle-exchange`).
+ * - *Tenure* (`tenure`): what this node must compare before it coordinates a partition freely.
+ * - *Transfer* (`partition-transfer`): partitions that this node takes over.
+ * - *Strays* (`stray-handoff`): keys that it holds and others own.
+ * - *Reaping* (`tombstone-gc`): tombstones that are no longer needed.
+ *
+ * All of these run under the `Governor`, each in a task of its own, in pieces, so that one that rests delays no other.
+ * Tenure does not, because clients wait for it.
+ */
+import type { ByteReader } from '../../base/bytes.ts';
+import type { Timer } from '../../ports/clock.ts';
+import type { Peer, Peers } from '../bus/peers.ts';
+import type { Ring } from '../membership/ring-state.ts';
+import { type RepairParts, RepairStats } from './deps.ts';
+import { Exchanges } from './merkle-exchange.ts';
+import type { Trees } from './merkle-trees.ts';
+import { Transfers } from './partition-transfer.ts';
+import { Strays } from './stray-handoff.ts';
+import { Tenure } from './tenure.ts';
+import type { Governor } from './throttle.ts';
+import { REAP_PARTS, Reaping } from './tombstone-gc.ts';
+
+/** Pause between rounds with a random peer, in ms. */
+export const ROUND_MS = 10_000;
+/** Pause between checks for something to catch up on, hand over or take over, in ms. */
+const STEP_MS = 200;
+/** Simultaneous exchanges of a round. */
+const MAX_SESSIONS = 4;
+const STRAY_MS = 1000;
+/**
+ * Above this number of writes a second, rounds are BUSY_ROUNDS times as far apart. The governor does not notice this
+ * cost: comparing works out a term for each key that was written since the last time, on both sides, which reduces
+ * throughput and may leave latency alone. With fewer rounds a key that is written over and over is hashed less often.
+ */
+const BUSY_EVENTS = 2000;
+const BUSY_ROUNDS = 30;
+/** Confirmations without an effect are repeated after this long, in ms. */
+const CONFIRM_MS = 2000;
+/** All partitions are searched for tombstones within this time, in ms. */
+export const REAP_MS = 30_000;
+
+type Piece = <T>(work: () => Promise<T>) => Promise<T>;
+
+export class Repair {
+  private timer: Timer | null = null;
+  private nextRound = 0;
+  private nextConfirm = 0;
+  private eventsAtRound = 0;
+  private roundAt = 0;
+  /** When the last regular round was made. */
+  private lastRound = 0;
+  private nextStray = 0;
+  private nextReap = 0;
+  /** Tasks that are running. */
+  private readonly running = new Set<string>();
+  /** Peers to compare with as soon as possible. */
+  private readonly urgent = new Set<string>();
+  private readonly parts: RepairParts;
+  private readonly peers: Peers;
+  private readonly ring: Ring;
+  private readonly trees: Trees;
+  private readonly governor: Governor;
+  readonly stats = new RepairStats();
+  /** 1 for each partition of which this node knows that it has missed nothing. Each command looks at this. */
+  readonly tenure: Uint8Array;
+  private readonly exchanges: Exchanges;
+  private readonly tenures: Tenure;
+  private readonly transfers: Transfers;
+  private readonly strays: Strays;
+  private readonly reaping: Reaping;
+  /** Called when new homes begin to serve partitions. */
+  onSettled: () => void = () => {};
+
+  constructor(parts: RepairParts) {
+    this.parts = parts;
+    this.peers = parts.peers;
+    this.ring = parts.ring;
+    this.trees = parts.trees;
+    this.governor = parts.governor;
+    this.exchanges = new Exchanges(parts, this.stats);
+    this.tenures = new Tenure(parts, this.exchanges);
+    this.tenure = this.tenures.held;
+    this.transfers = new Transfers(parts, this.exchanges, this.stats);
+    this.transfers.onServed = (p) => this.tenures.lose(p);
+    this.transfers.onSettled = () => this.onSettled();
+    this.strays = new Strays(parts, this.stats);
+    this.reaping = new Reaping(parts, this.tenures, this.stats);
+  }
+
+  start(): void {
+    this.timer = this.parts.timers.every(STEP_MS, () => this.step());
+  }
+
+  stop(): void {
+    this.timer?.cancel();
+    this.timer = null;
+  }
+
+  // ------------------------------------------------------------------ what others ask and tell
+
+  /** Something may have been missed. */
+  loseTenure(): void {
+    this.tenures.lose();
+  }
+
+  /** This peer was away or is gone: partitions that it shares with this node may have had another coordinator. */
+  peerChanged(peer: Peer): void {
+    this.tenures.peerChanged(peer);
+    if (peer.isHealthy) this.urgent.add(peer.id);
+  }
+
+  /** Number of partitions with keys here that belong to others. */
+  get strayPartitions(): number {
+    return this.strays.count;
+  }
+
+  take(peer: Peer, r: ByteReader): void {
+    this.exchanges.take(peer, r);
+  }
+
+  takeConfirm(peer: Peer, r: ByteReader): void {
+    this.transfers.takeConfirm(peer, r);
+  }
+
+  sweep(now: number): void {
+    this.exchanges.sweep(now);
+  }
+
+  lost(peer: Peer): void {
+    this.exchanges.lost(peer);
+  }
+
+  // ------------------------------------------------------------------ steps
+
+  private step(): void {
+    if (this.ring.layout === null) return;
+    const now = this.parts.clock.monotonic();
+    this.run('tenure', () => this.tenures.gain());
+    if (now >= this.nextConfirm) {
+      this.nextConfirm = now + CONFIRM_MS;
+      this.transfers.repeatConfirmations();
+    }
+    this.run('transfers', () => this.transfers.step());
+    this.run('rounds', () => this.rounds(now));
+    if (now >= this.nextStray)
+      this.run('strays', () => {
+        this.nextStray = now + STRAY_MS;
+        return this.strays.handAllOver();
+      });
+    if (now >= this.nextReap)
+      this.run('reaping', () => {
+        this.nextReap = now + REAP_MS / REAP_PARTS;
+        return this.reaping.some();
+      });
+  }
+
+  /** Runs a task, unless it is running already. */
+  private run(name: string, task: () => Promise<void>): void {
+    if (this.running.has(name)) return;
+    this.running.add(name);
+    task()
+      .catch((error) => this.parts.log.debug({ task: name, error: String(error) }, 'a step of repair was interrupted'))
+      .finally(() => this.running.delete(name));
+  }
+
+  private async rounds(now: number): Promise<void> {
+    const { isBehind } = this.parts;
+    for (const id of [...this.urgent]) {
+      // hints bring it up to date with less work; the round finds what they do not know
+      if (isBehind(id) || isBehind(this.peers.self)) continue;
+      this.urgent.delete(id);
+      const peer = this.peers.byId.get(id);
+      if (!peer?.isHealthy) continue;
+      // an interrupted round is repeated, and so is one that could not compare everything yet
+      const whole = this.trees.readyCount === this.tenure.length;
+      const done = await this.round(peer).then(
+        () => true,
+        () => false,
+      );
+      if (!done || !whole) this.urgent.add(id);
+    }
+    if (now < this.nextRound) return;
+    const { events } = this.parts.store.keys.stats;
+    const busy = (events - this.eventsAtRound) * 1000 > BUSY_EVENTS * Math.max(1, now - this.roundAt);
+    this.eventsAtRound = events;
+    this.roundAt = now;
+    this.nextRound = now + ROUND_MS * (0.5 + this.parts.random.next());
+    if (busy && now - this.lastRound < ROUND_MS * BUSY_ROUNDS) return;
+    this.lastRound = now;
+    const well = [...this.peers.byId.values()].filter((x) => x.isHealthy);
+    if (well.length > 0) await this.round(well[Math.floor(this.parts.random.next() * well.length)]);
+  }
+
+  private shares(peer: Peer, p: number): boolean {
+    const homes = this.ring.homes(p);
+    return homes.includes(this.peers.self) && homes.includes(peer.id) && this.trees.isReady(p);
+  }
+
+  /**
+   * One round with one peer over all partitions that both hold.
+   * @param piece runs a part of it: as background work, unless somebody has asked for the round
+   */
+  async round(peer: Peer, piece: Piece = (work) => this.governor.piece(work)): Promise<void> {
+    this.stats.rounds++;
+    const shared: number[] = [];
+    for (let p = 0; p < this.ring.partitions; p++) if (this.shares(peer, p)) shared.push(p);
+    if (shared.length === 0) return;
+    let differ = await piece(() => this.exchanges.compareRoots(peer, shared));
+    if (differ.size === 0) return;
+    // what is under way makes roots differ for a moment
+    await this.pause(50);
+    const again = shared.filter((p) => differ.has(p));
+    differ = await piece(() => this.exchanges.compareRoots(peer, again));
+    const queue = [...differ];
+    const worker = async (): Promise<void> => {
+      for (let p = queue.pop(); p !== undefined; p = queue.pop()) {
+        const partition = p;
+        // the ring may have changed while it waited for its turn
+        await piece(async () => {
+          if (this.shares(peer, partition)) await this.exchanges.exchange(peer, partition);
+        });
+      }
+    };
+    await Promise.all(Array.from({ length: MAX_SESSIONS }, worker));
+  }
+
+  /**
+   * Rounds with all peers, now: `DYNAMO REPAIR`. Resolves with the number of differences found. An operator waits for
+   * it, so it is not background work.
+   */
+  async repairAll(only: number | null): Promise<number> {
+    const before = this.stats.differences;
+    for (const peer of this.peers.byId.values()) {
+      if (!peer.isHealthy) continue;
+      if (only === null) await this.round(peer, (work) => work());
+      else if (this.ring.homes(only).includes(peer.id)) await this.exchanges.exchange(peer, only);
+    }
+    return this.stats.differences - before;
+  }
+
+  private pause(ms: number): Promise<void> {
+    return new Promise((resolve) => this.parts.timers.after(ms, resolve));
+  }
+}

@@ -1,0 +1,56 @@
+/** What the parts of repair share: their environment, and what they have done so far. */
+import type { Clock, Random, Timers } from '../../ports/clock.ts';
+import type { Log } from '../../ports/log.ts';
+import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { Store } from '../../store/store.ts';
+import type { Peers } from '../bus/peers.ts';
+import type { Rpc } from '../bus/rpc.ts';
+import type { Ring } from '../membership/ring-state.ts';
+import type { Reads } from '../replication/read-coordinator.ts';
+import type { States } from '../replication/state-transfer.ts';
+import type { Trees } from './merkle-trees.ts';
+import type { Governor } from './throttle.ts';
+
+export interface RepairParts {
+  store: Store;
+  trees: Trees;
+  peers: Peers;
+  ring: Ring;
+  reads: Reads;
+  states: States;
+  governor: Governor;
+  rpc: Rpc;
+  clock: Clock;
+  timers: Timers;
+  random: Random;
+  log: Log;
+  r: number;
+  w: number;
+  coordinates: (p: number) => boolean;
+  /** Has the node missed much (`lagging-peers`)? */
+  isBehind: (id: string) => boolean;
+  /** Will the node never come back as what it was? Then nobody may wait for it. */
+  isGone: (id: string) => boolean;
+  /** Nodes that are up, are not members, and may hold old copies of members' keys. */
+  outsiders: () => readonly string[];
+  /** Is anything of this partition under way or held back? */
+  hasWork: (p: number) => boolean;
+  /** Is the key borrowed here for a command that is going to run? Then it stays, whoever its homes are. */
+  isBorrowed: (place: KeyPlace) => boolean;
+}
+
+/** Counted since the start. */
+export class RepairStats {
+  rounds = 0;
+  exchanges = 0;
+  differences = 0;
+  keys = 0;
+  damaged = 0;
+  bytes = 0;
+  transferred = 0;
+  strays = 0;
+  reaped = 0;
+}
+
+/** How long a question to a peer may take, in ms. */
+export const CALL_MS = 5000;

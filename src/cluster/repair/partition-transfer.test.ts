@@ -1,0 +1,222 @@
+/**
+ * What moving ranges costs: that no more travels than what moves, whether anybody writes meanwhile or not, and that
+ * former homes do not send what their successors have.
+ */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { type Machine, SimCluster } from '../../sim/cluster.ts';
+import { SLOW_DISK } from '../../sim/world/disk.ts';
+
+const KEYS = 6000;
+const VALUE = 'x'.repeat(100);
+const KEY_BYTES = 'key:00000000'.length + VALUE.length;
+const PIPELINE = 500;
+
+const parts = (m: Machine) => m.server!.router!.cluster;
+const keyOf = (i: number) => `key:${String(i).padStart(8, '0')}`;
+
+class Moves {
+  readonly cluster: SimCluster;
+
+  constructor(seed: number, nodes: number, partitions = 64) {
+    this.cluster = new SimCluster({ seed, nodes, partitions, appendfsync: 'everysec' });
+  }
+
+  get up(): Machine[] {
+    return this.cluster.machines.filter((m) => m.server !== null);
+  }
+
+  sum(of: (m: Machine) => number): number {
+    return this.up.reduce((total, m) => total + of(m), 0);
+  }
+
+  busBytes(): number {
+    return this.sum((m) => parts(m).bus.stats.bytesIn);
+  }
+
+  async fill(): Promise<void> {
+    const client = this.cluster.client();
+    for (let i = 0; i < KEYS; i += PIPELINE) {
+      const sets = Array.from({ length: PIPELINE }, (_, k) => ['SET', keyOf(i + k), VALUE]);
+      for (const reply of await client.pipeline(this.cluster.machines[0].address, sets, 20_000))
+        assert.equal(reply.kind, 'ok');
+    }
+    await this.cluster.time.sleep(2000);
+  }
+
+  /** Waits until nothing moves, and nobody has what belongs to others. */
+  async settled(limitMs = 60_000): Promise<void> {
+    const { time } = this.cluster;
+    const until = time.monotonic() + limitMs;
+    const open = () => this.sum((m) => parts(m).ring.moving().length + parts(m).repair.strayPartitions);
+    while (open() > 0) {
+      assert.ok(time.monotonic() < until, `${open()} partitions are not where they belong`);
+      await time.sleep(50);
+    }
+  }
+
+  /** A new node, as soon as it is a member. */
+  async join(): Promise<Machine> {
+    const machine = await this.cluster.join();
+    const isMember = (m: Machine) => parts(m).ring.isMember(machine.server?.nodeId ?? '');
+    while (!this.up.every(isMember)) await this.cluster.time.sleep(10);
+    return machine;
+  }
+
+  /** Keys that a machine has of the partitions that it is a home of. */
+  held(m: Machine): number {
+    const { keys } = m.server!.store;
+    const { ring } = parts(m);
+    let n = 0;
+    for (let p = 0; p < ring.partitions; p++)
+      if (ring.homes(p).includes(m.server!.nodeId)) n += keys.databases[0].shards[p].size;
+    return n;
+  }
+
+  run(work: () => Promise<void>): Promise<void> {
+    const all = async () => {
+      assert.ok(await this.cluster.startAll());
+      await this.fill();
+      await work();
+      assert.deepEqual(this.cluster.problems, []);
+    };
+    return this.cluster.time.until(all(), 600_000);
+  }
+}
+
+test('a fourth node joins: at most twice what it gets is on the bus, and its former homes send nothing twice', async () => {
+  const s = new Moves(1, 3);
+  await s.run(async () => {
+    const before = s.busBytes();
+    const began = s.cluster.time.monotonic();
+    const joined = await s.join();
+    await s.settled();
+    const ms = s.cluster.time.monotonic() - began;
+    const bytes = s.busBytes() - before;
+    const held = s.held(joined);
+    assert.ok(held > KEYS / 2, `it holds ${held} keys`);
+    assert.ok(bytes <= 2 * held * KEY_BYTES, `${bytes} bytes for ${held * KEY_BYTES}`);
+    // every key went once
+    assert.equal(
+      s.sum((m) => parts(m).states.stats.sent),
+      held,
+    );
+    assert.equal(
+      s.sum((m) => parts(m).repair.stats.strays),
+      held,
+    );
+    assert.ok(ms < 10_000, `it took ${ms} ms`);
+  });
+});
+
+test('a node leaves: what it held goes to who takes over, once', async () => {
+  const s = new Moves(2, 4);
+  await s.run(async () => {
+    const [leaver, other] = s.cluster.machines;
+    const held = s.held(leaver);
+    const before = s.busBytes();
+    parts(leaver).membership.leave();
+    const { membership } = parts(other);
+    while (!membership.isLeaving(leaver.server!.nodeId)) await s.cluster.time.sleep(100);
+    assert.ok(membership.plan() !== null && membership.commit([]) !== null);
+    leaver.member = false;
+    await s.cluster.time.sleep(1000);
+    await s.settled();
+    const bytes = s.busBytes() - before;
+    assert.ok(held > KEYS / 2, `it held ${held} keys`);
+    assert.ok(bytes <= 2 * held * KEY_BYTES, `${bytes} bytes for ${held * KEY_BYTES}`);
+    assert.equal(
+      s.sum((m) => parts(m).states.stats.sent),
+      held,
+    );
+    assert.equal(s.held(leaver), 0);
+    for (const m of s.cluster.machines.slice(1)) assert.equal(s.held(m), KEYS);
+  });
+});
+
+test('written to meanwhile: what changed travels again, and no more', async () => {
+  const s = new Moves(3, 3);
+  await s.run(async () => {
+    const [at] = s.cluster.machines;
+    const client = s.cluster.client();
+    let writes = 0;
+    let stopped = false;
+    const writing = (async () => {
+      while (!stopped) {
+        const reply = await client.call(at.address, ['SET', keyOf((writes * 7) % KEYS), `${VALUE}${writes}`], 20_000);
+        assert.equal(reply.kind, 'ok');
+        writes++;
+        await s.cluster.time.sleep(5);
+      }
+    })();
+    const joined = await s.join();
+    await s.settled();
+    const sent = s.sum((m) => parts(m).states.stats.sent);
+    stopped = true;
+    await writing;
+    const held = s.held(joined);
+    assert.ok(writes > 100, `${writes} writes`);
+    // a key that is written may be on its way to the new home and to three homes as a stray
+    assert.ok(sent <= held + 4 * writes, `${sent} states for ${held} keys and ${writes} writes`);
+    await s.cluster.ready(60_000);
+    for (let i = 0; i < Math.min(writes, KEYS); i += 97) {
+      const key = keyOf((i * 7) % KEYS);
+      const copies = s.cluster.residentCopies([key]).get(key)!;
+      assert.equal(new Set(copies.filter((c) => c.context).map((c) => c.context)).size, 1, key);
+    }
+  });
+});
+
+test('a move that is interrupted goes on with what is missing', async () => {
+  const s = new Moves(4, 2, 1);
+  await s.run(async () => {
+    const joined = await s.join();
+    const sent = () => s.sum((m) => parts(m).states.stats.sent);
+    while (parts(joined).states.stats.received < KEYS / 2) await s.cluster.time.sleep(0.1);
+    // its links break while the second half is under way
+    while (sent() < (KEYS * 3) / 4) await s.cluster.time.sleep(0.1);
+    assert.equal(parts(joined).ring.moving().length, 1);
+    for (const m of s.cluster.machines.slice(0, 2)) parts(joined).peers.get(m.server!.nodeId).link?.destroy();
+    await s.cluster.time.sleep(3000);
+    await s.settled();
+    assert.equal(s.held(joined), KEYS);
+    assert.ok(sent() >= KEYS && sent() < 1.4 * KEYS, `${sent()} states for ${KEYS} keys`);
+  });
+});
+
+test('a node that has stood in for another keeps none of its hashes when it is back, however long others take to say what they have', async () => {
+  const cluster = new SimCluster({ seed: 7, nodes: 3, n: 2, r: 1, w: 1, partitions: 1 });
+  const { time } = cluster;
+  const all = async () => {
+    assert.ok(await cluster.startAll());
+    const [owner, other] = cluster.homes('any');
+    const standIn = cluster.machines.find((m) => m !== owner && m !== other)!;
+    // there are others' keys wherever its own are in the tree: it has to ask for each of them
+    const sets = Array.from({ length: 2000 }, (_, i) => ['SET', keyOf(i), 'v']);
+    await cluster.client().pipeline(owner.address, sets, 20_000);
+    await time.sleep(2500);
+    cluster.kill(owner);
+    for (let i = 0; i < 20; i++) {
+      const reply = await cluster.client().call(standIn.address, ['HSET', `hash:${i}`, 'f', 'v'], 20_000);
+      assert.equal(reply.kind, 'ok');
+    }
+    await time.sleep(2500);
+    const held = () => parts(standIn).repair.strayPartitions;
+    assert.equal(held(), 1);
+    // it keeps them until both homes are healthy, and nobody uses them meanwhile
+    cluster.kill(other);
+    await cluster.start(owner);
+    await time.sleep(15_000);
+    for (const m of [owner, other]) m.disk.times = { ...SLOW_DISK, sync: { min: 100, mean: 1 } };
+    await cluster.start(other);
+    // they say so when all that they have been sent is on disk
+    const until = time.monotonic() + 10_000;
+    for (let i = 0; held() > 0; i++) {
+      await cluster.client().call(owner.address, ['SET', keyOf(i), 'w'], 20_000);
+      await time.sleep(5);
+      assert.ok(time.monotonic() < until, 'it has them still');
+    }
+    assert.deepEqual(cluster.problems, []);
+  };
+  await time.until(all(), 600_000);
+});

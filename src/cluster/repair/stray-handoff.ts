@@ -1,0 +1,292 @@
+/**
+ * Strays: keys that this node holds without being their home, because it stood in for another node or their partition
+ * has moved. They are dropped here when all homes have them on disk.
+ *
+ * Usually they do, since a partition is moved from its former homes before these have strays. So a home is first asked
+ * which parts of the partition (the buckets of its Merkle tree) it has on disk exactly as they are here, then which
+ * keys of the other parts. What it still lacks is sent to it. Its answer about a key or a bucket is valid as long as
+ * nothing in it has changed here.
+ */
+
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { subtractHash } from '../../base/hash.ts';
+import { breaks } from '../../base/planted-bugs.ts';
+import { leafTerm, TREE_BUCKETS } from '../../merkle/tree.ts';
+import { positionOf } from '../../ring/position.ts';
+import type { Database, KeyPlace, Keyspace } from '../../store/memory/keyspace.ts';
+import { IN_TREE, STALE, type StoredKey } from '../../store/memory/stored-key.ts';
+import type { Peer, Peers } from '../bus/peers.ts';
+import { ASK_KEYS_HELD, ASK_PARTS_HELD, type Rpc } from '../bus/rpc.ts';
+import type { Ring } from '../membership/ring-state.ts';
+import { CALL_MS, type RepairParts, type RepairStats } from './deps.ts';
+import { checksumOf, type Trees } from './merkle-trees.ts';
+import type { Governor } from './throttle.ts';
+
+/** Keys of a stray partition that are looked at in one go. */
+const STRAY_KEYS = 2000;
+/** Partitions that a home is asked about in one question: some 1.8 KiB each. */
+const ASKED_PARTITIONS = 64;
+/** Keys with longer names are sent without asking: a question is one frame. */
+const ASKED_KEY_BYTES = 1024;
+
+/** A partition that belongs to others. */
+interface Stray {
+  readonly p: number;
+  readonly homes: readonly string[];
+  readonly owners: readonly Peer[];
+  /** The buckets' sums that the owners were asked about, minus what has been dropped since. */
+  sums: Float64Array;
+  /** For each owner, 1 for each bucket that it does not have on disk exactly as here. Null if it can't say yet. */
+  lacks: (Uint8Array | null)[];
+}
+
+/** A key that not all owners are known to have. */
+interface Rest {
+  readonly place: KeyPlace;
+  readonly hash: number;
+  readonly term: number;
+  /** The owners to be asked about it; after that, those that must be sent it. */
+  lacking: Peer[];
+}
+
+export class Strays {
+  private readonly parts: RepairParts;
+  private readonly keys: Keyspace;
+  private readonly peers: Peers;
+  private readonly ring: Ring;
+  private readonly trees: Trees;
+  private readonly governor: Governor;
+  private readonly rpc: Rpc;
+  private readonly stats: RepairStats;
+
+  constructor(parts: RepairParts, stats: RepairStats) {
+    this.parts = parts;
+    this.keys = parts.store.keys;
+    this.peers = parts.peers;
+    this.ring = parts.ring;
+    this.trees = parts.trees;
+    this.governor = parts.governor;
+    this.rpc = parts.rpc;
+    this.stats = stats;
+    this.rpc.on(ASK_PARTS_HELD, (_, r, w) => this.answerParts(r, w));
+    this.rpc.on(ASK_KEYS_HELD, (_, r, w) => this.answerKeys(r, w));
+  }
+
+  /** Number of partitions with keys here that belong to others. */
+  get count(): number {
+    let n = 0;
+    for (let p = 0; p < this.ring.partitions; p++) if (this.isStray(p)) n++;
+    return n;
+  }
+
+  private isStray(p: number): boolean {
+    return this.trees.isReady(p) && this.trees.tree(p).count() > 0 && this.isOthers(p);
+  }
+
+  private isOthers(p: number): boolean {
+    const { self } = this.peers;
+    return !this.ring.homes(p).includes(self) && !this.ring.gaining(p).includes(self);
+  }
+
+  /** Hands over what can be handed over: partitions whose homes are all healthy. */
+  async handAllOver(): Promise<void> {
+    const list: Stray[] = [];
+    for (let p = 0; p < this.ring.partitions; p++) {
+      if (!this.isStray(p) || this.ring.isMoving(p)) continue;
+      const homes = this.ring.homes(p);
+      const owners = homes.map((id) => this.peers.byId.get(id)).filter((x): x is Peer => x?.isHealthy ?? false);
+      if (homes.length === 0 || owners.length < homes.length) continue;
+      list.push({ p, homes, owners, sums: new Float64Array(TREE_BUCKETS), lacks: [] });
+    }
+    for (let i = 0; i < list.length; i += ASKED_PARTITIONS) {
+      const some = list.slice(i, i + ASKED_PARTITIONS);
+      await this.governor.piece(() => this.askParts(some));
+      for (const s of some) await this.handOver(s);
+    }
+  }
+
+  /** Is what was found out about a partition still valid? */
+  private isCurrent(s: Stray): boolean {
+    return this.ring.homes(s.p) === s.homes && !this.ring.isMoving(s.p) && this.isOthers(s.p);
+  }
+
+  private async handOver(s: Stray): Promise<void> {
+    if (s.lacks.some((x) => x === null)) return;
+    for (const db of this.keys.databases) {
+      const keys = await this.trees.keysOf(db, s.p);
+      for (let i = 0; i < keys.length && this.isCurrent(s); ) {
+        const some = keys.slice(i, i + this.governor.pieceOf(STRAY_KEYS));
+        i += some.length;
+        await this.governor.piece(() => this.handKeysOver(s, db, some));
+      }
+    }
+  }
+
+  private async handKeysOver(s: Stray, db: Database, keys: readonly string[]): Promise<void> {
+    const places = keys.map((key) => this.parts.store.placeOf(db, key));
+    const cold = places.filter((x) => !this.keys.isResident(db, x.key, x.slot));
+    if (cold.length > 0) await this.parts.store.residency.load(cold);
+    const rest = this.dropHeld(s, places);
+    if (rest.length === 0) return;
+    await Promise.all(s.owners.map((peer) => this.askKeys(peer, rest)));
+    const sent = rest.map(async (x) => {
+      if (await this.parts.states.sendToAll(x.lacking, x.place, !breaks.dropsUnsynced)) this.dropIfSame(s, x);
+    });
+    await Promise.all(sent);
+  }
+
+  /** Drops the keys in buckets that all owners have. Returns the others. */
+  private dropHeld(s: Stray, places: readonly KeyPlace[]): Rest[] {
+    const tree = this.trees.current(s.p);
+    const rest: Rest[] = [];
+    if (!this.isCurrent(s)) return rest;
+    const now = tree.bucketSums();
+    const same = now.map((sum, b) => (sum === s.sums[b] ? 1 : 0));
+    for (const place of places) {
+      const o = this.keys.shard(place.db, place.slot).get(place.key);
+      if (o === undefined || o.contextHash() === 0 || (o.flags & IN_TREE) === 0) continue;
+      // another round finds it
+      if (this.parts.isBorrowed(place)) continue;
+      const b = tree.bucketOf(positionOf(place.slot, place.key));
+      const lacking = same[b] === 1 ? s.owners.filter((_, i) => s.lacks[i]![b] === 1) : [...s.owners];
+      if (lacking.length === 0) this.drop(s, place, o);
+      else rest.push({ place, hash: o.contextHash(), term: o.term, lacking });
+    }
+    return rest;
+  }
+
+  /** Drops a key that the owners have on disk, unless it has been written to here meanwhile. */
+  private dropIfSame(s: Stray, { place, hash }: Rest): void {
+    if (!this.isCurrent(s) || this.parts.isBorrowed(place)) return;
+    // another object than a moment ago, if it has been packed since
+    const o = this.keys.shard(place.db, place.slot).get(place.key);
+    if (o !== undefined && o.contextHash() === hash) this.drop(s, place, o);
+  }
+
+  private drop(s: Stray, place: KeyPlace, o: StoredKey): void {
+    const b = this.trees.tree(s.p).bucketOf(positionOf(place.slot, place.key));
+    s.sums[b] = subtractHash(s.sums[b], o.term);
+    this.stats.strays++;
+    this.keys.incoming.forget(place.db, o);
+  }
+
+  // ------------------------------------------------------------------ questions
+
+  /** Which buckets do the owners have on disk as they are here? */
+  private async askParts(list: readonly Stray[]): Promise<void> {
+    await this.trees.settle();
+    const byOwner = new Map<Peer, Stray[]>();
+    for (const s of list) {
+      s.sums = this.trees.tree(s.p).bucketSums();
+      s.lacks = s.owners.map(() => null);
+      for (const peer of s.owners) {
+        const theirs = byOwner.get(peer);
+        if (theirs === undefined) byOwner.set(peer, [s]);
+        else theirs.push(s);
+      }
+    }
+    const fill = (w: ByteWriter, strays: readonly Stray[]) => {
+      w.varint(strays.length);
+      for (const s of strays) {
+        w.varint(s.p);
+        this.trees.tree(s.p).writeSums(w);
+      }
+      this.stats.bytes += w.pos;
+    };
+    const ask = async (peer: Peer, strays: readonly Stray[]): Promise<void> => {
+      try {
+        const r = await this.rpc.call(peer, ASK_PARTS_HELD, (w) => fill(w, strays), CALL_MS);
+        for (const s of strays) if (r.u8() === 1) s.lacks[s.owners.indexOf(peer)] = readBits(r, TREE_BUCKETS);
+      } catch {
+        // another round asks again
+      }
+    };
+    await Promise.all([...byOwner].map(([peer, strays]) => ask(peer, strays)));
+  }
+
+  /** For each partition: may it be compared, and a bit for each bucket that is not the same here or can't be synced? */
+  private async answerParts(r: ByteReader, w: ByteWriter): Promise<void> {
+    await this.trees.settle();
+    for (let n = r.varint(); n > 0; n--) {
+      const tree = this.trees.tree(r.varint());
+      const differ = tree.otherSums(r);
+      const ready = this.trees.isReady(tree.partition);
+      w.u8(ready ? 1 : 0);
+      if (ready) writeBits(w, differ);
+    }
+    await this.onDisk();
+    this.stats.bytes += w.pos;
+  }
+
+  /** Asks which of these keys the owner lacks, and removes the owner from the lists of those that it has on disk. */
+  private async askKeys(peer: Peer, rest: readonly Rest[]): Promise<void> {
+    const list = rest.filter((x) => x.place.key.length <= ASKED_KEY_BYTES && x.lacking.includes(peer));
+    if (list.length === 0) return;
+    const fill = (w: ByteWriter) => {
+      w.varint(list.length);
+      for (const x of list) {
+        w.u8(x.place.db.index);
+        w.str(x.place.key);
+        w.u53(x.term);
+      }
+      this.stats.bytes += w.pos;
+    };
+    try {
+      const lacks = readBits(await this.rpc.call(peer, ASK_KEYS_HELD, fill, CALL_MS), list.length);
+      list.forEach((x, i) => {
+        if (lacks[i] === 0) x.lacking = x.lacking.filter((y) => y !== peer);
+      });
+    } catch {
+      // it is sent all of them, and then says what it has
+    }
+  }
+
+  private async answerKeys(r: ByteReader, w: ByteWriter): Promise<void> {
+    const asked: { place: KeyPlace; term: number }[] = [];
+    for (let n = r.varint(); n > 0; n--) {
+      const db = this.keys.databases[r.u8()];
+      const key = r.str();
+      asked.push({ place: this.parts.store.placeOf(db, key), term: r.u53() });
+    }
+    const cold = asked.map((x) => x.place).filter((x) => !this.keys.isResident(x.db, x.key, x.slot));
+    if (cold.length > 0) await this.parts.store.residency.load(cold);
+    const lacks = new Uint8Array(asked.length);
+    asked.forEach(({ place, term }, i) => {
+      const o = this.keys.shard(place.db, place.slot).get(place.key);
+      lacks[i] = o === undefined || this.termOf(o) !== term ? 1 : 0;
+    });
+    await this.onDisk();
+    writeBits(w, lacks);
+    this.stats.bytes += w.pos;
+  }
+
+  private termOf(o: StoredKey): number {
+    if ((o.flags & (IN_TREE | STALE)) === IN_TREE) return o.term;
+    const hash = o.contextHash();
+    return hash === 0 ? 0 : leafTerm(o.db, positionOf(o.slot, o.key), hash, checksumOf(o));
+  }
+
+  /** Equal sums only describe memory. Before another node drops its copy, the keys must be on this disk. */
+  private async onDisk(): Promise<void> {
+    if (breaks.dropsUnsynced) return;
+    await this.parts.store.journal.flush();
+    await this.parts.store.journal.sync(true);
+  }
+}
+
+function writeBits(w: ByteWriter, bits: Uint8Array): void {
+  for (let i = 0; i < bits.length; i += 8) {
+    let byte = 0;
+    for (let k = 0; k < 8 && i + k < bits.length; k++) byte |= bits[i + k] << k;
+    w.u8(byte);
+  }
+}
+
+function readBits(r: ByteReader, n: number): Uint8Array {
+  const bits = new Uint8Array(n);
+  for (let i = 0; i < n; i += 8) {
+    const byte = r.u8();
+    for (let k = 0; k < 8 && i + k < n; k++) bits[i + k] = (byte >> k) & 1;
+  }
+  return bits;
+}

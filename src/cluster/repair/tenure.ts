@@ -1,0 +1,141 @@
+/**
+ * Tenure: the partitions of which this node knows that it has missed nothing.
+ *
+ * A node has tenure of a partition when, since the last time it might have missed something, it has compared it with
+ * enough other homes that R agree. It might have missed something when a peer of the partition went or came back, when
+ * this node stalled, when the layout changed, or when the partition's new homes took over. Without tenure a coordinator
+ * reads the key from R replicas before it runs a command, even for a plain write. Gaining it takes one question to a
+ * peer for all partitions. Clients wait for this, so it never asks the governor.
+ */
+
+import type { Peer, Peers } from '../bus/peers.ts';
+import type { Ring } from '../membership/ring-state.ts';
+import type { RepairParts } from './deps.ts';
+import type { Exchanges } from './merkle-exchange.ts';
+import type { Trees } from './merkle-trees.ts';
+
+const NONE_YET = 0;
+const HELD = 1;
+
+export class Tenure {
+  /** HELD where this node knows that it has missed nothing. */
+  readonly held: Uint8Array;
+  private readonly credit: Set<string>[] = [];
+  /** Counts how often tenure was lost. */
+  private epoch = 0;
+  private readonly parts: RepairParts;
+  private readonly peers: Peers;
+  private readonly ring: Ring;
+  private readonly trees: Trees;
+  private readonly exchanges: Exchanges;
+
+  constructor(parts: RepairParts, exchanges: Exchanges) {
+    this.parts = parts;
+    this.peers = parts.peers;
+    this.ring = parts.ring;
+    this.trees = parts.trees;
+    this.exchanges = exchanges;
+    const q = parts.store.keys.partitions;
+    this.held = new Uint8Array(q);
+    for (let p = 0; p < q; p++) this.credit.push(new Set());
+  }
+
+  has(p: number): boolean {
+    return this.held[p] === HELD;
+  }
+
+  /** Something may have been missed: of one partition, or of all. */
+  lose(p?: number): void {
+    this.epoch++;
+    if (p === undefined) {
+      this.held.fill(NONE_YET);
+      for (const c of this.credit) c.clear();
+    } else {
+      this.held[p] = NONE_YET;
+      this.credit[p].clear();
+    }
+  }
+
+  /**
+   * This peer was away or is gone, so partitions that it shares with this node may have had another coordinator. Not if
+   * its process was dead: then comparisons with enough others since remain valid.
+   */
+  peerChanged(peer: Peer): void {
+    for (let p = 0; p < this.ring.partitions; p++) {
+      if (!this.ring.homes(p).includes(peer.id)) continue;
+      const credit = this.credit[p];
+      if (peer.isHealthy && peer.hasRisen && !credit.has(peer.id) && credit.size >= this.needed(p)) continue;
+      this.held[p] = NONE_YET;
+      this.credit[p].clear();
+    }
+    this.epoch++;
+  }
+
+  private give(p: number, peer: string, epoch: number): void {
+    if (epoch !== this.epoch || this.held[p] === HELD) return;
+    const credit = this.credit[p];
+    if (peer !== '' && this.ring.homes(p).includes(peer)) credit.add(peer);
+    if (credit.size >= this.needed(p)) this.held[p] = HELD;
+  }
+
+  /** The number of other homes with which a partition must have been compared. */
+  private needed(p: number): number {
+    const homes = this.ring.homes(p);
+    return Math.min(this.parts.r, homes.length) - (homes.includes(this.peers.self) ? 1 : 0);
+  }
+
+  /**
+   * The peers to compare a partition with. One that has missed much differs everywhere, and exchanging everything would
+   * keep clients waiting: it is only asked if the others are too few.
+   */
+  private candidates(p: number): Peer[] {
+    const credit = this.credit[p];
+    const well = this.ring
+      .homes(p)
+      .map((id) => this.peers.byId.get(id))
+      .filter((peer) => peer?.isHealthy && !credit.has(peer.id)) as Peer[];
+    const sound = well.filter((peer) => !this.parts.isBehind(peer.id));
+    return credit.size + sound.length >= this.needed(p) ? sound : well;
+  }
+
+  /** Partitions that this node coordinates without tenure. */
+  private untenured(): number[] {
+    const list: number[] = [];
+    for (let p = 0; p < this.ring.partitions; p++) {
+      if (this.held[p] === HELD || !this.ring.homes(p).includes(this.peers.self)) continue;
+      if (this.parts.coordinates(p)) list.push(p);
+    }
+    return list;
+  }
+
+  async gain(): Promise<void> {
+    const wanting = this.untenured();
+    if (wanting.length === 0) return;
+    const epoch = this.epoch;
+    const byPeer = new Map<Peer, number[]>();
+    for (const p of wanting) {
+      this.give(p, '', epoch);
+      if (this.held[p] === HELD || !this.trees.isReady(p)) continue;
+      for (const peer of this.candidates(p)) {
+        const list = byPeer.get(peer);
+        if (list === undefined) byPeer.set(peer, [p]);
+        else list.push(p);
+      }
+    }
+    await Promise.all([...byPeer].map(([peer, list]) => this.catchUp(peer, list, epoch)));
+  }
+
+  private async catchUp(peer: Peer, list: number[], epoch: number): Promise<void> {
+    try {
+      const differ = await this.exchanges.compareRoots(peer, list);
+      for (const p of list) if (!differ.has(p)) this.give(p, peer.id, epoch);
+      for (const p of list) {
+        if (!differ.has(p) || this.held[p] === HELD || epoch !== this.epoch) continue;
+        await this.exchanges.exchange(peer, p);
+        this.give(p, peer.id, epoch);
+      }
+    } catch {
+      // it will be tried again
+    }
+  }
+}

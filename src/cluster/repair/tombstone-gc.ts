@@ -1,0 +1,139 @@
+/**
+ * Reaping: removes tombstones that are no longer needed.
+ *
+ * Tombstones go in rounds. The coordinator of a partition names its old ones to every member, and to every node that
+ * has left and may still have something to hand over. Each must promise that it holds nothing that could bring these
+ * keys back: no hint, no old unacknowledged frame, no state under way, and no other version of the key. Each key is
+ * decided by itself, so writes to other keys hold nothing up. A home that misses the end of a round keeps its tombstone
+ * and gives it back to the others, and the next round removes it again.
+ */
+
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { breaks } from '../../base/planted-bugs.ts';
+import { hlcOfMs } from '../../causality/clock.ts';
+import type { Keyspace } from '../../store/memory/keyspace.ts';
+import { type Tombstone, Tombstones } from '../../store/tombstones.ts';
+import type { Peers } from '../bus/peers.ts';
+import { ASK_TOMBSTONES, DROP_TOMBSTONES } from '../bus/rpc.ts';
+import type { Ring } from '../membership/ring-state.ts';
+import { CALL_MS, type RepairParts, type RepairStats } from './deps.ts';
+import type { Tenure } from './tenure.ts';
+import type { Governor } from './throttle.ts';
+
+/** Parts in which all partitions are looked at. */
+export const REAP_PARTS = 64;
+/** A younger tombstone is left alone, in ms. */
+export const REAP_AGE_MS = 20_000;
+/** Most partitions for which one part asks all members. */
+const REAP_ASKS = 32;
+/** Most tombstones in one question. */
+const ROUND_KEYS = 2048;
+
+export class Reaping {
+  private reapHand = 0;
+  private readonly parts: RepairParts;
+  private readonly keys: Keyspace;
+  private readonly peers: Peers;
+  private readonly ring: Ring;
+  private readonly governor: Governor;
+  private readonly tenure: Tenure;
+  private readonly tombstones: Tombstones;
+  private readonly stats: RepairStats;
+
+  constructor(parts: RepairParts, tenure: Tenure, stats: RepairStats) {
+    this.parts = parts;
+    this.keys = parts.store.keys;
+    this.peers = parts.peers;
+    this.ring = parts.ring;
+    this.governor = parts.governor;
+    this.tenure = tenure;
+    this.stats = stats;
+    this.tombstones = new Tombstones(parts.store);
+    parts.rpc.on(ASK_TOMBSTONES, async (_, r, w) => {
+      const { p, list } = this.read(r);
+      for (const isFree of await this.promise(p, list)) w.u8(isFree ? 1 : 0);
+    });
+    parts.rpc.on(DROP_TOMBSTONES, (_, r) => this.drop(this.read(r).list));
+  }
+
+  /** Looks at the next part of all partitions. */
+  async some(): Promise<void> {
+    const q = this.ring.partitions;
+    const part = Math.ceil(q / REAP_PARTS);
+    const horizon = hlcOfMs(this.parts.clock.now() - REAP_AGE_MS);
+    let asks = 0;
+    for (let i = 0; i < part && asks < REAP_ASKS && this.holdersToAsk() !== null; i++) {
+      const p = this.reapHand++ % q;
+      await this.governor.piece(async () => {
+        if (!this.tenure.has(p) || !this.parts.coordinates(p)) return;
+        const found = await this.tombstones.upTo(p, horizon);
+        if (found.length > 0) asks++;
+        for (let at = 0; at < found.length; at += ROUND_KEYS) await this.round(p, found.slice(at, at + ROUND_KEYS));
+      });
+    }
+  }
+
+  /** All other members, and the nodes that have left and are still there; null while any of them is not healthy. */
+  private holdersToAsk(): string[] | null {
+    const members = this.ring.members.filter((id) => id !== this.peers.self);
+    const all = [...members, ...this.parts.outsiders()];
+    return all.every((id) => this.peers.isHealthy(id)) ? all : null;
+  }
+
+  private async round(p: number, list: readonly Tombstone[]): Promise<void> {
+    // everybody at this time must be asked
+    const holders = this.holdersToAsk();
+    if (holders === null || this.parts.hasWork(p)) return;
+    const { epoch } = this.ring;
+    const ask = (id: string, what: number, named: readonly Tombstone[]) =>
+      this.parts.rpc.call(this.peers.get(id), what, (w) => this.write(w, p, named), CALL_MS);
+    const [own, ...answers] = await Promise.all([
+      this.promise(p, list),
+      ...holders.map((id) => ask(id, ASK_TOMBSTONES, list).then((r) => list.map(() => r.u8() === 1))),
+    ]);
+    const free = list.filter((x, i) => own[i] && answers.every((a) => a[i]) && this.tombstones.hashOf(x) === x.hash);
+    if (free.length === 0 || epoch !== this.ring.epoch) return;
+    // in one step, so that the next write of such a key finds all homes alike
+    const others = this.ring.homes(p).filter((id) => id !== this.peers.self);
+    const told = others.map((id) => ask(id, DROP_TOMBSTONES, free));
+    this.drop(free);
+    await Promise.allSettled(told);
+  }
+
+  /** For each tombstone: is there nothing here that could bring its key back, even after a crash? */
+  private async promise(p: number, list: readonly Tombstone[]): Promise<boolean[]> {
+    const { journal, residency } = this.parts.store;
+    await residency.load([...list]);
+    if (this.parts.hasWork(p)) return list.map(() => false);
+    const isHome = this.ring.homes(p).includes(this.peers.self);
+    const free = list.map((x) => breaks.reapsDespiteCopies || this.tombstones.hashOf(x) === (isHome ? x.hash : 0));
+    await journal.flush();
+    await journal.sync(true);
+    return free;
+  }
+
+  private drop(list: readonly Tombstone[]): void {
+    for (const x of list) if (this.tombstones.drop(x)) this.stats.reaped++;
+  }
+
+  private write(w: ByteWriter, p: number, list: readonly Tombstone[]): void {
+    w.varint(p);
+    w.varint(this.ring.name.version);
+    w.u53(this.ring.name.hash);
+    for (const { db, key, hash } of list) {
+      w.u8(db.index);
+      w.str(key);
+      w.u53(hash);
+    }
+  }
+
+  /** Reads a question. Throws if it was asked under another layout. */
+  private read(r: ByteReader): { p: number; list: Tombstone[] } {
+    const p = r.varint();
+    if (r.varint() !== this.ring.name.version || r.u53() !== this.ring.name.hash || p >= this.keys.partitions)
+      throw new Error('the layouts differ');
+    const list: Tombstone[] = [];
+    while (!r.done) list.push({ ...this.parts.store.placeOf(this.keys.databases[r.u8()], r.str()), hash: r.u53() });
+    return { p, list };
+  }
+}

@@ -1,0 +1,428 @@
+/**
+ * Quorum reads of single keys: for a coordinator without tenure, which does not know whether others have written to the
+ * key, and for reads that ask for more replicas than usual.
+ *
+ * `read-quorum` decides whom to ask and when there is enough; this file sends, waits and merges.
+ */
+import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { NO_HOMES_TO_READ } from '../../base/errors.ts';
+import { Context } from '../../causality/context.ts';
+import { Missed } from '../../crdt/core/recent-events.ts';
+import { decodeState, KeyState } from '../../crdt/core/state.ts';
+import type { Clock } from '../../ports/clock.ts';
+import type { KeyPlace, Keyspace } from '../../store/memory/keyspace.ts';
+import type { Store } from '../../store/store.ts';
+import { TAIL_KEPT_BYTES } from '../bus/frames.ts';
+import { FETCH, FETCHED } from '../bus/messages.ts';
+import type { Peer, Peers } from '../bus/peers.ts';
+import type { Ring } from '../membership/ring-state.ts';
+import { whenDecided } from './committed-state.ts';
+import { allOf, applyAhead, isLong, type Lacking, missedOf, nothingOf } from './delta.ts';
+import { type Difference, type ReadAction, ReadQuorum } from './read-quorum.ts';
+import type { Requests } from './reply-cache.ts';
+import type { States } from './state-transfer.ts';
+import type { Undecided } from './uncommitted.ts';
+
+const EQUAL = 0;
+const DIFFERS = 1;
+const FAILED = 2;
+/** What is lacking comes as events. */
+const MISSED = 3;
+/**
+ * Everything is lacking, and it is large: it is on its way (`state-transfer`), and another answer follows when it has
+ * arrived.
+ */
+const COMING = 4;
+/** What a FETCH also asks for: whether the peer knows of a run of a command (before version 6); a state for an undo. */
+const NAMED = 1;
+const SETTLING = 2;
+/** The asker's context follows. */
+const SEEN = 4;
+/** How long a suspected peer is waited for, in ms. */
+const SUSPECT_MS = 40;
+/** How long a large key that is on its way is waited for, in ms: by then its sender has given it up. */
+const COMING_MS = 15_000;
+/** Questions that are remembered for late answers. */
+const MAX_LATE = 1024;
+const NOTHING_SEEN = new Context();
+
+interface Waiting {
+  peer: Peer;
+  place: KeyPlace;
+  at: number;
+  /** After this it is not waited for any more, and after that another is asked as well; on the listening clock. */
+  until: number;
+  hedgeAt: number;
+  hedged: boolean;
+  /** All of the key is on its way. */
+  isComing: boolean;
+  /** The answer does not depend on what is here. */
+  whole?: boolean;
+  take: (status: number, theirs: Lacking | null) => void;
+  late: () => void;
+  hedge: () => void;
+}
+
+/** A read that is under way, and the next one for the same key. */
+interface Running<T> {
+  promise: Promise<T>;
+  next: Promise<T> | null;
+}
+
+export interface ReadOptions {
+  r: number;
+  min: number;
+  /** After this long the copies that have arrived must do, in ms; 0 for the peers' own timeouts. */
+  timeoutMs: number;
+}
+
+export class Reads {
+  private readonly waiting = new Map<number, Waiting>();
+  /** Questions that nobody waits for any more; their answers may still come. */
+  private readonly late = new Map<number, Waiting>();
+  private readonly running = new Map<string, Running<unknown>>();
+  private lastId = 0;
+  private readonly w = new ByteWriter(4096);
+  private readonly store: Store;
+  private readonly keys: Keyspace;
+  private readonly peers: Peers;
+  private readonly ring: Ring;
+  private readonly requests: Requests;
+  private readonly clock: Clock;
+  private readonly states: States;
+  private readonly undecided: Undecided;
+  private readonly isBehind: (id: string) => boolean;
+  stats = { reads: 0, repairs: 0, failed: 0, hedged: 0 };
+
+  constructor(parts: {
+    store: Store;
+    peers: Peers;
+    ring: Ring;
+    requests: Requests;
+    clock: Clock;
+    states: States;
+    undecided: Undecided;
+    isBehind: (id: string) => boolean;
+  }) {
+    this.store = parts.store;
+    this.keys = parts.store.keys;
+    this.peers = parts.peers;
+    this.ring = parts.ring;
+    this.requests = parts.requests;
+    this.clock = parts.clock;
+    this.states = parts.states;
+    this.undecided = parts.undecided;
+    this.isBehind = parts.isBehind;
+  }
+
+  get outstanding(): number {
+    return this.waiting.size;
+  }
+
+  /** Reads one key from R replicas and merges what they have. Rejects with NOREPLICAS. */
+  read(place: KeyPlace, options: ReadOptions): Promise<void> {
+    const name = `${place.db.index}:${options.r}:${options.min}:${place.key}`;
+    return this.shared(name, () => this.start(place, options));
+  }
+
+  /** Merges what a peer has of a key and this node lacks. Rejects with NOREPLICAS. */
+  catchUp(peer: Peer, place: KeyPlace): Promise<void> {
+    return this.shared(`${peer.id}:${place.db.index}:${place.key}`, async () => {
+      const theirs = await this.lackedHere(peer, place);
+      if (theirs !== null) this.merge(place, theirs);
+    });
+  }
+
+  /** Starts it, or shares one that can still be shared. */
+  private shared<T>(name: string, begin: () => Promise<T>): Promise<T> {
+    const running = this.running.get(name) as Running<T> | undefined;
+    const run = (): Promise<T> => {
+      const now: Running<T> = { promise: begin(), next: null };
+      this.running.set(name, now);
+      const over = () => {
+        if (now.next === null) this.running.delete(name);
+      };
+      now.promise.then(over, over);
+      return now.promise;
+    };
+    if (running === undefined) return run();
+    // one that has asked already may miss what was acknowledged since: later callers share the next one
+    running.next ??= running.promise.then(run, run);
+    return running.next;
+  }
+
+  private async start(place: KeyPlace, options: ReadOptions): Promise<void> {
+    const { keys, ring, peers } = this;
+    this.stats.reads++;
+    if (!keys.isResident(place.db, place.key, place.slot)) await this.store.residency.load([place]);
+    const partition = keys.partitionOf(place.slot);
+    const list = ring.list(partition);
+    const homes = ring.homes(partition).length;
+    const own = keys.object(place.db, place.key, place.slot);
+    const quorum = new ReadQuorum({
+      replicas: { list, homes },
+      r: options.r,
+      min: options.min,
+      self: peers.self,
+      selfHolds: own !== null && own.contextHash() !== 0,
+      // one that has missed much is only asked when the others are too few
+      isHealthy: (id) => peers.isHealthy(id) && !this.isBehind(id),
+    });
+    return new Promise((resolve, reject) => {
+      const act = (actions: ReadAction[]): void => {
+        for (const a of actions) {
+          if (a.do === 'ask') this.ask(place, peers.get(a.node), quorum, act, options);
+          else if (a.do === 'answer') resolve();
+          else if (a.do === 'repair') {
+            this.stats.repairs++;
+            this.states.send(peers.get(a.node), place);
+          } else if (a.do === 'fail') {
+            this.stats.failed++;
+            reject(NO_HOMES_TO_READ);
+          }
+        }
+      };
+      act(quorum.start());
+    });
+  }
+
+  private ask(
+    place: KeyPlace,
+    peer: Peer,
+    quorum: ReadQuorum,
+    act: (actions: ReadAction[]) => void,
+    options: ReadOptions,
+  ): void {
+    const isHere = () => (this.keys.shard(place.db, place.slot).get(place.key)?.contextHash() ?? 0) !== 0;
+    this.fetch(peer, place, {
+      timeoutMs: options.timeoutMs,
+      take: (status, theirs) => {
+        if (status === COMING) return;
+        if (status === FAILED) act(quorum.failed(peer.id));
+        else if (theirs === null) act(quorum.replied(peer.id, isHere()));
+        else {
+          const holds = theirs instanceof Missed ? theirs.hash !== 0 : theirs.context.size > 0;
+          act(quorum.replied(peer.id, holds, this.merge(place, theirs)));
+        }
+      },
+      late: () => act(quorum.failed(peer.id)),
+      hedge: () => act(quorum.hedge(peer.id)),
+    });
+  }
+
+  /** Joins what a peer has. */
+  merge({ db, key, slot }: KeyPlace, theirs: Lacking): Difference {
+    const { incoming } = this.keys;
+    let hash: number;
+    let news: boolean;
+    if (theirs instanceof Missed) {
+      incoming.catchUp(db, key, slot, theirs);
+      ({ hash, hasNews: news } = theirs);
+    } else {
+      news = incoming.joinState(db, key, slot, theirs, true);
+      hash = theirs.context.hash();
+    }
+    const now = this.keys.shard(db, slot).get(key);
+    return { news, behind: (now?.contextHash() ?? 0) !== hash };
+  }
+
+  /**
+   * Fetches what a peer has of a key and this node lacks; null for nothing. Rejects if the peer does not answer.
+   * @param how `settling`: for an undo. A peer that has to undo something itself then rejects, because each would wait
+   *   for the other. `whole`: everything that it has, in any case
+   */
+  async lackedHere(
+    peer: Peer,
+    place: KeyPlace,
+    how: { settling?: boolean; whole?: boolean } = {},
+  ): Promise<Lacking | null> {
+    if (!how.whole) await this.load(place);
+    return new Promise((resolve, reject) => {
+      this.fetch(peer, place, {
+        ...how,
+        take: (status, theirs) => {
+          if (status === FAILED) reject(NO_HOMES_TO_READ);
+          else if (status !== COMING) resolve(theirs);
+        },
+        late: () => reject(NO_HOMES_TO_READ),
+        hedge: () => {},
+      });
+    });
+  }
+
+  /** See `Damage.copiesOf`. */
+  async copiesOf(place: KeyPlace): Promise<KeyState[]> {
+    const { peers, ring, keys } = this;
+    if (ring.layout === null) throw NO_HOMES_TO_READ;
+    const others = ring.homes(keys.partitionOf(place.slot)).filter((id) => id !== peers.self);
+    const all = await Promise.allSettled(others.map((id) => this.lackedHere(peers.get(id), place, { whole: true })));
+    const copies = all.flatMap((x) => (x.status === 'fulfilled' && x.value instanceof KeyState ? [x.value] : []));
+    if (copies.length === 0 && all.some((x) => x.status === 'rejected')) throw NO_HOMES_TO_READ;
+    return copies;
+  }
+
+  private async load(place: KeyPlace): Promise<void> {
+    while (!this.keys.isResident(place.db, place.key, place.slot)) await this.store.residency.load([place]);
+  }
+
+  private fetch(
+    peer: Peer,
+    place: KeyPlace,
+    on: {
+      settling?: boolean;
+      whole?: boolean;
+      take: Waiting['take'];
+      late: () => void;
+      hedge: () => void;
+      timeoutMs?: number;
+    },
+  ): void {
+    const id = ++this.lastId;
+    const { w, keys } = this;
+    const { db, key, slot } = place;
+    // events are useless without the state that they were made on
+    const isHere = !on.whole && keys.isResident(db, key, slot);
+    const o = isHere ? keys.object(db, key, slot) : null;
+    w.reset();
+    w.u53(id);
+    w.u8(db.index);
+    w.str(key);
+    w.u53(o?.contextHash() ?? 0);
+    w.u8((on.settling ? SETTLING : 0) | (isHere ? SEEN : 0));
+    if (isHere) (o?.context() ?? NOTHING_SEEN).encode(w);
+    // a peer that has been silent for long is asked too: if it answers, it is waited for from then on
+    if (peer.link === null || !peer.link.send(FETCH, w.buf, 0, w.pos) || peer.isSilent) {
+      // not within the caller's own step
+      queueMicrotask(on.late);
+      return;
+    }
+    const at = this.clock.monotonic();
+    const listened = this.peers.listened(at);
+    const hedgeAt = listened + this.peers.detector.hedgeMs(peer.id);
+    // a suspected peer is asked, since the suspicion may be wrong, and hardly waited for
+    const usual = peer.isHealthy ? this.peers.timeoutMs(peer) : SUSPECT_MS;
+    const until = listened + (on.timeoutMs ? Math.min(on.timeoutMs, usual) : usual);
+    this.waiting.set(id, { peer, place, at, until, hedgeAt, hedged: false, isComing: false, ...on });
+  }
+
+  /** Answers another node that asks for a key. */
+  async answer(peer: Peer, r: ByteReader): Promise<void> {
+    const id = r.u53();
+    const db = this.keys.databases[r.u8()];
+    const key = r.str();
+    const hash = r.u53();
+    const asks = r.u8();
+    const request = asks & NAMED ? { tag: r.u32(), id: r.u53() } : null;
+    const seen = asks & SEEN ? Context.decode(r) : null;
+    const place = this.store.placeOf(db, key);
+    let theirs: Lacking | null | typeof COMING = null;
+    let failed = false;
+    try {
+      if (asks & SETTLING && this.undecided.isSettling(place.slot)) throw new Error('undecided here too');
+      theirs = await whenDecided(this.store, this.undecided, place, (o) => {
+        if ((o?.contextHash() ?? 0) === hash) return null;
+        return missedOf(o, seen) ?? (seen !== null && isLong(o) ? COMING : allOf(o));
+      });
+    } catch {
+      failed = true;
+    }
+    const w = new ByteWriter(256);
+    w.u53(id);
+    const done = request === null ? undefined : this.requests.get(request.tag, request.id);
+    w.u8(done?.reply.length ? 1 : 0);
+    if (done?.reply.length) {
+      w.str(done.by);
+      w.varint(done.reply.length);
+      w.bytes(done.reply);
+    }
+    if (theirs === COMING) {
+      w.u8(COMING);
+      peer.link?.send(FETCHED, w.buf, 0, w.pos);
+      failed = !(await this.states.sendToAll([peer], place, false));
+      theirs = this.keys.isResident(db, key, place.slot) ? nothingOf(this.keys.object(db, key, place.slot)) : null;
+      w.reset();
+      w.u53(id);
+      w.u8(0);
+    }
+    w.u8(failed ? FAILED : theirs === null ? EQUAL : theirs instanceof Missed ? MISSED : DIFFERS);
+    if (theirs instanceof Missed) theirs.encode(w);
+    else if (theirs !== null) await this.store.residency.encode(w, theirs);
+    peer.link?.send(FETCHED, w.buf, 0, w.pos);
+  }
+
+  taken(peer: Peer, r: ByteReader): void {
+    const id = r.u53();
+    const now = this.clock.monotonic();
+    const x = this.waiting.get(id) ?? this.late.get(id);
+    const isLate = !this.waiting.has(id);
+    this.peers.answered(peer, now, x === undefined || isLate || x.isComing ? null : now - x.at);
+    if (x === undefined || x.peer !== peer) return;
+    // no command was asked for
+    r.u8();
+    const status = r.u8();
+    if (status === COMING) {
+      x.isComing = true;
+      x.until = this.peers.listened(now) + COMING_MS;
+      if (!isLate) x.take(COMING, null);
+      return;
+    }
+    this.waiting.delete(id);
+    this.late.delete(id);
+    const take = (theirs: Lacking | null) => {
+      if (!isLate) x.take(status, theirs);
+      // otherwise the next question would get the same answer and more, even later
+      else if (theirs !== null) this.merge(x.place, theirs);
+    };
+    const { db, key, slot } = x.place;
+    const isShort = r.end - r.pos <= TAIL_KEPT_BYTES;
+    if (status !== DIFFERS && status !== MISSED) take(null);
+    else if (isShort && this.keys.isResident(db, key, slot))
+      take(status === MISSED ? Missed.decode(r) : decodeState(r));
+    else
+      this.readAhead(x, status, r)
+        .then(take)
+        .catch(isLate ? () => {} : x.late);
+  }
+
+  /** Reads a long answer in slices while other work goes on. */
+  private async readAhead({ place, whole }: Waiting, status: number, r: ByteReader): Promise<Lacking> {
+    const { residency } = this.store;
+    if (status === MISSED) {
+      const missed = Missed.decode(r);
+      await applyAhead(this.store, place, missed);
+      return missed;
+    }
+    await residency.readAhead(r.buf, r.pos);
+    if (!whole) await this.load(place);
+    return decodeState(r);
+  }
+
+  /** The peer's link is gone. */
+  lost(peer: Peer): void {
+    for (const [id, x] of [...this.late]) if (x.peer === peer) this.late.delete(id);
+    for (const [id, x] of [...this.waiting]) {
+      if (x.peer !== peer) continue;
+      this.waiting.delete(id);
+      x.late();
+    }
+  }
+
+  sweep(now: number): void {
+    const listened = this.peers.listened(now);
+    for (const [id, x] of [...this.waiting]) {
+      if (!x.hedged && listened >= x.hedgeAt) {
+        x.hedged = true;
+        this.stats.hedged++;
+        x.hedge();
+      }
+      // a large answer may be on its way
+      const mayCome = x.isComing ? x.peer.isHealthy && listened <= x.until : listened <= x.until;
+      if (mayCome || (x.peer.isHealthy && x.peer.link!.isReceiving(FETCHED))) continue;
+      this.waiting.delete(id);
+      this.late.set(id, x);
+      if (this.late.size > MAX_LATE) this.late.delete(this.late.keys().next().value!);
+      if (!x.isComing && now - x.at > this.peers.timeoutMs(x.peer)) this.peers.timedOut(x.peer, now, x.at);
+      x.late();
+    }
+  }
+}

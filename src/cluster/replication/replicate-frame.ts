@@ -1,0 +1,57 @@
+/** What both ends of a link share about the operations of a REPLICATE frame (docs/BUS.md). */
+import type { ByteReader } from '../../base/bytes.ts';
+import { Context } from '../../causality/context.ts';
+import { type Basis, SAID_BY_RECORD } from '../../store/write/replica-check.ts';
+import {
+  OP_BASE,
+  OP_COMPARE,
+  OP_HINT,
+  OP_KIND,
+  OP_REQUEST,
+  OP_SYNC,
+  OP_WRITE_AFTER,
+  OP_WRITE_UPON,
+} from '../bus/messages.ts';
+
+/** Name and reply of the forwarded command behind a write. */
+export function skipRequest(r: ByteReader): void {
+  r.pos += 11;
+  const n = r.varint();
+  r.pos += n;
+}
+
+/** Is it an operation with a database, a key and a basis, and no record? */
+export function namesKey(kind: number): boolean {
+  return (kind & OP_KIND) === OP_COMPARE || (kind & OP_KIND) === OP_BASE;
+}
+
+/** The context that a write was made on, or that a key was read with. */
+export function readBasis(kind: number, r: ByteReader): Basis {
+  const plain = kind & OP_KIND;
+  if (plain === OP_WRITE_AFTER || plain === OP_COMPARE) return r.u53();
+  return plain === OP_WRITE_UPON || plain === OP_BASE ? Context.decode(r) : SAID_BY_RECORD;
+}
+
+/** A record, which begins with its length. */
+export function skipRecord(r: ByteReader): void {
+  r.pos += 4 + r.buf.readUInt32LE(r.pos);
+}
+
+/** Skips an operation after its kind and number. For a write it stops at the record and returns true. */
+export function skipToRecord(kind: number, r: ByteReader): boolean {
+  if (kind === OP_SYNC) return false;
+  if (namesKey(kind)) {
+    r.u8();
+    r.str();
+    readBasis(kind, r);
+    return false;
+  }
+  if (kind & OP_HINT) r.str();
+  if (kind & OP_REQUEST) skipRequest(r);
+  readBasis(kind, r);
+  return true;
+}
+
+export function skipOperation(kind: number, r: ByteReader): void {
+  if (skipToRecord(kind, r)) skipRecord(r);
+}

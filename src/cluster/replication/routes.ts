@@ -1,0 +1,352 @@
+/**
+ * Who does what for each partition, as this node sees it now: who coordinates it, who takes part in its writes and
+ * reads, and who stands in for whom (paper 4.6).
+ *
+ * A route depends only on the ring and on this node's opinion of its peers. It is worked out when it is first needed
+ * and is valid until one of these changes.
+ *
+ * Every command asks for a route, so there are few: partitions with the same nodes share one object, which does not
+ * name the partition. Three nodes have three routes and one group of writes, and these stay in the processor's cache.
+ */
+import { MAX_PARTITIONS } from '../../ring/layout.ts';
+import type { Journal } from '../../store/journal/journal.ts';
+import type { Peer, Peers } from '../bus/peers.ts';
+import type { Ring } from '../membership/ring-state.ts';
+import type { Group, Quota } from './ticket.ts';
+
+const NO_PEERS: readonly Peer[] = [];
+
+export interface RouteOptions {
+  /** Replicas that a read asks, and that a write waits for. */
+  r: number;
+  w: number;
+  /** With fewer copies a write, or a read, has failed. Above 1 only homes count. */
+  writeMin: () => number;
+  readMin: () => number;
+  /** Other nodes that must have a write on disk before it is acknowledged. */
+  durable: () => number;
+  /** Coordinators evict keys that nobody uses, so they are the first to compare each read and learn of it. */
+  evicts: () => boolean;
+}
+
+export interface RouteParts {
+  ring: Ring;
+  peers: Peers;
+  journal: Journal;
+  self: string;
+  options: RouteOptions;
+  /** Nodes that have missed much. */
+  behind: { has(id: string): boolean; readonly isEmpty: boolean };
+}
+
+/** Who does what for some partitions, as this node sees it now. */
+export interface Route {
+  epoch: number;
+  /** Null if it is this node. */
+  coordinator: Peer | null;
+  /** No node that may coordinate can be reached. */
+  nobody: boolean;
+  /** This node is one of those that serve. */
+  home: boolean;
+  /** There are two homes at least, so a forwarded write does not stand alone. */
+  isReplicated: boolean;
+  /** The homes other than this node, if too few of them are healthy for a minimum; otherwise null. */
+  doubtful: readonly Peer[] | null;
+  write: Group;
+  /** For writes that replicas may refuse. The same as `write` if all are healthy. */
+  firmWrite: Group;
+  /** For those that another node has sent: they need a second copy, whatever W is. */
+  forwardedWrite: Group;
+  read: Group;
+}
+
+export class Routes {
+  private readonly ring: Ring;
+  private readonly peers: Peers;
+  private readonly journal: Journal;
+  private readonly self: string;
+  private readonly options: RouteOptions;
+  private readonly behind: RouteParts['behind'];
+  private readonly routes = new Array<Route | null>(MAX_PARTITIONS).fill(null);
+  private readonly groups = new Map<string, Group>();
+  private groupsEpoch = -1;
+  /** Numbers of the groups, for the names of routes. */
+  private readonly numbers = new Map<Group, number>();
+  private readonly shared = new Map<string, Route>();
+  /** Routes by the order of nodes that they were derived from; and whether all members were healthy. */
+  private readonly patterns = new Map<string, Route>();
+  private allWell = false;
+
+  constructor(parts: RouteParts) {
+    this.ring = parts.ring;
+    this.peers = parts.peers;
+    this.journal = parts.journal;
+    this.self = parts.self;
+    this.options = parts.options;
+    this.behind = parts.behind;
+  }
+
+  /** Counts changes of the ring and of who is healthy. */
+  get epoch(): number {
+    return this.peers.epoch + this.ring.epoch;
+  }
+
+  writeMin(): number {
+    return this.options.writeMin();
+  }
+
+  readMin(): number {
+    return this.options.readMin();
+  }
+
+  /** Who does what for partition p now. */
+  of(p: number): Route {
+    const route = this.routes[p];
+    if (route !== null && route.epoch === this.epoch) return route;
+    const fresh = this.makeRoute(p);
+    this.routes[p] = fresh;
+    return fresh;
+  }
+
+  /**
+   * A route depends on nothing but nodes, and there are few orders of these. Each change of an opinion or of the ring
+   * renews all partitions' routes while clients wait, so routes are shared.
+   */
+  private makeRoute(p: number): Route {
+    this.startEpoch();
+    const { ring } = this;
+    const target = ring.isMoving(p) ? ring.target(p).join() : '';
+    const name = `${ring.homes(p).join()}|${target}|${this.allWell ? '' : ring.list(p).join()}`;
+    const known = this.patterns.get(name);
+    if (known !== undefined) return known;
+    const route = this.workOutRoute(p);
+    this.patterns.set(name, route);
+    return route;
+  }
+
+  /** Forgets what was derived from the ring and the peers' health, if these have changed. */
+  private startEpoch(): void {
+    if (this.groupsEpoch === this.epoch) return;
+    this.groupsEpoch = this.epoch;
+    this.groups.clear();
+    this.numbers.clear();
+    this.shared.clear();
+    this.patterns.clear();
+    const { peers, self } = this;
+    const ids = [...this.ring.members, ...[...peers.byId.keys()].filter((id) => this.ring.isOwner(id))];
+    this.allWell =
+      this.journal.failure === null &&
+      this.behind.isEmpty &&
+      ids.every((id) => id === self || (peers.isHealthy(id) && peers.get(id).refusesUntil === 0));
+  }
+
+  private workOutRoute(p: number): Route {
+    const { ring, peers, self } = this;
+    const { failure } = this.journal;
+    let coordinator: Peer | null = null;
+    let nobody = true;
+    // a node whose disk refuses writes coordinates only if there is no other
+    for (const strict of [true, false]) {
+      for (const id of ring.list(p)) {
+        if (id !== self && !peers.isHealthy(id)) continue;
+        if (strict && (id === self ? failure !== null : peers.get(id).refusesUntil > 0)) continue;
+        if (strict && this.behind.has(id) && this.hasAnother(p, id)) continue;
+        coordinator = id === self ? null : peers.get(id);
+        nobody = false;
+        break;
+      }
+      if (!nobody) break;
+    }
+    const { r, w, writeMin, readMin } = this.options;
+    const homes = ring.homes(p);
+    const isShort =
+      homes.filter((id) => peers.isHealthy(id)).length < Math.min(homes.length, Math.max(writeMin(), readMin()));
+    const route: Route = {
+      epoch: this.epoch,
+      coordinator,
+      nobody,
+      home: homes.includes(self),
+      isReplicated: Math.min(homes.length, ring.target(p).length) > 1,
+      doubtful:
+        isShort && Math.max(writeMin(), readMin()) > 1
+          ? homes.filter((id) => id !== self).map((id) => peers.get(id))
+          : null,
+      write: this.writeGroup(p, w, writeMin(), false),
+      firmWrite: this.writeGroup(p, w, writeMin(), true),
+      forwardedWrite: this.writeGroup(p, Math.max(2, w), writeMin(), true),
+      read: this.readGroup(p, r, readMin(), this.options.evicts() ? coordinator : null),
+    };
+    const groups = [route.write, route.firmWrite, route.forwardedWrite, route.read].map((g) => this.numbers.get(g));
+    const doubtful = route.doubtful === null ? '' : homes.join();
+    const name = `${nobody ? '' : (coordinator?.id ?? self)}|${route.home}|${route.isReplicated}|${doubtful}|${groups.join()}`;
+    const known = this.shared.get(name);
+    if (known !== undefined) return known;
+    this.shared.set(name, route);
+    return route;
+  }
+
+  /** Is there a home that is healthy and has not missed much? */
+  private hasAnother(p: number, but: string): boolean {
+    return this.ring.homes(p).some((id) => id !== but && this.peers.isHealthy(id) && !this.behind.has(id));
+  }
+
+  /** Does this node coordinate it? */
+  coordinates(p: number): boolean {
+    const r = this.of(p);
+    return !r.nobody && r.coordinator === null;
+  }
+
+  /**
+   * The nodes that take part in a write.
+   * @param min with fewer copies it has failed
+   * @param mayStandIn other nodes than homes count
+   */
+  writeGroup(p: number, usual: number, min: number, firm: boolean, mayStandIn = min === 1): Group {
+    const w = Math.max(usual, min);
+    const { ring, peers, self, behind } = this;
+    const homes = ring.homes(p);
+    const gaining = ring.gaining(p);
+    const list = ring.list(p);
+    const targets: Peer[] = [];
+    const hintFor: (string | null)[] = [];
+    const absent: string[] = [];
+    const counted: Peer[] = [];
+    const standsFor: (Peer | null)[] = [];
+    const used = new Set<string>([...homes, ...gaining, self]);
+    let copies = homes.includes(self) ? 1 : 0;
+    // a write that is refused can be erased only if everybody answers who was sent it: if there are enough
+    // others, a suspected node is not, nor the other end of a dead link (`cluster/membership/dead-links`)
+    const answers = (id: string) => id === self || (peers.isHealthy(id) && !(behind.has(self) && behind.has(id)));
+    const isAmongHealthy = firm && homes.filter(answers).length >= Math.max(2, Math.min(w, homes.length));
+    for (const id of this.inOrder([...homes, ...gaining])) {
+      const peer = peers.get(id);
+      if (peer.link === null || (isAmongHealthy && !answers(id))) absent.push(id);
+      else {
+        targets.push(peer);
+        hintFor.push(null);
+        if (homes.includes(id)) {
+          counted.push(peer);
+          standsFor.push(null);
+        }
+      }
+    }
+    const missing = homes.filter((id) => id !== self && !peers.get(id).isHealthy);
+    // the next healthy nodes stand in (paper 4.6); this one too if it is no home and has to coordinate
+    for (const owner of mayStandIn && !isAmongHealthy ? missing : []) {
+      if (copies === 0 && !homes.includes(self)) {
+        copies = 1;
+        if (!absent.includes(owner)) absent.push(owner);
+        continue;
+      }
+      const standIn = list.find((id) => !used.has(id) && peers.isHealthy(id));
+      if (standIn === undefined) continue;
+      used.add(standIn);
+      const peer = peers.get(standIn);
+      targets.push(peer);
+      hintFor.push(owner);
+      counted.push(peer);
+      standsFor.push(peers.get(owner));
+    }
+    const quotas: Quota[] = [
+      { peers: counted, need: Math.max(0, Math.min(w, homes.length) - copies), standsFor, durable: false },
+    ];
+    if (gaining.length > 0) {
+      const target = ring.target(p);
+      const fresh = target.filter((id) => id !== self).map((id) => peers.get(id));
+      const own = target.includes(self) ? 1 : 0;
+      const need = Math.max(0, Math.min(w, target.length) - own);
+      quotas.push({ peers: fresh, need, standsFor: fresh.map(() => null), durable: false });
+    }
+    // always the same nodes, and those that are asked last to compare reads: an fsync then delays the fewest
+    const wanted = this.options.durable();
+    const durable = wanted === 0 ? NO_PEERS : this.healthyHomes(p).slice(-wanted);
+    if (durable.length > 0)
+      quotas.push({ peers: durable, need: durable.length, standsFor: durable.map(() => null), durable: true });
+    return this.intern({
+      targets,
+      spares: [],
+      hintFor,
+      quotas,
+      self: copies,
+      durable,
+      // without stand-ins there is no difference, and a tick has fewer groups
+      firm: firm && standsFor.some((x) => x !== null),
+      min: Math.min(min, homes.length),
+      absent,
+      ticket: 0,
+    });
+  }
+
+  /** The other nodes of these, beginning with those that follow this one, so that all have the same amount of work. */
+  private inOrder(ids: readonly string[]): string[] {
+    const { self } = this;
+    return [...ids.filter((id) => id > self).sort(), ...ids.filter((id) => id < self).sort()];
+  }
+
+  /** The other healthy homes in that order; those that have missed much come last. */
+  private healthyHomes(p: number): Peer[] {
+    const well = this.inOrder(this.ring.homes(p))
+      .map((id) => this.peers.get(id))
+      .filter((x) => x.isHealthy);
+    if (this.behind.isEmpty) return well;
+    const isBehind = (x: Peer) => this.behind.has(x.id);
+    return [...well.filter((x) => !isBehind(x)), ...well.filter(isBehind)];
+  }
+
+  /** @param first is asked before others */
+  private readGroup(p: number, r: number, min: number, first: Peer | null): Group {
+    const { ring, self } = this;
+    const homes = ring.homes(p);
+    const healthy = this.healthyHomes(p);
+    // for a minimum a suspicion is not enough: it may be wrong
+    const suspected =
+      min > 1
+        ? this.inOrder(homes)
+            .map((id) => this.peers.get(id))
+            .filter((x) => !x.isHealthy)
+        : [];
+    const all = [...healthy, ...suspected];
+    const well = first !== null && all.includes(first) ? [first, ...all.filter((x) => x !== first)] : all;
+    const copies = homes.includes(self) ? 1 : 0;
+    const need = Math.max(0, Math.min(Math.max(r, min), homes.length) - copies);
+    return this.intern({
+      targets: well.slice(0, need),
+      spares: well.slice(need),
+      hintFor: well.slice(0, need).map(() => null),
+      quotas: [{ peers: well.slice(0, need), need, standsFor: well.slice(0, need).map(() => null), durable: false }],
+      self: min > 1 ? copies : 1,
+      durable: NO_PEERS,
+      firm: false,
+      min: Math.min(min, homes.length),
+      absent: [],
+      ticket: 0,
+    });
+  }
+
+  /** Partitions with the same nodes share a group, so that a tick has few of them. */
+  private intern(g: Group): Group {
+    this.startEpoch();
+    const ids = (list: readonly Peer[]) => list.map((x) => x.id).join();
+    const name = [
+      ids(g.targets),
+      ids(g.spares),
+      g.hintFor.join(),
+      g.quotas.map((q) => `${ids(q.peers)}/${q.need}`).join(';'),
+      g.self,
+      g.firm ? g.quotas.map((q) => q.standsFor.map((x) => x?.id ?? '').join()).join(';') : '',
+      g.min,
+      g.absent.join(),
+      ids(g.durable),
+    ].join('|');
+    const known = this.groups.get(name);
+    if (known !== undefined) return known;
+    this.groups.set(name, g);
+    this.numbers.set(g, this.numbers.size);
+    return g;
+  }
+}
+
+/** Are too few homes left that may answer for this group of the route? */
+export function lacksHomes({ doubtful, home }: Route, { min }: Group): boolean {
+  return doubtful !== null && min > 1 && doubtful.filter((peer) => peer.mayAnswer).length + (home ? 1 : 0) < min;
+}

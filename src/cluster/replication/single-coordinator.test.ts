@@ -1,0 +1,65 @@
+/** When one node comes to coordinate all keys. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Link } from '../bus/bus.ts';
+import { LEADS } from '../bus/messages.ts';
+import { Peer, type Peers } from '../bus/peers.ts';
+import type { Ring } from '../membership/ring-state.ts';
+import { CommonLead, type Coordinators } from './single-coordinator.ts';
+
+/** Nodes `a` and `b`, of which `a` is linked to the other. */
+function pair(modes: { a: Coordinators; b: Coordinators }) {
+  const make = (self: 'a' | 'b') => {
+    const peer = new Peer(self === 'a' ? 'b' : 'a');
+    const ring = { hasLead: false };
+    const changes: boolean[] = [];
+    const peers = { byId: new Map([[peer.id, peer]]) };
+    const told = () => changes.push(ring.hasLead);
+    const lead = new CommonLead(ring as Ring, peers as unknown as Peers, () => modes[self], told);
+    return { peer, ring, changes, lead };
+  };
+  const a = make('a');
+  const b = make('b');
+  const link = {
+    send: (kind: number) => {
+      assert.equal(kind, LEADS);
+      b.lead.wants();
+      return true;
+    },
+  } as unknown as Link;
+  a.peer.link = link;
+  return { a, b };
+}
+
+/** In each of these seconds this many commands borrow keys. */
+function work({ lead }: { lead: CommonLead }, seconds: readonly number[], from = 0): void {
+  lead.sweep(from);
+  seconds.forEach((n, i) => {
+    for (let k = 0; k < n; k++) lead.borrows();
+    lead.sweep(from + (i + 1) * 1000);
+  });
+}
+
+test('all nodes go over to one coordinator when commands keep borrowing keys, and stay there', () => {
+  const { a, b } = pair({ a: 'auto', b: 'auto' });
+  work(a, [200, 200, 49, 200, 200]);
+  assert.deepEqual([a.ring.hasLead, b.ring.hasLead], [false, false]);
+  work(a, [50, 50, 50, 0, 0], 60_000);
+  assert.deepEqual([a.changes, b.changes], [[true], [true]]);
+});
+
+test('a node that comes later is told; the directive has the last word', () => {
+  const modes: { a: Coordinators; b: Coordinators } = { a: 'auto', b: 'each' };
+  const { a, b } = pair(modes);
+  work(a, [200, 200, 200]);
+  assert.deepEqual([a.ring.hasLead, b.ring.hasLead], [true, false]);
+  modes.b = 'auto';
+  a.lead.linkUp(a.peer);
+  assert.ok(b.ring.hasLead);
+  modes.b = 'each';
+  b.lead.follow();
+  assert.ok(!b.ring.hasLead);
+  modes.b = 'one';
+  b.lead.follow();
+  assert.ok(b.ring.hasLead);
+});

@@ -1,0 +1,81 @@
+/**
+ * Who coordinates: each node its share of the keys, or one node all of them.
+ *
+ * A command over keys of several coordinators has to borrow them (`cluster/leases/leases`), which takes some round
+ * trips while others wait for the same keys. A program that consists of such commands, such as a queue made of scripts,
+ * is several times slower for it than with one node that runs all its commands. Where each node holds every key, any
+ * node can do that. So when such commands keep coming, all nodes switch to one order of preference for all keys
+ * (`Ring.hasLead`). Simple commands are then up to a third slower, since one node runs them all. Each node switches
+ * when it hears of it; until then nodes disagree about who coordinates, as they do when one suspects another.
+ */
+import { LEADS } from '../bus/messages.ts';
+import type { Peer, Peers } from '../bus/peers.ts';
+import type { Ring } from '../membership/ring-state.ts';
+
+/** How many borrowing commands a second are many, and for how many seconds in a row. */
+const MANY = 50;
+const SECONDS = 3;
+
+export type Coordinators = 'auto' | 'one' | 'each';
+
+const NOTHING = Buffer.alloc(0);
+
+export class CommonLead {
+  private readonly ring: Ring;
+  private readonly peers: Peers;
+  private readonly mode: () => Coordinators;
+  private readonly onChange: () => void;
+  /** Commands that have borrowed keys in this second, and the number of seconds in a row that had many. */
+  private borrowers = 0;
+  private busy = 0;
+  private secondEnds = 0;
+  /** This node or another one has seen many. */
+  private isWanted = false;
+
+  /**
+   * @param mode the directive
+   * @param onChange called when other nodes coordinate from now on
+   */
+  constructor(ring: Ring, peers: Peers, mode: () => Coordinators, onChange: () => void) {
+    this.ring = ring;
+    this.peers = peers;
+    this.mode = mode;
+    this.onChange = onChange;
+  }
+
+  /** A command borrows keys. */
+  borrows(): void {
+    this.borrowers++;
+  }
+
+  sweep(now: number): void {
+    if (now < this.secondEnds) return;
+    this.secondEnds = now + 1000;
+    this.busy = this.borrowers >= MANY ? this.busy + 1 : 0;
+    this.borrowers = 0;
+    if (this.busy < SECONDS || this.isWanted || this.mode() !== 'auto') return;
+    this.wants();
+    for (const peer of this.peers.byId.values()) this.linkUp(peer);
+  }
+
+  /** Follows the directive, which may have changed. */
+  follow(): void {
+    const mode = this.mode();
+    if (mode === 'each') this.isWanted = false;
+    const hasLead = mode === 'one' || (mode === 'auto' && this.isWanted);
+    if (hasLead === this.ring.hasLead) return;
+    this.ring.hasLead = hasLead;
+    this.onChange();
+  }
+
+  linkUp(peer: Peer): void {
+    if (this.isWanted) peer.link?.send(LEADS, NOTHING, 0, 0);
+  }
+
+  /** Another node has many such commands. */
+  wants(): void {
+    if (this.mode() !== 'auto') return;
+    this.isWanted = true;
+    this.follow();
+  }
+}

@@ -1,0 +1,501 @@
+/**
+ * Sends keys to other replicas: read repair, hints, handoff and exchange all end here.
+ *
+ * A peer's queue has keys and not values: what is sent is the key as it is when its turn comes. The receiver joins it,
+ * and says so when the result is on disk. Only then does a sender drop a hint or its own copy. The number of keys under
+ * way is limited, and so is the queue; the exchange finds what did not fit.
+ *
+ * A large key is first offered by the hash of its context; the peer says what it has seen and gets what it lacks. A key
+ * that is on its way is not sent again before the answer, whoever asks for it: later changes are sent then. So a slow
+ * peer does not get more work by being slow.
+ */
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { AHEAD_ITEMS } from '../../base/limits.ts';
+import { Context } from '../../causality/context.ts';
+import { Missed } from '../../crdt/core/recent-events.ts';
+import { decodeState, encodeState, KeyState } from '../../crdt/core/state.ts';
+import type { Clock } from '../../ports/clock.ts';
+import type { Log } from '../../ports/log.ts';
+import { slotOf } from '../../ring/slots.ts';
+import { decodeSimple, encodeObject } from '../../store/disk/rows.ts';
+import type { KeyPlace, Keyspace } from '../../store/memory/keyspace.ts';
+import { StoredKey } from '../../store/memory/stored-key.ts';
+import type { Store } from '../../store/store.ts';
+import { PART_BYTES, transferMs } from '../bus/fragments.ts';
+import { STATES, STATES_TAKEN } from '../bus/messages.ts';
+import type { Peer } from '../bus/peers.ts';
+import { whenDecided } from './committed-state.ts';
+import { allOf, applyAhead, isLarge, type Lacking, missedOf } from './delta.ts';
+import type { Undecided } from './uncommitted.ts';
+
+/** Bytes of one frame of states (a single key may have more), and the limits of what is under way to one peer. */
+const FRAME_BYTES = 128 * 1024;
+const WINDOW_FRAMES = 4;
+const WINDOW_BYTES = 2 * WINDOW_FRAMES * FRAME_BYTES;
+/** Most keys of one frame. */
+const FRAME_KEYS = 512;
+/** Frames without an answer after this long are sent again, in ms; large ones have more time. */
+const RETRY_MS = 5000;
+
+const DURABLE = 1;
+/**
+ * What comes for a key: its state, to be joined; its state, to replace a damaged copy; the hash of its context; events.
+ */
+const JOINED = 0;
+const REPLACE = 2;
+const OFFER = 4;
+const EVENTS = 8;
+
+/** The answer to a frame. */
+const TAKEN = 1;
+
+interface Want {
+  readonly name: string;
+  readonly place: KeyPlace;
+  durable: boolean;
+  replace: boolean;
+  done: ((ok: boolean) => void) | null;
+  /** What the peer has seen of it; null if it has not been asked. */
+  seen: Context | null;
+  /** What must be sent of a key that was undecided when its turn came. */
+  lacking: Lacking | null;
+}
+
+/** What has come for one key. */
+interface Item {
+  place: KeyPlace;
+  replace: boolean;
+  /** Position of its state in the frame. */
+  start: number;
+  end: number;
+  /** Its state, events, or the hash of its context. Most states can be read as a simple register. */
+  what: StoredKey | KeyState | Missed | number;
+}
+
+interface Frame {
+  wants: Want[];
+  bytes: number;
+  until: number;
+}
+
+interface Queue {
+  /** Keys that wait for their turn, by name. */
+  wants: Map<string, Want>;
+  /** Keys whose turn has come: until the peer has taken them nothing else is sent of them. */
+  underWay: Map<string, Want>;
+  /** Those of them that can be sent now. */
+  ready: Want[];
+  frames: Map<number, Frame>;
+  busy: boolean;
+}
+
+function hasRoom(q: Queue): boolean {
+  let bytes = 0;
+  for (const f of q.frames.values()) bytes += f.bytes;
+  return q.frames.size < WINDOW_FRAMES && bytes < WINDOW_BYTES;
+}
+
+/** The keys whose turn it is. */
+function nextOf(q: Queue): Want[] {
+  const batch = q.ready.splice(0, FRAME_KEYS);
+  for (const want of q.wants.values()) {
+    if (batch.length >= FRAME_KEYS) break;
+    if (q.underWay.has(want.name)) continue;
+    q.wants.delete(want.name);
+    q.underWay.set(want.name, want);
+    batch.push(want);
+  }
+  return batch;
+}
+
+function isUnderWay(q: Queue, want: Want): boolean {
+  return q.underWay.get(want.name) === want;
+}
+
+function finish(q: Queue, want: Want, ok: boolean): void {
+  if (!isUnderWay(q, want)) return;
+  q.underWay.delete(want.name);
+  want.done?.(ok);
+}
+
+export class States {
+  private readonly queues = new Map<Peer, Queue>();
+  /** Frames that were given up and may still arrive. */
+  private readonly doubtful = new Map<number, Peer>();
+  /** The last frame that is a large one being read, or waits for one. */
+  private readonly reading = new Map<Peer, Promise<void>>();
+  private lastId = 0;
+  private readonly store: Store;
+  private readonly keys: Keyspace;
+  private readonly clock: Clock;
+  private readonly log: Log;
+  private readonly undecided: Undecided;
+  /** Is that node no home of the slot's keys? Null stands for this one. */
+  isStray: (peer: Peer | null, slot: number) => boolean = () => false;
+  stats = { sent: 0, received: 0 };
+
+  constructor(parts: { store: Store; clock: Clock; log: Log; undecided: Undecided }) {
+    this.store = parts.store;
+    this.keys = parts.store.keys;
+    this.clock = parts.clock;
+    this.log = parts.log;
+    this.undecided = parts.undecided;
+  }
+
+  /** Keys that wait to be sent or confirmed. */
+  get outstanding(): number {
+    let n = this.doubtful.size;
+    for (const q of this.queues.values()) n += q.wants.size + q.underWay.size;
+    return n;
+  }
+
+  /**
+   * Sends a peer what it lacks of a key, as the key is when its turn comes, without writes that may still be undone.
+   * @param durable `done` is called when the peer has it on disk, not just in memory
+   * @param replace the peer gets everything, in place of a copy with an equal context
+   */
+  send(
+    peer: Peer,
+    place: KeyPlace,
+    options: { durable?: boolean; replace?: boolean; done?: (ok: boolean) => void } = {},
+  ): void {
+    let q = this.queues.get(peer);
+    if (q === undefined) {
+      q = { wants: new Map(), underWay: new Map(), ready: [], frames: new Map(), busy: false };
+      this.queues.set(peer, q);
+    }
+    const { durable = false, replace = false, done = null } = options;
+    const name = `${place.db.index}:${place.key}`;
+    const known = q.wants.get(name);
+    if (known === undefined) {
+      q.wants.set(name, { name, place, durable, replace, done, seen: null, lacking: null });
+      void this.pump(peer, q);
+      return;
+    }
+    known.durable ||= durable;
+    known.replace ||= replace;
+    const before = known.done;
+    if (before === null || done === null) known.done = before ?? done;
+    else
+      known.done = (ok) => {
+        before(ok);
+        done(ok);
+      };
+  }
+
+  /** Sends a key; resolves when all owners have it, or when one has failed. */
+  async sendToAll(owners: Peer[], place: KeyPlace, durable: boolean): Promise<boolean> {
+    const oks = await Promise.all(
+      owners.map((peer) => new Promise<boolean>((resolve) => this.send(peer, place, { durable, done: resolve }))),
+    );
+    return oks.every((ok) => ok);
+  }
+
+  private async pump(peer: Peer, q: Queue): Promise<void> {
+    if (q.busy) return;
+    q.busy = true;
+    try {
+      // keys that are requested in one tick are sent together
+      await Promise.resolve();
+      while (hasRoom(q)) {
+        if (peer.link === null) {
+          this.lost(peer);
+          break;
+        }
+        const batch = nextOf(q);
+        if (batch.length === 0) break;
+        await this.load(q, batch);
+        await this.sendBatch(peer, q, batch);
+      }
+    } catch (error) {
+      this.log.warn({ error: String(error) }, 'states could not be sent');
+    } finally {
+      q.busy = false;
+    }
+  }
+
+  private async load(q: Queue, batch: readonly Want[]): Promise<void> {
+    const load = async (want: Want): Promise<void> => {
+      try {
+        await this.store.residency.load([want.place]);
+      } catch (error) {
+        this.log.warn({ error: String(error) }, 'a key could not be read, and is not sent');
+        finish(q, want, false);
+      }
+    };
+    const cold = batch.filter(({ place }) => !this.keys.isResident(place.db, place.key, place.slot));
+    if (cold.length > 0) await Promise.all(cold.map(load));
+  }
+
+  /**
+   * Undecided keys are sent later. A long key gets a frame of its own, which is made in slices while other work goes
+   * on.
+   */
+  private async sendBatch(peer: Peer, q: Queue, batch: readonly Want[]): Promise<void> {
+    const w = new ByteWriter(FRAME_BYTES);
+    const id = ++this.lastId;
+    w.u53(id);
+    const flagAt = w.pos;
+    w.u8(0);
+    let flags = 0;
+    const wants: Want[] = [];
+    const long: Want[] = [];
+    for (const want of batch) {
+      // the link may have gone meanwhile
+      if (!isUnderWay(q, want)) continue;
+      const { db, key, slot } = want.place;
+      if (w.pos > FRAME_BYTES || !this.keys.isResident(db, key, slot)) {
+        q.ready.push(want);
+        continue;
+      }
+      const o = this.keys.object(db, key, slot);
+      const isOffered = want.seen === null && !want.replace && isLarge(o);
+      if (!isOffered && want.lacking === null) {
+        if (this.undecided.isOpen(slot)) {
+          void this.decide(peer, q, want);
+          continue;
+        }
+        if (isLarge(o)) want.lacking = this.lackingOf(o, want);
+      }
+      if (want.lacking instanceof KeyState && isLong(want.lacking)) {
+        long.push(want);
+        continue;
+      }
+      if (want.durable) flags |= DURABLE;
+      wants.push(want);
+      if (isOffered) {
+        writeName(w, want, OFFER);
+        w.u53(o!.contextHash());
+      } else if (want.lacking !== null) writeLacking(w, want, want.lacking);
+      else {
+        writeName(w, want, want.replace ? REPLACE : JOINED);
+        if (o === null) encodeState(w, new KeyState(), false);
+        else encodeObject(w, o, false);
+      }
+    }
+    w.buf[flagAt] = flags;
+    if (wants.length > 0) this.sendFrame(peer, q, id, wants, w);
+    for (const want of long) {
+      if (hasRoom(q)) await this.sendLong(peer, q, want);
+      else q.ready.push(want);
+    }
+  }
+
+  private async sendLong(peer: Peer, q: Queue, want: Want): Promise<void> {
+    const state = want.lacking as KeyState;
+    const w = new ByteWriter(FRAME_BYTES);
+    const id = ++this.lastId;
+    w.u53(id);
+    w.u8(want.durable ? DURABLE : 0);
+    writeName(w, want, want.replace ? REPLACE : JOINED);
+    try {
+      await this.store.residency.encode(w, state);
+    } catch (error) {
+      // there may be no memory for it
+      this.log.warn({ error: String(error) }, 'a long key could not be sent');
+      finish(q, want, false);
+    }
+    // unless the link has gone meanwhile
+    if (isUnderWay(q, want)) this.sendFrame(peer, q, id, [want], w);
+  }
+
+  /** Waits until what was written to the key here is decided; then sends it. */
+  private async decide(peer: Peer, q: Queue, want: Want): Promise<void> {
+    try {
+      want.lacking = await whenDecided(this.store, this.undecided, want.place, (o) => this.lackingOf(o, want));
+    } catch (error) {
+      this.log.warn({ error: String(error) }, 'a state could not be read');
+      finish(q, want, false);
+      return;
+    }
+    if (!isUnderWay(q, want)) return;
+    q.ready.push(want);
+    void this.pump(peer, q);
+  }
+
+  /**
+   * A stray that differs both ways goes whole: its home may have to put the contents back (`store/write/extended-ttl`).
+   */
+  private lackingOf(o: StoredKey | null, { seen, place }: Want): Lacking {
+    const own = o?.state?.context;
+    const differs = own && seen && !own.covers(seen) && !seen.covers(own);
+    return (differs && this.isStray(null, place.slot) ? null : missedOf(o, seen)) ?? allOf(o);
+  }
+
+  private sendFrame(peer: Peer, q: Queue, id: number, wants: Want[], w: ByteWriter): void {
+    this.stats.sent += wants.length;
+    q.frames.set(id, { wants, bytes: w.pos, until: this.clock.monotonic() + RETRY_MS + transferMs(w.pos) });
+    for (const want of wants) want.lacking = null;
+    if (peer.link === null || !peer.link.send(STATES, w.buf, 0, w.pos)) this.lost(peer);
+  }
+
+  /** The link is gone: the callers are told, and ask again when it is back. */
+  lost(peer: Peer): void {
+    for (const [id, p] of [...this.doubtful]) if (p === peer) this.doubtful.delete(id);
+    const q = this.queues.get(peer);
+    if (q === undefined) return;
+    this.queues.delete(peer);
+    const wants = [...q.wants.values(), ...q.underWay.values()];
+    q.wants.clear();
+    q.underWay.clear();
+    for (const want of wants) want.done?.(false);
+  }
+
+  sweep(now: number): void {
+    for (const [peer, q] of [...this.queues]) {
+      for (const [id, f] of [...q.frames]) {
+        if (now < f.until) continue;
+        q.frames.delete(id);
+        // it may still arrive, as long as the link is there
+        this.doubtful.set(id, peer);
+        for (const want of f.wants) finish(q, want, false);
+      }
+      if (q.wants.size > 0 || q.ready.length > 0) void this.pump(peer, q);
+    }
+  }
+
+  // ------------------------------------------------------------------ the other end
+
+  async take(peer: Peer, buf: Buffer, start: number, end: number): Promise<void> {
+    // an answer means that everything before it has been taken
+    const before = this.reading.get(peer);
+    if (before === undefined && end - start <= PART_BYTES) return this.takeNow(peer, buf, start, end);
+    const all = (before ?? Promise.resolve()).catch(() => {}).then(() => this.takeNow(peer, buf, start, end));
+    this.reading.set(peer, all);
+    try {
+      await all;
+    } finally {
+      if (this.reading.get(peer) === all) this.reading.delete(peer);
+    }
+  }
+
+  private async takeNow(peer: Peer, buf: Buffer, start: number, end: number): Promise<void> {
+    const r = new ByteReader(buf, start, end);
+    const id = r.u53();
+    const flags = r.u8();
+    const items: (Item | null)[] = [];
+    while (!r.done) {
+      if (end - r.pos > PART_BYTES && (buf[r.pos] & (OFFER | EVENTS)) === 0) {
+        const next = new ByteReader(buf, r.pos + 2);
+        next.str();
+        await this.store.residency.readAhead(buf, next.pos);
+      }
+      items.push(this.read(r));
+    }
+    const places = items.flatMap((x) => x?.place ?? []);
+    const cold = places.filter((p) => !this.keys.isResident(p.db, p.key, p.slot));
+    let ok = this.store.journal.failure === null;
+    const w = new ByteWriter(64);
+    w.u53(id);
+    w.u8(TAKEN);
+    try {
+      if (cold.length > 0) await this.store.residency.load(cold);
+      for (const [i, item] of items.entries()) {
+        if (!ok) break;
+        if (item === null) continue;
+        const { place, what } = item;
+        if (what instanceof Missed) await applyAhead(this.store, place, what);
+        while (!this.keys.isResident(place.db, place.key, place.slot)) await this.store.residency.load([place]);
+        if (typeof what === 'number') {
+          const o = this.keys.object(place.db, place.key, place.slot);
+          if ((o?.contextHash() ?? 0) === what) continue;
+          w.varint(i);
+          (o?.context() ?? new Context()).encode(w);
+          continue;
+        }
+        this.stats.received++;
+        this.apply(item, buf, this.isStray(peer, place.slot));
+      }
+      if (flags & DURABLE && ok) {
+        await this.store.journal.flush();
+        await this.store.journal.sync(true);
+      }
+    } catch (error) {
+      ok = false;
+      this.log.warn({ error: String(error) }, 'states could not be taken');
+    }
+    if (!ok) {
+      w.reset();
+      w.u53(id);
+      w.u8(0);
+    }
+    peer.link?.send(STATES_TAKEN, w.buf, 0, w.pos);
+  }
+
+  /** Reads one key of a frame; null if its database does not exist here. */
+  private read(r: ByteReader): Item | null {
+    const form = r.u8();
+    const db = this.keys.databases[r.u8()];
+    const key = r.str();
+    const start = r.pos;
+    const replace = form === REPLACE;
+    const item = (what: Item['what']): Item | null =>
+      db === undefined ? null : { place: this.store.placeOf(db, key), replace, start, end: r.pos, what };
+    if (form === OFFER) return item(r.u53());
+    if (form === EVENTS) return item(Missed.decode(r));
+    if (db === undefined) return item(decodeState(r));
+    const simple = new StoredKey(key, slotOf(key), db.index);
+    if (!replace && decodeSimple(simple, r)) return item(simple);
+    r.pos = start;
+    return item(decodeState(r));
+  }
+
+  /** Joins what came for a key in memory, or replaces a damaged copy. Returns whether it was news. */
+  private apply({ place, replace, start, end, what }: Item, buf: Buffer, isStray: boolean): void {
+    const { db, key, slot } = place;
+    const { incoming } = this.keys;
+    if (what instanceof Missed) {
+      incoming.catchUp(db, key, slot, what);
+      return;
+    }
+    if (what instanceof StoredKey) {
+      if (incoming.takeSimple(db, what, buf, start, end) === null)
+        incoming.joinState(db, key, slot, what.toState(), true);
+      return;
+    }
+    const state = what as KeyState;
+    if (replace && this.keys.object(db, key, slot)?.contextHash() === state.context.hash())
+      incoming.replaceState(db, key, slot, state);
+    else incoming.joinState(db, key, slot, state, buf.subarray(start, end), isStray);
+  }
+
+  taken(peer: Peer, r: ByteReader): void {
+    const id = r.u53();
+    const ok = r.u8() === TAKEN;
+    // links keep their order: what was sent before this frame has been taken too
+    for (const [old, p] of [...this.doubtful]) if (p === peer && old <= id) this.doubtful.delete(old);
+    const q = this.queues.get(peer);
+    const frame = q?.frames.get(id);
+    if (q === undefined || frame === undefined) return;
+    q.frames.delete(id);
+    // for keys that were offered and are not the same there
+    const seen = new Map<number, Context>();
+    while (!r.done) seen.set(r.varint(), Context.decode(r));
+    for (const [i, want] of frame.wants.entries()) {
+      want.seen = seen.get(i) ?? null;
+      if (want.seen === null) finish(q, want, ok);
+      else q.ready.push(want);
+    }
+    void this.pump(peer, q);
+  }
+}
+
+function isLong(state: KeyState): boolean {
+  return state.count > AHEAD_ITEMS || state.bytes > PART_BYTES;
+}
+
+function writeName(w: ByteWriter, { place }: Want, form: number): void {
+  w.u8(form);
+  w.u8(place.db.index);
+  w.str(place.key);
+}
+
+function writeLacking(w: ByteWriter, want: Want, lacking: Lacking): void {
+  if (lacking instanceof Missed) {
+    writeName(w, want, EVENTS);
+    lacking.encode(w);
+  } else {
+    writeName(w, want, want.replace ? REPLACE : JOINED);
+    encodeState(w, lacking, false);
+  }
+}

@@ -1,0 +1,97 @@
+/** Every case of who has acknowledged what, and what that comes to. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Peer } from '../bus/peers.ts';
+import { type Group, type Quota, Ticket } from './ticket.ts';
+import { copies, isEnough, lacksDurable, SATISFIED, verdict, WAITS } from './write-quorum.ts';
+
+type Said = 'acked' | 'silent' | 'asked' | 'failed';
+
+/** A ticket whose one frame to each of these is in this state. */
+function ticketOf(said: readonly Said[]): { ticket: Ticket; peers: Peer[] } {
+  const ticket = new Ticket(1);
+  const peers = said.map((how, i) => {
+    const peer = new Peer(`n${i}`);
+    peer.link = {} as Peer['link'];
+    peer.isSilent = how === 'silent';
+    peer.acked = peer.stored = how === 'acked' ? 1 : 0;
+    peer.failedUpTo = how === 'failed' ? 1 : 0;
+    ticket.peers.push(peer);
+    ticket.seqs.push(1);
+    return peer;
+  });
+  return { ticket, peers };
+}
+
+function groupOf(peers: Peer[], need: number, quota: Partial<Quota> = {}): Group {
+  const quotas = [{ peers, need, standsFor: peers.map(() => null), durable: false, ...quota }];
+  return {
+    targets: peers,
+    spares: [],
+    hintFor: [],
+    quotas,
+    durable: [],
+    self: 1,
+    firm: false,
+    min: 1,
+    absent: [],
+    ticket: 1,
+  };
+}
+
+test('copies: enough, still to come, or as many as there are', () => {
+  const cases: [Said[], need: number, copies: number][] = [
+    [['acked', 'asked'], 1, SATISFIED],
+    [['asked', 'asked'], 1, WAITS],
+    [['failed', 'asked'], 1, WAITS],
+    [['failed', 'silent'], 1, 1],
+    [['acked', 'failed'], 2, 2],
+    [['acked', 'silent'], 2, 2],
+    [['acked', 'asked'], 2, WAITS],
+    [['acked', 'acked'], 2, SATISFIED],
+  ];
+  for (const [said, need, expected] of cases) {
+    const { ticket, peers } = ticketOf(said);
+    assert.equal(copies(ticket, groupOf(peers, need)), expected, `${said}, ${need} needed`);
+  }
+});
+
+test('a stand-in counts for a firm write when its owner has failed, and not before', () => {
+  for (const [owner, expected] of [
+    ['asked', WAITS],
+    ['failed', SATISFIED],
+    ['silent', SATISFIED],
+  ] as const) {
+    const { ticket, peers } = ticketOf([owner, 'acked']);
+    const group = { ...groupOf([peers[1]], 1, { standsFor: [peers[0]] }), firm: true };
+    assert.equal(copies(ticket, group), expected, owner);
+  }
+});
+
+test('a refused write stands when enough others have taken it, and falls when they can no longer', () => {
+  const cases: [Said[], need: number, stands: boolean | null][] = [
+    [['acked', 'acked'], 1, true],
+    [['acked', 'asked'], 1, null],
+    [['acked', 'failed'], 1, false],
+    [['acked', 'acked'], 2, false],
+  ];
+  for (const [said, need, expected] of cases) {
+    const { ticket, peers } = ticketOf(said);
+    ticket.refusals = [{ op: 0, peer: peers[0], db: 0, key: 'k' }];
+    const groups = [groupOf(peers, need)];
+    assert.equal(verdict(ticket, 0, groups), expected, `the first refuses; ${said}, ${need} needed`);
+    assert.notEqual(verdict(ticket, 1, groups), false, 'another operation of the same frame was not refused');
+  }
+});
+
+test('what was to be on disk is only counted where it is; a reply rides on a write that needs no more than two copies', () => {
+  const { ticket, peers } = ticketOf(['acked', 'failed']);
+  assert.ok(lacksDurable(ticket, groupOf(peers, 2, { durable: true })));
+  assert.ok(!lacksDurable(ticket, groupOf(peers, 1, { durable: true })));
+  peers[0].stored = 0;
+  assert.ok(lacksDurable(ticket, groupOf(peers, 1, { durable: true })), 'taken is not stored');
+  assert.ok(isEnough(groupOf(peers, 1), peers[0]));
+  assert.ok(!isEnough(groupOf(peers, 2), peers[0]));
+  assert.ok(!isEnough(groupOf(peers, 1, { durable: true }), peers[0]));
+  assert.ok(!isEnough(groupOf([peers[0]], 1, { standsFor: [peers[1]] }), peers[0]));
+});

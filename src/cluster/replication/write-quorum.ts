@@ -1,0 +1,141 @@
+/**
+ * Counts a ticket's acknowledgements: does each of its groups have the copies that it needs, can it still get them, or
+ * has it failed? Pure, as `read-quorum` is for reads: what peers have acknowledged goes in, a verdict comes out.
+ * Acknowledgements are cumulative, so whether a peer has something is one comparison of numbers, and nothing is kept
+ * for an operation.
+ */
+import type { Peer } from '../bus/peers.ts';
+import type { Group, Ticket } from './ticket.ts';
+
+/** A group may still get what it needs. */
+export const WAITS = -1;
+/** It has what it needs. */
+export const SATISFIED = 1_000_000;
+
+/** Have enough replicas taken an operation despite the refusals? Null while that is open. */
+export function verdict(t: Ticket, op: number, groups: readonly Group[]): boolean | null {
+  let open = false;
+  for (const group of groups)
+    for (const { peers, need, standsFor } of group.quotas) {
+      let got = 0;
+      let asked = 0;
+      for (let i = 0; i < peers.length; i++) {
+        const peer = peers[i];
+        const k = t.peers.indexOf(peer);
+        if (k < 0 || peer.failedUpTo >= t.seqs[k]) continue;
+        const owner = standsFor[i];
+        if (group.firm && owner !== null && hasAcked(t, owner)) continue;
+        if ((t.refused?.get(op) ?? t.refusals)?.some((x) => x.op === op && x.peer === peer)) continue;
+        if (peer.acked >= t.seqs[k]) got++;
+        else if (peer.mayAnswer && !t.expired?.includes(group)) asked++;
+      }
+      if (got >= need) continue;
+      if (got + asked < need) return false;
+      open = true;
+    }
+  return open ? null : true;
+}
+
+/** Has every peer that is waited for answered what it was sent of the ticket? */
+export function isHeardOut(t: Ticket): boolean {
+  return t.expired !== null || t.peers.every((peer) => hasAcked(t, peer) || hasFailed(t, peer));
+}
+
+/** Is it certain that no replica has applied what an operation wrote to a key? */
+export function isUntaken(t: Ticket, op: number, groups: readonly Group[], db: number, key: string): boolean {
+  const refusals = t.refused?.get(op) ?? [];
+  const hasRefused = (peer: Peer) => refusals.some((x) => x.peer === peer && x.db === db && x.key === key);
+  return groups.every(({ targets }) => targets.every((peer) => !t.peers.includes(peer) || hasRefused(peer)));
+}
+
+/** Is it certain that another node has taken an operation's write? */
+export function isTaken(t: Ticket, op: number, groups: readonly Group[]): boolean {
+  const refusals = t.refused?.get(op) ?? [];
+  const hasTaken = (peer: Peer) => hasAcked(t, peer) && !refusals.some((x) => x.peer === peer);
+  return groups.some(({ targets }) => targets.some(hasTaken));
+}
+
+/**
+ * Copies that a group has: WAITS while it may still get what it needs, SATISFIED when it has that.
+ * @param stored only those count that are on disk, as far as they must be
+ */
+export function copies(t: Ticket, group: Group, stored = false): number {
+  const { quotas } = group;
+  let acks = 0;
+  let short = false;
+  for (let q = 0; q < quotas.length; q++) {
+    const { peers, need, standsFor } = quotas[q];
+    let got = 0;
+    let open = 0;
+    for (let i = 0; i < peers.length; i++) {
+      const peer = peers[i];
+      const k = t.peers.indexOf(peer);
+      if (k < 0) continue;
+      const seq = t.seqs[k];
+      if (peer.failedUpTo >= seq) continue;
+      const owner = standsFor[i];
+      if (group.firm && owner !== null && !hasFailed(t, owner)) {
+        if (!hasAcked(t, owner)) open++;
+        continue;
+      }
+      if ((stored ? peer.stored : peer.acked) >= seq) got++;
+      else if (peer.mayAnswer && !t.expired?.includes(group)) open++;
+    }
+    if (t.hedges !== null && got < need)
+      for (const peer of group.spares) {
+        if (!t.hedges.includes(peer)) continue;
+        const seq = t.seqs[t.peers.indexOf(peer)];
+        if (peer.failedUpTo >= seq) continue;
+        if ((stored ? peer.stored : peer.acked) >= seq) got++;
+        else if (peer.mayAnswer && !t.expired?.includes(group)) open++;
+      }
+    if (got > acks) acks = got;
+    if (got >= need) continue;
+    if (open > 0) return WAITS;
+    short = true;
+  }
+  return short ? acks + group.self : SATISFIED;
+}
+
+/** Too few nodes have it on disk of those that must. */
+export function lacksDurable(t: Ticket, group: Group): boolean {
+  return group.quotas.some(({ peers, need, durable }) => durable && peers.filter((x) => hasStored(t, x)).length < need);
+}
+
+/** Will this peer never acknowledge what it was sent of the ticket? Also true if it was sent nothing. */
+function hasFailed(t: Ticket, peer: Peer): boolean {
+  const k = t.peers.indexOf(peer);
+  if (k < 0 || peer.link === null || peer.failedUpTo >= t.seqs[k]) return true;
+  return peer.isSilent && peer.acked < t.seqs[k];
+}
+
+function hasAcked(t: Ticket, peer: Peer): boolean {
+  const k = t.peers.indexOf(peer);
+  return k >= 0 && peer.failedUpTo < t.seqs[k] && peer.acked >= t.seqs[k];
+}
+
+function hasStored(t: Ticket, peer: Peer): boolean {
+  return hasAcked(t, peer) && peer.stored >= t.seqs[t.peers.indexOf(peer)];
+}
+
+/** Has a peer taken the ticket that may still store it? */
+export function isBeingStored(t: Ticket): boolean {
+  for (let k = 0; k < t.peers.length; k++) {
+    const { acked, stored, failedUpTo, mayAnswer } = t.peers[k];
+    if (stored < t.seqs[k] && acked >= t.seqs[k] && failedUpTo < t.seqs[k] && mayAnswer) return true;
+  }
+  return false;
+}
+
+/** Do this node and the peer alone make up all the copies that a write of this group needs? */
+export function isEnough({ quotas, min }: Group, peer: Peer): boolean {
+  // this node drops its copy if it does not hear of the other
+  if (min > 1) return false;
+  for (let q = 0; q < quotas.length; q++) {
+    const { peers, need, standsFor, durable } = quotas[q];
+    if (durable || need > 1) return false;
+    const i = peers.indexOf(peer);
+    if (i < 0 || standsFor[i] !== null) return false;
+  }
+  return true;
+}

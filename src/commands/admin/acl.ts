@@ -1,0 +1,349 @@
+/** ACL: users, their rights, and recent refusals. */
+import { formatDouble } from '../../base/double.ts';
+import { ReplyError } from '../../base/errors.ts';
+import { Argv } from '../../resp/argv.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import { BadRule, CATEGORIES, hasBlanks, type Selector } from '../../session/acl-rules.ts';
+import { denialOf } from '../core/acl-check.ts';
+import { integer, wrongArguments } from '../core/args.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { container, helpCommand } from '../core/help.ts';
+import { specs } from './admin.ts';
+
+const GENPASS_BITS = new ReplyError(
+  'ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096',
+);
+const BAD_NAME = new ReplyError("ERR Usernames can't contain spaces or null characters");
+const KEEPS_DEFAULT = new ReplyError("ERR The 'default' user cannot be removed");
+const NO_FILE = new ReplyError(
+  'ERR This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis configuration file set) in order to store users in the Redis configuration.',
+);
+const NOT_SAVED = new ReplyError(
+  'ERR There was an error trying to save the ACLs. Please check the server logs for more information',
+);
+
+function bulks(out: ReplyWriter, list: readonly string[]): void {
+  out.array(list.length);
+  for (const text of list) out.bulk(text);
+}
+
+// ------------------------------------------------------------------ users
+
+function whoami(c: CommandContext): void {
+  c.out.bulk(c.client.user!.name);
+}
+
+function users(c: CommandContext): void {
+  bulks(
+    c.out,
+    c.server.users.all().map((user) => user.name),
+  );
+}
+
+function list(c: CommandContext): void {
+  bulks(c.out, c.server.users.lines());
+}
+
+function setuser(c: CommandContext): void {
+  const name = c.argv.str(2);
+  if (hasBlanks(name)) throw BAD_NAME;
+  try {
+    c.server.users.change(name, c.argv.strings(3));
+  } catch (error) {
+    throw error instanceof BadRule ? new ReplyError(`ERR ${error.message}`) : error;
+  }
+  c.out.ok();
+}
+
+function deluser(c: CommandContext): void {
+  const names = c.argv.strings(2);
+  if (names.includes('default')) throw KEEPS_DEFAULT;
+  c.out.int(names.filter((name) => c.server.users.remove(name)).length);
+}
+
+function replySelector(out: ReplyWriter, selector: Selector): void {
+  for (const [name, rules] of [
+    ['commands', selector.commandRules()],
+    ['keys', selector.keyRules()],
+    ['channels', selector.channelRules()],
+  ] as const) {
+    out.bulk(name);
+    out.bulk(rules.join(' '));
+  }
+}
+
+function getuser(c: CommandContext): void {
+  const { out } = c;
+  const user = c.server.users.get(c.argv.str(2));
+  if (user === undefined) {
+    out.nil();
+    return;
+  }
+  const { flags, passwords, selectors } = user;
+  out.map(6);
+  out.bulk('flags');
+  out.set(flags.length);
+  for (const flag of flags) out.bulk(flag);
+  out.bulk('passwords');
+  bulks(out, passwords);
+  replySelector(out, selectors[0]);
+  out.bulk('selectors');
+  out.array(selectors.length - 1);
+  for (const selector of selectors.slice(1)) {
+    out.map(3);
+    replySelector(out, selector);
+  }
+}
+
+function dryrun(c: CommandContext): void {
+  const { argv, out, server, table } = c;
+  const user = server.users.get(argv.str(2));
+  if (user === undefined) throw new ReplyError(`ERR User '${argv.str(2)}' not found`);
+  const request = Argv.from(argv.strings(3));
+  const usual = table.fromClient(request);
+  const command = usual === null ? null : table.resolve(usual);
+  const isContainer = command?.subcommands != null && request.argc > 1;
+  if (command === null || command.internal || isContainer)
+    throw new ReplyError(`ERR Command '${argv.str(3)}' not found`);
+  const { arity, fullName } = command;
+  if (arity > 0 ? request.argc !== arity : request.argc < -arity)
+    throw new ReplyError(`ERR wrong number of arguments for '${fullName}' command`);
+  const denial = denialOf(user, command, request, table);
+  if (denial === null) out.ok();
+  else if (denial.reason === 'command') out.bulk(`This user has no permissions to run the '${fullName}' command`);
+  else out.bulk(`This user has no permissions to access the '${request.str(denial.at)}' ${denial.reason}`);
+}
+
+// ------------------------------------------------------------------ their file
+
+function load(c: CommandContext): void {
+  const { config, users } = c.server;
+  if (config.get('aclfile') === '') throw NO_FILE;
+  const wrong = users.load();
+  if (wrong !== null) throw new ReplyError(`ERR ${wrong}`);
+  c.out.ok();
+}
+
+function save(c: CommandContext): void {
+  const { config, log, users } = c.server;
+  if (config.get('aclfile') === '') throw NO_FILE;
+  c.defer(
+    users.save().then(
+      () => (out) => out.ok(),
+      (error: unknown) => {
+        log.warn({ error: error instanceof Error ? error.message : String(error) }, 'ACL SAVE failed');
+        throw NOT_SAVED;
+      },
+    ),
+  );
+}
+
+// ------------------------------------------------------------------ the rest
+
+function cat(c: CommandContext): void {
+  const { argv, out, table } = c;
+  if (argv.argc > 3) throw wrongArguments(c);
+  if (argv.argc === 2) {
+    bulks(out, CATEGORIES);
+    return;
+  }
+  const commands = table.byCategory.get(argv.lower(2));
+  if (commands === undefined) throw new ReplyError(`ERR Unknown category '${argv.str(2).slice(0, 128)}'`);
+  bulks(
+    out,
+    commands.map((command) => command.fullName),
+  );
+}
+
+const GENPASS_DEFAULT_BITS = 256;
+const GENPASS_MAX_BITS = 4096;
+
+function genpass(c: CommandContext): void {
+  const { argv } = c;
+  if (argv.argc > 3) throw wrongArguments(c);
+  const bits = argv.argc === 3 ? integer(argv, 2) : GENPASS_DEFAULT_BITS;
+  if (bits <= 0 || bits > GENPASS_MAX_BITS) throw GENPASS_BITS;
+  const digits = Math.ceil(bits / 4);
+  c.out.bulk(
+    c.server.random
+      .bytes(Math.ceil(digits / 2))
+      .toString('hex')
+      .slice(0, digits),
+  );
+}
+
+const SHOWN_ENTRIES = 10;
+
+function log(c: CommandContext): void {
+  const { argv, out } = c;
+  const { aclLog } = c.server;
+  if (argv.argc > 3) throw wrongArguments(c);
+  if (argv.argc === 3 && argv.is(2, 'RESET')) {
+    aclLog.entries = [];
+    out.ok();
+    return;
+  }
+  const count = argv.argc === 3 ? Math.max(0, integer(argv, 2)) : SHOWN_ENTRIES;
+  const entries = aclLog.entries.slice(0, count);
+  out.array(entries.length);
+  for (const entry of entries) {
+    out.map(10);
+    out.bulk('count');
+    out.int(entry.count);
+    for (const [name, text] of [
+      ['reason', entry.reason],
+      ['context', entry.context],
+      ['object', entry.object],
+      ['username', entry.user],
+    ]) {
+      out.bulk(name);
+      out.bulk(text);
+    }
+    out.bulk('age-seconds');
+    out.double(formatDouble((c.now - entry.at) / 1000));
+    out.bulk('client-info');
+    out.bulk(entry.client);
+    out.bulk('entry-id');
+    out.int(entry.id);
+    out.bulk('timestamp-created');
+    out.int(entry.firstAt);
+    out.bulk('timestamp-last-updated');
+    out.int(entry.at);
+  }
+}
+
+// ------------------------------------------------------------------ the table's part
+
+const ADMIN = ['admin', 'noscript', 'loading', 'stale'] as const;
+const OWN = ['noscript', 'loading', 'stale'] as const;
+const PER_USER = 'O(N). Where N is the number of configured users.';
+
+export const aclCommands: CommandSpec[] = [
+  container('acl', 'server', '6.0.0', 'Users and what they may do.', [
+    ...specs([
+      {
+        name: 'cat',
+        arity: -2,
+        flags: OWN,
+        since: '6.0.0',
+        complexity: 'O(1) since the categories and commands are a fixed set.',
+        syntax: '[categoryname]',
+        summary: 'Lists the categories of commands, or the commands of one.',
+        handler: cat,
+      },
+      {
+        name: 'deluser',
+        arity: -3,
+        flags: ADMIN,
+        since: '6.0.0',
+        complexity: 'O(1) amortized time considering the typical user.',
+        syntax: 'username [username ...]',
+        summary: 'Removes users, and ends their connections.',
+        handler: deluser,
+      },
+      {
+        name: 'dryrun',
+        arity: -4,
+        flags: ADMIN,
+        since: '7.0.0',
+        complexity: 'O(1).',
+        syntax: 'username command [arg [arg ...]]',
+        summary: 'Tells whether a user may run a command.',
+        handler: dryrun,
+      },
+      {
+        name: 'genpass',
+        arity: -2,
+        flags: OWN,
+        since: '6.0.0',
+        syntax: '[bits]',
+        summary: 'Makes up a password.',
+        handler: genpass,
+      },
+      {
+        name: 'getuser',
+        arity: 3,
+        flags: ADMIN,
+        since: '6.0.0',
+        complexity: 'O(N). Where N is the number of password, command and pattern rules that the user has.',
+        syntax: 'username',
+        summary: 'Gives the rules of a user.',
+        handler: getuser,
+        history: [
+          ['6.2.0', 'Has channels.'],
+          ['7.0.0', 'Has selectors; keys and channels are given as rules.'],
+        ],
+      },
+      {
+        name: 'list',
+        arity: 2,
+        flags: ADMIN,
+        since: '6.0.0',
+        complexity: PER_USER,
+        summary: 'Gives all users with their rules.',
+        handler: list,
+      },
+      {
+        name: 'load',
+        arity: 2,
+        flags: ADMIN,
+        since: '6.0.0',
+        complexity: PER_USER,
+        summary: 'Reads all users from aclfile anew, and ends the connections of all but the default one.',
+        handler: load,
+      },
+      {
+        name: 'log',
+        arity: -2,
+        flags: ADMIN,
+        since: '6.0.0',
+        complexity: 'O(N) with N being the number of entries shown.',
+        syntax: '[count | RESET]',
+        summary: 'Lists what was forbidden lately, and logins that failed.',
+        handler: log,
+      },
+      {
+        name: 'save',
+        arity: 2,
+        flags: ADMIN,
+        since: '6.0.0',
+        complexity: PER_USER,
+        summary: 'Writes all users to aclfile.',
+        handler: save,
+      },
+      {
+        name: 'setuser',
+        arity: -3,
+        flags: ADMIN,
+        since: '6.0.0',
+        complexity: 'O(N). Where N is the number of rules provided.',
+        syntax: 'username [rule [rule ...]]',
+        summary: 'Makes a user, or changes what one may do, by rules.',
+        handler: setuser,
+        secret: (_, i) => i >= 2,
+        history: [
+          ['6.2.0', 'Has rules for channels.'],
+          ['7.0.0', 'Has selectors, and rights to read or write keys alone.'],
+        ],
+      },
+      {
+        name: 'users',
+        arity: 2,
+        flags: ADMIN,
+        since: '6.0.0',
+        complexity: PER_USER,
+        summary: 'Names all users.',
+        handler: users,
+      },
+      {
+        name: 'whoami',
+        arity: 2,
+        flags: OWN,
+        since: '6.0.0',
+        summary: 'Names the user of this connection.',
+        handler: whoami,
+      },
+    ]),
+    helpCommand('server', '6.0.0'),
+  ]),
+];

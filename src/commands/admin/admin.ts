@@ -1,0 +1,371 @@
+/**
+ * Running the server: TIME, SHUTDOWN, and Redis's commands for persistence, replication and modules, as far as they
+ * make sense here. Everything is on disk already, and there are no masters or replicas.
+ */
+import { IN_MEMORY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { REDIS_VERSION, VERSION } from '../../base/version.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import { notAllowed } from '../core/acl-check.ts';
+import { integer } from '../core/args.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { container, helpCommand } from '../core/help.ts';
+import { lastSave } from './info.ts';
+
+const TIMEOUT_NOT_INTEGER = new ReplyError('ERR timeout is not an integer or out of range');
+const TIMEOUT_NEGATIVE = new ReplyError('ERR timeout is negative');
+const NO_SHUTDOWN = new ReplyError('ERR No shutdown in progress.');
+const NO_JOURNAL = new ReplyError('ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.');
+const NO_MASTER = new ReplyError(
+  'ERR there are no replicas here: nodes join one another with cluster-seeds, and each of them takes writes',
+);
+
+// ------------------------------------------------------------------ TIME, LOLWUT, SHUTDOWN
+
+function time(c: CommandContext): void {
+  const { out } = c;
+  const now = c.server.clock.now();
+  out.array(2);
+  out.bulk(String(Math.floor(now / 1000)));
+  out.bulk(String(Math.floor((now % 1000) * 1000)));
+}
+
+/** The Gramme ring: coils wound around an iron ring, between two poles. */
+const RING = [
+  '              .-=#=#=#=-.              ',
+  '          .=#=`         `=#=.          ',
+  '  +---+ .#=                 =#. +---+  ',
+  '  |   | #=        ___        =# |   |  ',
+  '  | N | #|       /   \\       |# | S |  ',
+  '  |   | #|       \\___/       |# |   |  ',
+  '  |   | #=                   =# |   |  ',
+  '  +---+ `#=                 =#` +---+  ',
+  '          `=#=.         .=#=`          ',
+  '              `-=#=#=#=-`              ',
+];
+
+function lolwut(c: CommandContext): void {
+  const { argv } = c;
+  if (argv.argc > 2 && argv.is(1, 'VERSION')) integer(argv, 2);
+  const text = `${RING.map((line) => line.trimEnd()).join('\n')}\n\nGramme ver. ${VERSION}, as Redis ver. ${REDIS_VERSION}\n`;
+  c.out.verbatim(text);
+}
+
+function shutdown(c: CommandContext): void {
+  const { argv, server } = c;
+  const options = new Set<string>();
+  for (let i = 1; i < argv.argc; i++) {
+    const option = argv.lower(i);
+    if (!['nosave', 'save', 'now', 'force', 'abort'].includes(option)) throw SYNTAX_ERROR;
+    options.add(option);
+  }
+  if ((options.has('save') && options.has('nosave')) || (options.has('abort') && options.size > 1)) throw SYNTAX_ERROR;
+  if (options.has('abort')) throw NO_SHUTDOWN;
+  // there is no reply: the connection ends with the server
+  server.shutdown().catch((error: unknown) => server.log.error({ error: String(error) }, 'SHUTDOWN failed'));
+}
+
+// ------------------------------------------------------------------ persistence
+
+/** Makes everything acknowledged so far survive a power cut. */
+async function makeDurable(c: CommandContext): Promise<void> {
+  const { journal } = c.server.store;
+  const { stats } = c.keys;
+  const { events } = stats;
+  await journal.flush();
+  await journal.sync(true);
+  stats.saved = Math.max(stats.saved, events);
+}
+
+/** Refuses with `engine memory`: callers rely on saved data, and nothing is saved. */
+function mustLast({ server }: CommandContext): void {
+  if (server.config.get('engine') === 'memory') throw IN_MEMORY;
+}
+
+function save(c: CommandContext): void {
+  mustLast(c);
+  c.defer(makeDurable(c).then(() => (out) => out.ok()));
+}
+
+function bgsave(c: CommandContext): void {
+  const { argv, server } = c;
+  if (argv.argc > 2 || (argv.argc === 2 && !argv.is(1, 'SCHEDULE'))) throw SYNTAX_ERROR;
+  mustLast(c);
+  makeDurable(c).catch((error: unknown) => server.log.error({ error: String(error) }, 'BGSAVE failed'));
+  c.out.simple('Background saving started');
+}
+
+function lastsave(c: CommandContext): void {
+  c.out.int(Math.floor(lastSave(c) / 1000));
+}
+
+function bgrewriteaof(c: CommandContext): void {
+  mustLast(c);
+  c.out.simple('Background append only file rewriting started');
+}
+
+// ------------------------------------------------------------------ replication
+
+function role(c: CommandContext): void {
+  const { out } = c;
+  out.array(3);
+  out.bulk('master');
+  out.int(0);
+  out.array(0);
+}
+
+function replicaof(c: CommandContext): void {
+  const { argv } = c;
+  if (!argv.is(1, 'NO') || !argv.is(2, 'ONE')) throw NO_MASTER;
+  c.out.ok();
+}
+
+/** The copies of the connection's writes besides one; null on a single node, and where nothing may wait. */
+function copies(c: CommandContext, wanted: number, timeoutMs: number, onDisk: boolean): Promise<number> | null {
+  const { router } = c.server;
+  if (router === null || router.cluster.isAlone || c.whole !== c.argv || c.client.written === null) return null;
+  return router.copies.count(c.client, wanted, timeoutMs, onDisk);
+}
+
+/** WAIT: how many other nodes have this client's writes. On a single node it is 0. */
+function wait(c: CommandContext): void {
+  const { argv } = c;
+  const timeout = argv.int(2);
+  if (Number.isNaN(timeout)) {
+    integer(argv, 1);
+    throw TIMEOUT_NOT_INTEGER;
+  }
+  if (timeout < 0) throw TIMEOUT_NEGATIVE;
+  const counted = copies(c, integer(argv, 1), timeout, false);
+  if (counted === null) c.out.int(0);
+  else c.defer(counted.then((n) => (out) => out.int(n)));
+}
+
+/**
+ * WAITAOF: whether this node has the connection's writes on disk, and how many replicas have them. As with WAIT, other
+ * nodes count as replicas. Within a transaction it does not wait.
+ */
+function waitaof(c: CommandContext): void {
+  const { argv, server } = c;
+  const local = integer(argv, 1);
+  if (local < 0 || local > 1) throw new ReplyError('ERR value is out of range, value must between 0 and 1');
+  const wanted = integer(argv, 2);
+  if (wanted < 0) throw new ReplyError('ERR value is out of range, must be positive');
+  const timeout = argv.int(3);
+  if (Number.isNaN(timeout)) throw TIMEOUT_NOT_INTEGER;
+  if (timeout < 0) throw TIMEOUT_NEGATIVE;
+  const inMemory = server.config.get('engine') === 'memory';
+  if (local === 1 && inMemory) throw NO_JOURNAL;
+  const reply = (isOnDisk: boolean, others: number) => (out: ReplyWriter) => {
+    out.array(2);
+    out.int(isOnDisk ? 1 : 0);
+    out.int(others);
+  };
+  const { journal } = server.store;
+  const isSynced = () => !inMemory && journal.isSynced;
+  const counted = copies(c, wanted, timeout, true);
+  if (counted === null && (local === 0 || c.whole !== argv)) {
+    reply(isSynced(), 0)(c.out);
+    return;
+  }
+  const late = new Promise<boolean>((resolve) => {
+    if (local === 1 && timeout > 0) server.timers.after(timeout, () => resolve(false));
+  });
+  const synced = local === 0 ? null : Promise.race([makeDurable(c).then(() => true), late]);
+  c.defer(Promise.all([synced, counted]).then(([isOnDisk, n]) => reply(isOnDisk ?? isSynced(), n ?? 0)));
+}
+
+// ------------------------------------------------------------------ modules
+
+function moduleList(c: CommandContext): void {
+  c.out.array(0);
+}
+
+function moduleRefused(): void {
+  throw notAllowed('MODULE');
+}
+
+// ------------------------------------------------------------------ the table's part
+
+/** A command's entry; missing fields have the usual values. */
+type Entry = Omit<CommandSpec, 'group' | 'categories' | 'complexity' | 'syntax'> & Partial<CommandSpec>;
+
+export function specs(list: Entry[], group: CommandSpec['group'] = 'server'): CommandSpec[] {
+  return list.map((entry) => ({ categories: [], complexity: 'O(1)', syntax: '', group, ...entry }));
+}
+
+const SAVING = ['admin', 'noscript', 'no_async_loading'] as const;
+const REPLICATION = ['admin', 'noscript', 'stale', 'no_async_loading'] as const;
+const POWERS = ['admin', 'dangerous'];
+const UNTOLD = { tips: ['nondeterministic_output'] };
+
+export const adminCommands: CommandSpec[] = [
+  ...specs([
+    {
+      name: 'time',
+      arity: 1,
+      flags: ['loading', 'stale', 'fast'],
+      since: '2.6.0',
+      summary: "Gives the server's time: seconds, and microseconds within the second.",
+      handler: time,
+      ...UNTOLD,
+    },
+    {
+      name: 'lolwut',
+      arity: -1,
+      flags: ['readonly', 'fast'],
+      since: '5.0.0',
+      complexity: 'undefined',
+      syntax: '[VERSION version]',
+      summary: 'Draws the Gramme ring, and tells the version.',
+      handler: lolwut,
+    },
+    {
+      name: 'shutdown',
+      arity: -1,
+      flags: ['admin', 'noscript', 'loading', 'stale', 'no_multi', 'allow_busy'],
+      since: '1.0.0',
+      complexity:
+        'O(N) when saving, where N is the total number of keys in all databases when saving data, otherwise O(1)',
+      syntax: '[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]',
+      summary: 'Stops the server, with everything on disk.',
+      handler: shutdown,
+      history: [['7.0.0', 'Has `NOW`, `FORCE` and `ABORT`.']],
+    },
+    {
+      name: 'save',
+      arity: 1,
+      flags: ['admin', 'noscript', 'no_async_loading', 'no_multi'],
+      since: '1.0.0',
+      complexity: 'O(N) where N is the total number of keys in all databases',
+      summary: 'Answers once everything written so far is safe on disk.',
+      handler: save,
+    },
+    {
+      name: 'bgsave',
+      arity: -1,
+      flags: SAVING,
+      since: '1.0.0',
+      syntax: '[SCHEDULE]',
+      summary: 'Makes everything written so far safe on disk, in the background.',
+      handler: bgsave,
+      history: [['3.2.2', 'Has `SCHEDULE`.']],
+    },
+    {
+      name: 'lastsave',
+      arity: 1,
+      flags: ['loading', 'stale', 'fast'],
+      categories: POWERS,
+      since: '1.0.0',
+      summary: 'Gives the time of the last save: now, for every write is saved.',
+      handler: lastsave,
+      ...UNTOLD,
+    },
+    {
+      name: 'bgrewriteaof',
+      arity: 1,
+      flags: SAVING,
+      since: '1.0.0',
+      summary: 'Does nothing: the journal is folded into rows all the time.',
+      handler: bgrewriteaof,
+    },
+    {
+      name: 'role',
+      arity: 1,
+      flags: ['noscript', 'loading', 'stale', 'fast'],
+      categories: POWERS,
+      since: '2.8.12',
+      summary: 'Tells the role in replication: always a master without replicas.',
+      handler: role,
+    },
+    {
+      name: 'replicaof',
+      arity: 3,
+      flags: REPLICATION,
+      since: '5.0.0',
+      syntax: '<host port | NO ONE>',
+      summary: 'Refuses to make this server a replica; nodes join with cluster-seeds.',
+      handler: replicaof,
+    },
+    {
+      name: 'slaveof',
+      arity: 3,
+      flags: REPLICATION,
+      since: '1.0.0',
+      syntax: '<host port | NO ONE>',
+      summary: 'An old name of REPLICAOF.',
+      handler: replicaof,
+      deprecated: { since: '5.0.0', replacedBy: '`REPLICAOF`' },
+    },
+  ]),
+  ...specs(
+    [
+      {
+        name: 'wait',
+        arity: 3,
+        flags: [],
+        categories: ['connection'],
+        since: '3.0.0',
+        syntax: 'numreplicas timeout',
+        follows: true,
+        summary: 'Waits until other nodes hold the writes of this connection, and tells how many do.',
+        handler: wait,
+        tips: ['request_policy:all_shards', 'response_policy:agg_min'],
+      },
+      {
+        name: 'waitaof',
+        arity: 4,
+        flags: ['blocking'],
+        categories: ['connection'],
+        since: '7.2.0',
+        syntax: 'numlocal numreplicas timeout',
+        follows: true,
+        summary: 'Waits until this node and others have on disk what the connection has written.',
+        handler: waitaof,
+        tips: ['request_policy:all_shards', 'response_policy:agg_min'],
+      },
+    ],
+    'generic',
+  ),
+  container('module', 'server', '4.0.0', 'Modules, of which there are none.', [
+    helpCommand('server', '5.0.0'),
+    ...specs([
+      {
+        name: 'list',
+        arity: 2,
+        flags: ['admin', 'noscript'],
+        since: '4.0.0',
+        complexity: 'O(N) where N is the number of loaded modules.',
+        summary: 'Lists the modules: none.',
+        handler: moduleList,
+        tips: ['nondeterministic_output_order'],
+      },
+      {
+        name: 'load',
+        arity: -3,
+        flags: SAVING,
+        since: '4.0.0',
+        syntax: 'path [arg [arg ...]]',
+        summary: 'Is refused: modules can not be loaded.',
+        handler: moduleRefused,
+      },
+      {
+        name: 'loadex',
+        arity: -3,
+        flags: SAVING,
+        since: '7.0.0',
+        syntax: 'path [CONFIG name value [CONFIG name value ...]] [ARGS arg [arg ...]]',
+        summary: 'Is refused: modules can not be loaded.',
+        handler: moduleRefused,
+      },
+      {
+        name: 'unload',
+        arity: 3,
+        flags: SAVING,
+        since: '4.0.0',
+        syntax: 'name',
+        summary: 'Is refused: there are no modules.',
+        handler: moduleRefused,
+      },
+    ]),
+  ]),
+];

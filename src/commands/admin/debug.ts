@@ -1,0 +1,164 @@
+/** DEBUG: looks inside the server, and makes it misbehave for tests. */
+
+import { NO_SUCH_KEY, ReplyError } from '../../base/errors.ts';
+import { NONE } from '../../crdt/core/kinds.ts';
+import { slotOf } from '../../ring/slots.ts';
+import { digestOf, digestOfValue } from '../../store/digest.ts';
+import { isAllowed, notAllowed } from '../core/acl-check.ts';
+import { partitionArgument, wrongArguments } from '../core/args.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { replyHelp } from '../core/help.ts';
+import { encodingOf } from '../keys/keys.ts';
+
+const HELP: [string, string][] = [
+  ['DIGEST [<partition>]', 'Hashes all live data that this node is a home of, or that of one partition.'],
+  ['DIGEST-VALUE <key> [<key> ...]', 'Hashes the value of each key, and its deadline.'],
+  ['ERROR <string>', 'Answers with the string as an error.'],
+  ['LOG <message>', "Writes the message into the server's log."],
+  ['LOADAOF', 'As RELOAD.'],
+  ['OBJECT <key>', 'Tells how a key is kept.'],
+  ['PROTOCOL <type>', 'Answers with a value of this type of the protocol.'],
+  ['QUICKLIST-PACKED-THRESHOLD <size>', 'Changes nothing: long elements of lists are kept like short ones.'],
+  ['RELOAD', 'Writes everything to disk and drops it from memory, from where it is read back.'],
+  ['SET-ACTIVE-EXPIRE <0|1>', 'Turns the removal of expired keys in the background off or on.'],
+  ['SET-DISABLE-DENY-SCRIPTS <0|1>', 'Lets scripts run commands that are denied to them, or not.'],
+  ['SLEEP <seconds>', 'Answers after so many seconds; other clients are served meanwhile.'],
+];
+
+function debug(c: CommandContext): void {
+  const { argv, out, server } = c;
+  if (!isAllowed(c, 'enable-debug-command')) throw notAllowed('DEBUG');
+  const name = argv.lower(1);
+  if (name === 'help' && argv.argc === 2) replyHelp(c, HELP);
+  else if (name === 'sleep' && argv.argc === 3) {
+    const seconds = Number.parseFloat(argv.str(2));
+    const ms = seconds > 0 ? seconds * 1000 : 0;
+    c.defer(new Promise((resolve) => server.timers.after(ms, () => resolve((w) => w.ok()))));
+  } else if (name === 'digest' && argv.argc <= 3) debugDigest(c);
+  else if (name === 'digest-value' && argv.argc >= 3) digestValue(c);
+  else if (name === 'object' && argv.argc >= 3) debugObject(c);
+  else if ((name === 'reload' || name === 'loadaof') && argv.argc === 2)
+    c.defer(server.store.reload().then(() => (w) => w.ok()));
+  else if (name === 'quicklist-packed-threshold' && argv.argc === 3) out.ok();
+  else if (name === 'set-active-expire' && argv.argc === 3) {
+    server.store.expiry.active = argv.str(2) !== '0';
+    out.ok();
+  } else if (name === 'set-disable-deny-scripts' && argv.argc === 3) {
+    server.scripts.mayRunAll = argv.str(2) !== '0';
+    out.ok();
+  } else if (name === 'error' && argv.argc === 3) throw new ReplyError(argv.str(2));
+  else if (name === 'log' && argv.argc === 3) {
+    server.log.warn({ message: argv.str(2) }, 'DEBUG LOG');
+    out.ok();
+  } else if (name === 'protocol' && argv.argc === 3) debugProtocol(c, argv.lower(2));
+  else throw wrongArguments(c);
+}
+
+/** The digest is the same on all replicas of a partition that agree; 40 zeros if it is empty. */
+function debugDigest(c: CommandContext): void {
+  const { argv, server } = c;
+  const cluster = server.router?.cluster ?? null;
+  const isHome = (p: number) =>
+    cluster === null || cluster.ring.layout === null || cluster.ring.homes(p).includes(server.nodeId);
+  const all = argv.argc === 2;
+  const list = all ? Array.from({ length: c.keys.partitions }, (_, p) => p) : [partitionArgument(c, 2)];
+  c.defer(digestOf(server.store, server.timers, list.filter(isHome)).then((hex) => (w) => w.simple(hex)));
+}
+
+function digestValue(c: CommandContext): void {
+  const { argv, db, keys, out, server } = c;
+  const found = argv.strings(2).map((key) => keys.peek(db, key));
+  out.array(found.length);
+  for (const o of found) out.simple(digestOfValue(server.store, o));
+}
+
+function debugObject(c: CommandContext): void {
+  // also an expired key, which nobody else sees
+  const o = c.keys.object(c.db, c.argv.str(2), slotOf(c.argv.str(2)));
+  if (o === null || o.type === NONE) throw NO_SUCH_KEY;
+  const idle = Math.max(0, c.keys.seconds - o.used);
+  const lru = o.used & 0xffffff;
+  c.out.simple(
+    `Value at:0x0 refcount:1 encoding:${encodingOf(o)} serializedlength:${(o.state?.bytes ?? o.size()) + 1} lru:${lru} lru_seconds_idle:${idle}`,
+  );
+}
+
+/** Replies one value of each type of the protocol, for authors of clients. */
+function debugProtocol(c: CommandContext, type: string): void {
+  const { out } = c;
+  const three = (write: (i: number) => void) => {
+    for (let i = 0; i < 3; i++) write(i);
+  };
+  switch (type) {
+    case 'string':
+      out.bulk('Hello World');
+      break;
+    case 'integer':
+      out.int(12345);
+      break;
+    case 'double':
+      out.double('3.141');
+      break;
+    case 'null':
+      out.nil();
+      break;
+    case 'array':
+      out.array(3);
+      three((i) => out.int(i));
+      break;
+    case 'set':
+      out.set(3);
+      three((i) => out.int(i));
+      break;
+    case 'map':
+      out.map(3);
+      three((i) => {
+        out.int(i);
+        out.bool(i === 1);
+      });
+      break;
+    case 'attrib':
+      if (out.resp3) out.raw('|1\r\n$14\r\nkey-popularity\r\n*2\r\n$7\r\nkey:123\r\n:90\r\n');
+      out.bulk('Some real reply following the attribute');
+      break;
+    case 'push':
+      if (!out.resp3) throw new ReplyError('ERR RESP2 is not supported by this command');
+      out.push(2);
+      out.bulk('server-cpu-usage');
+      out.int(42);
+      out.bulk('Some real reply following the push reply');
+      break;
+    case 'verbatim':
+      out.verbatim('This is a verbatim\nstring');
+      break;
+    case 'true':
+      out.bool(true);
+      break;
+    case 'false':
+      out.bool(false);
+      break;
+    case 'bignum':
+      if (out.resp3) out.raw('(1234567999999999999999999999999999999\r\n');
+      else out.bulk('1234567999999999999999999999999999999');
+      break;
+    default:
+      throw new ReplyError(
+        'ERR Wrong protocol type name. Please use one of the following: string|integer|double|bignum|null|array|set|map|attrib|push|verbatim|true|false',
+      );
+  }
+}
+
+export const debugCommands: CommandSpec[] = [
+  {
+    name: 'debug',
+    group: 'server',
+    arity: -2,
+    flags: ['admin', 'noscript', 'loading', 'stale'],
+    since: '1.0.0',
+    categories: [],
+    complexity: 'Depends on subcommand.',
+    syntax: '',
+    summary: 'Looks inside the server and makes it misbehave, for tests.',
+    handler: debug,
+  },
+];

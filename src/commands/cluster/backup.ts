@@ -1,0 +1,177 @@
+/**
+ * The part of `DYNAMO` that makes backups (docs/BACKUP.md). `BACKUP` writes one on the node's machine. `DOWNLOAD`
+ * stages one beside the data and gives it to a client, which needs no file system in common with the node.
+ *
+ * The steps of a download run in the background, and its client keeps asking how they are. So each side notices when
+ * the other is gone.
+ */
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { textOf } from '../../config/file-text.ts';
+import type { Timer } from '../../ports/clock.ts';
+import type { Backup } from '../../ports/engine.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import type { Client } from '../../session/client.ts';
+import type { Server } from '../../session/server-context.ts';
+import { integer } from '../core/args.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+
+/** Bytes of a file in one reply. */
+const PIECE_BYTES = 1024 * 1024;
+/** A download is given up when its client has been silent for this many ms: it takes room, and keeps the journal. */
+const SILENT_MS = 120_000;
+const LOOK_MS = 250;
+
+const BAD_DIRECTORY = new ReplyError('ERR the name of the directory must be text in UTF-8, and not empty');
+const UNDER_WAY = new ReplyError('ERR a backup of this node is being downloaded already');
+const NOT_BEGUN = new ReplyError('ERR this connection downloads no backup, or has been silent for too long');
+const NOT_COPIED = new ReplyError('ERR only a backup whose status is copied can be sealed');
+
+const bytesOf = (text: string) => Buffer.from(text).latin1Slice();
+
+function failed(error: unknown): ReplyError {
+  return new ReplyError(`ERR backup failed: ${bytesOf(error instanceof Error ? error.message : String(error))}`);
+}
+
+/** A backup waits for acknowledged writes to reach the journal, which they don't while the disk refuses them. */
+function expectJournal({ store: { journal } }: Server): void {
+  if (!journal.takesRemovals) throw failed(journal.failure);
+}
+
+function backup(c: CommandContext): void {
+  const { server } = c;
+  const given = c.argv.str(2);
+  const directory = textOf(given);
+  if (given === '' || given.includes('\0') || bytesOf(directory) !== given) throw BAD_DIRECTORY;
+  expectJournal(server);
+  const started = server.clock.monotonic();
+  c.defer(
+    server.store.backup(directory).then(
+      () => (out: ReplyWriter) => {
+        server.log.info({ directory, ms: server.clock.monotonic() - started }, 'backup written');
+        out.ok();
+      },
+      (error) => Promise.reject(failed(error)),
+    ),
+  );
+}
+
+/** A node stages one backup at a time. */
+const downloads = new WeakMap<Server, Download>();
+
+class Download {
+  readonly client: Client;
+  readonly backup: Backup;
+  status: 'copying' | 'copied' | 'sealing' | 'sealed' | ReplyError = 'copying';
+  heardMs: number;
+  private readonly server: Server;
+  private readonly timer: Timer;
+
+  constructor(server: Server, client: Client, backup: Backup) {
+    this.server = server;
+    this.client = client;
+    this.backup = backup;
+    this.heardMs = server.clock.monotonic();
+    this.timer = server.timers.every(LOOK_MS, () => {
+      if (client.closed || server.clock.monotonic() - this.heardMs > SILENT_MS) void this.end();
+    });
+    this.follow(backup.copyRows(), 'copied');
+  }
+
+  private follow(step: Promise<void>, status: 'copied' | 'sealed'): void {
+    step.then(
+      () => (this.status = status),
+      (error) => (this.status = failed(error)),
+    );
+  }
+
+  seal(): void {
+    if (this.status !== 'copied') throw NOT_COPIED;
+    expectJournal(this.server);
+    this.status = 'sealing';
+    const flushed = this.server.store.journal.flush();
+    this.follow(
+      flushed.then(() => this.backup.seal()),
+      'sealed',
+    );
+  }
+
+  async end(): Promise<void> {
+    this.timer.cancel();
+    downloads.delete(this.server);
+    await this.backup
+      .end()
+      .catch((error) => this.server.log.warn({ error: String(error) }, 'a staged backup could not be removed'));
+  }
+}
+
+function begin({ server, client }: CommandContext): void {
+  const other = downloads.get(server);
+  if (other?.client.closed === false) throw UNDER_WAY;
+  void other?.end();
+  expectJournal(server);
+  const { engine } = server.store;
+  if (engine.stageBackup === undefined) throw failed('the data is in memory only');
+  try {
+    downloads.set(server, new Download(server, client, engine.stageBackup()));
+  } catch (error) {
+    throw failed(error);
+  }
+  server.log.info({ client: client.id }, 'a client downloads a backup');
+}
+
+function download(c: CommandContext): void {
+  const { argv, out, server } = c;
+  const step = argv.lower(2);
+  if (!['begin', 'status', 'seal', 'read', 'end'].includes(step) || argv.argc !== (step === 'read' ? 5 : 3))
+    throw SYNTAX_ERROR;
+  if (step === 'begin') begin(c);
+  const own = downloads.get(server);
+  if (own?.client !== c.client) throw NOT_BEGUN;
+  own.heardMs = server.clock.monotonic();
+  if (step === 'end') c.defer(own.end().then(() => (out) => out.ok()));
+  else if (own.status instanceof ReplyError) throw own.status;
+  else if (step === 'read') read(c, own.backup);
+  else {
+    if (step === 'seal') own.seal();
+    out.simple(own.status);
+  }
+}
+
+function read(c: CommandContext, backup: Backup): void {
+  const at = integer(c.argv, 4);
+  if (at < 0) throw SYNTAX_ERROR;
+  c.defer(
+    backup.read(c.argv.str(3), at, PIECE_BYTES).then(
+      (bytes) => (out: ReplyWriter) => out.bulkBytes(bytes),
+      (error) => Promise.reject(failed(error)),
+    ),
+  );
+}
+
+const COMMON = {
+  flags: ['admin', 'noscript'],
+  categories: [],
+  group: 'dynamo',
+  since: '0.1.0',
+  complexity: 'O(N)',
+} as const;
+
+/** Subcommands of DYNAMO. */
+export const backupSubcommands: CommandSpec[] = [
+  {
+    ...COMMON,
+    name: 'backup',
+    arity: 3,
+    summary: 'Writes a consistent copy of all data into an empty directory.',
+    syntax: 'directory',
+    handler: backup,
+  },
+  {
+    ...COMMON,
+    name: 'download',
+    arity: -3,
+    summary: "Makes a backup of this node and gives its files, step by step: what 'gramme backup --cluster' sends.",
+    syntax: '<BEGIN | STATUS | SEAL | READ file offset | END>',
+    handler: download,
+  },
+];

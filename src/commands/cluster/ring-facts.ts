@@ -1,0 +1,175 @@
+/**
+ * What one node knows of the ring: its members, what each of them owns, and their states in this node's view. `DYNAMO
+ * RING` and the page in the browser (`status/ring-page`) show it.
+ */
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Connection } from '../../ports/transport.ts';
+import { type Balance, balance } from '../../ring/balance.ts';
+import type { Layout } from '../../ring/layout.ts';
+import { addressOf } from '../../session/cluster-wide/endpoints.ts';
+import type { Server } from '../../session/server-context.ts';
+import { clusterSize, knownNodes } from './cluster.ts';
+
+/** A layout stores weights as whole numbers: hundredths of `cluster-weight`. */
+const WEIGHT_UNIT = 100;
+
+export interface RingNode {
+  readonly id: string;
+  /** The address for clients of the same kind as the one that asks: with TLS, or without. */
+  readonly address: string;
+  readonly bus: string;
+  readonly host: string;
+  readonly zone: string;
+  readonly weight: number;
+  /** The number of partitions whose token it owns, and of those whose home it is. */
+  readonly partitions: number;
+  readonly replicas: number;
+  /** Its share of all copies, 0 to 1, and the distance from its fair share, 0.1 for 10 % too many. */
+  readonly share: number;
+  readonly off: number;
+  /** `self`, `alive`, `suspect`, `down` or `cut`. */
+  readonly state: string;
+  /**
+   * Why there is no link to it. For `self`, the bus address of another server that runs with the same id. '' for none.
+   */
+  readonly trouble: string;
+  /** It is in the layout. Other known nodes own nothing. */
+  readonly member: boolean;
+  readonly leaving: boolean;
+  /** The number of partitions that it has not fetched yet. */
+  readonly moving: number;
+  /** Seconds since it was last heard from; null if it was never heard from since this node's start. */
+  readonly silent: number | null;
+  /** The version of its layout. */
+  readonly layout: number;
+}
+
+export interface RingFacts {
+  readonly partitions: number;
+  /** The version; 0 if there is no layout yet. */
+  readonly layout: number;
+  readonly n: number;
+  /** The number of partitions that are not complete on their new homes. */
+  readonly moving: number;
+  /** The largest `off`, without its sign. */
+  readonly imbalance: number;
+  /** The number of members that own slots. */
+  readonly size: number;
+  readonly nodes: readonly RingNode[];
+}
+
+/** The cluster of this node; null for a single node, or one that has not joined yet. */
+export function clusterOf(server: Server): Cluster | null {
+  const cluster = server.router?.cluster ?? null;
+  return cluster === null || cluster.ring.layout === null ? null : cluster;
+}
+
+/** How this node sees another one. */
+export function stateOf(cluster: Cluster, id: string): string {
+  if (id === cluster.self) return 'self';
+  const peer = cluster.peers.byId.get(id);
+  if (peer === undefined || (peer.link === null && peer.state === 'alive')) return 'down';
+  return cluster.bus.isCut(id) ? 'cut' : peer.state;
+}
+
+function troubleOf(cluster: Cluster, id: string, address: string): string {
+  const { bus, self } = cluster;
+  if (id === self) return bus.twin ?? '';
+  return bus.link(id) === null ? (bus.troubleWith(address) ?? '') : '';
+}
+
+function silence({ self, peers }: Cluster, now: number, id: string): number | null {
+  const heardAt = id === self ? now : peers.detector.heardAt(id);
+  return heardAt === null ? null : Math.round((now - heardAt) / 1000);
+}
+
+/** @param asker the connection of the client that wants to know; null for none */
+export function ringFacts(server: Server, asker: Connection | null = null): RingFacts {
+  const cluster = clusterOf(server);
+  return cluster === null ? alone(server, asker) : together(server, cluster, asker);
+}
+
+function alone(server: Server, asker: Connection | null): RingFacts {
+  const { config } = server;
+  const waiting = server.router !== null;
+  const { partitions } = server.keys;
+  return {
+    partitions,
+    layout: waiting ? 0 : 1,
+    n: config.num('cluster-n'),
+    moving: 0,
+    imbalance: 0,
+    size: waiting ? 0 : 1,
+    nodes: [
+      {
+        id: server.nodeId,
+        address: addressOf(server.endpoints.alone(asker)),
+        bus: '',
+        host: config.get('cluster-host'),
+        zone: config.get('cluster-zone'),
+        weight: Number(config.get('cluster-weight')),
+        partitions: waiting ? 0 : partitions,
+        replicas: waiting ? 0 : partitions,
+        share: waiting ? 0 : 1,
+        off: 0,
+        state: 'self',
+        trouble: '',
+        member: !waiting,
+        leaving: false,
+        moving: 0,
+        silent: 0,
+        layout: waiting ? 0 : 1,
+      },
+    ],
+  };
+}
+
+/** Cached by layout, because it needs a walk over the whole ring, and pages ask every other second. */
+const balances = new WeakMap<Layout, Balance>();
+
+function together(server: Server, cluster: Cluster, asker: Connection | null): RingFacts {
+  const now = server.clock.monotonic();
+  const { ring, membership } = cluster;
+  const layout = ring.layout!;
+  let balanced = balances.get(layout);
+  if (balanced === undefined) balances.set(layout, (balanced = balance(layout, ring.n)));
+  const { shares, imbalance } = balanced;
+  const gaining = new Map<string, number>();
+  const moving = ring.moving();
+  for (const p of moving) {
+    for (const id of ring.gaining(p)) if (!ring.hasConfirmed(p, id)) gaining.set(id, (gaining.get(id) ?? 0) + 1);
+  }
+  const replicas = shares.reduce((sum, s) => sum + s.replicas, 0);
+  return {
+    partitions: layout.partitions,
+    layout: layout.version,
+    n: ring.n,
+    moving: moving.length,
+    imbalance,
+    size: clusterSize(cluster),
+    nodes: knownNodes(cluster).map((id) => {
+      const i = layout.members.findIndex((m) => m.id === id);
+      const facts = membership.gossip.entry(id)?.facts;
+      const about = i >= 0 ? layout.members[i] : facts;
+      return {
+        id,
+        address: addressOf(server.endpoints.of(id, asker)),
+        bus: facts?.bus ?? about?.bus ?? '',
+        host: about?.host ?? '',
+        zone: about?.zone ?? '',
+        weight: (about?.weight ?? 0) / WEIGHT_UNIT,
+        partitions: i >= 0 ? shares[i].tokens : 0,
+        replicas: i >= 0 ? shares[i].replicas : 0,
+        share: i >= 0 && replicas > 0 ? shares[i].replicas / replicas : 0,
+        off: i >= 0 ? shares[i].off : 0,
+        state: stateOf(cluster, id),
+        trouble: troubleOf(cluster, id, facts?.bus ?? ''),
+        member: i >= 0,
+        leaving: membership.isLeaving(id),
+        moving: gaining.get(id) ?? 0,
+        silent: silence(cluster, now, id),
+        layout: facts?.layout.version ?? 0,
+      };
+    }),
+  };
+}

@@ -1,0 +1,183 @@
+/**
+ * `SENTINEL`, for programs that ask Sentinels where their master is. Every node answers, and names itself. So a client
+ * that has some nodes as Sentinels stays with the first that answers, and moves on when that one is gone.
+ *
+ * It is off until `sentinel-master-name` is set to the name that clients ask for, because some tools take any server
+ * that answers for a Sentinel, and expect no data there.
+ */
+import { ReplyError } from '../../base/errors.ts';
+import type { Endpoint } from '../../session/cluster-wide/endpoints.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { containerAlone, helpCommand } from '../core/help.ts';
+
+const NO_MASTER = new ReplyError('ERR No such master with that name');
+const DOWN_AFTER_MS = 30_000;
+
+/** The address of this node for the client. */
+function ownPlace({ server, client: { connection } }: CommandContext): Endpoint {
+  return server.router === null ? server.endpoints.alone(connection) : server.endpoints.of(server.nodeId, connection);
+}
+
+/** Does this node serve clients? It must have joined its cluster. */
+function isReady({ server }: CommandContext): boolean {
+  return server.router === null || server.router.cluster.ring.layout !== null;
+}
+
+/** Other healthy nodes. */
+function others({ server }: CommandContext): string[] {
+  if (server.router === null) return [];
+  const { peers, ring } = server.router.cluster;
+  return [...peers.byId.values()].filter((peer) => peer.isHealthy && ring.isMember(peer.id)).map((peer) => peer.id);
+}
+
+function nameOf({ server }: CommandContext): string {
+  return server.config.get('sentinel-master-name');
+}
+
+/** Throws if the argument is another name. */
+function checkName(c: CommandContext): void {
+  if (c.argv.str(2) !== nameOf(c)) throw NO_MASTER;
+}
+
+function reply({ out }: CommandContext, fields: readonly (readonly [string, string | number])[]): void {
+  out.map(fields.length);
+  for (const [name, value] of fields) {
+    out.bulk(name);
+    out.bulk(String(value));
+  }
+}
+
+function replyMaster(c: CommandContext): void {
+  const { host, port } = ownPlace(c);
+  const sentinels = others(c).length;
+  reply(c, [
+    ['name', nameOf(c)],
+    ['ip', host],
+    ['port', port],
+    ['runid', c.server.nodeId],
+    ['flags', 'master'],
+    ['link-pending-commands', 0],
+    ['link-refcount', 1],
+    ['last-ping-sent', 0],
+    ['last-ok-ping-reply', 0],
+    ['last-ping-reply', 0],
+    ['down-after-milliseconds', DOWN_AFTER_MS],
+    ['info-refresh', 0],
+    ['role-reported', 'master'],
+    ['role-reported-time', 0],
+    ['config-epoch', 0],
+    ['num-slaves', 0],
+    ['num-other-sentinels', sentinels],
+    ['quorum', 1],
+    ['failover-timeout', 0],
+    ['parallel-syncs', 1],
+  ]);
+}
+
+function sentinels(c: CommandContext): void {
+  checkName(c);
+  const ids = others(c);
+  c.out.array(ids.length);
+  for (const id of ids) {
+    const { host, port } = c.server.endpoints.of(id, c.client.connection);
+    reply(c, [
+      ['name', id],
+      ['ip', host],
+      ['port', port],
+      ['runid', id],
+      ['flags', 'sentinel'],
+    ]);
+  }
+}
+
+type Entry = Pick<CommandSpec, 'name' | 'arity' | 'summary' | 'handler'> & Partial<CommandSpec>;
+
+function sub(entry: Entry): CommandSpec {
+  return {
+    group: 'sentinel',
+    categories: [],
+    flags: ['loading', 'stale'],
+    since: '2.8.4',
+    complexity: 'O(N) where N is the number of nodes',
+    syntax: entry.arity === 3 ? 'master-name' : '',
+    ...entry,
+    handler: (c) => {
+      if (nameOf(c) === '')
+        throw new ReplyError("ERR this node names no master: 'sentinel-master-name' says which name clients ask for");
+      entry.handler(c);
+    },
+  };
+}
+
+/** There are no replicas. Clients that want to read from one use the master. */
+const noReplicas = (c: CommandContext): void => {
+  checkName(c);
+  c.out.array(0);
+};
+
+export const sentinelCommands: CommandSpec[] = [
+  {
+    name: 'sentinel',
+    arity: -2,
+    flags: ['loading', 'stale'],
+    categories: [],
+    summary: 'Tells programs that ask Sentinels where their master is: here.',
+    since: '2.8.4',
+    group: 'sentinel',
+    complexity: 'Depends on subcommand.',
+    syntax: '',
+    handler: containerAlone,
+    subcommands: [
+      sub({
+        name: 'ckquorum',
+        arity: 3,
+        summary: 'Tells how many nodes answer.',
+        handler: (c) => {
+          checkName(c);
+          const n = 1 + others(c).length;
+          c.out.simple(`OK ${n} usable Sentinels. Quorum and failover authorization can be reached`);
+        },
+      }),
+      sub({
+        name: 'get-master-addr-by-name',
+        arity: 3,
+        summary: "Names this node's address.",
+        handler: (c) => {
+          // a client that gets no address asks the next Sentinel
+          if (c.argv.str(2) !== nameOf(c) || !isReady(c)) {
+            c.out.nilArray();
+            return;
+          }
+          const { host, port } = ownPlace(c);
+          c.out.array(2);
+          c.out.bulk(host);
+          c.out.bulk(String(port));
+        },
+      }),
+      helpCommand('sentinel', '6.2.0'),
+      sub({
+        name: 'master',
+        arity: 3,
+        summary: 'Describes this node as the master.',
+        handler: (c) => {
+          checkName(c);
+          replyMaster(c);
+        },
+      }),
+      sub({
+        name: 'masters',
+        arity: 2,
+        summary: 'Describes this node as the only master.',
+        handler: (c) => {
+          const ready = isReady(c);
+          c.out.array(ready ? 1 : 0);
+          if (ready) replyMaster(c);
+        },
+      }),
+      sub({ name: 'myid', arity: 2, summary: "This node's id.", handler: (c) => c.out.bulk(c.server.nodeId) }),
+      sub({ name: 'replicas', arity: 3, summary: 'Names no replicas.', since: '5.0.0', handler: noReplicas }),
+      sub({ name: 'sentinels', arity: 3, summary: 'Names the other nodes that are healthy.', handler: sentinels }),
+      sub({ name: 'slaves', arity: 3, summary: 'Names no replicas.', handler: noReplicas }),
+    ],
+  },
+];

@@ -1,0 +1,202 @@
+/**
+ * Commands that wait for new items in a key. Nothing waits here: `server/execution/blocking` runs the command again
+ * when something has arrived. Within a transaction or script commands do not wait, as in Redis.
+ */
+import { formatDouble } from '../../base/double.ts';
+import { ReplyError } from '../../base/errors.ts';
+import { parseLongDouble } from '../../base/longdouble.ts';
+import { nameIn } from '../../crdt/core/hashed-fields.ts';
+import { LIST, ZSET } from '../../crdt/core/kinds.ts';
+import { Argv } from '../../resp/argv.ts';
+import type { Blocks, CommandContext, CommandSpec } from '../core/command.ts';
+import { lmove, lmpop, popFrom, rpoplpush } from './lists.ts';
+import { popScored, zmpop } from './zsets.ts';
+
+const NOT_A_FLOAT = new ReplyError('ERR timeout is not a float or out of range');
+const NEGATIVE = new ReplyError('ERR timeout is negative');
+/** Numbers beyond 64 bits count as negative, as in Redis. */
+const TOO_MANY_MS = 2 ** 63;
+
+/** Reads seconds in argument i. Returns ms; 0 means for ever. */
+export function timeoutOf(argv: Argv, i: number): number {
+  const text = argv.str(i);
+  const isEndless = /^[-+]?inf(inity)?$/i.test(text);
+  if (!isEndless && parseLongDouble(text) === null) throw NOT_A_FLOAT;
+  const ms = isEndless ? TOO_MANY_MS : Math.ceil(Number(text) * 1000);
+  if (ms < 0 || ms >= TOO_MANY_MS) throw NEGATIVE;
+  return ms;
+}
+
+/** The timeout is the last argument. */
+const lastSeconds = (argv: Argv) => timeoutOf(argv, argv.argc - 1);
+const firstSeconds = (argv: Argv) => timeoutOf(argv, 1);
+
+const pop = (left: boolean) => (c: CommandContext) => {
+  const { argv, out } = c;
+  lastSeconds(argv);
+  for (let i = 1; i < argv.argc - 1; i++) {
+    const list = c.change(i, LIST);
+    if (list.size === 0) continue;
+    const [value] = popFrom(list, left, 1);
+    list.done(left ? 'lpop' : 'rpop');
+    out.array(2);
+    out.bulk(argv.str(i));
+    out.bulk(value);
+    return;
+  }
+  out.nilArray();
+};
+
+/** Puts back what was popped for a client that has disconnected. */
+const pushBack =
+  (left: boolean) =>
+  (_: Argv, [key, ...values]: string[]) =>
+    Argv.from([left ? 'LPUSH' : 'RPUSH', key, ...values.reverse()]);
+
+const ofList = (timeoutMs: Blocks['timeoutMs'], giveBack?: Blocks['giveBack']): Blocks => ({
+  type: LIST,
+  timeoutMs,
+  giveBack,
+});
+
+const popScore = (max: boolean) => (c: CommandContext) => {
+  const { argv, out } = c;
+  lastSeconds(argv);
+  for (let i = 1; i < argv.argc - 1; i++) {
+    const set = c.change(i, ZSET);
+    if (set.size === 0) continue;
+    const [member] = popScored(set, max, 1);
+    out.array(3);
+    out.bulk(argv.str(i));
+    out.bulk(nameIn(member.field));
+    out.double(formatDouble(member.num));
+    return;
+  }
+  out.nilArray();
+};
+
+const ofSet = (timeoutMs: Blocks['timeoutMs'], giveBack?: Blocks['giveBack']): Blocks => ({
+  type: ZSET,
+  timeoutMs,
+  giveBack,
+});
+const scoreBack: Blocks['giveBack'] = (_, [key, member, score]) => Argv.from(['ZADD', key, score, member]);
+
+const common = {
+  flags: ['write', 'blocking'],
+  categories: ['list'],
+  group: 'list',
+  follows: true,
+} as const;
+const ALL_BUT_LAST = [{ flags: ['RW', 'access', 'delete'], begin: 1, range: { last: -2, step: 1 } }] as const;
+const FROM_TO = [
+  { flags: ['RW', 'access', 'delete'], begin: 1, range: { last: 0, step: 1 } },
+  { flags: ['RW', 'insert'], begin: 2, range: { last: 0, step: 1 } },
+] as const;
+
+export const blockingCommands: CommandSpec[] = [
+  {
+    ...common,
+    name: 'blpop',
+    arity: -3,
+    keys: ALL_BUT_LAST,
+    blocks: ofList(lastSeconds, pushBack(true)),
+    summary: 'Takes the first element of a list; waits for one where there is none.',
+    since: '2.0.0',
+    complexity: 'O(N) where N is the number of provided keys.',
+    syntax: 'key [key ...] timeout',
+    history: [['6.0.0', '`timeout` is interpreted as a double instead of an integer.']],
+    handler: pop(true),
+  },
+  {
+    ...common,
+    name: 'brpop',
+    arity: -3,
+    keys: ALL_BUT_LAST,
+    blocks: ofList(lastSeconds, pushBack(false)),
+    summary: 'Takes the last element of a list; waits for one where there is none.',
+    since: '2.0.0',
+    complexity: 'O(N) where N is the number of provided keys.',
+    syntax: 'key [key ...] timeout',
+    history: [['6.0.0', '`timeout` is interpreted as a double instead of an integer.']],
+    handler: pop(false),
+  },
+  {
+    ...common,
+    name: 'blmove',
+    arity: 6,
+    flags: ['write', 'denyoom', 'blocking'],
+    keys: FROM_TO,
+    blocks: { ...ofList(lastSeconds), moves: true },
+    summary: 'Moves an element from one list to another; waits for one where there is none.',
+    since: '6.2.0',
+    complexity: 'O(1)',
+    syntax: 'source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout',
+    handler: (c) => lmove(c, lastSeconds),
+  },
+  {
+    ...common,
+    name: 'brpoplpush',
+    arity: 4,
+    flags: ['write', 'denyoom', 'blocking'],
+    keys: FROM_TO,
+    blocks: { ...ofList(lastSeconds), moves: true },
+    summary: 'Moves the last element of a list to the front of another; waits for one where there is none.',
+    since: '2.2.0',
+    complexity: 'O(1)',
+    syntax: 'source destination timeout',
+    history: [['6.0.0', '`timeout` is interpreted as a double instead of an integer.']],
+    deprecated: { since: '6.2.0', replacedBy: '`BLMOVE` with the `RIGHT` and `LEFT` arguments' },
+    handler: (c) => {
+      lastSeconds(c.argv);
+      rpoplpush(c);
+    },
+  },
+  {
+    ...common,
+    name: 'blmpop',
+    arity: -5,
+    flags: ['write', 'blocking'],
+    keys: [{ flags: ['RW', 'access', 'delete'], begin: 2, keynum: { at: 0, first: 1, step: 1 } }],
+    blocks: ofList(firstSeconds),
+    summary: 'Takes elements of the first list that has any; waits where none has.',
+    since: '7.0.0',
+    complexity: 'O(N+M) where N is the number of provided keys and M is the number of elements returned.',
+    syntax: 'timeout numkeys key [key ...] <LEFT | RIGHT> [COUNT count]',
+    handler: (c) => lmpop(c, 2, firstSeconds),
+  },
+  ...(['min', 'max'] as const).map(
+    (end): CommandSpec => ({
+      ...common,
+      name: `bzpop${end}`,
+      arity: -3,
+      flags: ['write', 'blocking', 'fast'],
+      categories: ['sortedset'],
+      group: 'sorted-set',
+      keys: ALL_BUT_LAST,
+      blocks: ofSet(lastSeconds, scoreBack),
+      summary: `Takes the member with the ${end === 'min' ? 'lowest' : 'highest'} score; waits for one where there is none.`,
+      since: '5.0.0',
+      complexity: 'O(log(N)) with N being the number of elements in the sorted set.',
+      syntax: 'key [key ...] timeout',
+      history: [['6.0.0', '`timeout` is interpreted as a double instead of an integer.']],
+      handler: popScore(end === 'max'),
+    }),
+  ),
+  {
+    ...common,
+    name: 'bzmpop',
+    arity: -5,
+    flags: ['write', 'blocking'],
+    categories: ['sortedset'],
+    group: 'sorted-set',
+    keys: [{ flags: ['RW', 'access', 'delete'], begin: 2, keynum: { at: 0, first: 1, step: 1 } }],
+    blocks: ofSet(firstSeconds),
+    summary: 'Takes members of the first sorted set that has any; waits where none has.',
+    since: '7.0.0',
+    complexity:
+      'O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the sorted set, and M being the number of elements popped.',
+    syntax: 'timeout numkeys key [key ...] <MIN | MAX> [COUNT count]',
+    handler: (c) => zmpop(c, 2, firstSeconds),
+  },
+];

@@ -1,0 +1,197 @@
+/**
+ * Positions on the earth as Redis keeps them: 26 bits each of longitude and latitude, interleaved into one number of 52
+ * bits. Positions near each other mostly have numbers near each other, so an area is a few ranges of them.
+ *
+ * Constants and the order of each calculation are Redis's, so that distances agree to the last digit that is printed.
+ */
+export type Position = readonly [longitude: number, latitude: number];
+
+/** A square of the map that has been halved `step` times each way. */
+interface Cell {
+  x: number;
+  y: number;
+  step: number;
+}
+
+/** A circle, or a box that stands upright, in metres. */
+export type Area = { center: Position } & ({ radius: number } | { width: number; height: number });
+
+const STEPS = 26;
+const MAX_LONGITUDE = 180;
+/** Beyond this latitude a square map of the world ends. */
+const MAX_LATITUDE = 85.05112878;
+const EARTH_RADIUS = 6372797.560856;
+const HALF_MAP = 20037726.37;
+const RADIANS = Math.PI / 180;
+/** Half of the bits of a coordinate. */
+const HALF = 2 ** 13;
+const TWO_26 = 2 ** 26;
+
+export function isOnMap([longitude, latitude]: Position): boolean {
+  return Math.abs(longitude) <= MAX_LONGITUDE && Math.abs(latitude) <= MAX_LATITUDE;
+}
+
+// ---------------------------------------------------------------------- weaving
+
+/** Moves the 16 lowest bits apart: a zero comes before each. */
+function spread(n: number): number {
+  let v = (n | (n << 8)) & 0x00ff00ff;
+  v = (v | (v << 4)) & 0x0f0f0f0f;
+  v = (v | (v << 2)) & 0x33333333;
+  return (v | (v << 1)) & 0x55555555;
+}
+
+function gather(n: number): number {
+  let v = n & 0x55555555;
+  v = (v | (v >>> 1)) & 0x33333333;
+  v = (v | (v >>> 2)) & 0x0f0f0f0f;
+  v = (v | (v >>> 4)) & 0x00ff00ff;
+  return (v | (v >>> 8)) & 0xffff;
+}
+
+function weave(x: number, y: number): number {
+  const low = spread(y % HALF) | (spread(x % HALF) << 1);
+  const high = spread(Math.floor(y / HALF)) | (spread(Math.floor(x / HALF)) << 1);
+  return high * TWO_26 + low;
+}
+
+function cellOf([longitude, latitude]: Position, step: number, maxLatitude = MAX_LATITUDE): Cell {
+  const x = ((longitude + MAX_LONGITUDE) / (2 * MAX_LONGITUDE)) * 2 ** step;
+  const y = ((latitude + maxLatitude) / (2 * maxLatitude)) * 2 ** step;
+  return { x: Math.floor(x), y: Math.floor(y), step };
+}
+
+/** The bounds of a cell. */
+function boundsOf({ x, y, step }: Cell): { west: number; east: number; south: number; north: number } {
+  const longitude = (n: number) => -MAX_LONGITUDE + (n / 2 ** step) * (2 * MAX_LONGITUDE);
+  const latitude = (n: number) => -MAX_LATITUDE + (n / 2 ** step) * (2 * MAX_LATITUDE);
+  return { west: longitude(x), east: longitude(x + 1), south: latitude(y), north: latitude(y + 1) };
+}
+
+export function geoScore(position: Position): number {
+  const { x, y } = cellOf(position, STEPS);
+  return weave(x, y);
+}
+
+/** The middle of the cell that a score stands for. Scores that are none give some place on the map. */
+export function geoPosition(score: number): Position {
+  // the easternmost meridian needs another bit
+  const n = Math.floor(Math.min(Math.max(score, 0), 2 ** 54 - 2));
+  const low = n % TWO_26;
+  const high = Math.floor(n / TWO_26);
+  const x = gather(high >>> 1) * HALF + gather(low >>> 1);
+  const y = gather(high) * HALF + gather(low);
+  const { west, east, south, north } = boundsOf({ x, y, step: STEPS });
+  const clamp = (v: number, most: number) => Math.min(Math.max(v, -most), most);
+  return [clamp((west + east) / 2, MAX_LONGITUDE), clamp((south + north) / 2, MAX_LATITUDE)];
+}
+
+const ALPHABET = '0123456789bcdefghjkmnpqrstuvwxyz';
+
+/**
+ * The name of a place that others use too (geohash.org): of a map that goes up to the poles. The last letter is always
+ * 0.
+ */
+export function geohash(position: Position): string {
+  const { x, y } = cellOf(position, STEPS, 90);
+  const bits = weave(x, y);
+  let text = '';
+  for (let shift = 47; shift >= 2; shift -= 5) text += ALPHABET[Math.floor(bits / 2 ** shift) % 32];
+  return `${text}0`;
+}
+
+// ---------------------------------------------------------------------- distances
+
+function latitudeDistance(a: number, b: number): number {
+  return EARTH_RADIUS * Math.abs(b * RADIANS - a * RADIANS);
+}
+
+/** In metres, over a round earth. */
+export function geoDistance([longitude1, latitude1]: Position, [longitude2, latitude2]: Position): number {
+  const v = Math.sin((longitude2 * RADIANS - longitude1 * RADIANS) / 2);
+  if (v === 0) return latitudeDistance(latitude1, latitude2);
+  const from = latitude1 * RADIANS;
+  const to = latitude2 * RADIANS;
+  const u = Math.sin((to - from) / 2);
+  return 2 * EARTH_RADIUS * Math.asin(Math.sqrt(u * u + Math.cos(from) * Math.cos(to) * v * v));
+}
+
+/** How far a place is from the middle of an area; null when it lies outside. */
+export function distanceWithin(area: Area, position: Position): number | null {
+  const { center } = area;
+  if ('radius' in area) {
+    const distance = geoDistance(center, position);
+    return distance > area.radius ? null : distance;
+  }
+  const [longitude, latitude] = position;
+  if (latitudeDistance(latitude, center[1]) > area.height / 2) return null;
+  if (geoDistance([longitude, latitude], [center[0], latitude]) > area.width / 2) return null;
+  return geoDistance(center, position);
+}
+
+// ---------------------------------------------------------------------- areas
+
+/** How often the map may be halved so that a cell and its neighbours hold a circle. */
+function stepsFor(radius: number, latitude: number): number {
+  if (radius === 0) return STEPS;
+  let step = -1;
+  for (let r = radius; r < HALF_MAP; r *= 2) step++;
+  // cells are narrower towards the poles
+  if (Math.abs(latitude) > 66) step--;
+  if (Math.abs(latitude) > 80) step--;
+  return Math.min(Math.max(step, 1), STEPS);
+}
+
+/** The middle, then what lies to its sides, then its corners: the order in which Redis looks. */
+const AROUND = [
+  [0, 0],
+  [0, 1],
+  [0, -1],
+  [1, 0],
+  [-1, 0],
+  [1, 1],
+  [-1, 1],
+  [1, -1],
+  [-1, -1],
+] as const;
+
+function neighbour({ x, y, step }: Cell, dx: number, dy: number): Cell {
+  const size = 2 ** step;
+  const moved = (n: number, by: number) => (by === 0 ? n : (n + by + size) % size);
+  return { x: moved(x, dx), y: moved(y, dy), step };
+}
+
+/** Ranges of scores, from one to before another, which hold all places of an area, and others. */
+export function scoresAround(area: Area): (readonly [from: number, to: number])[] {
+  const { center } = area;
+  const [longitude, latitude] = center;
+  const isRound = 'radius' in area;
+  const height = isRound ? area.radius : area.height / 2;
+  const width = isRound ? area.radius : area.width / 2;
+  const up = height / EARTH_RADIUS / RADIANS;
+  // the side that is nearer to a pole spans more degrees
+  const farther = latitude < 0 ? latitude - up : latitude + up;
+  const aside = width / EARTH_RADIUS / Math.cos(farther * RADIANS) / RADIANS;
+  const [west, east, south, north] = [longitude - aside, longitude + aside, latitude - up, latitude + up];
+
+  let step = stepsFor(isRound ? area.radius : Math.sqrt(width * width + height * height), latitude);
+  let cell = cellOf(center, step);
+  const at = (dx: number, dy: number) => boundsOf(neighbour(cell, dx, dy));
+  const isTooSmall = at(0, 1).north < north || at(0, -1).south > south || at(1, 0).east < east || at(-1, 0).west > west;
+  if (step > 1 && isTooSmall) cell = cellOf(center, --step);
+
+  const own = boundsOf(cell);
+  const ranges: (readonly [number, number])[] = [];
+  for (const [dx, dy] of AROUND) {
+    if (step >= 2) {
+      if ((dy < 0 && own.south < south) || (dy > 0 && own.north > north)) continue;
+      if ((dx < 0 && own.west < west) || (dx > 0 && own.east > east)) continue;
+    }
+    const { x, y } = neighbour(cell, dx, dy);
+    const scale = 2 ** (STEPS - step);
+    const from = weave(x * scale, y * scale);
+    // on a map of few cells one may be a neighbour on both sides
+    if (!ranges.some(([other]) => other === from)) ranges.push([from, from + scale * scale]);
+  }
+  return ranges;
+}

@@ -1,0 +1,376 @@
+/**
+ * Deadlines of hashes' fields (since Redis 7.4), and commands that read, write or delete fields together with their
+ * deadlines (since 8.0). `crdt/collections/field-expiry` describes how they are stored.
+ */
+import { NOT_AN_INTEGER, ReplyError, SYNTAX_ERROR, WRONG_TYPE } from '../../base/errors.ts';
+import { parseInt64 } from '../../base/integer.ts';
+import { MOST_TIMED_MS } from '../../base/limits.ts';
+import { fieldNamedBy } from '../../crdt/collections/argv-fields.ts';
+import { itemsShown, timedField } from '../../crdt/collections/field-expiry.ts';
+import { HASH } from '../../crdt/core/kinds.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { Change } from '../../store/write/collection-change.ts';
+import { invalidExpire } from '../core/args.ts';
+import {
+  type CommandContext,
+  type CommandSpec,
+  type Handler,
+  RO_ACCESS,
+  RW_ACCESS_DELETE,
+  RW_UPDATE,
+} from '../core/command.ts';
+import { checkReply } from '../core/size-limits.ts';
+import { putField } from './hashes.ts';
+
+const NEGATIVE = new ReplyError('ERR invalid expire time, must be >= 0');
+const NO_FIELDS = new ReplyError('ERR Mandatory argument FIELDS is missing or not at the right position');
+const WRONG_COUNT = new ReplyError('ERR The `numfields` parameter must match the number of arguments');
+const NOT_POSITIVE = 'ERR Number of fields must be a positive integer';
+const NOT_ABOVE_ZERO = 'ERR Parameter `numFields` should be greater than 0';
+
+// replies for a field
+const MISSING = -2;
+const NO_DEADLINE = -1;
+const REFUSED = 0;
+const DONE = 1;
+const DELETED = 2;
+
+/** Reads `FIELDS n field ...` at the end of the arguments. Returns the position of the first field. */
+function fieldsAt(argv: Argv, i: number, message = NOT_POSITIVE): number {
+  if (i >= argv.argc || !argv.is(i, 'FIELDS')) throw NO_FIELDS;
+  const count = i + 1 < argv.argc ? parseInt64(argv.str(i + 1)) : null;
+  if (count === null || count < 1n) throw new ReplyError(message);
+  if (count !== BigInt(argv.argc - i - 2)) throw WRONG_COUNT;
+  return i + 2;
+}
+
+/** A deadline in wall-clock ms, from argument i. 0 is allowed, as a time in the past. */
+function timeAt(c: CommandContext, i: number, seconds: boolean, relative: boolean, name: string): number {
+  const n = parseInt64(c.argv.str(i));
+  if (n === null) throw NOT_AN_INTEGER;
+  if (n < 0n) throw NEGATIVE;
+  const ms = (seconds ? n * 1000n : n) + (relative ? BigInt(c.now) : 0n);
+  if (ms > BigInt(MOST_TIMED_MS)) throw invalidExpire(name);
+  return Number(ms);
+}
+
+/** Sets the deadline of an existing field. One in the past deletes the field. */
+function expireField(c: CommandContext, hash: Change, field: string, deadline: number): number {
+  if (deadline <= c.now) {
+    hash.remove(field);
+    return DELETED;
+  }
+  hash.expire(field, deadline);
+  return DONE;
+}
+
+// ---------------------------------------------------------------------- HEXPIRE and its kin
+
+const CONDITIONS: Readonly<Record<string, (now: number, wanted: number) => boolean>> = {
+  NX: (now) => now === 0,
+  XX: (now) => now !== 0,
+  GT: (now, wanted) => now !== 0 && wanted > now,
+  // a missing deadline counts as infinite
+  LT: (now, wanted) => now === 0 || wanted < now,
+};
+
+function expire(name: string, seconds: boolean, relative: boolean): Handler {
+  return (c) => {
+    const { argv, out } = c;
+    const hash = c.change(1, HASH);
+    const deadline = timeAt(c, 2, seconds, relative, name);
+    const word = argv.str(3).toUpperCase();
+    const condition = Object.hasOwn(CONDITIONS, word) ? CONDITIONS[word] : null;
+    const first = fieldsAt(argv, condition === null ? 3 : 4, NOT_ABOVE_ZERO);
+    const replies: number[] = [];
+    for (let i = first; i < argv.argc; i++) {
+      const field = fieldNamedBy(HASH, argv, i);
+      if (hash.get(field) === null) replies.push(MISSING);
+      else if (condition !== null && !condition(hash.deadlineOf(field), deadline)) replies.push(REFUSED);
+      else replies.push(expireField(c, hash, field, deadline));
+    }
+    const events: string[] = [];
+    if (replies.includes(DELETED)) events.push('hdel');
+    if (replies.includes(DONE)) events.push('hexpire');
+    hash.done(...events);
+    out.array(replies.length);
+    for (const reply of replies) out.int(reply);
+  };
+}
+
+function remaining(seconds: boolean, absolute: boolean): Handler {
+  return (c) => {
+    const { argv, out, keys } = c;
+    const o = keys.findToRead(c.db, argv.str(1), c.slot(1));
+    if (o !== null && o.type !== HASH) throw WRONG_TYPE;
+    const first = fieldsAt(argv, 2);
+    const state = o?.state ?? null;
+    const items = state === null ? null : itemsShown(state, HASH, c.now);
+    const deadlines = state?.deadlines ?? null;
+    out.array(argv.argc - first);
+    for (let i = first; i < argv.argc; i++) {
+      const field = fieldNamedBy(HASH, argv, i);
+      const deadline = deadlines?.get(timedField(field))?.num ?? 0;
+      if ((items?.get(field) ?? null) === null) out.int(MISSING);
+      else if (deadline === 0) out.int(NO_DEADLINE);
+      else {
+        const ms = absolute ? deadline : deadline - c.now;
+        out.int(seconds ? Math.ceil(ms / 1000) : ms);
+      }
+    }
+  };
+}
+
+function hpersist(c: CommandContext): void {
+  const { argv, out } = c;
+  const hash = c.change(1, HASH);
+  const first = fieldsAt(argv, 2);
+  const replies: number[] = [];
+  for (let i = first; i < argv.argc; i++) {
+    const field = fieldNamedBy(HASH, argv, i);
+    if (hash.get(field) === null) replies.push(MISSING);
+    else if (hash.deadlineOf(field) === 0) replies.push(NO_DEADLINE);
+    else {
+      hash.persist(field);
+      replies.push(DONE);
+    }
+  }
+  hash.done('hpersist');
+  out.array(replies.length);
+  for (const reply of replies) out.int(reply);
+}
+
+// ---------------------------------------------------------------------- HGETEX, HSETEX, HGETDEL
+
+interface Options {
+  /** The new deadline; null if none is given. */
+  deadline: number | null;
+  /** PERSIST or KEEPTTL. */
+  keepsOrDrops: boolean;
+  /** FNX or FXX; '' for neither. */
+  condition: string;
+  /** Valkey's NX or XX, about the key; '' for neither. */
+  keyCondition: string;
+  /** The argument of the first field, and the end of the fields. */
+  first: number;
+  end: number;
+}
+
+const TIMES: Readonly<Record<string, readonly [seconds: boolean, relative: boolean]>> = {
+  EX: [true, true],
+  PX: [false, true],
+  EXAT: [true, false],
+  PXAT: [false, false],
+};
+
+/** The options of HGETEX and HSETEX, in any order. @param per the number of arguments for each field */
+function readOptions(c: CommandContext, name: string, other: 'PERSIST' | 'KEEPTTL', per: number): Options {
+  const { argv } = c;
+  const options: Options = { deadline: null, keepsOrDrops: false, condition: '', keyCondition: '', first: 0, end: 0 };
+  for (let i = 2; i < argv.argc; i++) {
+    const word = argv.str(i).toUpperCase();
+    if (word === 'FIELDS') {
+      if (options.first !== 0) throw new ReplyError('ERR FIELDS keyword specified multiple times');
+      if (i + 1 >= argv.argc) throw new ReplyError(`ERR wrong number of arguments for '${name}' command`);
+      const count = parseInt64(argv.str(i + 1));
+      if (count === null || count < 1n || count > 2147483647n) throw new ReplyError('ERR invalid number of fields');
+      options.first = i + 2;
+      options.end = options.first + Number(count) * per;
+      if (options.end > argv.argc) throw new ReplyError('ERR wrong number of arguments');
+      i = options.end - 1;
+    } else if (Object.hasOwn(TIMES, word) || word === other) {
+      if (options.deadline !== null || options.keepsOrDrops)
+        throw new ReplyError(`ERR Only one of EX, PX, EXAT, PXAT or ${other} arguments can be specified`);
+      if (word === other) options.keepsOrDrops = true;
+      else {
+        if (++i >= argv.argc) throw new ReplyError('ERR missing expire time');
+        options.deadline = timeAt(c, i, ...TIMES[word], name);
+      }
+    } else if (other === 'KEEPTTL' && (word === 'FNX' || word === 'FXX')) {
+      if (options.condition !== '') throw new ReplyError('ERR Only one of FXX or FNX arguments can be specified');
+      options.condition = word;
+    } else if (other === 'KEEPTTL' && (word === 'NX' || word === 'XX')) {
+      if (options.keyCondition !== '' && options.keyCondition !== word) throw SYNTAX_ERROR;
+      options.keyCondition = word;
+    } else throw new ReplyError(`ERR unknown argument: ${argv.str(i)}`);
+  }
+  if (options.first === 0) throw new ReplyError('ERR missing FIELDS argument');
+  return options;
+}
+
+function hgetex(c: CommandContext): void {
+  const { argv } = c;
+  const hash = c.change(1, HASH);
+  const { deadline, keepsOrDrops, first, end } = readOptions(c, 'hgetex', 'PERSIST', 1);
+  const values: (string | null)[] = [];
+  let event = '';
+  let bytes = 0;
+  for (let i = first; i < end; i++) {
+    const field = fieldNamedBy(HASH, argv, i);
+    const item = hash.get(field);
+    values.push(item?.data ?? null);
+    if (item === null) continue;
+    checkReply(c, bytes);
+    bytes += item.data.length;
+    if (deadline !== null) event = expireField(c, hash, field, deadline) === DELETED ? 'hdel' : 'hexpire';
+    else if (keepsOrDrops && hash.deadlineOf(field) !== 0) {
+      hash.persist(field);
+      event = 'hpersist';
+    }
+  }
+  if (event !== '') hash.done(event);
+  replyValues(c, values);
+}
+
+function replyValues({ out }: CommandContext, values: readonly (string | null)[]): void {
+  out.array(values.length);
+  for (const value of values) {
+    if (value === null) out.nil();
+    else out.bulk(value);
+  }
+}
+
+function hsetex(c: CommandContext): void {
+  const { argv, out } = c;
+  const { deadline, keepsOrDrops, condition, keyCondition, first, end } = readOptions(c, 'hsetex', 'KEEPTTL', 2);
+  const hash = c.change(1, HASH);
+  if (keyCondition === (hash.size > 0 ? 'NX' : 'XX')) {
+    out.int(0);
+    return;
+  }
+  for (let i = first; i < end && condition !== ''; i += 2) {
+    if ((hash.get(fieldNamedBy(HASH, argv, i)) !== null) === (condition === 'FXX')) continue;
+    out.int(0);
+    return;
+  }
+  const events = ['hset'];
+  for (let i = first; i < end; i += 2) {
+    const field = fieldNamedBy(HASH, argv, i);
+    putField(c, hash, field, argv.str(i + 1), keepsOrDrops);
+    if (deadline !== null) events[1] = expireField(c, hash, field, deadline) === DELETED ? 'hdel' : 'hexpire';
+  }
+  hash.done(...events);
+  out.int(1);
+}
+
+function hgetdel(c: CommandContext): void {
+  const { argv } = c;
+  const hash = c.change(1, HASH);
+  const first = fieldsAt(argv, 2);
+  const values: (string | null)[] = [];
+  for (let i = first; i < argv.argc; i++) {
+    const field = fieldNamedBy(HASH, argv, i);
+    values.push(hash.get(field)?.data ?? null);
+    hash.remove(field);
+  }
+  hash.done('hdel');
+  replyValues(c, values);
+}
+
+// ---------------------------------------------------------------------- the table's part
+
+const CONDITION = '[condition:<NX | XX | GT | LT>]';
+const FIELDS = 'FIELDS numfields field [field ...]';
+const EXPIRATION = 'EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds';
+
+/** What these commands have in common. */
+function command(spec: Partial<CommandSpec> & Pick<CommandSpec, 'name' | 'summary' | 'handler'>): CommandSpec {
+  return {
+    arity: -5,
+    flags: ['readonly', 'fast'],
+    categories: ['hash'],
+    keys: RO_ACCESS,
+    since: '7.4.0',
+    group: 'hash',
+    complexity: 'O(N) where N is the number of specified fields',
+    syntax: `key ${FIELDS}`,
+    ...spec,
+  };
+}
+
+function expireCommand(name: string, time: string, summary: string, seconds: boolean, relative: boolean): CommandSpec {
+  return command({
+    name,
+    arity: -6,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_UPDATE,
+    syntax: `key ${time} ${CONDITION} ${FIELDS}`,
+    summary,
+    handler: expire(name, seconds, relative),
+  });
+}
+
+export const hashDeadlineCommands: CommandSpec[] = [
+  expireCommand('hexpire', 'seconds', 'Gives fields of a hash a time to live in seconds.', true, true),
+  expireCommand('hexpireat', 'unix-time-seconds', 'Gives fields of a hash a deadline in Unix seconds.', true, false),
+  expireCommand('hpexpire', 'milliseconds', 'Gives fields of a hash a time to live in milliseconds.', false, true),
+  expireCommand(
+    'hpexpireat',
+    'unix-time-milliseconds',
+    'Gives fields of a hash a deadline in Unix milliseconds.',
+    false,
+    false,
+  ),
+  command({
+    name: 'hexpiretime',
+    summary: 'Gives the deadlines of fields in Unix seconds.',
+    handler: remaining(true, true),
+  }),
+  command({
+    name: 'hpexpiretime',
+    summary: 'Gives the deadlines of fields in Unix milliseconds.',
+    handler: remaining(false, true),
+  }),
+  command({
+    name: 'httl',
+    summary: 'Gives the time that fields have left, in seconds.',
+    handler: remaining(true, false),
+  }),
+  command({
+    name: 'hpttl',
+    summary: 'Gives the time that fields have left, in milliseconds.',
+    handler: remaining(false, false),
+  }),
+  command({
+    name: 'hpersist',
+    flags: ['write', 'fast'],
+    keys: RW_UPDATE,
+    summary: 'Takes the deadlines of fields away.',
+    handler: hpersist,
+  }),
+  command({
+    name: 'hgetdel',
+    flags: ['write', 'fast'],
+    keys: RW_ACCESS_DELETE,
+    since: '8.0.0',
+    summary: 'Gives the values of fields and deletes them; the last one takes the key with it.',
+    handler: hgetdel,
+  }),
+  command({
+    name: 'hgetex',
+    flags: ['write', 'fast'],
+    keys: [
+      {
+        flags: ['RW', 'access', 'update'],
+        begin: 1,
+        range: { last: 0, step: 1 },
+        notes: 'RW and UPDATE because it changes the TTL',
+      },
+    ],
+    since: '8.0.0',
+    syntax: `key [expiration:<${EXPIRATION} | PERSIST>] ${FIELDS}`,
+    summary: 'Gives the values of fields, and gives them a deadline or takes it away.',
+    handler: hgetex,
+  }),
+  command({
+    name: 'hsetex',
+    arity: -6,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_UPDATE,
+    since: '8.0.0',
+    complexity: 'O(N) where N is the number of fields being set.',
+    syntax: `key [key-condition:<NX | XX>] [condition:<FNX | FXX>] [expiration:<${EXPIRATION} | KEEPTTL>] FIELDS numfields field value [field value ...]`,
+    summary: 'Sets fields of a hash with a deadline, and if all of them exist or none does.',
+    handler: hsetex,
+  }),
+];

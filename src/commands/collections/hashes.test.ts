@@ -1,0 +1,209 @@
+/** What hashes come to when two sides of a cut have written to them (docs/CONSISTENCY.md has this table). */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { race, Side } from '../../sim/sides.ts';
+import { VirtualTime } from '../../sim/world/time.ts';
+
+test('a field that both have written shows the later value, until it is written next', async () => {
+  await race({
+    before: ['HSET k f old'],
+    one: ['HSET k f one'],
+    other: ['HSET k f other'],
+    after: { 'HGET k f': 'other', 'HLEN k': 1, 'HDEL k f': 1, 'EXISTS k': 0 },
+  });
+  await race({ one: ['HSET k f 1'], other: ['HSET k g 2'], after: { 'HGETALL k': ['f', '1', 'g', '2'] } });
+});
+
+test('a field that one writes and the other removes is there', async () => {
+  const before = ['HSET k f 1 g 1', 'EXPIRE k 100'];
+  await race({ before, one: ['HSET k f 2'], other: ['HDEL k f'], after: { 'HGETALL k': ['f', '2', 'g', '1'] } });
+  await race({ before, one: ['HSET k f 2'], other: ['HDEL k f g'], after: { 'HGETALL k': ['f', '2'], 'TTL k': 100 } });
+  await race({ before, one: ['HSET k f 2'], other: ['DEL k'], after: { 'HGETALL k': ['f', '2'], 'TTL k': -1 } });
+});
+
+test('increments count, and win with what they showed', async () => {
+  const before = ['HSET k f 100'];
+  const after = (value: string) => ({ 'HGET k f': value, 'HLEN k': 1 });
+  await race({ before, one: ['HINCRBY k f 5'], other: ['HINCRBY k f 3'], after: after('108') });
+  await race({ before, one: ['HINCRBY k f 5', 'HINCRBY k f -7'], other: ['HINCRBY k f 3'], after: after('101') });
+  await race({ before, one: ['HINCRBYFLOAT k f 0.5'], other: ['HINCRBY k f 3'], after: after('103.5') });
+  await race({ before, one: ['HSET k f 10'], other: ['HINCRBY k f 5'], after: after('15') });
+  await race({ before, one: ['HINCRBY k f 5'], other: ['HSET k f 10'], after: after('15') });
+  await race({ before, one: ['HDEL k f'], other: ['HINCRBY k f 5'], after: after('105') });
+  await race({ before, one: ['HDEL k f', 'HINCRBY k f 1'], other: ['HINCRBY k f 1'], after: after('102') });
+  await race({ before, one: ['HSET k f x'], other: ['HINCRBY k f 5'], after: after('x') });
+  await race({
+    before: ['HINCRBY k f 1', 'HSET k f 50'],
+    one: ['HINCRBY k f 1'],
+    other: ['HINCRBY k f 1'],
+    after: after('52'),
+  });
+});
+
+test('of two deadlines the later holds, and none is later than any', async () => {
+  const before = ['HSET k f 1'];
+  await race({ before, one: ['EXPIRE k 10'], other: ['EXPIRE k 20'], after: { 'TTL k': 20 } });
+  await race({ before, one: ['EXPIRE k 20'], other: ['EXPIRE k 10'], after: { 'TTL k': 20 } });
+  await race({
+    before: ['HSET k f 1', 'EXPIRE k 5'],
+    one: ['PERSIST k'],
+    other: ['EXPIRE k 10'],
+    after: { 'TTL k': -1 },
+  });
+});
+
+test('a head alone shows nothing, and its deadline is not inherited', async () => {
+  const before = ['HSET k f 1'];
+  await race({ before, one: ['EXPIRE k 10'], other: ['DEL k'], after: { 'EXISTS k': 0, 'TYPE k': 'none' } });
+  await race({
+    before,
+    one: ['EXPIRE k 10'],
+    other: ['DEL k', 'HSET k g 1'],
+    after: { 'HGETALL k': ['g', '1'], 'TTL k': -1 },
+  });
+  await race({
+    before: [...before, 'EXPIRE k 10', 'HDEL k f'],
+    one: ['HSET k g 1'],
+    other: [],
+    after: { 'HGETALL k': ['g', '1'], 'TTL k': -1 },
+  });
+});
+
+test('of two types the later head shows, and the next write settles it', async () => {
+  await race({ one: ['SET k v'], other: ['HSET k f 1'], after: { 'TYPE k': 'hash', 'HSET k g 1': 1, 'HLEN k': 2 } });
+  await race({ one: ['HSET k f 1'], other: ['SET k v'], after: { 'GET k': 'v', 'DEL k': 1, 'TYPE k': 'none' } });
+  // the hash was made before the string
+  await race({ before: ['HSET k f 1'], one: ['SET k v'], other: ['HSET k g 1'], after: { 'GET k': 'v' } });
+});
+
+test('a key that is copied or renamed has what it had, and what comes to its old name is there', async () => {
+  await race({
+    before: ['HSET a f 1'],
+    one: ['RENAME a d'],
+    other: ['HSET a g 1'],
+    after: { 'HGETALL d': ['f', '1'], 'HGETALL a': ['g', '1'] },
+  });
+  await race({
+    before: ['HSET a f 1', 'HSET d x 1'],
+    one: ['COPY a d REPLACE'],
+    other: ['HSET d y 1'],
+    after: { 'HKEYS d': ['f', 'y'] },
+  });
+});
+
+test('what is written alone needs no memory of increments, and counts on in a cluster', async () => {
+  const side = await Side.open(1, new VirtualTime(), true);
+  side.run('HINCRBY k f 5');
+  side.run('HINCRBY k f 5');
+  side.run('HSET k f 20');
+  assert.equal(side.state('k').bytes, 'HxxxxfhH20'.length);
+  assert.equal(side.run('HINCRBY k f 1'), 21);
+  side.run('HDEL k f');
+  assert.equal(side.state('k').count, 0);
+});
+
+// ---------------------------------------------------------------------- deadlines of fields
+
+const EXPIRE = (seconds: number, fields = 'f') => `HEXPIRE k ${seconds} FIELDS ${fields.split(' ').length} ${fields}`;
+
+test('a value and a deadline that are written on two sides both hold', async () => {
+  const before = ['HSET k f old g 1'];
+  const after = { 'HGET k f': 'new', 'HTTL k FIELDS 1 f': [100] };
+  await race({ before, one: ['HSET k f new'], other: [EXPIRE(100)], after });
+  await race({ before, one: [EXPIRE(100)], other: ['HSET k f new'], after });
+  await race({
+    before,
+    one: [EXPIRE(100)],
+    other: ['HINCRBY k g 5'],
+    after: { 'HGET k g': '6', 'HTTL k FIELDS 1 f': [100] },
+  });
+  await race({
+    before: [...before, EXPIRE(50)],
+    one: [EXPIRE(100)],
+    other: ['HSET k f new'],
+    after,
+  });
+  await race({
+    before: [...before, EXPIRE(50)],
+    one: ['HSET k f new'],
+    other: ['HSET k g 2'],
+    after: { 'HGET k f': 'new', 'HTTL k FIELDS 2 f g': [-1, -1] },
+  });
+});
+
+test('of two deadlines of a field the later holds, and one outlives its removal', async () => {
+  const before = ['HSET k f 1'];
+  await race({ before, one: [EXPIRE(10)], other: [EXPIRE(20)], after: { 'HTTL k FIELDS 1 f': [20] } });
+  await race({ before, one: [EXPIRE(20)], other: [EXPIRE(10)], after: { 'HTTL k FIELDS 1 f': [20] } });
+  await race({
+    before: [...before, EXPIRE(5)],
+    one: ['HPERSIST k FIELDS 1 f'],
+    other: [EXPIRE(10)],
+    after: { 'HTTL k FIELDS 1 f': [10] },
+  });
+  await race({
+    before: [...before, EXPIRE(5)],
+    one: ['HPERSIST k FIELDS 1 f'],
+    other: ['HSET k g 1'],
+    after: { 'HTTL k FIELDS 1 f': [-1] },
+  });
+});
+
+test('a deadline brings no field back, and is not for the next one', async () => {
+  await race({
+    before: ['HSET k f 1 g 1'],
+    one: ['HDEL k f'],
+    other: [EXPIRE(10)],
+    after: { 'HGETALL k': ['g', '1'], 'HTTL k FIELDS 2 f g': [-2, -1], 'HSET k f 2': 1, 'HTTL k FIELDS 1 f': [-1] },
+  });
+  await race({
+    before: ['HSET k f 1 g 1'],
+    one: ['HDEL k f'],
+    other: [EXPIRE(10)],
+    after: { 'HINCRBY k f 1': 1, 'HTTL k FIELDS 1 f': [-1] },
+  });
+  await race({
+    before: ['HSET k f 1'],
+    one: ['DEL k'],
+    other: [EXPIRE(10)],
+    after: { 'EXISTS k': 0, 'TYPE k': 'none' },
+  });
+  await race({
+    before: ['HSET k f 1'],
+    one: ['DEL k', 'HSET k f 2'],
+    other: [EXPIRE(10)],
+    after: { 'HGETALL k': ['f', '2'] },
+  });
+});
+
+test('hidden fields count for nothing, however many there are, until they are removed', async () => {
+  const time = new VirtualTime();
+  const side = await Side.open(1, time);
+  const fields = Array.from({ length: 1000 }, (_, i) => `f${i}`);
+  side.run(`HSET k ${fields.map((f) => `${f} ${f}`).join(' ')}`);
+  const left = new Set(fields);
+  for (let round = 0; round < 20; round++) {
+    const some = fields.filter((_, i) => i % 20 === (round * 7) % 20);
+    side.run(`HPEXPIRE k ${10 * (round + 1)} FIELDS ${some.length} ${some.join(' ')}`);
+  }
+  for (let round = 0; round < 20; round++) {
+    assert.equal(side.run('HLEN k'), left.size);
+    const shown = side.run('HKEYS k') as string[];
+    assert.deepEqual(new Set(shown), left);
+    const scanned = new Set<string>();
+    let cursor = '0';
+    do {
+      const [next, found] = side.run(`HSCAN k ${cursor} COUNT 50 NOVALUES`) as [string, string[]];
+      for (const f of found) scanned.add(f);
+      cursor = next;
+    } while (cursor !== '0');
+    assert.deepEqual(scanned, left);
+    for (const f of side.run('HRANDFIELD k 20') as string[]) assert.ok(left.has(f));
+    assert.equal(side.run(`HGET k ${fields[round]}`), left.has(fields[round]) ? fields[round] : null);
+    await time.advance(10);
+    for (const f of fields.filter((_, i) => i % 20 === (round * 7) % 20)) left.delete(f);
+  }
+  assert.equal(side.run('EXISTS k'), 0);
+  assert.equal(side.run('HSET k g 1'), 1);
+  assert.deepEqual(side.run('HGETALL k'), ['g', '1']);
+});

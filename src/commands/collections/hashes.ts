@@ -1,0 +1,501 @@
+/**
+ * Hashes (https://redis.io/docs/latest/commands/?group=hash).
+ */
+
+import { INFINITY } from '../../base/double.ts';
+import { INCR_OVERFLOW, NOT_A_FLOAT, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { INT64_MAX, INT64_MIN, parseInt64, parseSafeInteger } from '../../base/integer.ts';
+import { addLongDouble, formatLongDouble, isInfinite, parseLongDouble } from '../../base/longdouble.ts';
+import { bytesNamedBy, fieldNamedBy } from '../../crdt/collections/argv-fields.ts';
+import { inOrderOfArrival } from '../../crdt/collections/hash.ts';
+import { EncodedItems } from '../../crdt/core/encoded-items.ts';
+import { dataStart, numberIn } from '../../crdt/core/entry.ts';
+import { nameIn, PREFIX_BYTES } from '../../crdt/core/hashed-fields.ts';
+import type { Item, Items } from '../../crdt/core/items.ts';
+import { HASH } from '../../crdt/core/kinds.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import type { Change } from '../../store/write/collection-change.ts';
+import { itemsInPlace, type Lookup } from '../../store/write/collections.ts';
+import { integer64 } from '../core/args.ts';
+import {
+  type CommandContext,
+  family,
+  type Handler,
+  RO,
+  RO_ACCESS,
+  RW_ACCESS_UPDATE,
+  RW_DELETE,
+  RW_INSERT,
+  RW_UPDATE,
+} from '../core/command.ts';
+import { isLong, replyLong } from '../core/long-replies.ts';
+import { pickCount, pickRanks } from './random-picks.ts';
+import { scanItems } from './scan-items.ts';
+
+const NOT_AN_INTEGER = new ReplyError('ERR hash value is not an integer');
+const NOT_A_FLOAT_VALUE = new ReplyError('ERR hash value is not a float');
+const INFINITE = new ReplyError('ERR value is NaN or Infinity');
+const WOULD_BE_INFINITE = new ReplyError('ERR increment would produce NaN or Infinity');
+
+// ---------------------------------------------------------------------- writing
+
+/**
+ * Prepares the write of a field: its hash may outgrow the compact encoding. Returns the number that tells when the
+ * field was added.
+ * @param old that number, if the field exists
+ */
+function arrival(c: CommandContext, hash: Change, old: number | null, bytes: number, valueBytes: number): number {
+  const { config } = c.server;
+  const size = hash.size + (old === null ? 1 : 0);
+  if (
+    !hash.large &&
+    (Math.max(bytes, valueBytes) > config.num('hash-max-listpack-value') ||
+      size > config.num('hash-max-listpack-entries'))
+  )
+    hash.large = true;
+  return old ?? (hash.large ? 0 : hash.stamp());
+}
+
+function arrivalOf(c: CommandContext, hash: Change, field: string, valueBytes: number): number {
+  return arrival(c, hash, hash.get(field)?.num ?? null, nameIn(field).length, valueBytes);
+}
+
+/** @param keeps an existing field keeps its deadline */
+export function putField(c: CommandContext, hash: Change, field: string, value: string, keeps = false): void {
+  hash.put(field, value, arrivalOf(c, hash, field, value.length), keeps);
+}
+
+function setFields(c: CommandContext, name: string): number {
+  const { argv } = c;
+  if (argv.argc % 2 === 1) throw new ReplyError(`ERR wrong number of arguments for '${name}' command`);
+  const hash = c.change(1, HASH);
+  const before = hash.size;
+  for (let i = 2; i < argv.argc; i += 2) {
+    const old = hash.find(i) ? hash.num : null;
+    hash.set(i + 1, arrival(c, hash, old, argv.len(i), argv.len(i + 1)));
+  }
+  hash.done('hset');
+  return hash.size - before;
+}
+
+function hset(c: CommandContext): void {
+  c.out.int(setFields(c, 'hset'));
+}
+
+function hmset(c: CommandContext): void {
+  setFields(c, 'hmset');
+  c.out.ok();
+}
+
+function hsetnx(c: CommandContext): void {
+  const { argv, out } = c;
+  const hash = c.change(1, HASH);
+  const field = fieldNamedBy(HASH, argv, 2);
+  const isNew = hash.get(field) === null;
+  if (isNew) {
+    putField(c, hash, field, argv.str(3));
+    hash.done('hset');
+  }
+  out.int(isNew ? 1 : 0);
+}
+
+function hdel(c: CommandContext): void {
+  const { argv, out } = c;
+  const hash = c.change(1, HASH);
+  const before = hash.size;
+  for (let i = 2; i < argv.argc; i++) if (hash.find(i)) hash.drop();
+  hash.done('hdel');
+  out.int(before - hash.size);
+}
+
+function hincrby(c: CommandContext): void {
+  const { argv, out } = c;
+  const small = argv.int(3);
+  const delta = Number.isNaN(small) ? integer64(argv, 3) : small;
+  const hash = c.change(1, HASH);
+  const field = fieldNamedBy(HASH, argv, 2);
+  const result = sumOf(hash.get(field)?.data ?? '0', delta);
+  const text = String(result);
+  hash.increment(field, String(delta), text, arrivalOf(c, hash, field, text.length));
+  hash.done('hincrby');
+  out.bigint(result);
+}
+
+/** Adds a step to a value. */
+function sumOf(value: string, delta: number | bigint): number | bigint {
+  const sum = typeof delta === 'number' ? parseSafeInteger(value) + delta : Number.NaN;
+  if (Number.isSafeInteger(sum)) return sum;
+  const old = parseInt64(value);
+  if (old === null) throw NOT_AN_INTEGER;
+  const result = old + BigInt(delta);
+  if (result > INT64_MAX || result < INT64_MIN) throw INCR_OVERFLOW;
+  return result;
+}
+
+function hincrbyfloat(c: CommandContext): void {
+  const { argv, out } = c;
+  const delta = parseLongDouble(argv.str(3));
+  if (delta === null) throw INFINITY.test(argv.str(3)) ? INFINITE : NOT_A_FLOAT;
+  const hash = c.change(1, HASH);
+  const field = fieldNamedBy(HASH, argv, 2);
+  const text = hash.get(field)?.data ?? '0';
+  const old = parseLongDouble(text);
+  if (old === null) throw INFINITY.test(text) ? WOULD_BE_INFINITE : NOT_A_FLOAT_VALUE;
+  const sum = addLongDouble(old, delta);
+  if (isInfinite(sum)) throw WOULD_BE_INFINITE;
+  const result = formatLongDouble(sum);
+  hash.increment(field, formatLongDouble(delta), result, arrivalOf(c, hash, field, result.length));
+  hash.done('hincrbyfloat');
+  out.bulk(result);
+}
+
+// ---------------------------------------------------------------------- reading
+
+function valueOrNil(c: CommandContext, items: Lookup | null, i: number): void {
+  const { argv, out } = c;
+  if (items instanceof EncodedItems) {
+    const { buf, pos } = bytesNamedBy(HASH, argv, i);
+    if (items.seek(buf, 0, pos)) out.bulkFrom(items.buffer, dataStart(items), items.restEnd);
+    else out.nil();
+    return;
+  }
+  const item = items?.get(fieldNamedBy(HASH, argv, i)) ?? null;
+  if (item === null) out.nil();
+  else out.bulk(item.data);
+}
+
+function hget(c: CommandContext): void {
+  valueOrNil(c, c.look(1, HASH), 2);
+}
+
+function hmget(c: CommandContext): void {
+  const { argv, out } = c;
+  const items = c.look(1, HASH);
+  out.array(argv.argc - 2);
+  for (let i = 2; i < argv.argc; i++) valueOrNil(c, items, i);
+}
+
+function hexists(c: CommandContext): void {
+  const item = c.look(1, HASH)?.get(fieldNamedBy(HASH, c.argv, 2)) ?? null;
+  c.out.int(item === null ? 0 : 1);
+}
+
+function hstrlen(c: CommandContext): void {
+  c.out.int(c.look(1, HASH)?.get(fieldNamedBy(HASH, c.argv, 2))?.data.length ?? 0);
+}
+
+function hlen(c: CommandContext): void {
+  c.out.int(c.look(1, HASH)?.size ?? 0);
+}
+
+/** Hashes of up to this many fields are always shown in the order in which these were added. */
+const ALWAYS_ORDERED = 512;
+
+/** All fields of a small hash, in the order in which they were added; null for a large hash. */
+function compact(c: CommandContext, items: Items): Item[] | null {
+  const most = Math.max(ALWAYS_ORDERED, c.server.config.num('hash-max-listpack-entries'));
+  return items.size <= most ? inOrderOfArrival(items) : null;
+}
+
+function each(c: CommandContext, items: Items | null, visit: (item: Item) => void): void {
+  if (items === null) return;
+  const all = compact(c, items);
+  if (all !== null) all.forEach(visit);
+  else items.walk(0, 1, visit);
+}
+
+/** Replies with each field, written by `write`. @param begin writes their number */
+function replyEach(
+  c: CommandContext,
+  begin: (out: ReplyWriter, size: number) => void,
+  write: (out: ReplyWriter, item: Item) => void,
+): void {
+  const { out } = c;
+  const items = c.read(1, HASH);
+  const size = items?.size ?? 0;
+  if (isLong(c, size) && compact(c, items!) === null) {
+    replyLong(c, 1, items!, (w) => {
+      begin(w, size);
+      return items!.each((item) => write(w, item));
+    });
+    return;
+  }
+  begin(out, size);
+  each(c, items, (item) => write(out, item));
+}
+
+/** Replies with all fields of a small hash in the order in which they were added, without copying them. */
+function replyInPlace(out: ReplyWriter, items: EncodedItems): void {
+  const places: number[] = [];
+  const arrivals: number[] = [];
+  while (items.next()) {
+    const num = numberIn(items)!;
+    let i = places.length;
+    for (; i > 0 && arrivals[i - 1] > num; i--) {
+      arrivals[i] = arrivals[i - 1];
+      places[i] = places[i - 1];
+    }
+    arrivals[i] = num;
+    places[i] = items.recordAt;
+  }
+  out.map(items.size);
+  for (const place of places) {
+    items.look(place);
+    const { buffer } = items;
+    out.bulkFrom(buffer, items.fieldAt + PREFIX_BYTES, items.fieldEnd);
+    out.bulkFrom(buffer, dataStart(items), items.restEnd);
+  }
+}
+
+function hgetall(c: CommandContext): void {
+  const items = itemsInPlace(c.keys, c.db, c.argv, 1, HASH);
+  if (items !== null) {
+    replyInPlace(c.out, items);
+    return;
+  }
+  replyEach(
+    c,
+    (out, size) => out.map(size),
+    (out, { field, data }) => {
+      out.bulk(nameIn(field));
+      out.bulk(data);
+    },
+  );
+}
+
+/** Replies with the names or the values of all fields. */
+function hkeysOrVals(pick: (item: Item) => string): Handler {
+  return (c) =>
+    replyEach(
+      c,
+      (out, size) => out.array(size),
+      (out, item) => out.bulk(pick(item)),
+    );
+}
+
+function hscan(c: CommandContext): void {
+  const all = (items: Items) => compact(c, items);
+  scanItems(c, HASH, all, ({ data }) => c.out.bulk(data));
+}
+
+const OUT_OF_RANGE = new ReplyError('ERR value is out of range');
+
+function hrandfield(c: CommandContext): void {
+  const { argv, out } = c;
+  const { random } = c.server;
+  if (argv.argc === 2) {
+    const items = c.read(1, HASH);
+    if (items === null) out.nil();
+    else out.bulk(nameIn(items.at(pickRanks(random, items.size, 1)[0])!.field));
+    return;
+  }
+  const count = pickCount(argv, 2);
+  const values = argv.argc === 4 && argv.is(3, 'WITHVALUES');
+  if (argv.argc > 4 || (argv.argc === 4 && !values)) throw SYNTAX_ERROR;
+  if (values && (count > INT64_MAX / 2n || count < -INT64_MAX / 2n)) throw OUT_OF_RANGE;
+  const items = c.read(1, HASH);
+  if (items === null) {
+    out.array(0);
+    return;
+  }
+  const ranks = count >= items.size ? null : pickRanks(random, items.size, Number(count));
+  out.array((ranks?.length ?? items.size) * (values && !out.resp3 ? 2 : 1));
+  const write = ({ field, data }: Item) => {
+    if (values && out.resp3) out.array(2);
+    out.bulk(nameIn(field));
+    if (values) out.bulk(data);
+  };
+  if (ranks === null) each(c, items, write);
+  else for (const rank of ranks) write(items.at(rank)!);
+}
+
+// ---------------------------------------------------------------------- the table's part
+
+export const hashCommands = family({ group: 'hash', categories: ['hash'] }, [
+  {
+    name: 'hdel',
+    arity: -3,
+    flags: ['write', 'fast'],
+    keys: RW_DELETE,
+    summary: 'Deletes fields of a hash; the last one takes the key with it.',
+    since: '2.0.0',
+    complexity: 'O(N) where N is the number of fields to be removed.',
+    syntax: 'key field [field ...]',
+    history: [['2.4.0', 'Accepts multiple `field` arguments.']],
+    handler: hdel,
+  },
+  {
+    name: 'hexists',
+    arity: 3,
+    flags: ['readonly', 'fast'],
+    keys: RO,
+    summary: 'Tells whether a hash has a field.',
+    since: '2.0.0',
+    complexity: 'O(1)',
+    syntax: 'key field',
+    handler: hexists,
+  },
+  {
+    name: 'hget',
+    arity: 3,
+    flags: ['readonly', 'fast'],
+    keys: RO_ACCESS,
+    summary: "Gives a field's value.",
+    since: '2.0.0',
+    complexity: 'O(1)',
+    syntax: 'key field',
+    handler: hget,
+  },
+  {
+    name: 'hgetall',
+    arity: 2,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    tips: ['nondeterministic_output_order'],
+    summary: 'Gives all fields of a hash with their values.',
+    since: '2.0.0',
+    complexity: 'O(N) where N is the size of the hash.',
+    syntax: 'key',
+    handler: hgetall,
+  },
+  {
+    name: 'hincrby',
+    arity: 4,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_ACCESS_UPDATE,
+    summary: 'Adds an integer to a field.',
+    since: '2.0.0',
+    complexity: 'O(1)',
+    syntax: 'key field increment',
+    handler: hincrby,
+  },
+  {
+    name: 'hincrbyfloat',
+    arity: 4,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_ACCESS_UPDATE,
+    summary: 'Adds a floating point number to a field.',
+    since: '2.6.0',
+    complexity: 'O(1)',
+    syntax: 'key field increment:double',
+    handler: hincrbyfloat,
+  },
+  {
+    name: 'hkeys',
+    arity: 2,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    tips: ['nondeterministic_output_order'],
+    summary: 'Gives the names of all fields of a hash.',
+    since: '2.0.0',
+    complexity: 'O(N) where N is the size of the hash.',
+    syntax: 'key',
+    handler: hkeysOrVals(({ field }) => nameIn(field)),
+  },
+  {
+    name: 'hlen',
+    arity: 2,
+    flags: ['readonly', 'fast'],
+    keys: RO,
+    summary: 'Gives the number of fields in a hash.',
+    since: '2.0.0',
+    complexity: 'O(1)',
+    syntax: 'key',
+    handler: hlen,
+  },
+  {
+    name: 'hmget',
+    arity: -3,
+    flags: ['readonly', 'fast'],
+    keys: RO_ACCESS,
+    summary: 'Gives the values of several fields.',
+    since: '2.0.0',
+    complexity: 'O(N) where N is the number of fields being requested.',
+    syntax: 'key field [field ...]',
+    handler: hmget,
+  },
+  {
+    name: 'hmset',
+    arity: -4,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_UPDATE,
+    summary: 'Sets fields of a hash; as HSET, but for the reply.',
+    since: '2.0.0',
+    complexity: 'O(N) where N is the number of fields being set.',
+    syntax: 'key field value [field value ...]',
+    deprecated: { since: '4.0.0', replacedBy: '`HSET` with multiple field-value pairs' },
+    handler: hmset,
+  },
+  {
+    name: 'hrandfield',
+    arity: -2,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    tips: ['nondeterministic_output'],
+    summary: 'Gives fields of a hash, picked at random.',
+    since: '6.2.0',
+    complexity: 'O(N) where N is the number of fields returned',
+    syntax: 'key [count [WITHVALUES]]',
+    handler: hrandfield,
+  },
+  {
+    name: 'hscan',
+    arity: -3,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    tips: ['nondeterministic_output'],
+    summary: 'Walks over the fields of a hash and their values.',
+    since: '2.8.0',
+    complexity:
+      'O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..',
+    syntax: 'key cursor [MATCH pattern] [COUNT count] [NOVALUES]',
+    handler: hscan,
+  },
+  {
+    name: 'hset',
+    arity: -4,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_UPDATE,
+    summary: 'Sets fields of a hash.',
+    since: '2.0.0',
+    complexity:
+      'O(1) for each field/value pair added, so O(N) to add N field/value pairs when the command is called with multiple field/value pairs.',
+    syntax: 'key field value [field value ...]',
+    history: [['4.0.0', 'Accepts multiple `field` and `value` arguments.']],
+    handler: hset,
+  },
+  {
+    name: 'hsetnx',
+    arity: 4,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_INSERT,
+    summary: 'Sets a field that a hash does not have yet.',
+    since: '2.0.0',
+    complexity: 'O(1)',
+    syntax: 'key field value',
+    handler: hsetnx,
+  },
+  {
+    name: 'hstrlen',
+    arity: 3,
+    flags: ['readonly', 'fast'],
+    keys: RO,
+    summary: "Gives the length of a field's value.",
+    since: '3.2.0',
+    complexity: 'O(1)',
+    syntax: 'key field',
+    handler: hstrlen,
+  },
+  {
+    name: 'hvals',
+    arity: 2,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    tips: ['nondeterministic_output_order'],
+    summary: 'Gives the values of all fields of a hash.',
+    since: '2.0.0',
+    complexity: 'O(N) where N is the size of the hash.',
+    syntax: 'key',
+    handler: hkeysOrVals(({ data }) => data),
+  },
+]);

@@ -1,0 +1,561 @@
+/**
+ * Lists (https://redis.io/docs/latest/commands/?group=list).
+ */
+import { compareBytes } from '../../base/bytes.ts';
+import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import type { Run } from '../../crdt/batch/set-algebra.ts';
+import { isTooDeep, placeBetween, placesAtEnd } from '../../crdt/collections/list.ts';
+import type { Item, Items } from '../../crdt/core/items.ts';
+import { LIST } from '../../crdt/core/kinds.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { Change } from '../../store/write/collection-change.ts';
+import { integer, integerFrom, readPops, waiterOf } from '../core/args.ts';
+import {
+  type CommandContext,
+  family,
+  type Handler,
+  type KeySpec,
+  RO,
+  RO_ACCESS,
+  RW_ACCESS_DELETE,
+  RW_DELETE,
+  RW_INSERT,
+  RW_UPDATE,
+} from '../core/command.ts';
+import { isLong, replyLong } from '../core/long-replies.ts';
+
+const FROM_TO: KeySpec[] = [
+  { flags: ['RW', 'access', 'delete'], begin: 1, range: { last: 0, step: 1 } },
+  { flags: ['RW', 'insert'], begin: 2, range: { last: 0, step: 1 } },
+];
+
+const OUT_OF_RANGE = new ReplyError('ERR index out of range');
+const RANK_ZERO = new ReplyError(
+  "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
+);
+
+// ---------------------------------------------------------------------- both ends
+
+/** Adds elements at one end, one after the other, so that the last one is outermost. */
+function pushTo(c: CommandContext, list: Change, left: boolean, values: readonly string[]): void {
+  const places = placesAtEnd(list.endBytes(left), left, values.length, c.keys.actor, list.stamp());
+  for (let i = 0; i < values.length; i++) list.insert(places[left ? values.length - 1 - i : i], values[i]);
+}
+
+/** Takes up to `count` elements from one end, the outermost first. It must be the first change. */
+export function popFrom(list: Change, left: boolean, count: number): string[] {
+  if (count === 1 && list.size > 0) return [list.pop(left)];
+  const taken: Item[] = [];
+  const { items } = list;
+  if (count > 0)
+    items?.walk(left ? 0 : items.size - 1, left ? 1 : -1, (item) => {
+      taken.push(item);
+      return taken.length < count;
+    });
+  list.removeAll(taken);
+  return taken.map((item) => item.data);
+}
+
+/** @param only the list must exist */
+function push(left: boolean, only: boolean): Handler {
+  return (c) => {
+    const list = c.change(1, LIST);
+    if (!only || list.size > 0) {
+      list.push(2, left);
+      list.done(left ? 'lpush' : 'rpush');
+    }
+    c.out.int(list.size);
+  };
+}
+
+function pop(left: boolean): Handler {
+  return (c) => {
+    const { argv, out } = c;
+    const name = left ? 'lpop' : 'rpop';
+    if (argv.argc > 3) throw new ReplyError(`ERR wrong number of arguments for '${name}' command`);
+    const many = argv.argc === 3;
+    const count = many ? integerFrom(argv, 2, 0, 'value is out of range, must be positive') : 1;
+    const list = c.change(1, LIST);
+    const exists = list.size > 0;
+    const values = popFrom(list, left, count);
+    list.done(name);
+    if (!exists) {
+      if (many) out.nilArray();
+      else out.nil();
+    } else if (many) replyAll(c, values);
+    else out.bulk(values[0]);
+  };
+}
+
+function replyAll(c: CommandContext, values: readonly string[]): void {
+  c.out.array(values.length);
+  for (const value of values) c.out.bulk(value);
+}
+
+/** Reads an end in argument i. Returns true for the left one. */
+function readEnd(argv: Argv, i: number): boolean {
+  if (argv.is(i, 'LEFT')) return true;
+  if (argv.is(i, 'RIGHT')) return false;
+  throw SYNTAX_ERROR;
+}
+
+/** Moves an element from one end of a list to one end of another list, or of the same. */
+function move(c: CommandContext, fromLeft: boolean, toLeft: boolean): void {
+  const { argv, out } = c;
+  const popped = fromLeft ? 'lpop' : 'rpop';
+  const pushed = toLeft ? 'lpush' : 'rpush';
+  const from = c.change(1, LIST);
+  if (from.size === 0) {
+    out.nil();
+    return;
+  }
+  const same = argv.str(1) === argv.str(2);
+  const to = same ? from : c.change(2, LIST);
+  const values = popFrom(from, fromLeft, 1);
+  pushTo(c, to, toLeft, values);
+  if (same) from.done(pushed, popped);
+  else {
+    to.done(pushed);
+    from.done(popped);
+  }
+  out.bulk(values[0]);
+}
+
+export function rpoplpush(c: CommandContext): void {
+  move(c, false, true);
+}
+
+/** @param checkLast checks the remaining arguments, when the others are valid */
+export function lmove(c: CommandContext, checkLast?: (argv: Argv) => unknown): void {
+  const fromLeft = readEnd(c.argv, 3);
+  const toLeft = readEnd(c.argv, 4);
+  checkLast?.(c.argv);
+  move(c, fromLeft, toLeft);
+}
+
+/** @param at the position of the number of keys, @param checkLast as in `lmove` */
+export function lmpop(c: CommandContext, at = 1, checkLast?: (argv: Argv) => unknown): void {
+  const { argv, out } = c;
+  const { where, end: left, count } = readPops(argv, at, readEnd);
+  checkLast?.(argv);
+  for (let i = at + 1; i < where; i++) {
+    const list = c.change(i, LIST);
+    if (list.size === 0) continue;
+    const values = popFrom(list, left, count);
+    list.done(left ? 'lpop' : 'rpop');
+    out.array(2);
+    out.bulk(argv.str(i));
+    replyAll(c, values);
+    return;
+  }
+  out.nilArray();
+}
+
+// ---------------------------------------------------------------------- reading
+
+function llen(c: CommandContext): void {
+  c.out.int(c.look(1, LIST)?.size ?? 0);
+}
+
+/** The rank of an index, which may count from the end. */
+function rankOf(items: Items, index: number): number {
+  return index < 0 ? items.size + index : index;
+}
+
+function lindex(c: CommandContext): void {
+  const items = c.read(1, LIST);
+  const item = items?.at(rankOf(items, integer(c.argv, 2))) ?? null;
+  if (item === null) c.out.nil();
+  else c.out.bulk(item.data);
+}
+
+/** The ranks of two indexes: the first rank, and the one behind the last. They are equal for an empty range. */
+function rangeOf(items: Items, start: number, end: number): [from: number, to: number] {
+  const from = Math.max(0, rankOf(items, start));
+  const to = Math.min(items.size, rankOf(items, end) + 1);
+  return from < to ? [from, to] : [0, 0];
+}
+
+function lrange(c: CommandContext): void {
+  const { argv, out } = c;
+  const start = integer(argv, 2);
+  const end = integer(argv, 3);
+  const items = c.read(1, LIST);
+  const [from, to] = items === null ? [0, 0] : rangeOf(items, start, end);
+  if (isLong(c, to - from)) {
+    replyLong(c, 1, items!, (w) => {
+      w.array(to - from);
+      return items!.each(({ data }) => w.bulk(data), false, from, to);
+    });
+    return;
+  }
+  out.array(to - from);
+  let left = to - from;
+  if (left > 0)
+    items!.walkData(from, 1, (buf, start, end) => {
+      out.bulkFrom(buf, start, end);
+      return --left > 0;
+    });
+}
+
+function lpos(c: CommandContext): void {
+  const { argv, out } = c;
+  const element = argv.str(2);
+  let rank = 1;
+  let count = -1;
+  let most = 0;
+  for (let i = 3; i < argv.argc; i += 2) {
+    if (i + 1 >= argv.argc) throw SYNTAX_ERROR;
+    if (argv.is(i, 'RANK')) {
+      rank = integer(argv, i + 1);
+      if (rank === 0) throw RANK_ZERO;
+    } else if (argv.is(i, 'COUNT')) count = integerFrom(argv, i + 1, 0, "COUNT can't be negative");
+    else if (argv.is(i, 'MAXLEN')) most = integerFrom(argv, i + 1, 0, "MAXLEN can't be negative");
+    else throw SYNTAX_ERROR;
+  }
+  const items = c.read(1, LIST);
+  const found: number[] = [];
+  if (items !== null) {
+    const left = rank > 0;
+    const wanted = count < 0 ? 1 : count || items.size;
+    let at = left ? 0 : items.size - 1;
+    let seen = 0;
+    let matches = 0;
+    items.walk(at, left ? 1 : -1, (item) => {
+      if (item.data === element && ++matches >= Math.abs(rank)) found.push(at);
+      at += left ? 1 : -1;
+      return found.length < wanted && ++seen !== most;
+    });
+  }
+  if (count >= 0) {
+    out.array(found.length);
+    for (const at of found) out.int(at);
+  } else if (found.length === 0) out.nil();
+  else out.int(found[0]);
+}
+
+// ---------------------------------------------------------------------- writing in the middle
+
+function lset(c: CommandContext): void {
+  const { argv } = c;
+  const list = c.change(1, LIST);
+  const { items } = list;
+  if (items === null) throw NO_SUCH_KEY;
+  const item = items.at(rankOf(items, integer(argv, 2)));
+  if (item === null) throw OUT_OF_RANGE;
+  list.put(item.field, argv.str(3));
+  list.done('lset');
+  c.out.ok();
+}
+
+function linsert(c: CommandContext): void {
+  const { argv, out } = c;
+  const after = argv.is(2, 'AFTER');
+  if (!after && !argv.is(2, 'BEFORE')) throw SYNTAX_ERROR;
+  const list = c.change(1, LIST);
+  const { items } = list;
+  if (items === null) {
+    out.int(0);
+    return;
+  }
+  const pivot = argv.str(3);
+  let rank = -1;
+  let found = false;
+  items.walk(0, 1, (item) => {
+    rank++;
+    found = item.data === pivot;
+    return !found;
+  });
+  if (!found) {
+    out.int(-1);
+    return;
+  }
+  insertAt(c, list, items, after ? rank + 1 : rank, argv.str(4));
+  list.done('linsert');
+  out.int(list.size);
+}
+
+/** Inserts an element before the one at this rank. */
+function insertAt(c: CommandContext, list: Change, items: Items, rank: number, value: string): void {
+  if (rank === 0 || rank === items.size) {
+    pushTo(c, list, rank === 0, [value]);
+    return;
+  }
+  const place = placeBetween(items.at(rank - 1)!.field, items.at(rank)!.field, c.keys.actor);
+  if (!isTooDeep(place)) {
+    list.put(place, value);
+    return;
+  }
+  const values: string[] = [];
+  items.walk(0, 1, (item) => {
+    values.push(item.data);
+    list.remove(item.field);
+  });
+  values.splice(rank, 0, value);
+  pushTo(c, list, false, values);
+}
+
+function lrem(c: CommandContext): void {
+  const { argv } = c;
+  const count = integer(argv, 2);
+  const list = c.change(1, LIST);
+  const before = list.size;
+  const wanted = Math.abs(count) || before;
+  const { items } = list;
+  const step = count < 0 ? -1 : 1;
+  let rank = count < 0 ? before - 1 : 0;
+  items?.walkData(rank, step, (buf, start, end) => {
+    if (compareBytes(buf, start, end, argv.buf, argv.offsets[6], argv.offsets[7]) === 0)
+      list.remove(items.fieldAt(rank)!);
+    rank += step;
+    return before - list.size < wanted;
+  });
+  list.done('lrem');
+  c.out.int(before - list.size);
+}
+
+/** Visits the elements before one rank, and those from another rank on. */
+function outside(items: Items, from: number, to: number): Run {
+  const count = from + items.size - to;
+  let next = 0;
+  return (add) => {
+    for (let goesOn = true; goesOn && next < count; ) {
+      const end = next < from ? from : count;
+      items.leaves.visit(next < from ? next : to + next - from, 1, (leaf) => {
+        goesOn = add(leaf, 0) !== false;
+        return ++next < end && goesOn;
+      });
+    }
+  };
+}
+
+function ltrim(c: CommandContext): void {
+  const start = integer(c.argv, 2);
+  const end = integer(c.argv, 3);
+  const list = c.change(1, LIST);
+  const { items } = list;
+  if (items !== null) {
+    const [from, to] = rangeOf(items, start, end);
+    const rest = Math.max(from, to);
+    const count = from + items.size - rest;
+    const waiter = isLong(c, count) ? waiterOf(c) : null;
+    if (count > 0) list.removeEach(count, [], outside(items, from, rest), waiter);
+    // the event also comes if nothing was removed
+    if (list.size === items.size) c.keys.notify?.(c.db, 'ltrim', c.argv.str(1), 'l');
+    list.done('ltrim');
+  }
+  c.out.ok();
+}
+
+// ---------------------------------------------------------------------- the table's part
+
+const N_FOR_EACH =
+  'O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.';
+const SEVERAL_ELEMENTS = (since: string) => [[since, 'Accepts multiple `element` arguments.']] as const;
+const COUNT_ADDED = [['6.2.0', 'Added the `count` argument.']] as const;
+
+export const listCommands = family({ group: 'list', categories: ['list'] }, [
+  {
+    name: 'lindex',
+    arity: 3,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    summary: 'Gives the element at an index.',
+    since: '1.0.0',
+    complexity:
+      'O(N) where N is the number of elements to traverse to get to the element at index. This makes asking for the first or the last element of the list O(1).',
+    syntax: 'key index',
+    handler: lindex,
+  },
+  {
+    name: 'linsert',
+    arity: 5,
+    flags: ['write', 'denyoom'],
+    keys: RW_INSERT,
+    summary: 'Puts an element in before or after another.',
+    since: '2.2.0',
+    complexity:
+      'O(N) where N is the number of elements to traverse before seeing the value pivot. This means that inserting somewhere on the left end on the list (head) can be considered O(1) and inserting somewhere on the right end (tail) is O(N).',
+    syntax: 'key <BEFORE | AFTER> pivot element',
+    handler: linsert,
+  },
+  {
+    name: 'llen',
+    arity: 2,
+    flags: ['readonly', 'fast'],
+    keys: RO,
+    summary: 'Gives the length of a list.',
+    since: '1.0.0',
+    complexity: 'O(1)',
+    syntax: 'key',
+    handler: llen,
+  },
+  {
+    name: 'lmove',
+    arity: 5,
+    flags: ['write', 'denyoom'],
+    keys: FROM_TO,
+    summary: 'Takes an element from one end of a list and puts it in at an end of another.',
+    since: '6.2.0',
+    complexity: 'O(1)',
+    syntax: 'source destination wherefrom:<LEFT | RIGHT> whereto:<LEFT | RIGHT>',
+    handler: lmove,
+  },
+  {
+    name: 'lmpop',
+    arity: -4,
+    flags: ['write'],
+    keys: [{ flags: ['RW', 'access', 'delete'], begin: 1, keynum: { at: 0, first: 1, step: 1 } }],
+    summary: 'Takes elements from the first of several lists that has any.',
+    since: '7.0.0',
+    complexity: 'O(N+M) where N is the number of provided keys and M is the number of elements returned.',
+    syntax: 'numkeys key [key ...] <LEFT | RIGHT> [COUNT count]',
+    handler: (c) => lmpop(c),
+  },
+  {
+    name: 'lpop',
+    arity: -2,
+    flags: ['write', 'fast'],
+    keys: RW_ACCESS_DELETE,
+    summary: 'Takes the first elements from a list.',
+    since: '1.0.0',
+    complexity: 'O(N) where N is the number of elements returned',
+    syntax: 'key [count]',
+    history: COUNT_ADDED,
+    handler: pop(true),
+  },
+  {
+    name: 'lpos',
+    arity: -3,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    summary: 'Gives the indexes of elements that are equal to one.',
+    since: '6.0.6',
+    complexity:
+      'O(N) where N is the number of elements in the list, for the average case. When searching for elements near the head or the tail of the list, or when the MAXLEN option is provided, the command may run in constant time.',
+    syntax: 'key element [RANK rank] [COUNT num-matches] [MAXLEN len]',
+    handler: lpos,
+  },
+  {
+    name: 'lpush',
+    arity: -3,
+    signal: true,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_INSERT,
+    summary: 'Puts elements in at the beginning of a list.',
+    since: '1.0.0',
+    complexity: N_FOR_EACH,
+    syntax: 'key element [element ...]',
+    history: SEVERAL_ELEMENTS('2.4.0'),
+    handler: push(true, false),
+  },
+  {
+    name: 'lpushx',
+    arity: -3,
+    signal: true,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_INSERT,
+    summary: 'Puts elements in at the beginning of a list that exists.',
+    since: '2.2.0',
+    complexity: N_FOR_EACH,
+    syntax: 'key element [element ...]',
+    history: SEVERAL_ELEMENTS('4.0.0'),
+    handler: push(true, true),
+  },
+  {
+    name: 'lrange',
+    arity: 4,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    summary: 'Gives a range of elements.',
+    since: '1.0.0',
+    complexity:
+      'O(S+N) where S is the distance of start offset from HEAD for small lists, from nearest end (HEAD or TAIL) for large lists; and N is the number of elements in the specified range.',
+    syntax: 'key start stop:integer',
+    handler: lrange,
+  },
+  {
+    name: 'lrem',
+    arity: 4,
+    flags: ['write'],
+    keys: RW_DELETE,
+    summary: 'Deletes elements that are equal to one.',
+    since: '1.0.0',
+    complexity: 'O(N+M) where N is the length of the list and M is the number of elements removed.',
+    syntax: 'key count element',
+    handler: lrem,
+  },
+  {
+    name: 'lset',
+    arity: 4,
+    flags: ['write', 'denyoom'],
+    keys: RW_UPDATE,
+    summary: 'Replaces the element at an index.',
+    since: '1.0.0',
+    complexity:
+      'O(N) where N is the length of the list. Setting either the first or the last element of the list is O(1).',
+    syntax: 'key index element',
+    handler: lset,
+  },
+  {
+    name: 'ltrim',
+    arity: 4,
+    flags: ['write'],
+    keys: RW_DELETE,
+    summary: 'Deletes all elements but those of a range.',
+    since: '1.0.0',
+    complexity: 'O(N) where N is the number of elements to be removed by the operation.',
+    syntax: 'key start stop:integer',
+    handler: ltrim,
+  },
+  {
+    name: 'rpop',
+    arity: -2,
+    flags: ['write', 'fast'],
+    keys: RW_ACCESS_DELETE,
+    summary: 'Takes the last elements from a list.',
+    since: '1.0.0',
+    complexity: 'O(N) where N is the number of elements returned',
+    syntax: 'key [count]',
+    history: COUNT_ADDED,
+    handler: pop(false),
+  },
+  {
+    name: 'rpoplpush',
+    arity: 3,
+    flags: ['write', 'denyoom'],
+    keys: FROM_TO,
+    summary: 'Takes the last element of a list and puts it in at the beginning of another.',
+    since: '1.2.0',
+    complexity: 'O(1)',
+    syntax: 'source destination',
+    deprecated: { since: '6.2.0', replacedBy: '`LMOVE` with the `RIGHT` and `LEFT` arguments' },
+    handler: rpoplpush,
+  },
+  {
+    name: 'rpush',
+    arity: -3,
+    signal: true,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_INSERT,
+    summary: 'Puts elements in at the end of a list.',
+    since: '1.0.0',
+    complexity: N_FOR_EACH,
+    syntax: 'key element [element ...]',
+    history: SEVERAL_ELEMENTS('2.4.0'),
+    handler: push(false, false),
+  },
+  {
+    name: 'rpushx',
+    arity: -3,
+    signal: true,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_INSERT,
+    summary: 'Puts elements in at the end of a list that exists.',
+    since: '2.2.0',
+    complexity: N_FOR_EACH,
+    syntax: 'key element [element ...]',
+    history: SEVERAL_ELEMENTS('4.0.0'),
+    handler: push(false, true),
+  },
+]);

@@ -1,0 +1,119 @@
+/** HSCAN and its relatives, and the cursor and options that they share with SCAN. */
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { globMatch } from '../../base/glob.ts';
+import { nameIn, placeField, placeIn } from '../../crdt/core/hashed-fields.ts';
+import type { Item, Items } from '../../crdt/core/items.ts';
+import { COLLECTIONS, HASH, NONE, ZSET } from '../../crdt/core/kinds.ts';
+import type { Argv } from '../../resp/argv.ts';
+import { hasOutgrown } from '../../store/write/collections.ts';
+import { integer } from '../core/args.ts';
+import type { CommandContext } from '../core/command.ts';
+
+/** What strtoul accepts, without blanks before it. */
+const CURSOR = /^[+-]?\d*$/;
+
+/** The cursor in argument i. */
+export function readCursor(argv: Argv, i: number): number {
+  const text = argv.str(i);
+  if (!CURSOR.test(text) || text.length > 20) throw new ReplyError('ERR invalid cursor');
+  const cursor = Number(text === '-' || text === '+' ? 0 : text);
+  if (cursor >= 2 ** 64 && text !== '18446744073709551615') throw new ReplyError('ERR invalid cursor');
+  return cursor;
+}
+
+interface ScanOptions {
+  count: number;
+  pattern: string | null;
+  type: string | null;
+  /** Only names are wanted. */
+  bare: boolean;
+}
+
+/** The option that leaves out the values of a type's items. */
+const BARE: Readonly<Record<number, string>> = { [HASH]: 'NOVALUES', [ZSET]: 'NOSCORES' };
+
+const ONLY_HASHES = new ReplyError('ERR NOVALUES option can only be used in HSCAN');
+
+const ONLY_ZSETS = new ReplyError('ERR NOSCORES option can only be used in ZSCAN');
+
+/** @param type the type of the collection; 0 for keys */
+export function readScanOptions(argv: Argv, from: number, type = NONE): ScanOptions {
+  const options: ScanOptions = { count: 10, pattern: null, type: null, bare: false };
+  for (let i = from; i < argv.argc; i += 2) {
+    if (BARE[type] !== undefined && argv.is(i, BARE[type])) {
+      options.bare = true;
+      i--;
+      continue;
+    }
+    if (argv.is(i, BARE[HASH])) throw ONLY_HASHES;
+    if (argv.is(i, BARE[ZSET])) throw ONLY_ZSETS;
+    if (i + 1 >= argv.argc) throw SYNTAX_ERROR;
+    if (argv.is(i, 'COUNT')) {
+      options.count = integer(argv, i + 1);
+      if (options.count < 1) throw SYNTAX_ERROR;
+    } else if (argv.is(i, 'MATCH')) options.pattern = argv.str(i + 1);
+    else if (type === NONE && argv.is(i, 'TYPE')) options.type = argv.lower(i + 1);
+    else throw SYNTAX_ERROR;
+  }
+  if (options.pattern === '*') options.pattern = null;
+  return options;
+}
+
+/** Has the collection in argument 1 left the compact encoding? It does not return to it when it shrinks. */
+function isOutgrown({ argv, db, keys }: CommandContext): boolean {
+  const a = keys.peekRecord(db, argv.buf, argv.offsets[2], argv.offsets[3]);
+  if (a !== 0) return keys.packed.hasOutgrown(a);
+  const o = keys.peek(db, argv.str(1), argv.slot(1));
+  return o !== null && hasOutgrown(o);
+}
+
+/**
+ * HSCAN, SSCAN and ZSCAN: one step over items with names. The cursor is a position in their order
+ * (`crdt/core/hashed-fields`). A collection in Redis's compact encoding is returned in one step.
+ * @param compact returns all items of such a collection in its order; null for others
+ * @param reply writes the value behind an item's name; null if there is none
+ */
+export function scanItems(
+  c: CommandContext,
+  type: number,
+  compact: (items: Items) => readonly Item[] | null,
+  reply: ((item: Item) => void) | null,
+): void {
+  const { argv, out } = c;
+  let cursor = readCursor(argv, 2);
+  const items = c.read(1, type);
+  const found: Item[] = [];
+  let next = 0;
+  let isBare = reply === null;
+  if (items !== null) {
+    const { count, pattern, bare } = readScanOptions(argv, 3, type);
+    isBare ||= bare;
+    const take = (item: Item) => {
+      if (pattern === null || globMatch(pattern, nameIn(item.field))) found.push(item);
+    };
+    const all = isOutgrown(c) ? null : compact(items);
+    if (all !== null) all.forEach(take);
+    else {
+      if (cursor >= 2 ** 32) cursor = 0;
+      let seen = 0;
+      let last = -1;
+      items.walk(items.rank(placeField(COLLECTIONS[type].kind, cursor)), 1, (item) => {
+        const place = placeIn(item.field);
+        // items with the same place are never divided between two steps
+        if (seen >= count && place !== last) next = place;
+        if (next !== 0) return false;
+        last = place;
+        seen++;
+        take(item);
+        return true;
+      });
+    }
+  }
+  out.array(2);
+  out.bulk(String(next));
+  out.array(isBare ? found.length : 2 * found.length);
+  for (const item of found) {
+    out.bulk(nameIn(item.field));
+    if (!isBare) reply!(item);
+  }
+}

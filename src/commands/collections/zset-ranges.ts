@@ -1,0 +1,374 @@
+/**
+ * Ranges of sorted sets, by rank, score or name. Each is converted into two ranks, so that all commands can treat them
+ * alike.
+ */
+import { formatDouble, parseDouble } from '../../base/double.ts';
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { orderOf } from '../../base/sorting.ts';
+import { inRange, Members } from '../../crdt/batch/set-algebra.ts';
+import type { ByScore } from '../../crdt/collections/zset.ts';
+import type { Bulk } from '../../crdt/core/bulk-items.ts';
+import { nameIn } from '../../crdt/core/hashed-fields.ts';
+import type { Item, Items } from '../../crdt/core/items.ts';
+import { ZSET } from '../../crdt/core/kinds.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { Change } from '../../store/write/collection-change.ts';
+import { integer, waiterOf } from '../core/args.ts';
+import { type CommandContext, family, type Handler, RO_ACCESS, RW_DELETE } from '../core/command.ts';
+import { isLong, replyLong } from '../core/long-replies.ts';
+import { memberWriter, ranksOf, readOrder } from './zsets.ts';
+
+const NOT_A_SCORE = new ReplyError('ERR min or max is not a float');
+const NOT_A_NAME = new ReplyError('ERR min or max not valid string range item');
+const LIMIT_BY_RANK = new ReplyError(
+  'ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX',
+);
+const SCORES_BY_NAME = new ReplyError('ERR syntax error, WITHSCORES not supported in combination with BYLEX');
+
+type Ranks = readonly [from: number, to: number];
+
+/** The range in arguments i and i + 1. It is read before the set is known. */
+type Range = (order: ByScore) => Ranks;
+
+/** @param reverse ranks count from the end, or the higher end comes first */
+type ReadRange = (argv: Argv, i: number, reverse: boolean) => Range;
+
+const byRank: ReadRange = (argv, i, reverse) => {
+  const start = integer(argv, i);
+  const end = integer(argv, i + 1);
+  return ({ size }) => {
+    const from = Math.max(0, start < 0 ? size + start : start);
+    const to = Math.min(size, (end < 0 ? size + end : end) + 1);
+    return reverse ? [size - to, size - from] : [from, to];
+  };
+};
+
+/** A score as the end of a range. The score is included, unless a bracket stands before it. */
+function readBound(text: string): { score: number; open: boolean } {
+  const open = text.startsWith('(');
+  // strtod accepts blanks before it, and an empty text
+  const number = text.slice(open ? 1 : 0).trimStart();
+  const score = number === '' ? 0 : parseDouble(number);
+  if (Number.isNaN(score)) throw NOT_A_SCORE;
+  return { score, open };
+}
+
+const ofScores: ReadRange = (argv, i, reverse) => {
+  const min = readBound(argv.str(reverse ? i + 1 : i));
+  const max = readBound(argv.str(reverse ? i : i + 1));
+  return (order) => [order.countBelow(min.score, min.open), order.countBelow(max.score, !max.open)];
+};
+
+/** The number of members before one end of a range of names. */
+function readName(text: string, isMax: boolean): (order: ByScore) => number {
+  if (text === '-') return () => 0;
+  if (text === '+') return ({ size }) => size;
+  if (!/^[([]/.test(text)) throw NOT_A_NAME;
+  return (order) => order.countBefore(text.slice(1), text.startsWith('[') === isMax);
+}
+
+const ofNames: ReadRange = (argv, i, reverse) => {
+  const min = readName(argv.str(reverse ? i + 1 : i), false);
+  const max = readName(argv.str(reverse ? i : i + 1), true);
+  return (order) => [min(order), max(order)];
+};
+
+// ---------------------------------------------------------------------- ZRANGE and its kin
+
+interface Form {
+  /** Undefined if options choose it. */
+  by?: ReadRange;
+  reverse?: boolean;
+  /** The first argument is the target. */
+  store?: boolean;
+}
+
+interface Query extends Required<Form> {
+  withScores: boolean;
+  offset: number;
+  /** Negative for all. */
+  limit: number;
+}
+
+function readOptions(argv: Argv, from: number, form: Form): Query {
+  const store = form.store ?? false;
+  let { by, reverse } = form;
+  let withScores = false;
+  let [offset, limit] = [0, -1];
+  for (let i = from; i < argv.argc; i++) {
+    if (!store && argv.is(i, 'WITHSCORES')) withScores = true;
+    else if (argv.is(i, 'LIMIT') && i + 2 < argv.argc) {
+      offset = integer(argv, i + 1);
+      limit = integer(argv, i + 2);
+      i += 2;
+    } else if (reverse === undefined && argv.is(i, 'REV')) reverse = true;
+    else if (by === undefined && argv.is(i, 'BYLEX')) by = ofNames;
+    else if (by === undefined && argv.is(i, 'BYSCORE')) by = ofScores;
+    else throw SYNTAX_ERROR;
+  }
+  by ??= byRank;
+  if (limit !== -1 && by === byRank) throw LIMIT_BY_RANK;
+  if (withScores && by === ofNames) throw SCORES_BY_NAME;
+  return { by, reverse: reverse ?? false, store, withScores, offset, limit };
+}
+
+function select(order: ByScore, range: Range, { by, reverse, offset, limit }: Query): Ranks {
+  let [from, to] = range(order);
+  if (by !== byRank) {
+    if (offset < 0) return [0, 0];
+    const most = limit < 0 ? order.size : limit;
+    if (reverse) {
+      to -= offset;
+      from = Math.max(from, to - most);
+    } else {
+      from += offset;
+      to = Math.min(to, from + most);
+    }
+  }
+  return [from, to];
+}
+
+function replyRange({ out }: CommandContext, order: ByScore | null, from: number, to: number, query: Query): void {
+  const { withScores, reverse } = query;
+  const nested = withScores && out.resp3;
+  const count = Math.max(0, to - from);
+  out.array(withScores && !nested ? 2 * count : count);
+  const write = (score: number, buf: Buffer, start: number, end: number) => {
+    if (nested) out.array(2);
+    out.bulkFrom(buf, start, end);
+    if (withScores) out.double(formatDouble(score));
+  };
+  order?.walkNames(from, to, write, reverse);
+}
+
+function zrange(form: Form): Handler {
+  return (c) => {
+    const { argv } = c;
+    const source = form.store ? 2 : 1;
+    const query = readOptions(argv, source + 3, form);
+    const range = query.by(argv, source + 1, query.reverse);
+    const items = form.store ? c.read(source, ZSET) : c.look(source, ZSET);
+    const order = items === null ? null : ranksOf(c, source, items);
+    const [from, to] = order === null ? [0, 0] : select(order, range, query);
+    if (!form.store && isLong(c, to - from))
+      replyLong(c, source, items as Items, (out) =>
+        order!.each(memberWriter(out, to - from, query.withScores), query.reverse, from, to),
+      );
+    else if (!form.store) replyRange(c, order, from, to, query);
+    else {
+      const target = c.change(1, ZSET, true);
+      const set = new Members(items as Items | null);
+      const found = target.make([set], to - from, inRange(set, from, to), waiterOf(c));
+      store(c, target, found, 'zrangestore');
+    }
+  };
+}
+
+/** Stores these members as a sorted set in argument i, and replies their number. */
+export function storeMembers(c: CommandContext, found: readonly Item[], event: string, i = 1): void {
+  const target = c.change(i, ZSET, true);
+  const members = target.gather();
+  for (const at of orderOf(found.map(({ field }) => field))) members.addItem(found[at]);
+  store(c, target, members.take(), event);
+}
+
+/** The same for members that were collected before. */
+export function store(c: CommandContext, target: Change, found: Bulk, event: string): void {
+  const { config } = c.server;
+  const longest = config.num('zset-max-listpack-value');
+  if (found.count > config.num('zset-max-listpack-entries')) target.fill(found);
+  else {
+    const list = [...found.additions()];
+    target.large = list.some(({ field }) => nameIn(field).length > longest);
+    // Redis's compact encoding has no -0
+    for (const { field, num, aux } of list) target.insert(field, '', target.large ? num : num + 0, aux);
+  }
+  target.done(event);
+  c.out.int(target.size);
+}
+
+// ---------------------------------------------------------------------- what else is done with ranges
+
+function count(by: ReadRange): Handler {
+  return (c) => {
+    const range = by(c.argv, 2, false);
+    const order = readOrder(c, 1);
+    const [from, to] = order === null ? [0, 0] : range(order);
+    c.out.int(Math.max(0, to - from));
+  };
+}
+
+/** @param event its name in keyspace notifications */
+function remove(by: ReadRange, event: string): Handler {
+  return (c) => {
+    const range = by(c.argv, 2, false);
+    const set = c.change(1, ZSET);
+    const before = set.size;
+    if (set.items !== null) {
+      const { items } = set;
+      const [from, to] = range(ranksOf(c, 1, items));
+      const members = new Members(items);
+      const waiter = isLong(c, to - from) ? waiterOf(c) : null;
+      set.removeEach(to - from, [members], inRange(members, from, to), waiter);
+      set.done(event);
+    }
+    c.out.int(before - set.size);
+  };
+}
+
+// ---------------------------------------------------------------------- the table's part
+
+const LOGARITHMIC = 'O(log(N)) with N being the number of elements in the sorted set.';
+const RETURNED =
+  'O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements returned.';
+const BEING_RETURNED =
+  'O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you can consider it O(log(N)).';
+const REMOVED =
+  'O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements removed by the operation.';
+
+export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sortedset'] }, [
+  {
+    name: 'zcount',
+    arity: 4,
+    flags: ['readonly', 'fast'],
+    keys: RO_ACCESS,
+    summary: 'Counts the members with scores in a range.',
+    since: '2.0.0',
+    complexity: LOGARITHMIC,
+    syntax: 'key min:double max:double',
+    handler: count(ofScores),
+  },
+  {
+    name: 'zlexcount',
+    arity: 4,
+    flags: ['readonly', 'fast'],
+    keys: RO_ACCESS,
+    summary: 'Counts the members with names in a range, where all have one score.',
+    since: '2.8.9',
+    complexity: LOGARITHMIC,
+    syntax: 'key min max',
+    handler: count(ofNames),
+  },
+  {
+    name: 'zrange',
+    arity: -4,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    summary: 'Gives a range of members: by rank, by score or by name.',
+    since: '1.2.0',
+    complexity: RETURNED,
+    syntax: 'key start:string stop:string [sortby:<BYSCORE | BYLEX>] [REV] [LIMIT offset count] [WITHSCORES]',
+    history: [['6.2.0', 'Added the `REV`, `BYSCORE`, `BYLEX` and `LIMIT` options.']],
+    handler: zrange({}),
+  },
+  {
+    name: 'zrangebylex',
+    arity: -4,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    summary: 'Gives the members with names in a range, where all have one score.',
+    since: '2.8.9',
+    complexity: BEING_RETURNED,
+    syntax: 'key min max [LIMIT offset count]',
+    deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `BYLEX` argument' },
+    handler: zrange({ by: ofNames, reverse: false }),
+  },
+  {
+    name: 'zrangebyscore',
+    arity: -4,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    summary: 'Gives the members with scores in a range.',
+    since: '1.0.5',
+    complexity: BEING_RETURNED,
+    syntax: 'key min:double max:double [WITHSCORES] [LIMIT offset count]',
+    history: [['2.0.0', 'Added the `WITHSCORES` modifier.']],
+    deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `BYSCORE` argument' },
+    handler: zrange({ by: ofScores, reverse: false }),
+  },
+  {
+    name: 'zrangestore',
+    arity: -5,
+    flags: ['write', 'denyoom'],
+    keys: [
+      { flags: ['OW', 'update'], begin: 1, range: { last: 0, step: 1 } },
+      { flags: ['RO', 'access'], begin: 2, range: { last: 0, step: 1 } },
+    ],
+    summary: 'Stores a range of members in another key.',
+    since: '6.2.0',
+    complexity:
+      'O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements stored into the destination key.',
+    syntax: 'dst:key src:key min max [sortby:<BYSCORE | BYLEX>] [REV] [LIMIT offset count]',
+    handler: zrange({ store: true }),
+  },
+  {
+    name: 'zremrangebylex',
+    arity: 4,
+    flags: ['write'],
+    keys: RW_DELETE,
+    summary: 'Deletes the members with names in a range, where all have one score.',
+    since: '2.8.9',
+    complexity: REMOVED,
+    syntax: 'key min max',
+    handler: remove(ofNames, 'zremrangebylex'),
+  },
+  {
+    name: 'zremrangebyrank',
+    arity: 4,
+    flags: ['write'],
+    keys: RW_DELETE,
+    summary: 'Deletes the members in a range of ranks.',
+    since: '2.0.0',
+    complexity: REMOVED,
+    syntax: 'key start stop:integer',
+    handler: remove(byRank, 'zremrangebyrank'),
+  },
+  {
+    name: 'zremrangebyscore',
+    arity: 4,
+    flags: ['write'],
+    keys: RW_DELETE,
+    summary: 'Deletes the members with scores in a range.',
+    since: '1.2.0',
+    complexity: REMOVED,
+    syntax: 'key min:double max:double',
+    handler: remove(ofScores, 'zremrangebyscore'),
+  },
+  {
+    name: 'zrevrange',
+    arity: -4,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    summary: 'Gives a range of members by rank, the highest score first.',
+    since: '1.2.0',
+    complexity: RETURNED,
+    syntax: 'key start stop:integer [WITHSCORES]',
+    deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `REV` argument' },
+    handler: zrange({ by: byRank, reverse: true }),
+  },
+  {
+    name: 'zrevrangebylex',
+    arity: -4,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    summary: 'Gives the members with names in a range, the last name first, where all have one score.',
+    since: '2.8.9',
+    complexity: BEING_RETURNED,
+    syntax: 'key max min [LIMIT offset count]',
+    deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `REV` and `BYLEX` arguments' },
+    handler: zrange({ by: ofNames, reverse: true }),
+  },
+  {
+    name: 'zrevrangebyscore',
+    arity: -4,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    summary: 'Gives the members with scores in a range, the highest first.',
+    since: '2.2.0',
+    complexity: BEING_RETURNED,
+    syntax: 'key max:double min:double [WITHSCORES] [LIMIT offset count]',
+    history: [['2.1.6', '`min` and `max` can be exclusive.']],
+    deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `REV` and `BYSCORE` arguments' },
+    handler: zrange({ by: ofScores, reverse: true }),
+  },
+]);

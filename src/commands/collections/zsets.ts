@@ -1,0 +1,484 @@
+/**
+ * Sorted sets (https://redis.io/docs/latest/commands/?group=sorted-set): single members. `zset-ranges` has their
+ * ranges, and `zset-unions` has commands on several sets.
+ */
+import { formatDouble } from '../../base/double.ts';
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { INT64_MAX } from '../../base/integer.ts';
+import { COPY_AT_ONCE } from '../../base/limits.ts';
+import { fieldNamedBy, NO_DATA } from '../../crdt/collections/argv-fields.ts';
+import { ByScore, byScore, Ordering } from '../../crdt/collections/zset.ts';
+import { EncodedItems } from '../../crdt/core/encoded-items.ts';
+import { nameIn } from '../../crdt/core/hashed-fields.ts';
+import type { Item, Items } from '../../crdt/core/items.ts';
+import { ZSET } from '../../crdt/core/kinds.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import type { Change } from '../../store/write/collection-change.ts';
+import type { Lookup } from '../../store/write/collections.ts';
+import { double, integerFrom, readPops } from '../core/args.ts';
+import {
+  type CommandContext,
+  family,
+  type Handler,
+  RO,
+  RO_ACCESS,
+  RW_ACCESS_DELETE,
+  RW_ACCESS_UPDATE,
+  RW_DELETE,
+  RW_UPDATE,
+} from '../core/command.ts';
+import { pickCount, pickRanks } from './random-picks.ts';
+import { scanItems } from './scan-items.ts';
+
+const NOT_A_NUMBER = new ReplyError('ERR resulting score is not a number (NaN)');
+const NX_AND_XX = new ReplyError('ERR XX and NX options at the same time are not compatible');
+const GT_LT_OR_NX = new ReplyError('ERR GT, LT, and/or NX options at the same time are not compatible');
+const ONE_INCREMENT = new ReplyError('ERR INCR option supports a single increment-element pair');
+const OUT_OF_RANGE = new ReplyError('ERR value is out of range');
+
+/** Up to this size, a set's order is built with its first write, so that nobody has to wait for that of a large set. */
+const ORDERED_EARLY = 1000;
+
+// ---------------------------------------------------------------------- writing
+
+export const NX = 1;
+export const XX = 2;
+export const CH = 4;
+const GT = 8;
+const LT = 16;
+const INCR = 32;
+const LETTER_A = 65;
+const OPTIONS: readonly [word: string, flag: number][] = [
+  ['NX', NX],
+  ['XX', XX],
+  ['CH', CH],
+  ['GT', GT],
+  ['LT', LT],
+  ['INCR', INCR],
+];
+
+export interface Scored {
+  /** The argument with the member. */
+  name: number;
+  score: number;
+}
+
+/** Sets the score of the member that was looked up last. @param isNew it does not exist yet */
+function setScore(
+  c: CommandContext,
+  set: Change,
+  name: number,
+  isNew: boolean,
+  score: number,
+  increment: number,
+): void {
+  const { argv } = c;
+  const { config } = c.server;
+  if (isNew && !set.large) {
+    const fits = set.size < config.num('zset-max-listpack-entries');
+    if (!fits || argv.len(name) > config.num('zset-max-listpack-value')) set.large = true;
+  }
+  // Redis's compact encoding has no -0
+  const kept = set.large ? score : score + 0;
+  // an infinite score is set, as nothing can be added to it
+  if (Number.isFinite(increment) && Number.isFinite(score))
+    set.increment(fieldNamedBy(ZSET, argv, name), String(increment), '', kept);
+  else set.set(NO_DATA, kept);
+}
+
+/** Runs ZADD and its relatives on the key in argument 1, and replies. */
+export function addScores(c: CommandContext, flags: number, members: readonly Scored[]): void {
+  const { out } = c;
+  const set = c.change(1, ZSET);
+  const incr = (flags & INCR) !== 0;
+  let added = 0;
+  let updated = 0;
+  let result: number | null = null;
+  for (const { name, score } of members) {
+    const isNew = !set.find(name);
+    const old = set.num;
+    if (flags & (isNew ? XX : NX)) continue;
+    const next = incr && !isNew ? old + score : score;
+    if (Number.isNaN(next)) throw NOT_A_NUMBER;
+    if (!isNew && ((flags & GT && next <= old) || (flags & LT && next >= old))) continue;
+    result = next;
+    if (!isNew && old === next) {
+      // in a cluster the member is written again, to survive a concurrent removal
+      if (!c.keys.sole) set.set(NO_DATA, old);
+      continue;
+    }
+    if (isNew) added++;
+    else updated++;
+    setScore(c, set, name, isNew, next, incr ? score : Number.NaN);
+  }
+  if (added + updated > 0) set.done(incr ? 'zincr' : 'zadd');
+  else set.done();
+  if (!set.isPacked && set.items !== null && set.items.size <= ORDERED_EARLY) byScore(set.items);
+  if (!incr) out.int(flags & CH ? added + updated : added);
+  else if (result === null) out.nil();
+  else out.double(formatDouble(result));
+}
+
+function zadd(given: number): Handler {
+  return (c) => {
+    const { argv } = c;
+    let flags = given;
+    let first = 2;
+    // options begin with a letter, and most scores don't
+    for (; first < argv.argc && argv.buf[argv.offsets[2 * first]] >= LETTER_A; first++) {
+      const option = OPTIONS.find(([word]) => argv.is(first, word));
+      if (option === undefined) break;
+      flags |= option[1];
+    }
+    const count = argv.argc - first;
+    if (count === 0 || count % 2 === 1) throw SYNTAX_ERROR;
+    if (flags & NX && flags & XX) throw NX_AND_XX;
+    if ((flags & GT && flags & (LT | NX)) || (flags & LT && flags & NX)) throw GT_LT_OR_NX;
+    if (flags & INCR && count > 2) throw ONE_INCREMENT;
+    const members: Scored[] = [];
+    for (let i = first; i < argv.argc; i += 2) members.push({ score: double(argv, i), name: i + 1 });
+    addScores(c, flags, members);
+  };
+}
+
+function zrem(c: CommandContext): void {
+  const { argv, out } = c;
+  const set = c.change(1, ZSET);
+  const before = set.size;
+  for (let i = 2; i < argv.argc; i++) if (set.find(i)) set.drop();
+  set.done('zrem');
+  out.int(before - set.size);
+}
+
+/** Takes up to `count` members from one end, the outermost first. Call it once. */
+export function popScored(set: Change, max: boolean, count: number): Item[] {
+  if (set.items === null) return [];
+  const order = byScore(set.items);
+  const most = Math.min(count, order.size);
+  const taken = max ? order.slice(order.size - most, order.size, true) : order.slice(0, most);
+  set.removeAll(taken);
+  set.done(max ? 'zpopmax' : 'zpopmin');
+  return taken;
+}
+
+function zpop(max: boolean): Handler {
+  return (c) => {
+    const { argv } = c;
+    if (argv.argc > 3) throw SYNTAX_ERROR;
+    const many = argv.argc === 3;
+    const count = many ? integerFrom(argv, 2, 0, 'value is out of range, must be positive') : 1;
+    replyMembers(c, popScored(c.change(1, ZSET), max, count), true, many && c.out.resp3);
+  };
+}
+
+/** Reads an end in argument i. Returns true for the highest scores. */
+function readEnd(argv: Argv, i: number): boolean {
+  if (argv.is(i, 'MIN')) return false;
+  if (argv.is(i, 'MAX')) return true;
+  throw SYNTAX_ERROR;
+}
+
+/**
+ * @param at the position of the number of keys
+ * @param checkLast checks the remaining arguments, when the others are valid
+ */
+export function zmpop(c: CommandContext, at = 1, checkLast?: (argv: Argv) => unknown): void {
+  const { argv, out } = c;
+  const { where, end: max, count } = readPops(argv, at, readEnd);
+  checkLast?.(argv);
+  for (let i = at + 1; i < where; i++) {
+    const set = c.change(i, ZSET);
+    if (set.size === 0) continue;
+    const taken = popScored(set, max, count);
+    out.array(2);
+    out.bulk(argv.str(i));
+    replyMembers(c, taken, true, true);
+    return;
+  }
+  out.nilArray();
+}
+
+// ---------------------------------------------------------------------- reading
+
+/** Replies with members in order, with their scores if wanted. `nested` puts each pair into an array. */
+export function replyMembers(
+  { out }: CommandContext,
+  members: readonly Item[],
+  withScores: boolean,
+  nested = out.resp3,
+): void {
+  const write = memberWriter(out, members.length, withScores, nested);
+  for (const member of members) write(member);
+}
+
+/** Writes the number of members. Returns the function that writes each of them. */
+export function memberWriter(
+  out: ReplyWriter,
+  count: number,
+  withScores: boolean,
+  nested = out.resp3,
+): (member: Item) => void {
+  out.array(withScores && !nested ? count * 2 : count);
+  return ({ field, num }) => {
+    if (withScores && nested) out.array(2);
+    out.bulk(nameIn(field));
+    if (withScores) out.double(formatDouble(num));
+  };
+}
+
+/** The order of the sorted set in argument i, valid until the next write; null if there is none. */
+export function readOrder(c: CommandContext, i: number): ByScore | null {
+  const items = c.look(i, ZSET);
+  return items === null ? null : ranksOf(c, i, items);
+}
+
+/** The order of a large set is built in slices, if the command can run twice. */
+export function ranksOf(c: CommandContext, i: number, found: Lookup): ByScore {
+  if (found instanceof EncodedItems) return ByScore.of(found);
+  const items = found as Items;
+  if (items.order === null && items.size > COPY_AT_ONCE && c.whole === c.argv)
+    c.keys.miss({ db: c.db, key: c.argv.str(i), slot: c.slot(i), ahead: new Ordering(items) });
+  return byScore(items);
+}
+
+function zcard(c: CommandContext): void {
+  c.out.int(c.look(1, ZSET)?.size ?? 0);
+}
+
+function replyScore({ argv, out }: CommandContext, items: Lookup | null, i: number): void {
+  const item = items?.get(fieldNamedBy(ZSET, argv, i)) ?? null;
+  if (item === null) out.nil();
+  else out.double(formatDouble(item.num));
+}
+
+function zscore(c: CommandContext): void {
+  replyScore(c, c.look(1, ZSET), 2);
+}
+
+function zmscore(c: CommandContext): void {
+  const { argv, out } = c;
+  const items = c.look(1, ZSET);
+  out.array(argv.argc - 2);
+  for (let i = 2; i < argv.argc; i++) replyScore(c, items, i);
+}
+
+function zrank(reverse: boolean): Handler {
+  return (c) => {
+    const { argv, out } = c;
+    const withScore = argv.argc > 3;
+    if (argv.argc > 4) throw new ReplyError(`ERR wrong number of arguments for '${argv.lower(0)}' command`);
+    if (withScore && !argv.is(3, 'WITHSCORE')) throw SYNTAX_ERROR;
+    const items = c.look(1, ZSET);
+    const item = items?.get(fieldNamedBy(ZSET, argv, 2)) ?? null;
+    if (item === null) {
+      if (withScore) out.nilArray();
+      else out.nil();
+      return;
+    }
+    const rank = ranksOf(c, 1, items!).rank(item);
+    if (withScore) out.array(2);
+    out.int(reverse ? items!.size - 1 - rank : rank);
+    if (withScore) out.double(formatDouble(item.num));
+  };
+}
+
+function zrandmember(c: CommandContext): void {
+  const { argv, out } = c;
+  const { random } = c.server;
+  if (argv.argc === 2) {
+    const order = readOrder(c, 1);
+    if (order === null) out.nil();
+    else out.bulk(nameIn(order.at(pickRanks(random, order.size, 1)[0])!.field));
+    return;
+  }
+  const count = pickCount(argv, 2);
+  const withScores = argv.argc === 4 && argv.is(3, 'WITHSCORES');
+  if (argv.argc > 4 || (argv.argc === 4 && !withScores)) throw SYNTAX_ERROR;
+  if (withScores && (count > INT64_MAX / 2n || count < -INT64_MAX / 2n)) throw OUT_OF_RANGE;
+  const order = readOrder(c, 1);
+  if (order === null || count >= order.size) {
+    // Redis then returns all members from their end
+    replyMembers(c, order?.slice(0, order.size, true) ?? [], withScores);
+    return;
+  }
+  const ranks = pickRanks(random, order.size, Number(count));
+  const write = memberWriter(out, ranks.length, withScores);
+  for (const rank of ranks) write(order.at(rank)!);
+}
+
+function zscan(c: CommandContext): void {
+  // the compact encoding of Redis stores integers as such
+  let isCompact = false;
+  const isKeptAsInteger = (n: number) => isCompact && Number.isInteger(n) && Math.abs(n) < 2 ** 62;
+  const compact = (items: Items) => {
+    isCompact = items.size <= c.server.config.num('zset-max-listpack-entries');
+    return isCompact ? byScore(items).slice(0, items.size) : null;
+  };
+  scanItems(c, ZSET, compact, ({ num }) => c.out.bulk(isKeptAsInteger(num) ? String(BigInt(num)) : formatDouble(num)));
+}
+
+// ---------------------------------------------------------------------- the table's part
+
+const SEVERAL_ELEMENTS = ['2.4.0', 'Accepts multiple elements.'] as const;
+const POPPED =
+  'O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of elements popped.';
+
+export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedset'] }, [
+  {
+    name: 'zadd',
+    arity: -4,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_UPDATE,
+    summary: 'Puts members in a sorted set, or gives them other scores.',
+    since: '1.2.0',
+    complexity: 'O(log(N)) for each item added, where N is the number of elements in the sorted set.',
+    syntax: 'key [NX | XX] [GT | LT] [change:CH] [increment:INCR] score member [score member ...]',
+    history: [
+      SEVERAL_ELEMENTS,
+      ['3.0.2', 'Added the `XX`, `NX`, `CH` and `INCR` options.'],
+      ['6.2.0', 'Added the `GT` and `LT` options.'],
+    ],
+    handler: zadd(0),
+  },
+  {
+    name: 'zcard',
+    arity: 2,
+    flags: ['readonly', 'fast'],
+    keys: RO,
+    summary: 'Gives the number of members of a sorted set.',
+    since: '1.2.0',
+    complexity: 'O(1)',
+    syntax: 'key',
+    handler: zcard,
+  },
+  {
+    name: 'zincrby',
+    arity: 4,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_ACCESS_UPDATE,
+    summary: "Adds to a member's score.",
+    since: '1.2.0',
+    complexity: 'O(log(N)) where N is the number of elements in the sorted set.',
+    syntax: 'key increment member',
+    handler: zadd(INCR),
+  },
+  {
+    name: 'zmpop',
+    arity: -4,
+    flags: ['write'],
+    keys: [{ flags: ['RW', 'access', 'delete'], begin: 1, keynum: { at: 0, first: 1, step: 1 } }],
+    summary: 'Takes the members with the lowest or highest scores from the first of several sorted sets that has any.',
+    since: '7.0.0',
+    complexity:
+      'O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the sorted set, and M being the number of elements popped.',
+    syntax: 'numkeys key [key ...] <MIN | MAX> [COUNT count]',
+    handler: (c) => zmpop(c),
+  },
+  {
+    name: 'zmscore',
+    arity: -3,
+    flags: ['readonly', 'fast'],
+    keys: RO_ACCESS,
+    summary: 'Gives the scores of several members.',
+    since: '6.2.0',
+    complexity: 'O(N) where N is the number of members being requested.',
+    syntax: 'key member [member ...]',
+    handler: zmscore,
+  },
+  {
+    name: 'zpopmax',
+    arity: -2,
+    flags: ['write', 'fast'],
+    keys: RW_ACCESS_DELETE,
+    summary: 'Takes the members with the highest scores.',
+    since: '5.0.0',
+    complexity: POPPED,
+    syntax: 'key [count]',
+    handler: zpop(true),
+  },
+  {
+    name: 'zpopmin',
+    arity: -2,
+    flags: ['write', 'fast'],
+    keys: RW_ACCESS_DELETE,
+    summary: 'Takes the members with the lowest scores.',
+    since: '5.0.0',
+    complexity: POPPED,
+    syntax: 'key [count]',
+    handler: zpop(false),
+  },
+  {
+    name: 'zrandmember',
+    arity: -2,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    tips: ['nondeterministic_output'],
+    summary: 'Gives members of a sorted set, picked at random.',
+    since: '6.2.0',
+    complexity: 'O(N) where N is the number of elements returned',
+    syntax: 'key [count [WITHSCORES]]',
+    handler: zrandmember,
+  },
+  {
+    name: 'zrank',
+    arity: -3,
+    flags: ['readonly', 'fast'],
+    keys: RO_ACCESS,
+    summary: 'Tells how many members come before one.',
+    since: '2.0.0',
+    complexity: 'O(log(N))',
+    syntax: 'key member [WITHSCORE]',
+    history: [['7.2.0', 'Added the optional `WITHSCORE` argument.']],
+    handler: zrank(false),
+  },
+  {
+    name: 'zrem',
+    arity: -3,
+    flags: ['write', 'fast'],
+    keys: RW_DELETE,
+    summary: 'Deletes members of a sorted set; the last one takes the key with it.',
+    since: '1.2.0',
+    complexity:
+      'O(M*log(N)) with N being the number of elements in the sorted set and M the number of elements to be removed.',
+    syntax: 'key member [member ...]',
+    history: [SEVERAL_ELEMENTS],
+    handler: zrem,
+  },
+  {
+    name: 'zrevrank',
+    arity: -3,
+    flags: ['readonly', 'fast'],
+    keys: RO_ACCESS,
+    summary: 'Tells how many members come after one.',
+    since: '2.0.0',
+    complexity: 'O(log(N))',
+    syntax: 'key member [WITHSCORE]',
+    history: [['7.2.0', 'Added the optional `WITHSCORE` argument.']],
+    handler: zrank(true),
+  },
+  {
+    name: 'zscan',
+    arity: -3,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    tips: ['nondeterministic_output'],
+    summary: 'Walks over the members of a sorted set and their scores.',
+    since: '2.8.0',
+    complexity:
+      'O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..',
+    syntax: 'key cursor [MATCH pattern] [COUNT count] [NOSCORES]',
+    handler: zscan,
+  },
+  {
+    name: 'zscore',
+    arity: 3,
+    flags: ['readonly', 'fast'],
+    keys: RO_ACCESS,
+    summary: "Gives a member's score.",
+    since: '1.2.0',
+    complexity: 'O(1)',
+    syntax: 'key member',
+    handler: zscore,
+  },
+]);

@@ -1,0 +1,250 @@
+/**
+ * Pub/sub (https://redis.io/docs/latest/develop/interact/pubsub/).
+ */
+import { globMatch } from '../../base/glob.ts';
+import { CHANNEL, type Kind, PATTERN, SHARD } from '../../session/pubsub.ts';
+import { replyInformed } from '../core/barrier-replies.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { container, helpCommand } from '../core/help.ts';
+
+/** Confirms a subscription or its end. This also goes to clients that want no replies. */
+function tell(c: CommandContext, word: string, name: string | null, count: number): void {
+  c.server.push(c.client, (out) => {
+    out.push(3);
+    out.bulk(word);
+    if (name === null) out.nil();
+    else out.bulk(name);
+    out.int(count);
+  });
+}
+
+const subscribe = (kind: Kind) => (c: CommandContext) => {
+  const { argv, client, server } = c;
+  const word = argv.lower(0);
+  const told: Promise<void>[] = [];
+  const replies = argv.strings(1).map((name) => {
+    const confirmed = server.channels.subscribe(client, kind, name);
+    if (confirmed !== null) told.push(confirmed);
+    return { name, count: client.subscriptions!.count(kind) };
+  });
+  const reply = () => {
+    for (const { name, count } of replies) tell(c, word, name, count);
+    client.subscriptions?.unanswered.clear();
+  };
+  if (told.length === 0) reply();
+  // from now on the client hears what is published on any node
+  else c.defer(Promise.all(told).then(() => reply));
+};
+
+const unsubscribe = (kind: Kind) => (c: CommandContext) => {
+  const { argv, client, server } = c;
+  const word = argv.lower(0);
+  const names = argv.argc > 1 ? argv.strings(1) : [...(client.subscriptions?.names[kind] ?? [])];
+  if (names.length === 0) tell(c, word, null, client.subscriptions?.count(kind) ?? 0);
+  for (const name of names) {
+    server.channels.unsubscribe(client, kind, name);
+    tell(c, word, name, client.subscriptions?.count(kind) ?? 0);
+  }
+};
+
+const publish = (kind: Kind) => (c: CommandContext) => {
+  const channel = c.argv.str(1);
+  c.out.int(c.server.channels.audience(kind, channel));
+  c.publish(kind, channel, c.argv.str(2));
+};
+
+const listChannels = (kind: Kind) => (c: CommandContext) => {
+  const { channels } = c.server;
+  const pattern = c.argv.argc > 2 ? c.argv.str(2) : null;
+  replyInformed(c, (out) => {
+    const names = [...channels.all(kind).keys()].filter((name) => pattern === null || globMatch(pattern, name));
+    out.array(names.length);
+    for (const name of names) out.bulk(name);
+  });
+};
+
+const countSubscribers = (kind: Kind) => (c: CommandContext) => {
+  const { channels } = c.server;
+  const names = c.argv.strings(2);
+  replyInformed(c, (out) => {
+    const all = channels.all(kind);
+    out.array(names.length * 2);
+    for (const name of names) {
+      out.bulk(name);
+      out.int(all.get(name) ?? 0);
+    }
+  });
+};
+
+function countPatterns(c: CommandContext): void {
+  const { channels } = c.server;
+  replyInformed(c, (out) => out.int(channels.all(PATTERN).size));
+}
+
+const common = { since: '2.0.0', group: 'pubsub', categories: [] } as const;
+const LISTENING = ['pubsub', 'noscript', 'loading', 'stale'] as const;
+const TELLING = ['pubsub', 'loading', 'stale', 'fast', 'may_replicate'] as const;
+const ASKING = ['pubsub', 'loading', 'stale'] as const;
+/** A sharded channel belongs to the node of a key with its name. No key is read or written. */
+const SHARDS = (last: number) => [{ flags: ['not_key'], begin: 1, range: { last, step: 1 } }] as const;
+
+export const pubsubCommands: CommandSpec[] = [
+  {
+    ...common,
+    name: 'subscribe',
+    arity: -2,
+    flags: LISTENING,
+    summary: 'Listens for messages on channels.',
+    complexity: 'O(N) where N is the number of channels to subscribe to.',
+    syntax: 'channel [channel ...]',
+    channels: 'all',
+    handler: subscribe(CHANNEL),
+  },
+  {
+    ...common,
+    name: 'unsubscribe',
+    arity: -1,
+    flags: LISTENING,
+    summary: 'Listens to channels no longer; to none, where none is named.',
+    complexity: 'O(N) where N is the number of clients already subscribed to a channel.',
+    syntax: '[channel [channel ...]]',
+    handler: unsubscribe(CHANNEL),
+  },
+  {
+    ...common,
+    name: 'psubscribe',
+    arity: -2,
+    flags: LISTENING,
+    summary: 'Listens for messages on all channels whose names match patterns.',
+    complexity: 'O(N) where N is the number of patterns the client is already subscribed to.',
+    syntax: 'pattern [pattern ...]',
+    channels: 'patterns',
+    handler: subscribe(PATTERN),
+  },
+  {
+    ...common,
+    name: 'punsubscribe',
+    arity: -1,
+    flags: LISTENING,
+    summary: 'Listens to patterns no longer; to none, where none is named.',
+    complexity:
+      'O(N+M) where N is the number of patterns the client is already subscribed and M is the number of total patterns subscribed in the system (by any client).',
+    syntax: '[pattern [pattern ...]]',
+    handler: unsubscribe(PATTERN),
+  },
+  {
+    ...common,
+    name: 'ssubscribe',
+    arity: -2,
+    flags: LISTENING,
+    keys: SHARDS(-1),
+    own: true,
+    since: '7.0.0',
+    summary: 'Listens for messages on sharded channels.',
+    complexity: 'O(N) where N is the number of shard channels to subscribe to.',
+    syntax: 'shardchannel [shardchannel ...]',
+    channels: 'all',
+    handler: subscribe(SHARD),
+  },
+  {
+    ...common,
+    name: 'sunsubscribe',
+    arity: -1,
+    flags: LISTENING,
+    keys: SHARDS(-1),
+    own: true,
+    since: '7.0.0',
+    summary: 'Listens to sharded channels no longer; to none, where none is named.',
+    complexity: 'O(N) where N is the number of clients already subscribed to a shard channel.',
+    syntax: '[shardchannel [shardchannel ...]]',
+    handler: unsubscribe(SHARD),
+  },
+  {
+    ...common,
+    name: 'publish',
+    arity: 3,
+    flags: TELLING,
+    follows: true,
+    summary: 'Sends a message to all who listen to a channel; replies how many those are.',
+    complexity:
+      'O(N+M) where N is the number of clients subscribed to the receiving channel and M is the total number of subscribed patterns (by any client).',
+    syntax: 'channel message',
+    channels: 'one',
+    handler: publish(CHANNEL),
+  },
+  {
+    ...common,
+    name: 'spublish',
+    arity: 3,
+    flags: TELLING,
+    keys: SHARDS(0),
+    own: true,
+    follows: true,
+    since: '7.0.0',
+    summary: 'Sends a message to all who listen to a sharded channel.',
+    complexity: 'O(N) where N is the number of clients subscribed to the receiving shard channel.',
+    syntax: 'shardchannel message',
+    channels: 'one',
+    handler: publish(SHARD),
+  },
+  container('pubsub', 'pubsub', '2.8.0', 'Tells who listens to what, on all nodes.', [
+    helpCommand('pubsub', '6.2.0'),
+    {
+      ...common,
+      name: 'channels',
+      arity: -2,
+      flags: ASKING,
+      since: '2.8.0',
+      summary: 'Lists channels with subscribers.',
+      complexity:
+        'O(N) where N is the number of active channels, and assuming constant time pattern matching (relatively short channels and patterns)',
+      syntax: '[pattern]',
+      handler: listChannels(CHANNEL),
+    },
+    {
+      ...common,
+      name: 'numsub',
+      arity: -2,
+      flags: ASKING,
+      since: '2.8.0',
+      summary: 'Counts the subscribers of channels.',
+      complexity: 'O(N) for the NUMSUB subcommand, where N is the number of requested channels',
+      syntax: '[channel [channel ...]]',
+      handler: countSubscribers(CHANNEL),
+    },
+    {
+      ...common,
+      name: 'numpat',
+      arity: 2,
+      flags: ASKING,
+      since: '2.8.0',
+      summary: 'Counts the patterns that somebody listens to.',
+      complexity: 'O(1)',
+      syntax: '',
+      handler: countPatterns,
+    },
+    {
+      ...common,
+      name: 'shardchannels',
+      arity: -2,
+      flags: ASKING,
+      since: '7.0.0',
+      summary: 'Lists sharded channels with subscribers.',
+      complexity:
+        'O(N) where N is the number of active shard channels, and assuming constant time pattern matching (relatively short shard channels).',
+      syntax: '[pattern]',
+      handler: listChannels(SHARD),
+    },
+    {
+      ...common,
+      name: 'shardnumsub',
+      arity: -2,
+      flags: ASKING,
+      since: '7.0.0',
+      summary: 'Counts the subscribers of sharded channels.',
+      complexity: 'O(N) for the SHARDNUMSUB subcommand, where N is the number of requested shard channels',
+      syntax: '[shardchannel [shardchannel ...]]',
+      handler: countSubscribers(SHARD),
+    },
+  ]),
+];

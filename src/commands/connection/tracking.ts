@@ -1,0 +1,136 @@
+/** Client-side caching: CLIENT TRACKING and related commands. */
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { integer } from '../core/args.ts';
+import type { CommandContext } from '../core/command.ts';
+
+const NO_SUCH_REDIRECT = new ReplyError('ERR The client ID you want redirect to does not exist');
+const ONE_REDIRECT = new ReplyError('ERR A client can only redirect to a single other client');
+const PREFIX_OF_WHAT = new ReplyError('ERR PREFIX option requires BCAST mode to be enabled');
+const OPTIONS_WITH_BCAST = new ReplyError('ERR OPTIN and OPTOUT are not compatible with BCAST');
+const OPTIN_AND_OPTOUT = new ReplyError("ERR You can't specify both OPTIN mode and OPTOUT mode");
+const NOT_CACHING = new ReplyError(
+  'ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled',
+);
+
+const otherMode = (what: string) =>
+  new ReplyError(
+    `ERR You can't switch ${what} before disabling tracking for this client, and then re-enabling it with a different mode.`,
+  );
+const onlyIn = (what: string, mode: string) =>
+  new ReplyError(`ERR CLIENT CACHING ${what} is only valid when tracking is enabled in ${mode} mode.`);
+
+interface Options {
+  redirect: number;
+  bcast: boolean;
+  optIn: boolean;
+  optOut: boolean;
+  noLoop: boolean;
+  prefixes: string[];
+}
+
+function readOptions({ argv, server }: CommandContext): Options {
+  const options: Options = { redirect: 0, bcast: false, optIn: false, optOut: false, noLoop: false, prefixes: [] };
+  for (let i = 3; i < argv.argc; i++) {
+    const hasMore = i + 1 < argv.argc;
+    if (argv.is(i, 'REDIRECT') && hasMore) {
+      if (options.redirect !== 0) throw ONE_REDIRECT;
+      options.redirect = integer(argv, ++i);
+      if (server.clients.get(options.redirect)?.closing ?? true) throw NO_SUCH_REDIRECT;
+    } else if (argv.is(i, 'PREFIX') && hasMore) options.prefixes.push(argv.str(++i));
+    else if (argv.is(i, 'BCAST')) options.bcast = true;
+    else if (argv.is(i, 'OPTIN')) options.optIn = true;
+    else if (argv.is(i, 'OPTOUT')) options.optOut = true;
+    else if (argv.is(i, 'NOLOOP')) options.noLoop = true;
+    else throw SYNTAX_ERROR;
+  }
+  return options;
+}
+
+const overlap = (a: string, b: string) => a.startsWith(b) || b.startsWith(a);
+
+/** Each key must match one prefix only. */
+function checkPrefixes(existing: ReadonlySet<string>, given: readonly string[]): void {
+  given.forEach((prefix, i) => {
+    const refuse = (which: string, other: string) => {
+      throw new ReplyError(
+        `ERR Prefix '${prefix}' overlaps with ${which} prefix '${other}'. Prefixes for a single client must not overlap.`,
+      );
+    };
+    const old = [...existing].sort().find((x) => overlap(x, prefix));
+    if (old !== undefined) refuse('an existing', old);
+    const other = given.slice(i + 1).find((x) => overlap(x, prefix));
+    if (other !== undefined) refuse('another provided', other);
+  });
+}
+
+export function tracking(c: CommandContext): void {
+  const { argv, client, server } = c;
+  const { bcast, prefixes, ...options } = readOptions(c);
+  if (argv.is(2, 'OFF')) {
+    if (client.tracking !== null) server.tracking.stop(client);
+    c.out.ok();
+    return;
+  }
+  if (!argv.is(2, 'ON')) throw SYNTAX_ERROR;
+  if (prefixes.length > 0 && !bcast) throw PREFIX_OF_WHAT;
+  const before = client.tracking;
+  if (before !== null && bcast !== (before.prefixes !== null)) throw otherMode('BCAST mode on/off');
+  if (bcast && (options.optIn || options.optOut)) throw OPTIONS_WITH_BCAST;
+  if (options.optIn && options.optOut) throw OPTIN_AND_OPTOUT;
+  if (before !== null && ((options.optIn && before.optOut) || (options.optOut && before.optIn)))
+    throw otherMode('OPTIN/OPTOUT mode');
+  const existing = before?.prefixes ?? new Set<string>();
+  if (bcast) checkPrefixes(existing, prefixes);
+  const all = bcast ? new Set([...existing, ...(prefixes.length === 0 ? [''] : prefixes)]) : null;
+  const told = server.tracking.start(client, { ...options, prefixes: all });
+  if (told === null) c.out.ok();
+  else
+    c.defer(
+      told.then(
+        () => (out) => out.ok(),
+        (error) => {
+          if (client.tracking !== null) server.tracking.stop(client);
+          throw error;
+        },
+      ),
+    );
+}
+
+export function trackingInfo({ client, out }: CommandContext): void {
+  const { tracking } = client;
+  const flags = [tracking === null ? 'off' : 'on'];
+  if (tracking !== null) {
+    const given = tracking.cachingOf === client.commands;
+    if (tracking.prefixes !== null) flags.push('bcast');
+    if (tracking.optIn) flags.push('optin', ...(given ? ['caching-yes'] : []));
+    if (tracking.optOut) flags.push('optout', ...(given ? ['caching-no'] : []));
+    if (tracking.noLoop) flags.push('noloop');
+    if (tracking.isBroken) flags.push('broken_redirect');
+  }
+  out.map(3);
+  out.bulk('flags');
+  out.set(flags.length);
+  for (const flag of flags) out.bulk(flag);
+  out.bulk('redirect');
+  out.int(tracking?.redirect ?? -1);
+  out.bulk('prefixes');
+  const prefixes = [...(tracking?.prefixes ?? [])].sort();
+  out.array(prefixes.length);
+  for (const prefix of prefixes) out.bulk(prefix);
+}
+
+export function getRedirect({ client, out }: CommandContext): void {
+  out.int(client.tracking?.redirect ?? -1);
+}
+
+export function caching({ argv, client, out }: CommandContext): void {
+  const { tracking } = client;
+  if (tracking === null) throw NOT_CACHING;
+  if (argv.is(2, 'YES')) {
+    if (!tracking.optIn) throw onlyIn('YES', 'OPTIN');
+  } else if (argv.is(2, 'NO')) {
+    if (!tracking.optOut) throw onlyIn('NO', 'OPTOUT');
+  } else throw SYNTAX_ERROR;
+  tracking.cachingOf = client.commands + 1;
+  out.ok();
+}

@@ -1,0 +1,62 @@
+/** Describes a client for `CLIENT LIST`, `CLIENT INFO` and `ACL LOG`. */
+import type { Argv } from '../../resp/argv.ts';
+import type { Client } from '../../session/client.ts';
+import { CHANNEL, PATTERN, SHARD } from '../../session/pubsub.ts';
+import type { CommandContext } from './command.ts';
+
+function flagsOf(client: Client): string {
+  let flags = '';
+  if (client.monitor) flags += 'O';
+  if (client.subscriptions !== null) flags += 'P';
+  if (client.transaction !== null) flags += 'x';
+  if (client.waiting) flags += 'b';
+  if (client.tracking !== null) flags += 't';
+  if (client.tracking?.isBroken) flags += 'R';
+  if (client.tracking?.prefixes) flags += 'B';
+  if (client.closing) flags += 'c';
+  if (client.connection.remote.startsWith('/')) flags += 'U';
+  if (client.noEvict) flags += 'e';
+  if (client.noTouch) flags += 'T';
+  return flags === '' ? 'N' : flags;
+}
+
+/** The memory of a connection without input and unsent output. */
+const CLIENT_BYTES = 2048;
+
+/** The size of a request as client libraries write it. */
+function requestBytes(argv: Argv): number {
+  let bytes = `*${argv.argc}\r\n`.length;
+  for (let i = 0; i < argv.argc; i++) bytes += `$${argv.len(i)}\r\n\r\n`.length + argv.len(i);
+  return bytes;
+}
+
+/** The keys that a client watches, each once, with their databases. */
+export function watchedBy(client: Client): Set<string> {
+  return new Set(client.watched?.map(({ db, key }) => `${db}:${key}`));
+}
+
+/** The line of CLIENT LIST, without its end. */
+export function describeClient(c: CommandContext, client: Client): string {
+  const { connection } = client;
+  const names = client.subscriptions?.names;
+  const unsent = connection.pending();
+  const isSelf = client === c.client;
+  // Redis still has the present command in its buffer
+  const input = client.unread + (isSelf ? requestBytes(c.argv) : 0);
+  const room = client.pending === null ? 0 : client.pending.length - client.unread;
+  const argument = isSelf ? c.argv.strings().reduce((n, s) => n + s.length, 0) : 0;
+  const seconds = (ms: number) => Math.max(0, Math.floor((c.now - ms) / 1000));
+  return (
+    `id=${client.id} addr=${connection.remote} laddr=${connection.local} fd=${connection.fd} name=${client.name}` +
+    ` age=${seconds(client.createdMs)} idle=${seconds(client.lastMs)} flags=${flagsOf(client)} db=${client.db}` +
+    ` sub=${names?.[CHANNEL].size ?? 0} psub=${names?.[PATTERN].size ?? 0} ssub=${names?.[SHARD].size ?? 0} multi=${client.transaction?.parts.length ?? -1} watch=${watchedBy(client).size} qbuf=${input} qbuf-free=${room} argv-mem=${argument} multi-mem=${client.transaction?.bytes ?? 0} rbs=0 rbp=0` +
+    ` obl=0 oll=${unsent > 0 ? 1 : 0} omem=${unsent} tot-mem=${CLIENT_BYTES + input + room + unsent}` +
+    ` events=${client.paused ? '' : 'r'}${unsent > 0 ? 'w' : ''} cmd=${client.lastCommand || 'NULL'}` +
+    ` user=${client.user?.name ?? '(superuser)'} redir=${client.tracking?.redirect ?? -1} resp=${client.resp} lib-name=${client.libName} lib-ver=${client.libVersion}`
+  );
+}
+
+/** Names a client in the log, for what it removes. */
+export function whoIs({ user, connection }: Client): string {
+  return `user ${user?.name ?? 'default'} from ${connection.remote}`;
+}

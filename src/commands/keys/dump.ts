@@ -1,0 +1,165 @@
+/** DUMP and RESTORE, in Redis's own format. */
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { COPY_AT_ONCE } from '../../base/limits.ts';
+import { atOnce, type Work } from '../../base/time-slices.ts';
+import { loading } from '../../crdt/batch/build.ts';
+import { Bulk, dotOf } from '../../crdt/core/bulk-items.ts';
+import { STRING, ZSET } from '../../crdt/core/kinds.ts';
+import { type Place, verifying } from '../../rdb/encoding.ts';
+import { dumpValue, type Restored, readValue } from '../../rdb/values.ts';
+import type { Argv } from '../../resp/argv.ts';
+import { withUses } from '../../store/disk/eviction.ts';
+import { replaceCollection, type Whole } from '../../store/write/collections.ts';
+import { workOut } from '../../store/write/sliced-work.ts';
+import { ranksOf } from '../collections/zsets.ts';
+import { clampDeadline, integer, integer64, waiterOf } from '../core/args.ts';
+import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
+import { isLong, replyParts } from '../core/long-replies.ts';
+
+/** The usual minimum size of an item in a payload. */
+const ITEM_BYTES = 16;
+
+function dump(c: CommandContext): void {
+  const o = c.keys.find(c.db, c.argv.str(1), c.slot(1));
+  if (o === null) {
+    c.out.nil();
+    return;
+  }
+  const write = () => dumpValue(o, c.server.config.num('set-max-intset-entries'), c.now);
+  const items = o.type === STRING ? null : o.state!.itemsOf(o.type)!;
+  if (o.type === ZSET) ranksOf(c, 1, items!);
+  if (items === null || !isLong(c, items.size) || o.state!.deadlines !== null) {
+    c.out.bulkBytes(Buffer.concat(atOnce(write())));
+    return;
+  }
+  replyParts(c, 1, items, function* () {
+    const parts = yield* write();
+    const length = parts.reduce((sum, part) => sum + part.length, 0);
+    return [Buffer.from(`$${length}\r\n`), ...parts, Buffer.from('\r\n')];
+  });
+}
+
+interface Payload {
+  value: Restored;
+  eventBytes: number;
+}
+
+function payloadIn({ buf, offsets }: Argv): Buffer {
+  return buf.subarray(offsets[6], offsets[7]);
+}
+
+/** Reads a payload. For many items the leaves are built as well. */
+function* readPayload(argv: () => Argv, place: Place): Work<Payload> {
+  const bytes = payloadIn(argv());
+  if (!(yield* verifying(bytes))) throw new ReplyError('ERR DUMP payload version or checksum are wrong');
+  const value = yield* readValue(bytes, place);
+  if (value === null) throw new ReplyError('ERR Bad data format');
+  const items = 'items' in value && value.items instanceof Bulk ? value.items : null;
+  if (items === null || items.count <= COPY_AT_ONCE) return { value, eventBytes: 0 };
+  const made = yield* loading(items, dotOf(place.actor, 0));
+  return { value: { ...(value as Whole), items: made }, eventBytes: made.eventBytes };
+}
+
+/** The value in argument 3. */
+function restored(c: CommandContext, place: Place): Restored {
+  const { argv, client, db, keys } = c;
+  // a waiting client has a copy of the arguments
+  const begin = () => readPayload(() => client.waitingArgv ?? argv, place);
+  const task = { waiter: waiterOf(c), most: argv.len(3) / ITEM_BYTES, sources: [], begin };
+  return workOut(keys, { db, key: argv.str(1), slot: c.slot(1) }, task).value;
+}
+
+function restore(c: CommandContext): void {
+  const { argv, keys, db } = c;
+  let replace = false;
+  let absolute = false;
+  let idle = -1;
+  let freq = -1;
+  for (let i = 4; i < argv.argc; i++) {
+    const more = i + 1 < argv.argc;
+    if (argv.is(i, 'REPLACE')) replace = true;
+    else if (argv.is(i, 'ABSTTL')) absolute = true;
+    else if (more && freq < 0 && argv.is(i, 'IDLETIME')) {
+      idle = integer(argv, ++i);
+      if (idle < 0) throw new ReplyError('ERR Invalid IDLETIME value, must be >= 0');
+    } else if (more && idle < 0 && argv.is(i, 'FREQ')) {
+      freq = integer(argv, ++i);
+      if (freq < 0 || freq > 255) throw new ReplyError('ERR Invalid FREQ value, must be >= 0 and <= 255');
+    } else throw SYNTAX_ERROR;
+  }
+  const key = argv.str(1);
+  const slot = c.slot(1);
+  const old = keys.peekForWrite(db, key, slot);
+  if (old !== null && !replace) throw new ReplyError('BUSYKEY Target key name already exists.');
+  let ttl = integer64(argv, 2);
+  if (ttl < 0n) throw new ReplyError('ERR Invalid TTL value, must be >= 0');
+  const place = { actor: keys.actor, to: keys.clock.next(), mostBytes: c.server.memory.command };
+  const value = restored(c, place);
+  if (ttl > 0n && !absolute) ttl += BigInt(c.now);
+  const deadline = clampDeadline(ttl);
+  if (deadline !== 0 && deadline <= c.now) {
+    if (old !== null) {
+      keys.writer.remove(db, old);
+      keys.notify?.(db, 'del', key, 'g');
+    }
+    c.out.ok();
+    return;
+  }
+  let o = keys.object(db, key, slot);
+  if ('value' in value) o = keys.strings.set(db, o, key, slot, value.value, deadline);
+  else {
+    o ??= keys.ensure(db, key, slot);
+    replaceCollection(keys, db, o, { ...value, deadline }, place.to);
+  }
+  if (freq >= 0) o.flags = withUses(o.flags, freq);
+  if (idle > 0) o.used = keys.seconds - idle;
+  keys.notify?.(db, 'restore', key, 'g');
+  c.out.ok();
+}
+
+const restoreCommand: CommandSpec = {
+  name: 'restore',
+  arity: -4,
+  flags: ['write', 'denyoom'],
+  categories: ['keyspace', 'dangerous'],
+  keys: [{ flags: ['OW', 'update'], begin: 1, range: { last: 0, step: 1 } }],
+  blind: true,
+  summary: 'Makes a key from what DUMP gave.',
+  since: '2.6.0',
+  group: 'generic',
+  complexity:
+    'O(1) to make the key and O(N*M) to read the value, where N is the number of items and M their average size.',
+  syntax: 'key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]',
+  history: [
+    ['3.0.0', 'Added the `REPLACE` modifier.'],
+    ['5.0.0', 'Added the `ABSTTL` modifier.'],
+    ['5.0.0', 'Added the `IDLETIME` and `FREQ` options.'],
+  ],
+  handler: restore,
+};
+
+export const dumpCommands: CommandSpec[] = [
+  {
+    name: 'dump',
+    arity: 2,
+    flags: ['readonly'],
+    categories: ['keyspace'],
+    keys: RO_ACCESS,
+    tips: ['nondeterministic_output'],
+    summary: "Gives a key's value in Redis's dump format.",
+    since: '2.6.0',
+    group: 'generic',
+    complexity: 'O(1) to find the key and O(N*M) to write it, where N is the number of items and M their average size.',
+    syntax: 'key',
+    handler: dump,
+  },
+  restoreCommand,
+  {
+    ...restoreCommand,
+    name: 'restore-asking',
+    flags: [...restoreCommand.flags, 'asking'],
+    summary: 'RESTORE, as the nodes of a Redis Cluster send it for MIGRATE.',
+    since: '3.0.0',
+    group: 'server',
+  },
+];

@@ -1,0 +1,242 @@
+/**
+ * Deadlines of keys: the EXPIRE family, TTL and PERSIST.
+ */
+import { NOT_AN_INTEGER, ReplyError } from '../../base/errors.ts';
+import { INT64_MAX, INT64_MIN, parseInt64 } from '../../base/integer.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { StoredKey } from '../../store/memory/stored-key.ts';
+import { deadlineOf } from '../../store/write/collections.ts';
+import { clampDeadline, invalidExpire } from '../core/args.ts';
+import { type CommandContext, family, type Handler, RO_ACCESS, RW_UPDATE } from '../core/command.ts';
+
+const NX = 1;
+const XX = 2;
+const GT = 4;
+const LT = 8;
+/** Up to this number, ms can be added exactly. */
+const MOST_EXACT = 2 ** 52;
+
+function readConditions(argv: Argv): number {
+  let flags = 0;
+  for (let i = 3; i < argv.argc; i++) {
+    if (argv.is(i, 'NX')) flags |= NX;
+    else if (argv.is(i, 'XX')) flags |= XX;
+    else if (argv.is(i, 'GT')) flags |= GT;
+    else if (argv.is(i, 'LT')) flags |= LT;
+    else throw new ReplyError(`ERR Unsupported option ${argv.str(i)}`);
+  }
+  if (flags & NX && flags & (XX | GT | LT)) {
+    throw new ReplyError('ERR NX and XX, GT or LT options at the same time are not compatible');
+  }
+  if (flags & GT && flags & LT) throw new ReplyError('ERR GT and LT options at the same time are not compatible');
+  return flags;
+}
+
+/** The deadline in argument 2, in ms since 1970; 0 for earlier ones. @param seconds the argument's unit */
+function deadlineIn(c: CommandContext, name: string, seconds: boolean, relative: boolean): number {
+  const ms = c.argv.int(2) * (seconds ? 1000 : 1) + (relative ? c.now : 0);
+  if (ms > 0 && ms < MOST_EXACT) return ms;
+  let when = parseInt64(c.argv.str(2));
+  if (when === null) throw NOT_AN_INTEGER;
+  if (seconds) {
+    if (when > INT64_MAX / 1000n || when < INT64_MIN / 1000n) throw invalidExpire(name);
+    when *= 1000n;
+  }
+  if (relative) {
+    when += BigInt(c.now);
+    if (when > INT64_MAX) throw invalidExpire(name);
+  }
+  return when <= 0n ? 0 : clampDeadline(when);
+}
+
+/** Finds a live key whose deadline will change: its record, or its object. Both are empty if there is none. */
+function find(c: CommandContext): { a: number; o: StoredKey | null } {
+  const { keys, db } = c;
+  const { buf, offsets } = c.argv;
+  const a = keys.peekRecord(db, buf, offsets[2], offsets[3]);
+  return { a, o: a !== 0 ? null : keys.peekForWrite(db, c.argv.str(1), c.slot(1)) };
+}
+
+/** @param a the key's record, or 0 if it has an object. @param deadline 0 for never */
+function setDeadline(c: CommandContext, a: number, deadline: number): void {
+  const { keys, db } = c;
+  if (a !== 0 && keys.writer.setRecordDeadline(db, a, deadline)) return;
+  keys.writer.setDeadline(db, keys.peekForWrite(db, c.argv.str(1), c.slot(1))!, deadline);
+}
+
+/** @param seconds the argument's unit; @param relative it is counted from now */
+function expire(name: string, seconds: boolean, relative: boolean): Handler {
+  return (c) => {
+    const { argv, keys, db } = c;
+    const flags = readConditions(argv);
+    const deadline = deadlineIn(c, name, seconds, relative);
+    const { a, o } = find(c);
+    const isThere = a !== 0 || o !== null;
+    if (!isThere || (flags !== 0 && !holds(flags, o === null ? keys.packed.deadline(a) : deadlineOf(o), deadline))) {
+      c.out.int(0);
+      return;
+    }
+    if (deadline <= c.now) {
+      keys.writer.remove(db, o ?? keys.peekForWrite(db, argv.str(1), c.slot(1))!);
+      keys.notify?.(db, 'del', argv.str(1), 'g');
+    } else {
+      setDeadline(c, a, deadline);
+      keys.notify?.(db, 'expire', argv.str(1), 'g');
+    }
+    c.out.int(1);
+  };
+}
+
+/** A missing deadline counts as infinite. */
+function holds(flags: number, current: number, wanted: number): boolean {
+  if (flags & NX && current !== 0) return false;
+  if (flags & XX && current === 0) return false;
+  if (flags & GT && (current === 0 || wanted <= current)) return false;
+  return !(flags & LT && current !== 0 && wanted >= current);
+}
+
+/** Replies -2 for a missing key, and -1 for a key without a deadline. */
+function remaining(seconds: boolean, absolute: boolean): Handler {
+  return (c: CommandContext) => {
+    const { keys } = c;
+    const { buf, offsets } = c.argv;
+    const a = keys.seeRecord(c.db, buf, offsets[2], offsets[3]);
+    const o = a !== 0 ? null : keys.see(c.db, c.argv.str(1), c.slot(1));
+    const deadline = a !== 0 ? keys.packed.deadline(a) : o === null ? 0 : deadlineOf(o);
+    if (a === 0 && o === null) c.out.int(-2);
+    else if (deadline === 0) c.out.int(-1);
+    else {
+      const ms = absolute ? deadline : Math.max(0, deadline - c.now);
+      c.out.int(seconds ? Math.floor((ms + 500) / 1000) : ms);
+    }
+  };
+}
+
+function persist(c: CommandContext): void {
+  const { keys, db } = c;
+  const { a, o } = find(c);
+  if ((o === null ? a !== 0 && keys.packed.deadline(a) : deadlineOf(o)) === 0 || (a === 0 && o === null)) {
+    c.out.int(0);
+    return;
+  }
+  setDeadline(c, a, 0);
+  keys.notify?.(db, 'persist', c.argv.str(1), 'g');
+  c.out.int(1);
+}
+
+const CONDITIONS = '[NX | XX | GT | LT]';
+const CONDITIONS_HISTORY = [['7.0.0', 'Added options: `NX`, `XX`, `GT` and `LT`.']] as const;
+
+export const expireCommands = family({ group: 'generic', categories: ['keyspace'] }, [
+  {
+    name: 'expire',
+    arity: -3,
+    flags: ['write', 'fast'],
+    keys: RW_UPDATE,
+    summary: 'Gives a key a time to live in seconds.',
+    since: '1.0.0',
+    complexity: 'O(1)',
+    syntax: `key seconds ${CONDITIONS}`,
+    history: CONDITIONS_HISTORY,
+    handler: expire('expire', true, true),
+  },
+  {
+    name: 'expireat',
+    arity: -3,
+    flags: ['write', 'fast'],
+    keys: RW_UPDATE,
+    summary: 'Gives a key a deadline in Unix seconds.',
+    since: '1.2.0',
+    complexity: 'O(1)',
+    syntax: `key unix-time-seconds ${CONDITIONS}`,
+    history: CONDITIONS_HISTORY,
+    handler: expire('expireat', true, false),
+  },
+  {
+    name: 'expiretime',
+    arity: 2,
+    flags: ['readonly', 'fast'],
+    looks: true,
+    keys: RO_ACCESS,
+    summary: "Gives a key's deadline in Unix seconds.",
+    since: '7.0.0',
+    complexity: 'O(1)',
+    syntax: 'key',
+    handler: remaining(true, true),
+  },
+  {
+    name: 'persist',
+    arity: 2,
+    flags: ['write', 'fast'],
+    keys: RW_UPDATE,
+    summary: "Takes a key's deadline away.",
+    since: '2.2.0',
+    complexity: 'O(1)',
+    syntax: 'key',
+    handler: persist,
+  },
+  {
+    name: 'pexpire',
+    arity: -3,
+    flags: ['write', 'fast'],
+    keys: RW_UPDATE,
+    summary: 'Gives a key a time to live in milliseconds.',
+    since: '2.6.0',
+    complexity: 'O(1)',
+    syntax: `key milliseconds ${CONDITIONS}`,
+    history: CONDITIONS_HISTORY,
+    handler: expire('pexpire', false, true),
+  },
+  {
+    name: 'pexpireat',
+    arity: -3,
+    flags: ['write', 'fast'],
+    keys: RW_UPDATE,
+    summary: 'Gives a key a deadline in Unix milliseconds.',
+    since: '2.6.0',
+    complexity: 'O(1)',
+    syntax: `key unix-time-milliseconds ${CONDITIONS}`,
+    history: CONDITIONS_HISTORY,
+    handler: expire('pexpireat', false, false),
+  },
+  {
+    name: 'pexpiretime',
+    arity: 2,
+    flags: ['readonly', 'fast'],
+    looks: true,
+    keys: RO_ACCESS,
+    summary: "Gives a key's deadline in Unix milliseconds.",
+    since: '7.0.0',
+    complexity: 'O(1)',
+    syntax: 'key',
+    handler: remaining(false, true),
+  },
+  {
+    name: 'pttl',
+    arity: 2,
+    flags: ['readonly', 'fast'],
+    looks: true,
+    keys: RO_ACCESS,
+    tips: ['nondeterministic_output'],
+    summary: 'Gives the milliseconds that a key has left.',
+    since: '2.6.0',
+    complexity: 'O(1)',
+    syntax: 'key',
+    history: [['2.8.0', 'Added the -2 reply.']],
+    handler: remaining(false, false),
+  },
+  {
+    name: 'ttl',
+    arity: 2,
+    flags: ['readonly', 'fast'],
+    looks: true,
+    keys: RO_ACCESS,
+    tips: ['nondeterministic_output'],
+    summary: 'Gives the seconds that a key has left.',
+    since: '1.0.0',
+    complexity: 'O(1)',
+    syntax: 'key',
+    history: [['2.8.0', 'Added the -2 reply.']],
+    handler: remaining(true, false),
+  },
+]);

@@ -1,0 +1,151 @@
+/**
+ * SCAN, KEYS and RANDOMKEY, and the common parts of HSCAN and its relatives.
+ *
+ * A cursor is a place on the ring (`store/scan`), so it stays valid after restarts, and on any node.
+ */
+
+import { globMatch } from '../../base/glob.ts';
+import { TYPE_NAMES } from '../../crdt/core/kinds.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import { slotOf } from '../../ring/slots.ts';
+import type { Portion } from '../../session/cluster-wide/all-keys.ts';
+import { isMasterOf } from '../../session/cluster-wide/slot-map.ts';
+import type { ScanStep } from '../../store/scan.ts';
+import { readCursor, readScanOptions } from '../collections/scan-items.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+
+/**
+ * Programs look for the keys of a hash tag at the master of its slot alone. So that node lists them, whether or not
+ * they are in its portion.
+ */
+function withTag({ server }: CommandContext, pattern: string | null): (portion: Portion) => Portion {
+  const tag = /^[^{]*(\{[^}*?[\\]+\})/.exec(pattern ?? '')?.[1];
+  if (tag === undefined || !isMasterOf(server.router!.cluster, slotOf(tag))) return (portion) => portion;
+  const partition = server.keys.partitionOf(slotOf(tag));
+  return (portion) => ({ ...portion, has: (p) => p === partition || portion.has(p) });
+}
+
+function scan(c: CommandContext): void {
+  const { argv, client, db } = c;
+  const cursor = readCursor(argv, 1);
+  const options = readScanOptions(argv, 2);
+  const { pattern, type } = options;
+  const count = Math.min(options.count, 100_000);
+  const { coverage } = c.server;
+  let step: ScanStep | Promise<ScanStep>;
+  if (coverage.addsUp(client)) step = coverage.scan(client, db, cursor, count, withTag(c, pattern));
+  else step = type === null ? coverage.step(db, cursor, count) : coverage.typed(db, cursor, count);
+  const reply = (out: ReplyWriter, { keys: all, cursor: next, types }: ScanStep & { types?: number[] }) => {
+    const found = type === null ? all : all.filter((_, i) => TYPE_NAMES[types![i]] === type);
+    const list = pattern === null ? found : found.filter((key) => globMatch(pattern, key));
+    out.array(2);
+    out.bulk(String(next));
+    out.array(list.length);
+    for (const key of list) out.bulk(key);
+  };
+  if (!(step instanceof Promise)) {
+    reply(c.out, step);
+    return;
+  }
+  c.defer(step.then((s) => (out) => reply(out, s)));
+}
+
+const KEYS_PAGE = 4096;
+
+/** All keys, for a script, while nobody else is served. Null if that needs waiting. */
+function allAtOnce({ db, server }: CommandContext): string[] | null {
+  const found: string[] = [];
+  let cursor = 0;
+  do {
+    const step = server.coverage.step(db, cursor, KEYS_PAGE);
+    if (step instanceof Promise) {
+      step.catch(() => {});
+      return null;
+    }
+    found.push(...step.keys);
+    cursor = step.cursor;
+  } while (cursor !== 0);
+  return found;
+}
+
+function keysCommand(c: CommandContext): void {
+  const pattern = c.argv.str(1);
+  const { coverage } = c.server;
+  const { db } = c;
+  const portion = coverage.addsUp(c.client) ? coverage.portion(c.client).then(withTag(c, pattern)) : null;
+  const all = c.isScripted && portion === null ? allAtOnce(c) : null;
+  if (all !== null) {
+    const list = all.filter((key) => globMatch(pattern, key));
+    c.out.array(list.length);
+    for (const key of list) c.out.bulk(key);
+    return;
+  }
+  const collect = async () => {
+    const found: string[] = [];
+    // without a portion nothing is awaited first, so the walk begins before the next command of a transaction
+    for await (const page of coverage.all(db, portion === null ? null : await portion))
+      for (const key of page) if (pattern === '*' || globMatch(pattern, key)) found.push(key);
+    return (out: ReplyWriter) => {
+      out.array(found.length);
+      for (const key of found) out.bulk(key);
+    };
+  };
+  c.defer(collect());
+}
+
+function randomkey(c: CommandContext): void {
+  c.keys.needsAll();
+  const found = c.server.coverage.random(c.db, c.server.random.next(), c.client);
+  c.defer(
+    found.then((key) => (out) => {
+      if (key === null) out.nil();
+      else out.bulk(key);
+    }),
+  );
+}
+
+export const scanCommands: CommandSpec[] = [
+  {
+    name: 'keys',
+    arity: 2,
+    flags: ['readonly'],
+    follows: true,
+    categories: ['keyspace', 'dangerous'],
+    tips: ['request_policy:all_shards', 'nondeterministic_output_order'],
+    summary: 'Gives all keys that match a pattern.',
+    since: '1.0.0',
+    group: 'generic',
+    complexity: 'O(N) with N being the number of keys in the database.',
+    syntax: 'pattern',
+    handler: keysCommand,
+  },
+  {
+    name: 'randomkey',
+    arity: 1,
+    flags: ['readonly'],
+    follows: true,
+    categories: ['keyspace'],
+    tips: ['request_policy:all_shards', 'nondeterministic_output'],
+    summary: 'Gives the name of some key.',
+    since: '1.0.0',
+    group: 'generic',
+    complexity: 'O(1)',
+    syntax: '',
+    handler: randomkey,
+  },
+  {
+    name: 'scan',
+    arity: -2,
+    flags: ['readonly'],
+    follows: true,
+    categories: ['keyspace'],
+    tips: ['nondeterministic_output', 'request_policy:special'],
+    summary: 'Walks over the keys of the database.',
+    since: '2.8.0',
+    group: 'generic',
+    complexity: 'O(1) for every call. O(N) for a complete walk, where N is the number of keys.',
+    syntax: 'cursor [MATCH pattern] [COUNT count] [TYPE type]',
+    history: [['6.0.0', 'Added the `TYPE` subcommand.']],
+    handler: scan,
+  },
+];

@@ -1,0 +1,486 @@
+/**
+ * SORT and SORT_RO (https://redis.io/docs/latest/commands/sort/).
+ *
+ * Which other keys are needed depends on the elements. So they are collected first and requested together: the keys of
+ * BY, and then those of GET. A single node reads them itself, all at once if they are on disk. In a cluster they may be
+ * on any node, and are requested as by a client. Each is read correctly, but not all at the same moment. Within a
+ * script or transaction they are treated like its other keys, and it runs again with them.
+ */
+import RedisParser from 'redis-parser';
+import { INFINITY } from '../../base/double.ts';
+import { ReplyError, SYNTAX_ERROR, sortsTooMuch, WRONG_TYPE } from '../../base/errors.ts';
+import { COPY_AT_ONCE, SORT_VALUE_BYTES } from '../../base/limits.ts';
+import { Texts, textsOf } from '../../base/sorting.ts';
+import { atOnce, inSlices, type Work } from '../../base/time-slices.ts';
+import { loading } from '../../crdt/batch/build.ts';
+import { itemsShown } from '../../crdt/collections/field-expiry.ts';
+import { hashField } from '../../crdt/collections/hash.ts';
+import { ListWriter } from '../../crdt/collections/list.ts';
+import { byScore, putScore } from '../../crdt/collections/zset.ts';
+import { type Bulk, dotOf } from '../../crdt/core/bulk-items.ts';
+import type { Item, Items } from '../../crdt/core/items.ts';
+import { COLLECTIONS, HASH, LIST, SET, STRING, ZSET } from '../../crdt/core/kinds.ts';
+import { dumpList } from '../../rdb/values.ts';
+import { Argv } from '../../resp/argv.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import { slotOf } from '../../ring/slots.ts';
+import type { Server } from '../../session/server-context.ts';
+import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import { RAW } from '../../store/memory/stored-key.ts';
+import { replaceCollection } from '../../store/write/collections.ts';
+import { ranksOf } from '../collections/zsets.ts';
+import { integer, workOutOf } from '../core/args.ts';
+import type { CommandContext, CommandSpec, Handler, KeySpec } from '../core/command.ts';
+import { isLong, replyLong } from '../core/long-replies.ts';
+import { needKeys } from '../scripting/transactions.ts';
+
+const NOT_NUMBERS = new ReplyError("ERR One or more scores can't be converted into double");
+
+interface Options {
+  /** The pattern of values to sort by; null to sort by the elements. */
+  by: string | null;
+  gets: string[];
+  /** The elements keep their order. */
+  unsorted: boolean;
+  alpha: boolean;
+  descending: boolean;
+  start: number;
+  /** Negative for all. */
+  count: number;
+  /** The argument with the target; 0 for none. */
+  store: number;
+}
+
+function readOptions(argv: Argv, reads: boolean): Options {
+  const options: Options = {
+    by: null,
+    gets: [],
+    unsorted: false,
+    alpha: false,
+    descending: false,
+    start: 0,
+    count: -1,
+    store: 0,
+  };
+  for (let i = 2; i < argv.argc; i++) {
+    const left = argv.argc - i - 1;
+    if (argv.is(i, 'ASC')) options.descending = false;
+    else if (argv.is(i, 'DESC')) options.descending = true;
+    else if (argv.is(i, 'ALPHA')) options.alpha = true;
+    else if (left >= 2 && argv.is(i, 'LIMIT')) {
+      options.start = integer(argv, ++i);
+      options.count = integer(argv, ++i);
+    } else if (left >= 1 && !reads && argv.is(i, 'STORE')) options.store = ++i;
+    else if (left >= 1 && argv.is(i, 'BY')) {
+      options.by = argv.str(++i);
+      if (!options.by.includes('*')) options.unsorted = true;
+    } else if (left >= 1 && argv.is(i, 'GET')) options.gets.push(argv.str(++i));
+    else throw SYNTAX_ERROR;
+  }
+  return options;
+}
+
+// ---------------------------------------------------------------------- what is looked up
+
+/** The value of a string, or of a hash's field. */
+interface Wanted {
+  key: string;
+  field: string | null;
+}
+
+type Values = readonly (string | null)[];
+
+/** The value that a pattern means for an element; null for none. */
+function wantedBy(pattern: string, element: string): Wanted | null {
+  const star = pattern.indexOf('*');
+  if (star < 0) return null;
+  const arrow = pattern.indexOf('->', star + 1);
+  const hasField = arrow >= 0 && arrow + 2 < pattern.length;
+  const end = hasField ? arrow : pattern.length;
+  return {
+    key: pattern.slice(0, star) + element + pattern.slice(star + 1, end),
+    field: hasField ? pattern.slice(arrow + 2) : null,
+  };
+}
+
+/** Counts the memory that BY and GET take. It grows with the product of elements and patterns, whatever is stored. */
+class Budget {
+  private readonly most: number;
+  private used = 0;
+
+  constructor({ memory }: Server) {
+    this.most = memory.objects;
+  }
+
+  take(bytes: number): void {
+    this.used += bytes;
+    if (this.used > this.most) throw sortsTooMuch(this.most);
+  }
+
+  /** Counts a value that was looked up, and returns it. */
+  keep(value: string | null): string | null {
+    this.take(value?.length ?? 0);
+    return value;
+  }
+}
+
+/** A number of values. */
+interface Found {
+  count: number;
+  at: (i: number) => string | null;
+}
+
+/**
+ * Yields the values that it needs looked up, and returns the result. If it yields nothing, others may have their turn.
+ */
+function* sorted(
+  elements: Texts,
+  options: Options,
+  budget: Budget,
+): Generator<(Wanted | null)[] | undefined, Found, Values> {
+  const { by, gets, unsorted, alpha, descending } = options;
+  const { count } = elements;
+  let order: Uint32Array | null = null;
+  if (!unsorted) {
+    if (by !== null) budget.take(count * (SORT_VALUE_BYTES + by.length));
+    const weights = by === null ? null : yield Array.from({ length: count }, (_, i) => wantedBy(by, elements.at(i)));
+    order = yield* inOrder(elements, weights, alpha);
+    if (descending) order.reverse();
+  }
+  const start = Math.min(Math.max(options.start, 0), count);
+  const end = options.count < 0 ? count : Math.min(count, start + options.count);
+  const shown = (i: number) => elements.at(order === null ? start + i : order[start + i]);
+  if (gets.length === 0) return { count: end - start, at: shown };
+  const values = (end - start) * gets.length;
+  // the elements themselves are there anyway, once
+  for (const get of gets)
+    if (get !== '#' || gets.length > 1) budget.take((end - start) * (SORT_VALUE_BYTES + get.length));
+  if (gets.length > 1)
+    yield* inSlices(end - start, (from, to) => {
+      for (let i = from; i < to; i++) budget.take(shown(i).length * (gets.length - 1));
+    });
+  const elementOf = (i: number) => shown(Math.floor(i / gets.length));
+  const found = gets.every((get) => get === '#')
+    ? []
+    : yield Array.from({ length: values }, (_, i) => wantedBy(gets[i % gets.length], elementOf(i)));
+  return { count: values, at: (i) => (gets[i % gets.length] === '#' ? elementOf(i) : found[i]) };
+}
+
+/** @param weights null to sort by the elements themselves */
+function* inOrder(elements: Texts, weights: Values | null, alpha: boolean): Work<Uint32Array> {
+  if (alpha && weights === null) return yield* elements.ordering();
+  const texts = new Texts(elements.count);
+  const { w } = texts;
+  yield* inSlices(elements.count, (from, to) => {
+    for (let i = from; i < to; i++) {
+      const start = w.pos;
+      const element = elements.at(i);
+      const weight = weights === null ? element : weights[i];
+      if (!alpha) {
+        putScore(w, numberOf(weight));
+        w.rawStr(element);
+      } else if (weight !== null) {
+        // missing values come first
+        w.u8(1);
+        w.rawStr(weight);
+      }
+      texts.end(start);
+    }
+  });
+  return yield* texts.ordering();
+}
+
+const DECIMAL = /^[\t-\r ]*[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?$/i;
+
+/** Reads a number like strtod. A missing one is 0. */
+function numberOf(weight: string | null): number {
+  if (weight === null || weight === '') return 0;
+  if (INFINITY.test(weight)) return weight.startsWith('-') ? -Infinity : Infinity;
+  const n = DECIMAL.test(weight) ? Number(weight) : Number.NaN;
+  if (!Number.isFinite(n)) throw NOT_NUMBERS;
+  return n;
+}
+
+// ---------------------------------------------------------------------- on this node
+
+const SORTED = [LIST, SET, ZSET];
+
+/** The elements in their own order, reversed if that will not change any more. */
+function* elementsOf(items: Items, type: number, options: Options, isScripted: boolean): Work<Texts> {
+  const { unsorted, descending, store } = options;
+  const elements = new Texts(items.size);
+  const { w } = elements;
+  const add = ({ field, data }: Item) => {
+    const start = w.pos;
+    w.rawStr(COLLECTIONS[type].name(field, data)!);
+    elements.end(start);
+  };
+  const backwards = unsorted && descending;
+  if (type === ZSET) yield* byScore(items).each(add, backwards);
+  else yield* items.each(add, backwards);
+  // a set has no order, but stored results and scripts must be the same on every node
+  if (type !== SET || !unsorted || (store === 0 && !isScripted)) return elements;
+  const order = yield* elements.ordering();
+  if (descending) order.reverse();
+  return textsOf(Array.from(order, (i) => elements.at(i)));
+}
+
+/** Looks values up on this node. Those on disk are first read together. */
+function lookUp(c: CommandContext, wanted: readonly (Wanted | null)[], budget: Budget): Values {
+  const { keys, db } = c;
+  if (!c.server.coverage.isAlone)
+    needKeys(
+      c,
+      wanted.flatMap((w) => (w === null ? [] : [w.key])),
+    );
+  const places: KeyPlace[] = [];
+  for (const w of wanted)
+    if (w !== null && !keys.isResident(db, w.key, slotOf(w.key))) places.push({ db, key: w.key, slot: slotOf(w.key) });
+  if (places.length > 0) keys.miss(places[0], places);
+  return wanted.map((w) => {
+    const o = w === null ? null : keys.find(db, w.key, slotOf(w.key));
+    if (o === null || o.type !== (w!.field === null ? STRING : HASH)) return null;
+    if (w!.field === null) return budget.keep(o.text());
+    return budget.keep(itemsShown(o.state!, HASH, c.now)?.get(hashField(w!.field))?.data ?? null);
+  });
+}
+
+/** The result for these elements, with values from this node. */
+function* found(c: CommandContext, elements: Texts, options: Options): Work<Found> {
+  const budget = new Budget(c.server);
+  const steps = sorted(elements, options, budget);
+  let step = steps.next([]);
+  while (!step.done) {
+    if (step.value === undefined) yield;
+    step = steps.next(step.value === undefined ? [] : lookUp(c, step.value, budget));
+  }
+  return step.value;
+}
+
+/** @param stamp the event's, or a unique one */
+function* listOf({ count, at }: Found, actor: number, stamp: number): Work<Bulk> {
+  const list = new ListWriter(actor, stamp);
+  yield* inSlices(count, (from, to) => {
+    for (let i = from; i < to; i++) list.add(at(i) ?? '');
+  });
+  const items = list.take();
+  return count > COPY_AT_ONCE ? yield* loading(items, dotOf(actor, 0)) : items;
+}
+
+/** Stores the elements as a list in argument i. @param to the event's stamp */
+function storeList(c: CommandContext, i: number, items: Bulk, to: number): void {
+  const { argv, keys, db } = c;
+  const key = argv.str(i);
+  const old = keys.peekForWrite(db, key, c.slot(i));
+  if (items.count === 0) {
+    if (old === null) return;
+    keys.writer.remove(db, old);
+    keys.notify?.(db, 'del', key, 'g');
+    return;
+  }
+  replaceCollection(keys, db, keys.ensure(db, key, c.slot(i)), { type: LIST, deadline: 0, large: false, items }, to);
+  keys.notify?.(db, 'sortstore', key, 'l');
+}
+
+function* writeValues(out: ReplyWriter, { count, at }: Found): Work<void> {
+  out.array(count);
+  yield* inSlices(count, (from, to) => {
+    for (let i = from; i < to; i++) {
+      const value = at(i);
+      if (value === null) out.nil();
+      else out.bulk(value);
+    }
+  });
+}
+
+function sort(reads: boolean): Handler {
+  return (c) => {
+    const { argv, keys, out, server } = c;
+    const options = readOptions(argv, reads);
+    const looksUp = options.gets.some((get) => get !== '#') || (options.by !== null && !options.unsorted);
+    if (looksUp && !server.coverage.isAlone && c.whole === argv) {
+      c.defer(sortAnywhere(c, options));
+      return;
+    }
+    const o = keys.find(c.db, argv.str(1), c.slot(1));
+    const type = o?.type ?? LIST;
+    if (!SORTED.includes(type)) throw WRONG_TYPE;
+    const items = o === null ? null : o.state!.itemsOf(type)!;
+    if (type === ZSET) {
+      // Redis moves a sorted set out of its compact encoding for this
+      o!.flags |= RAW;
+      ranksOf(c, 1, items!);
+    }
+    const { isScripted } = c;
+    const find = function* () {
+      const elements = items === null ? new Texts(0) : yield* elementsOf(items, type, options, isScripted);
+      return yield* found(c, elements, options);
+    };
+    // all looked up values must be from the same moment
+    const isAhead = !looksUp && items !== null && isLong(c, items.size);
+    if (options.store === 0) {
+      const write = function* (w: ReplyWriter) {
+        yield* writeValues(w, yield* find());
+      };
+      if (isAhead) replyLong(c, 1, items, write);
+      else atOnce(write(out));
+      return;
+    }
+    const to = keys.clock.next();
+    const make = function* () {
+      return yield* listOf(yield* find(), keys.actor, to);
+    };
+    const list = isAhead ? workOutOf(c, 1, items, make) : atOnce(make());
+    storeList(c, options.store, list, to);
+    out.int(list.count);
+  };
+}
+
+// ---------------------------------------------------------------------- in a cluster
+
+/** Asks like a client. */
+async function ask(server: Server, db: number, ...args: string[]): Promise<unknown> {
+  const bytes = await server.ask(Argv.from(args), db, 2);
+  let reply: unknown;
+  const parser = new RedisParser({
+    returnReply: (r: unknown) => (reply = r),
+    returnError: (e: Error) => (reply = new ReplyError(e.message)),
+    returnBuffers: true,
+  });
+  parser.execute(bytes);
+  return reply;
+}
+
+function textOf(reply: unknown): string | null {
+  return reply instanceof Buffer ? reply.latin1Slice() : null;
+}
+
+async function sortAnywhere(c: CommandContext, options: Options): Promise<(out: ReplyWriter) => void> {
+  const { argv, client, server } = c;
+  const [key, target] = [argv.str(1), argv.str(options.store)];
+  const { db } = client;
+  // after the present command, which may be part of another one
+  await null;
+  const order = options.unsorted && options.descending ? ['DESC'] : [];
+  const elements = await ask(server, db, 'SORT_RO', key, 'BY', 'nosort', ...order);
+  if (elements instanceof ReplyError) throw elements;
+  const budget = new Budget(server);
+  const steps = sorted(textsOf((elements as Buffer[]).map((e) => e.latin1Slice())), options, budget);
+  let step = steps.next([]);
+  while (!step.done) {
+    const wanted = step.value ?? [];
+    const values: (string | null)[] = wanted.map(() => null);
+    const strings = [...wanted.keys()].filter((i) => wanted[i]?.field === null);
+    const found = strings.length === 0 ? [] : ask(server, db, 'MGET', ...strings.map((i) => wanted[i]!.key));
+    await Promise.all(
+      wanted.map(async (w, i) => {
+        if (w !== null && w.field !== null)
+          values[i] = budget.keep(textOf(await ask(server, db, 'HGET', w.key, w.field)));
+      }),
+    );
+    const texts = await found;
+    if (texts instanceof ReplyError) throw texts;
+    (texts as unknown[]).forEach((value, i) => {
+      values[strings[i]] = budget.keep(textOf(value));
+    });
+    step = steps.next(values);
+  }
+  const values = step.value;
+  if (options.store === 0) return (out) => atOnce(writeValues(out, values));
+  const stored =
+    values.count === 0
+      ? await ask(server, db, 'DEL', target)
+      : await ask(
+          server,
+          db,
+          'RESTORE',
+          target,
+          '0',
+          dumpList(Array.from({ length: values.count }, (_, i) => values.at(i) ?? '')).latin1Slice(),
+          'REPLACE',
+        );
+  if (stored instanceof ReplyError) throw stored;
+  return (out) => out.int(values.count);
+}
+
+// ---------------------------------------------------------------------- the table's part
+
+const SOURCE: KeySpec = { flags: ['RO', 'access'], begin: 1, range: { last: 0, step: 1 } };
+const PATTERNS: KeySpec = {
+  flags: ['RO', 'access'],
+  begin: null,
+  notes:
+    "For the optional BY/GET keyword. It is marked 'unknown' because the key names derive from the content of the key we sort",
+};
+const TARGET: KeySpec = {
+  flags: ['OW', 'update'],
+  begin: null,
+  notes:
+    "For the optional STORE keyword. It is marked 'unknown' because the keyword can appear anywhere in the argument array",
+};
+const SYNTAX = 'key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [sorting:<ALPHA>]';
+const COMPLEXITY =
+  'O(N+M*log(M)) where N is the number of elements in the list or set to sort, and M the number of returned elements. When the elements are not sorted, complexity is O(N).';
+
+/** The source, and the last target that is named. */
+function keysOfSort(argv: Argv): number[] {
+  let target = 0;
+  for (let i = 2; i < argv.argc; i++) {
+    if (argv.is(i, 'LIMIT')) i += 2;
+    else if (argv.is(i, 'GET') || argv.is(i, 'BY')) i++;
+    else if (argv.is(i, 'STORE') && i + 1 < argv.argc) target = ++i;
+  }
+  return target === 0 ? [1] : [1, target];
+}
+
+/** The first option that names keys by a pattern, if everything before it is valid. */
+function patternOption(argv: Argv): string | null {
+  for (let i = 2; i < argv.argc; i++) {
+    const left = argv.argc - i - 1;
+    if (argv.is(i, 'BY') && left >= 1) {
+      if (argv.str(++i).includes('*')) return 'BY';
+    } else if (argv.is(i, 'GET') && left >= 1) return 'GET';
+    else if (argv.is(i, 'LIMIT') && left >= 2) i += 2;
+    else if (argv.is(i, 'STORE') && left >= 1) i++;
+    else if (!argv.is(i, 'ASC') && !argv.is(i, 'DESC') && !argv.is(i, 'ALPHA')) return null;
+  }
+  return null;
+}
+
+export const sortCommands: CommandSpec[] = [
+  {
+    name: 'sort',
+    arity: -2,
+    flags: ['write', 'denyoom'],
+    follows: true,
+    findsKeys: true,
+    categories: ['set', 'sortedset', 'list', 'dangerous'],
+    keys: [SOURCE, PATTERNS, TARGET],
+    getKeys: keysOfSort,
+    readsByPattern: patternOption,
+    summary: 'Sorts a list, a set or a sorted set, by its elements or by what other keys say of them.',
+    since: '1.0.0',
+    group: 'generic',
+    complexity: COMPLEXITY,
+    syntax: `${SYNTAX} [STORE destination]`,
+    handler: sort(false),
+  },
+  {
+    name: 'sort_ro',
+    arity: -2,
+    flags: ['readonly'],
+    follows: true,
+    coordinated: true,
+    findsKeys: true,
+    categories: ['set', 'sortedset', 'list', 'dangerous'],
+    keys: [SOURCE, PATTERNS],
+    getKeys: () => [1],
+    readsByPattern: patternOption,
+    summary: 'Sorts as SORT does, and never writes.',
+    since: '7.0.0',
+    group: 'generic',
+    complexity: COMPLEXITY,
+    syntax: SYNTAX,
+    handler: sort(true),
+  },
+];

@@ -1,0 +1,24 @@
+/**
+ * What a script may raise that a redis-server 7.0 can't be asked about: it ends over it. Redis 8 and Valkey 9 say the
+ * same.
+ */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { SimCluster } from '../../sim/cluster.ts';
+
+const TIMEOUT_MS = 20_000;
+
+test('an error has a code, whatever a script has raised', async () => {
+  const cluster = new SimCluster({ seed: 1, nodes: 1, partitions: 64 });
+  const all = async () => {
+    assert.ok(await cluster.startAll());
+    const client = cluster.client();
+    const scripts = ['error{}', "error{ok='a'}", 'error{err={}}', 'error{1,2}', "error{err='MINE'}", 'error()'];
+    const lines = scripts.map((script) => ['EVAL', script, '0']);
+    const replies = await client.pipeline(cluster.machines[0].address, lines, TIMEOUT_MS);
+    const told = replies.map((r) => JSON.stringify(r).replace(/.*"(\w+(?: \w+)*) script: .*/, '$1'));
+    assert.deepEqual(told, [...Array(4).fill('ERR unknown error'), 'MINE', 'ERR nil']);
+    client.drop();
+  };
+  await cluster.time.until(all(), 60_000);
+});

@@ -1,0 +1,759 @@
+/**
+ * EVAL and its relatives, and SCRIPT (https://redis.io/docs/latest/develop/interact/programmability/eval-intro/).
+ *
+ * A script is one command over all keys that it names: it is placed, waits for its keys, and is replicated, refused and
+ * undone as one. As with EXEC, another command (`BODY`) runs in its place. Its arguments contain everything that could
+ * differ between two runs: the seed of the random numbers, and the time. They are those of the first run, wherever and
+ * however often the script runs.
+ *
+ * A key that the script has not named is noticed when it is used. If this node has it to itself anyway, the script
+ * continues. Otherwise it stops, its changes are undone, and it runs again with that key among its named ones.
+ */
+import { NOT_AN_INTEGER, ReplyError, TooMuch, writesTooMuch } from '../../base/errors.ts';
+import { parseInt64 } from '../../base/integer.ts';
+import { MAX_LISTED_KEYS, MAX_SCRIPT_WAITS, MAX_UNNAMED_KEYS } from '../../base/limits.ts';
+import type { Random } from '../../ports/clock.ts';
+import type { ScriptArguments, ScriptBytes, ScriptHost } from '../../ports/script-vm.ts';
+import { Argv } from '../../resp/argv.ts';
+import { bulksOf, ReplyWriter } from '../../resp/reply.ts';
+import type { KnownScript, Waited } from '../../session/scripts.ts';
+import type { Rights } from '../../session/users.ts';
+import { MISS } from '../../store/memory/keyspace.ts';
+import { denialOf, deniedInScript, optionDenied, remember } from '../core/acl-check.ts';
+import { type CommandContext, type CommandSpec, type NeededKey, RunAgain } from '../core/command.ts';
+import { container, helpCommand } from '../core/help.ts';
+import { CommandNames } from '../core/renamed-commands.ts';
+import type { Command } from '../core/table.ts';
+import { addKeys, namedBy, noted } from './transactions.ts';
+
+const NO_SCRIPT = new ReplyError('NOSCRIPT No matching script. Please use EVAL.');
+const NO_FUNCTION = new ReplyError('ERR Function not found');
+const TOO_MANY_KEYS = new ReplyError('ERR the script needs too many keys that it does not name');
+const TOO_LONG = new ReplyError('ERR the script took too long where it could not be paused, and was ended');
+const KILLED = new ReplyError('ERR Script killed by user with SCRIPT KILL...');
+const SHA1 = /^[0-9a-f]{40}$/;
+/** A long script runs in slices of this many ms. */
+const SLICE_MS = 20;
+/** Beyond `busy-reply-threshold` a script may keep others waiting for this many ms. */
+const MAX_ALONE_MS = 5000;
+
+/** The suffix of the command that EVAL and its relatives become. */
+const BODY = '|body';
+const READER_BODY = `_ro${BODY}`;
+
+// ---------------------------------------------------------------------- the arguments
+
+/**
+ * The body's arguments: name, number of unnamed keys, database and name of each, then these. The keys and ARGV follow.
+ */
+const DB = 0;
+const SHA = 1;
+const SEED = 2;
+const TIME = 3;
+const KEYS = 4;
+const FIRST_KEY = 5;
+
+const fixedAt = (argv: Argv) => 2 + 2 * argv.int(1);
+
+/** Which script or function, and what it takes along to the node that runs it. */
+interface Called {
+  name: string;
+  /** Those of a restricted user (`User.encode`). */
+  rights: string | null;
+  /** The names of commands at its client's node (`CommandNames.text`). */
+  names: string | null;
+}
+
+/**
+ * The rights follow the script's name. The names of commands are written as a last selector that allows nothing, so
+ * that a node of the release before still runs the script.
+ */
+const NAMES_BEGIN = ',["resetkeys","~';
+const NAMES_END = '"]]';
+const ALL_RIGHTS = '["",["~*","&*","+@all"]]';
+
+function calledText({ name, rights, names }: Called): string {
+  if (names === null) return name + (rights ?? '');
+  return name + (rights ?? ALL_RIGHTS).slice(0, -1) + NAMES_BEGIN + names + NAMES_END;
+}
+
+function scriptOf(argv: Argv): Called {
+  const text = argv.str(fixedAt(argv) + SHA);
+  const at = text.indexOf('[');
+  if (at < 0) return { name: text, rights: null, names: null };
+  const name = text.slice(0, at);
+  const end = text.indexOf(NAMES_BEGIN, at);
+  if (end < 0) return { name, rights: text.slice(at), names: null };
+  const rights = `${text.slice(at, end)}]`;
+  const names = text.slice(end + NAMES_BEGIN.length, -NAMES_END.length);
+  return { name, rights: rights === ALL_RIGHTS ? null : rights, names };
+}
+
+function withRights(argv: Argv, rights: string): Argv {
+  const at = fixedAt(argv) + SHA;
+  const text = calledText({ ...scriptOf(argv), rights });
+  return Argv.join([argv.part(0, at), text, argv.part(at + 1, argv.argc - at - 1)]);
+}
+
+function asSent({ server }: CommandContext, argv: Argv): Argv {
+  const name = argv.str(0).slice(0, -BODY.length);
+  const which = scriptOf(argv).name;
+  const isSource = ['eval', 'eval_ro'].includes(name.toLowerCase());
+  const given = isSource ? (server.scripts.get(which)?.source.toString('latin1') ?? which) : which;
+  const keys = fixedAt(argv) + KEYS;
+  return Argv.join([name, given, argv.part(keys, argv.argc - keys)]);
+}
+
+function keysOfBody(argv: Argv): number[] {
+  const fixed = fixedAt(argv);
+  const positions: number[] = [];
+  const databases = new Map<number, number>();
+  const add = (db: number, i: number) => {
+    positions.push(i);
+    databases.set(i, db);
+  };
+  for (let i = 2; i < fixed; i += 2) add(argv.int(i), i + 1);
+  const first = fixed + FIRST_KEY;
+  for (let i = first; i < first + argv.int(fixed + KEYS); i++) add(argv.int(fixed + DB), i);
+  argv.databases = databases;
+  return positions;
+}
+
+function withKeys(argv: Argv, more: readonly NeededKey[]): Argv {
+  const count = argv.int(1) + more.length;
+  if (count > MAX_UNNAMED_KEYS) throw TOO_MANY_KEYS;
+  const list: (string | Argv)[] = [argv.str(0), String(count)];
+  for (const [db, key] of more) list.push(String(db), key);
+  return Argv.join([...list, argv.part(2, argv.argc - 2)]);
+}
+
+/** The number of keys that a command names. Throws if it is wrong. */
+function keyCount(argv: Argv, how: By): number {
+  const n = argv.int(2) || parseInt64(argv.str(2));
+  if (n === null) throw how === 'function' ? new ReplyError('ERR Bad number of keys provided') : NOT_AN_INTEGER;
+  if (n > argv.argc - 3) throw new ReplyError("ERR Number of keys can't be greater than number of args");
+  if (n < 0) throw new ReplyError("ERR Number of keys can't be negative");
+  return Number(n);
+}
+
+/** The meaning of a command's first argument: a script, the SHA1 of one, or a function's name. */
+export type By = 'source' | 'sha' | 'function';
+
+/** The command that runs a script or function. A script is compiled if necessary, and named by its SHA1. */
+function bodyOf(c: CommandContext, how: By): Argv {
+  const { argv, client, server } = c;
+  const name = argv.str(0);
+  let sha = how === 'sha' ? argv.lower(1) : argv.str(1);
+  if (how === 'function' && server.functions.find(sha) === undefined) throw NO_FUNCTION;
+  keyCount(argv, how);
+  if (how === 'sha' && server.scripts.get(sha) === undefined && !SHA1.test(sha)) throw NO_SCRIPT;
+  if (how === 'source') {
+    const { buf, offsets } = argv;
+    sha = server.scripts.add(buf.subarray(offsets[2], offsets[3]), false).sha;
+  }
+  const seed = Math.floor(server.random.next() * 2 ** 31);
+  const db = client.transaction?.db ?? client.db;
+  // the server's own scripts use the usual names
+  const names = client.id === 0 ? null : (c.table.names?.text ?? null);
+  return Argv.join([
+    name + BODY,
+    '0',
+    String(db),
+    calledText({ name: sha, rights: null, names }),
+    String(seed),
+    String(server.clock.now()),
+    argv.part(2, argv.argc - 2),
+  ]);
+}
+
+/** The same for a transaction, where EXEC reports errors. */
+function becomes(how: By): (c: CommandContext) => Argv | null {
+  return (c) => {
+    if (c.client.transaction === null) return bodyOf(c, how);
+    try {
+      return bodyOf(c, how);
+    } catch (error) {
+      if (error instanceof ReplyError) return null;
+      throw error;
+    }
+  };
+}
+
+// ---------------------------------------------------------------------- running
+
+/** Random numbers that are the same in each run of a script. */
+class Seeded implements Random {
+  private state: number;
+  constructor(seed: number) {
+    this.state = seed;
+  }
+  private word(): number {
+    // mulberry32
+    this.state = (this.state + 0x6d2b79f5) | 0;
+    let x = Math.imul(this.state ^ (this.state >>> 15), this.state | 1);
+    x ^= x + Math.imul(x ^ (x >>> 7), x | 61);
+    return (x ^ (x >>> 14)) >>> 0;
+  }
+  next(): number {
+    return this.word() / 2 ** 32;
+  }
+  bytes(n: number): Buffer {
+    return Buffer.from(Array.from({ length: n }, () => this.word() & 255));
+  }
+}
+
+const refused = (message: string) => Buffer.from(`-ERR ${message}\r\n`, 'latin1');
+const UNKNOWN = refused('Unknown Redis command called from script');
+const WRONG_NUMBER = refused('Wrong number of args calling Redis command from script');
+const NOT_ALLOWED = refused('This Redis command is not allowed from script');
+const READ_ONLY = refused('Write commands are not allowed from read-only scripts.');
+const CAN_NOT_WAIT = refused(
+  'This command has to wait for other nodes or for the disk: a script may do so before it writes',
+);
+/** The first character of an error reply: '-'. */
+const ERROR = 45;
+/** The first word of an error is its code, which clients use. A script may raise an error without one. */
+const NAMELESS = '-ERR unknown error';
+const OK = Buffer.from('+OK\r\n', 'latin1');
+/** In a cluster these would have begun before it is known that a script can't wait for them. */
+const BEGUN = new Set(['flushall', 'flushdb']);
+
+/** One run of a script, with its calls. */
+class Run implements ScriptHost {
+  private readonly c: CommandContext;
+  private readonly readOnly: boolean;
+  private readonly timeMs: number;
+  private readonly random: Random;
+  /** The client's number of the database. SELECT only changes it for the script. */
+  private db: number;
+  private readonly part = new Argv(0);
+  /** The keys that the whole command has named; null until they are needed. */
+  private named: Set<string> | null = null;
+  /** Other keys that it has needed. They are added to the command's arguments together. */
+  private unnamed: NeededKey[] = [];
+  private readonly reply: ScriptBytes = { buf: OK, start: 0, end: 0 };
+  /** When it began, and when it continued after a pause, in ms of the monotonic clock. */
+  readonly began: number;
+  private wentOn: number;
+  /** What earlier runs have waited for. */
+  private readonly waited: Waited | undefined;
+  private hasWritten = false;
+  /** The bytes that it has put into the journal, or published. */
+  private written = 0;
+  /** The number of flushes and swaps when it first wrote. */
+  private wholeDone = 0;
+  /** The number of calls so far. */
+  private calls = 0;
+  private readonly seed: number;
+  /** The last error that a command has replied and that was counted for that command. */
+  private counted: string | null = null;
+  /** Other parts of its transaction have written. */
+  private readonly isPart: boolean;
+  /** The user's rights; null for all rights. */
+  private readonly rights: Rights | null;
+  private readonly names: CommandNames | null;
+
+  /** @param before the run that was paused. This one begins again, because keys may have changed meanwhile */
+  constructor(
+    c: CommandContext,
+    db: number,
+    seed: number,
+    timeMs: number,
+    readOnly: boolean,
+    { rights, names }: Called,
+    before?: Run,
+  ) {
+    this.c = c;
+    this.isPart = c.whole !== c.argv;
+    this.wentOn = c.server.clock.monotonic();
+    this.waited = c.server.scripts.waited.get(c.client);
+    this.began = before?.began ?? this.waited?.began ?? this.wentOn;
+    this.rights = rights === null ? null : c.server.users.decode(rights);
+    this.names = names === null ? null : CommandNames.decode(names);
+    this.seed = seed;
+    this.db = db;
+    this.timeMs = timeMs;
+    this.readOnly = readOnly;
+    this.random = new Seeded(seed);
+  }
+
+  private answer(bytes: Buffer): ScriptBytes {
+    this.reply.buf = bytes;
+    this.reply.start = 0;
+    this.reply.end = bytes.length;
+    return this.reply;
+  }
+
+  private take({ buf, offsets, argc }: ScriptArguments): Command | null {
+    this.part.buf = buf;
+    this.part.offsets = offsets;
+    this.part.argc = argc;
+    this.part.databases = null;
+    const usual = this.names === null ? this.part : this.names.read(this.part, this.c.table);
+    if (usual === null) return null;
+    this.part.buf = usual.buf;
+    this.part.offsets = usual.offsets;
+    return this.c.table.resolve(this.part);
+  }
+
+  mayCall(args: ScriptArguments): boolean | null {
+    const command = this.take(args);
+    if (command === null || command.internal) return null;
+    return this.rights === null || denialOf(this.rights, command, this.part, this.c.table) === null;
+  }
+
+  /** A script has the rights of its user. */
+  private forbids(command: Command): string | null {
+    const { c, part, rights } = this;
+    if (rights === null) return null;
+    const denial = denialOf(rights, command, part, c.table);
+    if (denial === null) return optionDenied(rights, command, part);
+    remember(c, denial, 'lua', rights.name);
+    return `ERR ${deniedInScript(denial)}`;
+  }
+
+  call(args: ScriptArguments, resp3: boolean): ScriptBytes {
+    const { c, part, reply } = this;
+    const command = this.take(args);
+    if (command === null || command.internal) return this.answer(UNKNOWN);
+    const { arity, name, spec } = command;
+    if (arity > 0 ? part.argc !== arity : part.argc < -arity) return this.answer(WRONG_NUMBER);
+    if (command.noScript && !c.server.scripts.mayRunAll) return this.answer(NOT_ALLOWED);
+    const forbidden = this.forbids(command);
+    if (forbidden !== null) return this.answer(Buffer.from(`-${forbidden}\r\n`, 'latin1'));
+    if (this.readOnly && (command.write || spec.flags.includes('may_replicate'))) return this.answer(READ_ONLY);
+    if (name === 'time') return this.answer(this.time());
+    if (name === 'select') return this.answer(this.select());
+    if (command.keyed) this.need(command);
+    if (!c.server.coverage.isAlone && BEGUN.has(name)) return this.answer(CAN_NOT_WAIT);
+    this.calls++;
+    const waited = this.waited?.replies.get(this.nameOf());
+    if (waited !== undefined) return this.answer(waited);
+    if (command.write || spec.flags.includes('may_replicate')) this.countWrite(command);
+    if (command.write) this.hasWritten = true;
+    const { out } = c;
+    const was = out.resp3;
+    const before = out.pos;
+    out.resp3 = resp3;
+    const { argc } = c.whole;
+    const { journal } = c.keys;
+    const journaled = journal.w.pos;
+    const later = c.partOf(this.db, command, part, this.random);
+    if (command.write) this.written += journal.w.pos - journaled;
+    // it has needed more keys
+    if (c.whole.argc !== argc) {
+      this.nameKeys();
+      this.named = null;
+    }
+    reply.buf = out.buf;
+    reply.start = before;
+    reply.end = out.pos;
+    out.pos = before;
+    out.resp3 = was;
+    if (later !== null) return this.wait(later, resp3);
+    if (reply.buf[before] === ERROR) this.counted = out.buf.latin1Slice(before, reply.end - 2);
+    return reply;
+  }
+
+  /** All that a script writes or publishes stays in memory until it ends. Throws if the present call is too much. */
+  private countWrite(command: Command): void {
+    const { part } = this;
+    const most = this.c.server.memory.command;
+    let bytes = 0;
+    for (let i = 1; i < part.argc; i++) bytes += part.len(i);
+    if (!this.hasWritten) this.wholeDone = this.c.keys.whole.done;
+    if (this.written + bytes > most && this.mayBeUndone) throw writesTooMuch(most);
+    if (!command.write) this.written += bytes;
+  }
+
+  get mayBeUndone(): boolean {
+    return !this.hasWritten || this.wholeDone === this.c.keys.whole.done;
+  }
+
+  /** The name of the present call, which is the same in every run of the script. */
+  private nameOf(): string {
+    return [this.seed, this.calls, ...this.part.strings()].join(' ');
+  }
+
+  /**
+   * Waits for a reply. The script then runs again from its start. What it has written would be undone before that, so a
+   * script that has written is refused.
+   */
+  private wait(later: Promise<(out: ReplyWriter) => void>, resp3: boolean): ScriptBytes {
+    const { client, server } = this.c;
+    const { waited } = server.scripts;
+    const { replies, listed }: Omit<Waited, 'began'> = waited.get(client) ?? {
+      replies: new Map<string, Buffer>(),
+      listed: [],
+    };
+    if (this.hasWritten || this.isPart || replies.size >= MAX_SCRIPT_WAITS) {
+      later.catch(() => {});
+      return this.answer(CAN_NOT_WAIT);
+    }
+    waited.set(client, { began: this.began, replies, listed });
+    const name = this.nameOf();
+    const { db } = this;
+    // the first string of SCAN's reply is its cursor
+    const from = { keys: 0, scan: 1 }[this.part.lower(0)];
+    const keep = (write: (out: ReplyWriter) => void) => {
+      const out = new ReplyWriter(1024);
+      out.resp3 = resp3;
+      write(out);
+      const reply = Buffer.from(out.buf.subarray(0, out.pos));
+      replies.set(name, reply);
+      if (from !== undefined) for (const key of bulksOf(reply).slice(from)) listed.push([db, key]);
+    };
+    const failed = (error: unknown) =>
+      keep((out) => out.error(error instanceof ReplyError ? error.message : `ERR ${error}`));
+    throw new RunAgain(later.then(keep).catch(failed));
+  }
+
+  /** The time does not change while a script runs, and is the same in all of its runs. */
+  private time(): Buffer {
+    const seconds = String(Math.floor(this.timeMs / 1000));
+    const micros = String(Math.floor((this.timeMs % 1000) * 1000));
+    return Buffer.from(`*2\r\n$${seconds.length}\r\n${seconds}\r\n$${micros.length}\r\n${micros}\r\n`, 'latin1');
+  }
+
+  private select(): Buffer {
+    const db = parseInt64(this.part.str(1));
+    if (db === null) return refused('value is not an integer or out of range');
+    if (db < 0 || db >= this.c.keys.names.length) return refused('DB index is out of range');
+    this.db = Number(db);
+    return OK;
+  }
+
+  /** The keys of a call must belong to the command, or to this node alone. */
+  private need(command: Command): void {
+    const { c, part } = this;
+    if (c.server.coverage.isAlone) return;
+    let more: NeededKey[] | null = null;
+    let mustAsk = false;
+    for (const i of c.table.keyPositions(command.spec, part) ?? []) {
+      const key = part.str(i);
+      const db = part.databaseOf(i, this.db);
+      this.named ??= namedBy(c.whole, c.table);
+      if (this.named.has(`${db}:${key}`)) continue;
+      this.named.add(`${db}:${key}`);
+      more ??= [];
+      more.push([db, key]);
+      if (!c.mayAlsoUse(c.keys.names[db], key, part.slot(i))) mustAsk = true;
+    }
+    if (more === null) return;
+    this.unnamed.push(...more);
+    if (!this.isPart && c.whole.int(1) + this.unnamed.length > MAX_UNNAMED_KEYS) throw TOO_MANY_KEYS;
+    if (!mustAsk) return;
+    this.unnamed.push(...this.listedToo(more));
+    throw new RunAgain();
+  }
+
+  /** Adds the keys that the script has needed to the command. */
+  nameKeys(): void {
+    const { unnamed } = this;
+    if (unnamed.length === 0) return;
+    this.unnamed = [];
+    addKeys(this.c, unnamed);
+  }
+
+  /**
+   * A script that uses one of the keys from a reply of KEYS will use the others too, so all of them are requested at
+   * once.
+   */
+  private listedToo(needed: readonly NeededKey[]): NeededKey[] {
+    const { client, server } = this.c;
+    const listed = server.scripts.waited.get(client)?.listed ?? [];
+    if (listed.length > MAX_LISTED_KEYS || !listed.some(([db, key]) => needed.some((n) => n[0] === db && n[1] === key)))
+      return [];
+    return listed.filter(([db, key]) => {
+      const name = `${db}:${key}`;
+      return !this.named!.has(name) && this.named!.add(name);
+    });
+  }
+
+  log(level: number, message: string): void {
+    const { log } = this.c.server;
+    const write = [log.debug, log.debug, log.info, log.warn][level];
+    write.call(log, {}, message);
+  }
+
+  /**
+   * Pauses a long script, so that other clients can be served and may stop it. That is only possible while it has
+   * written nothing, and outside of calls that can't be interrupted. Otherwise nobody is served until the script ends
+   * or is stopped.
+   */
+  interrupt(mayPause: boolean): boolean {
+    const { clock, config } = this.c.server;
+    const now = clock.monotonic();
+    const busyAfter = config.num('busy-reply-threshold');
+    if (busyAfter === 0 || now - this.began < busyAfter) return false;
+    if (mayPause && !this.hasWritten && !this.isPart) return now - this.wentOn > SLICE_MS;
+    if (now - this.began > busyAfter + MAX_ALONE_MS) throw TOO_LONG;
+    return false;
+  }
+
+  /** Counts an error that the script itself has raised or passed on, for INFO. */
+  replied(error: string): void {
+    const { client, server, table, whole, argv } = this.c;
+    if (client.id === 0) return;
+    if (this.counted === null || !error.startsWith(this.counted)) server.stats.errorReply(error);
+    if (whole === argv) table.find(argv)!.stat.failed++;
+  }
+
+  /** Continues after a pause. */
+  goesOn(): void {
+    this.wentOn = this.c.server.clock.monotonic();
+  }
+}
+
+/** Is the script read-only, by its own flags or by the calling command? */
+function onlyReads({ server }: CommandContext, argv: Argv): boolean {
+  const name = argv.lower(0);
+  if (name.endsWith(READER_BODY)) return true;
+  const which = scriptOf(argv).name;
+  if (name.startsWith('fcall')) return server.functions.find(which)?.flags.includes('no-writes') ?? false;
+  return server.scripts.get(which)?.flags.noWrites ?? false;
+}
+
+function functionNamed(c: CommandContext, name: string): Pick<KnownScript, 'script' | 'flags'> {
+  const found = c.server.functions.find(name);
+  if (found === undefined) throw NO_FUNCTION;
+  const { script, flags } = found;
+  return {
+    script,
+    flags: { none: false, noWrites: flags.includes('no-writes'), noCluster: flags.includes('no-cluster') },
+  };
+}
+
+function body(c: CommandContext): void {
+  const { argv, keys, out, server } = c;
+  const { scripts } = server;
+  const fixed = fixedAt(argv);
+  const called = scriptOf(argv);
+  const sha = called.name;
+  const command = c.table.find(argv)!.name;
+  const isFunction = command.startsWith('fcall');
+  const known = isFunction ? functionNamed(c, sha) : scripts.get(sha);
+  if (known === undefined) {
+    const { client } = c;
+    if (scripts.isAlone || client.soughtScripts?.has(sha)) throw NO_SCRIPT;
+    client.soughtScripts ??= new Set();
+    client.soughtScripts.add(sha);
+    throw new RunAgain(scripts.find(sha));
+  }
+  const { flags } = known;
+  const asReader = command.endsWith(READER_BODY);
+  if (flags.noCluster && server.config.bool('cluster-enabled'))
+    throw new ReplyError("ERR Can not run script on cluster, 'no-cluster' flag is set.");
+  if (asReader && !flags.none && !flags.noWrites)
+    throw new ReplyError('ERR Can not execute a script with write flag using *_ro command.');
+  const firstKey = fixed + FIRST_KEY;
+  const seed = argv.int(fixed + SEED);
+  const nextTick = () => new Promise<void>((resolve) => server.timers.endOfTick(resolve));
+  // a script from another node waits for the one that is paused
+  if (scripts.busy !== null && scripts.busy.client !== c.client) throw new RunAgain(nextTick());
+  const paused = scripts.goOn(c.client, keys.stats.events);
+  if (paused?.killed) throw KILLED;
+  const before = paused?.run as Run | undefined;
+  const run =
+    paused?.isFresh && before !== undefined
+      ? before
+      : new Run(c, argv.int(fixed + DB), seed, argv.int(fixed + TIME), asReader || flags.noWrites, called, before);
+  const isAlone = c.whole === argv;
+  try {
+    const firstArg = firstKey + argv.int(fixed + KEYS);
+    const how = { name: sha, args: argv, firstKey, firstArg, seed, resp3: out.resp3 };
+    if (run === before) run.goesOn();
+    const reply = paused?.isFresh ? scripts.vm.resume() : scripts.vm.run(known.script, how, run);
+    if (reply === null) {
+      const call = isFunction ? [argv.str(0).slice(0, -BODY.length), sha, ...argv.strings(fixed + KEYS)] : null;
+      scripts.pause(c.client, run, call, run.began, keys.stats.events);
+      throw new RunAgain(nextTick());
+    }
+    if (reply.buf[reply.start] === ERROR) {
+      let text = reply.buf.latin1Slice(reply.start, reply.end);
+      if (text[1] === ' ') text = NAMELESS + text.slice(1);
+      run.replied(text.trimEnd());
+      out.raw(text);
+    } else out.rawBytes(reply.buf, reply.start, reply.end);
+    scripts.waited.delete(c.client);
+  } catch (error) {
+    // a key that it has needed from disk will be in memory when it runs again
+    if (error === MISS) addKeys(c, [[keys.names.indexOf(keys.missing!.db), keys.missing!.key]]);
+    if ((error === TOO_LONG || (error instanceof TooMuch && run.mayBeUndone)) && isAlone) keys.undo.takeBack();
+    throw error;
+  } finally {
+    run.nameKeys();
+  }
+}
+
+// ---------------------------------------------------------------------- SCRIPT
+
+function load(c: CommandContext): void {
+  const { buf, offsets } = c.argv;
+  c.out.bulk(c.server.scripts.add(buf.subarray(offsets[4], offsets[5]), true).sha);
+}
+
+function exists(c: CommandContext): void {
+  const { argv, out, server } = c;
+  const { scripts } = server;
+  const list = argv.strings(2);
+  const unknown = scripts.isAlone ? [] : list.filter((sha) => scripts.get(sha) === undefined);
+  const reply = (w: typeof out) => {
+    w.array(list.length);
+    for (const sha of list) w.int(scripts.get(sha) === undefined ? 0 : 1);
+  };
+  if (unknown.length === 0) reply(out);
+  else c.defer(Promise.all(unknown.map((sha) => scripts.find(sha))).then(() => reply));
+}
+
+function flush(c: CommandContext): void {
+  const { argv, server } = c;
+  if (argv.argc > 3 || (argv.argc === 3 && !argv.is(2, 'SYNC') && !argv.is(2, 'ASYNC')))
+    throw new ReplyError('ERR SCRIPT FLUSH only support SYNC|ASYNC option');
+  c.defer(server.scripts.forgetAll().then(() => (out) => out.ok()));
+}
+
+function debug(c: CommandContext): void {
+  const { argv, out } = c;
+  if (argv.is(2, 'NO')) out.ok();
+  else if (argv.is(2, 'YES') || argv.is(2, 'SYNC')) throw new ReplyError('ERR there is no debugger for scripts');
+  else throw new ReplyError('ERR Use SCRIPT DEBUG YES/SYNC/NO');
+}
+
+function kill(c: CommandContext): void {
+  c.server.scripts.kill(false);
+  c.out.ok();
+}
+
+// ---------------------------------------------------------------------- the table
+
+const COMMON = {
+  categories: ['scripting'],
+  group: 'scripting',
+} as const;
+
+const WHAT = { source: 'a script', sha: 'a script that is known by its SHA1', function: 'a function' };
+const FIRST = { source: 'script', sha: 'sha1', function: 'function' };
+
+export function evaluating(name: string, how: By, readOnly: boolean): CommandSpec[] {
+  const spec: CommandSpec = {
+    ...COMMON,
+    name,
+    arity: -3,
+    flags: readOnly
+      ? ['readonly', 'noscript', 'stale', 'skip_monitor', 'no_mandatory_keys', 'movablekeys']
+      : ['noscript', 'stale', 'skip_monitor', 'no_mandatory_keys', 'movablekeys'],
+    keys: [
+      {
+        flags: readOnly ? ['RO', 'access'] : ['RW', 'access', 'update'],
+        notes:
+          how === 'sha'
+            ? undefined
+            : `We cannot tell how the keys will be used so we assume the worst, ${readOnly ? 'RO and ACCESS' : 'RW and UPDATE'}`,
+        begin: 2,
+        keynum: { at: 0, first: 1, step: 1 },
+      },
+    ],
+    summary: `Runs ${WHAT[how]}${readOnly ? ' that only reads' : ''}.`,
+    since: readOnly || how === 'function' ? '7.0.0' : '2.6.0',
+    complexity: `Depends on the ${how === 'function' ? 'function' : 'script'} that is executed.`,
+    syntax: `${FIRST[how]} numkeys [key [key ...]] [arg [arg ...]]`,
+    becomes: becomes(how),
+    handler: (c) => {
+      // within EXEC errors were not reported earlier
+      bodyOf(c, how);
+    },
+  };
+  return [
+    spec,
+    {
+      ...COMMON,
+      name: `${name}${BODY}`,
+      internal: name,
+      arity: -7,
+      flags: ['write', 'skip_monitor', 'skip_slowlog'],
+      follows: true,
+      asSent,
+      getKeys: keysOfBody,
+      withKeys,
+      withRights,
+      onlyReads,
+      summary: `What ${name.toUpperCase()} becomes.`,
+      since: '2.6.0',
+      complexity: '',
+      syntax: '',
+      handler: (c) => noted(c.keys, () => body(c)),
+    },
+  ];
+}
+
+export const scriptingCommands: CommandSpec[] = [
+  ...evaluating('eval', 'source', false),
+  ...evaluating('evalsha', 'sha', false),
+  ...evaluating('eval_ro', 'source', true),
+  ...evaluating('evalsha_ro', 'sha', true),
+  container('script', 'scripting', '2.6.0', 'Scripts that the server knows.', [
+    {
+      ...COMMON,
+      name: 'load',
+      arity: 3,
+      flags: ['noscript', 'stale'],
+      summary: 'Keeps a script, and gives its SHA1.',
+      since: '2.6.0',
+      complexity: 'O(N) with N being the length in bytes of the script body.',
+      syntax: 'script',
+      tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
+      handler: load,
+    },
+    {
+      ...COMMON,
+      name: 'exists',
+      arity: -3,
+      flags: ['noscript'],
+      summary: 'Tells which scripts are known.',
+      since: '2.6.0',
+      complexity:
+        'O(N) with N being the number of scripts to check (so checking a single script is an O(1) operation).',
+      syntax: 'sha1 [sha1 ...]',
+      tips: ['request_policy:all_shards', 'response_policy:agg_logical_and'],
+      handler: exists,
+    },
+    {
+      ...COMMON,
+      name: 'flush',
+      arity: -2,
+      flags: ['noscript'],
+      summary: 'Forgets all scripts.',
+      since: '2.6.0',
+      complexity: 'O(N) with N being the number of scripts in cache',
+      syntax: '[ASYNC | SYNC]',
+      tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
+      history: [['6.2.0', 'Added the `ASYNC` and `SYNC` flushing mode modifiers.']],
+      handler: flush,
+    },
+    {
+      ...COMMON,
+      name: 'kill',
+      arity: 2,
+      flags: ['noscript', 'allow_busy'],
+      summary: 'Ends the script that runs.',
+      since: '2.6.0',
+      complexity: 'O(1)',
+      syntax: '',
+      tips: ['request_policy:all_shards', 'response_policy:one_succeeded'],
+      handler: kill,
+    },
+    {
+      ...COMMON,
+      name: 'debug',
+      arity: 3,
+      flags: ['noscript'],
+      summary: 'There is no debugger: NO is all that it takes.',
+      since: '3.2.0',
+      complexity: 'O(1)',
+      syntax: '<YES | SYNC | NO>',
+      handler: debug,
+    },
+    helpCommand('scripting', '5.0.0', ['scripting']),
+  ]),
+];

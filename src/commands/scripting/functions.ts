@@ -1,0 +1,283 @@
+/** FUNCTION and FCALL (https://redis.io/docs/latest/develop/interact/programmability/functions-intro/). */
+
+import { ByteReader } from '../../base/bytes.ts';
+import { ReplyError } from '../../base/errors.ts';
+import { globMatch } from '../../base/glob.ts';
+import { framed, readString, verifyDump, writeString } from '../../rdb/encoding.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import type { Library } from '../../session/functions.ts';
+import { wrongArguments } from '../core/args.ts';
+import { informed, replyInformed } from '../core/barrier-replies.ts';
+import { whoIs } from '../core/client-line.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { container, helpCommand } from '../core/help.ts';
+import { evaluating } from './eval.ts';
+
+const ENGINE = 'LUA';
+/** Precedes each library in a dump. */
+const RDB_FUNCTION = 245;
+/** Version and checksum at the end. */
+const DUMP_END_BYTES = 10;
+
+/** Changes the libraries, after this node has learnt those of the others. */
+function change(c: CommandContext, work: (by: string) => Promise<(out: ReplyWriter) => void>): void {
+  c.server.coverage.mustHaveJoined();
+  c.server.router?.cluster.mustBeMember();
+  const [by, heard] = [whoIs(c.client), informed(c)];
+  c.defer(heard === null ? work(by) : heard.then(() => work(by)));
+}
+
+const ok = (out: ReplyWriter) => out.ok();
+
+function load(c: CommandContext): void {
+  const { argv, server } = c;
+  let replace = false;
+  const last = argv.argc - 1;
+  for (let i = 2; i < last; i++) {
+    if (!argv.is(i, 'REPLACE')) throw new ReplyError(`ERR Unknown option given: ${argv.str(i)}`);
+    replace = true;
+  }
+  const source = Buffer.from(argv.str(last), 'latin1');
+  const { functions } = server;
+  const library = functions.prepare(source);
+  change(c, async (by) => {
+    if (!replace && functions.libraries.has(library.name))
+      throw new ReplyError(`ERR Library '${library.name}' already exists`);
+    await functions.keep([library], [], by);
+    return (out) => out.bulk(library.name);
+  });
+}
+
+function remove(c: CommandContext): void {
+  const name = c.argv.str(2);
+  const { functions } = c.server;
+  change(c, async (by) => {
+    if (!functions.libraries.has(name)) throw new ReplyError('ERR Library not found');
+    await functions.keep([], [name], by);
+    return ok;
+  });
+}
+
+function flush(c: CommandContext): void {
+  const { argv, server } = c;
+  if (argv.argc > 3) throw wrongArguments(c);
+  if (argv.argc === 3 && !argv.is(2, 'SYNC') && !argv.is(2, 'ASYNC'))
+    throw new ReplyError('ERR FUNCTION FLUSH only supports SYNC|ASYNC option');
+  const { functions } = server;
+  change(c, async (by) => {
+    await functions.keep([], [...functions.libraries.keys()], by);
+    return ok;
+  });
+}
+
+function list(c: CommandContext): void {
+  const { argv, server } = c;
+  let withCode = false;
+  let pattern: string | null = null;
+  for (let i = 2; i < argv.argc; i++) {
+    if (!withCode && argv.is(i, 'WITHCODE')) withCode = true;
+    else if (pattern === null && argv.is(i, 'LIBRARYNAME')) {
+      if (i + 1 >= argv.argc) throw new ReplyError('ERR library name argument was not given');
+      pattern = argv.str(++i);
+    } else throw new ReplyError(`ERR Unknown argument ${argv.str(i)}`);
+  }
+  const isShown = ({ name }: Library) => pattern === null || globMatch(pattern.toLowerCase(), name.toLowerCase());
+  const { functions } = server;
+  replyInformed(c, (out) => writeLibraries(out, [...functions.libraries.values()].filter(isShown), withCode));
+}
+
+function writeLibraries(out: ReplyWriter, shown: readonly Library[], withCode: boolean): void {
+  out.array(shown.length);
+  for (const { name, functions, source } of shown) {
+    out.map(withCode ? 4 : 3);
+    out.bulk('library_name');
+    out.bulk(name);
+    out.bulk('engine');
+    out.bulk(ENGINE);
+    out.bulk('functions');
+    out.array(functions.length);
+    for (const f of functions) {
+      out.map(3);
+      out.bulk('name');
+      out.bulk(f.name);
+      out.bulk('description');
+      if (f.description === null) out.nil();
+      else out.bulk(f.description);
+      out.bulk('flags');
+      out.set(f.flags.length);
+      for (const flag of f.flags) out.simple(flag);
+    }
+    if (!withCode) continue;
+    out.bulk('library_code');
+    out.bulkBytes(source);
+  }
+}
+
+function stats(c: CommandContext): void {
+  const { out, server } = c;
+  const { busy } = server.scripts;
+  if (busy !== null && busy.call === null) throw server.scripts.busyFor(c.client)!;
+  out.map(2);
+  out.bulk('running_script');
+  if (busy === null) out.nil();
+  else {
+    const call = busy.call!;
+    out.map(3);
+    out.bulk('name');
+    out.bulk(call[1]);
+    out.bulk('command');
+    out.array(call.length);
+    for (const word of call) out.bulk(word);
+    out.bulk('duration_ms');
+    out.int(Math.floor(server.clock.monotonic() - busy.began));
+  }
+  out.bulk('engines');
+  out.map(1);
+  out.bulk(ENGINE);
+  out.map(2);
+  out.bulk('libraries_count');
+  out.int(server.functions.libraries.size);
+  out.bulk('functions_count');
+  out.int(server.functions.count);
+}
+
+function dump(c: CommandContext): void {
+  const { libraries } = c.server.functions;
+  replyInformed(c, (out) => {
+    const payload = framed((w) => {
+      for (const { source } of libraries.values()) {
+        w.u8(RDB_FUNCTION);
+        writeString(w, source.latin1Slice());
+      }
+    });
+    out.bulkBytes(payload);
+  });
+}
+
+function restore(c: CommandContext): void {
+  const { argv, server } = c;
+  const { functions } = server;
+  if (argv.argc > 4) throw wrongArguments(c);
+  const how = argv.argc > 3 ? argv.lower(3) : 'append';
+  if (!['append', 'replace', 'flush'].includes(how))
+    throw new ReplyError('ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.');
+  const payload = Buffer.from(argv.str(2), 'latin1');
+  if (!verifyDump(payload)) throw new ReplyError('ERR DUMP payload version or checksum are wrong');
+  const r = new ByteReader(payload, 0, payload.length - DUMP_END_BYTES);
+  const libraries: Library[] = [];
+  while (!r.done) {
+    if (r.u8() !== RDB_FUNCTION) throw new ReplyError('ERR given type is not a function');
+    const source = readString(r);
+    if (source === null) throw new ReplyError('ERR failed loading the given functions payload');
+    libraries.push(functions.prepare(Buffer.from(source, 'latin1')));
+  }
+  change(c, async (by) => {
+    const there = libraries.find((l) => functions.libraries.has(l.name));
+    if (how === 'append' && there !== undefined) throw new ReplyError(`ERR Library ${there.name} already exists`);
+    await functions.keep(libraries, how === 'flush' ? [...functions.libraries.keys()] : [], by);
+    return ok;
+  });
+}
+
+function kill(c: CommandContext): void {
+  c.server.scripts.kill(true);
+  c.out.ok();
+}
+
+const COMMON = { categories: ['scripting'], group: 'scripting', since: '7.0.0' } as const;
+const ALL = ['request_policy:all_shards', 'response_policy:all_succeeded'];
+
+export const functionCommands: CommandSpec[] = [
+  ...evaluating('fcall', 'function', false),
+  ...evaluating('fcall_ro', 'function', true),
+  container('function', 'scripting', '7.0.0', 'Libraries of functions.', [
+    {
+      ...COMMON,
+      name: 'load',
+      arity: -3,
+      flags: ['write', 'denyoom', 'noscript'],
+      summary: 'Keeps a library, and gives its name.',
+      complexity: 'O(1) (considering compilation time is redundant)',
+      syntax: '[REPLACE] function-code',
+      tips: ALL,
+      handler: load,
+    },
+    {
+      ...COMMON,
+      name: 'delete',
+      arity: 3,
+      flags: ['write', 'noscript'],
+      summary: 'Deletes a library.',
+      complexity: 'O(1)',
+      syntax: 'library-name',
+      tips: ALL,
+      handler: remove,
+    },
+    {
+      ...COMMON,
+      name: 'flush',
+      arity: -2,
+      flags: ['write', 'noscript'],
+      summary: 'Deletes all libraries.',
+      complexity: 'O(N) where N is the number of functions deleted',
+      syntax: '[ASYNC | SYNC]',
+      tips: ALL,
+      handler: flush,
+    },
+    {
+      ...COMMON,
+      name: 'list',
+      arity: -2,
+      flags: ['noscript'],
+      summary: 'Lists the libraries with their functions.',
+      complexity: 'O(N) where N is the number of functions',
+      syntax: '[LIBRARYNAME library-name-pattern] [WITHCODE]',
+      tips: ['nondeterministic_output_order'],
+      handler: list,
+    },
+    {
+      ...COMMON,
+      name: 'stats',
+      arity: 2,
+      flags: ['noscript', 'allow_busy'],
+      summary: 'Tells how many libraries and functions there are.',
+      complexity: 'O(1)',
+      syntax: '',
+      tips: ['nondeterministic_output', 'request_policy:all_shards', 'response_policy:special'],
+      handler: stats,
+    },
+    {
+      ...COMMON,
+      name: 'kill',
+      arity: 2,
+      flags: ['noscript', 'allow_busy'],
+      summary: 'Ends the function that runs.',
+      complexity: 'O(1)',
+      syntax: '',
+      tips: ['request_policy:all_shards', 'response_policy:one_succeeded'],
+      handler: kill,
+    },
+    {
+      ...COMMON,
+      name: 'dump',
+      arity: 2,
+      flags: ['noscript'],
+      summary: 'Gives all libraries in a form that RESTORE takes.',
+      complexity: 'O(N) where N is the number of functions',
+      syntax: '',
+      handler: dump,
+    },
+    {
+      ...COMMON,
+      name: 'restore',
+      arity: -3,
+      flags: ['write', 'denyoom', 'noscript'],
+      summary: 'Brings back the libraries of a dump.',
+      complexity: 'O(N) where N is the number of functions on the payload',
+      syntax: 'serialized-value [FLUSH | APPEND | REPLACE]',
+      tips: ALL,
+      handler: restore,
+    },
+    helpCommand('scripting', '7.0.0', ['scripting']),
+  ]),
+];

@@ -1,0 +1,471 @@
+/**
+ * MULTI, EXEC, DISCARD, WATCH and UNWATCH (https://redis.io/docs/latest/develop/interact/transactions/).
+ *
+ * EXEC is one command over all keys of the queued ones: it is placed, waits for its keys, and is replicated, refused
+ * and undone as one, like any other command. For that another command runs in its place that has everything in its
+ * arguments (`BODY`), and can be sent to another node.
+ *
+ * A watched key has a *mark*: whether it existed, and the hash of its context, which every write changes. EXEC compares
+ * the mark when it has all keys to itself. If its own writes had to be undone first, the mark has changed too, and the
+ * client is told of a conflict, after which it will try again.
+ */
+import { ReplyError, TooMuch, writesTooMuch } from '../../base/errors.ts';
+import { addHash, hash52 } from '../../base/hash.ts';
+import { NONE, SET, ZSET } from '../../crdt/core/kinds.ts';
+import { Argv } from '../../resp/argv.ts';
+import { slotOf } from '../../ring/slots.ts';
+import type { Client } from '../../session/client.ts';
+import { Transaction, type Watched } from '../../session/transaction.ts';
+import { type Database, type Keyspace, MISS } from '../../store/memory/keyspace.ts';
+import type { StoredKey } from '../../store/memory/stored-key.ts';
+import { deadlineOf } from '../../store/write/collections.ts';
+import { denialOf, deniedSince, optionDenied, remember, withRights } from '../core/acl-check.ts';
+import { type CommandContext, family, type NeededKey, RunAgain } from '../core/command.ts';
+import type { Command, CommandTable } from '../core/table.ts';
+
+const NESTED = new ReplyError('ERR MULTI calls can not be nested');
+const WATCH_INSIDE = new ReplyError('ERR WATCH inside MULTI is not allowed');
+const NO_MULTI = (name: string) => new ReplyError(`ERR ${name} without MULTI`);
+const ABORTED = new ReplyError('EXECABORT Transaction discarded because of previous errors.');
+const NOT_INSIDE = new ReplyError('ERR Command not allowed inside a transaction');
+const TOO_LARGE = new ReplyError('ERR the transaction is larger than client-query-buffer-limit');
+
+/** These are not queued between MULTI and EXEC. */
+const AT_ONCE = new Set(['multi', 'exec', 'discard', 'watch', 'quit', 'reset']);
+/** Commands about the connection that any node could answer. */
+const ANYWHERE = new Set(['ping', 'echo']);
+
+const BODY_MARK = '|body';
+/** The command that runs in place of EXEC. Its name begins with EXEC as the client wrote it. */
+export const BODY = `exec${BODY_MARK}`;
+const REFUSED = 'exec|refused';
+/** The most members of a set that a mark includes. */
+const MOST_MARKED = 512;
+const ANY_MARK = '*';
+/** The command that returns the marks of keys. */
+export const MARKS = 'watch|marks';
+
+// ---------------------------------------------------------------------- queueing
+
+/** Is the connection's command queued until EXEC? */
+export function isQueued(client: Client, command: Command): boolean {
+  return client.transaction !== null && !AT_ONCE.has(command.spec.name);
+}
+
+/** Queues a command whose name and arity are valid. */
+export function queue({ client, keys, server }: CommandContext, command: Command, argv: Argv): void {
+  const transaction = client.transaction!;
+  if (command.spec.flags.includes('no_multi')) throw NOT_INSIDE;
+  const own = argv.copy();
+  transaction.bytes += own.buf.length;
+  if (transaction.bytes > server.config.num('client-query-buffer-limit')) throw TOO_LARGE;
+  if (transaction.bytes > server.memory.command) throw writesTooMuch(server.memory.command);
+  transaction.parts.push({ db: transaction.db, argv: own });
+  const { group, name } = command.spec;
+  // messages can be published from any node; users belong to this node
+  const isOwn = group === 'pubsub' ? name !== 'publish' : group === 'connection' && !ANYWHERE.has(name);
+  if (isOwn || command.fullName.startsWith('acl|')) transaction.own = true;
+  if (name !== 'select') return;
+  const db = own.int(1);
+  if (db >= 0 && db < keys.names.length) transaction.db = db;
+}
+
+/** Ends what MULTI has begun. */
+export function endTransaction(client: Client): void {
+  client.transaction = null;
+  client.watched = null;
+}
+
+/** Drops the transaction because EXEC itself is refused. Returns the error for the client. */
+export function abandonTransaction(client: Client, why: string): string {
+  endTransaction(client);
+  return `EXECABORT Transaction discarded because of: ${why.replace(/^ERR /, '')}`;
+}
+
+// ---------------------------------------------------------------------- EXEC
+
+/** Replaces a queued command that its client may no longer run. It only replies the error. */
+function refusedPart(why: string): Argv {
+  return Argv.from([REFUSED, why]);
+}
+
+/** The form in which EXEC runs a queued command. The client's rights may have changed since. */
+function asAllowed(c: CommandContext, part: Argv): Argv {
+  const { client, table } = c;
+  if (client.mayAll) return part;
+  const user = client.user!;
+  const command = table.resolve(part)!;
+  const denial = denialOf(user, command, part, table);
+  if (denial !== null) {
+    remember(c, denial, 'multi', user.name);
+    return refusedPart(deniedSince(denial));
+  }
+  const option = optionDenied(user, command, part);
+  return option === null ? withRights(client, command, part) : refusedPart(option);
+}
+
+/** Combines the queued commands into the arguments of one command. Throws if it may not run. */
+export function takeTransaction(c: CommandContext): { argv: Argv; own: boolean } {
+  const { client } = c;
+  const { transaction, watched } = client;
+  if (transaction === null) throw NO_MULTI('EXEC');
+  endTransaction(client);
+  if (transaction.failed) throw ABORTED;
+  const list: (string | Argv)[] = [c.argv.str(0) + BODY_MARK, String(watched?.length ?? 0)];
+  for (const { db, key, mark } of watched ?? []) list.push(String(db), key, mark);
+  for (const { db, argv } of transaction.parts) {
+    const part = asAllowed(c, argv);
+    list.push(String(db), String(part.argc), part);
+  }
+  return { argv: Argv.join(list), own: transaction.own };
+}
+
+/**
+ * Visits the watched keys, then the queued commands, with the position of the key, or of the name and the number of
+ * arguments.
+ */
+function walk(
+  argv: Argv,
+  watched: (db: number, key: number) => void,
+  part: (db: number, from: number, argc: number) => void,
+): void {
+  let at = 2;
+  for (let n = argv.int(1); n > 0; n--, at += 3) watched(argv.int(at), at + 1);
+  while (at < argv.argc) {
+    const argc = argv.int(at + 1);
+    part(argv.int(at), at + 2, argc);
+    at += 2 + argc;
+  }
+}
+
+function keysOfBody(argv: Argv, table: CommandTable): number[] {
+  const positions: number[] = [];
+  const databases = new Map<number, number>();
+  const add = (db: number, i: number) => {
+    positions.push(i);
+    databases.set(i, db);
+  };
+  walk(argv, add, (db, from, argc) => {
+    const part = argv.part(from, argc);
+    const command = table.resolve(part);
+    for (const i of (command !== null && table.keyPositions(command.spec, part)) || [])
+      add(part.databaseOf(i, db), from + i);
+  });
+  argv.databases = databases;
+  return positions;
+}
+
+function body(c: CommandContext): void {
+  const { argv, out, keys } = c;
+  needAll(c);
+  let isChanged = false;
+  walk(
+    argv,
+    (db, i) => {
+      if (!isSame(argv.str(i + 1), markOf(keys, keys.names[db], argv.str(i), argv.slot(i)))) isChanged = true;
+    },
+    () => {},
+  );
+  if (isChanged) {
+    out.nilArray();
+    return;
+  }
+  const parts = partsOf(argv);
+  out.array(parts.length);
+  // a script may need more keys, and commands on all keys wait for the replay: then everything runs again. What copies
+  // one key to another may write too much
+  const mayBeUndone = ([, part]: [number, Argv]) => {
+    const spec = c.table.resolve(part)?.spec;
+    const copies = (spec?.keys?.length ?? 0) > 1;
+    return copies || spec?.withKeys !== undefined || spec?.findsKeys === true || spec?.follows === true;
+  };
+  if (!parts.some(mayBeUndone)) {
+    c.inOne(parts, Number.POSITIVE_INFINITY);
+    return;
+  }
+  noted(keys, () => {
+    try {
+      c.inOne(parts, c.server.memory.command);
+    } catch (error) {
+      if (error instanceof TooMuch) keys.undo.takeBack();
+      throw error;
+    }
+  });
+}
+
+/** EXEC as its client has sent it. */
+export function execAsSent(body: Argv): Argv {
+  return Argv.from([body.str(0).slice(0, -BODY_MARK.length)]);
+}
+
+/** The commands of a transaction, in the form in which EXEC runs them. */
+export function partsOf(argv: Argv): [db: number, part: Argv][] {
+  const parts: [db: number, part: Argv][] = [];
+  walk(
+    argv,
+    () => {},
+    (db, from, argc) => parts.push([db, argv.part(from, argc)]),
+  );
+  return parts;
+}
+
+/** Does a command write, or tell others something? */
+export function mayWrite(c: CommandContext, command: Command, argv: Argv): boolean {
+  const { flags, onlyReads } = command.spec;
+  return (command.write || flags.includes('may_replicate')) && !onlyReads?.(c, argv);
+}
+
+function onlyReads(c: CommandContext, argv: Argv): boolean {
+  return partsOf(argv).every(([, part]) => !mayWrite(c, c.table.resolve(part)!, part));
+}
+
+/** Adds keys that a part turned out to need. They are listed like watched ones, with a mark that always matches. */
+function withKeys(argv: Argv, more: readonly NeededKey[]): Argv {
+  const list: (string | Argv)[] = [argv.str(0), String(argv.int(1) + more.length)];
+  for (const [db, key] of more) list.push(String(db), key, ANY_MARK);
+  return Argv.join([...list, argv.part(2, argv.argc - 2)]);
+}
+
+/** The keys that a command names, with the number of their database. */
+export function namedBy(whole: Argv, table: CommandTable): Set<string> {
+  const positions = table.keyPositions(table.find(whole)!.spec, whole) ?? [];
+  return new Set(positions.map((i) => `${whole.databases!.get(i)}:${whole.str(i)}`));
+}
+
+/** Adds keys to the present command, for this run and later ones. */
+export function addKeys(c: CommandContext, more: readonly NeededKey[]): void {
+  const { whole, table } = c;
+  const { buf, offsets, argc } = table.find(whole)!.spec.withKeys!(whole, more);
+  whole.buf = buf;
+  whole.offsets = offsets;
+  whole.argc = argc;
+  whole.databases = null;
+}
+
+/**
+ * A part of the present command turned out to need these keys. If other nodes must be asked, the whole command runs
+ * again.
+ */
+export function needKeys(c: CommandContext, keys: Iterable<string>): void {
+  const db = c.keys.names.indexOf(c.db);
+  const named = namedBy(c.whole, c.table);
+  const more = [...new Set(keys)].filter((key) => !named.has(`${db}:${key}`));
+  if (more.length === 0) return;
+  addKeys(
+    c,
+    more.map((key) => [db, key]),
+  );
+  if (!more.every((key) => c.mayAlsoUse(c.db, key, slotOf(key)))) throw new RunAgain();
+}
+
+/** A single node only notes a command's changes if the command may fail halfway. */
+export function noted(keys: Keyspace, run: () => void): void {
+  const { undoLog } = keys;
+  if (undoLog.isOn) {
+    run();
+    return;
+  }
+  undoLog.begin();
+  try {
+    run();
+  } catch (error) {
+    // if the command runs again, everything is undone
+    if (error !== MISS && !(error instanceof RunAgain)) undoLog.forget(undoLog.take());
+    throw error;
+  }
+  undoLog.forget(undoLog.take());
+}
+
+/** Loads all keys into memory before anything is done. */
+function needAll(c: CommandContext): void {
+  const { argv, keys, table } = c;
+  for (const i of keysOfBody(argv, table)) {
+    const place = { db: keys.names[argv.databases!.get(i)!], key: argv.str(i), slot: argv.slot(i) };
+    if (!keys.isResident(place.db, place.key, place.slot)) keys.miss(place);
+  }
+}
+
+// ---------------------------------------------------------------------- WATCH
+
+function markOf(keys: Keyspace, db: Database, key: string, slot: number): string {
+  keys.watchedAt = keys.seconds;
+  const o = keys.object(db, key, slot);
+  if (o === null || o.type === NONE) return `-${o?.contextHash() ?? 0}`;
+  // an expired key will be removed, which is no visible change
+  if (!keys.isLive(o)) return '-';
+  return `${o.contextHash()}${o.type === SET || o.type === ZSET ? membersMark(o) : ''}`;
+}
+
+/**
+ * Adding an existing member again is an event, so that it survives concurrent removals. But Redis does not count it as
+ * a write. So the marks of small sets include their members.
+ */
+function membersMark(o: StoredKey): string {
+  const items = o.state!.itemsOf(o.type)!;
+  if (items.size > MOST_MARKED) return '';
+  let sum = hash52(`${o.type} ${deadlineOf(o)}`);
+  items.walk(0, 1, ({ field, num }) => {
+    sum = addHash(sum, hash52(`${field} ${num}`));
+  });
+  return `=${sum}`;
+}
+
+/** Has nobody written to the key between two marks? The trace of a deletion may be gone by now. */
+function isSame(before: string, now: string): boolean {
+  return (
+    before === ANY_MARK ||
+    before === now ||
+    (before.startsWith('-') && (now === '-0' || (before === '-' && now.startsWith('-')))) ||
+    (before.includes('=') && before.split('=')[1] === now.split('=')[1])
+  );
+}
+
+function marks(c: CommandContext): void {
+  const { argv, out, keys, db } = c;
+  const list = Array.from({ length: argv.argc - 1 }, (_, i) => markOf(keys, db, argv.str(i + 1), argv.slot(i + 1)));
+  out.array(list.length);
+  for (const mark of list) out.bulk(mark);
+}
+
+function watch(c: CommandContext): void {
+  const { argv, client, keys, db, server } = c;
+  if (client.transaction !== null) throw WATCH_INSIDE;
+  const names = argv.strings(1);
+  const number = client.db;
+  const add = (mark: string, i: number) => {
+    const watched: Watched = { db: number, key: names[i], mark };
+    client.watched ??= [];
+    client.watched.push(watched);
+  };
+  if (server.router === null || server.router.cluster.isAlone) {
+    names.map((key, i) => markOf(keys, db, key, argv.slot(i + 1))).forEach(add);
+    c.out.ok();
+    return;
+  }
+  c.defer(
+    server.ask(Argv.from([MARKS, ...names]), number, 2).then((reply) => {
+      const text = reply.toString('latin1');
+      if (text.startsWith('-')) throw new ReplyError(text.slice(1, -2));
+      [...text.matchAll(/\$\d+\r\n(.*)\r\n/g)].forEach((m, i) => {
+        add(m[1], i);
+      });
+      return (out) => out.ok();
+    }),
+  );
+}
+
+// ---------------------------------------------------------------------- the table
+
+export const transactionCommands = family({ group: 'transactions', categories: ['transaction'] }, [
+  {
+    name: 'multi',
+    arity: 1,
+    flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
+    summary: 'Begins a transaction: commands are queued until EXEC.',
+    since: '1.2.0',
+    complexity: 'O(1)',
+    syntax: '',
+    handler: (c) => {
+      if (c.client.transaction !== null) throw NESTED;
+      c.client.transaction = new Transaction(c.client.db);
+      c.out.ok();
+    },
+  },
+  {
+    name: 'exec',
+    arity: 1,
+    flags: ['noscript', 'loading', 'stale', 'skip_slowlog'],
+    summary: 'Runs all queued commands as one.',
+    since: '1.2.0',
+    complexity: 'Depends on the commands',
+    syntax: '',
+    handler: () => {
+      throw NO_MULTI('EXEC');
+    },
+  },
+  {
+    name: 'discard',
+    arity: 1,
+    flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
+    summary: 'Forgets what has been queued, and what is watched.',
+    since: '2.0.0',
+    complexity: 'O(N), where N is the number of queued commands',
+    syntax: '',
+    handler: (c) => {
+      if (c.client.transaction === null) throw NO_MULTI('DISCARD');
+      endTransaction(c.client);
+      c.out.ok();
+    },
+  },
+  {
+    name: 'watch',
+    arity: -2,
+    flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
+    follows: true,
+    own: true,
+    keys: [{ flags: ['RO'], begin: 1, range: { last: -1, step: 1 } }],
+    summary: 'Lets the next EXEC do nothing if somebody writes to one of these keys before it.',
+    since: '2.2.0',
+    complexity: 'O(1) for every key',
+    syntax: 'key [key ...]',
+    handler: watch,
+  },
+  {
+    name: 'unwatch',
+    arity: 1,
+    flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
+    summary: 'Forgets what is watched.',
+    since: '2.2.0',
+    complexity: 'O(1)',
+    syntax: '',
+    handler: (c) => {
+      c.client.watched = null;
+      c.out.ok();
+    },
+  },
+  {
+    name: BODY,
+    internal: 'exec',
+    arity: -2,
+    flags: ['write', 'skip_monitor', 'skip_slowlog'],
+    follows: true,
+    categories: [],
+    getKeys: keysOfBody,
+    withKeys,
+    onlyReads,
+    summary: 'What EXEC becomes.',
+    since: '1.2.0',
+    complexity: 'Depends on the commands',
+    syntax: '',
+    handler: body,
+  },
+  {
+    name: REFUSED,
+    internal: 'exec',
+    arity: 2,
+    flags: ['skip_monitor', 'skip_slowlog'],
+    categories: [],
+    summary: 'What EXEC says in place of a command that has been forbidden since it was queued.',
+    since: '6.0.0',
+    complexity: 'O(1)',
+    syntax: 'error',
+    handler: (c) => {
+      throw new ReplyError(c.argv.str(1));
+    },
+  },
+  {
+    name: MARKS,
+    internal: 'watch',
+    arity: -2,
+    flags: ['readonly', 'skip_monitor', 'skip_slowlog'],
+    coordinated: true,
+    categories: [],
+    keys: [{ flags: ['RO'], begin: 1, range: { last: -1, step: 1 } }],
+    tips: ['request_policy:multi_shard'],
+    summary: 'What WATCH remembers of keys.',
+    since: '2.2.0',
+    complexity: 'O(1) for every key',
+    syntax: 'key [key ...]',
+    handler: marks,
+  },
+]);

@@ -1,0 +1,337 @@
+/**
+ * Common parts of the commands on streams and their groups: ids and ranges, the arguments of XREAD, entries in replies.
+ */
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import {
+  decodeParts,
+  FIRST_ID,
+  firstRank,
+  idAfter,
+  idBefore,
+  idIn,
+  idText,
+  LAST_ID,
+  MAX_U64,
+  makeId,
+  rankAfter,
+  rankOf,
+  type StreamId,
+} from '../../crdt/collections/stream.ts';
+import { groupIn, hasNew } from '../../crdt/collections/stream-groups.ts';
+import type { Item, Items } from '../../crdt/core/items.ts';
+import { STREAM } from '../../crdt/core/kinds.ts';
+import { Argv } from '../../resp/argv.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import { integer, integerFrom } from '../core/args.ts';
+import type { Blocks, CommandContext, CommandSpec, Handler, KeySpec } from '../core/command.ts';
+
+/**
+ * What happens to removed entries that groups still have pending: they stay pending; they are no longer pending; or
+ * only entries are removed that every group has read and acknowledged.
+ */
+export const WAYS = ['KEEPREF', 'DELREF', 'ACKED'];
+
+const INVALID_ID = new ReplyError('ERR Invalid stream ID specified as stream command argument');
+const LONGEST_ID = 127;
+
+// as strtoull reads them
+const NUMBER = /^[\t-\r ]*\+?\d+$/;
+
+function readNumber(text: string): bigint {
+  const n = NUMBER.test(text) ? BigInt(text.replace('+', '')) : -1n;
+  if (n < 0n || n > MAX_U64) throw INVALID_ID;
+  return n;
+}
+
+/**
+ * The two numbers of an id. The second is null for `ms-*`, which only XADD accepts, and `missing` if it is left out.
+ */
+export function readIdParts(text: string, missing: bigint): [ms: bigint, seq: bigint | null] {
+  if (text.length > LONGEST_ID) throw INVALID_ID;
+  const dash = text.indexOf('-');
+  if (dash < 0) return [readNumber(text), missing];
+  const seq = text.slice(dash + 1);
+  return [readNumber(text.slice(0, dash)), seq === '*' ? null : readNumber(seq)];
+}
+
+export function readId(text: string, missing = 0n): StreamId {
+  const [ms, seq] = readIdParts(text, missing);
+  if (seq === null) throw INVALID_ID;
+  return makeId(ms, seq);
+}
+
+/** Like `readId`. `-` and `+` are the first and the last possible id. */
+export function readAnyId(text: string, missing = 0n): StreamId {
+  if (text === '-') return FIRST_ID;
+  return text === '+' ? LAST_ID : readId(text, missing);
+}
+
+/** The start of a range. `(id` begins behind that id. */
+export function readStart(text: string): StreamId {
+  if (text.length < 2 || text[0] !== '(') return readAnyId(text);
+  const id = idAfter(readId(text.slice(1)));
+  if (id === null) throw new ReplyError('ERR invalid start ID for the interval');
+  return id;
+}
+
+export function readEnd(text: string): StreamId {
+  if (text.length < 2 || text[0] !== '(') return readAnyId(text, MAX_U64);
+  const id = idBefore(readId(text.slice(1), MAX_U64));
+  if (id === null) throw new ReplyError('ERR invalid end ID for the interval');
+  return id;
+}
+
+// ---------------------------------------------------------------------- entries
+
+/** Writes an entry: its id, then its fields and values. */
+export function replyEntry(out: ReplyWriter, { field, data }: Item, ...more: number[]): void {
+  const parts = decodeParts(data);
+  out.array(2 + more.length);
+  out.bulk(idText(idIn(field)));
+  out.array(parts.length);
+  for (const part of parts) out.bulk(part);
+  for (const n of more) out.int(n);
+}
+
+/** Writes at most `most` entries between two ranks. */
+export function replyEntries(
+  out: ReplyWriter,
+  items: Items,
+  from: number,
+  to: number,
+  most: number,
+  back = false,
+): void {
+  let left = Math.max(0, Math.min(to - from, most));
+  out.array(left);
+  if (left > 0)
+    items.walk(back ? to - 1 : from, back ? -1 : 1, (item) => {
+      replyEntry(out, item);
+      return --left > 0;
+    });
+}
+
+/** The size of a listpack and of an entry in it, without fields and values. */
+const PIECE_HEAD_BYTES = 15;
+const ENTRY_HEAD_BYTES = 9;
+
+/** The size of a string in a listpack, with its length before and behind it. */
+function packedBytes(text: string): number {
+  const n = text.length;
+  return n + (n < 64 ? 2 : n < 4096 ? 4 : 8);
+}
+
+/** How many entries Redis would store in one node of a stream, if all were like the first. */
+export function pieceEntries(c: CommandContext, items: Items | null): number {
+  const { config } = c.server;
+  const most = config.num('stream-node-max-entries') || Infinity;
+  const limit = config.num('stream-node-max-bytes') || Infinity;
+  const first = items?.at(firstRank(items)) ?? null;
+  if (first === null) return most;
+  let own = 0;
+  let fields = 0;
+  let values = 0;
+  decodeParts(first.data).forEach((part, i) => {
+    own += part.length;
+    if (i % 2 === 0) fields += packedBytes(part);
+    else values += packedBytes(part);
+  });
+  // a node takes entries while they fit completely, and stores the names of fields once
+  const room = limit - own - PIECE_HEAD_BYTES - fields;
+  return Math.min(most, Math.max(1, Math.ceil(room / (ENTRY_HEAD_BYTES + values))));
+}
+
+/** The entry with an id; if there are several, the earliest. */
+export function entryAt(items: Items, id: StreamId): Item | null {
+  const rank = rankOf(items, id);
+  return rank < rankAfter(items, id) ? items.at(rank) : null;
+}
+
+// ---------------------------------------------------------------------- XREAD and XREADGROUP
+
+export interface Reading {
+  /** How many ms to wait while there is nothing; 0 for ever, null for not at all. */
+  block: number | null;
+  /** Infinity for all. */
+  count: number;
+  /** The group, and the consumer. */
+  group: string | null;
+  consumer: string;
+  noack: boolean;
+  /** Also deliver entries that have been pending for this many ms, as if they were claimed; null for none. */
+  claim: number | null;
+  /** The argument with the first key, and the number of keys. As many ids follow. */
+  first: number;
+  keys: number;
+}
+
+function onlyForGroups(option: string): ReplyError {
+  return new ReplyError(`ERR The ${option} option is only supported by XREADGROUP. You called XREAD instead.`);
+}
+
+/** The arguments of XREAD and XREADGROUP. */
+export function readReading(argv: Argv, grouped: boolean): Reading {
+  const reading: Reading = {
+    block: null,
+    count: Infinity,
+    group: null,
+    consumer: '',
+    noack: false,
+    claim: null,
+    first: 0,
+    keys: 0,
+  };
+  for (let i = 1; reading.first === 0; i++) {
+    const more = argv.argc - i - 1;
+    if (more > 0 && argv.is(i, 'BLOCK')) {
+      i++;
+      reading.block = integerFrom(argv, i, -Infinity, 'timeout is not an integer or out of range');
+      if (reading.block < 0) throw new ReplyError('ERR timeout is negative');
+    } else if (more > 0 && argv.is(i, 'COUNT')) reading.count = readCount(argv, ++i);
+    else if (more > 0 && argv.is(i, 'STREAMS')) {
+      if (more % 2 !== 0)
+        throw new ReplyError(
+          "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
+        );
+      reading.first = i + 1;
+      reading.keys = more / 2;
+    } else if (more > 1 && argv.is(i, 'GROUP')) {
+      if (!grouped) throw onlyForGroups('GROUP');
+      reading.group = argv.str(i + 1);
+      reading.consumer = argv.str(i + 2);
+      i += 2;
+    } else if (more >= 0 && argv.is(i, 'NOACK')) {
+      if (!grouped) throw onlyForGroups('NOACK');
+      reading.noack = true;
+    } else if (more > 0 && argv.is(i, 'CLAIM')) {
+      if (!grouped) throw onlyForGroups('CLAIM');
+      reading.claim = integerFrom(argv, ++i, -Infinity, 'min-idle-time is not an integer or out of range');
+      if (reading.claim < 0) throw new ReplyError('ERR min-idle-time must be a positive integer');
+    } else throw SYNTAX_ERROR;
+  }
+  if (grouped && reading.group === null) throw new ReplyError('ERR Missing GROUP option for XREADGROUP');
+  return reading;
+}
+
+/** Reads a COUNT. 0 and negative numbers mean no limit. */
+function readCount(argv: Argv, i: number): number {
+  const count = integer(argv, i);
+  return count <= 0 ? Infinity : count;
+}
+
+/**
+ * A client that waits for entries which others leave pending checks them again after this many ms: a tenth of the given
+ * time, within these limits.
+ */
+const MIN_LOOK_MS = 100;
+const MAX_LOOK_MS = 1000;
+
+const GROUP_GONE = 'NOGROUP the consumer group this client was blocked on no longer exists';
+const STREAM_GONE = 'UNBLOCKED the stream key no longer exists';
+
+/** How both commands wait with BLOCK. */
+export function blocks(grouped: boolean): Blocks {
+  return {
+    type: STREAM,
+    waits: (argv) => {
+      try {
+        return readReading(argv, grouped).block !== null;
+      } catch {
+        // the handler reports the error
+        return false;
+      }
+    },
+    timeoutMs: (argv) => readReading(argv, grouped).block!,
+    againMs: (argv) => {
+      const { claim } = readReading(argv, grouped);
+      return claim === null ? 0 : Math.min(MAX_LOOK_MS, Math.max(MIN_LOOK_MS, claim / 10));
+    },
+    lost: async (error, ask) => {
+      if (!grouped) return null;
+      const [, key] = /^-NOGROUP No such key '([\s\S]*)' or consumer group/.exec(error) ?? [];
+      const isThere = key !== undefined && (await ask('EXISTS', key)).latin1Slice() === ':1\r\n';
+      return isThere ? GROUP_GONE : STREAM_GONE;
+    },
+    needsKey: grouped,
+    nothingTest: grouped ? nothingForGroup : nothingForReader,
+    begun: grouped ? undefined : withLastIds,
+  };
+}
+
+function nothingForGroup(argv: Argv): (key: string, items: Items) => boolean {
+  const { group: name, claim } = readReading(argv, true);
+  return (_, items) => {
+    const group = groupIn(items, name!);
+    return claim === null && group !== null && !hasNew(items, group);
+  };
+}
+
+function nothingForReader(argv: Argv): (key: string, items: Items) => boolean {
+  const { first, keys } = readReading(argv, false);
+  const after = Array.from({ length: keys }, (_, i) => ({
+    key: argv.str(first + i),
+    id: readId(argv.str(first + keys + i)),
+  }));
+  return (key, items) => after.every((one) => one.key !== key || rankAfter(items, one.id) === items.size);
+}
+
+/** XREAD with ids in the place of `$` and `+`. */
+async function withLastIds(argv: Argv, ask: (...args: string[]) => Promise<Buffer>): Promise<Argv> {
+  const { first, keys } = readReading(argv, false);
+  const args = argv.strings();
+  const ids = args.slice(first + keys).map(async (id, i) => {
+    // if there is an entry, `+` does not wait
+    if (id !== '$' && id !== '+') return id;
+    return /\r\n(\d+-\d+)\r\n/.exec(await lastEntry(args[first + i], ask))?.[1] ?? '0';
+  });
+  return Argv.from([...args.slice(0, first + keys), ...(await Promise.all(ids))]);
+}
+
+/** The last id of a stream, without later writes of this client. */
+async function lastEntry(key: string, ask: (...args: string[]) => Promise<Buffer>): Promise<string> {
+  return (await ask('XINFO', 'STREAM', key)).latin1Slice();
+}
+
+/** Begins the part of the reply about one stream. */
+export function replyStream(c: CommandContext, i: number): void {
+  if (!c.out.resp3) c.out.array(2);
+  c.out.bulk(c.argv.str(i));
+}
+
+// ---------------------------------------------------------------------- groups
+
+export function noGroup(key: string, group: string, where = ''): ReplyError {
+  return new ReplyError(`NOGROUP No such key '${key}' or consumer group '${group}'${where}`);
+}
+
+export function noSuchGroup({ argv }: CommandContext): ReplyError {
+  return new ReplyError(`NOGROUP No such consumer group '${argv.str(3)}' for key name '${argv.str(2)}'`);
+}
+
+// ---------------------------------------------------------------------- the table's part
+
+/** Keys of subcommands. */
+export const SUBCOMMAND_KEYS: Record<'insert' | 'update' | 'delete' | 'access', KeySpec[]> = {
+  insert: [{ flags: ['RW', 'insert'], begin: 2, range: { last: 0, step: 1 } }],
+  update: [{ flags: ['RW', 'update'], begin: 2, range: { last: 0, step: 1 } }],
+  delete: [{ flags: ['RW', 'delete'], begin: 2, range: { last: 0, step: 1 } }],
+  access: [{ flags: ['RO', 'access'], begin: 2, range: { last: 0, step: 1 } }],
+};
+
+/** What all of these commands have in common. */
+export function streamCommand(
+  spec: Partial<CommandSpec> & { name: string; arity: number; summary: string; handler: Handler },
+): CommandSpec {
+  return {
+    flags: [],
+    categories: ['stream'],
+    since: '5.0.0',
+    group: 'stream',
+    complexity: 'O(1)',
+    syntax: '',
+    ...spec,
+  };
+}
+
+/** What the HELP of both containers has in common. */
+export const HELP = { name: 'help', arity: 2, flags: ['loading', 'stale'] as const, summary: 'Lists the subcommands.' };

@@ -1,0 +1,92 @@
+/**
+ * XDELEX and XACKDEL (since Redis 8.2): they remove entries, and control what happens to entries that groups have
+ * pending.
+ */
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { parseInt64 } from '../../base/integer.ts';
+import type { StreamId } from '../../crdt/collections/stream.ts';
+import { groupsOf, pendingField } from '../../crdt/collections/stream-groups.ts';
+import type { Item } from '../../crdt/core/items.ts';
+import { STREAM } from '../../crdt/core/kinds.ts';
+import type { Argv } from '../../resp/argv.ts';
+import { type CommandContext, type CommandSpec, RW_DELETE } from '../core/command.ts';
+import { readId, streamCommand, WAYS } from './args.ts';
+import { entriesAt, isAwaited, removeEntries } from './streams.ts';
+
+const NO_COUNT = new ReplyError('ERR Number of IDs must be a positive integer');
+const WRONG_COUNT = new ReplyError('ERR The `numids` parameter must match the number of arguments');
+
+// replies for an id
+const MISSING = -1;
+const DONE = 1;
+const KEPT = 2;
+
+function readArguments(argv: Argv, from: number): { way: string; ids: StreamId[] } {
+  let way = '';
+  let i = from;
+  for (; i < argv.argc && !argv.is(i, 'IDS'); i++) {
+    const word = argv.str(i).toUpperCase();
+    if (way !== '' || !WAYS.includes(word)) throw SYNTAX_ERROR;
+    way = word;
+  }
+  if (i + 1 >= argv.argc) throw SYNTAX_ERROR;
+  const count = parseInt64(argv.str(i + 1));
+  if (count === null || count < 1n) throw NO_COUNT;
+  const given = BigInt(argv.argc - i - 2);
+  if (count !== given) throw count > given ? WRONG_COUNT : SYNTAX_ERROR;
+  return { way, ids: argv.strings(i + 2).map((text) => readId(text)) };
+}
+
+/** @param group the group that acknowledges them; null for none */
+function remove(c: CommandContext, from: number, group: string | null): void {
+  const { argv, out } = c;
+  const stream = c.change(1, STREAM);
+  const { way, ids } = readArguments(argv, from);
+  const { items } = stream;
+  const groups = items === null ? [] : groupsOf(items).all();
+  const gone = new Map<StreamId, Item[]>();
+  const replies = ids.map((id) => {
+    const entries = items === null || gone.has(id) ? [] : entriesAt(items, id);
+    if (group !== null) {
+      const field = pendingField(group, id);
+      if (items === null || stream.get(field) === null) return MISSING;
+      stream.remove(field);
+    }
+    if (way === 'ACKED' && isAwaited(stream, groups, id)) return KEPT;
+    if (way === 'DELREF') for (const { name } of groups) stream.remove(pendingField(name, id));
+    if (entries.length > 0) gone.set(id, entries);
+    return entries.length > 0 || group !== null ? DONE : MISSING;
+  });
+  removeEntries(stream, [...gone.values()].flat());
+  if (gone.size > 0) stream.done('xdel');
+  else stream.done();
+  out.array(replies.length);
+  for (const reply of replies) out.int(reply);
+}
+
+const IDS = '[condition:<KEEPREF | DELREF | ACKED>] IDS numids id [id ...]';
+
+export const streamDeletionCommands: CommandSpec[] = [
+  streamCommand({
+    name: 'xackdel',
+    arity: -6,
+    flags: ['write', 'fast'],
+    keys: [{ flags: ['RW', 'update', 'delete'], begin: 1, range: { last: 0, step: 1 } }],
+    since: '8.2.0',
+    summary: 'Acknowledges entries and takes them out of their stream.',
+    complexity: 'O(1) for each message ID processed.',
+    syntax: `key group ${IDS}`,
+    handler: (c) => remove(c, 3, c.argv.str(2)),
+  }),
+  streamCommand({
+    name: 'xdelex',
+    arity: -5,
+    flags: ['write', 'fast'],
+    keys: RW_DELETE,
+    since: '8.2.0',
+    summary: 'Takes entries out of a stream, with a say in what becomes of those that groups have pending.',
+    complexity: 'O(1) for each single item to delete in the stream, regardless of the stream size.',
+    syntax: `key ${IDS}`,
+    handler: (c) => remove(c, 2, null),
+  }),
+];

@@ -1,0 +1,369 @@
+/** Facts about streams and their groups: XINFO and XPENDING (https://redis.io/docs/latest/commands/?group=stream). */
+import { NO_SUCH_KEY, SYNTAX_ERROR } from '../../base/errors.ts';
+import {
+  bottomId,
+  FIRST_ID,
+  firstRank,
+  idText,
+  lastIdOf,
+  lengthOf,
+  maxDeletedOf,
+  removedOf,
+} from '../../crdt/collections/stream.ts';
+import {
+  type Consumer,
+  Counts,
+  type Delivery,
+  decodeDelivery,
+  extentOf,
+  type Group,
+  groupIn,
+  groupsOf,
+  NEVER,
+  pendingField,
+  pendingId,
+  pendingRanks,
+  UNKNOWN,
+} from '../../crdt/collections/stream-groups.ts';
+import type { Item, Items } from '../../crdt/core/items.ts';
+import { STREAM } from '../../crdt/core/kinds.ts';
+import { integer, wrongArguments } from '../core/args.ts';
+import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
+import { containerAlone } from '../core/help.ts';
+import { help } from '../keys/keys.ts';
+import {
+  HELP,
+  noGroup,
+  noSuchGroup,
+  pieceEntries,
+  readEnd,
+  readStart,
+  replyEntries,
+  replyEntry,
+  SUBCOMMAND_KEYS,
+  streamCommand,
+} from './args.ts';
+
+// ---------------------------------------------------------------------- XPENDING
+
+function xpending(c: CommandContext): void {
+  const { argv, out, now } = c;
+  const { argc } = argv;
+  if (argc !== 3 && (argc < 6 || argc > 9)) throw SYNTAX_ERROR;
+  const name = argv.str(2);
+  let idle = 0;
+  let at = 3;
+  if (argc > 3 && argv.is(3, 'IDLE')) {
+    idle = integer(argv, 4);
+    if (argc < 8) throw SYNTAX_ERROR;
+    at = 5;
+  }
+  let count = argc > 3 ? Math.max(0, integer(argv, at + 2)) : 0;
+  const start = argc > 3 ? readStart(argv.str(at)) : FIRST_ID;
+  const end = argc > 3 ? readEnd(argv.str(at + 1)) : FIRST_ID;
+  const items = c.read(1, STREAM);
+  const group = groupIn(items, name);
+  if (items === null || group === null) throw noGroup(argv.str(1), name);
+  if (argc === 3) {
+    replySummary(c, items, group);
+    return;
+  }
+  const found: [Item, Delivery][] = [];
+  const last = pendingField(name, end);
+  const visit = (item: Item) => {
+    if (count === 0 || item.field > last) return false;
+    if (now - item.num >= idle) {
+      found.push([item, decodeDelivery(item.data)]);
+      count--;
+    }
+    return true;
+  };
+  const first = pendingField(name, start);
+  if (at + 3 >= argc) items.walk(items.rank(first), 1, visit);
+  else {
+    const pending = group.consumers.get(argv.str(at + 3))?.pending;
+    pending?.walk(pending.rank(first), 1, visit);
+  }
+  out.array(found.length);
+  for (const [{ field, num }, delivery] of found) {
+    out.array(4);
+    out.bulk(idText(pendingId(field)));
+    out.bulk(delivery.consumer);
+    out.int(Math.max(0, now - num));
+    out.int(delivery.count);
+  }
+}
+
+function replySummary({ out }: CommandContext, items: Items, group: Group): void {
+  const [from, end] = pendingRanks(items, group.name);
+  out.array(4);
+  out.int(end - from);
+  if (end === from) {
+    out.nil();
+    out.nil();
+    out.nilArray();
+    return;
+  }
+  out.bulk(idText(pendingId(items.at(from)!.field)));
+  out.bulk(idText(pendingId(items.at(end - 1)!.field)));
+  const busy = consumersOf(group).filter((consumer) => consumer.pending.size > 0);
+  out.array(busy.length);
+  for (const { name, pending } of busy) {
+    out.array(2);
+    out.bulk(name);
+    out.bulk(String(pending.size));
+  }
+}
+
+function consumersOf(group: Group): Consumer[] {
+  return [...group.consumers.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
+}
+
+// ---------------------------------------------------------------------- XINFO
+
+function readStream(c: CommandContext): Items {
+  const items = c.read(2, STREAM);
+  if (items === null) throw NO_SUCH_KEY;
+  return items;
+}
+
+/** A number, or nil if it is unknown. */
+function countOrNil({ out }: CommandContext, n: number | null): void {
+  if (n === null) out.nil();
+  else out.int(n);
+}
+
+function infoConsumers(c: CommandContext): void {
+  const { argv, out, now } = c;
+  const group = groupIn(readStream(c), argv.str(3));
+  if (group === null) throw noSuchGroup(c);
+  const consumers = consumersOf(group);
+  out.array(consumers.length);
+  for (const { name, pending, seen, active } of consumers) {
+    out.map(4);
+    out.bulk('name');
+    out.bulk(name);
+    out.bulk('pending');
+    out.int(pending.size);
+    out.bulk('idle');
+    out.int(Math.max(0, now - seen));
+    out.bulk('inactive');
+    out.int(active === NEVER ? NEVER : Math.max(0, now - active));
+  }
+}
+
+function infoGroups(c: CommandContext): void {
+  const { out } = c;
+  const items = readStream(c);
+  const counts = new Counts(extentOf(items));
+  const groups = groupsOf(items).all();
+  out.array(groups.length);
+  for (const group of groups) {
+    const [from, end] = pendingRanks(items, group.name);
+    out.map(6);
+    out.bulk('name');
+    out.bulk(group.name);
+    out.bulk('consumers');
+    out.int(group.consumers.size);
+    out.bulk('pending');
+    out.int(end - from);
+    replyProgress(c, counts, group);
+  }
+}
+
+function replyProgress(c: CommandContext, counts: Counts, group: Group): void {
+  const { out } = c;
+  out.bulk('last-delivered-id');
+  out.bulk(idText(group.last));
+  out.bulk('entries-read');
+  countOrNil(c, group.read === UNKNOWN ? null : group.read);
+  out.bulk('lag');
+  countOrNil(c, counts.lag(group));
+}
+
+function infoStream(c: CommandContext): void {
+  const { argv, out } = c;
+  const full = argv.argc > 3;
+  let count = 10;
+  if (full) {
+    if (!argv.is(3, 'FULL') || argv.argc === 4 + 1 || argv.argc > 6) throw wrongArguments(c);
+    if (argv.argc === 6) {
+      if (!argv.is(4, 'COUNT')) throw wrongArguments(c);
+      count = integer(argv, 5);
+      if (count < 0) count = 10;
+    }
+  }
+  const items = readStream(c);
+  const length = lengthOf(items);
+  const removed = removedOf(items);
+  const pieces = piecesOf(pieceEntries(c, items), removed, length);
+  out.map(full ? 9 : 10);
+  out.bulk('length');
+  out.int(length);
+  out.bulk('radix-tree-keys');
+  out.int(pieces);
+  out.bulk('radix-tree-nodes');
+  out.int(Math.max(1, 2 * pieces));
+  out.bulk('last-generated-id');
+  out.bulk(idText(lastIdOf(items)));
+  out.bulk('max-deleted-entry-id');
+  out.bulk(idText(maxDeletedOf(items)));
+  out.bulk('entries-added');
+  out.int(length + removed);
+  out.bulk('recorded-first-entry-id');
+  out.bulk(idText(bottomId(items) ?? FIRST_ID));
+  if (full) {
+    replyFull(c, items, count || Infinity);
+    return;
+  }
+  out.bulk('groups');
+  out.int(groupsOf(items).all().length);
+  for (const [name, rank] of [
+    ['first-entry', firstRank(items)],
+    ['last-entry', items.size - 1],
+  ] as const) {
+    out.bulk(name);
+    if (length === 0) out.nil();
+    else replyEntry(out, items.at(rank)!);
+  }
+}
+
+/** The number of nodes in which Redis would store a stream, if they were full. */
+function piecesOf(size: number, removed: number, length: number): number {
+  return length === 0 ? 0 : Math.ceil(((removed % size) + length) / size) || 1;
+}
+
+function replyFull(c: CommandContext, items: Items, count: number): void {
+  const { out } = c;
+  out.bulk('entries');
+  replyEntries(out, items, firstRank(items), items.size, count);
+  out.bulk('groups');
+  const groups = groupsOf(items).all();
+  const counts = new Counts(extentOf(items));
+  out.array(groups.length);
+  for (const group of groups) {
+    const [from, end] = pendingRanks(items, group.name);
+    out.map(7);
+    out.bulk('name');
+    out.bulk(group.name);
+    replyProgress(c, counts, group);
+    out.bulk('pel-count');
+    out.int(end - from);
+    out.bulk('pending');
+    let left = Math.min(end - from, count);
+    out.array(left);
+    if (left > 0)
+      items.walk(from, 1, (item) => {
+        replyPending(c, item, true);
+        return --left > 0;
+      });
+    const consumers = consumersOf(group);
+    out.bulk('consumers');
+    out.array(consumers.length);
+    for (const { name, seen, active, pending } of consumers) {
+      out.map(5);
+      out.bulk('name');
+      out.bulk(name);
+      out.bulk('seen-time');
+      out.int(seen);
+      out.bulk('active-time');
+      out.int(active);
+      out.bulk('pel-count');
+      out.int(pending.size);
+      out.bulk('pending');
+      let some = Math.min(pending.size, count);
+      out.array(some);
+      if (some > 0)
+        pending.walk(0, 1, (item) => {
+          replyPending(c, item, false);
+          return --some > 0;
+        });
+    }
+  }
+}
+
+function replyPending({ out }: CommandContext, { field, data, num }: Item, named: boolean): void {
+  const { consumer, count } = decodeDelivery(data);
+  out.array(named ? 4 : 3);
+  out.bulk(idText(pendingId(field)));
+  if (named) out.bulk(consumer);
+  out.int(num);
+  out.int(count);
+}
+
+// ---------------------------------------------------------------------- the table's part
+
+const INFO_HELP = [
+  'XINFO <subcommand> [<arg> [value] [opt] ...]. Subcommands are:',
+  'CONSUMERS <key> <groupname>',
+  '    Show consumers of <groupname>.',
+  'GROUPS <key>',
+  '    Show the stream consumer groups.',
+  'STREAM <key> [FULL [COUNT <count>]',
+  '    Show information about the stream.',
+  'HELP',
+  '    Prints this help.',
+];
+
+export const streamInfoCommands: CommandSpec[] = [
+  streamCommand({
+    name: 'xinfo',
+    arity: -2,
+    categories: [],
+    summary: 'A container for commands that tell of streams and their groups.',
+    complexity: 'Depends on subcommand.',
+    handler: containerAlone,
+    subcommands: [
+      streamCommand({
+        name: 'consumers',
+        arity: 4,
+        flags: ['readonly'],
+        keys: SUBCOMMAND_KEYS.access,
+        tips: ['nondeterministic_output'],
+        summary: 'Lists the consumers of a group.',
+        syntax: 'key groupname',
+        handler: infoConsumers,
+      }),
+      streamCommand({
+        name: 'groups',
+        arity: 3,
+        flags: ['readonly'],
+        keys: SUBCOMMAND_KEYS.access,
+        summary: 'Lists the groups of a stream.',
+        syntax: 'key',
+        history: [['7.0.0', 'Added the `entries-read` and `lag` fields']],
+        handler: infoGroups,
+      }),
+      streamCommand({ ...HELP, handler: help(INFO_HELP) }),
+      streamCommand({
+        name: 'stream',
+        arity: -3,
+        flags: ['readonly'],
+        keys: SUBCOMMAND_KEYS.access,
+        summary: 'Tells of a stream.',
+        syntax: 'key [FULL [COUNT count]]',
+        history: [
+          ['6.0.0', 'Added the `FULL` modifier.'],
+          [
+            '7.0.0',
+            'Added the `max-deleted-entry-id`, `entries-added`, `recorded-first-entry-id`, `entries-read` and `lag` fields',
+          ],
+        ],
+        handler: infoStream,
+      }),
+    ],
+  }),
+  streamCommand({
+    name: 'xpending',
+    arity: -3,
+    flags: ['readonly'],
+    keys: RO_ACCESS,
+    tips: ['nondeterministic_output'],
+    summary: 'Tells what has been delivered and not acknowledged.',
+    complexity:
+      'O(N) with N being the number of elements returned, so asking for a small fixed number of entries per call is O(1). O(M), where M is the total number of entries scanned when used with the IDLE filter. When the command returns just the summary and the list of consumers is small, it runs in O(1) time; otherwise, an additional O(N) time for iterating every consumer.',
+    syntax: 'key group [[IDLE min-idle-time] start:string end:string count [consumer]]',
+    history: [['6.2.0', 'Added the `IDLE` option and exclusive range intervals.']],
+    handler: xpending,
+  }),
+];

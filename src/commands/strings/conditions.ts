@@ -1,0 +1,119 @@
+/**
+ * Conditions on a string's present value, for SET, DELEX and DELIFEQ. A client that has the value's digest need not
+ * send the value (DIGEST).
+ */
+import { ReplyError } from '../../base/errors.ts';
+import { xxh3 } from '../../base/xxh3.ts';
+import { STRING } from '../../crdt/core/kinds.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { StoredKey } from '../../store/memory/stored-key.ts';
+import { type CommandContext, type CommandSpec, RO_ACCESS, RW_DELETE } from '../core/command.ts';
+
+const WORDS = ['IFEQ', 'IFNE', 'IFDEQ', 'IFDNE'];
+const DIGEST_LENGTH = 16;
+
+const NO_DIGEST = new ReplyError(`ERR must be exactly ${DIGEST_LENGTH} hexadecimal characters`);
+const NO_CONDITION = new ReplyError('ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE');
+const NO_STRING = new ReplyError('ERR Key should be of string type if conditions are specified');
+const WRONG_COUNT = new ReplyError("ERR wrong number of arguments for 'delex' command");
+
+/** The condition in argument i; null for another word. */
+export function conditionAt(argv: Argv, i: number): string | null {
+  for (const word of WORDS) if (argv.is(i, word)) return word;
+  return null;
+}
+
+function digestOf(o: StoredKey): string {
+  return xxh3(Buffer.from(o.text(), 'latin1'));
+}
+
+/** Does a string meet the condition? A missing one equals nothing. */
+export function isMet(condition: string, o: StoredKey | null, match: string): boolean {
+  const isEqual = condition === 'IFEQ' || condition === 'IFDEQ';
+  if (o === null) return !isEqual;
+  if (condition === 'IFEQ' || condition === 'IFNE') return (o.text() === match) === isEqual;
+  if (match.length !== DIGEST_LENGTH) throw NO_DIGEST;
+  return (digestOf(o) === match.toLowerCase()) === isEqual;
+}
+
+function remove(c: CommandContext, o: StoredKey): void {
+  const { keys, db } = c;
+  keys.writer.remove(db, o);
+  keys.notify?.(db, 'del', o.key, 'g');
+  c.out.int(1);
+}
+
+function delex(c: CommandContext): void {
+  const { argv, keys, db, out } = c;
+  if (argv.argc !== 2 && argv.argc !== 4) throw WRONG_COUNT;
+  const o = keys.peekForWrite(db, argv.str(1), c.slot(1));
+  if (o === null) {
+    out.int(0);
+    return;
+  }
+  if (argv.argc === 4) {
+    if (o.type !== STRING) throw NO_STRING;
+    const condition = conditionAt(argv, 2);
+    if (condition === null) throw NO_CONDITION;
+    if (!isMet(condition, o, argv.str(3))) {
+      out.int(0);
+      return;
+    }
+  }
+  remove(c, o);
+}
+
+function delifeq(c: CommandContext): void {
+  const { argv, keys, db } = c;
+  const o = keys.findStringForWrite(db, argv.str(1), c.slot(1));
+  if (o !== null && isMet('IFEQ', o, argv.str(2))) remove(c, o);
+  else c.out.int(0);
+}
+
+function digest(c: CommandContext): void {
+  const o = c.keys.findString(c.db, c.argv.str(1), c.slot(1));
+  if (o === null) c.out.nil();
+  else c.out.bulk(digestOf(o));
+}
+
+export const conditionCommands: CommandSpec[] = [
+  {
+    name: 'delex',
+    arity: -2,
+    flags: ['write', 'fast'],
+    categories: ['string'],
+    keys: RW_DELETE,
+    summary: 'Deletes a key; a string only where it holds, or does not hold, a value, or one with a digest.',
+    since: '8.4.0',
+    group: 'string',
+    complexity: 'O(1) for IFEQ/IFNE, O(N) for IFDEQ/IFDNE where N is the length of the string value.',
+    syntax: 'key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]',
+    handler: delex,
+  },
+  {
+    name: 'delifeq',
+    arity: 3,
+    flags: ['write'],
+    categories: ['string'],
+    keys: [{ flags: ['RM', 'access', 'delete'], begin: 1, range: { last: 0, step: 1 } }],
+    summary: "Deletes a string that holds this value. It is Valkey's; Redis has DELEX.",
+    since: '9.0.0',
+    group: 'string',
+    complexity: 'O(1)',
+    syntax: 'key value',
+    handler: delifeq,
+  },
+  {
+    name: 'digest',
+    arity: 2,
+    flags: ['readonly', 'fast'],
+    categories: ['string'],
+    keys: RO_ACCESS,
+    summary: 'Gives the digest of a string: XXH3, 16 hexadecimal digits.',
+    since: '8.4.0',
+    group: 'string',
+    complexity: 'O(N) where N is the length of the string value.',
+    syntax: 'key',
+    handler: digest,
+  },
+];

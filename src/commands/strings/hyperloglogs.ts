@@ -1,0 +1,268 @@
+/**
+ * HyperLogLogs: estimates of the number of different elements
+ * (https://redis.io/docs/latest/commands/?group=hyperloglog). They are strings (`crdt/strings/hyperloglog`). If two
+ * sides of a cut have added to one, the result is the union.
+ */
+import { copyOf } from '../../base/bytes.ts';
+import { ReplyError } from '../../base/errors.ts';
+import {
+  type ByteAt,
+  countOf,
+  DamagedHllError,
+  HyperLogLog,
+  hasCounted,
+  isDense,
+  REGISTERS,
+} from '../../crdt/strings/hyperloglog.ts';
+import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
+import { type CommandContext, family, type Handler, RW_INSERT } from '../core/command.ts';
+import { checkRepeats } from '../core/size-limits.ts';
+
+const NOT_ONE = new ReplyError('WRONGTYPE Key is not a valid HyperLogLog string value.');
+const DAMAGED = new ReplyError('INVALIDOBJ Corrupted HLL object detected');
+
+function hllOf(c: CommandContext, o: StoredKey | null): HyperLogLog | null {
+  if (o === null) return null;
+  return hllFrom(c, o.bytes === null ? Buffer.from(o.text(), 'latin1') : Buffer.from(o.bytes.subarray(0, o.length)));
+}
+
+/** The same for a packed string. */
+function hllIn(c: CommandContext, a: number): HyperLogLog {
+  const { packed } = c.keys;
+  const start = packed.valueStart(a);
+  return hllFrom(c, copyOf(packed.bytes(a), start, start + packed.valueBytes(a)));
+}
+
+function hllFrom(c: CommandContext, bytes: Buffer): HyperLogLog {
+  if (!HyperLogLog.isOne(bytes)) throw NOT_ONE;
+  return new HyperLogLog(bytes, c.server.config.num('hll-sparse-max-bytes'));
+}
+
+/** The HyperLogLog in argument i, for reading. */
+function readHll(c: CommandContext, i: number): HyperLogLog | null {
+  return hllOf(c, c.keys.findString(c.db, c.argv.str(i), c.slot(i)));
+}
+
+/** Writes it to the key in argument i, which keeps its deadline. */
+function write(c: CommandContext, i: number, hll: HyperLogLog): void {
+  const { argv, keys, db } = c;
+  const key = argv.str(i);
+  const slot = c.slot(i);
+  const deadline = keys.peekForWrite(db, key, slot)?.deadline ?? 0;
+  const o = keys.strings.set(db, keys.object(db, key, slot), key, slot, hll.bytes.latin1Slice(), deadline);
+  o.flags |= RAW;
+}
+
+/** Wraps a handler that reports a damaged HyperLogLog with Redis's error. */
+function checked(handler: Handler): Handler {
+  return (c) => {
+    try {
+      handler(c);
+    } catch (error) {
+      throw error instanceof DamagedHllError ? DAMAGED : error;
+    }
+  };
+}
+
+/**
+ * Is the key a dense HyperLogLog that PFADD's elements don't change? That is told without copying its 12 KB.
+ * @param a its record if it is packed, @param o its object otherwise
+ */
+function hasCountedAll({ argv, keys: { packed } }: CommandContext, a: number, o: StoredKey | null): boolean {
+  let byteAt: ByteAt;
+  if (o !== null) {
+    const text = o.text();
+    byteAt = (i) => text.charCodeAt(i);
+  } else if (a > 0) {
+    const bytes = packed.bytes(a);
+    const start = packed.valueStart(a);
+    byteAt = (i) => bytes[start + i];
+  } else return false;
+  if (!isDense(byteAt, o?.size() ?? packed.valueBytes(a))) return false;
+  for (let i = 2; i < argv.argc; i++)
+    if (!hasCounted(byteAt, argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1])) return false;
+  return true;
+}
+
+function pfadd(c: CommandContext): void {
+  const { argv, out, keys, db } = c;
+  const { buf, offsets } = argv;
+  const slot = c.slot(1);
+  const a = keys.editableString(db, buf, offsets[2], offsets[3], slot);
+  const found = a < 0 ? keys.findStringForWrite(db, argv.str(1), slot) : null;
+  if (hasCountedAll(c, a, found)) {
+    out.int(0);
+    return;
+  }
+  const old = a > 0 ? hllIn(c, a) : hllOf(c, found);
+  const hll = old ?? new HyperLogLog(null, c.server.config.num('hll-sparse-max-bytes'));
+  const wasDense = old?.isDense ?? false;
+  let changed = old === null;
+  for (let i = 2; i < argv.argc; i++)
+    if (hll.add(argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1])) changed = true;
+  if (changed) {
+    hll.outdate();
+    if (!keys.strings.remakeBytes(db, buf, offsets[2], offsets[3], slot, a, hll.bytes)) {
+      const o = wasDense ? keys.object(db, argv.str(1), slot) : null;
+      if (o === null || !keys.strings.raise(db, o, hll.raised!, hll.bytes.latin1Slice())) write(c, 1, hll);
+    }
+    keys.notify?.(db, 'pfadd', argv.str(1), '$');
+  }
+  out.int(changed ? 1 : 0);
+}
+
+function pfcount(c: CommandContext): void {
+  const { argv, out } = c;
+  if (argv.argc === 2) {
+    const hll = readHll(c, 1);
+    const n = hll?.count() ?? 0;
+    out.int(n);
+    // stores the count, so that it need not be computed again. As in Redis, clients that read the string see that
+    if (hll?.isStale) {
+      hll.setCount(n);
+      write(c, 1, hll);
+    }
+    return;
+  }
+  checkRepeats(c, 1, argv.argc, REGISTERS);
+  const registers = new Uint8Array(REGISTERS);
+  for (let i = 1; i < argv.argc; i++) readHll(c, i)?.registers(registers);
+  out.int(countOf(registers));
+}
+
+function pfmerge(c: CommandContext): void {
+  const { argv, out, keys, db } = c;
+  checkRepeats(c, 1, argv.argc, REGISTERS);
+  const registers = new Uint8Array(REGISTERS);
+  let dense = false;
+  for (let i = argv.argc - 1; i > 0; i--) {
+    const hll = readHll(c, i);
+    hll?.registers(registers);
+    if (hll?.isDense) dense = true;
+  }
+  const target = readHll(c, 1) ?? new HyperLogLog(null, c.server.config.num('hll-sparse-max-bytes'));
+  if (dense) target.makeDense();
+  registers.forEach((value, i) => {
+    if (value > 0) target.raise(i, value);
+  });
+  target.outdate();
+  write(c, 1, target);
+  keys.notify?.(db, 'pfadd', argv.str(1), '$');
+  out.ok();
+}
+
+// ---------------------------------------------------------------------- for those who look inside
+
+function pfdebug(c: CommandContext): void {
+  const { argv, out } = c;
+  const hll = hllOf(c, c.keys.findStringForWrite(c.db, argv.str(2), c.slot(2)));
+  if (hll === null) throw new ReplyError('ERR The specified key does not exist');
+  const wasDense = hll.isDense;
+  if (argv.is(1, 'GETREG')) {
+    const registers = hll.registers();
+    out.array(REGISTERS);
+    for (const value of registers) out.int(value);
+  } else if (argv.is(1, 'DECODE')) {
+    if (wasDense) throw new ReplyError('ERR HLL encoding is not sparse');
+    const runs: string[] = [];
+    hll.eachRun(({ value, length, bytes }) =>
+      runs.push(value > 0 ? `v:${value},${length}` : `${bytes === 2 ? 'Z' : 'z'}:${length}`),
+    );
+    out.bulk(runs.join(' '));
+  } else if (argv.is(1, 'ENCODING')) out.simple(wasDense ? 'dense' : 'sparse');
+  else if (argv.is(1, 'TODENSE')) out.int(wasDense ? 0 : 1);
+  else throw new ReplyError(`ERR Unknown PFDEBUG subcommand '${argv.str(1)}'`);
+  if (wasDense || !(argv.is(1, 'TODENSE') || argv.is(1, 'GETREG'))) return;
+  hll.makeDense();
+  write(c, 2, hll);
+}
+
+const TEST_ELEMENTS = 20_000;
+
+/** Both forms must give the same result, close to the true number. */
+function pfselftest(c: CommandContext): void {
+  const sparse = new HyperLogLog();
+  const dense = new HyperLogLog();
+  dense.makeDense();
+  for (let i = 1; i <= TEST_ELEMENTS; i++) {
+    const element = Buffer.from(String(i));
+    sparse.add(element, 0, element.length);
+    dense.add(element, 0, element.length);
+    if (i % 1000 !== 0) continue;
+    const n = dense.count();
+    if (sparse.count() !== n) throw new ReplyError('ERR TESTFAILED dense/sparse disagree');
+    if (Math.abs(n - i) > i * 0.05) throw new ReplyError(`ERR TESTFAILED Too big error. card:${i} count:${n}`);
+  }
+  c.out.ok();
+}
+
+// ---------------------------------------------------------------------- the table's part
+
+export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['hyperloglog'] }, [
+  {
+    name: 'pfadd',
+    arity: -2,
+    flags: ['write', 'denyoom', 'fast'],
+    keys: RW_INSERT,
+    summary: 'Adds elements to a HyperLogLog.',
+    since: '2.8.9',
+    complexity: 'O(1) to add every element.',
+    syntax: 'key [element [element ...]]',
+    handler: checked(pfadd),
+  },
+  {
+    name: 'pfcount',
+    arity: -2,
+    flags: ['readonly'],
+    alsoWrites: true,
+    keys: [
+      {
+        flags: ['RW', 'access'],
+        begin: 1,
+        range: { last: -1, step: 1 },
+        notes: 'RW because it may change the internal representation of the key, and propagate to replicas',
+      },
+    ],
+    summary: 'Tells about how many different elements there have been, in all of several HyperLogLogs.',
+    since: '2.8.9',
+    complexity:
+      'O(1) with a very small average constant time when called with a single key. O(N) with N being the number of keys, and much bigger constant times, when called with multiple keys.',
+    syntax: 'key [key ...]',
+    handler: checked(pfcount),
+  },
+  {
+    name: 'pfdebug',
+    arity: 3,
+    flags: ['write', 'denyoom', 'admin'],
+    keys: [{ flags: ['RW', 'access'], begin: 2, range: { last: 0, step: 1 } }],
+    summary: 'Shows how a HyperLogLog is kept.',
+    since: '2.8.9',
+    complexity: 'N/A',
+    syntax: 'subcommand key',
+    handler: checked(pfdebug),
+  },
+  {
+    name: 'pfmerge',
+    arity: -2,
+    flags: ['write', 'denyoom'],
+    keys: [
+      { flags: ['RW', 'access', 'insert'], begin: 1, range: { last: 0, step: 1 } },
+      { flags: ['RO', 'access'], begin: 2, range: { last: -1, step: 1 } },
+    ],
+    summary: 'Puts the union of HyperLogLogs into one.',
+    since: '2.8.9',
+    complexity: 'O(N) to merge N HyperLogLogs, but with high constant times.',
+    syntax: 'destkey sourcekey [sourcekey ...]',
+    handler: checked(pfmerge),
+  },
+  {
+    name: 'pfselftest',
+    arity: 1,
+    flags: ['admin'],
+    summary: 'Tests whether counting counts.',
+    since: '2.8.9',
+    complexity: 'N/A',
+    syntax: '',
+    handler: pfselftest,
+  },
+]);

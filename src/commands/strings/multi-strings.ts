@@ -1,0 +1,140 @@
+/** Commands on several strings: MGET, MSET and their relatives. */
+import { ReplyError } from '../../base/errors.ts';
+import { parseInt64 } from '../../base/integer.ts';
+import { deadlineArgument } from '../core/args.ts';
+import { type CommandContext, family } from '../core/command.ts';
+import { KEEP, NX, options, readOptions, replyRecord, replyValue, XX } from './strings.ts';
+
+const BAD_COUNT = new ReplyError('ERR invalid numkeys value');
+const TOO_FEW = new ReplyError('ERR wrong number of key-value pairs');
+const MOST_KEYS = 2147483647n;
+
+function mget(c: CommandContext): void {
+  const { argv, keys, db, out } = c;
+  const n = argv.argc - 1;
+  out.array(n);
+  for (let i = 1; i <= n; i++) {
+    if (replyRecord(c, i)) continue;
+    const o = keys.find(db, argv.str(i), c.slot(i));
+    if (o === null || o.type !== 1) {
+      out.nil();
+      continue;
+    }
+    keys.countSiblings(o);
+    replyValue(out, o);
+  }
+}
+
+function mset(c: CommandContext): void {
+  const { argv, keys, db } = c;
+  if (argv.argc % 2 === 0) throw new ReplyError("ERR wrong number of arguments for 'mset' command");
+  for (let i = 1; i < argv.argc; i += 2) keys.object(db, argv.str(i), c.slot(i));
+  setAll(c);
+  c.out.ok();
+}
+
+function msetnx(c: CommandContext): void {
+  const { argv, keys, db } = c;
+  if (argv.argc % 2 === 0) throw new ReplyError("ERR wrong number of arguments for 'msetnx' command");
+  let exists = false;
+  for (let i = 1; i < argv.argc; i += 2) if (keys.peek(db, argv.str(i), c.slot(i)) !== null) exists = true;
+  if (!exists) setAll(c);
+  c.out.int(exists ? 0 : 1);
+}
+
+/** Sets all pairs of MSET or MSETNX. */
+function setAll(c: CommandContext): void {
+  const { argv, keys, db } = c;
+  for (let i = 1; i < argv.argc; i += 2) {
+    const key = argv.str(i);
+    const slot = c.slot(i);
+    keys.strings.set(db, keys.object(db, key, slot), key, slot, argv.str(i + 1), 0);
+    if (keys.notify !== null) keys.notify(db, 'set', key, '$');
+  }
+}
+
+function msetex(c: CommandContext): void {
+  const { argv, keys, db } = c;
+  const count = parseInt64(argv.str(1));
+  if (count === null || count < 1n || count > MOST_KEYS) throw BAD_COUNT;
+  const end = 2 + 2 * Number(count);
+  if (end > argv.argc) throw TOO_FEW;
+  readOptions(argv, end, false, true);
+  const { flags, deadlineAt, seconds, relative } = options;
+  const given = deadlineAt > 0 ? deadlineArgument(c, deadlineAt, seconds, relative, 'msetex') : 0;
+  let refused = false;
+  for (let i = 2; i < end; i += 2) {
+    const exists = keys.peek(db, argv.str(i), c.slot(i)) !== null;
+    if ((flags & NX && exists) || (flags & XX && !exists)) refused = true;
+  }
+  if (refused) {
+    c.out.int(0);
+    return;
+  }
+  for (let i = 2; i < end; i += 2) {
+    const key = argv.str(i);
+    const slot = c.slot(i);
+    const deadline = flags & KEEP ? (keys.peek(db, key, slot)?.deadline ?? 0) : given;
+    keys.strings.set(db, keys.object(db, key, slot), key, slot, argv.str(i + 1), deadline);
+    // a deadline in the past: the key disappears at once
+    if (deadline !== 0 && deadline <= c.now) keys.peekForWrite(db, key, slot);
+    if (given !== 0) keys.notify?.(db, 'expire', key, 'g');
+    keys.notify?.(db, 'set', key, '$');
+  }
+  c.out.int(1);
+}
+
+// ---------------------------------------------------------------------- the table's part
+
+export const multiStringCommands = family({ group: 'string', categories: ['string'] }, [
+  {
+    name: 'mget',
+    arity: -2,
+    flags: ['readonly', 'fast'],
+    keys: [{ flags: ['RO', 'access'], begin: 1, range: { last: -1, step: 1 } }],
+    summary: 'Gives the values of several string keys.',
+    since: '1.0.0',
+    complexity: 'O(N) where N is the number of keys to retrieve.',
+    syntax: 'key [key ...]',
+    tips: ['request_policy:multi_shard'],
+    handler: mget,
+  },
+  {
+    name: 'mset',
+    arity: -3,
+    flags: ['write', 'denyoom'],
+    keys: [{ flags: ['OW', 'update'], begin: 1, range: { last: -1, step: 2 } }],
+    blind: true,
+    summary: 'Sets several keys at once.',
+    since: '1.0.1',
+    complexity: 'O(N) where N is the number of keys to set.',
+    syntax: 'key value [key value ...]',
+    tips: ['request_policy:multi_shard', 'response_policy:all_succeeded'],
+    handler: mset,
+  },
+  {
+    name: 'msetnx',
+    arity: -3,
+    flags: ['write', 'denyoom'],
+    keys: [{ flags: ['OW', 'insert'], begin: 1, range: { last: -1, step: 2 } }],
+    summary: 'Sets several keys at once, if none of them exists.',
+    since: '1.0.1',
+    complexity: 'O(N) where N is the number of keys to set.',
+    syntax: 'key value [key value ...]',
+    tips: ['request_policy:multi_shard', 'response_policy:agg_min'],
+    handler: msetnx,
+  },
+  {
+    name: 'msetex',
+    arity: -4,
+    flags: ['write', 'denyoom'],
+    keys: [{ flags: ['OW', 'update'], begin: 1, keynum: { at: 0, first: 1, step: 2 } }],
+    summary: 'Sets several keys at once, with one deadline, and if all of them exist or none does.',
+    since: '8.4.0',
+    complexity: 'O(N) where N is the number of keys to set.',
+    syntax:
+      'numkeys key value [key value ...] [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]',
+    tips: ['request_policy:multi_shard', 'response_policy:all_succeeded'],
+    handler: msetex,
+  },
+]);

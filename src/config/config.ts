@@ -1,0 +1,471 @@
+/**
+ * The configuration: directives from a file and the command line, and `CONFIG GET|SET|REWRITE` at run time.
+ *
+ * Reading is pure: whoever has the text of a file (and of the files that it includes) passes it in. Values are kept
+ * as canonical text, as `CONFIG GET` prints them, and as numbers, so that a hot path can read one without parsing.
+ */
+import { GrammeError } from '../base/errors.ts';
+import { globMatch, isPattern } from '../base/glob.ts';
+import { splitInline } from '../resp/parser.ts';
+import { DIRECTIVES } from './directives.ts';
+import { textOf, trimmed } from './file-text.ts';
+import { DEFAULT_ALONE, FOREIGN, RENAMED, UNSUPPORTED } from './ignored-directives.ts';
+import { type Directive, readValue } from './value-forms.ts';
+
+/** One directive, as it was written in a file or argument. */
+export interface Setting {
+  name: string;
+  values: string[];
+  /** Where it was written: `gramme.conf:12`, or the argument. */
+  where: string;
+  /** Number of files that include the one in which it is written. */
+  depth?: number;
+}
+
+/** The file that `aclfile` names. */
+export interface AclFile {
+  read(): string;
+  write(text: string): Promise<void>;
+}
+
+interface Slot {
+  directive: Directive;
+  text: string;
+  number: number;
+}
+
+/** Returns a text to refuse the change; anything else accepts it. */
+type Listener = (config: Config) => unknown;
+
+const BY_NAME = new Map<string, Directive>();
+for (const d of DIRECTIVES) for (const name of [d.name, ...d.aliases]) BY_NAME.set(name, d);
+
+/** Names in the order in which `CONFIG GET *` prints them. */
+const NAMES = DIRECTIVES.flatMap((d) => [d.name, ...d.aliases]);
+
+function numberOf(text: string): number {
+  return text === 'yes' ? 1 : text === '' ? 0 : Number(text);
+}
+
+function problem(where: string, what: string): GrammeError {
+  return new GrammeError('CONFIG', `${where}: ${what}`);
+}
+
+export class Config {
+  /** What the settings asked for and is not done, for the log. */
+  readonly warnings: string[] = [];
+  /** Names in the settings that have no effect here. */
+  readonly idle = new Set<string>();
+  /** Directives that included files set; CONFIG REWRITE doesn't touch those files. */
+  private readonly included = new Set<Directive>();
+  /** The configuration file, for `CONFIG REWRITE` and INFO; empty for none. */
+  file = '';
+  /** Replaces the file's text by the function's result; set by the code that may access files. */
+  rewriteFile: ((change: (oldText: string) => string) => Promise<void>) | null = null;
+
+  /** Set by the code that may access files. */
+  aclFile: AclFile | null = null;
+  /** What the settings say about users (`users`), and what must be written about them. */
+  users: Setting[] = [];
+  userLines: () => string[] = () => [];
+  /** What `rename-command` says, in order: each has a name and its new one. */
+  readonly renames: Setting[] = [];
+  /** Does the Redis that these settings were written for load append-only files? Null if they don't say. */
+  saysAppendOnly: boolean | null = null;
+
+  private readonly includedUsers: readonly string[];
+  private readonly slots = new Map<string, Slot>();
+  private readonly listeners = new Map<string, Listener[]>();
+
+  constructor(settings: readonly Setting[] = []) {
+    for (const directive of DIRECTIVES) {
+      const slot: Slot = { directive, text: directive.initial, number: numberOf(directive.initial) };
+      for (const name of [directive.name, ...directive.aliases]) this.slots.set(name, slot);
+    }
+    const seen = new Set<Directive>();
+    for (const setting of settings) this.load(setting, seen);
+    const depths = new Map<string, number>();
+    for (const { values, depth = 0 } of this.users)
+      depths.set(values[0], Math.min(depth, depths.get(values[0]) ?? depth));
+    this.includedUsers = this.users.filter(({ depth = 0 }) => depth > 0).map(({ values }) => values[0]);
+    // a file overrides those that it includes
+    this.users = this.users.filter(({ values, depth = 0 }) => depth === depths.get(values[0]));
+  }
+
+  private load(setting: Setting, seen: Set<Directive>): void {
+    const given = setting.name.toLowerCase();
+    const name = RENAMED[given] ?? given;
+    const directive = BY_NAME.get(name);
+    if (name === USER) {
+      const [first, ...more] = setting.values;
+      // within one word, if a program or a shell passes it that way
+      this.users.push({ ...setting, values: more.length > 0 ? setting.values : (splitInline(first ?? '') ?? []) });
+      return;
+    }
+    if (name === 'rename-command') {
+      this.loadRenames(setting);
+      return;
+    }
+    if (directive === undefined) {
+      const fixed = DEFAULT_ALONE[name];
+      if (FOREIGN.has(name) || fixed?.[0] === setting.values.join(' ').toLowerCase()) {
+        this.idle.add(name);
+        return;
+      }
+      if (fixed !== undefined) throw problem(setting.where, fixed[1]);
+      throw problem(setting.where, UNSUPPORTED[name] ?? 'Bad directive or wrong number of arguments');
+    }
+    if (directive.about.startsWith('Accepted')) this.idle.add(name);
+    if (setting.depth) this.included.add(directive);
+    let words = setting.values;
+    if (!directive.words && words.length !== 1) throw problem(setting.where, 'wrong number of arguments');
+    if (directive.words && words.length === 1 && words[0] !== '') words = splitInline(words[0]) ?? words;
+    if (directive.words && words.length === 0) words = [''];
+    const text = words.join(' ');
+    if (name === 'appendonly') this.saysAppendOnly = text.toLowerCase() === 'yes';
+    const tolerated = directive.tolerated;
+    if (tolerated?.values.includes(text.toLowerCase())) {
+      this.warnings.push(`${setting.where}: ${name} ${text}: ${tolerated.why}`);
+      return;
+    }
+    const slot = this.slots.get(name)!;
+    const { value, refusal } = readValue(directive, text);
+    if (refusal !== null) throw problem(setting.where, refusal);
+    put(slot, directive.merge?.(slot.text, value, seen.has(directive)) ?? value);
+    seen.add(directive);
+  }
+
+  /** A program can give a directive only once, so there may be several pairs. */
+  private loadRenames(setting: Setting): void {
+    const { values, where } = setting;
+    const words = values.length === 1 ? (splitInline(values[0]) ?? []) : values;
+    if (words.length === 0 || words.length % 2 === 1) throw problem(where, 'wrong number of arguments');
+    for (let i = 0; i < words.length; i += 2) this.renames.push({ ...setting, values: words.slice(i, i + 2) });
+  }
+
+  private slot(name: string): Slot {
+    const slot = this.slots.get(name);
+    if (slot === undefined) throw new Error(`no directive ${name}`);
+    return slot;
+  }
+
+  /** Canonical text, as `CONFIG GET` prints it. */
+  get(name: string): string {
+    return this.slot(name).text;
+  }
+
+  num(name: string): number {
+    return this.slot(name).number;
+  }
+
+  bool(name: string): boolean {
+    return this.slot(name).text === 'yes';
+  }
+
+  list(name: string): string[] {
+    const { text } = this.slot(name);
+    return text === '' ? [] : text.split(' ');
+  }
+
+  /** Calls `fn` after each change of the directive. What it returns, if anything, refuses the change. */
+  onChange(name: string, fn: Listener): void {
+    const key = this.slot(name).directive.name;
+    const list = this.listeners.get(key);
+    if (list === undefined) this.listeners.set(key, [fn]);
+    else list.push(fn);
+  }
+
+  /**
+   * `CONFIG SET` of one or more pairs, as clients send them: all of them or none. Returns the text of the error reply,
+   * or null.
+   * @param local the client is on this machine, which `enable-protected-configs local` asks
+   */
+  set(pairs: readonly (readonly [name: string, value: string])[], local = false): string | null {
+    const named = new Map<string, Slot>();
+    for (const [name, value] of pairs) {
+      const slot = this.slots.get(name.toLowerCase());
+      if (slot === undefined) return `ERR Unknown option or number of arguments for CONFIG SET - '${name}'`;
+      const { changeable } = slot.directive;
+      // a program may write back all that it has read
+      if (changeable === 'start' && value !== slot.text) return refusal(name, "can't set immutable config");
+      if (changeable === 'protected') {
+        const who = this.get('enable-protected-configs');
+        const may = who === 'yes' || (who === 'local' && local);
+        return refusal(name, may ? "can't be changed while the server runs" : "can't set protected config");
+      }
+      if (named.has(name.toLowerCase())) return refusal(name, 'duplicate parameter');
+      named.set(name.toLowerCase(), slot);
+    }
+    const before = new Map<Slot, string>();
+    let failed: string | null = null;
+    for (const [name, value] of pairs) {
+      const slot = named.get(name.toLowerCase())!;
+      const { directive } = slot;
+      const read = readValue(directive, directive.file ? Buffer.from(value, 'latin1').toString() : value);
+      if (read.refusal !== null) {
+        failed = refusal(name, read.refusal);
+        break;
+      }
+      if (!before.has(slot)) before.set(slot, slot.text);
+      put(slot, directive.merge?.(slot.text, read.value, false) ?? read.value);
+    }
+    if (failed === null) {
+      for (const [name] of pairs) {
+        const slot = named.get(name.toLowerCase())!;
+        const isSame = slot.text === before.get(slot) && !slot.directive.file;
+        const why = isSame ? null : this.announce(slot);
+        if (why !== null) {
+          failed = refusal(name, why);
+          break;
+        }
+      }
+      if (failed === null) return null;
+      // listeners that were told of the new values must hear of the old ones again
+      for (const [slot, old] of before) {
+        if (slot.text === old) continue;
+        put(slot, old);
+        this.announce(slot);
+      }
+      return failed;
+    }
+    for (const [slot, old] of before) put(slot, old);
+    return failed;
+  }
+
+  private announce(slot: Slot): string | null {
+    for (const fn of this.listeners.get(slot.directive.name) ?? []) {
+      const why = fn(this);
+      if (typeof why === 'string') return why;
+    }
+    return null;
+  }
+
+  /** Pairs for `CONFIG GET`. A name that is no pattern is returned as it was spelled. */
+  match(patterns: readonly string[]): [name: string, value: string][] {
+    const found = new Map<string, string>();
+    for (const pattern of patterns) {
+      if (!isPattern(pattern)) {
+        const slot = this.slots.get(pattern.toLowerCase());
+        if (slot !== undefined && !found.has(pattern)) found.set(pattern, shown(slot));
+        continue;
+      }
+      for (const name of NAMES) {
+        if (!found.has(name) && globMatch(pattern, name, true)) found.set(name, shown(this.slots.get(name)!));
+      }
+    }
+    return [...found];
+  }
+
+  /**
+   * The text of the configuration file with the present values: lines keep their places and comments stay. What differs
+   * from its default and has no line yet is added at the end.
+   */
+  rewrite(oldText: string): string {
+    const end = oldText.includes('\r\n') ? '\r\n' : '\n';
+    const lines = oldText.split(/\r?\n/);
+    if (lines.at(-1) === '') lines.pop();
+    const out: string[] = [];
+    const written = new Set<Directive>();
+    const now = this.userLines();
+    // a deleted user would come back from the file that still has it
+    const gone =
+      now.length === 0 ? [] : this.includedUsers.filter((name) => !now.some((l) => l.split(' ')[1] === name));
+    const all = [...now, ...gone.map((name) => `${USER} ${name} off`)];
+    let users = all.map((line) => line.split(' ').map(quotedRule).join(' '));
+    for (const line of lines) {
+      const words = trimmed(line).startsWith('#') ? null : splitInline(trimmed(line));
+      const name = words?.[0]?.toLowerCase() ?? '';
+      const directive = BY_NAME.get(RENAMED[name] ?? name);
+      if (name === USER) {
+        out.push(...users);
+        users = [];
+      } else if (directive === undefined) out.push(line);
+      // what an included file sets as well must come after it
+      else if (!written.has(directive) && !this.included.has(directive)) {
+        written.add(directive);
+        out.push(...this.linesFor(directive));
+      }
+    }
+    const added = DIRECTIVES.filter(
+      (d) => !written.has(d) && (this.included.has(d) || this.slots.get(d.name)!.text !== d.initial),
+    );
+    if (added.length + users.length > 0) {
+      if (!lines.includes(REWRITE_MARK)) out.push(REWRITE_MARK);
+      for (const directive of added) out.push(...this.linesFor(directive));
+      out.push(...users);
+    }
+    return out.join(end) + end;
+  }
+
+  private linesFor(directive: Directive): string[] {
+    const lines = this.textFor(directive).map((line) => Buffer.from(line).latin1Slice());
+    // several of these add up
+    return directive.name === 'save' && this.included.has(directive) ? ['save ""', ...lines] : lines;
+  }
+
+  private textFor(directive: Directive): string[] {
+    const { text } = this.slots.get(directive.name)!;
+    if (directive.name === 'client-output-buffer-limit') {
+      const words = text.split(' ');
+      const lines: string[] = [];
+      for (let i = 0; i < words.length; i += 4) {
+        lines.push([directive.name, words[i], withUnit(words[i + 1]), withUnit(words[i + 2]), words[i + 3]].join(' '));
+      }
+      return lines;
+    }
+    if (directive.memory) return [`${directive.name} ${withUnit(text)}`];
+    if (directive.words && text !== '') return [`${directive.name} ${text.split(' ').map(quoted).join(' ')}`];
+    return [`${directive.name} ${quoted(text)}`];
+  }
+}
+
+/** Not a directive with one value: there may be many. */
+const USER = 'user';
+const REWRITE_MARK = '# Generated by CONFIG REWRITE';
+
+function put(slot: Slot, text: string): void {
+  slot.text = text;
+  slot.number = numberOf(text);
+}
+
+/** A value as clients are sent it: each character is a byte. */
+function shown({ directive, text }: Slot): string {
+  return directive.file ? Buffer.from(text).latin1Slice() : text;
+}
+
+function refusal(name: string, why: string): string {
+  return `ERR CONFIG SET failed (possibly related to argument '${name}') - ${why}`;
+}
+
+/** Bytes with the largest unit that divides them. */
+function withUnit(bytes: string): string {
+  if (bytes.endsWith('%')) return bytes;
+  const n = BigInt(bytes);
+  if (n === 0n) return '0';
+  for (const [unit, name] of [
+    [1n << 30n, 'gb'],
+    [1n << 20n, 'mb'],
+    [1n << 10n, 'kb'],
+  ] as const) {
+    if (n % unit === 0n) return `${n / unit}${name}`;
+  }
+  return bytes;
+}
+
+/** A word as a configuration file has it. */
+function quoted(word: string): string {
+  if (word !== '' && /^[\x21-\x7e]+$/.test(word) && !/["'#\\]/.test(word)) return word;
+  let s = '"';
+  for (const c of word) {
+    const code = c.charCodeAt(0);
+    if (c === '"' || c === '\\') s += `\\${c}`;
+    else if (c === '\n') s += '\\n';
+    else if (c === '\r') s += '\\r';
+    else if (c === '\t') s += '\\t';
+    else if (code < 32 || (code > 126 && code < 256)) s += `\\x${code.toString(16).padStart(2, '0')}`;
+    else s += c;
+  }
+  return `${s}"`;
+}
+
+/** The same for a rule about a user, in which `#` begins a password's hash. */
+function quotedRule(word: string): string {
+  return /^[\x21-\x7e]+$/.test(word) && !/["'\\]/.test(word) ? word : quoted(word);
+}
+
+/** Their values are compared with what clients send, so each character is a byte. Errors don't show them. */
+export const SECRET = /^(user|requirepass)\b/i;
+
+/** A directive's words as `Config` takes them, for callers that have them as text. */
+export function asBytes(name: string, text: string): string {
+  return SECRET.test(name) ? Buffer.from(text, 'utf8').latin1Slice() : text;
+}
+
+const MAX_INCLUDE_DEPTH = 16;
+
+/** A file and what is in it, a character a byte (`file-text`). */
+export type Included = readonly [file: string, text: string];
+
+/**
+ * The settings of a configuration file, in order. `include` returns the files that a path stands for, or a pattern.
+ * @param text a character a byte
+ * @param file the name that errors give
+ */
+export function parseConfigText(
+  text: string,
+  include: (path: string) => readonly Included[],
+  file = 'configuration',
+  depth = 0,
+): Setting[] {
+  if (depth > MAX_INCLUDE_DEPTH) throw problem(file, 'include goes too deep; does a file include itself?');
+  const settings: Setting[] = [];
+  const lines = text.split('\n');
+  for (let i = 0; i < lines.length; i++) {
+    const bytes = trimmed(lines[i]);
+    if (bytes === '' || bytes.startsWith('#')) continue;
+    // passwords are bytes, everything else is text
+    const line = SECRET.test(bytes) ? bytes : textOf(bytes);
+    const where = `${file}:${i + 1}: '${line.replace(/(?<=^(user|requirepass)\s).*/i, '...')}'`;
+    const words = splitInline(line);
+    if (words === null) throw problem(where, 'Unbalanced quotes in configuration line');
+    if (words.length === 0) continue;
+    const name = words[0].toLowerCase();
+    if (name === 'include') {
+      if (words.length !== 2) throw problem(where, 'Bad directive or wrong number of arguments');
+      let included: readonly Included[];
+      try {
+        included = include(words[1]);
+      } catch (error) {
+        throw problem(where, `can't read it: ${error instanceof Error ? error.message : String(error)}`);
+      }
+      for (const [name, text] of included) settings.push(...parseConfigText(text, include, name, depth + 1));
+      continue;
+    }
+    settings.push({ name, values: words.slice(1), where, depth });
+  }
+  return settings;
+}
+
+export interface Arguments {
+  /** The configuration file's path, `-` for standard input, or null. */
+  file: string | null;
+  settings: Setting[];
+  help: boolean;
+  version: boolean;
+}
+
+/**
+ * The command line without the program, as redis-server takes it: `[conf-file] [--directive value ...]`. The first
+ * directive may stand there without its dashes.
+ */
+export function parseArguments(argv: readonly string[]): Arguments {
+  const parsed: Arguments = { file: null, settings: [], help: false, version: false };
+  let i = 0;
+  if (argv.length === 1) {
+    if (argv[0] === '-h' || argv[0] === '--help') return { ...parsed, help: true };
+    if (argv[0] === '-v' || argv[0] === '--version') return { ...parsed, version: true };
+  }
+  if (argv.length > 0 && (argv[0] === '-' || !argv[0].startsWith('-'))) parsed.file = argv[i++];
+  // the word after a name is its value even when it begins with two dashes
+  let current: Setting | null = null;
+  for (; i < argv.length; i++) {
+    const arg = argv[i];
+    const wantsValue = current !== null && current.values.length === 0 && argv[i - 1].startsWith('--');
+    if (arg.startsWith('--') && !wantsValue) {
+      const words = splitInline(arg.slice(2));
+      if (words === null || words.length === 0) throw problem(`'${arg}'`, 'Bad directive or wrong number of arguments');
+      current = { name: words[0].toLowerCase(), values: words.slice(1), where: `'${arg}'` };
+      parsed.settings.push(current);
+      // `--save` with nothing behind it turns snapshots off
+      if (current.name === 'save' && (argv[i + 1] ?? '--').startsWith('--')) current.values.push('');
+    } else if (arg === '-' && i === argv.length - 1 && parsed.file === null) parsed.file = '-';
+    else if (current === null) {
+      current = { name: arg.toLowerCase(), values: [], where: `'${arg}'` };
+      parsed.settings.push(current);
+    } else {
+      current.values.push(asBytes(current.name, arg));
+      if (!SECRET.test(current.name)) current.where += ` '${arg}'`;
+    }
+  }
+  return parsed;
+}

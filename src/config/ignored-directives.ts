@@ -1,0 +1,268 @@
+/**
+ * Redis's directives that have no effect here: there are no snapshots, no replicas of a master, and one thread for
+ * commands.
+ *
+ * They are accepted if ignoring them is harmless, and refused with the reason if somebody relies on what they promise.
+ * So a `redis.conf` works, or says why it does not.
+ */
+import {
+  amount,
+  bytes,
+  type Changeable,
+  count,
+  type Extra,
+  type Form,
+  INT_MAX,
+  integer,
+  LLONG_MAX,
+  memory,
+  oneOf,
+  only,
+  port,
+  type Row,
+  several,
+  size,
+  someOf,
+  text,
+  ULLONG_MAX,
+  yesNo,
+} from './value-forms.ts';
+
+/** Redis's directives without an effect here, on which nobody relies. */
+function idle(changeable: Changeable, list: Record<string, [initial: string, schema: Form, extra?: Extra]>): Row[] {
+  return Object.entries(list).map(([name, [initial, schema, extra]]) => [
+    name,
+    initial,
+    changeable,
+    schema,
+    'Accepted.',
+    extra,
+  ]);
+}
+
+/** Redis's directives that somebody may rely on and that can't be kept: only their default is accepted. */
+function fixed(list: Record<string, [initial: string, why: string]>): Row[] {
+  return Object.entries(list).map(([name, [initial, why]]) => [
+    name,
+    initial,
+    'run',
+    only(initial, why),
+    'No other value is taken.',
+  ]);
+}
+
+const redisWays = someOf('default', 'save', 'nosave', 'now', 'force');
+/** `safe` and `failover` are Valkey's, and are about replicas. */
+const shutdownWays: Form = (t) => redisWays(t.replace(/\b(safe|failover)\b/gi, 'default'));
+
+export const IDLE_SECTIONS: Record<string, Row[]> = {
+  'Redis files and replicas: accepted so that a redis.conf works; they rule nothing here': [
+    ['dbfilename', 'dump.rdb', 'protected', text, 'Accepted; name of a snapshot.'],
+    ['rdbcompression', 'yes', 'run', yesNo, 'Accepted.'],
+    ['rdbchecksum', 'yes', 'start', yesNo, 'Accepted.'],
+    ['rdb-del-sync-files', 'no', 'run', yesNo, 'Accepted.'],
+    ['rdb-save-incremental-fsync', 'yes', 'run', yesNo, 'Accepted.'],
+    ['appendfilename', 'appendonly.aof', 'start', text, 'Accepted.'],
+    ['appenddirname', 'appendonlydir', 'start', text, 'Accepted.'],
+    ['no-appendfsync-on-rewrite', 'no', 'run', yesNo, 'Accepted; a fold never holds up an fsync.'],
+    ['auto-aof-rewrite-percentage', '100', 'run', count, 'Accepted; the journal is folded into rows all the time.'],
+    ['auto-aof-rewrite-min-size', '67108864', 'run', bytes, 'Accepted; see auto-aof-rewrite-percentage.', amount],
+    ['aof-load-truncated', 'yes', 'run', yesNo, 'Accepted.'],
+    ['aof-use-rdb-preamble', 'yes', 'run', yesNo, 'Accepted.'],
+    ['aof-timestamp-enabled', 'no', 'run', yesNo, 'Accepted; every event carries its time.'],
+    ['aof-rewrite-incremental-fsync', 'yes', 'run', yesNo, 'Accepted.'],
+    ['repl-backlog-size', '1048576', 'run', memory(1n, LLONG_MAX), 'Accepted.', amount],
+    ['repl-backlog-ttl', '3600', 'run', size, 'Accepted.'],
+    ['repl-timeout', '60', 'run', integer(1n, INT_MAX), 'Accepted.'],
+    ['repl-diskless-sync', 'yes', 'run', yesNo, 'Accepted.'],
+    ['repl-diskless-sync-delay', '5', 'run', count, 'Accepted.'],
+    ['repl-diskless-sync-max-replicas', '0', 'run', count, 'Accepted.'],
+    [
+      'repl-diskless-load',
+      'disabled',
+      'run',
+      oneOf('disabled', 'on-empty-db', 'swapdb'),
+      'Accepted.',
+      { tolerated: { values: ['flushdb', 'flush-before-load'], why: 'there is no master to load from' } },
+    ],
+    ['repl-disable-tcp-nodelay', 'no', 'run', yesNo, 'Accepted.'],
+    [
+      'repl-ping-replica-period',
+      '10',
+      'run',
+      integer(1n, INT_MAX),
+      'Accepted.',
+      { aliases: ['repl-ping-slave-period'] },
+    ],
+    ['replica-priority', '100', 'run', count, 'Accepted; there is nobody to promote.', { aliases: ['slave-priority'] }],
+    ['replica-read-only', 'yes', 'run', yesNo, 'Accepted; every node takes writes.', { aliases: ['slave-read-only'] }],
+    [
+      'replica-serve-stale-data',
+      'yes',
+      'run',
+      yesNo,
+      'Accepted; read-min-nodes says how many nodes must answer.',
+      { aliases: ['slave-serve-stale-data'] },
+    ],
+    ['replica-lazy-flush', 'no', 'run', yesNo, 'Accepted.', { aliases: ['slave-lazy-flush'] }],
+    ['masterauth', '', 'run', text, 'Accepted; cluster-secret is what nodes share.'],
+    ['masteruser', '', 'run', text, 'Accepted; see masterauth.'],
+    [
+      'io-threads',
+      '1',
+      'start',
+      integer(1n, 128n),
+      'Accepted; commands run on one thread and the disk is served by others.',
+    ],
+    ['io-threads-do-reads', 'no', 'start', yesNo, 'Accepted; see io-threads.'],
+    ['disable-thp', 'yes', 'start', yesNo, 'Accepted.'],
+    ['jemalloc-bg-thread', 'yes', 'run', yesNo, "Accepted; memory is the garbage collector's business."],
+    [
+      'oom-score-adj',
+      'no',
+      'run',
+      oneOf('no', 'yes', 'relative', 'absolute'),
+      'Accepted; a service manager sets the OOM score.',
+    ],
+    ['oom-score-adj-values', '0 200 800', 'run', text, 'Accepted; see oom-score-adj.', several],
+    ['syslog-enabled', 'no', 'start', yesNo, 'Accepted; the log goes to standard output or to logfile.'],
+    ['tls-replication', 'no', 'run', yesNo, 'Accepted; in a cluster yes needs tls-cluster yes.'],
+    ['shutdown-timeout', '10', 'run', count, 'Accepted; there are no replicas to wait for.'],
+    ['shutdown-on-sigint', 'default', 'run', shutdownWays, 'Accepted; a stop is always clean.', several],
+    ['shutdown-on-sigterm', 'default', 'run', shutdownWays, 'Accepted; a stop is always clean.', several],
+    ...idle('run', {
+      'active-defrag-cycle-max': ['25', integer(1n, 99n)],
+      'active-defrag-cycle-min': ['1', integer(1n, 99n)],
+      'active-defrag-ignore-bytes': ['104857600', memory(1n, LLONG_MAX), amount],
+      'active-defrag-max-scan-fields': ['1000', integer(1n, LLONG_MAX)],
+      'active-defrag-threshold-lower': ['10', integer(0n, 1000n)],
+      'active-defrag-threshold-upper': ['100', integer(0n, 1000n)],
+      'aof-disable-auto-gc': ['no', yesNo],
+      aof_rewrite_cpulist: ['', text],
+      bgsave_cpulist: ['', text],
+      bio_cpulist: ['', text],
+      'cluster-allow-pubsubshard-when-down': ['yes', yesNo],
+      'cluster-allow-reads-when-down': ['no', yesNo],
+      'cluster-allow-replica-migration': ['yes', yesNo],
+      'cluster-link-sendbuf-limit': ['0', memory(0n, ULLONG_MAX), amount],
+      'cluster-migration-barrier': ['1', count],
+      'cluster-replica-no-failover': ['no', yesNo, { aliases: ['cluster-slave-no-failover'] }],
+      'cluster-replica-validity-factor': ['10', count, { aliases: ['cluster-slave-validity-factor'] }],
+      'crash-memcheck-enabled': ['yes', yesNo],
+      'ignore-warnings': ['', text],
+      'propagation-error-behavior': ['ignore', oneOf('ignore', 'panic', 'panic-on-replicas', 'panic-on-all-errors')],
+      'replica-announce-ip': ['', text, { aliases: ['slave-announce-ip'] }],
+      'replica-announce-port': ['0', port, { aliases: ['slave-announce-port'] }],
+      'replica-announced': ['yes', yesNo],
+      'replica-ignore-disk-write-errors': ['no', yesNo],
+      'replica-ignore-maxmemory': ['yes', yesNo, { aliases: ['slave-ignore-maxmemory'] }],
+      server_cpulist: ['', text],
+      'tls-dh-params-file': ['', text],
+      'tls-session-cache-size': ['20480', count],
+      'tls-session-cache-timeout': ['300', count],
+      'tls-session-caching': ['yes', yesNo],
+    }),
+    ...idle('start', {
+      'cluster-config-file': ['nodes.conf', text],
+      'syslog-facility': ['local0', text],
+      'syslog-ident': ['redis', text],
+    }),
+  ],
+  'Always as they are: what they would change is not done here': [
+    ...fixed({
+      'bind-source-addr': ['', 'the system chooses the address that connections to other nodes come from'],
+      'socket-mark-id': ['0', 'sockets are not marked'],
+      'tls-client-cert-file': ['', 'nodes show one another tls-cert-file'],
+      'tls-client-key-file': ['', 'nodes show one another tls-cert-file'],
+      'tls-client-key-file-pass': ['', 'nodes show one another tls-cert-file'],
+    }),
+  ],
+};
+
+/** Directives of other releases of Redis, and of Valkey, without an effect here: any value is accepted. */
+export const FOREIGN: ReadonlySet<string> = new Set([
+  'active-defrag-cycle-us',
+  'aof-load-corrupt-tail-max-size',
+  'array-slice-size',
+  'array-sparse-kmax',
+  'array-sparse-kmin',
+  'availability-zone',
+  'cluster-announce-client-ipv4',
+  'cluster-announce-client-ipv6',
+  'cluster-announce-client-port',
+  'cluster-announce-client-tls-port',
+  'cluster-announce-human-nodename',
+  'cluster-blacklist-ttl',
+  'cluster-compatibility-sample-ratio',
+  'cluster-config-save-behavior',
+  'cluster-databases',
+  'cluster-manual-failover-timeout',
+  'cluster-slot-migration-handoff-max-lag-bytes',
+  'cluster-slot-migration-log-max-len',
+  'cluster-slot-migration-write-pause-timeout',
+  'cluster-slot-stats-enabled',
+  'commandlog-large-reply-max-len',
+  'commandlog-large-request-max-len',
+  'commandlog-reply-larger-than',
+  'commandlog-request-larger-than',
+  'dual-channel-replication-enabled',
+  'events-per-io-thread',
+  'extended-redis-compatibility',
+  'gopher-enabled',
+  'hash-seed',
+  'hide-user-data-from-log',
+  'import-mode',
+  'io-threads-always-active',
+  'key-memory-histograms',
+  'list-max-ziplist-entries',
+  'list-max-ziplist-value',
+  'locale-collate',
+  'log-format',
+  'log-timestamp-format',
+  'lookahead',
+  'lua-enable-deprecated-api',
+  'lua-enable-insecure-api',
+  'lua-replicate-commands',
+  'max-new-connections-per-cycle',
+  'max-new-tls-connections-per-cycle',
+  'mptcp',
+  'prefetch-batch-max-size',
+  'rdb-version-check',
+  'rdma-bind',
+  'rdma-completion-vector',
+  'rdma-port',
+  'rdma-rx-size',
+  'repl-mptcp',
+  'replica-full-sync-buffer-limit',
+  'slot-migration-max-failover-repl-bytes',
+  'slowlog-entry-max-argc',
+  'slowlog-entry-max-string-len',
+  'stream-idmp-duration',
+  'stream-idmp-maxsize',
+  'tls-auto-reload-interval',
+  'unixsocketgroup',
+  'vset-force-single-threaded-execution',
+]);
+
+/** Later releases' names for directives that exist here. */
+export const RENAMED: Readonly<Record<string, string>> = {
+  'aof-rewrite-cpulist': 'aof_rewrite_cpulist',
+  'bgsave-cpulist': 'bgsave_cpulist',
+  'bio-cpulist': 'bio_cpulist',
+  'commandlog-execution-slower-than': 'slowlog-log-slower-than',
+  'commandlog-slow-execution-max-len': 'slowlog-max-len',
+  primaryauth: 'masterauth',
+  primaryuser: 'masteruser',
+  'server-cpulist': 'server_cpulist',
+};
+
+/** Directives of later releases of which only the default is accepted, since somebody may rely on other values. */
+export const DEFAULT_ALONE: Readonly<Record<string, [initial: string, why: string]>> = {
+  'tls-auth-clients-user': ['off', 'clients log in with AUTH: a certificate is not taken for a user'],
+};
+
+/** Directives of Redis whose promise can't be kept: refused with the reason. */
+export const UNSUPPORTED: Readonly<Record<string, string>> = {
+  loadmodule: 'there are no modules',
+  sentinel: 'this is not a Sentinel, but answers as one: see sentinel-master-name',
+};

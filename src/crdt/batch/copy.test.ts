@@ -1,0 +1,101 @@
+/**
+ * A copy that is made while its source changes is what the source is when it is taken; and nobody waits for many items.
+ */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { AHEAD_ITEMS } from '../../base/limits.ts';
+import { actorNumber } from '../../causality/actors.ts';
+import { Context } from '../../causality/context.ts';
+import { runs } from '../../sim/effort.ts';
+import { Bulk, type BulkReader } from '../core/bulk-items.ts';
+import { namedField } from '../core/hashed-fields.ts';
+import { HASH } from '../core/kinds.ts';
+import {
+  type Addition,
+  decodeState,
+  encodeState,
+  fingerprint,
+  itemsOfState,
+  type KeyEvent,
+  KeyState,
+  StateEncoder,
+} from '../core/state.ts';
+import { Copying } from './copy.ts';
+
+const ME = actorNumber('actor--a');
+const COUNT = 20_000;
+const MOST_LEAF = 400;
+
+function event(to: number, adds: Addition[], covers: Context | null = null): KeyEvent {
+  return { actor: ME, from: to - 1, to, covers, coversGone: [], removes: [], adds };
+}
+
+const item = (i: number, data: string): Addition => ({ field: namedField('H', `n${i}`), data, num: 0, aux: '' });
+
+function large(): KeyState {
+  const s = new KeyState();
+  const adds = Array.from({ length: COUNT }, (_, i) => item(i, `value ${i}`));
+  s.apply({ ...event(5, [], new Context()), bulk: Bulk.of(adds)! });
+  return s;
+}
+
+test('what has changed since it was copied is copied again', () => {
+  fc.assert(
+    fc.property(fc.array(fc.record({ at: fc.nat(12), i: fc.nat(COUNT + 50), gone: fc.boolean() })), (changes) => {
+      const s = large();
+      const items = s.itemsOf(HASH)!;
+      const copying = new Copying(items, ME, null);
+      assert.equal(copying.look(), COUNT);
+      let to = 10;
+      let slices = 0;
+      for (let more = true; more; slices++) {
+        const before = copying.eventBytes;
+        more = copying.step(AHEAD_ITEMS);
+        assert.ok(copying.eventBytes - before < (AHEAD_ITEMS + MOST_LEAF) * 30, 'a slice is short');
+        for (const { at, i, gone } of changes) {
+          if (at !== slices) continue;
+          const { field } = item(i, '');
+          const old = s.get(field);
+          const removes = old === null ? [] : [{ field, actor: old.actor, hlc: old.hlc }];
+          s.apply({ ...event(to++, gone ? [] : [item(i, `changed ${to}`)]), removes });
+        }
+      }
+      assert.ok(slices >= COUNT / (AHEAD_ITEMS + MOST_LEAF));
+      assert.ok(copying.look() <= changes.length * MOST_LEAF, 'little is left for the command');
+      const copy = new KeyState();
+      copy.apply({ ...event(100, [], new Context()), bulk: copying.take(new Context()) });
+      const plain = new KeyState();
+      const adds: Addition[] = [];
+      items.walk(0, 1, ({ field, data, num }) => adds.push({ field, data, num, aux: '' }));
+      plain.apply(event(100, adds));
+      assert.equal(fingerprint(copy), fingerprint(plain));
+      assert.equal(copy.bytes, plain.bytes);
+    }),
+    { numRuns: runs(15) },
+  );
+});
+
+test('a large state is written and read a slice at a time, and is the same', () => {
+  const s = large();
+  const whole = new ByteWriter();
+  encodeState(whole, s, false);
+  const w = new ByteWriter();
+  const encoder = new StateEncoder(w, s);
+  let slices = 1;
+  while (encoder.step(AHEAD_ITEMS)) slices++;
+  assert.ok(slices >= COUNT / (AHEAD_ITEMS + MOST_LEAF));
+  const bytes = w.take();
+  assert.ok(bytes.equals(whole.take()));
+  const items: BulkReader = itemsOfState(new ByteReader(bytes))!;
+  slices = 1;
+  while (items.step(AHEAD_ITEMS)) slices++;
+  assert.ok(slices >= COUNT / AHEAD_ITEMS);
+  items.keep();
+  const r = new ByteReader(bytes);
+  const read = decodeState(r);
+  assert.ok(r.done);
+  assert.equal(read.itemsOf(HASH)!.leaves.leaves().next().value, items.loader.leaves[0], 'it is not read again');
+  assert.equal(fingerprint(read), fingerprint(s));
+});

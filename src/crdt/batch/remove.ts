@@ -1,0 +1,47 @@
+/** Collects the items that a command removes, in slices while others have their turn. */
+import { AHEAD_ITEMS } from '../../base/limits.ts';
+import type { Work } from '../../base/time-slices.ts';
+import { Removals } from '../core/bulk-items.ts';
+import { restOf } from '../core/bulk-remove.ts';
+import { ENTRIES, type Entry } from '../core/entry.ts';
+import type { Items } from '../core/items.ts';
+import type { EntryRef } from '../core/state.ts';
+import { type Members, type Run, resume } from './set-algebra.ts';
+
+/** The items that a command removes. */
+export interface Going {
+  removals: Removals;
+  /** Those with siblings. */
+  others: EntryRef[];
+  /** The number of fields. */
+  count: number;
+  eventBytes: number;
+}
+
+/** The usual size of a removed item in an event. */
+const REF_BYTES = 40;
+
+/**
+ * @param run visits them in the order of their fields
+ * @param sets the collections that `run` goes through
+ */
+export function* going(items: Items, sets: readonly Members[], run: Run, most: number): Work<Going> {
+  const removals = new Removals(items.size, most * REF_BYTES);
+  const others: EntryRef[] = [];
+  let count = 0;
+  for (;;) {
+    let left = AHEAD_ITEMS;
+    run((leaf) => {
+      count++;
+      if (!removals.add(leaf))
+        for (let e: Entry | null = ENTRIES.read(leaf, null); e !== null; e = e.next)
+          others.push({ field: e.field, actor: e.actor, hlc: e.hlc });
+      return --left > 0;
+    });
+    if (left > 0) break;
+    yield;
+    resume(sets);
+  }
+  removals.rest = yield* restOf(items, removals, null);
+  return { removals, others, count, eventBytes: removals.fields.w.pos };
+}

@@ -1,0 +1,81 @@
+/** Places of elements: always between their neighbours, whoever gives them, and short for as long as can be. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { actorNumber } from '../../causality/actors.ts';
+import type { Items } from '../core/items.ts';
+import { LIST } from '../core/kinds.ts';
+import { stampAt, stampIn } from '../core/list-position.ts';
+import { Entry, KeyState } from '../core/state.ts';
+import { isTooDeep, placeBetween, placesAtEnd } from './list.ts';
+
+const outermost = (items: Items | null, left: boolean) => items?.leaves.look(left ? 0 : items.size - 1) ?? null;
+const ACTORS = ['one.....', 'two.....', 'three...'].map(actorNumber);
+
+test('a place is where it was asked for', () => {
+  const op = fc.record({ how: fc.constantFrom('left', 'right', 'in', 'in', 'in'), who: fc.nat(2), where: fc.nat(999) });
+  fc.assert(
+    fc.property(fc.array(op, { maxLength: 60, size: 'max' }), fc.boolean(), (ops, fast) => {
+      const state = new KeyState();
+      const list: string[] = [];
+      let stamp = 5;
+      const put = (i: number, places: string[]) => {
+        list.splice(i, 0, ...places);
+        for (const p of places) state.insert(new Entry(p, 1, stamp, ''));
+      };
+      for (const { how, who, where } of ops) {
+        stamp += fast ? 1 : 3_000_000;
+        const actor = ACTORS[who];
+        if (how === 'in' && list.length > 1) {
+          const i = 1 + (where % (list.length - 1));
+          put(i, [placeBetween(list[i - 1], list[i], actor)]);
+        } else {
+          const left = how === 'left';
+          put(
+            left ? 0 : list.length,
+            placesAtEnd(outermost(state.itemsOf(LIST), left), left, 1 + (where % 3), actor, stamp),
+          );
+        }
+        assert.deepEqual(list, [...new Set(list)].sort());
+      }
+    }),
+    { numRuns: 500 },
+  );
+});
+
+test('elements that are put in before the same one, or after, again and again do not make paths longer', () => {
+  for (const after of [true, false]) {
+    let [low, high] = placesAtEnd(null, false, 2, ACTORS[0], 1000);
+    for (let i = 0; i < 20_000; i++) {
+      const place = placeBetween(low, high, ACTORS[i % 3]);
+      assert.ok(low < place && place < high && !isTooDeep(place));
+      if (after) high = place;
+      else low = place;
+    }
+  }
+});
+
+test('numbers below zero, and of many digits, sort as numbers', () => {
+  const state = new KeyState();
+  let stamp = 1;
+  for (const next of [1, 255, 256, 65_536, 2 ** 31, 2 ** 32, 2 ** 40, 2 ** 52, 2 ** 53 - 2]) {
+    stamp = next;
+    const items = state.itemsOf(LIST);
+    for (const left of [true, false]) {
+      const [place] = placesAtEnd(outermost(items, left), left, 1, ACTORS[0], stamp);
+      const all = Array.from(items?.all() ?? [], (e) => e.field);
+      assert.ok(all.every((p) => (left ? place < p : place > p)));
+      state.insert(new Entry(place, 1, stamp, ''));
+    }
+  }
+});
+
+test('the stamp of a push is in its places, read as bytes or as a string', () => {
+  fc.assert(
+    fc.property(fc.maxSafeNat(), fc.boolean(), (stamp, left) => {
+      const [place] = placesAtEnd(null, left, 1, ACTORS[0], stamp);
+      assert.equal(stampIn(place), stamp);
+      assert.equal(stampAt(Buffer.from(`..${place}`, 'latin1'), 2), stamp);
+    }),
+  );
+});

@@ -1,0 +1,427 @@
+/**
+ * Consumer groups of a stream: which entries were delivered to whom.
+ *
+ * A group's progress is a list of positions. Each says that, of the entries known at that time (a context), everything
+ * up to an id was delivered. So an entry that is merged in before the last delivered id is recognized as *late*, and is
+ * delivered next. Meanwhile there are two positions, one for late entries and one for the others. Each delivery
+ * replaces the positions that its node sees. If two sides of a cut have delivered, both positions apply.
+ *
+ * All of this consists of items of the stream, and this is an index over them. It finds a consumer's pending entries,
+ * and late entries, without a search through everything.
+ */
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { actorName } from '../../causality/actors.ts';
+import { Context } from '../../causality/context.ts';
+import { Cursor, Sorted } from '../btree/btree.ts';
+import { SHOWN } from '../core/entry.ts';
+import type { Index, Item, Items, Shown } from '../core/items.ts';
+import {
+  bottomId,
+  FIRST_ID,
+  firstRank,
+  idBefore,
+  idIn,
+  isEntry,
+  lastIdOf,
+  laterId,
+  lengthOf,
+  maxDeletedOf,
+  rankAfter,
+  removedOf,
+  STREAM_ITEMS,
+  type StreamId,
+  topId,
+} from './stream.ts';
+
+// the second characters of their fields
+const GROUP = 0x10;
+const CONSUMER = 0x11;
+const PENDING = 0x12;
+
+/** Stands for an unknown number of entries read. */
+export const UNKNOWN = -1;
+/** The time of activity of a consumer that has got no entry yet. */
+export const NEVER = -1;
+
+export interface Position {
+  /** Everything up to this id was delivered ... */
+  last: StreamId;
+  /** ... as far as this context includes it. */
+  seen: Context;
+}
+
+// ---------------------------------------------------------------------- items
+
+const scratch = new ByteWriter(256);
+
+function fieldOf(kind: number, group: string, rest: string): string {
+  scratch.reset();
+  scratch.rawStr(STREAM_ITEMS);
+  scratch.u8(kind);
+  scratch.str(group);
+  scratch.rawStr(rest);
+  return scratch.latin1();
+}
+
+/** The group's name in a field, and the rest of the field. */
+function partsOf(field: string): [group: string, rest: string] {
+  const r = ByteReader.latin1(field);
+  r.skip(2);
+  const group = r.str();
+  return [group, field.slice(r.pos)];
+}
+
+/**
+ * The field of a group's item. Each actor that has written it has its own. Its number is how many entries the group has
+ * read.
+ */
+export function groupField(group: string, actor: number): string {
+  return fieldOf(GROUP, group, actorName(actor));
+}
+
+export function encodePositions(positions: readonly Position[]): string {
+  scratch.reset();
+  scratch.varint(positions.length);
+  for (const { last, seen } of positions) {
+    scratch.str(last);
+    seen.encode(scratch);
+  }
+  return scratch.latin1();
+}
+
+function decodePositions(data: string): Position[] {
+  const r = ByteReader.latin1(data);
+  const positions: Position[] = [];
+  for (let n = r.varint(); n > 0; n--) positions.push({ last: r.str(), seen: Context.decode(r) });
+  return positions;
+}
+
+/** The field of a consumer's item. Its number is the time of the consumer's last command. */
+export function consumerField(group: string, consumer: string): string {
+  return fieldOf(CONSUMER, group, consumer);
+}
+
+/** The field for an entry that was delivered and not acknowledged. Its number is the time of the delivery. */
+export function pendingField(group: string, id: StreamId): string {
+  return fieldOf(PENDING, group, id);
+}
+
+export function isGroup(field: string): boolean {
+  return field.startsWith(STREAM_ITEMS) && field.charCodeAt(1) === GROUP;
+}
+
+export interface Delivery {
+  consumer: string;
+  /** The number of deliveries. */
+  count: number;
+}
+
+export function encodeDelivery({ consumer, count }: Delivery): string {
+  scratch.reset();
+  scratch.varint(count);
+  scratch.rawStr(consumer);
+  return scratch.latin1();
+}
+
+export function decodeDelivery(data: string): Delivery {
+  const r = ByteReader.latin1(data);
+  const count = r.varint();
+  return { count, consumer: data.slice(r.pos) };
+}
+
+/** The id of a pending entry. */
+export function pendingId(field: string): StreamId {
+  return partsOf(field)[1];
+}
+
+/** The data of a consumer's item, whose number is `seen`. It is empty if both times are the same. */
+export function encodeActivity(seen: number, active: number): string {
+  return active === seen ? '' : String(active);
+}
+
+// ---------------------------------------------------------------------- the index
+
+const CURSOR = new Cursor<Shown>();
+
+export class Consumer {
+  readonly name: string;
+  /** When it last read or claimed, or was made; and when it last got an entry, or NEVER. */
+  seen = 0;
+  active = NEVER;
+  readonly pending = new Sorted(SHOWN, CURSOR);
+  /** The consumer has an item of its own. Another one may still have pending entries, from the other side of a cut. */
+  named = false;
+
+  constructor(name: string) {
+    this.name = name;
+  }
+}
+
+export class Group {
+  readonly name: string;
+  readonly consumers = new Map<string, Consumer>();
+  /** By field. */
+  private readonly written = new Map<string, { positions: Position[]; read: number }>();
+  /** Entries that were skipped when later ones were delivered. Some delivered ones may still be among them. */
+  private readonly late = new Sorted(SHOWN, CURSOR);
+  /** Its progress, according to all actors that have written it. */
+  positions: Position[] = [];
+  /** The last delivered id, whatever was merged in before it since. */
+  last: StreamId = FIRST_ID;
+  /** Up to this id all entries have been checked for late ones. */
+  private checked: StreamId = '';
+
+  constructor(name: string) {
+    this.name = name;
+  }
+
+  get exists(): boolean {
+    return this.written.size > 0;
+  }
+
+  /** Is nothing left of the group? */
+  get isEmpty(): boolean {
+    return !this.exists && this.consumers.size === 0;
+  }
+
+  /** The fields of its own items. */
+  fields(): string[] {
+    return [...this.written.keys()];
+  }
+
+  /** The number of entries that it has read, or UNKNOWN. */
+  get read(): number {
+    const { last } = this;
+    for (const w of this.written.values()) if (w.positions.some((p) => p.last === last)) return w.read;
+    return UNKNOWN;
+  }
+
+  private has(e: Shown): boolean {
+    const id = idIn(e.field);
+    return this.positions.some((p) => id <= p.last && p.seen.has(e.actor, e.hlc));
+  }
+
+  /** Up to `most` late entries, in order. */
+  lateOnes(items: Items, most: number): Item[] {
+    const { last, late } = this;
+    if (this.checked < last) {
+      const from = this.checked === '' ? firstRank(items) : rankAfter(items, this.checked);
+      let left = rankAfter(items, last) - from;
+      if (left > 0)
+        items.walk(from, 1, (e) => {
+          if (!this.has(e)) late.put(e);
+          return --left > 0;
+        });
+      this.checked = last;
+    }
+    const found: Item[] = [];
+    const delivered: Item[] = [];
+    late.walk(0, 1, (e) => {
+      (this.has(e) ? delivered : found).push(e);
+      return found.length < most;
+    });
+    for (const { field } of delivered) late.delete(field);
+    return found;
+  }
+
+  /** The id from which everything must be delivered to miss nothing. Some of it may have been delivered already. */
+  safeLast(items: Items): StreamId {
+    const [first] = this.lateOnes(items, 1);
+    return first === undefined ? this.last : (idBefore(idIn(first.field)) ?? FIRST_ID);
+  }
+
+  // ---------------------------------------------------------------- for the index
+
+  write(field: string, item: Item | null): void {
+    const before = this.written.get(field)?.positions ?? [];
+    if (item === null) this.written.delete(field);
+    else this.written.set(field, { positions: decodePositions(item.data), read: item.num });
+    const now = [...this.written.values()].flatMap((w) => w.positions);
+    this.positions = now;
+    this.last = now.reduce((last, p) => laterId(last, p.last), FIRST_ID);
+    if (before.every((old) => now.some((p) => p.last >= old.last && p.seen.covers(old.seen)))) return;
+    // what was delivered may have to be delivered again
+    this.checked = '';
+    this.late.adopt([]);
+  }
+
+  entry(before: Shown | null, after: Shown | null): void {
+    const { field } = (after ?? before)!;
+    if (this.checked === '' || idIn(field) > this.checked) return;
+    if (after === null) this.late.delete(field);
+    else if (!this.has(after)) this.late.put(after);
+  }
+
+  consumer(name: string): Consumer {
+    let consumer = this.consumers.get(name);
+    if (consumer === undefined) {
+      consumer = new Consumer(name);
+      this.consumers.set(name, consumer);
+    }
+    return consumer;
+  }
+
+  nameConsumer(name: string, item: Item | null): void {
+    const consumer = this.consumer(name);
+    consumer.named = item !== null;
+    consumer.seen = item?.num ?? 0;
+    consumer.active = item === null ? NEVER : Number(item.data || item.num);
+    this.settle(consumer);
+  }
+
+  pend(before: Shown | null, after: Shown | null): void {
+    if (before !== null) {
+      const old = this.consumer(decodeDelivery(before.data).consumer);
+      old.pending.delete(before.field);
+      this.settle(old);
+    }
+    if (after !== null) this.consumer(decodeDelivery(after.data).consumer).pending.put(after);
+  }
+
+  private settle(consumer: Consumer): void {
+    if (!consumer.named && consumer.pending.size === 0) this.consumers.delete(consumer.name);
+  }
+}
+
+export class Groups implements Index {
+  private readonly byName = new Map<string, Group>();
+
+  /** The group with this name; null if there is none. */
+  get(name: string): Group | null {
+    const group = this.byName.get(name);
+    return group?.exists ? group : null;
+  }
+
+  /** All groups, in the order of their names. */
+  all(): Group[] {
+    return [...this.byName.values()].filter((g) => g.exists).sort((a, b) => (a.name < b.name ? -1 : 1));
+  }
+
+  change(before: Shown | null, after: Shown | null): void {
+    const { field } = (after ?? before)!;
+    if (isEntry(field)) {
+      for (const group of this.byName.values()) group.entry(before, after);
+      return;
+    }
+    const kind = field.charCodeAt(1);
+    if (kind < GROUP) return;
+    const [name, rest] = partsOf(field);
+    let group = this.byName.get(name);
+    if (group === undefined) {
+      group = new Group(name);
+      this.byName.set(name, group);
+    }
+    if (kind === GROUP) group.write(field, after);
+    else if (kind === CONSUMER) group.nameConsumer(rest, after);
+    else group.pend(before, after);
+    if (group.isEmpty) this.byName.delete(name);
+  }
+}
+
+export function groupsOf(items: Items): Groups {
+  return items.indexed(() => new Groups());
+}
+
+/** The group with this name; null if there is none. */
+export function groupIn(items: Items | null, name: string): Group | null {
+  return items === null ? null : groupsOf(items).get(name);
+}
+
+/** Are there entries that a group has not got yet? */
+export function hasNew(items: Items, group: Group): boolean {
+  return (topId(items) ?? FIRST_ID) > group.last || group.lateOnes(items, 1).length > 0;
+}
+
+/** A group's content in a copy of its stream, whose entries have the context `seen`; null for any other item. */
+export function copiedItem({ field }: Item, items: Items, seen: Context): string | null {
+  if (field.charCodeAt(1) !== GROUP) return null;
+  const [name] = partsOf(field);
+  return encodePositions([{ last: groupsOf(items).get(name)!.safeLast(items), seen }]);
+}
+
+/**
+ * The item for a group whose entries are written again under the dot `seen`, so that they are not delivered again.
+ * @param items these entries as they were, and the group's items
+ */
+export function regrouped(group: Group, items: Items, actor: number, seen: Context): Item {
+  const data = encodePositions([...group.positions, { last: group.safeLast(items), seen }]);
+  return { field: groupField(group.name, actor), data, num: group.read };
+}
+
+/** The ranks of a group's pending entries. */
+export function pendingRanks(items: Items, group: string): [from: number, to: number] {
+  return [items.rank(pendingField(group, '')), items.rank(pendingField(group, '\xff'))];
+}
+
+// ---------------------------------------------------------------------- how many it has read
+
+/** Facts about a stream's entries that need no search. */
+export interface Extent {
+  length: number;
+  /** The number of entries ever added. */
+  added: number;
+  first: StreamId;
+  last: StreamId;
+  /** The highest id that XDEL has removed. */
+  deleted: StreamId;
+}
+
+export function extentOf(items: Items): Extent {
+  const length = lengthOf(items);
+  return {
+    length,
+    added: length + removedOf(items),
+    first: bottomId(items) ?? FIRST_ID,
+    last: lastIdOf(items),
+    deleted: maxDeletedOf(items),
+  };
+}
+
+/** Counts entries as Redis does. The result is exact while nothing was removed from the middle. */
+export class Counts {
+  readonly added: number;
+  private readonly length: number;
+  private readonly first: StreamId;
+  private readonly last: StreamId;
+  private readonly deleted: StreamId;
+
+  constructor({ length, added, first, last, deleted }: Extent) {
+    this.length = length;
+    this.added = added;
+    this.first = first;
+    this.last = last;
+    this.deleted = deleted;
+  }
+
+  /** Was anything removed from this id on? */
+  private hasGaps(from: StreamId): boolean {
+    if (this.length === 0 || this.deleted === FIRST_ID || this.first > this.deleted) return false;
+    return from <= this.deleted;
+  }
+
+  /** The number of entries ever added up to this id. */
+  upTo(id: StreamId): number {
+    if (this.added === 0) return 0;
+    if (id === this.last || (this.length === 0 && id < this.last)) return this.added;
+    if (id > this.last || (this.deleted !== FIRST_ID && this.deleted >= this.first)) return UNKNOWN;
+    if (id < this.first) return this.added - this.length;
+    return id === this.first ? this.added - this.length + 1 : UNKNOWN;
+  }
+
+  /** How many entries a group has read after this one is delivered to it. */
+  next(read: number, id: StreamId): number {
+    if (read !== UNKNOWN && !this.hasGaps(id)) return read + 1;
+    return this.added > 0 ? this.upTo(id) : read;
+  }
+
+  /**
+   * The number of entries that a group has not read yet; null if it is unknown. It is negative if a client has set a
+   * higher count.
+   */
+  lag(group: Group): number | null {
+    if (this.added === 0) return 0;
+    const { last, read } = group;
+    const done = read !== UNKNOWN && !this.hasGaps(last) ? read : this.upTo(last);
+    return done === UNKNOWN ? null : this.added - done;
+  }
+}

@@ -1,0 +1,368 @@
+/**
+ * Sorted sets: an item for each member, whose `num` is its score.
+ *
+ * Items are in the order of their members' hashes. Beside them there is an order by (score, member) with ranks. It is
+ * built when it is first needed, and then updated with each change.
+ */
+import { ByteWriter, copyBytes } from '../../base/bytes.ts';
+import { Texts } from '../../base/sorting.ts';
+import type { Work } from '../../base/time-slices.ts';
+import { type Codec, Cursor, Sorted } from '../btree/btree.ts';
+import { Filler, LEAF_BYTES, Leaf } from '../btree/leaf.ts';
+import type { EncodedItems } from '../core/encoded-items.ts';
+import type { Looked } from '../core/entry.ts';
+import { namedField, nameIn, PREFIX_BYTES } from '../core/hashed-fields.ts';
+import type { Item, Items, Leaving, Order } from '../core/items.ts';
+
+/** The kind of a sorted set's items. */
+export const ZSET_ITEMS = 'Z';
+
+export function scoredField(name: string): string {
+  return namedField(ZSET_ITEMS, name);
+}
+
+/** Is it a member of a sorted set, and not of a plain one? */
+export function isScored({ field }: Item): boolean {
+  return field.startsWith(ZSET_ITEMS);
+}
+
+const bits = new DataView(new ArrayBuffer(8));
+const HIGHEST_BIT = 1 << 31;
+const scratch = new ByteWriter(256);
+
+/** Writes a score as bytes that sort like scores. */
+export function putScore(w: ByteWriter, score: number): void {
+  // turns -0 into 0, which sorts the same
+  bits.setFloat64(0, score + 0);
+  const high = bits.getInt32(0);
+  const flip = high >> 31;
+  putWord(w, high ^ (flip | HIGHEST_BIT));
+  putWord(w, bits.getInt32(4) ^ flip);
+}
+
+function putWord(w: ByteWriter, x: number): void {
+  w.ensure(4);
+  const { buf } = w;
+  buf[w.pos++] = x >>> 24;
+  buf[w.pos++] = x >>> 16;
+  buf[w.pos++] = x >>> 8;
+  buf[w.pos++] = x;
+}
+
+/** Score and name as bytes that sort by both. @param from where the name begins in the text */
+function rankedField(score: number, text: string, from = 0): string {
+  // the score is written over what comes before the name
+  scratch.pos = SCORE_BYTES - from;
+  scratch.rawStr(text);
+  const end = scratch.pos;
+  scratch.reset();
+  putScore(scratch, score);
+  scratch.pos = end;
+  return scratch.latin1();
+}
+
+const SCORE_BYTES = 8;
+
+function scoreAt(b: Buffer, at: number): number {
+  const flip = b[at] < 128 ? -1 : 0;
+  bits.setInt32(0, wordAt(b, at) ^ (flip | HIGHEST_BIT));
+  bits.setInt32(4, wordAt(b, at + 4) ^ flip);
+  return bits.getFloat64(0);
+}
+
+function wordAt(b: Buffer, at: number): number {
+  return (b[at] << 24) | (b[at + 1] << 16) | (b[at + 2] << 8) | b[at + 3];
+}
+
+/** The score in a record of `RANKED`. */
+function scoreIn({ buffer, fieldAt, restAt, restEnd }: Looked): number {
+  return restAt + PREFIX_BYTES < restEnd ? -0 : scoreAt(buffer, fieldAt);
+}
+
+/** Members by score and name. The rest of a record is the beginning of the item's field, and another byte for -0. */
+const RANKED: Codec<Item> = {
+  fieldOf: ({ field, num }) => rankedField(num, field, PREFIX_BYTES),
+  write(w, { field, num }) {
+    for (let i = 0; i < PREFIX_BYTES; i++) w.u8(field.charCodeAt(i));
+    if (Object.is(num, -0)) w.u8(0);
+  },
+  read(leaf) {
+    const b = leaf.buffer;
+    const name = leaf.fieldAt + SCORE_BYTES;
+    scratch.reset();
+    scratch.copy(b, leaf.restAt, leaf.restAt + PREFIX_BYTES);
+    scratch.copy(b, name, leaf.fieldEnd);
+    return { field: scratch.latin1(), data: '', num: scoreIn(leaf) };
+  },
+};
+
+/** Begins a member's record of `RANKED`. Returns where the field begins, behind its length. */
+function putRankedField(w: ByteWriter, score: number, { buffer, fieldAt, fieldEnd }: Looked): number {
+  const name = fieldAt + PREFIX_BYTES;
+  w.varint(SCORE_BYTES + fieldEnd - name);
+  const start = w.pos;
+  putScore(w, score);
+  w.copy(buffer, name, fieldEnd);
+  return start;
+}
+
+/** Completes it. */
+function putRankedRest(w: ByteWriter, score: number, { buffer, fieldAt }: Looked): void {
+  const isMinusZero = Object.is(score, -0);
+  w.varint(isMinusZero ? PREFIX_BYTES + 1 : PREFIX_BYTES);
+  w.copy(buffer, fieldAt, fieldAt + PREFIX_BYTES);
+  if (isMinusZero) w.u8(0);
+}
+
+/** Many records in the form that `RANKED` has in a leaf. */
+class Ranked {
+  /** Their fields. */
+  readonly texts: Texts;
+  /** Where each record begins, and where the last one ends. */
+  readonly records: Uint32Array;
+
+  constructor(most: number) {
+    this.texts = new Texts(most, most * 32);
+    this.records = new Uint32Array(most + 1);
+  }
+
+  reset(): void {
+    this.texts.count = 0;
+    this.texts.w.reset();
+  }
+
+  /** Adds the member that was read last. */
+  add(score: number, member: Looked): void {
+    const { texts, records } = this;
+    const { w } = texts;
+    texts.end(putRankedField(w, score, member));
+    putRankedRest(w, score, member);
+    records[texts.count] = w.pos;
+  }
+}
+
+/** The most members of a leaf, as each takes more bytes than this. */
+const FEW = LEAF_BYTES / 16;
+const few = new Ranked(FEW);
+
+/** A leaf with the members of another one, sorted by score. */
+function rankedLeaf(items: Pick<EncodedItems, 'eachNumber'>): Leaf {
+  const { texts, records } = few;
+  few.reset();
+  items.eachNumber((score, item) => few.add(score, item));
+  const { buf, pos } = texts.w;
+  const leaf = Leaf.ofSize(pos, texts.count);
+  for (const i of texts.order())
+    copyBytes(leaf.buffer, leaf.open(records[i + 1] - records[i]), buf, records[i], records[i + 1]);
+  return leaf;
+}
+
+/** The next larger double. */
+function above(score: number): number {
+  if (score === 0) return Number.MIN_VALUE;
+  bits.setFloat64(0, score);
+  bits.setBigInt64(0, bits.getBigInt64(0) + (score > 0 ? 1n : -1n));
+  return bits.getFloat64(0);
+}
+
+// a separate one, because each write reads the items too
+const CURSOR = new Cursor<Item>();
+
+export class ByScore implements Order {
+  private readonly sorted: Sorted<Item>;
+
+  constructor(leaf = new Leaf()) {
+    this.sorted = new Sorted(RANKED, CURSOR, leaf);
+  }
+
+  /** The order of a small set that is read in place. */
+  static of(items: EncodedItems): ByScore {
+    return new ByScore(rankedLeaf(items));
+  }
+
+  get leaves(): Sorted<Item> {
+    return this.sorted;
+  }
+
+  change(before: Item | null, after: Item | null): void {
+    if (before !== null && Object.is(before.num, after?.num)) return;
+    if (before !== null) this.sorted.delete(RANKED.fieldOf(before));
+    if (after !== null) this.sorted.put(after);
+  }
+
+  move(member: Leaf, before: number | null, after: number | null): void {
+    if (Object.is(before, after)) return;
+    if (before !== null && this.find(before, member)) this.sorted.remove();
+    if (after === null) return;
+    this.find(after, member);
+    putRankedRest(scratch, after, member);
+    this.sorted.write(scratch);
+  }
+
+  /** Moves to the place of a member with this score, and leaves the beginning of its record in `scratch`. */
+  private find(score: number, member: Looked): boolean {
+    scratch.clear();
+    const start = putRankedField(scratch, score, member);
+    return this.sorted.find(scratch.buf, start, scratch.pos) !== null;
+  }
+
+  fill(items: Items): void {
+    if (items.leaves.onlyLeaf !== null) {
+      this.sorted.adopt([rankedLeaf({ eachNumber: (visit) => items.eachNumber(0, visit) })], []);
+      return;
+    }
+    const ordering = new Ordering(items, this);
+    while (ordering.make(Number.POSITIVE_INFINITY));
+  }
+
+  leaving(most: number): Leaving {
+    const { sorted } = this;
+    const ranked = new Ranked(most);
+    return {
+      add: (score, leaf) => ranked.add(score, leaf),
+      *rest() {
+        const left = yield* sorted.without(ranked.texts, yield* ranked.texts.ordering(), () => true);
+        return () => sorted.keep(left);
+      },
+    };
+  }
+
+  get size(): number {
+    return this.sorted.size;
+  }
+
+  rank({ num, field }: Item): number {
+    return this.sorted.rank(rankedField(num, field, PREFIX_BYTES));
+  }
+
+  /** The number of members with a lower score; with `orEqual` also those with this score. */
+  countBelow(score: number, orEqual: boolean): number {
+    if (!orEqual) return this.sorted.rank(rankedField(score, ''));
+    return score === Number.POSITIVE_INFINITY ? this.size : this.sorted.rank(rankedField(above(score), ''));
+  }
+
+  /**
+   * The same by name, for sets whose members are in the order of their names, usually because all have the same score.
+   */
+  countBefore(name: string, orEqual: boolean): number {
+    const first = this.at(0);
+    if (first === null) return 0;
+    // the next possible name has a zero byte at its end
+    const after = orEqual ? `${name}\0` : name;
+    if (first.num === this.at(this.size - 1)!.num) return this.sorted.rank(rankedField(first.num, after));
+    let low = 0;
+    let high = this.size;
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if (nameIn(this.at(middle)!.field) < after) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+
+  at(rank: number): Item | null {
+    return this.sorted.at(rank);
+  }
+
+  /** Visits members between two ranks in either direction, until `visit` returns false. */
+  walk(from: number, to: number, visit: (item: Item) => unknown, backwards = false): void {
+    let left = to - from;
+    if (left > 0)
+      this.sorted.walk(backwards ? to - 1 : from, backwards ? -1 : 1, (item) => visit(item) !== false && --left > 0);
+  }
+
+  /** The same with the names as bytes, buf[start, end). */
+  walkNames(
+    from: number,
+    to: number,
+    visit: (score: number, buf: Buffer, start: number, end: number) => void,
+    backwards = false,
+  ): void {
+    let left = to - from;
+    if (left > 0)
+      this.sorted.visit(backwards ? to - 1 : from, backwards ? -1 : 1, (leaf) => {
+        visit(scoreIn(leaf), leaf.buffer, leaf.fieldAt + SCORE_BYTES, leaf.fieldEnd);
+        return --left > 0;
+      });
+  }
+
+  /** Visits members as they are now, while others have their turn. */
+  each(visit: (item: Item) => void, backwards = false, from = 0, to = this.size): Work<void> {
+    return this.sorted.each(from, to, backwards, (leaf) => visit(RANKED.read(leaf, null)));
+  }
+
+  slice(from: number, to: number, backwards = false): Item[] {
+    const found: Item[] = [];
+    this.walk(from, to, (item) => found.push(item), backwards);
+    return found;
+  }
+}
+
+/**
+ * Builds the order of a large set in slices. Bytes are copied from leaf to leaf, as objects would take ten times as
+ * long.
+ */
+export class Ordering {
+  readonly eventBytes = 0;
+  private readonly items: Items;
+  private readonly order: ByScore;
+  private readonly version: number;
+  private readonly ranked: Ranked;
+  private readonly filler = new Filler();
+  private sorting: Work<Uint32Array> | null = null;
+  private places: Uint32Array | null = null;
+  private next = 0;
+
+  constructor(items: Items, order = new ByScore()) {
+    this.items = items;
+    this.order = order;
+    this.version = items.version;
+    this.ranked = new Ranked(items.size);
+  }
+
+  /** Returns false when it is complete. If the set changes meanwhile, the rest is built at once. */
+  step(most: number): boolean {
+    const { items, version, order } = this;
+    if (items.order !== null || items.size === 0) return false;
+    if (items.version !== version) byScore(items);
+    else if (this.make(most)) return true;
+    else items.adoptOrder(order);
+    return false;
+  }
+
+  make(most: number): boolean {
+    const { items, ranked, filler } = this;
+    const { texts, records } = ranked;
+    if (texts.count < items.size) {
+      const end = Math.min(items.size, texts.count + most);
+      items.eachNumber(texts.count, (score, leaf) => {
+        ranked.add(score, leaf);
+        return texts.count < end;
+      });
+      return true;
+    }
+    if (this.places === null) {
+      this.sorting ??= texts.ordering();
+      const sorted = this.sorting.next();
+      if (sorted.done) this.places = sorted.value;
+      return true;
+    }
+    const { buf } = texts.w;
+    const end = Math.min(this.places.length, this.next + most);
+    for (; this.next < end; this.next++) {
+      const i = this.places[this.next];
+      const at = filler.open(records[i + 1] - records[i]);
+      copyBytes(filler.buffer, at, buf, records[i], records[i + 1]);
+    }
+    if (this.next < this.places.length) return true;
+    filler.close();
+    this.order.leaves.adopt(filler.leaves);
+    return false;
+  }
+
+  drop(): void {}
+}
+
+export function byScore(items: Items): ByScore {
+  return items.indexed(() => new ByScore());
+}

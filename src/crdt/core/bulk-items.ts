@@ -1,0 +1,443 @@
+/**
+ * Thousands of items that come in the order of their fields: a copy, the result of a `*STORE`, another replica's
+ * collection. They stay bytes all the way into the leaves (`crdt/btree/leaf`). With an object for each, a search for
+ * its place and splits of leaves it would take ten times as long, and everybody would wait.
+ */
+import { ByteReader, ByteWriter, compareBytes, copyBytes, putU53, u53At } from '../../base/bytes.ts';
+import { addHash, crcOf, spread52 } from '../../base/hash.ts';
+import { BULK_ITEMS } from '../../base/limits.ts';
+import { Texts } from '../../base/sorting.ts';
+import { atOnce, inSlices, type Work } from '../../base/time-slices.ts';
+import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
+import { Filler, type Leaf, lengthBytes, putLength } from '../btree/leaf.ts';
+import type { Rest } from './bulk-remove.ts';
+import {
+  decodeEntry,
+  decodePayload,
+  type Entry,
+  encodePayload,
+  HAS_AUX,
+  HAS_NUM,
+  HLC_BYTES,
+  PLACED,
+  PLAIN,
+} from './entry.ts';
+import { isItem } from './kinds.ts';
+import { PLACE_BYTES, PLACED_ACTOR, stampAt } from './list-position.ts';
+import type { Addition, EntryRef } from './state.ts';
+
+export const DOT_BYTES = ACTOR_BYTES + HLC_BYTES;
+/** The kind of a list's elements. Their places may contain the dot. */
+const PLACED_KIND = 76;
+
+/** The positions of an item's parts in its canonical bytes: field, payload, and in states the dot between them. */
+export class Parts {
+  start = 0;
+  fieldAt = 0;
+  fieldEnd = 0;
+  dotAt = 0;
+  payloadAt = 0;
+  /** The length of the payload's note, if it has one, and where its data begins. */
+  auxBytes = 0;
+  dataAt = 0;
+  end = 0;
+
+  read(r: ByteReader, dotBytes: number): void {
+    this.start = r.pos;
+    const n = r.varint();
+    this.fieldAt = r.skip(n);
+    this.fieldEnd = r.pos;
+    this.dotAt = r.skip(dotBytes);
+    this.payloadAt = r.pos;
+    const flags = r.u8();
+    if (flags & HAS_NUM) r.skip(8);
+    this.auxBytes = 0;
+    if (flags & HAS_AUX) {
+      this.auxBytes = r.varint();
+      r.skip(this.auxBytes);
+    }
+    const length = r.varint();
+    this.dataAt = r.skip(length);
+    this.end = r.pos;
+  }
+}
+
+/** Builds leaves from items that come in the order of their fields. */
+class Loader extends Filler {
+  /** Counted like in `KeyState`. */
+  count = 0;
+  bytes = 0;
+  sum = 0;
+
+  /** @param dots contains the dot, at `dotAt` */
+  add(buf: Buffer, x: Parts, dots: Buffer, dotAt: number): void {
+    const { start, fieldAt, fieldEnd, payloadAt, dataAt, end } = x;
+    this.sum = addHash(this.sum, spread52(crcOfParts(buf, x, dots, dotAt)));
+    this.count++;
+    this.bytes += fieldEnd - fieldAt + x.auxBytes + end - dataAt;
+    const placed = buf[fieldAt] === PLACED_KIND && isPlacedAt(buf, fieldAt, fieldEnd, dots, dotAt);
+    // the payload without the length of its data
+    const head = dataAt - payloadAt - (placed ? lengthBytes(end - dataAt) : 0);
+    const rest = placed ? head + end - dataAt : 1 + DOT_BYTES + end - payloadAt;
+    let at = this.open(fieldEnd - start + lengthBytes(rest) + rest);
+    const b = this.buffer;
+    if (!placed) {
+      writePlain(b, at, buf, x, rest, dots, dotAt);
+      return;
+    }
+    at = putLength(b, copyBytes(b, at, buf, start, fieldEnd), rest);
+    const form = at;
+    at = copyBytes(b, at, buf, payloadAt, payloadAt + head);
+    b[form] |= PLACED;
+    copyBytes(b, at, buf, dataAt, end);
+  }
+}
+
+/** The checksum of an item's canonical bytes with this dot. */
+export function crcOfParts(
+  buf: Buffer,
+  { start, fieldEnd, payloadAt, end }: Parts,
+  dots: Buffer,
+  dotAt: number,
+): number {
+  return crcOf(buf, payloadAt, end, crcOf(dots, dotAt, dotAt + DOT_BYTES, crcOf(buf, start, fieldEnd)));
+}
+
+/** Writes a record with its dot, and returns the dot's position. @param rest length of the record behind the field */
+export function writePlain(
+  b: Buffer,
+  at: number,
+  buf: Buffer,
+  { start, fieldEnd, payloadAt, end }: Parts,
+  rest: number,
+  dots: Buffer,
+  dotAt: number,
+): number {
+  at = putLength(b, copyBytes(b, at, buf, start, fieldEnd), rest);
+  b[at++] = PLAIN;
+  for (let i = 0; i < DOT_BYTES; i++) b[at + i] = dots[dotAt + i];
+  copyBytes(b, at + DOT_BYTES, buf, payloadAt, end);
+  return at;
+}
+
+/** Does the place of a list's element contain its dot? */
+function isPlacedAt(buf: Buffer, at: number, end: number, dots: Buffer, dotAt: number): boolean {
+  if (end - at !== PLACE_BYTES) return false;
+  for (let i = 0; i < ACTOR_BYTES; i++) if (buf[at + PLACED_ACTOR + i] !== dots[dotAt + i]) return false;
+  return stampAt(buf, at) === u53At(dots, dotAt + ACTOR_BYTES);
+}
+
+/** Leaves that were built from many items. */
+export type Loaded = Pick<Loader, 'leaves' | 'count' | 'bytes' | 'sum'>;
+
+/** The items of one kind that an event adds, each field once, in order. */
+export class Bulk {
+  /** Their bytes, in several parts. */
+  readonly parts: readonly Buffer[];
+  readonly count: number;
+  /** Leaves of their other order, if the caller has built them. They may be shared. */
+  order: Leaf[] = [];
+  /** Finishes the leaves, if most of the work was done before. */
+  finish: ((hlc: number) => Loaded) | null = null;
+
+  constructor(parts: readonly Buffer[], count: number) {
+    this.parts = parts;
+    this.count = count;
+  }
+
+  get kind(): string {
+    return this.additions().next().value!.field.charAt(0);
+  }
+
+  *additions(): IterableIterator<Addition> {
+    for (const part of this.parts) {
+      const r = new ByteReader(part);
+      while (!r.done) yield { field: r.str(), ...decodePayload(r) };
+    }
+  }
+
+  /** The length of the items in an event. */
+  get eventBytes(): number {
+    let bytes = 0;
+    for (const part of this.parts) bytes += part.length;
+    return bytes;
+  }
+
+  encode(w: ByteWriter): void {
+    w.ensure(this.eventBytes);
+    for (const part of this.parts) w.bytes(part);
+  }
+
+  load(actor: number, hlc: number): Loaded {
+    if (this.finish !== null) return this.finish(hlc);
+    const dot = dotOf(actor, hlc);
+    const loader = new Loader();
+    const x = new Parts();
+    for (const part of this.parts) {
+      const r = new ByteReader(part);
+      while (!r.done) {
+        x.read(r, 0);
+        loader.add(part, x, dot, 0);
+      }
+    }
+    loader.close();
+    return loader;
+  }
+
+  /** Reads the additions of an event, if they are many items in order. Otherwise returns null, and reads nothing. */
+  static read(r: ByteReader, count: number): Bulk | null {
+    if (count < BULK_ITEMS) return null;
+    const { buf, pos: start } = r;
+    const known = BulkReader.at(r)?.bulk ?? null;
+    if (known !== null) return known;
+    r.pos = start;
+    const x = new Parts();
+    x.read(r, 0);
+    const kind = buf[x.fieldAt];
+    let inOrder = isItem(String.fromCharCode(kind));
+    for (let i = 1; i < count && inOrder; i++) {
+      const { fieldAt, fieldEnd } = x;
+      x.read(r, 0);
+      inOrder = buf[x.fieldAt] === kind && compareBytes(buf, fieldAt, fieldEnd, buf, x.fieldAt, x.fieldEnd) < 0;
+    }
+    if (inOrder) return new Bulk([buf.subarray(start, r.pos)], count);
+    r.pos = start;
+    return null;
+  }
+
+  /** Collects many items that come in any order; null for few. */
+  static of(items: readonly Addition[]): Bulk | null {
+    if (items.length < BULK_ITEMS) return null;
+    const all = new Gathering(items.length);
+    for (const item of items) all.add(item);
+    return all.take();
+  }
+}
+
+/** Items that come in any order. */
+export class Gathering {
+  private readonly fields: Texts;
+  /** Where each item begins, and where the last one ends. */
+  private readonly starts: Uint32Array;
+
+  constructor(most: number) {
+    this.fields = new Texts(most, most * 32);
+    this.starts = new Uint32Array(most + 1);
+  }
+
+  add({ field, data, num, aux }: Addition): void {
+    const { fields, starts } = this;
+    const { w } = fields;
+    w.str(field);
+    fields.end(w.pos - field.length);
+    encodePayload(w, data, num, aux);
+    starts[fields.count] = w.pos;
+  }
+
+  take(): Bulk | null {
+    return atOnce(this.taking());
+  }
+
+  /** Sorts them. Returns null if a field occurs twice. */
+  *taking(): Work<Bulk | null> {
+    const { fields, starts } = this;
+    const { buf, pos } = fields.w;
+    const w = new ByteWriter(pos);
+    const order = yield* fields.ordering();
+    let isTwice = false;
+    yield* inSlices(order.length, (from, to) => {
+      for (let at = from; at < to; at++) {
+        const i = order[at];
+        if (at > 0 && fields.compare(order[at - 1], i) === 0) isTwice = true;
+        w.copy(buf, starts[i], starts[i + 1]);
+      }
+    });
+    return isTwice ? null : new Bulk([w.buf.subarray(0, w.pos)], fields.count);
+  }
+}
+
+/** The items that an event removes, one for each field, in order. */
+export class Removals {
+  /** Their fields. In the event's bytes each has its length before it and its dot behind it. */
+  readonly fields: Texts;
+  /** What remains without them, if that was computed before. */
+  rest: Rest | null = null;
+
+  constructor(most: number, bytes?: number) {
+    this.fields = new Texts(most, bytes);
+  }
+
+  get count(): number {
+    return this.fields.count;
+  }
+
+  get kind(): string {
+    return String.fromCharCode(this.fields.w.buf[this.fields.starts[0]]);
+  }
+
+  /** The length of the removals in an event. */
+  get eventBytes(): number {
+    return this.fields.w.pos;
+  }
+
+  /** Adds the item that a leaf has found. Returns false if it has siblings. */
+  add({ buffer, recordAt, fieldAt, fieldEnd, restAt }: Leaf): boolean {
+    const { fields } = this;
+    const { w } = fields;
+    const isPlaced = (buffer[restAt] & PLACED) !== 0;
+    if (!isPlaced && buffer[restAt] !== PLAIN) return false;
+    w.copy(buffer, recordAt, fieldAt);
+    w.copy(buffer, fieldAt, fieldEnd);
+    fields.end(w.pos - (fieldEnd - fieldAt));
+    if (isPlaced) {
+      w.copy(buffer, fieldAt + PLACED_ACTOR, fieldAt + PLACED_ACTOR + ACTOR_BYTES);
+      w.u53(stampAt(buffer, fieldAt));
+    } else w.copy(buffer, restAt + 1, restAt + 1 + DOT_BYTES);
+    return true;
+  }
+
+  /** Is the item that a leaf has found the `i`th of these, without siblings? */
+  isAt(i: number, { buffer, fieldAt, fieldEnd, restAt }: Leaf): boolean {
+    const dotAt = this.fields.ends[i];
+    const { buf } = this.fields.w;
+    if (buffer[restAt] & PLACED) return isPlacedAt(buffer, fieldAt, fieldEnd, buf, dotAt);
+    return (
+      buffer[restAt] === PLAIN &&
+      compareBytes(buffer, restAt + 1, restAt + 1 + DOT_BYTES, buf, dotAt, dotAt + DOT_BYTES) === 0
+    );
+  }
+
+  ref(i: number): EntryRef {
+    const { starts, ends, w } = this.fields;
+    const r = new ByteReader(w.buf, ends[i], w.pos);
+    const field = w.buf.latin1Slice(starts[i], ends[i]);
+    return { field, actor: actorNumber(r.rawStr(ACTOR_BYTES)), hlc: r.u53() };
+  }
+
+  /** Are all of these newer? */
+  isAbove(floor: number): boolean {
+    const { ends, w } = this.fields;
+    for (let i = 0; i < this.count; i++) if (u53At(w.buf, ends[i] + ACTOR_BYTES) <= floor) return false;
+    return true;
+  }
+
+  encode(w: ByteWriter): void {
+    w.copy(this.fields.w.buf, 0, this.fields.w.pos);
+  }
+
+  /** Reads the removals of an event, if they are many items in order. Otherwise returns null, and reads nothing. */
+  static read(r: ByteReader, count: number): Removals | null {
+    if (count < BULK_ITEMS) return null;
+    const { buf, pos: start } = r;
+    const removals = new Removals(count);
+    const { fields } = removals;
+    let [before, beforeEnd] = [start, start];
+    for (let i = 0; i < count; i++) {
+      const length = r.varint();
+      const at = r.skip(length);
+      const end = r.pos;
+      r.skip(DOT_BYTES);
+      const isNext = i === 0 || (buf[at] === buf[before] && compareBytes(buf, before, beforeEnd, buf, at, end) < 0);
+      if (!isNext || !isItem(String.fromCharCode(buf[at]))) {
+        r.pos = start;
+        return null;
+      }
+      fields.starts[i] = at - start;
+      fields.ends[i] = end - start;
+      [before, beforeEnd] = [at, end];
+    }
+    fields.count = count;
+    fields.w.copy(buf, start, r.pos);
+    return removals;
+  }
+}
+
+export function dotOf(actor: number, hlc: number): Buffer {
+  const dot = Buffer.alloc(DOT_BYTES);
+  dot.latin1Write(actorName(actor), 0);
+  putU53(dot, ACTOR_BYTES, hlc);
+  return dot;
+}
+
+/** Items that were read before they are needed, by their buffer and position. */
+const ahead = new WeakMap<Buffer, Map<number, BulkReader>>();
+
+/** Builds leaves from many items in canonical bytes, in steps of any size. */
+export class BulkReader {
+  readonly loader = new Loader();
+  /** Further versions of fields that it has read already. */
+  readonly strays: Entry[] = [];
+  private readonly r: ByteReader;
+  private readonly start: number;
+  private readonly dot: Buffer | null;
+  private readonly x = new Parts();
+  private readonly count: number;
+  private left: number;
+  private kind = 0;
+
+  /** @param dot the dot of all items; null for a state, whose items each have their own */
+  constructor(r: ByteReader, count: number, dot: Buffer | null = null) {
+    this.r = r;
+    this.start = r.pos;
+    this.count = this.left = count;
+    this.dot = dot;
+  }
+
+  /** Reads this many more. Returns false at the end, or if other entries follow. */
+  step(most = Number.POSITIVE_INFINITY): boolean {
+    const { r, x, dot } = this;
+    for (let n = 0; n < most; n++) {
+      if (this.left === 0) break;
+      const { fieldAt, fieldEnd } = x;
+      const start = r.pos;
+      x.read(r, dot === null ? DOT_BYTES : 0);
+      if (this.kind === 0) this.kind = r.buf[x.fieldAt];
+      if (r.buf[x.fieldAt] !== this.kind || !isItem(String.fromCharCode(this.kind))) {
+        r.pos = start;
+        break;
+      }
+      this.left--;
+      const follows = compareBytes(r.buf, fieldAt, fieldEnd, r.buf, x.fieldAt, x.fieldEnd) < 0;
+      if (follows) this.loader.add(r.buf, x, dot ?? r.buf, dot === null ? x.dotAt : 0);
+      else if (dot === null) this.strays.push(decodeEntry(new ByteReader(r.buf, start)));
+      else break;
+      if (n === most - 1) return true;
+    }
+    this.loader.close();
+    return false;
+  }
+
+  /** Makes the result available to whoever reads these bytes next. */
+  keep(): void {
+    const { buf } = this.r;
+    const known = ahead.get(buf) ?? new Map<number, BulkReader>();
+    ahead.set(buf, known.set(this.start, this));
+  }
+
+  /** The items that were read ahead from this position; the reader then continues behind them. */
+  static at(r: ByteReader): BulkReader | null {
+    const found = ahead.get(r.buf)?.get(r.pos);
+    if (found === undefined) return null;
+    ahead.get(r.buf)!.delete(r.pos);
+    r.pos = found.r.pos;
+    return found;
+  }
+
+  /** The number of bytes that were read. */
+  get size(): number {
+    return this.r.pos - this.start;
+  }
+
+  get kindOfItems(): string {
+    return String.fromCharCode(this.kind);
+  }
+
+  /** The items as an event's additions; null if it adds other things as well. */
+  get bulk(): Bulk | null {
+    const { r, start, loader, count } = this;
+    if (loader.count < count) return null;
+    const bulk = new Bulk([r.buf.subarray(start, r.pos)], count);
+    bulk.finish = () => loader;
+    return bulk;
+  }
+}

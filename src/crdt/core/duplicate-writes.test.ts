@@ -1,0 +1,92 @@
+/** Whoever replaces one of two runs of a write replaces the other, whatever is heard of first. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { actorNumber } from '../../causality/actors.ts';
+import { Context } from '../../causality/context.ts';
+import { runs } from '../../sim/effort.ts';
+import { twin } from './duplicate-writes.ts';
+import { REGISTER } from './kinds.ts';
+import { fingerprint, type KeyEvent, KeyState } from './state.ts';
+
+const [a, b, c, d] = ['aaaaaaaa', 'bbbbbbbb', 'cccccccc', 'dddddddd'].map(actorNumber);
+
+const register = (actor: number, hlc: number) => ({ field: REGISTER, actor, hlc });
+
+/** An event that writes a version, or undoes one (`adds` has the names then). */
+function event(actor: number, to: number, parts: Partial<KeyEvent>): KeyEvent {
+  return { actor, from: to - 1, to, covers: null, coversGone: [], removes: [], adds: [], ...parts };
+}
+
+const version = (data: string) => [{ field: REGISTER, data, num: 0, aux: '' }];
+
+/** One write ran three times. The first run was undone for the second, this one for the third. */
+const RUNS = [
+  event(a, 1, { adds: version('v') }),
+  event(b, 2, { adds: version('v') }),
+  event(c, 3, { adds: version('v') }),
+  event(a, 5, { removes: [register(a, 1)], adds: [twin({ actor: a, hlc: 1 }, { actor: b, hlc: 2 })] }),
+  event(b, 6, { removes: [register(b, 2)], adds: [twin({ actor: b, hlc: 2 }, { actor: c, hlc: 3 })] }),
+];
+
+const valuesOf = (s: KeyState) => [...s.entries()].filter((e) => e.field === REGISTER).map((e) => e.data);
+
+/**
+ * Replicas hear of events in any order, and of each other's states in between; all end with the same, which is
+ * returned.
+ */
+function heard(events: readonly KeyEvent[], order: readonly number[], joins: readonly number[]): KeyState {
+  const replicas = [new KeyState(), new KeyState(), new KeyState()];
+  for (const [i, n] of order.entries()) {
+    replicas[n % 3].apply(events[Math.floor(n / 3)]);
+    if (joins[i] < 9) replicas[joins[i] % 3].join(replicas[Math.floor(joins[i] / 3)].clone());
+  }
+  const shown = replicas.map(fingerprint);
+  assert.deepEqual(shown, [shown[0], shown[0], shown[0]]);
+  return replicas[0];
+}
+
+const anyOrder = (events: readonly KeyEvent[]) => {
+  const all = Array.from({ length: 3 * events.length }, (_, n) => n);
+  return fc.tuple(
+    fc.shuffledSubarray(all, { minLength: all.length }),
+    fc.array(fc.nat(20), { minLength: all.length, maxLength: all.length }),
+  );
+};
+
+for (const [name, covers] of [
+  ['the first', Context.of(a, 0, 1)],
+  ['the second', Context.of(b, 1, 2)],
+  ['the last', Context.of(c, 2, 3)],
+] as const)
+  test(`a writer that has read ${name} of three runs, and replaces it, replaces all`, () => {
+    const events = [...RUNS, event(d, 7, { covers, adds: version('w') })];
+    fc.assert(
+      fc.property(anyOrder(events), ([order, joins]) => {
+        assert.deepEqual(valuesOf(heard(events, order, joins)), ['w']);
+      }),
+      { numRuns: runs(2000) },
+    );
+  });
+
+test('a writer that has replaced none of them replaces none', () => {
+  const events = [...RUNS, event(d, 7, { covers: Context.of(d, 3, 4), adds: version('w') })];
+  fc.assert(
+    fc.property(anyOrder(events), ([order, joins]) => {
+      assert.deepEqual(valuesOf(heard(events, order, joins)).sort(), ['v', 'w']);
+    }),
+    { numRuns: runs(2000) },
+  );
+});
+
+test('an undo that the writer has seen takes nothing with it that the writer has not seen', () => {
+  const covers = Context.of(a, 0, 1);
+  covers.add(a, 4, 5);
+  const events = [RUNS[0], RUNS[1], RUNS[3], event(d, 7, { covers, adds: version('w') })];
+  fc.assert(
+    fc.property(anyOrder(events), ([order, joins]) => {
+      assert.deepEqual(valuesOf(heard(events, order, joins)).sort(), ['v', 'w']);
+    }),
+    { numRuns: runs(2000) },
+  );
+});

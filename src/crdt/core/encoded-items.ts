@@ -1,0 +1,116 @@
+/**
+ * Reads items in place, as a leaf encodes them: one record after the other, in the order of their fields. A small
+ * packed collection consists of nothing else (`store/memory/packed-collection`).
+ */
+import { ByteWriter } from '../../base/bytes.ts';
+import { type Entry, type Looked, numberIn, readEntries } from './entry.ts';
+import { shownOf } from './item-counter.ts';
+import type { Item } from './items.ts';
+
+const scratch = new ByteWriter(256);
+const NO_BYTES: Buffer = Buffer.alloc(0);
+
+export class EncodedItems implements Looked {
+  buffer = NO_BYTES;
+  /** The number of items. */
+  size = 0;
+  /** The records are buffer[start, end). */
+  start = 0;
+  end = 0;
+  // the record that was read last
+  recordAt = 0;
+  fieldAt = 0;
+  fieldEnd = 0;
+  restAt = 0;
+  restEnd = 0;
+
+  set(buffer: Buffer, start: number, end: number, size = 0): void {
+    this.buffer = buffer;
+    this.size = size;
+    this.start = start;
+    this.end = end;
+    this.restEnd = start;
+  }
+
+  /** Reads the record at `at`. Returns false at the end. */
+  look(at: number): boolean {
+    if (at >= this.end) return false;
+    const b = this.buffer;
+    this.recordAt = at;
+    let n = b[at++];
+    if (n > 127) n = (n & 127) | (b[at++] << 7);
+    this.fieldAt = at;
+    at += n;
+    this.fieldEnd = at;
+    n = b[at++];
+    if (n > 127) n = (n & 127) | (b[at++] << 7);
+    this.restAt = at;
+    this.restEnd = at + n;
+    return true;
+  }
+
+  /** Reads the next record, or the first one if none was read yet. */
+  next(): boolean {
+    return this.look(this.restEnd);
+  }
+
+  /** Visits all items, with their numbers. */
+  eachNumber(visit: (num: number, item: Looked) => unknown): void {
+    this.restEnd = this.start;
+    while (this.next()) visit(numberIn(this)!, this);
+  }
+
+  /** Reads the first or last item. Returns false if there is none. */
+  outermost(first: boolean): boolean {
+    let at = this.start;
+    if (!this.look(at) || first) return at < this.end;
+    while (this.restEnd < this.end) this.look((at = this.restEnd));
+    return true;
+  }
+
+  /** Searches for the field buf[start, end). If it does not exist, `recordAt` is the place for it. */
+  seek(buf: Buffer, start: number, end: number): boolean {
+    const b = this.buffer;
+    const length = end - start;
+    const stop = this.end;
+    let at = this.start;
+    while (at < stop) {
+      let fieldAt = at + 1;
+      let n = b[at];
+      if (n > 127) n = (n & 127) | (b[fieldAt++] << 7);
+      const least = Math.min(n, length);
+      // all have the same kind
+      let k = 1;
+      while (k < least && b[fieldAt + k] === buf[start + k]) k++;
+      const d = k < least ? b[fieldAt + k] - buf[start + k] : n - length;
+      const fieldEnd = fieldAt + n;
+      let restAt = fieldEnd + 1;
+      let m = b[fieldEnd];
+      if (m > 127) m = (m & 127) | (b[restAt++] << 7);
+      if (d >= 0) {
+        this.recordAt = at;
+        this.fieldAt = fieldAt;
+        this.fieldEnd = fieldEnd;
+        this.restAt = restAt;
+        this.restEnd = restAt + m;
+        return d === 0;
+      }
+      at = restAt + m;
+    }
+    this.recordAt = stop;
+    return false;
+  }
+
+  /** The visible item of a field. */
+  get(field: string): Item | null {
+    const e = this.entry(field);
+    return e === null ? null : shownOf(e);
+  }
+
+  /** A field's entries; null if there are none. */
+  entry(field: string): Entry | null {
+    scratch.reset();
+    scratch.rawStr(field);
+    return this.seek(scratch.buf, 0, scratch.pos) ? readEntries(this, field) : null;
+  }
+}

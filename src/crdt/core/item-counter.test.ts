@@ -1,0 +1,144 @@
+/**
+ * Items that are set, added to and removed by three replicas, which lose, double and reorder each other's events, join,
+ * and crash: afterwards all show what was set last, and every increment that no overwrite saw.
+ */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { laterDot } from '../../causality/dot.ts';
+import { runs } from '../../sim/effort.ts';
+import { Replica } from '../../sim/world/model-replica.ts';
+import { auxOfIncrement, auxOfWrite, shownOf } from './item-counter.ts';
+import type { KeyEvent } from './state.ts';
+
+const FIELD = 'Hf';
+
+interface Writing {
+  kind: 'set' | 'add';
+  who: number;
+  by: number;
+  lost: number;
+}
+
+type Step =
+  | Writing
+  | { kind: 'deliver'; which: number; again: boolean }
+  | { kind: 'join'; who: number; other: number }
+  | { kind: 'snapshot' | 'crash'; who: number };
+
+const who = fc.nat(2);
+const step: fc.Arbitrary<Step> = fc.oneof(
+  {
+    weight: 5,
+    arbitrary: fc.record({
+      kind: fc.constantFrom('set' as const, 'add' as const, 'add' as const),
+      who,
+      by: fc.integer({ min: -9, max: 99 }),
+      lost: fc.nat(7),
+    }),
+  },
+  {
+    weight: 3,
+    arbitrary: fc.record({ kind: fc.constant('deliver' as const), which: fc.nat(99), again: fc.boolean() }),
+  },
+  { weight: 1, arbitrary: fc.record({ kind: fc.constant('join' as const), who, other: who }) },
+  { weight: 1, arbitrary: fc.record({ kind: fc.constantFrom('snapshot' as const, 'crash' as const), who }) },
+);
+
+interface Write {
+  event: KeyEvent;
+  sets: boolean;
+  by: number;
+  /** The writes that are in the value which it replaced. */
+  saw: Set<Write>;
+}
+
+class History {
+  readonly replicas = ['A', 'B', 'C'].map((name) => new Replica(name));
+  readonly writes: Write[] = [];
+  private readonly snapshots = this.replicas.map((r) => r.state.clone());
+  private readonly flight: { to: Replica; event: KeyEvent }[] = [];
+
+  /** What went into the value that a replica shows. */
+  private inValue(r: Replica): Set<Write> {
+    const all = new Set<Write>();
+    for (let e = r.state.get(FIELD); e !== null; e = e.next) {
+      const write = this.writes.find((w) => w.event.actor === e.actor && w.event.to === e.hlc)!;
+      all.add(write);
+      for (const w of write.saw) all.add(w);
+    }
+    return all;
+  }
+
+  step(s: Step): void {
+    if (s.kind === 'deliver') {
+      if (this.flight.length === 0) return;
+      const i = s.which % this.flight.length;
+      this.flight[i].to.apply(this.flight[i].event);
+      if (!s.again) this.flight.splice(i, 1);
+      return;
+    }
+    const r = this.replicas[s.who];
+    if (s.kind === 'join') r.join(this.replicas[s.other]);
+    else if (s.kind === 'set' || s.kind === 'add') this.write(r, s);
+    else if (s.kind === 'snapshot') this.snapshots[s.who] = r.state.clone();
+    else if (this.mayLose(r, s.who)) r.restart(this.snapshots[s.who]);
+  }
+
+  private write(r: Replica, s: Writing): void {
+    const saw = this.inValue(r);
+    const head = r.state.get(FIELD);
+    const old = head === null ? 0 : Number(shownOf(head).data);
+    const sets = s.kind === 'set';
+    const by = { actor: r.actor, hlc: r.clock + 1, since: r.chainStart };
+    const aux = sets ? auxOfWrite(head) : auxOfIncrement(FIELD, head, String(s.by), by);
+    const event = r.write([FIELD], String(sets ? s.by : old + s.by), { aux });
+    this.writes.push({ event, sets, by: s.by, saw });
+    let copies = 0;
+    this.replicas.forEach((other, i) => {
+      if (other === r) return;
+      if (s.lost & (1 << i)) this.flight.push({ to: other, event });
+      else {
+        other.apply(event);
+        copies++;
+      }
+    });
+    if (copies === 0) this.replicas[(this.replicas.indexOf(r) + 1) % 3].apply(event);
+  }
+
+  /** A crash may not take the last copy of an event. */
+  private mayLose(r: Replica, i: number): boolean {
+    const has = (x: { context: Replica['state']['context'] }, e: KeyEvent) => x.context.has(e.actor, e.to);
+    return this.writes.every(
+      ({ event: e }) =>
+        has(this.snapshots[i], e) ||
+        !has(r.state, e) ||
+        this.replicas.some((other) => other !== r && has(other.state, e)),
+    );
+  }
+
+  expected(): number {
+    const sets = this.writes.filter((w) => w.sets);
+    let last: Write | null = null;
+    for (const w of sets)
+      if (last === null || laterDot(w.event.actor, w.event.to, last.event.actor, last.event.to)) last = w;
+    let value = last?.by ?? 0;
+    for (const w of this.writes) if (!w.sets && !sets.some((x) => x.saw.has(w))) value += w.by;
+    return value;
+  }
+}
+
+test('what was set last, and every increment that no overwrite saw', () => {
+  fc.assert(
+    fc.property(fc.array(step, { maxLength: 50, size: 'max' }), (steps) => {
+      const h = new History();
+      for (const s of steps) h.step(s);
+      if (h.writes.length === 0) return;
+      for (let round = 0; round < 3; round++) for (const x of h.replicas) for (const y of h.replicas) x.join(y);
+      const shown = h.replicas.map((r) => Number(shownOf(r.state.get(FIELD)!).data));
+      assert.deepEqual(shown, [shown[0], shown[0], shown[0]]);
+      assert.equal(shown[0], h.expected());
+    }),
+    { numRuns: runs(3000) },
+  );
+});

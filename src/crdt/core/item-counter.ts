@@ -1,0 +1,203 @@
+/**
+ * What the siblings of a collection's item show together: the latest of them, plus every increment that it has not
+ * seen.
+ *
+ * An item's payload is its value (`data`), the type's own number (`num`), and what is known of its increments (`aux`,
+ * usually nothing): the *base* that was last set, and for each *run* the latest sum of one actor's increments, and the
+ * sum that an overwrite saw of it. It is the latest sum and not the highest, because steps may be negative. While an
+ * item has no siblings, its value is exactly what the last increment returned.
+ *
+ * The values of a sorted set are its scores. They are in `num`, and are added as doubles.
+ */
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { parseLongDouble } from '../../base/longdouble.ts';
+import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
+import { laterDot } from '../../causality/dot.ts';
+import { addDecimals, subtractDecimals } from './counter.ts';
+import type { Shown } from './items.ts';
+import { COLLECTIONS, TIMED, ZSET } from './kinds.ts';
+import type { Entry } from './state.ts';
+
+interface Run {
+  /** The time of the last increment, and the sum. */
+  at: number;
+  sum: string;
+  /** The same when an overwrite saw it; 0 for never. */
+  seenAt: number;
+  seen: string;
+}
+
+interface Sums {
+  /** The dot and value of the last plain write. */
+  actor: number;
+  hlc: number;
+  base: string;
+  /** By the actor's name and the stamp of the run's first increment. */
+  runs: Map<string, Run>;
+}
+
+/** The writer of an increment. */
+export interface Author {
+  actor: number;
+  /** The event's stamp. */
+  hlc: number;
+  /** Runs that began at or before this can't continue, because a crash may have lost their last steps. */
+  since: number;
+}
+
+const STAMP_BYTES = 7;
+const SCORED = COLLECTIONS[ZSET].kind.charCodeAt(0);
+const scratch = new ByteWriter(256);
+
+function isScored(field: string): boolean {
+  return field.charCodeAt(0) === SCORED;
+}
+
+/** `own`: the base is the entry itself. */
+function encode(sums: Sums, own: boolean): string {
+  const w = scratch;
+  w.reset();
+  w.u8(own ? 0 : 1);
+  if (!own) {
+    w.rawStr(sums.hlc === 0 ? '\0'.repeat(ACTOR_BYTES) : actorName(sums.actor));
+    w.u53(sums.hlc);
+    w.str(sums.base);
+  }
+  w.varint(sums.runs.size);
+  for (const [name, run] of sums.runs) {
+    w.rawStr(name);
+    w.u53(run.at);
+    w.str(run.sum);
+    w.u53(run.seenAt);
+    w.str(run.seen);
+  }
+  return w.latin1();
+}
+
+function decode(e: Entry): Sums {
+  const { actor, hlc } = e;
+  const base = isScored(e.field) ? String(e.num) : e.data;
+  const sums: Sums = { actor, hlc, base, runs: new Map() };
+  if (e.aux === '') return sums;
+  const r = ByteReader.latin1(e.aux);
+  if (r.u8() === 1) {
+    const name = r.rawStr(ACTOR_BYTES);
+    sums.hlc = r.u53();
+    sums.actor = sums.hlc === 0 ? 0 : actorNumber(name);
+    sums.base = r.str();
+  }
+  for (let n = r.varint(); n > 0; n--) {
+    const name = r.rawStr(ACTOR_BYTES + STAMP_BYTES);
+    sums.runs.set(name, { at: r.u53(), sum: r.str(), seenAt: r.u53(), seen: r.str() });
+  }
+  return sums;
+}
+
+/** Combines what all siblings know. */
+function merge(head: Entry): Sums {
+  const all = decode(head);
+  for (let e = head.next; e !== null; e = e.next) {
+    const one = decode(e);
+    if (laterDot(one.actor, one.hlc, all.actor, all.hlc)) {
+      all.actor = one.actor;
+      all.hlc = one.hlc;
+      all.base = one.base;
+    }
+    for (const [name, b] of one.runs) {
+      const a = all.runs.get(name);
+      if (a === undefined) {
+        all.runs.set(name, b);
+        continue;
+      }
+      if (b.at > a.at) [a.at, a.sum] = [b.at, b.sum];
+      if (b.seenAt > a.seenAt) [a.seenAt, a.seen] = [b.seenAt, b.seen];
+    }
+  }
+  return all;
+}
+
+/** What a field's entries show. */
+export function shownOf(head: Entry): Shown {
+  if (head.next === null) return head;
+  let latest = head;
+  let plain = true;
+  for (let e: Entry | null = head; e !== null; e = e.next) {
+    if (e.aux !== '') plain = false;
+    if (laterDot(e.actor, e.hlc, latest.actor, latest.hlc)) latest = e;
+  }
+  const { field } = head;
+  if (plain) return field.startsWith(TIMED) ? latestDeadline(head) : latest;
+  const { actor, hlc } = latest;
+  const { base, runs } = merge(head);
+  // floats are rounded at each step, so all replicas add them in the same order
+  const inOrder = [...runs].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, run]) => run);
+  if (isScored(field)) {
+    const score = inOrder.reduce((n, { sum, seen }) => n + (Number(sum) - Number(seen)), Number(base));
+    return { field, data: '', num: Number.isNaN(score) ? latest.num : score, actor, hlc };
+  }
+  let data = base;
+  // if the base is no number, increments are kept and not shown
+  if (parseLongDouble(base) !== null)
+    for (const run of inOrder) data = subtractDecimals(addDecimals(data, run.sum), run.seen);
+  return { field, data, num: latest.num, actor, hlc };
+}
+
+/** If two sides have set a deadline for a field, the later one applies. */
+function latestDeadline(head: Entry): Entry {
+  let last = head;
+  for (let e = head.next; e !== null; e = e.next)
+    if (e.num > last.num || (e.num === last.num && laterDot(e.actor, e.hlc, last.actor, last.hlc))) last = e;
+  return last;
+}
+
+/** Do these entries include an increment? */
+export function hasIncrement(head: Entry, actor: number, hlc: number): boolean {
+  const me = actorName(actor);
+  for (const [name, run] of merge(head).runs)
+    if (name.startsWith(me) && startOf(name) <= hlc && hlc <= run.at && run.seenAt < hlc) return true;
+  return false;
+}
+
+/** What an item shows without an increment, and the increment that leads back to it. */
+export function without({ field, data, num }: Shown, by: string): { delta: string; data: string; num: number } {
+  if (isScored(field)) return { delta: String(-Number(by)), data, num: num - Number(by) };
+  const delta = subtractDecimals('0', by);
+  return { delta, data: parseLongDouble(data) === null ? data : subtractDecimals(data, by), num };
+}
+
+/** The stamp of a run's first increment. */
+function startOf(name: string): number {
+  return ByteReader.latin1(name.slice(ACTOR_BYTES)).u53();
+}
+
+/** What one entry must record to stand for these, under another dot. */
+export function auxOfAll(head: Entry): string {
+  return encode(merge(head), false);
+}
+
+/** What a plain write over these entries must record: the increments that it has seen. */
+export function auxOfWrite(head: Entry | null): string {
+  let plain = true;
+  for (let e = head; e !== null; e = e.next) if (e.aux !== '') plain = false;
+  if (head === null || plain) return '';
+  const sums = merge(head);
+  for (const run of sums.runs.values()) [run.seenAt, run.seen] = [run.at, run.sum];
+  return encode(sums, true);
+}
+
+/** What an increment of a field must record. */
+export function auxOfIncrement(field: string, head: Entry | null, delta: string, by: Author): string {
+  const sums: Sums = head === null ? { actor: 0, hlc: 0, base: '0', runs: new Map() } : merge(head);
+  const me = actorName(by.actor);
+  let name = '';
+  for (const run of sums.runs.keys()) if (run.startsWith(me) && startOf(run) > by.since) name = run;
+  if (name === '') {
+    scratch.reset();
+    scratch.u53(by.hlc);
+    name = me + scratch.latin1();
+  }
+  const run = sums.runs.get(name) ?? { at: 0, sum: '0', seenAt: 0, seen: '0' };
+  const sum = isScored(field) ? String(Number(run.sum) + Number(delta)) : addDecimals(run.sum, delta);
+  sums.runs.set(name, { ...run, at: by.hlc, sum });
+  return encode(sums, false);
+}

@@ -1,0 +1,49 @@
+/**
+ * A flush sets a floor for a database. Every entry stamped at or below it is void. This applies to entries and not to
+ * keys, so that replicas reach the same state in whatever order a flush and the writes around it arrive.
+ *
+ * The contexts of keys need not include anything below the floor, so they begin there.
+ */
+import { runStart } from './core/counter.ts';
+import { INCREMENT, RECORD } from './core/kinds.ts';
+import type { EntryRef, KeyEvent, KeyState } from './core/state.ts';
+
+export function isVoid(field: string, hlc: number, floor: number): boolean {
+  if (hlc <= floor) return true;
+  const kind = field.charAt(0);
+  // the sum of a run that began before the flush has older increments in it
+  return (kind === INCREMENT || kind === RECORD) && runStart(field) <= floor;
+}
+
+/** Removes void entries from a state. */
+export function raise(s: KeyState, floor: number): void {
+  if (floor > 0 && (s.context.raise(floor) || s.gone !== null)) s.drop((e) => isVoid(e.field, e.hlc, floor));
+}
+
+function removesOf({ removes, removals }: KeyEvent, floor: number): EntryRef[] {
+  const all = [...removes];
+  if (removals?.isAbove(floor) === false) for (let i = 0; i < removals.count; i++) all.push(removals.ref(i));
+  return all.filter((g) => g.hlc > floor);
+}
+
+/** Returns the event without its void parts. */
+export function above(event: KeyEvent, floor: number): KeyEvent {
+  if (floor === 0) return event;
+  let { covers } = event;
+  if (covers !== null && !covers.isAbove(floor)) {
+    covers = covers.clone();
+    covers.raise(floor);
+  }
+  const adds = event.adds.filter((a) => !isVoid(a.field, event.to, floor));
+  return {
+    ...event,
+    isCut: adds.length < event.adds.length,
+    bulk: event.to > floor ? event.bulk : undefined,
+    from: Math.max(event.from, floor),
+    covers,
+    coversGone: event.coversGone.filter((g) => g.hlc > floor),
+    removes: removesOf(event, floor),
+    removals: event.removals?.isAbove(floor) ? event.removals : undefined,
+    adds,
+  };
+}

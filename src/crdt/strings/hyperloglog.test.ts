@@ -1,0 +1,84 @@
+/** Both forms of a HyperLogLog say the same, and versions that were made apart show their union. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { runs } from '../../sim/effort.ts';
+import { race } from '../../sim/sides.ts';
+import { countOf, HyperLogLog, hasCounted, isDense, unionOf } from './hyperloglog.ts';
+
+function madeOf(elements: readonly number[], dense: boolean): HyperLogLog {
+  const hll = new HyperLogLog();
+  if (dense) hll.makeDense();
+  for (const n of elements) {
+    const bytes = Buffer.from(`element ${n}`);
+    hll.add(bytes, 0, bytes.length);
+  }
+  return hll;
+}
+
+const NOT_ONE = 'WRONGTYPE Key is not a valid HyperLogLog string value.';
+const elements = fc.array(fc.nat(5000), { maxLength: 3000, size: 'max' });
+
+test('the sparse and the dense form have the same registers, and the union has those of all elements', () => {
+  fc.assert(
+    fc.property(elements, elements, fc.boolean(), (a, b, dense) => {
+      const x = madeOf(a, dense);
+      const y = madeOf(b, false);
+      assert.deepEqual(x.registers(), madeOf(a, !dense).registers());
+      const union = new HyperLogLog(
+        Buffer.from(
+          unionOf(
+            [x, y].map((h) => h.bytes.latin1Slice()),
+            new Map([[5, 40]]),
+          ),
+          'latin1',
+        ),
+      );
+      const both = madeOf([...a, ...b], true);
+      both.raise(5, 40);
+      assert.deepEqual(union.registers(), both.registers());
+      const different = new Set(a).size;
+      assert.ok(Math.abs(countOf(x.registers()) - different) <= 2 + different * 0.06);
+    }),
+    { numRuns: runs(60) },
+  );
+});
+
+test('whether an element changes a dense one is told without changing it', () => {
+  const hll = madeOf([], true);
+  const byteAt = (i: number) => hll.bytes[i];
+  assert.ok(isDense(byteAt, hll.bytes.length));
+  // enough to reach every register, the last one too
+  for (let n = 0; n < 300_000; n++) {
+    const element = Buffer.from(String(n));
+    assert.equal(hasCounted(byteAt, element, 0, element.length), !hll.add(element, 0, element.length));
+  }
+  for (const at of [0, 3, 4]) assert.ok(!isDense((i) => (i === at ? 1 : byteAt(i)), hll.bytes.length));
+});
+
+test('what both sides of a cut add is counted', async () => {
+  const before = ['PFADD k a', 'EXPIRE k 100'];
+  await race({ before, one: ['PFADD k b c'], other: ['PFADD k c d'], after: { 'PFCOUNT k': 4, 'TTL k': 100 } });
+  await race({
+    one: ['PFADD k b c'],
+    other: ['PFADD k c d'],
+    after: { 'PFADD k b d': 0, 'PFCOUNT k': 3, 'PFADD k e': 1 },
+  });
+  await race({ before, one: ['PFADD k b'], other: ['DEL k'], after: { 'PFCOUNT k': 2 } });
+  await race({ before, one: ['PFADD k b'], other: ['SET k v'], after: { 'GET k': 'v' } });
+});
+
+test('a large one is written register by register, and comes to the same', async () => {
+  const many = (from: number, to: number) => Array.from({ length: to - from }, (_, i) => `e${from + i}`).join(' ');
+  const counted = madeOf([], true);
+  for (const name of many(0, 4000).split(' ')) counted.add(Buffer.from(name), 0, name.length);
+  const after = { 'PFCOUNT k': counted.count(), 'TTL k': 100, 'COPY k d': 1, 'PFCOUNT d': counted.count() };
+  const before = [`PFADD k ${many(0, 3000)}`, 'EXPIRE k 100'];
+  const each = (from: number, to: number) =>
+    many(from, to)
+      .split(' ')
+      .map((name) => `PFADD k ${name}`);
+  await race({ before, one: each(3000, 3600), other: each(3500, 4000), after });
+  await race({ before, one: [...each(3000, 3100), 'SET k v'], other: [], after: { 'GET k': 'v' } });
+  await race({ before, one: each(3000, 3100), other: ['SET k v'], after: { 'GET k': 'v', 'PFADD k a': NOT_ONE } });
+});

@@ -1,0 +1,372 @@
+/**
+ * HyperLogLogs in Redis's own format, so that clients can read, write and dump them as strings: a header, then 16,384
+ * registers of six bits (*dense*), or runs of equal registers (*sparse*) while that is shorter.
+ *
+ * A register holds the longest run of zeros in the hashes of its elements. So the union of two HyperLogLogs has the
+ * higher value of each register. If both versions of a string are HyperLogLogs, their union is shown (`crdt/view`).
+ */
+import { compareBytes, copyBytes, copyOf } from '../../base/bytes.ts';
+
+export const REGISTERS = 16384;
+const HEADER_BYTES = 16;
+const DENSE_BYTES = HEADER_BYTES + (REGISTERS * 6) / 8;
+const DENSE = 0;
+const SPARSE = 1;
+/** The highest value of a register in a sparse run. */
+const MOST_SPARSE = 32;
+/** The longest sparse form by default: the default of `hll-sparse-max-bytes`. */
+const SPARSE_BYTES = 3000;
+
+// the header: "HYLL", the form, three unused bytes, and the count, whose highest bit marks it as outdated
+const FORM = 4;
+const COUNT = 8;
+const STALE_AT = 15;
+const STALE = 0x80;
+
+// ---------------------------------------------------------------------- hashing
+
+/** The last hash, as two words. They are signed, as the engine allocates larger numbers. */
+let high = 0;
+let low = 0;
+
+/** Multiplies by the constant of MurmurHash64A, 0xc6a4a7935bd1e995. */
+function multiply(): void {
+  const a = low & 0xffff;
+  const b = low >>> 16;
+  const c = 0xe995;
+  const d = 0x5bd1;
+  const middle = b * c + ((a * c) >>> 16);
+  const other = a * d + (middle & 0xffff);
+  const carry = b * d + (middle >>> 16) + (other >>> 16);
+  high = (carry + Math.imul(high, 0x5bd1e995) + Math.imul(low, 0xc6a4a793)) | 0;
+  low = Math.imul(low, 0x5bd1e995);
+}
+
+/** h ^= h >>> 47 */
+function fold(): void {
+  low = low ^ (high >>> 15);
+}
+
+/** Reads bytes as a number, the lowest first. */
+function wordAt(buf: Uint8Array, from: number, end: number): number {
+  let word = 0;
+  for (let i = Math.min(end, from + 4) - 1; i >= from; i--) word = (word << 8) | buf[i];
+  return word;
+}
+
+/** MurmurHash64A of buf[start, end), with Redis's seed. */
+function hash(buf: Uint8Array, start: number, end: number): void {
+  high = 0;
+  low = end - start;
+  multiply();
+  let resultLow = low ^ 0xadc83b19;
+  let resultHigh = high;
+  let at = start;
+  for (; at + 8 <= end; at += 8) {
+    low = wordAt(buf, at, end);
+    high = wordAt(buf, at + 4, end);
+    multiply();
+    fold();
+    multiply();
+    low = low ^ resultLow;
+    high = high ^ resultHigh;
+    multiply();
+    resultLow = low;
+    resultHigh = high;
+  }
+  low = resultLow ^ wordAt(buf, at, end);
+  high = resultHigh ^ wordAt(buf, at + 4, end);
+  if (at < end) multiply();
+  fold();
+  multiply();
+  fold();
+}
+
+/** The number of zeros at the end of the rest of the hash, plus one: 51 at the most. */
+function runLength(): number {
+  const rest = (low >>> 14) | (high << 18);
+  if (rest !== 0) return 32 - Math.clz32(rest & -rest);
+  const above = high >>> 14;
+  return above !== 0 ? 64 - Math.clz32(above & -above) : 51;
+}
+
+// ---------------------------------------------------------------------- the two forms
+
+/** A run of the sparse form. */
+interface Run {
+  /** The number of registers in the run, and their value. */
+  length: number;
+  value: number;
+  bytes: number;
+}
+
+function runAt(buf: Uint8Array, at: number): Run {
+  const b = buf[at];
+  if (b & 0x80) return { length: (b & 3) + 1, value: ((b >> 2) & 31) + 1, bytes: 1 };
+  if (b & 0x40) return { length: (((b & 63) << 8) | buf[at + 1]) + 1, value: 0, bytes: 2 };
+  return { length: (b & 63) + 1, value: 0, bytes: 1 };
+}
+
+/** Appends the bytes of a run. */
+function addRun(to: number[], value: number, length: number): number[] {
+  if (length === 0) return to;
+  if (value > 0) to.push(0x80 | ((value - 1) << 2) | (length - 1));
+  else if (length > 64) to.push(0x40 | ((length - 1) >> 8), (length - 1) & 255);
+  else to.push(length - 1);
+  return to;
+}
+
+/** A copy with `runs` in place of `length` bytes at `at`. */
+function spliced(bytes: Buffer, at: number, length: number, runs: readonly number[]): Buffer {
+  // a damaged value may end within a run
+  const end = Math.min(at + length, bytes.length);
+  const next = Buffer.allocUnsafe(at + runs.length + bytes.length - end);
+  let to = copyBytes(next, 0, bytes, 0, at);
+  for (const byte of runs) next[to++] = byte;
+  copyBytes(next, to, bytes, end, bytes.length);
+  return next;
+}
+
+const EMPTY = spliced(Buffer.alloc(HEADER_BYTES), HEADER_BYTES, 0, addRun([], 0, REGISTERS));
+EMPTY.write('HYLL');
+EMPTY[FORM] = SPARSE;
+
+/** Gives a string's byte at an index. */
+export type ByteAt = (i: number) => number;
+
+/** Is this string a HyperLogLog in the dense form? */
+export function isDense(byteAt: ByteAt, length: number): boolean {
+  if (length !== DENSE_BYTES) return false;
+  for (let i = 0; i < FORM; i++) if (byteAt(i) !== EMPTY[i]) return false;
+  return byteAt(FORM) === DENSE;
+}
+
+/** Would adding the element buf[start, end) leave a dense one as it is? For most elements it does. */
+export function hasCounted(byteAt: ByteAt, buf: Uint8Array, start: number, end: number): boolean {
+  hash(buf, start, end);
+  const bit = (low & (REGISTERS - 1)) * 6;
+  const at = HEADER_BYTES + (bit >> 3);
+  const next = at + 1 < DENSE_BYTES ? byteAt(at + 1) : 0;
+  return (((byteAt(at) | (next << 8)) >> (bit & 7)) & 63) >= runLength();
+}
+
+/** The sparse form does not cover all registers. */
+export class DamagedHllError extends Error {}
+
+export class HyperLogLog {
+  bytes: Buffer;
+  /** Registers of the dense form that were raised, with their new values. */
+  raised: Map<number, number> | null = null;
+  private readonly sparseBytes: number;
+
+  /** @param sparseBytes the longest sparse form */
+  constructor(bytes: Buffer | null = null, sparseBytes = SPARSE_BYTES) {
+    this.sparseBytes = sparseBytes;
+    this.bytes = bytes ?? copyOf(EMPTY, 0, EMPTY.length);
+  }
+
+  static isOne(bytes: Buffer): boolean {
+    if (bytes.length < HEADER_BYTES || compareBytes(bytes, 0, FORM, EMPTY, 0, FORM) !== 0) return false;
+    return bytes[FORM] === SPARSE || (bytes[FORM] === DENSE && bytes.length === DENSE_BYTES);
+  }
+
+  get isDense(): boolean {
+    return this.bytes[FORM] === DENSE;
+  }
+
+  /** Adds the element buf[start, end). Returns whether anything has changed. */
+  add(buf: Uint8Array, start: number, end: number): boolean {
+    hash(buf, start, end);
+    return this.raise(low & (REGISTERS - 1), runLength());
+  }
+
+  /** Raises a register to a value. Returns whether it was lower. */
+  raise(index: number, value: number): boolean {
+    const changed = this.isDense ? this.raiseDense(index, value) : this.raiseSparse(index, value);
+    if (changed) this.outdate();
+    return changed;
+  }
+
+  /** Marks the stored count as outdated. */
+  outdate(): void {
+    this.bytes[STALE_AT] |= STALE;
+  }
+
+  private dense(index: number): number {
+    const at = HEADER_BYTES + ((index * 6) >> 3);
+    const shift = (index * 6) & 7;
+    return ((this.bytes[at] | (this.bytes[at + 1] << 8)) >> shift) & 63;
+  }
+
+  private raiseDense(index: number, value: number): boolean {
+    if (this.dense(index) >= value) return false;
+    const { bytes } = this;
+    this.raised ??= new Map();
+    this.raised.set(index, value);
+    const at = HEADER_BYTES + ((index * 6) >> 3);
+    const shift = (index * 6) & 7;
+    const pair = ((bytes[at] | (bytes[at + 1] << 8)) & ~(63 << shift)) | (value << shift);
+    bytes[at] = pair;
+    if (at + 1 < bytes.length) bytes[at + 1] = pair >> 8;
+    return true;
+  }
+
+  private raiseSparse(index: number, value: number): boolean {
+    const { bytes } = this;
+    let before = HEADER_BYTES;
+    let at = HEADER_BYTES;
+    let first = 0;
+    let run = runAt(bytes, at);
+    while (at < bytes.length && first + run.length <= index) {
+      before = at;
+      at += run.bytes;
+      first += run.length;
+      run = runAt(bytes, at);
+    }
+    if (at >= bytes.length) throw new DamagedHllError();
+    if (run.value >= value) return false;
+    const parts = addRun([], run.value, index - first);
+    if (value <= MOST_SPARSE) addRun(parts, value, 1);
+    addRun(parts, run.value, first + run.length - 1 - index);
+    const longer = parts.length - run.bytes;
+    if (value > MOST_SPARSE || (longer > 0 && bytes.length + longer > this.sparseBytes)) {
+      this.makeDense();
+      return this.raiseDense(index, value);
+    }
+    this.bytes = spliced(bytes, at, run.bytes, parts);
+    this.joinRuns(before);
+    return true;
+  }
+
+  /** Joins runs of the same value. It looks as far as Redis does, so that the bytes are the same. */
+  private joinRuns(from: number): void {
+    let at = from;
+    for (let looked = 0; looked < 5 && at < this.bytes.length; looked++) {
+      const { bytes } = this;
+      const run = runAt(bytes, at);
+      const next = at + run.bytes < bytes.length ? runAt(bytes, at + run.bytes) : null;
+      if (run.value === 0 || next?.value !== run.value || run.length + next.length > 4) {
+        at += run.bytes;
+        continue;
+      }
+      this.bytes = spliced(bytes, at, 2, addRun([], run.value, run.length + next.length));
+    }
+  }
+
+  makeDense(): void {
+    if (this.isDense) return;
+    const registers = this.registers();
+    const dense = Buffer.alloc(DENSE_BYTES);
+    this.bytes.copy(dense, 0, 0, HEADER_BYTES);
+    dense[FORM] = DENSE;
+    this.bytes = dense;
+    for (let i = 0; i < REGISTERS; i++) if (registers[i] > 0) this.raiseDense(i, registers[i]);
+  }
+
+  /** Visits the runs of the sparse form. */
+  eachRun(visit: (run: Run) => void): void {
+    let registers = 0;
+    for (let at = HEADER_BYTES; at < this.bytes.length; ) {
+      const run = runAt(this.bytes, at);
+      at += run.bytes;
+      registers += run.length;
+      if (registers > REGISTERS) break;
+      visit(run);
+    }
+    if (registers !== REGISTERS) throw new DamagedHllError();
+  }
+
+  /** All registers, a byte for each. `into` keeps the higher value of each register. */
+  registers(into = new Uint8Array(REGISTERS)): Uint8Array {
+    if (this.isDense) for (let i = 0; i < REGISTERS; i++) into[i] = Math.max(into[i], this.dense(i));
+    else {
+      let i = 0;
+      this.eachRun(({ length, value }) => {
+        for (const end = i + length; i < end; i++) if (value > into[i]) into[i] = value;
+      });
+    }
+    return into;
+  }
+
+  /** The approximate number of different elements. The stored count is used if nothing has changed since. */
+  count(): number {
+    const { bytes } = this;
+    if (bytes[STALE_AT] & STALE) return countOf(this.registers());
+    return Number(bytes.readBigUInt64LE(COUNT));
+  }
+
+  /** Is the stored count outdated? */
+  get isStale(): boolean {
+    return (this.bytes[STALE_AT] & STALE) !== 0;
+  }
+
+  setCount(n: number): void {
+    this.bytes.writeBigUInt64LE(BigInt(n), COUNT);
+  }
+}
+
+// ---------------------------------------------------------------------- counting
+
+/** Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (arXiv:1702.01284), as in Redis. */
+export function countOf(registers: Uint8Array): number {
+  const m = REGISTERS;
+  const longest = 50;
+  const histogram = new Array<number>(64).fill(0);
+  for (const r of registers) histogram[r]++;
+  let z = m * tau((m - histogram[longest + 1]) / m);
+  for (let j = longest; j >= 1; j--) z = (z + histogram[j]) * 0.5;
+  z += m * sigma(histogram[0] / m);
+  return Math.round(((0.5 / Math.LN2) * m * m) / z);
+}
+
+function sigma(x: number): number {
+  if (x === 1) return Number.POSITIVE_INFINITY;
+  let z = x;
+  let power = x;
+  for (let y = 1, before = Number.NaN; z !== before; y += y) {
+    power *= power;
+    before = z;
+    z += power * y;
+  }
+  return z;
+}
+
+function tau(x: number): number {
+  if (x === 0 || x === 1) return 0;
+  let z = 1 - x;
+  let root = x;
+  for (let y = 0.5, before = Number.NaN; z !== before; y *= 0.5) {
+    root = Math.sqrt(root);
+    before = z;
+    z -= (1 - root) ** 2 * y;
+  }
+  return z / 3;
+}
+
+// ---------------------------------------------------------------------- versions
+
+/**
+ * Combines the versions of a string, the latest first, with registers that were raised since. If the latest version is
+ * a HyperLogLog, the result is their union.
+ */
+export function unionOf(versions: readonly string[], raised: ReadonlyMap<number, number>): string {
+  const [latest, ...others] = versions.map((text) => Buffer.from(text, 'latin1'));
+  if (latest !== undefined && !HyperLogLog.isOne(latest)) return versions[0];
+  const union = new HyperLogLog(latest ?? null);
+  try {
+    for (const bytes of others) {
+      if (!HyperLogLog.isOne(bytes)) continue;
+      const other = new HyperLogLog(bytes);
+      if (other.isDense) union.makeDense();
+      other.registers().forEach((value, i) => {
+        if (value > 0) union.raise(i, value);
+      });
+    }
+    if (raised.size > 0) union.makeDense();
+    for (const [i, value] of raised) union.raise(i, value);
+  } catch (error) {
+    if (error instanceof DamagedHllError) return versions[0];
+    throw error;
+  }
+  return union.bytes.latin1Slice();
+}

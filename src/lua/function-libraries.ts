@@ -1,0 +1,203 @@
+/**
+ * Libraries of functions (FUNCTION LOAD). A library is a chunk that registers its functions when it runs.
+ *
+ * Its globals are an empty table that reads through to another table. During the load that one has only `redis` with
+ * `register_function`; later it has everything that scripts have.
+ */
+import { ScriptError, type ScriptFunction } from '../ports/script-vm.ts';
+import { FUNCTION, GLOBALS, type HostFunction, type Machine, NIL, REGISTRY, STRING, TABLE } from './machine.ts';
+import { REDIS_CONSTANTS, type RedisApi, VALKEY_NAME } from './redis-api.ts';
+import { errorText, type Replies } from './replies.ts';
+
+/** Registry index of the functions' globals. */
+const ENVIRONMENT = 10;
+const METATABLE = 11;
+const WHILE_LOADING = 12;
+/** Offset of a function's globals in memory. */
+const FUNCTION_GLOBALS = 12;
+const FLAGS = ['no-writes', 'allow-oom', 'allow-stale', 'no-cluster', 'allow-cross-slot-keys'];
+const NAME = /^[a-zA-Z0-9_]+$/;
+const BAD_NAME =
+  'Library names can only contain letters, numbers, or underscores(_) and must be at least one character long';
+
+/** A registered function, with its number in the registry. */
+export interface Registered extends Omit<ScriptFunction, 'script'> {
+  readonly number: number;
+}
+
+export class Libraries {
+  private readonly m: Machine;
+  private readonly replies: Replies;
+  private readonly nextNumber: () => number;
+  private registered: Registered[] | null = null;
+
+  constructor(m: Machine, replies: Replies, api: RedisApi, unknownGlobal: HostFunction, nextNumber: () => number) {
+    this.m = m;
+    this.replies = replies;
+    this.nextNumber = nextNumber;
+    const { ex, L } = m;
+    const put = (table: number, name: string) => ex.V(L, table, m.text(name));
+    const strict = () => {
+      // an unknown name is an error, as for globals
+      ex.T(L, GLOBALS, m.text('setmetatable'));
+      ex.M(L, -2);
+      ex.createtable(L, 0, 1);
+      m.pushFunction(L, unknownGlobal);
+      put(-2, '__index');
+      ex.X(L, 2, 0, 0);
+    };
+    ex.createtable(L, 0, 0);
+    ex.createtable(L, 0, 0);
+    m.pushFunction(L, (state) => this.register(state));
+    put(-2, 'register_function');
+    m.pushFunction(L, api.functions['log']);
+    put(-2, 'log');
+    for (const [name, value] of Object.entries(REDIS_CONSTANTS)) {
+      if (!/^LOG_|VERSION/.test(name)) continue;
+      if (typeof value === 'number') m.pushNumber(L, value);
+      else m.pushString(L, value);
+      put(-2, name);
+    }
+    strict();
+    m.readOnly(m.word(m.at(L, -1)), true);
+    ex.M(L, -1);
+    put(-3, VALKEY_NAME);
+    put(-2, 'redis');
+    strict();
+    m.readOnly(m.word(m.at(L, -1)), true);
+    ex.rawseti(L, REGISTRY, WHILE_LOADING);
+    ex.createtable(L, 0, 1);
+    ex.rawseti(L, REGISTRY, METATABLE);
+    ex.T(L, GLOBALS, m.text('setmetatable'));
+    ex.createtable(L, 0, 0);
+    ex.rawgeti(L, REGISTRY, METATABLE);
+    ex.X(L, 2, 1, 0);
+    m.readOnly(m.word(m.at(L, -1)), true);
+    ex.rawseti(L, REGISTRY, ENVIRONMENT);
+    this.readThrough(false);
+    ex.I(L, 0);
+  }
+
+  private readThrough(loading: boolean): void {
+    const { m } = this;
+    const { ex, L } = m;
+    ex.rawgeti(L, REGISTRY, METATABLE);
+    const metatable = m.word(m.at(L, -1));
+    m.readOnly(metatable, false);
+    if (loading) ex.rawgeti(L, REGISTRY, WHILE_LOADING);
+    else ex.M(L, GLOBALS);
+    ex.V(L, -2, m.text('__index'));
+    m.readOnly(metatable, true);
+    ex.I(L, -2);
+  }
+
+  /** Runs a library's source in a coroutine, and returns the functions that it registers. Throws `ScriptError`. */
+  load(source: Uint8Array, thread: number, failure: () => string): Registered[] {
+    const { m } = this;
+    const { ex, L } = m;
+    if (!m.load(source, '@user_function')) throw new ScriptError(`Error compiling function: ${m.string(m.at(L, -1))}`);
+    const chunk = m.word(m.at(L, -1));
+    ex.rawgeti(L, REGISTRY, ENVIRONMENT);
+    m.u32[(chunk + FUNCTION_GLOBALS) >> 2] = m.word(m.at(L, -1));
+    ex.I(L, -2);
+    const number = this.nextNumber();
+    ex.rawseti(L, REGISTRY, number);
+    this.readThrough(true);
+    const registered: Registered[] = [];
+    this.registered = registered;
+    try {
+      ex.rawgeti(thread, REGISTRY, number);
+      if (m.resume(thread, 0) < 0) throw new ScriptError(`Error registering functions: ${failure()}`);
+    } finally {
+      this.registered = null;
+      if (!m.broken) {
+        this.readThrough(false);
+        m.pushNil(L);
+        ex.rawseti(L, REGISTRY, number);
+      }
+    }
+    return registered;
+  }
+
+  private refuse(L: number, message: string): never {
+    this.replies.pushError(L, errorText(message));
+    return this.m.raise(L);
+  }
+
+  private register(L: number): number {
+    const { m } = this;
+    if (this.registered === null) this.refuse(L, 'redis.register_function can only be called on FUNCTION LOAD command');
+    const args = m.count(L);
+    if (args < 1 || args > 2) this.refuse(L, 'wrong number of arguments to redis.register_function');
+    let name = '';
+    let description: string | null = null;
+    let flags: string[] = [];
+    let callback = 0;
+    if (args === 2) {
+      if (!m.isString(m.at(L, 1))) this.refuse(L, 'first argument to redis.register_function must be a string');
+      if (m.type(m.at(L, 2)) !== FUNCTION)
+        this.refuse(L, 'second argument to redis.register_function must be a function');
+      m.ex.checkString(L, 1, 0);
+      name = m.string(m.at(L, 1));
+      callback = m.word(m.at(L, 2));
+    } else {
+      if (m.type(m.at(L, 1)) !== TABLE)
+        this.refuse(
+          L,
+          'calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).',
+        );
+      let wrong = '';
+      let hasName = false;
+      m.pairs(m.word(m.at(L, 1)), (_index, key, value) => {
+        const option = key !== 0 && m.type(key) === STRING ? m.string(key).toLowerCase() : null;
+        const isText = m.isString(value);
+        const text = m.type(value) === STRING ? m.string(value) : String(m.number(value));
+        if (option === null) wrong = 'named argument key given to redis.register_function is not a string';
+        else if (option === 'function_name' || option === 'description') {
+          if (!isText) wrong = `${option} argument given to redis.register_function must be a string`;
+          else if (option === 'description') description = text;
+          else {
+            name = text;
+            hasName = true;
+          }
+        } else if (option === 'callback') {
+          if (m.type(value) !== FUNCTION)
+            wrong = 'callback argument given to redis.register_function must be a function';
+          else callback = m.word(value);
+        } else if (option === 'flags') {
+          if (m.type(value) !== TABLE)
+            wrong = 'flags argument to redis.register_function must be a table representing function flags';
+          else {
+            const list = this.flags(m.word(value));
+            if (list === null) wrong = 'unknown flag given';
+            else flags = list;
+          }
+        } else wrong = 'unknown argument given to redis.register_function';
+        return wrong === '';
+      });
+      if (wrong !== '') this.refuse(L, wrong);
+      if (!hasName) this.refuse(L, 'redis.register_function must get a function name argument');
+      if (callback === 0) this.refuse(L, 'redis.register_function must get a callback argument');
+    }
+    if (!NAME.test(name)) this.refuse(L, BAD_NAME);
+    if (this.registered!.some((f) => f.name === name)) this.refuse(L, 'Function already exists in the library');
+    const number = this.nextNumber();
+    m.pushObject(L, FUNCTION, callback);
+    m.ex.rawseti(L, REGISTRY, number);
+    this.registered!.push({ name, description, flags, number });
+    return 0;
+  }
+
+  private flags(table: number): string[] | null {
+    const { m } = this;
+    const list: string[] = [];
+    for (let i = 1; ; i++) {
+      const value = m.element(table, i);
+      if (value === 0 || m.type(value) === NIL) break;
+      const flag = m.type(value) === STRING ? m.string(value).toLowerCase() : '';
+      if (!FLAGS.includes(flag)) return null;
+      list.push(flag);
+    }
+    return FLAGS.filter((flag) => list.includes(flag));
+  }
+}

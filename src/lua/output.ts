@@ -1,0 +1,38 @@
+/**
+ * A buffer for the string that a library returns. It is limited: a small table that contains itself can give a long
+ * string.
+ */
+import { ByteWriter } from '../base/bytes.ts';
+import type { Machine } from './machine.ts';
+
+/** A buffer with more bytes than this is not kept for the next call. */
+export const KEPT_BYTES = 1024 * 1024;
+
+export class Output extends ByteWriter {
+  private readonly m: Machine;
+  /** The state that has called the library. */
+  private L = 0;
+
+  constructor(m: Machine) {
+    super(16 * 1024);
+    this.m = m;
+  }
+
+  begin(L: number): void {
+    this.L = L;
+    this.pos = 0;
+    if (this.buf.length > KEPT_BYTES) this.buf = Buffer.allocUnsafeSlow(KEPT_BYTES);
+  }
+
+  /** The string is in this buffer and then in the machine as well, so it may have half of a script's memory. */
+  protected override grow(n: number): void {
+    if (this.pos + n > this.m.mostBytes() / 2) this.m.fail(this.L, 'not enough memory');
+    super.grow(n);
+  }
+
+  /** Pushes the string, as a function's only result. */
+  result(L: number): number {
+    this.m.pushBytes(L, this.buf, 0, this.pos);
+    return 1;
+  }
+}

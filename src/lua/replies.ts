@@ -1,0 +1,271 @@
+/** Converts between RESP and Lua's values, in both directions, as Redis does. */
+import { textOf } from '../base/bytes.ts';
+import type { ScriptBytes } from '../ports/script-vm.ts';
+import type { ReplyWriter } from '../resp/reply.ts';
+import { BOOLEAN, type Machine, NUMBER, STRING, TABLE } from './machine.ts';
+import { formatG, toInt64 } from './numbers.ts';
+
+/** The deepest nesting of tables in a reply. Redis stops at the end of Lua's stack. */
+const MAX_NESTING = 1000;
+
+// types in RESP
+const SIMPLE = 43;
+const ERROR = 45;
+const INTEGER = 58;
+const BULK = 36;
+const ARRAY = 42;
+const NULL = 95;
+const BOOL = 35;
+const DOUBLE = 44;
+const BIG_NUMBER = 40;
+const VERBATIM = 61;
+const MAP = 37;
+const SET = 126;
+const ATTRIBUTE = 124;
+const CR = 13;
+
+/** An error as scripts see it: it begins with a code, `ERR` if it has none, and has no line break at the end. */
+export function errorText(reply: string): string {
+  const space = reply.indexOf(' ');
+  if (reply[0] !== '-') return `ERR ${reply.replace(/^[\r\n]+|[\r\n]+$/g, '')}`;
+  const code = space < 0 ? 'ERR' : reply.slice(1, space);
+  return `${code} ${reply.slice(space < 0 ? 1 : space + 1).replace(/^[\r\n]+|[\r\n]+$/g, '')}`;
+}
+
+export class Replies {
+  private readonly m: Machine;
+  private buf!: Buffer;
+  private at = 0;
+  /** Only a null of RESP3 becomes nil. */
+  private mayHaveHoles = false;
+
+  constructor(m: Machine) {
+    this.m = m;
+  }
+
+  /** Pushes a command's reply as one value. */
+  push(L: number, reply: ScriptBytes, resp3: boolean): void {
+    this.mayHaveHoles = resp3;
+    this.buf = reply.buf;
+    this.at = reply.start;
+    this.value(L);
+  }
+
+  /** Pushes `{ err = text }`. */
+  pushError(L: number, text: string, counted = false): void {
+    const { m } = this;
+    m.ex.createtable(L, 0, 0);
+    m.pushString(L, text.split('\0', 1)[0]);
+    m.ex.V(L, -2, m.text('err'));
+    if (!counted) return;
+    m.pushBoolean(L, true);
+    m.ex.V(L, -2, m.text('ignore_error_stats_update'));
+  }
+
+  private integer(): number {
+    const { buf } = this;
+    let at = this.at + 1;
+    const negative = buf[at] === 45;
+    if (negative) at++;
+    let n = 0;
+    const from = at;
+    for (let c = buf[at]; c !== CR; c = buf[++at]) n = n * 10 + c - 48;
+    // beyond 2^53 adding digit by digit would not give the nearest double
+    if (at - from > 15) n = Number(Buffer.from(buf.subarray(from, at)).latin1Slice());
+    this.at = at + 2;
+    return negative ? -n : n;
+  }
+
+  /** The rest of the line, after the type. */
+  private line(): string {
+    const { buf } = this;
+    let end = this.at;
+    while (end < buf.length && buf[end] !== CR) end++;
+    const text = textOf(buf, this.at + 1, end);
+    this.at = end + 2;
+    return text;
+  }
+
+  private string(L: number, n: number): void {
+    this.at += n + 2;
+    this.m.pushBytes(L, this.buf, this.at - n - 2, this.at - 2);
+  }
+
+  /** Pushes `{ [name] = value }`, with the value that `push` pushes. */
+  private wrapped(L: number, name: string, push: () => void): void {
+    this.m.ex.createtable(L, 0, 1);
+    push();
+    this.m.ex.V(L, -2, this.m.text(name));
+  }
+
+  /**
+   * Tables grow as they are filled, as in Redis: the order of `pairs` and the length of tables with holes depend on it.
+   */
+  private value(L: number): void {
+    const { m } = this;
+    const { ex } = m;
+    m.reserve(L, 6);
+    switch (this.buf[this.at]) {
+      case BULK: {
+        const n = this.integer();
+        if (n < 0) m.pushBoolean(L, false);
+        else this.string(L, n);
+        return;
+      }
+      case INTEGER:
+        m.pushNumber(L, this.integer());
+        return;
+      case ARRAY: {
+        const n = this.integer();
+        if (n < 0) {
+          m.pushBoolean(L, false);
+          return;
+        }
+        // without holes it would grow to the next power of two
+        ex.createtable(L, this.mayHaveHoles || n === 0 ? 0 : 1 << (32 - Math.clz32(n - 1)), 0);
+        for (let i = 1; i <= n; i++) {
+          this.value(L);
+          ex.rawseti(L, -2, i);
+        }
+        return;
+      }
+      case SIMPLE:
+        this.wrapped(L, 'ok', () => m.pushString(L, this.line()));
+        return;
+      case ERROR:
+        this.pushError(L, errorText(`-${this.line()}`), true);
+        return;
+      case NULL:
+        this.line();
+        m.pushNil(L);
+        return;
+      case BOOL:
+        m.pushBoolean(L, this.line() === 't');
+        return;
+      case DOUBLE:
+        this.wrapped(L, 'double', () => m.pushNumber(L, double(this.line())));
+        return;
+      case BIG_NUMBER:
+        this.wrapped(L, 'big_number', () => m.pushString(L, this.line()));
+        return;
+      case VERBATIM: {
+        const n = this.integer();
+        this.wrapped(L, 'verbatim_string', () => {
+          ex.createtable(L, 0, 2);
+          m.pushBytes(L, this.buf, this.at, this.at + 3);
+          ex.V(L, -2, m.text('format'));
+          this.at += 4;
+          this.string(L, n - 4);
+          ex.V(L, -2, m.text('string'));
+        });
+        return;
+      }
+      case MAP:
+      case SET: {
+        const isMap = this.buf[this.at] === MAP;
+        const n = this.integer();
+        this.wrapped(L, isMap ? 'map' : 'set', () => {
+          ex.createtable(L, 0, 0);
+          for (let i = 0; i < n; i++) {
+            this.value(L);
+            if (isMap) this.value(L);
+            else m.pushBoolean(L, true);
+            ex.rawset(L, -3);
+          }
+        });
+        return;
+      }
+      case ATTRIBUTE: {
+        // attributes are not shown to scripts
+        for (let n = 2 * this.integer(); n > 0; n--) {
+          this.value(L);
+          ex.I(L, -2);
+        }
+        this.value(L);
+        return;
+      }
+      default:
+        throw new Error(`a reply begins with byte ${this.buf[this.at]}`);
+    }
+  }
+
+  /** Writes a value as a reply. @param resp3 what the script has set: it decides how false is written */
+  write(out: ReplyWriter, value: number, resp3: boolean, depth = 0): void {
+    const { m } = this;
+    const type = value === 0 ? 0 : m.type(value);
+    if (type === STRING) {
+      const at = m.bytesAt(value);
+      out.bulkFrom(m.u8, at, at + m.length(value));
+    } else if (type === NUMBER) {
+      const x = m.number(value);
+      if (Math.abs(x) < 2 ** 53) out.int(Math.trunc(x) + 0);
+      else out.bigint(toInt64(x));
+    } else if (type === BOOLEAN) {
+      const is = m.word(value) !== 0;
+      if (resp3) out.bool(is);
+      else if (is) out.int(1);
+      else out.nil();
+    } else if (type === TABLE) this.writeTable(out, m.word(value), resp3, depth + 1);
+    else out.nil();
+  }
+
+  private writeTable(out: ReplyWriter, table: number, resp3: boolean, depth: number): void {
+    const { m } = this;
+    m.turn();
+    if (depth > MAX_NESTING) {
+      out.error('ERR reached lua stack limit');
+      return;
+    }
+    const field = (name: string, wanted: number, of = table): number => {
+      const value = m.field(of, name);
+      return value !== 0 && m.type(value) === wanted ? value : 0;
+    };
+    const text = (value: number): string => m.string(value).split('\0', 1)[0];
+    let value = field('err', STRING);
+    if (value !== 0) {
+      out.error(text(value).replace(/^[\r\n]+|[\r\n]+$/g, ''));
+      return;
+    }
+    if ((value = field('ok', STRING)) !== 0) out.simple(text(value).replace(/[\r\n]/g, ' '));
+    else if ((value = field('double', NUMBER)) !== 0) out.double(formatG(m.number(value), 17));
+    else if ((value = field('big_number', STRING)) !== 0) out.bigNumber(m.string(value).replace(/[\r\n]/g, ' '));
+    else if ((value = field('verbatim_string', TABLE)) !== 0) {
+      const format = field('format', STRING, m.word(value));
+      const string = field('string', STRING, m.word(value));
+      if (format !== 0 && string !== 0) out.verbatim(m.string(string), text(format).slice(0, 3).padEnd(3));
+      else this.writeList(out, table, resp3, depth);
+    } else if ((value = field('map', TABLE)) !== 0) this.writePairs(out, m.word(value), true, resp3, depth);
+    else if ((value = field('set', TABLE)) !== 0) this.writePairs(out, m.word(value), false, resp3, depth);
+    else this.writeList(out, table, resp3, depth);
+  }
+
+  private writePairs(out: ReplyWriter, table: number, isMap: boolean, resp3: boolean, depth: number): void {
+    const { m } = this;
+    let n = 0;
+    m.pairs(table, () => {
+      n++;
+      return true;
+    });
+    if (isMap) out.map(n);
+    else out.set(n);
+    m.pairs(table, (index, key, value) => {
+      if (key === 0) out.int(index);
+      else this.write(out, key, resp3, depth);
+      if (isMap) this.write(out, value, resp3, depth);
+      return true;
+    });
+  }
+
+  /** Writes the elements up to the first nil. */
+  private writeList(out: ReplyWriter, table: number, resp3: boolean, depth: number): void {
+    const { m } = this;
+    let n = 0;
+    while (m.element(table, n + 1) !== 0) n++;
+    out.array(n);
+    for (let i = 1; i <= n; i++) this.write(out, m.element(table, i), resp3, depth);
+  }
+}
+
+function double(text: string): number {
+  return text === 'inf' ? Infinity : text === '-inf' ? -Infinity : Number(text);
+}

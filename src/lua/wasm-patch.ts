@@ -1,0 +1,357 @@
+/**
+ * Lua 5.1.5 as WebAssembly, from the package `lua-wasm-bindings`, changed where Redis's Lua differs from the original.
+ *
+ * We only use the package's `.wasm`: its JavaScript installs process handlers and can't be limited. The file is pinned
+ * by its hash, so we can refer to functions by their number in it. We change it while it is loaded:
+ * - functions that the package does not export are exported;
+ * - tables can be read-only, as the globals are in Redis: every write checks a bit in the table's header;
+ * - a protected call is a JavaScript `try` (`machine.ts`), so that exceptions of the host can pass through a script;
+ * - loops in Lua's C code count their turns, and call the host now and then: `string.find` with a hostile pattern, or a
+ *   sort of a million strings, runs for minutes without executing any instruction of Lua;
+ * - as in Redis, bytecode is never loaded, strings are hashed by all of their bytes (the order of `pairs` depends on
+ *   it), and a function's parameters get the stack space that they need (CVE-2014-5461).
+ */
+import { createHash } from 'node:crypto';
+import * as fs from 'node:fs';
+import { createRequire } from 'node:module';
+import { LUA_LOOP_TURNS } from '../base/limits.ts';
+
+const FILE = 'lua-wasm-bindings/dist/glue/glue-lua-5.1.5.wasm';
+const SHA256 = '827e0dc36ee65ba3e7c0e929a49d6f55350c47a522fc72d70db0ebcae164af97';
+
+/**
+ * The module's imports, by the letters that the package gave them. Scripts can't reach files or clocks, so we use the
+ * imports for these for other purposes, and name them after what they do here.
+ */
+export const IMPORTS = {
+  /** longjmp(buffer, value): raises a Lua error. It has the same type as a hook, so it also serves as ours. */
+  errorOrHook: 'g',
+  exit: 'j',
+  growMemory: 'n',
+  copyMemory: 'E',
+  /** Originally ioctl(int, int, int): runs (state, function, argument) and returns Lua's status. */
+  protectedCall: 'D',
+  /** Originally clock(): called after a number of turns of loops. */
+  loopsCounted: 'x',
+  /** Originally close(int): every function of the host that scripts may call. */
+  hostFunction: 'a',
+} as const;
+const HOST_FUNCTION = 0;
+const ERROR_OR_HOOK = 6;
+const LOOPS_COUNTED = 23;
+const PROTECTED_CALL = 29;
+
+/** Functions, by their number in the file. */
+const EXPORTS = {
+  rawgeti: 58,
+  rawget: 119,
+  rawset: 199,
+  rawseti: 71,
+  pushlstring: 46,
+  pushcclosure: 64,
+  createtable: 92,
+  checkstack: 201,
+  gc: 229,
+  getstack: 87,
+  getinfo: 140,
+  error: 196,
+  luaError: 34,
+  argError: 56,
+  checkType: 60,
+  checkNumber: 48,
+  checkInteger: 73,
+  optInteger: 83,
+  checkString: 49,
+  runtimeError: 57,
+  /** `auxresume` of the coroutine library, with `lua_resume` in it, and `coroutine.create` itself. */
+  resume: 299,
+  createThread: 300,
+  free: 135,
+  hostFunction: HOST_FUNCTION,
+  hook: ERROR_OR_HOOK,
+} as const;
+const RUNTIME_ERROR = EXPORTS.runtimeError;
+const PARSE_TEXT = 525;
+const EXECUTE = 344;
+
+/**
+ * Address of the error text for writes to read-only tables. It replaces the search path of `package`, which is unused.
+ */
+export const READ_ONLY_TEXT_AT = 8430;
+/** The read-only bit in `marked` of a table's header. The garbage collector does not use this bit. */
+export const READ_ONLY_BIT = 0x80;
+const MARKED_OFFSET = 5;
+
+// Opcodes that the changes need.
+const END = 0x0b;
+const CALL = 0x10;
+const DROP = 0x1a;
+const GET = 0x20;
+const GET_GLOBAL = 0x23;
+const SET_GLOBAL = 0x24;
+const LOAD = 0x28;
+const LOAD_BYTE = 0x2d;
+const CONST = 0x41;
+const EQZ = 0x45;
+const LE = 0x4c;
+const ADD = 0x6a;
+const SUB = 0x6b;
+const AND = 0x71;
+const SHL = 0x74;
+const SHR_U = 0x76;
+const TEE = 0x22;
+const LOOP = 0x03;
+const SELECT = 0x1b;
+const CONST_DOUBLE = 0x44;
+const LT_DOUBLE = 0x63;
+const GE_DOUBLE = 0x66;
+const IF_VOID = [0x04, 0x40];
+
+function unsigned(n: number): number[] {
+  const bytes: number[] = [];
+  do {
+    const more = n > 127;
+    bytes.push((n & 127) | (more ? 128 : 0));
+    n >>>= 7;
+  } while (n > 0);
+  return bytes;
+}
+
+/** Constants are signed: bit 6 of the last byte is the sign. */
+function signed(n: number): number[] {
+  const bytes: number[] = [];
+  for (;;) {
+    const byte = n & 127;
+    n >>= 7;
+    if ((n === 0 && (byte & 64) === 0) || (n === -1 && (byte & 64) !== 0)) return [...bytes, byte];
+    bytes.push(byte | 128);
+  }
+}
+
+function double(x: number): number[] {
+  return [...new Uint8Array(Float64Array.of(x).buffer)];
+}
+
+/** Raises an error if a table is read-only. The table's address is on the stack, the Lua state in local 0. */
+const REFUSE_IF_READ_ONLY = [
+  ...[LOAD_BYTE, 0, MARKED_OFFSET],
+  ...[CONST, ...signed(READ_ONLY_BIT), AND, ...IF_VOID],
+  ...[GET, 0, CONST, ...signed(READ_ONLY_TEXT_AT), CONST, 0, CALL, ...unsigned(RUNTIME_ERROR), END],
+];
+
+/** Inserted at the beginning of each loop. Global 1 is the counter. */
+const COUNT = [
+  ...[GET_GLOBAL, 1, CONST, 1, SUB, SET_GLOBAL, 1],
+  ...[GET_GLOBAL, 1, EQZ, ...IF_VOID, CALL, ...unsigned(LOOPS_COUNTED), DROP, END],
+];
+
+/** Functions whose body is replaced: no locals, then instructions. */
+const BODIES: Record<number, number[]> = {
+  // luaD_rawrunprotected(L, f, ud)
+  203: [0, GET, 0, GET, 1, GET, 2, CALL, ...unsigned(PROTECTED_CALL), END],
+  // luaU_undump(L, stream, buffer, name): only source text is allowed
+  527: [0, GET, 0, GET, 1, GET, 2, GET, 3, CALL, ...unsigned(PARSE_TEXT), END],
+};
+
+/** Instructions that are inserted at the start of a function. */
+const PROLOGUES: Record<number, number[]> = {
+  248: [GET, 1, ...REFUSE_IF_READ_ONLY], // luaH_set(L, table, key)
+  209: [GET, 1, ...REFUSE_IF_READ_ONLY], // luaH_setnum(L, table, n)
+};
+
+/** Instructions that are replaced in a function. Each sequence occurs there exactly once. */
+const REPLACED: Record<number, [from: number[], to: number[]]> = {
+  // lua_tointeger: integers have 32 bits here and 64 in Redis. Larger ones become the lowest; `s:sub(1, 2^40)` means
+  // the end
+  105: [
+    [CONST, ...signed(-(2 ** 31))],
+    [
+      ...[CONST, ...signed(2 ** 31 - 1), CONST, ...signed(-(2 ** 31))],
+      ...[GET, 3, CONST_DOUBLE, ...double(2 ** 31), GE_DOUBLE, GET, 3, CONST_DOUBLE, ...double(2 ** 63), LT_DOUBLE],
+      ...[AND, SELECT],
+    ],
+  ],
+  // setmetatable: its table is argument 1, at the base of the frame
+  481: [
+    [GET, 0, CONST, 1, CALL, ...unsigned(88)],
+    [GET, 0, LOAD, 2, 12, LOAD, 2, 0, ...REFUSE_IF_READ_ONLY, GET, 0, CONST, 1, CALL, ...unsigned(88)],
+  ],
+  // luaS_newlstr hashes each (length >> 5) + 1st byte
+  43: [
+    [CONST, 5, SHR_U, TEE, 5],
+    [CONST, 31, SHR_U, TEE, 5],
+  ],
+  // luaD_precall makes room for `maxstacksize` values; parameters before `...` are copied, so for `numparams` more
+  202: [
+    [LOAD_BYTE, 0, 75, TEE, 4, CONST, 4, SHL, LE],
+    [LOAD_BYTE, 0, 75, GET, 9, LOAD_BYTE, 0, 73, ADD, TEE, 4, CONST, 4, SHL, LE],
+  ],
+};
+
+/** Reads the encoded numbers of a module. */
+class Reader {
+  at = 0;
+  readonly bytes: Uint8Array;
+  constructor(bytes: Uint8Array) {
+    this.bytes = bytes;
+  }
+  u32(): number {
+    let n = 0;
+    for (let shift = 0; ; shift += 7) {
+      const b = this.bytes[this.at++];
+      n += (b & 127) * 2 ** shift;
+      if (b < 128) return n;
+    }
+  }
+  skipNumber(): void {
+    while (this.bytes[this.at++] > 127);
+  }
+
+  /** Skips an instruction with its operands, and returns its opcode. */
+  instruction(): number {
+    const code = this.bytes[this.at++];
+    if (code === 0x0e) for (let n = this.u32(); n >= 0; n--) this.skipNumber();
+    else if (code === 0x11 || (code >= 0x28 && code <= 0x3e)) {
+      this.skipNumber();
+      this.skipNumber();
+    } else if (code === 0x43) this.at += 4;
+    else if (code === 0x44) this.at += 8;
+    else if (
+      (code >= 0x02 && code <= 0x04) ||
+      code === 0x0c ||
+      code === 0x0d ||
+      code === 0x10 ||
+      (code >= 0x20 && code <= 0x24) ||
+      (code >= 0x3f && code <= 0x42)
+    )
+      this.skipNumber();
+    return code;
+  }
+}
+
+function locals(body: Uint8Array): number {
+  const r = new Reader(body);
+  for (let n = r.u32(); n > 0; n--) {
+    r.skipNumber();
+    r.at++;
+  }
+  return r.at;
+}
+
+function changed(number: number, original: Uint8Array): Uint8Array {
+  if (BODIES[number] !== undefined) return Uint8Array.from(BODIES[number]);
+  let body = original;
+  const replace = REPLACED[number];
+  if (replace !== undefined) {
+    const [from, to] = replace.map((list) => Buffer.from(list));
+    const found = Buffer.from(body.buffer, body.byteOffset, body.length);
+    const at = found.indexOf(from);
+    body = Buffer.concat([found.subarray(0, at), to, found.subarray(at + from.length)]);
+  }
+  const start = locals(body);
+  const pieces: Uint8Array[] = [body.subarray(0, start), Uint8Array.from(PROLOGUES[number] ?? [])];
+  const r = new Reader(body);
+  r.at = start;
+  let from = start;
+  // the interpreter loop is not counted: Lua's hook counts its instructions
+  while (number !== EXECUTE && r.at < body.length) {
+    if (r.instruction() !== LOOP) continue;
+    pieces.push(body.subarray(from, r.at), Uint8Array.from(COUNT));
+    from = r.at;
+  }
+  return Buffer.concat([...pieces, body.subarray(from)]);
+}
+
+function section(id: number, content: Uint8Array): Uint8Array {
+  return Buffer.concat([Uint8Array.from([id, ...unsigned(content.length)]), content]);
+}
+
+/** Appends entries to a list. */
+function longer(r: Reader, end: number, entries: number[][]): Uint8Array {
+  const count = unsigned(r.u32() + entries.length);
+  return Buffer.concat([Uint8Array.from(count), r.bytes.subarray(r.at, end), Uint8Array.from(entries.flat())]);
+}
+
+function withChanges(file: Uint8Array): Uint8Array {
+  const r = new Reader(file);
+  const out: Uint8Array[] = [file.subarray(0, 8)];
+  r.at = 8;
+  let imported = 0;
+  while (r.at < file.length) {
+    const from = r.at;
+    const id = file[r.at++];
+    const size = r.u32();
+    const end = r.at + size;
+    const name = (text: string) => [text.length, ...Buffer.from(text)];
+    if (id === 2) imported = r.u32();
+    if (id === 6) {
+      const counter = [0x7f, 1, CONST, ...signed(LUA_LOOP_TURNS), END];
+      out.push(section(id, longer(r, end, [counter])));
+    } else if (id === 7) {
+      const entries = Object.entries(EXPORTS).map(([text, number]) => [...name(text), 0, ...unsigned(number)]);
+      out.push(section(id, longer(r, end, [...entries, [...name('loops'), 3, 1]])));
+    } else if (id === 10) {
+      const count = r.u32();
+      const bodies: Uint8Array[] = [Uint8Array.from(unsigned(count))];
+      for (let i = 0; i < count; i++) {
+        const length = r.u32();
+        const body = changed(imported + i, file.subarray(r.at, r.at + length));
+        bodies.push(Uint8Array.from(unsigned(body.length)), body);
+        r.at += length;
+      }
+      out.push(section(id, Buffer.concat(bodies)));
+    } else out.push(file.subarray(from, end));
+    r.at = end;
+  }
+  return Buffer.concat(out);
+}
+
+/** Scripts are unavailable: the package is missing, or is another version than the expected one. */
+export class NoLua extends Error {}
+
+let compiled: WebAssembly.Module | null = null;
+
+/** The module, compiled once per process. Throws `NoLua`. */
+export function luaModule(): WebAssembly.Module {
+  if (compiled !== null) return compiled;
+  let file: Buffer;
+  try {
+    file = fs.readFileSync(createRequire(import.meta.url).resolve(FILE));
+  } catch (error) {
+    throw new NoLua(`the package lua-wasm-bindings can't be read: ${(error as Error).message}`);
+  }
+  const hash = createHash('sha256').update(file).digest('hex');
+  if (hash !== SHA256) throw new NoLua(`${FILE} is another file than expected (sha256 ${hash})`);
+  compiled = new WebAssembly.Module(withChanges(file));
+  return compiled;
+}
+
+type Fn = (...args: number[]) => number;
+
+/** The module's exports: those that we add have names, the package's own have its letters. */
+export type LuaExports = { [name in keyof typeof EXPORTS]: Fn } & {
+  loops: WebAssembly.Global;
+  F: WebAssembly.Memory;
+  qa: WebAssembly.Table;
+  /** Runs the constructors of the C library. */
+  G: Fn;
+  H: Fn; // gettop
+  I: Fn; // settop
+  J: Fn; // remove
+  K: Fn; // insert
+  L: Fn; // replace
+  M: Fn; // pushvalue
+  Q: Fn; // tolstring
+  T: Fn; // getfield
+  V: Fn; // setfield
+  X: Fn; // pcall
+  Z: Fn; // luaL_loadbuffer
+  $: Fn; // luaL_newstate
+  aa: Fn; // luaopen_base
+  da: Fn; // luaopen_math
+  ea: Fn; // luaopen_table
+  fa: Fn; // luaopen_string
+  la: Fn; // stackSave
+  ma: Fn; // stackRestore
+  pa: Fn; // malloc
+};

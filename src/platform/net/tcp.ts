@@ -1,0 +1,320 @@
+/**
+ * The transport port over `node:net`.
+ *
+ * A socket made with `onread` reads into a buffer of ours and allocates nothing per read, which gives half again as
+ * many unpipelined commands per second. Accepted sockets don't offer `onread`, so we move their handle into a socket of
+ * our own. This needs the semi-private `_handle`. Without it, and under TLS, which has no `onread`, we use the ordinary
+ * `data` event behind the same interface.
+ *
+ * Writes also go directly to the handle and bypass the socket's stream, which is only useful when the system does not
+ * take all bytes at once, and it nearly always does. If Node's internals are not as expected, we use the stream.
+ */
+
+import * as dns from 'node:dns/promises';
+import * as fs from 'node:fs';
+import * as net from 'node:net';
+import * as tls from 'node:tls';
+import { formatAddress } from '../../base/address.ts';
+import { workBuffer } from '../../base/bytes.ts';
+import { GrammeError } from '../../base/errors.ts';
+import { READ_BUFFER_BYTES } from '../../base/limits.ts';
+import {
+  type Connection,
+  type ConnectionHandler,
+  type ConnectOptions,
+  type Listener,
+  type ListenOptions,
+  NOBODY,
+  type TlsOptions,
+  type Transport,
+} from '../../ports/transport.ts';
+import { clientTls } from './tls.ts';
+import { TlsEntrance } from './tls-acceptor.ts';
+
+/** One buffer for all sockets: its bytes are processed before the read callback returns. */
+const shared = workBuffer(READ_BUFFER_BYTES);
+
+const BAD_CERTIFICATE = 'its certificate is not accepted here: compare tls-cert-file there with tls-ca-cert-file here';
+
+/** The option that makes a socket read into the shared buffer. */
+type OnRead = { buffer: Uint8Array; callback: (bytes: number, buf: Uint8Array) => boolean };
+
+/** Node's internal object for a write. It can be used again if the write finished at once. */
+interface WriteRequest {
+  oncomplete: ((status: number) => void) | null;
+  /** Keeps the bytes from being garbage-collected. */
+  buffer: Buffer | null;
+}
+
+/** The parts of a socket's handle that we use. `writeBuffer` returns 0 or the number of an error. */
+interface Handle {
+  fd?: number;
+  writeBuffer?(request: WriteRequest, bytes: Buffer): number;
+}
+
+interface StreamWrap {
+  WriteWrap: new () => WriteRequest;
+  /** Facts about the last write. */
+  streamBaseState: ArrayLike<number>;
+  kLastWriteWasAsync: number;
+}
+
+/** Node's internals for writing to a handle; null if they are not as expected. */
+function findStreamWrap(): StreamWrap | null {
+  try {
+    const wrap = (process as unknown as { binding(name: string): Partial<StreamWrap> }).binding('stream_wrap');
+    const { WriteWrap, streamBaseState, kLastWriteWasAsync } = wrap;
+    if (WriteWrap === undefined || streamBaseState === undefined || kLastWriteWasAsync === undefined) return null;
+    return { WriteWrap, streamBaseState, kLastWriteWasAsync };
+  } catch {
+    return null;
+  }
+}
+
+const streamWrap = findStreamWrap();
+
+class SocketConnection implements Connection {
+  handler: ConnectionHandler = NOBODY;
+  remote = '';
+  local = '';
+  fd = -1;
+  private readonly socket: net.Socket;
+  /** Writes go here; null when they go to the socket's stream. */
+  private handle: Handle | null = null;
+  private request: WriteRequest | null = null;
+  /** Bytes written to the handle that the system has not taken yet. */
+  private queued = 0;
+
+  /** @param make makes the socket. If that can't read into the shared buffer, `readData` must be called */
+  constructor(make: (onread: OnRead) => net.Socket, keepAliveSeconds: number) {
+    const socket = make({
+      buffer: shared,
+      callback: (bytes: number, buf: Uint8Array): boolean => {
+        this.handler.onData(buf as Buffer, 0, bytes);
+        return true;
+      },
+    });
+    this.socket = socket;
+    socket.setNoDelay(true);
+    if (keepAliveSeconds > 0) socket.setKeepAlive(true, keepAliveSeconds * 1000);
+    socket.on('end', () => this.handler.onEnd());
+    socket.on('drain', () => this.handler.onDrain());
+    const gone = () => {
+      const { handler } = this;
+      this.handler = NOBODY;
+      handler.onClose();
+    };
+    // `close` comes a turn later; until then a waiting client would still be given data that is lost
+    socket.on('error', () => {
+      socket.destroy();
+      gone();
+    });
+    socket.on('close', gone);
+  }
+
+  readData(): void {
+    this.socket.on('data', (chunk: Buffer) => this.handler.onData(chunk, 0, chunk.length));
+  }
+
+  /** From now on writes go to the socket's handle. */
+  writeDirectly(): void {
+    const { _handle } = this.socket as unknown as { _handle?: Handle | null };
+    if (streamWrap !== null && _handle?.writeBuffer !== undefined) this.handle = _handle;
+  }
+
+  write(buf: Buffer, start: number, end: number): boolean {
+    const { socket, handle } = this;
+    if (socket.destroyed || socket.writableEnded) return true;
+    // `subarray` allocates an object, so it is only called when needed
+    const bytes = start === 0 && end === buf.length ? buf : buf.subarray(start, end);
+    if (handle === null || socket.writableLength > 0) {
+      socket.write(bytes);
+      return this.pending() === 0;
+    }
+    const { WriteWrap, streamBaseState, kLastWriteWasAsync } = streamWrap!;
+    this.request ??= new WriteWrap();
+    if (handle.writeBuffer!(this.request, bytes) !== 0) {
+      socket.destroy();
+      return true;
+    }
+    if (streamBaseState[kLastWriteWasAsync] === 0) return true;
+    this.await(this.request, bytes);
+    this.request = null;
+    return false;
+  }
+
+  /** The system has not taken all bytes; the handle writes the rest when there is room. */
+  private await(request: WriteRequest, bytes: Buffer): void {
+    request.buffer = bytes;
+    this.queued += bytes.length;
+    request.oncomplete = (status) => {
+      this.queued -= bytes.length;
+      if (status < 0) this.socket.destroy();
+      else if (this.pending() === 0) this.handler.onDrain();
+    };
+  }
+
+  pending(): number {
+    return this.socket.writableLength + this.queued;
+  }
+
+  pause(): void {
+    this.socket.pause();
+  }
+
+  resume(): void {
+    this.socket.resume();
+  }
+
+  end(): void {
+    if (!this.socket.destroyed) this.socket.end(() => this.socket.destroy());
+  }
+
+  destroy(): void {
+    this.socket.destroy();
+  }
+}
+
+function endpoint(host: string | undefined, port: number | undefined): string {
+  return formatAddress((host ?? '?').replace(/^::ffff:/, ''), port ?? 0);
+}
+
+function fdOf(socket: net.Socket): number {
+  return (socket as unknown as { _handle?: Handle | null })._handle?.fd ?? -1;
+}
+
+/** Moves the handle of an accepted socket into a new socket that reads into the shared buffer. */
+function acceptPlain(accepted: net.Socket, path: string | undefined, port: number, keepAlive: number): Connection {
+  const remote = path !== undefined ? `${path}:0` : endpoint(accepted.remoteAddress, accepted.remotePort);
+  const local = path !== undefined ? `${path}:0` : endpoint(accepted.localAddress, port);
+  const handle = (accepted as unknown as { _handle?: Handle | null })._handle;
+  const connection = new SocketConnection(
+    (onread) => {
+      if (!handle) return accepted;
+      (accepted as unknown as { _handle: unknown })._handle = null;
+      // without this a server that closes would wait for the accepted socket, which has no connection any more
+      accepted.destroy();
+      return new net.Socket({ handle, allowHalfOpen: true, onread } as net.SocketConstructorOpts);
+    },
+    path === undefined ? keepAlive : 0,
+  );
+  connection.remote = remote;
+  connection.local = local;
+  connection.fd = handle?.fd ?? -1;
+  if (handle) {
+    connection.writeDirectly();
+    connection.resume();
+  } else connection.readData();
+  return connection;
+}
+
+function acceptTls(accepted: tls.TLSSocket, port: number, keepAlive: number): Connection {
+  const connection = new SocketConnection(() => accepted, keepAlive);
+  connection.remote = endpoint(accepted.remoteAddress, accepted.remotePort);
+  connection.local = endpoint(accepted.localAddress, port);
+  connection.fd = fdOf(accepted);
+  connection.readData();
+  return connection;
+}
+
+export class TcpTransport implements Transport {
+  readTls(options: TlsOptions): void {
+    clientTls(options);
+  }
+
+  async lookup(host: string): Promise<string[]> {
+    return (await dns.lookup(host, { all: true })).map((found) => found.address);
+  }
+
+  connect(options: ConnectOptions): Promise<Connection> {
+    const { host, port } = options;
+    return new Promise((resolve, reject) => {
+      const refuse = (why: string, code: 'IO' | 'CONFIG' = 'IO') =>
+        reject(new GrammeError(code, `can't connect to ${endpoint(host, port)}: ${why}`));
+      let socket: net.Socket;
+      let connection: SocketConnection;
+      try {
+        const secure = options.tls === undefined ? null : clientTls(options.tls);
+        connection = new SocketConnection((onread) => {
+          const plain = { host, port, allowHalfOpen: true };
+          socket = secure === null ? net.connect({ ...plain, onread }) : tls.connect({ ...plain, ...secure });
+          return socket;
+        }, options.keepAliveSeconds ?? 0);
+      } catch (error) {
+        // unreadable certificates or an invalid port
+        refuse((error as Error).message, 'CONFIG');
+        return;
+      }
+      const timer = setTimeout(() => {
+        refuse(`no answer within ${options.timeoutMs} ms`);
+        socket.destroy();
+      }, options.timeoutMs);
+      // when several addresses have failed, the error has no message
+      socket!.once('error', (error: NodeJS.ErrnoException) => {
+        const why = error.message || (error.code ?? 'failed');
+        // set when the other end's certificate was checked and rejected
+        if ((socket as Partial<tls.TLSSocket>).authorizationError) refuse(`${BAD_CERTIFICATE} (${why})`, 'CONFIG');
+        else refuse(why, /^(EPROTO|ERR_SSL)/.test(error.code ?? '') ? 'CONFIG' : 'IO');
+      });
+      socket!.once('close', () => {
+        clearTimeout(timer);
+        refuse('closed');
+      });
+      socket!.once(options.tls === undefined ? 'connect' : 'secureConnect', () => {
+        clearTimeout(timer);
+        connection.remote = endpoint(socket.remoteAddress, socket.remotePort);
+        connection.local = endpoint(socket.localAddress, socket.localPort);
+        connection.fd = fdOf(socket);
+        resolve(connection);
+        // bytes that are already decrypted must wait until the caller has set the handler
+        if (options.tls !== undefined) setImmediate(() => connection.readData());
+        else connection.writeDirectly();
+      });
+    });
+  }
+
+  async listen(options: ListenOptions, accept: (connection: Connection) => void): Promise<Listener> {
+    const { path, host } = options;
+    if (path !== undefined && fs.existsSync(path) && fs.statSync(path).isSocket()) fs.rmSync(path);
+    const port = () =>
+      typeof server.address() === 'object' ? ((server.address() as net.AddressInfo | null)?.port ?? 0) : 0;
+    const keepAlive = options.keepAliveSeconds ?? 0;
+    const room = options.room ?? (() => Number.POSITIVE_INFINITY);
+    const entrance =
+      options.tls === undefined
+        ? null
+        : new TlsEntrance(options.tls, room, (socket) => accept(acceptTls(socket, port(), keepAlive)));
+    const server = net.createServer({ pauseOnConnect: entrance === null, allowHalfOpen: true, noDelay: true });
+    server.on('connection', (socket: net.Socket) => {
+      // the client has closed the connection already, and its address is unknown now
+      if (socket.destroyed) return;
+      if (entrance === null) accept(acceptPlain(socket, path, port(), keepAlive));
+      else entrance.enter(socket);
+    });
+    return new Promise((resolve, reject) => {
+      server.once('error', (error: NodeJS.ErrnoException) => {
+        const where = path ?? `${host ?? '*'}:${options.port}`;
+        const code = error.code === 'EADDRINUSE' ? 'BUSY' : 'IO';
+        reject(new GrammeError(code, `can't listen on ${where}: ${error.message}`));
+      });
+      const listening = () => {
+        if (path !== undefined && options.mode) fs.chmodSync(path, options.mode);
+        resolve({
+          address: path ?? endpoint(host ?? '*', port()),
+          renewTls: entrance === null ? undefined : (tls) => entrance.renew(tls),
+          close: () => {
+            // this only stops listening; connections are closed by their owners
+            server.close();
+            return Promise.resolve();
+          },
+        });
+      };
+      if (path !== undefined) server.listen({ path, backlog: options.backlog }, listening);
+      else
+        server.listen(
+          { host, port: options.port, backlog: options.backlog ?? 511, ipv6Only: host?.includes(':') ?? false },
+          listening,
+        );
+    });
+  }
+}

@@ -1,0 +1,77 @@
+/** The log port over `pino`: JSON lines, or readable ones on a terminal. */
+import pino from 'pino';
+import type { Log } from '../../ports/log.ts';
+import { LogFile } from './log-file.ts';
+
+const LEVELS: Record<string, string> = {
+  debug: 'debug',
+  verbose: 'debug',
+  notice: 'info',
+  warning: 'warn',
+  nothing: 'silent',
+};
+
+interface Line {
+  time: string;
+  level: number;
+  msg: string;
+  pid: number;
+  [fact: string]: unknown;
+}
+
+/** Turns a JSON line into a readable one: `12:00:07 warning: message: name value, name value`. */
+export function readable(line: string): string {
+  const { time, level, msg, pid: _, ...fields } = JSON.parse(line) as Line;
+  const text = (value: unknown) =>
+    Array.isArray(value) ? value.join(' ') : typeof value === 'object' ? JSON.stringify(value) : String(value);
+  const facts = Object.entries(fields)
+    .filter(([, value]) => value !== undefined && value !== '')
+    .map(([name, value]) => `${name} ${text(value)}`);
+  const weight = level >= 50 ? 'error: ' : level >= 40 ? 'warning: ' : '';
+  return `${time.slice(11, 19)} ${weight}${msg}${facts.length > 0 ? `: ${facts.join(', ')}` : ''}\n`;
+}
+
+export interface OpenLog extends Log {
+  setLevel(level: string): void;
+  /** Opens the log file again, for programs that rotate logs. */
+  reopen(): void;
+  /** Closes the file. Later lines are dropped. */
+  close(): void;
+}
+
+/** @param level Redis's `loglevel`; @param file '' for stdout. Throws CONFIG when the file can't be opened. */
+export function openLog(level: string, file: string): OpenLog {
+  const base = { pid: process.pid };
+  const options = { level: LEVELS[level] ?? 'info', base, timestamp: pino.stdTimeFunctions.isoTime };
+  // reading `isTTY` has a useful side effect: it makes a pipe non-blocking
+  const forPeople = file === '' && process.stdout.isTTY;
+  const shown = (line: string) => (forPeople ? readable(line) : line);
+  const destination = new LogFile(file, (lines, error) => {
+    const time = new Date().toISOString();
+    return shown(`${JSON.stringify({ level: 40, time, ...base, lines, error, msg: 'lines of this log were lost' })}\n`);
+  });
+  const logger = pino(options, { write: (line: string) => destination.write(shown(line)) });
+  return {
+    debug: (fields, message) => logger.debug(fields, message),
+    info: (fields, message) => logger.info(fields, message),
+    warn: (fields, message) => logger.warn(fields, message),
+    error: (fields, message) => logger.error(fields, message),
+    setLevel: (name) => {
+      logger.level = LEVELS[name] ?? 'info';
+    },
+    reopen: () => {
+      try {
+        destination.reopen();
+      } catch (error) {
+        logger.warn(
+          { error: (error as Error).message },
+          'the log file could not be reopened: the old one is still used',
+        );
+      }
+    },
+    close: () => {
+      logger.level = 'silent';
+      destination.close();
+    },
+  };
+}

@@ -1,0 +1,204 @@
+/** The real clock, timers, randomness and process: `ports/clock` and `ports/host` over Node. */
+import { randomBytes } from 'node:crypto';
+import * as fs from 'node:fs';
+import * as os from 'node:os';
+import { performance } from 'node:perf_hooks';
+import * as v8 from 'node:v8';
+import type { Clock, Random, Timer, Timers } from '../../ports/clock.ts';
+import type { Host } from '../../ports/host.ts';
+
+/**
+ * Makes V8 collect garbage earlier, at the price of more collections. Otherwise the heap grows to several times its
+ * live size, which is too much for a server with a small `maxmemory`.
+ */
+export function keepHeapTight(): void {
+  v8.setFlagsFromString('--heap-growing-percent=25');
+}
+
+/** Lets V8 compile about twice as much into one function, since a command passes through many small ones. */
+export function inlineMore(): void {
+  v8.setFlagsFromString('--max-inlined-bytecode-size=700 --max-inlined-bytecode-size-cumulative=2000');
+}
+
+export const systemClock: Clock = {
+  now: () => Date.now(),
+  monotonic: () => performance.now(),
+};
+
+export const systemRandom: Random = {
+  bytes: (n) => randomBytes(n),
+  next: () => Math.random(),
+};
+
+/** The longest time of Node's timers, in ms. A longer timer would fire at once. */
+const MAX_TIMER_MS = 2 ** 31 - 1;
+
+export const systemTimers: Timers = {
+  after(ms: number, run: () => void): Timer {
+    const t = setTimeout(run, Math.min(ms, MAX_TIMER_MS));
+    return { cancel: () => clearTimeout(t) };
+  },
+  every(ms: number, run: () => void): Timer {
+    const t = setInterval(run, ms);
+    return { cancel: () => clearInterval(t) };
+  },
+  endOfTick(run: () => void): void {
+    setImmediate(run);
+  },
+};
+
+/** Clock and timers for a server that may end before its process does: `clear` cancels all of its timers. */
+export class PassingTime implements Clock, Timers {
+  readonly now = systemClock.now;
+  readonly monotonic = systemClock.monotonic;
+  readonly endOfTick = systemTimers.endOfTick;
+  private readonly timers = new Set<Timer>();
+
+  after(ms: number, run: () => void): Timer {
+    const timer = this.keep(
+      systemTimers.after(ms, () => {
+        this.timers.delete(timer);
+        run();
+      }),
+    );
+    return timer;
+  }
+
+  every(ms: number, run: () => void): Timer {
+    return this.keep(systemTimers.every(ms, run));
+  }
+
+  private keep(inner: Timer): Timer {
+    const timer = {
+      cancel: () => {
+        inner.cancel();
+        this.timers.delete(timer);
+      },
+    };
+    this.timers.add(timer);
+    return timer;
+  }
+
+  clear(): void {
+    for (const timer of this.timers) timer.cancel();
+  }
+}
+
+/** How often the machine's idle CPU time is read, in ms. */
+const IDLE_LOOK_MS = 200;
+/** Linux: the line `cpu` has the user, nice, system, idle, iowait, irq, softirq and steal time since the boot. */
+const CPU_TIMES = '/proc/stat';
+
+class IdleCpu {
+  private file: number | null | undefined;
+  private readonly line = Buffer.alloc(256);
+  private lookedAt = Number.NEGATIVE_INFINITY;
+  private idle = 0;
+  private total = 0;
+  private share = 1;
+
+  look(now: number): number {
+    if (now - this.lookedAt < IDLE_LOOK_MS) return this.share;
+    const first = this.lookedAt === Number.NEGATIVE_INFINITY;
+    this.lookedAt = now;
+    const times = this.read();
+    if (times === null) return 1;
+    const total = times.slice(0, 8).reduce((sum, t) => sum + t, 0);
+    const idle = times[3] + times[4];
+    if (!first && total > this.total) this.share = (idle - this.idle) / (total - this.total);
+    this.idle = idle;
+    this.total = total;
+    return this.share;
+  }
+
+  private read(): number[] | null {
+    try {
+      this.file ??= os.type() === 'Linux' ? fs.openSync(CPU_TIMES, 'r') : null;
+      if (this.file === null) return null;
+      const n = fs.readSync(this.file, this.line, 0, this.line.length, 0);
+      const times = this.line.latin1Slice(0, n).split('\n', 1)[0].trim().split(/\s+/).slice(1).map(Number);
+      return times.length >= 8 && times.every((t) => t >= 0) ? times : null;
+    } catch {
+      this.file = null;
+      return null;
+    }
+  }
+}
+
+/** Linux: the limits of control groups, and the groups of this process as lines `number:controllers:path`. */
+const GROUPS = '/sys/fs/cgroup';
+const OWN_GROUPS = '/proc/self/cgroup';
+
+/**
+ * Memory that this process may use, in bytes: a container or a service manager may allow less than the machine has. A
+ * limit also applies to all groups below it. Within a container the process's own group may look like the topmost one.
+ */
+export function memoryLimit(machine: number, groups = GROUPS, ownGroups = OWN_GROUPS): number {
+  let least = machine;
+  for (const line of textOf(ownGroups).trim().split('\n')) {
+    const [, controllers = '', path = ''] = /^\d+:([^:]*):(.*)$/.exec(line) ?? [];
+    const isFirst = controllers.split(',').includes('memory');
+    if (!isFirst && controllers !== '') continue;
+    const [root, file] = isFirst ? [`${groups}/memory`, 'memory.limit_in_bytes'] : [groups, 'memory.max'];
+    const names = path.split('/').filter((name) => name !== '' && name !== '..');
+    for (let n = 0; n <= names.length; n++) {
+      const limit = Number(textOf([root, ...names.slice(0, n), file].join('/')).trim());
+      // no file, or `max`
+      if (limit > 0) least = Math.min(least, limit);
+    }
+  }
+  return least;
+}
+
+function textOf(file: string): string {
+  try {
+    return fs.readFileSync(file, 'latin1');
+  } catch {
+    return '';
+  }
+}
+
+/** Linux: the line `Max open files` has the present limit, then the highest one that the process may set. */
+const LIMITS = '/proc/self/limits';
+
+/**
+ * How many files this process may have open; Infinity where that is unknown. Node has raised the limit as far as
+ * allowed.
+ */
+export function openFilesLimit(): number {
+  try {
+    const limit = Number(/^Max open files +(\d+)/m.exec(fs.readFileSync(LIMITS, 'latin1'))?.[1]);
+    return limit > 0 ? limit : Number.POSITIVE_INFINITY;
+  } catch {
+    return Number.POSITIVE_INFINITY;
+  }
+}
+
+const idleCpu = new IdleCpu();
+const memoryBytes = memoryLimit(os.totalmem());
+
+export const systemHost: Host = {
+  pid: process.pid,
+  os: `${os.type()} ${os.release()} ${os.arch()}`,
+  arch: os.arch(),
+  runtime: `node ${process.version}`,
+  residentBytes: () => process.memoryUsage.rss(),
+  heapUsedBytes: () => process.memoryUsage().heapUsed,
+  heapLimitBytes: () => v8.getHeapStatistics().heap_size_limit,
+  totalMemoryBytes: () => memoryBytes,
+  addresses() {
+    try {
+      const all = Object.values(os.networkInterfaces()).flatMap((list) => list ?? []);
+      return all.filter((x) => !x.internal && !/^(fe80:|169\.254\.)/i.test(x.address)).map((x) => x.address);
+    } catch {
+      // a sandbox may forbid the question
+      return [];
+    }
+  },
+  idleShare: () => idleCpu.look(performance.now()),
+  cpu() {
+    const { user, system } = process.cpuUsage();
+    return { user: user / 1e6, system: system / 1e6 };
+  },
+  executable: process.argv[1] ?? process.execPath,
+};

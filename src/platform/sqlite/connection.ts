@@ -1,0 +1,76 @@
+/**
+ * One connection to a SQLite file, through the package `sqlite3` or through Node.js' own `node:sqlite`.
+ *
+ * A process uses only one of the two. Each library keeps its own list of the process's locks, so closing a file in one
+ * would drop the locks of the other.
+ */
+import { isBuiltin } from 'node:module';
+import { GrammeError } from '../../base/errors.ts';
+
+/** A `writer` creates a missing file; an `observer` can't change it; no other connection waits for a `copier`. */
+export type Mode = 'writer' | 'reader' | 'observer' | 'copier';
+
+/** Errors have SQLite's name (`SQLITE_BUSY`) as `code` and at the start of their message. */
+export interface Connection {
+  open(file: string, mode: Mode): Promise<void>;
+  /** Runs statements without parameters. */
+  exec(sql: string): Promise<void>;
+  /**
+   * Runs one statement, which stays prepared. Its parameters are all `?`, or all numbered from `?1` on. The caller may
+   * change its buffers at once.
+   */
+  run(sql: string, ...params: unknown[]): Promise<void>;
+  /** As `run`, and returns the rows. Blobs are Buffers. */
+  all<T>(sql: string, ...params: unknown[]): Promise<T[]>;
+  close(): Promise<void>;
+}
+
+export interface Driver {
+  name: string;
+  connection(): Connection;
+}
+
+/** Environment variable: `sqlite3` or `node:sqlite` allows only that library. */
+const CHOICE = 'GRAMME_SQLITE';
+const PACKAGE = 'sqlite3';
+const BUILT_IN = 'node:sqlite';
+
+async function load(): Promise<Driver> {
+  const choice = process.env[CHOICE];
+  if (choice && choice !== PACKAGE && choice !== BUILT_IN)
+    throw new GrammeError('CONFIG', `${CHOICE} is ${choice}; it can be ${PACKAGE} or ${BUILT_IN}`);
+  const failures: string[] = [];
+  const attempt = async (name: string, make: () => Promise<() => Connection>): Promise<Driver | null> => {
+    if (choice && choice !== name) return null;
+    try {
+      return { name, connection: await make() };
+    } catch (error) {
+      failures.push(`${name}: ${(error as Error).message.split('\n', 1)[0]}`);
+      return null;
+    }
+  };
+  const driver =
+    (await attempt(PACKAGE, async () => {
+      const { PackageConnection } = await import('./driver-sqlite3.ts');
+      return () => new PackageConnection();
+    })) ??
+    (await attempt(BUILT_IN, async () => {
+      // this does not load it: Node.js 22 would print a warning
+      if (!isBuiltin(BUILT_IN)) throw new Error(`Node.js ${process.version} has none`);
+      const { BuiltInConnection } = await import('./driver-node.ts');
+      return () => new BuiltInConnection();
+    }));
+  if (driver !== null) return driver;
+  throw new GrammeError(
+    'CONFIG',
+    `no SQLite was found: use Node.js 22.13 or newer, which has it built in, or run 'npm rebuild sqlite3' (${failures.join('; ')})`,
+  );
+}
+
+let loaded: Promise<Driver> | null = null;
+
+/** The library that this process uses. */
+export function sqliteDriver(): Promise<Driver> {
+  loaded ??= load();
+  return loaded;
+}

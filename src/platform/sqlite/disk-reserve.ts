@@ -1,0 +1,86 @@
+/**
+ * A file that reserves room on the disk. A write is acknowledged before it is in the journal, so when the disk turns
+ * out to be full it is too late to refuse the write. Then the reserve is deleted. This makes room for acknowledged
+ * writes, for commands that free memory, and for a start.
+ */
+import { randomBytes } from 'node:crypto';
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+import type { Room } from '../../ports/engine.ts';
+
+const FILE = 'reserve';
+const MOST_BYTES = 16 * 1024 * 1024;
+/** On a small disk the reserve is no more than this share. */
+const SHARE = 1 / 32;
+/**
+ * The reserve is made again when this many times its size is free. Otherwise it would fill a nearly full disk each
+ * second.
+ */
+const SPARE = 2;
+const CHUNK_BYTES = 1024 * 1024;
+/** A start writes less than this. */
+const START_BYTES = 2 * CHUNK_BYTES;
+
+export class DiskReserve {
+  private held = 0;
+  private readonly directory: string;
+  private readonly file: string;
+
+  constructor(directory: string) {
+    this.directory = directory;
+    this.file = path.join(directory, FILE);
+  }
+
+  /** Makes the reserve if there is enough room. */
+  async keep(): Promise<Room> {
+    const { bsize, blocks, bavail } = await fs.promises.statfs(this.directory);
+    const free = bavail * bsize;
+    if (this.held > 0) return { reserved: this.held, free };
+    const wanted = Math.floor(Math.min(MOST_BYTES, blocks * bsize * SHARE));
+    const there = (await fs.promises.stat(this.file).catch(() => null))?.size ?? 0;
+    if (there < wanted) {
+      if (free < SPARE * wanted) return { reserved: 0, free };
+      try {
+        await this.fill(wanted);
+      } catch {
+        // another program has filled the disk meanwhile
+        this.release();
+        return { reserved: 0, free };
+      }
+    }
+    this.held = wanted;
+    return { reserved: wanted, free: free - Math.max(0, wanted - there) };
+  }
+
+  /** A start writes a little: on a full disk this deletes the reserve before it. */
+  makeWay(): void {
+    const { bsize, bavail } = fs.statfsSync(this.directory);
+    if (bavail * bsize < START_BYTES) this.release();
+  }
+
+  private async fill(bytes: number): Promise<void> {
+    const handle = await fs.promises.open(this.file, 'w');
+    try {
+      // random bytes, so that a file system can't compress them
+      const chunk = randomBytes(Math.min(bytes, CHUNK_BYTES));
+      for (let at = 0; at < bytes; at += chunk.length)
+        await handle.write(chunk, 0, Math.min(chunk.length, bytes - at), at);
+      await handle.datasync();
+    } finally {
+      await handle.close();
+    }
+  }
+
+  /** Deletes the reserve. Returns false when there was none. */
+  release(): boolean {
+    this.held = 0;
+    if (!fs.existsSync(this.file)) return false;
+    fs.rmSync(this.file, { force: true });
+    return true;
+  }
+}
+
+/** Does this error mean that the disk is full? */
+export function isFull(error: unknown): boolean {
+  return /SQLITE_FULL|ENOSPC|EDQUOT/.test(String((error as Error).message));
+}

@@ -1,0 +1,120 @@
+/**
+ * A connection through `node:sqlite`. That library blocks while it waits for the disk, so it runs in threads
+ * (`thread`).
+ *
+ * A process has only three threads, as each takes 10 MB: one reads, one writes rows, and one does everything else. The
+ * first backup adds a fourth. Nodes in the same process share them. A thread answers questions in their order.
+ */
+import * as path from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { Worker } from 'node:worker_threads';
+import type { Connection, Mode } from './connection.ts';
+import { type Answer, HANDED_OVER_BYTES, type Question, type Row, SQLITE_THREAD } from './thread.ts';
+
+/** `.js` when compiled, `.ts` in tests. */
+const EXTENSION = path.extname(fileURLToPath(import.meta.url));
+
+class Thread {
+  private static readonly threads = new Map<string, Thread>();
+  private readonly worker: Worker;
+  private readonly waiting: { resolve(rows: Row[]): void; reject(e: Error): void }[] = [];
+  private failure: Error | null = null;
+
+  static named(name: string): Thread {
+    let thread = Thread.threads.get(name);
+    if (thread === undefined) Thread.threads.set(name, (thread = new Thread(name)));
+    return thread;
+  }
+
+  private constructor(name: string) {
+    // no loaders of this process, as they take longest to start; Node.js 22 would print a warning about `node:sqlite`
+    const execArgv = ['--disable-warning=ExperimentalWarning'];
+    const file = new URL(`../sqlite/thread${EXTENSION}`, import.meta.url);
+    this.worker = new Worker(file, { name, execArgv, workerData: SQLITE_THREAD });
+    this.worker.unref();
+    this.worker.on('message', (answer: Answer) => this.settle(answer));
+    this.worker.on('error', (error) => {
+      Thread.threads.delete(name);
+      this.failure = error;
+      for (const { reject } of this.waiting.splice(0)) reject(error);
+    });
+  }
+
+  private settle({ rows, code, message }: Answer): void {
+    const { resolve, reject } = this.waiting.shift()!;
+    // an idle thread must not keep the process running
+    if (this.waiting.length === 0) this.worker.unref();
+    if (message !== undefined) {
+      reject(Object.assign(new Error(message), { code }));
+      return;
+    }
+    for (const row of rows)
+      for (const name in row) {
+        const value = row[name];
+        if (value instanceof Uint8Array) row[name] = Buffer.from(value.buffer, value.byteOffset, value.byteLength);
+      }
+    resolve(rows);
+  }
+
+  ask(question: Question): Promise<Row[]> {
+    if (this.failure !== null) return Promise.reject(this.failure);
+    return new Promise((resolve, reject) => {
+      const moved: ArrayBuffer[] = [];
+      question.params = question.params.map((param) => {
+        if (!(param instanceof Uint8Array)) return param;
+        const copy = copyOf(param);
+        if (copy.length > HANDED_OVER_BYTES) moved.push(copy.buffer);
+        return copy;
+      });
+      this.worker.postMessage(question, moved);
+      if (this.waiting.push({ resolve, reject }) === 1) this.worker.ref();
+    });
+  }
+}
+
+/**
+ * Copies bytes for the thread: the caller may change its own at once, and sending part of a buffer would send all of
+ * it. The copy's memory has one byte more, because Node.js 22 stores a blob without memory as NULL.
+ */
+function copyOf(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
+  const copy = new Uint8Array(bytes.length + 1);
+  copy.set(bytes);
+  return copy.subarray(0, bytes.length);
+}
+
+function threadFor(file: string, mode: Mode): string {
+  if (mode === 'writer') return path.basename(file) === 'data.db' ? 'rows' : 'journal';
+  return mode === 'copier' ? 'backups' : 'reads';
+}
+
+let connections = 0;
+
+export class BuiltInConnection implements Connection {
+  private readonly connection = connections++;
+  private thread!: Thread;
+
+  private ask(action: Question['action'], sql: string, params: unknown[] = []): Promise<Row[]> {
+    return this.thread.ask({ connection: this.connection, action, sql, params });
+  }
+
+  async open(file: string, mode: Mode): Promise<void> {
+    this.thread = Thread.named(threadFor(file, mode));
+    await this.ask('open', file, [mode === 'observer', mode === 'writer']);
+  }
+
+  async exec(sql: string): Promise<void> {
+    await this.ask('exec', sql);
+  }
+
+  async run(sql: string, ...params: unknown[]): Promise<void> {
+    await this.ask('run', sql, params);
+  }
+
+  all<T>(sql: string, ...params: unknown[]): Promise<T[]> {
+    return this.ask('all', sql, params) as Promise<T[]>;
+  }
+
+  async close(): Promise<void> {
+    await this.ask('close', '');
+  }
+}

@@ -1,0 +1,49 @@
+/** A connection through the package `sqlite3`. Only this file uses that package. */
+import sqlite3 from 'sqlite3';
+import type { Connection, Mode } from './connection.ts';
+
+export class PackageConnection implements Connection {
+  private db!: sqlite3.Database;
+  private readonly statements = new Map<string, sqlite3.Statement>();
+
+  async open(file: string, mode: Mode): Promise<void> {
+    const create = mode === 'writer' ? sqlite3.OPEN_CREATE : 0;
+    const flags = mode === 'observer' ? sqlite3.OPEN_READONLY : sqlite3.OPEN_READWRITE | create;
+    await new Promise<void>((resolve, reject) => {
+      this.db = new sqlite3.Database(file, flags | sqlite3.OPEN_FULLMUTEX, (e) => (e ? reject(e) : resolve()));
+    });
+  }
+
+  exec(sql: string): Promise<void> {
+    return new Promise((resolve, reject) => this.db.exec(sql, (e) => (e ? reject(e) : resolve())));
+  }
+
+  private statement(sql: string): sqlite3.Statement {
+    let s = this.statements.get(sql);
+    if (s === undefined) {
+      s = this.db.prepare(sql, (e: Error | null) => {
+        if (e) this.statements.delete(sql);
+      });
+      this.statements.set(sql, s);
+    }
+    return s;
+  }
+
+  run(sql: string, ...params: unknown[]): Promise<void> {
+    return new Promise((resolve, reject) =>
+      this.statement(sql).run(...params, (e: Error | null) => (e ? reject(e) : resolve())),
+    );
+  }
+
+  all<T>(sql: string, ...params: unknown[]): Promise<T[]> {
+    return new Promise((resolve, reject) =>
+      this.statement(sql).all(...params, (e: Error | null, rows: unknown[]) => (e ? reject(e) : resolve(rows as T[]))),
+    );
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([...this.statements.values()].map((s) => new Promise<void>((r) => s.finalize(() => r()))));
+    this.statements.clear();
+    await new Promise<void>((resolve, reject) => this.db.close((e) => (e ? reject(e) : resolve())));
+  }
+}

@@ -1,0 +1,699 @@
+/**
+ * The `sqlite` engine (docs/STORAGE.md explains the files).
+ *
+ * `data.db` holds rows, `journal.db` the journal, `node.db` small values. Each is in WAL mode with one writer, and
+ * reads use a connection of their own. Many rows are written in one statement, whose parameters are a blob with all
+ * bytes and the rows' offsets into it (`rows`).
+ */
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+import { crc32 } from 'node:zlib';
+import { GrammeError } from '../../base/errors.ts';
+import { CHECK_PAGES_BYTES, ENTRY_PAGE_ROWS, JOURNAL_FILE_BYTES, JOURNAL_LONG_BYTES } from '../../base/limits.ts';
+import type {
+  Backup,
+  DueRow,
+  Engine,
+  EntryRow,
+  HintRow,
+  JournalRow,
+  KeyRow,
+  Room,
+  RowBatch,
+  SyncPolicy,
+} from '../../ports/engine.ts';
+import type { Log } from '../../ports/log.ts';
+import { clearBackups, expectFinished, SqliteBackup } from './backup.ts';
+import { sqliteDriver } from './connection.ts';
+import { DiskReserve, isFull } from './disk-reserve.ts';
+import { DATA, DataFiles, Handle, isCorrupt, JOURNAL, JOURNAL_PAGE_BYTES, LOCK, NODE } from './files.ts';
+import { HintsFile } from './hints.ts';
+import { LongBatches, longSuffixes, Place } from './long-batches.ts';
+import { isSound, META_SCHEMA, putMeta, readMeta } from './meta.ts';
+import {
+  addRowChecksums,
+  CLEAR_ENTRIES,
+  DELETE_ENTRIES,
+  DELETE_KEYS,
+  type Digits,
+  ENTRY_DIGITS,
+  entriesIn,
+  KEY_DIGITS,
+  keysIn,
+  MAKE_NUMBERS,
+  MOST_ROWS,
+  PUT_ENTRIES,
+  PUT_KEYS,
+  READ_ENTRIES,
+  READ_FIRST,
+  READ_LAST,
+  READ_PLACE,
+  READ_PLACES,
+  READ_RANGE,
+} from './rows.ts';
+
+const DATA_PAGE_BYTES = 4096;
+
+/** Largest share of the disk for a write-ahead log, and its smallest limit in pages. */
+const LOG_SHARE = 1 / 16;
+const LEAST_LOG_PAGES = 100;
+
+/** Empty pages that `data.db` keeps for later use, and how many of the others it returns to the system each second. */
+const KEPT_EMPTY_PAGES = 2500;
+const RETURNED_PAGES = 2000;
+/** A file of an earlier release is rewritten if it has no more pages than this, which takes some tenths of a second. */
+const REWRITTEN_PAGES = 5000;
+
+/** Batches of the journal that are read at once. */
+const JOURNAL_PAGE_BATCHES = 16;
+
+const DATA_SCHEMA = `
+  CREATE TABLE IF NOT EXISTS keys (
+    db INTEGER NOT NULL, pos INTEGER NOT NULL, key BLOB NOT NULL,
+    deadline INTEGER NOT NULL, spread INTEGER NOT NULL, state BLOB NOT NULL, crc INTEGER,
+    PRIMARY KEY (db, pos, key)) WITHOUT ROWID;
+  CREATE INDEX IF NOT EXISTS keys_deadline ON keys (deadline) WHERE deadline > 0;
+  CREATE TABLE IF NOT EXISTS entries (
+    db INTEGER NOT NULL, pos INTEGER NOT NULL, key BLOB NOT NULL, field BLOB NOT NULL,
+    actor BLOB NOT NULL, hlc INTEGER NOT NULL, payload BLOB NOT NULL,
+    PRIMARY KEY (db, pos, key, field, actor, hlc)) WITHOUT ROWID;
+  ${META_SCHEMA}`;
+const JOURNAL_SCHEMA = `CREATE TABLE IF NOT EXISTS batches (seq INTEGER PRIMARY KEY, crc INTEGER NOT NULL, bytes BLOB NOT NULL);`;
+
+export interface SqliteOptions {
+  directory: string;
+  log: Log;
+  /** Page cache of the writer, in bytes; the reader has a quarter of that. */
+  cacheBytes: number;
+  /** The directory is a copy that is being read out: a damaged named value is logged, and counts as missing. */
+  isSalvage?: boolean;
+}
+
+/**
+ * Does a server use this directory? The check writes to no file: a running server holds `node.db` exclusively, so
+ * reading it fails. The lock file proves nothing, as it stays behind when a server is killed.
+ */
+export async function isInUse(directory: string): Promise<boolean> {
+  const file = path.join(directory, NODE);
+  // a running server always has a write-ahead log; closing the file removes it
+  if (!fs.existsSync(file) || !fs.existsSync(`${file}-wal`)) return false;
+  const index = `${file}-shm`;
+  const hadIndex = fs.existsSync(index);
+  const handle = new Handle(file);
+  try {
+    await handle.open('observer');
+    await handle.exec('SELECT count(*) FROM meta');
+    return false;
+  } catch (error) {
+    return /SQLITE_(BUSY|LOCKED)/.test((error as Error).message);
+  } finally {
+    await handle.close().catch(() => {});
+    // reading a log creates this index file, and a read-only connection does not remove it; a running server has none
+    if (!hadIndex) fs.rmSync(index, { force: true });
+  }
+}
+
+export class SqliteEngine implements Engine {
+  private readonly data: Handle;
+  private readonly reader: Handle;
+  private readonly journal: Handle;
+  private readonly node: Handle;
+  private readonly hints: HintsFile;
+  private readonly files: DataFiles;
+  private readonly options: SqliteOptions;
+  private readonly wal = new Map<string, number>();
+  /** Files whose log had a failed fsync. */
+  private readonly doubted = new Set<string>();
+  private readonly long: LongBatches;
+  private readonly reserve: DiskReserve;
+  /** Inodes of the open files, to notice when one is deleted or moved. */
+  private readonly inodes = new Map<string, number>();
+  /** Backups under way, those of them that need all batches of the journal, and the last batch that is in rows. */
+  private readonly backups = new Set<Backup>();
+  private readonly keeping = new Set<Backup>();
+  private folded = 0;
+  onFull: (() => void) | null = null;
+  onDamage: ((why: string) => void) | null = null;
+  /** The last long batch, while its row does not say that it is on disk. */
+  private unsynced: { seq: number; place: Place } | null = null;
+  /** A transaction of `beginRows` is open. */
+  private inRows = false;
+  private sync: SyncPolicy = 'everysec';
+  /** This engine has locked the directory. */
+  private owner = false;
+
+  constructor(options: SqliteOptions) {
+    this.options = options;
+    this.files = new DataFiles(options.directory, options.log);
+    this.data = this.files.handle(DATA);
+    this.reader = this.files.handle(DATA);
+    this.journal = this.files.handle(JOURNAL);
+    this.node = this.files.handle(NODE);
+    this.hints = new HintsFile(this.files);
+    this.long = new LongBatches(path.join(options.directory, JOURNAL));
+    this.reserve = new DiskReserve(options.directory);
+  }
+
+  async open(): Promise<void> {
+    const { directory } = this.options;
+    try {
+      fs.mkdirSync(directory, { recursive: true });
+      fs.accessSync(directory, fs.constants.W_OK);
+    } catch (error) {
+      throw new GrammeError('DATA_DIR', `can't use the data directory ${directory}: ${(error as Error).message}`);
+    }
+    expectFinished(directory);
+    this.reserve.makeWay();
+    await this.files.open(this.node, NODE, META_SCHEMA, 'FULL', 'EXCLUSIVE');
+    fs.writeFileSync(path.join(directory, LOCK), String(process.pid));
+    this.owner = true;
+    clearBackups(directory);
+    const [{ version }] = await this.node.all<{ version: string }>('SELECT sqlite_version() AS version');
+    this.options.log.info({ sqlite: version, driver: (await sqliteDriver()).name }, 'the data directory is open');
+    for (const name of [JOURNAL, DATA]) await this.files.inspectLog(name);
+    await this.files.open(this.journal, JOURNAL, JOURNAL_SCHEMA, 'NORMAL', 'EXCLUSIVE');
+    await this.files.open(this.data, DATA, DATA_SCHEMA, 'NORMAL', 'NORMAL');
+    await this.letShrink();
+    await this.metaOf(this.node);
+    await this.metaOf(this.data);
+    for (const name of [NODE, JOURNAL, DATA]) this.inodes.set(name, fs.statSync(path.join(directory, name)).ino);
+    const { blocks, bsize } = await fs.promises.statfs(directory);
+    this.long.fileBytes = Math.min(JOURNAL_FILE_BYTES, blocks * bsize * LOG_SHARE);
+    /** Length of a log, in pages, at which it is written into its file: less on a small disk. */
+    const pages = (most: number, bytes: number) =>
+      Math.max(LEAST_LOG_PAGES, Math.min(most, Math.floor((blocks * bsize * LOG_SHARE) / bytes)));
+    await this.data.exec(
+      `PRAGMA cache_size = -${Math.ceil(this.options.cacheBytes / 1024)}; PRAGMA wal_autocheckpoint = ${pages(8000, 4096)}; PRAGMA journal_size_limit = ${pages(8000, 4096) * 4096 * 2}; PRAGMA temp_store = MEMORY; ${MAKE_NUMBERS}`,
+    );
+    await this.journal.exec(
+      `PRAGMA wal_autocheckpoint = ${pages(1000, JOURNAL_PAGE_BYTES)}; PRAGMA cache_size = -4096`,
+    );
+    await this.reader.open('reader');
+    await this.reader.exec(
+      `PRAGMA query_only = 1; PRAGMA cell_size_check = 1; PRAGMA busy_timeout = 5000; PRAGMA cache_size = -${Math.ceil(this.options.cacheBytes / 4096)}; PRAGMA mmap_size = 0`,
+    );
+  }
+
+  /** Files of earlier releases never return empty pages to the system. Small ones are rewritten so that they do. */
+  private async letShrink(): Promise<void> {
+    const [{ auto_vacuum: mode }] = await this.data.all<{ auto_vacuum: number }>('PRAGMA auto_vacuum');
+    const { pages, empty } = await this.pages();
+    if (mode !== 0 || pages - empty > REWRITTEN_PAGES) return;
+    await this.data.exec('PRAGMA auto_vacuum = INCREMENTAL; VACUUM').catch((error) => {
+      if (!isFull(error)) throw error;
+    });
+  }
+
+  private async pages(): Promise<{ pages: number; empty: number }> {
+    const [{ page_count: pages }] = await this.data.all<{ page_count: number }>('PRAGMA page_count');
+    const [{ freelist_count: empty }] = await this.data.all<{ freelist_count: number }>('PRAGMA freelist_count');
+    return { pages, empty };
+  }
+
+  async keepRoom(): Promise<Room> {
+    await this.checkFiles();
+    if (!this.inRows) {
+      const { pages, empty } = await this.pages();
+      if (empty > KEPT_EMPTY_PAGES && empty > pages / 4 && !this.inRows)
+        await this.data.exec(`PRAGMA incremental_vacuum(${RETURNED_PAGES})`).catch(() => {});
+    }
+    return this.reserve.keep();
+  }
+
+  /** Throws when a file was deleted or moved: writes to it still succeed, but the data would be lost. */
+  private async checkFiles(): Promise<void> {
+    const { directory } = this.options;
+    for (const [name, inode] of this.inodes) {
+      const there = await fs.promises.stat(path.join(directory, name)).catch(() => null);
+      if (there?.ino === inode) continue;
+      throw new GrammeError(
+        'DATA_GONE',
+        `${path.join(directory, name)} was deleted or moved while the server runs: save its keys with 'gramme export', then start it again`,
+      );
+    }
+  }
+
+  /** Runs a write. If the disk is full, it deletes the reserve and tries again. */
+  private async withReserve<T>(write: () => Promise<T>): Promise<T> {
+    try {
+      return await write();
+    } catch (error) {
+      if (!isFull(error) || !this.reserve.release()) throw error;
+      this.onFull?.();
+      return write();
+    }
+  }
+
+  async close(): Promise<void> {
+    await Promise.allSettled([...this.backups].map((backup) => backup.end()));
+    for (const fd of this.wal.values()) fs.closeSync(fd);
+    this.wal.clear();
+    await this.reader.close();
+    await this.data.close();
+    await this.journal.close();
+    await this.long.close();
+    await this.hints.close();
+    await this.node.close();
+    if (this.owner) fs.rmSync(path.join(this.options.directory, LOCK), { force: true });
+    this.owner = false;
+  }
+
+  putHints(hints: HintRow[]): Promise<void> {
+    return this.hints.put(hints);
+  }
+
+  dropHints(hints: HintRow[]): Promise<void> {
+    return this.hints.drop(hints);
+  }
+
+  readHints(): Promise<HintRow[]> {
+    return this.hints.read();
+  }
+
+  /** Files that were found damaged and set aside. */
+  get setAside(): readonly string[] {
+    return this.files.setAside;
+  }
+
+  async getMeta(name: string): Promise<Buffer | null> {
+    return (await this.metaOf(name.startsWith('rows.') ? this.data : this.node)).get(name) ?? null;
+  }
+
+  /** All values are checked, since one with a damaged name would look missing. */
+  private async metaOf(file: Handle): Promise<Map<string, Buffer>> {
+    const damaged = (what: string) => {
+      const why = `${path.basename(file.file)} is damaged (${what})`;
+      if (this.options.isSalvage) return this.options.log.error({}, why);
+      throw new GrammeError('DATA_DAMAGED', `${why}; restore a backup, or read the keys out with 'gramme recover'`);
+    };
+    const rows = await readMeta(file).catch((error) => {
+      if (!isCorrupt(error)) throw error;
+      damaged(error.message);
+      return [];
+    });
+    for (const row of rows) if (!isSound(row)) damaged(`the value ${JSON.stringify(row.name)} fails its checksum`);
+    return new Map(rows.filter(isSound).map(({ name, value }) => [name, value]));
+  }
+
+  setMeta(name: string, value: Buffer): Promise<void> {
+    return this.withReserve(() => putMeta(this.node, name, value));
+  }
+
+  // ------------------------------------------------------------------ journal
+
+  append(seq: number, bytes: Buffer, length: number): Promise<void> {
+    return this.withReserve(() => this.appendOnce(seq, bytes, length));
+  }
+
+  private async appendOnce(seq: number, bytes: Buffer, length: number): Promise<void> {
+    const blob = bytes.subarray(0, length);
+    const crc = crc32(blob, seq >>> 0);
+    const place = length > JOURNAL_LONG_BYTES ? await this.long.write(seq, blob, this.sync === 'always') : null;
+    await this.journal.run(
+      'INSERT INTO batches (seq, crc, bytes) VALUES (?, ?, ?)',
+      seq,
+      crc,
+      place?.toString() ?? blob,
+    );
+    if (place !== null && place.synced < seq) this.unsynced = { seq, place };
+  }
+
+  async setSync(policy: SyncPolicy): Promise<void> {
+    this.sync = policy;
+    await this.journal.exec(`PRAGMA synchronous = ${policy === 'always' ? 'FULL' : 'NORMAL'}`);
+  }
+
+  async syncJournal(): Promise<void> {
+    if (this.sync === 'always') return;
+    const { unsynced } = this;
+    await this.long.sync();
+    if (unsynced !== null) {
+      // from now on bytes that fail their checksum are damage, and not what a power cut has left
+      const { seq, place } = unsynced;
+      const note = () => this.journal.run('UPDATE batches SET bytes = ? WHERE seq = ?', `${place.syncedTo(seq)}`, seq);
+      await this.withReserve(note);
+      if (this.unsynced === unsynced) this.unsynced = null;
+    }
+    await this.fsyncWal(JOURNAL);
+  }
+
+  /**
+   * fsyncs a write-ahead log without SQLite. SQLite has no locks on this file, so a descriptor of our own is safe. It
+   * stays open, as the log is not replaced while a connection is open.
+   *
+   * After a failed fsync the system may have dropped bytes, and the next fsync would succeed without them. So the log
+   * is not trusted any more: its whole content is written into the database, and a new log begins.
+   */
+  private async fsyncWal(name: typeof JOURNAL | typeof DATA): Promise<void> {
+    if (this.doubted.has(name)) {
+      const handle = name === JOURNAL ? this.journal : this.data;
+      const [{ busy }] = await handle.all<{ busy: number }>('PRAGMA wal_checkpoint(TRUNCATE)');
+      if (busy !== 0) throw new GrammeError('IO', `${name} is being read, and can't be written again yet`);
+      this.doubted.delete(name);
+    }
+    let fd = this.wal.get(name);
+    if (fd === undefined) {
+      fd = fs.openSync(path.join(this.options.directory, `${name}-wal`), 'r+');
+      this.wal.set(name, fd);
+    }
+    const open = fd;
+    await new Promise<void>((resolve, reject) => fs.fdatasync(open, (e) => (e ? reject(e) : resolve()))).catch((e) => {
+      this.doubted.add(name);
+      throw e;
+    });
+  }
+
+  async readJournal(each: (row: JournalRow) => Promise<void>): Promise<void> {
+    const sql = 'SELECT seq, crc, bytes FROM batches WHERE seq > ? ORDER BY seq LIMIT ?';
+    const file = path.join(this.options.directory, JOURNAL);
+    const page = async (after: number) => {
+      const rows = await this.journal.all<{ seq: number; crc: number; bytes: Buffer | string }>(
+        sql,
+        after,
+        JOURNAL_PAGE_BATCHES,
+      );
+      const batches: { seq: number; crc: number; bytes: Buffer; place: Place | null }[] = [];
+      for (const { seq, crc, bytes } of rows) {
+        const place = typeof bytes === 'string' ? Place.parse(bytes) : null;
+        batches.push({ seq, crc, bytes: place === null ? (bytes as Buffer) : await place.read(file), place });
+      }
+      return batches;
+    };
+    const files = new Map<number, number>();
+    // the next page is read while this one is used
+    let next = page(-1);
+    for (;;) {
+      let batches: Awaited<ReturnType<typeof page>>;
+      try {
+        batches = await next;
+      } catch (error) {
+        await this.journal.close().catch(() => {});
+        throw new GrammeError('DATA_DAMAGED', this.files.damaged(JOURNAL, (error as Error).message));
+      }
+      if (batches.length === 0) break;
+      next = page(batches[batches.length - 1].seq);
+      // `each` may throw before the next page is awaited
+      next.catch(() => {});
+      for (const { seq, crc, bytes, place } of batches) {
+        // before schema 4 the checksum did not cover the number
+        if (!Buffer.isBuffer(bytes) || (crc32(bytes, seq >>> 0) !== crc && crc32(bytes) !== crc)) {
+          await next.catch(() => {});
+          if (place !== null && !(await this.wasSynced(seq))) {
+            await this.endBefore(seq);
+            this.long.found(files);
+            return;
+          }
+          await this.journal.close();
+          throw new GrammeError('DATA_DAMAGED', this.files.damaged(JOURNAL, `batch ${seq} fails its checksum`));
+        }
+        place?.note(seq, files);
+        if (place !== null) this.unsynced = place.synced < seq ? { seq, place } : null;
+        await each({ seq, bytes });
+      }
+    }
+    this.long.found(files);
+  }
+
+  /** Was a long batch certainly on disk? Its own row says so, or that of a later one. A damaged row counts as a yes. */
+  private async wasSynced(seq: number): Promise<boolean> {
+    const rows = await this.journal.all<{ bytes: string }>(
+      "SELECT bytes FROM batches WHERE seq >= ? AND typeof(bytes) = 'text'",
+      seq,
+    );
+    return rows.some(({ bytes }) => !(Place.parse(bytes).synced < seq));
+  }
+
+  /** After a power cut, the row of a long batch may exist without its bytes. Then the journal ends before it. */
+  private async endBefore(seq: number): Promise<void> {
+    const copy = await this.files.keepCopy(this.journal);
+    await this.journal.run('DELETE FROM batches WHERE seq >= ?', seq);
+    this.options.log.error(
+      { batch: seq, copy },
+      'the last batches of the journal are incomplete, as after a power cut: writes acknowledged right before it may be missing; a copy is kept',
+    );
+  }
+
+  async dropJournal(upTo: number): Promise<void> {
+    this.folded = upTo;
+    if (this.keeping.size > 0) return;
+    await this.journal.run('DELETE FROM batches WHERE seq <= ?', upTo);
+    if (!this.long.mayDrop(upTo)) return;
+    // the rows must be gone for good before their files are
+    await this.fsyncWal(JOURNAL);
+    await this.long.drop(upTo);
+  }
+
+  // ------------------------------------------------------------------ rows
+
+  beginRows(): Promise<void> {
+    this.inRows = true;
+    return this.data.exec('BEGIN IMMEDIATE');
+  }
+
+  async writeRows(batch: RowBatch): Promise<void> {
+    // one at a time: the package `sqlite3` may run prepared statements of one connection out of order
+    const write = async (sql: string, rows: number[][]) => {
+      if (rows.length > 0) await this.data.run(sql, batch.bytes, JSON.stringify(rows));
+    };
+    await write(CLEAR_ENTRIES, batch.entryClears);
+    await write(CLEAR_ENTRIES, batch.deletes);
+    await write(DELETE_KEYS, batch.deletes);
+    await write(DELETE_ENTRIES, batch.entryDeletes);
+    const put = async (sql: string, digits: Digits, rows: number[][]) => {
+      for (let at = 0; at < rows.length; at += MOST_ROWS) {
+        const some = rows.length <= MOST_ROWS ? rows : rows.slice(at, at + MOST_ROWS);
+        await this.data.run(sql, batch.bytes, digits.write(some), some.length);
+      }
+    };
+    await put(PUT_ENTRIES, ENTRY_DIGITS, batch.entryPuts);
+    addRowChecksums(batch);
+    await put(PUT_KEYS, KEY_DIGITS, batch.puts);
+  }
+
+  async commitRows(meta: Record<string, Buffer>): Promise<void> {
+    for (const [name, value] of Object.entries(meta)) await putMeta(this.data, name, value);
+    await this.data.exec('COMMIT');
+    this.inRows = false;
+  }
+
+  syncRows(): Promise<void> {
+    return this.fsyncWal(DATA);
+  }
+
+  async rollbackRows(): Promise<void> {
+    await this.data.exec('ROLLBACK').catch(() => {});
+    this.inRows = false;
+  }
+
+  async clearDb(db: number): Promise<void> {
+    for (const table of ['keys', 'entries']) {
+      const others = `SELECT 1 FROM ${table} WHERE db < ?1 UNION ALL SELECT 1 FROM ${table} WHERE db > ?1 LIMIT 1`;
+      // a DELETE without a condition frees whole pages and writes none of them, so it works on a full disk
+      if ((await this.data.all(others, db)).length === 0) await this.data.exec(`DELETE FROM ${table}`);
+      else await this.data.run(`DELETE FROM ${table} WHERE db = ?`, db);
+    }
+  }
+
+  // ------------------------------------------------------------------ reading
+
+  /** Runs one of the `READ_` queries for keys. Callers halve their request when the result is too large for a blob. */
+  private async readKeys(sql: string, ...params: unknown[]): Promise<KeyRow[]> {
+    try {
+      const [{ bytes }] = await this.reader.all<{ bytes: Buffer | null }>(sql, ...params);
+      return bytes === null ? [] : keysIn(bytes);
+    } catch (error) {
+      throw this.noted(error);
+    }
+  }
+
+  private noted(error: unknown): unknown {
+    if (isCorrupt(error)) this.onDamage?.((error as Error).message);
+    return error;
+  }
+
+  async load(places: number[]): Promise<KeyRow[]> {
+    if (places.length === 2) return this.readKeys(READ_PLACE, places[0], places[1]);
+    const pairs: number[][] = [];
+    for (let i = 0; i < places.length; i += 2) pairs.push([places[i], places[i + 1]]);
+    try {
+      return await this.readKeys(READ_PLACES, JSON.stringify(pairs));
+    } catch (error) {
+      if (!isTooBig(error)) throw error;
+      const half = 2 * (pairs.length >> 1);
+      return [...(await this.load(places.slice(0, half))), ...(await this.load(places.slice(half)))];
+    }
+  }
+
+  async range(db: number, from: number, to: number, limit: number): Promise<KeyRow[]> {
+    let rows: KeyRow[];
+    try {
+      rows = await this.readKeys(READ_RANGE, db, from, to, limit);
+    } catch (error) {
+      if (!isTooBig(error) || limit < 2) throw error;
+      const first = await this.range(db, from, to, limit >> 1);
+      if (first.length < limit >> 1) return first;
+      return [...first, ...(await this.range(db, first[first.length - 1].pos + 1, to, limit - first.length))];
+    }
+    if (rows.length === limit) {
+      // the other keys at the last place are added, so that a place is never split
+      const last = rows[rows.length - 1].pos;
+      const whole = await this.load([db, last]);
+      while (rows.length > 0 && rows[rows.length - 1].pos === last) rows.pop();
+      rows.push(...whole);
+    }
+    return rows;
+  }
+
+  /**
+   * Where a page of rows ends that begins at `from` and has about this many rows or bytes, whichever is less; null if
+   * no row is left. It is for a caller of `range` that can't know how large the values are.
+   */
+  async pageEnd(db: number, from: number, rows: number, bytes: number): Promise<number | null> {
+    const [{ last }] = await this.reader.all<{ last: number | null }>(
+      `SELECT max(pos) AS last FROM (
+        SELECT pos, sum(size) OVER (ORDER BY pos ROWS UNBOUNDED PRECEDING) - size AS earlier FROM (
+          SELECT pos, length(key) + length(state) AS size FROM keys WHERE db = ? AND pos >= ? ORDER BY pos LIMIT ?))
+        WHERE earlier < ?`,
+      db,
+      from,
+      rows,
+      bytes,
+    );
+    return last === null ? null : last + 1;
+  }
+
+  async keyNames(db: number, from: number, to: number): Promise<string[]> {
+    const rows = await this.reader.all<{ key: Buffer }>(
+      'SELECT key FROM keys WHERE db = ? AND pos >= ? AND pos < ?',
+      db,
+      from,
+      to,
+    );
+    return rows.map((r) => r.key.latin1Slice());
+  }
+
+  async entries(
+    db: number,
+    pos: number,
+    key: string,
+    after: EntryRow | null = null,
+    limit = Number.MAX_SAFE_INTEGER,
+  ): Promise<EntryRow[]> {
+    const read = this.reader.all<{ bytes: Buffer | null }>(
+      READ_ENTRIES,
+      db,
+      pos,
+      Buffer.from(key, 'latin1'),
+      Buffer.from(after?.field ?? '', 'latin1'),
+      Buffer.from(after?.actor ?? '', 'latin1'),
+      after?.hlc ?? -1,
+      limit,
+    );
+    try {
+      const [{ bytes }] = await read;
+      return bytes === null ? [] : entriesIn(bytes);
+    } catch (error) {
+      if (!isTooBig(error) || limit < 2) throw this.noted(error);
+      // too large for a blob: read half of the rows, then the rest
+      const most = Math.min(limit, ENTRY_PAGE_ROWS);
+      const first = await this.entries(db, pos, key, after, most >> 1);
+      if (first.length < most >> 1) return first;
+      return [...first, ...(await this.entries(db, pos, key, first[first.length - 1], limit - first.length))];
+    }
+  }
+
+  async due(until: number, limit: number, after: DueRow | null = null): Promise<DueRow[]> {
+    const rows = await this.reader.all<{ db: number; pos: number; key: Buffer; deadline: number }>(
+      `SELECT db, pos, key, deadline FROM keys WHERE deadline > 0 AND deadline <= ?
+        AND (deadline, db, pos, key) > (?, ?, ?, ?) ORDER BY deadline, db, pos, key LIMIT ?`,
+      until,
+      after?.deadline ?? 0,
+      after?.db ?? 0,
+      after?.pos ?? 0,
+      Buffer.from(after?.key ?? '', 'latin1'),
+      limit,
+    );
+    return rows.map((r) => ({ ...r, key: r.key.latin1Slice() }));
+  }
+
+  async isEmpty(): Promise<boolean> {
+    const rows = await this.reader.all('SELECT 1 FROM keys LIMIT 1').catch((error) => {
+      if (isCorrupt(error)) return null;
+      throw error;
+    });
+    return rows?.length === 0;
+  }
+
+  // ------------------------------------------------------------------ care
+
+  async backup(directory: string): Promise<void> {
+    const backup = this.newBackup(path.resolve(directory));
+    try {
+      await backup.copyRows();
+      await backup.seal();
+    } finally {
+      await backup.end();
+    }
+  }
+
+  stageBackup(): Backup {
+    return this.newBackup(null);
+  }
+
+  private newBackup(directory: string | null): Backup {
+    const { journal, node, options } = this;
+    const bytes = async () => {
+      const { pages, empty } = await this.pages();
+      return (pages - empty) * DATA_PAGE_BYTES + (await this.size()).journal;
+    };
+    const keepJournal = async () => {
+      // the rows are opened by their name
+      await this.checkFiles();
+      this.keeping.add(backup);
+    };
+    const releaseJournal = async () => {
+      if (!this.keeping.delete(backup)) return;
+      // if this fails, the next fold drops them
+      await this.dropJournal(this.folded).catch(() => {});
+    };
+    const original = { directory: options.directory, journal, node, bytes, keepJournal, releaseJournal };
+    const backup: Backup = new SqliteBackup(original, directory, () => this.backups.delete(backup));
+    this.backups.add(backup);
+    return backup;
+  }
+
+  async verify(): Promise<string | null> {
+    // a connection of its own, or clients' reads would wait
+    const checker = new Handle(this.data.file);
+    try {
+      // a row in a database that is not configured would never be read
+      for (const sql of [READ_FIRST, READ_LAST]) await this.readKeys(sql);
+      if ((await this.size()).data > CHECK_PAGES_BYTES) return null;
+      await checker.open('copier');
+      await checker.exec('PRAGMA busy_timeout = 5000');
+      return await checker.check();
+    } catch (error) {
+      if (isCorrupt(error) || /SQLITE_IOERR/.test((error as Error).message)) return (error as Error).message;
+      throw error;
+    } finally {
+      await checker.close();
+    }
+  }
+
+  async size(): Promise<{ data: number; journal: number }> {
+    const bytes = (name: string) =>
+      ['', '-wal', ...longSuffixes(path.join(this.options.directory, name))].reduce((sum, suffix) => {
+        try {
+          return sum + fs.statSync(path.join(this.options.directory, name + suffix)).size;
+        } catch {
+          return sum;
+        }
+      }, 0);
+    return { data: bytes(DATA), journal: bytes(JOURNAL) };
+  }
+}
+
+/** Was the result too large for a blob? */
+function isTooBig(error: unknown): boolean {
+  return (error as { code?: string }).code === 'SQLITE_TOOBIG';
+}

@@ -1,0 +1,176 @@
+/**
+ * The SQLite files of a data directory: a connection to each, opening them, and what happens if one is damaged. The
+ * `engine` engine uses them (`engine`).
+ */
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+import { GrammeError } from '../../base/errors.ts';
+import type { Log } from '../../ports/log.ts';
+import { type Connection, type Mode, sqliteDriver } from './connection.ts';
+import { longSuffixes } from './long-batches.ts';
+import { addChecksums } from './meta.ts';
+import { findBadFrame } from './wal-check.ts';
+
+/**
+ * 2: rows hold leaves of a collection instead of single items. 3: long batches of the journal are files beside it, and
+ * their rows say where. 4: keys and named values have checksums. Data of older versions is read as it is.
+ */
+const SCHEMA_VERSION = 4;
+/** A batch is one long blob. With pages of 4 KB SQLite takes half as much time again. */
+export const JOURNAL_PAGE_BYTES = 16_384;
+export const DATA = 'data.db';
+export const JOURNAL = 'journal.db';
+export const NODE = 'node.db';
+export const HINTS = 'hints.db';
+export const LOCK = 'gramme.lock';
+
+/** A file, with a connection to it while it is open. */
+export class Handle {
+  readonly file: string;
+  private connection: Connection | null = null;
+
+  constructor(file: string) {
+    this.file = file;
+  }
+
+  async open(mode: Mode): Promise<void> {
+    this.connection = (await sqliteDriver()).connection();
+    await this.connection.open(this.file, mode);
+  }
+
+  exec(sql: string): Promise<void> {
+    return this.connection!.exec(sql);
+  }
+
+  run(sql: string, ...params: unknown[]): Promise<void> {
+    return this.connection!.run(sql, ...params);
+  }
+
+  all<T>(sql: string, ...params: unknown[]): Promise<T[]> {
+    return this.connection!.all(sql, ...params);
+  }
+
+  /** Has SQLite check the structure of all pages. Resolves with the first fault, or null. */
+  async check(): Promise<string | null> {
+    const [{ integrity_check: found }] = await this.all<{ integrity_check: string }>('PRAGMA integrity_check(1)');
+    return found === 'ok' ? null : found.replace(/^\*.*\n/, '').replace(/\s+/g, ' ');
+  }
+
+  async close(): Promise<void> {
+    const { connection } = this;
+    this.connection = null;
+    await connection?.close();
+  }
+}
+
+export class DataFiles {
+  readonly directory: string;
+  /** Files that were found damaged and set aside, for reports to the operator. */
+  readonly setAside: string[] = [];
+  private readonly log: Log;
+
+  constructor(directory: string, log: Log) {
+    this.directory = directory;
+    this.log = log;
+  }
+
+  handle(name: string): Handle {
+    return new Handle(path.join(this.directory, name));
+  }
+
+  /** Opens a file, and creates it if necessary. A damaged one is set aside. */
+  async open(handle: Handle, name: string, schema: string, sync: string, locking: string): Promise<void> {
+    try {
+      await this.tryOpen(handle, name, schema, sync, locking);
+      // the scrub checks the one file that may be large
+      const damage = name === DATA ? null : await handle.check();
+      if (damage !== null) throw new Error(`SQLITE_CORRUPT: ${damage}`);
+      return;
+    } catch (error) {
+      const message = (error as Error).message;
+      await handle.close().catch(() => {});
+      if (name === NODE && /SQLITE_BUSY/.test(message)) throw new GrammeError('DATA_DIR', this.inUse());
+      if (!isCorrupt(error)) {
+        throw error instanceof GrammeError ? error : new GrammeError('IO', `can't open ${handle.file}: ${message}`);
+      }
+      throw new GrammeError('DATA_DAMAGED', this.damaged(name, message));
+    }
+  }
+
+  private async tryOpen(handle: Handle, name: string, schema: string, sync: string, locking: string): Promise<void> {
+    await handle.open('writer');
+    // this has no effect on a file that exists
+    if (name === JOURNAL) await handle.exec(`PRAGMA page_size = ${JOURNAL_PAGE_BYTES}`);
+    await handle.exec(`PRAGMA locking_mode = ${locking}; PRAGMA journal_mode = WAL; PRAGMA synchronous = ${sync}`);
+    const [{ user_version: version }] = await handle.all<{ user_version: number }>('PRAGMA user_version');
+    if (version > SCHEMA_VERSION) {
+      throw new GrammeError(
+        'SCHEMA_NEWER',
+        `${handle.file} has schema ${version}, this version knows up to ${SCHEMA_VERSION}`,
+      );
+    }
+    // nothing to do, so nothing is written: the disk may be full
+    if (version === SCHEMA_VERSION) return;
+    // migrations from older versions belong here: a step for each version, in one transaction
+    await handle.exec(`BEGIN IMMEDIATE; ${schema}`);
+    await addChecksums(handle);
+    await handle.exec(`PRAGMA user_version = ${SCHEMA_VERSION}; COMMIT`);
+  }
+
+  /** Sets a damaged file aside. Returns the error text. */
+  damaged(name: string, why: string): string {
+    const aside = `${name}.damaged-${stamp()}`;
+    for (const suffix of ['', '-wal', '-shm', ...longSuffixes(path.join(this.directory, name))]) {
+      const from = path.join(this.directory, name + suffix);
+      if (fs.existsSync(from)) fs.renameSync(from, path.join(this.directory, aside + suffix));
+    }
+    this.setAside.push(aside);
+    return `${name} is damaged (${why}) and has been set aside as ${aside}; restore a backup, or start again to begin without it`;
+  }
+
+  /** Keeps a copy of the open journal, of which something is about to be deleted. Returns its name. */
+  async keepCopy(journal: Handle): Promise<string> {
+    const aside = `${JOURNAL}.damaged-${stamp()}`;
+    const copy = path.join(this.directory, aside);
+    await journal.run('VACUUM INTO ?', copy);
+    for (const suffix of longSuffixes(journal.file))
+      await fs.promises.copyFile(journal.file + suffix, copy + suffix, fs.constants.COPYFILE_FICLONE);
+    this.setAside.push(aside);
+    return aside;
+  }
+
+  /** The error for a second server on a directory. The lock file only serves to name the first one's pid. */
+  private inUse(): string {
+    const { directory } = this;
+    const file = path.join(directory, LOCK);
+    const owner = fs.existsSync(file) ? ` (pid ${fs.readFileSync(file, 'latin1')})` : '';
+    return `${directory} is in use by another server${owner}`;
+  }
+
+  /**
+   * If a log is damaged in its middle, this keeps a copy, reports it, and cuts the log off at the damage. SQLite then
+   * uses what is before, and the next start does not find the same damage again.
+   */
+  async inspectLog(name: string): Promise<void> {
+    const file = path.join(this.directory, `${name}-wal`);
+    const bad = await findBadFrame(file);
+    if (bad === null) return;
+    const aside = `${name}-wal.damaged-${stamp()}`;
+    await fs.promises.copyFile(file, path.join(this.directory, aside), fs.constants.COPYFILE_FICLONE);
+    await fs.promises.truncate(file, bad.at);
+    this.setAside.push(aside);
+    this.log.error(
+      { file: `${name}-wal`, copy: aside, at: bad.at, transactions: bad.commits },
+      "a write-ahead log is damaged: what follows the damage can't be read, and acknowledged writes may be missing; a copy is kept",
+    );
+  }
+}
+
+/** Has SQLite, or the reading of its rows, found the structure of a file damaged? */
+export function isCorrupt(error: unknown): boolean {
+  return /SQLITE_(CORRUPT|NOTADB)|no such (table|column)|unsupported file format/.test((error as Error).message);
+}
+
+function stamp(): string {
+  return new Date().toISOString().replace(/[:.]/g, '-');
+}

@@ -1,0 +1,209 @@
+/**
+ * Stores the journal's long batches in files of their own beside `journal.db`. Their rows say where (docs/STORAGE.md).
+ *
+ * SQLite writes a blob twice, page by page: to its log, and from there to its file. For large values this took more
+ * disk and CPU time than everything else together. The rows still decide what the journal holds, and in which order:
+ * bytes without a row were never acknowledged.
+ */
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+import { JOURNAL_FILE_BYTES } from '../../base/limits.ts';
+import { syncDirectory } from '../os/replace-file.ts';
+
+/** Size of the pieces in which a file is written again, in bytes. */
+const COPY_BYTES = 1024 * 1024;
+
+interface LongFile {
+  /** The number of its first batch, with which its name ends. */
+  readonly first: number;
+  /** Its last batch, which may still be being written. */
+  last: number;
+  bytes: number;
+  unsynced: boolean;
+  /** An fsync has failed: the system may have dropped the bytes that it could not write. */
+  doubted: boolean;
+  /** Null for a file of an earlier start, which gets no more batches. */
+  readonly handle: fs.promises.FileHandle | null;
+}
+
+/** The content of a long batch's row: where the batch is. */
+export class Place {
+  private readonly file: number;
+  private readonly at: number;
+  private readonly length: number;
+  /** Batches up to this one were safe from a power cut when the row was written. */
+  readonly synced: number;
+
+  constructor(file: number, at: number, length: number, synced: number) {
+    this.file = file;
+    this.at = at;
+    this.length = length;
+    this.synced = synced;
+  }
+
+  static parse(text: string): Place {
+    const [file, at, length, synced] = text.split(' ').map(Number);
+    return new Place(file, at, length, synced);
+  }
+
+  syncedTo(seq: number): Place {
+    return new Place(this.file, this.at, this.length, seq);
+  }
+
+  toString(): string {
+    return `${this.file} ${this.at} ${this.length} ${this.synced}`;
+  }
+
+  /** Reads the batch. The result is shorter, or empty, when the file has no more. */
+  async read(journal: string): Promise<Buffer> {
+    const handle = await fs.promises.open(`${journal}-${this.file}`).catch(() => null);
+    if (handle === null) return Buffer.alloc(0);
+    try {
+      const { size } = await handle.stat();
+      const bytes = Buffer.allocUnsafeSlow(Math.max(0, Math.min(this.length, size - this.at)));
+      const { bytesRead } = await handle.read(bytes, 0, bytes.length, this.at);
+      return bytes.subarray(0, bytesRead);
+    } finally {
+      await handle.close();
+    }
+  }
+
+  /** Notes that the file is needed until this batch is dropped. */
+  note(seq: number, files: Map<number, number>): void {
+    files.set(this.file, seq);
+  }
+}
+
+/** The suffixes of a journal's files of long batches: what follows the journal's name. */
+export function longSuffixes(journal: string): string[] {
+  const name = path.basename(journal);
+  return fs
+    .readdirSync(path.dirname(journal))
+    .filter((file) => file.startsWith(`${name}-`) && /^-\d+$/.test(file.slice(name.length)))
+    .map((file) => file.slice(name.length));
+}
+
+/** Writes a file's bytes again in place. Bytes that are appended meanwhile are left alone. */
+async function writeAgain(handle: fs.promises.FileHandle): Promise<void> {
+  const { size } = await handle.stat();
+  const chunk = Buffer.allocUnsafeSlow(Math.min(size, COPY_BYTES));
+  for (let at = 0; at < size; ) {
+    const { bytesRead } = await handle.read(chunk, 0, Math.min(chunk.length, size - at), at);
+    if (bytesRead === 0) return;
+    await handle.write(chunk, 0, bytesRead, at);
+    at += bytesRead;
+  }
+}
+
+export class LongBatches {
+  /** Oldest first. */
+  private files: LongFile[] = [];
+  /** The last batch that was written, and the last one that is safe from a power cut. */
+  private written = 0;
+  private synced = 0;
+  private isNew = false;
+  /** Size from which a file gets no more batches, in bytes; less on a small disk. Files are only removed as a whole. */
+  fileBytes = JOURNAL_FILE_BYTES;
+  private readonly journal: string;
+
+  /** @param journal path of the journal's own file */
+  constructor(journal: string) {
+    this.journal = journal;
+  }
+
+  /** Called when the journal has been read. @param needed for each file that a row names, its last batch */
+  found(needed: ReadonlyMap<number, number>): void {
+    for (const suffix of longSuffixes(this.journal)) {
+      const first = Number(suffix.slice(1));
+      if (this.files.some((file) => file.first === first)) continue;
+      const last = needed.get(first);
+      if (last === undefined) fs.rmSync(this.journal + suffix, { force: true });
+      else this.files.push({ first, last, bytes: 0, unsynced: true, doubted: false, handle: null });
+    }
+    this.files.sort((a, b) => a.first - b.first);
+    this.written = this.files.at(-1)?.last ?? 0;
+  }
+
+  /** Appends a batch. Calls must not overlap; a failed one may be repeated. */
+  async write(seq: number, bytes: Buffer, sync: boolean): Promise<Place> {
+    let file = this.files.at(-1);
+    if (file === undefined || file.handle === null || file.bytes >= this.fileBytes) file = await this.create(seq);
+    // set before the first await: a `drop` of earlier batches must not remove this file
+    file.last = seq;
+    const at = file.bytes;
+    for (let done = 0; done < bytes.length; ) {
+      const { bytesWritten } = await file.handle!.write(bytes, done, bytes.length - done, at + done);
+      done += bytesWritten;
+    }
+    file.bytes = at + bytes.length;
+    file.unsynced = true;
+    this.written = seq;
+    if (sync) await this.sync();
+    return new Place(file.first, at, bytes.length, this.synced);
+  }
+
+  private async create(seq: number): Promise<LongFile> {
+    const handle = await fs.promises.open(`${this.journal}-${seq}`, 'w+');
+    const file = { first: seq, last: seq, bytes: 0, unsynced: false, doubted: false, handle };
+    this.files.push(file);
+    this.isNew = true;
+    return file;
+  }
+
+  /** Makes all written batches safe from a power cut. */
+  async sync(): Promise<void> {
+    const upTo = this.written;
+    if (upTo === this.synced) return;
+    for (const file of [...this.files]) {
+      if (!file.unsynced) continue;
+      file.unsynced = false;
+      try {
+        await this.syncFile(file);
+      } catch (error) {
+        // the file was dropped meanwhile
+        if (!this.files.includes(file)) continue;
+        file.unsynced = true;
+        file.doubted = true;
+        throw error;
+      }
+    }
+    if (this.isNew) {
+      this.isNew = false;
+      await syncDirectory(path.dirname(this.journal)).catch((error) => {
+        this.isNew = true;
+        throw error;
+      });
+    }
+    this.synced = upTo;
+  }
+
+  private async syncFile(file: LongFile): Promise<void> {
+    const handle = file.handle ?? (await fs.promises.open(`${this.journal}-${file.first}`, 'r+'));
+    try {
+      if (file.doubted) await writeAgain(handle);
+      await handle.datasync();
+      file.doubted = false;
+    } finally {
+      if (file.handle === null) await handle.close();
+    }
+  }
+
+  /** Is there a file whose batches are all up to this one? */
+  mayDrop(upTo: number): boolean {
+    return this.files.length > 0 && this.files[0].last <= upTo;
+  }
+
+  /** Removes files that are no longer needed. The deletion of their rows must be safe from a power cut. */
+  async drop(upTo: number): Promise<void> {
+    while (this.mayDrop(upTo)) {
+      const file = this.files.shift()!;
+      await file.handle?.close();
+      // a file that can't be removed now goes at the next start
+      await fs.promises.rm(`${this.journal}-${file.first}`, { force: true }).catch(() => {});
+    }
+  }
+
+  async close(): Promise<void> {
+    for (const { handle } of this.files.splice(0)) await handle?.close();
+  }
+}

@@ -1,0 +1,438 @@
+/**
+ * Values of every type in Redis's dump format (`encoding`). They are written as Redis 7.0 does, and read in the forms
+ * of other releases too. What releases pack differently (`isDisputed`) is not packed. Streams are in `streams`.
+ *
+ * Input may be hostile. Anything unexpected throws TruncatedError.
+ */
+import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.ts';
+import { INFINITY } from '../base/double.ts';
+import { parseInt64 } from '../base/integer.ts';
+import { MOST_TIMED_MS } from '../base/limits.ts';
+import { atOnce, inSlices, type Work } from '../base/time-slices.ts';
+import { firstDue, itemsShown, timedField } from '../crdt/collections/field-expiry.ts';
+import { hashField, inOrderOfArrival } from '../crdt/collections/hash.ts';
+import { ListWriter } from '../crdt/collections/list.ts';
+import { byScore } from '../crdt/collections/zset.ts';
+import { Gathering } from '../crdt/core/bulk-items.ts';
+import { namedField, nameIn } from '../crdt/core/hashed-fields.ts';
+import type { Item, Items } from '../crdt/core/items.ts';
+import { COLLECTIONS, HASH, LIST, SET, STREAM, STRING, ZSET } from '../crdt/core/kinds.ts';
+import type { StoredKey } from '../store/memory/stored-key.ts';
+import { hasOutgrown, type Whole } from '../store/write/collections.ts';
+import {
+  framing,
+  inside,
+  type Place,
+  readLength,
+  readNumber,
+  readString,
+  TIMED_RDB_VERSION,
+  VALKEY_RDB_VERSION,
+  versionOf,
+  writeLength,
+  writeString,
+} from './encoding.ts';
+import { intsetOf, isDisputed, ListpackWriter, listpackOf, readIntset, readListpack, readZiplist } from './listpack.ts';
+import { readStream, writeStream } from './streams.ts';
+
+/** The format's numbers for types and their encodings. */
+export const RDB = {
+  string: 0,
+  list: 1,
+  set: 2,
+  scoresAsText: 3,
+  hash: 4,
+  zset: 5,
+  ziplist: 10,
+  intset: 11,
+  zsetZiplist: 12,
+  hashZiplist: 13,
+  quicklist: 14,
+  stream: 15,
+  hashListpack: 16,
+  zsetListpack: 17,
+  quicklist2: 18,
+  stream2: 19,
+  setListpack: 20,
+  stream3: 21,
+  /**
+   * Hashes with fields that have deadlines: as single fields, or in a listpack. The first two come from a release
+   * candidate.
+   */
+  timedFieldsEarly: 22,
+  timedListpackEarly: 23,
+  timedFields: 24,
+  timedListpack: 25,
+  /**
+   * With the ids by which producers' repeated messages are recognized; and with entries that a consumer has given back.
+   */
+  stream4: 26,
+  stream5: 27,
+  /** Valkey's type 22: each field is followed by its deadline. */
+  valkeyTimedFields: 22 + 0x100,
+} as const;
+
+/** @param kind the number before a value; @param version of the format, since Valkey has numbers of its own */
+export function kindOf(kind: number, version: number): number {
+  return kind === 22 && version >= VALKEY_RDB_VERSION ? RDB.valkeyTimedFields : kind;
+}
+
+/** Each contains more about its groups than the one before. */
+export const STREAMS: readonly number[] = [RDB.stream, RDB.stream2, RDB.stream3, RDB.stream4, RDB.stream5];
+
+/** The size of the pieces of a list. */
+const PIECE_BYTES = 8192;
+/** How a piece is stored: as one element, or as a listpack of many. */
+const PLAIN = 1;
+export const PACKED = 2;
+
+export type Restored = { value: string } | Whole;
+
+// ---------------------------------------------------------------------- writing
+
+/** The payload of `DUMP`, in parts. */
+export function dumpValue(o: StoredKey, mostIntegers: number, now: number): Work<Buffer[]> {
+  const { deadlines } = o.state ?? { deadlines: null };
+  if (o.type === HASH && deadlines !== null) {
+    const shown = itemsShown(o.state!, HASH, now) ?? o.state!.itemsOf(HASH)!;
+    return framing((w) => writeTimedHash(w, shown, deadlines, hasOutgrown(o)), TIMED_RDB_VERSION);
+  }
+  return framing(function* (w) {
+    if (o.type === STRING) {
+      w.u8(RDB.string);
+      writeString(w, o.text());
+      return;
+    }
+    const items = o.state!.itemsOf(o.type)!;
+    const large = hasOutgrown(o);
+    if (o.type === LIST) yield* writeList(w, (add) => items.each(({ data }) => add(data)));
+    else if (o.type === SET) yield* writeSet(w, items, mostIntegers);
+    else if (o.type === ZSET) yield* writeSortedSet(w, items, large);
+    else if (o.type === HASH) yield* writeHash(w, items, large);
+    else {
+      w.u8(RDB.stream2);
+      writeStream(w, items);
+    }
+  });
+}
+
+export function dumpList(elements: readonly string[]): Buffer {
+  const each = (add: (element: string) => void) =>
+    inSlices(elements.length, (from, to) => {
+      for (let i = from; i < to; i++) add(elements[i]);
+    });
+  return Buffer.concat(atOnce(framing((w) => writeList(w, each))));
+}
+
+function* writeList(w: ByteWriter, each: (add: (element: string) => void) => Work<void>): Work<void> {
+  const pieces: ListpackWriter[] = [];
+  let count = 0;
+  let isPlain = false;
+  yield* each((element) => {
+    count++;
+    isPlain ||= isDisputed(element);
+    if (isPlain) return;
+    const last = pieces.at(-1);
+    const piece = last === undefined || last.bytes + element.length > PIECE_BYTES ? new ListpackWriter() : last;
+    if (piece !== last) pieces.push(piece);
+    piece.string(element);
+  });
+  if (isPlain) {
+    w.u8(RDB.list);
+    writeLength(w, count);
+    yield* each((element) => writeString(w, element));
+    return;
+  }
+  w.u8(RDB.quicklist2);
+  writeLength(w, pieces.length);
+  yield* inSlices(pieces.length, (from, to) => {
+    for (const piece of pieces.slice(from, to)) {
+      writeLength(w, PACKED);
+      writeString(w, piece.take());
+    }
+  });
+}
+
+function* writeSet(w: ByteWriter, items: Items, mostIntegers: number): Work<void> {
+  if (items.size <= mostIntegers) {
+    const numbers: bigint[] = [];
+    items.walk(0, 1, ({ field }) => {
+      const n = parseInt64(nameIn(field));
+      return n !== null && numbers.push(n);
+    });
+    if (numbers.length === items.size) {
+      w.u8(RDB.intset);
+      writeString(w, intsetOf(numbers));
+      return;
+    }
+  }
+  w.u8(RDB.set);
+  writeLength(w, items.size);
+  yield* items.each(({ field }) => writeString(w, nameIn(field)));
+}
+
+function* writeSortedSet(w: ByteWriter, items: Items, large: boolean): Work<void> {
+  const order = byScore(items);
+  const packed = large ? null : order.slice(0, order.size).flatMap(({ field, num }) => [nameIn(field), scoreText(num)]);
+  if (packed !== null && !packed.some(isDisputed)) {
+    w.u8(RDB.zsetListpack);
+    writeString(w, listpackOf(packed));
+    return;
+  }
+  w.u8(RDB.zset);
+  writeLength(w, order.size);
+  yield* order.each(({ field, num }) => {
+    writeString(w, nameIn(field));
+    w.f64(num);
+  });
+}
+
+function scoreText(score: number): string {
+  if (Number.isFinite(score)) return String(score);
+  return score > 0 ? 'inf' : '-inf';
+}
+
+function* writeHash(w: ByteWriter, items: Items, large: boolean): Work<void> {
+  const packed = large ? null : inOrderOfArrival(items).flatMap(({ field, data }) => [nameIn(field), data]);
+  if (packed !== null && !packed.some(isDisputed)) {
+    w.u8(RDB.hashListpack);
+    writeString(w, listpackOf(packed));
+    return;
+  }
+  w.u8(RDB.hash);
+  writeLength(w, items.size);
+  yield* items.each(({ field, data }) => {
+    writeString(w, nameIn(field));
+    writeString(w, data);
+  });
+}
+
+/** Deadlines are stored relative to the earliest one. 0 means none. */
+function* writeTimedHash(w: ByteWriter, items: Items, deadlines: Items, large: boolean): Work<void> {
+  const first = firstDue(deadlines);
+  w.u8(RDB.timedFields);
+  w.u32(first % 2 ** 32);
+  w.u32(Math.floor(first / 2 ** 32));
+  writeLength(w, items.size);
+  const write = ({ field, data }: Item) => {
+    const deadline = deadlines.get(timedField(field));
+    writeLength(w, deadline === null ? 0 : deadline.num - first + 1);
+    writeString(w, nameIn(field));
+    writeString(w, data);
+  };
+  if (large) yield* items.each(write);
+  else inOrderOfArrival(items).forEach(write);
+}
+
+// ---------------------------------------------------------------------- reading
+
+/** The value of a verified payload; null if it is damaged, or has an unknown type or encoding. */
+export function* readValue(payload: Buffer, place: Place): Work<Restored | null> {
+  const r = inside(payload, place.mostBytes);
+  try {
+    const value = yield* readTyped(r, kindOf(r.u8(), versionOf(payload)), place);
+    return r.done ? value : null;
+  } catch (error) {
+    if (error instanceof TruncatedError) return null;
+    throw error;
+  }
+}
+
+function* readTyped(r: ByteReader, kind: number, place: Place): Work<Restored> {
+  switch (kind) {
+    case RDB.string:
+      return { value: readString(r) };
+    case RDB.list:
+      return yield* listOf(readLength(r), () => [readString(r)], place);
+    case RDB.ziplist:
+      return yield* listOf(1, () => readZiplist(readString(r)), place);
+    case RDB.quicklist:
+      return yield* listOf(readLength(r), () => readZiplist(readString(r)), place);
+    case RDB.quicklist2:
+      return yield* listOf(readLength(r), () => readPiece(r), place);
+    case RDB.set:
+      return yield* setOf(readLength(r), () => readString(r));
+    case RDB.setListpack:
+      return yield* setOf(...oneByOne(readListpack(readString(r))));
+    case RDB.intset:
+      return yield* setOf(...oneByOne(readIntset(readString(r))));
+    case RDB.hash:
+      return yield* hashOf(2 * readLength(r), () => readString(r));
+    case RDB.hashZiplist:
+      return yield* hashOf(...oneByOne(readZiplist(readString(r))));
+    case RDB.hashListpack:
+      return yield* hashOf(...oneByOne(readListpack(readString(r))));
+    case RDB.timedFieldsEarly:
+    case RDB.timedFields:
+    case RDB.timedListpackEarly:
+    case RDB.timedListpack:
+    case RDB.valkeyTimedFields:
+      return yield* timedHashOf(readTimedFields(r, kind));
+    case RDB.scoresAsText:
+      return yield* sortedSetOf(readLength(r), () => [readString(r), readScoreText(r)]);
+    case RDB.zset:
+      return yield* sortedSetOf(readLength(r), () => [readString(r), r.f64()]);
+    case RDB.zsetZiplist:
+      return yield* sortedSetOf(...oneByOne(pairs(readZiplist(readString(r)))));
+    case RDB.zsetListpack:
+      return yield* sortedSetOf(...oneByOne(pairs(readListpack(readString(r)))));
+    case RDB.stream:
+    case RDB.stream2:
+    case RDB.stream3:
+    case RDB.stream4:
+    case RDB.stream5:
+      return whole(STREAM, readStream(r, STREAMS.indexOf(kind))(place));
+    default:
+      throw new TruncatedError();
+  }
+}
+
+/** The number of values, and a function that returns the next one. */
+type Reader<T> = [count: number, next: () => T];
+
+function oneByOne<T>(all: readonly T[]): Reader<T> {
+  let i = 0;
+  return [all.length, () => all[i++]];
+}
+
+function readTime(r: ByteReader): number {
+  return Number(r.buf.readBigUInt64LE(r.skip(8)));
+}
+
+const TIMED: readonly number[] = [
+  RDB.timedFieldsEarly,
+  RDB.timedFields,
+  RDB.timedListpackEarly,
+  RDB.timedListpack,
+  RDB.valkeyTimedFields,
+];
+
+/** Is this a hash whose fields have deadlines? */
+export const isTimed = (kind: number): boolean => TIMED.includes(kind);
+
+/** The fields of a hash, as names, values and deadlines in turn; 0 means no deadline. */
+export function readTimedFields(r: ByteReader, kind: number): string[] {
+  if (kind === RDB.timedListpack) readTime(r);
+  if (kind === RDB.timedListpack || kind === RDB.timedListpackEarly) return readListpack(readString(r));
+  const parts: string[] = [];
+  const from = kind === RDB.timedFields ? readTime(r) - 1 : 0;
+  for (let n = readLength(r); n > 0; n--) {
+    if (kind === RDB.valkeyTimedFields) {
+      parts.push(readString(r), readString(r));
+      // -1 for none
+      parts.push(String(Math.max(0, Number(r.buf.readBigInt64LE(r.skip(8))))));
+      continue;
+    }
+    const deadline = Number(readNumber(r));
+    parts.push(readString(r), readString(r), String(deadline === 0 ? 0 : deadline + from));
+  }
+  return parts;
+}
+
+function readPiece(r: ByteReader): string[] {
+  const how = readLength(r);
+  if (how !== PLAIN && how !== PACKED) throw new TruncatedError();
+  return how === PLAIN ? [readString(r)] : readListpack(readString(r));
+}
+
+type Scored = readonly [name: string, score: number];
+
+/** Reads a length and text. Special lengths stand for infinite numbers and NaN. */
+function readScoreText(r: ByteReader): number {
+  const n = r.u8();
+  if (n >= 253) return [Number.NaN, Infinity, -Infinity][n - 253];
+  return numberOf(r.rawStr(n));
+}
+
+function numberOf(text: string): number {
+  if (INFINITY.test(text)) return text.startsWith('-') ? -Infinity : Infinity;
+  return text === '' ? Number.NaN : Number(text);
+}
+
+function pairs(parts: readonly string[]): Scored[] {
+  const members: Scored[] = [];
+  for (let i = 0; i < parts.length; i += 2) members.push([parts[i], numberOf(parts[i + 1] ?? '')]);
+  return members;
+}
+
+// ---------------------------------------------------------------------- what has been read, as items
+
+/** Larger collections have left the compact encoding, by Redis's default limits. */
+const SMALL_ITEMS = 128;
+const SMALL_BYTES = 64;
+
+function whole(type: number, items: Whole['items'], large = false): Whole {
+  return { type, deadline: 0, large, items };
+}
+
+/** Reads items with names. None may occur twice. */
+function* named(type: number, count: number, next: () => Item, isSmall: IsSmall, most: number): Work<Whole> {
+  if (count === 0 || COLLECTIONS[type] === undefined) throw new TruncatedError();
+  const all = new Gathering(count);
+  let large = count > most;
+  yield* inSlices(count, (from, to) => {
+    for (let i = from; i < to; i++) {
+      const { field, data, num } = next();
+      if (!large && !isSmall(field, data)) large = true;
+      all.add({ field, data, num, aux: '' });
+    }
+  });
+  const items = yield* all.taking();
+  if (items === null) throw new TruncatedError();
+  return whole(type, items, large);
+}
+
+type IsSmall = (field: string, data: string) => boolean;
+
+const isShort: IsSmall = (field, data) => nameIn(field).length <= SMALL_BYTES && data.length <= SMALL_BYTES;
+
+/** @param next returns the elements of the next piece */
+function* listOf(pieces: number, next: () => string[], { actor, to: stamp }: Place): Work<Whole> {
+  const list = new ListWriter(actor, stamp);
+  yield* inSlices(pieces, (from, to) => {
+    for (let i = from; i < to; i++) for (const element of next()) list.add(element);
+  });
+  const items = list.take();
+  if (items.count === 0) throw new TruncatedError();
+  return whole(LIST, items);
+}
+
+function setOf(...[count, next]: Reader<string>): Work<Whole> {
+  const member = () => ({ field: fieldIn(SET, next()), data: '', num: 0 });
+  return named(SET, count, member, (field) => parseInt64(nameIn(field)) !== null, 4 * SMALL_ITEMS);
+}
+
+function sortedSetOf(...[count, next]: Reader<Scored>): Work<Whole> {
+  const member = () => {
+    const [name, num] = next();
+    if (Number.isNaN(num)) throw new TruncatedError();
+    return { field: fieldIn(ZSET, name), data: '', num };
+  };
+  return named(ZSET, count, member, isShort, SMALL_ITEMS);
+}
+
+function fieldIn(type: number, name: string): string {
+  return namedField(COLLECTIONS[type]?.kind ?? '', name);
+}
+
+function hashOf(...[parts, next]: Reader<string>): Work<Whole> {
+  if (parts % 2 === 1) throw new TruncatedError();
+  const count = parts / 2;
+  // small ones are shown in the order of this payload
+  let arrival = 0;
+  const field = () => ({ field: hashField(next()), data: next(), num: count > SMALL_ITEMS ? 0 : ++arrival });
+  return named(HASH, count, field, isShort, SMALL_ITEMS);
+}
+
+/** @param parts three for each field: its name, its value, and its deadline, 0 for none */
+function* timedHashOf(parts: string[]): Work<Whole> {
+  const plain: string[] = [];
+  const timed: Item[] = [];
+  for (let i = 0; i < parts.length; i += 3) {
+    const num = Number(parts[i + 2]);
+    if (!(num >= 0 && num <= MOST_TIMED_MS)) throw new TruncatedError();
+    plain.push(parts[i], parts[i + 1]);
+    if (num > 0) timed.push({ field: timedField(hashField(parts[i])), data: '', num });
+  }
+  return { ...(yield* hashOf(...oneByOne(plain))), timed };
+}

@@ -1,0 +1,147 @@
+/**
+ * What operators see of commands: MONITOR, the statistics, the slow log and the latency monitor.
+ *
+ * A command that runs at another node is seen at its client's node, as the client has sent it. So are commands that
+ * become another one (EXEC, EVAL), together with their parts.
+ */
+import type { CommandContext } from '../../commands/core/command.ts';
+import type { Command } from '../../commands/core/table.ts';
+import { BODY, execAsSent, partsOf } from '../../commands/scripting/transactions.ts';
+import { Argv } from '../../resp/argv.ts';
+import type { Client, Hole } from '../../session/client.ts';
+import { formatMonitorLine } from '../../session/monitor.ts';
+import type { CommandStat } from '../../session/stats.ts';
+import type { Output } from './output.ts';
+
+/** A command with more arguments than this may take long, whatever it does. */
+const MANY_ARGUMENTS = 16;
+
+export class Observation {
+  private readonly context: CommandContext;
+  private readonly output: Output;
+  /** The lines that the present command gives to monitors. */
+  private readonly lines: string[] = [];
+  /** The tick of the last command. The first of each tick is timed, so under low load all are. */
+  private tick = 0;
+
+  constructor(context: CommandContext, output: Output) {
+    this.context = context;
+    this.output = output;
+    output.onAnswered = (hole, reply) => this.answered(hole, reply);
+  }
+
+  // ------------------------------------------------------------------ what is counted
+
+  /**
+   * Must this call be timed? Of brief commands only a sample is, as reading the clock takes a good part of their time.
+   */
+  isTimed(client: Client, { brief, stat }: Command, argv: Argv): boolean {
+    const { sla, stats } = this.context.server;
+    const isFirst = sla.at !== this.tick;
+    this.tick = sla.at;
+    if (!brief || argv.argc > MANY_ARGUMENTS || stats.timeAll) return true;
+    return client.id !== 0 && (isFirst || stat.calls >= stat.due);
+  }
+
+  /** A command that began at this time is over. */
+  took(client: Client, command: Command, argv: Argv, started: number): void {
+    const { clock, stats } = this.context.server;
+    const ms = Math.max(0, clock.monotonic() - started + client.extraMs);
+    client.extraMs = 0;
+    if (client.standsFor !== null) {
+      client.standsFor.extraMs += ms;
+      return;
+    }
+    // the node that has sent it for its client counts it; but what has kept this node busy must be visible here
+    if (client.id !== 0) stats.called(command.stat, ms * 1000);
+    stats.latency(command.stat.event, ms);
+    if (!command.skipSlowlog && stats.isSlow(ms * 1000)) stats.slow(ms * 1000, withoutSecrets(command, argv), client);
+  }
+
+  /** Another node has run a client's command. It took as long as the client has waited. */
+  private answered(hole: Hole, reply: Buffer): void {
+    const { clock, stats } = this.context.server;
+    const stat = hole.stat!;
+    this.countError(stat, reply, 0, reply.length);
+    if (stat.calls < stat.due && hole.parts === null) {
+      stat.calls++;
+      return;
+    }
+    const usec = (clock.monotonic() - hole.at) * 1000;
+    stats.called(stat, usec);
+    for (const part of hole.parts ?? []) stats.called(part, usec / hole.parts!.length);
+  }
+
+  /** Counts an error reply to a command that ran for a client without being the client's own. */
+  countError(stat: CommandStat, buf: Buffer, start: number, end: number): void {
+    if (end === start || buf[start] !== 45) return;
+    stat.failed++;
+    this.context.server.stats.errorReply(buf.latin1Slice(start, Math.min(end, start + 64)).trimEnd());
+  }
+
+  // ------------------------------------------------------------------ what monitors are shown
+
+  /** A client's command has run. */
+  ran(client: Client, command: Command, argv: Argv): void {
+    this.show(client, command, argv);
+    this.feed(client);
+  }
+
+  /** A client has sent a command that becomes another one. */
+  sent(client: Client, argv: Argv): void {
+    this.lines.push(formatMonitorLine(this.context.now, client, argv));
+    this.feed(client);
+  }
+
+  /** A client's command runs at another node. @param hole where its reply will be */
+  sentAway(hole: Hole, client: Client, command: Command, argv: Argv): void {
+    const { server, table } = this.context;
+    const parts = command.spec.name === BODY ? partsOf(argv).map(([, part]) => part) : null;
+    hole.stat = command.stat;
+    if (parts !== null) hole.parts = parts.map((part) => table.resolve(part)!.stat);
+    if (server.monitors.size === 0) return;
+    for (const part of parts ?? []) {
+      const one = table.resolve(part)!;
+      this.showScript(client, one, part);
+      this.show(client, one, part);
+    }
+    this.ran(client, command, argv);
+  }
+
+  /**
+   * A command, or a part of one: monitors see it with the whole. @param from where it comes from, if that is not the
+   * client
+   */
+  show(client: Client, command: Command, argv: Argv, from?: string): void {
+    const isExec = command.spec.name === BODY;
+    if (!isExec && command.skipMonitor) return;
+    const shown = isExec ? execAsSent(argv) : withoutSecrets(command, argv);
+    this.lines.push(formatMonitorLine(this.context.now, client, shown, from));
+  }
+
+  /** A script within a transaction. Scripts that are commands of their own have been shown as they were sent. */
+  showScript(client: Client, { spec }: Command, argv: Argv): void {
+    if (spec.becomes === undefined && spec.asSent === undefined) return;
+    const { context } = this;
+    this.lines.push(formatMonitorLine(context.now, client, spec.asSent?.(context, argv) ?? argv));
+  }
+
+  /** The present command begins again. */
+  forget(): void {
+    this.lines.length = 0;
+  }
+
+  private feed(client: Client): void {
+    for (const line of this.lines.splice(0))
+      for (const monitor of this.context.server.monitors)
+        if (monitor !== client) this.output.select(monitor).simple(line);
+    this.output.select(client);
+  }
+}
+
+/** A command without its secrets. */
+function withoutSecrets(command: Command, argv: Argv): Argv {
+  const { secret } = command.spec;
+  if (secret === undefined) return argv;
+  return Argv.from(argv.strings().map((word, i) => (i > 0 && secret(argv, i) ? '(redacted)' : word)));
+}

@@ -1,0 +1,54 @@
+/** Error replies of the present command, which are counted for INFO. */
+import { ReplyError } from '../../base/errors.ts';
+import type { Command } from '../../commands/core/table.ts';
+import { abandonTransaction, BODY } from '../../commands/scripting/transactions.ts';
+import type { Log } from '../../ports/log.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import type { Client } from '../../session/client.ts';
+import type { Stats } from '../../session/stats.ts';
+
+export class ErrorReplies {
+  private readonly stats: Stats;
+  private readonly log: Log;
+
+  constructor(stats: Stats, log: Log) {
+    this.stats = stats;
+    this.log = log;
+  }
+
+  /** The command may not run. A refused EXEC ends its transaction. */
+  refused(client: Client, command: Command, out: ReplyWriter, why: string): void {
+    const isExec = command.spec.name === 'exec' || command.spec.name === BODY;
+    const message = isExec ? abandonTransaction(client, why) : why;
+    if (client.id !== 0) {
+      command.stat.rejected++;
+      this.stats.errorReply(message);
+    }
+    out.error(message);
+  }
+
+  /** The command has failed. @param command null if it does not exist */
+  failed(client: Client, command: Command | null, out: ReplyWriter, message: string): void {
+    // the node that has sent it for its client counts it
+    if (client.id !== 0) {
+      if (command !== null) command.stat.failed++;
+      this.stats.errorReply(message);
+    }
+    out.error(message);
+  }
+
+  /** The handler has thrown. The error replaces the reply, which began at `before`. */
+  threw(client: Client, command: Command, out: ReplyWriter, before: number, error: unknown): void {
+    out.pos = before;
+    if (error instanceof ReplyError) {
+      this.failed(client, command, out, error.message);
+      return;
+    }
+    const message = error instanceof Error ? error.message : String(error);
+    this.log.error(
+      { command: command.fullName, error: error instanceof Error ? error.stack : message },
+      'a command failed',
+    );
+    this.failed(client, command, out, `ERR internal error: ${message}`);
+  }
+}

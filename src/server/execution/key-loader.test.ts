@@ -1,0 +1,84 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { CommandTable } from '../../commands/core/table.ts';
+import { COMMANDS } from '../../commands/index.ts';
+import { Argv } from '../../resp/argv.ts';
+import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import { Missing } from './key-loader.ts';
+import type { Runner } from './runner.ts';
+
+const table = new CommandTable(COMMANDS);
+
+/** Keys that are read for those of `behind`, a line each, when the command before them has missed one. */
+function readFor(...behind: string[]): string[] {
+  const loads: string[][] = [];
+  const load = (places: KeyPlace[]) => {
+    loads.push(places.map((p) => p.key));
+    return Promise.resolve();
+  };
+  const runner = {
+    table,
+    keys: {
+      missing: { db: null, key: 'k', slot: 0 },
+      alsoMissing: [],
+      isResident: (_: unknown, key: string) => key === 'here',
+    },
+    store: { residency: { load } },
+    dbOf: () => null,
+  };
+  const missing = new Missing(runner as unknown as Runner);
+  void missing.fetch(table.command('get')!, Argv.from(['GET', 'k']));
+  assert.deepEqual(loads.shift(), ['k', 'k']);
+  const input = Buffer.from(behind.map((line) => `${line}\r\n`).join(''));
+  missing.fetchBehind(input, 0, input.length);
+  return loads.flat();
+}
+
+test('keys of the commands behind one that waits are read along', () => {
+  assert.deepEqual(readFor('GET a', 'MGET b here c', 'PING', 'SET d 1'), ['a', 'b', 'c', 'd']);
+  assert.deepEqual(readFor('GET a', 'SELECT 1', 'GET b'), ['a']);
+});
+
+test('whatever is sent behind it, nothing comes of it but reading', () => {
+  const words = [
+    '',
+    ' 9007199254740991',
+    ' 9007199254740991 9007199254740991',
+    ' -1 -1 -1',
+    ' x 9007199254740991 y',
+    ' x y store',
+  ];
+  for (const { name } of COMMANDS) for (const more of words) assert.ok(readFor(name + more).length < 10, name + more);
+});
+
+test('an MGET of more than fits is refused when that is known, and not when all of it is in memory', async () => {
+  const MB = 2 ** 20;
+  let loaded = 0;
+  const runner = {
+    table,
+    keys: {
+      missing: { db: null, key: 'k0', slot: 0 },
+      alsoMissing: [],
+      isResident: () => false,
+      shard: () => ({ record: () => 1 }),
+      packed: { valueBytes: () => MB },
+    },
+    store: {
+      residency: {
+        limit: 1000 * MB,
+        load: async (places: KeyPlace[]) => {
+          loaded += places.length;
+        },
+      },
+    },
+    output: { w: { limit: 256 * MB } },
+    dbOf: () => null,
+  };
+  const names = Array.from({ length: 5000 }, (_, i) => `k${i}`);
+  const fetch = (name: string) =>
+    new Missing(runner as unknown as Runner).fetch(table.command(name)!, Argv.from([name, ...names]));
+  await assert.rejects(fetch('mget'), { message: /^ERR the keys of this command hold more than the 256 MB/ });
+  assert.ok(loaded < 400, `${loaded} were read`);
+  await fetch('del');
+  assert.ok(loaded > 5000);
+});

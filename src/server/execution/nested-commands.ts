@@ -1,0 +1,130 @@
+/** Commands that run as parts of another one: those of a transaction, and those that a script calls. */
+import { ReplyError, writesTooMuch } from '../../base/errors.ts';
+import { type CommandContext, RunAgain } from '../../commands/core/command.ts';
+import type { Command } from '../../commands/core/table.ts';
+import type { Random } from '../../ports/clock.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import type { Server } from '../../session/server-context.ts';
+import { MISS } from '../../store/memory/keyspace.ts';
+import type { Observation } from './command-stats.ts';
+import type { ErrorReplies } from './error-replies.ts';
+import type { Runner } from './runner.ts';
+import type { Reply } from './suspension.ts';
+import type { TrackedReads } from './tracked-reads.ts';
+
+/** The present command, whose arguments, database and reply its parts use in turn. */
+export interface Whole extends CommandContext, Runner {
+  /** Scripts have random numbers of their own. */
+  readonly server: Server & { random: Random };
+  isScripted: boolean;
+  /** The arguments of the whole command, while one of its parts runs. */
+  parent: Argv | null;
+  /** What will write the part's reply, if that comes later. */
+  deferred: Promise<Reply> | null;
+}
+
+export class Parts {
+  private readonly whole: Whole;
+  private readonly errors: ErrorReplies;
+  private readonly observation: Observation;
+  private readonly trackedReads: TrackedReads;
+
+  constructor(whole: Whole, errors: ErrorReplies, observation: Observation, trackedReads: TrackedReads) {
+    this.whole = whole;
+    this.errors = errors;
+    this.observation = observation;
+    this.trackedReads = trackedReads;
+  }
+
+  /** Runs a script's call. Returns what will write its reply, if that comes later. */
+  call(db: number, command: Command, part: Argv, random: Random): Promise<Reply> | null {
+    const c = this.whole;
+    const { argv, db: ownDb, parent, server } = c;
+    const usual = server.random;
+    if (c.client.tracking !== null) this.trackedReads.part(c.client, part, c.whole, argv);
+    c.parent = c.whole;
+    server.random = random;
+    c.isScripted = true;
+    try {
+      this.run(db, command, part, 'lua');
+    } finally {
+      c.argv = argv;
+      c.db = ownDb;
+      server.random = usual;
+      c.parent = parent;
+      c.isScripted = false;
+    }
+    const { deferred } = c;
+    c.deferred = null;
+    return deferred;
+  }
+
+  private run(db: number, command: Command, part: Argv, from?: string): void {
+    const c = this.whole;
+    const { client, out } = c;
+    c.argv = part;
+    c.db = c.keys.names[db];
+    const before = out.pos;
+    const isTimed = this.observation.isTimed(client, command, part);
+    const started = isTimed ? c.clock.monotonic() : 0;
+    const isSeen = c.server.monitors.size > 0 && client.id !== 0;
+    // before the commands that it calls
+    if (isSeen) this.observation.showScript(client, command, part);
+    try {
+      command.handler(c);
+    } catch (error) {
+      if (error === MISS || error instanceof RunAgain) throw error;
+      this.errors.threw(client, command, out, before, error);
+    }
+    if (isSeen) this.observation.show(client, command, part, from);
+    if (c.deferred !== null) return;
+    if (isTimed) this.observation.took(client, command, part, started);
+    else if (client.id !== 0) command.stat.calls++;
+  }
+
+  /** Runs a transaction's commands. Their replies follow one another. */
+  all(parts: readonly (readonly [db: number, argv: Argv])[], mostBytes: number): void {
+    const c = this.whole;
+    const { argv, client, db, out, replyStart } = c;
+    const { journal, whole } = c.keys;
+    const { done } = whole;
+    const began = journal.w.pos;
+    c.parent = argv;
+    // later replies are put in their places then
+    const pieces: Buffer[] = [];
+    const late: Promise<Reply>[] = [];
+    try {
+      for (const [number, part] of parts) {
+        if (client.tracking !== null) this.trackedReads.part(client, part, argv);
+        const command = c.table.resolve(part)!;
+        this.run(number, command, part);
+        if (journal.w.pos - began > mostBytes && whole.done === done) throw writesTooMuch(mostBytes);
+        if (c.deferred === null) continue;
+        pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
+        const started = c.clock.monotonic();
+        const own = part.copy();
+        late.push(
+          c.deferred
+            .catch((error) => (w: ReplyWriter) => w.error(error instanceof ReplyError ? error.message : `ERR ${error}`))
+            .finally(() => this.observation.took(client, command, own, started)),
+        );
+        c.deferred = null;
+        out.pos = replyStart;
+      }
+    } finally {
+      c.argv = argv;
+      c.db = db;
+      c.parent = null;
+    }
+    if (late.length === 0) return;
+    pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
+    out.pos = replyStart;
+    c.deferred = Promise.all(late).then((writers) => (w) => {
+      pieces.forEach((bytes, i) => {
+        w.rawBytes(bytes);
+        writers[i]?.(w);
+      });
+    });
+  }
+}

@@ -1,0 +1,153 @@
+/**
+ * Clients that wait for their command: it needs keys from disk, must run again, or has begun something asynchronous.
+ * What they send meanwhile is kept.
+ */
+import { ReplyError } from '../../base/errors.ts';
+import type { CommandContext } from '../../commands/core/command.ts';
+import type { Command } from '../../commands/core/table.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import type { Client } from '../../session/client.ts';
+import type { Sla } from '../../session/sla.ts';
+import type { Observation } from './command-stats.ts';
+import type { ErrorReplies } from './error-replies.ts';
+import { VirtualClient } from './internal-client.ts';
+import type { Missing } from './key-loader.ts';
+import type { Runner } from './runner.ts';
+
+/** What writes a reply, when its time has come. */
+export type Reply = (out: ReplyWriter) => void;
+
+interface Executor extends Runner, CommandContext {
+  execute(client: Client, argv: Argv): void;
+}
+
+export class Waiting {
+  /** Called for a client that no longer waits. */
+  onFree: (client: Client) => void = () => {};
+  private readonly executor: Executor;
+  private readonly missing: Missing;
+  private readonly errors: ErrorReplies;
+  private readonly observation: Observation;
+  private readonly sla: Sla;
+
+  constructor(executor: Executor, missing: Missing, errors: ErrorReplies, observation: Observation) {
+    this.executor = executor;
+    this.missing = missing;
+    this.errors = errors;
+    this.observation = observation;
+    this.sla = executor.server.sla;
+  }
+
+  suspend(client: Client, argv: Argv): void {
+    client.waiting = true;
+    client.beginsAnew = false;
+    if (client.waitingAt === 0) client.waitingAt = this.sla.now();
+    client.waitingArgv = argv.copy();
+  }
+
+  retry(client: Client): void {
+    const { executor } = this;
+    const argv = client.waitingArgv;
+    client.waiting = false;
+    client.waitingArgv = null;
+    if (client.closed || argv === null) return;
+    executor.beginTick();
+    client.commands--;
+    executor.server.stats.commands--;
+    executor.execute(client, argv);
+    if (!client.waiting) this.goOn(client);
+  }
+
+  private goOn(client: Client): void {
+    client.ahead = null;
+    if (client.closed) return;
+    if (client.waitingAt > 0) {
+      this.sla.filled(client.waitingAt);
+      client.waitingAt = 0;
+    }
+    this.onFree(client);
+  }
+
+  /** @param command null if it is not known which one has failed */
+  fail(client: Client, command: Command | null, message: string): void {
+    client.waiting = false;
+    client.waitingArgv = null;
+    if (client.closed) return;
+    this.executor.beginTick();
+    this.errors.failed(client, command, this.executor.output.select(client), message);
+    client.commandOver();
+    this.goOn(client);
+  }
+
+  /** The present command has to begin again. */
+  runAgain(client: Client, argv: Argv, after: Promise<unknown> | null): void {
+    this.takeBack();
+    this.observation.forget();
+    this.suspend(client, argv);
+    client.beginsAnew = true;
+    const retry = () => this.retry(client);
+    Promise.resolve(after).then(retry, retry);
+  }
+
+  /** The command needs keys from disk: loads all that it names, and runs it again. */
+  fetchAndRetry(client: Client, command: Command, argv: Argv): void {
+    this.takeBack();
+    // it has begun in time, however long it takes: if it were sent again, that would take as long
+    if (this.executor.keys.missing!.ahead !== undefined && client instanceof VirtualClient) client.deadline = 0;
+    this.suspend(client, argv);
+    this.missing.fetch(command, argv).then(
+      () => this.retry(client),
+      (error) => {
+        if (error instanceof ReplyError) {
+          this.fail(client, command, error.message);
+          return;
+        }
+        if (!client.closed) this.executor.log.error({ error: String(error) }, 'a key could not be read');
+        this.fail(client, command, 'IOERR the key could not be read from disk; see the server log');
+      },
+    );
+  }
+
+  /** Undoes what the present command has written. Keys that were removed because of their deadlines stay removed. */
+  private takeBack(): void {
+    const { keys } = this.executor;
+    keys.undo.takeBack();
+    keys.onOwn?.();
+  }
+
+  /**
+   * The present command's reply comes later.
+   * @param started when the command began; null for one that only waits for something to arrive, which does not count
+   *   as its time
+   */
+  reply(later: Promise<Reply>, client: Client, command: Command, argv: Argv, started: number | null): void {
+    const { errors, executor, observation } = this;
+    const own = argv.copy();
+    client.waiting = true;
+    client.waitingArgv = null;
+    const settle = (reply: Reply) => {
+      observation.took(client, command, own, started ?? executor.clock.monotonic());
+      client.waiting = false;
+      if (client.closed) return;
+      executor.beginTick();
+      const out = executor.output.select(client);
+      executor.client = client;
+      const before = out.pos;
+      try {
+        reply(out);
+      } catch (error) {
+        errors.threw(client, command, out, before, error);
+      }
+      // the node that has run it has counted the rest
+      if (started === null) observation.countError(command.stat, out.buf, before, out.pos);
+      client.commandOver();
+      this.goOn(client);
+    };
+    later.then(settle, (error) =>
+      settle((out) => {
+        errors.threw(client, command, out, out.pos, error);
+      }),
+    );
+  }
+}

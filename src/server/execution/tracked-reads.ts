@@ -1,0 +1,79 @@
+/**
+ * Which keys a client that caches is about to read, and whether it keeps them (`session/tracking`). That depends on the
+ * command, and on what `CLIENT CACHING` has said about it.
+ */
+import type { Command, CommandTable } from '../../commands/core/table.ts';
+import { BODY, partsOf } from '../../commands/scripting/transactions.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { Client } from '../../session/client.ts';
+import type { Server } from '../../session/server-context.ts';
+
+export class TrackedReads {
+  private readonly server: Server;
+  private readonly table: CommandTable;
+
+  constructor(server: Server, table: CommandTable) {
+    this.server = server;
+    this.table = table;
+  }
+
+  /** A client is about to run a command that does not write. */
+  command(client: Client, command: Command, argv: Argv): void {
+    const tracking = client.tracking!;
+    tracking.cachesAll = command.spec.name === 'multi' && tracking.cachingOf === client.commands;
+    if (keeps(client, command)) this.remember(client, command, argv);
+  }
+
+  /**
+   * The same for a part of a transaction; or for a script's command, where all keys count that the script has named.
+   */
+  part(client: Client, part: Argv, whole: Argv, script: Argv | null = null): void {
+    const command = this.table.resolve(part)!;
+    const tracking = client.tracking!;
+    if (tracking.cachesAll && whole.lower(0) === BODY) {
+      tracking.cachesAll = false;
+      tracking.cachingOf = client.commands;
+    }
+    if (!keeps(client, command)) return;
+    this.remember(client, command, part);
+    if (script !== null) this.remember(client, this.table.find(script)!, script);
+  }
+
+  /** Another client or node runs it for this client. What a script reads there is not known here. */
+  elsewhere(client: Client, command: Command, argv: Argv): void {
+    if (!command.write) {
+      this.command(client, command, argv);
+      return;
+    }
+    if (command.spec.name !== BODY) {
+      this.writes(client, command, argv);
+      return;
+    }
+    for (const [, part] of partsOf(argv)) {
+      const one = this.table.resolve(part)!;
+      this.part(client, part, argv);
+      // a script may use any key of the transaction
+      if (one.internal) this.writes(client, command, argv);
+      else if (one.write) this.writes(client, one, part);
+    }
+  }
+
+  private writes(client: Client, command: Command, argv: Argv): void {
+    if (command.internal && client.tracking!.prefixes === null) this.remember(client, command, argv);
+    this.server.tracking.writesElsewhere(client, this.keysOf(command, argv));
+  }
+
+  private remember(client: Client, command: Command, argv: Argv): void {
+    this.server.tracking.remember(client, this.keysOf(command, argv));
+  }
+
+  private keysOf(command: Command, argv: Argv): string[] {
+    return (this.table.keyPositions(command.spec, argv) ?? []).map((i) => argv.str(i));
+  }
+}
+
+function keeps({ tracking, commands }: Client, { keyed, spec }: Command): boolean {
+  if (tracking!.prefixes !== null || !keyed || !spec.flags.includes('readonly')) return false;
+  const given = tracking!.cachingOf === commands;
+  return tracking!.optIn ? given : !(tracking!.optOut && given);
+}

@@ -1,0 +1,72 @@
+/**
+ * Forwarded commands that have come back: they were withdrawn, or their node has not begun them.
+ *
+ * They wait until nothing of their connection is at another node, and are then sent again in order. Those whose keys
+ * now have several coordinators are sent alone, since nothing else keeps them in order.
+ */
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Client } from '../../session/client.ts';
+
+interface Command {
+  /** Counts the commands as their connections have sent them. */
+  readonly order: number;
+  readonly connection: Client | null;
+}
+
+export class Returned<C extends Command> {
+  private readonly cluster: Cluster;
+  /** Sends a command again. */
+  private readonly release: (command: C) => void;
+  /** Do several nodes coordinate its keys? */
+  private readonly isSpread: (command: C) => boolean;
+  private readonly byConnection = new Map<Client, C[]>();
+  /** Connections whose commands are being sent at the moment. */
+  private readonly busy = new Set<Client>();
+
+  constructor(cluster: Cluster, release: (command: C) => void, isSpread: (command: C) => boolean) {
+    this.cluster = cluster;
+    this.release = release;
+    this.isSpread = isSpread;
+  }
+
+  get size(): number {
+    let n = 0;
+    if (this.byConnection.size > 0) for (const list of this.byConnection.values()) n += list.length;
+    return n;
+  }
+
+  /** Has a command come back that its connection has sent before this one? */
+  hasEarlier({ order, connection }: C): boolean {
+    return connection !== null && (this.byConnection.get(connection)?.some((x) => x.order < order) ?? false);
+  }
+
+  add(command: C, connection: Client): void {
+    connection.underWay.barrier = true;
+    const list = this.byConnection.get(connection);
+    if (list === undefined) this.byConnection.set(connection, [command]);
+    else list.push(command);
+    this.goOn(connection);
+  }
+
+  /** This node may have begun to serve. */
+  goOnAll(): void {
+    for (const connection of [...this.byConnection.keys()]) this.goOn(connection);
+  }
+
+  /** Something of the connection has been answered, or has come back. */
+  goOn(connection: Client): void {
+    // until this node serves, it does not know who coordinates
+    if (connection.underWay.away > 0 || this.busy.has(connection) || this.cluster.isWaiting) return;
+    const all = this.byConnection.get(connection)?.sort((a, b) => a.order - b.order);
+    if (all === undefined) return;
+    this.byConnection.delete(connection);
+    connection.underWay.turn++;
+    const spread = all.findIndex(this.isSpread);
+    const now = spread < 0 ? all.length : Math.max(1, spread);
+    if (now < all.length) this.byConnection.set(connection, all.slice(now));
+    this.busy.add(connection);
+    for (const command of all.slice(0, now)) this.release(command);
+    this.busy.delete(connection);
+    this.goOn(connection);
+  }
+}

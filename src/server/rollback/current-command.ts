@@ -1,0 +1,52 @@
+/**
+ * What a cluster knows of the present command, from when it may run until it has. There is one object for all commands,
+ * since they run one at a time, so nothing is allocated per command.
+ */
+
+import type { Route, Routes } from '../../cluster/replication/routes.ts';
+import type { Group } from '../../cluster/replication/ticket.ts';
+
+/** Messages and notifications that are sent when a command's writes stand, in their order. */
+export type Effects = readonly (() => void)[];
+
+export class Call {
+  /** The partition of its only key; negative if it has several. */
+  partition = -1;
+  slot = 0;
+  route: Route | null = null;
+  /** The routes for its keys (`cluster/replication/majority-keys`). */
+  routes: Routes;
+  private readonly usual: Routes;
+  /** It reads as a replica and not as the coordinator. */
+  foreign = false;
+  /** What it reads is compared with other replicas. */
+  compares = true;
+  /** It writes, and replicas may refuse that. */
+  firm = false;
+  /** Its write is dropped unless another node takes it: it was forwarded, or has a minimum. */
+  needsCopy = false;
+  /**
+   * The nodes that must take its write, if the command says so itself; and after how many ms the copies that there are
+   * must do, 0 for no limit.
+   */
+  group: Group | null = null;
+  timeoutMs = 0;
+  /** What others may notice of it; null for nothing, or if its operation has it. */
+  effects: Effects | null = null;
+
+  constructor(usual: Routes) {
+    this.routes = this.usual = usual;
+  }
+
+  /** Another command begins. */
+  begin(): void {
+    this.routes = this.usual;
+    this.needsCopy = false;
+    this.partition = -1;
+    this.foreign = false;
+    this.compares = true;
+    this.firm = false;
+    this.group = null;
+    this.timeoutMs = 0;
+  }
+}

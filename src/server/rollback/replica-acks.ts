@@ -1,0 +1,460 @@
+/**
+ * What the replicas say about a tick's operations, and what happens to the replies that wait for them.
+ *
+ * - Enough have taken it: the reply goes out (`Output.releaseReady`).
+ * - Too few are left: an error goes out instead.
+ * - One had news: it is merged. If the reply was based on less, it is taken back before it goes out, its writes are
+ *   undone, and the command runs again with those that depend on it (`dependents`), in their order.
+ * - Too many have refused a firm write: the same, once it is known what they had seen.
+ * - Nobody has taken a forwarded write, or one with a minimum: it is dropped. Its origin may have withdrawn it
+ *   (`server/forwarding/withdrawal`), and the other side of a cut may have a majority.
+ *
+ * A reply that has gone out is never touched: later news is merged and no more. For the same reason a write that enough
+ * replicas have taken is not undone because of later news, since others may have built on it. `undo-commands` takes
+ * writes back.
+ */
+
+import { NO_HOMES_TO_READ } from '../../base/errors.ts';
+import { breaks } from '../../base/planted-bugs.ts';
+import { Context } from '../../causality/context.ts';
+import type { Peer } from '../../cluster/bus/peers.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import { nameOf } from '../../cluster/leases/lock-table.ts';
+import type { Lacking } from '../../cluster/replication/delta.ts';
+import type { Group, Refusal, Ticket } from '../../cluster/replication/ticket.ts';
+import { isTaken, verdict } from '../../cluster/replication/write-quorum.ts';
+import type { Log } from '../../ports/log.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { Hole } from '../../session/client.ts';
+import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { Store } from '../../store/store.ts';
+import type { Told } from '../../store/write/replica-check.ts';
+import { type Sink, VirtualClient, type VirtualClients } from '../execution/internal-client.ts';
+import type { Output } from '../execution/output.ts';
+import type { Runner } from '../execution/runner.ts';
+import { DROPPED, MAY_BE_DONE, OVERTAKEN } from '../forwarding/forward-frame.ts';
+import type { Turns } from '../forwarding/receiver-order.ts';
+import { Dependents } from './dependents.ts';
+import { argumentsOf, groupsOf, type Operation, type Operations, operationsOf } from './operations.ts';
+import { Reruns } from './reruns.ts';
+import type { Taken, Undoing } from './undo-commands.ts';
+
+/** After this many rounds of news and running again the client is told to try again itself. */
+const MAX_RERUNS = 8;
+/** Keys of erased writes wait for the disk no longer than this, in ms. */
+const SYNC_MS = 2000;
+
+const TRY_AGAIN = Buffer.from(
+  '-TRYAGAIN other writes to the key came between, again and again; nothing was changed\r\n',
+  'latin1',
+);
+const NO_REPLICAS_TO_READ = Buffer.from(`-${NO_HOMES_TO_READ.message}\r\n`, 'latin1');
+const NO_REPLICAS = Buffer.from(
+  '-NOREPLICAS not enough replicas took the write in time; it may still show up\r\n',
+  'latin1',
+);
+
+/** Operations that are undone together, when the replicas have answered. */
+interface Settling {
+  readonly runs: Taken[];
+  /** Their keys by name, each with a replica that has refused a write to it, if any. */
+  readonly keys: Map<string, { place: KeyPlace; peer: Peer | null }>;
+  /** Resolves when they are undone; and when that is on disk too. */
+  undone: Promise<unknown>;
+  done: Promise<void>;
+}
+
+type Ordered = Pick<Taken, 'ticket' | 'op'>;
+const byOrder = (a: Ordered, b: Ordered) => a.ticket.n - b.ticket.n || a.op.n - b.op.n;
+
+export class Verdicts {
+  /** Commands that ran again; and that could not, because another node may have their writes. */
+  readonly stats = { reruns: 0, inDoubt: 0 };
+  private readonly turns: Turns;
+  private readonly cluster: Cluster;
+  private readonly store: Store;
+  private readonly output: Output;
+  private readonly log: Log;
+  private readonly operations: Operations;
+  private readonly undoing: Undoing;
+  private readonly virtuals: VirtualClients;
+  /** By the names of their keys. */
+  private readonly settling = new Map<string, Settling>();
+  readonly second = new Reruns();
+
+  constructor(runner: Runner, cluster: Cluster, operations: Operations, undoing: Undoing, turns: Turns) {
+    const { store, output, log, virtuals } = runner;
+    this.turns = turns;
+    store.journal.whenDecided = () => this.whenDecided();
+    this.cluster = cluster;
+    this.store = store;
+    this.output = output;
+    this.log = log;
+    this.operations = operations;
+    this.undoing = undoing;
+    this.virtuals = virtuals;
+  }
+
+  /**
+   * Publishes what its commands do for others, before the replies go out: a client that has its reply may publish the
+   * next message.
+   */
+  happens(ticket: Ticket): void {
+    for (const op of operationsOf(ticket)) {
+      if (op === undefined) continue;
+      // what is taken back is published when it has run again
+      if (!op.replaced) for (const run of op.effects ?? []) run();
+      op.effects = null;
+    }
+  }
+
+  /** Enough replicas have taken everything in the ticket, or what there is must do: its replies go out. */
+  done(ticket: Ticket): void {
+    this.output.releaseReady();
+    this.operations.recycle(ticket);
+  }
+
+  /** Takes back writes that need a copy and have none, and whatever has seen a write that is taken back. */
+  ends(ticket: Ticket, isShort: boolean): void {
+    if (this.settling.size === 0 && !(isShort && ticket.mayDrop)) return;
+    for (const op of operationsOf(ticket)) {
+      if (op === undefined || op.replaced || !op.again || op.foreign) continue;
+      const isAlone = isShort && op.needsCopy && !isTaken(ticket, op.n, groupsOf(op));
+      if (!(isAlone && !breaks.standsAlone) && !this.followsTakenBack(ticket, op)) continue;
+      const run = this.taken(ticket, op);
+      if (run !== null) this.settle(this.takeWith([run]));
+    }
+  }
+
+  /** One that came before all of them stands: replicas may have taken it, and others may have built on it. */
+  private followsTakenBack(ticket: Ticket, op: Operation): boolean {
+    const places = this.placesOf(ticket, op);
+    const runs = [...new Set(places.map((place) => this.settling.get(nameOf(place))))].flatMap((x) => x?.runs ?? []);
+    return new Dependents(runs.filter((run) => byOrder(run, { ticket, op }) < 0)).includes(op, places);
+  }
+
+  /** See `Journal.whenDecided`. */
+  private whenDecided(): Promise<boolean> | null {
+    const { replicator, undecided } = this.cluster;
+    const last = [...replicator.unanswered(), replicator.open].findLast((t) => t?.mayDrop);
+    const drops = () => [...new Set(this.settling.values())].filter(({ runs }) => runs.some(({ op }) => op.needsCopy));
+    if (last === undefined && drops().length === 0) return null;
+    const { undone } = this.undoing.stats;
+    return undecided
+      .reached(last?.n ?? 0)
+      .then(() => Promise.allSettled(drops().map((x) => x.undone)))
+      .then(() => this.undoing.stats.undone !== undone);
+  }
+
+  /** The keys that an operation names, and those that it has written. */
+  private placesOf(ticket: Ticket, op: Operation): KeyPlace[] {
+    const places = this.operations.placesOf(op, argumentsOf(ticket, op));
+    for (let c = op.changes; c !== null; c = c.next) places.push(this.cluster.place(c.o.db, c.o.key));
+    return [...new Map(places.map((place) => [nameOf(place), place])).values()];
+  }
+
+  /** There are too few copies for a group's operations: an error goes out in place of their replies. */
+  failed(ticket: Ticket, group: Group): void {
+    for (const op of operationsOf(ticket)) {
+      if (op === undefined || op.replaced || op.end <= op.start) continue;
+      if (op.group !== group && !op.groups?.includes(group)) continue;
+      const hole = this.patch(ticket, op);
+      op.replaced = true;
+      if (hole !== null) this.output.fill(hole, op.wrote ? NO_REPLICAS : NO_REPLICAS_TO_READ);
+    }
+  }
+
+  /**
+   * A replica had seen something else of a key than this node.
+   * @param ticket null if its replies have gone out
+   * @param theirs the replica's state, or for a large key its context
+   */
+  unclean(peer: Peer, ticket: Ticket | null, opNumber: number, dbIndex: number, key: string, theirs: Told): void {
+    const { cluster } = this;
+    const db = this.store.keys.databases[dbIndex];
+    if (db === undefined) return;
+    const place = this.store.placeOf(db, key);
+    const op = ticket === null ? undefined : operationsOf(ticket)[opNumber];
+    const isHere = this.store.keys.isResident(db, key, place.slot);
+    if (!isHere || (theirs instanceof Context && !this.covers(place, theirs))) {
+      // it has news, or may have, which did not come along: what was written stands, and what was read is read again
+      cluster.reads.catchUp(peer, place).catch(() => {});
+      if (op !== undefined && !op.wrote && !breaks.repliesDespiteNews) this.doubt(ticket!, op, place);
+      return;
+    }
+    // commands of this very tick are judged with the rest
+    if (cluster.replicator.open !== null) this.output.flush();
+    if (op !== undefined && !op.wrote && cluster.undecided.isOpen(place.slot)) {
+      // a replica that was asked late (`Replicator.hedge`) has what was written here since: that is not news
+      if (!this.store.keys.incoming.hadNews(place.slot, op.seen) && this.covers(place, theirs)) return;
+      // what is here may have to be undone: nothing may be mixed with it before that is known
+      if (!breaks.repliesDespiteNews) this.doubt(ticket!, op, place);
+      return;
+    }
+    const isBehind = theirs instanceof Context || cluster.reads.merge(place, theirs).behind;
+    if (isBehind) cluster.states.send(peer, place);
+    if (op === undefined || op.replaced || breaks.repliesDespiteNews) return;
+    // the replica has taken it all the same, and others may have built on it since: one with news refuses
+    if (op.wrote) return;
+    // the news may have arrived in another way since the command ran
+    if (!this.store.keys.incoming.hadNews(place.slot, op.seen)) return;
+    this.rerun(this.takeWith([], place), false);
+  }
+
+  /** Has this node seen everything of a key that another node had? */
+  private covers({ db, key, slot }: KeyPlace, theirs: Told): boolean {
+    const seen = theirs instanceof Context ? theirs : theirs.context;
+    return this.store.keys.object(db, key, slot)?.context().covers(seen) ?? seen.size === 0;
+  }
+
+  /**
+   * A replica has something else than this node, which may still be undone. What was read is read again. If the
+   * operation wrote, the replica is sent the key, and its own news will arrive by itself.
+   */
+  undecided(peer: Peer, ticket: Ticket | null, opNumber: number, dbIndex: number, key: string): void {
+    const op = ticket === null ? undefined : operationsOf(ticket)[opNumber];
+    if (op === undefined || op.wrote) this.cluster.states.send(peer, this.cluster.place(dbIndex, key));
+    else if (!breaks.repliesDespiteNews) this.doubt(ticket!, op, this.cluster.place(dbIndex, key));
+  }
+
+  /**
+   * A read may have been based on less than there is. Writes that have followed it are not undone for that if the
+   * replicas take them: others may build on them, and the replicas had nothing newer then.
+   */
+  private doubt(ticket: Ticket, op: Operation, place: KeyPlace): void {
+    const { replicator, undecided } = this.cluster;
+    if (op.replaced) return;
+    if (op.foreign || !undecided.isOpen(place.slot)) {
+      this.readAgain(ticket, op);
+      return;
+    }
+    if (replicator.open !== null) this.output.flush();
+    replicator.doubt(ticket, () => {
+      if (!op.replaced && !this.isConfirmed(ticket, op, place)) this.readAgain(ticket, op);
+    });
+  }
+
+  /** Have the replicas taken the next firm write to a key that was read, and had nothing else changed it in between? */
+  private isConfirmed(ticket: Ticket, read: Operation, { db, key, slot }: KeyPlace): boolean {
+    for (const t of this.cluster.replicator.unanswered())
+      for (const op of operationsOf(t)) {
+        if (op === undefined || !op.again || (t.n - ticket.n || op.n - read.n) <= 0) continue;
+        let c = op.changes;
+        while (c !== null && (c.o.key !== key || c.o.db !== db.index)) c = c.next;
+        if (c === null) continue;
+        return verdict(t, op.n, groupsOf(op)) === true && !this.store.keys.incoming.hadNews(slot, read.seen, op.seen);
+      }
+    return false;
+  }
+
+  /** A read was based on less than there is. Its second run must not see what was written after it. */
+  private readAgain(ticket: Ticket, op: Operation): void {
+    const run = this.taken(ticket, op);
+    if (run === null) return;
+    if (op.foreign) this.again(run.op, run.hole, run.argv, true);
+    else this.rerun(this.takeWith([run]), true);
+  }
+
+  /** An operation's groups; null if nobody waits for its reply. */
+  groupsOf(ticket: Ticket, opNumber: number): readonly Group[] | null {
+    const op = operationsOf(ticket)[opNumber];
+    if (op === undefined || op.replaced) return null;
+    return groupsOf(op);
+  }
+
+  /** Too many have refused a firm write: it is undone, and runs again when it is known what they had seen. */
+  refused(ticket: Ticket, { op: opNumber, peer, db, key }: Refusal): void {
+    const op = operationsOf(ticket)[opNumber];
+    const run = this.taken(ticket, op);
+    if (run !== null) this.settle(this.takeWith([run]));
+    const refused = this.settling.get(`${db}:${key}`)?.keys.get(`${db}:${key}`);
+    if (refused !== undefined) refused.peer ??= peer;
+  }
+
+  /**
+   * Takes back the replies that depend on these operations and have not gone out. Returns all in their order.
+   * @param first their replies were taken back already
+   * @param news a key of which something has turned up: what has read it before is taken back as well
+   */
+  private takeWith(first: readonly Taken[], news: KeyPlace | null = null): Taken[] {
+    const { keys } = this.store;
+    const stale: Taken[] = [];
+    const waiting = first.toSorted(byOrder).reverse();
+    const dependents = new Dependents([]);
+    const partitions = new Set(news === null ? [] : [keys.partitionOf(news.slot)]);
+    const add = (run: Taken) => {
+      stale.push(run);
+      dependents.add(run);
+      for (const { slot } of run.places) partitions.add(keys.partitionOf(slot));
+    };
+    for (const ticket of this.cluster.replicator.unanswered())
+      for (const op of operationsOf(ticket)) {
+        if (op === undefined || !op.again || op.replaced) continue;
+        while (waiting.length > 0 && byOrder(waiting.at(-1)!, { ticket, op }) < 0) add(waiting.pop()!);
+        if (op.partition >= 0 && !partitions.has(op.partition)) continue;
+        const isOld = news !== null && !op.wrote && keys.incoming.hadNews(news.slot, op.seen);
+        if (stale.length === 0 && !isOld) continue;
+        const places = this.placesOf(ticket, op);
+        const hasMissed = isOld && places.some((place) => nameOf(place) === nameOf(news));
+        const run = hasMissed || dependents.includes(op, places) ? this.taken(ticket, op) : null;
+        if (run !== null) add(run);
+      }
+    return stale.concat(waiting.reverse());
+  }
+
+  /** Runs operations again in their order, since later commands have seen earlier ones. Writes are undone first. */
+  private rerun(runs: readonly Taken[], mustRead: boolean): void {
+    if (runs.some(({ op, places }) => op.wrote || places.some((place) => this.settling.has(nameOf(place)))))
+      this.settle(runs);
+    else for (const { op, hole, argv } of runs) this.again(op, hole, argv, mustRead);
+  }
+
+  /** Holds the operations' keys until they are undone. Others on these keys may follow: they belong together. */
+  private settle(runs: readonly Taken[]): void {
+    const places = runs.flatMap((run) => run.places);
+    const known = places.map((place) => this.settling.get(nameOf(place))).find((x) => x !== undefined);
+    const all = known ?? this.beginSettling();
+    for (const run of runs) all.runs.push(run);
+    for (const place of places) {
+      const name = nameOf(place);
+      if (all.keys.has(name)) continue;
+      all.keys.set(name, { place, peer: null });
+      if (!this.settling.has(name)) this.settling.set(name, all);
+      this.cluster.undecided.settles(place.slot, all.done);
+    }
+  }
+
+  private beginSettling(): Settling {
+    const { journal } = this.store;
+    const undone = Promise.resolve().then(() => this.undoAndRun(all));
+    // the keys are held until an erasure is on disk; the journal itself reports a disk that fails
+    const sync = () => journal.flush().then(() => journal.sync(true).catch(() => {}));
+    const done = undone.then(
+      (hasErased) => (hasErased ? Promise.race([sync(), this.cluster.rest(SYNC_MS)]) : undefined),
+      (error) => {
+        this.release(all);
+        for (const { op } of all.runs) this.store.keys.undoLog.forget(op.changes);
+        this.log.error({ error: String(error) }, 'a write that was refused could not be undone');
+      },
+    );
+    const all: Settling = { runs: [], keys: new Map(), undone, done };
+    return all;
+  }
+
+  /** What is refused from now on came after these. */
+  private release(all: Settling): void {
+    for (const name of all.keys.keys()) if (this.settling.get(name) === all) this.settling.delete(name);
+  }
+
+  /** Resolves with whether anything was erased. */
+  private async undoAndRun(all: Settling): Promise<boolean> {
+    const { cluster, store } = this;
+    const { keys } = store;
+    if (cluster.replicator.open !== null) this.output.flush();
+    for (const { place } of all.keys.values()) await cluster.undecided.answered(place.slot);
+    const asked = [...all.keys.values()];
+    const lacked = await Promise.all(asked.map(({ peer, place }) => peer && this.lackedHere(peer, place)));
+    const places = () => [...all.keys.values()].map(({ place }) => place);
+    while (places().some(({ db, key, slot }) => !keys.isResident(db, key, slot))) await store.residency.load(places());
+    if (cluster.replicator.open !== null) this.output.flush();
+    for (const [i, { peer, place }] of asked.entries()) {
+      const theirs = lacked[i];
+      if (theirs !== null && cluster.reads.merge(place, theirs).behind) cluster.states.send(peer!, place);
+    }
+    this.release(all);
+    const runs = this.takeWith(all.runs);
+    const { hasErased, dropped } = this.undoing.undoAll(runs);
+    // first, so that earlier commands of their connections do not run again behind them
+    for (const run of dropped) this.inDoubt(run);
+    const isOvertaken = (run: Taken) =>
+      run.op.tag === 0 && [...dropped].some((x) => x.op.client === run.op.client && byOrder(run, x) < 0);
+    for (const run of runs) {
+      if (dropped.has(run)) continue;
+      if (isOvertaken(run)) this.output.fill(run.hole, OVERTAKEN);
+      else this.again(run.op, run.hole, run.argv, true);
+    }
+    return hasErased;
+  }
+
+  /** A run was dropped here, and another node may have it: only the command's origin can find that out. */
+  private inDoubt({ op: { tag, client }, hole }: Taken): void {
+    this.log.debug({ tag }, 'a write is dropped, and another node may have it');
+    if (tag === 0) this.stats.inDoubt++;
+    else if (client instanceof VirtualClient && client.connectionId > 0)
+      this.turns.refuse(tag, client.connectionId, client.turn, this.output.sla?.at ?? 0);
+    this.output.fill(hole, tag === 0 ? MAY_BE_DONE : DROPPED);
+  }
+
+  /** What a replica that has refused a write had seen: what that has removed must not come back. */
+  private async lackedHere(peer: Peer, place: KeyPlace): Promise<Lacking | null> {
+    const { reads, options } = this.cluster;
+    try {
+      return await reads.lackedHere(peer, place, { settling: true });
+    } catch {
+      // the replica is gone: others may have the same
+      await reads.read(place, { r: options.r, min: 1, timeoutMs: 0 }).catch(() => {});
+      return null;
+    }
+  }
+
+  /** Takes an operation's reply back; null if it has gone out, or if the operation does not run again. */
+  private taken(ticket: Ticket, op: Operation): Taken | null {
+    const hole = this.takeBack(ticket, op);
+    if (hole === null) return null;
+    const places = this.placesOf(ticket, op);
+    // the table's operations are reused; nobody else may undo this one
+    const run = { ...op };
+    op.changes = null;
+    const argv = argumentsOf(ticket, op);
+    return { ticket, op: run, argv, hole, places };
+  }
+
+  /** Something else is sent in place of an operation's reply. */
+  private patch(ticket: Ticket, op: Operation): Hole | null {
+    const hole = this.output.patch(ticket, op.client, op.start, op.end);
+    // the node that has forwarded it must hear that from here
+    if (hole !== null && op.client instanceof VirtualClient) {
+      op.client.frame = -1;
+      op.client.early = false;
+    }
+    return hole;
+  }
+
+  /** The reply must not go out: it was based on less than there is. */
+  private takeBack(ticket: Ticket, op: Operation): Hole | null {
+    if (!op.again || op.replaced) return null;
+    op.replaced = true;
+    return this.patch(ticket, op);
+  }
+
+  /** Runs a command again whose reply was taken back. */
+  private again(op: Operation, hole: Hole, argv: Argv, mustRead: boolean): void {
+    this.stats.reruns++;
+    if (op.reruns >= MAX_RERUNS) {
+      this.output.fill(hole, TRY_AGAIN);
+      return;
+    }
+    const client = this.virtuals.take(op.db, op.resp, !op.foreign);
+    const fill: Sink = (buf, start, end) => this.output.fill(hole, Buffer.from(buf.subarray(start, end)));
+    client.sink = fill;
+    client.noReplica = op.foreign;
+    client.mustRead = mustRead;
+    client.tag = op.tag;
+    client.number = op.number;
+    client.written = op.client.written;
+    if (op.client instanceof VirtualClient) client.follow(op.client);
+    client.reruns = op.reruns + 1;
+    // it has its turn already, or the coordinator must run it
+    if (op.reruns > 0 || op.foreign) this.virtuals.run(client, argv);
+    else {
+      const slots = this.operations.placesOf(op, argv).map((place) => place.slot);
+      this.second.add(slots, (over) => {
+        client.sink = (buf, start, end) => {
+          fill(buf, start, end);
+          over();
+        };
+        this.virtuals.run(client, argv);
+      });
+    }
+  }
+}

@@ -1,0 +1,102 @@
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Ticket } from '../../cluster/replication/ticket.ts';
+import { isTaken, isUntaken } from '../../cluster/replication/write-quorum.ts';
+import type { Log } from '../../ports/log.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { Hole } from '../../session/client.ts';
+import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { UndoRecord } from '../../store/memory/undo-log.ts';
+import type { Store } from '../../store/store.ts';
+import { erase } from '../../store/write/erase.ts';
+import type { Output } from '../execution/output.ts';
+import type { Runner } from '../execution/runner.ts';
+import { groupsOf, type Operation } from './operations.ts';
+
+/** An operation whose reply was taken back. */
+export interface Taken {
+  ticket: Ticket;
+  op: Operation;
+  argv: Argv;
+  hole: Hole;
+  places: KeyPlace[];
+}
+
+export class Undoing {
+  /** Changes that were taken back; of these, dropped, and undone by an event. */
+  readonly stats = { undone: 0, dropped: 0, byEvent: 0 };
+  private readonly cluster: Cluster;
+  private readonly store: Store;
+  private readonly output: Output;
+  private readonly log: Log;
+
+  constructor({ store, output, log }: Runner, cluster: Cluster) {
+    this.log = log;
+    this.cluster = cluster;
+    this.store = store;
+    this.output = output;
+  }
+
+  /** Takes back what the operations have written, the latest first. `dropped`: those that must not run again here. */
+  undoAll(runs: readonly Taken[]): { hasErased: boolean; dropped: Set<Taken> } {
+    const { keys } = this.store;
+    const writes = runs.filter(({ op }) => op.wrote).reverse();
+    // what later ones have removed of earlier ones must not come back in between
+    for (const { op } of runs) keys.undoLog.doom(op.changes);
+    const byKey = new Map<string, { changes: UndoRecord[]; mayBeTaken: boolean }>();
+    const mayBeTaken = new Set<Taken>();
+    for (const run of writes)
+      for (let c = run.op.changes; c !== null; c = c.next) {
+        const { db, key } = c.o;
+        const one = byKey.get(`${db}:${key}`) ?? { changes: [], mayBeTaken: false };
+        byKey.set(`${db}:${key}`, one);
+        one.changes.push(c);
+        if (isUntaken(run.ticket, run.op.n, groupsOf(run.op), db, key)) continue;
+        one.mayBeTaken = true;
+        mayBeTaken.add(run);
+      }
+    const doubtful = [...mayBeTaken].filter(mustBeDropped);
+    const drops = !doubtful.every(isSpreadCount);
+    const left = new Set<UndoRecord>();
+    let hasErased = false;
+    for (const one of byKey.values()) {
+      const { db, key, slot } = one.changes[0].o;
+      // what has come back from another node stays
+      const back = drops ? one.changes.findIndex((c) => c.isElsewhere) : -1;
+      const changes = back < 0 ? one.changes : one.changes.slice(0, back);
+      if (changes.length === 0 || !keys.isResident(keys.databases[db], key, slot)) continue;
+      this.stats.undone += changes.length;
+      keys.undoneAt[slot]++;
+      if ((drops || !one.mayBeTaken) && erase(keys, changes, one.mayBeTaken)) {
+        hasErased = true;
+        if (one.mayBeTaken) this.stats.dropped += changes.length;
+      } else {
+        // an event is the lesser evil then, but no case is known
+        if (drops && one.mayBeTaken) this.log.error({ key }, 'assertion failed: a write can be dropped');
+        for (const c of changes) left.add(c);
+      }
+    }
+    for (const { op } of writes) {
+      for (let c = op.changes; c !== null; c = c.next) {
+        if (!left.has(c)) continue;
+        this.stats.byEvent++;
+        keys.undo.change(c);
+        this.cluster.ownRecords.flush();
+      }
+    }
+    this.output.wake();
+    for (const { op } of runs) keys.undoLog.forget(op.changes);
+    return { hasErased, dropped: doubtful.length > 0 ? mayBeTaken : new Set() };
+  }
+}
+
+/** Only an event takes back a command of which the homes of one key have refused what those of another may have. */
+function mustBeDropped({ ticket, op }: Taken): boolean {
+  if (op.groups !== null && ticket.refused?.has(op.n)) return false;
+  return op.tag !== 0 || !isTaken(ticket, op.n, groupsOf(op));
+}
+
+/** Of a drop, the part that one key's homes have would come back alone. An event takes back increments exactly. */
+function isSpreadCount({ op }: Taken): boolean {
+  for (let c = op.changes; c !== null; c = c.next) if (c.run === 0 && c.item === null) return false;
+  return op.groups !== null;
+}

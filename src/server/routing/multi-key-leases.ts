@@ -1,0 +1,205 @@
+/**
+ * Commands over keys of several coordinators: how such a command gets its keys for itself before it runs
+ * (`cluster/leases/leases`), and what other commands do meanwhile.
+ *
+ * The command is suspended until its keys are lent and pinned. Then it runs at once, in the same call as `ready`, or
+ * its keys go back. Its writes are sent with its tick's ticket. When that is done its reply goes out and the lenders
+ * may continue; by then they have the writes.
+ */
+
+import { ReplyError } from '../../base/errors.ts';
+import { breaks } from '../../base/planted-bugs.ts';
+import type { Peer } from '../../cluster/bus/peers.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Fate, Transaction } from '../../cluster/leases/leases.ts';
+import type { Route } from '../../cluster/replication/routes.ts';
+import type { Ticket } from '../../cluster/replication/ticket.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { Client } from '../../session/client.ts';
+import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import { VirtualClient } from '../execution/internal-client.ts';
+import type { Runner } from '../execution/runner.ts';
+
+/** A command whose keys are taken away, or whose lenders fail, is tried again for this long, in ms, ... */
+const PATIENCE_MS = 5000;
+/** ... and this often. */
+const MAX_TRIES = 64;
+
+const TRY_AGAIN = new ReplyError('TRYAGAIN other commands needed the same keys, again and again; nothing was changed');
+
+/** A command that waits for its keys. */
+interface Attempt {
+  /** The age of its first transaction; 0 before there is one. */
+  age: number;
+  tries: number;
+  began: number;
+}
+
+/** It has run and is not answered yet. */
+interface Committed {
+  ticket: Ticket;
+  transaction: Transaction;
+}
+
+export class Borrowing {
+  /** Commands that ran with borrowed keys; that waited for a lent key; that gave up. */
+  readonly stats = { borrowers: 0, waitedForLend: 0 };
+  private readonly runner: Runner;
+  private readonly cluster: Cluster;
+  /** The transaction and the attempt of the command that is running, and its client. */
+  private client: Client | null = null;
+  private transaction: Transaction | null = null;
+  private attempt: Attempt | null = null;
+  private committed: Committed[] = [];
+  /** The attempts of commands that begin again in this tick. */
+  private readonly anew = new Map<Client, Attempt>();
+
+  constructor(runner: Runner, cluster: Cluster) {
+    this.runner = runner;
+    this.cluster = cluster;
+  }
+
+  /** Does the client's present command have its keys for itself? */
+  hasKeys(client: Client): boolean {
+    return this.transaction !== null && this.client === client;
+  }
+
+  /** Suspends the command if its key, argument `i`, is held by another. Only called if the slot has held keys. */
+  waits(client: Client, argv: Argv, i: number): boolean {
+    const { runner, cluster } = this;
+    const place = runner.store.placeOf(runner.dbOf(argv, i), argv.str(i));
+    if (!cluster.locks.isHeld(place) || breaks.servesLent) return false;
+    this.stats.waitedForLend++;
+    runner.suspend(client, argv);
+    cluster.locks.wait(place, () => runner.retry(client));
+    return true;
+  }
+
+  /**
+   * Gets a command's keys and runs it again. Returns false if no node could lend any: then its replicas decide about
+   * its writes, as always.
+   * @param read reads keys from R replicas, for this command
+   * @param readAll it must read all of them that way, whoever lends them
+   */
+  begins(
+    client: Client,
+    argv: Argv,
+    positions: readonly number[],
+    routes: readonly Route[],
+    read: (places: readonly KeyPlace[]) => Promise<unknown>,
+    readAll: boolean,
+  ): boolean {
+    const { runner, cluster } = this;
+    const { tenure } = cluster.repair;
+    const own: KeyPlace[] = [];
+    const lent = new Map<Peer, KeyPlace[]>();
+    const others: KeyPlace[] = [];
+    const seen = new Set<string>();
+    positions.forEach((i, k) => {
+      const place = runner.store.placeOf(runner.dbOf(argv, i), argv.str(i));
+      const name = `${place.db.index}:${place.key}`;
+      if (seen.has(name)) return;
+      seen.add(name);
+      const { coordinator, nobody } = routes[k];
+      if (coordinator === null && !nobody) own.push(place);
+      else if (coordinator === null || !coordinator.isHealthy) others.push(place);
+      else if (lent.has(coordinator)) lent.get(coordinator)!.push(place);
+      else lent.set(coordinator, [place]);
+    });
+    if (lent.size === 0) return false;
+    const toRead = (unlent: readonly KeyPlace[]): readonly KeyPlace[] => {
+      if (readAll) return [...own, ...others, ...[...lent.values()].flat()];
+      const missed = own.filter((p) => tenure[runner.keys.partitionOf(p.slot)] !== 1 && !breaks.assumesTenure);
+      return [...missed, ...others, ...unlent];
+    };
+    const attempt = (this.client === client ? this.attempt : null) ??
+      this.anew.get(client) ?? {
+        age: 0,
+        tries: 0,
+        began: runner.clock.monotonic(),
+      };
+    const fate: Fate = {
+      ready: (t) => this.run(client, attempt, t),
+      putBack: (t) => this.again(client, attempt, t),
+      failed: (error) =>
+        runner.failWaiting(client, error instanceof ReplyError ? error : new ReplyError(`ERR ${String(error)}`)),
+    };
+    if (client instanceof VirtualClient) client.askedAt = runner.clock.monotonic();
+    runner.suspend(client, argv);
+    cluster.commonLead.borrows();
+    cluster.lends.borrow({ own, lent, age: attempt.age, toRead, read }, fate);
+    return true;
+  }
+
+  /** The command has its keys for itself: it runs now, or they go back. */
+  private run(client: Client, attempt: Attempt, t: Transaction): void {
+    const { lends } = this.cluster;
+    if (!lends.mayRun(t)) {
+      // this node was stalled
+      lends.giveBack(t);
+      this.again(client, attempt, t);
+      return;
+    }
+    this.client = client;
+    this.transaction = t;
+    client.fresh = true;
+    this.runner.retry(client);
+    if (this.transaction === t) this.notRun(client, attempt, t);
+    this.client = null;
+    this.transaction = null;
+  }
+
+  /** It needs a key from disk after all, was too late, has lost its client, or turned out to need more keys. */
+  private notRun(client: Client, attempt: Attempt, t: Transaction): void {
+    const { lends } = this.cluster;
+    if (!client.waiting || !client.beginsAnew) {
+      lends.giveBack(t);
+      return;
+    }
+    // it keeps its age, and its keys until it has asked for them again: otherwise they might be different each time
+    attempt.age = t.age;
+    this.anew.set(client, attempt);
+    this.runner.timers.endOfTick(() => {
+      this.anew.delete(client);
+      lends.giveBack(t);
+    });
+  }
+
+  /** Another transaction got its keys first, or a lender has failed. */
+  private again(client: Client, attempt: Attempt, t: Transaction): void {
+    attempt.age = t.age;
+    attempt.tries++;
+    if (attempt.tries > MAX_TRIES || this.runner.clock.monotonic() - attempt.began > PATIENCE_MS) {
+      this.runner.failWaiting(client, TRY_AGAIN);
+      return;
+    }
+    this.client = client;
+    this.attempt = attempt;
+    this.runner.retry(client);
+    this.client = null;
+    this.attempt = null;
+  }
+
+  /**
+   * The present command has run.
+   * @param ticket contains its writes; null if it wrote nothing
+   */
+  ran(ticket: Ticket | null): void {
+    const transaction = this.transaction!;
+    this.transaction = null;
+    this.stats.borrowers++;
+    if (ticket === null) this.cluster.lends.giveBack(transaction);
+    else this.committed.push({ ticket, transaction });
+  }
+
+  /** The ticket's replies go out. */
+  done(ticket: Ticket): void {
+    if (this.committed.length === 0) return;
+    const rest: Committed[] = [];
+    for (const c of this.committed) {
+      if (c.ticket === ticket) this.cluster.lends.giveBack(c.transaction);
+      else rest.push(c);
+    }
+    this.committed = rest;
+  }
+}

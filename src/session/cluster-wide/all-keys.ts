@@ -1,0 +1,432 @@
+/**
+ * Commands that read all keys: SCAN, KEYS, RANDOMKEY and DBSIZE.
+ *
+ * A single node walks its own store. In a cluster the node that is asked divides the partitions among the members: each
+ * is walked by its coordinator, or by another home if that does not answer. So no key is left out because two nodes
+ * disagree about who coordinates it. If no node can answer for a partition, the command is an error. A step asks all
+ * nodes at once for what they have from the cursor on, and goes as far as the node that got least far. A cursor is a
+ * position on the ring, valid on every node.
+ *
+ * Clients of a Redis Cluster ask every node and add up the answers. For them (`cluster-enabled`) a node walks only
+ * its portion of the partitions, in the same way. `scan-owners` says which that is.
+ */
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { PARTS_CHANGED, ReplyError } from '../../base/errors.ts';
+import type { Peer } from '../../cluster/bus/peers.ts';
+import { ASK_COUNT, ASK_SCAN_OF, CallError } from '../../cluster/bus/rpc.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Config } from '../../config/config.ts';
+import type { Clock } from '../../ports/clock.ts';
+import { POSITIONS, positionOf, slotOfPosition } from '../../ring/position.ts';
+import { slotOf } from '../../ring/slots.ts';
+import type { Database } from '../../store/memory/keyspace.ts';
+import { randomKey, type ScanStep } from '../../store/scan.ts';
+import type { Store } from '../../store/store.ts';
+import { hostAndPort } from './endpoints.ts';
+import { type Division, Listers } from './scan-owners.ts';
+
+const COUNT_MS = 5000;
+/**
+ * Time for a node to answer for its part of the keys before another is asked, in ms; longer each time no other is left.
+ */
+const SCAN_MS = 1000;
+const SCAN_TRIES = 6;
+/** Pause before a partition is tried again that no node can answer for, in ms. */
+const SCAN_REST_MS = 250;
+/** A smaller database than this is read in one go, in keys. */
+const FEW_KEYS = 10_000;
+/** A larger one is not walked to be counted, even if the count is then an estimate, in keys. */
+const MANY_KEYS = 1_000_000;
+const PAGE_KEYS = 4096;
+
+/** A step of a walk, with each key's type. */
+export interface TypedStep extends ScanStep {
+  types: number[];
+}
+
+/** As much of a client as tells it from others, and where it comes from. */
+interface Client {
+  readonly connection: { readonly remote: string };
+}
+
+/** The partitions that this node walks for a client that asks every node. */
+export interface Portion {
+  has(partition: number): boolean;
+  /** Null if it is what this node coordinates. */
+  division: Division | null;
+}
+
+interface Found {
+  key: string;
+  type: number;
+  pos: number;
+}
+
+/** What one node has found, up to a position on the ring. */
+interface Part {
+  found: Found[];
+  upTo: number;
+}
+
+/** Partitions, a bit each. */
+class Partitions {
+  readonly bits: Buffer;
+
+  constructor(bits: Buffer) {
+    this.bits = bits;
+  }
+
+  static none(partitions: number): Partitions {
+    return new Partitions(Buffer.alloc(Math.ceil(partitions / 8)));
+  }
+
+  add(p: number): void {
+    this.bits[p >> 3] |= 1 << (p & 7);
+  }
+
+  has(p: number): boolean {
+    return (this.bits[p >> 3] & (1 << (p & 7))) !== 0;
+  }
+}
+
+const INCOMPLETE = new ReplyError(
+  'TRYAGAIN some nodes did not answer for their part of the keys, and no other node has it',
+);
+const WAITING_TO_JOIN = new ReplyError('LOADING Gramme is waiting to join its cluster');
+
+/** What all nodes have found, in order of position, as far as the node that got least far. */
+function together(parts: readonly Part[]): TypedStep {
+  const upTo = Math.min(...parts.map((p) => p.upTo));
+  const seen = new Map<string, Found>();
+  for (const part of parts) for (const f of part.found) if (f.pos < upTo) seen.set(f.key, f);
+  const list = [...seen.values()].sort((a, b) => a.pos - b.pos);
+  return { keys: list.map((f) => f.key), types: list.map((f) => f.type), cursor: upTo >= POSITIONS ? 0 : upTo };
+}
+
+/** Of these homes, those that lack the least. A node that has just come back lacks what was written meanwhile. */
+function longestThere(homes: string[], division: Division | null): string[] {
+  if (division === null || division.isCalm) return homes;
+  const first = Math.min(...homes.map(division.missed));
+  return homes.filter((id) => division.missed(id) === first);
+}
+
+export class Coverage {
+  private readonly store: Store;
+  private readonly config: Config;
+  private readonly clock: Clock;
+  private cluster: Cluster | null = null;
+  /** Null unless clients ask every node themselves. */
+  listers: Listers | null = null;
+  /** Clients that want all keys from this node all the same. */
+  readonly askOnlyHere = new WeakSet<Client>();
+  /** The SCAN that a client has begun last. */
+  private readonly scans = new WeakMap<Client, { cursor: number; portion: Portion }>();
+
+  constructor(store: Store, config: Config, clock: Clock) {
+    this.store = store;
+    this.config = config;
+    this.clock = clock;
+  }
+
+  join(cluster: Cluster): void {
+    this.cluster = cluster;
+    if (this.config.bool('cluster-enabled')) this.listers = new Listers(cluster, this.clock);
+    cluster.rpc.on(ASK_SCAN_OF, (_, r, w) => {
+      const asked = new Partitions(Buffer.from(r.rawStr(r.varint()), 'latin1'));
+      for (let p = 0; p < cluster.ring.partitions; p++)
+        if (asked.has(p) && !this.mayAnswer(p)) throw new CallError('not a home of it', true);
+      return this.answerScan(r, w, asked);
+    });
+    cluster.rpc.on(ASK_COUNT, async (_, r, w) => {
+      const db = this.store.keys.databases[r.u8()];
+      w.varint(db === undefined ? 0 : await this.held(db));
+    });
+  }
+
+  get isAlone(): boolean {
+    return this.cluster === null || this.cluster.isAlone || this.cluster.ring.layout === null;
+  }
+
+  /** The node has no cluster yet, so clients have to wait. */
+  get isWaiting(): boolean {
+    return this.cluster !== null && this.cluster.ring.layout === null;
+  }
+
+  /** Throws the error for clients while it waits. */
+  mustHaveJoined(): void {
+    if (this.isWaiting) throw WAITING_TO_JOIN;
+  }
+
+  /** Does this client ask every node, and add up? */
+  addsUp(client: Client): boolean {
+    return this.listers !== null && !this.isAlone && !this.askOnlyHere.has(client);
+  }
+
+  private get coordinated(): Portion {
+    return { has: (p) => this.cluster!.routes.coordinates(p), division: null };
+  }
+
+  /** This node's portion for a client that adds up. */
+  async portion(client: Client): Promise<Portion> {
+    const division = await this.listers!.agreed(hostAndPort(client.connection.remote).host);
+    return division === null ? this.coordinated : { has: division.has, division };
+  }
+
+  /** All other members that can be reached. */
+  private others(): Peer[] {
+    const { ring, peers } = this.cluster!;
+    return [...peers.byId.values()].filter((p) => p.isHealthy && ring.isMember(p.id));
+  }
+
+  // ------------------------------------------------------------------ walking
+
+  /**
+   * Live keys from `cursor` on, about `count` of them. Returned at once if everything is in memory.
+   * @param portion null for all partitions
+   */
+  step(db: Database, cursor: number, count: number, portion: Portion | null = null): ScanStep | Promise<ScanStep> {
+    this.mustHaveJoined();
+    return this.isAlone ? this.store.scanner.step(db, cursor, count) : this.typed(db, cursor, count, portion);
+  }
+
+  /**
+   * A step of the SCAN of a client that adds up. Its scans at the other nodes fit this one only while the keys are
+   * divided in the same way.
+   * @param widen adds partitions to the portion
+   */
+  async scan(
+    client: Client,
+    db: Database,
+    cursor: number,
+    count: number,
+    widen: (portion: Portion) => Portion,
+  ): Promise<TypedStep> {
+    const last = this.scans.get(client);
+    const portion = cursor !== 0 && last?.cursor === cursor ? last.portion : await this.portion(client);
+    if (portion.division !== null && portion.division.name !== this.listers!.name && cursor !== 0) throw PARTS_CHANGED;
+    const step = await this.typed(db, cursor, count, widen(portion));
+    this.scans.set(client, { cursor: step.cursor, portion });
+    return step;
+  }
+
+  /** The same as `step`, with types. */
+  async typed(db: Database, cursor: number, count: number, portion: Portion | null = null): Promise<TypedStep> {
+    this.mustHaveJoined();
+    const { cluster } = this;
+    if (this.isAlone || cluster === null) return together([await this.local(db, cursor, count)]);
+    if (portion?.division === null) return together([await this.local(db, cursor, count, portion.has)]);
+    const late = new Set<Peer>();
+    for (let tries = 1; tries <= SCAN_TRIES; tries++) {
+      const shares = this.share(cursor, late, portion);
+      if (shares === null) {
+        if (late.size === 0) await cluster.rest(SCAN_REST_MS);
+        late.clear();
+        continue;
+      }
+      const parts = await Promise.all(
+        [...shares].map(([peer, asked]) =>
+          peer === null
+            ? this.local(db, cursor, count, (p) => asked.has(p))
+            : this.ask(peer, db, cursor, count, asked, tries * SCAN_MS).catch(() => {
+                late.add(peer);
+                return null;
+              }),
+        ),
+      );
+      if (!parts.includes(null)) return together(parts as Part[]);
+    }
+    throw INCOMPLETE;
+  }
+
+  /** Does this node have everything of the partition? */
+  private mayAnswer(p: number): boolean {
+    const { ring, starting, self, isExpelled } = this.cluster!;
+    return !starting.isOn && !isExpelled && ring.homes(p).includes(self);
+  }
+
+  /**
+   * Which node answers for which partitions from the cursor on; null stands for this node. Returns null if no node can
+   * be asked for one of them.
+   */
+  private share(cursor: number, late: ReadonlySet<Peer>, portion: Portion | null): Map<Peer | null, Partitions> | null {
+    const { ring, routes, peers, behind, self } = this.cluster!;
+    const can = (p: number, id: string) => {
+      if (id === self) return this.mayAnswer(p);
+      const peer = peers.get(id);
+      return peer.isHealthy && !late.has(peer);
+    };
+    const shares = new Map<Peer | null, Partitions>();
+    const first = cursor < POSITIONS ? this.store.keys.partitionOf(slotOfPosition(cursor)) : ring.partitions;
+    for (let p = first; p < ring.partitions; p++) {
+      if (portion !== null && !portion.has(p)) continue;
+      const { coordinator, nobody } = routes.of(p);
+      const homes = ring.homes(p);
+      const lead = coordinator?.id ?? self;
+      const able = longestThere(
+        homes.filter((id) => can(p, id)),
+        portion?.division ?? null,
+      );
+      const id = !nobody && able.includes(lead) ? lead : (able.find((x) => !behind.has(x)) ?? able[0]);
+      if (id === undefined) return null;
+      const who = id === self ? null : peers.get(id);
+      let asked = shares.get(who);
+      if (asked === undefined) shares.set(who, (asked = Partitions.none(ring.partitions)));
+      asked.add(p);
+    }
+    return shares;
+  }
+
+  /** What this node has of these partitions; of all if none are named. */
+  private async local(
+    db: Database,
+    cursor: number,
+    count: number,
+    wanted?: (partition: number) => boolean,
+  ): Promise<Part> {
+    const { keys, scanner, residency } = this.store;
+    const step = await scanner.step(db, cursor, count, wanted);
+    const places = step.keys.map((key) => ({ db, key, slot: slotOf(key) }));
+    const cold = places.filter((p) => !keys.isResident(p.db, p.key, p.slot));
+    if (cold.length > 0) await residency.load(cold);
+    const found = places.map(({ key, slot }) => ({
+      key,
+      type: keys.shard(db, slot).peek(key)?.type ?? 0,
+      pos: positionOf(slot, key),
+    }));
+    return { found, upTo: step.cursor === 0 ? POSITIONS : step.cursor };
+  }
+
+  private async ask(
+    peer: Peer,
+    db: Database,
+    cursor: number,
+    count: number,
+    asked: Partitions,
+    timeoutMs: number,
+  ): Promise<Part> {
+    const { rpc } = this.cluster!;
+    const fill = (w: ByteWriter) => {
+      w.varint(asked.bits.length);
+      w.bytes(asked.bits);
+      w.u8(db.index);
+      w.u53(cursor);
+      w.varint(count);
+    };
+    const r = await rpc.call(peer, ASK_SCAN_OF, fill, timeoutMs);
+    const upTo = r.u8() === 1 ? POSITIONS : r.u53();
+    const found: Found[] = [];
+    while (!r.done) {
+      const key = r.str();
+      found.push({ key, type: r.u8(), pos: positionOf(slotOf(key), key) });
+    }
+    return { found, upTo };
+  }
+
+  private async answerScan(r: ByteReader, w: ByteWriter, asked: Partitions): Promise<void> {
+    const db = this.store.keys.databases[r.u8()];
+    const cursor = r.u53();
+    const { found, upTo } = await this.local(db, cursor, r.varint(), (p) => asked.has(p));
+    w.u8(upTo >= POSITIONS ? 1 : 0);
+    if (upTo < POSITIONS) w.u53(upTo);
+    for (const f of found) {
+      w.str(f.key);
+      w.u8(f.type);
+    }
+  }
+
+  /** All live keys, a page at a time. */
+  async *all(db: Database, portion: Portion | null = null): AsyncIterableIterator<string[]> {
+    let cursor = 0;
+    do {
+      const step = await this.step(db, cursor, PAGE_KEYS, portion);
+      yield step.keys;
+      cursor = step.cursor;
+    } while (cursor !== 0);
+  }
+
+  /** A live key near a random position, or null if there is none. */
+  async random(db: Database, fraction: number, client: Client): Promise<string | null> {
+    this.mustHaveJoined();
+    if (this.isAlone && db.keys === 0) return null;
+    // nothing is added up here, so a node that lists nothing has keys too
+    const portion = this.addsUp(client) ? this.coordinated : null;
+    return randomKey((cursor) => this.step(db, cursor, 1, portion), fraction);
+  }
+
+  // ------------------------------------------------------------------ counting
+
+  /** Keys of the database here, without expired ones that their coordinators have not removed yet. */
+  private held(db: Database): number | Promise<number> {
+    return db.expires === 0 ? db.keys : this.store.expiry.overdue(db).then((n) => Math.max(0, db.keys - n));
+  }
+
+  /** Keys of the database; for a client that adds up, this node's part of them. */
+  count(db: Database, client: Client): number | Promise<number> {
+    this.mustHaveJoined();
+    if (this.isAlone) return db.keys;
+    return this.addsUp(client) ? this.countPortion(db, client) : this.total(db);
+  }
+
+  private get holdsAll(): boolean {
+    const { ring, self } = this.cluster!;
+    for (let p = 0; p < ring.partitions; p++) if (!ring.homes(p).includes(self)) return false;
+    return true;
+  }
+
+  /**
+   * Exact if this node holds every key. Otherwise the sum over all nodes that are up, divided by how many of them hold
+   * a key; absent nodes, hints and moving partitions make that inexact.
+   */
+  private total(db: Database): number | Promise<number> {
+    if (this.holdsAll) return this.held(db);
+    const cluster = this.cluster!;
+    const { ring } = cluster;
+    const asked = this.others();
+    const answering = new Set([cluster.self, ...asked.map((peer) => peer.id)]);
+    let copies = 0;
+    for (let p = 0; p < ring.partitions; p++) copies += ring.homes(p).filter((id) => answering.has(id)).length;
+    const counts = asked.map((peer) =>
+      cluster.rpc
+        .call(peer, ASK_COUNT, (w) => w.u8(db.index), COUNT_MS)
+        .then((r) => r.varint())
+        .catch(() => {
+          throw INCOMPLETE;
+        }),
+    );
+    return Promise.all([this.held(db), ...counts]).then((all) =>
+      Math.round((all.reduce((a, b) => a + b, 0) * ring.partitions) / Math.max(1, copies)),
+    );
+  }
+
+  /**
+   * Nobody counts keys by partition, and a walk takes long. So of many keys each lister reports an equal part of the
+   * total, where that is exact: the sum is what clients want.
+   */
+  private async countPortion(db: Database, client: Client): Promise<number> {
+    const portion = await this.portion(client);
+    const { division } = portion;
+    if (division === null) return db.keys < FEW_KEYS ? this.walked(db, portion) : this.estimateCoordinated(db);
+    const { index, count, isCalm } = division;
+    if (index < 0) return 0;
+    const total = await this.total(db);
+    if (total < (isCalm || this.holdsAll ? FEW_KEYS : MANY_KEYS)) return this.walked(db, portion);
+    return Math.floor((total * (index + 1)) / count) - Math.floor((total * index) / count);
+  }
+
+  private async walked(db: Database, portion: Portion): Promise<number> {
+    let n = 0;
+    for await (const page of this.all(db, portion)) n += page.length;
+    return n;
+  }
+
+  /** Keys that this node coordinates, from its share of what it holds. */
+  private async estimateCoordinated(db: Database): Promise<number> {
+    const { ring, routes, self } = this.cluster!;
+    let [own, homes] = [0, 0];
+    for (let p = 0; p < ring.partitions; p++) {
+      if (routes.coordinates(p)) own++;
+      if (ring.homes(p).includes(self)) homes++;
+    }
+    return Math.round(((await this.held(db)) * own) / Math.max(1, own, homes));
+  }
+}

@@ -1,0 +1,212 @@
+/**
+ * Which nodes list which keys for the clients of a Redis Cluster (`cluster-enabled`).
+ *
+ * Such a client sends SCAN, KEYS and DBSIZE to each master of its map, and adds up. Redis corrects an old map with
+ * MOVED. Here every node serves every key, so a client may never ask for a new map: it does not learn of a node that
+ * was away when it asked, and ioredis forgets a node whose connection has ended. So the keys are divided only among the
+ * *listers*: the members that have been running, and in every map, since the first map was given out. When none of
+ * these is left, the member that was last missed the longest time ago lists alone. Other members list nothing.
+ *
+ * The nodes tell each other what maps they have given. All times are only ever raised or only lowered, so the nodes
+ * come to the same listers in any order; they also compare before they answer.
+ *
+ * A client may have a map without the listers all the same: it has slept through the restarts of all masters that it
+ * knows. So the last map of each client machine is kept too, and such a client is told to ask for a new one.
+ */
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { OLD_MAP, PARTS_UNSETTLED } from '../../base/errors.ts';
+import { MAX_MAPPED_HOSTS } from '../../base/limits.ts';
+import type { Peer } from '../../cluster/bus/peers.ts';
+import { ASK_LISTERS, CallError } from '../../cluster/bus/rpc.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Clock } from '../../ports/clock.ts';
+
+/** Time for a node to say who lists, in ms; how often the nodes compare, and the pause between, in ms. */
+const ASK_MS = 1000;
+const TRIES = 12;
+const REST_MS = 250;
+const NEVER = Number.MAX_SAFE_INTEGER;
+/** A kept map names a master by this many digits of its id. */
+const ID_DIGITS = 8;
+
+/** The last map that a client machine was given. */
+interface GivenMap {
+  at: number;
+  masters: readonly string[];
+}
+
+/** What this node lists. */
+export interface Division {
+  /** Equal on nodes that divide the keys alike. */
+  name: string;
+  has(partition: number): boolean;
+  /** This node's place among the listers, and their number; -1 if it is none of them. */
+  index: number;
+  count: number;
+  /** All members are up, and every key is on its homes and nowhere else. */
+  isCalm: boolean;
+  /** When a node was last missed; 0 for never. While the cluster is not calm, a later one may still lack keys. */
+  missed(id: string): number;
+}
+
+const short = (id: string) => id.slice(0, ID_DIGITS);
+
+export class Listers {
+  private readonly cluster: Cluster;
+  private readonly clock: Clock;
+  /** When any node first gave out a map. All times are ms since 1970. */
+  private firstMapAt = NEVER;
+  /** By node: when it was last started, or left out of a map. */
+  private readonly missedAt = new Map<string, number>();
+  /** By the address of a client's machine. */
+  private readonly maps = new Map<string, GivenMap>();
+
+  constructor(cluster: Cluster, clock: Clock) {
+    this.cluster = cluster;
+    this.clock = clock;
+    this.missedAt.set(cluster.self, Math.floor(clock.now()));
+    cluster.rpc.on(ASK_LISTERS, (_, r, w) => {
+      if (!r.done) this.read(r);
+      w.str(this.name);
+      w.u8(this.isCalm ? 1 : 0);
+    });
+  }
+
+  // ------------------------------------------------------------------ the maps that were given
+
+  /** A client on this machine is given a map with these masters. */
+  give(host: string, masters: readonly string[]): void {
+    const { membership, ring, peers } = this.cluster;
+    const now = Math.floor(this.clock.now());
+    const names = masters.map(short).sort();
+    const missed = [...ring.members, ...membership.known().map((k) => k.id)].filter((id) => !masters.includes(id));
+    const isNews = missed.length > 0 || this.maps.get(host)?.masters.join() !== names.join();
+    if (!isNews) return;
+    // whatever the clocks say, this map comes after all that is known here
+    const at = Math.max(now, (this.maps.get(host)?.at ?? 0) + 1, ...[...this.missedAt.values()].map((t) => t + 1));
+    this.firstMapAt = Math.min(this.firstMapAt, at);
+    for (const id of missed) this.missedAt.set(id, at);
+    this.keep(host, { at, masters: names });
+    for (const peer of peers.byId.values()) this.tell(peer, [host]);
+  }
+
+  /** A peer has a new link, or answers again. */
+  met(peer: Peer): void {
+    this.tell(peer, [...this.maps.keys()]);
+  }
+
+  private keep(host: string, map: GivenMap): void {
+    this.maps.delete(host);
+    this.maps.set(host, map);
+    if (this.maps.size > MAX_MAPPED_HOSTS) this.maps.delete(this.maps.keys().next().value!);
+  }
+
+  private tell(peer: Peer, hosts: readonly string[]): void {
+    // a peer that has not heard it is told when it is met again
+    this.cluster.rpc.call(peer, ASK_LISTERS, (w) => this.write(w, hosts), ASK_MS).catch(() => {});
+  }
+
+  private write(w: ByteWriter, hosts: readonly string[]): void {
+    w.u53(this.firstMapAt);
+    w.varint(this.missedAt.size);
+    for (const [id, at] of this.missedAt) {
+      w.str(id);
+      w.u53(at);
+    }
+    w.varint(hosts.length);
+    for (const host of hosts) {
+      const { at, masters } = this.maps.get(host)!;
+      w.str(host);
+      w.u53(at);
+      w.str(masters.join());
+    }
+  }
+
+  private read(r: ByteReader): void {
+    this.firstMapAt = Math.min(this.firstMapAt, r.u53());
+    for (let n = r.varint(); n > 0; n--) {
+      const id = r.str();
+      this.missedAt.set(id, Math.max(this.missedAt.get(id) ?? 0, r.u53()));
+    }
+    for (let n = r.varint(); n > 0; n--) {
+      const host = r.str();
+      const map = { at: r.u53(), masters: r.str().split(',') };
+      if (map.at > (this.maps.get(host)?.at ?? 0)) this.keep(host, map);
+    }
+  }
+
+  // ------------------------------------------------------------------ who lists
+
+  private get healthy(): string[] {
+    const { ring, peers } = this.cluster;
+    return ring.members.filter((id) => peers.isHealthy(id));
+  }
+
+  private missed(id: string): number {
+    const at = this.missedAt.get(id) ?? 0;
+    return at < this.firstMapAt ? 0 : at;
+  }
+
+  /** The listers in this node's view. */
+  private get ids(): string[] {
+    const { healthy } = this;
+    const missed = healthy.map((id) => this.missed(id));
+    const first = Math.min(...missed);
+    return healthy.filter((_, i) => missed[i] === first);
+  }
+
+  /** Everything that the division depends on, in this node's view. */
+  get name(): string {
+    const { ring } = this.cluster;
+    return `${ring.name.hash} ${ring.hasLead} ${this.ids.map(short).join()}`;
+  }
+
+  private get isCalm(): boolean {
+    const { ring, hints, repair } = this.cluster;
+    const isWhole = this.healthy.length === ring.members.length && ring.moving().length === 0;
+    return isWhole && hints.count === 0 && repair.strayPartitions === 0;
+  }
+
+  /**
+   * The division that all healthy members agree on. Null while one of them does not divide in this way: it lists what
+   * it coordinates, so all have to.
+   * @param host the machine of the client that asks
+   */
+  async agreed(host: string): Promise<Division | null> {
+    const { cluster } = this;
+    const { rpc, peers, self } = cluster;
+    for (let tries = 0; tries < TRIES; tries++) {
+      if (tries > 0) await cluster.rest(REST_MS);
+      if (cluster.starting.isOn) continue;
+      const others = this.healthy.filter((id) => id !== self).map((id) => peers.get(id));
+      // after a difference they are told again what this node knows
+      const fill = (w: ByteWriter) => (tries > 0 ? this.write(w, []) : undefined);
+      const answers = await Promise.allSettled(others.map((peer) => rpc.call(peer, ASK_LISTERS, fill, ASK_MS)));
+      if (answers.some((a) => a.status === 'rejected' && a.reason instanceof CallError && a.reason.isUnknown))
+        return null;
+      const views = answers.map((a) => (a.status === 'rejected' ? null : { name: a.value.str(), calm: a.value.u8() }));
+      const { name } = this;
+      if (views.every((view) => view?.name === name))
+        return this.divide(host, this.isCalm && views.every((view) => view?.calm === 1));
+    }
+    throw PARTS_UNSETTLED;
+  }
+
+  private divide(host: string, isCalm: boolean): Division {
+    const { ring, self } = this.cluster;
+    const { ids, name } = this;
+    const masters = this.maps.get(host)?.masters;
+    if (masters?.includes(short(self)) && !ids.every((id) => masters.includes(short(id)))) throw OLD_MAP;
+    // in a calm cluster the first home is the coordinator, so a node lists the slots that a map gives it
+    const listerOf = (p: number) => ring.target(p).find((id) => ids.includes(id)) ?? ids[p % ids.length];
+    const own = Array.from({ length: ring.partitions }, (_, p) => listerOf(p) === self);
+    return {
+      name,
+      has: (p) => own[p],
+      index: ids.indexOf(self),
+      count: ids.length,
+      isCalm,
+      missed: (id) => this.missed(id),
+    };
+  }
+}

@@ -1,0 +1,298 @@
+/**
+ * Pub/sub: who is subscribed to what, here and on other nodes, and how a message gets there.
+ *
+ * Every node knows how many subscribers each other node has for each name. So a message is sent once to every node that
+ * has any, and `PUBLISH` can reply with their number at once. It is sent when its sender's writes stand, so whoever
+ * hears of a write can read it. Everything that a connection publishes is sent from the node that it is connected to,
+ * wherever its commands have run (`server/forwarding/sender`), and so arrives in order. As in Redis a message is
+ * delivered at most once, and not stored.
+ */
+import { type ByteReader, ByteWriter } from '../base/bytes.ts';
+import { globMatch } from '../base/glob.ts';
+import { PUBLISHED } from '../cluster/bus/messages.ts';
+import type { Peer } from '../cluster/bus/peers.ts';
+import { TELL_SUBSCRIBERS } from '../cluster/bus/rpc.ts';
+import type { Cluster } from '../cluster/cluster.ts';
+import type { Config } from '../config/config.ts';
+import type { Timers } from '../ports/clock.ts';
+import type { Log } from '../ports/log.ts';
+import { ReplyWriter } from '../resp/reply.ts';
+import type { Client } from './client.ts';
+import { isTooSlow } from './output-limit.ts';
+
+/** What a name is: a channel, a pattern for channels, or a sharded channel, which patterns don't match. */
+export const CHANNEL = 0;
+export const PATTERN = 1;
+export const SHARD = 2;
+export type Kind = typeof CHANNEL | typeof PATTERN | typeof SHARD;
+const KINDS: readonly Kind[] = [CHANNEL, PATTERN, SHARD];
+
+/** A peer that does not confirm a subscription within this time is not waited for, in ms. */
+const CONFIRM_MS = 1000;
+/**
+ * Subscribers of a node that has fallen silent are listed for this long, in ms: it may be standing still. Redis waits
+ * as long for a client whose machine has vanished (`tcp-keepalive`).
+ */
+const SILENT_MS = 300_000;
+
+/** What one client is subscribed to, by kind. */
+export class Subscriptions {
+  readonly names: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
+  /** Subscriptions that the client has not been told of yet: it gets no messages for them before. */
+  readonly unanswered = new Set<string>();
+
+  /** Replies give the number of sharded channels, and that of the other two kinds together. */
+  count(kind: Kind): number {
+    return kind === SHARD ? this.names[SHARD].size : this.names[CHANNEL].size + this.names[PATTERN].size;
+  }
+
+  get isEmpty(): boolean {
+    return this.names.every((set) => set.size === 0);
+  }
+}
+
+/** Numbers of subscribers by name, by kind. */
+type Counts = readonly [Map<string, number>, Map<string, number>, Map<string, number>];
+const noCounts = (): Counts => [new Map(), new Map(), new Map()];
+
+/** A message in the form of each protocol, made once for all subscribers. */
+class Message {
+  private readonly words: readonly string[];
+  private readonly bytes: [Buffer | null, Buffer | null] = [null, null];
+
+  constructor(...words: string[]) {
+    this.words = words;
+  }
+
+  for(client: Client): Buffer {
+    const i = client.resp - 2;
+    return (this.bytes[i] ??= this.encode(client.resp === 3));
+  }
+
+  private encode(resp3: boolean): Buffer {
+    const out = new ReplyWriter(64 + this.words.reduce((sum, word) => sum + word.length + 16, 0));
+    out.resp3 = resp3;
+    out.push(this.words.length);
+    for (const word of this.words) out.bulk(word);
+    return out.buf.subarray(0, out.pos);
+  }
+}
+
+export interface ChannelParts {
+  config: Config;
+  log: Log;
+  timers: Timers;
+  now: () => number;
+  monotonic: () => number;
+  give: (client: Client, bytes: Buffer) => void;
+  close: (client: Client) => void;
+}
+
+export class Channels {
+  private readonly here: readonly [Map<string, Set<Client>>, Map<string, Set<Client>>, Map<string, Set<Client>>] = [
+    new Map(),
+    new Map(),
+    new Map(),
+  ];
+  private readonly there = new Map<Peer, Counts>();
+  /** Names whose numbers other nodes have yet to be told, and callbacks that wait until they know. */
+  private readonly changed: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
+  private confirmed: Promise<void> | null = null;
+  private cluster: Cluster | null = null;
+  private readonly parts: ChannelParts;
+
+  constructor(parts: ChannelParts) {
+    this.parts = parts;
+  }
+
+  // ------------------------------------------------------------------ subscribing
+
+  /** Resolves when all nodes that can be reached know of it; null if there is none to tell. */
+  subscribe(client: Client, kind: Kind, name: string): Promise<void> | null {
+    client.subscriptions ??= new Subscriptions();
+    const { names } = client.subscriptions;
+    if (names[kind].has(name)) return null;
+    names[kind].add(name);
+    const clients = this.here[kind].get(name);
+    if (clients === undefined) this.here[kind].set(name, new Set([client]));
+    else clients.add(client);
+    const told = this.tell(kind, name);
+    if (told !== null) client.subscriptions.unanswered.add(`${kind}${name}`);
+    return told;
+  }
+
+  unsubscribe(client: Client, kind: Kind, name: string): void {
+    const { subscriptions } = client;
+    if (!subscriptions?.names[kind].delete(name)) return;
+    const clients = this.here[kind].get(name)!;
+    clients.delete(client);
+    if (clients.size === 0) this.here[kind].delete(name);
+    if (subscriptions.isEmpty) client.subscriptions = null;
+    void this.tell(kind, name);
+  }
+
+  /** The client is gone, or no longer subscribed to anything. */
+  leave(client: Client): void {
+    for (const kind of KINDS)
+      for (const name of client.subscriptions?.names[kind] ?? []) this.unsubscribe(client, kind, name);
+  }
+
+  // ------------------------------------------------------------------ publishing
+
+  /** How many clients would receive a message. */
+  audience(kind: Kind, channel: string): number {
+    let n = this.countHere(kind, channel);
+    for (const [peer, counts] of this.there) if (peer.link !== null) n += heardBy(counts, kind, channel);
+    return n;
+  }
+
+  publish(kind: Kind, channel: string, message: string): void {
+    this.deliver(kind, channel, message);
+    let w: ByteWriter | null = null;
+    for (const [peer, counts] of this.there) {
+      // one that does not answer at the moment gets it when it goes on
+      if (peer.link === null || heardBy(counts, kind, channel) === 0) continue;
+      if (w === null) {
+        w = new ByteWriter(channel.length + message.length + 16);
+        writeMessage(w, kind, channel, message);
+      }
+      peer.link.send(PUBLISHED, w.buf, 0, w.pos);
+    }
+  }
+
+  private deliver(kind: Kind, channel: string, message: string): void {
+    const clients = this.here[kind].get(channel);
+    if (clients !== undefined) this.give(clients, kind, kind === SHARD ? 'smessage' : 'message', channel, message);
+    if (kind === SHARD) return;
+    for (const [pattern, clients] of this.here[PATTERN]) {
+      if (globMatch(pattern, channel)) this.give(clients, PATTERN, 'pmessage', pattern, channel, message);
+    }
+  }
+
+  private give(clients: ReadonlySet<Client>, kind: Kind, ...words: string[]): void {
+    const message = new Message(...words);
+    const { close, config, give, log, now } = this.parts;
+    for (const client of clients) {
+      const { unanswered } = client.subscriptions!;
+      if (unanswered.size > 0 && unanswered.has(`${kind}${words[1]}`)) continue;
+      if (isTooSlow(client, config, now())) {
+        const bytes = client.connection.pending();
+        log.warn({ client: client.id, bytes }, 'closing a subscriber that reached client-output-buffer-limit');
+        close(client);
+      } else give(client, message.for(client));
+    }
+  }
+
+  // ------------------------------------------------------------------ what there is
+
+  private countHere(kind: Kind, channel: string): number {
+    let n = this.here[kind].get(channel)?.size ?? 0;
+    if (kind === CHANNEL)
+      for (const [pattern, clients] of this.here[PATTERN]) if (globMatch(pattern, channel)) n += clients.size;
+    return n;
+  }
+
+  /**
+   * Subscribers of each name of a kind: on all nodes, unless clients ask each node (`session/cluster-wide/all-keys`).
+   */
+  all(kind: Kind): Map<string, number> {
+    const sum = new Map<string, number>();
+    for (const [name, clients] of this.here[kind]) sum.set(name, clients.size);
+    if (this.parts.config.bool('cluster-enabled')) return sum;
+    for (const [peer, counts] of this.there)
+      if (this.mayBeThere(peer)) for (const [name, n] of counts[kind]) sum.set(name, (sum.get(name) ?? 0) + n);
+    return sum;
+  }
+
+  /** May the peer still have the subscribers that it has told of? */
+  private mayBeThere(peer: Peer): boolean {
+    if (peer.link !== null) return true;
+    const { peers, ring } = this.cluster!;
+    if (peer.isGone || !ring.isMember(peer.id)) return false;
+    return this.parts.monotonic() - (peers.detector.heardAt(peer.id) ?? 0) < SILENT_MS;
+  }
+
+  // ------------------------------------------------------------------ other nodes
+
+  join(cluster: Cluster): void {
+    this.cluster = cluster;
+    cluster.rpc.on(TELL_SUBSCRIBERS, (peer, r) => this.hear(peer, r));
+  }
+
+  /** Another node publishes. */
+  published(r: ByteReader): void {
+    const kind = r.u8() as Kind;
+    const channel = r.str();
+    if (KINDS.includes(kind)) this.deliver(kind, channel, r.str());
+  }
+
+  /** A command of one of this node's clients has published this at another node. */
+  publishFrom(r: ByteReader): void {
+    const kind = r.u8() as Kind;
+    const channel = r.str();
+    if (KINDS.includes(kind)) this.publish(kind, channel, r.str());
+  }
+
+  /** Tells all nodes how many subscribers a name has, together with everything else that has changed in this tick. */
+  private tell(kind: Kind, name: string): Promise<void> | null {
+    if (this.cluster === null || this.cluster.isAlone) return null;
+    this.changed[kind].add(name);
+    this.confirmed ??= new Promise((resolve) => {
+      this.parts.timers.endOfTick(() => {
+        this.confirmed = null;
+        const names = this.changed.map((set) => [...set]);
+        for (const set of this.changed) set.clear();
+        const peers = [...this.cluster!.peers.byId.values()].filter((peer) => peer.isHealthy);
+        Promise.all(peers.map((peer) => this.tellPeer(peer, names, false))).then(() => resolve());
+      });
+    });
+    return this.confirmed;
+  }
+
+  /** A peer's link is up, or it answers again: it is told everything, also that there is nothing any more. */
+  met(peer: Peer): void {
+    const names = this.here.map((map) => [...map.keys()]);
+    void this.tellPeer(peer, names, true);
+  }
+
+  private tellPeer(peer: Peer, names: readonly (readonly string[])[], whole: boolean): Promise<unknown> {
+    const fill = (w: ByteWriter) => {
+      w.u8(whole ? 1 : 0);
+      for (const kind of KINDS) {
+        w.varint(names[kind].length);
+        for (const name of names[kind]) {
+          w.str(name);
+          w.varint(this.here[kind].get(name)?.size ?? 0);
+        }
+      }
+    };
+    // a peer that does not answer is told when its link is up again
+    return this.cluster!.rpc.call(peer, TELL_SUBSCRIBERS, fill, CONFIRM_MS).catch(() => {});
+  }
+
+  private hear(peer: Peer, r: ByteReader): void {
+    const known = r.u8() === 1 ? undefined : this.there.get(peer);
+    const counts = known ?? noCounts();
+    this.there.set(peer, counts);
+    for (const kind of KINDS)
+      for (let n = r.varint(); n > 0; n--) {
+        const name = r.str();
+        const subscribers = r.varint();
+        if (subscribers > 0) counts[kind].set(name, subscribers);
+        else counts[kind].delete(name);
+      }
+  }
+}
+
+export function writeMessage(w: ByteWriter, kind: Kind, channel: string, message: string): void {
+  w.u8(kind);
+  w.str(channel);
+  w.str(message);
+}
+
+/** How many of a node's subscribers receive a message. */
+function heardBy(counts: Counts, kind: Kind, channel: string): number {
+  let n = counts[kind].get(channel) ?? 0;
+  if (kind === CHANNEL) for (const [pattern, count] of counts[PATTERN]) if (globMatch(pattern, channel)) n += count;
+  return n;
+}

@@ -1,0 +1,34 @@
+/**
+ * Where a connection has written since its last WAIT (`server/routing/wait-for-replicas`). Every write in a cluster
+ * passes here, so it is a bit for each partition and nothing for a command.
+ */
+import type { Clock } from '../ports/clock.ts';
+
+/** In place of a partition: any may have been written. */
+export const ANYWHERE = -1;
+
+export class Written {
+  /** When the first of these writes began, in monotonic ms. */
+  since = Number.POSITIVE_INFINITY;
+  /** A script may be among them, which can write keys that it has not named. */
+  isScripted = false;
+  /** The other nodes that have run them; true for one that may have the only copy. */
+  holders: Map<string, boolean> | null = null;
+  private bits: Uint8Array | null = null;
+
+  add(partition: number, partitions: number, clock: Clock): void {
+    if (this.since === Number.POSITIVE_INFINITY) this.since = clock.monotonic();
+    this.bits ??= new Uint8Array(Math.ceil(partitions / 8));
+    if (partition === ANYWHERE) this.bits.fill(255);
+    else this.bits[partition >> 3] |= 1 << (partition & 7);
+  }
+
+  has(partition: number): boolean {
+    return this.bits !== null && (this.bits[partition >> 3] & (1 << (partition & 7))) !== 0;
+  }
+
+  heldBy(node: string, mayBeAlone: boolean): void {
+    this.holders ??= new Map();
+    if (mayBeAlone || !this.holders.has(node)) this.holders.set(node, mayBeAlone);
+  }
+}

@@ -1,0 +1,46 @@
+/** Commands about all keys return all of them or an error, while nodes pause, die or are suspected. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Machine } from '../cluster.ts';
+import { Scene } from '../scene.ts';
+
+const KEYS = 300;
+
+for (const nodes of [3, 5])
+  test(`all keys of ${nodes} nodes are there while one pauses, and when it has died`, async () => {
+    const s = new Scene({ seed: 3, nodes, partitions: 64, appendfsync: 'everysec' });
+    await s.play(async () => {
+      const { cluster } = s;
+      const [asked, absent] = cluster.machines;
+      const call = async (at: Machine, ...args: string[]) => {
+        const outcome = await cluster.client().call(at.address, args, 20_000);
+        assert.equal(outcome.kind, 'ok', `${args[0]}: ${JSON.stringify(outcome)}`);
+        return outcome.kind === 'ok' ? outcome.reply : null;
+      };
+      for (let i = 0; i < KEYS; i++) await call(asked, 'SET', `k${i}`, 'x');
+      await s.sleep(1000);
+      const all = async (when: string) => {
+        assert.equal(((await call(asked, 'KEYS', '*')) as string[]).length, KEYS, when);
+        const found = new Set<string>();
+        let cursor = '0';
+        do {
+          const [next, keys] = (await call(asked, 'SCAN', cursor, 'COUNT', '50')) as [string, string[]];
+          for (const key of keys) found.add(key);
+          cursor = next;
+        } while (cursor !== '0');
+        assert.equal(found.size, KEYS, when);
+      };
+      await all('calm');
+      cluster.pause(absent);
+      await all('one has just stood still');
+      await s.sleep(3000);
+      await all('one stands still');
+      // with more nodes than N it is an estimate
+      const count = Number(await call(asked, 'DBSIZE'));
+      assert.ok(nodes === 3 ? count === KEYS : Math.abs(count - KEYS) < KEYS / 10, `DBSIZE ${count}`);
+      cluster.resume(absent);
+      await all('it goes on');
+      cluster.kill(absent);
+      await all('it has died');
+    });
+  });

@@ -1,0 +1,105 @@
+/**
+ * Three nodes that are a cache: keys go while clients write, and while one of the nodes is cut off and comes back. What
+ * was just written is there, and in the end all nodes hold the same.
+ */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { type Machine, SimCluster } from '../cluster.ts';
+import { effort } from '../effort.ts';
+import { SeededRandom } from '../world/random.ts';
+
+const LIMIT = 512 * 1024;
+const VALUE = 'x'.repeat(500);
+const KEYS = 3000;
+const WRITERS = 3;
+const SECONDS = 8;
+/** For so long nothing that has been written can be among the coldest. */
+const FRESH_MS = 200;
+
+for (const cut of effort([true], [false, true])) {
+  test(`allkeys-lru on three nodes${cut ? ', one of them cut off for a while' : ''}`, async () => {
+    const settings = [
+      ['maxmemory', String(LIMIT)],
+      ['maxmemory-policy', 'allkeys-lru'],
+    ];
+    const cluster = new SimCluster({ seed: 5, nodes: 3, partitions: 64, settings });
+    const { time, machines, network } = cluster;
+    const random = new SeededRandom(3);
+    /** By key: its last acknowledged value, and when it was sent. */
+    const written = new Map<string, { value: string; ms: number }>();
+    let stopping = false;
+    let stopped = 0;
+    let checked = 0;
+    const wrong: string[] = [];
+    const work = async (machine: Machine, n: number) => {
+      const client = cluster.client();
+      for (let i = 0; !stopping; i++) {
+        // each key has one writer
+        const key = `k:${WRITERS * Math.floor(random.next() * (KEYS / WRITERS)) + n}`;
+        const value = `${i}:${VALUE}`;
+        const ms = time.now();
+        const set = await client.call(machine.address, ['SET', key, value], 10_000);
+        if (set.kind !== 'ok') {
+          written.delete(key);
+          continue;
+        }
+        written.set(key, { value, ms });
+        const got = await client.call(machine.address, ['GET', key], 10_000);
+        if (got.kind !== 'ok' || time.now() - ms > FRESH_MS) continue;
+        if (got.reply !== value) wrong.push(`${key} was ${i}, and is ${String(got.reply).slice(0, 9)}`);
+        checked++;
+      }
+    };
+    let most = 0;
+    const scene = async () => {
+      assert.ok(await cluster.startAll(60_000));
+      const clients = Array.from({ length: WRITERS }, (_, n) => work(machines[n % 3], n));
+      const [first, ...others] = machines;
+      for (let second = 0; second < SECONDS; second++) {
+        if (cut && second === 3)
+          for (const m of others) {
+            network.cut(first.host, m.host);
+            network.cut(m.host, first.host);
+          }
+        if (cut && second === 5) network.healAll();
+        await time.sleep(1000);
+        for (const m of machines) most = Math.max(most, m.server!.keys.bytes - m.server!.keys.goneBytes);
+      }
+      stopping = true;
+      stopped = time.now();
+      await Promise.all(clients);
+      // a look at everything would push out something
+      for (const m of machines) await cluster.ask(m, ['CONFIG', 'SET', 'maxmemory-policy', 'noeviction']);
+      await time.sleep(30_000);
+      await check();
+    };
+    const check = async () => {
+      assert.deepEqual([cluster.problems, wrong.slice(0, 5), wrong.length], [[], [], 0]);
+      assert.ok(checked > 2000, `${checked} checked`);
+      const evicted = machines.map((m) => m.server!.keys.stats.evicted);
+      assert.ok(
+        evicted.every((n) => n > 100),
+        `evicted: ${evicted}`,
+      );
+      assert.ok(most < 1.5 * LIMIT, `${most} bytes`);
+
+      const copies = await cluster.copies(written.keys());
+      const client = cluster.client();
+      let left = 0;
+      for (const [key, { value, ms }] of written) {
+        const states = new Set(copies.get(key)!.map((c) => (c.live ? c.state : 'gone')));
+        assert.equal(states.size, 1, `${key} is not the same everywhere`);
+        const got = await client.call(machines[0].address, ['GET', key], 10_000);
+        assert.ok(got.kind === 'ok');
+        if (got.reply === null) assert.ok(ms < stopped - FRESH_MS, `${key} was written last`);
+        else {
+          assert.ok(got.reply === value, `${key} shows another value`);
+          left++;
+        }
+      }
+      // what could not be deleted during the cut is on disk, and goes a partition at a time
+      assert.ok(left > 500 && left < KEYS * (cut ? 0.75 : 0.5), `${left} are left`);
+    };
+    await time.until(scene(), 300_000);
+  });
+}

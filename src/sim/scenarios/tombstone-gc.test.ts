@@ -1,0 +1,127 @@
+/** Deleted keys leave nothing behind in a cluster: whatever their type, however busy it is, and from disk too. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { REAP_AGE_MS } from '../../cluster/repair/tombstone-gc.ts';
+import { effort } from '../effort.ts';
+import { Scene } from '../scene.ts';
+import { CALM } from '../world/network.ts';
+
+const REAPED_MS = 30_000;
+/** What makes a key of each kind; % is its name. */
+const MAKERS = ['SET % v', 'INCR %', 'INCRBYFLOAT % 0.5', 'HINCRBY % f 1', 'SADD % m', 'ZINCRBY % 1 m', 'RPUSH % e'];
+MAKERS.push('XADD % * f v', 'PFADD % e', 'SETBIT % 100000 1');
+
+async function play(scene: (s: Scene, call: (line: string) => Promise<unknown>) => Promise<void>): Promise<void> {
+  const s = new Scene({ seed: 3, nodes: 3, partitions: 1, appendfsync: 'everysec' });
+  const verdicts = await s.play(() => {
+    const client = s.cluster.client();
+    return scene(s, async (line) => {
+      const outcome = await client.call(s.cluster.machines[0].address, line.split(' '), 8000);
+      assert.ok(outcome.kind === 'ok', `${line}: ${JSON.stringify(outcome)}`);
+      return outcome.reply;
+    });
+  });
+  assert.deepEqual(
+    verdicts.flatMap((v) => v.problems),
+    [],
+  );
+}
+
+async function makeAndDelete(call: (line: string) => Promise<unknown>, count: number): Promise<void> {
+  for (let i = 0; i < count; i++)
+    for (const line of [MAKERS[i % MAKERS.length], 'EXPIRE % 100', 'DEL %']) await call(line.replace('%', `gone:${i}`));
+}
+
+/** The keys that have rows at each node after a fold. */
+function rows(s: Scene): Promise<string[][]> {
+  return Promise.all(
+    s.cluster.machines.map(async ({ server }) => {
+      await server!.store.fold.drain();
+      return server!.store.engine.keyNames(0, 0, 2 ** 53);
+    }),
+  );
+}
+
+test('tombstones of all types go while another key of their partition is written without a pause', () =>
+  play(async (s, call) => {
+    await makeAndDelete(call, MAKERS.length);
+    await s.sleep(19_000);
+    for (const until = s.time.monotonic() + 4000; s.time.monotonic() < until; ) await call('INCR hot');
+    for (const m of s.cluster.machines) assert.equal(s.parts(m).repair.stats.reaped, MAKERS.length);
+    assert.deepEqual(await rows(s), [['hot'], ['hot'], ['hot']]);
+  }));
+
+test('keys that expire at once are removed no faster than the slowest replica follows, and without it if it is lost', () =>
+  play(async (s, call) => {
+    const { machines, network } = s.cluster;
+    await call("EVAL for\ti=1,6000\tdo\tredis.call('SET',i,'v','EX',2)end 0");
+    const coordinator = machines.find((m) => s.parts(m).routes.coordinates(0))!;
+    const slow = machines.find((m) => m !== coordinator)!;
+    const [own, theirs] = [coordinator, slow].map((m) => m.server!.store.keys.databases[0]);
+    await s.until('the replica has all keys', () => theirs.keys === 6000);
+    network.setFaults(coordinator.host, slow.host, { ...CALM, delay: { kind: 'uniform', min: 20, max: 21 } });
+    await s.until('half of them are gone', () => {
+      assert.ok(theirs.keys - own.keys <= 1000, `the replica is ${theirs.keys - own.keys} removals behind`);
+      return own.keys <= 3000;
+    });
+    s.cut(coordinator, slow);
+    await s.until('all are gone', () => own.keys === 0, 10_000);
+  }));
+
+test('tombstones that have left memory go too', () =>
+  play(async (s, call) => {
+    await makeAndDelete(call, 150);
+    await s.sleep(1000);
+    assert.equal((await rows(s)).flat().length, 450);
+    for (const { server } of s.cluster.machines) {
+      const { keys } = server!.store;
+      const [shard] = keys.databases[0].shards;
+      shard.complete = false;
+      for (const o of [...shard.objects.values()]) keys.evict(keys.databases[0], o);
+    }
+    await s.sleep(REAPED_MS);
+    assert.deepEqual(await rows(s), [[], [], []]);
+  }));
+
+for (const reset of ['DEL n', 'SET n 0', 'PEXPIRE n 1'])
+  test(`a counter does not grow with each ${reset}`, () =>
+    play(async (s, call) => {
+      const sizes: number[][] = [];
+      for (let i = 0; i < 40; i++) {
+        assert.deepEqual([await call('INCR n'), await call('INCR n')], [1, 2]);
+        await call(reset);
+        await s.sleep(100);
+        sizes.push(s.cluster.machines.map((m) => m.server!.keys.databases[0].shards[0].peek('n')!.toState().count));
+      }
+      assert.deepEqual(sizes[39], sizes[9]);
+    }));
+
+for (let seed = 1; seed <= effort(1, 20); seed++)
+  test(`seed ${seed}: counters begin again at 0 while they are being reaped`, async () => {
+    const s = new Scene({ seed, nodes: seed % 2 === 0 ? 3 : 5, partitions: 1, appendfsync: 'everysec' });
+    const verdicts = await s.play(async () => {
+      const { machines } = s.cluster;
+      const count = async (i: number) => {
+        const client = s.cluster.client();
+        const expect = async (name: string, reply: unknown) =>
+          assert.deepEqual(await client.call(machines[i % 3].address, [name, `n${i}`], 8000), { kind: 'ok', reply });
+        for (let life = 0; life < 3; life++) {
+          // each key at another moment of a round
+          if (life > 0) await s.sleep(REAP_AGE_MS + 2 * i);
+          await expect('INCR', 1);
+          await expect('INCR', 2);
+          await expect('GET', '2');
+          await expect('DEL', 1);
+        }
+      };
+      await Promise.all(Array.from({ length: 350 }, (_, i) => count(i)));
+      assert.ok(machines.some((m) => s.parts(m).repair.stats.reaped > 0));
+      await s.sleep(REAPED_MS);
+      assert.deepEqual((await rows(s)).flat(), []);
+      for (const m of machines) assert.equal(s.parts(m).repair.stats.damaged, 0);
+    });
+    assert.deepEqual(
+      verdicts.flatMap((v) => v.problems),
+      [],
+    );
+  });

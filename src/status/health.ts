@@ -1,0 +1,168 @@
+/**
+ * Is all well? One sentence for people, and what an operator can do about it. The page at `metrics-port` says it of
+ * what one node sees, and `gramme console` of what all of them say.
+ */
+
+/** A node, as far as the sentence needs it. */
+export interface SeenNode {
+  readonly id: string;
+  readonly address: string;
+  readonly member: boolean;
+  readonly leaving: boolean;
+  readonly up: boolean;
+  /** When it was heard last, in ms since 1970; null when nobody knows. */
+  readonly heardAt: number | null;
+  /** What starts it again on its machine; '' when nobody knows. */
+  readonly start: string;
+}
+
+export interface Advice {
+  readonly what: string;
+  /** To be copied; '' where there is none. */
+  readonly command: string;
+}
+
+export interface Seen {
+  /** False for a node that has not found its cluster yet. */
+  readonly hasLayout: boolean;
+  readonly n: number;
+  readonly partitions: number;
+  readonly nodes: readonly SeenNode[];
+  /** Partitions that new homes are fetching. */
+  readonly moving: number;
+  /** How long that takes yet; null when nobody knows. */
+  readonly secondsLeft: number | null;
+  /** Keys that are kept for nodes that have missed them. */
+  readonly waiting: number;
+  /** What else is wrong. */
+  readonly problems: readonly { what: string; advice: string }[];
+  /** What tells `gramme` which node to ask: `--port 7001`. */
+  readonly target: string;
+}
+
+export interface AllWell {
+  /** `busy`: nothing is wrong, and not everything is in its place yet. */
+  readonly state: 'well' | 'busy' | 'ill';
+  readonly sentence: string;
+  readonly advice: readonly Advice[];
+}
+
+/** For a node that may not show all keys. */
+export const DOUBT_ADVICE = 'start all nodes of the cluster, with the same cluster-seeds and cluster-secret';
+
+export const DAMAGE_ADVICE = 'its log says more, and docs/STORAGE.md what to do';
+
+const DAY_MS = 86_400_000;
+/** Nodes that advice is given for one by one. */
+const MOST_ADVISED = 3;
+/** Digits of an id that are shown. */
+const SHORT_ID = 8;
+
+export const count = (n: number) => n.toLocaleString('en');
+const plural = (n: number, one: string, many: string) => `${count(n)} ${n === 1 ? one : many}`;
+
+/** `12:03`, of another day with its date, and where clocks show UTC it says so. */
+export function clockTime(ms: number, now: number): string {
+  const date = new Date(ms);
+  const two = (n: number) => String(n).padStart(2, '0');
+  const time = `${two(date.getHours())}:${two(date.getMinutes())}${date.getTimezoneOffset() === 0 ? ' UTC' : ''}`;
+  if (now - ms < DAY_MS && new Date(now).getDate() === date.getDate()) return time;
+  return `${date.toLocaleDateString('en', { day: 'numeric', month: 'short' })}, ${time}`;
+}
+
+export function duration(seconds: number): string {
+  if (seconds < 100) return `${Math.max(1, Math.round(seconds))} s`;
+  return seconds < 6000 ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / 3600)} h`;
+}
+
+/** @param now ms since 1970 */
+export function allWell(seen: Seen, now: number): AllWell {
+  if (!seen.hasLayout)
+    return { state: 'busy', sentence: 'This node is waiting to join a cluster', advice: seen.problems.map(asAdvice) };
+  const members = seen.nodes.filter((x) => x.member);
+  const down = members.filter((x) => !x.up);
+  if (down.length === members.length && down.length > 0) return nobody(down, seen, now);
+  const outside = seen.nodes.filter((x) => !x.member && !x.leaving && x.up);
+  const parts = [down.length > 0 ? whoIsDown(down, members.length, now) : whoIsUp(members.length)];
+  if (seen.moving > 0) parts.push(movingWords(seen));
+  if (seen.waiting > 0) parts.push(waitingWords(seen.waiting, down.length));
+  if (down.length > 0) parts.push(lossWords(down.length, Math.min(seen.n, members.length)));
+  const calm = down.length === 0 && seen.moving === 0 && seen.waiting === 0;
+  if (calm && seen.problems.length === 0) {
+    parts[0] += members.length === 1 ? ' and has every key' : ' and every key has its copies';
+  }
+  if (down.length === 0 && seen.problems.length > 0) parts.push(seen.problems[0].what);
+  if (outside.length > 0) parts.push(`${plural(outside.length, 'more node waits', 'more nodes wait')} to be a member`);
+  return {
+    state: down.length > 0 || seen.problems.length > 0 ? 'ill' : calm ? 'well' : 'busy',
+    sentence: parts.join('; '),
+    advice: [
+      ...down.slice(0, MOST_ADVISED).flatMap((x) => adviceFor(x, seen.target)),
+      ...seen.problems.map(asAdvice),
+      ...(outside.length > 0
+        ? [
+            {
+              what: `To see what would move if ${outside.length === 1 ? 'it became a member' : 'they became members'}`,
+              command: `gramme plan ${seen.target}`,
+            },
+          ]
+        : []),
+    ],
+  };
+}
+
+function nobody(down: readonly SeenNode[], { target }: Seen, now: number): AllWell {
+  const times = down.flatMap((x) => (x.heardAt === null ? [] : [x.heardAt]));
+  const since = times.length === 0 ? '' : ` since ${clockTime(Math.max(...times), now)}`;
+  const who = down.length === 1 ? 'The only node does not answer' : `None of the ${count(down.length)} nodes answers`;
+  const advice = down.slice(0, MOST_ADVISED).map((x) => adviceFor(x, target)[0]);
+  return { state: 'ill', sentence: `${who}${since}; what they hold is on their disks`, advice };
+}
+
+const asAdvice = ({ what, advice }: { what: string; advice: string }): Advice => ({
+  what: `${what}: ${advice}`,
+  command: '',
+});
+
+function whoIsUp(members: number): string {
+  if (members === 1) return 'The only node is up';
+  return members === 2 ? 'Both nodes are up' : `All ${count(members)} nodes are up`;
+}
+
+function whoIsDown(down: readonly SeenNode[], members: number, now: number): string {
+  const times = down.flatMap((x) => (x.heardAt === null ? [] : [x.heardAt]));
+  const who = `${count(down.length)} of ${plural(members, 'node', 'nodes')}`;
+  if (times.length === 0) return `${who} ${down.length === 1 ? 'is' : 'are'} down`;
+  const since = clockTime(Math.min(...times), now);
+  return down.length === 1 ? `${who} has been down since ${since}` : `${who} are down, the first since ${since}`;
+}
+
+function movingWords({ moving, partitions, secondsLeft }: Seen): string {
+  const left = secondsLeft === null ? '' : `, about ${duration(secondsLeft)} to go`;
+  return `${count(moving)} of ${count(partitions)} partitions are on their way to new homes${left}`;
+}
+
+function waitingWords(keys: number, down: number): string {
+  const what = plural(keys, 'key is', 'keys are');
+  if (down === 0) return `${what} being copied to ${keys === 1 ? 'its' : 'their'} last home`;
+  return `${what} waiting for ${down === 1 ? 'it' : 'them'}`;
+}
+
+/** With fewer away than there are copies, each key is somewhere that answers. */
+function lossWords(down: number, copies: number): string {
+  if (down < copies) return 'nothing is lost';
+  return `keys that only they hold can't be read until one of them is back`;
+}
+
+function adviceFor({ id, address, start }: SeenNode, target: string): Advice[] {
+  return [
+    {
+      what: `Start ${address} again, on its machine: it gets what it has missed`,
+      command: start || 'systemctl start gramme',
+    },
+    {
+      what: `Only if ${address} is lost for good, to see what would move without it`,
+      command: `gramme plan --remove ${id.slice(0, SHORT_ID)} ${target}`,
+    },
+  ];
+}

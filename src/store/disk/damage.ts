@@ -1,0 +1,262 @@
+/**
+ * What is known to be damaged in the rows, and how it is replaced (docs/STORAGE.md, "Damage").
+ *
+ * A damaged row stays until there is something to put in its place: the key in memory, the copies of its other homes,
+ * or what a client writes over it. Until then its key is neither there nor missing, and whatever needs it fails.
+ */
+import { ReplyError } from '../../base/errors.ts';
+import type { KeyState } from '../../crdt/core/state.ts';
+import type { DueRow } from '../../ports/engine.ts';
+import type { Log } from '../../ports/log.ts';
+import { positionOf, slotOfPosition } from '../../ring/position.ts';
+import { slotOf } from '../../ring/slots.ts';
+import type { Database, KeyPlace, Keyspace } from '../memory/keyspace.ts';
+import { COUNTED, COUNTED_EXPIRES, ROW_EXISTS, ROW_EXPIRES, ROW_LIVE, StoredKey } from '../memory/stored-key.ts';
+
+/** Bytes of a key's name that an error shows. */
+const SHOWN_BYTES = 128;
+
+const shown = (key: string) => JSON.stringify(key.slice(0, SHOWN_BYTES));
+const placeOfName = (key: string) => positionOf(slotOf(key), key);
+const nameOf = (db: number, key: string) => `${db}:${key}`;
+
+/** A row's name gives its place. If it does not, one of the two is damaged. */
+export function isMisplaced({ pos, key }: DueRow): boolean {
+  return pos !== placeOfName(key);
+}
+
+export class DamagedKeyError extends ReplyError {
+  /** Set if no other node has the key, so that a client may write over it. */
+  readonly lost: KeyPlace | null;
+
+  constructor(key: string, why: string, lost: KeyPlace | null = null) {
+    super(`IOERR the key ${shown(key)} is damaged on disk${why}`);
+    this.lost = lost;
+  }
+
+  override toString(): string {
+    return this.message;
+  }
+}
+
+interface DamagedRow extends DueRow {
+  /** The key whose next fold deletes it; null while there is none. */
+  successor: string | null;
+}
+
+export class Damage {
+  /** Why no lookup in the file can be trusted that finds nothing; null if the file's structure is sound. */
+  file: string | null = null;
+  /** Damaged rows that were replaced by a good copy. */
+  healed = 0;
+  /** In a cluster: what the key's other homes have. Rejects unless one has something, or all have answered. */
+  copiesOf: ((place: KeyPlace) => Promise<KeyState[]>) | null = null;
+  /** Called when a key's row was found damaged, or replaced. */
+  onChange: () => void = () => {};
+  /** By `db:pos`, for both places that a row may belong to. */
+  private readonly places = new Map<string, DamagedRow[]>();
+  private readonly rows = new Set<DamagedRow>();
+  /** Misplaced rows that are gone. A read that began before may still bring them. */
+  private readonly deleted = new Set<string>();
+  private readonly healing = new Map<string, Promise<void>>();
+  /** Keys that were discarded for a deletion, which has not counted them yet. */
+  private readonly discarded = new Set<string>();
+  private readonly keys: Keyspace;
+  private readonly log: Log;
+
+  constructor(keys: Keyspace, log: Log) {
+    this.keys = keys;
+    this.log = log;
+    keys.whole.onFlushed.push((db) => this.forget([...this.rows].filter((row) => row.db === db.index)));
+  }
+
+  get isEmpty(): boolean {
+    return this.file === null && this.rows.size === 0;
+  }
+
+  /** Damaged rows that nothing replaces yet. */
+  open(): DueRow[] {
+    return [...this.rows].filter((row) => row.successor === null);
+  }
+
+  /** For a command that needs what such a file can't tell. */
+  get fileError(): ReplyError | null {
+    return this.file === null ? null : new ReplyError(`IOERR ${this.file}`);
+  }
+
+  /** What is wrong, for operators; null if nothing is. */
+  get trouble(): string | null {
+    if (this.file !== null) return this.file;
+    const [first, ...more] = this.open();
+    if (first === undefined) return null;
+    return `the key ${shown(first.key)}${more.length > 0 ? ` and ${more.length} more are` : ' is'} damaged on disk`;
+  }
+
+  // ------------------------------------------------------------------ finding
+
+  found(row: DueRow): void {
+    if (this.known(row) !== undefined || this.deleted.has(`${row.db}:${row.pos}:${row.key}`)) return;
+    const { db: index, pos, key, deadline } = row;
+    const entry: DamagedRow = { db: index, pos, key, deadline, successor: null };
+    const db = this.keys.databases[index];
+    this.log.error({ key, db: index, isNameDoubtful: isMisplaced(row) }, 'the row of a key is damaged');
+    this.rows.add(entry);
+    for (const at of placesOf(entry)) this.places.set(`${index}:${at}`, [...this.at(index, at), entry]);
+    const held = placesOf(entry).flatMap((at) => this.heldAt(db, at))[0];
+    if (held !== undefined) {
+      this.rewrite(held, entry);
+      return;
+    }
+    for (const at of placesOf(entry)) this.doubt(db, this.keys.partitionOf(slotOfPosition(at)));
+    this.onChange();
+  }
+
+  fileIsDamaged(why: string): void {
+    if (this.file !== null) return;
+    this.file = this.keys.journal.stuck = `data.db is damaged (${why})`;
+    this.log.error(
+      { damage: why },
+      "data.db is damaged: keys that are found are served, and writes are refused. Restore a backup, read the keys out with 'gramme recover', or replace this member",
+    );
+    for (const db of this.keys.databases) for (let p = 0; p < db.shards.length; p++) this.doubt(db, p);
+  }
+
+  /** Keys that are not in memory may exist all the same. */
+  private doubt(db: Database, partition: number): void {
+    const shard = db.shards[partition];
+    shard.complete = false;
+    shard.hasAway = true;
+    shard.filter = null;
+  }
+
+  private at(db: number, pos: number): DamagedRow[] {
+    return this.places.get(`${db}:${pos}`) ?? [];
+  }
+
+  private known({ db, pos, key }: DueRow): DamagedRow | undefined {
+    return this.at(db, pos).find((row) => row.key === key && row.pos === pos);
+  }
+
+  /** Keys at this place that were read while their rows were sound. */
+  private heldAt(db: Database, pos: number): StoredKey[] {
+    const shard = this.keys.shard(db, slotOfPosition(pos));
+    return shard
+      .inPlaces(pos, pos + 1)
+      .map((name) => shard.get(name)!)
+      .filter((o) => o.flags & ROW_EXISTS);
+  }
+
+  /** Damaged rows that may be this key's. */
+  private rowsOf({ db, key, slot }: KeyPlace): DamagedRow[] {
+    if (this.rows.size === 0) return [];
+    const rows = this.at(db.index, positionOf(slot, key));
+    return rows.filter((row) => row.successor === null && (row.key === key || isMisplaced(row)));
+  }
+
+  /** May a key exist although no sound row of it is found? */
+  covers(place: KeyPlace): boolean {
+    return this.file !== null || this.rowsOf(place).length > 0;
+  }
+
+  /** The same for any key of a partition. */
+  touches(db: Database, partition: number): boolean {
+    const isThere = (pos: number) => this.keys.partitionOf(slotOfPosition(pos)) === partition;
+    return this.file !== null || this.open().some((row) => row.db === db.index && placesOf(row).some(isThere));
+  }
+
+  /** The rows without those that wait to be deleted. Throws if a name among them may be wrong. */
+  listed<Row extends DueRow>(rows: readonly Row[]): Row[] {
+    return rows.filter((row) => {
+      if (!isMisplaced(row)) return true;
+      this.found(row);
+      if (this.known(row)?.successor !== null) return false;
+      throw new DamagedKeyError(row.key, ', and its name may be wrong; DEL removes it');
+    });
+  }
+
+  // ------------------------------------------------------------------ replacing
+
+  /** Brings a key that is covered into memory, from its other homes. Rejects with a `ReplyError`. */
+  heal(place: KeyPlace): Promise<void> {
+    const name = nameOf(place.db.index, place.key);
+    const healing = this.healing.get(name) ?? this.fetch(place).finally(() => this.healing.delete(name));
+    this.healing.set(name, healing);
+    return healing;
+  }
+
+  private async fetch(place: KeyPlace): Promise<void> {
+    const { db, key, slot } = place;
+    if (this.fileError !== null) throw this.fileError;
+    const copies = await this.copiesOf?.(place).catch(() => {
+      throw new DamagedKeyError(key, ', and no other node that has it can be reached');
+    });
+    // it was flushed or written meanwhile
+    if (!this.covers(place)) return;
+    if (!copies?.length) throw new DamagedKeyError(key, '; SET replaces it, and DEL removes it', place);
+    this.replace(place);
+    for (const state of copies) this.keys.incoming.joinState(db, key, slot, state, true);
+    this.healed++;
+    this.log.info({ key, db: db.index }, 'a damaged key was fetched from its replicas');
+  }
+
+  /** A client's command is about to write over a key of which there is no good copy. */
+  discard(place: KeyPlace, deletes: boolean): void {
+    if (this.rowsOf(place).length === 0) return;
+    this.replace(place);
+    if (deletes) this.discarded.add(nameOf(place.db.index, place.key));
+    this.log.warn({ key: place.key, db: place.db.index }, 'a damaged key is overwritten or deleted');
+  }
+
+  /** Is the key missing only because it was discarded for the present deletion? It says so once. */
+  wasDiscarded(db: Database, argv: { str(i: number): string }, i: number): boolean {
+    return this.discarded.size > 0 && this.discarded.delete(nameOf(db.index, argv.str(i)));
+  }
+
+  /** The key is missing from now on. @param isJournaled the journal says so already */
+  replace(place: KeyPlace, isJournaled = false): void {
+    const { keys } = this;
+    const { db, key, slot } = place;
+    const rows = this.rowsOf(place);
+    const o = new StoredKey(key, slot, db.index);
+    // the counts are taken to include it; `recount` does the same
+    if (rows.length > 0) o.flags = ROW_EXISTS | ROW_LIVE | COUNTED;
+    if (rows.some((row) => row.deadline !== 0)) o.flags |= ROW_EXPIRES | COUNTED_EXPIRES;
+    for (const row of rows) row.successor = key;
+    keys.adopt(keys.shard(db, slot), o);
+    keys.incoming.forget(db, o, isJournaled);
+    // this node may have made events that no other has: later ones must not claim to follow them
+    keys.chainStart = keys.clock.current();
+    this.onChange();
+  }
+
+  private rewrite(o: StoredKey, row: DamagedRow): void {
+    row.successor = o.key;
+    this.keys.pending.mark(o);
+    this.healed++;
+    this.log.info({ key: o.key, db: o.db }, 'a damaged row is written again from memory');
+  }
+
+  /** The rows that go when this key is folded. */
+  replacedBy({ db, key, slot }: StoredKey): readonly DueRow[] {
+    return this.rows.size === 0 ? NONE : this.at(db, positionOf(slot, key)).filter((row) => row.successor === key);
+  }
+
+  /** These rows are no longer on disk. */
+  forget(rows: readonly DueRow[]): void {
+    for (const row of rows) {
+      this.rows.delete(row as DamagedRow);
+      if (isMisplaced(row)) this.deleted.add(`${row.db}:${row.pos}:${row.key}`);
+      for (const pos of placesOf(row)) {
+        const others = this.at(row.db, pos).filter((x) => x !== row);
+        if (others.length > 0) this.places.set(`${row.db}:${pos}`, others);
+        else this.places.delete(`${row.db}:${pos}`);
+      }
+    }
+  }
+}
+
+const NONE: readonly DueRow[] = [];
+
+function placesOf({ pos, key }: DueRow): number[] {
+  return [...new Set([pos, placeOfName(key)])];
+}

@@ -1,0 +1,280 @@
+/**
+ * A node that is a cache: with each policy it stays within its memory, and what goes is gone from the disk as well. The
+ * black-box test beside a real Redis is `compat-tests/eviction.test.ts`, the cluster's
+ * `sim/scenarios/eviction.test.ts`.
+ */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { actorNumber } from '../../causality/actors.ts';
+import { NONE, REGISTER } from '../../crdt/core/kinds.ts';
+import { slotOf } from '../../ring/slots.ts';
+import { QuietLog } from '../../sim/world/quiet-log.ts';
+import { SeededRandom } from '../../sim/world/random.ts';
+import { VirtualTime } from '../../sim/world/time.ts';
+import { MemoryEngine } from '../engine/memory-engine.ts';
+import { MISS } from '../memory/keyspace.ts';
+import { Store } from '../store.ts';
+
+const MB = 1024 * 1024;
+const LIMIT = MB;
+const VALUE = 'x'.repeat(300);
+/** About so many keys fit. */
+const FIT = 2500;
+
+class Cache {
+  readonly time = new VirtualTime();
+  readonly engine = new MemoryEngine();
+  store!: Store;
+
+  static async open(policy: string, samples = 5): Promise<Cache> {
+    const cache = new Cache();
+    await cache.start(policy, samples);
+    return cache;
+  }
+
+  async start(policy: string, samples = 5): Promise<void> {
+    const { time, engine } = this;
+    this.store = await this.during(
+      Store.open({
+        engine,
+        clock: time,
+        timers: time,
+        random: new SeededRandom(7),
+        log: new QuietLog(),
+        databases: 2,
+        partitions: 64,
+        maxSiblings: 10,
+        sync: 'everysec',
+      }),
+    );
+    this.store.setMemoryLimit(LIMIT);
+    this.store.residency.eviction.follow({ policy, samples, isLimited: true, logFactor: 10, decayMinutes: 1 });
+  }
+
+  async during<T>(work: Promise<T>): Promise<T> {
+    let over = false;
+    const end = () => {
+      over = true;
+    };
+    work.then(end, end);
+    while (!over) await this.time.advance(10);
+    return work;
+  }
+
+  get db() {
+    return this.store.keys.databases[0];
+  }
+
+  /** Does what a command does: again, when it needs a key from disk. */
+  private async run<T>(work: () => T): Promise<T> {
+    const { keys, residency } = this.store;
+    for (;;) {
+      try {
+        return work();
+      } catch (error) {
+        if (error !== MISS) throw error;
+        await this.during(residency.load([keys.missing!]));
+      }
+    }
+  }
+
+  set(key: string, ttl = 0, value = VALUE): Promise<void> {
+    const { keys } = this.store;
+    const slot = slotOf(key);
+    const bytes = Buffer.from(key + value, 'latin1');
+    return this.run(() => {
+      const { length } = key;
+      const deadline = ttl && keys.now + ttl;
+      if (!keys.strings.setBytes(this.db, bytes, 0, length, slot, length, bytes.length, deadline))
+        keys.strings.set(this.db, keys.object(this.db, key, slot), key, slot, value, deadline);
+    });
+  }
+
+  /** Reads a key, as GET does: is it there? */
+  get(key: string): Promise<boolean> {
+    const { keys } = this.store;
+    const bytes = Buffer.from(key, 'latin1');
+    return this.run(
+      () => keys.findRecord(this.db, bytes, 0, bytes.length) !== 0 || keys.find(this.db, key, slotOf(key)) !== null,
+    );
+  }
+
+  async count(names: Iterable<string>): Promise<number> {
+    let n = 0;
+    for (const name of names) if (await this.get(name)) n++;
+    return n;
+  }
+}
+
+const names = (prefix: string, n: number) => Array.from({ length: n }, (_, i) => `${prefix}:${i}`);
+
+test('allkeys-lru: memory and disk are bounded, what is used stays, what went does not come back', async () => {
+  const cache = await Cache.open('allkeys-lru');
+  const { keys } = cache.store;
+  const hot = names('hot', 250);
+  for (const name of hot) await cache.set(name);
+  let written = 0;
+  let most = 0;
+  for (let round = 0; round < 60; round++) {
+    for (let i = 0; i < 200; i++) await cache.set(`cold:${written++}`);
+    await cache.time.advance(300);
+    for (const name of hot) assert.ok(await cache.get(name), `${name} is used and has gone in round ${round}`);
+    most = Math.max(most, keys.bytes);
+  }
+  assert.ok(most < 1.25 * LIMIT, `${most} bytes in memory`);
+  assert.equal(keys.stats.evicted, hot.length + written - cache.db.keys);
+  assert.ok(cache.db.keys > 0.8 * FIT && cache.db.keys < 1.3 * FIT, `${cache.db.keys} keys`);
+  await cache.time.advance(5000);
+  const rows = await cache.engine.range(0, 0, Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
+  assert.equal(rows.length, cache.db.keys, 'what is gone has no row');
+  assert.equal(keys.goneBytes, 0, 'nor takes it memory');
+  // the latest are there, the first are not
+  assert.equal(await cache.count(names('cold', 1000)), 0);
+
+  const before = cache.db.keys;
+  await cache.during(cache.store.close());
+  await cache.start('allkeys-lru');
+  assert.equal(cache.db.keys, before);
+  assert.equal(await cache.count(names('cold', 1000)), 0, 'it has come back');
+  assert.equal(await cache.count(hot), hot.length);
+});
+
+test('what has been deleted pushes out nothing else before it is folded', async () => {
+  const cache = await Cache.open('allkeys-lru');
+  const { keys, fold } = cache.store;
+  await fold.hold(async () => {
+    // short values: a deleted key takes more memory than a live one until the fold has been by
+    for (let i = 0; i < 20_000; i++) {
+      await cache.set(`k:${i}`, 0, 'x');
+      if (i % 100 === 0) await cache.time.advance(20);
+    }
+    await cache.time.advance(1000);
+    assert.ok(keys.goneBytes > LIMIT, `${keys.goneBytes} bytes of deleted keys`);
+    const live = keys.bytes - keys.goneBytes;
+    assert.ok(live > 0.98 * LIMIT && live <= LIMIT, `${live} bytes of live ones`);
+  });
+});
+
+test('whatever maxmemory-samples is, memory is bounded', async () => {
+  for (const samples of [1, 64]) {
+    const cache = await Cache.open('allkeys-lru', samples);
+    for (let i = 0; i < 3 * FIT; i++) {
+      await cache.set(`k:${i}`);
+      if (i % 100 === 0) await cache.time.advance(50);
+    }
+    await cache.time.advance(1000);
+    assert.ok(cache.db.keys > 0.8 * FIT && cache.db.keys < 1.3 * FIT, `${samples}: ${cache.db.keys} keys`);
+  }
+});
+
+test('few and long values: one at a time', async () => {
+  const cache = await Cache.open('allkeys-lru');
+  for (let i = 0; i < 100; i++) {
+    await cache.set(`k:${i}`, 0, 'x'.repeat(100_000));
+    await cache.time.advance(1000);
+  }
+  assert.ok(cache.db.keys >= 6 && cache.db.keys <= 10, `${cache.db.keys} keys`);
+  assert.equal(await cache.count(names('k', 100).slice(-5)), 5);
+});
+
+test('volatile-*: only keys with a deadline go; the others leave memory and stay', async () => {
+  for (const policy of ['volatile-lru', 'volatile-random', 'volatile-ttl', 'volatile-lfu']) {
+    const cache = await Cache.open(policy);
+    const kept = names('kept', 1500);
+    for (const name of kept) await cache.set(name);
+    for (let i = 0; i < 6000; i++) {
+      await cache.set(`gone:${i}`, 1_000_000 + i);
+      if (i % 100 === 0) await cache.time.advance(50);
+    }
+    await cache.time.advance(10_000);
+    const { evicted } = cache.store.keys.stats;
+    assert.ok(evicted > 2500, `${policy} has deleted ${evicted}`);
+    assert.ok(cache.store.keys.bytes < 1.25 * LIMIT, policy);
+    assert.equal(cache.db.keys, kept.length + 6000 - evicted, policy);
+    assert.equal(await cache.count(kept.slice(0, 100)), 100, policy);
+  }
+});
+
+test('volatile-ttl: those with the nearest deadlines go first', async () => {
+  const cache = await Cache.open('volatile-ttl', 10);
+  for (let i = 0; i < 4000; i++) {
+    const soon = i % 2 === 0;
+    await cache.set(`${soon ? 'soon' : 'late'}:${i}`, soon ? 500_000 : 5_000_000);
+    if (i % 50 === 0) await cache.time.advance(20);
+  }
+  const late = await cache.count(Array.from({ length: 2000 }, (_, i) => `late:${2 * i + 1}`));
+  assert.ok(late > 1750, `${late} of the late ones are left`);
+  assert.ok(cache.store.keys.stats.evicted > 1000);
+});
+
+test('allkeys-lfu: what is used often outlives what was used last', async () => {
+  const cache = await Cache.open('allkeys-lfu');
+  const { eviction } = cache.store.residency;
+  const often = names('often', 250);
+  for (const name of often) await cache.set(name);
+  for (let n = 0; n < 50; n++) for (const name of often) await cache.get(name);
+  const uses = () => {
+    const { packed } = cache.store.keys;
+    const a = packed.findKey(0, 'often:0');
+    return eviction.uses(packed.flags(a), packed.used(a));
+  };
+  assert.ok(uses() > 6 && uses() < 20, `${uses()}`);
+  for (let i = 0; i < 15_000; i++) {
+    await cache.set(`once:${i}`);
+    if (i % 100 === 0) await cache.time.advance(100);
+  }
+  assert.ok((await cache.count(often)) > 245);
+  const before = uses();
+  await cache.time.advance(3 * 60_000);
+  assert.equal(uses(), before - 3, 'one less for each minute');
+});
+
+test('where this node may not delete, cold keys leave memory and stay on disk', async () => {
+  const cache = await Cache.open('allkeys-lru');
+  const { keys } = cache.store;
+  keys.mayRemove = () => false;
+  const all = names('k', 3 * FIT);
+  for (const [i, name] of all.entries()) {
+    await cache.set(name);
+    if (i % 100 === 0) await cache.time.advance(50);
+  }
+  await cache.time.advance(10_000);
+  assert.equal(keys.stats.evicted, 0);
+  assert.ok(keys.bytes < 1.25 * LIMIT, `${keys.bytes} bytes`);
+  assert.equal(cache.db.keys, all.length);
+  assert.equal(await cache.count(all.slice(0, 100)), 100);
+});
+
+test('what is on disk alone when a policy comes goes as well, as far as there is no room for it', async () => {
+  const cache = await Cache.open('noeviction');
+  const all = names('k', 3 * FIT);
+  for (const [i, name] of all.entries()) {
+    await cache.set(name);
+    if (i % 100 === 0) await cache.time.advance(50);
+  }
+  await cache.time.advance(5000);
+  assert.equal(cache.db.keys, all.length);
+  await cache.during(cache.store.close());
+  await cache.start('allkeys-lru');
+  await cache.time.advance(20_000);
+  const { keys } = cache.store;
+  assert.ok(cache.db.keys < 1.3 * FIT && cache.db.keys > 0.8 * FIT, `${cache.db.keys} keys`);
+  assert.equal(keys.stats.evicted, all.length - cache.db.keys);
+  assert.equal(keys.packed.size, cache.db.keys, 'and all that is left is in memory');
+  const rows = await cache.engine.range(0, 0, Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
+  assert.equal(rows.length, cache.db.keys);
+});
+
+test('a deletion covers what was there: a write elsewhere at that moment stays', async () => {
+  const cache = await Cache.open('allkeys-lru');
+  const { keys } = cache.store;
+  keys.sole = false;
+  await cache.set('k');
+  const o = keys.object(cache.db, 'k', slotOf('k'))!;
+  const other = { actor: actorNumber('elsewhere'), from: o.to + 10, to: o.to + 11 };
+  keys.writer.evict(cache.db, o);
+  assert.equal(o.type, NONE);
+  const adds = [{ field: REGISTER, data: 'theirs', num: 0, aux: '' }];
+  keys.incoming.replay(cache.db, 'k', { ...other, covers: null, coversGone: [], removes: [], adds });
+  assert.equal(keys.peek(cache.db, 'k')?.text(), 'theirs');
+});

@@ -1,0 +1,72 @@
+/** A fold that keeps failing is reported, refuses writes instead of holding all input, and ends by itself. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { RowBatch } from '../../ports/engine.ts';
+import { slotOf } from '../../ring/slots.ts';
+import { QuietLog } from '../../sim/world/quiet-log.ts';
+import { SeededRandom } from '../../sim/world/random.ts';
+import { VirtualTime } from '../../sim/world/time.ts';
+import { MemoryEngine } from '../engine/memory-engine.ts';
+import { Store } from '../store.ts';
+
+const MB = 1024 * 1024;
+
+/** Its journal works, and its rows fail as often as it is told. */
+class RowsFail extends MemoryEngine {
+  failures = Number.POSITIVE_INFINITY;
+
+  override async writeRows(batch: RowBatch): Promise<void> {
+    if (this.failures-- > 0) throw new Error('no rows today');
+    await super.writeRows(batch);
+  }
+
+  keepRoom = async () => ({ reserved: 16 * MB, free: 1e12 });
+}
+
+/** A store with a longer journal than input may wait for. */
+async function filled() {
+  const [time, engine, log] = [new VirtualTime(), new RowsFail(), new QuietLog()];
+  const ports = { engine, clock: time, timers: time, random: new SeededRandom(1), log };
+  const opening = Store.open({ ...ports, databases: 1, partitions: 16, maxSiblings: 10, sync: 'everysec' });
+  const store = await time.until(opening, 1000);
+  store.setMemoryLimit(2 * MB);
+  for (const key of 'abcd') store.keys.strings.set(store.keys.names[0], null, key, slotOf(key), key.repeat(MB), 0);
+  return { time, engine, log, store };
+}
+
+test('a fold that keeps failing refuses writes, lets input in, and recovers', async () => {
+  const { time, engine, log, store } = await filled();
+  await time.advance(100);
+  assert.ok(store.overloaded());
+  await time.advance(3000);
+  for (let i = 0; i < 100; i++) {
+    assert.equal(store.journal.failure, "the journal can't be folded into rows: no rows today");
+    assert.ok(!store.overloaded());
+    await time.advance(130);
+  }
+  const errors = log.lines.filter(({ level }) => level === 'error').map(({ message }) => message.slice(0, 22));
+  assert.deepEqual(errors, ['the fold was interrupt', 'the fold keeps failing']);
+  engine.failures = 0;
+  await time.advance(2000);
+  assert.equal(store.journal.failure, null);
+  assert.equal(store.journal.backlogBytes, 0);
+  assert.equal((await engine.keyNames(0, 0, Number.MAX_SAFE_INTEGER)).length, 4);
+});
+
+test('a fold that fails once refuses no write', async () => {
+  const { time, engine, store } = await filled();
+  engine.failures = 1;
+  for (let i = 0; i < 50; i++) {
+    await time.advance(100);
+    assert.equal(store.journal.failure, null);
+  }
+  assert.ok(engine.failures < 0);
+  assert.equal(store.journal.backlogBytes, 0);
+});
+
+test('a store whose fold keeps failing stops, and its journal has all writes', async () => {
+  const { time, engine, store } = await filled();
+  await time.advance(5000);
+  await time.until(store.close(), 1000);
+  assert.ok((await engine.size()).journal > 4 * MB);
+});

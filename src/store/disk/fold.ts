@@ -1,0 +1,641 @@
+/**
+ * The fold: turns the journal into rows, with the last state of each key once (docs/STORAGE.md).
+ *
+ * It takes the keys written since the last fold in order of place, encodes them from memory in slices, and writes them
+ * in few large transactions. Before a transaction commits, the journal holds everything that its rows show. Journal
+ * batches are deleted only when the rows are fsynced. So rows and journal together always hold every acknowledged
+ * write, and replaying a batch twice changes nothing.
+ *
+ * A fold that fails is tried again. If it keeps failing, the server refuses writes, as on a full disk, and serves
+ * reads.
+ */
+
+import { ByteWriter } from '../../base/bytes.ts';
+import {
+  FOLD_BUSY_COMMANDS,
+  FOLD_EXPIRED_MS,
+  FOLD_IDLE_SHARE,
+  FOLD_POLITE_BYTES,
+  FOLD_REST,
+  FOLD_SLICE_ROWS,
+  FOLD_SLICES,
+  FOLD_START_BUSY_MS,
+  FOLD_START_BYTES,
+  FOLD_START_MS,
+  FOLD_TRANSACTION_ROWS,
+  FOLD_WRITE_BYTES,
+  INLINE_STATE_BYTES,
+} from '../../base/limits.ts';
+import { actorName } from '../../causality/actors.ts';
+import { isTombstone } from '../../crdt/collections/head.ts';
+import { NONE } from '../../crdt/core/kinds.ts';
+import { type Entry, type EntryRef, encodePayload } from '../../crdt/core/state.ts';
+import type { Clock, Timers } from '../../ports/clock.ts';
+import type { DueRow, Engine, RowBatch } from '../../ports/engine.ts';
+import type { Log } from '../../ports/log.ts';
+import { positionOf } from '../../ring/position.ts';
+import { SLOTS } from '../../ring/slots.ts';
+import type { Journal } from '../journal/journal.ts';
+import type { Database, Keyspace } from '../memory/keyspace.ts';
+import { DEAD, LISTED_DIRTY, LISTED_FOLD } from '../memory/packed-keys.ts';
+import { refresh } from '../memory/simple-forms.ts';
+import { DIRTY, FOLDING, ROW_EXISTS, ROW_EXPIRES, ROW_LIVE, type StoredKey } from '../memory/stored-key.ts';
+import type { Damage } from './damage.ts';
+import { encodeLeaf, encodeLeafName, encodeObject, rowDeadline, type TakenLeaves, takeLeaves } from './rows.ts';
+
+const RETRY_MS = 1000;
+/** After this many failures in a row, writes are refused until a fold succeeds. */
+const MOST_FAILURES = 3;
+/**
+ * The fold leaves this much of the disk to the journal and to the next start. It leaves more if the reserve is used up.
+ */
+const FOLD_LEAVES_BYTES = 1024 * 1024;
+const LAST_ROOM_BYTES = 4 * 1024 * 1024;
+/** The most that SQLite may need for a row beside its bytes: a page in its log and one in its file. */
+const ROW_ROOM_BYTES = 2 * 4096;
+/** The flags that describe an object's row. */
+const ROW_FLAGS = ROW_EXISTS | ROW_LIVE | ROW_EXPIRES;
+/** Objects that are sorted at once. */
+const FOLD_SORT_OBJECTS = 20_000;
+/** Rows of entries that are written at once. */
+const ENTRY_ROWS = 2048;
+/** Interval in ms at which the fold checks whether the server is busy. */
+const FOLD_LOOK_MS = 250;
+/**
+ * A server counts as busy until it has been calm for this many ms. A fold that begins in a short lull would soon be in
+ * the way.
+ */
+const FOLD_LULL_MS = 1000;
+
+/** Counts, floors and database names as of the last committed transaction. */
+export interface RowsMeta {
+  keys: number[];
+  expires: number[];
+  floors: number[];
+  names: number[];
+  /** The names include the SWAPDBs of all batches up to this one. */
+  swapsUpTo: number;
+  /** Which types are counted (`recount`). Releases that did not know all types have not written it. */
+  types?: number;
+}
+
+export class Fold {
+  /** Rows folded since the start, and the duration of the last fold in ms. */
+  rows = 0;
+  lastMs = 0;
+  running = false;
+  /** Why the last fold failed, or null. */
+  failure: string | null = null;
+  meta: RowsMeta;
+  /** The fold starts when the journal has this many bytes. With little memory it is less. */
+  startBytes = FOLD_START_BYTES;
+  /** While the journal has fewer bytes than this, the fold of a busy server rests between slices. */
+  politeBytes = FOLD_POLITE_BYTES;
+  /** Rows of a transaction, and of a slice. */
+  transactionRows = FOLD_TRANSACTION_ROWS;
+  sliceRows = FOLD_SLICE_ROWS;
+  /** The number of client commands so far. It tells whether the server is busy. */
+  commands: () => number = () => 0;
+  /** The share of the machine's CPU time that is unused. */
+  idleShare: () => number = () => 1;
+  onProgress: () => void = () => {};
+
+  private readonly w = new ByteWriter(FOLD_WRITE_BYTES * 2);
+  /** Entries whose rows belong to the present transaction. */
+  private spread: { o: StoredKey; added: Entry[]; removed: EntryRef[]; leaves: TakenLeaves | null }[] = [];
+  /** Damaged rows that it deletes. */
+  private replaced: DueRow[] = [];
+  /** Databases that were flushed since the last fold began. Their encoded rows are void. */
+  private clears = new Set<Database>();
+  private held = 0;
+  /** Failures in a row, and when the next try is due. */
+  private failures = 0;
+  private retryMs = 0;
+  private firstDirtyMs = 0;
+  /** When expired keys were last folded. */
+  private expiredMs = 0;
+  private idle: (() => void)[] = [];
+  private stopped = false;
+  private pokeMs = 0;
+  /** When the server was last busy. */
+  private busyMs = Number.NEGATIVE_INFINITY;
+  private pokeCommands = 0;
+  private sliceMs = 0;
+  private sliceCommands = 0;
+  private readonly engine: Engine;
+  private readonly keys: Keyspace;
+  private readonly journal: Journal;
+  private readonly damage: Damage;
+  private readonly clock: Clock;
+  private readonly timers: Timers;
+  private readonly log: Log;
+
+  constructor(parts: {
+    engine: Engine;
+    keys: Keyspace;
+    journal: Journal;
+    damage: Damage;
+    clock: Clock;
+    timers: Timers;
+    log: Log;
+    meta: RowsMeta;
+  }) {
+    this.engine = parts.engine;
+    this.keys = parts.keys;
+    this.journal = parts.journal;
+    this.damage = parts.damage;
+    this.clock = parts.clock;
+    this.timers = parts.timers;
+    this.log = parts.log;
+    this.meta = parts.meta;
+    this.keys.whole.onFlush = (db) => {
+      this.clears.add(db);
+    };
+  }
+
+  /** Starts a fold if one is due. Called every few ms. */
+  poke(): void {
+    if (this.running || this.held > 0) return;
+    if (this.failure !== null) {
+      if (this.clock.monotonic() >= this.retryMs) void this.run();
+      return;
+    }
+    const { dirty, dirtyRecords } = this.keys.pending;
+    if (dirty.length + dirtyRecords.length === 0 && this.clears.size === 0 && this.journal.backlogBytes === 0) return;
+    const now = this.clock.monotonic();
+    if (this.firstDirtyMs === 0) this.firstDirtyMs = now;
+    if (now - this.pokeMs >= FOLD_LOOK_MS) {
+      const commands = this.commands();
+      const busy = (commands - this.pokeCommands) * 1000 > FOLD_BUSY_COMMANDS * (now - this.pokeMs);
+      if (busy || this.idleShare() < FOLD_IDLE_SHARE) this.busyMs = now;
+      this.pokeCommands = commands;
+      this.pokeMs = now;
+    }
+    const patience = now - this.busyMs < FOLD_LULL_MS ? FOLD_START_BUSY_MS : FOLD_START_MS;
+    // on a small disk the journal must leave room for the rows
+    const most = Math.min(this.startBytes, this.journal.room.free / 4);
+    if (this.journal.backlogBytes >= most || now - this.firstDirtyMs >= patience) void this.run();
+    else if (this.keys.expired.length > 0 && this.clears.size === 0 && now - this.expiredMs >= FOLD_EXPIRED_MS) {
+      this.expiredMs = now;
+      void this.run(true);
+    }
+  }
+
+  /** Folds everything that exists now. Resolves when it is in rows, and rejects if the disk refuses. */
+  async drain(): Promise<void> {
+    // the running fold does not rest any more either
+    this.politeBytes = 0;
+    while (this.running) await new Promise<void>((resolve) => this.idle.push(resolve));
+    await this.run();
+    if (this.failure !== null) throw new Error(this.failure);
+  }
+
+  /** Ends folding. A running fold ends after its transaction. */
+  async stop(): Promise<void> {
+    this.stopped = true;
+    this.politeBytes = 0;
+    while (this.running) await new Promise<void>((resolve) => this.idle.push(resolve));
+  }
+
+  /** Prevents folds while `work` runs. */
+  async hold<T>(work: () => Promise<T>): Promise<T> {
+    this.held++;
+    try {
+      while (this.running) await new Promise<void>((resolve) => this.idle.push(resolve));
+      return await work();
+    } finally {
+      this.held--;
+    }
+  }
+
+  /** @param expired fold only expired keys. The journal is kept, because it holds more than those */
+  private async run(expired = false): Promise<void> {
+    this.running = true;
+    if (!expired) this.firstDirtyMs = 0;
+    const started = this.clock.monotonic();
+    const { events } = this.keys.stats;
+    try {
+      // what is written into a damaged tree may not be found again
+      if (this.damage.file !== null) throw new Error(this.damage.file);
+      await this.journal.flush();
+      const upTo = this.journal.committed;
+      if (expired) await this.foldExpired();
+      else {
+        await this.foldAll();
+        await this.engine.syncRows();
+        // the remaining keys of a flushed database are not in rows yet
+        if (this.clears.size === 0) await this.journal.drop(upTo);
+        this.keys.stats.saved = events;
+      }
+      this.succeeded();
+    } catch (error) {
+      if (!this.stopped) this.failed(error instanceof Error ? error.message : String(error));
+    } finally {
+      this.running = false;
+      this.lastMs = this.clock.monotonic() - started;
+      for (const resolve of this.idle.splice(0)) resolve();
+      this.onProgress();
+    }
+  }
+
+  private succeeded(): void {
+    if (this.failures >= MOST_FAILURES) this.log.info({ failures: this.failures }, 'the fold works again');
+    this.failures = 0;
+    this.failure = null;
+    this.journal.stuck = this.damage.file;
+  }
+
+  private failed(error: string): void {
+    if (error !== this.failure)
+      this.log.error({ error }, 'the fold was interrupted; its journal is kept and it will be tried again');
+    this.failure = error;
+    this.retryMs = this.clock.monotonic() + RETRY_MS;
+    if (++this.failures === MOST_FAILURES)
+      this.log.error({ error }, 'the fold keeps failing: only commands that free memory are taken until it works');
+    if (this.failures >= MOST_FAILURES) this.journal.stuck = `the journal can't be folded into rows: ${error}`;
+  }
+
+  private async foldExpired(): Promise<void> {
+    const { keys } = this;
+    const { expired } = keys;
+    keys.expired = [];
+    await this.foldList(expired);
+    keys.pending.noteHusks(expired.length);
+  }
+
+  private async foldAll(): Promise<void> {
+    const { keys } = this;
+    const written: (StoredKey | number)[] = keys.pending.dirty;
+    for (const a of keys.pending.dirtyRecords) written.push(a);
+    keys.pending.dirty = [];
+    keys.pending.dirtyRecords = [];
+    keys.expired = [];
+    await this.foldList(written);
+  }
+
+  private async foldList(written: readonly (StoredKey | number)[]): Promise<void> {
+    let clears = [...this.clears];
+    this.clears.clear();
+    // in order of place over all transactions, so that each page of the table is written once
+    const list = await this.inSlotOrder(written);
+    let done = 0;
+    try {
+      do {
+        if (this.stopped) throw new Error('the server stops');
+        const { room } = this.journal;
+        if (room.free < Number.POSITIVE_INFINITY) await this.journal.look();
+        const { free, reserved } = this.journal.room;
+        const isShort = free < (reserved > 0 ? FOLD_LEAVES_BYTES : LAST_ROOM_BYTES);
+        if (isShort && clears.length > 0) {
+          // clearing needs hardly any room, and frees some
+          await this.transaction(list, 0, 0, clears);
+          clears = [];
+        }
+        // after a flush the list may only have void keys: then the journal can go, which makes room
+        if (isShort && list.some((x, i) => i >= done && this.formOf(x) !== null)) throw new Error('the disk is full');
+        // a long commit delays everybody; with a large backlog clients wait anyway
+        const rows = this.transactionRows * (this.journal.backlogBytes > this.politeBytes ? 4 : 1);
+        const end = Math.min(list.length, done + Math.min(rows, Math.ceil(free / 4 / ROW_ROOM_BYTES)));
+        await this.transaction(list, done, end, clears);
+        clears = [];
+        done = end;
+      } while (done < list.length);
+    } catch (error) {
+      // there may be millions, and nobody folds them any more
+      if (this.stopped) throw error;
+      for (let i = done; i < list.length; i++) this.putBack(list[i]);
+      for (const db of clears) this.clears.add(db);
+      throw error;
+    }
+  }
+
+  /** Puts a key back on the list, because it was not folded. */
+  private putBack(x: StoredKey | number): void {
+    if (x === 0) return;
+    const { keys } = this;
+    const { packed } = keys;
+    if (typeof x !== 'number') {
+      // it may have left memory, if it was folded since it was listed
+      if (x.flags & (DIRTY | FOLDING) && this.isCurrent(x)) this.putBackObject(x);
+      return;
+    }
+    if ((packed.flags(x) & LISTED_FOLD) === 0) {
+      // its turn had not come
+      keys.pending.dirtyRecords.push(x);
+      return;
+    }
+    const now = this.currentOf(x);
+    if (typeof now === 'number') {
+      const flags = packed.flags(now);
+      if ((flags & LISTED_DIRTY) === 0) keys.pending.dirtyRecords.push(now);
+      packed.setFlags(now, (flags & ~FOLDING) | DIRTY | LISTED_DIRTY);
+    } else if (now !== null) this.putBackObject(now);
+    packed.unlist(x, LISTED_FOLD);
+  }
+
+  private putBackObject(o: StoredKey): void {
+    o.flags = (o.flags & ~FOLDING) | DIRTY;
+    if (o.state !== null) o.state.rows = null;
+    // a key that was written again is on the list twice, and is encoded once
+    this.keys.pending.dirty.push(o);
+  }
+
+  /** The present form of a listed key: the same record or object, another one, or null if the key is gone. */
+  private formOf(x: StoredKey | number): StoredKey | number | null {
+    const { keys } = this;
+    const { packed } = keys;
+    const isRecord = typeof x === 'number';
+    // an object that was packed has passed its work on to its record
+    if (isRecord ? (packed.flags(x) & DEAD) === 0 : x.flags & (DIRTY | FOLDING)) return x;
+    const db = keys.databases[isRecord ? packed.db(x) : x.db];
+    if (this.clears.has(db)) return null;
+    const key = isRecord ? packed.key(x) : x.key;
+    const shard = keys.shard(db, isRecord ? packed.slot(x) : x.slot);
+    const b = shard.record(key);
+    return b !== 0 ? b : (shard.objects.get(key) ?? null);
+  }
+
+  /** The same for an encoded record. Null if its database was flushed. */
+  private currentOf(a: number): StoredKey | number | null {
+    const x = this.formOf(a);
+    if (x === null) return null;
+    return (typeof x === 'number' ? this.keys.packed.flags(x) : x.flags) & FOLDING ? x : null;
+  }
+
+  /** Sorts objects and records by slot in linear time. For a long list clients have their turn between steps. */
+  private async inSlotOrder(list: readonly (StoredKey | number)[]): Promise<(StoredKey | number)[]> {
+    const { packed } = this.keys;
+    const slotOf = (x: StoredKey | number) => (typeof x === 'number' ? packed.slot(x) : x.slot);
+    const starts = new Int32Array(SLOTS + 1);
+    const out = new Array<StoredKey | number>(list.length);
+    const inSteps = async (step: (x: StoredKey | number) => void): Promise<void> => {
+      for (let at = 0; at < list.length; ) {
+        const end = Math.min(list.length, at + FOLD_SORT_OBJECTS);
+        for (; at < end; at++) step(list[at]);
+        if (at < list.length) await new Promise<void>((resolve) => this.timers.endOfTick(resolve));
+      }
+    };
+    await inSteps((o) => {
+      starts[slotOf(o) + 1]++;
+    });
+    for (let i = 0; i < SLOTS; i++) starts[i + 1] += starts[i];
+    await inSteps((o) => {
+      out[starts[slotOf(o)]++] = o;
+    });
+    return out;
+  }
+
+  /** Folds list[start, end) in one transaction. Entries without anything to fold become 0. */
+  private async transaction(
+    list: (StoredKey | number)[],
+    start: number,
+    end: number,
+    clears: Database[],
+  ): Promise<void> {
+    const floors = clears.map((db) => db.floor);
+    await this.engine.beginRows();
+    this.sliceMs = this.clock.monotonic();
+    this.sliceCommands = this.commands();
+    const meta: RowsMeta = {
+      ...this.meta,
+      keys: [...this.meta.keys],
+      expires: [...this.meta.expires],
+      floors: [...this.meta.floors],
+    };
+    const rowFlags: number[] = [];
+    try {
+      for (let i = 0; i < clears.length; i++) {
+        await this.engine.clearDb(clears[i].index);
+        meta.floors[clears[i].index] = floors[i];
+        meta.keys[clears[i].index] = 0;
+        meta.expires[clears[i].index] = 0;
+      }
+      for (let at = start; at < end; ) {
+        const batch = this.newBatch();
+        const last = Math.min(end, at + FOLD_SLICES * this.sliceRows);
+        for (;;) {
+          const stop = Math.min(last, at + this.sliceRows);
+          while (at < stop && this.w.pos < FOLD_WRITE_BYTES) rowFlags.push(this.encodeNext(list, at++, batch));
+          if (at === last || this.w.pos >= FOLD_WRITE_BYTES) break;
+          // each write to disk costs as much as some hundred rows, so clients have their turn first
+          await new Promise<void>((resolve) => this.timers.endOfTick(resolve));
+        }
+        await this.write(batch);
+        await this.writeEntries();
+      }
+      this.sliceMs = this.clock.monotonic();
+      this.sliceCommands = this.commands();
+      await this.journal.flush();
+      if (this.journal.hasErasure) await this.journal.sync(true);
+      meta.names = this.keys.names.map((db) => db.index);
+      meta.swapsUpTo = this.journal.committed;
+      for (let i = start; i < end; i++) this.account(meta, list[i], rowFlags[i - start]);
+      await this.engine.commitRows({ 'rows.meta': Buffer.from(JSON.stringify(meta)) });
+    } catch (error) {
+      this.spread = [];
+      this.replaced = [];
+      await this.engine.rollbackRows();
+      throw error;
+    }
+    this.meta = meta;
+    this.damage.forget(this.replaced.splice(0));
+    for (let i = start; i < end; i++) this.settle(list[i], rowFlags[i - start]);
+    for (const flags of rowFlags) if (flags >= 0) this.rows++;
+    await this.giveWay();
+  }
+
+  private newBatch(): RowBatch {
+    this.w.reset();
+    return { bytes: this.w.buf, puts: [], deletes: [], entryPuts: [], entryDeletes: [], entryClears: [] };
+  }
+
+  private async write(batch: RowBatch): Promise<void> {
+    batch.bytes = this.w.buf.subarray(0, this.w.pos) as Buffer;
+    await this.engine.writeRows(batch);
+    this.onProgress();
+    await this.giveWay();
+  }
+
+  /**
+   * Lets clients have their turn between slices and after a commit. On a busy server or machine the fold rests far
+   * longer than it works, and less as the backlog nears its limit. Otherwise it continues at once.
+   */
+  private async giveWay(): Promise<void> {
+    const now = this.clock.monotonic();
+    const worked = now - this.sliceMs;
+    const commands = this.commands();
+    const rate = (commands - this.sliceCommands) / Math.max(1, worked);
+    const room = 1 - this.journal.backlogBytes / Math.min(this.politeBytes, Math.max(1, this.journal.room.free));
+    // writes may be refused until this fold has ended
+    if (room > 0 && this.failure === null && (rate * 1000 > FOLD_BUSY_COMMANDS || this.idleShare() < FOLD_IDLE_SHARE)) {
+      const rest = Math.min(200, worked * FOLD_REST * Math.min(1, room * 4));
+      await new Promise<void>((resolve) => this.timers.after(rest, resolve));
+    }
+    this.sliceMs = this.clock.monotonic();
+    this.sliceCommands = this.commands();
+  }
+
+  /** False if the object's database was flushed since the fold began. Its row is deleted with the others. */
+  private isCurrent(o: StoredKey): boolean {
+    return !this.clears.has(this.keys.databases[o.db]);
+  }
+
+  private account(meta: RowsMeta, x: StoredKey | number, flags: number): void {
+    if (x === 0) return;
+    const o = typeof x === 'number' ? this.currentOf(x) : this.isCurrent(x) ? x : null;
+    if (o === null) return;
+    const { packed } = this.keys;
+    const before = typeof o === 'number' ? packed.flags(o) : o.flags;
+    const db = typeof o === 'number' ? packed.db(o) : o.db;
+    meta.keys[db] += (flags & ROW_LIVE ? 1 : 0) - (before & ROW_LIVE ? 1 : 0);
+    meta.expires[db] += (flags & ROW_EXPIRES ? 1 : 0) - (before & ROW_EXPIRES ? 1 : 0);
+  }
+
+  /** After the commit the object may leave memory. A reaped tombstone leaves it now. */
+  private settle(o: StoredKey | number, flags: number): void {
+    if (o === 0) return;
+    if (typeof o === 'number') {
+      this.settleRecord(o, flags);
+      return;
+    }
+    o.flags &= ~FOLDING;
+    if (!this.isCurrent(o)) return;
+    o.flags = (o.flags & ~ROW_FLAGS) | flags;
+    if (flags === 0 && (o.flags & DIRTY) === 0) this.keys.evict(this.keys.databases[o.db], o);
+  }
+
+  private settleRecord(a: number, flags: number): void {
+    const { packed } = this.keys;
+    const x = this.currentOf(a);
+    if (typeof x === 'number') packed.setFlags(x, (packed.flags(x) & ~(ROW_FLAGS | FOLDING)) | flags);
+    else if (x !== null) x.flags = (x.flags & ~(ROW_FLAGS | FOLDING)) | flags;
+    packed.unlist(a, LISTED_FOLD);
+  }
+
+  /**
+   * Encodes the key that list[at] names, in its present form, since this fold deletes the journal with its write.
+   * Returns the row's ROW_ flags. Returns -1 if there is nothing to write; list[at] is then 0.
+   */
+  private encodeNext(list: (StoredKey | number)[], at: number, batch: RowBatch): number {
+    const { packed } = this.keys;
+    const named = list[at];
+    const x = this.formOf(named);
+    if (typeof named === 'number') packed.unlist(named, LISTED_DIRTY);
+    list[at] = x ?? 0;
+    const flags = x === null ? -1 : typeof x === 'number' ? this.encodeRecord(x, batch) : this.encode(x, batch);
+    if (flags < 0) list[at] = 0;
+    return flags;
+  }
+
+  /** Encodes a record, unless it was encoded after it was listed. */
+  private encodeRecord(a: number, batch: RowBatch): number {
+    const { packed } = this.keys;
+    const { dirtyRecords } = this.keys.pending;
+    const flags = packed.flags(a);
+    if ((flags & DIRTY) === 0) return -1;
+    if (flags & FOLDING) {
+      // it was written again: the next fold takes it
+      if ((flags & LISTED_DIRTY) === 0) dirtyRecords.push(a);
+      packed.setFlags(a, flags | LISTED_DIRTY);
+      return -1;
+    }
+    packed.setFlags(a, (flags & ~DIRTY) | FOLDING | LISTED_FOLD);
+    return this.encodeRow(packed.copy(a), batch);
+  }
+
+  /** Encodes an object, unless it was encoded after it was listed, or its database was flushed. */
+  private encode(o: StoredKey, batch: RowBatch): number {
+    if ((o.flags & (DIRTY | FOLDING)) !== DIRTY || !this.isCurrent(o)) return -1;
+    o.flags = (o.flags & ~DIRTY) | FOLDING;
+    return this.encodeRow(o, batch);
+  }
+
+  private encodeRow(o: StoredKey, batch: RowBatch): number {
+    const w = this.w;
+    const pos = positionOf(o.slot, o.key);
+    const key = w.pos;
+    w.rawStr(o.key);
+    const at = [o.db, pos, key, o.key.length];
+    for (const row of this.damage.replacedBy(o)) {
+      this.replaced.push(row);
+      batch.deletes.push(at, [row.db, row.pos, w.pos, row.key.length]);
+      w.rawStr(row.key);
+      if (o.state !== null) o.state.rows = null;
+    }
+    const s = o.state;
+    const wasSpread = s !== null && s.rows !== null;
+    const spread = s !== null && s.count > 1 && s.bytes > INLINE_STATE_BYTES;
+    if (wasSpread && !spread) {
+      batch.entryClears.push(at);
+      s.rows = null;
+      refresh(o, this.keys.now);
+    }
+    // alone, this node decides by itself when a tombstone can go
+    const forgotten = o.state === null && o.to === 0 && o.rest === null;
+    if (forgotten || (o.type === NONE && this.keys.sole && (o.state === null || isTombstone(o.state)))) {
+      if (o.flags & ROW_EXISTS) batch.deletes.push(at);
+      return 0;
+    }
+    // rows of an earlier spread form, or of an interrupted fold
+    if (spread && (wasSpread ? s.rows!.cleared : o.flags & ROW_EXISTS)) batch.entryClears.push(at);
+    const leaves = spread ? this.takeEntries(o) : null;
+    const state = w.pos;
+    encodeObject(w, o, spread, leaves?.rows);
+    batch.puts.push([...at, rowDeadline(o), state, w.pos - state, spread ? 1 : 0]);
+    return ROW_EXISTS | (o.type !== NONE ? ROW_LIVE : 0) | (o.type !== NONE && o.deadline !== 0 ? ROW_EXPIRES : 0);
+  }
+
+  /**
+   * Collects the entries whose rows must be written. Entries never change, and leaves are copied before they do. So the
+   * rows show this moment, even if they are written later.
+   */
+  private takeEntries(o: StoredKey): TakenLeaves | null {
+    const s = o.state!;
+    const leaves = takeLeaves(s, s.rows?.cleared ?? true);
+    const added = s.rows?.added.filter((e) => s.find(e.field, e.actor, e.hlc) === e) ?? [...s.others()];
+    this.spread.push({ o, added, removed: s.rows?.removed ?? [], leaves });
+    s.rows = { cleared: false, added: [], removed: [] };
+    return leaves;
+  }
+
+  /** Writes the rows that `takeEntries` has collected, in slices. */
+  private async writeEntries(): Promise<void> {
+    const { w } = this;
+    for (const { o, added, removed, leaves } of this.spread.splice(0)) {
+      const { lost, changed } = leaves ?? { lost: [], changed: [] };
+      const key = [o.db, positionOf(o.slot, o.key), 0, o.key.length];
+      const deletes = removed.length + lost.length;
+      const all = deletes + added.length + changed.length;
+      for (let at = 0; at < all; ) {
+        const batch = this.newBatch();
+        w.rawStr(o.key);
+        const end = Math.min(all, at + ENTRY_ROWS);
+        do {
+          if (at < deletes) {
+            const name =
+              at < removed.length ? this.encodeName(removed[at]) : encodeLeafName(w, lost[at - removed.length]);
+            batch.entryDeletes.push([...key, ...name]);
+            continue;
+          }
+          const i = at - deletes;
+          const isLeaf = i >= added.length;
+          const name = isLeaf ? encodeLeafName(w, changed[i - added.length]) : this.encodeName(added[i]);
+          const payload = w.pos;
+          if (isLeaf) encodeLeaf(w, changed[i - added.length]);
+          else encodePayload(w, added[i].data, added[i].num, added[i].aux);
+          batch.entryPuts.push([...key, ...name, payload, w.pos - payload]);
+        } while (++at < end && w.pos < FOLD_WRITE_BYTES);
+        await this.write(batch);
+      }
+    }
+  }
+
+  private encodeName(e: EntryRef): number[] {
+    const { w } = this;
+    const field = w.pos;
+    w.rawStr(e.field);
+    const actor = w.pos;
+    w.rawStr(actorName(e.actor));
+    return [field, e.field.length, actor, e.hlc];
+  }
+}

@@ -1,0 +1,58 @@
+/**
+ * Counts the live keys in the rows again after an upgrade from a release that did not note which types it counted. It
+ * may have stored keys of types that it did not know, and left them out.
+ */
+
+import { NONE } from '../../crdt/core/kinds.ts';
+import type { Engine } from '../../ports/engine.ts';
+import { POSITIONS } from '../../ring/position.ts';
+import type { Keyspace } from '../memory/keyspace.ts';
+import { StoredKey } from '../memory/stored-key.ts';
+import type { RowsMeta } from './fold.ts';
+import { decodeObject, readEntries } from './rows.ts';
+
+/** Rows that are read at once. Between two pages others have their turn. */
+const PAGE_ROWS = 500;
+
+/** Which types the counts include. A release with a new type uses a higher number. */
+export const COUNTED_TYPES = 1;
+
+/**
+ * Corrects the counts in `meta` and of the databases. No row may change meanwhile.
+ * @param mayGoOn returns false if the count must wait for another start, because the journal grows too large. Nothing
+ *   is changed then
+ */
+export async function recount(engine: Engine, keys: Keyspace, meta: RowsMeta, mayGoOn: () => boolean): Promise<void> {
+  for (const db of keys.databases) {
+    const { floor } = db;
+    // a flush is not folded yet: all rows will be deleted, and the database's counts are without them already
+    if (floor !== meta.floors[db.index]) continue;
+    let [live, expires] = [0, 0];
+    for (let at = 0; at < POSITIONS; ) {
+      if (!mayGoOn()) return;
+      const rows = await engine.range(db.index, at, POSITIONS, PAGE_ROWS);
+      for (const row of rows) {
+        const o = new StoredKey(row.key, 0, row.db);
+        try {
+          decodeObject(keys, o, row.state, await readEntries(engine, row));
+        } catch {
+          // as `damage` counts it when it is replaced
+          live++;
+          if (row.deadline !== 0) expires++;
+          continue;
+        }
+        if (o.type === NONE || o.highest() <= floor) continue;
+        live++;
+        if (o.deadline !== 0) expires++;
+      }
+      at = rows.length < PAGE_ROWS ? POSITIONS : rows[rows.length - 1].pos + 1;
+    }
+    // flushed meanwhile, so all rows will be deleted
+    if (db.floor !== floor) continue;
+    db.keys += live - meta.keys[db.index];
+    db.expires += expires - meta.expires[db.index];
+    meta.keys[db.index] = live;
+    meta.expires[db.index] = expires;
+  }
+  meta.types = COUNTED_TYPES;
+}

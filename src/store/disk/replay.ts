@@ -1,0 +1,534 @@
+/**
+ * After a start, applies what the journal holds beyond the rows, partition by partition.
+ *
+ * One pass over the journal finds out which partitions its records belong to. That costs little for each record, so
+ * that nobody waits long for a large journal. Until its records have been applied, a partition is *behind*: none of its
+ * keys is visible, and none is known to be missing. A command that needs one waits (`Residency.load`), and the
+ * partition is applied next. The others follow in the background. A partition's records are applied in order and
+ * without a break, after its keys' rows have been read.
+ *
+ * Records of two partitions are independent of each other, except for a flush, which concerns all. Everything before it
+ * is applied first.
+ *
+ * A key's row may be newer than some of its records. Its context does not always tell, because a node that is alone
+ * forgets what it has deleted or overwritten (docs/STORAGE.md, *One node, and a member of a cluster*).
+ */
+import { ByteReader, TruncatedError } from '../../base/bytes.ts';
+import { GrammeError } from '../../base/errors.ts';
+import type { HybridClock } from '../../causality/clock.ts';
+import { NONE } from '../../crdt/core/kinds.ts';
+import type { KeyEvent } from '../../crdt/core/state.ts';
+import type { Clock, Timers } from '../../ports/clock.ts';
+import type { Log } from '../../ports/log.ts';
+import { positionOf } from '../../ring/position.ts';
+import { slotOf, slotOfBytes } from '../../ring/slots.ts';
+import { CompactRecord, type JournalRecord, OVERWRITE, readRecord } from '../journal/records.ts';
+import type { Database, Keyspace } from '../memory/keyspace.ts';
+import { COLLECTION } from '../memory/packed-keys.ts';
+import type { Behind, Shard } from '../memory/shard.ts';
+import { DIRTY } from '../memory/stored-key.ts';
+import { replayErasure } from '../write/erase.ts';
+import { replayCompact } from '../write/replica-check.ts';
+import type { Damage } from './damage.ts';
+import type { Residency } from './key-cache.ts';
+
+/** Smaller batches are collected in blocks of this many bytes, so that there are fewer buffers. */
+const BLOCK_BYTES = 1024 * 1024;
+/** After this many ms of replay others have their turn. */
+const SLICE_MS = 4;
+/** If a partition's rows can't be read, it is tried again after this many ms. */
+const RETRY_MS = 1000;
+
+/** The initial room for places. */
+const FIRST_PLACES = 65_536;
+const NO_PLACES = new Float64Array(0);
+
+interface Waiting {
+  resolve: () => void;
+  reject: (error: unknown) => void;
+}
+
+interface Part {
+  db: Database;
+  partition: number;
+}
+
+export class Replay {
+  /** What the replay has done so far. */
+  batches = 0;
+  events = 0;
+  ms = 0;
+  /** The node's actor before this start. After a restore it has another one. */
+  lastActor = 0;
+
+  /** The journal's bytes. A record's place is its offset in all of them. */
+  private blocks: Buffer[] = [];
+  private starts: number[] = [];
+  private size = 0;
+  /** The block that collects small batches, and how much of it is used. */
+  private open: Buffer | null = null;
+  private taken = 0;
+
+  /** The places of records and the numbers of their partitions, until they are divided among these. */
+  private places: Float64Array = NO_PLACES;
+  private owners = new Int32Array(0);
+  private noted = 0;
+
+  /** Partitions that are behind. Those that somebody waits for come first. */
+  private parts: Part[] = [];
+  private wanted: Part[] = [];
+  private waiting = new Map<Behind, Waiting[]>();
+  private waitingForAll: Waiting[] = [];
+  /** The pass over the journal has not ended. */
+  private reading = true;
+  private running = false;
+  private stopped = false;
+  private readonly record = new CompactRecord();
+  private readonly keys: Keyspace;
+  private readonly residency: Residency;
+  private readonly damage: Damage;
+  private readonly hlc: HybridClock;
+  private readonly clock: Clock;
+  private readonly timers: Timers;
+  private readonly log: Log;
+
+  constructor(parts: {
+    keys: Keyspace;
+    residency: Residency;
+    damage: Damage;
+    hlc: HybridClock;
+    clock: Clock;
+    timers: Timers;
+    log: Log;
+  }) {
+    this.keys = parts.keys;
+    this.residency = parts.residency;
+    this.damage = parts.damage;
+    this.hlc = parts.hlc;
+    this.clock = parts.clock;
+    this.timers = parts.timers;
+    this.log = parts.log;
+    this.keys.catchUp = (db, partition) => this.catchUp(db, partition);
+    this.keys.catchUpAll = () => this.catchUpAll();
+  }
+
+  // ------------------------------------------------------------------ the pass over the journal
+
+  /**
+   * Adds the next batch.
+   * @param swaps false if the stored names of databases include this batch's SWAPDBs
+   */
+  async add(seq: number, bytes: Buffer, swaps: boolean): Promise<void> {
+    this.batches++;
+    const block = this.keep(bytes);
+    const start = this.starts[this.starts.length - 1];
+    const end = block.end;
+    try {
+      for (let at = this.addCompact(block.buf, block.from, end, start); at < end; ) {
+        await this.addOther(block.buf, at, start + at, swaps);
+        at = this.addCompact(block.buf, this.record.end, end, start);
+      }
+    } catch (error) {
+      if (!(error instanceof TruncatedError)) throw error;
+      throw new GrammeError(
+        'DATA_DAMAGED',
+        `journal batch ${seq} has a good checksum and bad contents; was it written by a newer version?`,
+      );
+    }
+  }
+
+  /** Notes the compact records from `at` on. Returns where another kind begins, or the end. */
+  private addCompact(buf: Buffer, at: number, end: number, start: number): number {
+    const { record, hlc } = this;
+    for (; at < end; at = record.end) {
+      if (!record.skim(buf, at, end)) return at;
+      this.note(record.db, slotOfBytes(buf, record.keyStart, record.keyEnd), start + at);
+      hlc.observe(record.to);
+    }
+    return at;
+  }
+
+  /** Records that are not compact are read completely, so that damage is noticed now and not when they are applied. */
+  private async addOther(buf: Buffer, at: number, place: number, swaps: boolean): Promise<void> {
+    const { end } = this.record;
+    const record = readRecord(new ByteReader(buf, at, end));
+    if (record === null) throw new TruncatedError();
+    if (record.kind === 'flush') {
+      const db = this.database(record.db);
+      this.hlc.observe(record.floor);
+      if (db.floor < record.floor) {
+        this.share();
+        await this.catchUpAll();
+        // another node's flush may leave newer rows. These must be in memory, because all rows will be deleted
+        if (!this.keys.sole) for (let p = 0; p < db.shards.length; p++) await this.residency.loadPartition(db, p);
+        this.keys.whole.applyFlush(db, record.floor);
+      }
+    } else if (record.kind === 'swap') {
+      if (swaps) this.keys.whole.applySwap(this.database(record.a).index, this.database(record.b).index);
+    } else {
+      this.note(record.db, slotOf(record.key), place);
+      if (record.kind === 'event') this.hlc.observe(record.event.to);
+      else if (record.kind === 'state') this.hlc.observe(record.state.context.highest());
+    }
+    this.record.end = end;
+  }
+
+  private database(index: number): Database {
+    const db = this.keys.databases[index];
+    if (db === undefined)
+      throw new GrammeError('CONFIG', `the journal has keys in database ${index}; raise 'databases'`);
+    return db;
+  }
+
+  /** Keeps a batch's bytes until its records have been applied. */
+  private keep(bytes: Buffer): { buf: Buffer; from: number; end: number } {
+    if (bytes.length > BLOCK_BYTES / 2) {
+      this.open = null;
+      this.addBlock(bytes, bytes.length);
+      return { buf: bytes, from: 0, end: bytes.length };
+    }
+    if (this.open === null || this.taken + bytes.length > BLOCK_BYTES) {
+      this.open = Buffer.allocUnsafeSlow(BLOCK_BYTES);
+      this.taken = 0;
+      this.addBlock(this.open, BLOCK_BYTES);
+    }
+    const from = this.taken;
+    bytes.copy(this.open, from);
+    this.taken += bytes.length;
+    return { buf: this.open, from, end: this.taken };
+  }
+
+  private addBlock(block: Buffer, size: number): void {
+    this.starts.push(this.size);
+    this.blocks.push(block);
+    this.size += size;
+  }
+
+  private note(index: number, slot: number, place: number): void {
+    const db = this.keys.databases[index] ?? this.database(index);
+    const partition = this.keys.partitionOf(slot);
+    let shard = db.shards[partition];
+    if (shard.behind === null) {
+      const { complete } = shard;
+      let kept: Shard | null = null;
+      if (shard.size > 0) {
+        // everything before a flush has been applied, so these keys are old and must not be visible
+        kept = shard;
+        shard = this.keys.hideShard(db, partition);
+      }
+      shard.behind = { places: NO_PLACES, complete, kept };
+      shard.complete = false;
+      this.keys.behind++;
+      this.parts.push({ db, partition });
+    }
+    const n = this.noted++;
+    if (n === this.places.length) this.grow();
+    this.places[n] = place;
+    this.owners[n] = index * this.keys.partitions + partition;
+  }
+
+  private grow(): void {
+    const size = Math.max(FIRST_PLACES, this.noted * 2);
+    const places = new Float64Array(size);
+    const owners = new Int32Array(size);
+    places.set(this.places);
+    owners.set(this.owners);
+    this.places = places;
+    this.owners = owners;
+  }
+
+  /** Divides the noted places among the partitions, in order. */
+  private share(): void {
+    const { noted, places, owners, keys } = this;
+    const ends = new Int32Array(keys.databases.length * keys.partitions);
+    for (let i = 0; i < noted; i++) ends[owners[i]]++;
+    let end = 0;
+    for (let i = 0; i < ends.length; i++) {
+      const count = ends[i];
+      ends[i] = end;
+      end += count;
+    }
+    const shared = new Float64Array(noted);
+    for (let i = 0; i < noted; i++) shared[ends[owners[i]]++] = places[i];
+    for (const { db, partition } of this.parts) {
+      const owner = db.index * keys.partitions + partition;
+      db.shards[partition].behind!.places = shared.subarray(owner === 0 ? 0 : ends[owner - 1], ends[owner]);
+    }
+    this.noted = 0;
+  }
+
+  /** All batches have been added. */
+  read(): void {
+    this.reading = false;
+    this.share();
+    this.places = NO_PLACES;
+    this.owners = new Int32Array(0);
+    this.release();
+  }
+
+  private release(): void {
+    if (this.reading || this.keys.behind > 0) return;
+    this.blocks = [];
+    this.starts = [];
+    this.open = null;
+  }
+
+  // ------------------------------------------------------------------ catching up
+
+  /** Resolves when the partition's records have been applied. They are among the next. */
+  private catchUp(db: Database, partition: number): Promise<void> {
+    const { behind } = db.shards[partition];
+    if (behind === null) return Promise.resolve();
+    return new Promise((resolve, reject) => {
+      const list = this.waiting.get(behind);
+      if (list === undefined) {
+        this.waiting.set(behind, [{ resolve, reject }]);
+        this.wanted.push({ db, partition });
+      } else list.push({ resolve, reject });
+      this.goOn();
+    });
+  }
+
+  /** Resolves when everything has been applied. Rejects if a part can't be applied now. */
+  catchUpAll(): Promise<void> {
+    if (this.keys.behind === 0) return Promise.resolve();
+    return new Promise((resolve, reject) => {
+      this.waitingForAll.push({ resolve, reject });
+      this.goOn();
+    });
+  }
+
+  /** The same, but it retries what can't be applied, for as long as it takes. */
+  async finish(): Promise<void> {
+    for (;;) {
+      try {
+        await this.catchUpAll();
+        return;
+      } catch {
+        await new Promise<void>((resolve) => this.timers.after(RETRY_MS, resolve));
+        if (this.stopped) return new Promise(() => {});
+      }
+    }
+  }
+
+  /** Ends the replay after the partition that is being applied. The journal keeps the rest. */
+  async stop(): Promise<void> {
+    this.stopped = true;
+    while (this.running) await new Promise<void>((resolve) => this.timers.endOfTick(resolve));
+  }
+
+  private goOn(): void {
+    if (!this.running) void this.run();
+  }
+
+  private async run(): Promise<void> {
+    this.running = true;
+    // in order of place, which suits the fold
+    const all = this.parts.sort((a, b) => b.db.index - a.db.index || b.partition - a.partition);
+    this.parts = [];
+    let failure: unknown = null;
+    let began = this.clock.monotonic();
+    while (!this.stopped) {
+      const part = this.wanted.shift() ?? (this.waitingForAll.length > 0 ? all.pop() : undefined);
+      if (part === undefined) break;
+      const { behind } = part.db.shards[part.partition];
+      if (behind === null) continue;
+      const waiting = () => {
+        const list = this.waiting.get(behind) ?? [];
+        this.waiting.delete(behind);
+        return list;
+      };
+      try {
+        await this.apply(part, behind);
+        for (const w of waiting()) w.resolve();
+      } catch (error) {
+        failure = error;
+        this.parts.push(part);
+        this.log.error(
+          { db: part.db.index, partition: part.partition, error: String(error) },
+          'the journal can not be replayed onto what the rows of a partition hold; its keys can not be used, and nothing is folded',
+        );
+        for (const w of waiting()) w.reject(error);
+      }
+      const now = this.clock.monotonic();
+      if (now - began < SLICE_MS) continue;
+      this.ms += now - began;
+      await new Promise<void>((resolve) => this.timers.endOfTick(resolve));
+      began = this.clock.monotonic();
+    }
+    this.ms += this.clock.monotonic() - began;
+    this.parts.push(...all);
+    this.running = false;
+    this.release();
+    for (const w of this.waitingForAll.splice(0)) {
+      if (this.keys.behind === 0) w.resolve();
+      else w.reject(failure ?? new GrammeError('IO', 'the store is closed'));
+    }
+  }
+
+  private async apply({ db, partition }: Part, behind: Behind): Promise<void> {
+    // an interrupted fold may have written some partitions and not others
+    const hasNoRows = behind.complete || (await this.residency.hasNoRows(db, partition));
+    const found = hasNoRows ? [] : await this.residency.fetch(db, this.placesOf(behind));
+    const isDamaged = this.damage.touches(db, partition);
+    const complete = hasNoRows && !isDamaged;
+    const shard = behind.kept ?? db.shards[partition];
+    // from here on nothing waits, so nobody sees an unfinished partition
+    this.keys.showShard(db, partition, shard);
+    shard.behind = null;
+    // all recorded keys with rows are loaded; the others do not exist
+    shard.complete = true;
+    try {
+      for (const o of found) {
+        if (shard.has(o.key)) continue;
+        this.keys.onLoaded?.(o);
+        this.keys.admit(shard, o);
+      }
+      this.applyAll(db, behind.places, complete, isDamaged);
+      shard.complete = complete;
+      this.keys.behind--;
+    } catch (error) {
+      // an unfinished partition must not be visible
+      this.keys.clearShard(db, partition, false).behind = { ...behind, kept: null };
+      throw error;
+    }
+  }
+
+  /** The places of the keys that the records name, sorted, for reading. */
+  private placesOf(behind: Behind): Float64Array {
+    const { record } = this;
+    const block = new Cursor(this.blocks, this.starts);
+    const all = behind.places.map((place) => {
+      const at = block.seek(place);
+      const { buf } = block;
+      record.skim(buf, at, buf.length);
+      const { keyStart, keyEnd } = record;
+      return positionOf(slotOfBytes(buf, keyStart, keyEnd), buf.latin1Slice(keyStart, keyEnd));
+    });
+    return all.sort().filter((pos, i) => i === 0 || pos !== all[i - 1]);
+  }
+
+  /** @param complete the partition has no rows */
+  private applyAll(db: Database, places: Float64Array, complete: boolean, isDamaged: boolean): void {
+    const { keys, record } = this;
+    const block = new Cursor(this.blocks, this.starts);
+    for (const place of places) {
+      const at = block.seek(place);
+      const { buf } = block;
+      if (isDamaged && !this.hasBase(db, buf, at)) continue;
+      if (!record.read(buf, at, buf.length)) {
+        this.applyOther(db, buf, at);
+        continue;
+      }
+      // an interrupted fold has written it into its key's row
+      if (!complete && this.isSeen(db, buf)) continue;
+      if (record.start === (record.kind === OVERWRITE ? record.from : record.to)) this.beginAnew(db, buf, record);
+      const left = replayCompact(keys, db, record, buf);
+      if (left !== null) this.applyEvent(db, left.key, left.event);
+    }
+    this.events += places.length;
+  }
+
+  /** A record of a damaged key is passed over, unless it does not depend on what the key was. */
+  private hasBase(db: Database, buf: Buffer, at: number): boolean {
+    const { keys, damage } = this;
+    const record = readRecord(new ByteReader(buf, at, buf.length)) as JournalRecord & { key: string };
+    const place = { db, key: record.key, slot: slotOf(record.key) };
+    if (keys.shard(db, place.slot).has(place.key) || !damage.covers(place)) return true;
+    const isOverwrite = record.kind === 'overwrite' || (record.kind === 'event' && record.event.covers !== null);
+    // an overwrite in a cluster leaves the versions that it has not seen
+    if (!(isOverwrite && keys.sole) && record.kind !== 'forget') return false;
+    damage.replace(place, true);
+    return true;
+  }
+
+  /** Does the packed key's context include the present record? */
+  private isSeen(db: Database, buf: Buffer): boolean {
+    const { record } = this;
+    const { packed } = this.keys;
+    const a = packed.find(db.index, buf, record.keyStart, record.keyEnd);
+    if (a === 0 || packed.flags(a) & COLLECTION || packed.actor(a) !== record.actor) return false;
+    return record.to > packed.from(a) && record.to <= packed.to(a);
+  }
+
+  /** Only a node's own records are in its journal in the order in which they were made. */
+  private isOwn(actor: number): boolean {
+    return actor === this.keys.actor || actor === this.lastActor;
+  }
+
+  private applyEvent(db: Database, key: string, event: KeyEvent): void {
+    const { keys } = this;
+    const o = keys.object(db, key, slotOf(key));
+    const isChanged = o !== null && (o.flags & DIRTY) !== 0;
+    // the row shows the key after it was deleted and made again
+    if (o !== null && !isChanged && this.isOwn(event.actor) && event.to <= o.earliest(event.actor)) return;
+    // earlier records may have brought back what this event has removed from the row
+    keys.incoming.replay(db, key, event, isChanged, true);
+  }
+
+  /**
+   * The present record's maker knew nothing of its key, so a tombstone is forgotten here too. Otherwise the context
+   * gains an interval with each life of the key.
+   */
+  private beginAnew(db: Database, buf: Buffer, { actor, to }: { actor: number; to: number }): void {
+    const { keyStart, keyEnd } = this.record;
+    const shard = this.keys.shard(db, slotOfBytes(buf, keyStart, keyEnd));
+    const o = shard.objects.size === 0 ? undefined : shard.objects.get(buf.latin1Slice(keyStart, keyEnd));
+    if (o === undefined || o.type !== NONE || o.state !== null || to <= o.highest()) return;
+    // the event may have come back from a peer, and others still need what they have deleted
+    if (!this.keys.sole && (!this.isOwn(actor) || o.rest !== null || o.actor !== actor)) return;
+    o.rest = null;
+    o.actor = o.from = o.to = 0;
+  }
+
+  private applyOther(db: Database, buf: Buffer, at: number): void {
+    const { keys } = this;
+    if (keys.edits.apply(buf, at, this.record.end, null)) return;
+    const record = readRecord(new ByteReader(buf, at, this.record.end));
+    if (record === null || !('key' in record)) throw new TruncatedError();
+    if (record.kind === 'event') {
+      if (record.event.covers?.size === 0) this.beginAnew(db, buf, record.event);
+      this.applyEvent(db, record.key, record.event);
+    } else if (record.kind === 'state')
+      keys.incoming.joinState(db, record.key, slotOf(record.key), record.state, false);
+    else if (record.kind === 'erasure') replayErasure(keys, db, record.key, record.erasure);
+    else if (record.kind === 'forget') {
+      const o = keys.object(db, record.key, slotOf(record.key));
+      if (o !== null) keys.incoming.forget(db, o, true);
+    }
+  }
+}
+
+/** Reads the blocks at increasing places. */
+class Cursor {
+  buf: Buffer;
+  private start: number;
+  private end: number;
+  private readonly blocks: Buffer[];
+  private readonly starts: number[];
+
+  constructor(blocks: Buffer[], starts: number[]) {
+    this.blocks = blocks;
+    this.starts = starts;
+    this.buf = blocks[0];
+    this.start = 0;
+    this.end = starts[1] ?? Number.POSITIVE_INFINITY;
+  }
+
+  /** Moves to the block of a place. Returns the offset in it. */
+  seek(place: number): number {
+    if (place >= this.end) {
+      let lo = 0;
+      let hi = this.starts.length;
+      while (hi - lo > 1) {
+        const mid = (lo + hi) >>> 1;
+        if (this.starts[mid] <= place) lo = mid;
+        else hi = mid;
+      }
+      this.buf = this.blocks[lo];
+      this.start = this.starts[lo];
+      this.end = this.starts[lo + 1] ?? Number.POSITIVE_INFINITY;
+    }
+    return place - this.start;
+  }
+}

@@ -1,0 +1,257 @@
+/**
+ * Converts objects to rows and back (docs/STORAGE.md, "A key's row").
+ *
+ * The bytes are the canonical encoding of `crdt/core/state`. The most frequent simple form is written and read
+ * directly, without a state. The result must be the same to the byte, and a test compares both.
+ */
+
+import { type ByteReader, type ByteWriter, ByteReader as Reader } from '../../base/bytes.ts';
+import { crcOf } from '../../base/hash.ts';
+import { ENTRY_PAGE_ROWS } from '../../base/limits.ts';
+import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
+import type { Sorted } from '../../crdt/btree/btree.ts';
+import { Leaf, type TakenLeaf } from '../../crdt/btree/leaf.ts';
+import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import {
+  DamagedStateError,
+  decodePayload,
+  decodeState,
+  Entry,
+  encodePayload,
+  encodeState,
+  hashEncoded,
+  KeyState,
+  type LeafRows,
+  type Spread,
+  STATE_FORMAT,
+} from '../../crdt/core/state.ts';
+import { earliestDeadline } from '../../crdt/view.ts';
+import type { Engine, EntryRow, KeyRow } from '../../ports/engine.ts';
+import type { Keyspace } from '../memory/keyspace.ts';
+import { refresh } from '../memory/simple-forms.ts';
+import { COUNTER, type StoredKey } from '../memory/stored-key.ts';
+
+/**
+ * Writes an object's state.
+ * @param spread its entries have rows of their own
+ * @param leaves the result of `takeLeaves`
+ */
+export function encodeObject(w: ByteWriter, o: StoredKey, spread: boolean, leaves: LeafRows | null = null): void {
+  if (o.state !== null || o.rest !== null || o.type !== STRING || o.flags & COUNTER) {
+    encodeState(w, o.toState(), spread, leaves);
+    return;
+  }
+  const name = actorName(o.actor);
+  const value = String(o.value);
+  w.u8(STATE_FORMAT);
+  w.u8(0);
+  w.varint(1);
+  w.rawStr(name);
+  w.u53(o.from);
+  w.varint(o.to - o.from);
+  w.varint(0);
+  const sum = w.pos;
+  w.u53(0);
+  w.varint(1);
+  const entry = w.pos;
+  w.str(REGISTER);
+  w.rawStr(name);
+  w.u53(o.to);
+  encodePayload(w, value, o.deadline, '');
+  const end = w.pos;
+  w.pos = sum;
+  w.u53(hashEncoded(w.buf, entry, end));
+  w.pos = end;
+}
+
+/** The earliest time in ms at which a part of the object falls due. */
+export function rowDeadline(o: StoredKey): number {
+  return o.state === null ? o.deadline : earliestDeadline(o.state);
+}
+
+/**
+ * Reads a state into a new object. Throws `TruncatedError` or `DamagedStateError`.
+ * @param entries the result of `readEntries`
+ */
+export function decodeObject(keys: Pick<Keyspace, 'now'>, o: StoredKey, state: Buffer, entries: Spread | null): void {
+  const r = new Reader(state);
+  if (entries === null && decodeSimple(o, r)) return;
+  r.pos = 0;
+  o.state = decodeState(r, entries);
+  refresh(o, keys.now);
+}
+
+/**
+ * Reads the entries of a spread state page by page, so that others have their turn. Returns null for any other state.
+ */
+export async function readEntries(engine: Engine, row: KeyRow): Promise<Spread | null> {
+  if (!row.spread) return null;
+  const state = new KeyState();
+  const leaves: Leaf[] = [];
+  const orders: Leaf[] = [];
+  const read = { state, leaves: { count: 0, sum: 0 } };
+  let last: EntryRow | null = null;
+  for (;;) {
+    const page: EntryRow[] = await engine.entries(row.db, row.pos, row.key, last, ENTRY_PAGE_ROWS);
+    for (const e of page) {
+      if (isLeafRow(e)) {
+        const leaf = decodeLeaf(e);
+        if (leaf === null) return read;
+        (leaf.isOrder ? orders : leaves).push(leaf);
+        read.leaves.count++;
+        read.leaves.sum += leaf.version;
+        state.lastRow = Math.max(state.lastRow, leaf.row);
+        state.lastVersion = Math.max(state.lastVersion, leaf.version);
+        continue;
+      }
+      const payload = payloadOf(e);
+      // the checksum reveals what is missing
+      if (payload === null) return read;
+      const { data, num, aux } = payload;
+      state.insert(new Entry(e.field, actorNumber(e.actor), e.hlc, data, num, aux));
+    }
+    if (page.length < ENTRY_PAGE_ROWS) break;
+    last = page[page.length - 1];
+  }
+  // records of an order begin with the beginning of their items' fields
+  for (const [kind, some] of byKind((leaf) => leaf.field(0).charAt(0), leaves))
+    state.adoptLeaves(kind, some, byKind(firstOfRest, orders).get(kind) ?? []);
+  return read;
+}
+
+function byKind(kindOf: (leaf: Leaf) => string, leaves: readonly Leaf[]): Map<string, Leaf[]> {
+  const found = new Map<string, Leaf[]>();
+  for (const leaf of leaves) {
+    const kind = kindOf(leaf);
+    const some = found.get(kind);
+    if (some === undefined) found.set(kind, [leaf]);
+    else some.push(leaf);
+  }
+  return found;
+}
+
+function firstOfRest(leaf: Leaf): string {
+  leaf.look(0);
+  return String.fromCharCode(leaf.buffer[leaf.restAt]);
+}
+
+// ---------------------------------------------------------------------- leaves of collections
+
+/** The row of a leaf has one of these and its number as field, no actor, and 0 as stamp. */
+const LEAF = '\0';
+const ORDER = '\x01';
+const NOBODY = '\0'.repeat(ACTOR_BYTES);
+
+function isLeafRow({ field }: EntryRow): boolean {
+  return field.charAt(0) <= ORDER;
+}
+
+/** The parts of a collection that a fold must write. */
+export interface TakenLeaves {
+  rows: LeafRows;
+  changed: TakenLeaf[];
+  /** Rows of leaves that no longer exist. */
+  lost: LeafName[];
+}
+
+interface LeafName {
+  readonly row: number;
+  readonly isOrder: boolean;
+}
+
+/** Takes the leaves that have changed since the last call, or all of them. Returns null if the state has none. */
+export function takeLeaves(s: KeyState, all: boolean): TakenLeaves | null {
+  if (!s.hasItems) return null;
+  const taken: TakenLeaves = { rows: { count: 0, sum: 0 }, changed: [], lost: [] };
+  for (const { leaves, order } of s.collections()) {
+    takeFrom(s, leaves, false, all, taken);
+    if (order !== null) takeFrom(s, order, true, all, taken);
+  }
+  return taken;
+}
+
+function takeFrom<T>(s: KeyState, sorted: Sorted<T>, isOrder: boolean, all: boolean, taken: TakenLeaves): void {
+  if (!all) for (const row of sorted.lostRows) taken.lost.push({ row, isOrder });
+  sorted.lostRows = [];
+  for (const leaf of sorted.leaves()) {
+    if (leaf.count === 0) continue;
+    leaf.isOrder = isOrder;
+    if (all || leaf.row === 0) leaf.row = ++s.lastRow;
+    if (all || leaf.isDirty) {
+      leaf.version = ++s.lastVersion;
+      taken.changed.push(leaf.take());
+    }
+    taken.rows.count++;
+    taken.rows.sum += leaf.version;
+  }
+}
+
+/** Writes the name of a leaf's row in the form that batches use. */
+export function encodeLeafName(w: ByteWriter, { row, isOrder }: LeafName): number[] {
+  const field = w.pos;
+  w.rawStr(isOrder ? ORDER : LEAF);
+  w.u53(row);
+  const actor = w.pos;
+  w.rawStr(NOBODY);
+  return [field, actor - field, actor, 0];
+}
+
+/** Writes a leaf's row: checksum, version, items. */
+export function encodeLeaf(w: ByteWriter, { leaf, version }: TakenLeaf): void {
+  const start = w.pos;
+  w.u32(0);
+  w.u53(version);
+  leaf.encode(w);
+  w.buf.writeUInt32LE(crcOf(w.buf, start + 4, w.pos), start);
+}
+
+/** Null when the row is damaged. */
+function decodeLeaf({ field, payload }: EntryRow): Leaf | null {
+  try {
+    const r = new Reader(payload);
+    if (r.u32() !== crcOf(payload, r.pos, r.end)) return null;
+    const version = r.u53();
+    const leaf = Leaf.decode(r);
+    leaf.version = version;
+    leaf.row = Reader.latin1(field.slice(LEAF.length)).u53();
+    leaf.isDirty = false;
+    leaf.isOrder = field.charAt(0) === ORDER;
+    return leaf;
+  } catch {
+    return null;
+  }
+}
+
+function payloadOf(row: EntryRow): ReturnType<typeof decodePayload> | null {
+  try {
+    return decodePayload(new Reader(row.payload));
+  } catch {
+    return null;
+  }
+}
+
+/**
+ * Reads a simple register into a new object. Returns false for any other state; the reader's position is then
+ * undefined.
+ */
+export function decodeSimple(o: StoredKey, r: ByteReader): boolean {
+  if (r.u8() !== STATE_FORMAT || r.u8() !== 0 || r.varint() !== 1) return false;
+  const actor = actorNumber(r.rawStr(ACTOR_BYTES));
+  const from = r.u53();
+  const to = from + r.varint();
+  if (r.varint() !== 0) return false;
+  const sum = r.u53();
+  if (r.varint() !== 1) return false;
+  const entry = r.pos;
+  if (r.str() !== REGISTER) return false;
+  if (actorNumber(r.rawStr(ACTOR_BYTES)) !== actor || r.u53() !== to) return false;
+  const { data, num, aux } = decodePayload(r);
+  if (aux !== '' || hashEncoded(r.buf, entry, r.pos) !== sum) throw new DamagedStateError();
+  o.actor = actor;
+  o.from = from;
+  o.to = to;
+  o.type = STRING;
+  o.value = data;
+  o.deadline = num;
+  return true;
+}

@@ -1,0 +1,141 @@
+/**
+ * The `memory` engine. Nothing survives the process. Everything else works as with files: there is a journal, and there
+ * are rows. A node that starts again within the same process finds the data of its predecessor.
+ */
+import type {
+  DueRow,
+  Engine,
+  EntryRow,
+  HintRow,
+  JournalRow,
+  KeyRow,
+  RowBatch,
+  SyncPolicy,
+} from '../../ports/engine.ts';
+import { Rows, type RowsChange } from './memory-rows.ts';
+
+export class MemoryEngine implements Engine {
+  private meta = new Map<string, Buffer>();
+  private journal: JournalRow[] = [];
+  private rows = new Rows();
+  private hints = new Map<string, HintRow>();
+  private staged: RowsChange[] = [];
+  /** Set it to make every write fail, like a full disk. */
+  failing: string | null = null;
+
+  async open(): Promise<void> {
+    // an unfinished transaction of an earlier process is void
+    this.staged = [];
+  }
+
+  async close(): Promise<void> {}
+
+  /** Copies to another engine what a crash would leave. */
+  leave<T extends MemoryEngine>(other: T): T {
+    other.meta = new Map(this.meta);
+    other.journal = [...this.journal];
+    other.rows = this.rows.clone();
+    other.hints = new Map(this.hints);
+    return other;
+  }
+
+  async getMeta(name: string): Promise<Buffer | null> {
+    return this.meta.get(name) ?? null;
+  }
+
+  async setMeta(name: string, value: Buffer): Promise<void> {
+    this.meta.set(name, value);
+  }
+
+  async append(seq: number, bytes: Buffer, length: number): Promise<void> {
+    if (this.failing !== null) throw new Error(this.failing);
+    this.journal.push({ seq, bytes: Buffer.from(bytes.subarray(0, length)) });
+  }
+
+  async setSync(_policy: SyncPolicy): Promise<void> {}
+  async syncJournal(): Promise<void> {}
+
+  async readJournal(each: (row: JournalRow) => Promise<void>): Promise<void> {
+    for (const row of [...this.journal]) await each(row);
+  }
+
+  async dropJournal(upTo: number): Promise<void> {
+    this.journal = this.journal.filter((row) => row.seq > upTo);
+  }
+
+  async putHints(hints: HintRow[]): Promise<void> {
+    for (const h of hints) this.hints.set(`${h.owner}:${h.db}:${h.key}`, h);
+  }
+
+  async dropHints(hints: HintRow[]): Promise<void> {
+    for (const h of hints) this.hints.delete(`${h.owner}:${h.db}:${h.key}`);
+  }
+
+  async readHints(): Promise<HintRow[]> {
+    return [...this.hints.values()];
+  }
+
+  async beginRows(): Promise<void> {
+    this.staged = [];
+  }
+
+  async writeRows(batch: RowBatch): Promise<void> {
+    if (this.failing !== null) throw new Error(this.failing);
+    this.staged.push(Rows.change(batch));
+  }
+
+  async clearDb(db: number): Promise<void> {
+    this.staged.push((rows) => rows.clear(db));
+  }
+
+  async commitRows(meta: Record<string, Buffer>): Promise<void> {
+    for (const change of this.staged) change(this.rows);
+    this.staged = [];
+    for (const [name, value] of Object.entries(meta)) this.meta.set(name, value);
+  }
+
+  async syncRows(): Promise<void> {}
+
+  async rollbackRows(): Promise<void> {
+    this.staged = [];
+  }
+
+  async load(places: number[]): Promise<KeyRow[]> {
+    const found = new Set<KeyRow>();
+    for (let i = 0; i < places.length; i += 2)
+      for (const row of this.rows.range(places[i], places[i + 1], places[i + 1] + 1, 1)) found.add(row);
+    return [...found];
+  }
+
+  async range(db: number, from: number, to: number, limit: number): Promise<KeyRow[]> {
+    return this.rows.range(db, from, to, limit);
+  }
+
+  async keyNames(db: number, from: number, to: number): Promise<string[]> {
+    return this.rows.range(db, from, to, Number.MAX_SAFE_INTEGER).map((row) => row.key);
+  }
+
+  async entries(db: number, _pos: number, key: string, after?: EntryRow | null, limit?: number): Promise<EntryRow[]> {
+    return this.rows.entries(db, key, after, limit);
+  }
+
+  async due(until: number, limit: number, after?: DueRow | null): Promise<DueRow[]> {
+    return this.rows.due(until, limit, after);
+  }
+
+  async isEmpty(): Promise<boolean> {
+    return this.rows.size === 0;
+  }
+
+  async backup(): Promise<void> {
+    throw new Error('the data is in memory only');
+  }
+
+  async verify(): Promise<string | null> {
+    return null;
+  }
+
+  async size(): Promise<{ data: number; journal: number }> {
+    return { data: 0, journal: this.journal.reduce((n, row) => n + row.bytes.length, 0) };
+  }
+}

@@ -1,0 +1,223 @@
+/**
+ * Rows in memory, in order of place, with an index of deadlines. The `memory` engine and the simulator's disks use it.
+ *
+ * Each row has its own bytes. A slice of a batch would keep the whole batch in memory.
+ */
+
+import { ByteReader } from '../../base/bytes.ts';
+import { type Codec, Cursor, Sorted } from '../../crdt/btree/btree.ts';
+import type { Leaf } from '../../crdt/btree/leaf.ts';
+import type { DueRow, EntryRow, KeyRow, RowBatch } from '../../ports/engine.ts';
+
+const SORTABLE_BYTES = 7;
+
+/** A whole number as seven bytes that sort like numbers. */
+function sortable(n: number): string {
+  const high = Math.floor(n / 2 ** 32);
+  return String.fromCharCode(
+    (high >>> 16) & 255,
+    (high >>> 8) & 255,
+    high & 255,
+    (n >>> 24) & 255,
+    (n >>> 16) & 255,
+    (n >>> 8) & 255,
+    n & 255,
+  );
+}
+
+/** The number and the name in a record's field. */
+function readField({ buffer, fieldAt, fieldEnd }: Leaf): { n: number; key: string } {
+  const name = fieldAt + SORTABLE_BYTES;
+  return { n: buffer.readUIntBE(fieldAt + 1, 6) + buffer[fieldAt] * 2 ** 48, key: buffer.latin1Slice(name, fieldEnd) };
+}
+
+/** Rows in order of place. */
+const ROWS: Codec<KeyRow> = {
+  fieldOf: (row) => sortable(row.pos) + row.key,
+  write(w, { db, deadline, spread, state }) {
+    w.varint(db);
+    w.varint(deadline);
+    w.u8(spread ? 1 : 0);
+    w.bytes(state);
+  },
+  read(leaf) {
+    const { n: pos, key } = readField(leaf);
+    const r = new ByteReader(leaf.buffer, leaf.restAt, leaf.restEnd);
+    const [db, deadline, spread] = [r.varint(), r.varint(), r.u8() === 1];
+    // the caller keeps it, and the leaf changes
+    return { db, pos, key, deadline, spread, state: Buffer.from(leaf.buffer.subarray(r.pos, r.end)) };
+  },
+};
+
+/** Deadlines, the earliest first. */
+const DEADLINES: Codec<DueRow> = {
+  fieldOf: ({ deadline, key }) => sortable(deadline) + key,
+  write(w, { db, pos }) {
+    w.varint(db);
+    w.varint(pos);
+  },
+  read(leaf) {
+    const { n: deadline, key } = readField(leaf);
+    const r = new ByteReader(leaf.buffer, leaf.restAt, leaf.restEnd);
+    return { db: r.varint(), pos: r.varint(), key, deadline };
+  },
+};
+
+function order(a: EntryRow, b: EntryRow): number {
+  if (a.field !== b.field) return a.field < b.field ? -1 : 1;
+  if (a.actor !== b.actor) return a.actor < b.actor ? -1 : 1;
+  return a.hlc - b.hlc;
+}
+
+/** The entry rows of one key. */
+class Entries {
+  readonly rows = new Map<string, EntryRow>();
+  /** All rows in order, until one changes. */
+  private ordered: EntryRow[] | null = null;
+
+  change(name: string, row: EntryRow | null): void {
+    if (row === null) this.rows.delete(name);
+    else this.rows.set(name, row);
+    this.ordered = null;
+  }
+
+  page(after: EntryRow | null, limit: number): EntryRow[] {
+    const all = (this.ordered ??= [...this.rows.values()].sort(order));
+    let from = 0;
+    let end = after === null ? 0 : all.length;
+    while (from < end) {
+      const middle = (from + end) >> 1;
+      if (order(all[middle], after!) > 0) end = middle;
+      else from = middle + 1;
+    }
+    return all.slice(from, from + limit);
+  }
+}
+
+/** One database. */
+class Table {
+  readonly rows = new Sorted(ROWS, new Cursor());
+  readonly deadlines = new Sorted(DEADLINES, new Cursor());
+  readonly entries = new Map<string, Entries>();
+
+  put(row: KeyRow): void {
+    const old = this.rows.get(ROWS.fieldOf(row));
+    if (old !== null && old.deadline > 0) this.deadlines.delete(DEADLINES.fieldOf(old));
+    this.rows.put(row);
+    if (row.deadline > 0) this.deadlines.put(row);
+  }
+
+  delete(pos: number, key: string): void {
+    const field = sortable(pos) + key;
+    this.entries.delete(key);
+    const row = this.rows.get(field);
+    if (row === null) return;
+    this.rows.delete(field);
+    if (row.deadline > 0) this.deadlines.delete(DEADLINES.fieldOf(row));
+  }
+
+  changeEntry(key: string, name: string, row: EntryRow | null): void {
+    let of = this.entries.get(key);
+    if (of === undefined) {
+      if (row === null) return;
+      this.entries.set(key, (of = new Entries()));
+    }
+    of.change(name, row);
+  }
+}
+
+/** A change of the rows that can be applied several times. */
+export type RowsChange = (rows: Rows) => void;
+
+export class Rows {
+  readonly meta = new Map<string, Buffer>();
+  private readonly tables = new Map<number, Table>();
+
+  private table(db: number): Table {
+    let table = this.tables.get(db);
+    if (table === undefined) this.tables.set(db, (table = new Table()));
+    return table;
+  }
+
+  /** Returns a batch's changes, in the order of the `sqlite` engine's statements. The batch can be reused at once. */
+  static change(batch: RowBatch): RowsChange {
+    const { bytes, entryClears, deletes, entryDeletes, entryPuts, puts } = batch;
+    const text = (start: number, length: number) => bytes.latin1Slice(start, start + length);
+    const copy = (start: number, length: number) => Buffer.from(bytes.subarray(start, start + length));
+    const named = (at: number[]) => ({ db: at[0], pos: at[1], key: text(at[2], at[3]) });
+    const entry = (at: number[]) => ({ ...named(at), name: `${text(at[4], at[5])}\0${text(at[6], 8)}\0${at[7]}` });
+    const cleared = entryClears.map(named);
+    const gone = deletes.map(named);
+    const entriesGone = entryDeletes.map(entry);
+    const entriesPut = entryPuts.map((at) => {
+      const row = { field: text(at[4], at[5]), actor: text(at[6], 8), hlc: at[7], payload: copy(at[8], at[9]) };
+      return { ...entry(at), row };
+    });
+    const put = puts.map((at) => ({ ...named(at), deadline: at[4], state: copy(at[5], at[6]), spread: at[7] !== 0 }));
+    return (rows) => {
+      for (const { db, key } of cleared) rows.table(db).entries.delete(key);
+      for (const { db, pos, key } of gone) rows.table(db).delete(pos, key);
+      for (const { db, key, name } of entriesGone) rows.table(db).changeEntry(key, name, null);
+      for (const { db, key, name, row } of entriesPut) rows.table(db).changeEntry(key, name, row);
+      for (const row of put) rows.table(row.db).put(row);
+    };
+  }
+
+  get size(): number {
+    let n = 0;
+    for (const { rows } of this.tables.values()) n += rows.size;
+    return n;
+  }
+
+  clear(db: number): void {
+    this.tables.delete(db);
+  }
+
+  /**
+   * Rows of one database with from <= pos < to, in order. Keys with the same place come together, whatever the limit.
+   */
+  range(db: number, from: number, to: number, limit: number): KeyRow[] {
+    const found: KeyRow[] = [];
+    const { rows } = this.table(db);
+    rows.walk(rows.rank(sortable(from)), 1, (row) => {
+      if (row.pos >= to || (found.length >= limit && found[found.length - 1].pos !== row.pos)) return false;
+      found.push(row);
+      return true;
+    });
+    return found;
+  }
+
+  /** Rows with deadlines up to `until`, earliest first: at most `limit`, beginning after the given one. */
+  due(until: number, limit: number, after: DueRow | null = null): DueRow[] {
+    const found: DueRow[] = [];
+    for (const [db, { deadlines }] of this.tables) {
+      let from = 0;
+      // rows with the same deadline are ordered by database
+      if (after !== null && db === after.db) from = deadlines.rank(`${DEADLINES.fieldOf(after)}\0`);
+      else if (after !== null) from = deadlines.rank(sortable(after.deadline + (db < after.db ? 1 : 0)));
+      let n = 0;
+      deadlines.walk(from, 1, (row) => {
+        if (row.deadline > until || n++ === limit) return false;
+        found.push(row);
+        return true;
+      });
+    }
+    return found.sort((a, b) => a.deadline - b.deadline || a.db - b.db).slice(0, limit);
+  }
+
+  /** A key's rows of entries in order: at most `limit`, beginning after the given one. */
+  entries(db: number, key: string, after: EntryRow | null = null, limit = Number.MAX_SAFE_INTEGER): EntryRow[] {
+    return this.table(db).entries.get(key)?.page(after, limit) ?? [];
+  }
+
+  clone(): Rows {
+    const copy = new Rows();
+    for (const [name, value] of this.meta) copy.meta.set(name, value);
+    for (const [db, from] of this.tables) {
+      const to = copy.table(db);
+      for (const row of from.rows.all()) to.put(row);
+      for (const [key, { rows }] of from.entries) for (const [name, row] of rows) to.changeEntry(key, name, row);
+    }
+    return copy;
+  }
+}

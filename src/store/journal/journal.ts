@@ -1,0 +1,307 @@
+/**
+ * The journal: all changes in order, until they are folded into rows (docs/STORAGE.md).
+ *
+ * Commands write records into `w`. The records of a tick, or of up to 20 ms of ticks, form a *batch*, which the engine
+ * stores as one row. All records of a command or a transaction are in one batch, so they are kept together or not at
+ * all. Only one batch is being written at a time. If the disk refuses a batch, it is kept and tried again. Meanwhile
+ * the server takes no writes, and `failure` gives the reason.
+ */
+import { ByteWriter } from '../../base/bytes.ts';
+import { GrammeError } from '../../base/errors.ts';
+import { JOURNAL_BATCH_BYTES, JOURNAL_FLUSH_MS, JOURNAL_SYNC_MS } from '../../base/limits.ts';
+import type { Clock, Timer, Timers } from '../../ports/clock.ts';
+import type { Engine, Room, SyncPolicy } from '../../ports/engine.ts';
+import type { Log } from '../../ports/log.ts';
+
+const RETRY_MS = 500;
+const FULL = 'the disk is full: only commands that free memory are taken until there is room';
+/** The initial size of a batch's buffer, and the size above which a buffer is not reused. */
+const FIRST_BYTES = 256 * 1024;
+const MAX_KEPT_BYTES = 64 * 1024 * 1024;
+
+export class Journal {
+  /** The records of the present batch. */
+  w = new ByteWriter(FIRST_BYTES);
+  policy: SyncPolicy;
+  /** Bytes that are in the journal and not folded yet. */
+  backlogBytes = 0;
+  /** Set by the fold: why the journal can't be emptied, or null. It must not grow without bounds meanwhile. */
+  stuck: string | null = null;
+  /** Commands that free memory are still accepted, because the reserve has room for them. */
+  takesRemovals = true;
+  /** Free space on the disk, a second ago. */
+  room: Room = { reserved: Number.POSITIVE_INFINITY, free: Number.POSITIVE_INFINITY };
+  /** The number of the last complete batch, and of the last one that the engine has stored. */
+  sealed = 0;
+  committed = 0;
+  /** Called when batches are stored. Under `always` also when they have lost their claim to an acknowledgement. */
+  onCommitted: (upTo: number) => void = () => {};
+  onFailure: (upTo: number, why: string) => void = () => {};
+  onRecovered: () => void = () => {};
+  /** Called with the duration of each fsync in ms. */
+  onSynced: (ms: number) => void = () => {};
+  /**
+   * Waits until the writes so far that need a copy have been taken by another node, or dropped: a start must not find
+   * one that nobody else has. Null if there are none. Resolves to true if any was dropped.
+   */
+  whenDecided: () => Promise<boolean> | null = () => null;
+  /** The number of fsyncs, and the duration of the last one in ms, for INFO and LATENCY. */
+  syncs = 0;
+  /** It may hold an erasure. That is only replayed exactly with all later records that the rows show. */
+  hasErasure = false;
+
+  /** Why the disk takes no writes, or null. */
+  private refusal: string | null = null;
+  private spare: ByteWriter | null = new ByteWriter(FIRST_BYTES);
+  /** The size of the largest batch since the buffers were last checked. */
+  private largest = 0;
+  private inFlight: { w: ByteWriter; seq: number } | null = null;
+  /** Sizes of the stored batches that are not folded yet. */
+  private sizes: { seq: number; bytes: number }[] = [];
+  private unsynced = false;
+  /** The files were deleted. Only a restart ends this state. */
+  private isGone = false;
+  private timers: Timer[] = [];
+  private waiters: { seq: number; resolve: () => void }[] = [];
+  private readonly engine: Engine;
+  private readonly clock: Clock;
+  private readonly schedule: Timers;
+  private readonly log: Log;
+  private syncing: Promise<void> | null = null;
+  private started = false;
+
+  constructor(engine: Engine, clock: Clock, timers: Timers, log: Log, policy: SyncPolicy) {
+    this.engine = engine;
+    this.clock = clock;
+    this.schedule = timers;
+    this.log = log;
+    this.policy = policy;
+    engine.onFull = () => {
+      this.room.reserved = 0;
+      this.isFull();
+    };
+  }
+
+  /** Why writes are refused, or null. */
+  get failure(): string | null {
+    return this.refusal ?? this.stuck;
+  }
+
+  /** @param lastSeq number of the newest batch found at the start */
+  start(lastSeq: number): void {
+    this.sealed = this.committed = lastSeq;
+    this.started = true;
+    this.timers.push(this.schedule.every(JOURNAL_FLUSH_MS, () => this.flushIfIdle()));
+    this.timers.push(
+      this.schedule.every(JOURNAL_SYNC_MS, () => {
+        this.trim();
+        void this.sync();
+        void this.look();
+      }),
+    );
+  }
+
+  /** Checks the free space. */
+  async look(): Promise<void> {
+    const room = await this.engine.keepRoom?.().catch((error) => this.missed(error));
+    if (!room || this.isGone) return;
+    this.room = room;
+    if (!this.takesRemovals) return;
+    if (this.isShort) this.isFull();
+    else if (this.refusal !== null && room.free > 2 * room.reserved) this.recovered();
+  }
+
+  private missed(error: unknown): void {
+    if (this.isGone || !(error instanceof GrammeError) || error.code !== 'DATA_GONE') return;
+    this.log.error({}, error.message);
+    this.isGone = true;
+    this.takesRemovals = false;
+    this.refusal = error.message;
+  }
+
+  /** Less than twice the reserve is free. The rest is kept for commands that free memory, and for the next start. */
+  private get isShort(): boolean {
+    return this.room.reserved === 0 || this.room.free < this.room.reserved;
+  }
+
+  private isFull(): void {
+    if (this.refusal === null) this.log.error({ freeBytes: this.room.free }, FULL);
+    this.refusal = FULL;
+  }
+
+  private recovered(): void {
+    this.refusal = null;
+    this.log.info({}, 'the journal can be written again');
+    this.onRecovered();
+  }
+
+  /** Adds a batch found at the start to the backlog. */
+  found(seq: number, bytes: number): void {
+    this.sizes.push({ seq, bytes });
+    this.backlogBytes += bytes;
+  }
+
+  noteErasure(): void {
+    this.hasErasure = this.unsynced = true;
+  }
+
+  /** Called at the end of each tick. Returns the batch that replies of this tick must wait for; 0 for none. */
+  tickEnd(): number {
+    // nothing is written while the disk refuses a batch, so reads and errors need not wait for it
+    if (!this.takesRemovals) return 0;
+    if (this.policy === 'always') {
+      if (this.inFlight === null && this.w.pos > 0) this.seal();
+      if (this.w.pos > 0) return this.sealed + 1;
+      return this.sealed > this.committed ? this.sealed : 0;
+    }
+    if (this.w.pos >= JOURNAL_BATCH_BYTES) this.flushIfIdle();
+    // nothing is acknowledged that would not fit into the reserve
+    if (this.unwritten <= this.room.reserved / 2) return 0;
+    return this.w.pos > 0 ? this.sealed + 1 : this.sealed;
+  }
+
+  /**
+   * Offers a larger buffer for records that will come soon. The system allocates memory when it is first touched, which
+   * takes long for large buffers, so the caller has touched it already.
+   */
+  offer(room: Buffer): void {
+    const { w } = this;
+    if (w.buf.length >= room.length) return;
+    w.buf.copy(room, 0, 0, w.pos);
+    w.buf = room;
+  }
+
+  private flushIfIdle(): void {
+    if (this.inFlight === null && this.w.pos > 0) this.seal();
+  }
+
+  private seal(): void {
+    const w = this.w;
+    this.w = this.spare ?? new ByteWriter(FIRST_BYTES);
+    this.spare = null;
+    const batch = { w, seq: ++this.sealed };
+    this.inFlight = batch;
+    this.sizes.push({ seq: batch.seq, bytes: w.pos });
+    this.backlogBytes += w.pos;
+    this.largest = Math.max(this.largest, w.pos);
+    void this.append(batch);
+  }
+
+  /** Bytes that the engine has not stored yet. */
+  get unwritten(): number {
+    return this.w.pos + (this.inFlight?.w.pos ?? 0);
+  }
+
+  /** Would everything recorded so far survive a power cut? */
+  get isSynced(): boolean {
+    if (this.unwritten > 0) return false;
+    return this.policy === 'always' || (!this.unsynced && this.syncing === null);
+  }
+
+  /**
+   * Keeps buffers that large values have made large while such values keep coming, because allocating one costs more
+   * than the write.
+   */
+  private trim(): void {
+    const isLarge = (w: ByteWriter | null) => w !== null && w.buf.length > 8 * JOURNAL_BATCH_BYTES;
+    if (this.largest <= JOURNAL_BATCH_BYTES) {
+      if (isLarge(this.spare)) this.spare = null;
+      if (isLarge(this.w) && this.w.pos === 0) this.w = new ByteWriter(FIRST_BYTES);
+    }
+    this.largest = 0;
+  }
+
+  private async append(batch: { w: ByteWriter; seq: number }): Promise<void> {
+    for (let decided = this.whenDecided(); decided !== null && (await decided); decided = this.whenDecided())
+      // the drop is stored with what it drops, and again with the next batch
+      batch.w.copy(this.w.buf, 0, this.w.pos);
+    for (;;) {
+      try {
+        await this.engine.append(batch.seq, batch.w.buf, batch.w.pos);
+        break;
+      } catch (error) {
+        const why = error instanceof Error ? error.message : String(error);
+        if (this.takesRemovals)
+          this.log.error({ error: why }, 'the journal can not be written; taking no writes until it can');
+        // first, so that the writes of the present tick still count as waiting
+        this.onFailure(batch.seq, why);
+        this.takesRemovals = false;
+        this.refusal = why;
+        await new Promise<void>((resolve) => this.schedule.after(RETRY_MS, resolve));
+        if (!this.started) return;
+      }
+    }
+    if (!this.takesRemovals && !this.isGone) {
+      this.takesRemovals = true;
+      if (this.isShort) this.isFull();
+      else this.recovered();
+    }
+    this.inFlight = null;
+    // SQLite writes it twice: to its log, and then to its file
+    this.room.free -= 2 * batch.w.pos;
+    if (this.refusal === null && this.isShort) this.isFull();
+    this.committed = batch.seq;
+    this.unsynced = true;
+    batch.w.reset();
+    this.spare = batch.w.buf.length > MAX_KEPT_BYTES ? null : batch.w;
+    this.onCommitted(batch.seq);
+    while (this.waiters.length > 0 && this.waiters[0].seq <= batch.seq) this.waiters.shift()!.resolve();
+    if (this.waiters.length > 0 && this.policy !== 'always') this.flushIfIdle();
+  }
+
+  /** Resolves when everything recorded so far is stored. Call it between ticks. */
+  flush(): Promise<void> {
+    const target = this.w.pos > 0 ? this.sealed + 1 : this.sealed;
+    if (target <= this.committed) return Promise.resolve();
+    this.flushIfIdle();
+    return new Promise((resolve) => {
+      this.waiters.push({ seq: target, resolve });
+    });
+  }
+
+  /** Calls fsync, unless the policy leaves that to the system. With `force` it rejects if fsync fails. */
+  async sync(force = false): Promise<void> {
+    // an fsync that began before the latest batch does not cover it
+    while (force && this.syncing !== null) await this.syncing.catch(() => {});
+    if (this.syncing !== null || !this.unsynced || (!force && this.policy !== 'everysec')) return;
+    this.syncing = this.syncNow();
+    try {
+      await this.syncing;
+    } catch (error) {
+      if (force) throw error;
+    } finally {
+      this.syncing = null;
+    }
+  }
+
+  private async syncNow(): Promise<void> {
+    this.unsynced = false;
+    const started = this.clock.monotonic();
+    try {
+      await this.engine.syncJournal();
+      this.syncs++;
+      this.onSynced(this.clock.monotonic() - started);
+    } catch (error) {
+      this.unsynced = true;
+      this.log.error({ error: String(error) }, 'the journal could not be fsynced');
+      throw error;
+    }
+  }
+
+  async setPolicy(policy: SyncPolicy): Promise<void> {
+    await this.engine.setSync(policy);
+    this.policy = policy;
+  }
+
+  /** Deletes batches up to `seq`, as their changes are safely in rows. */
+  async drop(seq: number): Promise<void> {
+    await this.engine.dropJournal(seq);
+    while (this.sizes.length > 0 && this.sizes[0].seq <= seq) this.backlogBytes -= this.sizes.shift()!.bytes;
+  }
+
+  stop(): void {
+    this.started = false;
+    for (const t of this.timers) t.cancel();
+    this.timers = [];
+  }
+}

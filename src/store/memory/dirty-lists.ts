@@ -1,0 +1,134 @@
+/**
+ * The lists of changed keys with work left: a row to write (`store/disk/fold`), or a Merkle term to compute
+ * (`cluster/repair/merkle-trees`).
+ */
+
+import { DEAD, LISTED, LISTED_DIRTY, LISTED_STALE, type PackedKeys } from './packed-keys.ts';
+import { DIRTY, STALE, type StoredKey } from './stored-key.ts';
+
+/** Lists are cleaned of packed objects when there are this many of them, and they make up half of the list. */
+const MANY_HUSKS = 16_384;
+
+/**
+ * For each record that has left its key while lists name it, this many listed records are checked. About half of them
+ * are dead then.
+ */
+const LOOKS_FOR_DEAD = 2;
+/** The most records that are checked at once. */
+const MOST_LOOKS_FOR_DEAD = 20_000;
+
+export class Pending {
+  /** Objects and records that must be folded. */
+  dirty: StoredKey[] = [];
+  dirtyRecords: number[] = [];
+  /** In a cluster: objects whose Merkle terms must be computed again. Null for a single node. */
+  stale: StoredKey[] | null = null;
+  staleRecords: number[] = [];
+  /** An estimate of the listed objects that were packed since, or folded early. */
+  private husks = 0;
+  /** The number of records that have left their keys and were not searched for yet, and where the search continues. */
+  private died = 0;
+  private deadHand = 0;
+  private readonly packed: PackedKeys;
+
+  constructor(packed: PackedKeys) {
+    this.packed = packed;
+  }
+
+  /** Notes that an object has changed. */
+  mark(o: StoredKey): void {
+    if (this.stale !== null && (o.flags & STALE) === 0) {
+      o.flags |= STALE;
+      this.stale.push(o);
+    }
+    if ((o.flags & DIRTY) === 0) {
+      o.flags |= DIRTY;
+      this.dirty.push(o);
+    }
+  }
+
+  /** The same for a record, which gets these flags. */
+  markRecord(a: number, flags: number): void {
+    if (this.stale !== null && (flags & STALE) === 0) {
+      flags |= STALE;
+      if ((flags & LISTED_STALE) === 0) {
+        flags |= LISTED_STALE;
+        this.staleRecords.push(a);
+      }
+    }
+    if ((flags & DIRTY) === 0) {
+      flags |= DIRTY;
+      if ((flags & LISTED_DIRTY) === 0) {
+        flags |= LISTED_DIRTY;
+        this.dirtyRecords.push(a);
+      }
+    }
+    this.packed.setFlags(a, flags);
+  }
+
+  /** Adds an object to the lists for which its flags ask. */
+  list(o: StoredKey): void {
+    if (o.flags & DIRTY) this.dirty.push(o);
+    if (o.flags & STALE) this.stale?.push(o);
+  }
+
+  /** Called when a record no longer belongs to its key. */
+  leave(a: number): void {
+    if (this.packed.flags(a) & LISTED) this.died++;
+    this.packed.leave(a);
+  }
+
+  /**
+   * Frees the memory of records that have left their keys and that only lists still name. The lists name the keys' new
+   * forms too. Small collections get a new record with each write, and a busy server folds only every few minutes.
+   * Called every few ms.
+   */
+  buryDead(): void {
+    const looks = Math.min(LOOKS_FOR_DEAD * this.died, MOST_LOOKS_FOR_DEAD);
+    if (looks === 0) return;
+    this.died -= looks / LOOKS_FOR_DEAD;
+    this.buryIn(this.dirtyRecords, LISTED_DIRTY, looks);
+    this.buryIn(this.staleRecords, LISTED_STALE, looks);
+    this.deadHand += looks;
+  }
+
+  private buryIn(list: number[], by: number, looks: number): void {
+    let i = this.deadHand % Math.max(1, list.length);
+    for (let n = Math.min(looks, list.length); n > 0; n--) {
+      if (i >= list.length) i = 0;
+      const a = list[i];
+      if ((this.packed.flags(a) & DEAD) === 0) {
+        i++;
+        continue;
+      }
+      // the order of the list does not matter
+      const last = list.pop()!;
+      if (i < list.length) list[i] = last;
+      this.packed.unlist(a, by);
+    }
+  }
+
+  /** Counts listed objects without anything left to do. */
+  noteHusks(n: number): void {
+    this.husks += n;
+    if (this.husks < MANY_HUSKS || this.husks < this.dirty.length >> 1) return;
+    this.husks = 0;
+    this.dirty = this.dirty.filter((x) => x.flags & DIRTY);
+    if (this.stale !== null) this.stale = this.stale.filter((x) => x.flags & STALE);
+  }
+
+  /** Adds a record to the lists, because it has replaced one with unfinished work. */
+  listRecord(a: number): void {
+    const flags = this.packed.flags(a);
+    let listed = 0;
+    if (flags & DIRTY) {
+      listed |= LISTED_DIRTY;
+      this.dirtyRecords.push(a);
+    }
+    if (flags & STALE) {
+      listed |= LISTED_STALE;
+      this.staleRecords.push(a);
+    }
+    this.packed.setFlags(a, flags | listed);
+  }
+}

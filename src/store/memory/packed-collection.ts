@@ -1,0 +1,169 @@
+/**
+ * A small collection as bytes (`store/memory/packed-keys`). As objects it would take a hundred times the size of its
+ * fields, and people keep millions of them: a hash for each user, a list for each thread.
+ *
+ * It has one head, and items without siblings. The items are one leaf (`crdt/btree/leaf`), whose records are copied
+ * unchanged in both directions. The record holds the latest interval of the context, as for a string.
+ * `store/write/in-place-edits` continues that interval, and changes the fixed places below.
+ *
+ * A key that other nodes or earlier processes have written has *older* intervals too. They follow the fixed places,
+ * behind the sum of their hashes. Then come the number of items (a varint of always two bytes) and the items.
+ */
+import { ByteReader, ByteWriter, putU53, u53At } from '../../base/bytes.ts';
+import { subtractHash } from '../../base/hash.ts';
+import { INLINE_STATE_BYTES, MOST_PACKED_INTERVALS } from '../../base/limits.ts';
+import { intervalHash } from '../../causality/actors.ts';
+import { Context } from '../../causality/context.ts';
+import { Leaf } from '../../crdt/btree/leaf.ts';
+import { headField, isLarge, makeHead } from '../../crdt/collections/head.ts';
+import { Items } from '../../crdt/core/items.ts';
+import { COLLECTIONS } from '../../crdt/core/kinds.ts';
+import { Entry, KeyState } from '../../crdt/core/state.ts';
+import type { StoredKey } from './stored-key.ts';
+import type { Removed } from './undo-log.ts';
+
+const scratch = new ByteWriter(8192);
+
+/** The type comes first. Then: where the items begin, and whether they are too large for Redis's compact encoding. */
+export const ITEMS_AT = 1;
+export const LARGE_AT = 3;
+/** The head's dot: the number of its actor, and its stamp. */
+export const HEAD_ACTOR_AT = 4;
+export const HEAD_AT = 8;
+/** The state's checksum and size. */
+export const SUM_AT = 15;
+export const BYTES_AT = 22;
+const OLDER_AT = 24;
+const HASH_BYTES = 7;
+const COUNT_BYTES = 2;
+/** Where the items begin if there are no older intervals. */
+export const FIRST_ITEMS_AT = OLDER_AT + COUNT_BYTES;
+
+export function u16At(buf: Buffer, at: number): number {
+  return buf[at] | (buf[at + 1] << 8);
+}
+
+export function putU16(buf: Buffer, at: number, n: number): void {
+  buf[at] = n;
+  buf[at + 1] = n >>> 8;
+}
+
+/** Where the items of the value at `start` begin. */
+export function itemsAt(buf: Buffer, start: number): number {
+  return start + u16At(buf, start + ITEMS_AT);
+}
+
+/** The number of items that begin at `items`. */
+export function countBefore(buf: Buffer, items: number): number {
+  return (buf[items - 2] & 127) | (buf[items - 1] << 7);
+}
+
+export function putCount(buf: Buffer, items: number, count: number): void {
+  buf[items - 2] = (count & 127) | 128;
+  buf[items - 1] = count >>> 7;
+}
+
+export function headActorAt(buf: Buffer, start: number): number {
+  return u16At(buf, start + HEAD_ACTOR_AT) | (u16At(buf, start + HEAD_ACTOR_AT + 2) << 16);
+}
+
+export function putHead(buf: Buffer, actor: number, stamp: number): void {
+  putU16(buf, HEAD_ACTOR_AT, actor);
+  putU16(buf, HEAD_ACTOR_AT + 2, actor >>> 16);
+  putU53(buf, HEAD_AT, stamp);
+}
+
+/** Has the value at `start` older intervals? */
+export function hasOlder(buf: Buffer, start: number): boolean {
+  return u16At(buf, start + ITEMS_AT) > FIRST_ITEMS_AT;
+}
+
+/** The sum of their hashes. There must be some. */
+export function olderHash(buf: Buffer, start: number): number {
+  return u53At(buf, start + OLDER_AT);
+}
+
+/** Adds them to a context. */
+export function addOlder(context: Context, buf: Buffer, start: number): void {
+  const r = new ByteReader(buf, start + OLDER_AT + HASH_BYTES, itemsAt(buf, start) - COUNT_BYTES);
+  while (!r.done) context.add(r.varint(), r.u53(), r.u53());
+}
+
+/** Does the key hold one small collection and nothing else? What writes that raced have left must be settled first. */
+export function canPackCollection({ type, state, deadline }: StoredKey): boolean {
+  if (COLLECTIONS[type] === undefined || state === null || !state.isOneCollection) return false;
+  // a longer one will have rows of its own soon
+  if (state.gone !== null || state.rows !== null || state.bytes > INLINE_STATE_BYTES) return false;
+  const items = state.itemsOf(type);
+  if (items === null || items.leaves.onlyLeaf === null || state.count !== items.size + 1) return false;
+  return state.context.size <= MOST_PACKED_INTERVALS && state.get(headField(type))?.num === deadline;
+}
+
+/**
+ * The bytes are valid until the next call.
+ * @param latest the index of the interval that the record holds
+ */
+export function packCollection({ type, state }: StoredKey, latest: number): ByteWriter {
+  const w = scratch;
+  const s = state!;
+  const { actors, froms, tos } = s.context;
+  const { leaves } = s.itemsOf(type)!;
+  const head = s.get(headField(type))!;
+  w.pos = OLDER_AT;
+  if (actors.length > 1)
+    w.u53(subtractHash(s.context.hash(), intervalHash(actors[latest], froms[latest], tos[latest])));
+  for (let i = 0; i < actors.length; i++) {
+    if (i === latest) continue;
+    w.varint(actors[i]);
+    w.u53(froms[i]);
+    w.u53(tos[i]);
+  }
+  w.ensure(COUNT_BYTES);
+  w.pos += COUNT_BYTES;
+  const b = w.buf;
+  b[0] = type;
+  putU16(b, ITEMS_AT, w.pos);
+  b[LARGE_AT] = isLarge(s, type) ? 1 : 0;
+  putHead(b, head.actor, head.hlc);
+  putU53(b, SUM_AT, s.checksum());
+  putU16(b, BYTES_AT, s.bytes);
+  putCount(b, w.pos, leaves.size);
+  leaves.onlyLeaf!.encodeRecords(w);
+  return w;
+}
+
+function leafOf(buf: Buffer, start: number, end: number, isBrief: boolean): Leaf {
+  return Leaf.decode(new ByteReader(buf, itemsAt(buf, start) - COUNT_BYTES, end), isBrief);
+}
+
+/** The state in buf[start, end). @param context all of its intervals */
+export function unpackCollection(
+  buf: Buffer,
+  start: number,
+  end: number,
+  context: Context,
+  deadline: number,
+): KeyState {
+  const type = buf[start];
+  const { field, data, num, aux } = makeHead(type, deadline, buf[start + LARGE_AT] === 1);
+  const head = new Entry(field, headActorAt(buf, start), u53At(buf, start + HEAD_AT), data, num, aux);
+  const leaf = leafOf(buf, start, end, false);
+  const state = KeyState.ofLeaf(context, head, COLLECTIONS[type].kind, leaf);
+  state.adoptSums(leaf.count + 1, u16At(buf, start + BYTES_AT), u53At(buf, start + SUM_AT));
+  return state;
+}
+
+/** Copies of the items in buf[start, end), for reading. */
+export function packedItems(buf: Buffer, start: number, end: number): Items {
+  return new Items(COLLECTIONS[buf[start]].kind, leafOf(buf, start, end, true));
+}
+
+/** A deleted collection. It is only unpacked if its deletion is undone. */
+export class RemovedCollection implements Removed {
+  readonly isEmpty = false;
+  readonly entries: () => Entry[];
+
+  constructor(value: Buffer, deadline: number) {
+    this.entries = () => [...unpackCollection(value, 0, value.length, new Context(), deadline).entries()];
+  }
+}

@@ -1,0 +1,81 @@
+/**
+ * Changes of packed keys that may have to be undone. The undo log attaches a key's records to its object. A packed key
+ * has none, so an empty object represents it here.
+ */
+
+import { NOTED, type PackedKeys } from './packed-keys.ts';
+import { StoredKey } from './stored-key.ts';
+import type { UndoLog, UndoRecord } from './undo-log.ts';
+
+/** Flags of an object that represents a packed key. */
+const STANDS_IN = -1;
+
+export class Notes {
+  /** The objects that represent packed keys, by database. */
+  private readonly standIns: Map<string, StoredKey>[] = [];
+  private readonly packed: PackedKeys;
+  private readonly undoLog: UndoLog;
+
+  /** @param onFree called with a key's own object when it has no more noted changes */
+  constructor(packed: PackedKeys, undoLog: UndoLog, onFree: (o: StoredKey) => void) {
+    this.packed = packed;
+    this.undoLog = undoLog;
+    undoLog.onFree = (o) => {
+      if (o.flags !== STANDS_IN) onFree(o);
+      else if (this.standIns[o.db].get(o.key) === o) this.standIns[o.db].delete(o.key);
+    };
+  }
+
+  /** Notes an event of a packed key, as `UndoLog.note` does for an object. */
+  note(a: number, to: number): UndoRecord {
+    const { packed } = this;
+    const key = packed.key(a);
+    const known = packed.flags(a) & NOTED ? this.standIns[packed.db(a)]?.get(key) : undefined;
+    const o = known ?? this.standIn(key, packed.slot(a), packed.db(a));
+    packed.setFlags(a, packed.flags(a) | NOTED);
+    return this.undoLog.note(o, to);
+  }
+
+  /** The object with the changes of a packed key; null if there are none. */
+  of(a: number): StoredKey | null {
+    const { packed } = this;
+    if ((packed.flags(a) & NOTED) === 0) return null;
+    return this.standIns[packed.db(a)]?.get(packed.key(a)) ?? null;
+  }
+
+  /** Forgets the changes of a packed key that a final write has replaced. */
+  overwritten(a: number): void {
+    const o = this.of(a);
+    if (o === null) return;
+    this.undoLog.overwritten(o);
+    this.standIns[o.db].delete(o.key);
+  }
+
+  /** Moves the changes of a packed key to its new object. */
+  unpack(a: number, into: StoredKey): void {
+    const o = this.of(a);
+    if (o === null) return;
+    this.standIns[o.db].delete(o.key);
+    move(o, into);
+  }
+
+  /** Moves the changes of an object to its new record. */
+  pack(from: StoredKey, a: number): void {
+    if (from.changes === null) return;
+    this.packed.setFlags(a, this.packed.flags(a) | NOTED);
+    move(from, this.standIn(from.key, from.slot, from.db));
+  }
+
+  private standIn(key: string, slot: number, db: number): StoredKey {
+    const o = new StoredKey(key, slot, db);
+    o.flags = STANDS_IN;
+    (this.standIns[db] ??= new Map()).set(key, o);
+    return o;
+  }
+}
+
+function move(from: StoredKey, to: StoredKey): void {
+  to.changes = from.changes;
+  for (let c = to.changes; c !== null; c = c.earlier) c.o = to;
+  from.changes = null;
+}

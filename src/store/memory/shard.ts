@@ -1,0 +1,195 @@
+/** The keys in memory of one partition of one database: packed ones (`store/memory/packed-keys`) and objects. */
+import { positionOf } from '../../ring/position.ts';
+import type { KeyFilter } from './bloom-filter.ts';
+import { KeyMap } from './key-map.ts';
+import type { PackedKeys } from './packed-keys.ts';
+import { RecordList } from './record-list.ts';
+import type { StoredKey } from './stored-key.ts';
+
+/**
+ * What the journal holds of a partition beyond its rows, after a start and until it is applied (`store/disk/replay`).
+ */
+export interface Behind {
+  /** The places of its records, in order. */
+  places: Float64Array;
+  /** The partition has no rows, so it is complete when these records are applied. */
+  complete: boolean;
+  /** The partition's keys as the records before a flush have left them; null if there were none. */
+  kept: Shard | null;
+}
+
+/** The index of the first of these sorted places that is not below `place`. */
+export function firstAt(places: Float64Array, place: number): number {
+  let lo = 0;
+  let hi = places.length;
+  while (lo < hi) {
+    const mid = (lo + hi) >>> 1;
+    if (places[mid] < place) lo = mid + 1;
+    else hi = mid;
+  }
+  return lo;
+}
+
+/** Halves the number of partitions until all databases together have at most so many shards. */
+export function fewerPartitions(databases: number, partitions: number, mostShards: number): number {
+  let n = partitions;
+  while (n > 1 && databases * n > mostShards) n /= 2;
+  return n;
+}
+
+/** Turns a packed key into an object, which represents the key from then on. */
+export type Unpack = (shard: Shard, record: number) => StoredKey;
+
+export class Shard {
+  readonly objects = new KeyMap<StoredKey>();
+  /** Keys that may have a row and are not in memory; null if that is unknown. */
+  filter: KeyFilter | null = null;
+  /** Existing keys may be on disk only. */
+  hasAway: boolean;
+  /** While it is set, no key is visible, and none is known to be missing. */
+  behind: Behind | null = null;
+  /** The keys in order of place. The first scan creates it. */
+  sorted: { changes: number; names: string[]; places: Float64Array } | null = null;
+  /** Packed keys without the newest ones. `records` has all. */
+  readonly list: RecordList;
+  private readonly db: number;
+  private readonly partition: number;
+  private readonly memory: PackedKeys;
+  private readonly unpack: Unpack;
+  /** By partition: 1 if a key that isn't packed does not exist. */
+  private readonly plain: Uint8Array;
+  private isComplete: boolean;
+  /**
+   * Counts insertions and removals of objects. With the list's own count it tells a scan that its sorted view is old.
+   */
+  private changes = 0;
+
+  constructor(
+    place: { db: number; partition: number; plain: Uint8Array },
+    complete: boolean,
+    memory: PackedKeys,
+    unpack: Unpack,
+  ) {
+    this.db = place.db;
+    this.partition = place.partition;
+    this.plain = place.plain;
+    this.memory = memory;
+    this.unpack = unpack;
+    this.list = new RecordList(memory);
+    this.isComplete = complete;
+    this.hasAway = !complete;
+    this.note();
+  }
+
+  private note(): void {
+    this.plain[this.partition] = this.isComplete && this.objects.size === 0 ? 1 : 0;
+  }
+
+  /** Every key with a row is in memory, so a key that isn't here does not exist. */
+  get complete(): boolean {
+    return this.isComplete;
+  }
+
+  set complete(complete: boolean) {
+    this.isComplete = complete;
+    this.note();
+  }
+
+  /** Records of the packed keys. */
+  get records(): RecordList {
+    this.memory.distribute();
+    return this.list;
+  }
+
+  get size(): number {
+    return this.objects.size + this.records.size;
+  }
+
+  /** The keys in order of place, sorted again if any has come or gone. */
+  inOrder(): { names: readonly string[]; places: Float64Array } {
+    const { memory } = this;
+    const changes = this.changes + this.records.changes;
+    if (this.sorted?.changes === changes) return this.sorted;
+    const found: string[] = [];
+    const placeOf = new Float64Array(this.size);
+    for (const o of this.objects.values()) placeOf[found.push(o.key) - 1] = positionOf(o.slot, o.key);
+    for (const a of this.records.values()) {
+      const name = memory.key(a);
+      placeOf[found.push(name) - 1] = positionOf(memory.slot(a), name);
+    }
+    // sorting numbers alone is far faster than sorting pairs; each name then finds its place
+    const places = placeOf.slice().sort();
+    const names = new Array<string>(found.length).fill('');
+    const taken = new Uint8Array(found.length);
+    for (let i = 0; i < found.length; i++) {
+      let k = firstAt(places, placeOf[i]);
+      while (taken[k] === 1) k++;
+      taken[k] = 1;
+      names[k] = found[i];
+    }
+    this.sorted = { changes, names, places };
+    return this.sorted;
+  }
+
+  /** Keys with first <= place < end. */
+  inPlaces(first: number, end: number): readonly string[] {
+    const { names, places } = this.inOrder();
+    const from = firstAt(places, first);
+    let to = from;
+    while (to < names.length && places[to] < end) to++;
+    return names.slice(from, to);
+  }
+
+  /** Adds or removes an object. */
+  put(o: StoredKey): void {
+    this.objects.set(o);
+    this.changes++;
+    this.plain[this.partition] = 0;
+  }
+
+  drop(o: StoredKey): void {
+    this.objects.delete(o.key);
+    this.changes++;
+    if (this.objects.size === 0) this.note();
+  }
+
+  /** The record of a packed key, otherwise 0. */
+  record(key: string): number {
+    return this.memory.findKey(this.db, key);
+  }
+
+  has(key: string): boolean {
+    return this.record(key) !== 0 || (this.objects.size > 0 && this.objects.has(key));
+  }
+
+  /** True if a missing key has no row either. */
+  lacks(key: string): boolean {
+    return this.isComplete || (this.filter !== null && !this.filter.has(key));
+  }
+
+  /** A key's object. A packed key is turned into one. */
+  get(key: string): StoredKey | undefined {
+    const o = this.objects.size > 0 ? this.objects.get(key) : undefined;
+    if (o !== undefined) return o;
+    const a = this.record(key);
+    return a === 0 ? undefined : this.unpack(this, a);
+  }
+
+  /** A key's object, or a copy of a packed key. It must not be kept or changed. */
+  peek(key: string): StoredKey | undefined {
+    const a = this.record(key);
+    if (a !== 0) return this.memory.copy(a);
+    return this.objects.get(key);
+  }
+
+  /** All keys, as `peek` gives them. */
+  *values(): IterableIterator<StoredKey> {
+    yield* this.objects.values();
+    for (const a of this.records.values()) yield this.memory.copy(a);
+  }
+
+  *names(): IterableIterator<string> {
+    yield* this.objects.keys();
+    for (const a of this.records.values()) yield this.memory.key(a);
+  }
+}

@@ -1,0 +1,688 @@
+/**
+ * Keys that change between packed and not while they are written, folded, evicted and flushed: with folds that stop
+ * halfway, or fail and are tried again. A plain map says what clients must see; sums over everything in memory and all
+ * rows say whether the store's own books are right.
+ */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { ByteWriter } from '../../base/bytes.ts';
+import { actorNumber } from '../../causality/actors.ts';
+import { hashField } from '../../crdt/collections/hash.ts';
+import { nameIn } from '../../crdt/core/hashed-fields.ts';
+import { HASH, NONE } from '../../crdt/core/kinds.ts';
+import { fingerprint } from '../../crdt/core/state.ts';
+import { Argv } from '../../resp/argv.ts';
+import { slotOfPosition } from '../../ring/position.ts';
+import { slotOf } from '../../ring/slots.ts';
+import { runs } from '../../sim/effort.ts';
+import { QuietLog } from '../../sim/world/quiet-log.ts';
+import { SeededRandom } from '../../sim/world/random.ts';
+import { StoppingEngine } from '../../sim/world/stopping-engine.ts';
+import { VirtualTime } from '../../sim/world/time.ts';
+import { decodeObject, readEntries } from '../disk/rows.ts';
+import { recordOverwriteBytes } from '../journal/records.ts';
+import { Store } from '../store.ts';
+import { Change } from '../write/collection-change.ts';
+import { applyRecord, SAID_BY_RECORD } from '../write/replica-check.ts';
+import { MISS } from './keyspace.ts';
+import { DEAD, LISTED, LISTED_STALE } from './packed-keys.ts';
+import {
+  COUNTED,
+  COUNTED_EXPIRES,
+  DIRTY,
+  FOLDING,
+  ROW_EXISTS,
+  ROW_EXPIRES,
+  ROW_LIVE,
+  STALE,
+  StoredKey,
+} from './stored-key.ts';
+
+const PARTITIONS = 16;
+const DATABASES = 2;
+/** The last but one is another node's: it alone writes it. The last is a hash. */
+const NAMES = ['', 'a', '\0\x01\xff', 'theirs', 'hash'];
+const THEIRS = 3;
+const HASHES = 4;
+/** Later than the test. */
+const SOON_MS = 29_000;
+const THEIR_ACTOR = actorNumber('another1');
+
+/** Waits for something that takes virtual time. */
+async function during<T>(time: VirtualTime, work: Promise<T>): Promise<T> {
+  let done = false;
+  const settled = work.finally(() => {
+    done = true;
+  });
+  settled.catch(() => {});
+  for (let i = 0; i < 10_000 && !done; i++) await time.advance(1);
+  assert.ok(done, 'it takes for ever');
+  return settled;
+}
+
+async function open(engine: StoppingEngine, time: VirtualTime, sole: boolean): Promise<Store> {
+  const store = await during(
+    time,
+    Store.open({
+      engine,
+      clock: time,
+      timers: time,
+      random: new SeededRandom(7),
+      log: new QuietLog(),
+      databases: DATABASES,
+      partitions: PARTITIONS,
+      maxSiblings: 10,
+      sync: 'everysec',
+      sole,
+    }),
+  );
+  store.keys.now = time.now();
+  store.fold.sliceRows = 1;
+  store.fold.transactionRows = 2;
+  // packing is the operations' own doing
+  store.residency.packIdleSeconds = 1e9;
+  if (!sole) store.keys.pending.stale = [];
+  return store;
+}
+
+type Op =
+  | { op: 'set' | 'assign' | 'append'; db: number; key: number; size: number; expires: boolean }
+  | { op: 'put' | 'take'; db: number; field: string; size: number }
+  | { op: 'get' | 'object' | 'del' | 'expire' | 'soon' | 'persist' | 'incr'; db: number; key: number }
+  | { op: 'theirs'; db: number; size: number; again: boolean }
+  | { op: 'pack' | 'settle' | 'age' | 'tidy' | 'evict' | 'refresh' | 'mark' | 'go' }
+  | { op: 'flush' | 'flushBelow'; db: number }
+  | { op: 'fold' | 'foldOn'; calls: number; fails: boolean }
+  | { op: 'wait'; ms: number };
+
+const db = fc.constantFrom(0, 0, 0, 1);
+const key = fc.nat(THEIRS - 1);
+const any = fc.nat(NAMES.length - 1);
+const size = fc.constantFrom(0, 1, 4, 20, 20, 60, 200, 900, 1900, 3000);
+const op: fc.Arbitrary<Op> = fc.oneof(
+  {
+    weight: 8,
+    arbitrary: fc.record({
+      op: fc.constantFrom('set', 'set', 'set', 'assign', 'append'),
+      db,
+      key,
+      size,
+      expires: fc.boolean(),
+    }),
+  },
+  {
+    weight: 4,
+    arbitrary: fc.record({ op: fc.constantFrom('put', 'put', 'take'), db, field: fc.constantFrom('', 'f', 'g'), size }),
+  },
+  { weight: 5, arbitrary: fc.record({ op: fc.constantFrom('get', 'object', 'object'), db, key: any }) },
+  { weight: 3, arbitrary: fc.record({ op: fc.constantFrom('del', 'expire', 'persist', 'incr'), db, key }) },
+  {
+    weight: 2,
+    arbitrary: fc.record({ op: fc.constantFrom('del', 'soon', 'expire', 'persist'), db, key: fc.constant(HASHES) }),
+  },
+  { weight: 2, arbitrary: fc.record({ op: fc.constant('theirs'), db, size, again: fc.boolean() }) },
+  { weight: 5, arbitrary: fc.record({ op: fc.constantFrom('pack', 'pack', 'tidy', 'evict', 'refresh', 'mark') }) },
+  { weight: 6, arbitrary: fc.record({ op: fc.constantFrom('settle', 'age') }) },
+  { weight: 1, arbitrary: fc.record({ op: fc.constantFrom('flush', 'flushBelow'), db }) },
+  { weight: 3, arbitrary: fc.record({ op: fc.constant('fold'), calls: fc.nat(14), fails: fc.boolean() }) },
+  { weight: 2, arbitrary: fc.record({ op: fc.constant('foldOn'), calls: fc.nat(3), fails: fc.boolean() }) },
+  { weight: 2, arbitrary: fc.record({ op: fc.constant('go') }) },
+  { weight: 1, arbitrary: fc.record({ op: fc.constant('wait'), ms: fc.constantFrom(1, 100, 4000) }) },
+) as fc.Arbitrary<Op>;
+const ops = fc.array(op, { maxLength: 60, size: 'max' });
+
+/**
+ * What clients must see of a key: the text that was written last, and what has been counted since. A flush voids each
+ * by the stamp at which it began: a counter that goes on behind a flush's floor goes with it.
+ */
+interface Seen {
+  text: string | null;
+  writtenAt: number;
+  counted: number;
+  countedFrom: number;
+  /** Of a hash: its fields, each with its own stamp. */
+  fields?: Map<string, { value: string; at: number }>;
+}
+
+const shownOf = ({ text, counted, countedFrom, fields }: Seen) =>
+  fields !== undefined
+    ? shownFields(Array.from(fields, ([field, { value }]) => [field, value]))
+    : countedFrom === 0
+      ? (text ?? '')
+      : String(Number(text ?? 0) + counted);
+
+const shownFields = (fields: [string, string][]) => JSON.stringify(fields.sort(([a], [b]) => (a < b ? -1 : 1)));
+
+/** What a client sees of an object. */
+function textOf(o: StoredKey): string {
+  if (o.type !== HASH) return o.text();
+  const fields: [string, string][] = [];
+  o.state!.itemsOf(HASH)!.walk(0, 1, ({ field, data }) => fields.push([nameIn(field), data]));
+  return shownFields(fields);
+}
+
+class Driver {
+  readonly store: Store;
+  readonly engine: StoppingEngine;
+  private readonly time: VirtualTime;
+  /** By database and key. */
+  readonly model = new Map<string, Seen>();
+  private folding: Promise<unknown> | null = null;
+  private mark = 0;
+  private bytes = 0;
+  private readonly chains = new Map<number, { start: number; to: number }>();
+  private last: Buffer | null = null;
+
+  constructor(store: Store, engine: StoppingEngine, time: VirtualTime) {
+    this.store = store;
+    this.engine = engine;
+    this.time = time;
+  }
+
+  async run(list: readonly Op[]): Promise<void> {
+    for (const o of list) {
+      await this.step(o);
+      this.checkBytes();
+    }
+  }
+
+  private async step(o: Op): Promise<void> {
+    const { store, time } = this;
+    if (o.op === 'wait') {
+      // a fold that is stopped holds up the next, which is all right, but not this test
+      if (o.ms > 100) this.engine.go();
+      await time.advance(o.ms);
+    } else if (o.op === 'go') await this.finishFold();
+    else if (o.op === 'fold') {
+      await this.finishFold();
+      this.engine.stopIn = o.calls;
+      this.engine.fails = o.fails;
+      this.folding = store.fold.drain().catch(() => {});
+      await time.advance(5);
+    } else if (o.op === 'foldOn') {
+      // it stops once more
+      this.engine.fails = o.fails;
+      this.engine.go(o.calls);
+      await time.advance(5);
+    } else if (o.op === 'flush' || o.op === 'flushBelow') {
+      const d = store.keys.names[o.db];
+      if (o.op === 'flushBelow' && (store.keys.sole || this.mark <= d.floor)) return;
+      const floor = o.op === 'flush' ? Number.POSITIVE_INFINITY : this.mark;
+      if (o.op === 'flush') store.keys.whole.flush(d);
+      else {
+        // what is newer than the floor must be in memory, since all rows go
+        for (let p = 0; p < PARTITIONS; p++)
+          while (!d.shards[p].complete) await during(time, store.residency.loadPartition(d, p));
+        store.keys.whole.flushBelow(d, floor);
+      }
+      for (const [name, seen] of this.model) {
+        if (!name.startsWith(`${o.db}:`)) continue;
+        if (seen.writtenAt <= floor) seen.text = null;
+        if (seen.countedFrom <= floor) seen.counted = seen.countedFrom = 0;
+        for (const [field, { at }] of seen.fields ?? []) if (at <= floor) seen.fields!.delete(field);
+        if (seen.text === null && seen.countedFrom === 0 && !seen.fields?.size) this.model.delete(name);
+      }
+    } else {
+      for (;;) {
+        store.keys.now = time.now();
+        try {
+          this.apply(o);
+          return;
+        } catch (error) {
+          if (error !== MISS) throw error;
+          await during(time, store.residency.load([store.keys.missing!]));
+        }
+      }
+    }
+  }
+
+  async finishFold(): Promise<void> {
+    this.engine.go();
+    if (this.folding !== null) await during(this.time, this.folding);
+    this.folding = null;
+  }
+
+  private fresh(size: number): string {
+    return String.fromCharCode(++this.bytes & 0xff).repeat(size);
+  }
+
+  private apply(o: Op): void {
+    const { store } = this;
+    const { keys, residency } = store;
+    switch (o.op) {
+      case 'pack':
+        residency.packIdleSeconds = 0;
+        residency.pack();
+        residency.packIdleSeconds = 1e9;
+        return;
+      case 'settle':
+        // only collections
+        residency.pack();
+        return;
+      case 'age':
+        // nobody has used them within this second: who writes one now has not just done so
+        for (const a of this.records()) keys.packed.setUsed(a, 0);
+        return;
+      case 'tidy': {
+        const { slab } = keys.packed;
+        const inside = keys.packed as unknown as { vacate(chunk: number): void };
+        for (let c = slab.words.length - 1; c > 0; c--) if (slab.bytes[c].length > 0) inside.vacate(c);
+        slab.reopen();
+        return;
+      }
+      case 'evict':
+        residency.limit = 0;
+        (residency as unknown as { idleSeconds: number }).idleSeconds = 0;
+        residency.evict();
+        residency.limit = Number.MAX_SAFE_INTEGER;
+        return;
+      case 'refresh':
+        this.refresh();
+        return;
+      case 'mark':
+        this.mark = store.hlc.current();
+        return;
+      case 'theirs':
+        this.theirs(o.db, o.size, o.again);
+        return;
+      case 'put':
+      case 'take':
+        this.changeHash(o);
+        return;
+      default:
+        if ('key' in o) this.applyToKey(o, NAMES[o.key]);
+    }
+  }
+
+  private applyToKey(o: Extract<Op, { key: number }>, name: string): void {
+    const { keys } = this.store;
+    const d = keys.names[o.db];
+    const slot = slotOf(name);
+    const id = `${o.db}:${name}`;
+    const bytes = Buffer.from(`<${name}>`, 'latin1');
+    switch (o.op) {
+      case 'get': {
+        const a = keys.findRecord(d, bytes, 1, 1 + name.length);
+        const found = a !== 0 ? keys.packed.copy(a) : keys.find(d, name, slot);
+        const seen = found === null ? null : textOf(found);
+        const expected = this.model.get(id);
+        assert.equal(seen, expected === undefined ? null : shownOf(expected));
+        return;
+      }
+      case 'object':
+        keys.object(d, name, slot);
+        return;
+      case 'set': {
+        const value = this.fresh(o.size);
+        const buf = Buffer.from(`<${name}>${value}`, 'latin1');
+        const at = name.length + 2;
+        const deadline = o.expires ? keys.now + 1e9 : 0;
+        if (!keys.strings.setBytes(d, buf, 1, 1 + name.length, slot, at, buf.length, deadline))
+          keys.strings.set(d, keys.object(d, name, slot), name, slot, value, deadline);
+        this.wrote(o.db, name, value);
+        return;
+      }
+      case 'assign': {
+        const value = this.fresh(o.size);
+        keys.strings.set(d, keys.object(d, name, slot), name, slot, value, 0);
+        this.wrote(o.db, name, value);
+        return;
+      }
+      case 'append': {
+        const found = keys.peekForWrite(d, name, slot);
+        if (o.size === 0) return;
+        const value = this.fresh(o.size);
+        keys.strings.patch(d, found ?? keys.object(d, name, slot), name, slot, found?.size() ?? 0, value);
+        const before = this.model.get(id);
+        this.wrote(o.db, name, (before === undefined ? '' : shownOf(before)) + value);
+        return;
+      }
+      case 'incr': {
+        const found = keys.peekForWrite(d, name, slot);
+        if (found !== null && typeof found.value !== 'number') return;
+        const now = found === null ? 0 : Number(found.value);
+        keys.strings.increment(d, keys.object(d, name, slot), name, slot, now, now + 1);
+        const seen = this.model.get(id) ?? { text: null, writtenAt: 0, counted: 0, countedFrom: 0 };
+        if (seen.countedFrom === 0) seen.countedFrom = this.store.hlc.current();
+        seen.counted++;
+        this.model.set(id, seen);
+        return;
+      }
+      case 'del': {
+        const found = keys.peekForWrite(d, name, slot);
+        assert.equal(found !== null, this.model.has(id));
+        if (found !== null) keys.writer.remove(d, found);
+        this.model.delete(id);
+        return;
+      }
+      case 'expire':
+      case 'soon':
+      case 'persist': {
+        const found = keys.peekForWrite(d, name, slot);
+        if (found === null) return;
+        keys.writer.setDeadline(d, found, o.op === 'persist' ? 0 : keys.now + (o.op === 'soon' ? SOON_MS : 1e9));
+        // the text is written again with its deadline; what has been counted goes on
+        const seen = this.model.get(id)!;
+        if (seen.countedFrom === 0) seen.writtenAt = this.store.hlc.current();
+      }
+    }
+  }
+
+  private changeHash(o: Extract<Op, { field: string }>): void {
+    const { keys } = this.store;
+    const name = NAMES[HASHES];
+    const hash = new Change(keys, keys.names[o.db], Argv.from([name]), 0, HASH);
+    const id = `${o.db}:${name}`;
+    const seen = this.model.get(id) ?? { text: null, writtenAt: 0, counted: 0, countedFrom: 0, fields: new Map() };
+    const value = this.fresh(o.size);
+    if (o.op === 'put') hash.put(hashField(o.field), value);
+    else hash.remove(hashField(o.field));
+    hash.done();
+    if (o.op === 'put') seen.fields!.set(o.field, { value, at: this.store.hlc.current() });
+    else seen.fields!.delete(o.field);
+    if (seen.fields!.size > 0) this.model.set(id, seen);
+    else this.model.delete(id);
+  }
+
+  private wrote(db: number, name: string, value: string): void {
+    this.model.set(`${db}:${name}`, { text: value, writtenAt: this.store.hlc.current(), counted: 0, countedFrom: 0 });
+  }
+
+  /** Another node's overwrite, new or come again. */
+  private theirs(db: number, size: number, again: boolean): void {
+    const { keys } = this.store;
+    if (keys.sole) return;
+    const name = NAMES[THEIRS];
+    const d = keys.names[db];
+    if (!keys.isResident(d, name, slotOf(name))) keys.object(d, name, slotOf(name));
+    if (again && this.last !== null) {
+      applyRecord(keys, this.last, 0, this.last.length, SAID_BY_RECORD, false);
+      return;
+    }
+    const to = this.store.hlc.next();
+    const chain = this.chains.get(db) ?? { start: to - 1, to: to - 1 };
+    this.chains.set(db, { start: chain.start, to });
+    const value = this.fresh(size);
+    const buf = Buffer.from(name + value, 'latin1');
+    const w = new ByteWriter();
+    recordOverwriteBytes(
+      w,
+      d.index,
+      buf,
+      0,
+      name.length,
+      THEIR_ACTOR,
+      to,
+      chain.to,
+      chain.start,
+      0,
+      name.length,
+      buf.length,
+    );
+    this.last = w.take();
+    assert.equal(applyRecord(keys, this.last, 0, this.last.length, SAID_BY_RECORD, false), null);
+    this.wrote(db, name, value);
+  }
+
+  /** As `cluster/repair/merkle-trees` goes through its lists. */
+  private refresh(): void {
+    const { keys } = this.store;
+    for (const o of keys.pending.stale?.splice(0) ?? []) o.flags &= ~STALE;
+    for (const a of keys.pending.staleRecords.splice(0)) {
+      if ((keys.packed.flags(a) & DEAD) === 0) keys.packed.setFlags(a, keys.packed.flags(a) & ~STALE);
+      keys.packed.unlist(a, LISTED_STALE);
+    }
+  }
+
+  /** What a client sees of every key. */
+  async visible(): Promise<Map<string, string>> {
+    const { store, time } = this;
+    const seen = new Map<string, string>();
+    for (let n = 0; n < DATABASES; n++) {
+      const d = store.keys.names[n];
+      const places = NAMES.map((name) => ({ db: d, key: name, slot: slotOf(name) }));
+      await during(time, store.residency.load(places));
+      store.keys.now = time.now();
+      for (const { key: name, slot } of places) {
+        const o = store.keys.shard(d, slot).peek(name);
+        if (o !== undefined && store.keys.isLive(o)) seen.set(`${n}:${name}`, textOf(o));
+      }
+    }
+    return seen;
+  }
+
+  expected(): Map<string, string> {
+    return new Map([...this.model].map(([name, seen]) => [name, shownOf(seen)]));
+  }
+
+  // ---------------------------------------------------------------- books
+
+  private *records(): IterableIterator<number> {
+    for (const d of this.store.keys.databases) for (const s of d.shards) yield* s.records.values();
+  }
+
+  private *objects(): IterableIterator<StoredKey> {
+    for (const d of this.store.keys.databases) for (const s of d.shards) yield* s.objects.values();
+  }
+
+  /** What is in memory costs what is reckoned, and what records take is what keys and lists have. */
+  checkBytes(): void {
+    const { keys, fold } = this.store;
+    const { packed } = keys;
+    let cost = 0;
+    let gone = 0;
+    for (const o of this.objects()) {
+      cost += o.cost;
+      if ((o.flags & COUNTED) === 0) gone += o.cost;
+    }
+    const records = new Set<number>();
+    for (const a of this.records()) {
+      cost += packed.cost(a);
+      assert.equal(packed.flags(a) & DEAD, 0, 'a key has a dead record');
+      records.add(a);
+    }
+    assert.deepEqual([keys.bytes, keys.goneBytes], [cost, gone], 'reckoned bytes');
+    for (const a of [...keys.pending.dirtyRecords, ...keys.pending.staleRecords]) {
+      assert.notEqual(packed.flags(a), 0, 'a list names memory that is free');
+      records.add(a);
+    }
+    if (fold.running) return;
+    let room = 0;
+    for (const a of records) room += packed.slab.room(a);
+    assert.equal(packed.slab.recordBytes, room, 'bytes of records');
+  }
+
+  /** Folds everything; then nothing is left to be done for any key, and rows and counts are what is in memory. */
+  async checkSettled(): Promise<void> {
+    const { store, time, engine } = this;
+    const { keys, fold } = store;
+    await this.finishFold();
+    await time.advance(1500);
+    await during(time, fold.drain());
+    this.refresh();
+    assert.deepEqual(
+      [keys.pending.dirty.length, keys.pending.dirtyRecords.length, keys.pending.staleRecords.length],
+      [0, 0, 0],
+    );
+    this.checkBytes();
+    for (const a of this.records()) {
+      const flags = keys.packed.flags(a);
+      assert.equal(flags & (LISTED | DIRTY | STALE | FOLDING), 0, `flags ${flags} of ${keys.packed.key(a)}`);
+    }
+    const rows = new Map<string, StoredKey>();
+    for (let n = 0; n < DATABASES; n++) {
+      const d = keys.databases[n];
+      let live = 0;
+      let expiring = 0;
+      for (const row of await engine.range(n, 0, Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER)) {
+        const o = new StoredKey(row.key, slotOfPosition(row.pos), n);
+        decodeObject(keys, o, row.state, await readEntries(engine, row));
+        if (o.type !== NONE) live++;
+        if (o.type !== NONE && o.deadline !== 0) expiring++;
+        rows.set(`${n}:${row.key}`, o);
+      }
+      assert.deepEqual([fold.meta.keys[n], fold.meta.expires[n]], [live, expiring], 'the persistent counts');
+      assert.deepEqual([d.keys, d.expires], [live, expiring], 'the counts');
+    }
+    for (const shard of keys.databases.flatMap((d) => d.shards)) {
+      for (const o of shard.values()) {
+        const row = rows.get(`${o.db}:${o.key}`);
+        assert.equal(o.flags & (DIRTY | FOLDING), 0, `flags ${o.flags} of ${o.key}`);
+        assert.equal((o.flags & ROW_EXISTS) !== 0, row !== undefined, 'it has a row');
+        assert.equal((o.flags & ROW_LIVE) !== 0, row !== undefined && row.type !== NONE, 'a live one');
+        assert.equal((o.flags & ROW_EXPIRES) !== 0, row !== undefined && row.type !== NONE && row.deadline !== 0);
+        assert.equal((o.flags & COUNTED) !== 0, o.type !== NONE);
+        assert.equal((o.flags & COUNTED_EXPIRES) !== 0, o.type !== NONE && o.deadline !== 0);
+        if (row !== undefined) assert.equal(fingerprint(row.toState()), fingerprint(o.toState()), 'the row of a key');
+      }
+    }
+  }
+}
+
+/** A hash is written while the fold that names its record is under way, and encoded as it is then; that fold fails. */
+const WRITTEN_AND_FAILED: Op[] = [
+  { op: 'put', db: 0, field: 'f', size: 4 },
+  { op: 'settle' },
+  { op: 'age' },
+  { op: 'fold', calls: 0, fails: false },
+  { op: 'put', db: 0, field: 'f', size: 4 },
+  { op: 'foldOn', calls: 0, fails: true },
+];
+
+/**
+ * A deleted key is folded and leaves memory, though the next fold's list, which fails, still names it; then it comes
+ * again.
+ */
+const FOLDED_AND_GONE: Op[] = [
+  { op: 'set', db: 0, key: 2, size: 0, expires: false },
+  { op: 'fold', calls: 0, fails: false },
+  { op: 'del', db: 0, key: 2 },
+  { op: 'fold', calls: 0, fails: true },
+  { op: 'assign', db: 0, key: 2, size: 0, expires: false },
+];
+
+for (const sole of [true, false]) {
+  const where = sole ? 'a store that is alone' : 'a store of a cluster';
+
+  test(`${where}: keys change their form at any moment of a fold, and all books are right`, async () => {
+    await fc.assert(
+      fc.asyncProperty(ops, async (list) => {
+        const time = new VirtualTime();
+        const engine = new StoppingEngine();
+        const driver = new Driver(await open(engine, time, sole), engine, time);
+        await driver.run(list);
+        assert.deepEqual(await driver.visible(), driver.expected());
+        await driver.checkSettled();
+        assert.deepEqual(await driver.visible(), driver.expected());
+      }),
+      { numRuns: runs(300), examples: [[FOLDED_AND_GONE], [WRITTEN_AND_FAILED]] },
+    );
+  });
+
+  test(`${where}: a crash at any moment of a fold loses nothing that was in the journal`, async () => {
+    await fc.assert(
+      fc.asyncProperty(ops, async (list) => {
+        const time = new VirtualTime();
+        const engine = new StoppingEngine();
+        const driver = new Driver(await open(engine, time, sole), engine, time);
+        await driver.run(list);
+        await time.advance(30);
+        const copy = engine.leave(new StoppingEngine());
+        const back = new Driver(await open(copy, time, sole), copy, time);
+        assert.deepEqual(await back.visible(), driver.expected());
+        await back.checkSettled();
+        assert.deepEqual(await back.visible(), driver.expected());
+      }),
+      { numRuns: runs(200) },
+    );
+  });
+}
+
+test('a collection with a long item is not packed, written or not', async () => {
+  const time = new VirtualTime();
+  const store = await open(new StoppingEngine(), time, true);
+  const { keys } = store;
+  const d = keys.names[0];
+  const put = (name: string, value: string) => {
+    const hash = new Change(keys, d, Argv.from([name]), 0, HASH);
+    hash.put(hashField('f'), value);
+    hash.done();
+  };
+  put('short', 'x'.repeat(5000));
+  put('long', 'x'.repeat(2_000_000));
+  store.residency.packIdleSeconds = 0;
+  while (keys.packed.size === 0) store.residency.pack();
+  for (let i = 0; i < 100; i++) store.residency.pack();
+  assert.deepEqual([keys.shard(d, slotOf('short')).record('short') !== 0, keys.packed.size], [true, 1]);
+});
+
+test('hashes that are written again and again between two folds take no more memory for it', async () => {
+  const { keys, residency } = await open(new StoppingEngine(), new VirtualTime(), false);
+  const d = keys.names[0];
+  const { slab } = keys.packed;
+  let once = 0;
+  for (let round = 0; round < 50; round++) {
+    for (let k = 0; k < 200; k++) {
+      const hash = new Change(keys, d, Argv.from([`h${k}`]), 0, HASH);
+      hash.put(hashField('f'), 'v'.repeat(1000));
+      hash.done();
+    }
+    residency.pack();
+    keys.seconds++;
+    once ||= slab.recordBytes;
+  }
+  assert.equal(keys.packed.size, 200);
+  assert.ok(slab.recordBytes < 3 * once, `${slab.recordBytes} bytes for ${once}`);
+});
+
+test('a partition that is set aside shows nothing, whatever is packed since', async () => {
+  const time = new VirtualTime();
+  const { keys, residency } = await open(new StoppingEngine(), time, true);
+  const d = keys.names[0];
+  const slot = slotOf('hash');
+  const hash = new Change(keys, d, Argv.from(['hash']), 0, HASH);
+  hash.put(hashField('f'), 'v');
+  hash.done();
+  residency.pack();
+  keys.seconds++;
+  const hidden = keys.shard(d, slot);
+  keys.hideShard(d, keys.partitionOf(slot));
+  residency.pack();
+  assert.deepEqual([keys.shard(d, slot).has('hash'), hidden.has('hash')], [false, true]);
+});
+
+for (const hand of ['pack', 'evict'] as const) {
+  test(`a flush between two steps of ${hand}: what had been there is not looked at again`, async () => {
+    const time = new VirtualTime();
+    const store = await open(new StoppingEngine(), time, true);
+    const { keys, residency } = store;
+    const d = keys.names[0];
+    const names = Array.from({ length: 5000 }, (_, i) => `{same}${i}`);
+    const slot = slotOf('{same}');
+    const put = (name: string, value: string) => keys.strings.set(d, keys.object(d, name, slot), name, slot, value, 0);
+    for (const name of names) put(name, 'old');
+    await during(time, store.fold.drain());
+    (residency as unknown as { idleSeconds: number }).idleSeconds = 0;
+    const step = () => {
+      if (hand === 'pack') {
+        residency.packIdleSeconds = 0;
+        residency.pack();
+        residency.packIdleSeconds = 1e9;
+      } else {
+        residency.limit = keys.bytes - 100_000;
+        residency.evict();
+        residency.limit = Number.MAX_SAFE_INTEGER;
+      }
+    };
+    const before = d.shards.reduce((n, s) => n + s.objects.size, 0);
+    step();
+    const after = d.shards.reduce((n, s) => n + s.objects.size, 0);
+    assert.ok(after < before && after > 0, 'it stopped on its way');
+    keys.whole.flush(d);
+    for (const name of names) put(name, 'new');
+    step();
+    for (const name of names) assert.equal(keys.peek(d, name, slot)?.text(), 'new');
+    assert.equal(d.keys, names.length);
+  });
+}

@@ -1,0 +1,74 @@
+/** Moves an object between its forms (`stored-key`): a full state, or the few numbers that stand for a simple one. */
+import type { Context } from '../../causality/context.ts';
+import { runField } from '../../crdt/core/counter.ts';
+import { INCREMENT, REGISTER } from '../../crdt/core/kinds.ts';
+import type { Entry, KeyState } from '../../crdt/core/state.ts';
+import { viewOf } from '../../crdt/view.ts';
+import { COUNTER, type StoredKey } from './stored-key.ts';
+
+/** Updates the cached view of a full state, or returns to a simple form if the state is one. */
+export function refresh(o: StoredKey, now: number): void {
+  const s = o.state;
+  if (s === null) return;
+  o.run = null;
+  const view = viewOf(s, now);
+  o.type = view.type;
+  o.deadline = view.deadline;
+  o.value = view.value;
+  o.bytes = view.bytes;
+  o.length = view.bytes?.length ?? 0;
+  if (s.count <= 1 && s.gone === null && s.rows === null) simplify(o, s);
+}
+
+function simplify(o: StoredKey, s: KeyState): void {
+  const c = s.context;
+  if (s.count === 0) {
+    const i = c.actors.length - 1;
+    if (i < 0) return;
+    setSimple(o, c, i);
+    o.flags &= ~COUNTER;
+    return;
+  }
+  const e: Entry | undefined = s.fields.values().next().value;
+  if (e === undefined) return;
+  const kind = e.field.charAt(0);
+  let i = c.actors.length - 1;
+  while (i >= 0 && (c.actors[i] !== e.actor || c.tos[i] !== e.hlc)) i--;
+  if (i < 0) return;
+  if (kind === REGISTER) {
+    o.value = e.data;
+    o.deadline = e.num;
+    o.flags &= ~COUNTER;
+  } else if (kind === INCREMENT && e.data === '' && e.aux === '' && e.field === runField(e.actor, c.froms[i] + 1)) {
+    o.value = e.num;
+    o.deadline = 0;
+    o.flags |= COUNTER;
+  } else return;
+  setSimple(o, c, i);
+}
+
+function setSimple(o: StoredKey, c: Context, i: number): void {
+  o.actor = c.actors[i];
+  o.from = c.froms[i];
+  o.to = c.tos[i];
+  if (c.actors.length === 1) o.rest = null;
+  else {
+    o.rest = c;
+    c.actors.splice(i, 1);
+    c.froms.splice(i, 1);
+    c.tos.splice(i, 1);
+  }
+  o.state = null;
+  o.run = null;
+  o.bytes = null;
+}
+
+/** Turns the object into its full form, and returns that state. */
+export function expand(o: StoredKey): KeyState {
+  if (o.state === null) {
+    o.state = o.toState();
+    o.rest = null;
+    o.flags &= ~COUNTER;
+  }
+  return o.state;
+}

@@ -1,0 +1,99 @@
+/**
+ * Erases the latest events of a key that no other node has taken. Their dots stay in the context, as events that did
+ * nothing.
+ *
+ * An undo (`undo`) brings back what was removed as something new. Another coordinator may be replacing the original at
+ * that moment, and the new entry would outlive that write or hide it. Here the original itself comes back, so whatever
+ * others do to it holds.
+ *
+ * Events that another node may have are *dropped*: their dots go too, as if a crash had lost them. If a node has them
+ * after all, they come back from there.
+ */
+import { Context } from '../../causality/context.ts';
+import { runField, subtractDecimals, sumPayload, sumText } from '../../crdt/core/counter.ts';
+import { LARGE_BYTES } from '../../crdt/core/recent-events.ts';
+import { copyOf, Entry, type Erasure, KeyState } from '../../crdt/core/state.ts';
+import { isVoid, raise } from '../../crdt/flush-floor.ts';
+import { slotOf } from '../../ring/slots.ts';
+import { recordErasure, recordForget, recordState } from '../journal/records.ts';
+import type { Database, Keyspace } from '../memory/keyspace.ts';
+import { expand, refresh } from '../memory/simple-forms.ts';
+import type { UndoRecord } from '../memory/undo-log.ts';
+
+/**
+ * Returns false, with nothing changed, if the changes must be undone instead. Nobody may be sent the key until the
+ * journal has this on disk: after a crash the events would count again.
+ * @param changes of one key in memory, the latest first
+ */
+export function erase(keys: Keyspace, changes: readonly UndoRecord[], drops = false): boolean {
+  const { key, slot } = changes[0].o;
+  const db = keys.databases[changes[0].o.db];
+  const o = keys.ensure(db, key, slot);
+  const areLatest = changes.every((c, i) => c === (i === 0 ? o.changes : changes[i - 1].earlier));
+  if (!areLatest || !changes.every(isExact)) return false;
+  const s = expand(o);
+  // whether a step is still the last of its run shows on the way
+  if (changes.some((c) => c.run !== 0) && !takeOut(s.clone(), changes, keys.actor, db.floor)) return false;
+  takeOut(s, changes, keys.actor, db.floor);
+  const seen = s.context;
+  const stamps = changes.map((c) => c.to);
+  const first = stamps[stamps.length - 1];
+  s.forgetEvents(keys.actor, stamps, drops);
+  if (drops) {
+    s.context = seen.without(Context.of(keys.actor, first - 1, Number.MAX_SAFE_INTEGER));
+    for (const { unseen } of changes) if (unseen !== null) s.context = s.context.without(unseen);
+    // as after a start: later events do not claim to follow these, and counters begin new runs
+    keys.chainStart = keys.clock.current();
+  }
+  // the notes must name every entry whose dot goes
+  const isNamed = changes.every((c) => c.covers === null && c.run === 0) && !(drops && keys.writer.lastUnnoted > first);
+  if (s.bytes >= LARGE_BYTES && isNamed) {
+    const made = changes.flatMap((c) => c.fields.map((field) => ({ field, actor: keys.actor, hlc: c.to })));
+    const left = new KeyState(s.context);
+    left.gone = s.gone;
+    for (const e of changes.flatMap((c) => c.displaced)) if (s.find(e.field, e.actor, e.hlc)) left.insert(copyOf(e));
+    recordErasure(keys.journal.w, db.index, key, { seen, made, left });
+    keys.journal.noteErasure();
+  } else {
+    // a join would not bring anything back
+    recordForget(keys.journal.w, db.index, key);
+    recordState(keys.journal.w, db.index, key, s);
+  }
+  refresh(o, keys.now);
+  keys.changed(db, o);
+  return true;
+}
+
+export function replayErasure(keys: Keyspace, db: Database, key: string, erasure: Erasure): void {
+  keys.journal.noteErasure();
+  raise(erasure.left, db.floor);
+  if (erasure.seen.highest() <= db.floor) return;
+  const o = keys.ensure(db, key, slotOf(key));
+  expand(o).rewind(erasure);
+  refresh(o, keys.now);
+  keys.changed(db, o);
+}
+
+/** Does the note still say exactly what the event added and removed? */
+function isExact(c: UndoRecord): boolean {
+  return c.returned === null && !c.isRewritten;
+}
+
+/** Returns false if it meets a step whose run has gone on. */
+function takeOut(s: KeyState, changes: readonly UndoRecord[], me: number, floor: number): boolean {
+  for (const c of changes) {
+    const fields = c.run === 0 ? c.fields : [runField(me, c.run)];
+    const made = fields.flatMap((field) => s.find(field, me, c.to) ?? []);
+    if (c.run !== 0 && made.length === 0) return false;
+    for (const e of made) s.removeOne(e.field, e.actor, e.hlc);
+    for (const e of c.run === 0 ? c.displaced : stepBefore(made[0], c))
+      if (!isVoid(e.field, e.hlc, floor)) s.insert(copyOf(e));
+  }
+  return true;
+}
+
+function stepBefore(step: Entry, { before, by }: UndoRecord): Entry[] {
+  if (typeof before !== 'number') return [before];
+  const { data, num } = sumPayload(subtractDecimals(sumText(step), String(by)));
+  return before === 0 ? [] : [new Entry(step.field, step.actor, before, data, num)];
+}

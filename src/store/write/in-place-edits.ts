@@ -1,0 +1,678 @@
+/**
+ * Changes collections as bytes. No object is made for the event. The bytes change as the event would change them, and
+ * the journal gets the same record.
+ *
+ * For a small packed collection (`store/memory/packed-collection`) `begin` copies the value, `write` changes the copy,
+ * and `done` stores it. Nothing has happened before that. `done` returns false, with nothing changed, if the result
+ * can't be packed. The caller then takes the general path (`event-writer`, or `remote-events` for events of other
+ * nodes).
+ *
+ * A larger collection has an object. `beginIn` tells whether its items can be changed in place. If they can, nothing
+ * fails after that.
+ */
+import { ByteWriter, compareBytes, copyBytes, f64At, moveBytes, putU53, u53At, workBuffer } from '../../base/bytes.ts';
+import { addHash, crcOf, spread52, subtractHash } from '../../base/hash.ts';
+import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
+import { Context } from '../../causality/context.ts';
+import { LEAF_BYTES, lengthBytes, putLength } from '../../crdt/btree/leaf.ts';
+import { type Arguments, GONE } from '../../crdt/collections/argv-fields.ts';
+import { headField, makeHead } from '../../crdt/collections/head.ts';
+import { putStep } from '../../crdt/collections/list.ts';
+import { EncodedItems } from '../../crdt/core/encoded-items.ts';
+import {
+  type Entry,
+  encodePayload,
+  HAS_AUX,
+  HAS_NUM,
+  HLC_BYTES,
+  type Looked,
+  PLACED,
+  PLAIN as PLAIN_ITEM,
+  readEntries,
+} from '../../crdt/core/entry.ts';
+import { ADDS, type Addition, COVERS, encodeRef, REMOVES } from '../../crdt/core/event.ts';
+import { PREFIX_BYTES, putNamed } from '../../crdt/core/hashed-fields.ts';
+import type { Items } from '../../crdt/core/items.ts';
+import { HEAD, KIND_CODES, LIST } from '../../crdt/core/kinds.ts';
+import { PLACE_BYTES, PLACED_ACTOR, stampAt } from '../../crdt/core/list-position.ts';
+import { slotOfBytes } from '../../ring/slots.ts';
+import { begin, finish, KEY_EVENT } from '../journal/records.ts';
+import type { Database, Keyspace } from '../memory/keyspace.ts';
+import {
+  BYTES_AT,
+  countBefore,
+  FIRST_ITEMS_AT,
+  HEAD_AT,
+  headActorAt,
+  ITEMS_AT,
+  itemsAt,
+  LARGE_AT,
+  putCount,
+  putHead,
+  putU16,
+  SUM_AT,
+  u16At,
+} from '../memory/packed-collection.ts';
+import { COLLECTION, isPackable } from '../memory/packed-keys.ts';
+import { RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
+import { EditedBytes, type UndoRecord } from '../memory/undo-log.ts';
+
+const DOT_BYTES = ACTOR_BYTES + HLC_BYTES;
+/** An item's payload follows one byte for its form, and its dot. */
+const PAYLOAD = 1 + DOT_BYTES;
+/** Room for the longest packed collection, with all of its intervals. */
+const WORK_BYTES = 4 * LEAF_BYTES;
+/** The items of a packed collection take at most this much. */
+const MOST_ITEMS_BYTES = LEAF_BYTES - FIRST_ITEMS_AT;
+const HEAD_CODE = HEAD.charCodeAt(0);
+
+const scratch = new ByteWriter();
+
+/** The end of the length that was read last, and of the payload. */
+let lengthEnd = 0;
+let payloadEnd = 0;
+
+function lengthAt(b: Buffer, at: number): number {
+  let n = b[at] & 127;
+  for (let scale = 128; b[at++] > 127; scale *= 128) n += (b[at] & 127) * scale;
+  lengthEnd = at;
+  return n;
+}
+
+/** The length of data and note in the payload at `at`. */
+function contentOf(b: Buffer, at: number): number {
+  const flags = b[at++];
+  if (flags & HAS_NUM) at += 8;
+  const note = flags & HAS_AUX ? lengthAt(b, at) : 0;
+  if (flags & HAS_AUX) at = lengthEnd + note;
+  const data = lengthAt(b, at);
+  payloadEnd = lengthEnd + data;
+  return note + data;
+}
+
+export class Edits {
+  private readonly keys: Keyspace;
+  private readonly key = new ByteWriter();
+  private db!: Database;
+  private slot = 0;
+  /** The key's record; 0 if it has none yet. */
+  private a = 0;
+  /** The key's object and its items, for a large collection. */
+  private o: StoredKey | null = null;
+  private tree: Items | null = null;
+  private type = 0;
+  /** The new value, and the number of its items. */
+  private readonly work = workBuffer(WORK_BYTES);
+  private readonly items = new EncodedItems();
+  private size = 0;
+  // the sum of the hashes of all entries: the items and the head
+  private sum = 0;
+  private bytes = 0;
+  // the content of the head
+  private headActor = 0;
+  private headStamp = 0;
+  private large = false;
+  // no integer at first, or V8 would drop all of this code at the first deadline
+  private deadline = Number.NaN;
+  /** The event's dot: the actor's bytes and the stamp. */
+  private readonly dot = workBuffer(DOT_BYTES).fill(0);
+  private actor = 0;
+  private to = 0;
+  /** What the event removes and adds, in the form of its journal record. */
+  private readonly removes = new ByteWriter();
+  private removed = 0;
+  private readonly adds = new ByteWriter();
+  private added = 0;
+  /** What the event removes, with payloads, in case it must be restored. */
+  private readonly taken = new ByteWriter();
+  private isOdd = false;
+
+  constructor(keys: Keyspace) {
+    this.keys = keys;
+  }
+
+  /** Names the key of the next event: buf[start, end). */
+  setKey(buf: Buffer, start: number, end: number): void {
+    this.key.clear();
+    this.key.copy(buf, start, end);
+  }
+
+  /**
+   * Begins an event of this node.
+   * @param a the key's record, from `Keyspace.editable`
+   * @param to the event's stamp
+   * @param large the collection is too large for Redis's compact encoding
+   * @param deadline the new deadline in wall-clock ms, 0 for none; null to keep the present one
+   */
+  begin(
+    db: Database,
+    slot: number,
+    a: number,
+    type: number,
+    to: number,
+    large: boolean,
+    deadline: number | null,
+  ): void {
+    const { keys } = this;
+    this.setDot(to);
+    this.load(db, slot, a, type);
+    if (a === 0 && (keys.packed.slab.isFull || !isPackable(this.key.pos, WORK_BYTES))) this.isOdd = true;
+    else if (a === 0 || large !== this.large || deadline !== null) {
+      if (a !== 0) this.takeHead();
+      this.addHead(deadline ?? this.deadline, large);
+    }
+  }
+
+  /**
+   * Begins a change that only adds and removes items of a collection with an object. Returns false if that is not
+   * possible in place.
+   */
+  beginIn(db: Database, o: StoredKey, to: number): boolean {
+    const { state, type } = o;
+    if (state === null || state.gone !== null || !state.isOneCollection || state.get(headField(type)) === null)
+      return false;
+    this.reset(db, o.slot, 0, type);
+    this.setDot(to);
+    this.o = o;
+    this.tree = state.itemsOf(type)!;
+    this.size = state.count;
+    this.bytes = state.bytes;
+    this.sum = state.checksum();
+    return true;
+  }
+
+  private setDot(to: number): void {
+    const { keys, dot } = this;
+    if (this.actor !== keys.actor) {
+      this.actor = keys.actor;
+      dot.latin1Write(actorName(keys.actor));
+    }
+    this.to = to;
+    putU53(dot, ACTOR_BYTES, to);
+  }
+
+  private reset(db: Database, slot: number, a: number, type: number): void {
+    this.db = db;
+    this.slot = slot;
+    this.a = a;
+    this.o = this.tree = null;
+    this.type = type;
+    this.isOdd = false;
+    this.removed = this.added = 0;
+    this.removes.clear();
+    this.adds.clear();
+    this.taken.clear();
+    scratch.clear();
+  }
+
+  /** Copies the present value. */
+  private load(db: Database, slot: number, a: number, type: number): void {
+    const { work, items } = this;
+    const { packed } = this.keys;
+    this.reset(db, slot, a, type);
+    if (a === 0) {
+      items.set(work, FIRST_ITEMS_AT, FIRST_ITEMS_AT);
+      this.size = this.sum = this.bytes = this.deadline = 0;
+      this.large = false;
+      return;
+    }
+    const start = packed.valueStart(a);
+    const end = packed.valueBytes(a);
+    copyBytes(work, 0, packed.bytes(a), start, start + end);
+    items.set(work, itemsAt(work, 0), end);
+    this.size = countBefore(work, items.start);
+    this.sum = u53At(work, SUM_AT);
+    this.bytes = u16At(work, BYTES_AT);
+    this.headActor = headActorAt(work, 0);
+    this.headStamp = u53At(work, HEAD_AT);
+    this.large = work[LARGE_AT] === 1;
+    this.deadline = packed.deadline(a);
+  }
+
+  /** Puts an item in place of what its field held; null removes it. Call it once per field and event. */
+  write(field: string, item: Addition | null): void {
+    const content = item === null ? 0 : item.data.length + item.aux.length;
+    if (!this.takes(field.length + content)) return;
+    const { adds } = this;
+    const at = adds.pos;
+    adds.str(field);
+    const payload = adds.pos;
+    if (item !== null) encodePayload(adds, item.data, item.num, item.aux);
+    this.replace(at, field.length, payload, content);
+  }
+
+  /** The same for the item that an argument names. @param data the argument that is its data, `NO_DATA` or `GONE` */
+  writeNamed(argv: Arguments, name: number, data: number, num: number): void {
+    const { adds } = this;
+    const { buf, offsets } = argv;
+    const fieldBytes = PREFIX_BYTES + offsets[2 * name + 1] - offsets[2 * name];
+    const at = adds.pos;
+    adds.varint(fieldBytes);
+    putNamed(adds, KIND_CODES[this.type], buf, offsets[2 * name], offsets[2 * name + 1]);
+    this.writeArgument(at, fieldBytes, argv, data, num);
+  }
+
+  /** Adds an argument to a list, at the place with this index and number. */
+  push(argv: Arguments, index: number, data: number, n: number): void {
+    const { adds } = this;
+    const at = adds.pos;
+    adds.u8(PLACE_BYTES);
+    adds.u8(KIND_CODES[LIST]);
+    putStep(adds, n, this.actor, index);
+    this.writeArgument(at, PLACE_BYTES, argv, data, 0);
+  }
+
+  /** Removes the first or last item. */
+  pop(left: boolean): void {
+    const { tree, items } = this;
+    if (tree === null) items.outermost(left);
+    this.take(tree === null ? items : tree.leaves.outermost(left)!);
+    this.cut();
+  }
+
+  /** Stores the new value. Returns false if the last item would be removed, since that deletes the key. */
+  done(): boolean {
+    const { keys, a, to, slot, o } = this;
+    if (this.isOdd || this.size === 0) return false;
+    if (this.added + this.removed === 0) return true;
+    if (o !== null) {
+      this.doneIn(o);
+      return true;
+    }
+    const { packed } = keys;
+    const isNew = a === 0;
+    const from = isNew ? to - 1 : packed.to(a);
+    const start = isNew ? from : packed.from(a);
+    if (keys.made !== null) {
+      const context = !keys.firm ? null : isNew ? new Context() : packed.context(a);
+      keys.made.add(slot, isNew ? 0 : packed.contextHash(a), context, keys.journal);
+    }
+    this.record(isNew, from);
+    this.store(start);
+    if (keys.undoLog.isOn) this.note(keys.notes.note(keys.lastRecord, to), isNew);
+    return true;
+  }
+
+  /** The same for a collection with an object. */
+  private doneIn(o: StoredKey): void {
+    const { keys, actor, to } = this;
+    const { journal, undoLog, writer } = keys;
+    const state = o.state!;
+    const { context } = state;
+    const from = writer.chainFrom(context.max(actor), to);
+    if (keys.made !== null) writer.noteAfter(o.slot, context.hash(), context);
+    const event = this.record(false, from);
+    context.add(actor, from, to);
+    state.adoptSums(this.size, this.bytes, this.sum);
+    if (keys.made !== null) state.remember(journal.w.buf, event, journal.w.pos);
+    if (undoLog.isOn) this.note(undoLog.note(o, to), false);
+    keys.changed(this.db, o);
+    this.o = this.tree = null;
+  }
+
+  // ------------------------------------------------------------------ items
+
+  /** Can the change go on, with an item of this length? */
+  private takes(bytes: number): boolean {
+    if (bytes > LEAF_BYTES && this.tree === null) this.isOdd = true;
+    return !this.isOdd;
+  }
+
+  /** Completes the item whose field `adds` has from `at` on. */
+  private writeArgument(at: number, fieldBytes: number, { buf, offsets }: Arguments, data: number, num: number): void {
+    const { adds } = this;
+    const content = data < 0 ? 0 : offsets[2 * data + 1] - offsets[2 * data];
+    if (!this.takes(fieldBytes + content)) return;
+    const payload = adds.pos;
+    if (data !== GONE) {
+      const hasNum = num !== 0 || Object.is(num, -0);
+      adds.u8(hasNum ? HAS_NUM : 0);
+      if (hasNum) adds.f64(num);
+      adds.varint(content);
+      if (content > 0) adds.copy(buf, offsets[2 * data], offsets[2 * data + 1]);
+    }
+    this.replace(at, fieldBytes, payload, content);
+  }
+
+  /**
+   * Stores the item that `adds` has from `at` on, in place of what its field held. Without a payload it removes that.
+   */
+  private replace(at: number, fieldBytes: number, payload: number, content: number): void {
+    const { adds, items, tree } = this;
+    const { buf, pos } = adds;
+    let found: Looked | null;
+    if (tree !== null) found = tree.leaves.find(buf, payload - fieldBytes, payload);
+    else found = items.seek(buf, payload - fieldBytes, payload) ? items : null;
+    if (found !== null) this.take(found);
+    if (pos > payload) {
+      this.added++;
+      this.insert(buf, at, fieldBytes, payload, pos, content, found !== null);
+      return;
+    }
+    adds.pos = at;
+    if (found !== null) this.cut();
+  }
+
+  /** Removes the item that was found. */
+  private cut(): void {
+    if (this.tree === null) this.splice(this.items.restEnd, this.items.recordAt);
+    else this.tree.write(null);
+  }
+
+  /** Notes that the event removes the item that was read last. The caller writes what replaces it. */
+  private take(found: Looked): true {
+    const { removes } = this;
+    const { buffer: b, recordAt, fieldAt, fieldEnd, restAt, restEnd } = found;
+    const form = b[restAt];
+    const at = removes.pos;
+    removes.copy(b, recordAt, fieldEnd);
+    let content = restEnd - restAt - 1;
+    if (form === PLAIN_ITEM) {
+      const payload = restAt + PAYLOAD;
+      removes.copy(b, restAt + 1, payload);
+      content = contentOf(b, payload);
+      this.leave(at, b, payload, restEnd);
+    } else if (form === PLACED) {
+      const place = fieldEnd - PLACE_BYTES;
+      removes.copy(b, place + PLACED_ACTOR, place + PLACED_ACTOR + ACTOR_BYTES);
+      removes.u53(stampAt(b, place));
+      scratch.reset();
+      scratch.u8(0);
+      scratch.varint(content);
+      scratch.copy(b, restAt + 1, restEnd);
+      this.leave(at, scratch.buf, 0, scratch.pos);
+    } else {
+      // siblings, or an increment of one item
+      removes.pos = at;
+      for (let e: Entry | null = readEntries(found, null); e !== null; e = e.next) this.takeEntry(e);
+      return true;
+    }
+    this.size--;
+    this.bytes -= fieldEnd - fieldAt + content;
+    return true;
+  }
+
+  private takeEntry(e: Entry): void {
+    const { removes } = this;
+    const at = removes.pos;
+    encodeRef(removes, e);
+    scratch.reset();
+    encodePayload(scratch, e.data, e.num, e.aux);
+    this.leave(at, scratch.buf, 0, scratch.pos);
+    this.size--;
+    this.bytes -= e.field.length + e.data.length + e.aux.length;
+  }
+
+  /** Subtracts an entry from the checksum. `removes` has its name from `at` on, and its payload is b[start, end). */
+  private leave(at: number, b: Buffer, start: number, end: number): void {
+    const { removes, taken } = this;
+    this.sum = subtractHash(this.sum, spread52(crcOf(b, start, end, crcOf(removes.buf, at, removes.pos))));
+    this.removed++;
+    if (!this.keys.undoLog.isOn) return;
+    taken.copy(removes.buf, at, removes.pos);
+    taken.copy(b, start, end);
+  }
+
+  /** Adds an entry to the checksum. Its field and payload are b[at, payload, end). */
+  private come(b: Buffer, at: number, payload: number, end: number): void {
+    const crc = crcOf(b, payload, end, crcOf(this.dot, 0, DOT_BYTES, crcOf(b, at, payload)));
+    this.sum = addHash(this.sum, spread52(crc));
+  }
+
+  /**
+   * Inserts an item where its field was looked for. The field with its length, and the payload, are b[at, payload,
+   * end).
+   * @param content length of data and note, @param replaces it takes the place of the item found there
+   */
+  private insert(
+    b: Buffer,
+    at: number,
+    fieldBytes: number,
+    payload: number,
+    end: number,
+    content: number,
+    replaces: boolean,
+  ): void {
+    const { items, dot, tree } = this;
+    const isPlaced = this.isPlaced(b, payload - fieldBytes, payload);
+    const rest = isPlaced ? 1 + content : PAYLOAD + end - payload;
+    const bytes = payload - at + lengthBytes(rest) + rest;
+    let to = this.work;
+    let p = items.recordAt;
+    if (tree !== null) {
+      scratch.reset();
+      scratch.ensure(bytes);
+      scratch.pos = bytes;
+      to = scratch.buf;
+      p = 0;
+    } else if (!this.splice(replaces ? items.restEnd : p, p + bytes)) return;
+    this.come(b, at, payload, end);
+    this.size++;
+    this.bytes += fieldBytes + content;
+    p = putLength(to, copyBytes(to, p, b, at, payload), rest);
+    to[p++] = isPlaced ? PLACED : PLAIN_ITEM;
+    if (!isPlaced) p = copyBytes(to, p, dot, 0, DOT_BYTES);
+    copyBytes(to, p, b, isPlaced ? end - content : payload, end);
+    tree?.write(scratch);
+  }
+
+  /**
+   * Moves the bytes behind `from` to `to`. Returns false, with nothing changed, if the result is too long for one leaf.
+   */
+  private splice(from: number, to: number): boolean {
+    const { work, items } = this;
+    const { end } = items;
+    if (to > from && end - items.start + to - from > MOST_ITEMS_BYTES) {
+      this.isOdd = true;
+      return false;
+    }
+    if (from !== to && from < end) moveBytes(work, to, from, end);
+    items.end = end + to - from;
+    return true;
+  }
+
+  /** Does the field of a list's item, b[start, end), contain the event's dot, and is it only followed by data? */
+  private isPlaced(b: Buffer, start: number, end: number): boolean {
+    const { dot, type } = this;
+    if (type !== LIST || b[end] !== 0 || end - start !== PLACE_BYTES || stampAt(b, start) !== this.to) return false;
+    for (let i = 0; i < ACTOR_BYTES; i++) if (b[start + PLACED_ACTOR + i] !== dot[i]) return false;
+    return true;
+  }
+
+  // ------------------------------------------------------------------ the head
+
+  private takeHead(): void {
+    const { removes, type, dot } = this;
+    const { field, data, num, aux } = makeHead(type, this.deadline, this.large);
+    const at = removes.pos;
+    removes.str(field);
+    if (this.headActor === this.actor) removes.copy(dot, 0, ACTOR_BYTES);
+    else removes.rawStr(actorName(this.headActor));
+    removes.u53(this.headStamp);
+    scratch.reset();
+    encodePayload(scratch, data, num, aux);
+    this.leave(at, scratch.buf, 0, scratch.pos);
+    this.bytes -= field.length + aux.length;
+  }
+
+  private addHead(deadline: number, large: boolean): void {
+    const { adds, type } = this;
+    const { field, data, num, aux } = makeHead(type, deadline, large);
+    const at = adds.pos;
+    adds.str(field);
+    const payload = adds.pos;
+    encodePayload(adds, data, num, aux);
+    this.come(adds.buf, at, payload, adds.pos);
+    this.added++;
+    this.setHead(deadline, large, field.length + aux.length);
+  }
+
+  private setHead(deadline: number, large: boolean, bytes: number): void {
+    this.headActor = this.actor;
+    this.headStamp = this.to;
+    this.deadline = deadline;
+    this.large = large;
+    this.bytes += bytes;
+  }
+
+  // ------------------------------------------------------------------ what comes of it
+
+  /** Writes the journal record, as `recordEvent` does. Returns where its event begins. */
+  private record(isNew: boolean, from: number): number {
+    const { keys, key, dot, removed, removes, added, adds } = this;
+    const { w } = keys.journal;
+    const at = begin(w, KEY_EVENT, this.db.index);
+    w.varint(key.pos);
+    w.copy(key.buf, 0, key.pos);
+    const event = w.pos;
+    w.u8((isNew ? COVERS : 0) | (removed > 0 ? REMOVES : 0) | (added > 0 ? ADDS : 0));
+    w.copy(dot, 0, DOT_BYTES);
+    w.u53(from);
+    if (isNew) {
+      // it covers everything that existed: nothing
+      w.u8(0);
+      w.u8(0);
+    }
+    if (removed > 0) {
+      w.varint(removed);
+      w.copy(removes.buf, 0, removes.pos);
+    }
+    if (added > 0) {
+      w.varint(added);
+      w.copy(adds.buf, 0, adds.pos);
+    }
+    finish(w, at);
+    return event;
+  }
+
+  /** Stores the value. @param start where the context's interval begins */
+  private store(start: number): void {
+    const { keys, work, a, to, db, key, deadline, items } = this;
+    const { packed } = keys;
+    work[0] = this.type;
+    putU16(work, ITEMS_AT, items.start);
+    work[LARGE_AT] = this.large ? 1 : 0;
+    putHead(work, this.headActor, this.headStamp);
+    putU53(work, SUM_AT, this.sum);
+    putU16(work, BYTES_AT, this.bytes);
+    putCount(work, items.start, this.size);
+    const { end } = items;
+    let b = a;
+    if (a === 0) {
+      b = keys.newRecord(db, this.slot, key.buf, 0, key.pos, deadline, end);
+      packed.setValue(b, deadline, work, 0, end);
+    } else b = keys.setRecordValue(db, a, deadline, work, 0, end);
+    packed.setStamps(b, this.actor, start, to);
+    // a new key has not been used yet
+    if (a === 0) packed.setUsed(b, keys.seconds);
+    else keys.useRecord(b);
+    keys.lastRecord = b;
+    keys.lastFound = null;
+    keys.changedRecord(b, (packed.flags(b) & ~(RAW | TEXT)) | COLLECTION);
+    if (items.start > FIRST_ITEMS_AT) keys.countIntervals(packed.context(b).size);
+  }
+
+  /** Notes the change, since it may have to be undone. */
+  private note(change: UndoRecord, isNew: boolean): void {
+    const bytes = new EditedBytes(this.taken, this.adds);
+    change.bytes = bytes;
+    change.displaced = bytes;
+    change.whole = isNew;
+  }
+
+  // ------------------------------------------------------------------ other nodes' events
+
+  /**
+   * Applies an event of another node or from the journal, whose record is buf[start, end). It must be the next one in
+   * its key's chain. Throws MISS.
+   * @param before hash of the context that the event was made on; null if that does not matter
+   */
+  apply(buf: Buffer, start: number, end: number, before: number | null): boolean {
+    const { keys, dot, key, items, removes } = this;
+    const { packed } = keys;
+    const db = keys.databases[buf[start + 5]];
+    if (buf[start + 4] !== KEY_EVENT || db === undefined || end - start > LEAF_BYTES) return false;
+    let p = start + 6;
+    let n = buf[p++];
+    if (n > 127) n = (n & 127) | (buf[p++] << 7);
+    this.setKey(buf, p, p + n);
+    const keyStart = p;
+    const keyEnd = (p += n);
+    const flags = buf[p++];
+    const to = u53At(buf, p + ACTOR_BYTES);
+    const from = u53At(buf, p + DOT_BYTES);
+    if (to <= db.floor || from >= to) return false;
+    if (compareBytes(dot, 0, ACTOR_BYTES, buf, p, p + ACTOR_BYTES) !== 0 || this.actor === 0)
+      this.actor = actorNumber(buf.latin1Slice(p, p + ACTOR_BYTES));
+    copyBytes(dot, 0, buf, p, p + DOT_BYTES);
+    this.to = to;
+    p += DOT_BYTES + HLC_BYTES;
+    const slot = slotOfBytes(buf, keyStart, keyEnd);
+    const a = keys.packedForm(db, buf, keyStart, keyEnd, slot);
+    let type = 0;
+    if (a === 0) {
+      // it covers nothing, and its head comes first
+      if ((flags & (COVERS | REMOVES)) !== COVERS || buf[p++] !== 0 || buf[p++] !== 0) return false;
+      type = buf[p + 2] === HEAD_CODE ? KIND_CODES.indexOf(buf[p + 3]) : -1;
+      if (before || type < 0 || packed.slab.isFull || !isPackable(key.pos, WORK_BYTES)) return false;
+      if (!keys.isNew(db, buf, keyStart, keyEnd, slot)) return false;
+    } else {
+      if (flags & COVERS || !packed.isCollection(a)) return false;
+      if (before !== null && packed.contextHash(a) !== before) return false;
+      if (packed.actor(a) !== this.actor || packed.to(a) !== from) return false;
+      type = packed.type(a);
+    }
+    this.load(db, slot, a, type);
+    const kind = KIND_CODES[type];
+    let heads = a === 0 ? 0 : 1;
+    if (flags & REMOVES) {
+      n = buf[p++];
+      if (n > 127) n = (n & 127) | (buf[p++] << 7);
+      for (; n > 0; n--) {
+        let length = buf[p++];
+        if (length > 127) length = (length & 127) | (buf[p++] << 7);
+        const field = p;
+        p += length;
+        if (buf[field] === HEAD_CODE) {
+          if (buf[field + 1] !== kind || u53At(buf, p + ACTOR_BYTES) !== this.headStamp) return false;
+          this.takeHead();
+          heads--;
+        } else {
+          if (buf[field] !== kind || !items.seek(buf, field, p) || !this.take(items)) return false;
+          this.cut();
+        }
+        // it has the same dot here
+        if (compareBytes(removes.buf, removes.pos - DOT_BYTES, removes.pos, buf, p, p + DOT_BYTES) !== 0) return false;
+        p += DOT_BYTES;
+      }
+    }
+    if (flags & ADDS) {
+      n = buf[p++];
+      if (n > 127) n = (n & 127) | (buf[p++] << 7);
+      for (; n > 0; n--) {
+        const at = p;
+        let length = buf[p++];
+        if (length > 127) length = (length & 127) | (buf[p++] << 7);
+        const field = p;
+        p += length;
+        if (buf[p] > (HAS_NUM | HAS_AUX)) return false;
+        const content = contentOf(buf, p);
+        if (buf[field] === HEAD_CODE) {
+          if (buf[field + 1] !== kind) return false;
+          this.come(buf, at, p, payloadEnd);
+          this.setHead(buf[p] & HAS_NUM ? f64At(buf, p + 1) : 0, (buf[p] & HAS_AUX) !== 0, length + content);
+          heads++;
+        } else {
+          if (buf[field] !== kind || items.seek(buf, field, p)) return false;
+          this.insert(buf, at, length, p, payloadEnd, content, false);
+        }
+        p = payloadEnd;
+      }
+    }
+    if (p !== end || heads !== 1 || this.isOdd || this.size === 0) return false;
+    keys.clock.observe(to);
+    keys.incoming.noteNews(slot);
+    this.store(a === 0 ? from : packed.from(a));
+    return true;
+  }
+}

@@ -1,0 +1,98 @@
+/** What a node does with the events that it has missed. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { actorNumber } from '../../causality/actors.ts';
+import { Context } from '../../causality/context.ts';
+import { hashField } from '../../crdt/collections/hash.ts';
+import { HASH } from '../../crdt/core/kinds.ts';
+import { Missed } from '../../crdt/core/recent-events.ts';
+import { fingerprint, type KeyState } from '../../crdt/core/state.ts';
+import { Argv } from '../../resp/argv.ts';
+import { slotOf } from '../../ring/slots.ts';
+import { QuietLog } from '../../sim/world/quiet-log.ts';
+import { SeededRandom } from '../../sim/world/random.ts';
+import { VirtualTime } from '../../sim/world/time.ts';
+import { MemoryEngine } from '../engine/memory-engine.ts';
+import { Store } from '../store.ts';
+import { Change as Changing } from './collection-change.ts';
+
+const SLOT = slotOf('k');
+const OTHER = actorNumber('another1');
+const LARGE = 'x'.repeat(100_000);
+
+async function setUp() {
+  const time = new VirtualTime();
+  const store = await Store.open({
+    engine: new MemoryEngine(),
+    clock: time,
+    timers: time,
+    random: new SeededRandom(7),
+    log: new QuietLog(),
+    databases: 1,
+    partitions: 1,
+    maxSiblings: 10,
+    sync: 'everysec',
+  });
+  const { keys } = store;
+  keys.sole = false;
+  const [db] = keys.databases;
+  const object = () => keys.object(db, 'k', SLOT)!;
+  const write = (work: (change: Changing) => void) => {
+    const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+    work(change);
+    change.done();
+  };
+  const get = (name: string) => object().state!.itemsOf(HASH)!.get(hashField(name))?.data ?? null;
+  return { keys, db, object, write, get };
+}
+
+/** A replica's copy, and what it does there. */
+function replicaOf(state: KeyState) {
+  const theirs = state.clone();
+  const seen = theirs.context.clone();
+  let to = theirs.context.highest();
+  const remove = (name: string) => {
+    const { field, actor, hlc } = theirs.get(hashField(name))!;
+    const removes = [{ field, actor, hlc }];
+    theirs.apply({ actor: OTHER, from: to, to: ++to, covers: null, coversGone: [], removes, adds: [] }, true);
+  };
+  return { theirs, remove, missed: () => theirs.missedBy(seen)! };
+}
+
+test('missed events are applied some at a time, and are news once', async () => {
+  const { keys, db, object, write } = await setUp();
+  write((c) => c.put(hashField('large'), LARGE));
+  write((c) => {
+    for (let i = 0; i < 10; i++) c.put(hashField(String(i)), 'v');
+  });
+  const { theirs, remove, missed } = replicaOf(object().toState());
+  for (let i = 0; i < 10; i++) remove(String(i));
+  const first = missed();
+  assert.equal(keys.incoming.catchUp(db, 'k', SLOT, first, 4), true);
+  assert.equal(object().state!.itemsOf(HASH)!.size, 7);
+  assert.equal(keys.incoming.catchUp(db, 'k', SLOT, first), false);
+  assert.equal(first.hasNews, true);
+  assert.equal(fingerprint(object().toState()), fingerprint(theirs));
+  const again = missed();
+  keys.incoming.catchUp(db, 'k', SLOT, again);
+  assert.equal(again.hasNews, false);
+  assert.equal(again.hash, object().contextHash());
+  keys.incoming.catchUp(db, 'k', SLOT, Missed.nothing(new Context()));
+  assert.equal(fingerprint(object().toState()), fingerprint(theirs));
+});
+
+test('what another node has taken away as well does not come back with an undo', async () => {
+  const { keys, db, object, write, get } = await setUp();
+  write((c) => {
+    c.put(hashField('large'), LARGE);
+    for (const name of ['both', 'mine']) c.put(hashField(name), 'v');
+  });
+  const { remove, missed } = replicaOf(object().toState());
+  remove('both');
+  keys.undoLog.begin();
+  write((c) => c.removeAll(['both', 'mine'].map((name) => object().state!.itemsOf(HASH)!.get(hashField(name))!)));
+  const change = keys.undoLog.take()!;
+  keys.incoming.catchUp(db, 'k', SLOT, missed());
+  keys.undo.change(change);
+  assert.deepEqual([get('both'), get('mine')], [null, 'v']);
+});

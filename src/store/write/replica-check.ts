@@ -1,0 +1,171 @@
+/**
+ * Applies the writes of other nodes, which arrive as journal records, adds them to this journal, and compares them with
+ * what was here.
+ *
+ * A replica is *clean* for a write if it had seen exactly what the coordinator had. Compact records contain that; for
+ * others the sender adds the hash of its context. If the replica is not clean, the coordinator gets its earlier state,
+ * and can tell whether the replica was behind or has news. A firm write that was based on less than this replica has
+ * seen is not applied.
+ */
+
+import { ByteReader, TruncatedError } from '../../base/bytes.ts';
+import { breaks } from '../../base/planted-bugs.ts';
+import { intervalHash } from '../../causality/actors.ts';
+import { Context } from '../../causality/context.ts';
+import { type KeyEvent, KeyState } from '../../crdt/core/state.ts';
+import { slotOf, slotOfBytes } from '../../ring/slots.ts';
+import { CompactRecord, OVERWRITE, overwriteEvent, readRecord, stepEvent } from '../journal/records.ts';
+import type { Database, Keyspace } from '../memory/keyspace.ts';
+import type { StoredKey } from '../memory/stored-key.ts';
+
+export interface RecordKey {
+  db: Database;
+  key: string;
+  slot: number;
+}
+
+/** The key of a record. Its bytes begin with their length at `start`. Throws TruncatedError. */
+export function keyOfRecord(keys: Keyspace, buf: Buffer, start: number): RecordKey {
+  const r = new ByteReader(buf, start + 5, buf.length);
+  const db = keys.databases[r.u8()];
+  if (db === undefined) throw new TruncatedError();
+  const key = r.str();
+  return { db, key, slot: slotOf(key) };
+}
+
+/**
+ * If a state is larger than this, the acknowledgement contains its context only. Two copies of a collection usually
+ * differ by a few items, two plain values by everything.
+ */
+const MAX_TOLD_BYTES = 4 * 1024;
+const MAX_TOLD_VALUE_BYTES = 64 * 1024;
+
+/** What the coordinator is told of a key that differs here. */
+export type Told = KeyState | Context;
+
+export function toldOf(o: StoredKey | null): Told {
+  if (o === null) return new KeyState();
+  const isLarge = o.state === null ? o.size() > MAX_TOLD_VALUE_BYTES : o.state.bytes > MAX_TOLD_BYTES;
+  return isLarge ? o.context() : o.copyState();
+}
+
+/**
+ * What was here before a write that was not clean; `before` is null if the write was refused. Null for a clean write.
+ */
+export type Unclean = { key: RecordKey; before: Told | null } | null;
+
+/** What a write is based on, if its record does not contain that: a context, or only its hash. */
+export type Basis = Context | number;
+export const SAID_BY_RECORD = -1;
+
+/**
+ * Applies one record and journals it. The key must be in memory.
+ * @param firm do not apply it if this replica has seen something that the write is not based on. The coordinator's
+ *   reply would be based on too little, and nobody must see a write that will be undone
+ */
+export function applyRecord(
+  keys: Keyspace,
+  buf: Buffer,
+  start: number,
+  end: number,
+  before: Basis,
+  firm: boolean,
+): Unclean {
+  const unclean = COMPACT.read(buf, start, end)
+    ? applyCompact(keys, buf, firm)
+    : applyGeneral(keys, buf, start, end, before, firm);
+  if (unclean?.before !== null) keys.journal.w.copy(buf, start, end);
+  return unclean;
+}
+
+/** What a record is based on, also if it says that itself. */
+export function basisOf(buf: Buffer, start: number, before: Basis): Basis {
+  if (!COMPACT.read(buf, start, start + 4 + buf.readUInt32LE(start))) return before;
+  return sole(true, COMPACT.actor, COMPACT.kind === OVERWRITE ? COMPACT.start : COMPACT.start - 1, COMPACT.from);
+}
+
+/**
+ * Has this replica seen something of a key that a firm write is not based on?
+ * @param exactly or does it lack something of that base?
+ */
+export function isStale(keys: Keyspace, { db, key, slot }: RecordKey, basis: Basis, exactly: boolean): boolean {
+  if (typeof basis === 'number' || breaks.takesStale) return false;
+  const name = Buffer.from(key, 'latin1');
+  if (keys.hashOf(db, name, 0, name.length, slot, false) === basis.hash()) return false;
+  return exactly || !basis.covers(keys.object(db, key, slot)?.context() ?? NOTHING_SEEN);
+}
+
+/** One object serves all records. Each is used before the next is read. */
+const COMPACT = new CompactRecord();
+
+function applyCompact(keys: Keyspace, buf: Buffer, firm: boolean): Unclean {
+  const db = keys.databases[COMPACT.db];
+  if (db === undefined) throw new TruncatedError();
+  const left = replayCompact(keys, db, COMPACT, buf);
+  if (left === null) return null;
+  const { actor, from, start } = COMPACT;
+  const basis = sole(firm, actor, COMPACT.kind === OVERWRITE ? start : start - 1, from);
+  return replay(keys, db, left.key, left.event, basis, firm);
+}
+
+/** Applies a compact record directly. If that is not possible, it returns the key and the record's event. */
+export function replayCompact(
+  keys: Keyspace,
+  db: Database,
+  record: CompactRecord,
+  buf: Buffer,
+): { key: string; event: KeyEvent } | null {
+  const { keyStart, keyEnd, actor, to, from, start } = record;
+  const slot = slotOfBytes(buf, keyStart, keyEnd);
+  if (record.kind === OVERWRITE) {
+    const { deadline, valueStart, end } = record;
+    if (
+      keys.incoming.replayOverwrite(db, buf, keyStart, keyEnd, slot, actor, to, from, start, deadline, valueStart, end)
+    )
+      return null;
+    const value = buf.latin1Slice(valueStart, end);
+    return {
+      key: buf.latin1Slice(keyStart, keyEnd),
+      event: overwriteEvent({ actor, to, from, start, deadline, value }),
+    };
+  }
+  const { sum } = record;
+  if (keys.incoming.replayStep(db, buf, keyStart, keyEnd, slot, actor, to, from, start, sum)) return null;
+  return { key: buf.latin1Slice(keyStart, keyEnd), event: stepEvent({ actor, to, from, runStart: start, sum }) };
+}
+
+function applyGeneral(keys: Keyspace, buf: Buffer, start: number, end: number, before: Basis, firm: boolean): Unclean {
+  if (keys.edits.apply(buf, start, end, typeof before === 'number' ? before : before.hash())) return null;
+  const record = readRecord(new ByteReader(buf, start, end));
+  if (record === null || record.kind !== 'event') throw new TruncatedError();
+  const db = keys.databases[record.db];
+  if (db === undefined) throw new TruncatedError();
+  return replay(keys, db, record.key, record.event, before, firm);
+}
+
+/** The base of a compact record: one interval, or nothing. */
+function sole(firm: boolean, actor: number, from: number, to: number): Basis {
+  if (firm) return from < to ? Context.of(actor, from, to) : NOTHING_SEEN;
+  return from < to ? intervalHash(actor, from, to) : 0;
+}
+
+const NOTHING_SEEN = new Context();
+
+/** The general way. */
+function replay(keys: Keyspace, db: Database, key: string, event: KeyEvent, basis: Basis, firm: boolean): Unclean {
+  const slot = slotOf(key);
+  const o = keys.object(db, key, slot);
+  let unclean: Unclean = null;
+  const expected = typeof basis === 'number' ? basis : basis.hash();
+  if ((o?.contextHash() ?? 0) !== expected) {
+    // the event itself may have arrived in another way, and others with it
+    const place = { db, key, slot };
+    if (firm && o !== null && typeof basis !== 'number' && !breaks.takesStale) {
+      const seen = o.context();
+      if (!seen.has(event.actor, event.to) && !basis.covers(seen)) return { key: place, before: null };
+    }
+    unclean = { key: place, before: toldOf(o) };
+  }
+  keys.incoming.replay(db, key, event);
+  return unclean;
+}

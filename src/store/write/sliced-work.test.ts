@@ -1,0 +1,69 @@
+/** What a command works on ahead: it comes to an end though memory is so short that everything leaves at once. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { COPY_AT_ONCE } from '../../base/limits.ts';
+import { hashField } from '../../crdt/collections/hash.ts';
+import { HASH } from '../../crdt/core/kinds.ts';
+import { Argv } from '../../resp/argv.ts';
+import { slotOf } from '../../ring/slots.ts';
+import { QuietLog } from '../../sim/world/quiet-log.ts';
+import { SeededRandom } from '../../sim/world/random.ts';
+import { StoppingEngine } from '../../sim/world/stopping-engine.ts';
+import { VirtualTime } from '../../sim/world/time.ts';
+import { MISS } from '../memory/keyspace.ts';
+import { Store } from '../store.ts';
+import { Change } from './collection-change.ts';
+import { readItems } from './collections.ts';
+
+const COUNT = 3 * COPY_AT_ONCE;
+/** One to read the key, one to copy it, and one to spare. */
+const MOST_RUNS = 4;
+
+test('a large collection is copied though it leaves memory whenever it may', async () => {
+  const time = new VirtualTime();
+  const during = async <T>(work: Promise<T>): Promise<T> => {
+    let done = false;
+    const settled = work.finally(() => {
+      done = true;
+    });
+    for (let i = 0; i < 10_000 && !done; i++) await time.advance(1);
+    return settled;
+  };
+  let endTick = () => {};
+  const timers = {
+    after: time.after.bind(time),
+    every: time.every.bind(time),
+    endOfTick: (run: () => void) =>
+      time.endOfTick(() => {
+        endTick();
+        run();
+      }),
+  };
+  const parts = { engine: new StoppingEngine(), clock: time, timers, random: new SeededRandom(7) };
+  const sizes = { databases: 1, partitions: 16, maxSiblings: 10 };
+  const store = await during(Store.open({ ...parts, ...sizes, log: new QuietLog(), sync: 'everysec', sole: true }));
+  const { keys, residency } = store;
+  const [db] = keys.databases;
+  keys.now = time.now();
+  const hash = new Change(keys, db, Argv.from(['from']), 0, HASH);
+  for (let i = 0; i < COUNT; i++) hash.put(hashField(`field${i}`), 'value');
+  hash.done('hset');
+  await during(store.reload());
+  endTick = () => residency.clear();
+
+  for (let runs = 1; ; runs++) {
+    assert.ok(runs <= MOST_RUNS, 'it is begun again and again');
+    try {
+      keys.writer.copyTo(keys.find(db, 'from', slotOf('from'))!, db, 'to', slotOf('to'), true);
+      break;
+    } catch (error) {
+      if (error !== MISS) throw error;
+      await during(residency.load([keys.missing!]));
+    }
+  }
+  assert.equal(readItems(keys, db, 'to', slotOf('to'), HASH)!.size, COUNT);
+  // it is held no longer
+  await time.advance(1);
+  residency.clear();
+  assert.ok(!keys.isResident(db, 'from', slotOf('from')));
+});

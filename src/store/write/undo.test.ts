@@ -1,0 +1,763 @@
+/**
+ * Undoing what this node wrote to a key: it is as if that had never been, whatever was written before, between and
+ * since.
+ */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { ByteReader } from '../../base/bytes.ts';
+import { actorNumber } from '../../causality/actors.ts';
+import { Context } from '../../causality/context.ts';
+import { timedField } from '../../crdt/collections/field-expiry.ts';
+import { hashField } from '../../crdt/collections/hash.ts';
+import { runField } from '../../crdt/core/counter.ts';
+import { HASH, LIST, NONE, STRING } from '../../crdt/core/kinds.ts';
+import { fingerprint, KeyState } from '../../crdt/core/state.ts';
+import { liveSiblings } from '../../crdt/strings/register.ts';
+import { Argv } from '../../resp/argv.ts';
+import { slotOf } from '../../ring/slots.ts';
+import { runs } from '../../sim/effort.ts';
+import { QuietLog } from '../../sim/world/quiet-log.ts';
+import { SeededRandom } from '../../sim/world/random.ts';
+import { VirtualTime } from '../../sim/world/time.ts';
+import { MemoryEngine } from '../engine/memory-engine.ts';
+import { MadeRecords } from '../journal/outbox.ts';
+import { readRecord, recordFlush } from '../journal/records.ts';
+import type { UndoRecord } from '../memory/undo-log.ts';
+import { Store } from '../store.ts';
+import { Change as Changing } from './collection-change.ts';
+import { deadlineOf } from './collections.ts';
+import { erase } from './erase.ts';
+import { applyRecord } from './replica-check.ts';
+
+const SLOT = slotOf('k');
+const OTHER = actorNumber('another1');
+
+async function setUp(sole = false, engine = new MemoryEngine(), seed = 7) {
+  const time = new VirtualTime();
+  const store = await Store.open({
+    engine,
+    clock: time,
+    timers: time,
+    random: new SeededRandom(seed),
+    log: new QuietLog(),
+    databases: 1,
+    partitions: 1,
+    maxSiblings: 1000,
+    sync: 'everysec',
+    sole,
+  });
+  const { keys, hlc } = store;
+  keys.sole = sole;
+  const [db] = keys.databases;
+  const find = () => keys.findStringForWrite(db, 'k', SLOT);
+  const object = () => keys.object(db, 'k', SLOT);
+  const write = {
+    set: (value: string, deadline = 0) => keys.strings.set(db, object(), 'k', SLOT, value, deadline),
+    incr: (by: number) => {
+      const o = find();
+      const now = o === null ? 0 : Number(o.text());
+      keys.strings.increment(db, o ?? object(), 'k', SLOT, now, now + by);
+    },
+    incrFloat: (by: string) => {
+      const o = find();
+      keys.strings.incrementBy(db, o ?? object(), 'k', SLOT, by, String(Number(o?.text() ?? 0) + Number(by)), true);
+    },
+    del: () => {
+      const o = object();
+      if (o !== null) keys.writer.remove(db, o);
+    },
+    append: (text: string) => keys.strings.patch(db, object(), 'k', SLOT, find()?.size() ?? 0, text),
+    expire: (deadline: number) => {
+      const o = keys.peekForWrite(db, 'k', SLOT);
+      if (o !== null) keys.writer.setDeadline(db, o, deadline);
+    },
+    sibling: (value: string) => keys.strings.putSibling(db, 'k', SLOT, value, 0, null),
+  };
+  /** Runs something that may have to be undone. */
+  const noted = (work: () => void): UndoRecord | null => {
+    keys.undoLog.begin();
+    work();
+    return keys.undoLog.take();
+  };
+  const undo = (changes: UndoRecord | null) => {
+    let there = false;
+    for (let c = changes; c !== null; c = c.next) if (keys.undo.change(c)) there = true;
+    return there;
+  };
+  const text = () => find()?.text() ?? null;
+  const shown = () => {
+    const o = find();
+    if (o === null) return null;
+    const siblings = liveSiblings(o.toState(), keys.now).map((e) => e.data);
+    // a version that comes back is the latest: of several another may be shown
+    if (siblings.length > 1) return { siblings: siblings.sort() };
+    return { text: o.text(), deadline: o.deadline, siblings };
+  };
+  return { store, time, engine, keys, hlc, db, write, noted, undo, text, shown, object };
+}
+
+type Write =
+  | { op: 'set'; value: string; deadline: number }
+  | { op: 'incr'; by: number }
+  | { op: 'del' }
+  | { op: 'append'; text: string }
+  | { op: 'expire'; deadline: number }
+  | { op: 'sibling'; value: string };
+
+/** How long after it was made a write is undone, in writes; null for never. */
+type Step = { write: Write; undoneIn: number | null; isNoted: boolean };
+
+const FAR = 4e12;
+const value = fc.integer({ min: 0, max: 99 }).map(String);
+const deadline = fc.constantFrom(0, FAR, FAR + 1000);
+const step: fc.Arbitrary<Step> = fc.record({
+  write: fc.oneof(
+    { weight: 3, arbitrary: fc.record({ op: fc.constant('set' as const), value, deadline }) },
+    { weight: 5, arbitrary: fc.record({ op: fc.constant('incr' as const), by: fc.integer({ min: -2, max: 5 }) }) },
+    { weight: 2, arbitrary: fc.record({ op: fc.constant('del' as const) }) },
+    { weight: 1, arbitrary: fc.record({ op: fc.constant('append' as const), text: value }) },
+    { weight: 2, arbitrary: fc.record({ op: fc.constant('expire' as const), deadline }) },
+    { weight: 1, arbitrary: fc.record({ op: fc.constant('sibling' as const), value }) },
+  ),
+  undoneIn: fc.option(fc.integer({ min: 1, max: 8 }), { freq: 2 }),
+  isNoted: fc.boolean(),
+});
+
+const OVERWRITES = new Set(['set', 'del']);
+/** What these write was made of what was there: they go when that goes. */
+const BUILDS = new Set(['append', 'expire']);
+
+/**
+ * Undoes as well what was made of something that will be undone; of several versions it would be made of the latest.
+ */
+function closed(steps: readonly Step[]): Step[] {
+  const hasSiblings = steps.some((s) => s.write.op === 'sibling');
+  const out = steps.filter((s) => !hasSiblings || !BUILDS.has(s.write.op)).map((s) => ({ ...s }));
+  for (let i = 0; i < out.length; i++) {
+    const { undoneIn } = out[i];
+    if (undoneIn === null) continue;
+    for (let k = i + 1; k < out.length && k < i + undoneIn; k++) {
+      if (OVERWRITES.has(out[k].write.op) && out[k].undoneIn === null) break;
+      if (BUILDS.has(out[k].write.op)) out[k].undoneIn ??= undoneIn;
+    }
+  }
+  return out;
+}
+
+/** A deadline that came back got a new name twice, and its maker knew it by neither. */
+const RENAMED_TWICE: Step[] = [
+  { write: { op: 'set', value: '0', deadline: 0 }, undoneIn: null, isNoted: false },
+  { write: { op: 'incr', by: 0 }, undoneIn: 2, isNoted: false },
+  { write: { op: 'append', text: '0' }, undoneIn: null, isNoted: false },
+  { write: { op: 'expire', deadline: 0 }, undoneIn: 4, isNoted: false },
+  { write: { op: 'expire', deadline: FAR }, undoneIn: null, isNoted: false },
+  { write: { op: 'del' }, undoneIn: 1, isNoted: false },
+];
+
+/** The last deletion must cover what the first may bring back, so the counter keeps the old context. */
+const DELETED_TWICE: Step[] = [
+  { write: { op: 'incr', by: 0 }, undoneIn: null, isNoted: false },
+  { write: { op: 'del' }, undoneIn: 4, isNoted: false },
+  { write: { op: 'incr', by: 0 }, undoneIn: null, isNoted: false },
+  { write: { op: 'sibling', value: '0' }, undoneIn: null, isNoted: false },
+  { write: { op: 'del' }, undoneIn: null, isNoted: false },
+];
+
+test('what is undone, in whatever order, might as well never have been', async () => {
+  await fc.assert(
+    fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 12 }), fc.boolean(), async (script, sole) => {
+      const steps = closed(script);
+      const real = await setUp(sole);
+      const oracle = await setUp(sole);
+      const run = ({ write }: Awaited<ReturnType<typeof setUp>>, w: Write) => {
+        if (w.op === 'set') write.set(w.value, w.deadline);
+        else if (w.op === 'incr') write.incr(w.by);
+        else if (w.op === 'del') write.del();
+        else if (w.op === 'append') write.append(w.text);
+        else if (w.op === 'expire') write.expire(w.deadline);
+        else write.sibling(w.value);
+      };
+      const pending: { at: number; changes: UndoRecord | null }[] = [];
+      for (let i = 0; i < steps.length + 9; i++) {
+        for (const p of pending) if (p.at === i) real.undo(p.changes);
+        if (i >= steps.length) continue;
+        const { write, undoneIn, isNoted } = steps[i];
+        if (undoneIn !== null) pending.push({ at: i + undoneIn, changes: real.noted(() => run(real, write)) });
+        else {
+          if (isNoted) real.keys.undoLog.forget(real.noted(() => run(real, write)));
+          else run(real, write);
+          run(oracle, write);
+        }
+      }
+      assert.deepEqual(real.shown(), oracle.shown());
+    }),
+    {
+      numRuns: runs(3000),
+      examples: [
+        [RENAMED_TWICE, false],
+        [DELETED_TWICE, true],
+      ],
+    },
+  );
+});
+
+type OnHash =
+  | { op: 'put' | 'increment' | 'remove' | 'date' | 'undate'; field: string }
+  | { op: 'del' | 'set' }
+  | { op: 'expire'; deadline: number };
+
+const onHash: fc.Arbitrary<OnHash> = fc.oneof(
+  {
+    weight: 5,
+    arbitrary: fc.record({
+      op: fc.constantFrom('put' as const, 'increment' as const, 'remove' as const, 'date' as const, 'undate' as const),
+      field: fc.constantFrom('a', 'b', 'c'),
+    }),
+  },
+  { weight: 1, arbitrary: fc.record({ op: fc.constantFrom('del' as const, 'set' as const) }) },
+  { weight: 1, arbitrary: fc.record({ op: fc.constant('expire' as const), deadline }) },
+);
+
+test('all that has been done to a collection since some moment is undone, the latest first', async () => {
+  const writes = fc.array(onHash, { maxLength: 8 });
+  await fc.assert(
+    fc.asyncProperty(writes, writes, fc.constantFrom('one by one', 'doomed', 'whole'), async (before, since, how) => {
+      const { keys, db, write, noted, undo, object } = await setUp();
+      let n = 0;
+      const run = (w: OnHash) => {
+        n++;
+        const o = keys.peekForWrite(db, 'k', SLOT);
+        if (w.op === 'del') write.del();
+        else if (w.op === 'set') write.set(String(n));
+        else if (w.op === 'expire') write.expire(w.deadline);
+        else if ('field' in w && (o === null || o.type === HASH)) {
+          const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+          const field = hashField(w.field);
+          const shown = change.get(field)?.data ?? '0';
+          if (w.op === 'put') change.put(field, String(n));
+          else if (w.op === 'remove') change.remove(field);
+          else if (w.op === 'date' || w.op === 'undate') {
+            if (change.get(field) !== null) change.expire(field, w.op === 'date' ? 1e13 + n : 0);
+          } else change.increment(field, '2', String(Number(shown) + 2));
+          change.done();
+        }
+      };
+      const shown = () => {
+        const o = object();
+        if (o === null || o.type === NONE) return null;
+        const items = o.state?.itemsOf(HASH) ?? null;
+        const fields = ['a', 'b', 'c'].map((f) => [
+          items?.get(hashField(f))?.data,
+          o.state?.deadlines?.get(timedField(hashField(f)))?.num,
+        ]);
+        return [o.type, deadlineOf(o), o.type === HASH ? fields : o.text()];
+      };
+      for (const w of before) run(w);
+      const expected = shown();
+      if (how === 'whole') {
+        // as one command, which stops halfway
+        keys.undoLog.begin();
+        for (const w of since) run(w);
+        keys.undo.takeBack();
+        assert.deepEqual(shown(), expected);
+        return;
+      }
+      const changes = since.map((w) => noted(() => run(w))).reverse();
+      if (how === 'doomed') for (const c of changes) keys.undoLog.doom(c);
+      for (const c of changes) undo(c);
+      assert.deepEqual(shown(), expected);
+    }),
+    { numRuns: runs(1000) },
+  );
+});
+
+test('many items that went at once come back where nobody has written since', async () => {
+  const { keys, db, noted, undo, object } = await setUp();
+  const fields = Array.from({ length: 1000 }, (_, i) => hashField(String(i)));
+  const filled = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+  for (const field of fields) filled.put(field, 'before');
+  filled.done();
+  const items = () => object()!.state!.itemsOf(HASH)!;
+  const changes = noted(() => {
+    const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+    change.removeAll(fields.slice(0, 600).map((field) => items().get(field)!));
+    change.done();
+  });
+  assert.equal(items().size, 400);
+  const later = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+  later.put(fields[5], 'after');
+  later.done();
+  undo(changes);
+  assert.equal(items().size, 1000);
+  assert.equal(items().get(fields[5])!.data, 'after');
+  assert.equal(items().get(fields[599])!.data, 'before');
+});
+
+test('a script that has done a hundred thousand things to a key is taken back at once', async () => {
+  const { keys, db, object } = await setUp(true);
+  const put = (field: string, value: string) => {
+    const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+    change.put(hashField(field), value);
+    change.done();
+  };
+  for (let i = 0; i < 50_000; i++) put(String(i), 'before');
+  keys.undoLog.begin();
+  for (let i = 0; i < 100_000; i++) put(String(i), 'after');
+  const began = process.cpuUsage();
+  keys.undo.takeBack();
+  assert.ok(process.cpuUsage(began).user < 10_000_000, 'what it takes grows with the square');
+  const items = object()!.state!.itemsOf(HASH)!;
+  assert.equal(items.size, 50_000);
+  assert.equal(items.get(hashField('49999'))!.data, 'before');
+});
+
+test('a part that fails is undone alone, and the whole command can still be undone', async () => {
+  const { keys, db, object } = await setUp(true);
+  const put = (value: string) => {
+    const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+    change.put(hashField('f'), value);
+    change.done();
+  };
+  const shown = () => object()!.state!.itemsOf(HASH)!.get(hashField('f'))!.data;
+  put('before');
+  keys.undoLog.begin();
+  put('first');
+  keys.undo.allOrNothing(() => put('second'));
+  const failing = () => {
+    put('third');
+    throw new Error('on purpose');
+  };
+  assert.throws(() => keys.undo.allOrNothing(failing), /on purpose/);
+  assert.equal(shown(), 'second');
+  keys.undo.takeBack();
+  assert.equal(shown(), 'before');
+});
+
+test('increments of a field are taken back one by one, in any order, and leave nothing of a field that they made', async () => {
+  const op = fc.record({ by: fc.integer({ min: -9, max: 9 }), order: fc.nat(99), isUndone: fc.boolean() });
+  await fc.assert(
+    fc.asyncProperty(fc.array(op, { minLength: 1, maxLength: 8 }), fc.boolean(), async (ops, isNew) => {
+      const { keys, db, noted, undo } = await setUp();
+      const field = hashField('f');
+      const change = (work: (c: Changing) => void) => {
+        const c = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+        work(c);
+        c.done();
+      };
+      change((c) => c.put(hashField('other'), 'x'));
+      if (!isNew) change((c) => c.put(field, '100'));
+      const value = () => new Changing(keys, db, Argv.from(['k']), 0, HASH).get(field)?.data ?? null;
+      const made = ops.map(({ by, order, isUndone }) => {
+        const result = String(Number(value() ?? 0) + by);
+        return { by, order, isUndone, changes: noted(() => change((c) => c.increment(field, String(by), result))) };
+      });
+      const gone = made.filter((m) => m.isUndone).sort((a, b) => a.order - b.order);
+      for (const m of gone) undo(m.changes);
+      const left = made.filter((m) => !m.isUndone);
+      const sum = left.reduce((n, m) => n + m.by, isNew ? 0 : 100);
+      if (left.length > 0 || !isNew) assert.equal(value(), String(sum));
+      else assert.ok(value() === null || value() === '0');
+      // what a command has done that stops halfway is undone the latest first: then it is as it was
+      const isBackwards = gone.every((m, i) => i === 0 || made.indexOf(m) < made.indexOf(gone[i - 1]));
+      if (isNew && left.length === 0 && isBackwards) assert.equal(value(), null);
+    }),
+    { numRuns: runs(1000) },
+  );
+});
+
+test('a deadline comes back with the counter that it was made for', async () => {
+  const { write, noted, undo, shown } = await setUp();
+  write.set('7');
+  write.incr(1);
+  write.expire(FAR);
+  const before = shown();
+  undo(noted(write.del));
+  assert.deepEqual(shown(), before);
+  assert.equal(before?.deadline, FAR);
+});
+
+test('increments are taken back one by one, whichever run of this node they are in', async () => {
+  const { keys, hlc, write, noted, undo, text } = await setUp();
+  const incr = () => noted(() => write.incr(1));
+  const first = incr();
+  const second = incr();
+  // this node has not held the key all the time since: its next increment begins another run
+  keys.chainStart = hlc.current();
+  const third = incr();
+  incr();
+  assert.equal(text(), '4');
+  assert.equal(undo(third), true);
+  assert.equal(text(), '3');
+  assert.equal(undo(first), true, 'its run is not the one that goes on');
+  assert.equal(undo(second), true);
+  assert.equal(text(), '1');
+});
+
+test('floats are taken back too', async () => {
+  const { write, noted, undo, text } = await setUp();
+  write.set('10.5');
+  write.incrFloat('0.25');
+  const changes = noted(() => write.incrFloat('-3'));
+  write.incrFloat('1');
+  undo(changes);
+  assert.equal(text(), '11.75');
+});
+
+test('a part of a long string comes back, and costs no more than that part', async () => {
+  const { keys, db, noted, undo, text, object } = await setUp();
+  const long = 'abcdefgh'.repeat(10_000);
+  keys.strings.patch(db, null, 'k', SLOT, 0, long);
+  const changes = noted(() => keys.strings.patch(db, object(), 'k', SLOT, 50_000, 'X'));
+  assert.equal(changes!.displaced.length, 1);
+  const grown = noted(() => keys.strings.patch(db, object(), 'k', SLOT, 90_000, 'X'));
+  assert.equal(text()!.length, 90_001);
+  undo(changes);
+  undo(grown);
+  assert.equal(text(), long);
+});
+
+test('what an overwrite has seen is gone, and so is a version that was replaced', async () => {
+  const { write, noted, undo, text } = await setUp();
+  const increment = noted(() => write.incr(1));
+  const v = noted(() => write.set('v'));
+  assert.equal(undo(increment), false);
+  assert.equal(text(), 'v');
+  const w = noted(() => write.set('w'));
+  assert.equal(undo(v), false, 'v is replaced');
+  assert.equal(text(), 'w');
+  assert.equal(undo(w), true);
+  assert.equal(text(), null, 'w was all that there was');
+});
+
+test('what another node has taken away as well does not come back', async () => {
+  for (const hasRun of [true, false]) {
+    const { keys, db, write, noted, undo, text, object } = await setUp();
+    write.set('v');
+    const theirs = new KeyState(object()!.context());
+    const run = noted(() => write.set('run'));
+    // a replica that has taken the write itself has lost the version by that
+    if (hasRun) theirs.context.join(object()!.context());
+    theirs.context.join(Context.of(OTHER, 1, 2));
+    keys.incoming.joinState(db, 'k', SLOT, theirs, true);
+    undo(run);
+    assert.equal(text(), hasRun ? 'v' : null);
+  }
+});
+
+test('what was there before comes back though the write in its place was past its deadline, and removed', async () => {
+  for (const sole of [true, false]) {
+    const { write, keys, db, noted, undo, text } = await setUp(sole);
+    write.set('old');
+    const changes = noted(() => {
+      write.set('new', 1);
+      assert.equal(keys.peekForWrite(db, 'k', SLOT), null);
+    });
+    undo(changes);
+    assert.equal(text(), 'old');
+  }
+});
+
+test('erased writes leave the entries that were there, without those that others have removed, also after a restart', async () => {
+  const writes = fc.array(step, { maxLength: 6 }).map((steps) => steps.map((s) => s.write));
+  await fc.assert(
+    fc.asyncProperty(writes, writes, fc.boolean(), async (before, since, isDeleted) => {
+      const { store, time, engine, keys, db, write, noted, object } = await setUp();
+      const run = (w: Write) => {
+        if (w.op === 'set') write.set(w.value, w.deadline);
+        else if (w.op === 'incr') write.incr(w.by);
+        else if (w.op === 'del') write.del();
+        else if (w.op === 'append') write.append(w.text);
+        else if (w.op === 'expire') write.expire(w.deadline);
+        else write.sibling(w.value);
+      };
+      for (const w of before) run(w);
+      const expected = object()?.copyState() ?? new KeyState();
+      const changes: UndoRecord[] = [];
+      const latest = noted(() => [...since, { op: 'incr', by: 1 } as const].forEach(run));
+      for (let c = latest; c !== null; c = c.next) changes.push(c);
+      if (isDeleted) {
+        const to = keys.clock.next();
+        const covers = expected.context.clone();
+        const event = { actor: OTHER, from: to - 1, to, covers, coversGone: [], removes: [], adds: [] };
+        keys.incoming.replay(db, 'k', event);
+        expected.apply(event);
+      }
+      expected.context = object()!.context().clone();
+      assert.ok(erase(keys, changes));
+      assert.equal(fingerprint(object()!.toState()), fingerprint(expected));
+      await time.until(store.journal.flush(), 1000);
+      const next = await setUp(false, engine.leave(new MemoryEngine()));
+      await next.time.until(next.store.residency.load([{ db: next.db, key: 'k', slot: SLOT }]), 1000);
+      assert.equal(fingerprint(next.object()!.toState()), fingerprint(expected));
+    }),
+    { numRuns: runs(600) },
+  );
+});
+
+test('a key whose write was erased is still there after two starts without a fold', async () => {
+  let node = await setUp();
+  node.write.set('kept');
+  assert.ok(erase(node.keys, [node.noted(() => node.write.set('erased'))!]));
+  for (let start = 0; start < 2; start++) {
+    await node.time.until(node.store.journal.flush(), 1000);
+    node = await nodeOn(node.engine.leave(new Disk()));
+    assert.equal(node.text(), 'kept');
+  }
+});
+
+/** A disk that can keep folded batches, as if the fold were interrupted, and can lose what was not fsynced. */
+class Disk extends MemoryEngine {
+  keepsBatches = false;
+  appended = 0;
+  synced = 0;
+  /** A start finds no batch after this one. */
+  lastKept = Number.POSITIVE_INFINITY;
+
+  override append(seq: number, bytes: Buffer, length: number) {
+    this.appended = seq;
+    return super.append(seq, bytes, length);
+  }
+
+  override async syncJournal() {
+    this.synced = this.appended;
+  }
+
+  override async dropJournal(upTo: number) {
+    if (!this.keepsBatches) await super.dropJournal(upTo);
+  }
+
+  override readJournal(each: Parameters<MemoryEngine['readJournal']>[0]) {
+    return super.readJournal(async (row) => (row.seq <= this.lastKept ? each(row) : undefined));
+  }
+}
+
+type Node = Awaited<ReturnType<typeof setUp>>;
+
+async function nodeOn(disk: Disk, seed = 7): Promise<Node> {
+  const node = await setUp(false, disk, seed);
+  node.keys.made = new MadeRecords();
+  await node.time.until(node.store.residency.load([{ db: node.db, key: 'k', slot: SLOT }]), 1000);
+  return node;
+}
+
+const stateOf = (node: Node) => node.object()?.copyState() ?? new KeyState();
+
+/** A write to a list, a hash or a part of a string, chosen by a number. */
+function writeTo({ keys, db }: Node, type: number, n: number, value = String(n)): void {
+  if (type === STRING) {
+    keys.strings.patch(db, keys.object(db, 'k', SLOT), 'k', SLOT, 500 * n, value);
+    return;
+  }
+  const change = new Changing(keys, db, Argv.from(['k', value]), 0, type);
+  const field = hashField(String(n >> 2));
+  if (type === LIST) {
+    if (n & 2 && change.size > 0) change.pop(n % 2 === 0);
+    else change.push(1, n % 2 === 0);
+  } else if (n % 4 === 0) change.put(field, value);
+  else if (n % 4 === 1) change.remove(field);
+  else if (n % 4 === 2) change.increment(field, '2', String((Number(change.get(field)?.data) || 0) + 2));
+  else if (change.get(field) !== null) change.expire(field, 1e13 + n);
+  change.done();
+}
+
+/** Makes the key large, or larger. */
+function fill(node: Node, type: number): void {
+  for (let i = 0; i < 12; i++) writeTo(node, type, 4 * (i + 1), 'x'.repeat(2000));
+}
+
+const MOVES = {
+  noted: 12,
+  decided: 2,
+  unnoted: 1,
+  erase: 4,
+  drop: 6,
+  theirs: 4,
+  lostTheirs: 1,
+  toPeer: 3,
+  fromPeer: 2,
+  del: 1,
+  fill: 1,
+  wipe: 1,
+  hold: 2,
+  store: 2,
+  fold: 2,
+  halfFold: 4,
+  restart: 1,
+};
+const moves = fc.array(
+  fc.tuple(
+    fc.oneof(...Object.entries(MOVES).map(([name, weight]) => ({ weight, arbitrary: fc.constant(name) }))),
+    fc.nat(11),
+  ),
+  { maxLength: 40, size: 'max' },
+);
+
+test('a start finds a large key as it was, whatever has been erased or dropped and whatever its rows hold', async () => {
+  let erasures = 0;
+  await fc.assert(
+    fc.asyncProperty(fc.constantFrom(LIST, HASH, STRING), moves, async (type, script) => {
+      let disk = new Disk();
+      let node = await nodeOn(disk);
+      const peer = await nodeOn(new Disk(), 8);
+      let open: UndoRecord[] = [];
+      let release = () => {};
+      const store = async () => {
+        release();
+        await node.time.until(node.store.journal.flush(), 1000);
+      };
+      const decide = () => {
+        for (const c of open.splice(0)) node.keys.undoLog.forgetOne(c);
+      };
+      const note = (work: () => void) => {
+        const change = node.noted(work);
+        if (change !== null) open.unshift(change);
+      };
+      const restarted = async (lastKept: number) => {
+        const next = Object.assign(disk.leave(new Disk()), { lastKept });
+        return { next, started: await nodeOn(next) };
+      };
+      fill(node, type);
+      for (const [move, n] of [...script, ['restart', 0] as const]) {
+        const { keys, db, store: own } = node;
+        if (move === 'noted') note(() => writeTo(node, type, n));
+        else if (move === 'del') note(node.write.del);
+        else if (move === 'decided') decide();
+        else if (move === 'unnoted')
+          keys.writer.commit(db, keys.ensure(db, 'k', SLOT), { removes: [...stateOf(node).entries()].slice(2, 3) });
+        else if (move === 'fill') {
+          decide();
+          fill(node, type);
+        } else if (move === 'erase' || move === 'drop') {
+          const back = open.findIndex((c) => c.isElsewhere);
+          const changes = open.splice(0, Math.min(1 + (n % 3), back < 0 ? open.length : back));
+          if (changes.length === 0) continue;
+          // a write that the peer has is never erased
+          const drops = move === 'drop' || changes.some((c) => stateOf(peer).context.has(keys.actor, c.to));
+          const at = own.journal.w.pos;
+          for (const c of changes) c.undone = true;
+          if (erase(keys, changes, drops))
+            if (readRecord(new ByteReader(own.journal.w.buf, at))!.kind === 'erasure') erasures++;
+          for (const c of changes) keys.undoLog.forgetOne(c);
+        } else if (move === 'theirs' || move === 'lostTheirs') {
+          const { w } = peer.keys.journal;
+          const at = w.pos;
+          peer.hlc.observe(node.hlc.current());
+          writeTo(peer, type, n);
+          if (move === 'theirs' && w.pos > at) applyRecord(keys, w.buf, at, w.pos, 0, false);
+        } else if (move === 'toPeer') {
+          const byEvents = stateOf(peer);
+          const missed = node.object()?.state?.missedBy(byEvents.context) ?? null;
+          peer.keys.incoming.joinState(peer.db, 'k', SLOT, stateOf(node), true);
+          // the events that the key remembers lead to the same
+          if (missed === null || keys.writer.lastUnnoted > 0 || db.floor > 0) continue;
+          for (let event = missed.next(); event !== null; event = missed.next()) byEvents.apply(event);
+          assert.equal(fingerprint(byEvents), fingerprint(stateOf(peer)));
+        } else if (move === 'fromPeer') keys.incoming.joinState(db, 'k', SLOT, stateOf(peer), true);
+        else if (move === 'wipe') {
+          decide();
+          if (n % 2 === 0) keys.incoming.forget(db, keys.ensure(db, 'k', SLOT));
+          else keys.whole.flush(db);
+          fill(node, type);
+        } else if (move === 'hold') {
+          // the batch waits for a drop, so the records from now on are stored twice
+          await store();
+          recordFlush(own.journal.w, 0, 0);
+          own.journal.whenDecided = () => {
+            own.journal.whenDecided = () => null;
+            return new Promise((resolve) => (release = () => resolve(true)));
+          };
+          void own.journal.flush();
+        } else if (move === 'store') await store();
+        else if (move === 'fold' || move === 'halfFold') {
+          await store();
+          disk.keepsBatches = move === 'halfFold';
+          await node.time.until(own.fold.drain(), 1000);
+          // after a power cut the rows must not be ahead of a journal with an erasure
+          if (own.journal.hasErasure) {
+            const { started } = await restarted(Math.max(disk.synced, disk.appended - 1 - (n % 3)));
+            assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
+          }
+        } else {
+          await store();
+          const { next, started } = await restarted(Number.POSITIVE_INFINITY);
+          assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
+          next.appended = disk.appended;
+          [disk, node, open] = [next, started, []];
+        }
+      }
+    }),
+    { numRuns: runs(600) },
+  );
+  assert.ok(erasures > 0);
+});
+
+test('if the journal has lost its end, nothing that was popped after an erasure is there for good', async () => {
+  const disk = Object.assign(new Disk(), { keepsBatches: true });
+  const node = await nodeOn(disk);
+  fill(node, LIST);
+  assert.ok(erase(node.keys, [node.noted(() => writeTo(node, LIST, 2))!]));
+  await node.time.until(node.store.journal.flush(), 1000);
+  const lastKept = disk.appended;
+  for (const n of [2, 2, 1]) writeTo(node, LIST, n);
+  await node.time.until(node.store.fold.drain(), 1000);
+  const started = await nodeOn(Object.assign(disk.leave(new Disk()), { lastKept }));
+  started.keys.incoming.joinState(started.db, 'k', SLOT, stateOf(node), true);
+  assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
+});
+
+test('to erase or drop a pop of a long list costs about what the pop costs, here and at a replica', async () => {
+  const node = await setUp();
+  const { keys, db } = node;
+  const list = new Changing(keys, db, Argv.from(['k', ...Array.from({ length: 1e6 }, (_, i) => String(i))]), 0, LIST);
+  list.push(1, false);
+  list.done();
+  keys.made = new MadeRecords();
+  for (let i = 0; i < 50_000; i++) writeTo(node, LIST, 1);
+  for (const drops of [false, true]) {
+    const replica = stateOf(node);
+    const changes = [node.noted(() => writeTo(node, LIST, 2))!];
+    const at = keys.journal.w.pos;
+    assert.ok(erase(keys, changes, drops));
+    assert.ok(keys.journal.w.pos - at < 200);
+    keys.undoLog.forget(changes[0]);
+    const missed = node.object()!.state!.missedBy(replica.context)!;
+    assert.ok(missed.bytesLeft < 50);
+    for (let event = missed.next(); event !== null; event = missed.next()) replica.apply(event);
+    assert.ok(replica.context.equals(node.object()!.context()));
+    assert.equal(replica.checksum(), node.object()!.state!.checksum());
+  }
+  const began = process.cpuUsage();
+  for (let i = 0; i < 500; i++) {
+    const change = node.noted(() => writeTo(node, LIST, 2))!;
+    assert.ok(erase(keys, [change], i % 2 === 0));
+    keys.undoLog.forget(change);
+  }
+  assert.ok(process.cpuUsage(began).user < 1_000_000, 'what it takes grows with the list');
+  assert.equal(node.object()!.state!.itemsOf(LIST)!.size, 1_050_000);
+});
+
+test('a write is not erased from under a later one', async () => {
+  const { keys, write, noted, text } = await setUp();
+  const first = noted(() => write.incr(1))!;
+  const second = noted(() => write.incr(2))!;
+  assert.equal(erase(keys, [first]), false);
+  keys.undoLog.forget(second);
+  assert.equal(erase(keys, [first]), false);
+  assert.equal(text(), '3');
+});
+
+test('a replica that has missed an increment and gets its undo counts the run once', async () => {
+  const [coordinator, replica] = [await setUp(), await setUp()];
+  const { keys, db } = replica;
+  coordinator.write.incr(400);
+  keys.incoming.joinState(db, 'k', SLOT, coordinator.object()!.copyState(), true);
+  const other = { actor: OTHER, from: 1, to: 2, covers: null, coversGone: [], removes: [] };
+  keys.incoming.replay(db, 'k', { ...other, adds: [{ field: runField(OTHER, 2), data: '', num: 20, aux: '' }] });
+  const missed = coordinator.noted(() => coordinator.write.incr(1));
+  const { w } = coordinator.keys.journal;
+  const at = w.pos;
+  coordinator.undo(missed);
+  applyRecord(keys, w.buf, at, w.pos, 0, false);
+  assert.equal(replica.text(), '420');
+});

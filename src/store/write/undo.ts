@@ -1,0 +1,188 @@
+/**
+ * Undoes events of this node by making new events: for a write that replicas have refused, or a handler
+ * that failed halfway. `store/memory/undo-log` has the notes.
+ */
+
+import { runField, subtractDecimals, sumPayload, sumText } from '../../crdt/core/counter.ts';
+import { registerName } from '../../crdt/core/key-deadline.ts';
+import { DEADLINE, INCREMENT, RECORD, REGISTER } from '../../crdt/core/kinds.ts';
+import { type Addition, Entry, type EntryRef } from '../../crdt/core/state.ts';
+import { isVoid } from '../../crdt/flush-floor.ts';
+import type { Database, Keyspace } from '../memory/keyspace.ts';
+import type { StoredKey } from '../memory/stored-key.ts';
+import { type MakerOf, makers, type UndoRecord } from '../memory/undo-log.ts';
+import { undoItemIncrement } from './collections.ts';
+
+export class Undo {
+  private readonly keys: Keyspace;
+
+  constructor(keys: Keyspace) {
+    this.keys = keys;
+  }
+
+  /**
+   * Undoes what one event of this node did to a key. What it added is removed. What it removed is restored, unless
+   * somebody else has removed it as well. The key must be in memory.
+   * @param makerOf finds the change that added an entry, if the caller has it already
+   * @returns false if others have removed what the event added
+   */
+  change(change: UndoRecord, makerOf?: MakerOf): boolean {
+    const { keys } = this;
+    const db = keys.databases[change.o.db];
+    const o = keys.ensure(db, change.o.key, change.o.slot);
+    change.undone = true;
+    if (change.run !== 0) return this.undoIncrement(db, o, change);
+    if (change.item !== null && undoItemIncrement(keys, db, o, change, change.item)) return true;
+    const me = keys.actor;
+    const s = o.toState();
+    const removes: EntryRef[] = [];
+    for (const field of change.fields)
+      for (let e = s.get(field); e !== null; e = e.next)
+        if (change.made(e, me)) removes.push({ field, actor: e.actor, hlc: e.hlc });
+    // nothing is restored below a value that is newer
+    const isCovered = (e: Entry) => {
+      if (e.field === REGISTER || e.field.charAt(0) === INCREMENT) return false;
+      for (let x = s.get(e.field); x !== null; x = x.next)
+        if (x.actor === me && x.hlc > change.to && !change.made(x, me)) return true;
+      return false;
+    };
+    const back = change.release(me, makerOf).filter((e) => !isCovered(e) && !isVoid(e.field, e.hlc, db.floor));
+    if (removes.length > 0 || back.length > 0) this.restore(db, o, removes, back, makerOf);
+    return removes.length > 0 || change.fields.length === 0;
+  }
+
+  /** Runs a command, or a part of a transaction or script. If it throws, what it has written is undone. */
+  allOrNothing(run: () => void): void {
+    const { undoLog } = this.keys;
+    const wasOn = undoLog.isOn;
+    const earlier = undoLog.take();
+    undoLog.begin();
+    try {
+      run();
+    } catch (error) {
+      this.takeBack();
+      throw error;
+    } finally {
+      if (wasOn) undoLog.resume(earlier);
+      else undoLog.forget(undoLog.take());
+    }
+  }
+
+  /** Undoes the noted changes of the present command, which has failed halfway. */
+  takeBack(): void {
+    const { keys } = this;
+    const changes = keys.undoLog.take();
+    keys.undoLog.doom(changes);
+    // a script may have done a million things to one key: the changes are forgotten at once, and the makers of entries
+    // are found once
+    const known = new Map<StoredKey, MakerOf>();
+    for (let c = changes; c !== null; c = c.next) {
+      const change = c;
+      this.change(c, (e) => {
+        if (e.actor !== keys.actor) return null;
+        // a packed key may have become an object
+        const { o } = change;
+        // only when it is needed, but then at once, because the chain is about to be taken apart
+        if (!known.has(o)) known.set(o, makers(o.changes, keys.actor));
+        return known.get(o)!(e);
+      });
+      keys.undoLog.forgetOne(c);
+    }
+  }
+
+  /**
+   * Removes entries and restores others. Restored ones get new stamps, so two versions of one field need two events.
+   */
+  private restore(
+    db: Database,
+    o: StoredKey,
+    removes: EntryRef[],
+    back: Entry[],
+    // whoever added an entry must find it under its new stamp
+    makerOf = makers(o.changes, this.keys.actor),
+  ): void {
+    const { keys } = this;
+    const me = keys.actor;
+    // maps the old names of registers to their new ones, as deadlines refer to them
+    const names = new Map<string, string>();
+    // whose the restored deadlines are, since `makerOf` only knows their old stamps
+    const dated = new Map<number, UndoRecord | null>();
+    let rest = back.sort((a, b) => a.hlc - b.hlc);
+    do {
+      const to = keys.clock.next();
+      const fields = new Set<string>();
+      const now: Entry[] = [];
+      const later: Entry[] = [];
+      for (const e of rest) {
+        if (fields.has(e.field)) later.push(e);
+        else now.push(e);
+        fields.add(e.field);
+      }
+      rest = later;
+      const adds: Addition[] = [];
+      for (const e of now) {
+        if (e.field === REGISTER) names.set(registerName(e), registerName({ ...e, actor: me, hlc: to }));
+        adds.push({ field: e.field, data: e.data, num: e.num, aux: e.aux });
+        const maker = makerOf(e);
+        maker?.returns({ field: e.field, actor: me, hlc: to });
+        if (e.field === DEADLINE) dated.set(to, maker);
+      }
+      const last = rest.length === 0;
+      if (last && names.size > 0) {
+        for (const a of adds) if (a.field === DEADLINE) a.aux = names.get(a.aux) ?? a.aux;
+        for (let c = o.changes; c !== null; c = c.earlier) {
+          c.isRewritten = true;
+          c.displaced = c.displaced.map((e) => {
+            const aux = e.field === DEADLINE ? names.get(e.aux) : undefined;
+            return aux === undefined ? e : new Entry(e.field, e.actor, e.hlc, e.data, e.num, aux);
+          });
+        }
+        for (let e = o.state?.get(DEADLINE) ?? null; e !== null; e = e.next) {
+          const aux = names.get(e.aux);
+          if (aux === undefined) continue;
+          removes.push({ field: DEADLINE, actor: e.actor, hlc: e.hlc });
+          adds.push({ field: DEADLINE, data: '', num: e.num, aux });
+          const maker = (e.actor === me ? dated.get(e.hlc) : null) ?? makerOf(e);
+          maker?.returns({ field: DEADLINE, actor: me, hlc: to });
+        }
+      }
+      keys.writer.commit(db, o, { removes: last ? removes : [], adds }, to);
+    } while (rest.length > 0);
+  }
+
+  /** Subtracts the increment, because its run may have continued. */
+  private undoIncrement(db: Database, o: StoredKey, change: UndoRecord): boolean {
+    const { keys } = this;
+    const me = keys.actor;
+    const field = runField(me, change.run);
+    const by = String(change.by);
+    const s = o.toState();
+    const run = s.get(field);
+    if (run === null) {
+      // removed with the whole key, and must not be restored with it
+      for (let c = change.later; c !== null; c = c.later) {
+        c.isRewritten = true;
+        c.displaced = c.displaced.flatMap((e) => {
+          if (e.field !== field) return [e];
+          const sum = subtractDecimals(sumText(e), by);
+          if (sum === '0' && change.isLastOfRun()) return [];
+          const payload = sumPayload(sum);
+          return [new Entry(field, e.actor, e.hlc, payload.data, payload.num)];
+        });
+      }
+      return false;
+    }
+    // an overwrite that has seen the increment has already taken it back
+    for (let r = s.get(RECORD + field.slice(1)); r !== null; r = r.next) if (r.num >= change.to) return false;
+    const own = keys.strings.canGoOn(s, run) ? run : keys.strings.ownRun(s);
+    const to = keys.clock.next();
+    const sum = own === null ? subtractDecimals('0', by) : subtractDecimals(sumText(own), by);
+    const removes = own === null ? [] : [{ field: own.field, actor: own.actor, hlc: own.hlc }];
+    const adds =
+      own === run && sum === '0' && change.isLastOfRun()
+        ? []
+        : [{ field: own?.field ?? runField(me, to), ...sumPayload(sum), aux: '' }];
+    keys.writer.commit(db, o, { removes, adds }, to);
+    return true;
+  }
+}
