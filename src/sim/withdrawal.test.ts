@@ -146,3 +146,21 @@ test('a dropped write is not waited for when two members are silent, though its 
     assert.match(String(await call(origin, 'INCR', 'k')), /may have run/);
     assert.ok(cluster.time.monotonic() - began < 700, `${cluster.time.monotonic() - began} ms`);
   }));
+
+for (const seed of [1, 2, 3])
+  test(`a coordinator stops while forwarded writes wait for its replicas, and each counts once (seed ${seed})`, () =>
+    play({ seed }, async (cluster, [first, second], call) => {
+      const { network, time } = cluster;
+      network.faults = { ...network.faults, delay: { kind: 'exponential', min: 1, mean: 3 } };
+      const replies: unknown[] = [];
+      const increments = Array.from({ length: 100 }, async (_, i) => {
+        await time.sleep(i);
+        replies.push(await call(second, 'INCR', 'k'));
+      });
+      await time.sleep(40);
+      await cluster.stop(first);
+      await Promise.all(increments);
+      await cluster.start(first);
+      assert.equal(new Set(replies.filter((reply) => typeof reply === 'number')).size, 100);
+      assert.equal(await call(first, 'INCR', 'k'), 101);
+    }));
