@@ -6,7 +6,7 @@ import { after, type TestContext, test } from 'node:test';
 import { Redis } from 'ioredis';
 import { ToolConnection } from '../src/cli/client/connection.ts';
 import { takeFiles } from '../src/cli/migrate/aof-reader.ts';
-import { Taker } from '../src/cli/migrate/target-writer.ts';
+import { TargetWriter } from '../src/cli/migrate/target-writer.ts';
 import { filesIn } from '../src/cli/redis-files/manifest.ts';
 import { start as embed } from '../src/index.ts';
 import { crc64 } from '../src/rdb/encoding.ts';
@@ -69,12 +69,12 @@ async function importer(t: TestContext) {
     const names = Object.keys(files);
     const node = await ToolConnection.open(server.host, server.port, undefined, 0, true);
     const said: string[] = [];
-    const taker = new Taker(node, false, null, (line) => said.push(line));
+    const targetWriter = new TargetWriter(node, false, null, (line) => said.push(line));
     const take = async () =>
-      takeFiles(filesIn(path.join(directoryWith(files), names.length > 1 ? '' : names[0])), taker);
+      takeFiles(filesIn(path.join(directoryWith(files), names.length > 1 ? '' : names[0])), targetWriter);
     const error = await take().catch((e: Error) => e.message);
     node.close();
-    return { error, failed: taker.failed, said: said.join('\n'), keys: (await redis.keys('*')).sort().join() };
+    return { error, failed: targetWriter.failed, said: said.join('\n'), keys: (await redis.keys('*')).sort().join() };
   };
 }
 

@@ -8,7 +8,7 @@ import RedisParser from 'redis-parser';
 import { GrammeError } from './base/errors.ts';
 import { latin1, type Reply } from './cli/client/connection.ts';
 import { takeFiles } from './cli/migrate/aof-reader.ts';
-import { Taker } from './cli/migrate/target-writer.ts';
+import { TargetWriter } from './cli/migrate/target-writer.ts';
 import { isSnapshotLater } from './cli/redis-files/latest-files.ts';
 import { filesIn, MANIFEST } from './cli/redis-files/manifest.ts';
 import { isAbsent } from './config/absent-commands.ts';
@@ -85,18 +85,21 @@ async function clear(server: GrammeServer): Promise<void> {
   await own.call('FUNCTION', 'FLUSH');
 }
 
-async function take(server: GrammeServer, left: Left): Promise<Taker> {
+async function take(server: GrammeServer, left: Left): Promise<TargetWriter> {
   const { config, log, dispatch } = server;
   const files = chosenIn(left, config);
   log.info({ files }, 'Redis has left data here, and this server has none: taking it over');
   for (const other of namesIn(left).filter((name) => name !== files))
     log.warn({}, `${other} is not read: Redis loads only one kind of files, and appendonly says which`);
-  const taker = new Taker(new OwnCommands(server), true, null, (line) => log.warn({}, line));
+  const targetWriter = new TargetWriter(new OwnCommands(server), true, null, (line) => log.warn({}, line));
   // of an earlier start, which was interrupted
   await clear(server);
-  const timer = setInterval(() => log.info({ keys: taker.keys, changes: taker.changes }, 'taking over'), TELL_MS);
+  const timer = setInterval(
+    () => log.info({ keys: targetWriter.keys, changes: targetWriter.changes }, 'taking over'),
+    TELL_MS,
+  );
   try {
-    await takeFiles(files === left.snapshot ? [{ file: files, isSnapshot: true }] : filesIn(files), taker, {
+    await takeFiles(files === left.snapshot ? [{ file: files, isSnapshot: true }] : filesIn(files), targetWriter, {
       mayBeCut: config.bool('aof-load-truncated'),
       // Redis writes some commands as clients have named them, and others by their usual names
       usualName: (name) => dispatch.table.names?.usualOf(name.toLowerCase()) ?? name,
@@ -104,7 +107,7 @@ async function take(server: GrammeServer, left: Left): Promise<Taker> {
   } finally {
     clearInterval(timer);
   }
-  return taker;
+  return targetWriter;
 }
 
 /** @param left what `leftByRedis` has found */
@@ -119,7 +122,7 @@ export async function takeOver(server: GrammeServer, left: Left | null): Promise
     );
     return;
   }
-  const taker = await take(server, left).catch(async (error: Error) => {
+  const targetWriter = await take(server, left).catch(async (error: Error) => {
     // if the files are moved away, the next start must not serve a part of them
     await clear(server).catch(() => {});
     throw new GrammeError('DATA_DIR', `the data of Redis can't be taken over: ${error.message}`);
@@ -129,11 +132,11 @@ export async function takeOver(server: GrammeServer, left: Left | null): Promise
   const directory = path.resolve(config.get('dir'));
   fs.rmSync(path.join(directory, UNFINISHED));
   await syncDirectory(directory);
-  tellEnd(log, taker);
+  tellEnd(log, targetWriter);
 }
 
-function tellEnd(log: Log, taker: Taker): void {
-  const { keys, changes, failed } = taker;
+function tellEnd(log: Log, targetWriter: TargetWriter): void {
+  const { keys, changes, failed } = targetWriter;
   const facts = { keys, changes, failed };
   if (failed > 0) log.warn(facts, 'not everything could be taken over; the files are as they were');
   else log.info(facts, 'everything has been taken over; the files are as they were, and can go');

@@ -55,7 +55,7 @@ export class Target {
   private longestMs = 0;
   private sampledAt = Date.now();
 
-  private constructor(parts: {
+  private constructor(deps: {
     name: string;
     ports: number[];
     processes: Process[];
@@ -63,13 +63,13 @@ export class Target {
     rate: number;
     end: () => Promise<unknown>;
   }) {
-    this.name = parts.name;
-    this.processes = parts.processes;
-    this.members = parts.members ?? [];
-    this.end = parts.end;
-    this.admin = new Redis(parts.ports[0], { maxRetriesPerRequest: null });
+    this.name = deps.name;
+    this.processes = deps.processes;
+    this.members = deps.members ?? [];
+    this.end = deps.end;
+    this.admin = new Redis(deps.ports[0], { maxRetriesPerRequest: null });
     this.admin.on('error', () => {});
-    this.load = new Load(parts.ports, parts.rate);
+    this.load = new Load(deps.ports, deps.rate);
   }
 
   static async redis(rate: number): Promise<Target> {

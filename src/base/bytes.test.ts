@@ -55,8 +55,8 @@ test('everything written is read back, from any buffer size and any offset', () 
         const w = new ByteWriter(capacity);
         w.rawStr(before);
         for (const i of items) write(w, i);
-        assert.equal(w.latin1(), w.take().latin1Slice());
-        const r = new ByteReader(Buffer.concat([w.take(), Buffer.from('behind')]), before.length, w.pos);
+        assert.equal(w.latin1(), w.toBuffer().latin1Slice());
+        const r = new ByteReader(Buffer.concat([w.toBuffer(), Buffer.from('behind')]), before.length, w.pos);
         for (const i of items) assert.ok(Object.is(read(r, i), i.value), `${i.kind} ${i.value}`);
         assert.ok(r.done);
         assert.throws(() => r.u8(), TruncatedError);
@@ -70,7 +70,7 @@ test('one value cut anywhere throws, and never reads past its end', () => {
     fc.property(item, (i) => {
       const w = new ByteWriter();
       write(w, i);
-      const whole = w.take();
+      const whole = w.toBuffer();
       for (let cut = 0; cut < whole.length; cut++) {
         // the bytes are there, beyond the reader's end
         assert.throws(() => read(new ByteReader(whole, 0, cut), i), TruncatedError, `${i.kind} cut at ${cut}`);
@@ -117,7 +117,7 @@ test('numbers beyond 53 bits are refused', () => {
 test('a length that claims more than there is allocates nothing', () => {
   const w = new ByteWriter();
   w.varint(2 ** 40);
-  assert.throws(() => new ByteReader(w.take()).str(), TruncatedError);
+  assert.throws(() => new ByteReader(w.toBuffer()).str(), TruncatedError);
 });
 
 test('a writer that is reset starts over', () => {
@@ -125,7 +125,7 @@ test('a writer that is reset starts over', () => {
   w.str('something longer');
   w.reset();
   w.u8(7);
-  assert.deepEqual([...w.take()], [7]);
+  assert.deepEqual([...w.toBuffer()], [7]);
 });
 
 test('a text of any length has one character for each byte', () => {

@@ -295,7 +295,7 @@ export class ByteWriter {
   }
 
   /** A copy of what was written. */
-  take(): Buffer {
+  toBuffer(): Buffer {
     return Buffer.from(this.buf.subarray(0, this.pos));
   }
 

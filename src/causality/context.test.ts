@@ -55,13 +55,13 @@ test('join is union, covers is inclusion, equal sets are equal contexts with equ
       assert.equal(a.context.covers(b.context), included);
       const w = new ByteWriter();
       both.encode(w);
-      const first = w.take();
+      const first = w.toBuffer();
       assert.ok(Context.decode(new ByteReader(first)).equals(both));
       const other = b.context.clone();
       other.join(a.context);
       w.reset();
       other.encode(w);
-      assert.deepEqual(w.take(), first);
+      assert.deepEqual(w.toBuffer(), first);
     }),
   );
 });

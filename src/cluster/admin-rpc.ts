@@ -10,7 +10,7 @@ import type { Store } from '../store/store.ts';
 import type { Peer, Peers } from './bus/peers.ts';
 import { ASK_HOLDING, ASK_LEAVE, type Rpc } from './bus/rpc.ts';
 import type { Membership } from './membership/membership.ts';
-import type { Hints } from './repair/hinted-handoff.ts';
+import type { HintedHandoff } from './repair/hinted-handoff.ts';
 
 /** How long a node has to answer, in ms. */
 const ASK_MS = 1000;
@@ -33,24 +33,24 @@ export interface Holding {
   hintedFor: string[];
 }
 
-export class Operator {
-  private readonly parts: OperatorParts;
+export class AdminRpc {
+  private readonly deps: AdminRpcDeps;
 
-  constructor(parts: OperatorParts) {
-    this.parts = parts;
-    parts.rpc.on(ASK_HOLDING, (_, r, w) => this.answerHolding(r, w));
-    parts.rpc.on(ASK_LEAVE, () => parts.membership.leave());
+  constructor(deps: AdminRpcDeps) {
+    this.deps = deps;
+    deps.rpc.on(ASK_HOLDING, (_, r, w) => this.answerHolding(r, w));
+    deps.rpc.on(ASK_LEAVE, () => deps.membership.leave());
   }
 
   /** What this node holds of a key. */
   async holding(place: KeyPlace): Promise<Holding> {
-    const { store, hints } = this.parts;
+    const { store, hints } = this.deps;
     return holdingOf(store, place, hints.ownersOf(place.db.index, place.key));
   }
 
   /** What a peer holds of a key; rejects if it does not answer. */
   async ask(peer: Peer, place: KeyPlace): Promise<Holding> {
-    const r = await this.parts.rpc.call(
+    const r = await this.deps.rpc.call(
       peer,
       ASK_HOLDING,
       (w) => {
@@ -63,7 +63,7 @@ export class Operator {
   }
 
   private async answerHolding(r: ByteReader, w: ByteWriter): Promise<void> {
-    const { store } = this.parts;
+    const { store } = this.deps;
     const db = store.keys.databases[r.u8()];
     if (db === undefined) throw new Error('no such database');
     encodeHolding(w, await this.holding(store.placeOf(db, r.str())));
@@ -71,12 +71,12 @@ export class Operator {
 
   /** Asks another node to leave; rejects if it does not answer. */
   async askToLeave(peer: Peer): Promise<void> {
-    await this.parts.rpc.call(peer, ASK_LEAVE, () => {}, ASK_MS);
+    await this.deps.rpc.call(peer, ASK_LEAVE, () => {}, ASK_MS);
   }
 
   /** The peer with this id, or with an id that begins with it; null if there is none or more than one. */
   find(prefix: string): Peer | null {
-    const { peers, membership } = this.parts;
+    const { peers, membership } = this.deps;
     const ids = new Set([...peers.byId.keys(), ...membership.known().map((k) => k.id), ...membership.ring.members]);
     ids.delete(peers.self);
     const found = [...ids].filter((id) => prefix !== '' && id.startsWith(prefix));
@@ -88,7 +88,7 @@ export class Operator {
 export async function holdingOf(store: Store, place: KeyPlace, hintedFor: string[]): Promise<Holding> {
   const { keys } = store;
   const { db, key, slot } = place;
-  while (!keys.isResident(db, key, slot)) await store.residency.load([place]);
+  while (!keys.isResident(db, key, slot)) await store.keyCache.load([place]);
   const o = keys.shard(db, slot).peek(key) ?? null;
   if (o === null)
     return {
@@ -145,10 +145,10 @@ export function decodeHolding(r: ByteReader): Holding {
   };
 }
 
-export interface OperatorParts {
+export interface AdminRpcDeps {
   store: Store;
   peers: Peers;
   rpc: Rpc;
   membership: Membership;
-  hints: Hints;
+  hints: HintedHandoff;
 }

@@ -9,13 +9,13 @@ import { TcpTransport } from '../platform/net/tcp.ts';
 import { PassingTime, systemHost, systemRandom } from '../platform/os/system.ts';
 import type { Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
-import { NodeTime } from '../ports/pausable-time.ts';
+import { PausableTime } from '../ports/pausable-time.ts';
 import { ready, type Serving, serve } from '../serve.ts';
 import type { GrammeServer } from '../server/server.ts';
 import { NodeTransport } from './node-transport.ts';
 
 /** The same engine for one process: once the process is dead its calls have no effect, and are never answered. */
-function engineFor(time: NodeTime, engine: Engine): Engine {
+function engineFor(time: PausableTime, engine: Engine): Engine {
   return new Proxy(engine, {
     get(target, name) {
       const member: unknown = Reflect.get(target, name);
@@ -29,7 +29,7 @@ export class HostedNode {
   readonly transport: NodeTransport;
   private serving: Serving | null = null;
   private readonly base = new PassingTime();
-  private readonly time = new NodeTime(this.base);
+  private readonly time = new PausableTime(this.base);
 
   constructor() {
     this.transport = new NodeTransport(new TcpTransport(), this.time);

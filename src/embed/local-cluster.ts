@@ -178,9 +178,9 @@ export class LocalCluster implements RunningCluster {
   private unsettled(): string | null {
     const up = this.places.filter((p) => p.state === 'up');
     for (const a of up) {
-      const { starting, peers, ring } = a.cluster;
+      const { startupGate, peers, ring } = a.cluster;
       const name = `node ${this.places.indexOf(a)}`;
-      if (starting.isOn || !ring.isMember(a.id)) return `${name} is starting`;
+      if (startupGate.isOn || !ring.isMember(a.id)) return `${name} is starting`;
       if (ring.moving().length > 0) return `${name} sees ${ring.moving().length} partitions moving`;
       for (const b of this.places) {
         if (b === a) continue;

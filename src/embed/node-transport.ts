@@ -3,7 +3,7 @@
  * a process of its own.
  */
 
-import type { NodeTime } from '../ports/pausable-time.ts';
+import type { PausableTime } from '../ports/pausable-time.ts';
 import {
   type Connection,
   type ConnectionHandler,
@@ -58,13 +58,13 @@ class NodeConnection implements Connection {
 
 export class NodeTransport implements Transport {
   private readonly base: Transport;
-  private readonly time: NodeTime;
+  private readonly time: PausableTime;
   private readonly connections = new Set<NodeConnection>();
   private readonly listeners = new Set<Listener>();
   /** Ports that are reserved until the node listens there. */
   private readonly reserved = new Map<number, Listener>();
 
-  constructor(base: Transport, time: NodeTime) {
+  constructor(base: Transport, time: PausableTime) {
     this.base = base;
     this.time = time;
   }

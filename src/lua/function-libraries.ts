@@ -25,7 +25,7 @@ export interface Registered extends Omit<ScriptFunction, 'script'> {
   readonly number: number;
 }
 
-export class Libraries {
+export class FunctionLibraries {
   private readonly m: Machine;
   private readonly replies: Replies;
   private readonly nextNumber: () => number;

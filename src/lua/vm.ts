@@ -22,7 +22,7 @@ import { ReplyWriter } from '../resp/reply.ts';
 import { bitLibrary } from './bit.ts';
 import { Cjson } from './cjson.ts';
 import { cmsgpackLibrary } from './cmsgpack.ts';
-import { Libraries, type Registered } from './function-libraries.ts';
+import { FunctionLibraries, type Registered } from './function-libraries.ts';
 import { BOOLEAN, type HostFunction, LUA_ERROR, Machine, NIL, REGISTRY, STRING, Stuck, TABLE } from './machine.ts';
 import { KEPT_BYTES, Output } from './output.ts';
 import { REDIS_CONSTANTS, RedisApi, VALKEY_NAME } from './redis-api.ts';
@@ -53,7 +53,7 @@ class Place {
   readonly random = new Random();
   readonly cjson: Cjson;
   readonly sandbox: Sandbox;
-  readonly libraries: Libraries;
+  readonly libraries: FunctionLibraries;
   private lastNumber = FIRST_SCRIPT;
 
   constructor(clock: Clock, mostBytes: () => number) {
@@ -84,7 +84,7 @@ class Place {
     });
     this.sandbox.lock();
     const unknown = (L: number) => this.sandbox.unknownGlobal(L);
-    this.libraries = new Libraries(m, this.replies, this.api, unknown, () => this.nextNumber());
+    this.libraries = new FunctionLibraries(m, this.replies, this.api, unknown, () => this.nextNumber());
   }
 
   /** A free registry index for a script or a function. */

@@ -280,7 +280,7 @@ export class Exchange {
     w.varint(this.tree.partition);
     while (this.out.length > 0 && w.pos < MAX_EXCHANGE_BYTES) encodeItem(w, this.out.pop()!);
     if (this.out.length === 0) w.buf[1] |= IDLE;
-    return w.take();
+    return w.toBuffer();
   }
 
   private decode(bytes: Buffer): { flags: number; items: Item[] } {

@@ -88,7 +88,7 @@ test('said sums name the buckets that differ, and no others', () => {
       const w = new ByteWriter(16);
       b.writeSums(w);
       w.u8(77);
-      const r = new ByteReader(w.take());
+      const r = new ByteReader(w.toBuffer());
       const differ = a.otherSums(r);
       assert.equal(r.u8(), 77);
       const [sumsA, sumsB] = [a.bucketSums(), b.bucketSums()];

@@ -4,7 +4,7 @@
  */
 import type { Clock, Timer, Timers } from './clock.ts';
 
-export class NodeTime implements Clock, Timers {
+export class PausableTime implements Clock, Timers {
   /** The error of its wall clock, in ms. */
   skewMs: number;
   private readonly base: Clock & Timers;

@@ -392,7 +392,7 @@ function* listOf(pieces: number, next: () => string[], { actor, to: stamp }: Pla
   yield* inSlices(pieces, (from, to) => {
     for (let i = from; i < to; i++) for (const element of next()) list.add(element);
   });
-  const items = list.take();
+  const items = list.toBulk();
   if (items.count === 0) throw new TruncatedError();
   return whole(LIST, items);
 }

@@ -158,7 +158,7 @@ export function readField(r: ByteReader): string {
 export function layoutBytes(layout: Layout): Buffer {
   const w = new ByteWriter(4096);
   encodeLayout(w, layout);
-  return w.take();
+  return w.toBuffer();
 }
 
 export function layoutFromBytes(bytes: Buffer): Layout {

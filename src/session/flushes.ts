@@ -40,7 +40,7 @@ export class Flushes {
 
   join(cluster: Cluster): void {
     this.cluster = cluster;
-    cluster.rpc.on(ASK_FLUSH, (peer, r) => this.takeFloors(peer.id, r, FLUSH_MS));
+    cluster.rpc.on(ASK_FLUSH, (peer, r) => this.onFloors(peer.id, r, FLUSH_MS));
   }
 
   /**
@@ -107,7 +107,7 @@ export class Flushes {
    * Takes floors from another node.
    * @param waitsMs how long the other node waits for this one: what this node has written by then is removed as well
    */
-  takeFloors(from: string, r: ByteReader, waitsMs = 0): Promise<void> {
+  onFloors(from: string, r: ByteReader, waitsMs = 0): Promise<void> {
     const floors: number[] = [];
     for (let n = r.varint(); n > 0; n--) floors[r.u8()] = r.u53();
     const by = (r.done ? '' : r.str()) || `a member, as node ${from.slice(0, 8)} tells`;
@@ -137,15 +137,15 @@ export class Flushes {
 
   /** @param margin this node's own writes go too, up to so far above the floor */
   private async raise(floors: readonly number[], by: string, margin: number): Promise<void> {
-    const { keys, residency } = this.store;
+    const { keys, keyCache } = this.store;
     const flushed: Database[] = [];
     let removed = 0;
     for (const db of keys.databases) {
       const floor = floors[db.index] ?? 0;
       if (db.floor >= floor) continue;
       // what is newer than the floor must be in memory, because all rows go
-      if (db.keys < FEW_KEYS) await residency.loadPartitions(db, 0, db.shards.length);
-      for (let p = 0; p < db.shards.length; p++) if (!db.shards[p].complete) await residency.loadPartition(db, p);
+      if (db.keys < FEW_KEYS) await keyCache.loadPartitions(db, 0, db.shards.length);
+      for (let p = 0; p < db.shards.length; p++) if (!db.shards[p].complete) await keyCache.loadPartition(db, p);
       if (db.floor >= floor) continue;
       removed += db.keys;
       keys.whole.flushBelow(db, floor, margin === 0 ? 0 : floor + margin);

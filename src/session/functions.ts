@@ -81,7 +81,7 @@ export class Functions {
   async open(engine: Pick<Engine, 'getMeta' | 'setMeta'>): Promise<void> {
     this.engine = engine;
     const bytes = await engine.getMeta(META);
-    if (bytes !== null) this.take(new ByteReader(bytes, 0, bytes.length));
+    if (bytes !== null) this.mergeLibraries(new ByteReader(bytes, 0, bytes.length));
   }
 
   find(name: string): ScriptFunction | undefined {
@@ -152,7 +152,7 @@ export class Functions {
   }
 
   /** Takes what is newer. Returns whether anything was. */
-  private take(r: ByteReader, from = ''): boolean {
+  private mergeLibraries(r: ByteReader, from = ''): boolean {
     const news: [string, Entry][] = [];
     for (let n = r.varint(); n > 0; n--) {
       const [name, stamp] = [r.str(), r.u53()];
@@ -187,13 +187,13 @@ export class Functions {
   private async save(): Promise<void> {
     const w = new ByteWriter();
     this.write(w);
-    await this.engine?.setMeta(META, w.take());
+    await this.engine?.setMeta(META, w.toBuffer());
   }
 
   join(cluster: Cluster): void {
     this.cluster = cluster;
     cluster.rpc.on(TELL_FUNCTIONS, async (peer, r) => {
-      if (this.take(r, peer.id)) await this.save();
+      if (this.mergeLibraries(r, peer.id)) await this.save();
     });
   }
 

@@ -78,7 +78,7 @@ class Message {
   }
 }
 
-export interface ChannelParts {
+export interface ChannelsDeps {
   config: Config;
   log: Log;
   timers: Timers;
@@ -99,10 +99,10 @@ export class Channels {
   private readonly changed: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
   private confirmed: Promise<void> | null = null;
   private cluster: Cluster | null = null;
-  private readonly parts: ChannelParts;
+  private readonly deps: ChannelsDeps;
 
-  constructor(parts: ChannelParts) {
-    this.parts = parts;
+  constructor(deps: ChannelsDeps) {
+    this.deps = deps;
   }
 
   // ------------------------------------------------------------------ subscribing
@@ -171,7 +171,7 @@ export class Channels {
 
   private give(clients: ReadonlySet<Client>, kind: Kind, ...words: string[]): void {
     const message = new Message(...words);
-    const { close, config, give, log, now } = this.parts;
+    const { close, config, give, log, now } = this.deps;
     for (const client of clients) {
       const { unanswered } = client.subscriptions!;
       if (unanswered.size > 0 && unanswered.has(`${kind}${words[1]}`)) continue;
@@ -198,7 +198,7 @@ export class Channels {
   all(kind: Kind): Map<string, number> {
     const sum = new Map<string, number>();
     for (const [name, clients] of this.here[kind]) sum.set(name, clients.size);
-    if (this.parts.config.bool('cluster-enabled')) return sum;
+    if (this.deps.config.bool('cluster-enabled')) return sum;
     for (const [peer, counts] of this.there)
       if (this.mayBeThere(peer)) for (const [name, n] of counts[kind]) sum.set(name, (sum.get(name) ?? 0) + n);
     return sum;
@@ -209,7 +209,7 @@ export class Channels {
     if (peer.link !== null) return true;
     const { peers, ring } = this.cluster!;
     if (peer.isGone || !ring.isMember(peer.id)) return false;
-    return this.parts.monotonic() - (peers.detector.heardAt(peer.id) ?? 0) < SILENT_MS;
+    return this.deps.monotonic() - (peers.detector.heardAt(peer.id) ?? 0) < SILENT_MS;
   }
 
   // ------------------------------------------------------------------ other nodes
@@ -238,7 +238,7 @@ export class Channels {
     if (this.cluster === null || this.cluster.isAlone) return null;
     this.changed[kind].add(name);
     this.confirmed ??= new Promise((resolve) => {
-      this.parts.timers.endOfTick(() => {
+      this.deps.timers.endOfTick(() => {
         this.confirmed = null;
         const names = this.changed.map((set) => [...set]);
         for (const set of this.changed) set.clear();

@@ -209,7 +209,7 @@ export class Scripts {
     const { rpc } = cluster;
     rpc.on(TELL_SCRIPT, (_, r) => {
       const loaded = r.u8() === 1;
-      this.take(r.str(), loaded);
+      this.onScript(r.str(), loaded);
     });
     rpc.on(ASK_SCRIPT, (_, r, w) => {
       const known = this.known.get(r.str());
@@ -220,7 +220,7 @@ export class Scripts {
   }
 
   /** Another node knows this script. */
-  private take(text: string, loaded: boolean): void {
+  private onScript(text: string, loaded: boolean): void {
     const source = Buffer.from(text, 'latin1');
     this.put(hash('sha1', source), source, loaded);
   }
@@ -258,7 +258,7 @@ export class Scripts {
       const r = await cluster!.rpc.call(peer, ASK_SCRIPT, (w) => w.str(sha), ANSWER_MS);
       const how = r.u8();
       if (how === 0) throw new Error('it is not known there');
-      this.take(r.str(), how === 2);
+      this.onScript(r.str(), how === 2);
     });
     await Promise.any(asked).catch(() => {});
   }

@@ -13,7 +13,7 @@ import type { Keyspace } from '../store/memory/keyspace.ts';
 import type { Store } from '../store/store.ts';
 import type { AclLog } from './acl-log.ts';
 import type { Client } from './client.ts';
-import type { Coverage } from './cluster-wide/all-keys.ts';
+import type { AllKeys } from './cluster-wide/all-keys.ts';
 import type { Endpoints } from './cluster-wide/endpoints.ts';
 import type { Flushes } from './flushes.ts';
 import type { Functions } from './functions.ts';
@@ -31,9 +31,11 @@ export interface Routing {
   readonly replicas: number;
   /** Counts since the start. */
   readonly stats: Readonly<Record<string, number>>;
-  readonly intake: { readonly underWay: number; readonly held: number };
+  readonly backpressure: { readonly underWay: number; readonly held: number };
   /** WAIT: resolves with the copies of a connection's writes besides one, when there are enough or the time is over. */
-  readonly copies: { count(client: Client, wanted: number, timeoutMs: number, onDisk: boolean): Promise<number> };
+  readonly waitForReplicas: {
+    count(client: Client, wanted: number, timeoutMs: number, onDisk: boolean): Promise<number>;
+  };
 }
 
 /** The number of keys that clients of this node wait for, and of those whose deletion ends a wait. */
@@ -54,7 +56,7 @@ export interface Server {
   readonly log: Log;
   readonly keys: Keyspace;
   readonly store: Store;
-  readonly coverage: Coverage;
+  readonly allKeys: AllKeys;
   readonly endpoints: Endpoints;
   readonly flushes: Flushes;
   readonly channels: Channels;

@@ -15,13 +15,13 @@ test('the share of requests that were answered in time', () => {
   sla.begin();
   commands = 3;
   const at = sla.at;
-  const n = sla.take();
+  const n = sla.resetCount();
   now += 10;
   sla.sent(n, at);
   assert.deepEqual([sla.requests, sla.within], [3, 3]);
   sla.begin();
   commands = 4;
-  const late = [sla.take(), sla.at];
+  const late = [sla.resetCount(), sla.at];
   now += 11;
   sla.sent(late[0], late[1]);
   assert.equal(sla.attained(), 75);
@@ -38,9 +38,9 @@ test('counting begins again when the commands do', () => {
     () => 0,
     () => commands,
   );
-  assert.equal(sla.take(), 50);
+  assert.equal(sla.resetCount(), 50);
   commands = 2;
-  assert.equal(sla.take(), 2);
+  assert.equal(sla.resetCount(), 2);
   sla.sent(2, 0);
   sla.reset();
   assert.deepEqual([sla.requests, sla.attained()], [0, 100]);
@@ -57,7 +57,7 @@ function make() {
   const tick = (ms: number, requests = 1) => {
     sla.begin();
     at.commands += requests;
-    const n = sla.take();
+    const n = sla.resetCount();
     at.ms += ms;
     sla.sent(n, sla.at);
   };
@@ -136,7 +136,7 @@ test('a reply that comes later than its tick moves one request to its own time',
   sla.begin();
   const { at: begun } = sla;
   at.commands += 1;
-  const n = sla.take();
+  const n = sla.resetCount();
   // filled before its tick is sent: it goes out with it, and is counted so
   at.ms += 400;
   sla.filled(begun);

@@ -68,7 +68,7 @@ export class Sla {
   }
 
   /** Number of commands since the last call. */
-  take(): number {
+  resetCount(): number {
     const all = this.commands();
     // CONFIG RESETSTAT begins again at 0
     const n = all >= this.counted ? all - this.counted : all;

@@ -14,7 +14,7 @@
 import type { Config } from '../config/config.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
 import type { Client } from './client.ts';
-import { ChangesElsewhere, type ElsewhereParts } from './cluster-wide/invalidation.ts';
+import { Invalidation, type InvalidationDeps } from './cluster-wide/invalidation.ts';
 
 const CHANNEL_NAME = '__redis__:invalidate';
 /**
@@ -41,7 +41,7 @@ export interface Tracked {
   late: (readonly string[] | null)[];
 }
 
-export interface TrackingParts extends Omit<ElsewhereParts, 'hear' | 'doubt'> {
+export interface TrackingDeps extends Omit<InvalidationDeps, 'hear' | 'doubt'> {
   config: Config;
   clients: ReadonlyMap<number, Client>;
   /** The client whose command runs now. */
@@ -67,18 +67,18 @@ export class Tracking {
   /** Any key may have changed, and nobody knows which. */
   private isInDoubt = false;
   private waits = false;
-  readonly elsewhere: ChangesElsewhere;
-  private readonly parts: TrackingParts;
+  readonly invalidation: Invalidation;
+  private readonly deps: TrackingDeps;
 
-  constructor(parts: TrackingParts) {
-    this.parts = parts;
-    this.elsewhere = new ChangesElsewhere({
-      ...parts,
+  constructor(deps: TrackingDeps) {
+    this.deps = deps;
+    this.invalidation = new Invalidation({
+      ...deps,
       hear: (key) => this.change(key, null),
       doubt: () => this.doubt(),
     });
-    parts.config.onChange('tracking-table-max-keys', () => this.soon());
-    parts.keys.whole.onFlushed.push(() => this.forget());
+    deps.config.onChange('tracking-table-max-keys', () => this.soon());
+    deps.keys.whole.onFlushed.push(() => this.forget());
   }
 
   get keyCount(): number {
@@ -117,9 +117,9 @@ export class Tracking {
 
   private listen(): Promise<void> | null {
     const wanted = this.tracked.size > 0;
-    this.parts.keys.changes.listen(this.hear, wanted);
+    this.deps.keys.listeners.listen(this.hear, wanted);
     if (!wanted) this.forgetReaders();
-    return this.elsewhere.follow(wanted);
+    return this.invalidation.follow(wanted);
   }
 
   private forgetReaders(): void {
@@ -157,14 +157,14 @@ export class Tracking {
   }
 
   private get isFull(): boolean {
-    const most = this.parts.config.num('tracking-table-max-keys');
+    const most = this.deps.config.num('tracking-table-max-keys');
     return most > 0 && this.readers.size > most;
   }
 
   // ------------------------------------------------------------------ what changes
 
   private readonly hear = (_db: number, key: string): void => {
-    const { keys, changing, forwarder } = this.parts;
+    const { keys, changing, forwarder } = this.deps;
     const here = keys.isExpiring ? null : changing();
     if (here?.tracking?.noLoop) {
       this.change(key, here);
@@ -234,7 +234,7 @@ export class Tracking {
     if (this.allChanged) {
       this.allChanged = false;
       // in a cluster another client may be reading at this moment and keep the old value: it is told of the next change
-      if (this.elsewhere.isAlone || ![...this.tracked].some(isUnderWay)) this.forgetReaders();
+      if (this.invalidation.isAlone || ![...this.tracked].some(isUnderWay)) this.forgetReaders();
       for (const client of this.tracked) this.give(client, null);
     }
     if (this.isInDoubt) this.tellAllRead();
@@ -273,7 +273,7 @@ export class Tracking {
     const ids = readers instanceof Set ? readers : [readers];
     for (const id of ids) {
       this.items--;
-      const client = this.parts.clients.get(id);
+      const client = this.deps.clients.get(id);
       // what it has read before it changed to the other mode no longer matters
       if (client === undefined || client.tracking === null || client.tracking.prefixes !== null) continue;
       // it may have read the key again since its write
@@ -312,7 +312,7 @@ export class Tracking {
   }
 
   private send(client: Client, tracking: Tracked, keys: readonly string[] | null): void {
-    const { clients, push } = this.parts;
+    const { clients, push } = this.deps;
     const { redirect } = tracking;
     const to = redirect === 0 ? client : clients.get(redirect);
     if (to === undefined || to.closing) {

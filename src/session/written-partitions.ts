@@ -7,7 +7,7 @@ import type { Clock } from '../ports/clock.ts';
 /** In place of a partition: any may have been written. */
 export const ANYWHERE = -1;
 
-export class Written {
+export class WrittenPartitions {
   /** When the first of these writes began, in monotonic ms. */
   since = Number.POSITIVE_INFINITY;
   /** A script may be among them, which can write keys that it has not named. */

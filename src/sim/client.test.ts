@@ -1,7 +1,7 @@
 /** What a client may conclude from what it hears, or doesn't. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NodeTime } from '../ports/pausable-time.ts';
+import { PausableTime } from '../ports/pausable-time.ts';
 import { SimClient } from './client.ts';
 import { CALM, SimNetwork } from './world/network.ts';
 import { SeededRandom } from './world/random.ts';
@@ -14,7 +14,7 @@ const CLOSE = 'close';
 async function setup(replies: (string | null)[]) {
   const time = new VirtualTime();
   const network = new SimNetwork(time, 1, { ...CALM, delay: { kind: 'fixed', ms: 2 } });
-  const own = new NodeTime(time);
+  const own = new PausableTime(time);
   const transport = new SimTransport(network, 's', own, new SeededRandom(1));
   let got = '';
   let connections = 0;

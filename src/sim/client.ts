@@ -5,7 +5,7 @@
  * done. `unknown`: the command may have had its effect, may not, or may still have it. Every doubt is `unknown`.
  */
 import RedisParser from 'redis-parser';
-import { NodeTime } from '../ports/pausable-time.ts';
+import { PausableTime } from '../ports/pausable-time.ts';
 import type { Connection } from '../ports/transport.ts';
 import type { SimNetwork } from './world/network.ts';
 import { SeededRandom } from './world/random.ts';
@@ -32,7 +32,7 @@ interface Waiting {
 
 export class SimClient {
   readonly name: string;
-  private readonly time: NodeTime;
+  private readonly time: PausableTime;
   private readonly transport: SimTransport;
   private connection: Connection | null = null;
   private target = '';
@@ -46,7 +46,7 @@ export class SimClient {
 
   constructor(network: SimNetwork, time: VirtualTime, name: string, seed: number) {
     this.name = name;
-    this.time = new NodeTime(time);
+    this.time = new PausableTime(time);
     this.transport = new SimTransport(network, name, this.time, new SeededRandom(seed));
   }
 

@@ -37,7 +37,7 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   counter('hits', 'Reads that found their key.', () => keys.stats.hits);
   counter('misses', 'Reads that did not.', () => keys.stats.misses);
   counter('keys_evicted', 'Keys that maxmemory-policy has deleted.', () => keys.stats.evicted);
-  counter('keys_loaded', 'Keys that were brought in from disk.', () => store.residency.loads);
+  counter('keys_loaded', 'Keys that were brought in from disk.', () => store.keyCache.loads);
   counter('sla_requests', 'Requests that the service level is based on.', () => sla.requests);
   gauge('sla_attained_ratio', 'Share of requests answered within sla-ms.', () => sla.attained() / 100);
   for (const [name, percent] of PERCENTILES)
@@ -60,7 +60,7 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   if (router === null) return;
 
   const { cluster } = router;
-  const { peers, ring, repair, hints, replicator, reads, bus, governor, lends } = cluster;
+  const { peers, ring, repair, hints, replicator, reads, bus, throttle, leases } = cluster;
   const seen = (state: string) => [...peers.byId.values()].filter((p) => p.state === state).length;
   gauge('members', 'Nodes that own partitions.', () => ring.members.length);
   gauge('peers_alive', 'Other nodes that this one believes healthy.', () => seen('alive'));
@@ -83,9 +83,13 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   gauge(
     'commands_under_way',
     "Clients' commands that other nodes have yet to confirm or answer.",
-    () => router.intake.underWay,
+    () => router.backpressure.underWay,
   );
-  counter('inputs_held', "Times that a client's input had to wait for what was under way.", () => router.intake.held);
+  counter(
+    'inputs_held',
+    "Times that a client's input had to wait for what was under way.",
+    () => router.backpressure.held,
+  );
   counter('commands_retried', 'Forwarded commands that were sent again.', () => router.stats.retried);
   counter('commands_in_doubt', 'Commands whose clients were told that they may have run.', () => router.stats.inDoubt);
   counter('commands_run_twice', 'Always 0.', () => 0);
@@ -96,17 +100,17 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
     'Commands that waited for a key that was lent.',
     () => router.stats.waitedForLend,
   );
-  counter('lends_given', 'Lends given to other nodes.', () => lends.stats.given);
-  counter('lends_taken', 'Lends taken from other nodes.', () => lends.stats.taken);
-  counter('lends_refused', 'Lends that were asked for and not given.', () => lends.stats.refused);
-  counter('lends_recalled', 'Lends taken back for an older command.', () => lends.stats.recalled);
-  counter('lends_expired', 'Lends whose time was over before they were returned.', () => lends.stats.expired);
+  counter('lends_given', 'Lends given to other nodes.', () => leases.stats.given);
+  counter('lends_taken', 'Lends taken from other nodes.', () => leases.stats.taken);
+  counter('lends_refused', 'Lends that were asked for and not given.', () => leases.stats.refused);
+  counter('lends_recalled', 'Lends taken back for an older command.', () => leases.stats.recalled);
+  counter('lends_expired', 'Lends whose time was over before they were returned.', () => leases.stats.expired);
   counter('acks_with_news', 'Acknowledgements that brought something unseen.', () => replicator.stats.unclean);
   counter('writes_degraded', 'Writes with fewer copies than W.', () => replicator.stats.degraded);
   counter('writes_failed', 'Writes with fewer copies than they must have.', () => replicator.stats.failed);
   counter('read_repairs', 'Keys sent to a replica that was behind.', () => reads.stats.repairs);
   counter('exchange_differences', 'Keys that an exchange found to differ.', () => repair.stats.differences);
-  gauge('background_share', 'Share of time that background work may take.', () => governor.share);
+  gauge('background_share', 'Share of time that background work may take.', () => throttle.share);
   counter('exchange_bytes', 'Bytes that exchanges took.', () => repair.stats.bytes);
   counter('bus_bytes_in', 'Bytes from other nodes.', () => bus.stats.bytesIn);
   counter('bus_bytes_out', 'Bytes to other nodes.', () => bus.stats.bytesOut);

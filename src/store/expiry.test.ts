@@ -10,7 +10,7 @@ import { SeededRandom } from '../sim/world/random.ts';
 import { VirtualTime } from '../sim/world/time.ts';
 import { MemoryEngine } from './engine/memory-engine.ts';
 import { Store } from './store.ts';
-import { Change } from './write/collection-change.ts';
+import { CollectionChange } from './write/collection-change.ts';
 
 /** Keys are gone so many ms after their deadlines. */
 const SOON_MS = 3000;
@@ -69,7 +69,7 @@ class Node {
   setFields(key: string, fields: readonly string[], ttl: number): void {
     const { keys } = this.store;
     keys.now = this.time.now();
-    const change = new Change(keys, this.db, Argv.from([key]), 0, HASH);
+    const change = new CollectionChange(keys, this.db, Argv.from([key]), 0, HASH);
     for (const f of fields) change.put(hashField(f), 'value');
     if (ttl > 0) for (const f of fields) change.expire(hashField(f), keys.now + ttl);
     change.done('hset');

@@ -19,7 +19,7 @@ import type { Clock, Timer, Timers } from '../ports/clock.ts';
 import type { DueRow, Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { slotOfPosition } from '../ring/position.ts';
-import type { Residency } from './disk/key-cache.ts';
+import type { KeyCache } from './disk/key-cache.ts';
 import type { Database, KeyPlace, Keyspace } from './memory/keyspace.ts';
 import type { StoredKey } from './memory/stored-key.ts';
 import { expireFields } from './write/collections.ts';
@@ -55,16 +55,16 @@ export class Expiry {
   private unfinished: StoredKey | null = null;
   private readonly keys: Keyspace;
   private readonly engine: Engine;
-  private readonly residency: Residency;
+  private readonly keyCache: KeyCache;
   private readonly clock: Clock;
   private readonly log: Log;
 
-  constructor(parts: { keys: Keyspace; engine: Engine; residency: Residency; clock: Clock; log: Log }) {
-    this.keys = parts.keys;
-    this.engine = parts.engine;
-    this.residency = parts.residency;
-    this.clock = parts.clock;
-    this.log = parts.log;
+  constructor(deps: { keys: Keyspace; engine: Engine; keyCache: KeyCache; clock: Clock; log: Log }) {
+    this.keys = deps.keys;
+    this.engine = deps.engine;
+    this.keyCache = deps.keyCache;
+    this.clock = deps.clock;
+    this.log = deps.log;
   }
 
   start(timers: Timers): void {
@@ -90,9 +90,9 @@ export class Expiry {
     }
     if (!this.goesOn) return;
     const replicas = this.pace();
-    const { deadlines } = this.keys;
-    const { puts } = deadlines;
-    const next = () => this.timers.endOfTick(() => this.look(Math.min(deadlines.puts - puts, MAX_EXTRA_KEYS)));
+    const { timingWheel } = this.keys;
+    const { puts } = timingWheel;
+    const next = () => this.timers.endOfTick(() => this.look(Math.min(timingWheel.puts - puts, MAX_EXTRA_KEYS)));
     if (replicas === null) next();
     else void replicas.then(next);
   }
@@ -112,7 +112,7 @@ export class Expiry {
   private step(extra: number): boolean {
     const { keys } = this;
     if (!this.mayGoOn) return false;
-    const { deadlines, packed } = keys;
+    const { timingWheel, packed } = keys;
     keys.now = this.clock.now();
     const most = EXPIRE_STEP_KEYS + extra;
     const end = this.ahead + most;
@@ -123,8 +123,8 @@ export class Expiry {
         if (this.isHere(o)) this.ahead += this.see(o);
         continue;
       }
-      if (!deadlines.next(keys.now)) return false;
-      const x = this.find(deadlines.hash, deadlines.db, deadlines.slot, deadlines.mark);
+      if (!timingWheel.next(keys.now)) return false;
+      const x = this.find(timingWheel.hash, timingWheel.db, timingWheel.slot, timingWheel.mark);
       if (x === null) continue;
       if (typeof x === 'number') packed.setMark(x, 0);
       else x.mark = 0;
@@ -162,7 +162,7 @@ export class Expiry {
         return this.remove(db, isPacked ? keys.shard(db, slot).get(packed.key(x))! : x, now - settleMs);
       }
       // the key is gone for every client now, and those that cache it must know
-      if (due + settleMs > now) keys.changes.tell?.(isPacked ? packed.db(x) : x.db, isPacked ? packed.key(x) : x.key);
+      if (due + settleMs > now) keys.listeners.tell?.(isPacked ? packed.db(x) : x.db, isPacked ? packed.key(x) : x.key);
       next = due + settleMs > now ? due + settleMs : now + AGAIN_MS;
       const later = isPacked ? 0 : x.dueAfter(now);
       if (later !== 0 && later < next) next = later;
@@ -174,7 +174,7 @@ export class Expiry {
   private remove(db: Database, o: StoredKey, until: number): number {
     const { keys } = this;
     if (breaks.dropsByOwnClock) {
-      keys.incoming.forget(db, o);
+      keys.remoteEvents.forget(db, o);
       return 1;
     }
     const { expiredFields } = keys.stats;
@@ -199,7 +199,7 @@ export class Expiry {
     const began = this.clock.monotonic();
     try {
       let after: DueRow | null = null;
-      while (this.mayGoOn && !this.residency.isWhole) {
+      while (this.mayGoOn && !this.keyCache.isWhole) {
         const rows: DueRow[] = await this.engine.due(this.clock.now() - this.settleMs(), EXPIRE_STEP_KEYS, after);
         const places: KeyPlace[] = [];
         for (const { db: index, pos, key } of rows) {
@@ -209,7 +209,7 @@ export class Expiry {
           if (shard.behind === null && !shard.has(key) && (keys.mayRemove === null || keys.mayRemove(slot)))
             places.push({ db, key, slot });
         }
-        if (places.length > 0) await this.residency.load(places);
+        if (places.length > 0) await this.keyCache.load(places);
         keys.now = this.clock.now();
         for (const { db, key, slot } of places) {
           const o = keys.shard(db, slot).get(key);
@@ -231,7 +231,7 @@ export class Expiry {
     const { keys } = this;
     let sum = 0;
     let n = 0;
-    keys.deadlines.sample(TTL_SAMPLES, (hash, index, slot, mark) => {
+    keys.timingWheel.sample(TTL_SAMPLES, (hash, index, slot, mark) => {
       const x = index === db.index ? this.find(hash, index, slot, mark) : null;
       const deadline = x === null ? 0 : typeof x === 'number' ? keys.packed.deadline(x) : x.deadline;
       if (deadline <= keys.now) return;
@@ -246,14 +246,14 @@ export class Expiry {
     const { keys } = this;
     let n = 0;
     let rows: DueRow[] = [];
-    while (!this.residency.isWhole) {
+    while (!this.keyCache.isWhole) {
       rows = await this.engine.due(this.clock.now(), COUNT_ROWS, rows[rows.length - 1]);
       for (const { db: index, pos, key } of rows)
         if (index === db.index && !keys.shard(db, slotOfPosition(pos)).has(key)) n++;
       if (rows.length < COUNT_ROWS) break;
     }
     const now = this.clock.now();
-    keys.deadlines.eachUpTo(now + Math.max(this.settleMs(), AGAIN_MS), (hash, index, slot, mark) => {
+    keys.timingWheel.eachUpTo(now + Math.max(this.settleMs(), AGAIN_MS), (hash, index, slot, mark) => {
       const x = index === db.index ? this.find(hash, index, slot, mark) : null;
       if (x === null) return;
       const isHidden = typeof x === 'number' ? !keys.isLiveRecord(x, now) : x.type !== NONE && !keys.isLive(x, now);

@@ -11,7 +11,7 @@ import type { Engine, KeyRow } from '../ports/engine.ts';
 import { firstPositionOfSlot, POSITIONS, slotOfPosition } from '../ring/position.ts';
 import { SLOTS } from '../ring/slots.ts';
 import type { Damage } from './disk/damage.ts';
-import type { Residency } from './disk/key-cache.ts';
+import type { KeyCache } from './disk/key-cache.ts';
 import { decodeObject, readEntries } from './disk/rows.ts';
 import type { Database, Keyspace } from './memory/keyspace.ts';
 import { firstAt, type Shard } from './memory/shard.ts';
@@ -31,14 +31,14 @@ export interface ScanStep {
 export class Scanner {
   private readonly keys: Keyspace;
   private readonly engine: Engine;
-  private readonly residency: Residency;
+  private readonly keyCache: KeyCache;
   private readonly damage: Damage;
 
-  constructor(keys: Keyspace, engine: Engine, residency: Residency, damage: Damage) {
+  constructor(keys: Keyspace, engine: Engine, keyCache: KeyCache, damage: Damage) {
     this.damage = damage;
     this.keys = keys;
     this.engine = engine;
-    this.residency = residency;
+    this.keyCache = keyCache;
   }
 
   private partitionEnd(partition: number): number {
@@ -72,8 +72,8 @@ export class Scanner {
         if (found.length > 0) return { keys: found, cursor: at };
         if (shard.behind !== null) return this.keys.catchUp(db, partition).then(() => this.step(db, at, count, wanted));
         // a walk that reaches a partition needs all of it
-        if (this.residency.hasRoom && at === this.partitionEnd(partition - 1))
-          return this.residency
+        if (this.keyCache.hasRoom && at === this.partitionEnd(partition - 1))
+          return this.keyCache
             .loadPartition(db, partition)
             .then((isHere) =>
               isHere ? this.step(db, at, count, wanted) : this.stepOnDisk(db, partition, at, count, wanted),

@@ -19,7 +19,7 @@ import type { Store } from './store.ts';
 const HEAL_MS = 1000;
 const HEAL_KEYS = 256;
 
-type Parts = Pick<Store, 'engine' | 'keys' | 'fold' | 'damage'>;
+type Deps = Pick<Store, 'engine' | 'keys' | 'fold' | 'damage'>;
 
 export class Scrub {
   /** Passes that have ended. */
@@ -30,12 +30,12 @@ export class Scrub {
   private nextPass = 0;
   private healed = 0;
   private stopped = false;
-  private readonly store: Parts;
+  private readonly store: Deps;
   private readonly clock: Clock;
   private readonly timers: Timers;
   private readonly log: Log;
 
-  constructor(store: Parts, { clock, timers, log }: { clock: Clock; timers: Timers; log: Log }) {
+  constructor(store: Deps, { clock, timers, log }: { clock: Clock; timers: Timers; log: Log }) {
     this.store = store;
     this.clock = clock;
     this.timers = timers;

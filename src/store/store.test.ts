@@ -26,7 +26,7 @@ import { eventOf, readRecord } from './journal/records.ts';
 import { MISS } from './memory/keyspace.ts';
 import { StoredKey } from './memory/stored-key.ts';
 import { Store } from './store.ts';
-import { Change } from './write/collection-change.ts';
+import { CollectionChange } from './write/collection-change.ts';
 import { readItems } from './write/collections.ts';
 import type { Seen } from './write/strings.ts';
 
@@ -149,7 +149,7 @@ class Driver {
         return;
       } catch (error) {
         if (error !== MISS) throw error;
-        const loaded = this.store.residency.load([this.store.keys.missing!]);
+        const loaded = this.store.keyCache.load([this.store.keys.missing!]);
         await this.time.advance(1);
         await loaded;
       }
@@ -299,7 +299,7 @@ test('a crash at any moment, with any part of the journal folded, shows the same
 
 async function load(store: Store, time: VirtualTime): Promise<void> {
   const db = store.keys.databases[0];
-  const done = store.residency.load([0, 1, 2, 3].map((k) => ({ db, key: `key:${k}`, slot: slotOf(`key:${k}`) })));
+  const done = store.keyCache.load([0, 1, 2, 3].map((k) => ({ db, key: `key:${k}`, slot: slotOf(`key:${k}`) })));
   await time.advance(2);
   await done;
 }
@@ -367,11 +367,11 @@ test('the direct row codec and the general one agree to the byte', async () => {
           const general = new ByteWriter();
           encodeObject(direct, o, false);
           encodeState(general, o.toState(), false);
-          assert.deepEqual(direct.take(), general.take());
+          assert.deepEqual(direct.toBuffer(), general.toBuffer());
           const back = new StoredKey(o.key, o.slot, o.db);
-          decodeObject(store.keys, back, direct.take(), null);
+          decodeObject(store.keys, back, direct.toBuffer(), null);
           assert.equal(fingerprint(back.toState()), fingerprint(o.toState()));
-          assert.equal(fingerprint(decodeState(new ByteReader(direct.take()))), fingerprint(o.toState()));
+          assert.equal(fingerprint(decodeState(new ByteReader(direct.toBuffer()))), fingerprint(o.toState()));
           assert.deepEqual([back.type, back.text(), back.deadline], [o.type, o.text(), o.deadline]);
         }
       }
@@ -555,7 +555,7 @@ test('a fold waits while the machine is busy, but not for ever, and writes in or
 
 /** A hash with one field. @param anew in place of whatever is there: that makes an object */
 function putHash({ keys }: Store, name: string, value: string, anew = false): void {
-  const hash = new Change(keys, keys.names[0], Argv.from([name]), 0, HASH, anew);
+  const hash = new CollectionChange(keys, keys.names[0], Argv.from([name]), 0, HASH, anew);
   hash.put(hashField('f'), value);
   hash.done();
 }
@@ -592,23 +592,23 @@ test('a small collection is packed, however often it is read and written', async
 test('objects take no more of the heap than they may, however large maxmemory is', async () => {
   const time = new VirtualTime();
   const store = await open(new MemoryEngine(), time);
-  const { keys, residency } = store;
+  const { keys, keyCache } = store;
   store.setMemoryLimit(1e9, 500_000);
   for (let i = 0; i < 2000; i++) putHash(store, `small${i}`, String(i), true);
   assert.ok(keys.objectBytes > 2_000_000 && store.overloaded());
   await time.advance(1000);
   assert.ok(keys.objectBytes <= 500_000 && !store.overloaded());
-  assert.equal(residency.evictions, 0, 'they are packed');
+  assert.equal(keyCache.evictions, 0, 'they are packed');
   // what can't be packed is on disk alone
   for (let i = 0; i < 100; i++) putHash(store, `large${i}`, String(i).repeat(10_000));
   await time.advance(5000);
-  assert.ok(keys.objectBytes <= 500_000 && residency.evictions > 0);
+  assert.ok(keys.objectBytes <= 500_000 && keyCache.evictions > 0);
   const places = [...Array(100).keys()].map((i) => ({
     db: keys.names[0],
     key: `large${i}`,
     slot: slotOf(`large${i}`),
   }));
-  const loading = residency.load(places);
+  const loading = keyCache.load(places);
   await time.advance(100);
   await loading;
   for (const [i, p] of places.entries())
@@ -692,7 +692,7 @@ test('a flush voids what a clock has stamped that is far ahead', async () => {
   const db = keys.names[0];
   const ahead = hlcOfMs(time.now() + 2 * MAX_CLOCK_DRIFT_MS);
   const event = { covers: null, coversGone: [], removes: [], adds: [{ field: REGISTER, data: 'v', num: 0, aux: '' }] };
-  keys.incoming.replay(db, 'k', { actor: actorNumber('another'), from: 0, to: ahead, ...event });
+  keys.remoteEvents.replay(db, 'k', { actor: actorNumber('another'), from: 0, to: ahead, ...event });
   keys.strings.set(db, null, 'mine', slotOf('mine'), 'v', 0);
   assert.equal(keys.peek(db, 'k')!.text(), 'v');
   keys.whole.flush(db);

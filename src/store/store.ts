@@ -26,7 +26,7 @@ import type { Log } from '../ports/log.ts';
 import { slotOf } from '../ring/slots.ts';
 import { Damage } from './disk/damage.ts';
 import { Fold, type RowsMeta } from './disk/fold.ts';
-import { Residency } from './disk/key-cache.ts';
+import { KeyCache } from './disk/key-cache.ts';
 import { COUNTED_TYPES, recount } from './disk/recount.ts';
 import { Replay } from './disk/replay.ts';
 import { Expiry } from './expiry.ts';
@@ -65,7 +65,7 @@ export class Store {
   readonly keys: Keyspace;
   readonly journal: Journal;
   readonly fold: Fold;
-  readonly residency: Residency;
+  readonly keyCache: KeyCache;
   readonly expiry: Expiry;
   readonly scanner: Scanner;
   readonly engine: Engine;
@@ -106,7 +106,7 @@ export class Store {
     this.keys.sole = options.sole ?? true;
     this.keys.chainStart = breaks.hidesGaps ? 0 : this.hlc.current();
     this.keys.now = clock.now();
-    this.keys.deadlines.start(this.keys.now);
+    this.keys.timingWheel.start(this.keys.now);
     this.keys.databases.forEach((db, i) => {
       db.keys = meta.keys[i] ?? 0;
       db.expires = meta.expires[i] ?? 0;
@@ -117,11 +117,11 @@ export class Store {
     const damage = (this.damage = new Damage(keys, log));
     if (!options.isSalvage) engine.onDamage = (why) => damage.fileIsDamaged(why);
     this.fold = new Fold({ engine, keys, journal, damage, clock, timers, log, meta });
-    this.residency = new Residency(engine, keys, damage, timers, log);
-    this.replayed = new Replay({ keys, residency: this.residency, damage, hlc, clock, timers, log });
+    this.keyCache = new KeyCache(engine, keys, damage, timers, log);
+    this.replayed = new Replay({ keys, keyCache: this.keyCache, damage, hlc, clock, timers, log });
     this.scrub = new Scrub(this, options);
-    this.expiry = new Expiry({ keys: this.keys, engine, residency: this.residency, clock, log });
-    this.scanner = new Scanner(keys, engine, this.residency, damage);
+    this.expiry = new Expiry({ keys: this.keys, engine, keyCache: this.keyCache, clock, log });
+    this.scanner = new Scanner(keys, engine, this.keyCache, damage);
   }
 
   static async open(options: StoreOptions): Promise<Store> {
@@ -221,17 +221,17 @@ export class Store {
         void this.renewLease().catch(() => {});
         this.keys.now = clock.now();
         this.keys.seconds = Math.floor(this.keys.now / 1000);
-        this.residency.evict();
-        this.residency.pack();
+        this.keyCache.evict();
+        this.keyCache.pack();
         this.fold.poke();
       }),
     );
-    this.timers.push(timers.every(BRING_IN_MS, () => void this.residency.bringIn()));
+    this.timers.push(timers.every(BRING_IN_MS, () => void this.keyCache.bringIn()));
     this.keys.seconds = Math.floor(clock.now() / 1000);
     this.expiry.start(timers);
     void this.finishReplay()
       .then(() => this.recount())
-      .then(() => this.residency.warmUp())
+      .then(() => this.keyCache.warmUp())
       .then(() => this.options.isSalvage || this.scrub.start());
   }
 
@@ -273,7 +273,7 @@ export class Store {
   /** Writes everything to disk and removes it from memory, so that it is read back when it is used. */
   async reload(): Promise<void> {
     await this.foldAll();
-    this.residency.clear();
+    this.keyCache.clear();
   }
 
   private async foldAll(): Promise<void> {
@@ -294,7 +294,7 @@ export class Store {
     for (const t of this.timers) t.cancel();
     this.expiry.stop();
     this.scrub.stop();
-    this.residency.stop();
+    this.keyCache.stop();
     try {
       await this.replayed.stop();
       await this.fold.stop();
@@ -317,8 +317,8 @@ export class Store {
    * @param objects the limit for those that are objects
    */
   setMemoryLimit(bytes: number, objects = bytes): void {
-    this.residency.limit = bytes;
-    this.residency.objectLimit = objects;
+    this.keyCache.limit = bytes;
+    this.keyCache.objectLimit = objects;
     const later = Math.min(FOLD_LATEST_BYTES, bytes - FOLD_LATER_ABOVE_BYTES);
     this.fold.startBytes = Math.max(1024 * 1024, later, Math.min(FOLD_START_BYTES, bytes / 8));
     this.fold.politeBytes = Math.max(1.75 * later, Math.min(FOLD_POLITE_BYTES, bytes / 4));
@@ -329,7 +329,7 @@ export class Store {
     // nobody waits for a fold that keeps failing: writes are refused instead
     if (this.journal.stuck !== null) return this.journal.unwritten > JOURNAL_UNWRITTEN_BYTES;
     // input does not wait for a fold that is not due yet, however little memory there is
-    const most = Math.max(2 * this.fold.startBytes, Math.min(JOURNAL_LIMIT_BYTES, this.residency.limit));
+    const most = Math.max(2 * this.fold.startBytes, Math.min(JOURNAL_LIMIT_BYTES, this.keyCache.limit));
     return (
       this.journal.unwritten > JOURNAL_UNWRITTEN_BYTES ||
       this.journal.backlogBytes > most ||
@@ -337,8 +337,8 @@ export class Store {
       (this.journal.failure === null &&
         this.fold.failure === null &&
         this.journal.backlogBytes > this.journal.room.free) ||
-      this.keys.bytes > this.residency.limit * 1.5 + 16 * 1024 * 1024 ||
-      this.keys.objectBytes > this.residency.objectLimit * 1.25
+      this.keys.bytes > this.keyCache.limit * 1.5 + 16 * 1024 * 1024 ||
+      this.keys.objectBytes > this.keyCache.objectLimit * 1.25
     );
   }
 

@@ -92,7 +92,7 @@ export class Tombstones {
     const { keys } = this.store;
     const o = keys.shard(db, slot).objects.get(key);
     if (o === undefined || o.type !== NONE || o.contextHash() !== hash) return false;
-    keys.incoming.forget(db, o);
+    keys.remoteEvents.forget(db, o);
     return true;
   }
 }

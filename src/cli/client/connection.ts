@@ -31,7 +31,7 @@ export class ToolConnection {
     this.bytes = bytes;
     const parser = new RedisParser({
       returnBuffers: bytes,
-      returnReply: (reply: Reply) => this.take(bytes ? latin1(reply) : reply),
+      returnReply: (reply: Reply) => this.onReply(bytes ? latin1(reply) : reply),
       returnError: (error: Error) => this.waiting.shift()?.reject(error),
       returnFatalError: (error: Error) => this.socket.destroy(error),
     });
@@ -44,7 +44,7 @@ export class ToolConnection {
     socket.on('close', () => lose(new Error('the server closed the connection')));
   }
 
-  private take(reply: Reply): void {
+  private onReply(reply: Reply): void {
     const { onMessage } = this;
     if (onMessage !== null && Array.isArray(reply) && reply[0] === 'message') onMessage(reply);
     else this.waiting.shift()?.resolve(reply);

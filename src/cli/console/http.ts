@@ -76,7 +76,7 @@ export class ConsoleServer {
   }
 
   private bind(port: number, isLast: boolean): Promise<number | null> {
-    const server = createServer((request, response) => void this.take(request, response));
+    const server = createServer((request, response) => void this.onRequest(request, response));
     return new Promise((resolve, reject) => {
       server.once('error', (error: NodeJS.ErrnoException) => {
         if (error.code === 'EADDRINUSE' && !isLast) resolve(null);
@@ -89,7 +89,7 @@ export class ConsoleServer {
     });
   }
 
-  private async take(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  private async onRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
     try {
       await this.respond(request, response);
     } catch (error) {

@@ -15,7 +15,7 @@ import {
   type SnapshotLibrary,
   versionIn,
 } from '../redis-files/rdb-reader.ts';
-import type { Taker } from './target-writer.ts';
+import type { TargetWriter } from './target-writer.ts';
 
 const READ_BYTES = 1024 * 1024;
 const STAR = 0x2a;
@@ -43,17 +43,21 @@ interface Cut {
 type Part = SnapshotKey | SnapshotLibrary | { command: string[] } | { transaction: string[][] } | Cut;
 
 /** Sends the content of these files to a server. Throws before that if one of them is damaged. */
-export async function takeFiles(files: readonly RedisFile[], taker: Taker, how = AS_USUAL): Promise<void> {
+export async function takeFiles(
+  files: readonly RedisFile[],
+  targetWriter: TargetWriter,
+  how = AS_USUAL,
+): Promise<void> {
   for (const one of files)
     await check(one, how, one === files.at(-1)).catch((error: Error) => {
       throw new Error(`${one.file}: ${error.message}. Nothing has been imported`);
     });
   // commands may follow any other snapshot
-  if (files.length > 1 || !files[0].isSnapshot) taker.postponed.begin();
+  if (files.length > 1 || !files[0].isSnapshot) targetWriter.ttlShift.begin();
   try {
-    for (const one of files) await takeFile(one, taker, how);
+    for (const one of files) await takeFile(one, targetWriter, how);
   } finally {
-    await taker.endPast();
+    await targetWriter.endPast();
   }
 }
 
@@ -69,25 +73,25 @@ async function check(one: RedisFile, how: Reading, isLast: boolean): Promise<voi
   if (twice !== null) throw new Error(`it is damaged: the key ${twice} is in it twice`);
 }
 
-async function takeFile(one: RedisFile, taker: Taker, how: Reading): Promise<void> {
+async function takeFile(one: RedisFile, targetWriter: TargetWriter, how: Reading): Promise<void> {
   let hasBegun = false;
   for await (const part of partsOf(one, how)) {
-    if ('key' in part || 'code' in part) await taker.part(part);
+    if ('key' in part || 'code' in part) await targetWriter.part(part);
     else if ('cutAt' in part)
-      taker.say(
+      targetWriter.say(
         `${one.file} ends in the middle of a command or transaction: its last ${part.size - part.cutAt} bytes are left out, as Redis would`,
       );
     else {
       if (!hasBegun) {
         // a key must arrive before the commands that change it
-        await taker.idle();
-        await taker.change(['SELECT', '0']);
+        await targetWriter.idle();
+        await targetWriter.change(['SELECT', '0']);
         hasBegun = true;
       }
-      await ('command' in part ? taker.change(part.command) : taker.transaction(part.transaction));
+      await ('command' in part ? targetWriter.change(part.command) : targetWriter.transaction(part.transaction));
     }
   }
-  await taker.idle();
+  await targetWriter.idle();
 }
 
 function textAt(file: string, at: number): string {

@@ -2,15 +2,15 @@
 import RedisParser from 'redis-parser';
 import type { ToolConnection } from '../client/connection.ts';
 import type { RedisReplica } from './redis-replica.ts';
-import { Pulse } from './source-lag.ts';
+import { SourceLag } from './source-lag.ts';
 import { type Followers, isOf, type Source } from './sources.ts';
-import type { Taker } from './target-writer.ts';
+import type { TargetWriter } from './target-writer.ts';
 
 /** Commands that are only about replication. */
 const THEIRS = new Set(['ping', 'replconf']);
 
-export class Changes {
-  private readonly taker: Taker;
+export class ChangeStream {
+  private readonly targetWriter: TargetWriter;
   readonly followers: Followers;
   private readonly source: Source;
   /** Opens another connection to the server that imports. */
@@ -23,9 +23,9 @@ export class Changes {
   private commands: string[][] = [];
   private parser!: RedisParser;
 
-  constructor(taker: Taker, followers: Followers, source: Source, open: () => Promise<ToolConnection>) {
+  constructor(targetWriter: TargetWriter, followers: Followers, source: Source, open: () => Promise<ToolConnection>) {
     this.open = open;
-    this.taker = taker;
+    this.targetWriter = targetWriter;
     this.followers = followers;
     this.source = source;
   }
@@ -39,33 +39,33 @@ export class Changes {
       returnReply: (args: Buffer[]) => this.commands.push(args.map((a) => a.latin1Slice())),
       returnError: () => {},
     });
-    await this.taker.change(['SELECT', '0']);
+    await this.targetWriter.change(['SELECT', '0']);
   }
 
   /** Resolves when the other server has closed the connection. */
-  async take(replica: RedisReplica): Promise<void> {
-    const { taker, source, followers } = this;
-    const pulse = new Pulse(source.address, replica, taker, (askedAt) => {
+  async readFrom(replica: RedisReplica): Promise<void> {
+    const { targetWriter, source, followers } = this;
+    const sourceLag = new SourceLag(source.address, replica, targetWriter, (askedAt) => {
       if (this.hasRealDeadlines) followers.hear(source, askedAt);
     });
     try {
       await this.repeat(replica);
     } finally {
-      pulse.stop();
+      sourceLag.stop();
     }
   }
 
   private async repeat(replica: RedisReplica): Promise<void> {
-    const { taker } = this;
+    const { targetWriter } = this;
     let timesEmpty = 0;
     for await (const bytes of replica.changes()) {
       this.parser.execute(bytes);
       for (const args of this.commands.splice(0)) await this.command(args);
-      if (!taker.postponed.isOn || !replica.isDrained || this.transaction !== null) continue;
-      await taker.idle();
+      if (!targetWriter.ttlShift.isOn || !replica.isDrained || this.transaction !== null) continue;
+      await targetWriter.idle();
       // the first time, a large backlog may only just have begun to arrive
       if (++timesEmpty === 1 && !replica.isDrained) continue;
-      taker.postponed.end();
+      targetWriter.ttlShift.end();
       // changes go on meanwhile, or they would lie in the past again
       this.current = this.moveBack().then(() => {
         this.hasRealDeadlines = true;
@@ -74,16 +74,16 @@ export class Changes {
   }
 
   private async command(args: string[]): Promise<void> {
-    const { taker, source, transaction } = this;
+    const { targetWriter, source, transaction } = this;
     const name = args[0].toLowerCase();
     if (THEIRS.has(name)) return;
     if (name === 'multi') this.transaction = [];
     else if (transaction === null)
-      await (this.isPartialFlush(args) ? taker.flush((key) => isOf(source, key)) : taker.change(args));
+      await (this.isPartialFlush(args) ? targetWriter.flush((key) => isOf(source, key)) : targetWriter.change(args));
     else if (name !== 'exec') transaction.push(args);
     else {
       this.transaction = null;
-      if (!transaction.some((one) => this.isPartialFlush(one))) await taker.transaction(transaction);
+      if (!transaction.some((one) => this.isPartialFlush(one))) await targetWriter.transaction(transaction);
       else for (const one of transaction) await this.command(one);
     }
   }
@@ -97,25 +97,25 @@ export class Changes {
   async fallBehind(): Promise<void> {
     await this.current;
     this.hasRealDeadlines = false;
-    this.taker.postponed.begin();
+    this.targetWriter.ttlShift.begin();
   }
 
   /** Nothing more comes. */
   async end(): Promise<void> {
     await this.current;
-    if (!this.taker.postponed.isOn || this.taker.isGone) return;
-    this.taker.postponed.end();
-    await this.taker.idle();
+    if (!this.targetWriter.ttlShift.isOn || this.targetWriter.isGone) return;
+    this.targetWriter.ttlShift.end();
+    await this.targetWriter.idle();
     await this.moveBack();
   }
 
   private async moveBack(): Promise<void> {
-    const { taker, source } = this;
+    const { targetWriter, source } = this;
     try {
       const server = await this.open();
-      await taker.postponed.moveBack(server, (key) => isOf(source, key)).finally(() => server.close());
+      await targetWriter.ttlShift.moveBack(server, (key) => isOf(source, key)).finally(() => server.close());
     } catch (error) {
-      taker.complain('some deadlines are too late; import again with --replace', (error as Error).message);
+      targetWriter.complain('some deadlines are too late; import again with --replace', (error as Error).message);
     }
   }
 }

@@ -23,12 +23,12 @@ import { filesIn } from '../redis-files/manifest.ts';
 import { formatOf } from '../redis-files/rdb-formats.ts';
 import { readSnapshot, UnknownKind } from '../redis-files/rdb-reader.ts';
 import { takeFiles } from './aof-reader.ts';
-import { Changes } from './change-stream.ts';
+import { ChangeStream } from './change-stream.ts';
 import { KeyReader, login } from './key-reader.ts';
 import { type Position, RedisReplica, Refused } from './redis-replica.ts';
 import { Followers, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
-import { NoDatabase, Taker } from './target-writer.ts';
-import { Mirror } from './tracking-mirror.ts';
+import { NoDatabase, TargetWriter } from './target-writer.ts';
+import { TrackingMirror } from './tracking-mirror.ts';
 
 /** How often progress is shown: on a terminal, and in a log. */
 const SHOW_MS = 1000;
@@ -69,7 +69,8 @@ export async function importFrom(from: string, options: ImportOptions): Promise<
       ? [await takeFile(from, options)]
       : await takeServers({ ...address, tls: sourceTls(options), named: address.host }, options);
   const told: Record<string, number> = {};
-  for (const taker of takers) for (const [what, n] of Object.entries(taker.told())) told[what] = (told[what] ?? 0) + n;
+  for (const targetWriter of takers)
+    for (const [what, n] of Object.entries(targetWriter.told())) told[what] = (told[what] ?? 0) + n;
   print(options, { ...told, seconds: ((performance.now() - began) / 1000).toFixed(1) });
   return told['failed'] === 0 ? 0 : 1;
 }
@@ -83,29 +84,32 @@ function expectFile(from: string): void {
 const open = (options: Target) => connectTo(options, undefined, true);
 
 /** Connects to the importing server, and calls `give` with what writes to it. */
-async function withTaker(options: ImportOptions, give: (taker: Taker) => Promise<void>): Promise<Taker> {
+async function withTaker(
+  options: ImportOptions,
+  give: (targetWriter: TargetWriter) => Promise<void>,
+): Promise<TargetWriter> {
   const node = await open(options);
   try {
     const format = formatOf(infoFields(String(await node.call('INFO', 'server'))));
-    const taker = new Taker(node, options.replace === true, format);
-    const end = showProgress(taker);
-    await give(taker).finally(end);
-    await taker.idle();
-    return taker;
+    const targetWriter = new TargetWriter(node, options.replace === true, format);
+    const end = showProgress(targetWriter);
+    await give(targetWriter).finally(end);
+    await targetWriter.idle();
+    return targetWriter;
   } finally {
     node.close();
   }
 }
 
 /** Shows progress until the returned function is called. */
-function showProgress(taker: Taker): () => void {
+function showProgress(targetWriter: TargetWriter): () => void {
   const { isTTY } = process.stderr;
   let told = -1;
   const show = () => {
-    const done = taker.keys + taker.changes;
+    const done = targetWriter.keys + targetWriter.changes;
     if (done === told) return;
     told = done;
-    const text = `${taker.keys} keys${taker.changes > 0 ? `, ${taker.changes} changes` : ''} so far`;
+    const text = `${targetWriter.keys} keys${targetWriter.changes > 0 ? `, ${targetWriter.changes} changes` : ''} so far`;
     if (isTTY) process.stderr.write(`\r${text}\x1b[K`);
     else tell(text);
   };
@@ -116,23 +120,23 @@ function showProgress(taker: Taker): () => void {
   };
 }
 
-function takeFile(from: string, options: ImportOptions): Promise<Taker> {
+function takeFile(from: string, options: ImportOptions): Promise<TargetWriter> {
   const files = filesIn(from);
-  return withTaker(options, (taker) => takeFiles(files, taker));
+  return withTaker(options, (targetWriter) => takeFiles(files, targetWriter));
 }
 
 // ---------------------------------------------------------------------- running servers
 
-async function takeServers(address: Address, options: ImportOptions): Promise<Taker[]> {
+async function takeServers(address: Address, options: ImportOptions): Promise<TargetWriter[]> {
   const sources = await sourcesAt(address);
   if (sources.length > 1) tell(`a cluster: ${sources.map(nameOf).join(', ')}`);
   const followers = new Followers(sources);
   const take = (source: Source) =>
-    withTaker(options, async (taker) => {
-      const changes = options.follow ? new Changes(taker, followers, source, () => open(options)) : null;
-      if (!options.scan && (await beReplica(source, taker, changes).finally(() => changes?.end()))) return;
-      if (options.follow) await mirror(source, taker, followers, options);
-      else await takeKeys(source, taker);
+    withTaker(options, async (targetWriter) => {
+      const changes = options.follow ? new ChangeStream(targetWriter, followers, source, () => open(options)) : null;
+      if (!options.scan && (await beReplica(source, targetWriter, changes).finally(() => changes?.end()))) return;
+      if (options.follow) await mirror(source, targetWriter, followers, options);
+      else await takeKeys(source, targetWriter);
     });
   try {
     return await Promise.all(sources.map(take));
@@ -142,24 +146,29 @@ async function takeServers(address: Address, options: ImportOptions): Promise<Ta
   }
 }
 
-async function takeKeys({ address }: Source, taker: Taker): Promise<void> {
+async function takeKeys({ address }: Source, targetWriter: TargetWriter): Promise<void> {
   const server = await login(address);
   try {
-    await taker.all(new KeyReader(server).all());
+    await targetWriter.all(new KeyReader(server).all());
   } finally {
     server.close();
   }
 }
 
-async function mirror(source: Source, taker: Taker, followers: Followers, options: ImportOptions): Promise<void> {
+async function mirror(
+  source: Source,
+  targetWriter: TargetWriter,
+  followers: Followers,
+  options: ImportOptions,
+): Promise<void> {
   const copy = await open(options);
   try {
     if (!options.replace && (await hasOthers(source, new KeyReader(copy))))
       throw new Error(
         'the other server takes no replicas, so this one would become its copy and lose the keys that it has: say --replace if they may go',
       );
-    taker.replaces = true;
-    await new Mirror(source, taker, copy, followers).run();
+    targetWriter.replaces = true;
+    await new TrackingMirror(source, targetWriter, copy, followers).run();
   } finally {
     copy.close();
   }
@@ -173,7 +182,7 @@ async function hasOthers(source: Source, copy: KeyReader): Promise<boolean> {
 }
 
 /** Copies a server as its replica. Returns false if it takes none. @param changes null if they are not followed */
-async function beReplica(source: Source, taker: Taker, changes: Changes | null): Promise<boolean> {
+async function beReplica(source: Source, targetWriter: TargetWriter, changes: ChangeStream | null): Promise<boolean> {
   let replica: RedisReplica;
   try {
     replica = await RedisReplica.open(source.address);
@@ -184,7 +193,7 @@ async function beReplica(source: Source, taker: Taker, changes: Changes | null):
   }
   await changes?.fallBehind();
   try {
-    await taker.all(readSnapshot(replica.input));
+    await targetWriter.all(readSnapshot(replica.input));
   } catch (error) {
     replica.close();
     if (!(error instanceof UnknownKind)) throw error;
@@ -195,20 +204,20 @@ async function beReplica(source: Source, taker: Taker, changes: Changes | null):
     replica.close();
     return true;
   }
-  await taker.idle();
-  tell(`${taker.keys} keys are here; what changes there comes here, until you press ^C`);
+  await targetWriter.idle();
+  tell(`${targetWriter.keys} keys are here; what changes there comes here, until you press ^C`);
   const { followers } = changes;
   followers.add(() => replica.close());
   await changes.begin();
   for (;;) {
-    const why = await changes.take(replica).then(
+    const why = await changes.readFrom(replica).then(
       () => new Error('it closed the connection'),
       (error: Error) => error,
     );
     replica.close();
     if (why instanceof NoDatabase) throw why;
     if (followers.isStopped) return true;
-    if (taker.isGone) throw new Error(`the server that imports is gone: ${why.message}`);
+    if (targetWriter.isGone) throw new Error(`the server that imports is gone: ${why.message}`);
     followers.lose(source);
     tell(`${nameOf(source)} is gone (${why.message}): trying again until it answers`);
     const next = await again(source, replica.position, followers);
@@ -217,7 +226,7 @@ async function beReplica(source: Source, taker: Taker, changes: Changes | null):
     await changes.fallBehind();
     if (!replica.goesOn) {
       tell(`${nameOf(source)} can't continue from where the link broke: everything is compared`);
-      await takeAnew(replica, taker, source);
+      await takeAnew(replica, targetWriter, source);
       await changes.begin();
     }
     tell(`${nameOf(source)} is followed again`);
@@ -237,15 +246,15 @@ async function again(source: Source, from: Position, followers: Followers): Prom
 }
 
 /** Takes a new snapshot: its keys replace those that are here, and keys that it lacks are removed. */
-async function takeAnew(replica: RedisReplica, taker: Taker, source: Source): Promise<void> {
+async function takeAnew(replica: RedisReplica, targetWriter: TargetWriter, source: Source): Promise<void> {
   const there = new Set<string>();
-  taker.replaces = true;
+  targetWriter.replaces = true;
   async function* noted() {
     for await (const part of readSnapshot(replica.input)) {
       if ('key' in part) there.add(`${part.db} ${part.key}`);
       yield part;
     }
   }
-  await taker.all(noted());
-  await taker.keepOnly((db, key) => there.has(`${db} ${key}`) || !isOf(source, key));
+  await targetWriter.all(noted());
+  await targetWriter.keepOnly((db, key) => there.has(`${db} ${key}`) || !isOf(source, key));
 }

@@ -7,7 +7,7 @@ import type { ToolConnection } from '../client/connection.ts';
 import { type Address, infoFields } from '../client/node-options.ts';
 import { login } from './key-reader.ts';
 import type { RedisReplica } from './redis-replica.ts';
-import type { Taker } from './target-writer.ts';
+import type { TargetWriter } from './target-writer.ts';
 
 /** Pause between two questions, and between two looks at what has been copied; the wait for an answer. In ms. */
 const ASK_MS = 250;
@@ -16,17 +16,17 @@ const ANSWER_MS = 5000;
 /** A user who may only replicate gets such an answer. It still shows that the server is there. */
 const NOT_TOLD = /^(NOPERM|ERR unknown command)/;
 
-export class Pulse {
+export class SourceLag {
   private readonly replica: RedisReplica;
-  private readonly taker: Taker;
+  private readonly targetWriter: TargetWriter;
   private readonly heard: (askedAt: number) => void;
   private server: ToolConnection | null = null;
   private isStopped = false;
 
   /** @param heard is called when all is here that the server had at this moment (`performance.now`) */
-  constructor(address: Address, replica: RedisReplica, taker: Taker, heard: (askedAt: number) => void) {
+  constructor(address: Address, replica: RedisReplica, targetWriter: TargetWriter, heard: (askedAt: number) => void) {
     this.replica = replica;
-    this.taker = taker;
+    this.targetWriter = targetWriter;
     this.heard = heard;
     void this.run(address);
   }
@@ -66,7 +66,7 @@ export class Pulse {
     if (id !== undefined && id !== replica.position.id) return;
     const isHere = () => (offset === undefined ? replica.isDrained : replica.position.offset >= Number(offset));
     while (this.isOn && !isHere()) await sleep(LOOK_MS);
-    await this.taker.answered;
+    await this.targetWriter.answered;
     if (this.isOn) this.heard(askedAt);
   }
 }

@@ -8,7 +8,7 @@ import { type Format, fitted } from '../redis-files/rdb-formats.ts';
 import type { SnapshotKey, SnapshotLibrary } from '../redis-files/rdb-reader.ts';
 import { forClients, understood } from './command-rewrites.ts';
 import { KeyReader } from './key-reader.ts';
-import { Postponed } from './ttl-shift.ts';
+import { TtlShift } from './ttl-shift.ts';
 
 /** How many commands may wait for replies, and how many bytes of them. */
 const MOST_UNDER_WAY = 1000;
@@ -23,7 +23,7 @@ export type Receiver = Pick<ToolConnection, 'call' | 'failure'>;
 export class NoDatabase extends Error {}
 
 /** Sends many commands at once, in their order. */
-export class Taker {
+export class TargetWriter {
   keys = 0;
   libraries = 0;
   changes = 0;
@@ -32,7 +32,7 @@ export class Taker {
   failed = 0;
   /** Hashes that lost the deadlines of their fields, because the server does not know such deadlines. */
   private untimed = 0;
-  readonly postponed = new Postponed();
+  readonly ttlShift = new TtlShift();
   private readonly node: Receiver;
   /** Replace keys that exist already? */
   replaces: boolean;
@@ -114,11 +114,11 @@ export class Taker {
   }
 
   async key(given: SnapshotKey): Promise<void> {
-    const { format, postponed } = this;
+    const { format, ttlShift } = this;
     const { key: fits, lost } =
-      format === null && !postponed.isOn
+      format === null && !ttlShift.isOn
         ? { key: given, lost: false }
-        : fitted(given, format, (at) => postponed.of(at, true));
+        : fitted(given, format, (at) => ttlShift.of(at, true));
     const { db, key, deadline, value, version } = fits;
     const name = JSON.stringify(Buffer.from(key, 'latin1').toString());
     if (value === null) {
@@ -129,7 +129,7 @@ export class Taker {
     await this.select(db);
     const how = this.replaces ? ['ABSTTL', 'REPLACE'] : ['ABSTTL'];
     await this.send(
-      ['RESTORE', key, String(postponed.of(deadline)), framed((w) => w.bytes(value), version).latin1Slice(), ...how],
+      ['RESTORE', key, String(ttlShift.of(deadline)), framed((w) => w.bytes(value), version).latin1Slice(), ...how],
       (why) => {
         if (why.startsWith('BUSYKEY')) this.there++;
         else this.complain(name, why);
@@ -211,7 +211,7 @@ export class Taker {
   /** Null for nothing. */
   private toSend(args: string[]): string[] | null {
     const known = this.format === null ? understood(forClients(args)) : forClients(args);
-    return known === null ? null : this.postponed.command(known);
+    return known === null ? null : this.ttlShift.command(known);
   }
 
   private blame(args: readonly string[]): (why: string) => void {
@@ -220,9 +220,9 @@ export class Taker {
 
   /** The past is over, and nothing more is sent: keys get their real deadlines. */
   async endPast(): Promise<void> {
-    this.postponed.end();
+    this.ttlShift.end();
     await this.idle();
-    await this.postponed.moveBack(this.node, () => true);
+    await this.ttlShift.moveBack(this.node, () => true);
   }
 
   told(): Record<string, number> {
@@ -240,7 +240,7 @@ export class Taker {
   /** Takes this, unless it is a key that has expired for good. */
   async part(part: SnapshotKey | SnapshotLibrary): Promise<void> {
     if ('code' in part) await this.library(part.code);
-    else if (part.deadline === 0 || part.deadline > (this.postponed.isOn ? 0 : Date.now())) await this.key(part);
+    else if (part.deadline === 0 || part.deadline > (this.ttlShift.isOn ? 0 : Date.now())) await this.key(part);
   }
 
   async all(parts: AsyncIterable<SnapshotKey | SnapshotLibrary>): Promise<void> {

@@ -9,7 +9,7 @@ import type { ToolConnection } from '../client/connection.ts';
 import { sleep, tell } from '../client/node-options.ts';
 import { KeyReader, login } from './key-reader.ts';
 import { type Followers, isOf, type Source } from './sources.ts';
-import { NoDatabase, type Taker } from './target-writer.ts';
+import { NoDatabase, type TargetWriter } from './target-writer.ts';
 
 /** Pause between two rounds of reading changed keys, in ms. */
 const ROUND_MS = 100;
@@ -17,9 +17,9 @@ const ROUND_MS = 100;
 const ANSWER_MS = 10_000;
 const AGAIN_MS = 1000;
 
-export class Mirror {
+export class TrackingMirror {
   private readonly source: Source;
-  private readonly taker: Taker;
+  private readonly targetWriter: TargetWriter;
   /** Reads the copy. */
   private readonly copy: KeyReader;
   /** Keys that have changed since they were read. */
@@ -31,11 +31,11 @@ export class Mirror {
   private readonly databases = new Set<number>();
   private readonly followers: Followers;
 
-  /** @param taker must replace existing keys */
-  constructor(source: Source, taker: Taker, copy: ToolConnection, followers: Followers) {
+  /** @param targetWriter must replace existing keys */
+  constructor(source: Source, targetWriter: TargetWriter, copy: ToolConnection, followers: Followers) {
     this.source = source;
     this.followers = followers;
-    this.taker = taker;
+    this.targetWriter = targetWriter;
     this.copy = new KeyReader(copy);
   }
 
@@ -54,7 +54,7 @@ export class Mirror {
           listener.close();
         }
       } catch (error) {
-        if (!wasThere || this.taker.isGone || error instanceof NoDatabase) throw error;
+        if (!wasThere || this.targetWriter.isGone || error instanceof NoDatabase) throw error;
         this.followers.lose(this.source);
         if (!this.isUnsure) tell(`${(error as Error).message}: trying again until it answers`);
         this.isUnsure = true;
@@ -74,7 +74,7 @@ export class Mirror {
   }
 
   private async follow(source: ToolConnection, listener: ToolConnection): Promise<void> {
-    const { taker, changed, followers } = this;
+    const { targetWriter, changed, followers } = this;
     const there = new KeyReader(source);
     for (; !followers.isStopped; await sleep(ROUND_MS)) {
       const askedAt = performance.now();
@@ -84,28 +84,28 @@ export class Mirror {
         await this.compare(there);
         continue;
       }
-      if (changed.size > 0) await this.take(there);
-      await taker.idle();
+      if (changed.size > 0) await this.copyChangedKeys(there);
+      await targetWriter.idle();
       if (!this.isAdded) followers.add(() => {});
       this.isAdded = true;
       if (!this.isUnsure) followers.hear(this.source, askedAt);
     }
-    await this.take(there);
+    await this.copyChangedKeys(there);
   }
 
   /** Copies all keys, and removes those that the source does not have. */
   private async compare(there: KeyReader): Promise<void> {
-    const { taker, copy, source } = this;
+    const { targetWriter, copy, source } = this;
     this.isUnsure = false;
-    await taker.all(there.all());
+    await targetWriter.all(there.all());
     for (const db of await copy.databases())
       for await (const names of copy.names(db)) {
         const own = names.filter((name) => isOf(source, name));
-        await taker.remove(db, await there.missing(db, own));
+        await targetWriter.remove(db, await there.missing(db, own));
       }
   }
 
-  private async take(there: KeyReader): Promise<void> {
+  private async copyChangedKeys(there: KeyReader): Promise<void> {
     // a server may name keys of other masters, too
     const names = [...this.changed].filter((name) => isOf(this.source, name));
     this.changed.clear();
@@ -115,8 +115,8 @@ export class Mirror {
       const gone: string[] = [];
       for await (const key of there.values(db, names))
         if (key.value === null) gone.push(key.key);
-        else await this.taker.key(key);
-      await this.taker.remove(db, gone);
+        else await this.targetWriter.key(key);
+      await this.targetWriter.remove(db, gone);
     }
   }
 }

@@ -66,7 +66,7 @@ function deadlineIn(name: string, args: readonly string[]): number {
   }
 }
 
-export class Postponed {
+export class TtlShift {
   /** Deadlines up to this time are moved; 0 in the present. */
   private until = 0;
   /** The highest moved deadline; 0 if there is none. */

@@ -11,7 +11,7 @@ import { dumpValue, RDB } from '../../rdb/values.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { connectTo, infoFields, listOf, type Target, tell } from '../client/node-options.ts';
-import { Taker } from '../migrate/target-writer.ts';
+import { TargetWriter } from '../migrate/target-writer.ts';
 import { checkedNodes } from './backup-directory.ts';
 import { viewOf } from './cluster-backup.ts';
 import { KINDS, siblingCommand } from './item-kinds.ts';
@@ -85,25 +85,28 @@ export async function restoreLive(
   (await openTarget(options)).node.close();
   return withBackups(directories, options, async (backups) => {
     const { node, databases } = await openTarget(options);
-    const taker = new Taker(node, options.replace === true, null);
-    const progress = setInterval(() => tell(`${taker.keys} keys so far`), PROGRESS_MS);
+    const targetWriter = new TargetWriter(node, options.replace === true, null);
+    const progress = setInterval(() => tell(`${targetWriter.keys} keys so far`), PROGRESS_MS);
     try {
       if (backups.databases > databases)
         throw new Error(`the backup needs ${backups.databases} databases, and the target has ${databases}`);
-      for (const code of await librariesToLoad(node, backups.libraries, options)) await taker.library(code);
-      const writer = new KeyWriter(taker, wholeBytes);
-      for await (const [db, o] of backups.keys((key, why) => taker.complain(nameOf(key), why))) {
+      for (const code of await librariesToLoad(node, backups.libraries, options)) await targetWriter.library(code);
+      const writer = new KeyWriter(targetWriter, wholeBytes);
+      for await (const [db, o] of backups.keys((key, why) => targetWriter.complain(nameOf(key), why))) {
         if (db < databases) await writer.write(db, o);
-        else taker.complain(nameOf(o.key), `the target has no database ${db}`);
+        else targetWriter.complain(nameOf(o.key), `the target has no database ${db}`);
       }
-      await taker.idle();
-      if (taker.there > 0 && !options.keep)
-        taker.complain(`${taker.there} keys`, 'somebody else has written them meanwhile, and they are left alone');
-      const { changes: _, ...told } = taker.told();
+      await targetWriter.idle();
+      if (targetWriter.there > 0 && !options.keep)
+        targetWriter.complain(
+          `${targetWriter.there} keys`,
+          'somebody else has written them meanwhile, and they are left alone',
+        );
+      const { changes: _, ...told } = targetWriter.told();
       return told;
     } catch (error) {
-      if (taker.keys === 0) throw error;
-      throw new Error(`the restore ended after ${taker.keys} keys: ${(error as Error).message}`);
+      if (targetWriter.keys === 0) throw error;
+      throw new Error(`the restore ended after ${targetWriter.keys} keys: ${(error as Error).message}`);
     } finally {
       clearInterval(progress);
       node.close();
@@ -173,11 +176,11 @@ async function librariesToLoad(
 
 /** Writes keys by `RESTORE`. Other commands add what a payload can't hold, once `RESTORE` has made the key. */
 class KeyWriter {
-  private readonly taker: Taker;
+  private readonly targetWriter: TargetWriter;
   private readonly wholeBytes: number;
 
-  constructor(taker: Taker, wholeBytes: number) {
-    this.taker = taker;
+  constructor(targetWriter: TargetWriter, wholeBytes: number) {
+    this.targetWriter = targetWriter;
     this.wholeBytes = wholeBytes;
   }
 
@@ -191,17 +194,17 @@ class KeyWriter {
   private async restore({ db, key, deadline }: { db: number; key: string; deadline: number }, payload: Buffer) {
     const value = payload.length > MOST_PAYLOAD_BYTES ? null : payload.subarray(0, payload.length - FRAME_BYTES);
     const why = "it has more than 511 MB: only 'gramme restore --dir' brings it back";
-    await this.taker.key({ db, key, deadline, value, version: versionOf(payload), why });
+    await this.targetWriter.key({ db, key, deadline, value, version: versionOf(payload), why });
   }
 
   /** As `restore`. Resolves with whether the key was made, and not left alone. */
   private async make(k: { db: number; key: string; deadline: number }, payload: Buffer): Promise<boolean> {
-    const { taker } = this;
-    await taker.idle();
-    const before = taker.keys;
+    const { targetWriter } = this;
+    await targetWriter.idle();
+    const before = targetWriter.keys;
     await this.restore(k, payload);
-    await taker.idle();
-    return taker.keys > before;
+    await targetWriter.idle();
+    return targetWriter.keys > before;
   }
 
   private async writeString({ db, key, siblings }: SalvagedString): Promise<void> {
@@ -213,17 +216,17 @@ class KeyWriter {
     const payload = stringPayload(first.value);
     if (later.length === 0) await this.restore(place, payload);
     else if (await this.make(place, payload))
-      for (const sibling of later) await this.taker.change(siblingCommand(key, sibling));
+      for (const sibling of later) await this.targetWriter.change(siblingCommand(key, sibling));
   }
 
   /** An empty string claims the name first, so that a key of the target is kept or replaced like any other. */
   private async writeItems(k: SalvagedCollection): Promise<void> {
-    const { taker } = this;
+    const { targetWriter } = this;
     if (!(await this.make({ ...k, deadline: 0 }, stringPayload('')))) return;
-    await taker.change(['DEL', k.key]);
+    await targetWriter.change(['DEL', k.key]);
     for (const items of k.batches())
-      for (const { item, ownDeadline } of items) await taker.change(KINDS[k.type].add(k.key, item, ownDeadline));
-    if (k.deadline !== 0) await taker.change(['PEXPIREAT', k.key, String(k.deadline)]);
+      for (const { item, ownDeadline } of items) await targetWriter.change(KINDS[k.type].add(k.key, item, ownDeadline));
+    if (k.deadline !== 0) await targetWriter.change(['PEXPIREAT', k.key, String(k.deadline)]);
   }
 }
 

@@ -280,15 +280,15 @@ class OpenSalvage implements Salvage {
 
   /** Loads keys into memory. Returns those that can't be read. */
   private async load(places: KeyPlace[]): Promise<Set<string>> {
-    const { keys, residency } = this.store;
+    const { keys, keyCache } = this.store;
     const bad = new Set<string>();
     const missing = places.filter((x) => !keys.isResident(x.db, x.key, x.slot));
     if (missing.length === 0) return bad;
     try {
-      await residency.load(missing);
+      await keyCache.load(missing);
     } catch {
       for (const place of missing) {
-        await residency.load([place]).catch((error) => {
+        await keyCache.load([place]).catch((error) => {
           bad.add(place.key);
           this.damage.push(`a key can't be read: ${JSON.stringify(place.key)}: ${String(error)}`);
         });

@@ -11,7 +11,7 @@ import { MAX_MESSAGE_BYTES } from '../../base/limits.ts';
 import type { Timer } from '../../ports/clock.ts';
 import type { Connection, ConnectionHandler } from '../../ports/transport.ts';
 import type { Bus, Link } from './bus.ts';
-import { Incoming, KIND_PART, Outgoing } from './fragments.ts';
+import { Fragmenter, KIND_PART, Reassembler } from './fragments.ts';
 import {
   FIRST_MESSAGE_KIND,
   FRAME_HEADER_BYTES,
@@ -88,8 +88,8 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   /** Buffers that the connection still needs. */
   private lent: Buffer[] = [];
   /** Large messages on their way out; null if there are none. */
-  private outgoing: Outgoing | null = null;
-  private readonly incoming = new Incoming();
+  private outgoing: Fragmenter | null = null;
+  private readonly incoming = new Reassembler();
 
   constructor(bus: Bus, connection: Connection, shake: Handshake, want: Want | null, deadline: Timer) {
     this.bus = bus;
@@ -243,7 +243,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   private addParts(kind: number, buf: Buffer, start: number, end: number): boolean {
     const queued = this.outgoing?.bytes ?? 0;
     if (queued + end - start > MAX_MESSAGE_BYTES) return false;
-    const outgoing = this.outgoing ?? new Outgoing(this.bus.partBytes);
+    const outgoing = this.outgoing ?? new Fragmenter(this.bus.partBytes);
     try {
       outgoing.add(kind, buf, start, end);
     } catch (error) {
@@ -346,7 +346,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
         this.say(KIND_PONG);
         if (!this.scheduled) this.schedule();
       } else if (kind === KIND_PART) {
-        const done = this.incoming.take(buf, start, end);
+        const done = this.incoming.onFragment(buf, start, end);
         if (done === null) return;
         this.bus.stats.framesIn++;
         this.bus.onFrame(this, done.kind, done.buf, 0, done.used);

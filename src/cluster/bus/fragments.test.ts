@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { MAX_MESSAGE_BYTES } from '../../base/limits.ts';
-import { Incoming, KIND_PART, Outgoing } from './fragments.ts';
+import { Fragmenter, KIND_PART, Reassembler } from './fragments.ts';
 import { FrameReader, MAX_FRAME_BYTES } from './frames.ts';
 import { laneOf, REPLICATE, RETURN, STATES } from './messages.ts';
 
@@ -16,8 +16,8 @@ interface Sent {
 }
 
 /** What the other end makes of everything that is to be sent. */
-function carry(outgoing: Outgoing): Sent[] {
-  const incoming = new Incoming();
+function carry(outgoing: Fragmenter): Sent[] {
+  const incoming = new Reassembler();
   const got: Sent[] = [];
   const reader = new FrameReader(
     {
@@ -25,7 +25,7 @@ function carry(outgoing: Outgoing): Sent[] {
         assert.ok(end - start <= PART + 5, 'a frame is longer than a part');
         if (kind !== KIND_PART) got.push({ kind, text: buf.latin1Slice(start, end) });
         else {
-          const done = incoming.take(buf, start, end);
+          const done = incoming.onFragment(buf, start, end);
           if (done !== null) got.push({ kind: done.kind, text: done.buf.latin1Slice(0, done.used) });
         }
       },
@@ -44,7 +44,7 @@ test('every message comes whole, and those of a lane in their order', () => {
   });
   fc.assert(
     fc.property(fc.array(message, { maxLength: 30 }), (messages) => {
-      const outgoing = new Outgoing(PART);
+      const outgoing = new Fragmenter(PART);
       const sent = messages.map(({ kind, text }) => ({ kind, text: Buffer.from(text).latin1Slice() }));
       for (const { kind, text } of sent) {
         const bytes = Buffer.from(text, 'latin1');
@@ -62,7 +62,7 @@ test('every message comes whole, and those of a lane in their order', () => {
 });
 
 test('lanes take turns, so that a short message does not wait for a long one', () => {
-  const outgoing = new Outgoing(PART);
+  const outgoing = new Fragmenter(PART);
   outgoing.add(STATES, Buffer.alloc(50 * PART), 0, 50 * PART);
   outgoing.add(REPLICATE, Buffer.alloc(2 * PART), 0, 2 * PART);
   assert.deepEqual(
@@ -77,14 +77,14 @@ test('parts that make no message are refused', () => {
     w.u8(kind);
     w.u32(rest);
     w.bytes(Buffer.alloc(bytes));
-    return w.take();
+    return w.toBuffer();
   };
-  const take = (incoming: Incoming, bytes: Buffer) => incoming.take(bytes, 0, bytes.length);
-  const refused = (incoming: Incoming, bytes: Buffer) => assert.throws(() => take(incoming, bytes), TruncatedError);
-  refused(new Incoming(), part(3, 10, 10));
-  refused(new Incoming(), Buffer.of(18, 0));
-  refused(new Incoming(), part(18, MAX_MESSAGE_BYTES, 1));
-  const incoming = new Incoming();
+  const take = (incoming: Reassembler, bytes: Buffer) => incoming.onFragment(bytes, 0, bytes.length);
+  const refused = (incoming: Reassembler, bytes: Buffer) => assert.throws(() => take(incoming, bytes), TruncatedError);
+  refused(new Reassembler(), part(3, 10, 10));
+  refused(new Reassembler(), Buffer.of(18, 0));
+  refused(new Reassembler(), part(18, MAX_MESSAGE_BYTES, 1));
+  const incoming = new Reassembler();
   assert.equal(take(incoming, part(18, 30, 10)), null);
   refused(incoming, part(18, 25, 10));
   refused(incoming, part(19, MAX_MESSAGE_BYTES - 20, 1));

@@ -44,7 +44,7 @@ interface Frames {
 }
 
 /** Messages to be sent in parts, and what waits behind them. */
-export class Outgoing {
+export class Fragmenter {
   /** Bytes of everything that is not completely written. */
   bytes = 0;
   /** The first lane has the next turn. */
@@ -130,7 +130,7 @@ interface Message {
 }
 
 /** Messages that have partly arrived. */
-export class Incoming {
+export class Reassembler {
   private readonly open = new Map<number, Message>();
   /** Their size when they are complete. */
   private bytes = 0;
@@ -145,7 +145,7 @@ export class Incoming {
    * more bytes than allowed. Room for everything that follows is reserved at once: only a proven peer gets here, and
    * the system provides memory when it is used.
    */
-  take(buf: Buffer, start: number, end: number): Message | null {
+  onFragment(buf: Buffer, start: number, end: number): Message | null {
     const r = new ByteReader(buf, start, end);
     const kind = r.u8();
     const rest = r.u32();

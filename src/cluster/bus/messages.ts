@@ -91,7 +91,7 @@ export const FORWARDED_EARLY = 48;
 export const PUBLISHED = 49;
 /** A client of the sender waits for a key, or no longer does; and: something has arrived for it. */
 export const AWAIT = 50;
-export const RING_WAITER = 51;
+export const WAKE_WAITER = 51;
 /** The nodes for which the sender keeps many hints. */
 export const OWES = 52;
 /** Keys that have changed, for the receiver's clients that cache. */

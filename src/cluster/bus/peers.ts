@@ -105,12 +105,12 @@ export class Peers {
   /** Bytes that links have been given and not yet told to send. */
   private unsent = 0;
 
-  constructor(parts: { self: string; clock: Clock; timers: Timers; log: Log }) {
-    this.self = parts.self;
-    this.clock = parts.clock;
-    this.log = parts.log;
-    this.lastSweep = parts.clock.monotonic();
-    this.timer = parts.timers.every(SWEEP_MS, () => this.sweep());
+  constructor(deps: { self: string; clock: Clock; timers: Timers; log: Log }) {
+    this.self = deps.self;
+    this.clock = deps.clock;
+    this.log = deps.log;
+    this.lastSweep = deps.clock.monotonic();
+    this.timer = deps.timers.every(SWEEP_MS, () => this.sweep());
   }
 
   stop(): void {
@@ -288,7 +288,7 @@ export class Peers {
   }
 
   /** Takes a frame; returns true if it was a heartbeat. */
-  take(link: Link, kind: number, r: ByteReader): boolean {
+  onFrame(link: Link, kind: number, r: ByteReader): boolean {
     if (kind === PING) {
       this.w.reset();
       this.w.f64(r.f64());

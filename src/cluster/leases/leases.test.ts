@@ -9,8 +9,8 @@ import type { Store } from '../../store/store.ts';
 import type { Link } from '../bus/bus.ts';
 import * as m from '../bus/messages.ts';
 import { Peer } from '../bus/peers.ts';
-import { ASK_MS, COMMIT_MS, LEND_MS, Lends, PINNED_MS, type Transaction } from './leases.ts';
-import { Locks } from './lock-table.ts';
+import { ASK_MS, COMMIT_MS, LEND_MS, type LeaseRequest, Leases, PINNED_MS } from './leases.ts';
+import { LockTable } from './lock-table.ts';
 
 const DB = { index: 0 };
 const soon = () => new Promise<void>((resolve) => setImmediate(resolve));
@@ -40,8 +40,8 @@ beforeEach(() => {
 
 /** A node with nothing but its lends: it coordinates the keys that begin with its name. */
 class Node {
-  readonly locks = new Locks();
-  readonly lends: Lends;
+  readonly locks = new LockTable();
+  readonly leases: Leases;
   readonly peers = new Map<Node, Peer>();
   readonly merged: string[] = [];
   readonly reads: string[] = [];
@@ -70,9 +70,9 @@ class Node {
       setLooks: ({ key }: KeyPlace, looks: number) => this.looks.set(key, looks),
     };
     const encode = async (w: ByteWriter, state: KeyState) => encodeState(w, state, false);
-    const residency = { load: async () => {}, encode };
-    const store = { keys, placeOf: (_: unknown, key: string) => place(key), residency };
-    this.lends = new Lends({
+    const keyCache = { load: async () => {}, encode };
+    const store = { keys, placeOf: (_: unknown, key: string) => place(key), keyCache };
+    this.leases = new Leases({
       store: store as unknown as Store,
       self: name,
       peers: { listened: (x: number) => x },
@@ -108,7 +108,7 @@ class Node {
       lent.set(peer, [...(lent.get(peer) ?? []), place(key)]);
     }
     const asked: Asked = { fate: 'waits', transaction: null, unlent: [] };
-    this.lends.borrow(
+    this.leases.borrow(
       {
         own: keys.filter(mine).map(place),
         lent,
@@ -138,7 +138,7 @@ class Node {
 
 interface Asked {
   fate: string;
-  transaction: Transaction | null;
+  transaction: LeaseRequest | null;
   unlent: string[];
 }
 
@@ -166,13 +166,13 @@ function connect(from: Node, to: Node): void {
 }
 
 function take(at: Node, peer: Peer, kind: number, r: ByteReader): void {
-  const { lends } = at;
-  if (kind === m.LEND) lends.takeLend(peer, r);
-  else if (kind === m.LENT) lends.takeLent(peer, r);
-  else if (kind === m.PIN) lends.takePin(peer, r);
-  else if (kind === m.PINNED) lends.takePinned(peer, r);
-  else if (kind === m.RETURN) lends.takeReturn(peer, r);
-  else lends.takeRecall(peer, r);
+  const { leases } = at;
+  if (kind === m.LEND) leases.onLend(peer, r);
+  else if (kind === m.LENT) leases.onLent(peer, r);
+  else if (kind === m.PIN) leases.onPin(peer, r);
+  else if (kind === m.PINNED) leases.onPinned(peer, r);
+  else if (kind === m.RETURN) leases.onReturn(peer, r);
+  else leases.onRecall(peer, r);
 }
 
 function release(): void {
@@ -185,7 +185,7 @@ const isHeld = (node: Node, key: string) => node.locks.isHeld(place(key));
 function nothingLeft(): void {
   for (const n of nodes) {
     assert.equal(n.locks.size, 0, `${n.name} holds keys`);
-    assert.equal(n.lends.outstanding, 0);
+    assert.equal(n.leases.outstanding, 0);
   }
 }
 
@@ -196,11 +196,11 @@ test('one lender: it pins at once, and serves the key again when it has it back'
   assert.equal(asked.fate, 'ready');
   assert.deepEqual(frames, ['LEND a>b', 'LENT b>a']);
   assert.deepEqual([isHeld(a, 'a1'), isHeld(b, 'b1')], [true, true]);
-  assert.equal(a.lends.mayRun(asked.transaction!), true);
-  a.lends.giveBack(asked.transaction!);
+  assert.equal(a.leases.mayRun(asked.transaction!), true);
+  a.leases.giveBack(asked.transaction!);
   await soon();
   nothingLeft();
-  assert.deepEqual([b.lends.stats.given, a.lends.stats.taken], [1, 1]);
+  assert.deepEqual([b.leases.stats.given, a.leases.stats.taken], [1, 1]);
 });
 
 test('how Redis would keep a key is known to the borrower, and to the lender afterwards', async () => {
@@ -211,7 +211,7 @@ test('how Redis would keep a key is known to the borrower, and to the lender aft
   await soon();
   assert.deepEqual([a.looks.get('b1'), a.looks.get('b2')], [1, 0]);
   a.looks.set('b2', 2);
-  a.lends.giveBack(asked.transaction!);
+  a.leases.giveBack(asked.transaction!);
   await soon();
   assert.deepEqual([b.looks.get('b1'), b.looks.get('b2')], [1, 2]);
 });
@@ -225,7 +225,7 @@ test('several lenders: each is asked to pin when all have lent', async () => {
     frames.map((f) => f.split(' ')[0]),
     ['LEND', 'LEND', 'LENT', 'LENT', 'PIN', 'PIN', 'PINNED', 'PINNED'],
   );
-  a.lends.giveBack(asked.transaction!);
+  a.leases.giveBack(asked.transaction!);
   await soon();
   nothingLeft();
 });
@@ -234,11 +234,11 @@ test('from the question to the return a borrowed key is not to be dropped as a s
   const [a] = [new Node('a'), new Node('b')];
   const asked = a.borrow(['a1', 'b1']);
   // the lender may be told by now that it is here
-  assert.deepEqual([a.lends.isBorrowed(place('b1')), a.lends.isBorrowed(place('b2'))], [true, false]);
+  assert.deepEqual([a.leases.isBorrowed(place('b1')), a.leases.isBorrowed(place('b2'))], [true, false]);
   await soon();
-  assert.equal(a.lends.isBorrowed(place('b1')), true);
-  a.lends.giveBack(asked.transaction!);
-  assert.equal(a.lends.isBorrowed(place('b1')), false);
+  assert.equal(a.leases.isBorrowed(place('b1')), true);
+  a.leases.giveBack(asked.transaction!);
+  assert.equal(a.leases.isBorrowed(place('b1')), false);
 });
 
 test('what the borrower lacks comes along; a lender without tenure reads first; what is not decided is waited for', async () => {
@@ -265,17 +265,17 @@ test('a lend has its time; it is over then, and a late return is refused', async
   const asked = a.borrow(['b1', 'c1']);
   await soon();
   now += LEND_MS;
-  b.lends.sweep();
+  b.leases.sweep();
   assert.equal(isHeld(b, 'b1'), true);
   now++;
-  b.lends.sweep();
+  b.leases.sweep();
   assert.equal(isHeld(b, 'b1'), false);
   await soon();
   assert.equal(asked.fate, 'put back', 'the borrower is told');
   release();
   await soon();
-  assert.equal(b.lends.stats.expired, 1);
-  assert.equal(b.lends.stats.late, 1, 'the return finds nothing');
+  assert.equal(b.leases.stats.expired, 1);
+  assert.equal(b.leases.stats.late, 1, 'the return finds nothing');
   nothingLeft();
 });
 
@@ -284,18 +284,18 @@ test('a pinned lend lasts longer, and not for ever; its borrower does not run an
   const asked = a.borrow(['b1']);
   await soon();
   now += COMMIT_MS;
-  assert.equal(a.lends.mayRun(asked.transaction!), true);
+  assert.equal(a.leases.mayRun(asked.transaction!), true);
   now++;
-  assert.equal(a.lends.mayRun(asked.transaction!), false);
+  assert.equal(a.leases.mayRun(asked.transaction!), false);
   now += PINNED_MS - COMMIT_MS - 1;
-  b.lends.sweep();
+  b.leases.sweep();
   assert.equal(isHeld(b, 'b1'), true);
   now++;
-  b.lends.sweep();
+  b.leases.sweep();
   assert.equal(isHeld(b, 'b1'), false);
   await soon();
   assert.equal(asked.fate, 'ready', 'it has been run by now: its end is not put back');
-  a.lends.giveBack(asked.transaction!);
+  a.leases.giveBack(asked.transaction!);
   await soon();
   nothingLeft();
 });
@@ -305,12 +305,12 @@ test('PIN gives a lend its longer time', async () => {
   const asked = a.borrow(['b1', 'c1']);
   await soon();
   now += PINNED_MS;
-  b.lends.sweep();
+  b.leases.sweep();
   assert.equal(isHeld(b, 'b1'), true);
   now++;
-  b.lends.sweep();
+  b.leases.sweep();
   assert.equal(isHeld(b, 'b1'), false);
-  a.lends.giveBack(asked.transaction!);
+  a.leases.giveBack(asked.transaction!);
   await soon();
 });
 
@@ -320,7 +320,7 @@ test('a lender that does not answer is not waited for', async () => {
   const asked = a.borrow(['a1', 'b1']);
   await soon();
   now += COMMIT_MS + ASK_MS;
-  a.lends.sweep();
+  a.leases.sweep();
   await soon();
   assert.equal(asked.fate, 'put back');
   release();
@@ -340,16 +340,16 @@ test('of two that want the same keys the older one gets them, and the younger is
   assert.equal(young.fate, 'put back');
   assert.equal(young.transaction!.age, 20);
   assert.equal(old.fate, 'ready');
-  assert.equal(b.lends.stats.recalled, 1);
+  assert.equal(b.leases.stats.recalled, 1);
   release();
   await soon();
   const again = a.borrow(['b1', 'd1'], young.transaction!.age);
   await soon();
   assert.equal(again.fate, 'waits');
-  c.lends.giveBack(old.transaction!);
+  c.leases.giveBack(old.transaction!);
   await soon();
   assert.equal(again.fate, 'ready');
-  a.lends.giveBack(again.transaction!);
+  a.leases.giveBack(again.transaction!);
   await soon();
   nothingLeft();
 });
@@ -361,10 +361,10 @@ test('a pinned lend is not taken away: the older one waits', async () => {
   const old = c.borrow(['b1'], 10);
   await soon();
   assert.deepEqual([young.fate, old.fate], ['ready', 'waits']);
-  a.lends.giveBack(young.transaction!);
+  a.leases.giveBack(young.transaction!);
   await soon();
   assert.equal(old.fate, 'ready');
-  assert.equal(b.lends.stats.recalled, 0);
+  assert.equal(b.leases.stats.recalled, 0);
 });
 
 test('two that want each other’s keys do not wait for ever', async () => {
@@ -373,7 +373,7 @@ test('two that want each other’s keys do not wait for ever', async () => {
   const second = b.borrow(['a1', 'b1'], 2);
   await soon();
   assert.deepEqual([first.fate, second.fate], ['ready', 'put back']);
-  a.lends.giveBack(first.transaction!);
+  a.leases.giveBack(first.transaction!);
   await soon();
   nothingLeft();
 });
@@ -385,7 +385,7 @@ test('a borrower dies: pinned or not, its lends are over', async () => {
     a.borrow(['b1', 'c1']);
     await soon();
     assert.equal(isHeld(b, 'b1'), true);
-    b.lends.lost(b.peer(a));
+    b.leases.lost(b.peer(a));
     assert.equal(isHeld(b, 'b1'), false);
     nodes = [];
     held.clear();
@@ -398,7 +398,7 @@ test('a borrower that is merely suspected keeps what it has pinned', async () =>
     if (!pinned) held.add('PIN');
     a.borrow(['b1', 'c1']);
     await soon();
-    b.lends.suspected(b.peer(a));
+    b.leases.suspected(b.peer(a));
     assert.equal(isHeld(b, 'b1'), pinned);
     nodes = [];
     held.clear();
@@ -411,7 +411,7 @@ test('a lender dies: the transaction is put back, and the others have their keys
   const asked = a.borrow(['a1', 'b1', 'c1']);
   await soon();
   a.peer(b).link = null;
-  a.lends.lost(a.peer(b));
+  a.leases.lost(a.peer(b));
   await soon();
   assert.equal(asked.fate, 'put back');
   assert.deepEqual([isHeld(a, 'a1'), isHeld(c, 'c1')], [false, false]);
@@ -424,8 +424,8 @@ test('a node that does not coordinate, or is starting, does not lend: the key is
   await soon();
   assert.equal(asked.fate, 'ready');
   assert.deepEqual(asked.unlent, ['b1']);
-  assert.equal(b.lends.stats.refused, 1);
-  a.lends.giveBack(asked.transaction!);
+  assert.equal(b.leases.stats.refused, 1);
+  a.leases.giveBack(asked.transaction!);
   await soon();
   nothingLeft();
 });
@@ -435,7 +435,7 @@ test('nobody sees a key before what its borrower has written is applied', async 
   const asked = a.borrow(['b1']);
   await soon();
   b.behind = [];
-  a.lends.giveBack(asked.transaction!);
+  a.leases.giveBack(asked.transaction!);
   await soon();
   assert.equal(isHeld(b, 'b1'), true, 'a frame still waits for the disk');
   for (const tell of b.behind) tell();

@@ -23,7 +23,7 @@
 import { type ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
 import { Context } from '../../causality/context.ts';
-import { Missed } from '../../crdt/core/recent-events.ts';
+import { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { decodeState } from '../../crdt/core/state.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
@@ -32,8 +32,8 @@ import type { Store } from '../../store/store.ts';
 import { PART_BYTES } from '../bus/fragments.ts';
 import { LEND, LENT, PIN, PINNED, RECALL, RETURN } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
-import { allOf, applyAhead, isLong, type Lacking, missedOf } from '../replication/delta.ts';
-import { Claim, type Locks } from './lock-table.ts';
+import { allOf, applyAhead, type Delta, isLong, missedOf } from '../replication/delta.ts';
+import { Claim, type LockTable } from './lock-table.ts';
 
 /** A lend that is not pinned ends after this long on the lender's clock, in ms. It should last two round trips. */
 export const LEND_MS = 1000;
@@ -91,9 +91,9 @@ export interface Wish {
 /** The outcome of a transaction. One of these is called, once, and never from within `borrow`. */
 export interface Fate {
   /** It has its keys, with everything there is of them: it runs now or not at all. */
-  ready(t: Transaction): void;
+  ready(t: LeaseRequest): void;
   /** It has been put back and may be tried again. */
-  putBack(t: Transaction): void;
+  putBack(t: LeaseRequest): void;
   /** The keys could not be read. */
   failed(error: unknown): void;
 }
@@ -102,14 +102,14 @@ interface Lender {
   readonly peer: Peer;
   readonly places: readonly KeyPlace[];
   /** What the lender has that was missing here, key by key; null before it has answered. */
-  lacking: (Lacking | null)[] | null;
-  /** How the keys are encoded (`Keyspace.looksOf`); empty from a lender that does not say. */
+  lacking: (Delta | null)[] | null;
+  /** How the keys are encoded (`Keyspace.encodingFlags`); empty from a lender that does not say. */
   looks: number[];
   pinned: boolean;
 }
 
 /** A command over keys of several coordinators, at the node that runs it. */
-export class Transaction {
+export class LeaseRequest {
   readonly number: number;
   readonly age: number;
   readonly wish: Wish;
@@ -136,12 +136,12 @@ export class Transaction {
   }
 }
 
-export interface LendsParts {
+export interface LeasesDeps {
   store: Store;
   self: string;
   peers: Pick<Peers, 'listened'>;
   clock: Clock;
-  locks: Locks;
+  locks: LockTable;
   /** May this node lend keys of the partition: is it a home that coordinates, and does it serve? */
   mayLend(partition: number): boolean;
   /** Does this node know that it has missed no write to the partition? */
@@ -155,24 +155,24 @@ export interface LendsParts {
   /** Sends a borrower all of a long key; resolves when it has arrived. */
   sendAll(peer: Peer, place: KeyPlace): Promise<boolean>;
   /** Joins what a lender has. */
-  merge(place: KeyPlace, theirs: Lacking): void;
+  merge(place: KeyPlace, theirs: Delta): void;
   /** Calls back when everything that the peer has sent is applied. */
   whenTaken(peer: Peer, tell: () => void): void;
   /** Something must be sent at the end of the tick. */
   wake(): void;
 }
 
-export class Lends {
+export class Leases {
   /** Lends: given, refused, taken back for an older transaction, timed out, returned too late; borrowed. */
   readonly stats = { given: 0, refused: 0, recalled: 0, expired: 0, late: 0, taken: 0 };
   private readonly lends = new Map<string, Lend>();
-  private readonly transactions = new Map<number, Transaction>();
+  private readonly transactions = new Map<number, LeaseRequest>();
   private lastNumber = 0;
   private readonly w = new ByteWriter(4096);
-  private readonly parts: LendsParts;
+  private readonly deps: LeasesDeps;
 
-  constructor(parts: LendsParts) {
-    this.parts = parts;
+  constructor(deps: LeasesDeps) {
+    this.deps = deps;
   }
 
   /** Lends given, and transactions under way. */
@@ -181,14 +181,14 @@ export class Lends {
   }
 
   private get now(): number {
-    return this.parts.peers.listened(this.parts.clock.monotonic());
+    return this.deps.peers.listened(this.deps.clock.monotonic());
   }
 
   // ------------------------------------------------------------------ the lender
 
   /** Takes a LEND. */
-  takeLend(peer: Peer, r: ByteReader): void {
-    const { keys } = this.parts.store;
+  onLend(peer: Peer, r: ByteReader): void {
+    const { keys } = this.deps.store;
     const number = r.u53();
     const age = r.u53();
     const pins = (r.u8() & PINS) !== 0;
@@ -197,10 +197,10 @@ export class Lends {
     while (!r.done) {
       const db = keys.databases[r.u8()];
       if (db === undefined) throw new TruncatedError();
-      places.push(this.parts.store.placeOf(db, r.str()));
+      places.push(this.deps.store.placeOf(db, r.str()));
       theirs.push(Context.decode(r));
     }
-    const may = places.every((p) => this.parts.mayLend(keys.partitionOf(p.slot)));
+    const may = places.every((p) => this.deps.mayLend(keys.partitionOf(p.slot)));
     if (!may || this.lends.size >= MAX_LENDS) {
       this.refuse(peer, number);
       return;
@@ -219,7 +219,7 @@ export class Lends {
     const claim = new Claim(name, places, granted, wounded);
     const lend: Lend = { peer, number, claim, theirs, pins, until: Number.POSITIVE_INFINITY };
     this.lends.set(nameOf(peer, number), lend);
-    this.parts.locks.take(claim);
+    this.deps.locks.acquire(claim);
   }
 
   private refuse(peer: Peer, number: number): void {
@@ -233,7 +233,7 @@ export class Lends {
 
   /** The keys belong to the borrower: it gets what there is of them once that is final. */
   private async prepare(lend: Lend): Promise<void> {
-    const { store, hasTenure, read, decided, flush } = this.parts;
+    const { store, hasTenure, read, decided, flush } = this.deps;
     const { keys } = store;
     const { claim, peer } = lend;
     for (const place of claim.places) {
@@ -245,19 +245,19 @@ export class Lends {
     }
     await this.sendLong(lend);
     while (claim.places.some((p) => !keys.isResident(p.db, p.key, p.slot)))
-      await store.residency.load([...claim.places]);
+      await store.keyCache.load([...claim.places]);
     if (claim.over) return;
     // nobody may learn of a write of this tick from this message before the write itself arrives
     flush();
-    const looks = claim.places.map((place) => keys.looksOf(place));
+    const looks = claim.places.map((place) => keys.encodingFlags(place));
     const lacking = claim.places.map(({ db, key, slot }, i) => lackingOf(keys.object(db, key, slot), lend.theirs[i]));
     const w = new ByteWriter(1024);
     w.u53(lend.number);
     w.u8(GRANTED);
     for (const one of lacking) {
-      w.u8(one === null ? EQUAL : one instanceof Missed ? MISSED : DIFFERS);
-      if (one instanceof Missed) one.encode(w);
-      else if (one !== null) await store.residency.encode(w, one);
+      w.u8(one === null ? EQUAL : one instanceof MissedEvents ? MISSED : DIFFERS);
+      if (one instanceof MissedEvents) one.encode(w);
+      else if (one !== null) await store.keyCache.encode(w, one);
     }
     if (claim.over) return;
     for (const one of looks) w.u8(one);
@@ -272,12 +272,12 @@ export class Lends {
    * when it asks again it has the key.
    */
   private async sendLong({ claim, theirs, peer }: Lend): Promise<void> {
-    const { store, sendAll } = this.parts;
+    const { store, sendAll } = this.deps;
     const { keys } = store;
     for (const [i, place] of claim.places.entries()) {
       const { db, key, slot } = place;
       const seen = theirs[i];
-      while (!keys.isResident(db, key, slot)) await store.residency.load([place]);
+      while (!keys.isResident(db, key, slot)) await store.keyCache.load([place]);
       const o = keys.object(db, key, slot);
       if (!isLong(o) || missedOf(o, seen) !== null) continue;
       const all = o!.context();
@@ -288,7 +288,7 @@ export class Lends {
   }
 
   /** Takes a PIN. */
-  takePin(peer: Peer, r: ByteReader): void {
+  onPin(peer: Peer, r: ByteReader): void {
     const number = r.u53();
     const lend = this.lends.get(nameOf(peer, number));
     const holds = lend?.claim.held && !lend.claim.over;
@@ -304,27 +304,28 @@ export class Lends {
   }
 
   /** Takes a RETURN. What the borrower has written came before it, and is applied before anybody sees the keys. */
-  takeReturn(peer: Peer, r: ByteReader): void {
+  onReturn(peer: Peer, r: ByteReader): void {
     const lend = this.lends.get(nameOf(peer, r.u53()));
     const looks = readLooks(r);
     if (lend === undefined) {
       this.stats.late++;
       return;
     }
-    this.parts.whenTaken(peer, () => {
+    this.deps.whenTaken(peer, () => {
       if (!lend.claim.over) this.setLooks(lend.claim.places, looks);
       this.end(lend);
     });
   }
 
   private setLooks(places: readonly KeyPlace[], looks: readonly number[]): void {
-    for (const [i, one] of looks.entries()) if (i < places.length) this.parts.store.keys.setLooks(places[i], one);
+    for (const [i, one] of looks.entries())
+      if (i < places.length) this.deps.store.keys.setEncodingFlags(places[i], one);
   }
 
   private end(lend: Lend): void {
     const name = nameOf(lend.peer, lend.number);
     if (this.lends.get(name) === lend) this.lends.delete(name);
-    this.parts.locks.end(lend.claim);
+    this.deps.locks.end(lend.claim);
   }
 
   /** Ends a lend that the borrower has not returned. */
@@ -340,10 +341,10 @@ export class Lends {
 
   /** Asks for all keys at once. The outcome is told later. */
   borrow(wish: Wish, fate: Fate): void {
-    const age = wish.age || hlcOfMs(this.parts.clock.now());
-    const t = new Transaction(++this.lastNumber, wish, age, fate, this.now + ASK_MS);
+    const age = wish.age || hlcOfMs(this.deps.clock.now());
+    const t = new LeaseRequest(++this.lastNumber, wish, age, fate, this.now + ASK_MS);
     this.transactions.set(t.number, t);
-    const { keys, residency } = this.parts.store;
+    const { keys, keyCache } = this.deps.store;
     const begin = () => {
       if (!t.isOver) this.ask(t);
     };
@@ -351,7 +352,7 @@ export class Lends {
     const all = [...wish.own, ...[...wish.lent.values()].flat()];
     const missing = all.filter((p) => !keys.isResident(p.db, p.key, p.slot));
     if (missing.length === 0) queueMicrotask(begin);
-    else residency.load(missing).then(begin, (error) => this.fail(t, error));
+    else keyCache.load(missing).then(begin, (error) => this.fail(t, error));
   }
 
   /** Has a command that will run here borrowed this key, or asked for it? */
@@ -363,14 +364,14 @@ export class Lends {
     return false;
   }
 
-  private ask(t: Transaction): void {
+  private ask(t: LeaseRequest): void {
     const { own, lent } = t.wish;
     const { w } = this;
-    const { keys } = this.parts.store;
+    const { keys } = this.deps.store;
     if (own.length > 0) {
       const granted = () => this.goOn(t);
-      t.claim = new Claim({ age: t.age, by: this.parts.self, number: t.number }, own, granted, () => this.putBack(t));
-      this.parts.locks.take(t.claim);
+      t.claim = new Claim({ age: t.age, by: this.deps.self, number: t.number }, own, granted, () => this.putBack(t));
+      this.deps.locks.acquire(t.claim);
       if (t.isOver) return;
     }
     const alone = lent.size === 1 && (t.claim === null || t.claim.held) && t.wish.toRead([]).length === 0;
@@ -394,12 +395,12 @@ export class Lends {
   }
 
   /** Asks to pin now; from here on it has this long to write. */
-  private commitsBy(t: Transaction): void {
+  private commitsBy(t: LeaseRequest): void {
     t.until = this.now + COMMIT_MS;
   }
 
   /** Takes a LENT. */
-  async takeLent(peer: Peer, r: ByteReader): Promise<void> {
+  async onLent(peer: Peer, r: ByteReader): Promise<void> {
     const t = this.transactions.get(r.u53());
     const lender = t?.lenders.get(peer);
     if (t === undefined || lender === undefined || t.isOver) return;
@@ -407,11 +408,11 @@ export class Lends {
       t.lenders.delete(peer);
       t.unlent.push(...lender.places);
     } else {
-      const lacking: (Lacking | null)[] = [];
+      const lacking: (Delta | null)[] = [];
       for (let n = lender.places.length; n > 0; n--) {
         const form = r.u8();
-        if (form === DIFFERS && r.end - r.pos > PART_BYTES) await this.parts.store.residency.readAhead(r.buf, r.pos);
-        lacking.push(form === EQUAL ? null : form === MISSED ? Missed.decode(r) : decodeState(r));
+        if (form === DIFFERS && r.end - r.pos > PART_BYTES) await this.deps.store.keyCache.readAhead(r.buf, r.pos);
+        lacking.push(form === EQUAL ? null : form === MISSED ? MissedEvents.decode(r) : decodeState(r));
       }
       this.stats.taken++;
       lender.lacking = lacking;
@@ -421,7 +422,7 @@ export class Lends {
   }
 
   /** Takes a PINNED. */
-  takePinned(peer: Peer, r: ByteReader): void {
+  onPinned(peer: Peer, r: ByteReader): void {
     const t = this.transactions.get(r.u53());
     const lender = t?.lenders.get(peer);
     if (t === undefined || lender === undefined || t.isOver) return;
@@ -434,7 +435,7 @@ export class Lends {
   }
 
   /** Takes a RECALL. A transaction that has run continues without this lender: its writes are firm. */
-  takeRecall(peer: Peer, r: ByteReader): void {
+  onRecall(peer: Peer, r: ByteReader): void {
     const t = this.transactions.get(r.u53());
     if (t === undefined || !t.lenders.has(peer) || t.isOver) return;
     if (t.isReady) t.lenders.delete(peer);
@@ -442,7 +443,7 @@ export class Lends {
   }
 
   /** Takes the next step, if it is known. */
-  private goOn(t: Transaction): void {
+  private goOn(t: LeaseRequest): void {
     if (!t.isAsked || t.isOver || t.isReady || t.isReading) return;
     if (t.claim !== null && !t.claim.held) return;
     for (const { lacking } of t.lenders.values()) if (lacking === null) return;
@@ -464,15 +465,15 @@ export class Lends {
   }
 
   /** Merges everything there is of the keys. */
-  private async gather(t: Transaction): Promise<void> {
-    const { store, merge } = this.parts;
+  private async gather(t: LeaseRequest): Promise<void> {
+    const { store, merge } = this.deps;
     for (const { places, lacking, looks } of t.lenders.values()) {
       for (let i = 0; i < places.length; i++) {
         const { db, key, slot } = places[i];
         const theirs = lacking![i];
         if (theirs === null) continue;
-        if (theirs instanceof Missed) await applyAhead(store, places[i], theirs);
-        while (!store.keys.isResident(db, key, slot)) await store.residency.load([places[i]]);
+        if (theirs instanceof MissedEvents) await applyAhead(store, places[i], theirs);
+        while (!store.keys.isResident(db, key, slot)) await store.keyCache.load([places[i]]);
         merge(places[i], theirs);
       }
       this.setLooks(places, looks);
@@ -481,7 +482,7 @@ export class Lends {
     if (places.length > 0) await t.wish.read(places);
   }
 
-  private pin(t: Transaction): void {
+  private pin(t: LeaseRequest): void {
     t.isPinning = true;
     const { w } = this;
     for (const lender of t.lenders.values()) {
@@ -496,12 +497,12 @@ export class Lends {
   }
 
   /** May it run now? Its lenders keep their keys for longer than that. */
-  mayRun(t: Transaction): boolean {
+  mayRun(t: LeaseRequest): boolean {
     return t.isReady && !t.isOver && this.now <= t.until;
   }
 
   /** It has run and its reply may go out, or it will not run: work on its keys continues. */
-  giveBack(t: Transaction): void {
+  giveBack(t: LeaseRequest): void {
     t.isOver = true;
     this.transactions.delete(t.number);
     const { w } = this;
@@ -509,20 +510,20 @@ export class Lends {
       w.reset();
       w.u53(t.number);
       // what has not been merged says nothing
-      if (t.isReady) for (const place of places) w.u8(this.parts.store.keys.looksOf(place));
+      if (t.isReady) for (const place of places) w.u8(this.deps.store.keys.encodingFlags(place));
       this.send(peer, RETURN);
     }
-    if (t.claim !== null) this.parts.locks.end(t.claim);
+    if (t.claim !== null) this.deps.locks.end(t.claim);
   }
 
   /** Gives its keys back before any effect shows. */
-  private putBack(t: Transaction): void {
+  private putBack(t: LeaseRequest): void {
     if (t.isOver) return;
     this.giveBack(t);
     queueMicrotask(() => t.fate.putBack(t));
   }
 
-  private fail(t: Transaction, error: unknown): void {
+  private fail(t: LeaseRequest, error: unknown): void {
     if (t.isOver) return;
     this.giveBack(t);
     t.fate.failed(error);
@@ -560,13 +561,13 @@ export class Lends {
 
   private send(peer: Peer, kind: number, w = this.w): boolean {
     const sent = peer.link?.send(kind, w.buf, 0, w.pos) ?? false;
-    if (sent) this.parts.wake();
+    if (sent) this.deps.wake();
     return sent;
   }
 }
 
 /** What a borrower lacks of a key; null if it has the same. */
-function lackingOf(o: StoredKey | null, theirs: Context): Lacking | null {
+function lackingOf(o: StoredKey | null, theirs: Context): Delta | null {
   if ((o?.contextHash() ?? 0) === theirs.hash()) return null;
   return missedOf(o, theirs) ?? allOf(o);
 }

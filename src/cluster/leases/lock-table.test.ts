@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { slotOf } from '../../ring/slots.ts';
 import type { Database, KeyPlace } from '../../store/memory/keyspace.ts';
-import { Claim, Locks } from './lock-table.ts';
+import { Claim, LockTable } from './lock-table.ts';
 
 const DB = { index: 0 } as Database;
 const place = (key: string): KeyPlace => ({ db: DB, key, slot: slotOf(key) });
@@ -21,11 +21,11 @@ function claim(log: string[], age: number, keys: string, by = 'n1'): Claim {
 }
 
 test('a claim has all of its keys or none; what waits has them in the order of age', async () => {
-  const locks = new Locks();
+  const locks = new LockTable();
   const log: string[] = [];
   const first = claim(log, 1, 'ab');
   const [third, second] = [claim(log, 3, 'bc'), claim(log, 2, 'b')];
-  for (const c of [first, third, second]) locks.take(c);
+  for (const c of [first, third, second]) locks.acquire(c);
   assert.deepEqual(log, ['1:ab has']);
   assert.deepEqual(
     [locks.isHeld(place('b')), locks.isHeld(place('c'))],
@@ -45,13 +45,13 @@ test('a claim has all of its keys or none; what waits has them in the order of a
 });
 
 test('an older claim takes keys from a younger one, unless that is pinned', async () => {
-  const locks = new Locks();
+  const locks = new LockTable();
   const log: string[] = [];
   const [young, pinned, old] = [claim(log, 5, 'a'), claim(log, 6, 'b'), claim(log, 1, 'ab')];
-  locks.take(young);
-  locks.take(pinned);
+  locks.acquire(young);
+  locks.acquire(pinned);
   pinned.pinned = true;
-  locks.take(old);
+  locks.acquire(old);
   await soon();
   assert.deepEqual(log, ['5:a has', '6:b has', '5:a lost']);
   assert.deepEqual([young.over, old.held], [true, false]);
@@ -61,21 +61,21 @@ test('an older claim takes keys from a younger one, unless that is pinned', asyn
 });
 
 test('of two that began at one moment the lower name is the older', async () => {
-  const locks = new Locks();
+  const locks = new LockTable();
   const log: string[] = [];
   const [a, b] = [claim(log, 1, 'x', 'n2'), claim(log, 1, 'x', 'n1')];
-  locks.take(a);
-  locks.take(b);
+  locks.acquire(a);
+  locks.acquire(b);
   await soon();
   assert.deepEqual([a.over, b.held], [true, true]);
 });
 
 test('commands that wait have their turn before the next claim, and see the key free', async () => {
-  const locks = new Locks();
+  const locks = new LockTable();
   const log: string[] = [];
   const [first, second] = [claim(log, 1, 'a'), claim(log, 2, 'a')];
-  locks.take(first);
-  locks.take(second);
+  locks.acquire(first);
+  locks.acquire(second);
   locks.wait(place('a'), () => log.push(`command, held: ${locks.isHeld(place('a'))}`));
   locks.end(first);
   assert.deepEqual(log, ['1:a has'], 'not from within end');
@@ -94,7 +94,7 @@ test('nodes that lock in any order: every transaction has all its keys at last',
       fc.infiniteStream(fc.nat()),
       async (list, dice) => {
         // each key is on a node of its own
-        const nodes = new Map([...'abcd'].map((k) => [k, new Locks()]));
+        const nodes = new Map([...'abcd'].map((k) => [k, new LockTable()]));
         let done = 0;
         const begin = (t: (typeof list)[number], number: number): void => {
           let left = t.keys.length;
@@ -121,7 +121,7 @@ test('nodes that lock in any order: every transaction has all its keys at last',
           for (const _ of t.keys)
             claims.push(new Claim({ age: t.age, by: 'n', number }, [place(t.keys[claims.length])], granted, wounded));
           const order = t.keys.map((_, i) => i).sort(() => (dice.next().value! % 2 === 0 ? 1 : -1));
-          for (const i of order) if (!over) nodes.get(t.keys[i])!.take(claims[i]);
+          for (const i of order) if (!over) nodes.get(t.keys[i])!.acquire(claims[i]);
         };
         list.forEach(begin);
         for (let i = 0; i < 400 && done < list.length; i++) await soon();

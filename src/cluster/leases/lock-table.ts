@@ -65,7 +65,7 @@ interface Lock {
 
 export const nameOf = ({ db, key }: KeyPlace) => `${db.index}:${key}`;
 
-export class Locks {
+export class LockTable {
   /** How many keys are held or claimed: while it is 0 a command looks at nothing else. And how many of each slot. */
   private all = 0;
   private readonly held = new Uint32Array(SLOTS);
@@ -94,7 +94,7 @@ export class Locks {
   }
 
   /** Gives a claim its keys, now or when earlier claims are done with them. Its places must be distinct. */
-  take(claim: Claim): void {
+  acquire(claim: Claim): void {
     const younger = new Set<Claim>();
     for (const place of claim.places) {
       const name = nameOf(place);

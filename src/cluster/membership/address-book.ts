@@ -97,7 +97,7 @@ export class AddressBook {
     for (const text of [clusterId, seedsText(this.seeds.list), this.former?.own ?? this.own.bus]) w.str(text);
     writeTexts(w, new Map([...(this.former?.addresses ?? []), ...this.addresses]));
     writeTexts(w, this.names);
-    return w.take();
+    return w.toBuffer();
   }
 
   /** Takes the book of the run before. */

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Log } from '../../ports/log.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
-import { Clocks, type ClocksParts } from './clock-skew.ts';
+import { ClockSkew, type ClockSkewDeps } from './clock-skew.ts';
 
 test('a clock that differs is told of once, until it has been right again', async () => {
   const time = new VirtualTime();
@@ -13,14 +13,14 @@ test('a clock that differs is told of once, until it has been right again', asyn
   const call = async () => {
     const w = new ByteWriter(8);
     w.f64(time.now() + ahead);
-    return new ByteReader(w.take());
+    return new ByteReader(w.toBuffer());
   };
   const peers = { byId: new Map([['b', { id: 'b', isHealthy: true, link: null }]]) };
-  const clocks = new Clocks({
+  const clockSkew = new ClockSkew({
     ...{ clock: time, timers: time, log },
-    ...({ peers, rpc: { on() {}, call } } as unknown as Pick<ClocksParts, 'peers' | 'rpc'>),
+    ...({ peers, rpc: { on() {}, call } } as unknown as Pick<ClockSkewDeps, 'peers' | 'rpc'>),
   });
-  clocks.start();
+  clockSkew.start();
   for (const [seconds, lines] of [
     [1, 0],
     [600, 1],
@@ -34,5 +34,5 @@ test('a clock that differs is told of once, until it has been right again', asyn
   }
   assert.match(told[0], /^the clock of another node is 600 s ahead of this one's: /);
   assert.match(told[1], /^the clock of another node is 30 s behind this one's: /);
-  clocks.stop();
+  clockSkew.stop();
 });

@@ -13,19 +13,19 @@ export const CLOCK_SECONDS = 2;
 const CLOCKS_MS = 20_000;
 const ASK_MS = 1000;
 
-export class Clocks {
-  private readonly parts: ClocksParts;
+export class ClockSkew {
+  private readonly deps: ClockSkewDeps;
   private readonly differ = new Set<Peer>();
   private timer: Timer | null = null;
 
-  constructor(parts: ClocksParts) {
-    this.parts = parts;
-    parts.rpc.on(ASK_TIME, (_, __, w) => w.f64(parts.clock.now()));
+  constructor(deps: ClockSkewDeps) {
+    this.deps = deps;
+    deps.rpc.on(ASK_TIME, (_, __, w) => w.f64(deps.clock.now()));
   }
 
   start(): void {
-    this.timer = this.parts.timers.every(CLOCKS_MS, () => {
-      for (const peer of this.parts.peers.byId.values()) if (peer.isHealthy) this.compare(peer).catch(() => {});
+    this.timer = this.deps.timers.every(CLOCKS_MS, () => {
+      for (const peer of this.deps.peers.byId.values()) if (peer.isHealthy) this.compare(peer).catch(() => {});
     });
   }
 
@@ -35,7 +35,7 @@ export class Clocks {
 
   /** Ignores a peer that does not answer or does not know the question. */
   private async compare(peer: Peer): Promise<void> {
-    const { clock, rpc, log } = this.parts;
+    const { clock, rpc, log } = this.deps;
     const asked = clock.now();
     const r = await rpc.call(peer, ASK_TIME, () => {}, ASK_MS);
     const theirs = r.f64();
@@ -57,7 +57,7 @@ export class Clocks {
   }
 }
 
-export interface ClocksParts {
+export interface ClockSkewDeps {
   peers: Peers;
   rpc: Rpc;
   clock: Clock;

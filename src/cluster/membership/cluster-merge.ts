@@ -14,7 +14,7 @@
 import { type Charter, newCharter } from '../../store/identity.ts';
 import type { Link } from '../bus/bus.ts';
 import { compareClusters } from '../bus/link-policy.ts';
-import type { Membership, MembershipParts } from './membership.ts';
+import type { Membership, MembershipDeps } from './membership.ts';
 import { seedsText } from './seeds.ts';
 
 /** What a node has done that would remove other nodes' data. */
@@ -25,20 +25,20 @@ export interface Past {
   yieldFunctions(): Promise<void>;
 }
 
-export class Merging {
+export class ClusterMerge {
   /** This node is changing sides or eras. */
   isChanging = false;
-  private readonly parts: MembershipParts;
+  private readonly deps: MembershipDeps;
   private readonly membership: Membership;
 
-  constructor(parts: MembershipParts, membership: Membership) {
-    this.parts = parts;
+  constructor(deps: MembershipDeps, membership: Membership) {
+    this.deps = deps;
     this.membership = membership;
   }
 
   /** Nothing that this node has done so far will remove anything elsewhere. */
   async forgetPast(): Promise<void> {
-    const { past, log } = this.parts;
+    const { past, log } = this.deps;
     const [, floors] = await Promise.all([past.yieldFunctions(), past.liftFloors()]);
     if (floors.some((floor) => floor > 0)) log.info({}, 'what this node has flushed so far stays with this node');
   }
@@ -51,7 +51,7 @@ export class Merging {
 
   /** Leaves its cluster, and is a fresh node with the keys that it has. */
   async leaveFor({ hello }: Link): Promise<void> {
-    const { store, random, log } = this.parts;
+    const { store, random, log } = this.deps;
     const { identity } = store;
     log.warn(
       { own: identity.clusterId, other: hello.clusterId, at: hello.bus },
@@ -68,7 +68,7 @@ export class Merging {
 
   /** Takes the charter of the cluster that it joins, or of its own cluster's later era. */
   async adopt(charter: Charter, andThen: () => void): Promise<void> {
-    const { store, past, seeds } = this.parts;
+    const { store, past, seeds } = this.deps;
     const isFresh = this.membership.ring.layout === null;
     await this.change(async () => {
       if (!isFresh) await past.liftFloors(charter.lifted);
@@ -79,7 +79,7 @@ export class Merging {
 
   /** Begins a new era, for a joiner with keys below a floor. Returns what to tell the joiner meanwhile. */
   makeRoomFor(joiner: string): string {
-    const { store, past, log, bus } = this.parts;
+    const { store, past, log, bus } = this.deps;
     const why = 'this node has keys from before the last flush of the cluster';
     if (!this.membership.isMember) return `${why}, and the node that was asked is no member`;
     for (const { hello } of bus.links())
@@ -95,7 +95,7 @@ export class Merging {
   }
 
   private async change(work: () => Promise<void>): Promise<void> {
-    const { bus } = this.parts;
+    const { bus } = this.deps;
     this.isChanging = true;
     bus.suspend();
     try {

@@ -25,7 +25,7 @@ const MEET_MS = 1500;
 /** Members that are asked. */
 const MOST_ASKED = 3;
 
-interface Parts {
+interface Deps {
   peers: Peers;
   ring: Ring;
   rpc: Rpc;
@@ -36,10 +36,10 @@ interface Parts {
   changed: () => void;
 }
 
-export class Detours {
+export class DeadLinks {
   /** Questions that commands wait for. */
   holds = 0;
-  private readonly parts: Parts;
+  private readonly deps: Deps;
   /**
    * This node's dead links by their other end: a node that reaches both, and until when that holds, in monotonic ms.
    */
@@ -48,28 +48,28 @@ export class Detours {
   private missing = new Map<string, number>();
   private nextAsk = 0;
 
-  constructor(parts: Parts) {
-    this.parts = parts;
-    parts.rpc.on(ASK_DETOUR, (from, r) => this.answer(from.id, r.str(), r.str()));
+  constructor(deps: Deps) {
+    this.deps = deps;
+    deps.rpc.on(ASK_DETOUR, (from, r) => this.answer(from.id, r.str(), r.str()));
   }
 
   get aside(): Iterable<string> {
-    return this.dead.size === 0 ? [] : [this.parts.peers.self, ...this.dead.keys()];
+    return this.dead.size === 0 ? [] : [this.deps.peers.self, ...this.dead.keys()];
   }
 
   /** The node that reaches this one and the other, if the link between them is dead. */
   via(other: string): Peer | undefined {
-    return this.parts.peers.byId.get(this.dead.get(other)?.via ?? '');
+    return this.deps.peers.byId.get(this.dead.get(other)?.via ?? '');
   }
 
   /** A peer that was not healthy is again. */
   met(peer: Peer): void {
-    if (this.dead.delete(peer.id)) this.parts.changed();
+    if (this.dead.delete(peer.id)) this.deps.changed();
   }
 
   /** A peer that was healthy is not any more. */
   lost(peer: Peer): void {
-    const { peers, ring, timers, changed } = this.parts;
+    const { peers, ring, timers, changed } = this.deps;
     this.missing.set(peer.id, 0);
     const asked = ring.isOwner(peer.id) ? this.ask(peer.id) : [];
     if (asked.length === 0) return;
@@ -81,7 +81,7 @@ export class Detours {
   }
 
   sweep(now: number): void {
-    const { peers, ring, changed } = this.parts;
+    const { peers, ring, changed } = this.deps;
     if (now < this.nextAsk) return;
     this.nextAsk = now + ASK_MS;
     const missing = ring.members.filter((id) => !peers.isHealthy(id));
@@ -93,7 +93,7 @@ export class Detours {
   }
 
   private ask(lost: string): Promise<unknown>[] {
-    const { peers, ring } = this.parts;
+    const { peers, ring } = this.deps;
     const others = ring.members.filter((id) => id !== peers.self && peers.isHealthy(id)).slice(0, MOST_ASKED);
     return others.map((id) => this.call(id, peers.self, lost).then(() => this.found(id, lost)));
   }
@@ -103,11 +103,11 @@ export class Detours {
       w.str(asker);
       w.str(lost);
     };
-    return this.parts.rpc.call(this.parts.peers.get(id), ASK_DETOUR, fill, ASK_MS);
+    return this.deps.rpc.call(this.deps.peers.get(id), ASK_DETOUR, fill, ASK_MS);
   }
 
   private async answer(from: string, asker: string, lost: string): Promise<void> {
-    const { peers, clock } = this.parts;
+    const { peers, clock } = this.deps;
     if (!peers.isHealthy(lost)) throw new Error('it is not reached from here either');
     if (lost !== peers.self) await this.call(lost, asker, lost);
     else if (peers.detector.hasStalled(clock.monotonic(), ASK_MS)) throw new Error('this node has stood still');
@@ -116,7 +116,7 @@ export class Detours {
 
   /** The link to another node is dead, and `via` reaches both. */
   private found(via: string, other: string): void {
-    const { clock, log, changed } = this.parts;
+    const { clock, log, changed } = this.deps;
     const isNew = !this.dead.has(other);
     this.dead.set(other, { via, until: clock.monotonic() + ASIDE_MS });
     if (!isNew) return;

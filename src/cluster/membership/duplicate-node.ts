@@ -2,7 +2,7 @@
  * Two servers may run with one identity, because somebody has copied a data directory. The one that has links keeps
  * them. The other is told so by every peer that it dials, and gives way: it serves nothing until it is started again.
  */
-import type { MembershipParts } from './membership.ts';
+import type { MembershipDeps } from './membership.ts';
 
 /** A node that is superseded again within this time is superseded for the same reason, in ms. */
 const SUPERSEDED_MS = 60_000;
@@ -19,11 +19,11 @@ export const TWIN_PATIENCE_MS = 5000;
 /** Sessions that two servers begin at the same moment differ by chance, by up to this. */
 const SESSION_LEAP = 1000;
 
-export class Twin {
+export class DuplicateNode {
   /** Another server runs with this node's identity, and this one serves nothing any more. */
   hasGivenWay = false;
   onGiveWay: () => void = () => {};
-  private readonly parts: MembershipParts;
+  private readonly deps: MembershipDeps;
   private supersededAt = Number.NEGATIVE_INFINITY;
   private timesSuperseded = 0;
   /** A new session is being saved. */
@@ -31,14 +31,14 @@ export class Twin {
   /** Since when peers have links with another server instead of this one; null if they have not. */
   private since: number | null = null;
 
-  constructor(parts: MembershipParts) {
-    this.parts = parts;
+  constructor(deps: MembershipDeps) {
+    this.deps = deps;
   }
 
   /** Peers know a later session of this node. */
   supersede(session: number): void {
     if (this.hasGivenWay || this.renewing) return;
-    const { clock, log, random } = this.parts;
+    const { clock, log, random } = this.deps;
     const now = clock.monotonic();
     if (now - this.supersededAt > SUPERSEDED_MS) {
       this.timesSuperseded = 0;
@@ -55,7 +55,7 @@ export class Twin {
 
   private renew(session: number): void {
     this.renewing = true;
-    this.parts.superseded(session).finally(() => {
+    this.deps.superseded(session).finally(() => {
       this.renewing = false;
     });
   }
@@ -64,23 +64,23 @@ export class Twin {
   found(session: number): void {
     // both may have been started with the same actor
     if (this.since === null && !this.renewing) this.renew(session);
-    this.since ??= this.parts.clock.monotonic();
+    this.since ??= this.deps.clock.monotonic();
   }
 
   step(isLinked: boolean): void {
     if (this.since === null || this.hasGivenWay) return;
     if (isLinked) this.since = null;
-    else if (this.parts.clock.monotonic() - this.since > TWIN_PATIENCE_MS) this.giveWay();
+    else if (this.deps.clock.monotonic() - this.since > TWIN_PATIENCE_MS) this.giveWay();
   }
 
   private giveWay(): void {
     this.hasGivenWay = true;
-    this.parts.log.error(
+    this.deps.log.error(
       {},
       'another server runs with the identity of this node: one of them has a copy of the data directory. ' +
         'This one serves nothing any more. Stop it, and start it with an empty directory',
     );
-    this.parts.bus.retire();
+    this.deps.bus.retire();
     this.onGiveWay();
   }
 }

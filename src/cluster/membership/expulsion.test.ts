@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteReader } from '../../base/bytes.ts';
-import { Absences, judge, MAX_LOOK_MS, type Sighting, type Situation } from './expulsion.ts';
+import { Expulsion, judge, MAX_LOOK_MS, type Sighting, type Situation } from './expulsion.ts';
 
 const GRACE = 10_000;
 
@@ -12,13 +12,13 @@ function member(id: string, fields: Partial<Sighting> = {}): Sighting {
 const away = (id: string, heartbeat = 1) => member(id, { well: false, pulse: { session: 1, nonce: 1, heartbeat } });
 
 /** One look a second, for so long; gives the time of the last. */
-function watch(a: Absences, members: readonly Sighting[], seconds: number, from = 0): number {
+function watch(a: Expulsion, members: readonly Sighting[], seconds: number, from = 0): number {
   for (let i = 0; i <= seconds; i++) a.look(from + i * 1000, members);
   return from + seconds * 1000;
 }
 
 test('time counts while a majority is seen, and a stall of our own counts for little', () => {
-  const a = new Absences();
+  const a = new Expulsion();
   const members = [member('a'), member('b'), away('c')];
   let now = watch(a, members, 5);
   assert.equal(a.awayMs('c'), 5000);
@@ -31,14 +31,14 @@ test('time counts while a majority is seen, and a stall of our own counts for li
 });
 
 test('half of the members are no majority', () => {
-  const a = new Absences();
+  const a = new Expulsion();
   watch(a, [member('a'), away('b')], 100);
   watch(a, [member('a'), member('b'), away('c'), away('d')], 100);
   assert.equal(a.awayMs('c'), 0);
 });
 
 test('it begins anew when the member is healthy, when anything comes from it, and when others have heard it', () => {
-  const a = new Absences();
+  const a = new Expulsion();
   const rest = [member('a'), member('b')];
   const signs: ((now: number) => Sighting)[] = [
     () => member('c'),
@@ -56,10 +56,10 @@ test('it begins anew when the member is healthy, when anything comes from it, an
 });
 
 test('a restart goes on counting, unless the member was seen meanwhile', () => {
-  const a = new Absences();
+  const a = new Expulsion();
   const now = watch(a, [member('a'), member('b'), away('c', 7), away('d', 7), member('e')], 9);
   assert.ok(now > 0);
-  const b = new Absences();
+  const b = new Expulsion();
   b.restore(new ByteReader(a.bytes()));
   // what gossip has after a restart may be older than what was known before it
   watch(b, [member('a'), member('b'), away('c', 3), away('d', 8), member('e')], 2);

@@ -61,7 +61,7 @@ export function seesMajority(members: readonly Sighting[]): boolean {
   return 2 * members.filter((m) => m.well).length > members.length;
 }
 
-export class Absences {
+export class Expulsion {
   private readonly byId = new Map<string, Absence>();
   private lastLook: number | null = null;
 
@@ -104,7 +104,7 @@ export class Absences {
       w.u32(pulse.nonce);
       w.varint(pulse.heartbeat);
     }
-    return w.take();
+    return w.toBuffer();
   }
 
   /** Continues the counts of an earlier process. A member that has been seen since starts again at the next look. */

@@ -310,7 +310,7 @@ export class Gossip {
       w.varint(e.markedIncarnation);
       w.u8(MARKS.indexOf(e.mark));
     }
-    return w.take();
+    return w.toBuffer();
   }
 
   /**
@@ -380,7 +380,7 @@ export class Gossip {
       for (const id of wanted) encodeId(w, id);
     }
     if (by !== '') w.str(by.slice(0, MAX_MEMBER_FIELD_CHARS));
-    return w.take();
+    return w.toBuffer();
   }
 
   /** Joins one entry into what is known. */
@@ -424,7 +424,7 @@ export class Gossip {
     for (const s of this.seedList) w.str(s);
     w.varint(this.known.size);
     for (const e of this.entries()) encodeEntry(w, e);
-    return w.take();
+    return w.toBuffer();
   }
 
   /**

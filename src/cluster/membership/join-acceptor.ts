@@ -9,21 +9,21 @@ import { canonicalMembers } from '../../ring/layout.ts';
 import type { Peer } from '../bus/peers.ts';
 import { type JoinRequest, readRequest, writeAnswer } from './join-message.ts';
 import { othersHaveAll, predecessorOf, SILENT_MS } from './member-replacement.ts';
-import type { Membership, MembershipParts } from './membership.ts';
+import type { Membership, MembershipDeps } from './membership.ts';
 
 /** Nodes that ask within this time join with one layout, in ms. */
 const JOIN_BATCH_MS = 150;
 
-export class Admitting {
-  private readonly parts: MembershipParts;
+export class JoinAcceptor {
+  private readonly deps: MembershipDeps;
   private readonly membership: Membership;
   private readonly joiners = new Map<string, JoinRequest>();
   /** For joiners that have a namesake: since when they ask, in monotonic ms. */
   private readonly askedAt = new Map<string, number>();
   private timer: Timer | null = null;
 
-  constructor(parts: MembershipParts, membership: Membership) {
-    this.parts = parts;
+  constructor(deps: MembershipDeps, membership: Membership) {
+    this.deps = deps;
     this.membership = membership;
   }
 
@@ -42,15 +42,15 @@ export class Admitting {
       throw new Error(`the cluster has ${ring.partitions} partitions: set cluster-partitions ${ring.partitions}`);
     if (membership.hasExpelled(id))
       throw new Error('this node was expelled: it can join again with an empty directory');
-    const { identity, keys } = this.parts.store;
-    if (membership.merging.isChanging) throw new Error('the node that was asked is busy with another one');
+    const { identity, keys } = this.deps.store;
+    if (membership.clusterMerge.isChanging) throw new Error('the node that was asked is busy with another one');
     if (request.databases.some((db) => (keys.databases[db]?.floor ?? 0) >= Math.max(1, request.since)))
-      throw new Error(membership.merging.makeRoomFor(id));
+      throw new Error(membership.clusterMerge.makeRoomFor(id));
     const isNew = request.wants && !ring.isMember(id) && !membership.isLeaving(id) && membership.isMember;
     const { replaces, delay } = isNew ? this.judge(request) : { replaces: null, delay: '' };
     if (isNew && delay === '') {
       this.joiners.set(id, request);
-      this.timer ??= this.parts.timers.after(JOIN_BATCH_MS, () => this.takeIn());
+      this.timer ??= this.deps.timers.after(JOIN_BATCH_MS, () => this.takeIn());
     }
     writeAnswer(w, ring, { charter: identity, succeeds: replaces !== null, delay, names: membership.book.names });
   }
@@ -63,9 +63,9 @@ export class Admitting {
       ...(membership.memberOf(m.id) ?? m),
       name: book.names.get(m.id) ?? '',
     }));
-    const former = predecessorOf({ ...member, name: name || this.parts.seeds.nameOf(member.bus) }, members);
+    const former = predecessorOf({ ...member, name: name || this.deps.seeds.nameOf(member.bus) }, members);
     if (former === null || former === membership.self) return { replaces: null, delay: '' };
-    const now = this.parts.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     const askedAt = this.askedAt.get(member.id) ?? now;
     this.askedAt.set(member.id, askedAt);
     const silentMs = membership.silentMs(former);
@@ -73,7 +73,7 @@ export class Admitting {
     if (now - silentMs > askedAt + SILENT_MS) return { replaces: null, delay: '' };
     const who = `member ${former.slice(0, 8)} has the name of this node`;
     if (silentMs < SILENT_MS) return { replaces: former, delay: `${who}, and was heard of a moment ago` };
-    if (othersHaveAll(former, ring, (id) => this.parts.peers.isHealthy(id) && !membership.hasExpelled(id)))
+    if (othersHaveAll(former, ring, (id) => this.deps.peers.isHealthy(id) && !membership.hasExpelled(id)))
       return { replaces: former, delay: '' };
     const advice = `start the other members, or give it up with gramme plan --remove ${former.slice(0, 8)}`;
     return { replaces: former, delay: `${who}, and no other home of some of its partitions is up: ${advice}` };
@@ -100,7 +100,7 @@ export class Admitting {
     }
     if (joined === 0) return;
     const next = claim(layout, members, { n: membership.ring.n });
-    this.parts.log.info({ version: next.version, members: members.length }, 'new members: a new layout');
+    this.deps.log.info({ version: next.version, members: members.length }, 'new members: a new layout');
     membership.advance(next);
   }
 }

@@ -17,9 +17,9 @@ import { compareClusters } from '../bus/link-policy.ts';
 import { ANSWER, CALL, GOSSIP, RING } from '../bus/messages.ts';
 import { Peer } from '../bus/peers.ts';
 import { ASK_JOIN, Rpc } from '../bus/rpc.ts';
-import { Admitting } from './join-acceptor.ts';
+import { JoinAcceptor } from './join-acceptor.ts';
 import { type JoinAnswer, type JoinRequest, readAnswer, writeRequest } from './join-message.ts';
-import type { Membership, MembershipOptions, MembershipParts } from './membership.ts';
+import type { Membership, MembershipDeps, MembershipOptions } from './membership.ts';
 
 /** How long a fresh node waits for its seeds before the nodes that are there found the cluster, in ms. */
 const FOUND_AFTER_MS = 3000;
@@ -42,15 +42,15 @@ interface Stranger {
   belongs: boolean;
 }
 
-export class Joining {
+export class Join {
   /** This node takes the place of its former self. */
   succeeds = false;
   /** What it waits for, as the log has it; '' if it has not had to say. */
   told = '';
-  private readonly parts: MembershipParts;
+  private readonly deps: MembershipDeps;
   private readonly options: MembershipOptions;
   private readonly membership: Membership;
-  private readonly admitting: Admitting;
+  private readonly joinAcceptor: JoinAcceptor;
   private readonly strangers = new Map<string, Stranger>();
   /** For questions to strangers and theirs. */
   private readonly rpc: Rpc;
@@ -61,24 +61,24 @@ export class Joining {
   private nextAsk = 0;
   private toldAt = 0;
 
-  constructor(parts: MembershipParts, options: MembershipOptions, membership: Membership) {
-    this.parts = parts;
+  constructor(deps: MembershipDeps, options: MembershipOptions, membership: Membership) {
+    this.deps = deps;
     this.options = options;
     this.membership = membership;
-    this.started = parts.clock.monotonic();
-    this.admitting = new Admitting(parts, membership);
-    this.rpc = new Rpc({ listened: (now) => parts.peers.listened(now), answered() {} }, parts.clock);
-    for (const rpc of [this.rpc, parts.rpc]) rpc.on(ASK_JOIN, (peer, r, w) => this.admitting.answer(peer, r, w));
+    this.started = deps.clock.monotonic();
+    this.joinAcceptor = new JoinAcceptor(deps, membership);
+    this.rpc = new Rpc({ listened: (now) => deps.peers.listened(now), answered() {} }, deps.clock);
+    for (const rpc of [this.rpc, deps.rpc]) rpc.on(ASK_JOIN, (peer, r, w) => this.joinAcceptor.answer(peer, r, w));
   }
 
   start(): void {
-    const { seeds, own } = this.parts;
-    this.started = this.parts.clock.monotonic();
+    const { seeds, own } = this.deps;
+    this.started = this.deps.clock.monotonic();
     if (this.membership.ring.layout === null && seeds.list.every((seed) => seed === own.bus)) this.found([]);
   }
 
   stop(): void {
-    this.admitting.stop();
+    this.joinAcceptor.stop();
   }
 
   // ------------------------------------------------------------------ links with strangers
@@ -86,7 +86,7 @@ export class Joining {
   linkUp(link: Link): void {
     const peer = new Peer(link.nodeId);
     peer.link = link;
-    this.linksChanged = this.parts.clock.monotonic();
+    this.linksChanged = this.deps.clock.monotonic();
     this.strangers.set(peer.id, { peer, link, since: this.linksChanged, belongs: link.hello.clusterId !== '' });
     if (this.areBothFresh(link)) this.membership.linkUp(link);
     else this.nextAsk = 0;
@@ -97,7 +97,7 @@ export class Joining {
     const stranger = this.strangers.get(link.nodeId);
     if (stranger?.link !== link) return false;
     this.strangers.delete(link.nodeId);
-    this.linksChanged = this.parts.clock.monotonic();
+    this.linksChanged = this.deps.clock.monotonic();
     this.rpc.lost(stranger.peer);
     return true;
   }
@@ -111,11 +111,11 @@ export class Joining {
     return this.membership.ring.layout === null && this.strangers.get(link.nodeId)?.belongs === false;
   }
 
-  take(link: Link, kind: number, bytes: Buffer): void {
+  onFrame(link: Link, kind: number, bytes: Buffer): void {
     const stranger = this.strangers.get(link.nodeId)!;
-    if (kind === CALL) this.rpc.take(stranger.peer, new ByteReader(bytes)).catch(() => link.destroy());
-    else if (kind === ANSWER) this.rpc.taken(stranger.peer, new ByteReader(bytes));
-    else if (kind === GOSSIP && this.areBothFresh(link)) this.membership.take(link, kind, bytes, 0, bytes.length);
+    if (kind === CALL) this.rpc.onCall(stranger.peer, new ByteReader(bytes)).catch(() => link.destroy());
+    else if (kind === ANSWER) this.rpc.onAnswer(stranger.peer, new ByteReader(bytes));
+    else if (kind === GOSSIP && this.areBothFresh(link)) this.membership.onFrame(link, kind, bytes, 0, bytes.length);
     else if (kind === RING && !stranger.belongs) {
       stranger.belongs = true;
       this.nextAsk = 0;
@@ -126,9 +126,9 @@ export class Joining {
 
   step(): void {
     const { membership } = this;
-    const now = this.parts.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     this.rpc.sweep(now);
-    if (membership.merging.isChanging || membership.isExpelled) return;
+    if (membership.clusterMerge.isChanging || membership.isExpelled) return;
     const strangers = [...this.strangers.values()];
     if (membership.ring.layout === null) {
       for (const x of strangers) x.since = now;
@@ -137,15 +137,15 @@ export class Joining {
       else this.ask(this.rpc, contact.peer);
       return;
     }
-    const older = strangers.find((x) => membership.merging.isOlder(x.link));
+    const older = strangers.find((x) => membership.clusterMerge.isOlder(x.link));
     const later = strangers.find(
       ({ link }) => link.hello.clusterId === link.own.clusterId && compareClusters(link.hello, link.own) < 0,
     );
     if (older !== undefined) this.leaveFor(older.link);
     else if (later?.link.own.clusterId === membership.clusterId) this.ask(this.rpc, later.peer);
     else if (this.wantsIn) {
-      const id = membership.ring.members.find((x) => this.parts.peers.isHealthy(x));
-      if (id !== undefined) this.ask(this.parts.rpc, this.parts.peers.get(id));
+      const id = membership.ring.members.find((x) => this.deps.peers.isHealthy(x));
+      if (id !== undefined) this.ask(this.deps.rpc, this.deps.peers.get(id));
     }
     for (const { link, since } of strangers) {
       const isWaitingJoiner = link.hello.clusterId === '' && link.own.clusterId !== '';
@@ -160,9 +160,9 @@ export class Joining {
   }
 
   private leaveFor(link: Link): void {
-    const { clock, log } = this.parts;
+    const { clock, log } = this.deps;
     this.started = clock.monotonic();
-    this.membership.merging
+    this.membership.clusterMerge
       .leaveFor(link)
       .catch((error) => log.error({ error: String(error) }, 'this node could not leave its cluster'))
       .finally(() => {
@@ -177,16 +177,16 @@ export class Joining {
     const { membership } = this;
     const layout = claim(null, [membership.memberOf(membership.self)!, ...others], {
       n: this.options.n,
-      partitions: this.parts.store.keys.partitions,
+      partitions: this.deps.store.keys.partitions,
     });
-    this.parts.log.info({ members: layout.members.length }, 'founding a cluster');
+    this.deps.log.info({ members: layout.members.length }, 'founding a cluster');
     membership.advance(layout);
   }
 
   /** No node in reach has a cluster: one of them founds it. */
   private seekFounder(now: number): void {
     const { book, self } = this.membership;
-    const reached = this.parts.seeds.list.map((seed) => book.reach(seed));
+    const reached = this.deps.seeds.list.map((seed) => book.reach(seed));
     const waited = now - this.started;
     if (waited > TELL_AFTER_MS) this.tell(this.reason());
     if (!this.options.autoJoin || now - this.linksChanged < SETTLE_MS) return;
@@ -202,7 +202,7 @@ export class Joining {
 
   /** For each seed that leads to no node: why not. */
   private unreached(): string[] {
-    const { bus, seeds } = this.parts;
+    const { bus, seeds } = this.deps;
     return seeds.list.flatMap((seed) => {
       const { isOwn, isLinked } = this.membership.book.reach(seed);
       const troubles = [seeds.troubleWith(seed), ...seeds.addressesOf(seed).map((x) => bus.troubleWith(x))];
@@ -221,7 +221,7 @@ export class Joining {
 
   /** Why there may be another cluster that this one should be one with; null if nothing says so. */
   get split(): string | null {
-    const { bus, seeds } = this.parts;
+    const { bus, seeds } = this.deps;
     const { ring, clusterId, book, self } = this.membership;
     if (ring.layout === null) return null;
     for (const { link } of this.strangers.values())
@@ -242,17 +242,17 @@ export class Joining {
 
   /** Logs what it waits for, in one line. */
   private tell(why: string): void {
-    const now = this.parts.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     if (why === this.told && now - this.toldAt < TELL_AGAIN_MS) return;
     this.told = why;
     this.toldAt = now;
-    this.parts.log.warn({}, `waiting to join a cluster: ${why}`);
+    this.deps.log.warn({}, `waiting to join a cluster: ${why}`);
   }
 
   // ------------------------------------------------------------------ asking
 
   private ask(rpc: Rpc, contact: Peer): void {
-    const now = this.parts.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     if (this.asking || now < this.nextAsk) return;
     this.asking = true;
     this.nextAsk = now + JOIN_RETRY_MS;
@@ -268,7 +268,7 @@ export class Joining {
 
   private request({ hello }: Link): JoinRequest {
     const { membership } = this;
-    const { store, own, seeds } = this.parts;
+    const { store, own, seeds } = this.deps;
     const { identity, keys } = store;
     // a restored node that returns to its cluster brings nothing of its own
     const bringsKeys = membership.ring.layout === null && !identity.origins.includes(hello.clusterId);
@@ -284,16 +284,16 @@ export class Joining {
 
   private async answered({ charter, ring, succeeds, delay, names }: JoinAnswer, from: string): Promise<void> {
     const { membership } = this;
-    const { identity } = this.parts.store;
+    const { identity } = this.deps.store;
     const isFresh = membership.ring.layout === null;
     if (ring === null) throw new Error('the layout of the cluster can not be read');
-    if (membership.merging.isChanging || (!isFresh && charter.clusterId !== identity.clusterId)) return;
+    if (membership.clusterMerge.isChanging || (!isFresh && charter.clusterId !== identity.clusterId)) return;
     if (!membership.isMember) this.succeeds = succeeds;
-    if (delay !== '' && this.parts.clock.monotonic() - this.started > TELL_AFTER_MS) this.tell(delay);
-    if (!isFresh && charter.era <= identity.era) return membership.takeRing(ring, from);
-    await membership.merging.adopt(charter, () => {
+    if (delay !== '' && this.deps.clock.monotonic() - this.started > TELL_AFTER_MS) this.tell(delay);
+    if (!isFresh && charter.era <= identity.era) return membership.onRingFrame(ring, from);
+    await membership.clusterMerge.adopt(charter, () => {
       for (const [id, name] of names) membership.book.names.set(id, name);
-      if (isFresh) membership.takeRing(ring, from);
+      if (isFresh) membership.onRingFrame(ring, from);
     });
   }
 }

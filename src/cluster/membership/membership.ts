@@ -24,11 +24,11 @@ import { GOSSIP, RING, RING_NAME } from '../bus/messages.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
 import { AddressBook } from './address-book.ts';
-import { Merging, type Past } from './cluster-merge.ts';
-import { Twin } from './duplicate-node.ts';
-import { Absences, isNews, judge, type Sighting, seesMajority } from './expulsion.ts';
+import { ClusterMerge, type Past } from './cluster-merge.ts';
+import { DuplicateNode } from './duplicate-node.ts';
+import { Expulsion, isNews, judge, type Sighting, seesMajority } from './expulsion.ts';
 import { type Entry, effectiveMark, type Facts, GOSSIP_MS, Gossip, type GossipChange } from './gossip.ts';
-import { Joining } from './join.ts';
+import { Join } from './join.ts';
 import type { OwnAddress } from './own-address.ts';
 import { Ring, type RingState } from './ring-state.ts';
 import { LOOKUP_CALM_MS, LOOKUP_MS, type Seeds, seedsText } from './seeds.ts';
@@ -57,9 +57,9 @@ export class Membership {
   readonly gossip: Gossip;
   readonly ring: Ring;
   readonly book: AddressBook;
-  readonly joining: Joining;
-  readonly merging: Merging;
-  readonly twin: Twin;
+  readonly joining: Join;
+  readonly clusterMerge: ClusterMerge;
+  readonly twin: DuplicateNode;
   /** Resolves when this node is a member, or has to wait for an operator. */
   readonly joined: Promise<void>;
   private haveJoined: () => void = () => {};
@@ -71,11 +71,11 @@ export class Membership {
   onExpelled: () => void = () => {};
   /** Called for a node that will not come back as what it was. */
   onGone: (id: string) => void = () => {};
-  private readonly parts: MembershipParts;
+  private readonly deps: MembershipDeps;
   private readonly options: MembershipOptions;
   private readonly timersOn: Timer[] = [];
   private saving: Promise<void> = Promise.resolve();
-  private readonly absences = new Absences();
+  private readonly expulsion = new Expulsion();
   private absencesSaved = 0;
   /** When this node started, and when the seeds were last looked up, in monotonic ms. */
   private started = 0;
@@ -93,48 +93,48 @@ export class Membership {
   /** The last result of `plan`. */
   private planned: { next: Layout; plan: Plan } | null = null;
 
-  private constructor(parts: MembershipParts, options: MembershipOptions, ring: Ring, session: number, nonce: number) {
-    this.parts = parts;
+  private constructor(deps: MembershipDeps, options: MembershipOptions, ring: Ring, session: number, nonce: number) {
+    this.deps = deps;
     this.options = options;
     this.ring = ring;
     this.joined = new Promise((resolve) => {
       this.haveJoined = resolve;
     });
     this.gossip = new Gossip(
-      parts.store.identity.nodeId,
+      deps.store.identity.nodeId,
       {
         session,
         nonce,
         incarnation: 0,
-        bus: parts.own.bus,
-        client: parts.own.client,
+        bus: deps.own.bus,
+        client: deps.own.client,
         host: options.host,
         zone: options.zone,
         weight: options.weight,
         layout: ring.name,
         leaving: false,
       },
-      parts.seeds.list,
+      deps.seeds.list,
     );
-    this.book = new AddressBook(parts.bus, parts.seeds, parts.own);
-    this.merging = new Merging(parts, this);
-    this.twin = new Twin(parts);
+    this.book = new AddressBook(deps.bus, deps.seeds, deps.own);
+    this.clusterMerge = new ClusterMerge(deps, this);
+    this.twin = new DuplicateNode(deps);
     this.twin.onGiveWay = () => this.onExpelled();
-    this.joining = new Joining(parts, options, this);
+    this.joining = new Join(deps, options, this);
   }
 
-  static async open(parts: MembershipParts, options: MembershipOptions): Promise<Membership> {
-    const { store } = parts;
+  static async open(deps: MembershipDeps, options: MembershipOptions): Promise<Membership> {
+    const { store } = deps;
     const ring = await Ring.load(store.engine, options.n);
-    const nonce = parts.random.bytes(4).readUInt32LE(0);
-    const m = new Membership(parts, options, ring, store.identity.session, nonce);
+    const nonce = deps.random.bytes(4).readUInt32LE(0);
+    const m = new Membership(deps, options, ring, store.identity.session, nonce);
     const read = async (name: string, take: (bytes: Buffer) => void, otherwise: string) => {
       const bytes = await store.engine.getMeta(name);
       if (bytes === null || bytes.length === 0) return false;
       try {
         take(bytes);
       } catch (error) {
-        parts.log.warn({ error: String(error) }, otherwise);
+        deps.log.warn({ error: String(error) }, otherwise);
       }
       return true;
     };
@@ -146,7 +146,7 @@ export class Membership {
     );
     await read(
       'absences',
-      (bytes) => m.absences.restore(new ByteReader(bytes)),
+      (bytes) => m.expulsion.restore(new ByteReader(bytes)),
       'the saved absences of members can not be read; counting begins again',
     );
     const hasBook = await read(
@@ -155,8 +155,8 @@ export class Membership {
       "the other nodes' addresses can not be read; the seeds will tell them again",
     );
     if (!hasBook && store.identity.origins.length === 0) m.bookFrom(history);
-    m.gossip.change({ bus: parts.own.bus, client: parts.own.client });
-    if (!m.isExpelled && (store.identity.ranAlone || !m.isMember)) await m.merging.forgetPast();
+    m.gossip.change({ bus: deps.own.bus, client: deps.own.client });
+    if (!m.isExpelled && (store.identity.ranAlone || !m.isMember)) await m.clusterMerge.forgetPast();
     if (store.identity.ranAlone) await store.changeIdentity({ ranAlone: false });
     m.wasMember = m.isMember;
     m.noteNews();
@@ -167,7 +167,7 @@ export class Membership {
   private bookFrom(history: readonly Entry[]): void {
     const own = history.find((e) => e.id === this.self);
     const others = history.filter((e) => e !== own && effectiveMark(e) === 'none');
-    const hasSameSeeds = seedsText(this.gossip.seeds) === seedsText(this.parts.seeds.list);
+    const hasSameSeeds = seedsText(this.gossip.seeds) === seedsText(this.deps.seeds.list);
     this.book.resume(new Map(others.map((e) => [e.id, e.facts.bus])), own?.facts.bus ?? '', hasSameSeeds);
   }
 
@@ -198,7 +198,7 @@ export class Membership {
     const { layout } = this.ring;
     if (layout === null || this.hasMember(id)) return true;
     const others = layout.members.filter((m) => m.id !== this.self);
-    const isLost = others.length > 0 && others.every((m) => (this.parts.peers.byId.get(m.id)?.link ?? null) === null);
+    const isLost = others.length > 0 && others.every((m) => (this.deps.peers.byId.get(m.id)?.link ?? null) === null);
     return isLost && !this.isGone(id) && version > layout.version;
   }
 
@@ -219,12 +219,12 @@ export class Membership {
 
   /** '' while this node belongs to no cluster. */
   get clusterId(): string {
-    return this.ring.layout === null ? '' : this.parts.store.identity.clusterId;
+    return this.ring.layout === null ? '' : this.deps.store.identity.clusterId;
   }
 
   /** What this node says of itself on a connection with this local end. */
   hello(local: string, reason: Reason): Omit<Hello, 'run'> {
-    const { store, own, seeds } = this.parts;
+    const { store, own, seeds } = this.deps;
     const { nodeId, session, founded, era, origins } = store.identity;
     const at = own.at(local);
     // the seeds of two clusters that have swapped addresses look alike, if each node adds the address that it has now
@@ -246,7 +246,7 @@ export class Membership {
   }
 
   start(): void {
-    const { timers, clock, seeds } = this.parts;
+    const { timers, clock, seeds } = this.deps;
     this.started = clock.monotonic();
     seeds.onChange = () => this.book.dial();
     this.joining.start();
@@ -264,13 +264,13 @@ export class Membership {
   }
 
   private lookUpSeeds(): void {
-    const { clock, seeds } = this.parts;
+    const { clock, seeds } = this.deps;
     const now = clock.monotonic();
     if (now - this.lookedUp < LOOKUP_MS) return;
     const isCalm =
       seeds.list.every((seed) => this.book.reach(seed).isComplete) &&
       this.ring.members.length > 1 &&
-      this.ring.members.every((id) => this.parts.peers.isHealthy(id));
+      this.ring.members.every((id) => this.deps.peers.isHealthy(id));
     if (isCalm && now - this.lookedUp < LOOKUP_CALM_MS) return;
     this.lookedUp = now;
     seeds.lookUp();
@@ -292,7 +292,7 @@ export class Membership {
   private step(): void {
     this.twin.step(this.isLinked);
     this.lookUpSeeds();
-    if (this.book.settle(this.parts.clock.monotonic() - this.started)) this.save();
+    if (this.book.settle(this.deps.clock.monotonic() - this.started)) this.save();
     this.joining.step();
   }
 
@@ -302,7 +302,7 @@ export class Membership {
   advance(layout: Layout): void {
     const before = this.ring.members;
     if (this.ring.layout === null) {
-      const { store, clock } = this.parts;
+      const { store, clock } = this.deps;
       this.inTurn('the identity', () => store.changeIdentity({}));
       store.identity.founded = clock.now();
     }
@@ -312,19 +312,21 @@ export class Membership {
 
   /** @param before the members until now */
   private layoutChanged(before: readonly string[], from: string): void {
-    const { log } = this.parts;
+    const { log } = this.deps;
     this.gossip.change({ layout: this.ring.name });
     this.planned = null;
     for (const id of before.filter((x) => !this.ring.isMember(x)))
       log.warn({ node: id.slice(0, 8), from: from.slice(0, 8) }, 'a node is no member any more');
     // what it has flushed while the others went on without it is no member's word
     if (this.wasMember && !this.isMember && !this.isExpelled)
-      this.merging.forgetPast().catch((error) => log.error({ error: String(error) }, 'the floors could not be lifted'));
+      this.clusterMerge
+        .forgetPast()
+        .catch((error) => log.error({ error: String(error) }, 'the floors could not be lifted'));
     this.wasMember = this.isMember;
     this.noteNews();
     this.save();
     const bytes = this.ring.bytes();
-    for (const link of this.parts.bus.links()) link.send(RING, bytes, 0, bytes.length);
+    for (const link of this.deps.bus.links()) link.send(RING, bytes, 0, bytes.length);
     this.onRing('layout');
     if (this.ring.isMember(this.self)) this.haveJoined();
   }
@@ -346,11 +348,11 @@ export class Membership {
   private inTurn(what: string, write: () => Promise<void>): void {
     this.saving = this.saving
       .then(write)
-      .catch((error) => this.parts.log.warn({ error: String(error) }, `${what} could not be saved`));
+      .catch((error) => this.deps.log.warn({ error: String(error) }, `${what} could not be saved`));
   }
 
   private save(): void {
-    const { engine } = this.parts.store;
+    const { engine } = this.deps.store;
     this.inTurn('the layout', async () => {
       await engine.setMeta('ring', this.ring.layout === null ? Buffer.alloc(0) : this.ring.bytes());
       await engine.setMeta('members', this.gossip.history());
@@ -370,15 +372,15 @@ export class Membership {
   }
 
   /** Takes another node's ring. */
-  takeRing(other: RingState, from: string): void {
-    if (this.parts.store.keys.partitions !== other.layout.partitions) return;
+  onRingFrame(other: RingState, from: string): void {
+    if (this.deps.store.keys.partitions !== other.layout.partitions) return;
     const before = this.ring.members;
     const ids = new Set(other.layout.members.map((m) => m.id));
     const onlyAdds = before.every((id) => ids.has(id)) && !this.isGone(from);
     if (!onlyAdds && !this.believes(from, other.layout.version)) return;
     const changed = this.ring.merge(other);
     if (changed === null) return;
-    this.parts.log.info({ version: this.ring.name.version, what: changed }, 'the ring has changed');
+    this.deps.log.info({ version: this.ring.name.version, what: changed }, 'the ring has changed');
     if (changed === 'layout') this.layoutChanged(before, from);
     else this.settled();
   }
@@ -387,12 +389,12 @@ export class Membership {
 
   /** The links over which this node gossips. */
   private links(): Link[] {
-    return [...this.parts.bus.links()].filter((l) => !this.joining.isStranger(l) || this.joining.areBothFresh(l));
+    return [...this.deps.bus.links()].filter((l) => !this.joining.isStranger(l) || this.joining.areBothFresh(l));
   }
 
   /** Any link tells a node by which address it is reached. */
   learnAddress(link: Link): void {
-    const { own } = this.parts;
+    const { own } = this.deps;
     if (own.learn(link.local)) this.gossip.change({ bus: own.bus, client: own.client });
   }
 
@@ -414,7 +416,7 @@ export class Membership {
   /** Keeps a node's stable name for the day when it comes back without its disk. */
   private noteName({ nodeId, hello }: Link): void {
     const { names } = this.book;
-    const name = hello.standing?.name || this.parts.seeds.nameOf(hello.bus);
+    const name = hello.standing?.name || this.deps.seeds.nameOf(hello.bus);
     // DNS may forget a node before it ends, but an address that it has left is not its name any more
     const known = names.get(nodeId);
     if (name === known || (name === '' && (known === undefined || !isIp(parseAddress(known)?.host ?? '')))) return;
@@ -434,7 +436,7 @@ export class Membership {
   private round(): void {
     this.gossip.beat();
     const links = this.links();
-    for (const address of this.gossip.partners(this.parts.random)) {
+    for (const address of this.gossip.partners(this.deps.random)) {
       const link = links.find((l) => l.address === address || this.gossip.entry(l.nodeId)?.facts.bus === address);
       if (link !== undefined) this.beginGossip(link);
     }
@@ -444,7 +446,7 @@ export class Membership {
     this.lookForAbsent();
   }
 
-  take(link: Link, kind: number, buf: Buffer, start: number, end: number): void {
+  onFrame(link: Link, kind: number, buf: Buffer, start: number, end: number): void {
     if (kind === GOSSIP) {
       const isBelieved = this.believes(link.nodeId, this.gossip.entry(link.nodeId)?.facts.layout.version ?? 0);
       const mayMark = (id: string) =>
@@ -455,7 +457,7 @@ export class Membership {
     } else if (kind === RING) {
       const ring = Ring.decode(new ByteReader(buf, start, end));
       if (ring === null) return;
-      this.takeRing(ring, link.nodeId);
+      this.onRingFrame(ring, link.nodeId);
       const hash = layoutHash(ring.layout);
       if (this.layoutsHeard.get(link) !== hash) this.onPeerLayout(link.nodeId);
       this.layoutsHeard.set(link, hash);
@@ -485,7 +487,7 @@ export class Membership {
         this.lookForTwin(c.bus);
         this.twin.supersede(c.session);
       } else if (c.kind === 'expelled') {
-        this.parts.log.error(
+        this.deps.log.error(
           { by },
           'this node was expelled from its cluster while it was away: it serves nothing, and shares none of its data',
         );
@@ -511,7 +513,7 @@ export class Membership {
 
   /** Has any peer a link with this server? */
   get isLinked(): boolean {
-    for (const peer of this.parts.peers.byId.values()) if (peer.isHealthy) return true;
+    for (const peer of this.deps.peers.byId.values()) if (peer.isHealthy) return true;
     return false;
   }
 
@@ -542,7 +544,7 @@ export class Membership {
     if (members.size === 0) return null;
     const next = claim(layout, [...members.values()], {
       n: this.options.n,
-      partitions: layout?.partitions ?? this.parts.store.keys.partitions,
+      partitions: layout?.partitions ?? this.deps.store.keys.partitions,
     });
     const same =
       layout !== null &&
@@ -590,7 +592,7 @@ export class Membership {
    * for strays, and would take them over if it came back at that moment.
    */
   private expelled(id: string, by: string): void {
-    this.parts.log.warn({ node: id.slice(0, 8), by }, 'a node is expelled: what it holds no longer counts');
+    this.deps.log.warn({ node: id.slice(0, 8), by }, 'a node is expelled: what it holds no longer counts');
     this.book.names.delete(id);
     const bytes = this.gossip.tell(id, by);
     if (bytes !== null) for (const link of this.links()) link.send(GOSSIP, bytes, 0, bytes.length);
@@ -600,7 +602,7 @@ export class Membership {
   // ------------------------------------------------------------------ who is there
 
   private noteNews(): void {
-    const now = this.parts.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     for (const { id, facts } of this.known()) {
       if (id === this.self || facts.layout.version === 0) continue;
       const before = this.news.get(id);
@@ -610,7 +612,7 @@ export class Membership {
 
   /** For how long nothing has been heard of a node, from itself or from others, in ms. */
   silentMs(id: string): number {
-    const { clock, peers } = this.parts;
+    const { clock, peers } = this.deps;
     if (peers.isHealthy(id)) return 0;
     this.noteNews();
     return clock.monotonic() - Math.max(this.started, this.news.get(id)?.at ?? 0, peers.detector.heardAt(id) ?? 0);
@@ -621,8 +623,8 @@ export class Membership {
    * could not hand over yet. A stopped one is not waited for.
    */
   outsiders(): string[] {
-    const now = this.parts.clock.monotonic();
-    const isUp = (id: string, at: number) => now - at < OUTSIDER_MS || this.parts.peers.isHealthy(id);
+    const now = this.deps.clock.monotonic();
+    const isUp = (id: string, at: number) => now - at < OUTSIDER_MS || this.deps.peers.isHealthy(id);
     const outside = [...this.news].filter(([id]) => !this.ring.isMember(id) && !this.hasExpelled(id));
     return outside.filter(([id, { at }]) => isUp(id, at)).map(([id]) => id);
   }
@@ -630,7 +632,7 @@ export class Membership {
   // ------------------------------------------------------------------ who has been away for too long
 
   private sightings(): Sighting[] {
-    const { peers } = this.parts;
+    const { peers } = this.deps;
     return this.ring.members.map((id) => ({
       id,
       well: peers.isHealthy(id),
@@ -645,7 +647,7 @@ export class Membership {
    */
   private lookForExpelled(): void {
     const { layout, name } = this.ring;
-    const now = this.parts.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     if (layout?.members.some((m) => this.hasExpelled(m.id)) !== true) this.stale = null;
     else if (this.stale?.hash !== name.hash) this.stale = { hash: name.hash, at: now };
     if (layout === null || this.stale === null || now - this.stale.at < EXPELLED_MS || this.isExpelled) return;
@@ -657,25 +659,25 @@ export class Membership {
       layout.members.filter((m) => !this.hasExpelled(m.id)),
       { n: this.options.n },
     );
-    this.parts.log.info({ version: next.version }, 'the layout names expelled nodes: making a new one without them');
+    this.deps.log.info({ version: next.version }, 'the layout names expelled nodes: making a new one without them');
     this.advance(next);
   }
 
   private lookForAbsent(): void {
-    const { ring, self, absences, parts } = this;
+    const { ring, self, expulsion, deps } = this;
     const { layout } = ring;
     if (layout === null || this.isExpelled || !ring.isMember(self)) return;
     const members = this.sightings();
-    const now = parts.clock.monotonic();
-    absences.look(now, members);
-    if (absences.size > 0 && now - this.absencesSaved >= ABSENCES_MS) {
+    const now = deps.clock.monotonic();
+    expulsion.look(now, members);
+    if (expulsion.size > 0 && now - this.absencesSaved >= ABSENCES_MS) {
       this.absencesSaved = now;
       this.saveAbsences();
     }
     const verdict = judge({
       self,
       members,
-      awayMs: (id) => absences.awayMs(id),
+      awayMs: (id) => expulsion.awayMs(id),
       graceMs: this.options.grace(),
       n: this.options.n,
       w: this.options.w,
@@ -683,12 +685,12 @@ export class Membership {
       homes: (p) => ring.homes(p),
       gaining: (p) => ring.gaining(p),
     });
-    for (const id of this.kept) if (absences.awayMs(id) === 0) this.kept.delete(id);
+    for (const id of this.kept) if (expulsion.awayMs(id) === 0) this.kept.delete(id);
     if (verdict === null) return;
     if ('keep' in verdict) {
       if (this.kept.has(verdict.keep)) return;
       this.kept.add(verdict.keep);
-      parts.log.warn(
+      deps.log.warn(
         { node: verdict.keep.slice(0, 8), why: verdict.why },
         'a member has been away for longer than tombstone-grace, and is kept: tombstones of deleted keys wait for it',
       );
@@ -699,10 +701,10 @@ export class Membership {
       layout.members.filter((m) => m.id !== verdict.expel),
       { n: this.options.n },
     );
-    parts.log.warn(
+    deps.log.warn(
       {
         node: verdict.expel.slice(0, 8),
-        seconds: Math.round(absences.awayMs(verdict.expel) / 1000),
+        seconds: Math.round(expulsion.awayMs(verdict.expel) / 1000),
         version: next.version,
       },
       'a member has been away for longer than tombstone-grace: it is expelled, and what it alone holds is set aside',
@@ -712,15 +714,15 @@ export class Membership {
   }
 
   private saveAbsences(): void {
-    const bytes = this.absences.bytes();
-    this.inTurn('the absence of members', () => this.parts.store.engine.setMeta('absences', bytes));
+    const bytes = this.expulsion.bytes();
+    this.inTurn('the absence of members', () => this.deps.store.engine.setMeta('absences', bytes));
   }
 
   /** Begins a new session of this node, later than any that peers know. */
   restart(session: number): void {
-    const nonce = this.parts.random.bytes(4).readUInt32LE(0);
+    const nonce = this.deps.random.bytes(4).readUInt32LE(0);
     const { host, zone, weight } = this.options;
-    const { bus, client } = this.parts.own;
+    const { bus, client } = this.deps.own;
     // what gossip knows of this node may come from another server that runs with a copy of its data
     this.gossip.restart({ ...this.gossip.self.facts, bus, client, host, zone, weight, session, nonce });
     this.gossip.change({ layout: this.ring.name });
@@ -751,7 +753,7 @@ export class Membership {
   }
 }
 
-export interface MembershipParts {
+export interface MembershipDeps {
   store: Store;
   bus: Bus;
   peers: Peers;

@@ -271,7 +271,7 @@ export class Ring {
   bytes(): Buffer {
     const w = new ByteWriter(4096);
     this.encode(w);
-    return w.take();
+    return w.toBuffer();
   }
 
   /** A hash of the whole: equal on nodes with the same ring. */

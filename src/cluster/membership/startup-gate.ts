@@ -9,7 +9,7 @@ import type { Ring } from './ring-state.ts';
 /** How long it listens for the others, in ms. While it stands still itself, their answers are not read. */
 const START_MS = 1500;
 
-export class Starting {
+export class StartupGate {
   /** Is this node waiting? */
   isOn = true;
   /** Resolves when this node serves. */

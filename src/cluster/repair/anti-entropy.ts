@@ -9,21 +9,21 @@
  * - *Strays* (`stray-handoff`): keys that it holds and others own.
  * - *Reaping* (`tombstone-gc`): tombstones that are no longer needed.
  *
- * All of these run under the `Governor`, each in a task of its own, in pieces, so that one that rests delays no other.
+ * All of these run under the `Throttle`, each in a task of its own, in pieces, so that one that rests delays no other.
  * Tenure does not, because clients wait for it.
  */
 import type { ByteReader } from '../../base/bytes.ts';
 import type { Timer } from '../../ports/clock.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
-import { type RepairParts, RepairStats } from './deps.ts';
-import { Exchanges } from './merkle-exchange.ts';
-import type { Trees } from './merkle-trees.ts';
-import { Transfers } from './partition-transfer.ts';
-import { Strays } from './stray-handoff.ts';
+import { type RepairDeps, RepairStats } from './deps.ts';
+import { MerkleExchange } from './merkle-exchange.ts';
+import type { MerkleTrees } from './merkle-trees.ts';
+import { PartitionTransfer } from './partition-transfer.ts';
+import { StrayHandoff } from './stray-handoff.ts';
 import { Tenure } from './tenure.ts';
-import type { Governor } from './throttle.ts';
-import { REAP_PARTS, Reaping } from './tombstone-gc.ts';
+import type { Throttle } from './throttle.ts';
+import { REAP_PARTS, TombstoneGc } from './tombstone-gc.ts';
 
 /** Pause between rounds with a random peer, in ms. */
 export const ROUND_MS = 10_000;
@@ -46,7 +46,7 @@ export const REAP_MS = 30_000;
 
 type Piece = <T>(work: () => Promise<T>) => Promise<T>;
 
-export class Repair {
+export class AntiEntropy {
   private timer: Timer | null = null;
   private nextRound = 0;
   private nextConfirm = 0;
@@ -60,40 +60,40 @@ export class Repair {
   private readonly running = new Set<string>();
   /** Peers to compare with as soon as possible. */
   private readonly urgent = new Set<string>();
-  private readonly parts: RepairParts;
+  private readonly deps: RepairDeps;
   private readonly peers: Peers;
   private readonly ring: Ring;
-  private readonly trees: Trees;
-  private readonly governor: Governor;
+  private readonly trees: MerkleTrees;
+  private readonly throttle: Throttle;
   readonly stats = new RepairStats();
   /** 1 for each partition of which this node knows that it has missed nothing. Each command looks at this. */
   readonly tenure: Uint8Array;
-  private readonly exchanges: Exchanges;
+  private readonly exchanges: MerkleExchange;
   private readonly tenures: Tenure;
-  private readonly transfers: Transfers;
-  private readonly strays: Strays;
-  private readonly reaping: Reaping;
+  private readonly transfers: PartitionTransfer;
+  private readonly strays: StrayHandoff;
+  private readonly tombstoneGc: TombstoneGc;
   /** Called when new homes begin to serve partitions. */
   onSettled: () => void = () => {};
 
-  constructor(parts: RepairParts) {
-    this.parts = parts;
-    this.peers = parts.peers;
-    this.ring = parts.ring;
-    this.trees = parts.trees;
-    this.governor = parts.governor;
-    this.exchanges = new Exchanges(parts, this.stats);
-    this.tenures = new Tenure(parts, this.exchanges);
+  constructor(deps: RepairDeps) {
+    this.deps = deps;
+    this.peers = deps.peers;
+    this.ring = deps.ring;
+    this.trees = deps.trees;
+    this.throttle = deps.throttle;
+    this.exchanges = new MerkleExchange(deps, this.stats);
+    this.tenures = new Tenure(deps, this.exchanges);
     this.tenure = this.tenures.held;
-    this.transfers = new Transfers(parts, this.exchanges, this.stats);
+    this.transfers = new PartitionTransfer(deps, this.exchanges, this.stats);
     this.transfers.onServed = (p) => this.tenures.lose(p);
     this.transfers.onSettled = () => this.onSettled();
-    this.strays = new Strays(parts, this.stats);
-    this.reaping = new Reaping(parts, this.tenures, this.stats);
+    this.strays = new StrayHandoff(deps, this.stats);
+    this.tombstoneGc = new TombstoneGc(deps, this.tenures, this.stats);
   }
 
   start(): void {
-    this.timer = this.parts.timers.every(STEP_MS, () => this.step());
+    this.timer = this.deps.timers.every(STEP_MS, () => this.step());
   }
 
   stop(): void {
@@ -119,12 +119,12 @@ export class Repair {
     return this.strays.count;
   }
 
-  take(peer: Peer, r: ByteReader): void {
-    this.exchanges.take(peer, r);
+  onExchange(peer: Peer, r: ByteReader): void {
+    this.exchanges.onExchange(peer, r);
   }
 
-  takeConfirm(peer: Peer, r: ByteReader): void {
-    this.transfers.takeConfirm(peer, r);
+  onConfirm(peer: Peer, r: ByteReader): void {
+    this.transfers.onConfirm(peer, r);
   }
 
   sweep(now: number): void {
@@ -139,7 +139,7 @@ export class Repair {
 
   private step(): void {
     if (this.ring.layout === null) return;
-    const now = this.parts.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     this.run('tenure', () => this.tenures.gain());
     if (now >= this.nextConfirm) {
       this.nextConfirm = now + CONFIRM_MS;
@@ -155,7 +155,7 @@ export class Repair {
     if (now >= this.nextReap)
       this.run('reaping', () => {
         this.nextReap = now + REAP_MS / REAP_PARTS;
-        return this.reaping.some();
+        return this.tombstoneGc.some();
       });
   }
 
@@ -164,12 +164,12 @@ export class Repair {
     if (this.running.has(name)) return;
     this.running.add(name);
     task()
-      .catch((error) => this.parts.log.debug({ task: name, error: String(error) }, 'a step of repair was interrupted'))
+      .catch((error) => this.deps.log.debug({ task: name, error: String(error) }, 'a step of repair was interrupted'))
       .finally(() => this.running.delete(name));
   }
 
   private async rounds(now: number): Promise<void> {
-    const { isBehind } = this.parts;
+    const { isBehind } = this.deps;
     for (const id of [...this.urgent]) {
       // hints bring it up to date with less work; the round finds what they do not know
       if (isBehind(id) || isBehind(this.peers.self)) continue;
@@ -185,15 +185,15 @@ export class Repair {
       if (!done || !whole) this.urgent.add(id);
     }
     if (now < this.nextRound) return;
-    const { events } = this.parts.store.keys.stats;
+    const { events } = this.deps.store.keys.stats;
     const busy = (events - this.eventsAtRound) * 1000 > BUSY_EVENTS * Math.max(1, now - this.roundAt);
     this.eventsAtRound = events;
     this.roundAt = now;
-    this.nextRound = now + ROUND_MS * (0.5 + this.parts.random.next());
+    this.nextRound = now + ROUND_MS * (0.5 + this.deps.random.next());
     if (busy && now - this.lastRound < ROUND_MS * BUSY_ROUNDS) return;
     this.lastRound = now;
     const well = [...this.peers.byId.values()].filter((x) => x.isHealthy);
-    if (well.length > 0) await this.round(well[Math.floor(this.parts.random.next() * well.length)]);
+    if (well.length > 0) await this.round(well[Math.floor(this.deps.random.next() * well.length)]);
   }
 
   private shares(peer: Peer, p: number): boolean {
@@ -205,7 +205,7 @@ export class Repair {
    * One round with one peer over all partitions that both hold.
    * @param piece runs a part of it: as background work, unless somebody has asked for the round
    */
-  async round(peer: Peer, piece: Piece = (work) => this.governor.piece(work)): Promise<void> {
+  async round(peer: Peer, piece: Piece = (work) => this.throttle.piece(work)): Promise<void> {
     this.stats.rounds++;
     const shared: number[] = [];
     for (let p = 0; p < this.ring.partitions; p++) if (this.shares(peer, p)) shared.push(p);
@@ -244,6 +244,6 @@ export class Repair {
   }
 
   private pause(ms: number): Promise<void> {
-    return new Promise((resolve) => this.parts.timers.after(ms, resolve));
+    return new Promise((resolve) => this.deps.timers.after(ms, resolve));
   }
 }

@@ -6,19 +6,19 @@ import type { Store } from '../../store/store.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
 import type { Ring } from '../membership/ring-state.ts';
-import type { Reads } from '../replication/read-coordinator.ts';
-import type { States } from '../replication/state-transfer.ts';
-import type { Trees } from './merkle-trees.ts';
-import type { Governor } from './throttle.ts';
+import type { ReadCoordinator } from '../replication/read-coordinator.ts';
+import type { StateTransfer } from '../replication/state-transfer.ts';
+import type { MerkleTrees } from './merkle-trees.ts';
+import type { Throttle } from './throttle.ts';
 
-export interface RepairParts {
+export interface RepairDeps {
   store: Store;
-  trees: Trees;
+  trees: MerkleTrees;
   peers: Peers;
   ring: Ring;
-  reads: Reads;
-  states: States;
-  governor: Governor;
+  reads: ReadCoordinator;
+  stateTransfer: StateTransfer;
+  throttle: Throttle;
   rpc: Rpc;
   clock: Clock;
   timers: Timers;

@@ -21,15 +21,15 @@ import { Store } from '../../store/store.ts';
 import type { Link } from '../bus/bus.ts';
 import { STATES, STATES_TAKEN } from '../bus/messages.ts';
 import { Peer, type Peers } from '../bus/peers.ts';
-import { States } from '../replication/state-transfer.ts';
-import { Undecided } from '../replication/uncommitted.ts';
-import { Hints } from './hinted-handoff.ts';
-import { Governor } from './throttle.ts';
+import { StateTransfer } from '../replication/state-transfer.ts';
+import { UncommittedWrites } from '../replication/uncommitted.ts';
+import { HintedHandoff } from './hinted-handoff.ts';
+import { Throttle } from './throttle.ts';
 
 /** Nobody asks this node anything, so nothing has to give way. */
-function unhurried(clock: Clock, timers: Timers = clock as VirtualTime): Governor {
+function unhurried(clock: Clock, timers: Timers = clock as VirtualTime): Throttle {
   const foreground = { percentile: () => 0, recent: () => 0 };
-  return new Governor({ foreground, clock, timers, thresholdMs: () => 0 });
+  return new Throttle({ foreground, clock, timers, thresholdMs: () => 0 });
 }
 
 /** Longer than hints wait to be written, in ms. */
@@ -78,11 +78,11 @@ async function setUp(options: { engine?: MemoryEngine; limit?: number } = {}) {
       asked.push({ peer: peer.id, key: place.key, durable: o.durable ?? false, done: o.done! }),
   };
   const log = new QuietLog();
-  const hints = new Hints({
+  const hints = new HintedHandoff({
     store,
     peers: { self: 'a', byId } as unknown as Peers,
-    states: states as unknown as States,
-    governor: unhurried(time),
+    stateTransfer: states as unknown as StateTransfer,
+    throttle: unhurried(time),
     clock: time,
     timers: time,
     log,
@@ -291,17 +291,17 @@ test('hints.db: what was hinted is there after a restart, whatever the key; what
   const keys = ['k', '', '\0\xff binary \x80', "it's", 'é'.repeat(3), 'x'.repeat(100_000)].map((k) =>
     Buffer.from(k, 'latin1').latin1Slice(),
   );
-  const session = async (work: (hints: Hints, store: Store, done: (() => void)[]) => void) => {
+  const session = async (work: (hints: HintedHandoff, store: Store, done: (() => void)[]) => void) => {
     const store = await openStore(new SqliteEngine({ directory, log: new QuietLog(), cacheBytes: 4 * MB }), ports);
     const done: (() => void)[] = [];
     const states = {
       send: (_: Peer, __: KeyPlace, o: { done: (ok: boolean) => void }) => done.push(() => o.done(true)),
     };
-    const hints = new Hints({
+    const hints = new HintedHandoff({
       store,
       peers: { self: 'a', byId: new Map([['b', healthyPeer('b')]]) } as unknown as Peers,
-      states: states as unknown as States,
-      governor: unhurried(systemClock, systemTimers),
+      stateTransfer: states as unknown as StateTransfer,
+      throttle: unhurried(systemClock, systemTimers),
       clock: systemClock,
       timers: systemTimers,
       log: new QuietLog(),
@@ -353,29 +353,29 @@ test('the owner says that it has a key when it has synced it, and the hint stays
   for (const store of [here, there]) store.keys.sole = false;
   const peers = { self: 'a', byId: new Map<string, Peer>() } as unknown as Peers;
   const log = new QuietLog();
-  const sender = new States({ store: here, clock: time, log, undecided: new Undecided() });
-  const owner = new States({ store: there, clock: time, log, undecided: new Undecided() });
+  const sender = new StateTransfer({ store: here, clock: time, log, undecided: new UncommittedWrites() });
+  const owner = new StateTransfer({ store: there, clock: time, log, undecided: new UncommittedWrites() });
   const toOwner = healthyPeer('b', {
     send: (kind: number, buf: Buffer, start: number, end: number) => {
       assert.equal(kind, STATES);
       const bytes = Buffer.from(buf.subarray(start, end));
-      void owner.take(toSender, bytes, 0, bytes.length);
+      void owner.onStates(toSender, bytes, 0, bytes.length);
       return true;
     },
   });
   const toSender = healthyPeer('a', {
     send: (kind: number, buf: Buffer, start: number, end: number) => {
       assert.equal(kind, STATES_TAKEN);
-      sender.taken(toOwner, new ByteReader(Buffer.from(buf.subarray(start, end))));
+      sender.onStatesTaken(toOwner, new ByteReader(Buffer.from(buf.subarray(start, end))));
       return true;
     },
   });
   peers.byId.set('b', toOwner);
-  const hints = new Hints({
+  const hints = new HintedHandoff({
     store: here,
     peers,
-    states: sender,
-    governor: unhurried(time),
+    stateTransfer: sender,
+    throttle: unhurried(time),
     clock: time,
     timers: time,
     log,
@@ -384,7 +384,7 @@ test('the owner says that it has a key when it has synced it, and the hint stays
   await within(time, hints.start());
   const [db] = here.keys.databases;
   const place = here.placeOf(db, 'k');
-  while (!here.keys.isResident(db, 'k', place.slot)) await within(time, here.residency.load([place]));
+  while (!here.keys.isResident(db, 'k', place.slot)) await within(time, here.keyCache.load([place]));
   here.keys.strings.set(db, here.keys.object(db, 'k', place.slot), 'k', place.slot, 'v', 0);
   hints.add('b', place);
   hints.deliver(time.monotonic());

@@ -13,8 +13,8 @@ import type { Log } from '../../ports/log.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
-import type { States } from '../replication/state-transfer.ts';
-import type { Governor } from './throttle.ts';
+import type { StateTransfer } from '../replication/state-transfer.ts';
+import type { Throttle } from './throttle.ts';
 
 /** Most hints for one owner. Beyond it only the trees know what the owner has missed. */
 export const MAX_HINTS = 1_000_000;
@@ -34,7 +34,7 @@ interface Owner {
   retryAt: number;
 }
 
-export class Hints {
+export class HintedHandoff {
   private readonly owners = new Map<string, Owner>();
   private toPut: HintRow[] = [];
   private toDrop: HintRow[] = [];
@@ -44,8 +44,8 @@ export class Hints {
   private readonly store: Store;
   private readonly engine: Engine;
   private readonly peers: Peers;
-  private readonly states: States;
-  private readonly governor: Governor;
+  private readonly stateTransfer: StateTransfer;
+  private readonly throttle: Throttle;
   private readonly clock: Clock;
   private readonly timers: Timers;
   private readonly log: Log;
@@ -53,11 +53,11 @@ export class Hints {
   private readonly limit: number;
   stats = { added: 0, delivered: 0, overflown: 0 };
 
-  constructor(parts: {
+  constructor(deps: {
     store: Store;
     peers: Peers;
-    states: States;
-    governor: Governor;
+    stateTransfer: StateTransfer;
+    throttle: Throttle;
     clock: Clock;
     timers: Timers;
     log: Log;
@@ -65,16 +65,16 @@ export class Hints {
     /** Most hints for one owner. */
     limit?: number;
   }) {
-    this.isOwner = parts.isOwner;
-    this.limit = parts.limit ?? MAX_HINTS;
-    this.store = parts.store;
-    this.engine = parts.store.engine;
-    this.peers = parts.peers;
-    this.states = parts.states;
-    this.governor = parts.governor;
-    this.clock = parts.clock;
-    this.timers = parts.timers;
-    this.log = parts.log;
+    this.isOwner = deps.isOwner;
+    this.limit = deps.limit ?? MAX_HINTS;
+    this.store = deps.store;
+    this.engine = deps.store.engine;
+    this.peers = deps.peers;
+    this.stateTransfer = deps.stateTransfer;
+    this.throttle = deps.throttle;
+    this.clock = deps.clock;
+    this.timers = deps.timers;
+    this.log = deps.log;
   }
 
   /** Reads what an earlier session has left. */
@@ -199,13 +199,13 @@ export class Hints {
   }
 
   private deliverTo(peer: Peer, o: Owner, now: number): void {
-    const { governor } = this;
-    const window = governor.pieceOf(WINDOW);
-    if (o.underWay.size >= window || !governor.mayWork()) return;
+    const { throttle } = this;
+    const window = throttle.pieceOf(WINDOW);
+    if (o.underWay.size >= window || !throttle.mayWork()) return;
     // what one call sends is a piece of background work, which ends when everything has been answered
     let open = 1;
     const over = () => {
-      if (--open === 0) governor.worked(this.clock.monotonic() - now);
+      if (--open === 0) throttle.worked(this.clock.monotonic() - now);
     };
     for (const [name, place] of o.keys) {
       if (o.underWay.size >= window) break;
@@ -213,7 +213,7 @@ export class Hints {
       const delivery = ++this.deliveries;
       o.underWay.set(name, delivery);
       open++;
-      this.states.send(peer, place, {
+      this.stateTransfer.send(peer, place, {
         durable: !breaks.dropsUnsynced,
         done: (ok) => {
           over();

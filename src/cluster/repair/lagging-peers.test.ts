@@ -5,8 +5,8 @@ import { ByteReader } from '../../base/bytes.ts';
 import type { Link } from '../bus/bus.ts';
 import { OWES } from '../bus/messages.ts';
 import { Peer, type Peers } from '../bus/peers.ts';
-import type { Hints } from './hinted-handoff.ts';
-import { Behind } from './lagging-peers.ts';
+import type { HintedHandoff } from './hinted-handoff.ts';
+import { LaggingPeers } from './lagging-peers.ts';
 
 /** Nodes `a` and `b`, linked to each other; `a` keeps hints. */
 function pair(isStarting = () => false) {
@@ -16,15 +16,19 @@ function pair(isStarting = () => false) {
     const byId = new Map([[other, peer]]);
     const peers = { self: other === 'a' ? 'b' : 'a', epoch: 0, byId, isHealthy: (): boolean => true };
     const starts = () => (other === 'b' && isStarting() ? [peers.self] : []);
-    const behind = new Behind(peers as unknown as Peers, { byOwner: () => byOwner } as unknown as Hints, starts);
-    return { peer, peers, behind };
+    const laggingPeers = new LaggingPeers(
+      peers as unknown as Peers,
+      { byOwner: () => byOwner } as unknown as HintedHandoff,
+      starts,
+    );
+    return { peer, peers, laggingPeers };
   };
   const a = make('b', hints);
   const b = make('a', new Map());
   a.peer.link = {
     send: (kind: number, buf: Buffer, start: number, end: number) => {
       assert.equal(kind, OWES);
-      b.behind.take(b.peer, new ByteReader(buf, start, end));
+      b.laggingPeers.onOwes(b.peer, new ByteReader(buf, start, end));
       return true;
     },
   } as unknown as Link;
@@ -41,9 +45,9 @@ test('a node is behind for everybody from many hints on, until there are few', (
     [999, false],
   ] as const) {
     hints.set('c', n);
-    a.behind.sweep();
-    assert.deepEqual([a.behind.has('c'), b.behind.has('c')], [is, is], `${n} hints`);
-    assert.deepEqual([a.behind.isEmpty, b.behind.isEmpty], [!is, !is]);
+    a.laggingPeers.sweep();
+    assert.deepEqual([a.laggingPeers.has('c'), b.laggingPeers.has('c')], [is, is], `${n} hints`);
+    assert.deepEqual([a.laggingPeers.isEmpty, b.laggingPeers.isEmpty], [!is, !is]);
   }
   assert.equal(b.peers.epoch, 2, 'routes are worked out anew when it changes, and only then');
 });
@@ -53,30 +57,30 @@ test('a node that comes later is told, and what a lost node has said counts no m
   const { link } = a.peer;
   a.peer.link = null;
   hints.set('c', 5000);
-  a.behind.sweep();
-  assert.ok(!b.behind.has('c'));
+  a.laggingPeers.sweep();
+  assert.ok(!b.laggingPeers.has('c'));
   a.peer.link = link;
-  a.behind.linkUp(a.peer);
-  assert.ok(b.behind.has('c'));
-  b.behind.linkDown(b.peer);
-  assert.ok(!b.behind.has('c') && b.behind.isEmpty);
+  a.laggingPeers.linkUp(a.peer);
+  assert.ok(b.laggingPeers.has('c'));
+  b.laggingPeers.linkDown(b.peer);
+  assert.ok(!b.laggingPeers.has('c') && b.laggingPeers.isEmpty);
 });
 
 test('what a node has said does not count while it is not heard', () => {
   const { a, b, hints } = pair();
   hints.set('c', 5000);
-  a.behind.sweep();
-  assert.ok(b.behind.has('c'));
+  a.laggingPeers.sweep();
+  assert.ok(b.laggingPeers.has('c'));
   b.peers.isHealthy = () => false;
-  assert.ok(!b.behind.has('c'));
+  assert.ok(!b.laggingPeers.has('c'));
 });
 
 test('a node that has just started is behind until it serves', () => {
   let starting = true;
   const { a, b } = pair(() => starting);
-  a.behind.linkUp(a.peer);
-  assert.ok(a.behind.has('a') && b.behind.has('a'));
+  a.laggingPeers.linkUp(a.peer);
+  assert.ok(a.laggingPeers.has('a') && b.laggingPeers.has('a'));
   starting = false;
-  a.behind.sweep();
-  assert.ok(a.behind.isEmpty && b.behind.isEmpty);
+  a.laggingPeers.sweep();
+  assert.ok(a.laggingPeers.isEmpty && b.laggingPeers.isEmpty);
 });

@@ -9,15 +9,15 @@ import type { ByteReader } from '../../base/bytes.ts';
 import { ByteWriter } from '../../base/bytes.ts';
 import { OWES } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
-import type { Hints } from './hinted-handoff.ts';
+import type { HintedHandoff } from './hinted-handoff.ts';
 
 /** A node with more hints than this counts as behind; with fewer than FEW_HINTS it no longer does. */
 const MANY_HINTS = 1000;
 const FEW_HINTS = 100;
 
-export class Behind {
+export class LaggingPeers {
   private readonly peers: Peers;
-  private readonly hints: Hints;
+  private readonly hints: HintedHandoff;
   /**
    * Nodes that must not coordinate for other reasons: this one until it serves, ends of a dead link, earlier releases.
    */
@@ -26,7 +26,7 @@ export class Behind {
   private own: ReadonlySet<string> = new Set();
   private readonly others = new Map<string, ReadonlySet<string>>();
 
-  constructor(peers: Peers, hints: Hints, aside: () => Iterable<string>) {
+  constructor(peers: Peers, hints: HintedHandoff, aside: () => Iterable<string>) {
     this.peers = peers;
     this.hints = hints;
     this.aside = aside;
@@ -69,7 +69,7 @@ export class Behind {
     peer.link?.send(OWES, w.buf, 0, w.pos);
   }
 
-  take(peer: Peer, r: ByteReader): void {
+  onOwes(peer: Peer, r: ByteReader): void {
     const ids = new Set<string>();
     for (let n = r.varint(); n > 0; n--) ids.add(r.str());
     if (ids.size > 0) this.others.set(peer.id, ids);

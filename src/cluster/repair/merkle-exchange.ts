@@ -14,8 +14,8 @@ import type { KeyPlace, Keyspace } from '../../store/memory/keyspace.ts';
 import { EXCHANGE } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { ASK_ROOTS } from '../bus/rpc.ts';
-import { CALL_MS, type RepairParts, type RepairStats } from './deps.ts';
-import type { Trees } from './merkle-trees.ts';
+import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
+import type { MerkleTrees } from './merkle-trees.ts';
 
 /** An exchange without news for this long is given up, in ms. */
 const SESSION_MS = 8_000;
@@ -36,20 +36,20 @@ interface Session {
   reject: ((e: Error) => void) | null;
 }
 
-export class Exchanges {
+export class MerkleExchange {
   private readonly sessions = new Map<string, Session>();
   private lastSession = 0;
-  private readonly parts: RepairParts;
+  private readonly deps: RepairDeps;
   private readonly keys: Keyspace;
-  private readonly trees: Trees;
+  private readonly trees: MerkleTrees;
   private readonly stats: RepairStats;
 
-  constructor(parts: RepairParts, stats: RepairStats) {
-    this.parts = parts;
-    this.keys = parts.store.keys;
-    this.trees = parts.trees;
+  constructor(deps: RepairDeps, stats: RepairStats) {
+    this.deps = deps;
+    this.keys = deps.store.keys;
+    this.trees = deps.trees;
     this.stats = stats;
-    parts.rpc.on(ASK_ROOTS, (peer, r, w) => this.answerRoots(peer, r, w));
+    deps.rpc.on(ASK_ROOTS, (peer, r, w) => this.answerRoots(peer, r, w));
   }
 
   // ------------------------------------------------------------------ roots
@@ -58,7 +58,7 @@ export class Exchanges {
   async compareRoots(peer: Peer, list: readonly number[]): Promise<Set<number>> {
     if (list.length === 0) return new Set();
     await this.trees.settle();
-    const r = await this.parts.rpc.call(
+    const r = await this.deps.rpc.call(
       peer,
       ASK_ROOTS,
       (w) => {
@@ -114,7 +114,7 @@ export class Exchanges {
       open: 0,
       over: false,
       peerOver: false,
-      at: this.parts.clock.monotonic(),
+      at: this.deps.clock.monotonic(),
       chain: Promise.resolve(),
       resolve: null,
       reject: null,
@@ -124,7 +124,7 @@ export class Exchanges {
   }
 
   /** Takes an EXCHANGE frame: whose session it is, session, partition, bytes. No bytes: the peer's repairs are done. */
-  take(peer: Peer, r: ByteReader): void {
+  onExchange(peer: Peer, r: ByteReader): void {
     const theirs = r.u8() === 1;
     const id = r.varint();
     const p = r.varint();
@@ -139,7 +139,7 @@ export class Exchanges {
       }
       s = this.session(peer, p, id, false);
     }
-    s.at = this.parts.clock.monotonic();
+    s.at = this.deps.clock.monotonic();
     const session = s;
     if (bytes.length === 0) {
       // after everything that arrived before it; if this side is not done yet, the peer could not begin
@@ -176,7 +176,7 @@ export class Exchanges {
       else if (e.kind === 'difference') this.repairKey(s, e.what, e.db, e.key);
       else if (e.kind === 'scan') {
         const rows = await this.trees.scan(s.p, e.first, e.end);
-        s.at = this.parts.clock.monotonic();
+        s.at = this.deps.clock.monotonic();
         await this.process(s, s.exchange.scanned(rows, true));
       } else {
         s.over = true;
@@ -189,7 +189,7 @@ export class Exchanges {
     this.stats.differences++;
     const db = this.keys.databases[dbIndex];
     if (db === undefined) return;
-    const place = this.parts.store.placeOf(db, key);
+    const place = this.deps.store.placeOf(db, key);
     s.open++;
     const done = () => {
       s.open--;
@@ -197,7 +197,7 @@ export class Exchanges {
       this.finishIfOver(s);
     };
     if (what === 'missing-there') {
-      this.parts.states.send(s.peer, place, { done });
+      this.deps.stateTransfer.send(s.peer, place, { done });
       return;
     }
     if (what === 'damaged') this.stats.damaged++;
@@ -206,18 +206,18 @@ export class Exchanges {
 
   /** Fetches what the peer has of a key and returns what the peer lacks. */
   private async pull(peer: Peer, place: KeyPlace, damaged: boolean): Promise<void> {
-    const theirs = await this.parts.reads.lackedHere(peer, place, { whole: damaged });
+    const theirs = await this.deps.reads.lackedHere(peer, place, { whole: damaged });
     if (theirs === null) return;
     if (theirs instanceof KeyState && damaged && !breaks.joinsLosses) {
       // one of the two has lost or altered entries: the copy with more entries replaces the other
       const mine = this.keys.shard(place.db, place.slot).get(place.key)?.toState();
       if (mine?.context.equals(theirs.context) && mine.count < theirs.count) {
-        this.keys.incoming.replaceState(place.db, place.key, place.slot, theirs);
-      } else this.parts.states.send(peer, place, { replace: true });
+        this.keys.remoteEvents.replaceState(place.db, place.key, place.slot, theirs);
+      } else this.deps.stateTransfer.send(peer, place, { replace: true });
       return;
     }
-    const { behind } = this.parts.reads.merge(place, theirs);
-    if (behind) this.parts.states.send(peer, place);
+    const { behind } = this.deps.reads.merge(place, theirs);
+    if (behind) this.deps.stateTransfer.send(peer, place);
   }
 
   private finishIfOver(s: Session): void {

@@ -16,7 +16,7 @@ import { MemoryEngine } from '../../store/engine/memory-engine.ts';
 import { MISS } from '../../store/memory/keyspace.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
 import { Store } from '../../store/store.ts';
-import { checksumOf, Trees } from './merkle-trees.ts';
+import { checksumOf, MerkleTrees } from './merkle-trees.ts';
 
 const PARTITIONS = 4;
 const NAMES = Array.from({ length: 8 }, (_, i) => `key:${i}`);
@@ -32,7 +32,7 @@ async function during<T>(time: VirtualTime, work: Promise<T>): Promise<T> {
 
 class Node {
   readonly store: Store;
-  readonly trees: Trees;
+  readonly trees: MerkleTrees;
   private readonly engine: MemoryEngine;
   private readonly time: VirtualTime;
 
@@ -40,8 +40,8 @@ class Node {
     this.store = store;
     this.engine = engine;
     this.time = time;
-    this.trees = new Trees({ keys: store.keys, engine, timers: time, log: new QuietLog() });
-    store.residency.packIdleSeconds = 1e9;
+    this.trees = new MerkleTrees({ keys: store.keys, engine, timers: time, log: new QuietLog() });
+    store.keyCache.packIdleSeconds = 1e9;
     this.trees.start();
   }
 
@@ -74,14 +74,14 @@ class Node {
           return;
         } catch (error) {
           if (error !== MISS) throw error;
-          await during(time, store.residency.load([store.keys.missing!]));
+          await during(time, store.keyCache.load([store.keys.missing!]));
         }
       }
     }
   }
 
   private apply({ what, key, n }: Op): void {
-    const { keys, residency } = this.store;
+    const { keys, keyCache } = this.store;
     const db = keys.databases[n % 2];
     const name = NAMES[key];
     const slot = slotOf(name);
@@ -96,14 +96,14 @@ class Node {
       const o = keys.peekForWrite(db, name, slot);
       if (o !== null) keys.writer.remove(db, o);
     } else if (what === 'pack') {
-      residency.packIdleSeconds = 0;
-      residency.pack();
-      residency.packIdleSeconds = 1e9;
+      keyCache.packIdleSeconds = 0;
+      keyCache.pack();
+      keyCache.packIdleSeconds = 1e9;
     } else if (what === 'evict') {
-      residency.limit = 0;
-      (residency as unknown as { idleSeconds: number }).idleSeconds = 0;
-      residency.evict();
-      residency.limit = Number.MAX_SAFE_INTEGER;
+      keyCache.limit = 0;
+      (keyCache as unknown as { idleSeconds: number }).idleSeconds = 0;
+      keyCache.evict();
+      keyCache.limit = Number.MAX_SAFE_INTEGER;
     }
   }
 

@@ -39,7 +39,7 @@ export function checksumOf(o: StoredKey): number {
   return hashEntry(new Entry(REGISTER, o.actor, o.to, String(o.value), o.deadline));
 }
 
-export class Trees {
+export class MerkleTrees {
   private readonly trees: MerkleTree[] = [];
   /** Everything of the partition is in its tree. */
   private readonly built: Uint8Array;
@@ -59,15 +59,15 @@ export class Trees {
   /** All trees must be emptied at the end of the tick. */
   private startsAnew = false;
 
-  constructor(parts: { keys: Keyspace; engine: Engine; timers: Timers; log: Log }) {
-    this.keys = parts.keys;
-    this.engine = parts.engine;
-    this.timers = parts.timers;
-    this.log = parts.log;
+  constructor(deps: { keys: Keyspace; engine: Engine; timers: Timers; log: Log }) {
+    this.keys = deps.keys;
+    this.engine = deps.engine;
+    this.timers = deps.timers;
+    this.log = deps.log;
     const q = this.keys.partitions;
     for (let p = 0; p < q; p++) this.trees.push(new MerkleTree(p, q));
     this.built = new Uint8Array(q);
-    this.keys.pending.stale = [];
+    this.keys.dirtyLists.stale = [];
     this.keys.onLoaded = (o) => this.loaded(o);
     this.keys.onLeave = (o) => this.leave(o);
     this.keys.onLeaveRecord = (a) => this.leaveRecord(a);
@@ -128,12 +128,12 @@ export class Trees {
 
   /** Works out the terms of what has changed. */
   refresh(limit: number): void {
-    const list = this.keys.pending.stale;
+    const list = this.keys.dirtyLists.stale;
     if (list === null) return;
     const n = Math.min(limit, list.length);
     for (let i = list.length - n; i < list.length; i++) this.update(list[i]);
     list.length -= n;
-    const records = this.keys.pending.staleRecords;
+    const records = this.keys.dirtyLists.staleRecords;
     const m = Math.min(limit - n, records.length);
     for (let i = records.length - m; i < records.length; i++) {
       const a = records[i];
@@ -161,7 +161,7 @@ export class Trees {
 
   /** Objects and records whose terms are not worked out. */
   private get waiting(): number {
-    return (this.keys.pending.stale?.length ?? 0) + this.keys.pending.staleRecords.length;
+    return (this.keys.dirtyLists.stale?.length ?? 0) + this.keys.dirtyLists.staleRecords.length;
   }
 
   private update(o: StoredKey): void {
@@ -222,9 +222,9 @@ export class Trees {
 
   private flushed(db: Database): void {
     // objects that are gone count for nothing; evicted ones were worked out when they left
-    const { stale } = this.keys.pending;
+    const { stale } = this.keys.dirtyLists;
     if (stale !== null)
-      this.keys.pending.stale = stale.filter((o) => {
+      this.keys.dirtyLists.stale = stale.filter((o) => {
         if (o.db !== db.index || this.keys.shard(db, o.slot).objects.get(o.key) === o) return true;
         o.flags &= ~STALE;
         return false;

@@ -98,7 +98,7 @@ test('a fourth node joins: at most twice what it gets is on the bus, and its for
     assert.ok(bytes <= 2 * held * KEY_BYTES, `${bytes} bytes for ${held * KEY_BYTES}`);
     // every key went once
     assert.equal(
-      s.sum((m) => parts(m).states.stats.sent),
+      s.sum((m) => parts(m).stateTransfer.stats.sent),
       held,
     );
     assert.equal(
@@ -126,7 +126,7 @@ test('a node leaves: what it held goes to who takes over, once', async () => {
     assert.ok(held > KEYS / 2, `it held ${held} keys`);
     assert.ok(bytes <= 2 * held * KEY_BYTES, `${bytes} bytes for ${held * KEY_BYTES}`);
     assert.equal(
-      s.sum((m) => parts(m).states.stats.sent),
+      s.sum((m) => parts(m).stateTransfer.stats.sent),
       held,
     );
     assert.equal(s.held(leaver), 0);
@@ -151,7 +151,7 @@ test('written to meanwhile: what changed travels again, and no more', async () =
     })();
     const joined = await s.join();
     await s.settled();
-    const sent = s.sum((m) => parts(m).states.stats.sent);
+    const sent = s.sum((m) => parts(m).stateTransfer.stats.sent);
     stopped = true;
     await writing;
     const held = s.held(joined);
@@ -171,8 +171,8 @@ test('a move that is interrupted goes on with what is missing', async () => {
   const s = new Moves(4, 2, 1);
   await s.run(async () => {
     const joined = await s.join();
-    const sent = () => s.sum((m) => parts(m).states.stats.sent);
-    while (parts(joined).states.stats.received < KEYS / 2) await s.cluster.time.sleep(0.1);
+    const sent = () => s.sum((m) => parts(m).stateTransfer.stats.sent);
+    while (parts(joined).stateTransfer.stats.received < KEYS / 2) await s.cluster.time.sleep(0.1);
     // its links break while the second half is under way
     while (sent() < (KEYS * 3) / 4) await s.cluster.time.sleep(0.1);
     assert.equal(parts(joined).ring.moving().length, 1);

@@ -15,10 +15,10 @@ import { CONFIRM } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import { ASK_TRANSFER } from '../bus/rpc.ts';
 import { fewestWithAll, type Ring } from '../membership/ring-state.ts';
-import type { RepairParts, RepairStats } from './deps.ts';
-import type { Exchanges } from './merkle-exchange.ts';
-import type { Trees } from './merkle-trees.ts';
-import type { Governor } from './throttle.ts';
+import type { RepairDeps, RepairStats } from './deps.ts';
+import type { MerkleExchange } from './merkle-exchange.ts';
+import type { MerkleTrees } from './merkle-trees.ts';
+import type { Throttle } from './throttle.ts';
 
 /** Partitions that are fetched at the same time; fewer while clients need the time. */
 const MAX_FETCHES = 16;
@@ -44,7 +44,7 @@ interface Move {
   retryAt: number;
 }
 
-export class Transfers {
+export class PartitionTransfer {
   private moves = new Map<number, Move>();
   /**
    * The layout that the moves belong to: comparisons with the homes of one layout say nothing about those of another.
@@ -53,35 +53,35 @@ export class Transfers {
   private queue: Move[] = [];
   private workers = 0;
   private confirmedAt = 0;
-  private readonly parts: RepairParts;
+  private readonly deps: RepairDeps;
   private readonly keys: Keyspace;
   private readonly peers: Peers;
   private readonly ring: Ring;
-  private readonly trees: Trees;
-  private readonly governor: Governor;
-  private readonly exchanges: Exchanges;
+  private readonly trees: MerkleTrees;
+  private readonly throttle: Throttle;
+  private readonly exchanges: MerkleExchange;
   private readonly stats: RepairStats;
   /** Called when a partition's new homes begin to serve it. */
   onServed: (p: number) => void = () => {};
   /** Called once for all partitions to which that happens at one time. */
   onSettled: () => void = () => {};
 
-  constructor(parts: RepairParts, exchanges: Exchanges, stats: RepairStats) {
-    this.parts = parts;
-    this.keys = parts.store.keys;
-    this.peers = parts.peers;
-    this.ring = parts.ring;
-    this.trees = parts.trees;
-    this.governor = parts.governor;
+  constructor(deps: RepairDeps, exchanges: MerkleExchange, stats: RepairStats) {
+    this.deps = deps;
+    this.keys = deps.store.keys;
+    this.peers = deps.peers;
+    this.ring = deps.ring;
+    this.trees = deps.trees;
+    this.throttle = deps.throttle;
     this.exchanges = exchanges;
     this.stats = stats;
-    parts.rpc.on(ASK_TRANSFER, (peer, r, w) => this.answerTransfer(peer, r, w));
+    deps.rpc.on(ASK_TRANSFER, (peer, r, w) => this.answerTransfer(peer, r, w));
   }
 
   /** Compares the partitions that are being taken over, confirms complete ones and fetches the others. */
   async step(): Promise<void> {
     const moves = this.wanted();
-    const now = this.parts.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     const idle = moves.filter((m) => !m.queued && m.retryAt <= now && !this.isWhole(m));
     if (idle.length > 0) {
       await this.compare(idle);
@@ -127,7 +127,7 @@ export class Transfers {
     const ask = async (peer: Peer): Promise<void> => {
       const list = moves.filter((m) => !m.agreed.has(peer.id) && this.ring.homes(m.p).includes(peer.id));
       if (list.length === 0) return;
-      const differ = await this.governor.piece(() =>
+      const differ = await this.throttle.piece(() =>
         this.exchanges.compareRoots(
           peer,
           list.map((m) => m.p),
@@ -140,13 +140,13 @@ export class Transfers {
   }
 
   private async confirmWhole(moves: readonly Move[]): Promise<void> {
-    const now = this.parts.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     if (this.workers > 0 && now - this.confirmedAt < GATHER_MS) return;
     const whole = moves.filter((m) => this.isCurrent(m) && this.isWhole(m));
     if (whole.length === 0) return;
     this.confirmedAt = now;
-    await this.parts.store.journal.flush();
-    await this.parts.store.journal.sync(true);
+    await this.deps.store.journal.flush();
+    await this.deps.store.journal.sync(true);
     const list = whole.filter((m) => this.isCurrent(m) && this.isWhole(m)).map((m) => m.p);
     if (list.length === 0) return;
     this.stats.transferred += list.length;
@@ -159,12 +159,12 @@ export class Transfers {
    */
   private sourcesNeeded(p: number): number {
     const homes = this.ring.homes(p);
-    const left = homes.filter((id) => !this.parts.isGone(id));
-    return Math.min(fewestWithAll(homes.length, this.parts.w), left.length);
+    const left = homes.filter((id) => !this.deps.isGone(id));
+    return Math.min(fewestWithAll(homes.length, this.deps.w), left.length);
   }
 
   private get fetches(): number {
-    return this.governor.share === 1 ? MAX_FETCHES : FEW_FETCHES;
+    return this.throttle.share === 1 ? MAX_FETCHES : FEW_FETCHES;
   }
 
   /**
@@ -177,9 +177,9 @@ export class Transfers {
         const m = this.queue.pop();
         if (m === undefined) return;
         try {
-          await this.governor.piece(() => this.fetch(m));
+          await this.throttle.piece(() => this.fetch(m));
         } catch (error) {
-          m.retryAt = this.parts.clock.monotonic() + RETRY_MS;
+          m.retryAt = this.deps.clock.monotonic() + RETRY_MS;
           this.interrupted(m.p, error);
         }
         m.queued = false;
@@ -189,7 +189,7 @@ export class Transfers {
   }
 
   private interrupted(partition: number | null, error: unknown): void {
-    this.parts.log.debug({ partition, error: String(error) }, 'a transfer was interrupted');
+    this.deps.log.debug({ partition, error: String(error) }, 'a transfer was interrupted');
   }
 
   /** Fetches what this node lacks: from one node that serves the partition, then by exchanges with all that differ. */
@@ -210,7 +210,7 @@ export class Transfers {
         w.varint(p);
         this.trees.tree(p).writeSums(w);
       };
-      await this.parts.rpc.call(peer, ASK_TRANSFER, sums, TRANSFER_MS);
+      await this.deps.rpc.call(peer, ASK_TRANSFER, sums, TRANSFER_MS);
       m.fetched = true;
       return;
     }
@@ -245,7 +245,7 @@ export class Transfers {
     if (settled) this.onSettled();
   }
 
-  takeConfirm(peer: Peer, r: ByteReader): void {
+  onConfirm(peer: Peer, r: ByteReader): void {
     if (!this.isLayout({ version: r.varint(), hash: r.u53() })) return;
     const list: number[] = [];
     for (let n = r.varint(); n > 0; n--) list.push(r.varint());
@@ -265,21 +265,21 @@ export class Transfers {
     const tree = this.trees.tree(p);
     const differ = this.trees.isReady(p) ? tree.otherSums(r) : null;
     const sendAll = async (places: KeyPlace[]): Promise<void> => {
-      const oks = await Promise.all(places.map((place) => this.parts.states.sendToAll([peer], place, false)));
+      const oks = await Promise.all(places.map((place) => this.deps.stateTransfer.sendToAll([peer], place, false)));
       if (!oks.every((ok) => ok)) throw new Error('the transfer was interrupted');
     };
     let sent = 0;
     for (const db of this.keys.databases) {
       // in order of position, so that after an interruption most buckets are either there or not
       const all = (await this.trees.keysOf(db, p))
-        .map((key) => this.parts.store.placeOf(db, key))
+        .map((key) => this.deps.store.placeOf(db, key))
         .map((place) => ({ place, pos: positionOf(place.slot, place.key) }))
         .filter((x) => differ === null || differ[tree.bucketOf(x.pos)] === 1)
         .sort((x, y) => x.pos - y.pos);
       for (let i = 0; i < all.length; ) {
-        const some = all.slice(i, i + this.governor.pieceOf(TRANSFER_KEYS));
+        const some = all.slice(i, i + this.throttle.pieceOf(TRANSFER_KEYS));
         i += some.length;
-        await this.governor.piece(() => sendAll(some.map((x) => x.place)));
+        await this.throttle.piece(() => sendAll(some.map((x) => x.place)));
       }
       sent += all.length;
     }

@@ -18,9 +18,9 @@ import { IN_TREE, STALE, type StoredKey } from '../../store/memory/stored-key.ts
 import type { Peer, Peers } from '../bus/peers.ts';
 import { ASK_KEYS_HELD, ASK_PARTS_HELD, type Rpc } from '../bus/rpc.ts';
 import type { Ring } from '../membership/ring-state.ts';
-import { CALL_MS, type RepairParts, type RepairStats } from './deps.ts';
-import { checksumOf, type Trees } from './merkle-trees.ts';
-import type { Governor } from './throttle.ts';
+import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
+import { checksumOf, type MerkleTrees } from './merkle-trees.ts';
+import type { Throttle } from './throttle.ts';
 
 /** Keys of a stray partition that are looked at in one go. */
 const STRAY_KEYS = 2000;
@@ -49,24 +49,24 @@ interface Rest {
   lacking: Peer[];
 }
 
-export class Strays {
-  private readonly parts: RepairParts;
+export class StrayHandoff {
+  private readonly deps: RepairDeps;
   private readonly keys: Keyspace;
   private readonly peers: Peers;
   private readonly ring: Ring;
-  private readonly trees: Trees;
-  private readonly governor: Governor;
+  private readonly trees: MerkleTrees;
+  private readonly throttle: Throttle;
   private readonly rpc: Rpc;
   private readonly stats: RepairStats;
 
-  constructor(parts: RepairParts, stats: RepairStats) {
-    this.parts = parts;
-    this.keys = parts.store.keys;
-    this.peers = parts.peers;
-    this.ring = parts.ring;
-    this.trees = parts.trees;
-    this.governor = parts.governor;
-    this.rpc = parts.rpc;
+  constructor(deps: RepairDeps, stats: RepairStats) {
+    this.deps = deps;
+    this.keys = deps.store.keys;
+    this.peers = deps.peers;
+    this.ring = deps.ring;
+    this.trees = deps.trees;
+    this.throttle = deps.throttle;
+    this.rpc = deps.rpc;
     this.stats = stats;
     this.rpc.on(ASK_PARTS_HELD, (_, r, w) => this.answerParts(r, w));
     this.rpc.on(ASK_KEYS_HELD, (_, r, w) => this.answerKeys(r, w));
@@ -100,7 +100,7 @@ export class Strays {
     }
     for (let i = 0; i < list.length; i += ASKED_PARTITIONS) {
       const some = list.slice(i, i + ASKED_PARTITIONS);
-      await this.governor.piece(() => this.askParts(some));
+      await this.throttle.piece(() => this.askParts(some));
       for (const s of some) await this.handOver(s);
     }
   }
@@ -115,22 +115,22 @@ export class Strays {
     for (const db of this.keys.databases) {
       const keys = await this.trees.keysOf(db, s.p);
       for (let i = 0; i < keys.length && this.isCurrent(s); ) {
-        const some = keys.slice(i, i + this.governor.pieceOf(STRAY_KEYS));
+        const some = keys.slice(i, i + this.throttle.pieceOf(STRAY_KEYS));
         i += some.length;
-        await this.governor.piece(() => this.handKeysOver(s, db, some));
+        await this.throttle.piece(() => this.handKeysOver(s, db, some));
       }
     }
   }
 
   private async handKeysOver(s: Stray, db: Database, keys: readonly string[]): Promise<void> {
-    const places = keys.map((key) => this.parts.store.placeOf(db, key));
+    const places = keys.map((key) => this.deps.store.placeOf(db, key));
     const cold = places.filter((x) => !this.keys.isResident(db, x.key, x.slot));
-    if (cold.length > 0) await this.parts.store.residency.load(cold);
+    if (cold.length > 0) await this.deps.store.keyCache.load(cold);
     const rest = this.dropHeld(s, places);
     if (rest.length === 0) return;
     await Promise.all(s.owners.map((peer) => this.askKeys(peer, rest)));
     const sent = rest.map(async (x) => {
-      if (await this.parts.states.sendToAll(x.lacking, x.place, !breaks.dropsUnsynced)) this.dropIfSame(s, x);
+      if (await this.deps.stateTransfer.sendToAll(x.lacking, x.place, !breaks.dropsUnsynced)) this.dropIfSame(s, x);
     });
     await Promise.all(sent);
   }
@@ -146,7 +146,7 @@ export class Strays {
       const o = this.keys.shard(place.db, place.slot).get(place.key);
       if (o === undefined || o.contextHash() === 0 || (o.flags & IN_TREE) === 0) continue;
       // another round finds it
-      if (this.parts.isBorrowed(place)) continue;
+      if (this.deps.isBorrowed(place)) continue;
       const b = tree.bucketOf(positionOf(place.slot, place.key));
       const lacking = same[b] === 1 ? s.owners.filter((_, i) => s.lacks[i]![b] === 1) : [...s.owners];
       if (lacking.length === 0) this.drop(s, place, o);
@@ -157,7 +157,7 @@ export class Strays {
 
   /** Drops a key that the owners have on disk, unless it has been written to here meanwhile. */
   private dropIfSame(s: Stray, { place, hash }: Rest): void {
-    if (!this.isCurrent(s) || this.parts.isBorrowed(place)) return;
+    if (!this.isCurrent(s) || this.deps.isBorrowed(place)) return;
     // another object than a moment ago, if it has been packed since
     const o = this.keys.shard(place.db, place.slot).get(place.key);
     if (o !== undefined && o.contextHash() === hash) this.drop(s, place, o);
@@ -167,7 +167,7 @@ export class Strays {
     const b = this.trees.tree(s.p).bucketOf(positionOf(place.slot, place.key));
     s.sums[b] = subtractHash(s.sums[b], o.term);
     this.stats.strays++;
-    this.keys.incoming.forget(place.db, o);
+    this.keys.remoteEvents.forget(place.db, o);
   }
 
   // ------------------------------------------------------------------ questions
@@ -246,10 +246,10 @@ export class Strays {
     for (let n = r.varint(); n > 0; n--) {
       const db = this.keys.databases[r.u8()];
       const key = r.str();
-      asked.push({ place: this.parts.store.placeOf(db, key), term: r.u53() });
+      asked.push({ place: this.deps.store.placeOf(db, key), term: r.u53() });
     }
     const cold = asked.map((x) => x.place).filter((x) => !this.keys.isResident(x.db, x.key, x.slot));
-    if (cold.length > 0) await this.parts.store.residency.load(cold);
+    if (cold.length > 0) await this.deps.store.keyCache.load(cold);
     const lacks = new Uint8Array(asked.length);
     asked.forEach(({ place, term }, i) => {
       const o = this.keys.shard(place.db, place.slot).get(place.key);
@@ -269,8 +269,8 @@ export class Strays {
   /** Equal sums only describe memory. Before another node drops its copy, the keys must be on this disk. */
   private async onDisk(): Promise<void> {
     if (breaks.dropsUnsynced) return;
-    await this.parts.store.journal.flush();
-    await this.parts.store.journal.sync(true);
+    await this.deps.store.journal.flush();
+    await this.deps.store.journal.sync(true);
   }
 }
 

@@ -10,9 +10,9 @@
 
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
-import type { RepairParts } from './deps.ts';
-import type { Exchanges } from './merkle-exchange.ts';
-import type { Trees } from './merkle-trees.ts';
+import type { RepairDeps } from './deps.ts';
+import type { MerkleExchange } from './merkle-exchange.ts';
+import type { MerkleTrees } from './merkle-trees.ts';
 
 const NONE_YET = 0;
 const HELD = 1;
@@ -23,19 +23,19 @@ export class Tenure {
   private readonly credit: Set<string>[] = [];
   /** Counts how often tenure was lost. */
   private epoch = 0;
-  private readonly parts: RepairParts;
+  private readonly deps: RepairDeps;
   private readonly peers: Peers;
   private readonly ring: Ring;
-  private readonly trees: Trees;
-  private readonly exchanges: Exchanges;
+  private readonly trees: MerkleTrees;
+  private readonly exchanges: MerkleExchange;
 
-  constructor(parts: RepairParts, exchanges: Exchanges) {
-    this.parts = parts;
-    this.peers = parts.peers;
-    this.ring = parts.ring;
-    this.trees = parts.trees;
+  constructor(deps: RepairDeps, exchanges: MerkleExchange) {
+    this.deps = deps;
+    this.peers = deps.peers;
+    this.ring = deps.ring;
+    this.trees = deps.trees;
     this.exchanges = exchanges;
-    const q = parts.store.keys.partitions;
+    const q = deps.store.keys.partitions;
     this.held = new Uint8Array(q);
     for (let p = 0; p < q; p++) this.credit.push(new Set());
   }
@@ -81,7 +81,7 @@ export class Tenure {
   /** The number of other homes with which a partition must have been compared. */
   private needed(p: number): number {
     const homes = this.ring.homes(p);
-    return Math.min(this.parts.r, homes.length) - (homes.includes(this.peers.self) ? 1 : 0);
+    return Math.min(this.deps.r, homes.length) - (homes.includes(this.peers.self) ? 1 : 0);
   }
 
   /**
@@ -94,7 +94,7 @@ export class Tenure {
       .homes(p)
       .map((id) => this.peers.byId.get(id))
       .filter((peer) => peer?.isHealthy && !credit.has(peer.id)) as Peer[];
-    const sound = well.filter((peer) => !this.parts.isBehind(peer.id));
+    const sound = well.filter((peer) => !this.deps.isBehind(peer.id));
     return credit.size + sound.length >= this.needed(p) ? sound : well;
   }
 
@@ -103,7 +103,7 @@ export class Tenure {
     const list: number[] = [];
     for (let p = 0; p < this.ring.partitions; p++) {
       if (this.held[p] === HELD || !this.ring.homes(p).includes(this.peers.self)) continue;
-      if (this.parts.coordinates(p)) list.push(p);
+      if (this.deps.coordinates(p)) list.push(p);
     }
     return list;
   }

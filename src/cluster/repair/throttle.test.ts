@@ -2,112 +2,112 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Machine, SimCluster } from '../../sim/cluster.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
-import { Governor, LOOK_MS, MAX_REST_MS, MIN_SHARE, PIECE_KEYS } from './throttle.ts';
+import { LOOK_MS, MAX_REST_MS, MIN_SHARE, PIECE_KEYS, Throttle } from './throttle.ts';
 
 function make() {
   const time = new VirtualTime();
   const foreground = { p99: 1, requests: 1000 };
   const settings = { thresholdMs: 50 };
-  const governor = new Governor({
+  const throttle = new Throttle({
     foreground: { percentile: () => foreground.p99, recent: () => foreground.requests },
     clock: time,
     timers: time,
     thresholdMs: () => settings.thresholdMs,
   });
-  governor.start();
+  throttle.start();
   const looks = (n: number) => time.advance(n * LOOK_MS);
-  return { time, foreground, settings, governor, looks };
+  return { time, foreground, settings, throttle, looks };
 }
 
 test('while clients are answered in time, all is as if there were no governor', async () => {
-  const { time, governor, looks } = make();
+  const { time, throttle, looks } = make();
   await looks(10);
-  assert.equal(governor.share, 1);
-  assert.equal(governor.pieceOf(2048), 2048);
+  assert.equal(throttle.share, 1);
+  assert.equal(throttle.pieceOf(2048), 2048);
   for (let i = 0; i < 3; i++) {
     const before = time.monotonic();
     await time.until(
-      governor.piece(() => time.sleep(500)),
+      throttle.piece(() => time.sleep(500)),
       600,
     );
     assert.equal(time.monotonic() - before, 500);
-    assert.ok(governor.mayWork());
+    assert.ok(throttle.mayWork());
   }
-  assert.equal(governor.stats.restedMs, 0);
+  assert.equal(throttle.stats.restedMs, 0);
 });
 
 test('the share is halved while requests are slow, never below its minimum, and grows back by tenths', async () => {
-  const { foreground, governor, looks } = make();
+  const { foreground, throttle, looks } = make();
   foreground.p99 = 50;
   await looks(1);
-  assert.equal(governor.share, 1, 'the threshold itself is in order');
+  assert.equal(throttle.share, 1, 'the threshold itself is in order');
   foreground.p99 = 51;
   const shares: number[] = [];
   for (let i = 0; i < 6; i++) {
     await looks(1);
-    shares.push(governor.share);
+    shares.push(throttle.share);
   }
   assert.deepEqual(shares, [0.5, 0.25, MIN_SHARE, MIN_SHARE, MIN_SHARE, MIN_SHARE]);
   foreground.p99 = 5;
   await looks(1);
-  assert.ok(Math.abs(governor.share - (MIN_SHARE + 0.1)) < 1e-9);
+  assert.ok(Math.abs(throttle.share - (MIN_SHARE + 0.1)) < 1e-9);
   await looks(10);
-  assert.equal(governor.share, 1);
+  assert.equal(throttle.share, 1);
 });
 
 test('what there is to do for a node that is back begins slowly, where there are clients', async () => {
-  const { foreground, settings, governor, looks } = make();
-  governor.beginSlowly();
-  assert.equal(governor.share, MIN_SHARE);
+  const { foreground, settings, throttle, looks } = make();
+  throttle.beginSlowly();
+  assert.equal(throttle.share, MIN_SHARE);
   await looks(2);
-  assert.ok(Math.abs(governor.share - (MIN_SHARE + 0.2)) < 1e-9, 'and faster, as long as they do not feel it');
+  assert.ok(Math.abs(throttle.share - (MIN_SHARE + 0.2)) < 1e-9, 'and faster, as long as they do not feel it');
   foreground.requests = 0;
   await looks(1);
-  governor.beginSlowly();
-  assert.equal(governor.share, 1);
+  throttle.beginSlowly();
+  assert.equal(throttle.share, 1);
   foreground.requests = 1000;
   settings.thresholdMs = 0;
-  governor.beginSlowly();
-  assert.equal(governor.share, 1, 'it is turned off');
+  throttle.beginSlowly();
+  assert.equal(throttle.share, 1, 'it is turned off');
 });
 
 test('with nobody to give way to there is no giving way', async () => {
-  const { foreground, governor, looks } = make();
+  const { foreground, throttle, looks } = make();
   foreground.p99 = 500;
   await looks(8);
-  assert.equal(governor.share, MIN_SHARE);
+  assert.equal(throttle.share, MIN_SHARE);
   // a handful of requests: their 99th percentile is the slowest of them
   foreground.requests = 19;
   await looks(1);
-  assert.equal(governor.share, 1);
+  assert.equal(throttle.share, 1);
   foreground.requests = 20;
   await looks(1);
-  assert.equal(governor.share, 0.5);
+  assert.equal(throttle.share, 0.5);
   foreground.requests = 0;
   await looks(1);
-  assert.equal(governor.share, 1);
+  assert.equal(throttle.share, 1);
 });
 
 test('a threshold of 0 turns it off, at run time too', async () => {
-  const { foreground, settings, governor, looks } = make();
+  const { foreground, settings, throttle, looks } = make();
   foreground.p99 = 500;
   await looks(8);
   settings.thresholdMs = 0;
   await looks(1);
-  assert.equal(governor.share, 1);
+  assert.equal(throttle.share, 1);
   await looks(5);
-  assert.equal(governor.share, 1);
+  assert.equal(throttle.share, 1);
 });
 
 test('pieces get their share of the time', async () => {
   for (const share of [0.5, 0.25, MIN_SHARE]) {
-    const { time, governor } = make();
-    governor.stop();
-    governor.share = share;
+    const { time, throttle } = make();
+    throttle.stop();
+    throttle.share = share;
     let worked = 0;
     let stopped = false;
     const task = async (): Promise<void> => {
-      while (!stopped) await governor.piece(() => time.sleep(20).then(() => void (worked += 20)));
+      while (!stopped) await throttle.piece(() => time.sleep(20).then(() => void (worked += 20)));
     };
     void task();
     await time.advance(60_000);
@@ -118,14 +118,14 @@ test('pieces get their share of the time', async () => {
 });
 
 test('several tasks share it, and each comes to its turn', async () => {
-  const { time, governor } = make();
-  governor.stop();
-  governor.share = 0.25;
+  const { time, throttle } = make();
+  throttle.stop();
+  throttle.share = 0.25;
   const turns = [0, 0, 0, 0];
   turns.forEach((_, i) => {
     const task = async (): Promise<void> => {
       // the first is greedy
-      for (;;) await governor.piece(() => time.sleep(i === 0 ? 60 : 10).then(() => void turns[i]++));
+      for (;;) await throttle.piece(() => time.sleep(i === 0 ? 60 : 10).then(() => void turns[i]++));
     };
     void task();
   });
@@ -135,18 +135,18 @@ test('several tasks share it, and each comes to its turn', async () => {
 });
 
 test('a rest is bounded, and ends when there is nothing left to give way to', async () => {
-  const { time, foreground, governor, looks } = make();
+  const { time, foreground, throttle, looks } = make();
   foreground.p99 = 500;
   await looks(8);
-  governor.worked(60_000);
-  assert.ok(!governor.mayWork());
+  throttle.worked(60_000);
+  assert.ok(!throttle.mayWork());
   await time.advance(MAX_REST_MS - 1);
-  assert.ok(!governor.mayWork());
+  assert.ok(!throttle.mayWork());
   await time.advance(1);
-  assert.ok(governor.mayWork());
-  governor.worked(60_000);
+  assert.ok(throttle.mayWork());
+  throttle.worked(60_000);
   let began = 0;
-  void governor.piece(async () => {
+  void throttle.piece(async () => {
     began = time.monotonic();
   });
   foreground.p99 = 0;
@@ -157,30 +157,30 @@ test('a rest is bounded, and ends when there is nothing left to give way to', as
 });
 
 test('a piece that fails counts, and is passed on', async () => {
-  const { time, foreground, governor, looks } = make();
+  const { time, foreground, throttle, looks } = make();
   foreground.p99 = 500;
   await looks(1);
-  const failing = governor.piece(async () => {
+  const failing = throttle.piece(async () => {
     await time.sleep(100);
     throw new Error('the link broke');
   });
   await assert.rejects(time.until(failing, 200), /the link broke/);
-  assert.ok(!governor.mayWork());
-  assert.equal(governor.stats.restedMs, 100);
-  assert.equal(governor.pieceOf(2048), PIECE_KEYS);
-  assert.equal(governor.pieceOf(10), 10);
+  assert.ok(!throttle.mayWork());
+  assert.equal(throttle.stats.restedMs, 100);
+  assert.equal(throttle.pieceOf(2048), PIECE_KEYS);
+  assert.equal(throttle.pieceOf(10), 10);
 });
 
 test('after a stop nobody is let in', async () => {
-  const { time, foreground, governor, looks } = make();
+  const { time, foreground, throttle, looks } = make();
   foreground.p99 = 500;
   await looks(3);
-  governor.worked(100);
+  throttle.worked(100);
   let ran = false;
-  void governor.piece(async () => {
+  void throttle.piece(async () => {
     ran = true;
   });
-  governor.stop();
+  throttle.stop();
   await time.advance(60_000);
   assert.ok(!ran);
 });
@@ -215,7 +215,7 @@ async function comeback(thresholdMs: number, busy: boolean) {
       }
     });
     await time.sleep(10_000);
-    found.share = parts(a).governor.share;
+    found.share = parts(a).throttle.share;
     const began = time.monotonic();
     // while it has missed much it coordinates nothing (`behind`)
     let coordinatesAt = 0;

@@ -44,7 +44,7 @@ export const MAX_REST_MS = 500;
 /** Keys of one piece while clients need the time: they fit into one frame of states. */
 export const PIECE_KEYS = 512;
 
-export class Governor {
+export class Throttle {
   /** Share of the time for background work. */
   share = 1;
   stats = { restedMs: 0 };
@@ -59,11 +59,11 @@ export class Governor {
   private readonly thresholdMs: () => number;
 
   /** @param parts.thresholdMs the 99th percentile above which background work gives way; 0 for never */
-  constructor(parts: { foreground: Foreground; clock: Clock; timers: Timers; thresholdMs: () => number }) {
-    this.foreground = parts.foreground;
-    this.clock = parts.clock;
-    this.timers = parts.timers;
-    this.thresholdMs = parts.thresholdMs;
+  constructor(deps: { foreground: Foreground; clock: Clock; timers: Timers; thresholdMs: () => number }) {
+    this.foreground = deps.foreground;
+    this.clock = deps.clock;
+    this.timers = deps.timers;
+    this.thresholdMs = deps.thresholdMs;
   }
 
   start(): void {

@@ -16,9 +16,9 @@ import { type Tombstone, Tombstones } from '../../store/tombstones.ts';
 import type { Peers } from '../bus/peers.ts';
 import { ASK_TOMBSTONES, DROP_TOMBSTONES } from '../bus/rpc.ts';
 import type { Ring } from '../membership/ring-state.ts';
-import { CALL_MS, type RepairParts, type RepairStats } from './deps.ts';
+import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
 import type { Tenure } from './tenure.ts';
-import type { Governor } from './throttle.ts';
+import type { Throttle } from './throttle.ts';
 
 /** Parts in which all partitions are looked at. */
 export const REAP_PARTS = 64;
@@ -29,43 +29,43 @@ const REAP_ASKS = 32;
 /** Most tombstones in one question. */
 const ROUND_KEYS = 2048;
 
-export class Reaping {
+export class TombstoneGc {
   private reapHand = 0;
-  private readonly parts: RepairParts;
+  private readonly deps: RepairDeps;
   private readonly keys: Keyspace;
   private readonly peers: Peers;
   private readonly ring: Ring;
-  private readonly governor: Governor;
+  private readonly throttle: Throttle;
   private readonly tenure: Tenure;
   private readonly tombstones: Tombstones;
   private readonly stats: RepairStats;
 
-  constructor(parts: RepairParts, tenure: Tenure, stats: RepairStats) {
-    this.parts = parts;
-    this.keys = parts.store.keys;
-    this.peers = parts.peers;
-    this.ring = parts.ring;
-    this.governor = parts.governor;
+  constructor(deps: RepairDeps, tenure: Tenure, stats: RepairStats) {
+    this.deps = deps;
+    this.keys = deps.store.keys;
+    this.peers = deps.peers;
+    this.ring = deps.ring;
+    this.throttle = deps.throttle;
     this.tenure = tenure;
     this.stats = stats;
-    this.tombstones = new Tombstones(parts.store);
-    parts.rpc.on(ASK_TOMBSTONES, async (_, r, w) => {
+    this.tombstones = new Tombstones(deps.store);
+    deps.rpc.on(ASK_TOMBSTONES, async (_, r, w) => {
       const { p, list } = this.read(r);
       for (const isFree of await this.promise(p, list)) w.u8(isFree ? 1 : 0);
     });
-    parts.rpc.on(DROP_TOMBSTONES, (_, r) => this.drop(this.read(r).list));
+    deps.rpc.on(DROP_TOMBSTONES, (_, r) => this.drop(this.read(r).list));
   }
 
   /** Looks at the next part of all partitions. */
   async some(): Promise<void> {
     const q = this.ring.partitions;
     const part = Math.ceil(q / REAP_PARTS);
-    const horizon = hlcOfMs(this.parts.clock.now() - REAP_AGE_MS);
+    const horizon = hlcOfMs(this.deps.clock.now() - REAP_AGE_MS);
     let asks = 0;
     for (let i = 0; i < part && asks < REAP_ASKS && this.holdersToAsk() !== null; i++) {
       const p = this.reapHand++ % q;
-      await this.governor.piece(async () => {
-        if (!this.tenure.has(p) || !this.parts.coordinates(p)) return;
+      await this.throttle.piece(async () => {
+        if (!this.tenure.has(p) || !this.deps.coordinates(p)) return;
         const found = await this.tombstones.upTo(p, horizon);
         if (found.length > 0) asks++;
         for (let at = 0; at < found.length; at += ROUND_KEYS) await this.round(p, found.slice(at, at + ROUND_KEYS));
@@ -76,17 +76,17 @@ export class Reaping {
   /** All other members, and the nodes that have left and are still there; null while any of them is not healthy. */
   private holdersToAsk(): string[] | null {
     const members = this.ring.members.filter((id) => id !== this.peers.self);
-    const all = [...members, ...this.parts.outsiders()];
+    const all = [...members, ...this.deps.outsiders()];
     return all.every((id) => this.peers.isHealthy(id)) ? all : null;
   }
 
   private async round(p: number, list: readonly Tombstone[]): Promise<void> {
     // everybody at this time must be asked
     const holders = this.holdersToAsk();
-    if (holders === null || this.parts.hasWork(p)) return;
+    if (holders === null || this.deps.hasWork(p)) return;
     const { epoch } = this.ring;
     const ask = (id: string, what: number, named: readonly Tombstone[]) =>
-      this.parts.rpc.call(this.peers.get(id), what, (w) => this.write(w, p, named), CALL_MS);
+      this.deps.rpc.call(this.peers.get(id), what, (w) => this.write(w, p, named), CALL_MS);
     const [own, ...answers] = await Promise.all([
       this.promise(p, list),
       ...holders.map((id) => ask(id, ASK_TOMBSTONES, list).then((r) => list.map(() => r.u8() === 1))),
@@ -102,9 +102,9 @@ export class Reaping {
 
   /** For each tombstone: is there nothing here that could bring its key back, even after a crash? */
   private async promise(p: number, list: readonly Tombstone[]): Promise<boolean[]> {
-    const { journal, residency } = this.parts.store;
-    await residency.load([...list]);
-    if (this.parts.hasWork(p)) return list.map(() => false);
+    const { journal, keyCache } = this.deps.store;
+    await keyCache.load([...list]);
+    if (this.deps.hasWork(p)) return list.map(() => false);
     const isHome = this.ring.homes(p).includes(this.peers.self);
     const free = list.map((x) => breaks.reapsDespiteCopies || this.tombstones.hashOf(x) === (isHome ? x.hash : 0));
     await journal.flush();
@@ -133,7 +133,7 @@ export class Reaping {
     if (r.varint() !== this.ring.name.version || r.u53() !== this.ring.name.hash || p >= this.keys.partitions)
       throw new Error('the layouts differ');
     const list: Tombstone[] = [];
-    while (!r.done) list.push({ ...this.parts.store.placeOf(this.keys.databases[r.u8()], r.str()), hash: r.u53() });
+    while (!r.done) list.push({ ...this.deps.store.placeOf(this.keys.databases[r.u8()], r.str()), hash: r.u53() });
     return { p, list };
   }
 }

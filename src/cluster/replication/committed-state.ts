@@ -5,7 +5,7 @@
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
-import type { Undecided } from './uncommitted.ts';
+import type { UncommittedWrites } from './uncommitted.ts';
 
 /** How often it waits for writes to be decided. */
 const MAX_WAITS = 3;
@@ -15,13 +15,13 @@ const MAX_WAITS = 3;
  * @param look takes what is needed of the key, as it is at that moment; null for nothing
  */
 export async function whenDecided<T>(
-  { keys, residency }: Store,
-  undecided: Undecided,
+  { keys, keyCache }: Store,
+  undecided: UncommittedWrites,
   { db, key, slot }: KeyPlace,
   look: (o: StoredKey | null) => T,
 ): Promise<T> {
   for (let tries = 0; ; tries++) {
-    while (!keys.isResident(db, key, slot)) await residency.load([{ db, key, slot }]);
+    while (!keys.isResident(db, key, slot)) await keyCache.load([{ db, key, slot }]);
     const found = look(keys.object(db, key, slot));
     if (!undecided.isOpen(slot)) return found;
     const undone = keys.undoneAt[slot];

@@ -3,14 +3,14 @@
  * has not seen, as long as they are remembered.
  */
 import { Context } from '../../causality/context.ts';
-import { LARGE_BYTES, Missed } from '../../crdt/core/recent-events.ts';
+import { LARGE_BYTES, MissedEvents } from '../../crdt/core/recent-events.ts';
 import { KeyState } from '../../crdt/core/state.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
 import { PART_BYTES } from '../bus/fragments.ts';
 
-export type Lacking = KeyState | Missed;
+export type Delta = KeyState | MissedEvents;
 
 const NOTHING_SEEN = new Context();
 
@@ -24,21 +24,21 @@ export function isLarge(o: StoredKey | null): boolean {
   return o !== null && bytesOf(o) >= (o.state === null ? PART_BYTES : LARGE_BYTES);
 }
 
-/** Does sending all of it take long? Then it is sent once, by `States`. */
+/** Does sending all of it take long? Then it is sent once, by `StateTransfer`. */
 export function isLong(o: StoredKey | null): boolean {
   return o !== null && bytesOf(o) > PART_BYTES;
 }
 
 /** What a replica lacks that has seen this context; null if everything has to be sent. */
-export function missedOf(o: StoredKey | null, seen: Context | null): Missed | null {
+export function missedOf(o: StoredKey | null, seen: Context | null): MissedEvents | null {
   if (seen === null) return null;
   if (o !== null && o.state !== null) return o.state.missedBy(seen);
   return seen.covers(o?.context() ?? NOTHING_SEEN) ? nothingOf(o) : null;
 }
 
 /** For a replica that lacks nothing. */
-export function nothingOf(o: StoredKey | null): Missed {
-  return Missed.nothing(o?.context() ?? NOTHING_SEEN);
+export function nothingOf(o: StoredKey | null): MissedEvents {
+  return MissedEvents.nothing(o?.context() ?? NOTHING_SEEN);
 }
 
 export function allOf(o: StoredKey | null): KeyState {
@@ -49,14 +49,14 @@ export function allOf(o: StoredKey | null): KeyState {
  * Applies most of what a key has missed in slices, while other work goes on. The rest takes no time; the key is in
  * memory then.
  */
-export async function applyAhead({ keys, residency }: Store, place: KeyPlace, missed: Missed): Promise<void> {
+export async function applyAhead({ keys, keyCache }: Store, place: KeyPlace, missed: MissedEvents): Promise<void> {
   const { db, key, slot } = place;
   const step = (most: number) => {
     if (!keys.isResident(db, key, slot)) return false;
-    return missed.bytesLeft > PART_BYTES && keys.incoming.catchUp(db, key, slot, missed, most);
+    return missed.bytesLeft > PART_BYTES && keys.remoteEvents.catchUp(db, key, slot, missed, most);
   };
   do {
-    while (!keys.isResident(db, key, slot)) await residency.load([place]);
-    await residency.inSlices({ step });
+    while (!keys.isResident(db, key, slot)) await keyCache.load([place]);
+    await keyCache.inSlices({ step });
   } while (!keys.isResident(db, key, slot));
 }

@@ -50,25 +50,25 @@ test("own records are found among others', however many a command makes", () =>
     // keys of somebody else, which this node lacks as yet
     const state = (key: string) => {
       const o = theirs.strings.set(theirs.databases[0], null, key, slotOf(key), `${key} of another`, 0);
-      theirs.made!.clear();
+      theirs.outbox!.clear();
       return o!.copyState();
     };
     const states = ['x', 'y'].map(state);
-    const made = keys.made!;
+    const outbox = keys.outbox!;
     const begin = journal.w.pos;
     keys.strings.set(db, keys.object(db, first, slotOf(first)), first, slotOf(first), 'one', 0);
     parts(a).reads.merge(store.placeOf(db, 'x'), states[0]);
     keys.strings.increment(db, keys.object(db, second, slotOf(second)), second, slotOf(second), 0, 5);
     parts(a).reads.merge(store.placeOf(db, 'y'), states[1]);
     assert.ok(journal.w.pos > begin);
-    assert.equal(made.count, 2);
+    assert.equal(outbox.count, 2);
     const found = [0, 1].map((i) => {
-      const record = readRecord(new ByteReader(journal.w.buf, made.starts[i], journal.w.pos));
+      const record = readRecord(new ByteReader(journal.w.buf, outbox.starts[i], journal.w.pos));
       return record?.kind === 'overwrite' || record?.kind === 'step' ? record.key : record?.kind;
     });
     assert.deepEqual(found, [first, second]);
-    parts(a).ownRecords.flush();
-    assert.equal(made.count, 0);
+    parts(a).fanOut.flush();
+    assert.equal(outbox.count, 0);
     a.server!.dispatch.output.wake();
     await cluster.time.sleep(50);
     for (const m of [b, c]) assert.deepEqual([valueAt(m, first), valueAt(m, second)], ['one', '5']);
@@ -89,11 +89,11 @@ test("what was written alone is nobody else's, and is not sent when there are ot
     // met outside of a command, before a round of expiry does
     keys.now = time.now();
     assert.equal(valueAt(a, 'k'), null);
-    assert.equal(keys.made!.count, 1);
+    assert.equal(keys.outbox!.count, 1);
     await time.sleep(100);
     const joined = await cluster.join();
     while (!parts(a).ring.isMember(joined.server?.nodeId ?? '')) await time.sleep(10);
-    assert.equal(keys.made!.count, 0);
+    assert.equal(keys.outbox!.count, 0);
     for (let i = 0; i < 50; i++) {
       const [answer] = await client.pipeline(a.address, [['SET', `n${i}`, 'v']], 5000);
       assert.equal(answer.kind, 'ok');

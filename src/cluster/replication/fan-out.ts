@@ -11,17 +11,17 @@ import type { Replicator } from './replicator.ts';
 import { type RequestName, UNSURE } from './reply-cache.ts';
 import type { Routes } from './routes.ts';
 import type { Group } from './ticket.ts';
-import type { Undecided } from './uncommitted.ts';
+import type { UncommittedWrites } from './uncommitted.ts';
 
 const NOTHING: readonly KeyPlace[] = [];
 
-interface Parts {
+interface Deps {
   store: Store;
   log: Log;
   ring: Ring;
   routes: Routes;
   replicator: Replicator;
-  undecided: Undecided;
+  undecided: UncommittedWrites;
 }
 
 /** How the records of a command are sent. */
@@ -33,9 +33,9 @@ export interface Sending {
   readonly firm: boolean;
 }
 
-export class OwnRecords {
+export class FanOut {
   private readonly store: Store;
-  private readonly parts: Parts;
+  private readonly deps: Deps;
   /**
    * The nodes that took part in the last operation: those of its first record, and those of the others if they are not
    * the same.
@@ -43,9 +43,9 @@ export class OwnRecords {
   lastGroup: Group | null = null;
   moreGroups: readonly Group[] | null = null;
 
-  constructor(parts: Parts) {
-    this.parts = parts;
-    this.store = parts.store;
+  constructor(deps: Deps) {
+    this.deps = deps;
+    this.store = deps.store;
   }
 
   /**
@@ -59,15 +59,15 @@ export class OwnRecords {
     read: readonly KeyPlace[] = NOTHING,
   ): number {
     const { keys } = this.store;
-    const made = keys.made!;
-    const n = made.count;
+    const outbox = keys.outbox!;
+    const n = outbox.count;
     if (n === 0) return -1;
     const { w, sealed } = this.store.journal;
-    const { replicator, undecided } = this.parts;
-    if (made.sealed !== sealed) {
+    const { replicator, undecided } = this.deps;
+    if (outbox.sealed !== sealed) {
       // their bytes are gone; replicas get the result when they compare
-      this.parts.log.error({ records: n }, 'own records were not replicated before their batch was sealed');
-      made.clear();
+      this.deps.log.error({ records: n }, 'own records were not replicated before their batch was sealed');
+      outbox.clear();
       return -1;
     }
     const kind = request !== null ? 'forwardedWrite' : firm ? 'firmWrite' : 'write';
@@ -75,15 +75,15 @@ export class OwnRecords {
     let isSpread = false;
     for (let i = 1; i < n && request !== null && group === null; i++)
       isSpread ||=
-        routes.of(keys.partitionOf(made.slots[i]))[kind] !== routes.of(keys.partitionOf(made.slots[0]))[kind];
+        routes.of(keys.partitionOf(outbox.slots[i]))[kind] !== routes.of(keys.partitionOf(outbox.slots[0]))[kind];
     const name = isSpread ? { ...request!, reply: UNSURE, rider: null } : request;
     let op = -1;
     let first: Group | null = null;
     let more: Group[] | null = null;
     for (let i = 0; i < n; i++) {
-      const at = made.starts[i];
+      const at = outbox.starts[i];
       const end = at + 4 + w.buf.readUInt32LE(at);
-      const g = group ?? routes.of(keys.partitionOf(made.slots[i]))[kind];
+      const g = group ?? routes.of(keys.partitionOf(outbox.slots[i]))[kind];
       if (op < 0) {
         op = replicator.begin(g);
         first = g;
@@ -91,8 +91,8 @@ export class OwnRecords {
         if (g !== first) (more ??= []).push(g);
         replicator.join(replicator.ticket(), g);
       }
-      const follows = firm && undecided.isOpen(made.slots[i]);
-      replicator.write(g, op, w.buf, at, end, made.basis(i), i === 0 || isSpread ? name : null, firm, follows);
+      const follows = firm && undecided.isOpen(outbox.slots[i]);
+      replicator.write(g, op, w.buf, at, end, outbox.basis(i), i === 0 || isSpread ? name : null, firm, follows);
     }
     for (const { db, key, slot } of read) {
       const g = routes.of(keys.partitionOf(slot))[kind];
@@ -100,20 +100,20 @@ export class OwnRecords {
       const context = keys.shard(db, slot).peek(key)?.context() ?? new Context();
       replicator.base(g, op, db.index, key, context, undecided.isOpen(slot));
     }
-    for (let i = 0; i < n && firm; i++) undecided.opens(made.slots[i], replicator.ticket().n);
+    for (let i = 0; i < n && firm; i++) undecided.opens(outbox.slots[i], replicator.ticket().n);
     this.lastGroup = first;
     this.moreGroups = more;
-    made.clear();
+    outbox.clear();
     return op;
   }
 
   /** Sends records that no command has made: expiry, undoing. */
   flush(): void {
-    const made = this.store.keys.made!;
-    const { ring, routes } = this.parts;
-    if (made.count === 0) return;
+    const outbox = this.store.keys.outbox!;
+    const { ring, routes } = this.deps;
+    if (outbox.count === 0) return;
     // no other node needs them; one that joins gets the result
-    if (ring.layout === null || ring.isSole(this.store.identity.nodeId)) made.clear();
+    if (ring.layout === null || ring.isSole(this.store.identity.nodeId)) outbox.clear();
     else this.replicate({ group: null, routes, firm: false });
   }
 }

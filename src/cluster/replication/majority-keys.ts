@@ -3,20 +3,20 @@
  * writable. A command that names one of them takes all its routes from a second set, with higher minimums.
  */
 import { globMatch } from '../../base/glob.ts';
-import { type RouteParts, Routes } from './routes.ts';
+import { type RouteDeps, Routes } from './routes.ts';
 
-export class Majority {
+export class MajorityKeys {
   private patterns: readonly string[] = [];
   private readonly usual: Routes;
   private readonly strict: Routes;
 
-  constructor(usual: Routes, parts: RouteParts) {
-    const { options, ring } = parts;
+  constructor(usual: Routes, deps: RouteDeps) {
+    const { options, ring } = deps;
     const majority = (ring.n >> 1) + 1;
     const writeMin = () => Math.max(majority, options.writeMin());
     const readMin = () => Math.max(majority, options.readMin());
     this.usual = usual;
-    this.strict = new Routes({ ...parts, options: { ...options, writeMin, readMin } });
+    this.strict = new Routes({ ...deps, options: { ...options, writeMin, readMin } });
   }
 
   follow(patterns: readonly string[]): void {

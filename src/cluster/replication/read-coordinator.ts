@@ -7,7 +7,7 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { NO_HOMES_TO_READ } from '../../base/errors.ts';
 import { Context } from '../../causality/context.ts';
-import { Missed } from '../../crdt/core/recent-events.ts';
+import { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { decodeState, KeyState } from '../../crdt/core/state.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { KeyPlace, Keyspace } from '../../store/memory/keyspace.ts';
@@ -17,11 +17,11 @@ import { FETCH, FETCHED } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import { whenDecided } from './committed-state.ts';
-import { allOf, applyAhead, isLong, type Lacking, missedOf, nothingOf } from './delta.ts';
+import { allOf, applyAhead, type Delta, isLong, missedOf, nothingOf } from './delta.ts';
 import { type Difference, type ReadAction, ReadQuorum } from './read-quorum.ts';
-import type { Requests } from './reply-cache.ts';
-import type { States } from './state-transfer.ts';
-import type { Undecided } from './uncommitted.ts';
+import type { ReplyCache } from './reply-cache.ts';
+import type { StateTransfer } from './state-transfer.ts';
+import type { UncommittedWrites } from './uncommitted.ts';
 
 const EQUAL = 0;
 const DIFFERS = 1;
@@ -58,7 +58,7 @@ interface Waiting {
   isComing: boolean;
   /** The answer does not depend on what is here. */
   whole?: boolean;
-  take: (status: number, theirs: Lacking | null) => void;
+  take: (status: number, theirs: Delta | null) => void;
   late: () => void;
   hedge: () => void;
 }
@@ -76,7 +76,7 @@ export interface ReadOptions {
   timeoutMs: number;
 }
 
-export class Reads {
+export class ReadCoordinator {
   private readonly waiting = new Map<number, Waiting>();
   /** Questions that nobody waits for any more; their answers may still come. */
   private readonly late = new Map<number, Waiting>();
@@ -87,32 +87,32 @@ export class Reads {
   private readonly keys: Keyspace;
   private readonly peers: Peers;
   private readonly ring: Ring;
-  private readonly requests: Requests;
+  private readonly replyCache: ReplyCache;
   private readonly clock: Clock;
-  private readonly states: States;
-  private readonly undecided: Undecided;
+  private readonly stateTransfer: StateTransfer;
+  private readonly undecided: UncommittedWrites;
   private readonly isBehind: (id: string) => boolean;
   stats = { reads: 0, repairs: 0, failed: 0, hedged: 0 };
 
-  constructor(parts: {
+  constructor(deps: {
     store: Store;
     peers: Peers;
     ring: Ring;
-    requests: Requests;
+    replyCache: ReplyCache;
     clock: Clock;
-    states: States;
-    undecided: Undecided;
+    stateTransfer: StateTransfer;
+    undecided: UncommittedWrites;
     isBehind: (id: string) => boolean;
   }) {
-    this.store = parts.store;
-    this.keys = parts.store.keys;
-    this.peers = parts.peers;
-    this.ring = parts.ring;
-    this.requests = parts.requests;
-    this.clock = parts.clock;
-    this.states = parts.states;
-    this.undecided = parts.undecided;
-    this.isBehind = parts.isBehind;
+    this.store = deps.store;
+    this.keys = deps.store.keys;
+    this.peers = deps.peers;
+    this.ring = deps.ring;
+    this.replyCache = deps.replyCache;
+    this.clock = deps.clock;
+    this.stateTransfer = deps.stateTransfer;
+    this.undecided = deps.undecided;
+    this.isBehind = deps.isBehind;
   }
 
   get outstanding(): number {
@@ -154,7 +154,7 @@ export class Reads {
   private async start(place: KeyPlace, options: ReadOptions): Promise<void> {
     const { keys, ring, peers } = this;
     this.stats.reads++;
-    if (!keys.isResident(place.db, place.key, place.slot)) await this.store.residency.load([place]);
+    if (!keys.isResident(place.db, place.key, place.slot)) await this.store.keyCache.load([place]);
     const partition = keys.partitionOf(place.slot);
     const list = ring.list(partition);
     const homes = ring.homes(partition).length;
@@ -175,7 +175,7 @@ export class Reads {
           else if (a.do === 'answer') resolve();
           else if (a.do === 'repair') {
             this.stats.repairs++;
-            this.states.send(peers.get(a.node), place);
+            this.stateTransfer.send(peers.get(a.node), place);
           } else if (a.do === 'fail') {
             this.stats.failed++;
             reject(NO_HOMES_TO_READ);
@@ -201,7 +201,7 @@ export class Reads {
         if (status === FAILED) act(quorum.failed(peer.id));
         else if (theirs === null) act(quorum.replied(peer.id, isHere()));
         else {
-          const holds = theirs instanceof Missed ? theirs.hash !== 0 : theirs.context.size > 0;
+          const holds = theirs instanceof MissedEvents ? theirs.hash !== 0 : theirs.context.size > 0;
           act(quorum.replied(peer.id, holds, this.merge(place, theirs)));
         }
       },
@@ -211,15 +211,15 @@ export class Reads {
   }
 
   /** Joins what a peer has. */
-  merge({ db, key, slot }: KeyPlace, theirs: Lacking): Difference {
-    const { incoming } = this.keys;
+  merge({ db, key, slot }: KeyPlace, theirs: Delta): Difference {
+    const { remoteEvents } = this.keys;
     let hash: number;
     let news: boolean;
-    if (theirs instanceof Missed) {
-      incoming.catchUp(db, key, slot, theirs);
+    if (theirs instanceof MissedEvents) {
+      remoteEvents.catchUp(db, key, slot, theirs);
       ({ hash, hasNews: news } = theirs);
     } else {
-      news = incoming.joinState(db, key, slot, theirs, true);
+      news = remoteEvents.joinState(db, key, slot, theirs, true);
       hash = theirs.context.hash();
     }
     const now = this.keys.shard(db, slot).get(key);
@@ -235,7 +235,7 @@ export class Reads {
     peer: Peer,
     place: KeyPlace,
     how: { settling?: boolean; whole?: boolean } = {},
-  ): Promise<Lacking | null> {
+  ): Promise<Delta | null> {
     if (!how.whole) await this.load(place);
     return new Promise((resolve, reject) => {
       this.fetch(peer, place, {
@@ -262,7 +262,7 @@ export class Reads {
   }
 
   private async load(place: KeyPlace): Promise<void> {
-    while (!this.keys.isResident(place.db, place.key, place.slot)) await this.store.residency.load([place]);
+    while (!this.keys.isResident(place.db, place.key, place.slot)) await this.store.keyCache.load([place]);
   }
 
   private fetch(
@@ -315,7 +315,7 @@ export class Reads {
     const request = asks & NAMED ? { tag: r.u32(), id: r.u53() } : null;
     const seen = asks & SEEN ? Context.decode(r) : null;
     const place = this.store.placeOf(db, key);
-    let theirs: Lacking | null | typeof COMING = null;
+    let theirs: Delta | null | typeof COMING = null;
     let failed = false;
     try {
       if (asks & SETTLING && this.undecided.isSettling(place.slot)) throw new Error('undecided here too');
@@ -328,7 +328,7 @@ export class Reads {
     }
     const w = new ByteWriter(256);
     w.u53(id);
-    const done = request === null ? undefined : this.requests.get(request.tag, request.id);
+    const done = request === null ? undefined : this.replyCache.get(request.tag, request.id);
     w.u8(done?.reply.length ? 1 : 0);
     if (done?.reply.length) {
       w.str(done.by);
@@ -338,19 +338,19 @@ export class Reads {
     if (theirs === COMING) {
       w.u8(COMING);
       peer.link?.send(FETCHED, w.buf, 0, w.pos);
-      failed = !(await this.states.sendToAll([peer], place, false));
+      failed = !(await this.stateTransfer.sendToAll([peer], place, false));
       theirs = this.keys.isResident(db, key, place.slot) ? nothingOf(this.keys.object(db, key, place.slot)) : null;
       w.reset();
       w.u53(id);
       w.u8(0);
     }
-    w.u8(failed ? FAILED : theirs === null ? EQUAL : theirs instanceof Missed ? MISSED : DIFFERS);
-    if (theirs instanceof Missed) theirs.encode(w);
-    else if (theirs !== null) await this.store.residency.encode(w, theirs);
+    w.u8(failed ? FAILED : theirs === null ? EQUAL : theirs instanceof MissedEvents ? MISSED : DIFFERS);
+    if (theirs instanceof MissedEvents) theirs.encode(w);
+    else if (theirs !== null) await this.store.keyCache.encode(w, theirs);
     peer.link?.send(FETCHED, w.buf, 0, w.pos);
   }
 
-  taken(peer: Peer, r: ByteReader): void {
+  onFetched(peer: Peer, r: ByteReader): void {
     const id = r.u53();
     const now = this.clock.monotonic();
     const x = this.waiting.get(id) ?? this.late.get(id);
@@ -368,7 +368,7 @@ export class Reads {
     }
     this.waiting.delete(id);
     this.late.delete(id);
-    const take = (theirs: Lacking | null) => {
+    const take = (theirs: Delta | null) => {
       if (!isLate) x.take(status, theirs);
       // otherwise the next question would get the same answer and more, even later
       else if (theirs !== null) this.merge(x.place, theirs);
@@ -377,7 +377,7 @@ export class Reads {
     const isShort = r.end - r.pos <= TAIL_KEPT_BYTES;
     if (status !== DIFFERS && status !== MISSED) take(null);
     else if (isShort && this.keys.isResident(db, key, slot))
-      take(status === MISSED ? Missed.decode(r) : decodeState(r));
+      take(status === MISSED ? MissedEvents.decode(r) : decodeState(r));
     else
       this.readAhead(x, status, r)
         .then(take)
@@ -385,14 +385,14 @@ export class Reads {
   }
 
   /** Reads a long answer in slices while other work goes on. */
-  private async readAhead({ place, whole }: Waiting, status: number, r: ByteReader): Promise<Lacking> {
-    const { residency } = this.store;
+  private async readAhead({ place, whole }: Waiting, status: number, r: ByteReader): Promise<Delta> {
+    const { keyCache } = this.store;
     if (status === MISSED) {
-      const missed = Missed.decode(r);
+      const missed = MissedEvents.decode(r);
       await applyAhead(this.store, place, missed);
       return missed;
     }
-    await residency.readAhead(r.buf, r.pos);
+    await keyCache.readAhead(r.buf, r.pos);
     if (!whole) await this.load(place);
     return decodeState(r);
   }

@@ -14,7 +14,7 @@ import { OP_COMPARE, OP_FIRM, OP_KIND, OP_SYNC, OP_WRITE, REFUSED_WRITE, REPLICA
 import { Peer, type Peers } from '../bus/peers.ts';
 import { Replicator } from './replicator.ts';
 import type { Group, Refusal, Ticket } from './ticket.ts';
-import { Undecided } from './uncommitted.ts';
+import { UncommittedWrites } from './uncommitted.ts';
 
 const TIMEOUT_MS = 250;
 /** A late peer is suspected first, and given up when it has been silent for this long. */
@@ -35,7 +35,7 @@ class World {
   readonly byId = new Map<string, Peer>();
   readonly groups = new Map<number, Group[]>();
   spare: Peer | null = null;
-  readonly undecided = new Undecided();
+  readonly undecided = new UncommittedWrites();
   readonly replicator: Replicator;
 
   constructor() {
@@ -53,11 +53,11 @@ class World {
       this.undecided,
       { monotonic: () => this.now, now: () => this.now } as Clock,
       {
-        happens: () => {},
+        publishEffects: () => {},
         done: (t) => this.told.push(`done ${t.n}`),
         ends: () => {},
         failed: (t) => this.told.push(`failed ${t.n}`),
-        unclean() {},
+        onReplicaDiffers() {},
         undecided() {},
         groupsOf: (_, op) => this.groups.get(op) ?? null,
         refused: (t, refusal) => {
@@ -137,7 +137,7 @@ class World {
       w.u8(0);
       w.str(key);
     }
-    this.replicator.takeAck(peer, new ByteReader(w.buf, 0, w.pos));
+    this.replicator.onAck(peer, new ByteReader(w.buf, 0, w.pos));
   }
 }
 

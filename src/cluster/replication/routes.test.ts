@@ -59,7 +59,7 @@ class World {
       journal: this.journal as unknown as Journal,
       self: this.self,
       options: this.options,
-      behind: { has: (id) => this.behind.has(id), isEmpty: false },
+      laggingPeers: { has: (id) => this.behind.has(id), isEmpty: false },
     });
   }
 

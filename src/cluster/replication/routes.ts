@@ -29,14 +29,14 @@ export interface RouteOptions {
   evicts: () => boolean;
 }
 
-export interface RouteParts {
+export interface RouteDeps {
   ring: Ring;
   peers: Peers;
   journal: Journal;
   self: string;
   options: RouteOptions;
   /** Nodes that have missed much. */
-  behind: { has(id: string): boolean; readonly isEmpty: boolean };
+  laggingPeers: { has(id: string): boolean; readonly isEmpty: boolean };
 }
 
 /** Who does what for some partitions, as this node sees it now. */
@@ -66,7 +66,7 @@ export class Routes {
   private readonly journal: Journal;
   private readonly self: string;
   private readonly options: RouteOptions;
-  private readonly behind: RouteParts['behind'];
+  private readonly laggingPeers: RouteDeps['laggingPeers'];
   private readonly routes = new Array<Route | null>(MAX_PARTITIONS).fill(null);
   private readonly groups = new Map<string, Group>();
   private groupsEpoch = -1;
@@ -77,13 +77,13 @@ export class Routes {
   private readonly patterns = new Map<string, Route>();
   private allWell = false;
 
-  constructor(parts: RouteParts) {
-    this.ring = parts.ring;
-    this.peers = parts.peers;
-    this.journal = parts.journal;
-    this.self = parts.self;
-    this.options = parts.options;
-    this.behind = parts.behind;
+  constructor(deps: RouteDeps) {
+    this.ring = deps.ring;
+    this.peers = deps.peers;
+    this.journal = deps.journal;
+    this.self = deps.self;
+    this.options = deps.options;
+    this.laggingPeers = deps.laggingPeers;
   }
 
   /** Counts changes of the ring and of who is healthy. */
@@ -136,7 +136,7 @@ export class Routes {
     const ids = [...this.ring.members, ...[...peers.byId.keys()].filter((id) => this.ring.isOwner(id))];
     this.allWell =
       this.journal.failure === null &&
-      this.behind.isEmpty &&
+      this.laggingPeers.isEmpty &&
       ids.every((id) => id === self || (peers.isHealthy(id) && peers.get(id).refusesUntil === 0));
   }
 
@@ -150,7 +150,7 @@ export class Routes {
       for (const id of ring.list(p)) {
         if (id !== self && !peers.isHealthy(id)) continue;
         if (strict && (id === self ? failure !== null : peers.get(id).refusesUntil > 0)) continue;
-        if (strict && this.behind.has(id) && this.hasAnother(p, id)) continue;
+        if (strict && this.laggingPeers.has(id) && this.hasAnother(p, id)) continue;
         coordinator = id === self ? null : peers.get(id);
         nobody = false;
         break;
@@ -187,7 +187,7 @@ export class Routes {
 
   /** Is there a home that is healthy and has not missed much? */
   private hasAnother(p: number, but: string): boolean {
-    return this.ring.homes(p).some((id) => id !== but && this.peers.isHealthy(id) && !this.behind.has(id));
+    return this.ring.homes(p).some((id) => id !== but && this.peers.isHealthy(id) && !this.laggingPeers.has(id));
   }
 
   /** Does this node coordinate it? */
@@ -203,7 +203,7 @@ export class Routes {
    */
   writeGroup(p: number, usual: number, min: number, firm: boolean, mayStandIn = min === 1): Group {
     const w = Math.max(usual, min);
-    const { ring, peers, self, behind } = this;
+    const { ring, peers, self, laggingPeers } = this;
     const homes = ring.homes(p);
     const gaining = ring.gaining(p);
     const list = ring.list(p);
@@ -216,7 +216,8 @@ export class Routes {
     let copies = homes.includes(self) ? 1 : 0;
     // a write that is refused can be erased only if everybody answers who was sent it: if there are enough
     // others, a suspected node is not, nor the other end of a dead link (`cluster/membership/dead-links`)
-    const answers = (id: string) => id === self || (peers.isHealthy(id) && !(behind.has(self) && behind.has(id)));
+    const answers = (id: string) =>
+      id === self || (peers.isHealthy(id) && !(laggingPeers.has(self) && laggingPeers.has(id)));
     const isAmongHealthy = firm && homes.filter(answers).length >= Math.max(2, Math.min(w, homes.length));
     for (const id of this.inOrder([...homes, ...gaining])) {
       const peer = peers.get(id);
@@ -288,8 +289,8 @@ export class Routes {
     const well = this.inOrder(this.ring.homes(p))
       .map((id) => this.peers.get(id))
       .filter((x) => x.isHealthy);
-    if (this.behind.isEmpty) return well;
-    const isBehind = (x: Peer) => this.behind.has(x.id);
+    if (this.laggingPeers.isEmpty) return well;
+    const isBehind = (x: Peer) => this.laggingPeers.has(x.id);
     return [...well.filter((x) => !isBehind(x)), ...well.filter(isBehind)];
   }
 

@@ -5,7 +5,7 @@ import type { Link } from '../bus/bus.ts';
 import { LEADS } from '../bus/messages.ts';
 import { Peer, type Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
-import { CommonLead, type Coordinators } from './single-coordinator.ts';
+import { type Coordinators, SingleCoordinator } from './single-coordinator.ts';
 
 /** Nodes `a` and `b`, of which `a` is linked to the other. */
 function pair(modes: { a: Coordinators; b: Coordinators }) {
@@ -15,7 +15,7 @@ function pair(modes: { a: Coordinators; b: Coordinators }) {
     const changes: boolean[] = [];
     const peers = { byId: new Map([[peer.id, peer]]) };
     const told = () => changes.push(ring.hasLead);
-    const lead = new CommonLead(ring as Ring, peers as unknown as Peers, () => modes[self], told);
+    const lead = new SingleCoordinator(ring as Ring, peers as unknown as Peers, () => modes[self], told);
     return { peer, ring, changes, lead };
   };
   const a = make('a');
@@ -32,7 +32,7 @@ function pair(modes: { a: Coordinators; b: Coordinators }) {
 }
 
 /** In each of these seconds this many commands borrow keys. */
-function work({ lead }: { lead: CommonLead }, seconds: readonly number[], from = 0): void {
+function work({ lead }: { lead: SingleCoordinator }, seconds: readonly number[], from = 0): void {
   lead.sweep(from);
   seconds.forEach((n, i) => {
     for (let k = 0; k < n; k++) lead.borrows();

@@ -20,7 +20,7 @@ export type Coordinators = 'auto' | 'one' | 'each';
 
 const NOTHING = Buffer.alloc(0);
 
-export class CommonLead {
+export class SingleCoordinator {
   private readonly ring: Ring;
   private readonly peers: Peers;
   private readonly mode: () => Coordinators;

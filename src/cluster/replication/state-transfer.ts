@@ -12,7 +12,7 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { Context } from '../../causality/context.ts';
-import { Missed } from '../../crdt/core/recent-events.ts';
+import { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { decodeState, encodeState, KeyState } from '../../crdt/core/state.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
@@ -25,8 +25,8 @@ import { PART_BYTES, transferMs } from '../bus/fragments.ts';
 import { STATES, STATES_TAKEN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { whenDecided } from './committed-state.ts';
-import { allOf, applyAhead, isLarge, type Lacking, missedOf } from './delta.ts';
-import type { Undecided } from './uncommitted.ts';
+import { allOf, applyAhead, type Delta, isLarge, missedOf } from './delta.ts';
+import type { UncommittedWrites } from './uncommitted.ts';
 
 /** Bytes of one frame of states (a single key may have more), and the limits of what is under way to one peer. */
 const FRAME_BYTES = 128 * 1024;
@@ -58,7 +58,7 @@ interface Want {
   /** What the peer has seen of it; null if it has not been asked. */
   seen: Context | null;
   /** What must be sent of a key that was undecided when its turn came. */
-  lacking: Lacking | null;
+  lacking: Delta | null;
 }
 
 /** What has come for one key. */
@@ -69,7 +69,7 @@ interface Item {
   start: number;
   end: number;
   /** Its state, events, or the hash of its context. Most states can be read as a simple register. */
-  what: StoredKey | KeyState | Missed | number;
+  what: StoredKey | KeyState | MissedEvents | number;
 }
 
 interface Frame {
@@ -118,7 +118,7 @@ function finish(q: Queue, want: Want, ok: boolean): void {
   want.done?.(ok);
 }
 
-export class States {
+export class StateTransfer {
   private readonly queues = new Map<Peer, Queue>();
   /** Frames that were given up and may still arrive. */
   private readonly doubtful = new Map<number, Peer>();
@@ -129,17 +129,17 @@ export class States {
   private readonly keys: Keyspace;
   private readonly clock: Clock;
   private readonly log: Log;
-  private readonly undecided: Undecided;
+  private readonly undecided: UncommittedWrites;
   /** Is that node no home of the slot's keys? Null stands for this one. */
   isStray: (peer: Peer | null, slot: number) => boolean = () => false;
   stats = { sent: 0, received: 0 };
 
-  constructor(parts: { store: Store; clock: Clock; log: Log; undecided: Undecided }) {
-    this.store = parts.store;
-    this.keys = parts.store.keys;
-    this.clock = parts.clock;
-    this.log = parts.log;
-    this.undecided = parts.undecided;
+  constructor(deps: { store: Store; clock: Clock; log: Log; undecided: UncommittedWrites }) {
+    this.store = deps.store;
+    this.keys = deps.store.keys;
+    this.clock = deps.clock;
+    this.log = deps.log;
+    this.undecided = deps.undecided;
   }
 
   /** Keys that wait to be sent or confirmed. */
@@ -217,7 +217,7 @@ export class States {
   private async load(q: Queue, batch: readonly Want[]): Promise<void> {
     const load = async (want: Want): Promise<void> => {
       try {
-        await this.store.residency.load([want.place]);
+        await this.store.keyCache.load([want.place]);
       } catch (error) {
         this.log.warn({ error: String(error) }, 'a key could not be read, and is not sent');
         finish(q, want, false);
@@ -289,7 +289,7 @@ export class States {
     w.u8(want.durable ? DURABLE : 0);
     writeName(w, want, want.replace ? REPLACE : JOINED);
     try {
-      await this.store.residency.encode(w, state);
+      await this.store.keyCache.encode(w, state);
     } catch (error) {
       // there may be no memory for it
       this.log.warn({ error: String(error) }, 'a long key could not be sent');
@@ -316,7 +316,7 @@ export class States {
   /**
    * A stray that differs both ways goes whole: its home may have to put the contents back (`store/write/extended-ttl`).
    */
-  private lackingOf(o: StoredKey | null, { seen, place }: Want): Lacking {
+  private lackingOf(o: StoredKey | null, { seen, place }: Want): Delta {
     const own = o?.state?.context;
     const differs = own && seen && !own.covers(seen) && !seen.covers(own);
     return (differs && this.isStray(null, place.slot) ? null : missedOf(o, seen)) ?? allOf(o);
@@ -356,11 +356,11 @@ export class States {
 
   // ------------------------------------------------------------------ the other end
 
-  async take(peer: Peer, buf: Buffer, start: number, end: number): Promise<void> {
+  async onStates(peer: Peer, buf: Buffer, start: number, end: number): Promise<void> {
     // an answer means that everything before it has been taken
     const before = this.reading.get(peer);
-    if (before === undefined && end - start <= PART_BYTES) return this.takeNow(peer, buf, start, end);
-    const all = (before ?? Promise.resolve()).catch(() => {}).then(() => this.takeNow(peer, buf, start, end));
+    if (before === undefined && end - start <= PART_BYTES) return this.applyFrame(peer, buf, start, end);
+    const all = (before ?? Promise.resolve()).catch(() => {}).then(() => this.applyFrame(peer, buf, start, end));
     this.reading.set(peer, all);
     try {
       await all;
@@ -369,7 +369,7 @@ export class States {
     }
   }
 
-  private async takeNow(peer: Peer, buf: Buffer, start: number, end: number): Promise<void> {
+  private async applyFrame(peer: Peer, buf: Buffer, start: number, end: number): Promise<void> {
     const r = new ByteReader(buf, start, end);
     const id = r.u53();
     const flags = r.u8();
@@ -378,7 +378,7 @@ export class States {
       if (end - r.pos > PART_BYTES && (buf[r.pos] & (OFFER | EVENTS)) === 0) {
         const next = new ByteReader(buf, r.pos + 2);
         next.str();
-        await this.store.residency.readAhead(buf, next.pos);
+        await this.store.keyCache.readAhead(buf, next.pos);
       }
       items.push(this.read(r));
     }
@@ -389,13 +389,13 @@ export class States {
     w.u53(id);
     w.u8(TAKEN);
     try {
-      if (cold.length > 0) await this.store.residency.load(cold);
+      if (cold.length > 0) await this.store.keyCache.load(cold);
       for (const [i, item] of items.entries()) {
         if (!ok) break;
         if (item === null) continue;
         const { place, what } = item;
-        if (what instanceof Missed) await applyAhead(this.store, place, what);
-        while (!this.keys.isResident(place.db, place.key, place.slot)) await this.store.residency.load([place]);
+        if (what instanceof MissedEvents) await applyAhead(this.store, place, what);
+        while (!this.keys.isResident(place.db, place.key, place.slot)) await this.store.keyCache.load([place]);
         if (typeof what === 'number') {
           const o = this.keys.object(place.db, place.key, place.slot);
           if ((o?.contextHash() ?? 0) === what) continue;
@@ -432,7 +432,7 @@ export class States {
     const item = (what: Item['what']): Item | null =>
       db === undefined ? null : { place: this.store.placeOf(db, key), replace, start, end: r.pos, what };
     if (form === OFFER) return item(r.u53());
-    if (form === EVENTS) return item(Missed.decode(r));
+    if (form === EVENTS) return item(MissedEvents.decode(r));
     if (db === undefined) return item(decodeState(r));
     const simple = new StoredKey(key, slotOf(key), db.index);
     if (!replace && decodeSimple(simple, r)) return item(simple);
@@ -443,23 +443,23 @@ export class States {
   /** Joins what came for a key in memory, or replaces a damaged copy. Returns whether it was news. */
   private apply({ place, replace, start, end, what }: Item, buf: Buffer, isStray: boolean): void {
     const { db, key, slot } = place;
-    const { incoming } = this.keys;
-    if (what instanceof Missed) {
-      incoming.catchUp(db, key, slot, what);
+    const { remoteEvents } = this.keys;
+    if (what instanceof MissedEvents) {
+      remoteEvents.catchUp(db, key, slot, what);
       return;
     }
     if (what instanceof StoredKey) {
-      if (incoming.takeSimple(db, what, buf, start, end) === null)
-        incoming.joinState(db, key, slot, what.toState(), true);
+      if (remoteEvents.takeSimple(db, what, buf, start, end) === null)
+        remoteEvents.joinState(db, key, slot, what.toState(), true);
       return;
     }
     const state = what as KeyState;
     if (replace && this.keys.object(db, key, slot)?.contextHash() === state.context.hash())
-      incoming.replaceState(db, key, slot, state);
-    else incoming.joinState(db, key, slot, state, buf.subarray(start, end), isStray);
+      remoteEvents.replaceState(db, key, slot, state);
+    else remoteEvents.joinState(db, key, slot, state, buf.subarray(start, end), isStray);
   }
 
-  taken(peer: Peer, r: ByteReader): void {
+  onStatesTaken(peer: Peer, r: ByteReader): void {
     const id = r.u53();
     const ok = r.u8() === TAKEN;
     // links keep their order: what was sent before this frame has been taken too
@@ -490,8 +490,8 @@ function writeName(w: ByteWriter, { place }: Want, form: number): void {
   w.str(place.key);
 }
 
-function writeLacking(w: ByteWriter, want: Want, lacking: Lacking): void {
-  if (lacking instanceof Missed) {
+function writeLacking(w: ByteWriter, want: Want, lacking: Delta): void {
+  if (lacking instanceof MissedEvents) {
     writeName(w, want, EVENTS);
     lacking.encode(w);
   } else {

@@ -1,13 +1,13 @@
 /** When a key may be built on: tickets are numbers here, and done when the test says so. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Undecided } from './uncommitted.ts';
+import { UncommittedWrites } from './uncommitted.ts';
 
 const SLOT = 7;
 const NEIGHBOUR = SLOT ^ 1;
 
 test('what is not decided is waited for', async () => {
-  const undecided = new Undecided();
+  const undecided = new UncommittedWrites();
   undecided.opens(SLOT, 1);
   let decided = false;
   const waiting = undecided.decided(SLOT).then(() => {
@@ -30,7 +30,7 @@ test('what is not decided is waited for', async () => {
 });
 
 test('what was written before the latest news is doubtful until it is decided', () => {
-  const undecided = new Undecided();
+  const undecided = new UncommittedWrites();
   undecided.hasNews(SLOT);
   undecided.opens(SLOT, 1);
   assert.ok(!undecided.isDoubtful(SLOT), 'no news since');
@@ -48,7 +48,7 @@ test('what was written before the latest news is doubtful until it is decided', 
 });
 
 test('slots that lie together are open each for itself, however many tickets there have been', async () => {
-  const undecided = new Undecided();
+  const undecided = new UncommittedWrites();
   undecided.opens(SLOT, 1);
   assert.deepEqual([undecided.isOpen(SLOT), undecided.isOpen(NEIGHBOUR)], [true, false]);
   undecided.isDone(1);

@@ -11,7 +11,7 @@ import { SLOTS, STRETCHES, stretchOf } from '../../ring/slots.ts';
 /** Bits of a ticket's number that are kept for each slot. */
 const TICKET_BITS = 0xffff;
 
-export class Undecided {
+export class UncommittedWrites {
   /** The newest ticket known here. */
   private newest = 0;
   /** The last ticket that is done together with all before it. */

@@ -123,7 +123,7 @@ function replicaof(c: CommandContext): void {
 function copies(c: CommandContext, wanted: number, timeoutMs: number, onDisk: boolean): Promise<number> | null {
   const { router } = c.server;
   if (router === null || router.cluster.isAlone || c.whole !== c.argv || c.client.written === null) return null;
-  return router.copies.count(c.client, wanted, timeoutMs, onDisk);
+  return router.waitForReplicas.count(c.client, wanted, timeoutMs, onDisk);
 }
 
 /** WAIT: how many other nodes have this client's writes. On a single node it is 0. */

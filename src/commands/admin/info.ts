@@ -200,7 +200,7 @@ function persistenceSection(c: CommandContext): Fields {
   const { events, saved } = server.keys.stats;
   const notReady = server.router?.cluster.whyNotReady() ?? null;
   return [
-    ['loading', server.coverage.isWaiting ? 1 : 0],
+    ['loading', server.allKeys.isWaiting ? 1 : 0],
     ['async_loading', 0],
     ['ready', notReady === null ? 1 : 0],
     ['not_ready', notReady ?? ''],
@@ -408,7 +408,7 @@ function keyspaceSection({ server }: CommandContext): Fields {
 /** Fields of a node with peers. */
 function clusterFields({ router, nodeId, keys }: Server): Fields {
   if (router === null) return [];
-  const { ring, repair, trees, replicator, reads, hints, receiver, states, governor, lends } = router.cluster;
+  const { ring, repair, trees, replicator, reads, hints, receiver, stateTransfer, throttle, leases } = router.cluster;
   let homes = 0;
   let coordinated = 0;
   let tenured = 0;
@@ -436,17 +436,17 @@ function clusterFields({ router, nodeId, keys }: Server): Fields {
     ['commands_served_for_others', router.stats.served],
     ['commands_retried', router.stats.retried],
     ['commands_answered_by_writes', router.stats.rode],
-    ['commands_under_way', router.intake.underWay],
-    ['inputs_held', router.intake.held],
+    ['commands_under_way', router.backpressure.underWay],
+    ['inputs_held', router.backpressure.held],
     ['commands_freshened', router.stats.freshened],
     ['commands_borrowing', router.stats.borrowers],
     ['commands_waited_for_lend', router.stats.waitedForLend],
-    ['lends_given', lends.stats.given],
-    ['lends_taken', lends.stats.taken],
-    ['lends_refused', lends.stats.refused],
-    ['lends_recalled', lends.stats.recalled],
-    ['lends_expired', lends.stats.expired],
-    ['lends_late', lends.stats.late],
+    ['lends_given', leases.stats.given],
+    ['lends_taken', leases.stats.taken],
+    ['lends_refused', leases.stats.refused],
+    ['lends_recalled', leases.stats.recalled],
+    ['lends_expired', leases.stats.expired],
+    ['lends_late', leases.stats.late],
     ['commands_in_doubt', router.stats.inDoubt],
     ['writes_dropped', router.stats.dropped],
     // earlier releases could run a command twice, and monitors may still ask
@@ -461,16 +461,16 @@ function clusterFields({ router, nodeId, keys }: Server): Fields {
     ['quorum_reads_hedged', reads.stats.hedged],
     ['quorum_reads_failed', reads.stats.failed],
     ['hints_added', hints.stats.added],
-    ['states_sent', states.stats.sent],
-    ['states_received', states.stats.received],
+    ['states_sent', stateTransfer.stats.sent],
+    ['states_received', stateTransfer.stats.received],
     ['exchange_rounds', repair.stats.rounds],
     ['exchanges', repair.stats.exchanges],
     ['exchange_differences', repair.stats.differences],
     ['exchange_bytes', repair.stats.bytes],
     ['keys_damaged_elsewhere', repair.stats.damaged],
     ['strays_handed_over', repair.stats.strays],
-    ['background_share', governor.share.toFixed(3)],
-    ['background_rested_ms', Math.round(governor.stats.restedMs)],
+    ['background_share', throttle.share.toFixed(3)],
+    ['background_rested_ms', Math.round(throttle.stats.restedMs)],
   ];
 }
 
@@ -509,13 +509,13 @@ function dynamoSection({ server }: CommandContext): Fields {
     ['folded_rows', store.fold.rows],
     ['fold_last_ms', Math.round(store.fold.lastMs)],
     ['resident_bytes', keys.bytes],
-    ['resident_limit_bytes', store.residency.limit],
-    ['keys_loaded', store.residency.loads],
-    ['keys_unloaded', store.residency.evictions],
+    ['resident_limit_bytes', store.keyCache.limit],
+    ['keys_loaded', store.keyCache.loads],
+    ['keys_unloaded', store.keyCache.evictions],
     ['keys_damaged', store.damage.open().length],
     ['keys_healed', store.damage.healed],
     ['scrubs', store.scrub.passes],
-    ['warming_up', store.residency.warming ? 1 : 0],
+    ['warming_up', store.keyCache.warming ? 1 : 0],
     ['integrity_check', store.trouble ?? store.scrub.failure ?? (store.scrub.passes > 0 ? 'ok' : 'running')],
     ['replayed_events', store.replayed.events],
     ['sla_ms', config.num('sla-ms')],

@@ -107,5 +107,5 @@ test('what a node holds of a key comes through the bus as it is', () => {
   };
   const w = new ByteWriter(16);
   encodeHolding(w, holding);
-  assert.deepEqual(decodeHolding(new ByteReader(w.take())), holding);
+  assert.deepEqual(decodeHolding(new ByteReader(w.toBuffer())), holding);
 });

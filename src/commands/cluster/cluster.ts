@@ -62,7 +62,7 @@ interface View {
 
 /** A member that has just started, or stood still, has yet to meet the others. It would name itself for all slots. */
 async function started(cluster: Cluster): Promise<void> {
-  for (let ms = 0; cluster.starting.isOn && ms < START_MS; ms += LOOK_MS) await cluster.rest(LOOK_MS);
+  for (let ms = 0; cluster.startupGate.isOn && ms < START_MS; ms += LOOK_MS) await cluster.rest(LOOK_MS);
 }
 
 /** A command that gives a client the map. */
@@ -71,13 +71,14 @@ function givingMap(reply: (out: ReplyWriter, view: View) => void): (c: CommandCo
     const cluster = enabled(c);
     const { server } = c;
     const asker = c.client.connection;
-    const { listers } = server.coverage;
+    const { scanOwners } = server.allKeys;
     const give = (out: ReplyWriter) => {
-      const ranges = listers === null ? slotRanges(cluster) : masterRanges(cluster);
-      if (ranges.length > 0) listers?.give(hostAndPort(asker.remote).host, [...new Set(ranges.map((r) => r.nodes[0]))]);
+      const ranges = scanOwners === null ? slotRanges(cluster) : masterRanges(cluster);
+      if (ranges.length > 0)
+        scanOwners?.give(hostAndPort(asker.remote).host, [...new Set(ranges.map((r) => r.nodes[0]))]);
       reply(out, { server, cluster, asker, ranges });
     };
-    if (cluster.starting.isOn && cluster.ring.layout !== null) c.defer(started(cluster).then(() => give));
+    if (cluster.startupGate.isOn && cluster.ring.layout !== null) c.defer(started(cluster).then(() => give));
     else give(c.out);
   };
 }

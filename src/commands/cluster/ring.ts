@@ -60,7 +60,7 @@ function peersOf(c: CommandContext): Cluster {
 function named(c: CommandContext, cluster: Cluster, i: number): Peer {
   const prefix = c.argv.lower(i);
   if (prefix !== '' && cluster.self.startsWith(prefix)) throw new ReplyError('ERR that is this very node');
-  const peer = cluster.operator.find(prefix);
+  const peer = cluster.adminRpc.find(prefix);
   if (peer === null) throw new ReplyError(`ERR no node, or more than one, has an id that begins with ${prefix}`);
   return peer;
 }
@@ -91,9 +91,9 @@ async function holders(server: Server, cluster: Cluster | null, place: KeyPlace)
   const ids = list.includes(cluster.self) ? list : [...list, cluster.self];
   return Promise.all(
     ids.map(async (node) => {
-      if (node === cluster.self) return { node, holding: await cluster.operator.holding(place) };
+      if (node === cluster.self) return { node, holding: await cluster.adminRpc.holding(place) };
       const peer = cluster.peers.get(node);
-      return { node, holding: await cluster.operator.ask(peer, place).catch(() => null) };
+      return { node, holding: await cluster.adminRpc.ask(peer, place).catch(() => null) };
     }),
   );
 }
@@ -147,7 +147,7 @@ async function explained(server: Server, cluster: Cluster | null, place: KeyPlac
 // ---------------------------------------------------------------------- RING, HINTS, REPAIR, ALLKEYS
 
 function allKeys(c: CommandContext): void {
-  c.server.coverage.askOnlyHere.add(c.client);
+  c.server.allKeys.askOnlyHere.add(c.client);
   c.out.ok();
 }
 
@@ -277,7 +277,7 @@ function leave(c: CommandContext): void {
   }
   const peer = named(c, cluster, 2);
   c.defer(
-    cluster.operator.askToLeave(peer).then(
+    cluster.adminRpc.askToLeave(peer).then(
       () => (out: ReplyWriter) => out.ok(),
       () => {
         throw new ReplyError('ERR the node can not be reached: remove it with DYNAMO PLAN REMOVE and DYNAMO COMMIT');

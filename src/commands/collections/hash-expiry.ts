@@ -9,7 +9,7 @@ import { fieldNamedBy } from '../../crdt/collections/argv-fields.ts';
 import { itemsShown, timedField } from '../../crdt/collections/field-expiry.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Change } from '../../store/write/collection-change.ts';
+import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { invalidExpire } from '../core/args.ts';
 import {
   type CommandContext,
@@ -55,7 +55,7 @@ function timeAt(c: CommandContext, i: number, seconds: boolean, relative: boolea
 }
 
 /** Sets the deadline of an existing field. One in the past deletes the field. */
-function expireField(c: CommandContext, hash: Change, field: string, deadline: number): number {
+function expireField(c: CommandContext, hash: CollectionChange, field: string, deadline: number): number {
   if (deadline <= c.now) {
     hash.remove(field);
     return DELETED;

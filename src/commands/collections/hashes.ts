@@ -14,7 +14,7 @@ import { nameIn, PREFIX_BYTES } from '../../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { Change } from '../../store/write/collection-change.ts';
+import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { itemsInPlace, type Lookup } from '../../store/write/collections.ts';
 import { integer64 } from '../core/args.ts';
 import {
@@ -44,7 +44,13 @@ const WOULD_BE_INFINITE = new ReplyError('ERR increment would produce NaN or Inf
  * field was added.
  * @param old that number, if the field exists
  */
-function arrival(c: CommandContext, hash: Change, old: number | null, bytes: number, valueBytes: number): number {
+function arrival(
+  c: CommandContext,
+  hash: CollectionChange,
+  old: number | null,
+  bytes: number,
+  valueBytes: number,
+): number {
   const { config } = c.server;
   const size = hash.size + (old === null ? 1 : 0);
   if (
@@ -56,12 +62,12 @@ function arrival(c: CommandContext, hash: Change, old: number | null, bytes: num
   return old ?? (hash.large ? 0 : hash.stamp());
 }
 
-function arrivalOf(c: CommandContext, hash: Change, field: string, valueBytes: number): number {
+function arrivalOf(c: CommandContext, hash: CollectionChange, field: string, valueBytes: number): number {
   return arrival(c, hash, hash.get(field)?.num ?? null, nameIn(field).length, valueBytes);
 }
 
 /** @param keeps an existing field keeps its deadline */
-export function putField(c: CommandContext, hash: Change, field: string, value: string, keeps = false): void {
+export function putField(c: CommandContext, hash: CollectionChange, field: string, value: string, keeps = false): void {
   hash.put(field, value, arrivalOf(c, hash, field, value.length), keeps);
 }
 

@@ -8,7 +8,7 @@ import { isTooDeep, placeBetween, placesAtEnd } from '../../crdt/collections/lis
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { LIST } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Change } from '../../store/write/collection-change.ts';
+import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { integer, integerFrom, readPops, waiterOf } from '../core/args.ts';
 import {
   type CommandContext,
@@ -37,13 +37,13 @@ const RANK_ZERO = new ReplyError(
 // ---------------------------------------------------------------------- both ends
 
 /** Adds elements at one end, one after the other, so that the last one is outermost. */
-function pushTo(c: CommandContext, list: Change, left: boolean, values: readonly string[]): void {
+function pushTo(c: CommandContext, list: CollectionChange, left: boolean, values: readonly string[]): void {
   const places = placesAtEnd(list.endBytes(left), left, values.length, c.keys.actor, list.stamp());
   for (let i = 0; i < values.length; i++) list.insert(places[left ? values.length - 1 - i : i], values[i]);
 }
 
 /** Takes up to `count` elements from one end, the outermost first. It must be the first change. */
-export function popFrom(list: Change, left: boolean, count: number): string[] {
+export function popFrom(list: CollectionChange, left: boolean, count: number): string[] {
   if (count === 1 && list.size > 0) return [list.pop(left)];
   const taken: Item[] = [];
   const { items } = list;
@@ -276,7 +276,7 @@ function linsert(c: CommandContext): void {
 }
 
 /** Inserts an element before the one at this rank. */
-function insertAt(c: CommandContext, list: Change, items: Items, rank: number, value: string): void {
+function insertAt(c: CommandContext, list: CollectionChange, items: Items, rank: number, value: string): void {
   if (rank === 0 || rank === items.size) {
     pushTo(c, list, rank === 0, [value]);
     return;

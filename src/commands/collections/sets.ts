@@ -10,7 +10,7 @@ import { nameIn, PREFIX_BYTES } from '../../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { SET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Change } from '../../store/write/collection-change.ts';
+import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { itemsInPlace } from '../../store/write/collections.ts';
 import { integerFrom, waiterOf } from '../core/args.ts';
 import {
@@ -81,7 +81,7 @@ function reply(c: CommandContext, members: Item[]): void {
 // ---------------------------------------------------------------------- writing
 
 /** Adds the member in argument `i`. Returns whether it is new. */
-function add(c: CommandContext, set: Change, i: number): boolean {
+function add(c: CommandContext, set: CollectionChange, i: number): boolean {
   const { argv } = c;
   const isNew = !set.find(i);
   // in a cluster an existing member is written again, to survive a concurrent removal

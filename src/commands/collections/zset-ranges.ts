@@ -12,7 +12,7 @@ import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Change } from '../../store/write/collection-change.ts';
+import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { integer, waiterOf } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO_ACCESS, RW_DELETE } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
@@ -169,11 +169,11 @@ export function storeMembers(c: CommandContext, found: readonly Item[], event: s
   const target = c.change(i, ZSET, true);
   const members = target.gather();
   for (const at of orderOf(found.map(({ field }) => field))) members.addItem(found[at]);
-  store(c, target, members.take(), event);
+  store(c, target, members.toBulk(), event);
 }
 
 /** The same for members that were collected before. */
-export function store(c: CommandContext, target: Change, found: Bulk, event: string): void {
+export function store(c: CommandContext, target: CollectionChange, found: Bulk, event: string): void {
   const { config } = c.server;
   const longest = config.num('zset-max-listpack-value');
   if (found.count > config.num('zset-max-listpack-entries')) target.fill(found);

@@ -14,7 +14,7 @@ import type { Item, Items } from '../../crdt/core/items.ts';
 import { ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { Change } from '../../store/write/collection-change.ts';
+import type { CollectionChange } from '../../store/write/collection-change.ts';
 import type { Lookup } from '../../store/write/collections.ts';
 import { double, integerFrom, readPops } from '../core/args.ts';
 import {
@@ -67,7 +67,7 @@ export interface Scored {
 /** Sets the score of the member that was looked up last. @param isNew it does not exist yet */
 function setScore(
   c: CommandContext,
-  set: Change,
+  set: CollectionChange,
   name: number,
   isNew: boolean,
   score: number,
@@ -152,7 +152,7 @@ function zrem(c: CommandContext): void {
 }
 
 /** Takes up to `count` members from one end, the outermost first. Call it once. */
-export function popScored(set: Change, max: boolean, count: number): Item[] {
+export function popScored(set: CollectionChange, max: boolean, count: number): Item[] {
   if (set.items === null) return [];
   const order = byScore(set.items);
   const most = Math.min(count, order.size);

@@ -89,7 +89,7 @@ function ping(c: CommandContext): void {
   const { argv, out } = c;
   if (argv.argc > 2) throw new ReplyError("ERR wrong number of arguments for 'ping' command");
   // a client that asks whether it can begin gets the same answer as its first command would
-  c.server.coverage.mustHaveJoined();
+  c.server.allKeys.mustHaveJoined();
   if (c.server.router?.cluster.isRebuilding) throw REBUILDING;
   if (c.client.subscriptions !== null && c.client.resp === 2) {
     // between messages a reply must look like a message

@@ -14,7 +14,7 @@ import type { Client } from '../../session/client.ts';
 import type { Kind } from '../../session/pubsub.ts';
 import type { Server } from '../../session/server-context.ts';
 import type { Database, Keyspace } from '../../store/memory/keyspace.ts';
-import type { Change } from '../../store/write/collection-change.ts';
+import type { CollectionChange } from '../../store/write/collection-change.ts';
 import type { Lookup } from '../../store/write/collections.ts';
 import type { Command, CommandTable } from './table.ts';
 
@@ -261,7 +261,7 @@ export interface CommandContext {
    * Begins a change of the collection in argument i. It need not exist yet.
    * @param anew replace whatever the key holds
    */
-  change(i: number, type: number, anew?: boolean): Change;
+  change(i: number, type: number, anew?: boolean): CollectionChange;
   /**
    * Runs other commands as parts of this one, each in one of the client's databases. Their replies follow one another.
    * Throws `TooMuch` when they have written more than `mostBytes`, and all of it can be undone.

@@ -7,7 +7,7 @@ import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { joined, type Work, written } from '../../base/time-slices.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
-import { InSlices } from '../../store/write/sliced-work.ts';
+import { SlicedWork } from '../../store/write/sliced-work.ts';
 import { workOutOf } from './args.ts';
 import type { CommandContext } from './command.ts';
 
@@ -33,17 +33,17 @@ export function replyParts(c: CommandContext, i: number, items: Items, make: () 
     c.give(workOutOf(c, i, items, begin));
     return;
   }
-  const made = client.ahead as InSlices<Buffer> | null;
+  const made = client.ahead as SlicedWork<Buffer> | null;
   if (made?.isOf([])) {
-    c.give(made.take());
+    c.give(made.takeResult());
     return;
   }
-  const ahead = new InSlices([], begin(), 1);
+  const ahead = new SlicedWork([], begin(), 1);
   if (ahead.step()) {
     client.ahead = ahead;
     keys.miss({ db, key: argv.str(i), slot: c.slot(i), ahead });
   }
-  c.give(ahead.take());
+  c.give(ahead.takeResult());
 }
 
 /** The same for what `write` writes. */

@@ -177,7 +177,7 @@ function swapdb(c: CommandContext): void {
     return Number(n);
   });
   for (const n of numbers) if (n < 0 || n >= c.keys.names.length) throw DB_RANGE;
-  if (!c.server.coverage.isAlone)
+  if (!c.server.allKeys.isAlone)
     throw new ReplyError(
       'ERR SWAPDB is for a node that is alone: the members of a cluster can not change names at once',
     );
@@ -189,7 +189,7 @@ function dbsize(c: CommandContext): void {
   const { fileError } = c.server.store.damage;
   if (fileError !== null) throw fileError;
   c.keys.needsAll();
-  const count = c.server.coverage.count(c.db, c.client);
+  const count = c.server.allKeys.count(c.db, c.client);
   if (typeof count === 'number') c.out.int(count);
   else c.defer(count.then((n) => (out) => out.int(n)));
 }
@@ -200,8 +200,8 @@ function flush(all: boolean): (c: CommandContext) => void {
     if (argv.argc > 2 || (argv.argc === 2 && !argv.is(1, 'ASYNC') && !argv.is(1, 'SYNC'))) throw SYNTAX_ERROR;
     // an empty database needs no record
     const databases = all ? c.keys.databases : [c.db];
-    const alone = c.server.coverage.isAlone;
-    c.server.coverage.mustHaveJoined();
+    const alone = c.server.allKeys.isAlone;
+    c.server.allKeys.mustHaveJoined();
     c.server.router?.cluster.mustBeMember();
     c.server.tracking.forget();
     const done = c.server.flushes.flush(alone ? databases.filter((db) => !isPristine(db)) : databases, whoIs(c.client));
@@ -297,7 +297,7 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     complexity: 'O(1)',
     syntax: 'key',
     handler: objectCommand((c, o) => {
-      const { eviction } = c.server.store.residency;
+      const { eviction } = c.server.store.keyCache;
       if (!eviction.isLfu)
         throw new ReplyError(`ERR An LFU maxmemory policy is not selected, access frequency ${UNTRACKED}`);
       c.out.int(eviction.uses(o.flags, o.used));
@@ -319,7 +319,7 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     complexity: 'O(1)',
     syntax: 'key',
     handler: objectCommand((c, o) => {
-      if (c.server.store.residency.eviction.isLfu)
+      if (c.server.store.keyCache.eviction.isLfu)
         throw new ReplyError(`ERR An LFU maxmemory policy is selected, idle time ${UNTRACKED}`);
       c.out.int(Math.max(0, c.keys.seconds - o.used));
     }),

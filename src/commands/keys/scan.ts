@@ -31,10 +31,10 @@ function scan(c: CommandContext): void {
   const options = readScanOptions(argv, 2);
   const { pattern, type } = options;
   const count = Math.min(options.count, 100_000);
-  const { coverage } = c.server;
+  const { allKeys } = c.server;
   let step: ScanStep | Promise<ScanStep>;
-  if (coverage.addsUp(client)) step = coverage.scan(client, db, cursor, count, withTag(c, pattern));
-  else step = type === null ? coverage.step(db, cursor, count) : coverage.typed(db, cursor, count);
+  if (allKeys.addsUp(client)) step = allKeys.scan(client, db, cursor, count, withTag(c, pattern));
+  else step = type === null ? allKeys.step(db, cursor, count) : allKeys.typed(db, cursor, count);
   const reply = (out: ReplyWriter, { keys: all, cursor: next, types }: ScanStep & { types?: number[] }) => {
     const found = type === null ? all : all.filter((_, i) => TYPE_NAMES[types![i]] === type);
     const list = pattern === null ? found : found.filter((key) => globMatch(pattern, key));
@@ -57,7 +57,7 @@ function allAtOnce({ db, server }: CommandContext): string[] | null {
   const found: string[] = [];
   let cursor = 0;
   do {
-    const step = server.coverage.step(db, cursor, KEYS_PAGE);
+    const step = server.allKeys.step(db, cursor, KEYS_PAGE);
     if (step instanceof Promise) {
       step.catch(() => {});
       return null;
@@ -70,9 +70,9 @@ function allAtOnce({ db, server }: CommandContext): string[] | null {
 
 function keysCommand(c: CommandContext): void {
   const pattern = c.argv.str(1);
-  const { coverage } = c.server;
+  const { allKeys } = c.server;
   const { db } = c;
-  const portion = coverage.addsUp(c.client) ? coverage.portion(c.client).then(withTag(c, pattern)) : null;
+  const portion = allKeys.addsUp(c.client) ? allKeys.portion(c.client).then(withTag(c, pattern)) : null;
   const all = c.isScripted && portion === null ? allAtOnce(c) : null;
   if (all !== null) {
     const list = all.filter((key) => globMatch(pattern, key));
@@ -83,7 +83,7 @@ function keysCommand(c: CommandContext): void {
   const collect = async () => {
     const found: string[] = [];
     // without a portion nothing is awaited first, so the walk begins before the next command of a transaction
-    for await (const page of coverage.all(db, portion === null ? null : await portion))
+    for await (const page of allKeys.all(db, portion === null ? null : await portion))
       for (const key of page) if (pattern === '*' || globMatch(pattern, key)) found.push(key);
     return (out: ReplyWriter) => {
       out.array(found.length);
@@ -95,7 +95,7 @@ function keysCommand(c: CommandContext): void {
 
 function randomkey(c: CommandContext): void {
   c.keys.needsAll();
-  const found = c.server.coverage.random(c.db, c.server.random.next(), c.client);
+  const found = c.server.allKeys.random(c.db, c.server.random.next(), c.client);
   c.defer(
     found.then((key) => (out) => {
       if (key === null) out.nil();

@@ -228,7 +228,7 @@ function* elementsOf(items: Items, type: number, options: Options, isScripted: b
 /** Looks values up on this node. Those on disk are first read together. */
 function lookUp(c: CommandContext, wanted: readonly (Wanted | null)[], budget: Budget): Values {
   const { keys, db } = c;
-  if (!c.server.coverage.isAlone)
+  if (!c.server.allKeys.isAlone)
     needKeys(
       c,
       wanted.flatMap((w) => (w === null ? [] : [w.key])),
@@ -263,7 +263,7 @@ function* listOf({ count, at }: Found, actor: number, stamp: number): Work<Bulk>
   yield* inSlices(count, (from, to) => {
     for (let i = from; i < to; i++) list.add(at(i) ?? '');
   });
-  const items = list.take();
+  const items = list.toBulk();
   return count > COPY_AT_ONCE ? yield* loading(items, dotOf(actor, 0)) : items;
 }
 
@@ -298,7 +298,7 @@ function sort(reads: boolean): Handler {
     const { argv, keys, out, server } = c;
     const options = readOptions(argv, reads);
     const looksUp = options.gets.some((get) => get !== '#') || (options.by !== null && !options.unsorted);
-    if (looksUp && !server.coverage.isAlone && c.whole === argv) {
+    if (looksUp && !server.allKeys.isAlone && c.whole === argv) {
       c.defer(sortAnywhere(c, options));
       return;
     }

@@ -325,7 +325,7 @@ class Run implements ScriptHost {
     if (name === 'time') return this.answer(this.time());
     if (name === 'select') return this.answer(this.select());
     if (command.keyed) this.need(command);
-    if (!c.server.coverage.isAlone && BEGUN.has(name)) return this.answer(CAN_NOT_WAIT);
+    if (!c.server.allKeys.isAlone && BEGUN.has(name)) return this.answer(CAN_NOT_WAIT);
     this.calls++;
     const waited = this.waited?.replies.get(this.nameOf());
     if (waited !== undefined) return this.answer(waited);
@@ -426,7 +426,7 @@ class Run implements ScriptHost {
   /** The keys of a call must belong to the command, or to this node alone. */
   private need(command: Command): void {
     const { c, part } = this;
-    if (c.server.coverage.isAlone) return;
+    if (c.server.allKeys.isAlone) return;
     let more: NeededKey[] | null = null;
     let mustAsk = false;
     for (const i of c.table.keyPositions(command.spec, part) ?? []) {

@@ -21,7 +21,7 @@ const DUMP_END_BYTES = 10;
 
 /** Changes the libraries, after this node has learnt those of the others. */
 function change(c: CommandContext, work: (by: string) => Promise<(out: ReplyWriter) => void>): void {
-  c.server.coverage.mustHaveJoined();
+  c.server.allKeys.mustHaveJoined();
   c.server.router?.cluster.mustBeMember();
   const [by, heard] = [whoIs(c.client), informed(c)];
   c.defer(heard === null ? work(by) : heard.then(() => work(by)));

@@ -270,10 +270,10 @@ export function noted(keys: Keyspace, run: () => void): void {
     run();
   } catch (error) {
     // if the command runs again, everything is undone
-    if (error !== MISS && !(error instanceof RunAgain)) undoLog.forget(undoLog.take());
+    if (error !== MISS && !(error instanceof RunAgain)) undoLog.forget(undoLog.endCommand());
     throw error;
   }
-  undoLog.forget(undoLog.take());
+  undoLog.forget(undoLog.endCommand());
 }
 
 /** Loads all keys into memory before anything is done. */

@@ -36,7 +36,7 @@ import {
 } from '../../crdt/collections/stream-groups.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
-import type { Change } from '../../store/write/collection-change.ts';
+import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { integer, integerFrom, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RW_DELETE, RW_UPDATE } from '../core/command.ts';
 import { containerAlone } from '../core/help.ts';
@@ -61,7 +61,7 @@ import {
 /** Writes a group's progress, in place of everything stored about it. */
 function writeGroup(
   c: CommandContext,
-  stream: Change,
+  stream: CollectionChange,
   name: string,
   positions: readonly Position[],
   read: number,
@@ -75,7 +75,7 @@ function writeGroup(
  * Notes that a consumer is there. Returns the event to report if it is new.
  * @param gets it gets an entry that it did not have
  */
-function see(c: CommandContext, stream: Change, group: Group, name: string, gets: boolean): string[] {
+function see(c: CommandContext, stream: CollectionChange, group: Group, name: string, gets: boolean): string[] {
   const active = gets ? c.now : (group.consumers.get(name)?.active ?? NEVER);
   stream.put(consumerField(group.name, name), encodeActivity(c.now, active), c.now);
   return group.consumers.has(name) ? [] : ['xgroup-createconsumer'];
@@ -93,7 +93,7 @@ interface Found {
 const NOTHING_NEW: Found = { entries: [], positions: [], read: 0 };
 
 /** Entries that a group has not got yet: first late ones, then those behind the last delivered one. */
-function findNew(stream: Change, items: Items, group: Group, count: number): Found {
+function findNew(stream: CollectionChange, items: Items, group: Group, count: number): Found {
   const late = group.lateOnes(items, count + 1);
   const entries = late.slice(0, count);
   const { last, positions } = group;
@@ -198,7 +198,7 @@ function xreadgroup(c: CommandContext): void {
  */
 function replyHistory(
   c: CommandContext,
-  stream: Change,
+  stream: CollectionChange,
   group: Group,
   consumer: Consumer | undefined,
   after: StreamId,
@@ -256,11 +256,11 @@ class Claim {
   readonly claimed: Item[] = [];
   private events: string[] = [];
   private readonly c: CommandContext;
-  private readonly stream: Change;
+  private readonly stream: CollectionChange;
   private readonly group: Group;
   private readonly consumer: string;
 
-  constructor(c: CommandContext, stream: Change, group: Group) {
+  constructor(c: CommandContext, stream: CollectionChange, group: Group) {
     this.c = c;
     this.stream = stream;
     this.group = group;
@@ -442,7 +442,7 @@ function readGroupOptions(c: CommandContext, creates: boolean): { make: boolean;
 }
 
 /** The stream and group of a subcommand. */
-function openGroup(c: CommandContext): { stream: Change; items: Items; group: Group } {
+function openGroup(c: CommandContext): { stream: CollectionChange; items: Items; group: Group } {
   const { argv } = c;
   const stream = c.change(2, STREAM);
   const { items } = stream;
@@ -477,7 +477,7 @@ function groupSetId(c: CommandContext): void {
   out.ok();
 }
 
-function removePending(stream: Change, items: Items, group: string): void {
+function removePending(stream: CollectionChange, items: Items, group: string): void {
   const [from, end] = pendingRanks(items, group);
   for (let rank = from; rank < end; rank++) stream.remove(items.at(rank)!.field);
 }

@@ -28,7 +28,7 @@ import { type Group, groupsOf, pendingField } from '../../crdt/collections/strea
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Change } from '../../store/write/collection-change.ts';
+import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { integer } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO, RO_ACCESS, RW_DELETE, RW_UPDATE } from '../core/command.ts';
 import {
@@ -126,7 +126,7 @@ function readTrim(argv: Argv, i: number): Trim {
 }
 
 /** Removes the oldest entries of a stream. @param added the entry that the same command adds at the end */
-function trimTo(c: CommandContext, stream: Change, trim: Trim, added: string | null): number {
+function trimTo(c: CommandContext, stream: CollectionChange, trim: Trim, added: string | null): number {
   const { items } = stream;
   const start = items === null ? 0 : firstRank(items);
   const old = items === null ? 0 : items.size - start;
@@ -155,7 +155,7 @@ function trimTo(c: CommandContext, stream: Change, trim: Trim, added: string | n
 }
 
 /** Removes up to `most` entries below an id that no group still needs. */
-function trimAcknowledged(stream: Change, groups: readonly Group[], most: number, end: StreamId): number {
+function trimAcknowledged(stream: CollectionChange, groups: readonly Group[], most: number, end: StreamId): number {
   const items = stream.items!;
   const gone: { field: string }[] = [];
   items.walk(firstRank(items), 1, ({ field }) => {
@@ -169,7 +169,7 @@ function trimAcknowledged(stream: Change, groups: readonly Group[], most: number
 }
 
 /** Must one of the groups still read or acknowledge an entry? */
-export function isAwaited(stream: Change, groups: readonly Group[], id: StreamId): boolean {
+export function isAwaited(stream: CollectionChange, groups: readonly Group[], id: StreamId): boolean {
   return groups.some(({ name, last }) => last < id || stream.get(pendingField(name, id)) !== null);
 }
 
@@ -186,7 +186,7 @@ function wholePieces(size: number, removed: number, total: number, most: number)
   }
 }
 
-function countRemoved(stream: Change, n: number): void {
+function countRemoved(stream: CollectionChange, n: number): void {
   stream.increment(REMOVED, String(n), String(removedOf(stream.items) + n));
 }
 
@@ -232,7 +232,7 @@ function xadd(c: CommandContext): void {
 }
 
 /** Removes existing entries. */
-export function removeEntries(stream: Change, gone: readonly { field: string }[]): void {
+export function removeEntries(stream: CollectionChange, gone: readonly { field: string }[]): void {
   const items = stream.items!;
   if (gone.length === 0) return;
   for (const { field } of gone) stream.remove(field);

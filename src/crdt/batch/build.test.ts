@@ -6,12 +6,12 @@ import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { runs } from '../../sim/effort.ts';
-import { InSlices } from '../../store/write/sliced-work.ts';
+import { SlicedWork } from '../../store/write/sliced-work.ts';
 import { Bulk, dotOf } from '../core/bulk-items.ts';
 import { namedField } from '../core/hashed-fields.ts';
 import { SET, ZSET } from '../core/kinds.ts';
 import { type Addition, fingerprint, type KeyEvent, KeyState } from '../core/state.ts';
-import { loading, making } from './build.ts';
+import { buildLeaves, loading } from './build.ts';
 import { difference, intersection, Members, MemberWriter, type Run, union } from './set-algebra.ts';
 
 const ME = actorNumber('actor--a');
@@ -49,9 +49,9 @@ test('what is made in slices is what is made at once, and nothing when its sourc
         return [sets, (add) => operate(sets, (having) => add(having[0].leaf!, having.length))];
       };
       const [sets, run] = begin();
-      const ahead = new InSlices(
+      const ahead = new SlicedWork(
         sets.map((set) => set.items),
-        making(sets, run, gather, dotOf(ME, 0)),
+        buildLeaves(sets, run, gather, dotOf(ME, 0)),
         1,
       );
       let slices = 1;
@@ -72,10 +72,10 @@ test('what is made in slices is what is made at once, and nothing when its sourc
         members.add(leaf, score);
         return true;
       });
-      const expected = members.take();
+      const expected = members.toBulk();
       if (expected.count === 0) return;
       assert.ok(slices >= expected.count / AHEAD_ITEMS);
-      const [made, plain] = [ahead.take(), expected].map(holds);
+      const [made, plain] = [ahead.takeResult(), expected].map(holds);
       assert.equal(fingerprint(made), fingerprint(plain));
       assert.deepEqual([made.bytes, made.itemsOf(ZSET)!.size], [plain.bytes, expected.count]);
     }),

@@ -14,7 +14,7 @@ import { type Members, type MemberWriter, type Run, resume } from './set-algebra
 const MORE_BYTES = DOT_BYTES + 6;
 
 /** Builds leaves from what `run` takes of these sets. @param dot their actor, still without a stamp */
-export function* making(sets: readonly Members[], run: Run, gather: () => MemberWriter, dot: Buffer): Work<Bulk> {
+export function* buildLeaves(sets: readonly Members[], run: Run, gather: () => MemberWriter, dot: Buffer): Work<Bulk> {
   const pieces: Piece[] = [];
   for (;;) {
     const members = gather();
@@ -24,7 +24,7 @@ export function* making(sets: readonly Members[], run: Run, gather: () => Member
       members.add(leaf, score);
       return --left > 0;
     });
-    for (const part of members.take().parts) pieces.push(...cut(Buffer.from(part), dot));
+    for (const part of members.toBulk().parts) pieces.push(...cut(Buffer.from(part), dot));
     if (left > 0) return bulkOf(pieces);
     yield;
   }

@@ -22,7 +22,7 @@ import {
   KeyState,
   StateEncoder,
 } from '../core/state.ts';
-import { Copying } from './copy.ts';
+import { SlicedCopy } from './copy.ts';
 
 const ME = actorNumber('actor--a');
 const COUNT = 20_000;
@@ -46,7 +46,7 @@ test('what has changed since it was copied is copied again', () => {
     fc.property(fc.array(fc.record({ at: fc.nat(12), i: fc.nat(COUNT + 50), gone: fc.boolean() })), (changes) => {
       const s = large();
       const items = s.itemsOf(HASH)!;
-      const copying = new Copying(items, ME, null);
+      const copying = new SlicedCopy(items, ME, null);
       assert.equal(copying.look(), COUNT);
       let to = 10;
       let slices = 0;
@@ -65,7 +65,7 @@ test('what has changed since it was copied is copied again', () => {
       assert.ok(slices >= COUNT / (AHEAD_ITEMS + MOST_LEAF));
       assert.ok(copying.look() <= changes.length * MOST_LEAF, 'little is left for the command');
       const copy = new KeyState();
-      copy.apply({ ...event(100, [], new Context()), bulk: copying.take(new Context()) });
+      copy.apply({ ...event(100, [], new Context()), bulk: copying.toBulk(new Context()) });
       const plain = new KeyState();
       const adds: Addition[] = [];
       items.walk(0, 1, ({ field, data, num }) => adds.push({ field, data, num, aux: '' }));
@@ -86,8 +86,8 @@ test('a large state is written and read a slice at a time, and is the same', () 
   let slices = 1;
   while (encoder.step(AHEAD_ITEMS)) slices++;
   assert.ok(slices >= COUNT / (AHEAD_ITEMS + MOST_LEAF));
-  const bytes = w.take();
-  assert.ok(bytes.equals(whole.take()));
+  const bytes = w.toBuffer();
+  assert.ok(bytes.equals(whole.toBuffer()));
   const items: BulkReader = itemsOfState(new ByteReader(bytes))!;
   slices = 1;
   while (items.step(AHEAD_ITEMS)) slices++;

@@ -38,7 +38,7 @@ const x = new Parts();
 /** Returns an item's content in the copy, if it differs there: `Collection.copied`. */
 type Copied = (item: Item, items: Items, seen: Context) => string | null;
 
-export class Copying {
+export class SlicedCopy {
   /** How often somebody has waited for it. */
   passes = 0;
   /** The length of the copied items in an event. */
@@ -100,13 +100,13 @@ export class Copying {
       scratch.str(item.field);
       encodePayload(scratch, other ?? item.data, item.num, '');
     }
-    const event = scratch.take();
+    const event = scratch.toBuffer();
     this.eventBytes += event.length;
     return pieceOf(event, count, this.dot);
   }
 
   /** Returns everything as it is now, for one event. */
-  take(seen: Context): Bulk {
+  toBulk(seen: Context): Bulk {
     const pieces: Piece[] = [];
     for (const leaf of this.items.leaves.leaves())
       if (leaf.count > 0) pieces.push(this.pieces.get(leaf.buffer) ?? this.copy(leaf, seen)!);

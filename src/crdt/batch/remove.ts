@@ -2,14 +2,14 @@
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { Removals } from '../core/bulk-items.ts';
-import { restOf } from '../core/bulk-remove.ts';
+import { prepareRemoval } from '../core/bulk-remove.ts';
 import { ENTRIES, type Entry } from '../core/entry.ts';
 import type { Items } from '../core/items.ts';
 import type { EntryRef } from '../core/state.ts';
 import { type Members, type Run, resume } from './set-algebra.ts';
 
 /** The items that a command removes. */
-export interface Going {
+export interface CollectedRemovals {
   removals: Removals;
   /** Those with siblings. */
   others: EntryRef[];
@@ -25,7 +25,12 @@ const REF_BYTES = 40;
  * @param run visits them in the order of their fields
  * @param sets the collections that `run` goes through
  */
-export function* going(items: Items, sets: readonly Members[], run: Run, most: number): Work<Going> {
+export function* collectRemovals(
+  items: Items,
+  sets: readonly Members[],
+  run: Run,
+  most: number,
+): Work<CollectedRemovals> {
   const removals = new Removals(items.size, most * REF_BYTES);
   const others: EntryRef[] = [];
   let count = 0;
@@ -42,6 +47,6 @@ export function* going(items: Items, sets: readonly Members[], run: Run, most: n
     yield;
     resume(sets);
   }
-  removals.rest = yield* restOf(items, removals, null);
+  removals.rest = yield* prepareRemoval(items, removals, null);
   return { removals, others, count, eventBytes: removals.fields.w.pos };
 }

@@ -165,7 +165,7 @@ export class MemberWriter {
     this.count++;
   }
 
-  take(): Bulk {
+  toBulk(): Bulk {
     return new Bulk([this.w.buf.subarray(0, this.w.pos)], this.count);
   }
 }

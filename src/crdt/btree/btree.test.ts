@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import type { ByteWriter } from '../../base/bytes.ts';
 import { runs } from '../../sim/effort.ts';
-import { type Codec, Cursor, Sorted } from './btree.ts';
+import { BTree, type Codec, Cursor } from './btree.ts';
 
 interface Thing {
   field: string;
@@ -45,7 +45,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 ) as fc.Arbitrary<Step>;
 
 class Model {
-  readonly sorted = new Sorted(THINGS, new Cursor());
+  readonly sorted = new BTree(THINGS, new Cursor());
   readonly list: Thing[] = [];
   private n = 0;
 
@@ -130,7 +130,7 @@ test('it does what an array does that is kept in order', () => {
 test('things that come in any order and go in another', () => {
   let seed = 1;
   const next = () => (seed = (Math.imul(seed, 1103515245) + 12345) >>> 0);
-  const sorted = new Sorted(THINGS, new Cursor());
+  const sorted = new BTree(THINGS, new Cursor());
   const fields = Array.from({ length: 40_000 }, () => next().toString(36));
   for (const f of fields) sorted.put({ field: f, n: 0 });
   const kept = new Set(fields);
@@ -157,7 +157,7 @@ test('fields are found however they are spread, and whatever was looked for befo
     () => word(below(50) << 20) + 'q'.repeat(118 + below(4)) + word(below(5000)),
   ];
   for (const any of spreads) {
-    const sorted = new Sorted(THINGS, new Cursor());
+    const sorted = new BTree(THINGS, new Cursor());
     const fields = Array.from({ length: 30_000 }, any);
     const kept = new Set(fields.slice(0, 20_000));
     for (const field of kept) sorted.put({ field, n: 0 });

@@ -71,7 +71,7 @@ function keyOf(field: string): number {
 /** The position of the last lookup. Many collections share one cursor, since most of them are small. */
 export class Cursor<T> {
   /** The collection it belongs to; null if it is outdated. */
-  owner: Sorted<T> | null = null;
+  owner: BTree<T> | null = null;
   /** Its field, if that was given as a string. */
   field: string | null = null;
   /** The nodes from the root to the leaf, and the index of each in its parent. */
@@ -90,7 +90,7 @@ const sought = new ByteWriter();
 const rest = new ByteWriter();
 const whole = new ByteWriter();
 
-export class Sorted<T> {
+export class BTree<T> {
   private root: Node;
   private readonly codec: Codec<T>;
   private readonly cursor: Cursor<T>;
@@ -467,7 +467,7 @@ export class Sorted<T> {
   }
 
   /** The fields whose records differ between this collection and another. */
-  unlike(other: Sorted<T>): string[] {
+  unlike(other: BTree<T>): string[] {
     const fields: string[] = [];
     const a = new Walker(this);
     const b = new Walker(other);
@@ -573,10 +573,10 @@ export class Walker<T> {
   index = 0;
   /** The number of records before its leaf. */
   private before = 0;
-  private readonly sorted: Sorted<T> | null;
+  private readonly sorted: BTree<T> | null;
 
   /** @param sorted null stands for an empty collection */
-  constructor(sorted: Sorted<T> | null) {
+  constructor(sorted: BTree<T> | null) {
     this.sorted = sorted;
     this.leaf = sorted?.look(0) ?? null;
   }

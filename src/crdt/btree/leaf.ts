@@ -485,7 +485,7 @@ export class Leaf {
   }
 
   /** Returns what a fold must write. */
-  take(): TakenLeaf {
+  snapshotForFold(): TakenLeaf {
     this.isDirty = false;
     return { leaf: this.share(), row: this.row, version: this.version, isOrder: this.isOrder };
   }

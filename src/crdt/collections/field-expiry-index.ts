@@ -11,7 +11,7 @@ export interface Watcher {
   forget(): void;
 }
 
-export class ByTime extends ByScore {
+export class FieldExpiryIndex extends ByScore {
   watcher: Watcher | null = null;
 
   override change(before: Item | null, after: Item | null): void {
@@ -35,6 +35,6 @@ export class ByTime extends ByScore {
   }
 }
 
-export function byTime(deadlines: Items): ByTime {
-  return deadlines.indexed(() => new ByTime());
+export function byTime(deadlines: Items): FieldExpiryIndex {
+  return deadlines.indexed(() => new FieldExpiryIndex());
 }

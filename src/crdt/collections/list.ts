@@ -105,7 +105,7 @@ export class ListWriter {
     this.count++;
   }
 
-  take(): Bulk {
+  toBulk(): Bulk {
     return new Bulk([this.w.buf.subarray(0, this.w.pos)], this.count);
   }
 }

@@ -12,7 +12,7 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { actorName } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
-import { Cursor, Sorted } from '../btree/btree.ts';
+import { BTree, Cursor } from '../btree/btree.ts';
 import { SHOWN } from '../core/entry.ts';
 import type { Index, Item, Items, Shown } from '../core/items.ts';
 import {
@@ -148,7 +148,7 @@ export class Consumer {
   /** When it last read or claimed, or was made; and when it last got an entry, or NEVER. */
   seen = 0;
   active = NEVER;
-  readonly pending = new Sorted(SHOWN, CURSOR);
+  readonly pending = new BTree(SHOWN, CURSOR);
   /** The consumer has an item of its own. Another one may still have pending entries, from the other side of a cut. */
   named = false;
 
@@ -163,7 +163,7 @@ export class Group {
   /** By field. */
   private readonly written = new Map<string, { positions: Position[]; read: number }>();
   /** Entries that were skipped when later ones were delivered. Some delivered ones may still be among them. */
-  private readonly late = new Sorted(SHOWN, CURSOR);
+  private readonly late = new BTree(SHOWN, CURSOR);
   /** Its progress, according to all actors that have written it. */
   positions: Position[] = [];
   /** The last delivered id, whatever was merged in before it since. */

@@ -7,7 +7,7 @@
 import { ByteWriter, copyBytes } from '../../base/bytes.ts';
 import { Texts } from '../../base/sorting.ts';
 import type { Work } from '../../base/time-slices.ts';
-import { type Codec, Cursor, Sorted } from '../btree/btree.ts';
+import { BTree, type Codec, Cursor } from '../btree/btree.ts';
 import { Filler, LEAF_BYTES, Leaf } from '../btree/leaf.ts';
 import type { EncodedItems } from '../core/encoded-items.ts';
 import type { Looked } from '../core/entry.ts';
@@ -169,10 +169,10 @@ function above(score: number): number {
 const CURSOR = new Cursor<Item>();
 
 export class ByScore implements Order {
-  private readonly sorted: Sorted<Item>;
+  private readonly sorted: BTree<Item>;
 
   constructor(leaf = new Leaf()) {
-    this.sorted = new Sorted(RANKED, CURSOR, leaf);
+    this.sorted = new BTree(RANKED, CURSOR, leaf);
   }
 
   /** The order of a small set that is read in place. */
@@ -180,7 +180,7 @@ export class ByScore implements Order {
     return new ByScore(rankedLeaf(items));
   }
 
-  get leaves(): Sorted<Item> {
+  get leaves(): BTree<Item> {
     return this.sorted;
   }
 

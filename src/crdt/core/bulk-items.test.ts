@@ -35,7 +35,7 @@ function roundTrip(e: KeyEvent): KeyEvent {
   const w = new ByteWriter();
   encodeEvent(w, e);
   w.u8(7);
-  const r = new ByteReader(w.take());
+  const r = new ByteReader(w.toBuffer());
   const read = decodeEvent(r);
   assert.equal(r.u8(), 7, 'it ends where the event does');
   return read;
@@ -105,7 +105,7 @@ test('a state of many items comes back as it was, versions of one field beside e
       );
       const w = new ByteWriter();
       encodeState(w, s, false);
-      const back = decodeState(new ByteReader(w.take()));
+      const back = decodeState(new ByteReader(w.toBuffer()));
       assert.equal(fingerprint(back), fingerprint(s));
       assert.equal(back.bytes, s.bytes);
     }),

@@ -210,7 +210,7 @@ export class Bulk {
     if (items.length < BULK_ITEMS) return null;
     const all = new Gathering(items.length);
     for (const item of items) all.add(item);
-    return all.take();
+    return all.toBulk();
   }
 }
 
@@ -234,7 +234,7 @@ export class Gathering {
     starts[fields.count] = w.pos;
   }
 
-  take(): Bulk | null {
+  toBulk(): Bulk | null {
     return atOnce(this.taking());
   }
 

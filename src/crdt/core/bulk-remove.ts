@@ -24,7 +24,7 @@ export interface Rest {
 }
 
 /** @param tell is called with each removed entry */
-export function* restOf(items: Items, removals: Removals, tell: ((e: Entry) => void) | null): Work<Rest> {
+export function* prepareRemoval(items: Items, removals: Removals, tell: ((e: Entry) => void) | null): Work<Rest> {
   const rest: Rest = { isGone: new Uint8Array(removals.count), count: 0, bytes: 0, sum: 0, put: () => false };
   const { starts, ends, w } = removals.fields;
   const put = yield* items.removing(removals.fields, (leaf, i) => {

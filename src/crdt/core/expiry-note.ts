@@ -34,7 +34,7 @@ export function hasNotes({ fields }: KeyState): boolean {
   return fields.has(KEY_EXPIRED) || fields.has(FIELDS_EXPIRED);
 }
 
-export class Expired {
+export class ExpiryNote {
   /** The latest deadline of the key that has passed, and the key's context at that time. */
   deadline = 0;
   readonly seen = new Context();
@@ -59,8 +59,8 @@ export class Expired {
   }
 
   /** The note for a key that expires at this deadline. */
-  static ofKey(state: KeyState, deadline: number): Expired {
-    const note = Expired.after(KEY_EXPIRED, state);
+  static ofKey(state: KeyState, deadline: number): ExpiryNote {
+    const note = ExpiryNote.after(KEY_EXPIRED, state);
     note.deadline = Math.max(note.deadline, deadline);
     if (state.count > EXPIRED_NAMES) note.names = null;
     const until = state.context.highest();
@@ -69,8 +69,8 @@ export class Expired {
   }
 
   /** The note for these fields of a hash, which are due. */
-  static ofFields(state: KeyState, fields: Iterable<{ field: string }>): Expired {
-    const note = Expired.after(FIELDS_EXPIRED, state);
+  static ofFields(state: KeyState, fields: Iterable<{ field: string }>): ExpiryNote {
+    const note = ExpiryNote.after(FIELDS_EXPIRED, state);
     const until = state.context.highest();
     for (const { field } of fields) {
       if (note.names === null) break;
@@ -80,8 +80,8 @@ export class Expired {
   }
 
   /** Goes on from the state's earlier notes. */
-  private static after(field: string, state: KeyState): Expired {
-    const note = new Expired(field, state.others());
+  private static after(field: string, state: KeyState): ExpiryNote {
+    const note = new ExpiryNote(field, state.others());
     note.seen.join(state.context);
     if (note.witness !== null) return note;
     // any would do, and the oldest is the one that most replicas have seen
@@ -135,5 +135,5 @@ export function firstWrite({ field, actor, hlc }: Entry): Dot {
 /** The notes of a state, for an event that covers it. @param fresh takes the place of those with its field */
 export function carriedNotes(state: KeyState, fresh: Addition | null = null): Addition[] {
   const fields = [KEY_EXPIRED, FIELDS_EXPIRED].filter((field) => field === fresh?.field || state.get(field) !== null);
-  return fields.map((field) => (field === fresh?.field ? fresh : new Expired(field, state.others()).entry));
+  return fields.map((field) => (field === fresh?.field ? fresh : new ExpiryNote(field, state.others()).entry));
 }

@@ -9,7 +9,7 @@ import type { ByteWriter } from '../../base/bytes.ts';
 import type { Texts } from '../../base/sorting.ts';
 import type { Work } from '../../base/time-slices.ts';
 import type { Dot } from '../../causality/dot.ts';
-import { Sorted } from '../btree/btree.ts';
+import { BTree } from '../btree/btree.ts';
 import { Leaf } from '../btree/leaf.ts';
 import { dataStart, ENTRIES, ENTRY_CURSOR, type Entry, numberIn } from './entry.ts';
 import { shownOf } from './item-counter.ts';
@@ -53,20 +53,20 @@ export interface Leaving {
 
 /** An index whose leaves have rows, like the items. Building it again after a start would take seconds. */
 export interface Order extends Index {
-  readonly leaves: Sorted<Item>;
+  readonly leaves: BTree<Item>;
 }
 
 export class Items {
   /** The first character of their fields. */
   readonly kind: string;
-  private readonly sorted: Sorted<Entry>;
+  private readonly sorted: BTree<Entry>;
   private index: Index | null = null;
   /** Changes with every change of the items. */
   version = 0;
 
   constructor(kind: string, leaf = new Leaf()) {
     this.kind = kind;
-    this.sorted = new Sorted(ENTRIES, ENTRY_CURSOR, leaf);
+    this.sorted = new BTree(ENTRIES, ENTRY_CURSOR, leaf);
   }
 
   /** The number of fields. */
@@ -230,12 +230,12 @@ export class Items {
   }
 
   /** The storage of the items, for `store/disk/fold` and `store/disk/rows`. */
-  get leaves(): Sorted<Entry> {
+  get leaves(): BTree<Entry> {
     return this.sorted;
   }
 
   /** The same for their other order; null if there is none yet. */
-  get order(): Sorted<Item> | null {
+  get order(): BTree<Item> | null {
     return (this.index as Partial<Order> | null)?.leaves ?? null;
   }
 

@@ -6,7 +6,7 @@
  * (`crdt/core/items`). A new collection needs a line in `COLLECTIONS` and files of its own.
  */
 import type { Context } from '../../causality/context.ts';
-import { ByTime } from '../collections/field-expiry-index.ts';
+import { FieldExpiryIndex } from '../collections/field-expiry-index.ts';
 import { idIn, idText, isEntry, STREAM_ITEMS, topId } from '../collections/stream.ts';
 import { copiedItem } from '../collections/stream-groups.ts';
 import { ByScore, ZSET_ITEMS } from '../collections/zset.ts';
@@ -114,7 +114,7 @@ const TYPES = new Map(Object.entries(COLLECTIONS).map(([type, { kind }]) => [kin
 
 /** The other order in which items of a kind are kept; null if there is none. */
 export function orderOf(kind: string): Order | null {
-  return kind === TIMED ? new ByTime() : (COLLECTIONS[TYPES.get(kind) ?? NONE]?.order?.() ?? null);
+  return kind === TIMED ? new FieldExpiryIndex() : (COLLECTIONS[TYPES.get(kind) ?? NONE]?.order?.() ?? null);
 }
 
 /** Is this the field of a collection's item? */

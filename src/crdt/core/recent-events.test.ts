@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
-import { LARGE_BYTES, Recent } from './recent-events.ts';
+import { LARGE_BYTES, RecentEvents } from './recent-events.ts';
 import { type Addition, type KeyEvent, KeyState } from './state.ts';
 
 const ME = actorNumber('me......');
@@ -46,7 +46,7 @@ test('nothing is remembered of a small collection, nor on a node without others'
 });
 
 test('what is remembered takes its share, whatever comes, and never more than there may be', () => {
-  const recent = new Recent();
+  const recent = new RecentEvents();
   const size = 1024 * 1024;
   let most = 0;
   for (let to = 1; to <= ITEMS; to++) {

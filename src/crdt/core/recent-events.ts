@@ -42,7 +42,7 @@ function dataBytes({ adds, bulk, removals }: KeyEvent): number {
   return bytes;
 }
 
-export class Recent {
+export class RecentEvents {
   private older: ByteWriter | null = null;
   private newer: ByteWriter | null = null;
 
@@ -108,7 +108,7 @@ export class Recent {
   }
 
   /** The events that lead from one context to another or beyond it; null if that would need older ones. */
-  between(seen: Context, all: Context): Missed | null {
+  between(seen: Context, all: Context): MissedEvents | null {
     const reached = seen.clone();
     const found: Found[] = [];
     let bytes = 0;
@@ -130,12 +130,12 @@ export class Recent {
     if (!reached.covers(all)) return null;
     const w = new ByteWriter(bytes);
     for (const { buf, start, end } of found.reverse()) w.copy(buf, start, end);
-    return new Missed(all.hash(), w.buf.subarray(0, bytes));
+    return new MissedEvents(all.hash(), w.buf.subarray(0, bytes));
   }
 }
 
 /** The events of a key that another replica lacks. Each can be applied by itself. */
-export class Missed {
+export class MissedEvents {
   /** The hash of the context to which they lead. */
   readonly hash: number;
   private readonly events: ByteReader;
@@ -148,15 +148,15 @@ export class Missed {
   }
 
   /** For a replica that has seen all of this, or more. */
-  static nothing(all: Context): Missed {
-    return new Missed(all.hash(), NO_EVENTS);
+  static nothing(all: Context): MissedEvents {
+    return new MissedEvents(all.hash(), NO_EVENTS);
   }
 
-  static decode(r: ByteReader): Missed {
+  static decode(r: ByteReader): MissedEvents {
     const hash = r.u53();
     const length = r.u32();
     const start = r.skip(length);
-    return new Missed(hash, r.buf.subarray(start, r.pos));
+    return new MissedEvents(hash, r.buf.subarray(start, r.pos));
   }
 
   encode(w: ByteWriter): void {

@@ -8,7 +8,7 @@ import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { runs } from '../../sim/effort.ts';
 import { Replica } from '../../sim/world/model-replica.ts';
-import { LARGE_BYTES, Missed } from './recent-events.ts';
+import { LARGE_BYTES, MissedEvents } from './recent-events.ts';
 import {
   decodeEvent,
   decodeState,
@@ -75,7 +75,7 @@ const live = (s: KeyState) =>
 function wire(event: KeyEvent): KeyEvent {
   const w = new ByteWriter();
   encodeEvent(w, event);
-  return decodeEvent(new ByteReader(w.take()));
+  return decodeEvent(new ByteReader(w.toBuffer()));
 }
 
 class History {
@@ -247,7 +247,7 @@ test('the events that a replica lacks of a large collection come to the same as 
             if (missed === null) continue;
             const w = new ByteWriter();
             missed.encode(w);
-            const read = Missed.decode(new ByteReader(w.take()));
+            const read = MissedEvents.decode(new ByteReader(w.toBuffer()));
             const [by, all] = [mine.clone(), mine.clone()];
             for (let event = read.next(); event !== null; event = read.next()) by.apply(event);
             all.join(theirs.clone());
@@ -269,7 +269,7 @@ test('states survive their encoding, and a flipped bit is noticed', () => {
       h.play(steps);
       const w = new ByteWriter();
       encodeState(w, h.replicas[0].state, false);
-      const bytes = w.take();
+      const bytes = w.toBuffer();
       assert.equal(fingerprint(decodeState(new ByteReader(bytes))), fingerprint(h.replicas[0].state));
       if (h.replicas[0].state.count === 0) return;
       const damaged = Buffer.from(bytes);

@@ -19,7 +19,7 @@ import { atOnce } from '../../base/time-slices.ts';
 import { Context } from '../../causality/context.ts';
 import type { Leaf } from '../btree/leaf.ts';
 import { type Bulk, BulkReader, type Loaded, type Removals } from './bulk-items.ts';
-import { type Rest, restOf } from './bulk-remove.ts';
+import { prepareRemoval, type Rest } from './bulk-remove.ts';
 import { isTwin, replacedWith } from './duplicate-writes.ts';
 import {
   compareWrites,
@@ -34,7 +34,7 @@ import {
 import { type Addition, decodeRefs, type EntryRef, encodeRefs, type KeyEvent } from './event.ts';
 import { Items, unlink } from './items.ts';
 import { COLLECTIONS, isItem, orderOf, TIMED } from './kinds.ts';
-import { LARGE_BYTES, Missed, Recent } from './recent-events.ts';
+import { LARGE_BYTES, MissedEvents, RecentEvents } from './recent-events.ts';
 
 export { decodeEntry, decodePayload, Entry, encodeEntry, encodePayload, hashEncoded, hashEntry } from './entry.ts';
 export {
@@ -133,7 +133,7 @@ export class KeyState {
   /** Set while an event is applied that may have to be undone. It collects what the event removes. */
   displaced: Displaced | null = null;
   /** The latest events, for a large collection in a cluster. */
-  private recent: Recent | null = null;
+  private recent: RecentEvents | null = null;
   /** The sum of the entries' hashes; negative if it must be computed again. */
   private sum = 0;
   /** There may be entries of the kind TWIN, which is rare. */
@@ -345,7 +345,7 @@ export class KeyState {
     if (items !== null && removals.count >= items.size / SWEPT_ITEMS) {
       rest = displaced === null ? removals.rest : null;
       if (!rest?.put(items)) {
-        rest = atOnce(restOf(items, removals, displaced === null ? null : (e) => displaced.push(e)));
+        rest = atOnce(prepareRemoval(items, removals, displaced === null ? null : (e) => displaced.push(e)));
         rest.put(items);
       }
       if (this.sum >= 0) this.sum = subtractHash(this.sum, rest.sum);
@@ -450,13 +450,13 @@ export class KeyState {
     for (const e of twins) this.removeOne(e.field, e.actor, e.hlc);
     if (!seen || event.covers !== null) this.forgetRemovalsOf(event);
     if (this.bytes < LARGE_BYTES) this.recent = null;
-    else if (remembers && !seen) (this.recent ??= new Recent()).add(event, this.bytes);
+    else if (remembers && !seen) (this.recent ??= new RecentEvents()).add(event, this.bytes);
     return isWhole;
   }
 
   /** Remembers an event of a large collection, buf[start, end), for replicas that may have missed it. */
   remember(buf: Buffer, start: number, end: number): void {
-    if (this.bytes >= LARGE_BYTES) (this.recent ??= new Recent()).addBytes(buf, start, end, this.bytes);
+    if (this.bytes >= LARGE_BYTES) (this.recent ??= new RecentEvents()).addBytes(buf, start, end, this.bytes);
     else this.recent = null;
   }
 
@@ -483,8 +483,8 @@ export class KeyState {
   }
 
   /** The events of a large collection that are missing in this context; null if they are unknown or too large. */
-  missedBy(seen: Context): Missed | null {
-    if (seen.covers(this.context)) return Missed.nothing(this.context);
+  missedBy(seen: Context): MissedEvents | null {
+    if (seen.covers(this.context)) return MissedEvents.nothing(this.context);
     return this.recent?.between(seen, this.context) ?? null;
   }
 

@@ -29,7 +29,7 @@ import {
   type Transport,
 } from '../../ports/transport.ts';
 import { clientTls } from './tls.ts';
-import { TlsEntrance } from './tls-acceptor.ts';
+import { TlsAcceptor } from './tls-acceptor.ts';
 
 /** One buffer for all sockets: its bytes are processed before the read callback returns. */
 const shared = workBuffer(READ_BUFFER_BYTES);
@@ -283,7 +283,7 @@ export class TcpTransport implements Transport {
     const entrance =
       options.tls === undefined
         ? null
-        : new TlsEntrance(options.tls, room, (socket) => accept(acceptTls(socket, port(), keepAlive)));
+        : new TlsAcceptor(options.tls, room, (socket) => accept(acceptTls(socket, port(), keepAlive)));
     const server = net.createServer({ pauseOnConnect: entrance === null, allowHalfOpen: true, noDelay: true });
     server.on('connection', (socket: net.Socket) => {
       // the client has closed the connection already, and its address is unknown now

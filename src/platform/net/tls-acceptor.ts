@@ -9,7 +9,7 @@ import { serverTls } from './tls.ts';
 
 const nameOf = (socket: net.Socket) => `${socket.remoteAddress} ${socket.remotePort}`;
 
-export class TlsEntrance {
+export class TlsAcceptor {
   private server: tls.Server;
   /** Connections before the end of their handshake, by address. Each takes one of the process's open files. */
   private readonly shaking = new Map<string, net.Socket>();

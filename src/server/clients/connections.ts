@@ -19,7 +19,7 @@ import type { Dispatch } from '../execution/dispatch.ts';
 import type { Output } from '../execution/output.ts';
 import type { Router } from '../routing/router.ts';
 import { InputBuffers } from './input-buffers.ts';
-import { Warming } from './prefetch.ts';
+import { Prefetch } from './prefetch.ts';
 
 const DENIED =
   '-DENIED Gramme is running in protected mode because protected mode is enabled and no password is set for the default user. ' +
@@ -54,17 +54,17 @@ export class Connections {
   private readonly warned = new Map<string, number>();
   private readonly parsed = new Argv(1024);
   private readonly inputs = new InputBuffers();
-  private readonly warming: Warming;
+  private readonly prefetch: Prefetch;
   private readonly server: Server;
   private readonly output: Output;
   private readonly dispatch: Dispatch;
 
   constructor(server: Server, output: Output, dispatch: Dispatch) {
     this.server = server;
-    this.warming = new Warming(dispatch.keys.packed);
+    this.prefetch = new Prefetch(dispatch.keys.packed);
     this.output = output;
     this.dispatch = dispatch;
-    this.dispatch.waiting.onFree = (client) => this.goOn(client);
+    this.dispatch.suspension.onFree = (client) => this.goOn(client);
     this.output.onEnded = (client) => this.gone(client);
   }
 
@@ -121,7 +121,7 @@ export class Connections {
   private inputEnded(client: Client): void {
     if (client.closed) return;
     // nobody is left to receive what it waits for; and a command that it has given up must not run after the pause
-    if (client.blocked !== 0 || this.dispatch.gate.waiting.has(client)) {
+    if (client.blocked !== 0 || this.dispatch.clientPause.waiting.has(client)) {
       this.close(client, false);
     } else if (client.waiting || client.held) client.endAfterWaiting = true;
     else this.close(client, true);
@@ -160,16 +160,16 @@ export class Connections {
   private hold(client: Client): void {
     client.held = true;
     this.held.add(client);
-    this.router!.intake.held++;
+    this.router!.backpressure.held++;
     client.connection.pause();
   }
 
   /** Continues with waiting input, as far as there is room. */
   letIn(): void {
-    if (this.held.size === 0 || !this.router!.intake.hasRoom) return;
+    if (this.held.size === 0 || !this.router!.backpressure.hasRoom) return;
     const clients = [...this.held];
     for (const client of clients) {
-      if (this.router!.intake.isFull) return;
+      if (this.router!.backpressure.isFull) return;
       if (!client.held) continue;
       client.held = false;
       this.held.delete(client);
@@ -256,7 +256,7 @@ export class Connections {
     const n = end - start;
     let used = client.pendingEnd - client.pendingStart;
     if (client.pending === null) {
-      client.pending = this.inputs.take(n, client.parser.wanted());
+      client.pending = this.inputs.acquire(n, client.parser.wanted());
       client.pendingStart = client.pendingEnd = used = 0;
     }
     if (used + n > Math.min(this.mostBytes, this.server.config.num('client-query-buffer-limit'))) {
@@ -271,7 +271,7 @@ export class Connections {
     if (client.pendingEnd + n > client.pending.length) {
       let target = client.pending;
       if (used + n > client.pending.length || client.pendingStart < client.pending.length / 2)
-        target = this.inputs.take(Math.max(used + n, client.pending.length), 0);
+        target = this.inputs.acquire(Math.max(used + n, client.pending.length), 0);
       client.pending.copy(target, 0, client.pendingStart, client.pendingEnd);
       if (target !== client.pending) this.inputs.give(client.pending);
       client.pending = target;
@@ -325,15 +325,15 @@ export class Connections {
         continue;
       }
       if (argv.argc === 0) continue;
-      if (this.router !== null) this.router.intake.taken += 1 + weightOf(bytes);
+      if (this.router !== null) this.router.backpressure.taken += 1 + weightOf(bytes);
       this.dispatch.receive(client, argv);
       if (client.waiting || client.closing || client.closed) {
-        this.dispatch.missing.fetchBehind(buf, at, end);
+        this.dispatch.keyLoader.fetchBehind(buf, at, end);
         break;
       }
       if (this.router !== null) {
         this.router.pushIfLarge();
-        if (this.router.intake.isFull && !this.router.cluster.isAlone) {
+        if (this.router.backpressure.isFull && !this.router.cluster.isAlone) {
           this.hold(client);
           break;
         }
@@ -341,7 +341,7 @@ export class Connections {
       if (this.output.w.pos > 65536) {
         if (this.isUnread(client)) break;
       }
-      if (at >= warm && at < end) warm = this.warming.ahead(buf, at, end);
+      if (at >= warm && at < end) warm = this.prefetch.ahead(buf, at, end);
     }
     return at;
   }

@@ -6,23 +6,23 @@ import { InputBuffers } from './input-buffers.ts';
 
 test('a buffer has room for what there is, and for what a header says only up to a megabyte', () => {
   const inputs = new InputBuffers();
-  assert.equal(inputs.take(10, 100).length, 4096);
-  assert.equal(inputs.take(65_536, 100_030).length, 131_072);
-  assert.equal(inputs.take(65_536, 500_000_000).length, 1024 * 1024);
-  assert.ok(inputs.take(3_000_000, 0).length >= 3_000_000);
+  assert.equal(inputs.acquire(10, 100).length, 4096);
+  assert.equal(inputs.acquire(65_536, 100_030).length, 131_072);
+  assert.equal(inputs.acquire(65_536, 500_000_000).length, 1024 * 1024);
+  assert.ok(inputs.acquire(3_000_000, 0).length >= 3_000_000);
 });
 
 test('a buffer is used again, until none has been needed for a while; not all are kept', () => {
   const inputs = new InputBuffers();
-  const first = inputs.take(100_000, 0);
+  const first = inputs.acquire(100_000, 0);
   inputs.give(first);
-  assert.equal(inputs.take(70_000, 0), first);
-  assert.notEqual(inputs.take(70_000, 0), first, 'one buffer for two');
+  assert.equal(inputs.acquire(70_000, 0), first);
+  assert.notEqual(inputs.acquire(70_000, 0), first, 'one buffer for two');
   inputs.give(first);
   inputs.trim();
   inputs.trim();
-  assert.notEqual(inputs.take(100_000, 0), first);
-  const large = inputs.take(INPUT_KEPT_BYTES + 1, 0);
+  assert.notEqual(inputs.acquire(100_000, 0), first);
+  const large = inputs.acquire(INPUT_KEPT_BYTES + 1, 0);
   inputs.give(large);
-  assert.notEqual(inputs.take(INPUT_KEPT_BYTES + 1, 0), large);
+  assert.notEqual(inputs.acquire(INPUT_KEPT_BYTES + 1, 0), large);
 });

@@ -18,7 +18,7 @@ export class InputBuffers {
   private isUsed = false;
 
   /** @param wanted bytes that the command needs, as far as its sender can be trusted */
-  take(atLeast: number, wanted: number): Buffer {
+  acquire(atLeast: number, wanted: number): Buffer {
     const n = Math.max(MIN_BYTES, atLeast, Math.min(wanted, MAX_TRUSTED_BYTES));
     const power = Math.ceil(Math.log2(n));
     this.isUsed = true;

@@ -16,7 +16,7 @@ const MOST_BYTES = 8192;
 /** Fewer keys than this stay in the cache anyway. */
 const MANY_KEYS = 10_000;
 
-export class Warming {
+export class Prefetch {
   private readonly packed: PackedKeys;
   private readonly parser = new RequestParser();
   private readonly argv = new Argv();

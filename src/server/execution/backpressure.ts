@@ -32,7 +32,7 @@ export function weightOf(bytes: number): number {
   return Math.floor(bytes / COMMAND_BYTES);
 }
 
-export class Intake {
+export class Backpressure {
   /** Commands that this node has taken from its clients. */
   taken = 0;
   /** The replies to this many of them have gone out, or wait for another node's answer. */

@@ -11,7 +11,7 @@ function passes({ fullName }: Command): boolean {
   return fullName === 'client' || (fullName.startsWith('client|') && fullName !== 'client|pause');
 }
 
-export class Gate {
+export class ClientPause {
   /** Wall-clock ms; 0 while nothing is paused. */
   untilMs = 0;
   readonly waiting = new Set<Client>();

@@ -16,7 +16,7 @@ import type { Output } from './output.ts';
 /** A command with more arguments than this may take long, whatever it does. */
 const MANY_ARGUMENTS = 16;
 
-export class Observation {
+export class CommandStats {
   private readonly context: CommandContext;
   private readonly output: Output;
   /** The lines that the present command gives to monitors. */

@@ -4,7 +4,7 @@ import { CommandTable } from '../../commands/core/table.ts';
 import { COMMANDS } from '../../commands/index.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
-import { Missing } from './key-loader.ts';
+import { KeyLoader } from './key-loader.ts';
 import type { Runner } from './runner.ts';
 
 const table = new CommandTable(COMMANDS);
@@ -23,14 +23,14 @@ function readFor(...behind: string[]): string[] {
       alsoMissing: [],
       isResident: (_: unknown, key: string) => key === 'here',
     },
-    store: { residency: { load } },
+    store: { keyCache: { load } },
     dbOf: () => null,
   };
-  const missing = new Missing(runner as unknown as Runner);
-  void missing.fetch(table.command('get')!, Argv.from(['GET', 'k']));
+  const keyLoader = new KeyLoader(runner as unknown as Runner);
+  void keyLoader.fetch(table.command('get')!, Argv.from(['GET', 'k']));
   assert.deepEqual(loads.shift(), ['k', 'k']);
   const input = Buffer.from(behind.map((line) => `${line}\r\n`).join(''));
-  missing.fetchBehind(input, 0, input.length);
+  keyLoader.fetchBehind(input, 0, input.length);
   return loads.flat();
 }
 
@@ -64,7 +64,7 @@ test('an MGET of more than fits is refused when that is known, and not when all 
       packed: { valueBytes: () => MB },
     },
     store: {
-      residency: {
+      keyCache: {
         limit: 1000 * MB,
         load: async (places: KeyPlace[]) => {
           loaded += places.length;
@@ -76,7 +76,7 @@ test('an MGET of more than fits is refused when that is known, and not when all 
   };
   const names = Array.from({ length: 5000 }, (_, i) => `k${i}`);
   const fetch = (name: string) =>
-    new Missing(runner as unknown as Runner).fetch(table.command(name)!, Argv.from([name, ...names]));
+    new KeyLoader(runner as unknown as Runner).fetch(table.command(name)!, Argv.from([name, ...names]));
   await assert.rejects(fetch('mget'), { message: /^ERR the keys of this command hold more than the 256 MB/ });
   assert.ok(loaded < 400, `${loaded} were read`);
   await fetch('del');

@@ -28,7 +28,7 @@ function tooMuch(bytes: number): ReplyError {
   );
 }
 
-export class Missing {
+export class KeyLoader {
   private readonly runner: Runner;
   private readonly parser = new RequestParser();
   private readonly argv = new Argv(64);
@@ -58,7 +58,7 @@ export class Missing {
     // work that is done ahead needs the keys in memory as well
     const worksAhead = keys.missing!.ahead !== undefined;
     this.add(command, argv, places, worksAhead);
-    if (places.length <= FETCH_KEYS || worksAhead) return store.residency.load(places);
+    if (places.length <= FETCH_KEYS || worksAhead) return store.keyCache.load(places);
     // keys that are in memory by now count as well
     const all: KeyPlace[] = [keys.missing!, ...keys.alsoMissing];
     this.add(command, argv, all, true);
@@ -68,20 +68,20 @@ export class Missing {
   /** Many keys may take more memory than there is, which is only known when they are loaded: then the command fails. */
   private async fetchMany(command: Command, places: readonly KeyPlace[]): Promise<void> {
     const { output, store } = this.runner;
-    const most = mostBytes(command, output.w.limit, store.residency.limit);
+    const most = mostBytes(command, output.w.limit, store.keyCache.limit);
     let bytes = 0;
     let step = FETCH_KEYS;
     for (let at = 0; at < places.length; ) {
       const some = places.slice(at, at + step);
       at += step;
-      await store.residency.load(some);
+      await store.keyCache.load(some);
       for (const place of some) bytes += this.sizeOf(place);
       if (bytes > most) throw tooMuch(most);
       // small keys are read in larger steps
       if (bytes < most / 16) step *= 2;
     }
     // the first ones may have left memory again, and the command needs all of them at once
-    await store.residency.load([...places]);
+    await store.keyCache.load([...places]);
   }
 
   private sizeOf({ db, key, slot }: KeyPlace): number {
@@ -126,6 +126,6 @@ export class Missing {
       this.add(command, argv, places);
     }
     // the command that needs them will report the error
-    if (places.length > 0) runner.store.residency.load(places).catch(() => {});
+    if (places.length > 0) runner.store.keyCache.load(places).catch(() => {});
   }
 }

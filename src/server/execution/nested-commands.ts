@@ -7,7 +7,7 @@ import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../session/server-context.ts';
 import { MISS } from '../../store/memory/keyspace.ts';
-import type { Observation } from './command-stats.ts';
+import type { CommandStats } from './command-stats.ts';
 import type { ErrorReplies } from './error-replies.ts';
 import type { Runner } from './runner.ts';
 import type { Reply } from './suspension.ts';
@@ -24,16 +24,16 @@ export interface Whole extends CommandContext, Runner {
   deferred: Promise<Reply> | null;
 }
 
-export class Parts {
+export class NestedCommands {
   private readonly whole: Whole;
   private readonly errors: ErrorReplies;
-  private readonly observation: Observation;
+  private readonly commandStats: CommandStats;
   private readonly trackedReads: TrackedReads;
 
-  constructor(whole: Whole, errors: ErrorReplies, observation: Observation, trackedReads: TrackedReads) {
+  constructor(whole: Whole, errors: ErrorReplies, commandStats: CommandStats, trackedReads: TrackedReads) {
     this.whole = whole;
     this.errors = errors;
-    this.observation = observation;
+    this.commandStats = commandStats;
     this.trackedReads = trackedReads;
   }
 
@@ -66,20 +66,20 @@ export class Parts {
     c.argv = part;
     c.db = c.keys.names[db];
     const before = out.pos;
-    const isTimed = this.observation.isTimed(client, command, part);
+    const isTimed = this.commandStats.isTimed(client, command, part);
     const started = isTimed ? c.clock.monotonic() : 0;
     const isSeen = c.server.monitors.size > 0 && client.id !== 0;
     // before the commands that it calls
-    if (isSeen) this.observation.showScript(client, command, part);
+    if (isSeen) this.commandStats.showScript(client, command, part);
     try {
       command.handler(c);
     } catch (error) {
       if (error === MISS || error instanceof RunAgain) throw error;
       this.errors.threw(client, command, out, before, error);
     }
-    if (isSeen) this.observation.show(client, command, part, from);
+    if (isSeen) this.commandStats.show(client, command, part, from);
     if (c.deferred !== null) return;
-    if (isTimed) this.observation.took(client, command, part, started);
+    if (isTimed) this.commandStats.took(client, command, part, started);
     else if (client.id !== 0) command.stat.calls++;
   }
 
@@ -107,7 +107,7 @@ export class Parts {
         late.push(
           c.deferred
             .catch((error) => (w: ReplyWriter) => w.error(error instanceof ReplyError ? error.message : `ERR ${error}`))
-            .finally(() => this.observation.took(client, command, own, started)),
+            .finally(() => this.commandStats.took(client, command, own, started)),
         );
         c.deferred = null;
         out.pos = replyStart;

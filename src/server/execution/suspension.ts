@@ -9,10 +9,10 @@ import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Client } from '../../session/client.ts';
 import type { Sla } from '../../session/sla.ts';
-import type { Observation } from './command-stats.ts';
+import type { CommandStats } from './command-stats.ts';
 import type { ErrorReplies } from './error-replies.ts';
-import { VirtualClient } from './internal-client.ts';
-import type { Missing } from './key-loader.ts';
+import { InternalClient } from './internal-client.ts';
+import type { KeyLoader } from './key-loader.ts';
 import type { Runner } from './runner.ts';
 
 /** What writes a reply, when its time has come. */
@@ -22,20 +22,20 @@ interface Executor extends Runner, CommandContext {
   execute(client: Client, argv: Argv): void;
 }
 
-export class Waiting {
+export class Suspension {
   /** Called for a client that no longer waits. */
   onFree: (client: Client) => void = () => {};
   private readonly executor: Executor;
-  private readonly missing: Missing;
+  private readonly keyLoader: KeyLoader;
   private readonly errors: ErrorReplies;
-  private readonly observation: Observation;
+  private readonly commandStats: CommandStats;
   private readonly sla: Sla;
 
-  constructor(executor: Executor, missing: Missing, errors: ErrorReplies, observation: Observation) {
+  constructor(executor: Executor, keyLoader: KeyLoader, errors: ErrorReplies, commandStats: CommandStats) {
     this.executor = executor;
-    this.missing = missing;
+    this.keyLoader = keyLoader;
     this.errors = errors;
-    this.observation = observation;
+    this.commandStats = commandStats;
     this.sla = executor.server.sla;
   }
 
@@ -82,8 +82,8 @@ export class Waiting {
 
   /** The present command has to begin again. */
   runAgain(client: Client, argv: Argv, after: Promise<unknown> | null): void {
-    this.takeBack();
-    this.observation.forget();
+    this.undoWrites();
+    this.commandStats.forget();
     this.suspend(client, argv);
     client.beginsAnew = true;
     const retry = () => this.retry(client);
@@ -92,11 +92,11 @@ export class Waiting {
 
   /** The command needs keys from disk: loads all that it names, and runs it again. */
   fetchAndRetry(client: Client, command: Command, argv: Argv): void {
-    this.takeBack();
+    this.undoWrites();
     // it has begun in time, however long it takes: if it were sent again, that would take as long
-    if (this.executor.keys.missing!.ahead !== undefined && client instanceof VirtualClient) client.deadline = 0;
+    if (this.executor.keys.missing!.ahead !== undefined && client instanceof InternalClient) client.deadline = 0;
     this.suspend(client, argv);
-    this.missing.fetch(command, argv).then(
+    this.keyLoader.fetch(command, argv).then(
       () => this.retry(client),
       (error) => {
         if (error instanceof ReplyError) {
@@ -110,7 +110,7 @@ export class Waiting {
   }
 
   /** Undoes what the present command has written. Keys that were removed because of their deadlines stay removed. */
-  private takeBack(): void {
+  private undoWrites(): void {
     const { keys } = this.executor;
     keys.undo.takeBack();
     keys.onOwn?.();
@@ -122,12 +122,12 @@ export class Waiting {
    *   as its time
    */
   reply(later: Promise<Reply>, client: Client, command: Command, argv: Argv, started: number | null): void {
-    const { errors, executor, observation } = this;
+    const { errors, executor, commandStats } = this;
     const own = argv.copy();
     client.waiting = true;
     client.waitingArgv = null;
     const settle = (reply: Reply) => {
-      observation.took(client, command, own, started ?? executor.clock.monotonic());
+      commandStats.took(client, command, own, started ?? executor.clock.monotonic());
       client.waiting = false;
       if (client.closed) return;
       executor.beginTick();
@@ -140,7 +140,7 @@ export class Waiting {
         errors.threw(client, command, out, before, error);
       }
       // the node that has run it has counted the rest
-      if (started === null) observation.countError(command.stat, out.buf, before, out.pos);
+      if (started === null) commandStats.countError(command.stat, out.buf, before, out.pos);
       client.commandOver();
       this.goOn(client);
     };

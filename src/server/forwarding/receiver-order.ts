@@ -15,7 +15,7 @@ const MANY_REFUSED = 1024;
 /** Names a connection: the process that its client is connected to (`tag`), and its number there. */
 const nameOf = (tag: number, connection: number) => `${tag}:${connection}`;
 
-export class Turns {
+export class ReceiverOrder {
   /** Commands that have arrived behind a waiting one, by connection. */
   private readonly waiting = new Map<string, (() => void)[]>();
   /** The last turn in which something was refused, and when. */

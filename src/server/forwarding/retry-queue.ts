@@ -13,7 +13,7 @@ interface Command {
   readonly connection: Client | null;
 }
 
-export class Returned<C extends Command> {
+export class RetryQueue<C extends Command> {
   private readonly cluster: Cluster;
   /** Sends a command again. */
   private readonly release: (command: C) => void;

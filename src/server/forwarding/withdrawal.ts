@@ -104,9 +104,9 @@ export class Withdrawal {
 
   /** Null if there is no answer in time. */
   private call(member: Peer, fill: (w: ByteWriter) => void): Promise<ByteReader | null> {
-    const { detours, peers, ring } = this.cluster;
+    const { deadLinks, peers, ring } = this.cluster;
     // a machine that refuses connections is not cut off
-    const isCutOff = (peer: Peer) => peer.isSilent && !peer.isGone && detours.via(peer.id) === undefined;
+    const isCutOff = (peer: Peer) => peer.isSilent && !peer.isGone && deadLinks.via(peer.id) === undefined;
     const isCut = () =>
       isCutOff(member) && ring.members.some((id) => id !== member.id && id !== peers.self && isCutOff(peers.get(id)));
     return new Promise((resolve) => {
@@ -126,7 +126,7 @@ export class Withdrawal {
         if (isOver) return;
         if (ms >= WITHDRAW_MS || (ms > 0 && isCut())) return end(null);
         ask(member);
-        ask(detours.via(member.id));
+        ask(deadLinks.via(member.id));
         this.runner.timers.after(LOOK_MS, () => look(ms + LOOK_MS));
       };
       look(0);
@@ -135,12 +135,12 @@ export class Withdrawal {
 
   /** Takes no more of these commands' writes from that node. Resolves with the replies of those that it has taken. */
   private async shut(by: string, tag: number, ids: readonly number[]): Promise<[number, Buffer][]> {
-    const { requests } = this.cluster;
+    const { replyCache } = this.cluster;
     const { journal } = this.runner.store;
-    requests.shut(by, tag, ids.at(-1) ?? 0);
+    replyCache.shut(by, tag, ids.at(-1) ?? 0);
     const found: [number, Buffer][] = [];
     for (const id of ids) {
-      const done = requests.get(tag, id);
+      const done = replyCache.get(tag, id);
       if (done !== undefined) found.push([id, done.reply]);
     }
     if (found.length > 0 && journal.policy === 'always' && journal.failure === null) await journal.flush();

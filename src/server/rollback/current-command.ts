@@ -9,7 +9,7 @@ import type { Group } from '../../cluster/replication/ticket.ts';
 /** Messages and notifications that are sent when a command's writes stand, in their order. */
 export type Effects = readonly (() => void)[];
 
-export class Call {
+export class CurrentCommand {
   /** The partition of its only key; negative if it has several. */
   partition = -1;
   slot = 0;

@@ -6,13 +6,13 @@
 
 import { nameOf } from '../../cluster/leases/lock-table.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
-import { VirtualClient } from '../execution/internal-client.ts';
+import { InternalClient } from '../execution/internal-client.ts';
 import type { Operation } from './operations.ts';
-import type { Taken } from './undo-commands.ts';
+import type { Retracted } from './undo-commands.ts';
 
 /** The same for all commands of a client's connection, wherever they run; null for a command of none. */
 function connectionOf({ client, tag }: Operation): unknown {
-  const isForwarded = client instanceof VirtualClient && client.connectionId > 0;
+  const isForwarded = client instanceof InternalClient && client.connectionId > 0;
   return isForwarded ? `${tag}:${client.connectionId}` : client.written;
 }
 
@@ -21,11 +21,11 @@ export class Dependents {
   /** Names of keys, by connection. */
   private readonly used = new Map<unknown, Set<string>>();
 
-  constructor(runs: readonly Taken[]) {
+  constructor(runs: readonly Retracted[]) {
     for (const run of runs) this.add(run);
   }
 
-  add({ op, places }: Taken): void {
+  add({ op, places }: Retracted): void {
     for (let c = op.changes; c !== null; c = c.next) this.changed.add(`${c.o.db}:${c.o.key}`);
     const connection = connectionOf(op);
     if (connection === null) return;

@@ -14,8 +14,8 @@ import type { Client } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import type { Store } from '../../store/store.ts';
-import { VirtualClient } from '../execution/internal-client.ts';
-import type { Call, Effects } from './current-command.ts';
+import { InternalClient } from '../execution/internal-client.ts';
+import type { CurrentCommand, Effects } from './current-command.ts';
 
 const SPARE_OPERATIONS = 65_536;
 const SPARE_TABLES = 4096;
@@ -48,7 +48,7 @@ export interface Operation {
   /** How much news of other nodes the keyspace had seen when it ran (`Incoming.news`). */
   seen: number;
   wrote: boolean;
-  /** As `Call.needsCopy`. */
+  /** As `CurrentCommand.needsCopy`. */
   needsCopy: boolean;
   /** It only reads, and another node coordinates. */
   foreign: boolean;
@@ -89,11 +89,11 @@ export function argumentsOf(ticket: Ticket, op: Operation): Argv {
 export class Operations {
   private readonly store: Store;
   private readonly commands: CommandTable;
-  private readonly call: Call;
+  private readonly call: CurrentCommand;
   private readonly spareOps: Operation[] = [];
   private readonly spareTables: Table[] = [];
 
-  constructor(store: Store, commands: CommandTable, call: Call) {
+  constructor(store: Store, commands: CommandTable, call: CurrentCommand) {
     this.store = store;
     this.commands = commands;
     this.call = call;
@@ -124,7 +124,7 @@ export class Operations {
       ticket.table = table;
     }
     const op = this.spareOps.pop() ?? blankOperation();
-    const virtual = client instanceof VirtualClient;
+    const virtual = client instanceof InternalClient;
     op.n = n;
     op.client = client;
     op.start = start;
@@ -148,13 +148,13 @@ export class Operations {
       call.effects = null;
     }
     op.partition = call.partition;
-    op.seen = store.keys.incoming.news;
+    op.seen = store.keys.remoteEvents.news;
     op.wrote = wrote;
     op.needsCopy = wrote && call.needsCopy && group.quotas[0].need > 0;
     if (op.needsCopy) ticket.mayDrop = true;
     op.foreign = call.foreign;
     op.replaced = false;
-    op.reruns = client instanceof VirtualClient ? client.reruns : 0;
+    op.reruns = client instanceof InternalClient ? client.reruns : 0;
     table.ops[n] = op;
   }
 

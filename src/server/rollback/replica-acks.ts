@@ -20,7 +20,7 @@ import { Context } from '../../causality/context.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { nameOf } from '../../cluster/leases/lock-table.ts';
-import type { Lacking } from '../../cluster/replication/delta.ts';
+import type { Delta } from '../../cluster/replication/delta.ts';
 import type { Group, Refusal, Ticket } from '../../cluster/replication/ticket.ts';
 import { isTaken, verdict } from '../../cluster/replication/write-quorum.ts';
 import type { Log } from '../../ports/log.ts';
@@ -29,15 +29,15 @@ import type { Hole } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
 import type { Store } from '../../store/store.ts';
 import type { Told } from '../../store/write/replica-check.ts';
-import { type Sink, VirtualClient, type VirtualClients } from '../execution/internal-client.ts';
+import { InternalClient, type InternalClients, type Sink } from '../execution/internal-client.ts';
 import type { Output } from '../execution/output.ts';
 import type { Runner } from '../execution/runner.ts';
 import { DROPPED, MAY_BE_DONE, OVERTAKEN } from '../forwarding/forward-frame.ts';
-import type { Turns } from '../forwarding/receiver-order.ts';
+import type { ReceiverOrder } from '../forwarding/receiver-order.ts';
 import { Dependents } from './dependents.ts';
 import { argumentsOf, groupsOf, type Operation, type Operations, operationsOf } from './operations.ts';
 import { Reruns } from './reruns.ts';
-import type { Taken, Undoing } from './undo-commands.ts';
+import type { CommandUndo, Retracted } from './undo-commands.ts';
 
 /** After this many rounds of news and running again the client is told to try again itself. */
 const MAX_RERUNS = 8;
@@ -56,7 +56,7 @@ const NO_REPLICAS = Buffer.from(
 
 /** Operations that are undone together, when the replicas have answered. */
 interface Settling {
-  readonly runs: Taken[];
+  readonly runs: Retracted[];
   /** Their keys by name, each with a replica that has refused a write to it, if any. */
   readonly keys: Map<string, { place: KeyPlace; peer: Peer | null }>;
   /** Resolves when they are undone; and when that is on disk too. */
@@ -64,42 +64,48 @@ interface Settling {
   done: Promise<void>;
 }
 
-type Ordered = Pick<Taken, 'ticket' | 'op'>;
+type Ordered = Pick<Retracted, 'ticket' | 'op'>;
 const byOrder = (a: Ordered, b: Ordered) => a.ticket.n - b.ticket.n || a.op.n - b.op.n;
 
-export class Verdicts {
+export class ReplicaAcks {
   /** Commands that ran again; and that could not, because another node may have their writes. */
   readonly stats = { reruns: 0, inDoubt: 0 };
-  private readonly turns: Turns;
+  private readonly receiverOrder: ReceiverOrder;
   private readonly cluster: Cluster;
   private readonly store: Store;
   private readonly output: Output;
   private readonly log: Log;
   private readonly operations: Operations;
-  private readonly undoing: Undoing;
-  private readonly virtuals: VirtualClients;
+  private readonly commandUndo: CommandUndo;
+  private readonly internalClients: InternalClients;
   /** By the names of their keys. */
   private readonly settling = new Map<string, Settling>();
-  readonly second = new Reruns();
+  readonly reruns = new Reruns();
 
-  constructor(runner: Runner, cluster: Cluster, operations: Operations, undoing: Undoing, turns: Turns) {
-    const { store, output, log, virtuals } = runner;
-    this.turns = turns;
+  constructor(
+    runner: Runner,
+    cluster: Cluster,
+    operations: Operations,
+    commandUndo: CommandUndo,
+    receiverOrder: ReceiverOrder,
+  ) {
+    const { store, output, log, internalClients } = runner;
+    this.receiverOrder = receiverOrder;
     store.journal.whenDecided = () => this.whenDecided();
     this.cluster = cluster;
     this.store = store;
     this.output = output;
     this.log = log;
     this.operations = operations;
-    this.undoing = undoing;
-    this.virtuals = virtuals;
+    this.commandUndo = commandUndo;
+    this.internalClients = internalClients;
   }
 
   /**
    * Publishes what its commands do for others, before the replies go out: a client that has its reply may publish the
    * next message.
    */
-  happens(ticket: Ticket): void {
+  publishEffects(ticket: Ticket): void {
     for (const op of operationsOf(ticket)) {
       if (op === undefined) continue;
       // what is taken back is published when it has run again
@@ -120,14 +126,14 @@ export class Verdicts {
     for (const op of operationsOf(ticket)) {
       if (op === undefined || op.replaced || !op.again || op.foreign) continue;
       const isAlone = isShort && op.needsCopy && !isTaken(ticket, op.n, groupsOf(op));
-      if (!(isAlone && !breaks.standsAlone) && !this.followsTakenBack(ticket, op)) continue;
-      const run = this.taken(ticket, op);
-      if (run !== null) this.settle(this.takeWith([run]));
+      if (!(isAlone && !breaks.standsAlone) && !this.followsRetracted(ticket, op)) continue;
+      const run = this.retract(ticket, op);
+      if (run !== null) this.settle(this.retractDependents([run]));
     }
   }
 
   /** One that came before all of them stands: replicas may have taken it, and others may have built on it. */
-  private followsTakenBack(ticket: Ticket, op: Operation): boolean {
+  private followsRetracted(ticket: Ticket, op: Operation): boolean {
     const places = this.placesOf(ticket, op);
     const runs = [...new Set(places.map((place) => this.settling.get(nameOf(place))))].flatMap((x) => x?.runs ?? []);
     return new Dependents(runs.filter((run) => byOrder(run, { ticket, op }) < 0)).includes(op, places);
@@ -139,11 +145,11 @@ export class Verdicts {
     const last = [...replicator.unanswered(), replicator.open].findLast((t) => t?.mayDrop);
     const drops = () => [...new Set(this.settling.values())].filter(({ runs }) => runs.some(({ op }) => op.needsCopy));
     if (last === undefined && drops().length === 0) return null;
-    const { undone } = this.undoing.stats;
+    const { undone } = this.commandUndo.stats;
     return undecided
       .reached(last?.n ?? 0)
       .then(() => Promise.allSettled(drops().map((x) => x.undone)))
-      .then(() => this.undoing.stats.undone !== undone);
+      .then(() => this.commandUndo.stats.undone !== undone);
   }
 
   /** The keys that an operation names, and those that it has written. */
@@ -169,7 +175,14 @@ export class Verdicts {
    * @param ticket null if its replies have gone out
    * @param theirs the replica's state, or for a large key its context
    */
-  unclean(peer: Peer, ticket: Ticket | null, opNumber: number, dbIndex: number, key: string, theirs: Told): void {
+  onReplicaDiffers(
+    peer: Peer,
+    ticket: Ticket | null,
+    opNumber: number,
+    dbIndex: number,
+    key: string,
+    theirs: Told,
+  ): void {
     const { cluster } = this;
     const db = this.store.keys.databases[dbIndex];
     if (db === undefined) return;
@@ -186,19 +199,19 @@ export class Verdicts {
     if (cluster.replicator.open !== null) this.output.flush();
     if (op !== undefined && !op.wrote && cluster.undecided.isOpen(place.slot)) {
       // a replica that was asked late (`Replicator.hedge`) has what was written here since: that is not news
-      if (!this.store.keys.incoming.hadNews(place.slot, op.seen) && this.covers(place, theirs)) return;
+      if (!this.store.keys.remoteEvents.hadNews(place.slot, op.seen) && this.covers(place, theirs)) return;
       // what is here may have to be undone: nothing may be mixed with it before that is known
       if (!breaks.repliesDespiteNews) this.doubt(ticket!, op, place);
       return;
     }
     const isBehind = theirs instanceof Context || cluster.reads.merge(place, theirs).behind;
-    if (isBehind) cluster.states.send(peer, place);
+    if (isBehind) cluster.stateTransfer.send(peer, place);
     if (op === undefined || op.replaced || breaks.repliesDespiteNews) return;
     // the replica has taken it all the same, and others may have built on it since: one with news refuses
     if (op.wrote) return;
     // the news may have arrived in another way since the command ran
-    if (!this.store.keys.incoming.hadNews(place.slot, op.seen)) return;
-    this.rerun(this.takeWith([], place), false);
+    if (!this.store.keys.remoteEvents.hadNews(place.slot, op.seen)) return;
+    this.rerun(this.retractDependents([], place), false);
   }
 
   /** Has this node seen everything of a key that another node had? */
@@ -213,7 +226,7 @@ export class Verdicts {
    */
   undecided(peer: Peer, ticket: Ticket | null, opNumber: number, dbIndex: number, key: string): void {
     const op = ticket === null ? undefined : operationsOf(ticket)[opNumber];
-    if (op === undefined || op.wrote) this.cluster.states.send(peer, this.cluster.place(dbIndex, key));
+    if (op === undefined || op.wrote) this.cluster.stateTransfer.send(peer, this.cluster.place(dbIndex, key));
     else if (!breaks.repliesDespiteNews) this.doubt(ticket!, op, this.cluster.place(dbIndex, key));
   }
 
@@ -242,17 +255,19 @@ export class Verdicts {
         let c = op.changes;
         while (c !== null && (c.o.key !== key || c.o.db !== db.index)) c = c.next;
         if (c === null) continue;
-        return verdict(t, op.n, groupsOf(op)) === true && !this.store.keys.incoming.hadNews(slot, read.seen, op.seen);
+        return (
+          verdict(t, op.n, groupsOf(op)) === true && !this.store.keys.remoteEvents.hadNews(slot, read.seen, op.seen)
+        );
       }
     return false;
   }
 
   /** A read was based on less than there is. Its second run must not see what was written after it. */
   private readAgain(ticket: Ticket, op: Operation): void {
-    const run = this.taken(ticket, op);
+    const run = this.retract(ticket, op);
     if (run === null) return;
-    if (op.foreign) this.again(run.op, run.hole, run.argv, true);
-    else this.rerun(this.takeWith([run]), true);
+    if (op.foreign) this.runAgain(run.op, run.hole, run.argv, true);
+    else this.rerun(this.retractDependents([run]), true);
   }
 
   /** An operation's groups; null if nobody waits for its reply. */
@@ -265,8 +280,8 @@ export class Verdicts {
   /** Too many have refused a firm write: it is undone, and runs again when it is known what they had seen. */
   refused(ticket: Ticket, { op: opNumber, peer, db, key }: Refusal): void {
     const op = operationsOf(ticket)[opNumber];
-    const run = this.taken(ticket, op);
-    if (run !== null) this.settle(this.takeWith([run]));
+    const run = this.retract(ticket, op);
+    if (run !== null) this.settle(this.retractDependents([run]));
     const refused = this.settling.get(`${db}:${key}`)?.keys.get(`${db}:${key}`);
     if (refused !== undefined) refused.peer ??= peer;
   }
@@ -276,13 +291,13 @@ export class Verdicts {
    * @param first their replies were taken back already
    * @param news a key of which something has turned up: what has read it before is taken back as well
    */
-  private takeWith(first: readonly Taken[], news: KeyPlace | null = null): Taken[] {
+  private retractDependents(first: readonly Retracted[], news: KeyPlace | null = null): Retracted[] {
     const { keys } = this.store;
-    const stale: Taken[] = [];
+    const stale: Retracted[] = [];
     const waiting = first.toSorted(byOrder).reverse();
     const dependents = new Dependents([]);
     const partitions = new Set(news === null ? [] : [keys.partitionOf(news.slot)]);
-    const add = (run: Taken) => {
+    const add = (run: Retracted) => {
       stale.push(run);
       dependents.add(run);
       for (const { slot } of run.places) partitions.add(keys.partitionOf(slot));
@@ -292,25 +307,25 @@ export class Verdicts {
         if (op === undefined || !op.again || op.replaced) continue;
         while (waiting.length > 0 && byOrder(waiting.at(-1)!, { ticket, op }) < 0) add(waiting.pop()!);
         if (op.partition >= 0 && !partitions.has(op.partition)) continue;
-        const isOld = news !== null && !op.wrote && keys.incoming.hadNews(news.slot, op.seen);
+        const isOld = news !== null && !op.wrote && keys.remoteEvents.hadNews(news.slot, op.seen);
         if (stale.length === 0 && !isOld) continue;
         const places = this.placesOf(ticket, op);
         const hasMissed = isOld && places.some((place) => nameOf(place) === nameOf(news));
-        const run = hasMissed || dependents.includes(op, places) ? this.taken(ticket, op) : null;
+        const run = hasMissed || dependents.includes(op, places) ? this.retract(ticket, op) : null;
         if (run !== null) add(run);
       }
     return stale.concat(waiting.reverse());
   }
 
   /** Runs operations again in their order, since later commands have seen earlier ones. Writes are undone first. */
-  private rerun(runs: readonly Taken[], mustRead: boolean): void {
+  private rerun(runs: readonly Retracted[], mustRead: boolean): void {
     if (runs.some(({ op, places }) => op.wrote || places.some((place) => this.settling.has(nameOf(place)))))
       this.settle(runs);
-    else for (const { op, hole, argv } of runs) this.again(op, hole, argv, mustRead);
+    else for (const { op, hole, argv } of runs) this.runAgain(op, hole, argv, mustRead);
   }
 
   /** Holds the operations' keys until they are undone. Others on these keys may follow: they belong together. */
-  private settle(runs: readonly Taken[]): void {
+  private settle(runs: readonly Retracted[]): void {
     const places = runs.flatMap((run) => run.places);
     const known = places.map((place) => this.settling.get(nameOf(place))).find((x) => x !== undefined);
     const all = known ?? this.beginSettling();
@@ -355,38 +370,38 @@ export class Verdicts {
     const asked = [...all.keys.values()];
     const lacked = await Promise.all(asked.map(({ peer, place }) => peer && this.lackedHere(peer, place)));
     const places = () => [...all.keys.values()].map(({ place }) => place);
-    while (places().some(({ db, key, slot }) => !keys.isResident(db, key, slot))) await store.residency.load(places());
+    while (places().some(({ db, key, slot }) => !keys.isResident(db, key, slot))) await store.keyCache.load(places());
     if (cluster.replicator.open !== null) this.output.flush();
     for (const [i, { peer, place }] of asked.entries()) {
       const theirs = lacked[i];
-      if (theirs !== null && cluster.reads.merge(place, theirs).behind) cluster.states.send(peer!, place);
+      if (theirs !== null && cluster.reads.merge(place, theirs).behind) cluster.stateTransfer.send(peer!, place);
     }
     this.release(all);
-    const runs = this.takeWith(all.runs);
-    const { hasErased, dropped } = this.undoing.undoAll(runs);
+    const runs = this.retractDependents(all.runs);
+    const { hasErased, dropped } = this.commandUndo.undoAll(runs);
     // first, so that earlier commands of their connections do not run again behind them
     for (const run of dropped) this.inDoubt(run);
-    const isOvertaken = (run: Taken) =>
+    const isOvertaken = (run: Retracted) =>
       run.op.tag === 0 && [...dropped].some((x) => x.op.client === run.op.client && byOrder(run, x) < 0);
     for (const run of runs) {
       if (dropped.has(run)) continue;
       if (isOvertaken(run)) this.output.fill(run.hole, OVERTAKEN);
-      else this.again(run.op, run.hole, run.argv, true);
+      else this.runAgain(run.op, run.hole, run.argv, true);
     }
     return hasErased;
   }
 
   /** A run was dropped here, and another node may have it: only the command's origin can find that out. */
-  private inDoubt({ op: { tag, client }, hole }: Taken): void {
+  private inDoubt({ op: { tag, client }, hole }: Retracted): void {
     this.log.debug({ tag }, 'a write is dropped, and another node may have it');
     if (tag === 0) this.stats.inDoubt++;
-    else if (client instanceof VirtualClient && client.connectionId > 0)
-      this.turns.refuse(tag, client.connectionId, client.turn, this.output.sla?.at ?? 0);
+    else if (client instanceof InternalClient && client.connectionId > 0)
+      this.receiverOrder.refuse(tag, client.connectionId, client.turn, this.output.sla?.at ?? 0);
     this.output.fill(hole, tag === 0 ? MAY_BE_DONE : DROPPED);
   }
 
   /** What a replica that has refused a write had seen: what that has removed must not come back. */
-  private async lackedHere(peer: Peer, place: KeyPlace): Promise<Lacking | null> {
+  private async lackedHere(peer: Peer, place: KeyPlace): Promise<Delta | null> {
     const { reads, options } = this.cluster;
     try {
       return await reads.lackedHere(peer, place, { settling: true });
@@ -398,8 +413,8 @@ export class Verdicts {
   }
 
   /** Takes an operation's reply back; null if it has gone out, or if the operation does not run again. */
-  private taken(ticket: Ticket, op: Operation): Taken | null {
-    const hole = this.takeBack(ticket, op);
+  private retract(ticket: Ticket, op: Operation): Retracted | null {
+    const hole = this.retractReply(ticket, op);
     if (hole === null) return null;
     const places = this.placesOf(ticket, op);
     // the table's operations are reused; nobody else may undo this one
@@ -413,7 +428,7 @@ export class Verdicts {
   private patch(ticket: Ticket, op: Operation): Hole | null {
     const hole = this.output.patch(ticket, op.client, op.start, op.end);
     // the node that has forwarded it must hear that from here
-    if (hole !== null && op.client instanceof VirtualClient) {
+    if (hole !== null && op.client instanceof InternalClient) {
       op.client.frame = -1;
       op.client.early = false;
     }
@@ -421,20 +436,20 @@ export class Verdicts {
   }
 
   /** The reply must not go out: it was based on less than there is. */
-  private takeBack(ticket: Ticket, op: Operation): Hole | null {
+  private retractReply(ticket: Ticket, op: Operation): Hole | null {
     if (!op.again || op.replaced) return null;
     op.replaced = true;
     return this.patch(ticket, op);
   }
 
   /** Runs a command again whose reply was taken back. */
-  private again(op: Operation, hole: Hole, argv: Argv, mustRead: boolean): void {
+  private runAgain(op: Operation, hole: Hole, argv: Argv, mustRead: boolean): void {
     this.stats.reruns++;
     if (op.reruns >= MAX_RERUNS) {
       this.output.fill(hole, TRY_AGAIN);
       return;
     }
-    const client = this.virtuals.take(op.db, op.resp, !op.foreign);
+    const client = this.internalClients.acquire(op.db, op.resp, !op.foreign);
     const fill: Sink = (buf, start, end) => this.output.fill(hole, Buffer.from(buf.subarray(start, end)));
     client.sink = fill;
     client.noReplica = op.foreign;
@@ -442,18 +457,18 @@ export class Verdicts {
     client.tag = op.tag;
     client.number = op.number;
     client.written = op.client.written;
-    if (op.client instanceof VirtualClient) client.follow(op.client);
+    if (op.client instanceof InternalClient) client.follow(op.client);
     client.reruns = op.reruns + 1;
     // it has its turn already, or the coordinator must run it
-    if (op.reruns > 0 || op.foreign) this.virtuals.run(client, argv);
+    if (op.reruns > 0 || op.foreign) this.internalClients.run(client, argv);
     else {
       const slots = this.operations.placesOf(op, argv).map((place) => place.slot);
-      this.second.add(slots, (over) => {
+      this.reruns.add(slots, (over) => {
         client.sink = (buf, start, end) => {
           fill(buf, start, end);
           over();
         };
-        this.virtuals.run(client, argv);
+        this.internalClients.run(client, argv);
       });
     }
   }

@@ -13,7 +13,7 @@ import type { Runner } from '../execution/runner.ts';
 import { groupsOf, type Operation } from './operations.ts';
 
 /** An operation whose reply was taken back. */
-export interface Taken {
+export interface Retracted {
   ticket: Ticket;
   op: Operation;
   argv: Argv;
@@ -21,7 +21,7 @@ export interface Taken {
   places: KeyPlace[];
 }
 
-export class Undoing {
+export class CommandUndo {
   /** Changes that were taken back; of these, dropped, and undone by an event. */
   readonly stats = { undone: 0, dropped: 0, byEvent: 0 };
   private readonly cluster: Cluster;
@@ -37,13 +37,13 @@ export class Undoing {
   }
 
   /** Takes back what the operations have written, the latest first. `dropped`: those that must not run again here. */
-  undoAll(runs: readonly Taken[]): { hasErased: boolean; dropped: Set<Taken> } {
+  undoAll(runs: readonly Retracted[]): { hasErased: boolean; dropped: Set<Retracted> } {
     const { keys } = this.store;
     const writes = runs.filter(({ op }) => op.wrote).reverse();
     // what later ones have removed of earlier ones must not come back in between
     for (const { op } of runs) keys.undoLog.doom(op.changes);
     const byKey = new Map<string, { changes: UndoRecord[]; mayBeTaken: boolean }>();
-    const mayBeTaken = new Set<Taken>();
+    const mayBeTaken = new Set<Retracted>();
     for (const run of writes)
       for (let c = run.op.changes; c !== null; c = c.next) {
         const { db, key } = c.o;
@@ -80,7 +80,7 @@ export class Undoing {
         if (!left.has(c)) continue;
         this.stats.byEvent++;
         keys.undo.change(c);
-        this.cluster.ownRecords.flush();
+        this.cluster.fanOut.flush();
       }
     }
     this.output.wake();
@@ -90,13 +90,13 @@ export class Undoing {
 }
 
 /** Only an event takes back a command of which the homes of one key have refused what those of another may have. */
-function mustBeDropped({ ticket, op }: Taken): boolean {
+function mustBeDropped({ ticket, op }: Retracted): boolean {
   if (op.groups !== null && ticket.refused?.has(op.n)) return false;
   return op.tag !== 0 || !isTaken(ticket, op.n, groupsOf(op));
 }
 
 /** Of a drop, the part that one key's homes have would come back alone. An event takes back increments exactly. */
-function isSpreadCount({ op }: Taken): boolean {
+function isSpreadCount({ op }: Retracted): boolean {
   for (let c = op.changes; c !== null; c = c.next) if (c.run === 0 && c.item === null) return false;
   return op.groups !== null;
 }

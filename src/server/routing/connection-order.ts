@@ -25,7 +25,7 @@ import type { Argv } from '../../resp/argv.ts';
 import { type Client, SEVERAL } from '../../session/client.ts';
 import type { Runner } from '../execution/runner.ts';
 
-export class Order {
+export class ConnectionOrder {
   /** Commands that had to wait. */
   waited = 0;
   private readonly runner: Runner;

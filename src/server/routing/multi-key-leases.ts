@@ -11,13 +11,13 @@ import { ReplyError } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import type { Fate, Transaction } from '../../cluster/leases/leases.ts';
+import type { Fate, LeaseRequest } from '../../cluster/leases/leases.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
 import type { Ticket } from '../../cluster/replication/ticket.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
-import { VirtualClient } from '../execution/internal-client.ts';
+import { InternalClient } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
 
 /** A command whose keys are taken away, or whose lenders fail, is tried again for this long, in ms, ... */
@@ -38,17 +38,17 @@ interface Attempt {
 /** It has run and is not answered yet. */
 interface Committed {
   ticket: Ticket;
-  transaction: Transaction;
+  transaction: LeaseRequest;
 }
 
-export class Borrowing {
+export class MultiKeyLeases {
   /** Commands that ran with borrowed keys; that waited for a lent key; that gave up. */
   readonly stats = { borrowers: 0, waitedForLend: 0 };
   private readonly runner: Runner;
   private readonly cluster: Cluster;
   /** The transaction and the attempt of the command that is running, and its client. */
   private client: Client | null = null;
-  private transaction: Transaction | null = null;
+  private transaction: LeaseRequest | null = null;
   private attempt: Attempt | null = null;
   private committed: Committed[] = [];
   /** The attempts of commands that begin again in this tick. */
@@ -124,19 +124,19 @@ export class Borrowing {
       failed: (error) =>
         runner.failWaiting(client, error instanceof ReplyError ? error : new ReplyError(`ERR ${String(error)}`)),
     };
-    if (client instanceof VirtualClient) client.askedAt = runner.clock.monotonic();
+    if (client instanceof InternalClient) client.askedAt = runner.clock.monotonic();
     runner.suspend(client, argv);
-    cluster.commonLead.borrows();
-    cluster.lends.borrow({ own, lent, age: attempt.age, toRead, read }, fate);
+    cluster.singleCoordinator.borrows();
+    cluster.leases.borrow({ own, lent, age: attempt.age, toRead, read }, fate);
     return true;
   }
 
   /** The command has its keys for itself: it runs now, or they go back. */
-  private run(client: Client, attempt: Attempt, t: Transaction): void {
-    const { lends } = this.cluster;
-    if (!lends.mayRun(t)) {
+  private run(client: Client, attempt: Attempt, t: LeaseRequest): void {
+    const { leases } = this.cluster;
+    if (!leases.mayRun(t)) {
       // this node was stalled
-      lends.giveBack(t);
+      leases.giveBack(t);
       this.again(client, attempt, t);
       return;
     }
@@ -150,10 +150,10 @@ export class Borrowing {
   }
 
   /** It needs a key from disk after all, was too late, has lost its client, or turned out to need more keys. */
-  private notRun(client: Client, attempt: Attempt, t: Transaction): void {
-    const { lends } = this.cluster;
+  private notRun(client: Client, attempt: Attempt, t: LeaseRequest): void {
+    const { leases } = this.cluster;
     if (!client.waiting || !client.beginsAnew) {
-      lends.giveBack(t);
+      leases.giveBack(t);
       return;
     }
     // it keeps its age, and its keys until it has asked for them again: otherwise they might be different each time
@@ -161,12 +161,12 @@ export class Borrowing {
     this.anew.set(client, attempt);
     this.runner.timers.endOfTick(() => {
       this.anew.delete(client);
-      lends.giveBack(t);
+      leases.giveBack(t);
     });
   }
 
   /** Another transaction got its keys first, or a lender has failed. */
-  private again(client: Client, attempt: Attempt, t: Transaction): void {
+  private again(client: Client, attempt: Attempt, t: LeaseRequest): void {
     attempt.age = t.age;
     attempt.tries++;
     if (attempt.tries > MAX_TRIES || this.runner.clock.monotonic() - attempt.began > PATIENCE_MS) {
@@ -188,7 +188,7 @@ export class Borrowing {
     const transaction = this.transaction!;
     this.transaction = null;
     this.stats.borrowers++;
-    if (ticket === null) this.cluster.lends.giveBack(transaction);
+    if (ticket === null) this.cluster.leases.giveBack(transaction);
     else this.committed.push({ ticket, transaction });
   }
 
@@ -197,7 +197,7 @@ export class Borrowing {
     if (this.committed.length === 0) return;
     const rest: Committed[] = [];
     for (const c of this.committed) {
-      if (c.ticket === ticket) this.cluster.lends.giveBack(c.transaction);
+      if (c.ticket === ticket) this.cluster.leases.giveBack(c.transaction);
       else rest.push(c);
     }
     this.committed = rest;

@@ -34,22 +34,22 @@ import { type Client, SEVERAL } from '../../session/client.ts';
 import { ANYWHERE } from '../../session/written-partitions.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
-import { Intake, weightOf } from '../execution/backpressure.ts';
-import { isPinned, isRerun, VirtualClient } from '../execution/internal-client.ts';
+import { Backpressure, weightOf } from '../execution/backpressure.ts';
+import { InternalClient, isPinned, isRerun } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
-import { Serving } from '../forwarding/receiver.ts';
-import { Turns } from '../forwarding/receiver-order.ts';
-import { Forwarding } from '../forwarding/sender.ts';
-import { Call } from '../rollback/current-command.ts';
+import { ForwardReceiver } from '../forwarding/receiver.ts';
+import { ReceiverOrder } from '../forwarding/receiver-order.ts';
+import { ForwardSender } from '../forwarding/sender.ts';
+import { CurrentCommand } from '../rollback/current-command.ts';
 import { Operations } from '../rollback/operations.ts';
-import { Verdicts } from '../rollback/replica-acks.ts';
-import { Undoing } from '../rollback/undo-commands.ts';
-import { Order } from './connection-order.ts';
-import { Borrowing } from './multi-key-leases.ts';
+import { ReplicaAcks } from '../rollback/replica-acks.ts';
+import { CommandUndo } from '../rollback/undo-commands.ts';
+import { ConnectionOrder } from './connection-order.ts';
+import { MultiKeyLeases } from './multi-key-leases.ts';
 import * as placement from './placement.ts';
 import { placementOf } from './placement.ts';
 import { isWhole, scatter } from './scatter.ts';
-import { Copies } from './wait-for-replicas.ts';
+import { WaitForReplicas } from './wait-for-replicas.ts';
 
 const EXPELLED =
   '-CLUSTERDOWN this node was expelled from its cluster while it was away; what it holds is kept and not merged. Start it with an empty dir to join again\r\n';
@@ -79,16 +79,16 @@ function isUnknownThere(buf: Buffer, start: number, end: number): boolean {
 export class Router implements ClusterServer {
   readonly cluster: Cluster;
   private readonly runner: Runner;
-  private readonly call: Call;
-  readonly intake: Intake;
-  readonly copies: Copies;
+  private readonly call: CurrentCommand;
+  readonly backpressure: Backpressure;
+  readonly waitForReplicas: WaitForReplicas;
   private readonly operations: Operations;
-  readonly forwarding: Forwarding;
-  readonly serving: Serving;
-  private readonly undoing: Undoing;
-  readonly verdicts: Verdicts;
-  private readonly borrowing: Borrowing;
-  private readonly order: Order;
+  readonly forwardSender: ForwardSender;
+  readonly forwardReceiver: ForwardReceiver;
+  private readonly commandUndo: CommandUndo;
+  readonly replicaAcks: ReplicaAcks;
+  private readonly multiKeyLeases: MultiKeyLeases;
+  private readonly order: ConnectionOrder;
   private readonly nobody = emptyGroup();
   /** Commands that ran here as coordinator, read here as a replica, were read from R replicas first. */
   private readonly counts = { local: 0, replicaReads: 0, freshened: 0 };
@@ -99,17 +99,19 @@ export class Router implements ClusterServer {
     this.runner = runner;
     this.cluster = cluster;
     const { store } = runner;
-    this.call = new Call(cluster.routes);
+    this.call = new CurrentCommand(cluster.routes);
     this.operations = new Operations(store, runner.table, this.call);
-    const turns = new Turns();
-    this.forwarding = new Forwarding(runner, cluster, turns);
-    this.serving = new Serving(runner, cluster, turns);
-    this.intake = new Intake(() => this.forwarding.pending.count + weightOf(this.forwarding.pending.bytes));
-    this.undoing = new Undoing(runner, cluster);
-    this.verdicts = new Verdicts(runner, cluster, this.operations, this.undoing, turns);
-    this.borrowing = new Borrowing(runner, cluster);
-    this.order = new Order(runner, cluster.routes);
-    this.copies = new Copies(runner, cluster);
+    const receiverOrder = new ReceiverOrder();
+    this.forwardSender = new ForwardSender(runner, cluster, receiverOrder);
+    this.forwardReceiver = new ForwardReceiver(runner, cluster, receiverOrder);
+    this.backpressure = new Backpressure(
+      () => this.forwardSender.pending.count + weightOf(this.forwardSender.pending.bytes),
+    );
+    this.commandUndo = new CommandUndo(runner, cluster);
+    this.replicaAcks = new ReplicaAcks(runner, cluster, this.operations, this.commandUndo, receiverOrder);
+    this.multiKeyLeases = new MultiKeyLeases(runner, cluster);
+    this.order = new ConnectionOrder(runner, cluster.routes);
+    this.waitForReplicas = new WaitForReplicas(runner, cluster);
   }
 
   /** Number of replicas of each key. */
@@ -123,12 +125,12 @@ export class Router implements ClusterServer {
     return {
       ...this.counts,
       followed: this.order.waited,
-      ...this.forwarding.stats,
-      ...this.serving.stats,
-      ...this.verdicts.stats,
-      inDoubt: this.forwarding.stats.inDoubt + this.verdicts.stats.inDoubt,
-      ...this.undoing.stats,
-      ...this.borrowing.stats,
+      ...this.forwardSender.stats,
+      ...this.forwardReceiver.stats,
+      ...this.replicaAcks.stats,
+      inDoubt: this.forwardSender.stats.inDoubt + this.replicaAcks.stats.inDoubt,
+      ...this.commandUndo.stats,
+      ...this.multiKeyLeases.stats,
     };
   }
 
@@ -140,7 +142,7 @@ export class Router implements ClusterServer {
     this.runner.keys.firm = false;
     this.runner.keys.undoLog.isOn = false;
     const { cluster } = this;
-    if (!cluster.isAlone && !(client instanceof VirtualClient) && !this.order.mayBegin(client, command, argv))
+    if (!cluster.isAlone && !(client instanceof InternalClient) && !this.order.mayBegin(client, command, argv))
       return false;
     if (command.write && (cluster.isAlone || !command.keyed)) this.writes(client, command, ANYWHERE);
     if (!command.keyed || command.local) return true;
@@ -148,7 +150,7 @@ export class Router implements ClusterServer {
       this.runner.replyNow(client, '-LOADING Gramme is waiting to join its cluster\r\n');
       return false;
     }
-    if (client instanceof VirtualClient && client.tag !== 0 && !this.serving.mayBegin(client)) return false;
+    if (client instanceof InternalClient && client.tag !== 0 && !this.forwardReceiver.mayBegin(client)) return false;
     if (cluster.isExpelled) {
       this.runner.replyNow(client, cluster.membership.hasGivenWay ? TWIN : EXPELLED);
       return false;
@@ -185,10 +187,10 @@ export class Router implements ClusterServer {
    */
   private mustWait(client: Client, argv: Argv, slot: number): boolean {
     const { undecided } = this.cluster;
-    const { second } = this.verdicts;
-    if (second.isBusy(slot) && !isRerun(client)) {
+    const { reruns } = this.replicaAcks;
+    if (reruns.isBusy(slot) && !isRerun(client)) {
       this.runner.suspend(client, argv);
-      second.wait(slot, () => this.runner.retry(client));
+      reruns.wait(slot, () => this.runner.retry(client));
       return true;
     }
     if (!undecided.isDoubtful(slot) || breaks.takesStale) return false;
@@ -230,7 +232,7 @@ export class Router implements ClusterServer {
     if (route.doubtful !== null && where <= placement.ANSWER_AS_REPLICA && this.refuses(client, command, route))
       return false;
     if (where <= placement.READ_FIRST) {
-      if (!this.cluster.locks.isFree(slot) && this.borrowing.waits(client, argv, i)) return false;
+      if (!this.cluster.locks.isFree(slot) && this.multiKeyLeases.waits(client, argv, i)) return false;
       if (this.mustWait(client, argv, slot)) return false;
       const { quorumAt } = command.spec;
       if (quorumAt !== undefined && argv.argc > quorumAt && !this.asksQuorum(client, argv, quorumAt, fresh))
@@ -245,7 +247,7 @@ export class Router implements ClusterServer {
       case placement.ANSWER_AS_REPLICA:
         return this.answersAsReplica();
       default:
-        this.forwarding.send(client, command, argv, route);
+        this.forwardSender.send(client, command, argv, route);
         return false;
     }
   }
@@ -268,9 +270,9 @@ export class Router implements ClusterServer {
    * until now may have writes that will be taken back.
    */
   private mayReadHere(client: Client, slot: number): boolean {
-    const { behind, self, undecided } = this.cluster;
+    const { laggingPeers, self, undecided } = this.cluster;
     if (this.runner.store.damage.file !== null) return false;
-    return !client.noReplica && client.holes === 0 && !behind.has(self) && !undecided.isOpen(slot);
+    return !client.noReplica && client.holes === 0 && !laggingPeers.has(self) && !undecided.isOpen(slot);
   }
 
   /** The command runs here. @param isBehind it writes, after something that may have to run again */
@@ -284,7 +286,7 @@ export class Router implements ClusterServer {
   private beginWrite(client: Client, command: Command, argv: Argv, isBehind: boolean): void {
     const { keys } = this.runner;
     const { call } = this;
-    call.needsCopy = call.routes.writeMin() > 1 || (client instanceof VirtualClient && client.tag !== 0);
+    call.needsCopy = call.routes.writeMin() > 1 || (client instanceof InternalClient && client.tag !== 0);
     const firm = isBehind || call.needsCopy || command.restsOnState(argv);
     call.firm = keys.firm = firm;
     if (firm) keys.undoLog.begin();
@@ -313,7 +315,7 @@ export class Router implements ClusterServer {
       const { partition } = this.call;
       const asked = Math.min(w, this.cluster.ring.homes(partition).length);
       const { routes } = this.call;
-      const wanted = client instanceof VirtualClient && client.tag !== 0 ? Math.max(2, asked) : asked;
+      const wanted = client instanceof InternalClient && client.tag !== 0 ? Math.max(2, asked) : asked;
       // a client's own number may be met by stand-ins, and does not lower a minimum
       this.call.group = routes.writeGroup(
         partition,
@@ -343,7 +345,7 @@ export class Router implements ClusterServer {
     const own = routes.every((r) => r.coordinator === null && !r.nobody);
     const together = routes.every((r) => r.coordinator === first.coordinator && r.nobody === first.nobody);
     const inParts = command.parts !== null;
-    const hasKeys = this.borrowing.hasKeys(client);
+    const hasKeys = this.multiKeyLeases.hasKeys(client);
     if (command.write) this.order.goes(client, own ? null : SEVERAL);
     if (command.write) for (const slot of slots) this.writes(client, command, keys.partitionOf(slot));
     let known = this.knownOf(client, fresh);
@@ -365,7 +367,7 @@ export class Router implements ClusterServer {
     }
     if (where <= placement.READ_FIRST) {
       const { locks } = this.cluster;
-      if (!hasKeys && positions.some((i, k) => !locks.isFree(slots[k]) && this.borrowing.waits(client, argv, i)))
+      if (!hasKeys && positions.some((i, k) => !locks.isFree(slots[k]) && this.multiKeyLeases.waits(client, argv, i)))
         return false;
       if (slots.some((slot) => this.mustWait(client, argv, slot))) return false;
     }
@@ -380,12 +382,17 @@ export class Router implements ClusterServer {
       case placement.SPLIT:
         // arguments that make no sense as a whole make none in parts; the handler says so
         if (!isWhole(command, argv, positions)) return true;
-        scatter(this.forwarding, this.runner, client, command, argv, positions, routes);
+        scatter(this.forwardSender, this.runner, client, command, argv, positions, routes);
         return false;
       default:
         // several coordinators: one of them borrows the others' keys and writes to all their replicas
         if (!together) client.underWay.barrier = true;
-        this.forwarding.send(client, command, argv, routes.find((r) => r.coordinator === null && !r.nobody) ?? first);
+        this.forwardSender.send(
+          client,
+          command,
+          argv,
+          routes.find((r) => r.coordinator === null && !r.nobody) ?? first,
+        );
         return false;
     }
   }
@@ -394,7 +401,7 @@ export class Router implements ClusterServer {
   private borrows(client: Client, argv: Argv, positions: number[], routes: readonly Route[]): boolean {
     const options = this.usualRead();
     const read = (places: readonly KeyPlace[]) => this.readFor(places, options);
-    return this.borrowing.begins(client, argv, positions, routes, read, client.mustRead);
+    return this.multiKeyLeases.begins(client, argv, positions, routes, read, client.mustRead);
   }
 
   /** Reads keys from R replicas, then runs the command again. */
@@ -429,8 +436,8 @@ export class Router implements ClusterServer {
 
   /** May the present command use a key that it has not named? Only if no other node has to be asked about it. */
   mayAlsoUse(client: Client, { key, slot }: KeyPlace): boolean {
-    const { cluster, verdicts } = this;
-    this.copies.unnamedAt = this.runner.clock.monotonic();
+    const { cluster, replicaAcks } = this;
+    this.waitForReplicas.unnamedAt = this.runner.clock.monotonic();
     if (cluster.isAlone) return true;
     const partition = this.runner.keys.partitionOf(slot);
     const { coordinator, nobody } = cluster.routes.of(partition);
@@ -438,7 +445,7 @@ export class Router implements ClusterServer {
     // replicas check only the keys that a command names
     if (cluster.majority.routesOf(key).writeMin() > 1) return false;
     if (cluster.repair.tenure[partition] !== 1 || !cluster.locks.isFree(slot)) return false;
-    if (cluster.undecided.isDoubtful(slot) || verdicts.second.isBusy(slot)) return false;
+    if (cluster.undecided.isDoubtful(slot) || replicaAcks.reruns.isBusy(slot)) return false;
     this.call.partition = -1;
     return true;
   }
@@ -448,9 +455,9 @@ export class Router implements ClusterServer {
   /** The handler has run: sends its writes, and has its reads compared. */
   leave(client: Client, command: Command, argv: Argv, start: number, end: number, failed: boolean): void {
     const { cluster, runner } = this;
-    const changes = runner.keys.undoLog.take();
+    const changes = runner.keys.undoLog.endCommand();
     if (cluster.isAlone || cluster.ring.layout === null) {
-      runner.keys.made!.clear();
+      runner.keys.outbox!.clear();
       return;
     }
     this.call.effects = runner.effects;
@@ -460,16 +467,16 @@ export class Router implements ClusterServer {
       this.call.effects = null;
     }
     const request =
-      client instanceof VirtualClient && client.tag !== 0 && runner.keys.made!.count > 0
+      client instanceof InternalClient && client.tag !== 0 && runner.keys.outbox!.count > 0
         ? this.requestOf(client, command, argv, replyBytes(runner.output.w.buf, start, end))
         : null;
     const read = this.call.firm && command.onlyKey === 0 ? this.onlyRead(argv, client, changes) : NOTHING;
-    const wrote = cluster.ownRecords.replicate(this.call, request, read);
+    const wrote = cluster.fanOut.replicate(this.call, request, read);
     runner.keys.firm = false;
-    if (this.borrowing.hasKeys(client)) this.borrowing.ran(wrote >= 0 ? cluster.replicator.ticket() : null);
+    if (this.multiKeyLeases.hasKeys(client)) this.multiKeyLeases.ran(wrote >= 0 ? cluster.replicator.ticket() : null);
     if (wrote >= 0) {
       const ticket = cluster.replicator.ticket();
-      const { lastGroup, moreGroups } = cluster.ownRecords;
+      const { lastGroup, moreGroups } = cluster.fanOut;
       const group = lastGroup!;
       this.operations.enter(ticket, wrote, client, argv, start, end, true, group, moreGroups, changes);
       this.order.ran(client, ticket, false, false);
@@ -481,8 +488,8 @@ export class Router implements ClusterServer {
     // a reply that comes later is made of others, which are compared
     if (end > start && command.keyed && !command.local) this.compare(client, command, argv, start, end, failed);
     // a command without a reply will have one later
-    if (client instanceof VirtualClient && client.connectionId > 0 && end > start)
-      this.serving.replyEarly(client, runner.output.w.buf, start, end);
+    if (client instanceof InternalClient && client.connectionId > 0 && end > start)
+      this.forwardReceiver.replyEarly(client, runner.output.w.buf, start, end);
     // it has neither written nor read, so there is nothing to wait for
     for (const run of this.call.effects ?? []) run();
   }
@@ -501,13 +508,13 @@ export class Router implements ClusterServer {
   }
 
   /** The name of a forwarded command, and whether its only write may answer it at the node that it came from. */
-  private requestOf(client: VirtualClient, command: Command, argv: Argv, reply: Buffer): RequestName {
+  private requestOf(client: InternalClient, command: Command, argv: Argv, reply: Buffer): RequestName {
     // what it publishes comes before its reply, and under `always` it is answered when it is on disk
     const rides =
-      client.rides &&
+      client.mayPiggyback &&
       (this.call.effects === null || !command.restsOnState(argv)) &&
       this.call.group === null &&
-      this.runner.keys.made!.count === 1 &&
+      this.runner.keys.outbox!.count === 1 &&
       this.runner.store.journal.policy !== 'always';
     return { tag: client.tag, id: client.number, reply, rider: rides ? client : null };
   }
@@ -564,8 +571,8 @@ export class Router implements ClusterServer {
    */
   seal(): Ticket | null {
     const { replicator, peers } = this.cluster;
-    if (this.serving.hasEarly && replicator.open !== null && replicator.open.bytes > 0) peers.flush();
-    this.serving.hasEarly = false;
+    if (this.forwardReceiver.hasEarly && replicator.open !== null && replicator.open.bytes > 0) peers.flush();
+    this.forwardReceiver.hasEarly = false;
     return replicator.seal();
   }
 
@@ -582,45 +589,45 @@ export class Router implements ClusterServer {
   // ------------------------------------------------------------------ what the cluster tells its server
 
   done(ticket: Ticket): void {
-    this.verdicts.done(ticket);
-    this.borrowing.done(ticket);
+    this.replicaAcks.done(ticket);
+    this.multiKeyLeases.done(ticket);
   }
 
   forward(peer: Peer, buf: Buffer, start: number, end: number, inOrder: boolean): void {
-    this.serving.forward(peer, buf, start, end, inOrder);
+    this.forwardReceiver.forward(peer, buf, start, end, inOrder);
     this.pushIfLarge();
   }
 
   forwarded(peer: Peer, buf: Buffer, start: number, end: number): void {
     if (isUnknownThere(buf, start, end)) {
       const reply = Buffer.concat([buf.subarray(start, start + ID_BYTES), OLDER_RELEASE]);
-      this.forwarding.forwarded(peer, reply, 0, reply.length);
-    } else this.forwarding.forwarded(peer, buf, start, end);
+      this.forwardSender.onReply(peer, reply, 0, reply.length);
+    } else this.forwardSender.onReply(peer, buf, start, end);
   }
 
   lost(peer: Peer): void {
-    this.runner.server.tracking.elsewhere.lost(peer);
-    this.forwarding.lost(peer);
+    this.runner.server.tracking.invalidation.lost(peer);
+    this.forwardSender.lost(peer);
   }
 
   routesChanged(): void {
     if (!this.cluster.isWaiting && this.early.length > 0) for (const c of this.early.splice(0)) this.runner.retry(c);
-    this.forwarding.routesChanged();
+    this.forwardSender.routesChanged();
   }
 
   sweep(now: number): void {
     this.runner.output.drainLate();
-    this.forwarding.sweep(now);
-    this.intake.sweep(now);
+    this.forwardSender.sweep(now);
+    this.backpressure.sweep(now);
     this.runner.blocking.sweep(now);
-    this.runner.server.tracking.elsewhere.sweep(now);
-    this.intake.onRoom();
+    this.runner.server.tracking.invalidation.sweep(now);
+    this.backpressure.onRoom();
   }
 
   met(peer: Peer): void {
     this.remind(peer);
     this.runner.server.channels.met(peer);
-    this.runner.server.tracking.elsewhere.met(peer);
+    this.runner.server.tracking.invalidation.met(peer);
   }
 
   remind(peer: Peer): void {
@@ -628,7 +635,7 @@ export class Router implements ClusterServer {
     this.runner.server.flushes.sayFloors(peer);
     this.runner.server.functions.met(peer);
     this.runner.server.endpoints.met(peer);
-    this.runner.server.coverage.listers?.met(peer);
+    this.runner.server.allKeys.scanOwners?.met(peer);
   }
 
   /**
@@ -638,12 +645,12 @@ export class Router implements ClusterServer {
     return this.cluster.isAlone || this.order.mayBegin(client, command, argv, true);
   }
 
-  takeAwait(peer: Peer, r: ByteReader): void {
-    this.runner.blocking.takeAwait(peer, r);
+  onAwait(peer: Peer, r: ByteReader): void {
+    this.runner.blocking.onAwait(peer, r);
   }
 
-  takeRing(r: ByteReader): void {
-    this.runner.blocking.takeRing(r);
+  onWake(r: ByteReader): void {
+    this.runner.blocking.onWake(r);
   }
 
   published(r: ByteReader): void {
@@ -653,15 +660,15 @@ export class Router implements ClusterServer {
   /** The client that caches, if the write of this key that is being applied comes from its forwarded command. */
   forwarderOf(key: string): Client | null {
     const { tag, id } = this.cluster.receiver.applying;
-    return this.forwarding.cachingClient(tag, id, key);
+    return this.forwardSender.cachingClient(tag, id, key);
   }
 
   changed(r: ByteReader): void {
-    this.runner.server.tracking.elsewhere.take(r);
+    this.runner.server.tracking.invalidation.onChanges(r);
   }
 
-  takeFloors(peer: Peer, r: ByteReader): Promise<void> {
-    return this.runner.server.flushes.takeFloors(peer.id, r);
+  onFloors(peer: Peer, r: ByteReader): Promise<void> {
+    return this.runner.server.flushes.onFloors(peer.id, r);
   }
 
   /** Called at the end of a tick. */

@@ -11,7 +11,7 @@ import type { Command } from '../../commands/core/table.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import type { Runner } from '../execution/runner.ts';
-import type { Forwarding } from '../forwarding/sender.ts';
+import type { ForwardSender } from '../forwarding/sender.ts';
 
 /** Number of arguments for each key, including the key. */
 const stepOf = (command: Command) => command.spec.keys![0].range!.step;
@@ -27,7 +27,7 @@ export function isWhole(command: Command, argv: Argv, positions: readonly number
  * @param routes of these keys, in their order
  */
 export function scatter(
-  forwarding: Forwarding,
+  forwardSender: ForwardSender,
   runner: Runner,
   client: Client,
   command: Command,
@@ -65,7 +65,7 @@ export function scatter(
   }));
   for (const part of parts) {
     const { list } = part;
-    forwarding.dispatch(
+    forwardSender.dispatch(
       part.argv,
       client,
       null,

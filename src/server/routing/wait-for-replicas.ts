@@ -15,7 +15,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import { CALL_MS } from '../../cluster/repair/deps.ts';
 import { TREE_BUCKETS } from '../../merkle/tree.ts';
 import type { Client } from '../../session/client.ts';
-import { Written } from '../../session/written-partitions.ts';
+import { WrittenPartitions } from '../../session/written-partitions.ts';
 import type { Runner } from '../execution/runner.ts';
 
 /** The two forms of the question. */
@@ -40,7 +40,7 @@ class Ledger {
   epoch = -1;
   /** All homes have once had everything up to this round; and what is known of the later ones. */
   settled = 0;
-  open = new Written();
+  open = new WrittenPartitions();
 }
 
 /** What is asked about one home. */
@@ -54,7 +54,7 @@ interface Inquiry {
 /** For how many ms a node has been running, and for how many of them no script has used a key without naming it. */
 type Ages = [up: number, named: number];
 
-export class Copies {
+export class WaitForReplicas {
   /** When a script here last used a key that it had not named, in monotonic ms. */
   unnamedAt: number;
   private readonly startedAt: number;
@@ -141,10 +141,10 @@ export class Copies {
   private ledgerOf(client: Client): Ledger {
     const ledger = this.ledgers.get(client) ?? new Ledger();
     this.ledgers.set(client, ledger);
-    if (this.tally(ledger, false).isEverywhere) [ledger.settled, ledger.open] = [ledger.round, new Written()];
+    if (this.tally(ledger, false).isEverywhere) [ledger.settled, ledger.open] = [ledger.round, new WrittenPartitions()];
     const written = client.written!;
     if (written.since === Number.POSITIVE_INFINITY) return ledger;
-    client.written = new Written();
+    client.written = new WrittenPartitions();
     this.addRound(ledger, (p) => written.has(p));
     const { open } = ledger;
     open.since = Math.min(open.since, written.since);
@@ -253,7 +253,7 @@ export class Copies {
   }
 
   private async bringUp(home: string, partitions: readonly number[], onDisk: boolean): Promise<void> {
-    const { rpc, peers, states, trees } = this.cluster;
+    const { rpc, peers, stateTransfer, trees } = this.cluster;
     const { keys, store } = this.runner;
     const peer = peers.get(home);
     const fill = (w: ByteWriter) => {
@@ -271,7 +271,7 @@ export class Copies {
       const differ = [...tree.otherSums(r)].flatMap((differs, b) => (differs ? [tree.first + b * span] : []));
       const rows = await Promise.all(differ.map((first) => trees.scan(tree.partition, first, first + span)));
       const places = rows.flat().map(({ db, key }) => store.placeOf(keys.databases[db], key));
-      const taken = await Promise.all(places.map((place) => states.sendToAll([peer], place, onDisk)));
+      const taken = await Promise.all(places.map((place) => stateTransfer.sendToAll([peer], place, onDisk)));
       if (taken.includes(false)) throw new Error('the home has not taken everything');
     }
     // a flush empties the trees for a while

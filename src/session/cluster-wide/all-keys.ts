@@ -23,7 +23,7 @@ import type { Database } from '../../store/memory/keyspace.ts';
 import { randomKey, type ScanStep } from '../../store/scan.ts';
 import type { Store } from '../../store/store.ts';
 import { hostAndPort } from './endpoints.ts';
-import { type Division, Listers } from './scan-owners.ts';
+import { type Division, ScanOwners } from './scan-owners.ts';
 
 const COUNT_MS = 5000;
 /**
@@ -110,13 +110,13 @@ function longestThere(homes: string[], division: Division | null): string[] {
   return homes.filter((id) => division.missed(id) === first);
 }
 
-export class Coverage {
+export class AllKeys {
   private readonly store: Store;
   private readonly config: Config;
   private readonly clock: Clock;
   private cluster: Cluster | null = null;
   /** Null unless clients ask every node themselves. */
-  listers: Listers | null = null;
+  scanOwners: ScanOwners | null = null;
   /** Clients that want all keys from this node all the same. */
   readonly askOnlyHere = new WeakSet<Client>();
   /** The SCAN that a client has begun last. */
@@ -130,7 +130,7 @@ export class Coverage {
 
   join(cluster: Cluster): void {
     this.cluster = cluster;
-    if (this.config.bool('cluster-enabled')) this.listers = new Listers(cluster, this.clock);
+    if (this.config.bool('cluster-enabled')) this.scanOwners = new ScanOwners(cluster, this.clock);
     cluster.rpc.on(ASK_SCAN_OF, (_, r, w) => {
       const asked = new Partitions(Buffer.from(r.rawStr(r.varint()), 'latin1'));
       for (let p = 0; p < cluster.ring.partitions; p++)
@@ -159,7 +159,7 @@ export class Coverage {
 
   /** Does this client ask every node, and add up? */
   addsUp(client: Client): boolean {
-    return this.listers !== null && !this.isAlone && !this.askOnlyHere.has(client);
+    return this.scanOwners !== null && !this.isAlone && !this.askOnlyHere.has(client);
   }
 
   private get coordinated(): Portion {
@@ -168,7 +168,7 @@ export class Coverage {
 
   /** This node's portion for a client that adds up. */
   async portion(client: Client): Promise<Portion> {
-    const division = await this.listers!.agreed(hostAndPort(client.connection.remote).host);
+    const division = await this.scanOwners!.agreed(hostAndPort(client.connection.remote).host);
     return division === null ? this.coordinated : { has: division.has, division };
   }
 
@@ -203,7 +203,8 @@ export class Coverage {
   ): Promise<TypedStep> {
     const last = this.scans.get(client);
     const portion = cursor !== 0 && last?.cursor === cursor ? last.portion : await this.portion(client);
-    if (portion.division !== null && portion.division.name !== this.listers!.name && cursor !== 0) throw PARTS_CHANGED;
+    if (portion.division !== null && portion.division.name !== this.scanOwners!.name && cursor !== 0)
+      throw PARTS_CHANGED;
     const step = await this.typed(db, cursor, count, widen(portion));
     this.scans.set(client, { cursor: step.cursor, portion });
     return step;
@@ -240,8 +241,8 @@ export class Coverage {
 
   /** Does this node have everything of the partition? */
   private mayAnswer(p: number): boolean {
-    const { ring, starting, self, isExpelled } = this.cluster!;
-    return !starting.isOn && !isExpelled && ring.homes(p).includes(self);
+    const { ring, startupGate, self, isExpelled } = this.cluster!;
+    return !startupGate.isOn && !isExpelled && ring.homes(p).includes(self);
   }
 
   /**
@@ -249,7 +250,7 @@ export class Coverage {
    * be asked for one of them.
    */
   private share(cursor: number, late: ReadonlySet<Peer>, portion: Portion | null): Map<Peer | null, Partitions> | null {
-    const { ring, routes, peers, behind, self } = this.cluster!;
+    const { ring, routes, peers, laggingPeers, self } = this.cluster!;
     const can = (p: number, id: string) => {
       if (id === self) return this.mayAnswer(p);
       const peer = peers.get(id);
@@ -266,7 +267,7 @@ export class Coverage {
         homes.filter((id) => can(p, id)),
         portion?.division ?? null,
       );
-      const id = !nobody && able.includes(lead) ? lead : (able.find((x) => !behind.has(x)) ?? able[0]);
+      const id = !nobody && able.includes(lead) ? lead : (able.find((x) => !laggingPeers.has(x)) ?? able[0]);
       if (id === undefined) return null;
       const who = id === self ? null : peers.get(id);
       let asked = shares.get(who);
@@ -283,11 +284,11 @@ export class Coverage {
     count: number,
     wanted?: (partition: number) => boolean,
   ): Promise<Part> {
-    const { keys, scanner, residency } = this.store;
+    const { keys, scanner, keyCache } = this.store;
     const step = await scanner.step(db, cursor, count, wanted);
     const places = step.keys.map((key) => ({ db, key, slot: slotOf(key) }));
     const cold = places.filter((p) => !keys.isResident(p.db, p.key, p.slot));
-    if (cold.length > 0) await residency.load(cold);
+    if (cold.length > 0) await keyCache.load(cold);
     const found = places.map(({ key, slot }) => ({
       key,
       type: keys.shard(db, slot).peek(key)?.type ?? 0,

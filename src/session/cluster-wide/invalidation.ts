@@ -38,7 +38,7 @@ const CONFIRM_MS = 1000;
  */
 const CALM_MS = 1000;
 
-export interface ElsewhereParts {
+export interface InvalidationDeps {
   keys: Keyspace;
   clock: Clock;
   timers: Timers;
@@ -50,7 +50,7 @@ export interface ElsewhereParts {
   doubt: () => void;
 }
 
-export class ChangesElsewhere {
+export class Invalidation {
   /** Nodes with clients that cache, and what they want to be told. */
   private readonly followers = new Map<Peer, number>();
   /** What they must be told at the end of the tick. */
@@ -72,11 +72,11 @@ export class ChangesElsewhere {
   /** How far other nodes' changes have been looked at (`Keyspace.news`). */
   private news = 0;
   private cluster: Cluster | null = null;
-  private readonly parts: ElsewhereParts;
+  private readonly deps: InvalidationDeps;
 
-  constructor(parts: ElsewhereParts) {
-    this.parts = parts;
-    parts.keys.whole.onFlushed.push(() => {
+  constructor(deps: InvalidationDeps) {
+    this.deps = deps;
+    deps.keys.whole.onFlushed.push(() => {
       for (const peer of this.followers.keys()) this.add(peer, null);
     });
   }
@@ -129,7 +129,7 @@ export class ChangesElsewhere {
     if (ring.epoch !== this.ringEpoch) this.lose();
     this.ringEpoch = ring.epoch;
     this.epoch = routes.epoch;
-    this.calmAt = this.parts.clock.monotonic() + CALM_MS;
+    this.calmAt = this.deps.clock.monotonic() + CALM_MS;
     if (this.wants === ALL) return;
     this.wants = ALL;
     void this.sayAll();
@@ -138,8 +138,8 @@ export class ChangesElsewhere {
   /** Something may have been missed. */
   private lose(): void {
     this.missed = true;
-    this.parts.doubt();
-    if (this.againAt === 0) this.againAt = this.parts.clock.monotonic() + CALM_MS;
+    this.deps.doubt();
+    if (this.againAt === 0) this.againAt = this.deps.clock.monotonic() + CALM_MS;
   }
 
   /** A peer's link is up, or the peer counts as healthy again. */
@@ -167,23 +167,23 @@ export class ChangesElsewhere {
     if (this.cluster!.routes.epoch !== this.epoch) this.doubt();
     if (this.againAt > 0 && now >= this.againAt) {
       this.againAt = 0;
-      this.parts.doubt();
+      this.deps.doubt();
     }
     if (this.calmAt === 0 || now < this.calmAt) return;
     this.calmAt = 0;
     if (!this.isCalm()) return;
     this.wants = MISSED;
     void this.sayAll();
-    if (this.missed) this.parts.doubt();
+    if (this.missed) this.deps.doubt();
     this.missed = false;
   }
 
   /** Another node reports changes. */
-  take(r: ByteReader): void {
+  onChanges(r: ByteReader): void {
     while (!r.done) {
-      if (r.u8() === 1) this.parts.hear(r.str());
+      if (r.u8() === 1) this.deps.hear(r.str());
       // a flush comes to this node too, but clients may have read at the other one since
-      else this.parts.doubt();
+      else this.deps.doubt();
     }
   }
 
@@ -192,14 +192,14 @@ export class ChangesElsewhere {
   private followed(peer: Peer, wants: number): void {
     if (wants === NOTHING) this.followers.delete(peer);
     else this.followers.set(peer, wants);
-    this.parts.keys.changes.listen(this.changed, this.followers.size > 0);
+    this.deps.keys.listeners.listen(this.changed, this.followers.size > 0);
   }
 
   private readonly changed = (_db: number, key: string): void => {
-    const { keys } = this.parts;
+    const { keys } = this.deps;
     const { coordinator, nobody, write } = this.cluster!.routes.of(keys.partitionOf(slotOf(key)));
-    const byOthers = keys.incoming.news !== this.news;
-    this.news = keys.incoming.news;
+    const byOthers = keys.remoteEvents.news !== this.news;
+    this.news = keys.remoteEvents.news;
     const coordinates = coordinator === null && !nobody;
     for (const [peer, wants] of this.followers)
       if (byOthers ? coordinates || wants === ALL : !write.targets.includes(peer)) this.add(peer, key);
@@ -207,7 +207,7 @@ export class ChangesElsewhere {
 
   /** @param key null for all keys */
   private add(peer: Peer, key: string | null): void {
-    if (this.told.size === 0) this.parts.timers.endOfTick(() => this.tell());
+    if (this.told.size === 0) this.deps.timers.endOfTick(() => this.tell());
     let w = this.told.get(peer);
     if (w === undefined) {
       w = new ByteWriter(256);
@@ -220,6 +220,6 @@ export class ChangesElsewhere {
   private tell(): void {
     for (const [peer, w] of this.told) peer.link?.send(CHANGED, w.buf, 0, w.pos);
     this.told.clear();
-    this.parts.wake();
+    this.deps.wake();
   }
 }

@@ -19,7 +19,7 @@ export async function hearOthers(cluster: Cluster): Promise<void> {
   for (let tries = 1; tries <= TRIES; tries++) {
     // a node notices only in a timer that it has stood still itself
     do await cluster.rest(LOOK_MS);
-    while (cluster.starting.isOn);
+    while (cluster.startupGate.isOn);
     const asked = [...cluster.peers.byId.values()].filter((peer) => peer.isHealthy);
     const answers = await Promise.allSettled(
       asked.map((peer) => cluster.rpc.call(peer, ASK_TIME, () => {}, tries * ANSWER_MS)),

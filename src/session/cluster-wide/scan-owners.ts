@@ -51,7 +51,7 @@ export interface Division {
 
 const short = (id: string) => id.slice(0, ID_DIGITS);
 
-export class Listers {
+export class ScanOwners {
   private readonly cluster: Cluster;
   private readonly clock: Clock;
   /** When any node first gave out a map. All times are ms since 1970. */
@@ -177,7 +177,7 @@ export class Listers {
     const { rpc, peers, self } = cluster;
     for (let tries = 0; tries < TRIES; tries++) {
       if (tries > 0) await cluster.rest(REST_MS);
-      if (cluster.starting.isOn) continue;
+      if (cluster.startupGate.isOn) continue;
       const others = this.healthy.filter((id) => id !== self).map((id) => peers.get(id));
       // after a difference they are told again what this node knows
       const fill = (w: ByteWriter) => (tries > 0 ? this.write(w, []) : undefined);

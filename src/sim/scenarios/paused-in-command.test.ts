@@ -11,11 +11,11 @@ const STILL_MS = 1000;
 
 /** Simulated time can't pass within a command. So the rest of it sees the clock of the moment at which it goes on. */
 function standStillInNextCommand(cluster: SimCluster, machine: Machine): void {
-  const serving = machine.server!.router!.serving;
-  const { mayBegin } = serving;
-  serving.mayBegin = (client) => {
-    serving.mayBegin = mayBegin;
-    const may = serving.mayBegin(client);
+  const forwardReceiver = machine.server!.router!.forwardReceiver;
+  const { mayBegin } = forwardReceiver;
+  forwardReceiver.mayBegin = (client) => {
+    forwardReceiver.mayBegin = mayBegin;
+    const may = forwardReceiver.mayBegin(client);
     cluster.pause(machine, false);
     cluster.skew(machine, STILL_MS);
     return may;

@@ -326,7 +326,7 @@ const underWay = (clogMs: number) =>
     await s.sleep(500);
     s.cluster.network.clog(second.host, third.host);
     // what a read repair does
-    s.parts(second).states.send(s.parts(second).peers.get(third.server!.nodeId), s.place(second, 'r0'));
+    s.parts(second).stateTransfer.send(s.parts(second).peers.get(third.server!.nodeId), s.place(second, 'r0'));
     await s.sleep(20);
     await s.ask(first, 'del', ['DEL', 'r0']);
     s.cluster.skew(first, AHEAD_MS);
@@ -452,7 +452,7 @@ test('an entry that one replica has lost spreads as a removal', () =>
       for (const e of [...whole.entries()].slice(1)) rest.insert(e);
       const { db, key, slot } = s.place(second, 'd0');
       s.damaged.add('d0');
-      second.server!.keys.incoming.replaceState(db, key, slot, rest);
+      second.server!.keys.remoteEvents.replaceState(db, key, slot, rest);
     }),
   ));
 

@@ -33,7 +33,8 @@ test('a write that the replicas have taken stands, though a later one of its tic
     await own.call(first.address, ['PING'], 1000);
     await other.call(second.address, ['PING'], 1000);
     // the others take no forwarded write of it, as after a withdrawal
-    for (const m of cluster.machines.filter((x) => x !== first)) m.server!.router!.cluster.requests.isShut = () => true;
+    for (const m of cluster.machines.filter((x) => x !== first))
+      m.server!.router!.cluster.replyCache.isShut = () => true;
     cluster.pause(first);
     const mine = own.call(first.address, ['INCR', 'k'], 8000);
     await cluster.time.sleep(20);
@@ -71,7 +72,7 @@ test('a node that was paused is not taken for the end of a dead link', () =>
     assert.equal(await call(second, 'INCR', 'k'), 1);
     cluster.resume(first);
     await cluster.time.sleep(100);
-    for (const m of cluster.machines) assert.deepEqual([...m.server!.router!.cluster.detours.aside], []);
+    for (const m of cluster.machines) assert.deepEqual([...m.server!.router!.cluster.deadLinks.aside], []);
   }));
 
 test('a command is withdrawn from a member at the other end of a dead link too', () =>

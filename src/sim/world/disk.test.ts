@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RowBatch } from '../../ports/engine.ts';
-import { NodeTime } from '../../ports/pausable-time.ts';
+import { PausableTime } from '../../ports/pausable-time.ts';
 import { FAST_DISK, SimDisk, SimEngine } from './disk.ts';
 import { SeededRandom } from './random.ts';
 import { VirtualTime } from './time.ts';
@@ -26,7 +26,7 @@ function setup(seed = 1) {
   const time = new VirtualTime();
   const disk = new SimDisk(new SeededRandom(seed));
   const process = () => {
-    const own = new NodeTime(time);
+    const own = new PausableTime(time);
     return { own, engine: new SimEngine(disk, own) };
   };
   const run = <T>(work: Promise<T>) => time.until(work, 10_000);

@@ -21,7 +21,7 @@ import type {
   RowBatch,
   SyncPolicy,
 } from '../../ports/engine.ts';
-import type { NodeTime } from '../../ports/pausable-time.ts';
+import type { PausableTime } from '../../ports/pausable-time.ts';
 import { Rows, type RowsChange } from '../../store/engine/memory-rows.ts';
 import type { SeededRandom } from './random.ts';
 
@@ -144,13 +144,13 @@ export class SimDisk {
 /** The disk as one process has it. */
 export class SimEngine implements Engine {
   private readonly disk: SimDisk;
-  private readonly time: NodeTime;
+  private readonly time: PausableTime;
   private policy: SyncPolicy = 'everysec';
   private staged: RowsChange[] | null = null;
   private readonly reader = { freeAtMs: 0 };
   private readonly node = { freeAtMs: 0 };
 
-  constructor(disk: SimDisk, time: NodeTime) {
+  constructor(disk: SimDisk, time: PausableTime) {
     this.disk = disk;
     this.time = time;
   }

@@ -1,7 +1,7 @@
 /** Sockets of simulated processes: what TCP promises and not more. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NodeTime } from '../../ports/pausable-time.ts';
+import { PausableTime } from '../../ports/pausable-time.ts';
 import type { Connection } from '../../ports/transport.ts';
 import { CALM, CUT_NOTICE_MS, SimNetwork } from './network.ts';
 import { SeededRandom } from './random.ts';
@@ -37,7 +37,7 @@ async function setup() {
   const base = new VirtualTime();
   const network = new SimNetwork(base, 1, { ...CALM, delay: { kind: 'fixed', ms: 5 } });
   const process = (host: string) => {
-    const time = new NodeTime(base);
+    const time = new PausableTime(base);
     return { time, transport: new SimTransport(network, host, time, new SeededRandom(2)) };
   };
   const a = process('a');

@@ -7,7 +7,7 @@
  * buffer, as with TCP's windows.
  */
 import { GrammeError } from '../../base/errors.ts';
-import type { NodeTime } from '../../ports/pausable-time.ts';
+import type { PausableTime } from '../../ports/pausable-time.ts';
 import {
   type Connection,
   type ConnectionHandler,
@@ -183,7 +183,7 @@ class SimConnection implements Connection {
 
 /** One process's sockets. */
 export class SimTransport implements Transport {
-  readonly time: NodeTime;
+  readonly time: PausableTime;
   readonly random: SeededRandom;
   readonly host: string;
   private readonly network: SimNetwork;
@@ -192,7 +192,7 @@ export class SimTransport implements Transport {
   private nextPort = 30_000;
 
   /** Puts the host on the network: whatever an earlier process on it had is gone. */
-  constructor(network: SimNetwork, host: string, time: NodeTime, random: SeededRandom) {
+  constructor(network: SimNetwork, host: string, time: PausableTime, random: SeededRandom) {
     this.network = network;
     this.host = host;
     this.time = time;

@@ -194,7 +194,7 @@ export class Damage {
     if (!this.covers(place)) return;
     if (!copies?.length) throw new DamagedKeyError(key, '; SET replaces it, and DEL removes it', place);
     this.replace(place);
-    for (const state of copies) this.keys.incoming.joinState(db, key, slot, state, true);
+    for (const state of copies) this.keys.remoteEvents.joinState(db, key, slot, state, true);
     this.healed++;
     this.log.info({ key, db: db.index }, 'a damaged key was fetched from its replicas');
   }
@@ -223,7 +223,7 @@ export class Damage {
     if (rows.some((row) => row.deadline !== 0)) o.flags |= ROW_EXPIRES | COUNTED_EXPIRES;
     for (const row of rows) row.successor = key;
     keys.adopt(keys.shard(db, slot), o);
-    keys.incoming.forget(db, o, isJournaled);
+    keys.remoteEvents.forget(db, o, isJournaled);
     // this node may have made events that no other has: later ones must not claim to follow them
     keys.chainStart = keys.clock.current();
     this.onChange();
@@ -231,7 +231,7 @@ export class Damage {
 
   private rewrite(o: StoredKey, row: DamagedRow): void {
     row.successor = o.key;
-    this.keys.pending.mark(o);
+    this.keys.dirtyLists.mark(o);
     this.healed++;
     this.log.info({ key: o.key, db: o.db }, 'a damaged row is written again from memory');
   }

@@ -48,7 +48,7 @@ class Cache {
       }),
     );
     this.store.setMemoryLimit(LIMIT);
-    this.store.residency.eviction.follow({ policy, samples, isLimited: true, logFactor: 10, decayMinutes: 1 });
+    this.store.keyCache.eviction.follow({ policy, samples, isLimited: true, logFactor: 10, decayMinutes: 1 });
   }
 
   async during<T>(work: Promise<T>): Promise<T> {
@@ -67,13 +67,13 @@ class Cache {
 
   /** Does what a command does: again, when it needs a key from disk. */
   private async run<T>(work: () => T): Promise<T> {
-    const { keys, residency } = this.store;
+    const { keys, keyCache } = this.store;
     for (;;) {
       try {
         return work();
       } catch (error) {
         if (error !== MISS) throw error;
-        await this.during(residency.load([keys.missing!]));
+        await this.during(keyCache.load([keys.missing!]));
       }
     }
   }
@@ -209,7 +209,7 @@ test('volatile-ttl: those with the nearest deadlines go first', async () => {
 
 test('allkeys-lfu: what is used often outlives what was used last', async () => {
   const cache = await Cache.open('allkeys-lfu');
-  const { eviction } = cache.store.residency;
+  const { eviction } = cache.store.keyCache;
   const often = names('often', 250);
   for (const name of often) await cache.set(name);
   for (let n = 0; n < 50; n++) for (const name of often) await cache.get(name);
@@ -275,6 +275,6 @@ test('a deletion covers what was there: a write elsewhere at that moment stays',
   keys.writer.evict(cache.db, o);
   assert.equal(o.type, NONE);
   const adds = [{ field: REGISTER, data: 'theirs', num: 0, aux: '' }];
-  keys.incoming.replay(cache.db, 'k', { ...other, covers: null, coversGone: [], removes: [], adds });
+  keys.remoteEvents.replay(cache.db, 'k', { ...other, covers: null, coversGone: [], removes: [], adds });
   assert.equal(keys.peek(cache.db, 'k')?.text(), 'theirs');
 });

@@ -130,7 +130,7 @@ export class Fold {
   private readonly timers: Timers;
   private readonly log: Log;
 
-  constructor(parts: {
+  constructor(deps: {
     engine: Engine;
     keys: Keyspace;
     journal: Journal;
@@ -140,14 +140,14 @@ export class Fold {
     log: Log;
     meta: RowsMeta;
   }) {
-    this.engine = parts.engine;
-    this.keys = parts.keys;
-    this.journal = parts.journal;
-    this.damage = parts.damage;
-    this.clock = parts.clock;
-    this.timers = parts.timers;
-    this.log = parts.log;
-    this.meta = parts.meta;
+    this.engine = deps.engine;
+    this.keys = deps.keys;
+    this.journal = deps.journal;
+    this.damage = deps.damage;
+    this.clock = deps.clock;
+    this.timers = deps.timers;
+    this.log = deps.log;
+    this.meta = deps.meta;
     this.keys.whole.onFlush = (db) => {
       this.clears.add(db);
     };
@@ -160,7 +160,7 @@ export class Fold {
       if (this.clock.monotonic() >= this.retryMs) void this.run();
       return;
     }
-    const { dirty, dirtyRecords } = this.keys.pending;
+    const { dirty, dirtyRecords } = this.keys.dirtyLists;
     if (dirty.length + dirtyRecords.length === 0 && this.clears.size === 0 && this.journal.backlogBytes === 0) return;
     const now = this.clock.monotonic();
     if (this.firstDirtyMs === 0) this.firstDirtyMs = now;
@@ -260,15 +260,15 @@ export class Fold {
     const { expired } = keys;
     keys.expired = [];
     await this.foldList(expired);
-    keys.pending.noteHusks(expired.length);
+    keys.dirtyLists.countEmptied(expired.length);
   }
 
   private async foldAll(): Promise<void> {
     const { keys } = this;
-    const written: (StoredKey | number)[] = keys.pending.dirty;
-    for (const a of keys.pending.dirtyRecords) written.push(a);
-    keys.pending.dirty = [];
-    keys.pending.dirtyRecords = [];
+    const written: (StoredKey | number)[] = keys.dirtyLists.dirty;
+    for (const a of keys.dirtyLists.dirtyRecords) written.push(a);
+    keys.dirtyLists.dirty = [];
+    keys.dirtyLists.dirtyRecords = [];
     keys.expired = [];
     await this.foldList(written);
   }
@@ -321,13 +321,13 @@ export class Fold {
     }
     if ((packed.flags(x) & LISTED_FOLD) === 0) {
       // its turn had not come
-      keys.pending.dirtyRecords.push(x);
+      keys.dirtyLists.dirtyRecords.push(x);
       return;
     }
     const now = this.currentOf(x);
     if (typeof now === 'number') {
       const flags = packed.flags(now);
-      if ((flags & LISTED_DIRTY) === 0) keys.pending.dirtyRecords.push(now);
+      if ((flags & LISTED_DIRTY) === 0) keys.dirtyLists.dirtyRecords.push(now);
       packed.setFlags(now, (flags & ~FOLDING) | DIRTY | LISTED_DIRTY);
     } else if (now !== null) this.putBackObject(now);
     packed.unlist(x, LISTED_FOLD);
@@ -337,7 +337,7 @@ export class Fold {
     o.flags = (o.flags & ~FOLDING) | DIRTY;
     if (o.state !== null) o.state.rows = null;
     // a key that was written again is on the list twice, and is encoded once
-    this.keys.pending.dirty.push(o);
+    this.keys.dirtyLists.dirty.push(o);
   }
 
   /** The present form of a listed key: the same record or object, another one, or null if the key is gone. */
@@ -530,7 +530,7 @@ export class Fold {
   /** Encodes a record, unless it was encoded after it was listed. */
   private encodeRecord(a: number, batch: RowBatch): number {
     const { packed } = this.keys;
-    const { dirtyRecords } = this.keys.pending;
+    const { dirtyRecords } = this.keys.dirtyLists;
     const flags = packed.flags(a);
     if ((flags & DIRTY) === 0) return -1;
     if (flags & FOLDING) {

@@ -19,7 +19,7 @@ import type { Engine, KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../../ring/position.ts';
 import { SLOTS } from '../../ring/slots.ts';
-import { KeyFilter } from '../memory/bloom-filter.ts';
+import { BloomFilter } from '../memory/bloom-filter.ts';
 import type { Ahead, Database, KeyPlace, Keyspace } from '../memory/keyspace.ts';
 import type { Shard } from '../memory/shard.ts';
 import {
@@ -58,7 +58,7 @@ interface Waiting {
   reject: (error: unknown) => void;
 }
 
-export class Residency {
+export class KeyCache {
   /** The limit for all keys in memory, and for those that are objects in the JavaScript heap. */
   limit = Number.MAX_SAFE_INTEGER;
   objectLimit = Number.MAX_SAFE_INTEGER;
@@ -438,7 +438,7 @@ export class Residency {
     const shard = db.shards[partition];
     if (shard.complete || shard.filter !== null) return;
     const slots = SLOTS / this.keys.partitions;
-    const filter = new KeyFilter();
+    const filter = new BloomFilter();
     // a key that is folded and leaves during this read is among the dropped keys
     await this.read(async (read) => {
       const from = firstPositionOfSlot(partition * slots);
@@ -618,7 +618,7 @@ export class Residency {
     if (typeof x !== 'number' && this.held.has(x)) return;
     if (shard.complete) {
       // from now on the filter names the keys that only have a row: none so far
-      shard.filter = new KeyFilter();
+      shard.filter = new BloomFilter();
       shard.complete = false;
     }
     if (typeof x === 'number' || x.type !== NONE) shard.hasAway = true;
@@ -654,7 +654,7 @@ export class Residency {
       const shard = keys.shard(keys.databases[o.db], o.slot);
       if (o.isBetterPacked && shard.objects.get(o.key) === o) keys.repack(shard, o);
     }
-    keys.pending.buryDead();
+    keys.dirtyLists.buryDead();
     if (keys.seconds !== this.tidySeconds && !keys.packed.tidy()) this.tidySeconds = keys.seconds;
     const { databases, partitions } = keys;
     const isMany = keys.objectBytes > Math.min(MANY_OBJECTS_BYTES, this.objectLimit / 2);

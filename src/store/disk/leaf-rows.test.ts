@@ -21,7 +21,7 @@ import { StoppingEngine } from '../../sim/world/stopping-engine.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MISS } from '../memory/keyspace.ts';
 import { Store } from '../store.ts';
-import { Change } from '../write/collection-change.ts';
+import { CollectionChange } from '../write/collection-change.ts';
 import { readItems } from '../write/collections.ts';
 import { rowDeadline } from './rows.ts';
 
@@ -65,15 +65,15 @@ class Node {
       return work();
     } catch (error) {
       if (error !== MISS) throw error;
-      await this.during(this.store.residency.load([this.store.keys.missing!]));
+      await this.during(this.store.keyCache.load([this.store.keys.missing!]));
       return work();
     }
   }
 
-  change(key: string, type: number, make: (items: Change) => void): Promise<void> {
+  change(key: string, type: number, make: (items: CollectionChange) => void): Promise<void> {
     const { keys } = this.store;
     return this.run(() => {
-      const items = new Change(keys, keys.databases[0], Argv.from([key]), 0, type);
+      const items = new CollectionChange(keys, keys.databases[0], Argv.from([key]), 0, type);
       make(items);
       items.done('test');
     });
@@ -91,7 +91,7 @@ class Node {
   }
 }
 
-const fill = (items: Change, from: number, to: number) => {
+const fill = (items: CollectionChange, from: number, to: number) => {
   for (let i = from; i < to; i++) items.put(hashField(`f${i}`), `value ${i}`);
 };
 
@@ -117,7 +117,7 @@ test('a collection that an earlier version has written, a row an item, is read, 
   await node.restart(async () => {
     await node.engine.beginRows();
     const none = { deletes: [], entryDeletes: [] };
-    await node.engine.writeRows({ bytes: w.take(), puts, entryPuts, entryClears: [place], ...none });
+    await node.engine.writeRows({ bytes: w.toBuffer(), puts, entryPuts, entryClears: [place], ...none });
     await node.engine.commitRows({});
   });
   assert.equal((await node.items('h', HASH))!.size, 1000);

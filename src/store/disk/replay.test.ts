@@ -21,7 +21,7 @@ import { MemoryEngine } from '../engine/memory-engine.ts';
 import { CompactRecord, readRecord, recordOverwrite, recordStep } from '../journal/records.ts';
 import { MISS } from '../memory/keyspace.ts';
 import { Store } from '../store.ts';
-import { Change } from '../write/collection-change.ts';
+import { CollectionChange } from '../write/collection-change.ts';
 import { readItems } from '../write/collections.ts';
 
 const KEYS = 60;
@@ -65,7 +65,7 @@ async function command<T>(store: Store, time: VirtualTime, run: () => T): Promis
       return run();
     } catch (error) {
       if (error !== MISS) throw error;
-      await until(store.residency.load([store.keys.missing!]), time);
+      await until(store.keyCache.load([store.keys.missing!]), time);
     }
   }
 }
@@ -282,7 +282,7 @@ test('a compact record that is read in place says what the general reader says',
         if (isStep) recordStep(w, 3, key, actors[actor], to, from, start, sum);
         else recordOverwrite(w, 3, key, actors[actor], to, from, start, deadline, value);
       }
-      const bytes = w.take();
+      const bytes = w.toBuffer();
       const r = new ByteReader(bytes);
       let at = 0;
       for (let general = readRecord(r); general !== null; general = readRecord(r)) {
@@ -320,7 +320,7 @@ test('a flush of another database between two writes: nobody sees a hash as the 
   const first = await open(engine, time);
   const put = (store: Store, index: number, k: number, field: string) =>
     command(store, time, () => {
-      const hash = new Change(store.keys, store.keys.names[index], Argv.from([name(k)]), 0, HASH);
+      const hash = new CollectionChange(store.keys, store.keys.names[index], Argv.from([name(k)]), 0, HASH);
       hash.put(hashField(field), 'v');
       hash.done();
     });
@@ -335,7 +335,7 @@ test('a flush of another database between two writes: nobody sees a hash as the 
   const db = store.keys.names[0];
   for (let k = 0; k < KEYS; k++) {
     // what is done every few ms
-    store.residency.pack();
+    store.keyCache.pack();
     const size = await command(store, time, () => readItems(store.keys, db, name(k), slotOf(name(k)), HASH)?.size);
     assert.equal(size, 2, name(k));
   }

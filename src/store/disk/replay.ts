@@ -3,7 +3,7 @@
  *
  * One pass over the journal finds out which partitions its records belong to. That costs little for each record, so
  * that nobody waits long for a large journal. Until its records have been applied, a partition is *behind*: none of its
- * keys is visible, and none is known to be missing. A command that needs one waits (`Residency.load`), and the
+ * keys is visible, and none is known to be missing. A command that needs one waits (`KeyCache.load`), and the
  * partition is applied next. The others follow in the background. A partition's records are applied in order and
  * without a break, after its keys' rows have been read.
  *
@@ -30,7 +30,7 @@ import { DIRTY } from '../memory/stored-key.ts';
 import { replayErasure } from '../write/erase.ts';
 import { replayCompact } from '../write/replica-check.ts';
 import type { Damage } from './damage.ts';
-import type { Residency } from './key-cache.ts';
+import type { KeyCache } from './key-cache.ts';
 
 /** Smaller batches are collected in blocks of this many bytes, so that there are fewer buffers. */
 const BLOCK_BYTES = 1024 * 1024;
@@ -85,29 +85,29 @@ export class Replay {
   private stopped = false;
   private readonly record = new CompactRecord();
   private readonly keys: Keyspace;
-  private readonly residency: Residency;
+  private readonly keyCache: KeyCache;
   private readonly damage: Damage;
   private readonly hlc: HybridClock;
   private readonly clock: Clock;
   private readonly timers: Timers;
   private readonly log: Log;
 
-  constructor(parts: {
+  constructor(deps: {
     keys: Keyspace;
-    residency: Residency;
+    keyCache: KeyCache;
     damage: Damage;
     hlc: HybridClock;
     clock: Clock;
     timers: Timers;
     log: Log;
   }) {
-    this.keys = parts.keys;
-    this.residency = parts.residency;
-    this.damage = parts.damage;
-    this.hlc = parts.hlc;
-    this.clock = parts.clock;
-    this.timers = parts.timers;
-    this.log = parts.log;
+    this.keys = deps.keys;
+    this.keyCache = deps.keyCache;
+    this.damage = deps.damage;
+    this.hlc = deps.hlc;
+    this.clock = deps.clock;
+    this.timers = deps.timers;
+    this.log = deps.log;
     this.keys.catchUp = (db, partition) => this.catchUp(db, partition);
     this.keys.catchUpAll = () => this.catchUpAll();
   }
@@ -160,7 +160,7 @@ export class Replay {
         this.share();
         await this.catchUpAll();
         // another node's flush may leave newer rows. These must be in memory, because all rows will be deleted
-        if (!this.keys.sole) for (let p = 0; p < db.shards.length; p++) await this.residency.loadPartition(db, p);
+        if (!this.keys.sole) for (let p = 0; p < db.shards.length; p++) await this.keyCache.loadPartition(db, p);
         this.keys.whole.applyFlush(db, record.floor);
       }
     } else if (record.kind === 'swap') {
@@ -368,8 +368,8 @@ export class Replay {
 
   private async apply({ db, partition }: Part, behind: Behind): Promise<void> {
     // an interrupted fold may have written some partitions and not others
-    const hasNoRows = behind.complete || (await this.residency.hasNoRows(db, partition));
-    const found = hasNoRows ? [] : await this.residency.fetch(db, this.placesOf(behind));
+    const hasNoRows = behind.complete || (await this.keyCache.hasNoRows(db, partition));
+    const found = hasNoRows ? [] : await this.keyCache.fetch(db, this.placesOf(behind));
     const isDamaged = this.damage.touches(db, partition);
     const complete = hasNoRows && !isDamaged;
     const shard = behind.kept ?? db.shards[partition];
@@ -463,7 +463,7 @@ export class Replay {
     // the row shows the key after it was deleted and made again
     if (o !== null && !isChanged && this.isOwn(event.actor) && event.to <= o.earliest(event.actor)) return;
     // earlier records may have brought back what this event has removed from the row
-    keys.incoming.replay(db, key, event, isChanged, true);
+    keys.remoteEvents.replay(db, key, event, isChanged, true);
   }
 
   /**
@@ -490,11 +490,11 @@ export class Replay {
       if (record.event.covers?.size === 0) this.beginAnew(db, buf, record.event);
       this.applyEvent(db, record.key, record.event);
     } else if (record.kind === 'state')
-      keys.incoming.joinState(db, record.key, slotOf(record.key), record.state, false);
+      keys.remoteEvents.joinState(db, record.key, slotOf(record.key), record.state, false);
     else if (record.kind === 'erasure') replayErasure(keys, db, record.key, record.erasure);
     else if (record.kind === 'forget') {
       const o = keys.object(db, record.key, slotOf(record.key));
-      if (o !== null) keys.incoming.forget(db, o, true);
+      if (o !== null) keys.remoteEvents.forget(db, o, true);
     }
   }
 }

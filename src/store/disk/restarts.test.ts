@@ -82,7 +82,7 @@ class Node {
         return side.reply(line);
       } catch (error) {
         if (error !== MISS) throw error;
-        await this.during(side.store.residency.load([side.store.keys.missing!]));
+        await this.during(side.store.keyCache.load([side.store.keys.missing!]));
       }
     }
   }

@@ -9,7 +9,7 @@ import { type ByteReader, type ByteWriter, ByteReader as Reader } from '../../ba
 import { crcOf } from '../../base/hash.ts';
 import { ENTRY_PAGE_ROWS } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
-import type { Sorted } from '../../crdt/btree/btree.ts';
+import type { BTree } from '../../crdt/btree/btree.ts';
 import { Leaf, type TakenLeaf } from '../../crdt/btree/leaf.ts';
 import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import {
@@ -170,7 +170,7 @@ export function takeLeaves(s: KeyState, all: boolean): TakenLeaves | null {
   return taken;
 }
 
-function takeFrom<T>(s: KeyState, sorted: Sorted<T>, isOrder: boolean, all: boolean, taken: TakenLeaves): void {
+function takeFrom<T>(s: KeyState, sorted: BTree<T>, isOrder: boolean, all: boolean, taken: TakenLeaves): void {
   if (!all) for (const row of sorted.lostRows) taken.lost.push({ row, isOrder });
   sorted.lostRows = [];
   for (const leaf of sorted.leaves()) {
@@ -179,7 +179,7 @@ function takeFrom<T>(s: KeyState, sorted: Sorted<T>, isOrder: boolean, all: bool
     if (all || leaf.row === 0) leaf.row = ++s.lastRow;
     if (all || leaf.isDirty) {
       leaf.version = ++s.lastVersion;
-      taken.changed.push(leaf.take());
+      taken.changed.push(leaf.snapshotForFold());
     }
     taken.rows.count++;
     taken.rows.sum += leaf.version;

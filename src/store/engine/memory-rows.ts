@@ -5,7 +5,7 @@
  */
 
 import { ByteReader } from '../../base/bytes.ts';
-import { type Codec, Cursor, Sorted } from '../../crdt/btree/btree.ts';
+import { BTree, type Codec, Cursor } from '../../crdt/btree/btree.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
 import type { DueRow, EntryRow, KeyRow, RowBatch } from '../../ports/engine.ts';
 
@@ -96,8 +96,8 @@ class Entries {
 
 /** One database. */
 class Table {
-  readonly rows = new Sorted(ROWS, new Cursor());
-  readonly deadlines = new Sorted(DEADLINES, new Cursor());
+  readonly rows = new BTree(ROWS, new Cursor());
+  readonly deadlines = new BTree(DEADLINES, new Cursor());
   readonly entries = new Map<string, Entries>();
 
   put(row: KeyRow): void {

@@ -6,7 +6,7 @@ import type { Journal } from './journal.ts';
  * Records since the last collection, each with its slot, its position in the journal's batch, and its base. One object
  * serves all commands, so that nothing is allocated for each.
  */
-export class MadeRecords {
+export class Outbox {
   count = 0;
   /** The number of complete batches when the first record was written. All records are in the next batch. */
   sealed = 0;

@@ -1,10 +1,10 @@
 /** The filter forgets nothing, and is seldom wrong about strangers. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { KeyFilter } from './bloom-filter.ts';
+import { BloomFilter } from './bloom-filter.ts';
 
 test('every key that was added is known, few others are', () => {
-  const filter = new KeyFilter();
+  const filter = new BloomFilter();
   assert.equal(filter.has('key:0'), false);
   for (let i = 0; i < 50_000; i++) filter.add(`key:${i}`);
   for (let i = 0; i < 50_000; i++) assert.ok(filter.has(`key:${i}`));

@@ -17,7 +17,7 @@ interface Layer {
   room: number;
 }
 
-export class KeyFilter {
+export class BloomFilter {
   private layers: Layer[] = [];
 
   private grow(): Layer {

@@ -17,7 +17,7 @@ const LOOKS_FOR_DEAD = 2;
 /** The most records that are checked at once. */
 const MOST_LOOKS_FOR_DEAD = 20_000;
 
-export class Pending {
+export class DirtyLists {
   /** Objects and records that must be folded. */
   dirty: StoredKey[] = [];
   dirtyRecords: number[] = [];
@@ -109,7 +109,7 @@ export class Pending {
   }
 
   /** Counts listed objects without anything left to do. */
-  noteHusks(n: number): void {
+  countEmptied(n: number): void {
     this.husks += n;
     if (this.husks < MANY_HUSKS || this.husks < this.dirty.length >> 1) return;
     this.husks = 0;

@@ -4,7 +4,7 @@
  */
 export type Hear = (db: number, key: string) => void;
 
-export class Changes {
+export class KeyListeners {
   /** Null while nobody listens, so that a change costs only one comparison then. */
   tell: Hear | null = null;
   private readonly listeners = new Set<Hear>();

@@ -15,18 +15,18 @@ import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { alive } from '../../crdt/strings/register.ts';
 import { SLOTS, slotOf } from '../../ring/slots.ts';
 import type { Journal } from '../journal/journal.ts';
-import type { MadeRecords } from '../journal/outbox.ts';
-import { Writer } from '../write/event-writer.ts';
+import type { Outbox } from '../journal/outbox.ts';
+import { EventWriter } from '../write/event-writer.ts';
 import { WholeDatabases } from '../write/flush-and-swap.ts';
-import { Edits } from '../write/in-place-edits.ts';
-import { Incoming } from '../write/remote-events.ts';
+import { InPlaceEdits } from '../write/in-place-edits.ts';
+import { RemoteEvents } from '../write/remote-events.ts';
 import { Strings } from '../write/strings.ts';
 import { Undo } from '../write/undo.ts';
-import { Pending } from './dirty-lists.ts';
-import { Changes } from './key-listeners.ts';
+import { DirtyLists } from './dirty-lists.ts';
+import { KeyListeners } from './key-listeners.ts';
 import { secretHash } from './key-map.ts';
 import { COLLECTION, canPack, PackedKeys } from './packed-keys.ts';
-import { Notes } from './packed-undo.ts';
+import { PackedUndo } from './packed-undo.ts';
 import { Shard } from './shard.ts';
 import { refresh } from './simple-forms.ts';
 import {
@@ -43,7 +43,7 @@ import {
   TEXT,
   USES,
 } from './stored-key.ts';
-import { Deadlines } from './timing-wheel.ts';
+import { TimingWheel } from './timing-wheel.ts';
 import { UndoLog } from './undo-log.ts';
 
 /** Thrown when a command needs a key that is not in memory. */
@@ -97,19 +97,19 @@ export class Database {
 
 export class Keyspace {
   readonly databases: Database[] = [];
-  readonly writer = new Writer(this);
+  readonly writer = new EventWriter(this);
   readonly strings = new Strings(this);
   readonly undo = new Undo(this);
   readonly whole = new WholeDatabases(this);
-  readonly incoming = new Incoming(this);
+  readonly remoteEvents = new RemoteEvents(this);
   /** Finds the keys in memory that fall due. */
-  readonly deadlines = new Deadlines();
-  readonly edits = new Edits(this);
+  readonly timingWheel = new TimingWheel();
+  readonly edits = new InPlaceEdits(this);
   /** The records of packed keys. */
   readonly packed = new PackedKeys((db, slot) => this.databases[db].shards[slot >> this.shift].list);
-  readonly pending = new Pending(this.packed);
+  readonly dirtyLists = new DirtyLists(this.packed);
   /** Changes of packed keys that may have to be undone. */
-  readonly notes: Notes;
+  readonly packedUndo: PackedUndo;
   /** Maps clients' database numbers to databases. */
   names: Database[] = [];
   /** What the last MISS needs. */
@@ -147,7 +147,7 @@ export class Keyspace {
   chainStart = 0;
   maxSiblings: number;
   /** In a cluster: records made here that `cluster/replication/replicator` has not sent yet. Null for a single node. */
-  made: MadeRecords | null = null;
+  outbox: Outbox | null = null;
   /** The reply of the present command depends on the old state, so the contexts of its records are kept too. */
   firm = false;
   /** Counts undone changes per slot, to notice another one. */
@@ -169,7 +169,7 @@ export class Keyspace {
   keepsExpired = false;
   /** In a cluster: may this node remove expired and cold keys of this slot by itself? */
   mayRemove: ((slot: number) => boolean) | null = null;
-  readonly changes = new Changes();
+  readonly listeners = new KeyListeners();
   /** The present change happens because a deadline has passed, and not through a command. */
   isExpiring = false;
   /** Called for each change of a key, with its name in keyspace notifications. */
@@ -219,7 +219,7 @@ export class Keyspace {
       this.databases.push(db);
     }
     this.names = [...this.databases];
-    this.notes = new Notes(this.packed, this.undoLog, (o) => this.writer.forgetDeleted(o));
+    this.packedUndo = new PackedUndo(this.packed, this.undoLog, (o) => this.writer.forgetDeleted(o));
   }
 
   // ------------------------------------------------------------------ finding
@@ -603,26 +603,26 @@ export class Keyspace {
   /** Turns a packed key into an object. Lists that name the record will find it DEAD, and use the object instead. */
   private readonly unpack = (shard: Shard, a: number): StoredKey => {
     const o = this.packed.copy(a);
-    this.notes.unpack(a, o);
+    this.packedUndo.unpack(a, o);
     this.dropRecord(a);
     this.adopt(shard, o);
-    this.pending.list(o);
+    this.dirtyLists.list(o);
     return o;
   };
 
   /** Replaces a packed key that is about to be removed by an object without its content. */
   strip(db: Database, a: number): StoredKey {
     const o = this.packed.bare(a);
-    this.notes.unpack(a, o);
+    this.packedUndo.unpack(a, o);
     this.dropRecord(a);
     this.adopt(this.shard(db, o.slot), o);
-    this.pending.list(o);
+    this.dirtyLists.list(o);
     return o;
   }
 
   private dropRecord(a: number): void {
     this.packed.remove(a);
-    this.pending.leave(a);
+    this.dirtyLists.leave(a);
   }
 
   /** Drops a packed key without leaving anything behind. */
@@ -640,8 +640,8 @@ export class Keyspace {
     this.objectBytes -= o.cost;
     o.cost = 0;
     const a = this.packInto(o);
-    this.notes.pack(o, a);
-    this.pending.listRecord(a);
+    this.packedUndo.pack(o, a);
+    this.dirtyLists.listRecord(a);
     const isListed = (o.flags & (DIRTY | STALE)) !== 0;
     // lists that still name it find nothing to do
     o.flags &= ~(DIRTY | STALE);
@@ -649,7 +649,7 @@ export class Keyspace {
     // lists keep it in memory, so it should be small
     o.state = null;
     o.value = null;
-    this.pending.noteHusks(1);
+    this.dirtyLists.countEmptied(1);
     return a;
   }
 
@@ -657,14 +657,14 @@ export class Keyspace {
    * The encoding that Redis would use, as far as the value does not tell (`OBJECT ENCODING`). Only the node that has
    * written the key knows it, and tells it with lent keys.
    */
-  looksOf({ db, key, slot }: KeyPlace): number {
+  encodingFlags({ db, key, slot }: KeyPlace): number {
     const shard = this.shard(db, slot);
     const a = shard.record(key);
     const flags = a !== 0 ? this.packed.flags(a) : (shard.objects.get(key)?.flags ?? 0);
     return (flags & RAW ? LOOKS_RAW : 0) | (flags & TEXT ? LOOKS_TEXT : 0);
   }
 
-  setLooks({ db, key, slot }: KeyPlace, looks: number): void {
+  setEncodingFlags({ db, key, slot }: KeyPlace, looks: number): void {
     const shard = this.shard(db, slot);
     const a = shard.record(key);
     const o = a !== 0 ? undefined : shard.objects.get(key);
@@ -712,11 +712,11 @@ export class Keyspace {
 
   /** Makes `expiry` check a key at this time or earlier. */
   lookAt(x: StoredKey | number, at: number): void {
-    const { deadlines, packed } = this;
+    const { timingWheel, packed } = this;
     if (typeof x === 'number') {
-      if (!deadlines.comesBy(at, packed.mark(x)))
-        packed.setMark(x, deadlines.put(at, packed.hash(x), packed.db(x), packed.slot(x)));
-    } else if (!deadlines.comesBy(at, x.mark)) x.mark = deadlines.put(at, secretHash(x.key), x.db, x.slot);
+      if (!timingWheel.comesBy(at, packed.mark(x)))
+        packed.setMark(x, timingWheel.put(at, packed.hash(x), packed.db(x), packed.slot(x)));
+    } else if (!timingWheel.comesBy(at, x.mark)) x.mark = timingWheel.put(at, secretHash(x.key), x.db, x.slot);
   }
 
   changed(db: Database, o: StoredKey): void {
@@ -725,8 +725,8 @@ export class Keyspace {
     this.stats.events++;
     this.countIntervals(o.state?.context.size ?? 0);
     this.noteDeadline(o);
-    if (this.changes.tell !== null) this.changes.tell(o.db, o.key);
-    this.pending.mark(o);
+    if (this.listeners.tell !== null) this.listeners.tell(o.db, o.key);
+    this.dirtyLists.mark(o);
   }
 
   /** Called with the size of a context that has changed. */
@@ -744,8 +744,8 @@ export class Keyspace {
   changedRecord(a: number, flags: number): void {
     this.stats.events++;
     if (flags & COUNTED_EXPIRES) this.lookAt(a, this.packed.deadline(a));
-    if (this.changes.tell !== null) this.changes.tell(this.packed.db(a), this.packed.key(a));
-    this.pending.markRecord(a, flags);
+    if (this.listeners.tell !== null) this.listeners.tell(this.packed.db(a), this.packed.key(a));
+    this.dirtyLists.markRecord(a, flags);
   }
 
   /** Sets deadline and value of a record, or of a larger one that replaces it. Returns the record. */
@@ -756,9 +756,9 @@ export class Keyspace {
     if (!packed.fits(a, deadline, end - start)) {
       b = packed.move(a, deadline, end - start);
       packed.replace(a, b);
-      this.pending.leave(a);
+      this.dirtyLists.leave(a);
       // lists name the old record, and will find it dead
-      this.pending.listRecord(b);
+      this.dirtyLists.listRecord(b);
     }
     packed.setValue(b, deadline, buf, start, end);
     return b;

@@ -487,7 +487,7 @@ export class PackedKeys {
   }
 
   private blank(db: number, slot: number, keyBytes: number, valueBytes: number, flags: number): number {
-    const a = this.slab.take(HEADER_BYTES + keyBytes + deadlineBytes(flags) + valueBytes);
+    const a = this.slab.allocate(HEADER_BYTES + keyBytes + deadlineBytes(flags) + valueBytes);
     const w = this.slab.words[Slab.chunk(a)];
     const at = Slab.word(a);
     w[at + KEY] = keyBytes | (db << 16);
@@ -644,7 +644,7 @@ export class PackedKeys {
 
   /** Creates a record with the same fields and key, and room for this deadline and value. No list names it. */
   move(a: number, deadline: number, valueBytes: number): number {
-    const b = this.slab.take(HEADER_BYTES + this.keyLength(a) + (deadline === 0 ? 0 : DEADLINE_BYTES) + valueBytes);
+    const b = this.slab.allocate(HEADER_BYTES + this.keyLength(a) + (deadline === 0 ? 0 : DEADLINE_BYTES) + valueBytes);
     const from = this.slab.words[Slab.chunk(a)];
     const to = this.slab.words[Slab.chunk(b)];
     const i = Slab.word(a);

@@ -10,7 +10,7 @@ import type { UndoLog, UndoRecord } from './undo-log.ts';
 /** Flags of an object that represents a packed key. */
 const STANDS_IN = -1;
 
-export class Notes {
+export class PackedUndo {
   /** The objects that represent packed keys, by database. */
   private readonly standIns: Map<string, StoredKey>[] = [];
   private readonly packed: PackedKeys;

@@ -1,6 +1,6 @@
 /** The keys in memory of one partition of one database: packed ones (`store/memory/packed-keys`) and objects. */
 import { positionOf } from '../../ring/position.ts';
-import type { KeyFilter } from './bloom-filter.ts';
+import type { BloomFilter } from './bloom-filter.ts';
 import { KeyMap } from './key-map.ts';
 import type { PackedKeys } from './packed-keys.ts';
 import { RecordList } from './record-list.ts';
@@ -43,7 +43,7 @@ export type Unpack = (shard: Shard, record: number) => StoredKey;
 export class Shard {
   readonly objects = new KeyMap<StoredKey>();
   /** Keys that may have a row and are not in memory; null if that is unknown. */
-  filter: KeyFilter | null = null;
+  filter: BloomFilter | null = null;
   /** Existing keys may be on disk only. */
   hasAway: boolean;
   /** While it is set, no key is visible, and none is known to be missing. */

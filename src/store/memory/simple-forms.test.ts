@@ -23,7 +23,7 @@ import { VirtualTime } from '../../sim/world/time.ts';
 import { decodeObject, readEntries } from '../disk/rows.ts';
 import { recordOverwriteBytes } from '../journal/records.ts';
 import { Store } from '../store.ts';
-import { Change } from '../write/collection-change.ts';
+import { CollectionChange } from '../write/collection-change.ts';
 import { applyRecord, SAID_BY_RECORD } from '../write/replica-check.ts';
 import { MISS } from './keyspace.ts';
 import { DEAD, LISTED, LISTED_STALE } from './packed-keys.ts';
@@ -81,8 +81,8 @@ async function open(engine: StoppingEngine, time: VirtualTime, sole: boolean): P
   store.fold.sliceRows = 1;
   store.fold.transactionRows = 2;
   // packing is the operations' own doing
-  store.residency.packIdleSeconds = 1e9;
-  if (!sole) store.keys.pending.stale = [];
+  store.keyCache.packIdleSeconds = 1e9;
+  if (!sole) store.keys.dirtyLists.stale = [];
   return store;
 }
 
@@ -213,7 +213,7 @@ class Driver {
       else {
         // what is newer than the floor must be in memory, since all rows go
         for (let p = 0; p < PARTITIONS; p++)
-          while (!d.shards[p].complete) await during(time, store.residency.loadPartition(d, p));
+          while (!d.shards[p].complete) await during(time, store.keyCache.loadPartition(d, p));
         store.keys.whole.flushBelow(d, floor);
       }
       for (const [name, seen] of this.model) {
@@ -231,7 +231,7 @@ class Driver {
           return;
         } catch (error) {
           if (error !== MISS) throw error;
-          await during(time, store.residency.load([store.keys.missing!]));
+          await during(time, store.keyCache.load([store.keys.missing!]));
         }
       }
     }
@@ -249,16 +249,16 @@ class Driver {
 
   private apply(o: Op): void {
     const { store } = this;
-    const { keys, residency } = store;
+    const { keys, keyCache } = store;
     switch (o.op) {
       case 'pack':
-        residency.packIdleSeconds = 0;
-        residency.pack();
-        residency.packIdleSeconds = 1e9;
+        keyCache.packIdleSeconds = 0;
+        keyCache.pack();
+        keyCache.packIdleSeconds = 1e9;
         return;
       case 'settle':
         // only collections
-        residency.pack();
+        keyCache.pack();
         return;
       case 'age':
         // nobody has used them within this second: who writes one now has not just done so
@@ -272,10 +272,10 @@ class Driver {
         return;
       }
       case 'evict':
-        residency.limit = 0;
-        (residency as unknown as { idleSeconds: number }).idleSeconds = 0;
-        residency.evict();
-        residency.limit = Number.MAX_SAFE_INTEGER;
+        keyCache.limit = 0;
+        (keyCache as unknown as { idleSeconds: number }).idleSeconds = 0;
+        keyCache.evict();
+        keyCache.limit = Number.MAX_SAFE_INTEGER;
         return;
       case 'refresh':
         this.refresh();
@@ -372,7 +372,7 @@ class Driver {
   private changeHash(o: Extract<Op, { field: string }>): void {
     const { keys } = this.store;
     const name = NAMES[HASHES];
-    const hash = new Change(keys, keys.names[o.db], Argv.from([name]), 0, HASH);
+    const hash = new CollectionChange(keys, keys.names[o.db], Argv.from([name]), 0, HASH);
     const id = `${o.db}:${name}`;
     const seen = this.model.get(id) ?? { text: null, writtenAt: 0, counted: 0, countedFrom: 0, fields: new Map() };
     const value = this.fresh(o.size);
@@ -420,7 +420,7 @@ class Driver {
       name.length,
       buf.length,
     );
-    this.last = w.take();
+    this.last = w.toBuffer();
     assert.equal(applyRecord(keys, this.last, 0, this.last.length, SAID_BY_RECORD, false), null);
     this.wrote(db, name, value);
   }
@@ -428,8 +428,8 @@ class Driver {
   /** As `cluster/repair/merkle-trees` goes through its lists. */
   private refresh(): void {
     const { keys } = this.store;
-    for (const o of keys.pending.stale?.splice(0) ?? []) o.flags &= ~STALE;
-    for (const a of keys.pending.staleRecords.splice(0)) {
+    for (const o of keys.dirtyLists.stale?.splice(0) ?? []) o.flags &= ~STALE;
+    for (const a of keys.dirtyLists.staleRecords.splice(0)) {
       if ((keys.packed.flags(a) & DEAD) === 0) keys.packed.setFlags(a, keys.packed.flags(a) & ~STALE);
       keys.packed.unlist(a, LISTED_STALE);
     }
@@ -442,7 +442,7 @@ class Driver {
     for (let n = 0; n < DATABASES; n++) {
       const d = store.keys.names[n];
       const places = NAMES.map((name) => ({ db: d, key: name, slot: slotOf(name) }));
-      await during(time, store.residency.load(places));
+      await during(time, store.keyCache.load(places));
       store.keys.now = time.now();
       for (const { key: name, slot } of places) {
         const o = store.keys.shard(d, slot).peek(name);
@@ -483,7 +483,7 @@ class Driver {
       records.add(a);
     }
     assert.deepEqual([keys.bytes, keys.goneBytes], [cost, gone], 'reckoned bytes');
-    for (const a of [...keys.pending.dirtyRecords, ...keys.pending.staleRecords]) {
+    for (const a of [...keys.dirtyLists.dirtyRecords, ...keys.dirtyLists.staleRecords]) {
       assert.notEqual(packed.flags(a), 0, 'a list names memory that is free');
       records.add(a);
     }
@@ -502,7 +502,7 @@ class Driver {
     await during(time, fold.drain());
     this.refresh();
     assert.deepEqual(
-      [keys.pending.dirty.length, keys.pending.dirtyRecords.length, keys.pending.staleRecords.length],
+      [keys.dirtyLists.dirty.length, keys.dirtyLists.dirtyRecords.length, keys.dirtyLists.staleRecords.length],
       [0, 0, 0],
     );
     this.checkBytes();
@@ -605,30 +605,30 @@ test('a collection with a long item is not packed, written or not', async () => 
   const { keys } = store;
   const d = keys.names[0];
   const put = (name: string, value: string) => {
-    const hash = new Change(keys, d, Argv.from([name]), 0, HASH);
+    const hash = new CollectionChange(keys, d, Argv.from([name]), 0, HASH);
     hash.put(hashField('f'), value);
     hash.done();
   };
   put('short', 'x'.repeat(5000));
   put('long', 'x'.repeat(2_000_000));
-  store.residency.packIdleSeconds = 0;
-  while (keys.packed.size === 0) store.residency.pack();
-  for (let i = 0; i < 100; i++) store.residency.pack();
+  store.keyCache.packIdleSeconds = 0;
+  while (keys.packed.size === 0) store.keyCache.pack();
+  for (let i = 0; i < 100; i++) store.keyCache.pack();
   assert.deepEqual([keys.shard(d, slotOf('short')).record('short') !== 0, keys.packed.size], [true, 1]);
 });
 
 test('hashes that are written again and again between two folds take no more memory for it', async () => {
-  const { keys, residency } = await open(new StoppingEngine(), new VirtualTime(), false);
+  const { keys, keyCache } = await open(new StoppingEngine(), new VirtualTime(), false);
   const d = keys.names[0];
   const { slab } = keys.packed;
   let once = 0;
   for (let round = 0; round < 50; round++) {
     for (let k = 0; k < 200; k++) {
-      const hash = new Change(keys, d, Argv.from([`h${k}`]), 0, HASH);
+      const hash = new CollectionChange(keys, d, Argv.from([`h${k}`]), 0, HASH);
       hash.put(hashField('f'), 'v'.repeat(1000));
       hash.done();
     }
-    residency.pack();
+    keyCache.pack();
     keys.seconds++;
     once ||= slab.recordBytes;
   }
@@ -638,17 +638,17 @@ test('hashes that are written again and again between two folds take no more mem
 
 test('a partition that is set aside shows nothing, whatever is packed since', async () => {
   const time = new VirtualTime();
-  const { keys, residency } = await open(new StoppingEngine(), time, true);
+  const { keys, keyCache } = await open(new StoppingEngine(), time, true);
   const d = keys.names[0];
   const slot = slotOf('hash');
-  const hash = new Change(keys, d, Argv.from(['hash']), 0, HASH);
+  const hash = new CollectionChange(keys, d, Argv.from(['hash']), 0, HASH);
   hash.put(hashField('f'), 'v');
   hash.done();
-  residency.pack();
+  keyCache.pack();
   keys.seconds++;
   const hidden = keys.shard(d, slot);
   keys.hideShard(d, keys.partitionOf(slot));
-  residency.pack();
+  keyCache.pack();
   assert.deepEqual([keys.shard(d, slot).has('hash'), hidden.has('hash')], [false, true]);
 });
 
@@ -656,23 +656,23 @@ for (const hand of ['pack', 'evict'] as const) {
   test(`a flush between two steps of ${hand}: what had been there is not looked at again`, async () => {
     const time = new VirtualTime();
     const store = await open(new StoppingEngine(), time, true);
-    const { keys, residency } = store;
+    const { keys, keyCache } = store;
     const d = keys.names[0];
     const names = Array.from({ length: 5000 }, (_, i) => `{same}${i}`);
     const slot = slotOf('{same}');
     const put = (name: string, value: string) => keys.strings.set(d, keys.object(d, name, slot), name, slot, value, 0);
     for (const name of names) put(name, 'old');
     await during(time, store.fold.drain());
-    (residency as unknown as { idleSeconds: number }).idleSeconds = 0;
+    (keyCache as unknown as { idleSeconds: number }).idleSeconds = 0;
     const step = () => {
       if (hand === 'pack') {
-        residency.packIdleSeconds = 0;
-        residency.pack();
-        residency.packIdleSeconds = 1e9;
+        keyCache.packIdleSeconds = 0;
+        keyCache.pack();
+        keyCache.packIdleSeconds = 1e9;
       } else {
-        residency.limit = keys.bytes - 100_000;
-        residency.evict();
-        residency.limit = Number.MAX_SAFE_INTEGER;
+        keyCache.limit = keys.bytes - 100_000;
+        keyCache.evict();
+        keyCache.limit = Number.MAX_SAFE_INTEGER;
       }
     };
     const before = d.shards.reduce((n, s) => n + s.objects.size, 0);

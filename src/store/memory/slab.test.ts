@@ -17,7 +17,7 @@ class Records {
   private marks = 0;
 
   take(bytes: number): number {
-    const a = this.slab.take(bytes);
+    const a = this.slab.allocate(bytes);
     assert.ok(a > 0 && !this.live.has(a), 'an address of its own');
     assert.ok(this.slab.room(a) >= bytes);
     this.marks = (this.marks + 1) & 0xff;
@@ -104,7 +104,9 @@ test('records that come and go never share a byte, and all memory but one chunk 
         for (const a of [...records.live.keys()]) records.give(a);
         assert.equal(records.slab.recordBytes, 0);
         const begun = records.slab.bytes.filter((memory) => memory.length > 0).length;
-        const rooms = new Set(list.filter((x) => !x.give).map((x) => records.slab.room(records.slab.take(x.bytes))));
+        const rooms = new Set(
+          list.filter((x) => !x.give).map((x) => records.slab.room(records.slab.allocate(x.bytes))),
+        );
         assert.ok(begun <= rooms.size, `${begun} chunks are left of ${rooms.size} classes`);
       },
     ),

@@ -105,7 +105,7 @@ export class Slab {
   }
 
   /** Takes room for a record of this length. The memory is not cleared. */
-  take(bytes: number): number {
+  allocate(bytes: number): number {
     const k = CLASS_OF[(bytes + UNIT_BYTES - 1) >> UNIT_SHIFT];
     const open = this.open[k];
     const c = open.length > 0 ? open[open.length - 1] : this.begin(k);

@@ -25,7 +25,7 @@ export const SLOT_MASK = (1 << SLOT_BITS) - 1;
 
 type Visit = (hash: number, db: number, slot: number, mark: number) => void;
 
-export class Deadlines {
+export class TimingWheel {
   /** Pairs of a hash and a place, and how many numbers each bucket holds. */
   private readonly buckets: Int32Array[] = new Array<Int32Array>(BUCKETS).fill(NOTHING);
   private readonly sizes = new Int32Array(BUCKETS);

@@ -249,7 +249,7 @@ export class UndoLog {
   }
 
   /** Ends the present command. Returns its changes, the latest first. */
-  take(): UndoRecord | null {
+  endCommand(): UndoRecord | null {
     const { latest } = this;
     this.isOn = false;
     this.latest = null;

@@ -1,7 +1,7 @@
 /**
  * How a command changes a collection.
  *
- * A `Change` collects what the command adds and removes. `done` makes one event of it: one stamp, one record, one
+ * A `CollectionChange` collects what the command adds and removes. `done` makes one event of it: one stamp, one record, one
  * notification. Nothing is written before that, so a handler may look up and write in any order, and may throw at any
  * point. The first item creates the collection; removing the last one deletes it.
  *
@@ -14,8 +14,8 @@ import { BULK_ITEMS, COPY_AT_ONCE, EXPIRE_WRITE_FIELDS, SWEPT_ITEMS } from '../.
 import { textsOf } from '../../base/sorting.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import { Context } from '../../causality/context.ts';
-import { making } from '../../crdt/batch/build.ts';
-import { going } from '../../crdt/batch/remove.ts';
+import { buildLeaves } from '../../crdt/batch/build.ts';
+import { collectRemovals } from '../../crdt/batch/remove.ts';
 import { Members, MemberWriter, type Run } from '../../crdt/batch/set-algebra.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
 import { type Arguments, bytesNamedBy, fieldNamedBy, GONE } from '../../crdt/collections/argv-fields.ts';
@@ -57,7 +57,7 @@ interface Timed {
 }
 
 /** A collection that a command is about to change, or to create in place of what its key holds. */
-export class Change implements KeyPlace {
+export class CollectionChange implements KeyPlace {
   /** How many items the collection will have. */
   size: number;
   /** The collection is too large for Redis's compact encoding. That never changes back. */
@@ -93,7 +93,7 @@ export class Change implements KeyPlace {
    * The same without strings, while arguments name the items and are their data. Each item takes three numbers: name,
    * data, number. For a list the first and last are index and number of the place; the number is negative on the left.
    */
-  private named: number[] = NONE;
+  private argvItems: number[] = NONE;
   /**
    * The argument that was looked up last, its field if that is a string, whether there is such an item, and its number.
    */
@@ -131,7 +131,7 @@ export class Change implements KeyPlace {
     this.large = false;
     const a = anew ? -1 : keys.editable(this, found);
     if (a < 0) {
-      this.take(anew);
+      this.useAsBase(anew);
       return;
     }
     this.isPacked = true;
@@ -147,7 +147,7 @@ export class Change implements KeyPlace {
   }
 
   /** Takes the key's object as the base of the change. */
-  private take(anew: boolean): void {
+  private useAsBase(anew: boolean): void {
     const { keys, type } = this;
     const o = keys.peekForWrite(this.db, this.key, this.slot);
     if (o !== null && o.type !== type && !anew) throw WRONG_TYPE;
@@ -270,12 +270,12 @@ export class Change implements KeyPlace {
    * looked up as strings.
    */
   private isNamed(i: number): boolean {
-    const { named } = this;
-    if (named.length === 0) return false;
-    if (named.length > 3 * MOST_NAMED) return true;
+    const { argvItems } = this;
+    if (argvItems.length === 0) return false;
+    if (argvItems.length > 3 * MOST_NAMED) return true;
     const { buf, offsets } = this.argv;
-    for (let k = 0; k < named.length; k += 3) {
-      const at = 2 * (named[k] | 0);
+    for (let k = 0; k < argvItems.length; k += 3) {
+      const at = 2 * (argvItems[k] | 0);
       if (compareBytes(buf, offsets[at], offsets[at + 1], buf, offsets[2 * i], offsets[2 * i + 1]) === 0) return true;
     }
     return false;
@@ -300,12 +300,12 @@ export class Change implements KeyPlace {
   }
 
   /** Converts the items that arguments name into strings. */
-  private spell(): void {
-    const { named, argv, type, size } = this;
-    if (named.length === 0) return;
-    this.named = NONE;
-    for (let k = 0; k < named.length; k += 3) {
-      const [name, data, num] = [named[k] | 0, named[k + 1] | 0, named[k + 2]];
+  private materializeFields(): void {
+    const { argvItems, argv, type, size } = this;
+    if (argvItems.length === 0) return;
+    this.argvItems = NONE;
+    for (let k = 0; k < argvItems.length; k += 3) {
+      const [name, data, num] = [argvItems[k] | 0, argvItems[k + 1] | 0, argvItems[k + 2]];
       if (type !== LIST) {
         const field = fieldNamedBy(type, argv, name);
         if (data === GONE) this.remove(field);
@@ -319,7 +319,7 @@ export class Change implements KeyPlace {
 
   /** The index of a field among the written ones; -1 if it is not among them. */
   private indexOf(field: string): number {
-    this.spell();
+    this.materializeFields();
     const { fields } = this;
     if (fields.length <= FEW_FIELDS) {
       for (let i = 0; i < fields.length; i++) if (fields[i] === field) return i;
@@ -352,8 +352,8 @@ export class Change implements KeyPlace {
   }
 
   private appendNamed(name: number, data: number, num: number): void {
-    if (this.named === NONE) this.named = [name, data, num];
-    else this.named.push(name, data, num);
+    if (this.argvItems === NONE) this.argvItems = [name, data, num];
+    else this.argvItems.push(name, data, num);
   }
 
   /** The event removes all entries of a field, hidden siblings too. */
@@ -363,7 +363,7 @@ export class Change implements KeyPlace {
 
   /** Adds an item whose field can't exist yet. */
   insert(field: string, data: string, num = 0, aux = ''): void {
-    this.spell();
+    this.materializeFields();
     this.size++;
     this.append(field, { field, data, num, aux });
   }
@@ -385,13 +385,13 @@ export class Change implements KeyPlace {
           waiter,
           most,
           sources: all.map(({ items }) => items),
-          begin: () => making(sets, run, () => this.gather(), dotOf(keys.actor, 0)),
+          begin: () => buildLeaves(sets, run, () => this.gather(), dotOf(keys.actor, 0)),
         },
       );
     }
     const members = this.gather();
     run((leaf, score) => members.add(leaf, score));
-    return members.take();
+    return members.toBulk();
   }
 
   /** Returns a writer for the members of a new set. */
@@ -480,7 +480,7 @@ export class Change implements KeyPlace {
       this.size = 0;
       this.removals ??= new Removals(0);
     } else if (waiter !== null && keys.sole && this.isMany(count)) {
-      const begin = () => going(items, sets, run, count);
+      const begin = () => collectRemovals(items, sets, run, count);
       const gone = workOut(keys, { db, key, slot }, { waiter, most: count, sources: [items], begin });
       this.removals = gone.removals;
       for (const ref of gone.others) this.removes.push(ref);
@@ -542,7 +542,7 @@ export class Change implements KeyPlace {
       return;
     }
     if (timed !== null && !timed.isIdle) keys.stats.expiredFields += timed.expired;
-    const isIdle = timed === null ? this.fresh.length + this.named.length === 0 : timed.isIdle;
+    const isIdle = timed === null ? this.fresh.length + this.argvItems.length === 0 : timed.isIdle;
     if (isIdle && this.removals === undefined && this.bulk === null) return;
     if (!this.writeBytes() && !this.commit()) return;
     if (incremented !== null) keys.undoLog.noteIncrement(incremented);
@@ -561,7 +561,7 @@ export class Change implements KeyPlace {
 
   /** Changes the collection as bytes. Returns false, with nothing changed, if that is not possible. */
   private writeBytes(): boolean {
-    const { keys, db, argv, keyAt, slot, record, o, fields, fresh, named } = this;
+    const { keys, db, argv, keyAt, slot, record, o, fields, fresh, argvItems } = this;
     const { edits } = keys;
     if (this.timed !== null) return false;
     edits.setKey(argv.buf, argv.offsets[2 * keyAt], argv.offsets[2 * keyAt + 1]);
@@ -570,13 +570,13 @@ export class Change implements KeyPlace {
     } else if (this.size === 0) return record !== 0 && keys.writer.removeRecord(db, record);
     else edits.begin(db, slot, record, this.type, this.to || this.stamp(), this.large, null);
     for (let i = 0; i < fields.length; i++) edits.write(fields[i], fresh[i]);
-    for (let k = 0; k < named.length; k += 3) {
+    for (let k = 0; k < argvItems.length; k += 3) {
       // the list holds doubles, which are slow as positions
-      const name = named[k] | 0;
-      const data = named[k + 1] | 0;
-      if (this.type !== LIST) edits.writeNamed(argv, name, data, named[k + 2]);
-      else if (data === GONE) edits.pop(named[k + 2] < 0);
-      else edits.push(argv, name, data, named[k + 2]);
+      const name = argvItems[k] | 0;
+      const data = argvItems[k + 1] | 0;
+      if (this.type !== LIST) edits.writeNamed(argv, name, data, argvItems[k + 2]);
+      else if (data === GONE) edits.pop(argvItems[k + 2] < 0);
+      else edits.push(argv, name, data, argvItems[k + 2]);
     }
     return edits.done();
   }
@@ -584,9 +584,9 @@ export class Change implements KeyPlace {
   /** Makes the event in the general way. Returns false if nothing has changed after all. */
   private commit(): boolean {
     const { keys, db, type, timed, large, size } = this;
-    this.spell();
+    this.materializeFields();
     if (this.isPacked) {
-      this.take(false);
+      this.useAsBase(false);
       this.large = large;
       this.size = size;
     }

@@ -18,7 +18,7 @@ import { StoppingEngine } from '../../sim/world/stopping-engine.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MISS } from '../memory/keyspace.ts';
 import { Store } from '../store.ts';
-import { Change } from './collection-change.ts';
+import { CollectionChange } from './collection-change.ts';
 import { deadlineOf, readItems } from './collections.ts';
 
 type Op =
@@ -104,14 +104,14 @@ class World {
         return work();
       } catch (error) {
         if (error !== MISS) throw error;
-        await this.during(this.store.residency.load([this.store.keys.missing!]));
+        await this.during(this.store.keyCache.load([this.store.keys.missing!]));
       }
     }
   }
 
-  private change(name: string, type: number): Change {
+  private change(name: string, type: number): CollectionChange {
     const { keys } = this.store;
-    return new Change(keys, keys.databases[0], Argv.from([name]), 0, type);
+    return new CollectionChange(keys, keys.databases[0], Argv.from([name]), 0, type);
   }
 
   private value(bytes: number): string {
@@ -250,11 +250,11 @@ class World {
         await this.finishFold();
         return;
       case 'evict': {
-        const { residency } = this.store;
-        residency.limit = 0;
-        (residency as unknown as { idleSeconds: number }).idleSeconds = 0;
-        residency.evict();
-        residency.limit = Number.MAX_SAFE_INTEGER;
+        const { keyCache } = this.store;
+        keyCache.limit = 0;
+        (keyCache as unknown as { idleSeconds: number }).idleSeconds = 0;
+        keyCache.evict();
+        keyCache.limit = Number.MAX_SAFE_INTEGER;
         return;
       }
       case 'flush':

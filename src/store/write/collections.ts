@@ -5,13 +5,13 @@
 import { WRONG_TYPE } from '../../base/errors.ts';
 import { COPY_AT_ONCE, COPY_PASSES, EXPIRE_ROUND_FIELDS } from '../../base/limits.ts';
 import { Context } from '../../causality/context.ts';
-import { Copying } from '../../crdt/batch/copy.ts';
+import { SlicedCopy } from '../../crdt/batch/copy.ts';
 import type { Arguments } from '../../crdt/collections/argv-fields.ts';
 import { eachDue, firstDue, itemsShown, timedField } from '../../crdt/collections/field-expiry.ts';
 import { headDeadline, headField, isLarge, makeHead } from '../../crdt/collections/head.ts';
 import { Bulk } from '../../crdt/core/bulk-items.ts';
 import type { EncodedItems } from '../../crdt/core/encoded-items.ts';
-import { Expired, FIELDS_EXPIRED } from '../../crdt/core/expiry-note.ts';
+import { ExpiryNote, FIELDS_EXPIRED } from '../../crdt/core/expiry-note.ts';
 import { auxOfIncrement, hasIncrement, shownOf, without } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { COLLECTIONS, HASH } from '../../crdt/core/kinds.ts';
@@ -146,7 +146,7 @@ export function noteFields(
 ): Addition[] {
   if (!fields.some(({ field }) => keys.mayHaveMissed(state.deadlines?.get(timedField(field))?.num ?? 0))) return [];
   for (let e = state.get(FIELDS_EXPIRED); e !== null; e = e.next) removes.push(refOf(e));
-  return [Expired.ofFields(state, fields).entry];
+  return [ExpiryNote.ofFields(state, fields).entry];
 }
 
 /**
@@ -217,7 +217,7 @@ export function overwrite(
 }
 
 /** Unfinished copies, by the items that are copied. */
-const copies = new WeakMap<Items, Copying>();
+const copies = new WeakMap<Items, SlicedCopy>();
 
 /** Copies a collection to `target`, whatever that held. @param mayWait see `Keyspace.copyTo` */
 export function copyCollection(
@@ -231,7 +231,7 @@ export function copyCollection(
   const deadline = deadlineOf(source);
   const state = source.state!;
   const items = state.itemsOf(type)!;
-  const copying = copies.get(items) ?? new Copying(items, keys.actor, COLLECTIONS[type].copied ?? null);
+  const copying = copies.get(items) ?? new SlicedCopy(items, keys.actor, COLLECTIONS[type].copied ?? null);
   if (mayWait && items.size > COPY_AT_ONCE && copying.passes < COPY_PASSES && copying.look() > COPY_AT_ONCE) {
     copies.set(items, copying);
     copying.passes++;
@@ -243,8 +243,8 @@ export function copyCollection(
   target.flags &= ~RAW;
   const seen = Context.of(keys.actor, to - 1, to);
   const { deadlines } = state;
-  const bulk = copying.take(seen);
-  const timed = deadlines === null ? null : new Copying(deadlines, keys.actor, null).take(seen);
+  const bulk = copying.toBulk(seen);
+  const timed = deadlines === null ? null : new SlicedCopy(deadlines, keys.actor, null).toBulk(seen);
   keys.writer.overwrite(db, target, [head], to, bulk);
   if (timed !== null) keys.writer.commit(db, target, { bulk: timed });
 }

@@ -51,7 +51,7 @@ class Node {
   /** Takes what the last operation recorded. */
   collect(): KeyEvent[] {
     const { w } = this.store.journal;
-    const r = new ByteReader(w.take());
+    const r = new ByteReader(w.toBuffer());
     w.reset();
     const made: KeyEvent[] = [];
     for (let record = readRecord(r); record !== null; record = readRecord(r)) {
@@ -63,7 +63,7 @@ class Node {
 
   receive(event: KeyEvent): void {
     const { keys } = this.store;
-    keys.incoming.replay(keys.databases[0], 'k', event);
+    keys.remoteEvents.replay(keys.databases[0], 'k', event);
   }
 
   object() {
@@ -241,7 +241,7 @@ test('in whatever order a flush and the writes around it come, all replicas end 
         const db = dbOf(node);
         const found = node.object();
         const live = found !== null && found.type !== NONE;
-        if (o.op === 'join') keys.incoming.joinState(db, 'k', SLOT, stateOf(nodes[o.from]), true);
+        if (o.op === 'join') keys.remoteEvents.joinState(db, 'k', SLOT, stateOf(nodes[o.from]), true);
         else if (o.op === 'flush') {
           keys.whole.flush(db);
           const { floor } = db;
@@ -280,13 +280,13 @@ test('a simple register that is taken as it came is what a join makes of it, her
   encodeObject(w, maker.object()!, false);
   const take = (n: Node) => {
     const fresh = new StoredKey('k', SLOT, 0);
-    assert.ok(decodeSimple(fresh, new ByteReader(w.take())));
-    return n.store.keys.incoming.takeSimple(dbOf(n), fresh, w.buf, 0, w.pos);
+    assert.ok(decodeSimple(fresh, new ByteReader(w.toBuffer())));
+    return n.store.keys.remoteEvents.takeSimple(dbOf(n), fresh, w.buf, 0, w.pos);
   };
   assert.equal(take(taker), true);
-  assert.ok(joiner.store.keys.incoming.joinState(dbOf(joiner), 'k', SLOT, maker.object()!.toState(), true));
+  assert.ok(joiner.store.keys.remoteEvents.joinState(dbOf(joiner), 'k', SLOT, maker.object()!.toState(), true));
   assert.equal(fingerprint(taker.object()!.toState()), fingerprint(joiner.object()!.toState()));
-  assert.deepEqual(taker.store.journal.w.take(), joiner.store.journal.w.take());
+  assert.deepEqual(taker.store.journal.w.toBuffer(), joiner.store.journal.w.toBuffer());
   assert.equal(taker.text(), 'value');
   assert.equal(dbOf(taker).keys, 1);
   // once something is known of the key it has to be joined
@@ -313,23 +313,23 @@ test('news are known by slot; of those of long ago, by their stretch', async () 
     const made = a.store.keys;
     const [db, slot] = [made.databases[0], slotOf(key)];
     made.strings.set(db, made.object(db, key, slot), key, slot, 'v', 0);
-    for (const event of a.collect()) keys.incoming.replay(keys.databases[0], key, event);
+    for (const event of a.collect()) keys.remoteEvents.replay(keys.databases[0], key, event);
   };
   const told: number[] = [];
-  keys.incoming.onNews = (slot) => told.push(slot);
+  keys.remoteEvents.onNews = (slot) => told.push(slot);
   give('k');
-  const then = keys.incoming.news;
+  const then = keys.remoteEvents.news;
   give(near[0]);
   give(far);
   assert.deepEqual(told, [SLOT, slotOf(near[0]), slotOf(far)]);
-  const since = (key: string, n: number) => keys.incoming.hadNews(slotOf(key), n);
+  const since = (key: string, n: number) => keys.remoteEvents.hadNews(slotOf(key), n);
   assert.deepEqual([since('k', then - 1), since('k', then)], [true, false]);
-  assert.deepEqual([since(near[0], then), since(near[0], keys.incoming.news)], [true, false]);
+  assert.deepEqual([since(near[0], then), since(near[0], keys.remoteEvents.news)], [true, false]);
   assert.ok(!since(near[1], then));
   assert.ok(since(far, then));
-  const before = keys.incoming.news;
+  const before = keys.remoteEvents.news;
   for (let i = 0; i < RECENT_NEWS; i++) give(far);
-  assert.equal(keys.incoming.news, before + RECENT_NEWS);
+  assert.equal(keys.remoteEvents.news, before + RECENT_NEWS);
   assert.ok(!since(near[1], before) && since(far, before));
   assert.ok(since(near[1], then), 'it might have been this one');
   assert.ok(!since(near[1], then + 1), 'nothing of the stretch');

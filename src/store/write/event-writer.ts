@@ -8,7 +8,7 @@ import { breaks } from '../../base/planted-bugs.ts';
 import { Context } from '../../causality/context.ts';
 import type { Bulk, Removals } from '../../crdt/core/bulk-items.ts';
 import { recordsForOverwrite } from '../../crdt/core/counter.ts';
-import { carriedNotes, Expired, hasNotes, isNote, REVIVER } from '../../crdt/core/expiry-note.ts';
+import { carriedNotes, ExpiryNote, hasNotes, isNote, REVIVER } from '../../crdt/core/expiry-note.ts';
 import { registerName } from '../../crdt/core/key-deadline.ts';
 import { CHUNK, DEADLINE, HASH, INCREMENT, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import {
@@ -32,7 +32,7 @@ import { copyCollection, deadlineOf, refOf, setHead } from './collections.ts';
 /** For this many seconds after a WATCH, deleted keys leave a trace, at least until the next fold. */
 const WATCH_SECONDS = 60;
 
-export class Writer {
+export class EventWriter {
   /** The latest event without a note on a key that had noted changes: an expiry, for example. */
   lastUnnoted = 0;
   private readonly keys: Keyspace;
@@ -51,7 +51,7 @@ export class Writer {
   noteAfter(slot: number, before: number, seen: Context | StoredKey): void {
     const { keys } = this;
     const context = keys.firm ? (seen instanceof Context ? seen.clone() : seen.context()) : null;
-    keys.made!.add(slot, before, context, keys.journal);
+    keys.outbox!.add(slot, before, context, keys.journal);
   }
 
   /**
@@ -77,7 +77,7 @@ export class Writer {
   ): void {
     const { keys } = this;
     const s = expand(o);
-    if (keys.made !== null) this.noteAfter(o.slot, s.context.hash(), s.context);
+    if (keys.outbox !== null) this.noteAfter(o.slot, s.context.hash(), s.context);
     const made: KeyEvent = {
       actor: make.actor ?? keys.actor,
       from: make.actor === undefined ? this.chainFrom(s.context.max(keys.actor), to) : to - 1,
@@ -108,7 +108,7 @@ export class Writer {
     if (!keys.undoLog.isOn) {
       if (o.changes !== null) this.lastUnnoted = event.to;
       if (o.changes !== null && covers !== null) keys.undoLog.lose(o, keys.actor, (e) => covers.has(e.actor, e.hlc));
-      return s.apply(event, keys.made !== null);
+      return s.apply(event, keys.outbox !== null);
     }
     const change = keys.undoLog.note(o, event.to);
     change.fields = event.adds.map((a) => a.field);
@@ -118,7 +118,7 @@ export class Writer {
     change.whole = covers?.covers(s.context) ?? false;
     const displaced = new Displaced();
     change.displaced = s.displaced = displaced;
-    const isWhole = s.apply(event, keys.made !== null);
+    const isWhole = s.apply(event, keys.outbox !== null);
     s.displaced = null;
     return isWhole;
   }
@@ -162,7 +162,7 @@ export class Writer {
     ) {
       const displaced = content ?? keys.strings.displacedBy(o);
       const to = keys.clock.next();
-      if (keys.made !== null) this.noteAfter(o.slot, o.contextHash(), o);
+      if (keys.outbox !== null) this.noteAfter(o.slot, o.contextHash(), o);
       recordEvent(keys.journal.w, db.index, o.key, {
         actor: me,
         from: o.to,
@@ -208,7 +208,7 @@ export class Writer {
     keys.isExpiring = true;
     if (keys.mayHaveMissed(o.deadline)) {
       const s = expand(o);
-      const note = byFields ? Expired.ofFields(s, s.itemsOf(HASH)?.all() ?? []) : Expired.ofKey(s, own);
+      const note = byFields ? ExpiryNote.ofFields(s, s.itemsOf(HASH)?.all() ?? []) : ExpiryNote.ofKey(s, own);
       this.overwrite(db, o, carriedNotes(s, note.entry));
     } else this.remove(db, o);
     keys.isExpiring = false;
@@ -261,7 +261,7 @@ export class Writer {
   /** Like `forget`, afterwards: for a key whose deletion can't be undone any more. It leaves other keys alone. */
   forgetDeleted(o: StoredKey): void {
     const { keys } = this;
-    if (o.type !== NONE || !keys.sole || keys.made !== null || this.isWatched) return;
+    if (o.type !== NONE || !keys.sole || keys.outbox !== null || this.isWatched) return;
     if (o.state !== null || o.rest !== null || o.actor !== keys.actor) return;
     if ((o.flags & (DIRTY | ROW_EXISTS | FOLDING)) !== DIRTY) return;
     const db = keys.databases[o.db];
@@ -269,7 +269,7 @@ export class Writer {
     if (!keys.shard(db, o.slot).complete) return;
     o.flags &= ~DIRTY;
     keys.evict(db, o);
-    keys.pending.noteHusks(1);
+    keys.dirtyLists.countEmptied(1);
   }
 
   /**
@@ -281,7 +281,7 @@ export class Writer {
     const { packed } = keys;
     const me = keys.actor;
     const flags = packed.flags(a);
-    if (!keys.sole || keys.made !== null || keys.undoLog.isOn || packed.actor(a) !== me) return false;
+    if (!keys.sole || keys.outbox !== null || keys.undoLog.isOn || packed.actor(a) !== me) return false;
     if (flags & (ROW_EXISTS | FOLDING | NOTED) || packed.hasOlder(a)) return false;
     const key = packed.key(a);
     const from = packed.to(a);
@@ -295,7 +295,7 @@ export class Writer {
       adds: [],
     });
     keys.forgetRecord(db, a);
-    keys.changes.tell?.(db.index, key);
+    keys.listeners.tell?.(db.index, key);
     keys.stats.events++;
     return true;
   }

@@ -16,7 +16,7 @@ import { fieldOfTimed, timedField } from '../../crdt/collections/field-expiry.ts
 import { headDeadline, headField, isLarge, makeHead } from '../../crdt/collections/head.ts';
 import { groupsOf, isGroup, regrouped } from '../../crdt/collections/stream-groups.ts';
 import { addDecimals, recordedSum, subtractDecimals, sumText } from '../../crdt/core/counter.ts';
-import { Expired, FIELDS_EXPIRED, firstWrite, isNote, KEY_EXPIRED, REVIVER } from '../../crdt/core/expiry-note.ts';
+import { ExpiryNote, FIELDS_EXPIRED, firstWrite, isNote, KEY_EXPIRED, REVIVER } from '../../crdt/core/expiry-note.ts';
 import { auxOfAll, shownOf } from '../../crdt/core/item-counter.ts';
 import { keyDeadline, laterDeadline } from '../../crdt/core/key-deadline.ts';
 import {
@@ -53,7 +53,7 @@ function copyOf(e: Entry): Entry {
 }
 
 /** A live copy of a key that is about to meet a note. */
-export class KeptAlive {
+export class ExtendedTtl {
   /** Collects what the copy loses. */
   readonly lost = new Displaced();
   /** The copy without its items. */
@@ -63,16 +63,16 @@ export class KeptAlive {
   private readonly deadline: number;
   private readonly dated: Entry | null;
   /** The notes that apply: the key has expired at an earlier deadline than this copy's; fields have expired. */
-  readonly key: Expired | null;
-  private readonly fields: Expired | null;
+  readonly key: ExpiryNote | null;
+  private readonly fields: ExpiryNote | null;
   /** The stamp of the latest note. */
   private readonly notedAt: number;
 
   /** Null unless something may have to be put back. @param news entries that come from elsewhere */
-  static of(copy: KeyState, news: Iterable<Entry>, now: number): KeptAlive | null {
+  static of(copy: KeyState, news: Iterable<Entry>, now: number): ExtendedTtl | null {
     const notes = [...news].filter((e) => isNote(e) && !copy.context.has(e.actor, e.hlc) && !copy.remembersRemoval(e));
     if (notes.length === 0) return null;
-    const kept = new KeptAlive(copy, notes, now);
+    const kept = new ExtendedTtl(copy, notes, now);
     return kept.key === null && kept.fields === null ? null : kept;
   }
 
@@ -91,7 +91,7 @@ export class KeptAlive {
       this.dated = siblings(copy, headField(type)).find((e) => e.num === this.deadline) ?? null;
     }
     const [key, fields] = [KEY_EXPIRED, FIELDS_EXPIRED].map((field) => {
-      const note = new Expired(field, notes);
+      const note = new ExpiryNote(field, notes);
       return note.witness !== null && copy.context.has(note.witness.actor, note.witness.hlc) ? note : null;
     });
     const { dated } = this;
@@ -241,7 +241,7 @@ export class KeptAlive {
     }
     for (const field of [KEY_EXPIRED, FIELDS_EXPIRED]) {
       if (s.get(field) === null) continue;
-      const note = new Expired(field, s.others());
+      const note = new ExpiryNote(field, s.others());
       note.forget([...lost.entries()].filter((e) => field === KEY_EXPIRED || back.has(e.field)));
       removes.push(...siblings(s, field).map(refOf));
       adds.push(note.entry);

@@ -77,7 +77,7 @@ export class WholeDatabases {
       for (const a of shard.records.values()) if (packed.to(a) > floor) kept.push(packed.copy(a));
       keys.clearShard(db, i, true);
     }
-    keys.pending.dirty = keys.pending.dirty.filter((o) => o.db !== db.index);
+    keys.dirtyLists.dirty = keys.dirtyLists.dirty.filter((o) => o.db !== db.index);
     db.keys = 0;
     db.expires = 0;
     for (const o of kept) this.readopt(db, o);

@@ -144,7 +144,7 @@ async function play(all: readonly string[], sole: boolean): Promise<number> {
       send();
     } else if (line === 'wait') await time.advance(1500);
     else if (line === 'unpack') one.state('k');
-    else if (line === 'pack') for (const side of [one, general, other, replica]) side.store.residency.pack();
+    else if (line === 'pack') for (const side of [one, general, other, replica]) side.store.keyCache.pack();
     else if (line === 'restart' || line === 'hand over') {
       // the next write begins another interval: of the same actor, or of another
       for (const changes of done.splice(0))
@@ -157,7 +157,7 @@ async function play(all: readonly string[], sole: boolean): Promise<number> {
       if (one.store.keys.packed.size > 0) packed++;
       if (notes) for (const side of [one, general]) side.store.keys.undoLog.begin();
       assert.deepEqual(one.run(line), general.run(line), line);
-      if (notes) done.push([one.store.keys.undoLog.take(), general.store.keys.undoLog.take()]);
+      if (notes) done.push([one.store.keys.undoLog.endCommand(), general.store.keys.undoLog.endCommand()]);
       notes = false;
       general.made.length = 0;
       send();
@@ -239,13 +239,13 @@ for (const [type, own] of Object.entries({ hash, set, zset, list, string }))
         keys.undoLog.begin();
         const replies = commands.map((command) => one.run(command));
         if (counts) {
-          keys.undoLog.forget(keys.undoLog.take());
+          keys.undoLog.forget(keys.undoLog.endCommand());
           assert.deepEqual(
             replies,
             commands.map((command) => plain.run(command)),
           );
         } else keys.undo.takeBack();
-        one.store.residency.pack();
+        one.store.keyCache.pack();
         assert.deepEqual(seenOf(one), seenOf(plain));
         for (const m of one.made.splice(0)) replayed.receive(m);
         assert.deepEqual(seenOf(replayed), seenOf(plain));

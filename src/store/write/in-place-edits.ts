@@ -90,7 +90,7 @@ function contentOf(b: Buffer, at: number): number {
   return note + data;
 }
 
-export class Edits {
+export class InPlaceEdits {
   private readonly keys: Keyspace;
   private readonly key = new ByteWriter();
   private db!: Database;
@@ -266,7 +266,7 @@ export class Edits {
   pop(left: boolean): void {
     const { tree, items } = this;
     if (tree === null) items.outermost(left);
-    this.take(tree === null ? items : tree.leaves.outermost(left)!);
+    this.noteRemoval(tree === null ? items : tree.leaves.outermost(left)!);
     this.cut();
   }
 
@@ -283,13 +283,13 @@ export class Edits {
     const isNew = a === 0;
     const from = isNew ? to - 1 : packed.to(a);
     const start = isNew ? from : packed.from(a);
-    if (keys.made !== null) {
+    if (keys.outbox !== null) {
       const context = !keys.firm ? null : isNew ? new Context() : packed.context(a);
-      keys.made.add(slot, isNew ? 0 : packed.contextHash(a), context, keys.journal);
+      keys.outbox.add(slot, isNew ? 0 : packed.contextHash(a), context, keys.journal);
     }
     this.record(isNew, from);
     this.store(start);
-    if (keys.undoLog.isOn) this.note(keys.notes.note(keys.lastRecord, to), isNew);
+    if (keys.undoLog.isOn) this.note(keys.packedUndo.note(keys.lastRecord, to), isNew);
     return true;
   }
 
@@ -300,11 +300,11 @@ export class Edits {
     const state = o.state!;
     const { context } = state;
     const from = writer.chainFrom(context.max(actor), to);
-    if (keys.made !== null) writer.noteAfter(o.slot, context.hash(), context);
+    if (keys.outbox !== null) writer.noteAfter(o.slot, context.hash(), context);
     const event = this.record(false, from);
     context.add(actor, from, to);
     state.adoptSums(this.size, this.bytes, this.sum);
-    if (keys.made !== null) state.remember(journal.w.buf, event, journal.w.pos);
+    if (keys.outbox !== null) state.remember(journal.w.buf, event, journal.w.pos);
     if (undoLog.isOn) this.note(undoLog.note(o, to), false);
     keys.changed(this.db, o);
     this.o = this.tree = null;
@@ -343,7 +343,7 @@ export class Edits {
     let found: Looked | null;
     if (tree !== null) found = tree.leaves.find(buf, payload - fieldBytes, payload);
     else found = items.seek(buf, payload - fieldBytes, payload) ? items : null;
-    if (found !== null) this.take(found);
+    if (found !== null) this.noteRemoval(found);
     if (pos > payload) {
       this.added++;
       this.insert(buf, at, fieldBytes, payload, pos, content, found !== null);
@@ -360,7 +360,7 @@ export class Edits {
   }
 
   /** Notes that the event removes the item that was read last. The caller writes what replaces it. */
-  private take(found: Looked): true {
+  private noteRemoval(found: Looked): true {
     const { removes } = this;
     const { buffer: b, recordAt, fieldAt, fieldEnd, restAt, restEnd } = found;
     const form = b[restAt];
@@ -638,7 +638,7 @@ export class Edits {
           this.takeHead();
           heads--;
         } else {
-          if (buf[field] !== kind || !items.seek(buf, field, p) || !this.take(items)) return false;
+          if (buf[field] !== kind || !items.seek(buf, field, p) || !this.noteRemoval(items)) return false;
           this.cut();
         }
         // it has the same dot here
@@ -671,7 +671,7 @@ export class Edits {
     }
     if (p !== end || heads !== 1 || this.isOdd || this.size === 0) return false;
     keys.clock.observe(to);
-    keys.incoming.noteNews(slot);
+    keys.remoteEvents.noteNews(slot);
     this.store(a === 0 ? from : packed.from(a));
     return true;
   }

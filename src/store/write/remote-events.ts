@@ -7,7 +7,7 @@ import { breaks } from '../../base/planted-bugs.ts';
 import { takerOf } from '../../crdt/core/event.ts';
 import { isNote } from '../../crdt/core/expiry-note.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
-import type { Missed } from '../../crdt/core/recent-events.ts';
+import type { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { Entry, type KeyEvent, KeyState } from '../../crdt/core/state.ts';
 import { above, raise } from '../../crdt/flush-floor.ts';
 import { STRETCHES, slotOf, stretchOf } from '../../ring/slots.ts';
@@ -17,12 +17,12 @@ import { COLLECTION, canPack, isPackable } from '../memory/packed-keys.ts';
 import { expand, refresh } from '../memory/simple-forms.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
-import { KeptAlive } from './extended-ttl.ts';
+import { ExtendedTtl } from './extended-ttl.ts';
 
 /** The latest news are remembered by slot: enough for some ms under the heaviest load. */
 export const RECENT_NEWS = 4096;
 
-export class Incoming {
+export class RemoteEvents {
   /** The number of changes through events of other nodes. */
   news = 0;
   /** The number of the latest change in each stretch of slots, and the slots of the latest changes. */
@@ -192,11 +192,11 @@ export class Incoming {
         event.covers?.has(keys.actor, hlc) || fields.some((field) => takes({ field, actor: keys.actor, hlc }));
       keys.undoLog.seenElsewhere(o, hasMet);
     }
-    const kept = isJournaled || !event.adds.some(isNote) ? null : KeptAlive.of(s, entriesOf(event), keys.now);
+    const kept = isJournaled || !event.adds.some(isNote) ? null : ExtendedTtl.of(s, entriesOf(event), keys.now);
     // an undo must not restore what others have removed as well. There may be thousands of changes to check
     if (o.changes !== null && !kept?.key && takesWhatIsGone(s, event)) keys.undoLog.lose(o, keys.actor, takerOf(event));
     s.displaced = kept?.lost ?? null;
-    const isWhole = s.apply(event, keys.made !== null);
+    const isWhole = s.apply(event, keys.outbox !== null);
     s.displaced = null;
     if (event.covers !== null) keys.writer.settleSole(o, isWhole && event.actor === keys.actor);
     refresh(o, keys.now);
@@ -208,7 +208,7 @@ export class Incoming {
    * Applies and journals the next events that another replica has and this one lacks. Returns false if there are no
    * more. The key must be in memory.
    */
-  catchUp(db: Database, key: string, slot: number, missed: Missed, most = Number.POSITIVE_INFINITY): boolean {
+  catchUp(db: Database, key: string, slot: number, missed: MissedEvents, most = Number.POSITIVE_INFINITY): boolean {
     const { keys } = this;
     for (let n = 0; n < most; n++) {
       const event = missed.next();
@@ -257,8 +257,8 @@ export class Incoming {
     }
     keys.clock.observe(state.context.highest());
     const sum = breaks.joinsLosses ? s.checksum() : 0;
-    const kept = record === false ? null : KeptAlive.of(s, state.others(), keys.now);
-    const stray = isStray ? KeptAlive.of(state, s.others(), keys.now) : null;
+    const kept = record === false ? null : ExtendedTtl.of(s, state.others(), keys.now);
+    const stray = isStray ? ExtendedTtl.of(state, s.others(), keys.now) : null;
     if (stray !== null) for (const items of state.collections()) stray.lost.pushAll(items);
     // if the sender has this change itself, it can't be told whether it lost more than that
     if (o.changes !== null && !kept?.key)
@@ -354,7 +354,7 @@ export class Incoming {
     o.deadline = 0;
     o.flags &= ~(COUNTER | RAW | TEXT);
     if (!isJournaled) recordForget(keys.journal.w, db.index, o.key);
-    keys.changes.without(() => keys.changed(db, o));
+    keys.listeners.without(() => keys.changed(db, o));
   }
 }
 

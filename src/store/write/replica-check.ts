@@ -120,7 +120,20 @@ export function replayCompact(
   if (record.kind === OVERWRITE) {
     const { deadline, valueStart, end } = record;
     if (
-      keys.incoming.replayOverwrite(db, buf, keyStart, keyEnd, slot, actor, to, from, start, deadline, valueStart, end)
+      keys.remoteEvents.replayOverwrite(
+        db,
+        buf,
+        keyStart,
+        keyEnd,
+        slot,
+        actor,
+        to,
+        from,
+        start,
+        deadline,
+        valueStart,
+        end,
+      )
     )
       return null;
     const value = buf.latin1Slice(valueStart, end);
@@ -130,7 +143,7 @@ export function replayCompact(
     };
   }
   const { sum } = record;
-  if (keys.incoming.replayStep(db, buf, keyStart, keyEnd, slot, actor, to, from, start, sum)) return null;
+  if (keys.remoteEvents.replayStep(db, buf, keyStart, keyEnd, slot, actor, to, from, start, sum)) return null;
   return { key: buf.latin1Slice(keyStart, keyEnd), event: stepEvent({ actor, to, from, runStart: start, sum }) };
 }
 
@@ -166,6 +179,6 @@ function replay(keys: Keyspace, db: Database, key: string, event: KeyEvent, basi
     }
     unclean = { key: place, before: toldOf(o) };
   }
-  keys.incoming.replay(db, key, event);
+  keys.remoteEvents.replay(db, key, event);
   return unclean;
 }

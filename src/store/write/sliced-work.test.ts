@@ -12,7 +12,7 @@ import { StoppingEngine } from '../../sim/world/stopping-engine.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MISS } from '../memory/keyspace.ts';
 import { Store } from '../store.ts';
-import { Change } from './collection-change.ts';
+import { CollectionChange } from './collection-change.ts';
 import { readItems } from './collections.ts';
 
 const COUNT = 3 * COPY_AT_ONCE;
@@ -42,14 +42,14 @@ test('a large collection is copied though it leaves memory whenever it may', asy
   const parts = { engine: new StoppingEngine(), clock: time, timers, random: new SeededRandom(7) };
   const sizes = { databases: 1, partitions: 16, maxSiblings: 10 };
   const store = await during(Store.open({ ...parts, ...sizes, log: new QuietLog(), sync: 'everysec', sole: true }));
-  const { keys, residency } = store;
+  const { keys, keyCache } = store;
   const [db] = keys.databases;
   keys.now = time.now();
-  const hash = new Change(keys, db, Argv.from(['from']), 0, HASH);
+  const hash = new CollectionChange(keys, db, Argv.from(['from']), 0, HASH);
   for (let i = 0; i < COUNT; i++) hash.put(hashField(`field${i}`), 'value');
   hash.done('hset');
   await during(store.reload());
-  endTick = () => residency.clear();
+  endTick = () => keyCache.clear();
 
   for (let runs = 1; ; runs++) {
     assert.ok(runs <= MOST_RUNS, 'it is begun again and again');
@@ -58,12 +58,12 @@ test('a large collection is copied though it leaves memory whenever it may', asy
       break;
     } catch (error) {
       if (error !== MISS) throw error;
-      await during(residency.load([keys.missing!]));
+      await during(keyCache.load([keys.missing!]));
     }
   }
   assert.equal(readItems(keys, db, 'to', slotOf('to'), HASH)!.size, COUNT);
   // it is held no longer
   await time.advance(1);
-  residency.clear();
+  keyCache.clear();
   assert.ok(!keys.isResident(db, 'from', slotOf('from')));
 });

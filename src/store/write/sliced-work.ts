@@ -10,7 +10,7 @@ import type { Ahead, KeyPlace, Keyspace } from '../memory/keyspace.ts';
 /** The client that waits for a command. */
 export interface Waiter {
   /** The work for its present command, or its result. No other command may use it. */
-  ahead: InSlices<unknown> | null;
+  ahead: SlicedWork<unknown> | null;
 }
 
 export interface Task<T> {
@@ -27,16 +27,16 @@ export interface Task<T> {
 export function workOut<T>(keys: Keyspace, place: KeyPlace, task: Task<T>): T {
   const { waiter, most, sources, begin } = task;
   if (waiter === null || most <= COPY_AT_ONCE) return atOnce(begin());
-  const before = waiter.ahead as InSlices<T> | null;
-  if (before?.isOf(sources)) return before.take();
+  const before = waiter.ahead as SlicedWork<T> | null;
+  if (before?.isOf(sources)) return before.takeResult();
   const passes = (before?.passes ?? 0) + 1;
   if (passes > COPY_PASSES) return atOnce(begin());
-  const ahead = new InSlices(sources, begin(), passes);
+  const ahead = new SlicedWork(sources, begin(), passes);
   waiter.ahead = ahead;
   return keys.miss({ ...place, ahead });
 }
 
-export class InSlices<T> implements Ahead {
+export class SlicedWork<T> implements Ahead {
   /** How often the work has begun. */
   readonly passes: number;
   private readonly sources: readonly (Items | null)[];
@@ -81,7 +81,7 @@ export class InSlices<T> implements Ahead {
   }
 
   /** Returns the result once, or throws the error in which the work ended. */
-  take(): T {
+  takeResult(): T {
     const result = this.result!;
     this.result = null;
     if ('error' in result) throw result.error;

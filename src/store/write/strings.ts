@@ -86,7 +86,7 @@ export class Strings {
       packed.setValue(a, deadline, buf, valueStart, valueEnd);
       packed.setUsed(a, keys.seconds);
     }
-    keys.made?.add(slot, -1, null, keys.journal);
+    keys.outbox?.add(slot, -1, null, keys.journal);
     recordOverwriteBytes(
       keys.journal.w,
       db.index,
@@ -104,11 +104,11 @@ export class Strings {
     keys.lastRecord = a;
     keys.changedRecord(a, packed.flags(a) & ~(RAW | TEXT | COUNTER));
     if (undoLog.isOn) {
-      const change = keys.notes.note(a, to);
+      const change = keys.packedUndo.note(a, to);
       change.whole = true;
       change.fields = REGISTER_ONLY;
       change.displaced = displaced;
-    } else keys.notes.overwritten(a);
+    } else keys.packedUndo.overwritten(a);
     return true;
   }
 
@@ -168,17 +168,17 @@ export class Strings {
     }
     const to = keys.clock.next();
     if (a === 0) from = to - 1;
-    keys.made?.add(slot, -1, null, keys.journal);
+    keys.outbox?.add(slot, -1, null, keys.journal);
     const start = a === 0 ? to : packed.from(a) + 1;
     recordStepBytes(keys.journal.w, db.index, buf, keyStart, keyEnd, me, to, from, start, result);
     a = this.putCount(db, a, buf, keyStart, keyEnd, slot, me, start, to, result);
     keys.lastRecord = a;
     if (keys.undoLog.isOn) {
-      const change = keys.notes.note(a, to);
+      const change = keys.packedUndo.note(a, to);
       change.by = delta;
       change.run = start;
       change.before = start === to ? 0 : from;
-    } else keys.undoLog.goesOn(keys.notes.of(a)?.changes ?? null, start);
+    } else keys.undoLog.goesOn(keys.packedUndo.of(a)?.changes ?? null, start);
     return result;
   }
 
@@ -269,8 +269,8 @@ export class Strings {
           o.from = from;
         }
         o.flags &= ~COUNTER;
-        if (keys.made !== null) {
-          if (o.rest === null) keys.made.add(slot, -1, null, keys.journal);
+        if (keys.outbox !== null) {
+          if (o.rest === null) keys.outbox.add(slot, -1, null, keys.journal);
           else keys.writer.noteAfter(slot, o.contextHash(), o);
         }
         if (o.rest === null)
@@ -349,7 +349,7 @@ export class Strings {
       const chained = o.actor === me && (keys.sole || o.to > keys.chainStart);
       if (o.flags & COUNTER && chained) {
         const to = keys.clock.next();
-        if (keys.made !== null) keys.made.add(slot, -1, null, keys.journal);
+        if (keys.outbox !== null) keys.outbox.add(slot, -1, null, keys.journal);
         recordStep(keys.journal.w, db.index, key, me, to, o.to, o.from + 1, result);
         if (keys.undoLog.isOn || o.changes !== null) this.noteIncrement(o, to, result - value, o.from + 1, o.to);
         o.to = to;
@@ -358,9 +358,9 @@ export class Strings {
         return;
       }
       // a single node forgets a deleted key's context, as its next fold would: with it the run has no simple form
-      if (o.to === 0 || (o.type === NONE && o.changes === null && chained && keys.sole && keys.made === null)) {
+      if (o.to === 0 || (o.type === NONE && o.changes === null && chained && keys.sole && keys.outbox === null)) {
         const to = keys.clock.next();
-        if (keys.made !== null) keys.made.add(slot, -1, null, keys.journal);
+        if (keys.outbox !== null) keys.outbox.add(slot, -1, null, keys.journal);
         recordStep(keys.journal.w, db.index, key, me, to, to - 1, to, result);
         if (keys.undoLog.isOn) this.noteIncrement(o, to, result, to, 0);
         o.actor = me;
@@ -496,7 +496,7 @@ export class Strings {
       adds.push({ field, data, num: 0, aux: '' });
     }
     const to2 = keys.clock.next();
-    if (keys.made !== null) keys.writer.noteAfter(o.slot, s.context.hash(), s.context);
+    if (keys.outbox !== null) keys.writer.noteAfter(o.slot, s.context.hash(), s.context);
     const event: KeyEvent = {
       actor: keys.actor,
       from: keys.writer.chainFrom(s.context.max(keys.actor), to2),

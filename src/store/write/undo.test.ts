@@ -21,11 +21,11 @@ import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
-import { MadeRecords } from '../journal/outbox.ts';
+import { Outbox } from '../journal/outbox.ts';
 import { readRecord, recordFlush } from '../journal/records.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
 import { Store } from '../store.ts';
-import { Change as Changing } from './collection-change.ts';
+import { CollectionChange as Changing } from './collection-change.ts';
 import { deadlineOf } from './collections.ts';
 import { erase } from './erase.ts';
 import { applyRecord } from './replica-check.ts';
@@ -78,7 +78,7 @@ async function setUp(sole = false, engine = new MemoryEngine(), seed = 7) {
   const noted = (work: () => void): UndoRecord | null => {
     keys.undoLog.begin();
     work();
-    return keys.undoLog.take();
+    return keys.undoLog.endCommand();
   };
   const undo = (changes: UndoRecord | null) => {
     let there = false;
@@ -439,7 +439,7 @@ test('what another node has taken away as well does not come back', async () => 
     // a replica that has taken the write itself has lost the version by that
     if (hasRun) theirs.context.join(object()!.context());
     theirs.context.join(Context.of(OTHER, 1, 2));
-    keys.incoming.joinState(db, 'k', SLOT, theirs, true);
+    keys.remoteEvents.joinState(db, 'k', SLOT, theirs, true);
     undo(run);
     assert.equal(text(), hasRun ? 'v' : null);
   }
@@ -480,7 +480,7 @@ test('erased writes leave the entries that were there, without those that others
         const to = keys.clock.next();
         const covers = expected.context.clone();
         const event = { actor: OTHER, from: to - 1, to, covers, coversGone: [], removes: [], adds: [] };
-        keys.incoming.replay(db, 'k', event);
+        keys.remoteEvents.replay(db, 'k', event);
         expected.apply(event);
       }
       expected.context = object()!.context().clone();
@@ -488,7 +488,7 @@ test('erased writes leave the entries that were there, without those that others
       assert.equal(fingerprint(object()!.toState()), fingerprint(expected));
       await time.until(store.journal.flush(), 1000);
       const next = await setUp(false, engine.leave(new MemoryEngine()));
-      await next.time.until(next.store.residency.load([{ db: next.db, key: 'k', slot: SLOT }]), 1000);
+      await next.time.until(next.store.keyCache.load([{ db: next.db, key: 'k', slot: SLOT }]), 1000);
       assert.equal(fingerprint(next.object()!.toState()), fingerprint(expected));
     }),
     { numRuns: runs(600) },
@@ -536,8 +536,8 @@ type Node = Awaited<ReturnType<typeof setUp>>;
 
 async function nodeOn(disk: Disk, seed = 7): Promise<Node> {
   const node = await setUp(false, disk, seed);
-  node.keys.made = new MadeRecords();
-  await node.time.until(node.store.residency.load([{ db: node.db, key: 'k', slot: SLOT }]), 1000);
+  node.keys.outbox = new Outbox();
+  await node.time.until(node.store.keyCache.load([{ db: node.db, key: 'k', slot: SLOT }]), 1000);
   return node;
 }
 
@@ -648,15 +648,15 @@ test('a start finds a large key as it was, whatever has been erased or dropped a
         } else if (move === 'toPeer') {
           const byEvents = stateOf(peer);
           const missed = node.object()?.state?.missedBy(byEvents.context) ?? null;
-          peer.keys.incoming.joinState(peer.db, 'k', SLOT, stateOf(node), true);
+          peer.keys.remoteEvents.joinState(peer.db, 'k', SLOT, stateOf(node), true);
           // the events that the key remembers lead to the same
           if (missed === null || keys.writer.lastUnnoted > 0 || db.floor > 0) continue;
           for (let event = missed.next(); event !== null; event = missed.next()) byEvents.apply(event);
           assert.equal(fingerprint(byEvents), fingerprint(stateOf(peer)));
-        } else if (move === 'fromPeer') keys.incoming.joinState(db, 'k', SLOT, stateOf(peer), true);
+        } else if (move === 'fromPeer') keys.remoteEvents.joinState(db, 'k', SLOT, stateOf(peer), true);
         else if (move === 'wipe') {
           decide();
-          if (n % 2 === 0) keys.incoming.forget(db, keys.ensure(db, 'k', SLOT));
+          if (n % 2 === 0) keys.remoteEvents.forget(db, keys.ensure(db, 'k', SLOT));
           else keys.whole.flush(db);
           fill(node, type);
         } else if (move === 'hold') {
@@ -702,7 +702,7 @@ test('if the journal has lost its end, nothing that was popped after an erasure 
   for (const n of [2, 2, 1]) writeTo(node, LIST, n);
   await node.time.until(node.store.fold.drain(), 1000);
   const started = await nodeOn(Object.assign(disk.leave(new Disk()), { lastKept }));
-  started.keys.incoming.joinState(started.db, 'k', SLOT, stateOf(node), true);
+  started.keys.remoteEvents.joinState(started.db, 'k', SLOT, stateOf(node), true);
   assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
 });
 
@@ -712,7 +712,7 @@ test('to erase or drop a pop of a long list costs about what the pop costs, here
   const list = new Changing(keys, db, Argv.from(['k', ...Array.from({ length: 1e6 }, (_, i) => String(i))]), 0, LIST);
   list.push(1, false);
   list.done();
-  keys.made = new MadeRecords();
+  keys.outbox = new Outbox();
   for (let i = 0; i < 50_000; i++) writeTo(node, LIST, 1);
   for (const drops of [false, true]) {
     const replica = stateOf(node);
@@ -751,9 +751,9 @@ test('a replica that has missed an increment and gets its undo counts the run on
   const [coordinator, replica] = [await setUp(), await setUp()];
   const { keys, db } = replica;
   coordinator.write.incr(400);
-  keys.incoming.joinState(db, 'k', SLOT, coordinator.object()!.copyState(), true);
+  keys.remoteEvents.joinState(db, 'k', SLOT, coordinator.object()!.copyState(), true);
   const other = { actor: OTHER, from: 1, to: 2, covers: null, coversGone: [], removes: [] };
-  keys.incoming.replay(db, 'k', { ...other, adds: [{ field: runField(OTHER, 2), data: '', num: 20, aux: '' }] });
+  keys.remoteEvents.replay(db, 'k', { ...other, adds: [{ field: runField(OTHER, 2), data: '', num: 20, aux: '' }] });
   const missed = coordinator.noted(() => coordinator.write.incr(1));
   const { w } = coordinator.keys.journal;
   const at = w.pos;

@@ -55,7 +55,7 @@ export class Undo {
   allOrNothing(run: () => void): void {
     const { undoLog } = this.keys;
     const wasOn = undoLog.isOn;
-    const earlier = undoLog.take();
+    const earlier = undoLog.endCommand();
     undoLog.begin();
     try {
       run();
@@ -64,14 +64,14 @@ export class Undo {
       throw error;
     } finally {
       if (wasOn) undoLog.resume(earlier);
-      else undoLog.forget(undoLog.take());
+      else undoLog.forget(undoLog.endCommand());
     }
   }
 
   /** Undoes the noted changes of the present command, which has failed halfway. */
   takeBack(): void {
     const { keys } = this;
-    const changes = keys.undoLog.take();
+    const changes = keys.undoLog.endCommand();
     keys.undoLog.doom(changes);
     // a script may have done a million things to one key: the changes are forgotten at once, and the makers of entries
     // are found once
