@@ -1,6 +1,6 @@
 /**
- * The package as users get it: it is packed, installed into an empty project, and used as in README.md and
- * docs/EMBEDDING.md, whose examples run unchanged.
+ * The package as users get it: it is packed, installed into an empty project, and used as in docs/EMBEDDING.md,
+ * whose examples run unchanged.
  *
  * To install, the test unpacks the package and links its dependencies, which are compiled already. A package that is
  * missing in `package.json` is not found.
@@ -78,7 +78,7 @@ async function passes(program: string, args: readonly string[], cwd = project): 
 }
 
 const files = install();
-const examples = ['README.md', 'docs/EMBEDDING.md'].flatMap(examplesOf);
+const examples = examplesOf('docs/EMBEDDING.md');
 
 test('the package holds only what is used: no simulator, no tests, and only the types of its interface', () => {
   const others = /(^|\/)(sim|src|compat-tests|scripts)\/|\.test\.|\.map$/;

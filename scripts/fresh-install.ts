@@ -1,6 +1,6 @@
 /**
  * Tests a fresh installation: the package is packed, installed into an empty project with a Node.js from conda-forge
- * and without a compiler, and used as in README.md. It needs `micromamba` on the PATH.
+ * and without a compiler, and used as in docs/EMBEDDING.md. It needs `micromamba` on the PATH.
  *   npm run fresh-install                 on the newest Node.js
  *   npm run fresh-install -- 22 24        on these
  *   npm run fresh-install -- --tests 26   the tests of the SQLite engine and of durability there, too, with Node's own SQLite
@@ -95,11 +95,11 @@ async function tryOn(version: string): Promise<void> {
   assert.ok(fs.existsSync(path.join(project, 'data', 'data.db')), 'the files are in ./data');
   console.log(`${name}: the server has kept what was written`);
 
-  const readme = fs.readFileSync(path.join(ROOT, 'README.md'), 'utf8');
-  const [, file, example] = readme.match(/```js\n\/\/ (\S+\.test\.mjs)\n(.*?)```/s)!;
+  const page = fs.readFileSync(path.join(ROOT, 'docs/EMBEDDING.md'), 'utf8');
+  const [, file, example] = page.match(/```js\n\/\/ (siblings\.test\.mjs)\n(.*?)```/s)!;
   fs.writeFileSync(path.join(project, file), example);
   assert.match(run('node', '--test', file), /pass 1\n/);
-  console.log(`${name}: the README's test passes`);
+  console.log(`${name}: the example with a cluster passes`);
 
   if (!withTests) return;
   execFileSync(path.join(bin, 'node'), ['--import', 'tsx', '--test', '--test-concurrency=2', ...ENGINE_TESTS], {
