@@ -215,7 +215,7 @@ async function latency(): Promise<void> {
       ['p99.9', 'p999'],
     ] as const) {
       const what = `${name} at ${thousands(rate)}/s, SET and GET, spread (half load)`;
-      row(what, `${ours[of].toFixed(2)} ms`, `${theirs[of].toFixed(2)} ms`, (ours[of] / theirs[of]).toFixed(2));
+      row(what, `${ours[of].toFixed(2)} ms`, `${theirs[of].toFixed(2)} ms`, (theirs[of] / ours[of]).toFixed(2));
     }
     if (ours.errors > 0) missed.push(`${ours.errors} error replies at half load`);
     const behind = ours.perSecond / rate;
@@ -254,7 +254,7 @@ const converge = () =>
     await sleep(CUT_MS - (performance.now() - began));
     for (const m of others) await alone.call('DYNAMO', 'LINKS', 'HEAL', m.id);
     const ms = await converged(cluster, CONVERGE_LIMIT_MS);
-    const what = `agreed after a ${CUT_MS / 1000} s cut with ${thousands(DIVERGENT_KEYS)} divergent keys`;
+    const what = `agreed after a ${CUT_MS / 1000} s network partition with ${thousands(DIVERGENT_KEYS)} divergent keys`;
     row(what, `${thousands(ms)} ms`, '', '');
     if (ms > CONVERGE_FLOOR_MS)
       missed.push(`${what}: ${thousands(ms)} ms, the floor is ${thousands(CONVERGE_FLOOR_MS)}`);
@@ -290,20 +290,20 @@ const faults = () =>
     };
     await during(2000);
     const [calm, calmAlone] = await during(4000);
-    stretchRow(`${CROWD} clients of two nodes, calm`, calm, calm);
+    stretchRow(`${CROWD} clients of two nodes, all healthy`, calm, calm);
     for (const m of others) await lost.call('DYNAMO', 'LINKS', 'CUT', m.id);
     const first = await during(1000);
     const later = await during(4000);
-    stretchRow('the third is cut off: first second', first[0], calm);
+    stretchRow('the third is isolated: first second', first[0], calm);
     const shares = [stretchRow('... and from then on', later[0], calm)];
-    stretchRow(`${CROWD / 2} clients of the one cut off: first second`, first[1], calmAlone);
+    stretchRow(`${CROWD / 2} clients of the isolated one: first second`, first[1], calmAlone);
     shares.push(stretchRow('... and from then on', later[1], calmAlone));
     for (const m of others) await lost.call('DYNAMO', 'LINKS', 'HEAL', m.id);
     alone.end();
     while ((await hinted()) > 0) await sleep(500);
     await during(1000);
     const [before] = await during(3000);
-    stretchRow('calm again, without the clients of the third', before, before);
+    stretchRow('healthy again, without the clients of the third', before, before);
     await lost.kill();
     await fill(ports[0], MISSED_KEYS, 100);
     crowd.stretch();

@@ -186,7 +186,7 @@ async function largeRow(): Promise<void> {
   const theirs = await largeHash('redis');
   const shown = ({ ms, askedMs }: typeof ours) => `${thousands(ms)} ms (${thousands(askedMs)} of them asked)`;
   const what = `a hash of ${thousands(restartKeys)} fields: first answer after a clean stop`;
-  row(what, shown(ours), shown(theirs), (ours.ms / theirs.ms).toFixed(2));
+  row(what, shown(ours), shown(theirs), (theirs.ms / ours.ms).toFixed(2));
 }
 
 // ---------------------------------------------------------------------- more data than memory
@@ -287,7 +287,7 @@ async function sustainedRows(): Promise<void> {
     'resident at most',
     `${thousands(ours.rssMb)} MB`,
     `${thousands(theirs.rssMb)} MB`,
-    (ours.rssMb / theirs.rssMb).toFixed(2),
+    (theirs.rssMb / ours.rssMb).toFixed(2),
   );
 }
 
@@ -347,13 +347,13 @@ async function restartRows(): Promise<void> {
   const fullTheirs = await killedWhenFull('redis');
   const ms = (n: number) => `${thousands(n)} ms`;
   const name = `${thousands(restartKeys)} keys of 100 bytes: first answer after`;
-  row(`${name} a clean stop`, ms(ours.clean), ms(theirs.clean), (ours.clean / theirs.clean).toFixed(2));
-  row(`${name} kill -9`, ms(ours.killed), ms(theirs.killed), (ours.killed / theirs.killed).toFixed(2));
+  row(`${name} a clean stop`, ms(ours.clean), ms(theirs.clean), (theirs.clean / ours.clean).toFixed(2));
+  row(`${name} kill -9`, ms(ours.killed), ms(theirs.killed), (theirs.killed / ours.killed).toFixed(2));
   row(
     `${name} kill -9 as the last was written (${thousands(full.unfoldedMb)} MB unfolded)`,
     ms(full.ms),
     ms(fullTheirs.ms),
-    (full.ms / fullTheirs.ms).toFixed(2),
+    (fullTheirs.ms / full.ms).toFixed(2),
   );
 }
 
