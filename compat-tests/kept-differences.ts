@@ -28,7 +28,7 @@ export const KEPT_DIFFERENCES: readonly KeptDifference[] = [
   {
     family: 'strings',
     step: /^PEXPIRETIME/,
-    reason: 'deadlines are kept up to 2^53 ms, 285,000 years from 1970; later ones are that',
+    reason: 'times of expiry are kept up to 2^53 ms, 285,000 years from 1970; later ones are that',
   },
   {
     family: 'keys',
@@ -107,7 +107,7 @@ export const KEPT_TESTS: readonly KeptTests[] = [
   },
   {
     tests: ['not enough good replicas'],
-    reason: '`min-replicas-to-write` raises `write-min-nodes`, which asks for no more copies than a key has homes',
+    reason: '`min-replicas-to-write` raises `write-min-nodes`, which asks for no more copies than a key has replicas',
   },
   {
     tests: ['Timedout read-only scripts can be killed by SCRIPT KILL even when use pcall'],
@@ -145,7 +145,7 @@ export const KEPT_TESTS: readonly KeptTests[] = [
   },
   {
     tests: ['SWAPDB does not touch non-existing key replaced with stale key'],
-    reason: 'a watched key that was not there, and by SWAPDB is one past its deadline, has changed',
+    reason: 'a watched key that was not there, and by SWAPDB is an expired one, has changed',
   },
   {
     tests: ['query buffer resized correctly', 'query buffer resized correctly when not idle'],
@@ -221,7 +221,7 @@ export const KEPT_TESTS: readonly KeptTests[] = [
   {
     tests: ['Redis should lazy expire keys'],
     onCluster: true,
-    reason: 'DBSIZE leaves out keys past their deadline that are still there',
+    reason: 'DBSIZE leaves out expired keys that are still there',
   },
   {
     tests: ['Tracking only occurs for scripts when a command calls a read-only command'],
@@ -236,7 +236,7 @@ export const KEPT_TESTS: readonly KeptTests[] = [
       'XADD streamID edge',
     ],
     onCluster: true,
-    reason: 'sequence numbers have gaps, so that nodes that are cut off from one another never make the same id',
+    reason: 'sequence numbers have gaps, so that two sides of a network partition never make the same id',
   },
   {
     tests: ['Circular BRPOPLPUSH'],

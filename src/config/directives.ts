@@ -249,7 +249,7 @@ const SECTIONS: Record<string, Row[]> = {
       '5',
       'run',
       size,
-      'Seconds after its deadline that an expired key is removed; it is hidden at once. A node without others removes it at once.',
+      'Seconds after its TTL has run out that a key is removed; it is hidden at once. A node without others removes it at once.',
     ],
     [
       'max-siblings',
@@ -483,7 +483,7 @@ const SECTIONS: Record<string, Row[]> = {
       '',
       'run',
       text,
-      'Patterns of keys that are only read and written with a majority of their homes: locks, queues, balances.',
+      'Patterns of keys that are only read and written with a majority of their replicas: locks, queues, balances.',
       several,
     ],
     [

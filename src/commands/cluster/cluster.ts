@@ -528,7 +528,7 @@ const subcommands: CommandSpec[] = [
     flags: ['admin', 'stale'],
     since: '5.0.0',
     syntax: 'node-id',
-    summary: 'Lists the other home replicas of the slots that a node coordinates now.',
+    summary: 'Lists the other replicas of the slots that a node coordinates now.',
     handler: replicas,
     ...UNTOLD,
   }),
@@ -592,8 +592,8 @@ export const clusterCommands: CommandSpec[] = [
   ...(
     [
       ['asking', ['fast'], 'Accepted: every node serves every key, whoever is asked.'],
-      ['readonly', ['fast', 'loading', 'stale'], 'Accepted: home replicas serve reads in any case.'],
-      ['readwrite', ['fast', 'loading', 'stale'], 'Accepted: home replicas serve reads in any case.'],
+      ['readonly', ['fast', 'loading', 'stale'], 'Accepted: replicas serve reads in any case.'],
+      ['readwrite', ['fast', 'loading', 'stale'], 'Accepted: replicas serve reads in any case.'],
     ] as const
   ).map(
     ([name, flags, summary]): CommandSpec =>

@@ -346,7 +346,7 @@ export const ringSubcommands: CommandSpec[] = [
     arity: 4,
     flags: CHANGES,
     syntax: '<CUT | HEAL> node-id',
-    summary: "Drops this node's traffic to and from another one, or ends that; needs enable-debug-command.",
+    summary: 'Makes a network partition between this node and another, or heals it; needs enable-debug-command.',
     handler: links,
   }),
   sub({

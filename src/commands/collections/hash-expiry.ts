@@ -302,23 +302,17 @@ function expireCommand(name: string, time: string, summary: string, seconds: boo
 
 export const hashDeadlineCommands: CommandSpec[] = [
   expireCommand('hexpire', 'seconds', 'Gives fields of a hash a time to live in seconds.', true, true),
-  expireCommand('hexpireat', 'unix-time-seconds', 'Gives fields of a hash a deadline in Unix seconds.', true, false),
+  expireCommand('hexpireat', 'unix-time-seconds', 'Sets when fields expire, in Unix seconds.', true, false),
   expireCommand('hpexpire', 'milliseconds', 'Gives fields of a hash a time to live in milliseconds.', false, true),
-  expireCommand(
-    'hpexpireat',
-    'unix-time-milliseconds',
-    'Gives fields of a hash a deadline in Unix milliseconds.',
-    false,
-    false,
-  ),
+  expireCommand('hpexpireat', 'unix-time-milliseconds', 'Sets when fields expire, in Unix milliseconds.', false, false),
   command({
     name: 'hexpiretime',
-    summary: 'Gives the deadlines of fields in Unix seconds.',
+    summary: 'Gives the times at which fields expire, in Unix seconds.',
     handler: remaining(true, true),
   }),
   command({
     name: 'hpexpiretime',
-    summary: 'Gives the deadlines of fields in Unix milliseconds.',
+    summary: 'Gives the times at which fields expire, in Unix milliseconds.',
     handler: remaining(false, true),
   }),
   command({
@@ -335,7 +329,7 @@ export const hashDeadlineCommands: CommandSpec[] = [
     name: 'hpersist',
     flags: ['write', 'fast'],
     keys: RW_UPDATE,
-    summary: 'Takes the deadlines of fields away.',
+    summary: 'Takes the TTLs of fields away.',
     handler: hpersist,
   }),
   command({
@@ -359,7 +353,7 @@ export const hashDeadlineCommands: CommandSpec[] = [
     ],
     since: '8.0.0',
     syntax: `key [expiration:<${EXPIRATION} | PERSIST>] ${FIELDS}`,
-    summary: 'Gives the values of fields, and gives them a deadline or takes it away.',
+    summary: 'Gives the values of fields, and gives them a TTL or takes it away.',
     handler: hgetex,
   }),
   command({
@@ -370,7 +364,7 @@ export const hashDeadlineCommands: CommandSpec[] = [
     since: '8.0.0',
     complexity: 'O(N) where N is the number of fields being set.',
     syntax: `key [key-condition:<NX | XX>] [condition:<FNX | FXX>] [expiration:<${EXPIRATION} | KEEPTTL>] FIELDS numfields field value [field value ...]`,
-    summary: 'Sets fields of a hash with a deadline, and if all of them exist or none does.',
+    summary: 'Sets fields of a hash with a TTL, and if all of them exist or none does.',
     handler: hsetex,
   }),
 ];

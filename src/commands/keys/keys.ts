@@ -354,7 +354,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
       { flags: ['OW', 'update'], begin: 2, range: { last: 0, step: 1 } },
     ],
     getKeys: keysOfCopy,
-    summary: 'Copies a key, with its siblings and its deadline.',
+    summary: 'Copies a key, with its siblings and its TTL.',
     since: '6.2.0',
     complexity: 'O(N) worst case for collections, where N is the number of nested items. O(1) for string values.',
     syntax: 'source destination [DB destination-db] [REPLACE]',

@@ -129,7 +129,7 @@ export const multiStringCommands = family({ group: 'string', categories: ['strin
     arity: -4,
     flags: ['write', 'denyoom'],
     keys: [{ flags: ['OW', 'update'], begin: 1, keynum: { at: 0, first: 1, step: 2 } }],
-    summary: 'Sets several keys at once, with one deadline, and if all of them exist or none does.',
+    summary: 'Sets several keys at once, with one TTL, and if all of them exist or none does.',
     since: '8.4.0',
     complexity: 'O(N) where N is the number of keys to set.',
     syntax:

@@ -1,5 +1,5 @@
 /**
- * Converts objects to rows and back (docs/STORAGE.md, "A key's row").
+ * Converts objects to rows and back (docs/STORAGE.md, "Formats").
  *
  * The bytes are the canonical encoding of `crdt/core/state`. The most frequent simple form is written and read
  * directly, without a state. The result must be the same to the byte, and a test compares both.
