@@ -112,7 +112,8 @@ test('a member fetches damaged keys from its replicas unasked, and refuses them 
   const cluster = await TestCluster.start(3, '--cluster-partitions', '16');
   try {
     const [bad, ...good] = cluster.members;
-    await bad.call('MSET', 'a', 'value-a', 'misnamed', 'value-b', 'j', 'value-j');
+    // the damaged name will be that of another key
+    await bad.call('MSET', 'a', 'value-a', 'misnamed', 'value-b', 'misnamee', 'sound', 'j', 'value-j');
     await bad.call('RPUSH', 'list', ...ELEMENTS);
     assert.equal(await bad.call('WAIT', '2', '10000'), 2);
     await bad.call('DEBUG', 'RELOAD');
@@ -140,7 +141,8 @@ test('a member fetches damaged keys from its replicas unasked, and refuses them 
     for (const member of good) await member.kill();
     assert.deepEqual(await bad.call('MGET', 'a', 'misnamed', 'j'), ['value-a', 'value-b', 'value-j and more']);
     assert.deepEqual(await bad.call('LRANGE', 'list', '0', '-1'), ELEMENTS);
-    assert.equal(await bad.call('DBSIZE'), 4);
+    assert.equal(await bad.call('GET', 'misnamee'), 'sound');
+    assert.equal(await bad.call('DBSIZE'), 5);
   } finally {
     await cluster.end();
   }

@@ -19,7 +19,7 @@ import type { Store } from './store.ts';
 const HEAL_MS = 1000;
 const HEAL_KEYS = 256;
 
-type Deps = Pick<Store, 'engine' | 'keys' | 'fold' | 'damage'>;
+type Deps = Pick<Store, 'engine' | 'keys' | 'keyCache' | 'fold' | 'damage'>;
 
 export class Scrub {
   /** Passes that have ended. */
@@ -53,13 +53,13 @@ export class Scrub {
 
   private tick(): void {
     if (this.clock.monotonic() >= this.nextPass) void this.pass(true);
-    const { damage, keys } = this.store;
+    const { damage, keys, keyCache } = this.store;
     if (damage.copiesOf === null) return;
     const open = damage.open();
     // in turns, so that keys which nobody has do not keep the others waiting
     for (let i = 0; i < Math.min(HEAL_KEYS, open.length); i++) {
-      const { db, key } = open[this.healed++ % open.length];
-      damage.heal({ db: keys.databases[db], key, slot: slotOf(key) }).catch(() => {});
+      const { db, name: key } = open[this.healed++ % open.length];
+      keyCache.load([{ db: keys.databases[db], key, slot: slotOf(key) }]).catch(() => {});
     }
   }
 

@@ -66,8 +66,8 @@ class Node {
         this.news.has(key)
           ? { contextHash: () => 7, state: { bytes: 0, missedBy: () => null }, copyState: () => new KeyState() }
           : null,
-      looksOf: ({ key }: KeyPlace) => this.looks.get(key) ?? 0,
-      setLooks: ({ key }: KeyPlace, looks: number) => this.looks.set(key, looks),
+      encodingFlags: ({ key }: KeyPlace) => this.looks.get(key) ?? 0,
+      setEncodingFlags: ({ key }: KeyPlace, looks: number) => this.looks.set(key, looks),
     };
     const encode = async (w: ByteWriter, state: KeyState) => encodeState(w, state, false);
     const keyCache = { load: async () => {}, encode };

@@ -15,6 +15,8 @@ import { COUNTED, COUNTED_EXPIRES, ROW_EXISTS, ROW_EXPIRES, ROW_LIVE, StoredKey 
 
 /** Bytes of a key's name that an error shows. */
 const SHOWN_BYTES = 128;
+/** The longest name in which a flipped bit is looked for. */
+const RESTORED_BYTES = 512;
 
 const shown = (key: string) => JSON.stringify(key.slice(0, SHOWN_BYTES));
 const placeOfName = (key: string) => positionOf(slotOf(key), key);
@@ -23,6 +25,17 @@ const nameOf = (db: number, key: string) => `${db}:${key}`;
 /** A row's name gives its place. If it does not, one of the two is damaged. */
 export function isMisplaced({ pos, key }: DueRow): boolean {
   return pos !== placeOfName(key);
+}
+
+/** The name that gives the row's place, if it differs by one bit; otherwise the name as it stands. */
+function restoredName({ pos, key }: DueRow): string {
+  const bytes = Buffer.from(key, 'latin1');
+  for (let bit = 0; bit < 8 * bytes.length && bytes.length <= RESTORED_BYTES; bit++) {
+    bytes[bit >> 3] ^= 1 << (bit & 7);
+    if (placeOfName(bytes.latin1Slice()) === pos) return bytes.latin1Slice();
+    bytes[bit >> 3] ^= 1 << (bit & 7);
+  }
+  return key;
 }
 
 export class DamagedKeyError extends ReplyError {
@@ -39,7 +52,9 @@ export class DamagedKeyError extends ReplyError {
   }
 }
 
-interface DamagedRow extends DueRow {
+export interface DamagedRow extends DueRow {
+  /** The key's name, as far as it is known. */
+  readonly name: string;
   /** The key whose next fold deletes it; null while there is none. */
   successor: string | null;
 }
@@ -75,7 +90,7 @@ export class Damage {
   }
 
   /** Damaged rows that nothing replaces yet. */
-  open(): DueRow[] {
+  open(): DamagedRow[] {
     return [...this.rows].filter((row) => row.successor === null);
   }
 
@@ -89,7 +104,7 @@ export class Damage {
     if (this.file !== null) return this.file;
     const [first, ...more] = this.open();
     if (first === undefined) return null;
-    return `the key ${shown(first.key)}${more.length > 0 ? ` and ${more.length} more are` : ' is'} damaged on disk`;
+    return `the key ${shown(first.name)}${more.length > 0 ? ` and ${more.length} more are` : ' is'} damaged on disk`;
   }
 
   // ------------------------------------------------------------------ finding
@@ -97,12 +112,14 @@ export class Damage {
   found(row: DueRow): void {
     if (this.known(row) !== undefined || this.deleted.has(`${row.db}:${row.pos}:${row.key}`)) return;
     const { db: index, pos, key, deadline } = row;
-    const entry: DamagedRow = { db: index, pos, key, deadline, successor: null };
+    const name = isMisplaced(row) ? restoredName(row) : key;
+    const entry: DamagedRow = { db: index, pos, key, name, deadline, successor: null };
     const db = this.keys.databases[index];
-    this.log.error({ key, db: index, isNameDoubtful: isMisplaced(row) }, 'the row of a key is damaged');
+    this.log.error({ key: name, db: index, isNameDoubtful: placeOfName(name) !== pos }, 'the row of a key is damaged');
     this.rows.add(entry);
     for (const at of placesOf(entry)) this.places.set(`${index}:${at}`, [...this.at(index, at), entry]);
-    const held = placesOf(entry).flatMap((at) => this.heldAt(db, at))[0];
+    // only the place tells: a damaged name may be that of another key
+    const [held] = this.heldAt(db, pos);
     if (held !== undefined) {
       this.rewrite(held, entry);
       return;
@@ -169,14 +186,15 @@ export class Damage {
     return rows.filter((row) => {
       if (!isMisplaced(row)) return true;
       this.found(row);
-      if (this.known(row)?.successor !== null) return false;
-      throw new DamagedKeyError(row.key, ', and its name may be wrong; DEL removes it');
+      const known = this.known(row);
+      if (known?.successor !== null) return false;
+      throw new DamagedKeyError(known.name, ', in its name or place');
     });
   }
 
   // ------------------------------------------------------------------ replacing
 
-  /** Brings a key that is covered into memory, from its other homes. Rejects with a `ReplyError`. */
+  /** Brings a key that is covered, and has no sound row, into memory, from its other homes. Rejects with a `ReplyError`. */
   heal(place: KeyPlace): Promise<void> {
     const name = nameOf(place.db.index, place.key);
     const healing = this.healing.get(name) ?? this.fetch(place).finally(() => this.healing.delete(name));
@@ -237,14 +255,14 @@ export class Damage {
   }
 
   /** The rows that go when this key is folded. */
-  replacedBy({ db, key, slot }: StoredKey): readonly DueRow[] {
+  replacedBy({ db, key, slot }: StoredKey): readonly DamagedRow[] {
     return this.rows.size === 0 ? NONE : this.at(db, positionOf(slot, key)).filter((row) => row.successor === key);
   }
 
   /** These rows are no longer on disk. */
-  forget(rows: readonly DueRow[]): void {
+  forget(rows: readonly DamagedRow[]): void {
     for (const row of rows) {
-      this.rows.delete(row as DamagedRow);
+      this.rows.delete(row);
       if (isMisplaced(row)) this.deleted.add(`${row.db}:${row.pos}:${row.key}`);
       for (const pos of placesOf(row)) {
         const others = this.at(row.db, pos).filter((x) => x !== row);
@@ -255,8 +273,8 @@ export class Damage {
   }
 }
 
-const NONE: readonly DueRow[] = [];
+const NONE: readonly DamagedRow[] = [];
 
-function placesOf({ pos, key }: DueRow): number[] {
-  return [...new Set([pos, placeOfName(key)])];
+function placesOf({ pos, name }: DamagedRow): number[] {
+  return [...new Set([pos, placeOfName(name)])];
 }

@@ -31,7 +31,7 @@ import { isTombstone } from '../../crdt/collections/head.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import { type Entry, type EntryRef, encodePayload } from '../../crdt/core/state.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
-import type { DueRow, Engine, RowBatch } from '../../ports/engine.ts';
+import type { Engine, RowBatch } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { positionOf } from '../../ring/position.ts';
 import { SLOTS } from '../../ring/slots.ts';
@@ -40,7 +40,7 @@ import type { Database, Keyspace } from '../memory/keyspace.ts';
 import { DEAD, LISTED_DIRTY, LISTED_FOLD } from '../memory/packed-keys.ts';
 import { refresh } from '../memory/simple-forms.ts';
 import { DIRTY, FOLDING, ROW_EXISTS, ROW_EXPIRES, ROW_LIVE, type StoredKey } from '../memory/stored-key.ts';
-import type { Damage } from './damage.ts';
+import type { Damage, DamagedRow } from './damage.ts';
 import { encodeLeaf, encodeLeafName, encodeObject, rowDeadline, type TakenLeaves, takeLeaves } from './rows.ts';
 
 const RETRY_MS = 1000;
@@ -104,7 +104,7 @@ export class Fold {
   /** Entries whose rows belong to the present transaction. */
   private spread: { o: StoredKey; added: Entry[]; removed: EntryRef[]; leaves: TakenLeaves | null }[] = [];
   /** Damaged rows that it deletes. */
-  private replaced: DueRow[] = [];
+  private replaced: DamagedRow[] = [];
   /** Databases that were flushed since the last fold began. Their encoded rows are void. */
   private clears = new Set<Database>();
   private held = 0;

@@ -311,6 +311,7 @@ export class KeyCache {
   private async install(row: KeyRow, read: number, unasked = false): Promise<boolean> {
     const db = this.keys.databases[row.db];
     const slot = slotOfPosition(row.pos);
+    const { floor } = db;
     const entries = await readEntries(this.engine, row);
     const shard = this.keys.shard(db, slot);
     if (isMisplaced(row)) {
@@ -319,7 +320,13 @@ export class KeyCache {
     }
     if (shard.has(row.key) || this.isStale(`${row.db}:${row.key}`, read)) return true;
     const o = this.objectOf(row, slot, entries);
-    if (o === null) return false;
+    if (o === null) {
+      // the rows of a flushed database may have been deleted between two reads
+      const rows = await this.engine.load([row.db, row.pos]);
+      if (!rows.some((x) => x.key === row.key && x.state.equals(row.state)) || db.floor !== floor) return true;
+      if (!shard.has(row.key) && !this.isStale(`${row.db}:${row.key}`, read)) this.damage.found(row);
+      return false;
+    }
     if ((o.flags & ROW_EXISTS) === 0) {
       this.installAbsent({ db, key: row.key, slot }, read);
       return true;
@@ -336,7 +343,6 @@ export class KeyCache {
     try {
       decodeObject(this.keys, o, row.state, entries);
     } catch {
-      this.damage.found(row);
       return null;
     }
     if (o.highest() <= this.keys.databases[row.db].floor) {
@@ -376,12 +382,9 @@ export class KeyCache {
       const flat: number[] = [];
       for (const pos of places.subarray(at, at + FETCH_KEYS)) flat.push(db.index, pos);
       for (const row of await this.rowsAt(flat)) {
-        if (isMisplaced(row)) {
-          this.damage.found(row);
-          continue;
-        }
         const o = this.objectOf(row, slotOfPosition(row.pos), await readEntries(this.engine, row));
-        if (o !== null && o.flags & ROW_EXISTS) found.push(o);
+        if (o === null || isMisplaced(row)) this.damage.found(row);
+        else if (o.flags & ROW_EXISTS) found.push(o);
       }
       this.loads += flat.length >> 1;
     }
