@@ -2,6 +2,7 @@
  * Runs every test: unit and property tests beside the code, then the black-box ones.
  *   npm test                   all
  *   npm test -- src/store      those whose path contains a word
+ *   npm run test:quick         those that take a moment
  * They are compiled into `.tests` first, which looks like the project: a loader that compiles would cost each of the
  * two hundred files more processor time than most of their tests do.
  * Files that judge times run one after the other, and then the rest two at a time. Those in simulated time get the
@@ -25,9 +26,20 @@ function testsBelow(directory: string): string[] {
   });
 }
 
-const words = process.argv.slice(2);
+/** Tests that start servers, simulate clusters or search for long: `--quick` leaves them out. */
+const SLOW = new RegExp(
+  [
+    '^(compat-tests|src/(sim|embed|lua|platform/sqlite|crdt/batch|store/write))/',
+    '/(bus|throttle|partition-transfer|streams|btree|state|hyperloglog|diff|claim|pubsub-functions)\\.test',
+    '/(store|eviction|restarts|expiry|packed-keys|simple-forms|slab)\\.test',
+  ].join('|'),
+);
+
+const isQuick = process.argv.includes('--quick');
+const words = process.argv.slice(2).filter((word) => word !== '--quick');
 const files = ['src', 'compat-tests']
   .flatMap(testsBelow)
+  .filter((file) => !isQuick || !SLOW.test(file))
   .filter((file) => words.length === 0 || words.some((word) => file.includes(word)));
 
 if (files.length === 0) {
