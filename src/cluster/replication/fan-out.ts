@@ -101,6 +101,8 @@ export class FanOut {
       replicator.base(g, op, db.index, key, context, undecided.isOpen(slot));
     }
     for (let i = 0; i < n && firm; i++) undecided.opens(outbox.slots[i], replicator.ticket().n);
+    // nothing may follow a write over keys with different homes: if that were dropped, so would this be
+    for (let i = 0; i < n && firm && more !== null; i++) undecided.holdsUp(outbox.slots[i]);
     this.lastGroup = first;
     this.moreGroups = more;
     outbox.clear();

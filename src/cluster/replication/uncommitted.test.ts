@@ -31,11 +31,11 @@ test('what is not decided is waited for', async () => {
 
 test('what was written before the latest news is doubtful until it is decided', () => {
   const undecided = new UncommittedWrites();
-  undecided.hasNews(SLOT);
+  undecided.holdsUp(SLOT);
   undecided.opens(SLOT, 1);
   assert.ok(!undecided.isDoubtful(SLOT), 'no news since');
-  undecided.hasNews(NEIGHBOUR);
-  undecided.hasNews(SLOT);
+  undecided.holdsUp(NEIGHBOUR);
+  undecided.holdsUp(SLOT);
   assert.ok(undecided.isDoubtful(SLOT));
   assert.ok(!undecided.isDoubtful(NEIGHBOUR), 'nothing was written');
   undecided.opens(SLOT, 2);

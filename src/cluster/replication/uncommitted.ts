@@ -63,8 +63,8 @@ export class UncommittedWrites {
     return this.readUntil[stretchOf(slot)] > this.doneUpTo && this.undone(this.readBits[slot]) !== 0;
   }
 
-  /** Another node's event has changed a key of the slot. */
-  hasNews(slot: number): void {
+  /** Nothing more is built on the slot's undecided writes: another node's event has changed one of its keys, say. */
+  holdsUp(slot: number): void {
     if (this.openTicket(slot) !== 0) this.doubtful.add(slot);
   }
 

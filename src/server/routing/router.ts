@@ -369,6 +369,9 @@ export class Router implements ClusterServer {
       const { locks } = this.cluster;
       if (!hasKeys && positions.some((i, k) => !locks.isFree(slots[k]) && this.multiKeyLeases.waits(client, argv, i)))
         return false;
+      // if its keys have different homes it must not be dropped with another write: a part would come back alone
+      if (command.write && routes.some((route) => route.firmWrite !== first.firmWrite))
+        for (const slot of slots) this.cluster.undecided.holdsUp(slot);
       if (slots.some((slot) => this.mustWait(client, argv, slot))) return false;
     }
     switch (where) {

@@ -165,3 +165,37 @@ for (const seed of [1, 2, 3])
       assert.equal(new Set(replies.filter((reply) => typeof reply === 'number')).size, 100);
       assert.equal(await call(first, 'INCR', 'k'), 101);
     }));
+
+for (const single of ['before', 'behind'])
+  test(`no half remains of a transfer that has a write to one of its keys ${single} it`, () =>
+    play({ nodes: 5, partitions: 64 }, async (cluster, [first, ...replicas], call) => {
+      const { network, time, machines } = cluster;
+      const names = Array.from({ length: 500 }, (_, i) => `other${i}`);
+      const isOutside = (m: Machine) => m !== first && !replicas.includes(m);
+      // while its first home is down, both keys have one coordinator, which need not borrow
+      const other = names.find((key) => isOutside(cluster.homes(key)[0]) && cluster.homes(key)[1] === first)!;
+      const [dead, , shared] = cluster.homes(other);
+      const origin = machines.find((m) => isOutside(m) && m !== dead)!;
+      const script = 'return {redis.call("INCRBY", KEYS[1], ARGV[1]), redis.call("DECRBY", KEYS[2], ARGV[1])}';
+      const transfer = (by: number) => call(origin, 'EVAL', script, '2', 'k', other, `${by}`);
+      cluster.kill(dead);
+      await time.sleep(3000);
+      await transfer(100);
+      // only a home of the one key is reached, and its answer is lost
+      network.cut(first.host, shared.host);
+      const { replicator } = first.server!.router!.cluster;
+      const { onAck } = replicator;
+      replicator.onAck = () => {};
+      const steps = [() => transfer(1000), () => call(origin, 'INCR', 'k')];
+      const sent = (single === 'before' ? steps.reverse() : steps).map((step, i) => time.sleep(10 * i).then(step));
+      await time.sleep(50);
+      network.partition([first.host], [origin.host, ...replicas.map((m) => m.host)]);
+      await Promise.all(sent);
+      await time.sleep(1000);
+      replicator.onAck = onAck;
+      network.healAll();
+      await cluster.start(dead);
+      await time.sleep(15_000);
+      const [up, down] = (await transfer(1)) as number[];
+      assert.ok([0, 1].includes(up + down), `${up} and ${down}`);
+    }));
