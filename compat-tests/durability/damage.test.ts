@@ -141,10 +141,10 @@ test('data.db with damaged rows: errors for their keys, and right values for the
   const content = readFileSync(file);
   const damaged = [3, 77, 500, 1999];
   for (const i of damaged) {
-    const place = content.indexOf(contentOf(i));
-    assert.ok(place > 0);
-    // one bit, somewhere in the value
-    content[place + 12 + (i % 40)] ^= 1 << (i % 8);
+    assert.ok(content.includes(contentOf(i)));
+    // one bit, somewhere in the value; a page that was split keeps old copies of its rows in its free space
+    for (let place = content.indexOf(contentOf(i)); place >= 0; place = content.indexOf(contentOf(i), place + 1))
+      content[place + 12 + (i % 40)] ^= 1 << (i % 8);
   }
   writeFileSync(file, content);
 

@@ -90,8 +90,10 @@ test('what was to be on disk is only counted where it is; a reply rides on a wri
   assert.ok(!lacksDurable(ticket, groupOf(peers, 1, { durable: true })));
   peers[0].stored = 0;
   assert.ok(lacksDurable(ticket, groupOf(peers, 1, { durable: true })), 'taken is not stored');
+  assert.ok(!isEnough(groupOf(peers, 1), peers[0]), 'no third node would have it');
+  Object.assign(peers[1], { state: 'alive', clock: 0 });
   assert.ok(isEnough(groupOf(peers, 1), peers[0]));
   assert.ok(!isEnough(groupOf(peers, 2), peers[0]));
   assert.ok(!isEnough(groupOf(peers, 1, { durable: true }), peers[0]));
-  assert.ok(!isEnough(groupOf([peers[0]], 1, { standsFor: [peers[1]] }), peers[0]));
+  assert.ok(!isEnough(groupOf(peers, 1, { standsFor: [peers[1], null] }), peers[0]));
 });

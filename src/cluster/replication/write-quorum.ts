@@ -128,9 +128,9 @@ export function isBeingStored(t: Ticket): boolean {
 }
 
 /** Do this node and the peer alone make up all the copies that a write of this group needs? */
-export function isEnough({ quotas, min }: Group, peer: Peer): boolean {
-  // this node drops its copy if it does not hear of the other
-  if (min > 1) return false;
+export function isEnough({ targets, quotas, min }: Group, peer: Peer): boolean {
+  // this node drops its copy if it hears of no other, so a third node must be there to have one
+  if (min > 1 || !hasOtherHealthy(targets, peer)) return false;
   for (let q = 0; q < quotas.length; q++) {
     const { peers, need, standsFor, durable } = quotas[q];
     if (durable || need > 1) return false;
@@ -138,4 +138,9 @@ export function isEnough({ quotas, min }: Group, peer: Peer): boolean {
     if (i < 0 || standsFor[i] !== null) return false;
   }
   return true;
+}
+
+function hasOtherHealthy(peers: readonly Peer[], but: Peer): boolean {
+  for (let i = 0; i < peers.length; i++) if (peers[i] !== but && peers[i].isHealthy) return true;
+  return false;
 }

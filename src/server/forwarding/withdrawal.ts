@@ -143,7 +143,8 @@ export class Withdrawal {
       const done = replyCache.get(tag, id);
       if (done !== undefined) found.push([id, done.reply]);
     }
-    if (found.length > 0 && journal.policy === 'always' && journal.failure === null) await journal.flush();
+    // their coordinator may drop them, and then this copy is the only one
+    if (found.length > 0 && journal.failure === null) await journal.flush();
     return found;
   }
 }

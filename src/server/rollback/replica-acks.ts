@@ -120,9 +120,14 @@ export class ReplicaAcks {
     this.operations.recycle(ticket);
   }
 
-  /** Takes back writes that need a copy and have none, and whatever has seen a write that is taken back. */
+  /** Nobody is waited for any longer. Writes that lack copies are acknowledged only from this node's journal. */
   ends(ticket: Ticket, isShort: boolean): void {
-    if (this.settling.size === 0 && !(isShort && ticket.mayDrop)) return;
+    if (this.settling.size > 0 || (isShort && ticket.mayDrop)) this.retractUnconfirmed(ticket, isShort);
+    if (isShort && ticket.bytes > 0) this.output.awaitBatch(ticket, this.store.journal.hurry());
+  }
+
+  /** Takes back writes that need a copy and have none, and whatever has seen a write that is taken back. */
+  private retractUnconfirmed(ticket: Ticket, isShort: boolean): void {
     for (const op of operationsOf(ticket)) {
       if (op === undefined || op.replaced || !op.again || op.foreign) continue;
       const isAlone = isShort && op.needsCopy && !isTaken(ticket, op.n, groupsOf(op));

@@ -259,6 +259,14 @@ export class Journal {
     });
   }
 
+  /** Stores everything recorded so far as soon as it can. Returns the batch to wait for; 0 for none. Call it between ticks. */
+  hurry(): number {
+    if (!this.takesRemovals || this.unwritten === 0) return 0;
+    const batch = this.w.pos > 0 ? this.sealed + 1 : this.sealed;
+    void this.flush();
+    return batch;
+  }
+
   /** Calls fsync, unless the policy leaves that to the system. With `force` it rejects if fsync fails. */
   async sync(force = false): Promise<void> {
     // an fsync that began before the latest batch does not cover it
