@@ -1,13 +1,15 @@
 /**
- * Walks through a database in order of place, for SCAN, KEYS and RANDOMKEY.
+ * Walks through a database in order of place, for SCAN, KEYS, RANDOMKEY and DYNAMO SIBLINGS.
  *
  * A cursor is a place on the ring. A walk finds every key that exists from its start to its end. In a complete
  * partition it reads memory; elsewhere it reads rows, combined with keys that are not folded yet. If there is room, it
  * loads the partitions that it reaches. Keys with the same place are never divided between two steps.
  */
 import { SCAN_DISK_ROWS, SCAN_MAX_PARTITIONS } from '../base/limits.ts';
+import { REGISTER, STRING } from '../crdt/core/kinds.ts';
 import type { Spread } from '../crdt/core/state.ts';
-import type { Engine, KeyRow } from '../ports/engine.ts';
+import { liveSiblings } from '../crdt/strings/register.ts';
+import type { Engine, EntryRow, KeyRow } from '../ports/engine.ts';
 import { firstPositionOfSlot, POSITIONS, slotOfPosition } from '../ring/position.ts';
 import { SLOTS } from '../ring/slots.ts';
 import type { Damage } from './disk/damage.ts';
@@ -22,10 +24,22 @@ import { StoredKey } from './memory/stored-key.ts';
  */
 const MOST_KEPT_NAMES = 2000;
 
+/** Sorts before the rows of a string's versions, and behind all other rows that are before these. */
+const BEFORE_VERSIONS: EntryRow = { field: REGISTER, actor: '', hlc: -1, payload: Buffer.alloc(0) };
+
 export interface ScanStep {
   keys: string[];
   /** Where to continue; 0 at the end. */
   cursor: number;
+}
+
+/** Which keys a walk lists: all that live, or those of them of which DGET gives several values. */
+export type Sought = 'live' | 'siblings';
+
+/** What a step has found so far, and how many live keys it has looked at for that. */
+interface Progress {
+  found: string[];
+  looked: number;
 }
 
 export class Scanner {
@@ -46,7 +60,8 @@ export class Scanner {
   }
 
   /**
-   * Returns about `count` live keys from `cursor` on, directly if memory is enough, otherwise as a promise.
+   * Looks at about `count` live keys from `cursor` on, and returns those that are sought: directly if memory is enough,
+   * otherwise as a promise.
    * @param wanted the partitions to walk through; all by default
    */
   step(
@@ -54,8 +69,10 @@ export class Scanner {
     cursor: number,
     count: number,
     wanted?: (partition: number) => boolean,
+    sought: Sought = 'live',
   ): ScanStep | Promise<ScanStep> {
     const found: string[] = [];
+    const progress: Progress = { found, looked: 0 };
     if (cursor < 0 || cursor >= POSITIONS) return { keys: found, cursor: 0 };
     let at = cursor;
     for (let steps = 0; steps < SCAN_MAX_PARTITIONS; steps++) {
@@ -68,28 +85,31 @@ export class Scanner {
       }
       if (!shard.complete) {
         if (this.damage.fileError !== null) return Promise.reject(this.damage.fileError);
-        // the keys found in memory are enough for one reply
-        if (found.length > 0) return { keys: found, cursor: at };
-        if (shard.behind !== null) return this.keys.catchUp(db, partition).then(() => this.step(db, at, count, wanted));
+        // the keys in memory are enough for one reply
+        if (progress.looked > 0) return { keys: found, cursor: at };
+        if (shard.behind !== null)
+          return this.keys.catchUp(db, partition).then(() => this.step(db, at, count, wanted, sought));
         // a walk that reaches a partition needs all of it
         if (this.keyCache.hasRoom && at === this.partitionEnd(partition - 1))
           return this.keyCache
             .loadPartition(db, partition)
             .then((isHere) =>
-              isHere ? this.step(db, at, count, wanted) : this.stepOnDisk(db, partition, at, count, wanted),
+              isHere
+                ? this.step(db, at, count, wanted, sought)
+                : this.stepOnDisk(db, partition, at, count, wanted, sought),
             );
-        return this.stepOnDisk(db, partition, at, count, wanted);
+        return this.stepOnDisk(db, partition, at, count, wanted, sought);
       }
-      const next = this.stepInMemory(shard, at, count - found.length, found);
+      const next = this.stepInMemory(shard, at, count - progress.looked, sought, progress);
       at = next < 0 ? this.partitionEnd(partition) : next;
       if (at >= POSITIONS) return { keys: found, cursor: 0 };
-      if (found.length >= count) break;
+      if (progress.looked >= count) break;
     }
     return { keys: found, cursor: at };
   }
 
   /** Adds keys from `at` on. Returns where to continue, or -1 at the end of the partition. */
-  private stepInMemory(shard: Shard, at: number, count: number, found: string[]): number {
+  private stepInMemory(shard: Shard, at: number, count: number, sought: Sought, progress: Progress): number {
     if (shard.size === 0) return -1;
     const view = shard.inOrder();
     const { names, places } = view;
@@ -97,7 +117,9 @@ export class Scanner {
     for (let i = firstAt(places, at); i < names.length; i++) {
       if (taken >= count && places[i] !== places[i - 1]) return places[i];
       taken++;
-      if (this.keys.livesIn(shard, names[i])) found.push(names[i]);
+      if (!this.keys.livesIn(shard, names[i])) continue;
+      progress.looked++;
+      if (this.isSought(shard, names[i], sought)) progress.found.push(names[i]);
     }
     if (names.length > MOST_KEPT_NAMES) shard.sorted = null;
     return -1;
@@ -108,7 +130,8 @@ export class Scanner {
     partition: number,
     at: number,
     count: number,
-    wanted?: (partition: number) => boolean,
+    wanted: ((partition: number) => boolean) | undefined,
+    sought: Sought,
   ): Promise<ScanStep> {
     const { keys } = this;
     const end = this.partitionEnd(partition);
@@ -118,17 +141,19 @@ export class Scanner {
     // reading from disk takes longer than a few more keys
     const most = Math.max(count, SCAN_DISK_ROWS);
     const rows = await this.engine.range(db.index, at, end, most);
-    if (db.shards[partition] !== shard || this.damage.file !== null) return this.step(db, at, count, wanted);
+    if (db.shards[partition] !== shard || this.damage.file !== null) return this.step(db, at, count, wanted, sought);
     const upTo = rows.length >= most ? rows[rows.length - 1].pos + 1 : end;
     const found = new Set<string>();
+    const inMemory = (name: string) => keys.livesIn(shard, name) && this.isSought(shard, name, sought);
+    const onDisk = (row: KeyRow) => (sought === 'live' ? this.rowLives(row) : this.rowHasSiblings(row));
     for (const row of this.damage.listed(rows)) {
-      const lives = shard.has(row.key) ? keys.livesIn(shard, row.key) : this.rowLives(row);
-      if (typeof lives === 'boolean' ? lives : await lives) found.add(row.key);
+      const counts = shard.has(row.key) ? inMemory(row.key) : onDisk(row);
+      if (typeof counts === 'boolean' ? counts : await counts) found.add(row.key);
     }
     for (let i = firstAt(places, at); i < names.length && places[i] < upTo; i++) {
       const name = names[i];
-      if (!shard.has(name)) return this.step(db, at, count, wanted);
-      if (keys.livesIn(shard, name)) found.add(name);
+      if (!shard.has(name)) return this.step(db, at, count, wanted, sought);
+      if (inMemory(name)) found.add(name);
       else found.delete(name);
     }
     return { keys: [...found], cursor: upTo >= POSITIONS ? 0 : upTo };
@@ -143,14 +168,42 @@ export class Scanner {
     return readEntries(this.engine, row).then((entries) => this.holdsLive(row, entries));
   }
 
+  /** A damaged key counts as live. */
   private holdsLive(row: KeyRow, entries: Spread | null): boolean {
+    const o = this.decoded(row, entries);
+    return o === null || this.keys.isLive(o);
+  }
+
+  /** Of a live key in memory. A packed string has one version, so only objects can have siblings. */
+  private isSought(shard: Shard, name: string, sought: Sought): boolean {
+    return sought === 'live' || this.hasSiblings(shard.objects.get(name) ?? null);
+  }
+
+  /** Judged by the row alone, so that the walk pushes no key out of memory. */
+  private rowHasSiblings(row: KeyRow): boolean | Promise<boolean> {
+    return row.spread ? this.spreadHasSiblings(row) : this.hasSiblings(this.decoded(row, null));
+  }
+
+  /** A large key is read only if it has two versions, so a collection is not. */
+  private async spreadHasSiblings(row: KeyRow): Promise<boolean> {
+    const [, second] = await this.engine.entries(row.db, row.pos, row.key, BEFORE_VERSIONS, 2);
+    return second?.field === REGISTER && this.hasSiblings(this.decoded(row, await readEntries(this.engine, row)));
+  }
+
+  private hasSiblings(o: StoredKey | null): boolean {
+    if (o === null || o.state === null || !this.keys.isLive(o) || o.type !== STRING) return false;
+    return liveSiblings(o.state, this.keys.now).length > 1;
+  }
+
+  /** Null if the row is damaged. */
+  private decoded(row: KeyRow, entries: Spread | null): StoredKey | null {
     const o = new StoredKey(row.key, 0, row.db);
     try {
       decodeObject(this.keys, o, row.state, entries);
     } catch {
-      return true;
+      return null;
     }
-    return this.keys.isLive(o);
+    return o;
   }
 }
 

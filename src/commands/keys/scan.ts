@@ -25,29 +25,40 @@ function withTag({ server }: CommandContext, pattern: string | null): (portion: 
   return (portion) => ({ ...portion, has: (p) => p === partition || portion.has(p) });
 }
 
+/** A larger COUNT is taken for this many keys. */
+export const MOST_STEP_KEYS = 100_000;
+
+/** Replies the cursor of a step and the keys that `choose` takes of it, at once or when the step is made. */
+export function replyStep<Step extends ScanStep>(
+  c: CommandContext,
+  step: Step | Promise<Step>,
+  pattern: string | null,
+  choose: (step: Step) => string[] = ({ keys }) => keys,
+): void {
+  const reply = (out: ReplyWriter, made: Step) => {
+    const list = pattern === null ? choose(made) : choose(made).filter((key) => globMatch(pattern, key));
+    out.array(2);
+    out.bulk(String(made.cursor));
+    out.array(list.length);
+    for (const key of list) out.bulk(key);
+  };
+  if (step instanceof Promise) c.defer(step.then((made) => (out) => reply(out, made)));
+  else reply(c.out, step);
+}
+
 function scan(c: CommandContext): void {
   const { argv, client, db } = c;
   const cursor = readCursor(argv, 1);
   const options = readScanOptions(argv, 2);
   const { pattern, type } = options;
-  const count = Math.min(options.count, 100_000);
+  const count = Math.min(options.count, MOST_STEP_KEYS);
   const { allKeys } = c.server;
   let step: ScanStep | Promise<ScanStep>;
   if (allKeys.addsUp(client)) step = allKeys.scan(client, db, cursor, count, withTag(c, pattern));
   else step = type === null ? allKeys.step(db, cursor, count) : allKeys.typed(db, cursor, count);
-  const reply = (out: ReplyWriter, { keys: all, cursor: next, types }: ScanStep & { types?: number[] }) => {
-    const found = type === null ? all : all.filter((_, i) => TYPE_NAMES[types![i]] === type);
-    const list = pattern === null ? found : found.filter((key) => globMatch(pattern, key));
-    out.array(2);
-    out.bulk(String(next));
-    out.array(list.length);
-    for (const key of list) out.bulk(key);
-  };
-  if (!(step instanceof Promise)) {
-    reply(c.out, step);
-    return;
-  }
-  c.defer(step.then((s) => (out) => reply(out, s)));
+  replyStep(c, step, pattern, ({ keys, types }: ScanStep & { types?: number[] }) =>
+    type === null ? keys : keys.filter((_, i) => TYPE_NAMES[types![i]] === type),
+  );
 }
 
 const KEYS_PAGE = 4096;

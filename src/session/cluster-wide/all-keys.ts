@@ -1,5 +1,5 @@
 /**
- * Commands that read all keys: SCAN, KEYS, RANDOMKEY and DBSIZE.
+ * Commands that read all keys: SCAN, KEYS, RANDOMKEY, DBSIZE and DYNAMO SIBLINGS.
  *
  * A single node walks its own store. In a cluster the node that is asked divides the partitions among the members: each
  * is walked by its coordinator, or by another home if that does not answer. So no key is left out because two nodes
@@ -16,14 +16,20 @@ import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_COUNT, ASK_SCAN_OF, CallError } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
+import { STRING } from '../../crdt/core/kinds.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { POSITIONS, positionOf, slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
 import type { Database } from '../../store/memory/keyspace.ts';
-import { randomKey, type ScanStep } from '../../store/scan.ts';
+import { randomKey, type ScanStep, type Sought } from '../../store/scan.ts';
 import type { Store } from '../../store/store.ts';
 import { hostAndPort } from './endpoints.ts';
 import { type Division, ScanOwners } from './scan-owners.ts';
+
+/** As `ASK_SCAN_OF`, but only the keys that have siblings. */
+export const ASK_SIBLINGS_OF = 41;
+/** The question to another node for each kind of walk. */
+const QUESTIONS: Readonly<Record<Sought, number>> = { live: ASK_SCAN_OF, siblings: ASK_SIBLINGS_OF };
 
 const COUNT_MS = 5000;
 /**
@@ -54,6 +60,14 @@ export interface Portion {
   has(partition: number): boolean;
   /** Null if it is what this node coordinates. */
   division: Division | null;
+}
+
+/** What one step of a walk is asked for. */
+interface Walk {
+  db: Database;
+  cursor: number;
+  count: number;
+  sought: Sought;
 }
 
 interface Found {
@@ -91,6 +105,9 @@ class Partitions {
 
 const INCOMPLETE = new ReplyError(
   'TRYAGAIN some nodes did not answer for their part of the keys, and no other node has it',
+);
+const OLDER_RELEASE = new ReplyError(
+  'ERR a node runs an older release, which can not list keys with siblings: upgrade all nodes',
 );
 const WAITING_TO_JOIN = new ReplyError('LOADING Gramme is waiting to join its cluster');
 
@@ -131,12 +148,8 @@ export class AllKeys {
   join(cluster: Cluster): void {
     this.cluster = cluster;
     if (this.config.bool('cluster-enabled')) this.scanOwners = new ScanOwners(cluster, this.clock);
-    cluster.rpc.on(ASK_SCAN_OF, (_, r, w) => {
-      const asked = new Partitions(Buffer.from(r.rawStr(r.varint()), 'latin1'));
-      for (let p = 0; p < cluster.ring.partitions; p++)
-        if (asked.has(p) && !this.mayAnswer(p)) throw new CallError('not a home of it', true);
-      return this.answerScan(r, w, asked);
-    });
+    cluster.rpc.on(ASK_SCAN_OF, (_, r, w) => this.answerScan(r, w, 'live'));
+    cluster.rpc.on(ASK_SIBLINGS_OF, (_, r, w) => this.answerScan(r, w, 'siblings'));
     cluster.rpc.on(ASK_COUNT, async (_, r, w) => {
       const db = this.store.keys.databases[r.u8()];
       w.varint(db === undefined ? 0 : await this.held(db));
@@ -211,14 +224,26 @@ export class AllKeys {
   }
 
   /** The same as `step`, with types. */
-  async typed(db: Database, cursor: number, count: number, portion: Portion | null = null): Promise<TypedStep> {
+  typed(db: Database, cursor: number, count: number, portion: Portion | null = null): Promise<TypedStep> {
+    return this.gather({ db, cursor, count, sought: 'live' }, portion);
+  }
+
+  /** Those of the next `count` keys that have siblings. No client adds these up, so it covers all partitions. */
+  withSiblings(db: Database, cursor: number, count: number): ScanStep | Promise<ScanStep> {
+    this.mustHaveJoined();
+    if (this.isAlone) return this.store.scanner.step(db, cursor, count, undefined, 'siblings');
+    return this.gather({ db, cursor, count, sought: 'siblings' }, null);
+  }
+
+  /** Makes a step at each node that answers for some of the partitions. */
+  private async gather(walk: Walk, portion: Portion | null): Promise<TypedStep> {
     this.mustHaveJoined();
     const { cluster } = this;
-    if (this.isAlone || cluster === null) return together([await this.local(db, cursor, count)]);
-    if (portion?.division === null) return together([await this.local(db, cursor, count, portion.has)]);
+    if (this.isAlone || cluster === null) return together([await this.local(walk)]);
+    if (portion?.division === null) return together([await this.local(walk, portion.has)]);
     const late = new Set<Peer>();
     for (let tries = 1; tries <= SCAN_TRIES; tries++) {
-      const shares = this.share(cursor, late, portion);
+      const shares = this.share(walk.cursor, late, portion);
       if (shares === null) {
         if (late.size === 0) await cluster.rest(SCAN_REST_MS);
         late.clear();
@@ -227,8 +252,9 @@ export class AllKeys {
       const parts = await Promise.all(
         [...shares].map(([peer, asked]) =>
           peer === null
-            ? this.local(db, cursor, count, (p) => asked.has(p))
-            : this.ask(peer, db, cursor, count, asked, tries * SCAN_MS).catch(() => {
+            ? this.local(walk, (p) => asked.has(p))
+            : this.ask(peer, walk, asked, tries * SCAN_MS).catch((error) => {
+                if (walk.sought === 'siblings' && error instanceof CallError && error.isUnknown) throw OLDER_RELEASE;
                 late.add(peer);
                 return null;
               }),
@@ -278,20 +304,16 @@ export class AllKeys {
   }
 
   /** What this node has of these partitions; of all if none are named. */
-  private async local(
-    db: Database,
-    cursor: number,
-    count: number,
-    wanted?: (partition: number) => boolean,
-  ): Promise<Part> {
+  private async local({ db, cursor, count, sought }: Walk, wanted?: (partition: number) => boolean): Promise<Part> {
     const { keys, scanner, keyCache } = this.store;
-    const step = await scanner.step(db, cursor, count, wanted);
+    const step = await scanner.step(db, cursor, count, wanted, sought);
     const places = step.keys.map((key) => ({ db, key, slot: slotOf(key) }));
-    const cold = places.filter((p) => !keys.isResident(p.db, p.key, p.slot));
+    // only strings have siblings; the types of other keys are looked up
+    const cold = sought === 'siblings' ? [] : places.filter((p) => !keys.isResident(p.db, p.key, p.slot));
     if (cold.length > 0) await keyCache.load(cold);
     const found = places.map(({ key, slot }) => ({
       key,
-      type: keys.shard(db, slot).peek(key)?.type ?? 0,
+      type: sought === 'siblings' ? STRING : (keys.shard(db, slot).peek(key)?.type ?? 0),
       pos: positionOf(slot, key),
     }));
     return { found, upTo: step.cursor === 0 ? POSITIONS : step.cursor };
@@ -299,9 +321,7 @@ export class AllKeys {
 
   private async ask(
     peer: Peer,
-    db: Database,
-    cursor: number,
-    count: number,
+    { db, cursor, count, sought }: Walk,
     asked: Partitions,
     timeoutMs: number,
   ): Promise<Part> {
@@ -313,7 +333,7 @@ export class AllKeys {
       w.u53(cursor);
       w.varint(count);
     };
-    const r = await rpc.call(peer, ASK_SCAN_OF, fill, timeoutMs);
+    const r = await rpc.call(peer, QUESTIONS[sought], fill, timeoutMs);
     const upTo = r.u8() === 1 ? POSITIONS : r.u53();
     const found: Found[] = [];
     while (!r.done) {
@@ -323,10 +343,12 @@ export class AllKeys {
     return { found, upTo };
   }
 
-  private async answerScan(r: ByteReader, w: ByteWriter, asked: Partitions): Promise<void> {
-    const db = this.store.keys.databases[r.u8()];
-    const cursor = r.u53();
-    const { found, upTo } = await this.local(db, cursor, r.varint(), (p) => asked.has(p));
+  private async answerScan(r: ByteReader, w: ByteWriter, sought: Sought): Promise<void> {
+    const asked = new Partitions(Buffer.from(r.rawStr(r.varint()), 'latin1'));
+    for (let p = 0; p < this.cluster!.ring.partitions; p++)
+      if (asked.has(p) && !this.mayAnswer(p)) throw new CallError('not a home of it', true);
+    const walk: Walk = { db: this.store.keys.databases[r.u8()], cursor: r.u53(), count: r.varint(), sought };
+    const { found, upTo } = await this.local(walk, (p) => asked.has(p));
     w.u8(upTo >= POSITIONS ? 1 : 0);
     if (upTo < POSITIONS) w.u53(upTo);
     for (const f of found) {

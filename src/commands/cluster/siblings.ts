@@ -1,0 +1,28 @@
+/** DYNAMO SIBLINGS: a SCAN that lists only the keys of which DGET gives several values. */
+import { SYNTAX_ERROR } from '../../base/errors.ts';
+import { readCursor, readScanOptions } from '../collections/scan-items.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { MOST_STEP_KEYS, replyStep } from '../keys/scan.ts';
+
+function siblings(c: CommandContext): void {
+  const cursor = readCursor(c.argv, 2);
+  const { count, pattern, type } = readScanOptions(c.argv, 3);
+  if (type !== null) throw SYNTAX_ERROR;
+  replyStep(c, c.server.allKeys.withSiblings(c.db, cursor, Math.min(count, MOST_STEP_KEYS)), pattern);
+}
+
+export const siblingsSubcommand: CommandSpec = {
+  name: 'siblings',
+  arity: -3,
+  flags: ['readonly'],
+  follows: true,
+  categories: ['keyspace'],
+  tips: ['nondeterministic_output'],
+  summary:
+    'As SCAN, for the keys of which DGET gives several values. COUNT is how many keys it looks at, so a step may give none: go on until the cursor is 0. Any node covers the whole cluster, also with cluster-enabled.',
+  since: '0.1.0',
+  group: 'dynamo',
+  complexity: 'O(1) for every call. O(N) for a complete walk, where N is the number of keys.',
+  syntax: 'cursor [MATCH pattern] [COUNT count]',
+  handler: siblings,
+};
