@@ -32,11 +32,13 @@ const INNER = 74;
 const OUTER = 112;
 const OUTSIDE = 118;
 const WIDTH = 360;
-const HEIGHT = 270;
+const HEIGHT = 290;
 /** An arc that is shorter than this has no number, and up to twice that a small one. */
 const NUMBER_UNITS = 12;
 /** A mark takes so much room on its circle: those that would touch are left out, and the list has them. */
-const MARK_UNITS = 16;
+const MARK_UNITS = 52;
+/** From one line of words to the next. */
+const LINE_UNITS = 12;
 /** Longer names of zones are cut. */
 const ZONE_CHARS = 10;
 /** Of white between two arcs; less where there are many. */
@@ -65,11 +67,12 @@ function inside(turn: number, text: string, kind: string): Drawn {
   return ['text', { x, y: round(y + 4), class: kind }, text];
 }
 
-/** Words beside the ring, which begin or end there. */
-function outside(turn: number, text: string, kind: string): Drawn {
+/** Lines of words beside the ring, which begin or end there. */
+function outside(turn: number, lines: readonly string[], kind: string): Drawn[] {
   const [x, y] = at(turn, OUTSIDE).split(' ').map(Number);
   const side = Math.abs(x) < OUTSIDE / 5 ? '' : x > 0 ? ' right' : ' left';
-  return ['text', { x, y: round(y + 4 + (y / OUTSIDE) * 6), class: kind + side }, text];
+  const first = y + 4 + ((y / OUTSIDE) * lines.length - (lines.length - 1)) * (LINE_UNITS / 2);
+  return lines.map((text, i) => ['text', { x, y: round(first + i * LINE_UNITS), class: kind + side }, text]);
 }
 
 /** Made when it is first needed, as it takes 15 ms of a start. */
@@ -91,22 +94,25 @@ export function drawRing({ nodes, partitions, moving, secondsLeft }: RingDrawing
   const marks: Drawn[] = [];
   const borders = new Map<string, [number, number]>();
   let from = 0;
-  let marked = Number.NEGATIVE_INFINITY;
+  const marked: number[] = [];
+  // the ring closes, so the last mark may touch the first
+  const isFree = (turn: number) =>
+    marked.every((other) => Math.min(turn - other, 1 + other - turn) * TURN * OUTSIDE >= MARK_UNITS);
   owners.forEach((x, i) => {
     const to = from + x.share;
     const colour = (isMany ? zones.indexOf(x.zone) : i) % COLOURS;
     arcs.push(nodeArc(x, from + gap / 2, to - gap / 2, `c${colour}`));
     const middle = (from + to) / 2;
-    if (!x.up && (middle - marked) * TURN * OUTSIDE >= MARK_UNITS) {
-      marks.push(outside(middle, `${x.number} down`, 'mark'));
-      marked = middle;
+    if (!x.up && isFree(middle)) {
+      marks.push(...outside(middle, [`node ${x.number}`, 'is down'], 'mark'));
+      marked.push(middle);
     }
     borders.set(x.zone, [borders.get(x.zone)?.[0] ?? from, to]);
     from = to;
   });
   if (isMany && zones.length > 1 && marks.length === 0)
     for (const [zone, [a, b]] of borders)
-      marks.push(outside((a + b) / 2, (zone || 'no zone').slice(0, ZONE_CHARS), 'zone'));
+      marks.push(...outside((a + b) / 2, [(zone || 'no zone').slice(0, ZONE_CHARS)], 'zone'));
   const label = owners.map((x) => `${x.number}: ${x.address} ${percent(x.share)}${x.up ? '' : ', down'}`).join('; ');
   return [
     'svg',
