@@ -1,9 +1,12 @@
 /** `gramme console`: who is let in, and what the page is told and may do. In a browser: `console-browser.test.ts`. */
 import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
 import * as http from 'node:http';
 import { after, before, test } from 'node:test';
 import { Redis } from 'ioredis';
+import type { Ran } from '../src/cli/console/command-line.ts';
 import { type Console, startConsole } from '../src/cli/console/console.ts';
+import type { Found } from '../src/cli/console/search.ts';
 import { freshDirectory, killLeftovers, type Server, start } from './durability/server.ts';
 
 const EVIL = '<img src=x onerror=alert(1)>';
@@ -52,6 +55,8 @@ function request(url: URL, path: string, headers: http.OutgoingHttpHeaders = {},
     asked.end(body);
   });
 }
+
+const web = (name: string) => import(new URL(`../src/cli/console/page/${name}.js`, import.meta.url).href);
 
 const JSON_TYPE = { 'content-type': 'application/json' };
 
@@ -197,12 +202,108 @@ test('collections are read a page at a time and changed item by item, and bytes 
   assert.deepEqual(await redis.lindexBuffer('l', 1), Buffer.from([255]));
   await change('h', { do: 'remove' });
   assert.equal(await redis.exists('h'), 0);
-  const found = await ask<{ keys: { key: string }[]; cursor: string }>(page, 'search', {
-    db: 0,
-    text: 'l',
-    cursor: '0',
+});
+
+test('keys are found a bounded part at a time: all, by name, and those with siblings', async () => {
+  const page = await consoleFor();
+  const other = redis.duplicate({ db: 2 });
+  await other.mset(Object.fromEntries(Array.from({ length: 25_000 }, (_, i) => [`user:${i}`, 'x'])));
+  await other.call('DSET', 'user:7', 'y');
+  await other.call('DSET', Buffer.from([255]), 'a');
+  await other.call('DSET', Buffer.from([255]), 'b');
+  other.disconnect();
+  const all = async (text: string, siblings: boolean) => {
+    const names = new Set<string>();
+    let cursor = '0';
+    do {
+      const found: Found = await ask(page, 'search', { db: 2, text, siblings, cursor });
+      assert.ok(found.keys.length < 12_000);
+      for (const key of found.keys) names.add(key);
+      cursor = found.cursor;
+    } while (cursor !== '0');
+    return [...names].sort();
+  };
+  assert.equal((await all('', false)).length, 25_001);
+  assert.deepEqual(await all('24999', false), ['user:24999']);
+  assert.deepEqual(await all('', true), ['user:7', '\xff']);
+  assert.deepEqual([await all('user:*', true), await all('user:8', true)], [['user:7'], []]);
+  const facts = await ask<{ type: string }[]>(page, 'facts', { db: 2, keys: ['\xff', 'nothing'] });
+  assert.deepEqual([facts[0].type, facts[1].type], ['string', 'none']);
+});
+
+test('a key of each type is made, and never in place of another', async () => {
+  const page = await consoleFor();
+  const create = (key: string, type: string, seconds = 0, name = '1') =>
+    ask(page, 'create', { db: 0, key, type, name, value: 'v', seconds });
+  const types = ['string', 'hash', 'list', 'set', 'zset', 'stream'];
+  for (const type of types) {
+    const key = `new:${type}`;
+    await create(key, type, 1000);
+    await create(`${key}:lasting`, type);
+    assert.deepEqual([await redis.type(key), await redis.ttl(`${key}:lasting`)], [type, -1]);
+    for (const again of types) await assert.rejects(create(key, again, 5), /there is a key of that name/);
+    assert.ok((await redis.ttl(key)) > 500);
+  }
+  await assert.rejects(create('new:bad', 'zset', 5, 'high'), /not a valid float/);
+  assert.equal(await redis.exists('new:bad'), 0);
+  const racing = await Promise.allSettled(Array.from({ length: 8 }, () => create('new:raced', 'list')));
+  assert.deepEqual([racing.filter((r) => r.status === 'fulfilled').length, await redis.llen('new:raced')], [1, 1]);
+});
+
+const run = (page: Console, line: string, db = 0) =>
+  ask<Ran>(page, 'run', { node: `127.0.0.1:${server.port}`, db, line });
+
+test('a typed line is read and answered as in redis-cli', async () => {
+  const page = await consoleFor();
+  const replies = [
+    [String.raw`SET "a b" "\xff\x00\n<b>\""`, 'OK'],
+    ["get 'a b'", String.raw`"\xff\x00\n<b>\""`],
+    ['INCRBY big 9007199254740993', '(integer) 9007199254740993'],
+    ['MGET big nothing', '1) "9007199254740993"\n2) (nil)'],
+    ['LRANGE nothing 0 -1', '(empty array)'],
+    ['XREAD STREAMS block 0', '(nil)'],
+    ['GET', "(error) ERR wrong number of arguments for 'get' command"],
+    [String.raw`EVAL "return {ok=ARGV[1]}" 0 "\x1b[2J"`, String.raw`\x1b[2J`],
+  ];
+  for (const [line, text] of replies) assert.equal((await run(page, line)).text, text, line);
+  assert.match((await run(page, 'INFO server')).text, /^# Server\nredis_version/);
+  const script = "return {1,'a',{2,{},{'b',false}},4,5,6,7,8,9,{ok='fine'},{{err='ERR no'},3}}";
+  const real = spawnSync('redis-cli', ['-p', String(server.port), '--no-raw', 'EVAL', script, '0'], {
+    encoding: 'utf8',
   });
-  assert.ok(found.keys.some((k) => k.key === 'l') && found.cursor === '0');
+  if (real.error === undefined) assert.equal((await run(page, `EVAL "${script}" 0`)).text, real.stdout.trimEnd());
+
+  assert.deepEqual([(await run(page, 'SELECT 3')).db, (await run(page, 'SELECT 99999', 3)).db], [3, 3]);
+  assert.equal((await run(page, 'EXISTS big', 3)).text, '(integer) 0');
+});
+
+test('a long reply is cut, and a line that needs a connection of its own is refused', async () => {
+  const page = await consoleFor();
+  await redis.set('long', 'x'.repeat(5_000_000));
+  await redis.rpush('many', ...Array.from({ length: 20_000 }, (_, i) => i));
+  const deep = 'EVAL "local t = {} for i = 1, 100 do t = {t} end return t" 0';
+  for (const line of ['GET long', 'LRANGE many 0 -1', deep]) {
+    const { text, isCut } = await run(page, line);
+    assert.ok(isCut && text.length < 300_000, line);
+  }
+  const refusals: [string, RegExp][] = [
+    ['blpop many 0', /BLPOP waits for data/],
+    ['XREADGROUP GROUP streams c BLOCK 0 STREAMS s >', /with BLOCK waits/],
+    ['SUBSCRIBE news', /keeps listening/],
+    ['"\\x4dONITOR"', /keeps listening/],
+    ['AUTH default x', /change the user/],
+    ['HELLO 3', /the protocol/],
+    ['MULTI', /several lines/],
+    ['CLIENT REPLY OFF', /changes its connection/],
+    ['GET "open', /Invalid argument/],
+    ['DEL many\0more', /zero byte/],
+    [' ', /no command/],
+    [`ECHO ${'x'.repeat(2_000_000)}`, /a line may have/],
+  ];
+  for (const [line, reason] of refusals) await assert.rejects(run(page, line), reason);
+  assert.equal(await redis.llen('many'), 20_000);
+  // the same server, under a name that the console was not given
+  await assert.rejects(ask(page, 'run', { node: `localhost:${server.port}`, db: 0, line: 'PING' }), /no node of/);
 });
 
 test('users have the buttons for what they may do, and the server checks all the same', async () => {
@@ -218,10 +319,42 @@ test('users have the buttons for what they may do, and the server checks all the
   const sentence = await ask<{ allWell: { sentence: string } }>(page, 'overview', { after: 0 });
   assert.equal(sentence.allWell.sentence, 'The only node is up and has every key');
   await assert.rejects(consoleFor('reader', 'wrong'), /WRONGPASS/);
+  assert.match((await run(page, 'DEL k')).text, /^\(error\) NOPERM/);
+  await assert.rejects(
+    ask(page, 'create', { db: 0, key: 'n', type: 'set', name: '', value: '', seconds: 0 }),
+    /NOPERM/,
+  );
+  await ask(page, 'search', { db: 0, text: '', siblings: true, cursor: '0' });
+});
+
+test('a user without a password, or with one beyond ASCII, has their own rights', async () => {
+  await redis.call('ACL', 'SETUSER', 'guest', 'on', 'nopass', '~*', '+@read', '+info');
+  await redis.call('ACL', 'SETUSER', 'cook', 'on', '>käse', '~*', '+@read', '+info');
+  for (const page of [await consoleFor('guest'), await consoleFor('cook', 'käse')])
+    assert.match((await run(page, 'SET k other')).text, /NOPERM/);
+});
+
+test('names are shown in one short line, and in folders', async () => {
+  const { bytesOf, shortName } = await web('words');
+  const { contentOf } = await web('tree');
+  assert.deepEqual(['', 'a\nb', '\xff', bytesOf('ä\u202e')].map(shortName), [
+    '""',
+    'a\\x0ab',
+    '\\xff',
+    'ä\\xe2\\x80\\xae',
+  ]);
+  assert.match(shortName(bytesOf(`a${'€'.repeat(1000)}`)), /^a€{99}… \(2.9 KB\)$/);
+  const keys = ['u:10', 'u:9', 'u:', 'a:b:c:1', 'a:b:c:2', 'only:one', 'u', 'p/1', 'p/2'];
+  const shown = (prefix: string, separators: string) =>
+    contentOf({ prefix, keys: keys.filter((key) => key.startsWith(prefix)) }, separators).map(
+      (x: string | { prefix: string; keys: string[] }) => (typeof x === 'string' ? x : [x.prefix, x.keys.length]),
+    );
+  assert.deepEqual(shown('', ':'), [['a:b:c:', 2], ['u:', 3], 'only:one', 'p/1', 'p/2', 'u']);
+  assert.deepEqual(shown('u:', ':'), ['u:', 'u:9', 'u:10']);
+  assert.deepEqual([shown('', ':/')[1], shown('', '').length], [['p/', 2], keys.length]);
 });
 
 test('the page shows bytes as people read them, and what only one of two versions has', async () => {
-  const web = (name: string) => import(new URL(`../src/cli/console/page/${name}.js`, import.meta.url).href);
   const { formattedJson, fromHex, hexOf, nameOf, bytesOf, textOf } = await web('words');
   const { compared } = await web('diff');
   // a number that a program would round, and punctuation within a string

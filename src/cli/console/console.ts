@@ -3,17 +3,23 @@ import { z } from 'zod';
 import { RING_STYLE } from '../../status/ring-svg.ts';
 import type { Address } from '../client/node-options.ts';
 import { activity } from './activity.ts';
+import { runLine } from './command-line.ts';
 import { type Answer, ConsoleServer, Refused } from './http.ts';
-import { type Change, change, databases, pageOf, search } from './keys.ts';
+import { aboutKeys, type Change, change, create, databases, pageOf } from './keys.ts';
 import { MembershipSteps, type ShownPlan, type Step } from './membership.ts';
 import { Nodes } from './nodes.ts';
 import { Observer } from './observer.ts';
 import { rightsOf } from './rights.ts';
+import { search } from './search.ts';
 import { MEASURES } from './series.ts';
 import { Versions } from './versions.ts';
 
 /** The first port that is tried for the page. */
 const FIRST_PORT = 8600;
+/** Keys that the page may ask about at once. */
+const MOST_ASKED_KEYS = 200;
+/** Longest time to live of a new key, in seconds: a hundred years. */
+const MOST_TTL_SECONDS = 100 * 365 * 86_400;
 
 /** Bytes, one character each. */
 const bytes = z.string().regex(/^[\0-\xff]*$/);
@@ -35,6 +41,12 @@ const CHANGE = z.discriminatedUnion('do', [
   z.object({ do: z.literal('add-element'), value: bytes }),
   z.object(named('remove-entry')),
 ]);
+const NEW_KEY = {
+  type: z.enum(['string', 'hash', 'list', 'set', 'zset', 'stream']),
+  name: bytes,
+  value: bytes,
+  seconds: z.number().int().min(0).max(MOST_TTL_SECONDS),
+};
 const STEP = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('join') }),
   z.object({ kind: z.literal('remove'), id }),
@@ -74,9 +86,15 @@ export async function startConsole(address: Address, port: number | null = null)
       measures: MEASURES,
     })),
     overview: question(z.object({ after: time }), async ({ after }) => observer.overview(after)),
-    search: question(z.object({ db, text: bytes, cursor: z.string().regex(/^\d+$/) }), (q) =>
-      search(nodes, q.db, q.text, q.cursor),
+    search: question(z.object({ db, text: bytes, siblings: z.boolean(), cursor: z.string().regex(/^\d+$/) }), (q) =>
+      search(nodes, q),
     ),
+    facts: question(z.object({ db, keys: z.array(bytes).max(MOST_ASKED_KEYS) }), (q) => aboutKeys(nodes, q.db, q.keys)),
+    create: question(z.object({ ...key, ...NEW_KEY }), async (q) => {
+      await create(nodes, q.db, q.key, q);
+      return {};
+    }),
+    run: question(z.object({ node: z.string(), db, line: bytes }), (q) => runLine(nodes, q.node, q.db, q.line)),
     read: question(z.object(key), (q) => versions.read(q.db, q.key)),
     page: question(z.object({ ...key, match: bytes, from: z.string() }), (q) =>
       pageOf(nodes, q.db, q.key, q.match, q.from),

@@ -1,19 +1,16 @@
 /**
- * Keys for the page: found by pattern, and read page by page, however large they are. Every command here takes a small
- * step, so nobody else waits: SCAN and its kin, ranges, and never KEYS, HGETALL or SMEMBERS.
+ * Keys for the page: made, changed, and read page by page, however large they are. Every command here takes a small
+ * step, so nobody else waits: HSCAN and its kin, ranges, and never HGETALL or SMEMBERS.
  *
  * Keys and values are bytes, one character each, here and in what the page is told.
  */
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { KeyReader } from '../migrate/key-reader.ts';
 import { Refused } from './http.ts';
-import { ask, type Nodes } from './nodes.ts';
+import { ask, forBytes, type Nodes } from './nodes.ts';
+import { patternOf, SEARCH_MS } from './search.ts';
 
-/** Keys that a search gives at a time, and how long it looks for them, in ms. */
-const FOUND_KEYS = 100;
-const SEARCH_MS = 700;
-/** Keys, or items, that each node looks at in one step: few at first, since all of them may be found, and then more. */
-const FIRST_STEP = 50;
+/** Items that are looked at in one step of a search. */
 const SCAN_STEP = 1000;
 /** Items of a collection that a page of it has. */
 const PAGE_ITEMS = 100;
@@ -27,12 +24,6 @@ export interface FoundKey {
   deadline: number;
   /** Memory in bytes; null where the user may not ask. */
   bytes: number | null;
-}
-
-export interface Found {
-  keys: FoundKey[];
-  /** Where to go on; '0' when all have been looked at. */
-  cursor: string;
 }
 
 /** An item of a collection: fields have values, members of a sorted set scores. */
@@ -54,31 +45,11 @@ export async function databases(nodes: Nodes): Promise<number[]> {
   return new KeyReader(await nodes.any('databases')).databases().catch(() => [0]);
 }
 
-/** What people mean who type no pattern: keys that contain the text. */
-function patternOf(text: string): string {
-  if (text === '') return '*';
-  return /[*?[]/.test(text) ? text : `*${text.replace(/\\/g, '\\\\')}*`;
-}
-
-export async function search(nodes: Nodes, db: number, text: string, cursor: string): Promise<Found> {
-  const node = await nodes.database(db, 'search');
-  const until = Date.now() + SEARCH_MS;
-  const names = new Set<string>();
-  // who types a whole name sees that key at once
-  if (cursor === '0' && text !== '' && (await ask(node, 'EXISTS', text)) === 1) names.add(text);
-  let next = cursor;
-  let step = FIRST_STEP;
-  do {
-    const [after, found] = (await ask(node, 'SCAN', next, 'MATCH', patternOf(text), 'COUNT', String(step))) as [
-      string,
-      string[],
-    ];
-    for (const name of found) names.add(name);
-    next = after;
-    step = Math.min(2 * step, SCAN_STEP);
-  } while (next !== '0' && names.size < FOUND_KEYS && Date.now() < until);
-  const about = await Promise.all([...names].map((key) => aboutKey(node, key)));
-  return { keys: about.filter((k) => k.type !== 'none'), cursor: next };
+/** Of the keys that the page has in sight. */
+export async function aboutKeys(nodes: Nodes, db: number, keys: string[]): Promise<(FoundKey | null)[]> {
+  const node = await nodes.database(db, 'facts');
+  // a user may see the names of keys that are not theirs
+  return Promise.all(keys.map((key) => aboutKey(node, key).catch(() => null)));
 }
 
 export async function aboutKey(node: ToolConnection, key: string): Promise<FoundKey> {
@@ -262,4 +233,43 @@ async function unlessChanged(
   const failed = replies.find((r) => r.status === 'rejected');
   if (failed !== undefined) throw failed.reason;
   if ((replies[2] as PromiseFulfilledResult<Reply>).value === null) throw new Refused(CHANGED);
+}
+
+/** A key that is to be made, with its value or its first item. */
+export interface NewKey {
+  type: 'string' | 'hash' | 'list' | 'set' | 'zset' | 'stream';
+  /** A field, or the score of a member. */
+  name: string;
+  value: string;
+  /** Its time to live; 0 for none. */
+  seconds: number;
+}
+
+const EXISTS = 'there is a key of that name already, and it is left as it is';
+
+export function create(nodes: Nodes, db: number, key: string, { type, name, value, seconds }: NewKey): Promise<void> {
+  // WATCH holds for a whole connection, so no other question may share it
+  return nodes.alone(nodes.entry, db, forBytes, async (node) => {
+    if (type === 'string') {
+      const expiry = seconds === 0 ? [] : ['EX', String(seconds)];
+      if ((await ask(node, 'SET', key, value, 'NX', ...expiry)) === null) throw new Refused(EXISTS);
+      return;
+    }
+    const write = {
+      hash: ['HSET', key, name, value],
+      list: ['RPUSH', key, value],
+      set: ['SADD', key, value],
+      zset: ['ZADD', key, name, value],
+      stream: ['XADD', key, '*', name, value],
+    }[type];
+    await ask(node, 'WATCH', key);
+    if ((await ask(node, 'EXISTS', key)) !== 0) throw new Refused(EXISTS);
+    await ask(node, 'MULTI');
+    await ask(node, ...write);
+    if (seconds > 0) await ask(node, 'EXPIRE', key, String(seconds));
+    const replies = (await ask(node, 'EXEC')) as Reply[] | null;
+    if (replies === null) throw new Refused(EXISTS);
+    const failed = replies.find((reply) => reply instanceof Error);
+    if (failed !== undefined) throw new Refused(failed.message);
+  });
 }

@@ -3,6 +3,7 @@
  * opened anew when they are lost. While the node that was named is away, any other takes its place.
  */
 
+import type { Socket } from 'node:net';
 import { addressOf } from '../../session/cluster-wide/endpoints.ts';
 import { type Reply, ToolConnection } from '../client/connection.ts';
 import { dial } from '../client/dial.ts';
@@ -24,13 +25,20 @@ export function textOf(reply: Reply): Reply {
 }
 
 /** Sends one command, whose strings are bytes. */
-export const ask = (node: ToolConnection, ...args: string[]): Promise<Reply> => node.ask(ANSWER_MS, ...args);
+export const ask = (node: Asked, ...args: string[]): Promise<Reply> => node.ask(ANSWER_MS, ...args);
 
-async function opened(address: Address): Promise<ToolConnection> {
-  const { user, password } = address;
-  const node = new ToolConnection(await dial(address, CONNECT_MS), true);
+/** A connection whose strings are bytes. It rejects with an error that the node replies. */
+interface Asked {
+  ask(timeoutMs: number, ...args: string[]): Promise<Reply>;
+  close(): void;
+}
+
+async function opened<T extends Asked>(address: Address, over: (socket: Socket) => T): Promise<T> {
+  const login = [...(address.user === '' ? [] : [address.user]), address.password];
+  const node = over(await dial(address, CONNECT_MS));
   try {
-    if (password !== '') await ask(node, 'AUTH', ...(user === '' ? [] : [user]), password);
+    // a user without a password logs in too, or the connection would have the rights of the default user
+    if (login.join('') !== '') await ask(node, 'AUTH', ...login.map((word) => Buffer.from(word).latin1Slice()));
     // only a name, which some users may not give
     await ask(node, 'CLIENT', 'SETNAME', CLIENT_NAME).catch(() => null);
     await askForAllKeys({ call: (...args) => ask(node, ...args) });
@@ -40,6 +48,8 @@ async function opened(address: Address): Promise<ToolConnection> {
     throw error;
   }
 }
+
+export const forBytes = (socket: Socket): ToolConnection => new ToolConnection(socket, true);
 
 export class Nodes {
   /** The node that was named. */
@@ -86,10 +96,28 @@ export class Nodes {
       if (this.open.get(name) === there) this.open.delete(name);
       return this.at(address, purpose);
     }
-    const opening = opened({ ...this.address, ...splitAddress(address) });
+    const opening = opened({ ...this.address, ...splitAddress(address) }, forBytes);
     this.open.set(name, opening);
     opening.catch(() => this.open.get(name) === opening && this.open.delete(name));
     return opening;
+  }
+
+  /** Does some work on a connection that nothing else uses, and closes it. Only nodes of the cluster are dialled. */
+  async alone<C extends Asked, T>(
+    address: string,
+    db: number,
+    over: (socket: Socket) => C,
+    work: (node: C) => Promise<T>,
+  ): Promise<T> {
+    if (this.isClosed) throw new Error('the console has ended');
+    if (!this.known.includes(address)) throw new Error(`${address} is no node of this cluster`);
+    const node = await opened({ ...this.address, ...splitAddress(address) }, over);
+    try {
+      if (db > 0) await ask(node, 'SELECT', String(db));
+      return await work(node);
+    } finally {
+      node.close();
+    }
   }
 
   /** A connection to the node that was named, or to the first other one that takes it. */

@@ -27,7 +27,7 @@ export function showCluster(section, state) {
   if (overview === null) return;
   parts ??= build(section, about.rights);
   show(parts.ring, overview.ring, drawn);
-  parts.facts.textContent = `${count(overview.keys)} keys, ${count(overview.partitions)} partitions, layout ${overview.layout}`;
+  parts.facts.textContent = `${count(overview.keys)} ${overview.keys === 1 ? 'key' : 'keys'}, ${count(overview.partitions)} partitions, layout ${overview.layout}`;
   if (parts.join) parts.join.hidden = !overview.nodes.some((n) => n.up && !n.member && !n.leaving);
   showNodes(overview.nodes, about.rights, overview.moving > 0);
   const table = parts.body.parentElement;
@@ -93,7 +93,7 @@ function showNodes(nodes, rights, isMoving) {
       row = el(
         'tr',
         {},
-        HEAD.map((name) => el('td', { class: name.startsWith('#') ? 'n' : null })),
+        HEAD.map((name) => el('td', { class: name.startsWith('#') ? 'n' : null, 'data-label': name.replace('#', '') })),
       );
       parts.rows.set(n.id, row);
       parts.body.append(row);

@@ -3,7 +3,7 @@ import { api } from './api.js';
 import { showCollection } from './collection.js';
 import { ask, el, table } from './dom.js';
 import { showString } from './string.js';
-import { count, lasts, moment, nameOf, size } from './words.js';
+import { count, lasts, moment, shortName, size } from './words.js';
 
 /** The key that is shown: an answer for another one comes too late. */
 let current = null;
@@ -32,12 +32,14 @@ export async function showKey(section, state, db, key) {
 function render(place, found) {
   const { section, state, db, key } = place;
   const { rights } = state.about;
+  // the list of keys follows
+  section.dispatchEvent(new CustomEvent('keyread', { detail: { db, key, found } }));
   const again = async () => {
     section.shownFacts = null;
     await showKey(section, state, db, key);
     section.querySelector('h2')?.focus();
   };
-  const heading = el('h2', { class: 'name', tabindex: -1 }, nameOf(key));
+  const heading = el('h2', { class: 'name', tabindex: -1 }, shortName(key));
   if (found.type === 'none') {
     section.replaceChildren(el('div', { class: 'card' }, heading, el('p', {}, 'There is no such key any more.')));
     return;
@@ -92,7 +94,7 @@ function settled(place, found, notice) {
 
 function remove(db, key, again) {
   ask(
-    `Delete ${nameOf(key)}?`,
+    `Delete ${shortName(key)}?`,
     [el('p', {}, 'All of it goes, and it does not come back.')],
     [
       {

@@ -3,58 +3,111 @@ import { api } from './api.js';
 import { MOST_STEPS } from './collection.js';
 import { el, show } from './dom.js';
 import { showKey } from './key.js';
-import { bytesOf, count, lasts, nameOf, size } from './words.js';
+import { KeyList } from './key-list.js';
+import { askForNewKey } from './new-key.js';
+import { bytesOf, count, textOf } from './words.js';
+
+/** A search pauses when it has found so many more keys. */
+const STEP_KEYS = 10_000;
+/** The page holds so many names, or so many bytes of them. */
+const MOST_KEYS = 100_000;
+const MOST_NAME_BYTES = 32 * 1024 * 1024;
+
+/** What folders can be made by. */
+const SEPARATORS = {
+  ':': 'Folders by :',
+  '/': 'Folders by /',
+  '.': 'Folders by .',
+  ':/.': 'By : / .',
+  '': 'Plain list',
+};
+
+/**
+ * What the page's address asks for.
+ * @typedef {{db: string, text: string, siblings: boolean, separators: string}} Asked
+ */
 
 let parts = null;
-/** What was searched for last, and where the search goes on. */
-let search = { asked: null, cursor: '0' };
+/** @type {Asked} */
+let asked;
+/** The last search: what tells it from others, what it has found, and where it goes on. */
+let search = newSearch(null);
 
-const address = (db, text, key) => `#keys?${new URLSearchParams({ db, text, ...(key === null ? {} : { key }) })}`;
+/** @param {string | null} name */
+function newSearch(name) {
+  return { name, cursor: '0', isAll: false, names: /** @type {Set<string>} */ (new Set()), bytes: 0, note: '' };
+}
 
+/**
+ * @param {Asked} asked
+ * @param {string | null} key
+ */
+function address({ db, text, siblings, separators }, key = null) {
+  const query = new URLSearchParams({ db, text });
+  if (siblings) query.set('siblings', 'yes');
+  if (separators !== ':') query.set('by', separators);
+  if (key !== null) query.set('key', key);
+  return `#keys?${query}`;
+}
+
+/**
+ * @param {HTMLElement} section
+ * @param {any} state
+ * @param {URLSearchParams} query
+ */
 export function showKeys(section, state, query) {
   if (state.about === null) return;
-  parts ??= build(section, state.about.databases);
-  const db = query.get('db') ?? '0';
-  const text = query.get('text') ?? '';
+  parts ??= build(section, state);
+  const before = asked;
+  const by = query.get('by');
+  asked = {
+    db: query.get('db') ?? '0',
+    text: query.get('text') ?? '',
+    siblings: query.has('siblings'),
+    separators: Object.hasOwn(SEPARATORS, by) ? by : ':',
+  };
   const key = query.get('key');
-  parts.db.value = db;
-  if (document.activeElement !== parts.text) parts.text.value = text;
+  showForm([...state.about.databases, Number(asked.db)]);
   section.classList.toggle('one', key !== null);
-  const asked = JSON.stringify([db, text]);
-  if (search.asked !== asked) {
-    search = { asked, cursor: '0' };
-    parts.list.replaceChildren();
+  parts.list.mark(key);
+  // a command that was typed may have changed any key
+  const name = JSON.stringify([asked.db, asked.text, asked.siblings, state.linesRun]);
+  if (search.name !== name) {
+    search = newSearch(name);
+    parts.list.clear();
     void more();
-  }
-  markCurrent(key);
-  parts.back.href = address(db, text, null);
+  } else if (before.separators !== asked.separators) draw();
+  parts.back.href = address(asked);
   if (key === null)
     show(parts.key, null, () => el('p', { class: 'muted centre' }, 'Choose a key to see what it holds.'));
-  else void showKey(parts.key, state, Number(db), key);
+  else void showKey(parts.key, state, Number(asked.db), key);
 }
 
-function markCurrent(key) {
-  for (const link of parts.list.querySelectorAll('a')) {
-    if (link.keyName === key) link.setAttribute('aria-current', 'true');
-    else link.removeAttribute('aria-current');
-  }
+/** @param {number[]} databases */
+function showForm(databases) {
+  const numbers = [...new Set([0, ...databases])].sort((a, b) => a - b);
+  show(parts.db, numbers, () => numbers.map((n) => el('option', { value: n }, `database ${n}`)));
+  parts.db.hidden = numbers.length < 2;
+  parts.db.value = asked.db;
+  if (document.activeElement !== parts.text) parts.text.value = asked.text;
+  parts.siblings.checked = asked.siblings;
+  parts.separators.value = asked.separators;
 }
 
-function build(section, databases) {
+/**
+ * @param {HTMLElement} section
+ * @param {any} state
+ */
+function build(section, state) {
+  /** @param {Event} event */
   const go = (event) => {
     event.preventDefault();
-    const next = address(db.value, text.value, null);
-    if (location.hash === next) search.asked = null;
-    location.hash = next;
-    if (search.asked === null) dispatchEvent(new HashChangeEvent('hashchange'));
+    const next = address({ db: db.value, text: text.value, siblings: siblings.checked, separators: separators.value });
+    if (event.type === 'submit') search.name = null;
+    if (location.hash === next) dispatchEvent(new HashChangeEvent('hashchange'));
+    else location.hash = next;
   };
-  const numbers = [...new Set([0, ...databases])].sort((a, b) => a - b);
-  const db = el(
-    'select',
-    { 'aria-label': 'Database', onchange: go },
-    numbers.map((n) => el('option', { value: n }, `database ${n}`)),
-  );
-  db.hidden = numbers.length < 2;
+  const db = el('select', { 'aria-label': 'Database', onchange: go });
   const text = el('input', {
     type: 'search',
     id: 'sought',
@@ -63,11 +116,19 @@ function build(section, databases) {
     spellcheck: 'false',
     'aria-describedby': 'how',
   });
-  const list = el('ul', { class: 'found' });
+  const siblings = el('input', { type: 'checkbox', onchange: go });
+  const separators = el(
+    'select',
+    { 'aria-label': 'Folders', onchange: go },
+    Object.entries(SEPARATORS).map(([value, label]) => el('option', { value }, label)),
+  );
+  const create = el('button', { type: 'button', onclick: () => askForNewKey(Number(asked.db), made) }, 'New key …');
+  const list = new KeyList();
   const status = el('p', { class: 'muted', role: 'status' });
   const next = el('button', { type: 'button', onclick: () => more() }, 'Look for more');
   const back = el('a', { class: 'back' }, '← All keys');
   const key = el('div', { id: 'key' });
+  key.addEventListener('keyread', ({ detail }) => keepUpWith(detail.db, detail.key, detail.found));
   section.append(
     el(
       'div',
@@ -78,57 +139,95 @@ function build(section, databases) {
         el('label', { for: 'sought' }, 'Find keys'),
         el('div', { class: 'row' }, text, db, el('button', { type: 'submit', class: 'main' }, 'Find')),
         el('p', { class: 'muted', id: 'how' }, 'A part of the name, or a pattern: ', el('code', {}, 'user:*:cart')),
+        el('label', { class: 'choice' }, siblings, 'Only keys with siblings'),
+        el('div', { class: 'row apart' }, separators, state.about.rights.write ? create : null),
       ),
-      list,
+      list.element,
       status,
       next,
     ),
     el('div', { class: 'shown' }, back, key),
   );
-  return { db, text, list, status, next, back, key };
+  return { db, text, siblings, separators, list, status, next, back, key };
+}
+
+/** Shows a key that was just made, among all keys. @param {string} key */
+function made(key) {
+  search.name = null;
+  parts.key.shownFacts = null;
+  const next = address({ ...asked, text: '', siblings: false }, key);
+  if (location.hash === next) dispatchEvent(new HashChangeEvent('hashchange'));
+  else location.hash = next;
+}
+
+/**
+ * A key leaves the list when it was deleted, and the list of siblings when they were settled.
+ * @param {number} db
+ * @param {string} key
+ * @param {import('./key-list.js').Facts & {versions: unknown[], context: string}} found
+ */
+function keepUpWith(db, key, found) {
+  if (db !== Number(asked.db)) return;
+  parts.list.learn(key, { type: found.type, deadline: found.deadline, bytes: found.bytes });
+  // a string without a context is too long for its versions to be read
+  const isSettled = found.type !== 'string' || (found.context !== '' && found.versions.length < 2);
+  if (!(found.type === 'none' || (asked.siblings && isSettled)) || !search.names.delete(key)) return;
+  draw();
+  showStatus();
+}
+
+function draw() {
+  parts.list.draw({
+    db: Number(asked.db),
+    names: search.names,
+    first: bytesOf(asked.text),
+    isAll: search.isAll,
+    separators: asked.separators,
+    linkTo: (key) => address(asked, key),
+    linkToAll: (prefix) => {
+      const text = `${textOf(prefix)?.replace(/[*?[\\]/g, '\\$&')}*`;
+      return textOf(prefix) === null || text === asked.text ? null : address({ ...asked, text });
+    },
+  });
+}
+
+const isFull = () => search.names.size >= MOST_KEYS || search.bytes >= MOST_NAME_BYTES;
+
+function showStatus() {
+  const { names, isAll, note } = search;
+  const what = `${count(names.size)} ${names.size === 1 ? 'key' : 'keys'}${asked.siblings ? ' with siblings' : ''}`;
+  const none = asked.siblings ? `No ${asked.text === '' ? '' : 'such '}key has siblings.` : 'No key has such a name.';
+  let words = `${what} so far`;
+  if (isAll) words = names.size === 0 ? none : what;
+  else if (isFull()) words = `${what}: the page holds no more. Look in one folder, or for a part of the name.`;
+  else if (names.size === 0) words = 'None yet, and not all have been looked at.';
+  parts.status.textContent = note || words;
 }
 
 async function more() {
-  const { asked } = search;
-  const [db, text] = JSON.parse(asked);
+  const mine = search;
+  const question = { db: Number(asked.db), text: bytesOf(asked.text), siblings: asked.siblings };
+  const enough = mine.names.size + STEP_KEYS;
   parts.next.hidden = true;
-  parts.status.textContent = 'Looking …';
+  mine.note = 'Looking …';
+  showStatus();
   try {
-    let found;
-    for (let steps = 0; steps < MOST_STEPS; steps++) {
-      found = await api('search', { db: Number(db), text: bytesOf(text), cursor: search.cursor });
-      if (search.asked !== asked) return;
-      search.cursor = found.cursor;
-      if (found.keys.length > 0 || found.cursor === '0') break;
+    for (let steps = 0; steps < MOST_STEPS && !mine.isAll && mine.names.size < enough && !isFull(); steps++) {
+      const { keys, cursor } = await api('search', { ...question, cursor: mine.cursor });
+      if (search !== mine) return;
+      mine.cursor = cursor;
+      mine.isAll = cursor === '0';
+      for (const key of keys) {
+        mine.names.add(key);
+        mine.bytes += key.length;
+      }
+      if (keys.length > 0 || mine.isAll) draw();
     }
-    const there = new Set(Array.from(parts.list.querySelectorAll('a'), (a) => a.keyName));
-    for (const key of found.keys) if (!there.has(key.key)) parts.list.append(row(db, text, key));
-    const n = parts.list.childElementCount;
-    const isAll = found.cursor === '0';
-    parts.status.textContent =
-      n === 0
-        ? isAll
-          ? 'No key has such a name.'
-          : 'None yet, and not all have been looked at.'
-        : `${count(n)} ${n === 1 ? 'key' : 'keys'}${isAll ? '' : ' so far'}`;
-    parts.next.hidden = isAll;
-    markCurrent(new URLSearchParams(location.hash.split('?')[1]).get('key'));
+    mine.note = '';
   } catch (error) {
-    parts.status.textContent = error.message;
-    parts.next.hidden = false;
+    if (search !== mine) return;
+    mine.note = error.message;
   }
-}
-
-function row(db, text, { key, type, deadline, bytes }) {
-  const facts = [type, bytes === null ? null : size(bytes), deadline === 0 ? null : lasts(deadline)].filter(
-    (x) => x !== null,
-  );
-  const link = el(
-    'a',
-    { href: address(db, text, key) },
-    el('span', { class: 'name' }, nameOf(key)),
-    el('span', { class: 'muted' }, facts.join(' · ')),
-  );
-  link.keyName = key;
-  return el('li', {}, link);
+  showStatus();
+  parts.next.hidden = mine.isAll || isFull();
 }

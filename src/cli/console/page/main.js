@@ -2,16 +2,20 @@
 import { showActivity } from './activity.js';
 import { api } from './api.js';
 import { showCluster } from './cluster.js';
+import { showCommands } from './commands.js';
 import { copyable, el, show } from './dom.js';
 import { showKeys } from './keys.js';
 import { moment } from './words.js';
 
 const LOOK_MS = 2000;
-const VIEWS = { cluster: showCluster, keys: showKeys, activity: showActivity };
+const VIEWS = { cluster: showCluster, keys: showKeys, commands: showCommands, activity: showActivity };
 const SIGNS = { well: '✓', busy: '…', ill: '!' };
 
-/** What all views need: the user's rights, the last look at the cluster, and the samples of the charts. */
-const state = { about: null, overview: null, samples: [] };
+/**
+ * What all views need: the user's rights, the last look at the cluster, the samples of the charts, and how many
+ * typed commands have run.
+ */
+const state = { about: null, overview: null, samples: [], linesRun: 0 };
 
 const byId = (id) => document.getElementById(id);
 

@@ -1,6 +1,6 @@
 // Bytes, numbers and times for people.
 
-const strict = new TextDecoder('utf-8', { fatal: true });
+const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 /** Characters that no text has; tabs and line ends are fine. */
 const CONTROLS = /[\0-\x08\x0b\x0c\x0e-\x1f\x7f]/;
 
@@ -25,6 +25,23 @@ const hex = (c) => c.charCodeAt(0).toString(16).padStart(2, '0');
 /** A name in one line: as text, or with `\x00` for bytes that are none. */
 export function nameOf(bytes) {
   return textOf(bytes) ?? bytes.replace(/[^ -~]|\\/g, (c) => (c === '\\' ? '\\\\' : `\\x${hex(c)}`));
+}
+
+/** Longest name in a list or a heading, in bytes. */
+const SHOWN_NAME_BYTES = 300;
+
+/**
+ * A name in one line, cut if it is long, with `\x0a` for the bytes of whatever can't be seen or would turn the text round.
+ * @param {string} bytes
+ */
+export function shortName(bytes) {
+  if (bytes === '') return '""';
+  let end = Math.min(bytes.length, SHOWN_NAME_BYTES);
+  // not within a character, which has at most four bytes
+  while (end > SHOWN_NAME_BYTES - 3 && /[\x80-\xbf]/.test(bytes.charAt(end))) end--;
+  const escaped = (c) => Array.from(bytesOf(c), (byte) => `\\x${hex(byte)}`).join('');
+  const name = nameOf(bytes.slice(0, end)).replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, escaped);
+  return end < bytes.length ? `${name}… (${size(bytes.length)})` : name;
 }
 
 /** Lines of offset, bytes and what can be read of them. */

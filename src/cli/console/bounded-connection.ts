@@ -1,0 +1,125 @@
+/**
+ * A connection for commands that people type. Their replies may have any size, so it reads only the beginning of a long
+ * one, and then ends. It also keeps a status apart from a string, and all digits of an integer, as `redis-cli` shows them.
+ */
+import type { Socket } from 'node:net';
+import type { Reply } from '../client/connection.ts';
+import { inWords } from '../client/dial.ts';
+
+/** How much of a reply is read: bytes, values in it, and arrays within one another. */
+const MOST_REPLY_BYTES = 256 * 1024;
+const MOST_REPLY_VALUES = 5000;
+const MOST_REPLY_DEPTH = 32;
+
+/** A value of RESP2. Text is bytes, one character each. An array of a reply that was cut has fewer items than `length`. */
+export type Value =
+  | { kind: 'status' | 'error' | 'integer' | 'string'; text: string }
+  | { kind: 'nil' }
+  | { kind: 'array'; length: number; items: Value[] };
+
+export interface BoundedReply {
+  value: Value;
+  /** There was more than the limits allow. */
+  isCut: boolean;
+}
+
+const LINES = { '+': 'status', '-': 'error', ':': 'integer' } as const;
+
+/** Reads as much of one reply as these bytes have. */
+class ReplyReader {
+  /** Why it has stopped before the reply's end. */
+  stop: 'bytes' | 'limit' | null = null;
+  private readonly bytes: string;
+  private at = 0;
+  private values = 0;
+
+  constructor(bytes: string) {
+    this.bytes = bytes;
+  }
+
+  /** Null if nothing of it is there. */
+  value(depth = 0): Value | null {
+    if (++this.values > MOST_REPLY_VALUES || depth > MOST_REPLY_DEPTH) this.stop = 'limit';
+    else if (this.at >= this.bytes.length) this.stop = 'bytes';
+    if (this.stop !== null) return null;
+    const sign = this.bytes[this.at++];
+    const end = this.bytes.indexOf('\r\n', this.at);
+    const line = this.upTo(end < 0 ? this.bytes.length : end);
+    if (sign === '+' || sign === '-' || sign === ':') return { kind: LINES[sign], text: line };
+    if (sign !== '$' && sign !== '*') throw new Error('the reply is not RESP2');
+    if (this.stop !== null) return null;
+    const length = Number(line);
+    if (length < 0) return { kind: 'nil' };
+    if (sign === '$') return { kind: 'string', text: this.upTo(this.at + length) };
+    const items: Value[] = [];
+    while (items.length < length && this.stop === null) {
+      const item = this.value(depth + 1);
+      if (item !== null) items.push(item);
+    }
+    return { kind: 'array', length, items };
+  }
+
+  /** Takes the text before a line's end, and that end. */
+  private upTo(end: number): string {
+    const text = this.bytes.slice(this.at, end);
+    this.at = end + 2;
+    if (this.at > this.bytes.length) this.stop = 'bytes';
+    return text;
+  }
+}
+
+/** One command at a time. */
+export class BoundedConnection {
+  private readonly socket: Socket;
+  private received = '';
+  private waiting: { resolve: (reply: BoundedReply) => void; reject: (error: Error) => void } | null = null;
+  private failure: Error | null = null;
+
+  constructor(socket: Socket) {
+    this.socket = socket;
+    socket.on('data', (data: Buffer) => this.onData(data));
+    socket.on('error', (error) => this.fail(new Error(inWords(error))));
+    socket.on('close', () => this.fail(new Error('the server closed the connection')));
+  }
+
+  private onData(data: Buffer): void {
+    this.received = (this.received + data.latin1Slice()).slice(0, MOST_REPLY_BYTES);
+    const reader = new ReplyReader(this.received);
+    try {
+      const value = reader.value();
+      if (value === null || (reader.stop === 'bytes' && this.received.length < MOST_REPLY_BYTES)) return;
+      this.received = '';
+      this.waiting?.resolve({ value, isCut: reader.stop !== null });
+      if (reader.stop !== null) this.close();
+    } catch (error) {
+      this.fail(error as Error);
+    }
+  }
+
+  private fail(error: Error): void {
+    this.failure ??= error;
+    this.waiting?.reject(this.failure);
+    this.close();
+  }
+
+  /** An error that the node replies is a reply too. Without an answer in time it rejects, and the connection ends. */
+  send(timeoutMs: number, args: readonly string[]): Promise<BoundedReply> {
+    if (this.failure !== null) return Promise.reject(this.failure);
+    const timer = setTimeout(() => this.fail(new Error(`no answer in ${timeoutMs / 1000} s`)), timeoutMs);
+    return new Promise<BoundedReply>((resolve, reject) => {
+      this.waiting = { resolve, reject };
+      this.socket.write(`*${args.length}\r\n${args.map((a) => `$${a.length}\r\n${a}\r\n`).join('')}`, 'latin1');
+    }).finally(() => clearTimeout(timer));
+  }
+
+  /** For commands that only have to succeed, as at the login. */
+  async ask(timeoutMs: number, ...args: string[]): Promise<Reply> {
+    const { value } = await this.send(timeoutMs, args);
+    if (value.kind === 'error') throw new Error(value.text);
+    return null;
+  }
+
+  close(): void {
+    this.socket.destroy();
+  }
+}

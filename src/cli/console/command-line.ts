@@ -1,0 +1,88 @@
+/**
+ * Runs a line that somebody has typed on the page.
+ *
+ * Each line has a connection of its own, as the console's user. So no line can change the user or the mode for another,
+ * or hold up the page's other questions, and none is ever sent twice. The page remembers the database. Commands that only
+ * make sense on a connection that stays are refused with the reason; the server judges all others.
+ */
+import { splitInline } from '../../resp/parser.ts';
+import { BoundedConnection } from './bounded-connection.ts';
+import { Refused } from './http.ts';
+import type { Nodes } from './nodes.ts';
+import { replyText } from './reply-text.ts';
+
+/** Longest line, in bytes. */
+const MOST_LINE_BYTES = 1024 * 1024;
+/** How long a command has for its reply, in ms. */
+const REPLY_MS = 10_000;
+
+export interface Ran {
+  text: string;
+  isError: boolean;
+  /** The reply is longer than what is shown. */
+  isCut: boolean;
+  /** The database for the next line. */
+  db: number;
+}
+
+const BLOCKS = 'waits for data, and a page could lose what it takes: use the form that does not block';
+
+/** Why a command is refused, by its name or its first two words. */
+const REFUSALS: readonly (readonly [RegExp, string])[] = [
+  [/^b(lpop|rpop|rpoplpush|lmove|lmpop|zpopmin|zpopmax|zmpop)$/, BLOCKS],
+  [/^([ps]?(un)?subscribe|monitor|p?sync)$/, 'is for a connection that keeps listening: use redis-cli'],
+  [
+    /^(auth|reset|hello .*)$/,
+    'would change the user or the protocol: the console keeps those that it was started with',
+  ],
+  [/^(multi|exec|discard|watch|unwatch)$/, 'needs one connection for several lines: use EVAL, or redis-cli'],
+  [/^wait(aof)?$/, 'waits for the writes of its connection, and each line here has a new one: use redis-cli'],
+  [
+    /^(quit|asking|readonly|readwrite|script debug|client (reply|tracking|caching|setname|setinfo|capa|no-evict|no-touch))$/,
+    'changes its connection, and each line here has a new one: use redis-cli',
+  ],
+];
+
+/** Has XREAD or XREADGROUP the option BLOCK? A group, a consumer or a stream may have that name too. */
+function readBlocks([name, ...rest]: readonly string[]): boolean {
+  if (name !== 'xread' && name !== 'xreadgroup') return false;
+  for (let i = 0; i < rest.length && rest[i] !== 'streams'; i++) {
+    if (rest[i] === 'block') return true;
+    if (rest[i] === 'group') i += 2;
+  }
+  return false;
+}
+
+/** @param words in lower case */
+function refusalOf(words: readonly string[]): string | null {
+  if (readBlocks(words)) return `${words[0].toUpperCase()} with BLOCK ${BLOCKS}`;
+  for (const name of [words[0], words.slice(0, 2).join(' ')])
+    for (const [names, reason] of REFUSALS) if (names.test(name)) return `${name.toUpperCase()} ${reason}`;
+  return null;
+}
+
+/** @param line bytes, one character each, quoted as for `redis-cli` */
+export async function runLine(nodes: Nodes, address: string, db: number, line: string): Promise<Ran> {
+  if (line.length > MOST_LINE_BYTES) throw new Refused(`a line may have ${MOST_LINE_BYTES / 1024} KB: use a client`);
+  // what follows a zero byte would be dropped without a word
+  if (line.includes('\0')) throw new Refused('a zero byte is written as "\\x00"');
+  const args = splitInline(line);
+  if (args === null) throw new Refused('Invalid argument(s): a quote is not closed, or no blank follows it');
+  if (args.length === 0) throw new Refused('the line has no command');
+  const words = args.map((word) => word.toLowerCase());
+  const refusal = refusalOf(words);
+  if (refusal !== null) throw new Refused(refusal);
+  const selects = words[0] === 'select';
+  const { value, isCut } = await nodes.alone(
+    address,
+    selects ? 0 : db,
+    (socket) => new BoundedConnection(socket),
+    (node) =>
+      node.send(REPLY_MS, args).catch((error: Error) => {
+        throw new Error(`${error.message}: the command may have run`);
+      }),
+  );
+  const isError = value.kind === 'error';
+  const text = replyText(words.slice(0, 2).join(' '), value);
+  return { text, isError, isCut, db: selects && !isError ? Number(args[1]) : db };
+}

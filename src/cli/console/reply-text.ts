@@ -1,0 +1,39 @@
+/** A reply as `redis-cli` shows it on a terminal. No control character of a value gets into the text. */
+import { quote } from '../../session/monitor.ts';
+import type { Value } from './bounded-connection.ts';
+
+/** Commands whose reply is a report for people, which is shown without quotes. */
+const REPORTS =
+  /^(info|lolwut|client (list|info)|cluster (nodes|info)|memory (doctor|malloc-stats)|latency (doctor|graph))( |$)/;
+
+/** Bytes as text, with `\x1b` in place of what can't be seen. */
+function plain(bytes: string): string {
+  const text = Buffer.from(bytes, 'latin1').toString('utf8').replaceAll('\r\n', '\n');
+  return text.replace(/(?![\n\t])[\p{Cc}\p{Cf}]/gu, (c) => quote(Buffer.from(c).latin1Slice()).slice(1, -1));
+}
+
+function linesOf(value: Value): string[] {
+  switch (value.kind) {
+    case 'nil':
+      return ['(nil)'];
+    case 'status':
+      return [plain(value.text)];
+    case 'error':
+    case 'integer':
+      return [`(${value.kind}) ${plain(value.text)}`];
+    case 'string':
+      return [quote(value.text)];
+    case 'array': {
+      if (value.length === 0) return ['(empty array)'];
+      const width = `${value.length}) `.length;
+      return value.items.flatMap((item, i) =>
+        linesOf(item).map((line, row) => (row === 0 ? `${i + 1}) ` : '').padStart(width) + line),
+      );
+    }
+  }
+}
+
+/** @param command its first two words, in lower case */
+export function replyText(command: string, value: Value): string {
+  return value.kind === 'string' && REPORTS.test(command) ? plain(value.text).trimEnd() : linesOf(value).join('\n');
+}

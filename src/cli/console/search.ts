@@ -1,0 +1,70 @@
+/**
+ * Finds the names of keys for the page: by pattern, and those with siblings. It takes small steps, so nobody else waits,
+ * and gives a bounded part of the names at a time. Names are bytes, one character each.
+ */
+import type { ToolConnection } from '../client/connection.ts';
+import { Refused } from './http.ts';
+import { ask, type Nodes } from './nodes.ts';
+
+/** How long one question looks for keys or items, in ms. */
+export const SEARCH_MS = 700;
+/** It ends sooner when it has so many names, or so many bytes of them. */
+const FOUND_KEYS = 10_000;
+const FOUND_BYTES = 4 * 1024 * 1024;
+/** Keys that each node looks at in one step: few at first, since their names may be long, and then more. */
+const FIRST_STEP_KEYS = 100;
+const STEP_KEYS = 1000;
+
+export interface Search {
+  db: number;
+  /** A part of the name, or a pattern. */
+  text: string;
+  /** Only keys with siblings. */
+  siblings: boolean;
+  /** '0' to begin. */
+  cursor: string;
+}
+
+export interface Found {
+  keys: string[];
+  /** Where to go on; '0' when all have been looked at. */
+  cursor: string;
+}
+
+/** What people mean who type no pattern: names that contain the text. */
+export function patternOf(text: string): string {
+  if (text === '') return '*';
+  return /[*?[]/.test(text) ? text : `*${text.replace(/\\/g, '\\\\')}*`;
+}
+
+export async function search(nodes: Nodes, asked: Search): Promise<Found> {
+  const { db, text, siblings } = asked;
+  const node = await nodes.database(db, 'search');
+  const until = Date.now() + SEARCH_MS;
+  const names = new Set<string>();
+  let { cursor } = asked;
+  // who types a whole name sees that key at once
+  if (cursor === '0' && text !== '' && !siblings && (await ask(node, 'EXISTS', text).catch(() => 0)) === 1)
+    names.add(text);
+  let count = FIRST_STEP_KEYS;
+  let bytes = 0;
+  do {
+    const [next, found] = await step(node, siblings, [cursor, 'MATCH', patternOf(text), 'COUNT', String(count)]);
+    for (const name of found) {
+      names.add(name);
+      bytes += name.length;
+    }
+    cursor = next;
+    count = Math.min(2 * count, STEP_KEYS);
+  } while (cursor !== '0' && names.size < FOUND_KEYS && bytes < FOUND_BYTES && Date.now() < until);
+  return { keys: [...names], cursor };
+}
+
+async function step(node: ToolConnection, siblings: boolean, args: string[]): Promise<[string, string[]]> {
+  try {
+    return (await ask(node, ...(siblings ? ['DYNAMO', 'SIBLINGS'] : ['SCAN']), ...args)) as [string, string[]];
+  } catch (error) {
+    if (!/unknown subcommand/i.test(String(error))) throw error;
+    throw new Refused('this node runs an older release, which can not list keys with siblings: upgrade all nodes');
+  }
+}
