@@ -69,7 +69,7 @@ test('a ring of any size is drawn: an arc a node, those that are away with a mar
     const html = toHtml(drawRing({ nodes, partitions: 1024, moving: 0, secondsLeft: null }));
     assert.equal(html.match(/<g>/g)?.length, size);
     assert.ok(!/NaN|Infinity|undefined|<\d/.test(html));
-    if (size > 1) assert.match(html, />2 down</);
+    if (size > 1) assert.match(html, />node 2<.*>is down</);
     if (size > 2) assert.match(html, /coming/);
   }
 });

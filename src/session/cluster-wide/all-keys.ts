@@ -13,7 +13,7 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { PARTS_CHANGED, ReplyError } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_COUNT, ASK_SCAN_OF, CallError } from '../../cluster/bus/rpc.ts';
+import { ASK_COUNT, ASK_SCAN_OF, ASK_SIBLINGS_OF, CallError } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
@@ -26,8 +26,6 @@ import type { Store } from '../../store/store.ts';
 import { hostAndPort } from './endpoints.ts';
 import { type Division, ScanOwners } from './scan-owners.ts';
 
-/** As `ASK_SCAN_OF`, but only the keys that have siblings. */
-export const ASK_SIBLINGS_OF = 41;
 /** The question to another node for each kind of walk. */
 const QUESTIONS: Readonly<Record<Sought, number>> = { live: ASK_SCAN_OF, siblings: ASK_SIBLINGS_OF };
 

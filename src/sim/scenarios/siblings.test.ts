@@ -1,8 +1,7 @@
 /** DYNAMO SIBLINGS lists exactly the keys of which DGET gives several values, or gives an error. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { CallError } from '../../cluster/bus/rpc.ts';
-import { ASK_SIBLINGS_OF } from '../../session/cluster-wide/all-keys.ts';
+import { ASK_SIBLINGS_OF, CallError } from '../../cluster/bus/rpc.ts';
 import type { Reply } from '../client.ts';
 import type { Machine } from '../cluster.ts';
 import { Scene } from '../scene.ts';

@@ -55,9 +55,7 @@ function render(place, found) {
   const buttons = [
     el('button', { type: 'button', onclick: again }, 'Read again'),
     el('button', { type: 'button', onclick: () => locate(whereabouts, db, key) }, 'Where is it?'),
-    rights.write
-      ? el('button', { type: 'button', onclick: () => setDeadline(db, key, found, again) }, 'Deadline …')
-      : null,
+    rights.write ? el('button', { type: 'button', onclick: () => setDeadline(db, key, found, again) }, 'TTL …') : null,
     rights.remove
       ? el('button', { type: 'button', class: 'danger', onclick: () => remove(db, key, again) }, 'Delete …')
       : null,

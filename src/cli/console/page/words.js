@@ -130,5 +130,4 @@ export function moment(ms) {
     : `${date.toLocaleDateString('en', { day: 'numeric', month: 'short', year: 'numeric' })}, ${time}`;
 }
 
-export const lasts = (deadline) =>
-  deadline === 0 ? 'no deadline' : `expires in ${span((deadline - Date.now()) / 1000)}`;
+export const lasts = (deadline) => (deadline === 0 ? 'no TTL' : `expires in ${span((deadline - Date.now()) / 1000)}`);
