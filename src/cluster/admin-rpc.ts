@@ -38,18 +38,18 @@ export class AdminRpc {
 
   constructor(deps: AdminRpcDeps) {
     this.deps = deps;
-    deps.rpc.on(ASK_HOLDING, (_, r, w) => this.answerHolding(r, w));
+    deps.rpc.on(ASK_HOLDING, (_, r, w) => this.onAskHolding(r, w));
     deps.rpc.on(ASK_LEAVE, () => deps.membership.leave());
   }
 
   /** What this node holds of a key. */
-  async holding(place: KeyPlace): Promise<Holding> {
+  async localHolding(place: KeyPlace): Promise<Holding> {
     const { store, hints } = this.deps;
     return holdingOf(store, place, hints.ownersOf(place.db.index, place.key));
   }
 
   /** What a peer holds of a key; rejects if it does not answer. */
-  async ask(peer: Peer, place: KeyPlace): Promise<Holding> {
+  async askHolding(peer: Peer, place: KeyPlace): Promise<Holding> {
     const r = await this.deps.rpc.call(
       peer,
       ASK_HOLDING,
@@ -62,11 +62,11 @@ export class AdminRpc {
     return decodeHolding(r);
   }
 
-  private async answerHolding(r: ByteReader, w: ByteWriter): Promise<void> {
+  private async onAskHolding(r: ByteReader, w: ByteWriter): Promise<void> {
     const { store } = this.deps;
     const db = store.keys.databases[r.u8()];
     if (db === undefined) throw new Error('no such database');
-    encodeHolding(w, await this.holding(store.placeOf(db, r.str())));
+    encodeHolding(w, await this.localHolding(store.placeOf(db, r.str())));
   }
 
   /** Asks another node to leave; rejects if it does not answer. */
@@ -75,9 +75,13 @@ export class AdminRpc {
   }
 
   /** The peer with this id, or with an id that begins with it; null if there is none or more than one. */
-  find(prefix: string): Peer | null {
+  findPeer(prefix: string): Peer | null {
     const { peers, membership } = this.deps;
-    const ids = new Set([...peers.byId.keys(), ...membership.known().map((k) => k.id), ...membership.ring.members]);
+    const ids = new Set([
+      ...peers.byId.keys(),
+      ...membership.knownNodes().map((k) => k.id),
+      ...membership.ring.members,
+    ]);
     ids.delete(peers.self);
     const found = [...ids].filter((id) => prefix !== '' && id.startsWith(prefix));
     return found.length === 1 ? peers.get(found[0]) : null;

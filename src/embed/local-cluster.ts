@@ -43,7 +43,7 @@ class Place implements RunningNode {
   }
 
   get cluster(): Cluster {
-    return this.node.server.router!.cluster;
+    return this.node.server.routing!.cluster;
   }
 }
 
@@ -180,8 +180,8 @@ export class LocalCluster implements RunningCluster {
     for (const a of up) {
       const { startupGate, peers, ring } = a.cluster;
       const name = `node ${this.places.indexOf(a)}`;
-      if (startupGate.isOn || !ring.isMember(a.id)) return `${name} is starting`;
-      if (ring.moving().length > 0) return `${name} sees ${ring.moving().length} partitions moving`;
+      if (startupGate.isClosed || !ring.isMember(a.id)) return `${name} is starting`;
+      if (ring.movingPartitions().length > 0) return `${name} sees ${ring.movingPartitions().length} partitions moving`;
       for (const b of this.places) {
         if (b === a) continue;
         const reaches = b.state === 'up' && !this.areCut(a, b);

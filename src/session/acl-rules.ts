@@ -34,19 +34,19 @@ export const CATEGORIES = [
 ];
 
 /** A command, as far as rules see it. */
-export interface Ruled {
+export interface RuledCommand {
   readonly id: number;
   /** `get`, or `client|list` for a subcommand. */
   readonly fullName: string;
-  readonly subcommands: ReadonlyMap<string, Ruled> | null;
+  readonly subcommands: ReadonlyMap<string, RuledCommand> | null;
 }
 
 /** All existing commands. */
 export interface Catalogue {
   /** Each command is followed by its subcommands; a command's id is its index. */
-  readonly all: readonly Ruled[];
-  readonly byCategory: ReadonlyMap<string, readonly Ruled[]>;
-  command(name: string): Ruled | undefined;
+  readonly all: readonly RuledCommand[];
+  readonly byCategory: ReadonlyMap<string, readonly RuledCommand[]>;
+  command(name: string): RuledCommand | undefined;
 }
 
 /** A rule that makes no sense. */
@@ -78,7 +78,7 @@ interface KeyPattern {
   readonly pattern: string;
   /** The first characters of a key, if that is all that the pattern requires. */
   readonly prefix: string | null;
-  may: number;
+  rights: number;
 }
 
 /** Rights that belong together: a user's own, and those of each pair of parentheses. */
@@ -113,7 +113,7 @@ export class Selector {
 
   // ------------------------------------------------------------------ what it allows
 
-  mayCall(command: Ruled, argv: Argv): boolean {
+  mayCall(command: RuledCommand, argv: Argv): boolean {
     if (this.allCommands || this.commands[command.id] === 1) return true;
     const list = this.firstArguments.get(command.id);
     return list !== undefined && argv.argc > 1 && list.includes(argv.lower(1));
@@ -122,14 +122,15 @@ export class Selector {
   /** @param needs READ, WRITE, both, or 0 for a command that reveals little: then any right to the key is enough */
   mayUse(key: string, needs: number): boolean {
     if (this.allKeys) return true;
-    for (const { pattern, prefix, may } of this.keys)
-      if ((may & needs) === needs && (prefix === null ? globMatch(pattern, key) : key.startsWith(prefix))) return true;
+    for (const { pattern, prefix, rights } of this.keys)
+      if ((rights & needs) === needs && (prefix === null ? globMatch(pattern, key) : key.startsWith(prefix)))
+        return true;
     return false;
   }
 
   /** May it read every key? */
   get readsAll(): boolean {
-    return this.allKeys || this.keys.some(({ pattern, may }) => pattern === '*' && (may & READ) !== 0);
+    return this.allKeys || this.keys.some(({ pattern, rights }) => pattern === '*' && (rights & READ) !== 0);
   }
 
   /** @param isPattern the client subscribes to a pattern: exactly that pattern must be allowed */
@@ -184,8 +185,8 @@ export class Selector {
     const may = marks === undefined ? READ | WRITE : (/r/i.test(marks) ? READ : 0) | (/w/i.test(marks) ? WRITE : 0);
     const known = this.keys.find((key) => key.pattern === pattern);
     const prefix = /^([^*?[\\]*)\*$/.exec(pattern)?.[1] ?? null;
-    if (known === undefined) this.keys.push({ pattern, prefix, may });
-    else known.may |= may;
+    if (known === undefined) this.keys.push({ pattern, prefix, rights: may });
+    else known.rights |= may;
   }
 
   private addChannels(pattern: string): void {
@@ -194,7 +195,7 @@ export class Selector {
     if (!this.channels.includes(pattern)) this.channels.push(pattern);
   }
 
-  private find(name: string): Ruled {
+  private find(name: string): RuledCommand {
     const [container, sub, ...more] = name.split('|');
     const command = this.catalogue.command(container);
     const found = sub === undefined ? command : command?.subcommands?.get(sub);
@@ -203,7 +204,7 @@ export class Selector {
   }
 
   /** Changes the subcommands of a container too. */
-  private change(command: Ruled, allow: boolean): void {
+  private change(command: RuledCommand, allow: boolean): void {
     const { commands } = this;
     commands[command.id] = allow ? 1 : 0;
     this.firstArguments.delete(command.id);
@@ -240,7 +241,7 @@ export class Selector {
   // ------------------------------------------------------------------ told again
 
   keyRules(): string[] {
-    return this.allKeys ? ['~*'] : this.keys.map(({ pattern, may }) => `${MARKS[may]}~${pattern}`);
+    return this.allKeys ? ['~*'] : this.keys.map(({ pattern, rights }) => `${MARKS[rights]}~${pattern}`);
   }
 
   channelRules(): string[] {

@@ -8,8 +8,9 @@
  * Only a member may flush, and every node logs who has asked. Floors never cross from one cluster to another
  * (`cluster/membership/cluster-merge`).
  */
+
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
-import { ReplyError } from '../base/errors.ts';
+import { FLUSH_UNCONFIRMED } from '../base/errors.ts';
 import { COUNTS_PER_MS } from '../causality/clock.ts';
 import { FLOORS } from '../cluster/bus/messages.ts';
 import type { Peer } from '../cluster/bus/peers.ts';
@@ -19,13 +20,15 @@ import type { Log } from '../ports/log.ts';
 import type { Database } from '../store/memory/keyspace.ts';
 import type { Store } from '../store/store.ts';
 
+type ClusterView = Pick<Cluster, 'messages' | 'status' | 'peers' | 'rpc' | 'membership' | 'ring' | 'startupGate'>;
+
 const FLUSH_MS = 2000;
 /** A smaller database than this is read in one go, in keys. */
 const FEW_KEYS = 10_000;
 
 export class Flushes {
   private readonly store: Store;
-  private cluster: Cluster | null = null;
+  private cluster: ClusterView | null = null;
 
   private readonly log: Log;
   /** Who has asked for the last flush that this process knows of. */
@@ -38,8 +41,13 @@ export class Flushes {
     this.log = log;
   }
 
-  join(cluster: Cluster): void {
+  join(cluster: ClusterView): void {
     this.cluster = cluster;
+    const { messages, membership, startupGate } = cluster;
+    messages.on(FLOORS, (peer, r) => {
+      // what others have flushed while this node was away must be gone as well
+      if (membership.hasMember(peer.id)) startupGate.waitFor(messages.logFailure(FLOORS, this.onFloors(peer.id, r)));
+    });
     cluster.rpc.on(ASK_FLUSH, (peer, r) => this.onFloors(peer.id, r, FLUSH_MS));
   }
 
@@ -52,22 +60,22 @@ export class Flushes {
     const held = databases.reduce((n, db) => n + db.keys, 0);
     for (const db of databases) keys.whole.flush(db);
     this.askedBy = `${by}, at node ${this.store.identity.nodeId.slice(0, 8)}`;
-    this.say(databases, held);
-    if (this.cluster === null || this.cluster.isAlone) return null;
+    this.broadcastFloors(databases, held);
+    if (this.cluster === null || this.cluster.status.isAlone) return null;
     const fill = (w: ByteWriter) => this.writeFloors(w, databases);
     const { peers, ring } = this.cluster;
     const others = [...peers.byId.values()].filter((p) => p.isHealthy && ring.isMember(p.id));
     // a node that stands still finds it first when it continues
-    for (const peer of peers.byId.values()) if (!others.includes(peer)) this.sayFloors(peer);
+    for (const peer of peers.byId.values()) if (!others.includes(peer)) this.sendFloors(peer);
     return Promise.all(others.map((peer) => this.askToFlush(peer, fill))).then(
       () => {},
       () => {
-        throw new ReplyError('NOREPLICAS a node did not confirm the flush in time; it will follow');
+        throw FLUSH_UNCONFIRMED;
       },
     );
   }
 
-  private say(databases: readonly Database[], keys: number): void {
+  private broadcastFloors(databases: readonly Database[], keys: number): void {
     if (databases.length > 0)
       this.log.info({ databases: databases.map((db) => db.index), keys, by: this.askedBy }, 'databases are flushed');
   }
@@ -97,7 +105,7 @@ export class Flushes {
   }
 
   /** Tells a peer that is back what has been flushed meanwhile. */
-  sayFloors(peer: Peer): void {
+  sendFloors(peer: Peer): void {
     const w = new ByteWriter(64);
     this.writeFloors(w, this.store.keys.databases);
     peer.link?.send(FLOORS, w.buf, 0, w.pos);
@@ -116,13 +124,13 @@ export class Flushes {
     const margin = waitsMs === 0 ? 0 : waitsMs * COUNTS_PER_MS + clock.ahead();
     // what is written from now on comes later, even if the floor has to wait for rows and is ahead of the time
     for (const floor of floors) clock.observe(floor ?? 0);
-    return this.inTurn(() => this.raise(floors, by, margin));
+    return this.inTurn(() => this.raiseFloors(floors, by, margin));
   }
 
   /** As `Past.liftFloors` (`cluster/membership/cluster-merge`). */
   liftFloors(first: readonly number[] = []): Promise<number[]> {
     return this.inTurn(async () => {
-      await this.raise(first, 'a member, while this node was away', 0);
+      await this.raiseFloors(first, 'a member, while this node was away', 0);
       const floors = this.store.keys.databases.map((db) => db.floor);
       await this.store.liftFloors();
       return floors;
@@ -136,7 +144,7 @@ export class Flushes {
   }
 
   /** @param margin this node's own writes go too, up to so far above the floor */
-  private async raise(floors: readonly number[], by: string, margin: number): Promise<void> {
+  private async raiseFloors(floors: readonly number[], by: string, margin: number): Promise<void> {
     const { keys, keyCache } = this.store;
     const flushed: Database[] = [];
     let removed = 0;
@@ -153,6 +161,6 @@ export class Flushes {
       flushed.push(db);
       this.askedBy = by;
     }
-    this.say(flushed, removed);
+    this.broadcastFloors(flushed, removed);
   }
 }

@@ -15,6 +15,8 @@ import type { Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { ScriptError, type ScriptFunction, type ScriptVM } from '../ports/script-vm.ts';
 
+type ClusterView = Pick<Cluster, 'self' | 'status' | 'peers' | 'rpc'>;
+
 /** Time for a peer to answer, in ms. */
 const ANSWER_MS = 1000;
 /** Stamps up to this one are from the first minutes of 2020, and stand for none. */
@@ -67,7 +69,7 @@ export class Functions {
   private readonly log: Log;
   private readonly nextStamp: () => number;
   private engine: Pick<Engine, 'setMeta'> | null = null;
-  private cluster: Cluster | null = null;
+  private cluster: ClusterView | null = null;
   /** Who has asked for the last change. */
   private askedBy = '';
 
@@ -124,7 +126,7 @@ export class Functions {
     for (const name of leaves) this.put(name, { stamp: this.nextStamp(), source: null }, null);
     for (const library of list) this.put(library.name, { stamp: this.nextStamp(), source: library.source }, library);
     await this.save();
-    await this.tellAll();
+    await this.broadcastLibraries();
   }
 
   private put(name: string, entry: Entry, library: Library | null): void {
@@ -190,7 +192,7 @@ export class Functions {
     await this.engine?.setMeta(META, w.toBuffer());
   }
 
-  join(cluster: Cluster): void {
+  join(cluster: ClusterView): void {
     this.cluster = cluster;
     cluster.rpc.on(TELL_FUNCTIONS, async (peer, r) => {
       if (this.mergeLibraries(r, peer.id)) await this.save();
@@ -198,11 +200,11 @@ export class Functions {
   }
 
   /** A peer's link is up. */
-  met(peer: Peer): void {
-    if (this.entries.size > 0) void this.tell(peer);
+  remindPeer(peer: Peer): void {
+    if (this.entries.size > 0) void this.sendLibraries(peer);
   }
 
-  private tell(peer: Peer): Promise<unknown> {
+  private sendLibraries(peer: Peer): Promise<unknown> {
     const fill = (w: ByteWriter) => {
       this.write(w);
       w.str(this.askedBy);
@@ -211,8 +213,10 @@ export class Functions {
     return this.cluster!.rpc.call(peer, TELL_FUNCTIONS, fill, ANSWER_MS).catch(() => {});
   }
 
-  private async tellAll(): Promise<void> {
-    if (this.cluster === null || this.cluster.isAlone) return;
-    await Promise.all([...this.cluster.peers.byId.values()].filter((p) => p.isHealthy).map((p) => this.tell(p)));
+  private async broadcastLibraries(): Promise<void> {
+    if (this.cluster === null || this.cluster.status.isAlone) return;
+    await Promise.all(
+      [...this.cluster.peers.byId.values()].filter((p) => p.isHealthy).map((p) => this.sendLibraries(p)),
+    );
   }
 }

@@ -14,7 +14,7 @@ const PUBSUB = 8;
 export function isTooSlow(client: Client, config: Config, now: number): boolean {
   const unsent = client.connection.pending();
   if (unsent === 0) {
-    client.slowSince = 0;
+    client.output.slowSince = 0;
     return false;
   }
   const at = client.subscriptions === null ? NORMAL : PUBSUB;
@@ -22,8 +22,8 @@ export function isTooSlow(client: Client, config: Config, now: number): boolean 
     .list('client-output-buffer-limit')
     .slice(at + 1, at + 4)
     .map(Number);
-  if (soft === 0 || unsent <= soft) client.slowSince = 0;
-  else client.slowSince ||= now;
-  const slowFor = client.slowSince === 0 ? -1 : (now - client.slowSince) / 1000;
+  if (soft === 0 || unsent <= soft) client.output.slowSince = 0;
+  else client.output.slowSince ||= now;
+  const slowFor = client.output.slowSince === 0 ? -1 : (now - client.output.slowSince) / 1000;
   return (hard > 0 && unsent > hard) || slowFor > seconds;
 }

@@ -20,6 +20,8 @@ import { ReplyWriter } from '../resp/reply.ts';
 import type { Client } from './client.ts';
 import { isTooSlow } from './output-limit.ts';
 
+type ClusterView = Pick<Cluster, 'messages' | 'status' | 'peers' | 'rpc' | 'ring'>;
+
 /** What a name is: a channel, a pattern for channels, or a sharded channel, which patterns don't match. */
 export const CHANNEL = 0;
 export const PATTERN = 1;
@@ -89,16 +91,16 @@ export interface ChannelsDeps {
 }
 
 export class Channels {
-  private readonly here: readonly [Map<string, Set<Client>>, Map<string, Set<Client>>, Map<string, Set<Client>>] = [
-    new Map(),
-    new Map(),
-    new Map(),
-  ];
-  private readonly there = new Map<Peer, Counts>();
+  private readonly localSubscribers: readonly [
+    Map<string, Set<Client>>,
+    Map<string, Set<Client>>,
+    Map<string, Set<Client>>,
+  ] = [new Map(), new Map(), new Map()];
+  private readonly remoteCounts = new Map<Peer, Counts>();
   /** Names whose numbers other nodes have yet to be told, and callbacks that wait until they know. */
-  private readonly changed: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
+  private readonly changedNames: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
   private confirmed: Promise<void> | null = null;
-  private cluster: Cluster | null = null;
+  private cluster: ClusterView | null = null;
   private readonly deps: ChannelsDeps;
 
   constructor(deps: ChannelsDeps) {
@@ -113,10 +115,10 @@ export class Channels {
     const { names } = client.subscriptions;
     if (names[kind].has(name)) return null;
     names[kind].add(name);
-    const clients = this.here[kind].get(name);
-    if (clients === undefined) this.here[kind].set(name, new Set([client]));
+    const clients = this.localSubscribers[kind].get(name);
+    if (clients === undefined) this.localSubscribers[kind].set(name, new Set([client]));
     else clients.add(client);
-    const told = this.tell(kind, name);
+    const told = this.announceCount(kind, name);
     if (told !== null) client.subscriptions.unanswered.add(`${kind}${name}`);
     return told;
   }
@@ -124,15 +126,15 @@ export class Channels {
   unsubscribe(client: Client, kind: Kind, name: string): void {
     const { subscriptions } = client;
     if (!subscriptions?.names[kind].delete(name)) return;
-    const clients = this.here[kind].get(name)!;
+    const clients = this.localSubscribers[kind].get(name)!;
     clients.delete(client);
-    if (clients.size === 0) this.here[kind].delete(name);
+    if (clients.size === 0) this.localSubscribers[kind].delete(name);
     if (subscriptions.isEmpty) client.subscriptions = null;
-    void this.tell(kind, name);
+    void this.announceCount(kind, name);
   }
 
   /** The client is gone, or no longer subscribed to anything. */
-  leave(client: Client): void {
+  unsubscribeAll(client: Client): void {
     for (const kind of KINDS)
       for (const name of client.subscriptions?.names[kind] ?? []) this.unsubscribe(client, kind, name);
   }
@@ -142,14 +144,14 @@ export class Channels {
   /** How many clients would receive a message. */
   audience(kind: Kind, channel: string): number {
     let n = this.countHere(kind, channel);
-    for (const [peer, counts] of this.there) if (peer.link !== null) n += heardBy(counts, kind, channel);
+    for (const [peer, counts] of this.remoteCounts) if (peer.link !== null) n += heardBy(counts, kind, channel);
     return n;
   }
 
   publish(kind: Kind, channel: string, message: string): void {
     this.deliver(kind, channel, message);
     let w: ByteWriter | null = null;
-    for (const [peer, counts] of this.there) {
+    for (const [peer, counts] of this.remoteCounts) {
       // one that does not answer at the moment gets it when it goes on
       if (peer.link === null || heardBy(counts, kind, channel) === 0) continue;
       if (w === null) {
@@ -161,10 +163,10 @@ export class Channels {
   }
 
   private deliver(kind: Kind, channel: string, message: string): void {
-    const clients = this.here[kind].get(channel);
+    const clients = this.localSubscribers[kind].get(channel);
     if (clients !== undefined) this.give(clients, kind, kind === SHARD ? 'smessage' : 'message', channel, message);
     if (kind === SHARD) return;
-    for (const [pattern, clients] of this.here[PATTERN]) {
+    for (const [pattern, clients] of this.localSubscribers[PATTERN]) {
       if (globMatch(pattern, channel)) this.give(clients, PATTERN, 'pmessage', pattern, channel, message);
     }
   }
@@ -186,20 +188,21 @@ export class Channels {
   // ------------------------------------------------------------------ what there is
 
   private countHere(kind: Kind, channel: string): number {
-    let n = this.here[kind].get(channel)?.size ?? 0;
+    let n = this.localSubscribers[kind].get(channel)?.size ?? 0;
     if (kind === CHANNEL)
-      for (const [pattern, clients] of this.here[PATTERN]) if (globMatch(pattern, channel)) n += clients.size;
+      for (const [pattern, clients] of this.localSubscribers[PATTERN])
+        if (globMatch(pattern, channel)) n += clients.size;
     return n;
   }
 
   /**
    * Subscribers of each name of a kind: on all nodes, unless clients ask each node (`session/cluster-wide/all-keys`).
    */
-  all(kind: Kind): Map<string, number> {
+  subscriberCounts(kind: Kind): Map<string, number> {
     const sum = new Map<string, number>();
-    for (const [name, clients] of this.here[kind]) sum.set(name, clients.size);
+    for (const [name, clients] of this.localSubscribers[kind]) sum.set(name, clients.size);
     if (this.deps.config.bool('cluster-enabled')) return sum;
-    for (const [peer, counts] of this.there)
+    for (const [peer, counts] of this.remoteCounts)
       if (this.mayBeThere(peer)) for (const [name, n] of counts[kind]) sum.set(name, (sum.get(name) ?? 0) + n);
     return sum;
   }
@@ -214,13 +217,14 @@ export class Channels {
 
   // ------------------------------------------------------------------ other nodes
 
-  join(cluster: Cluster): void {
+  join(cluster: ClusterView): void {
     this.cluster = cluster;
-    cluster.rpc.on(TELL_SUBSCRIBERS, (peer, r) => this.hear(peer, r));
+    cluster.messages.on(PUBLISHED, (_, r) => this.onPublished(r));
+    cluster.rpc.on(TELL_SUBSCRIBERS, (peer, r) => this.onCounts(peer, r));
   }
 
   /** Another node publishes. */
-  published(r: ByteReader): void {
+  onPublished(r: ByteReader): void {
     const kind = r.u8() as Kind;
     const channel = r.str();
     if (KINDS.includes(kind)) this.deliver(kind, channel, r.str());
@@ -234,35 +238,35 @@ export class Channels {
   }
 
   /** Tells all nodes how many subscribers a name has, together with everything else that has changed in this tick. */
-  private tell(kind: Kind, name: string): Promise<void> | null {
-    if (this.cluster === null || this.cluster.isAlone) return null;
-    this.changed[kind].add(name);
+  private announceCount(kind: Kind, name: string): Promise<void> | null {
+    if (this.cluster === null || this.cluster.status.isAlone) return null;
+    this.changedNames[kind].add(name);
     this.confirmed ??= new Promise((resolve) => {
       this.deps.timers.endOfTick(() => {
         this.confirmed = null;
-        const names = this.changed.map((set) => [...set]);
-        for (const set of this.changed) set.clear();
+        const names = this.changedNames.map((set) => [...set]);
+        for (const set of this.changedNames) set.clear();
         const peers = [...this.cluster!.peers.byId.values()].filter((peer) => peer.isHealthy);
-        Promise.all(peers.map((peer) => this.tellPeer(peer, names, false))).then(() => resolve());
+        Promise.all(peers.map((peer) => this.sendCounts(peer, names, false))).then(() => resolve());
       });
     });
     return this.confirmed;
   }
 
   /** A peer's link is up, or it answers again: it is told everything, also that there is nothing any more. */
-  met(peer: Peer): void {
-    const names = this.here.map((map) => [...map.keys()]);
-    void this.tellPeer(peer, names, true);
+  onPeerBack(peer: Peer): void {
+    const names = this.localSubscribers.map((map) => [...map.keys()]);
+    void this.sendCounts(peer, names, true);
   }
 
-  private tellPeer(peer: Peer, names: readonly (readonly string[])[], whole: boolean): Promise<unknown> {
+  private sendCounts(peer: Peer, names: readonly (readonly string[])[], whole: boolean): Promise<unknown> {
     const fill = (w: ByteWriter) => {
       w.u8(whole ? 1 : 0);
       for (const kind of KINDS) {
         w.varint(names[kind].length);
         for (const name of names[kind]) {
           w.str(name);
-          w.varint(this.here[kind].get(name)?.size ?? 0);
+          w.varint(this.localSubscribers[kind].get(name)?.size ?? 0);
         }
       }
     };
@@ -270,10 +274,10 @@ export class Channels {
     return this.cluster!.rpc.call(peer, TELL_SUBSCRIBERS, fill, CONFIRM_MS).catch(() => {});
   }
 
-  private hear(peer: Peer, r: ByteReader): void {
-    const known = r.u8() === 1 ? undefined : this.there.get(peer);
+  private onCounts(peer: Peer, r: ByteReader): void {
+    const known = r.u8() === 1 ? undefined : this.remoteCounts.get(peer);
     const counts = known ?? noCounts();
-    this.there.set(peer, counts);
+    this.remoteCounts.set(peer, counts);
     for (const kind of KINDS)
       for (let n = r.varint(); n > 0; n--) {
         const name = r.str();

@@ -15,6 +15,8 @@ import type { Cluster } from '../cluster/cluster.ts';
 import { type Script, ScriptError, type ScriptHost, type ScriptVM } from '../ports/script-vm.ts';
 import type { Client } from './client.ts';
 
+type ClusterView = Pick<Cluster, 'status' | 'peers' | 'rpc'>;
+
 /** The reply to other clients while a script or function is paused. */
 const BUSY = new ReplyError('BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.');
 const BUSY_FUNCTION = new ReplyError(
@@ -66,7 +68,7 @@ function readFlags(source: Buffer): { flags: ScriptFlags; length: number } {
 }
 
 /** What a script has waited for: it is available when the script runs again. */
-export interface Waited {
+export interface ScriptProgress {
   /** When the script first began, in ms of the monotonic clock. */
   readonly began: number;
   /** By the call: its number within the script, and its arguments. */
@@ -76,16 +78,16 @@ export interface Waited {
 }
 
 /** A script that takes long and has written nothing. */
-interface Paused {
+interface PausedScript {
   readonly client: Client;
   readonly run: ScriptHost;
   /** The command that runs a function; null for a script. */
   readonly call: readonly string[] | null;
   /** When it began, in ms of the monotonic clock. */
-  readonly began: number;
+  readonly beganAt: number;
   /** Number of this node's writes until then. */
   readonly events: number;
-  killed: boolean;
+  isKilled: boolean;
   /** Nobody has written since: it continues where it was. Otherwise it begins again. */
   isFresh: boolean;
 }
@@ -95,13 +97,13 @@ export class Scripts {
   evicted = 0;
   readonly vm: ScriptVM;
   /** The paused script; other clients are refused meanwhile. */
-  busy: Paused | null = null;
+  busy: PausedScript | null = null;
   /** Set by tests: scripts may run every command. */
   mayRunAll = false;
   /** By the clients whose scripts have had to wait. */
-  readonly waited = new WeakMap<Client, Waited>();
+  readonly progressByClient = new WeakMap<Client, ScriptProgress>();
   private readonly known = new Map<string, KnownScript>();
-  private cluster: Cluster | null = null;
+  private cluster: ClusterView | null = null;
 
   constructor(vm: ScriptVM) {
     this.vm = vm;
@@ -119,7 +121,7 @@ export class Scripts {
   add(source: Buffer, loaded: boolean): KnownScript {
     const sha = hash('sha1', source);
     const known = this.known.get(sha);
-    if (known === undefined || (loaded && !known.loaded)) this.tell(source, loaded);
+    if (known === undefined || (loaded && !known.loaded)) this.broadcastScript(source, loaded);
     return this.put(sha, source, loaded);
   }
 
@@ -159,24 +161,24 @@ export class Scripts {
   // ------------------------------------------------------------------ one that takes long
 
   pause(client: Client, run: ScriptHost, call: readonly string[] | null, began: number, events: number): void {
-    this.busy = { client, run, call, began, events, killed: false, isFresh: true };
+    this.busy = { client, run, call, beganAt: began, events, isKilled: false, isFresh: true };
   }
 
   /** The reply to whatever this client sends, except for a few commands; null if it is served. */
   busyFor(client: Client): ReplyError | null {
     const { busy } = this;
-    if (busy === null || busy.client === client || client.id === 0) return null;
+    if (busy === null || busy.client === client || client.origin !== 'connection') return null;
     return busy.call === null ? BUSY : BUSY_FUNCTION;
   }
 
   /**
    * A client's script runs now: returns what can be continued of it. @param events number of this node's writes so far
    */
-  goOn(client: Client, events: number): Paused | null {
+  resume(client: Client, events: number): PausedScript | null {
     const { busy } = this;
     if (busy === null || busy.client !== client) return null;
     this.busy = null;
-    busy.isFresh = busy.events === events && !busy.killed;
+    busy.isFresh = busy.events === events && !busy.isKilled;
     if (!busy.isFresh) this.vm.abandon();
     return busy;
   }
@@ -187,11 +189,11 @@ export class Scripts {
     if (busy === null) throw NOT_BUSY;
     if (busy.call === null && isFunction) throw BUSY;
     if (busy.call !== null && !isFunction) throw BUSY_FUNCTION;
-    busy.killed = true;
+    busy.isKilled = true;
   }
 
   /** The client is gone, and its script with it. */
-  leave(client: Client): void {
+  onClientGone(client: Client): void {
     if (this.busy?.client !== client) return;
     this.busy = null;
     this.vm.abandon();
@@ -204,7 +206,7 @@ export class Scripts {
 
   // ------------------------------------------------------------------ other nodes
 
-  join(cluster: Cluster): void {
+  join(cluster: ClusterView): void {
     this.cluster = cluster;
     const { rpc } = cluster;
     rpc.on(TELL_SCRIPT, (_, r) => {
@@ -226,12 +228,12 @@ export class Scripts {
   }
 
   private peers() {
-    if (this.cluster === null || this.cluster.isAlone) return [];
+    if (this.cluster === null || this.cluster.status.isAlone) return [];
     // also nodes that count as unknown: one that has just come back is asked to run scripts at once
     return [...this.cluster.peers.byId.values()].filter((peer) => peer.link !== null);
   }
 
-  private tell(source: Buffer, loaded: boolean): void {
+  private broadcastScript(source: Buffer, loaded: boolean): void {
     for (const peer of this.peers())
       this.cluster!.rpc.call(
         peer,
@@ -252,7 +254,7 @@ export class Scripts {
   }
 
   /** Asks the other nodes for a script: if one of them has it, it is known afterwards. */
-  async find(sha: string): Promise<void> {
+  async fetchFromPeers(sha: string): Promise<void> {
     const { cluster } = this;
     const asked = this.peers().map(async (peer) => {
       const r = await cluster!.rpc.call(peer, ASK_SCRIPT, (w) => w.str(sha), ANSWER_MS);

@@ -31,7 +31,7 @@ export interface Routing {
   readonly replicas: number;
   /** Counts since the start. */
   readonly stats: Readonly<Record<string, number>>;
-  readonly backpressure: { readonly underWay: number; readonly held: number };
+  readonly backpressure: { readonly underWay: number; readonly timesHeld: number };
   /** WAIT: resolves with the copies of a connection's writes besides one, when there are enough or the time is over. */
   readonly waitForReplicas: {
     count(client: Client, wanted: number, timeoutMs: number, onDisk: boolean): Promise<number>;
@@ -85,13 +85,13 @@ export interface Server {
   pause(untilMs: number, writesOnly: boolean): void;
   waits(): Waits;
   /** Clients whose commands wait for the end of a pause. */
-  readonly waitingForGate: ReadonlySet<Client>;
+  readonly pausedClients: ReadonlySet<Client>;
   /** Counts requests by how long they took. */
   readonly sla: Sla;
   /** Access to the other nodes; null for a node that is configured without any. */
-  readonly router: Routing | null;
+  readonly routing: Routing | null;
   /** Why what this node shows may not be all that its cluster has; null if nothing says so. */
-  readonly doubt: string | null;
+  readonly whyIncomplete: string | null;
   /** Stops the server cleanly; resolves when everything is on disk. */
   shutdown(): Promise<void>;
 }

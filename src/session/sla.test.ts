@@ -11,25 +11,25 @@ test('the share of requests that were answered in time', () => {
     () => commands,
   );
   sla.limitMs = 10;
-  assert.equal(sla.attained(), 100);
-  sla.begin();
+  assert.equal(sla.percentAttained(), 100);
+  sla.beginTick();
   commands = 3;
-  const at = sla.at;
+  const at = sla.tickBeganAt;
   const n = sla.resetCount();
   now += 10;
-  sla.sent(n, at);
-  assert.deepEqual([sla.requests, sla.within], [3, 3]);
-  sla.begin();
+  sla.onRepliesSent(n, at);
+  assert.deepEqual([sla.requests, sla.withinLimit], [3, 3]);
+  sla.beginTick();
   commands = 4;
-  const late = [sla.resetCount(), sla.at];
+  const late = [sla.resetCount(), sla.tickBeganAt];
   now += 11;
-  sla.sent(late[0], late[1]);
-  assert.equal(sla.attained(), 75);
+  sla.onRepliesSent(late[0], late[1]);
+  assert.equal(sla.percentAttained(), 75);
   // one of those that went out with their tick was a hole, and is filled late
-  sla.filled(now - 5);
-  assert.equal(sla.within, 3);
-  sla.filled(now - 50);
-  assert.equal(sla.attained(), 50);
+  sla.onLateReply(now - 5);
+  assert.equal(sla.withinLimit, 3);
+  sla.onLateReply(now - 50);
+  assert.equal(sla.percentAttained(), 50);
 });
 
 test('counting begins again when the commands do', () => {
@@ -41,9 +41,9 @@ test('counting begins again when the commands do', () => {
   assert.equal(sla.resetCount(), 50);
   commands = 2;
   assert.equal(sla.resetCount(), 2);
-  sla.sent(2, 0);
+  sla.onRepliesSent(2, 0);
   sla.reset();
-  assert.deepEqual([sla.requests, sla.attained()], [0, 100]);
+  assert.deepEqual([sla.requests, sla.percentAttained()], [0, 100]);
 });
 
 function make() {
@@ -55,11 +55,11 @@ function make() {
   sla.limitMs = 300;
   /** A tick with this many requests, which are answered after this many ms. */
   const tick = (ms: number, requests = 1) => {
-    sla.begin();
+    sla.beginTick();
     at.commands += requests;
     const n = sla.resetCount();
     at.ms += ms;
-    sla.sent(n, sla.at);
+    sla.onRepliesSent(n, sla.tickBeganAt);
   };
   return { at, sla, tick };
 }
@@ -133,42 +133,42 @@ test('the window forgets, second by second', () => {
 test('a reply that comes later than its tick moves one request to its own time', () => {
   const { at, sla, tick } = make();
   tick(1, 9);
-  sla.begin();
-  const { at: begun } = sla;
+  sla.beginTick();
+  const { tickBeganAt: begun } = sla;
   at.commands += 1;
   const n = sla.resetCount();
   // filled before its tick is sent: it goes out with it, and is counted so
   at.ms += 400;
-  sla.filled(begun);
+  sla.onLateReply(begun);
   assert.equal(sla.recent(60), 9);
-  sla.sent(n, begun);
-  assert.deepEqual([sla.recent(60), sla.requests, sla.within], [10, 10, 9]);
+  sla.onRepliesSent(n, begun);
+  assert.deepEqual([sla.recent(60), sla.requests, sla.withinLimit], [10, 10, 9]);
   near(sla.percentile(99), 400);
   // later ticks, and then the late reply
   const first = begun - 1;
   tick(1, 5);
-  sla.filled(first + 0.5);
-  assert.deepEqual([sla.recent(60), sla.within], [15, 13]);
+  sla.onLateReply(first + 0.5);
+  assert.deepEqual([sla.recent(60), sla.withinLimit], [15, 13]);
   near(sla.percentile(99), 402);
   near(sla.percentile(85), 1);
   // the tick itself was late already: it is not late twice
   at.ms += 500;
-  sla.filled(begun);
-  assert.deepEqual([sla.recent(60), sla.within], [15, 13]);
+  sla.onLateReply(begun);
+  assert.deepEqual([sla.recent(60), sla.withinLimit], [15, 13]);
   near(sla.percentile(100), 901);
 });
 
 test('a command without a reply in its own tick is looked for in the next', () => {
   const { at, sla, tick } = make();
-  sla.begin();
-  const waitingAt = sla.at;
+  sla.beginTick();
+  const waitingAt = sla.tickBeganAt;
   at.commands++;
   at.ms += 1;
   // nothing was written in that tick, so its command is counted with the next one's
   tick(1, 1);
   assert.equal(sla.recent(60), 2);
   at.ms += 100;
-  sla.filled(waitingAt);
+  sla.onLateReply(waitingAt);
   assert.equal(sla.recent(60), 2);
   near(sla.percentile(50), 1);
   near(sla.percentile(99), 102);
@@ -178,7 +178,7 @@ test('a reply that is later than all remembered ticks still counts', () => {
   const { at, sla, tick } = make();
   const long = at.ms;
   for (let i = 0; i < 20_000; i++) tick(0.02);
-  sla.filled(long);
+  sla.onLateReply(long);
   assert.equal(sla.recent(60), 20_000);
   near(sla.percentile(100), 400);
 });
@@ -187,10 +187,10 @@ test('RESETSTAT forgets all', () => {
   const { at, sla, tick } = make();
   tick(5, 10);
   sla.reset();
-  assert.deepEqual([sla.requests, sla.within, sla.recent(60), sla.percentile(99.9)], [0, 0, 0, 0]);
+  assert.deepEqual([sla.requests, sla.withinLimit, sla.recent(60), sla.percentile(99.9)], [0, 0, 0, 0]);
   at.ms += 400;
-  sla.filled(at.ms - 400);
-  assert.deepEqual([sla.within, sla.recent(60)], [0, 0]);
+  sla.onLateReply(at.ms - 400);
+  assert.deepEqual([sla.withinLimit, sla.recent(60)], [0, 0]);
   tick(1, 3);
   near(sla.percentile(99), 1);
 });

@@ -22,7 +22,7 @@ const TICKS = 8192;
 
 export class Sla {
   requests = 0;
-  within = 0;
+  withinLimit = 0;
   limitMs = 0;
   private readonly monotonic: () => number;
   /** Commands run so far. */
@@ -55,7 +55,7 @@ export class Sla {
   }
 
   /** A tick begins. */
-  begin(): void {
+  beginTick(): void {
     this.begun = this.monotonic();
     const i = this.ticks++ % TICKS;
     this.tickBegun[i] = this.begun;
@@ -63,7 +63,7 @@ export class Sla {
   }
 
   /** When the tick began. */
-  get at(): number {
+  get tickBeganAt(): number {
     return this.begun;
   }
 
@@ -77,12 +77,12 @@ export class Sla {
   }
 
   /** The replies to this many requests of a tick that began at `at` go out. */
-  sent(requests: number, at: number): void {
+  onRepliesSent(requests: number, at: number): void {
     if (requests === 0) return;
     const now = this.monotonic();
     const isWithin = now - at <= this.limitMs;
     this.requests += requests;
-    if (isWithin) this.within += requests;
+    if (isWithin) this.withinLimit += requests;
     this.roll(now);
     const bucket = bucketOfMs(now - at);
     this.counts[(this.second % SLA_WINDOW_SECONDS) * BUCKETS + bucket] += requests;
@@ -94,7 +94,7 @@ export class Sla {
   }
 
   /** The reply to a request of that time, which was counted with its tick, has only arrived now. */
-  filled(at: number): void {
+  onLateReply(at: number): void {
     let tick = this.tickAt(at);
     if (tick < 0) tick = Math.max(0, this.ticks - TICKS);
     // commands of a tick without replies are counted with the next one's
@@ -102,7 +102,7 @@ export class Sla {
     // it goes out with its tick, and will be counted then
     if (tick >= this.sentTicks) return;
     const now = this.monotonic();
-    if (now - at > this.limitMs && this.tickWithin[tick % TICKS] === 1 && this.within > 0) this.within--;
+    if (now - at > this.limitMs && this.tickWithin[tick % TICKS] === 1 && this.withinLimit > 0) this.withinLimit--;
     const cell = this.tickCell[tick % TICKS];
     const second = Math.floor(cell / BUCKETS);
     const before = cell - second * BUCKETS;
@@ -169,12 +169,12 @@ export class Sla {
   }
 
   /** Percent of the requests; 100 before the first. */
-  attained(): number {
-    return this.requests === 0 ? 100 : (this.within / this.requests) * 100;
+  percentAttained(): number {
+    return this.requests === 0 ? 100 : (this.withinLimit / this.requests) * 100;
   }
 
   reset(): void {
-    this.requests = this.within = 0;
+    this.requests = this.withinLimit = 0;
     this.counts.fill(0);
     this.tickCell.fill(-1);
     this.sentTicks = 0;

@@ -16,8 +16,8 @@ function make() {
 test('a command counts its calls and their time', () => {
   const { stats } = make();
   const get = new CommandStat('get');
-  for (let i = 0; i < 90; i++) stats.called(get, 3);
-  for (let i = 0; i < 10; i++) stats.called(get, 1000);
+  for (let i = 0; i < 90; i++) stats.recordCall(get, 3);
+  for (let i = 0; i < 10; i++) stats.recordCall(get, 1000);
   assert.equal(get.calls, 100);
   assert.equal(get.totalUsec(), 90 * 3 + 10_000);
   assert.equal(get.percentile(50), 3);
@@ -34,14 +34,14 @@ test('a command counts its calls and their time', () => {
 test('calls that were not timed are reckoned as the next one that was, and the latest as the last', () => {
   const { stats } = make();
   const get = new CommandStat('get');
-  assert.ok(get.calls >= get.due, 'the first is to be timed');
-  stats.called(get, 10);
-  assert.ok(get.calls < get.due);
+  assert.ok(get.calls >= get.nextTimedCall, 'the first is to be timed');
+  stats.recordCall(get, 10);
+  assert.ok(get.calls < get.nextTimedCall);
   get.calls += 3;
-  stats.called(get, 500);
+  stats.recordCall(get, 500);
   assert.equal(get.totalUsec(), 10 + 4 * 500);
   get.calls += 100;
-  assert.ok(get.calls >= get.due);
+  assert.ok(get.calls >= get.nextTimedCall);
   assert.deepEqual(get.cumulative(), [
     [16, 1],
     [528, 105],
@@ -53,7 +53,7 @@ test('calls that were not timed are reckoned as the next one that was, and the l
 test('percentiles are within a quarter of the truth', () => {
   const { stats } = make();
   const stat = new CommandStat('x');
-  for (let usec = 1; usec <= 100_000; usec += 7) stats.called(stat, usec);
+  for (let usec = 1; usec <= 100_000; usec += 7) stats.recordCall(stat, usec);
   for (const p of [1, 10, 50, 90, 99, 99.9]) {
     const truth = p * 1000;
     const found = stat.percentile(p);
@@ -66,7 +66,7 @@ test('without tracking there is no histogram', () => {
   const { stats, config } = make();
   assert.equal(config.set([['latency-tracking', 'no']]), null);
   const stat = new CommandStat('x');
-  stats.called(stat, 5);
+  stats.recordCall(stat, 5);
   assert.equal(stat.histogram, null);
   assert.equal(stat.percentile(50), 0);
 });
@@ -74,7 +74,7 @@ test('without tracking there is no histogram', () => {
 test('error replies are counted by code', () => {
   const { stats } = make();
   for (const text of ['ERR no', '-ERR no', 'WRONGTYPE Operation', '-made by a script', 'one-word'])
-    stats.errorReply(text);
+    stats.countErrorReply(text);
   assert.deepEqual(
     [...stats.errors],
     [
@@ -83,7 +83,7 @@ test('error replies are counted by code', () => {
       ['made', 1],
     ],
   );
-  for (let i = 0; i < 1000; i++) stats.errorReply(`E${i} invented`);
+  for (let i = 0; i < 1000; i++) stats.countErrorReply(`E${i} invented`);
   assert.ok(stats.errors.size <= 128);
   assert.equal(stats.totalErrorReplies, 1005);
 });
@@ -108,25 +108,25 @@ test('rates are averages of the last samples', () => {
 
 test('the slow log truncates as Redis does and keeps the latest', () => {
   const { stats, config, clock } = make();
-  stats.slow(9_999, Argv.from(['GET']), client);
+  stats.recordSlow(9_999, Argv.from(['GET']), client);
   assert.equal(stats.slowlog.length, 0);
   const settings = [
     ['slowlog-max-len', '2'],
     ['slowlog-log-slower-than', '0'],
   ] as const;
   assert.equal(config.set(settings), null);
-  stats.slow(1, Argv.from(['GET', 'a']), client);
+  stats.recordSlow(1, Argv.from(['GET', 'a']), client);
   clock.ms = 6000;
-  stats.slow(2, Argv.from(['SET', 'a', 'v'.repeat(200)]), client);
+  stats.recordSlow(2, Argv.from(['SET', 'a', 'v'.repeat(200)]), client);
   clock.ms = 7000;
-  stats.slow(3.4, Argv.from(['DEL', ...Array.from({ length: 40 }, (_, i) => `k${i}`)]), client);
+  stats.recordSlow(3.4, Argv.from(['DEL', ...Array.from({ length: 40 }, (_, i) => `k${i}`)]), client);
   const [first, second] = stats.slowlog;
   assert.deepEqual([first.id, first.time, second.id, second.time, second.usec], [1, 6, 2, 7, 3]);
   assert.equal(first.args[2], `${'v'.repeat(128)}... (72 more bytes)`);
   assert.equal(second.args.length, 32);
   assert.equal(second.args[31], '... (10 more arguments)');
   config.set([['slowlog-log-slower-than', '-1']]);
-  stats.slow(1e9, Argv.from(['GET', 'a']), client);
+  stats.recordSlow(1e9, Argv.from(['GET', 'a']), client);
   assert.equal(stats.slowlog.length, 2);
 });
 

@@ -41,7 +41,7 @@ export class CommandStat {
   readonly event: string;
   calls = 0;
   /** The next call to be timed, by number. */
-  due = 0;
+  nextTimedCall = 0;
   /**
    * Calls that were refused before they ran (arity, auth, ACL, OOM ...); and those that ran and were answered with an
    * error.
@@ -51,10 +51,10 @@ export class CommandStat {
   /** Made at the first timed call: most commands are never called. */
   histogram: Uint32Array | null = null;
   private usec = 0;
-  private worst = 0;
+  private worstUsec = 0;
   /** Calls up to the last timed one, and how long that one took. */
-  private timed = 0;
-  private last = 0;
+  private timedCalls = 0;
+  private lastUsec = 0;
 
   constructor(name: string, fast = false) {
     this.name = name;
@@ -62,7 +62,15 @@ export class CommandStat {
   }
 
   clear(): void {
-    this.calls = this.due = this.rejected = this.failed = this.usec = this.worst = this.timed = this.last = 0;
+    this.calls =
+      this.nextTimedCall =
+      this.rejected =
+      this.failed =
+      this.usec =
+      this.worstUsec =
+      this.timedCalls =
+      this.lastUsec =
+        0;
     this.histogram = null;
   }
 
@@ -73,24 +81,24 @@ export class CommandStat {
   }
 
   /** One more call, and how long it took. @param tracking keep the distribution */
-  called(usec: number, tracking: boolean): void {
+  recordCall(usec: number, tracking: boolean): void {
     this.calls++;
-    this.due = this.calls + TIMING_SAMPLE;
-    this.last = usec;
+    this.nextTimedCall = this.calls + TIMING_SAMPLE;
+    this.lastUsec = usec;
     if (tracking) {
       this.histogram ??= new Uint32Array(BUCKETS);
-      if (usec > this.worst) this.worst = usec;
+      if (usec > this.worstUsec) this.worstUsec = usec;
     } else this.histogram = null;
     this.catchUp();
   }
 
   /** The calls since the last timed one took as long as the latest one. */
   private catchUp(): void {
-    const calls = this.calls - this.timed;
+    const calls = this.calls - this.timedCalls;
     if (calls === 0) return;
-    this.timed = this.calls;
-    this.usec += calls * this.last;
-    if (this.histogram !== null) this.histogram[bucketOf(this.last, HISTOGRAM_BITS)] += calls;
+    this.timedCalls = this.calls;
+    this.usec += calls * this.lastUsec;
+    if (this.histogram !== null) this.histogram[bucketOf(this.lastUsec, HISTOGRAM_BITS)] += calls;
   }
 
   /** Microseconds within which this share of the calls (0 to 100) was done. */
@@ -99,7 +107,7 @@ export class CommandStat {
     const h = this.histogram;
     if (h === null) return 0;
     const bucket = bucketAt(h, p);
-    return bucket < 0 ? this.worst : Math.min(bucketEnd(bucket, HISTOGRAM_BITS), this.worst);
+    return bucket < 0 ? this.worstUsec : Math.min(bucketEnd(bucket, HISTOGRAM_BITS), this.worstUsec);
   }
 
   /**
@@ -238,14 +246,14 @@ export class Stats {
   // ------------------------------------------------------------------ commands
 
   /** A client's command ran and was timed. */
-  called(stat: CommandStat, usec: number): void {
-    stat.called(usec, this.tracking);
+  recordCall(stat: CommandStat, usec: number): void {
+    stat.recordCall(usec, this.tracking);
   }
 
   // ------------------------------------------------------------------ errors
 
   /** An error reply went out: `ERR ...` with or without the leading dash. */
-  errorReply(message: string): void {
+  countErrorReply(message: string): void {
     this.totalErrorReplies++;
     const end = message.indexOf(' ');
     // an error that a script has made may have no code
@@ -291,7 +299,7 @@ export class Stats {
   // ------------------------------------------------------------------ slow log
 
   /** Keeps the command if it was slow. */
-  slow(usec: number, argv: Argv, client: Client): void {
+  recordSlow(usec: number, argv: Argv, client: Client): void {
     if (!this.isSlow(usec)) return;
     const n = argv.argc;
     const shown = n > SLOWLOG_MAX_ARGS ? SLOWLOG_MAX_ARGS - 1 : n;

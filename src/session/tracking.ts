@@ -24,7 +24,7 @@ const CHANNEL_NAME = '__redis__:invalidate';
 const MOST_NAMED = 20_000;
 
 /** What a client has asked for. */
-export interface Tracked {
+export interface TrackingState {
   /** The client that is told in its place, by number; 0 for itself. */
   readonly redirect: number;
   readonly optIn: boolean;
@@ -38,14 +38,14 @@ export interface Tracked {
   cachingOf: number;
   cachesAll: boolean;
   /** What it must be told when the command that it waits for has replied: keys, or null for all. */
-  late: (readonly string[] | null)[];
+  deferredKeys: (readonly string[] | null)[];
 }
 
-export interface TrackingDeps extends Omit<InvalidationDeps, 'hear' | 'doubt'> {
+export interface TrackingDeps extends Omit<InvalidationDeps, 'onRemoteChange' | 'onMissedChanges'> {
   config: Config;
   clients: ReadonlyMap<number, Client>;
   /** The client whose command runs now. */
-  changing: () => Client | null;
+  runningClient: () => Client | null;
   /** The client whose forwarded command names this key, if that command's write is being applied here now. */
   forwarder: (key: string) => Client | null;
   push: (client: Client, write: (out: ReplyWriter) => void) => void;
@@ -57,11 +57,11 @@ export class Tracking {
   /** The clients that have read a key: a client's number, or several. */
   private readonly readers = new Map<string, number | Set<number>>();
   /** Clients that track anything. */
-  readonly tracked = new Set<Client>();
+  readonly trackingClients = new Set<Client>();
   /** Readers of all keys. */
   items = 0;
   /** Keys that have changed, each with the client that need not be told. */
-  private changed = new Map<string, Client | null>();
+  private changedKeys = new Map<string, Client | null>();
   private spread = new Map<string, Client | null>();
   private allChanged = false;
   /** Any key may have changed, and nobody knows which. */
@@ -74,11 +74,11 @@ export class Tracking {
     this.deps = deps;
     this.invalidation = new Invalidation({
       ...deps,
-      hear: (key) => this.change(key, null),
-      doubt: () => this.doubt(),
+      onRemoteChange: (key) => this.change(key, null),
+      onMissedChanges: () => this.onMissedChanges(),
     });
-    deps.config.onChange('tracking-table-max-keys', () => this.soon());
-    deps.keys.whole.onFlushed.push(() => this.forget());
+    deps.config.onChange('tracking-table-max-keys', () => this.scheduleInvalidation());
+    deps.keys.whole.onFlushed.push(() => this.invalidateAll());
   }
 
   get keyCount(): number {
@@ -92,15 +92,24 @@ export class Tracking {
   // ------------------------------------------------------------------ clients
 
   /** Resolves when the client is told of changes at all nodes; null if it is from now on. */
-  start(client: Client, asked: Omit<Tracked, 'isBroken' | 'cachingOf' | 'cachesAll' | 'late'>): Promise<void> | null {
-    client.tracking = { ...asked, isBroken: false, cachingOf: 0, cachesAll: false, late: client.tracking?.late ?? [] };
-    this.tracked.add(client);
+  start(
+    client: Client,
+    asked: Omit<TrackingState, 'isBroken' | 'cachingOf' | 'cachesAll' | 'deferredKeys'>,
+  ): Promise<void> | null {
+    client.tracking = {
+      ...asked,
+      isBroken: false,
+      cachingOf: 0,
+      cachesAll: false,
+      deferredKeys: client.tracking?.deferredKeys ?? [],
+    };
+    this.trackingClients.add(client);
     for (const prefix of asked.prefixes ?? []) {
       const clients = this.prefixes.get(prefix);
       if (clients === undefined) this.prefixes.set(prefix, new Set([client]));
       else clients.add(client);
     }
-    return this.listen();
+    return this.updateListening();
   }
 
   /** The client is gone, or no longer caches. The keys that it has read are forgotten when they change. */
@@ -111,13 +120,13 @@ export class Tracking {
       if (clients.size === 0) this.prefixes.delete(prefix);
     }
     client.tracking = null;
-    this.tracked.delete(client);
-    this.listen();
+    this.trackingClients.delete(client);
+    this.updateListening();
   }
 
-  private listen(): Promise<void> | null {
-    const wanted = this.tracked.size > 0;
-    this.deps.keys.listeners.listen(this.hear, wanted);
+  private updateListening(): Promise<void> | null {
+    const wanted = this.trackingClients.size > 0;
+    this.deps.keys.listeners.listen(this.onKeyChange, wanted);
     if (!wanted) this.forgetReaders();
     return this.invalidation.follow(wanted);
   }
@@ -139,7 +148,7 @@ export class Tracking {
       else this.readers.set(key, new Set([known, client.id]));
       this.items++;
     }
-    if (this.isFull) this.soon();
+    if (this.isFull) this.scheduleInvalidation();
   }
 
   /** The client is not told of the key's next change. */
@@ -163,12 +172,12 @@ export class Tracking {
 
   // ------------------------------------------------------------------ what changes
 
-  private readonly hear = (_db: number, key: string): void => {
-    const { keys, changing, forwarder } = this.deps;
-    const here = keys.isExpiring ? null : changing();
+  private readonly onKeyChange = (_db: number, key: string): void => {
+    const { keys, runningClient, forwarder } = this.deps;
+    const here = keys.isExpiring ? null : runningClient();
     if (here?.tracking?.noLoop) {
       this.change(key, here);
-      if (this.changed.get(key) === here) this.release(here, key);
+      if (this.changedKeys.get(key) === here) this.release(here, key);
       return;
     }
     const client = keys.isExpiring || here !== null ? null : forwarder(key);
@@ -178,9 +187,9 @@ export class Tracking {
 
   /** A key has changed, here or elsewhere. @param spared a client that need not be told */
   change(key: string, spared: Client | null): void {
-    if (this.readers.has(key)) note(this.changed, key, spared);
+    if (this.readers.has(key)) note(this.changedKeys, key, spared);
     if (this.prefixes.size > 0) note(this.spread, key, spared);
-    if (this.changed.size > 0 || this.spread.size > 0) this.soon();
+    if (this.changedKeys.size > 0 || this.spread.size > 0) this.scheduleInvalidation();
   }
 
   /**
@@ -194,14 +203,14 @@ export class Tracking {
     const known = [...new Set(keys)].filter(prefixes === null ? (key) => this.hasRead(client, key) : isWatched);
     if (known.length > 0) this.give(client, known);
     // a command that waits for its keys may take for ever, and others may change them meanwhile
-    if (!client.waiting) for (const key of known) this.release(client, key);
+    if (!client.suspension.isWaiting) for (const key of known) this.release(client, key);
   }
 
   /** Any key may have changed. */
-  forget(): void {
-    if (this.tracked.size === 0) return;
+  invalidateAll(): void {
+    if (this.trackingClients.size === 0) return;
     this.allChanged = true;
-    this.soon();
+    this.scheduleInvalidation();
   }
 
   /**
@@ -209,38 +218,38 @@ export class Tracking {
    * that, `redis` on npm forgets what it has, but it keeps the answer to a read that is under way, and misses the next
    * change of that key.
    */
-  private doubt(): void {
+  private onMissedChanges(): void {
     if (this.items > MOST_NAMED) {
-      this.forget();
+      this.invalidateAll();
       return;
     }
     this.isInDoubt = true;
-    this.soon();
+    this.scheduleInvalidation();
   }
 
   /**
    * After everything that has arrived together, and before the replies go out: a client that changes a key is told
    * together with its reply, and never reads the old value in between.
    */
-  private soon(): void {
+  private scheduleInvalidation(): void {
     if (this.waits) return;
     this.waits = true;
-    void Promise.resolve().then(this.tell);
+    void Promise.resolve().then(this.sendInvalidations);
   }
 
-  private readonly tell = (): void => {
+  private readonly sendInvalidations = (): void => {
     this.waits = false;
-    const { changed } = this;
+    const { changedKeys } = this;
     if (this.allChanged) {
       this.allChanged = false;
       // in a cluster another client may be reading at this moment and keep the old value: it is told of the next change
-      if (this.invalidation.isAlone || ![...this.tracked].some(isUnderWay)) this.forgetReaders();
-      for (const client of this.tracked) this.give(client, null);
+      if (this.invalidation.isAlone || ![...this.trackingClients].some(isUnderWay)) this.forgetReaders();
+      for (const client of this.trackingClients) this.give(client, null);
     }
     if (this.isInDoubt) this.tellAllRead();
-    if (changed.size > 0) {
-      this.changed = new Map();
-      for (const [key, spared] of changed) this.invalidate(key, spared);
+    if (changedKeys.size > 0) {
+      this.changedKeys = new Map();
+      for (const [key, spared] of changedKeys) this.invalidate(key, spared);
     }
     while (this.isFull) this.invalidate(this.readers.keys().next().value!, null);
     this.broadcast();
@@ -259,7 +268,7 @@ export class Tracking {
         if (keys === undefined) read.set(id, [key]);
         else keys.push(key);
       }
-    for (const client of this.tracked) {
+    for (const client of this.trackingClients) {
       const keys = client.tracking!.prefixes === null ? read.get(client.id) : null;
       if (keys !== undefined) this.give(client, keys);
     }
@@ -300,22 +309,22 @@ export class Tracking {
   /** @param keys null for all keys */
   private give(client: Client, keys: readonly string[] | null): void {
     const tracking = client.tracking!;
-    if (!client.waiting || client.isBlocked) {
+    if (!client.suspension.isWaiting || client.suspension.isBlocked) {
       this.send(client, tracking, keys);
       return;
     }
     // after the reply that it waits for
-    tracking.late.push(keys);
-    client.afterWaiting = () => {
-      for (const late of tracking.late.splice(0)) if (client.tracking !== null) this.give(client, late);
+    tracking.deferredKeys.push(keys);
+    client.suspension.onResume = () => {
+      for (const late of tracking.deferredKeys.splice(0)) if (client.tracking !== null) this.give(client, late);
     };
   }
 
-  private send(client: Client, tracking: Tracked, keys: readonly string[] | null): void {
+  private send(client: Client, tracking: TrackingState, keys: readonly string[] | null): void {
     const { clients, push } = this.deps;
     const { redirect } = tracking;
     const to = redirect === 0 ? client : clients.get(redirect);
-    if (to === undefined || to.closing) {
+    if (to === undefined || to.isClosing) {
       tracking.isBroken = true;
       if (client.resp === 3)
         push(client, (out) => {
@@ -345,13 +354,13 @@ export class Tracking {
 }
 
 function isUnderWay(client: Client): boolean {
-  return client.holes > 0 || client.blocked !== 0;
+  return client.output.holes > 0 || client.suspension.blockId !== 0;
 }
 
 /**
  * Can a client be told of its write before that has run? On another connection the message would overtake the reply.
  */
-function isToldWithReply({ noLoop, redirect }: Tracked): boolean {
+function isToldWithReply({ noLoop, redirect }: TrackingState): boolean {
   return !noLoop && redirect === 0;
 }
 

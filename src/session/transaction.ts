@@ -4,20 +4,20 @@
 import type { Argv } from '../resp/argv.ts';
 
 /** A command that waits for EXEC. */
-export interface Part {
+export interface QueuedCommand {
   /** The client's number of its database. */
   readonly db: number;
   readonly argv: Argv;
 }
 
 export class Transaction {
-  readonly parts: Part[] = [];
+  readonly commands: QueuedCommand[] = [];
   /** Something could not be queued: EXEC does nothing. */
-  failed = false;
+  hasFailed = false;
   /** Database of the next command. */
   db: number;
   /** Some of it concerns the connection itself, so everything runs at the connection's node. */
-  own = false;
+  concernsConnection = false;
   /** Bytes of what is queued. */
   bytes = 0;
 

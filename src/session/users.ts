@@ -2,7 +2,7 @@
  * Users: who may log in, and what each may do. Each node has its own, as in a Redis Cluster: operators give all nodes
  * the same.
  *
- * A client that may do everything is not checked (`Client.mayAll`). That is determined at the login, and for all
+ * A client that may do everything is not checked (`Client.hasAllRights`). That is determined at the login, and for all
  * clients when a user changes.
  */
 import { createHash, timingSafeEqual } from 'node:crypto';
@@ -55,7 +55,7 @@ export class User implements Rights {
   }
 
   /** Takes over everything of another user except for the name. */
-  become(other: User): void {
+  copyFrom(other: User): void {
     this.isOn = other.isOn;
     this.noPass = other.noPass;
     this.sanitize = other.sanitize;
@@ -69,7 +69,7 @@ export class User implements Rights {
     return this.isOn && this.noPass;
   }
 
-  get mayAll(): boolean {
+  get hasAllRights(): boolean {
     return this.selectors.some((s) => s.allCommands && s.allKeys && s.allChannels);
   }
 
@@ -87,7 +87,7 @@ export class User implements Rights {
     else if (rule[0] === '(' && rule.endsWith(')')) this.selectors.push(this.inParentheses(rule.slice(1, -1)));
     else if (word === 'clearselectors') this.selectors.length = 1;
     else if (word === 'reset') {
-      this.become(new User('', this.empty));
+      this.copyFrom(new User('', this.empty));
       this.sanitize = 'sanitize-payload';
     } else this.selectors[0].set(rule);
   }
@@ -181,7 +181,7 @@ export class Users {
     this.loadConfigured();
     config.onChange('requirepass', () => {
       this.setRequired(this.default);
-      this.settleAll();
+      this.updateAllRights();
     });
     config.userLines = () => this.configuredLines();
   }
@@ -214,10 +214,10 @@ export class Users {
   // ------------------------------------------------------------------ clients
 
   /** A connection begins as the default user. */
-  begin(client: Client): void {
+  beginAsDefault(client: Client): void {
     client.user = this.default;
-    client.authenticated = this.default.isOpen;
-    this.settle(client);
+    client.isAuthenticated = this.default.isOpen;
+    this.updateRights(client);
   }
 
   /** False if the user does not exist, is off, or has another password. */
@@ -225,23 +225,23 @@ export class Users {
     const user = this.byName.get(name);
     if (user === undefined || !user.isOn || !user.isPassword(password)) return false;
     client.user = user;
-    client.authenticated = true;
-    this.settle(client);
+    client.isAuthenticated = true;
+    this.updateRights(client);
     return true;
   }
 
   mustLogIn(client: Client): boolean {
-    return !client.authenticated && !this.default.isOpen;
+    return !client.isAuthenticated && !this.default.isOpen;
   }
 
-  private settle(client: Client): void {
+  private updateRights(client: Client): void {
     const isIn = !this.mustLogIn(client);
-    client.parser.authenticated = isIn;
-    client.mayAll = isIn && client.user!.mayAll;
+    client.input.parser.authenticated = isIn;
+    client.hasAllRights = isIn && client.user!.hasAllRights;
   }
 
-  private settleAll(): void {
-    for (const client of this.clients.values()) this.settle(client);
+  private updateAllRights(): void {
+    for (const client of this.clients.values()) this.updateRights(client);
   }
 
   /** Closes clients that are subscribed to something that their user may no longer hear. */
@@ -264,7 +264,7 @@ export class Users {
   change(name: string, words: readonly string[]): void {
     const user = this.byName.get(name);
     const draft = new User(name, this.empty);
-    if (user !== undefined) draft.become(user);
+    if (user !== undefined) draft.copyFrom(user);
     for (const rule of joined(words)) {
       try {
         draft.set(rule);
@@ -279,9 +279,9 @@ export class Users {
 
   /** Clients that are logged in have the new rights at once. */
   private replace(user: User, draft: User): void {
-    user.become(draft);
+    user.copyFrom(draft);
     this.closeListeners(user);
-    this.settleAll();
+    this.updateAllRights();
   }
 
   /** False if there is no such user. */
@@ -323,7 +323,7 @@ export class Users {
         throw error instanceof BadRule ? problem(error.message) : error;
       }
       if (!user.isOn) this.log.warn({ user: name }, "a user is disabled: there is no 'on' in its description");
-      if (name === DEFAULT) this.default.become(user);
+      if (name === DEFAULT) this.default.copyFrom(user);
       else this.byName.set(name, user);
     }
   }

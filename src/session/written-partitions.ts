@@ -27,7 +27,7 @@ export class WrittenPartitions {
     return this.bits !== null && (this.bits[partition >> 3] & (1 << (partition & 7))) !== 0;
   }
 
-  heldBy(node: string, mayBeAlone: boolean): void {
+  addHolder(node: string, mayBeAlone: boolean): void {
     this.holders ??= new Map();
     if (mayBeAlone || !this.holders.has(node)) this.holders.set(node, mayBeAlone);
   }

@@ -80,7 +80,7 @@ export class Pods {
   }
 
   parts(pod: Machine): Cluster {
-    return pod.server!.router!.cluster;
+    return pod.server!.routing!.cluster;
   }
 
   sleep(ms: number): Promise<void> {
@@ -95,7 +95,7 @@ export class Pods {
   }
 
   ready(pod: Machine): Promise<void> {
-    const why = () => this.parts(pod).whyNotReady();
+    const why = () => this.parts(pod).status.whyNotReady();
     return this.until(
       () => `${pod.name} is ready, but ${why()}`,
       () => why() === null,
@@ -107,11 +107,11 @@ export class Pods {
     const first = this.parts(pods[0]);
     for (const pod of pods) {
       const { ring, peers, membership } = this.parts(pod);
-      const why = this.parts(pod).whyNotReady() ?? pod.server!.doubt;
+      const why = this.parts(pod).status.whyNotReady() ?? pod.server!.whyIncomplete;
       if (why !== null) return `${pod.name}: ${why}`;
       if (membership.clusterId !== first.membership.clusterId) return `${pod.name} belongs to another cluster`;
       if (ring.members.length !== pods.length) return `${pod.name} knows ${ring.members.length} members`;
-      if (ring.digest() !== first.ring.digest() || !this.parts(pod).isQuiet()) return `${pod.name} is busy`;
+      if (ring.digest() !== first.ring.digest() || !this.parts(pod).status.isQuiet()) return `${pod.name} is busy`;
       if (!pods.every((x) => peers.isHealthy(x.server!.nodeId))) return `${pod.name} misses a peer`;
     }
     return null;

@@ -50,7 +50,7 @@ export class Scene {
   }
 
   parts(machine: Machine): Cluster {
-    return machine.server!.router!.cluster;
+    return machine.server!.routing!.cluster;
   }
 
   /** Does `from` believe that `to` is healthy? */

@@ -16,7 +16,7 @@ const PERCENTILES: readonly [name: string, percent: number][] = [
 
 /** Registers this server's numbers. Once a process. */
 export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
-  const { stats, keys, store, sla, router } = server;
+  const { stats, keys, store, sla, routing: router } = server;
   const gauge = (name: string, help: string, read: () => number) => metrics.gauge(`gramme_${name}`, help, read);
   const counter = (name: string, help: string, read: () => number) =>
     metrics.counter(`gramme_${name}_total`, help, read);
@@ -39,7 +39,7 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   counter('keys_evicted', 'Keys that maxmemory-policy has deleted.', () => keys.stats.evicted);
   counter('keys_loaded', 'Keys that were brought in from disk.', () => store.keyCache.loads);
   counter('sla_requests', 'Requests that the service level is based on.', () => sla.requests);
-  gauge('sla_attained_ratio', 'Share of requests answered within sla-ms.', () => sla.attained() / 100);
+  gauge('sla_attained_ratio', 'Share of requests answered within sla-ms.', () => sla.percentAttained() / 100);
   for (const [name, percent] of PERCENTILES)
     gauge(
       `sla_${name}_seconds`,
@@ -66,7 +66,11 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   gauge('peers_alive', 'Other nodes that this one believes healthy.', () => seen('alive'));
   gauge('peers_suspect', 'Other nodes that have not answered in time.', () => seen('suspect'));
   gauge('peers_down', 'Other nodes that are out of reach.', () => seen('down'));
-  gauge('partitions_moving', 'Partitions whose new owners do not have everything yet.', () => ring.moving().length);
+  gauge(
+    'partitions_moving',
+    'Partitions whose new owners do not have everything yet.',
+    () => ring.movingPartitions().length,
+  );
   gauge(
     'partitions_stray',
     'Partitions of which this node holds keys that it does not own.',
@@ -78,7 +82,7 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   counter(
     'commands_answered_by_writes',
     'Forwarded commands whose reply came with their write.',
-    () => router.stats.rode,
+    () => router.stats.piggybacked,
   );
   gauge(
     'commands_under_way',
@@ -88,7 +92,7 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   counter(
     'inputs_held',
     "Times that a client's input had to wait for what was under way.",
-    () => router.backpressure.held,
+    () => router.backpressure.timesHeld,
   );
   counter('commands_retried', 'Forwarded commands that were sent again.', () => router.stats.retried);
   counter('commands_in_doubt', 'Commands whose clients were told that they may have run.', () => router.stats.inDoubt);

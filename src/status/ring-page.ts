@@ -62,7 +62,15 @@ function viewOf(server: Server): RingView {
   if (cluster === null) {
     // alone it owns them all; while it waits for its cluster, none
     const owners = ring.layout === 0 ? [] : new Array<number>(ring.partitions).fill(0);
-    return { ring, owners, hints: new Map(), plan: null, now, doubt: server.doubt, damage: server.store.trouble };
+    return {
+      ring,
+      owners,
+      hints: new Map(),
+      plan: null,
+      now,
+      doubt: server.whyIncomplete,
+      damage: server.store.trouble,
+    };
   }
   const { members, owners } = cluster.ring.layout!;
   const places = new Map(ring.nodes.map((x, i) => [x.id, i]));
@@ -71,8 +79,8 @@ function viewOf(server: Server): RingView {
     ring,
     owners: owners.map((o) => indices[o]),
     hints: cluster.hints.byOwner(),
-    plan: cluster.membership.pendingPlan,
-    doubt: server.doubt,
+    plan: cluster.membership.planner.pendingPlan,
+    doubt: server.whyIncomplete,
     damage: server.store.trouble,
     now,
   };

@@ -1,5 +1,5 @@
 /** Finds what is wrong with a cluster. Each problem is a sentence, with advice on what to do about it. */
-import { CLOCK_SECONDS } from '../../cluster/membership/clock-skew.ts';
+import { CLOCK_SECONDS } from '../../cluster/health/clock-skew.ts';
 import { DAMAGE_ADVICE, DOUBT_ADVICE } from '../../status/health.ts';
 import type { ClusterStatus, NodeStatus, Problem } from './status-model.ts';
 

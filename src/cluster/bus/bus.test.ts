@@ -9,21 +9,20 @@ import type { Clock, Timers } from '../../ports/clock.ts';
 import type { Connection, ConnectOptions, Listener, ListenOptions, Transport } from '../../ports/transport.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
+import { Bus, type BusOptions, LINK_DEAD_MS } from './bus.ts';
+import { FRAME_HEADER_BYTES, FrameReader, MAX_FRAME_BYTES, writeFrame } from './frames.ts';
 import {
   BUS_VERSION,
-  Bus,
-  type BusOptions,
-  CHALLENGE_MS,
-  HANDSHAKE_MS,
+  encodeHello,
   type Hello,
-  LINK_DEAD_MS,
-  type Link,
-  MAX_UNPROVEN_CONNECTIONS,
+  KIND_CLOSE,
+  KIND_HELLO,
+  KIND_PROOF,
   MIN_BUS_VERSION,
-} from './bus.ts';
-import { MAX_LINK_QUEUE_BYTES, type Wire } from './connection.ts';
-import { FRAME_HEADER_BYTES, FrameReader, MAX_FRAME_BYTES, writeFrame } from './frames.ts';
-import { encodeHello, KIND_CLOSE, KIND_HELLO, KIND_PROOF } from './handshake.ts';
+} from './handshake.ts';
+import type { Link } from './link.ts';
+import { CHALLENGE_MS, HANDSHAKE_MS, MAX_UNPROVEN_CONNECTIONS } from './link-setup.ts';
+import { MAX_LINK_QUEUE_BYTES, type Wire } from './wire.ts';
 
 const tcp = new TcpTransport();
 const idOf = (i: number) => i.toString(16).padStart(40, '0');
@@ -242,7 +241,7 @@ class Raw {
   constructor(connection: Connection) {
     this.connection = connection;
     const reader = new FrameReader(
-      { frame: (kind, buf, s, e) => void this.frames.push({ kind, payload: Buffer.from(buf.subarray(s, e)) }) },
+      { onFrame: (kind, buf, s, e) => void this.frames.push({ kind, payload: Buffer.from(buf.subarray(s, e)) }) },
       1 << 20,
     );
     connection.handler = {
@@ -275,8 +274,8 @@ class Raw {
 
 test('a link comes up at both ends, and each knows the other', async () => {
   const [a, b] = [await node(1), await node(2, { hi: { clusterId: 'c1', session: 7 } })];
-  a.bus.want(b.address);
-  a.bus.want(b.address);
+  a.bus.dialer.want(b.address);
+  a.bus.dialer.want(b.address);
   await linked(a, b);
   const [ab, ba] = [a.bus.link(b.id)!, b.bus.link(a.id)!];
   assert.deepEqual({ ...ab.hello, run: 0 }, b.hello);
@@ -314,7 +313,7 @@ test('frames come whole through every split, of every size, and those of a kind 
   };
   a.bus.onFrame = check('a');
   b.bus.onFrame = check('b');
-  a.bus.want(b.address);
+  a.bus.dialer.want(b.address);
   await linked(a, b);
   for (let i = 0; i < plan.length; i++) {
     for (const link of [a.bus.link(b.id)!, b.bus.link(a.id)!])
@@ -339,9 +338,9 @@ test('two that dial each other at once have one link, and lose nothing', async (
         for (let i = 0; i < 20; i++) assert.ok(send(l, `${i}`));
       };
     }
-    a.bus.want(b.address);
+    a.bus.dialer.want(b.address);
     if (round % 5 === 4) await sleep(round % 4);
-    b.bus.want(a.address);
+    b.bus.dialer.want(a.address);
     await until(() => a.events.length >= 21 && b.events.length >= 21, `round ${round}`);
     // whatever else is under way must change nothing
     await sleep(round % 10 === 0 ? 120 : 5);
@@ -359,7 +358,7 @@ test('two that dial each other at once have one link, and lose nothing', async (
 
 test('a crowd that dials in all directions has one link a pair', async () => {
   const nodes = await Promise.all(Array.from({ length: 12 }, (_, i) => node(i + 1)));
-  for (const n of nodes) for (const m of nodes) n.bus.want(m.address);
+  for (const n of nodes) for (const m of nodes) n.bus.dialer.want(m.address);
   await until(() => nodes.every((n) => [...n.bus.links()].length === 11), 'all linked');
   // a challenge that nobody answers would be over by now
   await sleep(CHALLENGE_MS + 200);
@@ -374,11 +373,11 @@ test('our own address is not dialled again, nor another address of a node that i
   const [a, b] = [await node(1), await node(2)];
   const alias = await new Middle().open(b.address);
   const self = await new Middle().open(a.address);
-  a.bus.want(b.address);
-  a.bus.want(a.address);
-  a.bus.want(self.address);
+  a.bus.dialer.want(b.address);
+  a.bus.dialer.want(a.address);
+  a.bus.dialer.want(self.address);
   await linked(a, b);
-  a.bus.want(alias.address);
+  a.bus.dialer.want(alias.address);
   await sleep(400);
   assert.deepEqual(a.events, ['up 2']);
   assert.deepEqual(b.events, ['up 1']);
@@ -387,7 +386,7 @@ test('our own address is not dialled again, nor another address of a node that i
   assert.equal(alias.recorded.length, 1);
   assert.equal(self.recorded.length, 1);
   // the alias serves when the address itself is forgotten
-  a.bus.forget(b.address);
+  a.bus.dialer.forget(b.address);
   a.bus.link(b.id)!.destroy();
   await linked(a, b);
   assert.equal(a.bus.link(b.id)!.address, alias.address);
@@ -398,7 +397,7 @@ test('our own address is not dialled again, nor another address of a node that i
 
 test('a link that ends is made again, from either end, and by whoever dials; a forgotten one is not', async () => {
   const [a, b] = [await node(1), await node(2)];
-  a.bus.want(b.address);
+  a.bus.dialer.want(b.address);
   await linked(a, b);
   for (const [x, y] of [
     [a, b],
@@ -411,7 +410,7 @@ test('a link that ends is made again, from either end, and by whoever dials; a f
     await until(() => a.bus.link(b.id) !== null && b.events.at(-1) === 'up 1', 'linked again');
   }
   assert.deepEqual(a.events, ['up 2', 'down 2', 'up 2', 'down 2', 'up 2']);
-  a.bus.forget(b.address);
+  a.bus.dialer.forget(b.address);
   await linked(a, b);
   b.bus.link(a.id)!.destroy();
   await sleep(300);
@@ -430,7 +429,7 @@ test('a link ends with a message that can not be decoded, or a frame that has no
     },
   };
   const [a, b] = [await node(1, { transport: noting }), await node(2)];
-  a.bus.want(b.address);
+  a.bus.dialer.want(b.address);
   await linked(a, b);
   assert.equal(b.bus.link(a.id)!.address, a.address);
   b.bus.onFrame = () => {
@@ -458,9 +457,9 @@ test('an address where nobody is yet is dialled until somebody is', async () => 
   const { address } = b;
   await b.bus.close();
   const a = await node(1);
-  a.bus.want(address);
-  a.bus.want('nonsense');
-  a.bus.want('host:99999');
+  a.bus.dialer.want(address);
+  a.bus.dialer.want('nonsense');
+  a.bus.dialer.want('host:99999');
   await until(() => a.refusals.length >= 4, 'refusals');
   assert.equal(a.refusals.filter((r) => /not an address/.test(r)).length, 2);
   assert.ok(a.refusals.some((r) => /ECONNREFUSED/.test(r)));
@@ -479,7 +478,7 @@ for (const [i, j] of [
   test(`node ${j} comes by a fresh connection while ${i} holds a dead one`, async () => {
     const [a, b] = [await node(i), await node(j)];
     const middle = await new Middle().open(a.address);
-    b.bus.want(middle.address);
+    b.bus.dialer.want(middle.address);
     await linked(a, b);
     const old = a.bus.link(b.id);
     middle.blackhole();
@@ -498,13 +497,13 @@ for (const [i, j] of [
     const a = await node(i);
     const b = await node(j);
     const middle = await new Middle().open(a.address);
-    b.bus.want(middle.address);
+    b.bus.dialer.want(middle.address);
     await linked(a, b);
     middle.blackhole();
     await b.bus.close();
     const again = await node(j, { hi: { session: 2 } });
     const started = Date.now();
-    again.bus.want(middle.address);
+    again.bus.dialer.want(middle.address);
     await until(() => a.bus.link(b.id)?.hello.session === 2, 'replaced');
     assert.ok(Date.now() - started < CHALLENGE_MS + 1000);
     assert.deepEqual(a.events, [`up ${j}`, `down ${j}`, `up ${j}`]);
@@ -515,17 +514,20 @@ for (const [i, j] of [
   test(`a copy of node ${j} is refused by ${i} while the first one answers`, async () => {
     const a = await node(i);
     const b = await node(j);
-    b.bus.want(a.address);
+    b.bus.dialer.want(a.address);
     await linked(a, b);
     const copy = await node(j, { hi: { session: 2 } });
     const twins: string[] = [];
     copy.bus.onTwin = (address) => twins.push(address);
-    copy.bus.want(a.address);
+    copy.bus.dialer.want(a.address);
     await until(() => twins.length > 1, 'refused');
     assert.deepEqual([...new Set(twins)], [b.address]);
     assert.deepEqual(a.events, [`up ${j}`]);
-    copy.bus.want(b.address);
-    await until(() => b.bus.twin === copy.address && copy.bus.twin === b.address, 'they know of each other');
+    copy.bus.dialer.want(b.address);
+    await until(
+      () => b.bus.setup.twin === copy.address && copy.bus.setup.twin === b.address,
+      'they know of each other',
+    );
     // it is not taken in any more, though there is room
     copy.bus.retire();
     await close(b);
@@ -539,8 +541,8 @@ test('a link that has gone silent is given up, one that is only idle is not', as
   const factor = 20;
   const [a, b, c] = [await node(1, fast(factor)), await node(2, fast(factor)), await node(3, fast(factor))];
   const middle = await new Middle().open(a.address);
-  b.bus.want(middle.address);
-  c.bus.want(a.address);
+  b.bus.dialer.want(middle.address);
+  c.bus.dialer.want(a.address);
   await linked(a, b);
   await linked(a, c);
   await sleep((LINK_DEAD_MS / factor) * 1.5);
@@ -557,8 +559,8 @@ test('a link that has gone silent is given up, one that is only idle is not', as
 
 test('a cut drops everything in silence until it heals', async () => {
   const [a, b, c] = [await node(1), await node(2), await node(3)];
-  for (const n of [b, c]) a.bus.want(n.address);
-  b.bus.want(a.address);
+  for (const n of [b, c]) a.bus.dialer.want(n.address);
+  b.bus.dialer.want(a.address);
   await linked(a, b);
   await linked(a, c);
   a.bus.cut(b.id);
@@ -582,7 +584,7 @@ test('a cut drops everything in silence until it heals', async () => {
 
 test('a link that was cut does not go on after frames were lost', async () => {
   const [a, b] = [await node(1), await node(2)];
-  a.bus.want(b.address);
+  a.bus.dialer.want(b.address);
   await linked(a, b);
   send(a.bus.link(b.id), 'queued');
   a.bus.cut(b.id);
@@ -598,7 +600,7 @@ test('a link that was cut does not go on after frames were lost', async () => {
 test('a connection that waits for the place of a dead link is cut off too', async () => {
   const [a, b] = [await node(1), await node(2)];
   const middle = await new Middle().open(a.address);
-  b.bus.want(middle.address);
+  b.bus.dialer.want(middle.address);
   await linked(a, b);
   middle.blackhole();
   b.bus.link(a.id)!.destroy();
@@ -617,8 +619,8 @@ test('cut at both ends, and before they ever met', async () => {
   const [a, b] = [await node(1), await node(2)];
   a.bus.cut(b.id);
   b.bus.cut(a.id);
-  a.bus.want(b.address);
-  b.bus.want(a.address);
+  a.bus.dialer.want(b.address);
+  b.bus.dialer.want(a.address);
   await sleep(200);
   assert.deepEqual([a.events, b.events], [[], []]);
   a.bus.heal(b.id);
@@ -644,7 +646,7 @@ test('a peer that takes nothing has a bounded queue, and gets all of it in the e
   const [a, b] = [await node(1), await node(2, { transport: slow })];
   const got: number[] = [];
   b.bus.onFrame = (_l, _kind, buf, start) => void got.push(buf.readUInt32LE(start));
-  a.bus.want(b.address);
+  a.bus.dialer.want(b.address);
   await linked(a, b);
   held[0].pause();
   const link = a.bus.link(b.id)!;
@@ -682,7 +684,7 @@ test('a message of any size arrives; meanwhile others pass it, but not those of 
     if (end - start > 100) large = buf.subarray(start, end);
     got.push(`${kind} ${end - start > 100 ? 'large' : buf.latin1Slice(start, end)}`);
   };
-  a.bus.want(b.address);
+  a.bus.dialer.want(b.address);
   await linked(a, b);
   const link = a.bus.link(b.id)!;
   const message = Buffer.alloc(MAX_FRAME_BYTES + 1_000_000, 'abcdefg');
@@ -724,7 +726,7 @@ test('small frames for a peer that lags are gathered, not piled up one by one', 
   const [a, b] = [await node(1, { transport: slow }), await node(2, { transport: slow })];
   const got: string[] = [];
   b.bus.onFrame = (_l, _kind, buf, start, end) => void got.push(buf.latin1Slice(start, end));
-  a.bus.want(b.address);
+  a.bus.dialer.want(b.address);
   await linked(a, b);
   held[0].pause();
   const link = a.bus.link(b.id)!;
@@ -748,7 +750,7 @@ test('small frames for a peer that lags are gathered, not piled up one by one', 
 
 test('another secret is refused, and logged once', async () => {
   const [a, b] = [await node(1, fast(10)), await node(2, { ...fast(10), secret: 'other' })];
-  a.bus.want(b.address);
+  a.bus.dialer.want(b.address);
   await until(() => a.refusals.length >= 3 && b.refusals.length >= 3, 'refusals');
   assert.ok(a.refusals.every((r) => /cluster-secret/.test(r)));
   assert.ok(b.refusals.every((r) => /cluster-secret/.test(r)));
@@ -760,7 +762,7 @@ test('another secret is refused, and logged once', async () => {
 
 test('another cluster is refused, with the reason', async () => {
   const [a, b] = [await node(1, { hi: { clusterId: 'x' } }), await node(2, { hi: { clusterId: 'y' } })];
-  a.bus.want(b.address);
+  a.bus.dialer.want(b.address);
   await until(() => a.refusals.length > 0 && b.refusals.length > 0, 'refusals');
   assert.match(a.refusals[0], /another cluster/);
   assert.match(b.refusals[0], /another cluster/);
@@ -771,7 +773,7 @@ test('another cluster is refused, with the reason', async () => {
 
 test('a copy of a node is refused', async () => {
   const [a, b] = [await node(1), await node(1)];
-  a.bus.want(b.address);
+  a.bus.dialer.want(b.address);
   await until(() => a.refusals.length > 0 && b.refusals.length > 0, 'refusals');
   assert.match(a.refusals[0], /same node id/);
   await close(a, b);
@@ -782,10 +784,10 @@ test('versions: an old and a new node speak the older; two with none in common d
   const both = await node(2, { versions: [1, 2] });
   const both2 = await node(3, { versions: [1, 2] });
   const late = await node(4, { versions: [2, 2] });
-  old.bus.want(both.address);
-  both2.bus.want(both.address);
-  late.bus.want(both.address);
-  late.bus.want(old.address);
+  old.bus.dialer.want(both.address);
+  both2.bus.dialer.want(both.address);
+  late.bus.dialer.want(both.address);
+  late.bus.dialer.want(old.address);
   await Promise.all([linked(old, both), linked(both2, both), linked(late, both)]);
   const version = (x: Node, y: Node) => [x.bus.link(y.id)!.version, y.bus.link(x.id)!.version];
   assert.deepEqual(
@@ -805,7 +807,7 @@ test('versions: an old and a new node speak the older; two with none in common d
 test('a node from before the last release is refused, and the log says how to upgrade', async () => {
   const old = await node(1, { versions: [1, MIN_BUS_VERSION - 1] });
   const now = await node(2);
-  now.bus.want(old.address);
+  now.bus.dialer.want(old.address);
   await until(() => now.refusals.length > 0, 'the refusal');
   assert.match(now.refusals[0], /it speaks versions 1 to 4, this node versions 5 to 6\. Upgrade all nodes from one/);
   assert.equal(now.bus.link(old.id), null);
@@ -815,7 +817,7 @@ test('a node from before the last release is refused, and the log says how to up
 test('this build and the one before it speak what that one knows', async () => {
   const before = await node(1, { versions: [MIN_BUS_VERSION, BUS_VERSION - 1] });
   const now = await node(2);
-  now.bus.want(before.address);
+  now.bus.dialer.want(before.address);
   await linked(now, before);
   assert.deepEqual(
     [now.bus.link(before.id)!.version, before.bus.link(now.id)!.version],
@@ -827,7 +829,7 @@ test('this build and the one before it speak what that one knows', async () => {
 test('a handshake that was listened to is worth nothing when it is said again', async () => {
   const [a, b] = [await node(1), await node(2)];
   const middle = await new Middle().open(a.address);
-  b.bus.want(middle.address);
+  b.bus.dialer.want(middle.address);
   await linked(a, b);
   const said = Buffer.concat(middle.recorded);
   await b.bus.close();
@@ -877,8 +879,8 @@ test('a node that is told its own words back is not convinced', async () => {
       raw.frame(KIND_PROOF, proof.payload);
     }, 1);
   });
-  a.bus.want(listener.address);
-  a.bus.want(honest.address);
+  a.bus.dialer.want(listener.address);
+  a.bus.dialer.want(honest.address);
   await until(() => proofs >= 2 && a.refusals.length >= 2, 'refusals');
   assert.ok(a.refusals.every((r) => /cluster-secret/.test(r)));
   assert.deepEqual(a.events, []);
@@ -923,7 +925,7 @@ test('strangers with random bytes, huge lengths and bits of handshakes get nowhe
   // some random bytes promise a frame of a size that is allowed, and are waited for
   for (const r of raws) r.connection.destroy();
   assert.ok(process.memoryUsage().external - before < 8 * 1024 * 1024);
-  b.bus.want(a.address);
+  b.bus.dialer.want(a.address);
   await linked(a, b);
   assert.deepEqual(a.events, ['up 2']);
   assert.ok(raws.every((r) => r.frames.every((f) => f.kind === KIND_HELLO || f.kind === KIND_CLOSE)));
@@ -939,7 +941,7 @@ test('strangers who say nothing are few and soon gone', async () => {
   await until(() => raws.filter((r) => r.closed).length >= 50, 'the oldest are closed');
   assert.ok(raws.slice(0, 50).every((r) => r.closed) && raws.slice(-50).every((r) => !r.closed));
   const b = await node(2);
-  b.bus.want(a.address);
+  b.bus.dialer.want(a.address);
   await linked(a, b);
   await until(() => raws.every((r) => r.closed), 'all gone', HANDSHAKE_MS / factor + 1000);
   await close(a, b);
@@ -949,8 +951,8 @@ test('a dialler is not kept waiting for ever either', async () => {
   const silent = await tcp.listen({ host: '127.0.0.1', port: 0 }, (c) => void new Raw(c));
   const rude = await tcp.listen({ host: '127.0.0.1', port: 0 }, (c) => c.destroy());
   const a = await node(1, fast(20));
-  a.bus.want(silent.address);
-  a.bus.want(rude.address);
+  a.bus.dialer.want(silent.address);
+  a.bus.dialer.want(rude.address);
   await until(
     () => a.refusals.some((r) => /took too long/.test(r)) && a.refusals.some((r) => /closed/.test(r)),
     'both',

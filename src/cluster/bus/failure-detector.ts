@@ -64,7 +64,7 @@ export interface StateChange {
   readonly to: PeerState;
 }
 
-interface Peer {
+interface PeerRecord {
   state: PeerState;
   /** Mean latency and mean deviation in ms; the mean is negative before the first answer. */
   mean: number;
@@ -81,7 +81,7 @@ interface Peer {
 }
 
 export class FailureDetector {
-  private readonly peers = new Map<string, Peer>();
+  private readonly peers = new Map<string, PeerRecord>();
   private lastTick: number | null = null;
   /** Answers to requests sent before this came, if at all, while this node was not listening. */
   private excusedBefore = 0;
@@ -108,7 +108,7 @@ export class FailureDetector {
   /**
    * A request or heartbeat was answered. `latencyMs` is a number if it measures the peer, without a wait for the disk.
    */
-  answered(id: string, now: number, latencyMs: number | null): StateChange[] {
+  onAnswer(id: string, now: number, latencyMs: number | null): StateChange[] {
     const p = this.peers.get(id);
     if (p === undefined) return [];
     if (latencyMs !== null) {
@@ -120,11 +120,11 @@ export class FailureDetector {
         p.mean += MEAN_GAIN * (latencyMs - p.mean);
       }
     }
-    return this.heard(id, now);
+    return this.onSignOfLife(id, now);
   }
 
   /** Anything arrived from the peer, requested or not. */
-  heard(id: string, now: number): StateChange[] {
+  onSignOfLife(id: string, now: number): StateChange[] {
     const p = this.peers.get(id);
     if (p === undefined) return [];
     p.lastHeard = now;
@@ -132,35 +132,35 @@ export class FailureDetector {
     p.backoff = 1;
     p.retryMs = FIRST_RETRY_MS;
     p.nextProbe = now + HEARTBEAT_MS;
-    return this.become(id, p, 'alive');
+    return this.changeState(id, p, 'alive');
   }
 
   /** A request sent at `sentAt` was not answered in time. */
-  timedOut(id: string, now: number, sentAt: number): StateChange[] {
+  onTimeout(id: string, now: number, sentAt: number): StateChange[] {
     const p = this.peers.get(id);
     // something has arrived since: that one request was slow or lost, not the peer
     if (p === undefined || sentAt < this.excusedBefore || p.lastHeard > sentAt) return [];
-    this.fail(p, now, sentAt);
+    this.countFailure(p, now, sentAt);
     p.backoff = Math.min(p.backoff * TIMEOUT_BACKOFF, MAX_TIMEOUT_MS / MIN_TIMEOUT_MS);
     const silent =
       p.failures >= DOWN_AFTER_FAILURES && now - Math.max(p.lastHeard, this.excusedBefore) >= DOWN_AFTER_MS;
-    return this.become(id, p, silent || p.state === 'down' ? 'down' : 'suspect');
+    return this.changeState(id, p, silent || p.state === 'down' ? 'down' : 'suspect');
   }
 
   /** The connection was lost. A healthy peer is back at the next attempt. */
-  disconnected(id: string, now: number): StateChange[] {
+  onDisconnect(id: string, now: number): StateChange[] {
     const p = this.peers.get(id);
     if (p === undefined) return [];
-    this.fail(p, now);
-    return this.become(id, p, p.state === 'down' ? 'down' : 'suspect');
+    this.countFailure(p, now);
+    return this.changeState(id, p, p.state === 'down' ? 'down' : 'suspect');
   }
 
   /** A connection was refused: the machine is there and the process is not. */
-  refused(id: string, now: number): StateChange[] {
+  onConnectionRefused(id: string, now: number): StateChange[] {
     const p = this.peers.get(id);
     if (p === undefined) return [];
-    this.fail(p, now);
-    return this.become(id, p, 'down');
+    this.countFailure(p, now);
+    return this.changeState(id, p, 'down');
   }
 
   /**
@@ -174,12 +174,12 @@ export class FailureDetector {
     for (const [id, p] of this.peers) {
       const since = Math.max(p.failingSince, this.excusedBefore);
       if (p.state === 'suspect' && p.failures >= DOWN_AFTER_FAILURES && now - since >= DOWN_AFTER_MS)
-        changes.push(...this.become(id, p, 'down'));
+        changes.push(...this.changeState(id, p, 'down'));
     }
     return changes;
   }
 
-  private fail(p: Peer, now: number, sentAt = now): void {
+  private countFailure(p: PeerRecord, now: number, sentAt = now): void {
     if (p.failures++ === 0) {
       p.failingSince = now;
       p.askedAt = sentAt;
@@ -187,7 +187,7 @@ export class FailureDetector {
     }
   }
 
-  private become(id: string, p: Peer, to: PeerState): StateChange[] {
+  private changeState(id: string, p: PeerRecord, to: PeerState): StateChange[] {
     const from = p.state;
     if (from === to) return [];
     p.state = to;
@@ -197,7 +197,7 @@ export class FailureDetector {
   // ------------------------------------------------------------------ what to do
 
   /** Peers that need a heartbeat or a new connection now. Each is returned once until its next time comes. */
-  probes(now: number): string[] {
+  dueProbes(now: number): string[] {
     const due: string[] = [];
     for (const [id, p] of this.peers) {
       if (now < p.nextProbe) continue;

@@ -21,7 +21,7 @@ function carry(outgoing: Fragmenter): Sent[] {
   const got: Sent[] = [];
   const reader = new FrameReader(
     {
-      frame(kind, buf, start, end) {
+      onFrame(kind, buf, start, end) {
         assert.ok(end - start <= PART + 5, 'a frame is longer than a part');
         if (kind !== KIND_PART) got.push({ kind, text: buf.latin1Slice(start, end) });
         else {
@@ -32,7 +32,7 @@ function carry(outgoing: Fragmenter): Sent[] {
     },
     MAX_FRAME_BYTES,
   );
-  while (!outgoing.isEmpty) outgoing.next((buf, start, end) => assert.ok(reader.read(buf, start, end)));
+  while (!outgoing.isEmpty) outgoing.writeNext((buf, start, end) => assert.ok(reader.read(buf, start, end)));
   assert.equal(outgoing.bytes, 0);
   return got;
 }

@@ -70,7 +70,7 @@ export class Fragmenter {
     const lane = laneOf(kind);
     const list = this.lanes.get(lane) ?? [];
     if (end - start > this.partBytes) {
-      const frames = this.cut(kind, payload, start, end);
+      const frames = this.splitIntoFrames(kind, payload, start, end);
       this.bytes += frames.end;
       list.push(frames);
     } else {
@@ -86,7 +86,7 @@ export class Fragmenter {
     this.lanes.set(lane, list);
   }
 
-  private cut(kind: number, payload: Buffer, start: number, end: number): Frames {
+  private splitIntoFrames(kind: number, payload: Buffer, start: number, end: number): Frames {
     const { partBytes, head } = this;
     const count = Math.ceil((end - start) / partBytes);
     const buf = Buffer.allocUnsafeSlow(end - start + count * (FRAME_HEADER_BYTES + HEAD_BYTES));
@@ -105,7 +105,7 @@ export class Fragmenter {
   }
 
   /** Gives the next frame to `write`; the bytes stay valid. Lanes take turns. */
-  next(write: (buf: Buffer, start: number, end: number) => void): void {
+  writeNext(write: (buf: Buffer, start: number, end: number) => void): void {
     for (const [lane, list] of this.lanes) {
       const frames = list[0];
       const start = frames.at;
@@ -131,13 +131,13 @@ interface Message {
 
 /** Messages that have partly arrived. */
 export class Reassembler {
-  private readonly open = new Map<number, Message>();
+  private readonly incomplete = new Map<number, Message>();
   /** Their size when they are complete. */
   private bytes = 0;
 
   /** Is a message of this kind arriving? */
   has(kind: number): boolean {
-    return this.open.has(kind);
+    return this.incomplete.has(kind);
   }
 
   /**
@@ -150,17 +150,17 @@ export class Reassembler {
     const kind = r.u8();
     const rest = r.u32();
     const n = end - r.pos;
-    let message = this.open.get(kind);
+    let message = this.incomplete.get(kind);
     if (message === undefined) {
       this.bytes += n + rest;
       if (kind < FIRST_MESSAGE_KIND || this.bytes > MAX_MESSAGE_BYTES) throw new TruncatedError();
       message = { kind, buf: Buffer.allocUnsafeSlow(n + rest), used: 0 };
-      this.open.set(kind, message);
+      this.incomplete.set(kind, message);
     }
     if (message.used + n + rest !== message.buf.length) throw new TruncatedError();
     message.used = copyBytes(message.buf, message.used, buf, r.pos, end);
     if (rest > 0) return null;
-    this.open.delete(kind);
+    this.incomplete.delete(kind);
     this.bytes -= message.used;
     return message;
   }

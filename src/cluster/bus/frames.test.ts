@@ -11,7 +11,7 @@ type Frame = [kind: number, payload: string];
 function collect(max: number) {
   const frames: Frame[] = [];
   const sink = {
-    frame: (kind: number, buf: Buffer, start: number, end: number) =>
+    onFrame: (kind: number, buf: Buffer, start: number, end: number) =>
       void frames.push([kind, buf.toString('hex', start, end)]),
   };
   return { frames, reader: new FrameReader(sink, max) };
@@ -100,9 +100,9 @@ test('a length is a promise that allocates nothing', () => {
 test('a large frame leaves no large buffer behind, and the limit may change between two frames', () => {
   const seen: number[] = [];
   const sink = {
-    frame: (_kind: number, _buf: Buffer, start: number, end: number) => {
+    onFrame: (_kind: number, _buf: Buffer, start: number, end: number) => {
       seen.push(end - start);
-      reader.max = 1 << 20;
+      reader.maxFrameBytes = 1 << 20;
     },
   };
   const reader = new FrameReader(sink, 64);
@@ -120,7 +120,7 @@ test('a reader that is stopped by a frame gives no other', () => {
   let count = 0;
   const reader = new FrameReader(
     {
-      frame: () => {
+      onFrame: () => {
         count++;
         reader.stop();
       },

@@ -27,7 +27,7 @@ const NONE = Buffer.alloc(0);
 
 export interface FrameSink {
   /** One frame. The bytes are valid only until this returns. */
-  frame(kind: number, buf: Buffer, start: number, end: number): void;
+  onFrame(kind: number, buf: Buffer, start: number, end: number): void;
 }
 
 /** Writes one frame at `at`; returns where it ends. The caller has made room. */
@@ -49,15 +49,15 @@ function lengthAt(b: Buffer, p: number): number {
 /** Cuts a stream of bytes into frames. */
 export class FrameReader {
   /** May change from one frame to the next, also while `read` runs. */
-  max: number;
+  maxFrameBytes: number;
   private readonly sink: FrameSink;
   private tail: Buffer = NONE;
-  private held = 0;
-  private stopped = false;
+  private tailLength = 0;
+  private isStopped = false;
 
   constructor(sink: FrameSink, max: number) {
     this.sink = sink;
-    this.max = max;
+    this.maxFrameBytes = max;
   }
 
   /** Memory held for an incomplete frame, in bytes. */
@@ -67,63 +67,63 @@ export class FrameReader {
 
   /** No frame follows, not even from the bytes at hand. */
   stop(): void {
-    this.stopped = true;
+    this.isStopped = true;
     this.tail = NONE;
-    this.held = 0;
+    this.tailLength = 0;
   }
 
   /** Takes bytes. Returns false for an impossible length, after which nothing more can be read. */
   read(buf: Buffer, start: number, end: number): boolean {
     let pos = start;
-    if (this.held > 0) {
-      pos = this.complete(buf, start, end);
+    if (this.tailLength > 0) {
+      pos = this.completeTail(buf, start, end);
       if (pos < 0) return false;
     }
-    while (!this.stopped && end - pos >= LENGTH_BYTES) {
+    while (!this.isStopped && end - pos >= LENGTH_BYTES) {
       const length = lengthAt(buf, pos);
-      if (length < 1 || length > this.max) return false;
+      if (length < 1 || length > this.maxFrameBytes) return false;
       const next = pos + LENGTH_BYTES + length;
       if (next > end) break;
-      this.sink.frame(buf[pos + LENGTH_BYTES], buf, pos + FRAME_HEADER_BYTES, next);
+      this.sink.onFrame(buf[pos + LENGTH_BYTES], buf, pos + FRAME_HEADER_BYTES, next);
       pos = next;
     }
-    if (pos < end && !this.stopped) this.hold(buf, pos, end);
+    if (pos < end && !this.isStopped) this.appendToTail(buf, pos, end);
     return true;
   }
 
   /** Completes the frame that the tail began. Returns where the rest starts, or -1 for an impossible length. */
-  private complete(buf: Buffer, start: number, end: number): number {
+  private completeTail(buf: Buffer, start: number, end: number): number {
     let pos = start;
-    if (this.held < LENGTH_BYTES) {
-      const stop = Math.min(end, pos + LENGTH_BYTES - this.held);
-      this.hold(buf, pos, stop);
+    if (this.tailLength < LENGTH_BYTES) {
+      const stop = Math.min(end, pos + LENGTH_BYTES - this.tailLength);
+      this.appendToTail(buf, pos, stop);
       pos = stop;
-      if (this.held < LENGTH_BYTES) return pos;
+      if (this.tailLength < LENGTH_BYTES) return pos;
     }
     const length = lengthAt(this.tail, 0);
-    if (length < 1 || length > this.max) return -1;
+    if (length < 1 || length > this.maxFrameBytes) return -1;
     const total = LENGTH_BYTES + length;
-    const stop = Math.min(end, pos + total - this.held);
-    this.hold(buf, pos, stop, total);
-    if (this.held < total) return stop;
+    const stop = Math.min(end, pos + total - this.tailLength);
+    this.appendToTail(buf, pos, stop, total);
+    if (this.tailLength < total) return stop;
     const frame = this.tail;
-    this.held = 0;
+    this.tailLength = 0;
     if (frame.length > TAIL_KEPT_BYTES) this.tail = NONE;
-    this.sink.frame(frame[LENGTH_BYTES], frame, FRAME_HEADER_BYTES, total);
+    this.sink.onFrame(frame[LENGTH_BYTES], frame, FRAME_HEADER_BYTES, total);
     return stop;
   }
 
   /** Adds to the tail, which doubles, but not beyond the end of the frame if that is known. */
-  private hold(buf: Buffer, start: number, end: number, total = Number.POSITIVE_INFINITY): void {
-    const need = this.held + end - start;
+  private appendToTail(buf: Buffer, start: number, end: number, total = Number.POSITIVE_INFINITY): void {
+    const need = this.tailLength + end - start;
     if (need > this.tail.length) {
       let size = Math.max(TAIL_FIRST_BYTES, this.tail.length * 2);
       while (size < need) size *= 2;
       const grown = Buffer.allocUnsafeSlow(Math.max(need, Math.min(size, total)));
-      this.tail.copy(grown, 0, 0, this.held);
+      this.tail.copy(grown, 0, 0, this.tailLength);
       this.tail = grown;
     }
-    buf.copy(this.tail, this.held, start, end);
-    this.held = need;
+    buf.copy(this.tail, this.tailLength, start, end);
+    this.tailLength = need;
   }
 }

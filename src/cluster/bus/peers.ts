@@ -8,8 +8,8 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Clock, Timer, Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
-import type { Link } from './bus.ts';
 import { FailureDetector, type PeerState, type StateChange } from './failure-detector.ts';
+import type { Link } from './link.ts';
 import { PING, PONG } from './messages.ts';
 
 /** How often timeouts are checked, in ms, while anything is outstanding. */
@@ -19,11 +19,11 @@ export const SWEEP_MS = 20;
 export const PUSH_BYTES = 32 * 1024;
 
 /** A frame that was sent and is not acknowledged yet. */
-export interface Sent {
+export interface UnackedFrame {
   seq: number;
   w: ByteWriter;
   at: number;
-  /** When it was sent, on the listening clock (`Peers.listened`). */
+  /** When it was sent, on the listening clock (`Peers.listeningTime`). */
   listened: number;
   /** Another peer has been asked to compare the keys in it. */
   hedged: boolean;
@@ -38,27 +38,27 @@ export class Peer {
   /** The replication frame of this tick, and where its operations begin. */
   frame: ByteWriter | null = null;
   /** The frame must be on disk before it is acknowledged. */
-  syncs = false;
+  frameNeedsSync = false;
   nextSeq = 1;
   /** It has taken the frames up to this one; and has them on disk, as far as it must. */
-  acked = 0;
-  stored = 0;
+  ackedUpTo = 0;
+  storedUpTo = 0;
   /** Frames up to this one will not be acknowledged any more: their keys are hinted. */
   failedUpTo = 0;
   /** It has refused a write in this frame or an earlier one. */
   refusedUpTo = 0;
-  unacked: Sent[] = [];
+  unacked: UnackedFrame[] = [];
   unackedBytes = 0;
   /** Its monotonic clock, as last told on this link, and when that arrived; -1 before. */
   clock = -1;
-  clockHeard = 0;
+  clockHeardAt = 0;
   /** Its process is known to be gone, so nothing that was sent to it will still be done. */
   isGone = false;
   /**
    * Its process was gone until this link came up, and it has been healthy since: it has coordinated nothing while it
    * was away.
    */
-  hasRisen = false;
+  hasRestarted = false;
   lastPing = 0;
   /** When its last sign of life was recorded. */
   heardAt = 0;
@@ -81,7 +81,7 @@ export class Peer {
 
   /** The least that its monotonic clock can show when ours shows `now`. */
   clockAt(now: number): number {
-    return this.clock + (now - this.clockHeard);
+    return this.clock + (now - this.clockHeardAt);
   }
 }
 
@@ -100,10 +100,10 @@ export class Peers {
   private readonly log: Log;
   private readonly w = new ByteWriter(64);
   private lastSweep = 0;
-  private listenedThen = 0;
+  private listeningTimeAtSweep = 0;
   private timer: Timer | null = null;
   /** Bytes that links have been given and not yet told to send. */
-  private unsent = 0;
+  private unsentBytes = 0;
 
   constructor(deps: { self: string; clock: Clock; timers: Timers; log: Log }) {
     this.self = deps.self;
@@ -137,10 +137,10 @@ export class Peers {
    * while this one continues. Otherwise a tick's commands would travel as one herd, and only one node would be busy at
    * a time.
    */
-  push(bytes: number): void {
-    this.unsent += bytes;
-    if (this.unsent < PUSH_BYTES) return;
-    this.unsent = 0;
+  countAndFlush(bytes: number): void {
+    this.unsentBytes += bytes;
+    if (this.unsentBytes < PUSH_BYTES) return;
+    this.unsentBytes = 0;
     this.flush();
   }
 
@@ -153,11 +153,11 @@ export class Peers {
     const was = peer.isHealthy;
     peer.link = link;
     peer.clock = -1;
-    peer.hasRisen = peer.isGone;
+    peer.hasRestarted = peer.isGone;
     peer.isGone = false;
     const now = this.clock.monotonic();
     this.detector.add(peer.id, now);
-    this.detector.heard(peer.id, now);
+    this.detector.onSignOfLife(peer.id, now);
     peer.state = this.detector.state(peer.id);
     peer.isSilent = false;
     this.epoch++;
@@ -172,7 +172,7 @@ export class Peers {
       if (peer.link === null || peer.clock < 0) continue;
       const was = peer.isHealthy;
       peer.clock = -1;
-      peer.hasRisen = false;
+      peer.hasRestarted = false;
       this.epoch++;
       this.ping(peer, now);
       if (was) this.onChange(peer, true);
@@ -180,7 +180,7 @@ export class Peers {
   }
 
   /** The peer has said that it can't take writes. */
-  refuses(peer: Peer): void {
+  onWritesRefused(peer: Peer): void {
     const known = peer.refusesUntil > 0;
     peer.refusesUntil = this.clock.monotonic() + REFUSAL_MS;
     if (known) return;
@@ -200,40 +200,40 @@ export class Peers {
     if (peer === undefined || peer.link !== link) return;
     const was = peer.isHealthy;
     peer.link = null;
-    this.detector.disconnected(peer.id, this.clock.monotonic());
+    this.detector.onDisconnect(peer.id, this.clock.monotonic());
     peer.state = this.detector.state(peer.id);
     this.epoch++;
     this.onChange(peer, was);
   }
 
-  private apply(changes: StateChange[]): void {
+  private applyChanges(changes: StateChange[]): void {
     for (const c of changes) {
       const peer = this.byId.get(c.peer);
       if (peer === undefined) continue;
       const was = peer.isHealthy;
       peer.state = c.to;
       if (c.to === 'alive') peer.isSilent = false;
-      else peer.hasRisen = false;
+      else peer.hasRestarted = false;
       this.epoch++;
       this.log.info({ peer: peer.id.slice(0, 8), from: c.from, to: c.to }, 'the opinion of a peer has changed');
       this.onChange(peer, was);
     }
   }
 
-  answered(peer: Peer, now: number, latencyMs: number | null): void {
-    const changes = this.detector.answered(peer.id, now, latencyMs);
-    if (changes.length > 0) this.apply(changes);
+  onAnswer(peer: Peer, now: number, latencyMs: number | null): void {
+    const changes = this.detector.onAnswer(peer.id, now, latencyMs);
+    if (changes.length > 0) this.applyChanges(changes);
   }
 
   /** Records a sign of life that says nothing about latency. Many arrive in a tick, and one counts. */
-  heard(peer: Peer, now: number): void {
+  onSignOfLife(peer: Peer, now: number): void {
     if (now - peer.heardAt < HEARD_MS && peer.state === 'alive') return;
     peer.heardAt = now;
-    this.answered(peer, now, null);
+    this.onAnswer(peer, now, null);
   }
 
-  timedOut(peer: Peer, now: number, sentAt: number): void {
-    this.apply(this.detector.timedOut(peer.id, now, sentAt));
+  onTimeout(peer: Peer, now: number, sentAt: number): void {
+    this.applyChanges(this.detector.onTimeout(peer.id, now, sentAt));
   }
 
   timeoutMs(peer: Peer): number {
@@ -249,8 +249,8 @@ export class Peers {
    * A clock in ms that stands still while this process does. Waits for answers are measured by it: after a stall the
    * answers of that time are still unread, and nobody is late.
    */
-  listened(now: number): number {
-    return this.listenedThen + Math.min(now - this.lastSweep, MAX_LISTENED_MS);
+  listeningTime(now: number): number {
+    return this.listeningTimeAtSweep + Math.min(now - this.lastSweep, MAX_LISTENED_MS);
   }
 
   // ------------------------------------------------------------------ heartbeats
@@ -260,22 +260,22 @@ export class Peers {
   private sweep(): void {
     const now = this.clock.monotonic();
     const gap = now - this.lastSweep;
-    this.listenedThen = this.listened(now);
+    this.listeningTimeAtSweep = this.listeningTime(now);
     this.lastSweep = now;
-    this.apply(this.detector.tick(now));
+    this.applyChanges(this.detector.tick(now));
     if (gap > STALL_NOTICE_MS) this.onStall(gap);
     for (const [id, at] of this.pings) {
       const peer = this.byId.get(id);
       if (peer === undefined || peer.link === null) this.pings.delete(id);
-      else if (this.listened(now) - at > this.timeoutMs(peer)) {
+      else if (this.listeningTime(now) - at > this.timeoutMs(peer)) {
         this.pings.delete(id);
-        this.timedOut(peer, now, now - (this.listened(now) - at));
+        this.onTimeout(peer, now, now - (this.listeningTime(now) - at));
       }
     }
-    for (const id of this.detector.probes(now)) {
+    for (const id of this.detector.dueProbes(now)) {
       const peer = this.byId.get(id);
       if (peer === undefined || peer.link === null || this.pings.has(id)) continue;
-      if (this.ping(peer, now)) this.pings.set(id, this.listened(now));
+      if (this.ping(peer, now)) this.pings.set(id, this.listeningTime(now));
     }
     for (const peer of this.byId.values()) {
       peer.isSilent = this.detector.isSilent(peer.id, now);
@@ -306,9 +306,9 @@ export class Peers {
     const first = peer.clock < 0;
     if (first || theirs > peer.clockAt(now)) {
       peer.clock = theirs;
-      peer.clockHeard = now;
+      peer.clockHeardAt = now;
     }
-    this.answered(peer, now, now - sent);
+    this.onAnswer(peer, now, now - sent);
     if (first) {
       this.epoch++;
       this.onChange(peer, false);
@@ -317,10 +317,10 @@ export class Peers {
   }
 
   /** A connection to the node was refused: its machine is there, its process is not. */
-  refused(id: string): void {
+  onConnectionRefused(id: string): void {
     const peer = this.byId.get(id);
     if (peer === undefined || peer.link !== null) return;
-    this.apply(this.detector.refused(id, this.clock.monotonic()));
+    this.applyChanges(this.detector.onConnectionRefused(id, this.clock.monotonic()));
     if (peer.isGone) return;
     peer.isGone = true;
     this.onChange(peer, false);

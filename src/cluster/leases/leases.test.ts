@@ -6,7 +6,7 @@ import { encodeState, KeyState } from '../../crdt/core/state.ts';
 import { slotOf } from '../../ring/slots.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
 import type { Store } from '../../store/store.ts';
-import type { Link } from '../bus/bus.ts';
+import type { Link } from '../bus/link.ts';
 import * as m from '../bus/messages.ts';
 import { Peer } from '../bus/peers.ts';
 import { ASK_MS, COMMIT_MS, LEND_MS, type LeaseRequest, Leases, PINNED_MS } from './leases.ts';
@@ -75,13 +75,13 @@ class Node {
     this.leases = new Leases({
       store: store as unknown as Store,
       self: name,
-      peers: { listened: (x: number) => x },
+      peers: { listeningTime: (x: number) => x },
       clock: { now: () => 1_700_000_000_000 + now, monotonic: () => now },
       locks: this.locks,
       mayLend: () => this.serves,
       hasTenure: () => this.tenure,
       read: async (p) => this.reads.push(p.key),
-      decided: () => this.open,
+      whenDecided: () => this.open,
       flush: () => {},
       sendAll: async () => true,
       merge: (p) => this.merged.push(p.key),
@@ -119,15 +119,15 @@ class Node {
         },
       },
       {
-        ready: (t) => {
+        onReady: (t) => {
           asked.fate = 'ready';
           asked.transaction = t;
         },
-        putBack: (t) => {
+        onPutBack: (t) => {
           asked.fate = 'put back';
           asked.transaction = t;
         },
-        failed: () => {
+        onError: () => {
           asked.fate = 'failed';
         },
       },
@@ -385,7 +385,7 @@ test('a borrower dies: pinned or not, its lends are over', async () => {
     a.borrow(['b1', 'c1']);
     await soon();
     assert.equal(isHeld(b, 'b1'), true);
-    b.leases.lost(b.peer(a));
+    b.leases.onLinkDown(b.peer(a));
     assert.equal(isHeld(b, 'b1'), false);
     nodes = [];
     held.clear();
@@ -398,7 +398,7 @@ test('a borrower that is merely suspected keeps what it has pinned', async () =>
     if (!pinned) held.add('PIN');
     a.borrow(['b1', 'c1']);
     await soon();
-    b.leases.suspected(b.peer(a));
+    b.leases.onPeerSuspected(b.peer(a));
     assert.equal(isHeld(b, 'b1'), pinned);
     nodes = [];
     held.clear();
@@ -411,7 +411,7 @@ test('a lender dies: the transaction is put back, and the others have their keys
   const asked = a.borrow(['a1', 'b1', 'c1']);
   await soon();
   a.peer(b).link = null;
-  a.leases.lost(a.peer(b));
+  a.leases.onLinkDown(a.peer(b));
   await soon();
   assert.equal(asked.fate, 'put back');
   assert.deepEqual([isHeld(a, 'a1'), isHeld(c, 'c1')], [false, false]);

@@ -32,7 +32,7 @@ import type { Store } from '../../store/store.ts';
 import { PART_BYTES } from '../bus/fragments.ts';
 import { LEND, LENT, PIN, PINNED, RECALL, RETURN } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
-import { allOf, applyAhead, type Delta, isLong, missedOf } from '../replication/delta.ts';
+import { applyAhead, type Delta, deltaSince, isLong, wholeDelta } from '../replication/delta.ts';
 import { Claim, type LockTable } from './lock-table.ts';
 
 /** A lend that is not pinned ends after this long on the lender's clock, in ms. It should last two round trips. */
@@ -67,14 +67,14 @@ interface Lend {
   readonly number: number;
   readonly claim: Claim;
   /** What the borrower has seen of the keys. */
-  readonly theirs: Context[];
+  readonly borrowerContexts: Context[];
   readonly pins: boolean;
   /** When its time is over, on the listening clock; infinite before it is given. */
   until: number;
 }
 
 /** The keys that a transaction needs. Each key is in one list only. */
-export interface Wish {
+export interface BorrowRequest {
   /** Keys that this node coordinates itself. */
   readonly own: readonly KeyPlace[];
   readonly lent: ReadonlyMap<Peer, readonly KeyPlace[]>;
@@ -89,31 +89,31 @@ export interface Wish {
 }
 
 /** The outcome of a transaction. One of these is called, once, and never from within `borrow`. */
-export interface Fate {
+export interface BorrowCallbacks {
   /** It has its keys, with everything there is of them: it runs now or not at all. */
-  ready(t: LeaseRequest): void;
+  onReady(t: LeaseRequest): void;
   /** It has been put back and may be tried again. */
-  putBack(t: LeaseRequest): void;
+  onPutBack(t: LeaseRequest): void;
   /** The keys could not be read. */
-  failed(error: unknown): void;
+  onError(error: unknown): void;
 }
 
 interface Lender {
   readonly peer: Peer;
   readonly places: readonly KeyPlace[];
   /** What the lender has that was missing here, key by key; null before it has answered. */
-  lacking: (Delta | null)[] | null;
+  deltas: (Delta | null)[] | null;
   /** How the keys are encoded (`Keyspace.encodingFlags`); empty from a lender that does not say. */
-  looks: number[];
-  pinned: boolean;
+  encodings: number[];
+  isPinned: boolean;
 }
 
 /** A command over keys of several coordinators, at the node that runs it. */
 export class LeaseRequest {
   readonly number: number;
   readonly age: number;
-  readonly wish: Wish;
-  readonly fate: Fate;
+  readonly wish: BorrowRequest;
+  readonly fate: BorrowCallbacks;
   readonly lenders = new Map<Peer, Lender>();
   /** Keys that nobody lends. */
   readonly unlent: KeyPlace[] = [];
@@ -127,7 +127,7 @@ export class LeaseRequest {
   /** It has run, or was put back. */
   isOver = false;
 
-  constructor(number: number, wish: Wish, age: number, fate: Fate, until: number) {
+  constructor(number: number, wish: BorrowRequest, age: number, fate: BorrowCallbacks, until: number) {
     this.number = number;
     this.wish = wish;
     this.age = age;
@@ -139,7 +139,7 @@ export class LeaseRequest {
 export interface LeasesDeps {
   store: Store;
   self: string;
-  peers: Pick<Peers, 'listened'>;
+  peers: Pick<Peers, 'listeningTime'>;
   clock: Clock;
   locks: LockTable;
   /** May this node lend keys of the partition: is it a home that coordinates, and does it serve? */
@@ -149,7 +149,7 @@ export interface LeasesDeps {
   /** Reads a key from R replicas. */
   read(place: KeyPlace): Promise<unknown>;
   /** Resolves when everything written to the slot's keys so far stands or is undone; null if it does already. */
-  decided(slot: number): Promise<void> | null;
+  whenDecided(slot: number): Promise<void> | null;
   /** Sends what this tick has written, before what is sent next. */
   flush(): void;
   /** Sends a borrower all of a long key; resolves when it has arrived. */
@@ -181,7 +181,7 @@ export class Leases {
   }
 
   private get now(): number {
-    return this.deps.peers.listened(this.deps.clock.monotonic());
+    return this.deps.peers.listeningTime(this.deps.clock.monotonic());
   }
 
   // ------------------------------------------------------------------ the lender
@@ -207,9 +207,9 @@ export class Leases {
     }
     const name = { age, by: peer.id, number };
     const granted = () => {
-      this.prepare(lend).catch(() => {
-        if (!lend.claim.over) this.refuse(peer, number);
-        this.end(lend);
+      this.prepareLend(lend).catch(() => {
+        if (!lend.claim.isOver) this.refuse(peer, number);
+        this.endLend(lend);
       });
     };
     const wounded = () => {
@@ -217,7 +217,7 @@ export class Leases {
       this.recall(lend);
     };
     const claim = new Claim(name, places, granted, wounded);
-    const lend: Lend = { peer, number, claim, theirs, pins, until: Number.POSITIVE_INFINITY };
+    const lend: Lend = { peer, number, claim, borrowerContexts: theirs, pins, until: Number.POSITIVE_INFINITY };
     this.lends.set(nameOf(peer, number), lend);
     this.deps.locks.acquire(claim);
   }
@@ -232,25 +232,27 @@ export class Leases {
   }
 
   /** The keys belong to the borrower: it gets what there is of them once that is final. */
-  private async prepare(lend: Lend): Promise<void> {
-    const { store, hasTenure, read, decided, flush } = this.deps;
+  private async prepareLend(lend: Lend): Promise<void> {
+    const { store, hasTenure, read, whenDecided, flush } = this.deps;
     const { keys } = store;
     const { claim, peer } = lend;
     for (const place of claim.places) {
-      const open = decided(place.slot);
+      const open = whenDecided(place.slot);
       if (open !== null) await open;
-      if (claim.over) return;
+      if (claim.isOver) return;
       if (!hasTenure(keys.partitionOf(place.slot))) await read(place);
-      if (claim.over) return;
+      if (claim.isOver) return;
     }
     await this.sendLong(lend);
     while (claim.places.some((p) => !keys.isResident(p.db, p.key, p.slot)))
       await store.keyCache.load([...claim.places]);
-    if (claim.over) return;
+    if (claim.isOver) return;
     // nobody may learn of a write of this tick from this message before the write itself arrives
     flush();
     const looks = claim.places.map((place) => keys.encodingFlags(place));
-    const lacking = claim.places.map(({ db, key, slot }, i) => lackingOf(keys.object(db, key, slot), lend.theirs[i]));
+    const lacking = claim.places.map(({ db, key, slot }, i) =>
+      lackingOf(keys.object(db, key, slot), lend.borrowerContexts[i]),
+    );
     const w = new ByteWriter(1024);
     w.u53(lend.number);
     w.u8(GRANTED);
@@ -259,10 +261,10 @@ export class Leases {
       if (one instanceof MissedEvents) one.encode(w);
       else if (one !== null) await store.keyCache.encode(w, one);
     }
-    if (claim.over) return;
+    if (claim.isOver) return;
     for (const one of looks) w.u8(one);
     this.stats.given++;
-    claim.pinned = lend.pins;
+    claim.isPinned = lend.pins;
     lend.until = this.now + (lend.pins ? PINNED_MS : LEND_MS);
     this.send(peer, LENT, w);
   }
@@ -271,19 +273,19 @@ export class Leases {
    * Sends a long key ahead if the borrower lacks more of it than is remembered. The borrower may have given up by then;
    * when it asks again it has the key.
    */
-  private async sendLong({ claim, theirs, peer }: Lend): Promise<void> {
+  private async sendLong({ claim, borrowerContexts, peer }: Lend): Promise<void> {
     const { store, sendAll } = this.deps;
     const { keys } = store;
     for (const [i, place] of claim.places.entries()) {
       const { db, key, slot } = place;
-      const seen = theirs[i];
+      const seen = borrowerContexts[i];
       while (!keys.isResident(db, key, slot)) await store.keyCache.load([place]);
       const o = keys.object(db, key, slot);
-      if (!isLong(o) || missedOf(o, seen) !== null) continue;
+      if (!isLong(o) || deltaSince(o, seen) !== null) continue;
       const all = o!.context();
-      if (claim.over) return;
+      if (claim.isOver) return;
       if (!(await sendAll(peer, place))) throw new Error('the key could not be sent');
-      theirs[i] = all;
+      borrowerContexts[i] = all;
     }
   }
 
@@ -291,9 +293,9 @@ export class Leases {
   onPin(peer: Peer, r: ByteReader): void {
     const number = r.u53();
     const lend = this.lends.get(nameOf(peer, number));
-    const holds = lend?.claim.held && !lend.claim.over;
+    const holds = lend?.claim.isHeld && !lend.claim.isOver;
     if (holds) {
-      lend.claim.pinned = true;
+      lend.claim.isPinned = true;
       lend.until = this.now + PINNED_MS;
     }
     const { w } = this;
@@ -312,25 +314,25 @@ export class Leases {
       return;
     }
     this.deps.whenTaken(peer, () => {
-      if (!lend.claim.over) this.setLooks(lend.claim.places, looks);
-      this.end(lend);
+      if (!lend.claim.isOver) this.setEncodings(lend.claim.places, looks);
+      this.endLend(lend);
     });
   }
 
-  private setLooks(places: readonly KeyPlace[], looks: readonly number[]): void {
+  private setEncodings(places: readonly KeyPlace[], looks: readonly number[]): void {
     for (const [i, one] of looks.entries())
       if (i < places.length) this.deps.store.keys.setEncodingFlags(places[i], one);
   }
 
-  private end(lend: Lend): void {
+  private endLend(lend: Lend): void {
     const name = nameOf(lend.peer, lend.number);
     if (this.lends.get(name) === lend) this.lends.delete(name);
-    this.deps.locks.end(lend.claim);
+    this.deps.locks.release(lend.claim);
   }
 
   /** Ends a lend that the borrower has not returned. */
   private recall(lend: Lend): void {
-    this.end(lend);
+    this.endLend(lend);
     const { w } = this;
     w.reset();
     w.u53(lend.number);
@@ -340,13 +342,13 @@ export class Leases {
   // ------------------------------------------------------------------ the borrower
 
   /** Asks for all keys at once. The outcome is told later. */
-  borrow(wish: Wish, fate: Fate): void {
+  borrow(wish: BorrowRequest, fate: BorrowCallbacks): void {
     const age = wish.age || hlcOfMs(this.deps.clock.now());
     const t = new LeaseRequest(++this.lastNumber, wish, age, fate, this.now + ASK_MS);
     this.transactions.set(t.number, t);
     const { keys, keyCache } = this.deps.store;
     const begin = () => {
-      if (!t.isOver) this.ask(t);
+      if (!t.isOver) this.askLenders(t);
     };
     // a key on disk can't be compared, and the command would have to wait for it while it holds the others
     const all = [...wish.own, ...[...wish.lent.values()].flat()];
@@ -364,17 +366,17 @@ export class Leases {
     return false;
   }
 
-  private ask(t: LeaseRequest): void {
+  private askLenders(t: LeaseRequest): void {
     const { own, lent } = t.wish;
     const { w } = this;
     const { keys } = this.deps.store;
     if (own.length > 0) {
-      const granted = () => this.goOn(t);
+      const granted = () => this.advance(t);
       t.claim = new Claim({ age: t.age, by: this.deps.self, number: t.number }, own, granted, () => this.putBack(t));
       this.deps.locks.acquire(t.claim);
       if (t.isOver) return;
     }
-    const alone = lent.size === 1 && (t.claim === null || t.claim.held) && t.wish.toRead([]).length === 0;
+    const alone = lent.size === 1 && (t.claim === null || t.claim.isHeld) && t.wish.toRead([]).length === 0;
     for (const [peer, places] of lent) {
       w.reset();
       w.u53(t.number);
@@ -386,16 +388,16 @@ export class Leases {
         const o = keys.isResident(db, key, slot) ? keys.object(db, key, slot) : null;
         (o?.context() ?? new Context()).encode(w);
       }
-      if (this.send(peer, LEND)) t.lenders.set(peer, { peer, places, lacking: null, looks: [], pinned: alone });
+      if (this.send(peer, LEND)) t.lenders.set(peer, { peer, places, deltas: null, encodings: [], isPinned: alone });
       else t.unlent.push(...places);
     }
-    if (alone) this.commitsBy(t);
+    if (alone) this.beginPinning(t);
     t.isAsked = true;
-    this.goOn(t);
+    this.advance(t);
   }
 
   /** Asks to pin now; from here on it has this long to write. */
-  private commitsBy(t: LeaseRequest): void {
+  private beginPinning(t: LeaseRequest): void {
     t.until = this.now + COMMIT_MS;
   }
 
@@ -415,10 +417,10 @@ export class Leases {
         lacking.push(form === EQUAL ? null : form === MISSED ? MissedEvents.decode(r) : decodeState(r));
       }
       this.stats.taken++;
-      lender.lacking = lacking;
-      lender.looks = readLooks(r);
+      lender.deltas = lacking;
+      lender.encodings = readLooks(r);
     }
-    this.goOn(t);
+    this.advance(t);
   }
 
   /** Takes a PINNED. */
@@ -430,8 +432,8 @@ export class Leases {
       this.putBack(t);
       return;
     }
-    lender.pinned = true;
-    this.goOn(t);
+    lender.isPinned = true;
+    this.advance(t);
   }
 
   /** Takes a RECALL. A transaction that has run continues without this lender: its writes are firm. */
@@ -443,13 +445,13 @@ export class Leases {
   }
 
   /** Takes the next step, if it is known. */
-  private goOn(t: LeaseRequest): void {
+  private advance(t: LeaseRequest): void {
     if (!t.isAsked || t.isOver || t.isReady || t.isReading) return;
-    if (t.claim !== null && !t.claim.held) return;
-    for (const { lacking } of t.lenders.values()) if (lacking === null) return;
+    if (t.claim !== null && !t.claim.isHeld) return;
+    for (const { deltas } of t.lenders.values()) if (deltas === null) return;
     if (!t.isPinning) {
       t.isReading = true;
-      this.gather(t).then(
+      this.mergeLent(t).then(
         () => {
           t.isReading = false;
           if (!t.isOver) this.pin(t);
@@ -458,25 +460,25 @@ export class Leases {
       );
       return;
     }
-    for (const { pinned } of t.lenders.values()) if (!pinned) return;
+    for (const { isPinned } of t.lenders.values()) if (!isPinned) return;
     t.isReady = true;
-    if (t.claim !== null) t.claim.pinned = true;
-    t.fate.ready(t);
+    if (t.claim !== null) t.claim.isPinned = true;
+    t.fate.onReady(t);
   }
 
   /** Merges everything there is of the keys. */
-  private async gather(t: LeaseRequest): Promise<void> {
+  private async mergeLent(t: LeaseRequest): Promise<void> {
     const { store, merge } = this.deps;
-    for (const { places, lacking, looks } of t.lenders.values()) {
+    for (const { places, deltas, encodings } of t.lenders.values()) {
       for (let i = 0; i < places.length; i++) {
         const { db, key, slot } = places[i];
-        const theirs = lacking![i];
+        const theirs = deltas![i];
         if (theirs === null) continue;
         if (theirs instanceof MissedEvents) await applyAhead(store, places[i], theirs);
         while (!store.keys.isResident(db, key, slot)) await store.keyCache.load([places[i]]);
         merge(places[i], theirs);
       }
-      this.setLooks(places, looks);
+      this.setEncodings(places, encodings);
     }
     const places = t.wish.toRead(t.unlent);
     if (places.length > 0) await t.wish.read(places);
@@ -486,14 +488,14 @@ export class Leases {
     t.isPinning = true;
     const { w } = this;
     for (const lender of t.lenders.values()) {
-      if (lender.pinned) continue;
-      this.commitsBy(t);
+      if (lender.isPinned) continue;
+      this.beginPinning(t);
       w.reset();
       w.u53(t.number);
       this.send(lender.peer, PIN);
     }
-    if (t.lenders.size === 0) this.commitsBy(t);
-    this.goOn(t);
+    if (t.lenders.size === 0) this.beginPinning(t);
+    this.advance(t);
   }
 
   /** May it run now? Its lenders keep their keys for longer than that. */
@@ -513,37 +515,37 @@ export class Leases {
       if (t.isReady) for (const place of places) w.u8(this.deps.store.keys.encodingFlags(place));
       this.send(peer, RETURN);
     }
-    if (t.claim !== null) this.deps.locks.end(t.claim);
+    if (t.claim !== null) this.deps.locks.release(t.claim);
   }
 
   /** Gives its keys back before any effect shows. */
   private putBack(t: LeaseRequest): void {
     if (t.isOver) return;
     this.giveBack(t);
-    queueMicrotask(() => t.fate.putBack(t));
+    queueMicrotask(() => t.fate.onPutBack(t));
   }
 
   private fail(t: LeaseRequest, error: unknown): void {
     if (t.isOver) return;
     this.giveBack(t);
-    t.fate.failed(error);
+    t.fate.onError(error);
   }
 
   // ------------------------------------------------------------------ failures
 
   /** The peer's link is gone: it is no longer a borrower or a lender. */
-  lost(peer: Peer): void {
-    for (const lend of [...this.lends.values()]) if (lend.peer === peer) this.end(lend);
-    this.withoutLender(peer);
+  onLinkDown(peer: Peer): void {
+    for (const lend of [...this.lends.values()]) if (lend.peer === peer) this.endLend(lend);
+    this.dropLender(peer);
   }
 
   /** The peer is not waited for any longer. It may be writing to pinned keys at this moment, so these stay lent. */
-  suspected(peer: Peer): void {
-    for (const lend of [...this.lends.values()]) if (lend.peer === peer && !lend.claim.pinned) this.recall(lend);
-    this.withoutLender(peer);
+  onPeerSuspected(peer: Peer): void {
+    for (const lend of [...this.lends.values()]) if (lend.peer === peer && !lend.claim.isPinned) this.recall(lend);
+    this.dropLender(peer);
   }
 
-  private withoutLender(peer: Peer): void {
+  private dropLender(peer: Peer): void {
     for (const t of [...this.transactions.values()]) if (t.lenders.has(peer) && !t.isReady) this.putBack(t);
   }
 
@@ -569,7 +571,7 @@ export class Leases {
 /** What a borrower lacks of a key; null if it has the same. */
 function lackingOf(o: StoredKey | null, theirs: Context): Delta | null {
   if ((o?.contextHash() ?? 0) === theirs.hash()) return null;
-  return missedOf(o, theirs) ?? allOf(o);
+  return deltaSince(o, theirs) ?? wholeDelta(o);
 }
 
 /** How keys are encoded: at the end of a message, if the peer says it. */

@@ -33,12 +33,12 @@ test('a claim has all of its keys or none; what waits has them in the order of a
     'a claim that waits holds nothing',
   );
   assert.deepEqual([locks.isFree(slotOf('a')), locks.isFree(slotOf('c'))], [false, true]);
-  locks.end(first);
+  locks.release(first);
   await soon();
-  locks.end(second);
+  locks.release(second);
   await soon();
   assert.deepEqual(log, ['1:ab has', '2:b has', '3:bc has']);
-  locks.end(third);
+  locks.release(third);
   await soon();
   assert.equal(locks.size, 0);
   for (const key of 'abc') assert.ok(locks.isFree(slotOf(key)));
@@ -50,12 +50,12 @@ test('an older claim takes keys from a younger one, unless that is pinned', asyn
   const [young, pinned, old] = [claim(log, 5, 'a'), claim(log, 6, 'b'), claim(log, 1, 'ab')];
   locks.acquire(young);
   locks.acquire(pinned);
-  pinned.pinned = true;
+  pinned.isPinned = true;
   locks.acquire(old);
   await soon();
   assert.deepEqual(log, ['5:a has', '6:b has', '5:a lost']);
-  assert.deepEqual([young.over, old.held], [true, false]);
-  locks.end(pinned);
+  assert.deepEqual([young.isOver, old.isHeld], [true, false]);
+  locks.release(pinned);
   await soon();
   assert.equal(log.at(-1), '1:ab has');
 });
@@ -67,7 +67,7 @@ test('of two that began at one moment the lower name is the older', async () => 
   locks.acquire(a);
   locks.acquire(b);
   await soon();
-  assert.deepEqual([a.over, b.held], [true, true]);
+  assert.deepEqual([a.isOver, b.isHeld], [true, true]);
 });
 
 test('commands that wait have their turn before the next claim, and see the key free', async () => {
@@ -77,7 +77,7 @@ test('commands that wait have their turn before the next claim, and see the key 
   locks.acquire(first);
   locks.acquire(second);
   locks.wait(place('a'), () => log.push(`command, held: ${locks.isHeld(place('a'))}`));
-  locks.end(first);
+  locks.release(first);
   assert.deepEqual(log, ['1:a has'], 'not from within end');
   await soon();
   assert.deepEqual(log, ['1:a has', 'command, held: false', '2:a has']);
@@ -102,12 +102,12 @@ test('nodes that lock in any order: every transaction has all its keys at last',
           const claims: Claim[] = [];
           const end = () => {
             over = true;
-            for (const [i, c] of claims.entries()) nodes.get(t.keys[i])!.end(c);
+            for (const [i, c] of claims.entries()) nodes.get(t.keys[i])!.release(c);
           };
           const granted = () => {
             if (--left > 0) return;
             // it has them all: it is pinned, and done a little later
-            for (const c of claims) c.pinned = true;
+            for (const c of claims) c.isPinned = true;
             setImmediate(() => {
               end();
               done++;

@@ -8,7 +8,7 @@
  * is never a deadlock, whichever nodes a transaction asks and in whatever order.
  *
  * Nothing here sends messages or knows the time: `leases` does. What has waited for a key runs in a microtask of its
- * own and never from within `end`, which may be called while a command runs.
+ * own and never from within `release`, which may be called while a command runs.
  */
 import { SLOTS } from '../../ring/slots.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
@@ -22,14 +22,14 @@ export class Claim {
   readonly number: number;
   readonly places: readonly KeyPlace[];
   /** It has its keys. */
-  held = false;
+  isHeld = false;
   /** It is about to take effect: nobody can take its keys away. */
-  pinned = false;
+  isPinned = false;
   /** It has no keys any more, and gets none. */
-  over = false;
+  isOver = false;
   /** Called when it has its keys; and when an older claim has taken them, so that it is over. */
-  readonly granted: () => void;
-  readonly wounded: () => void;
+  readonly onGranted: () => void;
+  readonly onWounded: () => void;
 
   constructor(
     name: { age: number; by: string; number: number },
@@ -41,8 +41,8 @@ export class Claim {
     this.by = name.by;
     this.number = name.number;
     this.places = places;
-    this.granted = granted;
-    this.wounded = wounded;
+    this.onGranted = granted;
+    this.onWounded = wounded;
   }
 
   isOlderThan(other: Claim): boolean {
@@ -67,11 +67,11 @@ export const nameOf = ({ db, key }: KeyPlace) => `${db.index}:${key}`;
 
 export class LockTable {
   /** How many keys are held or claimed: while it is 0 a command looks at nothing else. And how many of each slot. */
-  private all = 0;
-  private readonly held = new Uint32Array(SLOTS);
+  private lockCount = 0;
+  private readonly heldBySlot = new Uint32Array(SLOTS);
   private readonly locks = new Map<string, Lock>();
   private readonly freed = new Set<string>();
-  private scheduled = false;
+  private isScheduled = false;
 
   /** Keys that are held or claimed. */
   get size(): number {
@@ -80,7 +80,7 @@ export class LockTable {
 
   /** Is no key of the slot held? */
   isFree(slot: number): boolean {
-    return this.all === 0 || this.held[slot] === 0;
+    return this.lockCount === 0 || this.heldBySlot[slot] === 0;
   }
 
   /** Is this key held? */
@@ -107,28 +107,28 @@ export class LockTable {
       while (at > 0 && claim.isOlderThan(lock.queue[at - 1])) at--;
       lock.queue.splice(at, 0, claim);
       const { holder } = lock;
-      if (holder !== null && !holder.pinned && claim.isOlderThan(holder)) younger.add(holder);
+      if (holder !== null && !holder.isPinned && claim.isOlderThan(holder)) younger.add(holder);
     }
     for (const other of younger) {
-      this.end(other);
-      other.wounded();
+      this.release(other);
+      other.onWounded();
     }
     // what has waited for a younger claim's keys goes first
     if (younger.size === 0) this.grant(claim);
   }
 
   /** Ends a claim's part in its keys. */
-  end(claim: Claim): void {
-    if (claim.over) return;
-    claim.over = true;
+  release(claim: Claim): void {
+    if (claim.isOver) return;
+    claim.isOver = true;
     for (const place of claim.places) {
       const name = nameOf(place);
       const lock = this.locks.get(name)!;
-      if (claim.held) {
+      if (claim.isHeld) {
         lock.holder = null;
         lock.hasHeir = lock.queue.length > 0 && lock.queue[0].age === claim.age && lock.queue[0].by === claim.by;
-        this.held[lock.slot]--;
-        this.all--;
+        this.heldBySlot[lock.slot]--;
+        this.lockCount--;
       } else lock.queue.splice(lock.queue.indexOf(claim), 1);
       this.freed.add(name);
     }
@@ -136,8 +136,8 @@ export class LockTable {
   }
 
   /** First the commands that have waited, then the oldest claim. Commands take no time, so nobody starves. */
-  private goOn(): void {
-    this.scheduled = false;
+  private serveWaiters(): void {
+    this.isScheduled = false;
     const names = [...this.freed];
     this.freed.clear();
     for (const name of names) {
@@ -160,9 +160,9 @@ export class LockTable {
   }
 
   private schedule(): void {
-    if (this.scheduled) return;
-    this.scheduled = true;
-    queueMicrotask(() => this.goOn());
+    if (this.isScheduled) return;
+    this.isScheduled = true;
+    queueMicrotask(() => this.serveWaiters());
   }
 
   /** Gives a claim its keys if all are free and no older claim waits for one of them. */
@@ -172,10 +172,10 @@ export class LockTable {
     for (const lock of locks) {
       lock.queue.shift();
       lock.holder = claim;
-      this.held[lock.slot]++;
-      this.all++;
+      this.heldBySlot[lock.slot]++;
+      this.lockCount++;
     }
-    claim.held = true;
-    claim.granted();
+    claim.isHeld = true;
+    claim.onGranted();
   }
 }

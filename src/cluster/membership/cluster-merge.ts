@@ -4,7 +4,7 @@
  *
  * A flush is a floor, which voids all older writes whoever has made them. It must not reach data from the other side:
  *
- * - A node that joins lifts its own floors first, and forgets which functions it has deleted (`Past`).
+ * - A node that joins lifts its own floors first, and forgets which functions it has deleted (`ClusterPast`).
  * - If the joiner's keys may be older than a floor of the cluster, the cluster lifts its floors too. That begins a new
  *   *era*. Nodes of different eras are strangers, so no key is sent to a node that would still void it. A member that
  *   follows into the new era first applies the floors that were lifted, in case it has missed a flush.
@@ -12,13 +12,13 @@
  * While a node changes sides or eras it has no peers.
  */
 import { type Charter, newCharter } from '../../store/identity.ts';
-import type { Link } from '../bus/bus.ts';
+import type { Link } from '../bus/link.ts';
 import { compareClusters } from '../bus/link-policy.ts';
+import { seedsText } from '../discovery/seeds.ts';
 import type { Membership, MembershipDeps } from './membership.ts';
-import { seedsText } from './seeds.ts';
 
 /** What a node has done that would remove other nodes' data. */
-export interface Past {
+export interface ClusterPast {
   /** Lifts the floors, after applying these. Resolves with the floors that were lifted, by database. */
   liftFloors(first?: readonly number[]): Promise<number[]>;
   /** Forgets deleted libraries of functions, and lets those of other nodes win over its own. */

@@ -27,17 +27,17 @@ export class DuplicateNode {
   private supersededAt = Number.NEGATIVE_INFINITY;
   private timesSuperseded = 0;
   /** A new session is being saved. */
-  private renewing = false;
+  private isRenewing = false;
   /** Since when peers have links with another server instead of this one; null if they have not. */
-  private since: number | null = null;
+  private displacedSince: number | null = null;
 
   constructor(deps: MembershipDeps) {
     this.deps = deps;
   }
 
   /** Peers know a later session of this node. */
-  supersede(session: number): void {
-    if (this.hasGivenWay || this.renewing) return;
+  onSuperseded(session: number): void {
+    if (this.hasGivenWay || this.isRenewing) return;
     const { clock, log, random } = this.deps;
     const now = clock.monotonic();
     if (now - this.supersededAt > SUPERSEDED_MS) {
@@ -54,23 +54,23 @@ export class DuplicateNode {
   }
 
   private renew(session: number): void {
-    this.renewing = true;
-    this.deps.superseded(session).finally(() => {
-      this.renewing = false;
+    this.isRenewing = true;
+    this.deps.renewSession(session).finally(() => {
+      this.isRenewing = false;
     });
   }
 
   /** A peer has no link for this server, because it has one with another of the same identity. */
-  found(session: number): void {
+  onTwinFound(session: number): void {
     // both may have been started with the same actor
-    if (this.since === null && !this.renewing) this.renew(session);
-    this.since ??= this.deps.clock.monotonic();
+    if (this.displacedSince === null && !this.isRenewing) this.renew(session);
+    this.displacedSince ??= this.deps.clock.monotonic();
   }
 
   step(isLinked: boolean): void {
-    if (this.since === null || this.hasGivenWay) return;
-    if (isLinked) this.since = null;
-    else if (this.deps.clock.monotonic() - this.since > TWIN_PATIENCE_MS) this.giveWay();
+    if (this.displacedSince === null || this.hasGivenWay) return;
+    if (isLinked) this.displacedSince = null;
+    else if (this.deps.clock.monotonic() - this.displacedSince > TWIN_PATIENCE_MS) this.giveWay();
   }
 
   private giveWay(): void {

@@ -1,19 +1,20 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteReader } from '../../base/bytes.ts';
-import { Expulsion, judge, MAX_LOOK_MS, type Sighting, type Situation } from './expulsion.ts';
+import { Expulsion, judgeAbsences, MAX_LOOK_MS, type Sighting, type Situation } from './expulsion.ts';
 
 const GRACE = 10_000;
 
 function member(id: string, fields: Partial<Sighting> = {}): Sighting {
-  return { id, well: true, heardAt: null, pulse: { session: 1, nonce: 1, heartbeat: 1 }, ...fields };
+  return { id, isHealthy: true, heardAt: null, pulse: { session: 1, nonce: 1, heartbeat: 1 }, ...fields };
 }
 
-const away = (id: string, heartbeat = 1) => member(id, { well: false, pulse: { session: 1, nonce: 1, heartbeat } });
+const away = (id: string, heartbeat = 1) =>
+  member(id, { isHealthy: false, pulse: { session: 1, nonce: 1, heartbeat } });
 
 /** One look a second, for so long; gives the time of the last. */
 function watch(a: Expulsion, members: readonly Sighting[], seconds: number, from = 0): number {
-  for (let i = 0; i <= seconds; i++) a.look(from + i * 1000, members);
+  for (let i = 0; i <= seconds; i++) a.countAbsences(from + i * 1000, members);
   return from + seconds * 1000;
 }
 
@@ -26,7 +27,7 @@ test('time counts while a majority is seen, and a stall of our own counts for li
   now = watch(a, [member('a'), away('b'), away('c')], 60, now + 1000);
   assert.equal(a.awayMs('c'), 5000, 'one of three may be the one that is cut off');
   assert.equal(a.awayMs('b'), 0);
-  a.look(now + 3_600_000, members);
+  a.countAbsences(now + 3_600_000, members);
   assert.equal(a.awayMs('c'), 5000 + MAX_LOOK_MS);
 });
 
@@ -49,9 +50,9 @@ test('it begins anew when the member is healthy, when anything comes from it, an
   for (const sign of signs) {
     now = watch(a, [...rest, away('c')], 5, now);
     assert.equal(a.awayMs('c'), 5000);
-    a.look(now + 1000, [...rest, sign(now + 1000)]);
+    a.countAbsences(now + 1000, [...rest, sign(now + 1000)]);
     assert.equal(a.awayMs('c'), 0);
-    a.look(now + 2000, [...rest, member('c')]);
+    a.countAbsences(now + 2000, [...rest, member('c')]);
   }
 });
 
@@ -85,17 +86,17 @@ function situation(fields: Partial<Situation> & { away: string }): Situation {
 }
 
 test('the lowest of those that are healthy decides, and nobody before the time is over', () => {
-  assert.deepEqual(judge(situation({ away: 'd' })), { expel: 'd' });
-  assert.equal(judge(situation({ away: 'd', self: 'b' })), null);
-  assert.deepEqual(judge(situation({ away: 'a' })), { expel: 'a' });
-  assert.equal(judge(situation({ away: 'd', awayMs: () => GRACE - 1 })), null);
-  assert.equal(judge(situation({ away: 'd', graceMs: 0 })), null);
-  assert.equal(judge(situation({ away: 'cde' })), null, 'two of five');
+  assert.deepEqual(judgeAbsences(situation({ away: 'd' })), { expel: 'd' });
+  assert.equal(judgeAbsences(situation({ away: 'd', self: 'b' })), null);
+  assert.deepEqual(judgeAbsences(situation({ away: 'a' })), { expel: 'a' });
+  assert.equal(judgeAbsences(situation({ away: 'd', awayMs: () => GRACE - 1 })), null);
+  assert.equal(judgeAbsences(situation({ away: 'd', graceMs: 0 })), null);
+  assert.equal(judgeAbsences(situation({ away: 'cde' })), null, 'two of five');
 });
 
 test('not below N members, not below N - W + 1 of those who share a partition, and one after the other', () => {
   const keeps = (s: Situation) => {
-    const v = judge(s);
+    const v = judgeAbsences(s);
     assert.ok(v !== null && 'keep' in v, JSON.stringify(v));
   };
   keeps(situation({ away: 'd', n: 5 }));
@@ -103,9 +104,9 @@ test('not below N members, not below N - W + 1 of those who share a partition, a
   keeps(situation({ away: 'ab' }));
   // with W = 1 it may be with any one alone
   keeps(situation({ away: 'd', w: 1 }));
-  assert.deepEqual(judge(situation({ away: 'ab', w: 3 })), { expel: 'a' });
+  assert.deepEqual(judgeAbsences(situation({ away: 'ab', w: 3 })), { expel: 'a' });
   // what moves and can arrive is waited for
-  assert.equal(judge(situation({ away: 'd', gaining: (p) => (p === 0 ? ['e'] : []) })), null);
+  assert.equal(judgeAbsences(situation({ away: 'd', gaining: (p) => (p === 0 ? ['e'] : []) })), null);
   // and what can't, because the very member is away, is not
-  assert.deepEqual(judge(situation({ away: 'd', gaining: (p) => (p === 0 ? ['d'] : []) })), { expel: 'd' });
+  assert.deepEqual(judgeAbsences(situation({ away: 'd', gaining: (p) => (p === 0 ? ['d'] : []) })), { expel: 'd' });
 });

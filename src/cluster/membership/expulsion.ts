@@ -34,7 +34,7 @@ export interface Pulse {
 /** A member as this node sees it in one look. */
 export interface Sighting {
   readonly id: string;
-  readonly well: boolean;
+  readonly isHealthy: boolean;
   /** When something last came from it, in monotonic ms; null for never. */
   readonly heardAt: number | null;
   /** What gossip knows of it; null for nothing. */
@@ -58,7 +58,7 @@ export function isNews(now: Pulse | null, known: Pulse | null): boolean {
 
 /** Is more than half of them healthy? */
 export function seesMajority(members: readonly Sighting[]): boolean {
-  return 2 * members.filter((m) => m.well).length > members.length;
+  return 2 * members.filter((m) => m.isHealthy).length > members.length;
 }
 
 export class Expulsion {
@@ -75,7 +75,7 @@ export class Expulsion {
   }
 
   /** @param members all members, including this node, which counts as healthy */
-  look(now: number, members: readonly Sighting[]): void {
+  countAbsences(now: number, members: readonly Sighting[]): void {
     const last = this.lastLook;
     this.lastLook = now;
     const passed = last === null || !seesMajority(members) ? 0 : Math.min(now - last, MAX_LOOK_MS);
@@ -84,7 +84,7 @@ export class Expulsion {
     for (const m of members) {
       const heard = m.heardAt !== null && last !== null && m.heardAt > last;
       const before = this.byId.get(m.id);
-      if (m.well || heard) this.byId.delete(m.id);
+      if (m.isHealthy || heard) this.byId.delete(m.id);
       else if (before === undefined || isNews(m.pulse, before.pulse)) this.byId.set(m.id, { ms: 0, pulse: m.pulse });
       else before.ms += passed;
     }
@@ -142,9 +142,9 @@ export type Verdict =
   | { keep: string; why: string };
 
 /** Who is to be expelled now, or must be kept although its time is over; null when there is nothing to say. */
-export function judge(s: Situation): Verdict | null {
+export function judgeAbsences(s: Situation): Verdict | null {
   if (s.graceMs === 0 || !seesMajority(s.members)) return null;
-  const well = new Set(s.members.filter((m) => m.well).map((m) => m.id));
+  const well = new Set(s.members.filter((m) => m.isHealthy).map((m) => m.id));
   if (!well.has(s.self) || [...well].some((id) => id < s.self)) return null;
   const overdue = s.members
     .map((m) => m.id)

@@ -195,19 +195,19 @@ const ENTRIES = 2;
 
 export class Gossip {
   readonly id: string;
-  private readonly known = new Map<string, Entry>();
+  private readonly entriesById = new Map<string, Entry>();
   private readonly seedList: string[] = [];
-  private superseded = false;
+  private isSuperseded = false;
 
   /** @param facts of this session; its number must be on disk already */
   constructor(id: string, facts: Omit<Facts, 'heartbeat'>, seeds: readonly string[] = []) {
     this.id = id;
-    this.known.set(id, { id, facts: { ...facts, heartbeat: 0 }, markedIncarnation: 0, mark: 'none' });
+    this.entriesById.set(id, { id, facts: { ...facts, heartbeat: 0 }, markedIncarnation: 0, mark: 'none' });
     this.addSeeds(seeds);
   }
 
   get self(): Entry {
-    return this.known.get(this.id)!;
+    return this.entriesById.get(this.id)!;
   }
 
   get seeds(): readonly string[] {
@@ -215,12 +215,12 @@ export class Gossip {
   }
 
   entry(id: string): Entry | null {
-    return this.known.get(id) ?? null;
+    return this.entriesById.get(id) ?? null;
   }
 
   /** Every node ever heard of, in order of id. */
   entries(): Entry[] {
-    return [...this.known.values()].sort((a, b) => compareStrings(a.id, b.id));
+    return [...this.entriesById.values()].sort((a, b) => compareStrings(a.id, b.id));
   }
 
   /** Seeds are only ever added. */
@@ -237,39 +237,39 @@ export class Gossip {
 
   /** Changes this node's own facts. Says nothing while a later session of this node is known: see `superseded`. */
   change(facts: Partial<Omit<Facts, 'session' | 'heartbeat' | 'incarnation'>>): void {
-    if (this.superseded) return;
+    if (this.isSuperseded) return;
     const before = this.self;
     const heartbeat = before.facts.heartbeat + 1;
-    this.known.set(this.id, { ...before, facts: { ...before.facts, ...facts, heartbeat } });
+    this.entriesById.set(this.id, { ...before, facts: { ...before.facts, ...facts, heartbeat } });
   }
 
   /**
    * Begins a new session of this node, higher than any that peers know. `incarnation` grows when the data begins empty.
    */
   restart(facts: Omit<Facts, 'heartbeat'>): void {
-    this.known.set(this.id, { ...this.self, facts: { ...facts, heartbeat: 0 } });
-    this.superseded = false;
+    this.entriesById.set(this.id, { ...this.self, facts: { ...facts, heartbeat: 0 } });
+    this.isSuperseded = false;
   }
 
   /**
    * Says that a node's present incarnation has left or is expelled. A weaker mark than the node has changes nothing.
    */
   mark(id: string, mark: Mark): void {
-    const e = this.known.get(id);
+    const e = this.entriesById.get(id);
     if (e === undefined) return;
-    this.known.set(id, mergeEntries(e, { ...e, markedIncarnation: e.facts.incarnation, mark }));
+    this.entriesById.set(id, mergeEntries(e, { ...e, markedIncarnation: e.facts.incarnation, mark }));
   }
 
   /** Forgets all other nodes, and what they have said of this one. */
   clear(): void {
     const { facts } = this.self;
-    this.known.clear();
-    this.known.set(this.id, { id: this.id, facts, markedIncarnation: 0, mark: 'none' });
+    this.entriesById.clear();
+    this.entriesById.set(this.id, { id: this.id, facts, markedIncarnation: 0, mark: 'none' });
   }
 
   /** A message with what is known of one node, for a peer that has not asked. */
-  tell(id: string, by = ''): Buffer | null {
-    const e = this.known.get(id);
+  messageAbout(id: string, by = ''): Buffer | null {
+    const e = this.entriesById.get(id);
     return e === undefined ? null : this.message(ENTRIES, [e], [], by);
   }
 
@@ -301,8 +301,8 @@ export class Gossip {
     const w = new ByteWriter(1024);
     w.u8(GOSSIP_FORMAT);
     w.u8(DIGEST);
-    w.varint(this.known.size);
-    for (const e of this.known.values()) {
+    w.varint(this.entriesById.size);
+    for (const e of this.entriesById.values()) {
       encodeId(w, e.id);
       w.varint(e.facts.session);
       w.u32(e.facts.nonce);
@@ -322,7 +322,7 @@ export class Gossip {
     const r = new ByteReader(bytes);
     if (r.u8() !== GOSSIP_FORMAT) throw new TruncatedError();
     const kind = r.u8();
-    if (kind === DIGEST) return this.answer(r);
+    if (kind === DIGEST) return this.answerDigest(r);
     if (kind !== ANSWER && kind !== ENTRIES) throw new TruncatedError();
     const entries = Array.from({ length: decodeCount(r) }, () => decodeEntry(r));
     const wanted = kind === ANSWER ? Array.from({ length: decodeCount(r) }, () => decodeId(r)) : [];
@@ -330,12 +330,12 @@ export class Gossip {
       this.merge(mayMark(e.id) ? e : { ...e, markedIncarnation: 0, mark: 'none' }),
     );
     const by = r.done ? '' : readField(r);
-    const asked = wanted.flatMap((id) => this.known.get(id) ?? []);
+    const asked = wanted.flatMap((id) => this.entriesById.get(id) ?? []);
     return { reply: asked.length > 0 ? this.message(ENTRIES, asked, []) : null, changes, by };
   }
 
   /** The answer to a digest: the entries that are newer here, and the ids that are newer there. */
-  private answer(r: ByteReader): Received {
+  private answerDigest(r: ByteReader): Received {
     const send: Entry[] = [];
     const want: string[] = [];
     const named = new Set<string>();
@@ -348,7 +348,7 @@ export class Gossip {
       const markedIncarnation = r.varint();
       const mark = r.u8();
       named.add(id);
-      const own = this.known.get(id);
+      const own = this.entriesById.get(id);
       if (own === undefined) {
         want.push(id);
         continue;
@@ -364,7 +364,7 @@ export class Gossip {
       if (facts > 0 || marks > 0 || twice) send.push(own);
       if (facts < 0 || marks < 0) want.push(id);
     }
-    for (const e of this.known.values()) if (!named.has(e.id)) send.push(e);
+    for (const e of this.entriesById.values()) if (!named.has(e.id)) send.push(e);
     const reply = send.length > 0 || want.length > 0 ? this.message(ANSWER, send, want) : null;
     return { reply, changes: [], by: '' };
   }
@@ -385,20 +385,20 @@ export class Gossip {
 
   /** Joins one entry into what is known. */
   merge(e: Entry): GossipChange[] {
-    const before = this.known.get(e.id);
+    const before = this.entriesById.get(e.id);
     if (before === undefined) {
-      if (this.known.size >= MAX_KNOWN_NODES) return [];
-      this.known.set(e.id, e);
+      if (this.entriesById.size >= MAX_KNOWN_NODES) return [];
+      this.entriesById.set(e.id, e);
       return [{ kind: 'node', entry: e }];
     }
     const after = mergeEntries(before, e);
-    this.known.set(e.id, after);
+    this.entriesById.set(e.id, after);
     const changes: GossipChange[] = [];
     if (e.id === this.id) {
       const twice = e.facts.session === before.facts.session && e.facts.nonce !== before.facts.nonce;
       if (twice || compareFacts(e.facts, before.facts) > 0) {
         const incarnation = Math.max(e.facts.incarnation, before.facts.incarnation);
-        this.superseded = true;
+        this.isSuperseded = true;
         changes.push({ kind: 'superseded', session: after.facts.session, incarnation, bus: e.facts.bus });
       }
       if (effectiveMark(after) === 'expelled' && effectiveMark(before) !== 'expelled')
@@ -422,7 +422,7 @@ export class Gossip {
     w.u8(HISTORY_FORMAT);
     w.varint(this.seedList.length);
     for (const s of this.seedList) w.str(s);
-    w.varint(this.known.size);
+    w.varint(this.entriesById.size);
     for (const e of this.entries()) encodeEntry(w, e);
     return w.toBuffer();
   }

@@ -31,7 +31,7 @@ export class JoinAcceptor {
     this.timer?.cancel();
   }
 
-  answer(peer: Peer, r: ByteReader, w: ByteWriter): void {
+  onJoinRequest(peer: Peer, r: ByteReader, w: ByteWriter): void {
     const { membership } = this;
     const { ring } = membership;
     const request = readRequest(r);
@@ -46,29 +46,34 @@ export class JoinAcceptor {
     if (membership.clusterMerge.isChanging) throw new Error('the node that was asked is busy with another one');
     if (request.databases.some((db) => (keys.databases[db]?.floor ?? 0) >= Math.max(1, request.since)))
       throw new Error(membership.clusterMerge.makeRoomFor(id));
-    const isNew = request.wants && !ring.isMember(id) && !membership.isLeaving(id) && membership.isMember;
-    const { replaces, delay } = isNew ? this.judge(request) : { replaces: null, delay: '' };
+    const isNew = request.wantsMembership && !ring.isMember(id) && !membership.isLeaving(id) && membership.isMember;
+    const { replaces, delay } = isNew ? this.judgeReplacement(request) : { replaces: null, delay: '' };
     if (isNew && delay === '') {
       this.joiners.set(id, request);
-      this.timer ??= this.deps.timers.after(JOIN_BATCH_MS, () => this.takeIn());
+      this.timer ??= this.deps.timers.after(JOIN_BATCH_MS, () => this.admitJoiners());
     }
-    writeAnswer(w, ring, { charter: identity, succeeds: replaces !== null, delay, names: membership.book.names });
+    writeAnswer(w, ring, {
+      charter: identity,
+      replacesMember: replaces !== null,
+      whyDelayed: delay,
+      names: membership.addressBook.names,
+    });
   }
 
   /** Whose place the joiner takes, and why it has to wait for that. */
-  private judge({ member, name }: JoinRequest): { replaces: string | null; delay: string } {
+  private judgeReplacement({ member, name }: JoinRequest): { replaces: string | null; delay: string } {
     const { membership } = this;
-    const { ring, book } = membership;
+    const { ring, addressBook } = membership;
     const members = ring.layout!.members.map((m) => ({
       ...(membership.memberOf(m.id) ?? m),
-      name: book.names.get(m.id) ?? '',
+      name: addressBook.names.get(m.id) ?? '',
     }));
     const former = predecessorOf({ ...member, name: name || this.deps.seeds.nameOf(member.bus) }, members);
     if (former === null || former === membership.self) return { replaces: null, delay: '' };
     const now = this.deps.clock.monotonic();
     const askedAt = this.askedAt.get(member.id) ?? now;
     this.askedAt.set(member.id, askedAt);
-    const silentMs = membership.silentMs(former);
+    const silentMs = membership.lastHeard.silentMs(former);
     // what is heard of it later than this can't have been under way when the joiner came
     if (now - silentMs > askedAt + SILENT_MS) return { replaces: null, delay: '' };
     const who = `member ${former.slice(0, 8)} has the name of this node`;
@@ -80,7 +85,7 @@ export class JoinAcceptor {
   }
 
   /** Commits a layout with all nodes that have asked. */
-  private takeIn(): void {
+  private admitJoiners(): void {
     this.timer = null;
     const { membership } = this;
     const { layout } = membership.ring;
@@ -91,7 +96,7 @@ export class JoinAcceptor {
     let joined = 0;
     for (const request of asked) {
       const { id } = request.member;
-      const { replaces, delay } = this.judge(request);
+      const { replaces, delay } = this.judgeReplacement(request);
       if (delay !== '' || members.some((m) => m.id === id)) continue;
       if (replaces !== null) membership.expel(replaces, `node ${id.slice(0, 8)}, which has come in its place`);
       members = [...members.filter((m) => m.id !== replaces), request.member];

@@ -2,12 +2,12 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Member } from '../../ring/layout.ts';
 import type { Charter } from '../../store/identity.ts';
-import { readTexts, writeTexts } from './address-book.ts';
+import { readTexts, writeTexts } from '../discovery/address-book.ts';
 import { Ring, type RingState } from './ring-state.ts';
 
 export interface JoinRequest {
   /** It wants to be a member; otherwise it only needs the charter and the layout. */
-  readonly wants: boolean;
+  readonly wantsMembership: boolean;
   readonly member: Member;
   readonly partitions: number;
   /** Its stable name (`member-replacement`); '' for none. */
@@ -21,9 +21,9 @@ export interface JoinAnswer {
   readonly charter: Charter;
   readonly ring: RingState | null;
   /** The asker is to take a member's place. */
-  readonly succeeds: boolean;
+  readonly replacesMember: boolean;
   /** Why it is not made a member yet; '' if nothing is in the way. */
-  readonly delay: string;
+  readonly whyDelayed: string;
   /** Stable names by node id. */
   readonly names: ReadonlyMap<string, string>;
 }
@@ -36,9 +36,9 @@ function readList<T>(r: ByteReader, read: () => T): T[] {
 
 export function writeRequest(
   w: ByteWriter,
-  { wants, member: m, partitions, name, databases, since }: JoinRequest,
+  { wantsMembership, member: m, partitions, name, databases, since }: JoinRequest,
 ): void {
-  w.u8(wants ? 1 : 0);
+  w.u8(wantsMembership ? 1 : 0);
   for (const s of [m.id, m.host, m.zone, m.bus, m.client]) w.str(s);
   w.varint(m.weight);
   w.varint(partitions);
@@ -52,8 +52,15 @@ export function readRequest(r: ByteReader): JoinRequest {
   const wants = r.u8() === 1;
   const member = { id: r.str(), host: r.str(), zone: r.str(), bus: r.str(), client: r.str(), weight: r.varint() };
   const partitions = r.varint();
-  if (r.done) return { wants, member, partitions, name: '', since: 0, databases: [] };
-  return { wants, member, partitions, name: r.str(), since: r.u53(), databases: readList(r, () => r.varint()) };
+  if (r.done) return { wantsMembership: wants, member, partitions, name: '', since: 0, databases: [] };
+  return {
+    wantsMembership: wants,
+    member,
+    partitions,
+    name: r.str(),
+    since: r.u53(),
+    databases: readList(r, () => r.varint()),
+  };
 }
 
 export function writeAnswer(w: ByteWriter, ring: Ring, answer: Omit<JoinAnswer, 'ring'>): void {
@@ -68,8 +75,8 @@ export function writeAnswer(w: ByteWriter, ring: Ring, answer: Omit<JoinAnswer, 
   for (const floor of charter.lifted) w.u53(floor);
   w.varint(charter.origins.length);
   for (const id of charter.origins) w.str(id);
-  w.u8(answer.succeeds ? 1 : 0);
-  w.str(answer.delay);
+  w.u8(answer.replacesMember ? 1 : 0);
+  w.str(answer.whyDelayed);
   writeTexts(w, answer.names);
 }
 
@@ -78,7 +85,7 @@ export function readAnswer(r: ByteReader): JoinAnswer {
   const ring = Ring.decode(r);
   if (ring === null || r.done) {
     const charter = { clusterId, tokenKey, tokenCluster: clusterId, founded: 0, era: 0, lifted: [], origins: [] };
-    return { charter, ring, succeeds: false, delay: '', names: new Map() };
+    return { charter, ring, replacesMember: false, whyDelayed: '', names: new Map() };
   }
   const charter = {
     clusterId,
@@ -89,5 +96,5 @@ export function readAnswer(r: ByteReader): JoinAnswer {
     lifted: readList(r, () => r.u53()),
     origins: readList(r, () => r.str()),
   };
-  return { charter, ring, succeeds: r.u8() === 1, delay: r.str(), names: readTexts(r) };
+  return { charter, ring, replacesMember: r.u8() === 1, whyDelayed: r.str(), names: readTexts(r) };
 }

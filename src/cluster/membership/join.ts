@@ -11,8 +11,8 @@
 import { ByteReader } from '../../base/bytes.ts';
 import { claim } from '../../ring/claim.ts';
 import type { Member } from '../../ring/layout.ts';
-import type { Link } from '../bus/bus.ts';
 import { CLOSE_TEXTS } from '../bus/handshake.ts';
+import type { Link } from '../bus/link.ts';
 import { compareClusters } from '../bus/link-policy.ts';
 import { ANSWER, CALL, GOSSIP, RING } from '../bus/messages.ts';
 import { Peer } from '../bus/peers.ts';
@@ -39,14 +39,14 @@ interface Stranger {
   /** Since when this node has both the link and a cluster, in monotonic ms. */
   since: number;
   /** It has a cluster: it said so in its HELLO, or has founded one since. */
-  belongs: boolean;
+  hasCluster: boolean;
 }
 
 export class Join {
   /** This node takes the place of its former self. */
-  succeeds = false;
+  replacesFormerSelf = false;
   /** What it waits for, as the log has it; '' if it has not had to say. */
-  told = '';
+  waitReason = '';
   private readonly deps: MembershipDeps;
   private readonly options: MembershipOptions;
   private readonly membership: Membership;
@@ -55,26 +55,28 @@ export class Join {
   /** For questions to strangers and theirs. */
   private readonly rpc: Rpc;
   /** Since when it looks for a cluster, and when a link came or went, in monotonic ms. */
-  private started: number;
-  private linksChanged = 0;
+  private startedAt: number;
+  private linksChangedAt = 0;
   private asking = false;
   private nextAsk = 0;
-  private toldAt = 0;
+  private waitLoggedAt = 0;
 
   constructor(deps: MembershipDeps, options: MembershipOptions, membership: Membership) {
     this.deps = deps;
     this.options = options;
     this.membership = membership;
-    this.started = deps.clock.monotonic();
+    this.startedAt = deps.clock.monotonic();
     this.joinAcceptor = new JoinAcceptor(deps, membership);
-    this.rpc = new Rpc({ listened: (now) => deps.peers.listened(now), answered() {} }, deps.clock);
-    for (const rpc of [this.rpc, deps.rpc]) rpc.on(ASK_JOIN, (peer, r, w) => this.joinAcceptor.answer(peer, r, w));
+    this.rpc = new Rpc({ listeningTime: (now) => deps.peers.listeningTime(now), onAnswer() {} }, deps.clock);
+    for (const rpc of [this.rpc, deps.rpc])
+      rpc.on(ASK_JOIN, (peer, r, w) => this.joinAcceptor.onJoinRequest(peer, r, w));
   }
 
   start(): void {
-    const { seeds, own } = this.deps;
-    this.started = this.deps.clock.monotonic();
-    if (this.membership.ring.layout === null && seeds.list.every((seed) => seed === own.bus)) this.found([]);
+    const { seeds, ownAddress } = this.deps;
+    this.startedAt = this.deps.clock.monotonic();
+    if (this.membership.ring.layout === null && seeds.list.every((seed) => seed === ownAddress.bus))
+      this.foundCluster([]);
   }
 
   stop(): void {
@@ -83,22 +85,22 @@ export class Join {
 
   // ------------------------------------------------------------------ links with strangers
 
-  linkUp(link: Link): void {
+  onLinkUp(link: Link): void {
     const peer = new Peer(link.nodeId);
     peer.link = link;
-    this.linksChanged = this.deps.clock.monotonic();
-    this.strangers.set(peer.id, { peer, link, since: this.linksChanged, belongs: link.hello.clusterId !== '' });
-    if (this.areBothFresh(link)) this.membership.linkUp(link);
+    this.linksChangedAt = this.deps.clock.monotonic();
+    this.strangers.set(peer.id, { peer, link, since: this.linksChangedAt, hasCluster: link.hello.clusterId !== '' });
+    if (this.areBothFresh(link)) this.membership.onLinkUp(link);
     else this.nextAsk = 0;
   }
 
   /** Returns false if it was no stranger's. */
-  linkDown(link: Link): boolean {
+  onLinkDown(link: Link): boolean {
     const stranger = this.strangers.get(link.nodeId);
     if (stranger?.link !== link) return false;
     this.strangers.delete(link.nodeId);
-    this.linksChanged = this.deps.clock.monotonic();
-    this.rpc.lost(stranger.peer);
+    this.linksChangedAt = this.deps.clock.monotonic();
+    this.rpc.onLinkDown(stranger.peer);
     return true;
   }
 
@@ -108,7 +110,7 @@ export class Join {
 
   /** Fresh nodes gossip with each other, so that one of them can make a layout of all. */
   areBothFresh(link: Link): boolean {
-    return this.membership.ring.layout === null && this.strangers.get(link.nodeId)?.belongs === false;
+    return this.membership.ring.layout === null && this.strangers.get(link.nodeId)?.hasCluster === false;
   }
 
   onFrame(link: Link, kind: number, bytes: Buffer): void {
@@ -116,8 +118,8 @@ export class Join {
     if (kind === CALL) this.rpc.onCall(stranger.peer, new ByteReader(bytes)).catch(() => link.destroy());
     else if (kind === ANSWER) this.rpc.onAnswer(stranger.peer, new ByteReader(bytes));
     else if (kind === GOSSIP && this.areBothFresh(link)) this.membership.onFrame(link, kind, bytes, 0, bytes.length);
-    else if (kind === RING && !stranger.belongs) {
-      stranger.belongs = true;
+    else if (kind === RING && !stranger.hasCluster) {
+      stranger.hasCluster = true;
       this.nextAsk = 0;
     }
   }
@@ -132,7 +134,7 @@ export class Join {
     const strangers = [...this.strangers.values()];
     if (membership.ring.layout === null) {
       for (const x of strangers) x.since = now;
-      const contact = strangers.filter((x) => x.belongs).sort((a, b) => compareContacts(a.link, b.link))[0];
+      const contact = strangers.filter((x) => x.hasCluster).sort((a, b) => compareContacts(a.link, b.link))[0];
       if (contact === undefined) this.seekFounder(now);
       else this.ask(this.rpc, contact.peer);
       return;
@@ -143,7 +145,7 @@ export class Join {
     );
     if (older !== undefined) this.leaveFor(older.link);
     else if (later?.link.own.clusterId === membership.clusterId) this.ask(this.rpc, later.peer);
-    else if (this.wantsIn) {
+    else if (this.awaitsMembership) {
       const id = membership.ring.members.find((x) => this.deps.peers.isHealthy(x));
       if (id !== undefined) this.ask(this.deps.rpc, this.deps.peers.get(id));
     }
@@ -154,26 +156,26 @@ export class Join {
   }
 
   /** Does this node wait to be made a member, without an operator? */
-  get wantsIn(): boolean {
+  get awaitsMembership(): boolean {
     const { membership } = this;
     return this.options.autoJoin && !membership.isLeaving(membership.self) && !membership.isMember;
   }
 
   private leaveFor(link: Link): void {
     const { clock, log } = this.deps;
-    this.started = clock.monotonic();
+    this.startedAt = clock.monotonic();
     this.membership.clusterMerge
       .leaveFor(link)
       .catch((error) => log.error({ error: String(error) }, 'this node could not leave its cluster'))
       .finally(() => {
-        this.started = clock.monotonic();
+        this.startedAt = clock.monotonic();
       });
   }
 
   // ------------------------------------------------------------------ founding
 
   /** The first layout of a new cluster. */
-  private found(others: Member[]): void {
+  private foundCluster(others: Member[]): void {
     const { membership } = this;
     const layout = claim(null, [membership.memberOf(membership.self)!, ...others], {
       n: this.options.n,
@@ -185,34 +187,34 @@ export class Join {
 
   /** No node in reach has a cluster: one of them founds it. */
   private seekFounder(now: number): void {
-    const { book, self } = this.membership;
-    const reached = this.deps.seeds.list.map((seed) => book.reach(seed));
-    const waited = now - this.started;
-    if (waited > TELL_AFTER_MS) this.tell(this.reason());
-    if (!this.options.autoJoin || now - this.linksChanged < SETTLE_MS) return;
+    const { addressBook, self } = this.membership;
+    const reached = this.deps.seeds.list.map((seed) => addressBook.reachOf(seed));
+    const waited = now - this.startedAt;
+    if (waited > TELL_AFTER_MS) this.logWait(this.whyNoCluster());
+    if (!this.options.autoJoin || now - this.linksChangedAt < SETTLE_MS) return;
     const fresh = [...this.strangers.keys()];
     if (fresh.length === 0) {
-      if (reached[0]?.isOwn !== false && waited > 2 * FOUND_AFTER_MS) this.found([]);
+      if (reached[0]?.isOwn !== false && waited > 2 * FOUND_AFTER_MS) this.foundCluster([]);
       return;
     }
     if (fresh.some((id) => id < self) || (waited < FOUND_AFTER_MS && !reached.every((x) => x.isComplete))) return;
     const others = fresh.map((id) => this.membership.memberOf(id)).filter((m) => m !== null);
-    if (others.length === fresh.length) this.found(others);
+    if (others.length === fresh.length) this.foundCluster(others);
   }
 
   /** For each seed that leads to no node: why not. */
-  private unreached(): string[] {
+  private unreachedSeeds(): string[] {
     const { bus, seeds } = this.deps;
     return seeds.list.flatMap((seed) => {
-      const { isOwn, isLinked } = this.membership.book.reach(seed);
-      const troubles = [seeds.troubleWith(seed), ...seeds.addressesOf(seed).map((x) => bus.troubleWith(x))];
+      const { isOwn, isLinked } = this.membership.addressBook.reachOf(seed);
+      const troubles = [seeds.troubleWith(seed), ...seeds.addressesOf(seed).map((x) => bus.dialer.troubleWith(x))];
       return isOwn || isLinked ? [] : [`${seed}: ${troubles.find((x) => x !== null) ?? 'no answer'}`];
     });
   }
 
   /** Why there is no cluster yet. */
-  private reason(): string {
-    const whys = this.unreached();
+  private whyNoCluster(): string {
+    const whys = this.unreachedSeeds();
     if (whys.length > 0) return `seeds can't be reached: ${whys.join('; ')}`;
     return this.options.autoJoin
       ? 'no node that was reached belongs to one'
@@ -220,32 +222,34 @@ export class Join {
   }
 
   /** Why there may be another cluster that this one should be one with; null if nothing says so. */
-  get split(): string | null {
+  get splitSuspicion(): string | null {
     const { bus, seeds } = this.deps;
-    const { ring, clusterId, book, self } = this.membership;
+    const { ring, clusterId, addressBook, self } = this.membership;
     if (ring.layout === null) return null;
     for (const { link } of this.strangers.values())
       if (link.hello.clusterId !== '' && link.hello.clusterId !== clusterId)
         return `${link.hello.bus} belongs to another cluster with the same seeds`;
     for (const seed of seeds.list)
       for (const address of seeds.addressesOf(seed)) {
-        const trouble = bus.troubleWith(address) ?? '';
+        const trouble = bus.dialer.troubleWith(address) ?? '';
         if (trouble.endsWith(CLOSE_TEXTS.cluster) || trouble.endsWith(CLOSE_TEXTS.copy))
           return `seed ${seed}: ${trouble}`;
       }
     if (ring.name.version > 1 || !ring.isSole(self)) return null;
-    const silent = seeds.list.find((seed) => seeds.addressesOf(seed).length > 0 && !book.reach(seed).isComplete);
-    return silent === undefined || book.reach(silent).isOwn
+    const silent = seeds.list.find(
+      (seed) => seeds.addressesOf(seed).length > 0 && !addressBook.reachOf(seed).isComplete,
+    );
+    return silent === undefined || addressBook.reachOf(silent).isOwn
       ? null
       : `it has begun alone, and has not met its seed ${silent}`;
   }
 
   /** Logs what it waits for, in one line. */
-  private tell(why: string): void {
+  private logWait(why: string): void {
     const now = this.deps.clock.monotonic();
-    if (why === this.told && now - this.toldAt < TELL_AGAIN_MS) return;
-    this.told = why;
-    this.toldAt = now;
+    if (why === this.waitReason && now - this.waitLoggedAt < TELL_AGAIN_MS) return;
+    this.waitReason = why;
+    this.waitLoggedAt = now;
     this.deps.log.warn({}, `waiting to join a cluster: ${why}`);
   }
 
@@ -259,8 +263,8 @@ export class Join {
     const request = this.request(contact.link!);
     rpc
       .call(contact, ASK_JOIN, (w) => writeRequest(w, request), JOIN_TIMEOUT_MS)
-      .then((r) => this.answered(readAnswer(r), contact.id))
-      .catch((error) => this.tell(String((error as Error).message)))
+      .then((r) => this.onJoinAnswer(readAnswer(r), contact.id))
+      .catch((error) => this.logWait(String((error as Error).message)))
       .finally(() => {
         this.asking = false;
       });
@@ -268,31 +272,34 @@ export class Join {
 
   private request({ hello }: Link): JoinRequest {
     const { membership } = this;
-    const { store, own, seeds } = this.deps;
+    const { store, ownAddress, seeds } = this.deps;
     const { identity, keys } = store;
     // a restored node that returns to its cluster brings nothing of its own
     const bringsKeys = membership.ring.layout === null && !identity.origins.includes(hello.clusterId);
     return {
-      wants: this.wantsIn,
+      wantsMembership: this.awaitsMembership,
       member: membership.memberOf(membership.self)!,
       partitions: keys.partitions,
-      name: own.name || seeds.nameOf(own.bus),
+      name: ownAddress.name || seeds.nameOf(ownAddress.bus),
       databases: bringsKeys ? keys.databases.filter((db) => db.keys > 0).map((db) => db.index) : [],
       since: identity.since,
     };
   }
 
-  private async answered({ charter, ring, succeeds, delay, names }: JoinAnswer, from: string): Promise<void> {
+  private async onJoinAnswer(
+    { charter, ring, replacesMember, whyDelayed, names }: JoinAnswer,
+    from: string,
+  ): Promise<void> {
     const { membership } = this;
     const { identity } = this.deps.store;
     const isFresh = membership.ring.layout === null;
     if (ring === null) throw new Error('the layout of the cluster can not be read');
     if (membership.clusterMerge.isChanging || (!isFresh && charter.clusterId !== identity.clusterId)) return;
-    if (!membership.isMember) this.succeeds = succeeds;
-    if (delay !== '' && this.deps.clock.monotonic() - this.started > TELL_AFTER_MS) this.tell(delay);
+    if (!membership.isMember) this.replacesFormerSelf = replacesMember;
+    if (whyDelayed !== '' && this.deps.clock.monotonic() - this.startedAt > TELL_AFTER_MS) this.logWait(whyDelayed);
     if (!isFresh && charter.era <= identity.era) return membership.onRingFrame(ring, from);
     await membership.clusterMerge.adopt(charter, () => {
-      for (const [id, name] of names) membership.book.names.set(id, name);
+      for (const [id, name] of names) membership.addressBook.names.set(id, name);
       if (isFresh) membership.onRingFrame(ring, from);
     });
   }

@@ -47,8 +47,8 @@ export class Ring {
   private targets: (readonly string[] | undefined)[] = [];
   private ownerIds: Set<string> | null = null;
   /** The only owner, if there is just one: every command asks whether this node is alone. */
-  private sole = '';
-  private led = false;
+  private soleOwner = '';
+  private isLed = false;
   /** Counts changes: anything derived from an older ring is stale. */
   epoch = 0;
 
@@ -82,16 +82,16 @@ export class Ring {
    * (`cluster/replication/single-coordinator`)?
    */
   get hasLead(): boolean {
-    return this.led;
+    return this.isLed;
   }
 
   set hasLead(led: boolean) {
-    this.led = led;
+    this.isLed = led;
     this.targets = [];
-    this.changed();
+    this.invalidate();
   }
 
-  private changed(): void {
+  private invalidate(): void {
     this.epoch++;
     this.lists = [];
     this.ownerIds = null;
@@ -102,7 +102,7 @@ export class Ring {
     if (this.ownerIds === null) {
       this.ownerIds = new Set(this.members);
       for (const list of this.serving) for (const x of list ?? NOBODY) this.ownerIds.add(x);
-      this.sole = this.ownerIds.size === 1 ? [...this.ownerIds][0] : '';
+      this.soleOwner = this.ownerIds.size === 1 ? [...this.ownerIds][0] : '';
     }
     return this.ownerIds;
   }
@@ -114,17 +114,17 @@ export class Ring {
 
   /** Is this node the only owner? */
   isSole(id: string): boolean {
-    return this.owners.size === 1 && this.sole === id;
+    return this.owners.size === 1 && this.soleOwner === id;
   }
 
   /** The homes under the layout. */
-  target(p: number): readonly string[] {
+  targetHomes(p: number): readonly string[] {
     let list = this.targets[p];
     if (list === undefined) {
       if (this.preferences === null || this.layout === null) return NOBODY;
       const { members } = this.layout;
       const homes = this.preferences.homes(p, this.n);
-      list = this.led && homes.length === members.length ? this.members : homes.map((i) => members[i].id);
+      list = this.isLed && homes.length === members.length ? this.members : homes.map((i) => members[i].id);
       this.targets[p] = list;
     }
     return list;
@@ -132,32 +132,32 @@ export class Ring {
 
   /** The nodes that serve a partition now, most preferred first. */
   homes(p: number): readonly string[] {
-    return this.serving[p] ?? this.target(p);
+    return this.serving[p] ?? this.targetHomes(p);
   }
 
   /** New homes that do not serve yet. */
-  gaining(p: number): readonly string[] {
+  gainingHomes(p: number): readonly string[] {
     const former = this.serving[p];
-    return former === null || former === undefined ? NOBODY : this.target(p).filter((id) => !former.includes(id));
+    return former === null || former === undefined ? NOBODY : this.targetHomes(p).filter((id) => !former.includes(id));
   }
 
   isMoving(p: number): boolean {
     return this.serving[p] !== null && this.serving[p] !== undefined;
   }
 
-  moving(): number[] {
+  movingPartitions(): number[] {
     const list: number[] = [];
     for (let p = 0; p < this.serving.length; p++) if (this.isMoving(p)) list.push(p);
     return list;
   }
 
   /** All members in order of preference, beginning with those that serve. */
-  list(p: number): readonly string[] {
+  preferenceList(p: number): readonly string[] {
     let list = this.lists[p];
     if (list === undefined) {
       if (this.preferences === null || this.layout === null) return NOBODY;
       const { members } = this.layout;
-      const all = new Set([...this.homes(p), ...this.target(p)]);
+      const all = new Set([...this.homes(p), ...this.targetHomes(p)]);
       for (const i of this.preferences.list(p)) all.add(members[i].id);
       list = [...all];
       this.lists[p] = list;
@@ -173,7 +173,7 @@ export class Ring {
     this.serving = serving;
     this.confirmed.clear();
     for (let p = 0; p < serving.length; p++) this.settleIfNobodyGains(p);
-    this.changed();
+    this.invalidate();
   }
 
   /** This node belongs to no cluster any more. */
@@ -183,11 +183,11 @@ export class Ring {
     this.targets = [];
     this.serving = [];
     this.confirmed.clear();
-    this.changed();
+    this.invalidate();
   }
 
   private settleIfNobodyGains(p: number): void {
-    if (this.serving[p] !== null && this.gaining(p).length === 0) this.serving[p] = null;
+    if (this.serving[p] !== null && this.gainingHomes(p).length === 0) this.serving[p] = null;
   }
 
   /** Changes to a layout that this node has made or that follows the present one. */
@@ -206,9 +206,9 @@ export class Ring {
       this.confirmed.set(p, set);
     }
     set.add(id);
-    if (!this.gaining(p).every((x) => set.has(x))) return false;
+    if (!this.gainingHomes(p).every((x) => set.has(x))) return false;
     this.serving[p] = null;
-    this.changed();
+    this.invalidate();
     return true;
   }
 
@@ -230,7 +230,7 @@ export class Ring {
       this.serving[p] = null;
       changed = true;
     }
-    if (changed) this.changed();
+    if (changed) this.invalidate();
     return changed ? 'serving' : null;
   }
 

@@ -57,9 +57,9 @@ export class AntiEntropy {
   private nextStray = 0;
   private nextReap = 0;
   /** Tasks that are running. */
-  private readonly running = new Set<string>();
+  private readonly runningTasks = new Set<string>();
   /** Peers to compare with as soon as possible. */
-  private readonly urgent = new Set<string>();
+  private readonly urgentPeers = new Set<string>();
   private readonly deps: RepairDeps;
   private readonly peers: Peers;
   private readonly ring: Ring;
@@ -109,9 +109,9 @@ export class AntiEntropy {
   }
 
   /** This peer was away or is gone: partitions that it shares with this node may have had another coordinator. */
-  peerChanged(peer: Peer): void {
-    this.tenures.peerChanged(peer);
-    if (peer.isHealthy) this.urgent.add(peer.id);
+  onPeerChange(peer: Peer): void {
+    this.tenures.onPeerChange(peer);
+    if (peer.isHealthy) this.urgentPeers.add(peer.id);
   }
 
   /** Number of partitions with keys here that belong to others. */
@@ -131,8 +131,8 @@ export class AntiEntropy {
     this.exchanges.sweep(now);
   }
 
-  lost(peer: Peer): void {
-    this.exchanges.lost(peer);
+  onLinkDown(peer: Peer): void {
+    this.exchanges.onLinkDown(peer);
   }
 
   // ------------------------------------------------------------------ steps
@@ -140,49 +140,49 @@ export class AntiEntropy {
   private step(): void {
     if (this.ring.layout === null) return;
     const now = this.deps.clock.monotonic();
-    this.run('tenure', () => this.tenures.gain());
+    this.runOnce('tenure', () => this.tenures.gain());
     if (now >= this.nextConfirm) {
       this.nextConfirm = now + CONFIRM_MS;
       this.transfers.repeatConfirmations();
     }
-    this.run('transfers', () => this.transfers.step());
-    this.run('rounds', () => this.rounds(now));
+    this.runOnce('transfers', () => this.transfers.step());
+    this.runOnce('rounds', () => this.runDueRounds(now));
     if (now >= this.nextStray)
-      this.run('strays', () => {
+      this.runOnce('strays', () => {
         this.nextStray = now + STRAY_MS;
         return this.strays.handAllOver();
       });
     if (now >= this.nextReap)
-      this.run('reaping', () => {
+      this.runOnce('reaping', () => {
         this.nextReap = now + REAP_MS / REAP_PARTS;
-        return this.tombstoneGc.some();
+        return this.tombstoneGc.collectNext();
       });
   }
 
   /** Runs a task, unless it is running already. */
-  private run(name: string, task: () => Promise<void>): void {
-    if (this.running.has(name)) return;
-    this.running.add(name);
+  private runOnce(name: string, task: () => Promise<void>): void {
+    if (this.runningTasks.has(name)) return;
+    this.runningTasks.add(name);
     task()
       .catch((error) => this.deps.log.debug({ task: name, error: String(error) }, 'a step of repair was interrupted'))
-      .finally(() => this.running.delete(name));
+      .finally(() => this.runningTasks.delete(name));
   }
 
-  private async rounds(now: number): Promise<void> {
-    const { isBehind } = this.deps;
-    for (const id of [...this.urgent]) {
+  private async runDueRounds(now: number): Promise<void> {
+    const { isLagging } = this.deps;
+    for (const id of [...this.urgentPeers]) {
       // hints bring it up to date with less work; the round finds what they do not know
-      if (isBehind(id) || isBehind(this.peers.self)) continue;
-      this.urgent.delete(id);
+      if (isLagging(id) || isLagging(this.peers.self)) continue;
+      this.urgentPeers.delete(id);
       const peer = this.peers.byId.get(id);
       if (!peer?.isHealthy) continue;
       // an interrupted round is repeated, and so is one that could not compare everything yet
       const whole = this.trees.readyCount === this.tenure.length;
-      const done = await this.round(peer).then(
+      const done = await this.runRound(peer).then(
         () => true,
         () => false,
       );
-      if (!done || !whole) this.urgent.add(id);
+      if (!done || !whole) this.urgentPeers.add(id);
     }
     if (now < this.nextRound) return;
     const { events } = this.deps.store.keys.stats;
@@ -193,10 +193,10 @@ export class AntiEntropy {
     if (busy && now - this.lastRound < ROUND_MS * BUSY_ROUNDS) return;
     this.lastRound = now;
     const well = [...this.peers.byId.values()].filter((x) => x.isHealthy);
-    if (well.length > 0) await this.round(well[Math.floor(this.deps.random.next() * well.length)]);
+    if (well.length > 0) await this.runRound(well[Math.floor(this.deps.random.next() * well.length)]);
   }
 
-  private shares(peer: Peer, p: number): boolean {
+  private sharesPartition(peer: Peer, p: number): boolean {
     const homes = this.ring.homes(p);
     return homes.includes(this.peers.self) && homes.includes(peer.id) && this.trees.isReady(p);
   }
@@ -205,10 +205,10 @@ export class AntiEntropy {
    * One round with one peer over all partitions that both hold.
    * @param piece runs a part of it: as background work, unless somebody has asked for the round
    */
-  async round(peer: Peer, piece: Piece = (work) => this.throttle.piece(work)): Promise<void> {
+  async runRound(peer: Peer, piece: Piece = (work) => this.throttle.runPiece(work)): Promise<void> {
     this.stats.rounds++;
     const shared: number[] = [];
-    for (let p = 0; p < this.ring.partitions; p++) if (this.shares(peer, p)) shared.push(p);
+    for (let p = 0; p < this.ring.partitions; p++) if (this.sharesPartition(peer, p)) shared.push(p);
     if (shared.length === 0) return;
     let differ = await piece(() => this.exchanges.compareRoots(peer, shared));
     if (differ.size === 0) return;
@@ -222,7 +222,7 @@ export class AntiEntropy {
         const partition = p;
         // the ring may have changed while it waited for its turn
         await piece(async () => {
-          if (this.shares(peer, partition)) await this.exchanges.exchange(peer, partition);
+          if (this.sharesPartition(peer, partition)) await this.exchanges.exchange(peer, partition);
         });
       }
     };
@@ -237,7 +237,7 @@ export class AntiEntropy {
     const before = this.stats.differences;
     for (const peer of this.peers.byId.values()) {
       if (!peer.isHealthy) continue;
-      if (only === null) await this.round(peer, (work) => work());
+      if (only === null) await this.runRound(peer, (work) => work());
       else if (this.ring.homes(only).includes(peer.id)) await this.exchanges.exchange(peer, only);
     }
     return this.stats.differences - before;

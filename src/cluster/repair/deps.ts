@@ -28,7 +28,7 @@ export interface RepairDeps {
   w: number;
   coordinates: (p: number) => boolean;
   /** Has the node missed much (`lagging-peers`)? */
-  isBehind: (id: string) => boolean;
+  isLagging: (id: string) => boolean;
   /** Will the node never come back as what it was? Then nobody may wait for it. */
   isGone: (id: string) => boolean;
   /** Nodes that are up, are not members, and may hold old copies of members' keys. */

@@ -18,7 +18,7 @@ import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../../store/engine/memory-engine.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
 import { Store } from '../../store/store.ts';
-import type { Link } from '../bus/bus.ts';
+import type { Link } from '../bus/link.ts';
 import { STATES, STATES_TAKEN } from '../bus/messages.ts';
 import { Peer, type Peers } from '../bus/peers.ts';
 import { StateTransfer } from '../replication/state-transfer.ts';
@@ -353,8 +353,8 @@ test('the owner says that it has a key when it has synced it, and the hint stays
   for (const store of [here, there]) store.keys.sole = false;
   const peers = { self: 'a', byId: new Map<string, Peer>() } as unknown as Peers;
   const log = new QuietLog();
-  const sender = new StateTransfer({ store: here, clock: time, log, undecided: new UncommittedWrites() });
-  const owner = new StateTransfer({ store: there, clock: time, log, undecided: new UncommittedWrites() });
+  const sender = new StateTransfer({ store: here, clock: time, log, uncommitted: new UncommittedWrites() });
+  const owner = new StateTransfer({ store: there, clock: time, log, uncommitted: new UncommittedWrites() });
   const toOwner = healthyPeer('b', {
     send: (kind: number, buf: Buffer, start: number, end: number) => {
       assert.equal(kind, STATES);

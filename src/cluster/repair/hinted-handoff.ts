@@ -30,7 +30,7 @@ interface Owner {
    * later one.
    */
   underWay: Map<string, number>;
-  overflown: boolean;
+  hasOverflowed: boolean;
   retryAt: number;
 }
 
@@ -124,7 +124,7 @@ export class HintedHandoff {
   private ownerOf(id: string): Owner {
     let o = this.owners.get(id);
     if (o === undefined) {
-      o = { keys: new Map(), underWay: new Map(), overflown: false, retryAt: 0 };
+      o = { keys: new Map(), underWay: new Map(), hasOverflowed: false, retryAt: 0 };
       this.owners.set(id, o);
     }
     return o;
@@ -138,9 +138,9 @@ export class HintedHandoff {
     o.underWay.delete(name);
     if (o.keys.has(name)) return;
     if (o.keys.size >= this.limit) {
-      if (!o.overflown)
+      if (!o.hasOverflowed)
         this.log.warn({ owner: owner.slice(0, 8) }, 'too many hints for a node; the trees will find the rest');
-      o.overflown = true;
+      o.hasOverflowed = true;
       this.stats.overflown++;
       return;
     }
@@ -205,7 +205,7 @@ export class HintedHandoff {
     // what one call sends is a piece of background work, which ends when everything has been answered
     let open = 1;
     const over = () => {
-      if (--open === 0) throttle.worked(this.clock.monotonic() - now);
+      if (--open === 0) throttle.countWork(this.clock.monotonic() - now);
     };
     for (const [name, place] of o.keys) {
       if (o.underWay.size >= window) break;

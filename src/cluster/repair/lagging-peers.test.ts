@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteReader } from '../../base/bytes.ts';
-import type { Link } from '../bus/bus.ts';
+import type { Link } from '../bus/link.ts';
 import { OWES } from '../bus/messages.ts';
 import { Peer, type Peers } from '../bus/peers.ts';
 import type { HintedHandoff } from './hinted-handoff.ts';
@@ -60,9 +60,9 @@ test('a node that comes later is told, and what a lost node has said counts no m
   a.laggingPeers.sweep();
   assert.ok(!b.laggingPeers.has('c'));
   a.peer.link = link;
-  a.laggingPeers.linkUp(a.peer);
+  a.laggingPeers.onLinkUp(a.peer);
   assert.ok(b.laggingPeers.has('c'));
-  b.laggingPeers.linkDown(b.peer);
+  b.laggingPeers.onLinkDown(b.peer);
   assert.ok(!b.laggingPeers.has('c') && b.laggingPeers.isEmpty);
 });
 
@@ -78,7 +78,7 @@ test('what a node has said does not count while it is not heard', () => {
 test('a node that has just started is behind until it serves', () => {
   let starting = true;
   const { a, b } = pair(() => starting);
-  a.laggingPeers.linkUp(a.peer);
+  a.laggingPeers.onLinkUp(a.peer);
   assert.ok(a.laggingPeers.has('a') && b.laggingPeers.has('a'));
   starting = false;
   a.laggingPeers.sweep();

@@ -3,7 +3,7 @@
  * coordinator it would keep clients waiting and take back most of its replies. So a node that keeps many hints for
  * another says so to everybody, and until few are left others coordinate that node's keys
  * (`cluster/replication/routes`), if they can. A node that has just started says so of itself, until it serves. The
- * same is said of the ends of a dead link (`cluster/membership/dead-links`), and of nodes of an earlier release.
+ * same is said of the ends of a dead link (`cluster/health/dead-links`), and of nodes of an earlier release.
  */
 import type { ByteReader } from '../../base/bytes.ts';
 import { ByteWriter } from '../../base/bytes.ts';
@@ -21,59 +21,60 @@ export class LaggingPeers {
   /**
    * Nodes that must not coordinate for other reasons: this one until it serves, ends of a dead link, earlier releases.
    */
-  private readonly aside: () => Iterable<string>;
+  private readonly steppingAside: () => Iterable<string>;
   /** Nodes for which this node keeps many hints, and those for which others do. */
-  private own: ReadonlySet<string> = new Set();
-  private readonly others = new Map<string, ReadonlySet<string>>();
+  private owedByThisNode: ReadonlySet<string> = new Set();
+  private readonly owedByOthers = new Map<string, ReadonlySet<string>>();
 
   constructor(peers: Peers, hints: HintedHandoff, aside: () => Iterable<string>) {
     this.peers = peers;
     this.hints = hints;
-    this.aside = aside;
+    this.steppingAside = aside;
   }
 
   has(id: string): boolean {
-    if (this.own.has(id)) return true;
+    if (this.owedByThisNode.has(id)) return true;
     // a node that is not heard can't take back what it has said
-    for (const [by, ids] of this.others) if (ids.has(id) && this.peers.isHealthy(by)) return true;
+    for (const [by, ids] of this.owedByOthers) if (ids.has(id) && this.peers.isHealthy(by)) return true;
     return false;
   }
 
   get isEmpty(): boolean {
-    return this.own.size === 0 && this.others.size === 0;
+    return this.owedByThisNode.size === 0 && this.owedByOthers.size === 0;
   }
 
   /** Looks at the hints, and at who steps aside. */
   sweep(): void {
-    const now = new Set(this.aside());
-    for (const [id, n] of this.hints.byOwner()) if (n >= (this.own.has(id) ? FEW_HINTS : MANY_HINTS)) now.add(id);
-    if (now.size === this.own.size && [...now].every((id) => this.own.has(id))) return;
-    this.own = now;
+    const now = new Set(this.steppingAside());
+    for (const [id, n] of this.hints.byOwner())
+      if (n >= (this.owedByThisNode.has(id) ? FEW_HINTS : MANY_HINTS)) now.add(id);
+    if (now.size === this.owedByThisNode.size && [...now].every((id) => this.owedByThisNode.has(id))) return;
+    this.owedByThisNode = now;
     this.peers.epoch++;
-    for (const peer of this.peers.byId.values()) this.say(peer);
+    for (const peer of this.peers.byId.values()) this.sendOwes(peer);
   }
 
-  linkUp(peer: Peer): void {
+  onLinkUp(peer: Peer): void {
     this.sweep();
-    if (this.own.size > 0) this.say(peer);
+    if (this.owedByThisNode.size > 0) this.sendOwes(peer);
   }
 
-  linkDown(peer: Peer): void {
-    if (this.others.delete(peer.id)) this.peers.epoch++;
+  onLinkDown(peer: Peer): void {
+    if (this.owedByOthers.delete(peer.id)) this.peers.epoch++;
   }
 
-  private say(peer: Peer): void {
+  private sendOwes(peer: Peer): void {
     const w = new ByteWriter(64);
-    w.varint(this.own.size);
-    for (const id of this.own) w.str(id);
+    w.varint(this.owedByThisNode.size);
+    for (const id of this.owedByThisNode) w.str(id);
     peer.link?.send(OWES, w.buf, 0, w.pos);
   }
 
   onOwes(peer: Peer, r: ByteReader): void {
     const ids = new Set<string>();
     for (let n = r.varint(); n > 0; n--) ids.add(r.str());
-    if (ids.size > 0) this.others.set(peer.id, ids);
-    else this.others.delete(peer.id);
+    if (ids.size > 0) this.owedByOthers.set(peer.id, ids);
+    else this.owedByOthers.delete(peer.id);
     this.peers.epoch++;
   }
 }

@@ -24,12 +24,12 @@ interface Session {
   peer: Peer;
   p: number;
   id: number;
-  mine: boolean;
+  isMine: boolean;
   exchange: Exchange;
   /** Repairs that are under way. */
-  open: number;
-  over: boolean;
-  peerOver: boolean;
+  openRepairs: number;
+  isOver: boolean;
+  isPeerOver: boolean;
   at: number;
   chain: Promise<void>;
   resolve: (() => void) | null;
@@ -49,7 +49,7 @@ export class MerkleExchange {
     this.keys = deps.store.keys;
     this.trees = deps.trees;
     this.stats = stats;
-    deps.rpc.on(ASK_ROOTS, (peer, r, w) => this.answerRoots(peer, r, w));
+    deps.rpc.on(ASK_ROOTS, (peer, r, w) => this.onAskRoots(peer, r, w));
   }
 
   // ------------------------------------------------------------------ roots
@@ -57,7 +57,7 @@ export class MerkleExchange {
   /** Partitions whose roots differ from the peer's, or that it can't compare yet. */
   async compareRoots(peer: Peer, list: readonly number[]): Promise<Set<number>> {
     if (list.length === 0) return new Set();
-    await this.trees.settle();
+    await this.trees.refreshAll();
     const r = await this.deps.rpc.call(
       peer,
       ASK_ROOTS,
@@ -76,8 +76,8 @@ export class MerkleExchange {
     return differ;
   }
 
-  private async answerRoots(_peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
-    await this.trees.settle();
+  private async onAskRoots(_peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
+    await this.trees.refreshAll();
     const differ: number[] = [];
     for (let n = r.varint(); n > 0; n--) {
       const p = r.varint();
@@ -93,7 +93,7 @@ export class MerkleExchange {
 
   /** Compares one partition with one peer and repairs both sides. Resolves when both have what they lacked. */
   async exchange(peer: Peer, p: number): Promise<void> {
-    await this.trees.settle();
+    await this.trees.refreshAll();
     if (!this.trees.isReady(p)) throw new Error('the tree is not built yet');
     this.stats.exchanges++;
     const s = this.session(peer, p, ++this.lastSession, true);
@@ -109,11 +109,11 @@ export class MerkleExchange {
       peer,
       p,
       id,
-      mine,
+      isMine: mine,
       exchange: new Exchange(this.trees.tree(p)),
-      open: 0,
-      over: false,
-      peerOver: false,
+      openRepairs: 0,
+      isOver: false,
+      isPeerOver: false,
       at: this.deps.clock.monotonic(),
       chain: Promise.resolve(),
       resolve: null,
@@ -134,7 +134,7 @@ export class MerkleExchange {
     if (s === undefined) {
       if (!theirs || bytes.length === 0) return;
       if (p >= this.keys.partitions || !this.trees.isReady(p)) {
-        this.say(peer, false, id, p, Buffer.alloc(0));
+        this.sendMessage(peer, false, id, p, Buffer.alloc(0));
         return;
       }
       s = this.session(peer, p, id, false);
@@ -144,15 +144,15 @@ export class MerkleExchange {
     if (bytes.length === 0) {
       // after everything that arrived before it; if this side is not done yet, the peer could not begin
       s.chain = s.chain.then(() => {
-        session.peerOver = true;
-        if (session.mine && !session.over) this.end(session, 'the peer is not ready');
+        session.isPeerOver = true;
+        if (session.isMine && !session.isOver) this.end(session, 'the peer is not ready');
         else this.finishIfOver(session);
       });
       return;
     }
     s.chain = s.chain.then(async () => {
       try {
-        await this.trees.settle();
+        await this.trees.refreshAll();
         await this.process(session, session.exchange.receive(bytes));
       } catch (error) {
         this.end(session, String(error));
@@ -160,7 +160,7 @@ export class MerkleExchange {
     });
   }
 
-  private say(peer: Peer, mine: boolean, id: number, p: number, bytes: Buffer): void {
+  private sendMessage(peer: Peer, mine: boolean, id: number, p: number, bytes: Buffer): void {
     const w = new ByteWriter(bytes.length + 16);
     w.u8(mine ? 1 : 0);
     w.varint(id);
@@ -172,14 +172,14 @@ export class MerkleExchange {
 
   private async process(s: Session, effects: ExchangeEffect[]): Promise<void> {
     for (const e of effects) {
-      if (e.kind === 'send') this.say(s.peer, s.mine, s.id, s.p, e.bytes);
+      if (e.kind === 'send') this.sendMessage(s.peer, s.isMine, s.id, s.p, e.bytes);
       else if (e.kind === 'difference') this.repairKey(s, e.what, e.db, e.key);
       else if (e.kind === 'scan') {
         const rows = await this.trees.scan(s.p, e.first, e.end);
         s.at = this.deps.clock.monotonic();
         await this.process(s, s.exchange.scanned(rows, true));
       } else {
-        s.over = true;
+        s.isOver = true;
         this.finishIfOver(s);
       }
     }
@@ -190,9 +190,9 @@ export class MerkleExchange {
     const db = this.keys.databases[dbIndex];
     if (db === undefined) return;
     const place = this.deps.store.placeOf(db, key);
-    s.open++;
+    s.openRepairs++;
     const done = () => {
-      s.open--;
+      s.openRepairs--;
       this.stats.keys++;
       this.finishIfOver(s);
     };
@@ -206,7 +206,7 @@ export class MerkleExchange {
 
   /** Fetches what the peer has of a key and returns what the peer lacks. */
   private async pull(peer: Peer, place: KeyPlace, damaged: boolean): Promise<void> {
-    const theirs = await this.deps.reads.lackedHere(peer, place, { whole: damaged });
+    const theirs = await this.deps.reads.fetchDelta(peer, place, { isWhole: damaged });
     if (theirs === null) return;
     if (theirs instanceof KeyState && damaged && !breaks.joinsLosses) {
       // one of the two has lost or altered entries: the copy with more entries replaces the other
@@ -216,25 +216,25 @@ export class MerkleExchange {
       } else this.deps.stateTransfer.send(peer, place, { replace: true });
       return;
     }
-    const { behind } = this.deps.reads.merge(place, theirs);
-    if (behind) this.deps.stateTransfer.send(peer, place);
+    const { isBehind } = this.deps.reads.merge(place, theirs);
+    if (isBehind) this.deps.stateTransfer.send(peer, place);
   }
 
   private finishIfOver(s: Session): void {
-    if (!s.over || s.open > 0) return;
-    if (!s.mine) {
+    if (!s.isOver || s.openRepairs > 0) return;
+    if (!s.isMine) {
       // the initiator waits for what this node sends
-      this.say(s.peer, false, s.id, s.p, Buffer.alloc(0));
+      this.sendMessage(s.peer, false, s.id, s.p, Buffer.alloc(0));
       this.sessions.delete(`t:${s.peer.id}:${s.id}`);
       return;
     }
-    if (!s.peerOver) return;
+    if (!s.isPeerOver) return;
     this.sessions.delete(`m:${s.peer.id}:${s.id}`);
     s.resolve?.();
   }
 
   private end(s: Session, why: string): void {
-    this.sessions.delete(`${s.mine ? 'm' : 't'}:${s.peer.id}:${s.id}`);
+    this.sessions.delete(`${s.isMine ? 'm' : 't'}:${s.peer.id}:${s.id}`);
     s.reject?.(new Error(why));
   }
 
@@ -243,7 +243,7 @@ export class MerkleExchange {
     for (const s of [...this.sessions.values()]) if (now - s.at > SESSION_MS) this.end(s, 'no answer');
   }
 
-  lost(peer: Peer): void {
+  onLinkDown(peer: Peer): void {
     for (const s of [...this.sessions.values()]) if (s.peer === peer) this.end(s, 'the link broke');
   }
 }

@@ -133,7 +133,7 @@ class Node {
   async check(): Promise<void> {
     for (let p = 0; p < PARTITIONS; p++) {
       if (!this.trees.isReady(p)) continue;
-      const kept = [...this.trees.current(p).bucketSums()];
+      const kept = [...this.trees.currentTree(p).bucketSums()];
       assert.deepEqual(kept, [...(await this.anew(p)).bucketSums()], `partition ${p}`);
     }
   }

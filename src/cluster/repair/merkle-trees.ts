@@ -48,12 +48,12 @@ export class MerkleTrees {
   private readonly log: Log;
   private readonly timers: Timers;
   private timer: Timer | null = null;
-  private stopped = false;
+  private isStopped = false;
   /**
    * Progress of the build: rows of this partition and database before this position are in, and those of all earlier
    * databases.
    */
-  private building = -1;
+  private buildingPartition = -1;
   private buildingDb = 0;
   private builtTo = 0;
   /** All trees must be emptied at the end of the tick. */
@@ -68,10 +68,10 @@ export class MerkleTrees {
     for (let p = 0; p < q; p++) this.trees.push(new MerkleTree(p, q));
     this.built = new Uint8Array(q);
     this.keys.dirtyLists.stale = [];
-    this.keys.onLoaded = (o) => this.loaded(o);
-    this.keys.onLeave = (o) => this.leave(o);
-    this.keys.onLeaveRecord = (a) => this.leaveRecord(a);
-    this.keys.whole.onFlushed.push((db) => this.flushed(db));
+    this.keys.onLoaded = (o) => this.onLoaded(o);
+    this.keys.onLeave = (o) => this.onUnload(o);
+    this.keys.onLeaveRecord = (a) => this.onUnloadRecord(a);
+    this.keys.whole.onFlushed.push((db) => this.onFlush(db));
   }
 
   start(): void {
@@ -80,7 +80,7 @@ export class MerkleTrees {
   }
 
   stop(): void {
-    this.stopped = true;
+    this.isStopped = true;
     this.timer?.cancel();
   }
 
@@ -99,7 +99,7 @@ export class MerkleTrees {
   }
 
   /** A partition's tree, including everything that has been written. */
-  current(p: number): MerkleTree {
+  currentTree(p: number): MerkleTree {
     this.refresh(Number.MAX_SAFE_INTEGER);
     return this.trees[p];
   }
@@ -112,14 +112,14 @@ export class MerkleTrees {
     const { events } = this.keys.stats;
     const busy = (events - this.events) * (1000 / SLICE_MS) > BUSY_COMMANDS;
     this.events = events;
-    const { waiting } = this;
+    const { pendingTerms } = this;
     if (!busy) this.refresh(SLICE_OBJECTS);
-    else if (waiting > LAZY_OBJECTS) this.refresh(4 * SLICE_OBJECTS);
+    else if (pendingTerms > LAZY_OBJECTS) this.refresh(4 * SLICE_OBJECTS);
   }
 
   /** Works everything out, in steps that let others have their turn. */
-  async settle(): Promise<void> {
-    while (this.waiting > 2 * SLICE_OBJECTS && !this.stopped) {
+  async refreshAll(): Promise<void> {
+    while (this.pendingTerms > 2 * SLICE_OBJECTS && !this.isStopped) {
       this.refresh(2 * SLICE_OBJECTS);
       await new Promise<void>((resolve) => this.timers.endOfTick(resolve));
     }
@@ -160,7 +160,7 @@ export class MerkleTrees {
   }
 
   /** Objects and records whose terms are not worked out. */
-  private get waiting(): number {
+  private get pendingTerms(): number {
     return (this.keys.dirtyLists.stale?.length ?? 0) + this.keys.dirtyLists.staleRecords.length;
   }
 
@@ -184,7 +184,7 @@ export class MerkleTrees {
   }
 
   /** An object was loaded from its row: if the row is in the tree, so is the object. */
-  private loaded(o: StoredKey): void {
+  private onLoaded(o: StoredKey): void {
     const pos = positionOf(o.slot, o.key);
     if (this.hasRow(o.db, o.slot, pos)) {
       const hash = o.contextHash();
@@ -198,11 +198,11 @@ export class MerkleTrees {
   private hasRow(db: number, slot: number, pos: number): boolean {
     const p = this.keys.partitionOf(slot);
     if (this.built[p] === 1) return true;
-    return this.building === p && (db < this.buildingDb || (db === this.buildingDb && pos < this.builtTo));
+    return this.buildingPartition === p && (db < this.buildingDb || (db === this.buildingDb && pos < this.builtTo));
   }
 
   /** An object leaves memory: its row must represent it. */
-  private leave(o: StoredKey): void {
+  private onUnload(o: StoredKey): void {
     const pos = positionOf(o.slot, o.key);
     if (this.hasRow(o.db, o.slot, pos)) {
       this.update(o);
@@ -212,15 +212,15 @@ export class MerkleTrees {
     o.flags &= ~(STALE | IN_TREE);
   }
 
-  private leaveRecord(a: number): void {
+  private onUnloadRecord(a: number): void {
     const { packed } = this.keys;
     const o = packed.copy(a);
-    this.leave(o);
+    this.onUnload(o);
     packed.setTerm(a, o.term);
     packed.setFlags(a, (packed.flags(a) & ~(STALE | IN_TREE)) | (o.flags & IN_TREE));
   }
 
-  private flushed(db: Database): void {
+  private onFlush(db: Database): void {
     // objects that are gone count for nothing; evicted ones were worked out when they left
     const { stale } = this.keys.dirtyLists;
     if (stale !== null)
@@ -235,7 +235,7 @@ export class MerkleTrees {
 
   /** Builds the trees again from what there is: it is not known what is gone, or what a damaged row had added. */
   rebuild(): void {
-    this.building = -1;
+    this.buildingPartition = -1;
     this.builds++;
     this.built.fill(0);
     // once for all databases of a FLUSHALL
@@ -265,14 +265,14 @@ export class MerkleTrees {
     const run = ++this.builds;
     try {
       for (let p = 0; p < this.trees.length; p++) {
-        if (this.stopped || run !== this.builds) return;
+        if (this.isStopped || run !== this.builds) return;
         if (this.built[p] === 1) continue;
         await this.buildOne(p, run);
         if ((p & 63) === 63) await new Promise<void>((resolve) => this.timers.after(1, resolve));
       }
       this.log.debug({ partitions: this.trees.length }, 'the Merkle trees are built');
     } catch (error) {
-      if (!this.stopped) this.log.error({ error: String(error) }, 'building the Merkle trees stopped');
+      if (!this.isStopped) this.log.error({ error: String(error) }, 'building the Merkle trees stopped');
     }
   }
 
@@ -297,19 +297,19 @@ export class MerkleTrees {
         this.updateRecord(a);
       }
     }
-    this.building = -1;
+    this.buildingPartition = -1;
     this.built[p] = 1;
   }
 
   private async buildFromRows(db: Database, p: number, first: number, end: number, run: number): Promise<void> {
     const shard = db.shards[p];
     let from = first;
-    this.building = p;
+    this.buildingPartition = p;
     this.buildingDb = db.index;
     this.builtTo = first;
     for (;;) {
       const rows = await this.engine.range(db.index, from, end, RANGE_PAGE_ROWS);
-      if (this.stopped || run !== this.builds) return;
+      if (this.isStopped || run !== this.builds) return;
       const next = rows.length < RANGE_PAGE_ROWS ? end : rows[rows.length - 1].pos + 1;
       for (const row of rows) {
         if (shard.has(row.key)) continue;
@@ -349,7 +349,7 @@ export class MerkleTrees {
 
   /** The tree's rows with first <= pos < end, of all databases, in order of position. */
   async scan(p: number, first: number, end: number): Promise<TreeRow[]> {
-    await this.settle();
+    await this.refreshAll();
     const rows: TreeRow[] = [];
     for (const db of this.keys.databases) {
       const shard = db.shards[p];

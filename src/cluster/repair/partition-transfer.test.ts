@@ -12,7 +12,7 @@ const VALUE = 'x'.repeat(100);
 const KEY_BYTES = 'key:00000000'.length + VALUE.length;
 const PIPELINE = 500;
 
-const parts = (m: Machine) => m.server!.router!.cluster;
+const parts = (m: Machine) => m.server!.routing!.cluster;
 const keyOf = (i: number) => `key:${String(i).padStart(8, '0')}`;
 
 class Moves {
@@ -48,7 +48,7 @@ class Moves {
   async settled(limitMs = 60_000): Promise<void> {
     const { time } = this.cluster;
     const until = time.monotonic() + limitMs;
-    const open = () => this.sum((m) => parts(m).ring.moving().length + parts(m).repair.strayPartitions);
+    const open = () => this.sum((m) => parts(m).ring.movingPartitions().length + parts(m).repair.strayPartitions);
     while (open() > 0) {
       assert.ok(time.monotonic() < until, `${open()} partitions are not where they belong`);
       await time.sleep(50);
@@ -118,7 +118,7 @@ test('a node leaves: what it held goes to who takes over, once', async () => {
     parts(leaver).membership.leave();
     const { membership } = parts(other);
     while (!membership.isLeaving(leaver.server!.nodeId)) await s.cluster.time.sleep(100);
-    assert.ok(membership.plan() !== null && membership.commit([]) !== null);
+    assert.ok(membership.planner.plan() !== null && membership.planner.commit([]) !== null);
     leaver.member = false;
     await s.cluster.time.sleep(1000);
     await s.settled();
@@ -175,7 +175,7 @@ test('a move that is interrupted goes on with what is missing', async () => {
     while (parts(joined).stateTransfer.stats.received < KEYS / 2) await s.cluster.time.sleep(0.1);
     // its links break while the second half is under way
     while (sent() < (KEYS * 3) / 4) await s.cluster.time.sleep(0.1);
-    assert.equal(parts(joined).ring.moving().length, 1);
+    assert.equal(parts(joined).ring.movingPartitions().length, 1);
     for (const m of s.cluster.machines.slice(0, 2)) parts(joined).peers.get(m.server!.nodeId).link?.destroy();
     await s.cluster.time.sleep(3000);
     await s.settled();

@@ -35,11 +35,11 @@ const GATHER_MS = 1000;
 interface Move {
   readonly p: number;
   /** Nodes that serve it and from which this node has everything. */
-  readonly agreed: Set<string>;
+  readonly agreedSources: Set<string>;
   /** Everything that one of them had is here: exchanges find the rest. */
-  fetched: boolean;
+  isFetched: boolean;
   /** It waits to be fetched, or is being fetched. */
-  queued: boolean;
+  isQueued: boolean;
   /** It was interrupted: not before this time, in monotonic ms. */
   retryAt: number;
 }
@@ -75,29 +75,29 @@ export class PartitionTransfer {
     this.throttle = deps.throttle;
     this.exchanges = exchanges;
     this.stats = stats;
-    deps.rpc.on(ASK_TRANSFER, (peer, r, w) => this.answerTransfer(peer, r, w));
+    deps.rpc.on(ASK_TRANSFER, (peer, r, w) => this.onAskTransfer(peer, r, w));
   }
 
   /** Compares the partitions that are being taken over, confirms complete ones and fetches the others. */
   async step(): Promise<void> {
-    const moves = this.wanted();
+    const moves = this.unconfirmedMoves();
     const now = this.deps.clock.monotonic();
-    const idle = moves.filter((m) => !m.queued && m.retryAt <= now && !this.isWhole(m));
+    const idle = moves.filter((m) => !m.isQueued && m.retryAt <= now && !this.isWhole(m));
     if (idle.length > 0) {
       await this.compare(idle);
       for (const m of idle) {
         if (this.isCurrent(m) && !this.isWhole(m)) {
-          m.queued = true;
+          m.isQueued = true;
           this.queue.push(m);
         }
       }
     }
-    while (this.workers < Math.min(this.fetches, this.queue.length)) this.work();
+    while (this.workers < Math.min(this.fetches, this.queue.length)) this.runWorker();
     await this.confirmWhole(moves);
   }
 
   /** The moves to this node that it has not confirmed. */
-  private wanted(): Move[] {
+  private unconfirmedMoves(): Move[] {
     const { self } = this.peers;
     if (!this.isLayout(this.layout)) {
       this.layout = this.ring.name;
@@ -105,38 +105,44 @@ export class PartitionTransfer {
       this.queue = [];
     }
     const wanted = new Map<number, Move>();
-    for (const p of this.ring.moving()) {
-      if (!this.ring.gaining(p).includes(self) || this.ring.hasConfirmed(p, self) || !this.trees.isReady(p)) continue;
-      wanted.set(p, this.moves.get(p) ?? { p, agreed: new Set(), fetched: false, queued: false, retryAt: 0 });
+    for (const p of this.ring.movingPartitions()) {
+      if (!this.ring.gainingHomes(p).includes(self) || this.ring.hasConfirmed(p, self) || !this.trees.isReady(p))
+        continue;
+      wanted.set(
+        p,
+        this.moves.get(p) ?? { p, agreedSources: new Set(), isFetched: false, isQueued: false, retryAt: 0 },
+      );
     }
     this.moves = wanted;
     return [...wanted.values()];
   }
 
   private isCurrent(m: Move): boolean {
-    return this.isLayout(this.layout) && this.moves.get(m.p) === m && this.ring.gaining(m.p).includes(this.peers.self);
+    return (
+      this.isLayout(this.layout) && this.moves.get(m.p) === m && this.ring.gainingHomes(m.p).includes(this.peers.self)
+    );
   }
 
   private isWhole(m: Move): boolean {
-    const agreed = this.ring.homes(m.p).filter((id) => m.agreed.has(id)).length;
+    const agreed = this.ring.homes(m.p).filter((id) => m.agreedSources.has(id)).length;
     return agreed >= this.sourcesNeeded(m.p);
   }
 
   /** Asks all nodes that serve any of these for their roots. Empty partitions are complete at once. */
   private async compare(moves: readonly Move[]): Promise<void> {
     const ask = async (peer: Peer): Promise<void> => {
-      const list = moves.filter((m) => !m.agreed.has(peer.id) && this.ring.homes(m.p).includes(peer.id));
+      const list = moves.filter((m) => !m.agreedSources.has(peer.id) && this.ring.homes(m.p).includes(peer.id));
       if (list.length === 0) return;
-      const differ = await this.throttle.piece(() =>
+      const differ = await this.throttle.runPiece(() =>
         this.exchanges.compareRoots(
           peer,
           list.map((m) => m.p),
         ),
       );
-      for (const m of list) if (!differ.has(m.p)) m.agreed.add(peer.id);
+      for (const m of list) if (!differ.has(m.p)) m.agreedSources.add(peer.id);
     };
     const peers = [...this.peers.byId.values()].filter((x) => x.isHealthy);
-    await Promise.all(peers.map((peer) => ask(peer).catch((error) => this.interrupted(null, error))));
+    await Promise.all(peers.map((peer) => ask(peer).catch((error) => this.onInterrupted(null, error))));
   }
 
   private async confirmWhole(moves: readonly Move[]): Promise<void> {
@@ -170,25 +176,25 @@ export class PartitionTransfer {
   /**
    * Takes moves from the queue until it is empty, the newest first: what has begun is finished before more is started.
    */
-  private work(): void {
+  private runWorker(): void {
     this.workers++;
     const run = async (): Promise<void> => {
       while (this.workers <= this.fetches) {
         const m = this.queue.pop();
         if (m === undefined) return;
         try {
-          await this.throttle.piece(() => this.fetch(m));
+          await this.throttle.runPiece(() => this.fetch(m));
         } catch (error) {
           m.retryAt = this.deps.clock.monotonic() + RETRY_MS;
-          this.interrupted(m.p, error);
+          this.onInterrupted(m.p, error);
         }
-        m.queued = false;
+        m.isQueued = false;
       }
     };
     void run().finally(() => this.workers--);
   }
 
-  private interrupted(partition: number | null, error: unknown): void {
+  private onInterrupted(partition: number | null, error: unknown): void {
     this.deps.log.debug({ partition, error: String(error) }, 'a transfer was interrupted');
   }
 
@@ -201,23 +207,23 @@ export class PartitionTransfer {
       .homes(p)
       .map((id) => this.peers.byId.get(id))
       .filter((x): x is Peer => x?.isHealthy ?? false);
-    if (!m.fetched) {
+    if (!m.isFetched) {
       // another node than those it agrees with, if there is one: if only one has a copy, the others have the rest
-      const peer = sources.find((x) => !m.agreed.has(x.id));
+      const peer = sources.find((x) => !m.agreedSources.has(x.id));
       if (peer === undefined) return;
-      await this.trees.settle();
+      await this.trees.refreshAll();
       const sums = (w: ByteWriter) => {
         w.varint(p);
         this.trees.tree(p).writeSums(w);
       };
       await this.deps.rpc.call(peer, ASK_TRANSFER, sums, TRANSFER_MS);
-      m.fetched = true;
+      m.isFetched = true;
       return;
     }
     for (const peer of sources) {
-      if (m.agreed.has(peer.id) || !this.isCurrent(m) || this.isWhole(m)) continue;
+      if (m.agreedSources.has(peer.id) || !this.isCurrent(m) || this.isWhole(m)) continue;
       await this.exchanges.exchange(peer, p);
-      m.agreed.add(peer.id);
+      m.agreedSources.add(peer.id);
     }
   }
 
@@ -232,10 +238,10 @@ export class PartitionTransfer {
     w.varint(list.length);
     for (const p of list) w.varint(p);
     for (const peer of this.peers.byId.values()) peer.link?.send(CONFIRM, w.buf, 0, w.pos);
-    this.confirmed(list, this.peers.self);
+    this.recordConfirmations(list, this.peers.self);
   }
 
-  private confirmed(list: number[], id: string): void {
+  private recordConfirmations(list: number[], id: string): void {
     let settled = false;
     for (const p of list) {
       if (!this.ring.confirm(p, id)) continue;
@@ -249,19 +255,19 @@ export class PartitionTransfer {
     if (!this.isLayout({ version: r.varint(), hash: r.u53() })) return;
     const list: number[] = [];
     for (let n = r.varint(); n > 0; n--) list.push(r.varint());
-    this.confirmed(list, peer.id);
+    this.recordConfirmations(list, peer.id);
   }
 
   /** Repeats confirmations that others may have missed, once a round of gossip. */
   repeatConfirmations(): void {
-    const list = this.ring.moving().filter((p) => this.ring.hasConfirmed(p, this.peers.self));
+    const list = this.ring.movingPartitions().filter((p) => this.ring.hasConfirmed(p, this.peers.self));
     if (list.length > 0) this.confirm(list);
   }
 
   /** Sends the keys of a partition that are not the same at the peer, and answers when it has taken them all. */
-  private async answerTransfer(peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
+  private async onAskTransfer(peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
     const p = r.varint();
-    await this.trees.settle();
+    await this.trees.refreshAll();
     const tree = this.trees.tree(p);
     const differ = this.trees.isReady(p) ? tree.otherSums(r) : null;
     const sendAll = async (places: KeyPlace[]): Promise<void> => {
@@ -279,7 +285,7 @@ export class PartitionTransfer {
       for (let i = 0; i < all.length; ) {
         const some = all.slice(i, i + this.throttle.pieceOf(TRANSFER_KEYS));
         i += some.length;
-        await this.throttle.piece(() => sendAll(some.map((x) => x.place)));
+        await this.throttle.runPiece(() => sendAll(some.map((x) => x.place)));
       }
       sent += all.length;
     }

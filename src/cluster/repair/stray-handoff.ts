@@ -41,7 +41,7 @@ interface Stray {
 }
 
 /** A key that not all owners are known to have. */
-interface Rest {
+interface UnconfirmedKey {
   readonly place: KeyPlace;
   readonly hash: number;
   readonly term: number;
@@ -68,8 +68,8 @@ export class StrayHandoff {
     this.throttle = deps.throttle;
     this.rpc = deps.rpc;
     this.stats = stats;
-    this.rpc.on(ASK_PARTS_HELD, (_, r, w) => this.answerParts(r, w));
-    this.rpc.on(ASK_KEYS_HELD, (_, r, w) => this.answerKeys(r, w));
+    this.rpc.on(ASK_PARTS_HELD, (_, r, w) => this.onAskBuckets(r, w));
+    this.rpc.on(ASK_KEYS_HELD, (_, r, w) => this.onAskKeys(r, w));
   }
 
   /** Number of partitions with keys here that belong to others. */
@@ -80,12 +80,12 @@ export class StrayHandoff {
   }
 
   private isStray(p: number): boolean {
-    return this.trees.isReady(p) && this.trees.tree(p).count() > 0 && this.isOthers(p);
+    return this.trees.isReady(p) && this.trees.tree(p).count() > 0 && this.belongsToOthers(p);
   }
 
-  private isOthers(p: number): boolean {
+  private belongsToOthers(p: number): boolean {
     const { self } = this.peers;
-    return !this.ring.homes(p).includes(self) && !this.ring.gaining(p).includes(self);
+    return !this.ring.homes(p).includes(self) && !this.ring.gainingHomes(p).includes(self);
   }
 
   /** Hands over what can be handed over: partitions whose homes are all healthy. */
@@ -100,14 +100,14 @@ export class StrayHandoff {
     }
     for (let i = 0; i < list.length; i += ASKED_PARTITIONS) {
       const some = list.slice(i, i + ASKED_PARTITIONS);
-      await this.throttle.piece(() => this.askParts(some));
+      await this.throttle.runPiece(() => this.askBuckets(some));
       for (const s of some) await this.handOver(s);
     }
   }
 
   /** Is what was found out about a partition still valid? */
   private isCurrent(s: Stray): boolean {
-    return this.ring.homes(s.p) === s.homes && !this.ring.isMoving(s.p) && this.isOthers(s.p);
+    return this.ring.homes(s.p) === s.homes && !this.ring.isMoving(s.p) && this.belongsToOthers(s.p);
   }
 
   private async handOver(s: Stray): Promise<void> {
@@ -117,7 +117,7 @@ export class StrayHandoff {
       for (let i = 0; i < keys.length && this.isCurrent(s); ) {
         const some = keys.slice(i, i + this.throttle.pieceOf(STRAY_KEYS));
         i += some.length;
-        await this.throttle.piece(() => this.handKeysOver(s, db, some));
+        await this.throttle.runPiece(() => this.handKeysOver(s, db, some));
       }
     }
   }
@@ -136,9 +136,9 @@ export class StrayHandoff {
   }
 
   /** Drops the keys in buckets that all owners have. Returns the others. */
-  private dropHeld(s: Stray, places: readonly KeyPlace[]): Rest[] {
-    const tree = this.trees.current(s.p);
-    const rest: Rest[] = [];
+  private dropHeld(s: Stray, places: readonly KeyPlace[]): UnconfirmedKey[] {
+    const tree = this.trees.currentTree(s.p);
+    const rest: UnconfirmedKey[] = [];
     if (!this.isCurrent(s)) return rest;
     const now = tree.bucketSums();
     const same = now.map((sum, b) => (sum === s.sums[b] ? 1 : 0));
@@ -156,7 +156,7 @@ export class StrayHandoff {
   }
 
   /** Drops a key that the owners have on disk, unless it has been written to here meanwhile. */
-  private dropIfSame(s: Stray, { place, hash }: Rest): void {
+  private dropIfSame(s: Stray, { place, hash }: UnconfirmedKey): void {
     if (!this.isCurrent(s) || this.deps.isBorrowed(place)) return;
     // another object than a moment ago, if it has been packed since
     const o = this.keys.shard(place.db, place.slot).get(place.key);
@@ -173,8 +173,8 @@ export class StrayHandoff {
   // ------------------------------------------------------------------ questions
 
   /** Which buckets do the owners have on disk as they are here? */
-  private async askParts(list: readonly Stray[]): Promise<void> {
-    await this.trees.settle();
+  private async askBuckets(list: readonly Stray[]): Promise<void> {
+    await this.trees.refreshAll();
     const byOwner = new Map<Peer, Stray[]>();
     for (const s of list) {
       s.sums = this.trees.tree(s.p).bucketSums();
@@ -205,8 +205,8 @@ export class StrayHandoff {
   }
 
   /** For each partition: may it be compared, and a bit for each bucket that is not the same here or can't be synced? */
-  private async answerParts(r: ByteReader, w: ByteWriter): Promise<void> {
-    await this.trees.settle();
+  private async onAskBuckets(r: ByteReader, w: ByteWriter): Promise<void> {
+    await this.trees.refreshAll();
     for (let n = r.varint(); n > 0; n--) {
       const tree = this.trees.tree(r.varint());
       const differ = tree.otherSums(r);
@@ -214,12 +214,12 @@ export class StrayHandoff {
       w.u8(ready ? 1 : 0);
       if (ready) writeBits(w, differ);
     }
-    await this.onDisk();
+    await this.syncToDisk();
     this.stats.bytes += w.pos;
   }
 
   /** Asks which of these keys the owner lacks, and removes the owner from the lists of those that it has on disk. */
-  private async askKeys(peer: Peer, rest: readonly Rest[]): Promise<void> {
+  private async askKeys(peer: Peer, rest: readonly UnconfirmedKey[]): Promise<void> {
     const list = rest.filter((x) => x.place.key.length <= ASKED_KEY_BYTES && x.lacking.includes(peer));
     if (list.length === 0) return;
     const fill = (w: ByteWriter) => {
@@ -241,7 +241,7 @@ export class StrayHandoff {
     }
   }
 
-  private async answerKeys(r: ByteReader, w: ByteWriter): Promise<void> {
+  private async onAskKeys(r: ByteReader, w: ByteWriter): Promise<void> {
     const asked: { place: KeyPlace; term: number }[] = [];
     for (let n = r.varint(); n > 0; n--) {
       const db = this.keys.databases[r.u8()];
@@ -255,7 +255,7 @@ export class StrayHandoff {
       const o = this.keys.shard(place.db, place.slot).get(place.key);
       lacks[i] = o === undefined || this.termOf(o) !== term ? 1 : 0;
     });
-    await this.onDisk();
+    await this.syncToDisk();
     writeBits(w, lacks);
     this.stats.bytes += w.pos;
   }
@@ -267,7 +267,7 @@ export class StrayHandoff {
   }
 
   /** Equal sums only describe memory. Before another node drops its copy, the keys must be on this disk. */
-  private async onDisk(): Promise<void> {
+  private async syncToDisk(): Promise<void> {
     if (breaks.dropsUnsynced) return;
     await this.deps.store.journal.flush();
     await this.deps.store.journal.sync(true);

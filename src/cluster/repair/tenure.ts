@@ -60,26 +60,27 @@ export class Tenure {
    * This peer was away or is gone, so partitions that it shares with this node may have had another coordinator. Not if
    * its process was dead: then comparisons with enough others since remain valid.
    */
-  peerChanged(peer: Peer): void {
+  onPeerChange(peer: Peer): void {
     for (let p = 0; p < this.ring.partitions; p++) {
       if (!this.ring.homes(p).includes(peer.id)) continue;
       const credit = this.credit[p];
-      if (peer.isHealthy && peer.hasRisen && !credit.has(peer.id) && credit.size >= this.needed(p)) continue;
+      if (peer.isHealthy && peer.hasRestarted && !credit.has(peer.id) && credit.size >= this.comparisonsNeeded(p))
+        continue;
       this.held[p] = NONE_YET;
       this.credit[p].clear();
     }
     this.epoch++;
   }
 
-  private give(p: number, peer: string, epoch: number): void {
+  private creditComparison(p: number, peer: string, epoch: number): void {
     if (epoch !== this.epoch || this.held[p] === HELD) return;
     const credit = this.credit[p];
     if (peer !== '' && this.ring.homes(p).includes(peer)) credit.add(peer);
-    if (credit.size >= this.needed(p)) this.held[p] = HELD;
+    if (credit.size >= this.comparisonsNeeded(p)) this.held[p] = HELD;
   }
 
   /** The number of other homes with which a partition must have been compared. */
-  private needed(p: number): number {
+  private comparisonsNeeded(p: number): number {
     const homes = this.ring.homes(p);
     return Math.min(this.deps.r, homes.length) - (homes.includes(this.peers.self) ? 1 : 0);
   }
@@ -94,12 +95,12 @@ export class Tenure {
       .homes(p)
       .map((id) => this.peers.byId.get(id))
       .filter((peer) => peer?.isHealthy && !credit.has(peer.id)) as Peer[];
-    const sound = well.filter((peer) => !this.deps.isBehind(peer.id));
-    return credit.size + sound.length >= this.needed(p) ? sound : well;
+    const sound = well.filter((peer) => !this.deps.isLagging(peer.id));
+    return credit.size + sound.length >= this.comparisonsNeeded(p) ? sound : well;
   }
 
   /** Partitions that this node coordinates without tenure. */
-  private untenured(): number[] {
+  private partitionsWithout(): number[] {
     const list: number[] = [];
     for (let p = 0; p < this.ring.partitions; p++) {
       if (this.held[p] === HELD || !this.ring.homes(p).includes(this.peers.self)) continue;
@@ -109,12 +110,12 @@ export class Tenure {
   }
 
   async gain(): Promise<void> {
-    const wanting = this.untenured();
+    const wanting = this.partitionsWithout();
     if (wanting.length === 0) return;
     const epoch = this.epoch;
     const byPeer = new Map<Peer, number[]>();
     for (const p of wanting) {
-      this.give(p, '', epoch);
+      this.creditComparison(p, '', epoch);
       if (this.held[p] === HELD || !this.trees.isReady(p)) continue;
       for (const peer of this.candidates(p)) {
         const list = byPeer.get(peer);
@@ -128,11 +129,11 @@ export class Tenure {
   private async catchUp(peer: Peer, list: number[], epoch: number): Promise<void> {
     try {
       const differ = await this.exchanges.compareRoots(peer, list);
-      for (const p of list) if (!differ.has(p)) this.give(p, peer.id, epoch);
+      for (const p of list) if (!differ.has(p)) this.creditComparison(p, peer.id, epoch);
       for (const p of list) {
         if (!differ.has(p) || this.held[p] === HELD || epoch !== this.epoch) continue;
         await this.exchanges.exchange(peer, p);
-        this.give(p, peer.id, epoch);
+        this.creditComparison(p, peer.id, epoch);
       }
     } catch {
       // it will be tried again

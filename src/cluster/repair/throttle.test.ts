@@ -27,7 +27,7 @@ test('while clients are answered in time, all is as if there were no governor', 
   for (let i = 0; i < 3; i++) {
     const before = time.monotonic();
     await time.until(
-      throttle.piece(() => time.sleep(500)),
+      throttle.runPiece(() => time.sleep(500)),
       600,
     );
     assert.equal(time.monotonic() - before, 500);
@@ -107,7 +107,7 @@ test('pieces get their share of the time', async () => {
     let worked = 0;
     let stopped = false;
     const task = async (): Promise<void> => {
-      while (!stopped) await throttle.piece(() => time.sleep(20).then(() => void (worked += 20)));
+      while (!stopped) await throttle.runPiece(() => time.sleep(20).then(() => void (worked += 20)));
     };
     void task();
     await time.advance(60_000);
@@ -125,7 +125,7 @@ test('several tasks share it, and each comes to its turn', async () => {
   turns.forEach((_, i) => {
     const task = async (): Promise<void> => {
       // the first is greedy
-      for (;;) await throttle.piece(() => time.sleep(i === 0 ? 60 : 10).then(() => void turns[i]++));
+      for (;;) await throttle.runPiece(() => time.sleep(i === 0 ? 60 : 10).then(() => void turns[i]++));
     };
     void task();
   });
@@ -138,15 +138,15 @@ test('a rest is bounded, and ends when there is nothing left to give way to', as
   const { time, foreground, throttle, looks } = make();
   foreground.p99 = 500;
   await looks(8);
-  throttle.worked(60_000);
+  throttle.countWork(60_000);
   assert.ok(!throttle.mayWork());
   await time.advance(MAX_REST_MS - 1);
   assert.ok(!throttle.mayWork());
   await time.advance(1);
   assert.ok(throttle.mayWork());
-  throttle.worked(60_000);
+  throttle.countWork(60_000);
   let began = 0;
-  void throttle.piece(async () => {
+  void throttle.runPiece(async () => {
     began = time.monotonic();
   });
   foreground.p99 = 0;
@@ -160,7 +160,7 @@ test('a piece that fails counts, and is passed on', async () => {
   const { time, foreground, throttle, looks } = make();
   foreground.p99 = 500;
   await looks(1);
-  const failing = throttle.piece(async () => {
+  const failing = throttle.runPiece(async () => {
     await time.sleep(100);
     throw new Error('the link broke');
   });
@@ -175,9 +175,9 @@ test('after a stop nobody is let in', async () => {
   const { time, foreground, throttle, looks } = make();
   foreground.p99 = 500;
   await looks(3);
-  throttle.worked(100);
+  throttle.countWork(100);
   let ran = false;
-  void throttle.piece(async () => {
+  void throttle.runPiece(async () => {
     ran = true;
   });
   throttle.stop();
@@ -192,7 +192,7 @@ test('after a stop nobody is let in', async () => {
 async function comeback(thresholdMs: number, busy: boolean) {
   const cluster = new SimCluster({ seed: 7, nodes: 3, settings: [['background-latency-ms', String(thresholdMs)]] });
   const { time } = cluster;
-  const parts = (m: Machine) => m.server!.router!.cluster;
+  const parts = (m: Machine) => m.server!.routing!.cluster;
   const found = { share: 0, tenureMs: 0, hintsMs: 0 };
   const work = async (): Promise<void> => {
     await cluster.startAll();

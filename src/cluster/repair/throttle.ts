@@ -67,7 +67,7 @@ export class Throttle {
   }
 
   start(): void {
-    this.timer = this.timers.every(LOOK_MS, () => this.look());
+    this.timer = this.timers.every(LOOK_MS, () => this.adjustShare());
   }
 
   /** Nobody that waits for a turn gets one any more. */
@@ -90,7 +90,7 @@ export class Throttle {
     return foreground.recent(QUIET_SECONDS) > 0 && foreground.recent(WINDOW_SECONDS) >= FEW_REQUESTS;
   }
 
-  private look(): void {
+  private adjustShare(): void {
     this.share = this.nextShare();
     if (this.share === 1) this.endRest();
   }
@@ -118,18 +118,18 @@ export class Throttle {
   /**
    * Runs one piece of work when its turn has come. The wait may be long, so what was known before it may have changed.
    */
-  async piece<T>(work: () => Promise<T>): Promise<T> {
-    while (!this.mayWork()) await this.turn();
+  async runPiece<T>(work: () => Promise<T>): Promise<T> {
+    while (!this.mayWork()) await this.awaitTurn();
     const began = this.clock.monotonic();
     try {
       return await work();
     } finally {
-      this.worked(this.clock.monotonic() - began);
+      this.countWork(this.clock.monotonic() - began);
     }
   }
 
   /** A piece has taken this long. Pieces that ran side by side count separately. */
-  worked(ms: number): void {
+  countWork(ms: number): void {
     if (this.share === 1 || ms <= 0) return;
     const now = this.clock.monotonic();
     const from = Math.max(now, this.restUntil);
@@ -139,7 +139,7 @@ export class Throttle {
     this.restUntil = until;
   }
 
-  private turn(): Promise<void> {
+  private awaitTurn(): Promise<void> {
     return new Promise((resolve) => {
       this.waiting.push(resolve);
       this.wakeUp ??= this.timers.after(this.restUntil - this.clock.monotonic(), () => this.wake());

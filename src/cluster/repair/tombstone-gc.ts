@@ -30,7 +30,7 @@ const REAP_ASKS = 32;
 const ROUND_KEYS = 2048;
 
 export class TombstoneGc {
-  private reapHand = 0;
+  private cursor = 0;
   private readonly deps: RepairDeps;
   private readonly keys: Keyspace;
   private readonly peers: Peers;
@@ -50,25 +50,26 @@ export class TombstoneGc {
     this.stats = stats;
     this.tombstones = new Tombstones(deps.store);
     deps.rpc.on(ASK_TOMBSTONES, async (_, r, w) => {
-      const { p, list } = this.read(r);
-      for (const isFree of await this.promise(p, list)) w.u8(isFree ? 1 : 0);
+      const { p, list } = this.readQuestion(r);
+      for (const isFree of await this.vouchFor(p, list)) w.u8(isFree ? 1 : 0);
     });
-    deps.rpc.on(DROP_TOMBSTONES, (_, r) => this.drop(this.read(r).list));
+    deps.rpc.on(DROP_TOMBSTONES, (_, r) => this.drop(this.readQuestion(r).list));
   }
 
   /** Looks at the next part of all partitions. */
-  async some(): Promise<void> {
+  async collectNext(): Promise<void> {
     const q = this.ring.partitions;
     const part = Math.ceil(q / REAP_PARTS);
     const horizon = hlcOfMs(this.deps.clock.now() - REAP_AGE_MS);
     let asks = 0;
     for (let i = 0; i < part && asks < REAP_ASKS && this.holdersToAsk() !== null; i++) {
-      const p = this.reapHand++ % q;
-      await this.throttle.piece(async () => {
+      const p = this.cursor++ % q;
+      await this.throttle.runPiece(async () => {
         if (!this.tenure.has(p) || !this.deps.coordinates(p)) return;
         const found = await this.tombstones.upTo(p, horizon);
         if (found.length > 0) asks++;
-        for (let at = 0; at < found.length; at += ROUND_KEYS) await this.round(p, found.slice(at, at + ROUND_KEYS));
+        for (let at = 0; at < found.length; at += ROUND_KEYS)
+          await this.collectPartition(p, found.slice(at, at + ROUND_KEYS));
       });
     }
   }
@@ -80,15 +81,15 @@ export class TombstoneGc {
     return all.every((id) => this.peers.isHealthy(id)) ? all : null;
   }
 
-  private async round(p: number, list: readonly Tombstone[]): Promise<void> {
+  private async collectPartition(p: number, list: readonly Tombstone[]): Promise<void> {
     // everybody at this time must be asked
     const holders = this.holdersToAsk();
     if (holders === null || this.deps.hasWork(p)) return;
     const { epoch } = this.ring;
     const ask = (id: string, what: number, named: readonly Tombstone[]) =>
-      this.deps.rpc.call(this.peers.get(id), what, (w) => this.write(w, p, named), CALL_MS);
+      this.deps.rpc.call(this.peers.get(id), what, (w) => this.writeQuestion(w, p, named), CALL_MS);
     const [own, ...answers] = await Promise.all([
-      this.promise(p, list),
+      this.vouchFor(p, list),
       ...holders.map((id) => ask(id, ASK_TOMBSTONES, list).then((r) => list.map(() => r.u8() === 1))),
     ]);
     const free = list.filter((x, i) => own[i] && answers.every((a) => a[i]) && this.tombstones.hashOf(x) === x.hash);
@@ -101,7 +102,7 @@ export class TombstoneGc {
   }
 
   /** For each tombstone: is there nothing here that could bring its key back, even after a crash? */
-  private async promise(p: number, list: readonly Tombstone[]): Promise<boolean[]> {
+  private async vouchFor(p: number, list: readonly Tombstone[]): Promise<boolean[]> {
     const { journal, keyCache } = this.deps.store;
     await keyCache.load([...list]);
     if (this.deps.hasWork(p)) return list.map(() => false);
@@ -116,7 +117,7 @@ export class TombstoneGc {
     for (const x of list) if (this.tombstones.drop(x)) this.stats.reaped++;
   }
 
-  private write(w: ByteWriter, p: number, list: readonly Tombstone[]): void {
+  private writeQuestion(w: ByteWriter, p: number, list: readonly Tombstone[]): void {
     w.varint(p);
     w.varint(this.ring.name.version);
     w.u53(this.ring.name.hash);
@@ -128,7 +129,7 @@ export class TombstoneGc {
   }
 
   /** Reads a question. Throws if it was asked under another layout. */
-  private read(r: ByteReader): { p: number; list: Tombstone[] } {
+  private readQuestion(r: ByteReader): { p: number; list: Tombstone[] } {
     const p = r.varint();
     if (r.varint() !== this.ring.name.version || r.u53() !== this.ring.name.hash || p >= this.keys.partitions)
       throw new Error('the layouts differ');

@@ -16,16 +16,16 @@ const MAX_WAITS = 3;
  */
 export async function whenDecided<T>(
   { keys, keyCache }: Store,
-  undecided: UncommittedWrites,
+  uncommitted: UncommittedWrites,
   { db, key, slot }: KeyPlace,
   look: (o: StoredKey | null) => T,
 ): Promise<T> {
   for (let tries = 0; ; tries++) {
     while (!keys.isResident(db, key, slot)) await keyCache.load([{ db, key, slot }]);
     const found = look(keys.object(db, key, slot));
-    if (!undecided.isOpen(slot)) return found;
+    if (!uncommitted.isOpen(slot)) return found;
     const undone = keys.undoneAt[slot];
-    await undecided.decided(slot);
+    await uncommitted.whenDecided(slot);
     // what was there when it was asked for is final now
     if (keys.undoneAt[slot] === undone) return found;
     if (tries >= MAX_WAITS) throw new Error('writes to the key are undone again and again');

@@ -30,18 +30,18 @@ export function isLong(o: StoredKey | null): boolean {
 }
 
 /** What a replica lacks that has seen this context; null if everything has to be sent. */
-export function missedOf(o: StoredKey | null, seen: Context | null): MissedEvents | null {
+export function deltaSince(o: StoredKey | null, seen: Context | null): MissedEvents | null {
   if (seen === null) return null;
   if (o !== null && o.state !== null) return o.state.missedBy(seen);
-  return seen.covers(o?.context() ?? NOTHING_SEEN) ? nothingOf(o) : null;
+  return seen.covers(o?.context() ?? NOTHING_SEEN) ? emptyDelta(o) : null;
 }
 
 /** For a replica that lacks nothing. */
-export function nothingOf(o: StoredKey | null): MissedEvents {
+export function emptyDelta(o: StoredKey | null): MissedEvents {
   return MissedEvents.nothing(o?.context() ?? NOTHING_SEEN);
 }
 
-export function allOf(o: StoredKey | null): KeyState {
+export function wholeDelta(o: StoredKey | null): KeyState {
   return o?.copyState() ?? new KeyState();
 }
 

@@ -9,7 +9,7 @@ import { slotOf } from '../../ring/slots.ts';
 import { type Machine, SimCluster } from '../../sim/cluster.ts';
 import { readRecord } from '../../store/journal/records.ts';
 
-const parts = (m: Machine) => m.server!.router!.cluster;
+const parts = (m: Machine) => m.server!.routing!.cluster;
 
 async function run(nodes: number, work: (cluster: SimCluster) => Promise<void>): Promise<void> {
   const cluster = new SimCluster({ seed: 11, nodes, partitions: 64, appendfsync: 'everysec' });
@@ -80,7 +80,7 @@ test("what was written alone is nobody else's, and is not sent when there are ot
     const [a, left] = cluster.machines;
     const { time } = cluster;
     assert.ok(await cluster.leave(left, 60_000));
-    while (!parts(a).isAlone || !a.server!.store.keys.sole) await time.sleep(10);
+    while (!parts(a).status.isAlone || !a.server!.store.keys.sole) await time.sleep(10);
     const { keys } = a.server!.store;
     const client = cluster.client();
     const [reply] = await client.pipeline(a.address, [['SET', 'k', 'v', 'PX', '50']], 5000);

@@ -7,10 +7,10 @@ import type { Log } from '../../ports/log.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
 import type { Store } from '../../store/store.ts';
 import type { Ring } from '../membership/ring-state.ts';
+import type { Group } from '../quorum/ticket.ts';
 import type { Replicator } from './replicator.ts';
 import { type RequestName, UNSURE } from './reply-cache.ts';
 import type { Routes } from './routes.ts';
-import type { Group } from './ticket.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
 
 const NOTHING: readonly KeyPlace[] = [];
@@ -21,11 +21,11 @@ interface Deps {
   ring: Ring;
   routes: Routes;
   replicator: Replicator;
-  undecided: UncommittedWrites;
+  uncommitted: UncommittedWrites;
 }
 
 /** How the records of a command are sent. */
-export interface Sending {
+export interface WriteOptions {
   /** The nodes for its key, if not those of the route. */
   readonly group: Group | null;
   readonly routes: Routes;
@@ -54,7 +54,7 @@ export class FanOut {
    * @returns the operation's number, or -1 if nothing was written
    */
   replicate(
-    { group, routes, firm }: Sending,
+    { group, routes, firm }: WriteOptions,
     request: RequestName | null = null,
     read: readonly KeyPlace[] = NOTHING,
   ): number {
@@ -63,7 +63,7 @@ export class FanOut {
     const n = outbox.count;
     if (n === 0) return -1;
     const { w, sealed } = this.store.journal;
-    const { replicator, undecided } = this.deps;
+    const { replicator, uncommitted } = this.deps;
     if (outbox.sealed !== sealed) {
       // their bytes are gone; replicas get the result when they compare
       this.deps.log.error({ records: n }, 'own records were not replicated before their batch was sealed');
@@ -76,7 +76,7 @@ export class FanOut {
     for (let i = 1; i < n && request !== null && group === null; i++)
       isSpread ||=
         routes.of(keys.partitionOf(outbox.slots[i]))[kind] !== routes.of(keys.partitionOf(outbox.slots[0]))[kind];
-    const name = isSpread ? { ...request!, reply: UNSURE, rider: null } : request;
+    const name: RequestName | null = isSpread ? { ...request!, reply: UNSURE, piggyback: null } : request;
     let op = -1;
     let first: Group | null = null;
     let more: Group[] | null = null;
@@ -85,24 +85,24 @@ export class FanOut {
       const end = at + 4 + w.buf.readUInt32LE(at);
       const g = group ?? routes.of(keys.partitionOf(outbox.slots[i]))[kind];
       if (op < 0) {
-        op = replicator.begin(g);
+        op = replicator.beginOperation(g);
         first = g;
       } else {
         if (g !== first) (more ??= []).push(g);
-        replicator.join(replicator.ticket(), g);
+        replicator.addGroup(replicator.ticket(), g);
       }
-      const follows = firm && undecided.isOpen(outbox.slots[i]);
+      const follows = firm && uncommitted.isOpen(outbox.slots[i]);
       replicator.write(g, op, w.buf, at, end, outbox.basis(i), i === 0 || isSpread ? name : null, firm, follows);
     }
     for (const { db, key, slot } of read) {
       const g = routes.of(keys.partitionOf(slot))[kind];
       if ((g !== first && !more?.includes(g)) || !keys.isResident(db, key, slot)) continue;
       const context = keys.shard(db, slot).peek(key)?.context() ?? new Context();
-      replicator.base(g, op, db.index, key, context, undecided.isOpen(slot));
+      replicator.sendBase(g, op, db.index, key, context, uncommitted.isOpen(slot));
     }
-    for (let i = 0; i < n && firm; i++) undecided.opens(outbox.slots[i], replicator.ticket().n);
+    for (let i = 0; i < n && firm; i++) uncommitted.noteWrite(outbox.slots[i], replicator.ticket().n);
     // nothing may follow a write over keys with different homes: if that were dropped, so would this be
-    for (let i = 0; i < n && firm && more !== null; i++) undecided.holdsUp(outbox.slots[i]);
+    for (let i = 0; i < n && firm && more !== null; i++) uncommitted.markDoubtful(outbox.slots[i]);
     this.lastGroup = first;
     this.moreGroups = more;
     outbox.clear();

@@ -19,7 +19,7 @@ export class MajorityKeys {
     this.strict = new Routes({ ...deps, options: { ...options, writeMin, readMin } });
   }
 
-  follow(patterns: readonly string[]): void {
+  setPatterns(patterns: readonly string[]): void {
     this.patterns = patterns;
   }
 

@@ -16,9 +16,9 @@ import { TAIL_KEPT_BYTES } from '../bus/frames.ts';
 import { FETCH, FETCHED } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
+import { type Difference, type ReadAction, ReadQuorum } from '../quorum/read-quorum.ts';
 import { whenDecided } from './committed-state.ts';
-import { allOf, applyAhead, type Delta, isLong, missedOf, nothingOf } from './delta.ts';
-import { type Difference, type ReadAction, ReadQuorum } from './read-quorum.ts';
+import { applyAhead, type Delta, deltaSince, emptyDelta, isLong, wholeDelta } from './delta.ts';
 import type { ReplyCache } from './reply-cache.ts';
 import type { StateTransfer } from './state-transfer.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
@@ -46,25 +46,25 @@ const COMING_MS = 15_000;
 const MAX_LATE = 1024;
 const NOTHING_SEEN = new Context();
 
-interface Waiting {
+interface PendingFetch {
   peer: Peer;
   place: KeyPlace;
   at: number;
   /** After this it is not waited for any more, and after that another is asked as well; on the listening clock. */
   until: number;
   hedgeAt: number;
-  hedged: boolean;
+  isHedged: boolean;
   /** All of the key is on its way. */
   isComing: boolean;
   /** The answer does not depend on what is here. */
-  whole?: boolean;
-  take: (status: number, theirs: Delta | null) => void;
-  late: () => void;
-  hedge: () => void;
+  isWhole?: boolean;
+  onAnswer: (status: number, theirs: Delta | null) => void;
+  onTimeout: () => void;
+  onHedge: () => void;
 }
 
 /** A read that is under way, and the next one for the same key. */
-interface Running<T> {
+interface SharedRead<T> {
   promise: Promise<T>;
   next: Promise<T> | null;
 }
@@ -77,10 +77,10 @@ export interface ReadOptions {
 }
 
 export class ReadCoordinator {
-  private readonly waiting = new Map<number, Waiting>();
+  private readonly pendingFetches = new Map<number, PendingFetch>();
   /** Questions that nobody waits for any more; their answers may still come. */
-  private readonly late = new Map<number, Waiting>();
-  private readonly running = new Map<string, Running<unknown>>();
+  private readonly abandonedFetches = new Map<number, PendingFetch>();
+  private readonly sharedReads = new Map<string, SharedRead<unknown>>();
   private lastId = 0;
   private readonly w = new ByteWriter(4096);
   private readonly store: Store;
@@ -90,8 +90,8 @@ export class ReadCoordinator {
   private readonly replyCache: ReplyCache;
   private readonly clock: Clock;
   private readonly stateTransfer: StateTransfer;
-  private readonly undecided: UncommittedWrites;
-  private readonly isBehind: (id: string) => boolean;
+  private readonly uncommitted: UncommittedWrites;
+  private readonly isLagging: (id: string) => boolean;
   stats = { reads: 0, repairs: 0, failed: 0, hedged: 0 };
 
   constructor(deps: {
@@ -101,7 +101,7 @@ export class ReadCoordinator {
     replyCache: ReplyCache;
     clock: Clock;
     stateTransfer: StateTransfer;
-    undecided: UncommittedWrites;
+    uncommitted: UncommittedWrites;
     isBehind: (id: string) => boolean;
   }) {
     this.store = deps.store;
@@ -111,36 +111,36 @@ export class ReadCoordinator {
     this.replyCache = deps.replyCache;
     this.clock = deps.clock;
     this.stateTransfer = deps.stateTransfer;
-    this.undecided = deps.undecided;
-    this.isBehind = deps.isBehind;
+    this.uncommitted = deps.uncommitted;
+    this.isLagging = deps.isBehind;
   }
 
   get outstanding(): number {
-    return this.waiting.size;
+    return this.pendingFetches.size;
   }
 
   /** Reads one key from R replicas and merges what they have. Rejects with NOREPLICAS. */
   read(place: KeyPlace, options: ReadOptions): Promise<void> {
     const name = `${place.db.index}:${options.r}:${options.min}:${place.key}`;
-    return this.shared(name, () => this.start(place, options));
+    return this.startOrShare(name, () => this.start(place, options));
   }
 
   /** Merges what a peer has of a key and this node lacks. Rejects with NOREPLICAS. */
   catchUp(peer: Peer, place: KeyPlace): Promise<void> {
-    return this.shared(`${peer.id}:${place.db.index}:${place.key}`, async () => {
-      const theirs = await this.lackedHere(peer, place);
+    return this.startOrShare(`${peer.id}:${place.db.index}:${place.key}`, async () => {
+      const theirs = await this.fetchDelta(peer, place);
       if (theirs !== null) this.merge(place, theirs);
     });
   }
 
   /** Starts it, or shares one that can still be shared. */
-  private shared<T>(name: string, begin: () => Promise<T>): Promise<T> {
-    const running = this.running.get(name) as Running<T> | undefined;
+  private startOrShare<T>(name: string, begin: () => Promise<T>): Promise<T> {
+    const running = this.sharedReads.get(name) as SharedRead<T> | undefined;
     const run = (): Promise<T> => {
-      const now: Running<T> = { promise: begin(), next: null };
-      this.running.set(name, now);
+      const now: SharedRead<T> = { promise: begin(), next: null };
+      this.sharedReads.set(name, now);
       const over = () => {
-        if (now.next === null) this.running.delete(name);
+        if (now.next === null) this.sharedReads.delete(name);
       };
       now.promise.then(over, over);
       return now.promise;
@@ -156,7 +156,7 @@ export class ReadCoordinator {
     this.stats.reads++;
     if (!keys.isResident(place.db, place.key, place.slot)) await this.store.keyCache.load([place]);
     const partition = keys.partitionOf(place.slot);
-    const list = ring.list(partition);
+    const list = ring.preferenceList(partition);
     const homes = ring.homes(partition).length;
     const own = keys.object(place.db, place.key, place.slot);
     const quorum = new ReadQuorum({
@@ -166,7 +166,7 @@ export class ReadCoordinator {
       self: peers.self,
       selfHolds: own !== null && own.contextHash() !== 0,
       // one that has missed much is only asked when the others are too few
-      isHealthy: (id) => peers.isHealthy(id) && !this.isBehind(id),
+      isHealthy: (id) => peers.isHealthy(id) && !this.isLagging(id),
     });
     return new Promise((resolve, reject) => {
       const act = (actions: ReadAction[]): void => {
@@ -196,17 +196,17 @@ export class ReadCoordinator {
     const isHere = () => (this.keys.shard(place.db, place.slot).get(place.key)?.contextHash() ?? 0) !== 0;
     this.fetch(peer, place, {
       timeoutMs: options.timeoutMs,
-      take: (status, theirs) => {
+      onAnswer: (status, theirs) => {
         if (status === COMING) return;
-        if (status === FAILED) act(quorum.failed(peer.id));
-        else if (theirs === null) act(quorum.replied(peer.id, isHere()));
+        if (status === FAILED) act(quorum.onFailure(peer.id));
+        else if (theirs === null) act(quorum.onReply(peer.id, isHere()));
         else {
           const holds = theirs instanceof MissedEvents ? theirs.hash !== 0 : theirs.context.size > 0;
-          act(quorum.replied(peer.id, holds, this.merge(place, theirs)));
+          act(quorum.onReply(peer.id, holds, this.merge(place, theirs)));
         }
       },
-      late: () => act(quorum.failed(peer.id)),
-      hedge: () => act(quorum.hedge(peer.id)),
+      onTimeout: () => act(quorum.onFailure(peer.id)),
+      onHedge: () => act(quorum.hedge(peer.id)),
     });
   }
 
@@ -223,29 +223,29 @@ export class ReadCoordinator {
       hash = theirs.context.hash();
     }
     const now = this.keys.shard(db, slot).get(key);
-    return { news, behind: (now?.contextHash() ?? 0) !== hash };
+    return { hasNews: news, isBehind: (now?.contextHash() ?? 0) !== hash };
   }
 
   /**
    * Fetches what a peer has of a key and this node lacks; null for nothing. Rejects if the peer does not answer.
    * @param how `settling`: for an undo. A peer that has to undo something itself then rejects, because each would wait
-   *   for the other. `whole`: everything that it has, in any case
+   *   for the other. `isWhole`: everything that it has, in any case
    */
-  async lackedHere(
+  async fetchDelta(
     peer: Peer,
     place: KeyPlace,
-    how: { settling?: boolean; whole?: boolean } = {},
+    how: { settling?: boolean; isWhole?: boolean } = {},
   ): Promise<Delta | null> {
-    if (!how.whole) await this.load(place);
+    if (!how.isWhole) await this.load(place);
     return new Promise((resolve, reject) => {
       this.fetch(peer, place, {
         ...how,
-        take: (status, theirs) => {
+        onAnswer: (status, theirs) => {
           if (status === FAILED) reject(NO_HOMES_TO_READ);
           else if (status !== COMING) resolve(theirs);
         },
-        late: () => reject(NO_HOMES_TO_READ),
-        hedge: () => {},
+        onTimeout: () => reject(NO_HOMES_TO_READ),
+        onHedge: () => {},
       });
     });
   }
@@ -255,7 +255,7 @@ export class ReadCoordinator {
     const { peers, ring, keys } = this;
     if (ring.layout === null) throw NO_HOMES_TO_READ;
     const others = ring.homes(keys.partitionOf(place.slot)).filter((id) => id !== peers.self);
-    const all = await Promise.allSettled(others.map((id) => this.lackedHere(peers.get(id), place, { whole: true })));
+    const all = await Promise.allSettled(others.map((id) => this.fetchDelta(peers.get(id), place, { isWhole: true })));
     const copies = all.flatMap((x) => (x.status === 'fulfilled' && x.value instanceof KeyState ? [x.value] : []));
     if (copies.length === 0 && all.some((x) => x.status === 'rejected')) throw NO_HOMES_TO_READ;
     return copies;
@@ -270,10 +270,10 @@ export class ReadCoordinator {
     place: KeyPlace,
     on: {
       settling?: boolean;
-      whole?: boolean;
-      take: Waiting['take'];
-      late: () => void;
-      hedge: () => void;
+      isWhole?: boolean;
+      onAnswer: PendingFetch['onAnswer'];
+      onTimeout: () => void;
+      onHedge: () => void;
       timeoutMs?: number;
     },
   ): void {
@@ -281,7 +281,7 @@ export class ReadCoordinator {
     const { w, keys } = this;
     const { db, key, slot } = place;
     // events are useless without the state that they were made on
-    const isHere = !on.whole && keys.isResident(db, key, slot);
+    const isHere = !on.isWhole && keys.isResident(db, key, slot);
     const o = isHere ? keys.object(db, key, slot) : null;
     w.reset();
     w.u53(id);
@@ -293,20 +293,20 @@ export class ReadCoordinator {
     // a peer that has been silent for long is asked too: if it answers, it is waited for from then on
     if (peer.link === null || !peer.link.send(FETCH, w.buf, 0, w.pos) || peer.isSilent) {
       // not within the caller's own step
-      queueMicrotask(on.late);
+      queueMicrotask(on.onTimeout);
       return;
     }
     const at = this.clock.monotonic();
-    const listened = this.peers.listened(at);
+    const listened = this.peers.listeningTime(at);
     const hedgeAt = listened + this.peers.detector.hedgeMs(peer.id);
     // a suspected peer is asked, since the suspicion may be wrong, and hardly waited for
     const usual = peer.isHealthy ? this.peers.timeoutMs(peer) : SUSPECT_MS;
     const until = listened + (on.timeoutMs ? Math.min(on.timeoutMs, usual) : usual);
-    this.waiting.set(id, { peer, place, at, until, hedgeAt, hedged: false, isComing: false, ...on });
+    this.pendingFetches.set(id, { peer, place, at, until, hedgeAt, isHedged: false, isComing: false, ...on });
   }
 
   /** Answers another node that asks for a key. */
-  async answer(peer: Peer, r: ByteReader): Promise<void> {
+  async onFetch(peer: Peer, r: ByteReader): Promise<void> {
     const id = r.u53();
     const db = this.keys.databases[r.u8()];
     const key = r.str();
@@ -318,10 +318,10 @@ export class ReadCoordinator {
     let theirs: Delta | null | typeof COMING = null;
     let failed = false;
     try {
-      if (asks & SETTLING && this.undecided.isSettling(place.slot)) throw new Error('undecided here too');
-      theirs = await whenDecided(this.store, this.undecided, place, (o) => {
+      if (asks & SETTLING && this.uncommitted.isSettling(place.slot)) throw new Error('undecided here too');
+      theirs = await whenDecided(this.store, this.uncommitted, place, (o) => {
         if ((o?.contextHash() ?? 0) === hash) return null;
-        return missedOf(o, seen) ?? (seen !== null && isLong(o) ? COMING : allOf(o));
+        return deltaSince(o, seen) ?? (seen !== null && isLong(o) ? COMING : wholeDelta(o));
       });
     } catch {
       failed = true;
@@ -339,7 +339,7 @@ export class ReadCoordinator {
       w.u8(COMING);
       peer.link?.send(FETCHED, w.buf, 0, w.pos);
       failed = !(await this.stateTransfer.sendToAll([peer], place, false));
-      theirs = this.keys.isResident(db, key, place.slot) ? nothingOf(this.keys.object(db, key, place.slot)) : null;
+      theirs = this.keys.isResident(db, key, place.slot) ? emptyDelta(this.keys.object(db, key, place.slot)) : null;
       w.reset();
       w.u53(id);
       w.u8(0);
@@ -353,23 +353,23 @@ export class ReadCoordinator {
   onFetched(peer: Peer, r: ByteReader): void {
     const id = r.u53();
     const now = this.clock.monotonic();
-    const x = this.waiting.get(id) ?? this.late.get(id);
-    const isLate = !this.waiting.has(id);
-    this.peers.answered(peer, now, x === undefined || isLate || x.isComing ? null : now - x.at);
+    const x = this.pendingFetches.get(id) ?? this.abandonedFetches.get(id);
+    const isLate = !this.pendingFetches.has(id);
+    this.peers.onAnswer(peer, now, x === undefined || isLate || x.isComing ? null : now - x.at);
     if (x === undefined || x.peer !== peer) return;
     // no command was asked for
     r.u8();
     const status = r.u8();
     if (status === COMING) {
       x.isComing = true;
-      x.until = this.peers.listened(now) + COMING_MS;
-      if (!isLate) x.take(COMING, null);
+      x.until = this.peers.listeningTime(now) + COMING_MS;
+      if (!isLate) x.onAnswer(COMING, null);
       return;
     }
-    this.waiting.delete(id);
-    this.late.delete(id);
+    this.pendingFetches.delete(id);
+    this.abandonedFetches.delete(id);
     const take = (theirs: Delta | null) => {
-      if (!isLate) x.take(status, theirs);
+      if (!isLate) x.onAnswer(status, theirs);
       // otherwise the next question would get the same answer and more, even later
       else if (theirs !== null) this.merge(x.place, theirs);
     };
@@ -381,11 +381,11 @@ export class ReadCoordinator {
     else
       this.readAhead(x, status, r)
         .then(take)
-        .catch(isLate ? () => {} : x.late);
+        .catch(isLate ? () => {} : x.onTimeout);
   }
 
   /** Reads a long answer in slices while other work goes on. */
-  private async readAhead({ place, whole }: Waiting, status: number, r: ByteReader): Promise<Delta> {
+  private async readAhead({ place, isWhole }: PendingFetch, status: number, r: ByteReader): Promise<Delta> {
     const { keyCache } = this.store;
     if (status === MISSED) {
       const missed = MissedEvents.decode(r);
@@ -393,36 +393,37 @@ export class ReadCoordinator {
       return missed;
     }
     await keyCache.readAhead(r.buf, r.pos);
-    if (!whole) await this.load(place);
+    if (!isWhole) await this.load(place);
     return decodeState(r);
   }
 
   /** The peer's link is gone. */
-  lost(peer: Peer): void {
-    for (const [id, x] of [...this.late]) if (x.peer === peer) this.late.delete(id);
-    for (const [id, x] of [...this.waiting]) {
+  onLinkDown(peer: Peer): void {
+    for (const [id, x] of [...this.abandonedFetches]) if (x.peer === peer) this.abandonedFetches.delete(id);
+    for (const [id, x] of [...this.pendingFetches]) {
       if (x.peer !== peer) continue;
-      this.waiting.delete(id);
-      x.late();
+      this.pendingFetches.delete(id);
+      x.onTimeout();
     }
   }
 
   sweep(now: number): void {
-    const listened = this.peers.listened(now);
-    for (const [id, x] of [...this.waiting]) {
-      if (!x.hedged && listened >= x.hedgeAt) {
-        x.hedged = true;
+    const listened = this.peers.listeningTime(now);
+    for (const [id, x] of [...this.pendingFetches]) {
+      if (!x.isHedged && listened >= x.hedgeAt) {
+        x.isHedged = true;
         this.stats.hedged++;
-        x.hedge();
+        x.onHedge();
       }
       // a large answer may be on its way
       const mayCome = x.isComing ? x.peer.isHealthy && listened <= x.until : listened <= x.until;
       if (mayCome || (x.peer.isHealthy && x.peer.link!.isReceiving(FETCHED))) continue;
-      this.waiting.delete(id);
-      this.late.set(id, x);
-      if (this.late.size > MAX_LATE) this.late.delete(this.late.keys().next().value!);
-      if (!x.isComing && now - x.at > this.peers.timeoutMs(x.peer)) this.peers.timedOut(x.peer, now, x.at);
-      x.late();
+      this.pendingFetches.delete(id);
+      this.abandonedFetches.set(id, x);
+      if (this.abandonedFetches.size > MAX_LATE)
+        this.abandonedFetches.delete(this.abandonedFetches.keys().next().value!);
+      if (!x.isComing && now - x.at > this.peers.timeoutMs(x.peer)) this.peers.onTimeout(x.peer, now, x.at);
+      x.onTimeout();
     }
   }
 }

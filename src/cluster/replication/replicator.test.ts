@@ -8,12 +8,12 @@ import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { SAID_BY_RECORD } from '../../store/write/replica-check.ts';
-import type { Link } from '../bus/bus.ts';
 import { SILENT_MS } from '../bus/failure-detector.ts';
+import type { Link } from '../bus/link.ts';
 import { OP_COMPARE, OP_FIRM, OP_KIND, OP_SYNC, OP_WRITE, REFUSED_WRITE, REPLICATE } from '../bus/messages.ts';
 import { Peer, type Peers } from '../bus/peers.ts';
+import type { Group, Refusal, Ticket } from '../quorum/ticket.ts';
 import { Replicator } from './replicator.ts';
-import type { Group, Refusal, Ticket } from './ticket.ts';
 import { UncommittedWrites } from './uncommitted.ts';
 
 const TIMEOUT_MS = 250;
@@ -35,41 +35,43 @@ class World {
   readonly byId = new Map<string, Peer>();
   readonly groups = new Map<number, Group[]>();
   spare: Peer | null = null;
-  readonly undecided = new UncommittedWrites();
+  readonly uncommitted = new UncommittedWrites();
   readonly replicator: Replicator;
 
   constructor() {
     const peers = {
       byId: this.byId,
-      listened: (now: number) => now,
+      listeningTime: (now: number) => now,
       timeoutMs: () => TIMEOUT_MS,
       detector: { hedgeMs: () => HEDGE_MS },
-      answered() {},
-      timedOut() {},
-      refuses() {},
+      onAnswer() {},
+      onTimeout() {},
+      onWritesRefused() {},
     };
     this.replicator = new Replicator(
       peers as unknown as Peers,
-      this.undecided,
+      this.uncommitted,
       { monotonic: () => this.now, now: () => this.now } as Clock,
       {
-        publishEffects: () => {},
-        done: (t) => this.told.push(`done ${t.n}`),
-        ends: () => {},
-        failed: (t) => this.told.push(`failed ${t.n}`),
-        onReplicaDiffers() {},
-        undecided() {},
-        groupsOf: (_, op) => this.groups.get(op) ?? null,
-        refused: (t, refusal) => {
-          this.told.push(`refused ${t.n}`);
-          this.refused.push(refusal);
-        },
-        late() {},
-        spare: () => this.spare,
-        behind: (peer, _, key) => this.told.push(`${peer.id} lacks ${key}`),
-        missed: (owner) => this.told.push(`${owner} missed`),
+        wake() {},
+        spareFor: () => this.spare,
+        onReplicaBehind: (peer, _, key) => this.told.push(`${peer.id} lacks ${key}`),
+        onWriteMissed: (owner) => this.told.push(`${owner} missed`),
       },
     );
+    this.replicator.owner = {
+      publishEffects: () => {},
+      onTicketDone: (t) => this.told.push(`done ${t.n}`),
+      onWaitOver: () => {},
+      onTooFewCopies: (t) => this.told.push(`failed ${t.n}`),
+      onReplicaDiffers() {},
+      onReplicaUndecided() {},
+      groupsOf: (_, op) => this.groups.get(op) ?? null,
+      onWriteRefused: (t, refusal) => {
+        this.told.push(`refused ${t.n}`);
+        this.refused.push(refusal);
+      },
+    };
   }
 
   peer(id: string): Peer {
@@ -97,10 +99,10 @@ class World {
       hintFor: targets.map(() => null),
       quotas: [{ peers: targets, need, standsFor: targets.map(() => null), durable: false }],
       durable: [],
-      self: 1,
+      ownCopies: 1,
       firm: false,
       min: 1,
-      absent: [],
+      absentOwners: [],
       ticket: 0,
       ...more,
     };
@@ -110,17 +112,17 @@ class World {
   write(group: Group, key: string, firm = false): Ticket {
     const { replicator } = this;
     const record = recordOf(key);
-    const op = replicator.begin(group);
+    const op = replicator.beginOperation(group);
     this.groups.set(op, [group]);
     replicator.write(group, op, record, 0, record.length, SAID_BY_RECORD, null, firm);
-    if (firm) this.undecided.opens(slotOf(key), replicator.ticket().n);
+    if (firm) this.uncommitted.noteWrite(slotOf(key), replicator.ticket().n);
     return replicator.seal()!;
   }
 
   /** A tick with one read. */
   compare(group: Group, key: string): void {
     const bytes = Buffer.from(key);
-    const op = this.replicator.begin(group);
+    const op = this.replicator.beginOperation(group);
     this.replicator.compare(group, op, 0, bytes, 0, bytes.length, 7);
     this.replicator.seal();
   }
@@ -188,12 +190,12 @@ test('a firm write that one replica refuses stands when another has taken it; th
   const [a, b] = [world.peer('a'), world.peer('b')];
   const ticket = world.write(world.group([a, b], 1), 'k', true);
   assert.equal(world.sent.get(a)![0].kinds[0], OP_WRITE | OP_FIRM);
-  assert.ok(world.undecided.isOpen(slotOf('k')));
+  assert.ok(world.uncommitted.isOpen(slotOf('k')));
   world.ack(a, 1, [{ ticket: ticket.n, op: 0, key: 'k' }]);
   assert.deepEqual(world.told, [], 'an acknowledgement that refuses is no copy');
   world.ack(b, 1);
   assert.deepEqual(world.told, ['a lacks k', 'done 1']);
-  assert.ok(!world.undecided.isOpen(slotOf('k')));
+  assert.ok(!world.uncommitted.isOpen(slotOf('k')));
 });
 
 test('a firm write that all refuse, or that nobody can take any more, is to be undone before its tick is done', () => {
@@ -257,7 +259,7 @@ test('nobody waits for an owner that has been silent for long, and what it says 
   world.ack(standIn, 1);
   assert.deepEqual(world.told, []);
   owner.isSilent = true;
-  world.replicator.check();
+  world.replicator.finishTickets();
   assert.deepEqual(world.told, ['done 1']);
   world.write(group, 'l', true);
   assert.equal(world.sent.get(owner)!.length, 2, 'it is sent everything');
@@ -271,7 +273,7 @@ test('a client that has said how long it waits does not wait longer, however lon
     const slow = world.peer('slow');
     const group = world.group([slow], 1, { min: 2 });
     const ticket = world.write(group, 'k');
-    world.replicator.limit(ticket, group, ms);
+    world.replicator.limitWait(ticket, group, ms);
     world.now += 99;
     world.replicator.sweep(world.now);
     assert.deepEqual(world.told, []);
@@ -288,7 +290,7 @@ test('a large frame has more time, and so have those behind it', () => {
   const { replicator } = world;
   const record = Buffer.concat([recordOf('k'), Buffer.alloc(8 * 1024 * 1024)]);
   record.writeUInt32LE(record.length - 4, 0);
-  replicator.write(group, replicator.begin(group), record, 0, record.length, SAID_BY_RECORD);
+  replicator.write(group, replicator.beginOperation(group), record, 0, record.length, SAID_BY_RECORD);
   replicator.seal();
   world.write(group, 'l');
   replicator.sweep((world.now += 2 * TIMEOUT_MS));
@@ -307,12 +309,12 @@ test('a read is compared with another replica when the first is late, or not wel
     // a frame of this tick is open for the other already: it keeps its place on the link
     const group = world.group([b], 1);
     const record = recordOf('l');
-    world.replicator.write(group, world.replicator.begin(group), record, 0, record.length, SAID_BY_RECORD);
+    world.replicator.write(group, world.replicator.beginOperation(group), record, 0, record.length, SAID_BY_RECORD);
     if (how === 'late') world.replicator.sweep((world.now += HEDGE_MS + 1));
     else if (how === 'suspected') {
       a.state = 'suspect';
       world.replicator.hedgeAll(a);
-      world.replicator.check();
+      world.replicator.finishTickets();
     } else world.replicator.sweep((world.now += GIVEN_UP_MS + 1));
     world.replicator.seal();
     const [late, tick] = world.sent.get(b)!;
@@ -331,10 +333,10 @@ test('a replica that was not asked to compare does not answer for one that was',
   const { replicator } = world;
   const bytes = Buffer.from('k');
   const reads = world.group([a], 1, { spares: [b] });
-  replicator.compare(reads, replicator.begin(reads), 0, bytes, 0, 1, 7);
+  replicator.compare(reads, replicator.beginOperation(reads), 0, bytes, 0, 1, 7);
   const writes = world.group([a, b], 1);
   const record = recordOf('l');
-  replicator.write(writes, replicator.begin(writes), record, 0, record.length, SAID_BY_RECORD);
+  replicator.write(writes, replicator.beginOperation(writes), record, 0, record.length, SAID_BY_RECORD);
   replicator.seal();
   world.ack(b, 1);
   assert.deepEqual(world.told, []);

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import type { Layout } from '../../ring/layout.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import type { Journal } from '../../store/journal/journal.ts';
-import type { Link } from '../bus/bus.ts';
+import type { Link } from '../bus/link.ts';
 import { Peer, type Peers } from '../bus/peers.ts';
 import { Ring } from '../membership/ring-state.ts';
 import { type Route, Routes } from './routes.ts';
@@ -76,7 +76,7 @@ class World {
 
   /** The node that should coordinate a partition: the first healthy one of its list. */
   coordinatorOf(p: number): string {
-    return this.ring.list(p).find((id) => this.peers.isHealthy(id))!;
+    return this.ring.preferenceList(p).find((id) => this.peers.isHealthy(id))!;
   }
 
   check(): void {
@@ -84,7 +84,7 @@ class World {
       const route = this.routes.of(p);
       assert.equal(route.coordinator?.id ?? this.self, this.coordinatorOf(p));
       assert.equal(this.routes.coordinates(p), this.coordinatorOf(p) === this.self);
-      assert.equal(route.home, this.ring.homes(p).includes(this.self));
+      assert.equal(route.isHome, this.ring.homes(p).includes(this.self));
       const others = this.ring.homes(p).filter((id) => id !== this.self && this.peers.isHealthy(id));
       for (const id of others) assert.ok(route.write.targets.some((x) => x.id === id));
       for (const x of route.read.targets) assert.ok(others.includes(x.id));
@@ -126,7 +126,7 @@ test('where coordinators delete what nobody uses, they see each read', () => {
   w.options.evicts = () => true;
   w.peers.epoch++;
   w.check();
-  const elsewhere = w.all().filter((r) => r.home && r.coordinator !== null);
+  const elsewhere = w.all().filter((r) => r.isHome && r.coordinator !== null);
   assert.ok(elsewhere.length > 100);
   for (const r of elsewhere) assert.deepEqual(r.read.targets, [r.coordinator]);
 });
@@ -141,7 +141,7 @@ test('what is known of a partition is forgotten when an opinion changes, and onl
   for (const r of after) assert.ok(!before.includes(r));
   // the two that are left
   assert.equal(new Set(after).size, 2);
-  assert.deepEqual(after[0].write.absent, [idOf(2)]);
+  assert.deepEqual(after[0].write.absentOwners, [idOf(2)]);
 });
 
 test('partitions with other homes do not share a route, and those with the same do', () => {
@@ -175,7 +175,7 @@ test('the next healthy nodes stand in for those that are gone, each for one', ()
     }
     seen++;
     assert.deepEqual(
-      write.absent.filter((x) => x !== gone),
+      write.absentOwners.filter((x) => x !== gone),
       [],
     );
     const hinted = write.targets.filter((_, i) => write.hintFor[i] !== null);
@@ -186,7 +186,7 @@ test('the next healthy nodes stand in for those that are gone, each for one', ()
         homes.filter((id) => id !== gone && id !== w.self),
         'a firm write stays with the homes while enough of them answer',
       );
-      const first = w.ring.list(p).find((id) => !homes.includes(id) && w.peers.isHealthy(id));
+      const first = w.ring.preferenceList(p).find((id) => !homes.includes(id) && w.peers.isHealthy(id));
       assert.deepEqual(
         hinted.map((x) => x.id),
         [first],
@@ -204,7 +204,7 @@ test('a moving partition has a route of its own, with a quota among the new home
   w.all();
   w.ring.advance(layout(2, 4, w.partitions));
   w.check();
-  const moving = w.ring.moving();
+  const moving = w.ring.movingPartitions();
   assert.ok(moving.length > 100);
   for (const p of moving) {
     const { write } = w.routes.of(p);
@@ -223,5 +223,5 @@ test('one whose disk refuses coordinates only where there is no other', () => {
   w.peers.epoch++;
   assert.ok(w.all().every((r) => r.coordinator?.id === idOf(2)));
   w.set(w.byId.get(idOf(2))!, false);
-  assert.ok(w.all().every((r) => r.coordinator === null && !r.nobody));
+  assert.ok(w.all().every((r) => r.coordinator === null && !r.isUnreachable));
 });

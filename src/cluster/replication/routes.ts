@@ -12,7 +12,7 @@ import { MAX_PARTITIONS } from '../../ring/layout.ts';
 import type { Journal } from '../../store/journal/journal.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
-import type { Group, Quota } from './ticket.ts';
+import type { Group, Quota } from '../quorum/ticket.ts';
 
 const NO_PEERS: readonly Peer[] = [];
 
@@ -45,13 +45,13 @@ export interface Route {
   /** Null if it is this node. */
   coordinator: Peer | null;
   /** No node that may coordinate can be reached. */
-  nobody: boolean;
+  isUnreachable: boolean;
   /** This node is one of those that serve. */
-  home: boolean;
+  isHome: boolean;
   /** There are two homes at least, so a forwarded write does not stand alone. */
   isReplicated: boolean;
   /** The homes other than this node, if too few of them are healthy for a minimum; otherwise null. */
-  doubtful: readonly Peer[] | null;
+  homesIfTooFew: readonly Peer[] | null;
   write: Group;
   /** For writes that replicas may refuse. The same as `write` if all are healthy. */
   firmWrite: Group;
@@ -71,11 +71,11 @@ export class Routes {
   private readonly groups = new Map<string, Group>();
   private groupsEpoch = -1;
   /** Numbers of the groups, for the names of routes. */
-  private readonly numbers = new Map<Group, number>();
+  private readonly groupNumbers = new Map<Group, number>();
   private readonly shared = new Map<string, Route>();
   /** Routes by the order of nodes that they were derived from; and whether all members were healthy. */
   private readonly patterns = new Map<string, Route>();
-  private allWell = false;
+  private areAllHealthy = false;
 
   constructor(deps: RouteDeps) {
     this.ring = deps.ring;
@@ -115,8 +115,8 @@ export class Routes {
   private makeRoute(p: number): Route {
     this.startEpoch();
     const { ring } = this;
-    const target = ring.isMoving(p) ? ring.target(p).join() : '';
-    const name = `${ring.homes(p).join()}|${target}|${this.allWell ? '' : ring.list(p).join()}`;
+    const target = ring.isMoving(p) ? ring.targetHomes(p).join() : '';
+    const name = `${ring.homes(p).join()}|${target}|${this.areAllHealthy ? '' : ring.preferenceList(p).join()}`;
     const known = this.patterns.get(name);
     if (known !== undefined) return known;
     const route = this.workOutRoute(p);
@@ -129,12 +129,12 @@ export class Routes {
     if (this.groupsEpoch === this.epoch) return;
     this.groupsEpoch = this.epoch;
     this.groups.clear();
-    this.numbers.clear();
+    this.groupNumbers.clear();
     this.shared.clear();
     this.patterns.clear();
     const { peers, self } = this;
     const ids = [...this.ring.members, ...[...peers.byId.keys()].filter((id) => this.ring.isOwner(id))];
-    this.allWell =
+    this.areAllHealthy =
       this.journal.failure === null &&
       this.laggingPeers.isEmpty &&
       ids.every((id) => id === self || (peers.isHealthy(id) && peers.get(id).refusesUntil === 0));
@@ -147,7 +147,7 @@ export class Routes {
     let nobody = true;
     // a node whose disk refuses writes coordinates only if there is no other
     for (const strict of [true, false]) {
-      for (const id of ring.list(p)) {
+      for (const id of ring.preferenceList(p)) {
         if (id !== self && !peers.isHealthy(id)) continue;
         if (strict && (id === self ? failure !== null : peers.get(id).refusesUntil > 0)) continue;
         if (strict && this.laggingPeers.has(id) && this.hasAnother(p, id)) continue;
@@ -164,10 +164,10 @@ export class Routes {
     const route: Route = {
       epoch: this.epoch,
       coordinator,
-      nobody,
-      home: homes.includes(self),
-      isReplicated: Math.min(homes.length, ring.target(p).length) > 1,
-      doubtful:
+      isUnreachable: nobody,
+      isHome: homes.includes(self),
+      isReplicated: Math.min(homes.length, ring.targetHomes(p).length) > 1,
+      homesIfTooFew:
         isShort && Math.max(writeMin(), readMin()) > 1
           ? homes.filter((id) => id !== self).map((id) => peers.get(id))
           : null,
@@ -176,9 +176,11 @@ export class Routes {
       forwardedWrite: this.writeGroup(p, Math.max(2, w), writeMin(), true),
       read: this.readGroup(p, r, readMin(), this.options.evicts() ? coordinator : null),
     };
-    const groups = [route.write, route.firmWrite, route.forwardedWrite, route.read].map((g) => this.numbers.get(g));
-    const doubtful = route.doubtful === null ? '' : homes.join();
-    const name = `${nobody ? '' : (coordinator?.id ?? self)}|${route.home}|${route.isReplicated}|${doubtful}|${groups.join()}`;
+    const groups = [route.write, route.firmWrite, route.forwardedWrite, route.read].map((g) =>
+      this.groupNumbers.get(g),
+    );
+    const doubtful = route.homesIfTooFew === null ? '' : homes.join();
+    const name = `${nobody ? '' : (coordinator?.id ?? self)}|${route.isHome}|${route.isReplicated}|${doubtful}|${groups.join()}`;
     const known = this.shared.get(name);
     if (known !== undefined) return known;
     this.shared.set(name, route);
@@ -193,7 +195,7 @@ export class Routes {
   /** Does this node coordinate it? */
   coordinates(p: number): boolean {
     const r = this.of(p);
-    return !r.nobody && r.coordinator === null;
+    return !r.isUnreachable && r.coordinator === null;
   }
 
   /**
@@ -205,8 +207,8 @@ export class Routes {
     const w = Math.max(usual, min);
     const { ring, peers, self, laggingPeers } = this;
     const homes = ring.homes(p);
-    const gaining = ring.gaining(p);
-    const list = ring.list(p);
+    const gaining = ring.gainingHomes(p);
+    const list = ring.preferenceList(p);
     const targets: Peer[] = [];
     const hintFor: (string | null)[] = [];
     const absent: string[] = [];
@@ -215,7 +217,7 @@ export class Routes {
     const used = new Set<string>([...homes, ...gaining, self]);
     let copies = homes.includes(self) ? 1 : 0;
     // a write that is refused can be erased only if everybody answers who was sent it: if there are enough
-    // others, a suspected node is not, nor the other end of a dead link (`cluster/membership/dead-links`)
+    // others, a suspected node is not, nor the other end of a dead link (`cluster/health/dead-links`)
     const answers = (id: string) =>
       id === self || (peers.isHealthy(id) && !(laggingPeers.has(self) && laggingPeers.has(id)));
     const isAmongHealthy = firm && homes.filter(answers).length >= Math.max(2, Math.min(w, homes.length));
@@ -252,7 +254,7 @@ export class Routes {
       { peers: counted, need: Math.max(0, Math.min(w, homes.length) - copies), standsFor, durable: false },
     ];
     if (gaining.length > 0) {
-      const target = ring.target(p);
+      const target = ring.targetHomes(p);
       const fresh = target.filter((id) => id !== self).map((id) => peers.get(id));
       const own = target.includes(self) ? 1 : 0;
       const need = Math.max(0, Math.min(w, target.length) - own);
@@ -268,12 +270,12 @@ export class Routes {
       spares: [],
       hintFor,
       quotas,
-      self: copies,
+      ownCopies: copies,
       durable,
       // without stand-ins there is no difference, and a tick has fewer groups
       firm: firm && standsFor.some((x) => x !== null),
       min: Math.min(min, homes.length),
-      absent,
+      absentOwners: absent,
       ticket: 0,
     });
   }
@@ -315,11 +317,11 @@ export class Routes {
       spares: well.slice(need),
       hintFor: well.slice(0, need).map(() => null),
       quotas: [{ peers: well.slice(0, need), need, standsFor: well.slice(0, need).map(() => null), durable: false }],
-      self: min > 1 ? copies : 1,
+      ownCopies: min > 1 ? copies : 1,
       durable: NO_PEERS,
       firm: false,
       min: Math.min(min, homes.length),
-      absent: [],
+      absentOwners: [],
       ticket: 0,
     });
   }
@@ -333,21 +335,23 @@ export class Routes {
       ids(g.spares),
       g.hintFor.join(),
       g.quotas.map((q) => `${ids(q.peers)}/${q.need}`).join(';'),
-      g.self,
+      g.ownCopies,
       g.firm ? g.quotas.map((q) => q.standsFor.map((x) => x?.id ?? '').join()).join(';') : '',
       g.min,
-      g.absent.join(),
+      g.absentOwners.join(),
       ids(g.durable),
     ].join('|');
     const known = this.groups.get(name);
     if (known !== undefined) return known;
     this.groups.set(name, g);
-    this.numbers.set(g, this.numbers.size);
+    this.groupNumbers.set(g, this.groupNumbers.size);
     return g;
   }
 }
 
 /** Are too few homes left that may answer for this group of the route? */
-export function lacksHomes({ doubtful, home }: Route, { min }: Group): boolean {
-  return doubtful !== null && min > 1 && doubtful.filter((peer) => peer.mayAnswer).length + (home ? 1 : 0) < min;
+export function lacksHomes({ homesIfTooFew, isHome }: Route, { min }: Group): boolean {
+  return (
+    homesIfTooFew !== null && min > 1 && homesIfTooFew.filter((peer) => peer.mayAnswer).length + (isHome ? 1 : 0) < min
+  );
 }

@@ -1,7 +1,7 @@
 /** When one node comes to coordinate all keys. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Link } from '../bus/bus.ts';
+import type { Link } from '../bus/link.ts';
 import { LEADS } from '../bus/messages.ts';
 import { Peer, type Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
@@ -23,7 +23,7 @@ function pair(modes: { a: Coordinators; b: Coordinators }) {
   const link = {
     send: (kind: number) => {
       assert.equal(kind, LEADS);
-      b.lead.wants();
+      b.lead.onLeads();
       return true;
     },
   } as unknown as Link;
@@ -35,7 +35,7 @@ function pair(modes: { a: Coordinators; b: Coordinators }) {
 function work({ lead }: { lead: SingleCoordinator }, seconds: readonly number[], from = 0): void {
   lead.sweep(from);
   seconds.forEach((n, i) => {
-    for (let k = 0; k < n; k++) lead.borrows();
+    for (let k = 0; k < n; k++) lead.countBorrower();
     lead.sweep(from + (i + 1) * 1000);
   });
 }
@@ -54,12 +54,12 @@ test('a node that comes later is told; the directive has the last word', () => {
   work(a, [200, 200, 200]);
   assert.deepEqual([a.ring.hasLead, b.ring.hasLead], [true, false]);
   modes.b = 'auto';
-  a.lead.linkUp(a.peer);
+  a.lead.onLinkUp(a.peer);
   assert.ok(b.ring.hasLead);
   modes.b = 'each';
-  b.lead.follow();
+  b.lead.applyMode();
   assert.ok(!b.ring.hasLead);
   modes.b = 'one';
-  b.lead.follow();
+  b.lead.applyMode();
   assert.ok(b.ring.hasLead);
 });

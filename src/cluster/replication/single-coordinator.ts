@@ -27,8 +27,8 @@ export class SingleCoordinator {
   private readonly onChange: () => void;
   /** Commands that have borrowed keys in this second, and the number of seconds in a row that had many. */
   private borrowers = 0;
-  private busy = 0;
-  private secondEnds = 0;
+  private busySeconds = 0;
+  private secondEndsAt = 0;
   /** This node or another one has seen many. */
   private isWanted = false;
 
@@ -44,22 +44,22 @@ export class SingleCoordinator {
   }
 
   /** A command borrows keys. */
-  borrows(): void {
+  countBorrower(): void {
     this.borrowers++;
   }
 
   sweep(now: number): void {
-    if (now < this.secondEnds) return;
-    this.secondEnds = now + 1000;
-    this.busy = this.borrowers >= MANY ? this.busy + 1 : 0;
+    if (now < this.secondEndsAt) return;
+    this.secondEndsAt = now + 1000;
+    this.busySeconds = this.borrowers >= MANY ? this.busySeconds + 1 : 0;
     this.borrowers = 0;
-    if (this.busy < SECONDS || this.isWanted || this.mode() !== 'auto') return;
-    this.wants();
-    for (const peer of this.peers.byId.values()) this.linkUp(peer);
+    if (this.busySeconds < SECONDS || this.isWanted || this.mode() !== 'auto') return;
+    this.onLeads();
+    for (const peer of this.peers.byId.values()) this.onLinkUp(peer);
   }
 
   /** Follows the directive, which may have changed. */
-  follow(): void {
+  applyMode(): void {
     const mode = this.mode();
     if (mode === 'each') this.isWanted = false;
     const hasLead = mode === 'one' || (mode === 'auto' && this.isWanted);
@@ -68,14 +68,14 @@ export class SingleCoordinator {
     this.onChange();
   }
 
-  linkUp(peer: Peer): void {
+  onLinkUp(peer: Peer): void {
     if (this.isWanted) peer.link?.send(LEADS, NOTHING, 0, 0);
   }
 
   /** Another node has many such commands. */
-  wants(): void {
+  onLeads(): void {
     if (this.mode() !== 'auto') return;
     this.isWanted = true;
-    this.follow();
+    this.applyMode();
   }
 }

@@ -25,7 +25,7 @@ import { PART_BYTES, transferMs } from '../bus/fragments.ts';
 import { STATES, STATES_TAKEN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { whenDecided } from './committed-state.ts';
-import { allOf, applyAhead, type Delta, isLarge, missedOf } from './delta.ts';
+import { applyAhead, type Delta, deltaSince, isLarge, wholeDelta } from './delta.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
 
 /** Bytes of one frame of states (a single key may have more), and the limits of what is under way to one peer. */
@@ -49,7 +49,7 @@ const EVENTS = 8;
 /** The answer to a frame. */
 const TAKEN = 1;
 
-interface Want {
+interface KeyToSend {
   readonly name: string;
   readonly place: KeyPlace;
   durable: boolean;
@@ -73,20 +73,20 @@ interface Item {
 }
 
 interface Frame {
-  wants: Want[];
+  wants: KeyToSend[];
   bytes: number;
   until: number;
 }
 
 interface Queue {
   /** Keys that wait for their turn, by name. */
-  wants: Map<string, Want>;
+  waitingKeys: Map<string, KeyToSend>;
   /** Keys whose turn has come: until the peer has taken them nothing else is sent of them. */
-  underWay: Map<string, Want>;
+  underWay: Map<string, KeyToSend>;
   /** Those of them that can be sent now. */
-  ready: Want[];
+  ready: KeyToSend[];
   frames: Map<number, Frame>;
-  busy: boolean;
+  isBusy: boolean;
 }
 
 function hasRoom(q: Queue): boolean {
@@ -96,23 +96,23 @@ function hasRoom(q: Queue): boolean {
 }
 
 /** The keys whose turn it is. */
-function nextOf(q: Queue): Want[] {
+function nextOf(q: Queue): KeyToSend[] {
   const batch = q.ready.splice(0, FRAME_KEYS);
-  for (const want of q.wants.values()) {
+  for (const want of q.waitingKeys.values()) {
     if (batch.length >= FRAME_KEYS) break;
     if (q.underWay.has(want.name)) continue;
-    q.wants.delete(want.name);
+    q.waitingKeys.delete(want.name);
     q.underWay.set(want.name, want);
     batch.push(want);
   }
   return batch;
 }
 
-function isUnderWay(q: Queue, want: Want): boolean {
+function isUnderWay(q: Queue, want: KeyToSend): boolean {
   return q.underWay.get(want.name) === want;
 }
 
-function finish(q: Queue, want: Want, ok: boolean): void {
+function finish(q: Queue, want: KeyToSend, ok: boolean): void {
   if (!isUnderWay(q, want)) return;
   q.underWay.delete(want.name);
   want.done?.(ok);
@@ -121,7 +121,7 @@ function finish(q: Queue, want: Want, ok: boolean): void {
 export class StateTransfer {
   private readonly queues = new Map<Peer, Queue>();
   /** Frames that were given up and may still arrive. */
-  private readonly doubtful = new Map<number, Peer>();
+  private readonly abandonedFrames = new Map<number, Peer>();
   /** The last frame that is a large one being read, or waits for one. */
   private readonly reading = new Map<Peer, Promise<void>>();
   private lastId = 0;
@@ -129,23 +129,23 @@ export class StateTransfer {
   private readonly keys: Keyspace;
   private readonly clock: Clock;
   private readonly log: Log;
-  private readonly undecided: UncommittedWrites;
+  private readonly uncommitted: UncommittedWrites;
   /** Is that node no home of the slot's keys? Null stands for this one. */
   isStray: (peer: Peer | null, slot: number) => boolean = () => false;
   stats = { sent: 0, received: 0 };
 
-  constructor(deps: { store: Store; clock: Clock; log: Log; undecided: UncommittedWrites }) {
+  constructor(deps: { store: Store; clock: Clock; log: Log; uncommitted: UncommittedWrites }) {
     this.store = deps.store;
     this.keys = deps.store.keys;
     this.clock = deps.clock;
     this.log = deps.log;
-    this.undecided = deps.undecided;
+    this.uncommitted = deps.uncommitted;
   }
 
   /** Keys that wait to be sent or confirmed. */
   get outstanding(): number {
-    let n = this.doubtful.size;
-    for (const q of this.queues.values()) n += q.wants.size + q.underWay.size;
+    let n = this.abandonedFrames.size;
+    for (const q of this.queues.values()) n += q.waitingKeys.size + q.underWay.size;
     return n;
   }
 
@@ -161,14 +161,14 @@ export class StateTransfer {
   ): void {
     let q = this.queues.get(peer);
     if (q === undefined) {
-      q = { wants: new Map(), underWay: new Map(), ready: [], frames: new Map(), busy: false };
+      q = { waitingKeys: new Map(), underWay: new Map(), ready: [], frames: new Map(), isBusy: false };
       this.queues.set(peer, q);
     }
     const { durable = false, replace = false, done = null } = options;
     const name = `${place.db.index}:${place.key}`;
-    const known = q.wants.get(name);
+    const known = q.waitingKeys.get(name);
     if (known === undefined) {
-      q.wants.set(name, { name, place, durable, replace, done, seen: null, lacking: null });
+      q.waitingKeys.set(name, { name, place, durable, replace, done, seen: null, lacking: null });
       void this.pump(peer, q);
       return;
     }
@@ -192,14 +192,14 @@ export class StateTransfer {
   }
 
   private async pump(peer: Peer, q: Queue): Promise<void> {
-    if (q.busy) return;
-    q.busy = true;
+    if (q.isBusy) return;
+    q.isBusy = true;
     try {
       // keys that are requested in one tick are sent together
       await Promise.resolve();
       while (hasRoom(q)) {
         if (peer.link === null) {
-          this.lost(peer);
+          this.onLinkDown(peer);
           break;
         }
         const batch = nextOf(q);
@@ -210,12 +210,12 @@ export class StateTransfer {
     } catch (error) {
       this.log.warn({ error: String(error) }, 'states could not be sent');
     } finally {
-      q.busy = false;
+      q.isBusy = false;
     }
   }
 
-  private async load(q: Queue, batch: readonly Want[]): Promise<void> {
-    const load = async (want: Want): Promise<void> => {
+  private async load(q: Queue, batch: readonly KeyToSend[]): Promise<void> {
+    const load = async (want: KeyToSend): Promise<void> => {
       try {
         await this.store.keyCache.load([want.place]);
       } catch (error) {
@@ -231,15 +231,15 @@ export class StateTransfer {
    * Undecided keys are sent later. A long key gets a frame of its own, which is made in slices while other work goes
    * on.
    */
-  private async sendBatch(peer: Peer, q: Queue, batch: readonly Want[]): Promise<void> {
+  private async sendBatch(peer: Peer, q: Queue, batch: readonly KeyToSend[]): Promise<void> {
     const w = new ByteWriter(FRAME_BYTES);
     const id = ++this.lastId;
     w.u53(id);
     const flagAt = w.pos;
     w.u8(0);
     let flags = 0;
-    const wants: Want[] = [];
-    const long: Want[] = [];
+    const wants: KeyToSend[] = [];
+    const long: KeyToSend[] = [];
     for (const want of batch) {
       // the link may have gone meanwhile
       if (!isUnderWay(q, want)) continue;
@@ -251,11 +251,11 @@ export class StateTransfer {
       const o = this.keys.object(db, key, slot);
       const isOffered = want.seen === null && !want.replace && isLarge(o);
       if (!isOffered && want.lacking === null) {
-        if (this.undecided.isOpen(slot)) {
-          void this.decide(peer, q, want);
+        if (this.uncommitted.isOpen(slot)) {
+          void this.sendWhenDecided(peer, q, want);
           continue;
         }
-        if (isLarge(o)) want.lacking = this.lackingOf(o, want);
+        if (isLarge(o)) want.lacking = this.deltaFor(o, want);
       }
       if (want.lacking instanceof KeyState && isLong(want.lacking)) {
         long.push(want);
@@ -281,7 +281,7 @@ export class StateTransfer {
     }
   }
 
-  private async sendLong(peer: Peer, q: Queue, want: Want): Promise<void> {
+  private async sendLong(peer: Peer, q: Queue, want: KeyToSend): Promise<void> {
     const state = want.lacking as KeyState;
     const w = new ByteWriter(FRAME_BYTES);
     const id = ++this.lastId;
@@ -300,9 +300,9 @@ export class StateTransfer {
   }
 
   /** Waits until what was written to the key here is decided; then sends it. */
-  private async decide(peer: Peer, q: Queue, want: Want): Promise<void> {
+  private async sendWhenDecided(peer: Peer, q: Queue, want: KeyToSend): Promise<void> {
     try {
-      want.lacking = await whenDecided(this.store, this.undecided, want.place, (o) => this.lackingOf(o, want));
+      want.lacking = await whenDecided(this.store, this.uncommitted, want.place, (o) => this.deltaFor(o, want));
     } catch (error) {
       this.log.warn({ error: String(error) }, 'a state could not be read');
       finish(q, want, false);
@@ -316,27 +316,27 @@ export class StateTransfer {
   /**
    * A stray that differs both ways goes whole: its home may have to put the contents back (`store/write/extended-ttl`).
    */
-  private lackingOf(o: StoredKey | null, { seen, place }: Want): Delta {
+  private deltaFor(o: StoredKey | null, { seen, place }: KeyToSend): Delta {
     const own = o?.state?.context;
     const differs = own && seen && !own.covers(seen) && !seen.covers(own);
-    return (differs && this.isStray(null, place.slot) ? null : missedOf(o, seen)) ?? allOf(o);
+    return (differs && this.isStray(null, place.slot) ? null : deltaSince(o, seen)) ?? wholeDelta(o);
   }
 
-  private sendFrame(peer: Peer, q: Queue, id: number, wants: Want[], w: ByteWriter): void {
+  private sendFrame(peer: Peer, q: Queue, id: number, wants: KeyToSend[], w: ByteWriter): void {
     this.stats.sent += wants.length;
     q.frames.set(id, { wants, bytes: w.pos, until: this.clock.monotonic() + RETRY_MS + transferMs(w.pos) });
     for (const want of wants) want.lacking = null;
-    if (peer.link === null || !peer.link.send(STATES, w.buf, 0, w.pos)) this.lost(peer);
+    if (peer.link === null || !peer.link.send(STATES, w.buf, 0, w.pos)) this.onLinkDown(peer);
   }
 
   /** The link is gone: the callers are told, and ask again when it is back. */
-  lost(peer: Peer): void {
-    for (const [id, p] of [...this.doubtful]) if (p === peer) this.doubtful.delete(id);
+  onLinkDown(peer: Peer): void {
+    for (const [id, p] of [...this.abandonedFrames]) if (p === peer) this.abandonedFrames.delete(id);
     const q = this.queues.get(peer);
     if (q === undefined) return;
     this.queues.delete(peer);
-    const wants = [...q.wants.values(), ...q.underWay.values()];
-    q.wants.clear();
+    const wants = [...q.waitingKeys.values(), ...q.underWay.values()];
+    q.waitingKeys.clear();
     q.underWay.clear();
     for (const want of wants) want.done?.(false);
   }
@@ -347,10 +347,10 @@ export class StateTransfer {
         if (now < f.until) continue;
         q.frames.delete(id);
         // it may still arrive, as long as the link is there
-        this.doubtful.set(id, peer);
+        this.abandonedFrames.set(id, peer);
         for (const want of f.wants) finish(q, want, false);
       }
-      if (q.wants.size > 0 || q.ready.length > 0) void this.pump(peer, q);
+      if (q.waitingKeys.size > 0 || q.ready.length > 0) void this.pump(peer, q);
     }
   }
 
@@ -463,7 +463,7 @@ export class StateTransfer {
     const id = r.u53();
     const ok = r.u8() === TAKEN;
     // links keep their order: what was sent before this frame has been taken too
-    for (const [old, p] of [...this.doubtful]) if (p === peer && old <= id) this.doubtful.delete(old);
+    for (const [old, p] of [...this.abandonedFrames]) if (p === peer && old <= id) this.abandonedFrames.delete(old);
     const q = this.queues.get(peer);
     const frame = q?.frames.get(id);
     if (q === undefined || frame === undefined) return;
@@ -484,13 +484,13 @@ function isLong(state: KeyState): boolean {
   return state.count > AHEAD_ITEMS || state.bytes > PART_BYTES;
 }
 
-function writeName(w: ByteWriter, { place }: Want, form: number): void {
+function writeName(w: ByteWriter, { place }: KeyToSend, form: number): void {
   w.u8(form);
   w.u8(place.db.index);
   w.str(place.key);
 }
 
-function writeLacking(w: ByteWriter, want: Want, lacking: Delta): void {
+function writeLacking(w: ByteWriter, want: KeyToSend, lacking: Delta): void {
   if (lacking instanceof MissedEvents) {
     writeName(w, want, EVENTS);
     lacking.encode(w);

@@ -7,60 +7,60 @@ const SLOT = 7;
 const NEIGHBOUR = SLOT ^ 1;
 
 test('what is not decided is waited for', async () => {
-  const undecided = new UncommittedWrites();
-  undecided.opens(SLOT, 1);
+  const uncommitted = new UncommittedWrites();
+  uncommitted.noteWrite(SLOT, 1);
   let decided = false;
-  const waiting = undecided.decided(SLOT).then(() => {
+  const waiting = uncommitted.whenDecided(SLOT).then(() => {
     decided = true;
   });
-  undecided.tell();
+  uncommitted.notifyWatchers();
   await Promise.resolve();
   assert.ok(!decided);
-  undecided.isDone(1);
-  undecided.tell();
+  uncommitted.markDoneUpTo(1);
+  uncommitted.notifyWatchers();
   await waiting;
   // refused, and not yet undone
   let settle = () => {};
-  undecided.settles(SLOT, new Promise<void>((done) => (settle = done)));
-  assert.ok(undecided.isOpen(SLOT) && undecided.isDoubtful(SLOT));
+  uncommitted.holdUntilUndone(SLOT, new Promise<void>((done) => (settle = done)));
+  assert.ok(uncommitted.isOpen(SLOT) && uncommitted.isDoubtful(SLOT));
   settle();
-  await undecided.decided(SLOT);
+  await uncommitted.whenDecided(SLOT);
   await Promise.resolve();
-  assert.ok(!undecided.isOpen(SLOT));
+  assert.ok(!uncommitted.isOpen(SLOT));
 });
 
 test('what was written before the latest news is doubtful until it is decided', () => {
-  const undecided = new UncommittedWrites();
-  undecided.holdsUp(SLOT);
-  undecided.opens(SLOT, 1);
-  assert.ok(!undecided.isDoubtful(SLOT), 'no news since');
-  undecided.holdsUp(NEIGHBOUR);
-  undecided.holdsUp(SLOT);
-  assert.ok(undecided.isDoubtful(SLOT));
-  assert.ok(!undecided.isDoubtful(NEIGHBOUR), 'nothing was written');
-  undecided.opens(SLOT, 2);
-  undecided.isDone(1);
-  assert.ok(undecided.isDoubtful(SLOT), 'the second rests on the first');
-  undecided.isDone(2);
-  assert.ok(!undecided.isDoubtful(SLOT));
-  undecided.opens(SLOT, 3);
-  assert.ok(!undecided.isDoubtful(SLOT), 'it has seen the news');
+  const uncommitted = new UncommittedWrites();
+  uncommitted.markDoubtful(SLOT);
+  uncommitted.noteWrite(SLOT, 1);
+  assert.ok(!uncommitted.isDoubtful(SLOT), 'no news since');
+  uncommitted.markDoubtful(NEIGHBOUR);
+  uncommitted.markDoubtful(SLOT);
+  assert.ok(uncommitted.isDoubtful(SLOT));
+  assert.ok(!uncommitted.isDoubtful(NEIGHBOUR), 'nothing was written');
+  uncommitted.noteWrite(SLOT, 2);
+  uncommitted.markDoneUpTo(1);
+  assert.ok(uncommitted.isDoubtful(SLOT), 'the second rests on the first');
+  uncommitted.markDoneUpTo(2);
+  assert.ok(!uncommitted.isDoubtful(SLOT));
+  uncommitted.noteWrite(SLOT, 3);
+  assert.ok(!uncommitted.isDoubtful(SLOT), 'it has seen the news');
 });
 
 test('slots that lie together are open each for itself, however many tickets there have been', async () => {
-  const undecided = new UncommittedWrites();
-  undecided.opens(SLOT, 1);
-  assert.deepEqual([undecided.isOpen(SLOT), undecided.isOpen(NEIGHBOUR)], [true, false]);
-  undecided.isDone(1);
-  assert.ok(!undecided.isOpen(SLOT));
+  const uncommitted = new UncommittedWrites();
+  uncommitted.noteWrite(SLOT, 1);
+  assert.deepEqual([uncommitted.isOpen(SLOT), uncommitted.isOpen(NEIGHBOUR)], [true, false]);
+  uncommitted.markDoneUpTo(1);
+  assert.ok(!uncommitted.isOpen(SLOT));
   // numbers beyond what is kept of them
-  undecided.isDone(70_000);
-  undecided.opens(SLOT, 70_001);
-  undecided.opens(NEIGHBOUR, 70_002);
-  assert.deepEqual([undecided.isOpen(SLOT), undecided.isOpen(NEIGHBOUR)], [true, true]);
-  undecided.isDone(70_001);
+  uncommitted.markDoneUpTo(70_000);
+  uncommitted.noteWrite(SLOT, 70_001);
+  uncommitted.noteWrite(NEIGHBOUR, 70_002);
+  assert.deepEqual([uncommitted.isOpen(SLOT), uncommitted.isOpen(NEIGHBOUR)], [true, true]);
+  uncommitted.markDoneUpTo(70_001);
   assert.deepEqual(
-    [undecided.isOpen(SLOT), undecided.isOpen(NEIGHBOUR)],
+    [uncommitted.isOpen(SLOT), uncommitted.isOpen(NEIGHBOUR)],
     [false, true],
     'the neighbour is not waited for',
   );

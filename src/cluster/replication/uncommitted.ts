@@ -13,7 +13,7 @@ const TICKET_BITS = 0xffff;
 
 export class UncommittedWrites {
   /** The newest ticket known here. */
-  private newest = 0;
+  private newestTicket = 0;
   /** The last ticket that is done together with all before it. */
   private doneUpTo = 0;
   /** The last ticket with a firm write, for each stretch of slots; for each slot, the lowest bits of its number. */
@@ -30,10 +30,10 @@ export class UncommittedWrites {
   private watchers: { n: number; tell: () => void }[] = [];
 
   /** Ticket `n`, this tick's, has a firm write to a key of the slot. */
-  opens(slot: number, n: number): void {
+  noteWrite(slot: number, n: number): void {
     // this write has seen everything that has arrived until now
     if (this.doubtful.size > 0 && this.openTicket(slot) === 0) this.doubtful.delete(slot);
-    this.newest = n;
+    this.newestTicket = n;
     this.openUntil[stretchOf(slot)] = n;
     this.openBits[slot] = n & TICKET_BITS;
   }
@@ -41,30 +41,30 @@ export class UncommittedWrites {
   /** The last ticket with a firm write to a key of the slot, while that is not decided; otherwise 0. */
   private openTicket(slot: number): number {
     if (this.openUntil[stretchOf(slot)] <= this.doneUpTo) return 0;
-    return this.undone(this.openBits[slot]);
+    return this.pendingTicket(this.openBits[slot]);
   }
 
   /** The last ticket whose number ends in these bits, or 0 if it is done. */
-  private undone(bits: number): number {
+  private pendingTicket(bits: number): number {
     // an old ticket may have the same bits as a recent one: then a command waits a little, in vain
-    const n = this.newest - ((this.newest - bits) & TICKET_BITS);
+    const n = this.newestTicket - ((this.newestTicket - bits) & TICKET_BITS);
     return n > this.doneUpTo ? n : 0;
   }
 
   /** A key of the slot is read in this tick, and compared. */
-  reads(slot: number, n: number): void {
-    this.newest = n;
+  noteRead(slot: number, n: number): void {
+    this.newestTicket = n;
     this.readUntil[stretchOf(slot)] = n;
     this.readBits[slot] = n & TICKET_BITS;
   }
 
   /** Has anything of the slot been read that may have to be read again? */
   isRead(slot: number): boolean {
-    return this.readUntil[stretchOf(slot)] > this.doneUpTo && this.undone(this.readBits[slot]) !== 0;
+    return this.readUntil[stretchOf(slot)] > this.doneUpTo && this.pendingTicket(this.readBits[slot]) !== 0;
   }
 
   /** Nothing more is built on the slot's undecided writes: another node's event has changed one of its keys, say. */
-  holdsUp(slot: number): void {
+  markDoubtful(slot: number): void {
     if (this.openTicket(slot) !== 0) this.doubtful.add(slot);
   }
 
@@ -85,7 +85,7 @@ export class UncommittedWrites {
   }
 
   /** Writes to the slot's keys were refused; they are undone when the promise resolves. */
-  settles(slot: number, settled: Promise<void>): void {
+  holdUntilUndone(slot: number, settled: Promise<void>): void {
     const all = this.settling.has(slot) ? Promise.all([this.settling.get(slot), settled]).then(() => {}) : settled;
     this.settling.set(slot, all);
     void all.then(() => {
@@ -94,31 +94,31 @@ export class UncommittedWrites {
   }
 
   /** Resolves when everything written to the slot's keys until now is decided, and undone if need be. */
-  async decided(slot: number): Promise<void> {
-    await this.answered(slot);
+  async whenDecided(slot: number): Promise<void> {
+    await this.whenAnswered(slot);
     await this.settling.get(slot);
   }
 
   /** Resolves when the replicas have taken or refused everything written to the slot's keys until now. */
-  answered(slot: number): Promise<void> {
+  whenAnswered(slot: number): Promise<void> {
     const n = this.openTicket(slot);
-    return this.reached(n);
+    return this.whenTicketDecided(n);
   }
 
   /** Resolves when this ticket is decided. */
-  reached(n: number): Promise<void> {
+  whenTicketDecided(n: number): Promise<void> {
     return n <= this.doneUpTo ? Promise.resolve() : new Promise((tell) => this.watchers.push({ n, tell }));
   }
 
   /** All tickets up to this one are done. */
-  isDone(upTo: number): void {
+  markDoneUpTo(upTo: number): void {
     this.doneUpTo = upTo;
     if (this.doubtful.size > 0)
       for (const slot of this.doubtful) if (this.openTicket(slot) === 0) this.doubtful.delete(slot);
   }
 
   /** Calls back those that have waited for it. */
-  tell(): void {
+  notifyWatchers(): void {
     if (this.watchers.length === 0) return;
     const told = this.watchers.filter((x) => x.n <= this.doneUpTo);
     this.watchers = this.watchers.filter((x) => x.n > this.doneUpTo);

@@ -121,8 +121,9 @@ function replicaof(c: CommandContext): void {
 
 /** The copies of the connection's writes besides one; null on a single node, and where nothing may wait. */
 function copies(c: CommandContext, wanted: number, timeoutMs: number, onDisk: boolean): Promise<number> | null {
-  const { router } = c.server;
-  if (router === null || router.cluster.isAlone || c.whole !== c.argv || c.client.written === null) return null;
+  const { routing: router } = c.server;
+  if (router === null || router.cluster.status.isAlone || c.whole !== c.argv || c.client.routing.written === null)
+    return null;
   return router.waitForReplicas.count(c.client, wanted, timeoutMs, onDisk);
 }
 

@@ -1,7 +1,7 @@
 /** CONFIG: reads and changes the directives of `config/directives` while the server runs. */
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { tellSettings } from '../../session/cluster-wide/config-broadcast.ts';
+import { broadcastSettings } from '../../session/cluster-wide/config-broadcast.ts';
 import { isLocal } from '../core/acl-check.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
@@ -23,7 +23,7 @@ function set(c: CommandContext): void {
   for (let i = 2; i < argv.argc; i += 2) pairs.push([argv.str(i), argv.str(i + 1)]);
   const refused = server.config.set(pairs, isLocal(c));
   if (refused !== null) throw new ReplyError(refused);
-  const told = tellSettings(server.router?.cluster ?? null, pairs);
+  const told = broadcastSettings(server.routing?.cluster ?? null, pairs);
   if (told === null) {
     c.out.ok();
     return;

@@ -57,7 +57,7 @@ function debug(c: CommandContext): void {
 /** The digest is the same on all replicas of a partition that agree; 40 zeros if it is empty. */
 function debugDigest(c: CommandContext): void {
   const { argv, server } = c;
-  const cluster = server.router?.cluster ?? null;
+  const cluster = server.routing?.cluster ?? null;
   const isHome = (p: number) =>
     cluster === null || cluster.ring.layout === null || cluster.ring.homes(p).includes(server.nodeId);
   const all = argv.argc === 2;

@@ -95,10 +95,10 @@ function clientsSection({ server }: CommandContext): Fields {
   let watching = 0;
   const watched = new Set<string>();
   for (const client of server.clients.values()) {
-    input = Math.max(input, client.unread);
+    input = Math.max(input, client.input.unreadBytes);
     output = Math.max(output, client.connection.pending());
-    if (client.isBlocked || server.waitingForGate.has(client)) blocked++;
-    if (client.isBlocked && client.hasTimeout) timed++;
+    if (client.suspension.isBlocked || server.pausedClients.has(client)) blocked++;
+    if (client.suspension.isBlocked && client.suspension.hasTimeout) timed++;
     if (client.subscriptions !== null) subscribed++;
     if (client.watched !== null) watching++;
     for (const name of watchedBy(client)) watched.add(name);
@@ -106,12 +106,12 @@ function clientsSection({ server }: CommandContext): Fields {
   const waits = server.waits();
   return [
     ['connected_clients', server.clients.size],
-    ['cluster_connections', server.router === null ? 0 : [...server.router.cluster.bus.links()].length],
+    ['cluster_connections', server.routing === null ? 0 : [...server.routing.cluster.bus.links()].length],
     ['maxclients', server.config.num('maxclients')],
     ['client_recent_max_input_buffer', input],
     ['client_recent_max_output_buffer', output],
     ['blocked_clients', blocked],
-    ['tracking_clients', server.tracking.tracked.size],
+    ['tracking_clients', server.tracking.trackingClients.size],
     ['pubsub_clients', subscribed],
     ['watching_clients', watching],
     ['clients_in_timeout_table', timed],
@@ -198,13 +198,13 @@ function persistenceSection(c: CommandContext): Fields {
   const { server } = c;
   const { journal, fold } = server.store;
   const { events, saved } = server.keys.stats;
-  const notReady = server.router?.cluster.whyNotReady() ?? null;
+  const notReady = server.routing?.cluster.status.whyNotReady() ?? null;
   return [
     ['loading', server.allKeys.isWaiting ? 1 : 0],
     ['async_loading', 0],
     ['ready', notReady === null ? 1 : 0],
     ['not_ready', notReady ?? ''],
-    ['cluster_trouble', server.doubt ?? ''],
+    ['cluster_trouble', server.whyIncomplete ?? ''],
     ['current_cow_peak', 0],
     ['current_cow_size', 0],
     ['current_cow_size_age', 0],
@@ -275,9 +275,9 @@ function statsSection({ server, table }: CommandContext): Fields {
     ['current_eviction_exceeded_time', 0],
     ['keyspace_hits', keys.stats.hits],
     ['keyspace_misses', keys.stats.misses],
-    ['pubsub_channels', server.channels.all(CHANNEL).size],
-    ['pubsub_patterns', server.channels.all(PATTERN).size],
-    ['pubsubshard_channels', server.channels.all(SHARD).size],
+    ['pubsub_channels', server.channels.subscriberCounts(CHANNEL).size],
+    ['pubsub_patterns', server.channels.subscriberCounts(PATTERN).size],
+    ['pubsubshard_channels', server.channels.subscriberCounts(SHARD).size],
     ['latest_fork_usec', 0],
     ['total_forks', 0],
     ['migrate_cached_sockets', 0],
@@ -375,13 +375,13 @@ function latencystatsSection({ server, table }: CommandContext): Fields {
 /** Redis only has the first field. */
 function clusterSection({ server }: CommandContext): Fields {
   const fields: Fields = [['cluster_enabled', clusterEnabled(server) ? 1 : 0]];
-  if (server.router === null) return fields;
-  const { bus, peers, self } = server.router.cluster;
-  const others = knownNodes(server.router.cluster).filter((id) => id !== self);
+  if (server.routing === null) return fields;
+  const { bus, peers, self } = server.routing.cluster;
+  const others = knownNodes(server.routing.cluster).filter((id) => id !== self);
   const inState = (state: string) => others.filter((id) => (peers.byId.get(id)?.state ?? 'down') === state).length;
   fields.push(
     ['cluster_known_nodes', others.length + 1],
-    ['cluster_size', clusterSize(server.router.cluster)],
+    ['cluster_size', clusterSize(server.routing.cluster)],
     ['peers_alive', inState('alive')],
     ['peers_suspect', inState('suspect')],
     ['peers_down', inState('down')],
@@ -406,7 +406,7 @@ function keyspaceSection({ server }: CommandContext): Fields {
 }
 
 /** Fields of a node with peers. */
-function clusterFields({ router, nodeId, keys }: Server): Fields {
+function clusterFields({ routing: router, nodeId, keys }: Server): Fields {
   if (router === null) return [];
   const { ring, repair, trees, replicator, reads, hints, receiver, stateTransfer, throttle, leases } = router.cluster;
   let homes = 0;
@@ -418,7 +418,7 @@ function clusterFields({ router, nodeId, keys }: Server): Fields {
     coordinated++;
     if (repair.tenure[p] === 1) tenured++;
   }
-  const moving = ring.moving();
+  const moving = ring.movingPartitions();
   return [
     ['layout_version', ring.name.version],
     ['member', ring.isMember(nodeId) ? 1 : 0],
@@ -426,7 +426,7 @@ function clusterFields({ router, nodeId, keys }: Server): Fields {
     ['partitions_coordinated', coordinated],
     ['partitions_tenured', tenured],
     ['partitions_moving', moving.length],
-    ['partitions_to_fetch', moving.filter((p) => ring.gaining(p).includes(nodeId)).length],
+    ['partitions_to_fetch', moving.filter((p) => ring.gainingHomes(p).includes(nodeId)).length],
     ['partitions_fetched', repair.stats.transferred],
     ['partitions_stray', repair.strayPartitions],
     ['trees_ready', `${trees.readyCount}/${keys.partitions}`],
@@ -435,9 +435,9 @@ function clusterFields({ router, nodeId, keys }: Server): Fields {
     ['commands_forwarded', router.stats.forwarded],
     ['commands_served_for_others', router.stats.served],
     ['commands_retried', router.stats.retried],
-    ['commands_answered_by_writes', router.stats.rode],
+    ['commands_answered_by_writes', router.stats.piggybacked],
     ['commands_under_way', router.backpressure.underWay],
-    ['inputs_held', router.backpressure.held],
+    ['inputs_held', router.backpressure.timesHeld],
     ['commands_freshened', router.stats.freshened],
     ['commands_borrowing', router.stats.borrowers],
     ['commands_waited_for_lend', router.stats.waitedForLend],
@@ -475,7 +475,7 @@ function clusterFields({ router, nodeId, keys }: Server): Fields {
 }
 
 function dynamoSection({ server }: CommandContext): Fields {
-  const { store, keys, config, router } = server;
+  const { store, keys, config, routing: router } = server;
   const cluster = router === null || router.cluster.ring.layout === null ? null : router.cluster;
   const fields: Fields = [];
   for (let n = 1; n <= MOST_SIBLINGS; n++) {
@@ -520,7 +520,7 @@ function dynamoSection({ server }: CommandContext): Fields {
     ['replayed_events', store.replayed.events],
     ['sla_ms', config.num('sla-ms')],
     ['sla_requests', server.sla.requests],
-    ['sla_attained', server.sla.attained().toFixed(3)],
+    ['sla_attained', server.sla.percentAttained().toFixed(3)],
     ['sla_p50_ms', server.sla.percentile(50).toFixed(3)],
     ['sla_p99_ms', server.sla.percentile(99).toFixed(3)],
     ['sla_p999_ms', server.sla.percentile(99.9).toFixed(3)],

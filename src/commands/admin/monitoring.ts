@@ -284,7 +284,7 @@ function memoryPurge(c: CommandContext): void {
 // ------------------------------------------------------------------ MONITOR
 
 function monitor(c: CommandContext): void {
-  c.client.monitor = true;
+  c.client.isMonitor = true;
   c.server.monitors.add(c.client);
   c.out.ok();
 }

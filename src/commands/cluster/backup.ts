@@ -72,7 +72,7 @@ class Download {
     this.backup = backup;
     this.heardMs = server.clock.monotonic();
     this.timer = server.timers.every(LOOK_MS, () => {
-      if (client.closed || server.clock.monotonic() - this.heardMs > SILENT_MS) void this.end();
+      if (client.isClosed || server.clock.monotonic() - this.heardMs > SILENT_MS) void this.end();
     });
     this.follow(backup.copyRows(), 'copied');
   }
@@ -106,7 +106,7 @@ class Download {
 
 function begin({ server, client }: CommandContext): void {
   const other = downloads.get(server);
-  if (other?.client.closed === false) throw UNDER_WAY;
+  if (other?.client.isClosed === false) throw UNDER_WAY;
   void other?.end();
   expectJournal(server);
   const { engine } = server.store;

@@ -2,7 +2,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { decodeHolding, encodeHolding, type Holding } from '../../cluster/admin-rpc.ts';
+import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Route } from '../../cluster/replication/routes.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import { isMasterOf, masterRanges, slotRanges } from '../../session/cluster-wide/slot-map.ts';
 import { clusterCommands } from './cluster.ts';
@@ -17,7 +19,10 @@ function cluster(homes: string[][], ill: string[] = [], self = 'a'): Cluster & {
     routes: {
       of: (p: number) => {
         const first = homes[p].find(isHealthy);
-        return { nobody: first === undefined, coordinator: first === self ? null : { id: first } };
+        return {
+          isUnreachable: first === undefined,
+          coordinator: first === self ? null : ({ id: first } as Peer),
+        } satisfies Partial<Route>;
       },
     },
   };

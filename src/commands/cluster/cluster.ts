@@ -41,11 +41,11 @@ export function clusterEnabled(server: Server): boolean {
 
 /** Members, and other known nodes. */
 export function knownNodes(cluster: Cluster): string[] {
-  return [...new Set([...cluster.ring.members, ...cluster.membership.known().map((k) => k.id)])].sort();
+  return [...new Set([...cluster.ring.members, ...cluster.membership.knownNodes().map((k) => k.id)])].sort();
 }
 
 function enabled(c: CommandContext): Cluster {
-  const { router } = c.server;
+  const { routing: router } = c.server;
   if (router === null) throw DISABLED;
   return router.cluster;
 }
@@ -62,7 +62,7 @@ interface View {
 
 /** A member that has just started, or stood still, has yet to meet the others. It would name itself for all slots. */
 async function started(cluster: Cluster): Promise<void> {
-  for (let ms = 0; cluster.startupGate.isOn && ms < START_MS; ms += LOOK_MS) await cluster.rest(LOOK_MS);
+  for (let ms = 0; cluster.startupGate.isClosed && ms < START_MS; ms += LOOK_MS) await cluster.sleep(LOOK_MS);
 }
 
 /** A command that gives a client the map. */
@@ -78,7 +78,7 @@ function givingMap(reply: (out: ReplyWriter, view: View) => void): (c: CommandCo
         scanOwners?.give(hostAndPort(asker.remote).host, [...new Set(ranges.map((r) => r.nodes[0]))]);
       reply(out, { server, cluster, asker, ranges });
     };
-    if (cluster.startupGate.isOn && cluster.ring.layout !== null) c.defer(started(cluster).then(() => give));
+    if (cluster.startupGate.isClosed && cluster.ring.layout !== null) c.defer(started(cluster).then(() => give));
     else give(c.out);
   };
 }
@@ -363,7 +363,7 @@ function forget(c: CommandContext): void {
 
 function saveconfig(c: CommandContext): void {
   const cluster = enabled(c);
-  c.defer(cluster.membership.saved().then(() => (out: ReplyWriter) => out.ok()));
+  c.defer(cluster.membership.storage.saved().then(() => (out: ReplyWriter) => out.ok()));
 }
 
 function ok(c: CommandContext): void {

@@ -60,7 +60,7 @@ export interface RingFacts {
 
 /** The cluster of this node; null for a single node, or one that has not joined yet. */
 export function clusterOf(server: Server): Cluster | null {
-  const cluster = server.router?.cluster ?? null;
+  const cluster = server.routing?.cluster ?? null;
   return cluster === null || cluster.ring.layout === null ? null : cluster;
 }
 
@@ -74,8 +74,8 @@ export function stateOf(cluster: Cluster, id: string): string {
 
 function troubleOf(cluster: Cluster, id: string, address: string): string {
   const { bus, self } = cluster;
-  if (id === self) return bus.twin ?? '';
-  return bus.link(id) === null ? (bus.troubleWith(address) ?? '') : '';
+  if (id === self) return bus.setup.twin ?? '';
+  return bus.link(id) === null ? (bus.dialer.troubleWith(address) ?? '') : '';
 }
 
 function silence({ self, peers }: Cluster, now: number, id: string): number | null {
@@ -91,7 +91,7 @@ export function ringFacts(server: Server, asker: Connection | null = null): Ring
 
 function alone(server: Server, asker: Connection | null): RingFacts {
   const { config } = server;
-  const waiting = server.router !== null;
+  const waiting = server.routing !== null;
   const { partitions } = server.keys;
   return {
     partitions,
@@ -103,7 +103,7 @@ function alone(server: Server, asker: Connection | null): RingFacts {
     nodes: [
       {
         id: server.nodeId,
-        address: addressOf(server.endpoints.alone(asker)),
+        address: addressOf(server.endpoints.ofLoneNode(asker)),
         bus: '',
         host: config.get('cluster-host'),
         zone: config.get('cluster-zone'),
@@ -135,9 +135,9 @@ function together(server: Server, cluster: Cluster, asker: Connection | null): R
   if (balanced === undefined) balances.set(layout, (balanced = balance(layout, ring.n)));
   const { shares, imbalance } = balanced;
   const gaining = new Map<string, number>();
-  const moving = ring.moving();
+  const moving = ring.movingPartitions();
   for (const p of moving) {
-    for (const id of ring.gaining(p)) if (!ring.hasConfirmed(p, id)) gaining.set(id, (gaining.get(id) ?? 0) + 1);
+    for (const id of ring.gainingHomes(p)) if (!ring.hasConfirmed(p, id)) gaining.set(id, (gaining.get(id) ?? 0) + 1);
   }
   const replicas = shares.reduce((sum, s) => sum + s.replicas, 0);
   return {

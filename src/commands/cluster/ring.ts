@@ -53,14 +53,14 @@ function replyValue(out: ReplyWriter, v: Value): void {
 }
 
 function peersOf(c: CommandContext): Cluster {
-  if (c.server.router === null) throw ALONE;
-  return c.server.router.cluster;
+  if (c.server.routing === null) throw ALONE;
+  return c.server.routing.cluster;
 }
 
 function named(c: CommandContext, cluster: Cluster, i: number): Peer {
   const prefix = c.argv.lower(i);
   if (prefix !== '' && cluster.self.startsWith(prefix)) throw new ReplyError('ERR that is this very node');
-  const peer = cluster.adminRpc.find(prefix);
+  const peer = cluster.adminRpc.findPeer(prefix);
   if (peer === null) throw new ReplyError(`ERR no node, or more than one, has an id that begins with ${prefix}`);
   return peer;
 }
@@ -87,13 +87,13 @@ function explain(c: CommandContext): void {
 
 async function holders(server: Server, cluster: Cluster | null, place: KeyPlace): Promise<Holder[]> {
   if (cluster === null) return [{ node: server.nodeId, holding: await holdingOf(server.store, place, []) }];
-  const list = cluster.ring.list(server.keys.partitionOf(place.slot)).slice(0, EXPLAINED_NODES);
+  const list = cluster.ring.preferenceList(server.keys.partitionOf(place.slot)).slice(0, EXPLAINED_NODES);
   const ids = list.includes(cluster.self) ? list : [...list, cluster.self];
   return Promise.all(
     ids.map(async (node) => {
-      if (node === cluster.self) return { node, holding: await cluster.adminRpc.holding(place) };
+      if (node === cluster.self) return { node, holding: await cluster.adminRpc.localHolding(place) };
       const peer = cluster.peers.get(node);
-      return { node, holding: await cluster.adminRpc.ask(peer, place).catch(() => null) };
+      return { node, holding: await cluster.adminRpc.askHolding(peer, place).catch(() => null) };
     }),
   );
 }
@@ -104,7 +104,7 @@ async function explained(server: Server, cluster: Cluster | null, place: KeyPlac
   const homes = cluster?.ring.homes(partition) ?? [server.nodeId];
   const route = cluster?.routes.of(partition);
   const coordinator =
-    route === undefined ? server.nodeId : route.nobody ? '' : (route.coordinator?.id ?? server.nodeId);
+    route === undefined ? server.nodeId : route.isUnreachable ? '' : (route.coordinator?.id ?? server.nodeId);
   const by = (id: string) => found.find((h) => h.node === id)?.holding ?? null;
   const home = homes.map(by).filter((h) => h !== null);
   const shown = by(coordinator) ?? home.find((h) => h.contextHash !== 0) ?? by(server.nodeId);
@@ -113,14 +113,15 @@ async function explained(server: Server, cluster: Cluster | null, place: KeyPlac
     (holding?.hintedFor ?? []).map((owner) => ({ 'held-by': node, owner })),
   );
   const role = (id: string) => {
-    if (cluster?.ring.gaining(partition).includes(id)) return 'becomes home';
+    if (cluster?.ring.gainingHomes(partition).includes(id)) return 'becomes home';
     return homes.includes(id) ? 'home' : 'stands in';
   };
   return {
     slot: place.slot,
     partition,
     position: positionOf(place.slot, place.key),
-    'preference-list': cluster === null ? [server.nodeId] : cluster.ring.list(partition).slice(0, EXPLAINED_NODES),
+    'preference-list':
+      cluster === null ? [server.nodeId] : cluster.ring.preferenceList(partition).slice(0, EXPLAINED_NODES),
     'home-replicas': homes,
     coordinator,
     moving: cluster?.ring.isMoving(partition) ? 1 : 0,
@@ -169,7 +170,7 @@ function ring(c: CommandContext): void {
 
 function hints(c: CommandContext): void {
   const { out, server } = c;
-  const byOwner = server.router?.cluster.hints.byOwner() ?? new Map<string, number>();
+  const byOwner = server.routing?.cluster.hints.byOwner() ?? new Map<string, number>();
   out.map(byOwner.size);
   for (const [owner, n] of byOwner) {
     out.bulk(owner);
@@ -225,7 +226,7 @@ function plan(c: CommandContext): void {
     const { id } = named(c, cluster, i);
     if (!without.includes(id)) without.push(id);
   }
-  const planned = cluster.membership.plan(without);
+  const planned = cluster.membership.planner.plan(without);
   removals.set(cluster, without);
   if (planned === null) {
     out.nil();
@@ -259,8 +260,8 @@ function plan(c: CommandContext): void {
 function commit(c: CommandContext): void {
   const cluster = peersOf(c);
   const without = removals.get(cluster) ?? [];
-  if (without.length > 0 || cluster.membership.plansRemoval) cluster.mustBeMember();
-  const version = cluster.membership.commit(without, whoIs(c.client));
+  if (without.length > 0 || cluster.membership.planner.plansRemoval) cluster.status.mustBeMember();
+  const version = cluster.membership.planner.commit(without, whoIs(c.client));
   if (version === null) throw NOTHING_PLANNED;
   removals.delete(cluster);
   c.out.int(version);

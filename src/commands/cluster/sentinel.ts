@@ -15,18 +15,20 @@ const DOWN_AFTER_MS = 30_000;
 
 /** The address of this node for the client. */
 function ownPlace({ server, client: { connection } }: CommandContext): Endpoint {
-  return server.router === null ? server.endpoints.alone(connection) : server.endpoints.of(server.nodeId, connection);
+  return server.routing === null
+    ? server.endpoints.ofLoneNode(connection)
+    : server.endpoints.of(server.nodeId, connection);
 }
 
 /** Does this node serve clients? It must have joined its cluster. */
 function isReady({ server }: CommandContext): boolean {
-  return server.router === null || server.router.cluster.ring.layout !== null;
+  return server.routing === null || server.routing.cluster.ring.layout !== null;
 }
 
 /** Other healthy nodes. */
 function others({ server }: CommandContext): string[] {
-  if (server.router === null) return [];
-  const { peers, ring } = server.router.cluster;
+  if (server.routing === null) return [];
+  const { peers, ring } = server.routing.cluster;
   return [...peers.byId.values()].filter((peer) => peer.isHealthy && ring.isMember(peer.id)).map((peer) => peer.id);
 }
 

@@ -57,7 +57,7 @@ function hello(c: CommandContext): void {
       if (!isClientName(name)) throw BAD_CLIENT_NAME;
     } else throw new ReplyError(`ERR Syntax error in HELLO option '${argv.str(i)}'`);
   }
-  if (!client.authenticated) throw HELLO_NO_AUTH;
+  if (!client.isAuthenticated) throw HELLO_NO_AUTH;
   if (name !== null) client.name = name;
   setProtocol(c, version === 3 ? 3 : 2);
   out.map(7);
@@ -90,7 +90,7 @@ function ping(c: CommandContext): void {
   if (argv.argc > 2) throw new ReplyError("ERR wrong number of arguments for 'ping' command");
   // a client that asks whether it can begin gets the same answer as its first command would
   c.server.allKeys.mustHaveJoined();
-  if (c.server.router?.cluster.isRebuilding) throw REBUILDING;
+  if (c.server.routing?.cluster.status.isRebuilding) throw REBUILDING;
   if (c.client.subscriptions !== null && c.client.resp === 2) {
     // between messages a reply must look like a message
     out.array(2);
@@ -119,16 +119,16 @@ function quit(c: CommandContext): void {
 function reset(c: CommandContext): void {
   const { client, server } = c;
   server.monitors.delete(client);
-  client.monitor = false;
+  client.isMonitor = false;
   endTransaction(client);
-  server.channels.leave(client);
+  server.channels.unsubscribeAll(client);
   if (client.tracking !== null) server.tracking.stop(client);
   client.db = 0;
   client.name = '';
   client.noEvict = false;
   client.noTouch = false;
   client.replyMode = REPLY_ON;
-  server.users.begin(client);
+  server.users.beginAsDefault(client);
   setProtocol(c, 2);
   // this reply is sent even if the client wanted none
   server.push(client, (out) => out.simple('RESET'));

@@ -57,7 +57,9 @@ const listChannels = (kind: Kind) => (c: CommandContext) => {
   const { channels } = c.server;
   const pattern = c.argv.argc > 2 ? c.argv.str(2) : null;
   replyInformed(c, (out) => {
-    const names = [...channels.all(kind).keys()].filter((name) => pattern === null || globMatch(pattern, name));
+    const names = [...channels.subscriberCounts(kind).keys()].filter(
+      (name) => pattern === null || globMatch(pattern, name),
+    );
     out.array(names.length);
     for (const name of names) out.bulk(name);
   });
@@ -67,7 +69,7 @@ const countSubscribers = (kind: Kind) => (c: CommandContext) => {
   const { channels } = c.server;
   const names = c.argv.strings(2);
   replyInformed(c, (out) => {
-    const all = channels.all(kind);
+    const all = channels.subscriberCounts(kind);
     out.array(names.length * 2);
     for (const name of names) {
       out.bulk(name);
@@ -78,7 +80,7 @@ const countSubscribers = (kind: Kind) => (c: CommandContext) => {
 
 function countPatterns(c: CommandContext): void {
   const { channels } = c.server;
-  replyInformed(c, (out) => out.int(channels.all(PATTERN).size));
+  replyInformed(c, (out) => out.int(channels.subscriberCounts(PATTERN).size));
 }
 
 const common = { since: '2.0.0', group: 'pubsub', categories: [] } as const;

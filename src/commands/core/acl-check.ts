@@ -71,8 +71,8 @@ export function optionDenied(rights: Rights, command: Command, argv: Argv): stri
 }
 
 /** A user's scripts have the user's rights. These go with the script, and its calls are checked where they run. */
-export function withRights({ mayAll, user }: Client, command: Command, argv: Argv): Argv {
-  if (mayAll) return argv;
+export function withRights({ hasAllRights, user }: Client, command: Command, argv: Argv): Argv {
+  if (hasAllRights) return argv;
   return command.spec.withRights?.(argv, user!.encode()) ?? argv;
 }
 

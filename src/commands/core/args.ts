@@ -112,7 +112,7 @@ export function partitionArgument(c: CommandContext, i: number): number {
  * work.
  */
 export function waiterOf(c: CommandContext): Waiter | null {
-  return c.whole === c.argv ? c.client : null;
+  return c.whole === c.argv ? c.client.suspension : null;
 }
 
 /**

@@ -1,12 +1,12 @@
 /** Replies that depend on what other nodes have told this one. */
 import type { ReplyWriter } from '../../resp/reply.ts';
-import { hearOthers } from '../../session/cluster-wide/peer-barrier.ts';
+import { awaitPeerBarrier } from '../../session/cluster-wide/peer-barrier.ts';
 import type { CommandContext } from './command.ts';
 
 /** Resolves when this node knows everything that the others have told; null if it does already. */
 export function informed(c: CommandContext): Promise<void> | null {
-  const { router } = c.server;
-  return router === null || router.cluster.isAlone ? null : hearOthers(router.cluster);
+  const { routing: router } = c.server;
+  return router === null || router.cluster.status.isAlone ? null : awaitPeerBarrier(router.cluster);
 }
 
 /** Replies after that. A part of a transaction or script does not wait, and replies what this node knows. */

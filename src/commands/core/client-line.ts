@@ -6,14 +6,14 @@ import type { CommandContext } from './command.ts';
 
 function flagsOf(client: Client): string {
   let flags = '';
-  if (client.monitor) flags += 'O';
+  if (client.isMonitor) flags += 'O';
   if (client.subscriptions !== null) flags += 'P';
   if (client.transaction !== null) flags += 'x';
-  if (client.waiting) flags += 'b';
+  if (client.suspension.isWaiting) flags += 'b';
   if (client.tracking !== null) flags += 't';
   if (client.tracking?.isBroken) flags += 'R';
   if (client.tracking?.prefixes) flags += 'B';
-  if (client.closing) flags += 'c';
+  if (client.isClosing) flags += 'c';
   if (client.connection.remote.startsWith('/')) flags += 'U';
   if (client.noEvict) flags += 'e';
   if (client.noTouch) flags += 'T';
@@ -42,16 +42,16 @@ export function describeClient(c: CommandContext, client: Client): string {
   const unsent = connection.pending();
   const isSelf = client === c.client;
   // Redis still has the present command in its buffer
-  const input = client.unread + (isSelf ? requestBytes(c.argv) : 0);
-  const room = client.pending === null ? 0 : client.pending.length - client.unread;
+  const input = client.input.unreadBytes + (isSelf ? requestBytes(c.argv) : 0);
+  const room = client.input.buffer === null ? 0 : client.input.buffer.length - client.input.unreadBytes;
   const argument = isSelf ? c.argv.strings().reduce((n, s) => n + s.length, 0) : 0;
   const seconds = (ms: number) => Math.max(0, Math.floor((c.now - ms) / 1000));
   return (
     `id=${client.id} addr=${connection.remote} laddr=${connection.local} fd=${connection.fd} name=${client.name}` +
     ` age=${seconds(client.createdMs)} idle=${seconds(client.lastMs)} flags=${flagsOf(client)} db=${client.db}` +
-    ` sub=${names?.[CHANNEL].size ?? 0} psub=${names?.[PATTERN].size ?? 0} ssub=${names?.[SHARD].size ?? 0} multi=${client.transaction?.parts.length ?? -1} watch=${watchedBy(client).size} qbuf=${input} qbuf-free=${room} argv-mem=${argument} multi-mem=${client.transaction?.bytes ?? 0} rbs=0 rbp=0` +
+    ` sub=${names?.[CHANNEL].size ?? 0} psub=${names?.[PATTERN].size ?? 0} ssub=${names?.[SHARD].size ?? 0} multi=${client.transaction?.commands.length ?? -1} watch=${watchedBy(client).size} qbuf=${input} qbuf-free=${room} argv-mem=${argument} multi-mem=${client.transaction?.bytes ?? 0} rbs=0 rbp=0` +
     ` obl=0 oll=${unsent > 0 ? 1 : 0} omem=${unsent} tot-mem=${CLIENT_BYTES + input + room + unsent}` +
-    ` events=${client.paused ? '' : 'r'}${unsent > 0 ? 'w' : ''} cmd=${client.lastCommand || 'NULL'}` +
+    ` events=${client.input.isPaused ? '' : 'r'}${unsent > 0 ? 'w' : ''} cmd=${client.lastCommand || 'NULL'}` +
     ` user=${client.user?.name ?? '(superuser)'} redir=${client.tracking?.redirect ?? -1} resp=${client.resp} lib-name=${client.libName} lib-ver=${client.libVersion}`
   );
 }

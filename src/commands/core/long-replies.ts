@@ -33,14 +33,14 @@ export function replyParts(c: CommandContext, i: number, items: Items, make: () 
     c.give(workOutOf(c, i, items, begin));
     return;
   }
-  const made = client.ahead as SlicedWork<Buffer> | null;
+  const made = client.suspension.ahead as SlicedWork<Buffer> | null;
   if (made?.isOf([])) {
     c.give(made.takeResult());
     return;
   }
   const ahead = new SlicedWork([], begin(), 1);
   if (ahead.step()) {
-    client.ahead = ahead;
+    client.suspension.ahead = ahead;
     keys.miss({ db, key: argv.str(i), slot: c.slot(i), ahead });
   }
   c.give(ahead.takeResult());

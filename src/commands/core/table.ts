@@ -1,6 +1,6 @@
 /** The command table. It finds commands from the bytes of a request, and answers `COMMAND`. */
 import type { Argv } from '../../resp/argv.ts';
-import { CATEGORIES, READ, type Ruled, WRITE } from '../../session/acl-rules.ts';
+import { CATEGORIES, READ, type RuledCommand, WRITE } from '../../session/acl-rules.ts';
 import { CommandStat } from '../../session/stats.ts';
 import type { Channels, CommandSpec, Handler, KeyFlag, KeySpec } from './command.ts';
 import type { CommandNames } from './renamed-commands.ts';
@@ -48,7 +48,7 @@ export function needsOf(flags: readonly KeyFlag[]): number {
 }
 
 /** A command as the dispatcher needs it: its entry, and facts that are needed for every call. */
-export class Command implements Ruled {
+export class Command implements RuledCommand {
   readonly spec: CommandSpec;
   readonly name: string;
   /** Its index in `CommandTable.all`; -1 for a command that clients can't send. */

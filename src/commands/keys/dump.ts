@@ -64,7 +64,7 @@ function* readPayload(argv: () => Argv, place: Place): Work<Payload> {
 function restored(c: CommandContext, place: Place): Restored {
   const { argv, client, db, keys } = c;
   // a waiting client has a copy of the arguments
-  const begin = () => readPayload(() => client.waitingArgv ?? argv, place);
+  const begin = () => readPayload(() => client.suspension.argv ?? argv, place);
   const task = { waiter: waiterOf(c), most: argv.len(3) / ITEM_BYTES, sources: [], begin };
   return workOut(keys, { db, key: argv.str(1), slot: c.slot(1) }, task).value;
 }

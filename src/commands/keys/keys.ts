@@ -202,8 +202,8 @@ function flush(all: boolean): (c: CommandContext) => void {
     const databases = all ? c.keys.databases : [c.db];
     const alone = c.server.allKeys.isAlone;
     c.server.allKeys.mustHaveJoined();
-    c.server.router?.cluster.mustBeMember();
-    c.server.tracking.forget();
+    c.server.routing?.cluster.status.mustBeMember();
+    c.server.tracking.invalidateAll();
     const done = c.server.flushes.flush(alone ? databases.filter((db) => !isPristine(db)) : databases, whoIs(c.client));
     if (done === null) c.out.ok();
     else c.defer(done.then(() => (out) => out.ok()));

@@ -20,7 +20,7 @@ import type { CommandContext, CommandSpec } from '../core/command.ts';
  */
 function withTag({ server }: CommandContext, pattern: string | null): (portion: Portion) => Portion {
   const tag = /^[^{]*(\{[^}*?[\\]+\})/.exec(pattern ?? '')?.[1];
-  if (tag === undefined || !isMasterOf(server.router!.cluster, slotOf(tag))) return (portion) => portion;
+  if (tag === undefined || !isMasterOf(server.routing!.cluster, slotOf(tag))) return (portion) => portion;
   const partition = server.keys.partitionOf(slotOf(tag));
   return (portion) => ({ ...portion, has: (p) => p === partition || portion.has(p) });
 }

@@ -16,7 +16,7 @@ import type { Random } from '../../ports/clock.ts';
 import type { ScriptArguments, ScriptBytes, ScriptHost } from '../../ports/script-vm.ts';
 import { Argv } from '../../resp/argv.ts';
 import { bulksOf, ReplyWriter } from '../../resp/reply.ts';
-import type { KnownScript, Waited } from '../../session/scripts.ts';
+import type { KnownScript, ScriptProgress } from '../../session/scripts.ts';
 import type { Rights } from '../../session/users.ts';
 import { MISS } from '../../store/memory/keyspace.ts';
 import { denialOf, deniedInScript, optionDenied, remember } from '../core/acl-check.ts';
@@ -154,7 +154,7 @@ function bodyOf(c: CommandContext, how: By): Argv {
   const seed = Math.floor(server.random.next() * 2 ** 31);
   const db = client.transaction?.db ?? client.db;
   // the server's own scripts use the usual names
-  const names = client.id === 0 ? null : (c.table.names?.text ?? null);
+  const names = client.origin !== 'connection' ? null : (c.table.names?.text ?? null);
   return Argv.join([
     name + BODY,
     '0',
@@ -236,7 +236,7 @@ class Run implements ScriptHost {
   readonly began: number;
   private wentOn: number;
   /** What earlier runs have waited for. */
-  private readonly waited: Waited | undefined;
+  private readonly waited: ScriptProgress | undefined;
   private hasWritten = false;
   /** The bytes that it has put into the journal, or published. */
   private written = 0;
@@ -266,7 +266,7 @@ class Run implements ScriptHost {
     this.c = c;
     this.isPart = c.whole !== c.argv;
     this.wentOn = c.server.clock.monotonic();
-    this.waited = c.server.scripts.waited.get(c.client);
+    this.waited = c.server.scripts.progressByClient.get(c.client);
     this.began = before?.began ?? this.waited?.began ?? this.wentOn;
     this.rights = rights === null ? null : c.server.users.decode(rights);
     this.names = names === null ? null : CommandNames.decode(names);
@@ -381,8 +381,8 @@ class Run implements ScriptHost {
    */
   private wait(later: Promise<(out: ReplyWriter) => void>, resp3: boolean): ScriptBytes {
     const { client, server } = this.c;
-    const { waited } = server.scripts;
-    const { replies, listed }: Omit<Waited, 'began'> = waited.get(client) ?? {
+    const { progressByClient } = server.scripts;
+    const { replies, listed }: Omit<ScriptProgress, 'began'> = progressByClient.get(client) ?? {
       replies: new Map<string, Buffer>(),
       listed: [],
     };
@@ -390,7 +390,7 @@ class Run implements ScriptHost {
       later.catch(() => {});
       return this.answer(CAN_NOT_WAIT);
     }
-    waited.set(client, { began: this.began, replies, listed });
+    progressByClient.set(client, { began: this.began, replies, listed });
     const name = this.nameOf();
     const { db } = this;
     // the first string of SCAN's reply is its cursor
@@ -461,7 +461,7 @@ class Run implements ScriptHost {
    */
   private listedToo(needed: readonly NeededKey[]): NeededKey[] {
     const { client, server } = this.c;
-    const listed = server.scripts.waited.get(client)?.listed ?? [];
+    const listed = server.scripts.progressByClient.get(client)?.listed ?? [];
     if (listed.length > MAX_LISTED_KEYS || !listed.some(([db, key]) => needed.some((n) => n[0] === db && n[1] === key)))
       return [];
     return listed.filter(([db, key]) => {
@@ -494,8 +494,8 @@ class Run implements ScriptHost {
   /** Counts an error that the script itself has raised or passed on, for INFO. */
   replied(error: string): void {
     const { client, server, table, whole, argv } = this.c;
-    if (client.id === 0) return;
-    if (this.counted === null || !error.startsWith(this.counted)) server.stats.errorReply(error);
+    if (client.origin !== 'connection') return;
+    if (this.counted === null || !error.startsWith(this.counted)) server.stats.countErrorReply(error);
     if (whole === argv) table.find(argv)!.stat.failed++;
   }
 
@@ -538,7 +538,7 @@ function body(c: CommandContext): void {
     if (scripts.isAlone || client.soughtScripts?.has(sha)) throw NO_SCRIPT;
     client.soughtScripts ??= new Set();
     client.soughtScripts.add(sha);
-    throw new RunAgain(scripts.find(sha));
+    throw new RunAgain(scripts.fetchFromPeers(sha));
   }
   const { flags } = known;
   const asReader = command.endsWith(READER_BODY);
@@ -551,8 +551,8 @@ function body(c: CommandContext): void {
   const nextTick = () => new Promise<void>((resolve) => server.timers.endOfTick(resolve));
   // a script from another node waits for the one that is paused
   if (scripts.busy !== null && scripts.busy.client !== c.client) throw new RunAgain(nextTick());
-  const paused = scripts.goOn(c.client, keys.stats.events);
-  if (paused?.killed) throw KILLED;
+  const paused = scripts.resume(c.client, keys.stats.events);
+  if (paused?.isKilled) throw KILLED;
   const before = paused?.run as Run | undefined;
   const run =
     paused?.isFresh && before !== undefined
@@ -575,7 +575,7 @@ function body(c: CommandContext): void {
       run.replied(text.trimEnd());
       out.raw(text);
     } else out.rawBytes(reply.buf, reply.start, reply.end);
-    scripts.waited.delete(c.client);
+    scripts.progressByClient.delete(c.client);
   } catch (error) {
     // a key that it has needed from disk will be in memory when it runs again
     if (error === MISS) addKeys(c, [[keys.names.indexOf(keys.missing!.db), keys.missing!.key]]);
@@ -603,7 +603,7 @@ function exists(c: CommandContext): void {
     for (const sha of list) w.int(scripts.get(sha) === undefined ? 0 : 1);
   };
   if (unknown.length === 0) reply(out);
-  else c.defer(Promise.all(unknown.map((sha) => scripts.find(sha))).then(() => reply));
+  else c.defer(Promise.all(unknown.map((sha) => scripts.fetchFromPeers(sha))).then(() => reply));
 }
 
 function flush(c: CommandContext): void {

@@ -22,7 +22,7 @@ const DUMP_END_BYTES = 10;
 /** Changes the libraries, after this node has learnt those of the others. */
 function change(c: CommandContext, work: (by: string) => Promise<(out: ReplyWriter) => void>): void {
   c.server.allKeys.mustHaveJoined();
-  c.server.router?.cluster.mustBeMember();
+  c.server.routing?.cluster.status.mustBeMember();
   const [by, heard] = [whoIs(c.client), informed(c)];
   c.defer(heard === null ? work(by) : heard.then(() => work(by)));
 }
@@ -129,7 +129,7 @@ function stats(c: CommandContext): void {
     out.array(call.length);
     for (const word of call) out.bulk(word);
     out.bulk('duration_ms');
-    out.int(Math.floor(server.clock.monotonic() - busy.began));
+    out.int(Math.floor(server.clock.monotonic() - busy.beganAt));
   }
   out.bulk('engines');
   out.map(1);

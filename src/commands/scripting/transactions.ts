@@ -60,11 +60,11 @@ export function queue({ client, keys, server }: CommandContext, command: Command
   transaction.bytes += own.buf.length;
   if (transaction.bytes > server.config.num('client-query-buffer-limit')) throw TOO_LARGE;
   if (transaction.bytes > server.memory.command) throw writesTooMuch(server.memory.command);
-  transaction.parts.push({ db: transaction.db, argv: own });
+  transaction.commands.push({ db: transaction.db, argv: own });
   const { group, name } = command.spec;
   // messages can be published from any node; users belong to this node
   const isOwn = group === 'pubsub' ? name !== 'publish' : group === 'connection' && !ANYWHERE.has(name);
-  if (isOwn || command.fullName.startsWith('acl|')) transaction.own = true;
+  if (isOwn || command.fullName.startsWith('acl|')) transaction.concernsConnection = true;
   if (name !== 'select') return;
   const db = own.int(1);
   if (db >= 0 && db < keys.names.length) transaction.db = db;
@@ -92,7 +92,7 @@ function refusedPart(why: string): Argv {
 /** The form in which EXEC runs a queued command. The client's rights may have changed since. */
 function asAllowed(c: CommandContext, part: Argv): Argv {
   const { client, table } = c;
-  if (client.mayAll) return part;
+  if (client.hasAllRights) return part;
   const user = client.user!;
   const command = table.resolve(part)!;
   const denial = denialOf(user, command, part, table);
@@ -110,14 +110,14 @@ export function takeTransaction(c: CommandContext): { argv: Argv; own: boolean }
   const { transaction, watched } = client;
   if (transaction === null) throw NO_MULTI('EXEC');
   endTransaction(client);
-  if (transaction.failed) throw ABORTED;
+  if (transaction.hasFailed) throw ABORTED;
   const list: (string | Argv)[] = [c.argv.str(0) + BODY_MARK, String(watched?.length ?? 0)];
   for (const { db, key, mark } of watched ?? []) list.push(String(db), key, mark);
-  for (const { db, argv } of transaction.parts) {
+  for (const { db, argv } of transaction.commands) {
     const part = asAllowed(c, argv);
     list.push(String(db), String(part.argc), part);
   }
-  return { argv: Argv.join(list), own: transaction.own };
+  return { argv: Argv.join(list), own: transaction.concernsConnection };
 }
 
 /**
@@ -337,7 +337,7 @@ function watch(c: CommandContext): void {
     client.watched ??= [];
     client.watched.push(watched);
   };
-  if (server.router === null || server.router.cluster.isAlone) {
+  if (server.routing === null || server.routing.cluster.status.isAlone) {
     names.map((key, i) => markOf(keys, db, key, argv.slot(i + 1))).forEach(add);
     c.out.ok();
     return;

@@ -250,8 +250,8 @@ test('the bus over TLS carries frames, and refuses nodes without a certificate',
   try {
     const a = await make(1, of('server', { authClients: 'no' }));
     const b = await make(2, of('client', { authClients: 'no' }));
-    a.bus.want(b.address);
-    b.bus.want(a.address);
+    a.bus.dialer.want(b.address);
+    b.bus.dialer.want(a.address);
     await until(() => a.bus.link(b.id) !== null && b.bus.link(a.id) !== null);
     const payload = Buffer.alloc(300_000, 7);
     const sizes = Array.from({ length: 600 }, (_, i) => (i % 100 === 0 ? 300_000 : 1 + i));
@@ -267,14 +267,14 @@ test('the bus over TLS carries frames, and refuses nodes without a certificate',
     await until(() => a.bus.link(b.id)!.pending() === 0);
     const stranger = await make(3, of('stranger'));
     const plain = await make(4, null);
-    stranger.bus.want(a.address);
-    plain.bus.want(a.address);
-    a.bus.want(plain.address);
+    stranger.bus.dialer.want(a.address);
+    plain.bus.dialer.want(a.address);
+    a.bus.dialer.want(plain.address);
     await until(() => stranger.refusals.length > 1 && plain.refusals.length > 1 && a.refusals.length > 1);
     assert.equal([...a.bus.links()].length, 1);
-    a.bus.want(stranger.address);
-    await until(() => a.bus.troubleWith(stranger.address) !== null);
-    assert.match(a.bus.troubleWith(stranger.address)!, /^its certificate is not accepted here: /);
+    a.bus.dialer.want(stranger.address);
+    await until(() => a.bus.dialer.troubleWith(stranger.address) !== null);
+    assert.match(a.bus.dialer.troubleWith(stranger.address)!, /^its certificate is not accepted here: /);
   } finally {
     await Promise.all(opened.map((bus) => bus.close()));
   }

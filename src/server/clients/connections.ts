@@ -5,6 +5,7 @@
  * does not read its replies, for all clients when the disk falls behind, and when more is under way than the cluster
  * can do.
  */
+
 import { MAX_STRING_BYTES, OUTPUT_PAUSE_BYTES } from '../../base/limits.ts';
 import { FRAME_HEADER_BYTES, writeFrame } from '../../cluster/bus/frames.ts';
 import { CLOSE_CODES, KIND_CLOSE } from '../../cluster/bus/handshake.ts';
@@ -17,7 +18,7 @@ import type { Server } from '../../session/server-context.ts';
 import { weightOf } from '../execution/backpressure.ts';
 import type { Dispatch } from '../execution/dispatch.ts';
 import type { Output } from '../execution/output.ts';
-import type { Router } from '../routing/router.ts';
+import type { ClusterRouting } from '../routing/cluster-routing.ts';
 import { InputBuffers } from './input-buffers.ts';
 import { Prefetch } from './prefetch.ts';
 
@@ -43,15 +44,15 @@ export class Connections {
   /** Called for each client that is gone. */
   onGone: (client: Client) => void = () => {};
   /** Set in a cluster. */
-  router: Router | null = null;
+  routing: ClusterRouting | null = null;
   /** Most memory that clients may take together with what they have sent and not taken, in bytes. */
-  mostBytes = Number.POSITIVE_INFINITY;
+  maxClientBytes = Number.POSITIVE_INFINITY;
   private nextClientId = 1;
-  private throttled = false;
+  private isThrottled = false;
   /** Clients whose input waits until there is room. */
-  private readonly held = new Set<Client>();
+  private readonly heldClients = new Set<Client>();
   /** When each message about a connection that is no client was last logged. */
-  private readonly warned = new Map<string, number>();
+  private readonly warnedAt = new Map<string, number>();
   private readonly parsed = new Argv(1024);
   private readonly inputs = new InputBuffers();
   private readonly prefetch: Prefetch;
@@ -64,18 +65,18 @@ export class Connections {
     this.prefetch = new Prefetch(dispatch.keys.packed);
     this.output = output;
     this.dispatch = dispatch;
-    this.dispatch.suspension.onFree = (client) => this.goOn(client);
-    this.output.onEnded = (client) => this.gone(client);
+    this.dispatch.suspension.onResume = (client) => this.onClientResumed(client);
+    this.output.onEnded = (client) => this.onClose(client);
   }
 
   /** How many more clients there may be. */
-  get room(): number {
+  get freeClientSlots(): number {
     return this.server.config.num('maxclients') - this.clients.size;
   }
 
   accept(connection: Connection): void {
     this.server.stats.connectionsReceived++;
-    if (this.room <= 0) {
+    if (this.freeClientSlots <= 0) {
       this.server.stats.connectionsRejected++;
       this.refuse(connection, '-ERR max number of clients reached\r\n');
       return;
@@ -90,15 +91,15 @@ export class Connections {
       return;
     }
     const client = new Client(this.nextClientId++, connection, this.server.clock.now());
-    this.server.users.begin(client);
-    client.parser.maxBulkBytes = Math.min(this.server.config.num('proto-max-bulk-len'), MAX_STRING_BYTES);
+    this.server.users.beginAsDefault(client);
+    client.input.parser.maxBulkBytes = Math.min(this.server.config.num('proto-max-bulk-len'), MAX_STRING_BYTES);
     this.clients.set(client.id, client);
-    if (this.throttled) connection.pause();
+    if (this.isThrottled) connection.pause();
     connection.handler = {
-      onData: (buf, start, end) => this.input(client, buf, start, end),
-      onEnd: () => this.inputEnded(client),
-      onDrain: () => this.drained(client),
-      onClose: () => this.gone(client),
+      onData: (buf, start, end) => this.onInput(client, buf, start, end),
+      onEnd: () => this.onInputEnd(client),
+      onDrain: () => this.onDrain(client),
+      onClose: () => this.onClose(client),
     };
   }
 
@@ -108,22 +109,22 @@ export class Connections {
     connection.end();
   }
 
-  private gone(client: Client): void {
-    if (client.closed) return;
-    client.closed = true;
-    client.pending = null;
+  private onClose(client: Client): void {
+    if (client.isClosed) return;
+    client.isClosed = true;
+    client.input.buffer = null;
     this.clients.delete(client.id);
-    this.held.delete(client);
+    this.heldClients.delete(client);
     this.onGone(client);
   }
 
   /** The other end has finished sending: it still gets its replies. */
-  private inputEnded(client: Client): void {
-    if (client.closed) return;
+  private onInputEnd(client: Client): void {
+    if (client.isClosed) return;
     // nobody is left to receive what it waits for; and a command that it has given up must not run after the pause
-    if (client.blocked !== 0 || this.dispatch.clientPause.waiting.has(client)) {
+    if (client.suspension.blockId !== 0 || this.dispatch.clientPause.waiting.has(client)) {
       this.close(client, false);
-    } else if (client.waiting || client.held) client.endAfterWaiting = true;
+    } else if (client.suspension.isWaiting || client.input.isHeld) client.suspension.closesAfterReply = true;
     else this.close(client, true);
   }
 
@@ -132,61 +133,62 @@ export class Connections {
    * socket may take longer to close.
    */
   close(client: Client, afterReply: boolean): void {
-    if (client.closed || (client.closing && afterReply)) return;
+    if (client.isClosed || (client.isClosing && afterReply)) return;
     if (!afterReply) {
       client.connection.destroy();
-      this.gone(client);
+      this.onClose(client);
       return;
     }
-    client.closing = true;
+    client.isClosing = true;
     this.output.select(client);
     this.dispatch.select();
   }
 
-  private drained(client: Client): void {
+  private onDrain(client: Client): void {
     client.lastMs = this.server.clock.now();
-    if (!client.paused || client.connection.pending() > OUTPUT_PAUSE_BYTES / 2) return;
-    client.paused = false;
-    this.readOn(client);
+    if (!client.input.isPaused || client.connection.pending() > OUTPUT_PAUSE_BYTES / 2) return;
+    client.input.isPaused = false;
+    this.resumeReading(client);
     this.resumeInput(client);
   }
 
   /** Reads from a client again, unless there is another reason not to. */
-  private readOn(client: Client): void {
-    if (!this.throttled && !client.paused && !client.held) client.connection.resume();
+  private resumeReading(client: Client): void {
+    if (!this.isThrottled && !client.input.isPaused && !client.input.isHeld) client.connection.resume();
   }
 
   /** Too much is under way: the client's input waits. */
-  private hold(client: Client): void {
-    client.held = true;
-    this.held.add(client);
-    this.router!.backpressure.held++;
+  private holdInput(client: Client): void {
+    client.input.isHeld = true;
+    this.heldClients.add(client);
+    this.routing!.backpressure.timesHeld++;
     client.connection.pause();
   }
 
   /** Continues with waiting input, as far as there is room. */
-  letIn(): void {
-    if (this.held.size === 0 || !this.router!.backpressure.hasRoom) return;
-    const clients = [...this.held];
+  releaseHeldInput(): void {
+    if (this.heldClients.size === 0 || !this.routing!.backpressure.hasRoom) return;
+    const clients = [...this.heldClients];
     for (const client of clients) {
-      if (this.router!.backpressure.isFull) return;
-      if (!client.held) continue;
-      client.held = false;
-      this.held.delete(client);
+      if (this.routing!.backpressure.isFull) return;
+      if (!client.input.isHeld) continue;
+      client.input.isHeld = false;
+      this.heldClients.delete(client);
       this.dispatch.beginTick();
       this.resumeInput(client);
-      if (client.endAfterWaiting && !client.waiting && !client.held) this.close(client, true);
-      else this.readOn(client);
+      if (client.suspension.closesAfterReply && !client.suspension.isWaiting && !client.input.isHeld)
+        this.close(client, true);
+      else this.resumeReading(client);
     }
   }
 
   /** Writes arrive faster than the disk takes them: clients are not read from until it has caught up. */
   throttle(isOverloaded: boolean): void {
-    if (isOverloaded === this.throttled) return;
-    this.throttled = isOverloaded;
+    if (isOverloaded === this.isThrottled) return;
+    this.isThrottled = isOverloaded;
     for (const client of this.clients.values()) {
       if (isOverloaded) client.connection.pause();
-      else this.readOn(client);
+      else this.resumeReading(client);
     }
     const { log, store } = this.server;
     log.debug({ backlog: store.journal.backlogBytes }, isOverloaded ? 'input waits for the fold' : 'input goes on');
@@ -198,17 +200,17 @@ export class Connections {
    */
   cron(now: number): void {
     this.inputs.trim();
-    this.endGreedy(now);
+    this.closeOverLimit(now);
     const timeoutMs = this.server.config.num('timeout') * 1000;
     if (timeoutMs === 0) return;
     for (const client of this.clients.values()) {
-      const waits = client.waiting || client.monitor || client.subscriptions !== null;
+      const waits = client.suspension.isWaiting || client.isMonitor || client.subscriptions !== null;
       if (!waits && now - client.lastMs > timeoutMs) this.close(client, false);
     }
   }
 
   /** Closes clients with more unsent output than allowed; and if all together take too much, those that take most. */
-  private endGreedy(now: number): void {
+  private closeOverLimit(now: number): void {
     const { config, log, stats } = this.server;
     let bytes = 0;
     for (const client of this.clients.values()) {
@@ -219,10 +221,10 @@ export class Connections {
       log.warn({ client: client.id, bytes: unsent }, 'closing a client that reached client-output-buffer-limit');
       this.close(client, false);
     }
-    if (bytes <= this.mostBytes) return;
+    if (bytes <= this.maxClientBytes) return;
     const all = [...this.clients.values()].filter((client) => !client.noEvict).sort((a, b) => b.bytes - a.bytes);
     for (const client of all) {
-      if (bytes <= this.mostBytes) return;
+      if (bytes <= this.maxClientBytes) return;
       const own = client.bytes;
       bytes -= own;
       stats.evictedClients++;
@@ -236,30 +238,30 @@ export class Connections {
 
   // ------------------------------------------------------------------ input
 
-  private input(client: Client, buf: Buffer, start: number, end: number): void {
+  private onInput(client: Client, buf: Buffer, start: number, end: number): void {
     this.dispatch.beginTick();
     this.server.stats.netIn += end - start;
     client.lastMs = this.dispatch.now;
-    if (client.closing) return;
-    if (client.pending === null && !client.waiting && !client.held) {
-      const at = this.run(client, buf, start, end);
-      if (at < end) this.keep(client, buf, at, end);
+    if (client.isClosing) return;
+    if (client.input.buffer === null && !client.suspension.isWaiting && !client.input.isHeld) {
+      const at = this.executeInput(client, buf, start, end);
+      if (at < end) this.bufferInput(client, buf, at, end);
       return;
     }
-    this.keep(client, buf, start, end);
+    this.bufferInput(client, buf, start, end);
     this.resumeInput(client);
   }
 
   /** Copies input that can't be executed yet. */
-  private keep(client: Client, buf: Buffer, start: number, end: number): void {
-    if (client.closed || client.closing) return;
+  private bufferInput(client: Client, buf: Buffer, start: number, end: number): void {
+    if (client.isClosed || client.isClosing) return;
     const n = end - start;
-    let used = client.pendingEnd - client.pendingStart;
-    if (client.pending === null) {
-      client.pending = this.inputs.acquire(n, client.parser.wanted());
-      client.pendingStart = client.pendingEnd = used = 0;
+    let used = client.input.end - client.input.start;
+    if (client.input.buffer === null) {
+      client.input.buffer = this.inputs.acquire(n, client.input.parser.wanted());
+      client.input.start = client.input.end = used = 0;
     }
-    if (used + n > Math.min(this.mostBytes, this.server.config.num('client-query-buffer-limit'))) {
+    if (used + n > Math.min(this.maxClientBytes, this.server.config.num('client-query-buffer-limit'))) {
       this.server.stats.inputLimitDisconnections++;
       this.server.log.warn(
         { client: client.id, bytes: used + n },
@@ -268,42 +270,57 @@ export class Connections {
       this.close(client, false);
       return;
     }
-    if (client.pendingEnd + n > client.pending.length) {
-      let target = client.pending;
-      if (used + n > client.pending.length || client.pendingStart < client.pending.length / 2)
-        target = this.inputs.acquire(Math.max(used + n, client.pending.length), 0);
-      client.pending.copy(target, 0, client.pendingStart, client.pendingEnd);
-      if (target !== client.pending) this.inputs.give(client.pending);
-      client.pending = target;
-      client.pendingStart = 0;
-      client.pendingEnd = used;
+    if (client.input.end + n > client.input.buffer.length) {
+      let target = client.input.buffer;
+      if (used + n > client.input.buffer.length || client.input.start < client.input.buffer.length / 2)
+        target = this.inputs.acquire(Math.max(used + n, client.input.buffer.length), 0);
+      client.input.buffer.copy(target, 0, client.input.start, client.input.end);
+      if (target !== client.input.buffer) this.inputs.recycle(client.input.buffer);
+      client.input.buffer = target;
+      client.input.start = 0;
+      client.input.end = used;
     }
-    buf.copy(client.pending, client.pendingEnd, start, end);
-    client.pendingEnd += n;
+    buf.copy(client.input.buffer, client.input.end, start, end);
+    client.input.end += n;
     // a client that pipelines while it waits is not read from without limit
-    if (client.waiting && client.pendingEnd - client.pendingStart > OUTPUT_PAUSE_BYTES && !client.paused) {
-      client.paused = true;
+    if (
+      client.suspension.isWaiting &&
+      client.input.end - client.input.start > OUTPUT_PAUSE_BYTES &&
+      !client.input.isPaused
+    ) {
+      client.input.isPaused = true;
       client.connection.pause();
     }
   }
 
   private resumeInput(client: Client): void {
-    if (client.pending === null || client.waiting || client.closing || client.closed || client.paused || client.held)
+    if (
+      client.input.buffer === null ||
+      client.suspension.isWaiting ||
+      client.isClosing ||
+      client.isClosed ||
+      client.input.isPaused ||
+      client.input.isHeld
+    )
       return;
-    const { pending, pendingStart, pendingEnd } = client;
-    if (pendingEnd - pendingStart < client.parser.wanted()) return;
-    if (this.isUnread(client)) return;
-    const at = this.run(client, pending, pendingStart, pendingEnd);
-    if (client.pending === null) return;
-    if (at >= client.pendingEnd) {
-      client.pending = null;
-      this.inputs.give(pending);
-    } else client.pendingStart = at;
+    const {
+      input: { buffer: pending },
+      input: { start: pendingStart },
+      input: { end: pendingEnd },
+    } = client;
+    if (pendingEnd - pendingStart < client.input.parser.wanted()) return;
+    if (this.pausesForOutput(client)) return;
+    const at = this.executeInput(client, pending, pendingStart, pendingEnd);
+    if (client.input.buffer === null) return;
+    if (at >= client.input.end) {
+      client.input.buffer = null;
+      this.inputs.recycle(pending);
+    } else client.input.start = at;
   }
 
   /** Executes the commands in buf[start, end); returns where it stopped. */
-  private run(client: Client, buf: Buffer, start: number, end: number): number {
-    const { parser } = client;
+  private executeInput(client: Client, buf: Buffer, start: number, end: number): number {
+    const { parser } = client.input;
     const argv = this.parsed;
     let at = start;
     let warm = start;
@@ -325,32 +342,32 @@ export class Connections {
         continue;
       }
       if (argv.argc === 0) continue;
-      if (this.router !== null) this.router.backpressure.taken += 1 + weightOf(bytes);
+      if (this.routing !== null) this.routing.backpressure.admitted += 1 + weightOf(bytes);
       this.dispatch.receive(client, argv);
-      if (client.waiting || client.closing || client.closed) {
-        this.dispatch.keyLoader.fetchBehind(buf, at, end);
+      if (client.suspension.isWaiting || client.isClosing || client.isClosed) {
+        this.dispatch.keyLoader.prefetchPipeline(buf, at, end);
         break;
       }
-      if (this.router !== null) {
-        this.router.pushIfLarge();
-        if (this.router.backpressure.isFull && !this.router.cluster.isAlone) {
-          this.hold(client);
+      if (this.routing !== null) {
+        this.routing.commit.pushIfLarge();
+        if (this.routing.backpressure.isFull && !this.routing.cluster.status.isAlone) {
+          this.holdInput(client);
           break;
         }
       }
       if (this.output.w.pos > 65536) {
-        if (this.isUnread(client)) break;
+        if (this.pausesForOutput(client)) break;
       }
-      if (at >= warm && at < end) warm = this.prefetch.ahead(buf, at, end);
+      if (at >= warm && at < end) warm = this.prefetch.scanAhead(buf, at, end);
     }
     return at;
   }
 
   /** Does the client not take its replies? Then its input waits until it does. */
-  private isUnread(client: Client): boolean {
+  private pausesForOutput(client: Client): boolean {
     this.output.flushIfLarge();
     if (client.connection.pending() <= OUTPUT_PAUSE_BYTES) return false;
-    client.paused = true;
+    client.input.isPaused = true;
     client.connection.pause();
     return true;
   }
@@ -358,38 +375,39 @@ export class Connections {
   /** The input is not a command; nothing after it is looked at. */
   private refuseInput(client: Client, kind: number): void {
     if (kind === INVALID) {
-      const { error } = client.parser;
+      const { error } = client.input.parser;
       this.output.select(client).error(error);
-      this.server.stats.errorReply(error);
+      this.server.stats.countErrorReply(error);
       this.close(client, true);
       return;
     }
     if (kind === BUS) {
-      client.closing = true;
+      client.isClosing = true;
       this.refuse(client.connection, TO_THE_BUS);
       return;
     }
     // a browser, which sends whatever a page wants: it gets no answer
     const why = kind === HTTP ? ATTACK : WRONG_PORT;
     const now = this.server.clock.monotonic();
-    if (now - (this.warned.get(why) ?? Number.NEGATIVE_INFINITY) > WARNING_MS) {
-      this.warned.set(why, now);
+    if (now - (this.warnedAt.get(why) ?? Number.NEGATIVE_INFINITY) > WARNING_MS) {
+      this.warnedAt.set(why, now);
       this.server.log.warn({ client: client.connection.remote }, why);
     }
     this.close(client, false);
   }
 
   /** The client no longer waits. */
-  private goOn(client: Client): void {
-    if (client.closed) return;
-    if (client.paused && client.connection.pending() <= OUTPUT_PAUSE_BYTES) {
-      client.paused = false;
-      this.readOn(client);
+  private onClientResumed(client: Client): void {
+    if (client.isClosed) return;
+    if (client.input.isPaused && client.connection.pending() <= OUTPUT_PAUSE_BYTES) {
+      client.input.isPaused = false;
+      this.resumeReading(client);
     }
     this.resumeInput(client);
-    if (client.endAfterWaiting && !client.waiting && !client.held) this.close(client, true);
-    const { afterWaiting } = client;
-    client.afterWaiting = null;
+    if (client.suspension.closesAfterReply && !client.suspension.isWaiting && !client.input.isHeld)
+      this.close(client, true);
+    const { onResume: afterWaiting } = client.suspension;
+    client.suspension.onResume = null;
     afterWaiting?.();
   }
 }

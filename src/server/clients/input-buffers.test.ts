@@ -15,14 +15,14 @@ test('a buffer has room for what there is, and for what a header says only up to
 test('a buffer is used again, until none has been needed for a while; not all are kept', () => {
   const inputs = new InputBuffers();
   const first = inputs.acquire(100_000, 0);
-  inputs.give(first);
+  inputs.recycle(first);
   assert.equal(inputs.acquire(70_000, 0), first);
   assert.notEqual(inputs.acquire(70_000, 0), first, 'one buffer for two');
-  inputs.give(first);
+  inputs.recycle(first);
   inputs.trim();
   inputs.trim();
   assert.notEqual(inputs.acquire(100_000, 0), first);
   const large = inputs.acquire(INPUT_KEPT_BYTES + 1, 0);
-  inputs.give(large);
+  inputs.recycle(large);
   assert.notEqual(inputs.acquire(INPUT_KEPT_BYTES + 1, 0), large);
 });

@@ -29,7 +29,7 @@ export class InputBuffers {
   }
 
   /** Nobody reads it any more. */
-  give(buf: Buffer): void {
+  recycle(buf: Buffer): void {
     if (this.bytes + buf.length > INPUT_KEPT_BYTES) return;
     this.bytes += buf.length;
     this.spare[Math.log2(buf.length)].push(buf);

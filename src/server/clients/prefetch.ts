@@ -27,7 +27,7 @@ export class Prefetch {
   }
 
   /** Looks at the first commands of buf[start, end). Returns the position at which to look again. */
-  ahead(buf: Buffer, start: number, end: number): number {
+  scanAhead(buf: Buffer, start: number, end: number): number {
     const { argv, parser, hashes, packed } = this;
     if (packed.size < MANY_KEYS) return end;
     const stop = Math.min(end, start + MOST_BYTES);

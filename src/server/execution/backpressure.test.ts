@@ -5,9 +5,9 @@ import { Backpressure, weightOf } from './backpressure.ts';
 test('what is under way is bounded, forwarded commands too, and goes on when there is room', () => {
   let forwarded = 0;
   const backpressure = new Backpressure(() => forwarded);
-  backpressure.taken = 511;
+  backpressure.admitted = 511;
   assert.equal(backpressure.isFull, false);
-  backpressure.taken = 512;
+  backpressure.admitted = 512;
   assert.equal(backpressure.isFull, true);
   backpressure.released = 100;
   assert.equal(backpressure.isFull, false);
@@ -23,21 +23,21 @@ test('the window is what is finished in 80 ms, between its limits', () => {
   const backpressure = new Backpressure(() => 0);
   const look = (from: number, perMs: number, looks: number) => {
     for (let i = 1; i <= looks; i++) {
-      backpressure.taken += perMs * 100;
-      backpressure.released = backpressure.taken;
+      backpressure.admitted += perMs * 100;
+      backpressure.released = backpressure.admitted;
       backpressure.sweep(from + i * 100);
     }
   };
   const room = () => {
     let n = 0;
-    for (; !backpressure.isFull; n++) backpressure.taken++;
-    backpressure.taken -= n;
+    for (; !backpressure.isFull; n++) backpressure.admitted++;
+    backpressure.admitted -= n;
     return n;
   };
   look(0, 50, 20);
   assert.ok(Math.abs(room() - 4000) <= 1, `${room()} at 50 a ms`);
   // between two looks nothing changes
-  backpressure.released = backpressure.taken += 100_000;
+  backpressure.released = backpressure.admitted += 100_000;
   backpressure.sweep(2050);
   assert.ok(Math.abs(room() - 4000) <= 1);
   look(2000, 10_000, 20);

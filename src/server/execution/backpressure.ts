@@ -34,17 +34,17 @@ export function weightOf(bytes: number): number {
 
 export class Backpressure {
   /** Commands that this node has taken from its clients. */
-  taken = 0;
+  admitted = 0;
   /** The replies to this many of them have gone out, or wait for another node's answer. */
   released = 0;
   /** How often input had to wait. */
-  held = 0;
+  timesHeld = 0;
   /** Called when there may be room again. */
   onRoom: () => void = () => {};
   private window = MIN_WINDOW;
   private perMs = 0;
-  private lookedAt = 0;
-  private releasedThen = 0;
+  private sampledAt = 0;
+  private releasedAtSample = 0;
   private readonly forwarded: () => number;
 
   /** @param forwarded number of commands that other nodes have not answered yet */
@@ -54,7 +54,7 @@ export class Backpressure {
 
   /** Commands under way. */
   get underWay(): number {
-    return this.taken - this.released + this.forwarded();
+    return this.admitted - this.released + this.forwarded();
   }
 
   /** Nothing more may be taken. */
@@ -69,11 +69,11 @@ export class Backpressure {
 
   /** Looks at the rate. Called every few ms. */
   sweep(now: number): void {
-    const ms = now - this.lookedAt;
+    const ms = now - this.sampledAt;
     if (ms < LOOK_MS) return;
-    this.perMs = (this.perMs + (2 * (this.released - this.releasedThen)) / ms) / 3;
-    this.lookedAt = now;
-    this.releasedThen = this.released;
+    this.perMs = (this.perMs + (2 * (this.released - this.releasedAtSample)) / ms) / 3;
+    this.sampledAt = now;
+    this.releasedAtSample = this.released;
     this.window = Math.min(MAX_WINDOW, Math.max(MIN_WINDOW, Math.floor(this.perMs * INTAKE_MS)));
   }
 }

@@ -32,17 +32,17 @@ export class ClientPause {
     this.untilMs = untilMs === 0 ? 0 : Math.max(untilMs, this.untilMs);
     keys.keepsExpired = untilMs > 0;
     // not within the command that ends the pause: commands run one at a time
-    if (untilMs === 0) timers.endOfTick(() => this.open());
+    if (untilMs === 0) timers.endOfTick(() => this.releaseClients());
   }
 
   /** Ends a pause whose time is over. */
-  look(now: number): void {
+  endIfOver(now: number): void {
     if (this.untilMs > 0 && now >= this.untilMs) this.pause(0, false);
   }
 
   /** Must the present command wait? Then it runs again later. */
-  holds(c: CommandContext, command: Command, argv: Argv): boolean {
-    this.look(c.now);
+  holdsCommand(c: CommandContext, command: Command, argv: Argv): boolean {
+    this.endIfOver(c.now);
     if (this.untilMs === 0 || passes(command)) return false;
     if (this.writesOnly && !mayWrite(c, command, argv)) return false;
     c.client.lastCommand = command.fullName;
@@ -52,7 +52,7 @@ export class ClientPause {
   }
 
   /** If another pause has begun meanwhile, it holds those again that it is meant for. */
-  private open(): void {
+  private releaseClients(): void {
     const clients = [...this.waiting];
     this.waiting.clear();
     for (const client of clients) this.runner.retry(client);

@@ -20,14 +20,14 @@ export class CommandStats {
   private readonly context: CommandContext;
   private readonly output: Output;
   /** The lines that the present command gives to monitors. */
-  private readonly lines: string[] = [];
+  private readonly monitorLines: string[] = [];
   /** The tick of the last command. The first of each tick is timed, so under low load all are. */
   private tick = 0;
 
   constructor(context: CommandContext, output: Output) {
     this.context = context;
     this.output = output;
-    output.onAnswered = (hole, reply) => this.answered(hole, reply);
+    output.onAnswered = (hole, reply) => this.onForwardedReply(hole, reply);
   }
 
   // ------------------------------------------------------------------ what is counted
@@ -37,14 +37,14 @@ export class CommandStats {
    */
   isTimed(client: Client, { brief, stat }: Command, argv: Argv): boolean {
     const { sla, stats } = this.context.server;
-    const isFirst = sla.at !== this.tick;
-    this.tick = sla.at;
+    const isFirst = sla.tickBeganAt !== this.tick;
+    this.tick = sla.tickBeganAt;
     if (!brief || argv.argc > MANY_ARGUMENTS || stats.timeAll) return true;
-    return client.id !== 0 && (isFirst || stat.calls >= stat.due);
+    return client.origin === 'connection' && (isFirst || stat.calls >= stat.nextTimedCall);
   }
 
   /** A command that began at this time is over. */
-  took(client: Client, command: Command, argv: Argv, started: number): void {
+  recordDuration(client: Client, command: Command, argv: Argv, started: number): void {
     const { clock, stats } = this.context.server;
     const ms = Math.max(0, clock.monotonic() - started + client.extraMs);
     client.extraMs = 0;
@@ -53,48 +53,49 @@ export class CommandStats {
       return;
     }
     // the node that has sent it for its client counts it; but what has kept this node busy must be visible here
-    if (client.id !== 0) stats.called(command.stat, ms * 1000);
+    if (client.origin === 'connection') stats.recordCall(command.stat, ms * 1000);
     stats.latency(command.stat.event, ms);
-    if (!command.skipSlowlog && stats.isSlow(ms * 1000)) stats.slow(ms * 1000, withoutSecrets(command, argv), client);
+    if (!command.skipSlowlog && stats.isSlow(ms * 1000))
+      stats.recordSlow(ms * 1000, withoutSecrets(command, argv), client);
   }
 
   /** Another node has run a client's command. It took as long as the client has waited. */
-  private answered(hole: Hole, reply: Buffer): void {
+  private onForwardedReply(hole: Hole, reply: Buffer): void {
     const { clock, stats } = this.context.server;
     const stat = hole.stat!;
     this.countError(stat, reply, 0, reply.length);
-    if (stat.calls < stat.due && hole.parts === null) {
+    if (stat.calls < stat.nextTimedCall && hole.parts === null) {
       stat.calls++;
       return;
     }
     const usec = (clock.monotonic() - hole.at) * 1000;
-    stats.called(stat, usec);
-    for (const part of hole.parts ?? []) stats.called(part, usec / hole.parts!.length);
+    stats.recordCall(stat, usec);
+    for (const part of hole.parts ?? []) stats.recordCall(part, usec / hole.parts!.length);
   }
 
   /** Counts an error reply to a command that ran for a client without being the client's own. */
   countError(stat: CommandStat, buf: Buffer, start: number, end: number): void {
     if (end === start || buf[start] !== 45) return;
     stat.failed++;
-    this.context.server.stats.errorReply(buf.latin1Slice(start, Math.min(end, start + 64)).trimEnd());
+    this.context.server.stats.countErrorReply(buf.latin1Slice(start, Math.min(end, start + 64)).trimEnd());
   }
 
   // ------------------------------------------------------------------ what monitors are shown
 
   /** A client's command has run. */
-  ran(client: Client, command: Command, argv: Argv): void {
-    this.show(client, command, argv);
-    this.feed(client);
+  monitorCommand(client: Client, command: Command, argv: Argv): void {
+    this.addMonitorLine(client, command, argv);
+    this.feedMonitors(client);
   }
 
   /** A client has sent a command that becomes another one. */
-  sent(client: Client, argv: Argv): void {
-    this.lines.push(formatMonitorLine(this.context.now, client, argv));
-    this.feed(client);
+  monitorAsSent(client: Client, argv: Argv): void {
+    this.monitorLines.push(formatMonitorLine(this.context.now, client, argv));
+    this.feedMonitors(client);
   }
 
   /** A client's command runs at another node. @param hole where its reply will be */
-  sentAway(hole: Hole, client: Client, command: Command, argv: Argv): void {
+  onForwarded(hole: Hole, client: Client, command: Command, argv: Argv): void {
     const { server, table } = this.context;
     const parts = command.spec.name === BODY ? partsOf(argv).map(([, part]) => part) : null;
     hole.stat = command.stat;
@@ -102,37 +103,37 @@ export class CommandStats {
     if (server.monitors.size === 0) return;
     for (const part of parts ?? []) {
       const one = table.resolve(part)!;
-      this.showScript(client, one, part);
-      this.show(client, one, part);
+      this.addScriptLine(client, one, part);
+      this.addMonitorLine(client, one, part);
     }
-    this.ran(client, command, argv);
+    this.monitorCommand(client, command, argv);
   }
 
   /**
    * A command, or a part of one: monitors see it with the whole. @param from where it comes from, if that is not the
    * client
    */
-  show(client: Client, command: Command, argv: Argv, from?: string): void {
+  addMonitorLine(client: Client, command: Command, argv: Argv, from?: string): void {
     const isExec = command.spec.name === BODY;
     if (!isExec && command.skipMonitor) return;
     const shown = isExec ? execAsSent(argv) : withoutSecrets(command, argv);
-    this.lines.push(formatMonitorLine(this.context.now, client, shown, from));
+    this.monitorLines.push(formatMonitorLine(this.context.now, client, shown, from));
   }
 
   /** A script within a transaction. Scripts that are commands of their own have been shown as they were sent. */
-  showScript(client: Client, { spec }: Command, argv: Argv): void {
+  addScriptLine(client: Client, { spec }: Command, argv: Argv): void {
     if (spec.becomes === undefined && spec.asSent === undefined) return;
     const { context } = this;
-    this.lines.push(formatMonitorLine(context.now, client, spec.asSent?.(context, argv) ?? argv));
+    this.monitorLines.push(formatMonitorLine(context.now, client, spec.asSent?.(context, argv) ?? argv));
   }
 
   /** The present command begins again. */
-  forget(): void {
-    this.lines.length = 0;
+  discardLines(): void {
+    this.monitorLines.length = 0;
   }
 
-  private feed(client: Client): void {
-    for (const line of this.lines.splice(0))
+  private feedMonitors(client: Client): void {
+    for (const line of this.monitorLines.splice(0))
       for (const monitor of this.context.server.monitors)
         if (monitor !== client) this.output.select(monitor).simple(line);
     this.output.select(client);

@@ -17,31 +17,31 @@ export class ErrorReplies {
   }
 
   /** The command may not run. A refused EXEC ends its transaction. */
-  refused(client: Client, command: Command, out: ReplyWriter, why: string): void {
+  replyRefused(client: Client, command: Command, out: ReplyWriter, why: string): void {
     const isExec = command.spec.name === 'exec' || command.spec.name === BODY;
     const message = isExec ? abandonTransaction(client, why) : why;
-    if (client.id !== 0) {
+    if (client.origin === 'connection') {
       command.stat.rejected++;
-      this.stats.errorReply(message);
+      this.stats.countErrorReply(message);
     }
     out.error(message);
   }
 
   /** The command has failed. @param command null if it does not exist */
-  failed(client: Client, command: Command | null, out: ReplyWriter, message: string): void {
+  replyFailed(client: Client, command: Command | null, out: ReplyWriter, message: string): void {
     // the node that has sent it for its client counts it
-    if (client.id !== 0) {
+    if (client.origin === 'connection') {
       if (command !== null) command.stat.failed++;
-      this.stats.errorReply(message);
+      this.stats.countErrorReply(message);
     }
     out.error(message);
   }
 
   /** The handler has thrown. The error replaces the reply, which began at `before`. */
-  threw(client: Client, command: Command, out: ReplyWriter, before: number, error: unknown): void {
+  replyThrown(client: Client, command: Command, out: ReplyWriter, before: number, error: unknown): void {
     out.pos = before;
     if (error instanceof ReplyError) {
-      this.failed(client, command, out, error.message);
+      this.replyFailed(client, command, out, error.message);
       return;
     }
     const message = error instanceof Error ? error.message : String(error);
@@ -49,6 +49,6 @@ export class ErrorReplies {
       { command: command.fullName, error: error instanceof Error ? error.stack : message },
       'a command failed',
     );
-    this.failed(client, command, out, `ERR internal error: ${message}`);
+    this.replyFailed(client, command, out, `ERR internal error: ${message}`);
   }
 }

@@ -30,7 +30,7 @@ function readFor(...behind: string[]): string[] {
   void keyLoader.fetch(table.command('get')!, Argv.from(['GET', 'k']));
   assert.deepEqual(loads.shift(), ['k', 'k']);
   const input = Buffer.from(behind.map((line) => `${line}\r\n`).join(''));
-  keyLoader.fetchBehind(input, 0, input.length);
+  keyLoader.prefetchPipeline(input, 0, input.length);
   return loads.flat();
 }
 

@@ -57,11 +57,11 @@ export class KeyLoader {
     const places: KeyPlace[] = [keys.missing!, ...keys.alsoMissing];
     // work that is done ahead needs the keys in memory as well
     const worksAhead = keys.missing!.ahead !== undefined;
-    this.add(command, argv, places, worksAhead);
+    this.collectKeys(command, argv, places, worksAhead);
     if (places.length <= FETCH_KEYS || worksAhead) return store.keyCache.load(places);
     // keys that are in memory by now count as well
     const all: KeyPlace[] = [keys.missing!, ...keys.alsoMissing];
-    this.add(command, argv, all, true);
+    this.collectKeys(command, argv, all, true);
     return this.fetchMany(command, all);
   }
 
@@ -94,7 +94,7 @@ export class KeyLoader {
   }
 
   /** Adds the keys that a command names and that are not in memory, or all of them. */
-  private add(command: Command, argv: Argv, places: KeyPlace[], all = false): void {
+  private collectKeys(command: Command, argv: Argv, places: KeyPlace[], all = false): void {
     const { keys, table } = this.runner;
     for (const i of table.keyPositions(command.spec, argv) ?? []) {
       const key = argv.str(i);
@@ -108,7 +108,7 @@ export class KeyLoader {
    * A pipelining client waits for a key from disk. The keys of its next commands are read in the same read, or each
    * would wait in turn. Nothing runs; if a command turns out differently, its keys were read in vain.
    */
-  fetchBehind(buf: Buffer, start: number, end: number): void {
+  prefetchPipeline(buf: Buffer, start: number, end: number): void {
     if (!this.isMet) return;
     this.isMet = false;
     const { argv, parser, runner } = this;
@@ -123,7 +123,7 @@ export class KeyLoader {
       if (command === null || command.internal) break;
       // a command that changes the database changes the meaning of the names after it
       if (command.spec.name === 'select' || command.subcommands !== null) break;
-      this.add(command, argv, places);
+      this.collectKeys(command, argv, places);
     }
     // the command that needs them will report the error
     if (places.length > 0) runner.store.keyCache.load(places).catch(() => {});

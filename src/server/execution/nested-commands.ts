@@ -14,7 +14,7 @@ import type { Reply } from './suspension.ts';
 import type { TrackedReads } from './tracked-reads.ts';
 
 /** The present command, whose arguments, database and reply its parts use in turn. */
-export interface Whole extends CommandContext, Runner {
+export interface OuterCommand extends CommandContext, Runner {
   /** Scripts have random numbers of their own. */
   readonly server: Server & { random: Random };
   isScripted: boolean;
@@ -25,12 +25,12 @@ export interface Whole extends CommandContext, Runner {
 }
 
 export class NestedCommands {
-  private readonly whole: Whole;
+  private readonly whole: OuterCommand;
   private readonly errors: ErrorReplies;
   private readonly commandStats: CommandStats;
   private readonly trackedReads: TrackedReads;
 
-  constructor(whole: Whole, errors: ErrorReplies, commandStats: CommandStats, trackedReads: TrackedReads) {
+  constructor(whole: OuterCommand, errors: ErrorReplies, commandStats: CommandStats, trackedReads: TrackedReads) {
     this.whole = whole;
     this.errors = errors;
     this.commandStats = commandStats;
@@ -38,11 +38,11 @@ export class NestedCommands {
   }
 
   /** Runs a script's call. Returns what will write its reply, if that comes later. */
-  call(db: number, command: Command, part: Argv, random: Random): Promise<Reply> | null {
+  runScriptCall(db: number, command: Command, part: Argv, random: Random): Promise<Reply> | null {
     const c = this.whole;
     const { argv, db: ownDb, parent, server } = c;
     const usual = server.random;
-    if (c.client.tracking !== null) this.trackedReads.part(c.client, part, c.whole, argv);
+    if (c.client.tracking !== null) this.trackedReads.trackNested(c.client, part, c.whole, argv);
     c.parent = c.whole;
     server.random = random;
     c.isScripted = true;
@@ -68,23 +68,23 @@ export class NestedCommands {
     const before = out.pos;
     const isTimed = this.commandStats.isTimed(client, command, part);
     const started = isTimed ? c.clock.monotonic() : 0;
-    const isSeen = c.server.monitors.size > 0 && client.id !== 0;
+    const isSeen = c.server.monitors.size > 0 && client.origin === 'connection';
     // before the commands that it calls
-    if (isSeen) this.commandStats.showScript(client, command, part);
+    if (isSeen) this.commandStats.addScriptLine(client, command, part);
     try {
       command.handler(c);
     } catch (error) {
       if (error === MISS || error instanceof RunAgain) throw error;
-      this.errors.threw(client, command, out, before, error);
+      this.errors.replyThrown(client, command, out, before, error);
     }
-    if (isSeen) this.commandStats.show(client, command, part, from);
+    if (isSeen) this.commandStats.addMonitorLine(client, command, part, from);
     if (c.deferred !== null) return;
-    if (isTimed) this.commandStats.took(client, command, part, started);
-    else if (client.id !== 0) command.stat.calls++;
+    if (isTimed) this.commandStats.recordDuration(client, command, part, started);
+    else if (client.origin === 'connection') command.stat.calls++;
   }
 
   /** Runs a transaction's commands. Their replies follow one another. */
-  all(parts: readonly (readonly [db: number, argv: Argv])[], mostBytes: number): void {
+  runTransaction(parts: readonly (readonly [db: number, argv: Argv])[], mostBytes: number): void {
     const c = this.whole;
     const { argv, client, db, out, replyStart } = c;
     const { journal, whole } = c.keys;
@@ -96,7 +96,7 @@ export class NestedCommands {
     const late: Promise<Reply>[] = [];
     try {
       for (const [number, part] of parts) {
-        if (client.tracking !== null) this.trackedReads.part(client, part, argv);
+        if (client.tracking !== null) this.trackedReads.trackNested(client, part, argv);
         const command = c.table.resolve(part)!;
         this.run(number, command, part);
         if (journal.w.pos - began > mostBytes && whole.done === done) throw writesTooMuch(mostBytes);
@@ -107,7 +107,7 @@ export class NestedCommands {
         late.push(
           c.deferred
             .catch((error) => (w: ReplyWriter) => w.error(error instanceof ReplyError ? error.message : `ERR ${error}`))
-            .finally(() => this.commandStats.took(client, command, own, started)),
+            .finally(() => this.commandStats.recordDuration(client, command, own, started)),
         );
         c.deferred = null;
         out.pos = replyStart;

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Ticket } from '../../cluster/replication/ticket.ts';
+import { Ticket } from '../../cluster/quorum/ticket.ts';
 import type { Connection } from '../../ports/transport.ts';
 import { Client } from '../../session/client.ts';
 import { Sla } from '../../session/sla.ts';
@@ -47,11 +47,11 @@ test('replies behind a hole wait for it, and nobody else does', () => {
   const { output, connect, endTick } = setUp();
   const [a, b] = [connect(), connect()];
   output.select(a.client).raw('+1\r\n');
-  const hole = output.hole(a.client);
+  const hole = output.addHole(a.client);
   output.select(a.client).raw('+3\r\n');
   output.select(b.client).raw('+b\r\n');
   endTick();
-  output.drainLate();
+  output.drainDelayed();
   assert.equal(a.sent(), '+1\r\n');
   assert.equal(b.sent(), '+b\r\n');
   output.select(a.client).raw('+4\r\n');
@@ -81,10 +81,10 @@ test('a tick is held for its ticket, those behind it too, and a patch takes the 
   const hole = output.patch(ticket, a.client, start, end);
   assert.ok(hole);
   await_ = null;
-  ticket.done = true;
+  ticket.isDone = true;
   output.releaseReady();
   endTick();
-  output.drainLate();
+  output.drainDelayed();
   assert.equal(a.sent(), '+1\r\n');
   assert.equal(b.sent(), '+b\r\n');
   output.fill(hole, Buffer.from('+2\r\n'));
@@ -105,9 +105,9 @@ test('a reply that is patched or filled later counts as late as it is, and once'
   output.sla = sla;
   const a = connect();
   const ticket = new Ticket(1);
-  output.ticketToAwait = () => (ticket.done ? null : ticket);
+  output.ticketToAwait = () => (ticket.isDone ? null : ticket);
   output.select(a.client).raw('+1\r\n');
-  const hole = output.hole(a.client);
+  const hole = output.addHole(a.client);
   const start = output.w.pos;
   output.select(a.client).raw('+old\r\n');
   const end = output.w.pos;
@@ -116,10 +116,10 @@ test('a reply that is patched or filled later counts as late as it is, and once'
   endTick();
   const patch = output.patch(ticket, a.client, start, end);
   assert.ok(patch);
-  ticket.done = true;
+  ticket.isDone = true;
   output.releaseReady();
   endTick();
-  assert.deepEqual([sla.requests, sla.within, sla.percentile(100) < 1.2], [3, 3, true]);
+  assert.deepEqual([sla.requests, sla.withinLimit, sla.percentile(100) < 1.2], [3, 3, true]);
   now += 99;
   output.fill(hole, Buffer.from('+2\r\n'));
   output.fill(hole, Buffer.from('+2\r\n'));
@@ -127,7 +127,7 @@ test('a reply that is patched or filled later counts as late as it is, and once'
   output.fill(patch, Buffer.from('+3\r\n'));
   endTick();
   assert.equal(a.sent(), '+1\r\n+2\r\n+3\r\n');
-  assert.deepEqual([sla.requests, sla.within, sla.recent(60)], [3, 2, 3]);
+  assert.deepEqual([sla.requests, sla.withinLimit, sla.recent(60)], [3, 2, 3]);
   // one each at 1, 100 and 400 ms, to an eighth
   for (const [percent, ms] of [
     [33, 1],

@@ -2,6 +2,7 @@
  * Clients that wait for their command: it needs keys from disk, must run again, or has begun something asynchronous.
  * What they send meanwhile is kept.
  */
+
 import { ReplyError } from '../../base/errors.ts';
 import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
@@ -11,7 +12,7 @@ import type { Client } from '../../session/client.ts';
 import type { Sla } from '../../session/sla.ts';
 import type { CommandStats } from './command-stats.ts';
 import type { ErrorReplies } from './error-replies.ts';
-import { InternalClient } from './internal-client.ts';
+import { isInternal } from './internal-client.ts';
 import type { KeyLoader } from './key-loader.ts';
 import type { Runner } from './runner.ts';
 
@@ -24,7 +25,7 @@ interface Executor extends Runner, CommandContext {
 
 export class Suspension {
   /** Called for a client that no longer waits. */
-  onFree: (client: Client) => void = () => {};
+  onResume: (client: Client) => void = () => {};
   private readonly executor: Executor;
   private readonly keyLoader: KeyLoader;
   private readonly errors: ErrorReplies;
@@ -40,52 +41,52 @@ export class Suspension {
   }
 
   suspend(client: Client, argv: Argv): void {
-    client.waiting = true;
-    client.beginsAnew = false;
-    if (client.waitingAt === 0) client.waitingAt = this.sla.now();
-    client.waitingArgv = argv.copy();
+    client.suspension.isWaiting = true;
+    client.suspension.beginsAnew = false;
+    if (client.suspension.since === 0) client.suspension.since = this.sla.now();
+    client.suspension.argv = argv.copy();
   }
 
   retry(client: Client): void {
     const { executor } = this;
-    const argv = client.waitingArgv;
-    client.waiting = false;
-    client.waitingArgv = null;
-    if (client.closed || argv === null) return;
+    const argv = client.suspension.argv;
+    client.suspension.isWaiting = false;
+    client.suspension.argv = null;
+    if (client.isClosed || argv === null) return;
     executor.beginTick();
     client.commands--;
     executor.server.stats.commands--;
     executor.execute(client, argv);
-    if (!client.waiting) this.goOn(client);
+    if (!client.suspension.isWaiting) this.resume(client);
   }
 
-  private goOn(client: Client): void {
-    client.ahead = null;
-    if (client.closed) return;
-    if (client.waitingAt > 0) {
-      this.sla.filled(client.waitingAt);
-      client.waitingAt = 0;
+  private resume(client: Client): void {
+    client.suspension.ahead = null;
+    if (client.isClosed) return;
+    if (client.suspension.since > 0) {
+      this.sla.onLateReply(client.suspension.since);
+      client.suspension.since = 0;
     }
-    this.onFree(client);
+    this.onResume(client);
   }
 
   /** @param command null if it is not known which one has failed */
   fail(client: Client, command: Command | null, message: string): void {
-    client.waiting = false;
-    client.waitingArgv = null;
-    if (client.closed) return;
+    client.suspension.isWaiting = false;
+    client.suspension.argv = null;
+    if (client.isClosed) return;
     this.executor.beginTick();
-    this.errors.failed(client, command, this.executor.output.select(client), message);
-    client.commandOver();
-    this.goOn(client);
+    this.errors.replyFailed(client, command, this.executor.output.select(client), message);
+    client.endCommand();
+    this.resume(client);
   }
 
   /** The present command has to begin again. */
   runAgain(client: Client, argv: Argv, after: Promise<unknown> | null): void {
     this.undoWrites();
-    this.commandStats.forget();
+    this.commandStats.discardLines();
     this.suspend(client, argv);
-    client.beginsAnew = true;
+    client.suspension.beginsAnew = true;
     const retry = () => this.retry(client);
     Promise.resolve(after).then(retry, retry);
   }
@@ -94,7 +95,7 @@ export class Suspension {
   fetchAndRetry(client: Client, command: Command, argv: Argv): void {
     this.undoWrites();
     // it has begun in time, however long it takes: if it were sent again, that would take as long
-    if (this.executor.keys.missing!.ahead !== undefined && client instanceof InternalClient) client.deadline = 0;
+    if (this.executor.keys.missing!.ahead !== undefined && isInternal(client)) client.deadline = 0;
     this.suspend(client, argv);
     this.keyLoader.fetch(command, argv).then(
       () => this.retry(client),
@@ -103,7 +104,7 @@ export class Suspension {
           this.fail(client, command, error.message);
           return;
         }
-        if (!client.closed) this.executor.log.error({ error: String(error) }, 'a key could not be read');
+        if (!client.isClosed) this.executor.log.error({ error: String(error) }, 'a key could not be read');
         this.fail(client, command, 'IOERR the key could not be read from disk; see the server log');
       },
     );
@@ -121,15 +122,15 @@ export class Suspension {
    * @param started when the command began; null for one that only waits for something to arrive, which does not count
    *   as its time
    */
-  reply(later: Promise<Reply>, client: Client, command: Command, argv: Argv, started: number | null): void {
+  replyLater(later: Promise<Reply>, client: Client, command: Command, argv: Argv, started: number | null): void {
     const { errors, executor, commandStats } = this;
     const own = argv.copy();
-    client.waiting = true;
-    client.waitingArgv = null;
+    client.suspension.isWaiting = true;
+    client.suspension.argv = null;
     const settle = (reply: Reply) => {
-      commandStats.took(client, command, own, started ?? executor.clock.monotonic());
-      client.waiting = false;
-      if (client.closed) return;
+      commandStats.recordDuration(client, command, own, started ?? executor.clock.monotonic());
+      client.suspension.isWaiting = false;
+      if (client.isClosed) return;
       executor.beginTick();
       const out = executor.output.select(client);
       executor.client = client;
@@ -137,16 +138,16 @@ export class Suspension {
       try {
         reply(out);
       } catch (error) {
-        errors.threw(client, command, out, before, error);
+        errors.replyThrown(client, command, out, before, error);
       }
       // the node that has run it has counted the rest
       if (started === null) commandStats.countError(command.stat, out.buf, before, out.pos);
-      client.commandOver();
-      this.goOn(client);
+      client.endCommand();
+      this.resume(client);
     };
     later.then(settle, (error) =>
       settle((out) => {
-        errors.threw(client, command, out, out.pos, error);
+        errors.replyThrown(client, command, out, out.pos, error);
       }),
     );
   }

@@ -18,7 +18,7 @@ export class TrackedReads {
   }
 
   /** A client is about to run a command that does not write. */
-  command(client: Client, command: Command, argv: Argv): void {
+  trackCommand(client: Client, command: Command, argv: Argv): void {
     const tracking = client.tracking!;
     tracking.cachesAll = command.spec.name === 'multi' && tracking.cachingOf === client.commands;
     if (keeps(client, command)) this.remember(client, command, argv);
@@ -27,7 +27,7 @@ export class TrackedReads {
   /**
    * The same for a part of a transaction; or for a script's command, where all keys count that the script has named.
    */
-  part(client: Client, part: Argv, whole: Argv, script: Argv | null = null): void {
+  trackNested(client: Client, part: Argv, whole: Argv, script: Argv | null = null): void {
     const command = this.table.resolve(part)!;
     const tracking = client.tracking!;
     if (tracking.cachesAll && whole.lower(0) === BODY) {
@@ -40,9 +40,9 @@ export class TrackedReads {
   }
 
   /** Another client or node runs it for this client. What a script reads there is not known here. */
-  elsewhere(client: Client, command: Command, argv: Argv): void {
+  trackElsewhere(client: Client, command: Command, argv: Argv): void {
     if (!command.write) {
-      this.command(client, command, argv);
+      this.trackCommand(client, command, argv);
       return;
     }
     if (command.spec.name !== BODY) {
@@ -51,7 +51,7 @@ export class TrackedReads {
     }
     for (const [, part] of partsOf(argv)) {
       const one = this.table.resolve(part)!;
-      this.part(client, part, argv);
+      this.trackNested(client, part, argv);
       // a script may use any key of the transaction
       if (one.internal) this.writes(client, command, argv);
       else if (one.write) this.writes(client, one, part);

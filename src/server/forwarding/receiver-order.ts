@@ -17,39 +17,39 @@ const nameOf = (tag: number, connection: number) => `${tag}:${connection}`;
 
 export class ReceiverOrder {
   /** Commands that have arrived behind a waiting one, by connection. */
-  private readonly waiting = new Map<string, (() => void)[]>();
+  private readonly queues = new Map<string, (() => void)[]>();
   /** The last turn in which something was refused, and when. */
-  private readonly refused = new Map<string, { turn: number; at: number }>();
+  private readonly refusedTurns = new Map<string, { turn: number; at: number }>();
 
   /** The commands that must run after a waiting one of the connection; null if none waits. */
-  behind(tag: number, connection: number): (() => void)[] | null {
-    if (this.waiting.size === 0) return null;
-    return this.waiting.get(nameOf(tag, connection)) ?? null;
+  queueOf(tag: number, connection: number): (() => void)[] | null {
+    if (this.queues.size === 0) return null;
+    return this.queues.get(nameOf(tag, connection)) ?? null;
   }
 
   /** The connection's command waits, and so does everything behind it. Returns a function to call when it has run. */
-  stop(tag: number, connection: number): () => void {
+  holdBack(tag: number, connection: number): () => void {
     const name = nameOf(tag, connection);
     const behind: (() => void)[] = [];
-    this.waiting.set(name, behind);
+    this.queues.set(name, behind);
     return () => {
-      this.waiting.delete(name);
+      this.queues.delete(name);
       // one of these may wait too: then the rest wait behind it
       for (const run of behind) run();
     };
   }
 
   /** Has an earlier command of this turn been refused? */
-  isOver(tag: number, connection: number, turn: number): boolean {
-    if (this.refused.size === 0) return false;
-    const last = this.refused.get(nameOf(tag, connection));
+  isTurnRefused(tag: number, connection: number, turn: number): boolean {
+    if (this.refusedTurns.size === 0) return false;
+    const last = this.refusedTurns.get(nameOf(tag, connection));
     return last !== undefined && turn <= last.turn;
   }
 
   /** A command of this turn is refused. */
-  refuse(tag: number, connection: number, turn: number, now: number): void {
-    if (this.refused.size >= MANY_REFUSED)
-      for (const [name, { at }] of this.refused) if (now - at > REFUSED_MS) this.refused.delete(name);
-    if (!this.isOver(tag, connection, turn)) this.refused.set(nameOf(tag, connection), { turn, at: now });
+  refuseTurn(tag: number, connection: number, turn: number, now: number): void {
+    if (this.refusedTurns.size >= MANY_REFUSED)
+      for (const [name, { at }] of this.refusedTurns) if (now - at > REFUSED_MS) this.refusedTurns.delete(name);
+    if (!this.isTurnRefused(tag, connection, turn)) this.refusedTurns.set(nameOf(tag, connection), { turn, at: now });
   }
 }

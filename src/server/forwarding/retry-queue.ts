@@ -4,7 +4,7 @@
  * They wait until nothing of their connection is at another node, and are then sent again in order. Those whose keys
  * now have several coordinators are sent alone, since nothing else keeps them in order.
  */
-import type { Cluster } from '../../cluster/cluster.ts';
+import type { NodeStatus } from '../../cluster/node-status.ts';
 import type { Client } from '../../session/client.ts';
 
 interface Command {
@@ -14,17 +14,17 @@ interface Command {
 }
 
 export class RetryQueue<C extends Command> {
-  private readonly cluster: Cluster;
+  private readonly status: NodeStatus;
   /** Sends a command again. */
   private readonly release: (command: C) => void;
   /** Do several nodes coordinate its keys? */
   private readonly isSpread: (command: C) => boolean;
   private readonly byConnection = new Map<Client, C[]>();
   /** Connections whose commands are being sent at the moment. */
-  private readonly busy = new Set<Client>();
+  private readonly resending = new Set<Client>();
 
-  constructor(cluster: Cluster, release: (command: C) => void, isSpread: (command: C) => boolean) {
-    this.cluster = cluster;
+  constructor(status: NodeStatus, release: (command: C) => void, isSpread: (command: C) => boolean) {
+    this.status = status;
     this.release = release;
     this.isSpread = isSpread;
   }
@@ -41,22 +41,22 @@ export class RetryQueue<C extends Command> {
   }
 
   add(command: C, connection: Client): void {
-    connection.underWay.barrier = true;
+    connection.underWay.hasBarrier = true;
     const list = this.byConnection.get(connection);
     if (list === undefined) this.byConnection.set(connection, [command]);
     else list.push(command);
-    this.goOn(connection);
+    this.resend(connection);
   }
 
   /** This node may have begun to serve. */
-  goOnAll(): void {
-    for (const connection of [...this.byConnection.keys()]) this.goOn(connection);
+  resendAll(): void {
+    for (const connection of [...this.byConnection.keys()]) this.resend(connection);
   }
 
   /** Something of the connection has been answered, or has come back. */
-  goOn(connection: Client): void {
+  resend(connection: Client): void {
     // until this node serves, it does not know who coordinates
-    if (connection.underWay.away > 0 || this.busy.has(connection) || this.cluster.isWaiting) return;
+    if (connection.underWay.forwardedCount > 0 || this.resending.has(connection) || this.status.isWaiting) return;
     const all = this.byConnection.get(connection)?.sort((a, b) => a.order - b.order);
     if (all === undefined) return;
     this.byConnection.delete(connection);
@@ -64,9 +64,9 @@ export class RetryQueue<C extends Command> {
     const spread = all.findIndex(this.isSpread);
     const now = spread < 0 ? all.length : Math.max(1, spread);
     if (now < all.length) this.byConnection.set(connection, all.slice(now));
-    this.busy.add(connection);
+    this.resending.add(connection);
     for (const command of all.slice(0, now)) this.release(command);
-    this.busy.delete(connection);
-    this.goOn(connection);
+    this.resending.delete(connection);
+    this.resend(connection);
   }
 }

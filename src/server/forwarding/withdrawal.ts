@@ -5,7 +5,7 @@
  * coordinator keeps no forwarded write that nobody has taken (`server/rollback/replica-acks`). So a command of which
  * all say no has left nothing anywhere and never will, and may be sent again. Of any other command there is never a
  * second run. A member at the other end of a dead link is asked by way of a node that reaches both
- * (`cluster/membership/dead-links`).
+ * (`cluster/health/dead-links`).
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
@@ -14,12 +14,17 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import { FORGET_MS } from '../../cluster/replication/reply-cache.ts';
 import type { Runner } from '../execution/runner.ts';
 
+type ClusterView = Pick<
+  Cluster,
+  'self' | 'peers' | 'rpc' | 'membership' | 'ring' | 'deadLinks' | 'replyCache' | 'sleep'
+>;
+
 /** Members are waited for this long, in ms; the lost node may answer meanwhile. Not if two are silent, as in a cut. */
 export const WITHDRAW_MS = 2000;
 /** How often that is looked at, and a member without a link is tried again, in ms. */
 const LOOK_MS = 20;
 
-export interface Found {
+export interface WithdrawalResult {
   /** The replies that members have, one for each member that has taken the write, by the command's number. */
   readonly replies: Map<number, Buffer[]>;
   /** One of these members for each command; this node if it is among them. */
@@ -30,9 +35,9 @@ export interface Found {
 
 export class Withdrawal {
   private readonly runner: Runner;
-  private readonly cluster: Cluster;
+  private readonly cluster: ClusterView;
 
-  constructor(runner: Runner, cluster: Cluster) {
+  constructor(runner: Runner, cluster: ClusterView) {
     this.runner = runner;
     this.cluster = cluster;
     const startedAt = runner.clock.monotonic();
@@ -42,14 +47,14 @@ export class Withdrawal {
         const question = Buffer.from(r.buf.subarray(r.pos, r.end));
         const member = cluster.peers.byId.get(asked);
         if (member === undefined) throw new Error('no such member');
-        const answer = await this.put(member, member, (rest) => rest.bytes(question));
+        const answer = await this.askVia(member, member, (rest) => rest.bytes(question));
         w.copy(answer.buf, answer.pos, answer.end);
         return;
       }
       const [by, tag] = [r.str(), r.u32()];
       const ids: number[] = [];
       while (!r.done) ids.push(r.u53());
-      const found = await this.shut(by, tag, ids);
+      const found = await this.withdrawHere(by, tag, ids);
       // what was taken before that may have been forgotten
       w.f64(Math.min(runner.clock.monotonic() - startedAt, FORGET_MS));
       for (const [id, reply] of found) {
@@ -64,20 +69,20 @@ export class Withdrawal {
    * @param ids in rising order: everything that is at that node, up to the last of them
    * @param sentAt when the first was sent, in monotonic ms
    */
-  async ask(lost: Peer, tag: number, ids: readonly number[], sentAt: number): Promise<Found> {
+  async ask(lost: Peer, tag: number, ids: readonly number[], sentAt: number): Promise<WithdrawalResult> {
     const { peers, ring, self } = this.cluster;
     const fill = (w: ByteWriter) => {
       w.str(lost.id);
       w.u32(tag);
       for (const id of ids) w.u53(id);
     };
-    const found: Found = { replies: new Map(), takers: new Map(), completeSince: 0 };
+    const found: WithdrawalResult = { replies: new Map(), takers: new Map(), completeSince: 0 };
     const add = (by: string, id: number, reply: Buffer) => {
       found.replies.set(id, [...(found.replies.get(id) ?? []), reply]);
       if (found.takers.get(id) !== self) found.takers.set(id, by);
     };
     // so that it runs none of them again
-    this.put(lost, lost, fill).catch(() => {});
+    this.askVia(lost, lost, fill).catch(() => {});
     const others = [...ring.owners].filter(
       (id) => id !== self && id !== lost.id && !this.cluster.membership.hasExpelled(id),
     );
@@ -87,14 +92,14 @@ export class Withdrawal {
       found.completeSince = Math.max(found.completeSince, since);
       while (r !== null && !r.done) add(id, r.u53(), Buffer.from(r.rawStr(r.varint()), 'latin1'));
     });
-    for (const [id, reply] of await this.shut(lost.id, tag, ids)) add(self, id, reply);
+    for (const [id, reply] of await this.withdrawHere(lost.id, tag, ids)) add(self, id, reply);
     await Promise.all(answers);
     // a member has started since, so only the lost node can tell
-    if (Number.isFinite(found.completeSince) && found.completeSince > sentAt) await this.cluster.rest(WITHDRAW_MS);
+    if (Number.isFinite(found.completeSince) && found.completeSince > sentAt) await this.cluster.sleep(WITHDRAW_MS);
     return found;
   }
 
-  private put(via: Peer, member: Peer, fill: (w: ByteWriter) => void): Promise<ByteReader> {
+  private askVia(via: Peer, member: Peer, fill: (w: ByteWriter) => void): Promise<ByteReader> {
     const question = (w: ByteWriter) => {
       w.str(member.id);
       fill(w);
@@ -106,7 +111,7 @@ export class Withdrawal {
   private call(member: Peer, fill: (w: ByteWriter) => void): Promise<ByteReader | null> {
     const { deadLinks, peers, ring } = this.cluster;
     // a machine that refuses connections is not cut off
-    const isCutOff = (peer: Peer) => peer.isSilent && !peer.isGone && deadLinks.via(peer.id) === undefined;
+    const isCutOff = (peer: Peer) => peer.isSilent && !peer.isGone && deadLinks.relayTo(peer.id) === undefined;
     const isCut = () =>
       isCutOff(member) && ring.members.some((id) => id !== member.id && id !== peers.self && isCutOff(peers.get(id)));
     return new Promise((resolve) => {
@@ -119,14 +124,14 @@ export class Withdrawal {
       const ask = (via: Peer | undefined) => {
         if (via === undefined || asked.has(via)) return;
         asked.add(via);
-        const failed = (error: CallError) => (via === member && error.refused ? end(null) : asked.delete(via));
-        this.put(via, member, fill).then(end, failed);
+        const failed = (error: CallError) => (via === member && error.isRefused ? end(null) : asked.delete(via));
+        this.askVia(via, member, fill).then(end, failed);
       };
       const look = (ms: number) => {
         if (isOver) return;
         if (ms >= WITHDRAW_MS || (ms > 0 && isCut())) return end(null);
         ask(member);
-        ask(deadLinks.via(member.id));
+        ask(deadLinks.relayTo(member.id));
         this.runner.timers.after(LOOK_MS, () => look(ms + LOOK_MS));
       };
       look(0);
@@ -134,10 +139,10 @@ export class Withdrawal {
   }
 
   /** Takes no more of these commands' writes from that node. Resolves with the replies of those that it has taken. */
-  private async shut(by: string, tag: number, ids: readonly number[]): Promise<[number, Buffer][]> {
+  private async withdrawHere(by: string, tag: number, ids: readonly number[]): Promise<[number, Buffer][]> {
     const { replyCache } = this.cluster;
     const { journal } = this.runner.store;
-    replyCache.shut(by, tag, ids.at(-1) ?? 0);
+    replyCache.withdraw(by, tag, ids.at(-1) ?? 0);
     const found: [number, Buffer][] = [];
     for (const id of ids) {
       const done = replyCache.get(tag, id);

@@ -3,8 +3,8 @@
  * since they run one at a time, so nothing is allocated per command.
  */
 
+import type { Group } from '../../cluster/quorum/ticket.ts';
 import type { Route, Routes } from '../../cluster/replication/routes.ts';
-import type { Group } from '../../cluster/replication/ticket.ts';
 
 /** Messages and notifications that are sent when a command's writes stand, in their order. */
 export type Effects = readonly (() => void)[];
@@ -16,11 +16,11 @@ export class CurrentCommand {
   route: Route | null = null;
   /** The routes for its keys (`cluster/replication/majority-keys`). */
   routes: Routes;
-  private readonly usual: Routes;
+  private readonly usualRoutes: Routes;
   /** It reads as a replica and not as the coordinator. */
-  foreign = false;
+  isReplicaRead = false;
   /** What it reads is compared with other replicas. */
-  compares = true;
+  isCompared = true;
   /** It writes, and replicas may refuse that. */
   firm = false;
   /** Its write is dropped unless another node takes it: it was forwarded, or has a minimum. */
@@ -35,16 +35,16 @@ export class CurrentCommand {
   effects: Effects | null = null;
 
   constructor(usual: Routes) {
-    this.routes = this.usual = usual;
+    this.routes = this.usualRoutes = usual;
   }
 
   /** Another command begins. */
   begin(): void {
-    this.routes = this.usual;
+    this.routes = this.usualRoutes;
     this.needsCopy = false;
     this.partition = -1;
-    this.foreign = false;
-    this.compares = true;
+    this.isReplicaRead = false;
+    this.isCompared = true;
     this.firm = false;
     this.group = null;
     this.timeoutMs = 0;

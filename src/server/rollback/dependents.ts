@@ -6,14 +6,14 @@
 
 import { nameOf } from '../../cluster/leases/lock-table.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
-import { InternalClient } from '../execution/internal-client.ts';
+import { isInternal } from '../execution/internal-client.ts';
+import type { Retracted } from './command-undo.ts';
 import type { Operation } from './operations.ts';
-import type { Retracted } from './undo-commands.ts';
 
 /** The same for all commands of a client's connection, wherever they run; null for a command of none. */
 function connectionOf({ client, tag }: Operation): unknown {
-  const isForwarded = client instanceof InternalClient && client.connectionId > 0;
-  return isForwarded ? `${tag}:${client.connectionId}` : client.written;
+  const isInOrder = isInternal(client) && client.connectionId > 0;
+  return isInOrder ? `${tag}:${client.connectionId}` : client.routing.written;
 }
 
 export class Dependents {

@@ -6,15 +6,17 @@
  * There is an entry for each command of a node in a cluster, so entries and tables are pooled, and a command's
  * arguments are only copied if it may run again.
  */
+
+import { assert } from '../../base/assert.ts';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import type { Group, Ticket } from '../../cluster/replication/ticket.ts';
+import type { Group, Ticket } from '../../cluster/quorum/ticket.ts';
 import type { CommandTable } from '../../commands/core/table.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import type { Store } from '../../store/store.ts';
-import { InternalClient } from '../execution/internal-client.ts';
+import { isInternal } from '../execution/internal-client.ts';
 import type { CurrentCommand, Effects } from './current-command.ts';
 
 const SPARE_OPERATIONS = 65_536;
@@ -31,9 +33,9 @@ export interface Operation {
   start: number;
   end: number;
   /** Position of its arguments in the table's bytes; negative if nobody will ask for them. */
-  at: number;
+  argsAt: number;
   /** Its reply depends on the old value: it runs again if there was news. */
-  again: boolean;
+  mayRerun: boolean;
   group: Group;
   /** The groups of its other keys, if it has several. */
   groups: readonly Group[] | null;
@@ -45,15 +47,15 @@ export interface Operation {
   effects: Effects | null;
   /** The partition of its only key, negative if it has several. */
   partition: number;
-  /** How much news of other nodes the keyspace had seen when it ran (`Incoming.news`). */
-  seen: number;
+  /** How much news of other nodes the keyspace had seen when it ran (`RemoteEvents.news`). */
+  newsSeen: number;
   wrote: boolean;
   /** As `CurrentCommand.needsCopy`. */
   needsCopy: boolean;
   /** It only reads, and another node coordinates. */
-  foreign: boolean;
+  isReplicaRead: boolean;
   /** Something else is sent in place of its reply. */
-  replaced: boolean;
+  isReplaced: boolean;
   /** How often its command had run before, because of news. */
   reruns: number;
   /** The command's name in the cluster if it was forwarded; `tag` is 0 for others. */
@@ -78,25 +80,26 @@ export function groupsOf({ group, groups }: Operation): Group[] {
   return groups === null ? [group] : [group, ...groups];
 }
 
-/** An operation's arguments, in bytes of their own. Only for one that has kept them (`Operation.at`). */
+/** An operation's arguments, in bytes of their own. Only for one that has kept them (`Operation.argsAt`). */
 export function argumentsOf(ticket: Ticket, op: Operation): Argv {
+  assert(op.argsAt >= 0, 'an operation that may run again has kept its arguments');
   const { args } = ticket.table as Table;
   const argv = new Argv();
-  argv.read(new ByteReader(args.buf, op.at, args.pos));
+  argv.read(new ByteReader(args.buf, op.argsAt, args.pos));
   return argv.copy();
 }
 
 export class Operations {
   private readonly store: Store;
   private readonly commands: CommandTable;
-  private readonly call: CurrentCommand;
+  private readonly current: CurrentCommand;
   private readonly spareOps: Operation[] = [];
   private readonly spareTables: Table[] = [];
 
   constructor(store: Store, commands: CommandTable, call: CurrentCommand) {
     this.store = store;
     this.commands = commands;
-    this.call = call;
+    this.current = call;
   }
 
   /**
@@ -105,7 +108,7 @@ export class Operations {
    * @param groups the groups of its other keys, if it has several
    * @param changes what it did, as far as that was recorded
    */
-  enter(
+  record(
     ticket: Ticket,
     n: number,
     client: Client,
@@ -117,24 +120,24 @@ export class Operations {
     groups: readonly Group[] | null,
     changes: UndoRecord | null,
   ): void {
-    const { call, store } = this;
+    const { current, store } = this;
     let table = ticket.table as Table | null;
     if (table === null) {
       table = this.spareTables.pop() ?? { ops: [], args: new ByteWriter(1024) };
       ticket.table = table;
     }
     const op = this.spareOps.pop() ?? blankOperation();
-    const virtual = client instanceof InternalClient;
+    const internal = isInternal(client);
     op.n = n;
     op.client = client;
     op.start = start;
     op.end = end;
-    op.at = -1;
-    op.again = !wrote || call.firm;
-    op.tag = virtual ? client.tag : 0;
-    op.number = virtual ? client.number : 0;
-    if (op.again) {
-      op.at = table.args.pos;
+    op.argsAt = -1;
+    op.mayRerun = !wrote || current.firm;
+    op.tag = internal ? client.tag : 0;
+    op.number = internal ? client.number : 0;
+    if (op.mayRerun) {
+      op.argsAt = table.args.pos;
       argv.write(table.args);
     }
     op.group = group;
@@ -142,19 +145,19 @@ export class Operations {
     op.db = client.db;
     op.resp = client.resp;
     op.changes = changes;
-    op.effects = call.effects;
+    op.effects = current.effects;
     if (op.effects !== null) {
       ticket.hasEffects = true;
-      call.effects = null;
+      current.effects = null;
     }
-    op.partition = call.partition;
-    op.seen = store.keys.remoteEvents.news;
+    op.partition = current.partition;
+    op.newsSeen = store.keys.remoteEvents.news;
     op.wrote = wrote;
-    op.needsCopy = wrote && call.needsCopy && group.quotas[0].need > 0;
+    op.needsCopy = wrote && current.needsCopy && group.quotas[0].need > 0;
     if (op.needsCopy) ticket.mayDrop = true;
-    op.foreign = call.foreign;
-    op.replaced = false;
-    op.reruns = client instanceof InternalClient ? client.reruns : 0;
+    op.isReplicaRead = current.isReplicaRead;
+    op.isReplaced = false;
+    op.reruns = internal ? client.reruns : 0;
     table.ops[n] = op;
   }
 
@@ -167,7 +170,7 @@ export class Operations {
       if (op === undefined) continue;
       if (op.changes !== null) this.store.keys.undoLog.forget(op.changes);
       op.changes = null;
-      if (!op.replaced && this.spareOps.length < SPARE_OPERATIONS) this.spareOps.push(op);
+      if (!op.isReplaced && this.spareOps.length < SPARE_OPERATIONS) this.spareOps.push(op);
     }
     table.ops.length = 0;
     table.args.reset();
@@ -192,8 +195,8 @@ function blankOperation(): Operation {
     client: null as unknown as Client,
     start: 0,
     end: 0,
-    at: -1,
-    again: false,
+    argsAt: -1,
+    mayRerun: false,
     group: null as unknown as Group,
     groups: null,
     db: 0,
@@ -201,11 +204,11 @@ function blankOperation(): Operation {
     changes: null,
     effects: null,
     partition: -1,
-    seen: 0,
+    newsSeen: 0,
     wrote: false,
     needsCopy: false,
-    foreign: false,
-    replaced: false,
+    isReplicaRead: false,
+    isReplaced: false,
     reruns: 0,
     tag: 0,
     number: 0,

@@ -10,52 +10,50 @@
  *   (`server/forwarding/withdrawal`), and the other side of a cut may have a majority.
  *
  * A reply that has gone out is never touched: later news is merged and no more. For the same reason a write that enough
- * replicas have taken is not undone because of later news, since others may have built on it. `undo-commands` takes
+ * replicas have taken is not undone because of later news, since others may have built on it. `command-undo` takes
  * writes back.
  */
 
-import { NO_HOMES_TO_READ } from '../../base/errors.ts';
+import { assert } from '../../base/assert.ts';
+import { errorBytes, NO_HOMES_TO_READ, TOO_FEW_COPIES, TOO_MANY_RERUNS } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { Context } from '../../causality/context.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { nameOf } from '../../cluster/leases/lock-table.ts';
+import type { Group, Refusal, Ticket } from '../../cluster/quorum/ticket.ts';
+import { isTaken, quorumVerdict } from '../../cluster/quorum/write-quorum.ts';
 import type { Delta } from '../../cluster/replication/delta.ts';
-import type { Group, Refusal, Ticket } from '../../cluster/replication/ticket.ts';
-import { isTaken, verdict } from '../../cluster/replication/write-quorum.ts';
+import type { TicketOwner } from '../../cluster/replication/replicator.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Hole } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
 import type { Store } from '../../store/store.ts';
 import type { Told } from '../../store/write/replica-check.ts';
-import { InternalClient, type InternalClients, type Sink } from '../execution/internal-client.ts';
+import { type InternalClients, isInternal, type Sink } from '../execution/internal-client.ts';
 import type { Output } from '../execution/output.ts';
 import type { Runner } from '../execution/runner.ts';
 import { DROPPED, MAY_BE_DONE, OVERTAKEN } from '../forwarding/forward-frame.ts';
 import type { ReceiverOrder } from '../forwarding/receiver-order.ts';
+import type { CommandUndo, Retracted } from './command-undo.ts';
 import { Dependents } from './dependents.ts';
 import { argumentsOf, groupsOf, type Operation, type Operations, operationsOf } from './operations.ts';
 import { Reruns } from './reruns.ts';
-import type { CommandUndo, Retracted } from './undo-commands.ts';
+
+type ClusterView = Pick<Cluster, 'options' | 'replicator' | 'uncommitted' | 'reads' | 'stateTransfer' | 'sleep'>;
 
 /** After this many rounds of news and running again the client is told to try again itself. */
 const MAX_RERUNS = 8;
 /** Keys of erased writes wait for the disk no longer than this, in ms. */
 const SYNC_MS = 2000;
 
-const TRY_AGAIN = Buffer.from(
-  '-TRYAGAIN other writes to the key came between, again and again; nothing was changed\r\n',
-  'latin1',
-);
-const NO_REPLICAS_TO_READ = Buffer.from(`-${NO_HOMES_TO_READ.message}\r\n`, 'latin1');
-const NO_REPLICAS = Buffer.from(
-  '-NOREPLICAS not enough replicas took the write in time; it may still show up\r\n',
-  'latin1',
-);
+const TRY_AGAIN = errorBytes(TOO_MANY_RERUNS);
+const NO_REPLICAS_TO_READ = errorBytes(NO_HOMES_TO_READ);
+const NO_REPLICAS = errorBytes(TOO_FEW_COPIES);
 
 /** Operations that are undone together, when the replicas have answered. */
-interface Settling {
+interface UndoBatch {
   readonly runs: Retracted[];
   /** Their keys by name, each with a replica that has refused a write to it, if any. */
   readonly keys: Map<string, { place: KeyPlace; peer: Peer | null }>;
@@ -67,11 +65,13 @@ interface Settling {
 type Ordered = Pick<Retracted, 'ticket' | 'op'>;
 const byOrder = (a: Ordered, b: Ordered) => a.ticket.n - b.ticket.n || a.op.n - b.op.n;
 
-export class ReplicaAcks {
+export class ReplicaAcks implements TicketOwner {
+  /** Called when a ticket's replies have gone out. */
+  onReleased: (ticket: Ticket) => void = () => {};
   /** Commands that ran again; and that could not, because another node may have their writes. */
   readonly stats = { reruns: 0, inDoubt: 0 };
   private readonly receiverOrder: ReceiverOrder;
-  private readonly cluster: Cluster;
+  private readonly cluster: ClusterView;
   private readonly store: Store;
   private readonly output: Output;
   private readonly log: Log;
@@ -79,12 +79,12 @@ export class ReplicaAcks {
   private readonly commandUndo: CommandUndo;
   private readonly internalClients: InternalClients;
   /** By the names of their keys. */
-  private readonly settling = new Map<string, Settling>();
+  private readonly undoBatches = new Map<string, UndoBatch>();
   readonly reruns = new Reruns();
 
   constructor(
     runner: Runner,
-    cluster: Cluster,
+    cluster: ClusterView,
     operations: Operations,
     commandUndo: CommandUndo,
     receiverOrder: ReceiverOrder,
@@ -92,6 +92,7 @@ export class ReplicaAcks {
     const { store, output, log, internalClients } = runner;
     this.receiverOrder = receiverOrder;
     store.journal.whenDecided = () => this.whenDecided();
+    cluster.replicator.owner = this;
     this.cluster = cluster;
     this.store = store;
     this.output = output;
@@ -109,68 +110,75 @@ export class ReplicaAcks {
     for (const op of operationsOf(ticket)) {
       if (op === undefined) continue;
       // what is taken back is published when it has run again
-      if (!op.replaced) for (const run of op.effects ?? []) run();
+      if (!op.isReplaced) for (const run of op.effects ?? []) run();
       op.effects = null;
     }
   }
 
   /** Enough replicas have taken everything in the ticket, or what there is must do: its replies go out. */
-  done(ticket: Ticket): void {
+  onTicketDone(ticket: Ticket): void {
+    assert(ticket.isDone, 'replies go out only when their ticket is done');
     this.output.releaseReady();
     this.operations.recycle(ticket);
+    this.onReleased(ticket);
   }
 
   /** Nobody is waited for any longer. Writes that lack copies are acknowledged only from this node's journal. */
-  ends(ticket: Ticket, isShort: boolean): void {
-    if (this.settling.size > 0 || (isShort && ticket.mayDrop)) this.retractUnconfirmed(ticket, isShort);
+  onWaitOver(ticket: Ticket, isShort: boolean): void {
+    if (this.undoBatches.size > 0 || (isShort && ticket.mayDrop)) this.retractUnconfirmed(ticket, isShort);
     if (isShort && ticket.bytes > 0) this.output.awaitBatch(ticket, this.store.journal.hurry());
   }
 
   /** Takes back writes that need a copy and have none, and whatever has seen a write that is taken back. */
   private retractUnconfirmed(ticket: Ticket, isShort: boolean): void {
     for (const op of operationsOf(ticket)) {
-      if (op === undefined || op.replaced || !op.again || op.foreign) continue;
+      if (op === undefined || op.isReplaced || !op.mayRerun || op.isReplicaRead) continue;
       const isAlone = isShort && op.needsCopy && !isTaken(ticket, op.n, groupsOf(op));
       if (!(isAlone && !breaks.standsAlone) && !this.followsRetracted(ticket, op)) continue;
       const run = this.retract(ticket, op);
-      if (run !== null) this.settle(this.retractDependents([run]));
+      if (run !== null) this.scheduleUndo(this.retractDependents([run]));
     }
   }
 
   /** One that came before all of them stands: replicas may have taken it, and others may have built on it. */
   private followsRetracted(ticket: Ticket, op: Operation): boolean {
     const places = this.placesOf(ticket, op);
-    const runs = [...new Set(places.map((place) => this.settling.get(nameOf(place))))].flatMap((x) => x?.runs ?? []);
+    const runs = [...new Set(places.map((place) => this.undoBatches.get(nameOf(place))))].flatMap((x) => x?.runs ?? []);
     return new Dependents(runs.filter((run) => byOrder(run, { ticket, op }) < 0)).includes(op, places);
   }
 
   /** See `Journal.whenDecided`. */
   private whenDecided(): Promise<boolean> | null {
-    const { replicator, undecided } = this.cluster;
-    const last = [...replicator.unanswered(), replicator.open].findLast((t) => t?.mayDrop);
-    const drops = () => [...new Set(this.settling.values())].filter(({ runs }) => runs.some(({ op }) => op.needsCopy));
+    const { replicator, uncommitted } = this.cluster;
+    const last = [...replicator.unansweredTickets(), replicator.openTicket].findLast((t) => t?.mayDrop);
+    const drops = () =>
+      [...new Set(this.undoBatches.values())].filter(({ runs }) => runs.some(({ op }) => op.needsCopy));
     if (last === undefined && drops().length === 0) return null;
     const { undone } = this.commandUndo.stats;
-    return undecided
-      .reached(last?.n ?? 0)
+    return uncommitted
+      .whenTicketDecided(last?.n ?? 0)
       .then(() => Promise.allSettled(drops().map((x) => x.undone)))
       .then(() => this.commandUndo.stats.undone !== undone);
+  }
+
+  private placeOf(db: number, key: string): KeyPlace {
+    return this.store.placeOf(this.store.keys.databases[db], key);
   }
 
   /** The keys that an operation names, and those that it has written. */
   private placesOf(ticket: Ticket, op: Operation): KeyPlace[] {
     const places = this.operations.placesOf(op, argumentsOf(ticket, op));
-    for (let c = op.changes; c !== null; c = c.next) places.push(this.cluster.place(c.o.db, c.o.key));
+    for (let c = op.changes; c !== null; c = c.next) places.push(this.placeOf(c.o.db, c.o.key));
     return [...new Map(places.map((place) => [nameOf(place), place])).values()];
   }
 
   /** There are too few copies for a group's operations: an error goes out in place of their replies. */
-  failed(ticket: Ticket, group: Group): void {
+  onTooFewCopies(ticket: Ticket, group: Group): void {
     for (const op of operationsOf(ticket)) {
-      if (op === undefined || op.replaced || op.end <= op.start) continue;
+      if (op === undefined || op.isReplaced || op.end <= op.start) continue;
       if (op.group !== group && !op.groups?.includes(group)) continue;
       const hole = this.patch(ticket, op);
-      op.replaced = true;
+      op.isReplaced = true;
       if (hole !== null) this.output.fill(hole, op.wrote ? NO_REPLICAS : NO_REPLICAS_TO_READ);
     }
   }
@@ -197,25 +205,25 @@ export class ReplicaAcks {
     if (!isHere || (theirs instanceof Context && !this.covers(place, theirs))) {
       // it has news, or may have, which did not come along: what was written stands, and what was read is read again
       cluster.reads.catchUp(peer, place).catch(() => {});
-      if (op !== undefined && !op.wrote && !breaks.repliesDespiteNews) this.doubt(ticket!, op, place);
+      if (op !== undefined && !op.wrote && !breaks.repliesDespiteNews) this.doubtRead(ticket!, op, place);
       return;
     }
     // commands of this very tick are judged with the rest
-    if (cluster.replicator.open !== null) this.output.flush();
-    if (op !== undefined && !op.wrote && cluster.undecided.isOpen(place.slot)) {
+    if (cluster.replicator.openTicket !== null) this.output.flush();
+    if (op !== undefined && !op.wrote && cluster.uncommitted.isOpen(place.slot)) {
       // a replica that was asked late (`Replicator.hedge`) has what was written here since: that is not news
-      if (!this.store.keys.remoteEvents.hadNews(place.slot, op.seen) && this.covers(place, theirs)) return;
+      if (!this.store.keys.remoteEvents.hadNews(place.slot, op.newsSeen) && this.covers(place, theirs)) return;
       // what is here may have to be undone: nothing may be mixed with it before that is known
-      if (!breaks.repliesDespiteNews) this.doubt(ticket!, op, place);
+      if (!breaks.repliesDespiteNews) this.doubtRead(ticket!, op, place);
       return;
     }
-    const isBehind = theirs instanceof Context || cluster.reads.merge(place, theirs).behind;
+    const isBehind = theirs instanceof Context || cluster.reads.merge(place, theirs).isBehind;
     if (isBehind) cluster.stateTransfer.send(peer, place);
-    if (op === undefined || op.replaced || breaks.repliesDespiteNews) return;
+    if (op === undefined || op.isReplaced || breaks.repliesDespiteNews) return;
     // the replica has taken it all the same, and others may have built on it since: one with news refuses
     if (op.wrote) return;
     // the news may have arrived in another way since the command ran
-    if (!this.store.keys.remoteEvents.hadNews(place.slot, op.seen)) return;
+    if (!this.store.keys.remoteEvents.hadNews(place.slot, op.newsSeen)) return;
     this.rerun(this.retractDependents([], place), false);
   }
 
@@ -229,39 +237,40 @@ export class ReplicaAcks {
    * A replica has something else than this node, which may still be undone. What was read is read again. If the
    * operation wrote, the replica is sent the key, and its own news will arrive by itself.
    */
-  undecided(peer: Peer, ticket: Ticket | null, opNumber: number, dbIndex: number, key: string): void {
+  onReplicaUndecided(peer: Peer, ticket: Ticket | null, opNumber: number, dbIndex: number, key: string): void {
     const op = ticket === null ? undefined : operationsOf(ticket)[opNumber];
-    if (op === undefined || op.wrote) this.cluster.stateTransfer.send(peer, this.cluster.place(dbIndex, key));
-    else if (!breaks.repliesDespiteNews) this.doubt(ticket!, op, this.cluster.place(dbIndex, key));
+    if (op === undefined || op.wrote) this.cluster.stateTransfer.send(peer, this.placeOf(dbIndex, key));
+    else if (!breaks.repliesDespiteNews) this.doubtRead(ticket!, op, this.placeOf(dbIndex, key));
   }
 
   /**
    * A read may have been based on less than there is. Writes that have followed it are not undone for that if the
    * replicas take them: others may build on them, and the replicas had nothing newer then.
    */
-  private doubt(ticket: Ticket, op: Operation, place: KeyPlace): void {
-    const { replicator, undecided } = this.cluster;
-    if (op.replaced) return;
-    if (op.foreign || !undecided.isOpen(place.slot)) {
+  private doubtRead(ticket: Ticket, op: Operation, place: KeyPlace): void {
+    const { replicator, uncommitted } = this.cluster;
+    if (op.isReplaced) return;
+    if (op.isReplicaRead || !uncommitted.isOpen(place.slot)) {
       this.readAgain(ticket, op);
       return;
     }
-    if (replicator.open !== null) this.output.flush();
-    replicator.doubt(ticket, () => {
-      if (!op.replaced && !this.isConfirmed(ticket, op, place)) this.readAgain(ticket, op);
+    if (replicator.openTicket !== null) this.output.flush();
+    replicator.decideAfterAnswers(ticket, () => {
+      if (!op.isReplaced && !this.isConfirmed(ticket, op, place)) this.readAgain(ticket, op);
     });
   }
 
   /** Have the replicas taken the next firm write to a key that was read, and had nothing else changed it in between? */
   private isConfirmed(ticket: Ticket, read: Operation, { db, key, slot }: KeyPlace): boolean {
-    for (const t of this.cluster.replicator.unanswered())
+    for (const t of this.cluster.replicator.unansweredTickets())
       for (const op of operationsOf(t)) {
-        if (op === undefined || !op.again || (t.n - ticket.n || op.n - read.n) <= 0) continue;
+        if (op === undefined || !op.mayRerun || (t.n - ticket.n || op.n - read.n) <= 0) continue;
         let c = op.changes;
         while (c !== null && (c.o.key !== key || c.o.db !== db.index)) c = c.next;
         if (c === null) continue;
         return (
-          verdict(t, op.n, groupsOf(op)) === true && !this.store.keys.remoteEvents.hadNews(slot, read.seen, op.seen)
+          quorumVerdict(t, op.n, groupsOf(op)) === true &&
+          !this.store.keys.remoteEvents.hadNews(slot, read.newsSeen, op.newsSeen)
         );
       }
     return false;
@@ -271,23 +280,23 @@ export class ReplicaAcks {
   private readAgain(ticket: Ticket, op: Operation): void {
     const run = this.retract(ticket, op);
     if (run === null) return;
-    if (op.foreign) this.runAgain(run.op, run.hole, run.argv, true);
+    if (op.isReplicaRead) this.runAgain(run.op, run.hole, run.argv, true);
     else this.rerun(this.retractDependents([run]), true);
   }
 
   /** An operation's groups; null if nobody waits for its reply. */
   groupsOf(ticket: Ticket, opNumber: number): readonly Group[] | null {
     const op = operationsOf(ticket)[opNumber];
-    if (op === undefined || op.replaced) return null;
+    if (op === undefined || op.isReplaced) return null;
     return groupsOf(op);
   }
 
   /** Too many have refused a firm write: it is undone, and runs again when it is known what they had seen. */
-  refused(ticket: Ticket, { op: opNumber, peer, db, key }: Refusal): void {
+  onWriteRefused(ticket: Ticket, { op: opNumber, peer, db, key }: Refusal): void {
     const op = operationsOf(ticket)[opNumber];
     const run = this.retract(ticket, op);
-    if (run !== null) this.settle(this.retractDependents([run]));
-    const refused = this.settling.get(`${db}:${key}`)?.keys.get(`${db}:${key}`);
+    if (run !== null) this.scheduleUndo(this.retractDependents([run]));
+    const refused = this.undoBatches.get(`${db}:${key}`)?.keys.get(`${db}:${key}`);
     if (refused !== undefined) refused.peer ??= peer;
   }
 
@@ -307,12 +316,12 @@ export class ReplicaAcks {
       dependents.add(run);
       for (const { slot } of run.places) partitions.add(keys.partitionOf(slot));
     };
-    for (const ticket of this.cluster.replicator.unanswered())
+    for (const ticket of this.cluster.replicator.unansweredTickets())
       for (const op of operationsOf(ticket)) {
-        if (op === undefined || !op.again || op.replaced) continue;
+        if (op === undefined || !op.mayRerun || op.isReplaced) continue;
         while (waiting.length > 0 && byOrder(waiting.at(-1)!, { ticket, op }) < 0) add(waiting.pop()!);
         if (op.partition >= 0 && !partitions.has(op.partition)) continue;
-        const isOld = news !== null && !op.wrote && keys.remoteEvents.hadNews(news.slot, op.seen);
+        const isOld = news !== null && !op.wrote && keys.remoteEvents.hadNews(news.slot, op.newsSeen);
         if (stale.length === 0 && !isOld) continue;
         const places = this.placesOf(ticket, op);
         const hasMissed = isOld && places.some((place) => nameOf(place) === nameOf(news));
@@ -324,68 +333,68 @@ export class ReplicaAcks {
 
   /** Runs operations again in their order, since later commands have seen earlier ones. Writes are undone first. */
   private rerun(runs: readonly Retracted[], mustRead: boolean): void {
-    if (runs.some(({ op, places }) => op.wrote || places.some((place) => this.settling.has(nameOf(place)))))
-      this.settle(runs);
+    if (runs.some(({ op, places }) => op.wrote || places.some((place) => this.undoBatches.has(nameOf(place)))))
+      this.scheduleUndo(runs);
     else for (const { op, hole, argv } of runs) this.runAgain(op, hole, argv, mustRead);
   }
 
   /** Holds the operations' keys until they are undone. Others on these keys may follow: they belong together. */
-  private settle(runs: readonly Retracted[]): void {
+  private scheduleUndo(runs: readonly Retracted[]): void {
     const places = runs.flatMap((run) => run.places);
-    const known = places.map((place) => this.settling.get(nameOf(place))).find((x) => x !== undefined);
-    const all = known ?? this.beginSettling();
+    const known = places.map((place) => this.undoBatches.get(nameOf(place))).find((x) => x !== undefined);
+    const all = known ?? this.beginUndoBatch();
     for (const run of runs) all.runs.push(run);
     for (const place of places) {
       const name = nameOf(place);
       if (all.keys.has(name)) continue;
       all.keys.set(name, { place, peer: null });
-      if (!this.settling.has(name)) this.settling.set(name, all);
-      this.cluster.undecided.settles(place.slot, all.done);
+      if (!this.undoBatches.has(name)) this.undoBatches.set(name, all);
+      this.cluster.uncommitted.holdUntilUndone(place.slot, all.done);
     }
   }
 
-  private beginSettling(): Settling {
+  private beginUndoBatch(): UndoBatch {
     const { journal } = this.store;
     const undone = Promise.resolve().then(() => this.undoAndRun(all));
     // the keys are held until an erasure is on disk; the journal itself reports a disk that fails
     const sync = () => journal.flush().then(() => journal.sync(true).catch(() => {}));
     const done = undone.then(
-      (hasErased) => (hasErased ? Promise.race([sync(), this.cluster.rest(SYNC_MS)]) : undefined),
+      (hasErased) => (hasErased ? Promise.race([sync(), this.cluster.sleep(SYNC_MS)]) : undefined),
       (error) => {
         this.release(all);
         for (const { op } of all.runs) this.store.keys.undoLog.forget(op.changes);
         this.log.error({ error: String(error) }, 'a write that was refused could not be undone');
       },
     );
-    const all: Settling = { runs: [], keys: new Map(), undone, done };
+    const all: UndoBatch = { runs: [], keys: new Map(), undone, done };
     return all;
   }
 
   /** What is refused from now on came after these. */
-  private release(all: Settling): void {
-    for (const name of all.keys.keys()) if (this.settling.get(name) === all) this.settling.delete(name);
+  private release(all: UndoBatch): void {
+    for (const name of all.keys.keys()) if (this.undoBatches.get(name) === all) this.undoBatches.delete(name);
   }
 
   /** Resolves with whether anything was erased. */
-  private async undoAndRun(all: Settling): Promise<boolean> {
+  private async undoAndRun(all: UndoBatch): Promise<boolean> {
     const { cluster, store } = this;
     const { keys } = store;
-    if (cluster.replicator.open !== null) this.output.flush();
-    for (const { place } of all.keys.values()) await cluster.undecided.answered(place.slot);
+    if (cluster.replicator.openTicket !== null) this.output.flush();
+    for (const { place } of all.keys.values()) await cluster.uncommitted.whenAnswered(place.slot);
     const asked = [...all.keys.values()];
-    const lacked = await Promise.all(asked.map(({ peer, place }) => peer && this.lackedHere(peer, place)));
+    const lacked = await Promise.all(asked.map(({ peer, place }) => peer && this.fetchDelta(peer, place)));
     const places = () => [...all.keys.values()].map(({ place }) => place);
     while (places().some(({ db, key, slot }) => !keys.isResident(db, key, slot))) await store.keyCache.load(places());
-    if (cluster.replicator.open !== null) this.output.flush();
+    if (cluster.replicator.openTicket !== null) this.output.flush();
     for (const [i, { peer, place }] of asked.entries()) {
       const theirs = lacked[i];
-      if (theirs !== null && cluster.reads.merge(place, theirs).behind) cluster.stateTransfer.send(peer!, place);
+      if (theirs !== null && cluster.reads.merge(place, theirs).isBehind) cluster.stateTransfer.send(peer!, place);
     }
     this.release(all);
     const runs = this.retractDependents(all.runs);
     const { hasErased, dropped } = this.commandUndo.undoAll(runs);
     // first, so that earlier commands of their connections do not run again behind them
-    for (const run of dropped) this.inDoubt(run);
+    for (const run of dropped) this.replyInDoubt(run);
     const isOvertaken = (run: Retracted) =>
       run.op.tag === 0 && [...dropped].some((x) => x.op.client === run.op.client && byOrder(run, x) < 0);
     for (const run of runs) {
@@ -397,19 +406,19 @@ export class ReplicaAcks {
   }
 
   /** A run was dropped here, and another node may have it: only the command's origin can find that out. */
-  private inDoubt({ op: { tag, client }, hole }: Retracted): void {
+  private replyInDoubt({ op: { tag, client }, hole }: Retracted): void {
     this.log.debug({ tag }, 'a write is dropped, and another node may have it');
     if (tag === 0) this.stats.inDoubt++;
-    else if (client instanceof InternalClient && client.connectionId > 0)
-      this.receiverOrder.refuse(tag, client.connectionId, client.turn, this.output.sla?.at ?? 0);
+    else if (isInternal(client) && client.connectionId > 0)
+      this.receiverOrder.refuseTurn(tag, client.connectionId, client.turn, this.output.sla?.tickBeganAt ?? 0);
     this.output.fill(hole, tag === 0 ? MAY_BE_DONE : DROPPED);
   }
 
   /** What a replica that has refused a write had seen: what that has removed must not come back. */
-  private async lackedHere(peer: Peer, place: KeyPlace): Promise<Delta | null> {
+  private async fetchDelta(peer: Peer, place: KeyPlace): Promise<Delta | null> {
     const { reads, options } = this.cluster;
     try {
-      return await reads.lackedHere(peer, place, { settling: true });
+      return await reads.fetchDelta(peer, place, { settling: true });
     } catch {
       // the replica is gone: others may have the same
       await reads.read(place, { r: options.r, min: 1, timeoutMs: 0 }).catch(() => {});
@@ -433,39 +442,39 @@ export class ReplicaAcks {
   private patch(ticket: Ticket, op: Operation): Hole | null {
     const hole = this.output.patch(ticket, op.client, op.start, op.end);
     // the node that has forwarded it must hear that from here
-    if (hole !== null && op.client instanceof InternalClient) {
+    if (hole !== null && isInternal(op.client)) {
       op.client.frame = -1;
-      op.client.early = false;
+      op.client.hasRepliedEarly = false;
     }
     return hole;
   }
 
   /** The reply must not go out: it was based on less than there is. */
   private retractReply(ticket: Ticket, op: Operation): Hole | null {
-    if (!op.again || op.replaced) return null;
-    op.replaced = true;
+    if (!op.mayRerun || op.isReplaced) return null;
+    op.isReplaced = true;
     return this.patch(ticket, op);
   }
 
   /** Runs a command again whose reply was taken back. */
   private runAgain(op: Operation, hole: Hole, argv: Argv, mustRead: boolean): void {
+    assert(op.mayRerun && op.isReplaced, 'a command runs again only after its reply was taken back');
     this.stats.reruns++;
     if (op.reruns >= MAX_RERUNS) {
       this.output.fill(hole, TRY_AGAIN);
       return;
     }
-    const client = this.internalClients.acquire(op.db, op.resp, !op.foreign);
+    const client = this.internalClients.acquire(op.db, op.resp, !op.isReplicaRead);
     const fill: Sink = (buf, start, end) => this.output.fill(hole, Buffer.from(buf.subarray(start, end)));
     client.sink = fill;
-    client.noReplica = op.foreign;
-    client.mustRead = mustRead;
-    client.tag = op.tag;
-    client.number = op.number;
-    client.written = op.client.written;
-    if (op.client instanceof InternalClient) client.follow(op.client);
+    client.routing.readsAtCoordinator = op.isReplicaRead;
+    client.routing.needsQuorumRead = mustRead;
+    client.setName(op.tag, op.number);
+    client.routing.written = op.client.routing.written;
+    if (isInternal(op.client)) client.inheritFrom(op.client);
     client.reruns = op.reruns + 1;
     // it has its turn already, or the coordinator must run it
-    if (op.reruns > 0 || op.foreign) this.internalClients.run(client, argv);
+    if (op.reruns > 0 || op.isReplicaRead) this.internalClients.run(client, argv);
     else {
       const slots = this.operations.placesOf(op, argv).map((place) => place.slot);
       this.reruns.add(slots, (over) => {

@@ -5,6 +5,7 @@
  * one of its keys wait as well, both second runs and new commands. The parts of a second run, and a third run, already
  * have their turn and must not wait behind it.
  */
+import { assert } from '../../base/assert.ts';
 
 interface Rerun {
   readonly slots: readonly number[];
@@ -21,9 +22,9 @@ export class Reruns {
    * @param run receives a function to be called when its reply is there
    */
   add(slots: readonly number[], run: (over: () => void) => void): void {
-    const entry: Rerun = { slots, run: () => run(() => this.over(entry)) };
+    const entry: Rerun = { slots, run: () => run(() => this.onRerunOver(entry)) };
     this.queue.push(entry);
-    this.goOn();
+    this.startReady();
   }
 
   /** Is something on this slot running again, or waiting to? */
@@ -36,7 +37,7 @@ export class Reruns {
     this.waiting.push({ slot, tell });
   }
 
-  private goOn(): void {
+  private startReady(): void {
     const busy = new Set<number>();
     for (const entry of this.queue.slice()) {
       const { run, slots } = entry;
@@ -48,14 +49,16 @@ export class Reruns {
     }
   }
 
-  private over(entry: Rerun): void {
-    this.queue.splice(this.queue.indexOf(entry), 1);
+  private onRerunOver(entry: Rerun): void {
+    const at = this.queue.indexOf(entry);
+    assert(at >= 0 && entry.run === null, 'a second run ends once, and after it has begun');
+    this.queue.splice(at, 1);
     // its reply is being sent at the moment: nothing may run in the middle of that
-    queueMicrotask(() => this.next());
+    queueMicrotask(() => this.advance());
   }
 
-  private next(): void {
-    this.goOn();
+  private advance(): void {
+    this.startReady();
     const { waiting } = this;
     this.waiting = [];
     for (const w of waiting) {

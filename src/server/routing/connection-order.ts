@@ -18,8 +18,8 @@
  */
 
 import { breaks } from '../../base/planted-bugs.ts';
+import type { Ticket } from '../../cluster/quorum/ticket.ts';
 import type { Routes } from '../../cluster/replication/routes.ts';
-import type { Ticket } from '../../cluster/replication/ticket.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { type Client, SEVERAL } from '../../session/client.ts';
@@ -27,10 +27,10 @@ import type { Runner } from '../execution/runner.ts';
 
 export class ConnectionOrder {
   /** Commands that had to wait. */
-  waited = 0;
+  timesWaited = 0;
   private readonly runner: Runner;
   private readonly routes: Routes;
-  private following: Client[] = [];
+  private waitingClients: Client[] = [];
 
   constructor(runner: Runner, routes: Routes) {
     this.runner = runner;
@@ -43,32 +43,32 @@ export class ConnectionOrder {
    */
   mayBegin(client: Client, command: Command, argv: Argv, follows = command.follows): boolean {
     const { underWay } = client;
-    if (underWay.ticket?.done) underWay.ticket = null;
-    if (client.holes === 0 && underWay.ticket === null) {
-      underWay.barrier = follows;
+    if (underWay.ticket?.isDone) underWay.ticket = null;
+    if (client.output.holes === 0 && underWay.ticket === null) {
+      underWay.hasBarrier = follows;
       underWay.lane = undefined;
       underWay.epoch = this.routes.epoch;
       return true;
     }
     if ((!follows || breaks.overtakesWrites) && !this.mustWait(client, command, argv)) return true;
-    this.waited++;
+    this.timesWaited++;
     // what was read for it may be old by then
-    client.fresh = false;
+    client.routing.hasQuorumRead = false;
     this.runner.suspend(client, argv);
-    this.following.push(client);
+    this.waitingClients.push(client);
     return false;
   }
 
   private mustWait(client: Client, command: Command, argv: Argv): boolean {
     const { underWay } = client;
     if (!command.keyed || command.local) return false;
-    if (underWay.barrier || underWay.epoch !== this.routes.epoch) return true;
+    if (underWay.hasBarrier || underWay.epoch !== this.routes.epoch) return true;
     if (command.signal && underWay.lane !== undefined) {
       const lane = this.laneOf(command, argv);
       if (lane === SEVERAL || lane !== underWay.lane) return true;
     }
-    const compares = command.write && underWay.compared !== null && !underWay.compared.done;
-    if (compares && underWay.comparedMany !== null && !underWay.comparedMany.done) return true;
+    const compares = command.write && underWay.replicaRead !== null && !underWay.replicaRead.isDone;
+    if (compares && underWay.multiKeyReplicaRead !== null && !underWay.multiKeyReplicaRead.isDone) return true;
     if (command.onlyKey > 0) return compares && this.coordinator(argv, command.onlyKey) !== null;
     const positions = this.runner.table.keyPositions(command.spec, argv) ?? [];
     if (positions.length === 0) return false;
@@ -78,7 +78,7 @@ export class ConnectionOrder {
   }
 
   /** A write goes to this coordinator (null: this node), or to several. */
-  goes(client: Client, lane: unknown): void {
+  noteWriteLane(client: Client, lane: unknown): void {
     const { underWay } = client;
     underWay.lane = underWay.lane === undefined || underWay.lane === lane ? lane : SEVERAL;
   }
@@ -97,21 +97,21 @@ export class ConnectionOrder {
    * The connection's command has run here, and its reply waits for this ticket.
    * @param asReplica it has only read, and another node coordinates the key, or some of `many`
    */
-  ran(client: Client, ticket: Ticket, asReplica: boolean, many: boolean): void {
+  onRanHere(client: Client, ticket: Ticket, asReplica: boolean, many: boolean): void {
     const { underWay } = client;
     underWay.ticket = ticket;
-    if (asReplica) underWay.compared = ticket;
-    if (asReplica && many) underWay.comparedMany = ticket;
+    if (asReplica) underWay.replicaRead = ticket;
+    if (asReplica && many) underWay.multiKeyReplicaRead = ticket;
   }
 
   /** At the end of a tick: continues the clients for whom everything is answered. */
-  goOn(): void {
-    if (this.following.length === 0) return;
-    const clients = this.following;
-    this.following = [];
+  resumeWaiting(): void {
+    if (this.waitingClients.length === 0) return;
+    const clients = this.waitingClients;
+    this.waitingClients = [];
     for (const client of clients) {
       const { ticket } = client.underWay;
-      if (client.holes > 0 || (ticket !== null && !ticket.done)) this.following.push(client);
+      if (client.output.holes > 0 || (ticket !== null && !ticket.isDone)) this.waitingClients.push(client);
       else this.runner.retry(client);
     }
   }

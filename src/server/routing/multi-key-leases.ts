@@ -7,25 +7,26 @@
  * may continue; by then they have the writes.
  */
 
-import { ReplyError } from '../../base/errors.ts';
+import { assert } from '../../base/assert.ts';
+import { KEYS_CONTENDED, ReplyError } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import type { Fate, LeaseRequest } from '../../cluster/leases/leases.ts';
+import type { BorrowCallbacks, LeaseRequest } from '../../cluster/leases/leases.ts';
+import type { Ticket } from '../../cluster/quorum/ticket.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
-import type { Ticket } from '../../cluster/replication/ticket.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/memory/keyspace.ts';
-import { InternalClient } from '../execution/internal-client.ts';
+import { isInternal } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
+
+type ClusterView = Pick<Cluster, 'singleCoordinator' | 'locks' | 'leases' | 'repair'>;
 
 /** A command whose keys are taken away, or whose lenders fail, is tried again for this long, in ms, ... */
 const PATIENCE_MS = 5000;
 /** ... and this often. */
 const MAX_TRIES = 64;
-
-const TRY_AGAIN = new ReplyError('TRYAGAIN other commands needed the same keys, again and again; nothing was changed');
 
 /** A command that waits for its keys. */
 interface Attempt {
@@ -45,16 +46,16 @@ export class MultiKeyLeases {
   /** Commands that ran with borrowed keys; that waited for a lent key; that gave up. */
   readonly stats = { borrowers: 0, waitedForLend: 0 };
   private readonly runner: Runner;
-  private readonly cluster: Cluster;
+  private readonly cluster: ClusterView;
   /** The transaction and the attempt of the command that is running, and its client. */
   private client: Client | null = null;
   private transaction: LeaseRequest | null = null;
   private attempt: Attempt | null = null;
   private committed: Committed[] = [];
   /** The attempts of commands that begin again in this tick. */
-  private readonly anew = new Map<Client, Attempt>();
+  private readonly restartedAttempts = new Map<Client, Attempt>();
 
-  constructor(runner: Runner, cluster: Cluster) {
+  constructor(runner: Runner, cluster: ClusterView) {
     this.runner = runner;
     this.cluster = cluster;
   }
@@ -65,7 +66,7 @@ export class MultiKeyLeases {
   }
 
   /** Suspends the command if its key, argument `i`, is held by another. Only called if the slot has held keys. */
-  waits(client: Client, argv: Argv, i: number): boolean {
+  waitIfLent(client: Client, argv: Argv, i: number): boolean {
     const { runner, cluster } = this;
     const place = runner.store.placeOf(runner.dbOf(argv, i), argv.str(i));
     if (!cluster.locks.isHeld(place) || breaks.servesLent) return false;
@@ -81,7 +82,7 @@ export class MultiKeyLeases {
    * @param read reads keys from R replicas, for this command
    * @param readAll it must read all of them that way, whoever lends them
    */
-  begins(
+  beginBorrowing(
     client: Client,
     argv: Argv,
     positions: readonly number[],
@@ -100,7 +101,7 @@ export class MultiKeyLeases {
       const name = `${place.db.index}:${place.key}`;
       if (seen.has(name)) return;
       seen.add(name);
-      const { coordinator, nobody } = routes[k];
+      const { coordinator, isUnreachable: nobody } = routes[k];
       if (coordinator === null && !nobody) own.push(place);
       else if (coordinator === null || !coordinator.isHealthy) others.push(place);
       else if (lent.has(coordinator)) lent.get(coordinator)!.push(place);
@@ -113,20 +114,20 @@ export class MultiKeyLeases {
       return [...missed, ...others, ...unlent];
     };
     const attempt = (this.client === client ? this.attempt : null) ??
-      this.anew.get(client) ?? {
+      this.restartedAttempts.get(client) ?? {
         age: 0,
         tries: 0,
         began: runner.clock.monotonic(),
       };
-    const fate: Fate = {
-      ready: (t) => this.run(client, attempt, t),
-      putBack: (t) => this.again(client, attempt, t),
-      failed: (error) =>
+    const fate: BorrowCallbacks = {
+      onReady: (t) => this.run(client, attempt, t),
+      onPutBack: (t) => this.retryBorrowing(client, attempt, t),
+      onError: (error) =>
         runner.failWaiting(client, error instanceof ReplyError ? error : new ReplyError(`ERR ${String(error)}`)),
     };
-    if (client instanceof InternalClient) client.askedAt = runner.clock.monotonic();
+    if (isInternal(client)) client.askedAt = runner.clock.monotonic();
     runner.suspend(client, argv);
-    cluster.singleCoordinator.borrows();
+    cluster.singleCoordinator.countBorrower();
     cluster.leases.borrow({ own, lent, age: attempt.age, toRead, read }, fate);
     return true;
   }
@@ -137,40 +138,40 @@ export class MultiKeyLeases {
     if (!leases.mayRun(t)) {
       // this node was stalled
       leases.giveBack(t);
-      this.again(client, attempt, t);
+      this.retryBorrowing(client, attempt, t);
       return;
     }
     this.client = client;
     this.transaction = t;
-    client.fresh = true;
+    client.routing.hasQuorumRead = true;
     this.runner.retry(client);
-    if (this.transaction === t) this.notRun(client, attempt, t);
+    if (this.transaction === t) this.onNotRun(client, attempt, t);
     this.client = null;
     this.transaction = null;
   }
 
   /** It needs a key from disk after all, was too late, has lost its client, or turned out to need more keys. */
-  private notRun(client: Client, attempt: Attempt, t: LeaseRequest): void {
+  private onNotRun(client: Client, attempt: Attempt, t: LeaseRequest): void {
     const { leases } = this.cluster;
-    if (!client.waiting || !client.beginsAnew) {
+    if (!client.suspension.isWaiting || !client.suspension.beginsAnew) {
       leases.giveBack(t);
       return;
     }
     // it keeps its age, and its keys until it has asked for them again: otherwise they might be different each time
     attempt.age = t.age;
-    this.anew.set(client, attempt);
+    this.restartedAttempts.set(client, attempt);
     this.runner.timers.endOfTick(() => {
-      this.anew.delete(client);
+      this.restartedAttempts.delete(client);
       leases.giveBack(t);
     });
   }
 
   /** Another transaction got its keys first, or a lender has failed. */
-  private again(client: Client, attempt: Attempt, t: LeaseRequest): void {
+  private retryBorrowing(client: Client, attempt: Attempt, t: LeaseRequest): void {
     attempt.age = t.age;
     attempt.tries++;
     if (attempt.tries > MAX_TRIES || this.runner.clock.monotonic() - attempt.began > PATIENCE_MS) {
-      this.runner.failWaiting(client, TRY_AGAIN);
+      this.runner.failWaiting(client, KEYS_CONTENDED);
       return;
     }
     this.client = client;
@@ -184,8 +185,9 @@ export class MultiKeyLeases {
    * The present command has run.
    * @param ticket contains its writes; null if it wrote nothing
    */
-  ran(ticket: Ticket | null): void {
-    const transaction = this.transaction!;
+  onCommandRan(ticket: Ticket | null): void {
+    const { transaction } = this;
+    assert(transaction !== null, 'a command that ran with borrowed keys still has them');
     this.transaction = null;
     this.stats.borrowers++;
     if (ticket === null) this.cluster.leases.giveBack(transaction);
@@ -193,7 +195,7 @@ export class MultiKeyLeases {
   }
 
   /** The ticket's replies go out. */
-  done(ticket: Ticket): void {
+  onTicketDone(ticket: Ticket): void {
     if (this.committed.length === 0) return;
     const rest: Committed[] = [];
     for (const c of this.committed) {

@@ -17,7 +17,7 @@ import type { ForwardSender } from '../forwarding/sender.ts';
 const stepOf = (command: Command) => command.spec.keys![0].range!.step;
 
 /** Does each key of the command have its arguments? */
-export function isWhole(command: Command, argv: Argv, positions: readonly number[]): boolean {
+export function hasAllArguments(command: Command, argv: Argv, positions: readonly number[]): boolean {
   return argv.argc === 1 + positions.length * stepOf(command);
 }
 
@@ -37,13 +37,13 @@ export function scatter(
 ): void {
   const { output } = runner;
   const how = command.parts;
-  const hole = runner.sendsAway(client, command, argv);
+  const hole = runner.holeForForwarded(client, command, argv);
   const step = stepOf(command);
   const name = argv.str(0);
   // keys without a coordinator at the moment wait by themselves
   const byNode = new Map<Peer | 'here' | 'nobody', number[]>();
   routes.forEach((r, k) => {
-    const node = r.nobody ? 'nobody' : (r.coordinator ?? 'here');
+    const node = r.isUnreachable ? 'nobody' : (r.coordinator ?? 'here');
     const list = byNode.get(node);
     if (list === undefined) byNode.set(node, [k]);
     else list.push(k);

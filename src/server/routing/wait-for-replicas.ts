@@ -18,6 +18,8 @@ import type { Client } from '../../session/client.ts';
 import { WrittenPartitions } from '../../session/written-partitions.ts';
 import type { Runner } from '../execution/runner.ts';
 
+type ClusterView = Pick<Cluster, 'self' | 'options' | 'peers' | 'rpc' | 'ring' | 'routes' | 'stateTransfer' | 'trees'>;
+
 /** The two forms of the question. */
 const VOUCH = 0;
 const COMPARE = 1;
@@ -56,19 +58,19 @@ type Ages = [up: number, named: number];
 
 export class WaitForReplicas {
   /** When a script here last used a key that it had not named, in monotonic ms. */
-  unnamedAt: number;
+  unnamedKeyUsedAt: number;
   private readonly startedAt: number;
   private readonly runner: Runner;
-  private readonly cluster: Cluster;
+  private readonly cluster: ClusterView;
   private readonly ledgers = new WeakMap<Client, Ledger>();
 
-  constructor(runner: Runner, cluster: Cluster) {
+  constructor(runner: Runner, cluster: ClusterView) {
     this.runner = runner;
     this.cluster = cluster;
-    this.startedAt = this.unnamedAt = runner.clock.monotonic();
+    this.startedAt = this.unnamedKeyUsedAt = runner.clock.monotonic();
     cluster.rpc.on(ASK_COPIES, async (_, r, w) => {
       const [form, onDisk] = [r.u8(), r.u8() === 1];
-      if (form === COMPARE) return this.answerComparison(onDisk, r, w);
+      if (form === COMPARE) return this.onAskComparison(onDisk, r, w);
       const home = r.str();
       const partitions: number[] = [];
       while (!r.done) partitions.push(r.varint());
@@ -87,8 +89,8 @@ export class WaitForReplicas {
       let inquiries = new Map<string, Inquiry>();
       let [round, epoch, underWay, isLate] = [-1, -1, 0, false];
       const end = (error?: unknown) => {
-        blocking.counting.delete(client);
-        client.isBlocked = false;
+        blocking.replicaWaits.delete(client);
+        client.suspension.isBlocked = false;
         client.extraMs = began - clock.monotonic();
         timer.cancel();
         limit?.cancel();
@@ -96,17 +98,17 @@ export class WaitForReplicas {
         else reject(error);
       };
       const judge = () => {
-        const isDue = blocking.counting.get(client) === end && (isLate || underWay === 0);
+        const isDue = blocking.replicaWaits.get(client) === end && (isLate || underWay === 0);
         if (isDue && this.tally(ledger, onDisk).copies >= wanted) end();
       };
       const look = () => {
-        this.follow(ledger);
+        this.checkEpoch(ledger);
         if (round !== ledger.round || epoch !== ledger.epoch) inquiries = this.inquiriesOf(ledger, onDisk);
         ({ round, epoch } = ledger);
         const holders = [...(ledger.open.holders?.keys() ?? [])];
         if (isLate || !holders.every((node) => this.isUp(node))) holders.push(...this.cluster.ring.owners);
         for (const [home, inquiry] of inquiries)
-          for (const holder of [...this.needed(ledger, home, onDisk), ...holders]) {
+          for (const holder of [...this.vouchersNeeded(ledger, home, onDisk), ...holders]) {
             if (inquiry.asked.has(holder) || !this.isUp(holder)) continue;
             underWay++;
             this.ask(ledger, holder, home, inquiry, onDisk)
@@ -123,16 +125,16 @@ export class WaitForReplicas {
         judge();
       };
       const again = () => {
-        if (client.closed || client.endAfterWaiting) return end();
+        if (client.isClosed || client.suspension.closesAfterReply) return end();
         isLate = true;
         timer = timers.after(LOOK_MS, again);
         look();
       };
       let timer = timers.after(FIRST_LOOK_MS, again);
       const limit = timeoutMs > 0 ? timers.after(timeoutMs, () => end()) : null;
-      blocking.counting.set(client, end);
-      client.isBlocked = true;
-      client.hasTimeout = limit !== null;
+      blocking.replicaWaits.set(client, end);
+      client.suspension.isBlocked = true;
+      client.suspension.hasTimeout = limit !== null;
       look();
     });
   }
@@ -142,14 +144,14 @@ export class WaitForReplicas {
     const ledger = this.ledgers.get(client) ?? new Ledger();
     this.ledgers.set(client, ledger);
     if (this.tally(ledger, false).isEverywhere) [ledger.settled, ledger.open] = [ledger.round, new WrittenPartitions()];
-    const written = client.written!;
+    const written = client.routing.written!;
     if (written.since === Number.POSITIVE_INFINITY) return ledger;
-    client.written = new WrittenPartitions();
+    client.routing.written = new WrittenPartitions();
     this.addRound(ledger, (p) => written.has(p));
     const { open } = ledger;
     open.since = Math.min(open.since, written.since);
     open.isScripted ||= written.isScripted;
-    for (const [node, mayBeAlone] of written.holders ?? []) open.heldBy(node, mayBeAlone);
+    for (const [node, mayBeAlone] of written.holders ?? []) open.addHolder(node, mayBeAlone);
     return ledger;
   }
 
@@ -159,16 +161,16 @@ export class WaitForReplicas {
   }
 
   /** Nobody can say which keys a script has written. */
-  private widen(ledger: Ledger): void {
+  private includeAllPartitions(ledger: Ledger): void {
     if (ledger.open.isScripted) this.addRound(ledger, () => true);
     ledger.open.isScripted = false;
   }
 
   /** A home that has been away may have lost something, and a new one may never have had it. */
-  private follow(ledger: Ledger): void {
+  private checkEpoch(ledger: Ledger): void {
     const epoch = this.cluster.peers.epoch + this.cluster.routes.epoch;
     if (ledger.epoch !== epoch) [ledger.epoch, ledger.has] = [epoch, [new Map(), new Map()]];
-    for (const node of ledger.open.holders?.keys() ?? []) if (!this.isUp(node)) this.widen(ledger);
+    for (const node of ledger.open.holders?.keys() ?? []) if (!this.isUp(node)) this.includeAllPartitions(ledger);
   }
 
   private isUp(node: string): boolean {
@@ -177,7 +179,7 @@ export class WaitForReplicas {
 
   private tally(ledger: Ledger, onDisk: boolean): { copies: number; isEverywhere: boolean } {
     const { ring, options } = this.cluster;
-    this.follow(ledger);
+    this.checkEpoch(ledger);
     const has = ledger.has[Number(onDisk)];
     let least = Math.min(options.n, [...ring.owners].filter((node) => this.isUp(node)).length);
     let isEverywhere = true;
@@ -202,7 +204,7 @@ export class WaitForReplicas {
   }
 
   /** Who must vouch for a home in any case. The holders of settled rounds are forgotten: they were all of its homes. */
-  private needed({ open, has, settled }: Ledger, home: string, onDisk: boolean): string[] {
+  private vouchersNeeded({ open, has, settled }: Ledger, home: string, onDisk: boolean): string[] {
     const { ring, self } = this.cluster;
     const isAnew = (has[Number(onDisk)].get(home) ?? 0) === 0 && settled > 0;
     const holders = [...(open.holders ?? [])].filter(([, mayBeAlone]) => mayBeAlone || open.isScripted);
@@ -225,12 +227,12 @@ export class WaitForReplicas {
       ? this.vouch(home, partitions, onDisk)
       : rpc.call(peers.get(node), ASK_COPIES, fill, VOUCH_MS).then((r) => [r.f64(), r.f64()]));
     const age = this.runner.clock.monotonic() - open.since;
-    if (named <= age && (node === self || open.holders?.has(node))) this.widen(ledger);
+    if (named <= age && (node === self || open.holders?.has(node))) this.includeAllPartitions(ledger);
     vouched.set(node, up > age || node === self);
     const holders = [...(open.holders ?? [])];
     const doubtful = new Set([...ring.owners, ...holders.map(([x]) => x)].filter((x) => !vouched.get(x)));
     const isCovered =
-      this.needed(ledger, home, onDisk).every((x) => vouched.has(x)) &&
+      this.vouchersNeeded(ledger, home, onDisk).every((x) => vouched.has(x)) &&
       holders.every(([x, mayBeAlone]) => !doubtful.has(x) || (!mayBeAlone && doubtful.size === 1));
     // what no member has, nobody has
     if (!isCovered && ![...ring.owners].every((x) => vouched.has(x))) return;
@@ -243,13 +245,13 @@ export class WaitForReplicas {
   private async vouch(home: string, partitions: readonly number[], onDisk: boolean): Promise<Ages> {
     const { trees, self } = this.cluster;
     if (home !== self) {
-      await trees.settle();
+      await trees.refreshAll();
       this.expectBuilt(partitions);
       const held = partitions.filter((p) => trees.tree(p).count() > 0);
       while (held.length > 0) await this.bringUp(home, held.splice(0, COMPARED_AT_ONCE), onDisk);
-    } else if (onDisk) await this.store();
+    } else if (onDisk) await this.syncToDisk();
     const now = this.runner.clock.monotonic();
-    return [now - this.startedAt, now - this.unnamedAt];
+    return [now - this.startedAt, now - this.unnamedKeyUsedAt];
   }
 
   private async bringUp(home: string, partitions: readonly number[], onDisk: boolean): Promise<void> {
@@ -279,10 +281,10 @@ export class WaitForReplicas {
   }
 
   /** Answers with the buckets of each partition whose root is another here. */
-  private async answerComparison(onDisk: boolean, r: ByteReader, w: ByteWriter): Promise<void> {
+  private async onAskComparison(onDisk: boolean, r: ByteReader, w: ByteWriter): Promise<void> {
     const roots = new Map<number, number>();
     while (!r.done) roots.set(r.varint(), r.u53());
-    await this.cluster.trees.settle();
+    await this.cluster.trees.refreshAll();
     this.expectBuilt([...roots.keys()]);
     for (const [p, root] of roots) {
       const tree = this.cluster.trees.tree(p);
@@ -290,14 +292,14 @@ export class WaitForReplicas {
       w.varint(p);
       tree.writeSums(w);
     }
-    if (onDisk) await this.store();
+    if (onDisk) await this.syncToDisk();
   }
 
   private expectBuilt(partitions: readonly number[]): void {
     if (!partitions.every((p) => this.cluster.trees.isReady(p))) throw new Error('the trees are not built yet');
   }
 
-  private async store(): Promise<void> {
+  private async syncToDisk(): Promise<void> {
     const { journal } = this.runner.store;
     if (journal.failure !== null || this.runner.server.config.get('engine') === 'memory')
       throw new Error('nothing can be put on disk here');

@@ -11,7 +11,7 @@
  * its portion of the partitions, in the same way. `scan-owners` says which that is.
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { PARTS_CHANGED, ReplyError } from '../../base/errors.ts';
+import { KEYS_INCOMPLETE, PARTS_CHANGED, ReplyError, WAITING_TO_JOIN } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_COUNT, ASK_SCAN_OF, ASK_SIBLINGS_OF, CallError } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -101,13 +101,9 @@ class Partitions {
   }
 }
 
-const INCOMPLETE = new ReplyError(
-  'TRYAGAIN some nodes did not answer for their part of the keys, and no other node has it',
-);
 const OLDER_RELEASE = new ReplyError(
   'ERR a node runs an older release, which can not list keys with siblings: upgrade all nodes',
 );
-const WAITING_TO_JOIN = new ReplyError('LOADING Gramme is waiting to join its cluster');
 
 /** What all nodes have found, in order of position, as far as the node that got least far. */
 function together(parts: readonly Part[]): TypedStep {
@@ -155,7 +151,7 @@ export class AllKeys {
   }
 
   get isAlone(): boolean {
-    return this.cluster === null || this.cluster.isAlone || this.cluster.ring.layout === null;
+    return this.cluster === null || this.cluster.status.isAlone || this.cluster.ring.layout === null;
   }
 
   /** The node has no cluster yet, so clients have to wait. */
@@ -243,7 +239,7 @@ export class AllKeys {
     for (let tries = 1; tries <= SCAN_TRIES; tries++) {
       const shares = this.share(walk.cursor, late, portion);
       if (shares === null) {
-        if (late.size === 0) await cluster.rest(SCAN_REST_MS);
+        if (late.size === 0) await cluster.sleep(SCAN_REST_MS);
         late.clear();
         continue;
       }
@@ -260,13 +256,14 @@ export class AllKeys {
       );
       if (!parts.includes(null)) return together(parts as Part[]);
     }
-    throw INCOMPLETE;
+    throw KEYS_INCOMPLETE;
   }
 
   /** Does this node have everything of the partition? */
   private mayAnswer(p: number): boolean {
-    const { ring, startupGate, self, isExpelled } = this.cluster!;
-    return !startupGate.isOn && !isExpelled && ring.homes(p).includes(self);
+    const { ring, startupGate, self } = this.cluster!;
+    const { isExpelled } = this.cluster!.status;
+    return !startupGate.isClosed && !isExpelled && ring.homes(p).includes(self);
   }
 
   /**
@@ -284,7 +281,7 @@ export class AllKeys {
     const first = cursor < POSITIONS ? this.store.keys.partitionOf(slotOfPosition(cursor)) : ring.partitions;
     for (let p = first; p < ring.partitions; p++) {
       if (portion !== null && !portion.has(p)) continue;
-      const { coordinator, nobody } = routes.of(p);
+      const { coordinator, isUnreachable: nobody } = routes.of(p);
       const homes = ring.homes(p);
       const lead = coordinator?.id ?? self;
       const able = longestThere(
@@ -411,7 +408,7 @@ export class AllKeys {
         .call(peer, ASK_COUNT, (w) => w.u8(db.index), COUNT_MS)
         .then((r) => r.varint())
         .catch(() => {
-          throw INCOMPLETE;
+          throw KEYS_INCOMPLETE;
         }),
     );
     return Promise.all([this.held(db), ...counts]).then((all) =>

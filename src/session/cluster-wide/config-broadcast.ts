@@ -9,6 +9,8 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import type { Log } from '../../ports/log.ts';
 
+type ClusterView = Pick<Cluster, 'self' | 'peers' | 'rpc' | 'ring'>;
+
 const SHARED = new RegExp(
   `^(${[
     'cluster-coordinators|majority-keys|notify-keyspace-events',
@@ -21,7 +23,7 @@ const TELL_MS = 2000;
 export type Settings = readonly (readonly [name: string, value: string])[];
 
 /** Takes the settings that other nodes send. */
-export function hearSettings(cluster: Cluster, config: Config, log: Log): void {
+export function listenForSettings(cluster: ClusterView, config: Config, log: Log): void {
   cluster.rpc.on(TELL_SETTINGS, (peer, r) => {
     const pairs: [string, string][] = [];
     for (let n = r.varint(); n > 0; n--) pairs.push([r.str(), r.str()]);
@@ -37,7 +39,7 @@ export function hearSettings(cluster: Cluster, config: Config, log: Log): void {
 /**
  * Tells all other members; null if there is nothing to tell. Resolves with the addresses of those that did not take it.
  */
-export function tellSettings(cluster: Cluster | null, settings: Settings): Promise<string[]> | null {
+export function broadcastSettings(cluster: ClusterView | null, settings: Settings): Promise<string[]> | null {
   const shared = settings.map(([name, value]) => [name.toLowerCase(), value]).filter(([name]) => SHARED.test(name));
   const others = (cluster?.ring.layout?.members ?? []).filter((m) => m.id !== cluster!.self);
   if (cluster === null || shared.length === 0 || others.length === 0) return null;

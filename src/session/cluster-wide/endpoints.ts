@@ -5,12 +5,14 @@
  * each peer when they meet, and when it changes them. What it has told holds for that link: a node that returns without
  * them, or as a release that does not know them, tells nothing.
  */
-import type { Link } from '../../cluster/bus/bus.ts';
+import type { Link } from '../../cluster/bus/link.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { TELL_ENDPOINT } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import type { Connection } from '../../ports/transport.ts';
+
+type ClusterView = Pick<Cluster, 'self' | 'peers' | 'rpc' | 'membership' | 'ring'>;
 
 const TELL_MS = 5000;
 
@@ -47,17 +49,17 @@ export function addressOf({ host, port }: { host: string; port: number | string 
 
 export class Endpoints {
   private readonly config: Config;
-  private cluster: Cluster | null = null;
-  private readonly told = new Map<string, Announced & { link: Link | null }>();
+  private cluster: ClusterView | null = null;
+  private readonly announcedByPeers = new Map<string, Announced & { link: Link | null }>();
 
   constructor(config: Config) {
     this.config = config;
   }
 
-  join(cluster: Cluster): void {
+  join(cluster: ClusterView): void {
     this.cluster = cluster;
     cluster.rpc.on(TELL_ENDPOINT, (peer, r) => {
-      this.told.set(peer.id, { tlsPort: r.varint(), hostname: r.str(), link: peer.link });
+      this.announcedByPeers.set(peer.id, { tlsPort: r.varint(), hostname: r.str(), link: peer.link });
     });
     for (const name of ['cluster-announce-hostname', 'cluster-announce-tls-port'])
       this.config.onChange(name, () => {
@@ -66,8 +68,8 @@ export class Endpoints {
   }
 
   /** A peer has a new link, or answers again. */
-  met(peer: Peer): void {
-    if (this.told.get(peer.id)?.link !== peer.link) this.told.delete(peer.id);
+  announceTo(peer: Peer): void {
+    if (this.announcedByPeers.get(peer.id)?.link !== peer.link) this.announcedByPeers.delete(peer.id);
     const { tlsPort, hostname } = this.own;
     if (tlsPort > 0 || hostname !== '') this.tell(peer);
   }
@@ -112,7 +114,7 @@ export class Endpoints {
     const { self } = this.cluster!;
     const { client, bus } = this.addresses(id);
     const { host: ip, port } = hostAndPort(client);
-    let announced = id === self ? this.own : this.told.get(id);
+    let announced = id === self ? this.own : this.announcedByPeers.get(id);
     if (announced === undefined) {
       // it has TLS only, and has told nothing. Nodes on different machines use the same port, as a rule
       const isAlike = port === 0 && ip !== hostAndPort(this.addresses(self).client).host;
@@ -123,7 +125,7 @@ export class Endpoints {
   }
 
   /** This node, when it has no cluster. */
-  alone(asker: Connection | null): Endpoint {
+  ofLoneNode(asker: Connection | null): Endpoint {
     const local = hostAndPort(asker?.local ?? '');
     // a unix socket has no port
     const ip = local.port > 0 ? local.host : '127.0.0.1';

@@ -25,6 +25,8 @@ import type { Clock, Timers } from '../../ports/clock.ts';
 import { slotOf } from '../../ring/slots.ts';
 import type { Keyspace } from '../../store/memory/keyspace.ts';
 
+type ClusterView = Pick<Cluster, 'self' | 'messages' | 'status' | 'peers' | 'rpc' | 'ring' | 'routes'>;
+
 /** What a node wants to be told: nothing, what it would miss otherwise, or all changes. */
 const NOTHING = 0;
 const MISSED = 1;
@@ -45,18 +47,18 @@ export interface InvalidationDeps {
   /** Something must be sent at the end of this tick. */
   wake: () => void;
   /** A key has changed at another node. */
-  hear: (key: string) => void;
+  onRemoteChange: (key: string) => void;
   /** Changes may have been missed. */
-  doubt: () => void;
+  onMissedChanges: () => void;
 }
 
 export class Invalidation {
   /** Nodes with clients that cache, and what they want to be told. */
   private readonly followers = new Map<Peer, number>();
   /** What they must be told at the end of the tick. */
-  private readonly told = new Map<Peer, ByteWriter>();
+  private readonly outgoing = new Map<Peer, ByteWriter>();
   /** What this node wants to be told itself. */
-  private wants = NOTHING;
+  private ownInterest = NOTHING;
   private confirmed: Promise<void> | null = null;
   /** When it will be calm if nothing else happens; 0 if it is calm, or if a node is away for long. */
   private calmAt = 0;
@@ -64,14 +66,14 @@ export class Invalidation {
    * Something may have been missed since it was calm; and when clients will be told so again, because of what was under
    * way then.
    */
-  private missed = false;
+  private mayHaveMissed = false;
   private againAt = 0;
   /** The state of peers and ring when it was last looked at. */
   private epoch = 0;
   private ringEpoch = 0;
-  /** How far other nodes' changes have been looked at (`Keyspace.news`). */
+  /** How far other nodes' changes have been looked at (`RemoteEvents.news`). */
   private news = 0;
-  private cluster: Cluster | null = null;
+  private cluster: ClusterView | null = null;
   private readonly deps: InvalidationDeps;
 
   constructor(deps: InvalidationDeps) {
@@ -81,13 +83,14 @@ export class Invalidation {
     });
   }
 
-  join(cluster: Cluster): void {
+  join(cluster: ClusterView): void {
     this.cluster = cluster;
-    cluster.rpc.on(TELL_FOLLOWING, (peer, r) => this.followed(peer, r.u8()));
+    cluster.messages.on(CHANGED, (_, r) => this.onChanges(r));
+    cluster.rpc.on(TELL_FOLLOWING, (peer, r) => this.onFollow(peer, r.u8()));
   }
 
   get isAlone(): boolean {
-    return this.cluster === null || this.cluster.isAlone;
+    return this.cluster === null || this.cluster.status.isAlone;
   }
 
   // ------------------------------------------------------------------ for this node's clients
@@ -96,12 +99,12 @@ export class Invalidation {
   follow(wanted: boolean): Promise<void> | null {
     const { cluster } = this;
     if (cluster === null) return null;
-    if (wanted === (this.wants !== NOTHING)) return this.confirmed;
+    if (wanted === (this.ownInterest !== NOTHING)) return this.confirmed;
     this.epoch = cluster.routes.epoch;
     this.ringEpoch = cluster.ring.epoch;
-    this.wants = !wanted ? NOTHING : this.isCalm() ? MISSED : ALL;
+    this.ownInterest = !wanted ? NOTHING : this.isCalm() ? MISSED : ALL;
     this.confirmed = null;
-    const told = this.sayAll().then(() => {
+    const told = this.sendInterestToAll().then(() => {
       if (this.confirmed === told) this.confirmed = null;
     });
     if (wanted && !this.isAlone) this.confirmed = told;
@@ -113,91 +116,91 @@ export class Invalidation {
     return ring.members.every((id) => id === self || peers.isHealthy(id));
   }
 
-  private async sayAll(): Promise<void> {
+  private async sendInterestToAll(): Promise<void> {
     const peers = [...this.cluster!.peers.byId.values()].filter((peer) => peer.link !== null);
-    await Promise.all(peers.map((peer) => this.say(peer)));
+    await Promise.all(peers.map((peer) => this.sendInterest(peer)));
   }
 
-  private async say(peer: Peer): Promise<void> {
-    const { wants } = this;
-    await this.cluster!.rpc.call(peer, TELL_FOLLOWING, (w) => w.u8(wants), CONFIRM_MS).catch(() => {});
+  private async sendInterest(peer: Peer): Promise<void> {
+    const { ownInterest } = this;
+    await this.cluster!.rpc.call(peer, TELL_FOLLOWING, (w) => w.u8(ownInterest), CONFIRM_MS).catch(() => {});
   }
 
   /** A node's health or the serving nodes have changed. Called before anything is sent to others because of that. */
-  private doubt(): void {
+  private onTopologyChange(): void {
     const { ring, routes } = this.cluster!;
-    if (ring.epoch !== this.ringEpoch) this.lose();
+    if (ring.epoch !== this.ringEpoch) this.noteMissed();
     this.ringEpoch = ring.epoch;
     this.epoch = routes.epoch;
     this.calmAt = this.deps.clock.monotonic() + CALM_MS;
-    if (this.wants === ALL) return;
-    this.wants = ALL;
-    void this.sayAll();
+    if (this.ownInterest === ALL) return;
+    this.ownInterest = ALL;
+    void this.sendInterestToAll();
   }
 
   /** Something may have been missed. */
-  private lose(): void {
-    this.missed = true;
-    this.deps.doubt();
+  private noteMissed(): void {
+    this.mayHaveMissed = true;
+    this.deps.onMissedChanges();
     if (this.againAt === 0) this.againAt = this.deps.clock.monotonic() + CALM_MS;
   }
 
   /** A peer's link is up, or the peer counts as healthy again. */
-  met(peer: Peer): void {
-    if (this.wants === NOTHING) return;
+  onPeerBack(peer: Peer): void {
+    if (this.ownInterest === NOTHING) return;
     // nothing has arrived over a new link yet
-    if (!peer.isHealthy) this.lose();
-    this.doubt();
-    void this.say(peer);
+    if (!peer.isHealthy) this.noteMissed();
+    this.onTopologyChange();
+    void this.sendInterest(peer);
   }
 
-  lost(peer: Peer): void {
+  onPeerLost(peer: Peer): void {
     if (peer.link === null) {
-      this.followed(peer, NOTHING);
-      this.told.delete(peer);
+      this.onFollow(peer, NOTHING);
+      this.outgoing.delete(peer);
     }
-    if (this.wants === NOTHING) return;
-    if (peer.link === null) this.lose();
-    this.doubt();
+    if (this.ownInterest === NOTHING) return;
+    if (peer.link === null) this.noteMissed();
+    this.onTopologyChange();
   }
 
   /** Called every few ms. */
   sweep(now: number): void {
-    if (this.wants === NOTHING) return;
-    if (this.cluster!.routes.epoch !== this.epoch) this.doubt();
+    if (this.ownInterest === NOTHING) return;
+    if (this.cluster!.routes.epoch !== this.epoch) this.onTopologyChange();
     if (this.againAt > 0 && now >= this.againAt) {
       this.againAt = 0;
-      this.deps.doubt();
+      this.deps.onMissedChanges();
     }
     if (this.calmAt === 0 || now < this.calmAt) return;
     this.calmAt = 0;
     if (!this.isCalm()) return;
-    this.wants = MISSED;
-    void this.sayAll();
-    if (this.missed) this.deps.doubt();
-    this.missed = false;
+    this.ownInterest = MISSED;
+    void this.sendInterestToAll();
+    if (this.mayHaveMissed) this.deps.onMissedChanges();
+    this.mayHaveMissed = false;
   }
 
   /** Another node reports changes. */
   onChanges(r: ByteReader): void {
     while (!r.done) {
-      if (r.u8() === 1) this.deps.hear(r.str());
+      if (r.u8() === 1) this.deps.onRemoteChange(r.str());
       // a flush comes to this node too, but clients may have read at the other one since
-      else this.deps.doubt();
+      else this.deps.onMissedChanges();
     }
   }
 
   // ------------------------------------------------------------------ for other nodes' clients
 
-  private followed(peer: Peer, wants: number): void {
+  private onFollow(peer: Peer, wants: number): void {
     if (wants === NOTHING) this.followers.delete(peer);
     else this.followers.set(peer, wants);
-    this.deps.keys.listeners.listen(this.changed, this.followers.size > 0);
+    this.deps.keys.listeners.listen(this.onLocalChange, this.followers.size > 0);
   }
 
-  private readonly changed = (_db: number, key: string): void => {
+  private readonly onLocalChange = (_db: number, key: string): void => {
     const { keys } = this.deps;
-    const { coordinator, nobody, write } = this.cluster!.routes.of(keys.partitionOf(slotOf(key)));
+    const { coordinator, isUnreachable: nobody, write } = this.cluster!.routes.of(keys.partitionOf(slotOf(key)));
     const byOthers = keys.remoteEvents.news !== this.news;
     this.news = keys.remoteEvents.news;
     const coordinates = coordinator === null && !nobody;
@@ -207,19 +210,19 @@ export class Invalidation {
 
   /** @param key null for all keys */
   private add(peer: Peer, key: string | null): void {
-    if (this.told.size === 0) this.deps.timers.endOfTick(() => this.tell());
-    let w = this.told.get(peer);
+    if (this.outgoing.size === 0) this.deps.timers.endOfTick(() => this.sendChanges());
+    let w = this.outgoing.get(peer);
     if (w === undefined) {
       w = new ByteWriter(256);
-      this.told.set(peer, w);
+      this.outgoing.set(peer, w);
     }
     w.u8(key === null ? 0 : 1);
     if (key !== null) w.str(key);
   }
 
-  private tell(): void {
-    for (const [peer, w] of this.told) peer.link?.send(CHANGED, w.buf, 0, w.pos);
-    this.told.clear();
+  private sendChanges(): void {
+    for (const [peer, w] of this.outgoing) peer.link?.send(CHANGED, w.buf, 0, w.pos);
+    this.outgoing.clear();
     this.deps.wake();
   }
 }

@@ -7,6 +7,8 @@ import { OTHERS_SILENT } from '../../base/errors.ts';
 import { ASK_TIME } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 
+type ClusterView = Pick<Cluster, 'peers' | 'rpc' | 'ring' | 'startupGate' | 'sleep'>;
+
 /** Time for a node to answer, in ms; longer each time. One that has failed meanwhile is not asked again. */
 const ANSWER_MS = 500;
 const TRIES = 5;
@@ -14,12 +16,12 @@ const TRIES = 5;
 const LOOK_MS = 2;
 
 /** Resolves when this node has heard what all nodes that can be reached had to tell until now. */
-export async function hearOthers(cluster: Cluster): Promise<void> {
+export async function awaitPeerBarrier(cluster: ClusterView): Promise<void> {
   if (cluster.ring.layout === null) return;
   for (let tries = 1; tries <= TRIES; tries++) {
     // a node notices only in a timer that it has stood still itself
-    do await cluster.rest(LOOK_MS);
-    while (cluster.startupGate.isOn);
+    do await cluster.sleep(LOOK_MS);
+    while (cluster.startupGate.isClosed);
     const asked = [...cluster.peers.byId.values()].filter((peer) => peer.isHealthy);
     const answers = await Promise.allSettled(
       asked.map((peer) => cluster.rpc.call(peer, ASK_TIME, () => {}, tries * ANSWER_MS)),

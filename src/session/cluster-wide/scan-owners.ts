@@ -79,7 +79,7 @@ export class ScanOwners {
     const { membership, ring, peers } = this.cluster;
     const now = Math.floor(this.clock.now());
     const names = masters.map(short).sort();
-    const missed = [...ring.members, ...membership.known().map((k) => k.id)].filter((id) => !masters.includes(id));
+    const missed = [...ring.members, ...membership.knownNodes().map((k) => k.id)].filter((id) => !masters.includes(id));
     const isNews = missed.length > 0 || this.maps.get(host)?.masters.join() !== names.join();
     if (!isNews) return;
     // whatever the clocks say, this map comes after all that is known here
@@ -163,7 +163,7 @@ export class ScanOwners {
 
   private get isCalm(): boolean {
     const { ring, hints, repair } = this.cluster;
-    const isWhole = this.healthy.length === ring.members.length && ring.moving().length === 0;
+    const isWhole = this.healthy.length === ring.members.length && ring.movingPartitions().length === 0;
     return isWhole && hints.count === 0 && repair.strayPartitions === 0;
   }
 
@@ -176,8 +176,8 @@ export class ScanOwners {
     const { cluster } = this;
     const { rpc, peers, self } = cluster;
     for (let tries = 0; tries < TRIES; tries++) {
-      if (tries > 0) await cluster.rest(REST_MS);
-      if (cluster.startupGate.isOn) continue;
+      if (tries > 0) await cluster.sleep(REST_MS);
+      if (cluster.startupGate.isClosed) continue;
       const others = this.healthy.filter((id) => id !== self).map((id) => peers.get(id));
       // after a difference they are told again what this node knows
       const fill = (w: ByteWriter) => (tries > 0 ? this.write(w, []) : undefined);
@@ -198,7 +198,7 @@ export class ScanOwners {
     const masters = this.maps.get(host)?.masters;
     if (masters?.includes(short(self)) && !ids.every((id) => masters.includes(short(id)))) throw OLD_MAP;
     // in a calm cluster the first home is the coordinator, so a node lists the slots that a map gives it
-    const listerOf = (p: number) => ring.target(p).find((id) => ids.includes(id)) ?? ids[p % ids.length];
+    const listerOf = (p: number) => ring.targetHomes(p).find((id) => ids.includes(id)) ?? ids[p % ids.length];
     const own = Array.from({ length: ring.partitions }, (_, p) => listerOf(p) === self);
     return {
       name,

@@ -9,6 +9,8 @@
 import type { Cluster } from '../../cluster/cluster.ts';
 import { SLOTS } from '../../ring/slots.ts';
 
+type ClusterView = Pick<Cluster, 'self' | 'peers' | 'ring' | 'routes'>;
+
 /** A range of slots with the same nodes. */
 export interface SlotRange {
   start: number;
@@ -17,10 +19,10 @@ export interface SlotRange {
   nodes: readonly string[];
 }
 
-const views = new WeakMap<Cluster, { epoch: number; ranges: SlotRange[] }>();
+const views = new WeakMap<ClusterView, { epoch: number; ranges: SlotRange[] }>();
 
 /** All slots that can be served. Neighbouring slots with the same nodes form one range. */
-export function slotRanges(cluster: Cluster): SlotRange[] {
+export function slotRanges(cluster: ClusterView): SlotRange[] {
   const epoch = cluster.peers.epoch + cluster.ring.epoch;
   const known = views.get(cluster);
   if (known !== undefined && known.epoch === epoch) return known.ranges;
@@ -30,7 +32,7 @@ export function slotRanges(cluster: Cluster): SlotRange[] {
   let name = '';
   for (let p = 0; p < q; p++) {
     const route = cluster.routes.of(p);
-    if (route.nobody) {
+    if (route.isUnreachable) {
       name = '';
       continue;
     }
@@ -54,7 +56,7 @@ const masterViews = new WeakMap<SlotRange[], SlotRange[]>();
  * a master. They give a node one role, some the first that they read, so there are no replicas. And they know only
  * masters with slots, so a member that coordinates nothing gets one slot, whose commands it forwards.
  */
-export function masterRanges(cluster: Cluster): SlotRange[] {
+export function masterRanges(cluster: ClusterView): SlotRange[] {
   const served = slotRanges(cluster);
   const known = masterViews.get(served);
   if (known !== undefined) return known;
@@ -76,6 +78,6 @@ export function masterRanges(cluster: Cluster): SlotRange[] {
 }
 
 /** Does that map name this node for the slot? */
-export function isMasterOf(cluster: Cluster, slot: number): boolean {
+export function isMasterOf(cluster: ClusterView, slot: number): boolean {
   return masterRanges(cluster).some((r) => r.start <= slot && slot <= r.end && r.nodes[0] === cluster.self);
 }

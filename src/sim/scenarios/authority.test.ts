@@ -92,7 +92,7 @@ const MESSAGES: Record<string, Message> = {
       const { id, facts } = world.parts(target).membership.gossip.entry(victim.server!.nodeId)!;
       const forged = new Gossip(id, facts);
       forged.mark(id, 'expelled');
-      w.bytes(forged.tell(id)!);
+      w.bytes(forged.messageAbout(id)!);
     },
     hasEffect: ({ world, target, victim }) => world.parts(target).membership.hasExpelled(victim.server!.nodeId),
   },
@@ -211,7 +211,7 @@ test('a copy gets no link to send anything over, not even with the seeds of the 
     await world.start(copy);
     await world.sleep(15_000);
     assert.equal(world.parts(copy).bus.stats.links, 0);
-    assert.match(copy.server!.doubt ?? '', /restored copy .* has run with other seeds/);
+    assert.match(copy.server!.whyIncomplete ?? '', /restored copy .* has run with other seeds/);
     await world.check(members.slice(0, 2));
     assert.equal(await world.ask(members[0], 'FCALL', 'f', '0'), 1);
   });

@@ -47,7 +47,7 @@ test('a copy of a node that runs is refused, gives way, and disturbs nobody', as
     assert.deepEqual(said.lines, [], 'it has been said');
     assert.deepEqual(links(), before, 'no link was made anew');
     assert.deepEqual([sessionOf(s, one), sessionOf(s, copy)], [session, sessionOfCopy]);
-    assert.equal(s.parts(one).bus.twin, `${copy.host}:16379`, 'status can name it');
+    assert.equal(s.parts(one).bus.setup.twin, `${copy.host}:16379`, 'status can name it');
     // the one that stays may be started again: the copy does not take its place
     cluster.kill(one);
     await s.sleep(CALM_MS);
@@ -56,7 +56,7 @@ test('a copy of a node that runs is refused, gives way, and disturbs nobody', as
     cluster.kill(copy);
     // a minute after it was met last
     await s.sleep(65_000);
-    assert.equal(s.parts(one).bus.twin, null);
+    assert.equal(s.parts(one).bus.setup.twin, null);
   });
   for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });

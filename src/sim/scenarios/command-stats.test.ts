@@ -14,7 +14,7 @@ async function play(scene: (s: Scene, at: Machine, others: Machine[], client: Si
   const verdicts = await s.play(async () => {
     const [at, ...others] = s.cluster.machines;
     await scene(s, at, others, s.cluster.client());
-    assert.ok(Number(at.server!.router!.stats.forwarded) > 0);
+    assert.ok(Number(at.server!.routing!.stats.forwarded) > 0);
   });
   assert.deepEqual(
     verdicts.flatMap((v) => v.problems),

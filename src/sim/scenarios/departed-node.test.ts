@@ -18,7 +18,7 @@ async function leaves(s: Scene, leaver: Machine, at: Machine, unreached: Machine
   s.parts(leaver).membership.leave();
   await s.until('it is known to leave', () => membership.isLeaving(leaver.server!.nodeId));
   s.cut(leaver, unreached);
-  assert.ok(membership.plan() !== null && membership.commit([]) !== null);
+  assert.ok(membership.planner.plan() !== null && membership.planner.commit([]) !== null);
   leaver.member = false;
 }
 
@@ -34,7 +34,9 @@ for (const unreached of effort([1], [0, 1])) {
       // it can't give its copy to all owners as long as it does not reach one
       await leaves(s, leaver, others.find((m) => m !== owner)!, owner);
       const rings = others.map((m) => s.parts(m).ring);
-      await s.until('the others serve', () => rings.every((r) => r.members.length === 3 && r.moving().length === 0));
+      await s.until('the others serve', () =>
+        rings.every((r) => r.members.length === 3 && r.movingPartitions().length === 0),
+      );
       await s.ask(others[0], 'del', ['DEL', 'r0']);
       await s.sleep(REAPED_MS);
       assert.ok(s.has(leaver, 'r0'));
@@ -76,7 +78,7 @@ test('the last member answers for nothing that it does not have yet', async () =
     assert.ok(replies.some((x) => x.reply === '2') && replies.some((x) => x.reply === null));
     for (const { result, reply } of replies) assert.ok(reply === '2' || result !== 'ok', String(reply));
     s.heal(leaver, last);
-    await s.until('it has everything', () => s.parts(last).ring.moving().length === 0);
+    await s.until('it has everything', () => s.parts(last).ring.movingPartitions().length === 0);
     for (const key of keys) assert.ok(Number((await s.ask(last, 'get', ['GET', key])).reply) >= 1);
   });
   for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);

@@ -58,7 +58,7 @@ async function told(story: Story): Promise<unknown[]> {
     await s.sleep(10);
     s.cluster.network.healAll();
     await s.sleep(20_000);
-    assert.ok(first.server!.router!.stats.dropped > 0);
+    assert.ok(first.server!.routing!.stats.dropped > 0);
     for (const line of story.finally) replies.push(await call(third, line));
   });
   assert.deepEqual(

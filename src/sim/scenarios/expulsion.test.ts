@@ -62,7 +62,7 @@ for (const seed of effort([1], [1, 2, 3])) {
       gone.member = false;
       void cluster.start(gone);
       await s.until('it is back', () => gone.state === 'up');
-      await s.until('it knows', () => s.parts(gone).isExpelled);
+      await s.until('it knows', () => s.parts(gone).status.isExpelled);
       const answer = await s.ask(gone, 'get', ['GET', 'r9']);
       assert.equal(answer.result, 'error');
       await s.sleep(60_000);
@@ -77,7 +77,7 @@ for (const seed of effort([1], [1, 2, 3])) {
       await cluster.stop(gone);
       void cluster.start(gone);
       await s.until('it is back again', () => gone.state === 'up');
-      assert.ok(s.parts(gone).isExpelled);
+      assert.ok(s.parts(gone).status.isExpelled);
       await s.sleep(5000);
     });
     passes(verdicts);
@@ -110,10 +110,10 @@ test('one that is cut off expels nobody; it is expelled itself, and serves nothi
     await s.until('the others expel it', () => rest.every((m) => members(s, m) === 3), 2 * GRACE_S * 1000);
     await s.sleep(2 * GRACE_S * 1000);
     assert.equal(members(s, alone), 4);
-    assert.ok(!s.parts(alone).isExpelled);
+    assert.ok(!s.parts(alone).status.isExpelled);
     alone.member = false;
     for (const m of rest) s.heal(alone, m);
-    await s.until('it knows', () => s.parts(alone).isExpelled);
+    await s.until('it knows', () => s.parts(alone).status.isExpelled);
   });
   passes(verdicts);
 });
@@ -153,7 +153,7 @@ test('two homes of a partition are expelled at once: the third has what they had
       m.member = false;
     }
     await s.sleep(5000);
-    assert.ok(membership.plan(ids) !== null && membership.commit(ids) !== null);
+    assert.ok(membership.planner.plan(ids) !== null && membership.planner.commit(ids) !== null);
     await s.until('the ring is whole', () => s.cluster.unready() === null, 30_000);
     for (let i = 0; i < 16; i++)
       assert.equal((await s.ask(machines[2], 'get', ['GET', `r${i * 7919}`])).reply, 'v', `r${i * 7919}`);
@@ -178,8 +178,8 @@ test('of two plans that are committed at once one holds, and in either case the 
         [one, [nodeId]],
         [another, []],
       ];
-      for (const [m, without] of plans) assert.ok(s.parts(m).membership.plan(without) !== null);
-      for (const [m, without] of plans) assert.equal(s.parts(m).membership.commit(without), 2);
+      for (const [m, without] of plans) assert.ok(s.parts(m).membership.planner.plan(without) !== null);
+      for (const [m, without] of plans) assert.equal(s.parts(m).membership.planner.commit(without), 2);
       await s.until('the ring is whole', () => s.cluster.unready() === null, 30_000);
       for (const m of s.cluster.members) assert.equal(members(s, m), 3);
       versions.add(s.parts(one).ring.name.version);

@@ -32,7 +32,7 @@ test('a forwarded command is not sent back because it is worked on for long', as
     const began = s.time.monotonic();
     assert.deepEqual(await ask('SUNIONSTORE', 'copy', 'many'), { kind: 'ok', reply: MEMBERS });
     assert.ok(s.time.monotonic() - began >= SLICES_MS, 'it has taken long');
-    assert.equal(coordinator.server!.router!.stats.expired, 0);
+    assert.equal(coordinator.server!.routing!.stats.expired, 0);
   });
   for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });
@@ -47,9 +47,9 @@ test('what was answered elsewhere while its node stood still does not run again 
     const ask = (...args: string[]) => client.call(other.address, args, 8000);
     await ask('SET', 'key', 'value');
     network.faults = { ...network.faults, delay: { kind: 'fixed', ms: 5 } };
-    const before = coordinator.server!.router!.stats.served;
+    const before = coordinator.server!.routing!.stats.served;
     const wrong = ask('SADD', 'key', 'member');
-    await s.until('it has run', () => coordinator.server!.router!.stats.served > before);
+    await s.until('it has run', () => coordinator.server!.routing!.stats.served > before);
     // what it has read there is compared when it goes on, with a key that is gone
     s.cluster.pause(coordinator);
     assert.match(JSON.stringify(await wrong), /WRONGTYPE/);
@@ -115,9 +115,9 @@ test('a subcommand that writes runs once, though its node dies before it has rep
     const coordinator = machines.find((m) => s.parts(m).routes.of(0).coordinator === null)!;
     const other = machines.find((m) => m !== coordinator)!;
     network.faults = { ...network.faults, delay: { kind: 'fixed', ms: 5 } };
-    const before = coordinator.server!.router!.stats.served;
+    const before = coordinator.server!.routing!.stats.served;
     const created = s.cluster.client().call(other.address, ['XGROUP', 'CREATE', 'k', 'g', '$', 'MKSTREAM'], 8000);
-    await s.until('it has run', () => coordinator.server!.router!.stats.served > before);
+    await s.until('it has run', () => coordinator.server!.routing!.stats.served > before);
     // only the third node hears of it
     network.cut(coordinator.host, other.host);
     await s.sleep(8);

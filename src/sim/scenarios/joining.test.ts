@@ -1,7 +1,7 @@
 /** Which nodes become one cluster and which stay apart, and whose place a node takes. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { FALL_BACK_MS } from '../../cluster/membership/address-book.ts';
+import { FALL_BACK_MS } from '../../cluster/discovery/address-book.ts';
 import { BUS_PORT } from '../cluster.ts';
 import { type Pod, Pods } from '../pods.ts';
 
@@ -121,7 +121,7 @@ for (const count of [1, 3])
       for (const pod of sets[s]) {
         assert.equal(membersOf(world, pod), 3);
         assert.equal(await world.ask(pod, 'EXISTS', `of ${1 - s}`), 0);
-        assert.match(pod.server!.doubt ?? '', /it belongs to another cluster/);
+        assert.match(pod.server!.whyIncomplete ?? '', /it belongs to another cluster/);
       }
   });
 
@@ -131,8 +131,8 @@ story('a fresh node is not taken in by a cluster that dials its address', async 
   const fresh = world.pod('other', 1);
   await world.start(fresh, pods[2].host);
   await world.sleep(30_000);
-  assert.match(world.parts(fresh).whyNotReady() ?? '', /waits to join.*other-0\.other:16379: no such name/);
-  assert.equal(world.parts(pods[0]).membership.known().length, 3);
+  assert.match(world.parts(fresh).status.whyNotReady() ?? '', /waits to join.*other-0\.other:16379: no such name/);
+  assert.equal(world.parts(pods[0]).membership.knownNodes().length, 3);
 });
 
 story('a first node without seeds that comes back empty finds the cluster that has it as its seed', async (world) => {
@@ -200,7 +200,7 @@ story('one backup of five that runs alone says that it lacks keys; one of three 
     world.restore(original, copy);
     world.configure(copy, null);
     await world.start(copy);
-    assert.match(copy.server!.doubt ?? '', doubt);
+    assert.match(copy.server!.whyIncomplete ?? '', doubt);
   }
 });
 
@@ -272,7 +272,7 @@ story('nor is one that has the last copy of a partition', async (world) => {
   const newcomer = world.pod('g', 2, ...one);
   await world.start(newcomer);
   await world.sleep(30_000);
-  assert.match(world.parts(newcomer).whyNotReady() ?? '', /no other home of some of its partitions is up/);
+  assert.match(world.parts(newcomer).status.whyNotReady() ?? '', /no other home of some of its partitions is up/);
   await world.stop(newcomer);
   await world.start(pods[2]);
   await world.whole(pods);

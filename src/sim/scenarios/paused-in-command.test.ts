@@ -11,7 +11,7 @@ const STILL_MS = 1000;
 
 /** Simulated time can't pass within a command. So the rest of it sees the clock of the moment at which it goes on. */
 function standStillInNextCommand(cluster: SimCluster, machine: Machine): void {
-  const forwardReceiver = machine.server!.router!.forwardReceiver;
+  const forwardReceiver = machine.server!.routing!.forwardReceiver;
   const { mayBegin } = forwardReceiver;
   forwardReceiver.mayBegin = (client) => {
     forwardReceiver.mayBegin = mayBegin;

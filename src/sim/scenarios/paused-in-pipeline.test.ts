@@ -24,7 +24,7 @@ async function play(seed: number, scene: (c: SimCluster, random: SeededRandom, s
   const random = new SeededRandom(mix(seed, 9));
   const standStill: Standstill = async (fromMs) => {
     const [first] = cluster.homes('k');
-    const served = () => first.server!.router!.stats.served;
+    const served = () => first.server!.routing!.stats.served;
     for (let i = 0, before = served(); served() === before && i < 2000; i++) await time.sleep(0.1);
     const hasSent = random.next() < 0.3;
     if (hasSent) await time.sleep(random.next() * 3);
@@ -151,9 +151,9 @@ for (const seed of effort([4, 24, 28], upTo(120)))
       const [first, ...others] = cluster.homes('k');
       const client = cluster.client();
       const call = async (...args: string[]) => shown(await client.call(others[seed % 2].address, args, REPLY_MS));
-      const { served } = first.server!.router!.stats;
+      const { served } = first.server!.routing!.stats;
       const set = call('SET', 'k', '1000');
-      while (first.server!.router!.stats.served === served) await time.sleep(0.1);
+      while (first.server!.routing!.stats.served === served) await time.sleep(0.1);
       cluster.pause(first);
       assert.equal(await set, 'OK');
       assert.equal(await call('DEL', 'k'), 1);

@@ -117,7 +117,7 @@ test('a coordinator without tenure', () =>
       await s.sleep(20_000);
       await s.ask(second, 'set', ['SET', 'r0', 'new']);
       // the exchange is to find it, and it has not yet
-      for (const m of [second, third]) s.parts(m).hints.forgetOwner(s.parts(m).ring.list(0)[0]);
+      for (const m of [second, third]) s.parts(m).hints.forgetOwner(s.parts(m).ring.preferenceList(0)[0]);
       s.cluster.skew(first, -60_000);
       void s.cluster.start(first);
       await s.until(

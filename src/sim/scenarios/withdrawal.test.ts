@@ -34,7 +34,7 @@ test('a write that the replicas have taken stands, though a later one of its tic
     await other.call(second.address, ['PING'], 1000);
     // the others take no forwarded write of it, as after a withdrawal
     for (const m of cluster.machines.filter((x) => x !== first))
-      m.server!.router!.cluster.replyCache.isShut = () => true;
+      m.server!.routing!.cluster.replyCache.isWithdrawn = () => true;
     cluster.pause(first);
     const mine = own.call(first.address, ['INCR', 'k'], 8000);
     await cluster.time.sleep(20);
@@ -43,7 +43,7 @@ test('a write that the replicas have taken stands, though a later one of its tic
     cluster.resume(first);
     assert.deepEqual(await mine, { kind: 'ok', reply: 2 });
     await cluster.time.sleep(100);
-    const { undone, byEvent } = first.server!.router!.stats;
+    const { undone, byEvent } = first.server!.routing!.stats;
     assert.ok(undone > 0, 'the later one was taken back');
     assert.equal(byEvent, 0);
   }));
@@ -62,7 +62,7 @@ for (const [r, read, nothing] of [
       await time.sleep(50);
       for (const m of others) network.cut(m.host, first.host);
       assert.deepEqual(await call(first, ...read), nothing);
-      assert.equal(first.server!.router!.stats.dropped, 1);
+      assert.equal(first.server!.routing!.stats.dropped, 1);
       assert.equal(await written, 'OK');
     }));
 
@@ -72,7 +72,7 @@ test('a node that was paused is not taken for the end of a dead link', () =>
     assert.equal(await call(second, 'INCR', 'k'), 1);
     cluster.resume(first);
     await cluster.time.sleep(100);
-    for (const m of cluster.machines) assert.deepEqual([...m.server!.router!.cluster.deadLinks.aside], []);
+    for (const m of cluster.machines) assert.deepEqual([...m.server!.routing!.cluster.deadLinks.steppingAside], []);
   }));
 
 test('a command is withdrawn from a member at the other end of a dead link too', () =>
@@ -102,7 +102,7 @@ for (const seed of [1, 2])
           [],
         );
       }
-      for (const m of machines) assert.equal(m.server!.router!.stats.dropped + m.server!.router!.stats.byEvent, 0);
+      for (const m of machines) assert.equal(m.server!.routing!.stats.dropped + m.server!.routing!.stats.byEvent, 0);
     }));
 
 for (const [what, up, down] of [
@@ -118,7 +118,7 @@ for (const [what, up, down] of [
       const script = `return redis.call(${up}, ARGV[1]) + redis.call(${down}, -ARGV[1])`;
       const transfer = (at: Machine, by: number) => call(at, 'EVAL', script, '2', 'k', other, `${by}`);
       assert.equal(await transfer(first, 1), 0);
-      const { replicator } = first.server!.router!.cluster;
+      const { replicator } = first.server!.routing!.cluster;
       const { write } = replicator;
       replicator.write = (...args) => {
         replicator.write = write;
@@ -183,7 +183,7 @@ for (const single of ['before', 'behind'])
       await transfer(100);
       // only a home of the one key is reached, and its answer is lost
       network.cut(first.host, shared.host);
-      const { replicator } = first.server!.router!.cluster;
+      const { replicator } = first.server!.routing!.cluster;
       const { onAck } = replicator;
       replicator.onAck = () => {};
       const steps = [() => transfer(1000), () => call(origin, 'INCR', 'k')];

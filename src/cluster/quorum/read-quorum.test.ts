@@ -8,7 +8,7 @@ import { type Difference, type ReadAction, ReadQuorum } from './read-quorum.ts';
 
 const LIST = ['a', 'b', 'c', 'd', 'e'];
 
-const BEHIND: Difference = { news: false, behind: true };
+const BEHIND: Difference = { hasNews: false, isBehind: true };
 
 const all = () => true;
 const ends = (actions: { do: string }[]) => actions.map((x) => x.do).filter((x) => x !== 'ask');
@@ -44,8 +44,8 @@ function replayRead(c: ReadCase, events: ReadEvent[]) {
   });
   const log: ReadAction[][] = [q.start()];
   for (const e of events) {
-    if (e.kind === 'reply') log.push(q.replied(e.node, e.holds, e.difference));
-    else log.push(e.kind === 'failed' ? q.failed(e.node) : q.hedge(e.node));
+    if (e.kind === 'reply') log.push(q.onReply(e.node, e.holds, e.difference));
+    else log.push(e.kind === 'failed' ? q.onFailure(e.node) : q.hedge(e.node));
   }
   return { q, log, list, homes };
 }
@@ -80,7 +80,7 @@ function checkRead(c: ReadCase, events: ReadEvent[]): ReadEvent[] {
     assert.ok(end.degraded || end.replicas >= Math.min(c.min, r));
     // every home that is known to be behind is repaired
     for (const e of events) {
-      if (e.kind === 'reply' && e.difference?.behind && isHome(e.node))
+      if (e.kind === 'reply' && e.difference?.isBehind && isHome(e.node))
         assert.ok(actions.some((x) => x.do === 'repair' && x.node === e.node));
     }
   } else {
@@ -95,7 +95,7 @@ function checkRead(c: ReadCase, events: ReadEvent[]): ReadEvent[] {
     next.push({ node, kind: 'failed' });
     next.push({ node, kind: 'reply', holds: c.selfHolds });
     next.push({ node, kind: 'reply', difference: BEHIND, holds: false });
-    next.push({ node, kind: 'reply', difference: { news: true, behind: true }, holds: true });
+    next.push({ node, kind: 'reply', difference: { hasNews: true, isBehind: true }, holds: true });
     if (!events.some((e) => e.kind === 'hedge')) next.push({ node, kind: 'hedge' });
   }
   return next;
@@ -141,15 +141,15 @@ const read = (over: Partial<ConstructorParameters<typeof ReadQuorum>[0]> = {}) =
 test('the calm read asks R - 1 and answers at once', () => {
   const q = read();
   assert.deepEqual(q.start(), [{ do: 'ask', node: 'b' }]);
-  assert.deepEqual(q.replied('b', true), [{ do: 'answer', replicas: 2, homes: 2, degraded: false }]);
+  assert.deepEqual(q.onReply('b', true), [{ do: 'answer', replicas: 2, homes: 2, degraded: false }]);
   assert.deepEqual(read({ r: 1 }).start(), [{ do: 'answer', replicas: 1, homes: 1, degraded: false }]);
 });
 
 test('a peer that is behind is repaired, and one that brings news and lacks nothing is not', () => {
   const q = read({ r: 3 });
   q.start();
-  assert.deepEqual(q.replied('b', true, BEHIND), []);
-  assert.deepEqual(q.replied('c', true, { news: true, behind: false }), [
+  assert.deepEqual(q.onReply('b', true, BEHIND), []);
+  assert.deepEqual(q.onReply('c', true, { hasNews: true, isBehind: false }), [
     { do: 'answer', replicas: 3, homes: 3, degraded: false },
     { do: 'repair', node: 'b' },
   ]);
@@ -158,9 +158,9 @@ test('a peer that is behind is repaired, and one that brings news and lacks noth
 test('whoever was equal before a reply brought news is behind after it', () => {
   const q = read({ r: 3 });
   q.start();
-  q.replied('b', true);
+  q.onReply('b', true);
   assert.deepEqual(
-    q.replied('c', true, { news: true, behind: true }).flatMap((x) => (x.do === 'repair' ? [x.node] : [])),
+    q.onReply('c', true, { hasNews: true, isBehind: true }).flatMap((x) => (x.do === 'repair' ? [x.node] : [])),
     ['b', 'c'],
   );
 });
@@ -169,28 +169,28 @@ test('a slow peer: another is asked, the first to come counts, the late one is r
   const q = read();
   q.start();
   assert.deepEqual(q.hedge('b'), [{ do: 'ask', node: 'c' }]);
-  assert.deepEqual(ends(q.replied('c', true)), ['answer']);
-  assert.deepEqual(q.replied('b', true, BEHIND), [{ do: 'repair', node: 'b' }]);
+  assert.deepEqual(ends(q.onReply('c', true)), ['answer']);
+  assert.deepEqual(q.onReply('b', true, BEHIND), [{ do: 'repair', node: 'b' }]);
 });
 
 test('cut off with nothing: an error, and with a hinted copy its content', () => {
   const alone = { self: 'e', isHealthy: (x: string) => x === 'e' };
   const nothing = read({ ...alone, selfHolds: false });
   nothing.start();
-  nothing.failed('a');
-  nothing.failed('b');
-  assert.deepEqual(nothing.failed('c'), [{ do: 'fail', replicas: 0 }]);
+  nothing.onFailure('a');
+  nothing.onFailure('b');
+  assert.deepEqual(nothing.onFailure('c'), [{ do: 'fail', replicas: 0 }]);
   const held = read({ ...alone, selfHolds: true });
   held.start();
-  held.failed('a');
-  held.failed('b');
-  assert.deepEqual(held.failed('c'), [{ do: 'answer', replicas: 1, homes: 0, degraded: true }]);
+  held.onFailure('a');
+  held.onFailure('b');
+  assert.deepEqual(held.onFailure('c'), [{ do: 'answer', replicas: 1, homes: 0, degraded: true }]);
 });
 
 test('a client that insists on R replicas gets them or an error', () => {
   const q = read({ min: 2, isHealthy: (x) => x === 'a' || x === 'd' });
   q.start();
-  q.replied('d', false, BEHIND);
-  q.failed('b');
-  assert.deepEqual(ends(q.failed('c')), ['fail']);
+  q.onReply('d', false, BEHIND);
+  q.onFailure('b');
+  assert.deepEqual(ends(q.onFailure('c')), ['fail']);
 });

@@ -22,9 +22,9 @@ export class AddressBook {
   /** Bus addresses by node id. */
   private addresses = new Map<string, string>();
   /** The book from before the node moved, and where it was then; null if there is nothing to fall back on. */
-  private former: { addresses: Map<string, string>; own: string } | null = null;
+  private beforeMove: { addresses: Map<string, string>; own: string } | null = null;
   /** Addresses that are dialled until the process ends. */
-  private readonly extra = new Map<string, Reason>();
+  private readonly extraAddresses = new Map<string, Reason>();
   private dialled = new Map<string, Reason>();
   private readonly bus: Bus;
   private readonly seeds: Seeds;
@@ -46,14 +46,14 @@ export class AddressBook {
 
   /** Dials an address that is no known node's. */
   add(address: string, reason: typeof KNOWN_NODE | typeof MET): void {
-    this.extra.set(address, reason);
+    this.extraAddresses.set(address, reason);
     this.dial();
   }
 
   clear(): void {
     this.addresses.clear();
     this.names.clear();
-    this.former = null;
+    this.beforeMove = null;
     this.dial();
   }
 
@@ -61,32 +61,32 @@ export class AddressBook {
   dial(): void {
     const wanted = new Map<string, Reason>();
     for (const address of this.addresses.values()) wanted.set(address, KNOWN_NODE);
-    for (const [address, reason] of this.extra) wanted.set(address, reason);
+    for (const [address, reason] of this.extraAddresses) wanted.set(address, reason);
     for (const seed of this.seeds.list) for (const address of this.seeds.addressesOf(seed)) wanted.set(address, SEED);
     for (const address of wanted.keys()) if (address === '' || this.own.isOwn(address)) wanted.delete(address);
     const before = this.dialled;
     this.dialled = wanted;
-    for (const address of before.keys()) if (!wanted.has(address)) this.bus.forget(address);
-    for (const [address, reason] of wanted) if (before.get(address) !== reason) this.bus.want(address, reason);
+    for (const address of before.keys()) if (!wanted.has(address)) this.bus.dialer.forget(address);
+    for (const [address, reason] of wanted) if (before.get(address) !== reason) this.bus.dialer.want(address, reason);
   }
 
   /** What is known of a seed's addresses: this node is at one; another node has a link at one; all are either. */
-  reach(seed: string): { isOwn: boolean; isLinked: boolean; isComplete: boolean } {
+  reachOf(seed: string): { isOwn: boolean; isLinked: boolean; isComplete: boolean } {
     const all = this.seeds.addressesOf(seed);
-    const own = all.filter((address) => this.own.isOwn(address) || this.bus.isSelf(address));
-    const linked = all.filter((address) => !own.includes(address) && this.bus.linkAt(address) !== null);
+    const own = all.filter((address) => this.own.isOwn(address) || this.bus.dialer.isSelf(address));
+    const linked = all.filter((address) => !own.includes(address) && this.bus.dialer.linkAt(address) !== null);
     const isOwn = own.length > 0 || this.own.isOwn(seed);
     const isComplete = this.own.isOwn(seed) || (all.length > 0 && own.length + linked.length === all.length);
     return { isOwn, isLinked: linked.length > 0, isComplete };
   }
 
   /** Decides about the book from before a move. Returns true if that has changed the book. */
-  settle(runningMs: number): boolean {
-    if (this.former === null) return false;
-    const answers = this.seeds.list.map((seed) => this.reach(seed)).some((x) => x.isOwn || x.isLinked);
+  settleMove(runningMs: number): boolean {
+    if (this.beforeMove === null) return false;
+    const answers = this.seeds.list.map((seed) => this.reachOf(seed)).some((x) => x.isOwn || x.isLinked);
     if (!answers && runningMs < FALL_BACK_MS) return false;
-    if (!answers) this.addresses = new Map([...this.former.addresses, ...this.addresses]);
-    this.former = null;
+    if (!answers) this.addresses = new Map([...this.beforeMove.addresses, ...this.addresses]);
+    this.beforeMove = null;
     this.dial();
     return true;
   }
@@ -94,8 +94,8 @@ export class AddressBook {
   bytes(clusterId: string): Buffer {
     const w = new ByteWriter(1024);
     w.u8(FORMAT);
-    for (const text of [clusterId, seedsText(this.seeds.list), this.former?.own ?? this.own.bus]) w.str(text);
-    writeTexts(w, new Map([...(this.former?.addresses ?? []), ...this.addresses]));
+    for (const text of [clusterId, seedsText(this.seeds.list), this.beforeMove?.own ?? this.own.bus]) w.str(text);
+    writeTexts(w, new Map([...(this.beforeMove?.addresses ?? []), ...this.addresses]));
     writeTexts(w, this.names);
     return w.toBuffer();
   }
@@ -115,7 +115,7 @@ export class AddressBook {
   resume(addresses: Map<string, string>, own: string, hasSameSeeds: boolean): void {
     this.own.resume(own);
     if (own === this.own.bus) this.addresses = addresses;
-    else if (hasSameSeeds) this.former = { addresses, own };
+    else if (hasSameSeeds) this.beforeMove = { addresses, own };
   }
 }
 

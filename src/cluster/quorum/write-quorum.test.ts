@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Peer } from '../bus/peers.ts';
 import { type Group, type Quota, Ticket } from './ticket.ts';
-import { copies, isEnough, lacksDurable, SATISFIED, verdict, WAITS } from './write-quorum.ts';
+import { countCopies, isEnough, lacksDurable, quorumVerdict, SATISFIED, WAITS } from './write-quorum.ts';
 
 type Said = 'acked' | 'silent' | 'asked' | 'failed';
 
@@ -14,7 +14,7 @@ function ticketOf(said: readonly Said[]): { ticket: Ticket; peers: Peer[] } {
     const peer = new Peer(`n${i}`);
     peer.link = {} as Peer['link'];
     peer.isSilent = how === 'silent';
-    peer.acked = peer.stored = how === 'acked' ? 1 : 0;
+    peer.ackedUpTo = peer.storedUpTo = how === 'acked' ? 1 : 0;
     peer.failedUpTo = how === 'failed' ? 1 : 0;
     ticket.peers.push(peer);
     ticket.seqs.push(1);
@@ -31,10 +31,10 @@ function groupOf(peers: Peer[], need: number, quota: Partial<Quota> = {}): Group
     hintFor: [],
     quotas,
     durable: [],
-    self: 1,
+    ownCopies: 1,
     firm: false,
     min: 1,
-    absent: [],
+    absentOwners: [],
     ticket: 1,
   };
 }
@@ -52,7 +52,7 @@ test('copies: enough, still to come, or as many as there are', () => {
   ];
   for (const [said, need, expected] of cases) {
     const { ticket, peers } = ticketOf(said);
-    assert.equal(copies(ticket, groupOf(peers, need)), expected, `${said}, ${need} needed`);
+    assert.equal(countCopies(ticket, groupOf(peers, need)), expected, `${said}, ${need} needed`);
   }
 });
 
@@ -64,7 +64,7 @@ test('a stand-in counts for a firm write when its owner has failed, and not befo
   ] as const) {
     const { ticket, peers } = ticketOf([owner, 'acked']);
     const group = { ...groupOf([peers[1]], 1, { standsFor: [peers[0]] }), firm: true };
-    assert.equal(copies(ticket, group), expected, owner);
+    assert.equal(countCopies(ticket, group), expected, owner);
   }
 });
 
@@ -79,16 +79,16 @@ test('a refused write stands when enough others have taken it, and falls when th
     const { ticket, peers } = ticketOf(said);
     ticket.refusals = [{ op: 0, peer: peers[0], db: 0, key: 'k' }];
     const groups = [groupOf(peers, need)];
-    assert.equal(verdict(ticket, 0, groups), expected, `the first refuses; ${said}, ${need} needed`);
-    assert.notEqual(verdict(ticket, 1, groups), false, 'another operation of the same frame was not refused');
+    assert.equal(quorumVerdict(ticket, 0, groups), expected, `the first refuses; ${said}, ${need} needed`);
+    assert.notEqual(quorumVerdict(ticket, 1, groups), false, 'another operation of the same frame was not refused');
   }
 });
 
-test('what was to be on disk is only counted where it is; a reply rides on a write that needs no more than two copies', () => {
+test('what was to be on disk is only counted where it is; a reply mayPiggyback on a write that needs no more than two copies', () => {
   const { ticket, peers } = ticketOf(['acked', 'failed']);
   assert.ok(lacksDurable(ticket, groupOf(peers, 2, { durable: true })));
   assert.ok(!lacksDurable(ticket, groupOf(peers, 1, { durable: true })));
-  peers[0].stored = 0;
+  peers[0].storedUpTo = 0;
   assert.ok(lacksDurable(ticket, groupOf(peers, 1, { durable: true })), 'taken is not stored');
   assert.ok(!isEnough(groupOf(peers, 1), peers[0]), 'no third node would have it');
   Object.assign(peers[1], { state: 'alive', clock: 0 });

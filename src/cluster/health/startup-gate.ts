@@ -4,47 +4,47 @@
  * long, because the others may be gone.
  */
 import type { Peers } from '../bus/peers.ts';
-import type { Ring } from './ring-state.ts';
+import type { Ring } from '../membership/ring-state.ts';
 
 /** How long it listens for the others, in ms. While it stands still itself, their answers are not read. */
 const START_MS = 1500;
 
 export class StartupGate {
   /** Is this node waiting? */
-  isOn = true;
+  isClosed = true;
   /** Resolves when this node serves. */
-  readonly over: Promise<void>;
-  private end: () => void = () => {};
+  readonly opened: Promise<void>;
+  private resolveOpened: () => void = () => {};
   private since = 0;
   /** Work in progress that must be finished first. */
-  private undone = 0;
+  private unfinishedWork = 0;
   private readonly ring: Ring;
   private readonly peers: Peers;
 
   constructor(ring: Ring, peers: Peers) {
     this.ring = ring;
     this.peers = peers;
-    this.over = new Promise((resolve) => {
-      this.end = resolve;
+    this.opened = new Promise((resolve) => {
+      this.resolveOpened = resolve;
     });
   }
 
-  begin(now: number): void {
-    this.isOn = true;
-    this.since = this.peers.listened(now);
+  close(now: number): void {
+    this.isClosed = true;
+    this.since = this.peers.listeningTime(now);
   }
 
   /** This must be finished before the node serves. */
-  waitFor(work: Promise<void>): void {
-    this.undone++;
-    work.finally(() => this.undone--);
+  waitFor(work: Promise<unknown>): void {
+    this.unfinishedWork++;
+    work.finally(() => this.unfinishedWork--);
   }
 
   /** Checks whether it may serve; returns true when it has just stopped waiting. */
-  ends(now: number): boolean {
-    if (!this.isOn) return false;
+  tryOpen(now: number): boolean {
+    if (!this.isClosed) return false;
     const { layout } = this.ring;
-    const listened = this.peers.listened(now);
+    const listened = this.peers.listeningTime(now);
     if (layout === null) {
       this.since = listened;
       return false;
@@ -54,9 +54,9 @@ export class StartupGate {
       const peer = this.peers.byId.get(x.id);
       return peer === undefined || !(peer.isHealthy || peer.isGone);
     });
-    if ((missing || this.undone > 0) && listened - this.since < START_MS) return false;
-    this.isOn = false;
-    this.end();
+    if ((missing || this.unfinishedWork > 0) && listened - this.since < START_MS) return false;
+    this.isClosed = false;
+    this.resolveOpened();
     return true;
   }
 }

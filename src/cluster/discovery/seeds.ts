@@ -22,10 +22,10 @@ export class Seeds {
   /** Called when a seed has other addresses. */
   onChange: () => void = () => {};
   private readonly transport: Transport;
-  private readonly found = new Map<string, readonly string[]>();
+  private readonly addressesByName = new Map<string, readonly string[]>();
   /** Why a name has no address. */
   private readonly troubles = new Map<string, string>();
-  private readonly underWay = new Set<string>();
+  private readonly lookupsUnderWay = new Set<string>();
 
   constructor(list: readonly string[], transport: Transport) {
     this.list = list;
@@ -39,7 +39,7 @@ export class Seeds {
 
   /** The bus addresses that a seed stands for now. */
   addressesOf(seed: string): readonly string[] {
-    return this.isName(seed) ? (this.found.get(seed) ?? []) : [seed];
+    return this.isName(seed) ? (this.addressesByName.get(seed) ?? []) : [seed];
   }
 
   troubleWith(seed: string): string | null {
@@ -69,21 +69,21 @@ export class Seeds {
   }
 
   lookUp(): void {
-    for (const seed of this.list) if (this.isName(seed) && !this.underWay.has(seed)) void this.lookUpName(seed);
+    for (const seed of this.list) if (this.isName(seed) && !this.lookupsUnderWay.has(seed)) void this.lookUpName(seed);
   }
 
   private async lookUpName(seed: string): Promise<void> {
     const { host, port } = parseAddress(seed)!;
-    this.underWay.add(seed);
+    this.lookupsUnderWay.add(seed);
     const ips = await this.transport.lookup!(host).catch((error: Error) => {
       this.troubles.set(seed, error.message);
       return [];
     });
-    this.underWay.delete(seed);
+    this.lookupsUnderWay.delete(seed);
     if (ips.length > 0) this.troubles.delete(seed);
     const addresses = [...new Set(ips)].sort().slice(0, MAX_ADDRESSES);
     const before = this.addressesOf(seed).join();
-    this.found.set(
+    this.addressesByName.set(
       seed,
       addresses.map((ip) => formatAddress(ip, port)),
     );

@@ -13,7 +13,7 @@ import type { Clock, Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import { ASK_DETOUR, type Rpc } from '../bus/rpc.ts';
-import type { Ring } from './ring-state.ts';
+import type { Ring } from '../membership/ring-state.ts';
 
 /** Commands wait this long for an answer, in ms, besides two round trips. */
 export const HOLD_MS = 50;
@@ -33,19 +33,19 @@ interface Deps {
   timers: Timers;
   log: Log;
   /** Other nodes are aside now, or commands need not wait any longer. */
-  changed: () => void;
+  onChange: () => void;
 }
 
 export class DeadLinks {
   /** Questions that commands wait for. */
-  holds = 0;
+  openQuestions = 0;
   private readonly deps: Deps;
   /**
    * This node's dead links by their other end: a node that reaches both, and until when that holds, in monotonic ms.
    */
-  private readonly dead = new Map<string, { via: string; until: number }>();
+  private readonly byOtherEnd = new Map<string, { via: string; until: number }>();
   /** Members that are not reached, and from when on they are asked about. */
-  private missing = new Map<string, number>();
+  private unreached = new Map<string, number>();
   private nextAsk = 0;
 
   constructor(deps: Deps) {
@@ -53,49 +53,49 @@ export class DeadLinks {
     deps.rpc.on(ASK_DETOUR, (from, r) => this.answer(from.id, r.str(), r.str()));
   }
 
-  get aside(): Iterable<string> {
-    return this.dead.size === 0 ? [] : [this.deps.peers.self, ...this.dead.keys()];
+  get steppingAside(): Iterable<string> {
+    return this.byOtherEnd.size === 0 ? [] : [this.deps.peers.self, ...this.byOtherEnd.keys()];
   }
 
   /** The node that reaches this one and the other, if the link between them is dead. */
-  via(other: string): Peer | undefined {
-    return this.deps.peers.byId.get(this.dead.get(other)?.via ?? '');
+  relayTo(other: string): Peer | undefined {
+    return this.deps.peers.byId.get(this.byOtherEnd.get(other)?.via ?? '');
   }
 
   /** A peer that was not healthy is again. */
-  met(peer: Peer): void {
-    if (this.dead.delete(peer.id)) this.deps.changed();
+  onPeerBack(peer: Peer): void {
+    if (this.byOtherEnd.delete(peer.id)) this.deps.onChange();
   }
 
   /** A peer that was healthy is not any more. */
-  lost(peer: Peer): void {
-    const { peers, ring, timers, changed } = this.deps;
-    this.missing.set(peer.id, 0);
+  onPeerLost(peer: Peer): void {
+    const { peers, ring, timers, onChange } = this.deps;
+    this.unreached.set(peer.id, 0);
     const asked = ring.isOwner(peer.id) ? this.ask(peer.id) : [];
     if (asked.length === 0) return;
-    this.holds++;
+    this.openQuestions++;
     const late = new Promise<void>((resolve) => timers.after(HOLD_MS + 2 * peers.latencyMs(peer), resolve));
     void Promise.race([late, Promise.any(asked).catch(() => {})]).then(() => {
-      if (--this.holds === 0) changed();
+      if (--this.openQuestions === 0) onChange();
     });
   }
 
   sweep(now: number): void {
-    const { peers, ring, changed } = this.deps;
+    const { peers, ring, onChange } = this.deps;
     if (now < this.nextAsk) return;
     this.nextAsk = now + ASK_MS;
     const missing = ring.members.filter((id) => !peers.isHealthy(id));
-    this.missing = new Map(missing.map((id) => [id, this.missing.get(id) ?? now + MEET_MS]));
-    for (const [id, from] of this.missing) if (from <= now) void Promise.allSettled(this.ask(id));
-    const over = [...this.dead].filter(([, { until }]) => until <= now);
-    for (const [name] of over) this.dead.delete(name);
-    if (over.length > 0) changed();
+    this.unreached = new Map(missing.map((id) => [id, this.unreached.get(id) ?? now + MEET_MS]));
+    for (const [id, from] of this.unreached) if (from <= now) void Promise.allSettled(this.ask(id));
+    const over = [...this.byOtherEnd].filter(([, { until }]) => until <= now);
+    for (const [name] of over) this.byOtherEnd.delete(name);
+    if (over.length > 0) onChange();
   }
 
   private ask(lost: string): Promise<unknown>[] {
     const { peers, ring } = this.deps;
     const others = ring.members.filter((id) => id !== peers.self && peers.isHealthy(id)).slice(0, MOST_ASKED);
-    return others.map((id) => this.call(id, peers.self, lost).then(() => this.found(id, lost)));
+    return others.map((id) => this.call(id, peers.self, lost).then(() => this.noteDeadLink(id, lost)));
   }
 
   private call(id: string, asker: string, lost: string): Promise<unknown> {
@@ -111,16 +111,16 @@ export class DeadLinks {
     if (!peers.isHealthy(lost)) throw new Error('it is not reached from here either');
     if (lost !== peers.self) await this.call(lost, asker, lost);
     else if (peers.detector.hasStalled(clock.monotonic(), ASK_MS)) throw new Error('this node has stood still');
-    else this.found(from, asker);
+    else this.noteDeadLink(from, asker);
   }
 
   /** The link to another node is dead, and `via` reaches both. */
-  private found(via: string, other: string): void {
-    const { clock, log, changed } = this.deps;
-    const isNew = !this.dead.has(other);
-    this.dead.set(other, { via, until: clock.monotonic() + ASIDE_MS });
+  private noteDeadLink(via: string, other: string): void {
+    const { clock, log, onChange } = this.deps;
+    const isNew = !this.byOtherEnd.has(other);
+    this.byOtherEnd.set(other, { via, until: clock.monotonic() + ASIDE_MS });
     if (!isNew) return;
     log.info({ peer: other.slice(0, 8) }, 'the link to a node is down, and others reach both: these coordinate');
-    changed();
+    onChange();
   }
 }

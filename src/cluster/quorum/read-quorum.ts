@@ -2,7 +2,7 @@
  * The quorum read of one key, as a pure state machine (paper 4.5 and 5; modelled on Riak's get_core): results go in,
  * actions come out. It decides whom to ask, when there is enough to answer, and what needs repair;
  * `cluster/replication/read-coordinator` sends, waits and merges. (Writes are counted by ticks and peers:
- * `cluster/replication/write-quorum`.)
+ * `cluster/quorum/write-quorum`.)
  *
  * A preference list names every member; its first N are the homes, the others are fallbacks. The first N *healthy* ones
  * take part (sloppy quorum). With fewer members N, R and W shrink.
@@ -36,9 +36,9 @@ export interface ReadOptions {
 /** How a peer's copy has differed from the coordinator's, into which it is merged by now. */
 export interface Difference {
   /** It had something that nobody else was known to have, so those that replied before are behind now. */
-  readonly news: boolean;
+  readonly hasNews: boolean;
   /** It lacks something of the merged state. */
-  readonly behind: boolean;
+  readonly isBehind: boolean;
 }
 
 export type ReadAction =
@@ -51,12 +51,12 @@ export type ReadAction =
   | { do: 'repair'; node: string };
 
 interface Source {
-  readonly home: boolean;
+  readonly isHome: boolean;
   state: 'asked' | 'settled' | 'failed';
   /** Late, or not healthy to begin with: another is asked as well. */
-  doubted: boolean;
-  holds: boolean;
-  behind: boolean;
+  isDoubted: boolean;
+  hasCopy: boolean;
+  isBehind: boolean;
 }
 
 /**
@@ -85,22 +85,23 @@ export class ReadQuorum {
   start(): ReadAction[] {
     const { self, selfHolds } = this.options;
     const home = this.isHome(self);
-    this.sources.set(self, { home, state: 'settled', doubted: false, holds: selfHolds, behind: false });
+    this.sources.set(self, { isHome: home, state: 'settled', isDoubted: false, hasCopy: selfHolds, isBehind: false });
     return this.proceed();
   }
 
   /** @param holds false if the peer has nothing of the key */
-  replied(node: string, holds: boolean, difference?: Difference): ReadAction[] {
+  onReply(node: string, holds: boolean, difference?: Difference): ReadAction[] {
     const s = this.sources.get(node);
     if (s === undefined || s.state === 'settled') return [];
-    s.holds = holds;
+    s.hasCopy = holds;
     s.state = 'settled';
-    if (difference?.news) for (const other of this.sources.values()) if (other.state === 'settled') other.behind = true;
-    s.behind = difference?.behind ?? false;
+    if (difference?.hasNews)
+      for (const other of this.sources.values()) if (other.state === 'settled') other.isBehind = true;
+    s.isBehind = difference?.isBehind ?? false;
     return this.proceed();
   }
 
-  failed(node: string): ReadAction[] {
+  onFailure(node: string): ReadAction[] {
     const s = this.sources.get(node);
     if (s === undefined || s.state !== 'asked') return [];
     s.state = 'failed';
@@ -110,7 +111,7 @@ export class ReadQuorum {
   /** The peer is past its 99th percentile: another is asked as well. */
   hedge(node: string): ReadAction[] {
     const s = this.sources.get(node);
-    if (s !== undefined) s.doubted = true;
+    if (s !== undefined) s.isDoubted = true;
     return this.proceed();
   }
 
@@ -124,11 +125,17 @@ export class ReadQuorum {
   private askMore(actions: ReadAction[]): void {
     const { list, homes } = this.options.replicas;
     const ask = (node: string, doubted: boolean) => {
-      this.sources.set(node, { home: this.isHome(node), state: 'asked', doubted, holds: false, behind: false });
+      this.sources.set(node, {
+        isHome: this.isHome(node),
+        state: 'asked',
+        isDoubted: doubted,
+        hasCopy: false,
+        isBehind: false,
+      });
       actions.push({ do: 'ask', node });
     };
     const fresh = (node: string) => !this.sources.has(node);
-    while (this.expected() < this.r || this.expectedReplicas() < this.min) {
+    while (this.expectedReplies() < this.r || this.expectedReplicas() < this.min) {
       const healthy = list.slice(0, homes).find((x) => fresh(x) && this.options.isHealthy(x));
       if (healthy !== undefined) {
         ask(healthy, false);
@@ -143,17 +150,19 @@ export class ReadQuorum {
   }
 
   /** The number of nodes that have replied or probably will. */
-  private expected(): number {
-    return this.countSources((s) => s.state === 'settled' || (isWaiting(s) && !s.doubted));
+  private expectedReplies(): number {
+    return this.countSources((s) => s.state === 'settled' || (isWaiting(s) && !s.isDoubted));
   }
 
   private expectedReplicas(): number {
-    return this.countSources((s) => this.isReplica(s) || (isWaiting(s) && !s.doubted && (s.home || this.min === 1)));
+    return this.countSources(
+      (s) => this.isReplica(s) || (isWaiting(s) && !s.isDoubted && (s.isHome || this.min === 1)),
+    );
   }
 
   /** Has it answered with a copy that counts? For a minimum above 1 only homes do. */
   private isReplica(s: Source): boolean {
-    return s.state === 'settled' && (s.home || (s.holds && this.min === 1));
+    return s.state === 'settled' && (s.isHome || (s.hasCopy && this.min === 1));
   }
 
   private countSources(what: (s: Source) => boolean): number {
@@ -167,7 +176,7 @@ export class ReadQuorum {
     if (this.outcome === 'open') {
       const settled = this.countSources((s) => s.state === 'settled');
       const replicas = this.countSources((s) => this.isReplica(s));
-      const homes = this.countSources((s) => s.state === 'settled' && s.home);
+      const homes = this.countSources((s) => s.state === 'settled' && s.isHome);
       if (settled >= this.r && replicas >= this.min) {
         this.outcome = 'answered';
         actions.push({ do: 'answer', replicas, homes, degraded: false });
@@ -187,8 +196,8 @@ export class ReadQuorum {
   /** Sends homes that are behind what they lack. A fallback only holds what its hints say. */
   private repair(actions: ReadAction[]): void {
     for (const [node, s] of this.sources) {
-      if (s.state !== 'settled' || !s.behind || !s.home || node === this.options.self) continue;
-      s.behind = false;
+      if (s.state !== 'settled' || !s.isBehind || !s.isHome || node === this.options.self) continue;
+      s.isBehind = false;
       actions.push({ do: 'repair', node });
     }
   }

@@ -26,7 +26,7 @@ export interface Group {
   readonly hintFor: readonly (string | null)[];
   readonly quotas: readonly Quota[];
   /** Copies for which this node itself counts. */
-  readonly self: number;
+  readonly ownCopies: number;
   /** Those of the targets that must have it on disk before they acknowledge it. */
   readonly durable: readonly Peer[];
   /**
@@ -37,15 +37,15 @@ export interface Group {
   /** With fewer copies the operation has failed. */
   readonly min: number;
   /** Owners that can't be reached: what they miss is hinted here. */
-  readonly absent: readonly string[];
+  readonly absentOwners: readonly string[];
   /** Number of the last ticket that it is in. */
   ticket: number;
 }
 
 /** For operations that wait for nobody. */
 export function emptyGroup(): Group {
-  const none = { targets: [], spares: [], hintFor: [], quotas: [], durable: [], absent: [] };
-  return { ...none, self: 1, firm: false, min: 1, ticket: 0 };
+  const none = { targets: [], spares: [], hintFor: [], quotas: [], durable: [], absentOwners: [] };
+  return { ...none, ownCopies: 1, firm: false, min: 1, ticket: 0 };
 }
 
 export class Ticket {
@@ -56,22 +56,22 @@ export class Ticket {
   /** Bytes of its writes. */
   bytes = 0;
   /** Operations so far; their numbers are indices of the owner's table. */
-  ops = 0;
+  opCount = 0;
   /** Nothing of it will be taken back any more; and its replies may go out. */
-  decided = false;
-  done = false;
+  isDecided = false;
+  isDone = false;
   /** It has a write that is dropped unless another node takes it. */
   mayDrop = false;
   /** Something must be published when it is done (`Operation.effects`). */
   hasEffects = false;
   /** Groups of clients whose own time is over: the copies that there are must do. */
-  expired: Group[] | null = null;
+  expiredGroups: Group[] | null = null;
   /** Peers that were asked to compare in place of a late one. */
   hedges: Peer[] | null = null;
   /** Replicas that have refused a write, until its fate is decided. */
   refusals: Refusal[] | null = null;
   /** The same afterwards, by operation. */
-  refused: Map<number, Refusal[]> | null = null;
+  refusalsByOp: Map<number, Refusal[]> | null = null;
   /** What must be decided before it is done, once the peers have answered all tickets up to this one. */
   doubts: { upTo: Ticket; decide: () => void }[] | null = null;
   /** What the owner of the replies knows about the operations. */

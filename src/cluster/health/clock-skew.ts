@@ -15,7 +15,7 @@ const ASK_MS = 1000;
 
 export class ClockSkew {
   private readonly deps: ClockSkewDeps;
-  private readonly differ = new Set<Peer>();
+  private readonly skewedPeers = new Set<Peer>();
   private timer: Timer | null = null;
 
   constructor(deps: ClockSkewDeps) {
@@ -43,11 +43,11 @@ export class ClockSkew {
     // the peer read its clock at some moment between the two
     const ahead = theirs > now ? theirs - now : Math.min(0, theirs - asked);
     if (Math.abs(ahead) < CLOCK_SECONDS * 1000) {
-      this.differ.delete(peer);
+      this.skewedPeers.delete(peer);
       return;
     }
-    if (this.differ.has(peer)) return;
-    this.differ.add(peer);
+    if (this.skewedPeers.has(peer)) return;
+    this.skewedPeers.add(peer);
     const seconds = Math.round(Math.abs(ahead) / 1000);
     const word = ahead > 0 ? 'ahead of' : 'behind';
     log.warn(

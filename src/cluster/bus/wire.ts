@@ -1,6 +1,6 @@
 /**
- * One connection of the bus: it shakes hands, and may then become the link to a node. `bus` decides that; here bytes
- * become frames and frames become bytes.
+ * One connection of the bus: it shakes hands, and may then become the link to a node. `link-setup` decides that; here
+ * bytes become frames and frames become bytes.
  *
  * The frame path allocates nothing per frame: the frames of a tick are collected in one buffer and written at its end,
  * and incoming ones are read in place. Large messages travel in parts (`fragments`), which small frames overtake.
@@ -10,7 +10,7 @@ import { TruncatedError } from '../../base/bytes.ts';
 import { MAX_MESSAGE_BYTES } from '../../base/limits.ts';
 import type { Timer } from '../../ports/clock.ts';
 import type { Connection, ConnectionHandler } from '../../ports/transport.ts';
-import type { Bus, Link } from './bus.ts';
+import type { Bus } from './bus.ts';
 import { Fragmenter, KIND_PART, Reassembler } from './fragments.ts';
 import {
   FIRST_MESSAGE_KIND,
@@ -22,6 +22,7 @@ import {
   writeFrame,
 } from './frames.ts';
 import { type Handshake, type Hello, KIND_CLOSE, KIND_CONFIRM, KIND_PING, KIND_PONG } from './handshake.ts';
+import type { Link } from './link.ts';
 import type { Reason } from './link-policy.ts';
 
 /** With more bytes than this waiting for a peer `send` refuses. */
@@ -38,14 +39,14 @@ const PARTS_TURN_BYTES = 1024 * 1024;
 const NO_BUFFER = Buffer.alloc(0);
 const NO_PAYLOAD = Buffer.alloc(0);
 
-export const SHAKING = 0;
+export const HANDSHAKING = 0;
 /** Both ends have proven themselves; the one with the lower id has not confirmed yet. */
 export const PROVEN = 1;
 export const UP = 2;
 export const DOWN = 3;
 
 /** An address to stay connected to. */
-export interface Want {
+export interface DialTarget {
   readonly address: string;
   readonly host: string;
   readonly port: number;
@@ -53,9 +54,9 @@ export interface Want {
   /** The node that was last found there; '' for none. */
   nodeId: string;
   /** This node itself was last found there. */
-  self: boolean;
+  isSelf: boolean;
   failures: number;
-  connecting: boolean;
+  isConnecting: boolean;
   wire: Wire | null;
   timer: Timer | null;
 }
@@ -63,18 +64,18 @@ export interface Want {
 export class Wire implements Link, ConnectionHandler, FrameSink {
   readonly bus: Bus;
   readonly connection: Connection;
-  readonly shake: Handshake;
-  readonly want: Want | null;
-  phase = SHAKING;
+  readonly handshake: Handshake;
+  readonly want: DialTarget | null;
+  phase = HANDSHAKING;
   /** Cut off on purpose: nothing passes. */
-  muted = false;
+  isMuted = false;
   /** Sweeps since anything arrived. */
-  quiet = 0;
+  silentSweeps = 0;
   upSince = 0;
   /** A newer connection of the same node, which replaces this link unless that gives a sign of life. */
   challenger: Wire | null = null;
   /** Another run of the node that wants a link too, 0 for none; and when this link was asked for a sign of life. */
-  rival = 0;
+  rivalRun = 0;
   askedAt = 0;
   hasAnswered = false;
   private deadline: Timer | null;
@@ -82,19 +83,19 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   /** What is queued: the first `used` bytes of `out`. An idle link has no buffer. */
   private out: Buffer = NO_BUFFER;
   private used = 0;
-  private scheduled = false;
+  private isScheduled = false;
   /** At least what the connection had not taken at the last look. */
-  private waiting = 0;
+  private unsentBytes = 0;
   /** Buffers that the connection still needs. */
-  private lent: Buffer[] = [];
+  private lentBuffers: Buffer[] = [];
   /** Large messages on their way out; null if there are none. */
   private outgoing: Fragmenter | null = null;
   private readonly incoming = new Reassembler();
 
-  constructor(bus: Bus, connection: Connection, shake: Handshake, want: Want | null, deadline: Timer) {
+  constructor(bus: Bus, connection: Connection, shake: Handshake, want: DialTarget | null, deadline: Timer) {
     this.bus = bus;
     this.connection = connection;
-    this.shake = shake;
+    this.handshake = shake;
     this.want = want;
     this.deadline = deadline;
     this.reader = new FrameReader(this, MAX_UNPROVEN_FRAME_BYTES);
@@ -102,7 +103,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   }
 
   get own(): Hello {
-    return this.shake.own;
+    return this.handshake.own;
   }
 
   get local(): string {
@@ -110,19 +111,19 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   }
 
   get nodeId(): string {
-    return this.shake.peer?.nodeId ?? '';
+    return this.handshake.peer?.nodeId ?? '';
   }
 
   get hello(): Hello {
-    return this.shake.peer!;
+    return this.handshake.peer!;
   }
 
   get address(): string {
-    return this.want?.address ?? (this.shake.peer?.bus || this.connection.remote);
+    return this.want?.address ?? (this.handshake.peer?.bus || this.connection.remote);
   }
 
   get version(): number {
-    return this.shake.version;
+    return this.handshake.version;
   }
 
   // ---------------------------------------------------------------- phases, as the bus rules them
@@ -130,9 +131,9 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   setUp(now: number): void {
     this.phase = UP;
     this.upSince = now;
-    this.quiet = 0;
+    this.silentSweeps = 0;
     this.endDeadline();
-    this.reader.max = MAX_FRAME_BYTES;
+    this.reader.maxFrameBytes = MAX_FRAME_BYTES;
   }
 
   restartDeadline(timer: Timer): void {
@@ -147,20 +148,20 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
 
   /** Loses what is queued, and drops everything from now on. */
   mute(): void {
-    this.muted = true;
+    this.isMuted = true;
     this.used = 0;
     this.outgoing = null;
   }
 
   /** Ends it; `gently` sends first what is queued. */
   shut(gently: boolean): void {
-    if (gently && !this.muted) this.write();
+    if (gently && !this.isMuted) this.write();
     this.phase = DOWN;
     this.endDeadline();
     this.reader.stop();
     this.used = 0;
     this.out = NO_BUFFER;
-    this.lent = [];
+    this.lentBuffers = [];
     this.outgoing = null;
     if (gently) this.connection.end();
     else this.connection.destroy();
@@ -172,25 +173,25 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     if (this.phase !== UP) return false;
     assert(kind >= FIRST_MESSAGE_KIND && kind < 256, 'a message has a kind of its own');
     const { stats } = this.bus;
-    if (this.muted) {
+    if (this.isMuted) {
       stats.dropped++;
       return true;
     }
     const n = end - start + FRAME_HEADER_BYTES;
     if (n > this.bus.partBytes || this.outgoing?.isBusy(kind) === true) {
-      if (!this.addParts(kind, buf, start, end)) {
+      if (!this.queueFragments(kind, buf, start, end)) {
         stats.full++;
         return false;
       }
     } else {
-      if (this.waiting + this.used + n > MAX_LINK_QUEUE_BYTES && !this.hasRoom(n)) {
+      if (this.unsentBytes + this.used + n > MAX_LINK_QUEUE_BYTES && !this.hasRoom(n)) {
         stats.full++;
         return false;
       }
-      this.put(kind, buf, start, end);
+      this.appendFrame(kind, buf, start, end);
     }
     stats.framesOut++;
-    if (!this.scheduled) this.schedule();
+    if (!this.isScheduled) this.schedule();
     return true;
   }
 
@@ -200,17 +201,17 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   }
 
   /** A frame of the bus's own, at the next flush. */
-  say(kind: number, payload: Buffer = NO_PAYLOAD): void {
-    if (!this.muted) this.put(kind, payload, 0, payload.length);
+  queueControlFrame(kind: number, payload: Buffer = NO_PAYLOAD): void {
+    if (!this.isMuted) this.appendFrame(kind, payload, 0, payload.length);
   }
 
   flush(): void {
     if (this.used === 0 && this.outgoing === null) return;
-    if (this.waiting > 0) this.look();
+    if (this.unsentBytes > 0) this.updateUnsent();
     // many small writes would each cost the system more than their bytes: `onDrain` sends them together
-    if (this.waiting >= LINK_HOLD_BYTES) return;
+    if (this.unsentBytes >= LINK_HOLD_BYTES) return;
     this.write();
-    if (this.outgoing !== null) this.writeParts();
+    if (this.outgoing !== null) this.writeFragments();
   }
 
   pending(): number {
@@ -222,17 +223,17 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   }
 
   /** The end of the tick. */
-  tickEnd(): void {
-    this.scheduled = false;
+  onTickEnd(): void {
+    this.isScheduled = false;
     this.flush();
   }
 
   private schedule(): void {
-    this.scheduled = true;
-    this.bus.schedule(this);
+    this.isScheduled = true;
+    this.bus.scheduleFlush(this);
   }
 
-  private put(kind: number, buf: Buffer, start: number, end: number): void {
+  private appendFrame(kind: number, buf: Buffer, start: number, end: number): void {
     const n = end - start + FRAME_HEADER_BYTES;
     if (this.used + n > this.out.length) this.makeRoom(n);
     this.used = writeFrame(this.out, this.used, kind, buf, start, end);
@@ -240,7 +241,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   }
 
   /** Queues a message that is too large for a frame, or that must not overtake one. */
-  private addParts(kind: number, buf: Buffer, start: number, end: number): boolean {
+  private queueFragments(kind: number, buf: Buffer, start: number, end: number): boolean {
     const queued = this.outgoing?.bytes ?? 0;
     if (queued + end - start > MAX_MESSAGE_BYTES) return false;
     const outgoing = this.outgoing ?? new Fragmenter(this.bus.partBytes);
@@ -248,7 +249,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
       outgoing.add(kind, buf, start, end);
     } catch (error) {
       if (!(error instanceof RangeError)) throw error;
-      this.bus.lacksMemory(this, kind, end - start);
+      this.bus.onOutOfMemory(this, kind, end - start);
       return false;
     }
     this.outgoing = outgoing;
@@ -256,15 +257,15 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   }
 
   /** Writes parts as long as the connection takes them, but not all in one go. */
-  private writeParts(): void {
+  private writeFragments(): void {
     const { stats } = this.bus;
     let left = PARTS_TURN_BYTES;
-    while (this.outgoing !== null && this.waiting < LINK_HOLD_BYTES) {
+    while (this.outgoing !== null && this.unsentBytes < LINK_HOLD_BYTES) {
       if (left <= 0) {
-        if (!this.scheduled) this.schedule();
+        if (!this.isScheduled) this.schedule();
         return;
       }
-      this.outgoing.next((buf, start, end) => {
+      this.outgoing.writeNext((buf, start, end) => {
         left -= end - start;
         stats.writes++;
         stats.bytesOut += end - start;
@@ -272,30 +273,30 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
       });
       // the connection may have ended because of that
       if (this.outgoing?.isEmpty) this.outgoing = null;
-      this.look();
+      this.updateUnsent();
     }
   }
 
   private makeRoom(n: number): void {
     if (this.used > 0) this.write();
     if (this.out.length >= n) return;
-    this.bus.giveBuffer(this.out);
-    this.out = this.bus.takeBuffer(n);
+    this.bus.buffers.recycle(this.out);
+    this.out = this.bus.buffers.acquire(n);
   }
 
   /** An empty queue takes any frame. */
   private hasRoom(n: number): boolean {
-    this.look();
-    const queued = this.waiting + this.used;
+    this.updateUnsent();
+    const queued = this.unsentBytes + this.used;
     return queued === 0 || queued + n <= MAX_LINK_QUEUE_BYTES;
   }
 
   /** Checks how much the connection still has to take. If that is nothing, lent buffers are free again. */
-  private look(): void {
-    this.waiting = this.connection.pending();
-    if (this.waiting > 0) return;
-    for (const buf of this.lent) this.bus.giveBuffer(buf);
-    this.lent = [];
+  private updateUnsent(): void {
+    this.unsentBytes = this.connection.pending();
+    if (this.unsentBytes > 0) return;
+    for (const buf of this.lentBuffers) this.bus.buffers.recycle(buf);
+    this.lentBuffers = [];
   }
 
   private write(): void {
@@ -305,67 +306,67 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     this.bus.stats.writes++;
     this.bus.stats.bytesOut += n;
     const buf = this.out;
-    if (this.waiting > 0 && n < LINK_COPY_BYTES) this.connection.write(Buffer.from(buf.subarray(0, n)), 0, n);
+    if (this.unsentBytes > 0 && n < LINK_COPY_BYTES) this.connection.write(Buffer.from(buf.subarray(0, n)), 0, n);
     else {
       this.out = NO_BUFFER;
       if (this.connection.write(buf, 0, n)) {
-        this.bus.giveBuffer(buf);
-        if (this.waiting === 0) return;
-      } else if (buf.length === LINK_BUFFER_BYTES) this.lent.push(buf);
+        this.bus.buffers.recycle(buf);
+        if (this.unsentBytes === 0) return;
+      } else if (buf.length === LINK_BUFFER_BYTES) this.lentBuffers.push(buf);
     }
-    this.look();
+    this.updateUnsent();
   }
 
   // ---------------------------------------------------------------- in
 
   onData(buf: Buffer, start: number, end: number): void {
-    if (this.muted || this.phase === DOWN) return;
-    this.quiet = 0;
+    if (this.isMuted || this.phase === DOWN) return;
+    this.silentSweeps = 0;
     this.hasAnswered = true;
     this.bus.stats.bytesIn += end - start;
-    if (this.challenger !== null) this.bus.answered(this);
+    if (this.challenger !== null) this.bus.setup.onChallengeAnswered(this);
     let good: boolean;
     try {
       good = this.reader.read(buf, start, end);
     } catch (error) {
       // a message that can't be decoded: nothing after it can be trusted
-      if (!(error instanceof TruncatedError)) this.bus.failed(this, error);
+      if (!(error instanceof TruncatedError)) this.bus.onHandlerError(this, error);
       good = false;
     }
-    if (!good) this.bus.broken(this);
+    if (!good) this.bus.onMalformedFrame(this);
     else if (this.phase !== UP) this.flush();
   }
 
-  frame(kind: number, buf: Buffer, start: number, end: number): void {
-    if (this.muted) return;
+  onFrame(kind: number, buf: Buffer, start: number, end: number): void {
+    if (this.isMuted) return;
     if (this.phase === UP) {
       if (kind >= FIRST_MESSAGE_KIND) {
         this.bus.stats.framesIn++;
         this.bus.onFrame(this, kind, buf, start, end);
       } else if (kind === KIND_PING) {
-        this.say(KIND_PONG);
-        if (!this.scheduled) this.schedule();
+        this.queueControlFrame(KIND_PONG);
+        if (!this.isScheduled) this.schedule();
       } else if (kind === KIND_PART) {
         const done = this.incoming.onFragment(buf, start, end);
         if (done === null) return;
         this.bus.stats.framesIn++;
         this.bus.onFrame(this, done.kind, done.buf, 0, done.used);
-      } else if (kind === KIND_CLOSE) this.bus.dismissed(this, buf, start, end);
-      else if (kind <= KIND_CONFIRM) this.bus.broken(this);
-    } else this.bus.shaking(this, kind, buf, start, end);
+      } else if (kind === KIND_CLOSE) this.bus.setup.onCloseFrame(this, buf, start, end);
+      else if (kind <= KIND_CONFIRM) this.bus.onMalformedFrame(this);
+    } else this.bus.setup.onHandshakeFrame(this, kind, buf, start, end);
   }
 
   onEnd(): void {
-    this.bus.lost(this);
+    this.bus.onClosedByPeer(this);
   }
 
   onDrain(): void {
     if (this.phase === DOWN) return;
-    this.look();
+    this.updateUnsent();
     this.flush();
   }
 
   onClose(): void {
-    this.bus.lost(this);
+    this.bus.onClosedByPeer(this);
   }
 }

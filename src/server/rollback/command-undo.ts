@@ -1,6 +1,6 @@
-import type { Cluster } from '../../cluster/cluster.ts';
-import type { Ticket } from '../../cluster/replication/ticket.ts';
-import { isTaken, isUntaken } from '../../cluster/replication/write-quorum.ts';
+import type { Ticket } from '../../cluster/quorum/ticket.ts';
+import { isTaken, isUntaken } from '../../cluster/quorum/write-quorum.ts';
+import type { FanOut } from '../../cluster/replication/fan-out.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Hole } from '../../session/client.ts';
@@ -24,14 +24,14 @@ export interface Retracted {
 export class CommandUndo {
   /** Changes that were taken back; of these, dropped, and undone by an event. */
   readonly stats = { undone: 0, dropped: 0, byEvent: 0 };
-  private readonly cluster: Cluster;
+  private readonly fanOut: FanOut;
   private readonly store: Store;
   private readonly output: Output;
   private readonly log: Log;
 
-  constructor({ store, output, log }: Runner, cluster: Cluster) {
+  constructor({ store, output, log }: Runner, fanOut: FanOut) {
     this.log = log;
-    this.cluster = cluster;
+    this.fanOut = fanOut;
     this.store = store;
     this.output = output;
   }
@@ -80,7 +80,7 @@ export class CommandUndo {
         if (!left.has(c)) continue;
         this.stats.byEvent++;
         keys.undo.change(c);
-        this.cluster.fanOut.flush();
+        this.fanOut.flush();
       }
     }
     this.output.wake();
@@ -91,7 +91,7 @@ export class CommandUndo {
 
 /** Only an event takes back a command of which the homes of one key have refused what those of another may have. */
 function mustBeDropped({ ticket, op }: Retracted): boolean {
-  if (op.groups !== null && ticket.refused?.has(op.n)) return false;
+  if (op.groups !== null && ticket.refusalsByOp?.has(op.n)) return false;
   return op.tag !== 0 || !isTaken(ticket, op.n, groupsOf(op));
 }
 

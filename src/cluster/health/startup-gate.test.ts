@@ -2,33 +2,33 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Peer, Peers } from '../bus/peers.ts';
-import type { Ring } from './ring-state.ts';
+import type { Ring } from '../membership/ring-state.ts';
 import { StartupGate } from './startup-gate.ts';
 
 /** A node that has listened for so much of the time that has gone by; its peer has not been heard of yet. */
 function start(share: number): { startupGate: StartupGate; byId: Map<string, Partial<Peer>> } {
   const byId = new Map<string, Partial<Peer>>();
-  const peers = { self: 'a', byId, listened: (now: number) => now * share } as unknown as Peers;
+  const peers = { self: 'a', byId, listeningTime: (now: number) => now * share } as unknown as Peers;
   const ring = { layout: { members: [{ id: 'a' }, { id: 'b' }] } } as unknown as Ring;
   const startupGate = new StartupGate(ring, peers);
-  startupGate.begin(0);
+  startupGate.close(0);
   return { startupGate, byId };
 }
 
 test('a node serves when all are healthy, or gone, or have been waited for', () => {
   for (const peer of [{ isHealthy: true }, { isGone: true }]) {
     const { startupGate, byId } = start(1);
-    assert.ok(!startupGate.ends(100));
+    assert.ok(!startupGate.tryOpen(100));
     byId.set('b', peer);
-    assert.ok(startupGate.ends(120));
+    assert.ok(startupGate.tryOpen(120));
   }
   const { startupGate } = start(1);
-  assert.ok(!startupGate.ends(1400));
-  assert.ok(startupGate.ends(1600));
+  assert.ok(!startupGate.tryOpen(1400));
+  assert.ok(startupGate.tryOpen(1600));
 });
 
 test('one that stands still again and again waits for longer: it has not listened meanwhile', () => {
   const { startupGate } = start(0.2);
-  assert.ok(!startupGate.ends(5000));
-  assert.ok(startupGate.ends(8000));
+  assert.ok(!startupGate.tryOpen(5000));
+  assert.ok(startupGate.tryOpen(8000));
 });

@@ -13,7 +13,7 @@ export const WAITS = -1;
 export const SATISFIED = 1_000_000;
 
 /** Have enough replicas taken an operation despite the refusals? Null while that is open. */
-export function verdict(t: Ticket, op: number, groups: readonly Group[]): boolean | null {
+export function quorumVerdict(t: Ticket, op: number, groups: readonly Group[]): boolean | null {
   let open = false;
   for (const group of groups)
     for (const { peers, need, standsFor } of group.quotas) {
@@ -25,9 +25,9 @@ export function verdict(t: Ticket, op: number, groups: readonly Group[]): boolea
         if (k < 0 || peer.failedUpTo >= t.seqs[k]) continue;
         const owner = standsFor[i];
         if (group.firm && owner !== null && hasAcked(t, owner)) continue;
-        if ((t.refused?.get(op) ?? t.refusals)?.some((x) => x.op === op && x.peer === peer)) continue;
-        if (peer.acked >= t.seqs[k]) got++;
-        else if (peer.mayAnswer && !t.expired?.includes(group)) asked++;
+        if ((t.refusalsByOp?.get(op) ?? t.refusals)?.some((x) => x.op === op && x.peer === peer)) continue;
+        if (peer.ackedUpTo >= t.seqs[k]) got++;
+        else if (peer.mayAnswer && !t.expiredGroups?.includes(group)) asked++;
       }
       if (got >= need) continue;
       if (got + asked < need) return false;
@@ -37,20 +37,20 @@ export function verdict(t: Ticket, op: number, groups: readonly Group[]): boolea
 }
 
 /** Has every peer that is waited for answered what it was sent of the ticket? */
-export function isHeardOut(t: Ticket): boolean {
-  return t.expired !== null || t.peers.every((peer) => hasAcked(t, peer) || hasFailed(t, peer));
+export function haveAllAnswered(t: Ticket): boolean {
+  return t.expiredGroups !== null || t.peers.every((peer) => hasAcked(t, peer) || hasFailed(t, peer));
 }
 
 /** Is it certain that no replica has applied what an operation wrote to a key? */
 export function isUntaken(t: Ticket, op: number, groups: readonly Group[], db: number, key: string): boolean {
-  const refusals = t.refused?.get(op) ?? [];
+  const refusals = t.refusalsByOp?.get(op) ?? [];
   const hasRefused = (peer: Peer) => refusals.some((x) => x.peer === peer && x.db === db && x.key === key);
   return groups.every(({ targets }) => targets.every((peer) => !t.peers.includes(peer) || hasRefused(peer)));
 }
 
 /** Is it certain that another node has taken an operation's write? */
 export function isTaken(t: Ticket, op: number, groups: readonly Group[]): boolean {
-  const refusals = t.refused?.get(op) ?? [];
+  const refusals = t.refusalsByOp?.get(op) ?? [];
   const hasTaken = (peer: Peer) => hasAcked(t, peer) && !refusals.some((x) => x.peer === peer);
   return groups.some(({ targets }) => targets.some(hasTaken));
 }
@@ -59,7 +59,7 @@ export function isTaken(t: Ticket, op: number, groups: readonly Group[]): boolea
  * Copies that a group has: WAITS while it may still get what it needs, SATISFIED when it has that.
  * @param stored only those count that are on disk, as far as they must be
  */
-export function copies(t: Ticket, group: Group, stored = false): number {
+export function countCopies(t: Ticket, group: Group, stored = false): number {
   const { quotas } = group;
   let acks = 0;
   let short = false;
@@ -78,23 +78,23 @@ export function copies(t: Ticket, group: Group, stored = false): number {
         if (!hasAcked(t, owner)) open++;
         continue;
       }
-      if ((stored ? peer.stored : peer.acked) >= seq) got++;
-      else if (peer.mayAnswer && !t.expired?.includes(group)) open++;
+      if ((stored ? peer.storedUpTo : peer.ackedUpTo) >= seq) got++;
+      else if (peer.mayAnswer && !t.expiredGroups?.includes(group)) open++;
     }
     if (t.hedges !== null && got < need)
       for (const peer of group.spares) {
         if (!t.hedges.includes(peer)) continue;
         const seq = t.seqs[t.peers.indexOf(peer)];
         if (peer.failedUpTo >= seq) continue;
-        if ((stored ? peer.stored : peer.acked) >= seq) got++;
-        else if (peer.mayAnswer && !t.expired?.includes(group)) open++;
+        if ((stored ? peer.storedUpTo : peer.ackedUpTo) >= seq) got++;
+        else if (peer.mayAnswer && !t.expiredGroups?.includes(group)) open++;
       }
     if (got > acks) acks = got;
     if (got >= need) continue;
     if (open > 0) return WAITS;
     short = true;
   }
-  return short ? acks + group.self : SATISFIED;
+  return short ? acks + group.ownCopies : SATISFIED;
 }
 
 /** Too few nodes have it on disk of those that must. */
@@ -106,23 +106,23 @@ export function lacksDurable(t: Ticket, group: Group): boolean {
 function hasFailed(t: Ticket, peer: Peer): boolean {
   const k = t.peers.indexOf(peer);
   if (k < 0 || peer.link === null || peer.failedUpTo >= t.seqs[k]) return true;
-  return peer.isSilent && peer.acked < t.seqs[k];
+  return peer.isSilent && peer.ackedUpTo < t.seqs[k];
 }
 
 function hasAcked(t: Ticket, peer: Peer): boolean {
   const k = t.peers.indexOf(peer);
-  return k >= 0 && peer.failedUpTo < t.seqs[k] && peer.acked >= t.seqs[k];
+  return k >= 0 && peer.failedUpTo < t.seqs[k] && peer.ackedUpTo >= t.seqs[k];
 }
 
 function hasStored(t: Ticket, peer: Peer): boolean {
-  return hasAcked(t, peer) && peer.stored >= t.seqs[t.peers.indexOf(peer)];
+  return hasAcked(t, peer) && peer.storedUpTo >= t.seqs[t.peers.indexOf(peer)];
 }
 
 /** Has a peer taken the ticket that may still store it? */
 export function isBeingStored(t: Ticket): boolean {
   for (let k = 0; k < t.peers.length; k++) {
-    const { acked, stored, failedUpTo, mayAnswer } = t.peers[k];
-    if (stored < t.seqs[k] && acked >= t.seqs[k] && failedUpTo < t.seqs[k] && mayAnswer) return true;
+    const { ackedUpTo, storedUpTo, failedUpTo, mayAnswer } = t.peers[k];
+    if (storedUpTo < t.seqs[k] && ackedUpTo >= t.seqs[k] && failedUpTo < t.seqs[k] && mayAnswer) return true;
   }
   return false;
 }

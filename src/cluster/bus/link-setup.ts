@@ -1,0 +1,285 @@
+import type { Connection } from '../../ports/transport.ts';
+import type { Bus, BusOptions } from './bus.ts';
+import { REDIAL_ALIAS_MS } from './dialer.ts';
+import {
+  BUS_VERSION,
+  busKey,
+  CLOSE_CODES,
+  CLOSE_TEXTS,
+  type CloseReason,
+  closeReason,
+  Handshake,
+  KIND_CLOSE,
+  KIND_CONFIRM,
+  KIND_HELLO,
+  KIND_PING,
+  MIN_BUS_VERSION,
+  NONCE_BYTES,
+  type Role,
+  type Versions,
+} from './handshake.ts';
+import { KNOWN_NODE } from './link-policy.ts';
+import { type DialTarget, DOWN, HANDSHAKING, PROVEN, UP, Wire } from './wire.ts';
+
+/** Accepted connections that have not proven themselves; beyond this the oldest is closed. */
+export const MAX_UNPROVEN_CONNECTIONS = 256;
+/** Longest handshake, in ms. */
+export const HANDSHAKE_MS = 5000;
+/** Time for a challenged link to give a sign of life, in ms. */
+export const CHALLENGE_MS = 500;
+/** Another server with this node's id is taken to be gone when it has not been met for this long, in ms. */
+const TWIN_MS = 2 * REDIAL_ALIAS_MS;
+
+/** Where the other end of a connection listens. What it says of that is not proven, and only shown. */
+function placeOf(wire: Wire): string {
+  const { remote } = wire.connection;
+  const port = /:\d{1,5}$/.exec(wire.hello.bus)?.[0];
+  return wire.want?.address ?? (port === undefined ? remote : remote.replace(/:\d+$/, port));
+}
+
+export class LinkSetup {
+  private readonly bus: Bus;
+  private readonly options: BusOptions;
+  private readonly key: Buffer;
+  private readonly versions: Versions;
+  private readonly ownId: string;
+  /** Accepted connections that are not proven yet, oldest first. */
+  private readonly unproven = new Set<Wire>();
+  /** Names this run of the process for its peers; 0 before the first handshake. */
+  private runId = 0;
+  /** Another server with this node's id, and when it was met. */
+  private twinSighting: { address: string; at: number } | null = null;
+
+  constructor(bus: Bus, o: BusOptions) {
+    this.bus = bus;
+    this.options = o;
+    this.versions = o.versions ?? [MIN_BUS_VERSION, BUS_VERSION];
+    this.ownId = o.hello('', KNOWN_NODE).nodeId;
+    this.key = busKey(o.secret);
+  }
+
+  /** Where another server runs with this node's id; null if none is known. */
+  get twin(): string | null {
+    return this.twinSighting !== null && this.options.clock.monotonic() - this.twinSighting.at < TWIN_MS
+      ? this.twinSighting.address
+      : null;
+  }
+
+  accept(connection: Connection): void {
+    if (this.bus.isClosed || this.bus.isSuspended) {
+      connection.destroy();
+      return;
+    }
+    if (this.unproven.size >= MAX_UNPROVEN_CONNECTIONS) {
+      // an honest one needs a few round trips and is among the newest
+      for (const oldest of this.unproven) {
+        this.bus.end(oldest);
+        break;
+      }
+    }
+    this.unproven.add(this.beginHandshake('accept', connection, null));
+  }
+
+  beginHandshake(role: Role, connection: Connection, want: DialTarget | null): Wire {
+    const nonce = this.options.random.bytes(NONCE_BYTES);
+    // the first nonce names the run: it is as random as another number
+    if (this.runId === 0) this.runId = nonce.readUInt32LE(0);
+    const hello = this.options.hello(connection.local, want?.reason ?? KNOWN_NODE);
+    const shake = new Handshake(role, this.key, this.versions, { ...hello, run: this.runId }, nonce);
+    const deadline = this.options.timers.after(HANDSHAKE_MS, () => {
+      if (wire.isMuted) this.bus.end(wire);
+      else this.refuse(wire, 'timeout', CLOSE_TEXTS.timeout);
+    });
+    const wire = new Wire(this.bus, connection, shake, want, deadline);
+    this.bus.wires.add(wire);
+    if (want !== null) want.wire = wire;
+    if (role === 'dial') {
+      const { kind, payload } = shake.start();
+      wire.queueControlFrame(kind, payload);
+      wire.flush();
+    }
+    return wire;
+  }
+
+  /** A frame on a connection that is not yet a link. */
+  onHandshakeFrame(wire: Wire, kind: number, buf: Buffer, start: number, end: number): void {
+    if (kind === KIND_CLOSE) {
+      this.onCloseFrame(wire, buf, start, end);
+      return;
+    }
+    if (wire.phase === PROVEN) {
+      const { handshake } = wire;
+      // only the lower id confirms, and it needs nobody else's word
+      if (kind === KIND_CONFIRM && handshake.peer!.nodeId < this.ownId) this.install(wire);
+      else this.bus.onMalformedFrame(wire);
+      return;
+    }
+    const { handshake } = wire;
+    const { reply, proven, refusal } = handshake.receive(kind, buf, start, end);
+    if (kind === KIND_HELLO && handshake.peer !== null && this.endsAtHello(wire)) return;
+    if (this.bus.isRetired && refusal === null) {
+      if (wire.want === null) this.refuse(wire, 'twin', CLOSE_TEXTS.twin);
+      else this.bus.end(wire);
+      return;
+    }
+    if (reply !== null) wire.queueControlFrame(reply.kind, reply.payload);
+    if (refusal !== null) {
+      if (refusal.reason === 'sameId')
+        this.twinSighting = { address: placeOf(wire), at: this.options.clock.monotonic() };
+      this.refuse(wire, refusal.reason, refusal.why);
+    } else if (proven) this.onProven(wire);
+  }
+
+  /** The other end closes the connection, and says why. */
+  onCloseFrame(wire: Wire, buf: Buffer, start: number, end: number): void {
+    const reason = closeReason(end > start ? buf[start] : 0);
+    const { phase } = wire;
+    if (reason === 'duplicate' || (phase === UP && reason !== 'twin')) this.bus.end(wire);
+    else this.refuse(wire, reason, `it refuses: ${CLOSE_TEXTS[reason]}`, false);
+    // only a node that has proven itself is believed
+    if (reason === 'twin' && phase !== HANDSHAKING) this.bus.onTwin(buf.latin1Slice(start + 1, end));
+  }
+
+  /** Its HELLO shows that it leads nowhere. Nothing in that is proven yet, so this only ends connections. */
+  private endsAtHello(wire: Wire): boolean {
+    const { handshake, want } = wire;
+    const peer = handshake.peer!;
+    // a port that nobody listens on can connect to itself
+    if (handshake.peerNonce === handshake.nonce) {
+      this.bus.end(wire);
+      return true;
+    }
+    if (this.bus.isCut(peer.nodeId)) {
+      if (want !== null) want.nodeId = peer.nodeId;
+      wire.mute();
+      return true;
+    }
+    if (want === null) {
+      if (peer.nodeId !== this.ownId) return false;
+      // our own nonce: somebody must be passing our bytes on
+      for (const other of this.bus.wires) {
+        if (other.want === null || other.handshake.nonce !== handshake.peerNonce) continue;
+        other.want.isSelf = true;
+        this.bus.end(other);
+        this.bus.end(wire);
+        return true;
+      }
+      return false;
+    }
+    const linked = this.bus.linksByNode.get(peer.nodeId);
+    if (linked === undefined || linked.hello.session !== peer.session || linked.hello.run !== peer.run) return false;
+    want.nodeId = peer.nodeId;
+    this.bus.end(wire);
+    return true;
+  }
+
+  /** Both ends know whom they talk to. */
+  private onProven(wire: Wire): void {
+    this.unproven.delete(wire);
+    wire.phase = PROVEN;
+    const peer = wire.hello;
+    if (wire.want !== null) {
+      wire.want.nodeId = peer.nodeId;
+      wire.want.isSelf = false;
+    }
+    const old = this.bus.linksByNode.get(peer.nodeId);
+    if (old !== undefined && this.isTwin(old, wire)) return;
+    if (this.ownId > peer.nodeId) return;
+    if (old === undefined || peer.session > old.hello.session) this.confirm(wire);
+    else this.challenge(old, wire);
+  }
+
+  /**
+   * Does a new connection come from another run of the node than its link? The link is then asked for a sign of life.
+   * Until it has given one, or had time for it, the newcomer is sent away and dials again.
+   */
+  private isTwin(old: Wire, wire: Wire): boolean {
+    const { run } = wire.hello;
+    if (run === old.hello.run) return false;
+    const now = this.options.clock.monotonic();
+    const isAsked = old.rivalRun === run;
+    const answers = isAsked && old.hasAnswered;
+    if (isAsked && !answers && now - old.askedAt >= CHALLENGE_MS) return false;
+    if (!isAsked || answers) {
+      old.rivalRun = run;
+      old.askedAt = now;
+      old.hasAnswered = false;
+      old.queueControlFrame(KIND_PING);
+      old.flush();
+    }
+    if (!answers) {
+      this.dismiss(wire);
+      return true;
+    }
+    wire.queueControlFrame(
+      KIND_CLOSE,
+      Buffer.from(`${String.fromCharCode(CLOSE_CODES.twin)}${old.hello.bus}`, 'latin1'),
+    );
+    this.refuse(wire, 'twin', CLOSE_TEXTS.twin, false);
+    return true;
+  }
+
+  private challenge(old: Wire, wire: Wire): void {
+    if (old.challenger !== null) this.dismiss(old.challenger);
+    old.challenger = wire;
+    old.queueControlFrame(KIND_PING);
+    old.flush();
+    wire.restartDeadline(this.options.timers.after(CHALLENGE_MS, () => this.confirm(wire)));
+  }
+
+  /** A challenged link is alive. */
+  onChallengeAnswered(link: Wire): void {
+    const wire = link.challenger!;
+    link.challenger = null;
+    this.dismiss(wire);
+  }
+
+  private dismiss(wire: Wire): void {
+    wire.queueControlFrame(KIND_CLOSE, Buffer.of(CLOSE_CODES.duplicate));
+    this.bus.end(wire, true);
+  }
+
+  confirm(wire: Wire): void {
+    // cut off since it was proven: the other end would never learn that it is up
+    if (wire.isMuted) {
+      this.bus.end(wire);
+      return;
+    }
+    wire.queueControlFrame(KIND_CONFIRM);
+    this.install(wire);
+    wire.flush();
+  }
+
+  private install(wire: Wire): void {
+    const { nodeId } = wire.hello;
+    wire.setUp(this.options.clock.monotonic());
+    const old = this.bus.linksByNode.get(nodeId);
+    if (old !== undefined) {
+      const rival = old.challenger;
+      old.challenger = null;
+      if (rival !== null && rival !== wire) this.dismiss(rival);
+      this.bus.end(old);
+    }
+    // a callback that was told of the old link's end may have ended this one too
+    if (wire.phase !== UP) return;
+    this.bus.linksByNode.set(nodeId, wire);
+    this.bus.stats.links++;
+    this.bus.dialer.onLinkUp(wire);
+    this.bus.onUp(wire);
+  }
+
+  refuse(wire: Wire, reason: CloseReason, why: string, tell = true): void {
+    if (wire.phase === DOWN) return;
+    // a stranger's port changes with each connection
+    const address = wire.want?.address ?? wire.connection.remote;
+    if (tell) wire.queueControlFrame(KIND_CLOSE, Buffer.of(CLOSE_CODES[reason]));
+    this.bus.end(wire, true);
+    const about = wire.want === null ? address.replace(/:\d+$/, '') : address;
+    this.bus.reportRefusal(address, why, reason === 'stranger' ? 'debug' : 'warn', about);
+  }
+
+  /** The connection has ended. */
+  forget(wire: Wire): void {
+    this.unproven.delete(wire);
+  }
+}

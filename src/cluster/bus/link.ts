@@ -1,0 +1,28 @@
+import type { Hello } from './handshake.ts';
+
+export interface Link {
+  readonly nodeId: string;
+  /** Protocol version negotiated. */
+  readonly version: number;
+  /** What the peer said of itself when the link was made. */
+  readonly hello: Hello;
+  /** What this node said then, and its own end of the connection. */
+  readonly own: Hello;
+  readonly local: string;
+  /** The address that was dialled; for an accepted link, the one that the peer announces. */
+  readonly address: string;
+  /**
+   * Queues one message, which is copied before this returns. It goes out at the end of the tick; a large one goes in
+   * parts that other messages may overtake (`laneOf` says which may not). Returns false, with nothing queued, if the
+   * link is down, its queue is full, or the message is longer than the peer can take.
+   */
+  send(kind: number, buf: Buffer, start: number, end: number): boolean;
+  /** Writes what is queued now; while the peer lags behind, as soon as it has caught up. */
+  flush(): void;
+  /** Bytes that are queued or that the system has not taken yet. */
+  pending(): number;
+  /** Is a large message of this kind on its way from the peer? */
+  isReceiving(kind: number): boolean;
+  /** Closes now; `onDown` is called before this returns. */
+  destroy(): void;
+}

@@ -1,0 +1,56 @@
+/**
+ * Who handles which kind of message from a peer. Each owner registers its own kinds, as with `Rpc.on`. A kind without
+ * a handler is left alone: a later version of the protocol may add something.
+ */
+import { assert } from '../../base/assert.ts';
+import { ByteReader } from '../../base/bytes.ts';
+import type { Log } from '../../ports/log.ts';
+import type { Link } from '../bus/link.ts';
+import { FORWARD, FORWARD_IN_ORDER, FORWARDED, FORWARDED_EARLY } from '../bus/messages.ts';
+import type { Peer } from '../bus/peers.ts';
+
+/** The bytes are valid only until it returns. */
+type InPlaceHandler = (peer: Peer, buf: Buffer, start: number, end: number, link: Link) => void;
+/** The reader has bytes of its own, so the work may take several ticks. */
+type Handler = (peer: Peer, r: ByteReader, link: Link) => void;
+
+export class MessageHandlers {
+  // These arrive once for each forwarded command. With a call site of its own, each can be inlined.
+  onForward: (peer: Peer, buf: Buffer, start: number, end: number, inOrder: boolean) => void = () => {};
+  onForwarded: (peer: Peer, buf: Buffer, start: number, end: number) => void = () => {};
+  onForwardedEarly: (peer: Peer, buf: Buffer, start: number, end: number) => void = () => {};
+  private readonly byKind = new Map<number, InPlaceHandler>();
+  private readonly log: Log;
+
+  constructor(log: Log) {
+    this.log = log;
+  }
+
+  onInPlace(kind: number, handler: InPlaceHandler): void {
+    assert(!this.byKind.has(kind), 'a kind of message has one handler');
+    this.byKind.set(kind, handler);
+  }
+
+  on(kind: number, handler: Handler): void {
+    this.onInPlace(kind, (peer, buf, start, end, link) => {
+      // a message that begins at 0 came in fragments, and belongs to its handler
+      handler(peer, new ByteReader(start === 0 ? buf : Buffer.from(buf.subarray(start, end))), link);
+    });
+  }
+
+  /** The same for a handler whose failure comes later. It is logged, and the link stays. */
+  onAsync(kind: number, handler: (peer: Peer, r: ByteReader) => Promise<unknown>): void {
+    this.on(kind, (peer, r) => void this.logFailure(kind, handler(peer, r)));
+  }
+
+  logFailure<T>(kind: number, work: Promise<T>): Promise<unknown> {
+    return work.catch((error) => this.log.warn({ kind, error: String(error) }, 'a frame could not be served'));
+  }
+
+  dispatch(peer: Peer, link: Link, kind: number, buf: Buffer, start: number, end: number): void {
+    if (kind === FORWARD || kind === FORWARD_IN_ORDER) this.onForward(peer, buf, start, end, kind === FORWARD_IN_ORDER);
+    else if (kind === FORWARDED) this.onForwarded(peer, buf, start, end);
+    else if (kind === FORWARDED_EARLY) this.onForwardedEarly(peer, buf, start, end);
+    else this.byKind.get(kind)?.(peer, buf, start, end, link);
+  }
+}

@@ -1,0 +1,39 @@
+import { LEND, LENT, PIN, PINNED, RECALL, RETURN } from '../bus/messages.ts';
+import type { MessageHandlers } from '../events/message-handlers.ts';
+import type { Replication } from '../replication/build.ts';
+import type { RouteOptions } from '../replication/routes.ts';
+import type { LeasesDeps } from './leases.ts';
+import { Leases } from './leases.ts';
+import { LockTable } from './lock-table.ts';
+
+interface Deps extends Pick<LeasesDeps, 'store' | 'peers' | 'clock' | 'mayLend' | 'hasTenure' | 'flush' | 'wake'> {
+  self: string;
+  messages: MessageHandlers;
+  options: RouteOptions;
+}
+
+export function buildLeases(
+  { messages, options, ...deps }: Deps,
+  { reads, uncommitted, stateTransfer, receiver }: Replication,
+) {
+  const locks = new LockTable();
+  const leases = new Leases({
+    ...deps,
+    locks,
+    read: (place) => reads.read(place, { r: options.r, min: options.readMin(), timeoutMs: 0 }),
+    whenDecided: (slot) => (uncommitted.isOpen(slot) ? uncommitted.whenDecided(slot) : null),
+    sendAll: (peer, place) => stateTransfer.sendToAll([peer], place, false),
+    merge: (place, theirs) => {
+      deps.flush();
+      reads.merge(place, theirs);
+    },
+    whenTaken: (peer, tell) => receiver.whenTaken(peer, tell),
+  });
+  messages.on(LEND, (peer, r) => leases.onLend(peer, r));
+  messages.onAsync(LENT, (peer, r) => leases.onLent(peer, r));
+  messages.on(PIN, (peer, r) => leases.onPin(peer, r));
+  messages.on(PINNED, (peer, r) => leases.onPinned(peer, r));
+  messages.on(RETURN, (peer, r) => leases.onReturn(peer, r));
+  messages.on(RECALL, (peer, r) => leases.onRecall(peer, r));
+  return { locks, leases };
+}

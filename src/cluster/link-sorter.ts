@@ -1,0 +1,80 @@
+import type { Log } from '../ports/log.ts';
+import type { Link } from './bus/link.ts';
+import { arePeers } from './bus/link-policy.ts';
+import { GOSSIP, PING, RING, RING_NAME } from './bus/messages.ts';
+import type { Peers } from './bus/peers.ts';
+import type { Cluster } from './cluster.ts';
+import type { ClusterEvents } from './events/cluster-events.ts';
+import type { MessageHandlers } from './events/message-handlers.ts';
+import type { Membership } from './membership/membership.ts';
+
+/** The only frames that are accepted from an expelled node. */
+const HEARD_FROM_EXPELLED: ReadonlySet<number> = new Set([GOSSIP, RING, RING_NAME, PING]);
+
+export class LinkSorter {
+  private readonly membership: Membership;
+  private readonly peers: Peers;
+  private readonly messages: MessageHandlers;
+  private readonly events: ClusterEvents;
+  private readonly log: Log;
+  private isStopped = false;
+
+  constructor({ membership, peers, messages, events }: Cluster, log: Log) {
+    this.membership = membership;
+    this.peers = peers;
+    this.messages = messages;
+    this.events = events;
+    this.log = log;
+  }
+
+  /** No link is taken up any more. */
+  stop(): void {
+    this.isStopped = true;
+  }
+
+  onLinkUp(link: Link): void {
+    if (this.isStopped) return;
+    this.membership.learnAddress(link);
+    if (link.own.clusterId !== this.membership.clusterId || !arePeers(link.own, link.hello)) {
+      this.membership.joining.onLinkUp(link);
+      return;
+    }
+    if (this.membership.hasExpelled(link.nodeId)) {
+      // it learns that it is expelled, and is no peer: its pongs would make it a source and a coordinator
+      this.membership.onLinkUp(link);
+      return;
+    }
+    const peer = this.peers.get(link.nodeId);
+    // frames are numbered anew on each link
+    peer.nextSeq = Math.max(peer.nextSeq, peer.ackedUpTo + 1);
+    this.peers.attach(link);
+    this.membership.onLinkUp(link);
+    this.events.linkUp.emit(peer);
+  }
+
+  onLinkDown(link: Link): void {
+    if (this.membership.joining.onLinkDown(link)) return;
+    const peer = this.peers.get(link.nodeId);
+    this.peers.detach(link);
+    this.events.linkDown.emit(peer);
+    this.events.peerLost.emit(peer);
+  }
+
+  onFrame(link: Link, kind: number, buf: Buffer, start: number, end: number): void {
+    const peer = this.peers.byId.get(link.nodeId);
+    try {
+      if (peer?.link === link) this.messages.dispatch(peer, link, kind, buf, start, end);
+      else if (this.membership.joining.isStranger(link))
+        this.membership.joining.onFrame(link, kind, Buffer.from(buf.subarray(start, end)));
+      // the data of an expelled node no longer counts; it may learn what it has become
+      else if (this.membership.hasExpelled(link.nodeId) && HEARD_FROM_EXPELLED.has(kind))
+        this.messages.dispatch(this.peers.get(link.nodeId), link, kind, buf, start, end);
+    } catch (error) {
+      this.log.error(
+        { peer: link.nodeId.slice(0, 8), kind, error: error instanceof Error ? error.stack : String(error) },
+        'a frame could not be decoded: its link is closed',
+      );
+      link.destroy();
+    }
+  }
+}

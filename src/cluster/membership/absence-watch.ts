@@ -1,0 +1,132 @@
+import { ByteReader } from '../../base/bytes.ts';
+import { claim } from '../../ring/claim.ts';
+import { Expulsion, judgeAbsences, type Sighting, seesMajority } from './expulsion.ts';
+import type { Membership, MembershipDeps, MembershipOptions } from './membership.ts';
+
+/** How often the members' absences are saved, in ms. */
+const ABSENCES_MS = 60_000;
+/** A layout that names an expelled node is followed by one without it after this long, in ms. */
+const EXPELLED_MS = 3000;
+
+export class AbsenceWatch {
+  private readonly deps: MembershipDeps;
+  private readonly options: MembershipOptions;
+  private readonly membership: Membership;
+  private readonly expulsion = new Expulsion();
+  private savedAt = 0;
+  /** Members that the log has named as kept despite their absence. */
+  private readonly loggedAsKept = new Set<string>();
+  /** The layout that names an expelled node, and since when that is known. */
+  private staleLayout: { hash: number; at: number } | null = null;
+
+  constructor(deps: MembershipDeps, options: MembershipOptions, membership: Membership) {
+    this.deps = deps;
+    this.options = options;
+    this.membership = membership;
+  }
+
+  /** Continues the counts of an earlier process. */
+  restore(bytes: Buffer): void {
+    this.expulsion.restore(new ByteReader(bytes));
+  }
+
+  /** Called once a round of gossip. */
+  check(): void {
+    this.lookForExpelled();
+    this.lookForAbsent();
+  }
+
+  private sightings(): Sighting[] {
+    const { peers } = this.deps;
+    return this.membership.ring.members.map((id) => ({
+      id,
+      isHealthy: peers.isHealthy(id),
+      heardAt: peers.detector.heardAt(id),
+      pulse: this.membership.gossip.entry(id)?.facts ?? null,
+    }));
+  }
+
+  /**
+   * Of two layouts that were made at once one wins, and it may still name a node that the other has left out. Nobody
+   * talks to that node any more, and its partitions would wait for it for ever. So another layout follows without it.
+   */
+  private lookForExpelled(): void {
+    const { layout, name } = this.membership.ring;
+    const now = this.deps.clock.monotonic();
+    if (layout?.members.some((m) => this.membership.hasExpelled(m.id)) !== true) this.staleLayout = null;
+    else if (this.staleLayout?.hash !== name.hash) this.staleLayout = { hash: name.hash, at: now };
+    if (
+      layout === null ||
+      this.staleLayout === null ||
+      now - this.staleLayout.at < EXPELLED_MS ||
+      this.membership.isExpelled
+    )
+      return;
+    const members = this.sightings().filter((m) => !this.membership.hasExpelled(m.id));
+    const first = members.find((m) => m.isHealthy);
+    if (first?.id !== this.membership.self || !seesMajority(members)) return;
+    const next = claim(
+      layout,
+      layout.members.filter((m) => !this.membership.hasExpelled(m.id)),
+      { n: this.options.n },
+    );
+    this.deps.log.info({ version: next.version }, 'the layout names expelled nodes: making a new one without them');
+    this.membership.advance(next);
+  }
+
+  private lookForAbsent(): void {
+    const { expulsion, deps } = this;
+    const { ring, self } = this.membership;
+    const { layout } = ring;
+    if (layout === null || this.membership.isExpelled || !ring.isMember(self)) return;
+    const members = this.sightings();
+    const now = deps.clock.monotonic();
+    expulsion.countAbsences(now, members);
+    if (expulsion.size > 0 && now - this.savedAt >= ABSENCES_MS) {
+      this.savedAt = now;
+      this.saveAbsences();
+    }
+    const verdict = judgeAbsences({
+      self,
+      members,
+      awayMs: (id) => expulsion.awayMs(id),
+      graceMs: this.options.grace(),
+      n: this.options.n,
+      w: this.options.w,
+      partitions: ring.partitions,
+      homes: (p) => ring.homes(p),
+      gaining: (p) => ring.gainingHomes(p),
+    });
+    for (const id of this.loggedAsKept) if (expulsion.awayMs(id) === 0) this.loggedAsKept.delete(id);
+    if (verdict === null) return;
+    if ('keep' in verdict) {
+      if (this.loggedAsKept.has(verdict.keep)) return;
+      this.loggedAsKept.add(verdict.keep);
+      deps.log.warn(
+        { node: verdict.keep.slice(0, 8), why: verdict.why },
+        'a member has been away for longer than tombstone-grace, and is kept: tombstones of deleted keys wait for it',
+      );
+      return;
+    }
+    const next = claim(
+      layout,
+      layout.members.filter((m) => m.id !== verdict.expel),
+      { n: this.options.n },
+    );
+    deps.log.warn(
+      {
+        node: verdict.expel.slice(0, 8),
+        seconds: Math.round(expulsion.awayMs(verdict.expel) / 1000),
+        version: next.version,
+      },
+      'a member has been away for longer than tombstone-grace: it is expelled, and what it alone holds is set aside',
+    );
+    this.membership.expel(verdict.expel, 'tombstone-grace');
+    this.membership.advance(next);
+  }
+
+  private saveAbsences(): void {
+    const bytes = this.expulsion.bytes();
+    this.membership.storage.inTurn('the absence of members', () => this.deps.store.engine.setMeta('absences', bytes));
+  }
+}

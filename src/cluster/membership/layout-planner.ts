@@ -1,0 +1,78 @@
+import { claim } from '../../ring/claim.ts';
+import type { Layout, Member } from '../../ring/layout.ts';
+import { type Plan, plan as planMoves } from '../../ring/plan.ts';
+import { effectiveMark } from './gossip.ts';
+import type { Membership, MembershipDeps, MembershipOptions } from './membership.ts';
+
+export class LayoutPlanner {
+  private readonly deps: MembershipDeps;
+  private readonly options: MembershipOptions;
+  private readonly membership: Membership;
+  /** The last result of `plan`. */
+  private planned: { next: Layout; plan: Plan } | null = null;
+
+  constructor(deps: MembershipDeps, options: MembershipOptions, membership: Membership) {
+    this.deps = deps;
+    this.options = options;
+    this.membership = membership;
+  }
+
+  /**
+   * The layout that would follow: all known nodes that don't want to leave.
+   * @param without ids of nodes to remove, including dead ones
+   */
+  plan(without: readonly string[] = []): { next: Layout; plan: Plan } | null {
+    // whatever comes of this, an earlier plan can no longer be committed
+    this.planned = null;
+    const { layout } = this.membership.ring;
+    const members = new Map<string, Member>();
+    for (const m of layout?.members ?? []) members.set(m.id, m);
+    for (const { id, facts } of this.membership.knownNodes()) {
+      const m = this.membership.memberOf(id);
+      if (m !== null && (members.has(id) || facts.bus !== '')) members.set(id, m);
+    }
+    for (const e of this.membership.gossip.entries())
+      if (e.facts.leaving || effectiveMark(e) !== 'none' || without.includes(e.id)) members.delete(e.id);
+    for (const id of without) members.delete(id);
+    if (members.size === 0) return null;
+    const next = claim(layout, [...members.values()], {
+      n: this.options.n,
+      partitions: layout?.partitions ?? this.deps.store.keys.partitions,
+    });
+    const same =
+      layout !== null &&
+      layout.members.length === next.members.length &&
+      layout.members.every((m, i) => JSON.stringify(m) === JSON.stringify(next.members[i]));
+    if (same) return null;
+    this.planned = { next, plan: planMoves(layout, next, this.options.n) };
+    return this.planned;
+  }
+
+  /** This node's plan that waits for `commit`; null if there is none, or if the layout has changed since. */
+  get pendingPlan(): Plan | null {
+    return this.planned?.plan ?? null;
+  }
+
+  /**
+   * Changes to the last plan. Returns the new version, or null if nothing is planned.
+   * @param by who asks for it
+   */
+  commit(without: readonly string[], by = 'an operator'): number | null {
+    const next = this.planned?.next;
+    if (next === undefined || next.version !== (this.membership.ring.layout?.version ?? 0) + 1) return null;
+    for (const id of without) this.membership.expel(id, by);
+    this.membership.advance(next);
+    return next.version;
+  }
+
+  /** Would the last plan take anybody out? Only a member may commit that. */
+  get plansRemoval(): boolean {
+    const next = this.planned?.next;
+    return next !== undefined && this.membership.ring.members.some((id) => !next.members.some((m) => m.id === id));
+  }
+
+  /** The layout has changed, so the plan can no longer be committed. */
+  discard(): void {
+    this.planned = null;
+  }
+}

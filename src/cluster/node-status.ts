@@ -1,0 +1,109 @@
+import { CHANGING_CLUSTER, NO_MEMBER } from '../base/errors.ts';
+import type { Store } from '../store/store.ts';
+import type { Cluster } from './cluster.ts';
+
+export class NodeStatus {
+  private readonly cluster: Cluster;
+  private readonly store: Store;
+  /** It has been ready in its present cluster, and then stays so. */
+  private wasReady = false;
+
+  constructor(cluster: Cluster, store: Store) {
+    this.cluster = cluster;
+    this.store = store;
+  }
+
+  /** This node belongs to no cluster: it has to become ready again in the next one. */
+  forgetReadiness(): void {
+    this.wasReady = false;
+  }
+
+  /** Commands wait, since this node does not know yet who coordinates. */
+  get isWaiting(): boolean {
+    return this.cluster.startupGate.isClosed || this.cluster.deadLinks.openQuestions > 0;
+  }
+
+  get isAlone(): boolean {
+    return this.cluster.ring.isSole(this.cluster.self);
+  }
+
+  /**
+   * Peers have expelled this node, or know another server by its name. What it holds may have been deleted long ago, so
+   * it neither serves it nor gives it away.
+   */
+  get isExpelled(): boolean {
+    return this.cluster.membership.isExpelled;
+  }
+
+  /** Throws the error for a client that would remove something everywhere, at a node whose word does not count. */
+  mustBeMember(): void {
+    if (this.cluster.membership.clusterMerge.isChanging) throw CHANGING_CLUSTER;
+    if (!this.cluster.membership.isMember) throw NO_MEMBER;
+  }
+
+  /** Has this node partitions to fetch? */
+  private get isFetching(): boolean {
+    const { ring, self } = this.cluster;
+    return ring.movingPartitions().some((p) => ring.gainingHomes(p).includes(self) && !ring.hasConfirmed(p, self));
+  }
+
+  /** This node has come in place of its former self, and does not have that one's data yet. */
+  get isRebuilding(): boolean {
+    const { joining } = this.cluster.membership;
+    return joining.replacesFormerSelf && !this.wasReady && (joining.awaitsMembership || this.isFetching);
+  }
+
+  /** Null if this node serves and has its data (`status/probes`). */
+  whyNotReady(): string | null {
+    const { joining } = this.cluster.membership;
+    if (this.isExpelled) return 'it no longer belongs to its cluster';
+    if (this.cluster.ring.layout === null || joining.awaitsMembership)
+      return `it waits to join a cluster${joining.waitReason && `: ${joining.waitReason}`}`;
+    if (this.wasReady) return null;
+    if (this.cluster.startupGate.isClosed) return 'it waits for its links';
+    if (this.isFetching) return 'it fetches its partitions';
+    if (joining.replacesFormerSelf && this.cluster.ring.movingPartitions().length > 0)
+      return 'partitions of its former self are still on their way';
+    if (this.cluster.laggingPeers.has(this.cluster.self)) return 'it is given the writes that it has missed';
+    this.wasReady = true;
+    return null;
+  }
+
+  /**
+   * Nothing stored here can be anywhere else. True only for a node that is alone by its own choice: one that waits for
+   * its cluster may hold what others know of, and one that has left may still have keys to hand over.
+   */
+  get isSole(): boolean {
+    return this.isAlone && this.cluster.membership.lastHeard.outsiders().length === 0;
+  }
+
+  /**
+   * May other nodes borrow keys of this partition here? Only from a home, because it receives what the borrower writes.
+   */
+  mayLend(p: number): boolean {
+    if (this.cluster.startupGate.isClosed || this.isExpelled || this.store.journal.failure !== null) return false;
+    return this.cluster.ring.layout !== null && this.cluster.routes.coordinates(p) && this.cluster.routes.of(p).isHome;
+  }
+
+  /**
+   * May this node remove expired and evicted keys? Only as their coordinator, and once it knows that it has everything.
+   */
+  mayRemove(p: number): boolean {
+    // the data of an expelled node stays as it is, for `gramme recover`
+    if (this.isExpelled) return false;
+    return this.isAlone || (this.cluster.routes.coordinates(p) && this.cluster.repair.tenure[p] === 1);
+  }
+
+  /** Has this node received everything that its peers had for it? For tests and tools. */
+  isQuiet(): boolean {
+    return (
+      this.cluster.hints.count === 0 &&
+      this.cluster.stateTransfer.outstanding === 0 &&
+      this.cluster.reads.outstanding === 0 &&
+      this.cluster.replicator.waitingTickets === 0 &&
+      this.cluster.leases.outstanding === 0 &&
+      this.cluster.repair.strayPartitions === 0 &&
+      this.cluster.ring.movingPartitions().length === 0
+    );
+  }
+}

@@ -1,0 +1,190 @@
+import { APART_MS } from '../base/limits.ts';
+import type { Peer } from './bus/peers.ts';
+import type { Cluster, ClusterDeps } from './cluster.ts';
+
+/** How often hints are delivered, in ms. */
+const HINTS_MS = 200;
+
+export class Reactions {
+  private readonly cluster: Cluster;
+  private readonly deps: ClusterDeps;
+  private nextHints = 0;
+  /** Until then, in monotonic ms, writes of a member that was away may still arrive. */
+  private apartUntil = 0;
+  private diskRefuses = false;
+
+  constructor(cluster: Cluster, deps: ClusterDeps) {
+    this.cluster = cluster;
+    this.deps = deps;
+    const {
+      events,
+      laggingPeers,
+      singleCoordinator,
+      reads,
+      rpc,
+      stateTransfer,
+      repair,
+      receiver,
+      replicator,
+      leases,
+      deadLinks,
+    } = cluster;
+    events.linkUp.add(
+      (peer) => laggingPeers.onLinkUp(peer),
+      (peer) => singleCoordinator.onLinkUp(peer),
+      (peer) => this.welcomeBack(peer),
+    );
+    events.linkDown.add(
+      (peer) => laggingPeers.onLinkDown(peer),
+      (peer) => reads.onLinkDown(peer),
+      (peer) => rpc.onLinkDown(peer),
+      (peer) => stateTransfer.onLinkDown(peer),
+      (peer) => repair.onLinkDown(peer),
+      (peer) => receiver.onLinkDown(peer),
+      (peer) => replicator.onLinkDown(peer),
+      (peer) => leases.onLinkDown(peer),
+    );
+    events.sweep.add(
+      (now) => this.noteApart(now),
+      (now) => replicator.sweep(now),
+      (now) => reads.sweep(now),
+      (now) => rpc.sweep(now),
+      (now) => stateTransfer.sweep(now),
+      (now) => repair.sweep(now),
+      () => leases.sweep(),
+      (now) => singleCoordinator.sweep(now),
+      (now) => deadLinks.sweep(now),
+      (now) => this.checkOwnState(now),
+    );
+  }
+
+  /** From now on it hears what bus, peers and membership report. */
+  start(): void {
+    const { bus, peers, membership, repair, hints, events, linkSorter } = this.cluster;
+    bus.onUp = (link) => linkSorter.onLinkUp(link);
+    bus.onDown = (link) => linkSorter.onLinkDown(link);
+    bus.onFrame = (link, kind, buf, start, end) => linkSorter.onFrame(link, kind, buf, start, end);
+    bus.onRefused = (address, why) => {
+      // only a refusal by the machine itself shows that the process is gone
+      if (!/refused$|ECONNREFUSED/.test(why)) return;
+      for (const { id, facts } of membership.knownNodes()) if (facts.bus === address) peers.onConnectionRefused(id);
+    };
+    bus.onTwin = (address) => {
+      membership.onTwinFound(address);
+      // what it took now, it alone would have
+      if (!membership.isLinked) this.waitForLinks();
+    };
+    peers.onChange = (peer, wasHealthy) => this.onPeerChange(peer, wasHealthy);
+    peers.onSweep = (now) => this.sweep(now);
+    peers.onStall = (ms) => this.onStall(ms);
+    membership.onExpelled = () => {
+      repair.stop();
+      events.routesChanged.emit();
+    };
+    membership.onGone = (id) => {
+      // an expelled node may still have a link, but it answers for nothing, so nobody may wait for it
+      const link = membership.hasExpelled(id) ? (peers.byId.get(id)?.link ?? null) : null;
+      if (link !== null) linkSorter.onLinkDown(link);
+      hints.forgetOwner(id);
+    };
+    membership.onRing = (what) => this.onRingChange(what);
+    membership.onPeerLayout = (id) => this.remind(peers.get(id));
+    repair.onSettled = () => membership.onServingChange();
+  }
+
+  onRingChange(what: 'layout' | 'serving'): void {
+    const { ring, peers, repair, status, events } = this.cluster;
+    const { keys } = this.deps.store;
+    keys.sole = status.isSole;
+    // between commands there are only records that no command has made
+    keys.outbox!.clear();
+    if (what === 'layout') {
+      repair.loseTenure();
+      for (const peer of peers.byId.values()) this.remind(peer);
+    }
+    if (ring.layout === null) {
+      status.forgetReadiness();
+      this.waitForLinks();
+    }
+    events.routesChanged.emit();
+  }
+
+  private onPeerChange(peer: Peer, wasHealthy: boolean): void {
+    const { startupGate, deadLinks, replicator, repair, throttle, leases, events } = this.cluster;
+    if (wasHealthy && !peer.isHealthy && !startupGate.isClosed) deadLinks.onPeerLost(peer);
+    if (peer.isGone) events.peerLost.emit(peer);
+    if (wasHealthy === peer.isHealthy) return;
+    this.noteApart(this.deps.clock.monotonic());
+    if (!peer.isHealthy) replicator.hedgeAll(peer);
+    repair.onPeerChange(peer);
+    if (peer.isHealthy) {
+      deadLinks.onPeerBack(peer);
+      throttle.beginSlowly();
+      this.welcomeBack(peer);
+    } else {
+      leases.onPeerSuspected(peer);
+      events.peerLost.emit(peer);
+    }
+    events.routesChanged.emit();
+    replicator.finishTickets();
+  }
+
+  private onStall(ms: number): void {
+    this.deps.log.warn(
+      { ms: Math.round(ms) },
+      'this node was stalled: until it has caught up it reads from other replicas before it runs a command',
+    );
+    this.cluster.repair.loseTenure();
+    // its links may be gone without its knowledge: as after a start, it waits for them before it serves
+    this.waitForLinks();
+    this.cluster.peers.doubtAll();
+  }
+
+  private waitForLinks(): void {
+    this.cluster.startupGate.close(this.deps.clock.monotonic());
+  }
+
+  /** A peer that was away or silent has not been told everything. */
+  private welcomeBack(peer: Peer): void {
+    this.nextHints = 0;
+    this.remind(peer);
+    this.cluster.events.peerBack.emit(peer);
+  }
+
+  private remind(peer: Peer): void {
+    if (peer.link !== null && this.cluster.membership.isMember) this.cluster.events.reminderDue.emit(peer);
+  }
+
+  private noteApart(now: number): void {
+    const { laggingPeers, ring, peers } = this.cluster;
+    const { store } = this.deps;
+    if (!laggingPeers.isEmpty || !ring.members.every((id) => peers.isHealthy(id))) this.apartUntil = now + APART_MS;
+    store.keys.mayMissWrites = now < this.apartUntil && !store.keys.sole;
+  }
+
+  /** Has the disk begun or ceased to refuse writes? Is this node the only one? May it begin to serve? */
+  private checkOwnState(now: number): void {
+    const { peers, status, startupGate, laggingPeers, events } = this.cluster;
+    const { store } = this.deps;
+    const diskRefuses = store.journal.failure !== null;
+    if (diskRefuses !== this.diskRefuses) {
+      this.diskRefuses = diskRefuses;
+      peers.epoch++;
+    }
+    if (status.isAlone) store.keys.sole = status.isSole;
+    if (startupGate.tryOpen(now)) {
+      laggingPeers.sweep();
+      events.routesChanged.emit();
+    }
+  }
+
+  private sweep(now: number): void {
+    const { events, replyCache, hints, laggingPeers } = this.cluster;
+    events.sweep.emit(now);
+    replyCache.sweep(now);
+    if (now < this.nextHints) return;
+    this.nextHints = now + HINTS_MS;
+    hints.deliver(now);
+    laggingPeers.sweep();
+  }
+}

@@ -1,0 +1,69 @@
+import { breaks } from '../../base/planted-bugs.ts';
+import { CONFIRM, EXCHANGE, OWES } from '../bus/messages.ts';
+import type { MessageHandlers } from '../events/message-handlers.ts';
+import type { Membership } from '../membership/membership.ts';
+import type { Replication } from '../replication/build.ts';
+import { AntiEntropy } from './anti-entropy.ts';
+import type { RepairDeps } from './deps.ts';
+import { HintedHandoff } from './hinted-handoff.ts';
+import { LaggingPeers } from './lagging-peers.ts';
+import { MerkleTrees } from './merkle-trees.ts';
+import { type Foreground, Throttle } from './throttle.ts';
+import { REAP_AGE_MS } from './tombstone-gc.ts';
+
+interface Deps
+  extends Pick<RepairDeps, 'store' | 'peers' | 'rpc' | 'clock' | 'timers' | 'random' | 'log' | 'isBorrowed'> {
+  membership: Membership;
+  messages: MessageHandlers;
+  foreground: Foreground;
+  options: { r: number; w: number; backgroundLatency: () => number };
+  /** Nodes that must not coordinate, although they have missed little. */
+  steppingAside: () => string[];
+}
+
+export function buildRepair(deps: Deps, { reads, stateTransfer, routes, receiver }: Replication) {
+  const { store, peers, rpc, clock, timers, random, log, membership, messages, foreground, options } = deps;
+  const { ring } = membership;
+  const throttle = new Throttle({ foreground, clock, timers, thresholdMs: options.backgroundLatency });
+  const isOwner = (id: string) => ring.layout === null || ring.isOwner(id);
+  const hints = new HintedHandoff({ store, peers, stateTransfer, throttle, clock, timers, log, isOwner });
+  const laggingPeers = new LaggingPeers(peers, hints, deps.steppingAside);
+  const trees = new MerkleTrees({ keys: store.keys, engine: store.engine, timers, log });
+
+  /** Is there anything here that may still bring back a deleted key of this partition? */
+  function hasWork(p: number): boolean {
+    if (ring.isMoving(p) || (hints.hasPartition(p) && !breaks.reapsDespiteHints)) return true;
+    if (breaks.reapsDespiteFrames) return false;
+    // a frame holds what was written when it was sent: only an old one can hold something old
+    const old = clock.monotonic() - REAP_AGE_MS / 4;
+    for (const peer of peers.byId.values()) if (peer.unacked.length > 0 && peer.unacked[0].at < old) return true;
+    return stateTransfer.outstanding > 0 || receiver.hasWaitingFrames;
+  }
+
+  const repair = new AntiEntropy({
+    store,
+    trees,
+    peers,
+    ring,
+    reads,
+    stateTransfer,
+    throttle,
+    rpc,
+    clock,
+    timers,
+    random,
+    log,
+    r: options.r,
+    w: options.w,
+    coordinates: (p) => routes.coordinates(p),
+    isLagging: (id) => laggingPeers.has(id),
+    isGone: (id) => membership.isGone(id),
+    outsiders: () => membership.lastHeard.outsiders(),
+    hasWork,
+    isBorrowed: deps.isBorrowed,
+  });
+  messages.on(EXCHANGE, (peer, r) => repair.onExchange(peer, r));
+  messages.on(CONFIRM, (peer, r) => repair.onConfirm(peer, r));
+  messages.on(OWES, (peer, r) => laggingPeers.onOwes(peer, r));
+  return { throttle, hints, laggingPeers, trees, repair };
+}

@@ -1,0 +1,114 @@
+/** Makes the objects of this folder, and registers their messages. */
+
+import { ByteReader } from '../../base/bytes.ts';
+import type { Clock } from '../../ports/clock.ts';
+import type { Log } from '../../ports/log.ts';
+import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { Store } from '../../store/store.ts';
+import { keyOfRecord } from '../../store/write/replica-check.ts';
+import { ACK, FETCH, FETCHED, LEADS, REPLICATE, STATES, STATES_TAKEN } from '../bus/messages.ts';
+import type { Peers } from '../bus/peers.ts';
+import type { Tick } from '../events/cluster-events.ts';
+import type { MessageHandlers } from '../events/message-handlers.ts';
+import type { Ring } from '../membership/ring-state.ts';
+import { FanOut } from './fan-out.ts';
+import { MajorityKeys } from './majority-keys.ts';
+import { ReadCoordinator } from './read-coordinator.ts';
+import { ReplicaReceiver } from './receiver.ts';
+import { Replicator } from './replicator.ts';
+import { ReplyCache } from './reply-cache.ts';
+import type { RouteDeps } from './routes.ts';
+import { type RouteOptions, Routes } from './routes.ts';
+import { type Coordinators, SingleCoordinator } from './single-coordinator.ts';
+import { StateTransfer } from './state-transfer.ts';
+import { UncommittedWrites } from './uncommitted.ts';
+
+interface Deps {
+  store: Store;
+  ring: Ring;
+  peers: Peers;
+  messages: MessageHandlers;
+  tick: Tick;
+  clock: Clock;
+  log: Log;
+  options: RouteOptions & { coordinators: () => Coordinators };
+  /** The nodes that have missed much. Repair knows them, and is made later. */
+  laggingPeers: () => RouteDeps['laggingPeers'];
+  /** Notes that this owner has missed a write of the key. */
+  addHint: (owner: string, place: KeyPlace) => void;
+  /** One node coordinates all keys from now on, or each its share again. */
+  onCoordinatorsChange: () => void;
+}
+
+export function buildReplication(deps: Deps) {
+  const { store, ring, peers, messages, tick, clock, log, options, addHint } = deps;
+  const { keys } = store;
+  const { self } = peers;
+  const placeOf = (db: number, key: string) => store.placeOf(keys.databases[db], key);
+  const laggingPeers = {
+    has: (id: string) => deps.laggingPeers().has(id),
+    get isEmpty() {
+      return deps.laggingPeers().isEmpty;
+    },
+  };
+  const uncommitted = new UncommittedWrites();
+  const replyCache = new ReplyCache();
+
+  const stateTransfer = new StateTransfer({ store, clock, log, uncommitted });
+  stateTransfer.isStray = (peer, slot) => !ring.homes(keys.partitionOf(slot)).includes(peer?.id ?? self);
+  const reads = new ReadCoordinator({
+    store,
+    replyCache,
+    peers,
+    ring,
+    clock,
+    stateTransfer,
+    uncommitted,
+    isBehind: laggingPeers.has,
+  });
+
+  const singleCoordinator = new SingleCoordinator(ring, peers, options.coordinators, deps.onCoordinatorsChange);
+  const routeDeps = { ring, peers, journal: store.journal, self, options, laggingPeers };
+  const routes = new Routes(routeDeps);
+  const majority = new MajorityKeys(routes, routeDeps);
+
+  const replicator = new Replicator(peers, uncommitted, clock, {
+    wake: () => tick.wake(),
+    spareFor: (peer, db, key) => {
+      const { read } = routes.of(keys.partitionOf(placeOf(db, key).slot));
+      return [...read.targets, ...read.spares].find((x) => x !== peer && x.isHealthy) ?? null;
+    },
+    onReplicaBehind: (peer, db, key) => stateTransfer.send(peer, placeOf(db, key)),
+    onWriteMissed: (owner, buf, start) => addHint(owner, keyOfRecord(store.keys, buf, start)),
+  });
+  const fanOut = new FanOut({ store, log, ring, routes, replicator, uncommitted });
+  const receiver = new ReplicaReceiver({
+    store,
+    log,
+    replyCache,
+    events: { addHint: addHint, isOpen: (slot) => uncommitted.isOpen(slot), wake: () => tick.wake() },
+  });
+
+  messages.onInPlace(REPLICATE, (peer, buf, start, end) => receiver.onReplicate(peer, buf, start, end));
+  messages.onInPlace(ACK, (peer, buf, start, end) => replicator.onAck(peer, new ByteReader(buf, start, end)));
+  messages.onAsync(FETCH, (peer, r) => reads.onFetch(peer, r));
+  messages.on(FETCHED, (peer, r) => reads.onFetched(peer, r));
+  messages.onAsync(STATES, (peer, { buf }) => stateTransfer.onStates(peer, buf, 0, buf.length));
+  messages.on(STATES_TAKEN, (peer, r) => stateTransfer.onStatesTaken(peer, r));
+  messages.on(LEADS, () => singleCoordinator.onLeads());
+
+  return {
+    uncommitted,
+    replyCache,
+    stateTransfer,
+    reads,
+    singleCoordinator,
+    routes,
+    majority,
+    replicator,
+    fanOut,
+    receiver,
+  };
+}
+
+export type Replication = ReturnType<typeof buildReplication>;

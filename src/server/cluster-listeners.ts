@@ -1,0 +1,36 @@
+/** What the server does when its cluster reports something. The order within each list matters, so all stand here. */
+
+import type { Runner } from './execution/runner.ts';
+import type { ClusterRouting } from './routing/cluster-routing.ts';
+
+export function listenToCluster({ server, output, blocking }: Runner, routing: ClusterRouting): void {
+  const { router, forwardSender, backpressure } = routing;
+  const { events } = routing.cluster;
+  const { invalidation } = server.tracking;
+  events.reminderDue.add(
+    (peer) => server.flushes.sendFloors(peer),
+    (peer) => server.functions.remindPeer(peer),
+    (peer) => server.endpoints.announceTo(peer),
+    (peer) => server.allKeys.scanOwners?.met(peer),
+  );
+  events.peerBack.add(
+    (peer) => server.channels.onPeerBack(peer),
+    (peer) => invalidation.onPeerBack(peer),
+  );
+  events.peerLost.add(
+    (peer) => invalidation.onPeerLost(peer),
+    (peer) => forwardSender.onPeerLost(peer),
+  );
+  events.routesChanged.add(
+    () => router.onRoutesChanged(),
+    () => forwardSender.onRoutesChanged(),
+  );
+  events.sweep.add(
+    () => output.drainDelayed(),
+    (now) => forwardSender.sweep(now),
+    (now) => backpressure.sweep(now),
+    (now) => blocking.sweep(now),
+    (now) => invalidation.sweep(now),
+    () => backpressure.onRoom(),
+  );
+}

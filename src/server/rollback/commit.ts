@@ -1,0 +1,191 @@
+import { assert } from '../../base/assert.ts';
+import { breaks } from '../../base/planted-bugs.ts';
+import { PUSH_BYTES } from '../../cluster/bus/peers.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import { nameOf } from '../../cluster/leases/lock-table.ts';
+import { emptyGroup, type Group, type Ticket } from '../../cluster/quorum/ticket.ts';
+import { type RequestName, replyBytes } from '../../cluster/replication/reply-cache.ts';
+import type { Command } from '../../commands/core/table.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { Client } from '../../session/client.ts';
+import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { UndoRecord } from '../../store/memory/undo-log.ts';
+import { type InternalClient, isForwarded, isInternal } from '../execution/internal-client.ts';
+import type { Runner } from '../execution/runner.ts';
+import type { ForwardReceiver } from '../forwarding/receiver.ts';
+import type { CurrentCommand } from './current-command.ts';
+import type { Operations } from './operations.ts';
+
+type ClusterView = Pick<Cluster, 'status' | 'peers' | 'ring' | 'replicator' | 'fanOut' | 'uncommitted'>;
+
+/** The keys of a command that has only one. */
+const ONE = [0];
+const NOTHING: readonly KeyPlace[] = [];
+
+interface Deps {
+  current: CurrentCommand;
+  operations: Operations;
+  forwardReceiver: ForwardReceiver;
+  /** Is told what a connection's reply waits for (`server/routing/connection-order`). */
+  order: { onRanHere(client: Client, ticket: Ticket, asReplica: boolean, many: boolean): void };
+  /** Gives borrowed keys back when the command's writes stand (`server/routing/multi-key-leases`). */
+  leases: { hasKeys(client: Client): boolean; onCommandRan(ticket: Ticket | null): void };
+}
+
+export class Commit {
+  private readonly runner: Runner;
+  private readonly cluster: ClusterView;
+  private readonly current: CurrentCommand;
+  private readonly operations: Operations;
+  private readonly forwardReceiver: ForwardReceiver;
+  private readonly order: Deps['order'];
+  private readonly leases: Deps['leases'];
+  private readonly emptyGroup = emptyGroup();
+
+  constructor(runner: Runner, cluster: ClusterView, deps: Deps) {
+    this.runner = runner;
+    this.cluster = cluster;
+    this.current = deps.current;
+    this.operations = deps.operations;
+    this.forwardReceiver = deps.forwardReceiver;
+    this.order = deps.order;
+    this.leases = deps.leases;
+  }
+
+  /** The handler has run: sends its writes, and has its reads compared. */
+  leave(client: Client, command: Command, argv: Argv, start: number, end: number, failed: boolean): void {
+    const { cluster, runner } = this;
+    const changes = runner.keys.undoLog.endCommand();
+    if (cluster.status.isAlone || cluster.ring.layout === null) {
+      runner.keys.outbox!.clear();
+      return;
+    }
+    this.current.effects = runner.effects;
+    runner.effects = null;
+    if (this.current.effects !== null && breaks.tellsAtOnce) {
+      for (const run of this.current.effects) run();
+      this.current.effects = null;
+    }
+    const request =
+      isForwarded(client) && runner.keys.outbox!.count > 0
+        ? this.requestOf(client, command, argv, replyBytes(runner.output.w.buf, start, end))
+        : null;
+    const read = this.current.firm && command.onlyKey === 0 ? this.keysOnlyRead(argv, client, changes) : NOTHING;
+    const wrote = cluster.fanOut.replicate(this.current, request, read);
+    runner.keys.firm = false;
+    if (this.leases.hasKeys(client)) this.leases.onCommandRan(wrote >= 0 ? cluster.replicator.ticket() : null);
+    if (wrote >= 0) {
+      const ticket = cluster.replicator.ticket();
+      assert(!ticket.isDone, 'the reply to a write waits for its replicas');
+      const { lastGroup, moreGroups } = cluster.fanOut;
+      const group = lastGroup!;
+      this.operations.record(ticket, wrote, client, argv, start, end, true, group, moreGroups, changes);
+      this.order.onRanHere(client, ticket, false, false);
+      if (this.current.timeoutMs > 0) cluster.replicator.limitWait(ticket, group, this.current.timeoutMs);
+      runner.output.wake();
+      return;
+    }
+    runner.keys.undoLog.forget(changes);
+    // a reply that comes later is made of others, which are compared
+    if (end > start && command.keyed && !command.local) this.compare(client, command, argv, start, end, failed);
+    // a command without a reply will have one later
+    if (isInternal(client) && client.connectionId > 0 && end > start)
+      this.forwardReceiver.replyEarly(client, runner.output.w.buf, start, end);
+    // it has neither written nor read, so there is nothing to wait for
+    for (const run of this.current.effects ?? []) run();
+  }
+
+  /** The keys that a write has only read, if they may still change under it: undecided ones, and all for a minimum. */
+  private keysOnlyRead(argv: Argv, client: Client, changes: UndoRecord | null): readonly KeyPlace[] {
+    if (changes === null) return NOTHING;
+    const hasMinimum = this.current.routes.writeMin() > 1;
+    const places = this.operations
+      .placesOf(client, argv)
+      .filter((x) => hasMinimum || this.cluster.uncommitted.isOpen(x.slot));
+    if (places.length === 0) return NOTHING;
+    const written = new Set<string>();
+    for (let c: UndoRecord | null = changes; c !== null; c = c.next) written.add(`${c.o.db}:${c.o.key}`);
+    return places.filter((place) => !written.has(nameOf(place)));
+  }
+
+  /** The name of a forwarded command, and whether its only write may answer it at the node that it came from. */
+  private requestOf(client: InternalClient, command: Command, argv: Argv, reply: Buffer): RequestName {
+    // what it publishes comes before its reply, and under `always` it is answered when it is on disk
+    const mayPiggyback =
+      client.mayPiggyback &&
+      (this.current.effects === null || !command.restsOnState(argv)) &&
+      this.current.group === null &&
+      this.runner.keys.outbox!.count === 1 &&
+      this.runner.store.journal.policy !== 'always';
+    return { tag: client.tag, id: client.number, reply, piggyback: mayPiggyback ? client : null };
+  }
+
+  /**
+   * Has replicas compare what a command has read. If nobody is asked, it is still an operation when it has seen an
+   * undecided write: it must run again if that is taken back.
+   * @param failed it has replied with an error, which may depend on its keys, or may come from before it looked at them
+   */
+  private compare(client: Client, command: Command, argv: Argv, start: number, end: number, failed: boolean): void {
+    const { cluster, runner } = this;
+    const { keys } = runner;
+    let op = -1;
+    let group: Group | null = null;
+    let hasSeenOpen = false;
+    const one = command.onlyKey > 0;
+    const looks = command.spec.looks === true;
+    const positions = one ? ONE : (runner.table.keyPositions(command.spec, argv) ?? []);
+    for (let k = 0; k < positions.length; k++) {
+      const i = one ? command.onlyKey : positions[k];
+      const db = runner.dbOf(argv, i);
+      const { buf, offsets } = argv;
+      const from = offsets[2 * i];
+      const to = offsets[2 * i + 1];
+      const slot = one ? this.current.slot : argv.slot(i);
+      const { read } = one ? this.current.route! : this.current.routes.of(keys.partitionOf(slot));
+      const asks =
+        this.current.isCompared && read.targets.length > 0 && (!failed || keys.isResident(db, argv.str(i), slot));
+      if (!asks && !cluster.uncommitted.isOpen(slot)) continue;
+      if (!this.current.isReplicaRead) cluster.uncommitted.noteRead(slot, cluster.replicator.ticket().n);
+      hasSeenOpen ||= !asks;
+      if (!asks) continue;
+      group ??= read;
+      const hash =
+        one && !failed
+          ? keys.lastHash()
+          : keys.isResident(db, argv.str(i), slot)
+            ? keys.hashOf(db, buf, from, to, slot, !looks)
+            : 0;
+      if (op < 0) op = cluster.replicator.beginOperation(read);
+      else cluster.replicator.addGroup(cluster.replicator.ticket(), read);
+      cluster.replicator.compare(read, op, db.index, buf, from, to, hash, looks);
+    }
+    if (op < 0 && !hasSeenOpen) return;
+    group ??= this.emptyGroup;
+    if (op < 0) op = cluster.replicator.beginOperation(group);
+    const ticket = cluster.replicator.ticket();
+    this.operations.record(ticket, op, client, argv, start, end, false, group, null, null);
+    this.order.onRanHere(client, ticket, this.current.isReplicaRead, !one);
+  }
+
+  /**
+   * Sends the tick's writes to the replicas. Early replies leave first: if this node dies in between, others must not
+   * know of a write while nobody knows what its connection had read before it (`server/forwarding/retry-queue`).
+   */
+  seal(): Ticket | null {
+    const { replicator, peers } = this.cluster;
+    if (this.forwardReceiver.hasEarlyReplies && replicator.openTicket !== null && replicator.openTicket.bytes > 0)
+      peers.flush();
+    this.forwardReceiver.hasEarlyReplies = false;
+    return replicator.seal();
+  }
+
+  /**
+   * Called between commands. In the middle of a long tick it sends what there is, so that the other nodes work while
+   * this one continues.
+   */
+  pushIfLarge(): void {
+    if (this.cluster.replicator.frameBytes < PUSH_BYTES) return;
+    this.runner.output.flush();
+    this.cluster.peers.flush();
+  }
+}

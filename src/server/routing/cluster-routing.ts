@@ -1,0 +1,99 @@
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Client } from '../../session/client.ts';
+import type { Routing } from '../../session/server-context.ts';
+import { Backpressure, weightOf } from '../execution/backpressure.ts';
+import type { CommandRouting } from '../execution/command-routing.ts';
+import type { Runner } from '../execution/runner.ts';
+import { ForwardReceiver } from '../forwarding/receiver.ts';
+import { ReceiverOrder } from '../forwarding/receiver-order.ts';
+import { ForwardSender } from '../forwarding/sender.ts';
+import { Withdrawal } from '../forwarding/withdrawal.ts';
+import { CommandUndo } from '../rollback/command-undo.ts';
+import { Commit } from '../rollback/commit.ts';
+import { CurrentCommand } from '../rollback/current-command.ts';
+import { Operations } from '../rollback/operations.ts';
+import { ReplicaAcks } from '../rollback/replica-acks.ts';
+import { ConnectionOrder } from './connection-order.ts';
+import { MultiKeyLeases } from './multi-key-leases.ts';
+import { Router } from './router.ts';
+import { WaitForReplicas } from './wait-for-replicas.ts';
+
+export class ClusterRouting implements Routing, CommandRouting {
+  readonly cluster: Cluster;
+  readonly router: Router;
+  readonly commit: Commit;
+  readonly order: ConnectionOrder;
+  readonly backpressure: Backpressure;
+  readonly waitForReplicas: WaitForReplicas;
+  readonly forwardSender: ForwardSender;
+  readonly forwardReceiver: ForwardReceiver;
+  private readonly commandUndo: CommandUndo;
+  private readonly replicaAcks: ReplicaAcks;
+  private readonly multiKeyLeases: MultiKeyLeases;
+
+  constructor(runner: Runner, cluster: Cluster) {
+    this.cluster = cluster;
+    const call = new CurrentCommand(cluster.routes);
+    const operations = new Operations(runner.store, runner.table, call);
+    const receiverOrder = new ReceiverOrder();
+    this.forwardSender = new ForwardSender(runner, cluster, receiverOrder, new Withdrawal(runner, cluster));
+    this.forwardReceiver = new ForwardReceiver(runner, cluster, receiverOrder);
+    const { pending } = this.forwardSender;
+    this.backpressure = new Backpressure(() => pending.count + weightOf(pending.bytes));
+    this.commandUndo = new CommandUndo(runner, cluster.fanOut);
+    this.replicaAcks = new ReplicaAcks(runner, cluster, operations, this.commandUndo, receiverOrder);
+    this.multiKeyLeases = new MultiKeyLeases(runner, cluster);
+    this.order = new ConnectionOrder(runner, cluster.routes);
+    this.waitForReplicas = new WaitForReplicas(runner, cluster);
+
+    const { forwardSender, forwardReceiver, multiKeyLeases, order, waitForReplicas } = this;
+    const { reruns } = this.replicaAcks;
+    this.router = new Router(runner, cluster, {
+      current: call,
+      order,
+      forwardSender,
+      forwardReceiver,
+      multiKeyLeases,
+      reruns,
+      waitForReplicas,
+    });
+    this.commit = new Commit(runner, cluster, {
+      current: call,
+      operations,
+      forwardReceiver,
+      order,
+      leases: multiKeyLeases,
+    });
+    this.replicaAcks.onReleased = (ticket) => multiKeyLeases.onTicketDone(ticket);
+    cluster.messages.onForward = (peer, buf, start, end, inOrder) => {
+      forwardReceiver.onForward(peer, buf, start, end, inOrder);
+      this.commit.pushIfLarge();
+    };
+  }
+
+  /** Number of replicas of each key. */
+  get replicas(): number {
+    const { ring, options } = this.cluster;
+    return Math.max(1, Math.min(options.n, ring.members.length));
+  }
+
+  /** Counted since the start, for INFO and `/metrics`. */
+  get stats() {
+    return {
+      ...this.router.stats,
+      followed: this.order.timesWaited,
+      ...this.forwardSender.stats,
+      ...this.forwardReceiver.stats,
+      ...this.replicaAcks.stats,
+      inDoubt: this.forwardSender.stats.inDoubt + this.replicaAcks.stats.inDoubt,
+      ...this.commandUndo.stats,
+      ...this.multiKeyLeases.stats,
+    };
+  }
+
+  /** The client that caches, if the write of this key that is being applied comes from its forwarded command. */
+  forwarderOf(key: string): Client | null {
+    const { tag, id } = this.cluster.receiver.applying;
+    return this.forwardSender.cachingClient(tag, id, key);
+  }
+}
