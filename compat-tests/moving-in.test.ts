@@ -5,7 +5,7 @@ import * as path from 'node:path';
 import { after, type TestContext, test } from 'node:test';
 import { Redis } from 'ioredis';
 import { ToolConnection } from '../src/cli/client/connection.ts';
-import { takeFiles } from '../src/cli/migrate/aof-reader.ts';
+import { importFiles } from '../src/cli/migrate/aof-reader.ts';
 import { TargetWriter } from '../src/cli/migrate/target-writer.ts';
 import { filesIn } from '../src/cli/redis-files/manifest.ts';
 import { start as embed } from '../src/index.ts';
@@ -71,7 +71,7 @@ async function importer(t: TestContext) {
     const said: string[] = [];
     const targetWriter = new TargetWriter(node, false, null, (line) => said.push(line));
     const take = async () =>
-      takeFiles(filesIn(path.join(directoryWith(files), names.length > 1 ? '' : names[0])), targetWriter);
+      importFiles(filesIn(path.join(directoryWith(files), names.length > 1 ? '' : names[0])), targetWriter);
     const error = await take().catch((e: Error) => e.message);
     node.close();
     return { error, failed: targetWriter.failed, said: said.join('\n'), keys: (await redis.keys('*')).sort().join() };

@@ -4,7 +4,7 @@ import { after, before, mock, test } from 'node:test';
 import { Redis } from 'ioredis';
 import { type RunningServer, start } from '../src/index.ts';
 import { systemHost } from '../src/platform/os/system.ts';
-import { framed } from '../src/rdb/encoding.ts';
+import { framePayload } from '../src/rdb/encoding.ts';
 
 type Words = (string | number | Buffer)[];
 
@@ -68,7 +68,7 @@ function compressed(): Buffer {
   lengths.writeUInt32BE(2 + 3 * copies, 1);
   lengths.writeUInt32BE(1 + 264 * copies, 6);
   const runs = Buffer.alloc(3 * copies, Buffer.of(0xe0, 255, 0));
-  return framed((w) => w.bytes(Buffer.concat([Buffer.of(0, 0xc3), lengths, Buffer.of(0, 120), runs])));
+  return framePayload((w) => w.bytes(Buffer.concat([Buffer.of(0, 0xc3), lengths, Buffer.of(0, 120), runs])));
 }
 
 const CASES: [RegExp, Words][] = [

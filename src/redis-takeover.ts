@@ -7,7 +7,7 @@ import * as path from 'node:path';
 import RedisParser from 'redis-parser';
 import { GrammeError } from './base/errors.ts';
 import { latin1, type Reply } from './cli/client/connection.ts';
-import { takeFiles } from './cli/migrate/aof-reader.ts';
+import { importFiles } from './cli/migrate/aof-reader.ts';
 import { TargetWriter } from './cli/migrate/target-writer.ts';
 import { isSnapshotLater } from './cli/redis-files/latest-files.ts';
 import { filesIn, MANIFEST } from './cli/redis-files/manifest.ts';
@@ -22,32 +22,32 @@ import type { GrammeServer } from './server/server.ts';
 /** A file in each directory that this server has used. */
 const OWN_FILE = 'node.db';
 /** This file is there while others are being imported: a start that finds it begins again. */
-const UNFINISHED = 'taking-over';
+const UNFINISHED_MARKER = 'taking-over';
 const TELL_MS = 5000;
 const MOST_TOGETHER = 1000;
 const DAMAGED = /^ERR (Bad data format|unknown command)/;
 const NO_DATABASE = new Error('ERR DB index is out of range');
 
 /** What is there of the two kinds of files. */
-interface Left {
+interface RedisFiles {
   snapshot: string | null;
   /** A manifest, or the one file of a release before Redis 7. */
   appendOnly: string | null;
 }
 
-const namesIn = ({ appendOnly, snapshot }: Left) => [appendOnly, snapshot].filter((name) => name !== null);
+const namesIn = ({ appendOnly, snapshot }: RedisFiles) => [appendOnly, snapshot].filter((name) => name !== null);
 
 /**
  * What Redis has left in the server's directory, if this server has not used that yet; null for nothing. Must be called
  * before the data is opened: from then on the directory looks like ours, even if a crash comes before the first key.
  */
-export async function leftByRedis(config: Config): Promise<Left | null> {
+export async function findRedisFiles(config: Config): Promise<RedisFiles | null> {
   const directory = path.resolve(config.get('dir'));
-  const mark = path.join(directory, UNFINISHED);
+  const mark = path.join(directory, UNFINISHED_MARKER);
   if (config.get('engine') === 'memory') return null;
   const isMarked = fs.existsSync(mark);
   if (fs.existsSync(path.join(directory, OWN_FILE)) && !isMarked) return null;
-  const left = leftIn(directory, config);
+  const left = redisFilesIn(directory, config);
   // a mark that nobody takes away would cost a later start what has been written by then
   if (left === null || hasPeers(config)) {
     if (isMarked) fs.rmSync(mark);
@@ -55,7 +55,7 @@ export async function leftByRedis(config: Config): Promise<Left | null> {
   return left;
 }
 
-function leftIn(directory: string, config: Config): Left | null {
+function redisFilesIn(directory: string, config: Config): RedisFiles | null {
   const folder = path.resolve(directory, config.get('appenddirname'));
   const name = config.get('appendfilename');
   const there = (...parts: string[]) => (fs.existsSync(path.resolve(...parts)) ? path.resolve(...parts) : null);
@@ -69,7 +69,7 @@ function leftIn(directory: string, config: Config): Left | null {
 }
 
 /** What Redis loads with this configuration; if that does not say, what it has written last. Throws in doubt. */
-function chosenIn({ snapshot, appendOnly }: Left, { saysAppendOnly }: Config): string {
+function chooseFile({ snapshot, appendOnly }: RedisFiles, { saysAppendOnly }: Config): string {
   if (snapshot === null || appendOnly === null) return (snapshot ?? appendOnly)!;
   const takesSnapshot = saysAppendOnly === null ? isSnapshotLater(snapshot, filesIn(appendOnly)) : !saysAppendOnly;
   if (takesSnapshot === null)
@@ -79,27 +79,27 @@ function chosenIn({ snapshot, appendOnly }: Left, { saysAppendOnly }: Config): s
   return takesSnapshot ? snapshot : appendOnly;
 }
 
-async function clear(server: GrammeServer): Promise<void> {
-  const own = new OwnCommands(server);
+async function clearServer(server: GrammeServer): Promise<void> {
+  const own = new LocalConnection(server);
   await own.call('FLUSHALL');
   await own.call('FUNCTION', 'FLUSH');
 }
 
-async function take(server: GrammeServer, left: Left): Promise<TargetWriter> {
+async function takeOverFiles(server: GrammeServer, left: RedisFiles): Promise<TargetWriter> {
   const { config, log, dispatch } = server;
-  const files = chosenIn(left, config);
+  const files = chooseFile(left, config);
   log.info({ files }, 'Redis has left data here, and this server has none: taking it over');
   for (const other of namesIn(left).filter((name) => name !== files))
     log.warn({}, `${other} is not read: Redis loads only one kind of files, and appendonly says which`);
-  const targetWriter = new TargetWriter(new OwnCommands(server), true, null, (line) => log.warn({}, line));
+  const targetWriter = new TargetWriter(new LocalConnection(server), true, null, (line) => log.warn({}, line));
   // of an earlier start, which was interrupted
-  await clear(server);
+  await clearServer(server);
   const timer = setInterval(
     () => log.info({ keys: targetWriter.keys, changes: targetWriter.changes }, 'taking over'),
     TELL_MS,
   );
   try {
-    await takeFiles(files === left.snapshot ? [{ file: files, isSnapshot: true }] : filesIn(files), targetWriter, {
+    await importFiles(files === left.snapshot ? [{ file: files, isSnapshot: true }] : filesIn(files), targetWriter, {
       mayBeCut: config.bool('aof-load-truncated'),
       // Redis writes some commands as clients have named them, and others by their usual names
       usualName: (name) => dispatch.table.names?.usualOf(name.toLowerCase()) ?? name,
@@ -110,32 +110,32 @@ async function take(server: GrammeServer, left: Left): Promise<TargetWriter> {
   return targetWriter;
 }
 
-/** @param left what `leftByRedis` has found */
-export async function takeOver(server: GrammeServer, left: Left | null): Promise<void> {
+/** @param left what `findRedisFiles` has found */
+export async function takeOver(server: GrammeServer, left: RedisFiles | null): Promise<void> {
   const { config, log, store } = server;
   if (left === null) return;
   if (hasPeers(config)) {
-    const files = (config.saysAppendOnly === null ? namesIn(left) : [chosenIn(left, config)]).join(' or ');
+    const files = (config.saysAppendOnly === null ? namesIn(left) : [chooseFile(left, config)]).join(' or ');
     log.warn(
       { files },
       `Redis has left data here, and a cluster does not take it over by itself: gramme import ${files}`,
     );
     return;
   }
-  const targetWriter = await take(server, left).catch(async (error: Error) => {
+  const targetWriter = await takeOverFiles(server, left).catch(async (error: Error) => {
     // if the files are moved away, the next start must not serve a part of them
-    await clear(server).catch(() => {});
+    await clearServer(server).catch(() => {});
     throw new GrammeError('DATA_DIR', `the data of Redis can't be taken over: ${error.message}`);
   });
   await store.journal.flush();
   await store.journal.sync(true);
   const directory = path.resolve(config.get('dir'));
-  fs.rmSync(path.join(directory, UNFINISHED));
+  fs.rmSync(path.join(directory, UNFINISHED_MARKER));
   await syncDirectory(directory);
-  tellEnd(log, targetWriter);
+  logImportEnd(log, targetWriter);
 }
 
-function tellEnd(log: Log, targetWriter: TargetWriter): void {
+function logImportEnd(log: Log, targetWriter: TargetWriter): void {
   const { keys, changes, failed } = targetWriter;
   const facts = { keys, changes, failed };
   if (failed > 0) log.warn(facts, 'not everything could be taken over; the files are as they were');
@@ -143,7 +143,7 @@ function tellEnd(log: Log, targetWriter: TargetWriter): void {
 }
 
 /** Runs commands within this server, as a connection would. */
-class OwnCommands {
+class LocalConnection {
   /** Set when a reply shows that a file is damaged: Redis would not start with it. */
   failure: Error | null = null;
   private readonly server: GrammeServer;
@@ -160,9 +160,9 @@ class OwnCommands {
     const name = args[0].toLowerCase();
     if (name === 'select') {
       this.db = Number(args[1]);
-      return this.db < this.server.keys.names.length ? Promise.resolve('OK') : Promise.reject(NO_DATABASE);
+      return this.db < this.server.keys.databasesByNumber.length ? Promise.resolve('OK') : Promise.reject(NO_DATABASE);
     }
-    if (this.db >= this.server.keys.names.length) return Promise.reject(NO_DATABASE);
+    if (this.db >= this.server.keys.databasesByNumber.length) return Promise.reject(NO_DATABASE);
     // no client is served yet that could see half of a transaction
     if (name === 'multi' || name === 'exec') return Promise.resolve('OK');
     const { db } = this;

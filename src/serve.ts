@@ -10,7 +10,7 @@ import { replaceFile } from './platform/os/replace-file.ts';
 import { openFilesLimit, systemHost } from './platform/os/system.ts';
 import type { Engine } from './ports/engine.ts';
 import type { Log } from './ports/log.ts';
-import { leftByRedis, takeOver } from './redis-takeover.ts';
+import { findRedisFiles, takeOver } from './redis-takeover.ts';
 import { fitMaxClients } from './server/max-clients.ts';
 import { planMemory, tellMemory } from './server/memory-plan.ts';
 import { type NodePorts, openNode } from './server/node.ts';
@@ -55,7 +55,7 @@ export async function serve(
     read: () => fileBytes(fs.readFileSync(aclFile)),
     write: async (text) => replaceFile(aclFile, text, 'latin1'),
   };
-  const left = await leftByRedis(config);
+  const left = await findRedisFiles(config);
   const server = await openNode(ports, config, onStopped);
   onOpened(server);
   try {

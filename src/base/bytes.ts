@@ -18,10 +18,10 @@ const SHORT_TEXT_BYTES = 20;
  * lacks is looked up at each use. That is also why this file has functions in place of some of Buffer's methods.
  */
 const WORDS = Symbol('words');
-type Worked = Uint8Array & { [WORDS]?: DataView };
+type WorkBuffer = Uint8Array & { [WORDS]?: DataView };
 
 /** The same memory as words, if it comes from `workBuffer`. */
-export function wordsOf(buf: Worked): DataView | undefined {
+export function wordsOf(buf: WorkBuffer): DataView | undefined {
   return buf[WORDS];
 }
 
@@ -67,7 +67,7 @@ export function workBuffer(bytes: number): Buffer {
 
 /** The same for a buffer that exists. It must cover all of its memory. */
 export function withWords(buf: Buffer): Buffer {
-  (buf as Worked)[WORDS] = new DataView(buf.buffer);
+  (buf as WorkBuffer)[WORDS] = new DataView(buf.buffer);
   return buf;
 }
 

@@ -22,7 +22,7 @@ test('hundreds of thousands are put in order while others have their turn', () =
   const count = 200_000;
   for (const begin of ['', 'all begin alike ']) {
     const strings = Array.from({ length: count }, (_, i) => begin + ((i * 7919) % (count - 7)));
-    const work = textsOf(strings).ordering();
+    const work = textsOf(strings).orderInSlices();
     let slices = 0;
     let step = work.next();
     for (; !step.done; step = work.next()) slices++;

@@ -47,10 +47,10 @@ export class Texts {
 
   /** The positions of the strings in order; equal ones keep theirs. */
   order(): Uint32Array {
-    return atOnce(this.ordering());
+    return atOnce(this.orderInSlices());
   }
 
-  *ordering(): Work<Uint32Array> {
+  *orderInSlices(): Work<Uint32Array> {
     const order = new Uint32Array(this.count);
     for (let i = 0; i < order.length; i++) order[i] = i;
     yield* sort(this, order, 0);

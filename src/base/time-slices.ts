@@ -31,7 +31,7 @@ interface Writer {
  * long.
  * @param part is told of each
  */
-export function* written(w: Writer, work: Work<void>, part: (bytes: Buffer) => void): Work<void> {
+export function* writeInParts(w: Writer, work: Work<void>, part: (bytes: Buffer) => void): Work<void> {
   for (let isDone = false; !isDone; ) {
     isDone = work.next().done!;
     part(Buffer.from(w.buf.subarray(0, w.pos)));
@@ -40,7 +40,7 @@ export function* written(w: Writer, work: Work<void>, part: (bytes: Buffer) => v
   }
 }
 
-export function* joined(parts: readonly Buffer[]): Work<Buffer> {
+export function* concatInSlices(parts: readonly Buffer[]): Work<Buffer> {
   let length = 0;
   for (const part of parts) length += part.length;
   const all = Buffer.allocUnsafe(length);

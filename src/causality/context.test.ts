@@ -69,7 +69,7 @@ test('join is union, covers is inclusion, equal sets are equal contexts with equ
 test('max and highest', () => {
   const c = Context.of(A, 5, 9);
   c.add(A, 20, 30);
-  assert.equal(c.max(A), 30);
-  assert.equal(c.max(actorNumber('zzzzzzzz')), 0);
+  assert.equal(c.highestOf(A), 30);
+  assert.equal(c.highestOf(actorNumber('zzzzzzzz')), 0);
   assert.equal(c.highest(), 30);
 });

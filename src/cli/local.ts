@@ -11,7 +11,7 @@ import * as path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArguments } from '../config/config.ts';
 import { ToolConnection } from './client/connection.ts';
-import { type Fields, listOf, pairs, say, sayJson, sleep, tell } from './client/node-options.ts';
+import { type Fields, listOf, pairs, printLine, printProgress, sayJson, sleep } from './client/node-options.ts';
 
 const BUS_PORT_OFFSET = 10_000;
 const MAX_NODES = 64;
@@ -197,7 +197,7 @@ class Cluster {
 
   /** A node could not start, so the cluster will never be complete: the others are stopped. */
   private giveUp(node: LocalNode): void {
-    tell(`gramme: node ${node.number} could not start: ${lastWords(node)}`);
+    printProgress(`gramme: node ${node.number} could not start: ${lastWords(node)}`);
     this.failed = true;
     this.stop();
   }
@@ -230,10 +230,10 @@ class Cluster {
       this.nodes.map(
         (n) =>
           new Promise<void>((resolve) => {
-            n.child.once('error', (error) => say(`node ${n.number} could not be started: ${error.message}`));
+            n.child.once('error', (error) => printLine(`node ${n.number} could not be started: ${error.message}`));
             n.child.once('close', (code, signal) => {
               n.ended = true;
-              if (!this.stopping) say(`node ${n.number} has ended: ${signal ?? `exit code ${code}`}`);
+              if (!this.stopping) printLine(`node ${n.number} has ended: ${signal ?? `exit code ${code}`}`);
               if (!this.stopping && !this.ready && (code ?? 0) !== 0) this.giveUp(n);
               resolve();
             });
@@ -244,7 +244,7 @@ class Cluster {
     process.once('exit', () => this.signal('SIGKILL'));
     this.followParent();
     for (const n of this.nodes)
-      if (!this.options.json) say(`node ${n.number}  127.0.0.1:${n.port}  pid ${n.child.pid}`);
+      if (!this.options.json) printLine(`node ${n.number}  127.0.0.1:${n.port}  pid ${n.child.pid}`);
     void this.announce();
     await over;
     return this.stopping && !this.failed ? 0 : 1;
@@ -256,7 +256,7 @@ class Cluster {
         this.ready = true;
         if (this.options.json)
           sayJson({ nodes: this.nodes.map((n) => ({ number: n.number, port: n.port, pid: n.child.pid })) });
-        say('cluster ready');
+        printLine('cluster ready');
         return;
       }
       await sleep(POLL_MS);

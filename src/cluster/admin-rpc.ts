@@ -5,7 +5,7 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { actorHex } from '../causality/actors.ts';
 import { liveSiblings } from '../crdt/strings/register.ts';
-import type { KeyPlace } from '../store/memory/keyspace.ts';
+import type { KeyPlace } from '../store/keyspace/database.ts';
 import type { Store } from '../store/store.ts';
 import type { Peer, Peers } from './bus/peers.ts';
 import { ASK_HOLDING, ASK_LEAVE, type Rpc } from './bus/rpc.ts';
@@ -114,7 +114,7 @@ export async function holdingOf(store: Store, place: KeyPlace, hintedFor: string
     contextHash: o.contextHash(),
     checksum: state.checksum(),
     type: live ? o.type : 0,
-    siblings: live ? Math.max(1, liveSiblings(state, keys.now).length) : 0,
+    siblings: live ? Math.max(1, liveSiblings(state, keys.scope.now).length) : 0,
     entries: state.count,
     deadline: o.deadline,
     bytes: o.cost,

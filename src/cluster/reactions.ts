@@ -95,7 +95,7 @@ export class Reactions {
   onRingChange(what: 'layout' | 'serving'): void {
     const { ring, peers, repair, status, events } = this.cluster;
     const { keys } = this.deps.store;
-    keys.sole = status.isSole;
+    keys.isSoleMember = status.isSole;
     // between commands there are only records that no command has made
     keys.outbox!.clear();
     if (what === 'layout') {
@@ -159,7 +159,7 @@ export class Reactions {
     const { laggingPeers, ring, peers } = this.cluster;
     const { store } = this.deps;
     if (!laggingPeers.isEmpty || !ring.members.every((id) => peers.isHealthy(id))) this.apartUntil = now + APART_MS;
-    store.keys.mayMissWrites = now < this.apartUntil && !store.keys.sole;
+    store.keys.mayMissWrites = now < this.apartUntil && !store.keys.isSoleMember;
   }
 
   /** Has the disk begun or ceased to refuse writes? Is this node the only one? May it begin to serve? */
@@ -171,7 +171,7 @@ export class Reactions {
       this.diskRefuses = diskRefuses;
       peers.epoch++;
     }
-    if (status.isAlone) store.keys.sole = status.isSole;
+    if (status.isAlone) store.keys.isSoleMember = status.isSole;
     if (startupGate.tryOpen(now)) {
       laggingPeers.sweep();
       events.routesChanged.emit();

@@ -11,10 +11,10 @@ export function hookIntoStore(store: Store, cluster: Cluster): void {
   };
   store.keys.outbox = new Outbox();
   store.keys.remoteEvents.onNews = (slot) => uncommitted.markDoubtful(slot);
-  store.keys.onOwn = () => fanOut.flush();
+  store.keys.listener.onBackgroundWrite = () => fanOut.flush();
   store.keys.mayRemove = (slot) => locks.isFree(slot) && status.mayRemove(store.keys.partitionOf(slot));
   store.expiry.settleMs = () => (status.isAlone ? 0 : options.expireSettle());
-  store.expiry.replicated = () => {
+  store.expiry.whenReplicated = () => {
     cluster.flushWrites();
     peers.flush();
     return replicator.whenAcknowledged();

@@ -16,6 +16,6 @@ export function textOf(bytes: string): string {
 }
 
 /** A line without surrounding blanks. JavaScript's own `trim` takes some letters for blanks if they are bytes. */
-export function trimmed(line: string): string {
+export function trimBlanks(line: string): string {
   return line.replace(/^[ \t\r]+|[ \t\r]+$/g, '');
 }

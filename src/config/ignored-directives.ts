@@ -8,13 +8,13 @@
 import {
   amount,
   bytes,
-  type Changeable,
   count,
-  type Extra,
+  type DirectiveExtras,
   type Form,
   INT_MAX,
   integer,
   LLONG_MAX,
+  type Mutability,
   memory,
   oneOf,
   only,
@@ -29,7 +29,10 @@ import {
 } from './value-forms.ts';
 
 /** Redis's directives without an effect here, on which nobody relies. */
-function idle(changeable: Changeable, list: Record<string, [initial: string, schema: Form, extra?: Extra]>): Row[] {
+function withoutEffect(
+  changeable: Mutability,
+  list: Record<string, [initial: string, schema: Form, extra?: DirectiveExtras]>,
+): Row[] {
   return Object.entries(list).map(([name, [initial, schema, extra]]) => [
     name,
     initial,
@@ -41,7 +44,7 @@ function idle(changeable: Changeable, list: Record<string, [initial: string, sch
 }
 
 /** Redis's directives that somebody may rely on and that can't be kept: only their default is accepted. */
-function fixed(list: Record<string, [initial: string, why: string]>): Row[] {
+function defaultOnly(list: Record<string, [initial: string, why: string]>): Row[] {
   return Object.entries(list).map(([name, [initial, why]]) => [
     name,
     initial,
@@ -130,7 +133,7 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
     ['shutdown-timeout', '10', 'run', count, 'Accepted; there are no replicas to wait for.'],
     ['shutdown-on-sigint', 'default', 'run', shutdownWays, 'Accepted; a stop is always clean.', several],
     ['shutdown-on-sigterm', 'default', 'run', shutdownWays, 'Accepted; a stop is always clean.', several],
-    ...idle('run', {
+    ...withoutEffect('run', {
       'active-defrag-cycle-max': ['25', integer(1n, 99n)],
       'active-defrag-cycle-min': ['1', integer(1n, 99n)],
       'active-defrag-ignore-bytes': ['104857600', memory(1n, LLONG_MAX), amount],
@@ -162,14 +165,14 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       'tls-session-cache-timeout': ['300', count],
       'tls-session-caching': ['yes', yesNo],
     }),
-    ...idle('start', {
+    ...withoutEffect('start', {
       'cluster-config-file': ['nodes.conf', text],
       'syslog-facility': ['local0', text],
       'syslog-ident': ['redis', text],
     }),
   ],
   'Always as they are: what they would change is not done here': [
-    ...fixed({
+    ...defaultOnly({
       'bind-source-addr': ['', 'the system chooses the address that connections to other nodes come from'],
       'socket-mark-id': ['0', 'sockets are not marked'],
       'tls-client-cert-file': ['', 'nodes show one another tls-cert-file'],

@@ -7,14 +7,14 @@
 export type Form = (text: string) => string;
 
 /** When a directive may change: at run time, only at start, or (as Redis protects it) never by an ordinary client. */
-export type Changeable = 'run' | 'start' | 'protected';
+export type Mutability = 'run' | 'start' | 'protected';
 
 export interface Directive {
   name: string;
   aliases: readonly string[];
   /** Canonical text of the default. */
   initial: string;
-  changeable: Changeable;
+  changeable: Mutability;
   /** Takes several words. */
   words: boolean;
   /** Bytes: written with a unit where one fits. */
@@ -32,9 +32,16 @@ export interface Directive {
   about: string;
 }
 
-export type Extra = Partial<Pick<Directive, 'aliases' | 'words' | 'memory' | 'file' | 'merge' | 'tolerated'>>;
+export type DirectiveExtras = Partial<Pick<Directive, 'aliases' | 'words' | 'memory' | 'file' | 'merge' | 'tolerated'>>;
 /** A directive as the tables write it. */
-export type Row = [name: string, initial: string, changeable: Changeable, schema: Form, about: string, extra?: Extra];
+export type Row = [
+  name: string,
+  initial: string,
+  changeable: Mutability,
+  schema: Form,
+  about: string,
+  extra?: DirectiveExtras,
+];
 
 // ------------------------------------------------------------------ forms
 

@@ -4,9 +4,11 @@
  *
  * The contexts of keys need not include anything below the floor, so they begin there.
  */
-import { runStart } from './core/counter.ts';
+
+import type { EntryRef, KeyEvent } from './core/event.ts';
 import { INCREMENT, RECORD } from './core/kinds.ts';
-import type { EntryRef, KeyEvent, KeyState } from './core/state.ts';
+import { runStart } from './state/counter.ts';
+import type { KeyState } from './state/state.ts';
 
 export function isVoid(field: string, hlc: number, floor: number): boolean {
   if (hlc <= floor) return true;
@@ -16,8 +18,9 @@ export function isVoid(field: string, hlc: number, floor: number): boolean {
 }
 
 /** Removes void entries from a state. */
-export function raise(s: KeyState, floor: number): void {
-  if (floor > 0 && (s.context.raise(floor) || s.gone !== null)) s.drop((e) => isVoid(e.field, e.hlc, floor));
+export function dropBelowFloor(s: KeyState, floor: number): void {
+  if (floor > 0 && (s.context.forgetUpTo(floor) || s.rememberedRemovals !== null))
+    s.dropEntries((e) => isVoid(e.field, e.hlc, floor));
 }
 
 function removesOf({ removes, removals }: KeyEvent, floor: number): EntryRef[] {
@@ -27,12 +30,12 @@ function removesOf({ removes, removals }: KeyEvent, floor: number): EntryRef[] {
 }
 
 /** Returns the event without its void parts. */
-export function above(event: KeyEvent, floor: number): KeyEvent {
+export function eventAboveFloor(event: KeyEvent, floor: number): KeyEvent {
   if (floor === 0) return event;
   let { covers } = event;
   if (covers !== null && !covers.isAbove(floor)) {
     covers = covers.clone();
-    covers.raise(floor);
+    covers.forgetUpTo(floor);
   }
   const adds = event.adds.filter((a) => !isVoid(a.field, event.to, floor));
   return {

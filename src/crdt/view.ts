@@ -2,13 +2,14 @@
 
 import { firstDue, lastDue } from './collections/field-expiry.ts';
 import { headDeadline, shownType } from './collections/head.ts';
-import { counterValue } from './core/counter.ts';
-import { keyDeadline } from './core/key-deadline.ts';
+import type { Entry } from './core/entry.ts';
 import { DEADLINE, HASH, NONE, RAISED, REGISTER, STRING } from './core/kinds.ts';
-import type { Entry, KeyState } from './core/state.ts';
+import { counterValue } from './state/counter.ts';
+import { keyDeadline } from './state/key-deadline.ts';
+import type { KeyState } from './state/state.ts';
 import { hasChunks, overlayChunks, shownChunks } from './strings/chunks.ts';
 import { unionOf } from './strings/hyperloglog.ts';
-import { alive, endOf, liveSiblings, shownSibling } from './strings/register.ts';
+import { isSiblingLive, liveSiblings, shownSibling, siblingDeadline } from './strings/register.ts';
 
 export interface View {
   type: number;
@@ -22,7 +23,8 @@ export interface View {
 export function viewOf(state: KeyState, now: number): View {
   const type = shownType(state);
   if (type !== STRING) {
-    const deadline = type === NONE ? 0 : earlier(headDeadline(state, type), type === HASH ? lastDue(state, now) : 0);
+    const deadline =
+      type === NONE ? 0 : earlierDeadline(headDeadline(state, type), type === HASH ? lastDue(state, now) : 0);
     return { type, value: null, bytes: null, deadline };
   }
   const register = shownSibling(state, now);
@@ -34,7 +36,7 @@ export function viewOf(state: KeyState, now: number): View {
 }
 
 /** The earlier of two deadlines; 0 means none. */
-function earlier(a: number, b: number): number {
+function earlierDeadline(a: number, b: number): number {
   return a === 0 || b === 0 ? a + b : Math.min(a, b);
 }
 
@@ -42,7 +44,7 @@ function earlier(a: number, b: number): number {
 function shownData(state: KeyState, register: Entry | null, now: number): string | null {
   const raised = raisedIn(state);
   const data = register?.data ?? null;
-  if (register === null ? raised.size === 0 : !register.data.startsWith('HYLL') || !alive(state, register, now))
+  if (register === null ? raised.size === 0 : !register.data.startsWith('HYLL') || !isSiblingLive(state, register, now))
     return data;
   if (raised.size === 0 && state.get(REGISTER)!.next === null) return data;
   return unionOf(
@@ -70,11 +72,11 @@ function raisedIn(state: KeyState): ReadonlyMap<number, number> {
 export function earliestDeadline(state: KeyState): number {
   const type = shownType(state);
   let earliest = type === NONE || type === STRING ? 0 : headDeadline(state, type);
-  for (const e of state.others()) {
+  for (const e of state.nonItemEntries()) {
     const kind = e.field.charAt(0);
     if (kind === REGISTER || kind === DEADLINE)
-      earliest = earlier(earliest, kind === REGISTER ? endOf(state, e) : e.num);
+      earliest = earlierDeadline(earliest, kind === REGISTER ? siblingDeadline(state, e) : e.num);
   }
   const { deadlines } = state;
-  return deadlines === null ? earliest : earlier(earliest, firstDue(deadlines));
+  return deadlines === null ? earliest : earlierDeadline(earliest, firstDue(deadlines));
 }

@@ -208,7 +208,7 @@ export class Cjson {
   private encodeTable(L: number, s: Settings, table: number, depth: number): void {
     const { m, out } = this;
     if (depth > s.encodeDepth || depth > MAX_DEPTH) m.fail(L, `Cannot serialise, excessive nesting (${depth})`);
-    m.turn();
+    m.countLoopTurn();
     const n = this.arrayLength(L, s, table);
     if (n > 0) {
       out.u8(91);
@@ -258,7 +258,7 @@ export class Cjson {
     this.depth = 0;
     if (m.length(text) >= 2 && (m.u8[at] === 0 || m.u8[at + 1] === 0))
       m.fail(L, 'JSON parser does not support UTF-16 or UTF-32');
-    m.worked(m.length(text));
+    m.countCopiedBytes(m.length(text));
     this.value(L, s, this.token(L, s));
     const last = this.token(L, s);
     if (last !== 'end') this.unexpected(L, 'the end', last);

@@ -74,7 +74,7 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
     } else if (type === NUMBER) writeNumber(m.number(value));
     else if (type === BOOLEAN) out.u8(m.word(value) === 0 ? 0xc2 : 0xc3);
     else if (type === TABLE && level < MAX_NESTING) {
-      m.turn();
+      m.countLoopTurn();
       const table = m.word(value);
       const n = arrayLength(table);
       if (n >= 0) {

@@ -21,7 +21,7 @@ const BAD_NAME =
   'Library names can only contain letters, numbers, or underscores(_) and must be at least one character long';
 
 /** A registered function, with its number in the registry. */
-export interface Registered extends Omit<ScriptFunction, 'script'> {
+export interface RegisteredFunction extends Omit<ScriptFunction, 'script'> {
   readonly number: number;
 }
 
@@ -29,7 +29,7 @@ export class FunctionLibraries {
   private readonly m: Machine;
   private readonly replies: Replies;
   private readonly nextNumber: () => number;
-  private registered: Registered[] | null = null;
+  private registered: RegisteredFunction[] | null = null;
 
   constructor(m: Machine, replies: Replies, api: RedisApi, unknownGlobal: HostFunction, nextNumber: () => number) {
     this.m = m;
@@ -92,7 +92,7 @@ export class FunctionLibraries {
   }
 
   /** Runs a library's source in a coroutine, and returns the functions that it registers. Throws `ScriptError`. */
-  load(source: Uint8Array, thread: number, failure: () => string): Registered[] {
+  load(source: Uint8Array, thread: number, failure: () => string): RegisteredFunction[] {
     const { m } = this;
     const { ex, L } = m;
     if (!m.load(source, '@user_function')) throw new ScriptError(`Error compiling function: ${m.string(m.at(L, -1))}`);
@@ -103,7 +103,7 @@ export class FunctionLibraries {
     const number = this.nextNumber();
     ex.rawseti(L, REGISTRY, number);
     this.readThrough(true);
-    const registered: Registered[] = [];
+    const registered: RegisteredFunction[] = [];
     this.registered = registered;
     try {
       ex.rawgeti(thread, REGISTRY, number);

@@ -116,7 +116,7 @@ export class Machine {
   private busySince = 0;
   private turns = 0;
   /** The exception that `leave` has let through. */
-  private leaving: unknown = null;
+  private passingException: unknown = null;
   /** The limit of its memory. */
   readonly mostBytes: () => number;
 
@@ -137,7 +137,7 @@ export class Machine {
     a[IMPORTS.growMemory] = (bytes) => this.grow(bytes >>> 0);
     a[IMPORTS.copyMemory] = (to, from, bytes) => {
       moveBytes(this.u8, to, from, from + bytes);
-      this.worked(bytes);
+      this.countCopiedBytes(bytes);
       return to;
     };
     a[IMPORTS.protectedCall] = (L, f, argument) => this.protectedCall(L, f, argument);
@@ -249,19 +249,19 @@ export class Machine {
     if (this.busySince === 0) this.busySince = now;
     else if (now - this.busySince > LUA_CALL_MS) {
       this.broken = true;
-      throw new Stuck();
+      throw new StuckCallError();
     }
     this.i32[(this.running + HOOK_COUNT) >> 2] = 1;
     return 0;
   }
 
   /** Counts a turn of a host loop over a script's values. */
-  turn(): void {
+  countLoopTurn(): void {
     if ((++this.turns & 1023) === 0) this.loopsCounted();
   }
 
   /** Counts bytes that the host has copied for a script: 64 bytes are as much as a turn of a loop. */
-  worked(bytes: number): void {
+  countCopiedBytes(bytes: number): void {
     if (bytes < SCRATCH_BYTES) return;
     const left = this.ex.loops.value - (bytes >> 6);
     if (left > 0) this.ex.loops.value = left;
@@ -273,7 +273,7 @@ export class Machine {
     try {
       return run();
     } catch (error) {
-      this.leaving = error;
+      this.passingException = error;
       throw error;
     }
   }
@@ -287,12 +287,12 @@ export class Machine {
     this.paused = false;
     this.busySince = 0;
     this.script = thread;
-    this.leaving = null;
+    this.passingException = null;
     this.ex.loops.value = LUA_LOOP_TURNS;
     try {
       return this.ex.resume(this.L, thread, args);
     } catch (error) {
-      if (this.leaving === null || error !== this.leaving) this.broken = true;
+      if (this.passingException === null || error !== this.passingException) this.broken = true;
       this.running = this.L;
       throw error;
     }
@@ -317,7 +317,7 @@ export class Machine {
    */
   errorPlace(thread: number): { source: string; line: number } | null {
     const { ex } = this;
-    const info = this.room(DEBUG_BYTES);
+    const info = this.scratchAddress(DEBUG_BYTES);
     for (let level = 0; level < 2; level++) {
       if (ex.getstack(thread, level, info) !== 1) return null;
       ex.getinfo(thread, this.text('Sl'), info);
@@ -330,12 +330,12 @@ export class Machine {
 
   /** Compiles source text and pushes the function. On an error it returns false and pushes the message. */
   load(source: Uint8Array, name: string): boolean {
-    const at = this.room(source.length + 1);
+    const at = this.scratchAddress(source.length + 1);
     this.u8.set(source, at);
     this.ex.loops.value = LUA_LOOP_TURNS;
     this.busySince = 0;
     const ok = this.ex.Z(this.L, at, source.length, this.text(name)) === 0;
-    this.tidy();
+    this.freeScratch();
     return ok;
   }
 
@@ -405,7 +405,7 @@ export class Machine {
   }
 
   /** Table index of a function of Lua's library. */
-  compiled(value: number): number {
+  libraryFunctionIndex(value: number): number {
     return this.u32[(this.word(value) + C_FUNCTION) >> 2];
   }
 
@@ -508,12 +508,12 @@ export class Machine {
   }
   /** Pushes a string that has one character a byte. */
   pushString(L: number, s: string): void {
-    const at = this.room(s.length);
+    const at = this.scratchAddress(s.length);
     putText(this.u8, at, s);
     this.ex.pushlstring(L, at, s.length);
   }
   pushBytes(L: number, bytes: Uint8Array, from: number, to: number): void {
-    const at = this.room(to - from);
+    const at = this.scratchAddress(to - from);
     copyBytes(this.u8, at, bytes, from, to);
     this.ex.pushlstring(L, at, to - from);
   }
@@ -521,7 +521,7 @@ export class Machine {
   pushRepeated(L: number, value: number, n: number): void {
     const length = this.length(value);
     const all = length * n;
-    const at = this.room(all);
+    const at = this.scratchAddress(all);
     this.u8.copyWithin(at, this.bytesAt(value), this.bytesAt(value) + length);
     for (let done = length; done < all; done *= 2) this.u8.copyWithin(at + done, at, at + Math.min(done, all - done));
     this.ex.pushlstring(L, at, all);
@@ -554,9 +554,9 @@ export class Machine {
   }
 
   /** Address of `bytes` bytes of memory, valid until the next call. */
-  private room(bytes: number): number {
+  private scratchAddress(bytes: number): number {
     if (bytes <= this.scratchBytes) return this.scratch;
-    this.worked(bytes);
+    this.countCopiedBytes(bytes);
     this.ex.free(this.scratch);
     this.scratchBytes = 0;
     this.scratch = bytes < MAX_ALLOCATION ? this.ex.pa(bytes) : 0;
@@ -570,8 +570,8 @@ export class Machine {
     return this.scratch;
   }
 
-  /** Frees the memory that `room` took for a long string. */
-  tidy(): void {
+  /** Frees the memory that `scratchAddress` took for a long string. */
+  freeScratch(): void {
     if (this.scratchBytes === SCRATCH_BYTES) return;
     this.ex.free(this.scratch);
     this.scratchBytes = SCRATCH_BYTES;
@@ -582,7 +582,7 @@ export class Machine {
 
   /** Raises an error whose message begins with the place in the script, like `luaL_error`. */
   fail(L: number, message: string): never {
-    const at = this.room(message.length + 1 + 16);
+    const at = this.scratchAddress(message.length + 1 + 16);
     const text = (at + 16) & ~7;
     this.u8.latin1Write(`${message}\0`, text);
     this.u32[at >> 2] = text;
@@ -592,7 +592,7 @@ export class Machine {
 
   /** Raises an error like `bad argument #1 to 'pack' (...)`. */
   failArgument(L: number, i: number, message: string): never {
-    const at = this.room(message.length + 1);
+    const at = this.scratchAddress(message.length + 1);
     this.u8.latin1Write(`${message}\0`, at);
     this.ex.argError(L, i, at);
     throw LUA_ERROR;
@@ -609,7 +609,7 @@ const DOUBLE = new Float64Array(1);
 const WORDS = new Uint32Array(DOUBLE.buffer);
 
 /** A single call of a library function has taken too long, such as a hostile pattern or a sort. */
-export class Stuck extends Error {
+export class StuckCallError extends Error {
   constructor() {
     super('Script stopped: a single function call took too long');
   }

@@ -48,7 +48,7 @@ export class RedisApi {
     return this.m.raise(L);
   }
 
-  private running(L: number, name: string): ScriptHost {
+  private currentHost(L: number, name: string): ScriptHost {
     return this.host ?? this.raise(L, `redis.${name} can only be called inside a script invocation`);
   }
 
@@ -79,7 +79,7 @@ export class RedisApi {
 
   private call(L: number, raise: boolean): number {
     const { m, replies } = this;
-    const host = this.running(L, 'call/pcall');
+    const host = this.currentHost(L, 'call/pcall');
     const wrong = this.command(L);
     if (wrong !== null) {
       if (raise) this.raise(L, wrong);
@@ -106,7 +106,7 @@ export class RedisApi {
         const value = m.at(L, 1);
         const at = m.bytesAt(value);
         hash.update(m.u8.subarray(at, at + m.length(value)));
-        m.worked(m.length(value));
+        m.countCopiedBytes(m.length(value));
       }
       m.pushString(L, hash.digest('hex'));
       return 1;
@@ -143,7 +143,7 @@ export class RedisApi {
 
     setresp: (L) => {
       const { m } = this;
-      this.running(L, 'setresp');
+      this.currentHost(L, 'setresp');
       if (m.count(L) !== 1) this.raise(L, 'redis.setresp() requires one argument.');
       const version = Math.trunc(m.toNumber(m.at(L, 1)));
       if (version !== 2 && version !== 3) this.raise(L, 'RESP version must be 2 or 3.');
@@ -158,7 +158,7 @@ export class RedisApi {
     },
     set_repl: (L) => {
       const { m } = this;
-      this.running(L, 'set_repl');
+      this.currentHost(L, 'set_repl');
       if (m.count(L) !== 1) this.raise(L, 'redis.set_repl() requires two arguments.');
       if ((Math.trunc(m.toNumber(m.at(L, 1))) & ~REPL_ALL) !== 0)
         this.raise(L, 'Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.');
@@ -173,7 +173,7 @@ export class RedisApi {
     debug: () => 0,
 
     acl_check_cmd: (L) => {
-      const host = this.running(L, 'acl_check_cmd');
+      const host = this.currentHost(L, 'acl_check_cmd');
       const wrong = this.command(L);
       if (wrong !== null) this.raise(L, wrong);
       const may = this.m.leave(() => host.mayCall(this.args));

@@ -92,7 +92,7 @@ export class Replies {
   }
 
   /** Pushes `{ [name] = value }`, with the value that `push` pushes. */
-  private wrapped(L: number, name: string, push: () => void): void {
+  private pushWrapped(L: number, name: string, push: () => void): void {
     this.m.ex.createtable(L, 0, 1);
     push();
     this.m.ex.V(L, -2, this.m.text(name));
@@ -130,7 +130,7 @@ export class Replies {
         return;
       }
       case SIMPLE:
-        this.wrapped(L, 'ok', () => m.pushString(L, this.line()));
+        this.pushWrapped(L, 'ok', () => m.pushString(L, this.line()));
         return;
       case ERROR:
         this.pushError(L, errorText(`-${this.line()}`), true);
@@ -143,14 +143,14 @@ export class Replies {
         m.pushBoolean(L, this.line() === 't');
         return;
       case DOUBLE:
-        this.wrapped(L, 'double', () => m.pushNumber(L, double(this.line())));
+        this.pushWrapped(L, 'double', () => m.pushNumber(L, double(this.line())));
         return;
       case BIG_NUMBER:
-        this.wrapped(L, 'big_number', () => m.pushString(L, this.line()));
+        this.pushWrapped(L, 'big_number', () => m.pushString(L, this.line()));
         return;
       case VERBATIM: {
         const n = this.integer();
-        this.wrapped(L, 'verbatim_string', () => {
+        this.pushWrapped(L, 'verbatim_string', () => {
           ex.createtable(L, 0, 2);
           m.pushBytes(L, this.buf, this.at, this.at + 3);
           ex.V(L, -2, m.text('format'));
@@ -164,7 +164,7 @@ export class Replies {
       case SET: {
         const isMap = this.buf[this.at] === MAP;
         const n = this.integer();
-        this.wrapped(L, isMap ? 'map' : 'set', () => {
+        this.pushWrapped(L, isMap ? 'map' : 'set', () => {
           ex.createtable(L, 0, 0);
           for (let i = 0; i < n; i++) {
             this.value(L);
@@ -211,7 +211,7 @@ export class Replies {
 
   private writeTable(out: ReplyWriter, table: number, resp3: boolean, depth: number): void {
     const { m } = this;
-    m.turn();
+    m.countLoopTurn();
     if (depth > MAX_NESTING) {
       out.error('ERR reached lua stack limit');
       return;

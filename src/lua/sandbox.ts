@@ -142,7 +142,7 @@ export class Sandbox {
     if (library === '') ex.M(L, GLOBALS);
     else ex.T(L, GLOBALS, m.text(library));
     ex.T(L, -1, m.text(name));
-    const run = ex.qa.get(m.compiled(m.at(L, -1)));
+    const run = ex.qa.get(m.libraryFunctionIndex(m.at(L, -1)));
     // the registry keeps it alive when its name gets another function
     ex.rawseti(L, REGISTRY, ++this.kept);
     ex.I(L, 0);

@@ -118,7 +118,7 @@ export function structLibrary(m: Machine, out: Output): Record<string, HostFunct
         out.copy(m.u8, from, from + size);
         if (option === 's') out.u8(0);
       } else f.control();
-      m.turn();
+      m.countLoopTurn();
     }
     return out.result(L);
   };

@@ -22,8 +22,18 @@ import { ReplyWriter } from '../resp/reply.ts';
 import { bitLibrary } from './bit.ts';
 import { Cjson } from './cjson.ts';
 import { cmsgpackLibrary } from './cmsgpack.ts';
-import { FunctionLibraries, type Registered } from './function-libraries.ts';
-import { BOOLEAN, type HostFunction, LUA_ERROR, Machine, NIL, REGISTRY, STRING, Stuck, TABLE } from './machine.ts';
+import { FunctionLibraries, type RegisteredFunction } from './function-libraries.ts';
+import {
+  BOOLEAN,
+  type HostFunction,
+  LUA_ERROR,
+  Machine,
+  NIL,
+  REGISTRY,
+  STRING,
+  StuckCallError,
+  TABLE,
+} from './machine.ts';
 import { KEPT_BYTES, Output } from './output.ts';
 import { REDIS_CONSTANTS, RedisApi, VALKEY_NAME } from './redis-api.ts';
 import { Replies } from './replies.ts';
@@ -46,7 +56,7 @@ function osClock(m: Machine, clock: Clock): HostFunction {
 }
 
 /** A machine with everything that scripts use. */
-class Place {
+class Interpreter {
   readonly m: Machine;
   readonly replies: Replies;
   readonly api: RedisApi;
@@ -96,13 +106,13 @@ class Place {
 /** A library, with the functions that it registered in the machine that loaded it last. */
 interface Library {
   readonly source: Uint8Array;
-  place: Place | null;
+  place: Interpreter | null;
   numbers: Map<string, number>;
 }
 
-interface Compiled extends Script {
+interface CompiledScript extends Script {
   /** The machine that has compiled it, and its number there. */
-  place: Place | null;
+  place: Interpreter | null;
   number: number;
   /** For a function: its library, and its name there. */
   library: Library | null;
@@ -110,7 +120,7 @@ interface Compiled extends Script {
 }
 
 export class LuaVM implements ScriptVM {
-  private place: Place | null = null;
+  private place: Interpreter | null = null;
   private readonly out = new ReplyWriter(REPLY_BYTES);
   private readonly reply: ScriptBytes = { buf: this.out.buf, start: 0, end: 0 };
   private name = '';
@@ -130,19 +140,19 @@ export class LuaVM implements ScriptVM {
     this.out.limit = reply;
   }
 
-  private ready(): Place {
-    this.place ??= new Place(this.clock, () => this.memory);
+  private ready(): Interpreter {
+    this.place ??= new Interpreter(this.clock, () => this.memory);
     return this.place;
   }
 
   compile(source: Uint8Array): Script {
-    const script: Compiled = { source, place: null, number: 0, library: null, name: '' };
+    const script: CompiledScript = { source, place: null, number: 0, library: null, name: '' };
     this.load(script);
     return script;
   }
 
   drop(script: Script): void {
-    const { place, number } = script as Compiled;
+    const { place, number } = script as CompiledScript;
     if (place === null || place !== this.place) return;
     place.m.pushNil(place.m.L);
     place.m.ex.rawseti(place.m.L, REGISTRY, number);
@@ -151,12 +161,12 @@ export class LuaVM implements ScriptVM {
   library(source: Uint8Array): ScriptFunction[] {
     const library: Library = { source, place: null, numbers: new Map() };
     return this.register(library).map(({ name, description, flags }) => {
-      const script: Compiled = { source, place: null, number: 0, library, name };
+      const script: CompiledScript = { source, place: null, number: 0, library, name };
       return { name, description, flags, script };
     });
   }
 
-  private register(library: Library): Registered[] {
+  private register(library: Library): RegisteredFunction[] {
     const place = this.ready();
     const { m, sandbox, libraries } = place;
     const until = this.clock.monotonic() + LIBRARY_LOAD_MS;
@@ -175,13 +185,13 @@ export class LuaVM implements ScriptVM {
       return registered;
     } catch (error) {
       if (error instanceof ScriptError) throw error;
-      throw new ScriptError(downfall(error) ?? String(error));
+      throw new ScriptError(crashReason(error) ?? String(error));
     } finally {
       this.end(place, !ended);
     }
   }
 
-  private load(script: Compiled): Place {
+  private load(script: CompiledScript): Interpreter {
     const { library } = script;
     if (library !== null && (library.place === null || library.place !== this.place)) this.register(library);
     const place = this.ready();
@@ -200,7 +210,7 @@ export class LuaVM implements ScriptVM {
     } catch (error) {
       if (error instanceof ScriptError) throw error;
       this.place = null;
-      throw new ScriptError(downfall(error) ?? String(error));
+      throw new ScriptError(crashReason(error) ?? String(error));
     } finally {
       m.ex.I(m.L, 0);
     }
@@ -208,7 +218,7 @@ export class LuaVM implements ScriptVM {
   }
 
   run(script: Script, run: ScriptRun, host: ScriptHost): ScriptBytes | null {
-    const place = this.load(script as Compiled);
+    const place = this.load(script as CompiledScript);
     const { m, api, sandbox } = place;
     this.name = run.name;
     this.out.resp3 = run.resp3;
@@ -218,7 +228,7 @@ export class LuaVM implements ScriptVM {
     place.cjson.begin();
     m.atSafePoint = (mayPause) => host.interrupt(mayPause);
     return this.finish(place, () => {
-      const isFunction = (script as Compiled).library !== null;
+      const isFunction = (script as CompiledScript).library !== null;
       if (sandbox.thread === 0) sandbox.thread = m.newThread(THREAD);
       for (const name of ['KEYS', 'ARGV']) {
         if (isFunction) m.pushNil(m.L);
@@ -226,7 +236,7 @@ export class LuaVM implements ScriptVM {
         else this.list(m, run, run.firstArg, run.args.argc);
         sandbox.setGlobal(name);
       }
-      m.ex.rawgeti(sandbox.thread, REGISTRY, (script as Compiled).number);
+      m.ex.rawgeti(sandbox.thread, REGISTRY, (script as CompiledScript).number);
       if (!isFunction) return m.resume(sandbox.thread, 0);
       this.list(m, run, run.firstKey, run.firstArg);
       this.list(m, run, run.firstArg, run.args.argc);
@@ -253,7 +263,7 @@ export class LuaVM implements ScriptVM {
   }
 
   /** Runs the script, and turns its result into a reply. Null when it has paused. */
-  private finish(place: Place, go: () => number): ScriptBytes | null {
+  private finish(place: Interpreter, go: () => number): ScriptBytes | null {
     const { m, sandbox } = place;
     const { out } = this;
     let ended = false;
@@ -266,7 +276,7 @@ export class LuaVM implements ScriptVM {
       if (ended) place.replies.write(out, results === 0 ? 0 : m.at(m.L, 1), place.api.resp3);
       else out.error(this.failure(m, sandbox.thread));
     } catch (error) {
-      const reason = m.broken ? downfall(error) : null;
+      const reason = m.broken ? crashReason(error) : null;
       if (reason === null) throw error;
       out.pos = 0;
       out.error(`ERR ${reason} script: ${this.name}`);
@@ -279,7 +289,7 @@ export class LuaVM implements ScriptVM {
   }
 
   /** Cleans up after a run. @param broken the coroutine did not reach its end, so it can't be used again */
-  private end(place: Place, broken: boolean): void {
+  private end(place: Interpreter, broken: boolean): void {
     const { m, sandbox, api } = place;
     api.host = null;
     m.paused = false;
@@ -289,7 +299,7 @@ export class LuaVM implements ScriptVM {
       return;
     }
     m.ex.I(m.L, 0);
-    m.tidy();
+    m.freeScratch();
   }
 
   /** The text of the error on top of the stack, with the place where it was raised. */
@@ -314,8 +324,8 @@ export class LuaVM implements ScriptVM {
 }
 
 /** How a script has broken its machine; null for other errors, which are bugs of ours. */
-function downfall(error: unknown): string | null {
-  if (error instanceof Stuck) return error.message;
+function crashReason(error: unknown): string | null {
+  if (error instanceof StuckCallError) return error.message;
   if (error === LUA_ERROR) return 'not enough memory';
   if (error instanceof RangeError || error instanceof WebAssembly.RuntimeError) return 'stack overflow';
   return null;

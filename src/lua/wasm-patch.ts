@@ -238,7 +238,7 @@ function locals(body: Uint8Array): number {
   return r.at;
 }
 
-function changed(number: number, original: Uint8Array): Uint8Array {
+function patchSection(number: number, original: Uint8Array): Uint8Array {
   if (BODIES[number] !== undefined) return Uint8Array.from(BODIES[number]);
   let body = original;
   const replace = REPLACED[number];
@@ -267,7 +267,7 @@ function section(id: number, content: Uint8Array): Uint8Array {
 }
 
 /** Appends entries to a list. */
-function longer(r: Reader, end: number, entries: number[][]): Uint8Array {
+function appendEntries(r: Reader, end: number, entries: number[][]): Uint8Array {
   const count = unsigned(r.u32() + entries.length);
   return Buffer.concat([Uint8Array.from(count), r.bytes.subarray(r.at, end), Uint8Array.from(entries.flat())]);
 }
@@ -286,16 +286,16 @@ function withChanges(file: Uint8Array): Uint8Array {
     if (id === 2) imported = r.u32();
     if (id === 6) {
       const counter = [0x7f, 1, CONST, ...signed(LUA_LOOP_TURNS), END];
-      out.push(section(id, longer(r, end, [counter])));
+      out.push(section(id, appendEntries(r, end, [counter])));
     } else if (id === 7) {
       const entries = Object.entries(EXPORTS).map(([text, number]) => [...name(text), 0, ...unsigned(number)]);
-      out.push(section(id, longer(r, end, [...entries, [...name('loops'), 3, 1]])));
+      out.push(section(id, appendEntries(r, end, [...entries, [...name('loops'), 3, 1]])));
     } else if (id === 10) {
       const count = r.u32();
       const bodies: Uint8Array[] = [Uint8Array.from(unsigned(count))];
       for (let i = 0; i < count; i++) {
         const length = r.u32();
-        const body = changed(imported + i, file.subarray(r.at, r.at + length));
+        const body = patchSection(imported + i, file.subarray(r.at, r.at + length));
         bodies.push(Uint8Array.from(unsigned(body.length)), body);
         r.at += length;
       }
@@ -307,21 +307,21 @@ function withChanges(file: Uint8Array): Uint8Array {
 }
 
 /** Scripts are unavailable: the package is missing, or is another version than the expected one. */
-export class NoLua extends Error {}
+export class NoLuaError extends Error {}
 
 let compiled: WebAssembly.Module | null = null;
 
-/** The module, compiled once per process. Throws `NoLua`. */
+/** The module, compiled once per process. Throws `NoLuaError`. */
 export function luaModule(): WebAssembly.Module {
   if (compiled !== null) return compiled;
   let file: Buffer;
   try {
     file = fs.readFileSync(createRequire(import.meta.url).resolve(FILE));
   } catch (error) {
-    throw new NoLua(`the package lua-wasm-bindings can't be read: ${(error as Error).message}`);
+    throw new NoLuaError(`the package lua-wasm-bindings can't be read: ${(error as Error).message}`);
   }
   const hash = createHash('sha256').update(file).digest('hex');
-  if (hash !== SHA256) throw new NoLua(`${FILE} is another file than expected (sha256 ${hash})`);
+  if (hash !== SHA256) throw new NoLuaError(`${FILE} is another file than expected (sha256 ${hash})`);
   compiled = new WebAssembly.Module(withChanges(file));
   return compiled;
 }

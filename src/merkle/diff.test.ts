@@ -62,7 +62,7 @@ function run(a: Side, b: Side, page = 7): Outcome {
       const rows = [a, b][side].scan(effect.first, effect.end);
       outcome.scannedRows += rows.length;
       for (let i = 0; i <= rows.length; i += page)
-        push(side, exchanges[side].scanned(rows.slice(i, i + page), i + page > rows.length));
+        push(side, exchanges[side].onRowsScanned(rows.slice(i, i + page), i + page > rows.length));
     } else if (effect.kind === 'difference') {
       const what = side === 0 ? effect.what : (MIRROR[effect.what] ?? effect.what);
       outcome.found.push(`${what} ${effect.db} ${effect.key}`);

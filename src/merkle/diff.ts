@@ -47,7 +47,10 @@ export type DifferenceKind =
 
 export type ExchangeEffect =
   | { kind: 'send'; bytes: Buffer }
-  /** Read the rows with first <= pos < end, of all databases, and give them to `scanned`, in pages if they are many. */
+  /**
+   * Read the rows with first <= pos < end, of all databases, and give them to `onRowsScanned`, in pages if they are
+   * many.
+   */
   | { kind: 'scan'; first: number; end: number }
   | { kind: 'difference'; what: DifferenceKind; db: number; key: string }
   /** Both sides have nothing more to say. */
@@ -93,7 +96,7 @@ export class Exchange {
   private readonly tree: MerkleTree;
   private readonly maxLevel: number;
   /** Answers that wait for their turn. The last one goes first, so that few wait. */
-  private readonly out: Item[] = [];
+  private readonly pendingAnswers: Item[] = [];
   private readonly jobs: Job[] = [];
   private remoteIdle = false;
   private myTurn = false;
@@ -106,7 +109,7 @@ export class Exchange {
 
   /** The initiator's first message: the root. */
   start(): ExchangeEffect[] {
-    this.out.push({ kind: 'root', sum: this.tree.root() });
+    this.pendingAnswers.push({ kind: 'root', sum: this.tree.root() });
     this.myTurn = true;
     return this.proceed();
   }
@@ -122,16 +125,16 @@ export class Exchange {
     }
     this.remoteIdle = (flags & IDLE) !== 0;
     this.myTurn = true;
-    for (const item of items) this.consider(item);
+    for (const item of items) this.compareItem(item);
     return this.proceed();
   }
 
   /** Rows of the scan at hand. @param last false when more of them follow */
-  scanned(rows: readonly TreeRow[], last: boolean): ExchangeEffect[] {
+  onRowsScanned(rows: readonly TreeRow[], last: boolean): ExchangeEffect[] {
     const job = this.jobs.at(-1);
     if (job === undefined) return [];
     const effects: ExchangeEffect[] = [];
-    for (const row of rows) this.feed(job, row, effects);
+    for (const row of rows) this.feedRows(job, row, effects);
     if (!last) return effects;
     this.jobs.pop();
     this.finish(job, effects);
@@ -148,22 +151,22 @@ export class Exchange {
     return this.tree.first + range.index * this.spanAt(range.level);
   }
 
-  private part(range: Range, i: number): Range {
+  private subRange(range: Range, i: number): Range {
     return { level: range.level + 1, index: range.index * TREE_FANOUT + i };
   }
 
   /** The part of the range that contains a position, or 0 where there are no parts. */
-  private partOf(range: Range, pos: number): number {
+  private subRangeIndexOf(range: Range, pos: number): number {
     if (range.level >= this.maxLevel) return 0;
     return Math.floor((pos - this.firstOf(range)) / this.spanAt(range.level + 1));
   }
 
   /** Sums of the range's parts, if the tree has them in memory. */
-  private partSums(range: Range): { sum: number; count: number }[] | null {
+  private subRangeSums(range: Range): { sum: number; count: number }[] | null {
     const span = this.spanAt(range.level + 1);
     const parts: { sum: number; count: number }[] = [];
     for (let i = 0; i < TREE_FANOUT; i++) {
-      const part = this.tree.range(this.firstOf(this.part(range, i)), span);
+      const part = this.tree.range(this.firstOf(this.subRange(range, i)), span);
       if (part === null) return null;
       parts.push(part);
     }
@@ -172,19 +175,19 @@ export class Exchange {
 
   // ------------------------------------------------------------------ decisions
 
-  private consider(item: Item): void {
+  private compareItem(item: Item): void {
     if (item.kind === 'root') {
       const sum = this.tree.root();
       if (sum !== item.sum) this.answer({ level: 0, index: 0 }, this.tree.count());
     } else if (item.kind === 'sums') {
-      const parts = this.partSums(item.range);
+      const parts = this.subRangeSums(item.range);
       if (parts === null) {
         const own = item.sums.map(() => ({ count: 0, rows: [], sums: zeros(), sum: 0 }));
         this.jobs.push({ kind: 'compare-sums', range: item.range, remote: item.sums, parts: own });
         return;
       }
       parts.forEach((part, i) => {
-        if (part.sum !== item.sums[i]) this.answer(this.part(item.range, i), part.count);
+        if (part.sum !== item.sums[i]) this.answer(this.subRange(item.range, i), part.count);
       });
     } else {
       const remote = new Map(item.rows.map((row) => [nameOf(row), row]));
@@ -195,15 +198,15 @@ export class Exchange {
   /** A range differs: tells the peer more about it. */
   private answer(range: Range, count: number): void {
     if (count === 0) {
-      this.out.push({ kind: 'list', range, rows: [] });
+      this.pendingAnswers.push({ kind: 'list', range, rows: [] });
       return;
     }
-    const parts = count > LIST_KEYS && range.level < this.maxLevel ? this.partSums(range) : null;
-    if (parts !== null) this.out.push({ kind: 'sums', range, sums: parts.map((p) => p.sum) });
+    const parts = count > LIST_KEYS && range.level < this.maxLevel ? this.subRangeSums(range) : null;
+    if (parts !== null) this.pendingAnswers.push({ kind: 'sums', range, sums: parts.map((p) => p.sum) });
     else this.jobs.push({ kind: 'answer', range, count: 0, rows: [], sums: zeros() });
   }
 
-  private feed(job: Job, row: TreeRow, effects: ExchangeEffect[]): void {
+  private feedRows(job: Job, row: TreeRow, effects: ExchangeEffect[]): void {
     if (job.kind === 'compare-list') {
       const other = job.remote.get(nameOf(row));
       const what = other === undefined ? 'missing-there' : differenceOf(row, other);
@@ -211,20 +214,20 @@ export class Exchange {
       job.remote.delete(nameOf(row));
       return;
     }
-    const i = this.partOf(job.range, row.pos);
+    const i = this.subRangeIndexOf(job.range, row.pos);
     const term = termOf(row);
     if (job.kind === 'answer') {
-      this.count(job, row, i, term, job.range);
+      this.addRow(job, row, i, term, job.range);
       return;
     }
     const part = job.parts[i];
-    const range = this.part(job.range, i);
+    const range = this.subRange(job.range, i);
     part.sum = addHash(part.sum, term);
-    this.count(part, row, this.partOf(range, row.pos), term, range);
+    this.addRow(part, row, this.subRangeIndexOf(range, row.pos), term, range);
   }
 
   /** Rows are only kept while they may be sent as a list. */
-  private count(
+  private addRow(
     into: { count: number; rows: TreeRow[]; sums: number[] },
     row: TreeRow,
     i: number,
@@ -240,18 +243,18 @@ export class Exchange {
     if (job.kind === 'compare-list') {
       for (const row of job.remote.values())
         effects.push({ kind: 'difference', what: 'missing-here', db: row.db, key: row.key });
-    } else if (job.kind === 'answer') this.tell(job.range, job);
+    } else if (job.kind === 'answer') this.queueDescription(job.range, job);
     else {
       job.parts.forEach((part, i) => {
-        if (part.sum !== job.remote[i]) this.tell(this.part(job.range, i), part);
+        if (part.sum !== job.remote[i]) this.queueDescription(this.subRange(job.range, i), part);
       });
     }
   }
 
-  private tell(range: Range, found: { count: number; rows: TreeRow[]; sums: number[] }): void {
+  private queueDescription(range: Range, found: { count: number; rows: TreeRow[]; sums: number[] }): void {
     if (found.count <= LIST_KEYS || range.level >= this.maxLevel)
-      this.out.push({ kind: 'list', range, rows: found.rows });
-    else this.out.push({ kind: 'sums', range, sums: found.sums });
+      this.pendingAnswers.push({ kind: 'list', range, rows: found.rows });
+    else this.pendingAnswers.push({ kind: 'sums', range, sums: found.sums });
   }
 
   /** Asks for the next rows; if nothing is left to work out, sends. */
@@ -263,7 +266,7 @@ export class Exchange {
     }
     if (!this.myTurn) return [];
     this.myTurn = false;
-    if (this.out.length === 0 && this.remoteIdle) {
+    if (this.pendingAnswers.length === 0 && this.remoteIdle) {
       this.finished = true;
       return [{ kind: 'send', bytes: this.encode(END) }, { kind: 'done' }];
     }
@@ -278,8 +281,8 @@ export class Exchange {
     w.u8(EXCHANGE_FORMAT);
     w.u8(flags);
     w.varint(this.tree.partition);
-    while (this.out.length > 0 && w.pos < MAX_EXCHANGE_BYTES) encodeItem(w, this.out.pop()!);
-    if (this.out.length === 0) w.buf[1] |= IDLE;
+    while (this.pendingAnswers.length > 0 && w.pos < MAX_EXCHANGE_BYTES) encodeItem(w, this.pendingAnswers.pop()!);
+    if (this.pendingAnswers.length === 0) w.buf[1] |= IDLE;
     return w.toBuffer();
   }
 

@@ -89,7 +89,7 @@ test('said sums name the buckets that differ, and no others', () => {
       b.writeSums(w);
       w.u8(77);
       const r = new ByteReader(w.toBuffer());
-      const differ = a.otherSums(r);
+      const differ = a.differingBuckets(r);
       assert.equal(r.u8(), 77);
       const [sumsA, sumsB] = [a.bucketSums(), b.bucketSums()];
       assert.deepEqual(

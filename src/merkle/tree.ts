@@ -179,7 +179,7 @@ export class MerkleTree {
   }
 
   /** Reads what a peer's `writeSums` wrote. Returns 1 for each bucket whose sum differs at the peer. */
-  otherSums(r: ByteReader): Uint8Array {
+  differingBuckets(r: ByteReader): Uint8Array {
     const used: number[] = [];
     for (let i = 0; i < TREE_BUCKETS / 8; i++) used.push(r.u8());
     const differ = new Uint8Array(TREE_BUCKETS);

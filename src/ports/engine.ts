@@ -16,7 +16,7 @@ export interface KeyRow {
   /** When the first thing in the state falls due, in ms; 0 for never. */
   deadline: number;
   /**
-   * Encoded state (`encodeState` in `crdt/core/state`). When `spread`, the entries are in rows of their own. Empty if
+   * Encoded state (`encodeState` in `crdt/state/state`). When `spread`, the entries are in rows of their own. Empty if
    * the row fails its checksum.
    */
   state: Buffer;

@@ -8,7 +8,7 @@ import { ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
 import { valueTooLarge } from '../base/errors.ts';
 import { parseInt64 } from '../base/integer.ts';
 import { MAX_STRING_BYTES } from '../base/limits.ts';
-import { atOnce, inSlices, type Work, written } from '../base/time-slices.ts';
+import { atOnce, inSlices, type Work, writeInParts } from '../base/time-slices.ts';
 
 /** Redis 7.0 writes 10. Redis 7.4 writes 12, which is used for values that 7.0 can't read. */
 export const RDB_VERSION = 10;
@@ -20,7 +20,7 @@ export const VALKEY_RDB_VERSION = 80;
 const LATEST_VALKEY_RDB_VERSION = 81;
 
 /** Where and when a value that has been read will be written. */
-export interface Place {
+export interface RestoreTarget {
   actor: number;
   /** The event's stamp, or a unique one. */
   to: number;
@@ -100,18 +100,18 @@ export function writeString(w: ByteWriter, s: string): void {
 }
 
 /** The payload of `DUMP`: the output of `write` in its frame. */
-export function framed(write: (w: ByteWriter) => void, version = RDB_VERSION): Buffer {
+export function framePayload(write: (w: ByteWriter) => void, version = RDB_VERSION): Buffer {
   const w = new ByteWriter(1024);
   write(w);
   return Buffer.concat([w.buf.subarray(0, w.pos), frameOf(crc64(w.buf.subarray(0, w.pos)), version)]);
 }
 
 /** The same in parts, while others may have their turn. */
-export function* framing(write: (w: ByteWriter) => Work<void>, version = RDB_VERSION): Work<Buffer[]> {
+export function* framePayloadInSlices(write: (w: ByteWriter) => Work<void>, version = RDB_VERSION): Work<Buffer[]> {
   const w = new ByteWriter(1024);
   const parts: Buffer[] = [];
   let crc: Crc = [0, 0];
-  yield* written(w, write(w), (part) => {
+  yield* writeInParts(w, write(w), (part) => {
     crc = crc64(part, crc);
     parts.push(part);
   });
@@ -135,10 +135,10 @@ export function isTooNew(version: number): boolean {
 
 /** Are the payload's version and checksum valid? */
 export function verifyDump(payload: Buffer): boolean {
-  return atOnce(verifying(payload));
+  return atOnce(verifyDumpInSlices(payload));
 }
 
-export function* verifying(payload: Buffer): Work<boolean> {
+export function* verifyDumpInSlices(payload: Buffer): Work<boolean> {
   if (payload.length < FRAME_BYTES) return false;
   const foot = payload.length - FRAME_BYTES;
   const version = payload.readUInt16LE(foot);
@@ -153,7 +153,7 @@ export function versionOf(payload: Buffer): number {
 }
 
 /** The content of a verified payload's frame. */
-export function inside(payload: Buffer, mostBytes = Number.POSITIVE_INFINITY): ByteReader {
+export function payloadReaderOf(payload: Buffer, mostBytes = Number.POSITIVE_INFINITY): ByteReader {
   const r = new PayloadReader(payload, 0, payload.length - FRAME_BYTES);
   r.mostBytes = mostBytes;
   return r;
@@ -164,7 +164,7 @@ class PayloadReader extends ByteReader {
   mostBytes = 0;
   private expanded = 0;
 
-  expands(bytes: number): void {
+  countExpansion(bytes: number): void {
     this.expanded += bytes;
     if (this.expanded > this.mostBytes) throw valueTooLarge(this.mostBytes);
   }
@@ -231,7 +231,7 @@ export function skipString(r: ByteReader): void {
 function expandLzf(r: ByteReader, packed: number, length: number): string {
   // a reference has three bytes and stands for at most 264
   if (length > MAX_STRING_BYTES || length > packed * 264) throw new TruncatedError();
-  if (r instanceof PayloadReader) r.expands(length);
+  if (r instanceof PayloadReader) r.countExpansion(length);
   const out = Buffer.alloc(length);
   const end = r.pos + packed;
   let at = 0;

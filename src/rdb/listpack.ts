@@ -9,7 +9,7 @@ const END = 0xff;
 /** The total length, and the number of elements. */
 const HEADER_BYTES = 6;
 /** In place of that number: they have to be counted. */
-const MANY = 0xffff;
+const UNCOUNTED = 0xffff;
 
 // ---------------------------------------------------------------------- listpacks
 
@@ -51,25 +51,25 @@ function putString(w: ByteWriter, s: string): void {
  * three and four groups, releases differ: Redis before 8.8 and Valkey before 9.1 put a group of zeros in front. A
  * server crashes on the other form. Both are read here, and the *padded* one is written, as in Redis 7.0.
  */
-const DISPUTED = [2 ** 14 - 1, 2 ** 21 - 1, 2 ** 28 - 1];
+const AMBIGUOUS_LENGTHS = [2 ** 14 - 1, 2 ** 21 - 1, 2 ** 28 - 1];
 /** Before a string of such a length: its type and its length. */
 const LONG_HEAD_BYTES = 5;
 
 /** Do releases differ in how a listpack holds this? */
-export function isDisputed(element: string): boolean {
-  return DISPUTED.includes(element.length + LONG_HEAD_BYTES);
+export function hasAmbiguousLength(element: string): boolean {
+  return AMBIGUOUS_LENGTHS.includes(element.length + LONG_HEAD_BYTES);
 }
 
 function putLengthBehind(w: ByteWriter, n: number, isPadded: boolean): void {
   const groups = [n & 127];
   for (let rest = Math.floor(n / 128); rest > 0; rest = Math.floor(rest / 128)) groups.push(rest & 127);
-  if (isPadded && DISPUTED.includes(n)) groups.push(0);
+  if (isPadded && AMBIGUOUS_LENGTHS.includes(n)) groups.push(0);
   for (let i = groups.length - 1; i >= 0; i--) w.u8(i === groups.length - 1 ? groups[i] : groups[i] | 128);
 }
 
 function expectLengthBehind(r: ByteReader, n: number): void {
   let found = r.u8();
-  if (found > 127 || (found === 0 && !DISPUTED.includes(n))) throw new TruncatedError();
+  if (found > 127 || (found === 0 && !AMBIGUOUS_LENGTHS.includes(n))) throw new TruncatedError();
   while (found < n) {
     const group = r.u8();
     if (group < 128) throw new TruncatedError();
@@ -114,11 +114,11 @@ export class ListpackWriter {
     this.count++;
   }
 
-  take(): string {
+  takeBytes(): string {
     const { w } = this;
     w.u8(END);
     w.buf.writeUInt32LE(w.pos, 0);
-    w.buf.writeUInt16LE(Math.min(this.count, MANY), 4);
+    w.buf.writeUInt16LE(Math.min(this.count, UNCOUNTED), 4);
     return w.latin1();
   }
 }
@@ -126,7 +126,7 @@ export class ListpackWriter {
 export function listpackOf(elements: readonly string[], isPadded = true): string {
   const w = new ListpackWriter(isPadded);
   for (const element of elements) w.string(element);
-  return w.take();
+  return w.takeBytes();
 }
 
 /** A signed integer of this many bytes, the lowest first. */
@@ -159,7 +159,7 @@ export function readListpack(bytes: string): string[] {
     elements.push(readElement(r));
     expectLengthBehind(r, r.pos - start);
   }
-  if (r.u8() !== END || (count !== MANY && count !== elements.length)) throw new TruncatedError();
+  if (r.u8() !== END || (count !== UNCOUNTED && count !== elements.length)) throw new TruncatedError();
   return elements;
 }
 

@@ -7,7 +7,6 @@ import { parseInt64 } from '../base/integer.ts';
 import { Context } from '../causality/context.ts';
 import {
   bottomId,
-  DELETED,
   decodeParts,
   encodeParts,
   entryField,
@@ -15,22 +14,23 @@ import {
   firstRank,
   idAfter,
   idIn,
-  LAST,
+  LAST_ID_FIELD,
   lastIdOf,
   lengthOf,
+  MAX_DELETED_FIELD,
   MAX_U64,
   makeId,
   maxDeletedOf,
   msOf,
-  REMOVED,
-  removedOf,
+  REMOVED_COUNT_FIELD,
+  removedCountOf,
   type StreamId,
   seqOf,
 } from '../crdt/collections/stream.ts';
 import {
-  Counts,
   consumerField,
   decodeDelivery,
+  EntryCounts,
   encodeActivity,
   encodeDelivery,
   encodePositions,
@@ -40,14 +40,22 @@ import {
   pendingField,
   pendingId,
   pendingRanks,
-  UNKNOWN,
+  UNKNOWN_READ_COUNT,
 } from '../crdt/collections/stream-groups.ts';
 import type { Item, Items } from '../crdt/core/items.ts';
-import { type Place, readLength, readNumber, readString, skipString, writeLength, writeString } from './encoding.ts';
+import {
+  type RestoreTarget,
+  readLength,
+  readNumber,
+  readString,
+  skipString,
+  writeLength,
+  writeString,
+} from './encoding.ts';
 import { ListpackWriter, readListpack } from './listpack.ts';
 
 /** Flags of an entry: it was deleted; it has the fields with which the listpack begins. */
-const GONE = 1;
+const DELETED_FLAG = 1;
 const SAME_FIELDS = 2;
 
 /** The most entries in one listpack, and its approximate size in bytes. */
@@ -101,14 +109,14 @@ export function writeStream(w: ByteWriter, items: Items): void {
   writeId(w, lastIdOf(items));
   writeId(w, bottomId(items) ?? FIRST_ID);
   writeId(w, maxDeletedOf(items));
-  writeLength(w, lengthOf(items) + removedOf(items));
+  writeLength(w, lengthOf(items) + removedCountOf(items));
   const groups = groupsOf(items).all();
   writeLength(w, groups.length);
   for (const group of groups) writeGroup(w, items, group);
 }
 
 /** Entries that are stored together. */
-interface Piece {
+interface StreamNode {
   first: StreamId;
   fields: string[];
   entries: { id: StreamId; parts: string[] }[];
@@ -116,7 +124,7 @@ interface Piece {
 }
 
 function writeEntries(w: ByteWriter, items: Items): void {
-  const pieces: Piece[] = [];
+  const pieces: StreamNode[] = [];
   let last: StreamId = '';
   items.walk(firstRank(items), 1, ({ field, data }) => {
     // a cut can leave two entries with the same id: the later one gets the next id
@@ -134,11 +142,11 @@ function writeEntries(w: ByteWriter, items: Items): void {
   writeLength(w, pieces.length);
   for (const piece of pieces) {
     writeString(w, rawId(piece.first));
-    writeString(w, listpackOfPiece(piece));
+    writeString(w, listpackOfNode(piece));
   }
 }
 
-function listpackOfPiece({ first, fields, entries }: Piece): string {
+function listpackOfNode({ first, fields, entries }: StreamNode): string {
   const w = new ListpackWriter();
   w.integer(BigInt(entries.length));
   w.integer(0n);
@@ -155,13 +163,13 @@ function listpackOfPiece({ first, fields, entries }: Piece): string {
     // the number of elements before this one, for reading backwards
     w.integer(BigInt(same ? fields.length + 3 : parts.length + 4));
   }
-  return w.take();
+  return w.takeBytes();
 }
 
 function writeGroup(w: ByteWriter, items: Items, group: Group): void {
   writeString(w, group.name);
-  writeId(w, group.safeLast(items));
-  writeLength(w, group.read === UNKNOWN ? MAX_U64 : group.read);
+  writeId(w, group.safeLastId(items));
+  writeLength(w, group.entriesRead === UNKNOWN_READ_COUNT ? MAX_U64 : group.entriesRead);
   const [from, end] = pendingRanks(items, group.name);
   writeLength(w, end - from);
   let left = end - from;
@@ -190,7 +198,7 @@ const HAS_PRODUCERS = 3;
 const HAS_RETURNED = 4;
 
 /** @param edition 0 for Redis 5, 1 for 7.0, 2 for 7.2, 3 for 8.6, 4 for 8.8 */
-export function readStream(r: ByteReader, edition: number): (place: Place) => Item[] {
+export function readStream(r: ByteReader, edition: number): (place: RestoreTarget) => Item[] {
   const counted = edition >= COUNTS_ADDED;
   const items: Item[] = [];
   let top = FIRST_ID;
@@ -211,17 +219,17 @@ export function readStream(r: ByteReader, edition: number): (place: Place) => It
   // older releases do not store how much their groups have read
   const first = items.length === 0 ? FIRST_ID : idIn(items[0].field);
   const extent = { length: items.length, added: items.length, first, last, deleted: FIRST_ID };
-  const guess = counted ? null : new Counts(extent);
-  items.push({ field: LAST, data: last, num: 0 });
+  const guess = counted ? null : new EntryCounts(extent);
+  items.push({ field: LAST_ID_FIELD, data: last, num: 0 });
   if (counted) {
     readId(r);
     const deleted = readId(r);
-    if (deleted !== FIRST_ID) items.push({ field: DELETED, data: deleted, num: 0 });
+    if (deleted !== FIRST_ID) items.push({ field: MAX_DELETED_FIELD, data: deleted, num: 0 });
     const removed = readNumber(r) - length;
     if (removed < 0n) throw new TruncatedError();
-    if (removed > 0n) items.push({ field: REMOVED, data: String(removed), num: 0 });
+    if (removed > 0n) items.push({ field: REMOVED_COUNT_FIELD, data: String(removed), num: 0 });
   }
-  const groups: ((place: Place) => Item)[] = [];
+  const groups: ((place: RestoreTarget) => Item)[] = [];
   const names = new Set<string>();
   for (let n = readLength(r); n > 0; n--) {
     const name = readString(r);
@@ -278,7 +286,8 @@ function* entriesIn(elements: readonly string[], [firstMs, firstSeq]: [bigint, b
       ? several(BigInt(fields.length)).flatMap((value, i) => [fields[i], value])
       : several(2n * number());
     number();
-    if ((flags & BigInt(GONE)) === 0n) yield { field: entryField(makeId(ms, seq)), data: encodeParts(parts), num: 0 };
+    if ((flags & BigInt(DELETED_FLAG)) === 0n)
+      yield { field: entryField(makeId(ms, seq)), data: encodeParts(parts), num: 0 };
   }
   if (at < elements.length) throw new TruncatedError();
 }
@@ -287,13 +296,13 @@ function* entriesIn(elements: readonly string[], [firstMs, firstSeq]: [bigint, b
 function readGroup(
   r: ByteReader,
   name: string,
-  guess: Counts | null,
+  guess: EntryCounts | null,
   items: Item[],
   edition: number,
-): (place: Place) => Item {
+): (place: RestoreTarget) => Item {
   const last = readId(r);
   const counted = guess === null ? readNumber(r) : MAX_U64;
-  const read = guess?.upTo(last) ?? (counted === MAX_U64 ? UNKNOWN : Number(counted));
+  const read = guess?.addedUpTo(last) ?? (counted === MAX_U64 ? UNKNOWN_READ_COUNT : Number(counted));
   const pending = new Map<string, { at: number; count: number }>();
   for (let n = readLength(r); n > 0; n--) {
     const id = r.rawStr(ID_BYTES);

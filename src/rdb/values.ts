@@ -1,6 +1,6 @@
 /**
  * Values of every type in Redis's dump format (`encoding`). They are written as Redis 7.0 does, and read in the forms
- * of other releases too. What releases pack differently (`isDisputed`) is not packed. Streams are in `streams`.
+ * of other releases too. What releases pack differently (`hasAmbiguousLength`) is not packed. Streams are in `streams`.
  *
  * Input may be hostile. Anything unexpected throws TruncatedError.
  */
@@ -9,20 +9,21 @@ import { INFINITY } from '../base/double.ts';
 import { parseInt64 } from '../base/integer.ts';
 import { MOST_TIMED_MS } from '../base/limits.ts';
 import { atOnce, inSlices, type Work } from '../base/time-slices.ts';
-import { firstDue, itemsShown, timedField } from '../crdt/collections/field-expiry.ts';
+import { deadlineField, firstDue, itemsShown } from '../crdt/collections/field-expiry.ts';
 import { hashField, inOrderOfArrival } from '../crdt/collections/hash.ts';
+import { COLLECTIONS } from '../crdt/collections/index.ts';
 import { ListWriter } from '../crdt/collections/list.ts';
-import { byScore } from '../crdt/collections/zset.ts';
-import { Gathering } from '../crdt/core/bulk-items.ts';
+import { scoreOrderOf } from '../crdt/collections/zset.ts';
+import { BulkCollector } from '../crdt/core/bulk-items.ts';
 import { namedField, nameIn } from '../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../crdt/core/items.ts';
-import { COLLECTIONS, HASH, LIST, SET, STREAM, STRING, ZSET } from '../crdt/core/kinds.ts';
+import { HASH, ITEM_KINDS, LIST, SET, STREAM, STRING, ZSET } from '../crdt/core/kinds.ts';
 import type { StoredKey } from '../store/memory/stored-key.ts';
-import { hasOutgrown, type Whole } from '../store/write/collections.ts';
+import { type CollectionValue, hasOutgrown } from '../store/write/collections.ts';
 import {
-  framing,
-  inside,
-  type Place,
+  framePayloadInSlices,
+  payloadReaderOf,
+  type RestoreTarget,
   readLength,
   readNumber,
   readString,
@@ -32,7 +33,15 @@ import {
   writeLength,
   writeString,
 } from './encoding.ts';
-import { intsetOf, isDisputed, ListpackWriter, listpackOf, readIntset, readListpack, readZiplist } from './listpack.ts';
+import {
+  hasAmbiguousLength,
+  intsetOf,
+  ListpackWriter,
+  listpackOf,
+  readIntset,
+  readListpack,
+  readZiplist,
+} from './listpack.ts';
 import { readStream, writeStream } from './streams.ts';
 
 /** The format's numbers for types and their encodings. */
@@ -86,7 +95,7 @@ const PIECE_BYTES = 8192;
 const PLAIN = 1;
 export const PACKED = 2;
 
-export type Restored = { value: string } | Whole;
+export type RestoredValue = { value: string } | CollectionValue;
 
 // ---------------------------------------------------------------------- writing
 
@@ -95,9 +104,9 @@ export function dumpValue(o: StoredKey, mostIntegers: number, now: number): Work
   const { deadlines } = o.state ?? { deadlines: null };
   if (o.type === HASH && deadlines !== null) {
     const shown = itemsShown(o.state!, HASH, now) ?? o.state!.itemsOf(HASH)!;
-    return framing((w) => writeTimedHash(w, shown, deadlines, hasOutgrown(o)), TIMED_RDB_VERSION);
+    return framePayloadInSlices((w) => writeTimedHash(w, shown, deadlines, hasOutgrown(o)), TIMED_RDB_VERSION);
   }
-  return framing(function* (w) {
+  return framePayloadInSlices(function* (w) {
     if (o.type === STRING) {
       w.u8(RDB.string);
       writeString(w, o.text());
@@ -121,7 +130,7 @@ export function dumpList(elements: readonly string[]): Buffer {
     inSlices(elements.length, (from, to) => {
       for (let i = from; i < to; i++) add(elements[i]);
     });
-  return Buffer.concat(atOnce(framing((w) => writeList(w, each))));
+  return Buffer.concat(atOnce(framePayloadInSlices((w) => writeList(w, each))));
 }
 
 function* writeList(w: ByteWriter, each: (add: (element: string) => void) => Work<void>): Work<void> {
@@ -130,7 +139,7 @@ function* writeList(w: ByteWriter, each: (add: (element: string) => void) => Wor
   let isPlain = false;
   yield* each((element) => {
     count++;
-    isPlain ||= isDisputed(element);
+    isPlain ||= hasAmbiguousLength(element);
     if (isPlain) return;
     const last = pieces.at(-1);
     const piece = last === undefined || last.bytes + element.length > PIECE_BYTES ? new ListpackWriter() : last;
@@ -148,7 +157,7 @@ function* writeList(w: ByteWriter, each: (add: (element: string) => void) => Wor
   yield* inSlices(pieces.length, (from, to) => {
     for (const piece of pieces.slice(from, to)) {
       writeLength(w, PACKED);
-      writeString(w, piece.take());
+      writeString(w, piece.takeBytes());
     }
   });
 }
@@ -172,9 +181,9 @@ function* writeSet(w: ByteWriter, items: Items, mostIntegers: number): Work<void
 }
 
 function* writeSortedSet(w: ByteWriter, items: Items, large: boolean): Work<void> {
-  const order = byScore(items);
+  const order = scoreOrderOf(items);
   const packed = large ? null : order.slice(0, order.size).flatMap(({ field, num }) => [nameIn(field), scoreText(num)]);
-  if (packed !== null && !packed.some(isDisputed)) {
+  if (packed !== null && !packed.some(hasAmbiguousLength)) {
     w.u8(RDB.zsetListpack);
     writeString(w, listpackOf(packed));
     return;
@@ -194,7 +203,7 @@ function scoreText(score: number): string {
 
 function* writeHash(w: ByteWriter, items: Items, large: boolean): Work<void> {
   const packed = large ? null : inOrderOfArrival(items).flatMap(({ field, data }) => [nameIn(field), data]);
-  if (packed !== null && !packed.some(isDisputed)) {
+  if (packed !== null && !packed.some(hasAmbiguousLength)) {
     w.u8(RDB.hashListpack);
     writeString(w, listpackOf(packed));
     return;
@@ -215,7 +224,7 @@ function* writeTimedHash(w: ByteWriter, items: Items, deadlines: Items, large: b
   w.u32(Math.floor(first / 2 ** 32));
   writeLength(w, items.size);
   const write = ({ field, data }: Item) => {
-    const deadline = deadlines.get(timedField(field));
+    const deadline = deadlines.get(deadlineField(field));
     writeLength(w, deadline === null ? 0 : deadline.num - first + 1);
     writeString(w, nameIn(field));
     writeString(w, data);
@@ -227,8 +236,8 @@ function* writeTimedHash(w: ByteWriter, items: Items, deadlines: Items, large: b
 // ---------------------------------------------------------------------- reading
 
 /** The value of a verified payload; null if it is damaged, or has an unknown type or encoding. */
-export function* readValue(payload: Buffer, place: Place): Work<Restored | null> {
-  const r = inside(payload, place.mostBytes);
+export function* readValue(payload: Buffer, place: RestoreTarget): Work<RestoredValue | null> {
+  const r = payloadReaderOf(payload, place.mostBytes);
   try {
     const value = yield* readTyped(r, kindOf(r.u8(), versionOf(payload)), place);
     return r.done ? value : null;
@@ -238,7 +247,7 @@ export function* readValue(payload: Buffer, place: Place): Work<Restored | null>
   }
 }
 
-function* readTyped(r: ByteReader, kind: number, place: Place): Work<Restored> {
+function* readTyped(r: ByteReader, kind: number, place: RestoreTarget): Work<RestoredValue> {
   switch (kind) {
     case RDB.string:
       return { value: readString(r) };
@@ -249,7 +258,7 @@ function* readTyped(r: ByteReader, kind: number, place: Place): Work<Restored> {
     case RDB.quicklist:
       return yield* listOf(readLength(r), () => readZiplist(readString(r)), place);
     case RDB.quicklist2:
-      return yield* listOf(readLength(r), () => readPiece(r), place);
+      return yield* listOf(readLength(r), () => readListNode(r), place);
     case RDB.set:
       return yield* setOf(readLength(r), () => readString(r));
     case RDB.setListpack:
@@ -273,15 +282,15 @@ function* readTyped(r: ByteReader, kind: number, place: Place): Work<Restored> {
     case RDB.zset:
       return yield* sortedSetOf(readLength(r), () => [readString(r), r.f64()]);
     case RDB.zsetZiplist:
-      return yield* sortedSetOf(...oneByOne(pairs(readZiplist(readString(r)))));
+      return yield* sortedSetOf(...oneByOne(scoredMembers(readZiplist(readString(r)))));
     case RDB.zsetListpack:
-      return yield* sortedSetOf(...oneByOne(pairs(readListpack(readString(r)))));
+      return yield* sortedSetOf(...oneByOne(scoredMembers(readListpack(readString(r)))));
     case RDB.stream:
     case RDB.stream2:
     case RDB.stream3:
     case RDB.stream4:
     case RDB.stream5:
-      return whole(STREAM, readStream(r, STREAMS.indexOf(kind))(place));
+      return collectionValue(STREAM, readStream(r, STREAMS.indexOf(kind))(place));
     default:
       throw new TruncatedError();
   }
@@ -308,7 +317,7 @@ const TIMED: readonly number[] = [
 ];
 
 /** Is this a hash whose fields have deadlines? */
-export const isTimed = (kind: number): boolean => TIMED.includes(kind);
+export const hasFieldDeadlines = (kind: number): boolean => TIMED.includes(kind);
 
 /** The fields of a hash, as names, values and deadlines in turn; 0 means no deadline. */
 export function readTimedFields(r: ByteReader, kind: number): string[] {
@@ -329,13 +338,13 @@ export function readTimedFields(r: ByteReader, kind: number): string[] {
   return parts;
 }
 
-function readPiece(r: ByteReader): string[] {
+function readListNode(r: ByteReader): string[] {
   const how = readLength(r);
   if (how !== PLAIN && how !== PACKED) throw new TruncatedError();
   return how === PLAIN ? [readString(r)] : readListpack(readString(r));
 }
 
-type Scored = readonly [name: string, score: number];
+type ScoredMember = readonly [name: string, score: number];
 
 /** Reads a length and text. Special lengths stand for infinite numbers and NaN. */
 function readScoreText(r: ByteReader): number {
@@ -349,8 +358,8 @@ function numberOf(text: string): number {
   return text === '' ? Number.NaN : Number(text);
 }
 
-function pairs(parts: readonly string[]): Scored[] {
-  const members: Scored[] = [];
+function scoredMembers(parts: readonly string[]): ScoredMember[] {
+  const members: ScoredMember[] = [];
   for (let i = 0; i < parts.length; i += 2) members.push([parts[i], numberOf(parts[i + 1] ?? '')]);
   return members;
 }
@@ -361,14 +370,20 @@ function pairs(parts: readonly string[]): Scored[] {
 const SMALL_ITEMS = 128;
 const SMALL_BYTES = 64;
 
-function whole(type: number, items: Whole['items'], large = false): Whole {
+function collectionValue(type: number, items: CollectionValue['items'], large = false): CollectionValue {
   return { type, deadline: 0, large, items };
 }
 
 /** Reads items with names. None may occur twice. */
-function* named(type: number, count: number, next: () => Item, isSmall: IsSmall, most: number): Work<Whole> {
+function* readNamedItems(
+  type: number,
+  count: number,
+  next: () => Item,
+  isSmall: IsSmall,
+  most: number,
+): Work<CollectionValue> {
   if (count === 0 || COLLECTIONS[type] === undefined) throw new TruncatedError();
-  const all = new Gathering(count);
+  const all = new BulkCollector(count);
   let large = count > most;
   yield* inSlices(count, (from, to) => {
     for (let i = from; i < to; i++) {
@@ -377,9 +392,9 @@ function* named(type: number, count: number, next: () => Item, isSmall: IsSmall,
       all.add({ field, data, num, aux: '' });
     }
   });
-  const items = yield* all.taking();
+  const items = yield* all.sortInSlices();
   if (items === null) throw new TruncatedError();
-  return whole(type, items, large);
+  return collectionValue(type, items, large);
 }
 
 type IsSmall = (field: string, data: string) => boolean;
@@ -387,52 +402,52 @@ type IsSmall = (field: string, data: string) => boolean;
 const isShort: IsSmall = (field, data) => nameIn(field).length <= SMALL_BYTES && data.length <= SMALL_BYTES;
 
 /** @param next returns the elements of the next piece */
-function* listOf(pieces: number, next: () => string[], { actor, to: stamp }: Place): Work<Whole> {
+function* listOf(pieces: number, next: () => string[], { actor, to: stamp }: RestoreTarget): Work<CollectionValue> {
   const list = new ListWriter(actor, stamp);
   yield* inSlices(pieces, (from, to) => {
     for (let i = from; i < to; i++) for (const element of next()) list.add(element);
   });
   const items = list.toBulk();
   if (items.count === 0) throw new TruncatedError();
-  return whole(LIST, items);
+  return collectionValue(LIST, items);
 }
 
-function setOf(...[count, next]: Reader<string>): Work<Whole> {
+function setOf(...[count, next]: Reader<string>): Work<CollectionValue> {
   const member = () => ({ field: fieldIn(SET, next()), data: '', num: 0 });
-  return named(SET, count, member, (field) => parseInt64(nameIn(field)) !== null, 4 * SMALL_ITEMS);
+  return readNamedItems(SET, count, member, (field) => parseInt64(nameIn(field)) !== null, 4 * SMALL_ITEMS);
 }
 
-function sortedSetOf(...[count, next]: Reader<Scored>): Work<Whole> {
+function sortedSetOf(...[count, next]: Reader<ScoredMember>): Work<CollectionValue> {
   const member = () => {
     const [name, num] = next();
     if (Number.isNaN(num)) throw new TruncatedError();
     return { field: fieldIn(ZSET, name), data: '', num };
   };
-  return named(ZSET, count, member, isShort, SMALL_ITEMS);
+  return readNamedItems(ZSET, count, member, isShort, SMALL_ITEMS);
 }
 
 function fieldIn(type: number, name: string): string {
-  return namedField(COLLECTIONS[type]?.kind ?? '', name);
+  return namedField(ITEM_KINDS[type] ?? '', name);
 }
 
-function hashOf(...[parts, next]: Reader<string>): Work<Whole> {
+function hashOf(...[parts, next]: Reader<string>): Work<CollectionValue> {
   if (parts % 2 === 1) throw new TruncatedError();
   const count = parts / 2;
   // small ones are shown in the order of this payload
   let arrival = 0;
   const field = () => ({ field: hashField(next()), data: next(), num: count > SMALL_ITEMS ? 0 : ++arrival });
-  return named(HASH, count, field, isShort, SMALL_ITEMS);
+  return readNamedItems(HASH, count, field, isShort, SMALL_ITEMS);
 }
 
 /** @param parts three for each field: its name, its value, and its deadline, 0 for none */
-function* timedHashOf(parts: string[]): Work<Whole> {
+function* timedHashOf(parts: string[]): Work<CollectionValue> {
   const plain: string[] = [];
   const timed: Item[] = [];
   for (let i = 0; i < parts.length; i += 3) {
     const num = Number(parts[i + 2]);
     if (!(num >= 0 && num <= MOST_TIMED_MS)) throw new TruncatedError();
     plain.push(parts[i], parts[i + 1]);
-    if (num > 0) timed.push({ field: timedField(hashField(parts[i])), data: '', num });
+    if (num > 0) timed.push({ field: deadlineField(hashField(parts[i])), data: '', num });
   }
-  return { ...(yield* hashOf(...oneByOne(plain))), timed };
+  return { ...(yield* hashOf(...oneByOne(plain))), fieldDeadlines: timed };
 }

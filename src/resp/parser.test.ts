@@ -33,7 +33,7 @@ function parse(chunks: readonly Uint8Array[], parser = new RequestParser(), argv
     const end = buf.length - 5;
     let at = before.length;
     while (at < end) {
-      if (pending.length > 0 && end - at < parser.wanted()) break;
+      if (pending.length > 0 && end - at < parser.bytesWanted()) break;
       const next = parser.next(argv, buf, at, end);
       if (next === INCOMPLETE) break;
       if (next === INVALID) return { commands, error: parser.error, left: end - at };
@@ -243,7 +243,7 @@ test('a claim takes no memory', () => {
   parse([Buffer.from(`*${MAX_COMMAND_ARGS}\r\n$536870912\r\nabc`)], parser, argv);
   assert.ok(argv.offsets.length < 1024, `${argv.offsets.length} offsets for three bytes`);
   // but what is still to come is known, so that nobody looks before it is there
-  assert.ok(parser.wanted() > 536_870_912);
+  assert.ok(parser.bytesWanted() > 536_870_912);
 });
 
 test('limits of a client that has not said who it is', () => {
@@ -365,10 +365,10 @@ test('a command that is dropped ends where it would have, however its bytes arri
     const found: string[] = [];
     for (let at = 0, end = 0; end < input.length; ) {
       end = Math.min(input.length, end + step);
-      while (end - at >= parser.wanted()) {
+      while (end - at >= parser.bytesWanted()) {
         const next = parser.next(argv, input, at, end);
         if (next === INCOMPLETE) {
-          if (parser.hasDropped || parser.wanted() > 100) at += parser.drop(end - at);
+          if (parser.hasDropped || parser.bytesWanted() > 100) at += parser.drop(end - at);
           if (parser.hasDropped) assert.ok(end - at < 8);
           break;
         }

@@ -84,7 +84,7 @@ export class RequestParser {
    * Bytes that must be there from the command's start before `next` can get further; a hint for the buffer that
    * keeps them, and a reason not to try earlier.
    */
-  wanted(): number {
+  bytesWanted(): number {
     return this.bulk >= 0 && !this.hasDropped ? this.at + this.bulk + 2 : this.at + 1;
   }
 

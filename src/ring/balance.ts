@@ -15,7 +15,7 @@ export const IMBALANCE_LIMIT = 0.15;
 const FILL_STEPS = 80;
 
 /** Splits `total` in proportion to `weights`, each share within its bounds; where they forbid it, as near as can be. */
-function fill(total: number, weights: number[], low: number[], high: number[]): number[] {
+function splitByWeight(total: number, weights: number[], low: number[], high: number[]): number[] {
   const sum = (level: number) => weights.reduce((s, w, i) => s + Math.min(high[i], Math.max(low[i], w * level)), 0);
   let lo = 0;
   let hi = 1;
@@ -56,7 +56,7 @@ export function fairShares(members: readonly Member[], partitions: number, n: nu
   const low = room.map((r) => Math.min(r, Math.floor(copies / zones.length) * partitions));
   let high = room.map((r) => Math.min(r, Math.ceil(copies / zones.length) * partitions));
   if (high.reduce((a, b) => a + b, 0) < total) high = room;
-  const zoneShares = fill(
+  const zoneShares = splitByWeight(
     total,
     zones.map((z) => weightOf(members, z)),
     low,
@@ -65,14 +65,14 @@ export function fairShares(members: readonly Member[], partitions: number, n: nu
   zones.forEach((zone, z) => {
     const byHost = groupBy(members, zone, (m) => m.host);
     const hostHigh = byHost.map((h) => Math.min(h.length, perHost) * partitions);
-    const hostShares = fill(
+    const hostShares = splitByWeight(
       zoneShares[z],
       byHost.map((h) => weightOf(members, h)),
       byHost.map(() => 0),
       hostHigh,
     );
     byHost.forEach((host, h) => {
-      const each = fill(
+      const each = splitByWeight(
         hostShares[h],
         host.map((i) => members[i].weight),
         host.map(() => 0),

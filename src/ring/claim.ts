@@ -59,7 +59,7 @@ function quotas(members: readonly Member[], partitions: number, held: readonly n
 }
 
 /** A ring being changed, with the replicas that it gives kept up to date. */
-class Draft {
+class DraftRing {
   readonly owners: Int32Array;
   readonly load: Float64Array;
   private readonly shape: RingShape;
@@ -129,7 +129,7 @@ class Draft {
     if (looked > this.maxLooked) this.maxLooked = looked;
   }
 
-  give(token: number, owner: number): void {
+  giveToken(token: number, owner: number): void {
     this.owners[token] = owner;
     const q = this.owners.length;
     let misses = 0;
@@ -144,12 +144,12 @@ class Draft {
 
   exchange(s: number, t: number): void {
     const owner = this.owners[s];
-    this.give(s, this.owners[t]);
-    this.give(t, owner);
+    this.giveToken(s, this.owners[t]);
+    this.giveToken(t, owner);
   }
 
   /** Is a walk over this token longer than necessary, or its owner off its share? */
-  isTroubled(token: number): boolean {
+  needsExchange(token: number): boolean {
     const q = this.owners.length;
     for (let back = 0; back < this.n && back < q; back++) {
       if (this.looked[(token - back + q) % q] > this.n) return true;
@@ -184,7 +184,7 @@ function crowding(owners: Int32Array, shape: RingShape, n: number, token: number
 }
 
 /** A first ring: each token goes to the member that is furthest behind its weight, among those that do not crowd. */
-function lay(owners: Int32Array, shape: RingShape, quota: readonly number[], n: number): void {
+function layFirstRing(owners: Int32Array, shape: RingShape, quota: readonly number[], n: number): void {
   const q = owners.length;
   const left = quota.slice();
   const credit = quota.map(() => 0);
@@ -207,7 +207,7 @@ function lay(owners: Int32Array, shape: RingShape, quota: readonly number[], n: 
 }
 
 /** Step 2: hands free and surplus tokens to those below their quota. */
-function move(owners: Int32Array, shape: RingShape, quota: readonly number[], n: number): void {
+function moveSurplusTokens(owners: Int32Array, shape: RingShape, quota: readonly number[], n: number): void {
   const q = owners.length;
   const held = quota.map(() => 0);
   for (const o of owners) if (o >= 0) held[o]++;
@@ -249,7 +249,7 @@ function move(owners: Int32Array, shape: RingShape, quota: readonly number[], n:
 }
 
 /** Step 3: exchanges tokens while that improves what the preference lists give. */
-function spread(draft: Draft, before: Int32Array): void {
+function improveByExchanges(draft: DraftRing, before: Int32Array): void {
   const { owners } = draft;
   const q = owners.length;
   const maxSteps = Math.min(MAX_SPREAD_STEPS, q * SPREAD_STEPS_PER_PARTITION);
@@ -257,7 +257,7 @@ function spread(draft: Draft, before: Int32Array): void {
     let improved = false;
     const mayMove = pass > 0 && draft.isUneven();
     for (let s = 0; s < q && draft.steps < maxSteps; s++) {
-      if (!draft.isTroubled(s)) continue;
+      if (!draft.needsExchange(s)) continue;
       let partners = 0;
       // a stride that is odd, so that it visits every token, and different for each
       const stride = ((s * 2 + 1) % q) | 1;
@@ -308,13 +308,13 @@ export function claim(old: Layout | null, members: readonly Member[], options: C
     sorted,
     quota.map((x) => x > 0),
   );
-  if (before.every((o) => o < 0)) lay(owners, shape, quota, n);
-  else move(owners, shape, quota, n);
+  if (before.every((o) => o < 0)) layFirstRing(owners, shape, quota, n);
+  else moveSurplusTokens(owners, shape, quota, n);
   // N equal members or fewer hold everything: spreading would search for half a second, and find nothing to balance
   const isEven = shape.weighted <= n && sorted.every((m) => m.weight === sorted[0].weight);
   if (shape.weighted > 1 && !isEven) {
     const fair = fairShares(sorted, partitions, n);
-    spread(new Draft(owners, shape, fair, Math.min(n, shape.weighted)), before);
+    improveByExchanges(new DraftRing(owners, shape, fair, Math.min(n, shape.weighted)), before);
   }
   return { version: (old?.version ?? 0) + 1, partitions, members: sorted, owners: Array.from(owners) };
 }

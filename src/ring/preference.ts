@@ -29,8 +29,8 @@ export interface RingShape {
 export function ringShape(members: readonly Member[], ownsTokens: readonly boolean[]): RingShape {
   const hostNumbers = new Map<string, number>();
   const zoneNumbers = new Map<string, number>();
-  const hostOf = members.map((m) => number(hostNumbers, m.host));
-  const zoneOf = members.map((m) => number(zoneNumbers, m.zone));
+  const hostOf = members.map((m) => numberOf(hostNumbers, m.host));
+  const zoneOf = members.map((m) => numberOf(zoneNumbers, m.zone));
   const hostsByZone = Array.from(zoneNumbers, () => new Set<number>());
   const membersOnHost = Array.from(hostNumbers, () => 0);
   members.forEach((m, i) => {
@@ -51,7 +51,7 @@ export function ringShape(members: readonly Member[], ownsTokens: readonly boole
   };
 }
 
-function number(numbers: Map<string, number>, name: string): number {
+function numberOf(numbers: Map<string, number>, name: string): number {
   let n = numbers.get(name);
   if (n === undefined) {
     n = numbers.size;
@@ -81,7 +81,7 @@ export class RingWalk {
   }
 
   /** The best (host, zone) count that any remaining node can have: a walk may stop at the first such node. */
-  private best(): number {
+  private bestPossibleRank(): number {
     const { shape, hostCount, zoneCount } = this;
     let host = 0;
     if (this.hostsUsed >= shape.hosts) {
@@ -98,7 +98,7 @@ export class RingWalk {
     return host * RANK + zone;
   }
 
-  private take(member: number): void {
+  private chooseMember(member: number): void {
     const h = this.shape.hostOf[member];
     const z = this.shape.zoneOf[member];
     this.chosen[member] = 1;
@@ -123,7 +123,7 @@ export class RingWalk {
     let looked = 0;
     let found = 0;
     for (; found < wanted; found++) {
-      const best = this.best();
+      const best = this.bestPossibleRank();
       let pick = -1;
       let pickRank = Number.MAX_SAFE_INTEGER;
       let i = 0;
@@ -140,7 +140,7 @@ export class RingWalk {
       if (i + 1 > looked) looked = Math.min(i + 1, length);
       if (pick < 0) break;
       out[at + found] = pick;
-      this.take(pick);
+      this.chooseMember(pick);
     }
     for (let k = 0; k < found; k++) {
       const m = out[at + k];

@@ -17,7 +17,7 @@ import type { Peer } from '../cluster/bus/peers.ts';
 import { ASK_FLUSH } from '../cluster/bus/rpc.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import type { Log } from '../ports/log.ts';
-import type { Database } from '../store/memory/keyspace.ts';
+import type { Database } from '../store/keyspace/database.ts';
 import type { Store } from '../store/store.ts';
 
 type ClusterView = Pick<Cluster, 'messages' | 'status' | 'peers' | 'rpc' | 'membership' | 'ring' | 'startupGate'>;
@@ -58,7 +58,7 @@ export class Flushes {
   flush(databases: readonly Database[], by: string): Promise<void> | null {
     const { keys } = this.store;
     const held = databases.reduce((n, db) => n + db.keys, 0);
-    for (const db of databases) keys.whole.flush(db);
+    for (const db of databases) keys.wholeDatabases.flush(db);
     this.askedBy = `${by}, at node ${this.store.identity.nodeId.slice(0, 8)}`;
     this.broadcastFloors(databases, held);
     if (this.cluster === null || this.cluster.status.isAlone) return null;
@@ -121,7 +121,7 @@ export class Flushes {
     const by = (r.done ? '' : r.str()) || `a member, as node ${from.slice(0, 8)} tells`;
     const { clock } = this.store.keys;
     // of this node's own clock, and not of stamps that it hears of here
-    const margin = waitsMs === 0 ? 0 : waitsMs * COUNTS_PER_MS + clock.ahead();
+    const margin = waitsMs === 0 ? 0 : waitsMs * COUNTS_PER_MS + clock.msAhead();
     // what is written from now on comes later, even if the floor has to wait for rows and is ahead of the time
     for (const floor of floors) clock.observe(floor ?? 0);
     return this.inTurn(() => this.raiseFloors(floors, by, margin));
@@ -156,7 +156,7 @@ export class Flushes {
       for (let p = 0; p < db.shards.length; p++) if (!db.shards[p].complete) await keyCache.loadPartition(db, p);
       if (db.floor >= floor) continue;
       removed += db.keys;
-      keys.whole.flushBelow(db, floor, margin === 0 ? 0 : floor + margin);
+      keys.wholeDatabases.flushBelow(db, floor, margin === 0 ? 0 : floor + margin);
       removed -= db.keys;
       flushed.push(db);
       this.askedBy = by;

@@ -9,8 +9,8 @@ import type { Host } from '../ports/host.ts';
 import type { Log } from '../ports/log.ts';
 import type { Argv } from '../resp/argv.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
-import type { Keyspace } from '../store/memory/keyspace.ts';
 import type { Store } from '../store/store.ts';
+import type { WritableKeyspace } from '../store/write/writable-keyspace.ts';
 import type { AclLog } from './acl-log.ts';
 import type { Client } from './client.ts';
 import type { AllKeys } from './cluster-wide/all-keys.ts';
@@ -54,7 +54,7 @@ export interface Server {
   readonly random: Random;
   readonly host: Host;
   readonly log: Log;
-  readonly keys: Keyspace;
+  readonly keys: WritableKeyspace;
   readonly store: Store;
   readonly allKeys: AllKeys;
   readonly endpoints: Endpoints;

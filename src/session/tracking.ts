@@ -78,7 +78,7 @@ export class Tracking {
       onMissedChanges: () => this.onMissedChanges(),
     });
     deps.config.onChange('tracking-table-max-keys', () => this.scheduleInvalidation());
-    deps.keys.whole.onFlushed.push(() => this.invalidateAll());
+    deps.keys.wholeDatabases.onFlushed.push(() => this.invalidateAll());
   }
 
   get keyCount(): number {
@@ -126,7 +126,7 @@ export class Tracking {
 
   private updateListening(): Promise<void> | null {
     const wanted = this.trackingClients.size > 0;
-    this.deps.keys.listeners.listen(this.onKeyChange, wanted);
+    this.deps.keys.listener.listenToChanges(this.onKeyChange, wanted);
     if (!wanted) this.forgetReaders();
     return this.invalidation.follow(wanted);
   }
@@ -174,13 +174,13 @@ export class Tracking {
 
   private readonly onKeyChange = (_db: number, key: string): void => {
     const { keys, runningClient, forwarder } = this.deps;
-    const here = keys.isExpiring ? null : runningClient();
+    const here = keys.scope.isExpiring ? null : runningClient();
     if (here?.tracking?.noLoop) {
       this.change(key, here);
       if (this.changedKeys.get(key) === here) this.release(here, key);
       return;
     }
-    const client = keys.isExpiring || here !== null ? null : forwarder(key);
+    const client = keys.scope.isExpiring || here !== null ? null : forwarder(key);
     const tracking = client?.tracking;
     this.change(key, tracking && (tracking.noLoop || isToldWithReply(tracking)) ? client : null);
   };

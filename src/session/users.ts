@@ -8,7 +8,7 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { GrammeError } from '../base/errors.ts';
 import type { Config } from '../config/config.ts';
-import { trimmed } from '../config/file-text.ts';
+import { trimBlanks } from '../config/file-text.ts';
 import type { Log } from '../ports/log.ts';
 import { BadRule, type Catalogue, hasBlanks, Selector } from './acl-rules.ts';
 import type { Client } from './client.ts';
@@ -340,7 +340,7 @@ export class Users {
     const users = new Map<string, User>();
     const wrong: string[] = [];
     text.split('\n').forEach((line, i) => {
-      const rules = trimmed(line);
+      const rules = trimBlanks(line);
       if (rules !== '' && !rules.startsWith('#')) this.loadLine(rules, `${file}:${i + 1}`, users, wrong);
     });
     if (wrong.length > 0) return [...wrong, NOTHING_CHANGED].join(' ');

@@ -3,7 +3,7 @@
  * causes too rarely.
  */
 import type { Cluster } from '../cluster/cluster.ts';
-import type { KeyPlace } from '../store/memory/keyspace.ts';
+import type { KeyPlace } from '../store/keyspace/database.ts';
 import { checkConvergence, checkSameContextSameState } from './checkers/convergence.ts';
 import { type Op, type OpName, op } from './checkers/history.ts';
 import { checkIncrements, checkNothingLost } from './checkers/lost.ts';
@@ -60,7 +60,7 @@ export class Scene {
 
   place(machine: Machine, key: string): KeyPlace {
     const { store } = machine.server!;
-    return store.placeOf(store.keys.names[0], key);
+    return store.placeOf(store.keys.databasesByNumber[0], key);
   }
 
   /** What a node has of a key in memory; null if it is the same as a key that never existed. */

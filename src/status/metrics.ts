@@ -6,7 +6,7 @@ import { LARGE_CONTEXT_INTERVALS } from '../base/limits.ts';
 import { memoryUse } from '../commands/admin/info.ts';
 import type { Metrics } from '../ports/metrics.ts';
 import type { GrammeServer } from '../server/server.ts';
-import { MOST_SIBLINGS } from '../store/memory/keyspace.ts';
+import { MOST_SIBLINGS } from '../store/keyspace/key-stats.ts';
 
 const PERCENTILES: readonly [name: string, percent: number][] = [
   ['p50', 50],
@@ -24,14 +24,18 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   gauge('connected_clients', 'Connections of clients.', () => server.clients.size);
   counter('commands', 'Commands that clients have sent, and that other nodes have sent on.', () => stats.commands);
   counter('writes', 'Events: writes of keys, those that came from other nodes included.', () => keys.stats.events);
-  gauge('keys', 'Keys that this node holds.', () => keys.names.reduce((n, db) => n + db.keys, 0));
-  gauge('resident_bytes', 'Estimated bytes of keys and values in memory.', () => keys.bytes);
+  gauge('keys', 'Keys that this node holds.', () => keys.databasesByNumber.reduce((n, db) => n + db.keys, 0));
+  gauge('resident_bytes', 'Estimated bytes of keys and values in memory.', () => keys.accounts.bytes);
   gauge('memory_used_bytes', 'Heap in use, and the memory of packed keys beside it.', () => memoryUse(server).used);
   gauge('journal_backlog_bytes', 'Journal that is not yet rows.', () => store.journal.backlogBytes);
   gauge('disk_refuses', '1 while the disk takes no writes.', () => (store.journal.failure === null ? 0 : 1));
   gauge('disk_damaged', '1 while something on disk is known to be damaged.', () => (store.trouble === null ? 0 : 1));
-  gauge('keys_damaged', 'Keys whose rows are damaged, and not replaced yet.', () => store.damage.open().length);
-  counter('keys_healed', 'Damaged rows that were replaced by a good copy.', () => store.damage.healed);
+  gauge(
+    'keys_damaged',
+    'Keys whose rows are damaged, and not replaced yet.',
+    () => store.damage.unreplacedRows().length,
+  );
+  counter('keys_healed', 'Damaged rows that were replaced by a good copy.', () => store.damage.healedRows);
   counter('journal_fsyncs', 'Forced writes of the journal.', () => store.journal.syncs);
   counter('folded_rows', 'Rows that the fold has written.', () => store.fold.rows);
   counter('hits', 'Reads that found their key.', () => keys.stats.hits);

@@ -27,9 +27,9 @@ async function open(time: VirtualTime, seed: number): Promise<Store> {
 
 function set(store: Store, key: string, value: string, deadline = 0, db = 0): void {
   const slot = slotOf(key);
-  store.keys.now = 1000;
+  store.keys.scope.now = 1000;
   const database = store.keys.databases[db];
-  store.keys.strings.set(database, store.keys.object(database, key, slot), key, slot, value, deadline);
+  store.keys.strings.set(database, store.keys.objectOf(database, key, slot), key, slot, value, deadline);
 }
 
 test('equal data has an equal digest, however it came about', async () => {
@@ -63,14 +63,14 @@ test('values, names, databases and deadlines count; traces of deletes do not', a
   await of((s) => set(s, 'k', 'v', 5000));
   assert.equal(digests.size, 6);
   const deleted = await of((s) => {
-    s.keys.sole = false;
+    s.keys.isSoleMember = false;
     set(s, 'k', 'v');
-    s.keys.writer.remove(s.keys.databases[0], s.keys.object(s.keys.databases[0], 'k', slotOf('k'))!);
+    s.keys.writer.remove(s.keys.databases[0], s.keys.objectOf(s.keys.databases[0], 'k', slotOf('k'))!);
   });
   assert.equal(deleted, NOTHING);
   const expired = await of((s) => {
     set(s, 'k', 'v', 5000);
-    s.keys.now = 6000;
+    s.keys.scope.now = 6000;
   });
   assert.equal(expired, NOTHING);
 });

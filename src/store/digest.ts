@@ -14,7 +14,7 @@ import { partitionRange } from '../merkle/tree.ts';
 import type { Timers } from '../ports/clock.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import { decodeObject, readEntries } from './disk/rows.ts';
-import type { Database } from './memory/keyspace.ts';
+import type { Database } from './keyspace/database.ts';
 import { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 import { deadlineOf } from './write/collections.ts';
@@ -28,15 +28,15 @@ function text(parts: (string | number)[]): string {
 }
 
 /** What the key shows, in the same order on every node. */
-function shown(store: Store, o: StoredKey, parts: (string | number)[]): string {
+function visibleContent(store: Store, o: StoredKey, parts: (string | number)[]): string {
   parts.push(o.type, deadlineOf(o));
   if (o.type === STRING) {
     parts.push(o.text());
-    const siblings = o.state === null ? [] : liveSiblings(o.state, store.keys.now);
+    const siblings = o.state === null ? [] : liveSiblings(o.state, store.keys.scope.now);
     for (const e of siblings.slice(1)) parts.push(e.data, e.num);
     return text(parts);
   }
-  const { now } = store.keys;
+  const { now } = store.keys.scope;
   itemsShown(o.state!, o.type, now)?.walk(0, 1, ({ field, data }) => parts.push(field, data));
   o.state!.deadlines?.walk(0, 1, ({ field, num }) => num > now && parts.push(field, num));
   return text(parts);
@@ -55,7 +55,7 @@ class Digest {
     if (!this.store.keys.isLive(o)) return;
     this.keys++;
     const hash = createHash('sha1')
-      .update(shown(this.store, o, [db, o.key]), 'latin1')
+      .update(visibleContent(this.store, o, [db, o.key]), 'latin1')
       .digest();
     for (let i = 0; i < DIGEST_BYTES; i++) this.sum[i] ^= hash[i];
   }
@@ -65,7 +65,7 @@ class Digest {
 export function digestOfValue(store: Store, o: StoredKey | null): string {
   if (o === null) return '0'.repeat(2 * DIGEST_BYTES);
   return createHash('sha1')
-    .update(shown(store, o, []), 'latin1')
+    .update(visibleContent(store, o, []), 'latin1')
     .digest('hex');
 }
 
@@ -74,7 +74,8 @@ export async function digestOf(store: Store, timers: Timers, partitions: readonl
   const digest = new Digest(store);
   let slice = SLICE_KEYS;
   for (const p of partitions) {
-    for (let i = 0; i < store.keys.names.length; i++) await addPartition(store, digest, i, store.keys.names[i], p);
+    for (let i = 0; i < store.keys.databasesByNumber.length; i++)
+      await addPartition(store, digest, i, store.keys.databasesByNumber[i], p);
     if (digest.keys < slice) continue;
     slice = digest.keys + SLICE_KEYS;
     await new Promise<void>((resolve) => timers.after(1, resolve));
@@ -84,7 +85,7 @@ export async function digestOf(store: Store, timers: Timers, partitions: readonl
 
 async function addPartition(store: Store, digest: Digest, name: number, db: Database, p: number): Promise<void> {
   const { keys, engine } = store;
-  if (db.shards[p].behind !== null) await keys.catchUp(db, p);
+  if (db.shards[p].pendingReplay !== null) await keys.catchUp(db, p);
   const shard = db.shards[p];
   const seen = new Set<string>();
   if (!shard.complete) {
@@ -92,7 +93,7 @@ async function addPartition(store: Store, digest: Digest, name: number, db: Data
     const end = first + span;
     for (let from = first; from < end; ) {
       const rows = await engine.range(db.index, from, end, RANGE_PAGE_ROWS);
-      for (const row of store.damage.listed(rows)) {
+      for (const row of store.damage.withoutDeletedRows(rows)) {
         if (seen.has(row.key)) continue;
         let o = shard.peek(row.key);
         if (o === undefined) {

@@ -58,20 +58,20 @@ class Node {
   /** As SET does. @param ttl 0 for none */
   set(key: string, ttl: number): void {
     const { keys } = this.store;
-    keys.now = this.time.now();
+    keys.scope.now = this.time.now();
     const bytes = Buffer.from(`${key}value`, 'latin1');
-    const deadline = ttl && keys.now + ttl;
+    const deadline = ttl && keys.scope.now + ttl;
     if (!keys.strings.setBytes(this.db, bytes, 0, key.length, slotOf(key), key.length, bytes.length, deadline))
-      keys.strings.set(this.db, keys.object(this.db, key, slotOf(key)), key, slotOf(key), 'value', deadline);
+      keys.strings.set(this.db, keys.objectOf(this.db, key, slotOf(key)), key, slotOf(key), 'value', deadline);
   }
 
   /** As HSETEX does. */
   setFields(key: string, fields: readonly string[], ttl: number): void {
     const { keys } = this.store;
-    keys.now = this.time.now();
+    keys.scope.now = this.time.now();
     const change = new CollectionChange(keys, this.db, Argv.from([key]), 0, HASH);
     for (const f of fields) change.put(hashField(f), 'value');
-    if (ttl > 0) for (const f of fields) change.expire(hashField(f), keys.now + ttl);
+    if (ttl > 0) for (const f of fields) change.setFieldDeadline(hashField(f), keys.scope.now + ttl);
     change.done('hset');
   }
 
@@ -192,7 +192,7 @@ test('after a crash, what has fallen due meanwhile goes at once', async () => {
   for (let i = 0; i < 5000; i++) node.set(`key:${i}`, 50_000);
   await time.advance(1000);
   node.store.expiry.stop();
-  node.engine = node.engine.leave(new MemoryEngine());
+  node.engine = node.engine.copyAfterCrash(new MemoryEngine());
   await time.advance(100_000);
   await node.start();
   await time.advance(SOON_MS);
@@ -218,7 +218,7 @@ test('keys that have fallen due and come again are as simple after a crash as be
   await time.advance(100);
   assert.equal(node.store.keys.packed.size, 1000);
   node.store.expiry.stop();
-  node.engine = node.engine.leave(new MemoryEngine());
+  node.engine = node.engine.copyAfterCrash(new MemoryEngine());
   await node.start();
   await time.until(node.store.keys.catchUpAll(), 10_000);
   assert.deepEqual([node.db.keys, node.db.expires], [1000, 1000]);

@@ -20,9 +20,11 @@ import type { DueRow, Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import type { KeyCache } from './disk/key-cache.ts';
-import type { Database, KeyPlace, Keyspace } from './memory/keyspace.ts';
+import type { Database, KeyPlace } from './keyspace/database.ts';
+import { NOT_PACKED } from './memory/slab.ts';
 import type { StoredKey } from './memory/stored-key.ts';
 import { expireFields } from './write/collections.ts';
+import type { WritableKeyspace } from './write/writable-keyspace.ts';
 
 /** After this many ms a key is checked again that another node must remove, or that can't be removed now. */
 const AGAIN_MS = 1000;
@@ -42,24 +44,24 @@ export class Expiry {
   /** A key is removed this many ms after its deadline. Alone it is 0, since there is only one clock. */
   settleMs: () => number = () => 0;
   /** Resolves when the replicas have this node's writes so far; null if there is nothing to wait for. */
-  replicated: () => Promise<void> | null = () => null;
+  whenReplicated: () => Promise<void> | null = () => null;
   /** Removals since the replicas were last waited for. */
-  private ahead = 0;
+  private unreplicatedRemovals = 0;
   private timer: Timer | null = null;
   private timers!: Timers;
   private stopped = false;
   /** Keys are being checked in slices. */
-  private goesOn = false;
+  private isSlicing = false;
   private nextPassMs = 0;
   /** A hash with more expired fields than can be removed at once. */
-  private unfinished: StoredKey | null = null;
-  private readonly keys: Keyspace;
+  private unfinishedHash: StoredKey | null = null;
+  private readonly keys: WritableKeyspace;
   private readonly engine: Engine;
   private readonly keyCache: KeyCache;
   private readonly clock: Clock;
   private readonly log: Log;
 
-  constructor(deps: { keys: Keyspace; engine: Engine; keyCache: KeyCache; clock: Clock; log: Log }) {
+  constructor(deps: { keys: WritableKeyspace; engine: Engine; keyCache: KeyCache; clock: Clock; log: Log }) {
     this.keys = deps.keys;
     this.engine = deps.engine;
     this.keyCache = deps.keyCache;
@@ -70,8 +72,8 @@ export class Expiry {
   start(timers: Timers): void {
     this.timers = timers;
     this.timer = timers.every(EXPIRE_LOOK_MS, () => {
-      if (!this.goesOn) this.look(0);
-      if (this.clock.monotonic() >= this.nextPassMs) void this.pass();
+      if (!this.isSlicing) this.removeDue(0);
+      if (this.clock.monotonic() >= this.nextPassMs) void this.loadDueRows();
     });
   }
 
@@ -81,64 +83,64 @@ export class Expiry {
   }
 
   /** Removes what is due, beginning with a slice that has `extra` more keys than usual. */
-  private look(extra: number): void {
+  private removeDue(extra: number): void {
     try {
-      this.goesOn = this.step(extra);
+      this.isSlicing = this.removeSlice(extra);
     } catch (error) {
-      this.goesOn = false;
+      this.isSlicing = false;
       this.log.warn({ error: String(error) }, 'expired keys could not be removed');
     }
-    if (!this.goesOn) return;
-    const replicas = this.pace();
+    if (!this.isSlicing) return;
+    const replicas = this.nextSliceWait();
     const { timingWheel } = this.keys;
     const { puts } = timingWheel;
-    const next = () => this.timers.endOfTick(() => this.look(Math.min(timingWheel.puts - puts, MAX_EXTRA_KEYS)));
+    const next = () => this.timers.endOfTick(() => this.removeDue(Math.min(timingWheel.puts - puts, MAX_EXTRA_KEYS)));
     if (replicas === null) next();
     else void replicas.then(next);
   }
 
   /** What the next slice has to wait for, if anything. */
-  private pace(): Promise<void> | null {
-    if (this.ahead < AHEAD_KEYS) return null;
-    this.ahead = 0;
-    return this.replicated();
+  private nextSliceWait(): Promise<void> | null {
+    if (this.unreplicatedRemovals < AHEAD_KEYS) return null;
+    this.unreplicatedRemovals = 0;
+    return this.whenReplicated();
   }
 
   private get mayGoOn(): boolean {
-    return !this.stopped && this.active && !this.keys.keepsExpired && this.keys.journal.takesRemovals;
+    return !this.stopped && this.active && !this.keys.keepsExpired && this.keys.journal.acceptsRemovals;
   }
 
   /** Removes one slice. Returns true if there is more. */
-  private step(extra: number): boolean {
+  private removeSlice(extra: number): boolean {
     const { keys } = this;
     if (!this.mayGoOn) return false;
     const { timingWheel, packed } = keys;
-    keys.now = this.clock.now();
+    keys.scope.now = this.clock.now();
     const most = EXPIRE_STEP_KEYS + extra;
-    const end = this.ahead + most;
-    for (let looked = 0; looked < EXPIRE_LOOKS_PER_KEY * most && this.ahead < end; looked++) {
-      if (this.unfinished !== null) {
-        const o = this.unfinished;
-        this.unfinished = null;
-        if (this.isHere(o)) this.ahead += this.see(o);
+    const end = this.unreplicatedRemovals + most;
+    for (let looked = 0; looked < EXPIRE_LOOKS_PER_KEY * most && this.unreplicatedRemovals < end; looked++) {
+      if (this.unfinishedHash !== null) {
+        const o = this.unfinishedHash;
+        this.unfinishedHash = null;
+        if (this.isHere(o)) this.unreplicatedRemovals += this.checkKey(o);
         continue;
       }
-      if (!timingWheel.next(keys.now)) return false;
-      const x = this.find(timingWheel.hash, timingWheel.db, timingWheel.slot, timingWheel.mark);
+      if (!timingWheel.next(keys.scope.now)) return false;
+      const x = this.findMarked(timingWheel.hash, timingWheel.db, timingWheel.slot, timingWheel.mark);
       if (x === null) continue;
       if (typeof x === 'number') packed.setMark(x, 0);
-      else x.mark = 0;
-      this.ahead += this.see(x);
+      else x.wheelMark = 0;
+      this.unreplicatedRemovals += this.checkKey(x);
     }
     return true;
   }
 
   /** Finds the key of an entry in memory; null if it is gone or has another mark. */
-  private find(hash: number, db: number, slot: number, mark: number): StoredKey | number | null {
+  private findMarked(hash: number, db: number, slot: number, mark: number): StoredKey | number | null {
     const { keys } = this;
-    const a = keys.packed.findMarked(hash, db, slot, mark);
-    if (a !== 0) return a;
-    return keys.shard(keys.databases[db], slot).objects.find(hash, (o) => o.mark === mark) ?? null;
+    const address = keys.packed.findMarked(hash, db, slot, mark);
+    if (address !== NOT_PACKED) return address;
+    return keys.shard(keys.databases[db], slot).objects.find(hash, (o) => o.wheelMark === mark) ?? null;
   }
 
   private isHere(o: StoredKey): boolean {
@@ -146,9 +148,10 @@ export class Expiry {
   }
 
   /** Removes what is due of a key, and schedules the next check. Returns how many things it has removed. */
-  private see(x: StoredKey | number): number {
+  private checkKey(x: StoredKey | number): number {
     const { keys } = this;
-    const { now, packed } = keys;
+    const { packed } = keys;
+    const { now } = keys.scope;
     const isPacked = typeof x === 'number';
     const due = isPacked ? packed.deadline(x) : x.dueAfter(0);
     if (due === 0) return 0;
@@ -162,19 +165,20 @@ export class Expiry {
         return this.remove(db, isPacked ? keys.shard(db, slot).get(packed.key(x))! : x, now - settleMs);
       }
       // the key is gone for every client now, and those that cache it must know
-      if (due + settleMs > now) keys.listeners.tell?.(isPacked ? packed.db(x) : x.db, isPacked ? packed.key(x) : x.key);
+      if (due + settleMs > now)
+        keys.listener.onKeyChanged?.(isPacked ? packed.db(x) : x.db, isPacked ? packed.key(x) : x.key);
       next = due + settleMs > now ? due + settleMs : now + AGAIN_MS;
       const later = isPacked ? 0 : x.dueAfter(now);
       if (later !== 0 && later < next) next = later;
     }
-    keys.lookAt(x, next);
+    keys.residents.scheduleExpiryCheck(x, next);
     return 0;
   }
 
   private remove(db: Database, o: StoredKey, until: number): number {
     const { keys } = this;
     if (breaks.dropsByOwnClock) {
-      keys.remoteEvents.forget(db, o);
+      keys.remoteEvents.forgetKey(db, o);
       return 1;
     }
     const { expiredFields } = keys.stats;
@@ -183,9 +187,9 @@ export class Expiry {
     else if (o.state?.deadlines) {
       expireFields(keys, db, o, until);
       const due = o.dueAfter(0);
-      if (due !== 0 && due <= until) this.unfinished = o;
+      if (due !== 0 && due <= until) this.unfinishedHash = o;
     } else keys.writer.dropExpiredSiblings(db, o, until);
-    keys.onOwn?.();
+    keys.listener.onBackgroundWrite?.();
     return 1 + keys.stats.expiredFields - expiredFields;
   }
 
@@ -193,31 +197,31 @@ export class Expiry {
    * Goes through the rows of everything due, a page at a time, and loads the keys that this node must remove. Rows of
    * other keys disappear after their coordinators have removed the keys, with the next fold.
    */
-  private async pass(): Promise<void> {
+  private async loadDueRows(): Promise<void> {
     const { keys } = this;
     this.nextPassMs = Number.POSITIVE_INFINITY;
     const began = this.clock.monotonic();
     try {
       let after: DueRow | null = null;
-      while (this.mayGoOn && !this.keyCache.isWhole) {
+      while (this.mayGoOn && !this.keyCache.isAllResident) {
         const rows: DueRow[] = await this.engine.due(this.clock.now() - this.settleMs(), EXPIRE_STEP_KEYS, after);
         const places: KeyPlace[] = [];
         for (const { db: index, pos, key } of rows) {
           const db = keys.databases[index];
           const slot = slotOfPosition(pos);
           const shard = keys.shard(db, slot);
-          if (shard.behind === null && !shard.has(key) && (keys.mayRemove === null || keys.mayRemove(slot)))
+          if (shard.pendingReplay === null && !shard.has(key) && (keys.mayRemove === null || keys.mayRemove(slot)))
             places.push({ db, key, slot });
         }
         if (places.length > 0) await this.keyCache.load(places);
-        keys.now = this.clock.now();
+        keys.scope.now = this.clock.now();
         for (const { db, key, slot } of places) {
           const o = keys.shard(db, slot).get(key);
-          if (o !== undefined && this.mayGoOn) this.ahead += this.see(o);
+          if (o !== undefined && this.mayGoOn) this.unreplicatedRemovals += this.checkKey(o);
         }
         if (rows.length < EXPIRE_STEP_KEYS) break;
         after = rows[rows.length - 1];
-        await this.pace();
+        await this.nextSliceWait();
       }
     } catch (error) {
       if (!this.stopped) this.log.warn({ error: String(error) }, 'expired keys on disk could not be removed');
@@ -232,21 +236,21 @@ export class Expiry {
     let sum = 0;
     let n = 0;
     keys.timingWheel.sample(TTL_SAMPLES, (hash, index, slot, mark) => {
-      const x = index === db.index ? this.find(hash, index, slot, mark) : null;
+      const x = index === db.index ? this.findMarked(hash, index, slot, mark) : null;
       const deadline = x === null ? 0 : typeof x === 'number' ? keys.packed.deadline(x) : x.deadline;
-      if (deadline <= keys.now) return;
-      sum += deadline - keys.now;
+      if (deadline <= keys.scope.now) return;
+      sum += deadline - keys.scope.now;
       n++;
     });
     return n === 0 ? 0 : Math.round(sum / n);
   }
 
   /** The number of a database's keys that are past their deadlines and not removed yet. */
-  async overdue(db: Database): Promise<number> {
+  async countOverdue(db: Database): Promise<number> {
     const { keys } = this;
     let n = 0;
     let rows: DueRow[] = [];
-    while (!this.keyCache.isWhole) {
+    while (!this.keyCache.isAllResident) {
       rows = await this.engine.due(this.clock.now(), COUNT_ROWS, rows[rows.length - 1]);
       for (const { db: index, pos, key } of rows)
         if (index === db.index && !keys.shard(db, slotOfPosition(pos)).has(key)) n++;
@@ -254,7 +258,7 @@ export class Expiry {
     }
     const now = this.clock.now();
     keys.timingWheel.eachUpTo(now + Math.max(this.settleMs(), AGAIN_MS), (hash, index, slot, mark) => {
-      const x = index === db.index ? this.find(hash, index, slot, mark) : null;
+      const x = index === db.index ? this.findMarked(hash, index, slot, mark) : null;
       if (x === null) return;
       const isHidden = typeof x === 'number' ? !keys.isLiveRecord(x, now) : x.type !== NONE && !keys.isLive(x, now);
       if (isHidden) n++;

@@ -7,7 +7,7 @@
  */
 import { SCAN_DISK_ROWS, SCAN_MAX_PARTITIONS } from '../base/limits.ts';
 import { REGISTER, STRING } from '../crdt/core/kinds.ts';
-import type { Spread } from '../crdt/core/state.ts';
+import type { SpreadState } from '../crdt/state/encoding.ts';
 import { liveSiblings } from '../crdt/strings/register.ts';
 import type { Engine, EntryRow, KeyRow } from '../ports/engine.ts';
 import { firstPositionOfSlot, POSITIONS, slotOfPosition } from '../ring/position.ts';
@@ -15,7 +15,8 @@ import { SLOTS } from '../ring/slots.ts';
 import type { Damage } from './disk/damage.ts';
 import type { KeyCache } from './disk/key-cache.ts';
 import { decodeObject, readEntries } from './disk/rows.ts';
-import type { Database, Keyspace } from './memory/keyspace.ts';
+import type { Database } from './keyspace/database.ts';
+import type { Keyspace } from './keyspace/keyspace.ts';
 import { firstAt, type Shard } from './memory/shard.ts';
 import { StoredKey } from './memory/stored-key.ts';
 
@@ -87,7 +88,7 @@ export class Scanner {
         if (this.damage.fileError !== null) return Promise.reject(this.damage.fileError);
         // the keys in memory are enough for one reply
         if (progress.looked > 0) return { keys: found, cursor: at };
-        if (shard.behind !== null)
+        if (shard.pendingReplay !== null)
           return this.keys.catchUp(db, partition).then(() => this.step(db, at, count, wanted, sought));
         // a walk that reaches a partition needs all of it
         if (this.keyCache.hasRoom && at === this.partitionEnd(partition - 1))
@@ -117,7 +118,7 @@ export class Scanner {
     for (let i = firstAt(places, at); i < names.length; i++) {
       if (taken >= count && places[i] !== places[i - 1]) return places[i];
       taken++;
-      if (!this.keys.livesIn(shard, names[i])) continue;
+      if (!this.keys.isLiveIn(shard, names[i])) continue;
       progress.looked++;
       if (this.isSought(shard, names[i], sought)) progress.found.push(names[i]);
     }
@@ -141,12 +142,13 @@ export class Scanner {
     // reading from disk takes longer than a few more keys
     const most = Math.max(count, SCAN_DISK_ROWS);
     const rows = await this.engine.range(db.index, at, end, most);
-    if (db.shards[partition] !== shard || this.damage.file !== null) return this.step(db, at, count, wanted, sought);
+    if (db.shards[partition] !== shard || this.damage.fileDamage !== null)
+      return this.step(db, at, count, wanted, sought);
     const upTo = rows.length >= most ? rows[rows.length - 1].pos + 1 : end;
     const found = new Set<string>();
-    const inMemory = (name: string) => keys.livesIn(shard, name) && this.isSought(shard, name, sought);
+    const inMemory = (name: string) => keys.isLiveIn(shard, name) && this.isSought(shard, name, sought);
     const onDisk = (row: KeyRow) => (sought === 'live' ? this.rowLives(row) : this.rowHasSiblings(row));
-    for (const row of this.damage.listed(rows)) {
+    for (const row of this.damage.withoutDeletedRows(rows)) {
       const counts = shard.has(row.key) ? inMemory(row.key) : onDisk(row);
       if (typeof counts === 'boolean' ? counts : await counts) found.add(row.key);
     }
@@ -162,14 +164,14 @@ export class Scanner {
   /** Does the row of a key that is not in memory hold something live? Tombstones of a single node have no rows. */
   private rowLives(row: KeyRow): boolean | Promise<boolean> {
     // some part of it has expired, perhaps not all
-    const isDue = row.deadline !== 0 && row.deadline <= this.keys.now;
-    if (!isDue && (this.keys.sole || row.spread)) return true;
+    const isDue = row.deadline !== 0 && row.deadline <= this.keys.scope.now;
+    if (!isDue && (this.keys.isSoleMember || row.spread)) return true;
     if (!row.spread) return this.holdsLive(row, null);
     return readEntries(this.engine, row).then((entries) => this.holdsLive(row, entries));
   }
 
   /** A damaged key counts as live. */
-  private holdsLive(row: KeyRow, entries: Spread | null): boolean {
+  private holdsLive(row: KeyRow, entries: SpreadState | null): boolean {
     const o = this.decoded(row, entries);
     return o === null || this.keys.isLive(o);
   }
@@ -192,11 +194,11 @@ export class Scanner {
 
   private hasSiblings(o: StoredKey | null): boolean {
     if (o === null || o.state === null || !this.keys.isLive(o) || o.type !== STRING) return false;
-    return liveSiblings(o.state, this.keys.now).length > 1;
+    return liveSiblings(o.state, this.keys.scope.now).length > 1;
   }
 
   /** Null if the row is damaged. */
-  private decoded(row: KeyRow, entries: Spread | null): StoredKey | null {
+  private decoded(row: KeyRow, entries: SpreadState | null): StoredKey | null {
     const o = new StoredKey(row.key, 0, row.db);
     try {
       decodeObject(this.keys, o, row.state, entries);

@@ -11,7 +11,7 @@ import { POSITIONS } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
 import { isMisplaced } from './disk/damage.ts';
 import { decodeObject, readEntries } from './disk/rows.ts';
-import type { Database } from './memory/keyspace.ts';
+import type { Database } from './keyspace/database.ts';
 import { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 
@@ -52,10 +52,10 @@ export class Scrub {
   }
 
   private tick(): void {
-    if (this.clock.monotonic() >= this.nextPass) void this.pass(true);
+    if (this.clock.monotonic() >= this.nextPass) void this.runPass(true);
     const { damage, keys, keyCache } = this.store;
     if (damage.copiesOf === null) return;
-    const open = damage.open();
+    const open = damage.unreplacedRows();
     // in turns, so that keys which nobody has do not keep the others waiting
     for (let i = 0; i < Math.min(HEAL_KEYS, open.length); i++) {
       const { db, name: key } = open[this.healed++ % open.length];
@@ -64,7 +64,7 @@ export class Scrub {
   }
 
   /** @param rests clients are being served */
-  async pass(rests: boolean): Promise<void> {
+  async runPass(rests: boolean): Promise<void> {
     const { engine, keys, damage } = this.store;
     this.nextPass = Number.POSITIVE_INFINITY;
     try {
@@ -85,13 +85,13 @@ export class Scrub {
 
   private async checkRows(db: Database, rests: boolean): Promise<void> {
     const { engine, damage } = this.store;
-    for (let at = 0; at < POSITIONS && !this.stopped && damage.file === null; ) {
+    for (let at = 0; at < POSITIONS && !this.stopped && damage.fileDamage === null; ) {
       const began = this.clock.monotonic();
       const rows = await engine.range(db.index, at, POSITIONS, SCRUB_PAGE_ROWS);
       for (const row of rows) {
         if (row.pos < at) damage.fileIsDamaged('its rows are out of order');
         at = row.pos;
-        if (!(await this.isSound(row))) await this.confirm(db, row.pos);
+        if (!(await this.isSound(row))) await this.confirmDamage(db, row.pos);
       }
       at = rows.length < SCRUB_PAGE_ROWS ? POSITIONS : at + 1;
       const rest = (this.clock.monotonic() - began) * SCRUB_REST;
@@ -110,12 +110,12 @@ export class Scrub {
   }
 
   /** A fold may have changed a key between two reads, so the place is read again while none runs. */
-  private confirm(db: Database, pos: number): Promise<void> {
+  private confirmDamage(db: Database, pos: number): Promise<void> {
     const { engine, fold, damage } = this.store;
-    return fold.hold(async () => {
+    return fold.pauseDuring(async () => {
       // the rows of a flushed database go anyway
       for (const row of await engine.load([db.index, pos]))
-        if (!(await this.isSound(row)) && db.floor === fold.meta.floors[db.index]) damage.found(row);
+        if (!(await this.isSound(row)) && db.floor === fold.meta.floors[db.index]) damage.noteDamagedRow(row);
     });
   }
 }

@@ -12,7 +12,8 @@ import { actorNumber } from '../causality/actors.ts';
 import { hlcOfMs, msOfHlc } from '../causality/clock.ts';
 import { hashField } from '../crdt/collections/hash.ts';
 import { HASH, REGISTER } from '../crdt/core/kinds.ts';
-import { decodeState, encodeState, fingerprint, KeyState } from '../crdt/core/state.ts';
+import { decodeState, encodeState, fingerprint } from '../crdt/state/encoding.ts';
+import { KeyState } from '../crdt/state/state.ts';
 import { Argv } from '../resp/argv.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
@@ -23,12 +24,12 @@ import { VirtualTime } from '../sim/world/time.ts';
 import { decodeObject, encodeObject } from './disk/rows.ts';
 import { MemoryEngine } from './engine/memory-engine.ts';
 import { eventOf, readRecord } from './journal/records.ts';
-import { MISS } from './memory/keyspace.ts';
+import { MISS } from './keyspace/command-scope.ts';
 import { StoredKey } from './memory/stored-key.ts';
 import { Store } from './store.ts';
 import { CollectionChange } from './write/collection-change.ts';
 import { readItems } from './write/collections.ts';
-import type { Seen } from './write/strings.ts';
+import type { TokenView } from './write/strings.ts';
 
 async function open(engine: MemoryEngine, time: VirtualTime, options: { sole?: boolean } = {}): Promise<Store> {
   const opening = Store.open({
@@ -48,8 +49,8 @@ async function open(engine: MemoryEngine, time: VirtualTime, options: { sole?: b
   });
   while (!opened) await time.advance(0);
   const store = await opening;
-  store.keys.sole = options.sole ?? true;
-  store.keys.now = time.now();
+  store.keys.isSoleMember = options.sole ?? true;
+  store.keys.scope.now = time.now();
   return store;
 }
 
@@ -115,19 +116,19 @@ function latin1(s: string): string {
   return Buffer.from(s, 'utf8').latin1Slice();
 }
 
-function seenOf(o: StoredKey | null): Seen {
+function seenOf(o: StoredKey | null): TokenView {
   const state = o?.toState() ?? new KeyState();
   const sums = new Map<string, { hlc: number; sum: string }>();
   for (const e of state.entries())
     if (e.field[0] === 'i') sums.set(e.field.slice(1), { hlc: e.hlc, sum: e.data === '' ? String(e.num) : e.data });
-  return { context: o?.context() ?? new KeyState().context, gone: state.goneList(), sums };
+  return { context: o?.context() ?? new KeyState().context, gone: state.listRememberedRemovals(), sums };
 }
 
 /** Runs operations as commands would. */
 class Driver {
   readonly store: Store;
   readonly time: VirtualTime;
-  private readonly remembered = new Map<string, Seen>();
+  private readonly remembered = new Map<string, TokenView>();
 
   constructor(store: Store, time: VirtualTime) {
     this.store = store;
@@ -143,13 +144,13 @@ class Driver {
 
   private async now(o: Op): Promise<void> {
     for (;;) {
-      this.store.keys.now = this.time.now();
+      this.store.keys.scope.now = this.time.now();
       try {
         this.apply(o);
         return;
       } catch (error) {
         if (error !== MISS) throw error;
-        const loaded = this.store.keyCache.load([this.store.keys.missing!]);
+        const loaded = this.store.keyCache.load([this.store.keys.scope.missing!]);
         await this.time.advance(1);
         await loaded;
       }
@@ -158,19 +159,19 @@ class Driver {
 
   private apply(o: Op): void {
     const { keys } = this.store;
-    const db = keys.names[0];
+    const db = keys.databasesByNumber[0];
     if (o.op === 'flush') {
-      keys.whole.flush(db);
+      keys.wholeDatabases.flush(db);
       return;
     }
     if (o.op === 'wait') return;
     const name = `key:${o.key}`;
     const slot = slotOf(name);
     const found = keys.peekForWrite(db, name, slot);
-    const any = keys.object(db, name, slot);
+    const any = keys.objectOf(db, name, slot);
     switch (o.op) {
       case 'set':
-        keys.strings.set(db, any, name, slot, o.value, o.ttl === 0 ? 0 : keys.now + o.ttl);
+        keys.strings.set(db, any, name, slot, o.value, o.ttl === 0 ? 0 : keys.scope.now + o.ttl);
         break;
       case 'patch':
         if (o.value !== '') keys.strings.patch(db, found ?? any, name, slot, o.offset, o.value);
@@ -203,7 +204,7 @@ class Driver {
       }
       case 'persist':
       case 'expire':
-        if (found !== null) keys.writer.setDeadline(db, found, o.op === 'expire' ? keys.now + 100_000 + o.by : 0);
+        if (found !== null) keys.writer.setDeadline(db, found, o.op === 'expire' ? keys.scope.now + 100_000 + o.by : 0);
         break;
       case 'remember':
         this.remembered.set(name, seenOf(any));
@@ -226,8 +227,8 @@ class Driver {
 
   /** What a client would see of every key. */
   visible(): string[] {
-    this.store.keys.now = this.time.now();
-    const db = this.store.keys.names[0];
+    this.store.keys.scope.now = this.time.now();
+    const db = this.store.keys.databasesByNumber[0];
     return [0, 1, 2, 3].map((k) => {
       const o = this.store.keys.peek(db, `key:${k}`);
       return o === null ? '-' : JSON.stringify([o.type, o.text(), o.deadline, o.size()]);
@@ -305,7 +306,7 @@ async function load(store: Store, time: VirtualTime): Promise<void> {
 }
 
 /** What a killed process leaves. */
-const cloneEngine = (engine: MemoryEngine) => engine.leave(new MemoryEngine());
+const cloneEngine = (engine: MemoryEngine) => engine.copyAfterCrash(new MemoryEngine());
 
 test('keys that leave memory come back as they were', async () => {
   await fc.assert(
@@ -383,10 +384,10 @@ test('the direct row codec and the general one agree to the byte', async () => {
 test('a scan sees every key that is there throughout, while others come, go and are folded and evicted', async () => {
   const time = new VirtualTime();
   const store = await open(new MemoryEngine(), time);
-  const db = store.keys.names[0];
+  const db = store.keys.databasesByNumber[0];
   const random = new SeededRandom(3);
   const put = (name: string) =>
-    store.keys.strings.set(db, store.keys.object(db, name, slotOf(name)), name, slotOf(name), 'v', 0);
+    store.keys.strings.set(db, store.keys.objectOf(db, name, slotOf(name)), name, slotOf(name), 'v', 0);
   const stable = Array.from({ length: 500 }, (_, i) => `stable:${i}`);
   for (const name of stable) put(name);
   for (const limit of [1e9, 1]) {
@@ -424,9 +425,9 @@ test('a scan sees every key that is there throughout, while others come, go and 
 test('keys past their deadlines are hidden at once and removed soon', async () => {
   const time = new VirtualTime();
   const store = await open(new MemoryEngine(), time);
-  const db = store.keys.names[0];
+  const db = store.keys.databasesByNumber[0];
   const expired: string[] = [];
-  store.keys.notify = (_, event, name) => void (event === 'expired' && expired.push(name));
+  store.keys.listener.notify = (_, event, name) => void (event === 'expired' && expired.push(name));
   for (const [name, ttl] of [
     ['short', 300],
     ['long', 60_000],
@@ -434,7 +435,7 @@ test('keys past their deadlines are hidden at once and removed soon', async () =
     store.keys.strings.set(db, null, name, slotOf(name), 'v', time.now() + ttl);
   }
   await time.advance(301);
-  store.keys.now = time.now();
+  store.keys.scope.now = time.now();
   assert.equal(store.keys.peek(db, 'short'), null);
   await time.advance(1000);
   assert.deepEqual(expired, ['short']);
@@ -449,7 +450,7 @@ test('a disk that refuses: writes are kept and go out when it takes them again',
   const time = new VirtualTime();
   const engine = new MemoryEngine();
   const store = await open(engine, time);
-  const db = store.keys.names[0];
+  const db = store.keys.databasesByNumber[0];
   engine.failing = 'SQLITE_FULL: database or disk is full';
   store.keys.strings.set(db, null, 'a', slotOf('a'), '1', 0);
   await time.advance(100);
@@ -460,7 +461,7 @@ test('a disk that refuses: writes are kept and go out when it takes them again',
   const copy = cloneEngine(engine);
   const second = await open(copy, time);
   await load(second, time);
-  assert.equal(second.keys.peek(second.keys.names[0], 'a')?.text(), '1');
+  assert.equal(second.keys.peek(second.keys.databasesByNumber[0], 'a')?.text(), '1');
 });
 
 test('on a full disk the reply to a removal waits for the journal; behind a refused batch no reply waits', async () => {
@@ -470,11 +471,11 @@ test('on a full disk the reply to a removal waits for the journal; behind a refu
   assert.match(journal.failure ?? '', /the disk is full/, 'known before the first command');
   await journal.setPolicy('always');
   engine.failing = 'SQLITE_FULL: database or disk is full';
-  keys.whole.flush(keys.names[0]);
+  keys.wholeDatabases.flush(keys.databasesByNumber[0]);
   assert.equal(journal.tickEnd(), journal.committed + 1);
   journal.room.reserved = 0;
   await time.advance(100);
-  assert.ok(journal.unwritten > 0);
+  assert.ok(journal.unwrittenBytes > 0);
   assert.equal(journal.tickEnd(), 0);
 });
 
@@ -488,14 +489,14 @@ test('a flush makes room on a full disk, also in the middle of a fold: the journ
       return { reserved: 0, free: 1e6 };
     },
   });
-  const db = store.keys.names[0];
+  const db = store.keys.databasesByNumber[0];
   await time.advance(1500);
   for (let i = 0; i < 100; i++) {
     const key = `k${i}`;
     store.keys.strings.setBytes(db, Buffer.from(`${key}v`), 0, key.length, slotOf(key), key.length, key.length + 1, 0);
   }
   while (!store.fold.running) await time.advance(10);
-  store.keys.whole.flush(db);
+  store.keys.wholeDatabases.flush(db);
   await time.advance(10_000);
   assert.equal(store.fold.failure, null);
   assert.equal((await engine.size()).journal, 0);
@@ -511,12 +512,12 @@ test('with much memory the journal takes more before it is folded, and a stop le
     return store.fold.startBytes / 2 ** 20;
   });
   assert.deepEqual(starts, [8, 64, 128, 512, 1024]);
-  store.keys.strings.set(store.keys.names[0], null, 'a', slotOf('a'), '1', 0);
+  store.keys.strings.set(store.keys.databasesByNumber[0], null, 'a', slotOf('a'), '1', 0);
   await time.until(store.close(), 1000);
   assert.ok((await engine.size()).journal > 0);
   const again = await open(cloneEngine(engine), time);
   await load(again, time);
-  assert.equal(again.keys.peek(again.keys.names[0], 'a')?.text(), '1');
+  assert.equal(again.keys.peek(again.keys.databasesByNumber[0], 'a')?.text(), '1');
 });
 
 test('a fold waits while the machine is busy, but not for ever, and writes in order of place over its transactions', async () => {
@@ -524,7 +525,7 @@ test('a fold waits while the machine is busy, but not for ever, and writes in or
   const engine = new MemoryEngine();
   const store = await open(engine, time);
   const { keys, fold } = store;
-  const db = keys.names[0];
+  const db = keys.databasesByNumber[0];
   const slots: number[] = [];
   const { writeRows } = engine;
   engine.writeRows = (batch) => {
@@ -533,7 +534,7 @@ test('a fold waits while the machine is busy, but not for ever, and writes in or
   };
   const write = () => {
     for (let i = 0; i < 10_000; i++)
-      keys.strings.set(db, keys.object(db, `k${i}`, slotOf(`k${i}`)), `k${i}`, slotOf(`k${i}`), 'v', 0);
+      keys.strings.set(db, keys.objectOf(db, `k${i}`, slotOf(`k${i}`)), `k${i}`, slotOf(`k${i}`), 'v', 0);
   };
   let idle = 0;
   fold.idleShare = () => idle;
@@ -555,7 +556,7 @@ test('a fold waits while the machine is busy, but not for ever, and writes in or
 
 /** A hash with one field. @param anew in place of whatever is there: that makes an object */
 function putHash({ keys }: Store, name: string, value: string, anew = false): void {
-  const hash = new CollectionChange(keys, keys.names[0], Argv.from([name]), 0, HASH, anew);
+  const hash = new CollectionChange(keys, keys.databasesByNumber[0], Argv.from([name]), 0, HASH, anew);
   hash.put(hashField('f'), value);
   hash.done();
 }
@@ -564,15 +565,15 @@ test('a small collection is packed, however often it is read and written', async
   const time = new VirtualTime();
   const store = await open(new MemoryEngine(), time);
   const { keys } = store;
-  const db = keys.names[0];
+  const db = keys.databasesByNumber[0];
   const slot = slotOf('h');
-  const isPacked = () => keys.shard(db, slot).record('h') !== 0;
+  const isPacked = () => keys.shard(db, slot).recordOf('h') !== 0;
   const read = () => readItems(keys, db, 'h', slot, HASH)?.get(hashField('f'))?.data;
   putHash(store, 'h', 'v');
   assert.equal(isPacked(), true);
   for (let i = 0; i < 3; i++) assert.equal(read(), 'v');
   const name = Buffer.from('h');
-  assert.equal(keys.packed.type(keys.seeRecord(db, name, 0, 1)), HASH);
+  assert.equal(keys.packed.type(keys.findRecordWithoutUse(db, name, 0, 1)), HASH);
   assert.equal(isPacked(), true);
   for (const value of ['w', 'x', 'y']) {
     putHash(store, 'h', value);
@@ -595,16 +596,16 @@ test('objects take no more of the heap than they may, however large maxmemory is
   const { keys, keyCache } = store;
   store.setMemoryLimit(1e9, 500_000);
   for (let i = 0; i < 2000; i++) putHash(store, `small${i}`, String(i), true);
-  assert.ok(keys.objectBytes > 2_000_000 && store.overloaded());
+  assert.ok(keys.accounts.objectBytes > 2_000_000 && store.isOverloaded());
   await time.advance(1000);
-  assert.ok(keys.objectBytes <= 500_000 && !store.overloaded());
+  assert.ok(keys.accounts.objectBytes <= 500_000 && !store.isOverloaded());
   assert.equal(keyCache.evictions, 0, 'they are packed');
   // what can't be packed is on disk alone
   for (let i = 0; i < 100; i++) putHash(store, `large${i}`, String(i).repeat(10_000));
   await time.advance(5000);
-  assert.ok(keys.objectBytes <= 500_000 && keyCache.evictions > 0);
+  assert.ok(keys.accounts.objectBytes <= 500_000 && keyCache.evictions > 0);
   const places = [...Array(100).keys()].map((i) => ({
-    db: keys.names[0],
+    db: keys.databasesByNumber[0],
     key: `large${i}`,
     slot: slotOf(`large${i}`),
   }));
@@ -625,7 +626,7 @@ test('whoever drains the journal does not wait for a fold that gives way to othe
   };
   const store = await open(engine, time);
   const { keys, fold } = store;
-  for (let i = 0; i < 20_000; i++) keys.strings.set(keys.names[0], null, `k${i}`, slotOf(`k${i}`), 'v', 0);
+  for (let i = 0; i < 20_000; i++) keys.strings.set(keys.databasesByNumber[0], null, `k${i}`, slotOf(`k${i}`), 'v', 0);
   // others need the machine as soon as it begins
   fold.idleShare = () => (fold.running ? 0 : 1);
   for (let i = 0; i < 500 && !fold.running; i++) await time.advance(10);
@@ -645,10 +646,10 @@ test('two writes with the same old context stay side by side; one that has seen 
   const time = new VirtualTime();
   const store = await open(new MemoryEngine(), time);
   const { keys } = store;
-  const db = keys.names[0];
+  const db = keys.databasesByNumber[0];
   const s = slotOf('k');
   keys.strings.set(db, null, 'k', s, 'base', 0);
-  const seen = seenOf(keys.object(db, 'k', s));
+  const seen = seenOf(keys.objectOf(db, 'k', s));
   keys.strings.putSibling(db, 'k', s, 'x', 0, seen);
   keys.strings.putSibling(db, 'k', s, 'y', 0, seen);
   const o = keys.peek(db, 'k')!;
@@ -666,7 +667,7 @@ test('a node that crashes again and again does not run away from the wall clock'
   let last = 0;
   for (let crash = 0; crash < 30; crash++) {
     const { keys, hlc } = await open(engine, time);
-    keys.strings.set(keys.names[0], null, 'k', slotOf('k'), `${crash}`, 0);
+    keys.strings.set(keys.databasesByNumber[0], null, 'k', slotOf('k'), `${crash}`, 0);
     assert.ok(hlc.current() > last, 'no stamp comes twice');
     last = hlc.current();
     assert.ok(msOfHlc(last) - time.now() <= CLOCK_LEASE_MS + CLOCK_SPARE_MS, `${msOfHlc(last) - time.now()} ms ahead`);
@@ -689,13 +690,13 @@ test('a flush voids what a clock has stamped that is far ahead', async () => {
   const time = new VirtualTime();
   const store = await open(new MemoryEngine(), time, { sole: false });
   const { keys } = store;
-  const db = keys.names[0];
+  const db = keys.databasesByNumber[0];
   const ahead = hlcOfMs(time.now() + 2 * MAX_CLOCK_DRIFT_MS);
   const event = { covers: null, coversGone: [], removes: [], adds: [{ field: REGISTER, data: 'v', num: 0, aux: '' }] };
   keys.remoteEvents.replay(db, 'k', { actor: actorNumber('another'), from: 0, to: ahead, ...event });
   keys.strings.set(db, null, 'mine', slotOf('mine'), 'v', 0);
   assert.equal(keys.peek(db, 'k')!.text(), 'v');
-  keys.whole.flush(db);
+  keys.wholeDatabases.flush(db);
   assert.deepEqual([keys.peek(db, 'k'), keys.peek(db, 'mine'), db.keys], [null, null, 0]);
 });
 
@@ -703,7 +704,7 @@ test('reads are counted by the versions that they find', async () => {
   const time = new VirtualTime();
   const store = await open(new MemoryEngine(), time);
   const { keys } = store;
-  const db = keys.names[0];
+  const db = keys.databasesByNumber[0];
   /** What one read adds, by number of versions. */
   const read = (key: string): Record<number, number> => {
     const before = [...keys.stats.siblings];
@@ -712,7 +713,7 @@ test('reads are counted by the versions that they find', async () => {
       keys.stats.siblings.flatMap((n, i) => (n > before[i] ? [[i, n - before[i]] as [number, number]] : [])),
     );
   };
-  const put = (value: string, deadline = 0, seen: Seen | null = null) =>
+  const put = (value: string, deadline = 0, seen: TokenView | null = null) =>
     keys.strings.putSibling(db, 'k', slotOf('k'), value, deadline, seen);
   assert.deepEqual(read('k'), {}, 'a key that is not there has no versions');
   keys.strings.set(db, null, 'plain', slotOf('plain'), 'v', 0);
@@ -727,12 +728,12 @@ test('reads are counted by the versions that they find', async () => {
   for (let n = 11; n <= 13; n++) put(`v${n}`);
   assert.deepEqual(read('k'), { 10: 1 }, 'ten or more');
   // a write that has seen them all settles them
-  put('one', 0, seenOf(keys.object(db, 'k', slotOf('k'))));
+  put('one', 0, seenOf(keys.objectOf(db, 'k', slotOf('k'))));
   assert.deepEqual(read('k'), { 1: 1 });
   // a version past its deadline is shown to nobody
-  put('short', keys.now + 100);
+  put('short', keys.scope.now + 100);
   assert.deepEqual(read('k'), { 2: 1 });
-  keys.now += 101;
+  keys.scope.now += 101;
   assert.deepEqual(read('k'), { 1: 1 });
   // looks that are no reads of the value
   const counts = [...keys.stats.siblings];

@@ -27,14 +27,15 @@ import { slotOf } from '../ring/slots.ts';
 import { Damage } from './disk/damage.ts';
 import { Fold, type RowsMeta } from './disk/fold.ts';
 import { KeyCache } from './disk/key-cache.ts';
-import { COUNTED_TYPES, recount } from './disk/recount.ts';
 import { Replay } from './disk/replay.ts';
 import { Expiry } from './expiry.ts';
 import { type Identity, openIdentity, parseMeta, saveIdentity } from './identity.ts';
 import { Journal } from './journal/journal.ts';
-import { type Database, type KeyPlace, Keyspace } from './memory/keyspace.ts';
+import type { Database, KeyPlace } from './keyspace/database.ts';
 import { Scanner } from './scan.ts';
 import { Scrub } from './scrub.ts';
+import { COUNTED_TYPES, recount } from './upgrade/recount.ts';
+import { WritableKeyspace } from './write/writable-keyspace.ts';
 
 export interface StoreOptions {
   engine: Engine;
@@ -57,12 +58,12 @@ export interface StoreOptions {
   isSalvage?: boolean;
 }
 
-const POKE_MS = 20;
+const UPKEEP_MS = 20;
 /** The interval in ms at which partitions are loaded from disk, to be kept or deleted. */
-const BRING_IN_MS = 100;
+const LOAD_FOR_EVICTION_MS = 100;
 
 export class Store {
-  readonly keys: Keyspace;
+  readonly keys: WritableKeyspace;
   readonly journal: Journal;
   readonly fold: Fold;
   readonly keyCache: KeyCache;
@@ -73,16 +74,16 @@ export class Store {
   readonly identity: Identity;
   tokens: TokenMint;
   /** The replay of the journal, and its figures. */
-  readonly replayed: Replay;
+  readonly replay: Replay;
   readonly damage: Damage;
   readonly scrub: Scrub;
   /** What the start found missing in the journal. */
-  private gap: string | null = null;
+  private journalGap: string | null = null;
 
   private readonly options: StoreOptions;
   private readonly timers: Timer[] = [];
-  private lease: number;
-  private leasing = false;
+  private clockLease: number;
+  private isRenewingLease = false;
   private closed = false;
 
   private constructor(options: StoreOptions, identity: Identity, lease: number, meta: RowsMeta, empty: boolean) {
@@ -91,10 +92,10 @@ export class Store {
     this.engine = engine;
     this.identity = identity;
     this.tokens = new TokenMint(identity.tokenCluster, identity.tokenKey);
-    this.lease = lease;
+    this.clockLease = lease;
     this.hlc = new HybridClock(clock, lease);
     this.journal = new Journal(engine, clock, timers, log, options.sync);
-    this.keys = new Keyspace({
+    this.keys = new WritableKeyspace({
       actor: actorOf(identity.actor),
       clock: this.hlc,
       journal: this.journal,
@@ -103,22 +104,22 @@ export class Store {
       maxSiblings: options.maxSiblings,
       complete: empty,
     });
-    this.keys.sole = options.sole ?? true;
+    this.keys.isSoleMember = options.sole ?? true;
     this.keys.chainStart = breaks.hidesGaps ? 0 : this.hlc.current();
-    this.keys.now = clock.now();
-    this.keys.timingWheel.start(this.keys.now);
+    this.keys.scope.now = clock.now();
+    this.keys.timingWheel.start(this.keys.scope.now);
     this.keys.databases.forEach((db, i) => {
       db.keys = meta.keys[i] ?? 0;
       db.expires = meta.expires[i] ?? 0;
       db.floor = meta.floors[i] ?? 0;
     });
-    this.keys.names = this.keys.databases.map((_, i) => this.keys.databases[meta.names[i] ?? i]);
+    this.keys.databasesByNumber = this.keys.databases.map((_, i) => this.keys.databases[meta.names[i] ?? i]);
     const { keys, journal, hlc } = this;
     const damage = (this.damage = new Damage(keys, log));
     if (!options.isSalvage) engine.onDamage = (why) => damage.fileIsDamaged(why);
     this.fold = new Fold({ engine, keys, journal, damage, clock, timers, log, meta });
     this.keyCache = new KeyCache(engine, keys, damage, timers, log);
-    this.replayed = new Replay({ keys, keyCache: this.keyCache, damage, hlc, clock, timers, log });
+    this.replay = new Replay({ keys, keyCache: this.keyCache, damage, hlc, clock, timers, log });
     this.scrub = new Scrub(this, options);
     this.expiry = new Expiry({ keys: this.keys, engine, keyCache: this.keyCache, clock, log });
     this.scanner = new Scanner(keys, engine, this.keyCache, damage);
@@ -155,9 +156,9 @@ export class Store {
       throw new GrammeError('CONFIG', `SWAPDB has used databases beyond ${options.databases}; raise 'databases'`);
     for (const list of [meta.keys, meta.expires, meta.floors]) while (list.length < options.databases) list.push(0);
     const store = new Store(options, identity, lease, meta, await engine.isEmpty());
-    store.replayed.lastActor = actorOf(lastActor);
-    if (!options.isSalvage && (await engine.size()).data <= SCRUB_FIRST_BYTES) await store.scrub.pass(false);
-    await store.replay(meta);
+    store.replay.lastActor = actorOf(lastActor);
+    if (!options.isSalvage && (await engine.size()).data <= SCRUB_FIRST_BYTES) await store.scrub.runPass(false);
+    await store.readJournal(meta);
     await store.start();
     return store;
   }
@@ -169,7 +170,7 @@ export class Store {
    * it (`store/disk/replay`). A member of a cluster applies everything before it serves, because other nodes read
    * partitions in more ways than commands do.
    */
-  private async replay(meta: RowsMeta): Promise<void> {
+  private async readJournal(meta: RowsMeta): Promise<void> {
     const started = this.options.clock.monotonic();
     let lastSeq = 0;
     await this.engine.readJournal(async ({ seq, bytes }) => {
@@ -180,54 +181,54 @@ export class Store {
           { from, to: seq - 1 },
           'journal batches are missing: data.db or journal.db was damaged, or put here from elsewhere; acknowledged writes may be missing',
         );
-        this.gap = `journal batches ${from} to ${seq - 1} are missing`;
+        this.journalGap = `journal batches ${from} to ${seq - 1} are missing`;
       }
       lastSeq = seq;
-      this.journal.found(seq, bytes.length);
-      await this.replayed.add(seq, bytes, seq > meta.swapsUpTo);
+      this.journal.addToBacklog(seq, bytes.length);
+      await this.replay.addBatch(seq, bytes, seq > meta.swapsUpTo);
     });
     // the reserve must be there before the first write: clients can fill a small disk within a second
-    await this.journal.look();
-    this.replayed.read();
-    this.replayed.ms = this.options.clock.monotonic() - started;
+    await this.journal.checkFreeSpace();
+    this.replay.endReading();
+    this.replay.ms = this.options.clock.monotonic() - started;
     this.journal.start(Math.max(lastSeq, meta.swapsUpTo));
-    if (this.options.sole === false) await this.replayed.catchUpAll();
-    if (this.keys.behind === 0) this.sayReplayed();
+    if (this.options.sole === false) await this.replay.catchUpAll();
+    if (this.keys.partitionsToReplay === 0) this.logReplayed();
     else
       this.options.log.info(
-        { batches: this.replayed.batches, partitions: this.keys.behind, ms: this.replayed.ms },
+        { batches: this.replay.batches, partitions: this.keys.partitionsToReplay, ms: this.replay.ms },
         'the journal has been read; partitions are replayed as they are needed, and in the background',
       );
   }
 
-  private sayReplayed(): void {
-    const { batches, events, ms } = this.replayed;
+  private logReplayed(): void {
+    const { batches, events, ms } = this.replay;
     if (batches > 0) this.options.log.info({ batches, events, ms }, 'replayed the journal');
   }
 
   /** Replays in the background. Folds must wait, because only the journal has what is not replayed yet. */
   private async finishReplay(): Promise<void> {
-    if (this.keys.behind === 0) return;
-    await this.fold.hold(() => this.replayed.finish());
-    this.sayReplayed();
+    if (this.keys.partitionsToReplay === 0) return;
+    await this.fold.pauseDuring(() => this.replay.finish());
+    this.logReplayed();
   }
 
   private async start(): Promise<void> {
     const { timers, clock } = this.options;
     await this.renewLease();
     this.timers.push(
-      timers.every(POKE_MS, () => {
+      timers.every(UPKEEP_MS, () => {
         // a stamp from another node may move the clock past its lease at any time
         void this.renewLease().catch(() => {});
-        this.keys.now = clock.now();
-        this.keys.seconds = Math.floor(this.keys.now / 1000);
+        this.keys.scope.now = clock.now();
+        this.keys.scope.seconds = Math.floor(this.keys.scope.now / 1000);
         this.keyCache.evict();
         this.keyCache.pack();
-        this.fold.poke();
+        this.fold.startIfDue();
       }),
     );
-    this.timers.push(timers.every(BRING_IN_MS, () => void this.keyCache.bringIn()));
-    this.keys.seconds = Math.floor(clock.now() / 1000);
+    this.timers.push(timers.every(LOAD_FOR_EVICTION_MS, () => void this.keyCache.loadForEviction()));
+    this.keys.scope.seconds = Math.floor(clock.now() / 1000);
     this.expiry.start(timers);
     void this.finishReplay()
       .then(() => this.recount())
@@ -240,7 +241,7 @@ export class Store {
     if (fold.meta.types === COUNTED_TYPES || this.closed) return;
     const mayGoOn = () => !this.closed && journal.backlogBytes < fold.politeBytes;
     await fold
-      .hold(() => recount(engine, keys, fold.meta, mayGoOn))
+      .pauseDuring(() => recount(engine, keys, fold.meta, mayGoOn))
       .catch((error) => {
         if (!this.closed) this.options.log.warn({ error: String(error) }, 'the keys could not be counted anew');
       });
@@ -250,7 +251,7 @@ export class Store {
   get trouble(): string | null {
     const [aside] = this.engine.setAside?.filter((name) => !name.startsWith('hints')) ?? [];
     const cut = aside === undefined ? null : `the start could not read all of a file, and has kept it as ${aside}`;
-    return this.damage.trouble ?? this.gap ?? cut;
+    return this.damage.trouble ?? this.journalGap ?? cut;
   }
 
   private async renewLease(): Promise<void> {
@@ -260,13 +261,13 @@ export class Store {
     // if the clock is ahead because of a lease, the next lease is short: with a full one each time, a node that crashes
     // again and again would get so far ahead that nobody follows it
     const wanted = Math.max(hlcOfMs(this.options.clock.now()) + span, current + spare);
-    if (this.leasing || (wanted - this.lease < span / 2 && this.lease - current > spare / 2)) return;
-    this.leasing = true;
+    if (this.isRenewingLease || (wanted - this.clockLease < span / 2 && this.clockLease - current > spare / 2)) return;
+    this.isRenewingLease = true;
     try {
       await this.engine.setMeta('clock', Buffer.from(String(wanted)));
-      this.lease = wanted;
+      this.clockLease = wanted;
     } finally {
-      this.leasing = false;
+      this.isRenewingLease = false;
     }
   }
 
@@ -296,7 +297,7 @@ export class Store {
     this.scrub.stop();
     this.keyCache.stop();
     try {
-      await this.replayed.stop();
+      await this.replay.stop();
       await this.fold.stop();
       await this.journal.flush();
       await this.journal.sync(true);
@@ -325,20 +326,20 @@ export class Store {
   }
 
   /** True if writes come faster than they can be written or folded. Input waits until it is false again. */
-  overloaded(): boolean {
+  isOverloaded(): boolean {
     // nobody waits for a fold that keeps failing: writes are refused instead
-    if (this.journal.stuck !== null) return this.journal.unwritten > JOURNAL_UNWRITTEN_BYTES;
+    if (this.journal.foldFailure !== null) return this.journal.unwrittenBytes > JOURNAL_UNWRITTEN_BYTES;
     // input does not wait for a fold that is not due yet, however little memory there is
     const most = Math.max(2 * this.fold.startBytes, Math.min(JOURNAL_LIMIT_BYTES, this.keyCache.limit));
     return (
-      this.journal.unwritten > JOURNAL_UNWRITTEN_BYTES ||
+      this.journal.unwrittenBytes > JOURNAL_UNWRITTEN_BYTES ||
       this.journal.backlogBytes > most ||
       // wait for the fold, which makes room, unless it can't run either
       (this.journal.failure === null &&
         this.fold.failure === null &&
         this.journal.backlogBytes > this.journal.room.free) ||
-      this.keys.bytes > this.keyCache.limit * 1.5 + 16 * 1024 * 1024 ||
-      this.keys.objectBytes > this.keyCache.objectLimit * 1.25
+      this.keys.accounts.bytes > this.keyCache.limit * 1.5 + 16 * 1024 * 1024 ||
+      this.keys.accounts.objectBytes > this.keyCache.objectLimit * 1.25
     );
   }
 
@@ -372,7 +373,7 @@ export class Store {
     await this.foldAll();
     // a replay must not find the flush again
     await engine.syncJournal();
-    await fold.hold(async () => {
+    await fold.pauseDuring(async () => {
       const meta = { ...fold.meta, floors: fold.meta.floors.map(() => 0) };
       await engine.beginRows();
       await engine.commitRows({ 'rows.meta': Buffer.from(JSON.stringify(meta)) }).catch(async (error) => {

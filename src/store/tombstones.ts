@@ -9,7 +9,7 @@ import { NONE } from '../crdt/core/kinds.ts';
 import { partitionRange } from '../merkle/tree.ts';
 import type { KeyRow } from '../ports/engine.ts';
 import { decodeObject } from './disk/rows.ts';
-import type { Database, KeyPlace } from './memory/keyspace.ts';
+import type { Database, KeyPlace } from './keyspace/database.ts';
 import { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 
@@ -23,21 +23,21 @@ export interface Tombstone extends KeyPlace {
 }
 
 function isOld(o: StoredKey, horizon: number): boolean {
-  if (o.type !== NONE || o.contextHash() === 0 || o.highest() > horizon) return false;
-  return o.state === null || (isTombstone(o.state) && o.state.gone === null);
+  if (o.type !== NONE || o.contextHash() === 0 || o.highestStamp() > horizon) return false;
+  return o.state === null || (isTombstone(o.state) && o.state.rememberedRemovals === null);
 }
 
 export class Tombstones {
   private readonly store: Store;
   /** The place at which the next look at rows begins, by database and partition. */
-  private readonly hands = new Map<string, number>();
+  private readonly scanPositions = new Map<string, number>();
 
   constructor(store: Store) {
     this.store = store;
   }
 
   /** Tombstones with no stamp above the horizon: all in memory, and the next ones on disk. */
-  async upTo(p: number, horizon: number): Promise<Tombstone[]> {
+  async listUpTo(p: number, horizon: number): Promise<Tombstone[]> {
     const found = this.inMemory(p, horizon);
     for (const db of this.store.keys.databases) if (!db.shards[p].complete) await this.addRows(db, p, horizon, found);
     return found;
@@ -57,9 +57,9 @@ export class Tombstones {
     const { first, span } = partitionRange(p, keys.partitions);
     const hand = `${db.index}:${p}`;
     for (let most = FEW_ROWS; most <= MOST_ROWS; most *= 2) {
-      const rows = await engine.range(db.index, this.hands.get(hand) ?? first, first + span, most);
+      const rows = await engine.range(db.index, this.scanPositions.get(hand) ?? first, first + span, most);
       const isLast = rows.length < most;
-      this.hands.set(hand, isLast ? first : rows[most - 1].pos + 1);
+      this.scanPositions.set(hand, isLast ? first : rows[most - 1].pos + 1);
       const before = found.length;
       for (const row of rows) {
         const o = db.shards[p].has(row.key) ? null : this.objectOf(row);
@@ -92,7 +92,7 @@ export class Tombstones {
     const { keys } = this.store;
     const o = keys.shard(db, slot).objects.get(key);
     if (o === undefined || o.type !== NONE || o.contextHash() !== hash) return false;
-    keys.remoteEvents.forget(db, o);
+    keys.remoteEvents.forgetKey(db, o);
     return true;
   }
 }

@@ -5,7 +5,7 @@
  */
 import type * as net from 'node:net';
 import RedisParser from 'redis-parser';
-import { dial, inWords, type Place } from './dial.ts';
+import { type DialTarget, dial, inWords } from './dial.ts';
 
 export type Reply = string | number | null | Error | Reply[];
 
@@ -67,7 +67,7 @@ export class ToolConnection {
    * @param bytes strings hold one character a byte, in both directions: for keys and values that may not be text
    */
   static async to(
-    place: Place,
+    place: DialTarget,
     login: readonly string[] | undefined,
     timeoutMs: number,
     bytes = false,

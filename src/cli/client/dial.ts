@@ -23,7 +23,7 @@ export interface TlsChoices {
   tlsCiphersuites?: string;
 }
 
-export interface Place {
+export interface DialTarget {
   host: string;
   port: number;
   isSecure: boolean;
@@ -74,7 +74,7 @@ export function inWords(error: NodeJS.ErrnoException & { reason?: string; librar
 
 /** @param timeoutMs 0 for no limit */
 export function dial(
-  { host, port, isSecure, tls: choices, named = '' }: Place,
+  { host, port, isSecure, tls: choices, named = '' }: DialTarget,
   timeoutMs: number,
 ): Promise<net.Socket> {
   const servername = [host, named].find((name) => !net.isIP(name)) ?? '';

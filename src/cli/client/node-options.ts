@@ -5,7 +5,7 @@
 import { type Command, Option } from 'commander';
 import { hostAndPort } from '../../session/cluster-wide/endpoints.ts';
 import { type Reply, ToolConnection } from './connection.ts';
-import type { Place, TlsChoices } from './dial.ts';
+import type { DialTarget, TlsChoices } from './dial.ts';
 
 /** How to reach the node. A URL is worked into these fields before a command runs. */
 export interface Target extends TlsChoices {
@@ -18,7 +18,7 @@ export interface Target extends TlsChoices {
 }
 
 /** A server's address, and the user to log in as. */
-export interface Address extends Place {
+export interface Address extends DialTarget {
   user: string;
   password: string;
 }
@@ -87,7 +87,7 @@ export function targetIn(url: string): Pick<Target, 'host' | 'port' | 'user' | '
 }
 
 /** Works the URL into the other options. One in the command line goes before them, one in the environment after. */
-function takeUrl(command: Command): void {
+function applyUrl(command: Command): void {
   const argument = command.args[command.registeredArguments.findIndex((a) => a.name() === 'server')];
   const url: string = argument ?? command.getOptionValue('url') ?? '';
   if (url === '') return;
@@ -105,7 +105,7 @@ export function nodeCommand(program: Command, name: string, description: string)
     .option('-h, --host <host>', "the node's address", '127.0.0.1')
     .option('-p, --port <port>', "the node's client port", '6379')
     .addOption(new Option('-u, --url <url>', URL_FORM).env('GRAMME_URL'));
-  return accessOptions(command).option('--json', 'print JSON for scripts').hook('preAction', takeUrl);
+  return accessOptions(command).option('--json', 'print JSON for scripts').hook('preAction', applyUrl);
 }
 
 /** How long connecting to a node may take, in ms. */
@@ -119,7 +119,7 @@ export function loginOf({ user, password }: Pick<Target, 'user' | 'password'>): 
 }
 
 /** Where the target is, or another node of its cluster. @param address `host:port`, as `DYNAMO RING` has it */
-export function placeOf(target: Target, address?: string): Place {
+export function placeOf(target: Target, address?: string): DialTarget {
   const { host, port } = address === undefined ? target : splitAddress(address);
   return { host, port: Number(port), isSecure: target.tls === true, tls: target, named: target.host };
 }
@@ -168,17 +168,17 @@ export function infoFields(text: string): Record<string, string> {
   return fields;
 }
 
-export function say(line: string): void {
+export function printLine(line: string): void {
   process.stdout.write(`${line}\n`);
 }
 
 /** Prints progress and warnings: to standard error, so that standard output holds only the answer. */
-export function tell(line: string): void {
+export function printProgress(line: string): void {
   process.stderr.write(`${line}\n`);
 }
 
 export function sayJson(value: unknown): void {
-  say(JSON.stringify(value, null, 2));
+  printLine(JSON.stringify(value, null, 2));
 }
 
 /** Prints one name and value a line, or a JSON object. */
@@ -190,7 +190,7 @@ export function print(target: Target, fields: Record<string, unknown>): void {
   const width = Math.max(...Object.keys(fields).map((name) => name.length));
   for (const [name, value] of Object.entries(fields)) {
     const text = Array.isArray(value) ? value.join(' ') : String(value);
-    say(`${name.padEnd(width)}  ${text}`.trimEnd());
+    printLine(`${name.padEnd(width)}  ${text}`.trimEnd());
   }
 }
 

@@ -7,7 +7,7 @@ export interface PingOptions extends Target {
 }
 
 /** Whoever must give a password, or wait, has been answered too. */
-async function alive(target: Target): Promise<void> {
+async function checkAlive(target: Target): Promise<void> {
   const node = await ToolConnection.to(placeOf(target), undefined, CONNECT_MS);
   try {
     await node.ask(CONNECT_MS, 'PING').catch((error: Error) => {
@@ -26,7 +26,7 @@ export function whyNotReady(info: Record<string, string>): string | null {
   return info['ready'] === '1' ? null : info['not_ready'] || 'it gives no reason';
 }
 
-async function ready(target: Target): Promise<void> {
+async function checkReady(target: Target): Promise<void> {
   const node = await connectTo(target);
   try {
     const why = whyNotReady(infoFields(String(await node.ask(CONNECT_MS, 'INFO', 'persistence'))));
@@ -38,6 +38,6 @@ async function ready(target: Target): Promise<void> {
 
 /** Rejects with the reason if the node is not alive, or with `--ready` not ready. */
 export async function ping(options: PingOptions): Promise<void> {
-  await (options.ready ? ready(options) : alive(options));
+  await (options.ready ? checkReady(options) : checkAlive(options));
   print(options, { answer: options.ready ? 'READY' : 'PONG' });
 }

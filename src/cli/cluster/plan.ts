@@ -7,7 +7,7 @@ import {
   listOf,
   pairs,
   print,
-  say,
+  printLine,
   sayJson,
   sleep,
   type Target,
@@ -30,12 +30,12 @@ export async function plan(target: Target & { remove?: string[] }): Promise<void
     const reply = await node.call('DYNAMO', 'PLAN', ...(remove.length > 0 ? ['REMOVE', ...remove] : []));
     if (reply === null) {
       if (target.json) sayJson({ change: false });
-      else say('nothing to change: every known node has its share');
+      else printLine('nothing to change: every known node has its share');
       return;
     }
     const p = pairs(reply);
     if (target.json) sayJson({ change: true, ...planObject(p) });
-    else say(`${p['text']}\n\nrun 'gramme commit' on this node to apply it`);
+    else printLine(`${p['text']}\n\nrun 'gramme commit' on this node to apply it`);
   });
 }
 
@@ -45,7 +45,11 @@ export interface WaitOptions {
 }
 
 /** Waits until no partition is in transfer. If this node is no member, also until it has handed over all its strays. */
-async function settle(node: ToolConnection, target: Target, options: WaitOptions): Promise<Record<string, unknown>> {
+async function awaitTransfers(
+  node: ToolConnection,
+  target: Target,
+  options: WaitOptions,
+): Promise<Record<string, unknown>> {
   const started = Date.now();
   const limit = Number(options.timeout ?? 0) * 1000;
   let bar: SingleBar | null = null;
@@ -89,7 +93,7 @@ async function commitOn(node: ToolConnection, target: Target): Promise<number | 
   }
   const reply = await node.call('DYNAMO', 'PLAN');
   if (reply === null) return null;
-  if (!target.json) say(`${pairs(reply)['text']}\n`);
+  if (!target.json) printLine(`${pairs(reply)['text']}\n`);
   return Number(await node.call('DYNAMO', 'COMMIT'));
 }
 
@@ -98,13 +102,13 @@ export async function commit(target: Target & WaitOptions): Promise<void> {
     const version = await commitOn(node, target);
     if (version === null) {
       if (target.json) sayJson({ change: false });
-      else say('nothing to change: every known node has its share');
+      else printLine('nothing to change: every known node has its share');
       return;
     }
-    if (!target.json) say(`layout ${version} is committed`);
-    const end = await settle(node, target, target);
+    if (!target.json) printLine(`layout ${version} is committed`);
+    const end = await awaitTransfers(node, target, target);
     if (target.json) sayJson({ change: true, ...end });
-    else if (target.wait !== false) say('every partition is in its place');
+    else if (target.wait !== false) printLine('every partition is in its place');
   });
 }
 
@@ -113,10 +117,11 @@ export async function leave(target: Target & WaitOptions): Promise<void> {
     await node.call('DYNAMO', 'LEAVE');
     const reply = await node.call('DYNAMO', 'PLAN');
     if (reply !== null) await node.call('DYNAMO', 'COMMIT');
-    const end = await settle(node, target, target);
+    const end = await awaitTransfers(node, target, target);
     if (target.json) sayJson({ left: true, ...end });
-    else if (target.wait === false) say('the node is leaving; stop it when `gramme status` shows nothing in transfer');
-    else say('the other nodes have everything that this one held: it can be stopped');
+    else if (target.wait === false)
+      printLine('the node is leaving; stop it when `gramme status` shows nothing in transfer');
+    else printLine('the other nodes have everything that this one held: it can be stopped');
   });
 }
 
@@ -139,9 +144,9 @@ export async function explain(key: string, target: Target): Promise<void> {
     print(target, { key, ...rest });
     for (const h of holders) {
       const what = h['context'] === null ? 'no answer' : h['context'] === '' ? 'nothing' : h['context'];
-      say(`  ${String(h['node']).slice(0, 8)}  ${h['role']}, ${h['state']}: ${what}`);
+      printLine(`  ${String(h['node']).slice(0, 8)}  ${h['role']}, ${h['state']}: ${what}`);
     }
     for (const h of hints)
-      say(`  a hint for ${String(h['owner']).slice(0, 8)} is held by ${String(h['held-by']).slice(0, 8)}`);
+      printLine(`  a hint for ${String(h['owner']).slice(0, 8)} is held by ${String(h['held-by']).slice(0, 8)}`);
   });
 }

@@ -24,19 +24,19 @@ export function problemsOf({ nodes }: ClusterStatus): Problem[] {
   const members = nodes.filter((n) => n.member);
   return [
     ...members.flatMap((n) => (n.reason === '' ? [] : [about(n, ADVICE[n.reason].what, ADVICE[n.reason].advice)])),
-    ...twins(nodes),
+    ...findDuplicateNodes(nodes),
     ...nodes.filter((n) => n.disk !== '').map((n) => about(n, `takes no writes: ${n.disk}`, 'its log says more')),
     ...nodes.filter((n) => n.damage).map((n) => about(n, `has damage: ${n.damage}`, DAMAGE_ADVICE)),
     ...nodes.filter((n) => n.doubt).map((n) => about(n, `may not show all keys: ${n.doubt}`, DOUBT_ADVICE)),
-    ...clocks(nodes.filter((n) => n.up)),
-    ...strangers(members),
+    ...findClockSkew(nodes.filter((n) => n.up)),
+    ...findMissingLinks(members),
   ];
 }
 
 const about = (n: NodeStatus, what: string, advice: string): Problem => ({ what: `${n.address} ${what}`, advice });
 
 /** Finds two processes that run with the data of one node. */
-function twins(nodes: readonly NodeStatus[]): Problem[] {
+function findDuplicateNodes(nodes: readonly NodeStatus[]): Problem[] {
   return nodes.flatMap((n) => {
     const other = n.troubles[n.id] ?? '';
     if (other === '') return [];
@@ -50,7 +50,7 @@ function twins(nodes: readonly NodeStatus[]): Problem[] {
   });
 }
 
-function clocks(up: readonly NodeStatus[]): Problem[] {
+function findClockSkew(up: readonly NodeStatus[]): Problem[] {
   const offsets = up.map((n) => n.clockOffset).sort((a, b) => a - b);
   const usual = offsets[offsets.length >> 1] ?? 0;
   return up.flatMap((n) => {
@@ -68,7 +68,7 @@ function clocks(up: readonly NodeStatus[]): Problem[] {
 }
 
 /** Finds pairs of nodes that run but have no link. */
-function strangers(members: readonly NodeStatus[]): Problem[] {
+function findMissingLinks(members: readonly NodeStatus[]): Problem[] {
   const up = members.filter((n) => n.up);
   const pairs = up.flatMap((n, i) =>
     up

@@ -11,7 +11,7 @@ import {
   listOf,
   pairs,
   percent,
-  say,
+  printLine,
   sayJson,
   splitAddress,
   type Target,
@@ -161,7 +161,7 @@ function stateWords(n: NodeStatus): string {
 }
 
 /** One letter for each node, in the table's order: how this one sees it. */
-function letters(n: NodeStatus, nodes: readonly NodeStatus[]): string {
+function opinionLetters(n: NodeStatus, nodes: readonly NodeStatus[]): string {
   if (!n.up) return '?'.repeat(nodes.length);
   return nodes.map((m) => (m === n ? '-' : (n.sees[m.id]?.charAt(0) ?? '?'))).join('');
 }
@@ -187,9 +187,9 @@ export async function status(target: Target): Promise<boolean> {
     n.opsPerSecond,
     Object.values(n.hints).reduce((a, b) => a + b, 0),
     n.fetching,
-    letters(n, s.nodes),
+    opinionLetters(n, s.nodes),
   ]);
-  say(
+  printLine(
     table(
       [
         ...['node', 'address', 'state', 'zone', 'share', 'off', 'replicas', 'coordinates', 'keys', 'memory'],
@@ -198,18 +198,18 @@ export async function status(target: Target): Promise<boolean> {
       rows,
     ),
   );
-  say('');
-  say(`members        ${s.members} (${s.up} of ${s.nodes.length} known nodes up)`);
-  say(`layout         ${s.layout}, ${s.partitions} partitions, N = ${s.n}, imbalance ${percent(s.imbalance)}`);
-  say(`in transfer    ${s.moving} partitions`);
-  say(`hints waiting  ${s.hints}`);
+  printLine('');
+  printLine(`members        ${s.members} (${s.up} of ${s.nodes.length} known nodes up)`);
+  printLine(`layout         ${s.layout}, ${s.partitions} partitions, N = ${s.n}, imbalance ${percent(s.imbalance)}`);
+  printLine(`in transfer    ${s.moving} partitions`);
+  printLine(`hints waiting  ${s.hints}`);
   for (const n of s.nodes) {
     for (const [owner, count] of Object.entries(n.hints)) {
       const to = s.nodes.find((m) => m.id === owner)?.address ?? shortId(owner);
-      say(`               ${count} at ${n.address} for ${to}`);
+      printLine(`               ${count} at ${n.address} for ${to}`);
     }
   }
-  for (const { what, advice } of s.problems) say(`problem        ${what}\n               ${advice}`);
-  say(`verdict        ${s.ok ? 'all is well' : 'not all is well'}`);
+  for (const { what, advice } of s.problems) printLine(`problem        ${what}\n               ${advice}`);
+  printLine(`verdict        ${s.ok ? 'all is well' : 'not all is well'}`);
   return s.ok;
 }

@@ -1,6 +1,6 @@
 /** `gramme console`: a page in the browser, for as long as the command runs. */
 import { spawn } from 'node:child_process';
-import { type Address, placeOf, say, type Target, tell } from '../client/node-options.ts';
+import { type Address, placeOf, printLine, printProgress, type Target } from '../client/node-options.ts';
 
 /** How long connections have to close, in ms. */
 const END_MS = 300;
@@ -19,7 +19,7 @@ const OPENERS: Partial<Record<NodeJS.Platform, string[]>> = {
 function openBrowser(url: string): void {
   const [program, ...args] = OPENERS[process.platform] ?? ['xdg-open'];
   const browser = spawn(program, [...args, url], { stdio: 'ignore', detached: true });
-  browser.on('error', (error) => tell(`no browser could be opened: ${error.message}`));
+  browser.on('error', (error) => printProgress(`no browser could be opened: ${error.message}`));
   browser.unref();
 }
 
@@ -36,9 +36,9 @@ export async function openConsole(options: ConsoleOptions): Promise<void> {
   // the other commands start faster without it
   const { startConsole } = await import('./console.ts');
   const page = await startConsole(addressOf(options), port);
-  say(page.url);
+  printLine(page.url);
   if (options.open) openBrowser(page.ticket());
-  else if (process.stdout.isTTY) tell('open it in a browser on this machine; ^C ends it');
+  else if (process.stdout.isTTY) printProgress('open it in a browser on this machine; ^C ends it');
   await new Promise<void>((resolve) => {
     process.once('SIGINT', () => resolve());
     process.once('SIGTERM', () => resolve());

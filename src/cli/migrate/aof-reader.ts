@@ -5,7 +5,7 @@
  */
 import * as fs from 'node:fs';
 import { type ByteReader, TruncatedError } from '../../base/bytes.ts';
-import { ByteStream, EndsEarly } from '../redis-files/byte-stream.ts';
+import { ByteStream, EarlyEndError } from '../redis-files/byte-stream.ts';
 import { repeatedIn } from '../redis-files/duplicate-keys.ts';
 import type { RedisFile } from '../redis-files/manifest.ts';
 import {
@@ -24,26 +24,26 @@ const HASH = 0x23;
 /** A file of commands begins with a command or with a timestamp, or as much of it as has been written. */
 const COMMANDS = /^(\*(\d|$)|#(TS:|T?S?$))/;
 
-export interface Reading {
+export interface AofOptions {
   /** The last file may end in the middle of a command, as with `aof-load-truncated yes`. */
   mayBeCut: boolean;
   /** The usual name of a command, if the server had `rename-command`. */
   usualName(name: string): string;
 }
 
-const AS_USUAL: Reading = { mayBeCut: true, usualName: (name) => name };
+const AS_USUAL: AofOptions = { mayBeCut: true, usualName: (name) => name };
 
 /** The end of a file that is not a whole command or transaction: the server died while writing it. */
-interface Cut {
+interface TruncatedTail {
   cutAt: number;
   size: number;
 }
 
 /** A command that stands alone, or those between MULTI and EXEC. */
-type Part = SnapshotKey | SnapshotLibrary | { command: string[] } | { transaction: string[][] } | Cut;
+type AofItem = SnapshotKey | SnapshotLibrary | { command: string[] } | { transaction: string[][] } | TruncatedTail;
 
 /** Sends the content of these files to a server. Throws before that if one of them is damaged. */
-export async function takeFiles(
+export async function importFiles(
   files: readonly RedisFile[],
   targetWriter: TargetWriter,
   how = AS_USUAL,
@@ -55,13 +55,13 @@ export async function takeFiles(
   // commands may follow any other snapshot
   if (files.length > 1 || !files[0].isSnapshot) targetWriter.ttlShift.begin();
   try {
-    for (const one of files) await takeFile(one, targetWriter, how);
+    for (const one of files) await importFile(one, targetWriter, how);
   } finally {
     await targetWriter.endPast();
   }
 }
 
-async function check(one: RedisFile, how: Reading, isLast: boolean): Promise<void> {
+async function check(one: RedisFile, how: AofOptions, isLast: boolean): Promise<void> {
   const twice = await repeatedIn(async function* () {
     for await (const part of partsOf(one, how)) {
       if ('key' in part) yield `${JSON.stringify(part.key)} of database ${part.db}`;
@@ -73,10 +73,10 @@ async function check(one: RedisFile, how: Reading, isLast: boolean): Promise<voi
   if (twice !== null) throw new Error(`it is damaged: the key ${twice} is in it twice`);
 }
 
-async function takeFile(one: RedisFile, targetWriter: TargetWriter, how: Reading): Promise<void> {
+async function importFile(one: RedisFile, targetWriter: TargetWriter, how: AofOptions): Promise<void> {
   let hasBegun = false;
   for await (const part of partsOf(one, how)) {
-    if ('key' in part || 'code' in part) await targetWriter.part(part);
+    if ('key' in part || 'code' in part) await targetWriter.writeItem(part);
     else if ('cutAt' in part)
       targetWriter.say(
         `${one.file} ends in the middle of a command or transaction: its last ${part.size - part.cutAt} bytes are left out, as Redis would`,
@@ -104,7 +104,7 @@ function textAt(file: string, at: number): string {
   }
 }
 
-async function* partsOf({ file, isSnapshot }: RedisFile, how: Reading): AsyncGenerator<Part> {
+async function* partsOf({ file, isSnapshot }: RedisFile, how: AofOptions): AsyncGenerator<AofItem> {
   const stat = fs.statSync(file);
   if (!stat.isFile()) throw new Error("it is no ordinary file, so it can't be checked first");
   const { size } = stat;
@@ -119,20 +119,20 @@ async function* partsOf({ file, isSnapshot }: RedisFile, how: Reading): AsyncGen
     const input = new ByteStream(stream);
     if (hasSnapshot) yield* readSnapshot(input);
     // Redis does not look behind the checksum of a dump.rdb
-    if (!isSnapshot || COMMANDS.test(textAt(file, input.passed))) yield* commandsOf(input, size, how);
+    if (!isSnapshot || COMMANDS.test(textAt(file, input.consumedBytes))) yield* commandsOf(input, size, how);
   } finally {
     stream.destroy();
   }
 }
 
-async function* commandsOf(input: ByteStream, size: number, how: Reading): AsyncGenerator<Part> {
+async function* commandsOf(input: ByteStream, size: number, how: AofOptions): AsyncGenerator<AofItem> {
   let transaction: string[][] | null = null;
-  let whole = input.passed;
-  while (input.passed < size) {
-    const at = input.passed;
+  let whole = input.consumedBytes;
+  while (input.consumedBytes < size) {
+    const at = input.consumedBytes;
     const command = await input.parse(readCommand).catch((error: Error) => {
-      if (error instanceof EndsEarly) return null;
-      throw error instanceof Damaged ? new Error(`it is damaged at byte ${at}`) : error;
+      if (error instanceof EarlyEndError) return null;
+      throw error instanceof DamagedFileError ? new Error(`it is damaged at byte ${at}`) : error;
     });
     if (command === null) break;
     if (command.length > 0) {
@@ -146,12 +146,12 @@ async function* commandsOf(input: ByteStream, size: number, how: Reading): Async
         transaction = null;
       }
     }
-    if (transaction === null) whole = input.passed;
+    if (transaction === null) whole = input.consumedBytes;
   }
   if (whole < size) yield { cutAt: whole, size };
 }
 
-class Damaged extends Error {}
+class DamagedFileError extends Error {}
 
 /** The next command; empty for an annotation, such as a timestamp. */
 function readCommand(r: ByteReader): string[] {
@@ -160,14 +160,14 @@ function readCommand(r: ByteReader): string[] {
     readLine(r);
     return [];
   }
-  if (kind !== STAR) throw new Damaged();
+  if (kind !== STAR) throw new DamagedFileError();
   const args: string[] = [];
   const count = numberIn(readLine(r));
-  if (count === 0) throw new Damaged();
+  if (count === 0) throw new DamagedFileError();
   for (let left = count; left > 0; left--) {
-    if (r.u8() !== DOLLAR) throw new Damaged();
+    if (r.u8() !== DOLLAR) throw new DamagedFileError();
     args.push(r.rawStr(numberIn(readLine(r))));
-    if (r.rawStr(2) !== '\r\n') throw new Damaged();
+    if (r.rawStr(2) !== '\r\n') throw new DamagedFileError();
   }
   return args;
 }
@@ -179,6 +179,6 @@ function readLine(r: ByteReader): string {
 }
 
 function numberIn(text: string): number {
-  if (!/^\d+\r\n$/.test(text)) throw new Damaged();
+  if (!/^\d+\r\n$/.test(text)) throw new DamagedFileError();
   return Number(text);
 }

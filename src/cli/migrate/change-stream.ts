@@ -46,7 +46,7 @@ export class ChangeStream {
   async readFrom(replica: RedisReplica): Promise<void> {
     const { targetWriter, source, followers } = this;
     const sourceLag = new SourceLag(source.address, replica, targetWriter, (askedAt) => {
-      if (this.hasRealDeadlines) followers.hear(source, askedAt);
+      if (this.hasRealDeadlines) followers.onCaughtUp(source, askedAt);
     });
     try {
       await this.repeat(replica);
@@ -115,7 +115,7 @@ export class ChangeStream {
       const server = await this.open();
       await targetWriter.ttlShift.moveBack(server, (key) => isOf(source, key)).finally(() => server.close());
     } catch (error) {
-      targetWriter.complain('some deadlines are too late; import again with --replace', (error as Error).message);
+      targetWriter.reportFailure('some deadlines are too late; import again with --replace', (error as Error).message);
     }
   }
 }

@@ -58,7 +58,7 @@ export function forClients(args: string[]): string[] {
 }
 
 /** The command to send to Gramme in place of this one; null for none. */
-export function understood(args: string[]): string[] | null {
+export function rewriteCommand(args: string[]): string[] | null {
   switch (args[0].toLowerCase()) {
     case 'xadd':
       return plainAdd(args);

@@ -2,9 +2,9 @@
  * `gramme export`: writes the keys of a server or a cluster to a snapshot that Redis and Valkey load at their start.
  */
 import { RDB_VERSION } from '../../rdb/encoding.ts';
-import { isTimed, kindOf } from '../../rdb/values.ts';
-import { connectTo, infoFields, print, type Target, tell } from '../client/node-options.ts';
-import { fitted, formatNamed, repacked } from '../redis-files/rdb-formats.ts';
+import { hasFieldDeadlines, kindOf } from '../../rdb/values.ts';
+import { connectTo, infoFields, print, printProgress, type Target } from '../client/node-options.ts';
+import { fitToFormat, formatNamed, repackValue } from '../redis-files/rdb-formats.ts';
 import { SnapshotFile } from '../redis-files/rdb-writer.ts';
 import { askForAllKeys, KeyReader } from './key-reader.ts';
 
@@ -23,20 +23,20 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   try {
     const { cluster_enabled } = infoFields(String(await node.call('INFO', 'cluster')));
     if (cluster_enabled === '1' && !(await askForAllKeys(node)))
-      tell(
+      printProgress(
         'this node of a cluster lists only its part of the keys, and refuses DYNAMO ALLKEYS: the others are left out',
       );
     const file = await SnapshotFile.open(path, format?.version ?? RDB_VERSION);
     try {
-      for await (const part of new KeyReader(node).all()) {
+      for await (const part of new KeyReader(node).readAll()) {
         if ('code' in part) {
           file.library(part.code);
           continue;
         }
-        if (part.value !== null && isTimed(kindOf(part.value[0], part.version))) timed++;
-        const value = format === null && part.value !== null ? repacked(part.value, true) : null;
+        if (part.value !== null && hasFieldDeadlines(kindOf(part.value[0], part.version))) timed++;
+        const value = format === null && part.value !== null ? repackValue(part.value, true) : null;
         if (value !== null) padded++;
-        await file.key(format === null ? { ...part, value: value ?? part.value } : fitted(part, format).key);
+        await file.key(format === null ? { ...part, value: value ?? part.value } : fitToFormat(part, format).key);
         keys++;
       }
       await file.finish();
@@ -48,11 +48,11 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
     node.close();
   }
   if (timed > 0 && format === null)
-    tell(
+    printProgress(
       `${timed} hashes have fields with deadlines, which only Redis 7.4 and later can read: for others use --for 7.0`,
     );
   if (padded > 0)
-    tell(`${padded} keys have values that crash Redis 8.8 and Valkey 9.1 in this form: for these use --for`);
+    printProgress(`${padded} keys have values that crash Redis 8.8 and Valkey 9.1 in this form: for these use --for`);
   const lost = format !== null && format.timed === null && timed > 0;
   print(options, {
     keys,

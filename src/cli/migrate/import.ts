@@ -15,19 +15,19 @@ import {
   connectTo,
   infoFields,
   print,
+  printProgress,
   sleep,
   type Target,
-  tell,
 } from '../client/node-options.ts';
 import { filesIn } from '../redis-files/manifest.ts';
 import { formatOf } from '../redis-files/rdb-formats.ts';
-import { readSnapshot, UnknownKind } from '../redis-files/rdb-reader.ts';
-import { takeFiles } from './aof-reader.ts';
+import { readSnapshot, UnknownTypeError } from '../redis-files/rdb-reader.ts';
+import { importFiles } from './aof-reader.ts';
 import { ChangeStream } from './change-stream.ts';
 import { KeyReader, login } from './key-reader.ts';
-import { type Position, RedisReplica, Refused } from './redis-replica.ts';
+import { type Position, RedisReplica, SourceRefusalError } from './redis-replica.ts';
 import { Followers, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
-import { NoDatabase, TargetWriter } from './target-writer.ts';
+import { NoDatabaseError, TargetWriter } from './target-writer.ts';
 import { TrackingMirror } from './tracking-mirror.ts';
 
 /** How often progress is shown: on a terminal, and in a log. */
@@ -66,11 +66,11 @@ export async function importFrom(from: string, options: ImportOptions): Promise<
   const began = performance.now();
   const takers =
     address === null
-      ? [await takeFile(from, options)]
-      : await takeServers({ ...address, tls: sourceTls(options), named: address.host }, options);
+      ? [await importFromFile(from, options)]
+      : await importFromServers({ ...address, tls: sourceTls(options), named: address.host }, options);
   const told: Record<string, number> = {};
   for (const targetWriter of takers)
-    for (const [what, n] of Object.entries(targetWriter.told())) told[what] = (told[what] ?? 0) + n;
+    for (const [what, n] of Object.entries(targetWriter.summary())) told[what] = (told[what] ?? 0) + n;
   print(options, { ...told, seconds: ((performance.now() - began) / 1000).toFixed(1) });
   return told['failed'] === 0 ? 0 : 1;
 }
@@ -84,7 +84,7 @@ function expectFile(from: string): void {
 const open = (options: Target) => connectTo(options, undefined, true);
 
 /** Connects to the importing server, and calls `give` with what writes to it. */
-async function withTaker(
+async function withTargetWriter(
   options: ImportOptions,
   give: (targetWriter: TargetWriter) => Promise<void>,
 ): Promise<TargetWriter> {
@@ -111,7 +111,7 @@ function showProgress(targetWriter: TargetWriter): () => void {
     told = done;
     const text = `${targetWriter.keys} keys${targetWriter.changes > 0 ? `, ${targetWriter.changes} changes` : ''} so far`;
     if (isTTY) process.stderr.write(`\r${text}\x1b[K`);
-    else tell(text);
+    else printProgress(text);
   };
   const timer = setInterval(show, isTTY ? SHOW_MS : LOG_MS);
   return () => {
@@ -120,23 +120,23 @@ function showProgress(targetWriter: TargetWriter): () => void {
   };
 }
 
-function takeFile(from: string, options: ImportOptions): Promise<TargetWriter> {
+function importFromFile(from: string, options: ImportOptions): Promise<TargetWriter> {
   const files = filesIn(from);
-  return withTaker(options, (targetWriter) => takeFiles(files, targetWriter));
+  return withTargetWriter(options, (targetWriter) => importFiles(files, targetWriter));
 }
 
 // ---------------------------------------------------------------------- running servers
 
-async function takeServers(address: Address, options: ImportOptions): Promise<TargetWriter[]> {
+async function importFromServers(address: Address, options: ImportOptions): Promise<TargetWriter[]> {
   const sources = await sourcesAt(address);
-  if (sources.length > 1) tell(`a cluster: ${sources.map(nameOf).join(', ')}`);
+  if (sources.length > 1) printProgress(`a cluster: ${sources.map(nameOf).join(', ')}`);
   const followers = new Followers(sources);
   const take = (source: Source) =>
-    withTaker(options, async (targetWriter) => {
+    withTargetWriter(options, async (targetWriter) => {
       const changes = options.follow ? new ChangeStream(targetWriter, followers, source, () => open(options)) : null;
       if (!options.scan && (await beReplica(source, targetWriter, changes).finally(() => changes?.end()))) return;
       if (options.follow) await mirror(source, targetWriter, followers, options);
-      else await takeKeys(source, targetWriter);
+      else await copyKeys(source, targetWriter);
     });
   try {
     return await Promise.all(sources.map(take));
@@ -146,10 +146,10 @@ async function takeServers(address: Address, options: ImportOptions): Promise<Ta
   }
 }
 
-async function takeKeys({ address }: Source, targetWriter: TargetWriter): Promise<void> {
+async function copyKeys({ address }: Source, targetWriter: TargetWriter): Promise<void> {
   const server = await login(address);
   try {
-    await targetWriter.all(new KeyReader(server).all());
+    await targetWriter.writeAll(new KeyReader(server).readAll());
   } finally {
     server.close();
   }
@@ -187,17 +187,17 @@ async function beReplica(source: Source, targetWriter: TargetWriter, changes: Ch
   try {
     replica = await RedisReplica.open(source.address);
   } catch (error) {
-    if (!(error instanceof Refused)) throw error;
-    tell(`${nameOf(source)} takes no replicas (${error.message}); its keys are read one by one`);
+    if (!(error instanceof SourceRefusalError)) throw error;
+    printProgress(`${nameOf(source)} takes no replicas (${error.message}); its keys are read one by one`);
     return false;
   }
   await changes?.fallBehind();
   try {
-    await targetWriter.all(readSnapshot(replica.input));
+    await targetWriter.writeAll(readSnapshot(replica.input));
   } catch (error) {
     replica.close();
-    if (!(error instanceof UnknownKind)) throw error;
-    tell(`${nameOf(source)}: ${error.message}; its keys are read one by one`);
+    if (!(error instanceof UnknownTypeError)) throw error;
+    printProgress(`${nameOf(source)}: ${error.message}; its keys are read one by one`);
     return false;
   }
   if (changes === null) {
@@ -205,7 +205,7 @@ async function beReplica(source: Source, targetWriter: TargetWriter, changes: Ch
     return true;
   }
   await targetWriter.idle();
-  tell(`${targetWriter.keys} keys are here; what changes there comes here, until you press ^C`);
+  printProgress(`${targetWriter.keys} keys are here; what changes there comes here, until you press ^C`);
   const { followers } = changes;
   followers.add(() => replica.close());
   await changes.begin();
@@ -215,28 +215,28 @@ async function beReplica(source: Source, targetWriter: TargetWriter, changes: Ch
       (error: Error) => error,
     );
     replica.close();
-    if (why instanceof NoDatabase) throw why;
+    if (why instanceof NoDatabaseError) throw why;
     if (followers.isStopped) return true;
     if (targetWriter.isGone) throw new Error(`the server that imports is gone: ${why.message}`);
-    followers.lose(source);
-    tell(`${nameOf(source)} is gone (${why.message}): trying again until it answers`);
-    const next = await again(source, replica.position, followers);
+    followers.onSourceLost(source);
+    printProgress(`${nameOf(source)} is gone (${why.message}): trying again until it answers`);
+    const next = await reconnect(source, replica.position, followers);
     if (next === null) return true;
     replica = next;
     await changes.fallBehind();
     if (!replica.goesOn) {
-      tell(`${nameOf(source)} can't continue from where the link broke: everything is compared`);
-      await takeAnew(replica, targetWriter, source);
+      printProgress(`${nameOf(source)} can't continue from where the link broke: everything is compared`);
+      await resyncFully(replica, targetWriter, source);
       await changes.begin();
     }
-    tell(`${nameOf(source)} is followed again`);
+    printProgress(`${nameOf(source)} is followed again`);
   }
 }
 
 /**
  * Connects again, to continue where the last replica stopped. Tries until it works; null when following was stopped.
  */
-async function again(source: Source, from: Position, followers: Followers): Promise<RedisReplica | null> {
+async function reconnect(source: Source, from: Position, followers: Followers): Promise<RedisReplica | null> {
   while (!followers.isStopped) {
     await sleep(AGAIN_MS);
     const replica = await RedisReplica.open(source.address, from).catch(() => null);
@@ -246,7 +246,7 @@ async function again(source: Source, from: Position, followers: Followers): Prom
 }
 
 /** Takes a new snapshot: its keys replace those that are here, and keys that it lacks are removed. */
-async function takeAnew(replica: RedisReplica, targetWriter: TargetWriter, source: Source): Promise<void> {
+async function resyncFully(replica: RedisReplica, targetWriter: TargetWriter, source: Source): Promise<void> {
   const there = new Set<string>();
   targetWriter.replaces = true;
   async function* noted() {
@@ -255,6 +255,6 @@ async function takeAnew(replica: RedisReplica, targetWriter: TargetWriter, sourc
       yield part;
     }
   }
-  await targetWriter.all(noted());
+  await targetWriter.writeAll(noted());
   await targetWriter.keepOnly((db, key) => there.has(`${db} ${key}`) || !isOf(source, key));
 }

@@ -1,7 +1,7 @@
 /** Reads the keys of a running server with ordinary commands, so any server that speaks Redis's protocol will do. */
 import { FRAME_BYTES, RDB_VERSION, versionOf } from '../../rdb/encoding.ts';
 import { type Reply, ToolConnection } from '../client/connection.ts';
-import { type Address, CONNECT_MS, infoFields, tell } from '../client/node-options.ts';
+import { type Address, CONNECT_MS, infoFields, printProgress } from '../client/node-options.ts';
 import type { SnapshotKey, SnapshotLibrary } from '../redis-files/rdb-reader.ts';
 
 const SCAN_KEYS = 500;
@@ -70,10 +70,10 @@ export class KeyReader {
   }
 
   /** All libraries and keys. This is no snapshot: a key that changes meanwhile is given in its old or its new state. */
-  async *all(): AsyncGenerator<SnapshotKey | SnapshotLibrary> {
+  async *readAll(): AsyncGenerator<SnapshotKey | SnapshotLibrary> {
     const libraries = await this.server.call('FUNCTION', 'LIST', 'WITHCODE').catch((error: Error) => {
       // FUNCTION exists since Redis 7.0
-      if (!/unknown command/i.test(error.message)) tell(`functions are left out: ${error.message}`);
+      if (!/unknown command/i.test(error.message)) printProgress(`functions are left out: ${error.message}`);
       return [];
     });
     for (const library of libraries as Reply[][]) yield { code: String(library[library.indexOf('library_code') + 1]) };
@@ -125,7 +125,7 @@ export class KeyReader {
   }
 
   /** Which of these keys do not exist? */
-  async missing(db: number, names: readonly string[]): Promise<string[]> {
+  async findMissing(db: number, names: readonly string[]): Promise<string[]> {
     await this.server.call('SELECT', String(db));
     const found = await Promise.all(names.map((key) => this.server.call('EXISTS', key)));
     return names.filter((_, i) => found[i] === 0);

@@ -36,7 +36,7 @@ export class RedisReplica {
   private offset = 0;
   private isAccepted = false;
   private silentAcks = 0;
-  private readonly timer = setInterval(() => this.beat(), ACK_MS);
+  private readonly timer = setInterval(() => this.onHeartbeat(), ACK_MS);
 
   private constructor(socket: net.Socket) {
     this.socket = socket;
@@ -82,7 +82,7 @@ export class RedisReplica {
   private async ask(...args: string[]): Promise<string> {
     this.send(...args);
     const line = await this.line();
-    if (line.startsWith('-')) throw new Refused(line.slice(1));
+    if (line.startsWith('-')) throw new SourceRefusalError(line.slice(1));
     return line;
   }
 
@@ -90,7 +90,7 @@ export class RedisReplica {
     if (password !== '') await this.ask('AUTH', ...(user === '' ? [] : [user]), password);
     await this.ask('REPLCONF', 'capa', 'eof', 'capa', 'psync2');
     await this.ask('REPLCONF', 'version', VALKEY_RELEASE).catch((error) => {
-      if (!(error instanceof Refused)) throw error;
+      if (!(error instanceof SourceRefusalError)) throw error;
     });
     const [how, id, offset] = (
       await this.ask('PSYNC', from?.id ?? '?', String(from === null ? -1 : from.offset + 1))
@@ -100,14 +100,14 @@ export class RedisReplica {
       this.id = id ?? from!.id;
       this.offset = from!.offset;
     } else {
-      if (how !== '+FULLRESYNC') throw new Refused(how.slice(1));
+      if (how !== '+FULLRESYNC') throw new SourceRefusalError(how.slice(1));
       this.id = id;
       this.offset = Number(offset);
     }
     this.isAccepted = true;
     if (this.goesOn) return;
     const length = await this.line();
-    if (length.startsWith('-')) throw new Refused(length.slice(1));
+    if (length.startsWith('-')) throw new SourceRefusalError(length.slice(1));
     this.hasMark = length.startsWith('$EOF:');
   }
 
@@ -115,7 +115,7 @@ export class RedisReplica {
     return { id: this.id, offset: this.offset };
   }
 
-  private beat(): void {
+  private onHeartbeat(): void {
     if (++this.silentAcks > SILENT_ACKS) this.socket.destroy(new Error('it has been silent for a minute'));
     else if (this.isAccepted) this.acknowledge();
   }
@@ -151,4 +151,4 @@ export class RedisReplica {
 }
 
 /** The server answered with an error. */
-export class Refused extends Error {}
+export class SourceRefusalError extends Error {}

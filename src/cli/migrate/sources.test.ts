@@ -8,14 +8,14 @@ test('all sources must have been heard since the last one caught up', (t) => {
   const [a, b] = ['a', 'b'].map((host) => ({ address: { host, port: 1 }, slots: null }) as Source);
   const followers = new Followers([a, b]);
   const now = performance.now();
-  followers.hear(a, now - 2);
-  followers.hear(b, now - 1);
+  followers.onCaughtUp(a, now - 2);
+  followers.onCaughtUp(b, now - 1);
   assert.equal(said(), '');
-  followers.hear(a, now);
+  followers.onCaughtUp(a, now);
   assert.equal(said(), 'up to date');
-  followers.lose(a);
-  followers.hear(b, now);
+  followers.onSourceLost(a);
+  followers.onCaughtUp(b, now);
   // an answer from long ago, whose changes have only now been copied
-  followers.hear(a, now - 60_000);
+  followers.onCaughtUp(a, now - 60_000);
   assert.equal(said(), 'up to date,behind a');
 });

@@ -1,7 +1,7 @@
 /** The servers that `gramme import` copies together: a single one, or all masters of a Redis Cluster. */
 import { SLOTS, slotOf } from '../../ring/slots.ts';
 import type { Reply } from '../client/connection.ts';
-import { type Address, infoFields, tell } from '../client/node-options.ts';
+import { type Address, infoFields, printProgress } from '../client/node-options.ts';
 import { askForAllKeys, login } from './key-reader.ts';
 
 export interface Source {
@@ -51,7 +51,7 @@ export class Followers {
   private readonly sources: readonly Source[];
   /** For the sources that are heard: since when, and the moment up to which everything is here (`performance.now`). */
   private readonly copied = new Map<Source, { since: number; upTo: number }>();
-  private readonly ends: (() => void)[] = [];
+  private readonly stopListeners: (() => void)[] = [];
 
   constructor(sources: readonly Source[]) {
     this.sources = sources;
@@ -59,16 +59,16 @@ export class Followers {
 
   /** A source has been copied, and its changes are followed from now on. @param end called to stop following */
   add(end: () => void): void {
-    if (this.ends.length === 0) {
+    if (this.stopListeners.length === 0) {
       process.once('SIGINT', () => this.stop());
-      setInterval(() => this.look(), LOOK_MS).unref();
+      setInterval(() => this.dropStaleSources(), LOOK_MS).unref();
     }
-    this.ends.push(end);
+    this.stopListeners.push(end);
     if (this.isStopped) end();
   }
 
   /** A source was asked at this moment and has answered, and all that it had then is here. */
-  hear(source: Source, askedAt: number): void {
+  onCaughtUp(source: Source, askedAt: number): void {
     const { copied } = this;
     if (!this.isUpToDate && performance.now() - askedAt > FRESH_MS) return;
     copied.set(source, { since: copied.get(source)?.since ?? askedAt, upTo: askedAt });
@@ -77,23 +77,23 @@ export class Followers {
     const last = Math.max(...[...copied.values()].map(({ since }) => since));
     if ([...copied.values()].some(({ upTo }) => upTo < last)) return;
     this.isUpToDate = true;
-    tell('up to date: programs may be moved now, and changes are copied until you press ^C');
+    printProgress('up to date: programs may be moved now, and changes are copied until you press ^C');
   }
 
   /** A source can't be followed at the moment. */
-  lose(source: Source): void {
+  onSourceLost(source: Source): void {
     this.copied.delete(source);
     if (this.isUpToDate && !this.isStopped)
-      tell(`behind ${nameOf(source)}, which is silent or too fast: don't move programs now`);
+      printProgress(`behind ${nameOf(source)}, which is silent or too fast: don't move programs now`);
     this.isUpToDate = false;
   }
 
-  private look(): void {
-    for (const [source, { upTo }] of this.copied) if (performance.now() - upTo > STALE_MS) this.lose(source);
+  private dropStaleSources(): void {
+    for (const [source, { upTo }] of this.copied) if (performance.now() - upTo > STALE_MS) this.onSourceLost(source);
   }
 
   stop(): void {
     this.isStopped = true;
-    for (const end of this.ends) end();
+    for (const end of this.stopListeners) end();
   }
 }

@@ -1,12 +1,12 @@
 /**
  * Writes keys and commands of another server to this one. Keys go by RESTORE, so their values are never decoded here.
  */
-import { framed } from '../../rdb/encoding.ts';
+import { framePayload } from '../../rdb/encoding.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
-import { tell } from '../client/node-options.ts';
-import { type Format, fitted } from '../redis-files/rdb-formats.ts';
+import { printProgress } from '../client/node-options.ts';
+import { type Format, fitToFormat } from '../redis-files/rdb-formats.ts';
 import type { SnapshotKey, SnapshotLibrary } from '../redis-files/rdb-reader.ts';
-import { forClients, understood } from './command-rewrites.ts';
+import { forClients, rewriteCommand } from './command-rewrites.ts';
 import { KeyReader } from './key-reader.ts';
 import { TtlShift } from './ttl-shift.ts';
 
@@ -17,10 +17,10 @@ const MOST_BYTES_UNDER_WAY = 16 * 1024 * 1024;
 const MOST_COMPLAINTS = 20;
 
 /** What the commands are sent to: a connection, or a server in this process. */
-export type Receiver = Pick<ToolConnection, 'call' | 'failure'>;
+export type CommandSink = Pick<ToolConnection, 'call' | 'failure'>;
 
 /** The server lacks a database of the source. */
-export class NoDatabase extends Error {}
+export class NoDatabaseError extends Error {}
 
 /** Sends many commands at once, in their order. */
 export class TargetWriter {
@@ -31,9 +31,9 @@ export class TargetWriter {
   there = 0;
   failed = 0;
   /** Hashes that lost the deadlines of their fields, because the server does not know such deadlines. */
-  private untimed = 0;
+  private lostFieldTtls = 0;
   readonly ttlShift = new TtlShift();
-  private readonly node: Receiver;
+  private readonly node: CommandSink;
   /** Replace keys that exist already? */
   replaces: boolean;
   private db = 0;
@@ -50,7 +50,12 @@ export class TargetWriter {
   readonly say: (line: string) => void;
 
   /** @param format the one that the server reads; null when it reads all */
-  constructor(node: Receiver, replaces: boolean, format: Format | null, say: (line: string) => void = tell) {
+  constructor(
+    node: CommandSink,
+    replaces: boolean,
+    format: Format | null,
+    say: (line: string) => void = printProgress,
+  ) {
     this.node = node;
     this.replaces = replaces;
     this.format = format;
@@ -93,7 +98,7 @@ export class TargetWriter {
     if (this.isGone) throw this.node.failure;
   }
 
-  complain(what: string, why: string): void {
+  reportFailure(what: string, why: string): void {
     if (++this.failed <= MOST_COMPLAINTS) this.say(`${what}: ${why}`);
     if (this.failed === MOST_COMPLAINTS) this.say('... further failures are only counted');
   }
@@ -104,10 +109,11 @@ export class TargetWriter {
 
   /** Throws if there is no such database: what follows would go to another one. */
   private async selectAgain(db: number): Promise<void> {
-    if (this.databases.has(db)) await this.send(['SELECT', String(db)], (why) => this.complain(`database ${db}`, why));
+    if (this.databases.has(db))
+      await this.send(['SELECT', String(db)], (why) => this.reportFailure(`database ${db}`, why));
     else
       await this.node.call('SELECT', String(db)).catch((error: Error) => {
-        throw this.isGone ? error : new NoDatabase(`the import has stopped at database ${db}: ${error.message}`);
+        throw this.isGone ? error : new NoDatabaseError(`the import has stopped at database ${db}: ${error.message}`);
       });
     this.databases.add(db);
     this.db = db;
@@ -118,21 +124,27 @@ export class TargetWriter {
     const { key: fits, lost } =
       format === null && !ttlShift.isOn
         ? { key: given, lost: false }
-        : fitted(given, format, (at) => ttlShift.of(at, true));
+        : fitToFormat(given, format, (at) => ttlShift.of(at, true));
     const { db, key, deadline, value, version } = fits;
     const name = JSON.stringify(Buffer.from(key, 'latin1').toString());
     if (value === null) {
-      this.complain(name, given.why ?? 'it has no value');
+      this.reportFailure(name, given.why ?? 'it has no value');
       return;
     }
-    if (lost) this.untimed++;
+    if (lost) this.lostFieldTtls++;
     await this.select(db);
     const how = this.replaces ? ['ABSTTL', 'REPLACE'] : ['ABSTTL'];
     await this.send(
-      ['RESTORE', key, String(ttlShift.of(deadline)), framed((w) => w.bytes(value), version).latin1Slice(), ...how],
+      [
+        'RESTORE',
+        key,
+        String(ttlShift.of(deadline)),
+        framePayload((w) => w.bytes(value), version).latin1Slice(),
+        ...how,
+      ],
       (why) => {
         if (why.startsWith('BUSYKEY')) this.there++;
-        else this.complain(name, why);
+        else this.reportFailure(name, why);
       },
       () => this.keys++,
     );
@@ -142,7 +154,7 @@ export class TargetWriter {
   async remove(db: number, keys: readonly string[]): Promise<void> {
     if (keys.length === 0) return;
     await this.select(db);
-    await this.send(['UNLINK', ...keys], (why) => this.complain(`${keys.length} keys to be removed`, why));
+    await this.send(['UNLINK', ...keys], (why) => this.reportFailure(`${keys.length} keys to be removed`, why));
   }
 
   /** One master of a Redis Cluster has been flushed: removes only the keys that belong to it. */
@@ -169,7 +181,7 @@ export class TargetWriter {
   }
 
   async library(code: string): Promise<void> {
-    const failed = (why: string) => this.complain('a library of functions', why);
+    const failed = (why: string) => this.reportFailure('a library of functions', why);
     await this.send(['FUNCTION', 'LOAD', 'REPLACE', code], failed, () => this.libraries++);
   }
 
@@ -181,7 +193,7 @@ export class TargetWriter {
       return;
     }
     const known = this.toSend(args);
-    if (known !== null) await this.send(known, this.blame(args), () => this.changes++);
+    if (known !== null) await this.send(known, this.failureReporter(args), () => this.changes++);
   }
 
   /** Runs the commands that the other server has run between MULTI and EXEC. */
@@ -197,12 +209,13 @@ export class TargetWriter {
       const known = this.toSend(args);
       if (known === null) continue;
       sent.push(args);
-      await this.send(known, this.blame(args), () => this.changes++);
+      await this.send(known, this.failureReporter(args), () => this.changes++);
     }
-    await this.send(['EXEC'], this.blame(['EXEC']), (replies) => {
+    await this.send(['EXEC'], this.failureReporter(['EXEC']), (replies) => {
       this.changes++;
       if (!Array.isArray(replies)) return;
-      for (const [i, reply] of replies.entries()) if (reply instanceof Error) this.blame(sent[i])(reply.message);
+      for (const [i, reply] of replies.entries())
+        if (reply instanceof Error) this.failureReporter(sent[i])(reply.message);
     });
     // if the transaction is refused, its SELECT is too
     if (commands.some(isSelect)) await this.selectAgain(this.db);
@@ -210,12 +223,12 @@ export class TargetWriter {
 
   /** Null for nothing. */
   private toSend(args: string[]): string[] | null {
-    const known = this.format === null ? understood(forClients(args)) : forClients(args);
+    const known = this.format === null ? rewriteCommand(forClients(args)) : forClients(args);
     return known === null ? null : this.ttlShift.command(known);
   }
 
-  private blame(args: readonly string[]): (why: string) => void {
-    return (why) => this.complain(`${args[0]} ${args[1] ?? ''}`.trimEnd(), why);
+  private failureReporter(args: readonly string[]): (why: string) => void {
+    return (why) => this.reportFailure(`${args[0]} ${args[1] ?? ''}`.trimEnd(), why);
   }
 
   /** The past is over, and nothing more is sent: keys get their real deadlines. */
@@ -225,8 +238,8 @@ export class TargetWriter {
     await this.ttlShift.moveBack(this.node, () => true);
   }
 
-  told(): Record<string, number> {
-    const { keys, there, libraries, changes, untimed, failed } = this;
+  summary(): Record<string, number> {
+    const { keys, there, libraries, changes, lostFieldTtls: untimed, failed } = this;
     return {
       keys,
       ...(there > 0 ? { 'left alone, for they were there': there } : {}),
@@ -238,13 +251,13 @@ export class TargetWriter {
   }
 
   /** Takes this, unless it is a key that has expired for good. */
-  async part(part: SnapshotKey | SnapshotLibrary): Promise<void> {
+  async writeItem(part: SnapshotKey | SnapshotLibrary): Promise<void> {
     if ('code' in part) await this.library(part.code);
     else if (part.deadline === 0 || part.deadline > (this.ttlShift.isOn ? 0 : Date.now())) await this.key(part);
   }
 
-  async all(parts: AsyncIterable<SnapshotKey | SnapshotLibrary>): Promise<void> {
-    for await (const part of parts) await this.part(part);
+  async writeAll(parts: AsyncIterable<SnapshotKey | SnapshotLibrary>): Promise<void> {
+    for await (const part of parts) await this.writeItem(part);
   }
 }
 

@@ -6,10 +6,10 @@
  * itself.
  */
 import type { ToolConnection } from '../client/connection.ts';
-import { sleep, tell } from '../client/node-options.ts';
+import { printProgress, sleep } from '../client/node-options.ts';
 import { KeyReader, login } from './key-reader.ts';
 import { type Followers, isOf, type Source } from './sources.ts';
-import { NoDatabase, type TargetWriter } from './target-writer.ts';
+import { NoDatabaseError, type TargetWriter } from './target-writer.ts';
 
 /** Pause between two rounds of reading changed keys, in ms. */
 const ROUND_MS = 100;
@@ -54,9 +54,9 @@ export class TrackingMirror {
           listener.close();
         }
       } catch (error) {
-        if (!wasThere || this.targetWriter.isGone || error instanceof NoDatabase) throw error;
-        this.followers.lose(this.source);
-        if (!this.isUnsure) tell(`${(error as Error).message}: trying again until it answers`);
+        if (!wasThere || this.targetWriter.isGone || error instanceof NoDatabaseError) throw error;
+        this.followers.onSourceLost(this.source);
+        if (!this.isUnsure) printProgress(`${(error as Error).message}: trying again until it answers`);
         this.isUnsure = true;
         await sleep(AGAIN_MS);
       }
@@ -88,7 +88,7 @@ export class TrackingMirror {
       await targetWriter.idle();
       if (!this.isAdded) followers.add(() => {});
       this.isAdded = true;
-      if (!this.isUnsure) followers.hear(this.source, askedAt);
+      if (!this.isUnsure) followers.onCaughtUp(this.source, askedAt);
     }
     await this.copyChangedKeys(there);
   }
@@ -97,11 +97,11 @@ export class TrackingMirror {
   private async compare(there: KeyReader): Promise<void> {
     const { targetWriter, copy, source } = this;
     this.isUnsure = false;
-    await targetWriter.all(there.all());
+    await targetWriter.writeAll(there.readAll());
     for (const db of await copy.databases())
       for await (const names of copy.names(db)) {
         const own = names.filter((name) => isOf(source, name));
-        await targetWriter.remove(db, await there.missing(db, own));
+        await targetWriter.remove(db, await there.findMissing(db, own));
       }
   }
 

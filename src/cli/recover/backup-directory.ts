@@ -23,11 +23,11 @@ const ClusterList = z.object({
 });
 export type ClusterList = z.infer<typeof ClusterList>;
 
-export function isOfCluster(directory: string): boolean {
+export function isClusterBackup(directory: string): boolean {
   return fs.existsSync(path.join(directory, CLUSTER_LIST));
 }
 
-function readList(file: string): ClusterList {
+function readClusterList(file: string): ClusterList {
   const text = fs.readFileSync(file, 'utf8');
   try {
     return ClusterList.parse(JSON.parse(text));
@@ -37,14 +37,14 @@ function readList(file: string): ClusterList {
 }
 
 /** The backups of nodes that a directory stands for. Throws unless all of them are whole. */
-export async function checkedNodes(directory: string): Promise<string[]> {
+export async function verifiedNodeBackups(directory: string): Promise<string[]> {
   if (!fs.existsSync(directory)) throw new Error(`${directory} does not exist`);
-  if (!isOfCluster(directory)) {
+  if (!isClusterBackup(directory)) {
     await checkNode(directory);
     return [directory];
   }
   const found: string[] = [];
-  for (const { id, checksum } of readList(path.join(directory, CLUSTER_LIST)).nodes) {
+  for (const { id, checksum } of readClusterList(path.join(directory, CLUSTER_LIST)).nodes) {
     const node = path.join(directory, id);
     const checksums = path.join(node, CHECKSUMS);
     if (!fs.existsSync(checksums)) throw new Error(`${directory} is incomplete: ${checksums} is missing`);

@@ -21,7 +21,7 @@ const POLL_MS = 50;
 const HAND_OVER_MS = 3000;
 
 /** A node's view of its cluster. */
-export interface View {
+export interface ClusterView {
   self: string;
   /** The version of the layout; 0 before it has joined. */
   layout: number;
@@ -29,7 +29,7 @@ export interface View {
   members: { id: string; address: string }[];
 }
 
-export async function viewOf(node: ToolConnection): Promise<View> {
+export async function clusterViewOf(node: ToolConnection): Promise<ClusterView> {
   const ring = pairs(await node.ask(ANSWER_MS, 'DYNAMO', 'RING'));
   const nodes = listOf(ring['nodes']);
   return {
@@ -42,10 +42,10 @@ export async function viewOf(node: ToolConnection): Promise<View> {
   };
 }
 
-const layoutIn = ({ layout, members }: View) => `${layout} ${members.map(({ id }) => id).sort()}`;
+const layoutIn = ({ layout, members }: ClusterView) => `${layout} ${members.map(({ id }) => id).sort()}`;
 
 /** One member, and the backup that it makes. */
-class Source {
+class BackupSource {
   readonly id: string;
   readonly address: string;
   node: ToolConnection | null;
@@ -53,7 +53,7 @@ class Source {
   private hasHandedOver = false;
   private dropped = 0;
 
-  constructor({ id, address }: View['members'][number], node: ToolConnection | null) {
+  constructor({ id, address }: ClusterView['members'][number], node: ToolConnection | null) {
     this.id = id;
     this.address = address;
     this.node = node;
@@ -68,8 +68,8 @@ class Source {
     });
   }
 
-  async expectCalm(first: View): Promise<void> {
-    const view = await viewOf(this.node!);
+  async expectCalm(first: ClusterView): Promise<void> {
+    const view = await clusterViewOf(this.node!);
     if (view.self !== this.id) throw new Error('another node answers at its address');
     if (layoutIn(view) !== layoutIn(first)) throw new Error('the layout is changing; try again when that is over');
     if (view.moving > 0) throw new Error(`${view.moving} partitions are moving; try again when that is over`);
@@ -137,7 +137,10 @@ class Source {
 }
 
 /** Does something with all members at once. Its error names each one that has failed. */
-async function withAll<T>(sources: readonly Source[], work: (source: Source) => Promise<T>): Promise<T[]> {
+async function onAllMembers<T>(
+  sources: readonly BackupSource[],
+  work: (source: BackupSource) => Promise<T>,
+): Promise<T[]> {
   const results = await Promise.allSettled(sources.map(work));
   const failures = results.flatMap((result, i) => {
     const { address, id } = sources[i];
@@ -148,11 +151,11 @@ async function withAll<T>(sources: readonly Source[], work: (source: Source) => 
 }
 
 /** Has all members begin a step, and waits for its end. Those that are done are asked too, so that they wait. */
-async function together(sources: readonly Source[], step: string, done: string): Promise<void> {
-  let states = await withAll(sources, (source) => source.step(step));
+async function runStepOnAll(sources: readonly BackupSource[], step: string, done: string): Promise<void> {
+  let states = await onAllMembers(sources, (source) => source.step(step));
   while (states.some((state) => state !== done)) {
     await sleep(POLL_MS);
-    states = await withAll(sources, (source) => source.step('STATUS'));
+    states = await onAllMembers(sources, (source) => source.step('STATUS'));
   }
 }
 
@@ -164,29 +167,29 @@ export async function backUpCluster(directory: string, target: Target): Promise<
     throw new Error(`${directory} is not empty`);
   const first = await connectTo(target, undefined, true);
   const made: string[] = [];
-  let sources: Source[] = [];
+  let sources: BackupSource[] = [];
   try {
-    const view = await viewOf(first);
+    const view = await clusterViewOf(first);
     if (view.layout === 0) throw new Error('this node has not joined a cluster yet');
     if (!view.members.every(({ id }) => NODE_ID.test(id))) throw new Error("the ids of the members can't be read");
     // the node that was named may not know the address by which it is reached from here
-    sources = view.members.map((member) => new Source(member, member.id === view.self ? first : null));
-    await withAll(sources, async (source) => {
+    sources = view.members.map((member) => new BackupSource(member, member.id === view.self ? first : null));
+    await onAllMembers(sources, async (source) => {
       source.node ??= await connectTo(target, source.address, true);
       await source.expectCalm(view);
     });
-    await withAll(sources, (source) => source.awaitHandOver());
+    await onAllMembers(sources, (source) => source.awaitHandOver());
     fs.mkdirSync(directory, { recursive: true });
     for (const { id } of sources) {
       // it holds all data, and the key that signs contexts
       fs.mkdirSync(path.join(directory, id), { mode: 0o700 });
       made.push(path.join(directory, id));
     }
-    await together(sources, 'BEGIN', 'copied');
-    await withAll(sources, (source) => source.noteStrays());
-    await together(sources, 'SEAL', 'sealed');
-    await withAll(sources, (source) => source.expectCalm(view).then(() => source.expectNoneDropped()));
-    const nodes = await withAll(sources, async (source) => {
+    await runStepOnAll(sources, 'BEGIN', 'copied');
+    await onAllMembers(sources, (source) => source.noteStrays());
+    await runStepOnAll(sources, 'SEAL', 'sealed');
+    await onAllMembers(sources, (source) => source.expectCalm(view).then(() => source.expectNoneDropped()));
+    const nodes = await onAllMembers(sources, async (source) => {
       const { id, address } = source;
       await source.download(path.join(directory, id));
       return { id, address, checksum: await checksumOf(path.join(directory, id, CHECKSUMS)) };

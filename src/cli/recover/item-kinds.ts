@@ -18,26 +18,26 @@ const PAGE_ELEMENTS = 1000;
  * What the cluster has in the place of a salvaged value: the same value; nothing; another value, with room for both
  * (`beside`); or another value that leaves no room, such as a list that has changed (`instead`).
  */
-export type Stands = 'same' | 'nothing' | 'beside' | 'instead';
+export type Comparison = 'same' | 'nothing' | 'beside' | 'instead';
 
 export type Ask = (...args: string[]) => Promise<Reply>;
 
-interface Kind {
+interface ItemKind {
   /** The item for printing; strings are bytes. */
-  told(item: Item): Record<string, string | number | string[]>;
+  describe(item: Item): Record<string, string | number | string[]>;
   /** Reads what is needed of a collection in the cluster. The function it gives must get the batches in order. */
-  look(ask: Ask, key: string): Promise<(items: readonly Item[]) => Promise<Stands[]>>;
+  readFromCluster(ask: Ask, key: string): Promise<(items: readonly Item[]) => Promise<Comparison[]>>;
   /** @param deadline the item's own; 0 for none. Only fields of hashes have one */
-  add(key: string, item: Item, deadline: number): string[];
+  addCommand(key: string, item: Item, deadline: number): string[];
 }
 
-function versus(there: Reply, value: string): Stands {
+function compareValues(there: Reply, value: string): Comparison {
   if (there === null) return 'nothing';
   return there === value ? 'same' : 'instead';
 }
 
 /** Counts each element of a list. The elements may be large, so their hashes are the keys. */
-async function elementsOf(ask: Ask, key: string): Promise<Map<number, number>> {
+async function countElements(ask: Ask, key: string): Promise<Map<number, number>> {
   const counts = new Map<number, number>();
   for (let at = 0; ; at += PAGE_ELEMENTS) {
     const page = (await ask('LRANGE', key, String(at), String(at + PAGE_ELEMENTS - 1))) as string[];
@@ -51,42 +51,42 @@ export function siblingCommand(key: string, { value, deadline }: { value: string
   return ['DSET', key, value, ...(deadline === 0 ? [] : ['PX', String(Math.max(1, deadline - Date.now()))])];
 }
 
-export const KINDS: Readonly<Record<number, Kind>> = {
+export const KINDS: Readonly<Record<number, ItemKind>> = {
   [HASH]: {
-    told: ({ field, data }) => ({ field: nameIn(field), value: data }),
-    look: async (ask, key) => async (items) => {
+    describe: ({ field, data }) => ({ field: nameIn(field), value: data }),
+    readFromCluster: async (ask, key) => async (items) => {
       const values = (await ask('HMGET', key, ...items.map(({ field }) => nameIn(field)))) as Reply[];
-      return items.map(({ data }, i) => versus(values[i], data));
+      return items.map(({ data }, i) => compareValues(values[i], data));
     },
-    add: (key, { field, data }, deadline) =>
+    addCommand: (key, { field, data }, deadline) =>
       deadline === 0
         ? ['HSETNX', key, nameIn(field), data]
         : ['HSETEX', key, 'FNX', 'PXAT', String(deadline), 'FIELDS', '1', nameIn(field), data],
   },
 
   [SET]: {
-    told: ({ field }) => ({ member: nameIn(field) }),
-    look: async (ask, key) => async (items) => {
+    describe: ({ field }) => ({ member: nameIn(field) }),
+    readFromCluster: async (ask, key) => async (items) => {
       const are = (await ask('SMISMEMBER', key, ...items.map(({ field }) => nameIn(field)))) as number[];
       return are.map((is) => (is === 1 ? 'same' : 'nothing'));
     },
-    add: (key, { field }) => ['SADD', key, nameIn(field)],
+    addCommand: (key, { field }) => ['SADD', key, nameIn(field)],
   },
 
   [ZSET]: {
-    told: ({ field, num }) => ({ member: nameIn(field), score: Number.isFinite(num) ? num : formatDouble(num) }),
-    look: async (ask, key) => async (items) => {
+    describe: ({ field, num }) => ({ member: nameIn(field), score: Number.isFinite(num) ? num : formatDouble(num) }),
+    readFromCluster: async (ask, key) => async (items) => {
       const scores = (await ask('ZMSCORE', key, ...items.map(({ field }) => nameIn(field)))) as Reply[];
-      return items.map(({ num }, i) => versus(scores[i], formatDouble(num)));
+      return items.map(({ num }, i) => compareValues(scores[i], formatDouble(num)));
     },
-    add: (key, { field, num }) => ['ZADD', key, 'NX', formatDouble(num), nameIn(field)],
+    addCommand: (key, { field, num }) => ['ZADD', key, 'NX', formatDouble(num), nameIn(field)],
   },
 
   // an element has no name and its position is unknown, so it can't be added to a list that has others
   [LIST]: {
-    told: ({ data }) => ({ value: data }),
-    look: async (ask, key) => {
-      const counts = await elementsOf(ask, key);
+    describe: ({ data }) => ({ value: data }),
+    readFromCluster: async (ask, key) => {
+      const counts = await countElements(ask, key);
       return async (items) =>
         items.map(({ data }) => {
           const hash = hash52(data);
@@ -95,13 +95,13 @@ export const KINDS: Readonly<Record<number, Kind>> = {
           return left > 0 ? 'same' : 'instead';
         });
     },
-    add: (key, { data }) => ['RPUSH', key, data],
+    addCommand: (key, { data }) => ['RPUSH', key, data],
   },
 
   // an entry can only be added while its id is above the stream's last one
   [STREAM]: {
-    told: ({ field, data }) => ({ id: idText(idIn(field)), fields: decodeParts(data) }),
-    look: async (ask, key) => {
+    describe: ({ field, data }) => ({ id: idText(idIn(field)), fields: decodeParts(data) }),
+    readFromCluster: async (ask, key) => {
       const [ms, seq] = String(pairs(await ask('XINFO', 'STREAM', key))['last-generated-id']).split('-');
       const last = makeId(BigInt(ms), BigInt(seq));
       return (items) =>
@@ -115,6 +115,6 @@ export const KINDS: Readonly<Record<number, Kind>> = {
           }),
         );
     },
-    add: (key, { field, data }) => ['XADD', key, idText(idIn(field)), ...decodeParts(data)],
+    addCommand: (key, { field, data }) => ['XADD', key, idText(idIn(field)), ...decodeParts(data)],
   },
 };

@@ -7,8 +7,9 @@
  */
 import { ByteReader } from '../../base/bytes.ts';
 import { Ring } from '../../cluster/membership/ring-state.ts';
-import type { KeyState } from '../../crdt/core/state.ts';
-import { raise } from '../../crdt/flush-floor.ts';
+import { dropBelowFloor } from '../../crdt/flush-floor.ts';
+import { joinInto } from '../../crdt/state/join.ts';
+import type { KeyState } from '../../crdt/state/state.ts';
 import { systemClock } from '../../platform/os/system.ts';
 import { SqliteEngine } from '../../platform/sqlite/engine.ts';
 import type { KeyRow } from '../../ports/engine.ts';
@@ -17,7 +18,7 @@ import { slotOfPosition } from '../../ring/position.ts';
 import { Functions } from '../../session/functions.ts';
 import { isMisplaced } from '../../store/disk/damage.ts';
 import { decodeObject, readEntries } from '../../store/disk/rows.ts';
-import { refresh } from '../../store/memory/simple-forms.ts';
+import { refreshView } from '../../store/memory/simple-forms.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
 import { openCopy } from './salvage.ts';
 
@@ -29,7 +30,7 @@ const CACHE_BYTES = 8 * 1024 * 1024;
 const KEYS_BYTES = 16 * 1024 * 1024;
 
 /** One node's backup, with everything in rows. */
-interface Folded {
+interface FoldedBackup {
   backup: string;
   engine: SqliteEngine;
   remove(): void;
@@ -41,7 +42,7 @@ interface Folded {
   databases: { floor: number; keys: number; number: number }[];
 }
 
-async function folded(backup: string, work: string | undefined, log: Log): Promise<Folded> {
+async function foldBackup(backup: string, work: string | undefined, log: Log): Promise<FoldedBackup> {
   const { store, directory, damage, remove } = await openCopy(backup, work);
   store.setMemoryLimit(KEYS_BYTES);
   try {
@@ -55,7 +56,7 @@ async function folded(backup: string, work: string | undefined, log: Log): Promi
       await store.close();
     }
     const { nodeId, clusterId } = store.identity;
-    const { names } = store.keys;
+    const { databasesByNumber: names } = store.keys;
     const databases = store.keys.databases.map((db) => ({ floor: db.floor, keys: db.keys, number: names.indexOf(db) }));
     const engine = new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES });
     await engine.open();
@@ -74,7 +75,7 @@ type Copies = { engine: SqliteEngine; row: KeyRow }[];
 export class JoinedBackups {
   /** The code of each library of functions, by its name; one character a byte. */
   readonly libraries = new Map<string, string>();
-  private readonly nodes: Folded[] = [];
+  private readonly nodes: FoldedBackup[] = [];
 
   /** @param work where the backups are copied to */
   static async open(backups: readonly string[], work: string | undefined): Promise<JoinedBackups> {
@@ -88,7 +89,7 @@ export class JoinedBackups {
     const functions = new Functions(new LuaVM(systemClock), log, () => 0);
     try {
       for (const backup of backups) {
-        const node = await folded(backup, work, log);
+        const node = await foldBackup(backup, work, log);
         all.nodes.push(node);
         // a flush in one cluster would void the keys of the other
         if (node.clusterId !== all.nodes[0].clusterId)
@@ -104,7 +105,7 @@ export class JoinedBackups {
   }
 
   /** The ids of members whose backups are not among these. */
-  get missing(): string[] {
+  get missingMembers(): string[] {
     const members = new Set(this.nodes.flatMap((node) => node.members));
     for (const { nodeId } of this.nodes) members.delete(nodeId);
     return [...members];
@@ -125,7 +126,7 @@ export class JoinedBackups {
       const floor = Math.max(...this.nodes.map((node) => node.databases[index]?.floor ?? 0));
       for await (const page of this.pages(index))
         for (const copies of page) {
-          const o = await joined(copies, floor, damaged);
+          const o = await joinCopies(copies, floor, damaged);
           if (o !== null) yield [number, o];
         }
     }
@@ -155,7 +156,7 @@ export class JoinedBackups {
 }
 
 /** Null for a key that is deleted or has expired. */
-async function joined(copies: Copies, floor: number, damaged: (key: string, why: string) => void) {
+async function joinCopies(copies: Copies, floor: number, damaged: (key: string, why: string) => void) {
   const { key, pos, db } = copies[0].row;
   const now = Date.now();
   const fresh = () => new StoredKey(key, slotOfPosition(pos), db);
@@ -167,20 +168,20 @@ async function joined(copies: Copies, floor: number, damaged: (key: string, why:
     const copy = fresh();
     try {
       if (isMisplaced(row)) throw new Error('its name may be wrong');
-      decodeObject({ now }, copy, row.state, await readEntries(engine, row));
+      decodeObject({ scope: { now } }, copy, row.state, await readEntries(engine, row));
     } catch (error) {
       damaged(key, `a copy of it is damaged (${String(error)})`);
       continue;
     }
     taken.push(row.state);
     const state = copy.toState();
-    raise(state, floor);
+    dropBelowFloor(state, floor);
     if (all === null) all = state;
-    else all.join(state);
+    else joinInto(all, state);
   }
   if (all === null) return null;
   const o = fresh();
   o.state = all;
-  refresh(o, now);
+  refreshView(o, now);
   return o.isLive(now) ? o : null;
 }

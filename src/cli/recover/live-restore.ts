@@ -6,17 +6,17 @@
  */
 import { atOnce } from '../../base/time-slices.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
-import { FRAME_BYTES, framed, versionOf, writeString } from '../../rdb/encoding.ts';
+import { FRAME_BYTES, framePayload, versionOf, writeString } from '../../rdb/encoding.ts';
 import { dumpValue, RDB } from '../../rdb/values.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
-import { connectTo, infoFields, listOf, type Target, tell } from '../client/node-options.ts';
+import { connectTo, infoFields, listOf, printProgress, type Target } from '../client/node-options.ts';
 import { TargetWriter } from '../migrate/target-writer.ts';
-import { checkedNodes } from './backup-directory.ts';
-import { viewOf } from './cluster-backup.ts';
+import { verifiedNodeBackups } from './backup-directory.ts';
+import { clusterViewOf } from './cluster-backup.ts';
 import { KINDS, siblingCommand } from './item-kinds.ts';
 import { JoinedBackups } from './joined-backups.ts';
-import { type SalvagedCollection, type SalvagedString, salvaged } from './salvage.ts';
+import { type SalvagedCollection, type SalvagedString, salvageKey } from './salvage.ts';
 
 /** A collection of more bytes goes item by item, since one argument may have 512 MB. Streams always go whole. */
 const WHOLE_BYTES = 256 * 1024 * 1024;
@@ -37,22 +37,22 @@ export interface RestoreOptions extends Target {
 }
 
 /** Counts for the operator; `failed` is 0 when all is well. */
-export type Told = Record<string, number>;
+export type RestoreCounts = Record<string, number>;
 
 async function withBackups(
   directories: readonly string[],
   options: RestoreOptions,
-  use: (backups: JoinedBackups) => Promise<Told>,
-): Promise<Told> {
+  use: (backups: JoinedBackups) => Promise<RestoreCounts>,
+): Promise<RestoreCounts> {
   const nodes: string[] = [];
-  for (const directory of directories) nodes.push(...(await checkedNodes(directory)));
+  for (const directory of directories) nodes.push(...(await verifiedNodeBackups(directory)));
   const backups = await JoinedBackups.open(nodes, options.work);
   try {
-    const missing = backups.missing.map((id) => id.slice(0, 8)).join(', ');
+    const missing = backups.missingMembers.map((id) => id.slice(0, 8)).join(', ');
     if (missing !== '') {
       const lacks = `the backups of these members are not given: ${missing}`;
       if (!options.partial) throw new Error(`${lacks}; name them too, or say --partial if keys may be missing or old`);
-      tell(lacks);
+      printProgress(lacks);
     }
     return await use(backups);
   } finally {
@@ -63,12 +63,12 @@ async function withBackups(
 const nameOf = (key: string) => JSON.stringify(Buffer.from(key, 'latin1').toString());
 
 /** Reads all that a restore would, and writes nothing. */
-export function checkBackups(directories: readonly string[], options: RestoreOptions): Promise<Told> {
+export function checkBackups(directories: readonly string[], options: RestoreOptions): Promise<RestoreCounts> {
   return withBackups(directories, options, async (backups) => {
     const told = { keys: 0, libraries: backups.libraries.size, failed: 0 };
     const damaged = (key: string, why: string) => {
       told.failed++;
-      tell(`${nameOf(key)}: ${why}`);
+      printProgress(`${nameOf(key)}: ${why}`);
     };
     for await (const _ of backups.keys(damaged)) told.keys++;
     return told;
@@ -80,29 +80,29 @@ export async function restoreLive(
   directories: readonly string[],
   options: RestoreOptions,
   wholeBytes = WHOLE_BYTES,
-): Promise<Told> {
+): Promise<RestoreCounts> {
   // opening the backups takes long, so the target is looked at before that, and again after it
   (await openTarget(options)).node.close();
   return withBackups(directories, options, async (backups) => {
     const { node, databases } = await openTarget(options);
     const targetWriter = new TargetWriter(node, options.replace === true, null);
-    const progress = setInterval(() => tell(`${targetWriter.keys} keys so far`), PROGRESS_MS);
+    const progress = setInterval(() => printProgress(`${targetWriter.keys} keys so far`), PROGRESS_MS);
     try {
       if (backups.databases > databases)
         throw new Error(`the backup needs ${backups.databases} databases, and the target has ${databases}`);
       for (const code of await librariesToLoad(node, backups.libraries, options)) await targetWriter.library(code);
       const writer = new KeyWriter(targetWriter, wholeBytes);
-      for await (const [db, o] of backups.keys((key, why) => targetWriter.complain(nameOf(key), why))) {
+      for await (const [db, o] of backups.keys((key, why) => targetWriter.reportFailure(nameOf(key), why))) {
         if (db < databases) await writer.write(db, o);
-        else targetWriter.complain(nameOf(o.key), `the target has no database ${db}`);
+        else targetWriter.reportFailure(nameOf(o.key), `the target has no database ${db}`);
       }
       await targetWriter.idle();
       if (targetWriter.there > 0 && !options.keep)
-        targetWriter.complain(
+        targetWriter.reportFailure(
           `${targetWriter.there} keys`,
           'somebody else has written them meanwhile, and they are left alone',
         );
-      const { changes: _, ...told } = targetWriter.told();
+      const { changes: _, ...told } = targetWriter.summary();
       return told;
     } catch (error) {
       if (targetWriter.keys === 0) throw error;
@@ -120,7 +120,7 @@ export async function restoreLive(
 async function openTarget(options: RestoreOptions): Promise<{ node: ToolConnection; databases: number }> {
   const node = await connectTo(options, undefined, true);
   try {
-    const view = await viewOf(node);
+    const view = await clusterViewOf(node);
     if (view.layout === 0) throw new Error('the target has not joined its cluster yet');
     const mustBeEmpty = !options.replace && !options.keep;
     const databases = await countDatabases(node, mustBeEmpty);
@@ -166,7 +166,7 @@ async function librariesToLoad(
   for (const [name, code] of libraries) {
     if (there.get(name) === code) continue;
     if (!there.has(name) || replace) wanted.push(code);
-    else if (keep) tell(`the library ${name} is left alone, for the target has another of that name`);
+    else if (keep) printProgress(`the library ${name} is left alone, for the target has another of that name`);
     else throw new Error(`the target has another library named ${name}: ${SAY_WHICH}`);
   }
   return wanted;
@@ -185,7 +185,7 @@ class KeyWriter {
   }
 
   async write(db: number, o: StoredKey): Promise<void> {
-    const k = salvaged(o, db)!;
+    const k = salvageKey(o, db)!;
     if ('siblings' in k) await this.writeString(k);
     else if (k.type !== STREAM && o.state!.bytes > this.wholeBytes) await this.writeItems(k);
     else await this.restore(k, Buffer.concat(atOnce(dumpValue(o, MOST_INTEGERS, Date.now()))));
@@ -198,7 +198,7 @@ class KeyWriter {
   }
 
   /** As `restore`. Resolves with whether the key was made, and not left alone. */
-  private async make(k: { db: number; key: string; deadline: number }, payload: Buffer): Promise<boolean> {
+  private async createKey(k: { db: number; key: string; deadline: number }, payload: Buffer): Promise<boolean> {
     const { targetWriter } = this;
     await targetWriter.idle();
     const before = targetWriter.keys;
@@ -215,23 +215,24 @@ class KeyWriter {
     const place = { db, key, deadline: first.deadline };
     const payload = stringPayload(first.value);
     if (later.length === 0) await this.restore(place, payload);
-    else if (await this.make(place, payload))
+    else if (await this.createKey(place, payload))
       for (const sibling of later) await this.targetWriter.change(siblingCommand(key, sibling));
   }
 
   /** An empty string claims the name first, so that a key of the target is kept or replaced like any other. */
   private async writeItems(k: SalvagedCollection): Promise<void> {
     const { targetWriter } = this;
-    if (!(await this.make({ ...k, deadline: 0 }, stringPayload('')))) return;
+    if (!(await this.createKey({ ...k, deadline: 0 }, stringPayload('')))) return;
     await targetWriter.change(['DEL', k.key]);
     for (const items of k.batches())
-      for (const { item, ownDeadline } of items) await targetWriter.change(KINDS[k.type].add(k.key, item, ownDeadline));
+      for (const { item, ownDeadline } of items)
+        await targetWriter.change(KINDS[k.type].addCommand(k.key, item, ownDeadline));
     if (k.deadline !== 0) await targetWriter.change(['PEXPIREAT', k.key, String(k.deadline)]);
   }
 }
 
 function stringPayload(value: string): Buffer {
-  return framed((w) => {
+  return framePayload((w) => {
     w.u8(RDB.string);
     writeString(w, value);
   });

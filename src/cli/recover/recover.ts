@@ -24,14 +24,14 @@ import type { Item } from '../../crdt/core/items.ts';
 import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { addressIn, connectTo, listOf, pairs, splitAddress, type Target, targetIn } from '../client/node-options.ts';
-import { KINDS, type Stands, siblingCommand } from './item-kinds.ts';
+import { type Comparison, KINDS, siblingCommand } from './item-kinds.ts';
 import {
   openSalvage,
   type SalvagedCollection,
   type SalvagedItem,
   type SalvagedKey,
   type SalvagedString,
-  type Written,
+  type WriteInfo,
 } from './salvage.ts';
 
 /** Keys that are compared at once. A large collection is compared alone. */
@@ -54,20 +54,20 @@ export type Outcome = (typeof OUTCOMES)[number];
 // ---------------------------------------------------------------------- lines
 
 /** Bytes as text if they are valid UTF-8, else as `{ base64 }`. */
-export function shown(bytes: string): string | { base64: string } {
+export function printable(bytes: string): string | { base64: string } {
   const buffer = Buffer.from(bytes, 'latin1');
   const text = buffer.toString('utf8');
   return Buffer.from(text, 'utf8').equals(buffer) ? text : { base64: buffer.toString('base64') };
 }
 
-/** Applies `shown` to all strings of an object. */
-function shownIn(fields: Record<string, string | number | string[]>): object {
+/** Applies `printable` to all strings of an object. */
+function printableFields(fields: Record<string, string | number | string[]>): object {
   const value = (x: string | number | string[]) =>
-    typeof x === 'string' ? shown(x) : Array.isArray(x) ? x.map(shown) : x;
+    typeof x === 'string' ? printable(x) : Array.isArray(x) ? x.map(printable) : x;
   return Object.fromEntries(Object.entries(fields).map(([name, x]) => [name, value(x)]));
 }
 
-function timeOf({ at }: Written): string {
+function timeOf({ at }: WriteInfo): string {
   return new Date(at).toISOString();
 }
 
@@ -78,10 +78,10 @@ function orNull(deadline: number): number | null {
 function lineOf(k: SalvagedString, outcomes: readonly Outcome[] | null): string {
   return JSON.stringify({
     db: k.db,
-    key: shown(k.key),
+    key: printable(k.key),
     ...(k.counter && { counter: true }),
     siblings: k.siblings.map((s, i) => ({
-      value: shown(s.value),
+      value: printable(s.value),
       written: timeOf(s),
       deadline: orNull(s.deadline),
       cluster: outcomes?.[i],
@@ -103,10 +103,10 @@ class LongLine {
   add(x: SalvagedItem, outcome: Outcome | undefined): void {
     const { db, key, type } = this.k;
     if (this.items++ > 0) this.text += ',';
-    else this.text = `${JSON.stringify({ db, key: shown(key), type: TYPE_NAMES[type] }).slice(0, -1)},"items":[`;
+    else this.text = `${JSON.stringify({ db, key: printable(key), type: TYPE_NAMES[type] }).slice(0, -1)},"items":[`;
     const deadline = x.ownDeadline === 0 ? undefined : x.ownDeadline;
     this.text += JSON.stringify({
-      ...shownIn(KINDS[type].told(x.item)),
+      ...printableFields(KINDS[type].describe(x.item)),
       deadline,
       written: timeOf(x),
       cluster: outcome,
@@ -114,7 +114,7 @@ class LongLine {
   }
 
   /** The text since the last call. */
-  take(): string {
+  takeText(): string {
     const { text } = this;
     this.text = '';
     return text;
@@ -122,30 +122,36 @@ class LongLine {
 
   /** The rest of the line; '' when there were no items. */
   end(): string {
-    return this.items === 0 ? '' : `${this.take()}],"deadline":${orNull(this.k.deadline)}}\n`;
+    return this.items === 0 ? '' : `${this.takeText()}],"deadline":${orNull(this.k.deadline)}}\n`;
   }
 }
 
 // ---------------------------------------------------------------------- what the cluster knows
 
 /** What the replicas that answer have seen of a key. */
-export interface Seen {
+export interface ReplicaContext {
   context: Context;
   /** Did all of them answer? */
-  whole: boolean;
+  allAnswered: boolean;
 }
 
-function seenIn(explained: Reply): Seen {
+function replicaContextIn(explained: Reply): ReplicaContext {
   const contexts = listOf(pairs(explained)['context']).map((x) => x['context']);
   const context = new Context();
   for (const text of contexts)
     for (const [, actor, from, to] of String(text ?? '').matchAll(/([0-9a-f]{16}):\((\d+),(\d+)\]/g))
       context.add(actorNumber(Buffer.from(actor, 'hex').latin1Slice(0, ACTOR_BYTES)), Number(from), Number(to));
-  return { context, whole: !contexts.includes(null) };
+  return { context, allAnswered: !contexts.includes(null) };
 }
 
 /** @param since the time of `--since`: writes from then on never reached the cluster; null when not given */
-export function judge(w: Written, there: Stands, { context, whole }: Seen, now: number, since: number | null): Outcome {
+export function outcomeOf(
+  w: WriteInfo,
+  there: Comparison,
+  { context, allAnswered: whole }: ReplicaContext,
+  now: number,
+  since: number | null,
+): Outcome {
   if (there === 'same') return 'has';
   if (w.deadline !== 0 && w.deadline <= now) return 'expired';
   if (w.dots.every((dot) => context.has(dot.actor, dot.hlc))) return there === 'nothing' ? 'deleted' : 'replaced';
@@ -156,7 +162,7 @@ export function judge(w: Written, there: Stands, { context, whole }: Seen, now: 
 }
 
 /** A connection to a node of the cluster. */
-class Cluster {
+class ClusterConnection {
   private readonly node: ToolConnection;
   private db = 0;
 
@@ -164,12 +170,12 @@ class Cluster {
     this.node = node;
   }
 
-  static async open(to: string, options: RecoverOptions): Promise<Cluster> {
+  static async open(to: string, options: RecoverOptions): Promise<ClusterConnection> {
     const { host, port } = splitAddress(to);
     const isUrl = addressIn(to) !== null;
     if (!isUrl && (host === '' || port === 0)) throw new Error(`--to takes HOST:PORT or a URL, not '${to}'`);
     const target = { ...options, ...(isUrl ? targetIn(to) : { host, port: String(port) }) };
-    return new Cluster(await connectTo(target, undefined, true));
+    return new ClusterConnection(await connectTo(target, undefined, true));
   }
 
   async use(db: number): Promise<void> {
@@ -187,10 +193,10 @@ class Cluster {
   }
 
   /** A busy replica may miss the second that it has to answer, so it is asked once more. */
-  readonly seen = async (key: string): Promise<Seen> => {
-    const explain = async () => seenIn(await this.ask('DYNAMO', 'EXPLAIN', key));
+  readonly seen = async (key: string): Promise<ReplicaContext> => {
+    const explain = async () => replicaContextIn(await this.ask('DYNAMO', 'EXPLAIN', key));
     const first = await explain();
-    return first.whole ? first : explain();
+    return first.allAnswered ? first : explain();
   };
 
   close(): void {
@@ -200,19 +206,19 @@ class Cluster {
 
 // ---------------------------------------------------------------------- the command
 
-function sinceOf(text: string | undefined): number | null {
+function parseSince(text: string | undefined): number | null {
   if (text === undefined) return null;
   const ms = Date.parse(text);
   if (Number.isNaN(ms)) throw new Error(`--since takes a time as in 2026-01-31T12:00:00Z, not '${text}'`);
   return ms;
 }
 
-function tell(line: string): void {
+function printLine(line: string): void {
   process.stderr.write(`${line}\n`);
 }
 
 /** Writes to standard output or to a file. The file gets its name when it is complete. */
-class Lines {
+class LineWriter {
   private readonly file: string | null;
   private readonly fd: number;
 
@@ -236,9 +242,9 @@ class Lines {
 
 /** Resolves with the exit code: 1 when something could not be read, compared or written. */
 export async function recover(directory: string, options: RecoverOptions): Promise<number> {
-  const since = sinceOf(options.since);
+  const since = parseSince(options.since);
   if (options.yes && options.to === undefined) throw new Error('--yes needs --to');
-  const cluster = options.to === undefined ? null : await Cluster.open(options.to, options);
+  const cluster = options.to === undefined ? null : await ClusterConnection.open(options.to, options);
   try {
     const salvage = await openSalvage(directory, options.work);
     try {
@@ -250,14 +256,14 @@ export async function recover(directory: string, options: RecoverOptions): Promi
           batch.length === BATCH_KEYS ||
           (first !== undefined && (first.db !== key.db || isLarge(first) || isLarge(key)))
         ) {
-          await run.take(batch);
+          await run.recoverBatch(batch);
           batch = [];
         }
         batch.push(key);
       }
-      await run.take(batch);
-      for (const line of salvage.damage) tell(`damage: ${line}`);
-      return run.end() && salvage.damage.length === 0 ? 0 : 1;
+      await run.recoverBatch(batch);
+      for (const line of salvage.damage) printLine(`damage: ${line}`);
+      return run.printTotals() && salvage.damage.length === 0 ? 0 : 1;
     } finally {
       await salvage.close();
     }
@@ -281,28 +287,31 @@ function nullIfWrongType(error: Error): null {
 }
 
 /** What the cluster has of a collection. */
-interface Known {
-  seen: Seen;
+interface KnownCollection {
+  seen: ReplicaContext;
   isAbsent: boolean;
-  look(items: readonly Item[]): Promise<Stands[]>;
+  look(items: readonly Item[]): Promise<Comparison[]>;
 }
 
-async function knownOf({ key, type }: SalvagedCollection, cluster: Cluster): Promise<Known> {
+async function readKnownCollection(
+  { key, type }: SalvagedCollection,
+  cluster: ClusterConnection,
+): Promise<KnownCollection> {
   const [shows, seen] = await Promise.all([cluster.ask('TYPE', key), cluster.seen(key)]);
   const isAbsent = shows === TYPE_NAMES[NONE];
-  if (shows === TYPE_NAMES[type]) return { seen, isAbsent, look: await KINDS[type].look(cluster.ask, key) };
+  if (shows === TYPE_NAMES[type]) return { seen, isAbsent, look: await KINDS[type].readFromCluster(cluster.ask, key) };
   return { seen, isAbsent, look: async (items) => items.map(() => (isAbsent ? 'nothing' : 'instead')) };
 }
 
-function notKnown(error: Error): Known {
-  return { seen: { context: new Context(), whole: false }, isAbsent: false, look: () => Promise.reject(error) };
+function unknownCollection(error: Error): KnownCollection {
+  return { seen: { context: new Context(), allAnswered: false }, isAbsent: false, look: () => Promise.reject(error) };
 }
 
 class Recovery {
-  private readonly cluster: Cluster | null;
+  private readonly cluster: ClusterConnection | null;
   private readonly options: RecoverOptions;
   private readonly since: number | null;
-  private readonly lines: Lines;
+  private readonly lines: LineWriter;
   private readonly counts = new Map<Outcome, number>();
   private keys = 0;
   private siblings = 0;
@@ -311,21 +320,21 @@ class Recovery {
   private written = 0;
   private failed = 0;
 
-  constructor(cluster: Cluster | null, options: RecoverOptions, since: number | null) {
+  constructor(cluster: ClusterConnection | null, options: RecoverOptions, since: number | null) {
     this.cluster = cluster;
     this.options = options;
     this.since = since;
-    this.lines = new Lines(options.out);
+    this.lines = new LineWriter(options.out);
   }
 
   /** Compares and writes keys of one database, all at once. */
-  async take(batch: readonly SalvagedKey[]): Promise<void> {
+  async recoverBatch(batch: readonly SalvagedKey[]): Promise<void> {
     if (batch.length === 0) return;
     await this.cluster?.use(batch[0].db);
-    await Promise.all(batch.map((k) => ('siblings' in k ? this.takeString(k) : this.takeCollection(k))));
+    await Promise.all(batch.map((k) => ('siblings' in k ? this.recoverString(k) : this.recoverCollection(k))));
   }
 
-  private async takeString(k: SalvagedString): Promise<void> {
+  private async recoverString(k: SalvagedString): Promise<void> {
     this.keys++;
     this.siblings += k.siblings.length;
     const outcomes = this.cluster && (await this.compare(k, this.cluster));
@@ -338,58 +347,58 @@ class Recovery {
     );
   }
 
-  private async compare(k: SalvagedString, { ask, seen }: Cluster): Promise<Outcome[]> {
+  private async compare(k: SalvagedString, { ask, seen }: ClusterConnection): Promise<Outcome[]> {
     try {
       const [got, known] = await Promise.all([ask('DGET', k.key).catch(nullIfWrongType), seen(k.key)]);
       // null when the key has another type now
       const values = got === null ? null : ((got as Reply[])[1] as string[]);
       const other = values?.length === 0 ? 'nothing' : values === null || k.counter ? 'instead' : 'beside';
       const there = k.siblings.map((s) => (values?.includes(s.value) ? 'same' : other));
-      return this.judged(k.siblings, there, known);
+      return this.judgeAll(k.siblings, there, known);
     } catch (error) {
-      return this.notCompared(k, k.siblings, error as Error);
+      return this.reportNotCompared(k, k.siblings, error as Error);
     }
   }
 
-  private async takeCollection(k: SalvagedCollection): Promise<void> {
+  private async recoverCollection(k: SalvagedCollection): Promise<void> {
     this.keys++;
-    const known = this.cluster && (await knownOf(k, this.cluster).catch(notKnown));
+    const known = this.cluster && (await readKnownCollection(k, this.cluster).catch(unknownCollection));
     const line = new LongLine(k);
     for (const items of k.batches()) {
       this.items += items.length;
       const outcomes = known && (await this.compareItems(k, items, known));
       for (const [i, x] of items.entries()) if (outcomes === null || isMissing(outcomes[i])) line.add(x, outcomes?.[i]);
-      if (k.isLarge) this.lines.write(line.take());
+      if (k.isLarge) this.lines.write(line.takeText());
       const wanted = items.filter((_, i) => this.isWanted(outcomes?.[i]));
       await this.add(
         k,
-        wanted.map(({ item, ownDeadline }) => KINDS[k.type].add(k.key, item, ownDeadline)),
+        wanted.map(({ item, ownDeadline }) => KINDS[k.type].addCommand(k.key, item, ownDeadline)),
         known?.isAbsent ? k.deadline : 0,
       );
     }
     this.lines.write(line.end());
   }
 
-  private async compareItems(k: SalvagedKey, items: SalvagedItem[], known: Known): Promise<Outcome[]> {
+  private async compareItems(k: SalvagedKey, items: SalvagedItem[], known: KnownCollection): Promise<Outcome[]> {
     try {
-      return this.judged(items, await known.look(items.map(({ item }) => item)), known.seen);
+      return this.judgeAll(items, await known.look(items.map(({ item }) => item)), known.seen);
     } catch (error) {
-      return this.notCompared(k, items, error as Error);
+      return this.reportNotCompared(k, items, error as Error);
     }
   }
 
-  private judged(all: readonly Written[], there: readonly Stands[], seen: Seen): Outcome[] {
+  private judgeAll(all: readonly WriteInfo[], there: readonly Comparison[], seen: ReplicaContext): Outcome[] {
     const now = Date.now();
-    return this.counted(all.map((w, i) => judge(w, there[i], seen, now, this.since)));
+    return this.countOutcomes(all.map((w, i) => outcomeOf(w, there[i], seen, now, this.since)));
   }
 
-  private notCompared(k: SalvagedKey, all: readonly Written[], error: Error): Outcome[] {
+  private reportNotCompared(k: SalvagedKey, all: readonly WriteInfo[], error: Error): Outcome[] {
     this.failed++;
-    tell(`${JSON.stringify(shown(k.key))} can't be compared: ${error.message}`);
-    return this.counted(all.map(() => 'unknown'));
+    printLine(`${JSON.stringify(printable(k.key))} can't be compared: ${error.message}`);
+    return this.countOutcomes(all.map(() => 'unknown'));
   }
 
-  private counted(outcomes: Outcome[]): Outcome[] {
+  private countOutcomes(outcomes: Outcome[]): Outcome[] {
     for (const o of outcomes) this.counts.set(o, (this.counts.get(o) ?? 0) + 1);
     return outcomes;
   }
@@ -414,18 +423,18 @@ class Recovery {
       if (error !== undefined) throw error;
     } catch (error) {
       this.failed++;
-      tell(`${JSON.stringify(shown(k.key))} can't be written: ${(error as Error).message}`);
+      printLine(`${JSON.stringify(printable(k.key))} can't be written: ${(error as Error).message}`);
     }
   }
 
   /** Prints the totals. Returns false when something has failed. */
-  end(): boolean {
+  printTotals(): boolean {
     this.lines.end();
-    tell(`${this.keys} keys with ${this.siblings} siblings and ${this.items} items`);
+    printLine(`${this.keys} keys with ${this.siblings} siblings and ${this.items} items`);
     if (this.cluster === null) return true;
-    for (const o of OUTCOMES) if (this.counts.has(o)) tell(`${o.padEnd(8)}  ${this.counts.get(o)}`);
-    if (this.options.yes) tell(`${this.written} of ${this.wanted} written`);
-    else tell(`${this.wanted} to write; nothing is written without --yes`);
+    for (const o of OUTCOMES) if (this.counts.has(o)) printLine(`${o.padEnd(8)}  ${this.counts.get(o)}`);
+    if (this.options.yes) printLine(`${this.written} of ${this.wanted} written`);
+    else printLine(`${this.wanted} to write; nothing is written without --yes`);
     return this.failed === 0 && !this.counts.has('unknown');
   }
 }

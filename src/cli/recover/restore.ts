@@ -12,7 +12,7 @@ import { systemRandom } from '../../platform/os/system.ts';
 import { syncFile } from '../../platform/sqlite/backup.ts';
 import { SqliteEngine } from '../../platform/sqlite/engine.ts';
 import type { Log } from '../../ports/log.ts';
-import { checkedNodes, filesOf } from './backup-directory.ts';
+import { filesOf, verifiedNodeBackups } from './backup-directory.ts';
 import { copyWritable, refuseIfInUse } from './salvage.ts';
 
 const CACHE_BYTES = 8 * 1024 * 1024;
@@ -20,7 +20,7 @@ const CACHE_BYTES = 8 * 1024 * 1024;
 export async function restore(backup: string, directory: string): Promise<void> {
   const [there] = fs.existsSync(directory) ? filesOf(directory) : [];
   if (there !== undefined) throw new Error(`${path.join(directory, there)} exists; restore into an empty directory`);
-  const [node, ...others] = await checkedNodes(backup);
+  const [node, ...others] = await verifiedNodeBackups(backup);
   if (others.length > 0)
     throw new Error(
       `${backup} is the backup of ${others.length + 1} nodes: restore it into a running cluster with --port, or name one node's, such as ${node}`,

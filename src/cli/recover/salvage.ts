@@ -13,12 +13,12 @@ import { GrammeError } from '../../base/errors.ts';
 import { MOST_SHARDS } from '../../base/limits.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import type { Dot } from '../../causality/dot.ts';
-import { timedField } from '../../crdt/collections/field-expiry.ts';
+import { deadlineField } from '../../crdt/collections/field-expiry.ts';
 import { firstRank } from '../../crdt/collections/stream.ts';
+import type { Entry } from '../../crdt/core/entry.ts';
 import { shownOf } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { INCREMENT, NONE, RAISED, STREAM, STRING } from '../../crdt/core/kinds.ts';
-import type { Entry } from '../../crdt/core/state.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import { systemClock, systemRandom, systemTimers } from '../../platform/os/system.ts';
 import { isInUse, SqliteEngine } from '../../platform/sqlite/engine.ts';
@@ -27,7 +27,7 @@ import type { Log } from '../../ports/log.ts';
 import { POSITIONS } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { readRecord } from '../../store/journal/records.ts';
-import type { Database, KeyPlace } from '../../store/memory/keyspace.ts';
+import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
 import { fewerPartitions } from '../../store/memory/shard.ts';
 import { COUNTER, type StoredKey } from '../../store/memory/stored-key.ts';
 import { Store } from '../../store/store.ts';
@@ -47,7 +47,7 @@ const MAX_OPENS = 4;
 const BATCH_ITEMS = 1000;
 const BATCH_BYTES = 1024 * 1024;
 
-export interface Written {
+export interface WriteInfo {
   /** The writes that made it: one, unless it was incremented, patched, or has siblings. */
   dots: Dot[];
   /** Time of the last write, in ms since 1970. */
@@ -56,17 +56,17 @@ export interface Written {
   deadline: number;
 }
 
-export interface Sibling extends Written {
+export interface Sibling extends WriteInfo {
   value: string;
 }
 
-export interface SalvagedItem extends Written {
+export interface SalvagedItem extends WriteInfo {
   item: Item;
   /** The item's own deadline, which only fields of hashes have; 0 for none. */
   ownDeadline: number;
 }
 
-interface Salvaged {
+interface SalvagedBase {
   /** The database's number, as clients know it. */
   db: number;
   /** One character a byte, as in values. */
@@ -74,7 +74,7 @@ interface Salvaged {
   deadline: number;
 }
 
-export interface SalvagedString extends Salvaged {
+export interface SalvagedString extends SalvagedBase {
   type: typeof STRING;
   /** The value contains increments, so it can't be a sibling beside another count. */
   counter: boolean;
@@ -82,7 +82,7 @@ export interface SalvagedString extends Salvaged {
 }
 
 /** A hash, a list ... There may be millions of items, so they are decoded batch by batch. */
-export interface SalvagedCollection extends Salvaged {
+export interface SalvagedCollection extends SalvagedBase {
   type: number;
   /** There may be more than one batch. */
   isLarge: boolean;
@@ -180,7 +180,7 @@ async function openStore(directory: string, log: Log): Promise<Store> {
 }
 
 /** A store on a copy of a directory. */
-export interface Copy {
+export interface StoreCopy {
   store: Store;
   directory: string;
   /** Descriptions of what could not be read. */
@@ -193,7 +193,7 @@ export async function openSalvage(directory: string, work?: string): Promise<Sal
 }
 
 /** @param work directory for the copy, which is removed by `remove` or when the process ends */
-export async function openCopy(directory: string, work: string = os.tmpdir()): Promise<Copy> {
+export async function openCopy(directory: string, work: string = os.tmpdir()): Promise<StoreCopy> {
   if (!fs.existsSync(directory)) throw new Error(`${directory} does not exist`);
   await refuseIfInUse(directory);
   const copy = fs.mkdtempSync(path.join(work, 'gramme-recover-'));
@@ -230,14 +230,14 @@ class OpenSalvage implements Salvage {
   private readonly store: Store;
   private readonly remove: () => void;
 
-  constructor({ store, damage, remove }: Copy) {
+  constructor({ store, damage, remove }: StoreCopy) {
     this.store = store;
     this.damage = damage;
     this.remove = remove;
   }
 
   async *keys(): AsyncGenerator<SalvagedKey> {
-    const { names } = this.store.keys;
+    const { databasesByNumber: names } = this.store.keys;
     for (const [n, db] of names.entries()) {
       if (await this.isEmpty(db)) continue;
       for (let p = 0; p < db.shards.length; p++) yield* this.partition(db, n, p);
@@ -260,7 +260,7 @@ class OpenSalvage implements Salvage {
         // with little memory a key may have been unloaded before its turn
         if (bad.has(place.key) || (await this.load([place])).size > 0) continue;
         const o = this.store.keys.shard(db, place.slot).get(place.key);
-        const key = o === undefined ? null : salvaged(o, n);
+        const key = o === undefined ? null : salvageKey(o, n);
         if (key !== null) yield key;
       }
     }
@@ -305,7 +305,7 @@ class OpenSalvage implements Salvage {
 }
 
 /** Null for a tombstone. */
-export function salvaged(o: StoredKey, db: number): SalvagedKey | null {
+export function salvageKey(o: StoredKey, db: number): SalvagedKey | null {
   if (o.type === NONE || slotOf(o.key) !== o.slot) return null;
   const key = { db, key: o.key, deadline: deadlineOf(o) };
   if (o.type !== STRING) {
@@ -320,7 +320,7 @@ export function salvaged(o: StoredKey, db: number): SalvagedKey | null {
   return siblings.length === 0 ? null : { ...key, type: STRING, counter, siblings };
 }
 
-function written(entries: readonly Entry[], deadline: number): Written {
+function writeInfoOf(entries: readonly Entry[], deadline: number): WriteInfo {
   const highest = entries.reduce((h, e) => Math.max(h, e.hlc), 0);
   return { dots: entries.map(({ actor, hlc }) => ({ actor, hlc })), at: Math.floor(msOfHlc(highest)), deadline };
 }
@@ -330,10 +330,10 @@ function siblingsOf(o: StoredKey): { counter: boolean; siblings: Sibling[] } {
   const all = [...state.entries()];
   const counter = o.state === null ? (o.flags & COUNTER) !== 0 : all.some((e) => e.field.charAt(0) === INCREMENT);
   // with time 0 none is expired: the caller decides about deadlines
-  const siblings = liveSiblings(state, 0).map((e) => ({ value: e.data, ...written([e], e.num) }));
+  const siblings = liveSiblings(state, 0).map((e) => ({ value: e.data, ...writeInfoOf([e], e.num) }));
   // a value made by several writes replaces the latest sibling
   if (counter || o.bytes !== null || all.some((e) => e.field.charAt(0) === RAISED))
-    siblings.splice(0, 1, { value: o.text(), ...written(all, o.deadline) });
+    siblings.splice(0, 1, { value: o.text(), ...writeInfoOf(all, o.deadline) });
   return { counter, siblings };
 }
 
@@ -344,8 +344,8 @@ function* batchesOf(items: Items, first: number, deadline: number, deadlines: It
     items.leaves.walk(rank, 1, (head) => {
       const entries: Entry[] = [];
       for (let e: Entry | null = head; e !== null; e = e.next) entries.push(e);
-      const ownDeadline = deadlines?.get(timedField(head.field))?.num ?? 0;
-      batch.push({ item: shownOf(head), ownDeadline, ...written(entries, ownDeadline || deadline) });
+      const ownDeadline = deadlines?.get(deadlineField(head.field))?.num ?? 0;
+      batch.push({ item: shownOf(head), ownDeadline, ...writeInfoOf(entries, ownDeadline || deadline) });
       bytes += head.field.length + head.data.length;
       return batch.length < BATCH_ITEMS && bytes < BATCH_BYTES;
     });

@@ -12,32 +12,32 @@ const MOST_BYTES = 2 ** 31;
 const SILENCE_MS = 20;
 
 /** The stream has ended without an error, and more bytes were needed. */
-export class EndsEarly extends Error {}
+export class EarlyEndError extends Error {}
 
 export class ByteStream {
   /** Bytes that have been used. */
-  passed = 0;
+  consumedBytes = 0;
   private buf: Buffer = Buffer.alloc(0);
   private pos = 0;
   private readonly chunks: AsyncIterator<Buffer>;
   /** The next chunk, until it is taken. */
-  private coming: Promise<IteratorResult<Buffer>> | null = null;
+  private nextChunk: Promise<IteratorResult<Buffer>> | null = null;
 
   constructor(chunks: AsyncIterable<Buffer>) {
     this.chunks = chunks[Symbol.asyncIterator]();
   }
 
   private async next(): Promise<IteratorResult<Buffer>> {
-    const next = await (this.coming ??= this.chunks.next());
-    this.coming = null;
+    const next = await (this.nextChunk ??= this.chunks.next());
+    this.nextChunk = null;
     return next;
   }
 
   /** Resolves with false when nothing comes within `SILENCE_MS`. */
   private async isComing(): Promise<boolean> {
-    this.coming ??= this.chunks.next();
+    this.nextChunk ??= this.chunks.next();
     // a failure is thrown when the chunk is taken
-    const came = this.coming.then(
+    const came = this.nextChunk.then(
       () => true,
       () => true,
     );
@@ -54,7 +54,7 @@ export class ByteStream {
    * Waits for more bytes; false at the end of the stream. It tries to double what there is, so that reading a long
    * value does not start again too often.
    */
-  private async more(): Promise<boolean> {
+  private async readMore(): Promise<boolean> {
     const list = [this.buf.subarray(this.pos)];
     const there = list[0].length;
     let bytes = there;
@@ -77,14 +77,14 @@ export class ByteStream {
       const r = new ByteReader(this.buf, this.pos);
       try {
         const found = read(r);
-        this.passed += r.pos - this.pos;
+        this.consumedBytes += r.pos - this.pos;
         this.pos = r.pos;
         return found;
       } catch (error) {
         if (!(error instanceof TruncatedError)) throw error;
       }
       if (this.buf.length - this.pos > MOST_BYTES) throw new Error('this is not a snapshot of a Redis server');
-      if (!(await this.more())) throw new EndsEarly('it ends in the middle');
+      if (!(await this.readMore())) throw new EarlyEndError('it ends in the middle');
     }
   }
 

@@ -1,7 +1,7 @@
 /**
  * Which form of Redis's format a server reads. Releases differ in hashes whose fields have deadlines, and in listpacks
- * with elements of three lengths (`isDisputed`). All other values are written as in Redis 7.0, which later releases and
- * Valkey read.
+ * with elements of three lengths (`hasAmbiguousLength`). All other values are written as in Redis 7.0, which later
+ * releases and Valkey read.
  */
 
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
@@ -15,9 +15,9 @@ import {
   writeLength,
   writeString,
 } from '../../rdb/encoding.ts';
-import { isDisputed, listpackOf, readListpack } from '../../rdb/listpack.ts';
+import { hasAmbiguousLength, listpackOf, readListpack } from '../../rdb/listpack.ts';
 import { writeTime } from '../../rdb/streams.ts';
-import { isTimed, kindOf, PACKED, RDB, readTimedFields, STREAMS } from '../../rdb/values.ts';
+import { hasFieldDeadlines, kindOf, PACKED, RDB, readTimedFields, STREAMS } from '../../rdb/values.ts';
 import type { SnapshotKey } from './rdb-reader.ts';
 
 export interface Format {
@@ -61,7 +61,7 @@ const ONE_LISTPACK: readonly number[] = [RDB.hashListpack, RDB.zsetListpack, RDB
 const DISPUTED_BYTES = 16_383;
 
 /** A value with its listpacks in this form; null if it is the same in both. */
-export function repacked(value: Buffer, isPadded: boolean): Buffer | null {
+export function repackValue(value: Buffer, isPadded: boolean): Buffer | null {
   const r = new ByteReader(value, 1);
   const parts: Buffer[] = [];
   let copied = 0;
@@ -69,7 +69,7 @@ export function repacked(value: Buffer, isPadded: boolean): Buffer | null {
     const from = r.pos;
     const bytes = readString(r);
     const elements = bytes.length < DISPUTED_BYTES ? [] : readListpack(bytes);
-    if (!elements.some(isDisputed)) return;
+    if (!elements.some(hasAmbiguousLength)) return;
     const w = new ByteWriter(bytes.length + 16);
     writeString(w, listpackOf(elements, isPadded));
     parts.push(value.subarray(copied, from), w.buf.subarray(0, w.pos));
@@ -94,15 +94,15 @@ export function repacked(value: Buffer, isPadded: boolean): Buffer | null {
  * @param wanted null for Gramme
  * @param moved gives the deadline to write for that of a field
  */
-export function fitted(
+export function fitToFormat(
   key: SnapshotKey,
   wanted: Format | null,
   moved = (deadline: number) => deadline,
 ): { key: SnapshotKey; lost: boolean } {
   const { value, version } = key;
   const kind = value === null ? RDB.string : kindOf(value[0], version);
-  if (value === null || !isTimed(kind)) {
-    const packed = value === null || wanted === null ? null : repacked(value, wanted.isPadded);
+  if (value === null || !hasFieldDeadlines(kind)) {
+    const packed = value === null || wanted === null ? null : repackValue(value, wanted.isPadded);
     return { key: { ...key, value: packed ?? value, version: wanted?.version ?? version }, lost: false };
   }
   const format = wanted ?? REDIS_7_4;

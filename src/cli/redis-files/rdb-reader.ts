@@ -58,7 +58,7 @@ export interface SnapshotKey {
 }
 
 /** The length of a value of an unknown type is unknown, so nothing behind it can be read. */
-export class UnknownKind extends Error {
+export class UnknownTypeError extends Error {
   constructor(key: string, kind: number) {
     super(`${JSON.stringify(key)} has the unknown type ${kind}: the snapshot is from a later release, or damaged`);
   }
@@ -117,7 +117,7 @@ function expectChecksum(r: ByteReader, [high, low]: Crc): void {
     throw new Error('the snapshot is damaged: its checksum is wrong');
 }
 
-type Part =
+type RdbItem =
   | { db: number }
   | { deadline: number }
   | { code: string }
@@ -127,7 +127,7 @@ type Part =
 const NOTHING = {};
 
 /** The next part of the snapshot; null at its end. */
-function readPart(r: ByteReader, version: number): Part | null {
+function readPart(r: ByteReader, version: number): RdbItem | null {
   const kind = r.u8();
   switch (kind) {
     case END:
@@ -159,7 +159,7 @@ function readPart(r: ByteReader, version: number): Part | null {
       return NOTHING;
     case KEY_NOTES:
       // Valkey uses this opcode for something else, which it only sends to nodes of its own cluster
-      if (version >= VALKEY_RDB_VERSION) throw new UnknownKind('', kind);
+      if (version >= VALKEY_RDB_VERSION) throw new UnknownTypeError('', kind);
       repeat(r.u8(), () => {
         r.skip(4);
         skipModule(r);
@@ -257,7 +257,7 @@ function skipValue(r: ByteReader, kind: number, key: string): string | null {
       });
       return null;
     default:
-      throw new UnknownKind(key, kind);
+      throw new UnknownTypeError(key, kind);
   }
 }
 

@@ -2,9 +2,10 @@
 import assert from 'node:assert/strict';
 import { beforeEach, test } from 'node:test';
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
-import { encodeState, KeyState } from '../../crdt/core/state.ts';
+import { encodeState } from '../../crdt/state/encoding.ts';
+import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf } from '../../ring/slots.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Link } from '../bus/link.ts';
 import * as m from '../bus/messages.ts';
@@ -62,9 +63,9 @@ class Node {
       databases: [DB],
       partitionOf: (slot: number) => slot,
       isResident: () => true,
-      object: (_: unknown, key: string) =>
+      objectOf: (_: unknown, key: string) =>
         this.news.has(key)
-          ? { contextHash: () => 7, state: { bytes: 0, missedBy: () => null }, copyState: () => new KeyState() }
+          ? { contextHash: () => 7, state: { bytes: 0, eventsMissedBy: () => null }, copyState: () => new KeyState() }
           : null,
       encodingFlags: ({ key }: KeyPlace) => this.looks.get(key) ?? 0,
       setEncodingFlags: ({ key }: KeyPlace, looks: number) => this.looks.set(key, looks),

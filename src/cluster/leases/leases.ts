@@ -24,9 +24,9 @@ import { type ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts
 import { hlcOfMs } from '../../causality/clock.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
-import { decodeState } from '../../crdt/core/state.ts';
+import { decodeState } from '../../crdt/state/encoding.ts';
 import type { Clock } from '../../ports/clock.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
 import { PART_BYTES } from '../bus/fragments.ts';
@@ -251,7 +251,7 @@ export class Leases {
     flush();
     const looks = claim.places.map((place) => keys.encodingFlags(place));
     const lacking = claim.places.map(({ db, key, slot }, i) =>
-      lackingOf(keys.object(db, key, slot), lend.borrowerContexts[i]),
+      lackingOf(keys.objectOf(db, key, slot), lend.borrowerContexts[i]),
     );
     const w = new ByteWriter(1024);
     w.u53(lend.number);
@@ -280,7 +280,7 @@ export class Leases {
       const { db, key, slot } = place;
       const seen = borrowerContexts[i];
       while (!keys.isResident(db, key, slot)) await store.keyCache.load([place]);
-      const o = keys.object(db, key, slot);
+      const o = keys.objectOf(db, key, slot);
       if (!isLong(o) || deltaSince(o, seen) !== null) continue;
       const all = o!.context();
       if (claim.isOver) return;
@@ -385,7 +385,7 @@ export class Leases {
       for (const { db, key, slot } of places) {
         w.u8(db.index);
         w.str(key);
-        const o = keys.isResident(db, key, slot) ? keys.object(db, key, slot) : null;
+        const o = keys.isResident(db, key, slot) ? keys.objectOf(db, key, slot) : null;
         (o?.context() ?? new Context()).encode(w);
       }
       if (this.send(peer, LEND)) t.lenders.set(peer, { peer, places, deltas: null, encodings: [], isPinned: alone });

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { slotOf } from '../../ring/slots.ts';
-import type { Database, KeyPlace } from '../../store/memory/keyspace.ts';
+import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
 import { Claim, LockTable } from './lock-table.ts';
 
 const DB = { index: 0 } as Database;

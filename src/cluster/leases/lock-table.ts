@@ -11,7 +11,7 @@
  * own and never from within `release`, which may be called while a command runs.
  */
 import { SLOTS } from '../../ring/slots.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 
 /** A transaction's request for keys of this node. */
 export class Claim {

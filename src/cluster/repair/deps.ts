@@ -1,7 +1,7 @@
 /** What the parts of repair share: their environment, and what they have done so far. */
 import type { Clock, Random, Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';

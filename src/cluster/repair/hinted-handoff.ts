@@ -10,7 +10,7 @@ import { breaks } from '../../base/planted-bugs.ts';
 import type { Clock, Timer, Timers } from '../../ports/clock.ts';
 import type { Engine, HintRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { StateTransfer } from '../replication/state-transfer.ts';

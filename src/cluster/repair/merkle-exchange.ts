@@ -8,9 +8,10 @@
 
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
-import { KeyState } from '../../crdt/core/state.ts';
+import { KeyState } from '../../crdt/state/state.ts';
 import { Exchange, type ExchangeEffect } from '../../merkle/diff.ts';
-import type { KeyPlace, Keyspace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
+import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import { EXCHANGE } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { ASK_ROOTS } from '../bus/rpc.ts';
@@ -40,7 +41,7 @@ export class MerkleExchange {
   private readonly sessions = new Map<string, Session>();
   private lastSession = 0;
   private readonly deps: RepairDeps;
-  private readonly keys: Keyspace;
+  private readonly keys: WritableKeyspace;
   private readonly trees: MerkleTrees;
   private readonly stats: RepairStats;
 
@@ -177,7 +178,7 @@ export class MerkleExchange {
       else if (e.kind === 'scan') {
         const rows = await this.trees.scan(s.p, e.first, e.end);
         s.at = this.deps.clock.monotonic();
-        await this.process(s, s.exchange.scanned(rows, true));
+        await this.process(s, s.exchange.onRowsScanned(rows, true));
       } else {
         s.isOver = true;
         this.finishIfOver(s);

@@ -13,7 +13,7 @@ import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { decodeObject } from '../../store/disk/rows.ts';
 import { MemoryEngine } from '../../store/engine/memory-engine.ts';
-import { MISS } from '../../store/memory/keyspace.ts';
+import { MISS } from '../../store/keyspace/command-scope.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
 import { Store } from '../../store/store.ts';
 import { checksumOf, MerkleTrees } from './merkle-trees.ts';
@@ -68,13 +68,13 @@ class Node {
     else if (op.what === 'fold') await during(time, store.fold.drain());
     else {
       for (;;) {
-        store.keys.now = time.now();
+        store.keys.scope.now = time.now();
         try {
           this.apply(op);
           return;
         } catch (error) {
           if (error !== MISS) throw error;
-          await during(time, store.keyCache.load([store.keys.missing!]));
+          await during(time, store.keyCache.load([store.keys.scope.missing!]));
         }
       }
     }
@@ -85,13 +85,13 @@ class Node {
     const db = keys.databases[n % 2];
     const name = NAMES[key];
     const slot = slotOf(name);
-    if (what === 'flush') keys.whole.flush(db);
-    else if (what === 'object') keys.object(db, name, slot);
+    if (what === 'flush') keys.wholeDatabases.flush(db);
+    else if (what === 'object') keys.objectOf(db, name, slot);
     else if (what === 'refresh') this.trees.refresh(n);
     else if (what === 'set') {
       const buf = Buffer.from(name + String(n).repeat(n * 20));
       if (!keys.strings.setBytes(db, buf, 0, name.length, slot, name.length, buf.length, 0))
-        keys.strings.set(db, keys.object(db, name, slot), name, slot, String(n), 0);
+        keys.strings.set(db, keys.objectOf(db, name, slot), name, slot, String(n), 0);
     } else if (what === 'del') {
       const o = keys.peekForWrite(db, name, slot);
       if (o !== null) keys.writer.remove(db, o);

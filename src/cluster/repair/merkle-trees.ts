@@ -7,8 +7,9 @@
  */
 import { ByteReader } from '../../base/bytes.ts';
 import { RANGE_PAGE_ROWS } from '../../base/limits.ts';
+import { Entry, hashEntry } from '../../crdt/core/entry.ts';
 import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
-import { Entry, hashEntry, summaryOf } from '../../crdt/core/state.ts';
+import { summaryOf } from '../../crdt/state/encoding.ts';
 import type { TreeRow } from '../../merkle/diff.ts';
 import { leafTerm, MerkleTree, partitionRange } from '../../merkle/tree.ts';
 import type { Timer, Timers } from '../../ports/clock.ts';
@@ -17,9 +18,10 @@ import type { Log } from '../../ports/log.ts';
 import { positionOf } from '../../ring/position.ts';
 import { isMisplaced } from '../../store/disk/damage.ts';
 import { decodeObject } from '../../store/disk/rows.ts';
-import type { Database, Keyspace } from '../../store/memory/keyspace.ts';
+import type { Database } from '../../store/keyspace/database.ts';
 import { DEAD, LISTED_STALE } from '../../store/memory/packed-keys.ts';
 import { COUNTER, IN_TREE, STALE, StoredKey } from '../../store/memory/stored-key.ts';
+import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 
 type Summary = ReturnType<typeof summaryOf>;
 const NOTHING: Summary = { contextHash: 0, checksum: 0 };
@@ -43,7 +45,7 @@ export class MerkleTrees {
   private readonly trees: MerkleTree[] = [];
   /** Everything of the partition is in its tree. */
   private readonly built: Uint8Array;
-  private readonly keys: Keyspace;
+  private readonly keys: WritableKeyspace;
   private readonly engine: Engine;
   private readonly log: Log;
   private readonly timers: Timers;
@@ -59,7 +61,7 @@ export class MerkleTrees {
   /** All trees must be emptied at the end of the tick. */
   private startsAnew = false;
 
-  constructor(deps: { keys: Keyspace; engine: Engine; timers: Timers; log: Log }) {
+  constructor(deps: { keys: WritableKeyspace; engine: Engine; timers: Timers; log: Log }) {
     this.keys = deps.keys;
     this.engine = deps.engine;
     this.timers = deps.timers;
@@ -68,10 +70,10 @@ export class MerkleTrees {
     for (let p = 0; p < q; p++) this.trees.push(new MerkleTree(p, q));
     this.built = new Uint8Array(q);
     this.keys.dirtyLists.stale = [];
-    this.keys.onLoaded = (o) => this.onLoaded(o);
-    this.keys.onLeave = (o) => this.onUnload(o);
-    this.keys.onLeaveRecord = (a) => this.onUnloadRecord(a);
-    this.keys.whole.onFlushed.push((db) => this.onFlush(db));
+    this.keys.listener.onLoaded = (o) => this.onLoaded(o);
+    this.keys.listener.onUnload = (o) => this.onUnload(o);
+    this.keys.listener.onUnloadRecord = (a) => this.onUnloadRecord(a);
+    this.keys.wholeDatabases.onFlushed.push((db) => this.onFlush(db));
   }
 
   start(): void {
@@ -150,7 +152,7 @@ export class MerkleTrees {
     if ((flags & STALE) === 0) return;
     const slot = packed.slot(a);
     const pos = positionOf(slot, packed.key(a));
-    const sum = packed.isCollection(a) ? packed.checksum(a) : checksumOf(packed.copy(a));
+    const sum = packed.isCollection(a) ? packed.checksum(a) : checksumOf(packed.toObject(a));
     const term = leafTerm(packed.db(a), pos, packed.contextHash(a), sum);
     const tree = this.trees[this.keys.partitionOf(slot)];
     if (flags & IN_TREE) tree.replace(pos, packed.term(a), term);
@@ -214,7 +216,7 @@ export class MerkleTrees {
 
   private onUnloadRecord(a: number): void {
     const { packed } = this.keys;
-    const o = packed.copy(a);
+    const o = packed.toObject(a);
     this.onUnload(o);
     packed.setTerm(a, o.term);
     packed.setFlags(a, (packed.flags(a) & ~(STALE | IN_TREE)) | (o.flags & IN_TREE));

@@ -10,7 +10,8 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { LayoutName } from '../../ring/layout.ts';
 import { positionOf } from '../../ring/position.ts';
-import type { KeyPlace, Keyspace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
+import type { Keyspace } from '../../store/keyspace/keyspace.ts';
 import { CONFIRM } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import { ASK_TRANSFER } from '../bus/rpc.ts';
@@ -269,7 +270,7 @@ export class PartitionTransfer {
     const p = r.varint();
     await this.trees.refreshAll();
     const tree = this.trees.tree(p);
-    const differ = this.trees.isReady(p) ? tree.otherSums(r) : null;
+    const differ = this.trees.isReady(p) ? tree.differingBuckets(r) : null;
     const sendAll = async (places: KeyPlace[]): Promise<void> => {
       const oks = await Promise.all(places.map((place) => this.deps.stateTransfer.sendToAll([peer], place, false)));
       if (!oks.every((ok) => ok)) throw new Error('the transfer was interrupted');

@@ -13,8 +13,9 @@ import { subtractHash } from '../../base/hash.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { leafTerm, TREE_BUCKETS } from '../../merkle/tree.ts';
 import { positionOf } from '../../ring/position.ts';
-import type { Database, KeyPlace, Keyspace } from '../../store/memory/keyspace.ts';
+import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
 import { IN_TREE, STALE, type StoredKey } from '../../store/memory/stored-key.ts';
+import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import { ASK_KEYS_HELD, ASK_PARTS_HELD, type Rpc } from '../bus/rpc.ts';
 import type { Ring } from '../membership/ring-state.ts';
@@ -51,7 +52,7 @@ interface UnconfirmedKey {
 
 export class StrayHandoff {
   private readonly deps: RepairDeps;
-  private readonly keys: Keyspace;
+  private readonly keys: WritableKeyspace;
   private readonly peers: Peers;
   private readonly ring: Ring;
   private readonly trees: MerkleTrees;
@@ -167,7 +168,7 @@ export class StrayHandoff {
     const b = this.trees.tree(s.p).bucketOf(positionOf(place.slot, place.key));
     s.sums[b] = subtractHash(s.sums[b], o.term);
     this.stats.strays++;
-    this.keys.remoteEvents.forget(place.db, o);
+    this.keys.remoteEvents.forgetKey(place.db, o);
   }
 
   // ------------------------------------------------------------------ questions
@@ -209,7 +210,7 @@ export class StrayHandoff {
     await this.trees.refreshAll();
     for (let n = r.varint(); n > 0; n--) {
       const tree = this.trees.tree(r.varint());
-      const differ = tree.otherSums(r);
+      const differ = tree.differingBuckets(r);
       const ready = this.trees.isReady(tree.partition);
       w.u8(ready ? 1 : 0);
       if (ready) writeBits(w, differ);

@@ -11,7 +11,7 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
-import type { Keyspace } from '../../store/memory/keyspace.ts';
+import type { Keyspace } from '../../store/keyspace/keyspace.ts';
 import { type Tombstone, Tombstones } from '../../store/tombstones.ts';
 import type { Peers } from '../bus/peers.ts';
 import { ASK_TOMBSTONES, DROP_TOMBSTONES } from '../bus/rpc.ts';
@@ -66,7 +66,7 @@ export class TombstoneGc {
       const p = this.cursor++ % q;
       await this.throttle.runPiece(async () => {
         if (!this.tenure.has(p) || !this.deps.coordinates(p)) return;
-        const found = await this.tombstones.upTo(p, horizon);
+        const found = await this.tombstones.listUpTo(p, horizon);
         if (found.length > 0) asks++;
         for (let at = 0; at < found.length; at += ROUND_KEYS)
           await this.collectPartition(p, found.slice(at, at + ROUND_KEYS));

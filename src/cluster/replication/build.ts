@@ -3,7 +3,7 @@
 import { ByteReader } from '../../base/bytes.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import { keyOfRecord } from '../../store/write/replica-check.ts';
 import { ACK, FETCH, FETCHED, LEADS, REPLICATE, STATES, STATES_TAKEN } from '../bus/messages.ts';

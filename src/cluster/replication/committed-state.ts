@@ -2,7 +2,7 @@
  * A key as other nodes may see it: without writes of this node that may still have to be undone. A node that built on
  * one of those would reply with something that never was.
  */
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
@@ -22,12 +22,12 @@ export async function whenDecided<T>(
 ): Promise<T> {
   for (let tries = 0; ; tries++) {
     while (!keys.isResident(db, key, slot)) await keyCache.load([{ db, key, slot }]);
-    const found = look(keys.object(db, key, slot));
+    const found = look(keys.objectOf(db, key, slot));
     if (!uncommitted.isOpen(slot)) return found;
-    const undone = keys.undoneAt[slot];
+    const undone = keys.undoCounts[slot];
     await uncommitted.whenDecided(slot);
     // what was there when it was asked for is final now
-    if (keys.undoneAt[slot] === undone) return found;
+    if (keys.undoCounts[slot] === undone) return found;
     if (tries >= MAX_WAITS) throw new Error('writes to the key are undone again and again');
   }
 }

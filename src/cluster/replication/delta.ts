@@ -4,8 +4,8 @@
  */
 import { Context } from '../../causality/context.ts';
 import { LARGE_BYTES, MissedEvents } from '../../crdt/core/recent-events.ts';
-import { KeyState } from '../../crdt/core/state.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import { KeyState } from '../../crdt/state/state.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
 import { PART_BYTES } from '../bus/fragments.ts';
@@ -32,7 +32,7 @@ export function isLong(o: StoredKey | null): boolean {
 /** What a replica lacks that has seen this context; null if everything has to be sent. */
 export function deltaSince(o: StoredKey | null, seen: Context | null): MissedEvents | null {
   if (seen === null) return null;
-  if (o !== null && o.state !== null) return o.state.missedBy(seen);
+  if (o !== null && o.state !== null) return o.state.eventsMissedBy(seen);
   return seen.covers(o?.context() ?? NOTHING_SEEN) ? emptyDelta(o) : null;
 }
 

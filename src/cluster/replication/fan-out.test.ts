@@ -56,9 +56,9 @@ test("own records are found among others', however many a command makes", () =>
     const states = ['x', 'y'].map(state);
     const outbox = keys.outbox!;
     const begin = journal.w.pos;
-    keys.strings.set(db, keys.object(db, first, slotOf(first)), first, slotOf(first), 'one', 0);
+    keys.strings.set(db, keys.objectOf(db, first, slotOf(first)), first, slotOf(first), 'one', 0);
     parts(a).reads.merge(store.placeOf(db, 'x'), states[0]);
-    keys.strings.increment(db, keys.object(db, second, slotOf(second)), second, slotOf(second), 0, 5);
+    keys.strings.increment(db, keys.objectOf(db, second, slotOf(second)), second, slotOf(second), 0, 5);
     parts(a).reads.merge(store.placeOf(db, 'y'), states[1]);
     assert.ok(journal.w.pos > begin);
     assert.equal(outbox.count, 2);
@@ -80,14 +80,14 @@ test("what was written alone is nobody else's, and is not sent when there are ot
     const [a, left] = cluster.machines;
     const { time } = cluster;
     assert.ok(await cluster.leave(left, 60_000));
-    while (!parts(a).status.isAlone || !a.server!.store.keys.sole) await time.sleep(10);
+    while (!parts(a).status.isAlone || !a.server!.store.keys.isSoleMember) await time.sleep(10);
     const { keys } = a.server!.store;
     const client = cluster.client();
     const [reply] = await client.pipeline(a.address, [['SET', 'k', 'v', 'PX', '50']], 5000);
     assert.equal(reply.kind, 'ok');
     await time.sleep(60);
     // met outside of a command, before a round of expiry does
-    keys.now = time.now();
+    keys.scope.now = time.now();
     assert.equal(valueAt(a, 'k'), null);
     assert.equal(keys.outbox!.count, 1);
     await time.sleep(100);

@@ -4,7 +4,7 @@
  */
 import { Context } from '../../causality/context.ts';
 import type { Log } from '../../ports/log.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import type { Group } from '../quorum/ticket.ts';

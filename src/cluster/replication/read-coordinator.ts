@@ -8,10 +8,12 @@ import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { NO_HOMES_TO_READ } from '../../base/errors.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
-import { decodeState, KeyState } from '../../crdt/core/state.ts';
+import { decodeState } from '../../crdt/state/encoding.ts';
+import { KeyState } from '../../crdt/state/state.ts';
 import type { Clock } from '../../ports/clock.ts';
-import type { KeyPlace, Keyspace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
+import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import { TAIL_KEPT_BYTES } from '../bus/frames.ts';
 import { FETCH, FETCHED } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
@@ -84,7 +86,7 @@ export class ReadCoordinator {
   private lastId = 0;
   private readonly w = new ByteWriter(4096);
   private readonly store: Store;
-  private readonly keys: Keyspace;
+  private readonly keys: WritableKeyspace;
   private readonly peers: Peers;
   private readonly ring: Ring;
   private readonly replyCache: ReplyCache;
@@ -158,7 +160,7 @@ export class ReadCoordinator {
     const partition = keys.partitionOf(place.slot);
     const list = ring.preferenceList(partition);
     const homes = ring.homes(partition).length;
-    const own = keys.object(place.db, place.key, place.slot);
+    const own = keys.objectOf(place.db, place.key, place.slot);
     const quorum = new ReadQuorum({
       replicas: { list, homes },
       r: options.r,
@@ -282,7 +284,7 @@ export class ReadCoordinator {
     const { db, key, slot } = place;
     // events are useless without the state that they were made on
     const isHere = !on.isWhole && keys.isResident(db, key, slot);
-    const o = isHere ? keys.object(db, key, slot) : null;
+    const o = isHere ? keys.objectOf(db, key, slot) : null;
     w.reset();
     w.u53(id);
     w.u8(db.index);
@@ -339,7 +341,7 @@ export class ReadCoordinator {
       w.u8(COMING);
       peer.link?.send(FETCHED, w.buf, 0, w.pos);
       failed = !(await this.stateTransfer.sendToAll([peer], place, false));
-      theirs = this.keys.isResident(db, key, place.slot) ? emptyDelta(this.keys.object(db, key, place.slot)) : null;
+      theirs = this.keys.isResident(db, key, place.slot) ? emptyDelta(this.keys.objectOf(db, key, place.slot)) : null;
       w.reset();
       w.u53(id);
       w.u8(0);

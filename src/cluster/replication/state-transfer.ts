@@ -13,14 +13,16 @@ import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
-import { decodeState, encodeState, KeyState } from '../../crdt/core/state.ts';
+import { decodeState, encodeState } from '../../crdt/state/encoding.ts';
+import { KeyState } from '../../crdt/state/state.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { decodeSimple, encodeObject } from '../../store/disk/rows.ts';
-import type { KeyPlace, Keyspace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
+import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import { PART_BYTES, transferMs } from '../bus/fragments.ts';
 import { STATES, STATES_TAKEN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
@@ -126,7 +128,7 @@ export class StateTransfer {
   private readonly reading = new Map<Peer, Promise<void>>();
   private lastId = 0;
   private readonly store: Store;
-  private readonly keys: Keyspace;
+  private readonly keys: WritableKeyspace;
   private readonly clock: Clock;
   private readonly log: Log;
   private readonly uncommitted: UncommittedWrites;
@@ -248,7 +250,7 @@ export class StateTransfer {
         q.ready.push(want);
         continue;
       }
-      const o = this.keys.object(db, key, slot);
+      const o = this.keys.objectOf(db, key, slot);
       const isOffered = want.seen === null && !want.replace && isLarge(o);
       if (!isOffered && want.lacking === null) {
         if (this.uncommitted.isOpen(slot)) {
@@ -397,7 +399,7 @@ export class StateTransfer {
         if (what instanceof MissedEvents) await applyAhead(this.store, place, what);
         while (!this.keys.isResident(place.db, place.key, place.slot)) await this.store.keyCache.load([place]);
         if (typeof what === 'number') {
-          const o = this.keys.object(place.db, place.key, place.slot);
+          const o = this.keys.objectOf(place.db, place.key, place.slot);
           if ((o?.contextHash() ?? 0) === what) continue;
           w.varint(i);
           (o?.context() ?? new Context()).encode(w);
@@ -449,12 +451,12 @@ export class StateTransfer {
       return;
     }
     if (what instanceof StoredKey) {
-      if (remoteEvents.takeSimple(db, what, buf, start, end) === null)
+      if (remoteEvents.joinSimple(db, what, buf, start, end) === null)
         remoteEvents.joinState(db, key, slot, what.toState(), true);
       return;
     }
     const state = what as KeyState;
-    if (replace && this.keys.object(db, key, slot)?.contextHash() === state.context.hash())
+    if (replace && this.keys.objectOf(db, key, slot)?.contextHash() === state.context.hash())
       remoteEvents.replaceState(db, key, slot, state);
     else remoteEvents.joinState(db, key, slot, state, buf.subarray(start, end), isStray);
   }

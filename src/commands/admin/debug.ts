@@ -74,9 +74,9 @@ function digestValue(c: CommandContext): void {
 
 function debugObject(c: CommandContext): void {
   // also an expired key, which nobody else sees
-  const o = c.keys.object(c.db, c.argv.str(2), slotOf(c.argv.str(2)));
+  const o = c.keys.objectOf(c.db, c.argv.str(2), slotOf(c.argv.str(2)));
   if (o === null || o.type === NONE) throw NO_SUCH_KEY;
-  const idle = Math.max(0, c.keys.seconds - o.used);
+  const idle = Math.max(0, c.keys.scope.seconds - o.used);
   const lru = o.used & 0xffffff;
   c.out.simple(
     `Value at:0x0 refcount:1 encoding:${encodingOf(o)} serializedlength:${(o.state?.bytes ?? o.size()) + 1} lru:${lru} lru_seconds_idle:${idle}`,

@@ -8,7 +8,7 @@ import { REDIS_VERSION, VERSION } from '../../base/version.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import { CHANNEL, PATTERN, SHARD } from '../../session/pubsub.ts';
 import type { Server } from '../../session/server-context.ts';
-import { MOST_SIBLINGS } from '../../store/memory/keyspace.ts';
+import { MOST_SIBLINGS } from '../../store/keyspace/key-stats.ts';
 import { clusterEnabled, clusterSize, knownNodes } from '../cluster/cluster.ts';
 import { watchedBy } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
@@ -32,7 +32,7 @@ export function memoryUse(server: Server): { used: number; rss: number; peak: nu
   // packed keys are outside of the JavaScript heap
   const used = server.host.heapUsedBytes() + keys.packed.slab.chunkBytes;
   if (used > stats.peakMemory) stats.peakMemory = used;
-  return { used, rss: server.host.residentBytes(), peak: stats.peakMemory, keys: keys.bytes };
+  return { used, rss: server.host.residentBytes(), peak: stats.peakMemory, keys: keys.accounts.bytes };
 }
 
 function listenPort(server: Server): number {
@@ -396,9 +396,9 @@ function clusterSection({ server }: CommandContext): Fields {
 }
 
 function keyspaceSection({ server }: CommandContext): Fields {
-  server.keys.needsAll();
+  server.keys.requireAllKeys();
   const fields: Fields = [];
-  server.keys.names.forEach((db, i) => {
+  server.keys.databasesByNumber.forEach((db, i) => {
     const ttl = db.expires > 0 ? server.store.expiry.averageTtl(db) : 0;
     if (db.keys > 0) fields.push([`db${i}`, `keys=${db.keys},expires=${db.expires},avg_ttl=${ttl}`]);
   });
@@ -508,16 +508,16 @@ function dynamoSection({ server }: CommandContext): Fields {
     ['journal_fsyncs', store.journal.syncs],
     ['folded_rows', store.fold.rows],
     ['fold_last_ms', Math.round(store.fold.lastMs)],
-    ['resident_bytes', keys.bytes],
+    ['resident_bytes', keys.accounts.bytes],
     ['resident_limit_bytes', store.keyCache.limit],
     ['keys_loaded', store.keyCache.loads],
     ['keys_unloaded', store.keyCache.evictions],
-    ['keys_damaged', store.damage.open().length],
-    ['keys_healed', store.damage.healed],
+    ['keys_damaged', store.damage.unreplacedRows().length],
+    ['keys_healed', store.damage.healedRows],
     ['scrubs', store.scrub.passes],
     ['warming_up', store.keyCache.warming ? 1 : 0],
     ['integrity_check', store.trouble ?? store.scrub.failure ?? (store.scrub.passes > 0 ? 'ok' : 'running')],
-    ['replayed_events', store.replayed.events],
+    ['replayed_events', store.replay.events],
     ['sla_ms', config.num('sla-ms')],
     ['sla_requests', server.sla.requests],
     ['sla_attained', server.sla.percentAttained().toFixed(3)],

@@ -200,7 +200,7 @@ function ratio(n: number): string {
 
 function memoryStats(c: CommandContext): void {
   const { out, server } = c;
-  server.keys.needsAll();
+  server.keys.requireAllKeys();
   const { used, rss, peak, keys } = memoryUse(server);
   let count = 0;
   for (const db of server.keys.databases) count += db.keys;
@@ -221,7 +221,7 @@ function memoryStats(c: CommandContext): void {
     ['overhead.total', overhead],
     ['db.dict.rehashing.count', 0],
     ['keys.count', count],
-    ['keys.bytes-per-key', count > 0 ? Math.floor(keys / count) : 0],
+    ['keys.accounts.bytes-per-key', count > 0 ? Math.floor(keys / count) : 0],
     ['dataset.bytes', keys],
     ['dataset.percentage', ratio((keys / used) * 100)],
     ['peak.percentage', ratio((used / peak) * 100)],

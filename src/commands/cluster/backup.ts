@@ -34,7 +34,7 @@ function failed(error: unknown): ReplyError {
 
 /** A backup waits for acknowledged writes to reach the journal, which they don't while the disk refuses them. */
 function expectJournal({ store: { journal } }: Server): void {
-  if (!journal.takesRemovals) throw failed(journal.failure);
+  if (!journal.acceptsRemovals) throw failed(journal.failure);
 }
 
 function backup(c: CommandContext): void {

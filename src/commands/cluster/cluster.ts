@@ -15,7 +15,7 @@ import { SLOTS, slotOf } from '../../ring/slots.ts';
 import { type Endpoint, hostAndPort } from '../../session/cluster-wide/endpoints.ts';
 import { masterRanges, type SlotRange, slotRanges } from '../../session/cluster-wide/slot-map.ts';
 import type { Server } from '../../session/server-context.ts';
-import type { Database } from '../../store/memory/keyspace.ts';
+import type { Database } from '../../store/keyspace/database.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';

@@ -13,7 +13,7 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import { formatPlan } from '../../ring/plan.ts';
 import { positionOf } from '../../ring/position.ts';
 import type { Server } from '../../session/server-context.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isAllowed } from '../core/acl-check.ts';
 import { partitionArgument } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';

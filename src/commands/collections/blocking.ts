@@ -28,12 +28,12 @@ export function timeoutOf(argv: Argv, i: number): number {
 }
 
 /** The timeout is the last argument. */
-const lastSeconds = (argv: Argv) => timeoutOf(argv, argv.argc - 1);
-const firstSeconds = (argv: Argv) => timeoutOf(argv, 1);
+const timeoutInLastArgument = (argv: Argv) => timeoutOf(argv, argv.argc - 1);
+const timeoutInFirstArgument = (argv: Argv) => timeoutOf(argv, 1);
 
 const pop = (left: boolean) => (c: CommandContext) => {
   const { argv, out } = c;
-  lastSeconds(argv);
+  timeoutInLastArgument(argv);
   for (let i = 1; i < argv.argc - 1; i++) {
     const list = c.change(i, LIST);
     if (list.size === 0) continue;
@@ -53,7 +53,7 @@ const pushBack =
   (_: Argv, [key, ...values]: string[]) =>
     Argv.from([left ? 'LPUSH' : 'RPUSH', key, ...values.reverse()]);
 
-const ofList = (timeoutMs: Blocks['timeoutMs'], giveBack?: Blocks['giveBack']): Blocks => ({
+const listBlocking = (timeoutMs: Blocks['timeoutMs'], giveBack?: Blocks['giveBack']): Blocks => ({
   type: LIST,
   timeoutMs,
   giveBack,
@@ -61,7 +61,7 @@ const ofList = (timeoutMs: Blocks['timeoutMs'], giveBack?: Blocks['giveBack']): 
 
 const popScore = (max: boolean) => (c: CommandContext) => {
   const { argv, out } = c;
-  lastSeconds(argv);
+  timeoutInLastArgument(argv);
   for (let i = 1; i < argv.argc - 1; i++) {
     const set = c.change(i, ZSET);
     if (set.size === 0) continue;
@@ -75,14 +75,14 @@ const popScore = (max: boolean) => (c: CommandContext) => {
   out.nilArray();
 };
 
-const ofSet = (timeoutMs: Blocks['timeoutMs'], giveBack?: Blocks['giveBack']): Blocks => ({
+const sortedSetBlocking = (timeoutMs: Blocks['timeoutMs'], giveBack?: Blocks['giveBack']): Blocks => ({
   type: ZSET,
   timeoutMs,
   giveBack,
 });
-const scoreBack: Blocks['giveBack'] = (_, [key, member, score]) => Argv.from(['ZADD', key, score, member]);
+const restoreScore: Blocks['giveBack'] = (_, [key, member, score]) => Argv.from(['ZADD', key, score, member]);
 
-const common = {
+const commonSpec = {
   flags: ['write', 'blocking'],
   categories: ['list'],
   group: 'list',
@@ -96,11 +96,11 @@ const FROM_TO = [
 
 export const blockingCommands: CommandSpec[] = [
   {
-    ...common,
+    ...commonSpec,
     name: 'blpop',
     arity: -3,
     keys: ALL_BUT_LAST,
-    blocks: ofList(lastSeconds, pushBack(true)),
+    blocks: listBlocking(timeoutInLastArgument, pushBack(true)),
     summary: 'Takes the first element of a list; waits for one where there is none.',
     since: '2.0.0',
     complexity: 'O(N) where N is the number of provided keys.',
@@ -109,11 +109,11 @@ export const blockingCommands: CommandSpec[] = [
     handler: pop(true),
   },
   {
-    ...common,
+    ...commonSpec,
     name: 'brpop',
     arity: -3,
     keys: ALL_BUT_LAST,
-    blocks: ofList(lastSeconds, pushBack(false)),
+    blocks: listBlocking(timeoutInLastArgument, pushBack(false)),
     summary: 'Takes the last element of a list; waits for one where there is none.',
     since: '2.0.0',
     complexity: 'O(N) where N is the number of provided keys.',
@@ -122,25 +122,25 @@ export const blockingCommands: CommandSpec[] = [
     handler: pop(false),
   },
   {
-    ...common,
+    ...commonSpec,
     name: 'blmove',
     arity: 6,
     flags: ['write', 'denyoom', 'blocking'],
     keys: FROM_TO,
-    blocks: { ...ofList(lastSeconds), moves: true },
+    blocks: { ...listBlocking(timeoutInLastArgument), moves: true },
     summary: 'Moves an element from one list to another; waits for one where there is none.',
     since: '6.2.0',
     complexity: 'O(1)',
     syntax: 'source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout',
-    handler: (c) => lmove(c, lastSeconds),
+    handler: (c) => lmove(c, timeoutInLastArgument),
   },
   {
-    ...common,
+    ...commonSpec,
     name: 'brpoplpush',
     arity: 4,
     flags: ['write', 'denyoom', 'blocking'],
     keys: FROM_TO,
-    blocks: { ...ofList(lastSeconds), moves: true },
+    blocks: { ...listBlocking(timeoutInLastArgument), moves: true },
     summary: 'Moves the last element of a list to the front of another; waits for one where there is none.',
     since: '2.2.0',
     complexity: 'O(1)',
@@ -148,33 +148,33 @@ export const blockingCommands: CommandSpec[] = [
     history: [['6.0.0', '`timeout` is interpreted as a double instead of an integer.']],
     deprecated: { since: '6.2.0', replacedBy: '`BLMOVE` with the `RIGHT` and `LEFT` arguments' },
     handler: (c) => {
-      lastSeconds(c.argv);
+      timeoutInLastArgument(c.argv);
       rpoplpush(c);
     },
   },
   {
-    ...common,
+    ...commonSpec,
     name: 'blmpop',
     arity: -5,
     flags: ['write', 'blocking'],
     keys: [{ flags: ['RW', 'access', 'delete'], begin: 2, keynum: { at: 0, first: 1, step: 1 } }],
-    blocks: ofList(firstSeconds),
+    blocks: listBlocking(timeoutInFirstArgument),
     summary: 'Takes elements of the first list that has any; waits where none has.',
     since: '7.0.0',
     complexity: 'O(N+M) where N is the number of provided keys and M is the number of elements returned.',
     syntax: 'timeout numkeys key [key ...] <LEFT | RIGHT> [COUNT count]',
-    handler: (c) => lmpop(c, 2, firstSeconds),
+    handler: (c) => lmpop(c, 2, timeoutInFirstArgument),
   },
   ...(['min', 'max'] as const).map(
     (end): CommandSpec => ({
-      ...common,
+      ...commonSpec,
       name: `bzpop${end}`,
       arity: -3,
       flags: ['write', 'blocking', 'fast'],
       categories: ['sortedset'],
       group: 'sorted-set',
       keys: ALL_BUT_LAST,
-      blocks: ofSet(lastSeconds, scoreBack),
+      blocks: sortedSetBlocking(timeoutInLastArgument, restoreScore),
       summary: `Takes the member with the ${end === 'min' ? 'lowest' : 'highest'} score; waits for one where there is none.`,
       since: '5.0.0',
       complexity: 'O(log(N)) with N being the number of elements in the sorted set.',
@@ -184,19 +184,19 @@ export const blockingCommands: CommandSpec[] = [
     }),
   ),
   {
-    ...common,
+    ...commonSpec,
     name: 'bzmpop',
     arity: -5,
     flags: ['write', 'blocking'],
     categories: ['sortedset'],
     group: 'sorted-set',
     keys: [{ flags: ['RW', 'access', 'delete'], begin: 2, keynum: { at: 0, first: 1, step: 1 } }],
-    blocks: ofSet(firstSeconds),
+    blocks: sortedSetBlocking(timeoutInFirstArgument),
     summary: 'Takes members of the first sorted set that has any; waits where none has.',
     since: '7.0.0',
     complexity:
       'O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the sorted set, and M being the number of elements popped.',
     syntax: 'timeout numkeys key [key ...] <MIN | MAX> [COUNT count]',
-    handler: (c) => zmpop(c, 2, firstSeconds),
+    handler: (c) => zmpop(c, 2, timeoutInFirstArgument),
   },
 ];

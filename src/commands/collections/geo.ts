@@ -2,8 +2,8 @@
 import { formatDouble } from '../../base/double.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { formatLongDouble } from '../../base/longdouble.ts';
-import { areFew, Members, picked } from '../../crdt/batch/set-algebra.ts';
-import { byScore, scoredField } from '../../crdt/collections/zset.ts';
+import { isLookupCheaper, MemberCursor, pickMembers } from '../../crdt/batch/set-algebra.ts';
+import { scoredField, scoreOrderOf } from '../../crdt/collections/zset.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { ZSET } from '../../crdt/core/kinds.ts';
@@ -21,8 +21,8 @@ import {
   type Position,
   scoresAround,
 } from './geohash.ts';
-import { store, storeMembers } from './zset-ranges.ts';
-import { addScores, CH, NX, ranksOf, type Scored, XX } from './zsets.ts';
+import { storeCollected, storeMembers } from './zset-ranges.ts';
+import { addScores, CH, NX, ranksOf, type ScoredArgument, XX } from './zsets.ts';
 
 const NO_UNIT = new ReplyError('ERR unsupported unit provided. please use M, KM, FT, MI');
 const NO_RADIUS = new ReplyError('ERR need numeric radius');
@@ -90,7 +90,7 @@ function geoadd(c: CommandContext): void {
     else break;
   }
   if ((argv.argc - first) % 3 !== 0 || (flags & NX && flags & XX)) throw SYNTAX_ERROR;
-  const members: Scored[] = [];
+  const members: ScoredArgument[] = [];
   for (let i = first; i < argv.argc; i += 3) members.push({ score: geoScore(readPosition(argv, i)), name: i + 2 });
   if (members.length === 0) throw SYNTAX_ERROR;
   addScores(c, flags, members);
@@ -131,7 +131,7 @@ function geodist(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- searching
 
-interface Form {
+interface SearchForm {
   /** GEOSEARCH and GEOSEARCHSTORE name centre and shape with words; the others by position. */
   by: 'words' | 'position' | 'member';
   /** GEOSEARCHSTORE: the first argument is the target. */
@@ -156,7 +156,7 @@ interface Search {
   storesDistance: boolean;
 }
 
-interface Found {
+interface GeoMatch {
   item: Item;
   position: Position;
   distance: number;
@@ -185,7 +185,7 @@ function readMember(argv: Argv, i: number, items: Items | null): Position {
 }
 
 /** Reads an option of GEOSEARCH for centre or shape. Returns the number of its arguments, or -1 for another option. */
-function readWhere(argv: Argv, i: number, items: Items | null, search: Search, said: Set<string>): number {
+function readCenterOrShape(argv: Argv, i: number, items: Items | null, search: Search, said: Set<string>): number {
   const left = argv.argc - i - 1;
   if (argv.is(i, 'FROMMEMBER') && left >= 1 && !said.has('FROMLONLAT')) {
     search.center = readMember(argv, i + 1, items);
@@ -210,7 +210,7 @@ function readWhere(argv: Argv, i: number, items: Items | null, search: Search, s
   return -1;
 }
 
-function readSearch(argv: Argv, items: Items | null, { by, target, readOnly }: Form): Search {
+function readSearch(argv: Argv, items: Items | null, { by, target, readOnly }: SearchForm): Search {
   const search: Search = {
     center: null,
     shape: null,
@@ -251,17 +251,17 @@ function readSearch(argv: Argv, items: Items | null, { by, target, readOnly }: F
       search.store = ++i;
     } else if (target && argv.is(i, 'STOREDIST')) search.storesDistance = true;
     else {
-      const read = by === 'words' ? readWhere(argv, i, items, search, said) : -1;
+      const read = by === 'words' ? readCenterOrShape(argv, i, items, search, said) : -1;
       if (read < 0) throw SYNTAX_ERROR;
       i += read;
     }
   }
-  check(argv, search, by);
+  checkSearchOptions(argv, search, by);
   return search;
 }
 
 /** Checks options that are required, or that exclude each other. */
-function check(argv: Argv, search: Search, by: Form['by']): void {
+function checkSearchOptions(argv: Argv, search: Search, by: SearchForm['by']): void {
   const { store, withDistance, withHash, withPosition } = search;
   if (store > 0 && (withDistance || withHash || withPosition)) {
     const name = by === 'words' ? 'GEOSEARCHSTORE' : 'STORE option in GEORADIUS';
@@ -278,9 +278,9 @@ function check(argv: Argv, search: Search, by: Form['by']): void {
 }
 
 /** @param most the number of results that is enough, 0 for all */
-function find(items: Items, area: Area, most: number): Found[] {
-  const order = byScore(items);
-  const found: Found[] = [];
+function findInArea(items: Items, area: Area, most: number): GeoMatch[] {
+  const order = scoreOrderOf(items);
+  const found: GeoMatch[] = [];
   for (const [from, to] of scoresAround(area)) {
     order.walk(order.countBelow(from, false), order.countBelow(to, false), (item) => {
       const position = geoPosition(item.num);
@@ -293,17 +293,17 @@ function find(items: Items, area: Area, most: number): Found[] {
   return found;
 }
 
-function select(items: Items | null, search: Search): Found[] {
+function selectMatches(items: Items | null, search: Search): GeoMatch[] {
   const { center, shape, count, any } = search;
   if (items === null) return [];
-  const found = find(items, { center: center!, ...shape! }, any ? count : 0);
+  const found = findInArea(items, { center: center!, ...shape! }, any ? count : 0);
   const order = count > 0 && !any && search.order === 'none' ? 'asc' : search.order;
   if (order === 'asc') found.sort((a, b) => a.distance - b.distance);
   if (order === 'desc') found.sort((a, b) => b.distance - a.distance);
   return count > 0 ? found.slice(0, count) : found;
 }
 
-function replyFound(c: CommandContext, found: readonly Found[], search: Search): void {
+function replyMatches(c: CommandContext, found: readonly GeoMatch[], search: Search): void {
   const { out } = c;
   const { withDistance, withHash, withPosition } = search;
   const details = Number(withDistance) + Number(withHash) + Number(withPosition);
@@ -323,32 +323,32 @@ function replyFound(c: CommandContext, found: readonly Found[], search: Search):
 function storeMany(c: CommandContext, items: Items, { center, shape, ...search }: Search, event: string): boolean {
   const area: Area = { center: center!, ...shape! };
   const ranges = scoresAround(area);
-  const order = byScore(items);
+  const order = scoreOrderOf(items);
   let most = 0;
   for (const [from, to] of ranges) most += order.countBelow(to, false) - order.countBelow(from, false);
-  const set = new Members(items);
-  if (areFew(most, set)) return false;
-  const run = picked(set, (score) => {
+  const set = new MemberCursor(items);
+  if (isLookupCheaper(most, set)) return false;
+  const run = pickMembers(set, (score) => {
     if (!ranges.some(([from, to]) => score >= from && score < to)) return null;
     const distance = distanceWithin(area, geoPosition(score));
     if (distance === null) return null;
     return search.storesDistance ? distance / search.unit : score;
   });
   const target = c.change(search.store, ZSET, true);
-  store(c, target, target.make([set], most, run, waiterOf(c)), event);
+  storeCollected(c, target, target.buildMembers([set], most, run, waiterOf(c)), event);
   return true;
 }
 
-function geosearch(form: Form): Handler {
+function geosearch(form: SearchForm): Handler {
   return (c) => {
     const items = c.read(form.target ? 2 : 1, ZSET);
     const search = readSearch(c.argv, items, form);
     if (items !== null) ranksOf(c, form.target ? 2 : 1, items);
     const event = form.target ? 'geosearchstore' : 'georadiusstore';
     if (search.store > 0 && search.count === 0 && items !== null && storeMany(c, items, search, event)) return;
-    const found = select(items, search);
+    const found = selectMatches(items, search);
     if (search.store === 0) {
-      replyFound(c, found, search);
+      replyMatches(c, found, search);
       return;
     }
     const members = found.map(({ item, distance }) =>
@@ -374,7 +374,7 @@ const UPPERCASE = ['7.0.0', 'Added support for uppercase unit names.'] as const;
 const ANY = ['6.2.0', 'Added the `ANY` option for `COUNT`.'] as const;
 
 /** Keys of GEORADIUS and its relatives. Options may name the target. */
-function withStores(from: number): KeySpec[] {
+function keysWithTargets(from: number): KeySpec[] {
   const range = { last: 0, step: 1 };
   return [
     ...RO_ACCESS,
@@ -440,7 +440,7 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     name: 'georadius',
     arity: -6,
     flags: ['write', 'denyoom'],
-    keys: withStores(6),
+    keys: keysWithTargets(6),
     getKeys: keysFrom(6),
     summary: 'Finds the members within a distance of a place, and may store them.',
     since: '3.2.0',
@@ -467,7 +467,7 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     name: 'georadiusbymember',
     arity: -5,
     flags: ['write', 'denyoom'],
-    keys: withStores(5),
+    keys: keysWithTargets(5),
     getKeys: keysFrom(5),
     summary: 'Finds the members within a distance of another member, and may store them.',
     since: '3.2.0',

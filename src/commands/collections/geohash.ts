@@ -24,7 +24,7 @@ const EARTH_RADIUS = 6372797.560856;
 const HALF_MAP = 20037726.37;
 const RADIANS = Math.PI / 180;
 /** Half of the bits of a coordinate. */
-const HALF = 2 ** 13;
+const HALF_BITS = 2 ** 13;
 const TWO_26 = 2 ** 26;
 
 export function isOnMap([longitude, latitude]: Position): boolean {
@@ -34,14 +34,14 @@ export function isOnMap([longitude, latitude]: Position): boolean {
 // ---------------------------------------------------------------------- weaving
 
 /** Moves the 16 lowest bits apart: a zero comes before each. */
-function spread(n: number): number {
+function spreadBits(n: number): number {
   let v = (n | (n << 8)) & 0x00ff00ff;
   v = (v | (v << 4)) & 0x0f0f0f0f;
   v = (v | (v << 2)) & 0x33333333;
   return (v | (v << 1)) & 0x55555555;
 }
 
-function gather(n: number): number {
+function gatherBits(n: number): number {
   let v = n & 0x55555555;
   v = (v | (v >>> 1)) & 0x33333333;
   v = (v | (v >>> 2)) & 0x0f0f0f0f;
@@ -49,9 +49,9 @@ function gather(n: number): number {
   return (v | (v >>> 8)) & 0xffff;
 }
 
-function weave(x: number, y: number): number {
-  const low = spread(y % HALF) | (spread(x % HALF) << 1);
-  const high = spread(Math.floor(y / HALF)) | (spread(Math.floor(x / HALF)) << 1);
+function interleave(x: number, y: number): number {
+  const low = spreadBits(y % HALF_BITS) | (spreadBits(x % HALF_BITS) << 1);
+  const high = spreadBits(Math.floor(y / HALF_BITS)) | (spreadBits(Math.floor(x / HALF_BITS)) << 1);
   return high * TWO_26 + low;
 }
 
@@ -70,7 +70,7 @@ function boundsOf({ x, y, step }: Cell): { west: number; east: number; south: nu
 
 export function geoScore(position: Position): number {
   const { x, y } = cellOf(position, STEPS);
-  return weave(x, y);
+  return interleave(x, y);
 }
 
 /** The middle of the cell that a score stands for. Scores that are none give some place on the map. */
@@ -79,8 +79,8 @@ export function geoPosition(score: number): Position {
   const n = Math.floor(Math.min(Math.max(score, 0), 2 ** 54 - 2));
   const low = n % TWO_26;
   const high = Math.floor(n / TWO_26);
-  const x = gather(high >>> 1) * HALF + gather(low >>> 1);
-  const y = gather(high) * HALF + gather(low);
+  const x = gatherBits(high >>> 1) * HALF_BITS + gatherBits(low >>> 1);
+  const y = gatherBits(high) * HALF_BITS + gatherBits(low);
   const { west, east, south, north } = boundsOf({ x, y, step: STEPS });
   const clamp = (v: number, most: number) => Math.min(Math.max(v, -most), most);
   return [clamp((west + east) / 2, MAX_LONGITUDE), clamp((south + north) / 2, MAX_LATITUDE)];
@@ -94,7 +94,7 @@ const ALPHABET = '0123456789bcdefghjkmnpqrstuvwxyz';
  */
 export function geohash(position: Position): string {
   const { x, y } = cellOf(position, STEPS, 90);
-  const bits = weave(x, y);
+  const bits = interleave(x, y);
   let text = '';
   for (let shift = 47; shift >= 2; shift -= 5) text += ALPHABET[Math.floor(bits / 2 ** shift) % 32];
   return `${text}0`;
@@ -143,7 +143,7 @@ function stepsFor(radius: number, latitude: number): number {
 }
 
 /** The middle, then what lies to its sides, then its corners: the order in which Redis looks. */
-const AROUND = [
+const NEIGHBOUR_OFFSETS = [
   [0, 0],
   [0, 1],
   [0, -1],
@@ -182,14 +182,14 @@ export function scoresAround(area: Area): (readonly [from: number, to: number])[
 
   const own = boundsOf(cell);
   const ranges: (readonly [number, number])[] = [];
-  for (const [dx, dy] of AROUND) {
+  for (const [dx, dy] of NEIGHBOUR_OFFSETS) {
     if (step >= 2) {
       if ((dy < 0 && own.south < south) || (dy > 0 && own.north > north)) continue;
       if ((dx < 0 && own.west < west) || (dx > 0 && own.east > east)) continue;
     }
     const { x, y } = neighbour(cell, dx, dy);
     const scale = 2 ** (STEPS - step);
-    const from = weave(x * scale, y * scale);
+    const from = interleave(x * scale, y * scale);
     // on a map of few cells one may be a neighbour on both sides
     if (!ranges.some(([other]) => other === from)) ranges.push([from, from + scale * scale]);
   }

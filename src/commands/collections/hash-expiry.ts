@@ -6,7 +6,7 @@ import { NOT_AN_INTEGER, ReplyError, SYNTAX_ERROR, WRONG_TYPE } from '../../base
 import { parseInt64 } from '../../base/integer.ts';
 import { MOST_TIMED_MS } from '../../base/limits.ts';
 import { fieldNamedBy } from '../../crdt/collections/argv-fields.ts';
-import { itemsShown, timedField } from '../../crdt/collections/field-expiry.ts';
+import { deadlineField, itemsShown } from '../../crdt/collections/field-expiry.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
@@ -36,7 +36,7 @@ const DONE = 1;
 const DELETED = 2;
 
 /** Reads `FIELDS n field ...` at the end of the arguments. Returns the position of the first field. */
-function fieldsAt(argv: Argv, i: number, message = NOT_POSITIVE): number {
+function readFieldsClause(argv: Argv, i: number, message = NOT_POSITIVE): number {
   if (i >= argv.argc || !argv.is(i, 'FIELDS')) throw NO_FIELDS;
   const count = i + 1 < argv.argc ? parseInt64(argv.str(i + 1)) : null;
   if (count === null || count < 1n) throw new ReplyError(message);
@@ -45,7 +45,7 @@ function fieldsAt(argv: Argv, i: number, message = NOT_POSITIVE): number {
 }
 
 /** A deadline in wall-clock ms, from argument i. 0 is allowed, as a time in the past. */
-function timeAt(c: CommandContext, i: number, seconds: boolean, relative: boolean, name: string): number {
+function readDeadline(c: CommandContext, i: number, seconds: boolean, relative: boolean, name: string): number {
   const n = parseInt64(c.argv.str(i));
   if (n === null) throw NOT_AN_INTEGER;
   if (n < 0n) throw NEGATIVE;
@@ -60,7 +60,7 @@ function expireField(c: CommandContext, hash: CollectionChange, field: string, d
     hash.remove(field);
     return DELETED;
   }
-  hash.expire(field, deadline);
+  hash.setFieldDeadline(field, deadline);
   return DONE;
 }
 
@@ -74,14 +74,14 @@ const CONDITIONS: Readonly<Record<string, (now: number, wanted: number) => boole
   LT: (now, wanted) => now === 0 || wanted < now,
 };
 
-function expire(name: string, seconds: boolean, relative: boolean): Handler {
+function expireHandler(name: string, seconds: boolean, relative: boolean): Handler {
   return (c) => {
     const { argv, out } = c;
     const hash = c.change(1, HASH);
-    const deadline = timeAt(c, 2, seconds, relative, name);
+    const deadline = readDeadline(c, 2, seconds, relative, name);
     const word = argv.str(3).toUpperCase();
     const condition = Object.hasOwn(CONDITIONS, word) ? CONDITIONS[word] : null;
-    const first = fieldsAt(argv, condition === null ? 3 : 4, NOT_ABOVE_ZERO);
+    const first = readFieldsClause(argv, condition === null ? 3 : 4, NOT_ABOVE_ZERO);
     const replies: number[] = [];
     for (let i = first; i < argv.argc; i++) {
       const field = fieldNamedBy(HASH, argv, i);
@@ -98,19 +98,19 @@ function expire(name: string, seconds: boolean, relative: boolean): Handler {
   };
 }
 
-function remaining(seconds: boolean, absolute: boolean): Handler {
+function ttlHandler(seconds: boolean, absolute: boolean): Handler {
   return (c) => {
     const { argv, out, keys } = c;
     const o = keys.findToRead(c.db, argv.str(1), c.slot(1));
     if (o !== null && o.type !== HASH) throw WRONG_TYPE;
-    const first = fieldsAt(argv, 2);
+    const first = readFieldsClause(argv, 2);
     const state = o?.state ?? null;
     const items = state === null ? null : itemsShown(state, HASH, c.now);
     const deadlines = state?.deadlines ?? null;
     out.array(argv.argc - first);
     for (let i = first; i < argv.argc; i++) {
       const field = fieldNamedBy(HASH, argv, i);
-      const deadline = deadlines?.get(timedField(field))?.num ?? 0;
+      const deadline = deadlines?.get(deadlineField(field))?.num ?? 0;
       if ((items?.get(field) ?? null) === null) out.int(MISSING);
       else if (deadline === 0) out.int(NO_DEADLINE);
       else {
@@ -124,7 +124,7 @@ function remaining(seconds: boolean, absolute: boolean): Handler {
 function hpersist(c: CommandContext): void {
   const { argv, out } = c;
   const hash = c.change(1, HASH);
-  const first = fieldsAt(argv, 2);
+  const first = readFieldsClause(argv, 2);
   const replies: number[] = [];
   for (let i = first; i < argv.argc; i++) {
     const field = fieldNamedBy(HASH, argv, i);
@@ -146,7 +146,7 @@ interface Options {
   /** The new deadline; null if none is given. */
   deadline: number | null;
   /** PERSIST or KEEPTTL. */
-  keepsOrDrops: boolean;
+  hasPersistOrKeepTtl: boolean;
   /** FNX or FXX; '' for neither. */
   condition: string;
   /** Valkey's NX or XX, about the key; '' for neither. */
@@ -166,7 +166,14 @@ const TIMES: Readonly<Record<string, readonly [seconds: boolean, relative: boole
 /** The options of HGETEX and HSETEX, in any order. @param per the number of arguments for each field */
 function readOptions(c: CommandContext, name: string, other: 'PERSIST' | 'KEEPTTL', per: number): Options {
   const { argv } = c;
-  const options: Options = { deadline: null, keepsOrDrops: false, condition: '', keyCondition: '', first: 0, end: 0 };
+  const options: Options = {
+    deadline: null,
+    hasPersistOrKeepTtl: false,
+    condition: '',
+    keyCondition: '',
+    first: 0,
+    end: 0,
+  };
   for (let i = 2; i < argv.argc; i++) {
     const word = argv.str(i).toUpperCase();
     if (word === 'FIELDS') {
@@ -179,12 +186,12 @@ function readOptions(c: CommandContext, name: string, other: 'PERSIST' | 'KEEPTT
       if (options.end > argv.argc) throw new ReplyError('ERR wrong number of arguments');
       i = options.end - 1;
     } else if (Object.hasOwn(TIMES, word) || word === other) {
-      if (options.deadline !== null || options.keepsOrDrops)
+      if (options.deadline !== null || options.hasPersistOrKeepTtl)
         throw new ReplyError(`ERR Only one of EX, PX, EXAT, PXAT or ${other} arguments can be specified`);
-      if (word === other) options.keepsOrDrops = true;
+      if (word === other) options.hasPersistOrKeepTtl = true;
       else {
         if (++i >= argv.argc) throw new ReplyError('ERR missing expire time');
-        options.deadline = timeAt(c, i, ...TIMES[word], name);
+        options.deadline = readDeadline(c, i, ...TIMES[word], name);
       }
     } else if (other === 'KEEPTTL' && (word === 'FNX' || word === 'FXX')) {
       if (options.condition !== '') throw new ReplyError('ERR Only one of FXX or FNX arguments can be specified');
@@ -201,7 +208,7 @@ function readOptions(c: CommandContext, name: string, other: 'PERSIST' | 'KEEPTT
 function hgetex(c: CommandContext): void {
   const { argv } = c;
   const hash = c.change(1, HASH);
-  const { deadline, keepsOrDrops, first, end } = readOptions(c, 'hgetex', 'PERSIST', 1);
+  const { deadline, hasPersistOrKeepTtl: keepsOrDrops, first, end } = readOptions(c, 'hgetex', 'PERSIST', 1);
   const values: (string | null)[] = [];
   let event = '';
   let bytes = 0;
@@ -232,7 +239,14 @@ function replyValues({ out }: CommandContext, values: readonly (string | null)[]
 
 function hsetex(c: CommandContext): void {
   const { argv, out } = c;
-  const { deadline, keepsOrDrops, condition, keyCondition, first, end } = readOptions(c, 'hsetex', 'KEEPTTL', 2);
+  const {
+    deadline,
+    hasPersistOrKeepTtl: keepsOrDrops,
+    condition,
+    keyCondition,
+    first,
+    end,
+  } = readOptions(c, 'hsetex', 'KEEPTTL', 2);
   const hash = c.change(1, HASH);
   if (keyCondition === (hash.size > 0 ? 'NX' : 'XX')) {
     out.int(0);
@@ -256,7 +270,7 @@ function hsetex(c: CommandContext): void {
 function hgetdel(c: CommandContext): void {
   const { argv } = c;
   const hash = c.change(1, HASH);
-  const first = fieldsAt(argv, 2);
+  const first = readFieldsClause(argv, 2);
   const values: (string | null)[] = [];
   for (let i = first; i < argv.argc; i++) {
     const field = fieldNamedBy(HASH, argv, i);
@@ -274,7 +288,7 @@ const FIELDS = 'FIELDS numfields field [field ...]';
 const EXPIRATION = 'EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds';
 
 /** What these commands have in common. */
-function command(spec: Partial<CommandSpec> & Pick<CommandSpec, 'name' | 'summary' | 'handler'>): CommandSpec {
+function fieldCommand(spec: Partial<CommandSpec> & Pick<CommandSpec, 'name' | 'summary' | 'handler'>): CommandSpec {
   return {
     arity: -5,
     flags: ['readonly', 'fast'],
@@ -289,14 +303,14 @@ function command(spec: Partial<CommandSpec> & Pick<CommandSpec, 'name' | 'summar
 }
 
 function expireCommand(name: string, time: string, summary: string, seconds: boolean, relative: boolean): CommandSpec {
-  return command({
+  return fieldCommand({
     name,
     arity: -6,
     flags: ['write', 'denyoom', 'fast'],
     keys: RW_UPDATE,
     syntax: `key ${time} ${CONDITION} ${FIELDS}`,
     summary,
-    handler: expire(name, seconds, relative),
+    handler: expireHandler(name, seconds, relative),
   });
 }
 
@@ -305,34 +319,34 @@ export const hashDeadlineCommands: CommandSpec[] = [
   expireCommand('hexpireat', 'unix-time-seconds', 'Sets when fields expire, in Unix seconds.', true, false),
   expireCommand('hpexpire', 'milliseconds', 'Gives fields of a hash a time to live in milliseconds.', false, true),
   expireCommand('hpexpireat', 'unix-time-milliseconds', 'Sets when fields expire, in Unix milliseconds.', false, false),
-  command({
+  fieldCommand({
     name: 'hexpiretime',
     summary: 'Gives the times at which fields expire, in Unix seconds.',
-    handler: remaining(true, true),
+    handler: ttlHandler(true, true),
   }),
-  command({
+  fieldCommand({
     name: 'hpexpiretime',
     summary: 'Gives the times at which fields expire, in Unix milliseconds.',
-    handler: remaining(false, true),
+    handler: ttlHandler(false, true),
   }),
-  command({
+  fieldCommand({
     name: 'httl',
     summary: 'Gives the time that fields have left, in seconds.',
-    handler: remaining(true, false),
+    handler: ttlHandler(true, false),
   }),
-  command({
+  fieldCommand({
     name: 'hpttl',
     summary: 'Gives the time that fields have left, in milliseconds.',
-    handler: remaining(false, false),
+    handler: ttlHandler(false, false),
   }),
-  command({
+  fieldCommand({
     name: 'hpersist',
     flags: ['write', 'fast'],
     keys: RW_UPDATE,
     summary: 'Takes the TTLs of fields away.',
     handler: hpersist,
   }),
-  command({
+  fieldCommand({
     name: 'hgetdel',
     flags: ['write', 'fast'],
     keys: RW_ACCESS_DELETE,
@@ -340,7 +354,7 @@ export const hashDeadlineCommands: CommandSpec[] = [
     summary: 'Gives the values of fields and deletes them; the last one takes the key with it.',
     handler: hgetdel,
   }),
-  command({
+  fieldCommand({
     name: 'hgetex',
     flags: ['write', 'fast'],
     keys: [
@@ -356,7 +370,7 @@ export const hashDeadlineCommands: CommandSpec[] = [
     summary: 'Gives the values of fields, and gives them a TTL or takes it away.',
     handler: hgetex,
   }),
-  command({
+  fieldCommand({
     name: 'hsetex',
     arity: -6,
     flags: ['write', 'denyoom', 'fast'],

@@ -15,7 +15,7 @@ import type { Item, Items } from '../../crdt/core/items.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
-import { itemsInPlace, type Lookup } from '../../store/write/collections.ts';
+import { type ItemLookup, itemsInPlace } from '../../store/write/collections.ts';
 import { integer64 } from '../core/args.ts';
 import {
   type CommandContext,
@@ -44,7 +44,7 @@ const WOULD_BE_INFINITE = new ReplyError('ERR increment would produce NaN or Inf
  * field was added.
  * @param old that number, if the field exists
  */
-function arrival(
+function prepareFieldWrite(
   c: CommandContext,
   hash: CollectionChange,
   old: number | null,
@@ -54,21 +54,21 @@ function arrival(
   const { config } = c.server;
   const size = hash.size + (old === null ? 1 : 0);
   if (
-    !hash.large &&
+    !hash.isLarge &&
     (Math.max(bytes, valueBytes) > config.num('hash-max-listpack-value') ||
       size > config.num('hash-max-listpack-entries'))
   )
-    hash.large = true;
-  return old ?? (hash.large ? 0 : hash.stamp());
+    hash.isLarge = true;
+  return old ?? (hash.isLarge ? 0 : hash.drawStamp());
 }
 
-function arrivalOf(c: CommandContext, hash: CollectionChange, field: string, valueBytes: number): number {
-  return arrival(c, hash, hash.get(field)?.num ?? null, nameIn(field).length, valueBytes);
+function prepareFieldWriteByName(c: CommandContext, hash: CollectionChange, field: string, valueBytes: number): number {
+  return prepareFieldWrite(c, hash, hash.get(field)?.num ?? null, nameIn(field).length, valueBytes);
 }
 
 /** @param keeps an existing field keeps its deadline */
 export function putField(c: CommandContext, hash: CollectionChange, field: string, value: string, keeps = false): void {
-  hash.put(field, value, arrivalOf(c, hash, field, value.length), keeps);
+  hash.put(field, value, prepareFieldWriteByName(c, hash, field, value.length), keeps);
 }
 
 function setFields(c: CommandContext, name: string): number {
@@ -77,8 +77,8 @@ function setFields(c: CommandContext, name: string): number {
   const hash = c.change(1, HASH);
   const before = hash.size;
   for (let i = 2; i < argv.argc; i += 2) {
-    const old = hash.find(i) ? hash.num : null;
-    hash.set(i + 1, arrival(c, hash, old, argv.len(i), argv.len(i + 1)));
+    const old = hash.find(i) ? hash.foundNum : null;
+    hash.setFound(i + 1, prepareFieldWrite(c, hash, old, argv.len(i), argv.len(i + 1)));
   }
   hash.done('hset');
   return hash.size - before;
@@ -109,7 +109,7 @@ function hdel(c: CommandContext): void {
   const { argv, out } = c;
   const hash = c.change(1, HASH);
   const before = hash.size;
-  for (let i = 2; i < argv.argc; i++) if (hash.find(i)) hash.drop();
+  for (let i = 2; i < argv.argc; i++) if (hash.find(i)) hash.removeFound();
   hash.done('hdel');
   out.int(before - hash.size);
 }
@@ -122,7 +122,7 @@ function hincrby(c: CommandContext): void {
   const field = fieldNamedBy(HASH, argv, 2);
   const result = sumOf(hash.get(field)?.data ?? '0', delta);
   const text = String(result);
-  hash.increment(field, String(delta), text, arrivalOf(c, hash, field, text.length));
+  hash.increment(field, String(delta), text, prepareFieldWriteByName(c, hash, field, text.length));
   hash.done('hincrby');
   out.bigint(result);
 }
@@ -150,14 +150,14 @@ function hincrbyfloat(c: CommandContext): void {
   const sum = addLongDouble(old, delta);
   if (isInfinite(sum)) throw WOULD_BE_INFINITE;
   const result = formatLongDouble(sum);
-  hash.increment(field, formatLongDouble(delta), result, arrivalOf(c, hash, field, result.length));
+  hash.increment(field, formatLongDouble(delta), result, prepareFieldWriteByName(c, hash, field, result.length));
   hash.done('hincrbyfloat');
   out.bulk(result);
 }
 
 // ---------------------------------------------------------------------- reading
 
-function valueOrNil(c: CommandContext, items: Lookup | null, i: number): void {
+function valueOrNil(c: CommandContext, items: ItemLookup | null, i: number): void {
   const { argv, out } = c;
   if (items instanceof EncodedItems) {
     const { buf, pos } = bytesNamedBy(HASH, argv, i);
@@ -198,14 +198,14 @@ function hlen(c: CommandContext): void {
 const ALWAYS_ORDERED = 512;
 
 /** All fields of a small hash, in the order in which they were added; null for a large hash. */
-function compact(c: CommandContext, items: Items): Item[] | null {
+function fieldsIfCompact(c: CommandContext, items: Items): Item[] | null {
   const most = Math.max(ALWAYS_ORDERED, c.server.config.num('hash-max-listpack-entries'));
   return items.size <= most ? inOrderOfArrival(items) : null;
 }
 
-function each(c: CommandContext, items: Items | null, visit: (item: Item) => void): void {
+function eachField(c: CommandContext, items: Items | null, visit: (item: Item) => void): void {
   if (items === null) return;
-  const all = compact(c, items);
+  const all = fieldsIfCompact(c, items);
   if (all !== null) all.forEach(visit);
   else items.walk(0, 1, visit);
 }
@@ -219,7 +219,7 @@ function replyEach(
   const { out } = c;
   const items = c.read(1, HASH);
   const size = items?.size ?? 0;
-  if (isLong(c, size) && compact(c, items!) === null) {
+  if (isLong(c, size) && fieldsIfCompact(c, items!) === null) {
     replyLong(c, 1, items!, (w) => {
       begin(w, size);
       return items!.each((item) => write(w, item));
@@ -227,7 +227,7 @@ function replyEach(
     return;
   }
   begin(out, size);
-  each(c, items, (item) => write(out, item));
+  eachField(c, items, (item) => write(out, item));
 }
 
 /** Replies with all fields of a small hash in the order in which they were added, without copying them. */
@@ -246,7 +246,7 @@ function replyInPlace(out: ReplyWriter, items: EncodedItems): void {
   }
   out.map(items.size);
   for (const place of places) {
-    items.look(place);
+    items.readRecord(place);
     const { buffer } = items;
     out.bulkFrom(buffer, items.fieldAt + PREFIX_BYTES, items.fieldEnd);
     out.bulkFrom(buffer, dataStart(items), items.restEnd);
@@ -280,7 +280,7 @@ function hkeysOrVals(pick: (item: Item) => string): Handler {
 }
 
 function hscan(c: CommandContext): void {
-  const all = (items: Items) => compact(c, items);
+  const all = (items: Items) => fieldsIfCompact(c, items);
   scanItems(c, HASH, all, ({ data }) => c.out.bulk(data));
 }
 
@@ -311,7 +311,7 @@ function hrandfield(c: CommandContext): void {
     out.bulk(nameIn(field));
     if (values) out.bulk(data);
   };
-  if (ranks === null) each(c, items, write);
+  if (ranks === null) eachField(c, items, write);
   else for (const rank of ranks) write(items.at(rank)!);
 }
 

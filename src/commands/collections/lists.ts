@@ -3,7 +3,7 @@
  */
 import { compareBytes } from '../../base/bytes.ts';
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import type { Run } from '../../crdt/batch/set-algebra.ts';
+import type { MemberSource } from '../../crdt/batch/set-algebra.ts';
 import { isTooDeep, placeBetween, placesAtEnd } from '../../crdt/collections/list.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { LIST } from '../../crdt/core/kinds.ts';
@@ -38,7 +38,7 @@ const RANK_ZERO = new ReplyError(
 
 /** Adds elements at one end, one after the other, so that the last one is outermost. */
 function pushTo(c: CommandContext, list: CollectionChange, left: boolean, values: readonly string[]): void {
-  const places = placesAtEnd(list.endBytes(left), left, values.length, c.keys.actor, list.stamp());
+  const places = placesAtEnd(list.endBytes(left), left, values.length, c.keys.actor, list.drawStamp());
   for (let i = 0; i < values.length; i++) list.insert(places[left ? values.length - 1 - i : i], values[i]);
 }
 
@@ -57,7 +57,7 @@ export function popFrom(list: CollectionChange, left: boolean, count: number): s
 }
 
 /** @param only the list must exist */
-function push(left: boolean, only: boolean): Handler {
+function pushHandler(left: boolean, only: boolean): Handler {
   return (c) => {
     const list = c.change(1, LIST);
     if (!only || list.size > 0) {
@@ -68,7 +68,7 @@ function push(left: boolean, only: boolean): Handler {
   };
 }
 
-function pop(left: boolean): Handler {
+function popHandler(left: boolean): Handler {
   return (c) => {
     const { argv, out } = c;
     const name = left ? 'lpop' : 'rpop';
@@ -100,7 +100,7 @@ function readEnd(argv: Argv, i: number): boolean {
 }
 
 /** Moves an element from one end of a list to one end of another list, or of the same. */
-function move(c: CommandContext, fromLeft: boolean, toLeft: boolean): void {
+function moveElement(c: CommandContext, fromLeft: boolean, toLeft: boolean): void {
   const { argv, out } = c;
   const popped = fromLeft ? 'lpop' : 'rpop';
   const pushed = toLeft ? 'lpush' : 'rpush';
@@ -122,7 +122,7 @@ function move(c: CommandContext, fromLeft: boolean, toLeft: boolean): void {
 }
 
 export function rpoplpush(c: CommandContext): void {
-  move(c, false, true);
+  moveElement(c, false, true);
 }
 
 /** @param checkLast checks the remaining arguments, when the others are valid */
@@ -130,7 +130,7 @@ export function lmove(c: CommandContext, checkLast?: (argv: Argv) => unknown): v
   const fromLeft = readEnd(c.argv, 3);
   const toLeft = readEnd(c.argv, 4);
   checkLast?.(c.argv);
-  move(c, fromLeft, toLeft);
+  moveElement(c, fromLeft, toLeft);
 }
 
 /** @param at the position of the number of keys, @param checkLast as in `lmove` */
@@ -315,7 +315,7 @@ function lrem(c: CommandContext): void {
 }
 
 /** Visits the elements before one rank, and those from another rank on. */
-function outside(items: Items, from: number, to: number): Run {
+function visitOutside(items: Items, from: number, to: number): MemberSource {
   const count = from + items.size - to;
   let next = 0;
   return (add) => {
@@ -339,9 +339,9 @@ function ltrim(c: CommandContext): void {
     const rest = Math.max(from, to);
     const count = from + items.size - rest;
     const waiter = isLong(c, count) ? waiterOf(c) : null;
-    if (count > 0) list.removeEach(count, [], outside(items, from, rest), waiter);
+    if (count > 0) list.removeEach(count, [], visitOutside(items, from, rest), waiter);
     // the event also comes if nothing was removed
-    if (list.size === items.size) c.keys.notify?.(c.db, 'ltrim', c.argv.str(1), 'l');
+    if (list.size === items.size) c.keys.listener.notify?.(c.db, 'ltrim', c.argv.str(1), 'l');
     list.done('ltrim');
   }
   c.out.ok();
@@ -422,7 +422,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity: 'O(N) where N is the number of elements returned',
     syntax: 'key [count]',
     history: COUNT_ADDED,
-    handler: pop(true),
+    handler: popHandler(true),
   },
   {
     name: 'lpos',
@@ -447,7 +447,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity: N_FOR_EACH,
     syntax: 'key element [element ...]',
     history: SEVERAL_ELEMENTS('2.4.0'),
-    handler: push(true, false),
+    handler: pushHandler(true, false),
   },
   {
     name: 'lpushx',
@@ -460,7 +460,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity: N_FOR_EACH,
     syntax: 'key element [element ...]',
     history: SEVERAL_ELEMENTS('4.0.0'),
-    handler: push(true, true),
+    handler: pushHandler(true, true),
   },
   {
     name: 'lrange',
@@ -518,7 +518,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity: 'O(N) where N is the number of elements returned',
     syntax: 'key [count]',
     history: COUNT_ADDED,
-    handler: pop(false),
+    handler: popHandler(false),
   },
   {
     name: 'rpoplpush',
@@ -543,7 +543,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity: N_FOR_EACH,
     syntax: 'key element [element ...]',
     history: SEVERAL_ELEMENTS('2.4.0'),
-    handler: push(false, false),
+    handler: pushHandler(false, false),
   },
   {
     name: 'rpushx',
@@ -556,6 +556,6 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity: N_FOR_EACH,
     syntax: 'key element [element ...]',
     history: SEVERAL_ELEMENTS('4.0.0'),
-    handler: push(false, true),
+    handler: pushHandler(false, true),
   },
 ]);

@@ -1,10 +1,12 @@
 /** HSCAN and its relatives, and the cursor and options that they share with SCAN. */
+
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
-import { nameIn, placeField, placeIn } from '../../crdt/core/hashed-fields.ts';
+import { firstFieldOfHash, hashIn, nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { COLLECTIONS, HASH, NONE, ZSET } from '../../crdt/core/kinds.ts';
+import { HASH, ITEM_KINDS, NONE, ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
+import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { hasOutgrown } from '../../store/write/collections.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
@@ -26,11 +28,11 @@ interface ScanOptions {
   pattern: string | null;
   type: string | null;
   /** Only names are wanted. */
-  bare: boolean;
+  namesOnly: boolean;
 }
 
 /** The option that leaves out the values of a type's items. */
-const BARE: Readonly<Record<number, string>> = { [HASH]: 'NOVALUES', [ZSET]: 'NOSCORES' };
+const NAMES_ONLY_OPTION: Readonly<Record<number, string>> = { [HASH]: 'NOVALUES', [ZSET]: 'NOSCORES' };
 
 const ONLY_HASHES = new ReplyError('ERR NOVALUES option can only be used in HSCAN');
 
@@ -38,15 +40,15 @@ const ONLY_ZSETS = new ReplyError('ERR NOSCORES option can only be used in ZSCAN
 
 /** @param type the type of the collection; 0 for keys */
 export function readScanOptions(argv: Argv, from: number, type = NONE): ScanOptions {
-  const options: ScanOptions = { count: 10, pattern: null, type: null, bare: false };
+  const options: ScanOptions = { count: 10, pattern: null, type: null, namesOnly: false };
   for (let i = from; i < argv.argc; i += 2) {
-    if (BARE[type] !== undefined && argv.is(i, BARE[type])) {
-      options.bare = true;
+    if (NAMES_ONLY_OPTION[type] !== undefined && argv.is(i, NAMES_ONLY_OPTION[type])) {
+      options.namesOnly = true;
       i--;
       continue;
     }
-    if (argv.is(i, BARE[HASH])) throw ONLY_HASHES;
-    if (argv.is(i, BARE[ZSET])) throw ONLY_ZSETS;
+    if (argv.is(i, NAMES_ONLY_OPTION[HASH])) throw ONLY_HASHES;
+    if (argv.is(i, NAMES_ONLY_OPTION[ZSET])) throw ONLY_ZSETS;
     if (i + 1 >= argv.argc) throw SYNTAX_ERROR;
     if (argv.is(i, 'COUNT')) {
       options.count = integer(argv, i + 1);
@@ -61,8 +63,8 @@ export function readScanOptions(argv: Argv, from: number, type = NONE): ScanOpti
 
 /** Has the collection in argument 1 left the compact encoding? It does not return to it when it shrinks. */
 function isOutgrown({ argv, db, keys }: CommandContext): boolean {
-  const a = keys.peekRecord(db, argv.buf, argv.offsets[2], argv.offsets[3]);
-  if (a !== 0) return keys.packed.hasOutgrown(a);
+  const address = keys.peekRecord(db, argv.buf, argv.offsets[2], argv.offsets[3]);
+  if (address !== NOT_PACKED) return keys.packed.hasOutgrown(address);
   const o = keys.peek(db, argv.str(1), argv.slot(1));
   return o !== null && hasOutgrown(o);
 }
@@ -86,7 +88,7 @@ export function scanItems(
   let next = 0;
   let isBare = reply === null;
   if (items !== null) {
-    const { count, pattern, bare } = readScanOptions(argv, 3, type);
+    const { count, pattern, namesOnly: bare } = readScanOptions(argv, 3, type);
     isBare ||= bare;
     const take = (item: Item) => {
       if (pattern === null || globMatch(pattern, nameIn(item.field))) found.push(item);
@@ -97,8 +99,8 @@ export function scanItems(
       if (cursor >= 2 ** 32) cursor = 0;
       let seen = 0;
       let last = -1;
-      items.walk(items.rank(placeField(COLLECTIONS[type].kind, cursor)), 1, (item) => {
-        const place = placeIn(item.field);
+      items.walk(items.rank(firstFieldOfHash(ITEM_KINDS[type], cursor)), 1, (item) => {
+        const place = hashIn(item.field);
         // items with the same place are never divided between two steps
         if (seen >= count && place !== last) next = place;
         if (next !== 0) return false;

@@ -3,7 +3,14 @@
  */
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64, parseInteger } from '../../base/integer.ts';
-import { difference, intersection, Members, mostOf, type Operation, union } from '../../crdt/batch/set-algebra.ts';
+import {
+  difference,
+  intersection,
+  largestResultOf,
+  MemberCursor,
+  type SetOperation,
+  union,
+} from '../../crdt/batch/set-algebra.ts';
 import { fieldNamedBy, NO_DATA } from '../../crdt/collections/argv-fields.ts';
 import type { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import { nameIn, PREFIX_BYTES } from '../../crdt/core/hashed-fields.ts';
@@ -63,17 +70,17 @@ function inNumericOrder(c: CommandContext, members: Item[]): Item[] | null {
 }
 
 /** All members of a small set of integers; null for other sets. */
-function compact(c: CommandContext, items: Items): Item[] | null {
-  return items.size > mostIntegers(c) ? null : inNumericOrder(c, listOf(items));
+function membersIfIntset(c: CommandContext, items: Items): Item[] | null {
+  return items.size > mostIntegers(c) ? null : inNumericOrder(c, membersOf(items));
 }
 
-function listOf(items: Items | null): Item[] {
+function membersOf(items: Items | null): Item[] {
   const all: Item[] = [];
   items?.walk(0, 1, (item) => all.push(item));
   return all;
 }
 
-function reply(c: CommandContext, members: Item[]): void {
+function replyMembers(c: CommandContext, members: Item[]): void {
   c.out.set(members.length);
   for (const { field } of inNumericOrder(c, members) ?? members) c.out.bulk(nameIn(field));
 }
@@ -81,12 +88,12 @@ function reply(c: CommandContext, members: Item[]): void {
 // ---------------------------------------------------------------------- writing
 
 /** Adds the member in argument `i`. Returns whether it is new. */
-function add(c: CommandContext, set: CollectionChange, i: number): boolean {
+function addMember(c: CommandContext, set: CollectionChange, i: number): boolean {
   const { argv } = c;
   const isNew = !set.find(i);
   // in a cluster an existing member is written again, to survive a concurrent removal
-  if (isNew || !c.keys.sole) set.set(NO_DATA, 0);
-  if (isNew && !set.large && (set.size > mostIntegers(c) || !isInteger(argv, i))) set.large = true;
+  if (isNew || !c.keys.isSoleMember) set.setFound(NO_DATA, 0);
+  if (isNew && !set.isLarge && (set.size > mostIntegers(c) || !isInteger(argv, i))) set.isLarge = true;
   return isNew;
 }
 
@@ -99,7 +106,7 @@ function sadd(c: CommandContext): void {
   const { argv, out } = c;
   const set = c.change(1, SET);
   let added = 0;
-  for (let i = 2; i < argv.argc; i++) if (add(c, set, i)) added++;
+  for (let i = 2; i < argv.argc; i++) if (addMember(c, set, i)) added++;
   if (added > 0) set.done('sadd');
   else set.done();
   out.int(added);
@@ -109,7 +116,7 @@ function srem(c: CommandContext): void {
   const { argv, out } = c;
   const set = c.change(1, SET);
   const before = set.size;
-  for (let i = 2; i < argv.argc; i++) if (set.find(i)) set.drop();
+  for (let i = 2; i < argv.argc; i++) if (set.find(i)) set.removeFound();
   set.done('srem');
   out.int(before - set.size);
 }
@@ -120,9 +127,9 @@ function smove(c: CommandContext): void {
   const to = from.size === 0 || argv.str(1) === argv.str(2) ? from : c.change(2, SET);
   const found = from.find(3);
   if (found && to !== from) {
-    from.drop();
+    from.removeFound();
     from.done('srem');
-    if (add(c, to, 3)) to.done('sadd');
+    if (addMember(c, to, 3)) to.done('sadd');
     else to.done();
   }
   out.int(found ? 1 : 0);
@@ -135,17 +142,17 @@ function spop(c: CommandContext): void {
   const count = many ? integerFrom(argv, 2, 0, 'value is out of range, must be positive') : 1;
   const set = c.change(1, SET);
   const { items } = set;
-  const found = pick(c, items, count);
+  const found = pickMembers(c, items, count);
   set.removeAll(found);
   set.done('spop');
-  if (many) reply(c, found);
+  if (many) replyMembers(c, found);
   else if (found.length === 0) out.nil();
   else out.bulk(nameIn(found[0].field));
 }
 
 /** Random members, or all of them. */
-function pick(c: CommandContext, items: Items | null, count: number): Item[] {
-  if (items === null || count >= items.size) return listOf(items);
+function pickMembers(c: CommandContext, items: Items | null, count: number): Item[] {
+  if (items === null || count >= items.size) return membersOf(items);
   return pickRanks(c.server.random, items.size, count).map((rank) => items.at(rank)!);
 }
 
@@ -167,7 +174,7 @@ function smismember(c: CommandContext): void {
   for (let i = 2; i < argv.argc; i++) out.int((items?.get(fieldNamedBy(SET, argv, i)) ?? null) === null ? 0 : 1);
 }
 
-/** Like `reply`, for all members of a small set, without copying them. */
+/** Like `replyMembers`, for all members of a small set, without copying them. */
 function replyInPlace(c: CommandContext, items: EncodedItems): void {
   const { buffer } = items;
   const members: { start: number; end: number; n: number | bigint | null }[] = [];
@@ -190,7 +197,7 @@ function smembers(c: CommandContext): void {
     return;
   }
   const items = c.read(1, SET);
-  if (items === null || items.size <= mostIntegers(c) || !isLong(c, items.size)) reply(c, listOf(items));
+  if (items === null || items.size <= mostIntegers(c) || !isLong(c, items.size)) replyMembers(c, membersOf(items));
   else
     replyLong(c, 1, items, (out) => {
       out.set(items.size);
@@ -211,49 +218,49 @@ function srandmember(c: CommandContext): void {
     for (const rank of ranks) out.bulk(nameIn(items.at(rank)!.field));
     return;
   }
-  const found = pick(c, items, count);
+  const found = pickMembers(c, items, count);
   if (many) out.array(found.length);
   else if (found.length === 0) out.nil();
   for (const { field } of inNumericOrder(c, found) ?? found) out.bulk(nameIn(field));
 }
 
 function sscan(c: CommandContext): void {
-  const all = (items: Items) => compact(c, items);
+  const all = (items: Items) => membersIfIntset(c, items);
   scanItems(c, SET, all, null);
 }
 
 // ---------------------------------------------------------------------- several sets
 
 /** The sets in arguments `from` to before `to`. */
-function readSets(c: CommandContext, from: number, to: number): Members[] {
+function readSets(c: CommandContext, from: number, to: number): MemberCursor[] {
   checkRepeats(c, from, to);
-  return Array.from({ length: to - from }, (_, i) => new Members(c.read(from + i, SET)));
+  return Array.from({ length: to - from }, (_, i) => new MemberCursor(c.read(from + i, SET)));
 }
 
-function together(operation: Operation): Handler {
+function algebraHandler(operation: SetOperation): Handler {
   return (c) => {
     const found: Item[] = [];
     operation(readSets(c, 1, c.argv.argc), ([{ field }]) => found.push({ field, data: '', num: 0 }));
-    reply(c, found);
+    replyMembers(c, found);
   };
 }
 
 /** @param event its name in keyspace notifications */
-function store(operation: Operation, event: string): Handler {
+function algebraStoreHandler(operation: SetOperation, event: string): Handler {
   return (c) => {
     const sets = readSets(c, 2, c.argv.argc);
     const target = c.change(1, SET, true);
-    const found = target.make(
+    const found = target.buildMembers(
       sets,
-      mostOf(operation, sets),
+      largestResultOf(operation, sets),
       (add) => operation(sets, ([{ leaf }]) => add(leaf!, 0)),
       waiterOf(c),
     );
-    if (found.count > mostIntegers(c)) target.fill(found);
+    if (found.count > mostIntegers(c)) target.fillWith(found);
     else
       for (const { field } of found.additions()) {
         target.put(field, '');
-        if (parseInt64(nameIn(field)) === null) target.large = true;
+        if (parseInt64(nameIn(field)) === null) target.isLarge = true;
       }
     target.done(event);
     c.out.int(target.size);
@@ -320,7 +327,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     since: '1.0.0',
     complexity: TOGETHER,
     syntax: 'key [key ...]',
-    handler: together(difference),
+    handler: algebraHandler(difference),
   },
   {
     name: 'sdiffstore',
@@ -331,7 +338,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     since: '1.0.0',
     complexity: TOGETHER,
     syntax: 'destination key [key ...]',
-    handler: store(difference, 'sdiffstore'),
+    handler: algebraStoreHandler(difference, 'sdiffstore'),
   },
   {
     name: 'sinter',
@@ -343,7 +350,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     since: '1.0.0',
     complexity: INTERSECTING,
     syntax: 'key [key ...]',
-    handler: together(intersection),
+    handler: algebraHandler(intersection),
   },
   {
     name: 'sintercard',
@@ -365,7 +372,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     since: '1.0.0',
     complexity: INTERSECTING,
     syntax: 'destination key [key ...]',
-    handler: store(intersection, 'sinterstore'),
+    handler: algebraStoreHandler(intersection, 'sinterstore'),
   },
   {
     name: 'sismember',
@@ -476,7 +483,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     since: '1.0.0',
     complexity: TOGETHER,
     syntax: 'key [key ...]',
-    handler: together(union),
+    handler: algebraHandler(union),
   },
   {
     name: 'sunionstore',
@@ -487,6 +494,6 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     since: '1.0.0',
     complexity: TOGETHER,
     syntax: 'destination key [key ...]',
-    handler: store(union, 'sunionstore'),
+    handler: algebraStoreHandler(union, 'sunionstore'),
   },
 ]);

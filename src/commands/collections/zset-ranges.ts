@@ -5,9 +5,9 @@
 import { formatDouble, parseDouble } from '../../base/double.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { orderOf } from '../../base/sorting.ts';
-import { inRange, Members } from '../../crdt/batch/set-algebra.ts';
-import type { ByScore } from '../../crdt/collections/zset.ts';
-import type { Bulk } from '../../crdt/core/bulk-items.ts';
+import { MemberCursor, membersInRange } from '../../crdt/batch/set-algebra.ts';
+import type { ScoreOrder } from '../../crdt/collections/zset.ts';
+import type { BulkItems } from '../../crdt/core/bulk-items.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { ZSET } from '../../crdt/core/kinds.ts';
@@ -28,7 +28,7 @@ const SCORES_BY_NAME = new ReplyError('ERR syntax error, WITHSCORES not supporte
 type Ranks = readonly [from: number, to: number];
 
 /** The range in arguments i and i + 1. It is read before the set is known. */
-type Range = (order: ByScore) => Ranks;
+type Range = (order: ScoreOrder) => Ranks;
 
 /** @param reverse ranks count from the end, or the higher end comes first */
 type ReadRange = (argv: Argv, i: number, reverse: boolean) => Range;
@@ -53,29 +53,29 @@ function readBound(text: string): { score: number; open: boolean } {
   return { score, open };
 }
 
-const ofScores: ReadRange = (argv, i, reverse) => {
+const scoreRange: ReadRange = (argv, i, reverse) => {
   const min = readBound(argv.str(reverse ? i + 1 : i));
   const max = readBound(argv.str(reverse ? i : i + 1));
   return (order) => [order.countBelow(min.score, min.open), order.countBelow(max.score, !max.open)];
 };
 
 /** The number of members before one end of a range of names. */
-function readName(text: string, isMax: boolean): (order: ByScore) => number {
+function readNameBound(text: string, isMax: boolean): (order: ScoreOrder) => number {
   if (text === '-') return () => 0;
   if (text === '+') return ({ size }) => size;
   if (!/^[([]/.test(text)) throw NOT_A_NAME;
   return (order) => order.countBefore(text.slice(1), text.startsWith('[') === isMax);
 }
 
-const ofNames: ReadRange = (argv, i, reverse) => {
-  const min = readName(argv.str(reverse ? i + 1 : i), false);
-  const max = readName(argv.str(reverse ? i : i + 1), true);
+const nameRange: ReadRange = (argv, i, reverse) => {
+  const min = readNameBound(argv.str(reverse ? i + 1 : i), false);
+  const max = readNameBound(argv.str(reverse ? i : i + 1), true);
   return (order) => [min(order), max(order)];
 };
 
 // ---------------------------------------------------------------------- ZRANGE and its kin
 
-interface Form {
+interface RangeForm {
   /** Undefined if options choose it. */
   by?: ReadRange;
   reverse?: boolean;
@@ -83,14 +83,14 @@ interface Form {
   store?: boolean;
 }
 
-interface Query extends Required<Form> {
+interface RangeQuery extends Required<RangeForm> {
   withScores: boolean;
   offset: number;
   /** Negative for all. */
   limit: number;
 }
 
-function readOptions(argv: Argv, from: number, form: Form): Query {
+function readOptions(argv: Argv, from: number, form: RangeForm): RangeQuery {
   const store = form.store ?? false;
   let { by, reverse } = form;
   let withScores = false;
@@ -102,17 +102,17 @@ function readOptions(argv: Argv, from: number, form: Form): Query {
       limit = integer(argv, i + 2);
       i += 2;
     } else if (reverse === undefined && argv.is(i, 'REV')) reverse = true;
-    else if (by === undefined && argv.is(i, 'BYLEX')) by = ofNames;
-    else if (by === undefined && argv.is(i, 'BYSCORE')) by = ofScores;
+    else if (by === undefined && argv.is(i, 'BYLEX')) by = nameRange;
+    else if (by === undefined && argv.is(i, 'BYSCORE')) by = scoreRange;
     else throw SYNTAX_ERROR;
   }
   by ??= byRank;
   if (limit !== -1 && by === byRank) throw LIMIT_BY_RANK;
-  if (withScores && by === ofNames) throw SCORES_BY_NAME;
+  if (withScores && by === nameRange) throw SCORES_BY_NAME;
   return { by, reverse: reverse ?? false, store, withScores, offset, limit };
 }
 
-function select(order: ByScore, range: Range, { by, reverse, offset, limit }: Query): Ranks {
+function selectRanks(order: ScoreOrder, range: Range, { by, reverse, offset, limit }: RangeQuery): Ranks {
   let [from, to] = range(order);
   if (by !== byRank) {
     if (offset < 0) return [0, 0];
@@ -128,7 +128,13 @@ function select(order: ByScore, range: Range, { by, reverse, offset, limit }: Qu
   return [from, to];
 }
 
-function replyRange({ out }: CommandContext, order: ByScore | null, from: number, to: number, query: Query): void {
+function replyRange(
+  { out }: CommandContext,
+  order: ScoreOrder | null,
+  from: number,
+  to: number,
+  query: RangeQuery,
+): void {
   const { withScores, reverse } = query;
   const nested = withScores && out.resp3;
   const count = Math.max(0, to - from);
@@ -141,7 +147,7 @@ function replyRange({ out }: CommandContext, order: ByScore | null, from: number
   order?.walkNames(from, to, write, reverse);
 }
 
-function zrange(form: Form): Handler {
+function zrange(form: RangeForm): Handler {
   return (c) => {
     const { argv } = c;
     const source = form.store ? 2 : 1;
@@ -149,7 +155,7 @@ function zrange(form: Form): Handler {
     const range = query.by(argv, source + 1, query.reverse);
     const items = form.store ? c.read(source, ZSET) : c.look(source, ZSET);
     const order = items === null ? null : ranksOf(c, source, items);
-    const [from, to] = order === null ? [0, 0] : select(order, range, query);
+    const [from, to] = order === null ? [0, 0] : selectRanks(order, range, query);
     if (!form.store && isLong(c, to - from))
       replyLong(c, source, items as Items, (out) =>
         order!.each(memberWriter(out, to - from, query.withScores), query.reverse, from, to),
@@ -157,9 +163,9 @@ function zrange(form: Form): Handler {
     else if (!form.store) replyRange(c, order, from, to, query);
     else {
       const target = c.change(1, ZSET, true);
-      const set = new Members(items as Items | null);
-      const found = target.make([set], to - from, inRange(set, from, to), waiterOf(c));
-      store(c, target, found, 'zrangestore');
+      const set = new MemberCursor(items as Items | null);
+      const found = target.buildMembers([set], to - from, membersInRange(set, from, to), waiterOf(c));
+      storeCollected(c, target, found, 'zrangestore');
     }
   };
 }
@@ -167,21 +173,21 @@ function zrange(form: Form): Handler {
 /** Stores these members as a sorted set in argument i, and replies their number. */
 export function storeMembers(c: CommandContext, found: readonly Item[], event: string, i = 1): void {
   const target = c.change(i, ZSET, true);
-  const members = target.gather();
+  const members = target.memberWriter();
   for (const at of orderOf(found.map(({ field }) => field))) members.addItem(found[at]);
-  store(c, target, members.toBulk(), event);
+  storeCollected(c, target, members.toBulk(), event);
 }
 
 /** The same for members that were collected before. */
-export function store(c: CommandContext, target: CollectionChange, found: Bulk, event: string): void {
+export function storeCollected(c: CommandContext, target: CollectionChange, found: BulkItems, event: string): void {
   const { config } = c.server;
   const longest = config.num('zset-max-listpack-value');
-  if (found.count > config.num('zset-max-listpack-entries')) target.fill(found);
+  if (found.count > config.num('zset-max-listpack-entries')) target.fillWith(found);
   else {
     const list = [...found.additions()];
-    target.large = list.some(({ field }) => nameIn(field).length > longest);
+    target.isLarge = list.some(({ field }) => nameIn(field).length > longest);
     // Redis's compact encoding has no -0
-    for (const { field, num, aux } of list) target.insert(field, '', target.large ? num : num + 0, aux);
+    for (const { field, num, aux } of list) target.insert(field, '', target.isLarge ? num : num + 0, aux);
   }
   target.done(event);
   c.out.int(target.size);
@@ -189,7 +195,7 @@ export function store(c: CommandContext, target: CollectionChange, found: Bulk, 
 
 // ---------------------------------------------------------------------- what else is done with ranges
 
-function count(by: ReadRange): Handler {
+function countHandler(by: ReadRange): Handler {
   return (c) => {
     const range = by(c.argv, 2, false);
     const order = readOrder(c, 1);
@@ -199,7 +205,7 @@ function count(by: ReadRange): Handler {
 }
 
 /** @param event its name in keyspace notifications */
-function remove(by: ReadRange, event: string): Handler {
+function removeRangeHandler(by: ReadRange, event: string): Handler {
   return (c) => {
     const range = by(c.argv, 2, false);
     const set = c.change(1, ZSET);
@@ -207,9 +213,9 @@ function remove(by: ReadRange, event: string): Handler {
     if (set.items !== null) {
       const { items } = set;
       const [from, to] = range(ranksOf(c, 1, items));
-      const members = new Members(items);
+      const members = new MemberCursor(items);
       const waiter = isLong(c, to - from) ? waiterOf(c) : null;
-      set.removeEach(to - from, [members], inRange(members, from, to), waiter);
+      set.removeEach(to - from, [members], membersInRange(members, from, to), waiter);
       set.done(event);
     }
     c.out.int(before - set.size);
@@ -236,7 +242,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     since: '2.0.0',
     complexity: LOGARITHMIC,
     syntax: 'key min:double max:double',
-    handler: count(ofScores),
+    handler: countHandler(scoreRange),
   },
   {
     name: 'zlexcount',
@@ -247,7 +253,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     since: '2.8.9',
     complexity: LOGARITHMIC,
     syntax: 'key min max',
-    handler: count(ofNames),
+    handler: countHandler(nameRange),
   },
   {
     name: 'zrange',
@@ -271,7 +277,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     complexity: BEING_RETURNED,
     syntax: 'key min max [LIMIT offset count]',
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `BYLEX` argument' },
-    handler: zrange({ by: ofNames, reverse: false }),
+    handler: zrange({ by: nameRange, reverse: false }),
   },
   {
     name: 'zrangebyscore',
@@ -284,7 +290,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     syntax: 'key min:double max:double [WITHSCORES] [LIMIT offset count]',
     history: [['2.0.0', 'Added the `WITHSCORES` modifier.']],
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `BYSCORE` argument' },
-    handler: zrange({ by: ofScores, reverse: false }),
+    handler: zrange({ by: scoreRange, reverse: false }),
   },
   {
     name: 'zrangestore',
@@ -310,7 +316,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     since: '2.8.9',
     complexity: REMOVED,
     syntax: 'key min max',
-    handler: remove(ofNames, 'zremrangebylex'),
+    handler: removeRangeHandler(nameRange, 'zremrangebylex'),
   },
   {
     name: 'zremrangebyrank',
@@ -321,7 +327,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     since: '2.0.0',
     complexity: REMOVED,
     syntax: 'key start stop:integer',
-    handler: remove(byRank, 'zremrangebyrank'),
+    handler: removeRangeHandler(byRank, 'zremrangebyrank'),
   },
   {
     name: 'zremrangebyscore',
@@ -332,7 +338,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     since: '1.2.0',
     complexity: REMOVED,
     syntax: 'key min:double max:double',
-    handler: remove(ofScores, 'zremrangebyscore'),
+    handler: removeRangeHandler(scoreRange, 'zremrangebyscore'),
   },
   {
     name: 'zrevrange',
@@ -356,7 +362,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     complexity: BEING_RETURNED,
     syntax: 'key max min [LIMIT offset count]',
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `REV` and `BYLEX` arguments' },
-    handler: zrange({ by: ofNames, reverse: true }),
+    handler: zrange({ by: nameRange, reverse: true }),
   },
   {
     name: 'zrevrangebyscore',
@@ -369,6 +375,6 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     syntax: 'key max:double min:double [WITHSCORES] [LIMIT offset count]',
     history: [['2.1.6', '`min` and `max` can be exclusive.']],
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `REV` and `BYSCORE` arguments' },
-    handler: zrange({ by: ofScores, reverse: true }),
+    handler: zrange({ by: scoreRange, reverse: true }),
   },
 ]);

@@ -3,10 +3,10 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import {
   difference,
   intersection,
-  Members,
-  mostOf,
-  type Operation,
-  type Run,
+  largestResultOf,
+  MemberCursor,
+  type MemberSource,
+  type SetOperation,
   union,
 } from '../../crdt/batch/set-algebra.ts';
 import { isScored } from '../../crdt/collections/zset.ts';
@@ -17,7 +17,7 @@ import type { Argv } from '../../resp/argv.ts';
 import { double, integer, integerFrom, waiterOf } from '../core/args.ts';
 import { type CommandContext, family, type Handler, type KeySpec } from '../core/command.ts';
 import { checkRepeats } from '../core/size-limits.ts';
-import { store } from './zset-ranges.ts';
+import { storeCollected } from './zset-ranges.ts';
 import { replyMembers } from './zsets.ts';
 
 const NOT_A_WEIGHT = new ReplyError('ERR weight value is not a float');
@@ -26,19 +26,19 @@ const NOT_A_WEIGHT = new ReplyError('ERR weight value is not a float');
 type Aggregate = (a: number, b: number) => number;
 
 const AGGREGATES: Readonly<Record<string, Aggregate>> = {
-  sum: (a, b) => orZero(a + b),
-  count: (a, b) => orZero(a + b),
+  sum: (a, b) => zeroIfNaN(a + b),
+  count: (a, b) => zeroIfNaN(a + b),
   min: Math.min,
   max: Math.max,
 };
 
 /** The result of adding opposite infinities is 0. */
-function orZero(n: number): number {
+function zeroIfNaN(n: number): number {
   return Number.isNaN(n) ? 0 : n;
 }
 
 /** One of the sets. */
-class Source extends Members {
+class WeightedSet extends MemberCursor {
   weight = 1;
   /** Each member counts as 1. */
   isPlain: boolean;
@@ -49,12 +49,12 @@ class Source extends Members {
   }
 
   override get score(): number {
-    return orZero(this.weight * (this.isPlain ? 1 : super.score));
+    return zeroIfNaN(this.weight * (this.isPlain ? 1 : super.score));
   }
 }
 
-interface Query {
-  sources: Source[];
+interface AlgebraQuery {
+  sources: WeightedSet[];
   aggregate: Aggregate;
   withScores: boolean;
   /** 0 for none. */
@@ -62,10 +62,10 @@ interface Query {
 }
 
 /** Visits members with their new scores, until `visit` returns false. */
-function find(
-  operation: Operation,
-  { sources, aggregate }: Query,
-  visit: (set: Source, score: number) => unknown,
+function visitCombined(
+  operation: SetOperation,
+  { sources, aggregate }: AlgebraQuery,
+  visit: (set: WeightedSet, score: number) => unknown,
 ): void {
   // scores are combined in the order of the sets' sizes, as in Redis, because floats are rounded at each step
   if (operation !== difference) sources.sort((a, b) => a.size - b.size);
@@ -78,25 +78,30 @@ function find(
 
 // ---------------------------------------------------------------------- commands
 
-interface Form {
-  operation: Operation;
+interface AlgebraForm {
+  operation: SetOperation;
   /** The name of the event in keyspace notifications, for a command that stores its result in argument 1. */
   event?: string;
   /** Only the number of members is wanted. */
   counts?: boolean;
 }
 
-function readSources(c: CommandContext, at: number): Source[] {
+function readSources(c: CommandContext, at: number): WeightedSet[] {
   const { argv } = c;
   const count = integer(argv, at);
   if (count < 1) throw new ReplyError(`ERR at least 1 input key is needed for '${argv.lower(0)}' command`);
   if (at + count >= argv.argc) throw SYNTAX_ERROR;
   checkRepeats(c, at + 1, at + 1 + count);
-  return Array.from({ length: count }, (_, i) => new Source(c.read(at + 1 + i, ZSET, SET)));
+  return Array.from({ length: count }, (_, i) => new WeightedSet(c.read(at + 1 + i, ZSET, SET)));
 }
 
-function readQuery(argv: Argv, from: number, sources: Source[], { operation, event, counts }: Form): Query {
-  const query: Query = { sources, aggregate: AGGREGATES.sum, withScores: false, limit: 0 };
+function readQuery(
+  argv: Argv,
+  from: number,
+  sources: WeightedSet[],
+  { operation, event, counts }: AlgebraForm,
+): AlgebraQuery {
+  const query: AlgebraQuery = { sources, aggregate: AGGREGATES.sum, withScores: false, limit: 0 };
   const weighs = operation !== difference && !counts;
   for (let i = from; i < argv.argc; i++) {
     const left = argv.argc - i - 1;
@@ -115,7 +120,7 @@ function readQuery(argv: Argv, from: number, sources: Source[], { operation, eve
   return query;
 }
 
-function together(form: Form): Handler {
+function algebraHandler(form: AlgebraForm): Handler {
   return (c) => {
     const { event, counts, operation } = form;
     const at = event === undefined ? 1 : 2;
@@ -123,15 +128,20 @@ function together(form: Form): Handler {
     const query = readQuery(c.argv, at + 1 + sources.length, sources, form);
     if (counts) {
       let count = 0;
-      find(operation, query, () => ++count !== query.limit);
+      visitCombined(operation, query, () => ++count !== query.limit);
       c.out.int(count);
     } else if (event !== undefined) {
       const target = c.change(1, ZSET, true);
-      const run: Run = (add) => find(operation, query, ({ leaf }, score) => add(leaf!, score));
-      store(c, target, target.make([...sources], mostOf(operation, sources), run, waiterOf(c)), event);
+      const run: MemberSource = (add) => visitCombined(operation, query, ({ leaf }, score) => add(leaf!, score));
+      storeCollected(
+        c,
+        target,
+        target.buildMembers([...sources], largestResultOf(operation, sources), run, waiterOf(c)),
+        event,
+      );
     } else {
       const found: Item[] = [];
-      find(operation, query, ({ field }, num) => found.push({ field, data: '', num }));
+      visitCombined(operation, query, ({ field }, num) => found.push({ field, data: '', num }));
       replyMembers(c, found.sort(byScoreAndName), query.withScores);
     }
   };
@@ -167,7 +177,7 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     since: '6.2.0',
     complexity: SUBTRACTING,
     syntax: 'numkeys key [key ...] [WITHSCORES]',
-    handler: together({ operation: difference }),
+    handler: algebraHandler({ operation: difference }),
   },
   {
     name: 'zdiffstore',
@@ -178,7 +188,7 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     since: '6.2.0',
     complexity: SUBTRACTING,
     syntax: 'destination numkeys key [key ...]',
-    handler: together({ operation: difference, event: 'zdiffstore' }),
+    handler: algebraHandler({ operation: difference, event: 'zdiffstore' }),
   },
   {
     name: 'zinter',
@@ -189,7 +199,7 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     since: '6.2.0',
     complexity: INTERSECTING,
     syntax: `${WEIGHED} [WITHSCORES]`,
-    handler: together({ operation: intersection }),
+    handler: algebraHandler({ operation: intersection }),
   },
   {
     name: 'zintercard',
@@ -201,7 +211,7 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     complexity:
       'O(N*K) worst case with N being the smallest input sorted set, K being the number of input sorted sets.',
     syntax: 'numkeys key [key ...] [LIMIT limit:integer]',
-    handler: together({ operation: intersection, counts: true }),
+    handler: algebraHandler({ operation: intersection, counts: true }),
   },
   {
     name: 'zinterstore',
@@ -212,7 +222,7 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     since: '2.0.0',
     complexity: INTERSECTING,
     syntax: `destination ${WEIGHED}`,
-    handler: together({ operation: intersection, event: 'zinterstore' }),
+    handler: algebraHandler({ operation: intersection, event: 'zinterstore' }),
   },
   {
     name: 'zunion',
@@ -223,7 +233,7 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     since: '6.2.0',
     complexity: UNITING,
     syntax: `${WEIGHED} [WITHSCORES]`,
-    handler: together({ operation: union }),
+    handler: algebraHandler({ operation: union }),
   },
   {
     name: 'zunionstore',
@@ -235,6 +245,6 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     complexity:
       'O(N)+O(M log(M)) with N being the sum of the sizes of the input sorted sets, and M being the number of elements in the resulting sorted set.',
     syntax: `destination ${WEIGHED}`,
-    handler: together({ operation: union, event: 'zunionstore' }),
+    handler: algebraHandler({ operation: union, event: 'zunionstore' }),
   },
 ]);

@@ -7,7 +7,7 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { INT64_MAX } from '../../base/integer.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { fieldNamedBy, NO_DATA } from '../../crdt/collections/argv-fields.ts';
-import { ByScore, byScore, Ordering } from '../../crdt/collections/zset.ts';
+import { ScoreOrder, ScoreOrderBuilder, scoreOrderOf } from '../../crdt/collections/zset.ts';
 import { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
@@ -15,7 +15,7 @@ import { ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
-import type { Lookup } from '../../store/write/collections.ts';
+import type { ItemLookup } from '../../store/write/collections.ts';
 import { double, integerFrom, readPops } from '../core/args.ts';
 import {
   type CommandContext,
@@ -58,7 +58,7 @@ const OPTIONS: readonly [word: string, flag: number][] = [
   ['INCR', INCR],
 ];
 
-export interface Scored {
+export interface ScoredArgument {
   /** The argument with the member. */
   name: number;
   score: number;
@@ -75,20 +75,20 @@ function setScore(
 ): void {
   const { argv } = c;
   const { config } = c.server;
-  if (isNew && !set.large) {
+  if (isNew && !set.isLarge) {
     const fits = set.size < config.num('zset-max-listpack-entries');
-    if (!fits || argv.len(name) > config.num('zset-max-listpack-value')) set.large = true;
+    if (!fits || argv.len(name) > config.num('zset-max-listpack-value')) set.isLarge = true;
   }
   // Redis's compact encoding has no -0
-  const kept = set.large ? score : score + 0;
+  const kept = set.isLarge ? score : score + 0;
   // an infinite score is set, as nothing can be added to it
   if (Number.isFinite(increment) && Number.isFinite(score))
     set.increment(fieldNamedBy(ZSET, argv, name), String(increment), '', kept);
-  else set.set(NO_DATA, kept);
+  else set.setFound(NO_DATA, kept);
 }
 
 /** Runs ZADD and its relatives on the key in argument 1, and replies. */
-export function addScores(c: CommandContext, flags: number, members: readonly Scored[]): void {
+export function addScores(c: CommandContext, flags: number, members: readonly ScoredArgument[]): void {
   const { out } = c;
   const set = c.change(1, ZSET);
   const incr = (flags & INCR) !== 0;
@@ -97,7 +97,7 @@ export function addScores(c: CommandContext, flags: number, members: readonly Sc
   let result: number | null = null;
   for (const { name, score } of members) {
     const isNew = !set.find(name);
-    const old = set.num;
+    const old = set.foundNum;
     if (flags & (isNew ? XX : NX)) continue;
     const next = incr && !isNew ? old + score : score;
     if (Number.isNaN(next)) throw NOT_A_NUMBER;
@@ -105,7 +105,7 @@ export function addScores(c: CommandContext, flags: number, members: readonly Sc
     result = next;
     if (!isNew && old === next) {
       // in a cluster the member is written again, to survive a concurrent removal
-      if (!c.keys.sole) set.set(NO_DATA, old);
+      if (!c.keys.isSoleMember) set.setFound(NO_DATA, old);
       continue;
     }
     if (isNew) added++;
@@ -114,7 +114,7 @@ export function addScores(c: CommandContext, flags: number, members: readonly Sc
   }
   if (added + updated > 0) set.done(incr ? 'zincr' : 'zadd');
   else set.done();
-  if (!set.isPacked && set.items !== null && set.items.size <= ORDERED_EARLY) byScore(set.items);
+  if (!set.isPacked && set.items !== null && set.items.size <= ORDERED_EARLY) scoreOrderOf(set.items);
   if (!incr) out.int(flags & CH ? added + updated : added);
   else if (result === null) out.nil();
   else out.double(formatDouble(result));
@@ -136,7 +136,7 @@ function zadd(given: number): Handler {
     if (flags & NX && flags & XX) throw NX_AND_XX;
     if ((flags & GT && flags & (LT | NX)) || (flags & LT && flags & NX)) throw GT_LT_OR_NX;
     if (flags & INCR && count > 2) throw ONE_INCREMENT;
-    const members: Scored[] = [];
+    const members: ScoredArgument[] = [];
     for (let i = first; i < argv.argc; i += 2) members.push({ score: double(argv, i), name: i + 1 });
     addScores(c, flags, members);
   };
@@ -146,7 +146,7 @@ function zrem(c: CommandContext): void {
   const { argv, out } = c;
   const set = c.change(1, ZSET);
   const before = set.size;
-  for (let i = 2; i < argv.argc; i++) if (set.find(i)) set.drop();
+  for (let i = 2; i < argv.argc; i++) if (set.find(i)) set.removeFound();
   set.done('zrem');
   out.int(before - set.size);
 }
@@ -154,7 +154,7 @@ function zrem(c: CommandContext): void {
 /** Takes up to `count` members from one end, the outermost first. Call it once. */
 export function popScored(set: CollectionChange, max: boolean, count: number): Item[] {
   if (set.items === null) return [];
-  const order = byScore(set.items);
+  const order = scoreOrderOf(set.items);
   const most = Math.min(count, order.size);
   const taken = max ? order.slice(order.size - most, order.size, true) : order.slice(0, most);
   set.removeAll(taken);
@@ -228,25 +228,25 @@ export function memberWriter(
 }
 
 /** The order of the sorted set in argument i, valid until the next write; null if there is none. */
-export function readOrder(c: CommandContext, i: number): ByScore | null {
+export function readOrder(c: CommandContext, i: number): ScoreOrder | null {
   const items = c.look(i, ZSET);
   return items === null ? null : ranksOf(c, i, items);
 }
 
 /** The order of a large set is built in slices, if the command can run twice. */
-export function ranksOf(c: CommandContext, i: number, found: Lookup): ByScore {
-  if (found instanceof EncodedItems) return ByScore.of(found);
+export function ranksOf(c: CommandContext, i: number, found: ItemLookup): ScoreOrder {
+  if (found instanceof EncodedItems) return ScoreOrder.of(found);
   const items = found as Items;
   if (items.order === null && items.size > COPY_AT_ONCE && c.whole === c.argv)
-    c.keys.miss({ db: c.db, key: c.argv.str(i), slot: c.slot(i), ahead: new Ordering(items) });
-  return byScore(items);
+    c.keys.scope.miss({ db: c.db, key: c.argv.str(i), slot: c.slot(i), preparation: new ScoreOrderBuilder(items) });
+  return scoreOrderOf(items);
 }
 
 function zcard(c: CommandContext): void {
   c.out.int(c.look(1, ZSET)?.size ?? 0);
 }
 
-function replyScore({ argv, out }: CommandContext, items: Lookup | null, i: number): void {
+function replyScore({ argv, out }: CommandContext, items: ItemLookup | null, i: number): void {
   const item = items?.get(fieldNamedBy(ZSET, argv, i)) ?? null;
   if (item === null) out.nil();
   else out.double(formatDouble(item.num));
@@ -313,7 +313,7 @@ function zscan(c: CommandContext): void {
   const isKeptAsInteger = (n: number) => isCompact && Number.isInteger(n) && Math.abs(n) < 2 ** 62;
   const compact = (items: Items) => {
     isCompact = items.size <= c.server.config.num('zset-max-listpack-entries');
-    return isCompact ? byScore(items).slice(0, items.size) : null;
+    return isCompact ? scoreOrderOf(items).slice(0, items.size) : null;
   };
   scanItems(c, ZSET, compact, ({ num }) => c.out.bulk(isKeptAsInteger(num) ? String(BigInt(num)) : formatDouble(num)));
 }

@@ -106,7 +106,7 @@ function echo(c: CommandContext): void {
 
 function select(c: CommandContext): void {
   const index = integer32(c.argv, 1);
-  if (index < 0 || index >= c.keys.names.length) throw DB_RANGE;
+  if (index < 0 || index >= c.keys.databasesByNumber.length) throw DB_RANGE;
   c.client.db = index;
   c.out.ok();
 }

@@ -5,7 +5,7 @@ import { INT64_MAX, parseInt64 } from '../../base/integer.ts';
 import type { Work } from '../../base/time-slices.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import type { Argv } from '../../resp/argv.ts';
-import { type Waiter, workOut } from '../../store/write/sliced-work.ts';
+import { runSliced, type Waiter } from '../../store/write/sliced-work.ts';
 import type { CommandContext } from './command.ts';
 
 /**
@@ -120,7 +120,7 @@ export function waiterOf(c: CommandContext): Waiter | null {
  */
 export function workOutOf<T>(c: CommandContext, i: number, items: Items, begin: () => Work<T>): T {
   const place = { db: c.db, key: c.argv.str(i), slot: c.slot(i) };
-  return workOut(c.keys, place, { waiter: waiterOf(c), most: items.size, sources: items.sources, begin });
+  return runSliced(c.keys, place, { waiter: waiterOf(c), most: items.size, sources: items.sources, begin });
 }
 
 /** Reads `numkeys key [key ...] <end> [COUNT count]`. The keys come before argument `where`, which names the end. */

@@ -13,9 +13,10 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Client } from '../../session/client.ts';
 import type { Kind } from '../../session/pubsub.ts';
 import type { Server } from '../../session/server-context.ts';
-import type { Database, Keyspace } from '../../store/memory/keyspace.ts';
+import type { Database } from '../../store/keyspace/database.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
-import type { Lookup } from '../../store/write/collections.ts';
+import type { ItemLookup } from '../../store/write/collections.ts';
+import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import type { Command, CommandTable } from './table.ts';
 
 /** The flags of a command, as `COMMAND INFO` names them. */
@@ -245,7 +246,7 @@ export interface CommandContext {
   readonly table: CommandTable;
   /** The client's database. */
   db: Database;
-  readonly keys: Keyspace;
+  readonly keys: WritableKeyspace;
   /** Wall-clock ms. It does not change while the command runs. */
   readonly now: number;
   /** The slot of the key in argument i. */
@@ -256,7 +257,7 @@ export interface CommandContext {
    */
   read(i: number, type: number, other?: number): Items | null;
   /** The same for questions about single items. */
-  look(i: number, type: number): Lookup | null;
+  look(i: number, type: number): ItemLookup | null;
   /**
    * Begins a change of the collection in argument i. It need not exist yet.
    * @param anew replace whatever the key holds

@@ -4,7 +4,7 @@
  */
 import { longReply, ReplyError } from '../../base/errors.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
-import { joined, type Work, written } from '../../base/time-slices.ts';
+import { concatInSlices, type Work, writeInParts } from '../../base/time-slices.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
 import { SlicedWork } from '../../store/write/sliced-work.ts';
@@ -26,22 +26,22 @@ export function isLong(c: CommandContext, count: number): boolean {
 export function replyParts(c: CommandContext, i: number, items: Items, make: () => Work<readonly Buffer[]>): void {
   const { argv, client, db, keys } = c;
   const begin = function* () {
-    return yield* joined(yield* make());
+    return yield* concatInSlices(yield* make());
   };
   // other nodes may have a newer copy, and a client that caches was told of changes meanwhile
-  if (!keys.sole || client.tracking !== null) {
+  if (!keys.isSoleMember || client.tracking !== null) {
     c.give(workOutOf(c, i, items, begin));
     return;
   }
   const made = client.suspension.ahead as SlicedWork<Buffer> | null;
-  if (made?.isOf([])) {
+  if (made?.isValidFor([])) {
     c.give(made.takeResult());
     return;
   }
   const ahead = new SlicedWork([], begin(), 1);
   if (ahead.step()) {
     client.suspension.ahead = ahead;
-    keys.miss({ db, key: argv.str(i), slot: c.slot(i), ahead });
+    keys.scope.miss({ db, key: argv.str(i), slot: c.slot(i), preparation: ahead });
   }
   c.give(ahead.takeResult());
 }
@@ -59,7 +59,7 @@ export function replyLong(c: CommandContext, i: number, items: Items, write: (ou
     const parts: Buffer[] = [];
     let bytes = 0;
     try {
-      yield* written(w, write(w), (part) => {
+      yield* writeInParts(w, write(w), (part) => {
         bytes += part.length;
         if (bytes > limit) w.onLong();
         parts.push(part);

@@ -2,15 +2,15 @@
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { atOnce, type Work } from '../../base/time-slices.ts';
-import { loading } from '../../crdt/batch/build.ts';
-import { Bulk, dotOf } from '../../crdt/core/bulk-items.ts';
+import { loadLeaves } from '../../crdt/batch/build.ts';
+import { BulkItems, dotOf } from '../../crdt/core/bulk-items.ts';
 import { STRING, ZSET } from '../../crdt/core/kinds.ts';
-import { type Place, verifying } from '../../rdb/encoding.ts';
-import { dumpValue, type Restored, readValue } from '../../rdb/values.ts';
+import { type RestoreTarget, verifyDumpInSlices } from '../../rdb/encoding.ts';
+import { dumpValue, type RestoredValue, readValue } from '../../rdb/values.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { withUses } from '../../store/disk/eviction.ts';
-import { replaceCollection, type Whole } from '../../store/write/collections.ts';
-import { workOut } from '../../store/write/sliced-work.ts';
+import { type CollectionValue, replaceCollection } from '../../store/write/collections.ts';
+import { runSliced } from '../../store/write/sliced-work.ts';
 import { ranksOf } from '../collections/zsets.ts';
 import { clampDeadline, integer, integer64, waiterOf } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
@@ -40,7 +40,7 @@ function dump(c: CommandContext): void {
 }
 
 interface Payload {
-  value: Restored;
+  value: RestoredValue;
   eventBytes: number;
 }
 
@@ -49,24 +49,24 @@ function payloadIn({ buf, offsets }: Argv): Buffer {
 }
 
 /** Reads a payload. For many items the leaves are built as well. */
-function* readPayload(argv: () => Argv, place: Place): Work<Payload> {
+function* readPayload(argv: () => Argv, place: RestoreTarget): Work<Payload> {
   const bytes = payloadIn(argv());
-  if (!(yield* verifying(bytes))) throw new ReplyError('ERR DUMP payload version or checksum are wrong');
+  if (!(yield* verifyDumpInSlices(bytes))) throw new ReplyError('ERR DUMP payload version or checksum are wrong');
   const value = yield* readValue(bytes, place);
   if (value === null) throw new ReplyError('ERR Bad data format');
-  const items = 'items' in value && value.items instanceof Bulk ? value.items : null;
+  const items = 'items' in value && value.items instanceof BulkItems ? value.items : null;
   if (items === null || items.count <= COPY_AT_ONCE) return { value, eventBytes: 0 };
-  const made = yield* loading(items, dotOf(place.actor, 0));
-  return { value: { ...(value as Whole), items: made }, eventBytes: made.eventBytes };
+  const made = yield* loadLeaves(items, dotOf(place.actor, 0));
+  return { value: { ...(value as CollectionValue), items: made }, eventBytes: made.eventBytes };
 }
 
 /** The value in argument 3. */
-function restored(c: CommandContext, place: Place): Restored {
+function restoredValue(c: CommandContext, place: RestoreTarget): RestoredValue {
   const { argv, client, db, keys } = c;
   // a waiting client has a copy of the arguments
   const begin = () => readPayload(() => client.suspension.argv ?? argv, place);
   const task = { waiter: waiterOf(c), most: argv.len(3) / ITEM_BYTES, sources: [], begin };
-  return workOut(keys, { db, key: argv.str(1), slot: c.slot(1) }, task).value;
+  return runSliced(keys, { db, key: argv.str(1), slot: c.slot(1) }, task).value;
 }
 
 function restore(c: CommandContext): void {
@@ -94,26 +94,26 @@ function restore(c: CommandContext): void {
   let ttl = integer64(argv, 2);
   if (ttl < 0n) throw new ReplyError('ERR Invalid TTL value, must be >= 0');
   const place = { actor: keys.actor, to: keys.clock.next(), mostBytes: c.server.memory.command };
-  const value = restored(c, place);
+  const value = restoredValue(c, place);
   if (ttl > 0n && !absolute) ttl += BigInt(c.now);
   const deadline = clampDeadline(ttl);
   if (deadline !== 0 && deadline <= c.now) {
     if (old !== null) {
       keys.writer.remove(db, old);
-      keys.notify?.(db, 'del', key, 'g');
+      keys.listener.notify?.(db, 'del', key, 'g');
     }
     c.out.ok();
     return;
   }
-  let o = keys.object(db, key, slot);
+  let o = keys.objectOf(db, key, slot);
   if ('value' in value) o = keys.strings.set(db, o, key, slot, value.value, deadline);
   else {
-    o ??= keys.ensure(db, key, slot);
+    o ??= keys.ensureObject(db, key, slot);
     replaceCollection(keys, db, o, { ...value, deadline }, place.to);
   }
   if (freq >= 0) o.flags = withUses(o.flags, freq);
-  if (idle > 0) o.used = keys.seconds - idle;
-  keys.notify?.(db, 'restore', key, 'g');
+  if (idle > 0) o.used = keys.scope.seconds - idle;
+  keys.listener.notify?.(db, 'restore', key, 'g');
   c.out.ok();
 }
 

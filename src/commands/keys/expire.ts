@@ -1,9 +1,11 @@
 /**
  * Deadlines of keys: the EXPIRE family, TTL and PERSIST.
  */
+
 import { NOT_AN_INTEGER, ReplyError } from '../../base/errors.ts';
 import { INT64_MAX, INT64_MIN, parseInt64 } from '../../base/integer.ts';
 import type { Argv } from '../../resp/argv.ts';
+import { NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { deadlineOf } from '../../store/write/collections.ts';
 import { clampDeadline, invalidExpire } from '../core/args.ts';
@@ -50,45 +52,48 @@ function deadlineIn(c: CommandContext, name: string, seconds: boolean, relative:
 }
 
 /** Finds a live key whose deadline will change: its record, or its object. Both are empty if there is none. */
-function find(c: CommandContext): { a: number; o: StoredKey | null } {
+function findForExpire(c: CommandContext): { address: RecordAddress; o: StoredKey | null } {
   const { keys, db } = c;
   const { buf, offsets } = c.argv;
-  const a = keys.peekRecord(db, buf, offsets[2], offsets[3]);
-  return { a, o: a !== 0 ? null : keys.peekForWrite(db, c.argv.str(1), c.slot(1)) };
+  const address = keys.peekRecord(db, buf, offsets[2], offsets[3]);
+  return { address, o: address !== NOT_PACKED ? null : keys.peekForWrite(db, c.argv.str(1), c.slot(1)) };
 }
 
-/** @param a the key's record, or 0 if it has an object. @param deadline 0 for never */
-function setDeadline(c: CommandContext, a: number, deadline: number): void {
+/** @param address the key's record, or 0 if it has an object. @param deadline 0 for never */
+function setDeadline(c: CommandContext, address: RecordAddress, deadline: number): void {
   const { keys, db } = c;
-  if (a !== 0 && keys.writer.setRecordDeadline(db, a, deadline)) return;
+  if (address !== NOT_PACKED && keys.writer.setRecordDeadline(db, address, deadline)) return;
   keys.writer.setDeadline(db, keys.peekForWrite(db, c.argv.str(1), c.slot(1))!, deadline);
 }
 
 /** @param seconds the argument's unit; @param relative it is counted from now */
-function expire(name: string, seconds: boolean, relative: boolean): Handler {
+function expireHandler(name: string, seconds: boolean, relative: boolean): Handler {
   return (c) => {
     const { argv, keys, db } = c;
     const flags = readConditions(argv);
     const deadline = deadlineIn(c, name, seconds, relative);
-    const { a, o } = find(c);
-    const isThere = a !== 0 || o !== null;
-    if (!isThere || (flags !== 0 && !holds(flags, o === null ? keys.packed.deadline(a) : deadlineOf(o), deadline))) {
+    const { address, o } = findForExpire(c);
+    const isThere = address !== NOT_PACKED || o !== null;
+    if (
+      !isThere ||
+      (flags !== 0 && !conditionsHold(flags, o === null ? keys.packed.deadline(address) : deadlineOf(o), deadline))
+    ) {
       c.out.int(0);
       return;
     }
     if (deadline <= c.now) {
       keys.writer.remove(db, o ?? keys.peekForWrite(db, argv.str(1), c.slot(1))!);
-      keys.notify?.(db, 'del', argv.str(1), 'g');
+      keys.listener.notify?.(db, 'del', argv.str(1), 'g');
     } else {
-      setDeadline(c, a, deadline);
-      keys.notify?.(db, 'expire', argv.str(1), 'g');
+      setDeadline(c, address, deadline);
+      keys.listener.notify?.(db, 'expire', argv.str(1), 'g');
     }
     c.out.int(1);
   };
 }
 
 /** A missing deadline counts as infinite. */
-function holds(flags: number, current: number, wanted: number): boolean {
+function conditionsHold(flags: number, current: number, wanted: number): boolean {
   if (flags & NX && current !== 0) return false;
   if (flags & XX && current === 0) return false;
   if (flags & GT && (current === 0 || wanted <= current)) return false;
@@ -96,14 +101,14 @@ function holds(flags: number, current: number, wanted: number): boolean {
 }
 
 /** Replies -2 for a missing key, and -1 for a key without a deadline. */
-function remaining(seconds: boolean, absolute: boolean): Handler {
+function ttlHandler(seconds: boolean, absolute: boolean): Handler {
   return (c: CommandContext) => {
     const { keys } = c;
     const { buf, offsets } = c.argv;
-    const a = keys.seeRecord(c.db, buf, offsets[2], offsets[3]);
-    const o = a !== 0 ? null : keys.see(c.db, c.argv.str(1), c.slot(1));
-    const deadline = a !== 0 ? keys.packed.deadline(a) : o === null ? 0 : deadlineOf(o);
-    if (a === 0 && o === null) c.out.int(-2);
+    const address = keys.findRecordWithoutUse(c.db, buf, offsets[2], offsets[3]);
+    const o = address !== NOT_PACKED ? null : keys.findWithoutUse(c.db, c.argv.str(1), c.slot(1));
+    const deadline = address !== NOT_PACKED ? keys.packed.deadline(address) : o === null ? 0 : deadlineOf(o);
+    if (address === NOT_PACKED && o === null) c.out.int(-2);
     else if (deadline === 0) c.out.int(-1);
     else {
       const ms = absolute ? deadline : Math.max(0, deadline - c.now);
@@ -114,13 +119,16 @@ function remaining(seconds: boolean, absolute: boolean): Handler {
 
 function persist(c: CommandContext): void {
   const { keys, db } = c;
-  const { a, o } = find(c);
-  if ((o === null ? a !== 0 && keys.packed.deadline(a) : deadlineOf(o)) === 0 || (a === 0 && o === null)) {
+  const { address, o } = findForExpire(c);
+  if (
+    (o === null ? address !== NOT_PACKED && keys.packed.deadline(address) : deadlineOf(o)) === 0 ||
+    (address === NOT_PACKED && o === null)
+  ) {
     c.out.int(0);
     return;
   }
-  setDeadline(c, a, 0);
-  keys.notify?.(db, 'persist', c.argv.str(1), 'g');
+  setDeadline(c, address, 0);
+  keys.listener.notify?.(db, 'persist', c.argv.str(1), 'g');
   c.out.int(1);
 }
 
@@ -138,7 +146,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     complexity: 'O(1)',
     syntax: `key seconds ${CONDITIONS}`,
     history: CONDITIONS_HISTORY,
-    handler: expire('expire', true, true),
+    handler: expireHandler('expire', true, true),
   },
   {
     name: 'expireat',
@@ -150,7 +158,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     complexity: 'O(1)',
     syntax: `key unix-time-seconds ${CONDITIONS}`,
     history: CONDITIONS_HISTORY,
-    handler: expire('expireat', true, false),
+    handler: expireHandler('expireat', true, false),
   },
   {
     name: 'expiretime',
@@ -162,7 +170,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     since: '7.0.0',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: remaining(true, true),
+    handler: ttlHandler(true, true),
   },
   {
     name: 'persist',
@@ -185,7 +193,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     complexity: 'O(1)',
     syntax: `key milliseconds ${CONDITIONS}`,
     history: CONDITIONS_HISTORY,
-    handler: expire('pexpire', false, true),
+    handler: expireHandler('pexpire', false, true),
   },
   {
     name: 'pexpireat',
@@ -197,7 +205,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     complexity: 'O(1)',
     syntax: `key unix-time-milliseconds ${CONDITIONS}`,
     history: CONDITIONS_HISTORY,
-    handler: expire('pexpireat', false, false),
+    handler: expireHandler('pexpireat', false, false),
   },
   {
     name: 'pexpiretime',
@@ -209,7 +217,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     since: '7.0.0',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: remaining(false, true),
+    handler: ttlHandler(false, true),
   },
   {
     name: 'pttl',
@@ -223,7 +231,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     complexity: 'O(1)',
     syntax: 'key',
     history: [['2.8.0', 'Added the -2 reply.']],
-    handler: remaining(false, false),
+    handler: ttlHandler(false, false),
   },
   {
     name: 'ttl',
@@ -237,6 +245,6 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     complexity: 'O(1)',
     syntax: 'key',
     history: [['2.8.0', 'Added the -2 reply.']],
-    handler: remaining(true, false),
+    handler: ttlHandler(true, false),
   },
 ]);

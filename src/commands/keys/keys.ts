@@ -4,9 +4,11 @@
 
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
-import { COLLECTIONS, NONE, STRING, TYPE_NAMES } from '../../crdt/core/kinds.ts';
+import { COLLECTIONS } from '../../crdt/collections/index.ts';
+import { NONE, STRING, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Database } from '../../store/memory/keyspace.ts';
+import type { Database } from '../../store/keyspace/database.ts';
+import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey, TEXT } from '../../store/memory/stored-key.ts';
 import { hasOutgrown } from '../../store/write/collections.ts';
 import { integer32 } from '../core/args.ts';
@@ -28,15 +30,15 @@ function del(c: CommandContext): void {
   const { buf, offsets } = argv;
   // no key may be missing from memory once the first is removed
   for (let i = 2; i < argv.argc; i++)
-    if (keys.peekRecord(db, buf, offsets[2 * i], offsets[2 * i + 1]) === 0) keys.object(db, argv.str(i), c.slot(i));
+    if (keys.peekRecord(db, buf, offsets[2 * i], offsets[2 * i + 1]) === 0) keys.objectOf(db, argv.str(i), c.slot(i));
   let n = 0;
   for (let i = 1; i < argv.argc; i++) {
-    const a = keys.peekRecord(db, buf, offsets[2 * i], offsets[2 * i + 1]);
-    let entries = a !== 0 && keys.packed.isCollection(a) ? keys.packed.count(a) : 0;
-    if (a === 0 || !keys.writer.removeRecord(db, a)) {
+    const address = keys.peekRecord(db, buf, offsets[2 * i], offsets[2 * i + 1]);
+    let entries = address !== NOT_PACKED && keys.packed.isCollection(address) ? keys.packed.itemCount(address) : 0;
+    if (address === NOT_PACKED || !keys.writer.removeRecord(db, address)) {
       const o = keys.peekForWrite(db, argv.str(i), c.slot(i));
       if (o === null) {
-        keys.writer.removeExpired(db, keys.lastFound);
+        keys.writer.removeExpired(db, keys.scope.lastFound);
         if (c.server.store.damage.wasDiscarded(db, argv, i)) n++;
         continue;
       }
@@ -44,7 +46,7 @@ function del(c: CommandContext): void {
       keys.writer.remove(db, o);
     }
     if (entries > LAZY_ENTRIES && argv.is(0, 'UNLINK')) c.server.stats.lazyFreed++;
-    if (keys.notify !== null) keys.notify(db, 'del', argv.str(i), 'g');
+    if (keys.listener.notify !== null) keys.listener.notify(db, 'del', argv.str(i), 'g');
     n++;
   }
   c.out.int(n);
@@ -55,8 +57,8 @@ function exists(c: CommandContext): void {
   let n = 0;
   const { buf, offsets } = argv;
   for (let i = 1; i < argv.argc; i++) {
-    if (keys.seeRecord(db, buf, offsets[2 * i], offsets[2 * i + 1]) !== 0) n++;
-    else if (keys.see(db, argv.str(i), c.slot(i)) !== null) n++;
+    if (keys.findRecordWithoutUse(db, buf, offsets[2 * i], offsets[2 * i + 1]) !== 0) n++;
+    else if (keys.findWithoutUse(db, argv.str(i), c.slot(i)) !== null) n++;
   }
   c.out.int(n);
 }
@@ -66,17 +68,18 @@ function touch(c: CommandContext): void {
   let n = 0;
   const { buf, offsets } = argv;
   for (let i = 1; i < argv.argc; i++) {
-    const a = keys.seeRecord(db, buf, offsets[2 * i], offsets[2 * i + 1]);
-    if (a !== 0) keys.useRecord(a);
-    if (a !== 0 || keys.find(db, argv.str(i), c.slot(i)) !== null) n++;
+    const address = keys.findRecordWithoutUse(db, buf, offsets[2 * i], offsets[2 * i + 1]);
+    if (address !== NOT_PACKED) keys.countRecordUse(address);
+    if (address !== NOT_PACKED || keys.find(db, argv.str(i), c.slot(i)) !== null) n++;
   }
   c.out.int(n);
 }
 
 function type(c: CommandContext): void {
   const { buf, offsets } = c.argv;
-  const a = c.keys.seeRecord(c.db, buf, offsets[2], offsets[3]);
-  const found = a !== 0 ? c.keys.packed.type(a) : c.keys.see(c.db, c.argv.str(1), c.slot(1))?.type;
+  const address = c.keys.findRecordWithoutUse(c.db, buf, offsets[2], offsets[3]);
+  const found =
+    address !== NOT_PACKED ? c.keys.packed.type(address) : c.keys.findWithoutUse(c.db, c.argv.str(1), c.slot(1))?.type;
   c.out.simple(TYPE_NAMES[found ?? NONE]);
 }
 
@@ -85,11 +88,11 @@ function type(c: CommandContext): void {
 /**
  * Is the command alone? Other parts of a transaction or script may have run already, and can't run again for a copy.
  */
-function isAlone(c: CommandContext): boolean {
+function isStandaloneCommand(c: CommandContext): boolean {
   return c.whole === c.argv;
 }
 
-function rename(onlyNew: boolean): (c: CommandContext) => void {
+function renameHandler(onlyNew: boolean): (c: CommandContext) => void {
   return (c) => {
     const { argv, keys, db } = c;
     const from = argv.str(1);
@@ -102,10 +105,10 @@ function rename(onlyNew: boolean): (c: CommandContext) => void {
       else c.out.ok();
       return;
     }
-    keys.writer.copyTo(source, db, to, c.slot(2), isAlone(c));
+    keys.writer.copyTo(source, db, to, c.slot(2), isStandaloneCommand(c));
     keys.writer.remove(db, source);
-    keys.notify?.(db, 'rename_from', from, 'g');
-    keys.notify?.(db, 'rename_to', to, 'g');
+    keys.listener.notify?.(db, 'rename_from', from, 'g');
+    keys.listener.notify?.(db, 'rename_to', to, 'g');
     if (onlyNew) c.out.int(1);
     else c.out.ok();
   };
@@ -114,7 +117,7 @@ function rename(onlyNew: boolean): (c: CommandContext) => void {
 /** The database in argument i. */
 function databaseArgument(c: CommandContext, i: number): Database {
   const n = integer32(c.argv, i);
-  const db = c.keys.names[n];
+  const db = c.keys.databasesByNumber[n];
   if (db === undefined) throw DB_RANGE;
   return db;
 }
@@ -146,8 +149,8 @@ function copy(c: CommandContext): void {
     c.out.int(0);
     return;
   }
-  keys.writer.copyTo(source, target, to, c.slot(2), isAlone(c));
-  keys.notify?.(target, 'copy_to', to, 'g');
+  keys.writer.copyTo(source, target, to, c.slot(2), isStandaloneCommand(c));
+  keys.listener.notify?.(target, 'copy_to', to, 'g');
   c.out.int(1);
 }
 
@@ -163,10 +166,10 @@ function move(c: CommandContext): void {
     c.out.int(0);
     return;
   }
-  keys.writer.copyTo(source, target, key, slot, isAlone(c));
+  keys.writer.copyTo(source, target, key, slot, isStandaloneCommand(c));
   keys.writer.remove(db, source);
-  keys.notify?.(db, 'move_from', key, 'g');
-  keys.notify?.(target, 'move_to', key, 'g');
+  keys.listener.notify?.(db, 'move_from', key, 'g');
+  keys.listener.notify?.(target, 'move_to', key, 'g');
   c.out.int(1);
 }
 
@@ -176,25 +179,25 @@ function swapdb(c: CommandContext): void {
     if (n === null) throw new ReplyError(`ERR invalid ${i === 1 ? 'first' : 'second'} DB index`);
     return Number(n);
   });
-  for (const n of numbers) if (n < 0 || n >= c.keys.names.length) throw DB_RANGE;
+  for (const n of numbers) if (n < 0 || n >= c.keys.databasesByNumber.length) throw DB_RANGE;
   if (!c.server.allKeys.isAlone)
     throw new ReplyError(
       'ERR SWAPDB is for a node that is alone: the members of a cluster can not change names at once',
     );
-  if (numbers[0] !== numbers[1]) c.keys.whole.swap(numbers[0], numbers[1]);
+  if (numbers[0] !== numbers[1]) c.keys.wholeDatabases.swap(numbers[0], numbers[1]);
   c.out.ok();
 }
 
 function dbsize(c: CommandContext): void {
   const { fileError } = c.server.store.damage;
   if (fileError !== null) throw fileError;
-  c.keys.needsAll();
+  c.keys.requireAllKeys();
   const count = c.server.allKeys.count(c.db, c.client);
   if (typeof count === 'number') c.out.int(count);
   else c.defer(count.then((n) => (out) => out.int(n)));
 }
 
-function flush(all: boolean): (c: CommandContext) => void {
+function flushHandler(all: boolean): (c: CommandContext) => void {
   return (c) => {
     const { argv } = c;
     if (argv.argc > 2 || (argv.argc === 2 && !argv.is(1, 'ASYNC') && !argv.is(1, 'SYNC'))) throw SYNTAX_ERROR;
@@ -231,12 +234,12 @@ function objectCommand(reply: (c: CommandContext, o: StoredKey) => void): (c: Co
   return (c) => {
     const { keys, db } = c;
     const { buf, offsets } = c.argv;
-    const a = keys.seeRecord(db, buf, offsets[4], offsets[5]);
-    if (a !== 0) {
-      reply(c, keys.packed.copy(a));
+    const address = keys.findRecordWithoutUse(db, buf, offsets[4], offsets[5]);
+    if (address !== NOT_PACKED) {
+      reply(c, keys.packed.toObject(address));
       return;
     }
-    const o = keys.see(db, c.argv.str(2), c.slot(2));
+    const o = keys.findWithoutUse(db, c.argv.str(2), c.slot(2));
     if (o === null) c.out.nil();
     else reply(c, o);
   };
@@ -260,7 +263,7 @@ const OBJECT_HELP = [
   '    Prints this help.',
 ];
 
-export function help(lines: readonly string[]): (c: CommandContext) => void {
+export function helpHandler(lines: readonly string[]): (c: CommandContext) => void {
   return (c) => {
     c.out.array(lines.length);
     for (const line of lines) c.out.simple(line);
@@ -300,12 +303,12 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
       const { eviction } = c.server.store.keyCache;
       if (!eviction.isLfu)
         throw new ReplyError(`ERR An LFU maxmemory policy is not selected, access frequency ${UNTRACKED}`);
-      c.out.int(eviction.uses(o.flags, o.used));
+      c.out.int(eviction.useCount(o.flags, o.used));
     }),
   },
   {
     ...helpCommand('generic', '6.2.0', ['keyspace']),
-    handler: help(OBJECT_HELP),
+    handler: helpHandler(OBJECT_HELP),
   },
   {
     name: 'idletime',
@@ -321,7 +324,7 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     handler: objectCommand((c, o) => {
       if (c.server.store.keyCache.eviction.isLfu)
         throw new ReplyError(`ERR An LFU maxmemory policy is selected, idle time ${UNTRACKED}`);
-      c.out.int(Math.max(0, c.keys.seconds - o.used));
+      c.out.int(Math.max(0, c.keys.scope.seconds - o.used));
     }),
   },
   {
@@ -416,7 +419,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
       ['4.0.0', 'Added the `ASYNC` flushing mode modifier.'],
       ['6.2.0', 'Added the `SYNC` flushing mode modifier.'],
     ],
-    handler: flush(true),
+    handler: flushHandler(true),
   },
   {
     name: 'flushdb',
@@ -434,7 +437,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
       ['4.0.0', 'Added the `ASYNC` flushing mode modifier.'],
       ['6.2.0', 'Added the `SYNC` flushing mode modifier.'],
     ],
-    handler: flush(false),
+    handler: flushHandler(false),
   },
   {
     name: 'move',
@@ -468,7 +471,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     complexity: 'O(1)',
     syntax: 'key newkey',
     history: [['3.2.0', 'The command no longer returns an error when source and destination names are the same.']],
-    handler: rename(false),
+    handler: renameHandler(false),
   },
   {
     name: 'renamenx',
@@ -483,7 +486,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     complexity: 'O(1)',
     syntax: 'key newkey',
     history: [['3.2.0', 'The command no longer returns an error when source and destination names are the same.']],
-    handler: rename(true),
+    handler: renameHandler(true),
   },
   {
     name: 'swapdb',

@@ -105,7 +105,7 @@ function keysCommand(c: CommandContext): void {
 }
 
 function randomkey(c: CommandContext): void {
-  c.keys.needsAll();
+  c.keys.requireAllKeys();
   const found = c.server.allKeys.random(c.db, c.server.random.next(), c.client);
   c.defer(
     found.then((key) => (out) => {

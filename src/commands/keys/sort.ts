@@ -12,20 +12,21 @@ import { ReplyError, SYNTAX_ERROR, sortsTooMuch, WRONG_TYPE } from '../../base/e
 import { COPY_AT_ONCE, SORT_VALUE_BYTES } from '../../base/limits.ts';
 import { Texts, textsOf } from '../../base/sorting.ts';
 import { atOnce, inSlices, type Work } from '../../base/time-slices.ts';
-import { loading } from '../../crdt/batch/build.ts';
+import { loadLeaves } from '../../crdt/batch/build.ts';
 import { itemsShown } from '../../crdt/collections/field-expiry.ts';
 import { hashField } from '../../crdt/collections/hash.ts';
+import { COLLECTIONS } from '../../crdt/collections/index.ts';
 import { ListWriter } from '../../crdt/collections/list.ts';
-import { byScore, putScore } from '../../crdt/collections/zset.ts';
-import { type Bulk, dotOf } from '../../crdt/core/bulk-items.ts';
+import { putScore, scoreOrderOf } from '../../crdt/collections/zset.ts';
+import { type BulkItems, dotOf } from '../../crdt/core/bulk-items.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { COLLECTIONS, HASH, LIST, SET, STRING, ZSET } from '../../crdt/core/kinds.ts';
+import { HASH, LIST, SET, STRING, ZSET } from '../../crdt/core/kinds.ts';
 import { dumpList } from '../../rdb/values.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { slotOf } from '../../ring/slots.ts';
 import type { Server } from '../../session/server-context.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { RAW } from '../../store/memory/stored-key.ts';
 import { replaceCollection } from '../../store/write/collections.ts';
 import { ranksOf } from '../collections/zsets.ts';
@@ -83,7 +84,7 @@ function readOptions(argv: Argv, reads: boolean): Options {
 // ---------------------------------------------------------------------- what is looked up
 
 /** The value of a string, or of a hash's field. */
-interface Wanted {
+interface ValueRef {
   key: string;
   field: string | null;
 }
@@ -91,7 +92,7 @@ interface Wanted {
 type Values = readonly (string | null)[];
 
 /** The value that a pattern means for an element; null for none. */
-function wantedBy(pattern: string, element: string): Wanted | null {
+function valueRefOf(pattern: string, element: string): ValueRef | null {
   const star = pattern.indexOf('*');
   if (star < 0) return null;
   const arrow = pattern.indexOf('->', star + 1);
@@ -104,7 +105,7 @@ function wantedBy(pattern: string, element: string): Wanted | null {
 }
 
 /** Counts the memory that BY and GET take. It grows with the product of elements and patterns, whatever is stored. */
-class Budget {
+class MemoryBudget {
   private readonly most: number;
   private used = 0;
 
@@ -112,20 +113,20 @@ class Budget {
     this.most = memory.objects;
   }
 
-  take(bytes: number): void {
+  charge(bytes: number): void {
     this.used += bytes;
     if (this.used > this.most) throw sortsTooMuch(this.most);
   }
 
   /** Counts a value that was looked up, and returns it. */
-  keep(value: string | null): string | null {
-    this.take(value?.length ?? 0);
+  chargeValue(value: string | null): string | null {
+    this.charge(value?.length ?? 0);
     return value;
   }
 }
 
 /** A number of values. */
-interface Found {
+interface SortResult {
   count: number;
   at: (i: number) => string | null;
 }
@@ -133,18 +134,18 @@ interface Found {
 /**
  * Yields the values that it needs looked up, and returns the result. If it yields nothing, others may have their turn.
  */
-function* sorted(
+function* sortElements(
   elements: Texts,
   options: Options,
-  budget: Budget,
-): Generator<(Wanted | null)[] | undefined, Found, Values> {
+  budget: MemoryBudget,
+): Generator<(ValueRef | null)[] | undefined, SortResult, Values> {
   const { by, gets, unsorted, alpha, descending } = options;
   const { count } = elements;
   let order: Uint32Array | null = null;
   if (!unsorted) {
-    if (by !== null) budget.take(count * (SORT_VALUE_BYTES + by.length));
-    const weights = by === null ? null : yield Array.from({ length: count }, (_, i) => wantedBy(by, elements.at(i)));
-    order = yield* inOrder(elements, weights, alpha);
+    if (by !== null) budget.charge(count * (SORT_VALUE_BYTES + by.length));
+    const weights = by === null ? null : yield Array.from({ length: count }, (_, i) => valueRefOf(by, elements.at(i)));
+    order = yield* orderByWeights(elements, weights, alpha);
     if (descending) order.reverse();
   }
   const start = Math.min(Math.max(options.start, 0), count);
@@ -154,21 +155,21 @@ function* sorted(
   const values = (end - start) * gets.length;
   // the elements themselves are there anyway, once
   for (const get of gets)
-    if (get !== '#' || gets.length > 1) budget.take((end - start) * (SORT_VALUE_BYTES + get.length));
+    if (get !== '#' || gets.length > 1) budget.charge((end - start) * (SORT_VALUE_BYTES + get.length));
   if (gets.length > 1)
     yield* inSlices(end - start, (from, to) => {
-      for (let i = from; i < to; i++) budget.take(shown(i).length * (gets.length - 1));
+      for (let i = from; i < to; i++) budget.charge(shown(i).length * (gets.length - 1));
     });
   const elementOf = (i: number) => shown(Math.floor(i / gets.length));
   const found = gets.every((get) => get === '#')
     ? []
-    : yield Array.from({ length: values }, (_, i) => wantedBy(gets[i % gets.length], elementOf(i)));
+    : yield Array.from({ length: values }, (_, i) => valueRefOf(gets[i % gets.length], elementOf(i)));
   return { count: values, at: (i) => (gets[i % gets.length] === '#' ? elementOf(i) : found[i]) };
 }
 
 /** @param weights null to sort by the elements themselves */
-function* inOrder(elements: Texts, weights: Values | null, alpha: boolean): Work<Uint32Array> {
-  if (alpha && weights === null) return yield* elements.ordering();
+function* orderByWeights(elements: Texts, weights: Values | null, alpha: boolean): Work<Uint32Array> {
+  if (alpha && weights === null) return yield* elements.orderInSlices();
   const texts = new Texts(elements.count);
   const { w } = texts;
   yield* inSlices(elements.count, (from, to) => {
@@ -187,7 +188,7 @@ function* inOrder(elements: Texts, weights: Values | null, alpha: boolean): Work
       texts.end(start);
     }
   });
-  return yield* texts.ordering();
+  return yield* texts.orderInSlices();
 }
 
 const DECIMAL = /^[\t-\r ]*[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?$/i;
@@ -216,17 +217,17 @@ function* elementsOf(items: Items, type: number, options: Options, isScripted: b
     elements.end(start);
   };
   const backwards = unsorted && descending;
-  if (type === ZSET) yield* byScore(items).each(add, backwards);
+  if (type === ZSET) yield* scoreOrderOf(items).each(add, backwards);
   else yield* items.each(add, backwards);
   // a set has no order, but stored results and scripts must be the same on every node
   if (type !== SET || !unsorted || (store === 0 && !isScripted)) return elements;
-  const order = yield* elements.ordering();
+  const order = yield* elements.orderInSlices();
   if (descending) order.reverse();
   return textsOf(Array.from(order, (i) => elements.at(i)));
 }
 
 /** Looks values up on this node. Those on disk are first read together. */
-function lookUp(c: CommandContext, wanted: readonly (Wanted | null)[], budget: Budget): Values {
+function lookUpValues(c: CommandContext, wanted: readonly (ValueRef | null)[], budget: MemoryBudget): Values {
   const { keys, db } = c;
   if (!c.server.allKeys.isAlone)
     needKeys(
@@ -236,53 +237,59 @@ function lookUp(c: CommandContext, wanted: readonly (Wanted | null)[], budget: B
   const places: KeyPlace[] = [];
   for (const w of wanted)
     if (w !== null && !keys.isResident(db, w.key, slotOf(w.key))) places.push({ db, key: w.key, slot: slotOf(w.key) });
-  if (places.length > 0) keys.miss(places[0], places);
+  if (places.length > 0) keys.scope.miss(places[0], places);
   return wanted.map((w) => {
     const o = w === null ? null : keys.find(db, w.key, slotOf(w.key));
     if (o === null || o.type !== (w!.field === null ? STRING : HASH)) return null;
-    if (w!.field === null) return budget.keep(o.text());
-    return budget.keep(itemsShown(o.state!, HASH, c.now)?.get(hashField(w!.field))?.data ?? null);
+    if (w!.field === null) return budget.chargeValue(o.text());
+    return budget.chargeValue(itemsShown(o.state!, HASH, c.now)?.get(hashField(w!.field))?.data ?? null);
   });
 }
 
 /** The result for these elements, with values from this node. */
-function* found(c: CommandContext, elements: Texts, options: Options): Work<Found> {
-  const budget = new Budget(c.server);
-  const steps = sorted(elements, options, budget);
+function* sortLocally(c: CommandContext, elements: Texts, options: Options): Work<SortResult> {
+  const budget = new MemoryBudget(c.server);
+  const steps = sortElements(elements, options, budget);
   let step = steps.next([]);
   while (!step.done) {
     if (step.value === undefined) yield;
-    step = steps.next(step.value === undefined ? [] : lookUp(c, step.value, budget));
+    step = steps.next(step.value === undefined ? [] : lookUpValues(c, step.value, budget));
   }
   return step.value;
 }
 
 /** @param stamp the event's, or a unique one */
-function* listOf({ count, at }: Found, actor: number, stamp: number): Work<Bulk> {
+function* listOf({ count, at }: SortResult, actor: number, stamp: number): Work<BulkItems> {
   const list = new ListWriter(actor, stamp);
   yield* inSlices(count, (from, to) => {
     for (let i = from; i < to; i++) list.add(at(i) ?? '');
   });
   const items = list.toBulk();
-  return count > COPY_AT_ONCE ? yield* loading(items, dotOf(actor, 0)) : items;
+  return count > COPY_AT_ONCE ? yield* loadLeaves(items, dotOf(actor, 0)) : items;
 }
 
 /** Stores the elements as a list in argument i. @param to the event's stamp */
-function storeList(c: CommandContext, i: number, items: Bulk, to: number): void {
+function storeList(c: CommandContext, i: number, items: BulkItems, to: number): void {
   const { argv, keys, db } = c;
   const key = argv.str(i);
   const old = keys.peekForWrite(db, key, c.slot(i));
   if (items.count === 0) {
     if (old === null) return;
     keys.writer.remove(db, old);
-    keys.notify?.(db, 'del', key, 'g');
+    keys.listener.notify?.(db, 'del', key, 'g');
     return;
   }
-  replaceCollection(keys, db, keys.ensure(db, key, c.slot(i)), { type: LIST, deadline: 0, large: false, items }, to);
-  keys.notify?.(db, 'sortstore', key, 'l');
+  replaceCollection(
+    keys,
+    db,
+    keys.ensureObject(db, key, c.slot(i)),
+    { type: LIST, deadline: 0, large: false, items },
+    to,
+  );
+  keys.listener.notify?.(db, 'sortstore', key, 'l');
 }
 
-function* writeValues(out: ReplyWriter, { count, at }: Found): Work<void> {
+function* writeValues(out: ReplyWriter, { count, at }: SortResult): Work<void> {
   out.array(count);
   yield* inSlices(count, (from, to) => {
     for (let i = from; i < to; i++) {
@@ -314,7 +321,7 @@ function sort(reads: boolean): Handler {
     const { isScripted } = c;
     const find = function* () {
       const elements = items === null ? new Texts(0) : yield* elementsOf(items, type, options, isScripted);
-      return yield* found(c, elements, options);
+      return yield* sortLocally(c, elements, options);
     };
     // all looked up values must be from the same moment
     const isAhead = !looksUp && items !== null && isLong(c, items.size);
@@ -339,7 +346,7 @@ function sort(reads: boolean): Handler {
 // ---------------------------------------------------------------------- in a cluster
 
 /** Asks like a client. */
-async function ask(server: Server, db: number, ...args: string[]): Promise<unknown> {
+async function askAsClient(server: Server, db: number, ...args: string[]): Promise<unknown> {
   const bytes = await server.ask(Argv.from(args), db, 2);
   let reply: unknown;
   const parser = new RedisParser({
@@ -362,26 +369,26 @@ async function sortAnywhere(c: CommandContext, options: Options): Promise<(out: 
   // after the present command, which may be part of another one
   await null;
   const order = options.unsorted && options.descending ? ['DESC'] : [];
-  const elements = await ask(server, db, 'SORT_RO', key, 'BY', 'nosort', ...order);
+  const elements = await askAsClient(server, db, 'SORT_RO', key, 'BY', 'nosort', ...order);
   if (elements instanceof ReplyError) throw elements;
-  const budget = new Budget(server);
-  const steps = sorted(textsOf((elements as Buffer[]).map((e) => e.latin1Slice())), options, budget);
+  const budget = new MemoryBudget(server);
+  const steps = sortElements(textsOf((elements as Buffer[]).map((e) => e.latin1Slice())), options, budget);
   let step = steps.next([]);
   while (!step.done) {
     const wanted = step.value ?? [];
     const values: (string | null)[] = wanted.map(() => null);
     const strings = [...wanted.keys()].filter((i) => wanted[i]?.field === null);
-    const found = strings.length === 0 ? [] : ask(server, db, 'MGET', ...strings.map((i) => wanted[i]!.key));
+    const found = strings.length === 0 ? [] : askAsClient(server, db, 'MGET', ...strings.map((i) => wanted[i]!.key));
     await Promise.all(
       wanted.map(async (w, i) => {
         if (w !== null && w.field !== null)
-          values[i] = budget.keep(textOf(await ask(server, db, 'HGET', w.key, w.field)));
+          values[i] = budget.chargeValue(textOf(await askAsClient(server, db, 'HGET', w.key, w.field)));
       }),
     );
     const texts = await found;
     if (texts instanceof ReplyError) throw texts;
     (texts as unknown[]).forEach((value, i) => {
-      values[strings[i]] = budget.keep(textOf(value));
+      values[strings[i]] = budget.chargeValue(textOf(value));
     });
     step = steps.next(values);
   }
@@ -389,8 +396,8 @@ async function sortAnywhere(c: CommandContext, options: Options): Promise<(out: 
   if (options.store === 0) return (out) => atOnce(writeValues(out, values));
   const stored =
     values.count === 0
-      ? await ask(server, db, 'DEL', target)
-      : await ask(
+      ? await askAsClient(server, db, 'DEL', target)
+      : await askAsClient(
           server,
           db,
           'RESTORE',

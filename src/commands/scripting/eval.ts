@@ -9,7 +9,7 @@
  * A key that the script has not named is noticed when it is used. If this node has it to itself anyway, the script
  * continues. Otherwise it stops, its changes are undone, and it runs again with that key among its named ones.
  */
-import { NOT_AN_INTEGER, ReplyError, TooMuch, writesTooMuch } from '../../base/errors.ts';
+import { NOT_AN_INTEGER, ReplyError, TooLargeError, writesTooMuch } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { MAX_LISTED_KEYS, MAX_SCRIPT_WAITS, MAX_UNNAMED_KEYS } from '../../base/limits.ts';
 import type { Random } from '../../ports/clock.ts';
@@ -18,7 +18,7 @@ import { Argv } from '../../resp/argv.ts';
 import { bulksOf, ReplyWriter } from '../../resp/reply.ts';
 import type { KnownScript, ScriptProgress } from '../../session/scripts.ts';
 import type { Rights } from '../../session/users.ts';
-import { MISS } from '../../store/memory/keyspace.ts';
+import { MISS } from '../../store/keyspace/command-scope.ts';
 import { denialOf, deniedInScript, optionDenied, remember } from '../core/acl-check.ts';
 import { type CommandContext, type CommandSpec, type NeededKey, RunAgain } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
@@ -361,13 +361,13 @@ class Run implements ScriptHost {
     const most = this.c.server.memory.command;
     let bytes = 0;
     for (let i = 1; i < part.argc; i++) bytes += part.len(i);
-    if (!this.hasWritten) this.wholeDone = this.c.keys.whole.done;
+    if (!this.hasWritten) this.wholeDone = this.c.keys.wholeDatabases.flushesAndSwaps;
     if (this.written + bytes > most && this.mayBeUndone) throw writesTooMuch(most);
     if (!command.write) this.written += bytes;
   }
 
   get mayBeUndone(): boolean {
-    return !this.hasWritten || this.wholeDone === this.c.keys.whole.done;
+    return !this.hasWritten || this.wholeDone === this.c.keys.wholeDatabases.flushesAndSwaps;
   }
 
   /** The name of the present call, which is the same in every run of the script. */
@@ -418,7 +418,7 @@ class Run implements ScriptHost {
   private select(): Buffer {
     const db = parseInt64(this.part.str(1));
     if (db === null) return refused('value is not an integer or out of range');
-    if (db < 0 || db >= this.c.keys.names.length) return refused('DB index is out of range');
+    if (db < 0 || db >= this.c.keys.databasesByNumber.length) return refused('DB index is out of range');
     this.db = Number(db);
     return OK;
   }
@@ -437,7 +437,7 @@ class Run implements ScriptHost {
       this.named.add(`${db}:${key}`);
       more ??= [];
       more.push([db, key]);
-      if (!c.mayAlsoUse(c.keys.names[db], key, part.slot(i))) mustAsk = true;
+      if (!c.mayAlsoUse(c.keys.databasesByNumber[db], key, part.slot(i))) mustAsk = true;
     }
     if (more === null) return;
     this.unnamed.push(...more);
@@ -578,8 +578,9 @@ function body(c: CommandContext): void {
     scripts.progressByClient.delete(c.client);
   } catch (error) {
     // a key that it has needed from disk will be in memory when it runs again
-    if (error === MISS) addKeys(c, [[keys.names.indexOf(keys.missing!.db), keys.missing!.key]]);
-    if ((error === TOO_LONG || (error instanceof TooMuch && run.mayBeUndone)) && isAlone) keys.undo.takeBack();
+    if (error === MISS) addKeys(c, [[keys.databasesByNumber.indexOf(keys.scope.missing!.db), keys.scope.missing!.key]]);
+    if ((error === TOO_LONG || (error instanceof TooLargeError && run.mayBeUndone)) && isAlone)
+      keys.undo.undoFailedCommand();
     throw error;
   } finally {
     run.nameKeys();

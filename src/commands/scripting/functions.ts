@@ -3,7 +3,7 @@
 import { ByteReader } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
-import { framed, readString, verifyDump, writeString } from '../../rdb/encoding.ts';
+import { framePayload, readString, verifyDump, writeString } from '../../rdb/encoding.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Library } from '../../session/functions.ts';
 import { wrongArguments } from '../core/args.ts';
@@ -144,7 +144,7 @@ function stats(c: CommandContext): void {
 function dump(c: CommandContext): void {
   const { libraries } = c.server.functions;
   replyInformed(c, (out) => {
-    const payload = framed((w) => {
+    const payload = framePayload((w) => {
       for (const { source } of libraries.values()) {
         w.u8(RDB_FUNCTION);
         writeString(w, source.latin1Slice());

@@ -52,6 +52,6 @@ test('DBSIZE: all keys, while the journal is still being replayed', () =>
     cluster.kill(at);
     at.disk.times = SLOW_DISK;
     await cluster.start(at);
-    assert.ok(at.server!.keys.behind > 0);
+    assert.ok(at.server!.keys.partitionsToReplay > 0);
     assert.deepEqual(await run('MULTI', 'INCR n', 'DBSIZE', 'EXEC'), [6, 501]);
   }));

@@ -9,16 +9,18 @@
  * the mark when it has all keys to itself. If its own writes had to be undone first, the mark has changed too, and the
  * client is told of a conflict, after which it will try again.
  */
-import { ReplyError, TooMuch, writesTooMuch } from '../../base/errors.ts';
+import { ReplyError, TooLargeError, writesTooMuch } from '../../base/errors.ts';
 import { addHash, hash52 } from '../../base/hash.ts';
 import { NONE, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
 import type { Client } from '../../session/client.ts';
 import { Transaction, type Watched } from '../../session/transaction.ts';
-import { type Database, type Keyspace, MISS } from '../../store/memory/keyspace.ts';
+import { MISS } from '../../store/keyspace/command-scope.ts';
+import type { Database } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { deadlineOf } from '../../store/write/collections.ts';
+import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import { denialOf, deniedSince, optionDenied, remember, withRights } from '../core/acl-check.ts';
 import { type CommandContext, family, type NeededKey, RunAgain } from '../core/command.ts';
 import type { Command, CommandTable } from '../core/table.ts';
@@ -67,7 +69,7 @@ export function queue({ client, keys, server }: CommandContext, command: Command
   if (isOwn || command.fullName.startsWith('acl|')) transaction.concernsConnection = true;
   if (name !== 'select') return;
   const db = own.int(1);
-  if (db >= 0 && db < keys.names.length) transaction.db = db;
+  if (db >= 0 && db < keys.databasesByNumber.length) transaction.db = db;
 }
 
 /** Ends what MULTI has begun. */
@@ -162,7 +164,8 @@ function body(c: CommandContext): void {
   walk(
     argv,
     (db, i) => {
-      if (!isSame(argv.str(i + 1), markOf(keys, keys.names[db], argv.str(i), argv.slot(i)))) isChanged = true;
+      if (!isSame(argv.str(i + 1), markOf(keys, keys.databasesByNumber[db], argv.str(i), argv.slot(i))))
+        isChanged = true;
     },
     () => {},
   );
@@ -187,7 +190,7 @@ function body(c: CommandContext): void {
     try {
       c.inOne(parts, c.server.memory.command);
     } catch (error) {
-      if (error instanceof TooMuch) keys.undo.takeBack();
+      if (error instanceof TooLargeError) keys.undo.undoFailedCommand();
       throw error;
     }
   });
@@ -247,7 +250,7 @@ export function addKeys(c: CommandContext, more: readonly NeededKey[]): void {
  * again.
  */
 export function needKeys(c: CommandContext, keys: Iterable<string>): void {
-  const db = c.keys.names.indexOf(c.db);
+  const db = c.keys.databasesByNumber.indexOf(c.db);
   const named = namedBy(c.whole, c.table);
   const more = [...new Set(keys)].filter((key) => !named.has(`${db}:${key}`));
   if (more.length === 0) return;
@@ -259,9 +262,9 @@ export function needKeys(c: CommandContext, keys: Iterable<string>): void {
 }
 
 /** A single node only notes a command's changes if the command may fail halfway. */
-export function noted(keys: Keyspace, run: () => void): void {
+export function noted(keys: WritableKeyspace, run: () => void): void {
   const { undoLog } = keys;
-  if (undoLog.isOn) {
+  if (undoLog.isRecording) {
     run();
     return;
   }
@@ -280,16 +283,16 @@ export function noted(keys: Keyspace, run: () => void): void {
 function needAll(c: CommandContext): void {
   const { argv, keys, table } = c;
   for (const i of keysOfBody(argv, table)) {
-    const place = { db: keys.names[argv.databases!.get(i)!], key: argv.str(i), slot: argv.slot(i) };
-    if (!keys.isResident(place.db, place.key, place.slot)) keys.miss(place);
+    const place = { db: keys.databasesByNumber[argv.databases!.get(i)!], key: argv.str(i), slot: argv.slot(i) };
+    if (!keys.isResident(place.db, place.key, place.slot)) keys.scope.miss(place);
   }
 }
 
 // ---------------------------------------------------------------------- WATCH
 
-function markOf(keys: Keyspace, db: Database, key: string, slot: number): string {
-  keys.watchedAt = keys.seconds;
-  const o = keys.object(db, key, slot);
+function markOf(keys: WritableKeyspace, db: Database, key: string, slot: number): string {
+  keys.watchedAt = keys.scope.seconds;
+  const o = keys.objectOf(db, key, slot);
   if (o === null || o.type === NONE) return `-${o?.contextHash() ?? 0}`;
   // an expired key will be removed, which is no visible change
   if (!keys.isLive(o)) return '-';

@@ -17,7 +17,7 @@ import {
   rankOf,
   type StreamId,
 } from '../../crdt/collections/stream.ts';
-import { groupIn, hasNew } from '../../crdt/collections/stream-groups.ts';
+import { groupIn, hasUndelivered } from '../../crdt/collections/stream-groups.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
@@ -29,7 +29,7 @@ import type { Blocks, CommandContext, CommandSpec, Handler, KeySpec } from '../c
  * What happens to removed entries that groups still have pending: they stay pending; they are no longer pending; or
  * only entries are removed that every group has read and acknowledged.
  */
-export const WAYS = ['KEEPREF', 'DELREF', 'ACKED'];
+export const PENDING_POLICIES = ['KEEPREF', 'DELREF', 'ACKED'];
 
 const INVALID_ID = new ReplyError('ERR Invalid stream ID specified as stream command argument');
 const LONGEST_ID = 127;
@@ -122,7 +122,7 @@ function packedBytes(text: string): number {
 }
 
 /** How many entries Redis would store in one node of a stream, if all were like the first. */
-export function pieceEntries(c: CommandContext, items: Items | null): number {
+export function entriesPerNode(c: CommandContext, items: Items | null): number {
   const { config } = c.server;
   const most = config.num('stream-node-max-entries') || Infinity;
   const limit = config.num('stream-node-max-bytes') || Infinity;
@@ -149,7 +149,7 @@ export function entryAt(items: Items, id: StreamId): Item | null {
 
 // ---------------------------------------------------------------------- XREAD and XREADGROUP
 
-export interface Reading {
+export interface ReadRequest {
   /** How many ms to wait while there is nothing; 0 for ever, null for not at all. */
   block: number | null;
   /** Infinity for all. */
@@ -170,8 +170,8 @@ function onlyForGroups(option: string): ReplyError {
 }
 
 /** The arguments of XREAD and XREADGROUP. */
-export function readReading(argv: Argv, grouped: boolean): Reading {
-  const reading: Reading = {
+export function parseReadRequest(argv: Argv, grouped: boolean): ReadRequest {
+  const reading: ReadRequest = {
     block: null,
     count: Infinity,
     group: null,
@@ -230,20 +230,20 @@ const GROUP_GONE = 'NOGROUP the consumer group this client was blocked on no lon
 const STREAM_GONE = 'UNBLOCKED the stream key no longer exists';
 
 /** How both commands wait with BLOCK. */
-export function blocks(grouped: boolean): Blocks {
+export function blockingSpec(grouped: boolean): Blocks {
   return {
     type: STREAM,
     waits: (argv) => {
       try {
-        return readReading(argv, grouped).block !== null;
+        return parseReadRequest(argv, grouped).block !== null;
       } catch {
         // the handler reports the error
         return false;
       }
     },
-    timeoutMs: (argv) => readReading(argv, grouped).block!,
+    timeoutMs: (argv) => parseReadRequest(argv, grouped).block!,
     againMs: (argv) => {
-      const { claim } = readReading(argv, grouped);
+      const { claim } = parseReadRequest(argv, grouped);
       return claim === null ? 0 : Math.min(MAX_LOOK_MS, Math.max(MIN_LOOK_MS, claim / 10));
     },
     lost: async (error, ask) => {
@@ -259,15 +259,15 @@ export function blocks(grouped: boolean): Blocks {
 }
 
 function nothingForGroup(argv: Argv): (key: string, items: Items) => boolean {
-  const { group: name, claim } = readReading(argv, true);
+  const { group: name, claim } = parseReadRequest(argv, true);
   return (_, items) => {
     const group = groupIn(items, name!);
-    return claim === null && group !== null && !hasNew(items, group);
+    return claim === null && group !== null && !hasUndelivered(items, group);
   };
 }
 
 function nothingForReader(argv: Argv): (key: string, items: Items) => boolean {
-  const { first, keys } = readReading(argv, false);
+  const { first, keys } = parseReadRequest(argv, false);
   const after = Array.from({ length: keys }, (_, i) => ({
     key: argv.str(first + i),
     id: readId(argv.str(first + keys + i)),
@@ -277,7 +277,7 @@ function nothingForReader(argv: Argv): (key: string, items: Items) => boolean {
 
 /** XREAD with ids in the place of `$` and `+`. */
 async function withLastIds(argv: Argv, ask: (...args: string[]) => Promise<Buffer>): Promise<Argv> {
-  const { first, keys } = readReading(argv, false);
+  const { first, keys } = parseReadRequest(argv, false);
   const args = argv.strings();
   const ids = args.slice(first + keys).map(async (id, i) => {
     // if there is an entry, `+` does not wait

@@ -10,7 +10,7 @@ import type { Item } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { type CommandContext, type CommandSpec, RW_DELETE } from '../core/command.ts';
-import { readId, streamCommand, WAYS } from './args.ts';
+import { PENDING_POLICIES, readId, streamCommand } from './args.ts';
 import { entriesAt, isAwaited, removeEntries } from './streams.ts';
 
 const NO_COUNT = new ReplyError('ERR Number of IDs must be a positive integer');
@@ -26,7 +26,7 @@ function readArguments(argv: Argv, from: number): { way: string; ids: StreamId[]
   let i = from;
   for (; i < argv.argc && !argv.is(i, 'IDS'); i++) {
     const word = argv.str(i).toUpperCase();
-    if (way !== '' || !WAYS.includes(word)) throw SYNTAX_ERROR;
+    if (way !== '' || !PENDING_POLICIES.includes(word)) throw SYNTAX_ERROR;
     way = word;
   }
   if (i + 1 >= argv.argc) throw SYNTAX_ERROR;
@@ -38,7 +38,7 @@ function readArguments(argv: Argv, from: number): { way: string; ids: StreamId[]
 }
 
 /** @param group the group that acknowledges them; null for none */
-function remove(c: CommandContext, from: number, group: string | null): void {
+function deleteEntries(c: CommandContext, from: number, group: string | null): void {
   const { argv, out } = c;
   const stream = c.change(1, STREAM);
   const { way, ids } = readArguments(argv, from);
@@ -76,7 +76,7 @@ export const streamDeletionCommands: CommandSpec[] = [
     summary: 'Acknowledges entries and takes them out of their stream.',
     complexity: 'O(1) for each message ID processed.',
     syntax: `key group ${IDS}`,
-    handler: (c) => remove(c, 3, c.argv.str(2)),
+    handler: (c) => deleteEntries(c, 3, c.argv.str(2)),
   }),
   streamCommand({
     name: 'xdelex',
@@ -87,6 +87,6 @@ export const streamDeletionCommands: CommandSpec[] = [
     summary: 'Takes entries out of a stream, with a say in what becomes of those that groups have pending.',
     complexity: 'O(1) for each single item to delete in the stream, regardless of the stream size.',
     syntax: `key ${IDS}`,
-    handler: (c) => remove(c, 2, null),
+    handler: (c) => deleteEntries(c, 2, null),
   }),
 ];

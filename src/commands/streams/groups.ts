@@ -8,7 +8,7 @@ import {
   idAfter,
   idIn,
   idText,
-  LAST,
+  LAST_ID_FIELD,
   lastIdOf,
   laterId,
   rankAfter,
@@ -16,23 +16,23 @@ import {
 } from '../../crdt/collections/stream.ts';
 import {
   type Consumer,
-  Counts,
   consumerField,
   decodeDelivery,
+  EntryCounts,
   encodeActivity,
   encodeDelivery,
   encodePositions,
   extentOf,
   type Group,
+  type GroupPosition,
   groupField,
   groupIn,
-  hasNew,
-  NEVER,
-  type Position,
+  hasUndelivered,
+  NEVER_ACTIVE,
   pendingField,
   pendingId,
   pendingRanks,
-  UNKNOWN,
+  UNKNOWN_READ_COUNT,
 } from '../../crdt/collections/stream-groups.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
@@ -41,16 +41,16 @@ import { integer, integerFrom, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RW_DELETE, RW_UPDATE } from '../core/command.ts';
 import { containerAlone } from '../core/help.ts';
 import { checkRepeats, checkReply } from '../core/size-limits.ts';
-import { help } from '../keys/keys.ts';
+import { helpHandler } from '../keys/keys.ts';
 import {
-  blocks,
+  blockingSpec,
   entryAt,
   HELP,
   noGroup,
   noSuchGroup,
+  parseReadRequest,
   readAnyId,
   readId,
-  readReading,
   readStart,
   replyEntry,
   replyStream,
@@ -63,7 +63,7 @@ function writeGroup(
   c: CommandContext,
   stream: CollectionChange,
   name: string,
-  positions: readonly Position[],
+  positions: readonly GroupPosition[],
   read: number,
 ): void {
   const own = groupField(name, c.keys.actor);
@@ -75,39 +75,45 @@ function writeGroup(
  * Notes that a consumer is there. Returns the event to report if it is new.
  * @param gets it gets an entry that it did not have
  */
-function see(c: CommandContext, stream: CollectionChange, group: Group, name: string, gets: boolean): string[] {
-  const active = gets ? c.now : (group.consumers.get(name)?.active ?? NEVER);
+function touchConsumer(
+  c: CommandContext,
+  stream: CollectionChange,
+  group: Group,
+  name: string,
+  gets: boolean,
+): string[] {
+  const active = gets ? c.now : (group.consumers.get(name)?.active ?? NEVER_ACTIVE);
   stream.put(consumerField(group.name, name), encodeActivity(c.now, active), c.now);
   return group.consumers.has(name) ? [] : ['xgroup-createconsumer'];
 }
 
 // ---------------------------------------------------------------------- XREADGROUP
 
-interface Found {
+interface NewEntries {
   /** What is delivered now. */
   entries: Item[];
-  positions: Position[];
+  positions: GroupPosition[];
   read: number;
 }
 
-const NOTHING_NEW: Found = { entries: [], positions: [], read: 0 };
+const NOTHING_NEW: NewEntries = { entries: [], positions: [], read: 0 };
 
 /** Entries that a group has not got yet: first late ones, then those behind the last delivered one. */
-function findNew(stream: CollectionChange, items: Items, group: Group, count: number): Found {
-  const late = group.lateOnes(items, count + 1);
+function findNew(stream: CollectionChange, items: Items, group: Group, count: number): NewEntries {
+  const late = group.lateEntries(items, count + 1);
   const entries = late.slice(0, count);
   const { last, positions } = group;
-  const { seen } = stream;
+  const { context: seen } = stream;
   if (late.length > count) {
     const at = { last: idIn(entries[count - 1].field), seen };
-    return { entries, positions: [...positions.filter((p) => p.last > at.last), at], read: group.read };
+    return { entries, positions: [...positions.filter((p) => p.last > at.last), at], read: group.entriesRead };
   }
-  const counts = new Counts(extentOf(items));
-  let { read } = group;
+  const counts = new EntryCounts(extentOf(items));
+  let { entriesRead: read } = group;
   if (entries.length < count)
     items.walk(rankAfter(items, last), 1, (item) => {
       entries.push(item);
-      read = counts.next(read, idIn(item.field));
+      read = counts.readAfter(read, idIn(item.field));
       return entries.length < count;
     });
   const top = entries.length === 0 ? last : idIn(entries[entries.length - 1].field);
@@ -115,7 +121,7 @@ function findNew(stream: CollectionChange, items: Items, group: Group, count: nu
 }
 
 /** An entry that was delivered and not acknowledged. */
-interface Idle {
+interface IdleEntry {
   entry: Item;
   field: string;
   /** The number of deliveries, and the time of the last one. */
@@ -124,8 +130,8 @@ interface Idle {
 }
 
 /** Entries that have been pending since `until` or longer, the oldest first. */
-function findIdle(items: Items, group: string, until: number, count: number): Idle[] {
-  const found: Idle[] = [];
+function findIdle(items: Items, group: string, until: number, count: number): IdleEntry[] {
+  const found: IdleEntry[] = [];
   const [start, end] = pendingRanks(items, group);
   let rank = start;
   if (start < end)
@@ -139,7 +145,7 @@ function findIdle(items: Items, group: string, until: number, count: number): Id
 
 function xreadgroup(c: CommandContext): void {
   const { argv, out, now } = c;
-  const { first, keys, count, group: name, consumer, noack, claim } = readReading(argv, true);
+  const { first, keys, count, group: name, consumer, noack, claim } = parseReadRequest(argv, true);
   checkRepeats(c, first, first + keys);
   const group = name!;
   const ids: (StreamId | null)[] = [];
@@ -157,7 +163,7 @@ function xreadgroup(c: CommandContext): void {
   const idle = ids.map((id, i) => {
     const items = c.read(first + i, STREAM)!;
     const found = id !== null || claim === null ? [] : findIdle(items, group, now - claim, count);
-    if (id !== null || found.length > 0 || hasNew(items, groupIn(items, group)!)) served.push(first + i);
+    if (id !== null || found.length > 0 || hasUndelivered(items, groupIn(items, group)!)) served.push(first + i);
     return found;
   });
   if (served.length === 0) {
@@ -171,7 +177,7 @@ function xreadgroup(c: CommandContext): void {
     const items = stream.items!;
     const from = groupIn(items, group)!;
     const after = ids[key - first];
-    const events = see(c, stream, from, consumer, after === null);
+    const events = touchConsumer(c, stream, from, consumer, after === null);
     replyStream(c, key);
     if (after !== null) replyHistory(c, stream, from, from.consumers.get(consumer), after, count);
     else {
@@ -267,8 +273,8 @@ class Claim {
     this.consumer = c.argv.str(3);
   }
 
-  take(entry: Item, field: string, count: number, at: number): void {
-    if (this.claimed.length === 0) this.events = see(this.c, this.stream, this.group, this.consumer, true);
+  claimEntry(entry: Item, field: string, count: number, at: number): void {
+    if (this.claimed.length === 0) this.events = touchConsumer(this.c, this.stream, this.group, this.consumer, true);
     this.stream.put(field, encodeDelivery({ consumer: this.consumer, count }), at);
     this.claimed.push(entry);
   }
@@ -330,7 +336,7 @@ function xclaim(c: CommandContext): void {
     ids.push(id);
   }
   const { at, count, force, idsOnly, last } = readClaimOptions(c, i);
-  if (last > group.last) writeGroup(c, stream, name, [{ last, seen: stream.seen }], group.read);
+  if (last > group.last) writeGroup(c, stream, name, [{ last, seen: stream.context }], group.entriesRead);
   const claim = new Claim(c, stream, group);
   let bytes = 0;
   for (const id of ids) {
@@ -342,7 +348,7 @@ function xclaim(c: CommandContext): void {
       const before = pending === null ? 1 : decodeDelivery(pending.data).count;
       checkReply(c, bytes);
       if (!idsOnly) bytes += entry.data.length;
-      claim.take(
+      claim.claimEntry(
         idsOnly ? { ...entry, data: '' } : entry,
         field,
         count >= 0 ? count : idsOnly ? before : before + 1,
@@ -365,7 +371,7 @@ function idOrNull(text: string): StreamId | null {
 /** The most entries that XAUTOCLAIM takes, as in Redis. */
 const MOST_CLAIMED = 2 ** 63 / 16;
 /** It checks this many pending entries for each one that it may claim. */
-const ATTEMPTS = 10;
+const ATTEMPTS_PER_CLAIM = 10;
 
 function xautoclaim(c: CommandContext): void {
   const { argv, out, now } = c;
@@ -387,7 +393,7 @@ function xautoclaim(c: CommandContext): void {
   if (items === null || group === null) throw noGroup(argv.str(1), name);
   const claim = new Claim(c, stream, group);
   const gone: StreamId[] = [];
-  let attempts = left * ATTEMPTS;
+  let attempts = left * ATTEMPTS_PER_CLAIM;
   let next = FIRST_ID;
   const from = items.rank(pendingField(name, start));
   const [, end] = pendingRanks(items, name);
@@ -407,7 +413,7 @@ function xautoclaim(c: CommandContext): void {
         left--;
       } else if (now - num >= idle) {
         const { count } = decodeDelivery(data);
-        claim.take(entry, field, idsOnly ? count : count + 1, now);
+        claim.claimEntry(entry, field, idsOnly ? count : count + 1, now);
         left--;
       }
       return true;
@@ -430,12 +436,12 @@ const NEEDS_KEY = new ReplyError(
 function readGroupOptions(c: CommandContext, creates: boolean): { make: boolean; read: number } {
   const { argv } = c;
   let make = false;
-  let read = UNKNOWN;
+  let read = UNKNOWN_READ_COUNT;
   for (let i = 5; i < argv.argc; i++) {
     if (creates && argv.is(i, 'MKSTREAM')) make = true;
     else if (i + 1 < argv.argc && argv.is(i, 'ENTRIESREAD')) {
       read = integer(argv, ++i);
-      if (read < UNKNOWN) throw new ReplyError('ERR value for ENTRIESREAD must be positive or -1');
+      if (read < UNKNOWN_READ_COUNT) throw new ReplyError('ERR value for ENTRIESREAD must be positive or -1');
     } else throw wrongArguments(c);
   }
   return { make, read };
@@ -462,7 +468,7 @@ function groupCreate(c: CommandContext): void {
   const last = argv.str(4) === '$' ? lastIdOf(items) : readId(argv.str(4));
   if (groupIn(items, name) !== null) throw new ReplyError('BUSYGROUP Consumer Group name already exists');
   if (items !== null) removePending(stream, items, name);
-  writeGroup(c, stream, name, [{ last, seen: stream.seen }], read);
+  writeGroup(c, stream, name, [{ last, seen: stream.context }], read);
   stream.done('xgroup-create');
   out.ok();
 }
@@ -472,7 +478,7 @@ function groupSetId(c: CommandContext): void {
   const { read } = readGroupOptions(c, false);
   const { stream, items, group } = openGroup(c);
   const last = argv.str(4) === '$' ? lastIdOf(items) : readAnyId(argv.str(4));
-  writeGroup(c, stream, group.name, [{ last, seen: stream.seen }], read);
+  writeGroup(c, stream, group.name, [{ last, seen: stream.context }], read);
   stream.done('xgroup-setid');
   out.ok();
 }
@@ -493,7 +499,7 @@ function groupDestroy(c: CommandContext): void {
     for (const name of group.consumers.keys()) stream.remove(consumerField(group.name, name));
     for (const field of group.fields()) stream.remove(field);
     // the stream must continue to exist, even if it has nothing else
-    if (stream.get(LAST) === null) stream.put(LAST, lastIdOf(items));
+    if (stream.get(LAST_ID_FIELD) === null) stream.put(LAST_ID_FIELD, lastIdOf(items));
     stream.done('xgroup-destroy');
   }
   out.int(group === null ? 0 : 1);
@@ -502,7 +508,7 @@ function groupDestroy(c: CommandContext): void {
 function groupCreateConsumer(c: CommandContext): void {
   const { stream, group } = openGroup(c);
   const isNew = !group.consumers.has(c.argv.str(4));
-  if (isNew) stream.done(...see(c, stream, group, c.argv.str(4), false));
+  if (isNew) stream.done(...touchConsumer(c, stream, group, c.argv.str(4), false));
   c.out.int(isNew ? 1 : 0);
 }
 
@@ -625,7 +631,7 @@ export const streamGroupCommands: CommandSpec[] = [
         syntax: 'key groupname',
         handler: groupDestroy,
       }),
-      streamCommand({ ...HELP, handler: help(GROUP_HELP) }),
+      streamCommand({ ...HELP, handler: helpHandler(GROUP_HELP) }),
       streamCommand({
         name: 'setid',
         arity: -5,
@@ -649,7 +655,7 @@ export const streamGroupCommands: CommandSpec[] = [
     syntax:
       'GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min_idle_time:integer] [NOACK] STREAMS key [key ...] id [id ...]',
     history: [['8.4.0', 'Added the `CLAIM` option.']],
-    blocks: blocks(true),
+    blocks: blockingSpec(true),
     handler: xreadgroup,
   }),
 ];

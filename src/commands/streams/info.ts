@@ -8,34 +8,34 @@ import {
   lastIdOf,
   lengthOf,
   maxDeletedOf,
-  removedOf,
+  removedCountOf,
 } from '../../crdt/collections/stream.ts';
 import {
   type Consumer,
-  Counts,
   type Delivery,
   decodeDelivery,
+  EntryCounts,
   extentOf,
   type Group,
   groupIn,
   groupsOf,
-  NEVER,
+  NEVER_ACTIVE,
   pendingField,
   pendingId,
   pendingRanks,
-  UNKNOWN,
+  UNKNOWN_READ_COUNT,
 } from '../../crdt/collections/stream-groups.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
 import { containerAlone } from '../core/help.ts';
-import { help } from '../keys/keys.ts';
+import { helpHandler } from '../keys/keys.ts';
 import {
+  entriesPerNode,
   HELP,
   noGroup,
   noSuchGroup,
-  pieceEntries,
   readEnd,
   readStart,
   replyEntries,
@@ -148,14 +148,14 @@ function infoConsumers(c: CommandContext): void {
     out.bulk('idle');
     out.int(Math.max(0, now - seen));
     out.bulk('inactive');
-    out.int(active === NEVER ? NEVER : Math.max(0, now - active));
+    out.int(active === NEVER_ACTIVE ? NEVER_ACTIVE : Math.max(0, now - active));
   }
 }
 
 function infoGroups(c: CommandContext): void {
   const { out } = c;
   const items = readStream(c);
-  const counts = new Counts(extentOf(items));
+  const counts = new EntryCounts(extentOf(items));
   const groups = groupsOf(items).all();
   out.array(groups.length);
   for (const group of groups) {
@@ -171,12 +171,12 @@ function infoGroups(c: CommandContext): void {
   }
 }
 
-function replyProgress(c: CommandContext, counts: Counts, group: Group): void {
+function replyProgress(c: CommandContext, counts: EntryCounts, group: Group): void {
   const { out } = c;
   out.bulk('last-delivered-id');
   out.bulk(idText(group.last));
   out.bulk('entries-read');
-  countOrNil(c, group.read === UNKNOWN ? null : group.read);
+  countOrNil(c, group.entriesRead === UNKNOWN_READ_COUNT ? null : group.entriesRead);
   out.bulk('lag');
   countOrNil(c, counts.lag(group));
 }
@@ -195,8 +195,8 @@ function infoStream(c: CommandContext): void {
   }
   const items = readStream(c);
   const length = lengthOf(items);
-  const removed = removedOf(items);
-  const pieces = piecesOf(pieceEntries(c, items), removed, length);
+  const removed = removedCountOf(items);
+  const pieces = nodeCountOf(entriesPerNode(c, items), removed, length);
   out.map(full ? 9 : 10);
   out.bulk('length');
   out.int(length);
@@ -229,7 +229,7 @@ function infoStream(c: CommandContext): void {
 }
 
 /** The number of nodes in which Redis would store a stream, if they were full. */
-function piecesOf(size: number, removed: number, length: number): number {
+function nodeCountOf(size: number, removed: number, length: number): number {
   return length === 0 ? 0 : Math.ceil(((removed % size) + length) / size) || 1;
 }
 
@@ -239,7 +239,7 @@ function replyFull(c: CommandContext, items: Items, count: number): void {
   replyEntries(out, items, firstRank(items), items.size, count);
   out.bulk('groups');
   const groups = groupsOf(items).all();
-  const counts = new Counts(extentOf(items));
+  const counts = new EntryCounts(extentOf(items));
   out.array(groups.length);
   for (const group of groups) {
     const [from, end] = pendingRanks(items, group.name);
@@ -334,7 +334,7 @@ export const streamInfoCommands: CommandSpec[] = [
         history: [['7.0.0', 'Added the `entries-read` and `lag` fields']],
         handler: infoGroups,
       }),
-      streamCommand({ ...HELP, handler: help(INFO_HELP) }),
+      streamCommand({ ...HELP, handler: helpHandler(INFO_HELP) }),
       streamCommand({
         name: 'stream',
         arity: -3,

@@ -2,7 +2,6 @@
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { MAX_STREAM_ENTRY_BYTES } from '../../base/limits.ts';
 import {
-  DELETED,
   encodeArguments,
   entryField,
   FIRST_ID,
@@ -10,18 +9,19 @@ import {
   generateId,
   idIn,
   idText,
-  LAST,
   LAST_ID,
+  LAST_ID_FIELD,
   lastIdOf,
   lengthOf,
+  MAX_DELETED_FIELD,
   makeId,
   maxDeletedOf,
-  REMOVED,
+  REMOVED_COUNT_FIELD,
   rankAfter,
   rankOf,
-  removedOf,
+  removedCountOf,
   type StreamId,
-  tieOf,
+  tieBreakerOf,
   topId,
 } from '../../crdt/collections/stream.ts';
 import { type Group, groupsOf, pendingField } from '../../crdt/collections/stream-groups.ts';
@@ -32,16 +32,16 @@ import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { integer } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO, RO_ACCESS, RW_DELETE, RW_UPDATE } from '../core/command.ts';
 import {
-  blocks,
-  pieceEntries,
+  blockingSpec,
+  entriesPerNode,
+  PENDING_POLICIES,
+  parseReadRequest,
   readEnd,
   readId,
   readIdParts,
-  readReading,
   readStart,
   replyEntries,
   replyStream,
-  WAYS,
 } from './args.ts';
 
 const TWO_STRATEGIES = new ReplyError('ERR syntax error, MAXLEN and MINID options at the same time are not compatible');
@@ -61,19 +61,19 @@ interface Trim {
   approximate: boolean;
   limit: number;
   /** One of WAYS; '' for the first. */
-  way: string;
+  pendingPolicy: string;
 }
 
 interface Options {
   trim: Trim | null;
   /** The stream must exist. */
-  only: boolean;
+  mustExist: boolean;
   /** The position behind the options: XADD's id. */
   end: number;
 }
 
 /** The default limit of approximate trimming. */
-function usualLimit(c: CommandContext): number {
+function defaultTrimLimit(c: CommandContext): number {
   return Math.min(100 * c.server.config.num('stream-node-max-entries') || 10_000, 1_000_000);
 }
 
@@ -97,7 +97,7 @@ function readOptions(c: CommandContext, adds: boolean): Options {
       limit = integer(argv, ++i);
       if (limit < 0) throw new ReplyError('ERR The LIMIT argument must be >= 0.');
     } else if (adds && argv.is(i, 'NOMKSTREAM')) only = true;
-    else if (way === '' && WAYS.includes(argv.str(i).toUpperCase())) way = argv.str(i).toUpperCase();
+    else if (way === '' && PENDING_POLICIES.includes(argv.str(i).toUpperCase())) way = argv.str(i).toUpperCase();
     else if (adds) {
       readIdParts(argv.str(i), 0n);
       break;
@@ -108,15 +108,21 @@ function readOptions(c: CommandContext, adds: boolean): Options {
   if (trim === null && !adds) throw new ReplyError('ERR syntax error, XTRIM must be called with a trimming strategy');
   if (limit >= 0 && !trim?.approximate)
     throw new ReplyError('ERR syntax error, LIMIT cannot be used without the special ~ option');
-  if (trim?.approximate) trim.limit = limit < 0 ? usualLimit(c) : limit || Infinity;
-  if (trim !== null) trim.way = way;
-  return { trim, only, end: i };
+  if (trim?.approximate) trim.limit = limit < 0 ? defaultTrimLimit(c) : limit || Infinity;
+  if (trim !== null) trim.pendingPolicy = way;
+  return { trim, mustExist: only, end: i };
 }
 
 function readTrim(argv: Argv, i: number): Trim {
   const signed = i + 2 < argv.argc && (argv.is(i + 1, '~') || argv.is(i + 1, '='));
   const at = signed ? i + 2 : i + 1;
-  const trim: Trim = { length: 0, from: null, approximate: signed && argv.is(i + 1, '~'), limit: Infinity, way: '' };
+  const trim: Trim = {
+    length: 0,
+    from: null,
+    approximate: signed && argv.is(i + 1, '~'),
+    limit: Infinity,
+    pendingPolicy: '',
+  };
   if (argv.is(i, 'MINID')) trim.from = readId(argv.str(at));
   else {
     trim.length = integer(argv, at);
@@ -137,11 +143,12 @@ function trimTo(c: CommandContext, stream: CollectionChange, trim: Trim, added: 
     if (added !== null && n === old && idIn(added) < trim.from) n++;
   }
   if (trim.approximate && n > 0)
-    n = wholePieces(pieceEntries(c, items), removedOf(items), total, Math.min(n, trim.limit));
+    n = entriesInWholeNodes(entriesPerNode(c, items), removedCountOf(items), total, Math.min(n, trim.limit));
   if (n === 0) return 0;
-  const asksGroups = items !== null && (trim.way === 'DELREF' || trim.way === 'ACKED');
+  const asksGroups = items !== null && (trim.pendingPolicy === 'DELREF' || trim.pendingPolicy === 'ACKED');
   const groups = asksGroups ? groupsOf(items).all() : [];
-  if (trim.way === 'ACKED' && groups.length > 0) return trimAcknowledged(stream, groups, n, trim.from ?? LAST_ID);
+  if (trim.pendingPolicy === 'ACKED' && groups.length > 0)
+    return trimAcknowledged(stream, groups, n, trim.from ?? LAST_ID);
   let left = n;
   items?.walk(start, 1, ({ field }) => {
     stream.remove(field);
@@ -149,7 +156,7 @@ function trimTo(c: CommandContext, stream: CollectionChange, trim: Trim, added: 
     return --left > 0;
   });
   if (left > 0) stream.remove(added!);
-  if (n === total) stream.put(LAST, added === null ? lastIdOf(items) : idIn(added));
+  if (n === total) stream.put(LAST_ID_FIELD, added === null ? lastIdOf(items) : idIn(added));
   countRemoved(stream, n);
   return n;
 }
@@ -177,7 +184,7 @@ export function isAwaited(stream: CollectionChange, groups: readonly Group[], id
  * Redis stores entries in nodes, and approximate trimming only removes whole ones. There are none here, so this removes
  * as many entries as Redis would with full nodes.
  */
-function wholePieces(size: number, removed: number, total: number, most: number): number {
+function entriesInWholeNodes(size: number, removed: number, total: number, most: number): number {
   let n = 0;
   for (;;) {
     const piece = Math.min(size - ((removed + n) % size), total - n);
@@ -187,7 +194,7 @@ function wholePieces(size: number, removed: number, total: number, most: number)
 }
 
 function countRemoved(stream: CollectionChange, n: number): void {
-  stream.increment(REMOVED, String(n), String(removedOf(stream.items) + n));
+  stream.increment(REMOVED_COUNT_FIELD, String(n), String(removedCountOf(stream.items) + n));
 }
 
 function xtrim(c: CommandContext): void {
@@ -202,7 +209,7 @@ function xtrim(c: CommandContext): void {
 
 function xadd(c: CommandContext): void {
   const { argv, out, keys } = c;
-  const { trim, only, end } = readOptions(c, true);
+  const { trim, mustExist: only, end } = readOptions(c, true);
   const first = end + 1;
   if (argv.argc - first < 2 || (argv.argc - first) % 2 === 1)
     throw new ReplyError("ERR wrong number of arguments for 'xadd' command");
@@ -218,12 +225,12 @@ function xadd(c: CommandContext): void {
   const ms = given?.[0] ?? c.now;
   const seq = given?.[1] ?? null;
   const own = seq === null;
-  const id = own ? generateId(last, ms, given !== null, keys.sole ? 0 : keys.actor) : makeId(ms, seq);
+  const id = own ? generateId(last, ms, given !== null, keys.isSoleMember ? 0 : keys.actor) : makeId(ms, seq);
   if (id === null || id <= last) throw TOO_SMALL;
   let bytes = 0;
   for (let i = first; i < argv.argc; i++) bytes += argv.len(i);
   if (bytes > MAX_STREAM_ENTRY_BYTES) throw TOO_LARGE;
-  const field = entryField(id, own || keys.sole ? '' : tieOf(keys.actor, stream.stamp()));
+  const field = entryField(id, own || keys.isSoleMember ? '' : tieBreakerOf(keys.actor, stream.drawStamp()));
   stream.insert(field, encodeArguments(argv, first, bytes));
   const trimmed = trim === null ? 0 : trimTo(c, stream, trim, field);
   if (trimmed > 0) stream.done('xadd', 'xtrim');
@@ -240,8 +247,8 @@ export function removeEntries(stream: CollectionChange, gone: readonly { field: 
     .map(({ field }) => idIn(field))
     .sort()
     .at(-1)!;
-  if (highest === topId(items)) stream.put(LAST, lastIdOf(items));
-  if (highest > maxDeletedOf(items)) stream.put(DELETED, highest);
+  if (highest === topId(items)) stream.put(LAST_ID_FIELD, lastIdOf(items));
+  if (highest > maxDeletedOf(items)) stream.put(MAX_DELETED_FIELD, highest);
   countRemoved(stream, gone.length);
 }
 
@@ -292,9 +299,9 @@ function xsetid(c: CommandContext): void {
     throw new ReplyError('ERR The ID specified in XSETID is smaller than the target stream top item');
   if (added >= 0 && length > added)
     throw new ReplyError('ERR The entries_added specified in XSETID is smaller than the target stream length');
-  stream.put(LAST, id);
-  if (added >= 0) stream.put(REMOVED, String(added - length));
-  if (deleted !== FIRST_ID) stream.put(DELETED, deleted);
+  stream.put(LAST_ID_FIELD, id);
+  if (added >= 0) stream.put(REMOVED_COUNT_FIELD, String(added - length));
+  if (deleted !== FIRST_ID) stream.put(MAX_DELETED_FIELD, deleted);
   stream.done('xsetid');
   out.ok();
 }
@@ -306,7 +313,7 @@ function xlen(c: CommandContext): void {
   c.out.int(items === null ? 0 : lengthOf(items));
 }
 
-function range(back: boolean): Handler {
+function rangeHandler(back: boolean): Handler {
   return (c) => {
     const { argv, out } = c;
     const start = readStart(argv.str(back ? 3 : 2));
@@ -325,7 +332,7 @@ function range(back: boolean): Handler {
 
 function xread(c: CommandContext): void {
   const { argv, out } = c;
-  const { first, keys, count } = readReading(argv, false);
+  const { first, keys, count } = parseReadRequest(argv, false);
   const found: [key: number, items: Items, from: number][] = [];
   for (let key = first; key < first + keys; key++) {
     const items = c.read(key, STREAM);
@@ -412,7 +419,7 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     complexity: RANGE_COMPLEXITY('being returned'),
     syntax: 'key start:string end:string [COUNT count]',
     history: [['6.2.0', 'Added exclusive ranges.']],
-    handler: range(false),
+    handler: rangeHandler(false),
   },
   {
     name: 'xread',
@@ -425,7 +432,7 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
       'For each stream mentioned: O(N) with N being the number of elements being returned, it means that XREAD-ing with a fixed COUNT is O(1). Note that when the BLOCK option is used, XADD will pay O(M) time in order to serve the M clients blocked on the stream getting new data.',
     syntax: '[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]',
     history: [['7.4.0', 'Added `+` as an id: the last entry.']],
-    blocks: blocks(false),
+    blocks: blockingSpec(false),
     handler: xread,
   },
   {
@@ -438,7 +445,7 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     complexity: RANGE_COMPLEXITY('returned'),
     syntax: 'key end:string start:string [COUNT count]',
     history: [['6.2.0', 'Added exclusive ranges.']],
-    handler: range(true),
+    handler: rangeHandler(true),
   },
   {
     name: 'xsetid',

@@ -4,11 +4,13 @@
  * Only the changed bytes are written, so that setting one bit of a large bitmap writes and replicates one chunk. Bit 0
  * is the highest bit of the first byte, as in Redis.
  */
+
 import { copyBytes } from '../../base/bytes.ts';
 import { NOT_AN_INTEGER, ReplyError, STRING_TOO_LONG, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { CHUNK_BYTES, MAX_STRING_BYTES } from '../../base/limits.ts';
 import type { Argv } from '../../resp/argv.ts';
+import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec, KeySpec } from '../core/command.ts';
@@ -56,36 +58,44 @@ function setbit(c: CommandContext): void {
   if (on !== 0 && on !== 1) throw BIT_VALUE;
   const { buf, offsets } = argv;
   const slot = c.slot(1);
-  const a = keys.editableString(db, buf, offsets[2], offsets[3], slot);
-  const o = a < 0 ? keys.findStringForWrite(db, argv.str(1), slot) : null;
+  const address = keys.editableString(db, buf, offsets[2], offsets[3], slot);
+  const o = address === NEEDS_OBJECT ? keys.findStringForWrite(db, argv.str(1), slot) : null;
   const at = Math.floor(offset / 8);
   const mask = 128 >> (offset % 8);
-  const size = a > 0 ? keys.packed.valueBytes(a) : (o?.size() ?? 0);
+  const size = address > 0 ? keys.packed.valueBytes(address) : (o?.size() ?? 0);
   if (at >= size) checkRoom(c, at + 1);
-  const old = a > 0 && at < size ? keys.packed.bytes(a)[keys.packed.valueStart(a) + at] : byteAt(o, at);
+  const old =
+    address > 0 && at < size ? keys.packed.bytes(address)[keys.packed.valueStart(address) + at] : byteAt(o, at);
   const was = (old & mask) === 0 ? 0 : 1;
   if (at >= size || was !== on) {
     const byte = on === 1 ? old | mask : old & ~mask;
-    if (!patchBytes(c, a, slot, at, byte)) {
+    if (!patchBytes(c, address, slot, at, byte)) {
       const key = argv.str(1);
       keys.strings.patch(db, o ?? keys.findStringForWrite(db, key, slot), key, slot, at, String.fromCharCode(byte));
     }
-    keys.notify?.(db, 'setbit', argv.str(1), '$');
+    keys.listener.notify?.(db, 'setbit', argv.str(1), '$');
   }
   c.out.int(was);
 }
 
-/** Sets a byte of the string in argument 1 with `Strings.remakeBytes`. */
-function patchBytes({ argv, db, keys }: CommandContext, a: number, slot: number, at: number, byte: number): boolean {
-  if (a < 0 || at >= CHUNK_BYTES) return false;
+/** Sets a byte of the string in argument 1 with `StringWriter.setDerivedBytes`. */
+function patchBytes(
+  { argv, db, keys }: CommandContext,
+  address: RecordAddress,
+  slot: number,
+  at: number,
+  byte: number,
+): boolean {
+  if (address === NEEDS_OBJECT || at >= CHUNK_BYTES) return false;
   const { buf, offsets } = argv;
   const { packed } = keys;
-  const size = a === 0 ? 0 : packed.valueBytes(a);
+  const size = address === NOT_PACKED ? 0 : packed.valueBytes(address);
   if (size > CHUNK_BYTES) return false;
   const value = Buffer.alloc(Math.max(size, at + 1));
-  if (a !== 0) copyBytes(value, 0, packed.bytes(a), packed.valueStart(a), packed.valueStart(a) + size);
+  if (address !== NOT_PACKED)
+    copyBytes(value, 0, packed.bytes(address), packed.valueStart(address), packed.valueStart(address) + size);
   value[at] = byte;
-  return keys.strings.remakeBytes(db, buf, offsets[2], offsets[3], slot, a, value);
+  return keys.strings.setDerivedBytes(db, buf, offsets[2], offsets[3], slot, address, value);
 }
 
 function getbit(c: CommandContext): void {
@@ -99,7 +109,7 @@ function getbit(c: CommandContext): void {
 const ONES = new Uint8Array(256);
 for (let i = 1; i < 256; i++) ONES[i] = ONES[i >> 1] + (i & 1);
 
-function ones32(v: number): number {
+function popcount32(v: number): number {
   v -= (v >>> 1) & 0x55555555;
   v = (v & 0x33333333) + ((v >>> 2) & 0x33333333);
   return Math.imul((v + (v >>> 4)) & 0x0f0f0f0f, 0x01010101) >>> 24;
@@ -113,7 +123,7 @@ function countOnes(bytes: Buffer, from: number, to: number): number {
   const wordCount = (to - i) >> 2;
   if (wordCount > 0) {
     const wide = new Int32Array(bytes.buffer, bytes.byteOffset + i, wordCount);
-    for (let k = 0; k < wordCount; k++) n += ones32(wide[k]);
+    for (let k = 0; k < wordCount; k++) n += popcount32(wide[k]);
     i += wordCount * 4;
   }
   while (i < to) n += ONES[bytes[i++]];
@@ -232,7 +242,7 @@ const WITH_OTHERS = new Map<string, (first: number, others: number) => number>([
 ]);
 const OPERATIONS = ['and', 'or', 'xor', 'not', 'one', ...WITH_OTHERS.keys()];
 
-function combine(operation: string, sources: (StoredKey | null)[], length: number): Buffer {
+function combineBits(operation: string, sources: (StoredKey | null)[], length: number): Buffer {
   const result = Buffer.alloc(length);
   bytesOf(sources[0]).copy(result);
   if (operation === 'not') {
@@ -241,7 +251,7 @@ function combine(operation: string, sources: (StoredKey | null)[], length: numbe
   }
   const withOthers = WITH_OTHERS.get(operation);
   if (withOthers !== undefined) {
-    const others = combine('or', sources.slice(1), length);
+    const others = combineBits('or', sources.slice(1), length);
     for (let i = 0; i < length; i++) result[i] = withOthers(result[i], others[i]);
     return result;
   }
@@ -285,13 +295,13 @@ function bitop(c: CommandContext): void {
   // the result is one register, which is one string of the JavaScript engine
   if (length > MAX_STRING_BYTES) throw STRING_TOO_LONG;
   checkRepeats(c, 3, argv.argc);
-  const result = combine(operation, sources, length);
+  const result = combineBits(operation, sources, length);
   if (result.length > 0) {
-    keys.strings.set(db, target ?? keys.object(db, key, slot), key, slot, result.latin1Slice(), 0).flags |= RAW;
-    keys.notify?.(db, 'set', key, '$');
+    keys.strings.set(db, target ?? keys.objectOf(db, key, slot), key, slot, result.latin1Slice(), 0).flags |= RAW;
+    keys.listener.notify?.(db, 'set', key, '$');
   } else if (target !== null) {
     keys.writer.remove(db, target);
-    keys.notify?.(db, 'del', key, 'g');
+    keys.listener.notify?.(db, 'del', key, 'g');
   }
   c.out.int(result.length);
 }
@@ -351,7 +361,7 @@ function readOperations(c: CommandContext, readonly: boolean): FieldOperation[] 
 }
 
 /** The bytes of one or more fields, which are read, changed, and written back. */
-class Window {
+class ByteWindow {
   readonly bytes: Buffer;
   readonly start: number;
   changed = false;
@@ -391,7 +401,7 @@ class Window {
 }
 
 /** Makes a value fit into its field. Null if it doesn't fit and the operation must fail. */
-function fit(op: FieldOperation, value: bigint): bigint | null {
+function fitToField(op: FieldOperation, value: bigint): bigint | null {
   const width = BigInt(op.width);
   const min = op.signed ? -(1n << (width - 1n)) : 0n;
   const max = op.signed ? (1n << (width - 1n)) - 1n : (1n << width) - 1n;
@@ -405,12 +415,12 @@ function fit(op: FieldOperation, value: bigint): bigint | null {
 }
 
 /** Runs one operation. Returns its reply; null if it has failed. */
-function perform(op: FieldOperation, w: Window): bigint | null {
+function runOperation(op: FieldOperation, w: ByteWindow): bigint | null {
   const old = w.read(op);
   if (op.kind === 'get') return old;
   // Redis gives an unsigned field all 64 bits of the operand, so a negative one is far too large
   const wanted = op.kind === 'incrby' ? old + op.operand : op.signed ? op.operand : BigInt.asUintN(64, op.operand);
-  const value = fit(op, wanted);
+  const value = fitToField(op, wanted);
   if (value === null) return null;
   if (value !== old) w.write(op, value);
   return op.kind === 'set' ? old : value;
@@ -434,8 +444,8 @@ function bitfieldOf(c: CommandContext, readonly: boolean): void {
   let changes = 0;
   const runAll = (list: FieldOperation[]) => {
     const start = Math.min(...list.map(firstByte));
-    const w = new Window(o, start, Math.max(...list.map(endByte)));
-    for (const op of list) replies.push(perform(op, w));
+    const w = new ByteWindow(o, start, Math.max(...list.map(endByte)));
+    for (const op of list) replies.push(runOperation(op, w));
     if (!w.changed) return;
     changes++;
     // reading beyond the last written field does not extend the string
@@ -445,7 +455,7 @@ function bitfieldOf(c: CommandContext, readonly: boolean): void {
       Math.min(size, start + w.bytes.length),
     );
     keys.strings.patch(db, o, key, slot, start, w.bytes.latin1Slice(0, written - start));
-    o = keys.object(db, key, slot);
+    o = keys.objectOf(db, key, slot);
   };
   if (operations.length > 0) {
     const span = Math.max(...operations.map(endByte)) - Math.min(...operations.map(firstByte));
@@ -457,7 +467,7 @@ function bitfieldOf(c: CommandContext, readonly: boolean): void {
     keys.strings.patch(db, o, key, slot, end - 1, '\0');
     changes++;
   }
-  if (changes > 0) keys.notify?.(db, 'setbit', key, '$');
+  if (changes > 0) keys.listener.notify?.(db, 'setbit', key, '$');
   out.array(replies.length);
   for (const reply of replies) {
     if (reply === null) out.nil();

@@ -36,10 +36,10 @@ export function isMet(condition: string, o: StoredKey | null, match: string): bo
   return (digestOf(o) === match.toLowerCase()) === isEqual;
 }
 
-function remove(c: CommandContext, o: StoredKey): void {
+function deleteKey(c: CommandContext, o: StoredKey): void {
   const { keys, db } = c;
   keys.writer.remove(db, o);
-  keys.notify?.(db, 'del', o.key, 'g');
+  keys.listener.notify?.(db, 'del', o.key, 'g');
   c.out.int(1);
 }
 
@@ -60,13 +60,13 @@ function delex(c: CommandContext): void {
       return;
     }
   }
-  remove(c, o);
+  deleteKey(c, o);
 }
 
 function delifeq(c: CommandContext): void {
   const { argv, keys, db } = c;
   const o = keys.findStringForWrite(db, argv.str(1), c.slot(1));
-  if (o !== null && isMet('IFEQ', o, argv.str(2))) remove(c, o);
+  if (o !== null && isMet('IFEQ', o, argv.str(2))) deleteKey(c, o);
   else c.out.int(0);
 }
 

@@ -3,6 +3,7 @@
  * (https://redis.io/docs/latest/commands/?group=hyperloglog). They are strings (`crdt/strings/hyperloglog`). If two
  * sides of a cut have added to one, the result is the union.
  */
+
 import { copyOf } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import {
@@ -14,6 +15,7 @@ import {
   isDense,
   REGISTERS,
 } from '../../crdt/strings/hyperloglog.ts';
+import { NEEDS_OBJECT, type RecordAddress } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
 import { type CommandContext, family, type Handler, RW_INSERT } from '../core/command.ts';
 import { checkRepeats } from '../core/size-limits.ts';
@@ -27,14 +29,14 @@ function hllOf(c: CommandContext, o: StoredKey | null): HyperLogLog | null {
 }
 
 /** The same for a packed string. */
-function hllIn(c: CommandContext, a: number): HyperLogLog {
+function hllIn(c: CommandContext, address: RecordAddress): HyperLogLog {
   const { packed } = c.keys;
-  const start = packed.valueStart(a);
-  return hllFrom(c, copyOf(packed.bytes(a), start, start + packed.valueBytes(a)));
+  const start = packed.valueStart(address);
+  return hllFrom(c, copyOf(packed.bytes(address), start, start + packed.valueBytes(address)));
 }
 
 function hllFrom(c: CommandContext, bytes: Buffer): HyperLogLog {
-  if (!HyperLogLog.isOne(bytes)) throw NOT_ONE;
+  if (!HyperLogLog.isHyperLogLog(bytes)) throw NOT_ONE;
   return new HyperLogLog(bytes, c.server.config.num('hll-sparse-max-bytes'));
 }
 
@@ -44,17 +46,17 @@ function readHll(c: CommandContext, i: number): HyperLogLog | null {
 }
 
 /** Writes it to the key in argument i, which keeps its deadline. */
-function write(c: CommandContext, i: number, hll: HyperLogLog): void {
+function writeHll(c: CommandContext, i: number, hll: HyperLogLog): void {
   const { argv, keys, db } = c;
   const key = argv.str(i);
   const slot = c.slot(i);
   const deadline = keys.peekForWrite(db, key, slot)?.deadline ?? 0;
-  const o = keys.strings.set(db, keys.object(db, key, slot), key, slot, hll.bytes.latin1Slice(), deadline);
+  const o = keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, hll.bytes.latin1Slice(), deadline);
   o.flags |= RAW;
 }
 
 /** Wraps a handler that reports a damaged HyperLogLog with Redis's error. */
-function checked(handler: Handler): Handler {
+function reportingDamage(handler: Handler): Handler {
   return (c) => {
     try {
       handler(c);
@@ -66,19 +68,23 @@ function checked(handler: Handler): Handler {
 
 /**
  * Is the key a dense HyperLogLog that PFADD's elements don't change? That is told without copying its 12 KB.
- * @param a its record if it is packed, @param o its object otherwise
+ * @param address its record if it is packed, @param o its object otherwise
  */
-function hasCountedAll({ argv, keys: { packed } }: CommandContext, a: number, o: StoredKey | null): boolean {
+function hasCountedAll(
+  { argv, keys: { packed } }: CommandContext,
+  address: RecordAddress,
+  o: StoredKey | null,
+): boolean {
   let byteAt: ByteAt;
   if (o !== null) {
     const text = o.text();
     byteAt = (i) => text.charCodeAt(i);
-  } else if (a > 0) {
-    const bytes = packed.bytes(a);
-    const start = packed.valueStart(a);
+  } else if (address > 0) {
+    const bytes = packed.bytes(address);
+    const start = packed.valueStart(address);
     byteAt = (i) => bytes[start + i];
   } else return false;
-  if (!isDense(byteAt, o?.size() ?? packed.valueBytes(a))) return false;
+  if (!isDense(byteAt, o?.size() ?? packed.valueBytes(address))) return false;
   for (let i = 2; i < argv.argc; i++)
     if (!hasCounted(byteAt, argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1])) return false;
   return true;
@@ -88,25 +94,25 @@ function pfadd(c: CommandContext): void {
   const { argv, out, keys, db } = c;
   const { buf, offsets } = argv;
   const slot = c.slot(1);
-  const a = keys.editableString(db, buf, offsets[2], offsets[3], slot);
-  const found = a < 0 ? keys.findStringForWrite(db, argv.str(1), slot) : null;
-  if (hasCountedAll(c, a, found)) {
+  const address = keys.editableString(db, buf, offsets[2], offsets[3], slot);
+  const found = address === NEEDS_OBJECT ? keys.findStringForWrite(db, argv.str(1), slot) : null;
+  if (hasCountedAll(c, address, found)) {
     out.int(0);
     return;
   }
-  const old = a > 0 ? hllIn(c, a) : hllOf(c, found);
+  const old = address > 0 ? hllIn(c, address) : hllOf(c, found);
   const hll = old ?? new HyperLogLog(null, c.server.config.num('hll-sparse-max-bytes'));
   const wasDense = old?.isDense ?? false;
   let changed = old === null;
   for (let i = 2; i < argv.argc; i++)
     if (hll.add(argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1])) changed = true;
   if (changed) {
-    hll.outdate();
-    if (!keys.strings.remakeBytes(db, buf, offsets[2], offsets[3], slot, a, hll.bytes)) {
-      const o = wasDense ? keys.object(db, argv.str(1), slot) : null;
-      if (o === null || !keys.strings.raise(db, o, hll.raised!, hll.bytes.latin1Slice())) write(c, 1, hll);
+    hll.invalidateCount();
+    if (!keys.strings.setDerivedBytes(db, buf, offsets[2], offsets[3], slot, address, hll.bytes)) {
+      const o = wasDense ? keys.objectOf(db, argv.str(1), slot) : null;
+      if (o === null || !keys.strings.raiseRegisters(db, o, hll.raised!, hll.bytes.latin1Slice())) writeHll(c, 1, hll);
     }
-    keys.notify?.(db, 'pfadd', argv.str(1), '$');
+    keys.listener.notify?.(db, 'pfadd', argv.str(1), '$');
   }
   out.int(changed ? 1 : 0);
 }
@@ -120,7 +126,7 @@ function pfcount(c: CommandContext): void {
     // stores the count, so that it need not be computed again. As in Redis, clients that read the string see that
     if (hll?.isStale) {
       hll.setCount(n);
-      write(c, 1, hll);
+      writeHll(c, 1, hll);
     }
     return;
   }
@@ -145,9 +151,9 @@ function pfmerge(c: CommandContext): void {
   registers.forEach((value, i) => {
     if (value > 0) target.raise(i, value);
   });
-  target.outdate();
-  write(c, 1, target);
-  keys.notify?.(db, 'pfadd', argv.str(1), '$');
+  target.invalidateCount();
+  writeHll(c, 1, target);
+  keys.listener.notify?.(db, 'pfadd', argv.str(1), '$');
   out.ok();
 }
 
@@ -174,7 +180,7 @@ function pfdebug(c: CommandContext): void {
   else throw new ReplyError(`ERR Unknown PFDEBUG subcommand '${argv.str(1)}'`);
   if (wasDense || !(argv.is(1, 'TODENSE') || argv.is(1, 'GETREG'))) return;
   hll.makeDense();
-  write(c, 2, hll);
+  writeHll(c, 2, hll);
 }
 
 const TEST_ELEMENTS = 20_000;
@@ -208,7 +214,7 @@ export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['
     since: '2.8.9',
     complexity: 'O(1) to add every element.',
     syntax: 'key [element [element ...]]',
-    handler: checked(pfadd),
+    handler: reportingDamage(pfadd),
   },
   {
     name: 'pfcount',
@@ -228,7 +234,7 @@ export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['
     complexity:
       'O(1) with a very small average constant time when called with a single key. O(N) with N being the number of keys, and much bigger constant times, when called with multiple keys.',
     syntax: 'key [key ...]',
-    handler: checked(pfcount),
+    handler: reportingDamage(pfcount),
   },
   {
     name: 'pfdebug',
@@ -239,7 +245,7 @@ export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['
     since: '2.8.9',
     complexity: 'N/A',
     syntax: 'subcommand key',
-    handler: checked(pfdebug),
+    handler: reportingDamage(pfdebug),
   },
   {
     name: 'pfmerge',
@@ -253,7 +259,7 @@ export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['
     since: '2.8.9',
     complexity: 'O(N) to merge N HyperLogLogs, but with high constant times.',
     syntax: 'destkey sourcekey [sourcekey ...]',
-    handler: checked(pfmerge),
+    handler: reportingDamage(pfmerge),
   },
   {
     name: 'pfselftest',

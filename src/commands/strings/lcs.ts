@@ -17,7 +17,7 @@ interface Match {
 }
 
 /** The lengths of the longest common subsequences of all prefixes. Cell (i, j) is at i * (b.length + 1) + j. */
-function lengths(a: string, b: string): Uint32Array {
+function prefixLengths(a: string, b: string): Uint32Array {
   const width = b.length + 1;
   const cells = new Uint32Array((a.length + 1) * width);
   for (let i = 1; i <= a.length; i++) {
@@ -40,7 +40,7 @@ function lengths(a: string, b: string): Uint32Array {
  * Follows the table back from its end. Returns the subsequence, and the matching ranges of both strings, the last one
  * first.
  */
-function walk(a: string, b: string, cells: Uint32Array): { text: string; matches: Match[] } {
+function backtrack(a: string, b: string, cells: Uint32Array): { text: string; matches: Match[] } {
   const width = b.length + 1;
   const chars: string[] = [];
   const matches: Match[] = [];
@@ -84,13 +84,13 @@ function lcs(c: CommandContext): void {
   const a = first?.text() ?? '';
   const b = second?.text() ?? '';
   if ((a.length + 1) * (b.length + 1) > Math.min(MAX_CELLS, c.server.memory.objects / 4)) throw TOO_LARGE;
-  const cells = lengths(a, b);
+  const cells = prefixLengths(a, b);
   const total = cells[cells.length - 1];
   if (length) {
     out.int(total);
     return;
   }
-  const { text, matches } = walk(a, b, cells);
+  const { text, matches } = backtrack(a, b, cells);
   if (!indexes) {
     out.bulk(text);
     return;

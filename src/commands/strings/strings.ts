@@ -10,6 +10,7 @@ import { INT64_MAX, INT64_MIN, parseInt64, parseSafeInteger } from '../../base/i
 import { addLongDouble, formatLongDouble, isInfinite, parseLongDouble } from '../../base/longdouble.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
+import { NOT_PACKED } from '../../store/memory/slab.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { deadlineArgument, integer, integer64 } from '../core/args.ts';
 import {
@@ -49,11 +50,11 @@ function replyValueOrNil(out: ReplyWriter, o: StoredKey | null): void {
 export function replyRecord(c: CommandContext, i: number): boolean {
   const { argv, keys, out } = c;
   const { buf, offsets } = argv;
-  const a = keys.findRecord(c.db, buf, offsets[2 * i], offsets[2 * i + 1]);
-  if (a === 0) return false;
+  const address = keys.findRecord(c.db, buf, offsets[2 * i], offsets[2 * i + 1]);
+  if (address === NOT_PACKED) return false;
   const { packed } = keys;
-  const start = packed.valueStart(a);
-  out.bulkFrom(packed.bytes(a), start, start + packed.valueBytes(a));
+  const start = packed.valueStart(address);
+  out.bulkFrom(packed.bytes(address), start, start + packed.valueBytes(address));
   return true;
 }
 
@@ -131,11 +132,11 @@ function setBytes(c: CommandContext, slot: number, i: number, deadline: number):
   const { buf, offsets } = c.argv;
   const [start, end] = [offsets[2 * i], offsets[2 * i + 1]];
   // listeners must hear at once that a deadline is already past
-  if (keys.notify !== null && deadline !== 0 && deadline <= c.now) return false;
+  if (keys.listener.notify !== null && deadline !== 0 && deadline <= c.now) return false;
   if (!keys.strings.setBytes(db, buf, offsets[2], offsets[3], slot, start, end, deadline)) return false;
-  if (keys.notify !== null) {
-    keys.notify(db, 'set', c.argv.str(1), '$');
-    if (deadline !== 0) keys.notify(db, 'expire', c.argv.str(1), 'g');
+  if (keys.listener.notify !== null) {
+    keys.listener.notify(db, 'set', c.argv.str(1), '$');
+    if (deadline !== 0) keys.listener.notify(db, 'expire', c.argv.str(1), 'g');
   }
   c.out.ok();
   return true;
@@ -147,8 +148,8 @@ function set(c: CommandContext): void {
   if (argv.argc === 3 && setBytes(c, slot, 2, 0)) return;
   const key = argv.str(1);
   if (argv.argc === 3) {
-    keys.strings.set(db, keys.object(db, key, slot), key, slot, argv.str(2), 0);
-    if (keys.notify !== null) keys.notify(db, 'set', key, '$');
+    keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(2), 0);
+    if (keys.listener.notify !== null) keys.listener.notify(db, 'set', key, '$');
     out.ok();
     return;
   }
@@ -168,12 +169,12 @@ function set(c: CommandContext): void {
   else if (refused) out.nil();
   if (refused) return;
   if (flags & KEEP && old !== null) deadline = old.deadline;
-  keys.strings.set(db, keys.object(db, key, slot), key, slot, argv.str(2), deadline);
+  keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(2), deadline);
   // a deadline in the past: the key disappears at once
   if (deadline !== 0 && deadline <= c.now) keys.peekForWrite(db, key, slot);
-  if (keys.notify !== null) {
-    keys.notify(db, 'set', key, '$');
-    if (options.deadlineAt > 0) keys.notify(db, 'expire', key, 'g');
+  if (keys.listener.notify !== null) {
+    keys.listener.notify(db, 'set', key, '$');
+    if (options.deadlineAt > 0) keys.listener.notify(db, 'expire', key, 'g');
   }
   if (!(flags & GET)) out.ok();
 }
@@ -186,8 +187,8 @@ function setnx(c: CommandContext): void {
     c.out.int(0);
     return;
   }
-  keys.strings.set(db, keys.object(db, key, slot), key, slot, argv.str(2), 0);
-  keys.notify?.(db, 'set', key, '$');
+  keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(2), 0);
+  keys.listener.notify?.(db, 'set', key, '$');
   c.out.int(1);
 }
 
@@ -198,9 +199,9 @@ function setWithDeadline(seconds: boolean, name: string): (c: CommandContext) =>
     const deadline = deadlineArgument(c, 2, seconds, true, name);
     if (setBytes(c, slot, 3, deadline)) return;
     const key = argv.str(1);
-    keys.strings.set(db, keys.object(db, key, slot), key, slot, argv.str(3), deadline);
-    keys.notify?.(db, 'set', key, '$');
-    keys.notify?.(db, 'expire', key, 'g');
+    keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(3), deadline);
+    keys.listener.notify?.(db, 'set', key, '$');
+    keys.listener.notify?.(db, 'expire', key, 'g');
     c.out.ok();
   };
 }
@@ -210,8 +211,8 @@ function getset(c: CommandContext): void {
   const slot = c.slot(1);
   const key = argv.str(1);
   replyValueOrNil(out, keys.findString(db, key, slot));
-  keys.strings.set(db, keys.object(db, key, slot), key, slot, argv.str(2), 0);
-  keys.notify?.(db, 'set', key, '$');
+  keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(2), 0);
+  keys.listener.notify?.(db, 'set', key, '$');
 }
 
 function getdel(c: CommandContext): void {
@@ -221,7 +222,7 @@ function getdel(c: CommandContext): void {
   replyValueOrNil(out, o);
   if (o === null) return;
   keys.writer.remove(db, o);
-  keys.notify?.(db, 'del', key, 'g');
+  keys.listener.notify?.(db, 'del', key, 'g');
 }
 
 function getex(c: CommandContext): void {
@@ -241,17 +242,17 @@ function getex(c: CommandContext): void {
     replyValue(out, o);
     if (deadline <= c.now) {
       keys.writer.remove(db, o);
-      keys.notify?.(db, 'del', key, 'g');
+      keys.listener.notify?.(db, 'del', key, 'g');
       return;
     }
     keys.writer.setDeadline(db, o, deadline);
-    keys.notify?.(db, 'expire', key, 'g');
+    keys.listener.notify?.(db, 'expire', key, 'g');
     return;
   }
   replyValue(out, o);
   if (flags & PERSIST && o.deadline !== 0) {
     keys.writer.setDeadline(db, o, 0);
-    keys.notify?.(db, 'persist', key, 'g');
+    keys.listener.notify?.(db, 'persist', key, 'g');
   }
 }
 
@@ -259,9 +260,9 @@ function getex(c: CommandContext): void {
 
 function strlen(c: CommandContext): void {
   const { buf, offsets } = c.argv;
-  const a = c.keys.findRecord(c.db, buf, offsets[2], offsets[3]);
-  if (a !== 0) {
-    c.out.int(c.keys.packed.valueBytes(a));
+  const address = c.keys.findRecord(c.db, buf, offsets[2], offsets[3]);
+  if (address !== NOT_PACKED) {
+    c.out.int(c.keys.packed.valueBytes(address));
     return;
   }
   c.out.int(c.keys.findString(c.db, c.argv.str(1), c.slot(1))?.size() ?? 0);
@@ -275,9 +276,9 @@ function append(c: CommandContext): void {
   const size = o?.size() ?? 0;
   const added = argv.len(2);
   checkLength(c, size, size + added);
-  if (o === null) keys.strings.set(db, keys.object(db, key, slot), key, slot, argv.str(2), 0);
+  if (o === null) keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(2), 0);
   else if (added > 0) keys.strings.patch(db, o, key, slot, size, argv.str(2));
-  keys.notify?.(db, 'append', key, '$');
+  keys.listener.notify?.(db, 'append', key, '$');
   c.out.int(size + added);
 }
 
@@ -294,8 +295,8 @@ function setrange(c: CommandContext): void {
     return;
   }
   checkLength(c, o?.size() ?? 0, offset + n);
-  keys.strings.patch(db, o ?? keys.object(db, key, slot), key, slot, offset, argv.str(3));
-  keys.notify?.(db, 'setrange', key, '$');
+  keys.strings.patch(db, o ?? keys.objectOf(db, key, slot), key, slot, offset, argv.str(3));
+  keys.listener.notify?.(db, 'setrange', key, '$');
   c.out.int(Math.max(o?.size() ?? 0, offset + n));
 }
 
@@ -325,7 +326,7 @@ function incrementInteger(c: CommandContext, delta: number): void {
   const { buf, offsets } = argv;
   const sum = keys.strings.incrementBytes(db, buf, offsets[2], offsets[3], slot, delta);
   if (!Number.isNaN(sum)) {
-    if (keys.notify !== null) keys.notify(db, 'incrby', argv.str(1), '$');
+    if (keys.listener.notify !== null) keys.listener.notify(db, 'incrby', argv.str(1), '$');
     out.int(sum);
     return;
   }
@@ -338,8 +339,8 @@ function incrementInteger(c: CommandContext, delta: number): void {
     incrementWide(c, o, key, slot, BigInt(delta));
     return;
   }
-  keys.strings.increment(db, o ?? keys.object(db, key, slot), key, slot, value, result);
-  if (keys.notify !== null) keys.notify(db, 'incrby', key, '$');
+  keys.strings.increment(db, o ?? keys.objectOf(db, key, slot), key, slot, value, result);
+  if (keys.listener.notify !== null) keys.listener.notify(db, 'incrby', key, '$');
   out.int(result);
 }
 
@@ -350,8 +351,8 @@ function incrementWide(c: CommandContext, o: StoredKey | null, key: string, slot
   if (value === null) throw NOT_AN_INTEGER;
   const result = value + delta;
   if (result > INT64_MAX || result < INT64_MIN) throw INCR_OVERFLOW;
-  keys.strings.incrementBy(db, o ?? keys.object(db, key, slot), key, slot, String(delta), String(result));
-  keys.notify?.(db, 'incrby', key, '$');
+  keys.strings.incrementBy(db, o ?? keys.objectOf(db, key, slot), key, slot, String(delta), String(result));
+  keys.listener.notify?.(db, 'incrby', key, '$');
   c.out.bigint(result);
 }
 
@@ -395,8 +396,8 @@ function incrbyfloat(c: CommandContext): void {
   const sum = addLongDouble(value, delta);
   if (isInfinite(sum)) throw new ReplyError('ERR increment would produce NaN or Infinity');
   const result = formatLongDouble(sum);
-  keys.strings.incrementBy(db, o ?? keys.object(db, key, slot), key, slot, formatLongDouble(delta), result, true);
-  keys.notify?.(db, 'incrbyfloat', key, '$');
+  keys.strings.incrementBy(db, o ?? keys.objectOf(db, key, slot), key, slot, formatLongDouble(delta), result, true);
+  keys.listener.notify?.(db, 'incrbyfloat', key, '$');
   c.out.bulk(result);
 }
 

@@ -7,12 +7,14 @@ import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { runs } from '../../sim/effort.ts';
 import { SlicedWork } from '../../store/write/sliced-work.ts';
-import { Bulk, dotOf } from '../core/bulk-items.ts';
+import { BulkItems, dotOf } from '../core/bulk-items.ts';
+import type { Addition, KeyEvent } from '../core/event.ts';
 import { namedField } from '../core/hashed-fields.ts';
 import { SET, ZSET } from '../core/kinds.ts';
-import { type Addition, fingerprint, type KeyEvent, KeyState } from '../core/state.ts';
-import { buildLeaves, loading } from './build.ts';
-import { difference, intersection, Members, MemberWriter, type Run, union } from './set-algebra.ts';
+import { fingerprint } from '../state/encoding.ts';
+import { KeyState } from '../state/state.ts';
+import { buildLeaves, loadLeaves } from './build.ts';
+import { difference, intersection, MemberCursor, type MemberSource, MemberWriter, union } from './set-algebra.ts';
 
 const ME = actorNumber('actor--a');
 
@@ -24,11 +26,11 @@ const member = (i: number) => ({ field: namedField('S', `n${i}`), data: '', num:
 
 function make(from: number, count: number): KeyState {
   const s = new KeyState();
-  s.apply({ ...event(5, []), bulk: Bulk.of(Array.from({ length: count }, (_, i) => member(from + i)))! });
+  s.apply({ ...event(5, []), bulk: BulkItems.of(Array.from({ length: count }, (_, i) => member(from + i)))! });
   return s;
 }
 
-function holds(bulk: Bulk): KeyState {
+function holds(bulk: BulkItems): KeyState {
   const s = new KeyState();
   s.apply({ ...event(100, []), covers: new Context(), bulk });
   return s;
@@ -44,8 +46,8 @@ test('what is made in slices is what is made at once, and nothing when its sourc
       const both = [make(0, a), make(100, b)];
       const states = which.map((i) => both[i]);
       const gather = () => new MemberWriter('Z', null);
-      const begin = (): [Members[], Run] => {
-        const sets = states.map((s) => new Members(s.itemsOf(SET)));
+      const begin = (): [MemberCursor[], MemberSource] => {
+        const sets = states.map((s) => new MemberCursor(s.itemsOf(SET)));
         return [sets, (add) => operate(sets, (having) => add(having[0].leaf!, having.length))];
       };
       const [sets, run] = begin();
@@ -64,8 +66,8 @@ test('what is made in slices is what is made at once, and nothing when its sourc
         states[1].apply(event(50, [member(1_000_000)]));
       }
       const items = states.map((s) => s.itemsOf(SET));
-      assert.equal(ahead.isOf(items), !hasChanged);
-      assert.equal(ahead.isOf(items.slice(1)), false);
+      assert.equal(ahead.isValidFor(items), !hasChanged);
+      assert.equal(ahead.isValidFor(items.slice(1)), false);
       if (hasChanged) return;
       const members = gather();
       begin()[1]((leaf, score) => {
@@ -85,8 +87,8 @@ test('what is made in slices is what is made at once, and nothing when its sourc
 
 test('so are the leaves of items that are bytes', () => {
   for (const count of [130, 3000, 30_000]) {
-    const bulk = Bulk.of(Array.from({ length: count }, (_, i) => member(i)))!;
-    const work = loading(bulk, dotOf(ME, 0));
+    const bulk = BulkItems.of(Array.from({ length: count }, (_, i) => member(i)))!;
+    const work = loadLeaves(bulk, dotOf(ME, 0));
     let slices = 1;
     let step = work.next();
     for (; !step.done; step = work.next()) slices++;

@@ -9,19 +9,12 @@ import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { runs } from '../../sim/effort.ts';
-import { Bulk, type BulkReader } from '../core/bulk-items.ts';
+import { BulkItems, type BulkReader } from '../core/bulk-items.ts';
+import type { Addition, KeyEvent } from '../core/event.ts';
 import { namedField } from '../core/hashed-fields.ts';
 import { HASH } from '../core/kinds.ts';
-import {
-  type Addition,
-  decodeState,
-  encodeState,
-  fingerprint,
-  itemsOfState,
-  type KeyEvent,
-  KeyState,
-  StateEncoder,
-} from '../core/state.ts';
+import { decodeState, encodeState, fingerprint, itemsOfState, StateEncoder } from '../state/encoding.ts';
+import { KeyState } from '../state/state.ts';
 import { SlicedCopy } from './copy.ts';
 
 const ME = actorNumber('actor--a');
@@ -37,7 +30,7 @@ const item = (i: number, data: string): Addition => ({ field: namedField('H', `n
 function large(): KeyState {
   const s = new KeyState();
   const adds = Array.from({ length: COUNT }, (_, i) => item(i, `value ${i}`));
-  s.apply({ ...event(5, [], new Context()), bulk: Bulk.of(adds)! });
+  s.apply({ ...event(5, [], new Context()), bulk: BulkItems.of(adds)! });
   return s;
 }
 
@@ -47,7 +40,7 @@ test('what has changed since it was copied is copied again', () => {
       const s = large();
       const items = s.itemsOf(HASH)!;
       const copying = new SlicedCopy(items, ME, null);
-      assert.equal(copying.look(), COUNT);
+      assert.equal(copying.findUncopied(), COUNT);
       let to = 10;
       let slices = 0;
       for (let more = true; more; slices++) {
@@ -63,7 +56,7 @@ test('what has changed since it was copied is copied again', () => {
         }
       }
       assert.ok(slices >= COUNT / (AHEAD_ITEMS + MOST_LEAF));
-      assert.ok(copying.look() <= changes.length * MOST_LEAF, 'little is left for the command');
+      assert.ok(copying.findUncopied() <= changes.length * MOST_LEAF, 'little is left for the command');
       const copy = new KeyState();
       copy.apply({ ...event(100, [], new Context()), bulk: copying.toBulk(new Context()) });
       const plain = new KeyState();
@@ -92,7 +85,7 @@ test('a large state is written and read a slice at a time, and is the same', () 
   slices = 1;
   while (items.step(AHEAD_ITEMS)) slices++;
   assert.ok(slices >= COUNT / AHEAD_ITEMS);
-  items.keep();
+  items.offerToNextReader();
   const r = new ByteReader(bytes);
   const read = decodeState(r);
   assert.ok(r.done);

@@ -11,8 +11,16 @@ import { addHash, spread52 } from '../../base/hash.ts';
 import { ACTOR_BYTES } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { Leaf, lengthBytes } from '../btree/leaf.ts';
-import { Bulk, crcOfParts, DOT_BYTES, dotOf, type Loaded, Parts, writePlain } from '../core/bulk-items.ts';
-import { ENTRIES, encodePayload, encodeShown, HLC_BYTES } from '../core/entry.ts';
+import {
+  BulkItems,
+  crcOfParts,
+  DOT_BYTES,
+  dotOf,
+  ItemOffsets,
+  type LoadedLeaves,
+  writePlain,
+} from '../core/bulk-items.ts';
+import { ENTRY_CODEC, encodePayload, encodeShown, HLC_BYTES } from '../core/entry.ts';
 import { shownOf } from '../core/item-counter.ts';
 import type { Item, Items } from '../core/items.ts';
 
@@ -20,9 +28,9 @@ import type { Item, Items } from '../core/items.ts';
  * Three numbers are kept for each item: the checksum of its bytes with a stamp of 0, how many bytes follow the stamp,
  * and the stamp's position.
  */
-const MARKS = 3;
+const NUMBERS_PER_ITEM = 3;
 
-export interface Piece {
+export interface CopiedLeaf {
   /** In the form that events use. */
   readonly event: Buffer;
   readonly leaf: Leaf;
@@ -33,10 +41,10 @@ export interface Piece {
 
 const NOTHING = new Context();
 const scratch = new ByteWriter(8192);
-const x = new Parts();
+const x = new ItemOffsets();
 
-/** Returns an item's content in the copy, if it differs there: `Collection.copied`. */
-type Copied = (item: Item, items: Items, seen: Context) => string | null;
+/** Returns an item's content in the copy, if it differs there: `Collection.copiedContent`. */
+type CopiedContent = (item: Item, items: Items, seen: Context) => string | null;
 
 export class SlicedCopy {
   /** How often somebody has waited for it. */
@@ -44,57 +52,57 @@ export class SlicedCopy {
   /** The length of the copied items in an event. */
   eventBytes = 0;
   /** Copied parts by the bytes of their leaf. A changed leaf has other bytes. */
-  private pieces = new Map<Buffer, Piece>();
-  private todo: Leaf[] = [];
+  private copiedLeaves = new Map<Buffer, CopiedLeaf>();
+  private uncopied: Leaf[] = [];
   private readonly items: Items;
   private readonly dot: Buffer;
-  private readonly copied: Copied | null;
+  private readonly copied: CopiedContent | null;
 
-  constructor(items: Items, actor: number, copied: Copied | null) {
+  constructor(items: Items, actor: number, copied: CopiedContent | null) {
     this.items = items;
     this.dot = dotOf(actor, 0);
     this.copied = copied;
   }
 
   /** Finds leaves without a copy. Returns the number of their items. */
-  look(): number {
+  findUncopied(): number {
     let n = 0;
-    this.todo = [];
+    this.uncopied = [];
     for (const leaf of this.items.leaves.leaves()) {
-      if (leaf.count === 0 || this.pieces.has(leaf.buffer)) continue;
-      this.todo.push(leaf);
+      if (leaf.count === 0 || this.copiedLeaves.has(leaf.buffer)) continue;
+      this.uncopied.push(leaf);
       n += leaf.count;
     }
     return n;
   }
 
-  /** Copies about this many items of the leaves that `look` has found. Returns false when all are copied. */
+  /** Copies about this many items of the leaves that `findUncopied` has found. Returns false when all are copied. */
   step(most: number): boolean {
-    for (let n = 0; n < most && this.todo.length > 0; ) {
-      const leaf = this.todo.pop()!;
+    for (let n = 0; n < most && this.uncopied.length > 0; ) {
+      const leaf = this.uncopied.pop()!;
       n += leaf.count;
       if (leaf.count === 0) continue;
       const piece = this.copy(leaf, null);
-      if (piece !== null) this.pieces.set(leaf.buffer, piece);
+      if (piece !== null) this.copiedLeaves.set(leaf.buffer, piece);
     }
-    return this.todo.length > 0;
+    return this.uncopied.length > 0;
   }
 
   /** Nobody needs the copy. */
   drop(): void {
-    this.pieces.clear();
+    this.copiedLeaves.clear();
   }
 
   /** @param seen the context of the copy's key; null while it is unknown. Items that contain it can't be copied yet */
-  private copy(leaf: Leaf, seen: Context | null): Piece | null {
+  private copy(leaf: Leaf, seen: Context | null): CopiedLeaf | null {
     const { count } = leaf;
     const source = leaf.share();
     scratch.reset();
     for (let i = 0; i < count; i++) {
-      source.look(i);
+      source.readRecord(i);
       const { copied } = this;
       if (copied === null && encodeShown(scratch, source)) continue;
-      const item = shownOf(ENTRIES.read(source, null));
+      const item = shownOf(ENTRY_CODEC.read(source, null));
       const other = copied?.(item, this.items, seen ?? NOTHING) ?? null;
       if (other !== null && seen === null) return null;
       scratch.str(item.field);
@@ -102,15 +110,15 @@ export class SlicedCopy {
     }
     const event = scratch.toBuffer();
     this.eventBytes += event.length;
-    return pieceOf(event, count, this.dot);
+    return copiedLeafOf(event, count, this.dot);
   }
 
   /** Returns everything as it is now, for one event. */
-  toBulk(seen: Context): Bulk {
-    const pieces: Piece[] = [];
+  toBulk(seen: Context): BulkItems {
+    const pieces: CopiedLeaf[] = [];
     for (const leaf of this.items.leaves.leaves())
-      if (leaf.count > 0) pieces.push(this.pieces.get(leaf.buffer) ?? this.copy(leaf, seen)!);
-    this.pieces = new Map();
+      if (leaf.count > 0) pieces.push(this.copiedLeaves.get(leaf.buffer) ?? this.copy(leaf, seen)!);
+    this.copiedLeaves = new Map();
     const bulk = bulkOf(pieces);
     const { order } = this.items;
     if (order !== null) bulk.order = Array.from(order.leaves(), (leaf) => leaf.share());
@@ -119,17 +127,17 @@ export class SlicedCopy {
 }
 
 /** Builds a leaf from items in the form of events. @param dot their actor, still without a stamp */
-export function pieceOf(event: Buffer, count: number, dot: Buffer): Piece {
-  const marks = new Uint32Array(count * MARKS);
+export function copiedLeafOf(event: Buffer, count: number, dot: Buffer): CopiedLeaf {
+  const marks = new Uint32Array(count * NUMBERS_PER_ITEM);
   const most = 1 + DOT_BYTES + lengthBytes(event.length + DOT_BYTES + 1);
   const leaf = Leaf.ofSize(event.length + count * most, count);
   const r = new ByteReader(event);
   let bytes = 0;
-  for (let i = 0; i < marks.length; i += MARKS) {
+  for (let i = 0; i < marks.length; i += NUMBERS_PER_ITEM) {
     x.read(r, 0);
     bytes += x.fieldEnd - x.fieldAt + x.auxBytes + x.end - x.dataAt;
     const rest = 1 + DOT_BYTES + x.end - x.payloadAt;
-    const at = leaf.open(x.fieldEnd - x.start + lengthBytes(rest) + rest);
+    const at = leaf.openRecord(x.fieldEnd - x.start + lengthBytes(rest) + rest);
     marks[i] = crcOfParts(event, x, dot, 0);
     marks[i + 1] = x.end - x.payloadAt;
     marks[i + 2] = writePlain(leaf.buffer, at, event, x, rest, dot, 0) + ACTOR_BYTES;
@@ -137,16 +145,16 @@ export function pieceOf(event: Buffer, count: number, dot: Buffer): Piece {
   return { event, leaf, marks, bytes };
 }
 
-export function bulkOf(pieces: readonly Piece[]): Bulk {
+export function bulkOf(pieces: readonly CopiedLeaf[]): BulkItems {
   const events = pieces.map((piece) => piece.event);
   const count = pieces.reduce((sum, { leaf }) => sum + leaf.count, 0);
-  const bulk = new Bulk(events, count);
-  bulk.finish = (hlc) => stamped(pieces, hlc);
+  const bulk = new BulkItems(events, count);
+  bulk.finish = (hlc) => stampLeaves(pieces, hlc);
   return bulk;
 }
 
 /** Writes the stamp wherever it is missing. */
-function stamped(pieces: readonly Piece[], hlc: number): Loaded {
+function stampLeaves(pieces: readonly CopiedLeaf[], hlc: number): LoadedLeaves {
   const stamp = Buffer.alloc(HLC_BYTES);
   putU53(stamp, 0, hlc);
   const [a, b, c, d, e, f, g] = stamp;
@@ -156,7 +164,7 @@ function stamped(pieces: readonly Piece[], hlc: number): Loaded {
   let change = 0;
   for (const { leaf, marks, bytes } of pieces) {
     const { buffer } = leaf;
-    for (let i = 0; i < marks.length; i += MARKS) {
+    for (let i = 0; i < marks.length; i += NUMBERS_PER_ITEM) {
       if (marks[i + 1] !== after) {
         after = marks[i + 1];
         change = changes.get(after) ?? crcChange(stamp, after);

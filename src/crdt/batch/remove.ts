@@ -1,18 +1,18 @@
 /** Collects the items that a command removes, in slices while others have their turn. */
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import type { Work } from '../../base/time-slices.ts';
-import { Removals } from '../core/bulk-items.ts';
+import { BulkRemovals } from '../core/bulk-items.ts';
 import { prepareRemoval } from '../core/bulk-remove.ts';
-import { ENTRIES, type Entry } from '../core/entry.ts';
+import { ENTRY_CODEC, type Entry } from '../core/entry.ts';
+import type { EntryRef } from '../core/event.ts';
 import type { Items } from '../core/items.ts';
-import type { EntryRef } from '../core/state.ts';
-import { type Members, type Run, resume } from './set-algebra.ts';
+import { type MemberCursor, type MemberSource, resumeCursors } from './set-algebra.ts';
 
 /** The items that a command removes. */
 export interface CollectedRemovals {
-  removals: Removals;
+  removals: BulkRemovals;
   /** Those with siblings. */
-  others: EntryRef[];
+  withSiblings: EntryRef[];
   /** The number of fields. */
   count: number;
   eventBytes: number;
@@ -27,11 +27,11 @@ const REF_BYTES = 40;
  */
 export function* collectRemovals(
   items: Items,
-  sets: readonly Members[],
-  run: Run,
+  sets: readonly MemberCursor[],
+  run: MemberSource,
   most: number,
 ): Work<CollectedRemovals> {
-  const removals = new Removals(items.size, most * REF_BYTES);
+  const removals = new BulkRemovals(items.size, most * REF_BYTES);
   const others: EntryRef[] = [];
   let count = 0;
   for (;;) {
@@ -39,14 +39,14 @@ export function* collectRemovals(
     run((leaf) => {
       count++;
       if (!removals.add(leaf))
-        for (let e: Entry | null = ENTRIES.read(leaf, null); e !== null; e = e.next)
+        for (let e: Entry | null = ENTRY_CODEC.read(leaf, null); e !== null; e = e.next)
           others.push({ field: e.field, actor: e.actor, hlc: e.hlc });
       return --left > 0;
     });
     if (left > 0) break;
     yield;
-    resume(sets);
+    resumeCursors(sets);
   }
-  removals.rest = yield* prepareRemoval(items, removals, null);
-  return { removals, others, count, eventBytes: removals.fields.w.pos };
+  removals.remainder = yield* prepareRemoval(items, removals, null);
+  return { removals, withSiblings: others, count, eventBytes: removals.fields.w.pos };
 }

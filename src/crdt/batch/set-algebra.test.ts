@@ -3,12 +3,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
-import { Bulk } from '../core/bulk-items.ts';
+import { BulkItems } from '../core/bulk-items.ts';
 import { namedField, nameIn } from '../core/hashed-fields.ts';
 import type { Items } from '../core/items.ts';
 import { SET, ZSET } from '../core/kinds.ts';
-import { KeyState } from '../core/state.ts';
-import { difference, intersection, Members, type Operation, union } from './set-algebra.ts';
+import { KeyState } from '../state/state.ts';
+import { difference, intersection, MemberCursor, type SetOperation, union } from './set-algebra.ts';
 
 const [A, B] = ['actor--a', 'actor--b'].map(actorNumber);
 const MOST = 3000;
@@ -30,7 +30,7 @@ function make(type: number, from: number, count: number, step: number): Made {
     return { field: namedField(kind, name), data: '', num, aux: '' };
   });
   const event = { from: 1, to: 2, covers: null, coversGone: [], removes: [] };
-  const bulk = Bulk.of(adds);
+  const bulk = BulkItems.of(adds);
   state.apply(bulk === null ? { ...event, actor: A, adds } : { ...event, actor: A, adds: [], bulk });
   const siblings = type === ZSET ? adds.filter((_, i) => i % 50 === 3).map((a) => ({ ...a, num: 9 })) : [];
   state.apply({ ...event, to: 3, actor: B, adds: siblings });
@@ -42,7 +42,7 @@ const set = fc
   .tuple(fc.constantFrom(SET, ZSET), fc.nat(MOST), fc.constantFrom(0, 1, 10, 150, MOST), fc.constantFrom(1, 2, 97))
   .map((x) => make(...x));
 
-const OPERATIONS: [Operation, (name: string, sets: Made[]) => boolean][] = [
+const OPERATIONS: [SetOperation, (name: string, sets: Made[]) => boolean][] = [
   [union, (name, sets) => sets.some(({ scores }) => scores.has(name))],
   [intersection, (name, sets) => sets.every(({ scores }) => scores.has(name))],
   [difference, (name, [first, ...others]) => first.scores.has(name) && !others.some(({ scores }) => scores.has(name))],
@@ -54,7 +54,7 @@ test('a walk over several sets finds what they have together', () => {
       const sets = twice ? [...list, list[0]] : list;
       const names = new Set(sets.flatMap(({ scores }) => [...scores.keys()]));
       for (const [operation, isIn] of OPERATIONS) {
-        const members = sets.map(({ items }) => new Members(items));
+        const members = sets.map(({ items }) => new MemberCursor(items));
         const found: string[] = [];
         operation(members, (having) => {
           const name = nameIn(having[0].field);

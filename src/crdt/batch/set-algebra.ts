@@ -6,15 +6,15 @@ import { ByteWriter } from '../../base/bytes.ts';
 import { orderOf } from '../../base/sorting.ts';
 import { Walker } from '../btree/btree.ts';
 import type { Leaf } from '../btree/leaf.ts';
-import { byScore } from '../collections/zset.ts';
-import { Bulk } from '../core/bulk-items.ts';
-import { ENTRIES, type Entry, encodePayload } from '../core/entry.ts';
+import { scoreOrderOf } from '../collections/zset.ts';
+import { BulkItems } from '../core/bulk-items.ts';
+import { ENTRY_CODEC, type Entry, encodePayload } from '../core/entry.ts';
 import { nameIn } from '../core/hashed-fields.ts';
 import { auxOfWrite } from '../core/item-counter.ts';
 import { type Item, type Items, numberShown } from '../core/items.ts';
 
 /** Goes from member to member. */
-export class Members extends Walker<Entry> {
+export class MemberCursor extends Walker<Entry> {
   readonly items: Items | null;
 
   /** @param items null for a missing set */
@@ -41,7 +41,7 @@ export class Members extends Walker<Entry> {
  * Reads the present members again, since others may have used the leaves. If several are the same set and share its
  * leaves, the first is ahead, so it reads last.
  */
-export function resume(sets: readonly Members[]): void {
+export function resumeCursors(sets: readonly MemberCursor[]): void {
   for (let i = sets.length - 1; i >= 0; i--) sets[i].resume();
 }
 
@@ -49,9 +49,12 @@ export function resume(sets: readonly Members[]): void {
  * Visits members until `visit` returns false. When it is called again, it continues behind that one.
  * @param visit gets the sets that have the member, in their order
  */
-export type Operation = <M extends Members>(sets: readonly M[], visit: (having: readonly M[]) => unknown) => void;
+export type SetOperation = <M extends MemberCursor>(
+  sets: readonly M[],
+  visit: (having: readonly M[]) => unknown,
+) => void;
 
-export const union: Operation = (sets, visit) => {
+export const union: SetOperation = (sets, visit) => {
   const having: (typeof sets)[number][] = [];
   for (;;) {
     having.length = 0;
@@ -68,35 +71,35 @@ export const union: Operation = (sets, visit) => {
   }
 };
 
-export const intersection: Operation = (sets, visit) => {
+export const intersection: SetOperation = (sets, visit) => {
   // the smallest set leads
   const [first, ...others] = [...sets].sort((a, b) => a.size - b.size);
   for (let goesOn = true; goesOn && first.leaf !== null; first.next())
-    if (others.every((set) => set.reach(first.leaf!))) goesOn = visit(sets) !== false;
+    if (others.every((set) => set.advanceTo(first.leaf!))) goesOn = visit(sets) !== false;
 };
 
-export const difference: Operation = ([first, ...others], visit) => {
+export const difference: SetOperation = ([first, ...others], visit) => {
   for (let goesOn = true; goesOn && first.leaf !== null; first.next())
-    if (!others.some((set) => set.reach(first.leaf!))) goesOn = visit([first]) !== false;
+    if (!others.some((set) => set.advanceTo(first.leaf!))) goesOn = visit([first]) !== false;
 };
 
 /** The most members that the result can have. */
-export function mostOf(operation: Operation, sets: readonly Members[]): number {
+export function largestResultOf(operation: SetOperation, sets: readonly MemberCursor[]): number {
   const sizes = sets.map((set) => set.size);
   if (operation === union) return sizes.reduce((a, b) => a + b);
   return operation === intersection ? sizes.reduce((a, b) => Math.min(a, b)) : sizes[0];
 }
 
 /** Adds members in order until `add` returns false. When it is called again, it continues behind that one. */
-export type Run = (add: (leaf: Leaf, score: number) => unknown) => void;
+export type MemberSource = (add: (leaf: Leaf, score: number) => unknown) => void;
 
 /** Is it less work to look up this many members one by one than to go through the whole set? */
-export function areFew(count: number, { size }: Members): boolean {
+export function isLookupCheaper(count: number, { size }: MemberCursor): boolean {
   return count < size / 16;
 }
 
 /** All members of a sorted set to which `pick` gives a score. */
-export function picked(set: Members, pick: (score: number) => number | null): Run {
+export function pickMembers(set: MemberCursor, pick: (score: number) => number | null): MemberSource {
   return (add) => {
     for (let goesOn = true; goesOn && set.leaf !== null; set.next()) {
       const score = pick(set.score);
@@ -106,18 +109,18 @@ export function picked(set: Members, pick: (score: number) => number | null): Ru
 }
 
 /** The members of a sorted set between two ranks. */
-export function inRange(set: Members, from: number, to: number): Run {
+export function membersInRange(set: MemberCursor, from: number, to: number): MemberSource {
   if (from >= to) return () => undefined;
   const items = set.items!;
-  const order = byScore(items);
-  if (areFew(to - from, set)) {
+  const order = scoreOrderOf(items);
+  if (isLookupCheaper(to - from, set)) {
     const found = order.slice(from, to);
     const places = orderOf(found.map((item) => item.field));
     let next = 0;
     return (add) => {
       for (let goesOn = true; goesOn && next < places.length; next++) {
         const { field, num } = found[places[next]];
-        goesOn = add(items.leaves.lookFor(field)!, num) !== false;
+        goesOn = add(items.leaves.leafWith(field)!, num) !== false;
       }
     };
   }
@@ -129,7 +132,7 @@ export function inRange(set: Members, from: number, to: number): Run {
     const name = nameIn(set.field);
     return (score !== first.num || name >= nameIn(first.field)) && (score !== last.num || name <= nameIn(last.field));
   };
-  return picked(set, (score) => (isWithin(score) ? score : null));
+  return pickMembers(set, (score) => (isWithin(score) ? score : null));
 }
 
 /** Collects the members of a new set, in order. */
@@ -138,20 +141,20 @@ export class MemberWriter {
   private readonly w = new ByteWriter();
   private readonly kind: number;
   private readonly replaced: Items | null;
-  private readonly seen: Members;
+  private readonly seen: MemberCursor;
 
   /** @param replaced what the new set replaces, if that may have been incremented elsewhere; otherwise null */
   constructor(kind: string, replaced: Items | null) {
     this.kind = kind.charCodeAt(0);
     this.replaced = replaced;
-    this.seen = new Members(replaced);
+    this.seen = new MemberCursor(replaced);
   }
 
   /** Adds one with the name that a leaf has read. */
   add(leaf: Leaf, score: number): void {
     const { w, seen } = this;
     const { buffer, fieldAt, fieldEnd } = leaf;
-    const aux = seen.reach(leaf) ? auxOfWrite(ENTRIES.read(seen.leaf!, null)) : '';
+    const aux = seen.advanceTo(leaf) ? auxOfWrite(ENTRY_CODEC.read(seen.leaf!, null)) : '';
     w.varint(fieldEnd - fieldAt);
     w.u8(this.kind);
     w.copy(buffer, fieldAt + 1, fieldEnd);
@@ -165,7 +168,7 @@ export class MemberWriter {
     this.count++;
   }
 
-  toBulk(): Bulk {
-    return new Bulk([this.w.buf.subarray(0, this.w.pos)], this.count);
+  toBulk(): BulkItems {
+    return new BulkItems([this.w.buf.subarray(0, this.w.pos)], this.count);
   }
 }

@@ -4,8 +4,8 @@
  * returns a new object.
  *
  * Full nodes are split, and empty ones are removed. Nodes with few records are left alone. A search above the leaves
- * mostly compares numbers that are close together in memory, made of the first bytes of fields (`keyOf`). Strings are
- * spread over the heap, and reading each one means waiting for memory.
+ * mostly compares numbers that are close together in memory, made of the first bytes of fields (`sortPrefixOf`).
+ * Strings are spread over the heap, and reading each one means waiting for memory.
  */
 import { ByteWriter, textOf } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
@@ -27,7 +27,7 @@ export interface Codec<T> {
 }
 
 /** The most children of a node. */
-const MOST = 128;
+const MOST_CHILDREN = 128;
 
 class Node {
   /** Nothing below the node comes before this. For a first child it is not used. */
@@ -56,7 +56,7 @@ const KEY_BYTES = 6;
 const HEAD_SCALE = 2 ** (53 - 31);
 
 /** The first 53 bits of a field. They sort like the fields; if they are equal, the fields must be compared. */
-function keyAt(buf: Buffer, start: number, end: number): number {
+function sortPrefixAt(buf: Buffer, start: number, end: number): number {
   let key = 0;
   for (let i = start; i < start + KEY_BYTES; i++) key = key * 256 + (i < end ? buf[i] : 0);
   return key * 32 + (start + KEY_BYTES < end ? buf[start + KEY_BYTES] >>> 3 : 0);
@@ -64,8 +64,8 @@ function keyAt(buf: Buffer, start: number, end: number): number {
 
 const keyBytes = Buffer.alloc(KEY_BYTES + 1);
 
-function keyOf(field: string): number {
-  return keyAt(keyBytes, 0, keyBytes.latin1Write(field));
+function sortPrefixOf(field: string): number {
+  return sortPrefixAt(keyBytes, 0, keyBytes.latin1Write(field));
 }
 
 /** The position of the last lookup. Many collections share one cursor, since most of them are small. */
@@ -76,17 +76,17 @@ export class Cursor<T> {
   field: string | null = null;
   /** The nodes from the root to the leaf, and the index of each in its parent. */
   readonly path: Node[] = [];
-  readonly places: number[] = [];
+  readonly childIndexes: number[] = [];
   /** The leaf's position in the path. Entries behind it are old. */
   depth = 0;
   /** The index of the field in the leaf, or the place for it. */
   index = 0;
   found = false;
   /** The record that was found, once somebody has read it. */
-  thing: T | null = null;
+  record: T | null = null;
 }
 
-const sought = new ByteWriter();
+const soughtField = new ByteWriter();
 const rest = new ByteWriter();
 const whole = new ByteWriter();
 
@@ -95,7 +95,7 @@ export class BTree<T> {
   private readonly codec: Codec<T>;
   private readonly cursor: Cursor<T>;
   /** Rows of leaves that no longer exist. */
-  lostRows: number[] = [];
+  obsoleteRows: number[] = [];
 
   /** @param cursor collections that are read alternately should not share one */
   constructor(codec: Codec<T>, cursor: Cursor<T>, leaf = new Leaf()) {
@@ -117,9 +117,9 @@ export class BTree<T> {
   seek(field: string): Cursor<T> {
     const { cursor } = this;
     if (cursor.owner === this && cursor.field === field) return cursor;
-    sought.clear();
-    sought.rawStr(field);
-    this.find(sought.buf, 0, sought.pos);
+    soughtField.clear();
+    soughtField.rawStr(field);
+    this.find(soughtField.buf, 0, soughtField.pos);
     cursor.field = field;
     return cursor;
   }
@@ -127,20 +127,21 @@ export class BTree<T> {
   /** Moves to the place of the field buf[start, end). Returns what `found` returns. */
   find(buf: Buffer, start: number, end: number): Leaf | null {
     const { cursor } = this;
-    const index = (cursor.owner === this ? near(cursor, buf, start, end) : null) ?? this.descend(buf, start, end);
+    const index =
+      (cursor.owner === this ? placeNearCursor(cursor, buf, start, end) : null) ?? this.descend(buf, start, end);
     cursor.found = index < 0;
     cursor.index = index < 0 ? ~index : index;
-    cursor.thing = cursor.field = null;
-    return this.found();
+    cursor.record = cursor.field = null;
+    return this.leafAtCursor();
   }
 
   /** Sets the cursor's path. Returns the place in its leaf, as `Leaf.find` does. */
   private descend(buf: Buffer, start: number, end: number): number {
     const { cursor } = this;
-    const { path, places } = cursor;
+    const { path, childIndexes: places } = cursor;
     let node = (path[0] = this.root);
     let depth = 0;
-    const key = node.leaf === null ? keyAt(buf, start, end) : 0;
+    const key = node.leaf === null ? sortPrefixAt(buf, start, end) : 0;
     let low = 0;
     let high = 0;
     while (node.leaf === null) {
@@ -157,19 +158,19 @@ export class BTree<T> {
   }
 
   /** The leaf with the record at the cursor, after reading it; null if the field does not exist. */
-  found(): Leaf | null {
+  leafAtCursor(): Leaf | null {
     const { found, path, depth, index } = this.cursor;
     if (!found) return null;
     const leaf = path[depth].leaf!;
-    leaf.look(index);
+    leaf.readRecord(index);
     return leaf;
   }
 
   /** The same record as an object. */
   current(): T | null {
     const { cursor } = this;
-    if (cursor.found) cursor.thing ??= this.codec.read(this.found()!, cursor.field);
-    return cursor.thing;
+    if (cursor.found) cursor.record ??= this.codec.read(this.leafAtCursor()!, cursor.field);
+    return cursor.record;
   }
 
   get(field: string): T | null {
@@ -178,9 +179,9 @@ export class BTree<T> {
   }
 
   /** The leaf that has a field, after reading it; null if there is none. */
-  lookFor(field: string): Leaf | null {
+  leafWith(field: string): Leaf | null {
     this.seek(field);
-    return this.found();
+    return this.leafAtCursor();
   }
 
   /** Adds a record, or replaces the one with the same field. */
@@ -195,7 +196,7 @@ export class BTree<T> {
     whole.copy(rest.buf, 0, rest.pos);
     const cursor = this.seek(field);
     this.write(whole);
-    cursor.thing = x;
+    cursor.record = x;
   }
 
   /** The same for a record's bytes (`crdt/btree/leaf`). The cursor must be at its field, and stays there. */
@@ -203,7 +204,7 @@ export class BTree<T> {
     const { cursor } = this;
     const { path } = cursor;
     const leaf = path[cursor.depth].leaf!;
-    cursor.thing = null;
+    cursor.record = null;
     if (cursor.found) {
       leaf.replace(cursor.index, record);
       if (leaf.isTooLarge) this.split(record.buf);
@@ -227,9 +228,9 @@ export class BTree<T> {
     const leaf = node.leaf!;
     // a collection that grows at an end gets full leaves, and a single record can't be split
     const isAlone = leaf.count === 1;
-    if (!found && index === leaf.count && (isAlone || isLast(cursor)))
+    if (!found && index === leaf.count && (isAlone || endsInLastLeaf(cursor)))
       this.insertNode(cursor, new Node(textOf(record, start, end), Leaf.withRoom()));
-    else if (!found && index === 0 && (isAlone || isFirst(cursor))) {
+    else if (!found && index === 0 && (isAlone || endsInFirstLeaf(cursor))) {
       const right = new Node(leaf.field(0), leaf);
       node.leaf = Leaf.withRoom();
       node.count = 0;
@@ -243,14 +244,14 @@ export class BTree<T> {
   }
 
   /** Inserts a node behind the one at the end of the path. Its records were already counted. */
-  private insertNode({ path, places, depth }: Cursor<T>, right: Node): void {
+  private insertNode({ path, childIndexes: places, depth }: Cursor<T>, right: Node): void {
     for (; depth > 0; depth--) {
       const parent = path[depth - 1];
       const at = places[depth] + 1;
       insertAt(parent.children, at, right);
-      insertKey(parent.keys, at, keyOf(right.first));
+      insertKey(parent.keys, at, sortPrefixOf(right.first));
       const full = parent.children.length;
-      if (full <= MOST) return;
+      if (full <= MOST_CHILDREN) return;
       const cut = at === full - 1 ? full - 1 : at <= 2 ? 2 : full >> 1;
       right = new Node('', null);
       right.children = parent.children.splice(cut);
@@ -262,30 +263,30 @@ export class BTree<T> {
     const left = this.root;
     const root = new Node('', null);
     root.children = [left, right];
-    root.keys = [0, keyOf(right.first)];
+    root.keys = [0, sortPrefixOf(right.first)];
     root.count = left.count + right.count;
     this.root = root;
   }
 
   /** Removes the record with this field, if there is one. */
   delete(field: string): void {
-    if (this.seek(field).found) this.remove();
+    if (this.seek(field).found) this.removeAtCursor();
   }
 
   /** Removes the record at the cursor. */
-  remove(): void {
+  removeAtCursor(): void {
     const { cursor } = this;
-    const { path, places } = cursor;
+    const { path, childIndexes: places } = cursor;
     const leaf = path[cursor.depth].leaf!;
     for (let d = cursor.depth; d >= 0; d--) path[d].count--;
     leaf.remove(cursor.index);
     // the outer leaves of a queue are about to be empty
-    if (cursor.depth === 0 || leaf.count === 0 || !(isFirst(cursor) || isLast(cursor))) leaf.shrink();
+    if (cursor.depth === 0 || leaf.count === 0 || !(endsInFirstLeaf(cursor) || endsInLastLeaf(cursor))) leaf.shrink();
     cursor.found = false;
-    cursor.thing = null;
+    cursor.record = null;
     if (leaf.count > 0) return;
     cursor.owner = null;
-    if (leaf.row !== 0) this.lostRows.push(leaf.row);
+    if (leaf.row !== 0) this.obsoleteRows.push(leaf.row);
     leaf.row = 0;
     for (let { depth } = cursor; depth > 0 && path[depth].count === 0; depth--) {
       removeAt(path[depth - 1].children, places[depth]);
@@ -301,17 +302,17 @@ export class BTree<T> {
    * @param order of the fields
    */
   sweep(fields: Texts, order: Uint32Array, goes: (leaf: Leaf, i: number) => boolean): void {
-    this.keep(atOnce(this.without(fields, order, goes)));
+    this.commitSweep(atOnce(this.prepareSweep(fields, order, goes)));
   }
 
   /**
-   * Computes what `sweep` would leave. Nothing changes before `keep` gets the result, and others may have their turn
-   * meanwhile.
+   * Computes what `sweep` would leave. Nothing changes before `commitSweep` gets the result, and others may have their
+   * turn meanwhile.
    */
-  *without(fields: Texts, order: Uint32Array, goes: (leaf: Leaf, i: number) => boolean): Work<Left[]> {
+  *prepareSweep(fields: Texts, order: Uint32Array, goes: (leaf: Leaf, i: number) => boolean): Work<LeafRemainder[]> {
     const { starts, ends } = fields;
     const { buf } = fields.w;
-    const all: Left[] = [];
+    const all: LeafRemainder[] = [];
     let next = 0;
     let slice = AHEAD_ITEMS;
     for (const leaf of this.leaves()) {
@@ -321,11 +322,11 @@ export class BTree<T> {
       }
       const places: number[] = [];
       // most fields are not in a leaf that ends before the next one
-      leaf.look(leaf.count - 1);
+      leaf.readRecord(leaf.count - 1);
       const isPassed = next === order.length || leaf.compareWith(buf, starts[order[next]], ends[order[next]]) < 0;
       slice -= isPassed ? 1 : leaf.count;
       for (let i = 0; i < leaf.count && next < order.length && !isPassed; i++) {
-        leaf.look(i);
+        leaf.readRecord(i);
         let at = order[next];
         let d = leaf.compareWith(buf, starts[at], ends[at]);
         while (d > 0 && ++next < order.length) {
@@ -346,23 +347,23 @@ export class BTree<T> {
     return all;
   }
 
-  keep(all: readonly Left[]): void {
+  commitSweep(all: readonly LeafRemainder[]): void {
     if (all.every(([leaf, left]) => leaf === left)) return;
     const kept: Leaf[] = [];
     const firsts: string[] = [];
     for (const [leaf, left, first] of all) {
-      if (left !== leaf) leaf.become(left);
+      if (left !== leaf) leaf.takeOverFrom(left);
       if (leaf.count > 0) {
         kept.push(leaf);
         firsts.push(first);
-      } else if (leaf.row !== 0) this.lostRows.push(leaf.row);
+      } else if (leaf.row !== 0) this.obsoleteRows.push(leaf.row);
     }
-    this.adopt(kept, firsts);
+    this.adoptLeaves(kept, firsts);
   }
 
   /** The number of records before this field, which need not exist. */
   rank(field: string): number {
-    const { path, places, depth, index } = this.seek(field);
+    const { path, childIndexes: places, depth, index } = this.seek(field);
     let rank = index;
     for (let d = 1; d <= depth; d++) {
       const { children } = path[d - 1];
@@ -373,21 +374,21 @@ export class BTree<T> {
 
   /** The record at a rank; null beyond the end. */
   at(rank: number): T | null {
-    const leaf = this.look(rank);
+    const leaf = this.leafAtRank(rank);
     return leaf === null ? null : this.codec.read(leaf, null);
   }
 
   /** The field at a rank; null beyond the end. */
   fieldAt(rank: number): string | null {
-    const leaf = this.look(rank);
+    const leaf = this.leafAtRank(rank);
     return leaf === null ? null : textOf(leaf.buffer, leaf.fieldAt, leaf.fieldEnd);
   }
 
   /** Moves to the first or last record. Returns its leaf, after reading it; null if there is none. */
-  outermost(first: boolean): Leaf | null {
+  leafAtEnd(first: boolean): Leaf | null {
     if (this.size === 0) return null;
     const { cursor } = this;
-    const { path, places } = cursor;
+    const { path, childIndexes: places } = cursor;
     let node = (path[0] = this.root);
     let depth = 0;
     while (node.leaf === null) {
@@ -398,12 +399,12 @@ export class BTree<T> {
     cursor.depth = depth;
     cursor.index = first ? 0 : node.count - 1;
     cursor.found = true;
-    cursor.thing = cursor.field = null;
-    return this.found();
+    cursor.record = cursor.field = null;
+    return this.leafAtCursor();
   }
 
   /** The leaf with the record at a rank, after reading it. */
-  look(rank: number): Leaf | null {
+  leafAtRank(rank: number): Leaf | null {
     if (!(rank >= 0 && rank < this.size)) return null;
     let node = this.root;
     while (node.leaf === null) {
@@ -421,7 +422,7 @@ export class BTree<T> {
         node = children[i];
       }
     }
-    node.leaf.look(rank);
+    node.leaf.readRecord(rank);
     return node.leaf;
   }
 
@@ -434,15 +435,15 @@ export class BTree<T> {
   /** The same without objects: the leaf has read the record. */
   visit(rank: number, step: 1 | -1, visit: (leaf: Leaf) => unknown): void {
     if (rank < 0 || rank >= this.size) return;
-    if (step === 1) forwards(this.root, rank, visit);
-    else backwards(this.root, this.size - 1 - rank, visit);
+    if (step === 1) walkForwards(this.root, rank, visit);
+    else walkBackwards(this.root, this.size - 1 - rank, visit);
   }
 
   /** All records, leaf by leaf. Nothing may change meanwhile. */
   *all(): IterableIterator<T> {
     for (const leaf of this.leaves())
       for (let i = 0; i < leaf.count; i++) {
-        leaf.look(i);
+        leaf.readRecord(i);
         yield this.codec.read(leaf, null);
       }
   }
@@ -456,7 +457,7 @@ export class BTree<T> {
    * and change the collection.
    */
   each(from: number, to: number, backwards: boolean, visit: (leaf: Leaf) => void): Work<void> {
-    const parts: Part[] = [];
+    const parts: LeafRange[] = [];
     let before = 0;
     for (const leaf of this.leaves()) {
       const [first, last] = [Math.max(0, from - before), Math.min(leaf.count, to - before)];
@@ -467,7 +468,7 @@ export class BTree<T> {
   }
 
   /** The fields whose records differ between this collection and another. */
-  unlike(other: BTree<T>): string[] {
+  differingFields(other: BTree<T>): string[] {
     const fields: string[] = [];
     const a = new Walker(this);
     const b = new Walker(other);
@@ -478,7 +479,7 @@ export class BTree<T> {
         continue;
       }
       const order = a.leaf === null ? 1 : b.leaf === null ? -1 : a.leaf.compareTo(b.leaf);
-      if (order !== 0 || !a.leaf!.isLike(b.leaf!)) {
+      if (order !== 0 || !a.leaf!.hasSameRest(b.leaf!)) {
         const { buffer, fieldAt, fieldEnd } = order > 0 ? b.leaf! : a.leaf!;
         fields.push(textOf(buffer, fieldAt, fieldEnd));
       }
@@ -492,22 +493,25 @@ export class BTree<T> {
    * Replaces the content by leaves that were read from disk.
    * @param firsts their first fields, if they are known, because reading each leaf means waiting for memory
    */
-  adopt(leaves: Leaf[], firsts: readonly string[] = leaves.map((leaf) => (leaf.count > 0 ? leaf.field(0) : ''))): void {
+  adoptLeaves(
+    leaves: Leaf[],
+    firsts: readonly string[] = leaves.map((leaf) => (leaf.count > 0 ? leaf.field(0) : '')),
+  ): void {
     this.cursor.owner = null;
     if (leaves.length === 1) {
       this.root = new Node('', leaves[0]);
       return;
     }
     const found = leaves.map((leaf, i) => ({ first: firsts[i], leaf, key: 0 })).filter(({ leaf }) => leaf.count > 0);
-    for (const x of found) x.key = keyOf(x.first);
+    for (const x of found) x.key = sortPrefixOf(x.first);
     found.sort((a, b) => a.key - b.key || (a.first < b.first ? -1 : 1));
     let level = found.map(({ first, leaf }) => new Node(first, leaf));
     while (level.length > 1) {
       const above: Node[] = [];
-      for (let i = 0; i < level.length; i += MOST) {
+      for (let i = 0; i < level.length; i += MOST_CHILDREN) {
         const node = new Node(level[i].first, null);
-        node.children = level.slice(i, i + MOST);
-        node.keys = node.children.map((child, at) => (at === 0 ? 0 : keyOf(child.first)));
+        node.children = level.slice(i, i + MOST_CHILDREN);
+        node.keys = node.children.map((child, at) => (at === 0 ? 0 : sortPrefixOf(child.first)));
         node.count = countOf(node);
         above.push(node);
       }
@@ -518,12 +522,12 @@ export class BTree<T> {
 }
 
 /** A leaf, what remains of it (the same leaf, if that is everything), and the first field that remains. */
-type Left = [leaf: Leaf, left: Leaf, first: string];
+type LeafRemainder = [leaf: Leaf, left: Leaf, first: string];
 
 /** A leaf, and the part of its records. */
-type Part = [leaf: Leaf, from: number, to: number];
+type LeafRange = [leaf: Leaf, from: number, to: number];
 
-function* eachOf(parts: readonly Part[], backwards: boolean, visit: (leaf: Leaf) => void): Work<void> {
+function* eachOf(parts: readonly LeafRange[], backwards: boolean, visit: (leaf: Leaf) => void): Work<void> {
   let left = AHEAD_ITEMS;
   for (const [leaf, from, to] of parts) {
     if (left <= 0) {
@@ -532,7 +536,7 @@ function* eachOf(parts: readonly Part[], backwards: boolean, visit: (leaf: Leaf)
     }
     left -= to - from;
     for (let i = from; i < to; i++) {
-      leaf.look(backwards ? to - 1 - (i - from) : i);
+      leaf.readRecord(backwards ? to - 1 - (i - from) : i);
       visit(leaf);
     }
   }
@@ -542,25 +546,25 @@ function* eachOf(parts: readonly Part[], backwards: boolean, visit: (leaf: Leaf)
  * The place of a field, as `Leaf.find` returns it, if it is at the cursor or beyond the end that the cursor is at;
  * otherwise null. A write follows a lookup, and lists and streams grow at their ends.
  */
-function near<T>(cursor: Cursor<T>, buf: Buffer, start: number, end: number): number | null {
+function placeNearCursor<T>(cursor: Cursor<T>, buf: Buffer, start: number, end: number): number | null {
   const leaf = cursor.path[cursor.depth].leaf!;
   const last = leaf.count - 1;
   if (last < 0) return null;
   const i = Math.min(cursor.index, last);
   const order = leaf.compare(i, buf, start, end);
   if (order === 0) return ~i;
-  if (order < 0) return i === last && isLast(cursor) ? i + 1 : null;
-  return (i === 0 ? isFirst(cursor) : leaf.compare(i - 1, buf, start, end) < 0) ? i : null;
+  if (order < 0) return i === last && endsInLastLeaf(cursor) ? i + 1 : null;
+  return (i === 0 ? endsInFirstLeaf(cursor) : leaf.compare(i - 1, buf, start, end) < 0) ? i : null;
 }
 
 /** Does a path end in the first leaf? */
-function isFirst<T>({ places, depth }: Cursor<T>): boolean {
+function endsInFirstLeaf<T>({ childIndexes: places, depth }: Cursor<T>): boolean {
   for (let d = 1; d <= depth; d++) if (places[d] > 0) return false;
   return true;
 }
 
 /** Does a path end in the last leaf? */
-function isLast<T>({ path, places, depth }: Cursor<T>): boolean {
+function endsInLastLeaf<T>({ path, childIndexes: places, depth }: Cursor<T>): boolean {
   for (let d = 1; d <= depth; d++) if (places[d] < path[d - 1].children.length - 1) return false;
   return true;
 }
@@ -572,23 +576,23 @@ export class Walker<T> {
   leaf: Leaf | null = null;
   index = 0;
   /** The number of records before its leaf. */
-  private before = 0;
+  private recordsBefore = 0;
   private readonly sorted: BTree<T> | null;
 
   /** @param sorted null stands for an empty collection */
   constructor(sorted: BTree<T> | null) {
     this.sorted = sorted;
-    this.leaf = sorted?.look(0) ?? null;
+    this.leaf = sorted?.leafAtRank(0) ?? null;
   }
 
   /** Reads the present record again, since others may have used the leaf. */
   resume(): void {
-    this.leaf?.look(this.index);
+    this.leaf?.readRecord(this.index);
   }
 
   nextLeaf(): void {
-    this.before += this.leaf!.count;
-    this.leaf = this.sorted!.look(this.before);
+    this.recordsBefore += this.leaf!.count;
+    this.leaf = this.sorted!.leafAtRank(this.recordsBefore);
     this.index = 0;
   }
 
@@ -598,7 +602,7 @@ export class Walker<T> {
 
   private goTo(index: number): void {
     this.index = index;
-    if (index < this.leaf!.count) this.leaf!.look(index);
+    if (index < this.leaf!.count) this.leaf!.readRecord(index);
     else this.nextLeaf();
   }
 
@@ -606,7 +610,7 @@ export class Walker<T> {
    * Moves to the first record that does not come before the one that another leaf has read. Returns whether their
    * fields are equal, without the first bytes, which are the same in all fields of either collection.
    */
-  reach(other: Leaf): boolean {
+  advanceTo(other: Leaf): boolean {
     const { leaf } = this;
     if (leaf === null) return false;
     const order = leaf.compareTo(other, 1);
@@ -632,7 +636,7 @@ export class Walker<T> {
     const first = textOf(leaf!.buffer, leaf!.fieldAt, leaf!.fieldAt + 1);
     const field = first + textOf(buffer, fieldAt + 1, fieldEnd);
     const { path, depth, index } = sorted!.seek(field);
-    this.before = sorted!.rank(field) - index;
+    this.recordsBefore = sorted!.rank(field) - index;
     this.leaf = path[depth].leaf;
     this.goTo(index);
   }
@@ -640,7 +644,7 @@ export class Walker<T> {
 
 /** Does a record come before the one that another leaf has read, without their first bytes? */
 function isBefore(leaf: Leaf, i: number, other: Leaf): boolean {
-  leaf.look(i);
+  leaf.readRecord(i);
   return leaf.compareTo(other, 1) < 0;
 }
 
@@ -703,29 +707,29 @@ function removeKey(keys: number[], index: number): void {
 }
 
 /** Returns false if `visit` has ended the walk. */
-function forwards(node: Node, skip: number, visit: (leaf: Leaf) => unknown): boolean {
+function walkForwards(node: Node, skip: number, visit: (leaf: Leaf) => unknown): boolean {
   const { leaf } = node;
   if (leaf !== null) {
     for (let i = skip; i < leaf.count; i++) {
-      leaf.look(i);
+      leaf.readRecord(i);
       if (visit(leaf) === false) return false;
     }
     return true;
   }
   for (const child of node.children) {
     if (skip >= child.count) skip -= child.count;
-    else if (!forwards(child, skip, visit)) return false;
+    else if (!walkForwards(child, skip, visit)) return false;
     else skip = 0;
   }
   return true;
 }
 
 /** The same from the end. */
-function backwards(node: Node, skip: number, visit: (leaf: Leaf) => unknown): boolean {
+function walkBackwards(node: Node, skip: number, visit: (leaf: Leaf) => unknown): boolean {
   const { leaf, children } = node;
   if (leaf !== null) {
     for (let i = leaf.count - 1 - skip; i >= 0; i--) {
-      leaf.look(i);
+      leaf.readRecord(i);
       if (visit(leaf) === false) return false;
     }
     return true;
@@ -733,7 +737,7 @@ function backwards(node: Node, skip: number, visit: (leaf: Leaf) => unknown): bo
   for (let i = children.length - 1; i >= 0; i--) {
     const child = children[i];
     if (skip >= child.count) skip -= child.count;
-    else if (!backwards(child, skip, visit)) return false;
+    else if (!walkBackwards(child, skip, visit)) return false;
     else skip = 0;
   }
   return true;

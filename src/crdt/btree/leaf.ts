@@ -31,25 +31,25 @@ const NO_BYTES = Buffer.alloc(0);
 
 /** Memory for many leaves that are only read briefly. */
 const BRIEF_BYTES = 65_536;
-let brief: Buffer = NO_BYTES;
-let briefUsed = 0;
+let shortLivedPool: Buffer = NO_BYTES;
+let shortLivedPoolUsed = 0;
 
 /**
  * Memory that several small leaves share, because separate allocations cost more than their content. Few share it,
  * since it is only freed with the last of them.
  */
 const SHARED_BYTES = 2048;
-let shared: Buffer = NO_BYTES;
-let sharedUsed = 0;
+let sharedPool: Buffer = NO_BYTES;
+let sharedPoolUsed = 0;
 
 function allocate(bytes: number): Buffer {
   if (bytes > SMALL_BYTES) return Buffer.allocUnsafeSlow(bytes);
-  if (sharedUsed + bytes > shared.length) {
-    shared = Buffer.allocUnsafeSlow(SHARED_BYTES);
-    sharedUsed = 0;
+  if (sharedPoolUsed + bytes > sharedPool.length) {
+    sharedPool = Buffer.allocUnsafeSlow(SHARED_BYTES);
+    sharedPoolUsed = 0;
   }
-  sharedUsed += bytes;
-  return shared.subarray(sharedUsed - bytes, sharedUsed);
+  sharedPoolUsed += bytes;
+  return sharedPool.subarray(sharedPoolUsed - bytes, sharedPoolUsed);
 }
 
 /** The same for a leaf that is being written. */
@@ -60,12 +60,12 @@ function allocateToChange(bytes: number): Buffer {
 /** The same for a leaf that is freed soon. */
 function allocateBriefly(bytes: number): Buffer {
   if (bytes > LEAF_BYTES) return Buffer.allocUnsafeSlow(bytes);
-  if (briefUsed + bytes > brief.length) {
-    brief = Buffer.allocUnsafeSlow(BRIEF_BYTES);
-    briefUsed = 0;
+  if (shortLivedPoolUsed + bytes > shortLivedPool.length) {
+    shortLivedPool = Buffer.allocUnsafeSlow(BRIEF_BYTES);
+    shortLivedPoolUsed = 0;
   }
-  briefUsed += bytes;
-  return brief.subarray(briefUsed - bytes, briefUsed);
+  shortLivedPoolUsed += bytes;
+  return shortLivedPool.subarray(shortLivedPoolUsed - bytes, shortLivedPoolUsed);
 }
 
 /** The room for a leaf of this size that is growing. */
@@ -95,12 +95,12 @@ const HEAD_BYTES = 4;
 const MOST_GUESSES = 5;
 
 /** The first 31 bits of a field. They decide most comparisons, without a loop whose end the processor can't foresee. */
-function headAt(b: Buffer, at: number): number {
+function fieldPrefixAt(b: Buffer, at: number): number {
   return (b[at] << 23) | (b[at + 1] << 15) | (b[at + 2] << 7) | (b[at + 3] >>> 1);
 }
 
 /** A leaf that a fold has taken. Its bytes don't change any more. */
-export interface TakenLeaf {
+export interface LeafSnapshot {
   readonly leaf: Leaf;
   readonly row: number;
   readonly version: number;
@@ -115,11 +115,11 @@ export class Leaf {
   /** It has changed since that write. */
   isDirty = true;
   /** It belongs to another order of the items. */
-  isOrder = false;
+  isOfOrder = false;
   private bytes: Buffer = NO_BYTES;
   /** Where the records end, and how many of their bytes are unused. */
-  private used = 0;
-  private dead = 0;
+  private usedBytes = 0;
+  private deadBytes = 0;
   /** Somebody else reads these bytes, so they are copied before a change. */
   private isShared = false;
   // the parts of the record that was read last; the length of its field comes before that
@@ -153,12 +153,12 @@ export class Leaf {
    * Makes room for a record behind the last one. Returns its position for the caller to write, or -1 if the leaf is
    * full.
    */
-  open(bytes: number): number {
+  openRecord(bytes: number): number {
     if (this.bytes.length === 0) this.bytes = Buffer.allocUnsafeSlow(Math.max(LEAF_BYTES, bytes + 4));
-    else if (this.used + bytes + (this.count + 1) * this.width > this.bytes.length) return -1;
-    const start = this.used;
+    else if (this.usedBytes + bytes + (this.count + 1) * this.offsetBytes > this.bytes.length) return -1;
+    const start = this.usedBytes;
     this.setStart(this.count++, start);
-    this.used += bytes;
+    this.usedBytes += bytes;
     return start;
   }
 
@@ -172,13 +172,13 @@ export class Leaf {
   }
 
   /** The length of an offset in bytes. */
-  private get width(): number {
+  private get offsetBytes(): number {
     return this.bytes.length > MOST_NARROW ? 4 : 2;
   }
 
   /** The size of records and offsets. */
   get size(): number {
-    return this.used - this.dead + this.count * this.width;
+    return this.usedBytes - this.deadBytes + this.count * this.offsetBytes;
   }
 
   private startOf(i: number): number {
@@ -200,7 +200,7 @@ export class Leaf {
   }
 
   /** Reads a record: finds its parts. */
-  look(i: number): void {
+  readRecord(i: number): void {
     this.parse(this.startOf(i));
   }
 
@@ -226,7 +226,7 @@ export class Leaf {
   }
 
   field(i: number): string {
-    this.look(i);
+    this.readRecord(i);
     return textOf(this.bytes, this.fieldAt, this.fieldEnd);
   }
 
@@ -251,14 +251,14 @@ export class Leaf {
    */
   find(buf: Buffer, start: number, end: number, low: number, high: number): number {
     const b = this.bytes;
-    const head = end - start < HEAD_BYTES ? -1 : headAt(buf, start);
+    const head = end - start < HEAD_BYTES ? -1 : fieldPrefixAt(buf, start);
     let hi = this.count;
     let lo = 0;
     for (let guesses = MOST_GUESSES; lo < hi; guesses--) {
       const isGuessed = guesses > 0 && low < head && head < high;
       const mid = isGuessed ? lo + ((((head - low) / (high - low)) * (hi - lo)) | 0) : (lo + hi) >>> 1;
       const at = this.startOf(mid);
-      const other = head < 0 || b[at] < HEAD_BYTES || b[at] > 127 ? head : headAt(b, at + 1);
+      const other = head < 0 || b[at] < HEAD_BYTES || b[at] > 127 ? head : fieldPrefixAt(b, at + 1);
       const d = other === head ? this.compare(mid, buf, start, end) : other - head;
       if (d === 0) return ~mid;
       if (d < 0) {
@@ -274,7 +274,7 @@ export class Leaf {
 
   /** Would it have to be split for another record of this length? */
   isFullFor(bytes: number): boolean {
-    return this.count > 0 && this.size + bytes + this.width > LEAF_BYTES;
+    return this.count > 0 && this.size + bytes + this.offsetBytes > LEAF_BYTES;
   }
 
   get isTooLarge(): boolean {
@@ -285,7 +285,7 @@ export class Leaf {
     this.makeRoom(record.pos, 1);
     const b = this.bytes;
     if (i < this.count) {
-      const { width } = this;
+      const { offsetBytes: width } = this;
       const from = b.length - width * this.count;
       moveBytes(b, from - width, from, b.length - width * i);
     }
@@ -300,28 +300,28 @@ export class Leaf {
     const before = this.restEnd - start;
     const bytes = record.pos;
     if (bytes <= before) {
-      this.touch();
+      this.beforeChange();
       copyBytes(this.bytes, start, record.buf, 0, bytes);
-      this.dead += before - bytes;
+      this.deadBytes += before - bytes;
       return;
     }
-    this.dead += before;
+    this.deadBytes += before;
     this.makeRoom(bytes, 0, i);
     this.append(i, record);
   }
 
   private append(i: number, record: ByteWriter): void {
-    this.setStart(i, this.used);
-    this.used = copyBytes(this.bytes, this.used, record.buf, 0, record.pos);
+    this.setStart(i, this.usedBytes);
+    this.usedBytes = copyBytes(this.bytes, this.usedBytes, record.buf, 0, record.pos);
   }
 
   remove(i: number): void {
     const start = this.startOf(i);
     this.parse(start);
-    this.touch();
-    this.dead += this.restEnd - start;
+    this.beforeChange();
+    this.deadBytes += this.restEnd - start;
     const b = this.bytes;
-    const { width } = this;
+    const { offsetBytes: width } = this;
     const from = b.length - width * this.count;
     if (i < this.count - 1) moveBytes(b, from + width, from, b.length - width * (i + 1));
     this.count--;
@@ -329,7 +329,7 @@ export class Leaf {
 
   /** The same for several, in order. */
   removeAll(places: readonly number[]): void {
-    this.touch();
+    this.beforeChange();
     let next = 0;
     let to = places[0];
     for (let i = to; i < this.count; i++) {
@@ -340,7 +340,7 @@ export class Leaf {
       }
       next++;
       this.parse(start);
-      this.dead += this.restEnd - start;
+      this.deadBytes += this.restEnd - start;
     }
     this.count = to;
     this.shrink();
@@ -350,13 +350,13 @@ export class Leaf {
   shrink(): void {
     const { length } = this.bytes;
     if (this.count === 0) {
-      this.used = this.dead = 0;
+      this.usedBytes = this.deadBytes = 0;
       this.bytes = NO_BYTES;
     } else if (length > SMALL_BYTES && this.size < length >> 3) this.rebuild(this.size);
   }
 
   /** Must be called before a change. */
-  private touch(): void {
+  private beforeChange(): void {
     this.isDirty = true;
     if (!this.isShared) return;
     this.isShared = false;
@@ -367,9 +367,9 @@ export class Leaf {
 
   /** @param without a record that will be written again, and whose bytes are not needed */
   private makeRoom(bytes: number, more: number, without = -1): void {
-    const { width } = this;
-    if (this.used + bytes + (this.count + more) * width <= this.bytes.length) {
-      this.touch();
+    const { offsetBytes: width } = this;
+    if (this.usedBytes + bytes + (this.count + more) * width <= this.bytes.length) {
+      this.beforeChange();
       return;
     }
     const need = this.size + bytes + more * width;
@@ -387,14 +387,14 @@ export class Leaf {
   private rebuild(room: number, without = -1): void {
     const next = new Leaf();
     next.bytes = allocateToChange(room);
-    if (this.dead === 0 && next.width === this.width) {
-      const { bytes, count, width } = this;
-      next.used = copyBytes(next.bytes, 0, bytes, 0, this.used);
+    if (this.deadBytes === 0 && next.offsetBytes === this.offsetBytes) {
+      const { bytes, count, offsetBytes: width } = this;
+      next.usedBytes = copyBytes(next.bytes, 0, bytes, 0, this.usedBytes);
       copyBytes(next.bytes, room - count * width, bytes, bytes.length - count * width, bytes.length);
     } else this.copyTo(next, 0, this.count, without);
     this.bytes = next.bytes;
-    this.used = next.used;
-    this.dead = 0;
+    this.usedBytes = next.usedBytes;
+    this.deadBytes = 0;
     this.isShared = false;
     this.isDirty = true;
   }
@@ -405,9 +405,9 @@ export class Leaf {
       if (i !== without) {
         const start = this.startOf(i);
         this.parse(start);
-        const end = copyBytes(other.bytes, other.used, this.bytes, start, this.restEnd);
-        other.setStart(other.count, other.used);
-        other.used = end;
+        const end = copyBytes(other.bytes, other.usedBytes, this.bytes, start, this.restEnd);
+        other.setStart(other.count, other.usedBytes);
+        other.usedBytes = end;
       }
       other.count++;
     }
@@ -421,7 +421,7 @@ export class Leaf {
     do {
       const start = this.startOf(cut++);
       this.parse(start);
-      bytes += this.restEnd - start + this.width;
+      bytes += this.restEnd - start + this.offsetBytes;
     } while (bytes < half && cut < this.count - 1);
     const right = new Leaf();
     const all = this.size;
@@ -429,17 +429,17 @@ export class Leaf {
     right.bytes = allocateToChange(withSpare(all - bytes + 2 * (this.count - cut)));
     this.copyTo(right, cut, this.count);
     this.count = cut;
-    this.dead += right.used;
+    this.deadBytes += right.usedBytes;
     this.rebuild(withSpare(bytes + 2 * cut));
     return right;
   }
 
   /** Takes over the content of another leaf, which nobody uses any more. */
-  become(other: Leaf): void {
+  takeOverFrom(other: Leaf): void {
     this.bytes = other.bytes;
     this.count = other.count;
-    this.used = other.used;
-    this.dead = other.dead;
+    this.usedBytes = other.usedBytes;
+    this.deadBytes = other.deadBytes;
     this.isShared = other.isShared;
     this.isDirty = true;
   }
@@ -451,8 +451,8 @@ export class Leaf {
     const leaf = new Leaf();
     leaf.bytes = this.bytes;
     leaf.count = this.count;
-    leaf.used = this.used;
-    leaf.dead = this.dead;
+    leaf.usedBytes = this.usedBytes;
+    leaf.deadBytes = this.deadBytes;
     leaf.isShared = this.isShared = true;
     return leaf;
   }
@@ -480,14 +480,14 @@ export class Leaf {
   }
 
   /** Is the rest of both records the same? */
-  isLike(other: Leaf): boolean {
+  hasSameRest(other: Leaf): boolean {
     return compareBytes(this.bytes, this.restAt, this.restEnd, other.bytes, other.restAt, other.restEnd) === 0;
   }
 
   /** Returns what a fold must write. */
-  snapshotForFold(): TakenLeaf {
+  snapshotForFold(): LeafSnapshot {
     this.isDirty = false;
-    return { leaf: this.share(), row: this.row, version: this.version, isOrder: this.isOrder };
+    return { leaf: this.share(), row: this.row, version: this.version, isOrder: this.isOfOrder };
   }
 
   /** Writes its records without gaps. */
@@ -517,29 +517,29 @@ export class Leaf {
     leaf.bytes = isBrief ? allocateBriefly(room) : allocate(room);
     copyBytes(leaf.bytes, 0, r.buf, r.pos, r.end);
     for (; leaf.count < count; leaf.count++) {
-      if (leaf.used >= bytes) throw new TruncatedError();
-      leaf.setStart(leaf.count, leaf.used);
-      leaf.parse(leaf.used);
+      if (leaf.usedBytes >= bytes) throw new TruncatedError();
+      leaf.setStart(leaf.count, leaf.usedBytes);
+      leaf.parse(leaf.usedBytes);
       if (leaf.restEnd > bytes) throw new TruncatedError();
-      leaf.used = leaf.restEnd;
+      leaf.usedBytes = leaf.restEnd;
     }
-    if (leaf.used !== bytes) throw new TruncatedError();
+    if (leaf.usedBytes !== bytes) throw new TruncatedError();
     return leaf;
   }
 }
 
 /** Fills leaves one after the other, with records that come in order. */
-export class Filler {
+export class LeafFiller {
   readonly leaves: Leaf[] = [];
   private leaf = new Leaf();
 
   /** Makes room in `buffer` for a record of this length. */
-  open(bytes: number): number {
-    const at = this.leaf.open(bytes);
+  openRecord(bytes: number): number {
+    const at = this.leaf.openRecord(bytes);
     if (at >= 0) return at;
     this.close();
     this.leaf = new Leaf();
-    return this.leaf.open(bytes);
+    return this.leaf.openRecord(bytes);
   }
 
   get buffer(): Buffer {

@@ -2,30 +2,30 @@
  * Orders the deadlines of a hash's fields (`crdt/collections/field-expiry`) by time. A watcher that counts the expired
  * ones learns of every change.
  */
-import type { Item, Items, Leaving } from '../core/items.ts';
-import { ByScore } from './zset.ts';
+import type { IndexRemoval, Item, Items } from '../core/items.ts';
+import { ScoreOrder } from './zset.ts';
 
-export interface Watcher {
+export interface DeadlineWatcher {
   changeTime(before: Item | null, after: Item | null): void;
   /** Many items were removed at once. */
   forget(): void;
 }
 
-export class FieldExpiryIndex extends ByScore {
-  watcher: Watcher | null = null;
+export class FieldExpiryIndex extends ScoreOrder {
+  watcher: DeadlineWatcher | null = null;
 
   override change(before: Item | null, after: Item | null): void {
     super.change(before, after);
     this.watcher?.changeTime(before, after);
   }
 
-  override leaving(most: number): Leaving {
-    const leaving = super.leaving(most);
+  override beginRemoval(most: number): IndexRemoval {
+    const leaving = super.beginRemoval(most);
     const forget = () => this.watcher?.forget();
     return {
       add: leaving.add,
-      *rest() {
-        const leave = yield* leaving.rest();
+      *prepare() {
+        const leave = yield* leaving.prepare();
         return () => {
           leave();
           forget();
@@ -36,5 +36,5 @@ export class FieldExpiryIndex extends ByScore {
 }
 
 export function byTime(deadlines: Items): FieldExpiryIndex {
-  return deadlines.indexed(() => new FieldExpiryIndex());
+  return deadlines.indexOf(() => new FieldExpiryIndex());
 }

@@ -10,21 +10,21 @@
  */
 
 import type { Work } from '../../base/time-slices.ts';
-import { type Index, type Item, Items, type Shown } from '../core/items.ts';
-import { COLLECTIONS, HASH, TIMED } from '../core/kinds.ts';
-import type { KeyState } from '../core/state.ts';
-import { byTime, type Watcher } from './field-expiry-index.ts';
+import { type Index, type Item, Items, type ShownItem } from '../core/items.ts';
+import { FIELD_DEADLINE, HASH, HASH_ITEMS } from '../core/kinds.ts';
+import type { KeyState } from '../state/state.ts';
+import { byTime, type DeadlineWatcher } from './field-expiry-index.ts';
 
-const FIELDS = COLLECTIONS[HASH].kind;
+const FIELDS = HASH_ITEMS;
 
 /** The field of the entry with the deadline of a hash's field. */
-export function timedField(field: string): string {
-  return TIMED + field.slice(FIELDS.length);
+export function deadlineField(field: string): string {
+  return FIELD_DEADLINE + field.slice(FIELDS.length);
 }
 
 /** The hash's field to which a deadline belongs. */
-export function fieldOfTimed(timed: string): string {
-  return FIELDS + timed.slice(TIMED.length);
+export function fieldOfDeadline(timed: string): string {
+  return FIELDS + timed.slice(FIELD_DEADLINE.length);
 }
 
 /** When the first of them falls due. */
@@ -35,12 +35,12 @@ export function firstDue(deadlines: Items): number {
 /** Visits the fields that are due at a time, the earliest first, until `visit` returns false. */
 export function eachDue(deadlines: Items, until: number, visit: (field: string) => unknown): void {
   const order = byTime(deadlines);
-  order.walk(0, order.countBelow(until, true), ({ field }) => visit(fieldOfTimed(field)));
+  order.walk(0, order.countBelow(until, true), ({ field }) => visit(fieldOfDeadline(field)));
 }
 
 /** Is this field due at that time? */
 export function isDue(deadlines: Items, field: string, now: number): boolean {
-  const deadline = deadlines.get(timedField(field));
+  const deadline = deadlines.get(deadlineField(field));
   return deadline !== null && deadline.num <= now;
 }
 
@@ -54,7 +54,7 @@ export function lastDue(state: KeyState, now: number): number {
   if (deadlines === null || items === null || deadlines.size < items.size) return 0;
   const order = byTime(deadlines);
   const last = order.at(order.size - 1)!.num;
-  return last > now || unexpired(items, deadlines, now) === null ? last : 0;
+  return last > now || unexpiredItems(items, deadlines, now) === null ? last : 0;
 }
 
 /** A collection's items as clients see them, without the expired fields of a hash. Null if there are none. */
@@ -62,19 +62,19 @@ export function itemsShown(state: KeyState, type: number, now: number): Items | 
   const items = state.itemsOf(type);
   if (items === null || type !== HASH) return items;
   const { deadlines } = state;
-  return deadlines === null || firstDue(deadlines) > now ? items : unexpired(items, deadlines, now);
+  return deadlines === null || firstDue(deadlines) > now ? items : unexpiredItems(items, deadlines, now);
 }
 
-function unexpired(items: Items, deadlines: Items, now: number): Items | null {
-  const hidden = items.indexed(() => new Hidden(items, deadlines));
+function unexpiredItems(items: Items, deadlines: Items, now: number): Items | null {
+  const hidden = items.indexOf(() => new ExpiredFieldCount(items, deadlines));
   hidden.count(deadlines, now);
-  return hidden.size === items.size ? null : new Unexpired(items, deadlines, hidden, now);
+  return hidden.size === items.size ? null : new UnexpiredItems(items, deadlines, hidden, now);
 }
 
 /**
  * Counts the expired fields of a hash. It is updated with each change, because a hundred thousand may expire at once.
  */
-class Hidden implements Index, Watcher {
+class ExpiredFieldCount implements Index, DeadlineWatcher {
   size = 0;
   private until = Number.NEGATIVE_INFINITY;
   private readonly fields: Items;
@@ -100,7 +100,7 @@ class Hidden implements Index, Watcher {
     this.deadlines = deadlines;
     order.watcher = this;
     order.walk(order.countBelow(this.until, true), order.countBelow(now, true), ({ field }) => {
-      if (this.fields.entry(fieldOfTimed(field)) !== null) this.size++;
+      if (this.fields.entry(fieldOfDeadline(field)) !== null) this.size++;
     });
     this.until = now;
   }
@@ -115,7 +115,7 @@ class Hidden implements Index, Watcher {
   changeTime(before: Item | null, after: Item | null): void {
     const was = before !== null && before.num <= this.until;
     const is = after !== null && after.num <= this.until;
-    if (was !== is && this.fields.entry(fieldOfTimed((before ?? after)!.field)) !== null) this.size += is ? 1 : -1;
+    if (was !== is && this.fields.entry(fieldOfDeadline((before ?? after)!.field)) !== null) this.size += is ? 1 : -1;
   }
 }
 
@@ -123,57 +123,57 @@ class Hidden implements Index, Watcher {
 const FEW_HIDDEN = 1000;
 
 /** Items without the expired ones. */
-class Unexpired extends Items {
-  private readonly whole: Items;
+class UnexpiredItems extends Items {
+  private readonly allItems: Items;
   private readonly deadlines: Items;
   private readonly now: number;
   private readonly hidden: number;
   /** The ranks of hidden items in order. They are computed when an item is first read by its rank. */
   private ranks: number[] | null = null;
 
-  constructor(whole: Items, deadlines: Items, hidden: Hidden, now: number) {
+  constructor(whole: Items, deadlines: Items, hidden: ExpiredFieldCount, now: number) {
     super(whole.kind);
-    this.whole = whole;
+    this.allItems = whole;
     this.deadlines = deadlines;
     this.hidden = hidden.size;
     this.now = now;
   }
 
   override get size(): number {
-    return this.whole.size - this.hidden;
+    return this.allItems.size - this.hidden;
   }
 
   override get sources(): readonly Items[] {
-    return [this.whole, this.deadlines];
+    return [this.allItems, this.deadlines];
   }
 
-  override get(field: string): Shown | null {
-    return isDue(this.deadlines, field, this.now) ? null : this.whole.get(field);
+  override get(field: string): ShownItem | null {
+    return isDue(this.deadlines, field, this.now) ? null : this.allItems.get(field);
   }
 
   /** The start of a walk, counting hidden items. */
   override rank(field: string): number {
-    return this.whole.rank(field);
+    return this.allItems.rank(field);
   }
 
-  override walk(rank: number, step: 1 | -1, visit: (item: Shown) => unknown): void {
+  override walk(rank: number, step: 1 | -1, visit: (item: ShownItem) => unknown): void {
     const order = byTime(this.deadlines);
     const due = order.countBelow(this.now, true);
     const names = new Set<string>();
-    if (due <= FEW_HIDDEN) order.walk(0, due, ({ field }) => names.add(fieldOfTimed(field)));
+    if (due <= FEW_HIDDEN) order.walk(0, due, ({ field }) => names.add(fieldOfDeadline(field)));
     const isHidden = (field: string) => (due <= FEW_HIDDEN ? names.has(field) : isDue(this.deadlines, field, this.now));
-    this.whole.walk(rank, step, (item) => isHidden(item.field) || visit(item));
+    this.allItems.walk(rank, step, (item) => isHidden(item.field) || visit(item));
   }
 
   /** Callers that wait in between are given the items that are visible now. */
-  override each(visit: (item: Shown) => void): Work<void> {
+  override each(visit: (item: ShownItem) => void): Work<void> {
     const names = new Set<string>();
     eachDue(this.deadlines, this.now, (field) => names.add(field));
-    return this.whole.each((item) => names.has(item.field) || visit(item));
+    return this.allItems.each((item) => names.has(item.field) || visit(item));
   }
 
   /** The visible item at a rank, not counting hidden ones. */
-  override at(rank: number): Shown | null {
+  override at(rank: number): ShownItem | null {
     if (rank < 0) return null;
     this.ranks ??= this.ranksOfHidden();
     const { ranks } = this;
@@ -183,7 +183,7 @@ class Unexpired extends Items {
       if (ranks[middle] - middle > rank) high = middle;
       else low = middle + 1;
     }
-    return this.whole.at(rank + low);
+    return this.allItems.at(rank + low);
   }
 
   override fieldAt(rank: number): string | null {
@@ -193,7 +193,7 @@ class Unexpired extends Items {
   private ranksOfHidden(): number[] {
     const ranks: number[] = [];
     eachDue(this.deadlines, this.now, (field) => {
-      if (this.whole.entry(field) !== null) ranks.push(this.whole.rank(field));
+      if (this.allItems.entry(field) !== null) ranks.push(this.allItems.rank(field));
     });
     return ranks.sort((a, b) => a - b);
   }

@@ -5,9 +5,9 @@
 
 import { namedField } from '../core/hashed-fields.ts';
 import type { Item, Items } from '../core/items.ts';
-import { COLLECTIONS, HASH } from '../core/kinds.ts';
+import { HASH_ITEMS } from '../core/kinds.ts';
 
-const { kind } = COLLECTIONS[HASH];
+const kind = HASH_ITEMS;
 
 export function hashField(name: string): string {
   return namedField(kind, name);

@@ -6,14 +6,17 @@
  * deadline. Deleting the collection or creating it again replaces the head.
  */
 import { laterDot } from '../../causality/dot.ts';
-import { COLLECTIONS, EXPIRED, HEAD, NONE, RECORD, typeOfField } from '../core/kinds.ts';
-import type { Addition, Entry, KeyState } from '../core/state.ts';
+import type { Entry } from '../core/entry.ts';
+import type { Addition } from '../core/event.ts';
+import { COLLECTION_TYPES, EXPIRED, HEAD, ITEM_KINDS, NONE, RECORD, typeOfField } from '../core/kinds.ts';
+import type { KeyState } from '../state/state.ts';
+import { COLLECTIONS } from './index.ts';
 
 /** In a head: the collection has become too large for the compact encoding, and stays so. */
 const LARGE = 'l';
 
 const FIELDS: string[] = [];
-for (const [type, { kind }] of Object.entries(COLLECTIONS)) FIELDS[Number(type)] = HEAD + kind;
+for (const type of COLLECTION_TYPES) FIELDS[type] = HEAD + ITEM_KINDS[type];
 
 export function headField(type: number): string {
   return FIELDS[type];
@@ -49,26 +52,24 @@ export function shownType(state: KeyState): number {
   for (const head of state.fields.values()) {
     const kind = head.field.charAt(0);
     const type = typeOfField(kind === HEAD ? head.field.slice(1) : kind);
-    if (type === NONE || (kind === HEAD && !hasFull(state, type))) continue;
+    if (type === NONE || (kind === HEAD && !hasVisibleItems(state, type))) continue;
     for (let e: Entry | null = head; e !== null; e = e.next) {
       if (best !== null && !laterDot(e.actor, e.hlc, best.actor, best.hlc)) continue;
       best = e;
       shown = type;
     }
   }
-  return shown !== NONE ? shown : (TYPES.find((type) => state.itemsOf(type) !== null) ?? NONE);
+  return shown !== NONE ? shown : (COLLECTION_TYPES.find((type) => state.itemsOf(type) !== null) ?? NONE);
 }
 
-function hasFull(state: KeyState, type: number): boolean {
+function hasVisibleItems(state: KeyState, type: number): boolean {
   const items = state.itemsOf(type);
-  return items !== null && (COLLECTIONS[type].isFull?.(items) ?? true);
+  return items !== null && (COLLECTIONS[type].hasVisibleItems?.(items) ?? true);
 }
-
-const TYPES = Object.keys(COLLECTIONS).map(Number);
 
 /** Are only heads, notes and records of sums left? They are not visible, and can be forgotten like any tombstone. */
 export function isTombstone(state: KeyState): boolean {
   for (const field of state.fields.keys())
     if (field[0] !== HEAD && field[0] !== RECORD && field[0] !== EXPIRED) return false;
-  return TYPES.every((type) => state.itemsOf(type) === null);
+  return COLLECTION_TYPES.every((type) => state.itemsOf(type) === null);
 }

@@ -3,13 +3,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
+import { Entry } from '../core/entry.ts';
 import type { Items } from '../core/items.ts';
 import { LIST } from '../core/kinds.ts';
 import { stampAt, stampIn } from '../core/list-position.ts';
-import { Entry, KeyState } from '../core/state.ts';
+import { KeyState } from '../state/state.ts';
 import { isTooDeep, placeBetween, placesAtEnd } from './list.ts';
 
-const outermost = (items: Items | null, left: boolean) => items?.leaves.look(left ? 0 : items.size - 1) ?? null;
+const outermost = (items: Items | null, left: boolean) => items?.leaves.leafAtRank(left ? 0 : items.size - 1) ?? null;
 const ACTORS = ['one.....', 'two.....', 'three...'].map(actorNumber);
 
 test('a place is where it was asked for', () => {

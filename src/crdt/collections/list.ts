@@ -11,12 +11,12 @@
  */
 import { ByteWriter, putText } from '../../base/bytes.ts';
 import { actorName } from '../../causality/actors.ts';
-import { Bulk } from '../core/bulk-items.ts';
-import { encodePayload, type Looked } from '../core/entry.ts';
-import { COLLECTIONS, LIST } from '../core/kinds.ts';
+import { BulkItems } from '../core/bulk-items.ts';
+import { encodePayload, type RecordView } from '../core/entry.ts';
+import { LIST_ITEMS } from '../core/kinds.ts';
 import { firstNumberAt, NUMBER_BYTES, numberAt } from '../core/list-position.ts';
 
-const { kind } = COLLECTIONS[LIST];
+const kind = LIST_ITEMS;
 const INDEX_BYTES = 3;
 const STEP_BYTES = NUMBER_BYTES + 8 + INDEX_BYTES;
 /** The longest path, in steps. */
@@ -24,13 +24,13 @@ const MOST_STEPS = 8;
 const TWO_32 = 2 ** 32;
 const TWO_53 = 2 ** 53;
 /** The numbers of a new step leave this much room on both sides, if possible. */
-const GAP = 2 ** 20;
+const STEP_GAP = 2 ** 20;
 
 // built in one piece, as in `crdt/core/hashed-fields`
 const scratch = new ByteWriter(256);
 
 /** Adds a step to a path. */
-function step(path: string, n: number, actor: number, index: number): string {
+function appendStep(path: string, n: number, actor: number, index: number): string {
   scratch.reset();
   scratch.rawStr(path);
   putStep(scratch, n, actor, index);
@@ -43,13 +43,13 @@ export function putStep(w: ByteWriter, n: number, actor: number, index: number):
   const high = (n < 0 ? 0 : 0x800000) | (v / TWO_32);
   w.ensure(STEP_BYTES);
   const { buf } = w;
-  let at = putThree(buf, putThree(buf, w.pos, high), v >>> 8);
+  let at = putUint24(buf, putUint24(buf, w.pos, high), v >>> 8);
   buf[at++] = v;
-  w.pos = putThree(buf, putText(buf, at, actorName(actor)), index);
+  w.pos = putUint24(buf, putText(buf, at, actorName(actor)), index);
 }
 
 /** Writes a number in three bytes, the highest first; returns where they end. */
-function putThree(buf: Buffer, at: number, n: number): number {
+function putUint24(buf: Buffer, at: number, n: number): number {
   buf[at] = n >>> 16;
   buf[at + 1] = n >>> 8;
   buf[at + 2] = n;
@@ -60,18 +60,24 @@ function putThree(buf: Buffer, at: number, n: number): number {
  * The number in the places of elements that are pushed at one end.
  * @param end the outermost existing element, @param stamp the event's
  */
-export function numberAtEnd(end: Looked | null, left: boolean, stamp: number): number {
+export function numberAtEnd(end: RecordView | null, left: boolean, stamp: number): number {
   const sign = left ? -1 : 1;
   return sign * Math.max(stamp, end === null ? 0 : sign * firstNumberAt(end.buffer, end.fieldAt) + 1);
 }
 
 /** A place of one step. */
 export function placeOf(n: number, actor: number, index: number): string {
-  return step(kind, n, actor, index);
+  return appendStep(kind, n, actor, index);
 }
 
 /** Returns places for `count` elements at one end, in the order of the list. */
-export function placesAtEnd(end: Looked | null, left: boolean, count: number, actor: number, stamp: number): string[] {
+export function placesAtEnd(
+  end: RecordView | null,
+  left: boolean,
+  count: number,
+  actor: number,
+  stamp: number,
+): string[] {
   const n = numberAtEnd(end, left, stamp);
   const places = new Array<string>(count);
   for (let i = 0; i < count; i++) places[i] = placeOf(n, actor, i);
@@ -79,7 +85,7 @@ export function placesAtEnd(end: Looked | null, left: boolean, count: number, ac
 }
 
 /** The most elements that one event can number. */
-const NUMBERED = 2 ** 24;
+const MOST_ELEMENTS_PER_EVENT = 2 ** 24;
 
 /** Collects all elements of a new list. */
 export class ListWriter {
@@ -97,16 +103,17 @@ export class ListWriter {
 
   add(element: string): void {
     const { w } = this;
-    const index = this.count % NUMBERED;
-    if (index === 0) [this.place] = placesAtEnd(null, false, 1, this.actor, this.stamp + this.count / NUMBERED);
+    const index = this.count % MOST_ELEMENTS_PER_EVENT;
+    if (index === 0)
+      [this.place] = placesAtEnd(null, false, 1, this.actor, this.stamp + this.count / MOST_ELEMENTS_PER_EVENT);
     w.str(this.place);
-    putThree(w.buf, w.pos - INDEX_BYTES, index);
+    putUint24(w.buf, w.pos - INDEX_BYTES, index);
     encodePayload(w, element, 0, '');
     this.count++;
   }
 
-  toBulk(): Bulk {
-    return new Bulk([this.w.buf.subarray(0, this.w.pos)], this.count);
+  toBulk(): BulkItems {
+    return new BulkItems([this.w.buf.subarray(0, this.w.pos)], this.count);
   }
 }
 
@@ -116,12 +123,12 @@ export function placeBetween(before: string, after: string, actor: number): stri
   while (before.length > at && before.slice(at, at + STEP_BYTES) === after.slice(at, at + STEP_BYTES)) at += STEP_BYTES;
   const path = before.slice(0, at);
   const high = numberAt(after, at);
-  if (before.length === at) return step(path, high - GAP, actor, 0);
+  if (before.length === at) return appendStep(path, high - STEP_GAP, actor, 0);
   const low = numberAt(before, at);
-  if (high - low > 1) return step(path, low + Math.min(GAP, Math.floor((high - low) / 2)), actor, 0);
+  if (high - low > 1) return appendStep(path, low + Math.min(STEP_GAP, Math.floor((high - low) / 2)), actor, 0);
   // elements may follow the path of the place before
-  const rest = before.length > at + STEP_BYTES ? numberAt(before, at + STEP_BYTES) + GAP : 0;
-  return step(before.slice(0, at + STEP_BYTES), rest, actor, 0);
+  const rest = before.length > at + STEP_BYTES ? numberAt(before, at + STEP_BYTES) + STEP_GAP : 0;
+  return appendStep(before.slice(0, at + STEP_BYTES), rest, actor, 0);
 }
 
 export function isTooDeep(place: string): boolean {

@@ -9,12 +9,14 @@
  * All of this consists of items of the stream, and this is an index over them. It finds a consumer's pending entries,
  * and late entries, without a search through everything.
  */
+
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { actorName } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { BTree, Cursor } from '../btree/btree.ts';
-import { SHOWN } from '../core/entry.ts';
-import type { Index, Item, Items, Shown } from '../core/items.ts';
+import { SHOWN_CODEC } from '../core/entry.ts';
+import type { Index, Item, Items, ShownItem } from '../core/items.ts';
+import { STREAM_ITEMS } from '../core/kinds.ts';
 import {
   bottomId,
   FIRST_ID,
@@ -27,8 +29,7 @@ import {
   lengthOf,
   maxDeletedOf,
   rankAfter,
-  removedOf,
-  STREAM_ITEMS,
+  removedCountOf,
   type StreamId,
   topId,
 } from './stream.ts';
@@ -39,11 +40,11 @@ const CONSUMER = 0x11;
 const PENDING = 0x12;
 
 /** Stands for an unknown number of entries read. */
-export const UNKNOWN = -1;
+export const UNKNOWN_READ_COUNT = -1;
 /** The time of activity of a consumer that has got no entry yet. */
-export const NEVER = -1;
+export const NEVER_ACTIVE = -1;
 
-export interface Position {
+export interface GroupPosition {
   /** Everything up to this id was delivered ... */
   last: StreamId;
   /** ... as far as this context includes it. */
@@ -79,7 +80,7 @@ export function groupField(group: string, actor: number): string {
   return fieldOf(GROUP, group, actorName(actor));
 }
 
-export function encodePositions(positions: readonly Position[]): string {
+export function encodePositions(positions: readonly GroupPosition[]): string {
   scratch.reset();
   scratch.varint(positions.length);
   for (const { last, seen } of positions) {
@@ -89,9 +90,9 @@ export function encodePositions(positions: readonly Position[]): string {
   return scratch.latin1();
 }
 
-function decodePositions(data: string): Position[] {
+function decodePositions(data: string): GroupPosition[] {
   const r = ByteReader.latin1(data);
-  const positions: Position[] = [];
+  const positions: GroupPosition[] = [];
   for (let n = r.varint(); n > 0; n--) positions.push({ last: r.str(), seen: Context.decode(r) });
   return positions;
 }
@@ -141,16 +142,16 @@ export function encodeActivity(seen: number, active: number): string {
 
 // ---------------------------------------------------------------------- the index
 
-const CURSOR = new Cursor<Shown>();
+const CURSOR = new Cursor<ShownItem>();
 
 export class Consumer {
   readonly name: string;
   /** When it last read or claimed, or was made; and when it last got an entry, or NEVER. */
   seen = 0;
-  active = NEVER;
-  readonly pending = new BTree(SHOWN, CURSOR);
+  active = NEVER_ACTIVE;
+  readonly pending = new BTree(SHOWN_CODEC, CURSOR);
   /** The consumer has an item of its own. Another one may still have pending entries, from the other side of a cut. */
-  named = false;
+  hasOwnItem = false;
 
   constructor(name: string) {
     this.name = name;
@@ -161,22 +162,22 @@ export class Group {
   readonly name: string;
   readonly consumers = new Map<string, Consumer>();
   /** By field. */
-  private readonly written = new Map<string, { positions: Position[]; read: number }>();
+  private readonly ownItems = new Map<string, { positions: GroupPosition[]; read: number }>();
   /** Entries that were skipped when later ones were delivered. Some delivered ones may still be among them. */
-  private readonly late = new BTree(SHOWN, CURSOR);
+  private readonly lateIds = new BTree(SHOWN_CODEC, CURSOR);
   /** Its progress, according to all actors that have written it. */
-  positions: Position[] = [];
+  positions: GroupPosition[] = [];
   /** The last delivered id, whatever was merged in before it since. */
   last: StreamId = FIRST_ID;
   /** Up to this id all entries have been checked for late ones. */
-  private checked: StreamId = '';
+  private checkedUpTo: StreamId = '';
 
   constructor(name: string) {
     this.name = name;
   }
 
   get exists(): boolean {
-    return this.written.size > 0;
+    return this.ownItems.size > 0;
   }
 
   /** Is nothing left of the group? */
@@ -186,33 +187,33 @@ export class Group {
 
   /** The fields of its own items. */
   fields(): string[] {
-    return [...this.written.keys()];
+    return [...this.ownItems.keys()];
   }
 
   /** The number of entries that it has read, or UNKNOWN. */
-  get read(): number {
+  get entriesRead(): number {
     const { last } = this;
-    for (const w of this.written.values()) if (w.positions.some((p) => p.last === last)) return w.read;
-    return UNKNOWN;
+    for (const w of this.ownItems.values()) if (w.positions.some((p) => p.last === last)) return w.read;
+    return UNKNOWN_READ_COUNT;
   }
 
-  private has(e: Shown): boolean {
+  private has(e: ShownItem): boolean {
     const id = idIn(e.field);
     return this.positions.some((p) => id <= p.last && p.seen.has(e.actor, e.hlc));
   }
 
   /** Up to `most` late entries, in order. */
-  lateOnes(items: Items, most: number): Item[] {
-    const { last, late } = this;
-    if (this.checked < last) {
-      const from = this.checked === '' ? firstRank(items) : rankAfter(items, this.checked);
+  lateEntries(items: Items, most: number): Item[] {
+    const { last, lateIds: late } = this;
+    if (this.checkedUpTo < last) {
+      const from = this.checkedUpTo === '' ? firstRank(items) : rankAfter(items, this.checkedUpTo);
       let left = rankAfter(items, last) - from;
       if (left > 0)
         items.walk(from, 1, (e) => {
           if (!this.has(e)) late.put(e);
           return --left > 0;
         });
-      this.checked = last;
+      this.checkedUpTo = last;
     }
     const found: Item[] = [];
     const delivered: Item[] = [];
@@ -225,31 +226,31 @@ export class Group {
   }
 
   /** The id from which everything must be delivered to miss nothing. Some of it may have been delivered already. */
-  safeLast(items: Items): StreamId {
-    const [first] = this.lateOnes(items, 1);
+  safeLastId(items: Items): StreamId {
+    const [first] = this.lateEntries(items, 1);
     return first === undefined ? this.last : (idBefore(idIn(first.field)) ?? FIRST_ID);
   }
 
   // ---------------------------------------------------------------- for the index
 
   write(field: string, item: Item | null): void {
-    const before = this.written.get(field)?.positions ?? [];
-    if (item === null) this.written.delete(field);
-    else this.written.set(field, { positions: decodePositions(item.data), read: item.num });
-    const now = [...this.written.values()].flatMap((w) => w.positions);
+    const before = this.ownItems.get(field)?.positions ?? [];
+    if (item === null) this.ownItems.delete(field);
+    else this.ownItems.set(field, { positions: decodePositions(item.data), read: item.num });
+    const now = [...this.ownItems.values()].flatMap((w) => w.positions);
     this.positions = now;
     this.last = now.reduce((last, p) => laterId(last, p.last), FIRST_ID);
     if (before.every((old) => now.some((p) => p.last >= old.last && p.seen.covers(old.seen)))) return;
     // what was delivered may have to be delivered again
-    this.checked = '';
-    this.late.adopt([]);
+    this.checkedUpTo = '';
+    this.lateIds.adoptLeaves([]);
   }
 
-  entry(before: Shown | null, after: Shown | null): void {
+  entry(before: ShownItem | null, after: ShownItem | null): void {
     const { field } = (after ?? before)!;
-    if (this.checked === '' || idIn(field) > this.checked) return;
-    if (after === null) this.late.delete(field);
-    else if (!this.has(after)) this.late.put(after);
+    if (this.checkedUpTo === '' || idIn(field) > this.checkedUpTo) return;
+    if (after === null) this.lateIds.delete(field);
+    else if (!this.has(after)) this.lateIds.put(after);
   }
 
   consumer(name: string): Consumer {
@@ -263,23 +264,23 @@ export class Group {
 
   nameConsumer(name: string, item: Item | null): void {
     const consumer = this.consumer(name);
-    consumer.named = item !== null;
+    consumer.hasOwnItem = item !== null;
     consumer.seen = item?.num ?? 0;
-    consumer.active = item === null ? NEVER : Number(item.data || item.num);
-    this.settle(consumer);
+    consumer.active = item === null ? NEVER_ACTIVE : Number(item.data || item.num);
+    this.dropConsumerIfUnused(consumer);
   }
 
-  pend(before: Shown | null, after: Shown | null): void {
+  changePending(before: ShownItem | null, after: ShownItem | null): void {
     if (before !== null) {
       const old = this.consumer(decodeDelivery(before.data).consumer);
       old.pending.delete(before.field);
-      this.settle(old);
+      this.dropConsumerIfUnused(old);
     }
     if (after !== null) this.consumer(decodeDelivery(after.data).consumer).pending.put(after);
   }
 
-  private settle(consumer: Consumer): void {
-    if (!consumer.named && consumer.pending.size === 0) this.consumers.delete(consumer.name);
+  private dropConsumerIfUnused(consumer: Consumer): void {
+    if (!consumer.hasOwnItem && consumer.pending.size === 0) this.consumers.delete(consumer.name);
   }
 }
 
@@ -297,7 +298,7 @@ export class Groups implements Index {
     return [...this.byName.values()].filter((g) => g.exists).sort((a, b) => (a.name < b.name ? -1 : 1));
   }
 
-  change(before: Shown | null, after: Shown | null): void {
+  change(before: ShownItem | null, after: ShownItem | null): void {
     const { field } = (after ?? before)!;
     if (isEntry(field)) {
       for (const group of this.byName.values()) group.entry(before, after);
@@ -313,13 +314,13 @@ export class Groups implements Index {
     }
     if (kind === GROUP) group.write(field, after);
     else if (kind === CONSUMER) group.nameConsumer(rest, after);
-    else group.pend(before, after);
+    else group.changePending(before, after);
     if (group.isEmpty) this.byName.delete(name);
   }
 }
 
 export function groupsOf(items: Items): Groups {
-  return items.indexed(() => new Groups());
+  return items.indexOf(() => new Groups());
 }
 
 /** The group with this name; null if there is none. */
@@ -328,24 +329,24 @@ export function groupIn(items: Items | null, name: string): Group | null {
 }
 
 /** Are there entries that a group has not got yet? */
-export function hasNew(items: Items, group: Group): boolean {
-  return (topId(items) ?? FIRST_ID) > group.last || group.lateOnes(items, 1).length > 0;
+export function hasUndelivered(items: Items, group: Group): boolean {
+  return (topId(items) ?? FIRST_ID) > group.last || group.lateEntries(items, 1).length > 0;
 }
 
 /** A group's content in a copy of its stream, whose entries have the context `seen`; null for any other item. */
 export function copiedItem({ field }: Item, items: Items, seen: Context): string | null {
   if (field.charCodeAt(1) !== GROUP) return null;
   const [name] = partsOf(field);
-  return encodePositions([{ last: groupsOf(items).get(name)!.safeLast(items), seen }]);
+  return encodePositions([{ last: groupsOf(items).get(name)!.safeLastId(items), seen }]);
 }
 
 /**
  * The item for a group whose entries are written again under the dot `seen`, so that they are not delivered again.
  * @param items these entries as they were, and the group's items
  */
-export function regrouped(group: Group, items: Items, actor: number, seen: Context): Item {
-  const data = encodePositions([...group.positions, { last: group.safeLast(items), seen }]);
-  return { field: groupField(group.name, actor), data, num: group.read };
+export function groupItemAfterRewrite(group: Group, items: Items, actor: number, seen: Context): Item {
+  const data = encodePositions([...group.positions, { last: group.safeLastId(items), seen }]);
+  return { field: groupField(group.name, actor), data, num: group.entriesRead };
 }
 
 /** The ranks of a group's pending entries. */
@@ -356,7 +357,7 @@ export function pendingRanks(items: Items, group: string): [from: number, to: nu
 // ---------------------------------------------------------------------- how many it has read
 
 /** Facts about a stream's entries that need no search. */
-export interface Extent {
+export interface StreamExtent {
   length: number;
   /** The number of entries ever added. */
   added: number;
@@ -366,11 +367,11 @@ export interface Extent {
   deleted: StreamId;
 }
 
-export function extentOf(items: Items): Extent {
+export function extentOf(items: Items): StreamExtent {
   const length = lengthOf(items);
   return {
     length,
-    added: length + removedOf(items),
+    added: length + removedCountOf(items),
     first: bottomId(items) ?? FIRST_ID,
     last: lastIdOf(items),
     deleted: maxDeletedOf(items),
@@ -378,14 +379,14 @@ export function extentOf(items: Items): Extent {
 }
 
 /** Counts entries as Redis does. The result is exact while nothing was removed from the middle. */
-export class Counts {
+export class EntryCounts {
   readonly added: number;
   private readonly length: number;
   private readonly first: StreamId;
   private readonly last: StreamId;
   private readonly deleted: StreamId;
 
-  constructor({ length, added, first, last, deleted }: Extent) {
+  constructor({ length, added, first, last, deleted }: StreamExtent) {
     this.length = length;
     this.added = added;
     this.first = first;
@@ -400,18 +401,18 @@ export class Counts {
   }
 
   /** The number of entries ever added up to this id. */
-  upTo(id: StreamId): number {
+  addedUpTo(id: StreamId): number {
     if (this.added === 0) return 0;
     if (id === this.last || (this.length === 0 && id < this.last)) return this.added;
-    if (id > this.last || (this.deleted !== FIRST_ID && this.deleted >= this.first)) return UNKNOWN;
+    if (id > this.last || (this.deleted !== FIRST_ID && this.deleted >= this.first)) return UNKNOWN_READ_COUNT;
     if (id < this.first) return this.added - this.length;
-    return id === this.first ? this.added - this.length + 1 : UNKNOWN;
+    return id === this.first ? this.added - this.length + 1 : UNKNOWN_READ_COUNT;
   }
 
   /** How many entries a group has read after this one is delivered to it. */
-  next(read: number, id: StreamId): number {
-    if (read !== UNKNOWN && !this.hasGaps(id)) return read + 1;
-    return this.added > 0 ? this.upTo(id) : read;
+  readAfter(read: number, id: StreamId): number {
+    if (read !== UNKNOWN_READ_COUNT && !this.hasGaps(id)) return read + 1;
+    return this.added > 0 ? this.addedUpTo(id) : read;
   }
 
   /**
@@ -420,8 +421,8 @@ export class Counts {
    */
   lag(group: Group): number | null {
     if (this.added === 0) return 0;
-    const { last, read } = group;
-    const done = read !== UNKNOWN && !this.hasGaps(last) ? read : this.upTo(last);
-    return done === UNKNOWN ? null : this.added - done;
+    const { last, entriesRead: read } = group;
+    const done = read !== UNKNOWN_READ_COUNT && !this.hasGaps(last) ? read : this.addedUpTo(last);
+    return done === UNKNOWN_READ_COUNT ? null : this.added - done;
   }
 }

@@ -18,7 +18,7 @@ import {
   makeId,
   msOf,
   seqOf,
-  tieOf,
+  tieBreakerOf,
 } from './stream.ts';
 
 const u64 = fc.oneof(fc.bigInt({ min: 0n, max: MAX_U64 }), fc.bigInt({ min: 0n, max: 70_000n }));
@@ -32,7 +32,7 @@ test('ids sort as their numbers do, whatever stands behind them', () => {
       assert.equal(x < y, order < 0n);
       assert.equal(x === y, order === 0n);
       assert.equal(`${msOf(x)}-${seqOf(x)}`, `${a[0]}-${a[1]}`);
-      const field = entryField(x, tieOf(actorNumber('somebody'), 2 ** 53 - 1));
+      const field = entryField(x, tieBreakerOf(actorNumber('somebody'), 2 ** 53 - 1));
       assert.ok(isEntry(field) && idIn(field) === x && idIn(entryField(x)) === x);
       if (order < 0n) assert.ok(field < entryField(y));
     }),

@@ -11,9 +11,7 @@ import { ByteWriter } from '../../base/bytes.ts';
 import { hash32 } from '../../base/hash.ts';
 import { actorName } from '../../causality/actors.ts';
 import type { Items } from '../core/items.ts';
-
-/** The kind of a stream's items. */
-export const STREAM_ITEMS = 'T';
+import { STREAM_ITEMS } from '../core/kinds.ts';
 
 /** Bytes that sort like ids. */
 export type StreamId = string;
@@ -24,26 +22,26 @@ export const MAX_U64 = U64 - 1n;
 const ACTOR_MARKS = 2 ** 24;
 
 /** The first byte of an id: this plus the length of its first number. So entries come after everything else. */
-const ENTRY = 0x80;
-const ENTRIES = STREAM_ITEMS + String.fromCharCode(ENTRY);
+const ENTRY_FIRST_BYTE = 0x80;
+const ENTRIES = STREAM_ITEMS + String.fromCharCode(ENTRY_FIRST_BYTE);
 /** Greater than anything that can follow an id. */
-const BEHIND = '\xff';
+const AFTER_ANY_SUFFIX = '\xff';
 
 /** The last generated or given id, if it is not the last entry's. */
-export const LAST = `${STREAM_ITEMS}\x01`;
+export const LAST_ID_FIELD = `${STREAM_ITEMS}\x01`;
 /** The highest id that XDEL has removed. */
-export const DELETED = `${STREAM_ITEMS}\x02`;
+export const MAX_DELETED_FIELD = `${STREAM_ITEMS}\x02`;
 /** The number of removed entries, a counter. */
-export const REMOVED = `${STREAM_ITEMS}\x03`;
+export const REMOVED_COUNT_FIELD = `${STREAM_ITEMS}\x03`;
 
 // ---------------------------------------------------------------------- ids
 
 const scratch = new ByteWriter(1024);
 
 /** A part of an id. Operations on a bigint take ten times as long, so usual values are numbers. */
-type Part = bigint | number;
+type IdPart = bigint | number;
 
-function putNumber(n: Part, flag: number): void {
+function putNumber(n: IdPart, flag: number): void {
   const high = typeof n === 'number' ? Math.floor(n / 2 ** 32) : Number(n >> 32n);
   const low = typeof n === 'number' ? n >>> 0 : Number(BigInt.asUintN(32, n));
   const bytes = high > 0 ? 4 + bytesOf(high) : bytesOf(low);
@@ -57,9 +55,9 @@ function bytesOf(n: number): number {
   return (39 - Math.clz32(n)) >> 3;
 }
 
-export function makeId(ms: Part, seq: Part): StreamId {
+export function makeId(ms: IdPart, seq: IdPart): StreamId {
   scratch.reset();
-  putNumber(ms, ENTRY);
+  putNumber(ms, ENTRY_FIRST_BYTE);
   putNumber(seq, 0);
   return scratch.latin1();
 }
@@ -68,7 +66,7 @@ export const FIRST_ID = makeId(0n, 0n);
 export const LAST_ID = makeId(MAX_U64, MAX_U64);
 
 /** Returns a bigint only for numbers that a double can't hold. */
-function numberAt(s: string, at: number): Part {
+function numberAt(s: string, at: number): IdPart {
   const end = at + 1 + (s.charCodeAt(at) & 15);
   if (end - at <= 7) return numberOf(s, at + 1, end);
   return (BigInt(numberOf(s, at + 1, end - 4)) << 32n) + BigInt(numberOf(s, end - 4, end));
@@ -121,7 +119,7 @@ export function idBefore(id: StreamId): StreamId | null {
  * @param fixed the client has given the ms, so later ones are not allowed
  * @param actor identifies this node; 0 if it is the only one
  */
-export function generateId(last: StreamId, ms: Part, fixed: boolean, actor: number): StreamId | null {
+export function generateId(last: StreamId, ms: IdPart, fixed: boolean, actor: number): StreamId | null {
   const step = actor === 0 ? 1 : ACTOR_MARKS;
   const mark = actor === 0 ? 0 : hash32(actorName(actor)) % step;
   const lastMs = numberAt(last, 0);
@@ -149,7 +147,7 @@ export function entryField(id: StreamId, tie = ''): string {
 }
 
 /** Follows an id that a client has given. It sorts by time. */
-export function tieOf(actor: number, stamp: number): string {
+export function tieBreakerOf(actor: number, stamp: number): string {
   scratch.reset();
   const n = BigInt(stamp);
   for (let i = 6; i >= 0; i--) scratch.u8(Number((n >> BigInt(8 * i)) & 255n));
@@ -158,7 +156,7 @@ export function tieOf(actor: number, stamp: number): string {
 }
 
 export function isEntry(field: string): boolean {
-  return field.charCodeAt(1) >= ENTRY;
+  return field.charCodeAt(1) >= ENTRY_FIRST_BYTE;
 }
 
 /** The id in an entry's field. */
@@ -227,7 +225,7 @@ export function rankOf(items: Items, id: StreamId): number {
 
 /** The rank of the first entry with a later id. */
 export function rankAfter(items: Items, id: StreamId): number {
-  return items.rank(entryField(id, BEHIND));
+  return items.rank(entryField(id, AFTER_ANY_SUFFIX));
 }
 
 /** The id of the last entry; null if there is none. */
@@ -242,25 +240,25 @@ export function bottomId(items: Items): StreamId | null {
   return first === null ? null : idIn(first);
 }
 
-/** `LAST` sorts before all other items. */
+/** `LAST_ID_FIELD` sorts before all other items. */
 function hasLast(items: Items): boolean {
-  const { buffer, fieldAt } = items.leaves.look(0)!;
-  return buffer[fieldAt + 1] === LAST.charCodeAt(1);
+  const { buffer, fieldAt } = items.leaves.leafAtRank(0)!;
+  return buffer[fieldAt + 1] === LAST_ID_FIELD.charCodeAt(1);
 }
 
 /** The last generated or given id. */
 export function lastIdOf(items: Items | null): StreamId {
   const top = items === null ? null : topId(items);
   if (top !== null && !hasLast(items!)) return top;
-  const kept = items?.get(LAST)?.data ?? FIRST_ID;
+  const kept = items?.get(LAST_ID_FIELD)?.data ?? FIRST_ID;
   return top === null ? kept : laterId(top, kept);
 }
 
 export function maxDeletedOf(items: Items): StreamId {
-  return items.get(DELETED)?.data ?? FIRST_ID;
+  return items.get(MAX_DELETED_FIELD)?.data ?? FIRST_ID;
 }
 
 /** The number of removed entries. */
-export function removedOf(items: Items | null): number {
-  return Number(items?.get(REMOVED)?.data ?? 0);
+export function removedCountOf(items: Items | null): number {
+  return Number(items?.get(REMOVED_COUNT_FIELD)?.data ?? 0);
 }

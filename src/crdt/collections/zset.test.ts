@@ -3,12 +3,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
-import { inRange, Members } from '../batch/set-algebra.ts';
+import { MemberCursor, membersInRange } from '../batch/set-algebra.ts';
+import type { Entry } from '../core/entry.ts';
 import { nameIn } from '../core/hashed-fields.ts';
 import type { Item } from '../core/items.ts';
+import './index.ts';
 import { ZSET } from '../core/kinds.ts';
-import { type Entry, KeyState } from '../core/state.ts';
-import { ByScore, byScore, Ordering, scoredField } from './zset.ts';
+import { KeyState } from '../state/state.ts';
+import { ScoreOrder, ScoreOrderBuilder, scoredField, scoreOrderOf } from './zset.ts';
 
 const ACTOR = actorNumber('one.....');
 const SCORES = [0, -0, 1, -1, 2, 0.5, -0.5, 1e300, -1e300, 5e-324, Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY];
@@ -35,7 +37,7 @@ test('members are in the order of their scores, then of their names, with siblin
         const items = state.itemsOf(ZSET);
         // from some moment on it is kept
         if (items === null || hlc < asked) continue;
-        const order = byScore(items);
+        const order = scoreOrderOf(items);
         const list = [...expected].sort(([a, x], [b, y]) => (x === y ? (a < b ? -1 : 1) : x - y));
         assert.deepEqual(
           order.slice(0, order.size).map((item) => [nameIn(item.field), item.num]),
@@ -64,9 +66,9 @@ test('a range is visited in the order of its fields, be it most of a set or litt
       const items = state.itemsOf(ZSET)!;
       const [from, to] = [Math.min(a, b) % n, 1 + (Math.max(a, b) % n)];
       if (from >= to) return;
-      const expected = byScore(items).slice(from, to);
+      const expected = scoreOrderOf(items).slice(from, to);
       const found: Item[] = [];
-      const run = inRange(new Members(items), from, to);
+      const run = membersInRange(new MemberCursor(items), from, to);
       // it goes on where it has stopped
       for (let before = -1; found.length > before; ) {
         before = found.length;
@@ -92,13 +94,13 @@ test('an order that is made in slices is the one that is made at once, whatever 
       };
       add(0, n);
       const items = state.itemsOf(ZSET)!;
-      const ordering = new Ordering(items);
+      const ordering = new ScoreOrderBuilder(items);
       for (let slices = 0; ordering.step(100); slices++) if (changes && slices === changeAt) add(n, n + 5);
       assert.notEqual(items.order, null, 'it is there');
       const expected = state.clone().itemsOf(ZSET)!;
-      const plain = new ByScore();
+      const plain = new ScoreOrder();
       expected.walk(0, 1, (item) => plain.change(null, item));
-      assert.deepEqual(byScore(items).slice(0, items.size), plain.slice(0, items.size));
+      assert.deepEqual(scoreOrderOf(items).slice(0, items.size), plain.slice(0, items.size));
     }),
   );
 });

@@ -8,14 +8,12 @@ import { ByteWriter, copyBytes } from '../../base/bytes.ts';
 import { Texts } from '../../base/sorting.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { BTree, type Codec, Cursor } from '../btree/btree.ts';
-import { Filler, LEAF_BYTES, Leaf } from '../btree/leaf.ts';
+import { LEAF_BYTES, Leaf, LeafFiller } from '../btree/leaf.ts';
 import type { EncodedItems } from '../core/encoded-items.ts';
-import type { Looked } from '../core/entry.ts';
+import type { RecordView } from '../core/entry.ts';
 import { namedField, nameIn, PREFIX_BYTES } from '../core/hashed-fields.ts';
-import type { Item, Items, Leaving, Order } from '../core/items.ts';
-
-/** The kind of a sorted set's items. */
-export const ZSET_ITEMS = 'Z';
+import type { IndexRemoval, Item, Items, Order } from '../core/items.ts';
+import { ZSET_ITEMS } from '../core/kinds.ts';
 
 export function scoredField(name: string): string {
   return namedField(ZSET_ITEMS, name);
@@ -75,7 +73,7 @@ function wordAt(b: Buffer, at: number): number {
 }
 
 /** The score in a record of `RANKED`. */
-function scoreIn({ buffer, fieldAt, restAt, restEnd }: Looked): number {
+function scoreIn({ buffer, fieldAt, restAt, restEnd }: RecordView): number {
   return restAt + PREFIX_BYTES < restEnd ? -0 : scoreAt(buffer, fieldAt);
 }
 
@@ -97,7 +95,7 @@ const RANKED: Codec<Item> = {
 };
 
 /** Begins a member's record of `RANKED`. Returns where the field begins, behind its length. */
-function putRankedField(w: ByteWriter, score: number, { buffer, fieldAt, fieldEnd }: Looked): number {
+function putRankedField(w: ByteWriter, score: number, { buffer, fieldAt, fieldEnd }: RecordView): number {
   const name = fieldAt + PREFIX_BYTES;
   w.varint(SCORE_BYTES + fieldEnd - name);
   const start = w.pos;
@@ -107,7 +105,7 @@ function putRankedField(w: ByteWriter, score: number, { buffer, fieldAt, fieldEn
 }
 
 /** Completes it. */
-function putRankedRest(w: ByteWriter, score: number, { buffer, fieldAt }: Looked): void {
+function putRankedRest(w: ByteWriter, score: number, { buffer, fieldAt }: RecordView): void {
   const isMinusZero = Object.is(score, -0);
   w.varint(isMinusZero ? PREFIX_BYTES + 1 : PREFIX_BYTES);
   w.copy(buffer, fieldAt, fieldAt + PREFIX_BYTES);
@@ -115,7 +113,7 @@ function putRankedRest(w: ByteWriter, score: number, { buffer, fieldAt }: Looked
 }
 
 /** Many records in the form that `RANKED` has in a leaf. */
-class Ranked {
+class RankedRecords {
   /** Their fields. */
   readonly texts: Texts;
   /** Where each record begins, and where the last one ends. */
@@ -132,7 +130,7 @@ class Ranked {
   }
 
   /** Adds the member that was read last. */
-  add(score: number, member: Looked): void {
+  add(score: number, member: RecordView): void {
     const { texts, records } = this;
     const { w } = texts;
     texts.end(putRankedField(w, score, member));
@@ -142,23 +140,23 @@ class Ranked {
 }
 
 /** The most members of a leaf, as each takes more bytes than this. */
-const FEW = LEAF_BYTES / 16;
-const few = new Ranked(FEW);
+const MOST_LEAF_MEMBERS = LEAF_BYTES / 16;
+const leafRecords = new RankedRecords(MOST_LEAF_MEMBERS);
 
 /** A leaf with the members of another one, sorted by score. */
 function rankedLeaf(items: Pick<EncodedItems, 'eachNumber'>): Leaf {
-  const { texts, records } = few;
-  few.reset();
-  items.eachNumber((score, item) => few.add(score, item));
+  const { texts, records } = leafRecords;
+  leafRecords.reset();
+  items.eachNumber((score, item) => leafRecords.add(score, item));
   const { buf, pos } = texts.w;
   const leaf = Leaf.ofSize(pos, texts.count);
   for (const i of texts.order())
-    copyBytes(leaf.buffer, leaf.open(records[i + 1] - records[i]), buf, records[i], records[i + 1]);
+    copyBytes(leaf.buffer, leaf.openRecord(records[i + 1] - records[i]), buf, records[i], records[i + 1]);
   return leaf;
 }
 
 /** The next larger double. */
-function above(score: number): number {
+function nextDouble(score: number): number {
   if (score === 0) return Number.MIN_VALUE;
   bits.setFloat64(0, score);
   bits.setBigInt64(0, bits.getBigInt64(0) + (score > 0 ? 1n : -1n));
@@ -168,7 +166,7 @@ function above(score: number): number {
 // a separate one, because each write reads the items too
 const CURSOR = new Cursor<Item>();
 
-export class ByScore implements Order {
+export class ScoreOrder implements Order {
   private readonly sorted: BTree<Item>;
 
   constructor(leaf = new Leaf()) {
@@ -176,8 +174,8 @@ export class ByScore implements Order {
   }
 
   /** The order of a small set that is read in place. */
-  static of(items: EncodedItems): ByScore {
-    return new ByScore(rankedLeaf(items));
+  static of(items: EncodedItems): ScoreOrder {
+    return new ScoreOrder(rankedLeaf(items));
   }
 
   get leaves(): BTree<Item> {
@@ -192,7 +190,7 @@ export class ByScore implements Order {
 
   move(member: Leaf, before: number | null, after: number | null): void {
     if (Object.is(before, after)) return;
-    if (before !== null && this.find(before, member)) this.sorted.remove();
+    if (before !== null && this.find(before, member)) this.sorted.removeAtCursor();
     if (after === null) return;
     this.find(after, member);
     putRankedRest(scratch, after, member);
@@ -200,7 +198,7 @@ export class ByScore implements Order {
   }
 
   /** Moves to the place of a member with this score, and leaves the beginning of its record in `scratch`. */
-  private find(score: number, member: Looked): boolean {
+  private find(score: number, member: RecordView): boolean {
     scratch.clear();
     const start = putRankedField(scratch, score, member);
     return this.sorted.find(scratch.buf, start, scratch.pos) !== null;
@@ -208,21 +206,21 @@ export class ByScore implements Order {
 
   fill(items: Items): void {
     if (items.leaves.onlyLeaf !== null) {
-      this.sorted.adopt([rankedLeaf({ eachNumber: (visit) => items.eachNumber(0, visit) })], []);
+      this.sorted.adoptLeaves([rankedLeaf({ eachNumber: (visit) => items.eachNumber(0, visit) })], []);
       return;
     }
-    const ordering = new Ordering(items, this);
+    const ordering = new ScoreOrderBuilder(items, this);
     while (ordering.make(Number.POSITIVE_INFINITY));
   }
 
-  leaving(most: number): Leaving {
+  beginRemoval(most: number): IndexRemoval {
     const { sorted } = this;
-    const ranked = new Ranked(most);
+    const ranked = new RankedRecords(most);
     return {
       add: (score, leaf) => ranked.add(score, leaf),
-      *rest() {
-        const left = yield* sorted.without(ranked.texts, yield* ranked.texts.ordering(), () => true);
-        return () => sorted.keep(left);
+      *prepare() {
+        const left = yield* sorted.prepareSweep(ranked.texts, yield* ranked.texts.orderInSlices(), () => true);
+        return () => sorted.commitSweep(left);
       },
     };
   }
@@ -238,7 +236,7 @@ export class ByScore implements Order {
   /** The number of members with a lower score; with `orEqual` also those with this score. */
   countBelow(score: number, orEqual: boolean): number {
     if (!orEqual) return this.sorted.rank(rankedField(score, ''));
-    return score === Number.POSITIVE_INFINITY ? this.size : this.sorted.rank(rankedField(above(score), ''));
+    return score === Number.POSITIVE_INFINITY ? this.size : this.sorted.rank(rankedField(nextDouble(score), ''));
   }
 
   /**
@@ -302,29 +300,29 @@ export class ByScore implements Order {
  * Builds the order of a large set in slices. Bytes are copied from leaf to leaf, as objects would take ten times as
  * long.
  */
-export class Ordering {
+export class ScoreOrderBuilder {
   readonly eventBytes = 0;
   private readonly items: Items;
-  private readonly order: ByScore;
+  private readonly order: ScoreOrder;
   private readonly version: number;
-  private readonly ranked: Ranked;
-  private readonly filler = new Filler();
+  private readonly ranked: RankedRecords;
+  private readonly filler = new LeafFiller();
   private sorting: Work<Uint32Array> | null = null;
   private places: Uint32Array | null = null;
   private next = 0;
 
-  constructor(items: Items, order = new ByScore()) {
+  constructor(items: Items, order = new ScoreOrder()) {
     this.items = items;
     this.order = order;
     this.version = items.version;
-    this.ranked = new Ranked(items.size);
+    this.ranked = new RankedRecords(items.size);
   }
 
   /** Returns false when it is complete. If the set changes meanwhile, the rest is built at once. */
   step(most: number): boolean {
     const { items, version, order } = this;
     if (items.order !== null || items.size === 0) return false;
-    if (items.version !== version) byScore(items);
+    if (items.version !== version) scoreOrderOf(items);
     else if (this.make(most)) return true;
     else items.adoptOrder(order);
     return false;
@@ -342,7 +340,7 @@ export class Ordering {
       return true;
     }
     if (this.places === null) {
-      this.sorting ??= texts.ordering();
+      this.sorting ??= texts.orderInSlices();
       const sorted = this.sorting.next();
       if (sorted.done) this.places = sorted.value;
       return true;
@@ -351,18 +349,18 @@ export class Ordering {
     const end = Math.min(this.places.length, this.next + most);
     for (; this.next < end; this.next++) {
       const i = this.places[this.next];
-      const at = filler.open(records[i + 1] - records[i]);
+      const at = filler.openRecord(records[i + 1] - records[i]);
       copyBytes(filler.buffer, at, buf, records[i], records[i + 1]);
     }
     if (this.next < this.places.length) return true;
     filler.close();
-    this.order.leaves.adopt(filler.leaves);
+    this.order.leaves.adoptLeaves(filler.leaves);
     return false;
   }
 
   drop(): void {}
 }
 
-export function byScore(items: Items): ByScore {
-  return items.indexed(() => new ByScore());
+export function scoreOrderOf(items: Items): ScoreOrder {
+  return items.indexOf(() => new ScoreOrder());
 }

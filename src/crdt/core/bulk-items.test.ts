@@ -1,4 +1,5 @@
 /** Items that come all at once make the same state as those that come one by one. */
+import '../collections/index.ts';
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
@@ -8,21 +9,13 @@ import { actorNumber } from '../../causality/actors.ts';
 import type { Context } from '../../causality/context.ts';
 import { runs } from '../../sim/effort.ts';
 import { placesAtEnd } from '../collections/list.ts';
-import { byScore } from '../collections/zset.ts';
-import { Bulk } from './bulk-items.ts';
+import { scoreOrderOf } from '../collections/zset.ts';
+import { decodeState, encodeState, fingerprint } from '../state/encoding.ts';
+import { KeyState } from '../state/state.ts';
+import { BulkItems } from './bulk-items.ts';
+import { type Addition, decodeEvent, type EntryRef, encodeEvent, type KeyEvent } from './event.ts';
 import { namedField } from './hashed-fields.ts';
 import { HASH, LIST, ZSET } from './kinds.ts';
-import {
-  type Addition,
-  decodeEvent,
-  decodeState,
-  type EntryRef,
-  encodeEvent,
-  encodeState,
-  fingerprint,
-  type KeyEvent,
-  KeyState,
-} from './state.ts';
 
 const [A, B] = ['actor--a', 'actor--b'].map(actorNumber);
 const STAMP = 2 ** 40;
@@ -66,7 +59,7 @@ test('an event of many items, read or made in one go, is the same as one of sing
       const other = plain.clone();
       const third = plain.clone();
       plain.apply(event(A, STAMP, [head, ...adds], covers));
-      const bulk = Bulk.of(adds);
+      const bulk = BulkItems.of(adds);
       assert.equal(bulk !== null, n >= BULK_ITEMS);
       if (bulk === null) return;
       const whole: KeyEvent = { ...event(A, STAMP, [head], covers), bulk };
@@ -135,7 +128,7 @@ test('many that are removed at once leave what is left when they go one by one',
       }
       if (inOrder) removes.sort((a, b) => (a.field < b.field ? -1 : 1));
       const other = state.clone();
-      if (indexed && type === ZSET) byScore(state.itemsOf(ZSET)!);
+      if (indexed && type === ZSET) scoreOrderOf(state.itemsOf(ZSET)!);
       const to = STAMP + removes.length;
       const read = roundTrip({ ...event(A, to, []), from: STAMP, removes });
       assert.equal(read.removals?.count, inOrder ? removes.length : undefined);
@@ -146,7 +139,7 @@ test('many that are removed at once leave what is left when they go one by one',
       const items = [state, other].map((s) => s.itemsOf(type));
       assert.equal(items[0]?.size, items[1]?.size);
       if (type !== ZSET || items[0] === null) return;
-      const [ranked, expected] = items.map((some) => byScore(some!).slice(0, some!.size));
+      const [ranked, expected] = items.map((some) => scoreOrderOf(some!).slice(0, some!.size));
       assert.deepEqual(ranked, expected);
     }),
   );

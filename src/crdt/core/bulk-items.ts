@@ -9,8 +9,8 @@ import { BULK_ITEMS } from '../../base/limits.ts';
 import { Texts } from '../../base/sorting.ts';
 import { atOnce, inSlices, type Work } from '../../base/time-slices.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
-import { Filler, type Leaf, lengthBytes, putLength } from '../btree/leaf.ts';
-import type { Rest } from './bulk-remove.ts';
+import { type Leaf, LeafFiller, lengthBytes, putLength } from '../btree/leaf.ts';
+import type { Remainder } from './bulk-remove.ts';
 import {
   decodeEntry,
   decodePayload,
@@ -22,16 +22,16 @@ import {
   PLACED,
   PLAIN,
 } from './entry.ts';
+import type { Addition, EntryRef } from './event.ts';
 import { isItem } from './kinds.ts';
 import { PLACE_BYTES, PLACED_ACTOR, stampAt } from './list-position.ts';
-import type { Addition, EntryRef } from './state.ts';
 
 export const DOT_BYTES = ACTOR_BYTES + HLC_BYTES;
 /** The kind of a list's elements. Their places may contain the dot. */
 const PLACED_KIND = 76;
 
 /** The positions of an item's parts in its canonical bytes: field, payload, and in states the dot between them. */
-export class Parts {
+export class ItemOffsets {
   start = 0;
   fieldAt = 0;
   fieldEnd = 0;
@@ -63,14 +63,14 @@ export class Parts {
 }
 
 /** Builds leaves from items that come in the order of their fields. */
-class Loader extends Filler {
+class LeafLoader extends LeafFiller {
   /** Counted like in `KeyState`. */
   count = 0;
   bytes = 0;
   sum = 0;
 
   /** @param dots contains the dot, at `dotAt` */
-  add(buf: Buffer, x: Parts, dots: Buffer, dotAt: number): void {
+  add(buf: Buffer, x: ItemOffsets, dots: Buffer, dotAt: number): void {
     const { start, fieldAt, fieldEnd, payloadAt, dataAt, end } = x;
     this.sum = addHash(this.sum, spread52(crcOfParts(buf, x, dots, dotAt)));
     this.count++;
@@ -79,7 +79,7 @@ class Loader extends Filler {
     // the payload without the length of its data
     const head = dataAt - payloadAt - (placed ? lengthBytes(end - dataAt) : 0);
     const rest = placed ? head + end - dataAt : 1 + DOT_BYTES + end - payloadAt;
-    let at = this.open(fieldEnd - start + lengthBytes(rest) + rest);
+    let at = this.openRecord(fieldEnd - start + lengthBytes(rest) + rest);
     const b = this.buffer;
     if (!placed) {
       writePlain(b, at, buf, x, rest, dots, dotAt);
@@ -96,7 +96,7 @@ class Loader extends Filler {
 /** The checksum of an item's canonical bytes with this dot. */
 export function crcOfParts(
   buf: Buffer,
-  { start, fieldEnd, payloadAt, end }: Parts,
+  { start, fieldEnd, payloadAt, end }: ItemOffsets,
   dots: Buffer,
   dotAt: number,
 ): number {
@@ -108,7 +108,7 @@ export function writePlain(
   b: Buffer,
   at: number,
   buf: Buffer,
-  { start, fieldEnd, payloadAt, end }: Parts,
+  { start, fieldEnd, payloadAt, end }: ItemOffsets,
   rest: number,
   dots: Buffer,
   dotAt: number,
@@ -128,17 +128,17 @@ function isPlacedAt(buf: Buffer, at: number, end: number, dots: Buffer, dotAt: n
 }
 
 /** Leaves that were built from many items. */
-export type Loaded = Pick<Loader, 'leaves' | 'count' | 'bytes' | 'sum'>;
+export type LoadedLeaves = Pick<LeafLoader, 'leaves' | 'count' | 'bytes' | 'sum'>;
 
 /** The items of one kind that an event adds, each field once, in order. */
-export class Bulk {
+export class BulkItems {
   /** Their bytes, in several parts. */
   readonly parts: readonly Buffer[];
   readonly count: number;
   /** Leaves of their other order, if the caller has built them. They may be shared. */
   order: Leaf[] = [];
   /** Finishes the leaves, if most of the work was done before. */
-  finish: ((hlc: number) => Loaded) | null = null;
+  finish: ((hlc: number) => LoadedLeaves) | null = null;
 
   constructor(parts: readonly Buffer[], count: number) {
     this.parts = parts;
@@ -168,11 +168,11 @@ export class Bulk {
     for (const part of this.parts) w.bytes(part);
   }
 
-  load(actor: number, hlc: number): Loaded {
+  load(actor: number, hlc: number): LoadedLeaves {
     if (this.finish !== null) return this.finish(hlc);
     const dot = dotOf(actor, hlc);
-    const loader = new Loader();
-    const x = new Parts();
+    const loader = new LeafLoader();
+    const x = new ItemOffsets();
     for (const part of this.parts) {
       const r = new ByteReader(part);
       while (!r.done) {
@@ -185,13 +185,13 @@ export class Bulk {
   }
 
   /** Reads the additions of an event, if they are many items in order. Otherwise returns null, and reads nothing. */
-  static read(r: ByteReader, count: number): Bulk | null {
+  static read(r: ByteReader, count: number): BulkItems | null {
     if (count < BULK_ITEMS) return null;
     const { buf, pos: start } = r;
-    const known = BulkReader.at(r)?.bulk ?? null;
+    const known = BulkReader.readAheadAt(r)?.bulk ?? null;
     if (known !== null) return known;
     r.pos = start;
-    const x = new Parts();
+    const x = new ItemOffsets();
     x.read(r, 0);
     const kind = buf[x.fieldAt];
     let inOrder = isItem(String.fromCharCode(kind));
@@ -200,22 +200,22 @@ export class Bulk {
       x.read(r, 0);
       inOrder = buf[x.fieldAt] === kind && compareBytes(buf, fieldAt, fieldEnd, buf, x.fieldAt, x.fieldEnd) < 0;
     }
-    if (inOrder) return new Bulk([buf.subarray(start, r.pos)], count);
+    if (inOrder) return new BulkItems([buf.subarray(start, r.pos)], count);
     r.pos = start;
     return null;
   }
 
   /** Collects many items that come in any order; null for few. */
-  static of(items: readonly Addition[]): Bulk | null {
+  static of(items: readonly Addition[]): BulkItems | null {
     if (items.length < BULK_ITEMS) return null;
-    const all = new Gathering(items.length);
+    const all = new BulkCollector(items.length);
     for (const item of items) all.add(item);
     return all.toBulk();
   }
 }
 
 /** Items that come in any order. */
-export class Gathering {
+export class BulkCollector {
   private readonly fields: Texts;
   /** Where each item begins, and where the last one ends. */
   private readonly starts: Uint32Array;
@@ -234,16 +234,16 @@ export class Gathering {
     starts[fields.count] = w.pos;
   }
 
-  toBulk(): Bulk | null {
-    return atOnce(this.taking());
+  toBulk(): BulkItems | null {
+    return atOnce(this.sortInSlices());
   }
 
   /** Sorts them. Returns null if a field occurs twice. */
-  *taking(): Work<Bulk | null> {
+  *sortInSlices(): Work<BulkItems | null> {
     const { fields, starts } = this;
     const { buf, pos } = fields.w;
     const w = new ByteWriter(pos);
-    const order = yield* fields.ordering();
+    const order = yield* fields.orderInSlices();
     let isTwice = false;
     yield* inSlices(order.length, (from, to) => {
       for (let at = from; at < to; at++) {
@@ -252,16 +252,16 @@ export class Gathering {
         w.copy(buf, starts[i], starts[i + 1]);
       }
     });
-    return isTwice ? null : new Bulk([w.buf.subarray(0, w.pos)], fields.count);
+    return isTwice ? null : new BulkItems([w.buf.subarray(0, w.pos)], fields.count);
   }
 }
 
 /** The items that an event removes, one for each field, in order. */
-export class Removals {
+export class BulkRemovals {
   /** Their fields. In the event's bytes each has its length before it and its dot behind it. */
   readonly fields: Texts;
   /** What remains without them, if that was computed before. */
-  rest: Rest | null = null;
+  remainder: Remainder | null = null;
 
   constructor(most: number, bytes?: number) {
     this.fields = new Texts(most, bytes);
@@ -326,10 +326,10 @@ export class Removals {
   }
 
   /** Reads the removals of an event, if they are many items in order. Otherwise returns null, and reads nothing. */
-  static read(r: ByteReader, count: number): Removals | null {
+  static read(r: ByteReader, count: number): BulkRemovals | null {
     if (count < BULK_ITEMS) return null;
     const { buf, pos: start } = r;
-    const removals = new Removals(count);
+    const removals = new BulkRemovals(count);
     const { fields } = removals;
     let [before, beforeEnd] = [start, start];
     for (let i = 0; i < count; i++) {
@@ -360,17 +360,17 @@ export function dotOf(actor: number, hlc: number): Buffer {
 }
 
 /** Items that were read before they are needed, by their buffer and position. */
-const ahead = new WeakMap<Buffer, Map<number, BulkReader>>();
+const itemsReadAhead = new WeakMap<Buffer, Map<number, BulkReader>>();
 
 /** Builds leaves from many items in canonical bytes, in steps of any size. */
 export class BulkReader {
-  readonly loader = new Loader();
+  readonly loader = new LeafLoader();
   /** Further versions of fields that it has read already. */
-  readonly strays: Entry[] = [];
+  readonly siblings: Entry[] = [];
   private readonly r: ByteReader;
   private readonly start: number;
   private readonly dot: Buffer | null;
-  private readonly x = new Parts();
+  private readonly offsets = new ItemOffsets();
   private readonly count: number;
   private left: number;
   private kind = 0;
@@ -385,7 +385,7 @@ export class BulkReader {
 
   /** Reads this many more. Returns false at the end, or if other entries follow. */
   step(most = Number.POSITIVE_INFINITY): boolean {
-    const { r, x, dot } = this;
+    const { r, offsets: x, dot } = this;
     for (let n = 0; n < most; n++) {
       if (this.left === 0) break;
       const { fieldAt, fieldEnd } = x;
@@ -399,7 +399,7 @@ export class BulkReader {
       this.left--;
       const follows = compareBytes(r.buf, fieldAt, fieldEnd, r.buf, x.fieldAt, x.fieldEnd) < 0;
       if (follows) this.loader.add(r.buf, x, dot ?? r.buf, dot === null ? x.dotAt : 0);
-      else if (dot === null) this.strays.push(decodeEntry(new ByteReader(r.buf, start)));
+      else if (dot === null) this.siblings.push(decodeEntry(new ByteReader(r.buf, start)));
       else break;
       if (n === most - 1) return true;
     }
@@ -408,17 +408,17 @@ export class BulkReader {
   }
 
   /** Makes the result available to whoever reads these bytes next. */
-  keep(): void {
+  offerToNextReader(): void {
     const { buf } = this.r;
-    const known = ahead.get(buf) ?? new Map<number, BulkReader>();
-    ahead.set(buf, known.set(this.start, this));
+    const known = itemsReadAhead.get(buf) ?? new Map<number, BulkReader>();
+    itemsReadAhead.set(buf, known.set(this.start, this));
   }
 
   /** The items that were read ahead from this position; the reader then continues behind them. */
-  static at(r: ByteReader): BulkReader | null {
-    const found = ahead.get(r.buf)?.get(r.pos);
+  static readAheadAt(r: ByteReader): BulkReader | null {
+    const found = itemsReadAhead.get(r.buf)?.get(r.pos);
     if (found === undefined) return null;
-    ahead.get(r.buf)!.delete(r.pos);
+    itemsReadAhead.get(r.buf)!.delete(r.pos);
     r.pos = found.r.pos;
     return found;
   }
@@ -433,10 +433,10 @@ export class BulkReader {
   }
 
   /** The items as an event's additions; null if it adds other things as well. */
-  get bulk(): Bulk | null {
+  get bulk(): BulkItems | null {
     const { r, start, loader, count } = this;
     if (loader.count < count) return null;
-    const bulk = new Bulk([r.buf.subarray(start, r.pos)], count);
+    const bulk = new BulkItems([r.buf.subarray(start, r.pos)], count);
     bulk.finish = () => loader;
     return bulk;
   }

@@ -5,14 +5,14 @@
 import { ByteWriter } from '../../base/bytes.ts';
 import { addHash, crcOf, spread52 } from '../../base/hash.ts';
 import type { Work } from '../../base/time-slices.ts';
-import { DOT_BYTES, type Removals } from './bulk-items.ts';
-import { dataStart, ENTRIES, type Entry, encodeShown } from './entry.ts';
+import { type BulkRemovals, DOT_BYTES } from './bulk-items.ts';
+import { dataStart, ENTRY_CODEC, type Entry, encodeShown } from './entry.ts';
 import type { Items } from './items.ts';
 
 const scratch = new ByteWriter(8192);
 
 /** What remains after removals. */
-export interface Rest {
+export interface Remainder {
   /** Marks the removals that were found: those without siblings. */
   readonly isGone: Uint8Array;
   /** Their totals, counted like in `KeyState`. */
@@ -20,14 +20,18 @@ export interface Rest {
   bytes: number;
   sum: number;
   /** Makes the change. Returns false, with nothing changed, if the items have changed meanwhile. */
-  put: (items: Items) => boolean;
+  commit: (items: Items) => boolean;
 }
 
 /** @param tell is called with each removed entry */
-export function* prepareRemoval(items: Items, removals: Removals, tell: ((e: Entry) => void) | null): Work<Rest> {
-  const rest: Rest = { isGone: new Uint8Array(removals.count), count: 0, bytes: 0, sum: 0, put: () => false };
+export function* prepareRemoval(
+  items: Items,
+  removals: BulkRemovals,
+  tell: ((e: Entry) => void) | null,
+): Work<Remainder> {
+  const rest: Remainder = { isGone: new Uint8Array(removals.count), count: 0, bytes: 0, sum: 0, commit: () => false };
   const { starts, ends, w } = removals.fields;
-  const put = yield* items.removing(removals.fields, (leaf, i) => {
+  const put = yield* items.prepareRemoval(removals.fields, (leaf, i) => {
     scratch.reset();
     if (!removals.isAt(i, leaf) || !encodeShown(scratch, leaf)) return false;
     const crc = crcOf(w.buf, starts[i] - (leaf.fieldAt - leaf.recordAt), ends[i] + DOT_BYTES);
@@ -36,9 +40,9 @@ export function* prepareRemoval(items: Items, removals: Removals, tell: ((e: Ent
     rest.count++;
     rest.bytes += leaf.fieldEnd - leaf.fieldAt + leaf.restEnd - dataStart(leaf);
     rest.isGone[i] = 1;
-    tell?.(ENTRIES.read(leaf, null));
+    tell?.(ENTRY_CODEC.read(leaf, null));
     return true;
   });
-  rest.put = (now) => now === items && put();
+  rest.commit = (now) => now === items && put();
   return rest;
 }

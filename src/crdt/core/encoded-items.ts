@@ -3,14 +3,14 @@
  * packed collection consists of nothing else (`store/memory/packed-collection`).
  */
 import { ByteWriter } from '../../base/bytes.ts';
-import { type Entry, type Looked, numberIn, readEntries } from './entry.ts';
+import { type Entry, numberIn, type RecordView, readEntries } from './entry.ts';
 import { shownOf } from './item-counter.ts';
 import type { Item } from './items.ts';
 
 const scratch = new ByteWriter(256);
 const NO_BYTES: Buffer = Buffer.alloc(0);
 
-export class EncodedItems implements Looked {
+export class EncodedItems implements RecordView {
   buffer = NO_BYTES;
   /** The number of items. */
   size = 0;
@@ -33,7 +33,7 @@ export class EncodedItems implements Looked {
   }
 
   /** Reads the record at `at`. Returns false at the end. */
-  look(at: number): boolean {
+  readRecord(at: number): boolean {
     if (at >= this.end) return false;
     const b = this.buffer;
     this.recordAt = at;
@@ -51,20 +51,20 @@ export class EncodedItems implements Looked {
 
   /** Reads the next record, or the first one if none was read yet. */
   next(): boolean {
-    return this.look(this.restEnd);
+    return this.readRecord(this.restEnd);
   }
 
   /** Visits all items, with their numbers. */
-  eachNumber(visit: (num: number, item: Looked) => unknown): void {
+  eachNumber(visit: (num: number, item: RecordView) => unknown): void {
     this.restEnd = this.start;
     while (this.next()) visit(numberIn(this)!, this);
   }
 
   /** Reads the first or last item. Returns false if there is none. */
-  outermost(first: boolean): boolean {
+  readEnd(first: boolean): boolean {
     let at = this.start;
-    if (!this.look(at) || first) return at < this.end;
-    while (this.restEnd < this.end) this.look((at = this.restEnd));
+    if (!this.readRecord(at) || first) return at < this.end;
+    while (this.restEnd < this.end) this.readRecord((at = this.restEnd));
     return true;
   }
 

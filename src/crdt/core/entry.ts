@@ -10,11 +10,11 @@ import { type ByteReader, ByteWriter, f64At, TruncatedError, textOf, u53At } fro
 import { crcOf, spread52 } from '../../base/hash.ts';
 import { ACTOR_BYTES, actorName, actorNumber, compareActors } from '../../causality/actors.ts';
 import { type Codec, Cursor } from '../btree/btree.ts';
-import type { Shown } from './items.ts';
+import type { ShownItem } from './items.ts';
 import { PLACE_BYTES, PLACED_ACTOR, stampAt, stampIn } from './list-position.ts';
 
 /** The positions of a record's parts, after it was read: its field, and the rest. */
-export interface Looked {
+export interface RecordView {
   readonly buffer: Buffer;
   readonly recordAt: number;
   readonly fieldAt: number;
@@ -112,7 +112,7 @@ const SIBLINGS = 0x10;
 export const PLACED = 0x20;
 
 /** The hash of the record that was read last; null if its bytes are not canonical. */
-export function hashInPlace({ buffer, recordAt, fieldEnd, restAt, restEnd }: Looked): number | null {
+export function hashInPlace({ buffer, recordAt, fieldEnd, restAt, restEnd }: RecordView): number | null {
   if (buffer[restAt] !== PLAIN) return null;
   return spread52(crcOf(buffer, restAt + 1, restEnd, crcOf(buffer, recordAt, fieldEnd)));
 }
@@ -121,7 +121,7 @@ export function hashInPlace({ buffer, recordAt, fieldEnd, restAt, restEnd }: Loo
  * Writes field and payload of the record that was read last. Returns false, with nothing written, if it has siblings or
  * a note.
  */
-export function encodeShown(w: ByteWriter, { buffer, recordAt, fieldEnd, restAt, restEnd }: Looked): boolean {
+export function encodeShown(w: ByteWriter, { buffer, recordAt, fieldEnd, restAt, restEnd }: RecordView): boolean {
   const form = buffer[restAt];
   if (form === PLACED) {
     w.copy(buffer, recordAt, fieldEnd);
@@ -143,7 +143,7 @@ export function compareWrites(a: Entry, b: Entry): number {
 }
 
 /** Writes the canonical bytes of all entries of the record that was read last. */
-export function encodeRecord(w: ByteWriter, leaf: Looked): void {
+export function encodeRecord(w: ByteWriter, leaf: RecordView): void {
   const { buffer, recordAt, fieldEnd, restAt, restEnd } = leaf;
   if (buffer[restAt] === PLAIN) {
     w.copy(buffer, recordAt, fieldEnd);
@@ -179,14 +179,14 @@ function actorAt(b: Buffer, at: number): number {
 }
 
 /** Where the next value begins. */
-let at = 0;
+let readPosition = 0;
 
 function lengthAt(b: Buffer): number {
-  let n = b[at++];
+  let n = b[readPosition++];
   if (n < 128) return n;
   n &= 127;
   for (let scale = 128; ; scale *= 128) {
-    const x = b[at++];
+    const x = b[readPosition++];
     n += (x & 127) * scale;
     if (x < 128) return n;
   }
@@ -194,8 +194,8 @@ function lengthAt(b: Buffer): number {
 
 function textAt(b: Buffer, length: number): string {
   if (length === 0) return '';
-  const s = textOf(b, at, at + length);
-  at += length;
+  const s = textOf(b, readPosition, readPosition + length);
+  readPosition += length;
   return s;
 }
 
@@ -203,49 +203,49 @@ function textAt(b: Buffer, length: number): string {
 function readPayload(b: Buffer, flags: number, end: number, field: string, actor: number, hlc: number): Entry {
   let num = 0;
   if (flags & HAS_NUM) {
-    num = f64At(b, at);
-    at += 8;
+    num = f64At(b, readPosition);
+    readPosition += 8;
   }
   const aux = flags & HAS_AUX ? textAt(b, lengthAt(b)) : '';
-  const length = end < 0 ? lengthAt(b) : end - at;
+  const length = end < 0 ? lengthAt(b) : end - readPosition;
   return new Entry(field, actor, hlc, textAt(b, length), num, aux);
 }
 
 function readWrite(b: Buffer, field: string): Entry {
-  const actor = actorAt(b, at);
-  const hlc = u53At(b, at + ACTOR_BYTES);
-  at += ACTOR_BYTES + HLC_BYTES;
-  return readPayload(b, b[at++], -1, field, actor, hlc);
+  const actor = actorAt(b, readPosition);
+  const hlc = u53At(b, readPosition + ACTOR_BYTES);
+  readPosition += ACTOR_BYTES + HLC_BYTES;
+  return readPayload(b, b[readPosition++], -1, field, actor, hlc);
 }
 
 /** Where the data of the record that was read last begins. It reaches to the record's end. -1 if there are siblings. */
-export function dataStart({ buffer: b, restAt }: Looked): number {
-  at = restAt;
-  const form = b[at++];
+export function dataStart({ buffer: b, restAt }: RecordView): number {
+  readPosition = restAt;
+  const form = b[readPosition++];
   if (form === SIBLINGS) return -1;
   let flags = form;
   if (form === PLAIN) {
-    at += ACTOR_BYTES + HLC_BYTES;
-    flags = b[at++];
+    readPosition += ACTOR_BYTES + HLC_BYTES;
+    flags = b[readPosition++];
   }
-  if (flags & HAS_NUM) at += 8;
+  if (flags & HAS_NUM) readPosition += 8;
   if (flags & HAS_AUX) {
     const length = lengthAt(b);
-    at += length;
+    readPosition += length;
   }
   if (form === PLAIN) lengthAt(b);
-  return at;
+  return readPosition;
 }
 
 /** The number in the record that was read last; null if there are siblings. */
-export function numberIn({ buffer: b, restAt }: Looked): number | null {
+export function numberIn({ buffer: b, restAt }: RecordView): number | null {
   if (b[restAt] !== PLAIN) return null;
   const payload = restAt + 1 + ACTOR_BYTES + HLC_BYTES;
   return b[payload] & HAS_NUM ? f64At(b, payload + 1) : 0;
 }
 
 /** The same for an item without a note; null for any other. */
-export function plainNumber(record: Looked): number | null {
+export function plainNumber(record: RecordView): number | null {
   const { buffer: b, restAt } = record;
   return b[restAt] === PLAIN && (b[restAt + 1 + ACTOR_BYTES + HLC_BYTES] & HAS_AUX) === 0 ? numberIn(record) : null;
 }
@@ -254,33 +254,36 @@ export function plainNumber(record: Looked): number | null {
  * The length of data and note in the record that was read last, if it only has this write in canonical bytes; otherwise
  * -1.
  */
-export function payloadBytes({ buffer: b, restAt }: Looked, actor: number, hlc: number): number {
+export function payloadBytes({ buffer: b, restAt }: RecordView, actor: number, hlc: number): number {
   if (b[restAt] !== PLAIN || actorAt(b, restAt + 1) !== actor || u53At(b, restAt + 1 + ACTOR_BYTES) !== hlc) return -1;
-  at = restAt + 1 + ACTOR_BYTES + HLC_BYTES;
-  const flags = b[at++];
-  if (flags & HAS_NUM) at += 8;
+  readPosition = restAt + 1 + ACTOR_BYTES + HLC_BYTES;
+  const flags = b[readPosition++];
+  if (flags & HAS_NUM) readPosition += 8;
   let bytes = 0;
   if (flags & HAS_AUX) {
     bytes = lengthAt(b);
-    at += bytes;
+    readPosition += bytes;
   }
   return bytes + lengthAt(b);
 }
 
 /** The linked entries of the record that was read last. @param known its field, if that is known */
-export function readEntries({ buffer: b, fieldAt, fieldEnd, restAt, restEnd }: Looked, known: string | null): Entry {
+export function readEntries(
+  { buffer: b, fieldAt, fieldEnd, restAt, restEnd }: RecordView,
+  known: string | null,
+): Entry {
   const field = known ?? textOf(b, fieldAt, fieldEnd);
-  at = restAt;
-  const form = b[at++];
+  readPosition = restAt;
+  const form = b[readPosition++];
   if (form & PLACED)
     return readPayload(b, form, restEnd, field, actorAt(b, fieldAt + PLACED_ACTOR), stampAt(b, fieldAt));
   const head = readWrite(b, field);
-  for (let e = head; at < restEnd; e = e.next) e.next = readWrite(b, field);
+  for (let e = head; readPosition < restEnd; e = e.next) e.next = readWrite(b, field);
   return head;
 }
 
 /** Stores entries with all their siblings. */
-export const ENTRIES: Codec<Entry> = {
+export const ENTRY_CODEC: Codec<Entry> = {
   fieldOf: (e) => e.field,
   write(w: ByteWriter, head: Entry): void {
     if (head.next !== null) {
@@ -302,10 +305,10 @@ export const ENTRIES: Codec<Entry> = {
 };
 
 /** Stores visible items, for an index that keeps some of them. */
-export const SHOWN: Codec<Shown> = {
+export const SHOWN_CODEC: Codec<ShownItem> = {
   fieldOf: (x) => x.field,
-  write: (w, { field, actor, hlc, data, num }) => ENTRIES.write(w, new Entry(field, actor, hlc, data, num)),
-  read: ENTRIES.read,
+  write: (w, { field, actor, hlc, data, num }) => ENTRY_CODEC.write(w, new Entry(field, actor, hlc, data, num)),
+  read: ENTRY_CODEC.read,
 };
 
 export const ENTRY_CURSOR = new Cursor<Entry>();

@@ -6,7 +6,7 @@ import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/byt
 import { BULK_ITEMS } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
-import { Bulk, BulkReader, dotOf, Removals } from './bulk-items.ts';
+import { BulkItems, BulkReader, BulkRemovals, dotOf } from './bulk-items.ts';
 import { decodePayload, encodePayload } from './entry.ts';
 import { isItem } from './kinds.ts';
 
@@ -35,16 +35,16 @@ export interface KeyEvent {
   coversGone: EntryRef[];
   removes: EntryRef[];
   /** Further removals, if they are many items in order. */
-  removals?: Removals;
+  removals?: BulkRemovals;
   adds: Addition[];
   /** Further additions, if they are many items in order. */
-  bulk?: Bulk;
+  bulk?: BulkItems;
   /** It had more additions, which a flush has voided. */
   isCut?: boolean;
 }
 
 /** Returns a function that tells whether an event removes an entry. */
-export function takerOf({ covers, coversGone, removes, removals }: KeyEvent): (e: EntryRef) => boolean {
+export function removalTestOf({ covers, coversGone, removes, removals }: KeyEvent): (e: EntryRef) => boolean {
   const nameOf = ({ field, actor, hlc }: EntryRef) => `${hlc}:${actor}:${field}`;
   const names = new Set([...removes, ...coversGone].map(nameOf));
   for (let i = 0; i < (removals?.count ?? 0); i++) names.add(nameOf(removals!.ref(i)));
@@ -110,7 +110,7 @@ export function encodeEvent(w: ByteWriter, ev: KeyEvent): void {
 }
 
 export function decodeEvent(r: ByteReader): KeyEvent {
-  return readEvent(r, Bulk.read);
+  return readEvent(r, BulkItems.read);
 }
 
 /** The items of an event that adds many, to read them in slices; null for any other. */
@@ -119,13 +119,16 @@ export function itemsOfEvent(r: ByteReader): BulkReader | null {
   readEvent(r, (at, count, { actor, to }) => {
     if (count < BULK_ITEMS) return null;
     found = new BulkReader(at, count, dotOf(actor, to));
-    return new Bulk([], 0);
+    return new BulkItems([], 0);
   });
   return found;
 }
 
 /** @param readItems reads all additions from the first item on, or nothing */
-function readEvent(r: ByteReader, readItems: (r: ByteReader, count: number, event: KeyEvent) => Bulk | null): KeyEvent {
+function readEvent(
+  r: ByteReader,
+  readItems: (r: ByteReader, count: number, event: KeyEvent) => BulkItems | null,
+): KeyEvent {
   const flags = r.u8();
   const actor = actorNumber(r.rawStr(ACTOR_BYTES));
   const to = r.u53();
@@ -138,7 +141,7 @@ function readEvent(r: ByteReader, readItems: (r: ByteReader, count: number, even
   const event: KeyEvent = { actor, from, to, covers, coversGone, removes, adds };
   let hasRemoved = false;
   for (let left = flags & REMOVES ? r.varint() : 0; left > 0; left--) {
-    const removals = hasRemoved || !isItemAt(r) ? null : Removals.read(r, left);
+    const removals = hasRemoved || !isItemAt(r) ? null : BulkRemovals.read(r, left);
     if (removals !== null) {
       event.removals = removals;
       break;

@@ -20,7 +20,7 @@ export function namedField(kind: string, name: string): string {
 }
 
 /** Where items with this hash begin. */
-export function placeField(kind: string, hash: number): string {
+export function firstFieldOfHash(kind: string, hash: number): string {
   return fieldOf(kind, hash, '');
 }
 
@@ -36,7 +36,7 @@ function fieldOf(kind: string, hash: number, name: string): string {
 }
 
 /** Writes the field of the item with the name buf[start, end). @param kind the code of its character */
-export function putNamed(w: ByteWriter, kind: number, buf: Uint8Array, start: number, end: number): void {
+export function putNamedField(w: ByteWriter, kind: number, buf: Uint8Array, start: number, end: number): void {
   const hash = hash32OfBytes(buf, start, end);
   w.ensure(PREFIX_BYTES);
   const b = w.buf;
@@ -54,7 +54,7 @@ export function nameIn(field: string): string {
 }
 
 /** The hash in a field. */
-export function placeIn(field: string): number {
+export function hashIn(field: string): number {
   let hash = 0;
   for (let i = 1; i < PREFIX_BYTES; i++) hash = hash * 256 + field.charCodeAt(i);
   return hash;

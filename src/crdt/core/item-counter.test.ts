@@ -8,8 +8,8 @@ import fc from 'fast-check';
 import { laterDot } from '../../causality/dot.ts';
 import { runs } from '../../sim/effort.ts';
 import { Replica } from '../../sim/world/model-replica.ts';
+import type { KeyEvent } from './event.ts';
 import { auxOfIncrement, auxOfWrite, shownOf } from './item-counter.ts';
-import type { KeyEvent } from './state.ts';
 
 const FIELD = 'Hf';
 

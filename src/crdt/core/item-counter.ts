@@ -13,10 +13,10 @@ import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { parseLongDouble } from '../../base/longdouble.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { laterDot } from '../../causality/dot.ts';
-import { addDecimals, subtractDecimals } from './counter.ts';
-import type { Shown } from './items.ts';
-import { COLLECTIONS, TIMED, ZSET } from './kinds.ts';
-import type { Entry } from './state.ts';
+import { addDecimals, subtractDecimals } from './decimals.ts';
+import type { Entry } from './entry.ts';
+import type { ShownItem } from './items.ts';
+import { FIELD_DEADLINE, ZSET_ITEMS } from './kinds.ts';
 
 interface Run {
   /** The time of the last increment, and the sum. */
@@ -46,7 +46,7 @@ export interface Author {
 }
 
 const STAMP_BYTES = 7;
-const SCORED = COLLECTIONS[ZSET].kind.charCodeAt(0);
+const SCORED = ZSET_ITEMS.charCodeAt(0);
 const scratch = new ByteWriter(256);
 
 function isScored(field: string): boolean {
@@ -54,7 +54,7 @@ function isScored(field: string): boolean {
 }
 
 /** `own`: the base is the entry itself. */
-function encode(sums: Sums, own: boolean): string {
+function encodeSums(sums: Sums, own: boolean): string {
   const w = scratch;
   w.reset();
   w.u8(own ? 0 : 1);
@@ -74,7 +74,7 @@ function encode(sums: Sums, own: boolean): string {
   return w.latin1();
 }
 
-function decode(e: Entry): Sums {
+function decodeSums(e: Entry): Sums {
   const { actor, hlc } = e;
   const base = isScored(e.field) ? String(e.num) : e.data;
   const sums: Sums = { actor, hlc, base, runs: new Map() };
@@ -94,10 +94,10 @@ function decode(e: Entry): Sums {
 }
 
 /** Combines what all siblings know. */
-function merge(head: Entry): Sums {
-  const all = decode(head);
+function mergeSiblings(head: Entry): Sums {
+  const all = decodeSums(head);
   for (let e = head.next; e !== null; e = e.next) {
-    const one = decode(e);
+    const one = decodeSums(e);
     if (laterDot(one.actor, one.hlc, all.actor, all.hlc)) {
       all.actor = one.actor;
       all.hlc = one.hlc;
@@ -117,7 +117,7 @@ function merge(head: Entry): Sums {
 }
 
 /** What a field's entries show. */
-export function shownOf(head: Entry): Shown {
+export function shownOf(head: Entry): ShownItem {
   if (head.next === null) return head;
   let latest = head;
   let plain = true;
@@ -126,9 +126,9 @@ export function shownOf(head: Entry): Shown {
     if (laterDot(e.actor, e.hlc, latest.actor, latest.hlc)) latest = e;
   }
   const { field } = head;
-  if (plain) return field.startsWith(TIMED) ? latestDeadline(head) : latest;
+  if (plain) return field.startsWith(FIELD_DEADLINE) ? latestDeadline(head) : latest;
   const { actor, hlc } = latest;
-  const { base, runs } = merge(head);
+  const { base, runs } = mergeSiblings(head);
   // floats are rounded at each step, so all replicas add them in the same order
   const inOrder = [...runs].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, run]) => run);
   if (isScored(field)) {
@@ -153,13 +153,16 @@ function latestDeadline(head: Entry): Entry {
 /** Do these entries include an increment? */
 export function hasIncrement(head: Entry, actor: number, hlc: number): boolean {
   const me = actorName(actor);
-  for (const [name, run] of merge(head).runs)
+  for (const [name, run] of mergeSiblings(head).runs)
     if (name.startsWith(me) && startOf(name) <= hlc && hlc <= run.at && run.seenAt < hlc) return true;
   return false;
 }
 
 /** What an item shows without an increment, and the increment that leads back to it. */
-export function without({ field, data, num }: Shown, by: string): { delta: string; data: string; num: number } {
+export function withoutIncrement(
+  { field, data, num }: ShownItem,
+  by: string,
+): { delta: string; data: string; num: number } {
   if (isScored(field)) return { delta: String(-Number(by)), data, num: num - Number(by) };
   const delta = subtractDecimals('0', by);
   return { delta, data: parseLongDouble(data) === null ? data : subtractDecimals(data, by), num };
@@ -172,7 +175,7 @@ function startOf(name: string): number {
 
 /** What one entry must record to stand for these, under another dot. */
 export function auxOfAll(head: Entry): string {
-  return encode(merge(head), false);
+  return encodeSums(mergeSiblings(head), false);
 }
 
 /** What a plain write over these entries must record: the increments that it has seen. */
@@ -180,14 +183,14 @@ export function auxOfWrite(head: Entry | null): string {
   let plain = true;
   for (let e = head; e !== null; e = e.next) if (e.aux !== '') plain = false;
   if (head === null || plain) return '';
-  const sums = merge(head);
+  const sums = mergeSiblings(head);
   for (const run of sums.runs.values()) [run.seenAt, run.seen] = [run.at, run.sum];
-  return encode(sums, true);
+  return encodeSums(sums, true);
 }
 
 /** What an increment of a field must record. */
 export function auxOfIncrement(field: string, head: Entry | null, delta: string, by: Author): string {
-  const sums: Sums = head === null ? { actor: 0, hlc: 0, base: '0', runs: new Map() } : merge(head);
+  const sums: Sums = head === null ? { actor: 0, hlc: 0, base: '0', runs: new Map() } : mergeSiblings(head);
   const me = actorName(by.actor);
   let name = '';
   for (const run of sums.runs.keys()) if (run.startsWith(me) && startOf(run) > by.since) name = run;
@@ -199,5 +202,5 @@ export function auxOfIncrement(field: string, head: Entry | null, delta: string,
   const run = sums.runs.get(name) ?? { at: 0, sum: '0', seenAt: 0, seen: '0' };
   const sum = isScored(field) ? String(Number(run.sum) + Number(delta)) : addDecimals(run.sum, delta);
   sums.runs.set(name, { ...run, at: by.hlc, sum });
-  return encode(sums, false);
+  return encodeSums(sums, false);
 }

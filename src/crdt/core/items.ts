@@ -1,18 +1,20 @@
 /**
  * A collection's items, in the order of their fields.
  *
- * Entries of the same field are siblings, as everywhere (`crdt/core/state`). Here a field counts once, and shows what
+ * Entries of the same field are siblings, as everywhere (`crdt/state/state`). Here a field counts once, and shows what
  * `crdt/core/item-counter` makes of its siblings. Readers and writers of a collection see an `Item` and never an
  * `Entry`. Both are only valid until the next change.
  */
+import { assert } from '../../base/assert.ts';
 import type { ByteWriter } from '../../base/bytes.ts';
 import type { Texts } from '../../base/sorting.ts';
 import type { Work } from '../../base/time-slices.ts';
 import type { Dot } from '../../causality/dot.ts';
 import { BTree } from '../btree/btree.ts';
 import { Leaf } from '../btree/leaf.ts';
-import { dataStart, ENTRIES, ENTRY_CURSOR, type Entry, numberIn } from './entry.ts';
+import { dataStart, ENTRY_CODEC, ENTRY_CURSOR, type Entry, numberIn } from './entry.ts';
 import { shownOf } from './item-counter.ts';
+import { FIELD_DEADLINE } from './kinds.ts';
 
 /** What a field shows. */
 export interface Item {
@@ -23,7 +25,7 @@ export interface Item {
 }
 
 /** An item and its writer; of siblings, the latest. */
-export interface Shown extends Item, Dot {}
+export interface ShownItem extends Item, Dot {}
 
 /**
  * Another order of a type's items, or a sum over them. It is told of each change, so that it never has to be built
@@ -31,7 +33,7 @@ export interface Shown extends Item, Dot {}
  */
 export interface Index {
   /** One field has changed. @param before null if it was empty; @param after null if it is empty now */
-  change(before: Shown | null, after: Shown | null): void;
+  change(before: ShownItem | null, after: ShownItem | null): void;
   /**
    * The same without objects, for an index that only needs numbers. `Items.write` calls it instead; deadlines of fields
    * are never written that way.
@@ -40,15 +42,15 @@ export interface Index {
   /** Adds all existing items at the start, if that can be done faster than one by one. */
   fill?(items: Items): void;
   /** The same for many removed items. */
-  leaving?(most: number): Leaving;
+  beginRemoval?(most: number): IndexRemoval;
 }
 
 /** Collects items that will be removed from an index. */
-export interface Leaving {
+export interface IndexRemoval {
   /** Adds the one that a leaf has found. */
   add(num: number, leaf: Leaf): void;
   /** Computes what remains. The function that it returns makes the change. */
-  rest(): Work<() => void>;
+  prepare(): Work<() => void>;
 }
 
 /** An index whose leaves have rows, like the items. Building it again after a start would take seconds. */
@@ -59,19 +61,19 @@ export interface Order extends Index {
 export class Items {
   /** The first character of their fields. */
   readonly kind: string;
-  private readonly sorted: BTree<Entry>;
+  private readonly tree: BTree<Entry>;
   private index: Index | null = null;
   /** Changes with every change of the items. */
   version = 0;
 
   constructor(kind: string, leaf = new Leaf()) {
     this.kind = kind;
-    this.sorted = new BTree(ENTRIES, ENTRY_CURSOR, leaf);
+    this.tree = new BTree(ENTRY_CODEC, ENTRY_CURSOR, leaf);
   }
 
   /** The number of fields. */
   get size(): number {
-    return this.sorted.size;
+    return this.tree.size;
   }
 
   /** While none of these changes, what it shows does not change either. */
@@ -79,54 +81,54 @@ export class Items {
     return [this];
   }
 
-  get(field: string): Shown | null {
-    const e = this.sorted.get(field);
+  get(field: string): ShownItem | null {
+    const e = this.tree.get(field);
     return e === null ? null : shownOf(e);
   }
 
   /** The number of fields before this one, which need not exist. */
   rank(field: string): number {
-    return this.sorted.rank(field);
+    return this.tree.rank(field);
   }
 
   /** The item at a rank; null beyond the end. */
-  at(rank: number): Shown | null {
-    const e = this.sorted.at(rank);
+  at(rank: number): ShownItem | null {
+    const e = this.tree.at(rank);
     return e === null ? null : shownOf(e);
   }
 
   /** Only its field. */
   fieldAt(rank: number): string | null {
-    return this.sorted.fieldAt(rank);
+    return this.tree.fieldAt(rank);
   }
 
   /** Like `walk`, with only the data: buf[start, end). */
   walkData(rank: number, step: 1 | -1, visit: (buf: Buffer, start: number, end: number) => unknown): void {
-    this.sorted.visit(rank, step, (leaf) => {
+    this.tree.visit(rank, step, (leaf) => {
       const start = dataStart(leaf);
       if (start >= 0) return visit(leaf.buffer, start, leaf.restEnd);
-      const data = Buffer.from(shownOf(ENTRIES.read(leaf, null)).data, 'latin1');
+      const data = Buffer.from(shownOf(ENTRY_CODEC.read(leaf, null)).data, 'latin1');
       return visit(data, 0, data.length);
     });
   }
 
   /** Visits items from a rank on, forwards or backwards, until `visit` returns false. */
-  walk(rank: number, step: 1 | -1, visit: (item: Shown) => unknown): void {
-    this.sorted.walk(rank, step, (e) => visit(shownOf(e)));
+  walk(rank: number, step: 1 | -1, visit: (item: ShownItem) => unknown): void {
+    this.tree.walk(rank, step, (e) => visit(shownOf(e)));
   }
 
   /** Visits the items between two ranks as they are now, while others have their turn. */
-  each(visit: (item: Shown) => void, backwards = false, from = 0, to = this.size): Work<void> {
-    return this.sorted.each(from, to, backwards, (leaf) => visit(shownOf(ENTRIES.read(leaf, null))));
+  each(visit: (item: ShownItem) => void, backwards = false, from = 0, to = this.size): Work<void> {
+    return this.tree.each(from, to, backwards, (leaf) => visit(shownOf(ENTRY_CODEC.read(leaf, null))));
   }
 
   /** Like `walk`, with only the numbers. @param leaf has found the item */
   eachNumber(rank: number, visit: (num: number, leaf: Leaf) => unknown): void {
-    this.sorted.visit(rank, 1, (leaf) => visit(numberShown(leaf), leaf));
+    this.tree.visit(rank, 1, (leaf) => visit(numberShown(leaf), leaf));
   }
 
   /** The type's index. It is built from all items when it is first needed, and then kept up to date. */
-  indexed<T extends Index>(make: () => T): T {
+  indexOf<T extends Index>(make: () => T): T {
     if (this.index === null) {
       const index = make();
       if (index.fill !== undefined) index.fill(this);
@@ -136,27 +138,27 @@ export class Items {
     return this.index as T;
   }
 
-  // ------------------------------------------------------------------ for `crdt/core/state`
+  // ------------------------------------------------------------------ for `crdt/state/state`
 
   /** The linked entries of a field. */
   entry(field: string): Entry | null {
-    return this.sorted.get(field);
+    return this.tree.get(field);
   }
 
   add(e: Entry): void {
     this.version++;
-    const head = this.sorted.get(e.field);
+    const head = this.tree.get(e.field);
     const before = this.index === null || head === null ? null : shownOf(head);
     e.next = head;
-    this.sorted.put(e);
+    this.tree.put(e);
     this.index?.change(before, shownOf(e));
   }
 
   /** Replaces the only entry of its field. */
   replace(e: Entry): void {
     this.version++;
-    const before = this.index === null ? null : this.sorted.get(e.field);
-    this.sorted.put(e);
+    const before = this.index === null ? null : this.tree.get(e.field);
+    this.tree.put(e);
     this.index?.change(before, e);
   }
 
@@ -164,36 +166,37 @@ export class Items {
    * Writes a record in place of what `leaves` has just found, or where it found nothing. Null removes what it found.
    */
   write(record: ByteWriter | null): void {
-    const { index, sorted } = this;
+    const { index, tree: sorted } = this;
+    assert(this.kind !== FIELD_DEADLINE, 'deadlines of fields are not written as bytes');
     this.version++;
     if (index?.move !== undefined) {
-      const old = sorted.found();
+      const old = sorted.leafAtCursor();
       const before = old === null ? null : numberShown(old);
       if (record !== null) sorted.write(record);
-      const item = sorted.found()!;
+      const item = sorted.leafAtCursor()!;
       index.move(item, before, record === null ? null : numberShown(item));
-      if (record === null) sorted.remove();
+      if (record === null) sorted.removeAtCursor();
       return;
     }
     const before = index === null ? null : this.current();
-    if (record === null) sorted.remove();
+    if (record === null) sorted.removeAtCursor();
     else sorted.write(record);
     index?.change(before, this.current());
   }
 
-  private current(): Shown | null {
-    const e = this.sorted.current();
+  private current(): ShownItem | null {
+    const e = this.tree.current();
     return e === null ? null : shownOf(e);
   }
 
   /** Removes an entry that exists. */
   remove(e: Entry): void {
     this.version++;
-    const head = this.sorted.get(e.field)!;
+    const head = this.tree.get(e.field)!;
     const before = this.index === null ? null : shownOf(head);
     const rest = unlink(head, e);
-    if (rest === null) this.sorted.delete(e.field);
-    else this.sorted.put(rest);
+    if (rest === null) this.tree.delete(e.field);
+    else this.tree.put(rest);
     this.index?.change(before, rest === null ? null : shownOf(rest));
   }
 
@@ -202,22 +205,22 @@ export class Items {
    * their turn. The function that it returns makes the change, or returns false, with nothing changed, if the items
    * have changed meanwhile.
    */
-  *removing(fields: Texts, goes: (leaf: Leaf, i: number) => boolean): Work<() => boolean> {
-    const { sorted, index, version } = this;
+  *prepareRemoval(fields: Texts, goes: (leaf: Leaf, i: number) => boolean): Work<() => boolean> {
+    const { tree: sorted, index, version } = this;
     const order = Uint32Array.from({ length: fields.count }, (_, i) => i);
-    const leaving = index?.leaving?.(fields.count);
-    const gone: Shown[] = [];
-    const left = yield* sorted.without(fields, order, (leaf, i) => {
+    const leaving = index?.beginRemoval?.(fields.count);
+    const gone: ShownItem[] = [];
+    const left = yield* sorted.prepareSweep(fields, order, (leaf, i) => {
       if (!goes(leaf, i)) return false;
       if (leaving !== undefined) leaving.add(numberShown(leaf), leaf);
-      else if (index !== null) gone.push(shownOf(ENTRIES.read(leaf, null)));
+      else if (index !== null) gone.push(shownOf(ENTRY_CODEC.read(leaf, null)));
       return true;
     });
-    const leave = leaving === undefined ? null : yield* leaving.rest();
+    const leave = leaving === undefined ? null : yield* leaving.prepare();
     return () => {
       if (this.version !== version || this.index !== index) return false;
       this.version++;
-      sorted.keep(left);
+      sorted.commitSweep(left);
       leave?.();
       for (const item of gone) index!.change(item, null);
       return true;
@@ -226,12 +229,12 @@ export class Items {
 
   /** The first entry of each field. Nothing may change meanwhile. */
   all(): IterableIterator<Entry> {
-    return this.sorted.all();
+    return this.tree.all();
   }
 
   /** The storage of the items, for `store/disk/fold` and `store/disk/rows`. */
   get leaves(): BTree<Entry> {
-    return this.sorted;
+    return this.tree;
   }
 
   /** The same for their other order; null if there is none yet. */
@@ -246,7 +249,7 @@ export class Items {
 
 /** The number of the item that a leaf has found. */
 export function numberShown(leaf: Leaf): number {
-  return numberIn(leaf) ?? shownOf(ENTRIES.read(leaf, null)).num;
+  return numberIn(leaf) ?? shownOf(ENTRY_CODEC.read(leaf, null)).num;
 }
 
 /** Removes an entry, or a copy of it, from its siblings. Returns the remaining ones. */

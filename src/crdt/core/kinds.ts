@@ -1,16 +1,13 @@
 /**
  * The kinds of entries, and the type of a key that holds them.
  *
- * The first character of a field is its kind, and the rest depends on the kind. `crdt/core/state` treats all kinds
+ * The first character of a field is its kind, and the rest depends on the kind. `crdt/state/state` treats all kinds
  * alike. A capital letter is the kind of a collection's items, which are kept in the order of their fields
- * (`crdt/core/items`). A new collection needs a line in `COLLECTIONS` and files of its own.
+ * (`crdt/core/items`). A new collection needs a line in `ITEM_KINDS`, one in `crdt/collections/index`, and files of its
+ * own.
  */
+import { assert } from '../../base/assert.ts';
 import type { Context } from '../../causality/context.ts';
-import { FieldExpiryIndex } from '../collections/field-expiry-index.ts';
-import { idIn, idText, isEntry, STREAM_ITEMS, topId } from '../collections/stream.ts';
-import { copiedItem } from '../collections/stream-groups.ts';
-import { ByScore, ZSET_ITEMS } from '../collections/zset.ts';
-import { nameIn } from './hashed-fields.ts';
 import type { Item, Items, Order } from './items.ts';
 
 /** The types of keys. 0 stands for no value: a missing key, or a tombstone. */
@@ -37,7 +34,7 @@ export const CHUNK = 'c';
  * payload: num).
  */
 export const RAISED = 'p';
-/** One actor's run of increments (field: 'i' + run, payload: see `crdt/core/counter`). */
+/** One actor's run of increments (field: 'i' + run, payload: see `crdt/state/counter`). */
 export const INCREMENT = 'i';
 /**
  * The sum of a run that an overwrite saw (field: 'r' + run, payload: data = sum, num = the stamp at which it was seen).
@@ -45,7 +42,7 @@ export const INCREMENT = 'i';
 export const RECORD = 'r';
 /**
  * A version from a run that did not count (field: 't' + its dot, payload: aux = the other run's dot, see
- * `crdt/core/duplicate-writes`).
+ * `crdt/state/duplicate-writes`).
  */
 export const TWIN = 't';
 /**
@@ -53,7 +50,7 @@ export const TWIN = 't';
  * dot).
  */
 export const DEADLINE = 'd';
-/** What an expiry has removed while a later deadline may have been set elsewhere (see `crdt/core/expiry-note`). */
+/** What an expiry has removed while a later deadline may have been set elsewhere (see `crdt/state/expiry-note`). */
 export const EXPIRED = 'e';
 
 /**
@@ -66,55 +63,57 @@ export const HEAD = 'h';
  * The deadline of a hash's field (field: like the item's, with this kind; payload: num = deadline in ms). They are kept
  * in order like items, and are no type of their own: see `crdt/collections/field-expiry`.
  */
-export const TIMED = 'X';
+export const FIELD_DEADLINE = 'X';
+
+/** The kinds of the items of collections. Each is also the letter of its class of keyspace notifications. */
+export const LIST_ITEMS = 'L';
+export const SET_ITEMS = 'S';
+export const ZSET_ITEMS = 'Z';
+export const HASH_ITEMS = 'H';
+export const STREAM_ITEMS = 'T';
+
+/** The same by type. */
+export const ITEM_KINDS: Readonly<Record<number, string>> = {
+  [LIST]: LIST_ITEMS,
+  [SET]: SET_ITEMS,
+  [ZSET]: ZSET_ITEMS,
+  [HASH]: HASH_ITEMS,
+  [STREAM]: STREAM_ITEMS,
+};
+
+export const COLLECTION_TYPES: readonly number[] = Object.keys(ITEM_KINDS).map(Number);
 
 /** What other files must know of a type of collection. */
 export interface Collection {
-  /** The kind of its items. It is also the letter of its class of keyspace notifications. */
-  kind: string;
   /** Its `OBJECT ENCODING` while it is small, and afterwards. */
   encodings: readonly [small: string, large: string];
   /** An item's name for clients; null for an item that clients don't see. */
   name: (field: string, data: string) => string | null;
   /** Tells whether these items are enough for the key to have this type, if it has content of another type too. */
-  isFull?: (items: Items) => boolean;
-  /** Builds another order in which its items are kept. */
-  order?: () => Order;
+  hasVisibleItems?: (items: Items) => boolean;
   /**
    * Returns an item's content in a copy if it contains the key's context, which `seen` replaces there. Null for other
    * items.
    */
-  copied?: (item: Item, items: Items, seen: Context) => string | null;
+  copiedContent?: (item: Item, items: Items, seen: Context) => string | null;
 }
 
-export const COLLECTIONS: Readonly<Record<number, Collection>> = {
-  [LIST]: { kind: 'L', encodings: ['quicklist', 'quicklist'], name: (_, data) => data },
-  [SET]: { kind: 'S', encodings: ['intset', 'hashtable'], name: (field) => nameIn(field) },
-  [ZSET]: {
-    kind: ZSET_ITEMS,
-    encodings: ['listpack', 'skiplist'],
-    name: (field) => nameIn(field),
-    order: () => new ByScore(),
-  },
-  [HASH]: { kind: 'H', encodings: ['listpack', 'hashtable'], name: (field) => nameIn(field) },
-  [STREAM]: {
-    kind: STREAM_ITEMS,
-    encodings: ['stream', 'stream'],
-    name: (field) => (isEntry(field) ? idText(idIn(field)) : null),
-    isFull: (items) => topId(items) !== null,
-    copied: copiedItem,
-  },
-};
+/** By type. `crdt/collections/index` fills it. Import it from there, so that it is never read before that. */
+export const COLLECTIONS: Record<number, Collection> = {};
+
+/** Builds the other order in which items of a kind are kept, by that kind. It is filled with `COLLECTIONS`. */
+export const ORDERS = new Map<string, () => Order>();
 
 /** Character codes of the kinds of items, by type. */
 export const KIND_CODES: number[] = [];
-for (const [type, { kind }] of Object.entries(COLLECTIONS)) KIND_CODES[Number(type)] = kind.charCodeAt(0);
+for (const type of COLLECTION_TYPES) KIND_CODES[type] = ITEM_KINDS[type].charCodeAt(0);
 
-const TYPES = new Map(Object.entries(COLLECTIONS).map(([type, { kind }]) => [kind, Number(type)]));
+const TYPES = new Map(COLLECTION_TYPES.map((type) => [ITEM_KINDS[type], type]));
 
 /** The other order in which items of a kind are kept; null if there is none. */
-export function orderOf(kind: string): Order | null {
-  return kind === TIMED ? new FieldExpiryIndex() : (COLLECTIONS[TYPES.get(kind) ?? NONE]?.order?.() ?? null);
+export function newOrderOf(kind: string): Order | null {
+  assert(ORDERS.size > 0, 'crdt/collections/index has been loaded');
+  return ORDERS.get(kind)?.() ?? null;
 }
 
 /** Is this the field of a collection's item? */

@@ -6,8 +6,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
+import { KeyState } from '../state/state.ts';
+import type { Addition, KeyEvent } from './event.ts';
 import { LARGE_BYTES, RecentEvents } from './recent-events.ts';
-import { type Addition, type KeyEvent, KeyState } from './state.ts';
 
 const ME = actorNumber('me......');
 const DATA = 'x'.repeat(100);
@@ -20,7 +21,7 @@ const put = (to: number, data = DATA): KeyEvent => {
 const seen = (to: number) => (to === 0 ? new Context() : Context.of(ME, 0, to));
 
 function count(state: KeyState, from: number): number | null {
-  const missed = state.missedBy(seen(from));
+  const missed = state.eventsMissedBy(seen(from));
   if (missed === null) return null;
   let n = 0;
   while (missed.next() !== null) n++;
@@ -42,7 +43,7 @@ test('nothing is remembered of a small collection, nor on a node without others'
   const alone = new KeyState();
   for (let to = 1; small.bytes + 200 < LARGE_BYTES; to++) small.apply(put(to), true);
   for (let to = 1; to <= ITEMS; to++) alone.apply(put(to));
-  for (const s of [small, alone]) assert.deepEqual([count(s, s.context.max(ME) - 1), s.recentBytes], [null, 0]);
+  for (const s of [small, alone]) assert.deepEqual([count(s, s.context.highestOf(ME) - 1), s.recentBytes], [null, 0]);
 });
 
 test('what is remembered takes its share, whatever comes, and never more than there may be', () => {

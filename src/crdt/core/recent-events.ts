@@ -24,14 +24,14 @@ const NO_EVENTS = Buffer.alloc(0);
 const scratch = new ByteWriter(1024);
 
 /** The position of an event. */
-interface Found {
+interface EventBytes {
   buf: Buffer;
   start: number;
   end: number;
 }
 
 /** The event that ends here, with its length. */
-function eventBefore(buf: Buffer, at: number): Found {
+function eventBefore(buf: Buffer, at: number): EventBytes {
   const end = at - LENGTH_BYTES;
   return { buf, start: end - buf.readUInt32LE(end), end };
 }
@@ -110,7 +110,7 @@ export class RecentEvents {
   /** The events that lead from one context to another or beyond it; null if that would need older ones. */
   between(seen: Context, all: Context): MissedEvents | null {
     const reached = seen.clone();
-    const found: Found[] = [];
+    const found: EventBytes[] = [];
     let bytes = 0;
     for (const w of [this.newer, this.older]) {
       for (let end = w?.pos ?? 0; end > 0 && !reached.covers(all); ) {

@@ -6,8 +6,9 @@
  */
 import { CHUNK_BYTES } from '../../base/limits.ts';
 import { laterDot } from '../../causality/dot.ts';
+import type { Entry } from '../core/entry.ts';
 import { CHUNK } from '../core/kinds.ts';
-import type { Entry, KeyState } from '../core/state.ts';
+import type { KeyState } from '../state/state.ts';
 
 export function chunkField(index: number): string {
   return CHUNK + index.toString(36);

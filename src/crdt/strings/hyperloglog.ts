@@ -26,25 +26,25 @@ const STALE = 0x80;
 // ---------------------------------------------------------------------- hashing
 
 /** The last hash, as two words. They are signed, as the engine allocates larger numbers. */
-let high = 0;
-let low = 0;
+let hashHigh = 0;
+let hashLow = 0;
 
 /** Multiplies by the constant of MurmurHash64A, 0xc6a4a7935bd1e995. */
 function multiply(): void {
-  const a = low & 0xffff;
-  const b = low >>> 16;
+  const a = hashLow & 0xffff;
+  const b = hashLow >>> 16;
   const c = 0xe995;
   const d = 0x5bd1;
   const middle = b * c + ((a * c) >>> 16);
   const other = a * d + (middle & 0xffff);
   const carry = b * d + (middle >>> 16) + (other >>> 16);
-  high = (carry + Math.imul(high, 0x5bd1e995) + Math.imul(low, 0xc6a4a793)) | 0;
-  low = Math.imul(low, 0x5bd1e995);
+  hashHigh = (carry + Math.imul(hashHigh, 0x5bd1e995) + Math.imul(hashLow, 0xc6a4a793)) | 0;
+  hashLow = Math.imul(hashLow, 0x5bd1e995);
 }
 
 /** h ^= h >>> 47 */
-function fold(): void {
-  low = low ^ (high >>> 15);
+function xorShift(): void {
+  hashLow = hashLow ^ (hashHigh >>> 15);
 }
 
 /** Reads bytes as a number, the lowest first. */
@@ -56,37 +56,37 @@ function wordAt(buf: Uint8Array, from: number, end: number): number {
 
 /** MurmurHash64A of buf[start, end), with Redis's seed. */
 function hash(buf: Uint8Array, start: number, end: number): void {
-  high = 0;
-  low = end - start;
+  hashHigh = 0;
+  hashLow = end - start;
   multiply();
-  let resultLow = low ^ 0xadc83b19;
-  let resultHigh = high;
+  let resultLow = hashLow ^ 0xadc83b19;
+  let resultHigh = hashHigh;
   let at = start;
   for (; at + 8 <= end; at += 8) {
-    low = wordAt(buf, at, end);
-    high = wordAt(buf, at + 4, end);
+    hashLow = wordAt(buf, at, end);
+    hashHigh = wordAt(buf, at + 4, end);
     multiply();
-    fold();
+    xorShift();
     multiply();
-    low = low ^ resultLow;
-    high = high ^ resultHigh;
+    hashLow = hashLow ^ resultLow;
+    hashHigh = hashHigh ^ resultHigh;
     multiply();
-    resultLow = low;
-    resultHigh = high;
+    resultLow = hashLow;
+    resultHigh = hashHigh;
   }
-  low = resultLow ^ wordAt(buf, at, end);
-  high = resultHigh ^ wordAt(buf, at + 4, end);
+  hashLow = resultLow ^ wordAt(buf, at, end);
+  hashHigh = resultHigh ^ wordAt(buf, at + 4, end);
   if (at < end) multiply();
-  fold();
+  xorShift();
   multiply();
-  fold();
+  xorShift();
 }
 
 /** The number of zeros at the end of the rest of the hash, plus one: 51 at the most. */
 function runLength(): number {
-  const rest = (low >>> 14) | (high << 18);
+  const rest = (hashLow >>> 14) | (hashHigh << 18);
   if (rest !== 0) return 32 - Math.clz32(rest & -rest);
-  const above = high >>> 14;
+  const above = hashHigh >>> 14;
   return above !== 0 ? 64 - Math.clz32(above & -above) : 51;
 }
 
@@ -117,7 +117,7 @@ function addRun(to: number[], value: number, length: number): number[] {
 }
 
 /** A copy with `runs` in place of `length` bytes at `at`. */
-function spliced(bytes: Buffer, at: number, length: number, runs: readonly number[]): Buffer {
+function spliceRuns(bytes: Buffer, at: number, length: number, runs: readonly number[]): Buffer {
   // a damaged value may end within a run
   const end = Math.min(at + length, bytes.length);
   const next = Buffer.allocUnsafe(at + runs.length + bytes.length - end);
@@ -127,7 +127,7 @@ function spliced(bytes: Buffer, at: number, length: number, runs: readonly numbe
   return next;
 }
 
-const EMPTY = spliced(Buffer.alloc(HEADER_BYTES), HEADER_BYTES, 0, addRun([], 0, REGISTERS));
+const EMPTY = spliceRuns(Buffer.alloc(HEADER_BYTES), HEADER_BYTES, 0, addRun([], 0, REGISTERS));
 EMPTY.write('HYLL');
 EMPTY[FORM] = SPARSE;
 
@@ -144,7 +144,7 @@ export function isDense(byteAt: ByteAt, length: number): boolean {
 /** Would adding the element buf[start, end) leave a dense one as it is? For most elements it does. */
 export function hasCounted(byteAt: ByteAt, buf: Uint8Array, start: number, end: number): boolean {
   hash(buf, start, end);
-  const bit = (low & (REGISTERS - 1)) * 6;
+  const bit = (hashLow & (REGISTERS - 1)) * 6;
   const at = HEADER_BYTES + (bit >> 3);
   const next = at + 1 < DENSE_BYTES ? byteAt(at + 1) : 0;
   return (((byteAt(at) | (next << 8)) >> (bit & 7)) & 63) >= runLength();
@@ -165,7 +165,7 @@ export class HyperLogLog {
     this.bytes = bytes ?? copyOf(EMPTY, 0, EMPTY.length);
   }
 
-  static isOne(bytes: Buffer): boolean {
+  static isHyperLogLog(bytes: Buffer): boolean {
     if (bytes.length < HEADER_BYTES || compareBytes(bytes, 0, FORM, EMPTY, 0, FORM) !== 0) return false;
     return bytes[FORM] === SPARSE || (bytes[FORM] === DENSE && bytes.length === DENSE_BYTES);
   }
@@ -177,18 +177,18 @@ export class HyperLogLog {
   /** Adds the element buf[start, end). Returns whether anything has changed. */
   add(buf: Uint8Array, start: number, end: number): boolean {
     hash(buf, start, end);
-    return this.raise(low & (REGISTERS - 1), runLength());
+    return this.raise(hashLow & (REGISTERS - 1), runLength());
   }
 
   /** Raises a register to a value. Returns whether it was lower. */
   raise(index: number, value: number): boolean {
     const changed = this.isDense ? this.raiseDense(index, value) : this.raiseSparse(index, value);
-    if (changed) this.outdate();
+    if (changed) this.invalidateCount();
     return changed;
   }
 
   /** Marks the stored count as outdated. */
-  outdate(): void {
+  invalidateCount(): void {
     this.bytes[STALE_AT] |= STALE;
   }
 
@@ -233,7 +233,7 @@ export class HyperLogLog {
       this.makeDense();
       return this.raiseDense(index, value);
     }
-    this.bytes = spliced(bytes, at, run.bytes, parts);
+    this.bytes = spliceRuns(bytes, at, run.bytes, parts);
     this.joinRuns(before);
     return true;
   }
@@ -249,7 +249,7 @@ export class HyperLogLog {
         at += run.bytes;
         continue;
       }
-      this.bytes = spliced(bytes, at, 2, addRun([], run.value, run.length + next.length));
+      this.bytes = spliceRuns(bytes, at, 2, addRun([], run.value, run.length + next.length));
     }
   }
 
@@ -351,11 +351,11 @@ function tau(x: number): number {
  */
 export function unionOf(versions: readonly string[], raised: ReadonlyMap<number, number>): string {
   const [latest, ...others] = versions.map((text) => Buffer.from(text, 'latin1'));
-  if (latest !== undefined && !HyperLogLog.isOne(latest)) return versions[0];
+  if (latest !== undefined && !HyperLogLog.isHyperLogLog(latest)) return versions[0];
   const union = new HyperLogLog(latest ?? null);
   try {
     for (const bytes of others) {
-      if (!HyperLogLog.isOne(bytes)) continue;
+      if (!HyperLogLog.isHyperLogLog(bytes)) continue;
       const other = new HyperLogLog(bytes);
       if (other.isDense) union.makeDense();
       other.registers().forEach((value, i) => {

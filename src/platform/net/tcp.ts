@@ -289,7 +289,7 @@ export class TcpTransport implements Transport {
       // the client has closed the connection already, and its address is unknown now
       if (socket.destroyed) return;
       if (entrance === null) accept(acceptPlain(socket, path, port(), keepAlive));
-      else entrance.enter(socket);
+      else entrance.startHandshake(socket);
     });
     return new Promise((resolve, reject) => {
       server.once('error', (error: NodeJS.ErrnoException) => {

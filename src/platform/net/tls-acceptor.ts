@@ -12,7 +12,7 @@ const nameOf = (socket: net.Socket) => `${socket.remoteAddress} ${socket.remoteP
 export class TlsAcceptor {
   private server: tls.Server;
   /** Connections before the end of their handshake, by address. Each takes one of the process's open files. */
-  private readonly shaking = new Map<string, net.Socket>();
+  private readonly handshakes = new Map<string, net.Socket>();
   private readonly room: () => number;
   private readonly accept: (socket: tls.TLSSocket) => void;
 
@@ -30,7 +30,7 @@ export class TlsAcceptor {
     const server = tls.createServer(serverTls(options));
     const optional = options.authClients === 'optional';
     server.on('secureConnection', (socket: tls.TLSSocket) => {
-      this.shaking.delete(nameOf(socket));
+      this.handshakes.delete(nameOf(socket));
       if (socket.destroyed) return;
       socket.allowHalfOpen = true;
       // no certificate is fine, a bad one is not
@@ -53,18 +53,18 @@ export class TlsAcceptor {
   }
 
   /** Starts the handshake of a new connection. */
-  enter(socket: net.Socket): void {
+  startHandshake(socket: net.Socket): void {
     // no error can be sent before the handshake, so the connection is just closed, as in Redis
-    if (this.shaking.size >= this.room()) {
+    if (this.handshakes.size >= this.room()) {
       socket.destroy();
       return;
     }
     const name = nameOf(socket);
-    this.shaking.set(name, socket);
+    this.handshakes.set(name, socket);
     // a client that closes its side during the handshake is not waited for
     socket.allowHalfOpen = false;
     socket.once('close', () => {
-      if (this.shaking.get(name) === socket) this.shaking.delete(name);
+      if (this.handshakes.get(name) === socket) this.handshakes.delete(name);
     });
     this.server.emit('connection', socket);
   }

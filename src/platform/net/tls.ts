@@ -109,7 +109,7 @@ function settings(o: TlsOptions): tls.SecureContextOptions {
 }
 
 /** Turns errors of OpenSSL into `CONFIG` errors. */
-function checked<T>(make: () => T): T {
+function withConfigErrors<T>(make: () => T): T {
   try {
     return make();
   } catch (error) {
@@ -121,7 +121,7 @@ function checked<T>(make: () => T): T {
 /** Options for a listener. Throws `CONFIG` when the files can't be used. */
 export function serverTls(o: TlsOptions): tls.TlsOptions {
   const auth = o.authClients ?? 'yes';
-  return checked(() => {
+  return withConfigErrors(() => {
     const all = settings(o);
     if (auth !== 'no' && all.ca === undefined) {
       const need = 'set tls-ca-cert-file or tls-ca-cert-dir, or tls-auth-clients no';
@@ -141,7 +141,7 @@ export function serverTls(o: TlsOptions): tls.TlsOptions {
 const contexts = new WeakMap<TlsOptions, { made: number; context: tls.SecureContext }>();
 
 function clientContext(o: TlsOptions): tls.SecureContext {
-  return checked(() => {
+  return withConfigErrors(() => {
     const all = settings(o);
     if (all.ca === undefined) {
       throw new GrammeError('CONFIG', "certificates can't be checked without a CA: set tls-ca-cert-file");

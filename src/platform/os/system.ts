@@ -97,7 +97,7 @@ class IdleCpu {
   private total = 0;
   private share = 1;
 
-  look(now: number): number {
+  sample(now: number): number {
     if (now - this.lookedAt < IDLE_LOOK_MS) return this.share;
     const first = this.lookedAt === Number.NEGATIVE_INFINITY;
     this.lookedAt = now;
@@ -195,7 +195,7 @@ export const systemHost: Host = {
       return [];
     }
   },
-  idleShare: () => idleCpu.look(performance.now()),
+  idleShare: () => idleCpu.sample(performance.now()),
   cpu() {
     const { user, system } = process.cpuUsage();
     return { user: user / 1e6, system: system / 1e6 };

@@ -12,7 +12,7 @@ import type { Backup } from '../../ports/engine.ts';
 import { replaceFile } from '../os/replace-file.ts';
 import { CHECKSUMS, checksumLine, checksumOf } from './backup-checksums.ts';
 import { DATA, Handle, JOURNAL, JOURNAL_PAGE_BYTES, NODE } from './files.ts';
-import { Place } from './long-batches.ts';
+import { BatchLocation } from './long-batches.ts';
 
 /** How the directories begin in which backups wait to be downloaded. They are within the data directory. */
 const STAGED = 'backup-to-download-';
@@ -23,7 +23,7 @@ const LEAVES_BYTES = 64 * 1024 * 1024;
 const LEAVES_SHARE = 1 / 8;
 
 /** What a backup needs of its engine. */
-export interface Original {
+export interface BackupSource {
   readonly directory: string;
   readonly journal: Handle;
   readonly node: Handle;
@@ -56,7 +56,7 @@ export async function syncFile(file: string): Promise<void> {
 }
 
 export class SqliteBackup implements Backup {
-  private readonly original: Original;
+  private readonly original: BackupSource;
   private readonly directory: string;
   private readonly isStaged: boolean;
   /** The files that it has made, or begun to. */
@@ -68,7 +68,7 @@ export class SqliteBackup implements Backup {
   private readonly onEnd: () => void;
 
   /** @param directory null for one that is removed at the end */
-  constructor(original: Original, directory: string | null, onEnd: () => void) {
+  constructor(original: BackupSource, directory: string | null, onEnd: () => void) {
     this.onEnd = onEnd;
     this.original = original;
     this.isStaged = directory === null;
@@ -166,7 +166,7 @@ export class SqliteBackup implements Backup {
           PAGE_BATCHES,
         );
         for (const { seq, crc, bytes } of rows) {
-          if (typeof bytes === 'string') Place.parse(bytes).note(seq, longFiles);
+          if (typeof bytes === 'string') BatchLocation.parse(bytes).note(seq, longFiles);
           await copy.run('INSERT INTO batches (seq, crc, bytes) VALUES (?, ?, ?)', seq, crc, bytes);
         }
         after = rows.at(-1)?.seq ?? last;

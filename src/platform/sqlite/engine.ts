@@ -28,7 +28,7 @@ import { sqliteDriver } from './connection.ts';
 import { DiskReserve, isFull } from './disk-reserve.ts';
 import { DATA, DataFiles, Handle, isCorrupt, JOURNAL, JOURNAL_PAGE_BYTES, LOCK, NODE } from './files.ts';
 import { HintsFile } from './hints.ts';
-import { LongBatches, longSuffixes, Place } from './long-batches.ts';
+import { BatchLocation, LongBatches, longSuffixes } from './long-batches.ts';
 import { isSound, META_SCHEMA, putMeta, readMeta } from './meta.ts';
 import {
   addRowChecksums,
@@ -123,7 +123,7 @@ export class SqliteEngine implements Engine {
   private readonly options: SqliteOptions;
   private readonly wal = new Map<string, number>();
   /** Files whose log had a failed fsync. */
-  private readonly doubted = new Set<string>();
+  private readonly failedSyncs = new Set<string>();
   private readonly long: LongBatches;
   private readonly reserve: DiskReserve;
   /** Inodes of the open files, to notice when one is deleted or moved. */
@@ -135,7 +135,7 @@ export class SqliteEngine implements Engine {
   onFull: (() => void) | null = null;
   onDamage: ((why: string) => void) | null = null;
   /** The last long batch, while its row does not say that it is on disk. */
-  private unsynced: { seq: number; place: Place } | null = null;
+  private unsynced: { seq: number; place: BatchLocation } | null = null;
   /** A transaction of `beginRows` is open. */
   private inRows = false;
   private sync: SyncPolicy = 'everysec';
@@ -345,11 +345,11 @@ export class SqliteEngine implements Engine {
    * is not trusted any more: its whole content is written into the database, and a new log begins.
    */
   private async fsyncWal(name: typeof JOURNAL | typeof DATA): Promise<void> {
-    if (this.doubted.has(name)) {
+    if (this.failedSyncs.has(name)) {
       const handle = name === JOURNAL ? this.journal : this.data;
       const [{ busy }] = await handle.all<{ busy: number }>('PRAGMA wal_checkpoint(TRUNCATE)');
       if (busy !== 0) throw new GrammeError('IO', `${name} is being read, and can't be written again yet`);
-      this.doubted.delete(name);
+      this.failedSyncs.delete(name);
     }
     let fd = this.wal.get(name);
     if (fd === undefined) {
@@ -358,7 +358,7 @@ export class SqliteEngine implements Engine {
     }
     const open = fd;
     await new Promise<void>((resolve, reject) => fs.fdatasync(open, (e) => (e ? reject(e) : resolve()))).catch((e) => {
-      this.doubted.add(name);
+      this.failedSyncs.add(name);
       throw e;
     });
   }
@@ -372,9 +372,9 @@ export class SqliteEngine implements Engine {
         after,
         JOURNAL_PAGE_BATCHES,
       );
-      const batches: { seq: number; crc: number; bytes: Buffer; place: Place | null }[] = [];
+      const batches: { seq: number; crc: number; bytes: Buffer; place: BatchLocation | null }[] = [];
       for (const { seq, crc, bytes } of rows) {
-        const place = typeof bytes === 'string' ? Place.parse(bytes) : null;
+        const place = typeof bytes === 'string' ? BatchLocation.parse(bytes) : null;
         batches.push({ seq, crc, bytes: place === null ? (bytes as Buffer) : await place.read(file), place });
       }
       return batches;
@@ -388,7 +388,7 @@ export class SqliteEngine implements Engine {
         batches = await next;
       } catch (error) {
         await this.journal.close().catch(() => {});
-        throw new GrammeError('DATA_DAMAGED', this.files.damaged(JOURNAL, (error as Error).message));
+        throw new GrammeError('DATA_DAMAGED', this.files.setAsideDamaged(JOURNAL, (error as Error).message));
       }
       if (batches.length === 0) break;
       next = page(batches[batches.length - 1].seq);
@@ -400,18 +400,18 @@ export class SqliteEngine implements Engine {
           await next.catch(() => {});
           if (place !== null && !(await this.wasSynced(seq))) {
             await this.endBefore(seq);
-            this.long.found(files);
+            this.long.onJournalRead(files);
             return;
           }
           await this.journal.close();
-          throw new GrammeError('DATA_DAMAGED', this.files.damaged(JOURNAL, `batch ${seq} fails its checksum`));
+          throw new GrammeError('DATA_DAMAGED', this.files.setAsideDamaged(JOURNAL, `batch ${seq} fails its checksum`));
         }
         place?.note(seq, files);
         if (place !== null) this.unsynced = place.synced < seq ? { seq, place } : null;
         await each({ seq, bytes });
       }
     }
-    this.long.found(files);
+    this.long.onJournalRead(files);
   }
 
   /** Was a long batch certainly on disk? Its own row says so, or that of a later one. A damaged row counts as a yes. */
@@ -420,7 +420,7 @@ export class SqliteEngine implements Engine {
       "SELECT bytes FROM batches WHERE seq >= ? AND typeof(bytes) = 'text'",
       seq,
     );
-    return rows.some(({ bytes }) => !(Place.parse(bytes).synced < seq));
+    return rows.some(({ bytes }) => !(BatchLocation.parse(bytes).synced < seq));
   }
 
   /** After a power cut, the row of a long batch may exist without its bytes. Then the journal ends before it. */
@@ -502,11 +502,11 @@ export class SqliteEngine implements Engine {
       const [{ bytes }] = await this.reader.all<{ bytes: Buffer | null }>(sql, ...params);
       return bytes === null ? [] : keysIn(bytes);
     } catch (error) {
-      throw this.noted(error);
+      throw this.noteError(error);
     }
   }
 
-  private noted(error: unknown): unknown {
+  private noteError(error: unknown): unknown {
     if (isCorrupt(error)) this.onDamage?.((error as Error).message);
     return error;
   }
@@ -593,7 +593,7 @@ export class SqliteEngine implements Engine {
       const [{ bytes }] = await read;
       return bytes === null ? [] : entriesIn(bytes);
     } catch (error) {
-      if (!isTooBig(error) || limit < 2) throw this.noted(error);
+      if (!isTooBig(error) || limit < 2) throw this.noteError(error);
       // too large for a blob: read half of the rows, then the rest
       const most = Math.min(limit, ENTRY_PAGE_ROWS);
       const first = await this.entries(db, pos, key, after, most >> 1);

@@ -93,7 +93,7 @@ export class DataFiles {
       if (!isCorrupt(error)) {
         throw error instanceof GrammeError ? error : new GrammeError('IO', `can't open ${handle.file}: ${message}`);
       }
-      throw new GrammeError('DATA_DAMAGED', this.damaged(name, message));
+      throw new GrammeError('DATA_DAMAGED', this.setAsideDamaged(name, message));
     }
   }
 
@@ -118,7 +118,7 @@ export class DataFiles {
   }
 
   /** Sets a damaged file aside. Returns the error text. */
-  damaged(name: string, why: string): string {
+  setAsideDamaged(name: string, why: string): string {
     const aside = `${name}.damaged-${stamp()}`;
     for (const suffix of ['', '-wal', '-shm', ...longSuffixes(path.join(this.directory, name))]) {
       const from = path.join(this.directory, name + suffix);

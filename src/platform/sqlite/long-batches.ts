@@ -27,7 +27,7 @@ interface LongFile {
 }
 
 /** The content of a long batch's row: where the batch is. */
-export class Place {
+export class BatchLocation {
   private readonly file: number;
   private readonly at: number;
   private readonly length: number;
@@ -41,13 +41,13 @@ export class Place {
     this.synced = synced;
   }
 
-  static parse(text: string): Place {
+  static parse(text: string): BatchLocation {
     const [file, at, length, synced] = text.split(' ').map(Number);
-    return new Place(file, at, length, synced);
+    return new BatchLocation(file, at, length, synced);
   }
 
-  syncedTo(seq: number): Place {
-    return new Place(this.file, this.at, this.length, seq);
+  syncedTo(seq: number): BatchLocation {
+    return new BatchLocation(this.file, this.at, this.length, seq);
   }
 
   toString(): string {
@@ -112,7 +112,7 @@ export class LongBatches {
   }
 
   /** Called when the journal has been read. @param needed for each file that a row names, its last batch */
-  found(needed: ReadonlyMap<number, number>): void {
+  onJournalRead(needed: ReadonlyMap<number, number>): void {
     for (const suffix of longSuffixes(this.journal)) {
       const first = Number(suffix.slice(1));
       if (this.files.some((file) => file.first === first)) continue;
@@ -125,7 +125,7 @@ export class LongBatches {
   }
 
   /** Appends a batch. Calls must not overlap; a failed one may be repeated. */
-  async write(seq: number, bytes: Buffer, sync: boolean): Promise<Place> {
+  async write(seq: number, bytes: Buffer, sync: boolean): Promise<BatchLocation> {
     let file = this.files.at(-1);
     if (file === undefined || file.handle === null || file.bytes >= this.fileBytes) file = await this.create(seq);
     // set before the first await: a `drop` of earlier batches must not remove this file
@@ -139,7 +139,7 @@ export class LongBatches {
     file.unsynced = true;
     this.written = seq;
     if (sync) await this.sync();
-    return new Place(file.first, at, bytes.length, this.synced);
+    return new BatchLocation(file.first, at, bytes.length, this.synced);
   }
 
   private async create(seq: number): Promise<LongFile> {

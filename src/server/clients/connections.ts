@@ -258,7 +258,7 @@ export class Connections {
     const n = end - start;
     let used = client.input.end - client.input.start;
     if (client.input.buffer === null) {
-      client.input.buffer = this.inputs.acquire(n, client.input.parser.wanted());
+      client.input.buffer = this.inputs.acquire(n, client.input.parser.bytesWanted());
       client.input.start = client.input.end = used = 0;
     }
     if (used + n > Math.min(this.maxClientBytes, this.server.config.num('client-query-buffer-limit'))) {
@@ -308,7 +308,7 @@ export class Connections {
       input: { start: pendingStart },
       input: { end: pendingEnd },
     } = client;
-    if (pendingEnd - pendingStart < client.input.parser.wanted()) return;
+    if (pendingEnd - pendingStart < client.input.parser.bytesWanted()) return;
     if (this.pausesForOutput(client)) return;
     const at = this.executeInput(client, pending, pendingStart, pendingEnd);
     if (client.input.buffer === null) return;
@@ -327,7 +327,7 @@ export class Connections {
     while (at < end) {
       const next = parser.next(argv, buf, at, end);
       if (next === INCOMPLETE) {
-        if (parser.hasDropped || parser.wanted() > this.server.memory.command) at += parser.drop(end - at);
+        if (parser.hasDropped || parser.bytesWanted() > this.server.memory.command) at += parser.drop(end - at);
         break;
       }
       if (next < 0) {

@@ -43,7 +43,7 @@ export class Prefetch {
         if (count === 3 && hashes[0] === hashes[1] && hashes[1] === hashes[2]) return stop;
       }
     }
-    packed.warm(hashes, count);
+    packed.prefetch(hashes, count);
     return at;
   }
 }

@@ -7,7 +7,7 @@ import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import type { Kind } from '../../session/pubsub.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 
 export interface CommandRouting {
   readonly router: {

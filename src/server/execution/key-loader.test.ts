@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { CommandTable } from '../../commands/core/table.ts';
 import { COMMANDS } from '../../commands/index.ts';
 import { Argv } from '../../resp/argv.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { KeyLoader } from './key-loader.ts';
 import type { Runner } from './runner.ts';
 
@@ -19,8 +19,7 @@ function readFor(...behind: string[]): string[] {
   const runner = {
     table,
     keys: {
-      missing: { db: null, key: 'k', slot: 0 },
-      alsoMissing: [],
+      scope: { missing: { db: null, key: 'k', slot: 0 }, alsoMissing: [] },
       isResident: (_: unknown, key: string) => key === 'here',
     },
     store: { keyCache: { load } },
@@ -57,10 +56,9 @@ test('an MGET of more than fits is refused when that is known, and not when all 
   const runner = {
     table,
     keys: {
-      missing: { db: null, key: 'k0', slot: 0 },
-      alsoMissing: [],
+      scope: { missing: { db: null, key: 'k0', slot: 0 }, alsoMissing: [] },
       isResident: () => false,
-      shard: () => ({ record: () => 1 }),
+      shard: () => ({ recordOf: () => 1 }),
       packed: { valueBytes: () => MB },
     },
     store: {

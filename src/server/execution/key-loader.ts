@@ -9,7 +9,7 @@ import { BODY } from '../../commands/scripting/transactions.ts';
 import { Argv } from '../../resp/argv.ts';
 import { RequestParser } from '../../resp/parser.ts';
 import { DamagedKeyError } from '../../store/disk/damage.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Runner } from './runner.ts';
 
 /** Keys that are read from disk together for one command. */
@@ -54,13 +54,13 @@ export class KeyLoader {
   private load(command: Command, argv: Argv): Promise<void> {
     const { keys, store } = this.runner;
     this.isMet = true;
-    const places: KeyPlace[] = [keys.missing!, ...keys.alsoMissing];
+    const places: KeyPlace[] = [keys.scope.missing!, ...keys.scope.alsoMissing];
     // work that is done ahead needs the keys in memory as well
-    const worksAhead = keys.missing!.ahead !== undefined;
+    const worksAhead = keys.scope.missing!.preparation !== undefined;
     this.collectKeys(command, argv, places, worksAhead);
     if (places.length <= FETCH_KEYS || worksAhead) return store.keyCache.load(places);
     // keys that are in memory by now count as well
-    const all: KeyPlace[] = [keys.missing!, ...keys.alsoMissing];
+    const all: KeyPlace[] = [keys.scope.missing!, ...keys.scope.alsoMissing];
     this.collectKeys(command, argv, all, true);
     return this.fetchMany(command, all);
   }
@@ -87,7 +87,7 @@ export class KeyLoader {
   private sizeOf({ db, key, slot }: KeyPlace): number {
     const { keys } = this.runner;
     const shard = keys.shard(db, slot);
-    const a = shard.record(key);
+    const a = shard.recordOf(key);
     if (a !== 0) return keys.packed.valueBytes(a);
     const o = shard.peek(key);
     return o?.state?.bytes ?? o?.size() ?? 0;

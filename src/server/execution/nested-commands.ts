@@ -6,7 +6,7 @@ import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../session/server-context.ts';
-import { MISS } from '../../store/memory/keyspace.ts';
+import { MISS } from '../../store/keyspace/command-scope.ts';
 import type { CommandStats } from './command-stats.ts';
 import type { ErrorReplies } from './error-replies.ts';
 import type { Runner } from './runner.ts';
@@ -64,7 +64,7 @@ export class NestedCommands {
     const c = this.whole;
     const { client, out } = c;
     c.argv = part;
-    c.db = c.keys.names[db];
+    c.db = c.keys.databasesByNumber[db];
     const before = out.pos;
     const isTimed = this.commandStats.isTimed(client, command, part);
     const started = isTimed ? c.clock.monotonic() : 0;
@@ -87,8 +87,8 @@ export class NestedCommands {
   runTransaction(parts: readonly (readonly [db: number, argv: Argv])[], mostBytes: number): void {
     const c = this.whole;
     const { argv, client, db, out, replyStart } = c;
-    const { journal, whole } = c.keys;
-    const { done } = whole;
+    const { journal, wholeDatabases: whole } = c.keys;
+    const { flushesAndSwaps: done } = whole;
     const began = journal.w.pos;
     c.parent = argv;
     // later replies are put in their places then
@@ -99,7 +99,7 @@ export class NestedCommands {
         if (client.tracking !== null) this.trackedReads.trackNested(client, part, argv);
         const command = c.table.resolve(part)!;
         this.run(number, command, part);
-        if (journal.w.pos - began > mostBytes && whole.done === done) throw writesTooMuch(mostBytes);
+        if (journal.w.pos - began > mostBytes && whole.flushesAndSwaps === done) throw writesTooMuch(mostBytes);
         if (c.deferred === null) continue;
         pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
         const started = c.clock.monotonic();

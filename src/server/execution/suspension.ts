@@ -95,7 +95,7 @@ export class Suspension {
   fetchAndRetry(client: Client, command: Command, argv: Argv): void {
     this.undoWrites();
     // it has begun in time, however long it takes: if it were sent again, that would take as long
-    if (this.executor.keys.missing!.ahead !== undefined && isInternal(client)) client.deadline = 0;
+    if (this.executor.keys.scope.missing!.preparation !== undefined && isInternal(client)) client.deadline = 0;
     this.suspend(client, argv);
     this.keyLoader.fetch(command, argv).then(
       () => this.retry(client),
@@ -113,8 +113,8 @@ export class Suspension {
   /** Undoes what the present command has written. Keys that were removed because of their deadlines stay removed. */
   private undoWrites(): void {
     const { keys } = this.executor;
-    keys.undo.takeBack();
-    keys.onOwn?.();
+    keys.undo.undoFailedCommand();
+    keys.listener.onBackgroundWrite?.();
   }
 
   /**

@@ -4,7 +4,7 @@ import type { FanOut } from '../../cluster/replication/fan-out.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Hole } from '../../session/client.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import type { Store } from '../../store/store.ts';
 import { erase } from '../../store/write/erase.ts';
@@ -41,7 +41,7 @@ export class CommandUndo {
     const { keys } = this.store;
     const writes = runs.filter(({ op }) => op.wrote).reverse();
     // what later ones have removed of earlier ones must not come back in between
-    for (const { op } of runs) keys.undoLog.doom(op.changes);
+    for (const { op } of runs) keys.undoLog.markForUndo(op.changes);
     const byKey = new Map<string, { changes: UndoRecord[]; mayBeTaken: boolean }>();
     const mayBeTaken = new Set<Retracted>();
     for (const run of writes)
@@ -61,11 +61,11 @@ export class CommandUndo {
     for (const one of byKey.values()) {
       const { db, key, slot } = one.changes[0].o;
       // what has come back from another node stays
-      const back = drops ? one.changes.findIndex((c) => c.isElsewhere) : -1;
+      const back = drops ? one.changes.findIndex((c) => c.isKnownElsewhere) : -1;
       const changes = back < 0 ? one.changes : one.changes.slice(0, back);
       if (changes.length === 0 || !keys.isResident(keys.databases[db], key, slot)) continue;
       this.stats.undone += changes.length;
-      keys.undoneAt[slot]++;
+      keys.undoCounts[slot]++;
       if ((drops || !one.mayBeTaken) && erase(keys, changes, one.mayBeTaken)) {
         hasErased = true;
         if (one.mayBeTaken) this.stats.dropped += changes.length;
@@ -79,7 +79,7 @@ export class CommandUndo {
       for (let c = op.changes; c !== null; c = c.next) {
         if (!left.has(c)) continue;
         this.stats.byEvent++;
-        keys.undo.change(c);
+        keys.undo.undoChange(c);
         this.fanOut.flush();
       }
     }

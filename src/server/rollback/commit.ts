@@ -8,7 +8,7 @@ import { type RequestName, replyBytes } from '../../cluster/replication/reply-ca
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { type InternalClient, isForwarded, isInternal } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
@@ -72,7 +72,7 @@ export class Commit {
         : null;
     const read = this.current.firm && command.onlyKey === 0 ? this.keysOnlyRead(argv, client, changes) : NOTHING;
     const wrote = cluster.fanOut.replicate(this.current, request, read);
-    runner.keys.firm = false;
+    runner.keys.scope.isFirm = false;
     if (this.leases.hasKeys(client)) this.leases.onCommandRan(wrote >= 0 ? cluster.replicator.ticket() : null);
     if (wrote >= 0) {
       const ticket = cluster.replicator.ticket();
@@ -151,9 +151,9 @@ export class Commit {
       group ??= read;
       const hash =
         one && !failed
-          ? keys.lastHash()
+          ? keys.lastContextHash()
           : keys.isResident(db, argv.str(i), slot)
-            ? keys.hashOf(db, buf, from, to, slot, !looks)
+            ? keys.contextHashOf(db, buf, from, to, slot, !looks)
             : 0;
       if (op < 0) op = cluster.replicator.beginOperation(read);
       else cluster.replicator.addGroup(cluster.replicator.ticket(), read);

@@ -5,7 +5,7 @@
  */
 
 import { nameOf } from '../../cluster/leases/lock-table.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isInternal } from '../execution/internal-client.ts';
 import type { Retracted } from './command-undo.ts';
 import type { Operation } from './operations.ts';

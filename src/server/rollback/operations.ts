@@ -13,7 +13,7 @@ import type { Group, Ticket } from '../../cluster/quorum/ticket.ts';
 import type { CommandTable } from '../../commands/core/table.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import type { Store } from '../../store/store.ts';
 import { isInternal } from '../execution/internal-client.ts';
@@ -47,7 +47,7 @@ export interface Operation {
   effects: Effects | null;
   /** The partition of its only key, negative if it has several. */
   partition: number;
-  /** How much news of other nodes the keyspace had seen when it ran (`RemoteEvents.news`). */
+  /** How much news of other nodes the keyspace had seen when it ran (`RemoteEvents.newsCount`). */
   newsSeen: number;
   wrote: boolean;
   /** As `CurrentCommand.needsCopy`. */
@@ -151,7 +151,7 @@ export class Operations {
       current.effects = null;
     }
     op.partition = current.partition;
-    op.newsSeen = store.keys.remoteEvents.news;
+    op.newsSeen = store.keys.remoteEvents.newsCount;
     op.wrote = wrote;
     op.needsCopy = wrote && current.needsCopy && group.quotas[0].need > 0;
     if (op.needsCopy) ticket.mayDrop = true;
@@ -184,7 +184,7 @@ export class Operations {
     const command = commands.resolve(argv);
     if (command === null) return [];
     const positions = command.onlyKey > 0 ? [command.onlyKey] : (commands.keyPositions(command.spec, argv) ?? []);
-    const { names } = store.keys;
+    const { databasesByNumber: names } = store.keys;
     return positions.map((i) => store.placeOf(names[argv.databaseOf(i, db)], argv.str(i)));
   }
 }

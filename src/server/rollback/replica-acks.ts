@@ -28,9 +28,9 @@ import type { TicketOwner } from '../../cluster/replication/replicator.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Hole } from '../../session/client.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
-import type { Told } from '../../store/write/replica-check.ts';
+import type { ReplicaDifference } from '../../store/write/replica-check.ts';
 import { type InternalClients, isInternal, type Sink } from '../execution/internal-client.ts';
 import type { Output } from '../execution/output.ts';
 import type { Runner } from '../execution/runner.ts';
@@ -126,7 +126,7 @@ export class ReplicaAcks implements TicketOwner {
   /** Nobody is waited for any longer. Writes that lack copies are acknowledged only from this node's journal. */
   onWaitOver(ticket: Ticket, isShort: boolean): void {
     if (this.undoBatches.size > 0 || (isShort && ticket.mayDrop)) this.retractUnconfirmed(ticket, isShort);
-    if (isShort && ticket.bytes > 0) this.output.awaitBatch(ticket, this.store.journal.hurry());
+    if (isShort && ticket.bytes > 0) this.output.awaitBatch(ticket, this.store.journal.storeSoon());
   }
 
   /** Takes back writes that need a copy and have none, and whatever has seen a write that is taken back. */
@@ -194,7 +194,7 @@ export class ReplicaAcks implements TicketOwner {
     opNumber: number,
     dbIndex: number,
     key: string,
-    theirs: Told,
+    theirs: ReplicaDifference,
   ): void {
     const { cluster } = this;
     const db = this.store.keys.databases[dbIndex];
@@ -228,9 +228,9 @@ export class ReplicaAcks implements TicketOwner {
   }
 
   /** Has this node seen everything of a key that another node had? */
-  private covers({ db, key, slot }: KeyPlace, theirs: Told): boolean {
+  private covers({ db, key, slot }: KeyPlace, theirs: ReplicaDifference): boolean {
     const seen = theirs instanceof Context ? theirs : theirs.context;
-    return this.store.keys.object(db, key, slot)?.context().covers(seen) ?? seen.size === 0;
+    return this.store.keys.objectOf(db, key, slot)?.context().covers(seen) ?? seen.size === 0;
   }
 
   /**

@@ -17,7 +17,7 @@ import type { Ticket } from '../../cluster/quorum/ticket.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isInternal } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
 

@@ -33,7 +33,7 @@ import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { type Client, SEVERAL } from '../../session/client.ts';
 import { ANYWHERE } from '../../session/written-partitions.ts';
-import type { KeyPlace } from '../../store/memory/keyspace.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isForwarded, isInternal, isPinned, isRerun } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
@@ -93,8 +93,8 @@ export class Router {
   /** May the command run here and now? If not, it has been taken care of. */
   enter(client: Client, command: Command, argv: Argv): boolean {
     this.current.begin();
-    this.runner.keys.firm = false;
-    this.runner.keys.undoLog.isOn = false;
+    this.runner.keys.scope.isFirm = false;
+    this.runner.keys.undoLog.isRecording = false;
     const { cluster } = this;
     if (!cluster.status.isAlone && !isInternal(client) && !this.order.mayBegin(client, command, argv)) return false;
     if (command.write && (cluster.status.isAlone || !command.keyed)) this.noteWrite(client, command, ANYWHERE);
@@ -232,7 +232,7 @@ export class Router {
    */
   private mayReadHere(client: Client, slot: number): boolean {
     const { laggingPeers, self, uncommitted } = this.cluster;
-    if (this.runner.store.damage.file !== null) return false;
+    if (this.runner.store.damage.fileDamage !== null) return false;
     return (
       !client.routing.readsAtCoordinator &&
       client.output.holes === 0 &&
@@ -254,7 +254,7 @@ export class Router {
     const { current } = this;
     current.needsCopy = current.routes.writeMin() > 1 || isForwarded(client);
     const firm = isBehind || current.needsCopy || command.restsOnState(argv);
-    current.firm = keys.firm = firm;
+    current.firm = keys.scope.isFirm = firm;
     if (firm) keys.undoLog.begin();
   }
 

@@ -270,7 +270,7 @@ export class WaitForReplicas {
     while (!r.done) {
       const tree = trees.tree(r.varint());
       const span = tree.span / TREE_BUCKETS;
-      const differ = [...tree.otherSums(r)].flatMap((differs, b) => (differs ? [tree.first + b * span] : []));
+      const differ = [...tree.differingBuckets(r)].flatMap((differs, b) => (differs ? [tree.first + b * span] : []));
       const rows = await Promise.all(differ.map((first) => trees.scan(tree.partition, first, first + span)));
       const places = rows.flat().map(({ db, key }) => store.placeOf(keys.databases[db], key));
       const taken = await Promise.all(places.map((place) => stateTransfer.sendToAll([peer], place, onDisk)));

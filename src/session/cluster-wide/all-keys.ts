@@ -20,7 +20,7 @@ import { STRING } from '../../crdt/core/kinds.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { POSITIONS, positionOf, slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
-import type { Database } from '../../store/memory/keyspace.ts';
+import type { Database } from '../../store/keyspace/database.ts';
 import { randomKey, type ScanStep, type Sought } from '../../store/scan.ts';
 import type { Store } from '../../store/store.ts';
 import { hostAndPort } from './endpoints.ts';
@@ -375,7 +375,7 @@ export class AllKeys {
 
   /** Keys of the database here, without expired ones that their coordinators have not removed yet. */
   private held(db: Database): number | Promise<number> {
-    return db.expires === 0 ? db.keys : this.store.expiry.overdue(db).then((n) => Math.max(0, db.keys - n));
+    return db.expires === 0 ? db.keys : this.store.expiry.countOverdue(db).then((n) => Math.max(0, db.keys - n));
   }
 
   /** Keys of the database; for a client that adds up, this node's part of them. */

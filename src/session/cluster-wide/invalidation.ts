@@ -23,7 +23,7 @@ import { TELL_FOLLOWING } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
 import { slotOf } from '../../ring/slots.ts';
-import type { Keyspace } from '../../store/memory/keyspace.ts';
+import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 
 type ClusterView = Pick<Cluster, 'self' | 'messages' | 'status' | 'peers' | 'rpc' | 'ring' | 'routes'>;
 
@@ -41,7 +41,7 @@ const CONFIRM_MS = 1000;
 const CALM_MS = 1000;
 
 export interface InvalidationDeps {
-  keys: Keyspace;
+  keys: WritableKeyspace;
   clock: Clock;
   timers: Timers;
   /** Something must be sent at the end of this tick. */
@@ -71,14 +71,14 @@ export class Invalidation {
   /** The state of peers and ring when it was last looked at. */
   private epoch = 0;
   private ringEpoch = 0;
-  /** How far other nodes' changes have been looked at (`RemoteEvents.news`). */
+  /** How far other nodes' changes have been looked at (`RemoteEvents.newsCount`). */
   private news = 0;
   private cluster: ClusterView | null = null;
   private readonly deps: InvalidationDeps;
 
   constructor(deps: InvalidationDeps) {
     this.deps = deps;
-    deps.keys.whole.onFlushed.push(() => {
+    deps.keys.wholeDatabases.onFlushed.push(() => {
       for (const peer of this.followers.keys()) this.add(peer, null);
     });
   }
@@ -195,14 +195,14 @@ export class Invalidation {
   private onFollow(peer: Peer, wants: number): void {
     if (wants === NOTHING) this.followers.delete(peer);
     else this.followers.set(peer, wants);
-    this.deps.keys.listeners.listen(this.onLocalChange, this.followers.size > 0);
+    this.deps.keys.listener.listenToChanges(this.onLocalChange, this.followers.size > 0);
   }
 
   private readonly onLocalChange = (_db: number, key: string): void => {
     const { keys } = this.deps;
     const { coordinator, isUnreachable: nobody, write } = this.cluster!.routes.of(keys.partitionOf(slotOf(key)));
-    const byOthers = keys.remoteEvents.news !== this.news;
-    this.news = keys.remoteEvents.news;
+    const byOthers = keys.remoteEvents.newsCount !== this.news;
+    this.news = keys.remoteEvents.newsCount;
     const coordinates = coordinator === null && !nobody;
     for (const [peer, wants] of this.followers)
       if (byOthers ? coordinates || wants === ALL : !write.targets.includes(peer)) this.add(peer, key);

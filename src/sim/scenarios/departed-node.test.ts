@@ -62,7 +62,7 @@ test('the last member keeps traces of deletes while the one before it holds copi
     await s.until('it has handed all over', () => !s.has(leaver, 'r0'));
     assert.equal((await s.ask(last, 'get', ['GET', 'r0'])).reply, null);
     await s.cluster.stop(leaver);
-    await s.until('it is alone', () => last.server!.keys.sole);
+    await s.until('it is alone', () => last.server!.keys.isSoleMember);
   });
   for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });

@@ -63,7 +63,8 @@ for (const cut of effort([true], [false, true])) {
           }
         if (cut && second === 5) network.healAll();
         await time.sleep(1000);
-        for (const m of machines) most = Math.max(most, m.server!.keys.bytes - m.server!.keys.goneBytes);
+        for (const m of machines)
+          most = Math.max(most, m.server!.keys.accounts.bytes - m.server!.keys.accounts.goneBytes);
       }
       stopping = true;
       stopped = time.now();

@@ -35,7 +35,7 @@ async function write(s: Scene): Promise<void> {
 }
 
 function held(m: Machine): { keys: number; expires: number; inMemory: number } {
-  const db = m.server!.store.keys.names[0];
+  const db = m.server!.store.keys.databasesByNumber[0];
   return { keys: db.keys, expires: db.expires, inMemory: db.shards.reduce((n, shard) => n + shard.size, 0) };
 }
 

@@ -108,7 +108,7 @@ test('a node prolongs keys in a cut and dies: the others do not wait for it, and
     for (const x of kept) assert.ok(await x.slide(s, a, first + 3_600_000));
     await s.cluster.stop(a);
     await s.sleep(first + 7000 - s.time.now());
-    for (const m of others) assert.equal(m.server!.store.keys.names[0].keys, 0);
+    for (const m of others) assert.equal(m.server!.store.keys.databasesByNumber[0].keys, 0);
     // so that they are on disk only
     for (const m of others) await s.cluster.stop(m);
     await heal(s);

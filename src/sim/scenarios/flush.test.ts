@@ -104,9 +104,9 @@ test('what is written behind a flush stays, though that has to wait for rows and
     w.u53(keys.clock.next() + 5000 * COUNTS_PER_MS);
     const taken = flushes.onFloors('another', new ByteReader(w.toBuffer()));
     const { db, key, slot } = store.placeOf(keys.databases[0], 'r1');
-    keys.strings.set(db, keys.object(db, key, slot), key, slot, 'new', 0);
+    keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, 'new', 0);
     await taken;
-    value = keys.object(db, key, slot)?.text() ?? null;
+    value = keys.objectOf(db, key, slot)?.text() ?? null;
   });
   assert.equal(value, 'new');
 });

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Break, breaks } from '../../base/planted-bugs.ts';
 import { SILENT_MS } from '../../cluster/bus/failure-detector.ts';
-import { KeyState } from '../../crdt/core/state.ts';
+import { KeyState } from '../../crdt/state/state.ts';
 import type { Op } from '../checkers/history.ts';
 import type { Verdict } from '../checkers/verdict.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';

@@ -77,7 +77,7 @@ test('tombstones that have left memory go too', () =>
       const { keys } = server!.store;
       const [shard] = keys.databases[0].shards;
       shard.complete = false;
-      for (const o of [...shard.objects.values()]) keys.evict(keys.databases[0], o);
+      for (const o of [...shard.objects.values()]) keys.residents.unload(keys.databases[0], o);
     }
     await s.sleep(REAPED_MS);
     assert.deepEqual(await rows(s), [[], [], []]);

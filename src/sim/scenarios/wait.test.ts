@@ -130,7 +130,7 @@ test('homes that agree do not count while those that have the write are away', (
     // as when a node's own copy has gone with its hint
     const { keys } = at.server!;
     const own = await cluster.object(at, 'k');
-    if (own !== null) keys.remoteEvents.forget(keys.names[0], own);
+    if (own !== null) keys.remoteEvents.forgetKey(keys.databasesByNumber[0], own);
     await Promise.all(rest.map((m) => cluster.start(m)));
     assert.equal(await send('WAIT 1 3000'), 0);
     for (const m of [first, standIn]) cluster.resume(m);

@@ -5,7 +5,9 @@
  */
 import { actorNumber } from '../../causality/actors.ts';
 import type { Context } from '../../causality/context.ts';
-import { type EntryRef, type KeyEvent, KeyState } from '../../crdt/core/state.ts';
+import type { EntryRef, KeyEvent } from '../../crdt/core/event.ts';
+import { joinInto } from '../../crdt/state/join.ts';
+import { KeyState } from '../../crdt/state/state.ts';
 
 export class Replica {
   readonly actor: number;
@@ -30,14 +32,14 @@ export class Replica {
   ): KeyEvent {
     const { clear = false, remove = [], seen, aux = '' } = options;
     const to = this.clock + 1;
-    const previous = this.state.context.max(this.actor);
+    const previous = this.state.context.highestOf(this.actor);
     const removes: EntryRef[] = [];
     let covers: Context | null = null;
     let coversGone: EntryRef[] = [];
     if (clear) {
       const view = seen ?? this.state;
       covers = view.context.clone();
-      coversGone = view.goneList();
+      coversGone = view.listRememberedRemovals();
     } else {
       for (const e of this.state.entries()) {
         if (fields.includes(e.field) || remove.includes(e.field))
@@ -64,7 +66,7 @@ export class Replica {
 
   join(other: Replica): void {
     this.clock = Math.max(this.clock, other.clock);
-    this.state.join(other.state.clone());
+    joinInto(this.state, other.state.clone());
   }
 
   /** Loses everything after the snapshot. The clock does not go back, because its highest value is leased. */

@@ -5,20 +5,21 @@
  * or what a client writes over it. Until then its key is neither there nor missing, and whatever needs it fails.
  */
 import { ReplyError } from '../../base/errors.ts';
-import type { KeyState } from '../../crdt/core/state.ts';
+import type { KeyState } from '../../crdt/state/state.ts';
 import type { DueRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { positionOf, slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
-import type { Database, KeyPlace, Keyspace } from '../memory/keyspace.ts';
+import type { Database, KeyPlace } from '../keyspace/database.ts';
 import { COUNTED, COUNTED_EXPIRES, ROW_EXISTS, ROW_EXPIRES, ROW_LIVE, StoredKey } from '../memory/stored-key.ts';
+import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 
 /** Bytes of a key's name that an error shows. */
 const SHOWN_BYTES = 128;
 /** The longest name in which a flipped bit is looked for. */
 const RESTORED_BYTES = 512;
 
-const shown = (key: string) => JSON.stringify(key.slice(0, SHOWN_BYTES));
+const printableKey = (key: string) => JSON.stringify(key.slice(0, SHOWN_BYTES));
 const placeOfName = (key: string) => positionOf(slotOf(key), key);
 const nameOf = (db: number, key: string) => `${db}:${key}`;
 
@@ -43,7 +44,7 @@ export class DamagedKeyError extends ReplyError {
   readonly lost: KeyPlace | null;
 
   constructor(key: string, why: string, lost: KeyPlace | null = null) {
-    super(`IOERR the key ${shown(key)} is damaged on disk${why}`);
+    super(`IOERR the key ${printableKey(key)} is damaged on disk${why}`);
     this.lost = lost;
   }
 
@@ -61,9 +62,9 @@ export interface DamagedRow extends DueRow {
 
 export class Damage {
   /** Why no lookup in the file can be trusted that finds nothing; null if the file's structure is sound. */
-  file: string | null = null;
+  fileDamage: string | null = null;
   /** Damaged rows that were replaced by a good copy. */
-  healed = 0;
+  healedRows = 0;
   /** In a cluster: what the key's other homes have. Rejects unless one has something, or all have answered. */
   copiesOf: ((place: KeyPlace) => Promise<KeyState[]>) | null = null;
   /** Called when a key's row was found damaged, or replaced. */
@@ -76,40 +77,40 @@ export class Damage {
   private readonly healing = new Map<string, Promise<void>>();
   /** Keys that were discarded for a deletion, which has not counted them yet. */
   private readonly discarded = new Set<string>();
-  private readonly keys: Keyspace;
+  private readonly keys: WritableKeyspace;
   private readonly log: Log;
 
-  constructor(keys: Keyspace, log: Log) {
+  constructor(keys: WritableKeyspace, log: Log) {
     this.keys = keys;
     this.log = log;
-    keys.whole.onFlushed.push((db) => this.forget([...this.rows].filter((row) => row.db === db.index)));
+    keys.wholeDatabases.onFlushed.push((db) => this.forgetRows([...this.rows].filter((row) => row.db === db.index)));
   }
 
   get isEmpty(): boolean {
-    return this.file === null && this.rows.size === 0;
+    return this.fileDamage === null && this.rows.size === 0;
   }
 
   /** Damaged rows that nothing replaces yet. */
-  open(): DamagedRow[] {
+  unreplacedRows(): DamagedRow[] {
     return [...this.rows].filter((row) => row.successor === null);
   }
 
   /** For a command that needs what such a file can't tell. */
   get fileError(): ReplyError | null {
-    return this.file === null ? null : new ReplyError(`IOERR ${this.file}`);
+    return this.fileDamage === null ? null : new ReplyError(`IOERR ${this.fileDamage}`);
   }
 
   /** What is wrong, for operators; null if nothing is. */
   get trouble(): string | null {
-    if (this.file !== null) return this.file;
-    const [first, ...more] = this.open();
+    if (this.fileDamage !== null) return this.fileDamage;
+    const [first, ...more] = this.unreplacedRows();
     if (first === undefined) return null;
-    return `the key ${shown(first.name)}${more.length > 0 ? ` and ${more.length} more are` : ' is'} damaged on disk`;
+    return `the key ${printableKey(first.name)}${more.length > 0 ? ` and ${more.length} more are` : ' is'} damaged on disk`;
   }
 
   // ------------------------------------------------------------------ finding
 
-  found(row: DueRow): void {
+  noteDamagedRow(row: DueRow): void {
     if (this.known(row) !== undefined || this.deleted.has(`${row.db}:${row.pos}:${row.key}`)) return;
     const { db: index, pos, key, deadline } = row;
     const name = isMisplaced(row) ? restoredName(row) : key;
@@ -117,45 +118,45 @@ export class Damage {
     const db = this.keys.databases[index];
     this.log.error({ key: name, db: index, isNameDoubtful: placeOfName(name) !== pos }, 'the row of a key is damaged');
     this.rows.add(entry);
-    for (const at of placesOf(entry)) this.places.set(`${index}:${at}`, [...this.at(index, at), entry]);
+    for (const at of placesOf(entry)) this.places.set(`${index}:${at}`, [...this.rowsAt(index, at), entry]);
     // only the place tells: a damaged name may be that of another key
-    const [held] = this.heldAt(db, pos);
+    const [held] = this.residentKeysAt(db, pos);
     if (held !== undefined) {
       this.rewrite(held, entry);
       return;
     }
-    for (const at of placesOf(entry)) this.doubt(db, this.keys.partitionOf(slotOfPosition(at)));
+    for (const at of placesOf(entry)) this.markIncomplete(db, this.keys.partitionOf(slotOfPosition(at)));
     this.onChange();
   }
 
   fileIsDamaged(why: string): void {
-    if (this.file !== null) return;
-    this.file = this.keys.journal.stuck = `data.db is damaged (${why})`;
+    if (this.fileDamage !== null) return;
+    this.fileDamage = this.keys.journal.foldFailure = `data.db is damaged (${why})`;
     this.log.error(
       { damage: why },
       "data.db is damaged: keys that are found are served, and writes are refused. Restore a backup, read the keys out with 'gramme recover', or replace this member",
     );
-    for (const db of this.keys.databases) for (let p = 0; p < db.shards.length; p++) this.doubt(db, p);
+    for (const db of this.keys.databases) for (let p = 0; p < db.shards.length; p++) this.markIncomplete(db, p);
   }
 
   /** Keys that are not in memory may exist all the same. */
-  private doubt(db: Database, partition: number): void {
+  private markIncomplete(db: Database, partition: number): void {
     const shard = db.shards[partition];
     shard.complete = false;
-    shard.hasAway = true;
+    shard.hasKeysOnDiskOnly = true;
     shard.filter = null;
   }
 
-  private at(db: number, pos: number): DamagedRow[] {
+  private rowsAt(db: number, pos: number): DamagedRow[] {
     return this.places.get(`${db}:${pos}`) ?? [];
   }
 
   private known({ db, pos, key }: DueRow): DamagedRow | undefined {
-    return this.at(db, pos).find((row) => row.key === key && row.pos === pos);
+    return this.rowsAt(db, pos).find((row) => row.key === key && row.pos === pos);
   }
 
   /** Keys at this place that were read while their rows were sound. */
-  private heldAt(db: Database, pos: number): StoredKey[] {
+  private residentKeysAt(db: Database, pos: number): StoredKey[] {
     const shard = this.keys.shard(db, slotOfPosition(pos));
     return shard
       .inPlaces(pos, pos + 1)
@@ -166,26 +167,29 @@ export class Damage {
   /** Damaged rows that may be this key's. */
   private rowsOf({ db, key, slot }: KeyPlace): DamagedRow[] {
     if (this.rows.size === 0) return [];
-    const rows = this.at(db.index, positionOf(slot, key));
+    const rows = this.rowsAt(db.index, positionOf(slot, key));
     return rows.filter((row) => row.successor === null && (row.key === key || isMisplaced(row)));
   }
 
   /** May a key exist although no sound row of it is found? */
-  covers(place: KeyPlace): boolean {
-    return this.file !== null || this.rowsOf(place).length > 0;
+  mayHideKey(place: KeyPlace): boolean {
+    return this.fileDamage !== null || this.rowsOf(place).length > 0;
   }
 
   /** The same for any key of a partition. */
-  touches(db: Database, partition: number): boolean {
+  mayHideKeysOf(db: Database, partition: number): boolean {
     const isThere = (pos: number) => this.keys.partitionOf(slotOfPosition(pos)) === partition;
-    return this.file !== null || this.open().some((row) => row.db === db.index && placesOf(row).some(isThere));
+    return (
+      this.fileDamage !== null ||
+      this.unreplacedRows().some((row) => row.db === db.index && placesOf(row).some(isThere))
+    );
   }
 
   /** The rows without those that wait to be deleted. Throws if a name among them may be wrong. */
-  listed<Row extends DueRow>(rows: readonly Row[]): Row[] {
+  withoutDeletedRows<Row extends DueRow>(rows: readonly Row[]): Row[] {
     return rows.filter((row) => {
       if (!isMisplaced(row)) return true;
-      this.found(row);
+      this.noteDamagedRow(row);
       const known = this.known(row);
       if (known?.successor !== null) return false;
       throw new DamagedKeyError(known.name, ', in its name or place');
@@ -209,11 +213,11 @@ export class Damage {
       throw new DamagedKeyError(key, ', and no other node that has it can be reached');
     });
     // it was flushed or written meanwhile
-    if (!this.covers(place)) return;
+    if (!this.mayHideKey(place)) return;
     if (!copies?.length) throw new DamagedKeyError(key, '; SET replaces it, and DEL removes it', place);
     this.replace(place);
     for (const state of copies) this.keys.remoteEvents.joinState(db, key, slot, state, true);
-    this.healed++;
+    this.healedRows++;
     this.log.info({ key, db: db.index }, 'a damaged key was fetched from its replicas');
   }
 
@@ -240,8 +244,8 @@ export class Damage {
     if (rows.length > 0) o.flags = ROW_EXISTS | ROW_LIVE | COUNTED;
     if (rows.some((row) => row.deadline !== 0)) o.flags |= ROW_EXPIRES | COUNTED_EXPIRES;
     for (const row of rows) row.successor = key;
-    keys.adopt(keys.shard(db, slot), o);
-    keys.remoteEvents.forget(db, o, isJournaled);
+    keys.residents.addObject(keys.shard(db, slot), o);
+    keys.remoteEvents.forgetKey(db, o, isJournaled);
     // this node may have made events that no other has: later ones must not claim to follow them
     keys.chainStart = keys.clock.current();
     this.onChange();
@@ -249,23 +253,23 @@ export class Damage {
 
   private rewrite(o: StoredKey, row: DamagedRow): void {
     row.successor = o.key;
-    this.keys.dirtyLists.mark(o);
-    this.healed++;
+    this.keys.dirtyLists.markObject(o);
+    this.healedRows++;
     this.log.info({ key: o.key, db: o.db }, 'a damaged row is written again from memory');
   }
 
   /** The rows that go when this key is folded. */
-  replacedBy({ db, key, slot }: StoredKey): readonly DamagedRow[] {
-    return this.rows.size === 0 ? NONE : this.at(db, positionOf(slot, key)).filter((row) => row.successor === key);
+  rowsReplacedBy({ db, key, slot }: StoredKey): readonly DamagedRow[] {
+    return this.rows.size === 0 ? NONE : this.rowsAt(db, positionOf(slot, key)).filter((row) => row.successor === key);
   }
 
   /** These rows are no longer on disk. */
-  forget(rows: readonly DamagedRow[]): void {
+  forgetRows(rows: readonly DamagedRow[]): void {
     for (const row of rows) {
       this.rows.delete(row);
       if (isMisplaced(row)) this.deleted.add(`${row.db}:${row.pos}:${row.key}`);
       for (const pos of placesOf(row)) {
-        const others = this.at(row.db, pos).filter((x) => x !== row);
+        const others = this.rowsAt(row.db, pos).filter((x) => x !== row);
         if (others.length > 0) this.places.set(`${row.db}:${pos}`, others);
         else this.places.delete(`${row.db}:${pos}`);
       }

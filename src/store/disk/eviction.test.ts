@@ -12,7 +12,7 @@ import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
-import { MISS } from '../memory/keyspace.ts';
+import { MISS } from '../keyspace/command-scope.ts';
 import { Store } from '../store.ts';
 
 const MB = 1024 * 1024;
@@ -48,7 +48,7 @@ class Cache {
       }),
     );
     this.store.setMemoryLimit(LIMIT);
-    this.store.keyCache.eviction.follow({ policy, samples, isLimited: true, logFactor: 10, decayMinutes: 1 });
+    this.store.keyCache.eviction.setRules({ policy, samples, isLimited: true, logFactor: 10, decayMinutes: 1 });
   }
 
   async during<T>(work: Promise<T>): Promise<T> {
@@ -73,7 +73,7 @@ class Cache {
         return work();
       } catch (error) {
         if (error !== MISS) throw error;
-        await this.during(keyCache.load([keys.missing!]));
+        await this.during(keyCache.load([keys.scope.missing!]));
       }
     }
   }
@@ -84,9 +84,9 @@ class Cache {
     const bytes = Buffer.from(key + value, 'latin1');
     return this.run(() => {
       const { length } = key;
-      const deadline = ttl && keys.now + ttl;
+      const deadline = ttl && keys.scope.now + ttl;
       if (!keys.strings.setBytes(this.db, bytes, 0, length, slot, length, bytes.length, deadline))
-        keys.strings.set(this.db, keys.object(this.db, key, slot), key, slot, value, deadline);
+        keys.strings.set(this.db, keys.objectOf(this.db, key, slot), key, slot, value, deadline);
     });
   }
 
@@ -119,7 +119,7 @@ test('allkeys-lru: memory and disk are bounded, what is used stays, what went do
     for (let i = 0; i < 200; i++) await cache.set(`cold:${written++}`);
     await cache.time.advance(300);
     for (const name of hot) assert.ok(await cache.get(name), `${name} is used and has gone in round ${round}`);
-    most = Math.max(most, keys.bytes);
+    most = Math.max(most, keys.accounts.bytes);
   }
   assert.ok(most < 1.25 * LIMIT, `${most} bytes in memory`);
   assert.equal(keys.stats.evicted, hot.length + written - cache.db.keys);
@@ -127,7 +127,7 @@ test('allkeys-lru: memory and disk are bounded, what is used stays, what went do
   await cache.time.advance(5000);
   const rows = await cache.engine.range(0, 0, Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
   assert.equal(rows.length, cache.db.keys, 'what is gone has no row');
-  assert.equal(keys.goneBytes, 0, 'nor takes it memory');
+  assert.equal(keys.accounts.goneBytes, 0, 'nor takes it memory');
   // the latest are there, the first are not
   assert.equal(await cache.count(names('cold', 1000)), 0);
 
@@ -142,15 +142,15 @@ test('allkeys-lru: memory and disk are bounded, what is used stays, what went do
 test('what has been deleted pushes out nothing else before it is folded', async () => {
   const cache = await Cache.open('allkeys-lru');
   const { keys, fold } = cache.store;
-  await fold.hold(async () => {
+  await fold.pauseDuring(async () => {
     // short values: a deleted key takes more memory than a live one until the fold has been by
     for (let i = 0; i < 20_000; i++) {
       await cache.set(`k:${i}`, 0, 'x');
       if (i % 100 === 0) await cache.time.advance(20);
     }
     await cache.time.advance(1000);
-    assert.ok(keys.goneBytes > LIMIT, `${keys.goneBytes} bytes of deleted keys`);
-    const live = keys.bytes - keys.goneBytes;
+    assert.ok(keys.accounts.goneBytes > LIMIT, `${keys.accounts.goneBytes} bytes of deleted keys`);
+    const live = keys.accounts.bytes - keys.accounts.goneBytes;
     assert.ok(live > 0.98 * LIMIT && live <= LIMIT, `${live} bytes of live ones`);
   });
 });
@@ -189,7 +189,7 @@ test('volatile-*: only keys with a deadline go; the others leave memory and stay
     await cache.time.advance(10_000);
     const { evicted } = cache.store.keys.stats;
     assert.ok(evicted > 2500, `${policy} has deleted ${evicted}`);
-    assert.ok(cache.store.keys.bytes < 1.25 * LIMIT, policy);
+    assert.ok(cache.store.keys.accounts.bytes < 1.25 * LIMIT, policy);
     assert.equal(cache.db.keys, kept.length + 6000 - evicted, policy);
     assert.equal(await cache.count(kept.slice(0, 100)), 100, policy);
   }
@@ -216,7 +216,7 @@ test('allkeys-lfu: what is used often outlives what was used last', async () => 
   const uses = () => {
     const { packed } = cache.store.keys;
     const a = packed.findKey(0, 'often:0');
-    return eviction.uses(packed.flags(a), packed.used(a));
+    return eviction.useCount(packed.flags(a), packed.used(a));
   };
   assert.ok(uses() > 6 && uses() < 20, `${uses()}`);
   for (let i = 0; i < 15_000; i++) {
@@ -240,7 +240,7 @@ test('where this node may not delete, cold keys leave memory and stay on disk', 
   }
   await cache.time.advance(10_000);
   assert.equal(keys.stats.evicted, 0);
-  assert.ok(keys.bytes < 1.25 * LIMIT, `${keys.bytes} bytes`);
+  assert.ok(keys.accounts.bytes < 1.25 * LIMIT, `${keys.accounts.bytes} bytes`);
   assert.equal(cache.db.keys, all.length);
   assert.equal(await cache.count(all.slice(0, 100)), 100);
 });
@@ -268,9 +268,9 @@ test('what is on disk alone when a policy comes goes as well, as far as there is
 test('a deletion covers what was there: a write elsewhere at that moment stays', async () => {
   const cache = await Cache.open('allkeys-lru');
   const { keys } = cache.store;
-  keys.sole = false;
+  keys.isSoleMember = false;
   await cache.set('k');
-  const o = keys.object(cache.db, 'k', slotOf('k'))!;
+  const o = keys.objectOf(cache.db, 'k', slotOf('k'))!;
   const other = { actor: actorNumber('elsewhere'), from: o.to + 10, to: o.to + 11 };
   keys.writer.evict(cache.db, o);
   assert.equal(o.type, NONE);

@@ -7,11 +7,11 @@
  */
 import { msOfHlc } from '../../causality/clock.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
-import type { Keyspace } from '../memory/keyspace.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type StoredKey, USES, USES_SHIFT } from '../memory/stored-key.ts';
 
 /** This many keys show how cold the coldest are. */
-const SAMPLE = 512;
+const SAMPLE_KEYS = 512;
 
 /** A new key counts as used this often, so that it has time to be used again. */
 const NEW_USES = 5;
@@ -37,17 +37,17 @@ export class Eviction {
   /** Only keys with a deadline may be deleted. */
   private isVolatile = false;
   /** What decides which keys are kept: `lru`, `lfu`, `ttl` or `random`. */
-  private by = '';
+  private criterion = '';
   private logFactor = 10;
   private decayMinutes = 1;
   /** One in this many keys is among the coldest. */
-  private share = 5;
+  private coldestOneIn = 5;
   /** Keys at or below this warmth are deleted. */
-  private bound = Number.NEGATIVE_INFINITY;
-  private readonly sample = new Float64Array(SAMPLE);
+  private warmthBound = Number.NEGATIVE_INFINITY;
+  private readonly sample = new Float64Array(SAMPLE_KEYS);
   private sampled = 0;
   /** No complete sample has been taken since the last round. */
-  private isFirst = true;
+  private needsFirstSample = true;
   /** One in this many keys is sampled, so that a sample covers a whole partition, where the oldest keys come first. */
   private stride = 1;
   private passed = 0;
@@ -57,31 +57,31 @@ export class Eviction {
     this.keys = keys;
   }
 
-  follow(rules: EvictionRules): void {
+  setRules(rules: EvictionRules): void {
     const [which, by = ''] = rules.policy.split('-');
-    this.by = by;
+    this.criterion = by;
     this.isOn = by !== '' && rules.isLimited;
     this.isVolatile = which === 'volatile';
-    this.share = rules.samples;
+    this.coldestOneIn = rules.samples;
     this.logFactor = rules.logFactor;
     this.decayMinutes = rules.decayMinutes;
-    this.bound = Number.NEGATIVE_INFINITY;
+    this.warmthBound = Number.NEGATIVE_INFINITY;
     this.sampled = 0;
-    this.isFirst = true;
+    this.needsFirstSample = true;
     this.keys.countUse = this.isLfu ? (flags, used) => this.countUse(flags, used) : null;
   }
 
   get isLfu(): boolean {
-    return this.by === 'lfu';
+    return this.criterion === 'lfu';
   }
 
   /** No key may stay on disk only. */
-  get coversAll(): boolean {
+  get appliesToAllKeys(): boolean {
     return this.isOn && !this.isVolatile;
   }
 
   /** May the policy delete this key? */
-  covers(x: StoredKey | number): boolean {
+  appliesTo(x: StoredKey | number): boolean {
     if (!this.isOn) return false;
     if (typeof x === 'number') return !this.isVolatile || this.keys.packed.deadline(x) !== 0;
     return x.type !== NONE && (!this.isVolatile || x.deadline !== 0);
@@ -93,8 +93,8 @@ export class Eviction {
    */
   mayDelete(slot: number): boolean {
     const { keys } = this;
-    if (keys.keepsExpired || !keys.journal.takesRemovals) return false;
-    return keys.mayRemove === null ? keys.sole : keys.mayRemove(slot);
+    if (keys.keepsExpired || !keys.journal.acceptsRemovals) return false;
+    return keys.mayRemove === null ? keys.isSoleMember : keys.mayRemove(slot);
   }
 
   /** Is the key one of the coldest? */
@@ -103,34 +103,34 @@ export class Eviction {
     if (++this.passed >= this.stride) {
       this.passed = 0;
       this.sample[this.sampled++] = warmth;
-      if (this.sampled === SAMPLE) this.setBound();
+      if (this.sampled === SAMPLE_KEYS) this.setBound();
     }
-    return warmth <= this.bound;
+    return warmth <= this.warmthBound;
   }
 
   /** All keys have been visited. If there are few, they are the sample. */
-  roundOver(): void {
-    if (this.isFirst && this.sampled > 0) this.setBound();
-    this.isFirst = true;
+  endRound(): void {
+    if (this.needsFirstSample && this.sampled > 0) this.setBound();
+    this.needsFirstSample = true;
   }
 
   private setBound(): void {
-    this.isFirst = false;
+    this.needsFirstSample = false;
     const seen = this.sample.subarray(0, this.sampled).sort();
-    this.bound = seen[Math.min(seen.length - 1, Math.floor(seen.length / this.share))];
+    this.warmthBound = seen[Math.min(seen.length - 1, Math.floor(seen.length / this.coldestOneIn))];
     this.sampled = 0;
-    this.stride = Math.ceil(this.keys.packed.size / this.keys.partitions / SAMPLE);
+    this.stride = Math.ceil(this.keys.packed.size / this.keys.partitions / SAMPLE_KEYS);
   }
 
   private warmth(x: StoredKey | number): number {
-    if (this.by === 'random') return 0;
+    if (this.criterion === 'random') return 0;
     const { packed } = this.keys;
     const isPacked = typeof x === 'number';
-    if (this.by === 'ttl') return isPacked ? packed.deadline(x) : x.deadline;
-    const used = this.lastUse(isPacked ? packed.used(x) : x.used, isPacked ? packed.to(x) : x.highest());
-    if (this.by === 'lru') return used;
+    if (this.criterion === 'ttl') return isPacked ? packed.deadline(x) : x.deadline;
+    const used = this.lastUse(isPacked ? packed.used(x) : x.used, isPacked ? packed.to(x) : x.highestStamp());
+    if (this.criterion === 'lru') return used;
     // among keys that are used equally often, the one used last is the warmest
-    const uses = isPacked ? this.uses(packed.flags(x), packed.used(x)) : this.uses(x.flags, x.used);
+    const uses = isPacked ? this.useCount(packed.flags(x), packed.used(x)) : this.useCount(x.flags, x.used);
     return uses + used / 2 ** 33;
   }
 
@@ -140,19 +140,19 @@ export class Eviction {
    */
   private lastUse(used: number, written: number): number {
     const seconds = msOfHlc(written) / 1000;
-    return seconds >= used ? seconds : (used + Math.min(used + 1, this.keys.now / 1000)) / 2;
+    return seconds >= used ? seconds : (used + Math.min(used + 1, this.keys.scope.now / 1000)) / 2;
   }
 
   /** How often a key is used, counted as Redis does: roughly the logarithm, reduced for every minute without a use. */
-  uses(flags: number, used: number): number {
+  useCount(flags: number, used: number): number {
     const counted = ((flags & USES) >>> USES_SHIFT) ^ NEW_USES;
     if (this.decayMinutes === 0) return counted;
-    const minutes = Math.floor(this.keys.seconds / 60) - Math.floor(used / 60);
+    const minutes = Math.floor(this.keys.scope.seconds / 60) - Math.floor(used / 60);
     return Math.max(0, counted - Math.floor(minutes / this.decayMinutes));
   }
 
   private countUse(flags: number, used: number): number {
-    let uses = this.uses(flags, used);
+    let uses = this.useCount(flags, used);
     // one in so many: any numbers will do that are not in step with clients
     this.dice = (Math.imul(this.dice, 1664525) + 1013904223) >>> 0;
     if (uses < MAX_USES && this.dice < 2 ** 32 / (Math.max(0, uses - NEW_USES) * this.logFactor + 1)) uses++;

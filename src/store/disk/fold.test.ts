@@ -30,18 +30,19 @@ async function filled() {
   const opening = Store.open({ ...ports, databases: 1, partitions: 16, maxSiblings: 10, sync: 'everysec' });
   const store = await time.until(opening, 1000);
   store.setMemoryLimit(2 * MB);
-  for (const key of 'abcd') store.keys.strings.set(store.keys.names[0], null, key, slotOf(key), key.repeat(MB), 0);
+  for (const key of 'abcd')
+    store.keys.strings.set(store.keys.databasesByNumber[0], null, key, slotOf(key), key.repeat(MB), 0);
   return { time, engine, log, store };
 }
 
 test('a fold that keeps failing refuses writes, lets input in, and recovers', async () => {
   const { time, engine, log, store } = await filled();
   await time.advance(100);
-  assert.ok(store.overloaded());
+  assert.ok(store.isOverloaded());
   await time.advance(3000);
   for (let i = 0; i < 100; i++) {
     assert.equal(store.journal.failure, "the journal can't be folded into rows: no rows today");
-    assert.ok(!store.overloaded());
+    assert.ok(!store.isOverloaded());
     await time.advance(130);
   }
   const errors = log.lines.filter(({ level }) => level === 'error').map(({ message }) => message.slice(0, 22));

@@ -28,20 +28,23 @@ import {
 } from '../../base/limits.ts';
 import { actorName } from '../../causality/actors.ts';
 import { isTombstone } from '../../crdt/collections/head.ts';
+import { type Entry, encodePayload } from '../../crdt/core/entry.ts';
+import type { EntryRef } from '../../crdt/core/event.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
-import { type Entry, type EntryRef, encodePayload } from '../../crdt/core/state.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
 import type { Engine, RowBatch } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { positionOf } from '../../ring/position.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import type { Journal } from '../journal/journal.ts';
-import type { Database, Keyspace } from '../memory/keyspace.ts';
+import type { Database } from '../keyspace/database.ts';
 import { DEAD, LISTED_DIRTY, LISTED_FOLD } from '../memory/packed-keys.ts';
-import { refresh } from '../memory/simple-forms.ts';
+import { refreshView } from '../memory/simple-forms.ts';
+import type { RecordAddress } from '../memory/slab.ts';
 import { DIRTY, FOLDING, ROW_EXISTS, ROW_EXPIRES, ROW_LIVE, type StoredKey } from '../memory/stored-key.ts';
+import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import type { Damage, DamagedRow } from './damage.ts';
-import { encodeLeaf, encodeLeafName, encodeObject, rowDeadline, type TakenLeaves, takeLeaves } from './rows.ts';
+import { collectLeafChanges, encodeLeaf, encodeLeafName, encodeObject, type LeafChanges, rowDeadline } from './rows.ts';
 
 const RETRY_MS = 1000;
 /** After this many failures in a row, writes are refused until a fold succeeds. */
@@ -102,12 +105,12 @@ export class Fold {
 
   private readonly w = new ByteWriter(FOLD_WRITE_BYTES * 2);
   /** Entries whose rows belong to the present transaction. */
-  private spread: { o: StoredKey; added: Entry[]; removed: EntryRef[]; leaves: TakenLeaves | null }[] = [];
+  private pendingEntries: { o: StoredKey; added: Entry[]; removed: EntryRef[]; leaves: LeafChanges | null }[] = [];
   /** Damaged rows that it deletes. */
-  private replaced: DamagedRow[] = [];
+  private replacedRows: DamagedRow[] = [];
   /** Databases that were flushed since the last fold began. Their encoded rows are void. */
-  private clears = new Set<Database>();
-  private held = 0;
+  private flushedDatabases = new Set<Database>();
+  private pauses = 0;
   /** Failures in a row, and when the next try is due. */
   private failures = 0;
   private retryMs = 0;
@@ -116,14 +119,14 @@ export class Fold {
   private expiredMs = 0;
   private idle: (() => void)[] = [];
   private stopped = false;
-  private pokeMs = 0;
+  private lastCheckMs = 0;
   /** When the server was last busy. */
   private busyMs = Number.NEGATIVE_INFINITY;
-  private pokeCommands = 0;
+  private lastCheckCommands = 0;
   private sliceMs = 0;
   private sliceCommands = 0;
   private readonly engine: Engine;
-  private readonly keys: Keyspace;
+  private readonly keys: WritableKeyspace;
   private readonly journal: Journal;
   private readonly damage: Damage;
   private readonly clock: Clock;
@@ -132,7 +135,7 @@ export class Fold {
 
   constructor(deps: {
     engine: Engine;
-    keys: Keyspace;
+    keys: WritableKeyspace;
     journal: Journal;
     damage: Damage;
     clock: Clock;
@@ -148,34 +151,39 @@ export class Fold {
     this.timers = deps.timers;
     this.log = deps.log;
     this.meta = deps.meta;
-    this.keys.whole.onFlush = (db) => {
-      this.clears.add(db);
+    this.keys.wholeDatabases.onFlush = (db) => {
+      this.flushedDatabases.add(db);
     };
   }
 
   /** Starts a fold if one is due. Called every few ms. */
-  poke(): void {
-    if (this.running || this.held > 0) return;
+  startIfDue(): void {
+    if (this.running || this.pauses > 0) return;
     if (this.failure !== null) {
       if (this.clock.monotonic() >= this.retryMs) void this.run();
       return;
     }
     const { dirty, dirtyRecords } = this.keys.dirtyLists;
-    if (dirty.length + dirtyRecords.length === 0 && this.clears.size === 0 && this.journal.backlogBytes === 0) return;
+    if (dirty.length + dirtyRecords.length === 0 && this.flushedDatabases.size === 0 && this.journal.backlogBytes === 0)
+      return;
     const now = this.clock.monotonic();
     if (this.firstDirtyMs === 0) this.firstDirtyMs = now;
-    if (now - this.pokeMs >= FOLD_LOOK_MS) {
+    if (now - this.lastCheckMs >= FOLD_LOOK_MS) {
       const commands = this.commands();
-      const busy = (commands - this.pokeCommands) * 1000 > FOLD_BUSY_COMMANDS * (now - this.pokeMs);
+      const busy = (commands - this.lastCheckCommands) * 1000 > FOLD_BUSY_COMMANDS * (now - this.lastCheckMs);
       if (busy || this.idleShare() < FOLD_IDLE_SHARE) this.busyMs = now;
-      this.pokeCommands = commands;
-      this.pokeMs = now;
+      this.lastCheckCommands = commands;
+      this.lastCheckMs = now;
     }
     const patience = now - this.busyMs < FOLD_LULL_MS ? FOLD_START_BUSY_MS : FOLD_START_MS;
     // on a small disk the journal must leave room for the rows
     const most = Math.min(this.startBytes, this.journal.room.free / 4);
     if (this.journal.backlogBytes >= most || now - this.firstDirtyMs >= patience) void this.run();
-    else if (this.keys.expired.length > 0 && this.clears.size === 0 && now - this.expiredMs >= FOLD_EXPIRED_MS) {
+    else if (
+      this.keys.expiredToFold.length > 0 &&
+      this.flushedDatabases.size === 0 &&
+      now - this.expiredMs >= FOLD_EXPIRED_MS
+    ) {
       this.expiredMs = now;
       void this.run(true);
     }
@@ -198,13 +206,13 @@ export class Fold {
   }
 
   /** Prevents folds while `work` runs. */
-  async hold<T>(work: () => Promise<T>): Promise<T> {
-    this.held++;
+  async pauseDuring<T>(work: () => Promise<T>): Promise<T> {
+    this.pauses++;
     try {
       while (this.running) await new Promise<void>((resolve) => this.idle.push(resolve));
       return await work();
     } finally {
-      this.held--;
+      this.pauses--;
     }
   }
 
@@ -216,7 +224,7 @@ export class Fold {
     const { events } = this.keys.stats;
     try {
       // what is written into a damaged tree may not be found again
-      if (this.damage.file !== null) throw new Error(this.damage.file);
+      if (this.damage.fileDamage !== null) throw new Error(this.damage.fileDamage);
       await this.journal.flush();
       const upTo = this.journal.committed;
       if (expired) await this.foldExpired();
@@ -224,12 +232,12 @@ export class Fold {
         await this.foldAll();
         await this.engine.syncRows();
         // the remaining keys of a flushed database are not in rows yet
-        if (this.clears.size === 0) await this.journal.drop(upTo);
+        if (this.flushedDatabases.size === 0) await this.journal.dropUpTo(upTo);
         this.keys.stats.saved = events;
       }
-      this.succeeded();
+      this.onSuccess();
     } catch (error) {
-      if (!this.stopped) this.failed(error instanceof Error ? error.message : String(error));
+      if (!this.stopped) this.onFailure(error instanceof Error ? error.message : String(error));
     } finally {
       this.running = false;
       this.lastMs = this.clock.monotonic() - started;
@@ -238,27 +246,27 @@ export class Fold {
     }
   }
 
-  private succeeded(): void {
+  private onSuccess(): void {
     if (this.failures >= MOST_FAILURES) this.log.info({ failures: this.failures }, 'the fold works again');
     this.failures = 0;
     this.failure = null;
-    this.journal.stuck = this.damage.file;
+    this.journal.foldFailure = this.damage.fileDamage;
   }
 
-  private failed(error: string): void {
+  private onFailure(error: string): void {
     if (error !== this.failure)
       this.log.error({ error }, 'the fold was interrupted; its journal is kept and it will be tried again');
     this.failure = error;
     this.retryMs = this.clock.monotonic() + RETRY_MS;
     if (++this.failures === MOST_FAILURES)
       this.log.error({ error }, 'the fold keeps failing: only commands that free memory are taken until it works');
-    if (this.failures >= MOST_FAILURES) this.journal.stuck = `the journal can't be folded into rows: ${error}`;
+    if (this.failures >= MOST_FAILURES) this.journal.foldFailure = `the journal can't be folded into rows: ${error}`;
   }
 
   private async foldExpired(): Promise<void> {
     const { keys } = this;
-    const { expired } = keys;
-    keys.expired = [];
+    const { expiredToFold: expired } = keys;
+    keys.expiredToFold = [];
     await this.foldList(expired);
     keys.dirtyLists.countEmptied(expired.length);
   }
@@ -266,16 +274,16 @@ export class Fold {
   private async foldAll(): Promise<void> {
     const { keys } = this;
     const written: (StoredKey | number)[] = keys.dirtyLists.dirty;
-    for (const a of keys.dirtyLists.dirtyRecords) written.push(a);
+    for (const address of keys.dirtyLists.dirtyRecords) written.push(address);
     keys.dirtyLists.dirty = [];
     keys.dirtyLists.dirtyRecords = [];
-    keys.expired = [];
+    keys.expiredToFold = [];
     await this.foldList(written);
   }
 
   private async foldList(written: readonly (StoredKey | number)[]): Promise<void> {
-    let clears = [...this.clears];
-    this.clears.clear();
+    let clears = [...this.flushedDatabases];
+    this.flushedDatabases.clear();
     // in order of place over all transactions, so that each page of the table is written once
     const list = await this.inSlotOrder(written);
     let done = 0;
@@ -283,40 +291,41 @@ export class Fold {
       do {
         if (this.stopped) throw new Error('the server stops');
         const { room } = this.journal;
-        if (room.free < Number.POSITIVE_INFINITY) await this.journal.look();
+        if (room.free < Number.POSITIVE_INFINITY) await this.journal.checkFreeSpace();
         const { free, reserved } = this.journal.room;
         const isShort = free < (reserved > 0 ? FOLD_LEAVES_BYTES : LAST_ROOM_BYTES);
         if (isShort && clears.length > 0) {
           // clearing needs hardly any room, and frees some
-          await this.transaction(list, 0, 0, clears);
+          await this.foldTransaction(list, 0, 0, clears);
           clears = [];
         }
         // after a flush the list may only have void keys: then the journal can go, which makes room
-        if (isShort && list.some((x, i) => i >= done && this.formOf(x) !== null)) throw new Error('the disk is full');
+        if (isShort && list.some((x, i) => i >= done && this.currentFormOf(x) !== null))
+          throw new Error('the disk is full');
         // a long commit delays everybody; with a large backlog clients wait anyway
         const rows = this.transactionRows * (this.journal.backlogBytes > this.politeBytes ? 4 : 1);
         const end = Math.min(list.length, done + Math.min(rows, Math.ceil(free / 4 / ROW_ROOM_BYTES)));
-        await this.transaction(list, done, end, clears);
+        await this.foldTransaction(list, done, end, clears);
         clears = [];
         done = end;
       } while (done < list.length);
     } catch (error) {
       // there may be millions, and nobody folds them any more
       if (this.stopped) throw error;
-      for (let i = done; i < list.length; i++) this.putBack(list[i]);
-      for (const db of clears) this.clears.add(db);
+      for (let i = done; i < list.length; i++) this.relist(list[i]);
+      for (const db of clears) this.flushedDatabases.add(db);
       throw error;
     }
   }
 
   /** Puts a key back on the list, because it was not folded. */
-  private putBack(x: StoredKey | number): void {
+  private relist(x: StoredKey | number): void {
     if (x === 0) return;
     const { keys } = this;
     const { packed } = keys;
     if (typeof x !== 'number') {
       // it may have left memory, if it was folded since it was listed
-      if (x.flags & (DIRTY | FOLDING) && this.isCurrent(x)) this.putBackObject(x);
+      if (x.flags & (DIRTY | FOLDING) && this.isCurrent(x)) this.relistObject(x);
       return;
     }
     if ((packed.flags(x) & LISTED_FOLD) === 0) {
@@ -324,40 +333,40 @@ export class Fold {
       keys.dirtyLists.dirtyRecords.push(x);
       return;
     }
-    const now = this.currentOf(x);
+    const now = this.currentFormOfRecord(x);
     if (typeof now === 'number') {
       const flags = packed.flags(now);
       if ((flags & LISTED_DIRTY) === 0) keys.dirtyLists.dirtyRecords.push(now);
       packed.setFlags(now, (flags & ~FOLDING) | DIRTY | LISTED_DIRTY);
-    } else if (now !== null) this.putBackObject(now);
+    } else if (now !== null) this.relistObject(now);
     packed.unlist(x, LISTED_FOLD);
   }
 
-  private putBackObject(o: StoredKey): void {
+  private relistObject(o: StoredKey): void {
     o.flags = (o.flags & ~FOLDING) | DIRTY;
-    if (o.state !== null) o.state.rows = null;
+    if (o.state !== null) o.state.rowChanges = null;
     // a key that was written again is on the list twice, and is encoded once
     this.keys.dirtyLists.dirty.push(o);
   }
 
   /** The present form of a listed key: the same record or object, another one, or null if the key is gone. */
-  private formOf(x: StoredKey | number): StoredKey | number | null {
+  private currentFormOf(x: StoredKey | number): StoredKey | number | null {
     const { keys } = this;
     const { packed } = keys;
     const isRecord = typeof x === 'number';
     // an object that was packed has passed its work on to its record
     if (isRecord ? (packed.flags(x) & DEAD) === 0 : x.flags & (DIRTY | FOLDING)) return x;
     const db = keys.databases[isRecord ? packed.db(x) : x.db];
-    if (this.clears.has(db)) return null;
+    if (this.flushedDatabases.has(db)) return null;
     const key = isRecord ? packed.key(x) : x.key;
     const shard = keys.shard(db, isRecord ? packed.slot(x) : x.slot);
-    const b = shard.record(key);
+    const b = shard.recordOf(key);
     return b !== 0 ? b : (shard.objects.get(key) ?? null);
   }
 
   /** The same for an encoded record. Null if its database was flushed. */
-  private currentOf(a: number): StoredKey | number | null {
-    const x = this.formOf(a);
+  private currentFormOfRecord(address: RecordAddress): StoredKey | number | null {
+    const x = this.currentFormOf(address);
     if (x === null) return null;
     return (typeof x === 'number' ? this.keys.packed.flags(x) : x.flags) & FOLDING ? x : null;
   }
@@ -386,7 +395,7 @@ export class Fold {
   }
 
   /** Folds list[start, end) in one transaction. Entries without anything to fold become 0. */
-  private async transaction(
+  private async foldTransaction(
     list: (StoredKey | number)[],
     start: number,
     end: number,
@@ -427,21 +436,21 @@ export class Fold {
       this.sliceCommands = this.commands();
       await this.journal.flush();
       if (this.journal.hasErasure) await this.journal.sync(true);
-      meta.names = this.keys.names.map((db) => db.index);
+      meta.names = this.keys.databasesByNumber.map((db) => db.index);
       meta.swapsUpTo = this.journal.committed;
-      for (let i = start; i < end; i++) this.account(meta, list[i], rowFlags[i - start]);
+      for (let i = start; i < end; i++) this.updateRowCounts(meta, list[i], rowFlags[i - start]);
       await this.engine.commitRows({ 'rows.meta': Buffer.from(JSON.stringify(meta)) });
     } catch (error) {
-      this.spread = [];
-      this.replaced = [];
+      this.pendingEntries = [];
+      this.replacedRows = [];
       await this.engine.rollbackRows();
       throw error;
     }
     this.meta = meta;
-    this.damage.forget(this.replaced.splice(0));
-    for (let i = start; i < end; i++) this.settle(list[i], rowFlags[i - start]);
+    this.damage.forgetRows(this.replacedRows.splice(0));
+    for (let i = start; i < end; i++) this.afterCommit(list[i], rowFlags[i - start]);
     for (const flags of rowFlags) if (flags >= 0) this.rows++;
-    await this.giveWay();
+    await this.yieldToClients();
   }
 
   private newBatch(): RowBatch {
@@ -453,14 +462,14 @@ export class Fold {
     batch.bytes = this.w.buf.subarray(0, this.w.pos) as Buffer;
     await this.engine.writeRows(batch);
     this.onProgress();
-    await this.giveWay();
+    await this.yieldToClients();
   }
 
   /**
    * Lets clients have their turn between slices and after a commit. On a busy server or machine the fold rests far
    * longer than it works, and less as the backlog nears its limit. Otherwise it continues at once.
    */
-  private async giveWay(): Promise<void> {
+  private async yieldToClients(): Promise<void> {
     const now = this.clock.monotonic();
     const worked = now - this.sliceMs;
     const commands = this.commands();
@@ -477,12 +486,12 @@ export class Fold {
 
   /** False if the object's database was flushed since the fold began. Its row is deleted with the others. */
   private isCurrent(o: StoredKey): boolean {
-    return !this.clears.has(this.keys.databases[o.db]);
+    return !this.flushedDatabases.has(this.keys.databases[o.db]);
   }
 
-  private account(meta: RowsMeta, x: StoredKey | number, flags: number): void {
+  private updateRowCounts(meta: RowsMeta, x: StoredKey | number, flags: number): void {
     if (x === 0) return;
-    const o = typeof x === 'number' ? this.currentOf(x) : this.isCurrent(x) ? x : null;
+    const o = typeof x === 'number' ? this.currentFormOfRecord(x) : this.isCurrent(x) ? x : null;
     if (o === null) return;
     const { packed } = this.keys;
     const before = typeof o === 'number' ? packed.flags(o) : o.flags;
@@ -492,24 +501,24 @@ export class Fold {
   }
 
   /** After the commit the object may leave memory. A reaped tombstone leaves it now. */
-  private settle(o: StoredKey | number, flags: number): void {
+  private afterCommit(o: StoredKey | number, flags: number): void {
     if (o === 0) return;
     if (typeof o === 'number') {
-      this.settleRecord(o, flags);
+      this.afterRecordCommit(o, flags);
       return;
     }
     o.flags &= ~FOLDING;
     if (!this.isCurrent(o)) return;
     o.flags = (o.flags & ~ROW_FLAGS) | flags;
-    if (flags === 0 && (o.flags & DIRTY) === 0) this.keys.evict(this.keys.databases[o.db], o);
+    if (flags === 0 && (o.flags & DIRTY) === 0) this.keys.residents.unload(this.keys.databases[o.db], o);
   }
 
-  private settleRecord(a: number, flags: number): void {
+  private afterRecordCommit(address: RecordAddress, flags: number): void {
     const { packed } = this.keys;
-    const x = this.currentOf(a);
+    const x = this.currentFormOfRecord(address);
     if (typeof x === 'number') packed.setFlags(x, (packed.flags(x) & ~(ROW_FLAGS | FOLDING)) | flags);
     else if (x !== null) x.flags = (x.flags & ~(ROW_FLAGS | FOLDING)) | flags;
-    packed.unlist(a, LISTED_FOLD);
+    packed.unlist(address, LISTED_FOLD);
   }
 
   /**
@@ -519,7 +528,7 @@ export class Fold {
   private encodeNext(list: (StoredKey | number)[], at: number, batch: RowBatch): number {
     const { packed } = this.keys;
     const named = list[at];
-    const x = this.formOf(named);
+    const x = this.currentFormOf(named);
     if (typeof named === 'number') packed.unlist(named, LISTED_DIRTY);
     list[at] = x ?? 0;
     const flags = x === null ? -1 : typeof x === 'number' ? this.encodeRecord(x, batch) : this.encode(x, batch);
@@ -528,19 +537,19 @@ export class Fold {
   }
 
   /** Encodes a record, unless it was encoded after it was listed. */
-  private encodeRecord(a: number, batch: RowBatch): number {
+  private encodeRecord(address: RecordAddress, batch: RowBatch): number {
     const { packed } = this.keys;
     const { dirtyRecords } = this.keys.dirtyLists;
-    const flags = packed.flags(a);
+    const flags = packed.flags(address);
     if ((flags & DIRTY) === 0) return -1;
     if (flags & FOLDING) {
       // it was written again: the next fold takes it
-      if ((flags & LISTED_DIRTY) === 0) dirtyRecords.push(a);
-      packed.setFlags(a, flags | LISTED_DIRTY);
+      if ((flags & LISTED_DIRTY) === 0) dirtyRecords.push(address);
+      packed.setFlags(address, flags | LISTED_DIRTY);
       return -1;
     }
-    packed.setFlags(a, (flags & ~DIRTY) | FOLDING | LISTED_FOLD);
-    return this.encodeRow(packed.copy(a), batch);
+    packed.setFlags(address, (flags & ~DIRTY) | FOLDING | LISTED_FOLD);
+    return this.encodeRow(packed.toObject(address), batch);
   }
 
   /** Encodes an object, unless it was encoded after it was listed, or its database was flushed. */
@@ -556,29 +565,29 @@ export class Fold {
     const key = w.pos;
     w.rawStr(o.key);
     const at = [o.db, pos, key, o.key.length];
-    for (const row of this.damage.replacedBy(o)) {
-      this.replaced.push(row);
+    for (const row of this.damage.rowsReplacedBy(o)) {
+      this.replacedRows.push(row);
       batch.deletes.push(at, [row.db, row.pos, w.pos, row.key.length]);
       w.rawStr(row.key);
-      if (o.state !== null) o.state.rows = null;
+      if (o.state !== null) o.state.rowChanges = null;
     }
     const s = o.state;
-    const wasSpread = s !== null && s.rows !== null;
+    const wasSpread = s !== null && s.rowChanges !== null;
     const spread = s !== null && s.count > 1 && s.bytes > INLINE_STATE_BYTES;
     if (wasSpread && !spread) {
       batch.entryClears.push(at);
-      s.rows = null;
-      refresh(o, this.keys.now);
+      s.rowChanges = null;
+      refreshView(o, this.keys.scope.now);
     }
     // alone, this node decides by itself when a tombstone can go
-    const forgotten = o.state === null && o.to === 0 && o.rest === null;
-    if (forgotten || (o.type === NONE && this.keys.sole && (o.state === null || isTombstone(o.state)))) {
+    const forgotten = o.state === null && o.to === 0 && o.olderContext === null;
+    if (forgotten || (o.type === NONE && this.keys.isSoleMember && (o.state === null || isTombstone(o.state)))) {
       if (o.flags & ROW_EXISTS) batch.deletes.push(at);
       return 0;
     }
     // rows of an earlier spread form, or of an interrupted fold
-    if (spread && (wasSpread ? s.rows!.cleared : o.flags & ROW_EXISTS)) batch.entryClears.push(at);
-    const leaves = spread ? this.takeEntries(o) : null;
+    if (spread && (wasSpread ? s.rowChanges!.cleared : o.flags & ROW_EXISTS)) batch.entryClears.push(at);
+    const leaves = spread ? this.collectEntries(o) : null;
     const state = w.pos;
     encodeObject(w, o, spread, leaves?.rows);
     batch.puts.push([...at, rowDeadline(o), state, w.pos - state, spread ? 1 : 0]);
@@ -589,20 +598,20 @@ export class Fold {
    * Collects the entries whose rows must be written. Entries never change, and leaves are copied before they do. So the
    * rows show this moment, even if they are written later.
    */
-  private takeEntries(o: StoredKey): TakenLeaves | null {
+  private collectEntries(o: StoredKey): LeafChanges | null {
     const s = o.state!;
-    const leaves = takeLeaves(s, s.rows?.cleared ?? true);
-    const added = s.rows?.added.filter((e) => s.find(e.field, e.actor, e.hlc) === e) ?? [...s.others()];
-    this.spread.push({ o, added, removed: s.rows?.removed ?? [], leaves });
-    s.rows = { cleared: false, added: [], removed: [] };
+    const leaves = collectLeafChanges(s, s.rowChanges?.cleared ?? true);
+    const added = s.rowChanges?.added.filter((e) => s.find(e.field, e.actor, e.hlc) === e) ?? [...s.nonItemEntries()];
+    this.pendingEntries.push({ o, added, removed: s.rowChanges?.removed ?? [], leaves });
+    s.rowChanges = { cleared: false, added: [], removed: [] };
     return leaves;
   }
 
-  /** Writes the rows that `takeEntries` has collected, in slices. */
+  /** Writes the rows that `collectEntries` has collected, in slices. */
   private async writeEntries(): Promise<void> {
     const { w } = this;
-    for (const { o, added, removed, leaves } of this.spread.splice(0)) {
-      const { lost, changed } = leaves ?? { lost: [], changed: [] };
+    for (const { o, added, removed, leaves } of this.pendingEntries.splice(0)) {
+      const { obsolete: lost, changed } = leaves ?? { obsolete: [], changed: [] };
       const key = [o.db, positionOf(o.slot, o.key), 0, o.key.length];
       const deletes = removed.length + lost.length;
       const all = deletes + added.length + changed.length;

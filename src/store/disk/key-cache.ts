@@ -13,14 +13,15 @@ import {
 } from '../../base/limits.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
-import { encodeState, itemsOfState, type KeyState, type Spread, StateEncoder } from '../../crdt/core/state.ts';
+import { encodeState, itemsOfState, type SpreadState, StateEncoder } from '../../crdt/state/encoding.ts';
+import type { KeyState } from '../../crdt/state/state.ts';
 import type { Timers } from '../../ports/clock.ts';
 import type { Engine, KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../../ring/position.ts';
 import { SLOTS } from '../../ring/slots.ts';
+import type { Database, KeyPlace, Preparation } from '../keyspace/database.ts';
 import { BloomFilter } from '../memory/bloom-filter.ts';
-import type { Ahead, Database, KeyPlace, Keyspace } from '../memory/keyspace.ts';
 import type { Shard } from '../memory/shard.ts';
 import {
   COUNTED,
@@ -32,6 +33,7 @@ import {
   ROW_LIVE,
   StoredKey,
 } from '../memory/stored-key.ts';
+import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import { type Damage, isMisplaced } from './damage.ts';
 import { Eviction } from './eviction.ts';
 import { decodeObject, readEntries } from './rows.ts';
@@ -52,7 +54,7 @@ const PACK_IDLE_SECONDS = 10;
 const PACK_MANY_IDLE_SECONDS = 2;
 const MANY_OBJECTS_BYTES = 64 * 1024 * 1024;
 
-interface Waiting {
+interface LoadRequest {
   places: KeyPlace[];
   resolve: () => void;
   reject: (error: unknown) => void;
@@ -66,18 +68,18 @@ export class KeyCache {
   evictions = 0;
   warming = false;
 
-  private queue: Waiting[] = [];
+  private queue: LoadRequest[] = [];
   private scheduled = false;
   /** Settles when all tasks are finished that may wait. */
-  private turn: Promise<void> = Promise.resolve();
+  private deferredWork: Promise<void> = Promise.resolve();
   /** Keys that left memory during reads, with the number of the newest read. Older reads may have old rows. */
-  private readonly dropped = new Map<string, number>();
+  private readonly unloadedDuringReads = new Map<string, number>();
   /** The numbers of running reads. */
   private readonly reads = new Set<number>();
   private lastRead = 0;
   /** Eviction continues at the end of the tick. */
-  private goesOn = false;
-  private isBringingIn = false;
+  private isEvictionScheduled = false;
+  private isLoadingForEviction = false;
   private hand = 0;
   /** Iterates over the hand's partition: objects, and records of packed keys. */
   private handIterator: IterableIterator<StoredKey | number> | null = null;
@@ -96,59 +98,60 @@ export class KeyCache {
    * Keys that prepared work of commands depends on, with the number of such commands. They stay in memory until these
    * have run.
    */
-  private readonly held = new Map<StoredKey, number>();
+  private readonly pinnedKeys = new Map<StoredKey, number>();
   private stopped = false;
-  private whole = false;
+  private wasAllResident = false;
   private evictionsWhenWhole = 0;
   private wholeChecked = -1;
   readonly eviction: Eviction;
   private readonly damage: Damage;
   private readonly engine: Engine;
-  private readonly keys: Keyspace;
+  private readonly keys: WritableKeyspace;
   private readonly timers: Timers;
   private readonly log: Log;
 
-  constructor(engine: Engine, keys: Keyspace, damage: Damage, timers: Timers, log: Log) {
+  constructor(engine: Engine, keys: WritableKeyspace, damage: Damage, timers: Timers, log: Log) {
     this.damage = damage;
     this.engine = engine;
     this.keys = keys;
     this.timers = timers;
     this.log = log;
     this.eviction = new Eviction(keys);
-    const evict = keys.evict.bind(keys);
-    keys.evict = (db, o) => {
-      if (this.reads.size > 0) this.dropped.set(`${o.db}:${o.key}`, this.lastRead);
+    const evict = keys.residents.unload.bind(keys);
+    keys.residents.unload = (db, o) => {
+      if (this.reads.size > 0) this.unloadedDuringReads.set(`${o.db}:${o.key}`, this.lastRead);
       evict(db, o);
     };
   }
 
   /** Partitions may be loaded before somebody needs all of their keys. */
   get hasRoom(): boolean {
-    return this.keys.bytes <= this.limit * 0.7;
+    return this.keys.accounts.bytes <= this.limit * 0.7;
   }
 
   /** Everything is in memory, so nothing can be missing. */
-  get isWhole(): boolean {
-    if (!this.damage.isEmpty) return (this.whole = false);
-    if (this.whole && this.evictions === this.evictionsWhenWhole) return true;
-    if (this.wholeChecked === this.keys.seconds) return this.whole && this.evictions === this.evictionsWhenWhole;
-    this.wholeChecked = this.keys.seconds;
-    this.whole = this.keys.databases.every((db) => db.shards.every((s) => s.complete));
+  get isAllResident(): boolean {
+    if (!this.damage.isEmpty) return (this.wasAllResident = false);
+    if (this.wasAllResident && this.evictions === this.evictionsWhenWhole) return true;
+    if (this.wholeChecked === this.keys.scope.seconds)
+      return this.wasAllResident && this.evictions === this.evictionsWhenWhole;
+    this.wholeChecked = this.keys.scope.seconds;
+    this.wasAllResident = this.keys.databases.every((db) => db.shards.every((s) => s.complete));
     this.evictionsWhenWhole = this.evictions;
-    return this.whole;
+    return this.wasAllResident;
   }
 
   /** Resolves when all of these keys are in memory, or known to be missing. Reads of a tick are combined. */
   load(places: KeyPlace[]): Promise<void> {
-    if (this.keys.behind > 0) {
-      const behind = this.caughtUp(places);
+    if (this.keys.partitionsToReplay > 0) {
+      const behind = this.whenReplayed(places);
       if (behind !== null) return behind.then(() => this.load(places));
     }
-    const ahead = places.flatMap((p) => p.ahead ?? []);
+    const ahead = places.flatMap((p) => p.preparation ?? []);
     if (ahead.length > 0)
-      return this.holding(places, async () => {
-        await this.prepare(ahead);
-        await this.load(places.filter((p) => p.ahead === undefined));
+      return this.withPinned(places, async () => {
+        await this.runPreparations(ahead);
+        await this.load(places.filter((p) => p.preparation === undefined));
       });
     return new Promise((resolve, reject) => {
       this.queue.push({ places, resolve, reject });
@@ -162,8 +165,8 @@ export class KeyCache {
   }
 
   /** Keeps these keys in memory until the work is done and the waiting client has had its turn. */
-  private async holding(places: readonly KeyPlace[], work: () => Promise<void>): Promise<void> {
-    const { held } = this;
+  private async withPinned(places: readonly KeyPlace[], work: () => Promise<void>): Promise<void> {
+    const { pinnedKeys: held } = this;
     const all = places.flatMap(({ db, key, slot }) => this.keys.shard(db, slot).objects.get(key) ?? []);
     for (const o of all) held.set(o, (held.get(o) ?? 0) + 1);
     try {
@@ -180,9 +183,9 @@ export class KeyCache {
   }
 
   /** Does the work that commands need done before they run. */
-  private async prepare(all: readonly Ahead[]): Promise<void> {
+  private async runPreparations(all: readonly Preparation[]): Promise<void> {
     for (const ahead of all) {
-      if (ahead.mayWait) await (this.turn = this.turn.then(() => this.inSlices(ahead)));
+      if (ahead.mayWait) await (this.deferredWork = this.deferredWork.then(() => this.inSlices(ahead)));
       else await this.inSlices(ahead);
       if (ahead.eventBytes > 0) await this.makeRoom(ahead.eventBytes);
       this.timers.after(AHEAD_KEPT_MS, () => ahead.drop());
@@ -205,7 +208,7 @@ export class KeyCache {
     const items = itemsOfState(new ByteReader(buf, start));
     if (items === null) return;
     await this.inSlices(items);
-    items.keep();
+    items.offerToNextReader();
     await this.makeRoom(items.size);
   }
 
@@ -216,7 +219,7 @@ export class KeyCache {
       room.fill(0, at, Math.min(at + AHEAD_BYTES, room.length));
       await this.pause();
     }
-    this.keys.journal.offer(room);
+    this.keys.journal.offerBuffer(room);
   }
 
   private pause(): Promise<void> {
@@ -224,10 +227,10 @@ export class KeyCache {
   }
 
   /** Resolves when the partitions of these keys are no longer behind the journal. Returns null if none is. */
-  private caughtUp(places: KeyPlace[]): Promise<unknown> | null {
+  private whenReplayed(places: KeyPlace[]): Promise<unknown> | null {
     const { keys } = this;
-    if (places.some((p) => p.whole)) return keys.catchUpAll();
-    const behind = places.filter((p) => keys.shard(p.db, p.slot).behind !== null);
+    if (places.some((p) => p.needsAllKeys)) return keys.catchUpAll();
+    const behind = places.filter((p) => keys.shard(p.db, p.slot).pendingReplay !== null);
     if (behind.length === 0) return null;
     return Promise.all(behind.map((p) => keys.catchUp(p.db, keys.partitionOf(p.slot))));
   }
@@ -240,7 +243,7 @@ export class KeyCache {
     for (const w of queue) {
       for (const p of w.places) {
         const name = `${p.db.index}:${p.key}`;
-        if (p.whole || this.keys.isResident(p.db, p.key, p.slot) || wanted.has(name)) continue;
+        if (p.needsAllKeys || this.keys.isResident(p.db, p.key, p.slot) || wanted.has(name)) continue;
         wanted.set(name, p);
         flat.push(p.db.index, positionOf(p.slot, p.key));
       }
@@ -248,16 +251,16 @@ export class KeyCache {
     try {
       if (wanted.size > 0) {
         this.loads += wanted.size;
-        await this.read(async (read) => {
+        await this.trackRead(async (read) => {
           for (const row of await this.rowsAt(flat)) {
             const name = `${row.db}:${row.key}`;
             if ((wanted.has(name) || isMisplaced(row)) && (await this.install(row, read))) wanted.delete(name);
           }
-          for (const p of wanted.values()) if (!this.damage.covers(p)) this.installAbsent(p, read);
+          for (const p of wanted.values()) if (!this.damage.mayHideKey(p)) this.installAbsent(p, read);
         });
       }
       for (const w of queue) {
-        const isDamaged = (p: KeyPlace) => wanted.has(`${p.db.index}:${p.key}`) && this.damage.covers(p);
+        const isDamaged = (p: KeyPlace) => wanted.has(`${p.db.index}:${p.key}`) && this.damage.mayHideKey(p);
         if (this.damage.isEmpty) w.resolve();
         else Promise.all(w.places.filter(isDamaged).map((p) => this.damage.heal(p))).then(() => w.resolve(), w.reject);
       }
@@ -271,7 +274,7 @@ export class KeyCache {
     try {
       return await this.engine.load(places);
     } catch (error) {
-      if (this.damage.file === null) throw error;
+      if (this.damage.fileDamage === null) throw error;
       if (places.length === 2) return [];
       const half = 2 * (places.length >> 2);
       return [...(await this.rowsAt(places.slice(0, half))), ...(await this.rowsAt(places.slice(half)))];
@@ -279,27 +282,27 @@ export class KeyCache {
   }
 
   /** Runs a read. Keys that leave memory meanwhile are not installed from it. */
-  private async read<T>(work: (read: number) => Promise<T>): Promise<T> {
+  private async trackRead<T>(work: (read: number) => Promise<T>): Promise<T> {
     const read = ++this.lastRead;
     this.reads.add(read);
     try {
       return await work(read);
     } finally {
       this.reads.delete(read);
-      if (this.reads.size === 0) this.dropped.clear();
-      else if (this.dropped.size > MAX_DROPPED) this.forgetDropped();
+      if (this.reads.size === 0) this.unloadedDuringReads.clear();
+      else if (this.unloadedDuringReads.size > MAX_DROPPED) this.forgetUnloaded();
     }
   }
 
   /** Forgets dropped keys that no running read is older than. */
-  private forgetDropped(): void {
+  private forgetUnloaded(): void {
     const oldest = Math.min(...this.reads);
-    for (const [name, at] of this.dropped) if (at < oldest) this.dropped.delete(name);
+    for (const [name, at] of this.unloadedDuringReads) if (at < oldest) this.unloadedDuringReads.delete(name);
   }
 
   /** Did the key leave memory after this read began? */
   private isStale(name: string, read: number): boolean {
-    const at = this.dropped.get(name);
+    const at = this.unloadedDuringReads.get(name);
     return at !== undefined && at >= read;
   }
 
@@ -315,7 +318,7 @@ export class KeyCache {
     const entries = await readEntries(this.engine, row);
     const shard = this.keys.shard(db, slot);
     if (isMisplaced(row)) {
-      this.damage.found(row);
+      this.damage.noteDamagedRow(row);
       return false;
     }
     if (shard.has(row.key) || this.isStale(`${row.db}:${row.key}`, read)) return true;
@@ -324,32 +327,32 @@ export class KeyCache {
       // the rows of a flushed database may have been deleted between two reads
       const rows = await this.engine.load([row.db, row.pos]);
       if (!rows.some((x) => x.key === row.key && x.state.equals(row.state)) || db.floor !== floor) return true;
-      if (!shard.has(row.key) && !this.isStale(`${row.db}:${row.key}`, read)) this.damage.found(row);
+      if (!shard.has(row.key) && !this.isStale(`${row.db}:${row.key}`, read)) this.damage.noteDamagedRow(row);
       return false;
     }
     if ((o.flags & ROW_EXISTS) === 0) {
       this.installAbsent({ db, key: row.key, slot }, read);
       return true;
     }
-    if (unasked) o.used = Math.floor(msOfHlc(o.highest()) / 1000);
-    this.keys.onLoaded?.(o);
-    this.keys.admit(shard, o);
+    if (unasked) o.used = Math.floor(msOfHlc(o.highestStamp()) / 1000);
+    this.keys.listener.onLoaded?.(o);
+    this.keys.residents.addPackedIfPossible(shard, o);
     return true;
   }
 
   /** The object of a row. It is empty if the row's database was flushed, and null if the row is damaged. */
-  private objectOf(row: KeyRow, slot: number, entries: Spread | null): StoredKey | null {
+  private objectOf(row: KeyRow, slot: number, entries: SpreadState | null): StoredKey | null {
     const o = new StoredKey(row.key, slot, row.db);
     try {
       decodeObject(this.keys, o, row.state, entries);
     } catch {
       return null;
     }
-    if (o.highest() <= this.keys.databases[row.db].floor) {
+    if (o.highestStamp() <= this.keys.databases[row.db].floor) {
       // its row will be deleted
       return this.absent(row.key, slot, row.db);
     }
-    o.used = this.keys.seconds;
+    o.used = this.keys.scope.seconds;
     o.flags |= ROW_EXISTS;
     if (o.type !== NONE) {
       o.flags |= ROW_LIVE | COUNTED;
@@ -360,13 +363,13 @@ export class KeyCache {
 
   private absent(key: string, slot: number, db: number): StoredKey {
     const o = new StoredKey(key, slot, db);
-    o.used = this.keys.seconds;
+    o.used = this.keys.scope.seconds;
     return o;
   }
 
   /** Is there no row of this partition? */
   async hasNoRows(db: Database, partition: number): Promise<boolean> {
-    if (this.damage.file !== null) return false;
+    if (this.damage.fileDamage !== null) return false;
     const slots = SLOTS / this.keys.partitions;
     const [from, to] = [partition, partition + 1].map((p) => firstPositionOfSlot(p * slots));
     return (await this.engine.range(db.index, from, to, 1)).length === 0;
@@ -383,7 +386,7 @@ export class KeyCache {
       for (const pos of places.subarray(at, at + FETCH_KEYS)) flat.push(db.index, pos);
       for (const row of await this.rowsAt(flat)) {
         const o = this.objectOf(row, slotOfPosition(row.pos), await readEntries(this.engine, row));
-        if (o === null || isMisplaced(row)) this.damage.found(row);
+        if (o === null || isMisplaced(row)) this.damage.noteDamagedRow(row);
         else if (o.flags & ROW_EXISTS) found.push(o);
       }
       this.loads += flat.length >> 1;
@@ -395,7 +398,7 @@ export class KeyCache {
   private installAbsent(p: KeyPlace, read: number): void {
     const shard = this.keys.shard(p.db, p.slot);
     if (shard.complete || shard.has(p.key) || this.isStale(`${p.db.index}:${p.key}`, read)) return;
-    this.keys.adopt(shard, this.absent(p.key, p.slot, p.db.index));
+    this.keys.residents.addObject(shard, this.absent(p.key, p.slot, p.db.index));
   }
 
   // ------------------------------------------------------------------ whole partitions
@@ -407,19 +410,19 @@ export class KeyCache {
 
   /** The same for partitions [first, last), page by page. One query is enough for many small ones. */
   async loadPartitions(db: Database, first: number, last: number): Promise<boolean> {
-    for (let p = first; p < last; p++) if (db.shards[p].behind !== null) await this.keys.catchUp(db, p);
+    for (let p = first; p < last; p++) if (db.shards[p].pendingReplay !== null) await this.keys.catchUp(db, p);
     const shards = db.shards.slice(first, last);
     if (shards.every((shard) => shard.complete)) return true;
     const slots = SLOTS / this.keys.partitions;
     const end = firstPositionOfSlot(last * slots);
     let from = firstPositionOfSlot(first * slots);
     const evictions = this.evictions;
-    await this.read(async (read) => {
+    await this.trackRead(async (read) => {
       for (;;) {
         const rows = await this.engine.range(db.index, from, end, RANGE_PAGE_ROWS);
         for (const row of rows) {
           const shard = db.shards[this.keys.partitionOf(slotOfPosition(row.pos))];
-          if (!shard.complete) await this.install(row, read, this.eviction.coversAll);
+          if (!shard.complete) await this.install(row, read, this.eviction.appliesToAllKeys);
         }
         if (rows.length < RANGE_PAGE_ROWS) break;
         from = rows[rows.length - 1].pos + 1;
@@ -428,7 +431,7 @@ export class KeyCache {
     // a partition with damaged keys is never complete, or they would look missing
     if (evictions === this.evictions)
       for (const [i, shard] of shards.entries()) {
-        if (db.shards[first + i] !== shard || this.damage.touches(db, first + i)) continue;
+        if (db.shards[first + i] !== shard || this.damage.mayHideKeysOf(db, first + i)) continue;
         shard.complete = true;
         shard.filter = null;
       }
@@ -436,22 +439,23 @@ export class KeyCache {
   }
 
   /** Reads the names of a partition's keys, if there is no room for the keys. */
-  private async learnPartition(db: Database, partition: number): Promise<void> {
-    if (db.shards[partition].behind !== null) await this.keys.catchUp(db, partition);
+  private async loadKeyNames(db: Database, partition: number): Promise<void> {
+    if (db.shards[partition].pendingReplay !== null) await this.keys.catchUp(db, partition);
     const shard = db.shards[partition];
     if (shard.complete || shard.filter !== null) return;
     const slots = SLOTS / this.keys.partitions;
     const filter = new BloomFilter();
     // a key that is folded and leaves during this read is among the dropped keys
-    await this.read(async (read) => {
+    await this.trackRead(async (read) => {
       const from = firstPositionOfSlot(partition * slots);
       const names = await this.engine.keyNames(db.index, from, firstPositionOfSlot((partition + 1) * slots));
       for (const name of names) filter.add(name);
       const prefix = `${db.index}:`;
-      for (const [name, at] of this.dropped)
+      for (const [name, at] of this.unloadedDuringReads)
         if (at >= read && name.startsWith(prefix)) filter.add(name.slice(prefix.length));
     });
-    if (db.shards[partition] === shard && !shard.complete && !this.damage.touches(db, partition)) shard.filter = filter;
+    if (db.shards[partition] === shard && !shard.complete && !this.damage.mayHideKeysOf(db, partition))
+      shard.filter = filter;
   }
 
   /** After a start: loads partitions while there is room. */
@@ -463,15 +467,15 @@ export class KeyCache {
       for (const db of this.keys.databases) {
         if (db.keys === 0 && this.damage.isEmpty) {
           // the counts are exact, so a database without keys needs no reading, unless it has tombstones
-          const bare = this.keys.sole || (await this.engine.range(db.index, 0, POSITIONS, 1)).length === 0;
+          const bare = this.keys.isSoleMember || (await this.engine.range(db.index, 0, POSITIONS, 1)).length === 0;
           if (bare) for (const shard of db.shards) if (shard.size === 0) shard.complete = true;
-          if (this.keys.sole || bare) continue;
+          if (this.keys.isSoleMember || bare) continue;
         }
         for (let p = 0; p < db.shards.length; p++) {
           if (this.stopped) return;
           if (db.shards[p].complete) continue;
           if (!this.hasRoom) {
-            await this.learnPartition(db, p);
+            await this.loadKeyNames(db, p);
             partly = true;
             continue;
           }
@@ -481,7 +485,7 @@ export class KeyCache {
       }
       if (loaded > 0 || partly) {
         this.log.info(
-          { partitions: loaded, bytes: this.keys.bytes },
+          { partitions: loaded, bytes: this.keys.accounts.bytes },
           partly ? 'memory is warm' : 'all keys are in memory',
         );
       }
@@ -502,8 +506,8 @@ export class KeyCache {
   evict(): void {
     const { keys, eviction } = this;
     // new keys are added to the partitions' lists; all at once would take long
-    if (eviction.isOn) keys.packed.distribute();
-    if (keys.bytes <= this.limit) {
+    if (eviction.isOn) keys.packed.listNewRecords();
+    if (keys.accounts.bytes <= this.limit) {
       if (this.idleSeconds < 64) this.idleSeconds *= 2;
       return;
     }
@@ -512,9 +516,9 @@ export class KeyCache {
     const shards = keys.partitions;
     const total = databases.length * shards;
     // if everything above the limit is already deleted, little can be done before the next fold
-    let looked = eviction.coversAll && !this.isFull ? EVICT_STEP_OBJECTS * 0.9 : 0;
+    let looked = eviction.appliesToAllKeys && !this.isFull ? EVICT_STEP_OBJECTS * 0.9 : 0;
     let visited = 0;
-    while (looked < EVICT_STEP_OBJECTS && visited <= total && keys.bytes > this.limit) {
+    while (looked < EVICT_STEP_OBJECTS && visited <= total && keys.accounts.bytes > this.limit) {
       const db = databases[Math.floor(this.hand / shards) % databases.length];
       const shard: Shard = db.shards[this.hand % shards];
       if (this.handIterator === null || this.handShard !== shard) {
@@ -529,66 +533,66 @@ export class KeyCache {
         visited++;
         if (this.hand === 0) {
           this.idleSeconds = Math.max(0, Math.floor(this.idleSeconds / 2));
-          eviction.roundOver();
+          eviction.endRound();
         }
         continue;
       }
       looked++;
       const x = next.value;
-      if (eviction.covers(x)) this.letGo(db, shard, x);
-      else if (this.isCold(x)) this.drop(db, shard, x);
+      if (eviction.appliesTo(x)) this.deleteIfColdest(db, shard, x);
+      else if (this.isCold(x)) this.unloadKey(db, shard, x);
     }
     // clients write as fast as they can: it continues after their turn
-    if (keys.stats.evicted === evicted || !this.isFull || this.goesOn || this.stopped) return;
-    this.goesOn = true;
+    if (keys.stats.evicted === evicted || !this.isFull || this.isEvictionScheduled || this.stopped) return;
+    this.isEvictionScheduled = true;
     this.timers.endOfTick(() => {
-      this.goesOn = false;
+      this.isEvictionScheduled = false;
       this.evict();
     });
   }
 
   /** Is more in memory than allowed, not counting deleted keys? These take memory until the next fold. */
   private get isFull(): boolean {
-    return this.keys.bytes - this.keys.goneBytes > this.limit;
+    return this.keys.accounts.bytes - this.keys.accounts.goneBytes > this.limit;
   }
 
   /** Deletes a key if the policy allows it and the key is one of the coldest. */
-  private letGo(db: Database, shard: Shard, x: StoredKey | number): void {
+  private deleteIfColdest(db: Database, shard: Shard, x: StoredKey | number): void {
     const { eviction, keys, limit } = this;
     if (!eviction.isColdest(x)) return;
     const isPacked = typeof x === 'number';
     if (!eviction.mayDelete(isPacked ? keys.packed.slot(x) : x.slot)) {
       // its coordinator is usually short of memory too
-      if (keys.bytes > limit * EVICT_PATIENCE && this.isCold(x)) this.drop(db, shard, x);
+      if (keys.accounts.bytes > limit * EVICT_PATIENCE && this.isCold(x)) this.unloadKey(db, shard, x);
       return;
     }
     if (!this.isFull) return;
-    this.delete(db, isPacked ? shard.get(keys.packed.key(x))! : x);
+    this.deleteKey(db, isPacked ? shard.get(keys.packed.key(x))! : x);
   }
 
   /**
    * Under allkeys-* no key stays on disk only. Keys may be there after a start, or from a time when memory was short
    * and this node could not delete. They are loaded, a partition at a time, and deleted if there is no room for them.
    */
-  async bringIn(): Promise<void> {
+  async loadForEviction(): Promise<void> {
     const { keys, eviction } = this;
-    if (!eviction.coversAll || this.warming || this.isBringingIn || keys.behind > 0) return;
+    if (!eviction.appliesToAllKeys || this.warming || this.isLoadingForEviction || keys.partitionsToReplay > 0) return;
     const slots = SLOTS / keys.partitions;
     for (const db of keys.databases) {
       if (db.keys === 0) continue;
-      const p = db.shards.findIndex((x, i) => x.hasAway && !x.complete && eviction.mayDelete(i * slots));
+      const p = db.shards.findIndex((x, i) => x.hasKeysOnDiskOnly && !x.complete && eviction.mayDelete(i * slots));
       if (p < 0) continue;
       const shard = db.shards[p];
       const here = new Set(shard.names());
-      shard.hasAway = false;
-      this.isBringingIn = true;
+      shard.hasKeysOnDiskOnly = false;
+      this.isLoadingForEviction = true;
       try {
         await this.loadPartition(db, p);
       } catch (error) {
-        shard.hasAway = true;
+        shard.hasKeysOnDiskOnly = true;
         this.log.warn({ error: String(error) }, 'keys on disk could not be looked at');
       } finally {
-        this.isBringingIn = false;
+        this.isLoadingForEviction = false;
       }
       // a flush has replaced it
       if (db.shards[p] !== shard) return;
@@ -596,16 +600,16 @@ export class KeyCache {
         if (!this.isFull) return;
         const o = here.has(name) ? undefined : shard.get(name);
         // a key that was written meanwhile is wanted
-        if (o === undefined || o.flags & DIRTY || !eviction.covers(o) || !eviction.mayDelete(o.slot)) continue;
-        this.delete(db, o);
+        if (o === undefined || o.flags & DIRTY || !eviction.appliesTo(o) || !eviction.mayDelete(o.slot)) continue;
+        this.deleteKey(db, o);
       }
       return;
     }
   }
 
-  private delete(db: Database, o: StoredKey): void {
+  private deleteKey(db: Database, o: StoredKey): void {
     this.keys.writer.evict(db, o);
-    this.keys.onOwn?.();
+    this.keys.listener.onBackgroundWrite?.();
   }
 
   /** Removes everything from memory that is on disk. */
@@ -613,30 +617,31 @@ export class KeyCache {
     const { idleSeconds } = this;
     this.idleSeconds = 0;
     for (const db of this.keys.databases)
-      for (const shard of db.shards) for (const x of residents(shard)) if (this.isCold(x)) this.drop(db, shard, x);
+      for (const shard of db.shards) for (const x of residents(shard)) if (this.isCold(x)) this.unloadKey(db, shard, x);
     this.idleSeconds = idleSeconds;
   }
 
-  private drop(db: Database, shard: Shard, x: StoredKey | number): void {
-    if (typeof x !== 'number' && this.held.has(x)) return;
+  private unloadKey(db: Database, shard: Shard, x: StoredKey | number): void {
+    if (typeof x !== 'number' && this.pinnedKeys.has(x)) return;
     if (shard.complete) {
       // from now on the filter names the keys that only have a row: none so far
       shard.filter = new BloomFilter();
       shard.complete = false;
     }
-    if (typeof x === 'number' || x.type !== NONE) shard.hasAway = true;
+    if (typeof x === 'number' || x.type !== NONE) shard.hasKeysOnDiskOnly = true;
     shard.sorted = null;
     this.evictions++;
-    if (typeof x !== 'number') this.keys.evict(db, x);
+    if (typeof x !== 'number') this.keys.residents.unload(db, x);
     else {
-      if (this.reads.size > 0) this.dropped.set(`${db.index}:${this.keys.packed.key(x)}`, this.lastRead);
-      this.keys.evictRecord(shard, x);
+      if (this.reads.size > 0) this.unloadedDuringReads.set(`${db.index}:${this.keys.packed.key(x)}`, this.lastRead);
+      this.keys.residents.unloadRecord(shard, x);
     }
   }
 
   /** Is it folded and unused for a while? */
   private isCold(x: StoredKey | number): boolean {
-    const { packed, seconds } = this.keys;
+    const { packed } = this.keys;
+    const { seconds } = this.keys.scope;
     if (typeof x !== 'number') {
       if (x.flags & (DIRTY | FOLDING)) return false;
       return x.type === NONE || seconds - x.used >= this.idleSeconds;
@@ -653,15 +658,15 @@ export class KeyCache {
   pack(): void {
     const { keys } = this;
     // `COPY`, `RESTORE` and repairs make objects faster than the walk below would find them
-    for (const o of keys.newObjects.splice(0)) {
+    for (const o of keys.residents.newObjects.splice(0)) {
       const shard = keys.shard(keys.databases[o.db], o.slot);
-      if (o.isBetterPacked && shard.objects.get(o.key) === o) keys.repack(shard, o);
+      if (o.isBetterPacked && shard.objects.get(o.key) === o) keys.residents.repack(shard, o);
     }
-    keys.dirtyLists.buryDead();
-    if (keys.seconds !== this.tidySeconds && !keys.packed.tidy()) this.tidySeconds = keys.seconds;
+    keys.dirtyLists.freeDeadRecords();
+    if (keys.scope.seconds !== this.tidySeconds && !keys.packed.compact()) this.tidySeconds = keys.scope.seconds;
     const { databases, partitions } = keys;
-    const isMany = keys.objectBytes > Math.min(MANY_OBJECTS_BYTES, this.objectLimit / 2);
-    const isTooMany = keys.objectBytes > this.objectLimit;
+    const isMany = keys.accounts.objectBytes > Math.min(MANY_OBJECTS_BYTES, this.objectLimit / 2);
+    const isTooMany = keys.accounts.objectBytes > this.objectLimit;
     const idleSeconds = isTooMany
       ? 0
       : isMany
@@ -687,14 +692,14 @@ export class KeyCache {
           looked++;
           const o = next.value;
           const { cost } = o;
-          const idle = keys.seconds - o.used;
+          const idle = keys.scope.seconds - o.used;
           if (idle < idleSeconds && !o.isBetterPacked) continue;
-          keys.repack(shard, o);
+          keys.residents.repack(shard, o);
           // a long value was copied, so it counts as many
           if (o.cost === 0) looked += cost >> 10;
           // a command may be waiting for this key and for others that are still being read
           else if (isTooMany && idle >= PACK_MANY_IDLE_SECONDS && (o.flags & (DIRTY | FOLDING)) === 0)
-            this.drop(db, shard, o);
+            this.unloadKey(db, shard, o);
           continue;
         }
       }

@@ -7,10 +7,11 @@ import { test } from 'node:test';
 import { ByteWriter } from '../../base/bytes.ts';
 import { actorName } from '../../causality/actors.ts';
 import { hashField } from '../../crdt/collections/hash.ts';
-import { byScore, scoredField } from '../../crdt/collections/zset.ts';
+import { scoredField, scoreOrderOf } from '../../crdt/collections/zset.ts';
+import { encodePayload } from '../../crdt/core/entry.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import { HASH, ZSET } from '../../crdt/core/kinds.ts';
-import { encodePayload, encodeState } from '../../crdt/core/state.ts';
+import { encodeState } from '../../crdt/state/encoding.ts';
 import type { EntryRow } from '../../ports/engine.ts';
 import { Argv } from '../../resp/argv.ts';
 import { positionOf } from '../../ring/position.ts';
@@ -19,7 +20,7 @@ import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { StoppingEngine } from '../../sim/world/stopping-engine.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
-import { MISS } from '../memory/keyspace.ts';
+import { MISS } from '../keyspace/command-scope.ts';
 import { Store } from '../store.ts';
 import { CollectionChange } from '../write/collection-change.ts';
 import { readItems } from '../write/collections.ts';
@@ -48,14 +49,14 @@ class Node {
     const sizes = { databases: 1, partitions: 16, maxSiblings: 10, sync: 'everysec' as const, sole: true };
     const parts = { engine: this.engine, clock: this.time, timers: this.time, random: new SeededRandom(7) };
     this.store = await this.during(Store.open({ ...parts, ...sizes, log: new QuietLog() }));
-    this.store.keys.now = this.time.now();
+    this.store.keys.scope.now = this.time.now();
     return this;
   }
 
   /** @param harm what happens to the files meanwhile */
   async restart(harm: () => void | Promise<void> = () => {}): Promise<void> {
     await this.during(this.store.fold.drain());
-    this.engine = this.engine.leave(new StoppingEngine());
+    this.engine = this.engine.copyAfterCrash(new StoppingEngine());
     await harm();
     await this.open();
   }
@@ -65,7 +66,7 @@ class Node {
       return work();
     } catch (error) {
       if (error !== MISS) throw error;
-      await this.during(this.store.keyCache.load([this.store.keys.missing!]));
+      await this.during(this.store.keyCache.load([this.store.keys.scope.missing!]));
       return work();
     }
   }
@@ -100,7 +101,7 @@ test('a collection that an earlier version has written, a row an item, is read, 
   await node.change('h', HASH, (h) => fill(h, 0, 1000));
   await node.restart();
   await node.items('h', HASH);
-  const o = node.store.keys.object(node.store.keys.databases[0], 'h', slotOf('h'))!;
+  const o = node.store.keys.objectOf(node.store.keys.databases[0], 'h', slotOf('h'))!;
   const w = new ByteWriter();
   const put = (write: () => void) => {
     const at = w.pos;
@@ -149,7 +150,7 @@ test('the order of a sorted set is there after a start, and goes on', async () =
     const items = (await node.items('z', ZSET))!;
     return {
       items,
-      names: byScore(items)
+      names: scoreOrderOf(items)
         .slice(0, items.size)
         .map((item) => nameIn(item.field)),
     };

@@ -19,7 +19,7 @@ import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
 import { CompactRecord, readRecord, recordOverwrite, recordStep } from '../journal/records.ts';
-import { MISS } from '../memory/keyspace.ts';
+import { MISS } from '../keyspace/command-scope.ts';
 import { Store } from '../store.ts';
 import { CollectionChange } from '../write/collection-change.ts';
 import { readItems } from '../write/collections.ts';
@@ -55,17 +55,17 @@ async function open(engine: Engine, time: VirtualTime, sole = true, log = new Qu
 }
 
 /** What a killed process leaves. */
-const left = (engine: MemoryEngine) => engine.leave(new MemoryEngine());
+const left = (engine: MemoryEngine) => engine.copyAfterCrash(new MemoryEngine());
 
 /** Runs as a command would: again, when what it needs is there. */
 async function command<T>(store: Store, time: VirtualTime, run: () => T): Promise<T> {
   for (;;) {
-    store.keys.now = time.now();
+    store.keys.scope.now = time.now();
     try {
       return run();
     } catch (error) {
       if (error !== MISS) throw error;
-      await until(store.keyCache.load([store.keys.missing!]), time);
+      await until(store.keyCache.load([store.keys.scope.missing!]), time);
     }
   }
 }
@@ -81,16 +81,16 @@ async function until<T>(work: Promise<T>, time: VirtualTime): Promise<T> {
   return work;
 }
 
-const shown = (store: Store, k: number) => store.keys.peek(store.keys.names[0], name(k))?.text() ?? null;
+const shown = (store: Store, k: number) => store.keys.peek(store.keys.databasesByNumber[0], name(k))?.text() ?? null;
 
 type Op = { op: 'set' | 'incr' | 'del' | 'append'; key: number; value: number };
 
 function apply(store: Store, model: Map<number, string>, { op, key, value }: Op): void {
   const { keys } = store;
-  const db = keys.names[0];
+  const db = keys.databasesByNumber[0];
   const slot = slotOf(name(key));
   const found = keys.peekForWrite(db, name(key), slot);
-  const any = keys.object(db, name(key), slot);
+  const any = keys.objectOf(db, name(key), slot);
   const was = model.get(key);
   if (op === 'set') {
     keys.strings.set(db, any, name(key), slot, `v${value}`, 0);
@@ -134,17 +134,17 @@ test('commands between a start and the end of its replay see all that was acknow
       await time.advance(20_000);
       if (flushed) {
         for (const o of unfolded.slice(0, 20)) await command(first, time, () => apply(first, model, o));
-        await command(first, time, () => first.keys.whole.flush(first.keys.names[0]));
+        await command(first, time, () => first.keys.wholeDatabases.flush(first.keys.databasesByNumber[0]));
         model.clear();
       }
-      if (swapped) first.keys.whole.swap(0, 1);
-      if (swapped) first.keys.whole.swap(1, 0);
+      if (swapped) first.keys.wholeDatabases.swap(0, 1);
+      if (swapped) first.keys.wholeDatabases.swap(1, 0);
       for (const o of unfolded) await command(first, time, () => apply(first, model, o));
       await time.advance(30);
 
       const disk = left(engine);
       const second = await open(disk, time);
-      everBehind = Math.max(everBehind, second.keys.behind);
+      everBehind = Math.max(everBehind, second.keys.partitionsToReplay);
       for (const o of during) {
         const now = await command(second, time, () => shown(second, o.key));
         assert.equal(now, model.get(o.key) ?? null);
@@ -155,8 +155,8 @@ test('commands between a start and the end of its replay see all that was acknow
       const keys = Array.from({ length: KEYS }, (_, k) => (k * 37) % KEYS);
       for (const store of [second, third]) {
         for (const k of keys) assert.equal(await command(store, time, () => shown(store, k)), model.get(k) ?? null);
-        await command(store, time, () => store.keys.needsAll());
-        assert.equal(store.keys.names[0].keys, model.size, 'the count of keys');
+        await command(store, time, () => store.keys.requireAllKeys());
+        assert.equal(store.keys.databasesByNumber[0].keys, model.size, 'the count of keys');
       }
       await time.advance(20_000);
       assert.equal((await disk.size()).journal, 0, 'it is folded in the end');
@@ -182,14 +182,14 @@ async function behind(): Promise<{ store: Store; engine: MemoryEngine; time: Vir
   await time.advance(30);
   const engine = left(before);
   const store = await open(engine, time);
-  assert.ok(store.keys.behind > 8);
+  assert.ok(store.keys.partitionsToReplay > 8);
   return { store, engine, time };
 }
 
 test('a scan, a count and a flush wait for what they need', async () => {
   for (const what of ['scan', 'flush', 'count'] as const) {
     const { store, time } = await behind();
-    const db = store.keys.names[0];
+    const db = store.keys.databasesByNumber[0];
     if (what === 'scan') {
       const seen = new Set<string>();
       let cursor = 0;
@@ -201,14 +201,14 @@ test('a scan, a count and a flush wait for what they need', async () => {
       assert.equal(seen.size, KEYS);
     } else if (what === 'flush') {
       assert.throws(
-        () => store.keys.whole.flush(db),
+        () => store.keys.wholeDatabases.flush(db),
         (error) => error === MISS,
       );
-      await command(store, time, () => store.keys.whole.flush(db));
+      await command(store, time, () => store.keys.wholeDatabases.flush(db));
       assert.equal(db.keys, 0);
       assert.equal(await command(store, time, () => shown(store, 3)), null);
     } else {
-      await command(store, time, () => store.keys.needsAll());
+      await command(store, time, () => store.keys.requireAllKeys());
       assert.equal(db.keys, KEYS);
     }
   }
@@ -235,11 +235,11 @@ test('the journal stays until all of it has been replayed', async () => {
   };
   const store = await open(engine, time);
   await time.advance(30_000);
-  assert.ok(store.keys.behind > 0);
+  assert.ok(store.keys.partitionsToReplay > 0);
   assert.ok((await engine.size()).journal >= journal);
   release();
   await time.advance(30_000);
-  assert.equal(store.keys.behind, 0);
+  assert.equal(store.keys.partitionsToReplay, 0);
   assert.equal((await engine.size()).journal, 0);
   assert.equal(await command(store, time, () => shown(store, 0)), 'v2');
 });
@@ -257,7 +257,7 @@ test('a damaged row holds up no replay, and an overwrite in the journal replaces
     });
   const store = await open(engine, time);
   await time.advance(30_000);
-  assert.equal(store.keys.behind, 0);
+  assert.equal(store.keys.partitionsToReplay, 0);
   assert.equal(store.trouble, null);
   assert.equal(store.keys.databases[0].keys, KEYS);
   for (let k = 0; k < KEYS; k++) assert.equal(await command(store, time, () => shown(store, k)), 'v2');
@@ -320,26 +320,26 @@ test('a flush of another database between two writes: nobody sees a hash as the 
   const first = await open(engine, time);
   const put = (store: Store, index: number, k: number, field: string) =>
     command(store, time, () => {
-      const hash = new CollectionChange(store.keys, store.keys.names[index], Argv.from([name(k)]), 0, HASH);
+      const hash = new CollectionChange(store.keys, store.keys.databasesByNumber[index], Argv.from([name(k)]), 0, HASH);
       hash.put(hashField(field), 'v');
       hash.done();
     });
   for (let k = 0; k < KEYS; k++) await put(first, 0, k, 'a');
   await put(first, 1, 0, 'a');
-  first.keys.whole.flush(first.keys.names[1]);
+  first.keys.wholeDatabases.flush(first.keys.databasesByNumber[1]);
   for (let k = 0; k < KEYS; k++) await put(first, 0, k, 'b');
   await first.journal.flush();
 
   const store = await open(left(engine), time);
-  assert.ok(store.keys.behind > 8);
-  const db = store.keys.names[0];
+  assert.ok(store.keys.partitionsToReplay > 8);
+  const db = store.keys.databasesByNumber[0];
   for (let k = 0; k < KEYS; k++) {
     // what is done every few ms
     store.keyCache.pack();
     const size = await command(store, time, () => readItems(store.keys, db, name(k), slotOf(name(k)), HASH)?.size);
     assert.equal(size, 2, name(k));
   }
-  await command(store, time, () => store.keys.needsAll());
+  await command(store, time, () => store.keys.requireAllKeys());
   const names = db.shards.flatMap((shard) => [...shard.names()]);
   assert.deepEqual([names.length, db.keys], [KEYS, KEYS]);
 });
@@ -349,14 +349,14 @@ test("another node's flush takes no row with it that is newer", async () => {
   const engine = new MemoryEngine();
   const store = await open(engine, time, false);
   const { keys } = store;
-  const db = keys.names[0];
+  const db = keys.databasesByNumber[0];
   const set = (k: number) =>
-    keys.strings.set(db, keys.object(db, name(k), slotOf(name(k))), name(k), slotOf(name(k)), 'v', 0);
+    keys.strings.set(db, keys.objectOf(db, name(k), slotOf(name(k))), name(k), slotOf(name(k)), 'v', 0);
   set(1);
   const floor = store.hlc.next();
   set(2);
   await until(store.fold.drain(), time);
-  keys.whole.flushBelow(db, floor);
+  keys.wholeDatabases.flushBelow(db, floor);
   assert.deepEqual([shown(store, 1), shown(store, 2)], [null, 'v']);
   await until(store.journal.flush(), time);
 
@@ -375,18 +375,18 @@ test('a stop ends the replay, and the next start has everything', async () => {
   const engine = new MemoryEngine();
   const store = await open(engine, time);
   const { keys } = store;
-  for (let k = 0; k < KEYS; k++) keys.strings.set(keys.names[0], null, name(k), slotOf(name(k)), 'v', 0);
+  for (let k = 0; k < KEYS; k++) keys.strings.set(keys.databasesByNumber[0], null, name(k), slotOf(name(k)), 'v', 0);
   await until(store.journal.flush(), time);
 
   const log = new QuietLog();
   const killed = left(engine);
   const stopped = await open(killed, time, true, log);
-  const { behind } = stopped.keys;
+  const { partitionsToReplay: behind } = stopped.keys;
   assert.ok(behind > 8);
-  const all = assert.rejects(stopped.replayed.catchUpAll(), /closed/);
+  const all = assert.rejects(stopped.replay.catchUpAll(), /closed/);
   await until(stopped.close(), time);
   await all;
-  assert.ok(stopped.keys.behind >= behind - 1, 'only the partition under way is finished');
+  assert.ok(stopped.keys.partitionsToReplay >= behind - 1, 'only the partition under way is finished');
   assert.deepEqual(
     log.lines.filter((line) => line.level === 'error'),
     [],

@@ -13,22 +13,25 @@
  * A key's row may be newer than some of its records. Its context does not always tell, because a node that is alone
  * forgets what it has deleted or overwritten (docs/STORAGE.md, *One node, and a member of a cluster*).
  */
+
 import { ByteReader, TruncatedError } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
 import type { HybridClock } from '../../causality/clock.ts';
+import type { KeyEvent } from '../../crdt/core/event.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
-import type { KeyEvent } from '../../crdt/core/state.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import { positionOf } from '../../ring/position.ts';
 import { slotOf, slotOfBytes } from '../../ring/slots.ts';
 import { CompactRecord, type JournalRecord, OVERWRITE, readRecord } from '../journal/records.ts';
-import type { Database, Keyspace } from '../memory/keyspace.ts';
+import type { Database } from '../keyspace/database.ts';
 import { COLLECTION } from '../memory/packed-keys.ts';
-import type { Behind, Shard } from '../memory/shard.ts';
+import type { PendingReplay, Shard } from '../memory/shard.ts';
+import { NOT_PACKED } from '../memory/slab.ts';
 import { DIRTY } from '../memory/stored-key.ts';
 import { replayErasure } from '../write/erase.ts';
 import { replayCompact } from '../write/replica-check.ts';
+import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import type { Damage } from './damage.ts';
 import type { KeyCache } from './key-cache.ts';
 
@@ -43,12 +46,12 @@ const RETRY_MS = 1000;
 const FIRST_PLACES = 65_536;
 const NO_PLACES = new Float64Array(0);
 
-interface Waiting {
+interface ReplayWaiter {
   resolve: () => void;
   reject: (error: unknown) => void;
 }
 
-interface Part {
+interface PendingPartition {
   db: Database;
   partition: number;
 }
@@ -66,25 +69,25 @@ export class Replay {
   private starts: number[] = [];
   private size = 0;
   /** The block that collects small batches, and how much of it is used. */
-  private open: Buffer | null = null;
-  private taken = 0;
+  private openBlock: Buffer | null = null;
+  private openBlockUsed = 0;
 
   /** The places of records and the numbers of their partitions, until they are divided among these. */
   private places: Float64Array = NO_PLACES;
   private owners = new Int32Array(0);
-  private noted = 0;
+  private notedCount = 0;
 
   /** Partitions that are behind. Those that somebody waits for come first. */
-  private parts: Part[] = [];
-  private wanted: Part[] = [];
-  private waiting = new Map<Behind, Waiting[]>();
-  private waitingForAll: Waiting[] = [];
+  private pendingPartitions: PendingPartition[] = [];
+  private wanted: PendingPartition[] = [];
+  private waiting = new Map<PendingReplay, ReplayWaiter[]>();
+  private waitingForAll: ReplayWaiter[] = [];
   /** The pass over the journal has not ended. */
   private reading = true;
   private running = false;
   private stopped = false;
   private readonly record = new CompactRecord();
-  private readonly keys: Keyspace;
+  private readonly keys: WritableKeyspace;
   private readonly keyCache: KeyCache;
   private readonly damage: Damage;
   private readonly hlc: HybridClock;
@@ -93,7 +96,7 @@ export class Replay {
   private readonly log: Log;
 
   constructor(deps: {
-    keys: Keyspace;
+    keys: WritableKeyspace;
     keyCache: KeyCache;
     damage: Damage;
     hlc: HybridClock;
@@ -118,9 +121,9 @@ export class Replay {
    * Adds the next batch.
    * @param swaps false if the stored names of databases include this batch's SWAPDBs
    */
-  async add(seq: number, bytes: Buffer, swaps: boolean): Promise<void> {
+  async addBatch(seq: number, bytes: Buffer, swaps: boolean): Promise<void> {
     this.batches++;
-    const block = this.keep(bytes);
+    const block = this.storeBatch(bytes);
     const start = this.starts[this.starts.length - 1];
     const end = block.end;
     try {
@@ -157,14 +160,15 @@ export class Replay {
       const db = this.database(record.db);
       this.hlc.observe(record.floor);
       if (db.floor < record.floor) {
-        this.share();
+        this.assignToPartitions();
         await this.catchUpAll();
         // another node's flush may leave newer rows. These must be in memory, because all rows will be deleted
-        if (!this.keys.sole) for (let p = 0; p < db.shards.length; p++) await this.keyCache.loadPartition(db, p);
-        this.keys.whole.applyFlush(db, record.floor);
+        if (!this.keys.isSoleMember)
+          for (let p = 0; p < db.shards.length; p++) await this.keyCache.loadPartition(db, p);
+        this.keys.wholeDatabases.applyFlush(db, record.floor);
       }
     } else if (record.kind === 'swap') {
-      if (swaps) this.keys.whole.applySwap(this.database(record.a).index, this.database(record.b).index);
+      if (swaps) this.keys.wholeDatabases.applySwap(this.database(record.a).index, this.database(record.b).index);
     } else {
       this.note(record.db, slotOf(record.key), place);
       if (record.kind === 'event') this.hlc.observe(record.event.to);
@@ -181,21 +185,21 @@ export class Replay {
   }
 
   /** Keeps a batch's bytes until its records have been applied. */
-  private keep(bytes: Buffer): { buf: Buffer; from: number; end: number } {
+  private storeBatch(bytes: Buffer): { buf: Buffer; from: number; end: number } {
     if (bytes.length > BLOCK_BYTES / 2) {
-      this.open = null;
+      this.openBlock = null;
       this.addBlock(bytes, bytes.length);
       return { buf: bytes, from: 0, end: bytes.length };
     }
-    if (this.open === null || this.taken + bytes.length > BLOCK_BYTES) {
-      this.open = Buffer.allocUnsafeSlow(BLOCK_BYTES);
-      this.taken = 0;
-      this.addBlock(this.open, BLOCK_BYTES);
+    if (this.openBlock === null || this.openBlockUsed + bytes.length > BLOCK_BYTES) {
+      this.openBlock = Buffer.allocUnsafeSlow(BLOCK_BYTES);
+      this.openBlockUsed = 0;
+      this.addBlock(this.openBlock, BLOCK_BYTES);
     }
-    const from = this.taken;
-    bytes.copy(this.open, from);
-    this.taken += bytes.length;
-    return { buf: this.open, from, end: this.taken };
+    const from = this.openBlockUsed;
+    bytes.copy(this.openBlock, from);
+    this.openBlockUsed += bytes.length;
+    return { buf: this.openBlock, from, end: this.openBlockUsed };
   }
 
   private addBlock(block: Buffer, size: number): void {
@@ -208,27 +212,27 @@ export class Replay {
     const db = this.keys.databases[index] ?? this.database(index);
     const partition = this.keys.partitionOf(slot);
     let shard = db.shards[partition];
-    if (shard.behind === null) {
+    if (shard.pendingReplay === null) {
       const { complete } = shard;
       let kept: Shard | null = null;
       if (shard.size > 0) {
         // everything before a flush has been applied, so these keys are old and must not be visible
         kept = shard;
-        shard = this.keys.hideShard(db, partition);
+        shard = this.keys.residents.hideShard(db, partition);
       }
-      shard.behind = { places: NO_PLACES, complete, kept };
+      shard.pendingReplay = { places: NO_PLACES, complete, keysBeforeFlush: kept };
       shard.complete = false;
-      this.keys.behind++;
-      this.parts.push({ db, partition });
+      this.keys.partitionsToReplay++;
+      this.pendingPartitions.push({ db, partition });
     }
-    const n = this.noted++;
+    const n = this.notedCount++;
     if (n === this.places.length) this.grow();
     this.places[n] = place;
     this.owners[n] = index * this.keys.partitions + partition;
   }
 
   private grow(): void {
-    const size = Math.max(FIRST_PLACES, this.noted * 2);
+    const size = Math.max(FIRST_PLACES, this.notedCount * 2);
     const places = new Float64Array(size);
     const owners = new Int32Array(size);
     places.set(this.places);
@@ -238,8 +242,8 @@ export class Replay {
   }
 
   /** Divides the noted places among the partitions, in order. */
-  private share(): void {
-    const { noted, places, owners, keys } = this;
+  private assignToPartitions(): void {
+    const { notedCount: noted, places, owners, keys } = this;
     const ends = new Int32Array(keys.databases.length * keys.partitions);
     for (let i = 0; i < noted; i++) ends[owners[i]]++;
     let end = 0;
@@ -250,34 +254,34 @@ export class Replay {
     }
     const shared = new Float64Array(noted);
     for (let i = 0; i < noted; i++) shared[ends[owners[i]]++] = places[i];
-    for (const { db, partition } of this.parts) {
+    for (const { db, partition } of this.pendingPartitions) {
       const owner = db.index * keys.partitions + partition;
-      db.shards[partition].behind!.places = shared.subarray(owner === 0 ? 0 : ends[owner - 1], ends[owner]);
+      db.shards[partition].pendingReplay!.places = shared.subarray(owner === 0 ? 0 : ends[owner - 1], ends[owner]);
     }
-    this.noted = 0;
+    this.notedCount = 0;
   }
 
   /** All batches have been added. */
-  read(): void {
+  endReading(): void {
     this.reading = false;
-    this.share();
+    this.assignToPartitions();
     this.places = NO_PLACES;
     this.owners = new Int32Array(0);
     this.release();
   }
 
   private release(): void {
-    if (this.reading || this.keys.behind > 0) return;
+    if (this.reading || this.keys.partitionsToReplay > 0) return;
     this.blocks = [];
     this.starts = [];
-    this.open = null;
+    this.openBlock = null;
   }
 
   // ------------------------------------------------------------------ catching up
 
   /** Resolves when the partition's records have been applied. They are among the next. */
   private catchUp(db: Database, partition: number): Promise<void> {
-    const { behind } = db.shards[partition];
+    const { pendingReplay: behind } = db.shards[partition];
     if (behind === null) return Promise.resolve();
     return new Promise((resolve, reject) => {
       const list = this.waiting.get(behind);
@@ -285,16 +289,16 @@ export class Replay {
         this.waiting.set(behind, [{ resolve, reject }]);
         this.wanted.push({ db, partition });
       } else list.push({ resolve, reject });
-      this.goOn();
+      this.resume();
     });
   }
 
   /** Resolves when everything has been applied. Rejects if a part can't be applied now. */
   catchUpAll(): Promise<void> {
-    if (this.keys.behind === 0) return Promise.resolve();
+    if (this.keys.partitionsToReplay === 0) return Promise.resolve();
     return new Promise((resolve, reject) => {
       this.waitingForAll.push({ resolve, reject });
-      this.goOn();
+      this.resume();
     });
   }
 
@@ -317,21 +321,21 @@ export class Replay {
     while (this.running) await new Promise<void>((resolve) => this.timers.endOfTick(resolve));
   }
 
-  private goOn(): void {
+  private resume(): void {
     if (!this.running) void this.run();
   }
 
   private async run(): Promise<void> {
     this.running = true;
     // in order of place, which suits the fold
-    const all = this.parts.sort((a, b) => b.db.index - a.db.index || b.partition - a.partition);
-    this.parts = [];
+    const all = this.pendingPartitions.sort((a, b) => b.db.index - a.db.index || b.partition - a.partition);
+    this.pendingPartitions = [];
     let failure: unknown = null;
     let began = this.clock.monotonic();
     while (!this.stopped) {
       const part = this.wanted.shift() ?? (this.waitingForAll.length > 0 ? all.pop() : undefined);
       if (part === undefined) break;
-      const { behind } = part.db.shards[part.partition];
+      const { pendingReplay: behind } = part.db.shards[part.partition];
       if (behind === null) continue;
       const waiting = () => {
         const list = this.waiting.get(behind) ?? [];
@@ -343,7 +347,7 @@ export class Replay {
         for (const w of waiting()) w.resolve();
       } catch (error) {
         failure = error;
-        this.parts.push(part);
+        this.pendingPartitions.push(part);
         this.log.error(
           { db: part.db.index, partition: part.partition, error: String(error) },
           'the journal can not be replayed onto what the rows of a partition hold; its keys can not be used, and nothing is folded',
@@ -357,47 +361,47 @@ export class Replay {
       began = this.clock.monotonic();
     }
     this.ms += this.clock.monotonic() - began;
-    this.parts.push(...all);
+    this.pendingPartitions.push(...all);
     this.running = false;
     this.release();
     for (const w of this.waitingForAll.splice(0)) {
-      if (this.keys.behind === 0) w.resolve();
+      if (this.keys.partitionsToReplay === 0) w.resolve();
       else w.reject(failure ?? new GrammeError('IO', 'the store is closed'));
     }
   }
 
-  private async apply({ db, partition }: Part, behind: Behind): Promise<void> {
+  private async apply({ db, partition }: PendingPartition, behind: PendingReplay): Promise<void> {
     // an interrupted fold may have written some partitions and not others
     const hasNoRows = behind.complete || (await this.keyCache.hasNoRows(db, partition));
     const found = hasNoRows ? [] : await this.keyCache.fetch(db, this.placesOf(behind));
-    const isDamaged = this.damage.touches(db, partition);
+    const isDamaged = this.damage.mayHideKeysOf(db, partition);
     const complete = hasNoRows && !isDamaged;
-    const shard = behind.kept ?? db.shards[partition];
+    const shard = behind.keysBeforeFlush ?? db.shards[partition];
     // from here on nothing waits, so nobody sees an unfinished partition
-    this.keys.showShard(db, partition, shard);
-    shard.behind = null;
+    this.keys.residents.showShard(db, partition, shard);
+    shard.pendingReplay = null;
     // all recorded keys with rows are loaded; the others do not exist
     shard.complete = true;
     try {
       for (const o of found) {
         if (shard.has(o.key)) continue;
-        this.keys.onLoaded?.(o);
-        this.keys.admit(shard, o);
+        this.keys.listener.onLoaded?.(o);
+        this.keys.residents.addPackedIfPossible(shard, o);
       }
       this.applyAll(db, behind.places, complete, isDamaged);
       shard.complete = complete;
-      this.keys.behind--;
+      this.keys.partitionsToReplay--;
     } catch (error) {
       // an unfinished partition must not be visible
-      this.keys.clearShard(db, partition, false).behind = { ...behind, kept: null };
+      this.keys.residents.clearShard(db, partition, false).pendingReplay = { ...behind, keysBeforeFlush: null };
       throw error;
     }
   }
 
   /** The places of the keys that the records name, sorted, for reading. */
-  private placesOf(behind: Behind): Float64Array {
+  private placesOf(behind: PendingReplay): Float64Array {
     const { record } = this;
-    const block = new Cursor(this.blocks, this.starts);
+    const block = new BlockCursor(this.blocks, this.starts);
     const all = behind.places.map((place) => {
       const at = block.seek(place);
       const { buf } = block;
@@ -411,7 +415,7 @@ export class Replay {
   /** @param complete the partition has no rows */
   private applyAll(db: Database, places: Float64Array, complete: boolean, isDamaged: boolean): void {
     const { keys, record } = this;
-    const block = new Cursor(this.blocks, this.starts);
+    const block = new BlockCursor(this.blocks, this.starts);
     for (const place of places) {
       const at = block.seek(place);
       const { buf } = block;
@@ -422,7 +426,7 @@ export class Replay {
       }
       // an interrupted fold has written it into its key's row
       if (!complete && this.isSeen(db, buf)) continue;
-      if (record.start === (record.kind === OVERWRITE ? record.from : record.to)) this.beginAnew(db, buf, record);
+      if (record.start === (record.kind === OVERWRITE ? record.from : record.to)) this.forgetTombstone(db, buf, record);
       const left = replayCompact(keys, db, record, buf);
       if (left !== null) this.applyEvent(db, left.key, left.event);
     }
@@ -434,10 +438,10 @@ export class Replay {
     const { keys, damage } = this;
     const record = readRecord(new ByteReader(buf, at, buf.length)) as JournalRecord & { key: string };
     const place = { db, key: record.key, slot: slotOf(record.key) };
-    if (keys.shard(db, place.slot).has(place.key) || !damage.covers(place)) return true;
+    if (keys.shard(db, place.slot).has(place.key) || !damage.mayHideKey(place)) return true;
     const isOverwrite = record.kind === 'overwrite' || (record.kind === 'event' && record.event.covers !== null);
     // an overwrite in a cluster leaves the versions that it has not seen
-    if (!(isOverwrite && keys.sole) && record.kind !== 'forget') return false;
+    if (!(isOverwrite && keys.isSoleMember) && record.kind !== 'forget') return false;
     damage.replace(place, true);
     return true;
   }
@@ -446,9 +450,10 @@ export class Replay {
   private isSeen(db: Database, buf: Buffer): boolean {
     const { record } = this;
     const { packed } = this.keys;
-    const a = packed.find(db.index, buf, record.keyStart, record.keyEnd);
-    if (a === 0 || packed.flags(a) & COLLECTION || packed.actor(a) !== record.actor) return false;
-    return record.to > packed.from(a) && record.to <= packed.to(a);
+    const address = packed.find(db.index, buf, record.keyStart, record.keyEnd);
+    if (address === NOT_PACKED || packed.flags(address) & COLLECTION || packed.actor(address) !== record.actor)
+      return false;
+    return record.to > packed.from(address) && record.to <= packed.to(address);
   }
 
   /** Only a node's own records are in its journal in the order in which they were made. */
@@ -458,10 +463,10 @@ export class Replay {
 
   private applyEvent(db: Database, key: string, event: KeyEvent): void {
     const { keys } = this;
-    const o = keys.object(db, key, slotOf(key));
+    const o = keys.objectOf(db, key, slotOf(key));
     const isChanged = o !== null && (o.flags & DIRTY) !== 0;
     // the row shows the key after it was deleted and made again
-    if (o !== null && !isChanged && this.isOwn(event.actor) && event.to <= o.earliest(event.actor)) return;
+    if (o !== null && !isChanged && this.isOwn(event.actor) && event.to <= o.stampBeforeFirstOf(event.actor)) return;
     // earlier records may have brought back what this event has removed from the row
     keys.remoteEvents.replay(db, key, event, isChanged, true);
   }
@@ -470,14 +475,14 @@ export class Replay {
    * The present record's maker knew nothing of its key, so a tombstone is forgotten here too. Otherwise the context
    * gains an interval with each life of the key.
    */
-  private beginAnew(db: Database, buf: Buffer, { actor, to }: { actor: number; to: number }): void {
+  private forgetTombstone(db: Database, buf: Buffer, { actor, to }: { actor: number; to: number }): void {
     const { keyStart, keyEnd } = this.record;
     const shard = this.keys.shard(db, slotOfBytes(buf, keyStart, keyEnd));
     const o = shard.objects.size === 0 ? undefined : shard.objects.get(buf.latin1Slice(keyStart, keyEnd));
-    if (o === undefined || o.type !== NONE || o.state !== null || to <= o.highest()) return;
+    if (o === undefined || o.type !== NONE || o.state !== null || to <= o.highestStamp()) return;
     // the event may have come back from a peer, and others still need what they have deleted
-    if (!this.keys.sole && (!this.isOwn(actor) || o.rest !== null || o.actor !== actor)) return;
-    o.rest = null;
+    if (!this.keys.isSoleMember && (!this.isOwn(actor) || o.olderContext !== null || o.actor !== actor)) return;
+    o.olderContext = null;
     o.actor = o.from = o.to = 0;
   }
 
@@ -487,20 +492,20 @@ export class Replay {
     const record = readRecord(new ByteReader(buf, at, this.record.end));
     if (record === null || !('key' in record)) throw new TruncatedError();
     if (record.kind === 'event') {
-      if (record.event.covers?.size === 0) this.beginAnew(db, buf, record.event);
+      if (record.event.covers?.size === 0) this.forgetTombstone(db, buf, record.event);
       this.applyEvent(db, record.key, record.event);
     } else if (record.kind === 'state')
       keys.remoteEvents.joinState(db, record.key, slotOf(record.key), record.state, false);
     else if (record.kind === 'erasure') replayErasure(keys, db, record.key, record.erasure);
     else if (record.kind === 'forget') {
-      const o = keys.object(db, record.key, slotOf(record.key));
-      if (o !== null) keys.remoteEvents.forget(db, o, true);
+      const o = keys.objectOf(db, record.key, slotOf(record.key));
+      if (o !== null) keys.remoteEvents.forgetKey(db, o, true);
     }
   }
 }
 
 /** Reads the blocks at increasing places. */
-class Cursor {
+class BlockCursor {
   buf: Buffer;
   private start: number;
   private end: number;

@@ -12,7 +12,7 @@ import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
-import { MISS } from '../memory/keyspace.ts';
+import { MISS } from '../keyspace/command-scope.ts';
 import { Store } from '../store.ts';
 import { applyRecord } from '../write/replica-check.ts';
 
@@ -73,7 +73,7 @@ class Node {
 
   async start(): Promise<void> {
     this.side = await this.during(Side.open(++this.starts, this.time, this.way.atStart, this.engine));
-    this.side.store.keys.sole = this.way.later;
+    this.side.store.keys.isSoleMember = this.way.later;
   }
 
   private async reply(line: string, side = this.side): Promise<unknown> {
@@ -82,7 +82,7 @@ class Node {
         return side.reply(line);
       } catch (error) {
         if (error !== MISS) throw error;
-        await this.during(side.store.keyCache.load([side.store.keys.missing!]));
+        await this.during(side.store.keyCache.load([side.store.keys.scope.missing!]));
       }
     }
   }
@@ -101,7 +101,7 @@ class Node {
   private async restart(isRestored: boolean): Promise<void> {
     const before = this.side;
     await this.during(before.store.journal.flush());
-    this.engine = this.engine.leave(new LateEngine());
+    this.engine = this.engine.copyAfterCrash(new LateEngine());
     if (isRestored) await this.engine.setMeta('restored', Buffer.from('yes'));
     await this.start();
     assert.deepEqual(await this.shown(this.side), await this.shown(before));
@@ -124,7 +124,7 @@ class Node {
     if (line === 'restart' || line === 'restore') await this.restart(line === 'restore');
     else if (line === 'fold') await this.during(store.fold.drain());
     else if (line === 'drop') await this.engine.catchUp();
-    else if (line === 'flush') store.keys.whole.flush(store.keys.databases[0]);
+    else if (line === 'flush') store.keys.wholeDatabases.flush(store.keys.databases[0]);
     else if (line === 'wait') await this.time.advance(30);
     else if (line === 'DGET k') {
       const reply = await this.reply(line);
@@ -256,7 +256,7 @@ for (const where of ['the journal', 'rows'])
   test(`a start with fewer databases than a SWAPDB in ${where} has used is refused`, async () => {
     const [time, engine] = [new VirtualTime(), new MemoryEngine()];
     const { store } = await time.until(Side.open(1, time, true, engine), 10_000);
-    store.keys.whole.swap(0, 1);
+    store.keys.wholeDatabases.swap(0, 1);
     if (where === 'rows') await time.until(store.reload(), 10_000);
     await time.until(store.close(), 10_000);
     const ports = { engine, clock: time, timers: time, random: new SeededRandom(2), log: new QuietLog() };

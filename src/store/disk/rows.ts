@@ -1,7 +1,7 @@
 /**
  * Converts objects to rows and back (docs/STORAGE.md, "Formats").
  *
- * The bytes are the canonical encoding of `crdt/core/state`. The most frequent simple form is written and read
+ * The bytes are the canonical encoding of `crdt/state/state`. The most frequent simple form is written and read
  * directly, without a state. The result must be the same to the byte, and a test compares both.
  */
 
@@ -10,34 +10,30 @@ import { crcOf } from '../../base/hash.ts';
 import { ENTRY_PAGE_ROWS } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import type { BTree } from '../../crdt/btree/btree.ts';
-import { Leaf, type TakenLeaf } from '../../crdt/btree/leaf.ts';
+import { Leaf, type LeafSnapshot } from '../../crdt/btree/leaf.ts';
+import { decodePayload, Entry, encodePayload, hashEncoded } from '../../crdt/core/entry.ts';
 import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import {
   DamagedStateError,
-  decodePayload,
   decodeState,
-  Entry,
-  encodePayload,
   encodeState,
-  hashEncoded,
-  KeyState,
   type LeafRows,
-  type Spread,
+  type SpreadState,
   STATE_FORMAT,
-} from '../../crdt/core/state.ts';
+} from '../../crdt/state/encoding.ts';
+import { KeyState } from '../../crdt/state/state.ts';
 import { earliestDeadline } from '../../crdt/view.ts';
 import type { Engine, EntryRow, KeyRow } from '../../ports/engine.ts';
-import type { Keyspace } from '../memory/keyspace.ts';
-import { refresh } from '../memory/simple-forms.ts';
+import { refreshView } from '../memory/simple-forms.ts';
 import { COUNTER, type StoredKey } from '../memory/stored-key.ts';
 
 /**
  * Writes an object's state.
  * @param spread its entries have rows of their own
- * @param leaves the result of `takeLeaves`
+ * @param leaves the result of `collectLeafChanges`
  */
 export function encodeObject(w: ByteWriter, o: StoredKey, spread: boolean, leaves: LeafRows | null = null): void {
-  if (o.state !== null || o.rest !== null || o.type !== STRING || o.flags & COUNTER) {
+  if (o.state !== null || o.olderContext !== null || o.type !== STRING || o.flags & COUNTER) {
     encodeState(w, o.toState(), spread, leaves);
     return;
   }
@@ -73,18 +69,23 @@ export function rowDeadline(o: StoredKey): number {
  * Reads a state into a new object. Throws `TruncatedError` or `DamagedStateError`.
  * @param entries the result of `readEntries`
  */
-export function decodeObject(keys: Pick<Keyspace, 'now'>, o: StoredKey, state: Buffer, entries: Spread | null): void {
+export function decodeObject(
+  keys: { scope: { now: number } },
+  o: StoredKey,
+  state: Buffer,
+  entries: SpreadState | null,
+): void {
   const r = new Reader(state);
   if (entries === null && decodeSimple(o, r)) return;
   r.pos = 0;
   o.state = decodeState(r, entries);
-  refresh(o, keys.now);
+  refreshView(o, keys.scope.now);
 }
 
 /**
  * Reads the entries of a spread state page by page, so that others have their turn. Returns null for any other state.
  */
-export async function readEntries(engine: Engine, row: KeyRow): Promise<Spread | null> {
+export async function readEntries(engine: Engine, row: KeyRow): Promise<SpreadState | null> {
   if (!row.spread) return null;
   const state = new KeyState();
   const leaves: Leaf[] = [];
@@ -97,7 +98,7 @@ export async function readEntries(engine: Engine, row: KeyRow): Promise<Spread |
       if (isLeafRow(e)) {
         const leaf = decodeLeaf(e);
         if (leaf === null) return read;
-        (leaf.isOrder ? orders : leaves).push(leaf);
+        (leaf.isOfOrder ? orders : leaves).push(leaf);
         read.leaves.count++;
         read.leaves.sum += leaf.version;
         state.lastRow = Math.max(state.lastRow, leaf.row);
@@ -131,14 +132,14 @@ function byKind(kindOf: (leaf: Leaf) => string, leaves: readonly Leaf[]): Map<st
 }
 
 function firstOfRest(leaf: Leaf): string {
-  leaf.look(0);
+  leaf.readRecord(0);
   return String.fromCharCode(leaf.buffer[leaf.restAt]);
 }
 
 // ---------------------------------------------------------------------- leaves of collections
 
 /** The row of a leaf has one of these and its number as field, no actor, and 0 as stamp. */
-const LEAF = '\0';
+const LEAF_FIELD = '\0';
 const ORDER = '\x01';
 const NOBODY = '\0'.repeat(ACTOR_BYTES);
 
@@ -147,11 +148,11 @@ function isLeafRow({ field }: EntryRow): boolean {
 }
 
 /** The parts of a collection that a fold must write. */
-export interface TakenLeaves {
+export interface LeafChanges {
   rows: LeafRows;
-  changed: TakenLeaf[];
+  changed: LeafSnapshot[];
   /** Rows of leaves that no longer exist. */
-  lost: LeafName[];
+  obsolete: LeafName[];
 }
 
 interface LeafName {
@@ -160,22 +161,22 @@ interface LeafName {
 }
 
 /** Takes the leaves that have changed since the last call, or all of them. Returns null if the state has none. */
-export function takeLeaves(s: KeyState, all: boolean): TakenLeaves | null {
+export function collectLeafChanges(s: KeyState, all: boolean): LeafChanges | null {
   if (!s.hasItems) return null;
-  const taken: TakenLeaves = { rows: { count: 0, sum: 0 }, changed: [], lost: [] };
+  const taken: LeafChanges = { rows: { count: 0, sum: 0 }, changed: [], obsolete: [] };
   for (const { leaves, order } of s.collections()) {
-    takeFrom(s, leaves, false, all, taken);
-    if (order !== null) takeFrom(s, order, true, all, taken);
+    collectFromTree(s, leaves, false, all, taken);
+    if (order !== null) collectFromTree(s, order, true, all, taken);
   }
   return taken;
 }
 
-function takeFrom<T>(s: KeyState, sorted: BTree<T>, isOrder: boolean, all: boolean, taken: TakenLeaves): void {
-  if (!all) for (const row of sorted.lostRows) taken.lost.push({ row, isOrder });
-  sorted.lostRows = [];
+function collectFromTree<T>(s: KeyState, sorted: BTree<T>, isOrder: boolean, all: boolean, taken: LeafChanges): void {
+  if (!all) for (const row of sorted.obsoleteRows) taken.obsolete.push({ row, isOrder });
+  sorted.obsoleteRows = [];
   for (const leaf of sorted.leaves()) {
     if (leaf.count === 0) continue;
-    leaf.isOrder = isOrder;
+    leaf.isOfOrder = isOrder;
     if (all || leaf.row === 0) leaf.row = ++s.lastRow;
     if (all || leaf.isDirty) {
       leaf.version = ++s.lastVersion;
@@ -189,7 +190,7 @@ function takeFrom<T>(s: KeyState, sorted: BTree<T>, isOrder: boolean, all: boole
 /** Writes the name of a leaf's row in the form that batches use. */
 export function encodeLeafName(w: ByteWriter, { row, isOrder }: LeafName): number[] {
   const field = w.pos;
-  w.rawStr(isOrder ? ORDER : LEAF);
+  w.rawStr(isOrder ? ORDER : LEAF_FIELD);
   w.u53(row);
   const actor = w.pos;
   w.rawStr(NOBODY);
@@ -197,7 +198,7 @@ export function encodeLeafName(w: ByteWriter, { row, isOrder }: LeafName): numbe
 }
 
 /** Writes a leaf's row: checksum, version, items. */
-export function encodeLeaf(w: ByteWriter, { leaf, version }: TakenLeaf): void {
+export function encodeLeaf(w: ByteWriter, { leaf, version }: LeafSnapshot): void {
   const start = w.pos;
   w.u32(0);
   w.u53(version);
@@ -213,9 +214,9 @@ function decodeLeaf({ field, payload }: EntryRow): Leaf | null {
     const version = r.u53();
     const leaf = Leaf.decode(r);
     leaf.version = version;
-    leaf.row = Reader.latin1(field.slice(LEAF.length)).u53();
+    leaf.row = Reader.latin1(field.slice(LEAF_FIELD.length)).u53();
     leaf.isDirty = false;
-    leaf.isOrder = field.charAt(0) === ORDER;
+    leaf.isOfOrder = field.charAt(0) === ORDER;
     return leaf;
   } catch {
     return null;

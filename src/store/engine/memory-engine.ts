@@ -31,7 +31,7 @@ export class MemoryEngine implements Engine {
   async close(): Promise<void> {}
 
   /** Copies to another engine what a crash would leave. */
-  leave<T extends MemoryEngine>(other: T): T {
+  copyAfterCrash<T extends MemoryEngine>(other: T): T {
     other.meta = new Map(this.meta);
     other.journal = [...this.journal];
     other.rows = this.rows.clone();

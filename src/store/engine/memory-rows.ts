@@ -12,7 +12,7 @@ import type { DueRow, EntryRow, KeyRow, RowBatch } from '../../ports/engine.ts';
 const SORTABLE_BYTES = 7;
 
 /** A whole number as seven bytes that sort like numbers. */
-function sortable(n: number): string {
+function sortableBytes(n: number): string {
   const high = Math.floor(n / 2 ** 32);
   return String.fromCharCode(
     (high >>> 16) & 255,
@@ -33,7 +33,7 @@ function readField({ buffer, fieldAt, fieldEnd }: Leaf): { n: number; key: strin
 
 /** Rows in order of place. */
 const ROWS: Codec<KeyRow> = {
-  fieldOf: (row) => sortable(row.pos) + row.key,
+  fieldOf: (row) => sortableBytes(row.pos) + row.key,
   write(w, { db, deadline, spread, state }) {
     w.varint(db);
     w.varint(deadline);
@@ -51,7 +51,7 @@ const ROWS: Codec<KeyRow> = {
 
 /** Deadlines, the earliest first. */
 const DEADLINES: Codec<DueRow> = {
-  fieldOf: ({ deadline, key }) => sortable(deadline) + key,
+  fieldOf: ({ deadline, key }) => sortableBytes(deadline) + key,
   write(w, { db, pos }) {
     w.varint(db);
     w.varint(pos);
@@ -70,7 +70,7 @@ function order(a: EntryRow, b: EntryRow): number {
 }
 
 /** The entry rows of one key. */
-class Entries {
+class EntryRows {
   readonly rows = new Map<string, EntryRow>();
   /** All rows in order, until one changes. */
   private ordered: EntryRow[] | null = null;
@@ -98,7 +98,7 @@ class Entries {
 class Table {
   readonly rows = new BTree(ROWS, new Cursor());
   readonly deadlines = new BTree(DEADLINES, new Cursor());
-  readonly entries = new Map<string, Entries>();
+  readonly entries = new Map<string, EntryRows>();
 
   put(row: KeyRow): void {
     const old = this.rows.get(ROWS.fieldOf(row));
@@ -108,7 +108,7 @@ class Table {
   }
 
   delete(pos: number, key: string): void {
-    const field = sortable(pos) + key;
+    const field = sortableBytes(pos) + key;
     this.entries.delete(key);
     const row = this.rows.get(field);
     if (row === null) return;
@@ -120,7 +120,7 @@ class Table {
     let of = this.entries.get(key);
     if (of === undefined) {
       if (row === null) return;
-      this.entries.set(key, (of = new Entries()));
+      this.entries.set(key, (of = new EntryRows()));
     }
     of.change(name, row);
   }
@@ -179,7 +179,7 @@ export class Rows {
   range(db: number, from: number, to: number, limit: number): KeyRow[] {
     const found: KeyRow[] = [];
     const { rows } = this.table(db);
-    rows.walk(rows.rank(sortable(from)), 1, (row) => {
+    rows.walk(rows.rank(sortableBytes(from)), 1, (row) => {
       if (row.pos >= to || (found.length >= limit && found[found.length - 1].pos !== row.pos)) return false;
       found.push(row);
       return true;
@@ -194,7 +194,7 @@ export class Rows {
       let from = 0;
       // rows with the same deadline are ordered by database
       if (after !== null && db === after.db) from = deadlines.rank(`${DEADLINES.fieldOf(after)}\0`);
-      else if (after !== null) from = deadlines.rank(sortable(after.deadline + (db < after.db ? 1 : 0)));
+      else if (after !== null) from = deadlines.rank(sortableBytes(after.deadline + (db < after.db ? 1 : 0)));
       let n = 0;
       deadlines.walk(from, 1, (row) => {
         if (row.deadline > until || n++ === limit) return false;

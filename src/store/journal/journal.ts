@@ -6,6 +6,7 @@
  * all. Only one batch is being written at a time. If the disk refuses a batch, it is kept and tried again. Meanwhile
  * the server takes no writes, and `failure` gives the reason.
  */
+import { assert } from '../../base/assert.ts';
 import { ByteWriter } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
 import { JOURNAL_BATCH_BYTES, JOURNAL_FLUSH_MS, JOURNAL_SYNC_MS } from '../../base/limits.ts';
@@ -26,9 +27,9 @@ export class Journal {
   /** Bytes that are in the journal and not folded yet. */
   backlogBytes = 0;
   /** Set by the fold: why the journal can't be emptied, or null. It must not grow without bounds meanwhile. */
-  stuck: string | null = null;
+  foldFailure: string | null = null;
   /** Commands that free memory are still accepted, because the reserve has room for them. */
-  takesRemovals = true;
+  acceptsRemovals = true;
   /** Free space on the disk, a second ago. */
   room: Room = { reserved: Number.POSITIVE_INFINITY, free: Number.POSITIVE_INFINITY };
   /** The number of the last complete batch, and of the last one that the engine has stored. */
@@ -54,13 +55,13 @@ export class Journal {
   private refusal: string | null = null;
   private spare: ByteWriter | null = new ByteWriter(FIRST_BYTES);
   /** The size of the largest batch since the buffers were last checked. */
-  private largest = 0;
+  private largestBatchBytes = 0;
   private inFlight: { w: ByteWriter; seq: number } | null = null;
   /** Sizes of the stored batches that are not folded yet. */
   private sizes: { seq: number; bytes: number }[] = [];
   private unsynced = false;
   /** The files were deleted. Only a restart ends this state. */
-  private isGone = false;
+  private areFilesDeleted = false;
   private timers: Timer[] = [];
   private waiters: { seq: number; resolve: () => void }[] = [];
   private readonly engine: Engine;
@@ -78,13 +79,13 @@ export class Journal {
     this.policy = policy;
     engine.onFull = () => {
       this.room.reserved = 0;
-      this.isFull();
+      this.refuseWrites();
     };
   }
 
   /** Why writes are refused, or null. */
   get failure(): string | null {
-    return this.refusal ?? this.stuck;
+    return this.refusal ?? this.foldFailure;
   }
 
   /** @param lastSeq number of the newest batch found at the start */
@@ -94,37 +95,37 @@ export class Journal {
     this.timers.push(this.schedule.every(JOURNAL_FLUSH_MS, () => this.flushIfIdle()));
     this.timers.push(
       this.schedule.every(JOURNAL_SYNC_MS, () => {
-        this.trim();
+        this.trimBuffers();
         void this.sync();
-        void this.look();
+        void this.checkFreeSpace();
       }),
     );
   }
 
   /** Checks the free space. */
-  async look(): Promise<void> {
+  async checkFreeSpace(): Promise<void> {
     const room = await this.engine.keepRoom?.().catch((error) => this.missed(error));
-    if (!room || this.isGone) return;
+    if (!room || this.areFilesDeleted) return;
     this.room = room;
-    if (!this.takesRemovals) return;
-    if (this.isShort) this.isFull();
+    if (!this.acceptsRemovals) return;
+    if (this.isLowOnSpace) this.refuseWrites();
     else if (this.refusal !== null && room.free > 2 * room.reserved) this.recovered();
   }
 
   private missed(error: unknown): void {
-    if (this.isGone || !(error instanceof GrammeError) || error.code !== 'DATA_GONE') return;
+    if (this.areFilesDeleted || !(error instanceof GrammeError) || error.code !== 'DATA_GONE') return;
     this.log.error({}, error.message);
-    this.isGone = true;
-    this.takesRemovals = false;
+    this.areFilesDeleted = true;
+    this.acceptsRemovals = false;
     this.refusal = error.message;
   }
 
   /** Less than twice the reserve is free. The rest is kept for commands that free memory, and for the next start. */
-  private get isShort(): boolean {
+  private get isLowOnSpace(): boolean {
     return this.room.reserved === 0 || this.room.free < this.room.reserved;
   }
 
-  private isFull(): void {
+  private refuseWrites(): void {
     if (this.refusal === null) this.log.error({ freeBytes: this.room.free }, FULL);
     this.refusal = FULL;
   }
@@ -136,7 +137,7 @@ export class Journal {
   }
 
   /** Adds a batch found at the start to the backlog. */
-  found(seq: number, bytes: number): void {
+  addToBacklog(seq: number, bytes: number): void {
     this.sizes.push({ seq, bytes });
     this.backlogBytes += bytes;
   }
@@ -148,7 +149,7 @@ export class Journal {
   /** Called at the end of each tick. Returns the batch that replies of this tick must wait for; 0 for none. */
   tickEnd(): number {
     // nothing is written while the disk refuses a batch, so reads and errors need not wait for it
-    if (!this.takesRemovals) return 0;
+    if (!this.acceptsRemovals) return 0;
     if (this.policy === 'always') {
       if (this.inFlight === null && this.w.pos > 0) this.seal();
       if (this.w.pos > 0) return this.sealed + 1;
@@ -156,7 +157,7 @@ export class Journal {
     }
     if (this.w.pos >= JOURNAL_BATCH_BYTES) this.flushIfIdle();
     // nothing is acknowledged that would not fit into the reserve
-    if (this.unwritten <= this.room.reserved / 2) return 0;
+    if (this.unwrittenBytes <= this.room.reserved / 2) return 0;
     return this.w.pos > 0 ? this.sealed + 1 : this.sealed;
   }
 
@@ -164,7 +165,7 @@ export class Journal {
    * Offers a larger buffer for records that will come soon. The system allocates memory when it is first touched, which
    * takes long for large buffers, so the caller has touched it already.
    */
-  offer(room: Buffer): void {
+  offerBuffer(room: Buffer): void {
     const { w } = this;
     if (w.buf.length >= room.length) return;
     w.buf.copy(room, 0, 0, w.pos);
@@ -183,18 +184,18 @@ export class Journal {
     this.inFlight = batch;
     this.sizes.push({ seq: batch.seq, bytes: w.pos });
     this.backlogBytes += w.pos;
-    this.largest = Math.max(this.largest, w.pos);
+    this.largestBatchBytes = Math.max(this.largestBatchBytes, w.pos);
     void this.append(batch);
   }
 
   /** Bytes that the engine has not stored yet. */
-  get unwritten(): number {
+  get unwrittenBytes(): number {
     return this.w.pos + (this.inFlight?.w.pos ?? 0);
   }
 
   /** Would everything recorded so far survive a power cut? */
   get isSynced(): boolean {
-    if (this.unwritten > 0) return false;
+    if (this.unwrittenBytes > 0) return false;
     return this.policy === 'always' || (!this.unsynced && this.syncing === null);
   }
 
@@ -202,13 +203,13 @@ export class Journal {
    * Keeps buffers that large values have made large while such values keep coming, because allocating one costs more
    * than the write.
    */
-  private trim(): void {
+  private trimBuffers(): void {
     const isLarge = (w: ByteWriter | null) => w !== null && w.buf.length > 8 * JOURNAL_BATCH_BYTES;
-    if (this.largest <= JOURNAL_BATCH_BYTES) {
+    if (this.largestBatchBytes <= JOURNAL_BATCH_BYTES) {
       if (isLarge(this.spare)) this.spare = null;
       if (isLarge(this.w) && this.w.pos === 0) this.w = new ByteWriter(FIRST_BYTES);
     }
-    this.largest = 0;
+    this.largestBatchBytes = 0;
   }
 
   private async append(batch: { w: ByteWriter; seq: number }): Promise<void> {
@@ -221,25 +222,25 @@ export class Journal {
         break;
       } catch (error) {
         const why = error instanceof Error ? error.message : String(error);
-        if (this.takesRemovals)
+        if (this.acceptsRemovals)
           this.log.error({ error: why }, 'the journal can not be written; taking no writes until it can');
         // first, so that the writes of the present tick still count as waiting
         this.onFailure(batch.seq, why);
-        this.takesRemovals = false;
+        this.acceptsRemovals = false;
         this.refusal = why;
         await new Promise<void>((resolve) => this.schedule.after(RETRY_MS, resolve));
         if (!this.started) return;
       }
     }
-    if (!this.takesRemovals && !this.isGone) {
-      this.takesRemovals = true;
-      if (this.isShort) this.isFull();
+    if (!this.acceptsRemovals && !this.areFilesDeleted) {
+      this.acceptsRemovals = true;
+      if (this.isLowOnSpace) this.refuseWrites();
       else this.recovered();
     }
     this.inFlight = null;
     // SQLite writes it twice: to its log, and then to its file
     this.room.free -= 2 * batch.w.pos;
-    if (this.refusal === null && this.isShort) this.isFull();
+    if (this.refusal === null && this.isLowOnSpace) this.refuseWrites();
     this.committed = batch.seq;
     this.unsynced = true;
     batch.w.reset();
@@ -260,8 +261,8 @@ export class Journal {
   }
 
   /** Stores everything recorded so far as soon as it can. Returns the batch to wait for; 0 for none. Call it between ticks. */
-  hurry(): number {
-    if (!this.takesRemovals || this.unwritten === 0) return 0;
+  storeSoon(): number {
+    if (!this.acceptsRemovals || this.unwrittenBytes === 0) return 0;
     const batch = this.w.pos > 0 ? this.sealed + 1 : this.sealed;
     void this.flush();
     return batch;
@@ -302,7 +303,8 @@ export class Journal {
   }
 
   /** Deletes batches up to `seq`, as their changes are safely in rows. */
-  async drop(seq: number): Promise<void> {
+  async dropUpTo(seq: number): Promise<void> {
+    assert(seq <= this.committed, 'only batches that were stored are deleted');
     await this.engine.dropJournal(seq);
     while (this.sizes.length > 0 && this.sizes[0].seq <= seq) this.backlogBytes -= this.sizes.shift()!.bytes;
   }

@@ -9,19 +9,18 @@ import { BYTE_DATABASES } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import type { BulkReader } from '../../crdt/core/bulk-items.ts';
-import { runField, sumPayload } from '../../crdt/core/counter.ts';
-import { decodeRefs, encodeRefs } from '../../crdt/core/event.ts';
-import { REGISTER } from '../../crdt/core/kinds.ts';
 import {
   decodeEvent,
-  decodeState,
-  type Erasure,
+  decodeRefs,
   encodeEvent,
-  encodeState,
+  encodeRefs,
   itemsOfEvent,
   type KeyEvent,
-  type KeyState,
-} from '../../crdt/core/state.ts';
+} from '../../crdt/core/event.ts';
+import { REGISTER } from '../../crdt/core/kinds.ts';
+import { runField, sumPayload } from '../../crdt/state/counter.ts';
+import { decodeState, encodeState } from '../../crdt/state/encoding.ts';
+import type { Erasure, KeyState } from '../../crdt/state/state.ts';
 
 /** db, key, event. */
 export const KEY_EVENT = 1;
@@ -48,7 +47,7 @@ const ERASURE = 8;
 /**
  * Added to a kind: the record names databases with two bytes. Only a single node has so many, so none is on the bus.
  */
-const WIDE = 128;
+const WIDE_DATABASES = 128;
 
 export type JournalRecord =
   | { kind: 'forget'; db: number; key: string }
@@ -79,17 +78,17 @@ export type JournalRecord =
   | { kind: 'flush'; db: number; floor: number }
   | { kind: 'swap'; a: number; b: number };
 
-export function begin(w: ByteWriter, kind: number, db: number, isWide = db >= BYTE_DATABASES): number {
+export function beginRecord(w: ByteWriter, kind: number, db: number, isWide = db >= BYTE_DATABASES): number {
   const at = w.pos;
   w.ensure(7);
   w.pos = at + 4;
-  w.buf[w.pos++] = isWide ? kind | WIDE : kind;
+  w.buf[w.pos++] = isWide ? kind | WIDE_DATABASES : kind;
   w.buf[w.pos++] = db;
   if (isWide) w.buf[w.pos++] = db >>> 8;
   return at;
 }
 
-export function finish(w: ByteWriter, at: number): void {
+export function finishRecord(w: ByteWriter, at: number): void {
   const length = w.pos - at - 4;
   w.buf[at] = length;
   w.buf[at + 1] = length >>> 8;
@@ -98,10 +97,10 @@ export function finish(w: ByteWriter, at: number): void {
 }
 
 export function recordEvent(w: ByteWriter, db: number, key: string, event: KeyEvent): void {
-  const at = begin(w, KEY_EVENT, db);
+  const at = beginRecord(w, KEY_EVENT, db);
   w.str(key);
   encodeEvent(w, event);
-  finish(w, at);
+  finishRecord(w, at);
 }
 
 /** @param start where the chain's interval begins; equal to `from` if nothing was seen before */
@@ -116,7 +115,7 @@ export function recordOverwrite(
   deadline: number,
   value: string,
 ): void {
-  const at = begin(w, OVERWRITE, db);
+  const at = beginRecord(w, OVERWRITE, db);
   w.str(key);
   w.rawStr(actorName(actor));
   w.u53(to);
@@ -124,7 +123,7 @@ export function recordOverwrite(
   w.u53(start);
   w.varint(deadline);
   w.rawStr(value);
-  finish(w, at);
+  finishRecord(w, at);
 }
 
 /** The same for key and value as bytes of buf. */
@@ -142,7 +141,7 @@ export function recordOverwriteBytes(
   valueStart: number,
   valueEnd: number,
 ): void {
-  const at = begin(w, OVERWRITE, db);
+  const at = beginRecord(w, OVERWRITE, db);
   w.varint(keyEnd - keyStart);
   w.copy(buf, keyStart, keyEnd);
   w.rawStr(actorName(actor));
@@ -151,7 +150,7 @@ export function recordOverwriteBytes(
   w.u53(start);
   w.varint(deadline);
   w.copy(buf, valueStart, valueEnd);
-  finish(w, at);
+  finishRecord(w, at);
 }
 
 /** Like `recordStep`, for a key as bytes of buf. */
@@ -167,7 +166,7 @@ export function recordStepBytes(
   runStart: number,
   sum: number,
 ): void {
-  const at = begin(w, STEP, db);
+  const at = beginRecord(w, STEP, db);
   w.varint(keyEnd - keyStart);
   w.copy(buf, keyStart, keyEnd);
   w.rawStr(actorName(actor));
@@ -175,7 +174,7 @@ export function recordStepBytes(
   w.u53(from);
   w.u53(runStart);
   w.f64(sum);
-  finish(w, at);
+  finishRecord(w, at);
 }
 
 export function recordStep(
@@ -188,21 +187,21 @@ export function recordStep(
   runStart: number,
   sum: number,
 ): void {
-  const at = begin(w, STEP, db);
+  const at = beginRecord(w, STEP, db);
   w.str(key);
   w.rawStr(actorName(actor));
   w.u53(to);
   w.u53(from);
   w.u53(runStart);
   w.f64(sum);
-  finish(w, at);
+  finishRecord(w, at);
 }
 
 export function recordState(w: ByteWriter, db: number, key: string, state: KeyState): void {
-  const at = begin(w, STATE, db);
+  const at = beginRecord(w, STATE, db);
   w.str(key);
   encodeState(w, state, false);
-  finish(w, at);
+  finishRecord(w, at);
 }
 
 /** The same for a state's encoding, buf[start, end). */
@@ -214,39 +213,44 @@ export function recordStateBytes(
   start: number,
   end: number,
 ): void {
-  const at = begin(w, STATE, db);
+  const at = beginRecord(w, STATE, db);
   w.str(key);
   w.copy(buf, start, end);
-  finish(w, at);
+  finishRecord(w, at);
 }
 
 export function recordForget(w: ByteWriter, db: number, key: string): void {
-  const at = begin(w, FORGET, db);
+  const at = beginRecord(w, FORGET, db);
   w.str(key);
-  finish(w, at);
+  finishRecord(w, at);
 }
 
-export function recordErasure(w: ByteWriter, db: number, key: string, { seen, made, left }: Erasure): void {
-  const at = begin(w, ERASURE, db);
+export function recordErasure(
+  w: ByteWriter,
+  db: number,
+  key: string,
+  { seen, added: made, remainder: left }: Erasure,
+): void {
+  const at = beginRecord(w, ERASURE, db);
   w.str(key);
   seen.encode(w);
   encodeRefs(w, made);
   encodeState(w, left, false);
-  finish(w, at);
+  finishRecord(w, at);
 }
 
 export function recordFlush(w: ByteWriter, db: number, floor: number): void {
-  const at = begin(w, FLUSH, db);
+  const at = beginRecord(w, FLUSH, db);
   w.u53(floor);
-  finish(w, at);
+  finishRecord(w, at);
 }
 
 export function recordSwap(w: ByteWriter, a: number, b: number): void {
   const isWide = Math.max(a, b) >= BYTE_DATABASES;
-  const at = begin(w, SWAP, a, isWide);
+  const at = beginRecord(w, SWAP, a, isWide);
   w.u8(b & 255);
   if (isWide) w.u8(b >>> 8);
-  finish(w, at);
+  finishRecord(w, at);
 }
 
 /** The event that a compact overwrite means. */
@@ -287,7 +291,7 @@ export function eventOf(r: Extract<JournalRecord, { kind: 'event' | 'overwrite' 
 
 function readDatabase(r: ByteReader, kind: number): number {
   const low = r.u8();
-  return kind & WIDE ? low | (r.u8() << 8) : low;
+  return kind & WIDE_DATABASES ? low | (r.u8() << 8) : low;
 }
 
 /** Reads the next record, or null at the end. */
@@ -298,7 +302,7 @@ export function readRecord(r: ByteReader): JournalRecord | null {
   if (end > r.end) throw new TruncatedError();
   const kind = r.u8();
   const db = readDatabase(r, kind);
-  switch (kind & ~WIDE) {
+  switch (kind & ~WIDE_DATABASES) {
     case KEY_EVENT: {
       const key = r.str();
       return { kind: 'event', db, key, event: decodeEvent(r) };
@@ -330,7 +334,7 @@ export function readRecord(r: ByteReader): JournalRecord | null {
       return { kind: 'forget', db, key: r.str() };
     case ERASURE: {
       const key = r.str();
-      const erasure = { seen: Context.decode(r), made: decodeRefs(r), left: decodeState(r) };
+      const erasure = { seen: Context.decode(r), added: decodeRefs(r), remainder: decodeState(r) };
       return { kind: 'erasure', db, key, erasure };
     }
     case FLUSH:
@@ -389,7 +393,7 @@ export class CompactRecord {
     const end = at + 4 + wordAt(buf, at);
     if (end > limit || end < at + 6) throw new TruncatedError();
     this.end = end;
-    const kind = (this.kind = buf[at + 4] & ~WIDE);
+    const kind = (this.kind = buf[at + 4] & ~WIDE_DATABASES);
     this.db = buf[at + 5];
     let p = at + 6;
     if (kind !== buf[at + 4]) this.db |= buf[p++] << 8;

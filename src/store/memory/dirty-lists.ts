@@ -4,6 +4,7 @@
  */
 
 import { DEAD, LISTED, LISTED_DIRTY, LISTED_STALE, type PackedKeys } from './packed-keys.ts';
+import type { RecordAddress } from './slab.ts';
 import { DIRTY, STALE, type StoredKey } from './stored-key.ts';
 
 /** Lists are cleaned of packed objects when there are this many of them, and they make up half of the list. */
@@ -25,9 +26,9 @@ export class DirtyLists {
   stale: StoredKey[] | null = null;
   staleRecords: number[] = [];
   /** An estimate of the listed objects that were packed since, or folded early. */
-  private husks = 0;
+  private emptiedObjects = 0;
   /** The number of records that have left their keys and were not searched for yet, and where the search continues. */
-  private died = 0;
+  private deadRecords = 0;
   private deadHand = 0;
   private readonly packed: PackedKeys;
 
@@ -36,7 +37,7 @@ export class DirtyLists {
   }
 
   /** Notes that an object has changed. */
-  mark(o: StoredKey): void {
+  markObject(o: StoredKey): void {
     if (this.stale !== null && (o.flags & STALE) === 0) {
       o.flags |= STALE;
       this.stale.push(o);
@@ -48,34 +49,34 @@ export class DirtyLists {
   }
 
   /** The same for a record, which gets these flags. */
-  markRecord(a: number, flags: number): void {
+  markRecord(address: RecordAddress, flags: number): void {
     if (this.stale !== null && (flags & STALE) === 0) {
       flags |= STALE;
       if ((flags & LISTED_STALE) === 0) {
         flags |= LISTED_STALE;
-        this.staleRecords.push(a);
+        this.staleRecords.push(address);
       }
     }
     if ((flags & DIRTY) === 0) {
       flags |= DIRTY;
       if ((flags & LISTED_DIRTY) === 0) {
         flags |= LISTED_DIRTY;
-        this.dirtyRecords.push(a);
+        this.dirtyRecords.push(address);
       }
     }
-    this.packed.setFlags(a, flags);
+    this.packed.setFlags(address, flags);
   }
 
   /** Adds an object to the lists for which its flags ask. */
-  list(o: StoredKey): void {
+  listObject(o: StoredKey): void {
     if (o.flags & DIRTY) this.dirty.push(o);
     if (o.flags & STALE) this.stale?.push(o);
   }
 
   /** Called when a record no longer belongs to its key. */
-  leave(a: number): void {
-    if (this.packed.flags(a) & LISTED) this.died++;
-    this.packed.leave(a);
+  retireRecord(address: RecordAddress): void {
+    if (this.packed.flags(address) & LISTED) this.deadRecords++;
+    this.packed.retire(address);
   }
 
   /**
@@ -83,52 +84,52 @@ export class DirtyLists {
    * forms too. Small collections get a new record with each write, and a busy server folds only every few minutes.
    * Called every few ms.
    */
-  buryDead(): void {
-    const looks = Math.min(LOOKS_FOR_DEAD * this.died, MOST_LOOKS_FOR_DEAD);
+  freeDeadRecords(): void {
+    const looks = Math.min(LOOKS_FOR_DEAD * this.deadRecords, MOST_LOOKS_FOR_DEAD);
     if (looks === 0) return;
-    this.died -= looks / LOOKS_FOR_DEAD;
-    this.buryIn(this.dirtyRecords, LISTED_DIRTY, looks);
-    this.buryIn(this.staleRecords, LISTED_STALE, looks);
+    this.deadRecords -= looks / LOOKS_FOR_DEAD;
+    this.freeDeadIn(this.dirtyRecords, LISTED_DIRTY, looks);
+    this.freeDeadIn(this.staleRecords, LISTED_STALE, looks);
     this.deadHand += looks;
   }
 
-  private buryIn(list: number[], by: number, looks: number): void {
+  private freeDeadIn(list: number[], by: number, looks: number): void {
     let i = this.deadHand % Math.max(1, list.length);
     for (let n = Math.min(looks, list.length); n > 0; n--) {
       if (i >= list.length) i = 0;
-      const a = list[i];
-      if ((this.packed.flags(a) & DEAD) === 0) {
+      const address = list[i];
+      if ((this.packed.flags(address) & DEAD) === 0) {
         i++;
         continue;
       }
       // the order of the list does not matter
       const last = list.pop()!;
       if (i < list.length) list[i] = last;
-      this.packed.unlist(a, by);
+      this.packed.unlist(address, by);
     }
   }
 
   /** Counts listed objects without anything left to do. */
   countEmptied(n: number): void {
-    this.husks += n;
-    if (this.husks < MANY_HUSKS || this.husks < this.dirty.length >> 1) return;
-    this.husks = 0;
+    this.emptiedObjects += n;
+    if (this.emptiedObjects < MANY_HUSKS || this.emptiedObjects < this.dirty.length >> 1) return;
+    this.emptiedObjects = 0;
     this.dirty = this.dirty.filter((x) => x.flags & DIRTY);
     if (this.stale !== null) this.stale = this.stale.filter((x) => x.flags & STALE);
   }
 
   /** Adds a record to the lists, because it has replaced one with unfinished work. */
-  listRecord(a: number): void {
-    const flags = this.packed.flags(a);
+  listRecord(address: RecordAddress): void {
+    const flags = this.packed.flags(address);
     let listed = 0;
     if (flags & DIRTY) {
       listed |= LISTED_DIRTY;
-      this.dirtyRecords.push(a);
+      this.dirtyRecords.push(address);
     }
     if (flags & STALE) {
       listed |= LISTED_STALE;
-      this.staleRecords.push(a);
+      this.staleRecords.push(address);
     }
-    this.packed.setFlags(a, flags | listed);
+    this.packed.setFlags(address, flags | listed);
   }
 }

@@ -8,7 +8,7 @@
 import { getRandomValues } from 'node:crypto';
 
 /** Pairs of a hash and an index into the list, counted from 1. 0 is a free pair, GONE a removed one. */
-const GONE = -1;
+const REMOVED_PAIR = -1;
 const NO_TABLE = new Int32Array(2);
 const FIRST_PAIRS = 8;
 
@@ -59,7 +59,7 @@ export class KeyMap<T extends { readonly key: string }> {
   /** In order of insertion, with null for removed objects. */
   private list: (T | null)[] = [];
   /** Pairs of the table in use, including removed ones. */
-  private taken = 0;
+  private usedPairs = 0;
 
   get(key: string): T | undefined {
     const { table, mask, list } = this;
@@ -71,7 +71,7 @@ export class KeyMap<T extends { readonly key: string }> {
         missedHash = h;
         return undefined;
       }
-      if (n === GONE || table[2 * i] !== h) continue;
+      if (n === REMOVED_PAIR || table[2 * i] !== h) continue;
       const o = list[n - 1]!;
       if (o.key === key) return o;
     }
@@ -83,7 +83,7 @@ export class KeyMap<T extends { readonly key: string }> {
     for (let i = h & mask; ; i = (i + 1) & mask) {
       const n = table[2 * i + 1];
       if (n === 0) return undefined;
-      if (n === GONE || table[2 * i] !== h) continue;
+      if (n === REMOVED_PAIR || table[2 * i] !== h) continue;
       const o = list[n - 1]!;
       if (isIt(o)) return o;
     }
@@ -96,17 +96,17 @@ export class KeyMap<T extends { readonly key: string }> {
   /** Inserts an object, or replaces the one with the same key. */
   set(o: T): void {
     // half of the pairs stay free, so that searches are short
-    if (2 * (this.taken + 1) > this.mask) this.grow();
+    if (2 * (this.usedPairs + 1) > this.mask) this.grow();
     const { table, mask, list } = this;
     const h = o.key === missedKey ? missedHash : secretHash(o.key);
     let i = h & mask;
     for (; table[2 * i + 1] !== 0; i = (i + 1) & mask) {
       const n = table[2 * i + 1];
-      if (n === GONE || table[2 * i] !== h || list[n - 1]!.key !== o.key) continue;
+      if (n === REMOVED_PAIR || table[2 * i] !== h || list[n - 1]!.key !== o.key) continue;
       list[n - 1] = o;
       return;
     }
-    this.taken++;
+    this.usedPairs++;
     this.size++;
     table[2 * i] = h;
     table[2 * i + 1] = list.push(o);
@@ -118,8 +118,8 @@ export class KeyMap<T extends { readonly key: string }> {
     for (let i = h & mask; ; i = (i + 1) & mask) {
       const n = table[2 * i + 1];
       if (n === 0) return false;
-      if (n === GONE || table[2 * i] !== h || list[n - 1]!.key !== key) continue;
-      table[2 * i + 1] = GONE;
+      if (n === REMOVED_PAIR || table[2 * i] !== h || list[n - 1]!.key !== key) continue;
+      table[2 * i + 1] = REMOVED_PAIR;
       list[n - 1] = null;
       this.size--;
       if (this.size === 0) this.clear();
@@ -131,7 +131,7 @@ export class KeyMap<T extends { readonly key: string }> {
     this.table = NO_TABLE;
     this.mask = 0;
     this.list = [];
-    this.taken = 0;
+    this.usedPairs = 0;
   }
 
   /** Resizes the table for its content, and drops removed pairs. */
@@ -169,7 +169,7 @@ export class KeyMap<T extends { readonly key: string }> {
     }
     this.table = table;
     this.mask = mask;
-    this.taken = count;
+    this.usedPairs = count;
   }
 
   /**

@@ -16,11 +16,13 @@ import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { Leaf } from '../../crdt/btree/leaf.ts';
 import { headField, isLarge, makeHead } from '../../crdt/collections/head.ts';
+import { COLLECTIONS } from '../../crdt/collections/index.ts';
+import { Entry } from '../../crdt/core/entry.ts';
 import { Items } from '../../crdt/core/items.ts';
-import { COLLECTIONS } from '../../crdt/core/kinds.ts';
-import { Entry, KeyState } from '../../crdt/core/state.ts';
+import { ITEM_KINDS } from '../../crdt/core/kinds.ts';
+import { KeyState } from '../../crdt/state/state.ts';
 import type { StoredKey } from './stored-key.ts';
-import type { Removed } from './undo-log.ts';
+import type { LazyEntries } from './undo-log.ts';
 
 const scratch = new ByteWriter(8192);
 
@@ -74,17 +76,17 @@ export function putHead(buf: Buffer, actor: number, stamp: number): void {
 }
 
 /** Has the value at `start` older intervals? */
-export function hasOlder(buf: Buffer, start: number): boolean {
+export function hasOlderIntervals(buf: Buffer, start: number): boolean {
   return u16At(buf, start + ITEMS_AT) > FIRST_ITEMS_AT;
 }
 
 /** The sum of their hashes. There must be some. */
-export function olderHash(buf: Buffer, start: number): number {
+export function olderIntervalsHash(buf: Buffer, start: number): number {
   return u53At(buf, start + OLDER_AT);
 }
 
 /** Adds them to a context. */
-export function addOlder(context: Context, buf: Buffer, start: number): void {
+export function addOlderIntervals(context: Context, buf: Buffer, start: number): void {
   const r = new ByteReader(buf, start + OLDER_AT + HASH_BYTES, itemsAt(buf, start) - COUNT_BYTES);
   while (!r.done) context.add(r.varint(), r.u53(), r.u53());
 }
@@ -93,7 +95,7 @@ export function addOlder(context: Context, buf: Buffer, start: number): void {
 export function canPackCollection({ type, state, deadline }: StoredKey): boolean {
   if (COLLECTIONS[type] === undefined || state === null || !state.isOneCollection) return false;
   // a longer one will have rows of its own soon
-  if (state.gone !== null || state.rows !== null || state.bytes > INLINE_STATE_BYTES) return false;
+  if (state.rememberedRemovals !== null || state.rowChanges !== null || state.bytes > INLINE_STATE_BYTES) return false;
   const items = state.itemsOf(type);
   if (items === null || items.leaves.onlyLeaf === null || state.count !== items.size + 1) return false;
   return state.context.size <= MOST_PACKED_INTERVALS && state.get(headField(type))?.num === deadline;
@@ -148,18 +150,18 @@ export function unpackCollection(
   const { field, data, num, aux } = makeHead(type, deadline, buf[start + LARGE_AT] === 1);
   const head = new Entry(field, headActorAt(buf, start), u53At(buf, start + HEAD_AT), data, num, aux);
   const leaf = leafOf(buf, start, end, false);
-  const state = KeyState.ofLeaf(context, head, COLLECTIONS[type].kind, leaf);
+  const state = KeyState.ofLeaf(context, head, ITEM_KINDS[type], leaf);
   state.adoptSums(leaf.count + 1, u16At(buf, start + BYTES_AT), u53At(buf, start + SUM_AT));
   return state;
 }
 
 /** Copies of the items in buf[start, end), for reading. */
 export function packedItems(buf: Buffer, start: number, end: number): Items {
-  return new Items(COLLECTIONS[buf[start]].kind, leafOf(buf, start, end, true));
+  return new Items(ITEM_KINDS[buf[start]], leafOf(buf, start, end, true));
 }
 
 /** A deleted collection. It is only unpacked if its deletion is undone. */
-export class RemovedCollection implements Removed {
+export class RemovedCollection implements LazyEntries {
   readonly isEmpty = false;
   readonly entries: () => Entry[];
 

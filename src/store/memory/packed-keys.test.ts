@@ -59,7 +59,7 @@ class Table {
   }
 
   *values(): IterableIterator<number> {
-    this.keys.distribute();
+    this.keys.listNewRecords();
     yield* this.list.values();
   }
 }
@@ -68,7 +68,7 @@ class Table {
 function make(keys: PackedKeys, key: string, value: string, db = 0, slot = 0, deadline = 0): number {
   const buf = Buffer.from(`*3${key}$7${value}\r\n`, 'latin1');
   const end = 2 + key.length;
-  const a = keys.make(db, slot, buf, 2, end, deadline, value.length);
+  const a = keys.createRecord(db, slot, buf, 2, end, deadline, value.length);
   keys.setStamps(a, 1, 2, 3);
   keys.setUsed(a, 0);
   keys.setValue(a, deadline, buf, end + 2, end + 2 + value.length);
@@ -116,7 +116,7 @@ test('an object and its record say the same, and so does the object that is made
         assert.equal(valueIn(keys, a), x.value);
         assert.equal(keys.contextHash(a), o.contextHash());
         assert.equal(keys.used(a), x.used);
-        const back = keys.copy(a);
+        const back = keys.toObject(a);
         for (const name of [
           'key',
           'db',
@@ -132,12 +132,12 @@ test('an object and its record say the same, and so does the object that is made
           'deadline',
         ] as const)
           assert.equal(back[name], o[name], name);
-        const b = keys.move(a, x.other, x.value.length + 100);
+        const b = keys.copyResized(a, x.other, x.value.length + 100);
         assert.equal(keys.key(b), x.key);
         assert.ok(keys.fits(b, x.other, x.value.length + 100));
         keys.setValue(b, x.other, Buffer.from(x.value, 'latin1'), 0, x.value.length);
-        assert.equal(keys.copy(b).value, x.value);
-        assert.equal(keys.copy(b).deadline, x.other);
+        assert.equal(keys.toObject(b).value, x.value);
+        assert.equal(keys.toObject(b).deadline, x.other);
         assert.deepEqual([keys.from(b), keys.to(b), keys.term(b)], [x.from, x.to, x.term]);
       },
     ),
@@ -161,7 +161,7 @@ test('keys and values of all bytes, of none, and of as many as can be', () => {
       if (old !== 0) {
         assert.equal(valueIn(keys, old), '');
         table.remove(old);
-        keys.leave(old);
+        keys.retire(old);
       }
       table.add(make(keys, key, value));
     }
@@ -201,7 +201,7 @@ test('what can not be packed is not', () => {
     { value: 'x'.repeat(MAX_RECORD_BYTES) },
     { to: 0 },
     { flags: COUNTER },
-    { rest: packable().context() },
+    { olderContext: packable().context() },
     { state: packable().toState() },
     { bytes: Buffer.alloc(1) },
   ];
@@ -252,7 +252,7 @@ test('a table of records is a map in order of coming', () => {
         assert.equal(a !== 0, model.delete(key));
         if (a === 0) return;
         table.remove(a);
-        keys.leave(a);
+        keys.retire(a);
       };
       for (const { op, key, size } of list) {
         const name = `key:${key}`;
@@ -265,10 +265,10 @@ test('a table of records is a map in order of coming', () => {
         else if (op === 'grow' && model.has(name)) {
           const a = table.findKey(name);
           if (keys.fits(a, 0, size)) continue;
-          const b = keys.move(a, 0, size);
+          const b = keys.copyResized(a, 0, size);
           keys.setValue(b, 0, Buffer.from(value, 'latin1'), 0, value.length);
           table.replace(a, b);
-          keys.leave(a);
+          keys.retire(a);
           model.set(name, value);
         }
         assert.equal(table.size, model.size);
@@ -296,7 +296,7 @@ test('keys of several databases and partitions have their own places', () => {
   for (const a of made) keys.add(a);
   for (const db of [0, 1])
     for (const slot of [0, 1]) assert.equal(valueIn(keys, keys.findKey(db, `k${slot}`)), `v${db}${slot}`);
-  keys.distribute();
+  keys.listNewRecords();
   assert.deepEqual(
     lists.map((list) => [...list.values()]),
     made.map((a) => [a]),
@@ -316,7 +316,7 @@ test('records whose places in the table collide are told apart', () => {
   for (let i = 0; i < names.length; i += 3) {
     const a = table.findKey(names[i]);
     table.remove(a);
-    keys.leave(a);
+    keys.retire(a);
   }
   for (const [i, name] of names.entries()) {
     const buf = Buffer.from(name);
@@ -348,7 +348,7 @@ test('a record that lists name stays until the last of them has been gone throug
         freed = free;
       };
       for (let i = 0; i <= 3; i++) {
-        if (i === when) keys.leave(a);
+        if (i === when) keys.retire(a);
         check(i >= when);
         if (i === 3 || !named.includes(order[i])) continue;
         left--;
@@ -368,6 +368,6 @@ test('a record that has been moved is on no list, and what is to be done for the
   const keys = new Table().keys;
   const a = make(keys, 'k', 'v');
   keys.setFlags(a, COUNTED | DIRTY | FOLDING | LISTED_DIRTY | LISTED_STALE | LISTED_FOLD);
-  assert.equal(keys.flags(keys.move(a, 0, 1)), COUNTED | DIRTY | FOLDING);
-  assert.equal(keys.copy(a).flags, COUNTED | DIRTY | FOLDING);
+  assert.equal(keys.flags(keys.copyResized(a, 0, 1)), COUNTED | DIRTY | FOLDING);
+  assert.equal(keys.toObject(a).flags, COUNTED | DIRTY | FOLDING);
 });

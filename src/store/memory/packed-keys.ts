@@ -9,6 +9,7 @@
  * The lists of keys to fold and of stale Merkle terms name records by address. A listed record stays where it is until
  * the list has been processed. If it no longer belongs to its key by then, it is DEAD.
  */
+
 import { copyBytes, copyOf, f64At, putF64, textOf, u53At } from '../../base/bytes.ts';
 import { addHash } from '../../base/hash.ts';
 import { intervalHash } from '../../causality/actors.ts';
@@ -19,13 +20,13 @@ import type { Items } from '../../crdt/core/items.ts';
 import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { secretHash, secretHashOfBytes } from './key-map.ts';
 import {
-  addOlder,
+  addOlderIntervals,
   canPackCollection,
   countBefore,
-  hasOlder,
+  hasOlderIntervals,
   itemsAt,
   LARGE_AT,
-  olderHash,
+  olderIntervalsHash,
   packCollection,
   packedItems,
   RemovedCollection,
@@ -33,10 +34,10 @@ import {
   unpackCollection,
 } from './packed-collection.ts';
 import { RecordList } from './record-list.ts';
-import { MAX_RECORD_BYTES, Slab } from './slab.ts';
+import { MAX_RECORD_BYTES, NOT_PACKED, type RecordAddress, Slab } from './slab.ts';
 import { COUNTED, COUNTED_EXPIRES, COUNTER, RAW, StoredKey } from './stored-key.ts';
 import { SLOT_BITS, SLOT_MASK } from './timing-wheel.ts';
-import type { Removed } from './undo-log.ts';
+import type { LazyEntries } from './undo-log.ts';
 
 /** It no longer belongs to a key, and lists still name it. */
 export const DEAD = 1 << 13;
@@ -49,11 +50,11 @@ export const LISTED_STALE = 1 << 15;
 export const LISTED_FOLD = 1 << 16;
 export const LISTED = LISTED_DIRTY | LISTED_STALE | LISTED_FOLD;
 /** It is not in its partition's list yet. */
-const ARRIVED = 1 << 17;
+const UNLISTED = 1 << 17;
 /** Its value is a collection, as `store/memory/packed-collection` writes it. */
 export const COLLECTION = 1 << 18;
 /** Commands have changed it in ways that may have to be undone (`packed-undo`). */
-export const NOTED = 1 << 30;
+export const HAS_UNDO_RECORDS = 1 << 30;
 
 /** The words of a record. Numbers of more than 32 bits take two, the lower one first. */
 const HASH = 0;
@@ -84,7 +85,7 @@ export const PLACE_BYTES = 28;
 
 const TWO_32 = 4294967296;
 /** Marks a removed record in a table. */
-const GONE = -1;
+const REMOVED_PAIR = -1;
 /** There is a table for each beginning of a hash. Only one grows at a time, so nobody waits long. */
 const TABLE_BITS = 8;
 const TABLES = 1 << TABLE_BITS;
@@ -106,7 +107,7 @@ function deadlineBytes(flags: number): number {
 export function canPack(o: StoredKey): boolean {
   if (o.state !== null) return o.key.length <= MAX_KEY_BYTES && canPackCollection(o);
   return (
-    o.rest === null &&
+    o.olderContext === null &&
     o.run === null &&
     o.bytes === null &&
     o.type === STRING &&
@@ -129,12 +130,12 @@ export class PackedKeys {
   private readonly tables: Int32Array[] = [];
   /** By table: the number of pairs less one, and how many of them are in use. */
   private readonly masks = new Int32Array(TABLES).fill(FIRST_PAIRS - 1);
-  private readonly taken = new Int32Array(TABLES);
+  private readonly usedPairs = new Int32Array(TABLES);
   private readonly sizes = new Int32Array(TABLES);
   /** Records that are in no partition's list yet. They are distributed when somebody reads a list. */
-  private readonly arrived = new RecordList(this);
+  private readonly unlisted = new RecordList(this);
   private readonly listOf: (db: number, slot: number) => RecordList;
-  private readonly looked = new EncodedItems();
+  private readonly itemsView = new EncodedItems();
 
   /** @param listOf returns the list of a slot's partition */
   constructor(listOf: (db: number, slot: number) => RecordList) {
@@ -145,7 +146,7 @@ export class PackedKeys {
   // ------------------------------------------------------------------ finding
 
   /** The record of the key in buf[start, end); 0 when there is none. */
-  find(db: number, buf: Uint8Array, start: number, end: number): number {
+  find(db: number, buf: Uint8Array, start: number, end: number): RecordAddress {
     const h = secretHashOfBytes(buf, start, end);
     const t = h >>> TABLE_SHIFT;
     const table = this.tables[t];
@@ -153,23 +154,23 @@ export class PackedKeys {
     const { words, bytes } = this.slab;
     const head = (end - start) | (db << 16);
     for (let i = h & mask; ; i = (i + 1) & mask) {
-      const a = table[2 * i + 1];
-      if (a === 0) return 0;
-      if (table[2 * i] !== h || a === GONE) continue;
-      if (words[Slab.chunk(a)][Slab.word(a) + KEY] !== head) continue;
-      const b = bytes[Slab.chunk(a)];
-      let p = Slab.byte(a) + HEADER_BYTES;
+      const address = table[2 * i + 1];
+      if (address === NOT_PACKED) return NOT_PACKED;
+      if (table[2 * i] !== h || address === REMOVED_PAIR) continue;
+      if (words[Slab.chunk(address)][Slab.word(address) + KEY] !== head) continue;
+      const b = bytes[Slab.chunk(address)];
+      let p = Slab.byte(address) + HEADER_BYTES;
       let k = start;
       while (k < end && b[p] === buf[k]) {
         p++;
         k++;
       }
-      if (k === end) return a;
+      if (k === end) return address;
     }
   }
 
   /** The same of a key as a string. */
-  findKey(db: number, key: string): number {
+  findKey(db: number, key: string): RecordAddress {
     const h = secretHash(key);
     const t = h >>> TABLE_SHIFT;
     const table = this.tables[t];
@@ -178,15 +179,15 @@ export class PackedKeys {
     const n = key.length;
     const head = n | (db << 16);
     for (let i = h & mask; ; i = (i + 1) & mask) {
-      const a = table[2 * i + 1];
-      if (a === 0) return 0;
-      if (table[2 * i] !== h || a === GONE) continue;
-      if (words[Slab.chunk(a)][Slab.word(a) + KEY] !== head) continue;
-      const b = bytes[Slab.chunk(a)];
-      const p = Slab.byte(a) + HEADER_BYTES;
+      const address = table[2 * i + 1];
+      if (address === NOT_PACKED) return 0;
+      if (table[2 * i] !== h || address === REMOVED_PAIR) continue;
+      if (words[Slab.chunk(address)][Slab.word(address) + KEY] !== head) continue;
+      const b = bytes[Slab.chunk(address)];
+      const p = Slab.byte(address) + HEADER_BYTES;
       let k = 0;
       while (k < n && b[p + k] === key.charCodeAt(k)) k++;
-      if (k === n) return a;
+      if (k === n) return address;
     }
   }
 
@@ -194,7 +195,7 @@ export class PackedKeys {
    * Reads the memory that finding keys with these hashes will need (`server/clients/prefetch`). It overwrites the
    * hashes.
    */
-  warm(hashes: Int32Array, count: number): void {
+  prefetch(hashes: Int32Array, count: number): void {
     const { tables, masks } = this;
     const { words } = this.slab;
     let sum = 0;
@@ -222,47 +223,47 @@ export class PackedKeys {
   }
 
   /** The record with this hash, place and mark; 0 if there is none. */
-  findMarked(h: number, db: number, slot: number, mark: number): number {
+  findMarked(h: number, db: number, slot: number, mark: number): RecordAddress {
     const t = h >>> TABLE_SHIFT;
     const table = this.tables[t];
     const mask = this.masks[t];
     const { words } = this.slab;
     const place = slot | (mark << SLOT_BITS);
     for (let i = h & mask; ; i = (i + 1) & mask) {
-      const a = table[2 * i + 1];
-      if (a === 0) return 0;
-      if (table[2 * i] !== h || a === GONE) continue;
-      const w = words[Slab.chunk(a)];
-      const at = Slab.word(a);
-      if (w[at + SLOT] === place && w[at + KEY] >>> 16 === db) return a;
+      const address = table[2 * i + 1];
+      if (address === NOT_PACKED) return 0;
+      if (table[2 * i] !== h || address === REMOVED_PAIR) continue;
+      const w = words[Slab.chunk(address)];
+      const at = Slab.word(address);
+      if (w[at + SLOT] === place && w[at + KEY] >>> 16 === db) return address;
     }
   }
 
   /** Adds the record of a key that is not packed yet. */
-  add(a: number): void {
-    const start = this.keyStart(a);
-    this.put(a, secretHashOfBytes(this.bytes(a), start, start + this.keyLength(a)));
+  add(address: RecordAddress): void {
+    const start = this.keyStart(address);
+    this.put(address, secretHashOfBytes(this.bytes(address), start, start + this.keyLength(address)));
   }
 
-  private put(a: number, h: number): void {
+  private put(address: RecordAddress, h: number): void {
     const t = h >>> TABLE_SHIFT;
     // half of the pairs stay free, so that searches are short
-    if (2 * (this.taken[t] + 1) > this.masks[t]) this.grow(t);
+    if (2 * (this.usedPairs[t] + 1) > this.masks[t]) this.grow(t);
     const table = this.tables[t];
     const mask = this.masks[t];
     let i = h & mask;
     while (table[2 * i + 1] !== 0) i = (i + 1) & mask;
     table[2 * i] = h;
-    table[2 * i + 1] = a;
-    this.taken[t]++;
+    table[2 * i + 1] = address;
+    this.usedPairs[t]++;
     this.sizes[t]++;
     this.size++;
-    this.keyBytes += this.cost(a);
-    const w = this.slab.words[Slab.chunk(a)];
-    const at = Slab.word(a);
+    this.keyBytes += this.cost(address);
+    const w = this.slab.words[Slab.chunk(address)];
+    const at = Slab.word(address);
     w[at + HASH] = h;
-    w[at + FLAGS] |= ARRIVED;
-    w[at + INDEX] = this.arrived.push(a);
+    w[at + FLAGS] |= UNLISTED;
+    w[at + INDEX] = this.unlisted.push(address);
   }
 
   /** Resizes a table for its content, and drops removed records. */
@@ -273,196 +274,198 @@ export class PackedKeys {
     const table = new Int32Array(2 * pairs);
     const mask = pairs - 1;
     for (let at = 0; at < old.length; at += 2) {
-      const a = old[at + 1];
-      if (a <= 0) continue;
+      const address = old[at + 1];
+      if (address <= 0) continue;
       const h = old[at];
       let i = h & mask;
       while (table[2 * i + 1] !== 0) i = (i + 1) & mask;
       table[2 * i] = h;
-      table[2 * i + 1] = a;
+      table[2 * i + 1] = address;
     }
     this.tables[t] = table;
     this.masks[t] = mask;
-    this.taken[t] = this.sizes[t];
+    this.usedPairs[t] = this.sizes[t];
   }
 
   /** Replaces a record in its table, by another or GONE, and in its list, by another or 0. */
-  private exchange(a: number, inTable: number, inList: number): void {
-    const w = this.slab.words[Slab.chunk(a)];
-    const at = Slab.word(a);
+  private replaceInIndexes(address: RecordAddress, inTable: number, inList: number): void {
+    const w = this.slab.words[Slab.chunk(address)];
+    const at = Slab.word(address);
     const t = w[at + HASH] >>> TABLE_SHIFT;
     const table = this.tables[t];
     const mask = this.masks[t];
     let i = w[at + HASH] & mask;
-    while (table[2 * i + 1] !== a) i = (i + 1) & mask;
+    while (table[2 * i + 1] !== address) i = (i + 1) & mask;
     table[2 * i + 1] = inTable;
-    const list = w[at + FLAGS] & ARRIVED ? this.arrived : this.listOf(w[at + KEY] >>> 16, w[at + SLOT] & SLOT_MASK);
+    const list = w[at + FLAGS] & UNLISTED ? this.unlisted : this.listOf(w[at + KEY] >>> 16, w[at + SLOT] & SLOT_MASK);
     list.set(w[at + INDEX], inList);
-    if (inTable === GONE) this.sizes[t]--;
+    if (inTable === REMOVED_PAIR) this.sizes[t]--;
   }
 
   /** Removes a record, because its key is not packed any more. */
-  remove(a: number): void {
-    this.exchange(a, GONE, 0);
+  remove(address: RecordAddress): void {
+    this.replaceInIndexes(address, REMOVED_PAIR, 0);
     this.size--;
-    this.keyBytes -= this.cost(a);
+    this.keyBytes -= this.cost(address);
   }
 
   /** Puts record b in place of a. */
-  replace(a: number, b: number): void {
-    this.exchange(a, b, b);
-    this.keyBytes += this.cost(b) - this.cost(a);
+  replace(address: RecordAddress, b: number): void {
+    this.replaceInIndexes(address, b, b);
+    this.keyBytes += this.cost(b) - this.cost(address);
   }
 
   /** Adds new records to their partitions' lists. */
-  distribute(): void {
-    const { arrived, slab } = this;
+  listNewRecords(): void {
+    const { unlisted: arrived, slab } = this;
     if (arrived.size === 0) return;
-    for (const a of arrived.values()) {
-      const w = slab.words[Slab.chunk(a)];
-      const at = Slab.word(a);
-      w[at + FLAGS] &= ~ARRIVED;
-      w[at + INDEX] = this.listOf(w[at + KEY] >>> 16, w[at + SLOT] & SLOT_MASK).push(a);
+    for (const address of arrived.values()) {
+      const w = slab.words[Slab.chunk(address)];
+      const at = Slab.word(address);
+      w[at + FLAGS] &= ~UNLISTED;
+      w[at + INDEX] = this.listOf(w[at + KEY] >>> 16, w[at + SLOT] & SLOT_MASK).push(address);
     }
     arrived.clear();
   }
 
   /** Sets a record's index in its list. */
-  setIndex(a: number, index: number): void {
-    this.slab.words[Slab.chunk(a)][Slab.word(a) + INDEX] = index;
+  setIndex(address: RecordAddress, index: number): void {
+    this.slab.words[Slab.chunk(address)][Slab.word(address) + INDEX] = index;
   }
 
   // ------------------------------------------------------------------ a record's fields
 
-  flags(a: number): number {
-    return this.slab.words[Slab.chunk(a)][Slab.word(a) + FLAGS];
+  flags(address: RecordAddress): number {
+    return this.slab.words[Slab.chunk(address)][Slab.word(address) + FLAGS];
   }
 
-  setFlags(a: number, flags: number): void {
-    this.slab.words[Slab.chunk(a)][Slab.word(a) + FLAGS] = flags;
+  setFlags(address: RecordAddress, flags: number): void {
+    this.slab.words[Slab.chunk(address)][Slab.word(address) + FLAGS] = flags;
   }
 
-  db(a: number): number {
-    return this.slab.words[Slab.chunk(a)][Slab.word(a) + KEY] >>> 16;
+  db(address: RecordAddress): number {
+    return this.slab.words[Slab.chunk(address)][Slab.word(address) + KEY] >>> 16;
   }
 
-  slot(a: number): number {
-    return this.slab.words[Slab.chunk(a)][Slab.word(a) + SLOT] & SLOT_MASK;
+  slot(address: RecordAddress): number {
+    return this.slab.words[Slab.chunk(address)][Slab.word(address) + SLOT] & SLOT_MASK;
   }
 
-  hash(a: number): number {
-    return this.slab.words[Slab.chunk(a)][Slab.word(a) + HASH];
+  hash(address: RecordAddress): number {
+    return this.slab.words[Slab.chunk(address)][Slab.word(address) + HASH];
   }
 
-  mark(a: number): number {
-    return this.slab.words[Slab.chunk(a)][Slab.word(a) + SLOT] >>> SLOT_BITS;
+  mark(address: RecordAddress): number {
+    return this.slab.words[Slab.chunk(address)][Slab.word(address) + SLOT] >>> SLOT_BITS;
   }
 
-  setMark(a: number, mark: number): void {
-    const w = this.slab.words[Slab.chunk(a)];
-    const at = Slab.word(a) + SLOT;
+  setMark(address: RecordAddress, mark: number): void {
+    const w = this.slab.words[Slab.chunk(address)];
+    const at = Slab.word(address) + SLOT;
     w[at] = (w[at] & SLOT_MASK) | (mark << SLOT_BITS);
   }
 
-  used(a: number): number {
-    return this.slab.words[Slab.chunk(a)][Slab.word(a) + USED] >>> 0;
+  used(address: RecordAddress): number {
+    return this.slab.words[Slab.chunk(address)][Slab.word(address) + USED] >>> 0;
   }
 
   /** It is only written when it changes, so that a read does not touch the record's memory. */
-  setUsed(a: number, seconds: number): void {
-    const w = this.slab.words[Slab.chunk(a)];
-    const at = Slab.word(a) + USED;
+  setUsed(address: RecordAddress, seconds: number): void {
+    const w = this.slab.words[Slab.chunk(address)];
+    const at = Slab.word(address) + USED;
     if (w[at] !== (seconds | 0)) w[at] = seconds;
   }
 
-  actor(a: number): number {
-    return this.slab.words[Slab.chunk(a)][Slab.word(a) + ACTOR];
+  actor(address: RecordAddress): number {
+    return this.slab.words[Slab.chunk(address)][Slab.word(address) + ACTOR];
   }
 
-  private number(a: number, field: number): number {
-    const w = this.slab.words[Slab.chunk(a)];
-    const at = Slab.word(a) + field;
+  private number(address: RecordAddress, field: number): number {
+    const w = this.slab.words[Slab.chunk(address)];
+    const at = Slab.word(address) + field;
     return w[at + 1] * TWO_32 + (w[at] >>> 0);
   }
 
-  private setNumber(a: number, field: number, x: number): void {
-    const w = this.slab.words[Slab.chunk(a)];
-    const at = Slab.word(a) + field;
+  private setNumber(address: RecordAddress, field: number, x: number): void {
+    const w = this.slab.words[Slab.chunk(address)];
+    const at = Slab.word(address) + field;
     w[at] = x | 0;
     w[at + 1] = (x / TWO_32) | 0;
   }
 
-  from(a: number): number {
-    return this.number(a, FROM);
+  from(address: RecordAddress): number {
+    return this.number(address, FROM);
   }
 
-  to(a: number): number {
-    return this.number(a, TO);
+  to(address: RecordAddress): number {
+    return this.number(address, TO);
   }
 
-  setTo(a: number, to: number): void {
-    this.setNumber(a, TO, to);
+  setTo(address: RecordAddress, to: number): void {
+    this.setNumber(address, TO, to);
   }
 
-  term(a: number): number {
-    return this.number(a, TERM);
+  term(address: RecordAddress): number {
+    return this.number(address, TERM);
   }
 
-  setTerm(a: number, term: number): void {
-    this.setNumber(a, TERM, term);
+  setTerm(address: RecordAddress, term: number): void {
+    this.setNumber(address, TERM, term);
   }
 
   /** Has its context more intervals than the record's own? Only a collection can have such. */
-  hasOlder(a: number): boolean {
-    return (this.flags(a) & COLLECTION) !== 0 && hasOlder(this.bytes(a), this.valueStart(a));
+  hasOlderIntervals(address: RecordAddress): boolean {
+    return (this.flags(address) & COLLECTION) !== 0 && hasOlderIntervals(this.bytes(address), this.valueStart(address));
   }
 
-  context(a: number): Context {
-    const context = Context.of(this.actor(a), this.from(a), this.to(a));
-    if (this.hasOlder(a)) addOlder(context, this.bytes(a), this.valueStart(a));
+  context(address: RecordAddress): Context {
+    const context = Context.of(this.actor(address), this.from(address), this.to(address));
+    if (this.hasOlderIntervals(address)) addOlderIntervals(context, this.bytes(address), this.valueStart(address));
     return context;
   }
 
-  contextHash(a: number): number {
-    const own = intervalHash(this.actor(a), this.from(a), this.to(a));
-    return this.hasOlder(a) ? addHash(own, olderHash(this.bytes(a), this.valueStart(a))) : own;
+  contextHash(address: RecordAddress): number {
+    const own = intervalHash(this.actor(address), this.from(address), this.to(address));
+    return this.hasOlderIntervals(address)
+      ? addHash(own, olderIntervalsHash(this.bytes(address), this.valueStart(address)))
+      : own;
   }
 
-  key(a: number): string {
-    const start = this.keyStart(a);
-    return textOf(this.bytes(a), start, start + this.keyLength(a));
+  key(address: RecordAddress): string {
+    const start = this.keyStart(address);
+    return textOf(this.bytes(address), start, start + this.keyLength(address));
   }
 
-  keyStart(a: number): number {
-    return Slab.byte(a) + HEADER_BYTES;
+  keyStart(address: RecordAddress): number {
+    return Slab.byte(address) + HEADER_BYTES;
   }
 
-  keyLength(a: number): number {
-    return this.slab.words[Slab.chunk(a)][Slab.word(a) + KEY] & KEY_MASK;
+  keyLength(address: RecordAddress): number {
+    return this.slab.words[Slab.chunk(address)][Slab.word(address) + KEY] & KEY_MASK;
   }
 
   /** The memory that contains a record. Its value is the part [valueStart, valueStart + valueBytes). */
-  bytes(a: number): Buffer {
-    return this.slab.bytes[Slab.chunk(a)];
+  bytes(address: RecordAddress): Buffer {
+    return this.slab.bytes[Slab.chunk(address)];
   }
 
-  valueStart(a: number): number {
-    return Slab.byte(a) + HEADER_BYTES + this.keyLength(a) + deadlineBytes(this.flags(a));
+  valueStart(address: RecordAddress): number {
+    return Slab.byte(address) + HEADER_BYTES + this.keyLength(address) + deadlineBytes(this.flags(address));
   }
 
   /** Wall-clock ms after which the key is hidden; 0 for never. */
-  deadline(a: number): number {
-    if ((this.flags(a) & COUNTED_EXPIRES) === 0) return 0;
-    return f64At(this.bytes(a), Slab.byte(a) + HEADER_BYTES + this.keyLength(a));
+  deadline(address: RecordAddress): number {
+    if ((this.flags(address) & COUNTED_EXPIRES) === 0) return 0;
+    return f64At(this.bytes(address), Slab.byte(address) + HEADER_BYTES + this.keyLength(address));
   }
 
-  valueBytes(a: number): number {
-    return this.slab.words[Slab.chunk(a)][Slab.word(a) + VALUE];
+  valueBytes(address: RecordAddress): number {
+    return this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE];
   }
 
   /** The estimated size of a key. */
-  cost(a: number): number {
-    return this.slab.room(a) + PLACE_BYTES;
+  cost(address: RecordAddress): number {
+    return this.slab.room(address) + PLACE_BYTES;
   }
 
   // ------------------------------------------------------------------ making and leaving
@@ -471,7 +474,7 @@ export class PackedKeys {
    * Creates a record for the key buf[start, end), with room for a value of this length. The caller sets the value next.
    * @param deadline 0 for never
    */
-  make(
+  createRecord(
     db: number,
     slot: number,
     buf: Uint8Array,
@@ -479,54 +482,55 @@ export class PackedKeys {
     end: number,
     deadline: number,
     valueBytes: number,
-  ): number {
+  ): RecordAddress {
     const flags = deadline === 0 ? COUNTED : COUNTED | COUNTED_EXPIRES;
-    const a = this.blank(db, slot, end - start, valueBytes, flags);
-    copyBytes(this.bytes(a), Slab.byte(a) + HEADER_BYTES, buf, start, end);
-    return a;
+    const address = this.blank(db, slot, end - start, valueBytes, flags);
+    copyBytes(this.bytes(address), Slab.byte(address) + HEADER_BYTES, buf, start, end);
+    return address;
   }
 
   private blank(db: number, slot: number, keyBytes: number, valueBytes: number, flags: number): number {
-    const a = this.slab.allocate(HEADER_BYTES + keyBytes + deadlineBytes(flags) + valueBytes);
-    const w = this.slab.words[Slab.chunk(a)];
-    const at = Slab.word(a);
+    const address = this.slab.allocate(HEADER_BYTES + keyBytes + deadlineBytes(flags) + valueBytes);
+    const w = this.slab.words[Slab.chunk(address)];
+    const at = Slab.word(address);
     w[at + KEY] = keyBytes | (db << 16);
     w[at + FLAGS] = flags;
     w[at + SLOT] = slot;
     w[at + TERM] = 0;
     w[at + TERM + 1] = 0;
-    return a;
+    return address;
   }
 
-  setStamps(a: number, actor: number, from: number, to: number): void {
-    this.slab.words[Slab.chunk(a)][Slab.word(a) + ACTOR] = actor;
-    this.setNumber(a, FROM, from);
-    this.setNumber(a, TO, to);
+  setStamps(address: RecordAddress, actor: number, from: number, to: number): void {
+    this.slab.words[Slab.chunk(address)][Slab.word(address) + ACTOR] = actor;
+    this.setNumber(address, FROM, from);
+    this.setNumber(address, TO, to);
   }
 
   /** Changes the deadline of a record that has room for it, before its value is set. */
-  private expire(a: number, deadline: number): void {
-    const flags = this.flags(a) & ~COUNTED_EXPIRES;
-    this.setFlags(a, deadline === 0 ? flags : flags | COUNTED_EXPIRES);
-    if (deadline !== 0) putF64(this.bytes(a), Slab.byte(a) + HEADER_BYTES + this.keyLength(a), deadline);
+  private setDeadline(address: RecordAddress, deadline: number): void {
+    const flags = this.flags(address) & ~COUNTED_EXPIRES;
+    this.setFlags(address, deadline === 0 ? flags : flags | COUNTED_EXPIRES);
+    if (deadline !== 0)
+      putF64(this.bytes(address), Slab.byte(address) + HEADER_BYTES + this.keyLength(address), deadline);
   }
 
   /** Does the record have room for this deadline and value, and not far too much? */
-  fits(a: number, deadline: number, valueBytes: number): boolean {
-    const bytes = HEADER_BYTES + this.keyLength(a) + (deadline === 0 ? 0 : DEADLINE_BYTES) + valueBytes;
-    const room = this.slab.room(a);
+  fits(address: RecordAddress, deadline: number, valueBytes: number): boolean {
+    const bytes = HEADER_BYTES + this.keyLength(address) + (deadline === 0 ? 0 : DEADLINE_BYTES) + valueBytes;
+    const room = this.slab.room(address);
     return bytes <= room && (room <= SPACIOUS_BYTES || 2 * bytes > room);
   }
 
   /** @param deadline 0 for never */
-  setValue(a: number, deadline: number, buf: Uint8Array, start: number, end: number): void {
-    if (deadline !== 0 || this.flags(a) & COUNTED_EXPIRES) this.expire(a, deadline);
-    this.slab.words[Slab.chunk(a)][Slab.word(a) + VALUE] = end - start;
-    copyBytes(this.bytes(a), this.valueStart(a), buf, start, end);
+  setValue(address: RecordAddress, deadline: number, buf: Uint8Array, start: number, end: number): void {
+    if (deadline !== 0 || this.flags(address) & COUNTED_EXPIRES) this.setDeadline(address, deadline);
+    this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE] = end - start;
+    copyBytes(this.bytes(address), this.valueStart(address), buf, start, end);
   }
 
   /** Creates a record with everything that the object holds. */
-  pack(o: StoredKey): number {
+  pack(o: StoredKey): RecordAddress {
     const context = o.state?.context ?? null;
     const latest = context?.tos.indexOf(context.highest()) ?? 0;
     const flags =
@@ -535,141 +539,152 @@ export class PackedKeys {
     const value = context === null ? String(o.value) : '';
     const bytes = context === null ? null : packCollection(o, latest);
     const length = bytes?.pos ?? value.length;
-    const a = this.blank(o.db, o.slot, o.key.length, length, flags);
-    const memory = this.bytes(a);
-    memory.latin1Write(o.key, Slab.byte(a) + HEADER_BYTES);
-    if (bytes !== null) this.setValue(a, o.deadline, bytes.buf, 0, length);
+    const address = this.blank(o.db, o.slot, o.key.length, length, flags);
+    const memory = this.bytes(address);
+    memory.latin1Write(o.key, Slab.byte(address) + HEADER_BYTES);
+    if (bytes !== null) this.setValue(address, o.deadline, bytes.buf, 0, length);
     else {
-      if (o.deadline !== 0) this.expire(a, o.deadline);
-      memory.latin1Write(value, this.valueStart(a));
-      this.slab.words[Slab.chunk(a)][Slab.word(a) + VALUE] = length;
+      if (o.deadline !== 0) this.setDeadline(address, o.deadline);
+      memory.latin1Write(value, this.valueStart(address));
+      this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE] = length;
     }
-    if (context === null) this.setStamps(a, o.actor, o.from, o.to);
-    else this.setStamps(a, context.actors[latest], context.froms[latest], context.tos[latest]);
-    this.setTerm(a, o.term);
-    this.setUsed(a, o.used);
-    this.setMark(a, o.mark);
-    return a;
+    if (context === null) this.setStamps(address, o.actor, o.from, o.to);
+    else this.setStamps(address, context.actors[latest], context.froms[latest], context.tos[latest]);
+    this.setTerm(address, o.term);
+    this.setUsed(address, o.used);
+    this.setMark(address, o.wheelMark);
+    return address;
   }
 
   /** An object for a record that is about to be removed, without its value. */
-  bare(a: number): StoredKey {
-    const o = new StoredKey(this.key(a), this.slot(a), this.db(a));
+  toEmptyObject(address: RecordAddress): StoredKey {
+    const o = new StoredKey(this.key(address), this.slot(address), this.db(address));
     o.type = STRING;
     o.value = '';
-    o.actor = this.actor(a);
-    o.from = this.from(a);
-    o.to = this.to(a);
-    o.deadline = this.deadline(a);
-    o.term = this.term(a);
-    o.flags = this.flags(a) & ~(DEAD | LISTED | ARRIVED | COLLECTION | NOTED | COUNTER);
-    o.used = this.used(a);
-    o.mark = this.mark(a);
+    o.actor = this.actor(address);
+    o.from = this.from(address);
+    o.to = this.to(address);
+    o.deadline = this.deadline(address);
+    o.term = this.term(address);
+    o.flags = this.flags(address) & ~(DEAD | LISTED | UNLISTED | COLLECTION | HAS_UNDO_RECORDS | COUNTER);
+    o.used = this.used(address);
+    o.wheelMark = this.mark(address);
     return o;
   }
 
   /** An object with everything that the record holds, in no partition. */
-  copy(a: number): StoredKey {
-    const o = new StoredKey(this.key(a), this.slot(a), this.db(a));
-    const start = this.valueStart(a);
-    const end = start + this.valueBytes(a);
-    const flags = this.flags(a);
+  toObject(address: RecordAddress): StoredKey {
+    const o = new StoredKey(this.key(address), this.slot(address), this.db(address));
+    const start = this.valueStart(address);
+    const end = start + this.valueBytes(address);
+    const flags = this.flags(address);
     if (flags & COLLECTION) {
-      o.type = this.type(a);
-      o.state = unpackCollection(this.bytes(a), start, end, this.context(a), this.deadline(a));
+      o.type = this.type(address);
+      o.state = unpackCollection(this.bytes(address), start, end, this.context(address), this.deadline(address));
     } else {
       o.type = STRING;
-      const text = textOf(this.bytes(a), start, end);
+      const text = textOf(this.bytes(address), start, end);
       o.value = flags & COUNTER ? Number(text) : text;
-      o.actor = this.actor(a);
-      o.from = this.from(a);
-      o.to = this.to(a);
+      o.actor = this.actor(address);
+      o.from = this.from(address);
+      o.to = this.to(address);
     }
-    o.deadline = this.deadline(a);
-    o.term = this.term(a);
-    o.flags = flags & ~(DEAD | LISTED | ARRIVED | COLLECTION | NOTED);
-    o.used = this.used(a);
-    o.mark = this.mark(a);
+    o.deadline = this.deadline(address);
+    o.term = this.term(address);
+    o.flags = flags & ~(DEAD | LISTED | UNLISTED | COLLECTION | HAS_UNDO_RECORDS);
+    o.used = this.used(address);
+    o.wheelMark = this.mark(address);
     return o;
   }
 
   /** Its entries, for undoing their removal. */
-  entries(a: number): Entry[] | Removed {
-    const start = this.valueStart(a);
-    const end = start + this.valueBytes(a);
-    const flags = this.flags(a);
-    if (flags & COLLECTION) return new RemovedCollection(copyOf(this.bytes(a), start, end), this.deadline(a));
-    if (flags & COUNTER) return [...this.copy(a).toState().entries()];
-    return [new Entry(REGISTER, this.actor(a), this.to(a), textOf(this.bytes(a), start, end), this.deadline(a))];
+  entries(address: RecordAddress): Entry[] | LazyEntries {
+    const start = this.valueStart(address);
+    const end = start + this.valueBytes(address);
+    const flags = this.flags(address);
+    if (flags & COLLECTION)
+      return new RemovedCollection(copyOf(this.bytes(address), start, end), this.deadline(address));
+    if (flags & COUNTER) return [...this.toObject(address).toState().entries()];
+    return [
+      new Entry(
+        REGISTER,
+        this.actor(address),
+        this.to(address),
+        textOf(this.bytes(address), start, end),
+        this.deadline(address),
+      ),
+    ];
   }
 
   /** The type of the record's value. */
-  type(a: number): number {
-    return this.flags(a) & COLLECTION ? this.bytes(a)[this.valueStart(a)] : STRING;
+  type(address: RecordAddress): number {
+    return this.flags(address) & COLLECTION ? this.bytes(address)[this.valueStart(address)] : STRING;
   }
 
-  isCollection(a: number): boolean {
-    return (this.flags(a) & COLLECTION) !== 0;
+  isCollection(address: RecordAddress): boolean {
+    return (this.flags(address) & COLLECTION) !== 0;
   }
 
   /** The checksum of a collection's entries. */
-  checksum(a: number): number {
-    return u53At(this.bytes(a), this.valueStart(a) + SUM_AT);
+  checksum(address: RecordAddress): number {
+    return u53At(this.bytes(address), this.valueStart(address) + SUM_AT);
   }
 
   /** The items of a collection, in place. They are valid until the next write or the next call. */
-  look(a: number): EncodedItems {
-    const bytes = this.bytes(a);
-    const start = this.valueStart(a);
+  itemsInPlace(address: RecordAddress): EncodedItems {
+    const bytes = this.bytes(address);
+    const start = this.valueStart(address);
     const items = itemsAt(bytes, start);
-    this.looked.set(bytes, items, start + this.valueBytes(a), countBefore(bytes, items));
-    return this.looked;
+    this.itemsView.set(bytes, items, start + this.valueBytes(address), countBefore(bytes, items));
+    return this.itemsView;
   }
 
   /** The number of items. */
-  count(a: number): number {
-    return countBefore(this.bytes(a), itemsAt(this.bytes(a), this.valueStart(a)));
+  itemCount(address: RecordAddress): number {
+    return countBefore(this.bytes(address), itemsAt(this.bytes(address), this.valueStart(address)));
   }
 
   /** Would Redis use its larger encoding by now? */
-  hasOutgrown(a: number): boolean {
-    return (this.flags(a) & RAW) !== 0 || this.bytes(a)[this.valueStart(a) + LARGE_AT] === 1;
+  hasOutgrown(address: RecordAddress): boolean {
+    return (this.flags(address) & RAW) !== 0 || this.bytes(address)[this.valueStart(address) + LARGE_AT] === 1;
   }
 
   /** The items of a packed collection, for reading. */
-  items(a: number): Items {
-    const start = this.valueStart(a);
-    return packedItems(this.bytes(a), start, start + this.valueBytes(a));
+  items(address: RecordAddress): Items {
+    const start = this.valueStart(address);
+    return packedItems(this.bytes(address), start, start + this.valueBytes(address));
   }
 
   /** Creates a record with the same fields and key, and room for this deadline and value. No list names it. */
-  move(a: number, deadline: number, valueBytes: number): number {
-    const b = this.slab.allocate(HEADER_BYTES + this.keyLength(a) + (deadline === 0 ? 0 : DEADLINE_BYTES) + valueBytes);
-    const from = this.slab.words[Slab.chunk(a)];
+  copyResized(address: RecordAddress, deadline: number, valueBytes: number): RecordAddress {
+    const b = this.slab.allocate(
+      HEADER_BYTES + this.keyLength(address) + (deadline === 0 ? 0 : DEADLINE_BYTES) + valueBytes,
+    );
+    const from = this.slab.words[Slab.chunk(address)];
     const to = this.slab.words[Slab.chunk(b)];
-    const i = Slab.word(a);
+    const i = Slab.word(address);
     const k = Slab.word(b);
     for (let n = 0; n < HEADER_BYTES / 4; n++) to[k + n] = from[i + n];
     to[k + FLAGS] &= ~LISTED;
-    const start = this.keyStart(a);
-    copyBytes(this.bytes(b), Slab.byte(b) + HEADER_BYTES, this.bytes(a), start, start + this.keyLength(a));
+    const start = this.keyStart(address);
+    copyBytes(this.bytes(b), Slab.byte(b) + HEADER_BYTES, this.bytes(address), start, start + this.keyLength(address));
     return b;
   }
 
   /** Called when the record no longer belongs to its key. Its memory is freed when no list names it. */
-  leave(a: number): void {
-    const flags = this.flags(a);
+  retire(address: RecordAddress): void {
+    const flags = this.flags(address);
     if (flags & LISTED) {
-      this.setFlags(a, flags | DEAD);
+      this.setFlags(address, flags | DEAD);
       return;
     }
-    this.setFlags(a, 0);
-    this.slab.give(a);
+    this.setFlags(address, 0);
+    this.slab.release(address);
   }
 
   /** Frees sparsely used memory, a chunk at a time. Returns false if there is nothing to do for now. */
-  tidy(): boolean {
-    const chunk = this.slab.sparse();
+  compact(): boolean {
+    const chunk = this.slab.sparsestChunk();
     if (chunk === 0) {
       this.slab.reopen();
       return false;
@@ -681,23 +696,23 @@ export class PackedKeys {
   /** Moves the records of a chunk elsewhere, except those that lists name. */
   private vacate(chunk: number): void {
     this.slab.close(chunk);
-    for (const a of this.slab.places(chunk)) {
-      const flags = this.flags(a);
+    for (const address of this.slab.addressesIn(chunk)) {
+      const flags = this.flags(address);
       if (flags === 0 || flags & (DEAD | LISTED)) continue;
-      const n = this.valueBytes(a);
-      const deadline = this.deadline(a);
-      const b = this.move(a, deadline, n);
-      const start = this.valueStart(a);
-      this.setValue(b, deadline, this.bytes(a), start, start + n);
-      this.replace(a, b);
-      this.leave(a);
+      const n = this.valueBytes(address);
+      const deadline = this.deadline(address);
+      const b = this.copyResized(address, deadline, n);
+      const start = this.valueStart(address);
+      this.setValue(b, deadline, this.bytes(address), start, start + n);
+      this.replace(address, b);
+      this.retire(address);
     }
   }
 
   /** A list that named the record has been processed. */
-  unlist(a: number, by: number): void {
-    const flags = this.flags(a) & ~by;
-    this.setFlags(a, flags);
-    if (flags & DEAD) this.leave(a);
+  unlist(address: RecordAddress, by: number): void {
+    const flags = this.flags(address) & ~by;
+    this.setFlags(address, flags);
+    if (flags & DEAD) this.retire(address);
   }
 }

@@ -3,7 +3,8 @@
  * has none, so an empty object represents it here.
  */
 
-import { NOTED, type PackedKeys } from './packed-keys.ts';
+import { HAS_UNDO_RECORDS, type PackedKeys } from './packed-keys.ts';
+import type { RecordAddress } from './slab.ts';
 import { StoredKey } from './stored-key.ts';
 import type { UndoLog, UndoRecord } from './undo-log.ts';
 
@@ -26,44 +27,44 @@ export class PackedUndo {
     };
   }
 
-  /** Notes an event of a packed key, as `UndoLog.note` does for an object. */
-  note(a: number, to: number): UndoRecord {
+  /** Notes an event of a packed key, as `UndoLog.noteEvent` does for an object. */
+  noteEvent(address: RecordAddress, to: number): UndoRecord {
     const { packed } = this;
-    const key = packed.key(a);
-    const known = packed.flags(a) & NOTED ? this.standIns[packed.db(a)]?.get(key) : undefined;
-    const o = known ?? this.standIn(key, packed.slot(a), packed.db(a));
-    packed.setFlags(a, packed.flags(a) | NOTED);
-    return this.undoLog.note(o, to);
+    const key = packed.key(address);
+    const known = packed.flags(address) & HAS_UNDO_RECORDS ? this.standIns[packed.db(address)]?.get(key) : undefined;
+    const o = known ?? this.standIn(key, packed.slot(address), packed.db(address));
+    packed.setFlags(address, packed.flags(address) | HAS_UNDO_RECORDS);
+    return this.undoLog.noteEvent(o, to);
   }
 
   /** The object with the changes of a packed key; null if there are none. */
-  of(a: number): StoredKey | null {
+  standInOf(address: RecordAddress): StoredKey | null {
     const { packed } = this;
-    if ((packed.flags(a) & NOTED) === 0) return null;
-    return this.standIns[packed.db(a)]?.get(packed.key(a)) ?? null;
+    if ((packed.flags(address) & HAS_UNDO_RECORDS) === 0) return null;
+    return this.standIns[packed.db(address)]?.get(packed.key(address)) ?? null;
   }
 
   /** Forgets the changes of a packed key that a final write has replaced. */
-  overwritten(a: number): void {
-    const o = this.of(a);
+  forgetOverwritten(address: RecordAddress): void {
+    const o = this.standInOf(address);
     if (o === null) return;
-    this.undoLog.overwritten(o);
+    this.undoLog.forgetOverwritten(o);
     this.standIns[o.db].delete(o.key);
   }
 
   /** Moves the changes of a packed key to its new object. */
-  unpack(a: number, into: StoredKey): void {
-    const o = this.of(a);
+  unpack(address: RecordAddress, into: StoredKey): void {
+    const o = this.standInOf(address);
     if (o === null) return;
     this.standIns[o.db].delete(o.key);
-    move(o, into);
+    moveChanges(o, into);
   }
 
   /** Moves the changes of an object to its new record. */
-  pack(from: StoredKey, a: number): void {
+  pack(from: StoredKey, address: RecordAddress): void {
     if (from.changes === null) return;
-    this.packed.setFlags(a, this.packed.flags(a) | NOTED);
-    move(from, this.standIn(from.key, from.slot, from.db));
+    this.packed.setFlags(address, this.packed.flags(address) | HAS_UNDO_RECORDS);
+    moveChanges(from, this.standIn(from.key, from.slot, from.db));
   }
 
   private standIn(key: string, slot: number, db: number): StoredKey {
@@ -74,7 +75,7 @@ export class PackedUndo {
   }
 }
 
-function move(from: StoredKey, to: StoredKey): void {
+function moveChanges(from: StoredKey, to: StoredKey): void {
   to.changes = from.changes;
   for (let c = to.changes; c !== null; c = c.earlier) c.o = to;
   from.changes = null;

@@ -1,5 +1,7 @@
 /** The packed keys of a partition, for whoever goes through all of them. Each record knows its index in its list. */
+
 import type { PackedKeys } from './packed-keys.ts';
+import type { RecordAddress } from './slab.ts';
 
 const FIRST_LISTED = 4;
 
@@ -17,18 +19,18 @@ export class RecordList {
   }
 
   /** Adds a record, and returns its index. */
-  push(a: number): number {
+  push(address: RecordAddress): number {
     if (this.listed === this.list.length) this.makeRoom();
     this.size++;
     this.changes++;
-    this.list[this.listed] = a;
+    this.list[this.listed] = address;
     return this.listed++;
   }
 
   /** Replaces the record at an index; 0 removes it. */
-  set(index: number, a: number): void {
-    this.list[index] = a;
-    if (a !== 0) return;
+  set(index: number, address: RecordAddress): void {
+    this.list[index] = address;
+    if (address !== 0) return;
     this.changes++;
     if (--this.size === 0) this.clear();
   }
@@ -44,10 +46,10 @@ export class RecordList {
     const next = this.size > old.length * 0.75 ? new Int32Array(2 * old.length) : old;
     let n = 0;
     for (let k = 0; k < this.listed; k++) {
-      const a = old[k];
-      if (a === 0) continue;
-      if (k !== n) this.keys.setIndex(a, n);
-      next[n++] = a;
+      const address = old[k];
+      if (address === 0) continue;
+      if (k !== n) this.keys.setIndex(address, n);
+      next[n++] = address;
     }
     this.list = next;
     this.listed = n;
@@ -56,8 +58,8 @@ export class RecordList {
   /** Whoever needs all records must not wait between two of them. */
   *values(): IterableIterator<number> {
     for (let k = 0; k < this.listed; k++) {
-      const a = this.list[k];
-      if (a !== 0) yield a;
+      const address = this.list[k];
+      if (address !== 0) yield address;
     }
   }
 }

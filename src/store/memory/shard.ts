@@ -1,21 +1,23 @@
 /** The keys in memory of one partition of one database: packed ones (`store/memory/packed-keys`) and objects. */
+
 import { positionOf } from '../../ring/position.ts';
 import type { BloomFilter } from './bloom-filter.ts';
 import { KeyMap } from './key-map.ts';
 import type { PackedKeys } from './packed-keys.ts';
 import { RecordList } from './record-list.ts';
+import { NOT_PACKED } from './slab.ts';
 import type { StoredKey } from './stored-key.ts';
 
 /**
  * What the journal holds of a partition beyond its rows, after a start and until it is applied (`store/disk/replay`).
  */
-export interface Behind {
+export interface PendingReplay {
   /** The places of its records, in order. */
   places: Float64Array;
   /** The partition has no rows, so it is complete when these records are applied. */
   complete: boolean;
   /** The partition's keys as the records before a flush have left them; null if there were none. */
-  kept: Shard | null;
+  keysBeforeFlush: Shard | null;
 }
 
 /** The index of the first of these sorted places that is not below `place`. */
@@ -45,9 +47,9 @@ export class Shard {
   /** Keys that may have a row and are not in memory; null if that is unknown. */
   filter: BloomFilter | null = null;
   /** Existing keys may be on disk only. */
-  hasAway: boolean;
+  hasKeysOnDiskOnly: boolean;
   /** While it is set, no key is visible, and none is known to be missing. */
-  behind: Behind | null = null;
+  pendingReplay: PendingReplay | null = null;
   /** The keys in order of place. The first scan creates it. */
   sorted: { changes: number; names: string[]; places: Float64Array } | null = null;
   /** Packed keys without the newest ones. `records` has all. */
@@ -57,7 +59,7 @@ export class Shard {
   private readonly memory: PackedKeys;
   private readonly unpack: Unpack;
   /** By partition: 1 if a key that isn't packed does not exist. */
-  private readonly plain: Uint8Array;
+  private readonly onlyRecords: Uint8Array;
   private isComplete: boolean;
   /**
    * Counts insertions and removals of objects. With the list's own count it tells a scan that its sorted view is old.
@@ -72,17 +74,17 @@ export class Shard {
   ) {
     this.db = place.db;
     this.partition = place.partition;
-    this.plain = place.plain;
+    this.onlyRecords = place.plain;
     this.memory = memory;
     this.unpack = unpack;
     this.list = new RecordList(memory);
     this.isComplete = complete;
-    this.hasAway = !complete;
-    this.note();
+    this.hasKeysOnDiskOnly = !complete;
+    this.updateOnlyRecords();
   }
 
-  private note(): void {
-    this.plain[this.partition] = this.isComplete && this.objects.size === 0 ? 1 : 0;
+  private updateOnlyRecords(): void {
+    this.onlyRecords[this.partition] = this.isComplete && this.objects.size === 0 ? 1 : 0;
   }
 
   /** Every key with a row is in memory, so a key that isn't here does not exist. */
@@ -92,12 +94,12 @@ export class Shard {
 
   set complete(complete: boolean) {
     this.isComplete = complete;
-    this.note();
+    this.updateOnlyRecords();
   }
 
   /** Records of the packed keys. */
   get records(): RecordList {
-    this.memory.distribute();
+    this.memory.listNewRecords();
     return this.list;
   }
 
@@ -113,9 +115,9 @@ export class Shard {
     const found: string[] = [];
     const placeOf = new Float64Array(this.size);
     for (const o of this.objects.values()) placeOf[found.push(o.key) - 1] = positionOf(o.slot, o.key);
-    for (const a of this.records.values()) {
-      const name = memory.key(a);
-      placeOf[found.push(name) - 1] = positionOf(memory.slot(a), name);
+    for (const address of this.records.values()) {
+      const name = memory.key(address);
+      placeOf[found.push(name) - 1] = positionOf(memory.slot(address), name);
     }
     // sorting numbers alone is far faster than sorting pairs; each name then finds its place
     const places = placeOf.slice().sort();
@@ -144,26 +146,26 @@ export class Shard {
   put(o: StoredKey): void {
     this.objects.set(o);
     this.changes++;
-    this.plain[this.partition] = 0;
+    this.onlyRecords[this.partition] = 0;
   }
 
   drop(o: StoredKey): void {
     this.objects.delete(o.key);
     this.changes++;
-    if (this.objects.size === 0) this.note();
+    if (this.objects.size === 0) this.updateOnlyRecords();
   }
 
   /** The record of a packed key, otherwise 0. */
-  record(key: string): number {
+  recordOf(key: string): number {
     return this.memory.findKey(this.db, key);
   }
 
   has(key: string): boolean {
-    return this.record(key) !== 0 || (this.objects.size > 0 && this.objects.has(key));
+    return this.recordOf(key) !== 0 || (this.objects.size > 0 && this.objects.has(key));
   }
 
   /** True if a missing key has no row either. */
-  lacks(key: string): boolean {
+  isKnownAbsent(key: string): boolean {
     return this.isComplete || (this.filter !== null && !this.filter.has(key));
   }
 
@@ -171,25 +173,25 @@ export class Shard {
   get(key: string): StoredKey | undefined {
     const o = this.objects.size > 0 ? this.objects.get(key) : undefined;
     if (o !== undefined) return o;
-    const a = this.record(key);
-    return a === 0 ? undefined : this.unpack(this, a);
+    const address = this.recordOf(key);
+    return address === NOT_PACKED ? undefined : this.unpack(this, address);
   }
 
   /** A key's object, or a copy of a packed key. It must not be kept or changed. */
   peek(key: string): StoredKey | undefined {
-    const a = this.record(key);
-    if (a !== 0) return this.memory.copy(a);
+    const address = this.recordOf(key);
+    if (address !== NOT_PACKED) return this.memory.toObject(address);
     return this.objects.get(key);
   }
 
   /** All keys, as `peek` gives them. */
   *values(): IterableIterator<StoredKey> {
     yield* this.objects.values();
-    for (const a of this.records.values()) yield this.memory.copy(a);
+    for (const address of this.records.values()) yield this.memory.toObject(address);
   }
 
   *names(): IterableIterator<string> {
     yield* this.objects.keys();
-    for (const a of this.records.values()) yield this.memory.key(a);
+    for (const address of this.records.values()) yield this.memory.key(address);
   }
 }

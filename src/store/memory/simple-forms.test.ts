@@ -11,7 +11,7 @@ import { actorNumber } from '../../causality/actors.ts';
 import { hashField } from '../../crdt/collections/hash.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import { HASH, NONE } from '../../crdt/core/kinds.ts';
-import { fingerprint } from '../../crdt/core/state.ts';
+import { fingerprint } from '../../crdt/state/encoding.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
@@ -22,10 +22,10 @@ import { StoppingEngine } from '../../sim/world/stopping-engine.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { decodeObject, readEntries } from '../disk/rows.ts';
 import { recordOverwriteBytes } from '../journal/records.ts';
+import { MISS } from '../keyspace/command-scope.ts';
 import { Store } from '../store.ts';
 import { CollectionChange } from '../write/collection-change.ts';
 import { applyRecord, SAID_BY_RECORD } from '../write/replica-check.ts';
-import { MISS } from './keyspace.ts';
 import { DEAD, LISTED, LISTED_STALE } from './packed-keys.ts';
 import {
   COUNTED,
@@ -77,7 +77,7 @@ async function open(engine: StoppingEngine, time: VirtualTime, sole: boolean): P
       sole,
     }),
   );
-  store.keys.now = time.now();
+  store.keys.scope.now = time.now();
   store.fold.sliceRows = 1;
   store.fold.transactionRows = 2;
   // packing is the operations' own doing
@@ -206,15 +206,15 @@ class Driver {
       this.engine.go(o.calls);
       await time.advance(5);
     } else if (o.op === 'flush' || o.op === 'flushBelow') {
-      const d = store.keys.names[o.db];
-      if (o.op === 'flushBelow' && (store.keys.sole || this.mark <= d.floor)) return;
+      const d = store.keys.databasesByNumber[o.db];
+      if (o.op === 'flushBelow' && (store.keys.isSoleMember || this.mark <= d.floor)) return;
       const floor = o.op === 'flush' ? Number.POSITIVE_INFINITY : this.mark;
-      if (o.op === 'flush') store.keys.whole.flush(d);
+      if (o.op === 'flush') store.keys.wholeDatabases.flush(d);
       else {
         // what is newer than the floor must be in memory, since all rows go
         for (let p = 0; p < PARTITIONS; p++)
           while (!d.shards[p].complete) await during(time, store.keyCache.loadPartition(d, p));
-        store.keys.whole.flushBelow(d, floor);
+        store.keys.wholeDatabases.flushBelow(d, floor);
       }
       for (const [name, seen] of this.model) {
         if (!name.startsWith(`${o.db}:`)) continue;
@@ -225,13 +225,13 @@ class Driver {
       }
     } else {
       for (;;) {
-        store.keys.now = time.now();
+        store.keys.scope.now = time.now();
         try {
           this.apply(o);
           return;
         } catch (error) {
           if (error !== MISS) throw error;
-          await during(time, store.keyCache.load([store.keys.missing!]));
+          await during(time, store.keyCache.load([store.keys.scope.missing!]));
         }
       }
     }
@@ -297,35 +297,35 @@ class Driver {
 
   private applyToKey(o: Extract<Op, { key: number }>, name: string): void {
     const { keys } = this.store;
-    const d = keys.names[o.db];
+    const d = keys.databasesByNumber[o.db];
     const slot = slotOf(name);
     const id = `${o.db}:${name}`;
     const bytes = Buffer.from(`<${name}>`, 'latin1');
     switch (o.op) {
       case 'get': {
         const a = keys.findRecord(d, bytes, 1, 1 + name.length);
-        const found = a !== 0 ? keys.packed.copy(a) : keys.find(d, name, slot);
+        const found = a !== 0 ? keys.packed.toObject(a) : keys.find(d, name, slot);
         const seen = found === null ? null : textOf(found);
         const expected = this.model.get(id);
         assert.equal(seen, expected === undefined ? null : shownOf(expected));
         return;
       }
       case 'object':
-        keys.object(d, name, slot);
+        keys.objectOf(d, name, slot);
         return;
       case 'set': {
         const value = this.fresh(o.size);
         const buf = Buffer.from(`<${name}>${value}`, 'latin1');
         const at = name.length + 2;
-        const deadline = o.expires ? keys.now + 1e9 : 0;
+        const deadline = o.expires ? keys.scope.now + 1e9 : 0;
         if (!keys.strings.setBytes(d, buf, 1, 1 + name.length, slot, at, buf.length, deadline))
-          keys.strings.set(d, keys.object(d, name, slot), name, slot, value, deadline);
+          keys.strings.set(d, keys.objectOf(d, name, slot), name, slot, value, deadline);
         this.wrote(o.db, name, value);
         return;
       }
       case 'assign': {
         const value = this.fresh(o.size);
-        keys.strings.set(d, keys.object(d, name, slot), name, slot, value, 0);
+        keys.strings.set(d, keys.objectOf(d, name, slot), name, slot, value, 0);
         this.wrote(o.db, name, value);
         return;
       }
@@ -333,7 +333,7 @@ class Driver {
         const found = keys.peekForWrite(d, name, slot);
         if (o.size === 0) return;
         const value = this.fresh(o.size);
-        keys.strings.patch(d, found ?? keys.object(d, name, slot), name, slot, found?.size() ?? 0, value);
+        keys.strings.patch(d, found ?? keys.objectOf(d, name, slot), name, slot, found?.size() ?? 0, value);
         const before = this.model.get(id);
         this.wrote(o.db, name, (before === undefined ? '' : shownOf(before)) + value);
         return;
@@ -342,7 +342,7 @@ class Driver {
         const found = keys.peekForWrite(d, name, slot);
         if (found !== null && typeof found.value !== 'number') return;
         const now = found === null ? 0 : Number(found.value);
-        keys.strings.increment(d, keys.object(d, name, slot), name, slot, now, now + 1);
+        keys.strings.increment(d, keys.objectOf(d, name, slot), name, slot, now, now + 1);
         const seen = this.model.get(id) ?? { text: null, writtenAt: 0, counted: 0, countedFrom: 0 };
         if (seen.countedFrom === 0) seen.countedFrom = this.store.hlc.current();
         seen.counted++;
@@ -361,7 +361,7 @@ class Driver {
       case 'persist': {
         const found = keys.peekForWrite(d, name, slot);
         if (found === null) return;
-        keys.writer.setDeadline(d, found, o.op === 'persist' ? 0 : keys.now + (o.op === 'soon' ? SOON_MS : 1e9));
+        keys.writer.setDeadline(d, found, o.op === 'persist' ? 0 : keys.scope.now + (o.op === 'soon' ? SOON_MS : 1e9));
         // the text is written again with its deadline; what has been counted goes on
         const seen = this.model.get(id)!;
         if (seen.countedFrom === 0) seen.writtenAt = this.store.hlc.current();
@@ -372,7 +372,7 @@ class Driver {
   private changeHash(o: Extract<Op, { field: string }>): void {
     const { keys } = this.store;
     const name = NAMES[HASHES];
-    const hash = new CollectionChange(keys, keys.names[o.db], Argv.from([name]), 0, HASH);
+    const hash = new CollectionChange(keys, keys.databasesByNumber[o.db], Argv.from([name]), 0, HASH);
     const id = `${o.db}:${name}`;
     const seen = this.model.get(id) ?? { text: null, writtenAt: 0, counted: 0, countedFrom: 0, fields: new Map() };
     const value = this.fresh(o.size);
@@ -392,10 +392,10 @@ class Driver {
   /** Another node's overwrite, new or come again. */
   private theirs(db: number, size: number, again: boolean): void {
     const { keys } = this.store;
-    if (keys.sole) return;
+    if (keys.isSoleMember) return;
     const name = NAMES[THEIRS];
-    const d = keys.names[db];
-    if (!keys.isResident(d, name, slotOf(name))) keys.object(d, name, slotOf(name));
+    const d = keys.databasesByNumber[db];
+    if (!keys.isResident(d, name, slotOf(name))) keys.objectOf(d, name, slotOf(name));
     if (again && this.last !== null) {
       applyRecord(keys, this.last, 0, this.last.length, SAID_BY_RECORD, false);
       return;
@@ -440,10 +440,10 @@ class Driver {
     const { store, time } = this;
     const seen = new Map<string, string>();
     for (let n = 0; n < DATABASES; n++) {
-      const d = store.keys.names[n];
+      const d = store.keys.databasesByNumber[n];
       const places = NAMES.map((name) => ({ db: d, key: name, slot: slotOf(name) }));
       await during(time, store.keyCache.load(places));
-      store.keys.now = time.now();
+      store.keys.scope.now = time.now();
       for (const { key: name, slot } of places) {
         const o = store.keys.shard(d, slot).peek(name);
         if (o !== undefined && store.keys.isLive(o)) seen.set(`${n}:${name}`, textOf(o));
@@ -482,7 +482,7 @@ class Driver {
       assert.equal(packed.flags(a) & DEAD, 0, 'a key has a dead record');
       records.add(a);
     }
-    assert.deepEqual([keys.bytes, keys.goneBytes], [cost, gone], 'reckoned bytes');
+    assert.deepEqual([keys.accounts.bytes, keys.accounts.goneBytes], [cost, gone], 'reckoned bytes');
     for (const a of [...keys.dirtyLists.dirtyRecords, ...keys.dirtyLists.staleRecords]) {
       assert.notEqual(packed.flags(a), 0, 'a list names memory that is free');
       records.add(a);
@@ -588,7 +588,7 @@ for (const sole of [true, false]) {
         const driver = new Driver(await open(engine, time, sole), engine, time);
         await driver.run(list);
         await time.advance(30);
-        const copy = engine.leave(new StoppingEngine());
+        const copy = engine.copyAfterCrash(new StoppingEngine());
         const back = new Driver(await open(copy, time, sole), copy, time);
         assert.deepEqual(await back.visible(), driver.expected());
         await back.checkSettled();
@@ -603,7 +603,7 @@ test('a collection with a long item is not packed, written or not', async () => 
   const time = new VirtualTime();
   const store = await open(new StoppingEngine(), time, true);
   const { keys } = store;
-  const d = keys.names[0];
+  const d = keys.databasesByNumber[0];
   const put = (name: string, value: string) => {
     const hash = new CollectionChange(keys, d, Argv.from([name]), 0, HASH);
     hash.put(hashField('f'), value);
@@ -614,12 +614,12 @@ test('a collection with a long item is not packed, written or not', async () => 
   store.keyCache.packIdleSeconds = 0;
   while (keys.packed.size === 0) store.keyCache.pack();
   for (let i = 0; i < 100; i++) store.keyCache.pack();
-  assert.deepEqual([keys.shard(d, slotOf('short')).record('short') !== 0, keys.packed.size], [true, 1]);
+  assert.deepEqual([keys.shard(d, slotOf('short')).recordOf('short') !== 0, keys.packed.size], [true, 1]);
 });
 
 test('hashes that are written again and again between two folds take no more memory for it', async () => {
   const { keys, keyCache } = await open(new StoppingEngine(), new VirtualTime(), false);
-  const d = keys.names[0];
+  const d = keys.databasesByNumber[0];
   const { slab } = keys.packed;
   let once = 0;
   for (let round = 0; round < 50; round++) {
@@ -629,7 +629,7 @@ test('hashes that are written again and again between two folds take no more mem
       hash.done();
     }
     keyCache.pack();
-    keys.seconds++;
+    keys.scope.seconds++;
     once ||= slab.recordBytes;
   }
   assert.equal(keys.packed.size, 200);
@@ -639,15 +639,15 @@ test('hashes that are written again and again between two folds take no more mem
 test('a partition that is set aside shows nothing, whatever is packed since', async () => {
   const time = new VirtualTime();
   const { keys, keyCache } = await open(new StoppingEngine(), time, true);
-  const d = keys.names[0];
+  const d = keys.databasesByNumber[0];
   const slot = slotOf('hash');
   const hash = new CollectionChange(keys, d, Argv.from(['hash']), 0, HASH);
   hash.put(hashField('f'), 'v');
   hash.done();
   keyCache.pack();
-  keys.seconds++;
+  keys.scope.seconds++;
   const hidden = keys.shard(d, slot);
-  keys.hideShard(d, keys.partitionOf(slot));
+  keys.residents.hideShard(d, keys.partitionOf(slot));
   keyCache.pack();
   assert.deepEqual([keys.shard(d, slot).has('hash'), hidden.has('hash')], [false, true]);
 });
@@ -657,10 +657,11 @@ for (const hand of ['pack', 'evict'] as const) {
     const time = new VirtualTime();
     const store = await open(new StoppingEngine(), time, true);
     const { keys, keyCache } = store;
-    const d = keys.names[0];
+    const d = keys.databasesByNumber[0];
     const names = Array.from({ length: 5000 }, (_, i) => `{same}${i}`);
     const slot = slotOf('{same}');
-    const put = (name: string, value: string) => keys.strings.set(d, keys.object(d, name, slot), name, slot, value, 0);
+    const put = (name: string, value: string) =>
+      keys.strings.set(d, keys.objectOf(d, name, slot), name, slot, value, 0);
     for (const name of names) put(name, 'old');
     await during(time, store.fold.drain());
     (keyCache as unknown as { idleSeconds: number }).idleSeconds = 0;
@@ -670,7 +671,7 @@ for (const hand of ['pack', 'evict'] as const) {
         keyCache.pack();
         keyCache.packIdleSeconds = 1e9;
       } else {
-        keyCache.limit = keys.bytes - 100_000;
+        keyCache.limit = keys.accounts.bytes - 100_000;
         keyCache.evict();
         keyCache.limit = Number.MAX_SAFE_INTEGER;
       }
@@ -679,7 +680,7 @@ for (const hand of ['pack', 'evict'] as const) {
     step();
     const after = d.shards.reduce((n, s) => n + s.objects.size, 0);
     assert.ok(after < before && after > 0, 'it stopped on its way');
-    keys.whole.flush(d);
+    keys.wholeDatabases.flush(d);
     for (const name of names) put(name, 'new');
     step();
     for (const name of names) assert.equal(keys.peek(d, name, slot)?.text(), 'new');

@@ -1,13 +1,14 @@
 /** Moves an object between its forms (`stored-key`): a full state, or the few numbers that stand for a simple one. */
 import type { Context } from '../../causality/context.ts';
-import { runField } from '../../crdt/core/counter.ts';
+import type { Entry } from '../../crdt/core/entry.ts';
 import { INCREMENT, REGISTER } from '../../crdt/core/kinds.ts';
-import type { Entry, KeyState } from '../../crdt/core/state.ts';
+import { runField } from '../../crdt/state/counter.ts';
+import type { KeyState } from '../../crdt/state/state.ts';
 import { viewOf } from '../../crdt/view.ts';
 import { COUNTER, type StoredKey } from './stored-key.ts';
 
 /** Updates the cached view of a full state, or returns to a simple form if the state is one. */
-export function refresh(o: StoredKey, now: number): void {
+export function refreshView(o: StoredKey, now: number): void {
   const s = o.state;
   if (s === null) return;
   o.run = null;
@@ -17,7 +18,7 @@ export function refresh(o: StoredKey, now: number): void {
   o.value = view.value;
   o.bytes = view.bytes;
   o.length = view.bytes?.length ?? 0;
-  if (s.count <= 1 && s.gone === null && s.rows === null) simplify(o, s);
+  if (s.count <= 1 && s.rememberedRemovals === null && s.rowChanges === null) simplify(o, s);
 }
 
 function simplify(o: StoredKey, s: KeyState): void {
@@ -51,9 +52,9 @@ function setSimple(o: StoredKey, c: Context, i: number): void {
   o.actor = c.actors[i];
   o.from = c.froms[i];
   o.to = c.tos[i];
-  if (c.actors.length === 1) o.rest = null;
+  if (c.actors.length === 1) o.olderContext = null;
   else {
-    o.rest = c;
+    o.olderContext = c;
     c.actors.splice(i, 1);
     c.froms.splice(i, 1);
     c.tos.splice(i, 1);
@@ -64,10 +65,10 @@ function setSimple(o: StoredKey, c: Context, i: number): void {
 }
 
 /** Turns the object into its full form, and returns that state. */
-export function expand(o: StoredKey): KeyState {
+export function expandToState(o: StoredKey): KeyState {
   if (o.state === null) {
     o.state = o.toState();
-    o.rest = null;
+    o.olderContext = null;
     o.flags &= ~COUNTER;
   }
   return o.state;

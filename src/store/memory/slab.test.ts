@@ -45,7 +45,7 @@ class Records {
   give(a: number): void {
     this.check(a);
     this.live.delete(a);
-    this.slab.give(a);
+    this.slab.release(a);
   }
 
   checkSums(): void {
@@ -61,7 +61,7 @@ class Records {
   /** Moves what is in a chunk elsewhere, but for some. */
   vacate(chunk: number, stays: (a: number) => boolean = () => false): void {
     this.slab.close(chunk);
-    for (const a of this.slab.places(chunk)) {
+    for (const a of this.slab.addressesIn(chunk)) {
       assert.ok(this.slab.bytes[chunk].length > 0, 'a place of a chunk that has been given back');
       const record = this.live.get(a);
       if (record === undefined || stays(a)) continue;
@@ -99,7 +99,7 @@ test('records that come and go never share a byte, and all memory but one chunk 
         }
         for (const a of records.live.keys()) {
           records.check(a);
-          assert.ok([...records.slab.places(Slab.chunk(a))].includes(a), 'a place of its chunk');
+          assert.ok([...records.slab.addressesIn(Slab.chunk(a))].includes(a), 'a place of its chunk');
         }
         for (const a of [...records.live.keys()]) records.give(a);
         assert.equal(records.slab.recordBytes, 0);
@@ -140,14 +140,14 @@ test('a class keeps one chunk and gives the others back', () => {
 test('chunks that are mostly empty are emptied one after the other, while records come and go', () => {
   const records = new Records();
   const { slab } = records;
-  assert.equal(slab.sparse(), 0, 'an empty slab');
+  assert.equal(slab.sparsestChunk(), 0, 'an empty slab');
   const all = Array.from({ length: 200_000 }, (_, i) => records.take(i % 2 === 0 ? 64 : 100));
-  assert.equal(slab.sparse(), 0, 'a full one');
+  assert.equal(slab.sparsestChunk(), 0, 'a full one');
   const before = slab.chunkBytes;
   for (let i = 0; i < all.length; i++) if (i % 10 > 1) records.give(all[i]);
   assert.equal(slab.chunkBytes, before, 'no chunk is empty yet');
   let rounds = 0;
-  for (let chunk = slab.sparse(); chunk !== 0; chunk = slab.sparse()) {
+  for (let chunk = slab.sparsestChunk(); chunk !== 0; chunk = slab.sparsestChunk()) {
     assert.ok(++rounds < 100, 'it comes to an end');
     records.vacate(chunk);
     const a = records.take(64);
@@ -166,18 +166,18 @@ test('a closed chunk takes no record until it is opened again, and is chosen aga
   for (let i = 0; i < all.length; i++) if (i % 10 !== 0) records.give(all[i]);
   const closed = new Set<number>();
   const stays = new Set<number>();
-  for (let chunk = slab.sparse(); chunk !== 0; chunk = slab.sparse()) {
+  for (let chunk = slab.sparsestChunk(); chunk !== 0; chunk = slab.sparsestChunk()) {
     assert.ok(!closed.has(chunk), 'chosen once');
     closed.add(chunk);
     // one record of each can't be moved
-    const fixed = [...slab.places(chunk)].find((a) => records.live.has(a))!;
+    const fixed = [...slab.addressesIn(chunk)].find((a) => records.live.has(a))!;
     stays.add(fixed);
     records.vacate(chunk, (a) => a === fixed);
   }
   assert.ok(closed.size > 3);
   for (let i = 0; i < 1000; i++) assert.ok(!closed.has(Slab.chunk(records.take(64))), 'taken into a closed chunk');
   slab.reopen();
-  assert.ok(closed.has(slab.sparse()), 'its turn comes again');
+  assert.ok(closed.has(slab.sparsestChunk()), 'its turn comes again');
   const size = slab.chunkBytes;
   for (const a of stays) records.give(a);
   assert.ok(slab.chunkBytes <= size - (closed.size - 1) * MIB, 'an empty chunk is given back');

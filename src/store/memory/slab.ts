@@ -4,10 +4,18 @@
  *
  * An address is a number of 31 bits: the chunk, and the offset in it in units of 16 bytes. All records of a chunk have
  * the same room (a *class*), so that a freed place fits the next record. Empty chunks are freed. If many chunks are
- * half empty, `sparse` finds one whose records should be moved. It is then closed, and takes no new records until it is
- * empty or `reopen` is called.
+ * half empty, `sparsestChunk` finds one whose records should be moved. It is then closed, and takes no new records
+ * until it is empty or `reopen` is called.
  */
+import { assert } from '../../base/assert.ts';
 import { workBuffer } from '../../base/bytes.ts';
+
+/** Where a record is in the slab. Addresses are positive, so lookups use other numbers as answers. */
+export type RecordAddress = number;
+/** The key has no record. */
+export const NOT_PACKED = 0;
+/** The key exists, and this change can only be made to its object. */
+export const NEEDS_OBJECT = -1;
 
 /** The size of a unit, and how many units a chunk can have. */
 const UNIT_SHIFT = 4;
@@ -69,65 +77,65 @@ export class Slab {
    */
   private readonly classes: number[] = [0];
   private readonly counts: number[] = [0];
-  private readonly free: number[] = [0];
-  private readonly fresh: number[] = [0];
+  private readonly firstFree: number[] = [0];
+  private readonly firstUntouched: number[] = [0];
   /** Chunks with room by class, and whether a chunk is among them. */
-  private readonly open: number[][] = ROOMS.map(() => []);
+  private readonly openChunks: number[][] = ROOMS.map(() => []);
   private readonly isOpen: boolean[] = [false];
   /** Chunks that are being emptied. */
-  private readonly closed = new Set<number>();
+  private readonly closedChunks = new Set<number>();
   /** The number of chunks of each class. */
   private readonly chunks: number[] = ROOMS.map(() => 0);
-  private readonly unused: number[] = [];
+  private readonly unusedChunks: number[] = [];
 
   /** The index of an address's first word in its chunk. */
-  static word(a: number): number {
-    return (a & UNIT_MASK) << WORD_SHIFT;
+  static word(address: RecordAddress): number {
+    return (address & UNIT_MASK) << WORD_SHIFT;
   }
 
   /** The index of its first byte. */
-  static byte(a: number): number {
-    return (a & UNIT_MASK) << UNIT_SHIFT;
+  static byte(address: RecordAddress): number {
+    return (address & UNIT_MASK) << UNIT_SHIFT;
   }
 
-  static chunk(a: number): number {
-    return a >>> CHUNK_SHIFT;
+  static chunk(address: RecordAddress): number {
+    return address >>> CHUNK_SHIFT;
   }
 
   /** There is no room for new records. Existing ones can still be moved. */
   get isFull(): boolean {
-    return this.words.length - this.unused.length >= MAX_CHUNKS - SPARE_CHUNKS;
+    return this.words.length - this.unusedChunks.length >= MAX_CHUNKS - SPARE_CHUNKS;
   }
 
   /** The room of the record at an address, in bytes. */
-  room(a: number): number {
-    return ROOMS[this.classes[a >>> CHUNK_SHIFT]];
+  room(address: RecordAddress): number {
+    return ROOMS[this.classes[address >>> CHUNK_SHIFT]];
   }
 
   /** Takes room for a record of this length. The memory is not cleared. */
   allocate(bytes: number): number {
     const k = CLASS_OF[(bytes + UNIT_BYTES - 1) >> UNIT_SHIFT];
-    const open = this.open[k];
-    const c = open.length > 0 ? open[open.length - 1] : this.begin(k);
+    const open = this.openChunks[k];
+    const c = open.length > 0 ? open[open.length - 1] : this.newChunk(k);
     const room = ROOMS[k];
-    let a = this.free[c];
-    if (a !== 0) this.free[c] = this.words[c][Slab.word(a)];
+    let address = this.firstFree[c];
+    if (address !== 0) this.firstFree[c] = this.words[c][Slab.word(address)];
     else {
-      const at = this.fresh[c];
-      a = (c << CHUNK_SHIFT) | (at >> UNIT_SHIFT);
-      this.fresh[c] = at + room;
+      const at = this.firstUntouched[c];
+      address = (c << CHUNK_SHIFT) | (at >> UNIT_SHIFT);
+      this.firstUntouched[c] = at + room;
     }
     this.counts[c]++;
     this.recordBytes += room;
-    if (this.free[c] === 0 && this.fresh[c] + room > this.bytes[c].length) {
+    if (this.firstFree[c] === 0 && this.firstUntouched[c] + room > this.bytes[c].length) {
       open.pop();
       this.isOpen[c] = false;
     }
-    return a;
+    return address;
   }
 
-  private begin(k: number): number {
-    const c = this.unused.pop() ?? this.words.length;
+  private newChunk(k: number): number {
+    const c = this.unusedChunks.pop() ?? this.words.length;
     const size = chunkFor(k, this.chunks[k]++ === 0 ? FIRST_CHUNK_BYTES : CHUNK_BYTES);
     const memory = workBuffer(size);
     this.bytes[c] = memory;
@@ -135,55 +143,56 @@ export class Slab {
     this.chunkBytes += size;
     this.classes[c] = k;
     this.counts[c] = 0;
-    this.free[c] = 0;
-    this.fresh[c] = 0;
-    this.open[k].push(c);
+    this.firstFree[c] = 0;
+    this.firstUntouched[c] = 0;
+    this.openChunks[k].push(c);
     this.isOpen[c] = true;
     return c;
   }
 
   /** Frees a record's room. */
-  give(a: number): void {
-    const c = a >>> CHUNK_SHIFT;
+  release(address: RecordAddress): void {
+    const c = address >>> CHUNK_SHIFT;
     const k = this.classes[c];
+    assert(this.counts[c] > 0, 'only a record that is in use is freed');
     this.recordBytes -= ROOMS[k];
     if (--this.counts[c] === 0) {
-      this.end(c, k);
+      this.freeChunk(c, k);
       return;
     }
-    this.words[c][Slab.word(a)] = this.free[c];
-    this.free[c] = a;
-    if (this.isOpen[c] || this.closed.has(c)) return;
+    this.words[c][Slab.word(address)] = this.firstFree[c];
+    this.firstFree[c] = address;
+    if (this.isOpen[c] || this.closedChunks.has(c)) return;
     this.isOpen[c] = true;
-    this.open[k].push(c);
+    this.openChunks[k].push(c);
   }
 
   /** Frees an empty chunk. The last chunk of a class of small records is kept for the next one. */
-  private end(c: number, k: number): void {
-    this.free[c] = 0;
-    this.fresh[c] = 0;
-    this.closed.delete(c);
+  private freeChunk(c: number, k: number): void {
+    this.firstFree[c] = 0;
+    this.firstUntouched[c] = 0;
+    this.closedChunks.delete(c);
     if (!this.isOpen[c]) {
       this.isOpen[c] = true;
-      this.open[k].push(c);
+      this.openChunks[k].push(c);
     }
     if (this.chunks[k] === 1 && ROOMS[k] <= KEPT_ROOM) return;
-    this.open[k].splice(this.open[k].indexOf(c), 1);
+    this.openChunks[k].splice(this.openChunks[k].indexOf(c), 1);
     this.isOpen[c] = false;
     this.chunks[k]--;
     this.chunkBytes -= this.bytes[c].length;
     this.bytes[c] = NO_BYTES;
     this.words[c] = NO_WORDS;
-    this.unused.push(c);
+    this.unusedChunks.push(c);
   }
 
   /** The emptiest chunk of a class with much free room; 0 if nothing is worth moving. Closed chunks don't count. */
-  sparse(): number {
+  sparsestChunk(): number {
     if (this.chunkBytes - this.recordBytes < SPARSE_BYTES) return 0;
     const used = new Float64Array(ROOMS.length);
     const size = new Float64Array(ROOMS.length);
     for (let c = 1; c < this.words.length; c++) {
-      if (this.closed.has(c)) continue;
+      if (this.closedChunks.has(c)) continue;
       const k = this.classes[c];
       used[k] += this.counts[c] * ROOMS[k];
       size[k] += this.bytes[c].length;
@@ -192,7 +201,7 @@ export class Slab {
     let bestShare = 1;
     for (let c = 1; c < this.words.length; c++) {
       const k = this.classes[c];
-      if (this.bytes[c].length < chunkFor(k, CHUNK_BYTES) || this.closed.has(c)) continue;
+      if (this.bytes[c].length < chunkFor(k, CHUNK_BYTES) || this.closedChunks.has(c)) continue;
       if (size[k] - used[k] < SPARSE_SHARE * size[k] + CHUNK_BYTES) continue;
       const share = (this.counts[c] * ROOMS[k]) / CHUNK_BYTES;
       if (share >= bestShare) continue;
@@ -204,27 +213,27 @@ export class Slab {
 
   /** Closes a chunk for new records, so that it can be emptied. */
   close(c: number): void {
-    this.closed.add(c);
+    this.closedChunks.add(c);
     if (!this.isOpen[c]) return;
-    const open = this.open[this.classes[c]];
+    const open = this.openChunks[this.classes[c]];
     open.splice(open.indexOf(c), 1);
     this.isOpen[c] = false;
   }
 
   /** Opens closed chunks again that are not empty yet. */
   reopen(): void {
-    for (const c of this.closed) {
+    for (const c of this.closedChunks) {
       const k = this.classes[c];
-      if (this.free[c] === 0 && this.fresh[c] + ROOMS[k] > this.bytes[c].length) continue;
+      if (this.firstFree[c] === 0 && this.firstUntouched[c] + ROOMS[k] > this.bytes[c].length) continue;
       this.isOpen[c] = true;
-      this.open[k].push(c);
+      this.openChunks[k].push(c);
     }
-    this.closed.clear();
+    this.closedChunks.clear();
   }
 
   /** The used addresses of a chunk, including freed ones. There are none after its last record is freed. */
-  *places(c: number): IterableIterator<number> {
+  *addressesIn(c: number): IterableIterator<number> {
     const room = ROOMS[this.classes[c]];
-    for (let at = 0; at < this.fresh[c]; at += room) yield (c << CHUNK_SHIFT) | (at >> UNIT_SHIFT);
+    for (let at = 0; at < this.firstUntouched[c]; at += room) yield (c << CHUNK_SHIFT) | (at >> UNIT_SHIFT);
   }
 }

@@ -3,17 +3,18 @@
  *
  * Nearly every key has one of three *simple* forms, which need no `KeyState`: a register without siblings, a counter
  * with one run that began with the key's context, or only a context (a missing key, or a tombstone). Its dot is (actor,
- * to), and its context is `rest` joined with the actor's interval (from, to]. Any other key has a full `state`, and the
- * fields here cache what it shows.
+ * to), and its context is `olderContext` joined with the actor's interval (from, to]. Any other key has a full `state`,
+ * and the fields here cache what it shows.
  */
 import { addHash } from '../../base/hash.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { byTime } from '../../crdt/collections/field-expiry-index.ts';
-import { runField } from '../../crdt/core/counter.ts';
+import { Entry } from '../../crdt/core/entry.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
-import { Entry, KeyState } from '../../crdt/core/state.ts';
-import { endOf } from '../../crdt/strings/register.ts';
+import { runField } from '../../crdt/state/counter.ts';
+import { KeyState } from '../../crdt/state/state.ts';
+import { siblingDeadline } from '../../crdt/strings/register.ts';
 import type { UndoRecord } from './undo-log.ts';
 
 /** It was written since it was last folded. */
@@ -76,7 +77,7 @@ export class StoredKey {
    * `deadlineOf`).
    */
   deadline = 0;
-  rest: Context | null = null;
+  olderContext: Context | null = null;
   state: KeyState | null = null;
   /** The run of this node that the next increment continues, in a full state. */
   run: Entry | null = null;
@@ -84,7 +85,7 @@ export class StoredKey {
   changes: UndoRecord | null = null;
   flags = 0;
   /** The bucket in which it falls due (`store/memory/timing-wheel`); 0 for none. */
-  mark = 0;
+  wheelMark = 0;
   /** The array with this object's numbers. */
   private readonly numbers: number[];
   private readonly at: number;
@@ -144,7 +145,7 @@ export class StoredKey {
    * fields have had deadlines will probably get more, and would be unpacked again.
    */
   get isBetterPacked(): boolean {
-    return this.state !== null && !this.state.isTimed;
+    return this.state !== null && !this.state.mayHaveFieldDeadlines;
   }
 
   /** When the next part of it falls due after a time: the key, a sibling, or a field of a hash. 0 for never. */
@@ -155,7 +156,7 @@ export class StoredKey {
     const note = (at: number) => {
       if (at > time && (due === 0 || at < due)) due = at;
     };
-    for (let e = state.get(REGISTER); e !== null; e = e.next) note(endOf(state, e));
+    for (let e = state.get(REGISTER); e !== null; e = e.next) note(siblingDeadline(state, e));
     const { deadlines } = state;
     if (deadlines === null) return due;
     const order = byTime(deadlines);
@@ -167,19 +168,19 @@ export class StoredKey {
   /** The context as a separate value. */
   context(): Context {
     if (this.state !== null) return this.state.context.clone();
-    const c = this.rest?.clone() ?? new Context();
+    const c = this.olderContext?.clone() ?? new Context();
     if (this.to > 0) c.add(this.actor, this.from, this.to);
     return c;
   }
 
   /** The latest stamp in the key's context. */
-  highest(): number {
+  highestStamp(): number {
     if (this.state !== null) return this.state.context.highest();
-    return this.rest === null ? this.to : Math.max(this.to, this.rest.highest());
+    return this.olderContext === null ? this.to : Math.max(this.to, this.olderContext.highest());
   }
 
   /** The stamp before the first one of this actor in the key's context; 0 if it has none. */
-  earliest(actor: number): number {
+  stampBeforeFirstOf(actor: number): number {
     const { actors, froms } = this.state?.context ?? this.context();
     return froms[actors.indexOf(actor)] ?? 0;
   }
@@ -189,7 +190,7 @@ export class StoredKey {
     if (this.state !== null) return this.state.context.hash();
     if (this.to === 0) return 0;
     const own = intervalHash(this.actor, this.from, this.to);
-    return this.rest === null ? own : addHash(own, this.rest.hash());
+    return this.olderContext === null ? own : addHash(own, this.olderContext.hash());
   }
 
   /** The full form of a simple object. The object does not change. */
@@ -226,14 +227,14 @@ export class StoredKey {
     return this.length;
   }
 
-  reckon(): number {
+  estimateBytes(): number {
     let cost = OBJECT_BYTES + this.key.length;
     if (typeof this.value === 'string') cost += this.value.length;
     if (this.bytes !== null) cost += this.bytes.length;
     if (this.state !== null) {
       const { bytes, count, fields, recentBytes } = this.state;
       cost += STATE_BYTES + bytes + recentBytes + fields.size * ENTRY_BYTES + (count - fields.size) * ITEM_BYTES;
-    } else if (this.rest !== null) cost += 100;
+    } else if (this.olderContext !== null) cost += 100;
     return cost;
   }
 }

@@ -46,14 +46,14 @@ export class TimingWheel {
   }
 
   /** Will the hand have passed this mark at `at` (ms since 1970)? */
-  comesBy(at: number, mark: number): boolean {
+  passesMarkBy(at: number, mark: number): boolean {
     // the hand's own bucket is being emptied
     const ahead = (mark - 1 - this.hand) & BUCKET_MASK;
     return mark !== 0 && ahead !== 0 && ahead <= Math.max(1, Math.ceil(at / BUCKET_MS) - this.hand);
   }
 
   /** Makes a key fall due at a time, in ms since 1970. Returns its mark. */
-  put(at: number, hash: number, db: number, slot: number): number {
+  schedule(at: number, hash: number, db: number, slot: number): number {
     let ahead = Math.max(1, Math.ceil(at / BUCKET_MS) - this.hand);
     // distant deadlines are spread over many buckets
     if (ahead > BUCKET_MASK) ahead = BUCKET_MASK - (hash & (BUCKET_MASK >> 1));

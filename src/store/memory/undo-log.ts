@@ -12,10 +12,12 @@
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Context } from '../../causality/context.ts';
-import type { Bulk } from '../../crdt/core/bulk-items.ts';
-import { runField } from '../../crdt/core/counter.ts';
+import type { BulkItems } from '../../crdt/core/bulk-items.ts';
+import { decodeEntry, decodePayload, type Entry } from '../../crdt/core/entry.ts';
+import type { EntryRef } from '../../crdt/core/event.ts';
 import { INCREMENT, REGISTER } from '../../crdt/core/kinds.ts';
-import { type Displaced, decodeEntry, decodePayload, type Entry, type EntryRef } from '../../crdt/core/state.ts';
+import { runField } from '../../crdt/state/counter.ts';
+import type { DisplacedEntries } from '../../crdt/state/displaced.ts';
 import type { StoredKey } from './stored-key.ts';
 
 const NOTHING: readonly never[] = [];
@@ -31,14 +33,14 @@ export interface ItemIncrement {
 }
 
 /** Entries that an event has removed, and that are only listed when they are needed. */
-export type Removed = Pick<Displaced, 'isEmpty' | 'entries'>;
+export type LazyEntries = Pick<DisplacedEntries, 'isEmpty' | 'entries'>;
 
 /** Notes share their memory, because making a buffer takes longer than filling it. */
 const SHARED_BYTES = 8192;
 let shared = new ByteWriter(SHARED_BYTES);
 
 /** What an event of `store/write/in-place-edits` removed and added, as bytes that are decoded when they are needed. */
-export class EditedBytes implements Removed {
+export class EditedBytes implements LazyEntries {
   private readonly buf: Buffer;
   private readonly start: number;
   private readonly end: number;
@@ -81,31 +83,31 @@ export class UndoRecord {
   o: StoredKey;
   /** Its stamp, and that of what it added. */
   readonly to: number;
-  private written: readonly string[] = NOTHING;
+  private writtenFields: readonly string[] = NOTHING;
   /** Many items that it wrote as well. Their fields are read when they are needed. */
-  bulk: Bulk | undefined = undefined;
+  bulk: BulkItems | undefined = undefined;
   /** The same for changes as bytes (`store/write/in-place-edits`). */
   bytes: EditedBytes | undefined = undefined;
-  private taken: readonly Entry[] | Removed = NOTHING;
+  private displacedEntries: readonly Entry[] | LazyEntries = NOTHING;
   /** It replaced everything, or everything that this context covers. */
-  whole = false;
+  replacedAll = false;
   covers: Context | null = null;
   /** What of that this node had not seen, and counts as seen only because of it. */
   unseen: Context | null = null;
   /** For an increment: the amount, and the first stamp of its run. */
-  by: number | string = 0;
+  incrementBy: number | string = 0;
   run = 0;
   /** The step before it: its entry, or only its stamp if the key has nothing else; 0 if there is none. */
-  before: Entry | number = 0;
+  previousStep: Entry | number = 0;
   /** The same for an item of a collection. */
   item: ItemIncrement | null = null;
   /** Other increments of its run are forgotten and stay. */
-  hasFellows = false;
+  runHasFinalSteps = false;
   /** Entries that it added, that were removed, and that were restored under these names. */
-  returned: Set<string> | null = null;
+  restoredAs: Set<string> | null = null;
   undone = false;
   /** Another node's state or event has shown that it has this change. */
-  isElsewhere = false;
+  isKnownElsewhere = false;
   /** The undo of another change has rewritten the list of what it removed. */
   isRewritten = false;
   /** The earlier change of the same key. */
@@ -121,48 +123,49 @@ export class UndoRecord {
 
   /** The fields that it wrote. */
   get fields(): readonly string[] {
-    if (this.bulk !== undefined) this.written = [...this.written, ...Array.from(this.bulk.additions(), (a) => a.field)];
+    if (this.bulk !== undefined)
+      this.writtenFields = [...this.writtenFields, ...Array.from(this.bulk.additions(), (addition) => addition.field)];
     this.bulk = undefined;
-    if (this.bytes !== undefined) this.written = this.bytes.fields();
+    if (this.bytes !== undefined) this.writtenFields = this.bytes.fields();
     this.bytes = undefined;
-    return this.written;
+    return this.writtenFields;
   }
 
   set fields(written: readonly string[]) {
-    this.written = written;
+    this.writtenFields = written;
   }
 
   /** The entries that it removed. */
   get displaced(): readonly Entry[] {
-    if ('isEmpty' in this.taken) this.taken = this.taken.entries();
-    return this.taken;
+    if ('isEmpty' in this.displacedEntries) this.displacedEntries = this.displacedEntries.entries();
+    return this.displacedEntries;
   }
 
-  set displaced(taken: readonly Entry[] | Removed) {
-    this.taken = taken;
+  set displaced(taken: readonly Entry[] | LazyEntries) {
+    this.displacedEntries = taken;
   }
 
   /** Has it removed anything? */
-  get displaces(): boolean {
-    return 'isEmpty' in this.taken ? !this.taken.isEmpty : this.taken.length > 0;
+  get hasDisplaced(): boolean {
+    return 'isEmpty' in this.displacedEntries ? !this.displacedEntries.isEmpty : this.displacedEntries.length > 0;
   }
 
   /** Has it added this entry? */
-  made(e: EntryRef, me: number): boolean {
+  hasAdded(e: EntryRef, me: number): boolean {
     if (e.actor !== me) return false;
     if (e.hlc === this.to) return true;
-    return this.returned?.has(nameOf(e)) ?? false;
+    return this.restoredAs?.has(nameOf(e)) ?? false;
   }
 
   /** Notes that an entry which it added is restored under a new stamp. */
-  returns(e: EntryRef): void {
-    this.returned ??= new Set();
-    this.returned.add(nameOf(e));
+  noteRestored(e: EntryRef): void {
+    this.restoredAs ??= new Set();
+    this.restoredAs.add(nameOf(e));
   }
 
   /** Returns a function that tells whether it would have removed an entry, if that had still existed. */
-  private taker(): (e: Entry) => boolean {
-    if (this.whole) return () => true;
+  private removalTest(): (e: Entry) => boolean {
+    if (this.replacedAll) return () => true;
     const fields = new Set(this.fields);
     // versions exist side by side, unless one replaced another
     if (!this.displaced.some((e) => e.field === REGISTER)) fields.delete(REGISTER);
@@ -174,14 +177,14 @@ export class UndoRecord {
    * entry from now on, in case it is undone too.
    * @param makerOf finds the change that added an entry, among those before this one
    */
-  release(me: number, makerOf = makers(this.earlier, me)): Entry[] {
+  release(me: number, makerOf = makerLookupOf(this.earlier, me)): Entry[] {
     let back = this.displaced.filter((e) => isIncrement(e) || !makerOf(e)?.undone);
     this.displaced = NOTHING;
     for (let c = this.later; c !== null; c = c.later) {
       // what this change added must not be restored either
-      if (c.displaces) c.displaced = c.displaced.filter((e) => isIncrement(e) || !this.made(e, me));
+      if (c.hasDisplaced) c.displaced = c.displaced.filter((e) => isIncrement(e) || !this.hasAdded(e, me));
       if (c.undone || back.length === 0) continue;
-      const takes = c.taker();
+      const takes = c.removalTest();
       const taken = back.filter(takes);
       if (taken.length === 0) continue;
       back = back.filter((e) => !takes(e));
@@ -198,7 +201,7 @@ export class UndoRecord {
     while (c.later !== null) c = c.later;
     for (let x: UndoRecord | null = c; x !== null; x = x.earlier) {
       if (x.run !== this.run) continue;
-      if (!x.undone || x.hasFellows) return false;
+      if (!x.undone || x.runHasFinalSteps) return false;
       if (x.to === x.run) hasBegun = true;
     }
     return hasBegun;
@@ -209,7 +212,7 @@ export class UndoRecord {
 export type MakerOf = (e: EntryRef) => UndoRecord | null;
 
 /** The same for this change and those before it. */
-export function makers(last: UndoRecord | null, me: number): MakerOf {
+export function makerLookupOf(last: UndoRecord | null, me: number): MakerOf {
   const byStamp = new Map<number, UndoRecord>();
   const others: UndoRecord[] = [];
   let next = last;
@@ -217,9 +220,9 @@ export function makers(last: UndoRecord | null, me: number): MakerOf {
     if (e.actor !== me) return null;
     for (; next !== null; next = next.earlier) {
       byStamp.set(next.to, next);
-      if (next.returned !== null) others.push(next);
+      if (next.restoredAs !== null) others.push(next);
     }
-    return byStamp.get(e.hlc) ?? others.find((c) => c.made(e, me)) ?? null;
+    return byStamp.get(e.hlc) ?? others.find((c) => c.hasAdded(e, me)) ?? null;
   };
 }
 
@@ -233,32 +236,32 @@ function isIncrement(e: Entry): boolean {
 
 export class UndoLog {
   /** The present command may have to be undone, so its changes are noted. */
-  isOn = false;
+  isRecording = false;
   /** Called with an object that has no more noted changes. */
   onFree: (o: StoredKey) => void = () => {};
   /** The latest change of the present command. */
   private latest: UndoRecord | null = null;
 
   begin(): void {
-    this.isOn = true;
+    this.isRecording = true;
   }
 
   /** The event that was noted last adds to an item. */
   noteIncrement(item: ItemIncrement): void {
-    if (this.isOn && this.latest !== null) this.latest.item = item;
+    if (this.isRecording && this.latest !== null) this.latest.item = item;
   }
 
   /** Ends the present command. Returns its changes, the latest first. */
   endCommand(): UndoRecord | null {
     const { latest } = this;
-    this.isOn = false;
+    this.isRecording = false;
     this.latest = null;
     return latest;
   }
 
-  /** Continues a command after `take`. Its earlier changes go behind those that were noted since. */
+  /** Continues a command after `endCommand`. Its earlier changes go behind those that were noted since. */
   resume(earlier: UndoRecord | null): void {
-    this.isOn = true;
+    this.isRecording = true;
     let oldest = this.latest;
     while (oldest?.next) oldest = oldest.next;
     if (oldest === null) this.latest = earlier;
@@ -266,7 +269,7 @@ export class UndoLog {
   }
 
   /** Notes an event of the present command. */
-  note(o: StoredKey, to: number): UndoRecord {
+  noteEvent(o: StoredKey, to: number): UndoRecord {
     const c = new UndoRecord(o, to);
     c.next = this.latest;
     this.latest = c;
@@ -277,36 +280,36 @@ export class UndoLog {
   }
 
   /** Notes which changes of a key another node has. */
-  seenElsewhere(o: StoredKey, has: (c: UndoRecord) => boolean): void {
-    for (let c = o.changes; c !== null; c = c.earlier) c.isElsewhere ||= has(c);
+  noteKnownElsewhere(o: StoredKey, has: (c: UndoRecord) => boolean): void {
+    for (let c = o.changes; c !== null; c = c.earlier) c.isKnownElsewhere ||= has(c);
   }
 
   /** An increment that will not be undone continues this run. */
-  goesOn(last: UndoRecord | null, run: number): void {
+  continueRun(last: UndoRecord | null, run: number): void {
     let c = last;
     while (c !== null && c.run !== run) c = c.earlier;
-    if (c !== null) c.hasFellows = true;
+    if (c !== null) c.runHasFinalSteps = true;
   }
 
   /** All these changes will be undone, so none must restore what another has added. */
-  doom(changes: UndoRecord | null): void {
+  markForUndo(changes: UndoRecord | null): void {
     for (let c = changes; c !== null; c = c.next) c.undone = true;
   }
 
   /** A final write has replaced everything in a key, so nothing that was removed earlier is restored. */
-  overwritten(o: StoredKey): void {
-    cut(o.changes);
+  forgetOverwritten(o: StoredKey): void {
+    cutChain(o.changes);
     o.changes = null;
   }
 
   /** An undo must not restore what is removed for good. */
-  lose(o: StoredKey, me: number, isLost: (e: EntryRef, by: UndoRecord) => boolean): void {
+  dropDisplaced(o: StoredKey, me: number, isLost: (e: EntryRef, by: UndoRecord) => boolean): void {
     for (let c = o.changes; c !== null; c = c.earlier) {
       const by = c;
-      if (c.displaces) c.displaced = c.displaced.filter((e) => !isLost(e, by));
-      const { before } = c;
+      if (c.hasDisplaced) c.displaced = c.displaced.filter((e) => !isLost(e, by));
+      const { previousStep: before } = c;
       const step = typeof before === 'number' ? { field: runField(me, c.run), actor: me, hlc: before } : before;
-      if (before !== 0 && isLost(step, c)) c.before = 0;
+      if (before !== 0 && isLost(step, c)) c.previousStep = 0;
     }
   }
 
@@ -317,19 +320,19 @@ export class UndoLog {
 
   forgetOne(c: UndoRecord): void {
     const { earlier, later, o } = c;
-    if (c.whole && !c.undone) cut(earlier);
+    if (c.replacedAll && !c.undone) cutChain(earlier);
     else if (earlier !== null) earlier.later = later;
     const rest = c.earlier;
     if (later !== null) later.earlier = rest;
     else if (o.changes === c) o.changes = rest;
     c.earlier = c.later = null;
-    if (c.run !== 0 && (!c.undone || c.hasFellows)) this.goesOn(o.changes, c.run);
+    if (c.run !== 0 && (!c.undone || c.runHasFinalSteps)) this.continueRun(o.changes, c.run);
     if (o.changes === null) this.onFree(o);
   }
 }
 
 /** Removes a key's changes up to this one from the chain, as nothing of them is left. */
-function cut(last: UndoRecord | null): void {
+function cutChain(last: UndoRecord | null): void {
   let c = last;
   if (c !== null && c.later !== null) c.later.earlier = null;
   while (c !== null) {

@@ -16,7 +16,7 @@ import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { StoppingEngine } from '../../sim/world/stopping-engine.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
-import { MISS } from '../memory/keyspace.ts';
+import { MISS } from '../keyspace/command-scope.ts';
 import { Store } from '../store.ts';
 import { CollectionChange } from './collection-change.ts';
 import { deadlineOf, readItems } from './collections.ts';
@@ -93,18 +93,18 @@ class World {
     const parts = { engine: this.engine, clock: this.time, timers: this.time, random: new SeededRandom(7) };
     const rest = { log: new QuietLog(), sync: 'everysec' as const, sole: this.sole };
     this.store = await this.during(Store.open({ ...parts, ...sizes, ...rest }));
-    this.store.keys.now = this.time.now();
+    this.store.keys.scope.now = this.time.now();
   }
 
   /** As the server does: what misses runs again once its keys are there. */
   private async run<T>(work: () => T): Promise<T> {
     for (;;) {
-      this.store.keys.now = this.time.now();
+      this.store.keys.scope.now = this.time.now();
       try {
         return work();
       } catch (error) {
         if (error !== MISS) throw error;
-        await this.during(this.store.keyCache.load([this.store.keys.missing!]));
+        await this.during(this.store.keyCache.load([this.store.keys.scope.missing!]));
       }
     }
   }
@@ -150,8 +150,8 @@ class World {
         const dated = await this.run(() => {
           const hash = this.change(name, HASH);
           const found = fields.filter((f) => hash.get(hashField(f)) !== null);
-          const deadline = o.ms === 0 ? 0 : keys.now + o.ms;
-          for (const f of found) hash.expire(hashField(f), deadline);
+          const deadline = o.ms === 0 ? 0 : keys.scope.now + o.ms;
+          for (const f of found) hash.setFieldDeadline(hashField(f), deadline);
           hash.done('test');
           return { found, deadline };
         });
@@ -177,7 +177,7 @@ class World {
         const values = Array.from({ length: o.count }, () => this.value(o.bytes));
         await this.run(() => {
           const list = this.change(name, LIST);
-          const places = placesAtEnd(list.endBytes(o.left), o.left, values.length, keys.actor, list.stamp());
+          const places = placesAtEnd(list.endBytes(o.left), o.left, values.length, keys.actor, list.drawStamp());
           values.forEach((v, i) => {
             list.put(places[i], v);
           });
@@ -225,7 +225,7 @@ class World {
         const [from, to] = [`h${o.key}`, `h${(o.key + 1) % 3}`];
         const found = await this.run(() => {
           const x = keys.peek(db, from);
-          keys.object(db, to, slotOf(to));
+          keys.objectOf(db, to, slotOf(to));
           if (x !== null) keys.writer.copyTo(x, db, to, slotOf(to));
           return x !== null;
         });
@@ -258,12 +258,12 @@ class World {
         return;
       }
       case 'flush':
-        await this.run(() => keys.whole.flush(db));
+        await this.run(() => keys.wholeDatabases.flush(db));
         for (const name of [...this.hashes.keys(), ...this.lists.keys()]) this.forget(name);
         return;
       case 'crash':
         await this.during(this.store.journal.flush());
-        this.engine = this.engine.leave(new StoppingEngine());
+        this.engine = this.engine.copyAfterCrash(new StoppingEngine());
         this.folding = null;
         await this.open();
     }
@@ -333,7 +333,7 @@ class World {
     for (let k = 0; k < 3; k++) await this.run(() => keys.peekForWrite(keys.databases[0], `h${k}`, slotOf(`h${k}`)));
     for (let k = 0; k < 3; k++) this.fallDue(`h${k}`);
     assert.equal(keys.databases[0].keys, this.hashes.size + this.lists.size);
-    assert.equal(this.store.damage.open().length, 0);
+    assert.equal(this.store.damage.unreplacedRows().length, 0);
   }
 }
 

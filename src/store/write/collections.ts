@@ -2,23 +2,29 @@
  * Collections as a whole: reading one, its deadline, copying, replacing and expiring it. `collection-change` changes
  * single items.
  */
+
 import { WRONG_TYPE } from '../../base/errors.ts';
 import { COPY_AT_ONCE, COPY_PASSES, EXPIRE_ROUND_FIELDS } from '../../base/limits.ts';
 import { Context } from '../../causality/context.ts';
 import { SlicedCopy } from '../../crdt/batch/copy.ts';
 import type { Arguments } from '../../crdt/collections/argv-fields.ts';
-import { eachDue, firstDue, itemsShown, timedField } from '../../crdt/collections/field-expiry.ts';
+import { deadlineField, eachDue, firstDue, itemsShown } from '../../crdt/collections/field-expiry.ts';
 import { headDeadline, headField, isLarge, makeHead } from '../../crdt/collections/head.ts';
-import { Bulk } from '../../crdt/core/bulk-items.ts';
+import { COLLECTIONS } from '../../crdt/collections/index.ts';
+import { BulkItems } from '../../crdt/core/bulk-items.ts';
 import type { EncodedItems } from '../../crdt/core/encoded-items.ts';
-import { ExpiryNote, FIELDS_EXPIRED } from '../../crdt/core/expiry-note.ts';
-import { auxOfIncrement, hasIncrement, shownOf, without } from '../../crdt/core/item-counter.ts';
+import type { Entry } from '../../crdt/core/entry.ts';
+import type { Addition, EntryRef } from '../../crdt/core/event.ts';
+import { auxOfIncrement, hasIncrement, shownOf, withoutIncrement } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { COLLECTIONS, HASH } from '../../crdt/core/kinds.ts';
-import type { Addition, Entry, EntryRef, KeyState } from '../../crdt/core/state.ts';
-import type { Database, Keyspace } from '../memory/keyspace.ts';
+import { HASH } from '../../crdt/core/kinds.ts';
+import { ExpiryNote, FIELDS_EXPIRED } from '../../crdt/state/expiry-note.ts';
+import type { KeyState } from '../../crdt/state/state.ts';
+import type { Database } from '../keyspace/database.ts';
+import { NOT_PACKED } from '../memory/slab.ts';
 import { RAW, type StoredKey } from '../memory/stored-key.ts';
-import { type ItemIncrement, makers, type UndoRecord } from '../memory/undo-log.ts';
+import { type ItemIncrement, makerLookupOf, type UndoRecord } from '../memory/undo-log.ts';
+import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /**
  * Returns the items of a live collection for reading; null if there is none. Counts a hit or a miss. Throws MISS and
@@ -26,28 +32,28 @@ import { type ItemIncrement, makers, type UndoRecord } from '../memory/undo-log.
  * @param other another type that is accepted
  */
 export function readItems(
-  keys: Keyspace,
+  keys: WritableKeyspace,
   db: Database,
   key: string,
   slot: number,
   type: number,
   other = type,
 ): Items | null {
-  const a = keys.findCollection(db, key);
-  if (a !== 0) {
-    const found = keys.packed.type(a);
+  const address = keys.findCollection(db, key);
+  if (address !== NOT_PACKED) {
+    const found = keys.packed.type(address);
     if (found !== type && found !== other) throw WRONG_TYPE;
-    return keys.packed.items(a);
+    return keys.packed.items(address);
   }
   const o = keys.find(db, key, slot);
   if (o === null) return null;
   if (o.type !== type && o.type !== other) throw WRONG_TYPE;
   const state = o.state!;
-  return state.isTimed ? itemsShown(state, o.type, keys.now) : state.itemsOf(o.type);
+  return state.mayHaveFieldDeadlines ? itemsShown(state, o.type, keys.scope.now) : state.itemsOf(o.type);
 }
 
 /** Answers questions about single items. */
-export interface Lookup {
+export interface ItemLookup {
   readonly size: number;
   get(field: string): Item | null;
 }
@@ -57,24 +63,30 @@ export interface Lookup {
  * Returns null, and counts nothing, if the collection can't be read in place.
  */
 export function itemsInPlace(
-  keys: Keyspace,
+  keys: WritableKeyspace,
   db: Database,
   { buf, offsets }: Arguments,
   i: number,
   type: number,
 ): EncodedItems | null {
-  const a = keys.peekRecord(db, buf, offsets[2 * i], offsets[2 * i + 1]);
-  if (a === 0 || keys.packed.type(a) !== type) return null;
-  keys.useRecord(a);
+  const address = keys.peekRecord(db, buf, offsets[2 * i], offsets[2 * i + 1]);
+  if (address === NOT_PACKED || keys.packed.type(address) !== type) return null;
+  keys.countRecordUse(address);
   keys.stats.hits++;
-  return keys.packed.look(a);
+  return keys.packed.itemsInPlace(address);
 }
 
 /**
  * Like `readItems`, for questions about single items. Those of a small collection are read in place and are valid until
  * the next write.
  */
-export function lookUp(keys: Keyspace, db: Database, argv: Arguments, i: number, type: number): Lookup | null {
+export function lookUp(
+  keys: WritableKeyspace,
+  db: Database,
+  argv: Arguments,
+  i: number,
+  type: number,
+): ItemLookup | null {
   return itemsInPlace(keys, db, argv, i, type) ?? readItems(keys, db, argv.str(i), argv.slot(i), type);
 }
 
@@ -96,7 +108,7 @@ export function refOf(e: Entry): EntryRef {
 }
 
 /** Sets the deadline of a live collection; 0 removes it. */
-export function setHead(keys: Keyspace, db: Database, o: StoredKey, deadline: number): void {
+export function setCollectionDeadline(keys: WritableKeyspace, db: Database, o: StoredKey, deadline: number): void {
   const { type } = o;
   const state = o.state!;
   const removes: EntryRef[] = [];
@@ -108,7 +120,7 @@ export function setHead(keys: Keyspace, db: Database, o: StoredKey, deadline: nu
  * Removes the fields of a hash that were due at `until`. The last field takes the key with it. If there are very many,
  * some are left for the next call.
  */
-export function expireFields(keys: Keyspace, db: Database, o: StoredKey, until: number): void {
+export function expireFields(keys: WritableKeyspace, db: Database, o: StoredKey, until: number): void {
   const { state } = o;
   const deadlines = state?.deadlines ?? null;
   if (o.type !== HASH || deadlines === null || firstDue(deadlines) > until) return;
@@ -121,7 +133,7 @@ export function expireFields(keys: Keyspace, db: Database, o: StoredKey, until: 
     const head = items.entry(field);
     if (head !== null) fields++;
     for (let e = head; e !== null; e = e.next) removes.push(refOf(e));
-    for (let e = deadlines.entry(timedField(field)); e !== null; e = e.next) timed.push(refOf(e));
+    for (let e = deadlines.entry(deadlineField(field)); e !== null; e = e.next) timed.push(refOf(e));
     return --left > 0;
   });
   if (fields === items.size) {
@@ -129,22 +141,22 @@ export function expireFields(keys: Keyspace, db: Database, o: StoredKey, until: 
     return;
   }
   keys.stats.expiredFields += fields;
-  keys.isExpiring = true;
-  const adds = noteFields(keys, state!, removes, timed);
+  keys.scope.isExpiring = true;
+  const adds = expiryNoteOfFields(keys, state!, removes, timed);
   keys.writer.commit(db, o, { removes: [...removes, ...timed], adds });
-  keys.isExpiring = false;
-  keys.expired.push(o);
-  if (fields > 0) keys.notify?.(db, 'hexpired', o.key, 'h');
+  keys.scope.isExpiring = false;
+  keys.expiredToFold.push(o);
+  if (fields > 0) keys.listener.notify?.(db, 'hexpired', o.key, 'h');
 }
 
 /** The note for fields that expire, if one is needed. The note that it replaces is added to `removes`. */
-export function noteFields(
-  keys: Keyspace,
+export function expiryNoteOfFields(
+  keys: WritableKeyspace,
   state: KeyState,
   fields: readonly { field: string }[],
   removes: EntryRef[],
 ): Addition[] {
-  if (!fields.some(({ field }) => keys.mayHaveMissed(state.deadlines?.get(timedField(field))?.num ?? 0))) return [];
+  if (!fields.some(({ field }) => keys.mayHaveMissed(state.deadlines?.get(deadlineField(field))?.num ?? 0))) return [];
   for (let e = state.get(FIELDS_EXPIRED); e !== null; e = e.next) removes.push(refOf(e));
   return [ExpiryNote.ofFields(state, fields).entry];
 }
@@ -154,7 +166,7 @@ export function noteFields(
  * @returns false if there is nothing to subtract from. What the event added is then removed, if it still exists
  */
 export function undoItemIncrement(
-  keys: Keyspace,
+  keys: WritableKeyspace,
   db: Database,
   o: StoredKey,
   change: UndoRecord,
@@ -163,10 +175,10 @@ export function undoItemIncrement(
   const me = keys.actor;
   const head = o.state?.get(field) ?? null;
   if (head === null || !hasIncrement(head, me, change.to)) return false;
-  if (isNew) for (let e: Entry | null = head; e !== null; e = e.next) if (change.made(e, me)) return false;
+  if (isNew) for (let e: Entry | null = head; e !== null; e = e.next) if (change.hasAdded(e, me)) return false;
   // whoever wrote the present entry must find it again; of this change's own entry, whoever wrote the field before
   const owners: UndoRecord[] = [];
-  const maker = makers(o.changes, me)(head);
+  const maker = makerLookupOf(o.changes, me)(head);
   if (maker !== change) owners.push(...(maker === null ? [] : [maker]));
   else
     for (let c = change.earlier; c !== null; c = c.earlier) {
@@ -174,54 +186,61 @@ export function undoItemIncrement(
       owners.push(c);
       if (!c.undone) break;
     }
-  const { delta, data, num } = without(shownOf(head), by);
+  const { delta, data, num } = withoutIncrement(shownOf(head), by);
   const hlc = keys.clock.next();
   const aux = auxOfIncrement(field, head, delta, { actor: me, hlc, since: keys.chainStart });
   const removes: EntryRef[] = [];
   for (let e: Entry | null = head; e !== null; e = e.next) removes.push(refOf(e));
   keys.writer.commit(db, o, { removes, adds: [{ field, data, num, aux }] }, hlc);
-  for (const c of owners) c.returns({ field, actor: me, hlc });
+  for (const c of owners) c.noteRestored({ field, actor: me, hlc });
   return true;
 }
 
 /** A complete new value for a collection. */
-export interface Whole {
+export interface CollectionValue {
   type: number;
   deadline: number;
   large: boolean;
-  items: readonly Item[] | Bulk;
+  items: readonly Item[] | BulkItems;
   /** Deadlines of a hash's fields. */
-  timed?: readonly Item[];
+  fieldDeadlines?: readonly Item[];
 }
 
 /** Makes a key hold this collection, whatever it held before. @param to the event's stamp */
-export function replaceCollection(keys: Keyspace, db: Database, o: StoredKey, whole: Whole, to: number): void {
-  const { type, deadline, large, items, timed = [] } = whole;
-  const adds = items instanceof Bulk ? items : items.map(({ field, data, num }) => ({ field, data, num, aux: '' }));
-  overwrite(keys, db, o, [makeHead(type, deadline, large)], adds, to);
+export function replaceCollection(
+  keys: WritableKeyspace,
+  db: Database,
+  o: StoredKey,
+  whole: CollectionValue,
+  to: number,
+): void {
+  const { type, deadline, large, items, fieldDeadlines: timed = [] } = whole;
+  const adds =
+    items instanceof BulkItems ? items : items.map(({ field, data, num }) => ({ field, data, num, aux: '' }));
+  overwriteWithItems(keys, db, o, [makeHead(type, deadline, large)], adds, to);
   if (timed.length > 0) keys.writer.commit(db, o, { adds: timed.map((item) => ({ ...item, aux: '' })) });
 }
 
-export function overwrite(
-  keys: Keyspace,
+export function overwriteWithItems(
+  keys: WritableKeyspace,
   db: Database,
   o: StoredKey,
   others: Addition[],
-  items: Addition[] | Bulk,
+  items: Addition[] | BulkItems,
   to: number,
 ): void {
   o.flags &= ~RAW;
-  const bulk = items instanceof Bulk ? items : Bulk.of(items);
+  const bulk = items instanceof BulkItems ? items : BulkItems.of(items);
   if (bulk === null) keys.writer.overwrite(db, o, [...others, ...(items as Addition[])], to);
   else keys.writer.overwrite(db, o, others, to, bulk);
 }
 
 /** Unfinished copies, by the items that are copied. */
-const copies = new WeakMap<Items, SlicedCopy>();
+const unfinishedCopies = new WeakMap<Items, SlicedCopy>();
 
-/** Copies a collection to `target`, whatever that held. @param mayWait see `Keyspace.copyTo` */
+/** Copies a collection to `target`, whatever that held. @param mayWait see `EventWriter.copyTo` */
 export function copyCollection(
-  keys: Keyspace,
+  keys: WritableKeyspace,
   source: StoredKey,
   db: Database,
   target: StoredKey,
@@ -231,13 +250,14 @@ export function copyCollection(
   const deadline = deadlineOf(source);
   const state = source.state!;
   const items = state.itemsOf(type)!;
-  const copying = copies.get(items) ?? new SlicedCopy(items, keys.actor, COLLECTIONS[type].copied ?? null);
-  if (mayWait && items.size > COPY_AT_ONCE && copying.passes < COPY_PASSES && copying.look() > COPY_AT_ONCE) {
-    copies.set(items, copying);
+  const copying =
+    unfinishedCopies.get(items) ?? new SlicedCopy(items, keys.actor, COLLECTIONS[type].copiedContent ?? null);
+  if (mayWait && items.size > COPY_AT_ONCE && copying.passes < COPY_PASSES && copying.findUncopied() > COPY_AT_ONCE) {
+    unfinishedCopies.set(items, copying);
     copying.passes++;
-    keys.miss({ db: keys.databases[source.db], key, slot, ahead: copying });
+    keys.scope.miss({ db: keys.databases[source.db], key, slot, preparation: copying });
   }
-  copies.delete(items);
+  unfinishedCopies.delete(items);
   const to = keys.clock.next();
   const head = makeHead(type, deadline, hasOutgrown(source));
   target.flags &= ~RAW;

@@ -7,8 +7,10 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
+import type { KeyEvent } from '../../crdt/core/event.ts';
 import { NONE, REGISTER } from '../../crdt/core/kinds.ts';
-import { fingerprint, type KeyEvent, KeyState } from '../../crdt/core/state.ts';
+import { fingerprint } from '../../crdt/state/encoding.ts';
+import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf, stretchOf } from '../../ring/slots.ts';
 import { runs } from '../../sim/effort.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
@@ -30,7 +32,7 @@ class Node {
 
   private constructor(store: Store) {
     this.store = store;
-    store.keys.sole = false;
+    store.keys.isSoleMember = false;
   }
 
   static async open(seed: number, time: VirtualTime): Promise<Node> {
@@ -67,7 +69,7 @@ class Node {
   }
 
   object() {
-    return this.store.keys.object(this.store.keys.databases[0], 'k', SLOT);
+    return this.store.keys.objectOf(this.store.keys.databases[0], 'k', SLOT);
   }
 
   text(): string | null {
@@ -164,15 +166,15 @@ test('every increment counts, except those that an overwrite saw', async () => {
         } else {
           const node = nodes[o.who];
           const { keys } = node.store;
-          keys.now = time.now();
+          keys.scope.now = time.now();
           const db = keys.databases[0];
           const found = keys.peekForWrite(db, 'k', SLOT);
           if (o.op === 'incr') {
             const now = Number(found?.text() ?? 0);
-            keys.strings.increment(db, keys.object(db, 'k', SLOT), 'k', SLOT, now, now + o.by);
+            keys.strings.increment(db, keys.objectOf(db, 'k', SLOT), 'k', SLOT, now, now + o.by);
             spread(o.who, { by: o.by, overwrites: false, base: null });
           } else if (o.op === 'set') {
-            keys.strings.set(db, keys.object(db, 'k', SLOT), 'k', SLOT, String(o.to), 0);
+            keys.strings.set(db, keys.objectOf(db, 'k', SLOT), 'k', SLOT, String(o.to), 0);
             spread(o.who, { by: 0, overwrites: true, base: o.to });
           } else if (found !== null) {
             keys.writer.remove(db, found);
@@ -243,13 +245,13 @@ test('in whatever order a flush and the writes around it come, all replicas end 
         const live = found !== null && found.type !== NONE;
         if (o.op === 'join') keys.remoteEvents.joinState(db, 'k', SLOT, stateOf(nodes[o.from]), true);
         else if (o.op === 'flush') {
-          keys.whole.flush(db);
+          keys.wholeDatabases.flush(db);
           const { floor } = db;
           for (const to of nodes)
             if (to !== node)
               flight.push(() => {
                 if (dbOf(to).floor >= floor) return;
-                to.store.keys.whole.flushBelow(dbOf(to), floor, to.store.hlc.current());
+                to.store.keys.wholeDatabases.flushBelow(dbOf(to), floor, to.store.hlc.current());
                 spread(to);
               });
         } else if (o.op === 'incr') {
@@ -281,7 +283,7 @@ test('a simple register that is taken as it came is what a join makes of it, her
   const take = (n: Node) => {
     const fresh = new StoredKey('k', SLOT, 0);
     assert.ok(decodeSimple(fresh, new ByteReader(w.toBuffer())));
-    return n.store.keys.remoteEvents.takeSimple(dbOf(n), fresh, w.buf, 0, w.pos);
+    return n.store.keys.remoteEvents.joinSimple(dbOf(n), fresh, w.buf, 0, w.pos);
   };
   assert.equal(take(taker), true);
   assert.ok(joiner.store.keys.remoteEvents.joinState(dbOf(joiner), 'k', SLOT, maker.object()!.toState(), true));
@@ -312,24 +314,24 @@ test('news are known by slot; of those of long ago, by their stretch', async () 
   const give = (key: string) => {
     const made = a.store.keys;
     const [db, slot] = [made.databases[0], slotOf(key)];
-    made.strings.set(db, made.object(db, key, slot), key, slot, 'v', 0);
+    made.strings.set(db, made.objectOf(db, key, slot), key, slot, 'v', 0);
     for (const event of a.collect()) keys.remoteEvents.replay(keys.databases[0], key, event);
   };
   const told: number[] = [];
   keys.remoteEvents.onNews = (slot) => told.push(slot);
   give('k');
-  const then = keys.remoteEvents.news;
+  const then = keys.remoteEvents.newsCount;
   give(near[0]);
   give(far);
   assert.deepEqual(told, [SLOT, slotOf(near[0]), slotOf(far)]);
   const since = (key: string, n: number) => keys.remoteEvents.hadNews(slotOf(key), n);
   assert.deepEqual([since('k', then - 1), since('k', then)], [true, false]);
-  assert.deepEqual([since(near[0], then), since(near[0], keys.remoteEvents.news)], [true, false]);
+  assert.deepEqual([since(near[0], then), since(near[0], keys.remoteEvents.newsCount)], [true, false]);
   assert.ok(!since(near[1], then));
   assert.ok(since(far, then));
-  const before = keys.remoteEvents.news;
+  const before = keys.remoteEvents.newsCount;
   for (let i = 0; i < RECENT_NEWS; i++) give(far);
-  assert.equal(keys.remoteEvents.news, before + RECENT_NEWS);
+  assert.equal(keys.remoteEvents.newsCount, before + RECENT_NEWS);
   assert.ok(!since(near[1], before) && since(far, before));
   assert.ok(since(near[1], then), 'it might have been this one');
   assert.ok(!since(near[1], then + 1), 'nothing of the stretch');

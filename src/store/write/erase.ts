@@ -10,31 +10,34 @@
  * after all, they come back from there.
  */
 import { Context } from '../../causality/context.ts';
-import { runField, subtractDecimals, sumPayload, sumText } from '../../crdt/core/counter.ts';
+import { subtractDecimals } from '../../crdt/core/decimals.ts';
+import { Entry } from '../../crdt/core/entry.ts';
 import { LARGE_BYTES } from '../../crdt/core/recent-events.ts';
-import { copyOf, Entry, type Erasure, KeyState } from '../../crdt/core/state.ts';
-import { isVoid, raise } from '../../crdt/flush-floor.ts';
+import { dropBelowFloor, isVoid } from '../../crdt/flush-floor.ts';
+import { runField, sumPayload, sumText } from '../../crdt/state/counter.ts';
+import { copyEntry, type Erasure, KeyState } from '../../crdt/state/state.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { recordErasure, recordForget, recordState } from '../journal/records.ts';
-import type { Database, Keyspace } from '../memory/keyspace.ts';
-import { expand, refresh } from '../memory/simple-forms.ts';
+import type { Database } from '../keyspace/database.ts';
+import { expandToState, refreshView } from '../memory/simple-forms.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
+import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /**
  * Returns false, with nothing changed, if the changes must be undone instead. Nobody may be sent the key until the
  * journal has this on disk: after a crash the events would count again.
  * @param changes of one key in memory, the latest first
  */
-export function erase(keys: Keyspace, changes: readonly UndoRecord[], drops = false): boolean {
+export function erase(keys: WritableKeyspace, changes: readonly UndoRecord[], drops = false): boolean {
   const { key, slot } = changes[0].o;
   const db = keys.databases[changes[0].o.db];
-  const o = keys.ensure(db, key, slot);
+  const o = keys.ensureObject(db, key, slot);
   const areLatest = changes.every((c, i) => c === (i === 0 ? o.changes : changes[i - 1].earlier));
   if (!areLatest || !changes.every(isExact)) return false;
-  const s = expand(o);
+  const s = expandToState(o);
   // whether a step is still the last of its run shows on the way
-  if (changes.some((c) => c.run !== 0) && !takeOut(s.clone(), changes, keys.actor, db.floor)) return false;
-  takeOut(s, changes, keys.actor, db.floor);
+  if (changes.some((c) => c.run !== 0) && !removeChanges(s.clone(), changes, keys.actor, db.floor)) return false;
+  removeChanges(s, changes, keys.actor, db.floor);
   const seen = s.context;
   const stamps = changes.map((c) => c.to);
   const first = stamps[stamps.length - 1];
@@ -46,53 +49,54 @@ export function erase(keys: Keyspace, changes: readonly UndoRecord[], drops = fa
     keys.chainStart = keys.clock.current();
   }
   // the notes must name every entry whose dot goes
-  const isNamed = changes.every((c) => c.covers === null && c.run === 0) && !(drops && keys.writer.lastUnnoted > first);
+  const isNamed =
+    changes.every((c) => c.covers === null && c.run === 0) && !(drops && keys.writer.lastUnrecordedStamp > first);
   if (s.bytes >= LARGE_BYTES && isNamed) {
     const made = changes.flatMap((c) => c.fields.map((field) => ({ field, actor: keys.actor, hlc: c.to })));
     const left = new KeyState(s.context);
-    left.gone = s.gone;
-    for (const e of changes.flatMap((c) => c.displaced)) if (s.find(e.field, e.actor, e.hlc)) left.insert(copyOf(e));
-    recordErasure(keys.journal.w, db.index, key, { seen, made, left });
+    left.rememberedRemovals = s.rememberedRemovals;
+    for (const e of changes.flatMap((c) => c.displaced)) if (s.find(e.field, e.actor, e.hlc)) left.insert(copyEntry(e));
+    recordErasure(keys.journal.w, db.index, key, { seen, added: made, remainder: left });
     keys.journal.noteErasure();
   } else {
     // a join would not bring anything back
     recordForget(keys.journal.w, db.index, key);
     recordState(keys.journal.w, db.index, key, s);
   }
-  refresh(o, keys.now);
-  keys.changed(db, o);
+  refreshView(o, keys.scope.now);
+  keys.afterChange(db, o);
   return true;
 }
 
-export function replayErasure(keys: Keyspace, db: Database, key: string, erasure: Erasure): void {
+export function replayErasure(keys: WritableKeyspace, db: Database, key: string, erasure: Erasure): void {
   keys.journal.noteErasure();
-  raise(erasure.left, db.floor);
+  dropBelowFloor(erasure.remainder, db.floor);
   if (erasure.seen.highest() <= db.floor) return;
-  const o = keys.ensure(db, key, slotOf(key));
-  expand(o).rewind(erasure);
-  refresh(o, keys.now);
-  keys.changed(db, o);
+  const o = keys.ensureObject(db, key, slotOf(key));
+  expandToState(o).rewind(erasure);
+  refreshView(o, keys.scope.now);
+  keys.afterChange(db, o);
 }
 
 /** Does the note still say exactly what the event added and removed? */
 function isExact(c: UndoRecord): boolean {
-  return c.returned === null && !c.isRewritten;
+  return c.restoredAs === null && !c.isRewritten;
 }
 
 /** Returns false if it meets a step whose run has gone on. */
-function takeOut(s: KeyState, changes: readonly UndoRecord[], me: number, floor: number): boolean {
+function removeChanges(s: KeyState, changes: readonly UndoRecord[], me: number, floor: number): boolean {
   for (const c of changes) {
     const fields = c.run === 0 ? c.fields : [runField(me, c.run)];
     const made = fields.flatMap((field) => s.find(field, me, c.to) ?? []);
     if (c.run !== 0 && made.length === 0) return false;
     for (const e of made) s.removeOne(e.field, e.actor, e.hlc);
     for (const e of c.run === 0 ? c.displaced : stepBefore(made[0], c))
-      if (!isVoid(e.field, e.hlc, floor)) s.insert(copyOf(e));
+      if (!isVoid(e.field, e.hlc, floor)) s.insert(copyEntry(e));
   }
   return true;
 }
 
-function stepBefore(step: Entry, { before, by }: UndoRecord): Entry[] {
+function stepBefore(step: Entry, { previousStep: before, incrementBy: by }: UndoRecord): Entry[] {
   if (typeof before !== 'number') return [before];
   const { data, num } = sumPayload(subtractDecimals(sumText(step), String(by)));
   return before === 0 ? [] : [new Entry(step.field, step.actor, before, data, num)];

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { isTombstone } from '../../crdt/collections/head.ts';
-import { fingerprint } from '../../crdt/core/state.ts';
+import { fingerprint } from '../../crdt/state/encoding.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { effort } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
@@ -39,17 +39,17 @@ async function tell({ before, one = [HOUR], other = [], late = [], after }: Stor
     for (const line of other) b.run(line);
     await time.advance(1500);
     // a write that finds something expired removes it
-    b.store.keys.now = time.now();
+    b.store.keys.scope.now = time.now();
     b.store.keys.peekForWrite(b.store.keys.databases[0], 'k', slotOf('k'));
     b.collect();
     for (const line of late) b.run(line);
     await time.advance(5);
-    for (const side of sides) side.store.keys.now = time.now();
+    for (const side of sides) side.store.keys.scope.now = time.now();
     if (way === 'events') for (const m of b.made) a.receive(m);
     else if (way === 'answer first') {
       // the second replica hears what the first has put back before it hears of the expiry
       a.made.length = 0;
-      a.store.keys.onOwn = () => a.collect();
+      a.store.keys.listener.onBackgroundWrite = () => a.collect();
       for (const m of b.made) a.receive(m);
       for (const m of [...a.made, ...b.made]) twin.receive(m);
     } else for (const side of [a, twin]) side.join('k', b.state('k'));
@@ -220,7 +220,7 @@ test('three replicas that count, prolong, expire and meet at random agree, and c
     const random = new SeededRandom(seed);
     const [counter, hash] = [`c${seed}`, `h${seed}`];
     const meet = (to: Side, from: Side) => {
-      to.store.keys.now = time.now();
+      to.store.keys.scope.now = time.now();
       for (const key of [counter, hash]) to.join(key, from.state(key));
     };
     // each step is a digit of its own

@@ -1,10 +1,10 @@
 /** Changes of whole databases: `FLUSHDB` raises a floor below which all is void, and `SWAPDB` swaps two numbers. */
 
-import type { EntryRef } from '../../crdt/core/state.ts';
-import { raise } from '../../crdt/flush-floor.ts';
+import type { EntryRef } from '../../crdt/core/event.ts';
+import { dropBelowFloor } from '../../crdt/flush-floor.ts';
 import { recordFlush, recordSwap } from '../journal/records.ts';
-import type { Database, Keyspace } from '../memory/keyspace.ts';
-import { expand, refresh } from '../memory/simple-forms.ts';
+import type { Database } from '../keyspace/database.ts';
+import { expandToState, refreshView } from '../memory/simple-forms.ts';
 import {
   COUNTED,
   COUNTED_EXPIRES,
@@ -15,6 +15,7 @@ import {
   ROW_LIVE,
   type StoredKey,
 } from '../memory/stored-key.ts';
+import type { WritableKeyspace } from './writable-keyspace.ts';
 
 export class WholeDatabases {
   /** Set by the fold: the rows of a flushed database must be deleted, and swapped numbers stored. */
@@ -22,24 +23,24 @@ export class WholeDatabases {
   onSwap: () => void = () => {};
   readonly onFlushed: ((db: Database) => void)[] = [];
   /** Counts the flushes and swaps of commands. These can't be undone. */
-  done = 0;
-  private readonly keys: Keyspace;
+  flushesAndSwaps = 0;
+  private readonly keys: WritableKeyspace;
 
-  constructor(keys: Keyspace) {
+  constructor(keys: WritableKeyspace) {
     this.keys = keys;
   }
 
   /** Voids everything that a database holds now. */
   flush(db: Database): void {
     const { keys } = this;
-    keys.needsAll();
-    this.done++;
+    keys.requireAllKeys();
+    this.flushesAndSwaps++;
     const floor = keys.clock.next();
     recordFlush(keys.journal.w, db.index, floor);
     // a clock far ahead has stamped these keys, and no floor of this node is above them
     const ahead = this.applyFlush(db, floor);
     for (const o of ahead) keys.writer.overwrite(db, o, []);
-    if (ahead.length > 0) keys.onOwn?.();
+    if (ahead.length > 0) keys.listener.onBackgroundWrite?.();
   }
 
   /**
@@ -57,10 +58,10 @@ export class WholeDatabases {
       for (const e of o.toState().entries())
         if (isVoid(e)) removes.push({ field: e.field, actor: e.actor, hlc: e.hlc });
       // nor may such a write come back when a later one is taken back
-      if (o.changes !== null) keys.undoLog.lose(o, keys.actor, isVoid);
+      if (o.changes !== null) keys.undoLog.dropDisplaced(o, keys.actor, isVoid);
       if (removes.length > 0) keys.writer.commit(db, o, { removes });
     }
-    keys.onOwn?.();
+    keys.listener.onBackgroundWrite?.();
   }
 
   /** Returns the keys of which something is left. */
@@ -73,45 +74,45 @@ export class WholeDatabases {
     for (let i = 0; i < db.shards.length; i++) {
       const shard = db.shards[i];
       if (shard.complete && shard.size === 0) continue;
-      for (const o of shard.objects.values()) if (o.highest() > floor) kept.push(o);
-      for (const a of shard.records.values()) if (packed.to(a) > floor) kept.push(packed.copy(a));
-      keys.clearShard(db, i, true);
+      for (const o of shard.objects.values()) if (o.highestStamp() > floor) kept.push(o);
+      for (const a of shard.records.values()) if (packed.to(a) > floor) kept.push(packed.toObject(a));
+      keys.residents.clearShard(db, i, true);
     }
     keys.dirtyLists.dirty = keys.dirtyLists.dirty.filter((o) => o.db !== db.index);
     db.keys = 0;
     db.expires = 0;
-    for (const o of kept) this.readopt(db, o);
+    for (const o of kept) this.keepSurvivor(db, o);
     this.onFlush(db);
     for (const hear of this.onFlushed) hear(db);
     return kept;
   }
 
   /** Keeps an object that survives a flush. Its row is deleted with the others, and written again. */
-  private readopt(db: Database, o: StoredKey): void {
+  private keepSurvivor(db: Database, o: StoredKey): void {
     const { keys } = this;
     o.cost = 0;
     o.flags &= ~(COUNTED | COUNTED_EXPIRES | DIRTY | FOLDING | ROW_EXISTS | ROW_LIVE | ROW_EXPIRES);
-    const s = expand(o);
-    raise(s, db.floor);
-    s.rows = null;
-    refresh(o, keys.now);
-    keys.adopt(keys.shard(db, o.slot), o);
-    keys.changed(db, o);
+    const s = expandToState(o);
+    dropBelowFloor(s, db.floor);
+    s.rowChanges = null;
+    refreshView(o, keys.scope.now);
+    keys.residents.addObject(keys.shard(db, o.slot), o);
+    keys.afterChange(db, o);
   }
 
   /** Swaps the numbers by which clients know two databases. */
   swap(a: number, b: number): void {
     const { keys } = this;
-    this.done++;
+    this.flushesAndSwaps++;
     recordSwap(keys.journal.w, a, b);
     this.applySwap(a, b);
   }
 
   applySwap(a: number, b: number): void {
     const { keys } = this;
-    const t = keys.names[a];
-    keys.names[a] = keys.names[b];
-    keys.names[b] = t;
+    const t = keys.databasesByNumber[a];
+    keys.databasesByNumber[a] = keys.databasesByNumber[b];
+    keys.databasesByNumber[b] = t;
     this.onSwap();
   }
 }

@@ -7,7 +7,8 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
-import { fingerprint, KeyState } from '../../crdt/core/state.ts';
+import { encodeEntries, fingerprint } from '../../crdt/state/encoding.ts';
+import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { effort } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
@@ -96,7 +97,7 @@ function stateOf({ store: { keys } }: Side, name: string, sole: boolean): string
   const a = keys.packed.findKey(0, name);
   if (a !== 0) assert.equal(keys.packed.contextHash(a), state.context.hash());
   const w = new ByteWriter();
-  state.encodeEntries(w);
+  encodeEntries(state, w);
   return `${state.count} ${state.bytes} ${state.checksum()} ${sole ? w.latin1() : fingerprint(state)}`;
 }
 
@@ -111,13 +112,13 @@ async function play(all: readonly string[], sole: boolean): Promise<number> {
       other.receive(m);
       const { keys } = replica.store;
       const slot = slotOf(m.key);
-      keys.now = time.now();
-      replica.apply(m, keys.hashOf(keys.databases[0], Buffer.from(m.key), 0, m.key.length, slot, true));
+      keys.scope.now = time.now();
+      replica.apply(m, keys.contextHashOf(keys.databases[0], Buffer.from(m.key), 0, m.key.length, slot, true));
     }
   };
   // that one goes the general way
-  general.store.keys.editable = () => -1;
-  general.store.keys.edits.beginIn = () => false;
+  general.store.keys.editableCollection = () => -1;
+  general.store.keys.edits.beginInObject = () => false;
   general.store.keys.editableString = () => -1;
   general.store.keys.strings.setBytes = () => false;
   general.store.keys.strings.incrementBytes = () => Number.NaN;
@@ -134,8 +135,8 @@ async function play(all: readonly string[], sole: boolean): Promise<number> {
         const { undoLog, undo } = side.store.keys;
         const change = changes?.[n] ?? null;
         if (word === 'revert') {
-          undoLog.doom(change);
-          for (let c = change; c !== null; c = c.next) undo.change(c);
+          undoLog.markForUndo(change);
+          for (let c = change; c !== null; c = c.next) undo.undoChange(c);
         }
         undoLog.forget(change);
         side.collect();
@@ -244,7 +245,7 @@ for (const [type, own] of Object.entries({ hash, set, zset, list, string }))
             replies,
             commands.map((command) => plain.run(command)),
           );
-        } else keys.undo.takeBack();
+        } else keys.undo.undoFailedCommand();
         one.store.keyCache.pack();
         assert.deepEqual(seenOf(one), seenOf(plain));
         for (const m of one.made.splice(0)) replayed.receive(m);
@@ -260,24 +261,24 @@ test('alone, keys that a script has deleted take no memory, unless a WATCH may a
   for (const isWatched of [false, true]) {
     const side = await Side.open(1, new VirtualTime(), true);
     const { keys } = side.store;
-    if (isWatched) keys.watchedAt = keys.seconds;
+    if (isWatched) keys.watchedAt = keys.scope.seconds;
     side.run('HSET job a 1');
     keys.undo.allOrNothing(() => ['SET lock 1', 'DEL job lock'].map((line) => side.run(line)));
     assert.equal(keys.databases[0].shards[0].size, isWatched ? 2 : 0);
-    assert.equal(keys.bytes > 0, isWatched);
+    assert.equal(keys.accounts.bytes > 0, isWatched);
   }
 });
 
 test('alone, a counter that begins again where a deleted key has left a trace can be packed', async () => {
   const side = await Side.open(1, new VirtualTime(), true);
   const { keys } = side.store;
-  keys.watchedAt = keys.seconds;
+  keys.watchedAt = keys.scope.seconds;
   assert.deepEqual(
     ['INCR k', 'DEL k', 'INCR k', 'INCR k'].map((line) => side.run(line)),
     [1, 1, 1, 2],
   );
   const [shard] = keys.databases[0].shards;
-  assert.notEqual(keys.repack(shard, shard.get('k')!), 0);
+  assert.notEqual(keys.residents.repack(shard, shard.get('k')!), 0);
 });
 
 test('a hash that others have written is changed as bytes from the second write on, at a replica too', async () => {
@@ -286,7 +287,7 @@ test('a hash that others have written is changed as bytes from the second write 
   /** Returns whether the replica has applied the write as bytes. */
   const write = (side: Side, line: string) => {
     const { keys } = replica.store;
-    const before = keys.hashOf(keys.databases[0], Buffer.from('k'), 0, 1, slotOf('k'), false);
+    const before = keys.contextHashOf(keys.databases[0], Buffer.from('k'), 0, 1, slotOf('k'), false);
     side.run(line);
     const [made] = side.made.splice(0);
     (side === first ? next : first).receive(made);

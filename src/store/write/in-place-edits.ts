@@ -7,15 +7,16 @@
  * can't be packed. The caller then takes the general path (`event-writer`, or `remote-events` for events of other
  * nodes).
  *
- * A larger collection has an object. `beginIn` tells whether its items can be changed in place. If they can, nothing
- * fails after that.
+ * A larger collection has an object. `beginInObject` tells whether its items can be changed in place. If they can,
+ * nothing fails after that.
  */
+
 import { ByteWriter, compareBytes, copyBytes, f64At, moveBytes, putU53, u53At, workBuffer } from '../../base/bytes.ts';
 import { addHash, crcOf, spread52, subtractHash } from '../../base/hash.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { LEAF_BYTES, lengthBytes, putLength } from '../../crdt/btree/leaf.ts';
-import { type Arguments, GONE } from '../../crdt/collections/argv-fields.ts';
+import { type Arguments, REMOVED_ITEM } from '../../crdt/collections/argv-fields.ts';
 import { headField, makeHead } from '../../crdt/collections/head.ts';
 import { putStep } from '../../crdt/collections/list.ts';
 import { EncodedItems } from '../../crdt/core/encoded-items.ts';
@@ -25,19 +26,19 @@ import {
   HAS_AUX,
   HAS_NUM,
   HLC_BYTES,
-  type Looked,
   PLACED,
   PLAIN as PLAIN_ITEM,
+  type RecordView,
   readEntries,
 } from '../../crdt/core/entry.ts';
 import { ADDS, type Addition, COVERS, encodeRef, REMOVES } from '../../crdt/core/event.ts';
-import { PREFIX_BYTES, putNamed } from '../../crdt/core/hashed-fields.ts';
+import { PREFIX_BYTES, putNamedField } from '../../crdt/core/hashed-fields.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { HEAD, KIND_CODES, LIST } from '../../crdt/core/kinds.ts';
 import { PLACE_BYTES, PLACED_ACTOR, stampAt } from '../../crdt/core/list-position.ts';
 import { slotOfBytes } from '../../ring/slots.ts';
-import { begin, finish, KEY_EVENT } from '../journal/records.ts';
-import type { Database, Keyspace } from '../memory/keyspace.ts';
+import { beginRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
+import type { Database } from '../keyspace/database.ts';
 import {
   BYTES_AT,
   countBefore,
@@ -54,8 +55,10 @@ import {
   u16At,
 } from '../memory/packed-collection.ts';
 import { COLLECTION, isPackable } from '../memory/packed-keys.ts';
+import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import { EditedBytes, type UndoRecord } from '../memory/undo-log.ts';
+import type { WritableKeyspace } from './writable-keyspace.ts';
 
 const DOT_BYTES = ACTOR_BYTES + HLC_BYTES;
 /** An item's payload follows one byte for its form, and its dot. */
@@ -91,18 +94,18 @@ function contentOf(b: Buffer, at: number): number {
 }
 
 export class InPlaceEdits {
-  private readonly keys: Keyspace;
+  private readonly keys: WritableKeyspace;
   private readonly key = new ByteWriter();
   private db!: Database;
   private slot = 0;
   /** The key's record; 0 if it has none yet. */
-  private a = 0;
+  private address = 0;
   /** The key's object and its items, for a large collection. */
   private o: StoredKey | null = null;
   private tree: Items | null = null;
   private type = 0;
   /** The new value, and the number of its items. */
-  private readonly work = workBuffer(WORK_BYTES);
+  private readonly newValue = workBuffer(WORK_BYTES);
   private readonly items = new EncodedItems();
   private size = 0;
   // the sum of the hashes of all entries: the items and the head
@@ -124,10 +127,10 @@ export class InPlaceEdits {
   private readonly adds = new ByteWriter();
   private added = 0;
   /** What the event removes, with payloads, in case it must be restored. */
-  private readonly taken = new ByteWriter();
-  private isOdd = false;
+  private readonly displacedBytes = new ByteWriter();
+  private needsGeneralPath = false;
 
-  constructor(keys: Keyspace) {
+  constructor(keys: WritableKeyspace) {
     this.keys = keys;
   }
 
@@ -139,7 +142,7 @@ export class InPlaceEdits {
 
   /**
    * Begins an event of this node.
-   * @param a the key's record, from `Keyspace.editable`
+   * @param address the key's record, from `Keyspace.editableCollection`
    * @param to the event's stamp
    * @param large the collection is too large for Redis's compact encoding
    * @param deadline the new deadline in wall-clock ms, 0 for none; null to keep the present one
@@ -147,7 +150,7 @@ export class InPlaceEdits {
   begin(
     db: Database,
     slot: number,
-    a: number,
+    address: RecordAddress,
     type: number,
     to: number,
     large: boolean,
@@ -155,10 +158,11 @@ export class InPlaceEdits {
   ): void {
     const { keys } = this;
     this.setDot(to);
-    this.load(db, slot, a, type);
-    if (a === 0 && (keys.packed.slab.isFull || !isPackable(this.key.pos, WORK_BYTES))) this.isOdd = true;
-    else if (a === 0 || large !== this.large || deadline !== null) {
-      if (a !== 0) this.takeHead();
+    this.loadValue(db, slot, address, type);
+    if (address === NOT_PACKED && (keys.packed.slab.isFull || !isPackable(this.key.pos, WORK_BYTES)))
+      this.needsGeneralPath = true;
+    else if (address === NOT_PACKED || large !== this.large || deadline !== null) {
+      if (address !== NOT_PACKED) this.displaceHead();
       this.addHead(deadline ?? this.deadline, large);
     }
   }
@@ -167,9 +171,14 @@ export class InPlaceEdits {
    * Begins a change that only adds and removes items of a collection with an object. Returns false if that is not
    * possible in place.
    */
-  beginIn(db: Database, o: StoredKey, to: number): boolean {
+  beginInObject(db: Database, o: StoredKey, to: number): boolean {
     const { state, type } = o;
-    if (state === null || state.gone !== null || !state.isOneCollection || state.get(headField(type)) === null)
+    if (
+      state === null ||
+      state.rememberedRemovals !== null ||
+      !state.isOneCollection ||
+      state.get(headField(type)) === null
+    )
       return false;
     this.reset(db, o.slot, 0, type);
     this.setDot(to);
@@ -191,34 +200,34 @@ export class InPlaceEdits {
     putU53(dot, ACTOR_BYTES, to);
   }
 
-  private reset(db: Database, slot: number, a: number, type: number): void {
+  private reset(db: Database, slot: number, address: RecordAddress, type: number): void {
     this.db = db;
     this.slot = slot;
-    this.a = a;
+    this.address = address;
     this.o = this.tree = null;
     this.type = type;
-    this.isOdd = false;
+    this.needsGeneralPath = false;
     this.removed = this.added = 0;
     this.removes.clear();
     this.adds.clear();
-    this.taken.clear();
+    this.displacedBytes.clear();
     scratch.clear();
   }
 
   /** Copies the present value. */
-  private load(db: Database, slot: number, a: number, type: number): void {
-    const { work, items } = this;
+  private loadValue(db: Database, slot: number, address: RecordAddress, type: number): void {
+    const { newValue: work, items } = this;
     const { packed } = this.keys;
-    this.reset(db, slot, a, type);
-    if (a === 0) {
+    this.reset(db, slot, address, type);
+    if (address === NOT_PACKED) {
       items.set(work, FIRST_ITEMS_AT, FIRST_ITEMS_AT);
       this.size = this.sum = this.bytes = this.deadline = 0;
       this.large = false;
       return;
     }
-    const start = packed.valueStart(a);
-    const end = packed.valueBytes(a);
-    copyBytes(work, 0, packed.bytes(a), start, start + end);
+    const start = packed.valueStart(address);
+    const end = packed.valueBytes(address);
+    copyBytes(work, 0, packed.bytes(address), start, start + end);
     items.set(work, itemsAt(work, 0), end);
     this.size = countBefore(work, items.start);
     this.sum = u53At(work, SUM_AT);
@@ -226,13 +235,13 @@ export class InPlaceEdits {
     this.headActor = headActorAt(work, 0);
     this.headStamp = u53At(work, HEAD_AT);
     this.large = work[LARGE_AT] === 1;
-    this.deadline = packed.deadline(a);
+    this.deadline = packed.deadline(address);
   }
 
   /** Puts an item in place of what its field held; null removes it. Call it once per field and event. */
   write(field: string, item: Addition | null): void {
     const content = item === null ? 0 : item.data.length + item.aux.length;
-    if (!this.takes(field.length + content)) return;
+    if (!this.hasRoomFor(field.length + content)) return;
     const { adds } = this;
     const at = adds.pos;
     adds.str(field);
@@ -248,7 +257,7 @@ export class InPlaceEdits {
     const fieldBytes = PREFIX_BYTES + offsets[2 * name + 1] - offsets[2 * name];
     const at = adds.pos;
     adds.varint(fieldBytes);
-    putNamed(adds, KIND_CODES[this.type], buf, offsets[2 * name], offsets[2 * name + 1]);
+    putNamedField(adds, KIND_CODES[this.type], buf, offsets[2 * name], offsets[2 * name + 1]);
     this.writeArgument(at, fieldBytes, argv, data, num);
   }
 
@@ -265,66 +274,66 @@ export class InPlaceEdits {
   /** Removes the first or last item. */
   pop(left: boolean): void {
     const { tree, items } = this;
-    if (tree === null) items.outermost(left);
-    this.noteRemoval(tree === null ? items : tree.leaves.outermost(left)!);
-    this.cut();
+    if (tree === null) items.readEnd(left);
+    this.noteRemoval(tree === null ? items : tree.leaves.leafAtEnd(left)!);
+    this.removeFound();
   }
 
   /** Stores the new value. Returns false if the last item would be removed, since that deletes the key. */
   done(): boolean {
-    const { keys, a, to, slot, o } = this;
-    if (this.isOdd || this.size === 0) return false;
+    const { keys, address, to, slot, o } = this;
+    if (this.needsGeneralPath || this.size === 0) return false;
     if (this.added + this.removed === 0) return true;
     if (o !== null) {
-      this.doneIn(o);
+      this.doneInObject(o);
       return true;
     }
     const { packed } = keys;
-    const isNew = a === 0;
-    const from = isNew ? to - 1 : packed.to(a);
-    const start = isNew ? from : packed.from(a);
+    const isNew = address === NOT_PACKED;
+    const from = isNew ? to - 1 : packed.to(address);
+    const start = isNew ? from : packed.from(address);
     if (keys.outbox !== null) {
-      const context = !keys.firm ? null : isNew ? new Context() : packed.context(a);
-      keys.outbox.add(slot, isNew ? 0 : packed.contextHash(a), context, keys.journal);
+      const context = !keys.scope.isFirm ? null : isNew ? new Context() : packed.context(address);
+      keys.outbox.add(slot, isNew ? 0 : packed.contextHash(address), context, keys.journal);
     }
-    this.record(isNew, from);
-    this.store(start);
-    if (keys.undoLog.isOn) this.note(keys.packedUndo.note(keys.lastRecord, to), isNew);
+    this.writeJournalRecord(isNew, from);
+    this.storeValue(start);
+    if (keys.undoLog.isRecording) this.fillUndoRecord(keys.packedUndo.noteEvent(keys.scope.lastRecord, to), isNew);
     return true;
   }
 
   /** The same for a collection with an object. */
-  private doneIn(o: StoredKey): void {
+  private doneInObject(o: StoredKey): void {
     const { keys, actor, to } = this;
     const { journal, undoLog, writer } = keys;
     const state = o.state!;
     const { context } = state;
-    const from = writer.chainFrom(context.max(actor), to);
-    if (keys.outbox !== null) writer.noteAfter(o.slot, context.hash(), context);
-    const event = this.record(false, from);
+    const from = writer.chainFrom(context.highestOf(actor), to);
+    if (keys.outbox !== null) writer.noteBasis(o.slot, context.hash(), context);
+    const event = this.writeJournalRecord(false, from);
     context.add(actor, from, to);
     state.adoptSums(this.size, this.bytes, this.sum);
-    if (keys.outbox !== null) state.remember(journal.w.buf, event, journal.w.pos);
-    if (undoLog.isOn) this.note(undoLog.note(o, to), false);
-    keys.changed(this.db, o);
+    if (keys.outbox !== null) state.rememberEvent(journal.w.buf, event, journal.w.pos);
+    if (undoLog.isRecording) this.fillUndoRecord(undoLog.noteEvent(o, to), false);
+    keys.afterChange(this.db, o);
     this.o = this.tree = null;
   }
 
   // ------------------------------------------------------------------ items
 
   /** Can the change go on, with an item of this length? */
-  private takes(bytes: number): boolean {
-    if (bytes > LEAF_BYTES && this.tree === null) this.isOdd = true;
-    return !this.isOdd;
+  private hasRoomFor(bytes: number): boolean {
+    if (bytes > LEAF_BYTES && this.tree === null) this.needsGeneralPath = true;
+    return !this.needsGeneralPath;
   }
 
   /** Completes the item whose field `adds` has from `at` on. */
   private writeArgument(at: number, fieldBytes: number, { buf, offsets }: Arguments, data: number, num: number): void {
     const { adds } = this;
     const content = data < 0 ? 0 : offsets[2 * data + 1] - offsets[2 * data];
-    if (!this.takes(fieldBytes + content)) return;
+    if (!this.hasRoomFor(fieldBytes + content)) return;
     const payload = adds.pos;
-    if (data !== GONE) {
+    if (data !== REMOVED_ITEM) {
       const hasNum = num !== 0 || Object.is(num, -0);
       adds.u8(hasNum ? HAS_NUM : 0);
       if (hasNum) adds.f64(num);
@@ -340,7 +349,7 @@ export class InPlaceEdits {
   private replace(at: number, fieldBytes: number, payload: number, content: number): void {
     const { adds, items, tree } = this;
     const { buf, pos } = adds;
-    let found: Looked | null;
+    let found: RecordView | null;
     if (tree !== null) found = tree.leaves.find(buf, payload - fieldBytes, payload);
     else found = items.seek(buf, payload - fieldBytes, payload) ? items : null;
     if (found !== null) this.noteRemoval(found);
@@ -350,17 +359,17 @@ export class InPlaceEdits {
       return;
     }
     adds.pos = at;
-    if (found !== null) this.cut();
+    if (found !== null) this.removeFound();
   }
 
   /** Removes the item that was found. */
-  private cut(): void {
+  private removeFound(): void {
     if (this.tree === null) this.splice(this.items.restEnd, this.items.recordAt);
     else this.tree.write(null);
   }
 
   /** Notes that the event removes the item that was read last. The caller writes what replaces it. */
-  private noteRemoval(found: Looked): true {
+  private noteRemoval(found: RecordView): true {
     const { removes } = this;
     const { buffer: b, recordAt, fieldAt, fieldEnd, restAt, restEnd } = found;
     const form = b[restAt];
@@ -371,7 +380,7 @@ export class InPlaceEdits {
       const payload = restAt + PAYLOAD;
       removes.copy(b, restAt + 1, payload);
       content = contentOf(b, payload);
-      this.leave(at, b, payload, restEnd);
+      this.subtractFromChecksum(at, b, payload, restEnd);
     } else if (form === PLACED) {
       const place = fieldEnd - PLACE_BYTES;
       removes.copy(b, place + PLACED_ACTOR, place + PLACED_ACTOR + ACTOR_BYTES);
@@ -380,11 +389,11 @@ export class InPlaceEdits {
       scratch.u8(0);
       scratch.varint(content);
       scratch.copy(b, restAt + 1, restEnd);
-      this.leave(at, scratch.buf, 0, scratch.pos);
+      this.subtractFromChecksum(at, scratch.buf, 0, scratch.pos);
     } else {
       // siblings, or an increment of one item
       removes.pos = at;
-      for (let e: Entry | null = readEntries(found, null); e !== null; e = e.next) this.takeEntry(e);
+      for (let e: Entry | null = readEntries(found, null); e !== null; e = e.next) this.displaceEntry(e);
       return true;
     }
     this.size--;
@@ -392,29 +401,29 @@ export class InPlaceEdits {
     return true;
   }
 
-  private takeEntry(e: Entry): void {
+  private displaceEntry(e: Entry): void {
     const { removes } = this;
     const at = removes.pos;
     encodeRef(removes, e);
     scratch.reset();
     encodePayload(scratch, e.data, e.num, e.aux);
-    this.leave(at, scratch.buf, 0, scratch.pos);
+    this.subtractFromChecksum(at, scratch.buf, 0, scratch.pos);
     this.size--;
     this.bytes -= e.field.length + e.data.length + e.aux.length;
   }
 
   /** Subtracts an entry from the checksum. `removes` has its name from `at` on, and its payload is b[start, end). */
-  private leave(at: number, b: Buffer, start: number, end: number): void {
-    const { removes, taken } = this;
+  private subtractFromChecksum(at: number, b: Buffer, start: number, end: number): void {
+    const { removes, displacedBytes: taken } = this;
     this.sum = subtractHash(this.sum, spread52(crcOf(b, start, end, crcOf(removes.buf, at, removes.pos))));
     this.removed++;
-    if (!this.keys.undoLog.isOn) return;
+    if (!this.keys.undoLog.isRecording) return;
     taken.copy(removes.buf, at, removes.pos);
     taken.copy(b, start, end);
   }
 
   /** Adds an entry to the checksum. Its field and payload are b[at, payload, end). */
-  private come(b: Buffer, at: number, payload: number, end: number): void {
+  private addToChecksum(b: Buffer, at: number, payload: number, end: number): void {
     const crc = crcOf(b, payload, end, crcOf(this.dot, 0, DOT_BYTES, crcOf(b, at, payload)));
     this.sum = addHash(this.sum, spread52(crc));
   }
@@ -437,7 +446,7 @@ export class InPlaceEdits {
     const isPlaced = this.isPlaced(b, payload - fieldBytes, payload);
     const rest = isPlaced ? 1 + content : PAYLOAD + end - payload;
     const bytes = payload - at + lengthBytes(rest) + rest;
-    let to = this.work;
+    let to = this.newValue;
     let p = items.recordAt;
     if (tree !== null) {
       scratch.reset();
@@ -446,7 +455,7 @@ export class InPlaceEdits {
       to = scratch.buf;
       p = 0;
     } else if (!this.splice(replaces ? items.restEnd : p, p + bytes)) return;
-    this.come(b, at, payload, end);
+    this.addToChecksum(b, at, payload, end);
     this.size++;
     this.bytes += fieldBytes + content;
     p = putLength(to, copyBytes(to, p, b, at, payload), rest);
@@ -460,10 +469,10 @@ export class InPlaceEdits {
    * Moves the bytes behind `from` to `to`. Returns false, with nothing changed, if the result is too long for one leaf.
    */
   private splice(from: number, to: number): boolean {
-    const { work, items } = this;
+    const { newValue: work, items } = this;
     const { end } = items;
     if (to > from && end - items.start + to - from > MOST_ITEMS_BYTES) {
-      this.isOdd = true;
+      this.needsGeneralPath = true;
       return false;
     }
     if (from !== to && from < end) moveBytes(work, to, from, end);
@@ -481,7 +490,7 @@ export class InPlaceEdits {
 
   // ------------------------------------------------------------------ the head
 
-  private takeHead(): void {
+  private displaceHead(): void {
     const { removes, type, dot } = this;
     const { field, data, num, aux } = makeHead(type, this.deadline, this.large);
     const at = removes.pos;
@@ -491,7 +500,7 @@ export class InPlaceEdits {
     removes.u53(this.headStamp);
     scratch.reset();
     encodePayload(scratch, data, num, aux);
-    this.leave(at, scratch.buf, 0, scratch.pos);
+    this.subtractFromChecksum(at, scratch.buf, 0, scratch.pos);
     this.bytes -= field.length + aux.length;
   }
 
@@ -502,7 +511,7 @@ export class InPlaceEdits {
     adds.str(field);
     const payload = adds.pos;
     encodePayload(adds, data, num, aux);
-    this.come(adds.buf, at, payload, adds.pos);
+    this.addToChecksum(adds.buf, at, payload, adds.pos);
     this.added++;
     this.setHead(deadline, large, field.length + aux.length);
   }
@@ -518,10 +527,10 @@ export class InPlaceEdits {
   // ------------------------------------------------------------------ what comes of it
 
   /** Writes the journal record, as `recordEvent` does. Returns where its event begins. */
-  private record(isNew: boolean, from: number): number {
+  private writeJournalRecord(isNew: boolean, from: number): number {
     const { keys, key, dot, removed, removes, added, adds } = this;
     const { w } = keys.journal;
-    const at = begin(w, KEY_EVENT, this.db.index);
+    const at = beginRecord(w, KEY_EVENT, this.db.index);
     w.varint(key.pos);
     w.copy(key.buf, 0, key.pos);
     const event = w.pos;
@@ -541,13 +550,13 @@ export class InPlaceEdits {
       w.varint(added);
       w.copy(adds.buf, 0, adds.pos);
     }
-    finish(w, at);
+    finishRecord(w, at);
     return event;
   }
 
   /** Stores the value. @param start where the context's interval begins */
-  private store(start: number): void {
-    const { keys, work, a, to, db, key, deadline, items } = this;
+  private storeValue(start: number): void {
+    const { keys, newValue: work, address, to, db, key, deadline, items } = this;
     const { packed } = keys;
     work[0] = this.type;
     putU16(work, ITEMS_AT, items.start);
@@ -557,27 +566,27 @@ export class InPlaceEdits {
     putU16(work, BYTES_AT, this.bytes);
     putCount(work, items.start, this.size);
     const { end } = items;
-    let b = a;
-    if (a === 0) {
-      b = keys.newRecord(db, this.slot, key.buf, 0, key.pos, deadline, end);
+    let b = address;
+    if (address === NOT_PACKED) {
+      b = keys.residents.newRecord(db, this.slot, key.buf, 0, key.pos, deadline, end);
       packed.setValue(b, deadline, work, 0, end);
-    } else b = keys.setRecordValue(db, a, deadline, work, 0, end);
+    } else b = keys.residents.setRecordValue(db, address, deadline, work, 0, end);
     packed.setStamps(b, this.actor, start, to);
     // a new key has not been used yet
-    if (a === 0) packed.setUsed(b, keys.seconds);
-    else keys.useRecord(b);
-    keys.lastRecord = b;
-    keys.lastFound = null;
-    keys.changedRecord(b, (packed.flags(b) & ~(RAW | TEXT)) | COLLECTION);
-    if (items.start > FIRST_ITEMS_AT) keys.countIntervals(packed.context(b).size);
+    if (address === NOT_PACKED) packed.setUsed(b, keys.scope.seconds);
+    else keys.countRecordUse(b);
+    keys.scope.lastRecord = b;
+    keys.scope.lastFound = null;
+    keys.afterRecordChange(b, (packed.flags(b) & ~(RAW | TEXT)) | COLLECTION);
+    if (items.start > FIRST_ITEMS_AT) keys.stats.countIntervals(packed.context(b).size);
   }
 
   /** Notes the change, since it may have to be undone. */
-  private note(change: UndoRecord, isNew: boolean): void {
-    const bytes = new EditedBytes(this.taken, this.adds);
+  private fillUndoRecord(change: UndoRecord, isNew: boolean): void {
+    const bytes = new EditedBytes(this.displacedBytes, this.adds);
     change.bytes = bytes;
     change.displaced = bytes;
-    change.whole = isNew;
+    change.replacedAll = isNew;
   }
 
   // ------------------------------------------------------------------ other nodes' events
@@ -608,23 +617,23 @@ export class InPlaceEdits {
     this.to = to;
     p += DOT_BYTES + HLC_BYTES;
     const slot = slotOfBytes(buf, keyStart, keyEnd);
-    const a = keys.packedForm(db, buf, keyStart, keyEnd, slot);
+    const address = keys.packedForm(db, buf, keyStart, keyEnd, slot);
     let type = 0;
-    if (a === 0) {
+    if (address === NOT_PACKED) {
       // it covers nothing, and its head comes first
       if ((flags & (COVERS | REMOVES)) !== COVERS || buf[p++] !== 0 || buf[p++] !== 0) return false;
       type = buf[p + 2] === HEAD_CODE ? KIND_CODES.indexOf(buf[p + 3]) : -1;
       if (before || type < 0 || packed.slab.isFull || !isPackable(key.pos, WORK_BYTES)) return false;
-      if (!keys.isNew(db, buf, keyStart, keyEnd, slot)) return false;
+      if (!keys.isUnknownKey(db, buf, keyStart, keyEnd, slot)) return false;
     } else {
-      if (flags & COVERS || !packed.isCollection(a)) return false;
-      if (before !== null && packed.contextHash(a) !== before) return false;
-      if (packed.actor(a) !== this.actor || packed.to(a) !== from) return false;
-      type = packed.type(a);
+      if (flags & COVERS || !packed.isCollection(address)) return false;
+      if (before !== null && packed.contextHash(address) !== before) return false;
+      if (packed.actor(address) !== this.actor || packed.to(address) !== from) return false;
+      type = packed.type(address);
     }
-    this.load(db, slot, a, type);
+    this.loadValue(db, slot, address, type);
     const kind = KIND_CODES[type];
-    let heads = a === 0 ? 0 : 1;
+    let heads = address === NOT_PACKED ? 0 : 1;
     if (flags & REMOVES) {
       n = buf[p++];
       if (n > 127) n = (n & 127) | (buf[p++] << 7);
@@ -635,11 +644,11 @@ export class InPlaceEdits {
         p += length;
         if (buf[field] === HEAD_CODE) {
           if (buf[field + 1] !== kind || u53At(buf, p + ACTOR_BYTES) !== this.headStamp) return false;
-          this.takeHead();
+          this.displaceHead();
           heads--;
         } else {
           if (buf[field] !== kind || !items.seek(buf, field, p) || !this.noteRemoval(items)) return false;
-          this.cut();
+          this.removeFound();
         }
         // it has the same dot here
         if (compareBytes(removes.buf, removes.pos - DOT_BYTES, removes.pos, buf, p, p + DOT_BYTES) !== 0) return false;
@@ -659,7 +668,7 @@ export class InPlaceEdits {
         const content = contentOf(buf, p);
         if (buf[field] === HEAD_CODE) {
           if (buf[field + 1] !== kind) return false;
-          this.come(buf, at, p, payloadEnd);
+          this.addToChecksum(buf, at, p, payloadEnd);
           this.setHead(buf[p] & HAS_NUM ? f64At(buf, p + 1) : 0, (buf[p] & HAS_AUX) !== 0, length + content);
           heads++;
         } else {
@@ -669,10 +678,10 @@ export class InPlaceEdits {
         p = payloadEnd;
       }
     }
-    if (p !== end || heads !== 1 || this.isOdd || this.size === 0) return false;
+    if (p !== end || heads !== 1 || this.needsGeneralPath || this.size === 0) return false;
     keys.clock.observe(to);
     keys.remoteEvents.noteNews(slot);
-    this.store(a === 0 ? from : packed.from(a));
+    this.storeValue(address === NOT_PACKED ? from : packed.from(address));
     return true;
   }
 }

@@ -6,7 +6,8 @@ import { Context } from '../../causality/context.ts';
 import { hashField } from '../../crdt/collections/hash.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
-import { fingerprint, type KeyState } from '../../crdt/core/state.ts';
+import { fingerprint } from '../../crdt/state/encoding.ts';
+import type { KeyState } from '../../crdt/state/state.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
@@ -34,9 +35,9 @@ async function setUp() {
     sync: 'everysec',
   });
   const { keys } = store;
-  keys.sole = false;
+  keys.isSoleMember = false;
   const [db] = keys.databases;
-  const object = () => keys.object(db, 'k', SLOT)!;
+  const object = () => keys.objectOf(db, 'k', SLOT)!;
   const write = (work: (change: Changing) => void) => {
     const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
     work(change);
@@ -56,7 +57,7 @@ function replicaOf(state: KeyState) {
     const removes = [{ field, actor, hlc }];
     theirs.apply({ actor: OTHER, from: to, to: ++to, covers: null, coversGone: [], removes, adds: [] }, true);
   };
-  return { theirs, remove, missed: () => theirs.missedBy(seen)! };
+  return { theirs, remove, missed: () => theirs.eventsMissedBy(seen)! };
 }
 
 test('missed events are applied some at a time, and are news once', async () => {
@@ -93,6 +94,6 @@ test('what another node has taken away as well does not come back with an undo',
   write((c) => c.removeAll(['both', 'mine'].map((name) => object().state!.itemsOf(HASH)!.get(hashField(name))!)));
   const change = keys.undoLog.endCommand()!;
   keys.remoteEvents.catchUp(db, 'k', SLOT, missed());
-  keys.undo.change(change);
+  keys.undo.undoChange(change);
   assert.deepEqual([get('both'), get('mine')], [null, 'v']);
 });

@@ -4,35 +4,39 @@
  */
 
 import { breaks } from '../../base/planted-bugs.ts';
-import { takerOf } from '../../crdt/core/event.ts';
-import { isNote } from '../../crdt/core/expiry-note.ts';
+import { Entry } from '../../crdt/core/entry.ts';
+import { type KeyEvent, removalTestOf } from '../../crdt/core/event.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import type { MissedEvents } from '../../crdt/core/recent-events.ts';
-import { Entry, type KeyEvent, KeyState } from '../../crdt/core/state.ts';
-import { above, raise } from '../../crdt/flush-floor.ts';
+import { dropBelowFloor, eventAboveFloor } from '../../crdt/flush-floor.ts';
+import { isExpiryNote } from '../../crdt/state/expiry-note.ts';
+import { joinInto } from '../../crdt/state/join.ts';
+import { KeyState } from '../../crdt/state/state.ts';
 import { STRETCHES, slotOf, stretchOf } from '../../ring/slots.ts';
 import { recordEvent, recordForget, recordState, recordStateBytes } from '../journal/records.ts';
-import type { Database, Keyspace } from '../memory/keyspace.ts';
+import type { Database } from '../keyspace/database.ts';
 import { COLLECTION, canPack, isPackable } from '../memory/packed-keys.ts';
-import { expand, refresh } from '../memory/simple-forms.ts';
+import { expandToState, refreshView } from '../memory/simple-forms.ts';
+import { NOT_PACKED } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
 import { ExtendedTtl } from './extended-ttl.ts';
+import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /** The latest news are remembered by slot: enough for some ms under the heaviest load. */
 export const RECENT_NEWS = 4096;
 
 export class RemoteEvents {
   /** The number of changes through events of other nodes. */
-  news = 0;
+  newsCount = 0;
   /** The number of the latest change in each stretch of slots, and the slots of the latest changes. */
   private readonly newsAt = new Float64Array(STRETCHES);
   private readonly newsSlots = new Uint16Array(RECENT_NEWS);
   /** Called with the slot. */
   onNews: ((slot: number) => void) | null = null;
-  private readonly keys: Keyspace;
+  private readonly keys: WritableKeyspace;
 
-  constructor(keys: Keyspace) {
+  constructor(keys: WritableKeyspace) {
     this.keys = keys;
   }
 
@@ -41,18 +45,18 @@ export class RemoteEvents {
    * ask who made it.
    */
   noteNews(slot: number): void {
-    const n = ++this.news;
+    const n = ++this.newsCount;
     this.newsAt[stretchOf(slot)] = n;
     this.newsSlots[n % RECENT_NEWS] = slot;
     if (this.onNews !== null) this.onNews(slot);
   }
 
   /**
-   * Has an event of another node changed a key of this slot since `news` was `since`, and until it was `until`? For
-   * older changes only the stretch is known, so the answer may be a false yes.
+   * Has an event of another node changed a key of this slot since `newsCount` was `since`, and until it was `until`?
+   * For older changes only the stretch is known, so the answer may be a false yes.
    */
-  hadNews(slot: number, since: number, until = this.news): boolean {
-    const oldest = this.news - RECENT_NEWS;
+  hadNews(slot: number, since: number, until = this.newsCount): boolean {
+    const oldest = this.newsCount - RECENT_NEWS;
     let n = Math.min(until, this.newsAt[stretchOf(slot)]);
     for (; n > since && n > oldest; n--) if (this.newsSlots[n % RECENT_NEWS] === slot) return true;
     return n > since;
@@ -82,28 +86,29 @@ export class RemoteEvents {
     if (start < db.floor) start = db.floor;
     if (isPackable(keyEnd - keyStart, valueEnd - valueStart)) {
       const { packed } = keys;
-      let a = packed.find(db.index, buf, keyStart, keyEnd);
-      if (a !== 0) {
-        if (packed.flags(a) & (COLLECTION | COUNTER)) return false;
-        if (packed.to(a) !== from || packed.actor(a) !== actor || packed.from(a) !== start) return false;
-        a = keys.setRecordValue(db, a, deadline, buf, valueStart, valueEnd);
-        packed.setTo(a, to);
-        keys.useRecord(a);
-      } else if (!keys.packed.slab.isFull && keys.isNew(db, buf, keyStart, keyEnd, slot)) {
-        a = keys.newRecord(db, slot, buf, keyStart, keyEnd, deadline, valueEnd - valueStart);
-        packed.setStamps(a, actor, start, to);
-        packed.setUsed(a, keys.seconds);
-        packed.setValue(a, deadline, buf, valueStart, valueEnd);
+      let address = packed.find(db.index, buf, keyStart, keyEnd);
+      if (address !== NOT_PACKED) {
+        if (packed.flags(address) & (COLLECTION | COUNTER)) return false;
+        if (packed.to(address) !== from || packed.actor(address) !== actor || packed.from(address) !== start)
+          return false;
+        address = keys.residents.setRecordValue(db, address, deadline, buf, valueStart, valueEnd);
+        packed.setTo(address, to);
+        keys.countRecordUse(address);
+      } else if (!keys.packed.slab.isFull && keys.isUnknownKey(db, buf, keyStart, keyEnd, slot)) {
+        address = keys.residents.newRecord(db, slot, buf, keyStart, keyEnd, deadline, valueEnd - valueStart);
+        packed.setStamps(address, actor, start, to);
+        packed.setUsed(address, keys.scope.seconds);
+        packed.setValue(address, deadline, buf, valueStart, valueEnd);
       }
-      if (a !== 0) {
+      if (address !== NOT_PACKED) {
         keys.clock.observe(to);
         this.noteNews(slot);
-        keys.changedRecord(a, packed.flags(a) & ~(RAW | TEXT));
+        keys.afterRecordChange(address, packed.flags(address) & ~(RAW | TEXT));
         return true;
       }
     }
-    const o = keys.ensure(db, buf.latin1Slice(keyStart, keyEnd), slot);
-    if (o.state !== null || o.rest !== null || o.flags & COUNTER) return false;
+    const o = keys.ensureObject(db, buf.latin1Slice(keyStart, keyEnd), slot);
+    if (o.state !== null || o.olderContext !== null || o.flags & COUNTER) return false;
     if (o.to === 0) {
       o.actor = actor;
       o.from = start;
@@ -114,7 +119,7 @@ export class RemoteEvents {
     o.type = STRING;
     o.value = buf.latin1Slice(valueStart, valueEnd);
     o.deadline = deadline;
-    keys.changed(db, o);
+    keys.afterChange(db, o);
     return true;
   }
 
@@ -135,22 +140,22 @@ export class RemoteEvents {
     if (to <= db.floor) return true;
     if (runStart <= db.floor) return false;
     const { packed } = keys;
-    const a = packed.find(db.index, buf, keyStart, keyEnd);
+    const address = packed.find(db.index, buf, keyStart, keyEnd);
     const isNext =
-      a === 0
+      address === NOT_PACKED
         ? from < runStart &&
           !packed.slab.isFull &&
           isPackable(keyEnd - keyStart, 0) &&
-          keys.isNew(db, buf, keyStart, keyEnd, slot)
-        : (packed.flags(a) & COUNTER) !== 0 && packed.actor(a) === actor && packed.to(a) === from;
-    if (isNext && (a === 0 || packed.from(a) === runStart - 1)) {
+          keys.isUnknownKey(db, buf, keyStart, keyEnd, slot)
+        : (packed.flags(address) & COUNTER) !== 0 && packed.actor(address) === actor && packed.to(address) === from;
+    if (isNext && (address === NOT_PACKED || packed.from(address) === runStart - 1)) {
       keys.clock.observe(to);
       this.noteNews(slot);
-      keys.strings.putCount(db, a, buf, keyStart, keyEnd, slot, actor, runStart, to, sum);
+      keys.strings.putCounter(db, address, buf, keyStart, keyEnd, slot, actor, runStart, to, sum);
       return true;
     }
-    const o = keys.ensure(db, buf.latin1Slice(keyStart, keyEnd), slot);
-    if (o.state !== null || o.rest !== null) return false;
+    const o = keys.ensureObject(db, buf.latin1Slice(keyStart, keyEnd), slot);
+    if (o.state !== null || o.olderContext !== null) return false;
     if (o.to === 0) {
       if (from >= runStart) return false;
       o.actor = actor;
@@ -163,7 +168,7 @@ export class RemoteEvents {
     o.type = STRING;
     o.value = sum;
     o.deadline = 0;
-    keys.changed(db, o);
+    keys.afterChange(db, o);
     return true;
   }
 
@@ -175,32 +180,35 @@ export class RemoteEvents {
   replay(db: Database, key: string, whole: KeyEvent, again = false, isJournaled = false): void {
     const { keys } = this;
     if (whole.to <= db.floor) return;
-    const event = above(whole, db.floor);
+    const event = eventAboveFloor(whole, db.floor);
     keys.clock.observe(event.to);
     const slot = slotOf(key);
-    const o = keys.ensure(db, key, slot);
-    if (event.actor === o.actor && o.state === null && o.rest === null && event.to <= o.to && event.to > o.from) return;
-    const s = expand(o);
+    const o = keys.ensureObject(db, key, slot);
+    if (event.actor === o.actor && o.state === null && o.olderContext === null && event.to <= o.to && event.to > o.from)
+      return;
+    const s = expandToState(o);
     if (!again && s.context.has(event.actor, event.to)) {
-      refresh(o, keys.now);
+      refreshView(o, keys.scope.now);
       return;
     }
     this.noteNews(slot);
     if (o.changes !== null) {
-      const takes = takerOf(event);
+      const takes = removalTestOf(event);
       const hasMet = ({ fields, to: hlc }: UndoRecord) =>
         event.covers?.has(keys.actor, hlc) || fields.some((field) => takes({ field, actor: keys.actor, hlc }));
-      keys.undoLog.seenElsewhere(o, hasMet);
+      keys.undoLog.noteKnownElsewhere(o, hasMet);
     }
-    const kept = isJournaled || !event.adds.some(isNote) ? null : ExtendedTtl.of(s, entriesOf(event), keys.now);
+    const kept =
+      isJournaled || !event.adds.some(isExpiryNote) ? null : ExtendedTtl.of(s, entriesOf(event), keys.scope.now);
     // an undo must not restore what others have removed as well. There may be thousands of changes to check
-    if (o.changes !== null && !kept?.key && takesWhatIsGone(s, event)) keys.undoLog.lose(o, keys.actor, takerOf(event));
+    if (o.changes !== null && !kept?.key && removesMissingEntries(s, event))
+      keys.undoLog.dropDisplaced(o, keys.actor, removalTestOf(event));
     s.displaced = kept?.lost ?? null;
     const isWhole = s.apply(event, keys.outbox !== null);
     s.displaced = null;
-    if (event.covers !== null) keys.writer.settleSole(o, isWhole && event.actor === keys.actor);
-    refresh(o, keys.now);
-    keys.changed(db, o);
+    if (event.covers !== null) keys.writer.compactSoleContext(o, isWhole && event.actor === keys.actor);
+    refreshView(o, keys.scope.now);
+    keys.afterChange(db, o);
     kept?.restore(keys, db, o);
   }
 
@@ -213,7 +221,7 @@ export class RemoteEvents {
     for (let n = 0; n < most; n++) {
       const event = missed.next();
       if (event === null) return false;
-      const o = keys.object(db, key, slot);
+      const o = keys.objectOf(db, key, slot);
       const seen = o?.state?.context ?? o?.context();
       if (event.to <= db.floor || seen?.has(event.actor, event.to)) continue;
       missed.hasNews = true;
@@ -237,32 +245,32 @@ export class RemoteEvents {
     isStray = false,
   ): boolean {
     const { keys } = this;
-    raise(state, db.floor);
+    dropBelowFloor(state, db.floor);
     if (state.context.highest() <= db.floor) return false;
-    const o = keys.ensure(db, key, slot);
-    const s = expand(o);
+    const o = keys.ensureObject(db, key, slot);
+    const s = expandToState(o);
     const before = s.context.hash();
-    const gone = s.gone?.size ?? 0;
+    const gone = s.rememberedRemovals?.size ?? 0;
     // a lost entry must not spread as a deletion: if the contexts are equal, there is nothing to learn
-    if (before === state.context.hash() && (state.gone?.size ?? 0) === 0 && !breaks.joinsLosses) {
+    if (before === state.context.hash() && (state.rememberedRemovals?.size ?? 0) === 0 && !breaks.joinsLosses) {
       // a replayed copy, which had replaced a damaged one
       if (!record && s.checksum() !== state.checksum()) {
         o.state = state.clone();
-        refresh(o, keys.now);
-        keys.changed(db, o);
+        refreshView(o, keys.scope.now);
+        keys.afterChange(db, o);
         return false;
       }
-      refresh(o, keys.now);
+      refreshView(o, keys.scope.now);
       return false;
     }
     keys.clock.observe(state.context.highest());
     const sum = breaks.joinsLosses ? s.checksum() : 0;
-    const kept = record === false ? null : ExtendedTtl.of(s, state.others(), keys.now);
-    const stray = isStray ? ExtendedTtl.of(state, s.others(), keys.now) : null;
+    const kept = record === false ? null : ExtendedTtl.of(s, state.nonItemEntries(), keys.scope.now);
+    const stray = isStray ? ExtendedTtl.of(state, s.nonItemEntries(), keys.scope.now) : null;
     if (stray !== null) for (const items of state.collections()) stray.lost.pushAll(items);
     // if the sender has this change itself, it can't be told whether it lost more than that
     if (o.changes !== null && !kept?.key)
-      keys.undoLog.lose(
+      keys.undoLog.dropDisplaced(
         o,
         keys.actor,
         (e, by) =>
@@ -270,19 +278,19 @@ export class RemoteEvents {
           !state.context.has(keys.actor, by.to) &&
           state.find(e.field, e.actor, e.hlc) === null,
       );
-    keys.undoLog.seenElsewhere(o, (c) => state.context.has(keys.actor, c.to));
+    keys.undoLog.noteKnownElsewhere(o, (c) => state.context.has(keys.actor, c.to));
     s.displaced = kept?.lost ?? null;
-    s.join(state);
+    joinInto(s, state);
     s.displaced = null;
     if (breaks.joinsByTimestamp) keepLatest(s);
     const news = s.context.hash() !== before || (breaks.joinsLosses && s.checksum() !== sum);
     if (news) this.noteNews(slot);
-    if (news || (s.gone?.size ?? 0) !== gone) {
+    if (news || (s.rememberedRemovals?.size ?? 0) !== gone) {
       if (record === true) recordState(keys.journal.w, db.index, key, state);
       else if (record !== false) recordStateBytes(keys.journal.w, db.index, key, record, 0, record.length);
-      refresh(o, keys.now);
-      keys.changed(db, o);
-    } else refresh(o, keys.now);
+      refreshView(o, keys.scope.now);
+      keys.afterChange(db, o);
+    } else refreshView(o, keys.scope.now);
     kept?.restore(keys, db, o);
     stray?.restore(keys, db, o);
     return news;
@@ -294,15 +302,15 @@ export class RemoteEvents {
    * @param fresh in no partition yet; its state is buf[start, end)
    * @returns false if something is known of the key: join the state instead
    */
-  takeSimple(db: Database, fresh: StoredKey, buf: Uint8Array, start: number, end: number): boolean | null {
+  joinSimple(db: Database, fresh: StoredKey, buf: Uint8Array, start: number, end: number): boolean | null {
     const { keys } = this;
     if (fresh.to <= db.floor) return false;
     if (fresh.from < db.floor) fresh.from = db.floor;
-    const known = keys.object(db, fresh.key, fresh.slot);
+    const known = keys.objectOf(db, fresh.key, fresh.slot);
     const o = known ?? fresh;
-    if (known === null) fresh.used = keys.seconds;
+    if (known === null) fresh.used = keys.scope.seconds;
     else {
-      if (o.state !== null || o.rest !== null || o.to !== 0) return null;
+      if (o.state !== null || o.olderContext !== null || o.to !== 0) return null;
       o.actor = fresh.actor;
       o.from = fresh.from;
       o.to = fresh.to;
@@ -314,38 +322,38 @@ export class RemoteEvents {
     this.noteNews(o.slot);
     recordStateBytes(keys.journal.w, db.index, o.key, buf, start, end);
     if (known === null && canPack(o) && !keys.packed.slab.isFull) {
-      keys.count(db, o);
-      const a = keys.packInto(o);
-      keys.changedRecord(a, keys.packed.flags(a));
+      keys.accounts.updateCounts(db, o);
+      const address = keys.residents.packInto(o);
+      keys.afterRecordChange(address, keys.packed.flags(address));
       return true;
     }
-    if (known === null) keys.adopt(keys.shard(db, o.slot), o);
-    keys.changed(db, o);
+    if (known === null) keys.residents.addObject(keys.shard(db, o.slot), o);
+    keys.afterChange(db, o);
     return true;
   }
 
   /** Replaces a damaged copy by another replica's: same context, other entries. This is not a join. */
   replaceState(db: Database, key: string, slot: number, state: KeyState): void {
     const { keys } = this;
-    raise(state, db.floor);
-    const o = keys.ensure(db, key, slot);
+    dropBelowFloor(state, db.floor);
+    const o = keys.ensureObject(db, key, slot);
     this.noteNews(slot);
     o.state = state.clone();
-    o.rest = null;
+    o.olderContext = null;
     o.flags &= ~COUNTER;
     recordState(keys.journal.w, db.index, key, state);
-    refresh(o, keys.now);
-    keys.changed(db, o);
+    refreshView(o, keys.scope.now);
+    keys.afterChange(db, o);
   }
 
   /**
    * Drops a key from this node, because its homes have it. This is no event, and other nodes are not told.
    * @param isJournaled it is replayed. A second record would come behind the key's later writes, and wipe them out
    */
-  forget(db: Database, o: StoredKey, isJournaled = false): void {
+  forgetKey(db: Database, o: StoredKey, isJournaled = false): void {
     const { keys } = this;
     o.state = null;
-    o.rest = null;
+    o.olderContext = null;
     o.run = null;
     o.bytes = null;
     o.actor = o.from = o.to = 0;
@@ -354,16 +362,16 @@ export class RemoteEvents {
     o.deadline = 0;
     o.flags &= ~(COUNTER | RAW | TEXT);
     if (!isJournaled) recordForget(keys.journal.w, db.index, o.key);
-    keys.listeners.without(() => keys.changed(db, o));
+    keys.listener.muteChanges(() => keys.afterChange(db, o));
   }
 }
 
 function entriesOf({ actor, to, adds }: KeyEvent): Entry[] {
-  return adds.map((a) => new Entry(a.field, actor, to, a.data, a.num, a.aux));
+  return adds.map((addition) => new Entry(addition.field, actor, to, addition.data, addition.num, addition.aux));
 }
 
 /** Does an event remove something that is already gone, or might it? */
-function takesWhatIsGone(s: KeyState, { covers, removes, removals }: KeyEvent): boolean {
+function removesMissingEntries(s: KeyState, { covers, removes, removals }: KeyEvent): boolean {
   if (covers !== null || removals !== undefined) return true;
   return removes.some((e) => s.find(e.field, e.actor, e.hlc) === null);
 }
@@ -376,5 +384,5 @@ function keepLatest(s: KeyState): void {
   for (const e of s.entries())
     if (e.field !== REGISTER || e.hlc === latest!.hlc)
       kept.insert(new Entry(e.field, e.actor, e.hlc, e.data, e.num, e.aux));
-  s.join(kept);
+  joinInto(s, kept);
 }

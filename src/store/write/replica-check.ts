@@ -12,11 +12,13 @@ import { ByteReader, TruncatedError } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
-import { type KeyEvent, KeyState } from '../../crdt/core/state.ts';
+import type { KeyEvent } from '../../crdt/core/event.ts';
+import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf, slotOfBytes } from '../../ring/slots.ts';
 import { CompactRecord, OVERWRITE, overwriteEvent, readRecord, stepEvent } from '../journal/records.ts';
-import type { Database, Keyspace } from '../memory/keyspace.ts';
+import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
+import type { WritableKeyspace } from './writable-keyspace.ts';
 
 export interface RecordKey {
   db: Database;
@@ -25,7 +27,7 @@ export interface RecordKey {
 }
 
 /** The key of a record. Its bytes begin with their length at `start`. Throws TruncatedError. */
-export function keyOfRecord(keys: Keyspace, buf: Buffer, start: number): RecordKey {
+export function keyOfRecord(keys: WritableKeyspace, buf: Buffer, start: number): RecordKey {
   const r = new ByteReader(buf, start + 5, buf.length);
   const db = keys.databases[r.u8()];
   if (db === undefined) throw new TruncatedError();
@@ -41,9 +43,9 @@ const MAX_TOLD_BYTES = 4 * 1024;
 const MAX_TOLD_VALUE_BYTES = 64 * 1024;
 
 /** What the coordinator is told of a key that differs here. */
-export type Told = KeyState | Context;
+export type ReplicaDifference = KeyState | Context;
 
-export function toldOf(o: StoredKey | null): Told {
+export function differenceOf(o: StoredKey | null): ReplicaDifference {
   if (o === null) return new KeyState();
   const isLarge = o.state === null ? o.size() > MAX_TOLD_VALUE_BYTES : o.state.bytes > MAX_TOLD_BYTES;
   return isLarge ? o.context() : o.copyState();
@@ -52,7 +54,7 @@ export function toldOf(o: StoredKey | null): Told {
 /**
  * What was here before a write that was not clean; `before` is null if the write was refused. Null for a clean write.
  */
-export type Unclean = { key: RecordKey; before: Told | null } | null;
+export type DivergedWrite = { key: RecordKey; before: ReplicaDifference | null } | null;
 
 /** What a write is based on, if its record does not contain that: a context, or only its hash. */
 export type Basis = Context | number;
@@ -64,14 +66,14 @@ export const SAID_BY_RECORD = -1;
  *   reply would be based on too little, and nobody must see a write that will be undone
  */
 export function applyRecord(
-  keys: Keyspace,
+  keys: WritableKeyspace,
   buf: Buffer,
   start: number,
   end: number,
   before: Basis,
   firm: boolean,
-): Unclean {
-  const unclean = COMPACT.read(buf, start, end)
+): DivergedWrite {
+  const unclean = compactRecord.read(buf, start, end)
     ? applyCompact(keys, buf, firm)
     : applyGeneral(keys, buf, start, end, before, firm);
   if (unclean?.before !== null) keys.journal.w.copy(buf, start, end);
@@ -80,37 +82,42 @@ export function applyRecord(
 
 /** What a record is based on, also if it says that itself. */
 export function basisOf(buf: Buffer, start: number, before: Basis): Basis {
-  if (!COMPACT.read(buf, start, start + 4 + buf.readUInt32LE(start))) return before;
-  return sole(true, COMPACT.actor, COMPACT.kind === OVERWRITE ? COMPACT.start : COMPACT.start - 1, COMPACT.from);
+  if (!compactRecord.read(buf, start, start + 4 + buf.readUInt32LE(start))) return before;
+  return singleIntervalBasis(
+    true,
+    compactRecord.actor,
+    compactRecord.kind === OVERWRITE ? compactRecord.start : compactRecord.start - 1,
+    compactRecord.from,
+  );
 }
 
 /**
  * Has this replica seen something of a key that a firm write is not based on?
  * @param exactly or does it lack something of that base?
  */
-export function isStale(keys: Keyspace, { db, key, slot }: RecordKey, basis: Basis, exactly: boolean): boolean {
+export function isStale(keys: WritableKeyspace, { db, key, slot }: RecordKey, basis: Basis, exactly: boolean): boolean {
   if (typeof basis === 'number' || breaks.takesStale) return false;
   const name = Buffer.from(key, 'latin1');
-  if (keys.hashOf(db, name, 0, name.length, slot, false) === basis.hash()) return false;
-  return exactly || !basis.covers(keys.object(db, key, slot)?.context() ?? NOTHING_SEEN);
+  if (keys.contextHashOf(db, name, 0, name.length, slot, false) === basis.hash()) return false;
+  return exactly || !basis.covers(keys.objectOf(db, key, slot)?.context() ?? NOTHING_SEEN);
 }
 
 /** One object serves all records. Each is used before the next is read. */
-const COMPACT = new CompactRecord();
+const compactRecord = new CompactRecord();
 
-function applyCompact(keys: Keyspace, buf: Buffer, firm: boolean): Unclean {
-  const db = keys.databases[COMPACT.db];
+function applyCompact(keys: WritableKeyspace, buf: Buffer, firm: boolean): DivergedWrite {
+  const db = keys.databases[compactRecord.db];
   if (db === undefined) throw new TruncatedError();
-  const left = replayCompact(keys, db, COMPACT, buf);
+  const left = replayCompact(keys, db, compactRecord, buf);
   if (left === null) return null;
-  const { actor, from, start } = COMPACT;
-  const basis = sole(firm, actor, COMPACT.kind === OVERWRITE ? start : start - 1, from);
-  return replay(keys, db, left.key, left.event, basis, firm);
+  const { actor, from, start } = compactRecord;
+  const basis = singleIntervalBasis(firm, actor, compactRecord.kind === OVERWRITE ? start : start - 1, from);
+  return replayEvent(keys, db, left.key, left.event, basis, firm);
 }
 
 /** Applies a compact record directly. If that is not possible, it returns the key and the record's event. */
 export function replayCompact(
-  keys: Keyspace,
+  keys: WritableKeyspace,
   db: Database,
   record: CompactRecord,
   buf: Buffer,
@@ -147,17 +154,24 @@ export function replayCompact(
   return { key: buf.latin1Slice(keyStart, keyEnd), event: stepEvent({ actor, to, from, runStart: start, sum }) };
 }
 
-function applyGeneral(keys: Keyspace, buf: Buffer, start: number, end: number, before: Basis, firm: boolean): Unclean {
+function applyGeneral(
+  keys: WritableKeyspace,
+  buf: Buffer,
+  start: number,
+  end: number,
+  before: Basis,
+  firm: boolean,
+): DivergedWrite {
   if (keys.edits.apply(buf, start, end, typeof before === 'number' ? before : before.hash())) return null;
   const record = readRecord(new ByteReader(buf, start, end));
   if (record === null || record.kind !== 'event') throw new TruncatedError();
   const db = keys.databases[record.db];
   if (db === undefined) throw new TruncatedError();
-  return replay(keys, db, record.key, record.event, before, firm);
+  return replayEvent(keys, db, record.key, record.event, before, firm);
 }
 
 /** The base of a compact record: one interval, or nothing. */
-function sole(firm: boolean, actor: number, from: number, to: number): Basis {
+function singleIntervalBasis(firm: boolean, actor: number, from: number, to: number): Basis {
   if (firm) return from < to ? Context.of(actor, from, to) : NOTHING_SEEN;
   return from < to ? intervalHash(actor, from, to) : 0;
 }
@@ -165,10 +179,17 @@ function sole(firm: boolean, actor: number, from: number, to: number): Basis {
 const NOTHING_SEEN = new Context();
 
 /** The general way. */
-function replay(keys: Keyspace, db: Database, key: string, event: KeyEvent, basis: Basis, firm: boolean): Unclean {
+function replayEvent(
+  keys: WritableKeyspace,
+  db: Database,
+  key: string,
+  event: KeyEvent,
+  basis: Basis,
+  firm: boolean,
+): DivergedWrite {
   const slot = slotOf(key);
-  const o = keys.object(db, key, slot);
-  let unclean: Unclean = null;
+  const o = keys.objectOf(db, key, slot);
+  let unclean: DivergedWrite = null;
   const expected = typeof basis === 'number' ? basis : basis.hash();
   if ((o?.contextHash() ?? 0) !== expected) {
     // the event itself may have arrived in another way, and others with it
@@ -177,7 +198,7 @@ function replay(keys: Keyspace, db: Database, key: string, event: KeyEvent, basi
       const seen = o.context();
       if (!seen.has(event.actor, event.to) && !basis.covers(seen)) return { key: place, before: null };
     }
-    unclean = { key: place, before: toldOf(o) };
+    unclean = { key: place, before: differenceOf(o) };
   }
   keys.remoteEvents.replay(db, key, event);
   return unclean;

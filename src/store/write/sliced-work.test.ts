@@ -10,7 +10,7 @@ import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { StoppingEngine } from '../../sim/world/stopping-engine.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
-import { MISS } from '../memory/keyspace.ts';
+import { MISS } from '../keyspace/command-scope.ts';
 import { Store } from '../store.ts';
 import { CollectionChange } from './collection-change.ts';
 import { readItems } from './collections.ts';
@@ -44,7 +44,7 @@ test('a large collection is copied though it leaves memory whenever it may', asy
   const store = await during(Store.open({ ...parts, ...sizes, log: new QuietLog(), sync: 'everysec', sole: true }));
   const { keys, keyCache } = store;
   const [db] = keys.databases;
-  keys.now = time.now();
+  keys.scope.now = time.now();
   const hash = new CollectionChange(keys, db, Argv.from(['from']), 0, HASH);
   for (let i = 0; i < COUNT; i++) hash.put(hashField(`field${i}`), 'value');
   hash.done('hset');
@@ -58,7 +58,7 @@ test('a large collection is copied though it leaves memory whenever it may', asy
       break;
     } catch (error) {
       if (error !== MISS) throw error;
-      await during(keyCache.load([keys.missing!]));
+      await during(keyCache.load([keys.scope.missing!]));
     }
   }
   assert.equal(readItems(keys, db, 'to', slotOf('to'), HASH)!.size, COUNT);

@@ -5,7 +5,8 @@
 import { COPY_AT_ONCE, COPY_PASSES } from '../../base/limits.ts';
 import { atOnce, type Work } from '../../base/time-slices.ts';
 import type { Items } from '../../crdt/core/items.ts';
-import type { Ahead, KeyPlace, Keyspace } from '../memory/keyspace.ts';
+import type { KeyPlace, Preparation } from '../keyspace/database.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
 
 /** The client that waits for a command. */
 export interface Waiter {
@@ -24,19 +25,19 @@ export interface Task<T> {
 }
 
 /** Returns the result of a task. For a long task it throws MISS until the result is ready. */
-export function workOut<T>(keys: Keyspace, place: KeyPlace, task: Task<T>): T {
+export function runSliced<T>(keys: Keyspace, place: KeyPlace, task: Task<T>): T {
   const { waiter, most, sources, begin } = task;
   if (waiter === null || most <= COPY_AT_ONCE) return atOnce(begin());
   const before = waiter.ahead as SlicedWork<T> | null;
-  if (before?.isOf(sources)) return before.takeResult();
+  if (before?.isValidFor(sources)) return before.takeResult();
   const passes = (before?.passes ?? 0) + 1;
   if (passes > COPY_PASSES) return atOnce(begin());
   const ahead = new SlicedWork(sources, begin(), passes);
   waiter.ahead = ahead;
-  return keys.miss({ ...place, ahead });
+  return keys.scope.miss({ ...place, preparation: ahead });
 }
 
-export class SlicedWork<T> implements Ahead {
+export class SlicedWork<T> implements Preparation {
   /** How often the work has begun. */
   readonly passes: number;
   private readonly sources: readonly (Items | null)[];
@@ -71,7 +72,7 @@ export class SlicedWork<T> implements Ahead {
   }
 
   /** Would the same command get the same result from these collections now? */
-  isOf(all: readonly (Items | null)[]): boolean {
+  isValidFor(all: readonly (Items | null)[]): boolean {
     return (
       this.result !== null &&
       this.isCurrent &&
@@ -107,7 +108,7 @@ export class SlicedWork<T> implements Ahead {
 function isSame(a: Items | null, b: Items | null): boolean {
   if (a === b) return true;
   if (a === null || b === null || a.leaves.onlyLeaf === null || b.leaves.onlyLeaf === null) return false;
-  return a.leaves.unlike(b.leaves).length === 0;
+  return a.leaves.differingFields(b.leaves).length === 0;
 }
 
 function versionOf(items: Items | null): number {

@@ -1,7 +1,7 @@
 /**
  * Changes of strings and counters by commands. Nearly all are made in place, to a packed record or to the fields of a
  * simple object (`store/memory/stored-key`), and write a compact record. The others are general events
- * (`event-writer`).
+ * (`event-writer`). Each of them passes `beginWrite` first.
  */
 
 import { ByteWriter } from '../../base/bytes.ts';
@@ -9,37 +9,51 @@ import { TOO_MANY_SIBLINGS, WRONG_TYPE } from '../../base/errors.ts';
 import { parseInteger } from '../../base/integer.ts';
 import { CHUNK_BYTES, MAX_RAISED } from '../../base/limits.ts';
 import type { Context } from '../../causality/context.ts';
-import { addDecimals, basisOf, runField, runStart, sumPayload, sumText } from '../../crdt/core/counter.ts';
+import { addDecimals } from '../../crdt/core/decimals.ts';
+import type { Entry } from '../../crdt/core/entry.ts';
+import type { Addition, EntryRef, KeyEvent } from '../../crdt/core/event.ts';
 import { INCREMENT, NONE, RAISED, RECORD, REGISTER, STRING } from '../../crdt/core/kinds.ts';
-import type { Addition, Entry, EntryRef, KeyEvent, KeyState } from '../../crdt/core/state.ts';
+import { basisOf, runField, runStart, sumPayload, sumText } from '../../crdt/state/counter.ts';
+import type { KeyState } from '../../crdt/state/state.ts';
 import { chunkField, hasChunks } from '../../crdt/strings/chunks.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import { recordEvent, recordOverwrite, recordOverwriteBytes, recordStep, recordStepBytes } from '../journal/records.ts';
-import type { Database, Keyspace } from '../memory/keyspace.ts';
+import type { Database } from '../keyspace/database.ts';
 import { COLLECTION, isPackable } from '../memory/packed-keys.ts';
-import { expand } from '../memory/simple-forms.ts';
+import { expandToState } from '../memory/simple-forms.ts';
+import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
-import { REGISTER_ONLY, type Removed } from '../memory/undo-log.ts';
+import { type LazyEntries, REGISTER_ONLY } from '../memory/undo-log.ts';
+import type { WritableKeyspace } from './writable-keyspace.ts';
 
-const NOTHING: Entry[] = [];
+const NO_ENTRIES: Entry[] = [];
 /** The most digits of an integer. */
 const DIGITS_BYTES = 24;
 /** A key and its new value. */
 const scratch = new ByteWriter(4096);
 
 /** What a client's token has seen of a key. */
-export interface Seen {
+export interface TokenView {
   context: Context;
   gone: EntryRef[];
   /** Run → [hlc, sum]. */
   sums: Map<string, { hlc: number; sum: string }>;
 }
 
-export class Strings {
-  private readonly keys: Keyspace;
+export class StringWriter {
+  private readonly keys: WritableKeyspace;
 
-  constructor(keys: Keyspace) {
+  constructor(keys: WritableKeyspace) {
     this.keys = keys;
+  }
+
+  /**
+   * The one entrance of this node's writes of strings. Returns the write's stamp. Nothing of the key is written yet, so
+   * a limit on strings belongs here, and may throw. What other nodes send does not come this way.
+   * @param _valueBytes the length that the string will have; for a small counter, the most that it can have
+   */
+  private beginWrite(_valueBytes: number): number {
+    return this.keys.clock.next();
   }
 
   /**
@@ -60,31 +74,32 @@ export class Strings {
     if (!isPackable(keyEnd - keyStart, valueEnd - valueStart)) return false;
     const { packed, undoLog } = keys;
     const me = keys.actor;
-    let a = packed.find(db.index, buf, keyStart, keyEnd);
-    let displaced: Entry[] | Removed = NOTHING;
+    let address = packed.find(db.index, buf, keyStart, keyEnd);
+    let displaced: Entry[] | LazyEntries = NO_ENTRIES;
     let from: number;
     let start: number;
     let to: number;
-    if (a !== 0) {
-      from = packed.to(a);
-      const flags = packed.flags(a);
-      if (flags & COLLECTION || packed.actor(a) !== me || !(keys.sole || from > keys.chainStart)) return false;
+    if (address !== NOT_PACKED) {
+      from = packed.to(address);
+      const flags = packed.flags(address);
+      if (flags & COLLECTION || packed.actor(address) !== me || !(keys.isSoleMember || from > keys.chainStart))
+        return false;
       // in a cluster the event must say what it has seen of the run
-      if (flags & COUNTER && !keys.sole) return false;
-      if (undoLog.isOn) displaced = packed.entries(a);
-      start = packed.from(a);
-      to = keys.clock.next();
-      a = keys.setRecordValue(db, a, deadline, buf, valueStart, valueEnd);
-      packed.setTo(a, to);
-      keys.useRecord(a);
+      if (flags & COUNTER && !keys.isSoleMember) return false;
+      if (undoLog.isRecording) displaced = packed.entries(address);
+      start = packed.from(address);
+      to = this.beginWrite(valueEnd - valueStart);
+      address = keys.residents.setRecordValue(db, address, deadline, buf, valueStart, valueEnd);
+      packed.setTo(address, to);
+      keys.countRecordUse(address);
     } else {
-      if (packed.slab.isFull || !keys.isNew(db, buf, keyStart, keyEnd, slot)) return false;
-      to = keys.clock.next();
+      if (packed.slab.isFull || !keys.isUnknownKey(db, buf, keyStart, keyEnd, slot)) return false;
+      to = this.beginWrite(valueEnd - valueStart);
       from = start = to - 1;
-      a = keys.newRecord(db, slot, buf, keyStart, keyEnd, deadline, valueEnd - valueStart);
-      packed.setStamps(a, me, start, to);
-      packed.setValue(a, deadline, buf, valueStart, valueEnd);
-      packed.setUsed(a, keys.seconds);
+      address = keys.residents.newRecord(db, slot, buf, keyStart, keyEnd, deadline, valueEnd - valueStart);
+      packed.setStamps(address, me, start, to);
+      packed.setValue(address, deadline, buf, valueStart, valueEnd);
+      packed.setUsed(address, keys.scope.seconds);
     }
     keys.outbox?.add(slot, -1, null, keys.journal);
     recordOverwriteBytes(
@@ -101,40 +116,40 @@ export class Strings {
       valueStart,
       valueEnd,
     );
-    keys.lastRecord = a;
-    keys.changedRecord(a, packed.flags(a) & ~(RAW | TEXT | COUNTER));
-    if (undoLog.isOn) {
-      const change = keys.packedUndo.note(a, to);
-      change.whole = true;
+    keys.scope.lastRecord = address;
+    keys.afterRecordChange(address, packed.flags(address) & ~(RAW | TEXT | COUNTER));
+    if (undoLog.isRecording) {
+      const change = keys.packedUndo.noteEvent(address, to);
+      change.replacedAll = true;
       change.fields = REGISTER_ONLY;
       change.displaced = displaced;
-    } else keys.packedUndo.overwritten(a);
+    } else keys.packedUndo.forgetOverwritten(address);
     return true;
   }
 
   /**
    * The same for a value that was made from the present one. The key keeps its deadline.
-   * @param a the key's record, from `Keyspace.editableString`
+   * @param address the key's record, from `Keyspace.editableString`
    */
-  remakeBytes(
+  setDerivedBytes(
     db: Database,
     buf: Buffer,
     keyStart: number,
     keyEnd: number,
     slot: number,
-    a: number,
+    address: RecordAddress,
     value: Uint8Array,
   ): boolean {
     const { keys } = this;
     const { packed } = keys;
-    if (a < 0 || value.length > CHUNK_BYTES) return false;
+    if (address === NEEDS_OBJECT || value.length > CHUNK_BYTES) return false;
     scratch.reset();
     scratch.copy(buf, keyStart, keyEnd);
     const start = scratch.pos;
     scratch.bytes(value);
-    const deadline = a === 0 ? 0 : packed.deadline(a);
+    const deadline = address === NOT_PACKED ? 0 : packed.deadline(address);
     if (!this.setBytes(db, scratch.buf, 0, start, slot, start, scratch.pos, deadline)) return false;
-    packed.setFlags(keys.lastRecord, packed.flags(keys.lastRecord) | RAW);
+    packed.setFlags(keys.scope.lastRecord, packed.flags(keys.scope.lastRecord) | RAW);
     return true;
   }
 
@@ -147,47 +162,48 @@ export class Strings {
     const { packed } = keys;
     const me = keys.actor;
     if (!isPackable(keyEnd - keyStart, DIGITS_BYTES)) return Number.NaN;
-    let a = packed.find(db.index, buf, keyStart, keyEnd);
+    let address = packed.find(db.index, buf, keyStart, keyEnd);
     let result = delta + 0;
     let from = 0;
-    if (a === 0) {
-      if (packed.slab.isFull || !keys.isNew(db, buf, keyStart, keyEnd, slot)) return Number.NaN;
+    if (address === NOT_PACKED) {
+      if (packed.slab.isFull || !keys.isUnknownKey(db, buf, keyStart, keyEnd, slot)) return Number.NaN;
     } else {
-      const flags = packed.flags(a);
-      from = packed.to(a);
-      if (flags & COLLECTION || packed.actor(a) !== me || !(keys.sole || from > keys.chainStart)) return Number.NaN;
-      if (!keys.isLiveRecord(a)) return Number.NaN;
-      const at = packed.valueStart(a);
-      result += parseInteger(packed.bytes(a), at, at + packed.valueBytes(a));
+      const flags = packed.flags(address);
+      from = packed.to(address);
+      if (flags & COLLECTION || packed.actor(address) !== me || !(keys.isSoleMember || from > keys.chainStart))
+        return Number.NaN;
+      if (!keys.isLiveRecord(address)) return Number.NaN;
+      const at = packed.valueStart(address);
+      result += parseInteger(packed.bytes(address), at, at + packed.valueBytes(address));
       if (!Number.isSafeInteger(result)) return Number.NaN;
       if ((flags & COUNTER) === 0) {
         // on a single node nobody else can have added to it, so it can be written like a new value
-        const isWritten = keys.sole && this.rewriteBytes(db, a, packed.deadline(a), String(result));
+        const isWritten = keys.isSoleMember && this.rewriteBytes(db, address, packed.deadline(address), String(result));
         return isWritten ? result : Number.NaN;
       }
     }
-    const to = keys.clock.next();
-    if (a === 0) from = to - 1;
+    const to = this.beginWrite(DIGITS_BYTES);
+    if (address === NOT_PACKED) from = to - 1;
     keys.outbox?.add(slot, -1, null, keys.journal);
-    const start = a === 0 ? to : packed.from(a) + 1;
+    const start = address === NOT_PACKED ? to : packed.from(address) + 1;
     recordStepBytes(keys.journal.w, db.index, buf, keyStart, keyEnd, me, to, from, start, result);
-    a = this.putCount(db, a, buf, keyStart, keyEnd, slot, me, start, to, result);
-    keys.lastRecord = a;
-    if (keys.undoLog.isOn) {
-      const change = keys.packedUndo.note(a, to);
-      change.by = delta;
+    address = this.putCounter(db, address, buf, keyStart, keyEnd, slot, me, start, to, result);
+    keys.scope.lastRecord = address;
+    if (keys.undoLog.isRecording) {
+      const change = keys.packedUndo.noteEvent(address, to);
+      change.incrementBy = delta;
       change.run = start;
-      change.before = start === to ? 0 : from;
-    } else keys.undoLog.goesOn(keys.packedUndo.of(a)?.changes ?? null, start);
+      change.previousStep = start === to ? 0 : from;
+    } else keys.undoLog.continueRun(keys.packedUndo.standInOf(address)?.changes ?? null, start);
     return result;
   }
 
   /**
    * Writes the sum of a packed counter, or creates it, with its journal record. @param start the first stamp of its run
    */
-  putCount(
+  putCounter(
     db: Database,
-    a: number,
+    address: RecordAddress,
     buf: Buffer,
     keyStart: number,
     keyEnd: number,
@@ -202,40 +218,45 @@ export class Strings {
     scratch.reset();
     scratch.rawStr(String(sum));
     const end = scratch.pos;
-    let b = a;
-    if (a === 0) {
-      b = keys.newRecord(db, slot, buf, keyStart, keyEnd, 0, end);
+    let b = address;
+    if (address === NOT_PACKED) {
+      b = keys.residents.newRecord(db, slot, buf, keyStart, keyEnd, 0, end);
       packed.setValue(b, 0, scratch.buf, 0, end);
-    } else b = keys.setRecordValue(db, a, 0, scratch.buf, 0, end);
+    } else b = keys.residents.setRecordValue(db, address, 0, scratch.buf, 0, end);
     packed.setStamps(b, actor, start - 1, to);
     // a new key has not been used yet
-    if (a === 0) packed.setUsed(b, keys.seconds);
-    else keys.useRecord(b);
-    keys.changedRecord(b, (packed.flags(b) & ~(RAW | TEXT)) | COUNTER);
+    if (address === NOT_PACKED) packed.setUsed(b, keys.scope.seconds);
+    else keys.countRecordUse(b);
+    keys.afterRecordChange(b, (packed.flags(b) & ~(RAW | TEXT)) | COUNTER);
     return b;
   }
 
   /**
    * Sets the deadline of a packed string; 0 removes it. Returns false, with nothing changed, if that needs an object.
    */
-  expireBytes(db: Database, a: number, deadline: number): boolean {
+  setRecordDeadline(db: Database, address: RecordAddress, deadline: number): boolean {
     const { keys } = this;
     const { packed } = keys;
-    const looks = packed.flags(a) & (RAW | TEXT);
-    if (!this.rewriteBytes(db, a, deadline, null)) return false;
-    packed.setFlags(keys.lastRecord, packed.flags(keys.lastRecord) | looks);
+    const looks = packed.flags(address) & (RAW | TEXT);
+    if (!this.rewriteBytes(db, address, deadline, null)) return false;
+    packed.setFlags(keys.scope.lastRecord, packed.flags(keys.scope.lastRecord) | looks);
     return true;
   }
 
   /** @param value null to keep the present one */
-  private rewriteBytes(db: Database, a: number, deadline: number, value: string | null): boolean {
+  private rewriteBytes(db: Database, address: RecordAddress, deadline: number, value: string | null): boolean {
     const { packed } = this.keys;
     scratch.reset();
-    scratch.rawStr(packed.key(a));
+    scratch.rawStr(packed.key(address));
     const keyEnd = scratch.pos;
     if (value !== null) scratch.rawStr(value);
-    else scratch.copy(packed.bytes(a), packed.valueStart(a), packed.valueStart(a) + packed.valueBytes(a));
-    return this.setBytes(db, scratch.buf, 0, keyEnd, packed.slot(a), keyEnd, scratch.pos, deadline);
+    else
+      scratch.copy(
+        packed.bytes(address),
+        packed.valueStart(address),
+        packed.valueStart(address) + packed.valueBytes(address),
+      );
+    return this.setBytes(db, scratch.buf, 0, keyEnd, packed.slot(address), keyEnd, scratch.pos, deadline);
   }
 
   /**
@@ -244,24 +265,24 @@ export class Strings {
    */
   set(db: Database, o: StoredKey | null, key: string, slot: number, value: string, deadline: number): StoredKey {
     const { keys } = this;
-    if (o === null) o = keys.create(db, key, slot);
+    const to = this.beginWrite(value.length);
+    if (o === null) o = keys.createObject(db, key, slot);
     o.flags &= ~(RAW | TEXT);
     const simple = o.state === null && (o.flags & COUNTER) === 0;
-    if (simple || (keys.sole && (o.state === null || this.onlyOwn(o.state)))) {
+    if (simple || (keys.isSoleMember && (o.state === null || this.isOnlyOwn(o.state)))) {
       const me = keys.actor;
-      const displaced = keys.undoLog.isOn || o.changes !== null ? this.displacedBy(o) : null;
+      const displaced = keys.undoLog.isRecording || o.changes !== null ? this.displacedBy(o) : null;
       if (o.state !== null) {
         const c = o.state.context;
         o.actor = me;
         o.from = c.froms[0];
-        o.to = c.max(me);
-        o.rest = null;
+        o.to = c.highestOf(me);
+        o.olderContext = null;
         o.state = null;
         o.run = null;
         o.bytes = null;
       }
-      if (o.to === 0 || (o.actor === me && (keys.sole || o.to > keys.chainStart))) {
-        const to = keys.clock.next();
+      if (o.to === 0 || (o.actor === me && (keys.isSoleMember || o.to > keys.chainStart))) {
         const fresh = o.to === 0;
         const from = fresh ? to - 1 : o.to;
         if (fresh) {
@@ -270,10 +291,10 @@ export class Strings {
         }
         o.flags &= ~COUNTER;
         if (keys.outbox !== null) {
-          if (o.rest === null) keys.outbox.add(slot, -1, null, keys.journal);
-          else keys.writer.noteAfter(slot, o.contextHash(), o);
+          if (o.olderContext === null) keys.outbox.add(slot, -1, null, keys.journal);
+          else keys.writer.noteBasis(slot, o.contextHash(), o);
         }
-        if (o.rest === null)
+        if (o.olderContext === null)
           recordOverwrite(keys.journal.w, db.index, key, me, to, from, fresh ? from : o.from, deadline, value);
         else {
           const covers = o.context();
@@ -286,38 +307,43 @@ export class Strings {
             removes: [],
             adds: [{ field: REGISTER, data: value, num: deadline, aux: '' }],
           });
-          if (keys.sole) o.rest = null;
+          if (keys.isSoleMember) o.olderContext = null;
         }
         o.to = to;
         o.type = STRING;
         o.value = value;
         o.deadline = deadline;
         this.noteOverwrite(o, displaced, REGISTER_ONLY);
-        keys.changed(db, o);
+        keys.afterChange(db, o);
         return o;
       }
     }
-    keys.writer.overwrite(db, o, [{ field: REGISTER, data: value, num: deadline, aux: '' }]);
+    keys.writer.overwrite(db, o, [{ field: REGISTER, data: value, num: deadline, aux: '' }], to);
     return o;
   }
 
   /** True for a state that only this actor has made and that is in one row. `set` can then replace it directly. */
-  private onlyOwn(s: KeyState): boolean {
-    return s.gone === null && s.rows === null && s.context.size === 1 && s.context.actors[0] === this.keys.actor;
+  private isOnlyOwn(s: KeyState): boolean {
+    return (
+      s.rememberedRemovals === null &&
+      s.rowChanges === null &&
+      s.context.size === 1 &&
+      s.context.actors[0] === this.keys.actor
+    );
   }
 
   /** Returns what a simple overwrite removes, if that may have to be undone. */
   displacedBy(o: StoredKey): Entry[] | null {
     const { keys } = this;
-    if (keys.undoLog.isOn) return o.state === null && o.type === NONE ? NOTHING : [...o.toState().entries()];
-    if (o.changes !== null) keys.undoLog.overwritten(o);
+    if (keys.undoLog.isRecording) return o.state === null && o.type === NONE ? NO_ENTRIES : [...o.toState().entries()];
+    if (o.changes !== null) keys.undoLog.forgetOverwritten(o);
     return null;
   }
 
-  noteOverwrite(o: StoredKey, displaced: Entry[] | Removed | null, fields: readonly string[]): void {
+  noteOverwrite(o: StoredKey, displaced: Entry[] | LazyEntries | null, fields: readonly string[]): void {
     if (displaced === null) return;
-    const change = this.keys.undoLog.note(o, o.to);
-    change.whole = true;
+    const change = this.keys.undoLog.noteEvent(o, o.to);
+    change.replacedAll = true;
     change.fields = fields;
     change.displaced = displaced;
   }
@@ -325,14 +351,14 @@ export class Strings {
   /** @param by what was added, @param run the first stamp of its run, @param before see `UndoRecord` */
   private noteIncrement(o: StoredKey, to: number, by: number | string, run: number, before: Entry | number): void {
     const { keys } = this;
-    if (!keys.undoLog.isOn) {
-      keys.undoLog.goesOn(o.changes, run);
+    if (!keys.undoLog.isRecording) {
+      keys.undoLog.continueRun(o.changes, run);
       return;
     }
-    const change = keys.undoLog.note(o, to);
-    change.by = by;
+    const change = keys.undoLog.noteEvent(o, to);
+    change.incrementBy = by;
     change.run = run;
-    change.before = before;
+    change.previousStep = before;
   }
 
   /**
@@ -342,27 +368,29 @@ export class Strings {
    */
   increment(db: Database, o: StoredKey | null, key: string, slot: number, value: number, result: number): void {
     const { keys } = this;
-    if (o === null) o = keys.create(db, key, slot);
+    const to = this.beginWrite(DIGITS_BYTES);
+    if (o === null) o = keys.createObject(db, key, slot);
     o.flags &= ~(RAW | TEXT);
     const me = keys.actor;
-    if (o.state === null && o.rest === null) {
-      const chained = o.actor === me && (keys.sole || o.to > keys.chainStart);
+    if (o.state === null && o.olderContext === null) {
+      const chained = o.actor === me && (keys.isSoleMember || o.to > keys.chainStart);
       if (o.flags & COUNTER && chained) {
-        const to = keys.clock.next();
         if (keys.outbox !== null) keys.outbox.add(slot, -1, null, keys.journal);
         recordStep(keys.journal.w, db.index, key, me, to, o.to, o.from + 1, result);
-        if (keys.undoLog.isOn || o.changes !== null) this.noteIncrement(o, to, result - value, o.from + 1, o.to);
+        if (keys.undoLog.isRecording || o.changes !== null) this.noteIncrement(o, to, result - value, o.from + 1, o.to);
         o.to = to;
         o.value = result;
-        keys.changed(db, o);
+        keys.afterChange(db, o);
         return;
       }
       // a single node forgets a deleted key's context, as its next fold would: with it the run has no simple form
-      if (o.to === 0 || (o.type === NONE && o.changes === null && chained && keys.sole && keys.outbox === null)) {
-        const to = keys.clock.next();
+      if (
+        o.to === 0 ||
+        (o.type === NONE && o.changes === null && chained && keys.isSoleMember && keys.outbox === null)
+      ) {
         if (keys.outbox !== null) keys.outbox.add(slot, -1, null, keys.journal);
         recordStep(keys.journal.w, db.index, key, me, to, to - 1, to, result);
-        if (keys.undoLog.isOn) this.noteIncrement(o, to, result, to, 0);
+        if (keys.undoLog.isRecording) this.noteIncrement(o, to, result, to, 0);
         o.actor = me;
         o.from = to - 1;
         o.to = to;
@@ -370,11 +398,11 @@ export class Strings {
         o.value = result;
         o.deadline = 0;
         o.flags |= COUNTER;
-        keys.changed(db, o);
+        keys.afterChange(db, o);
         return;
       }
     }
-    this.incrementBy(db, o, key, slot, String(result - value), String(result));
+    this.addToRun(db, o, String(result - value), String(result), to);
   }
 
   /** Adds to a counter in decimal, for floats and for integers that a double can't hold. */
@@ -387,34 +415,39 @@ export class Strings {
     result: string,
     float = false,
   ): void {
-    const { keys } = this;
-    if (o === null) o = keys.ensure(db, key, slot);
+    const to = this.beginWrite(result.length);
+    if (o === null) o = this.keys.ensureObject(db, key, slot);
     o.flags = (o.flags & ~(RAW | TEXT)) | (float ? TEXT : 0);
-    const s = expand(o);
+    this.addToRun(db, o, delta, result, to);
+  }
+
+  /** Continues this node's run of increments by a general event, or begins one. */
+  private addToRun(db: Database, o: StoredKey, delta: string, result: string, to: number): void {
+    const { keys } = this;
+    const s = expandToState(o);
     const run = o.run !== null && s.find(o.run.field, o.run.actor, o.run.hlc) === o.run ? o.run : this.ownRun(s);
-    const to = keys.clock.next();
     const field = run?.field ?? runField(keys.actor, to);
     const sum = run === null ? delta : addDecimals(sumText(run), delta);
     const basis = basisOf(s, field);
     const aux = basis === '' && result === sum ? '' : `${basis}:${result}`;
     const removes = run === null ? [] : [{ field, actor: run.actor, hlc: run.hlc }];
-    const { isOn } = keys.undoLog;
-    keys.undoLog.isOn = false;
+    const { isRecording: isOn } = keys.undoLog;
+    keys.undoLog.isRecording = false;
     keys.writer.commit(db, o, { removes, adds: [{ field, ...sumPayload(sum), aux }] }, to);
-    keys.undoLog.isOn = isOn;
+    keys.undoLog.isRecording = isOn;
     if (isOn || o.changes !== null) this.noteIncrement(o, to, delta, runStart(field), run ?? 0);
     if (o.state !== null) o.run = this.ownRun(o.state);
   }
 
   /** The run of this actor that can continue: it is live, its chain has no gap, and no overwrite has recorded it. */
   ownRun(s: KeyState): Entry | null {
-    for (const e of s.entries()) if (e.field.charAt(0) === INCREMENT && this.canGoOn(s, e)) return e;
+    for (const e of s.entries()) if (e.field.charAt(0) === INCREMENT && this.canContinueRun(s, e)) return e;
     return null;
   }
 
-  canGoOn(s: KeyState, run: Entry): boolean {
+  canContinueRun(s: KeyState, run: Entry): boolean {
     const { keys } = this;
-    if (run.actor !== keys.actor || (!keys.sole && run.hlc <= keys.chainStart)) return false;
+    if (run.actor !== keys.actor || (!keys.isSoleMember && run.hlc <= keys.chainStart)) return false;
     return s.get(RECORD + run.field.slice(1)) === null;
   }
 
@@ -426,10 +459,10 @@ export class Strings {
     const { keys } = this;
     if (o === null || o.type === NONE) {
       if (offset + patch.length <= CHUNK_BYTES) {
-        this.set(db, o ?? keys.object(db, key, slot), key, slot, '\0'.repeat(offset) + patch, 0).flags |= RAW;
+        this.set(db, o ?? keys.objectOf(db, key, slot), key, slot, '\0'.repeat(offset) + patch, 0).flags |= RAW;
         return;
       }
-      o = o ?? keys.ensure(db, key, slot);
+      o = o ?? keys.ensureObject(db, key, slot);
     }
     const size = o.type === NONE ? 0 : o.size();
     const end = Math.max(size, offset + patch.length);
@@ -439,10 +472,11 @@ export class Strings {
       this.rewrite(db, o, head + patch + old.slice(offset + patch.length));
       return;
     }
+    const stamp = this.beginWrite(end);
     const bytes = this.growBytes(o, end);
     bytes.latin1Write(patch, offset);
     // a gap before the patch is written too
-    this.writeChunks(db, o, bytes, Math.min(offset, size), offset + patch.length, end);
+    this.writeChunks(db, o, bytes, Math.min(offset, size), offset + patch.length, end, stamp);
   }
 
   /**
@@ -450,9 +484,9 @@ export class Strings {
    * are too many of them.
    * @param shown the string with the new registers
    */
-  raise(db: Database, o: StoredKey, raised: ReadonlyMap<number, number>, shown: string): boolean {
+  raiseRegisters(db: Database, o: StoredKey, raised: ReadonlyMap<number, number>, shown: string): boolean {
     const { keys } = this;
-    const s = expand(o);
+    const s = expandToState(o);
     if (s.fields.size + raised.size > MAX_RAISED || hasChunks(s)) return false;
     const removes: EntryRef[] = [];
     const adds: Addition[] = [];
@@ -461,7 +495,7 @@ export class Strings {
       for (let e = s.get(field); e !== null; e = e.next) removes.push({ field, actor: e.actor, hlc: e.hlc });
       adds.push({ field, data: '', num, aux: '' });
     }
-    keys.writer.commit(db, o, { removes, adds }, keys.clock.next(), shown);
+    keys.writer.commit(db, o, { removes, adds }, this.beginWrite(shown.length), shown);
     return true;
   }
 
@@ -484,9 +518,17 @@ export class Strings {
     return bytes;
   }
 
-  private writeChunks(db: Database, o: StoredKey, bytes: Buffer, from: number, to: number, length: number): void {
+  private writeChunks(
+    db: Database,
+    o: StoredKey,
+    bytes: Buffer,
+    from: number,
+    to: number,
+    length: number,
+    stamp: number,
+  ): void {
     const { keys } = this;
-    const s = expand(o);
+    const s = expandToState(o);
     const adds: Addition[] = [];
     const removes: EntryRef[] = [];
     for (let i = Math.floor(from / CHUNK_BYTES); i * CHUNK_BYTES < to; i++) {
@@ -495,12 +537,11 @@ export class Strings {
       const data = bytes.latin1Slice(i * CHUNK_BYTES, Math.min(length, (i + 1) * CHUNK_BYTES));
       adds.push({ field, data, num: 0, aux: '' });
     }
-    const to2 = keys.clock.next();
-    if (keys.outbox !== null) keys.writer.noteAfter(o.slot, s.context.hash(), s.context);
+    if (keys.outbox !== null) keys.writer.noteBasis(o.slot, s.context.hash(), s.context);
     const event: KeyEvent = {
       actor: keys.actor,
-      from: keys.writer.chainFrom(s.context.max(keys.actor), to2),
-      to: to2,
+      from: keys.writer.chainFrom(s.context.highestOf(keys.actor), stamp),
+      to: stamp,
       covers: null,
       coversGone: [],
       removes,
@@ -514,43 +555,51 @@ export class Strings {
     o.length = length;
     o.value = null;
     o.run = null;
-    keys.changed(db, o);
+    keys.afterChange(db, o);
   }
 
   /** Adds a sibling that replaces exactly what `seen` covers. */
-  putSibling(db: Database, key: string, slot: number, value: string, deadline: number, seen: Seen | null): StoredKey {
+  putSibling(
+    db: Database,
+    key: string,
+    slot: number,
+    value: string,
+    deadline: number,
+    seen: TokenView | null,
+  ): StoredKey {
     const { keys } = this;
-    const found = keys.object(db, key, slot);
+    const found = keys.objectOf(db, key, slot);
     if (found !== null && keys.isLive(found) && found.type !== STRING) throw WRONG_TYPE;
     const before = found?.toState();
     const covered = coverage(seen);
     if (before !== undefined) {
-      const kept = liveSiblings(before, keys.now).filter((e) => !covered.covers?.has(e.actor, e.hlc));
+      const kept = liveSiblings(before, keys.scope.now).filter((e) => !covered.covers?.has(e.actor, e.hlc));
       if (kept.length >= keys.maxSiblings) throw TOO_MANY_SIBLINGS;
     }
-    const o = found ?? keys.ensure(db, key, slot);
+    const to = this.beginWrite(value.length);
+    const o = found ?? keys.ensureObject(db, key, slot);
     const adds: Addition[] = [{ field: REGISTER, data: value, num: deadline, aux: '' }];
-    keys.writer.commit(db, o, { ...covered, adds: [...adds, ...seenRecords(seen)] });
+    keys.writer.commit(db, o, { ...covered, adds: [...adds, ...seenRecords(seen)] }, to);
     return o;
   }
 
   /** Removes exactly what `seen` covers. */
-  removeSeen(db: Database, key: string, slot: number, seen: Seen): StoredKey {
+  removeSeen(db: Database, key: string, slot: number, seen: TokenView): StoredKey {
     const { keys } = this;
-    const o = keys.object(db, key, slot) ?? keys.ensure(db, key, slot);
-    keys.writer.commit(db, o, { ...coverage(seen), adds: seenRecords(seen) });
+    const o = keys.objectOf(db, key, slot) ?? keys.ensureObject(db, key, slot);
+    keys.writer.commit(db, o, { ...coverage(seen), adds: seenRecords(seen) }, this.beginWrite(0));
     return o;
   }
 }
 
 /** What an event with this token covers. */
-function coverage(seen: Seen | null): { covers: Context | null; gone: EntryRef[] } {
+function coverage(seen: TokenView | null): { covers: Context | null; gone: EntryRef[] } {
   if (seen === null || seen.context.size === 0) return { covers: null, gone: [] };
   return { covers: seen.context.clone(), gone: seen.gone };
 }
 
 /** The sums that the token's reader saw, in the form that overwrites record. */
-function seenRecords(seen: Seen | null): Addition[] {
+function seenRecords(seen: TokenView | null): Addition[] {
   const adds: Addition[] = [];
   if (seen !== null)
     for (const [run, { hlc, sum }] of seen.sums) adds.push({ field: RECORD + run, data: sum, num: hlc, aux: '' });

@@ -8,11 +8,12 @@ import fc from 'fast-check';
 import { ByteReader } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
-import { timedField } from '../../crdt/collections/field-expiry.ts';
+import { deadlineField } from '../../crdt/collections/field-expiry.ts';
 import { hashField } from '../../crdt/collections/hash.ts';
-import { runField } from '../../crdt/core/counter.ts';
 import { HASH, LIST, NONE, STRING } from '../../crdt/core/kinds.ts';
-import { fingerprint, KeyState } from '../../crdt/core/state.ts';
+import { runField } from '../../crdt/state/counter.ts';
+import { fingerprint } from '../../crdt/state/encoding.ts';
+import { KeyState } from '../../crdt/state/state.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
@@ -48,10 +49,10 @@ async function setUp(sole = false, engine = new MemoryEngine(), seed = 7) {
     sole,
   });
   const { keys, hlc } = store;
-  keys.sole = sole;
+  keys.isSoleMember = sole;
   const [db] = keys.databases;
   const find = () => keys.findStringForWrite(db, 'k', SLOT);
-  const object = () => keys.object(db, 'k', SLOT);
+  const object = () => keys.objectOf(db, 'k', SLOT);
   const write = {
     set: (value: string, deadline = 0) => keys.strings.set(db, object(), 'k', SLOT, value, deadline),
     incr: (by: number) => {
@@ -82,14 +83,14 @@ async function setUp(sole = false, engine = new MemoryEngine(), seed = 7) {
   };
   const undo = (changes: UndoRecord | null) => {
     let there = false;
-    for (let c = changes; c !== null; c = c.next) if (keys.undo.change(c)) there = true;
+    for (let c = changes; c !== null; c = c.next) if (keys.undo.undoChange(c)) there = true;
     return there;
   };
   const text = () => find()?.text() ?? null;
   const shown = () => {
     const o = find();
     if (o === null) return null;
-    const siblings = liveSiblings(o.toState(), keys.now).map((e) => e.data);
+    const siblings = liveSiblings(o.toState(), keys.scope.now).map((e) => e.data);
     // a version that comes back is the latest: of several another may be shown
     if (siblings.length > 1) return { siblings: siblings.sort() };
     return { text: o.text(), deadline: o.deadline, siblings };
@@ -238,7 +239,7 @@ test('all that has been done to a collection since some moment is undone, the la
           if (w.op === 'put') change.put(field, String(n));
           else if (w.op === 'remove') change.remove(field);
           else if (w.op === 'date' || w.op === 'undate') {
-            if (change.get(field) !== null) change.expire(field, w.op === 'date' ? 1e13 + n : 0);
+            if (change.get(field) !== null) change.setFieldDeadline(field, w.op === 'date' ? 1e13 + n : 0);
           } else change.increment(field, '2', String(Number(shown) + 2));
           change.done();
         }
@@ -249,7 +250,7 @@ test('all that has been done to a collection since some moment is undone, the la
         const items = o.state?.itemsOf(HASH) ?? null;
         const fields = ['a', 'b', 'c'].map((f) => [
           items?.get(hashField(f))?.data,
-          o.state?.deadlines?.get(timedField(hashField(f)))?.num,
+          o.state?.deadlines?.get(deadlineField(hashField(f)))?.num,
         ]);
         return [o.type, deadlineOf(o), o.type === HASH ? fields : o.text()];
       };
@@ -259,12 +260,12 @@ test('all that has been done to a collection since some moment is undone, the la
         // as one command, which stops halfway
         keys.undoLog.begin();
         for (const w of since) run(w);
-        keys.undo.takeBack();
+        keys.undo.undoFailedCommand();
         assert.deepEqual(shown(), expected);
         return;
       }
       const changes = since.map((w) => noted(() => run(w))).reverse();
-      if (how === 'doomed') for (const c of changes) keys.undoLog.doom(c);
+      if (how === 'doomed') for (const c of changes) keys.undoLog.markForUndo(c);
       for (const c of changes) undo(c);
       assert.deepEqual(shown(), expected);
     }),
@@ -305,7 +306,7 @@ test('a script that has done a hundred thousand things to a key is taken back at
   keys.undoLog.begin();
   for (let i = 0; i < 100_000; i++) put(String(i), 'after');
   const began = process.cpuUsage();
-  keys.undo.takeBack();
+  keys.undo.undoFailedCommand();
   assert.ok(process.cpuUsage(began).user < 10_000_000, 'what it takes grows with the square');
   const items = object()!.state!.itemsOf(HASH)!;
   assert.equal(items.size, 50_000);
@@ -330,7 +331,7 @@ test('a part that fails is undone alone, and the whole command can still be undo
   };
   assert.throws(() => keys.undo.allOrNothing(failing), /on purpose/);
   assert.equal(shown(), 'second');
-  keys.undo.takeBack();
+  keys.undo.undoFailedCommand();
   assert.equal(shown(), 'before');
 });
 
@@ -487,7 +488,7 @@ test('erased writes leave the entries that were there, without those that others
       assert.ok(erase(keys, changes));
       assert.equal(fingerprint(object()!.toState()), fingerprint(expected));
       await time.until(store.journal.flush(), 1000);
-      const next = await setUp(false, engine.leave(new MemoryEngine()));
+      const next = await setUp(false, engine.copyAfterCrash(new MemoryEngine()));
       await next.time.until(next.store.keyCache.load([{ db: next.db, key: 'k', slot: SLOT }]), 1000);
       assert.equal(fingerprint(next.object()!.toState()), fingerprint(expected));
     }),
@@ -501,7 +502,7 @@ test('a key whose write was erased is still there after two starts without a fol
   assert.ok(erase(node.keys, [node.noted(() => node.write.set('erased'))!]));
   for (let start = 0; start < 2; start++) {
     await node.time.until(node.store.journal.flush(), 1000);
-    node = await nodeOn(node.engine.leave(new Disk()));
+    node = await nodeOn(node.engine.copyAfterCrash(new Disk()));
     assert.equal(node.text(), 'kept');
   }
 });
@@ -546,7 +547,7 @@ const stateOf = (node: Node) => node.object()?.copyState() ?? new KeyState();
 /** A write to a list, a hash or a part of a string, chosen by a number. */
 function writeTo({ keys, db }: Node, type: number, n: number, value = String(n)): void {
   if (type === STRING) {
-    keys.strings.patch(db, keys.object(db, 'k', SLOT), 'k', SLOT, 500 * n, value);
+    keys.strings.patch(db, keys.objectOf(db, 'k', SLOT), 'k', SLOT, 500 * n, value);
     return;
   }
   const change = new Changing(keys, db, Argv.from(['k', value]), 0, type);
@@ -557,7 +558,7 @@ function writeTo({ keys, db }: Node, type: number, n: number, value = String(n))
   } else if (n % 4 === 0) change.put(field, value);
   else if (n % 4 === 1) change.remove(field);
   else if (n % 4 === 2) change.increment(field, '2', String((Number(change.get(field)?.data) || 0) + 2));
-  else if (change.get(field) !== null) change.expire(field, 1e13 + n);
+  else if (change.get(field) !== null) change.setFieldDeadline(field, 1e13 + n);
   change.done();
 }
 
@@ -614,7 +615,7 @@ test('a start finds a large key as it was, whatever has been erased or dropped a
         if (change !== null) open.unshift(change);
       };
       const restarted = async (lastKept: number) => {
-        const next = Object.assign(disk.leave(new Disk()), { lastKept });
+        const next = Object.assign(disk.copyAfterCrash(new Disk()), { lastKept });
         return { next, started: await nodeOn(next) };
       };
       fill(node, type);
@@ -624,12 +625,14 @@ test('a start finds a large key as it was, whatever has been erased or dropped a
         else if (move === 'del') note(node.write.del);
         else if (move === 'decided') decide();
         else if (move === 'unnoted')
-          keys.writer.commit(db, keys.ensure(db, 'k', SLOT), { removes: [...stateOf(node).entries()].slice(2, 3) });
+          keys.writer.commit(db, keys.ensureObject(db, 'k', SLOT), {
+            removes: [...stateOf(node).entries()].slice(2, 3),
+          });
         else if (move === 'fill') {
           decide();
           fill(node, type);
         } else if (move === 'erase' || move === 'drop') {
-          const back = open.findIndex((c) => c.isElsewhere);
+          const back = open.findIndex((c) => c.isKnownElsewhere);
           const changes = open.splice(0, Math.min(1 + (n % 3), back < 0 ? open.length : back));
           if (changes.length === 0) continue;
           // a write that the peer has is never erased
@@ -647,17 +650,17 @@ test('a start finds a large key as it was, whatever has been erased or dropped a
           if (move === 'theirs' && w.pos > at) applyRecord(keys, w.buf, at, w.pos, 0, false);
         } else if (move === 'toPeer') {
           const byEvents = stateOf(peer);
-          const missed = node.object()?.state?.missedBy(byEvents.context) ?? null;
+          const missed = node.object()?.state?.eventsMissedBy(byEvents.context) ?? null;
           peer.keys.remoteEvents.joinState(peer.db, 'k', SLOT, stateOf(node), true);
           // the events that the key remembers lead to the same
-          if (missed === null || keys.writer.lastUnnoted > 0 || db.floor > 0) continue;
+          if (missed === null || keys.writer.lastUnrecordedStamp > 0 || db.floor > 0) continue;
           for (let event = missed.next(); event !== null; event = missed.next()) byEvents.apply(event);
           assert.equal(fingerprint(byEvents), fingerprint(stateOf(peer)));
         } else if (move === 'fromPeer') keys.remoteEvents.joinState(db, 'k', SLOT, stateOf(peer), true);
         else if (move === 'wipe') {
           decide();
-          if (n % 2 === 0) keys.remoteEvents.forget(db, keys.ensure(db, 'k', SLOT));
-          else keys.whole.flush(db);
+          if (n % 2 === 0) keys.remoteEvents.forgetKey(db, keys.ensureObject(db, 'k', SLOT));
+          else keys.wholeDatabases.flush(db);
           fill(node, type);
         } else if (move === 'hold') {
           // the batch waits for a drop, so the records from now on are stored twice
@@ -701,7 +704,7 @@ test('if the journal has lost its end, nothing that was popped after an erasure 
   const lastKept = disk.appended;
   for (const n of [2, 2, 1]) writeTo(node, LIST, n);
   await node.time.until(node.store.fold.drain(), 1000);
-  const started = await nodeOn(Object.assign(disk.leave(new Disk()), { lastKept }));
+  const started = await nodeOn(Object.assign(disk.copyAfterCrash(new Disk()), { lastKept }));
   started.keys.remoteEvents.joinState(started.db, 'k', SLOT, stateOf(node), true);
   assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
 });
@@ -721,7 +724,7 @@ test('to erase or drop a pop of a long list costs about what the pop costs, here
     assert.ok(erase(keys, changes, drops));
     assert.ok(keys.journal.w.pos - at < 200);
     keys.undoLog.forget(changes[0]);
-    const missed = node.object()!.state!.missedBy(replica.context)!;
+    const missed = node.object()!.state!.eventsMissedBy(replica.context)!;
     assert.ok(missed.bytesLeft < 50);
     for (let event = missed.next(); event !== null; event = missed.next()) replica.apply(event);
     assert.ok(replica.context.equals(node.object()!.context()));

@@ -3,20 +3,23 @@
  * that failed halfway. `store/memory/undo-log` has the notes.
  */
 
-import { runField, subtractDecimals, sumPayload, sumText } from '../../crdt/core/counter.ts';
-import { registerName } from '../../crdt/core/key-deadline.ts';
+import { subtractDecimals } from '../../crdt/core/decimals.ts';
+import { Entry } from '../../crdt/core/entry.ts';
+import type { Addition, EntryRef } from '../../crdt/core/event.ts';
 import { DEADLINE, INCREMENT, RECORD, REGISTER } from '../../crdt/core/kinds.ts';
-import { type Addition, Entry, type EntryRef } from '../../crdt/core/state.ts';
 import { isVoid } from '../../crdt/flush-floor.ts';
-import type { Database, Keyspace } from '../memory/keyspace.ts';
+import { runField, sumPayload, sumText } from '../../crdt/state/counter.ts';
+import { registerName } from '../../crdt/state/key-deadline.ts';
+import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
-import { type MakerOf, makers, type UndoRecord } from '../memory/undo-log.ts';
+import { type MakerOf, makerLookupOf, type UndoRecord } from '../memory/undo-log.ts';
 import { undoItemIncrement } from './collections.ts';
+import type { WritableKeyspace } from './writable-keyspace.ts';
 
 export class Undo {
-  private readonly keys: Keyspace;
+  private readonly keys: WritableKeyspace;
 
-  constructor(keys: Keyspace) {
+  constructor(keys: WritableKeyspace) {
     this.keys = keys;
   }
 
@@ -26,10 +29,10 @@ export class Undo {
    * @param makerOf finds the change that added an entry, if the caller has it already
    * @returns false if others have removed what the event added
    */
-  change(change: UndoRecord, makerOf?: MakerOf): boolean {
+  undoChange(change: UndoRecord, makerOf?: MakerOf): boolean {
     const { keys } = this;
     const db = keys.databases[change.o.db];
-    const o = keys.ensure(db, change.o.key, change.o.slot);
+    const o = keys.ensureObject(db, change.o.key, change.o.slot);
     change.undone = true;
     if (change.run !== 0) return this.undoIncrement(db, o, change);
     if (change.item !== null && undoItemIncrement(keys, db, o, change, change.item)) return true;
@@ -38,12 +41,12 @@ export class Undo {
     const removes: EntryRef[] = [];
     for (const field of change.fields)
       for (let e = s.get(field); e !== null; e = e.next)
-        if (change.made(e, me)) removes.push({ field, actor: e.actor, hlc: e.hlc });
+        if (change.hasAdded(e, me)) removes.push({ field, actor: e.actor, hlc: e.hlc });
     // nothing is restored below a value that is newer
     const isCovered = (e: Entry) => {
       if (e.field === REGISTER || e.field.charAt(0) === INCREMENT) return false;
       for (let x = s.get(e.field); x !== null; x = x.next)
-        if (x.actor === me && x.hlc > change.to && !change.made(x, me)) return true;
+        if (x.actor === me && x.hlc > change.to && !change.hasAdded(x, me)) return true;
       return false;
     };
     const back = change.release(me, makerOf).filter((e) => !isCovered(e) && !isVoid(e.field, e.hlc, db.floor));
@@ -54,13 +57,13 @@ export class Undo {
   /** Runs a command, or a part of a transaction or script. If it throws, what it has written is undone. */
   allOrNothing(run: () => void): void {
     const { undoLog } = this.keys;
-    const wasOn = undoLog.isOn;
+    const wasOn = undoLog.isRecording;
     const earlier = undoLog.endCommand();
     undoLog.begin();
     try {
       run();
     } catch (error) {
-      this.takeBack();
+      this.undoFailedCommand();
       throw error;
     } finally {
       if (wasOn) undoLog.resume(earlier);
@@ -69,21 +72,21 @@ export class Undo {
   }
 
   /** Undoes the noted changes of the present command, which has failed halfway. */
-  takeBack(): void {
+  undoFailedCommand(): void {
     const { keys } = this;
     const changes = keys.undoLog.endCommand();
-    keys.undoLog.doom(changes);
+    keys.undoLog.markForUndo(changes);
     // a script may have done a million things to one key: the changes are forgotten at once, and the makers of entries
     // are found once
     const known = new Map<StoredKey, MakerOf>();
     for (let c = changes; c !== null; c = c.next) {
       const change = c;
-      this.change(c, (e) => {
+      this.undoChange(c, (e) => {
         if (e.actor !== keys.actor) return null;
         // a packed key may have become an object
         const { o } = change;
         // only when it is needed, but then at once, because the chain is about to be taken apart
-        if (!known.has(o)) known.set(o, makers(o.changes, keys.actor));
+        if (!known.has(o)) known.set(o, makerLookupOf(o.changes, keys.actor));
         return known.get(o)!(e);
       });
       keys.undoLog.forgetOne(c);
@@ -99,7 +102,7 @@ export class Undo {
     removes: EntryRef[],
     back: Entry[],
     // whoever added an entry must find it under its new stamp
-    makerOf = makers(o.changes, this.keys.actor),
+    makerOf = makerLookupOf(o.changes, this.keys.actor),
   ): void {
     const { keys } = this;
     const me = keys.actor;
@@ -124,12 +127,13 @@ export class Undo {
         if (e.field === REGISTER) names.set(registerName(e), registerName({ ...e, actor: me, hlc: to }));
         adds.push({ field: e.field, data: e.data, num: e.num, aux: e.aux });
         const maker = makerOf(e);
-        maker?.returns({ field: e.field, actor: me, hlc: to });
+        maker?.noteRestored({ field: e.field, actor: me, hlc: to });
         if (e.field === DEADLINE) dated.set(to, maker);
       }
       const last = rest.length === 0;
       if (last && names.size > 0) {
-        for (const a of adds) if (a.field === DEADLINE) a.aux = names.get(a.aux) ?? a.aux;
+        for (const addition of adds)
+          if (addition.field === DEADLINE) addition.aux = names.get(addition.aux) ?? addition.aux;
         for (let c = o.changes; c !== null; c = c.earlier) {
           c.isRewritten = true;
           c.displaced = c.displaced.map((e) => {
@@ -143,7 +147,7 @@ export class Undo {
           removes.push({ field: DEADLINE, actor: e.actor, hlc: e.hlc });
           adds.push({ field: DEADLINE, data: '', num: e.num, aux });
           const maker = (e.actor === me ? dated.get(e.hlc) : null) ?? makerOf(e);
-          maker?.returns({ field: DEADLINE, actor: me, hlc: to });
+          maker?.noteRestored({ field: DEADLINE, actor: me, hlc: to });
         }
       }
       keys.writer.commit(db, o, { removes: last ? removes : [], adds }, to);
@@ -155,7 +159,7 @@ export class Undo {
     const { keys } = this;
     const me = keys.actor;
     const field = runField(me, change.run);
-    const by = String(change.by);
+    const by = String(change.incrementBy);
     const s = o.toState();
     const run = s.get(field);
     if (run === null) {
@@ -174,7 +178,7 @@ export class Undo {
     }
     // an overwrite that has seen the increment has already taken it back
     for (let r = s.get(RECORD + field.slice(1)); r !== null; r = r.next) if (r.num >= change.to) return false;
-    const own = keys.strings.canGoOn(s, run) ? run : keys.strings.ownRun(s);
+    const own = keys.strings.canContinueRun(s, run) ? run : keys.strings.ownRun(s);
     const to = keys.clock.next();
     const sum = own === null ? subtractDecimals('0', by) : subtractDecimals(sumText(own), by);
     const removes = own === null ? [] : [{ field: own.field, actor: own.actor, hlc: own.hlc }];

@@ -12,9 +12,11 @@ import { EXPIRED_NAMES } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import type { Dot } from '../../causality/dot.ts';
+import type { Entry } from '../core/entry.ts';
+import type { Addition } from '../core/event.ts';
+import { EXPIRED, INCREMENT, isItem, RECORD } from '../core/kinds.ts';
 import { runStart } from './counter.ts';
-import { EXPIRED, INCREMENT, isItem, RECORD } from './kinds.ts';
-import type { Addition, Entry, KeyState } from './state.ts';
+import type { KeyState } from './state.ts';
 
 /** The fields of the two notes: the key has expired, or fields of a hash have. */
 export const KEY_EXPIRED = `${EXPIRED}k`;
@@ -26,11 +28,11 @@ export const FIELDS_EXPIRED = `${EXPIRED}f`;
  */
 export const REVIVER = actorNumber('\0revived');
 
-export function isNote({ field }: { field: string }): boolean {
+export function isExpiryNote({ field }: { field: string }): boolean {
   return field.charAt(0) === EXPIRED;
 }
 
-export function hasNotes({ fields }: KeyState): boolean {
+export function hasExpiryNotes({ fields }: KeyState): boolean {
   return fields.has(KEY_EXPIRED) || fields.has(FIELDS_EXPIRED);
 }
 
@@ -41,7 +43,7 @@ export class ExpiryNote {
   /** A write that the key still had. A replica that has not seen it holds something that was deleted before. */
   witness: Dot | null = null;
   /** Up to which stamp items were taken, by the hashes of their fields; null if there were too many: it names all. */
-  private names: Map<number, number> | null = new Map();
+  private expiredUpTo: Map<number, number> | null = new Map();
   private readonly field: string;
 
   /** Reads and combines the notes with this field among the entries. */
@@ -53,41 +55,42 @@ export class ExpiryNote {
       this.deadline = Math.max(this.deadline, e.num);
       this.seen.join(Context.decode(r));
       this.show({ actor: actorNumber(r.rawStr(ACTOR_BYTES)), hlc: r.u53() });
-      if (r.u8() === 0) this.names = null;
+      if (r.u8() === 0) this.expiredUpTo = null;
       while (!r.done) this.name(r.varint(), r.u53());
     }
   }
 
   /** The note for a key that expires at this deadline. */
   static ofKey(state: KeyState, deadline: number): ExpiryNote {
-    const note = ExpiryNote.after(KEY_EXPIRED, state);
+    const note = ExpiryNote.continueFrom(KEY_EXPIRED, state);
     note.deadline = Math.max(note.deadline, deadline);
-    if (state.count > EXPIRED_NAMES) note.names = null;
+    if (state.count > EXPIRED_NAMES) note.expiredUpTo = null;
     const until = state.context.highest();
-    if (note.names !== null) for (const e of state.entries()) if (isItem(e.field)) note.name(hash32(e.field), until);
+    if (note.expiredUpTo !== null)
+      for (const e of state.entries()) if (isItem(e.field)) note.name(hash32(e.field), until);
     return note;
   }
 
   /** The note for these fields of a hash, which are due. */
   static ofFields(state: KeyState, fields: Iterable<{ field: string }>): ExpiryNote {
-    const note = ExpiryNote.after(FIELDS_EXPIRED, state);
+    const note = ExpiryNote.continueFrom(FIELDS_EXPIRED, state);
     const until = state.context.highest();
     for (const { field } of fields) {
-      if (note.names === null) break;
+      if (note.expiredUpTo === null) break;
       note.name(hash32(field), until);
     }
     return note;
   }
 
   /** Goes on from the state's earlier notes. */
-  private static after(field: string, state: KeyState): ExpiryNote {
-    const note = new ExpiryNote(field, state.others());
+  private static continueFrom(field: string, state: KeyState): ExpiryNote {
+    const note = new ExpiryNote(field, state.nonItemEntries());
     note.seen.join(state.context);
     if (note.witness !== null) return note;
     // any would do, and the oldest is the one that most replicas have seen
     let left = EXPIRED_NAMES;
     for (const e of state.entries()) {
-      if (e.field.charAt(0) !== RECORD && !isNote(e)) note.show(firstWrite(e));
+      if (e.field.charAt(0) !== RECORD && !isExpiryNote(e)) note.show(firstWrite(e));
       if (--left < 0 && note.witness !== null) break;
     }
     return note;
@@ -98,19 +101,19 @@ export class ExpiryNote {
   }
 
   private name(hash: number, until: number): void {
-    if (this.names === null || (this.names.get(hash) ?? 0) > until) return;
-    if (this.names.set(hash, until).size > EXPIRED_NAMES) this.names = null;
+    if (this.expiredUpTo === null || (this.expiredUpTo.get(hash) ?? 0) > until) return;
+    if (this.expiredUpTo.set(hash, until).size > EXPIRED_NAMES) this.expiredUpTo = null;
   }
 
   /** Has this item expired? It may have been removed otherwise. */
-  took({ field, actor, hlc }: Entry): boolean {
-    return this.names === null ? this.seen.has(actor, hlc) : hlc <= (this.names.get(hash32(field)) ?? 0);
+  hasExpired({ field, actor, hlc }: Entry): boolean {
+    return this.expiredUpTo === null ? this.seen.has(actor, hlc) : hlc <= (this.expiredUpTo.get(hash32(field)) ?? 0);
   }
 
   /** These items are back. No other replica may put them back once more, since they may be deleted by then. */
   forget(items: readonly Addition[]): void {
-    if (this.field === KEY_EXPIRED) this.names ??= new Map();
-    for (const { field } of items) this.names?.delete(hash32(field));
+    if (this.field === KEY_EXPIRED) this.expiredUpTo ??= new Map();
+    for (const { field } of items) this.expiredUpTo?.delete(hash32(field));
   }
 
   get entry(): Addition {
@@ -118,8 +121,8 @@ export class ExpiryNote {
     this.seen.encode(w);
     w.rawStr(actorName(this.witness!.actor));
     w.u53(this.witness!.hlc);
-    w.u8(this.names === null ? 0 : 1);
-    for (const [hash, until] of this.names ?? []) {
+    w.u8(this.expiredUpTo === null ? 0 : 1);
+    for (const [hash, until] of this.expiredUpTo ?? []) {
       w.varint(hash);
       w.u53(until);
     }
@@ -135,5 +138,5 @@ export function firstWrite({ field, actor, hlc }: Entry): Dot {
 /** The notes of a state, for an event that covers it. @param fresh takes the place of those with its field */
 export function carriedNotes(state: KeyState, fresh: Addition | null = null): Addition[] {
   const fields = [KEY_EXPIRED, FIELDS_EXPIRED].filter((field) => field === fresh?.field || state.get(field) !== null);
-  return fields.map((field) => (field === fresh?.field ? fresh : new ExpiryNote(field, state.others()).entry));
+  return fields.map((field) => (field === fresh?.field ? fresh : new ExpiryNote(field, state.nonItemEntries()).entry));
 }

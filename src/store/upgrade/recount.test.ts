@@ -13,7 +13,7 @@ test('a flush that is still in the journal is counted once', async () => {
   old.store.fold.meta.types = undefined;
   for (let i = 0; i < 100; i++) old.reply(`SET k${i} v EX 1000`);
   await during(old.store.reload());
-  old.store.keys.whole.flush(old.store.keys.databases[0]);
+  old.store.keys.wholeDatabases.flush(old.store.keys.databases[0]);
   old.reply('SET only v');
   await during(old.store.close());
 

@@ -1,5 +1,5 @@
 /**
- * The laws of `crdt/core/state`, over random histories with loss, duplication, reordering, crash, restart and
+ * The laws of `crdt/state/state`, over random histories with loss, duplication, reordering, crash, restart and
  * hand-over: same context, same state; join is idempotent, commutative and associative; nothing lost, nothing undead.
  */
 import assert from 'node:assert/strict';
@@ -8,16 +8,11 @@ import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { runs } from '../../sim/effort.ts';
 import { Replica } from '../../sim/world/model-replica.ts';
-import { LARGE_BYTES, MissedEvents } from './recent-events.ts';
-import {
-  decodeEvent,
-  decodeState,
-  encodeEvent,
-  encodeState,
-  fingerprint,
-  type KeyEvent,
-  type KeyState,
-} from './state.ts';
+import { decodeEvent, encodeEvent, type KeyEvent } from '../core/event.ts';
+import { LARGE_BYTES, MissedEvents } from '../core/recent-events.ts';
+import { decodeState, encodeState, fingerprint } from './encoding.ts';
+import { joinInto } from './join.ts';
+import type { KeyState } from './state.ts';
 
 /** A string's, and two of collections' items: their entries are kept apart, and the laws are the same. */
 const FIELDS = ['sf', 'Hg', 'Lh'];
@@ -218,7 +213,7 @@ test('join is idempotent, commutative and associative, and keeps a running sum',
       const [a, b, c] = h.replicas.map((r) => r.state);
       const join = (x: KeyState, y: KeyState) => {
         const s = x.clone();
-        s.join(y.clone());
+        joinInto(s, y.clone());
         return s;
       };
       assert.equal(fingerprint(join(a, a)), fingerprint(a));
@@ -243,14 +238,14 @@ test('the events that a replica lacks of a large collection come to the same as 
         h.play([s]);
         for (const { state: mine } of h.replicas)
           for (const { state: theirs } of h.replicas) {
-            const missed = theirs.missedBy(mine.context);
+            const missed = theirs.eventsMissedBy(mine.context);
             if (missed === null) continue;
             const w = new ByteWriter();
             missed.encode(w);
             const read = MissedEvents.decode(new ByteReader(w.toBuffer()));
             const [by, all] = [mine.clone(), mine.clone()];
             for (let event = read.next(); event !== null; event = read.next()) by.apply(event);
-            all.join(theirs.clone());
+            joinInto(all, theirs.clone());
             assert.equal(fingerprint(by), fingerprint(all));
             assert.equal(read.hash, theirs.context.hash());
             if (!mine.context.covers(theirs.context)) compared++;

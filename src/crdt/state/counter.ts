@@ -11,19 +11,15 @@
  */
 
 import { hash32 } from '../../base/hash.ts';
-import {
-  addLongDouble,
-  formatLongDouble,
-  type LongDouble,
-  negateLongDouble,
-  parseLongDouble,
-} from '../../base/longdouble.ts';
+import { parseLongDouble } from '../../base/longdouble.ts';
 import { ACTOR_BYTES, actorName } from '../../causality/actors.ts';
 import { laterDot } from '../../causality/dot.ts';
-import { INCREMENT, RECORD, REGISTER } from './kinds.ts';
-import type { Addition, Entry, KeyState } from './state.ts';
+import { addDecimals, subtractDecimals } from '../core/decimals.ts';
+import type { Entry } from '../core/entry.ts';
+import type { Addition } from '../core/event.ts';
+import { INCREMENT, RECORD, REGISTER } from '../core/kinds.ts';
+import type { KeyState } from './state.ts';
 
-const INTEGER = /^-?(0|[1-9]\d*)$/;
 /** An overwrite keeps the records of this many runs that its own writer has ended. */
 const KEPT_RUNS = 4;
 
@@ -47,32 +43,10 @@ export function sumPayload(text: string): { data: string; num: number } {
   return Number.isSafeInteger(n) && String(n) === text ? { data: '', num: n } : { data: text, num: 0 };
 }
 
-function add(a: string, b: string): string {
-  if (INTEGER.test(a) && INTEGER.test(b)) return (BigInt(a) + BigInt(b)).toString();
-  return formatLongDouble(addLongDouble(parse(a), parse(b)));
-}
-
-export function addDecimals(a: string, b: string): string {
-  return add(a, b);
-}
-
-export function subtractDecimals(a: string, b: string): string {
-  return subtract(a, b);
-}
-
-function subtract(a: string, b: string): string {
-  if (INTEGER.test(a) && INTEGER.test(b)) return (BigInt(a) - BigInt(b)).toString();
-  return formatLongDouble(addLongDouble(parse(a), negateLongDouble(parse(b))));
-}
-
-function parse(text: string): LongDouble {
-  return parseLongDouble(text) ?? { mantissa: 0n, exponent: 0 };
-}
-
 /** Names the set of live value entries without `own`. Equal sets have equal names. */
 export function basisOf(state: KeyState, own: string): string {
   const dots: string[] = [];
-  for (const e of state.others()) {
+  for (const e of state.nonItemEntries()) {
     const kind = e.field.charAt(0);
     if ((kind === REGISTER || kind === INCREMENT || kind === RECORD) && e.field !== own) {
       dots.push(`${e.hlc}${actorName(e.actor)}${kind}`);
@@ -85,7 +59,7 @@ export function basisOf(state: KeyState, own: string): string {
 /** The sum of base and runs in decimal. Null if the base is no number: the increments are then kept and not shown. */
 export function counterValue(state: KeyState, base: string | null): string | null {
   let latest: Entry | null = null;
-  for (const e of state.others()) {
+  for (const e of state.nonItemEntries()) {
     if (e.field.charAt(0) !== INCREMENT) continue;
     if (latest === null || laterDot(e.actor, e.hlc, latest.actor, latest.hlc)) latest = e;
   }
@@ -105,7 +79,7 @@ export function counterValue(state: KeyState, base: string | null): string | nul
     let e = head;
     for (let x = head.next; x !== null; x = x.next) if (x.hlc > e.hlc) e = x;
     const recorded = recordedSum(state, field.slice(1));
-    total = add(total, recorded === null ? sumText(e) : subtract(sumText(e), recorded));
+    total = addDecimals(total, recorded === null ? sumText(e) : subtractDecimals(sumText(e), recorded));
   }
   return total;
 }
@@ -127,7 +101,7 @@ export function recordedSum(state: KeyState, run: string): string | null {
  */
 export function recordsForOverwrite(state: KeyState, actor: number, chainStart: number): Addition[] {
   const best = new Map<string, Addition>();
-  for (const e of state.others()) {
+  for (const e of state.nonItemEntries()) {
     const kind = e.field.charAt(0);
     if (kind !== INCREMENT && kind !== RECORD) continue;
     const field = RECORD + e.field.slice(1);

@@ -6,11 +6,11 @@
  */
 import { ACTOR_BYTES, actorNumber } from '../../causality/actors.ts';
 import type { Dot } from '../../causality/dot.ts';
+import type { Addition, EntryRef } from '../core/event.ts';
+import { REGISTER, TWIN } from '../core/kinds.ts';
 import { registerName } from './key-deadline.ts';
-import { REGISTER, TWIN } from './kinds.ts';
-import type { Addition, EntryRef } from './state.ts';
 
-export function twin(undone: Dot, counts: Dot): Addition {
+export function twinEntry(undone: Dot, counts: Dot): Addition {
   return { field: TWIN + registerName(undone), data: '', num: 0, aux: registerName(counts) };
 }
 
@@ -35,7 +35,7 @@ function register(name: string): EntryRef {
  * The runs to remove because their twins were replaced, and the names that are no longer needed.
  * @param isReplaced tells whether a write that did not know of this undo has replaced what it undid
  */
-export function replacedWith(twins: readonly Twin[], isReplaced: (run: EntryRef, undo: Twin) => boolean): EntryRef[] {
+export function replacedTwins(twins: readonly Twin[], isReplaced: (run: EntryRef, undo: Twin) => boolean): EntryRef[] {
   const found: EntryRef[] = [];
   const gone = new Set<string>();
   let left = twins;

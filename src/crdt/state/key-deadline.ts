@@ -6,8 +6,9 @@
  */
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import type { Dot } from '../../causality/dot.ts';
-import { DEADLINE } from './kinds.ts';
-import type { Entry, KeyState } from './state.ts';
+import type { Entry } from '../core/entry.ts';
+import { DEADLINE } from '../core/kinds.ts';
+import type { KeyState } from './state.ts';
 
 /** Names the register on which a deadline was set; '' for none. */
 export function registerName(register: Dot | null): string {

@@ -1,15 +1,18 @@
 /**
  * Counts the live keys in the rows again after an upgrade from a release that did not note which types it counted. It
  * may have stored keys of types that it did not know, and left them out.
+ *
+ * Old forms that need no pass over the data are accepted where the present form is read: a row for each item in
+ * `crdt/state/encoding`, and rows without checksums in `platform/sqlite`.
  */
 
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Engine } from '../../ports/engine.ts';
 import { POSITIONS } from '../../ring/position.ts';
-import type { Keyspace } from '../memory/keyspace.ts';
+import type { RowsMeta } from '../disk/fold.ts';
+import { decodeObject, readEntries } from '../disk/rows.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
 import { StoredKey } from '../memory/stored-key.ts';
-import type { RowsMeta } from './fold.ts';
-import { decodeObject, readEntries } from './rows.ts';
 
 /** Rows that are read at once. Between two pages others have their turn. */
 const PAGE_ROWS = 500;
@@ -41,7 +44,7 @@ export async function recount(engine: Engine, keys: Keyspace, meta: RowsMeta, ma
           if (row.deadline !== 0) expires++;
           continue;
         }
-        if (o.type === NONE || o.highest() <= floor) continue;
+        if (o.type === NONE || o.highestStamp() <= floor) continue;
         live++;
         if (o.deadline !== 0) expires++;
       }

@@ -5,9 +5,12 @@ import fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { runs } from '../../sim/effort.ts';
-import { twin } from './duplicate-writes.ts';
-import { REGISTER } from './kinds.ts';
-import { fingerprint, type KeyEvent, KeyState } from './state.ts';
+import type { KeyEvent } from '../core/event.ts';
+import { REGISTER } from '../core/kinds.ts';
+import { twinEntry } from './duplicate-writes.ts';
+import { fingerprint } from './encoding.ts';
+import { joinInto } from './join.ts';
+import { KeyState } from './state.ts';
 
 const [a, b, c, d] = ['aaaaaaaa', 'bbbbbbbb', 'cccccccc', 'dddddddd'].map(actorNumber);
 
@@ -25,8 +28,8 @@ const RUNS = [
   event(a, 1, { adds: version('v') }),
   event(b, 2, { adds: version('v') }),
   event(c, 3, { adds: version('v') }),
-  event(a, 5, { removes: [register(a, 1)], adds: [twin({ actor: a, hlc: 1 }, { actor: b, hlc: 2 })] }),
-  event(b, 6, { removes: [register(b, 2)], adds: [twin({ actor: b, hlc: 2 }, { actor: c, hlc: 3 })] }),
+  event(a, 5, { removes: [register(a, 1)], adds: [twinEntry({ actor: a, hlc: 1 }, { actor: b, hlc: 2 })] }),
+  event(b, 6, { removes: [register(b, 2)], adds: [twinEntry({ actor: b, hlc: 2 }, { actor: c, hlc: 3 })] }),
 ];
 
 const valuesOf = (s: KeyState) => [...s.entries()].filter((e) => e.field === REGISTER).map((e) => e.data);
@@ -39,7 +42,7 @@ function heard(events: readonly KeyEvent[], order: readonly number[], joins: rea
   const replicas = [new KeyState(), new KeyState(), new KeyState()];
   for (const [i, n] of order.entries()) {
     replicas[n % 3].apply(events[Math.floor(n / 3)]);
-    if (joins[i] < 9) replicas[joins[i] % 3].join(replicas[Math.floor(joins[i] / 3)].clone());
+    if (joins[i] < 9) joinInto(replicas[joins[i] % 3], replicas[Math.floor(joins[i] / 3)].clone());
   }
   const shown = replicas.map(fingerprint);
   assert.deepEqual(shown, [shown[0], shown[0], shown[0]]);

@@ -1,0 +1,25 @@
+/**
+ * Fills the tables of `crdt/core/kinds` with what each type of collection does, so that `core` need not import them.
+ */
+import { nameIn } from '../core/hashed-fields.ts';
+import { COLLECTIONS, FIELD_DEADLINE, HASH, LIST, ORDERS, SET, STREAM, ZSET, ZSET_ITEMS } from '../core/kinds.ts';
+import { FieldExpiryIndex } from './field-expiry-index.ts';
+import { idIn, idText, isEntry, topId } from './stream.ts';
+import { copiedItem } from './stream-groups.ts';
+import { ScoreOrder } from './zset.ts';
+
+COLLECTIONS[LIST] = { encodings: ['quicklist', 'quicklist'], name: (_, data) => data };
+COLLECTIONS[SET] = { encodings: ['intset', 'hashtable'], name: (field) => nameIn(field) };
+COLLECTIONS[ZSET] = { encodings: ['listpack', 'skiplist'], name: (field) => nameIn(field) };
+COLLECTIONS[HASH] = { encodings: ['listpack', 'hashtable'], name: (field) => nameIn(field) };
+COLLECTIONS[STREAM] = {
+  encodings: ['stream', 'stream'],
+  name: (field) => (isEntry(field) ? idText(idIn(field)) : null),
+  hasVisibleItems: (items) => topId(items) !== null,
+  copiedContent: copiedItem,
+};
+
+ORDERS.set(ZSET_ITEMS, () => new ScoreOrder());
+ORDERS.set(FIELD_DEADLINE, () => new FieldExpiryIndex());
+
+export { COLLECTIONS };

@@ -1,0 +1,24 @@
+/** Sums of counters are decimal text. Integers are added exactly, and other numbers as Redis adds long doubles. */
+import {
+  addLongDouble,
+  formatLongDouble,
+  type LongDouble,
+  negateLongDouble,
+  parseLongDouble,
+} from '../../base/longdouble.ts';
+
+const INTEGER = /^-?(0|[1-9]\d*)$/;
+
+export function addDecimals(a: string, b: string): string {
+  if (INTEGER.test(a) && INTEGER.test(b)) return (BigInt(a) + BigInt(b)).toString();
+  return formatLongDouble(addLongDouble(parseDecimal(a), parseDecimal(b)));
+}
+
+export function subtractDecimals(a: string, b: string): string {
+  if (INTEGER.test(a) && INTEGER.test(b)) return (BigInt(a) - BigInt(b)).toString();
+  return formatLongDouble(addLongDouble(parseDecimal(a), negateLongDouble(parseDecimal(b))));
+}
+
+function parseDecimal(text: string): LongDouble {
+  return parseLongDouble(text) ?? { mantissa: 0n, exponent: 0 };
+}

@@ -1,0 +1,44 @@
+/**
+ * One of a node's numbered databases, and the place of a key in it. Most users of the store need no more than these.
+ */
+import type { Shard } from '../memory/shard.ts';
+
+export interface KeyPlace {
+  db: Database;
+  key: string;
+  slot: number;
+  /** The command needs all keys, so no partition may be behind the journal. */
+  needsAllKeys?: boolean;
+  /** The key is in memory, and this work must be done before the command continues. */
+  preparation?: Preparation;
+}
+
+/** Long work that is done in slices while others have their turn. */
+export interface Preparation {
+  /** Does about this much more of it. Returns false when it is finished. */
+  step(most: number): boolean;
+  /** Bytes that it will add to the journal. */
+  readonly eventBytes: number;
+  /** It can be done later. Such tasks run one after the other, because each takes memory. */
+  readonly mayWait?: boolean;
+  /** Nobody will use the result. */
+  drop(): void;
+}
+
+export class Database {
+  /** Its number in rows and records. Clients' numbers are mapped to it (`SWAPDB`). */
+  readonly index: number;
+  readonly shards: Shard[] = [];
+  /** By partition: 1 if a key that is not packed does not exist. */
+  readonly onlyRecords: Uint8Array;
+  /** The number of live keys, including expired ones that are not removed yet, and of those with a deadline. */
+  keys = 0;
+  expires = 0;
+  /** Everything stamped at or below this is void (`FLUSHDB`). */
+  floor = 0;
+
+  constructor(index: number, partitions: number) {
+    this.index = index;
+    this.onlyRecords = new Uint8Array(partitions);
+  }
+}

@@ -1,0 +1,67 @@
+/**
+ * The items that a command writes or removes, while its arguments name them and are their data. They are kept as
+ * numbers, so the usual `HSET`, `SADD` or `LPUSH` makes no string. Other changes use `field-items`.
+ *
+ * An item has three numbers: the argument with its name, the argument with its data (or `NO_DATA` or `GONE`), and its
+ * number. For a list the first and last are index and number of the place; the number is negative on the left.
+ */
+import { compareBytes } from '../../base/bytes.ts';
+import { type Arguments, REMOVED_ITEM } from '../../crdt/collections/argv-fields.ts';
+import { LIST } from '../../crdt/core/kinds.ts';
+import type { InPlaceEdits } from './in-place-edits.ts';
+
+/** Up to this many items of a command are told apart by their arguments. */
+const MOST_COMPARED_ITEMS = 32;
+
+export class ArgvItems {
+  count = 1;
+  /** Most commands have one item, which needs no array. */
+  private readonly firstName: number;
+  private readonly firstData: number;
+  private readonly firstNum: number;
+  private others: number[] | null = null;
+
+  constructor(name: number, data: number, num: number) {
+    this.firstName = name;
+    this.firstData = data;
+    this.firstNum = num;
+  }
+
+  add(name: number, data: number, num: number): void {
+    if (this.others === null) this.others = [name, data, num];
+    else this.others.push(name, data, num);
+    this.count++;
+  }
+
+  nameAt(k: number): number {
+    // the array holds doubles, which are slow as positions
+    return k === 0 ? this.firstName : this.others![3 * k - 3] | 0;
+  }
+
+  dataAt(k: number): number {
+    return k === 0 ? this.firstData : this.others![3 * k - 2] | 0;
+  }
+
+  numAt(k: number): number {
+    return k === 0 ? this.firstNum : this.others![3 * k - 1];
+  }
+
+  /** May the item that argument `i` names be among these? Many items are not compared: the answer is yes then. */
+  mayInclude({ buf, offsets }: Arguments, i: number): boolean {
+    if (this.count > MOST_COMPARED_ITEMS) return true;
+    for (let k = 0; k < this.count; k++) {
+      const at = 2 * this.nameAt(k);
+      if (compareBytes(buf, offsets[at], offsets[at + 1], buf, offsets[2 * i], offsets[2 * i + 1]) === 0) return true;
+    }
+    return false;
+  }
+
+  writeTo(edits: InPlaceEdits, argv: Arguments, type: number): void {
+    for (let k = 0; k < this.count; k++) {
+      const data = this.dataAt(k);
+      if (type !== LIST) edits.writeNamed(argv, this.nameAt(k), data, this.numAt(k));
+      else if (data === REMOVED_ITEM) edits.pop(this.numAt(k) < 0);
+      else edits.push(argv, this.nameAt(k), data, this.numAt(k));
+    }
+  }
+}

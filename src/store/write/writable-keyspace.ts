@@ -1,0 +1,26 @@
+/**
+ * A keyspace together with its writers, as `Store` builds it. Code that only finds, loads or evicts keys takes a
+ * `Keyspace`, and can't make an event.
+ */
+import { Keyspace, type KeyspaceOptions } from '../keyspace/keyspace.ts';
+import { EventWriter } from './event-writer.ts';
+import { WholeDatabases } from './flush-and-swap.ts';
+import { InPlaceEdits } from './in-place-edits.ts';
+import { RemoteEvents } from './remote-events.ts';
+import { StringWriter } from './strings.ts';
+import { Undo } from './undo.ts';
+
+export class WritableKeyspace extends Keyspace {
+  readonly writer: EventWriter = new EventWriter(this);
+  readonly strings: StringWriter = new StringWriter(this);
+  readonly edits: InPlaceEdits = new InPlaceEdits(this);
+  readonly undo: Undo = new Undo(this);
+  readonly wholeDatabases: WholeDatabases = new WholeDatabases(this);
+  readonly remoteEvents: RemoteEvents = new RemoteEvents(this);
+
+  constructor(options: KeyspaceOptions) {
+    super(options);
+    this.listener.onExpiredKeyFound = (db, o) => this.writer.expire(db, o);
+    this.listener.onChangesFinal = (o) => this.writer.forgetDeleted(o);
+  }
+}
