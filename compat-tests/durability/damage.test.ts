@@ -164,6 +164,9 @@ test('data.db with damaged rows: errors for their keys, and right values for the
   const client = await Pipeline.connect(server.port);
   // a write that depends on the lost value fails; one that does not may heal the key
   assert.match(await client.call('APPEND', 'key:3', 'x'), /^-\w+ /);
+  // a script that has failed while it waited for a key leaves the connection no right to internal commands
+  assert.match(await client.call('EVAL', 'return redis.call("get", KEYS[1])', '1', 'key:3'), /^-\w+ /);
+  assert.match(await client.call('exec|body'), /^-ERR unknown command/);
   assert.match(await client.call('DBSIZE'), /^:\d+/);
   assert.ok(Number((await info(client, 'dynamo')).get('keys_damaged')) > 0);
   client.close();
