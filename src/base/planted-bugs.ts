@@ -48,6 +48,18 @@ export const breaks = {
   overtakesWrites: false,
   /** What a forwarded command publishes is sent from the node that has run it. */
   publishesWhereRun: false,
+  /** A record goes to other sites before its write stands. */
+  feedsUndecided: false,
+  /** A record of another site is not passed to the replicas. */
+  keepsFeedToItself: false,
+  /** A node that does not coordinate a partition tells nobody that another site has missed a write. */
+  losesMarks: false,
+  /** Expired keys are removed without hearing the other sites. */
+  expiresWithoutSites: false,
+  /** Tombstones are reaped without asking the other sites. */
+  reapsWithoutSites: false,
+  /** A site is linked whatever its floors would void. */
+  takesStrangersFloors: false,
 };
 
 export type Break = keyof typeof breaks;

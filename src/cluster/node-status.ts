@@ -74,7 +74,9 @@ export class NodeStatus {
    * its cluster may hold what others know of, and one that has left may still have keys to hand over.
    */
   get isSole(): boolean {
-    return this.isAlone && this.cluster.membership.lastHeard.outsiders().length === 0;
+    return (
+      this.isAlone && !this.cluster.otherSites.mayExist && this.cluster.membership.lastHeard.outsiders().length === 0
+    );
   }
 
   /**
@@ -99,7 +101,7 @@ export class NodeStatus {
     return (
       this.cluster.hints.count === 0 &&
       this.cluster.stateTransfer.outstanding === 0 &&
-      this.cluster.reads.outstanding === 0 &&
+      this.cluster.fetcher.outstanding === 0 &&
       this.cluster.replicator.waitingTickets === 0 &&
       this.cluster.leases.outstanding === 0 &&
       this.cluster.repair.strayPartitions === 0 &&

@@ -20,7 +20,7 @@ export class Reactions {
       events,
       laggingPeers,
       singleCoordinator,
-      reads,
+      fetcher,
       rpc,
       stateTransfer,
       repair,
@@ -36,7 +36,7 @@ export class Reactions {
     );
     events.linkDown.add(
       (peer) => laggingPeers.onLinkDown(peer),
-      (peer) => reads.onLinkDown(peer),
+      (peer) => fetcher.onLinkDown(peer),
       (peer) => rpc.onLinkDown(peer),
       (peer) => stateTransfer.onLinkDown(peer),
       (peer) => repair.onLinkDown(peer),
@@ -47,7 +47,7 @@ export class Reactions {
     events.sweep.add(
       (now) => this.noteApart(now),
       (now) => replicator.sweep(now),
-      (now) => reads.sweep(now),
+      (now) => fetcher.sweep(now),
       (now) => rpc.sweep(now),
       (now) => stateTransfer.sweep(now),
       (now) => repair.sweep(now),
@@ -156,9 +156,10 @@ export class Reactions {
   }
 
   private noteApart(now: number): void {
-    const { laggingPeers, ring, peers } = this.cluster;
+    const { laggingPeers, ring, peers, otherSites } = this.cluster;
     const { store } = this.deps;
-    if (!laggingPeers.isEmpty || !ring.members.every((id) => peers.isHealthy(id))) this.apartUntil = now + APART_MS;
+    if (otherSites.areApart || !laggingPeers.isEmpty || !ring.members.every((id) => peers.isHealthy(id)))
+      this.apartUntil = now + APART_MS;
     store.keys.mayMissWrites = now < this.apartUntil && !store.keys.isSoleMember;
   }
 

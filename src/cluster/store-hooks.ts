@@ -13,7 +13,8 @@ export function hookIntoStore(store: Store, cluster: Cluster): void {
   store.keys.remoteEvents.onNews = (slot) => uncommitted.markDoubtful(slot);
   store.keys.listener.onBackgroundWrite = () => fanOut.flush();
   store.keys.mayRemove = (slot) => locks.isFree(slot) && status.mayRemove(store.keys.partitionOf(slot));
-  store.expiry.settleMs = () => (status.isAlone ? 0 : options.expireSettle());
+  store.expiry.settleMs = () => (status.isAlone && !cluster.otherSites.mayExist ? 0 : options.expireSettle());
+  store.expiry.heardUpTo = (slot) => cluster.otherSites.expiresUpTo(store.keys.partitionOf(slot));
   store.expiry.whenReplicated = () => {
     cluster.flushWrites();
     peers.flush();

@@ -9,6 +9,7 @@ import { BYTE_DATABASES, MAX_DATABASES, MAX_STRING_BYTES } from '../base/limits.
 import { IDLE_SECTIONS } from './ignored-directives.ts';
 import {
   amount,
+  appendRepeated,
   bytes,
   count,
   type Directive,
@@ -34,6 +35,9 @@ import {
   type Row,
   savePoints,
   several,
+  siteAddress,
+  siteName,
+  siteOwners,
   size,
   text,
   tlsProtocols,
@@ -241,7 +245,7 @@ const SECTIONS: Record<string, Row[]> = {
       'run',
       savePoints,
       'Accepted; there are no snapshots to schedule, for everything is on disk already.',
-      { words: true, merge: (was, now, repeated) => (repeated && now !== '' && was !== '' ? `${was} ${now}` : now) },
+      { words: true, merge: appendRepeated },
     ],
     ['stop-writes-on-bgsave-error', 'yes', 'run', yesNo, 'Accepted; writes stop whenever the disk refuses them.'],
     [
@@ -582,6 +586,33 @@ const SECTIONS: Record<string, Row[]> = {
       count,
       'With 0, min-replicas-to-write has no effect. Other values are alike: a write waits for its copies.',
       { aliases: ['min-slaves-max-lag'] },
+    ],
+  ],
+  Sites: [
+    [
+      'site-seeds',
+      '',
+      'start',
+      text,
+      'Addresses (host:port) of some nodes in other sites, which hold the same keys.',
+      several,
+    ],
+    ['site-name', '', 'start', siteName, 'Name of this site, for people and for site-owner.'],
+    ['site-port', '0', 'start', port, 'Port for nodes of other sites; 0 for port + 11000.'],
+    [
+      'site-announce',
+      '',
+      'start',
+      siteAddress,
+      'The host or host:port that other sites are given for this node; empty for the usual one.',
+    ],
+    [
+      'site-owner',
+      '',
+      'run',
+      siteOwners,
+      'A pattern of keys, and the only site that may write them; it may be repeated.',
+      { words: true, merge: appendRepeated },
     ],
   ],
   'Encodings: what Redis would say and show; values have forms of their own here': [

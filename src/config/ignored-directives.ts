@@ -129,7 +129,7 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
     ],
     ['oom-score-adj-values', '0 200 800', 'run', text, 'Accepted; see oom-score-adj.', several],
     ['syslog-enabled', 'no', 'start', yesNo, 'Accepted; the log goes to standard output or to logfile.'],
-    ['tls-replication', 'no', 'run', yesNo, 'Accepted; in a cluster yes needs tls-cluster yes.'],
+    ['tls-replication', 'no', 'run', yesNo, 'TLS between sites. In a cluster without sites yes needs tls-cluster yes.'],
     ['shutdown-timeout', '10', 'run', count, 'Accepted; there are no replicas to wait for.'],
     ['shutdown-on-sigint', 'default', 'run', shutdownWays, 'Accepted; a stop is always clean.', several],
     ['shutdown-on-sigterm', 'default', 'run', shutdownWays, 'Accepted; a stop is always clean.', several],

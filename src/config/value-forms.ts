@@ -258,3 +258,24 @@ export const bytes = memory(0n, LLONG_MAX);
 export const several = { words: true };
 export const amount = { memory: true };
 export const file = { file: true };
+
+/** Lines of one file that repeat a directive add up. */
+export function appendRepeated(was: string, now: string, repeated: boolean): string {
+  return repeated && now !== '' && was !== '' ? `${was} ${now}` : now;
+}
+
+export const siteName: Form = (text) => {
+  if (!/^[\w.-]{0,64}$/.test(text)) throw "a site's name has up to 64 letters, digits, '.', '-' and '_'";
+  return text;
+};
+
+export const siteAddress: Form = (text) => {
+  if (!/^[\w.:[\]-]{0,200}$/.test(text)) throw 'argument must be a host, or host:port';
+  return text;
+};
+
+export const siteOwners: Form = (text) => {
+  const words = text.split(' ').filter((word) => word !== '');
+  if (words.length % 2 !== 0) throw 'arguments must be pairs of a pattern and the name of a site';
+  return words.map((word, i) => (i % 2 === 0 ? word : siteName(word))).join(' ');
+};

@@ -119,6 +119,11 @@ export class Flushes {
     const floors: number[] = [];
     for (let n = r.varint(); n > 0; n--) floors[r.u8()] = r.u53();
     const by = (r.done ? '' : r.str()) || `a member, as node ${from.slice(0, 8)} tells`;
+    return this.adoptFloors(floors, by, waitsMs);
+  }
+
+  /** @param floors by database */
+  adoptFloors(floors: readonly number[], by: string, waitsMs = 0): Promise<void> {
     const { clock } = this.store.keys;
     // of this node's own clock, and not of stamps that it hears of here
     const margin = waitsMs === 0 ? 0 : waitsMs * COUNTS_PER_MS + clock.msAhead();

@@ -5,6 +5,7 @@
  * every node, in whatever order they arrive. The node that changes one tells all members and waits for those that can
  * be reached; when a link comes up, the rest follows. Only a member's word counts.
  */
+
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { ReplyError } from '../base/errors.ts';
 import { hash52 } from '../base/hash.ts';
@@ -14,6 +15,8 @@ import type { Cluster } from '../cluster/cluster.ts';
 import type { Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { ScriptError, type ScriptFunction, type ScriptVM } from '../ports/script-vm.ts';
+import type { LibraryVersion } from '../sites/deps.ts';
+import type { SiteLinks } from '../sites/site-links.ts';
 
 type ClusterView = Pick<Cluster, 'self' | 'status' | 'peers' | 'rpc'>;
 
@@ -70,6 +73,7 @@ export class Functions {
   private readonly nextStamp: () => number;
   private engine: Pick<Engine, 'setMeta'> | null = null;
   private cluster: ClusterView | null = null;
+  private sites: SiteLinks | null = null;
   /** Who has asked for the last change. */
   private askedBy = '';
 
@@ -194,9 +198,31 @@ export class Functions {
 
   join(cluster: ClusterView): void {
     this.cluster = cluster;
-    cluster.rpc.on(TELL_FUNCTIONS, async (peer, r) => {
-      if (this.mergeLibraries(r, peer.id)) await this.save();
+    cluster.rpc.on(TELL_FUNCTIONS, (peer, r) => this.onLibraries(peer.id, r));
+  }
+
+  joinSites(sites: SiteLinks): void {
+    this.sites = sites;
+    const { rpc, nodeOf } = sites.bus;
+    rpc.on(TELL_FUNCTIONS, (peer, r) => this.onLibraries(nodeOf(peer).nodeId, r));
+    sites.linked.add(({ peer }) => {
+      if (this.entries.size > 0) void this.sendLibraries(peer, rpc);
     });
+  }
+
+  versions(): LibraryVersion[] {
+    return [...this.entries].map(([name, { stamp, source }]) => ({
+      name,
+      stamp,
+      hash: source === null ? 0 : 1 + hash52(source.latin1Slice()),
+    }));
+  }
+
+  private async onLibraries(from: string, r: ByteReader): Promise<void> {
+    if (!this.mergeLibraries(r, from)) return;
+    await this.save();
+    // the node that has made the change may not reach all sites
+    if (this.sites !== null) void this.broadcastLibraries();
   }
 
   /** A peer's link is up. */
@@ -204,16 +230,17 @@ export class Functions {
     if (this.entries.size > 0) void this.sendLibraries(peer);
   }
 
-  private sendLibraries(peer: Peer): Promise<unknown> {
+  private sendLibraries(peer: Peer, rpc = this.cluster!.rpc): Promise<unknown> {
     const fill = (w: ByteWriter) => {
       this.write(w);
       w.str(this.askedBy);
     };
     // a peer that does not answer is told when its link is up again
-    return this.cluster!.rpc.call(peer, TELL_FUNCTIONS, fill, ANSWER_MS).catch(() => {});
+    return rpc.call(peer, TELL_FUNCTIONS, fill, ANSWER_MS).catch(() => {});
   }
 
   private async broadcastLibraries(): Promise<void> {
+    for (const { peer } of this.sites?.linkedNodes() ?? []) void this.sendLibraries(peer, this.sites!.bus.rpc);
     if (this.cluster === null || this.cluster.status.isAlone) return;
     await Promise.all(
       [...this.cluster.peers.byId.values()].filter((p) => p.isHealthy).map((p) => this.sendLibraries(p)),

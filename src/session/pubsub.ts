@@ -7,6 +7,7 @@
  * wherever its commands have run (`server/forwarding/sender`), and so arrives in order. As in Redis a message is
  * delivered at most once, and not stored.
  */
+
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
 import { globMatch } from '../base/glob.ts';
 import { PUBLISHED } from '../cluster/bus/messages.ts';
@@ -17,6 +18,8 @@ import type { Config } from '../config/config.ts';
 import type { Timers } from '../ports/clock.ts';
 import type { Log } from '../ports/log.ts';
 import { ReplyWriter } from '../resp/reply.ts';
+import { WINDOW_BYTES } from '../sites/feed-sender.ts';
+import type { SiteLinks } from '../sites/site-links.ts';
 import type { Client } from './client.ts';
 import { isTooSlow } from './output-limit.ts';
 
@@ -101,6 +104,9 @@ export class Channels {
   private readonly changedNames: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
   private confirmed: Promise<void> | null = null;
   private cluster: ClusterView | null = null;
+  private sites: SiteLinks | null = null;
+  /** The linked nodes of other sites. */
+  private readonly sitePeers = new Set<Peer>();
   private readonly deps: ChannelsDeps;
 
   constructor(deps: ChannelsDeps) {
@@ -154,6 +160,7 @@ export class Channels {
     for (const [peer, counts] of this.remoteCounts) {
       // one that does not answer at the moment gets it when it goes on
       if (peer.link === null || heardBy(counts, kind, channel) === 0) continue;
+      if (this.sitePeers.has(peer) && peer.link.pending() > WINDOW_BYTES) continue;
       if (w === null) {
         w = new ByteWriter(channel.length + message.length + 16);
         writeMessage(w, kind, channel, message);
@@ -223,6 +230,22 @@ export class Channels {
     cluster.rpc.on(TELL_SUBSCRIBERS, (peer, r) => this.onCounts(peer, r));
   }
 
+  /** Messages go to other sites as to members, but nobody waits for those, and little is queued for them. */
+  joinSites(sites: SiteLinks): void {
+    this.sites = sites;
+    const { messages, rpc, linkDown } = sites.bus;
+    messages.on(PUBLISHED, (_, r) => this.onPublished(r));
+    rpc.on(TELL_SUBSCRIBERS, (peer, r) => this.onCounts(peer, r));
+    sites.linked.add(({ peer }) => {
+      this.sitePeers.add(peer);
+      this.onPeerBack(peer);
+    });
+    linkDown.add(({ peer }) => {
+      this.sitePeers.delete(peer);
+      this.remoteCounts.delete(peer);
+    });
+  }
+
   /** Another node publishes. */
   onPublished(r: ByteReader): void {
     const kind = r.u8() as Kind;
@@ -239,7 +262,7 @@ export class Channels {
 
   /** Tells all nodes how many subscribers a name has, together with everything else that has changed in this tick. */
   private announceCount(kind: Kind, name: string): Promise<void> | null {
-    if (this.cluster === null || this.cluster.status.isAlone) return null;
+    if (this.cluster === null || (this.cluster.status.isAlone && this.sitePeers.size === 0)) return null;
     this.changedNames[kind].add(name);
     this.confirmed ??= new Promise((resolve) => {
       this.deps.timers.endOfTick(() => {
@@ -247,10 +270,11 @@ export class Channels {
         const names = this.changedNames.map((set) => [...set]);
         for (const set of this.changedNames) set.clear();
         const peers = [...this.cluster!.peers.byId.values()].filter((peer) => peer.isHealthy);
+        for (const peer of this.sitePeers) void this.sendCounts(peer, names, false);
         Promise.all(peers.map((peer) => this.sendCounts(peer, names, false))).then(() => resolve());
       });
     });
-    return this.confirmed;
+    return this.cluster.status.isAlone ? null : this.confirmed;
   }
 
   /** A peer's link is up, or it answers again: it is told everything, also that there is nothing any more. */
@@ -270,8 +294,9 @@ export class Channels {
         }
       }
     };
+    const { rpc } = this.sitePeers.has(peer) ? this.sites!.bus : this.cluster!;
     // a peer that does not answer is told when its link is up again
-    return this.cluster!.rpc.call(peer, TELL_SUBSCRIBERS, fill, CONFIRM_MS).catch(() => {});
+    return rpc.call(peer, TELL_SUBSCRIBERS, fill, CONFIRM_MS).catch(() => {});
   }
 
   private onCounts(peer: Peer, r: ByteReader): void {

@@ -9,6 +9,7 @@ import type { Host } from '../ports/host.ts';
 import type { Log } from '../ports/log.ts';
 import type { Argv } from '../resp/argv.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
+import type { Sites } from '../sites/sites.ts';
 import type { Store } from '../store/store.ts';
 import type { WritableKeyspace } from '../store/write/writable-keyspace.ts';
 import type { AclLog } from './acl-log.ts';
@@ -90,6 +91,8 @@ export interface Server {
   readonly sla: Sla;
   /** Access to the other nodes; null for a node that is configured without any. */
   readonly routing: Routing | null;
+  /** Null for a node without peers. */
+  readonly sites: Sites | null;
   /** Why what this node shows may not be all that its cluster has; null if nothing says so. */
   readonly whyIncomplete: string | null;
   /** Stops the server cleanly; resolves when everything is on disk. */

@@ -43,6 +43,8 @@ export class Expiry {
   active = true;
   /** A key is removed this many ms after its deadline. Alone it is 0, since there is only one clock. */
   settleMs: () => number = () => 0;
+  /** Other sites may still extend the slot's deadlines that are later than this. Until then those keys stay hidden. */
+  heardUpTo: (slot: number) => number = () => Number.POSITIVE_INFINITY;
   /** Resolves when the replicas have this node's writes so far; null if there is nothing to wait for. */
   whenReplicated: () => Promise<void> | null = () => null;
   /** Removals since the replicas were last waited for. */
@@ -159,10 +161,11 @@ export class Expiry {
     if (due <= now) {
       const settleMs = this.settleMs();
       const slot = isPacked ? packed.slot(x) : x.slot;
-      if (due + settleMs <= now && (breaks.dropsByOwnClock || keys.mayRemove === null || keys.mayRemove(slot))) {
+      const until = Math.min(now, this.heardUpTo(slot)) - settleMs;
+      if (due <= until && (breaks.dropsByOwnClock || keys.mayRemove === null || keys.mayRemove(slot))) {
         const db = keys.databases[isPacked ? packed.db(x) : x.db];
         if (isPacked && keys.writer.expireRecord(db, x)) return 1;
-        return this.remove(db, isPacked ? keys.shard(db, slot).get(packed.key(x))! : x, now - settleMs);
+        return this.remove(db, isPacked ? keys.shard(db, slot).get(packed.key(x))! : x, until);
       }
       // the key is gone for every client now, and those that cache it must know
       if (due + settleMs > now)
@@ -206,10 +209,11 @@ export class Expiry {
       while (this.mayGoOn && !this.keyCache.isAllResident) {
         const rows: DueRow[] = await this.engine.due(this.clock.now() - this.settleMs(), EXPIRE_STEP_KEYS, after);
         const places: KeyPlace[] = [];
-        for (const { db: index, pos, key } of rows) {
+        for (const { db: index, pos, key, deadline } of rows) {
           const db = keys.databases[index];
           const slot = slotOfPosition(pos);
           const shard = keys.shard(db, slot);
+          if (deadline > this.heardUpTo(slot)) continue;
           if (shard.pendingReplay === null && !shard.has(key) && (keys.mayRemove === null || keys.mayRemove(slot)))
             places.push({ db, key, slot });
         }

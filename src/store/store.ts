@@ -73,6 +73,8 @@ export class Store {
   readonly hlc: HybridClock;
   readonly identity: Identity;
   tokens: TokenMint;
+  /** The keys of other sites' tokens (`TokenMint`). */
+  readonly foreignTokenKeys = new Map<string, string>();
   /** The replay of the journal, and its figures. */
   readonly replay: Replay;
   readonly damage: Damage;
@@ -91,7 +93,7 @@ export class Store {
     this.options = options;
     this.engine = engine;
     this.identity = identity;
-    this.tokens = new TokenMint(identity.tokenCluster, identity.tokenKey);
+    this.tokens = new TokenMint(identity.tokenCluster, identity.tokenKey, this.foreignTokenKeys);
     this.clockLease = lease;
     this.hlc = new HybridClock(clock, lease);
     this.journal = new Journal(engine, clock, timers, log, options.sync);
@@ -359,7 +361,7 @@ export class Store {
   /** Resolves when it is on disk. With another charter, that cluster's key signs and checks tokens from now on. */
   changeIdentity(changes: Partial<Identity>): Promise<void> {
     const identity = Object.assign(this.identity, changes);
-    this.tokens = new TokenMint(identity.tokenCluster, identity.tokenKey);
+    this.tokens = new TokenMint(identity.tokenCluster, identity.tokenKey, this.foreignTokenKeys);
     return saveIdentity(this.engine, identity);
   }
 

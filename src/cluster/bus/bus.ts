@@ -139,6 +139,19 @@ export class Bus {
     return listener.address;
   }
 
+  /** Resolves with the addresses. It is no error if an optional one is not there. */
+  async listenOnAll(binds: readonly { host: string; isOptional: boolean }[], port: number): Promise<string[]> {
+    const addresses: string[] = [];
+    for (const { host, isOptional } of binds) {
+      try {
+        addresses.push(await this.listen(host, port));
+      } catch (error) {
+        if (!isOptional) throw error;
+      }
+    }
+    return addresses;
+  }
+
   /** Uses other certificates for new links, as in `Listener.renewTls`; does nothing without TLS. */
   renewTls(tls: TlsOptions): () => void {
     if (this.tls === null) return () => {};

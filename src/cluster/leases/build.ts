@@ -14,7 +14,7 @@ interface Deps extends Pick<LeasesDeps, 'store' | 'peers' | 'clock' | 'mayLend' 
 
 export function buildLeases(
   { messages, options, ...deps }: Deps,
-  { reads, uncommitted, stateTransfer, receiver }: Replication,
+  { reads, fetcher, uncommitted, stateTransfer, receiver }: Replication,
 ) {
   const locks = new LockTable();
   const leases = new Leases({
@@ -25,7 +25,7 @@ export function buildLeases(
     sendAll: (peer, place) => stateTransfer.sendToAll([peer], place, false),
     merge: (place, theirs) => {
       deps.flush();
-      reads.merge(place, theirs);
+      fetcher.merge(place, theirs);
     },
     whenTaken: (peer, tell) => receiver.whenTaken(peer, tell),
   });

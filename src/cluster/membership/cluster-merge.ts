@@ -28,6 +28,8 @@ export interface ClusterPast {
 export class ClusterMerge {
   /** This node is changing sides or eras. */
   isChanging = false;
+  /** Not if other sites have the floors too: they would bring them back. */
+  mayLiftFloors = () => true;
   private readonly deps: MembershipDeps;
   private readonly membership: Membership;
 
@@ -82,6 +84,7 @@ export class ClusterMerge {
     const { store, past, log, bus } = this.deps;
     const why = 'this node has keys from before the last flush of the cluster';
     if (!this.membership.isMember) return `${why}, and the node that was asked is no member`;
+    if (!this.mayLiftFloors()) return `${why}, which is linked with other sites: start it empty, and import its keys`;
     for (const { hello } of bus.links())
       if (hello.standing === undefined) return `${why}: it can join when all nodes there are upgraded`;
     log.warn({ node: joiner.slice(0, 8) }, 'a node brings keys from before the last flush: they are kept');

@@ -72,7 +72,7 @@ export class AntiEntropy {
   private readonly tenures: Tenure;
   private readonly transfers: PartitionTransfer;
   private readonly strays: StrayHandoff;
-  private readonly tombstoneGc: TombstoneGc;
+  readonly tombstoneGc: TombstoneGc;
   /** Called when new homes begin to serve partitions. */
   onSettled: () => void = () => {};
 

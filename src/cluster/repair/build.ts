@@ -12,7 +12,10 @@ import { type Foreground, Throttle } from './throttle.ts';
 import { REAP_AGE_MS } from './tombstone-gc.ts';
 
 interface Deps
-  extends Pick<RepairDeps, 'store' | 'peers' | 'rpc' | 'clock' | 'timers' | 'random' | 'log' | 'isBorrowed'> {
+  extends Pick<
+    RepairDeps,
+    'store' | 'peers' | 'rpc' | 'clock' | 'timers' | 'random' | 'log' | 'isBorrowed' | 'otherSites'
+  > {
   membership: Membership;
   messages: MessageHandlers;
   foreground: Foreground;
@@ -21,7 +24,7 @@ interface Deps
   steppingAside: () => string[];
 }
 
-export function buildRepair(deps: Deps, { reads, stateTransfer, routes, receiver }: Replication) {
+export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiver }: Replication) {
   const { store, peers, rpc, clock, timers, random, log, membership, messages, foreground, options } = deps;
   const { ring } = membership;
   const throttle = new Throttle({ foreground, clock, timers, thresholdMs: options.backgroundLatency });
@@ -34,6 +37,7 @@ export function buildRepair(deps: Deps, { reads, stateTransfer, routes, receiver
   function hasWork(p: number): boolean {
     if (ring.isMoving(p) || (hints.hasPartition(p) && !breaks.reapsDespiteHints)) return true;
     if (breaks.reapsDespiteFrames) return false;
+    if (deps.otherSites().hasWork) return true;
     // a frame holds what was written when it was sent: only an old one can hold something old
     const old = clock.monotonic() - REAP_AGE_MS / 4;
     for (const peer of peers.byId.values()) if (peer.unacked.length > 0 && peer.unacked[0].at < old) return true;
@@ -45,7 +49,8 @@ export function buildRepair(deps: Deps, { reads, stateTransfer, routes, receiver
     trees,
     peers,
     ring,
-    reads,
+    fetcher,
+    otherSites: deps.otherSites,
     stateTransfer,
     throttle,
     rpc,

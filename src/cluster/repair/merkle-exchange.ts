@@ -18,8 +18,26 @@ import { ASK_ROOTS } from '../bus/rpc.ts';
 import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
 import type { MerkleTrees } from './merkle-trees.ts';
 
-/** An exchange without news for this long is given up, in ms. */
-const SESSION_MS = 8_000;
+export interface ExchangeDeps
+  extends Pick<RepairDeps, 'store' | 'trees' | 'clock' | 'rpc' | 'stateTransfer' | 'fetcher'> {
+  /** Called with a key that has got news from the peer. Its repair is done when the promise, if any, has settled. */
+  passOn?: (place: KeyPlace) => Promise<unknown> | undefined;
+}
+
+interface Limits {
+  callMs: number;
+  /** An exchange without news for this long is given up. */
+  sessionMs: number;
+  /** Keys that are fetched at a time. */
+  fetches: number;
+}
+
+const WITHIN_A_CLUSTER: Limits = { callMs: CALL_MS, sessionMs: 8_000, fetches: Number.POSITIVE_INFINITY };
+
+/** A frame's first byte: its session is the receiver's; the sender's; the receiver's, and a repair has failed. */
+const YOURS = 0;
+const MINE = 1;
+const YOURS_FAILED = 2;
 
 interface Session {
   peer: Peer;
@@ -31,21 +49,27 @@ interface Session {
   openRepairs: number;
   isOver: boolean;
   isPeerOver: boolean;
+  /** A repair has failed, at either end. */
+  hasFailed: boolean;
   at: number;
   chain: Promise<void>;
-  resolve: (() => void) | null;
+  resolve: ((isComplete: boolean) => void) | null;
   reject: ((e: Error) => void) | null;
 }
 
 export class MerkleExchange {
   private readonly sessions = new Map<string, Session>();
   private lastSession = 0;
-  private readonly deps: RepairDeps;
+  private fetches = 0;
+  private readonly waitingFetches: (() => void)[] = [];
+  private readonly limits: Limits;
+  private readonly deps: ExchangeDeps;
   private readonly keys: WritableKeyspace;
   private readonly trees: MerkleTrees;
   private readonly stats: RepairStats;
 
-  constructor(deps: RepairDeps, stats: RepairStats) {
+  constructor(deps: ExchangeDeps, stats: RepairStats, limits = WITHIN_A_CLUSTER) {
+    this.limits = limits;
     this.deps = deps;
     this.keys = deps.store.keys;
     this.trees = deps.trees;
@@ -70,7 +94,7 @@ export class MerkleExchange {
         }
         this.stats.bytes += w.pos;
       },
-      CALL_MS,
+      this.limits.callMs,
     );
     const differ = new Set<number>();
     for (let n = r.varint(); n > 0; n--) differ.add(r.varint());
@@ -92,8 +116,8 @@ export class MerkleExchange {
 
   // ------------------------------------------------------------------ exchanges
 
-  /** Compares one partition with one peer and repairs both sides. Resolves when both have what they lacked. */
-  async exchange(peer: Peer, p: number): Promise<void> {
+  /** Compares one partition with one peer and repairs both sides. Resolves with true when both have what they lacked, and with false if some keys could not be repaired. */
+  async exchange(peer: Peer, p: number): Promise<boolean> {
     await this.trees.refreshAll();
     if (!this.trees.isReady(p)) throw new Error('the tree is not built yet');
     this.stats.exchanges++;
@@ -115,6 +139,7 @@ export class MerkleExchange {
       openRepairs: 0,
       isOver: false,
       isPeerOver: false,
+      hasFailed: false,
       at: this.deps.clock.monotonic(),
       chain: Promise.resolve(),
       resolve: null,
@@ -126,7 +151,8 @@ export class MerkleExchange {
 
   /** Takes an EXCHANGE frame: whose session it is, session, partition, bytes. No bytes: the peer's repairs are done. */
   onExchange(peer: Peer, r: ByteReader): void {
-    const theirs = r.u8() === 1;
+    const whose = r.u8();
+    const theirs = whose === MINE;
     const id = r.varint();
     const p = r.varint();
     const bytes = Buffer.from(r.buf.subarray(r.pos, r.end));
@@ -135,7 +161,7 @@ export class MerkleExchange {
     if (s === undefined) {
       if (!theirs || bytes.length === 0) return;
       if (p >= this.keys.partitions || !this.trees.isReady(p)) {
-        this.sendMessage(peer, false, id, p, Buffer.alloc(0));
+        this.sendMessage(peer, YOURS_FAILED, id, p, Buffer.alloc(0));
         return;
       }
       s = this.session(peer, p, id, false);
@@ -146,6 +172,7 @@ export class MerkleExchange {
       // after everything that arrived before it; if this side is not done yet, the peer could not begin
       s.chain = s.chain.then(() => {
         session.isPeerOver = true;
+        session.hasFailed ||= whose === YOURS_FAILED;
         if (session.isMine && !session.isOver) this.end(session, 'the peer is not ready');
         else this.finishIfOver(session);
       });
@@ -156,14 +183,15 @@ export class MerkleExchange {
         await this.trees.refreshAll();
         await this.process(session, session.exchange.receive(bytes));
       } catch (error) {
+        if (!session.isMine) this.sendMessage(peer, YOURS_FAILED, id, p, Buffer.alloc(0));
         this.end(session, String(error));
       }
     });
   }
 
-  private sendMessage(peer: Peer, mine: boolean, id: number, p: number, bytes: Buffer): void {
+  private sendMessage(peer: Peer, whose: number, id: number, p: number, bytes: Buffer): void {
     const w = new ByteWriter(bytes.length + 16);
-    w.u8(mine ? 1 : 0);
+    w.u8(whose);
     w.varint(id);
     w.varint(p);
     w.bytes(bytes);
@@ -173,7 +201,7 @@ export class MerkleExchange {
 
   private async process(s: Session, effects: ExchangeEffect[]): Promise<void> {
     for (const e of effects) {
-      if (e.kind === 'send') this.sendMessage(s.peer, s.isMine, s.id, s.p, e.bytes);
+      if (e.kind === 'send') this.sendMessage(s.peer, s.isMine ? MINE : YOURS, s.id, s.p, e.bytes);
       else if (e.kind === 'difference') this.repairKey(s, e.what, e.db, e.key);
       else if (e.kind === 'scan') {
         const rows = await this.trees.scan(s.p, e.first, e.end);
@@ -192,7 +220,9 @@ export class MerkleExchange {
     if (db === undefined) return;
     const place = this.deps.store.placeOf(db, key);
     s.openRepairs++;
-    const done = () => {
+    const done = (ok: boolean) => {
+      s.hasFailed ||= !ok;
+      s.at = this.deps.clock.monotonic();
       s.openRepairs--;
       this.stats.keys++;
       this.finishIfOver(s);
@@ -202,36 +232,45 @@ export class MerkleExchange {
       return;
     }
     if (what === 'damaged') this.stats.damaged++;
-    void this.pull(s.peer, place, what === 'damaged').then(done, done);
+    void this.pull(s.peer, place, what === 'damaged').then(done, () => done(false));
   }
 
-  /** Fetches what the peer has of a key and returns what the peer lacks. */
-  private async pull(peer: Peer, place: KeyPlace, damaged: boolean): Promise<void> {
-    const theirs = await this.deps.reads.fetchDelta(peer, place, { isWhole: damaged });
-    if (theirs === null) return;
+  /** Fetches what the peer has of a key and returns what the peer lacks. False if that has failed. */
+  private async pull(peer: Peer, place: KeyPlace, damaged: boolean): Promise<boolean> {
+    const { fetcher, stateTransfer, passOn } = this.deps;
+    if (++this.fetches > this.limits.fetches) await new Promise<void>((turn) => this.waitingFetches.push(turn));
+    const theirs = await fetcher.fetchDelta(peer, place, { isWhole: damaged }).finally(() => {
+      this.fetches--;
+      this.waitingFetches.pop()?.();
+    });
+    if (theirs === null) return true;
     if (theirs instanceof KeyState && damaged && !breaks.joinsLosses) {
       // one of the two has lost or altered entries: the copy with more entries replaces the other
       const mine = this.keys.shard(place.db, place.slot).get(place.key)?.toState();
       if (mine?.context.equals(theirs.context) && mine.count < theirs.count) {
         this.keys.remoteEvents.replaceState(place.db, place.key, place.slot, theirs);
-      } else this.deps.stateTransfer.send(peer, place, { replace: true });
-      return;
+      } else stateTransfer.send(peer, place, { replace: true });
+      return true;
     }
-    const { isBehind } = this.deps.reads.merge(place, theirs);
-    if (isBehind) this.deps.stateTransfer.send(peer, place);
+    const { hasNews, isBehind } = fetcher.merge(place, theirs);
+    const [ok] = await Promise.all([
+      !isBehind || stateTransfer.sendToAll([peer], place, false),
+      hasNews && passOn?.(place),
+    ]);
+    return ok;
   }
 
   private finishIfOver(s: Session): void {
     if (!s.isOver || s.openRepairs > 0) return;
     if (!s.isMine) {
       // the initiator waits for what this node sends
-      this.sendMessage(s.peer, false, s.id, s.p, Buffer.alloc(0));
+      this.sendMessage(s.peer, s.hasFailed ? YOURS_FAILED : YOURS, s.id, s.p, Buffer.alloc(0));
       this.sessions.delete(`t:${s.peer.id}:${s.id}`);
       return;
     }
     if (!s.isPeerOver) return;
     this.sessions.delete(`m:${s.peer.id}:${s.id}`);
-    s.resolve?.();
+    s.resolve?.(!s.hasFailed);
   }
 
   private end(s: Session, why: string): void {
@@ -241,7 +280,7 @@ export class MerkleExchange {
 
   /** Gives up sessions without news, since somebody may wait for them. */
   sweep(now: number): void {
-    for (const s of [...this.sessions.values()]) if (now - s.at > SESSION_MS) this.end(s, 'no answer');
+    for (const s of [...this.sessions.values()]) if (now - s.at > this.limits.sessionMs) this.end(s, 'no answer');
   }
 
   onLinkDown(peer: Peer): void {

@@ -5,13 +5,15 @@
  * has left and may still have something to hand over. Each must promise that it holds nothing that could bring these
  * keys back: no hint, no old unacknowledged frame, no state under way, and no other version of the key. Each key is
  * decided by itself, so writes to other keys hold nothing up. A home that misses the end of a round keeps its tombstone
- * and gives it back to the others, and the next round removes it again.
+ * and gives it back to the others, and the next round removes it again. Other sites are asked too
+ * (`sites/site-tombstones`).
  */
 
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
 import type { Keyspace } from '../../store/keyspace/keyspace.ts';
+import type { Store } from '../../store/store.ts';
 import { type Tombstone, Tombstones } from '../../store/tombstones.ts';
 import type { Peers } from '../bus/peers.ts';
 import { ASK_TOMBSTONES, DROP_TOMBSTONES } from '../bus/rpc.ts';
@@ -65,7 +67,7 @@ export class TombstoneGc {
     for (let i = 0; i < part && asks < REAP_ASKS && this.holdersToAsk() !== null; i++) {
       const p = this.cursor++ % q;
       await this.throttle.runPiece(async () => {
-        if (!this.tenure.has(p) || !this.deps.coordinates(p)) return;
+        if (!this.tenure.has(p) || !this.deps.coordinates(p) || !this.deps.otherSites().leads(p)) return;
         const found = await this.tombstones.listUpTo(p, horizon);
         if (found.length > 0) asks++;
         for (let at = 0; at < found.length; at += ROUND_KEYS)
@@ -82,23 +84,39 @@ export class TombstoneGc {
   }
 
   private async collectPartition(p: number, list: readonly Tombstone[]): Promise<void> {
+    if (this.holdersToAsk() === null || this.deps.hasWork(p)) return;
+    const sites = this.deps.otherSites();
+    const [{ epoch }, { listHash }] = [this.ring, sites];
+    const [here, elsewhere] = await Promise.all([this.askMembers(p, list), sites.askTombstones(p, list)]);
+    const free = list.filter((x, i) => here[i] && elsewhere[i] && this.tombstones.hashOf(x) === x.hash);
+    if (free.length === 0 || epoch !== this.ring.epoch || listHash !== sites.listHash) return;
+    sites.dropTombstones(p, free);
+    await this.dropAtHomes(p, free);
+  }
+
+  /** For each tombstone: is there nothing in this cluster that could bring its key back? */
+  async askMembers(p: number, list: readonly Tombstone[]): Promise<boolean[]> {
     // everybody at this time must be asked
     const holders = this.holdersToAsk();
-    if (holders === null || this.deps.hasWork(p)) return;
+    if (holders === null) return list.map(() => false);
     const { epoch } = this.ring;
-    const ask = (id: string, what: number, named: readonly Tombstone[]) =>
-      this.deps.rpc.call(this.peers.get(id), what, (w) => this.writeQuestion(w, p, named), CALL_MS);
-    const [own, ...answers] = await Promise.all([
+    const answers = await Promise.all([
       this.vouchFor(p, list),
-      ...holders.map((id) => ask(id, ASK_TOMBSTONES, list).then((r) => list.map(() => r.u8() === 1))),
+      ...holders.map((id) => this.ask(id, ASK_TOMBSTONES, p, list).then((r) => list.map(() => r.u8() === 1))),
     ]);
-    const free = list.filter((x, i) => own[i] && answers.every((a) => a[i]) && this.tombstones.hashOf(x) === x.hash);
-    if (free.length === 0 || epoch !== this.ring.epoch) return;
-    // in one step, so that the next write of such a key finds all homes alike
+    return list.map((_, i) => epoch === this.ring.epoch && answers.every((answer) => answer[i]));
+  }
+
+  /** In one step, so that the next write of such a key finds all homes alike. */
+  async dropAtHomes(p: number, list: readonly Tombstone[]): Promise<void> {
     const others = this.ring.homes(p).filter((id) => id !== this.peers.self);
-    const told = others.map((id) => ask(id, DROP_TOMBSTONES, free));
-    this.drop(free);
+    const told = others.map((id) => this.ask(id, DROP_TOMBSTONES, p, list));
+    this.drop(list);
     await Promise.allSettled(told);
+  }
+
+  private ask(id: string, what: number, p: number, list: readonly Tombstone[]): Promise<ByteReader> {
+    return this.deps.rpc.call(this.peers.get(id), what, (w) => this.writeQuestion(w, p, list), CALL_MS);
   }
 
   /** For each tombstone: is there nothing here that could bring its key back, even after a crash? */
@@ -121,11 +139,7 @@ export class TombstoneGc {
     w.varint(p);
     w.varint(this.ring.name.version);
     w.u53(this.ring.name.hash);
-    for (const { db, key, hash } of list) {
-      w.u8(db.index);
-      w.str(key);
-      w.u53(hash);
-    }
+    writeTombstones(w, list);
   }
 
   /** Reads a question. Throws if it was asked under another layout. */
@@ -133,8 +147,20 @@ export class TombstoneGc {
     const p = r.varint();
     if (r.varint() !== this.ring.name.version || r.u53() !== this.ring.name.hash || p >= this.keys.partitions)
       throw new Error('the layouts differ');
-    const list: Tombstone[] = [];
-    while (!r.done) list.push({ ...this.deps.store.placeOf(this.keys.databases[r.u8()], r.str()), hash: r.u53() });
-    return { p, list };
+    return { p, list: readTombstones(r, this.deps.store) };
   }
+}
+
+export function writeTombstones(w: ByteWriter, list: readonly Tombstone[]): void {
+  for (const { db, key, hash } of list) {
+    w.u8(db.index);
+    w.str(key);
+    w.u53(hash);
+  }
+}
+
+export function readTombstones(r: ByteReader, store: Store): Tombstone[] {
+  const list: Tombstone[] = [];
+  while (!r.done) list.push({ ...store.placeOf(store.keys.databases[r.u8()], r.str()), hash: r.u53() });
+  return list;
 }

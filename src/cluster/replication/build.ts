@@ -10,8 +10,10 @@ import { ACK, FETCH, FETCHED, LEADS, REPLICATE, STATES, STATES_TAKEN } from '../
 import type { Peers } from '../bus/peers.ts';
 import type { Tick } from '../events/cluster-events.ts';
 import type { MessageHandlers } from '../events/message-handlers.ts';
+import type { OtherSites } from '../events/other-sites.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import { FanOut } from './fan-out.ts';
+import { KeyFetcher } from './key-fetcher.ts';
 import { MajorityKeys } from './majority-keys.ts';
 import { ReadCoordinator } from './read-coordinator.ts';
 import { ReplicaReceiver } from './receiver.ts';
@@ -34,6 +36,8 @@ interface Deps {
   options: RouteOptions & { coordinators: () => Coordinators };
   /** The nodes that have missed much. Repair knows them, and is made later. */
   laggingPeers: () => RouteDeps['laggingPeers'];
+  /** They are made later too. */
+  otherSites: () => OtherSites;
   /** Notes that this owner has missed a write of the key. */
   addHint: (owner: string, place: KeyPlace) => void;
   /** One node coordinates all keys from now on, or each its share again. */
@@ -56,16 +60,9 @@ export function buildReplication(deps: Deps) {
 
   const stateTransfer = new StateTransfer({ store, clock, log, uncommitted });
   stateTransfer.isStray = (peer, slot) => !ring.homes(keys.partitionOf(slot)).includes(peer?.id ?? self);
-  const reads = new ReadCoordinator({
-    store,
-    replyCache,
-    peers,
-    ring,
-    clock,
-    stateTransfer,
-    uncommitted,
-    isBehind: laggingPeers.has,
-  });
+  const fetcher = new KeyFetcher({ store, replyCache, peers, clock, stateTransfer, uncommitted });
+  stateTransfer.onNews = fetcher.onNews = ({ slot }) => void deps.otherSites().onLateNews(keys.partitionOf(slot));
+  const reads = new ReadCoordinator({ store, peers, ring, fetcher, stateTransfer, isLagging: laggingPeers.has });
 
   const singleCoordinator = new SingleCoordinator(ring, peers, options.coordinators, deps.onCoordinatorsChange);
   const routeDeps = { ring, peers, journal: store.journal, self, options, laggingPeers };
@@ -81,18 +78,18 @@ export function buildReplication(deps: Deps) {
     onReplicaBehind: (peer, db, key) => stateTransfer.send(peer, placeOf(db, key)),
     onWriteMissed: (owner, buf, start) => addHint(owner, keyOfRecord(store.keys, buf, start)),
   });
-  const fanOut = new FanOut({ store, log, ring, routes, replicator, uncommitted });
+  const fanOut = new FanOut({ store, log, ring, routes, replicator, uncommitted, otherSites: deps.otherSites });
   const receiver = new ReplicaReceiver({
     store,
     log,
     replyCache,
-    events: { addHint: addHint, isOpen: (slot) => uncommitted.isOpen(slot), wake: () => tick.wake() },
+    events: { addHint, isOpen: (slot) => uncommitted.isOpen(slot), wake: () => tick.wake() },
   });
 
   messages.onInPlace(REPLICATE, (peer, buf, start, end) => receiver.onReplicate(peer, buf, start, end));
   messages.onInPlace(ACK, (peer, buf, start, end) => replicator.onAck(peer, new ByteReader(buf, start, end)));
-  messages.onAsync(FETCH, (peer, r) => reads.onFetch(peer, r));
-  messages.on(FETCHED, (peer, r) => reads.onFetched(peer, r));
+  messages.onAsync(FETCH, (peer, r) => fetcher.onFetch(peer, r));
+  messages.on(FETCHED, (peer, r) => fetcher.onFetched(peer, r));
   messages.onAsync(STATES, (peer, { buf }) => stateTransfer.onStates(peer, buf, 0, buf.length));
   messages.on(STATES_TAKEN, (peer, r) => stateTransfer.onStatesTaken(peer, r));
   messages.on(LEADS, () => singleCoordinator.onLeads());
@@ -101,6 +98,7 @@ export function buildReplication(deps: Deps) {
     uncommitted,
     replyCache,
     stateTransfer,
+    fetcher,
     reads,
     singleCoordinator,
     routes,

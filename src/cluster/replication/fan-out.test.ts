@@ -57,9 +57,9 @@ test("own records are found among others', however many a command makes", () =>
     const outbox = keys.outbox!;
     const begin = journal.w.pos;
     keys.strings.set(db, keys.objectOf(db, first, slotOf(first)), first, slotOf(first), 'one', 0);
-    parts(a).reads.merge(store.placeOf(db, 'x'), states[0]);
+    parts(a).fetcher.merge(store.placeOf(db, 'x'), states[0]);
     keys.strings.increment(db, keys.objectOf(db, second, slotOf(second)), second, slotOf(second), 0, 5);
-    parts(a).reads.merge(store.placeOf(db, 'y'), states[1]);
+    parts(a).fetcher.merge(store.placeOf(db, 'y'), states[1]);
     assert.ok(journal.w.pos > begin);
     assert.equal(outbox.count, 2);
     const found = [0, 1].map((i) => {

@@ -2,12 +2,14 @@
  * Sends what this node's commands have written to its replicas: each record as it is in the journal, to the nodes that
  * take part in the writes of its partition.
  */
+
 import { Context } from '../../causality/context.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
+import type { OtherSites } from '../events/other-sites.ts';
 import type { Ring } from '../membership/ring-state.ts';
-import type { Group } from '../quorum/ticket.ts';
+import type { Group, Ticket } from '../quorum/ticket.ts';
 import type { Replicator } from './replicator.ts';
 import { type RequestName, UNSURE } from './reply-cache.ts';
 import type { Routes } from './routes.ts';
@@ -22,6 +24,7 @@ interface Deps {
   routes: Routes;
   replicator: Replicator;
   uncommitted: UncommittedWrites;
+  otherSites: () => OtherSites;
 }
 
 /** How the records of a command are sent. */
@@ -62,14 +65,9 @@ export class FanOut {
     const outbox = keys.outbox!;
     const n = outbox.count;
     if (n === 0) return -1;
-    const { w, sealed } = this.store.journal;
+    const { w } = this.store.journal;
     const { replicator, uncommitted } = this.deps;
-    if (outbox.sealed !== sealed) {
-      // their bytes are gone; replicas get the result when they compare
-      this.deps.log.error({ records: n }, 'own records were not replicated before their batch was sealed');
-      outbox.clear();
-      return -1;
-    }
+    if (this.dropsSealed()) return -1;
     const kind = request !== null ? 'forwardedWrite' : firm ? 'firmWrite' : 'write';
     // no node has all of a command whose keys have different homes, so none may answer it
     let isSpread = false;
@@ -103,19 +101,44 @@ export class FanOut {
     for (let i = 0; i < n && firm; i++) uncommitted.noteWrite(outbox.slots[i], replicator.ticket().n);
     // nothing may follow a write over keys with different homes: if that were dropped, so would this be
     for (let i = 0; i < n && firm && more !== null; i++) uncommitted.markDoubtful(outbox.slots[i]);
+    this.feedSites(replicator.openTicket);
     this.lastGroup = first;
     this.moreGroups = more;
     outbox.clear();
     return op;
   }
 
-  /** Sends records that no command has made: expiry, undoing. */
+  /** Sends records for which no reply waits: those of expiry and undoing, and all of a node that is alone. */
   flush(): void {
     const outbox = this.store.keys.outbox!;
-    const { ring, routes } = this.deps;
+    const { ring, routes, otherSites } = this.deps;
     if (outbox.count === 0) return;
-    // no other node needs them; one that joins gets the result
-    if (ring.layout === null || ring.isSole(this.store.identity.nodeId)) outbox.clear();
-    else this.replicate({ group: null, routes, firm: false });
+    if (ring.layout !== null && !ring.isSole(this.store.identity.nodeId)) {
+      this.replicate({ group: null, routes, firm: false });
+      return;
+    }
+    // no other node of this site needs them; one that joins gets the result
+    if (otherSites().feed !== null && !this.dropsSealed()) this.feedSites(null);
+    outbox.clear();
+  }
+
+  private feedSites(ticket: Ticket | null): void {
+    const { feed } = this.deps.otherSites();
+    if (feed === null) return;
+    const { count, slots, starts } = this.store.keys.outbox!;
+    const { buf } = this.store.journal.w;
+    for (let i = 0; i < count; i++)
+      feed.add(slots[i], buf, starts[i], starts[i] + 4 + buf.readUInt32LE(starts[i]), ticket);
+  }
+
+  /** True if the records' bytes are gone. Others get the result when they compare. */
+  private dropsSealed(): boolean {
+    const { keys, journal } = this.store;
+    const outbox = keys.outbox!;
+    if (outbox.sealed === journal.sealed) return false;
+    this.deps.log.error({ records: outbox.count }, 'own records were not replicated before their batch was sealed');
+    for (let i = 0; i < outbox.count; i++) this.deps.otherSites().onLateNews(keys.partitionOf(outbox.slots[i]));
+    outbox.clear();
+    return true;
   }
 }

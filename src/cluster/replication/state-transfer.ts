@@ -134,9 +134,13 @@ export class StateTransfer {
   private readonly uncommitted: UncommittedWrites;
   /** Is that node no home of the slot's keys? Null stands for this one. */
   isStray: (peer: Peer | null, slot: number) => boolean = () => false;
+  /** Called with a key that has got news. The sender is answered when the promise, if any, has settled. */
+  onNews: (place: KeyPlace) => Promise<unknown> | undefined = () => undefined;
   stats = { sent: 0, received: 0 };
+  private readonly retryMs: number;
 
-  constructor(deps: { store: Store; clock: Clock; log: Log; uncommitted: UncommittedWrites }) {
+  constructor(deps: { store: Store; clock: Clock; log: Log; uncommitted: UncommittedWrites }, retryMs = RETRY_MS) {
+    this.retryMs = retryMs;
     this.store = deps.store;
     this.keys = deps.store.keys;
     this.clock = deps.clock;
@@ -326,7 +330,7 @@ export class StateTransfer {
 
   private sendFrame(peer: Peer, q: Queue, id: number, wants: KeyToSend[], w: ByteWriter): void {
     this.stats.sent += wants.length;
-    q.frames.set(id, { wants, bytes: w.pos, until: this.clock.monotonic() + RETRY_MS + transferMs(w.pos) });
+    q.frames.set(id, { wants, bytes: w.pos, until: this.clock.monotonic() + this.retryMs + transferMs(w.pos) });
     for (const want of wants) want.lacking = null;
     if (peer.link === null || !peer.link.send(STATES, w.buf, 0, w.pos)) this.onLinkDown(peer);
   }
@@ -390,6 +394,7 @@ export class StateTransfer {
     const w = new ByteWriter(64);
     w.u53(id);
     w.u8(TAKEN);
+    const passedOn: Promise<unknown>[] = [];
     try {
       if (cold.length > 0) await this.store.keyCache.load(cold);
       for (const [i, item] of items.entries()) {
@@ -406,8 +411,10 @@ export class StateTransfer {
           continue;
         }
         this.stats.received++;
-        this.apply(item, buf, this.isStray(peer, place.slot));
+        const passed = this.apply(item, buf, this.isStray(peer, place.slot)) ? this.onNews(place) : undefined;
+        if (passed !== undefined) passedOn.push(passed);
       }
+      if (passedOn.length > 0) await Promise.all(passedOn);
       if (flags & DURABLE && ok) {
         await this.store.journal.flush();
         await this.store.journal.sync(true);
@@ -443,22 +450,23 @@ export class StateTransfer {
   }
 
   /** Joins what came for a key in memory, or replaces a damaged copy. Returns whether it was news. */
-  private apply({ place, replace, start, end, what }: Item, buf: Buffer, isStray: boolean): void {
+  private apply({ place, replace, start, end, what }: Item, buf: Buffer, isStray: boolean): boolean {
     const { db, key, slot } = place;
     const { remoteEvents } = this.keys;
     if (what instanceof MissedEvents) {
       remoteEvents.catchUp(db, key, slot, what);
-      return;
+      return what.hasNews;
     }
-    if (what instanceof StoredKey) {
-      if (remoteEvents.joinSimple(db, what, buf, start, end) === null)
-        remoteEvents.joinState(db, key, slot, what.toState(), true);
-      return;
-    }
+    if (what instanceof StoredKey)
+      return (
+        remoteEvents.joinSimple(db, what, buf, start, end) ??
+        remoteEvents.joinState(db, key, slot, what.toState(), true)
+      );
     const state = what as KeyState;
-    if (replace && this.keys.objectOf(db, key, slot)?.contextHash() === state.context.hash())
-      remoteEvents.replaceState(db, key, slot, state);
-    else remoteEvents.joinState(db, key, slot, state, buf.subarray(start, end), isStray);
+    if (!replace || this.keys.objectOf(db, key, slot)?.contextHash() !== state.context.hash())
+      return remoteEvents.joinState(db, key, slot, state, buf.subarray(start, end), isStray);
+    remoteEvents.replaceState(db, key, slot, state);
+    return true;
   }
 
   onStatesTaken(peer: Peer, r: ByteReader): void {

@@ -2,7 +2,7 @@
  * Running the server: TIME, SHUTDOWN, and Redis's commands for persistence, replication and modules, as far as they
  * make sense here. Everything is on disk already, and there are no masters or replicas.
  */
-import { IN_MEMORY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { IN_MEMORY, ReplyError, SYNTAX_ERROR, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER } from '../../base/errors.ts';
 import { REDIS_VERSION, VERSION } from '../../base/version.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { notAllowed } from '../core/acl-check.ts';
@@ -11,8 +11,6 @@ import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { lastSave } from './info.ts';
 
-const TIMEOUT_NOT_INTEGER = new ReplyError('ERR timeout is not an integer or out of range');
-const TIMEOUT_NEGATIVE = new ReplyError('ERR timeout is negative');
 const NO_SHUTDOWN = new ReplyError('ERR No shutdown in progress.');
 const NO_JOURNAL = new ReplyError('ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.');
 const NO_MASTER = new ReplyError(

@@ -408,7 +408,8 @@ function keyspaceSection({ server }: CommandContext): Fields {
 /** Fields of a node with peers. */
 function clusterFields({ routing: router, nodeId, keys }: Server): Fields {
   if (router === null) return [];
-  const { ring, repair, trees, replicator, reads, hints, receiver, stateTransfer, throttle, leases } = router.cluster;
+  const { ring, repair, trees, replicator, reads, fetcher, hints, receiver, stateTransfer, throttle, leases } =
+    router.cluster;
   let homes = 0;
   let coordinated = 0;
   let tenured = 0;
@@ -458,7 +459,7 @@ function clusterFields({ routing: router, nodeId, keys }: Server): Fields {
     ['writes_taken', receiver.stats.writes],
     ['reads_compared', replicator.stats.compares],
     ['quorum_reads', reads.stats.reads],
-    ['quorum_reads_hedged', reads.stats.hedged],
+    ['quorum_reads_hedged', fetcher.stats.hedged],
     ['quorum_reads_failed', reads.stats.failed],
     ['hints_added', hints.stats.added],
     ['states_sent', stateTransfer.stats.sent],
@@ -471,6 +472,31 @@ function clusterFields({ routing: router, nodeId, keys }: Server): Fields {
     ['strays_handed_over', repair.stats.strays],
     ['background_share', throttle.share.toFixed(3)],
     ['background_rested_ms', Math.round(throttle.stats.restedMs)],
+  ];
+}
+
+/** Nothing without other sites. */
+function siteFields({ sites, config }: Server): Fields {
+  if (sites === null || !sites.mayExist) return [];
+  const { links } = sites;
+  const linked = sites.status().filter(({ state }) => state !== 'forgotten');
+  return [
+    ['site_name', config.get('site-name')],
+    ['sites', linked.length],
+    ['sites_in_step', linked.filter(({ state }) => state === 'in-step').length],
+    ['sites_unreachable', linked.filter(({ state }) => state === 'unreachable').length],
+    ['site_nodes_refused', links?.refusals().length ?? 0],
+    ['site_lag_ms', Math.max(0, ...linked.map(({ lagMs }) => lagMs))],
+    ['site_records_sent', links?.sender.stats.sent ?? 0],
+    ['site_records_taken', links?.receiver.stats.taken ?? 0],
+    ['site_records_dropped', links?.sender.stats.dropped ?? 0],
+    ['site_keys_exchanged', links?.bus.stats.keys ?? 0],
+    ['site_bytes_sent', links?.bus.bus.stats.bytesOut ?? 0],
+    ['site_bytes_received', links?.bus.bus.stats.bytesIn ?? 0],
+    ...linked.map(({ name, id, state, nodes, linkedNodes, lagMs }, i): Fields[number] => [
+      `site${i}`,
+      `name=${name},id=${id},state=${state},nodes=${nodes},linked_nodes=${linkedNodes},lag_ms=${lagMs}`,
+    ]),
   ];
 }
 
@@ -501,6 +527,7 @@ function dynamoSection({ server }: CommandContext): Fields {
     ['keys_exchanged', cluster?.repair.stats.keys ?? 0],
     ['tombstones_reaped', cluster?.repair.stats.reaped ?? 0],
     ...clusterFields(server),
+    ...siteFields(server),
     ['engine', config.get('engine')],
     ['journal_policy', store.journal.policy],
     ['journal_backlog_bytes', store.journal.backlogBytes],

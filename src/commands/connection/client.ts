@@ -1,5 +1,5 @@
 /** CLIENT: shows and controls the server's connections. */
-import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { ReplyError, SYNTAX_ERROR, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER } from '../../base/errors.ts';
 import { type Client, REPLY_OFF, REPLY_ON, REPLY_SKIP_NEXT } from '../../session/client.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import { describeClient } from '../core/client-line.ts';
@@ -11,8 +11,6 @@ import { caching, getRedirect, tracking, trackingInfo } from './tracking.ts';
 const NO_SUCH_CLIENT = new ReplyError('ERR No such client');
 const BAD_ID = new ReplyError('ERR Invalid client ID');
 const ID_ABOVE_ZERO = new ReplyError('ERR client-id should be greater than 0');
-const TIMEOUT_NOT_INTEGER = new ReplyError('ERR timeout is not an integer or out of range');
-const TIMEOUT_NEGATIVE = new ReplyError('ERR timeout is negative');
 const PAUSE_MODE = new ReplyError('ERR CLIENT PAUSE mode must be WRITE or ALL');
 const UNBLOCK_REASON = new ReplyError('ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR');
 

@@ -1,9 +1,11 @@
 /** The command table. It finds commands from the bytes of a request, and answers `COMMAND`. */
+
 import type { Argv } from '../../resp/argv.ts';
 import { CATEGORIES, READ, type RuledCommand, WRITE } from '../../session/acl-rules.ts';
 import { CommandStat } from '../../session/stats.ts';
 import type { Channels, CommandSpec, Handler, KeyFlag, KeySpec } from './command.ts';
 import type { CommandNames } from './renamed-commands.ts';
+import type { SiteOwners } from './site-owners.ts';
 
 /** How the replies of a command's parts are combined: into one list, their sum, or one OK. */
 export type Joined = 'list' | 'sum' | 'ok';
@@ -155,6 +157,7 @@ function hashName(buf: Uint8Array, start: number, end: number): number {
 }
 
 export class CommandTable {
+  siteOwners: SiteOwners | null = null;
   /** The number of databases for clients. */
   databases = 16;
   /** What `rename-command` says; null for nothing. Only `fromClient` and `offered` follow it. */

@@ -180,7 +180,7 @@ function swapdb(c: CommandContext): void {
     return Number(n);
   });
   for (const n of numbers) if (n < 0 || n >= c.keys.databasesByNumber.length) throw DB_RANGE;
-  if (!c.server.allKeys.isAlone)
+  if (!c.server.allKeys.isAlone || c.server.sites?.mayExist)
     throw new ReplyError(
       'ERR SWAPDB is for a node that is alone: the members of a cluster can not change names at once',
     );

@@ -319,7 +319,7 @@ class Run implements ScriptHost {
     const { arity, name, spec } = command;
     if (arity > 0 ? part.argc !== arity : part.argc < -arity) return this.answer(WRONG_NUMBER);
     if (command.noScript && !c.server.scripts.mayRunAll) return this.answer(NOT_ALLOWED);
-    const forbidden = this.forbids(command);
+    const forbidden = this.forbids(command) ?? c.table.siteOwners?.refusalOf(command, part, c.table) ?? null;
     if (forbidden !== null) return this.answer(Buffer.from(`-${forbidden}\r\n`, 'latin1'));
     if (this.readOnly && (command.write || spec.flags.includes('may_replicate'))) return this.answer(READ_ONLY);
     if (name === 'time') return this.answer(this.time());

@@ -57,7 +57,7 @@ export class Commit {
     const { cluster, runner } = this;
     const changes = runner.keys.undoLog.endCommand();
     if (cluster.status.isAlone || cluster.ring.layout === null) {
-      runner.keys.outbox!.clear();
+      cluster.fanOut.flush();
       return;
     }
     this.current.effects = runner.effects;

@@ -41,7 +41,10 @@ import { Dependents } from './dependents.ts';
 import { argumentsOf, groupsOf, type Operation, type Operations, operationsOf } from './operations.ts';
 import { Reruns } from './reruns.ts';
 
-type ClusterView = Pick<Cluster, 'options' | 'replicator' | 'uncommitted' | 'reads' | 'stateTransfer' | 'sleep'>;
+type ClusterView = Pick<
+  Cluster,
+  'options' | 'replicator' | 'uncommitted' | 'reads' | 'fetcher' | 'stateTransfer' | 'sleep'
+>;
 
 /** After this many rounds of news and running again the client is told to try again itself. */
 const MAX_RERUNS = 8;
@@ -217,7 +220,7 @@ export class ReplicaAcks implements TicketOwner {
       if (!breaks.repliesDespiteNews) this.doubtRead(ticket!, op, place);
       return;
     }
-    const isBehind = theirs instanceof Context || cluster.reads.merge(place, theirs).isBehind;
+    const isBehind = theirs instanceof Context || cluster.fetcher.merge(place, theirs).isBehind;
     if (isBehind) cluster.stateTransfer.send(peer, place);
     if (op === undefined || op.isReplaced || breaks.repliesDespiteNews) return;
     // the replica has taken it all the same, and others may have built on it since: one with news refuses
@@ -388,7 +391,7 @@ export class ReplicaAcks implements TicketOwner {
     if (cluster.replicator.openTicket !== null) this.output.flush();
     for (const [i, { peer, place }] of asked.entries()) {
       const theirs = lacked[i];
-      if (theirs !== null && cluster.reads.merge(place, theirs).isBehind) cluster.stateTransfer.send(peer!, place);
+      if (theirs !== null && cluster.fetcher.merge(place, theirs).isBehind) cluster.stateTransfer.send(peer!, place);
     }
     this.release(all);
     const runs = this.retractDependents(all.runs);
@@ -416,9 +419,9 @@ export class ReplicaAcks implements TicketOwner {
 
   /** What a replica that has refused a write had seen: what that has removed must not come back. */
   private async fetchDelta(peer: Peer, place: KeyPlace): Promise<Delta | null> {
-    const { reads, options } = this.cluster;
+    const { reads, fetcher, options } = this.cluster;
     try {
-      return await reads.fetchDelta(peer, place, { settling: true });
+      return await fetcher.fetchDelta(peer, place, { settling: true });
     } catch {
       // the replica is gone: others may have the same
       await reads.read(place, { r: options.r, min: 1, timeoutMs: 0 }).catch(() => {});

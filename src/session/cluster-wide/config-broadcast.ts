@@ -13,7 +13,7 @@ type ClusterView = Pick<Cluster, 'self' | 'peers' | 'rpc' | 'ring'>;
 
 const SHARED = new RegExp(
   `^(${[
-    'cluster-coordinators|majority-keys|notify-keyspace-events',
+    'cluster-coordinators|majority-keys|site-owner|notify-keyspace-events',
     'maxmemory-policy|lfu-log-factor|lfu-decay-time',
     '(hash|list|set|zset)-max-(listpack|ziplist|intset)-\\w+|stream-node-max-\\w+|hll-sparse-max-bytes',
   ].join('|')})$`,

@@ -158,7 +158,7 @@ export class Journal {
     if (this.w.pos >= JOURNAL_BATCH_BYTES) this.flushIfIdle();
     // nothing is acknowledged that would not fit into the reserve
     if (this.unwrittenBytes <= this.room.reserved / 2) return 0;
-    return this.w.pos > 0 ? this.sealed + 1 : this.sealed;
+    return this.latestBatch;
   }
 
   /**
@@ -186,6 +186,11 @@ export class Journal {
     this.backlogBytes += w.pos;
     this.largestBatchBytes = Math.max(this.largestBatchBytes, w.pos);
     void this.append(batch);
+  }
+
+  /** The batch that has the latest record. */
+  get latestBatch(): number {
+    return this.w.pos > 0 ? this.sealed + 1 : this.sealed;
   }
 
   /** Bytes that the engine has not stored yet. */
@@ -252,7 +257,7 @@ export class Journal {
 
   /** Resolves when everything recorded so far is stored. Call it between ticks. */
   flush(): Promise<void> {
-    const target = this.w.pos > 0 ? this.sealed + 1 : this.sealed;
+    const target = this.latestBatch;
     if (target <= this.committed) return Promise.resolve();
     this.flushIfIdle();
     return new Promise((resolve) => {
@@ -263,7 +268,7 @@ export class Journal {
   /** Stores everything recorded so far as soon as it can. Returns the batch to wait for; 0 for none. Call it between ticks. */
   storeSoon(): number {
     if (!this.acceptsRemovals || this.unwrittenBytes === 0) return 0;
-    const batch = this.w.pos > 0 ? this.sealed + 1 : this.sealed;
+    const batch = this.latestBatch;
     void this.flush();
     return batch;
   }

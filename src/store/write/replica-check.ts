@@ -74,7 +74,7 @@ export function applyRecord(
   firm: boolean,
 ): DivergedWrite {
   const unclean = compactRecord.read(buf, start, end)
-    ? applyCompact(keys, buf, firm)
+    ? applyCompact(keys, buf, before, firm)
     : applyGeneral(keys, buf, start, end, before, firm);
   if (unclean?.before !== null) keys.journal.w.copy(buf, start, end);
   return unclean;
@@ -105,13 +105,17 @@ export function isStale(keys: WritableKeyspace, { db, key, slot }: RecordKey, ba
 /** One object serves all records. Each is used before the next is read. */
 const compactRecord = new CompactRecord();
 
-function applyCompact(keys: WritableKeyspace, buf: Buffer, firm: boolean): DivergedWrite {
+function applyCompact(keys: WritableKeyspace, buf: Buffer, before: Basis, firm: boolean): DivergedWrite {
   const db = keys.databases[compactRecord.db];
   if (db === undefined) throw new TruncatedError();
   const left = replayCompact(keys, db, compactRecord, buf);
   if (left === null) return null;
   const { actor, from, start } = compactRecord;
-  const basis = singleIntervalBasis(firm, actor, compactRecord.kind === OVERWRITE ? start : start - 1, from);
+  // a record of another site was made on something else than its coordinator here had
+  const basis =
+    before === SAID_BY_RECORD
+      ? singleIntervalBasis(firm, actor, compactRecord.kind === OVERWRITE ? start : start - 1, from)
+      : before;
   return replayEvent(keys, db, left.key, left.event, basis, firm);
 }
 

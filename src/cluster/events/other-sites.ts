@@ -1,0 +1,42 @@
+/** What a cluster asks about other sites, and tells them. `sites` answers; without it there are none. */
+import type { Tombstone } from '../../store/tombstones.ts';
+import type { Ticket } from '../quorum/ticket.ts';
+
+export interface RecordFeed {
+  /** This node has made the record buf[start, end). @param ticket it stands when this is done; null if it does now */
+  add(slot: number, buf: Buffer, start: number, end: number, ticket: Ticket | null): void;
+}
+
+export interface OtherSites {
+  /** What is stored here may be in another site too, now or later. */
+  readonly mayExist: boolean;
+  /** Changes when a site is linked or forgotten. */
+  readonly listHash: number;
+  /** Writes of another site have been missing here for seconds. */
+  readonly areApart: boolean;
+  /** Something may be on its way between sites that could bring back a deleted key. */
+  readonly hasWork: boolean;
+  readonly feed: RecordFeed | null;
+  /** Does this site remove the partition's expired keys and tombstones? */
+  leads(p: number): boolean;
+  /** No other site can extend a deadline of the partition any more that is this time or earlier, in ms since 1970. */
+  expiresUpTo(p: number): number;
+  /** For each tombstone: may it go, as far as the other sites are concerned? Rejects if one can't be asked. */
+  askTombstones(p: number, list: readonly Tombstone[]): Promise<boolean[]>;
+  dropTombstones(p: number, list: readonly Tombstone[]): void;
+  /** A key of the partition has got news from a member, and not as a fresh record. */
+  onLateNews(p: number): void;
+}
+
+export const NO_OTHER_SITES: OtherSites = {
+  mayExist: false,
+  listHash: 0,
+  areApart: false,
+  hasWork: false,
+  feed: null,
+  leads: () => true,
+  expiresUpTo: () => Number.POSITIVE_INFINITY,
+  askTombstones: async (_, list) => list.map(() => true),
+  dropTombstones: () => {},
+  onLateNews: () => {},
+};

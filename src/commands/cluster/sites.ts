@@ -1,0 +1,92 @@
+/** `DYNAMO SITES`: the other sites, forgetting one, and waiting for them (docs/SITES.md). */
+import { ReplyError, SYNTAX_ERROR, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER } from '../../base/errors.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import type { Delivery, Patience } from '../../sites/delivery.ts';
+import { integer } from '../core/args.ts';
+import { whoIs } from '../core/client-line.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+
+const NO_SITES = new ReplyError('ERR this node is linked with no other site');
+
+type Row = readonly (readonly [field: string, value: string | number])[];
+
+function writeRows(out: ReplyWriter, rows: readonly Row[]): void {
+  out.array(rows.length);
+  for (const row of rows) {
+    out.map(row.length);
+    for (const [field, value] of row) {
+      out.bulk(field);
+      if (typeof value === 'number') out.int(value);
+      else out.bulk(value);
+    }
+  }
+}
+
+function list({ out, server: { sites } }: CommandContext): void {
+  const known = (sites?.status() ?? []).map(
+    (site): Row => [
+      ['name', site.name],
+      ['id', site.id],
+      ['state', site.state],
+      ['nodes', site.nodes],
+      ['linked_nodes', site.linkedNodes],
+      ['lag_ms', site.lagMs],
+    ],
+  );
+  const refused = (sites?.links?.refusals() ?? []).map(
+    ({ address, why }): Row => [
+      ['address', address],
+      ['state', 'refused'],
+      ['why', why],
+    ],
+  );
+  writeRows(out, [...known, ...refused]);
+}
+
+function forget(c: CommandContext): void {
+  const { sites } = c.server;
+  if (sites === null) throw NO_SITES;
+  c.defer(sites.forget(c.argv.str(3), whoIs(c.client)).then(() => (out) => out.ok()));
+}
+
+/** Replies with a number of sites, after at most the time in the last argument; 0 is for ever, as with WAIT. */
+function replyCount(c: CommandContext, count: (delivery: Delivery, patience: Patience) => Promise<number>): void {
+  const { argv, client, server } = c;
+  const ms = argv.int(argv.argc - 1);
+  if (Number.isNaN(ms)) throw TIMEOUT_NOT_INTEGER;
+  if (ms < 0) throw TIMEOUT_NEGATIVE;
+  const delivery = server.sites?.links?.delivery;
+  // nothing waits within a transaction
+  if (delivery === undefined || c.whole !== argv) {
+    c.out.int(0);
+    return;
+  }
+  const until = ms === 0 ? Number.POSITIVE_INFINITY : server.clock.monotonic() + ms;
+  c.defer(count(delivery, { until, isWanted: () => !client.isClosed }).then((n) => (out) => out.int(n)));
+}
+
+function sites(c: CommandContext): void {
+  const { argv } = c;
+  if (argv.argc === 2) list(c);
+  else if (argv.argc === 4 && argv.is(2, 'FORGET')) forget(c);
+  else if (argv.argc === 4 && argv.is(2, 'SYNC'))
+    replyCount(c, (delivery, patience) => delivery.awaitReceived(patience));
+  else if (argv.argc === 5 && argv.is(2, 'WAIT')) {
+    const wanted = integer(argv, 3);
+    replyCount(c, (delivery, patience) => delivery.awaitDelivered(wanted, patience));
+  } else throw SYNTAX_ERROR;
+}
+
+export const sitesSubcommand: CommandSpec = {
+  name: 'sites',
+  arity: -2,
+  flags: ['noscript'],
+  categories: ['connection'],
+  summary:
+    'Lists the other sites. FORGET removes one for good. WAIT waits until so many have what this site has acknowledged, SYNC until this site has what they have.',
+  since: '0.1.0',
+  group: 'dynamo',
+  complexity: 'O(N) where N is the number of sites.',
+  syntax: '[FORGET name | WAIT sites milliseconds | SYNC milliseconds]',
+  handler: sites,
+};

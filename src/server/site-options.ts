@@ -1,0 +1,52 @@
+/** Turns the directives about other sites into options, and refuses a start that would be unsafe with them. */
+import { isLoopback, parseAddress } from '../base/address.ts';
+import { GrammeError } from '../base/errors.ts';
+import type { AddressOptions } from '../cluster/discovery/own-address.ts';
+import type { Config } from '../config/config.ts';
+import { tlsOptions } from '../config/tls-options.ts';
+import type { Engine } from '../ports/engine.ts';
+import type { SiteOptions } from '../sites/deps.ts';
+import { SiteList, siteNameOf } from '../sites/site-list.ts';
+import { bindsOf } from './server.ts';
+
+const SITE_PORT_OFFSET = 11_000;
+const HIGHEST_PORT = 65_535;
+
+function sitePortOf(config: Config): number {
+  return config.num('site-port') || config.num('port') + SITE_PORT_OFFSET;
+}
+
+export function siteOptions(config: Config, own: AddressOptions): SiteOptions {
+  const port = sitePortOf(config);
+  const announce = config.get('site-announce');
+  const told = parseAddress(announce) ?? { host: announce.replace(/^\[(.*)\]$/, '$1'), port };
+  const seeds = config.list('site-seeds');
+  const hasTls = seeds.length > 0 && (config.bool('tls-replication') || config.bool('tls-cluster'));
+  return {
+    name: config.get('site-name'),
+    seeds,
+    port,
+    address:
+      announce === '' ? { ...own, busPort: port } : { ...own, host: told.host, hostname: '', busPort: told.port },
+    tls: hasTls ? tlsOptions(config) : null,
+  };
+}
+
+/** Throws CONFIG. It comes before the store is opened: a node without peers forgets what other sites rely on. */
+export async function checkSites(config: Config, engine: Engine, hasPeers: boolean): Promise<void> {
+  const refuse = (why: string) => new GrammeError('CONFIG', why);
+  const [linked] = hasPeers ? [] : await SiteList.linkedSites(engine);
+  if (linked !== undefined)
+    throw refuse(
+      `this data is linked with site ${siteNameOf(linked)}: start with site-seeds. To run alone, then forget the other sites (DYNAMO SITES FORGET)`,
+    );
+  const seeds = config.list('site-seeds').map((seed) => {
+    const address = parseAddress(seed);
+    if (address === null) throw refuse(`site-seeds: ${JSON.stringify(seed)} is not host:port`);
+    return address;
+  });
+  if (seeds.length === 0) return;
+  if (sitePortOf(config) > HIGHEST_PORT) throw refuse(`port + ${SITE_PORT_OFFSET} is no port: set site-port`);
+  if (config.get('cluster-secret') === '' && ![...seeds, ...bindsOf(config)].every(({ host }) => isLoopback(host)))
+    throw refuse('site-seeds needs cluster-secret: whoever reaches the port could read and change all keys');
+}

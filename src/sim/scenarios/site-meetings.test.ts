@@ -1,0 +1,148 @@
+/** Linking sites destroys nothing: a first meeting that could is refused, and says why. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { SimCluster } from '../cluster.ts';
+import { SiteScene } from '../site-scene.ts';
+
+const library = (n: number) => `#!lua name=lib\nredis.register_function('f', function() return ${n} end)`;
+
+/** Two sites that run by themselves, and a key in the first. */
+function story(name: string, tell: (s: SiteScene, production: SimCluster, other: SimCluster) => Promise<void>): void {
+  for (const size of [1, 3])
+    test(`sites of ${size}: ${name}`, () => {
+      const s = new SiteScene({ seed: 2, sizes: [size, size] });
+      return s.play(async () => {
+        for (const site of s.sites) {
+          s.setSeeds(site, []);
+          assert.ok(await site.startAll());
+        }
+        await s.call(s.sites[0], 'SET', 'precious', 'x');
+        await s.time.sleep(100);
+        await tell(s, s.sites[0], s.sites[1]);
+        assert.equal(await s.call(s.sites[0], 'GET', 'precious'), 'x');
+      });
+    });
+}
+
+async function link(s: SiteScene, ...sites: SimCluster[]): Promise<void> {
+  for (const site of sites) {
+    s.setSeeds(site, sites);
+    await s.restart(site);
+  }
+}
+
+async function isRefused(s: SiteScene, at: SimCluster, why: RegExp): Promise<void> {
+  await s.until(String(why), async () => why.test(String(await s.call(at, 'DYNAMO', 'SITES'))));
+  assert.ok(at.machines[0].log!.last.some((line) => why.test(line)));
+  await s.time.sleep(5000);
+}
+
+story('the keys of both are merged', async (s, a, b) => {
+  for (const site of [a, b]) await s.call(site, 'INCR', 'count');
+  await link(s, a, b);
+  await s.ready();
+  await s.expectEverywhere(['x', '2'], 'MGET', 'precious', 'count');
+});
+
+story('a trial site that was flushed is refused', async (s, production, trial) => {
+  await s.call(trial, 'FLUSHALL');
+  await link(s, production, trial);
+  for (const site of s.sites) await isRefused(s, site, /site b has flushed database 0/);
+  assert.equal(await s.call(trial, 'DBSIZE'), 0);
+});
+
+story('a flush that voids nothing of the other site is no obstacle', async (s, a, b) => {
+  await s.call(a, 'FLUSHALL');
+  await s.call(a, 'SET', 'precious', 'x');
+  await s.call(b, 'SET', 'later', 'y');
+  await link(s, a, b);
+  await s.ready();
+  await s.expectEverywhere(['x', 'y'], 'MGET', 'precious', 'later');
+});
+
+story('an empty site carries no floor from one site to another', async (s, production, trial) => {
+  await s.call(trial, 'FLUSHALL');
+  const empty = s.addSite(3);
+  for (const site of [production, trial]) {
+    s.setSeeds(site, [empty]);
+    await s.restart(site);
+  }
+  s.setSeeds(empty, s.sites);
+  assert.ok(await empty.startAll());
+  await isRefused(s, empty, /has flushed database 0/);
+  assert.equal(empty.machines[0].server!.sites!.status().length, 1);
+});
+
+story(
+  'a site that has deleted a library of the other is refused until it has the same',
+  async (s, production, trial) => {
+    await s.call(production, 'FUNCTION', 'LOAD', library(1));
+    await s.call(trial, 'FUNCTION', 'LOAD', library(2));
+    await s.call(trial, 'FUNCTION', 'FLUSH');
+    await link(s, production, trial);
+    await isRefused(s, production, /library of functions lib/);
+    await s.call(trial, 'FUNCTION', 'LOAD', library(1));
+    await s.ready();
+    await s.expectEverywhere(1, 'FCALL', 'f', 0);
+  },
+);
+
+story('sites with other partitions are refused', async (s, a, b) => {
+  for (const machine of b.machines) b.wipe(machine);
+  s.setSeeds(b, [a]);
+  for (const machine of b.machines) machine.directives = [...machine.directives, ['cluster-partitions', '32']];
+  assert.ok(await b.startAll());
+  s.setSeeds(a, [b]);
+  await s.restart(a);
+  await isRefused(s, a, /cluster-partitions differs/);
+});
+
+story('a third site needs one seed, and gets all keys', async (s, a, b) => {
+  await link(s, a, b);
+  await s.ready();
+  const c = s.addSite(1);
+  s.setSeeds(c, [b]);
+  assert.ok(await c.startAll());
+  await s.ready();
+  await s.expectEverywhere('x', 'GET', 'precious');
+});
+
+story('a restored copy of a site reaches neither it nor the others', async (s, production, other) => {
+  await link(s, production, other);
+  await s.ready();
+  const copy = s.addSite(1);
+  const { disk } = copy.machines[0];
+  disk.copy(other.machines[0].disk);
+  disk.values.set('restored', Buffer.from('yes'));
+  s.setSeeds(copy, s.sites);
+  await copy.start(copy.machines[0]);
+  await s.time.sleep(5000);
+  await s.call(copy, 'DEL', 'precious');
+  await s.call(copy, 'FLUSHALL');
+  await s.time.sleep(10_000);
+  await s.ready(30_000, [production, other]);
+  assert.equal(production.machines[0].server!.sites!.status().length, 1);
+  assert.equal(await s.call(other, 'GET', 'precious'), 'x');
+});
+
+story(
+  'a member without site-seeds holds the tombstones back, and a node alone does not start without',
+  async (s, a, b) => {
+    await link(s, a, b);
+    await s.call(a, 'SET', 'k', 'v');
+    await s.ready();
+    s.setSeeds(a, []);
+    if (a.machines.length === 1) {
+      await a.stop(a.machines[0]);
+      await a.start(a.machines[0]);
+      assert.match(a.problems.splice(0).join(), /linked with site b/);
+    } else {
+      await s.restart(a);
+      await s.call(a, 'DEL', 'k');
+      await s.time.sleep(100_000);
+    }
+    await link(s, a, b);
+    await s.ready();
+    await s.expectEverywhere(a.machines.length === 1 ? 'v' : null, 'GET', 'k');
+  },
+);

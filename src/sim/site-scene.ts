@@ -1,0 +1,50 @@
+/** A scripted story with several sites: the means that its tests share. */
+import assert from 'node:assert/strict';
+import type { Machine, SimCluster } from './cluster.ts';
+import { SimSites } from './sites.ts';
+
+const LIMIT_MS = 3_600_000;
+
+export class SiteScene extends SimSites {
+  /** The reply; an error as its text behind a '-'. A site stands for its first node. */
+  async call(at: Machine | SimCluster, ...words: (string | number)[]): Promise<unknown> {
+    const { address } = 'machines' in at ? at.machines[0] : at;
+    const client = this.sites[0].client();
+    const outcome = await client.call(address, words.map(String), 60_000);
+    client.drop();
+    return outcome.kind === 'ok' ? outcome.reply : `-${outcome.message}`;
+  }
+
+  /** Checks that every node that is up gives this reply. */
+  async expectEverywhere(expected: unknown, ...words: (string | number)[]): Promise<void> {
+    for (const machine of this.machines.filter((m) => m.state === 'up'))
+      assert.deepEqual(await this.call(machine, ...words), expected, `${words.join(' ')} at ${machine.name}`);
+  }
+
+  async until(what: string, is: () => boolean | Promise<boolean>, limitMs = 30_000): Promise<void> {
+    const end = this.time.monotonic() + limitMs;
+    while (!(await is())) {
+      if (this.time.monotonic() >= end) throw new Error(`it never came to this: ${what}`);
+      await this.time.sleep(100);
+    }
+  }
+
+  async heal(): Promise<void> {
+    this.network.healAll();
+    await this.ready();
+  }
+
+  /** Stops a site's nodes and starts them again, as after a change of their configuration. */
+  async restart(site: SimCluster): Promise<void> {
+    for (const machine of site.machines) await site.stop(machine);
+    assert.ok(await site.startAll());
+  }
+
+  async play(story: () => Promise<void>): Promise<void> {
+    await this.time.until(
+      story().then(() => this.stopAll()),
+      LIMIT_MS,
+    );
+    assert.deepEqual(this.problems, []);
+  }
+}

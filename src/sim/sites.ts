@@ -1,0 +1,113 @@
+/** Several sites in one process: a `SimCluster` each, on one network, with slow links between them. */
+import { BUS_PORT, type ClusterOptions, type Machine, SECRET, SimCluster } from './cluster.ts';
+import { CALM } from './world/network.ts';
+
+export const SITE_PORT = 17379;
+
+export interface SitesOptions extends Omit<ClusterOptions, 'nodes' | 'beside'> {
+  /** The number of nodes of each site. The sites are named a, b, c ... */
+  sizes: readonly number[];
+  /** Of a round trip between two sites. */
+  rttMs?: number;
+}
+
+export class SimSites {
+  readonly sites: SimCluster[] = [];
+  private readonly options: SitesOptions;
+
+  constructor(options: SitesOptions) {
+    this.options = options;
+    for (const size of options.sizes) this.addSite(size);
+    for (const site of this.sites) this.setSeeds(site, this.sites);
+  }
+
+  get time() {
+    return this.sites[0].time;
+  }
+
+  get network() {
+    return this.sites[0].network;
+  }
+
+  get machines(): Machine[] {
+    return this.sites.flatMap((site) => site.machines);
+  }
+
+  get problems(): string[] {
+    return this.sites.flatMap((site) => site.problems);
+  }
+
+  nameOf(site: SimCluster): string {
+    return String.fromCharCode(97 + this.sites.indexOf(site));
+  }
+
+  /** A site that is not started yet, and has no seeds. */
+  addSite(nodes: number): SimCluster {
+    const { options, sites } = this;
+    const site = new SimCluster({
+      ...options,
+      nodes,
+      beside: sites.length === 0 ? undefined : [sites[0], sites.length],
+    });
+    const faults = { ...CALM, delay: { kind: 'fixed', ms: (options.rttMs ?? 80) / 2 } } as const;
+    for (const { host } of site.machines)
+      for (const other of sites.flatMap((x) => x.machines)) {
+        site.network.setFaults(host, other.host, faults);
+        site.network.setFaults(other.host, host, faults);
+      }
+    sites.push(site);
+    return site;
+  }
+
+  /** From their next start on, a site's nodes have the first node of each of these other sites as seeds. */
+  setSeeds(site: SimCluster, seeds: readonly SimCluster[]): void {
+    const addresses = seeds.filter((x) => x !== site).map((x) => `${x.machines[0].host}:${SITE_PORT}`);
+    const directives = [
+      ['cluster-port', String(BUS_PORT)],
+      ['cluster-secret', SECRET],
+      ['site-name', this.nameOf(site)],
+      ['site-seeds', ...addresses],
+    ];
+    for (const machine of site.machines) machine.directives = addresses.length === 0 ? [] : directives;
+  }
+
+  /** Cuts the links between a site and others; by default all. */
+  cut(site: SimCluster, others = this.sites.filter((x) => x !== site)): void {
+    const hosts = (x: SimCluster) => x.machines.map((machine) => machine.host);
+    this.network.partition(hosts(site), others.flatMap(hosts));
+  }
+
+  /** Why these sites are not all whole and in step with one another, without lag; or null. */
+  unready(sites: readonly SimCluster[] = this.sites): string | null {
+    for (const site of sites) {
+      const why = site.unready();
+      if (why !== null) return why;
+      for (const { name, server } of site.members)
+        for (const other of sites.filter((x) => x !== site)) {
+          const id = other.members[0].server?.store.identity.clusterId;
+          const seen = server!.sites?.status().find((x) => x.id === id);
+          if (seen?.state !== 'in-step' || seen.lagMs > 0)
+            return `${name} sees site ${this.nameOf(other)} as ${seen?.state}, ${seen?.lagMs} ms behind`;
+        }
+    }
+    return null;
+  }
+
+  /** Waits until they are in step. Rejects with the reason if they aren't in time. */
+  async ready(limitMs = 30_000, sites: readonly SimCluster[] = this.sites): Promise<void> {
+    const until = this.time.monotonic() + limitMs;
+    for (let why = this.unready(sites); why !== null; why = this.unready(sites)) {
+      if (this.time.monotonic() >= until) throw new Error(`not in step after ${limitMs} ms: ${why}`);
+      await this.time.sleep(50);
+    }
+  }
+
+  async startAll(): Promise<void> {
+    await Promise.all(this.sites.map((site) => site.startAll()));
+    await this.ready();
+  }
+
+  async stopAll(): Promise<void> {
+    for (const site of this.sites) for (const machine of site.machines) await site.stop(machine);
+  }
+}

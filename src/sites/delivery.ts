@@ -1,0 +1,160 @@
+/**
+ * Waiting for other sites: until one has what this site has acknowledged so far (`DYNAMO SITES WAIT`), or until this
+ * one has what another has acknowledged (`SYNC`, which asks that site to wait).
+ *
+ * All members that can be reached are asked twice. First each waits for its own records and marks, and so hands over
+ * the marks of partitions that it does not coordinate. Then each waits for the marks that it was handed. The answers
+ * count if they cover all partitions, and if nobody still trusts a member that was not asked.
+ */
+import type { ByteReader, ByteWriter } from '../base/bytes.ts';
+import type { Rpc } from '../cluster/bus/rpc.ts';
+import { readField } from '../ring/layout.ts';
+import type { SiteDeps } from './deps.ts';
+import { ASK_CAUGHT_UP, ASK_DELIVERY, MEMBER_MS, PATIENCE_MS } from './messages.ts';
+import { hasPartition, type PartitionBits, type RemoteSite } from './remote-site.ts';
+import type { SiteBus } from './site-bus.ts';
+
+/** How often a waiting node looks, and the pause before it tries again, in ms. */
+const LOOK_MS = 5;
+const RETRY_MS = 100;
+/** The longest wait of one attempt, in ms. It bounds the work for a client that has left. */
+const ATTEMPT_MS = 60_000;
+
+export interface DeliveryState {
+  readonly sites: ReadonlyMap<string, RemoteSite>;
+  /** The site has everything of this node up to this time, in monotonic ms. @param marksOnly records aside */
+  deliveredUpTo(site: RemoteSite, marksOnly: boolean): number;
+  claims(): PartitionBits;
+}
+
+/** How long somebody waits: up to a time in monotonic ms, and while its client is there. */
+export interface Patience {
+  readonly until: number;
+  readonly isWanted: () => boolean;
+}
+
+export class Delivery {
+  private readonly deps: SiteDeps;
+  private readonly state: DeliveryState;
+  private readonly remoteRpc: Rpc;
+
+  constructor(deps: SiteDeps, { rpc: remoteRpc, nodeOf }: SiteBus, state: DeliveryState) {
+    this.deps = deps;
+    this.state = state;
+    this.remoteRpc = remoteRpc;
+    deps.cluster.rpc.on(ASK_CAUGHT_UP, (_, r, w) => this.onCaughtUp(r, w));
+    remoteRpc.on(ASK_DELIVERY, async (peer, r, w) => {
+      const node = nodeOf(peer);
+      const patience = { until: this.after(r.varint()), isWanted: () => node.isLinked };
+      w.u8((await this.deliver(node.site!, patience)) ? 1 : 0);
+    });
+  }
+
+  /** Resolves with the number of other sites that have what this one has acknowledged, when that is `wanted`. */
+  awaitDelivered(wanted: number, patience: Patience): Promise<number> {
+    return this.count(wanted, patience, (site, own) => this.deliver(site, own));
+  }
+
+  /** Resolves with the number of other sites of which this one has what they have acknowledged, when that is all. */
+  awaitReceived(patience: Patience): Promise<number> {
+    return this.count(this.state.sites.size, patience, (site, own) =>
+      this.repeat(own, async (ms) => {
+        const node = site.coordinators.find((x) => x !== null);
+        if (node === undefined) return false;
+        return (await this.remoteRpc.call(node.peer, ASK_DELIVERY, (w) => w.varint(ms), PATIENCE_MS)).u8() === 1;
+      }),
+    );
+  }
+
+  private async count(
+    wanted: number,
+    { until, isWanted }: Patience,
+    wait: (site: RemoteSite, patience: Patience) => Promise<boolean>,
+  ): Promise<number> {
+    let count = 0;
+    let isOver = false;
+    for (const site of this.state.sites.values())
+      void wait(site, { until, isWanted: () => !isOver }).then((ok) => {
+        if (ok) count++;
+      });
+    await this.poll({ until, isWanted }, () => count >= wanted);
+    isOver = true;
+    return count;
+  }
+
+  private deliver(site: RemoteSite, patience: Patience): Promise<boolean> {
+    const { ring, peers, rpc, self } = this.deps.cluster;
+    return this.repeat(patience, async (ms) => {
+      const asked = [...ring.owners].filter((id) => peers.isHealthy(id));
+      const ask = async (id: string, marksOnly: boolean) => {
+        if (id === self) return this.catchUp(site, marksOnly, asked, { ...patience, until: this.after(ms) });
+        const fill = (w: ByteWriter) => {
+          w.str(site.id);
+          w.u8(marksOnly ? 1 : 0);
+          w.varint(ms);
+          for (const member of asked) w.str(member);
+        };
+        return (await rpc.call(peers.get(id), ASK_CAUGHT_UP, fill, ms + MEMBER_MS)).str();
+      };
+      await Promise.all(asked.map((id) => ask(id, false)));
+      const claims = await Promise.all(asked.map((id) => ask(id, true)));
+      return site.coordinators.every((_, p) => claims.some((bits) => hasPartition(bits, p)));
+    });
+  }
+
+  private async onCaughtUp(r: ByteReader, w: ByteWriter): Promise<void> {
+    const site = this.state.sites.get(r.str());
+    if (site === undefined) throw new Error('this node does not know the site');
+    const [marksOnly, until] = [r.u8() === 1, this.after(r.varint())];
+    const asked: string[] = [];
+    while (!r.done) asked.push(readField(r));
+    w.str(await this.catchUp(site, marksOnly, asked, { until, isWanted: () => true }));
+  }
+
+  /** Waits until the site has everything of this node so far. Resolves with the partitions that it speaks for. */
+  private async catchUp(
+    site: RemoteSite,
+    marksOnly: boolean,
+    asked: readonly string[],
+    patience: Patience,
+  ): Promise<PartitionBits> {
+    const { cluster, clock } = this.deps;
+    const { ring, peers } = cluster;
+    const now = clock.monotonic();
+    if ([...ring.owners].some((id) => peers.isHealthy(id) && !asked.includes(id)))
+      throw new Error('a member was not asked');
+    const claims = this.state.claims();
+    // without a link it is not held for long: the asker tries again
+    const isWanted = () => patience.isWanted() && site.isReachable;
+    if (!(await this.poll({ ...patience, isWanted }, () => this.state.deliveredUpTo(site, marksOnly) > now)))
+      throw new Error('the site is behind');
+    if (this.state.claims() !== claims) throw new Error('coordinators have changed');
+    return claims;
+  }
+
+  /** Tries until an attempt succeeds. It is told how long it may take, in ms. */
+  private async repeat({ until, isWanted }: Patience, attempt: (ms: number) => Promise<boolean>): Promise<boolean> {
+    const { clock } = this.deps;
+    while (isWanted() && clock.monotonic() < until) {
+      if (await attempt(Math.ceil(Math.min(ATTEMPT_MS, until - clock.monotonic()))).catch(() => false)) return true;
+      await this.pause(RETRY_MS);
+    }
+    return false;
+  }
+
+  private async poll({ until, isWanted }: Patience, isSo: () => boolean): Promise<boolean> {
+    while (!isSo()) {
+      if (!isWanted() || this.deps.clock.monotonic() >= until) return false;
+      await this.pause(LOOK_MS);
+    }
+    return true;
+  }
+
+  private after(ms: number): number {
+    return this.deps.clock.monotonic() + Math.min(ms, ATTEMPT_MS);
+  }
+
+  private pause(ms: number): Promise<void> {
+    return new Promise((resolve) => this.deps.timers.after(ms, resolve));
+  }
+}

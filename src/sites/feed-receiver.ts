@@ -1,0 +1,134 @@
+/**
+ * Writes that come from other sites. The coordinator applies each record and passes it to its replicas like a plain
+ * write of its own. So no replica has seen more than its coordinator, and no write of this site is refused because of
+ * another site. The records go to no third site.
+ *
+ * A frame is acknowledged when the replicas have it and it is in this node's journal.
+ */
+import { ByteWriter, TruncatedError } from '../base/bytes.ts';
+import { breaks } from '../base/planted-bugs.ts';
+import type { Ticket } from '../cluster/quorum/ticket.ts';
+import type { Timer } from '../ports/clock.ts';
+import { slotOfBytes } from '../ring/slots.ts';
+import { CompactRecord } from '../store/journal/records.ts';
+import type { KeyPlace } from '../store/keyspace/database.ts';
+import { applyRecord, keyOfRecord } from '../store/write/replica-check.ts';
+import { messageOf, type SiteDeps } from './deps.ts';
+import { GATHER_MS } from './feed-sender.ts';
+import { FEED_TAKEN } from './messages.ts';
+import type { RemoteNode } from './remote-site.ts';
+
+/** While the disk is behind or refuses writes, frames are looked at again after this long, in ms. */
+const RETRY_MS = 50;
+
+export class FeedReceiver {
+  readonly stats = { taken: 0 };
+  private readonly deps: SiteDeps;
+  /** Frames that are applied, and what their acknowledgements wait for. */
+  private readonly applied: { node: RemoteNode; ticket: Ticket | null; batch: number }[] = [];
+  private readonly record = new CompactRecord();
+  private timer: Timer | null = null;
+
+  constructor(deps: SiteDeps) {
+    this.deps = deps;
+  }
+
+  onFeed(node: RemoteNode, frame: Buffer): void {
+    if (node.inbox.push(frame) === 1) this.resume(node, 0);
+  }
+
+  stop(): void {
+    this.timer?.cancel();
+  }
+
+  /** Applies the frames that wait, from this position of the first one. */
+  private resume(node: RemoteNode, from: number): void {
+    const { store, cluster, server } = this.deps;
+    try {
+      for (let at = from; node.inbox.length > 0; at = 0) {
+        if (!this.applyFrame(node, node.inbox[0], at)) break;
+        node.inbox.shift();
+        this.applied.push({ node, ticket: cluster.replicator.latestTicket, batch: store.journal.latestBatch });
+        this.acknowledgeSoon();
+      }
+    } catch (error) {
+      this.fail(node, error);
+    }
+    server.wake();
+  }
+
+  /** False if it must wait: then it goes on by itself. */
+  private applyFrame(node: RemoteNode, buf: Buffer, from: number): boolean {
+    const { store, cluster, timers } = this.deps;
+    const { keys, keyCache, journal } = store;
+    const { record } = this;
+    let at = from;
+    const again = () => this.resume(node, at);
+    if (journal.failure !== null || store.isOverloaded()) {
+      timers.after(RETRY_MS, again);
+      return false;
+    }
+    const cold = keyCache.isAllResident ? [] : this.coldKeys(buf, at);
+    if (cold.length > 0) {
+      keyCache.load(cold).then(again, (error) => this.fail(node, error));
+      return false;
+    }
+    for (; at < buf.length; at = record.end) {
+      record.skim(buf, at, buf.length);
+      const { keyStart, keyEnd, end } = record;
+      const db = keys.databases[record.db];
+      if (db === undefined) throw new TruncatedError();
+      const slot = slotOfBytes(buf, keyStart, keyEnd);
+      // the borrower of a key must not be refused either
+      if (!cluster.locks.isFree(slot) && cluster.locks.isHeld(keyOfRecord(keys, buf, at))) {
+        cluster.locks.wait(keyOfRecord(keys, buf, at), again);
+        return false;
+      }
+      const before = keys.contextHashOf(db, buf, keyStart, keyEnd, slot, false);
+      applyRecord(keys, buf, at, end, before, false);
+      this.stats.taken++;
+      if (cluster.status.isAlone || breaks.keepsFeedToItself) continue;
+      const { write } = cluster.routes.of(keys.partitionOf(slot));
+      cluster.replicator.write(write, cluster.replicator.beginOperation(write), buf, at, end, before);
+    }
+    return true;
+  }
+
+  private coldKeys(buf: Buffer, from: number): KeyPlace[] {
+    const { keys } = this.deps.store;
+    const places: KeyPlace[] = [];
+    for (let at = from; at < buf.length; at += 4 + buf.readUInt32LE(at)) {
+      const place = keyOfRecord(keys, buf, at);
+      if (!keys.isResident(place.db, place.key, place.slot)) places.push(place);
+    }
+    return places;
+  }
+
+  /** The end of the link makes the other site compare what it had sent. */
+  private fail(node: RemoteNode, error: unknown): void {
+    const fields = { address: node.link.address, error: messageOf(error) };
+    this.deps.log.error(fields, 'writes of another site could not be taken: its link is closed');
+    node.link.destroy();
+  }
+
+  private acknowledgeSoon(): void {
+    this.timer ??= this.deps.timers.after(GATHER_MS, () => this.acknowledge());
+  }
+
+  private acknowledge(): void {
+    this.timer = null;
+    const { applied } = this;
+    const { committed } = this.deps.store.journal;
+    const counts = new Map<RemoteNode, number>();
+    while (applied.length > 0 && applied[0].ticket?.isDone !== false && applied[0].batch <= committed) {
+      const { node } = applied.shift()!;
+      counts.set(node, (counts.get(node) ?? 0) + 1);
+    }
+    for (const [{ link }, frames] of counts) {
+      const w = new ByteWriter(8);
+      w.varint(frames);
+      if (!link.send(FEED_TAKEN, w.buf, 0, w.pos)) link.destroy();
+    }
+    if (applied.length > 0) this.acknowledgeSoon();
+  }
+}

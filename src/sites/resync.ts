@@ -1,0 +1,160 @@
+/**
+ * Brings partitions that are out of step with another site back into step: their two coordinators compare their trees
+ * and send each other what is lacking.
+ *
+ * A partition is marked when a record was dropped (`feed-sender`), when a coordinator changes in either site, when a
+ * member comes or goes, and when its coordinator learns something of its own site late. A node that does not coordinate
+ * a marked partition hands the mark to the one that does. Only an exchange without a failed step clears a mark.
+ *
+ * All partitions are also compared once a minute. That carries writes round a broken link, by way of a third site.
+ */
+import type { ByteReader, ByteWriter } from '../base/bytes.ts';
+import { breaks } from '../base/planted-bugs.ts';
+import type { Peer } from '../cluster/bus/peers.ts';
+import type { MerkleExchange } from '../cluster/repair/merkle-exchange.ts';
+import type { SiteDeps } from './deps.ts';
+import { MEMBER_MS, TELL_OUT_OF_STEP } from './messages.ts';
+import { hasPartition, type PartitionBits, type RemoteNode, type RemoteSite } from './remote-site.ts';
+
+export const ROUND_MS = 60_000;
+/** Partitions that are compared with one node at a time. */
+const AT_ONCE = 128;
+/** The pause after a comparison, and after one that has failed, in ms. */
+const REST_MS = 100;
+const RETRY_MS = 1000;
+
+export class Resync {
+  /** The partitions that this node coordinates, and how many members it reaches. */
+  claims: PartitionBits = '';
+  reach = 0;
+  private epoch = -1;
+  /** For each node: when it may be compared with again, and when with all partitions. */
+  private readonly turns = new WeakMap<RemoteNode, { next: number; nextRound: number }>();
+  private readonly handingOver = new Set<RemoteSite>();
+  private readonly deps: SiteDeps;
+  private readonly sites: ReadonlyMap<string, RemoteSite>;
+  private readonly exchange: MerkleExchange;
+
+  constructor(deps: SiteDeps, sites: ReadonlyMap<string, RemoteSite>, exchange: MerkleExchange) {
+    this.deps = deps;
+    this.sites = sites;
+    this.exchange = exchange;
+    deps.cluster.rpc.on(TELL_OUT_OF_STEP, (_, r) => this.onOutOfStep(r));
+  }
+
+  get isCurrent(): boolean {
+    return this.deps.cluster.routes.epoch === this.epoch;
+  }
+
+  coordinates(p: number): boolean {
+    return hasPartition(this.claims, p);
+  }
+
+  /** A member that has come or gone may have had records that it had not sent: all own partitions are marked. */
+  updateClaims(): PartitionBits {
+    const { routes, ring, peers } = this.deps.cluster;
+    if (this.isCurrent) return this.claims;
+    this.epoch = routes.epoch;
+    const bits = Buffer.alloc(Math.ceil(ring.partitions / 8));
+    for (let p = 0; p < ring.partitions; p++)
+      if (routes.coordinates(p) && routes.of(p).isHome) bits[p >> 3] |= 1 << (p & 7);
+    this.claims = bits.latin1Slice();
+    this.reach = ring.members.filter((id) => peers.isHealthy(id)).length;
+    for (const site of this.sites.values()) this.markOwn(site);
+    return this.claims;
+  }
+
+  markOwn(site: RemoteSite): void {
+    for (let p = 0; p < site.coordinators.length; p++) if (this.coordinates(p)) site.mark(p);
+  }
+
+  /** Something of this site has reached this node otherwise than as a fresh record. Nobody may have sent it on. */
+  onLateNews(p: number): void {
+    if (this.coordinates(p)) for (const site of this.sites.values()) site.mark(p);
+  }
+
+  sweep(now: number): void {
+    for (const site of this.sites.values()) {
+      if (!this.handingOver.has(site)) void this.handOver(site);
+      for (const node of site.nodes) {
+        const turn = this.turns.get(node) ?? { next: 0, nextRound: now + ROUND_MS };
+        this.turns.set(node, turn);
+        if (now < turn.next) continue;
+        const isRound = now >= turn.nextRound;
+        if (isRound) turn.nextRound = now + ROUND_MS;
+        turn.next = Number.POSITIVE_INFINITY;
+        void this.compare(site, node, isRound).then((ok) => {
+          turn.next = this.deps.clock.monotonic() + (ok ? REST_MS : RETRY_MS);
+        });
+      }
+    }
+  }
+
+  private async handOver(site: RemoteSite): Promise<void> {
+    const { routes, rpc } = this.deps.cluster;
+    const lists = new Map<Peer, number[]>();
+    for (let p = 0; p < site.coordinators.length; p++) {
+      const peer = site.isMarked(p) ? routes.of(p).coordinator : null;
+      if (peer === null) continue;
+      if (!lists.has(peer)) lists.set(peer, []);
+      lists.get(peer)!.push(p);
+      site.beginRepair(p);
+    }
+    if (lists.size === 0) return;
+    this.handingOver.add(site);
+    const tell = async ([peer, list]: [Peer, number[]]) => {
+      const fill = (w: ByteWriter) => {
+        w.str(site.id);
+        for (const p of list) w.varint(p);
+      };
+      if (!breaks.losesMarks) await rpc.call(peer, TELL_OUT_OF_STEP, fill, MEMBER_MS);
+      for (const p of list) if (!this.coordinates(p)) site.endRepair(p);
+    };
+    await Promise.allSettled([...lists].map(tell));
+    this.deps.timers.after(REST_MS, () => this.handingOver.delete(site));
+  }
+
+  private onOutOfStep(r: ByteReader): void {
+    const site = this.sites.get(r.str());
+    if (site === undefined) throw new Error('this node does not know the site');
+    while (!r.done) site.mark(r.varint());
+  }
+
+  /** A coordinator first catches up with its own site, as far as that can be reached. */
+  private isUpToDate(p: number): boolean {
+    const { repair, ring, peers, options, trees } = this.deps.cluster;
+    if (!trees.isReady(p)) return false;
+    if (repair.tenure[p] === 1) return true;
+    const homes = ring.homes(p);
+    return homes.filter((id) => peers.isHealthy(id)).length < Math.min(options.r, homes.length);
+  }
+
+  /** Compares the partitions that both nodes coordinate: the marked ones, or all. False if anything has failed. */
+  private async compare(site: RemoteSite, node: RemoteNode, isRound: boolean): Promise<boolean> {
+    const isDue = (p: number) => site.coordinators[p] === node && this.coordinates(p) && this.isUpToDate(p);
+    const list: number[] = [];
+    for (let p = 0; p < site.coordinators.length; p++) if ((isRound || site.isMarked(p)) && isDue(p)) list.push(p);
+    if (list.length === 0) return true;
+    // both ends compare: they begin at different ends, and each finds half of the work done
+    if (node.nodeId < this.deps.cluster.self) list.reverse();
+    const succeed = (p: number) => {
+      if (isDue(p)) site.endRepair(p);
+    };
+    for (const p of list) site.beginRepair(p);
+    const differ = await this.exchange.compareRoots(node.peer, list).catch(() => null);
+    if (differ === null) return false;
+    for (const p of list) if (!differ.has(p)) succeed(p);
+    const queue = list.filter((p) => differ.has(p));
+    let ok = true;
+    const work = async () => {
+      for (let p = queue.pop(); p !== undefined; p = queue.pop()) {
+        if (!isDue(p)) continue;
+        site.beginRepair(p);
+        if (await this.exchange.exchange(node.peer, p).catch(() => false)) succeed(p);
+        else ok = false;
+      }
+    };
+    await Promise.all(Array.from({ length: Math.min(AT_ONCE, queue.length) }, work));
+    return ok;
+  }
+}

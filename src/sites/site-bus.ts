@@ -1,0 +1,145 @@
+/**
+ * The second bus: links with the nodes of other sites, and the means to ask them and to send them keys.
+ *
+ * It has its own port, proof key and patient timeouts, so nothing that happens here changes a route, a tenure or an
+ * opinion within the site. No node is ever suspected: it counts until its link ends.
+ */
+import { createHash } from 'node:crypto';
+import { Bus } from '../cluster/bus/bus.ts';
+import type { Link } from '../cluster/bus/link.ts';
+import * as m from '../cluster/bus/messages.ts';
+import type { Peer } from '../cluster/bus/peers.ts';
+import { Rpc } from '../cluster/bus/rpc.ts';
+import { OwnAddress } from '../cluster/discovery/own-address.ts';
+import { Listeners } from '../cluster/events/cluster-events.ts';
+import { MessageHandlers } from '../cluster/events/message-handlers.ts';
+import { RepairStats } from '../cluster/repair/deps.ts';
+import { MerkleExchange } from '../cluster/repair/merkle-exchange.ts';
+import { KeyFetcher, type PeerTiming } from '../cluster/replication/key-fetcher.ts';
+import { StateTransfer } from '../cluster/replication/state-transfer.ts';
+import type { KeyPlace } from '../store/keyspace/database.ts';
+import type { SiteDeps } from './deps.ts';
+import { ASK_ADMISSION, ASK_SITE_FACTS, HEARTBEAT, PATIENCE_MS } from './messages.ts';
+import { RemoteNode } from './remote-site.ts';
+
+/** Keys that are fetched from other sites at a time. Their answers queue on a link that may be thin. */
+const MAX_FETCHES = 2048;
+/** Where a CALL says what it asks, behind its number. */
+const QUESTION_AT = 7;
+
+/** Stands in for the failure detector. */
+const PATIENT: PeerTiming = {
+  listeningTime: (now) => now,
+  timeoutMs: () => PATIENCE_MS,
+  detector: { hedgeMs: () => PATIENCE_MS },
+  onAnswer() {},
+  onTimeout() {},
+};
+
+export class SiteBus {
+  readonly bus: Bus;
+  readonly address: OwnAddress;
+  readonly messages: MessageHandlers;
+  readonly rpc: Rpc;
+  readonly exchange: MerkleExchange;
+  readonly stats = new RepairStats();
+  /** By the names that they have on this bus. */
+  readonly nodes = new Map<string, RemoteNode>();
+  readonly linkDown = new Listeners<RemoteNode>();
+  private readonly stateTransfer: StateTransfer;
+  private readonly fetcher: KeyFetcher;
+  private readonly deps: SiteDeps;
+
+  constructor(deps: SiteDeps) {
+    const { cluster, store, clock, log, options } = deps;
+    const { nodeId, actor, session } = store.identity;
+    const { uncommitted, replyCache, trees } = cluster;
+    this.deps = deps;
+    this.address = new OwnAddress(options.address, options.seeds);
+    // a restored copy has its original's node id, and must not take its links
+    const name = createHash('sha1').update(`${nodeId} ${actor}`).digest('hex');
+    const bus = (this.bus = new Bus({
+      ...deps,
+      hello: (local) => ({ nodeId: name, clusterId: 'sites', session, ...this.address.at(local) }),
+      secret: `${cluster.options.secret}\0sites`,
+      tls: options.tls,
+    }));
+    const messages = (this.messages = new MessageHandlers(log));
+    const rpc = (this.rpc = new Rpc(PATIENT, clock));
+    rpc.isMember = () => true;
+    const stateTransfer = (this.stateTransfer = new StateTransfer({ store, clock, log, uncommitted }, PATIENCE_MS));
+    const fetcher = (this.fetcher = new KeyFetcher({
+      store,
+      peers: PATIENT,
+      replyCache,
+      clock,
+      stateTransfer,
+      uncommitted,
+    }));
+    const passOn = (stateTransfer.onNews = (place: KeyPlace) => this.passOn(place));
+    const limits = { callMs: PATIENCE_MS, sessionMs: PATIENCE_MS, fetches: MAX_FETCHES };
+    this.exchange = new MerkleExchange(
+      { store, trees, clock, rpc, stateTransfer, fetcher, passOn },
+      this.stats,
+      limits,
+    );
+
+    messages.onAsync(m.CALL, (peer, r) => rpc.onCall(peer, r));
+    messages.on(m.ANSWER, (peer, r) => rpc.onAnswer(peer, r));
+    messages.on(m.EXCHANGE, (peer, r) => this.exchange.onExchange(peer, r));
+    messages.onAsync(m.FETCH, (peer, r) => fetcher.onFetch(peer, r));
+    messages.on(m.FETCHED, (peer, r) => fetcher.onFetched(peer, r));
+    messages.onAsync(m.STATES, (peer, r) => stateTransfer.onStates(peer, r.buf, r.pos, r.end));
+    messages.on(m.STATES_TAKEN, (peer, r) => stateTransfer.onStatesTaken(peer, r));
+    bus.onUp = (link) => {
+      this.address.learn(link.local);
+      this.nodes.set(link.nodeId, new RemoteNode(link));
+    };
+    bus.onDown = (link) => this.onLinkDown(link);
+    bus.onFrame = (link, kind, buf, start, end) => this.onFrame(link, kind, buf, start, end);
+    bus.suspend();
+  }
+
+  /** The node that has sent what is being handled. */
+  readonly nodeOf = (peer: Peer): RemoteNode => this.nodes.get(peer.id)!;
+
+  /** Keys are on their way to or from another site. */
+  get isBusy(): boolean {
+    return this.stateTransfer.outstanding > 0 || this.fetcher.outstanding > 0;
+  }
+
+  listen(): Promise<string[]> {
+    const { cluster, options } = this.deps;
+    return this.bus.listenOnAll(cluster.options.binds, options.port);
+  }
+
+  sweep(now: number): void {
+    for (const part of [this.rpc, this.fetcher, this.stateTransfer, this.exchange]) part.sweep(now);
+  }
+
+  private onLinkDown(link: Link): void {
+    const node = this.nodes.get(link.nodeId)!;
+    this.nodes.delete(link.nodeId);
+    node.peer.link = null;
+    node.inbox.length = 0;
+    for (const part of [this.rpc, this.fetcher, this.stateTransfer, this.exchange]) part.onLinkDown(node.peer);
+    this.linkDown.emit(node);
+  }
+
+  private onFrame(link: Link, kind: number, buf: Buffer, start: number, end: number): void {
+    const node = this.nodes.get(link.nodeId)!;
+    const asks = kind === m.CALL ? buf[start + QUESTION_AT] : 0;
+    const isIntroduction = kind === m.ANSWER || kind === HEARTBEAT || asks === ASK_SITE_FACTS || asks === ASK_ADMISSION;
+    if (node.site !== null || isIntroduction) this.messages.dispatch(node.peer, link, kind, buf, start, end);
+    else link.destroy();
+  }
+
+  /** What a comparison has brought goes on to the key's other replicas, before the other site is told that it is here. */
+  private passOn(place: KeyPlace): Promise<unknown> | undefined {
+    const { cluster, store } = this.deps;
+    const { targets, absentOwners } = cluster.routes.of(store.keys.partitionOf(place.slot)).write;
+    const well = targets.filter((peer) => peer.isHealthy);
+    for (const owner of absentOwners) cluster.hints.add(owner, place);
+    return well.length === 0 ? undefined : cluster.stateTransfer.sendToAll(well, place, false);
+  }
+}

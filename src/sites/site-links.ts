@@ -1,0 +1,284 @@
+/**
+ * The life of the links with other sites: whom this node dials, having each new link admitted, and what both ends then
+ * keep each other told of.
+ *
+ * Four times a second a heartbeat says up to when the other site has this node's writes, and, on a change, which
+ * partitions this node coordinates. So nobody needs to know another site's ring. The list of sites and the floors are
+ * told when they change.
+ */
+import { type ByteReader, ByteWriter } from '../base/bytes.ts';
+import { Listeners } from '../cluster/events/cluster-events.ts';
+import { Admission, isFormerMember, OwnSiteError } from './admission.ts';
+import { Delivery } from './delivery.ts';
+import { messageOf, type SiteDeps } from './deps.ts';
+import { FeedReceiver } from './feed-receiver.ts';
+import { FeedSender } from './feed-sender.ts';
+import type { FirstMeeting } from './first-meeting.ts';
+import { FEED, FEED_TAKEN, HEARTBEAT, PATIENCE_MS, TELL_FLOORS, TELL_SITES } from './messages.ts';
+import { NEVER, type RemoteNode, type RemoteSite } from './remote-site.ts';
+import { Resync } from './resync.ts';
+import { SiteBus } from './site-bus.ts';
+import { readEntries, readFloors, type SiteEntry, type SiteList, siteNameOf, writeFloors } from './site-list.ts';
+
+const BEAT_MS = 250;
+/** A node that was not admitted is asked again after this long, in ms. */
+const REFUSED_MS = 1000;
+/** The same reason for a refusal is logged again after this long, in ms. */
+const COMPLAINT_MS = 60_000;
+
+interface Introduction {
+  next: number;
+  /** Why the node is not admitted, and when that was logged. */
+  refusal: string;
+  loggedAt: number;
+}
+
+export class SiteLinks {
+  readonly bus: SiteBus;
+  readonly sender: FeedSender;
+  readonly receiver: FeedReceiver;
+  readonly resync: Resync;
+  readonly delivery: Delivery;
+  /** Both ends have admitted each other. */
+  readonly linked = new Listeners<RemoteNode>();
+  private readonly admission: Admission;
+  private readonly introductions = new WeakMap<RemoteNode, Introduction>();
+  private dialled = new Set<string>();
+  /** The cluster for which this node speaks on its links; null while it has none. */
+  private speaksFor: string | null = null;
+  private nextBeat = 0;
+  private readonly deps: SiteDeps;
+  private readonly list: SiteList;
+  private readonly sites: ReadonlyMap<string, RemoteSite>;
+
+  constructor(deps: SiteDeps, list: SiteList, sites: ReadonlyMap<string, RemoteSite>, firstMeeting: FirstMeeting) {
+    this.deps = deps;
+    this.list = list;
+    this.sites = sites;
+    const bus = (this.bus = new SiteBus(deps));
+    const { rpc, messages, nodeOf } = bus;
+    this.sender = new FeedSender(deps, sites);
+    this.receiver = new FeedReceiver(deps);
+    this.resync = new Resync(deps, sites, bus.exchange);
+    this.admission = new Admission(deps, list, firstMeeting, bus, {
+      ownEntry: () => this.ownEntry(),
+      isSeed: (node) => deps.options.seeds.some((seed) => bus.bus.dialer.linkAt(seed) === node.link),
+      onAdmitted: (node, id) => this.onAdmitted(node, id),
+    });
+    this.delivery = new Delivery(deps, bus, {
+      sites,
+      deliveredUpTo: (site, marksOnly) => this.deliveredUpTo(site, marksOnly),
+      claims: () => this.resync.updateClaims(),
+    });
+    messages.on(HEARTBEAT, (peer, r) => this.onHeartbeat(nodeOf(peer), r));
+    messages.on(FEED, (peer, r) => this.receiver.onFeed(nodeOf(peer), r.buf.subarray(r.pos, r.end)));
+    messages.on(FEED_TAKEN, (peer, r) => this.sender.onTaken(nodeOf(peer), r));
+    rpc.on(TELL_SITES, (_, r) => list.merge(readEntries(r)));
+    rpc.on(TELL_FLOORS, (peer, r) => {
+      const name = siteNameOf(list.get(nodeOf(peer).site!.id)!);
+      return deps.server.adoptFloors(readFloors(r), `a client of site ${name}`);
+    });
+    bus.linkDown.add((node) => this.onLinkDown(node));
+  }
+
+  stop(): Promise<void> {
+    this.sender.stop();
+    this.receiver.stop();
+    return this.bus.bus.close();
+  }
+
+  /** The nodes with which this one exchanges keys. */
+  linkedNodes(): RemoteNode[] {
+    return [...this.sites.values()].flatMap((site) => [...site.nodes]);
+  }
+
+  /** Nodes that are linked and not admitted, with the reason. */
+  refusals(): { address: string; why: string }[] {
+    return [...this.bus.nodes.values()].flatMap((node) => {
+      const why = node.site === null ? this.introductions.get(node)?.refusal : '';
+      return why ? [{ address: node.link.address, why }] : [];
+    });
+  }
+
+  /** This site as it is now; null while this node does not speak for it. */
+  ownEntry(): SiteEntry | null {
+    const { cluster, store, clock, options } = this.deps;
+    const { ring, membership, self } = cluster;
+    if (!ring.isOwner(self) || membership.isExpelled || membership.clusterMerge.isChanging) return null;
+    const { clusterId: id, tokenCluster, tokenKey } = store.identity;
+    const [address, siteName] = [this.bus.address.name || this.bus.address.bus, options.name];
+    const told = this.list.get(id)?.nodes.get(self);
+    const isTold = told?.address === address && told.siteName === siteName;
+    const node = isTold
+      ? told
+      : { address, siteName, stamp: Math.max(Math.floor(clock.now()), (told?.stamp ?? 0) + 1) };
+    const [layout, nodes] = [ring.name.version, new Map([[self, node]])];
+    return { id, tokenCluster, tokenKey, isForgotten: false, floors: [], layout, members: ring.members, nodes };
+  }
+
+  /** The site has everything of this node up to this time, in monotonic ms. @param marksOnly records aside */
+  deliveredUpTo(site: RemoteSite, marksOnly = false): number {
+    if (!site.isReachable || this.deps.cluster.startupGate.isClosed) return NEVER;
+    const floors = this.sumOfFloors();
+    for (const node of site.nodes) if (node.confirmedFloors !== floors) return NEVER;
+    this.resync.updateClaims();
+    return marksOnly ? site.markedSince : Math.min(site.markedSince, this.sender.underWaySince(site));
+  }
+
+  sweep(now: number): void {
+    const { cluster } = this.deps;
+    this.bus.sweep(now);
+    if (now < this.nextBeat && this.resync.isCurrent) {
+      for (const node of this.bus.nodes.values()) this.attend(node, now);
+      return;
+    }
+    this.nextBeat = now + BEAT_MS;
+    const entry = this.ownEntry();
+    this.speakFor(entry?.id ?? null);
+    this.resync.updateClaims();
+    if (entry === null) return;
+    if (!this.list.isEmpty) this.list.merge([entry]);
+    this.dial();
+    if (cluster.startupGate.isClosed) return;
+    for (const node of [...this.bus.nodes.values()]) {
+      this.attend(node, now);
+      if (node.site === null) continue;
+      const known = this.list.get(node.site.id);
+      if (this.sites.get(node.site.id) !== node.site || isFormerMember(known!, node.nodeId, node.layout))
+        node.link.destroy();
+      else this.beat(node, node.site, now);
+    }
+    this.resync.sweep(now);
+  }
+
+  /** Links were made in the name of one cluster, and end when this node no longer speaks for it. */
+  private speakFor(clusterId: string | null): void {
+    if (clusterId === this.speaksFor) return;
+    this.speaksFor = clusterId;
+    this.bus.bus.suspend();
+    if (clusterId !== null) this.bus.bus.resume();
+  }
+
+  private dial(): void {
+    const { bus } = this.bus;
+    const known = this.list.others.flatMap(({ nodes }) => [...nodes.values()].map((node) => node.address));
+    const wanted = new Set([...this.deps.options.seeds, ...known]);
+    for (const address of this.dialled) if (!wanted.has(address)) bus.dialer.forget(address);
+    for (const address of wanted) if (!this.dialled.has(address)) bus.dialer.want(address);
+    this.dialled = wanted;
+  }
+
+  /** Does what is due for a node between two heartbeats. */
+  private attend(node: RemoteNode, now: number): void {
+    if (this.deps.cluster.startupGate.isClosed) return;
+    if (node.site === null) this.introduce(node, now);
+    else if (node.isReady) this.tellChanges(node);
+  }
+
+  private introduce(node: RemoteNode, now: number): void {
+    const { clock, log } = this.deps;
+    const state = this.introductions.get(node) ?? { next: 0, refusal: '', loggedAt: 0 };
+    this.introductions.set(node, state);
+    if (now < state.next) return;
+    state.next = Number.POSITIVE_INFINITY;
+    this.admission.introduce(node).catch((error) => {
+      const [why, time] = [messageOf(error), clock.monotonic()];
+      const isOwn = error instanceof OwnSiteError;
+      state.next = time + (isOwn ? COMPLAINT_MS : REFUSED_MS);
+      if (isOwn || !node.isLinked || node.site !== null) return;
+      if (why === state.refusal && time - state.loggedAt < COMPLAINT_MS) return;
+      Object.assign(state, { refusal: why, loggedAt: time });
+      log.warn({ address: node.link.address, why }, 'a node of another site is not linked');
+    });
+  }
+
+  private onAdmitted(node: RemoteNode, siteId: string): void {
+    if (!node.isLinked || node.site !== null) return;
+    node.site = this.sites.get(siteId) ?? null;
+    this.nextBeat = 0;
+    if (node.isReady) this.activate(node);
+  }
+
+  private activate(node: RemoteNode): void {
+    const { site } = node;
+    if (site === null) return;
+    const isNew = !site.nodes.has(node);
+    site.nodes.add(node);
+    this.reassign(site);
+    if (!isNew) return;
+    // the floors come before any key that they void
+    this.tellChanges(node);
+    this.linked.emit(node);
+  }
+
+  private onLinkDown(node: RemoteNode): void {
+    const { site } = node;
+    if (!site?.nodes.delete(node)) return;
+    // as a borrower this node may have sent it records of any partition
+    if (node.unacked.length > 0 || node.frame.pos > 0) site.markAll();
+    this.reassign(site);
+  }
+
+  private reassign(site: RemoteSite): void {
+    const { log } = this.deps;
+    const wasReachable = site.isReachable;
+    for (const p of site.assignCoordinators()) if (this.resync.coordinates(p)) site.mark(p);
+    this.nextBeat = 0;
+    const entry = this.list.get(site.id);
+    if (entry === undefined || site.isReachable === wasReachable) return;
+    if (site.isReachable) log.info({ site: siteNameOf(entry) }, 'another site is reached');
+    else log.warn({ site: siteNameOf(entry) }, 'another site, or a part of it, is not reached');
+  }
+
+  private sumOfFloors(): bigint {
+    let sum = 0n;
+    for (const { floor } of this.deps.store.keys.databases) if (floor > 0) sum += BigInt(floor);
+    return sum;
+  }
+
+  /** What it does not confirm is told again on its next link. */
+  private tellChanges(node: RemoteNode): void {
+    const { list } = this;
+    const tell = (what: number, fill: (w: ByteWriter) => void) =>
+      this.bus.rpc.call(node.peer, what, fill, PATIENCE_MS).catch(() => node.link.destroy());
+    if (node.toldList !== list.version) {
+      node.toldList = list.version;
+      void tell(TELL_SITES, (w) => list.write(w));
+    }
+    const sum = this.sumOfFloors();
+    if (node.toldFloors === sum) return;
+    node.toldFloors = sum;
+    const floors = this.deps.store.keys.databases.map((db) => db.floor);
+    void tell(TELL_FLOORS, (w) => writeFloors(w, floors)).then(() => {
+      node.confirmedFloors = sum;
+    });
+  }
+
+  private beat(node: RemoteNode, site: RemoteSite, now: number): void {
+    const { clock, cluster } = this.deps;
+    const { claims, reach } = this.resync;
+    const upTo = Math.min(now, this.deliveredUpTo(site));
+    site.deliveredAt = Math.max(site.deliveredAt, upTo);
+    const w = new ByteWriter(256);
+    w.u53(Math.max(0, Math.floor(clock.now() - (now - upTo))));
+    w.varint(cluster.ring.name.version);
+    const told = `${reach} ${claims}`;
+    if (node.toldClaims !== told) {
+      w.varint(reach);
+      w.str(claims);
+    }
+    if (node.link.send(HEARTBEAT, w.buf, 0, w.pos)) node.toldClaims = told;
+  }
+
+  private onHeartbeat(node: RemoteNode, r: ByteReader): void {
+    node.heardAt = this.deps.clock.monotonic();
+    node.heardUpTo = r.u53();
+    node.layout = r.varint();
+    if (r.done) return;
+    node.reach = r.varint();
+    node.claims = r.str();
+    node.claimedAt = node.heardAt;
+    node.isReady = true;
+    this.activate(node);
+  }
+}

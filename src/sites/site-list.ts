@@ -1,0 +1,226 @@
+/**
+ * The list of sites: who has been linked with whom, and where their nodes are.
+ *
+ * Every node keeps it on disk and tells it to its members and to other sites. Two lists merge in any order. A site is
+ * never taken out: it is marked as forgotten, so that it can't come back with keys that were deleted meanwhile.
+ */
+import { ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
+import { hash52 } from '../base/hash.ts';
+import { BYTE_DATABASES } from '../base/limits.ts';
+import type { Engine } from '../ports/engine.ts';
+import { readField } from '../ring/layout.ts';
+import { type Identity, parseMeta } from '../store/identity.ts';
+
+/** Sites that may be linked at a time, with this one. */
+export const MAX_SITES = 16;
+/** Most entries of a list, with forgotten sites; most nodes of an entry. */
+const MAX_ENTRIES = 1024;
+const MAX_NODES = 4096;
+/** The name under which the node keeps it. */
+const META = 'sites';
+
+/** What a node says of itself. Of two versions the one with the higher stamp wins. */
+export interface NodeEntry {
+  readonly address: string;
+  readonly siteName: string;
+  readonly stamp: number;
+}
+
+export interface SiteEntry {
+  /** The id of its cluster. */
+  readonly id: string;
+  readonly tokenCluster: string;
+  readonly tokenKey: string;
+  readonly isForgotten: boolean;
+  /** What it had flushed when it was linked, by database. */
+  readonly floors: readonly number[];
+  /** The version of its layout, and the members of that. */
+  readonly layout: number;
+  readonly members: readonly string[];
+  readonly nodes: ReadonlyMap<string, NodeEntry>;
+}
+
+/** The name that people have given it; otherwise the beginning of its id. */
+export function siteNameOf({ id, members, nodes }: SiteEntry): string {
+  return members.map((member) => nodes.get(member)?.siteName).find(Boolean) ?? id.slice(0, 8);
+}
+
+export function highestFloors(a: readonly number[], b: readonly number[]): number[] {
+  return Array.from({ length: Math.max(a.length, b.length) }, (_, db) => Math.max(a[db] ?? 0, b[db] ?? 0));
+}
+
+function mergeEntries(a: SiteEntry, b: SiteEntry): SiteEntry {
+  const later = b.layout > a.layout ? b : a;
+  const isForgotten = a.isForgotten || b.isForgotten;
+  const members = a.layout === b.layout ? [...new Set([...a.members, ...b.members])] : [...later.members];
+  const nodes = new Map<string, NodeEntry>();
+  for (const id of members.sort()) {
+    const [x, y] = [a.nodes.get(id), b.nodes.get(id)];
+    const node = x === undefined || (y !== undefined && y.stamp > x.stamp) ? y : x;
+    if (node !== undefined) nodes.set(id, node);
+  }
+  return { ...later, isForgotten, floors: highestFloors(a.floors, b.floors), members, nodes };
+}
+
+export function readList<T>(r: ByteReader, most: number, read: () => T): T[] {
+  const length = r.varint();
+  if (length > most) throw new TruncatedError();
+  return Array.from({ length }, read);
+}
+
+export function writeFloors(w: ByteWriter, floors: readonly number[]): void {
+  w.varint(floors.length);
+  for (const floor of floors) w.u53(floor);
+}
+
+export function readFloors(r: ByteReader): number[] {
+  return readList(r, BYTE_DATABASES, () => r.u53());
+}
+
+export function writeEntry(w: ByteWriter, entry: SiteEntry): void {
+  for (const text of [entry.id, entry.tokenCluster, entry.tokenKey]) w.str(text);
+  w.u8(entry.isForgotten ? 1 : 0);
+  writeFloors(w, entry.floors);
+  w.varint(entry.layout);
+  w.varint(entry.members.length);
+  for (const id of entry.members) w.str(id);
+  w.varint(entry.nodes.size);
+  for (const [id, { address, siteName, stamp }] of entry.nodes) {
+    for (const text of [id, address, siteName]) w.str(text);
+    w.u53(stamp);
+  }
+}
+
+export function readEntry(r: ByteReader): SiteEntry {
+  const readNode = () =>
+    [readField(r), { address: readField(r), siteName: readField(r).replace(/[^\w.-]/g, '_'), stamp: r.u53() }] as const;
+  return {
+    id: readField(r),
+    tokenCluster: readField(r),
+    tokenKey: readField(r),
+    isForgotten: r.u8() === 1,
+    floors: readFloors(r),
+    layout: r.varint(),
+    members: readList(r, MAX_NODES, () => readField(r)),
+    nodes: new Map(readList(r, MAX_NODES, readNode)),
+  };
+}
+
+export function readEntries(r: ByteReader): SiteEntry[] {
+  return readList(r, MAX_ENTRIES, () => readEntry(r));
+}
+
+export class SiteList {
+  /** Counts changes. */
+  version = 0;
+  /** The other sites that are not forgotten, in the order of their ids. */
+  others: readonly SiteEntry[] = [];
+  onChange: () => void = () => {};
+  /** The cluster whose list this is. */
+  private owner: string;
+  private entries = new Map<string, SiteEntry>();
+  private bytes = '';
+  private saving: Promise<void> = Promise.resolve();
+  private savedVersion = 0;
+  private readonly engine: Engine;
+
+  private constructor(engine: Engine, owner: string, entries: readonly SiteEntry[]) {
+    this.engine = engine;
+    this.owner = owner;
+    this.replace(entries);
+    this.savedVersion = this.version;
+  }
+
+  static async load(engine: Engine): Promise<SiteList> {
+    const bytes = await engine.getMeta(META);
+    if (bytes === null) return new SiteList(engine, '', []);
+    const r = new ByteReader(bytes);
+    return new SiteList(engine, r.str(), readEntries(r));
+  }
+
+  /** The sites with which this data is linked. It can be asked before the store is opened. */
+  static async linkedSites(engine: Engine): Promise<readonly SiteEntry[]> {
+    const { owner, others } = await SiteList.load(engine);
+    if (others.length === 0 || (await engine.getMeta('restored'))?.length) return [];
+    const identity = await engine.getMeta('identity');
+    return identity !== null && parseMeta<Identity>('identity', identity).clusterId === owner ? others : [];
+  }
+
+  get isEmpty(): boolean {
+    return this.entries.size === 0;
+  }
+
+  get all(): IterableIterator<SiteEntry> {
+    return this.entries.values();
+  }
+
+  get(id: string): SiteEntry | undefined {
+    return this.entries.get(id);
+  }
+
+  /** The ids of all sites that are not forgotten, with this one, in order. */
+  get ids(): string[] {
+    return [this.owner, ...this.others.map((x) => x.id)].sort();
+  }
+
+  /** Equal at nodes that know the same sites. */
+  get hash(): number {
+    return hash52(this.ids.join());
+  }
+
+  /**
+   * Follows the node into another cluster, which has met nobody yet. A restored copy knows no site. A cluster that has
+   * merged into another is no site any more, and says so.
+   */
+  follow({ clusterId, origins }: Identity): void {
+    if (clusterId === this.owner) return;
+    const former = this.entries.get(this.owner);
+    const hasMerged = former !== undefined && !origins.includes(this.owner);
+    this.owner = clusterId;
+    this.replace(hasMerged ? [...[...this.all].filter((x) => x.isForgotten), { ...former, isForgotten: true }] : []);
+  }
+
+  merge(news: readonly SiteEntry[]): void {
+    const entries = new Map(this.entries);
+    for (const entry of news) entries.set(entry.id, mergeEntries(entries.get(entry.id) ?? entry, entry));
+    if (entries.size > MAX_ENTRIES) throw new Error(`a list of sites has ${MAX_ENTRIES} entries at most`);
+    this.replace([...entries.values()]);
+  }
+
+  write(w: ByteWriter): void {
+    w.varint(this.entries.size);
+    for (const entry of this.all) writeEntry(w, entry);
+  }
+
+  get isSaved(): boolean {
+    return this.savedVersion === this.version;
+  }
+
+  /** Resolves when the list as it is now is on disk. */
+  save(): Promise<void> {
+    const store = async () => {
+      if (this.isSaved) return;
+      const { version } = this;
+      const w = new ByteWriter();
+      w.str(this.owner);
+      this.write(w);
+      await this.engine.setMeta(META, w.toBuffer());
+      this.savedVersion = version;
+    };
+    this.saving = this.saving.then(store, store);
+    return this.saving;
+  }
+
+  private replace(entries: readonly SiteEntry[]): void {
+    const sorted = entries.toSorted((a, b) => (a.id < b.id ? -1 : 1));
+    this.entries = new Map(sorted.map((x) => [x.id, x]));
+    this.others = sorted.filter((x) => !x.isForgotten && x.id !== this.owner);
+    const w = new ByteWriter();
+    if (!this.isEmpty) this.write(w);
+    const bytes = w.toBuffer().latin1Slice();
+    if (bytes === this.bytes) return;
+    this.bytes = bytes;
+    this.version++;
+    this.onChange();
+  }
+}
