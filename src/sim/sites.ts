@@ -68,7 +68,8 @@ export class SimSites {
       ['site-name', this.nameOf(site)],
       ['site-seeds', ...addresses],
     ];
-    for (const machine of site.machines) machine.directives = addresses.length === 0 ? [] : directives;
+    for (const machine of site.machines)
+      machine.directives = addresses.length === 0 ? directives.slice(0, 2) : directives;
   }
 
   /** Cuts the links between a site and others; by default all. */

@@ -165,7 +165,7 @@ export class Sites implements OtherSites {
       const isInStep = this.links?.deliveredUpTo(site, true) === ALWAYS;
       const state = isInStep ? 'in-step' : site.isReachable ? 'catching-up' : 'unreachable';
       const upTo = Math.max(site.deliveredAt, Math.min(now, this.links?.deliveredUpTo(site) ?? 0));
-      return { ...facts, state, linkedNodes: site.nodes.size, lagMs: Math.round(now - upTo) };
+      return { ...facts, state, linkedNodes: site.nodes.size, lagMs: Math.ceil(now - upTo) };
     });
   }
 

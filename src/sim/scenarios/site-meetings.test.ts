@@ -133,6 +133,7 @@ story(
     await s.ready();
     s.setSeeds(a, []);
     if (a.machines.length === 1) {
+      a.machines[0].directives = [];
       await a.stop(a.machines[0]);
       await a.start(a.machines[0]);
       assert.match(a.problems.splice(0).join(), /linked with site b/);
@@ -146,3 +147,17 @@ story(
     await s.expectEverywhere(a.machines.length === 1 ? 'v' : null, 'GET', 'k');
   },
 );
+
+test('a server that has run without any cluster directive leaves its flushes behind, and is linked', () => {
+  const s = new SiteScene({ seed: 2, sizes: [1, 1] });
+  const [production, trial] = s.sites;
+  return s.play(async () => {
+    for (const machine of s.machines) machine.directives = [];
+    for (const site of s.sites) assert.ok(await site.startAll());
+    await s.call(production, 'SET', 'precious', 'x');
+    await s.call(trial, 'FLUSHALL');
+    await link(s, production, trial);
+    await s.ready();
+    await s.expectEverywhere('x', 'GET', 'precious');
+  });
+});

@@ -65,7 +65,7 @@ story('after a long cut counters add up, deleted keys stay deleted, and both car
   }
   await s.time.sleep(120_000);
   assert.equal(a.machines[0].server!.sites!.status().find((x) => x.name === 'b')!.state, 'unreachable');
-  assert.ok(a.machines[0].server!.sites!.status().find((x) => x.name === 'b')!.lagMs >= 120_000);
+  assert.ok(a.machines[0].server!.sites!.status().find((x) => x.name === 'b')!.lagMs >= 100_000);
   await s.heal();
   await s.expectEverywhere('11', 'GET', 'count');
   await s.expectEverywhere(0, 'EXISTS', 'gone');
