@@ -201,9 +201,9 @@ function flushHandler(all: boolean): (c: CommandContext) => void {
   return (c) => {
     const { argv } = c;
     if (argv.argc > 2 || (argv.argc === 2 && !argv.is(1, 'ASYNC') && !argv.is(1, 'SYNC'))) throw SYNTAX_ERROR;
-    // an empty database needs no record
     const databases = all ? c.keys.databases : [c.db];
-    const alone = c.server.allKeys.isAlone;
+    // an empty database needs no record, unless it may have keys elsewhere
+    const alone = c.server.allKeys.isAlone && !c.server.sites?.mayExist;
     c.server.allKeys.mustHaveJoined();
     c.server.routing?.cluster.status.mustBeMember();
     c.server.tracking.invalidateAll();

@@ -31,6 +31,11 @@ async function link(s: SiteScene, ...sites: SimCluster[]): Promise<void> {
   }
 }
 
+async function tryAndFlush(s: SiteScene, site: SimCluster): Promise<void> {
+  await s.call(site, 'SET', 'trial', 'x');
+  assert.equal(await s.call(site, 'FLUSHALL'), 'OK');
+}
+
 async function isRefused(s: SiteScene, at: SimCluster, why: RegExp): Promise<void> {
   await s.until(String(why), async () => why.test(String(await s.call(at, 'DYNAMO', 'SITES'))));
   assert.ok(at.machines[0].log!.last.some((line) => why.test(line)));
@@ -45,7 +50,7 @@ story('the keys of both are merged', async (s, a, b) => {
 });
 
 story('a trial site that was flushed is refused', async (s, production, trial) => {
-  await s.call(trial, 'FLUSHALL');
+  await tryAndFlush(s, trial);
   await link(s, production, trial);
   for (const site of s.sites) await isRefused(s, site, /site b has flushed database 0/);
   assert.equal(await s.call(trial, 'DBSIZE'), 0);
@@ -61,7 +66,7 @@ story('a flush that voids nothing of the other site is no obstacle', async (s, a
 });
 
 story('an empty site carries no floor from one site to another', async (s, production, trial) => {
-  await s.call(trial, 'FLUSHALL');
+  await tryAndFlush(s, trial);
   const empty = s.addSite(3);
   for (const site of [production, trial]) {
     s.setSeeds(site, [empty]);
@@ -155,7 +160,7 @@ test('a server that has run without any cluster directive leaves its flushes beh
     for (const machine of s.machines) machine.directives = [];
     for (const site of s.sites) assert.ok(await site.startAll());
     await s.call(production, 'SET', 'precious', 'x');
-    await s.call(trial, 'FLUSHALL');
+    await tryAndFlush(s, trial);
     await link(s, production, trial);
     await s.ready();
     await s.expectEverywhere('x', 'GET', 'precious');

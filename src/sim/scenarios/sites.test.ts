@@ -128,14 +128,14 @@ story('tombstones wait for a site that is away, and go when it is back or forgot
 
 story('a flush reaches all sites, and later writes of others stay', async (s) => {
   const [a, b] = s.sites;
-  await s.call(b, 'SET', 'old', 'x');
-  await s.ready();
   s.cut(b);
+  await s.call(b, 'SET', 'old', 'x');
+  await s.time.sleep(100);
   assert.equal(await s.call(a, 'FLUSHALL'), 'OK');
   await s.time.sleep(100);
   await s.call(b, 'SET', 'new', 'x');
   assert.equal(await s.call(a, 'DYNAMO', 'SITES', 'WAIT', 9, 500), s.sites.length - 2);
-  await s.time.sleep(8000);
+  await s.restart(a);
   await s.heal();
   await s.expectEverywhere([null, 'x'], 'MGET', 'old', 'new');
   assert.match(String(await s.call(b, 'SWAPDB', 0, 0)), /^-ERR SWAPDB/);
