@@ -10,6 +10,7 @@ export const SESSION_SECONDS = [34, 45] as const;
 const USERS = 20_000;
 const PLAYERS = 5000;
 const KEPT = 200;
+export const COUNTERS = Array.from({ length: KEPT }, (_, i) => `kept:${i}`);
 /** Keys without a deadline. The queue, the leaderboard and the stream have none either. */
 export const LASTING_KEYS = KEPT + 3;
 const STREAM_ENTRIES = 2000;
@@ -29,6 +30,8 @@ export interface Wait {
 
 export class Load {
   commands = 0;
+  /** Acknowledged increments of COUNTERS. */
+  increments = 0;
   /** Error replies and broken connections, with their times. */
   readonly errors: { text: string; at: number }[] = [];
   /** The longest waits since the last look. */
@@ -123,8 +126,9 @@ export class Load {
   }
 
   private async keep(redis: Redis): Promise<void> {
-    const key = `kept:${random(KEPT)}`;
+    const key = COUNTERS[random(KEPT)];
     const value = await redis.incr(key);
+    this.increments++;
     this.kept.set(key, Math.max(value, this.kept.get(key) ?? 0));
   }
 

@@ -2,6 +2,7 @@
  * The soak test: mixed use for any length of time, during which no figure may keep growing.
  *   npm run soak -- --minutes 15 --nodes 1,3
  *   npm run soak -- --minutes 120 --rate 500 --no-redis
+ *   npm run soak -- --minutes 30 --sites 1,1      linked sites of these sizes, with writes in all, in place of --nodes
  * One server, a cluster and a redis-server (where one is installed) have the same load side by side. It prints a line
  * for each every minute, at the end what kept growing, and exits with 1 when anything did, when a client waited for
  * over a second without a reason, or when something acknowledged is missing.
@@ -17,6 +18,7 @@ const PRINT_MS = 60_000;
 export interface SoakOptions {
   minutes: number;
   nodes: number[];
+  sites?: number[];
   rate: number;
   redis: boolean;
   print: (line: string) => void;
@@ -27,6 +29,7 @@ export async function soak(options: SoakOptions): Promise<{ faults: string[]; wa
   const { minutes, nodes, rate, redis, print } = options;
   const targets: Target[] = [];
   for (const n of nodes) targets.push(await Target.gramme(n, rate));
+  if (options.sites !== undefined) targets.push(await Target.sites(options.sites, rate));
   if (redis) targets.push(await Target.redis(rate));
   const until = Date.now() + minutes * 60_000;
   let printed = Date.now();
@@ -48,13 +51,15 @@ if (process.argv[1] === import.meta.filename) {
     options: {
       minutes: { type: 'string', default: '15' },
       nodes: { type: 'string', default: '1,3' },
+      sites: { type: 'string' },
       rate: { type: 'string', default: '300' },
       'no-redis': { type: 'boolean', default: false },
     },
   });
   const { faults, waits } = await soak({
     minutes: Number(values.minutes),
-    nodes: values.nodes.split(',').map(Number),
+    nodes: values.sites === undefined ? values.nodes.split(',').map(Number) : [],
+    sites: values.sites?.split(',').map(Number),
     rate: Number(values.rate),
     redis: !values['no-redis'] && hasRedisServer(),
     print: console.log,

@@ -1,16 +1,20 @@
 /** A server or a cluster under the soak test's load, with measurements from outside, as an operator has them. */
+
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { Redis } from 'ioredis';
 import { freshDirectory, Server, sleep, start } from '../durability/server.ts';
 import { freePort } from '../lib/ports.ts';
 import { type Member, TestCluster } from '../nemesis/cluster.ts';
-import { LASTING_KEYS, Load, SESSION_SECONDS, type Wait } from './load.ts';
+import { COUNTERS, LASTING_KEYS, Load, SESSION_SECONDS, type Wait } from './load.ts';
+import { areInStep, startSites } from './sites.ts';
 import { growth, type Series } from './trend.ts';
 
 const MB = 1024 * 1024;
 const PAUSE_EVERY_MS = 60_000;
 const PAUSE_MS = 5000;
+/** With sites a pause is so long that their links end, and they have to compare. */
+const SITE_PAUSE_MS = 15_000;
 /** How long after a pause waits are expected, as the node catches up, in ms. */
 const EXPLAINED_MS = 5000;
 /** Most time between a key's deadline and its removal, in s. */
@@ -45,7 +49,9 @@ export class Target {
   private readonly series = new Map<string, Series>();
   private readonly processes: Process[];
   private readonly members: Member[];
-  private readonly load: Load;
+  /** One for each site. */
+  private readonly loads: Load[];
+  private readonly sites: Member[][];
   private readonly admin: Redis;
   private readonly end: () => Promise<unknown>;
   private readonly pauses: { from: number; to: number }[] = [];
@@ -60,6 +66,7 @@ export class Target {
     ports: number[];
     processes: Process[];
     members?: Member[];
+    sites?: Member[][];
     rate: number;
     end: () => Promise<unknown>;
   }) {
@@ -69,7 +76,9 @@ export class Target {
     this.end = deps.end;
     this.admin = new Redis(deps.ports[0], { maxRetriesPerRequest: null });
     this.admin.on('error', () => {});
-    this.load = new Load(deps.ports, deps.rate);
+    this.sites = deps.sites ?? [];
+    const portsOfLoads = deps.sites?.map((site) => site.map((member) => member.port)) ?? [deps.ports];
+    this.loads = portsOfLoads.map((ports) => new Load(ports, deps.rate / portsOfLoads.length));
   }
 
   static async redis(rate: number): Promise<Target> {
@@ -101,6 +110,23 @@ export class Target {
     return new Target({ name, ports, processes, members: cluster.members, rate, end: () => cluster.end() });
   }
 
+  /** Linked sites, each with its share of the load. */
+  static async sites(sizes: readonly number[], rate: number): Promise<Target> {
+    const sites = await startSites(sizes);
+    const members = sites.flat();
+    const processes = members.map((m, i) => ({ name: `node ${i + 1}`, pid: m.server.pid, directory: m.directory }));
+    const end = () => Promise.all(members.map((m) => m.end()));
+    return new Target({
+      name: `sites ${sizes.join('+')}`,
+      ports: [members[0].port],
+      processes,
+      members,
+      sites,
+      rate,
+      end,
+    });
+  }
+
   private add(name: string, unit: string, slack: number, value: number): void {
     let series = this.series.get(name);
     if (series === undefined) this.series.set(name, (series = { name, unit, slack, values: [] }));
@@ -115,7 +141,7 @@ export class Target {
     const pause = { from: Date.now(), to: Number.POSITIVE_INFINITY };
     this.pauses.push(pause);
     member.pause();
-    await sleep(PAUSE_MS);
+    await sleep(this.sites.length > 0 ? SITE_PAUSE_MS : PAUSE_MS);
     member.resume();
     pause.to = Date.now();
   }
@@ -154,8 +180,9 @@ export class Target {
   /** Takes all measurements once. Returns a line to print. */
   async sample(): Promise<string> {
     const now = Date.now();
-    const rate = ((this.load.commands - this.commands) * 1000) / (now - this.sampledAt);
-    this.commands = this.load.commands;
+    const commands = this.loads.reduce((sum, load) => sum + load.commands, 0);
+    const rate = ((commands - this.commands) * 1000) / (now - this.sampledAt);
+    this.commands = commands;
     this.sampledAt = now;
     let memory = 0;
     let files = 0;
@@ -167,7 +194,7 @@ export class Target {
       memory += bytes.memory;
       files += bytes.files;
     }
-    const waits = this.load.takeWaits().filter((w) => !this.isExplained(w.end - w.ms, w.end));
+    const waits = this.loads.flatMap((load) => load.takeWaits()).filter((w) => !this.isExplained(w.end - w.ms, w.end));
     const longest = waits.reduce<Wait | null>((a, w) => (a === null || w.ms > a.ms ? w : a), null);
     this.add('longest wait', 'ms', 500, longest?.ms ?? 0);
     this.longestMs = Math.max(this.longestMs, longest?.ms ?? 0);
@@ -186,9 +213,22 @@ export class Target {
       this.faults.push(`DBSIZE is ${keys} and SCAN finds ${scanned}; ${LASTING_KEYS} keys at most have no deadline`);
   }
 
+  /** Each site has the increments of all. One that got an error may have counted. */
+  private async expectSums(): Promise<void> {
+    if (!(await areInStep(this.sites))) this.faults.push('the sites do not come into step');
+    const least = this.loads.reduce((sum, load) => sum + load.increments, 0);
+    const most = this.loads.reduce((sum, load) => sum + load.errors.length, least);
+    for (const [member] of this.sites) {
+      const sum = ((await member.call('MGET', ...COUNTERS)) as string[]).reduce((all, x) => all + Number(x), 0);
+      if (sum < least || sum > most)
+        this.faults.push(`the counters of ${member.name} add up to ${sum}, not to ${least}`);
+    }
+  }
+
   /** Ends the load and the servers. Then `faults` is complete. */
   async finish(): Promise<void> {
-    this.faults.push(...(await this.load.stop()));
+    this.faults.push(...(await Promise.all(this.loads.map((load) => load.stop()))).flat());
+    if (this.sites.length > 0) await this.expectSums();
     for (const series of this.series.values()) {
       const grown = growth(series);
       if (grown === null) continue;
@@ -196,7 +236,7 @@ export class Target {
       const list = series.unit === 'ms' ? this.waits : this.faults;
       list.push(`${series.name} keeps growing: from ${from} to ${to} ${series.unit}`.trimEnd());
     }
-    const errors = this.load.errors.filter(({ at }) => !this.isExplained(at, at));
+    const errors = this.loads.flatMap((load) => load.errors).filter(({ at }) => !this.isExplained(at, at));
     const texts = new Map<string, number>();
     for (const { text } of errors) texts.set(text, (texts.get(text) ?? 0) + 1);
     for (const [text, times] of texts) this.faults.push(`${times} times: ${text}`);
