@@ -4,13 +4,14 @@
  *
  *   npm run bench                       everything (about 10 minutes); `npm run build` comes first
  *   npm run bench -- --quick            about a minute: fewer requests, one round, no long runs
- *   npm run bench -- --only set,get     some of: set get incr mix costs sizes always programs collections cold sustained restart
+ *   npm run bench -- --only set,get     some of: set get incr mix costs sizes always programs collections cold sustained restart sites
  *   npm run bench -- --rounds 5         rounds of the rate rows (default 3)
  *   npm run bench -- --sustained 60     seconds of the sustained run
  *   npm run bench -- --cold-mb 1000     size of the data that doesn't fit into memory
  *   npm run bench -- --keys 1000000     keys of the restart measurement
  *   npm run bench -- --check            exit code 1 when a floor is missed
  */
+
 import { parseArgs } from 'node:util';
 import { info, Pipeline, text } from '../compat-tests/durability/pipeline.ts';
 import { type Server, sleep } from '../compat-tests/durability/server.ts';
@@ -18,6 +19,7 @@ import { costTable } from './bench/costs.ts';
 import { fill, filled, type LoadOptions, type Measured, OWN_TESTS, run, runOwn, type Workload } from './bench/load.ts';
 import { PROGRAMS } from './bench/programs.ts';
 import { endServer, isInstalled, type Policy, startServer, type Who } from './bench/servers.ts';
+import { sitesTable } from './bench/sites.ts';
 import { machine, markdown, median, type Row, thousands, updatePage } from './bench/table.ts';
 
 const MB = 1024 * 1024;
@@ -402,6 +404,11 @@ if (wants('collections')) {
 if (wants('cold')) await cold();
 if (wants('sustained')) await sustainedRows();
 if (wants('restart')) await restartRows();
+if (wants('sites')) {
+  const sites = await sitesTable(quick);
+  if (!quick) updatePage(sites, 'bench:sites');
+  console.log(`\n${sites}`);
+}
 
 notes.push(
   `${machine()}; redis-benchmark -c 50 -d 100 -r 1000000, median of ${rounds} rounds, servers in turn, AOF \`everysec\` unless said`,
