@@ -52,32 +52,46 @@ export class Delivery {
 
   /** Resolves with the number of other sites that have what this one has acknowledged, when that is `wanted`. */
   awaitDelivered(wanted: number, patience: Patience): Promise<number> {
-    return this.count(wanted, patience, (site, own) => this.deliver(site, own));
+    return this.count(
+      () => wanted,
+      patience,
+      (site, own) => this.deliver(site, own),
+    );
   }
 
   /** Resolves with the number of other sites of which this one has what they have acknowledged, when that is all. */
   awaitReceived(patience: Patience): Promise<number> {
-    return this.count(this.state.sites.size, patience, (site, own) =>
-      this.repeat(own, async (ms) => {
-        const node = site.coordinators.find((x) => x !== null);
-        if (node === undefined) return false;
-        return (await this.remoteRpc.call(node.peer, ASK_DELIVERY, (w) => w.varint(ms), PATIENCE_MS)).u8() === 1;
-      }),
+    // a new site has met none yet
+    return this.count(
+      () => Math.max(1, this.state.sites.size),
+      patience,
+      (site, own) =>
+        this.repeat(own, async (ms) => {
+          const node = site.coordinators.find((x) => x !== null);
+          if (node === undefined) return false;
+          return (await this.remoteRpc.call(node.peer, ASK_DELIVERY, (w) => w.varint(ms), PATIENCE_MS)).u8() === 1;
+        }),
     );
   }
 
   private async count(
-    wanted: number,
+    wanted: () => number,
     { until, isWanted }: Patience,
     wait: (site: RemoteSite, patience: Patience) => Promise<boolean>,
   ): Promise<number> {
     let count = 0;
     let isOver = false;
-    for (const site of this.state.sites.values())
-      void wait(site, { until, isWanted: () => !isOver }).then((ok) => {
-        if (ok) count++;
-      });
-    await this.poll({ until, isWanted }, () => count >= wanted);
+    const begun = new Set<RemoteSite>();
+    await this.poll({ until, isWanted }, () => {
+      for (const site of this.state.sites.values()) {
+        if (begun.has(site)) continue;
+        begun.add(site);
+        void wait(site, { until, isWanted: () => !isOver }).then((ok) => {
+          if (ok) count++;
+        });
+      }
+      return count >= wanted();
+    });
     isOver = true;
     return count;
   }

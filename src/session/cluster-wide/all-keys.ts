@@ -381,7 +381,8 @@ export class AllKeys {
   /** Keys of the database; for a client that adds up, this node's part of them. */
   count(db: Database, client: Client): number | Promise<number> {
     this.mustHaveJoined();
-    if (this.isAlone) return db.keys;
+    // with other sites even a node that is alone removes expired keys late
+    if (this.isAlone) return this.cluster?.otherSites.mayExist ? this.held(db) : db.keys;
     return this.addsUp(client) ? this.countPortion(db, client) : this.total(db);
   }
 

@@ -108,6 +108,8 @@ story('a third site needs one seed, and gets all keys', async (s, a, b) => {
   const c = s.addSite(1);
   s.setSeeds(c, [b]);
   assert.ok(await c.startAll());
+  assert.equal(await s.call(c, 'DYNAMO', 'SITES', 'SYNC', 0), 2);
+  assert.equal(await s.call(c, 'GET', 'precious'), 'x');
   await s.ready();
   await s.expectEverywhere('x', 'GET', 'precious');
 });

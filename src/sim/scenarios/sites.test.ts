@@ -90,6 +90,8 @@ story('a session that one site keeps alive stays, and one that nobody does is re
   for (const key of names) assert.equal(await s.call(b, 'EXPIRE', key, 3600), 1);
   await s.time.sleep(40_000);
   assert.equal(await s.call(a, 'EXISTS', ...names), 0);
+  assert.equal(await s.call(a, 'DBSIZE'), 0);
+  assert.equal(await s.call(a, 'EVAL', 'return redis.call("dbsize")', 0), 0);
   const expired = () => sum(s, (server) => server.keys.stats.expired);
   assert.equal(expired(), 0, 'nobody removes what a site that is cut off may have extended');
   await s.heal();
