@@ -1,3 +1,7 @@
+/**
+ * Sorts the bus's links and their frames by who is at the other end: a peer, a stranger that may join, or an expelled
+ * node, of which next to nothing is taken.
+ */
 import type { Log } from '../ports/log.ts';
 import type { Link } from './bus/link.ts';
 import { arePeers } from './bus/link-policy.ts';

@@ -1,3 +1,4 @@
+/** What this node is to its cluster at the moment, and what it may do therefore: serve, lend, remove keys, flush. */
 import { CHANGING_CLUSTER, NO_MEMBER } from '../base/errors.ts';
 import type { Store } from '../store/store.ts';
 import type { Cluster } from './cluster.ts';

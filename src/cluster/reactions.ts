@@ -1,3 +1,7 @@
+/**
+ * What the parts of the cluster do when a link, a peer or the ring changes, and at each sweep. The order matters, and
+ * runs across folders, so all stand here.
+ */
 import { APART_MS } from '../base/limits.ts';
 import type { Peer } from './bus/peers.ts';
 import type { Cluster, ClusterDeps } from './cluster.ts';

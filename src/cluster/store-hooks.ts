@@ -1,3 +1,4 @@
+/** What the store asks of a cluster, and tells it. A node without peers has none of these hooks. */
 import { Outbox } from '../store/journal/outbox.ts';
 import type { Store } from '../store/store.ts';
 import type { Cluster } from './cluster.ts';

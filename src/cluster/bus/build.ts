@@ -1,3 +1,4 @@
+/** Makes the objects of this folder. */
 import type { BusOptions } from './bus.ts';
 import { Bus } from './bus.ts';
 import { Peers } from './peers.ts';

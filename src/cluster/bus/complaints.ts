@@ -1,3 +1,4 @@
+/** Logs trouble with links. An address is dialled again and again, so the same trouble is logged once a minute. */
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 

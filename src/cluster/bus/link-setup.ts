@@ -1,3 +1,10 @@
+/**
+ * Turns connections into links: the handshake, and which of several connections with one node stays.
+ *
+ * A connection becomes the node's `Link` when both ends have proven themselves and the node with the lower id has
+ * confirmed it. One that arrives while there is a link is a *challenger*: the link is asked for a sign of life, and
+ * stays if it gives one.
+ */
 import type { Connection } from '../../ports/transport.ts';
 import type { Bus, BusOptions } from './bus.ts';
 import { REDIAL_ALIAS_MS } from './dialer.ts';

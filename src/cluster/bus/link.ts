@@ -1,3 +1,7 @@
+/**
+ * The connection with one other node, as the rest of the cluster uses it. It keeps its order, and loses nothing while
+ * it is up.
+ */
 import type { Hello } from './handshake.ts';
 
 export interface Link {

@@ -1,3 +1,4 @@
+/** Spare buffers for the frames of a tick, so that sending allocates nothing. */
 import { LINK_BUFFER_BYTES } from './wire.ts';
 
 const MAX_SPARE_BUFFERS = 64;

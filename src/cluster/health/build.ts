@@ -1,3 +1,4 @@
+/** Makes the objects of this folder. */
 import type { Clock, Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Peers } from '../bus/peers.ts';

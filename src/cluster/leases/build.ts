@@ -1,3 +1,4 @@
+/** Makes the objects of this folder, and registers their messages. */
 import { LEND, LENT, PIN, PINNED, RECALL, RETURN } from '../bus/messages.ts';
 import type { MessageHandlers } from '../events/message-handlers.ts';
 import type { Replication } from '../replication/build.ts';

@@ -1,3 +1,4 @@
+/** Counts for how long each member has been away, across restarts, and acts on what `expulsion` decides. */
 import { ByteReader } from '../../base/bytes.ts';
 import { claim } from '../../ring/claim.ts';
 import { Expulsion, judgeAbsences, type Sighting, seesMajority } from './expulsion.ts';

@@ -1,3 +1,4 @@
+/** When each node was last heard of, from itself or by gossip. So this node knows of others that it can't reach. */
 import { isNews } from './expulsion.ts';
 import type { Facts } from './gossip.ts';
 import type { Membership, MembershipDeps } from './membership.ts';

@@ -1,3 +1,4 @@
+/** A change of members in two steps: a plan that an operator can look at, and its commit. */
 import { claim } from '../../ring/claim.ts';
 import type { Layout, Member } from '../../ring/layout.ts';
 import { type Plan, plan as planMoves } from '../../ring/plan.ts';

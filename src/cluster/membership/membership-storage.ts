@@ -1,3 +1,4 @@
+/** What membership keeps in `node.db`: the history of members, their absences and their addresses. */
 import { seedsText } from '../discovery/seeds.ts';
 import { type Entry, effectiveMark } from './gossip.ts';
 import type { Membership, MembershipDeps } from './membership.ts';

@@ -1,3 +1,4 @@
+/** Makes the objects of this folder, and registers their messages. */
 import { breaks } from '../../base/planted-bugs.ts';
 import { CONFIRM, EXCHANGE, OWES } from '../bus/messages.ts';
 import type { MessageHandlers } from '../events/message-handlers.ts';

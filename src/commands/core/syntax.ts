@@ -138,7 +138,7 @@ class Parser {
     return this.words[this.at];
   }
 
-  private take(wanted: string): void {
+  private expect(wanted: string): void {
     if (this.words[this.at] !== wanted) throw new Error(`expected ${wanted}, found ${this.words[this.at]}`);
     this.at++;
   }
@@ -159,16 +159,16 @@ class Parser {
   }
 
   private bracket(list: Argument[]): void {
-    this.take('[');
+    this.expect('[');
     const keysBefore = this.keys;
     const alternatives = [this.sequence()];
     while (this.peek() === '|') {
-      this.take('|');
+      this.expect('|');
       alternatives.push(this.sequence());
     }
     const repeats = this.peek() === '...';
-    if (repeats) this.take('...');
-    this.take(']');
+    if (repeats) this.expect('...');
+    this.expect(']');
     if (repeats && alternatives.length === 1 && alternatives[0].length === 0 && list.length > 0) {
       list[list.length - 1].multiple = true;
       return;
@@ -198,13 +198,13 @@ class Parser {
   }
 
   private choice(): Argument {
-    this.take('<');
+    this.expect('<');
     const alternatives = [this.sequence()];
     while (this.peek() === '|') {
-      this.take('|');
+      this.expect('|');
       alternatives.push(this.sequence());
     }
-    this.take('>');
+    this.expect('>');
     return this.together(alternatives);
   }
 

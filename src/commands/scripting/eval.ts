@@ -284,7 +284,7 @@ class Run implements ScriptHost {
     return this.reply;
   }
 
-  private take({ buf, offsets, argc }: ScriptArguments): Command | null {
+  private commandOf({ buf, offsets, argc }: ScriptArguments): Command | null {
     this.part.buf = buf;
     this.part.offsets = offsets;
     this.part.argc = argc;
@@ -297,7 +297,7 @@ class Run implements ScriptHost {
   }
 
   mayCall(args: ScriptArguments): boolean | null {
-    const command = this.take(args);
+    const command = this.commandOf(args);
     if (command === null || command.internal) return null;
     return this.rights === null || denialOf(this.rights, command, this.part, this.c.table) === null;
   }
@@ -314,7 +314,7 @@ class Run implements ScriptHost {
 
   call(args: ScriptArguments, resp3: boolean): ScriptBytes {
     const { c, part, reply } = this;
-    const command = this.take(args);
+    const command = this.commandOf(args);
     if (command === null || command.internal) return this.answer(UNKNOWN);
     const { arity, name, spec } = command;
     if (arity > 0 ? part.argc !== arity : part.argc < -arity) return this.answer(WRONG_NUMBER);

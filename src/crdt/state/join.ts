@@ -1,3 +1,7 @@
+/**
+ * Joins two states of a key. An entry stays if both have it, or if one has it and the other has neither seen its dot
+ * nor remembers its removal (docs/CAUSALITY.md).
+ */
 import { BULK_ITEMS } from '../../base/limits.ts';
 import type { Entry } from '../core/entry.ts';
 import { Items } from '../core/items.ts';

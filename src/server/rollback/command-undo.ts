@@ -1,3 +1,7 @@
+/**
+ * Takes back the writes of commands whose replies were retracted: erased, dropped, or undone by an event
+ * (docs/ARCHITECTURE.md, "When a write is refused").
+ */
 import type { Ticket } from '../../cluster/quorum/ticket.ts';
 import { isTaken, isUntaken } from '../../cluster/quorum/write-quorum.ts';
 import type { FanOut } from '../../cluster/replication/fan-out.ts';

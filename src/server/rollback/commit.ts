@@ -1,3 +1,7 @@
+/**
+ * What follows a command in a cluster: its writes go to the other replicas and its reads are compared, and its reply
+ * waits for them (`replica-acks`). For a read or a plain write nothing is allocated.
+ */
 import { assert } from '../../base/assert.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { PUSH_BYTES } from '../../cluster/bus/peers.ts';

@@ -1,3 +1,4 @@
+/** Builds what the server needs in a cluster: routing, forwarding and rollback. */
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Client } from '../../session/client.ts';
 import type { Routing } from '../../session/server-context.ts';
