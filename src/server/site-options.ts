@@ -32,14 +32,18 @@ export function siteOptions(config: Config, own: AddressOptions): SiteOptions {
   };
 }
 
-/** Throws CONFIG. It comes before the store is opened: a node without peers forgets what other sites rely on. */
-export async function checkSites(config: Config, engine: Engine, hasPeers: boolean): Promise<void> {
-  const refuse = (why: string) => new GrammeError('CONFIG', why);
-  const [linked] = hasPeers ? [] : await SiteList.linkedSites(engine);
+const refuse = (why: string) => new GrammeError('CONFIG', why);
+
+/** For a node without peers, which would forget what other sites rely on. */
+export async function expectNoSites(engine: Engine): Promise<void> {
+  const [linked] = await SiteList.linkedSites(engine);
   if (linked !== undefined)
     throw refuse(
       `this data is linked with site ${siteNameOf(linked)}: start with site-seeds. To run alone, then forget the other sites (DYNAMO SITES FORGET)`,
     );
+}
+
+export function checkSiteDirectives(config: Config): void {
   const seeds = config.list('site-seeds').map((seed) => {
     const address = parseAddress(seed);
     if (address === null) throw refuse(`site-seeds: ${JSON.stringify(seed)} is not host:port`);

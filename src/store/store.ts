@@ -38,6 +38,8 @@ import { COUNTED_TYPES, recount } from './upgrade/recount.ts';
 import { WritableKeyspace } from './write/writable-keyspace.ts';
 
 export interface StoreOptions {
+  /** Called when the engine is open and nothing is changed yet. It rejects data that must not be used this way. */
+  checkData?: () => Promise<void>;
   engine: Engine;
   clock: Clock;
   timers: Timers;
@@ -130,6 +132,7 @@ export class Store {
   static async open(options: StoreOptions): Promise<Store> {
     const { engine } = options;
     await engine.open();
+    await options.checkData?.();
     await engine.setSync(options.sync);
     const { identity, lastActor } = await openIdentity(
       engine,
