@@ -47,9 +47,19 @@ export interface RunningNode {
   readonly port: number;
   readonly url: string;
   readonly state: 'up' | 'paused' | 'down';
+  /** The name of its site; '' without sites. */
+  readonly site: string;
 }
 
-/** A cluster in this process. Nodes are named by their index in `nodes`. */
+/** How many nodes `startCluster` starts: 16 at most, in all sites together. */
+export interface ClusterShape {
+  /** Nodes in each site; 3 by default. */
+  nodes?: number;
+  /** Linked sites, each a cluster of its own: their names, or how many. Then they are called `a`, `b` and so on. */
+  sites?: number | readonly string[];
+}
+
+/** A cluster in this process. Nodes are named by their index in `nodes`, where one site follows the other. */
 export interface RunningCluster {
   readonly nodes: readonly RunningNode[];
   /**
@@ -57,8 +67,12 @@ export interface RunningCluster {
    * reaches all others. Cuts add up until `heal`.
    */
   cut(...sides: readonly (readonly number[])[]): void;
+  /** Cuts the network between this site and all others, until `heal`. */
+  cutSite(name: string): void;
   /** Ends all cuts. */
   heal(): void;
+  /** From now on a round trip between sites takes this long: up to 1,000 ms, and 0 for no delay. */
+  slowSites(rttMs: number): void;
   /** Pauses a node, as SIGSTOP does: it accepts connections and answers nothing. */
   pause(node: number): void;
   /** Continues a paused node. */
@@ -69,6 +83,7 @@ export interface RunningCluster {
   restart(node: number): Promise<void>;
   /**
    * Resolves when every running node knows which others it reaches, and nodes that reach each other hold the same data.
+   * Two sites must hold the same data if no cut runs between or through them.
    * Rejects if that takes longer than `timeoutMs` (30,000).
    */
   settled(timeoutMs?: number): Promise<void>;
@@ -85,8 +100,8 @@ export function start(directives: Directives = {}): Promise<RunningServer> {
 
 /**
  * Starts this many nodes in this process, on loopback and in memory; resolves when they are one cluster. The directives
- * apply to all of them.
+ * apply to all of them. With `{ nodes: 3, sites: 2 }` it starts linked sites, and resolves when they are in step.
  */
-export function startCluster(nodes = 3, directives: Directives = {}): Promise<RunningCluster> {
+export function startCluster(nodes: number | ClusterShape = 3, directives: Directives = {}): Promise<RunningCluster> {
   return LocalCluster.start(nodes, directives);
 }

@@ -10,8 +10,9 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArguments } from '../config/config.ts';
-import { ToolConnection } from './client/connection.ts';
+import { type Reply, ToolConnection } from './client/connection.ts';
 import { type Fields, listOf, pairs, printLine, printProgress, sayJson, sleep } from './client/node-options.ts';
+import { LocalSites } from './local-sites.ts';
 
 const BUS_PORT_OFFSET = 10_000;
 const MAX_NODES = 64;
@@ -24,6 +25,8 @@ const CONNECT_MS = 1000;
 export interface LocalOptions {
   port: string;
   dir: string;
+  sites?: string;
+  rtt?: string;
   n?: string;
   r?: string;
   w?: string;
@@ -32,9 +35,17 @@ export interface LocalOptions {
   json?: boolean;
 }
 
-interface LocalNode {
+interface Place {
+  /** From 1, within its site. */
   number: number;
+  /** Absent without sites. */
+  site?: string;
   port: number;
+}
+
+interface LocalNode extends Place {
+  /** `2`, or with sites `b2`. */
+  name: string;
   child: ChildProcess;
   ended: boolean;
   /** Its log file, and the offset at which this start's lines begin. */
@@ -51,11 +62,12 @@ function secretIn(directory: string): string {
   return fs.readFileSync(file, 'utf8').trim();
 }
 
-function start(number: number, port: number, directives: string[], directory: string): LocalNode {
-  const file = path.join(directory, `node-${number}.log`);
+function start(place: Place, directives: string[], directory: string): LocalNode {
+  const name = `${place.site ?? ''}${place.number}`;
+  const file = path.join(directory, `node-${name}.log`);
   const log = fs.openSync(file, 'a');
   const logFrom = fs.fstatSync(log).size;
-  const data = path.join(directory, `node-${number}`);
+  const data = path.join(directory, `node-${name}`);
   fs.mkdirSync(data, { recursive: true });
   // plain node can load the guard only when it is compiled
   const guard = import.meta.url.endsWith('.js')
@@ -68,14 +80,14 @@ function start(number: number, port: number, directives: string[], directory: st
     ...guard,
     SERVER,
     '--port',
-    String(port),
+    String(place.port),
     '--dir',
     data,
     ...directives,
   ];
   const child = spawn(process.execPath, args, { stdio: ['ignore', log, log] });
   fs.closeSync(log);
-  return { number, port, child, ended: false, log: file, logFrom };
+  return { ...place, name, child, ended: false, log: file, logFrom };
 }
 
 /** The last error that a server printed before it ended. */
@@ -93,6 +105,7 @@ function lastWords({ log, logFrom }: LocalNode): string {
 const OWN_PORTS = [
   'tls-port',
   'metrics-port',
+  'site-port',
   'cluster-announce-port',
   'cluster-announce-tls-port',
   'cluster-announce-bus-port',
@@ -108,8 +121,8 @@ export function directivesOf(i: number, directives: readonly string[]): string[]
   ]);
 }
 
-/** The ring as a node sees it; null when the node does not answer. */
-async function ringOf(port: number, password: string | undefined): Promise<Fields | null> {
+/** A node's reply to a subcommand of `DYNAMO`; null when the node does not answer. */
+async function ask(port: number, password: string | undefined, subcommand: string): Promise<Reply> {
   try {
     const node = await ToolConnection.open(
       '127.0.0.1',
@@ -118,7 +131,7 @@ async function ringOf(port: number, password: string | undefined): Promise<Field
       CONNECT_MS,
     );
     try {
-      return pairs(await node.ask(CONNECT_MS, 'DYNAMO', 'RING'));
+      return await node.ask(CONNECT_MS, 'DYNAMO', subcommand);
     } finally {
       node.close();
     }
@@ -128,8 +141,9 @@ async function ringOf(port: number, password: string | undefined): Promise<Field
 }
 
 /** Does every node own partitions, have their data, and see the others? */
-async function isReady(nodes: readonly LocalNode[], password: string | undefined): Promise<boolean> {
-  const rings = await Promise.all(nodes.map((n) => ringOf(n.port, password)));
+async function isFormed(nodes: readonly LocalNode[], password: string | undefined): Promise<boolean> {
+  const replies = await Promise.all(nodes.map((n) => ask(n.port, password, 'RING')));
+  const rings = replies.map((reply): Fields | null => (reply === null ? null : pairs(reply)));
   const ids = rings.map((r) => String(listOf(r?.['nodes'] ?? null).find((x) => x['state'] === 'self')?.['id'] ?? ''));
   return rings.every((r) => {
     if (r === null || Number(r['moving']) !== 0 || r['layout'] !== rings[0]?.['layout']) return false;
@@ -141,30 +155,54 @@ async function isReady(nodes: readonly LocalNode[], password: string | undefined
   });
 }
 
+/** Is every site a whole cluster, and in step with all others? */
+async function isReady(nodes: readonly LocalNode[], password: string | undefined): Promise<boolean> {
+  const sites = new Set(nodes.map((n) => n.site));
+  for (const site of sites) {
+    const members = nodes.filter((n) => n.site === site);
+    if (!(await isFormed(members, password))) return false;
+  }
+  if (sites.size === 1) return true;
+  const lists = await Promise.all(nodes.map(async (n) => listOf(await ask(n.port, password, 'SITES'))));
+  return lists.every((list) => list.filter((site) => site['state'] === 'in-step').length >= sites.size - 1);
+}
+
 /** Resolves with the exit code once all servers have ended. */
 export async function local(count: string, directives: string[], options: LocalOptions): Promise<number> {
   const size = Number(count);
   const first = Number(options.port);
   if (!Number.isInteger(size) || size < 1 || size > MAX_NODES) throw new Error(`NODES is a number up to ${MAX_NODES}`);
-  if (!Number.isInteger(first) || first < 1 || first + size + BUS_PORT_OFFSET > 65_536)
+  if (options.sites === undefined && options.rtt !== undefined) throw new Error('--rtt needs --sites');
+  const sites = options.sites === undefined ? null : new LocalSites(size, options, directives);
+  const total = size * (sites?.names.length ?? 1);
+  if (total > MAX_NODES) throw new Error(`all sites together have up to ${MAX_NODES} nodes`);
+  if (!Number.isInteger(first) || first < 1 || first + total + BUS_PORT_OFFSET > 65_536)
     throw new Error(`--port must leave room for the bus ports, ${BUS_PORT_OFFSET} above the client ports`);
   const directory = path.resolve(options.dir);
   fs.mkdirSync(directory, { recursive: true });
-  const ports = Array.from({ length: size }, (_, i) => first + i);
-  const common = ['--cluster-seeds', ports.map((p) => `127.0.0.1:${p + BUS_PORT_OFFSET}`).join(' ')];
-  common.push('--cluster-auto-join', 'yes', '--cluster-secret', secretIn(directory), '--bind', '127.0.0.1');
+  const places = Array.from(
+    { length: total },
+    (_, i): Place => ({ number: (i % size) + 1, site: sites?.siteOf(i), port: first + i }),
+  );
+  const common = ['--cluster-auto-join', 'yes', '--cluster-secret', secretIn(directory), '--bind', '127.0.0.1'];
   if (options.password !== undefined) common.push('--requirepass', options.password);
   for (const name of ['n', 'r', 'w', 'partitions'] as const)
     if (options[name] !== undefined) common.push(`--cluster-${name}`, options[name]);
-  const nodes = ports.map((port, i) =>
-    start(
-      i + 1,
-      port,
-      [...common, '--cluster-port', String(port + BUS_PORT_OFFSET), ...directivesOf(i, directives)],
-      directory,
-    ),
-  );
-  return new Cluster(nodes, options).run();
+  try {
+    await sites?.open();
+    const nodes = places.map((place, i) => {
+      const seeds = places.filter((p) => p.site === place.site).map((p) => `127.0.0.1:${p.port + BUS_PORT_OFFSET}`);
+      const bus = ['--cluster-seeds', seeds.join(' '), '--cluster-port', String(place.port + BUS_PORT_OFFSET)];
+      return start(
+        place,
+        [...bus, ...common, ...directivesOf(i, directives), ...(sites?.directivesOf(i) ?? [])],
+        directory,
+      );
+    });
+    return await new Cluster(nodes, options).run();
+  } finally {
+    sites?.close();
+  }
 }
 
 class Cluster {
@@ -197,7 +235,7 @@ class Cluster {
 
   /** A node could not start, so the cluster will never be complete: the others are stopped. */
   private giveUp(node: LocalNode): void {
-    printProgress(`gramme: node ${node.number} could not start: ${lastWords(node)}`);
+    printProgress(`gramme: node ${node.name} could not start: ${lastWords(node)}`);
     this.failed = true;
     this.stop();
   }
@@ -230,10 +268,10 @@ class Cluster {
       this.nodes.map(
         (n) =>
           new Promise<void>((resolve) => {
-            n.child.once('error', (error) => printLine(`node ${n.number} could not be started: ${error.message}`));
+            n.child.once('error', (error) => printLine(`node ${n.name} could not be started: ${error.message}`));
             n.child.once('close', (code, signal) => {
               n.ended = true;
-              if (!this.stopping) printLine(`node ${n.number} has ended: ${signal ?? `exit code ${code}`}`);
+              if (!this.stopping) printLine(`node ${n.name} has ended: ${signal ?? `exit code ${code}`}`);
               if (!this.stopping && !this.ready && (code ?? 0) !== 0) this.giveUp(n);
               resolve();
             });
@@ -244,7 +282,8 @@ class Cluster {
     process.once('exit', () => this.signal('SIGKILL'));
     this.followParent();
     for (const n of this.nodes)
-      if (!this.options.json) printLine(`node ${n.number}  127.0.0.1:${n.port}  pid ${n.child.pid}`);
+      if (!this.options.json)
+        printLine(`node ${n.name}  127.0.0.1:${n.port}  pid ${n.child.pid}${n.site ? `  site ${n.site}` : ''}`);
     void this.announce();
     await over;
     return this.stopping && !this.failed ? 0 : 1;
@@ -255,7 +294,9 @@ class Cluster {
       if (await isReady(this.nodes, this.options.password)) {
         this.ready = true;
         if (this.options.json)
-          sayJson({ nodes: this.nodes.map((n) => ({ number: n.number, port: n.port, pid: n.child.pid })) });
+          sayJson({
+            nodes: this.nodes.map((n) => ({ number: n.number, port: n.port, pid: n.child.pid, site: n.site })),
+          });
         printLine('cluster ready');
         return;
       }

@@ -92,6 +92,8 @@ export async function main(argv: string[]): Promise<number> {
     .argument('[directives...]', "directives for every server, after '--'")
     .option('-p, --port <port>', "the first node's client port; the others follow, the bus is 10000 above", '7001')
     .requiredOption('--dir <directory>', 'where the nodes keep their data, logs and secret')
+    .option('--sites <count>', 'so many linked sites (a, b, ...) of <nodes> nodes each; site ports are 11000 above')
+    .option('--rtt <ms>', 'with --sites: the time of a round trip between them')
     .option('--n <n>', 'nodes that hold each key')
     .option('--r <r>', 'nodes that answer a read')
     .option('--w <w>', 'nodes that hold a write before it is acknowledged')

@@ -14,6 +14,8 @@ export async function launch(directives: Directives): Promise<RunningServer> {
     if (!directives.port) free.port = await node.transport.reserve(HOST);
     // by default the bus port is 10,000 above the client port, and may not exist
     if (hasPeers(asked) && !directives['cluster-port']) free['cluster-port'] = await node.transport.reserve(HOST);
+    if (asked.list('site-seeds').length > 0 && !directives.port && !directives['site-port'])
+      free['site-port'] = await node.transport.reserve(HOST);
     const config = configOf(directives, free);
     await node.start(config, await engineOf(config, log), log);
     await node.ready();

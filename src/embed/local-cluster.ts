@@ -7,16 +7,18 @@ import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { GrammeError } from '../base/errors.ts';
+import { isRtt, MAX_RTT_MS } from '../cli/relay.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import type { Config } from '../config/config.ts';
-import type { Directives, RunningCluster, RunningNode } from '../index.ts';
+import type { ClusterShape, Directives, RunningCluster, RunningNode } from '../index.ts';
 import type { OpenLog } from '../platform/os/log.ts';
 import { digestOf } from '../store/digest.ts';
 import { MemoryEngine } from '../store/engine/memory-engine.ts';
 import { configOf, HOST, logOf, urlOf } from './directives.ts';
 import { HostedNode } from './hosted-node.ts';
+import { sitesOfNodes } from './shape.ts';
+import { SiteNetwork } from './site-network.ts';
 
-const MOST_NODES = 16;
 const SETTLE_MS = 30_000;
 const LOOK_MS = 10;
 
@@ -25,14 +27,16 @@ class Place implements RunningNode {
   readonly host = HOST;
   readonly port: number;
   readonly url: string;
+  readonly site: string;
   /** The id that the node has chosen, and keeps. */
   id = '';
   readonly config: Config;
   readonly engine = new MemoryEngine();
   node: HostedNode;
 
-  constructor(node: HostedNode, config: Config) {
+  constructor(node: HostedNode, config: Config, site: string) {
     this.node = node;
+    this.site = site;
     this.config = config;
     this.port = config.num('port');
     this.url = urlOf(config, this.port);
@@ -52,37 +56,44 @@ export class LocalCluster implements RunningCluster {
   private readonly log: OpenLog;
   /** Pairs that are cut off from each other, the lower number first. */
   private readonly cuts = new Set<string>();
+  /** Null without sites. */
+  private network: SiteNetwork | null = null;
 
   private constructor(log: OpenLog) {
     this.log = log;
   }
 
-  static async start(count: number, directives: Directives): Promise<LocalCluster> {
-    if (!Number.isInteger(count) || count < 1 || count > MOST_NODES)
-      throw new GrammeError('CONFIG', `a cluster in one process has 1 to ${MOST_NODES} nodes`);
+  static async start(shape: number | ClusterShape, directives: Directives): Promise<LocalCluster> {
+    const sites = sitesOfNodes(shape);
     const asked = configOf(directives);
     if (asked.get('engine') !== 'memory') throw new GrammeError('CONFIG', 'a cluster in one process is in memory');
     if (directives.port) throw new GrammeError('CONFIG', 'port: each node has one of its own');
     const cluster = new LocalCluster(logOf(directives, asked));
-    const nodes = Array.from({ length: count }, () => new HostedNode());
+    const nodes = sites.map(() => new HostedNode());
     try {
       const ports = await Promise.all(
         nodes.map(async ({ transport }) => [await transport.reserve(HOST), await transport.reserve(HOST)]),
       );
-      const common: Directives = {
-        'cluster-secret': randomBytes(16).toString('hex'),
-        'cluster-seeds': ports.map(([, bus]) => `${HOST}:${bus}`),
-        'cluster-auto-join': true,
-      };
+      const hasSites = sites[0] !== '';
+      const sitePorts = hasSites ? await Promise.all(nodes.map(({ transport }) => transport.reserve(HOST))) : [];
+      if (hasSites) cluster.network = new SiteNetwork(sitePorts, (i, j) => cluster.isCut(i, j));
+      const common: Directives = { 'cluster-secret': randomBytes(16).toString('hex'), 'cluster-auto-join': true };
       nodes.forEach((node, i) => {
-        const own = { port: ports[i][0], 'cluster-port': ports[i][1] };
-        cluster.places.push(new Place(node, configOf(common, directives, own)));
+        const seeds = ports.filter((_, k) => sites[k] === sites[i]).map(([, bus]) => `${HOST}:${bus}`);
+        const own: Directives = { port: ports[i][0], 'cluster-port': ports[i][1] };
+        if (hasSites) {
+          own['site-name'] = sites[i];
+          own['site-port'] = sitePorts[i];
+          own['site-seeds'] = sitePorts.filter((_, k) => sites[k] !== sites[i]).map((port) => `${HOST}:${port}`);
+        }
+        cluster.places.push(new Place(node, configOf(common, { 'cluster-seeds': seeds }, directives, own), sites[i]));
       });
       await Promise.all(cluster.places.map((place) => cluster.open(place)));
       await cluster.settled();
       return cluster;
     } catch (error) {
       for (const node of nodes) node.kill();
+      await cluster.network?.close();
       cluster.log.close();
       throw error;
     }
@@ -99,6 +110,7 @@ export class LocalCluster implements RunningCluster {
   }
 
   private async open(place: Place): Promise<void> {
+    place.node.transport.detour = (port) => this.network?.detour(this.places.indexOf(place), port) ?? null;
     await place.node.start(place.config, place.engine, this.log);
     place.id = place.node.server.nodeId;
     this.applyCuts();
@@ -107,16 +119,20 @@ export class LocalCluster implements RunningCluster {
 
   // ------------------------------------------------------------------ faults
 
-  private areCut(a: Place, b: Place): boolean {
-    const [i, j] = [this.places.indexOf(a), this.places.indexOf(b)];
+  private isCut(i: number, j: number): boolean {
     return this.cuts.has(i < j ? `${i} ${j}` : `${j} ${i}`);
   }
 
+  private areCut(a: Place, b: Place): boolean {
+    return this.isCut(this.places.indexOf(a), this.places.indexOf(b));
+  }
+
   private applyCuts(): void {
+    this.network?.apply();
     for (const a of this.places) {
       if (a.state === 'down' || a.id === '') continue;
       for (const b of this.places) {
-        if (b === a || b.id === '') continue;
+        if (b === a || b.id === '' || b.site !== a.site) continue;
         if (this.areCut(a, b)) a.cluster.bus.sever(b.id);
         else a.cluster.bus.heal(b.id);
       }
@@ -131,9 +147,24 @@ export class LocalCluster implements RunningCluster {
     this.applyCuts();
   }
 
+  cutSite(name: string): void {
+    const all = [...this.places.keys()];
+    const inside = all.filter((i) => this.places[i].site === name);
+    if (this.network === null || inside.length === 0) throw new RangeError(`there is no site ${name}`);
+    const outside = all.filter((i) => !inside.includes(i));
+    this.cut(inside, outside);
+  }
+
   heal(): void {
     this.cuts.clear();
     this.applyCuts();
+    for (const { state, node } of this.places) if (state === 'up') node.server.sites?.links?.bus.bus.dialer.dialNow();
+  }
+
+  slowSites(rttMs: number): void {
+    if (this.network === null) throw new RangeError('this cluster has no sites');
+    if (!isRtt(rttMs)) throw new RangeError(`a round trip takes 0 to ${MAX_RTT_MS} ms`);
+    this.network.slow(rttMs);
   }
 
   pause(i: number): void {
@@ -157,6 +188,7 @@ export class LocalCluster implements RunningCluster {
 
   async stop(): Promise<void> {
     for (const { node } of this.places) node.kill();
+    await this.network?.close();
     this.log.close();
   }
 
@@ -167,7 +199,7 @@ export class LocalCluster implements RunningCluster {
     // a node that is killed or paused while it is asked never answers
     const late = sleep(timeoutMs, 'a node does not answer', { ref: false });
     for (;;) {
-      const why = this.unsettled() ?? (await Promise.race([this.difference(), late]));
+      const why = this.unsettled() ?? this.outOfStep() ?? (await Promise.race([this.difference(), late]));
       if (why === null) return;
       if (performance.now() >= until) throw new Error(`not settled after ${timeoutMs} ms: ${why}`);
       await sleep(LOOK_MS);
@@ -183,11 +215,35 @@ export class LocalCluster implements RunningCluster {
       if (startupGate.isClosed || !ring.isMember(a.id)) return `${name} is starting`;
       if (ring.movingPartitions().length > 0) return `${name} sees ${ring.movingPartitions().length} partitions moving`;
       for (const b of this.places) {
-        if (b === a) continue;
+        if (b === a || b.site !== a.site) continue;
         const reaches = b.state === 'up' && !this.areCut(a, b);
         if (peers.isHealthy(b.id) !== reaches)
           return `${name} does not know yet that node ${this.places.indexOf(b)} is ${reaches ? 'there' : 'out of reach'}`;
         if (reaches && ring.digest() !== b.cluster.ring.digest()) return `${name} has another ring than others`;
+      }
+    }
+    return null;
+  }
+
+  /** No cut runs between or through these two sites. */
+  private areLinked(one: string, other: string): boolean {
+    const up = this.places.filter((p) => p.state === 'up' && (p.site === one || p.site === other));
+    return up.every((a) => up.every((b) => !this.areCut(a, b)));
+  }
+
+  /** A node that has not noticed what is between it and another site; null for none. */
+  private outOfStep(): string | null {
+    const up = this.places.filter((p) => p.state === 'up');
+    for (const a of up) {
+      const told = a.node.server.sites?.status() ?? [];
+      for (const site of new Set(this.places.map((p) => p.site))) {
+        const state = told.find(({ name }) => name === site)?.state;
+        if (site === a.site || state === 'forgotten') continue;
+        const far = this.places.filter((b) => b.site === site);
+        const isGone = far.every((b) => b.state === 'down' || this.areCut(a, b));
+        const isThere = far.some((b) => b.state === 'up') && this.areLinked(a.site, site);
+        if (isGone ? state !== 'unreachable' : isThere && state !== 'in-step')
+          return `node ${this.places.indexOf(a)} sees site ${site} ${state ?? 'nowhere'}`;
       }
     }
     return null;
@@ -199,9 +255,9 @@ export class LocalCluster implements RunningCluster {
     if (up.length === 0) return null;
     // partitions with the same homes are compared together
     const groups = new Map<string, number[]>();
-    const { ring } = up[0].cluster;
-    for (let p = 0; p < ring.partitions; p++) {
-      const homes = ring.homes(p).join();
+    const rings = up.filter((a) => up.find((b) => b.site === a.site) === a).map((a) => a.cluster.ring);
+    for (let p = 0; p < rings[0].partitions; p++) {
+      const homes = rings.flatMap((ring) => ring.homes(p)).join();
       const group = groups.get(homes);
       if (group === undefined) groups.set(homes, [p]);
       else group.push(p);
@@ -213,7 +269,7 @@ export class LocalCluster implements RunningCluster {
       );
       for (const [i, a] of replicas.entries())
         for (const [j, b] of replicas.entries())
-          if (digests[i] !== digests[j] && !this.areCut(a, b))
+          if (digests[i] !== digests[j] && (a.site === b.site ? !this.areCut(a, b) : this.areLinked(a.site, b.site)))
             return `nodes ${this.places.indexOf(a)} and ${this.places.indexOf(b)} hold different data`;
     }
     return null;

@@ -57,6 +57,8 @@ class NodeConnection implements Connection {
 }
 
 export class NodeTransport implements Transport {
+  /** The port to dial in place of this one; null for none. */
+  detour: (port: number) => Promise<number> | null = () => null;
   private readonly base: Transport;
   private readonly time: PausableTime;
   private readonly connections = new Set<NodeConnection>();
@@ -93,7 +95,8 @@ export class NodeTransport implements Transport {
   connect(options: ConnectOptions): Promise<Connection> {
     return new Promise((resolve, reject) => {
       if (this.time.isDead) return;
-      this.base.connect(options).then(
+      const dialled = this.detour(options.port)?.then((port) => this.base.connect({ ...options, port }));
+      (dialled ?? this.base.connect(options)).then(
         (inner) => {
           const connection = this.adopt(inner);
           this.run(() => resolve(connection));

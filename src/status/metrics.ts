@@ -7,6 +7,7 @@ import { memoryUse } from '../commands/admin/info.ts';
 import type { Metrics } from '../ports/metrics.ts';
 import type { GrammeServer } from '../server/server.ts';
 import { MOST_SIBLINGS } from '../store/keyspace/key-stats.ts';
+import { registerSiteMetrics } from './site-metrics.ts';
 
 const PERCENTILES: readonly [name: string, percent: number][] = [
   ['p50', 50],
@@ -125,4 +126,7 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   counter('bus_frames_in', 'Frames from other nodes.', () => bus.stats.framesIn);
   counter('bus_frames_out', 'Frames to other nodes.', () => bus.stats.framesOut);
   counter('bus_writes', 'Writes to connections with other nodes: frames go out together.', () => bus.stats.writes);
+
+  const { sites } = server;
+  if (sites?.mayExist) registerSiteMetrics(sites, metrics);
 }

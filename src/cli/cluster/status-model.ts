@@ -49,6 +49,15 @@ export interface NodeStatus {
   doubt: string;
 }
 
+/** Another site. Its state and lag are the worst that a member tells. */
+export interface OtherSite {
+  name: string;
+  id: string;
+  nodes: number;
+  state: 'in-step' | 'catching-up' | 'unreachable';
+  lagMs: number;
+}
+
 export interface ClusterStatus {
   ok: boolean;
   nodes: NodeStatus[];
@@ -61,4 +70,7 @@ export interface ClusterStatus {
   moving: number;
   hints: number;
   problems: Problem[];
+  /** This site's name, and the other sites. Both are absent without sites. */
+  site?: string;
+  sites?: OtherSite[];
 }

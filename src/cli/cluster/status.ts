@@ -20,6 +20,8 @@ import {
 } from '../client/node-options.ts';
 import { problemsOf } from './problems.ts';
 import { type Reason, whyNot } from './reachability.ts';
+import { lagWords, siteProblemsOf } from './site-problems.ts';
+import { askSites, type SiteView, worstOf } from './sites.ts';
 import type { ClusterStatus, NodeStatus } from './status-model.ts';
 
 /** How long a node has for each answer, in ms. */
@@ -31,17 +33,19 @@ export interface Answers {
   info: Record<string, string>;
   ring: Fields;
   hints: Fields;
+  sites: SiteView | null;
 }
 
 export async function askNode(node: Pick<ToolConnection, 'ask'>): Promise<Answers> {
   const asked = Date.now();
   const info = infoFields(String(await node.ask(ANSWER_MS, 'INFO', 'everything')));
   const clockOffset = Number(info['server_time_usec']) / 1e6 - (asked + Date.now()) / 2000;
-  const [ring, hints] = await Promise.all([
+  const [ring, hints, sites] = await Promise.all([
     node.ask(ANSWER_MS, 'DYNAMO', 'RING'),
     node.ask(ANSWER_MS, 'DYNAMO', 'HINTS'),
+    askSites(node, info, ANSWER_MS),
   ]);
-  return { clockOffset, info, ring: pairs(ring), hints: pairs(hints) };
+  return { clockOffset, info, ring: pairs(ring), hints: pairs(hints), sites };
 }
 
 /** Keys of all databases. */
@@ -115,12 +119,14 @@ export async function statusOf(
   entry: string,
   ask: (address: string) => Promise<Answers>,
 ): Promise<ClusterStatus> {
+  const siteViews = new Map<string, SiteView | null>();
   const nodes = await Promise.all(
     listOf(ring['nodes']).map(async (about) => {
       const address = about['state'] === 'self' ? entry : String(about['address']);
       try {
         const answers = await ask(address);
         if (answers.info['node_id'] !== about['id']) return nodeStatus(about, null, 'replaced');
+        siteViews.set(String(about['id']), answers.sites);
         return nodeStatus(about, answers, '');
       } catch (error) {
         return nodeStatus(about, null, await whyNot(splitAddress(address).host, error));
@@ -145,7 +151,12 @@ export async function statusOf(
     hints: nodes.reduce((sum, n) => sum + Object.values(n.hints).reduce((a, b) => a + b, 0), 0),
     problems: [],
   };
-  status.problems = problemsOf(status);
+  const views = members.filter((n) => n.up).map(({ id, address }) => ({ address, view: siteViews.get(id) ?? null }));
+  if (views.some(({ view }) => view !== null)) {
+    status.site = views.map(({ view }) => view?.name).find(Boolean) ?? '';
+    status.sites = worstOf(views);
+  }
+  status.problems = [...problemsOf(status), ...siteProblemsOf(views)];
   status.ok &&= status.problems.length === 0;
   return status;
 }
@@ -209,6 +220,9 @@ export async function status(target: Target): Promise<boolean> {
       printLine(`               ${count} at ${n.address} for ${to}`);
     }
   }
+  if (s.site) printLine(`this site      ${s.site}`);
+  for (const { name, nodes, state, lagMs } of s.sites ?? [])
+    printLine(`other site     ${name}: ${nodes} ${nodes === 1 ? 'node' : 'nodes'}, ${state}, lag ${lagWords(lagMs)}`);
   for (const { what, advice } of s.problems) printLine(`problem        ${what}\n               ${advice}`);
   printLine(`verdict        ${s.ok ? 'all is well' : 'not all is well'}`);
   return s.ok;

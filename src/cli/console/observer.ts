@@ -7,7 +7,7 @@ import type { Drawn } from '../../status/markup.ts';
 import { byAddress, drawRing } from '../../status/ring-svg.ts';
 import { type Fields, listOf, pairs } from '../client/node-options.ts';
 import { askNode, statusOf } from '../cluster/status.ts';
-import type { ClusterStatus, NodeStatus } from '../cluster/status-model.ts';
+import type { ClusterStatus, NodeStatus, OtherSite } from '../cluster/status-model.ts';
 import { type Nodes, textOf } from './nodes.ts';
 import { type Sample, Series } from './series.ts';
 
@@ -39,6 +39,9 @@ export interface Overview {
   partitions: number;
   layout: number;
   samples: Sample[];
+  /** This site's name, and the other sites. Both are absent without sites. */
+  site?: string;
+  sites?: OtherSite[];
 }
 
 interface Look {
@@ -143,7 +146,7 @@ export class Observer {
     if (this.last === null) return;
     const { status } = this.last;
     const nodes = status.nodes.map((n): NodeStatus => ({ ...n, up: false, reason: n.reason || 'no answer' }));
-    this.last = { ...this.last, status: { ...status, nodes, up: 0, ok: false, problems: [] } };
+    this.last = { ...this.last, status: { ...status, nodes, up: 0, ok: false, problems: [], sites: undefined } };
     this.series.add(Date.now(), nodes, new Map(), '', status.n);
   }
 
@@ -179,7 +182,7 @@ export class Observer {
       problems: status.problems.filter((p) => !nodes.some((n) => !n.up && p.what.startsWith(`${n.address} `))),
       target: targetOf(this.nodes.entry),
     };
-    const { moving, partitions, layout } = status;
+    const { moving, partitions, layout, site, sites } = status;
     return {
       now: Date.now(),
       entry: this.nodes.entry,
@@ -187,7 +190,7 @@ export class Observer {
       ring: drawRing({ nodes, partitions, moving, secondsLeft }),
       nodes,
       keys: this.series.keys,
-      ...{ moving, partitions, layout },
+      ...{ moving, partitions, layout, site, sites },
       samples: this.series.since(after),
     };
   }

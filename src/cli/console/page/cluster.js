@@ -1,4 +1,4 @@
-// The ring, the nodes, and who joins and leaves.
+// The ring, the nodes, who joins and leaves, and the other sites.
 import { api } from './api.js';
 import { showCharts } from './charts.js';
 import { ask, drawn, el, show, table } from './dom.js';
@@ -22,6 +22,8 @@ const HEAD = [
   '',
 ];
 
+const SITE_HEAD = ['Site', 'State', '#Nodes', '#Lag'];
+
 export function showCluster(section, state) {
   const { overview, about } = state;
   if (overview === null) return;
@@ -39,7 +41,22 @@ export function showCluster(section, state) {
     'at-rest',
     overview.nodes.every((n) => n.fetching === 0),
   );
+  const { site, sites = [] } = overview;
+  parts.sites.hidden = sites.length === 0;
+  parts.sitesTitle.textContent = site ? `Other sites, as ${site} sees them` : 'Other sites';
+  show(parts.sitesBody, sites, () => sites.map(siteRow));
   showCharts(parts.charts, state);
+}
+
+function siteRow({ name, state, nodes, lagMs }) {
+  return el(
+    'tr',
+    { class: state === 'unreachable' ? 'ill' : null },
+    el('td', {}, name),
+    el('td', {}, state.replace('-', ' ')),
+    el('td', { class: 'n', 'data-label': 'Nodes' }, count(nodes)),
+    el('td', { class: 'n', 'data-label': 'Lag' }, lagMs < 1000 ? `${lagMs} ms` : span(lagMs / 1000)),
+  );
 }
 
 function build(section, rights) {
@@ -58,17 +75,21 @@ function build(section, rights) {
         ),
       )
     : null;
+  const sitesTitle = el('h2', {});
+  const sitesList = table('Other sites', SITE_HEAD, []);
+  const sites = el('div', { class: 'sites' }, sitesTitle, sitesList);
   const charts = el('div', {});
   section.append(
     el(
       'div',
       { class: 'split' },
       el('section', { class: 'card', 'aria-label': 'The ring' }, ring, facts),
-      el('section', { class: 'card' }, el('h2', {}, 'Nodes'), list, join),
+      el('section', { class: 'card' }, el('h2', {}, 'Nodes'), list, join, sites),
     ),
     charts,
   );
-  return { ring, facts, rows, body: list.querySelector('tbody'), join, charts };
+  const [body, sitesBody] = [list, sitesList].map((x) => x.querySelector('tbody'));
+  return { ring, facts, rows, body, join, sites, sitesTitle, sitesBody, charts };
 }
 
 function stateOf(n, isMoving) {

@@ -1,0 +1,62 @@
+/** Finds what is wrong between this site and the others. */
+import { duration } from '../../status/health.ts';
+import { type MemberView, worstOf } from './sites.ts';
+import type { OtherSite, Problem } from './status-model.ts';
+
+/** A site with a longer lag, in ms, is far behind. */
+const FAR_BEHIND_MS = 60_000;
+const LOOK_AT_LINK = 'look at the network and at site-port; the logs tell of a wrong cluster-secret or certificate';
+
+export const lagWords = (ms: number) => (ms < 1000 ? `${ms} ms` : duration(ms / 1000));
+
+/** @param members those that are up */
+export function siteProblemsOf(members: readonly MemberView[]): Problem[] {
+  if (members.every(({ view }) => view === null)) return [];
+  const seeded = members.filter(({ view }) => view?.hasSeeds);
+  const sites = worstOf(seeded);
+  const problems = members
+    .filter((member) => !seeded.includes(member))
+    .map(({ address }) => ({
+      what: `${address} has no site-seeds: it sends nothing to other sites`,
+      advice: 'restart it with site-seeds, as every member of a linked site needs them',
+    }));
+  if (seeded.length > 0 && seeded.every(({ view }) => view!.hasMetNone))
+    problems.push({ what: 'site-seeds is set, and no other site has been met', advice: LOOK_AT_LINK });
+  return [...problems, ...sites.flatMap((site) => problemsWith(site, seeded, sites)), ...findRefusals(members)];
+}
+
+function problemsWith(site: OtherSite, members: readonly MemberView[], all: readonly OtherSite[]): Problem[] {
+  const { name, id, state, lagMs } = site;
+  // a node counts the lag from its own start at most
+  const lag = `it may lack the writes of the last ${lagWords(lagMs)} or more`;
+  if (state !== 'unreachable') {
+    if (lagMs <= FAR_BEHIND_MS) return [];
+    const advice = 'if the lag does not fall, the link or that site is too slow for these writes';
+    return [{ what: `site ${name} is far behind: ${lag}`, advice }];
+  }
+  const opinions = members.flatMap(({ address, view }) =>
+    view!.others.filter((other) => other.id === id).map((other) => ({ ...other, address, graceMs: view!.graceMs })),
+  );
+  if (opinions.some(({ linkedNodes }) => linkedNodes > 0)) {
+    const who = opinions.filter((opinion) => opinion.state === 'unreachable').map(({ address }) => address);
+    const what = `site ${name}, or a part of it, is unreachable from ${who.join(', ')}: ${lag}`;
+    return [{ what, advice: `run gramme status there, and ${LOOK_AT_LINK}` }];
+  }
+  const what = `site ${name} is unreachable: ${lag}`;
+  if (!opinions.every(({ graceMs }) => graceMs > 0 && lagMs > graceMs))
+    return [{ what, advice: `it catches up when it is back. If it runs, ${LOOK_AT_LINK}` }];
+  const word = all.some((other) => other !== site && other.name === name) ? id : name;
+  const advice = `that is longer than tombstone-grace, and tombstones and expired keys stay until it is back. Only if it is lost for good: DYNAMO SITES FORGET ${word}`;
+  return [{ what, advice }];
+}
+
+/** One problem for each reason. */
+function findRefusals(members: readonly MemberView[]): Problem[] {
+  const byReason = new Map<string, Set<string>>();
+  for (const { address, why } of members.flatMap(({ view }) => view?.refused ?? []))
+    byReason.set(why, (byReason.get(why) ?? new Set()).add(address));
+  return [...byReason].map(([why, addresses]) => {
+    const where = [...addresses].filter(Boolean).sort().join(', ');
+    return { what: `the link with another site is refused${where && ` (${where})`}`, advice: why };
+  });
+}

@@ -1,0 +1,73 @@
+/** Other sites for `gramme status` and the console: what each member says of them, and the worst of that. */
+import type { ToolConnection } from '../client/connection.ts';
+import { listOf, pairs } from '../client/node-options.ts';
+import type { OtherSite } from './status-model.ts';
+
+/** From good to bad. */
+const STATES: readonly string[] = ['in-step', 'catching-up', 'unreachable'];
+
+/** What one node says. */
+export interface SiteView {
+  /** The name of its own site. */
+  name: string;
+  others: (OtherSite & { linkedNodes: number })[];
+  refused: { address: string; why: string }[];
+  /** It knows no other site, not even a forgotten one. */
+  hasMetNone: boolean;
+  /** False only if it says so. */
+  hasSeeds: boolean;
+  /** Its `tombstone-grace`; 0 for ever, and where that was not asked or not told. */
+  graceMs: number;
+}
+
+export interface MemberView {
+  address: string;
+  /** Null if it knows nothing of sites. */
+  view: SiteView | null;
+}
+
+/** While all is well `INFO` says enough. The further questions may be refused: the user need not have the rights. */
+export async function askSites(
+  node: Pick<ToolConnection, 'ask'>,
+  info: Record<string, string>,
+  timeoutMs: number,
+): Promise<SiteView | null> {
+  if (info['sites'] === undefined) return null;
+  const others = Array.from({ length: Number(info['sites']) }, (_, i) => {
+    const { name, id, state, ...n } = Object.fromEntries(info[`site${i}`].split(',').map((pair) => pair.split('=')));
+    return { name, id, state, nodes: Number(n.nodes), linkedNodes: Number(n.linked_nodes), lagMs: Number(n.lag_ms) };
+  });
+  const askIf = (isNeeded: boolean, ...args: string[]) =>
+    isNeeded ? node.ask(timeoutMs, ...args).catch(() => null) : null;
+  const refusals = Number(info['site_nodes_refused']);
+  const isUnlinked = others.some((site) => site.linkedNodes === 0);
+  const [rows, settings] = await Promise.all([
+    askIf(refusals > 0 || others.length === 0, 'DYNAMO', 'SITES'),
+    askIf(isUnlinked, 'CONFIG', 'GET', 'site-seeds', 'tombstone-grace'),
+  ]);
+  const refused = listOf(rows)
+    .filter((row) => row['state'] === 'refused')
+    .map((row) => ({ address: String(row['address']), why: String(row['why']) }));
+  if (rows === null && refusals > 0) refused.push({ address: '', why: 'DYNAMO SITES says why' });
+  return {
+    name: info['site_name'],
+    others,
+    refused,
+    hasMetNone: rows !== null && listOf(rows).length === 0,
+    hasSeeds: pairs(settings)['site-seeds'] !== '',
+    graceMs: Number(pairs(settings)['tombstone-grace'] ?? 0) * 1000,
+  };
+}
+
+/** Each other site with the worst state and the longest lag that a member tells. */
+export function worstOf(members: readonly MemberView[]): OtherSite[] {
+  const sites = new Map<string, OtherSite>();
+  for (const { name, id, nodes, state, lagMs } of members.flatMap(({ view }) => view?.others ?? [])) {
+    const site = sites.get(id) ?? { name, id, nodes, state, lagMs };
+    if (STATES.indexOf(state) > STATES.indexOf(site.state)) site.state = state;
+    site.nodes = Math.max(site.nodes, nodes);
+    site.lagMs = Math.max(site.lagMs, lagMs);
+    sites.set(id, site);
+  }
+  return [...sites.values()].sort((a, b) => a.name.localeCompare(b.name) || a.id.localeCompare(b.id));
+}

@@ -1,0 +1,89 @@
+/** Stands between two nodes on this machine, as the long way between two sites does: it can be slow, and be cut. */
+import { once } from 'node:events';
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
+import { performance } from 'node:perf_hooks';
+import { pipeline, Transform } from 'node:stream';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+const HOST = '127.0.0.1';
+/** With a longer round trip, in ms, nodes would give up their handshakes. */
+export const MAX_RTT_MS = 1000;
+/** Reads of a socket that may be under way in one direction. Then the sender has to wait. */
+const MAX_CHUNKS = 1024;
+
+interface Chunk {
+  bytes: Buffer;
+  due: number;
+}
+
+export const isRtt = (ms: number) => ms >= 0 && ms <= MAX_RTT_MS;
+
+export class Relay {
+  /** What it adds to a round trip, in ms. */
+  rttMs = 0;
+  private isCut = false;
+  private readonly target: number;
+  /** One for each connection, which it ends. */
+  private readonly connections = new Set<AbortController>();
+  private readonly server = createServer({ noDelay: true, allowHalfOpen: true }, (socket) => this.accept(socket));
+
+  /** @param target the port that it leads to */
+  constructor(target: number) {
+    this.target = target;
+  }
+
+  /** Resolves with its port. @param port 0 for any free one */
+  async listen(port: number): Promise<number> {
+    await once(this.server.listen(port, HOST), 'listening');
+    return (this.server.address() as AddressInfo).port;
+  }
+
+  /** Ends its connections and takes no others, until `heal`. What is under way is lost. */
+  cut(): void {
+    this.isCut = true;
+    for (const connection of this.connections) connection.abort();
+  }
+
+  heal(): void {
+    this.isCut = false;
+  }
+
+  close(): void {
+    this.cut();
+    this.server.close();
+  }
+
+  private accept(near: Socket): void {
+    if (this.isCut) {
+      near.destroy();
+      return;
+    }
+    const far = connect({ host: HOST, port: this.target, noDelay: true, allowHalfOpen: true });
+    const connection = new AbortController();
+    this.connections.add(connection);
+    connection.signal.addEventListener('abort', () => {
+      this.connections.delete(connection);
+      near.destroy();
+      far.destroy();
+    });
+    this.carry(near, far, connection);
+    this.carry(far, near, connection);
+  }
+
+  private carry(from: Socket, to: Socket, connection: AbortController): void {
+    const stamp = new Transform({
+      readableObjectMode: true,
+      readableHighWaterMark: MAX_CHUNKS,
+      transform: (bytes: Buffer, _, done) => done(null, { bytes, due: performance.now() + this.rttMs / 2 }),
+    });
+    async function* whenDue(chunks: AsyncIterable<Chunk>): AsyncGenerator<Buffer> {
+      for await (const { bytes, due } of chunks) {
+        const ms = due - performance.now();
+        if (ms > 0) await sleep(ms, undefined, { signal: connection.signal });
+        yield bytes;
+      }
+    }
+    from.on('error', () => connection.abort());
+    pipeline(from, stamp, whenDue, to, () => connection.abort());
+  }
+}

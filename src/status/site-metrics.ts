@@ -1,0 +1,30 @@
+/** What a node tells Prometheus of other sites. */
+import type { Metrics } from '../ports/metrics.ts';
+import type { Sites } from '../sites/sites.ts';
+
+export function registerSiteMetrics(sites: Sites, metrics: Metrics): void {
+  const gauge = (name: string, help: string, read: () => number) => metrics.gauge(`gramme_${name}`, help, read);
+  const counter = (name: string, help: string, read: () => number) =>
+    metrics.counter(`gramme_site_${name}_total`, help, read);
+  const linked = () => sites.status().filter(({ state }) => state !== 'forgotten');
+  const countOf = (state: string) => linked().filter((site) => site.state === state).length;
+
+  gauge('sites', 'Other sites that are linked with this one.', () => linked().length);
+  gauge('sites_in_step', 'Other sites that get each write as it is made.', () => countOf('in-step'));
+  gauge('sites_unreachable', 'Other sites of which this node does not reach all keys.', () => countOf('unreachable'));
+  gauge(
+    'sites_lag_seconds',
+    'All other sites have what this node wrote more than this long ago.',
+    () => Math.max(0, ...linked().map(({ lagMs }) => lagMs)) / 1000,
+  );
+  const { links } = sites;
+  if (links === null) return;
+  const { sender, receiver, bus } = links;
+  gauge('site_nodes_refused', 'Nodes of other sites that answer and are not admitted.', () => links.refusals().length);
+  counter('records_sent', 'Writes sent to other sites as they were made.', () => sender.stats.sent);
+  counter('records_taken', 'Writes of other sites that arrived that way.', () => receiver.stats.taken);
+  counter('records_dropped', 'Writes that were not sent, and are left to a comparison.', () => sender.stats.dropped);
+  counter('keys_exchanged', 'Keys that comparisons with other sites have exchanged.', () => bus.stats.keys);
+  counter('bytes_sent', 'Bytes to other sites.', () => bus.bus.stats.bytesOut);
+  counter('bytes_received', 'Bytes from other sites.', () => bus.bus.stats.bytesIn);
+}
