@@ -103,6 +103,7 @@ test('the types work for ES modules and CommonJS', async () => {
     const port: number = server.port;
     const cluster = await startCluster(3);
     cluster.cut([0], [1, 2]);
+    (await startCluster({ nodes: 1, sites: ['a', 'b'] })).cutSite(cluster.nodes[0].site);
     // @ts-expect-error
     cluster.cut(0);
     // @ts-expect-error
