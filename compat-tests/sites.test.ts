@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { after, before, describe, type TestContext, test } from 'node:test';
 import { Redis } from 'ioredis';
 import { Relay } from '../src/cli/relay.ts';
-import { freshDirectory, killLeftovers, refused } from './durability/server.ts';
+import { freshDirectory, killLeftovers, refused, Server } from './durability/server.ts';
 import { Certificates, hasOpenssl } from './lib/certificates.ts';
 import { freePort } from './lib/ports.ts';
 import {
@@ -28,7 +28,7 @@ import type { Member } from './nemesis/cluster.ts';
 
 after(killLeftovers);
 
-const COMMON = ['--notify-keyspace-events', 'Eg$x', '--site-owner', 'lock:* east', '--expire-settle', '200'];
+const COMMON = ['--notify-keyspace-events', 'Eg$x', '--site-owner', 'lock:* east', '--expire-settle', '0'];
 /** So many keys have every node as a coordinator. */
 const KEYS = Array.from({ length: 12 }, (_, i) => `k${i}`);
 
@@ -72,6 +72,12 @@ async function getsNoLink(t: TestContext, address: string, why: RegExp, ...direc
 
 const status = ({ port }: { port: number }, ...options: string[]) =>
   run('status', '--port', String(port), '--check', ...options).done;
+
+/** Stops a node. Does its `node.db` have a value `sites`? */
+async function hasKeptSites({ server, directory }: Member): Promise<boolean> {
+  assert.equal(await server.stop(), 0);
+  return readFileSync(join(directory, 'node.db'), 'latin1').includes('sites');
+}
 
 interface Pair {
   east: Member[];
@@ -272,6 +278,7 @@ describe('two sites of one node, with TLS and behind other addresses', () => {
     for (const relay of relays) relay.heal();
     await until('it is refused', async () => (await east.info()).includes('site_nodes_refused:1'));
     assert.match((await status(sites.east[0])).said, /is refused \(127[\d.:]+\)\n +site west is forgotten/);
+    assert.equal(await hasKeptSites(sites.east[0]), true);
   });
 });
 
@@ -299,6 +306,17 @@ describe('two sites of three nodes', () => {
     assert.equal((await first.info('dynamo')).get('sites'), '1');
     assert.match(String(await first.call('CLUSTER', 'INFO')), /cluster_known_nodes:3\r/);
   });
+
+  test('gramme status names a member that runs without site-seeds', async () => {
+    const node = sites.east[2];
+    const [program, ...args] = node.server.child.spawnargs;
+    args.splice(args.indexOf('--site-seeds'), 2);
+    await node.kill();
+    node.server = await new Server(program, args, node.port).ready();
+    const { code, said } = await status(sites.east[0]);
+    assert.equal(code, 1);
+    assert.ok(said.includes(`:${node.port} has no site-seeds`), said);
+  });
 });
 
 test('without a secret, a node that binds more than loopback does not start with site-seeds', async () => {
@@ -324,9 +342,7 @@ test('without site-seeds no port is opened, and nothing of sites is shown or kep
   assert.doesNotMatch(String(await node.call('INFO', 'dynamo')), /site/);
   assert.doesNotMatch(await (await fetch(`${node.pages}/metrics`)).text(), /gramme_site/);
   assert.doesNotMatch((await status(node, '--json')).said, /site/);
-  assert.equal(await node.server.stop(), 0);
-  const file = readFileSync(join(node.directory, 'node.db'), 'latin1');
-  assert.ok(file.includes('identity') && !file.includes('sites'));
+  assert.equal(await hasKeptSites(node), false);
 });
 
 test('gramme local links its sites, with a delay between them', async (t) => {

@@ -26,7 +26,7 @@ test('a site has the worst state and the longest lag; a short lag is no problem'
   assert.deepEqual(worstOf(members), [{ name: 'west', id: 'f00d', nodes: 3, state: 'catching-up', lagMs: 900 }]);
   assert.equal(told(...members), '');
   assert.equal(told({ address: 'a', view: null }), '');
-  assert.match(told(member('a', { lagMs: 180_000 })), /^site west is far behind: .* 3 min or more/);
+  assert.match(told(member('a', { lagMs: 180_000 })), /^site west is far behind, .* 3 min or more/);
 });
 
 test('FORGET is advised only after tombstone-grace, and only if no member has a link', () => {
@@ -35,7 +35,7 @@ test('FORGET is advised only after tombstone-grace, and only if no member has a 
   assert.match(told(member('a', long), restarted), /6 h or more.*FORGET west$/);
   assert.match(told(restarted), /^site west is unreachable(?!.*FORGET)/);
   assert.doesNotMatch(told(member('a', long, { graceMs: 0 })), /FORGET/);
-  assert.match(told(member('a', long), member('b')), /unreachable from a:(?!.*FORGET)/);
+  assert.match(told(member('a', long), member('b')), /unreachable from a;(?!.*FORGET)/);
   const namesake = { ...WEST, id: 'beef' };
   assert.match(told(member('a', {}, { others: [{ ...WEST, ...long }, namesake] })), /FORGET f00d$/);
 });

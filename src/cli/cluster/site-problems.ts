@@ -28,21 +28,21 @@ export function siteProblemsOf(members: readonly MemberView[]): Problem[] {
 function problemsWith(site: OtherSite, members: readonly MemberView[], all: readonly OtherSite[]): Problem[] {
   const { name, id, state, lagMs } = site;
   // a node counts the lag from its own start at most
-  const lag = `it may lack the writes of the last ${lagWords(lagMs)} or more`;
+  const lag = `may lack the writes of the last ${lagWords(lagMs)} or more`;
   if (state !== 'unreachable') {
     if (lagMs <= FAR_BEHIND_MS) return [];
     const advice = 'if the lag does not fall, the link or that site is too slow for these writes';
-    return [{ what: `site ${name} is far behind: ${lag}`, advice }];
+    return [{ what: `site ${name} is far behind, and ${lag}`, advice }];
   }
   const opinions = members.flatMap(({ address, view }) =>
     view!.others.filter((other) => other.id === id).map((other) => ({ ...other, address, graceMs: view!.graceMs })),
   );
   if (opinions.some(({ linkedNodes }) => linkedNodes > 0)) {
     const who = opinions.filter((opinion) => opinion.state === 'unreachable').map(({ address }) => address);
-    const what = `site ${name}, or a part of it, is unreachable from ${who.join(', ')}: ${lag}`;
+    const what = `site ${name}, or a part of it, is unreachable from ${who.join(', ')}; it ${lag}`;
     return [{ what, advice: `run gramme status there, and ${LOOK_AT_LINK}` }];
   }
-  const what = `site ${name} is unreachable: ${lag}`;
+  const what = `site ${name} is unreachable, and ${lag}`;
   if (!opinions.every(({ graceMs }) => graceMs > 0 && lagMs > graceMs))
     return [{ what, advice: `it catches up when it is back. If it runs, ${LOOK_AT_LINK}` }];
   const word = all.some((other) => other !== site && other.name === name) ? id : name;

@@ -43,7 +43,7 @@ export function showCluster(section, state) {
   );
   const { site, sites = [] } = overview;
   parts.sites.hidden = sites.length === 0;
-  parts.sitesTitle.textContent = site ? `Other sites, as ${site} sees them` : 'Other sites';
+  parts.sitesTitle.textContent = site ? `Other sites (this is site ${site})` : 'Other sites';
   show(parts.sitesBody, sites, () => sites.map(siteRow));
   showCharts(parts.charts, state);
 }
