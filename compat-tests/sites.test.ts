@@ -301,7 +301,7 @@ describe('two sites of three nodes', () => {
     const [bus, site] = [busAddressOf(first.port), siteAddressOf(first.port)];
     await Promise.all([
       getsNoLink(t, bus, /another cluster/, ...SECRET, '--site-seeds', bus),
-      getsNoLink(t, site, /another cluster/, ...SECRET, '--cluster-seeds', site, '--cluster-auto-join', 'yes'),
+      getsNoLink(t, site, /cluster-secret differs/, ...SECRET, '--cluster-seeds', site, '--cluster-auto-join', 'yes'),
     ]);
     assert.equal((await first.info('dynamo')).get('sites'), '1');
     assert.match(String(await first.call('CLUSTER', 'INFO')), /cluster_known_nodes:3\r/);
