@@ -202,6 +202,8 @@ function acrossSites(sites: Pair): void {
     const page = await (await fetch(`${sites.east[0].pages}/metrics`)).text();
     for (const sample of ['sites_in_step 1', 'sites_unreachable 0', 'site_nodes_refused 0'])
       assert.ok(page.includes(`\ngramme_${sample}\n`), sample);
+    assert.match(page, /^gramme_site_state\{site="west",id="\w+",state="in-step"\} 1$/m);
+    assert.match(page, /^gramme_site_lag_seconds\{site="west",id="\w+"\} [\d.]+$/m);
     for (const name of ['records_sent', 'records_taken', 'bytes_sent', 'bytes_received'])
       assert.match(page, new RegExp(`^gramme_site_${name}_total [1-9]`, 'm'));
   });
@@ -273,6 +275,10 @@ describe('two sites of one node, with TLS and behind other addresses', () => {
     assert.equal(away.code, 1);
     assert.match(away.said, /other site +west: 1 node, unreachable, lag .*DYNAMO SITES FORGET west\n/s);
 
+    await east.call('ACL', 'SETUSER', 'app', 'on', '>app', '+@all', '-@dangerous');
+    const app = connect(t, sites.east[0]);
+    await app.auth('app', 'app');
+    await assert.rejects(app.call('DYNAMO', 'SITES', 'FORGET', 'west'), /NOPERM/);
     await east.call('DYNAMO', 'SITES', 'FORGET', 'west');
     assert.equal((await status(sites.east[0])).code, 0);
     for (const relay of relays) relay.heal();

@@ -8,7 +8,7 @@
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { PART_BYTES } from '../cluster/bus/fragments.ts';
-import type { Ticket } from '../cluster/quorum/ticket.ts';
+import type { Ticket } from '../cluster/events/other-sites.ts';
 import type { Timer } from '../ports/clock.ts';
 import type { SiteDeps } from './deps.ts';
 import { FEED } from './messages.ts';

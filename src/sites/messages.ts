@@ -13,7 +13,7 @@ export const TELL_FLOORS = 66;
 export const ASK_DELIVERY = 67;
 /** The list of sites, on either bus. */
 export const TELL_SITES = 68;
-/** Questions within a site: would these floors void a key; may I admit this site; mark these; catch up with this site. */
+/** Questions within a site: would these floors void a key; may I admit this site; mark these; catch up with it. */
 export const ASK_VOIDED = 69;
 export const ASK_CONSENT = 70;
 export const TELL_OUT_OF_STEP = 71;

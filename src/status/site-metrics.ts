@@ -2,6 +2,8 @@
 import type { Metrics } from '../ports/metrics.ts';
 import type { Sites } from '../sites/sites.ts';
 
+const STATES = ['in-step', 'catching-up', 'unreachable'];
+
 export function registerSiteMetrics(sites: Sites, metrics: Metrics): void {
   const gauge = (name: string, help: string, read: () => number) => metrics.gauge(`gramme_${name}`, help, read);
   const counter = (name: string, help: string, read: () => number) =>
@@ -16,6 +18,15 @@ export function registerSiteMetrics(sites: Sites, metrics: Metrics): void {
     'sites_lag_seconds',
     'All other sites have what this node wrote more than this long ago.',
     () => Math.max(0, ...linked().map(({ lagMs }) => lagMs)) / 1000,
+  );
+  // two sites may have one name
+  metrics.gauges('gramme_site_state', '1 for the state that a site is in.', ['site', 'id', 'state'], () =>
+    linked().flatMap(({ name: site, id, state: its }) =>
+      STATES.map((state) => ({ labels: { site, id, state }, value: state === its ? 1 : 0 })),
+    ),
+  );
+  metrics.gauges('gramme_site_lag_seconds', 'The lag of one site.', ['site', 'id'], () =>
+    linked().map(({ name: site, id, lagMs }) => ({ labels: { site, id }, value: lagMs / 1000 })),
   );
   const { links } = sites;
   if (links === null) return;

@@ -1,6 +1,10 @@
 /** What a cluster asks about other sites, and tells them. `sites` answers; without it there are none. */
 import type { Tombstone } from '../../store/tombstones.ts';
-import type { Ticket } from '../quorum/ticket.ts';
+
+/** What a write waits for before it stands (`cluster/quorum/ticket`). */
+export interface Ticket {
+  readonly isDone: boolean;
+}
 
 export interface RecordFeed {
   /** This node has made the record buf[start, end). @param ticket it stands when this is done; null if it does now */

@@ -116,7 +116,10 @@ export class MerkleExchange {
 
   // ------------------------------------------------------------------ exchanges
 
-  /** Compares one partition with one peer and repairs both sides. Resolves with true when both have what they lacked, and with false if some keys could not be repaired. */
+  /**
+   * Compares one partition with one peer and repairs both sides. Resolves with true when both have what they lacked, and
+   * with false if some keys could not be repaired.
+   */
   async exchange(peer: Peer, p: number): Promise<boolean> {
     await this.trees.refreshAll();
     if (!this.trees.isReady(p)) throw new Error('the tree is not built yet');

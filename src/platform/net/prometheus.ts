@@ -1,6 +1,6 @@
 /** The metrics port over prom-client, with the page `/metrics` for Prometheus. */
 import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client';
-import type { Metrics } from '../../ports/metrics.ts';
+import type { Metrics, Sample } from '../../ports/metrics.ts';
 import type { Page } from '../../ports/pages.ts';
 
 export class PrometheusMetrics implements Metrics {
@@ -18,6 +18,19 @@ export class PrometheusMetrics implements Metrics {
       registers: [this.registry],
       collect() {
         this.set(read());
+      },
+    });
+  }
+
+  gauges(name: string, help: string, labelNames: readonly string[], read: () => readonly Sample[]): void {
+    new Gauge({
+      name,
+      help,
+      labelNames,
+      registers: [this.registry],
+      collect() {
+        this.reset();
+        for (const { labels, value } of read()) this.set(labels, value);
       },
     });
   }
