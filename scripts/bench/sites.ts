@@ -1,6 +1,5 @@
 /** Two linked nodes behind a slow link, beside a node that is alone: what does a second site cost? */
-import { once } from 'node:events';
-import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
+import { Relay } from '../../src/cli/relay.ts';
 import { info, Pipeline } from '../../compat-tests/durability/pipeline.ts';
 import { sleep } from '../../compat-tests/durability/server.ts';
 import { freePort } from '../../compat-tests/lib/ports.ts';
@@ -16,23 +15,6 @@ const COMMANDS = [
   ['HSET', 'h', 'f', 'v'],
   ['EVAL', 'return redis.call("incr", KEYS[1])', '1', 'n'],
 ];
-
-/** A port that passes bytes to another one and back, each way in half a round trip. */
-async function slowLink(to: number): Promise<{ address: string; close: () => void }> {
-  const pass = (from: Socket, other: Socket) =>
-    from
-      .setNoDelay()
-      .on('data', (bytes) => setTimeout(() => other.write(bytes), RTT_MS / 2))
-      .on('close', () => setTimeout(() => other.destroy(), RTT_MS / 2))
-      .on('error', () => {});
-  const server = createServer((near) => {
-    const far = connect(to, '127.0.0.1');
-    pass(near, far);
-    pass(far, near);
-  });
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  return { address: `127.0.0.1:${(server.address() as AddressInfo).port}`, close: () => server.close() };
-}
 
 async function msOf(work: () => Promise<unknown>): Promise<number> {
   const began = performance.now();
@@ -50,13 +32,14 @@ async function latencies(clients: readonly Pipeline[], words: readonly string[],
 
 export async function sitesTable(quick: boolean): Promise<string> {
   const ports = [await freePort(), await freePort()];
-  const links = await Promise.all(ports.map(slowLink));
+  const links = ports.map((port) => Object.assign(new Relay(port), { rttMs: RTT_MS }));
+  const addresses = await Promise.all(links.map(async (link) => `127.0.0.1:${await link.listen(0)}`));
   const startSite = (i: number) =>
     startServer(
       'gramme',
       'everysec',
       undefined,
-      ...['--site-port', String(ports[i]), '--site-announce', links[i].address, '--site-seeds', links[1 - i].address],
+      ...['--site-port', String(ports[i]), '--site-announce', addresses[i], '--site-seeds', addresses[1 - i]],
     );
   const started: Started[] = [await startSite(0), await startServer('gramme', 'everysec')];
   const [site, alone] = await Promise.all(started.map(({ server }) => Pipeline.connect(server.port)));
