@@ -50,6 +50,8 @@ export const breaks = {
   publishesWhereRun: false,
   /** A record goes to other sites before its write stands. */
   feedsUndecided: false,
+  /** A record goes to a node of the other site that does not coordinate its key. */
+  feedsReplica: false,
   /** A record of another site is not passed to the replicas. */
   keepsFeedToItself: false,
   /** A node that does not coordinate a partition tells nobody that another site has missed a write. */

@@ -1,18 +1,19 @@
 /**
  * The simulator's command line:
  *   npm run sim -- --seed 7 --nodes 5 [--seconds 20] [--faults cut,pause] [--trace] [--history KEY]
+ *   npm run sim -- --seed 7 --sites 3,3
  *   npm run sim:soak -- --seeds 1-500 [--nodes 3,5] [--seconds 20] [--faults ...]
  * A run is a function of its arguments and of the code: the same ones give the same digest.
  */
 import { parseArgs } from 'node:util';
 import { show } from './checkers/history.ts';
-import { FAULTS, type Fault, NAMED_FAULTS, USUAL_FAULTS } from './nemesis.ts';
+import { FAULTS, type Fault, NAMED_FAULTS, SITE_FAULTS, USUAL_FAULTS } from './nemesis.ts';
 import { runOperators } from './operators.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
 import { USUAL, type WorkloadOptions, withShare } from './workload.ts';
 
-const USAGE = `Usage: npm run sim -- --seed N [--nodes M] [--seconds S] [--faults a,b,...|none|all] [--strict] [--mixed] [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--parts BYTES] [--trace] [--history KEY]
-       npm run sim:soak -- --seeds A-B [--nodes M,...] [--seconds S] [--faults ...] [--mixed] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--parts BYTES]
+const USAGE = `Usage: npm run sim -- --seed N [--nodes M | --sites M,M,...] [--seconds S] [--faults a,b,...|none|all] [--strict] [--mixed] [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--parts BYTES] [--trace] [--history KEY]
+       npm run sim:soak -- --seeds A-B [--nodes M,... | --sites M,M,... ...] [--seconds S] [--faults ...] [--mixed] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--parts BYTES]
        npm run sim -- --operators ACTIONS (--seed N | --seeds A-B) [--trace]
 Faults: ${NAMED_FAULTS.join(' ')}
 `;
@@ -29,7 +30,8 @@ const CLASSES = [
 
 interface Asked {
   seeds: [number, number];
-  nodes: number[];
+  /** The seeds take these in turn. */
+  nodes: RunOptions['nodes'][];
   seconds: number;
   faults: Fault[];
   strict: boolean;
@@ -53,6 +55,7 @@ function read(argv: string[]): Asked | null {
       seed: { type: 'string' },
       seeds: { type: 'string' },
       nodes: { type: 'string', default: '3' },
+      sites: { type: 'string', multiple: true },
       seconds: { type: 'string', default: '20' },
       faults: { type: 'string' },
       strict: { type: 'boolean', default: false },
@@ -73,14 +76,23 @@ function read(argv: string[]): Asked | null {
   const range = /^(\d+)(?:-(\d+))?$/.exec(values.seeds ?? values.seed ?? '');
   if (range === null) return null;
   const named = values.faults;
+  const sites = values.sites?.map((sizes) => sizes.split(',').map(Number));
+  if (sites?.some((sizes) => sizes.length < 2 || !sizes.every((size) => size >= 1))) return null;
+  const usual = sites ? [...USUAL_FAULTS, 'site-cut', 'thin'] : USUAL_FAULTS;
   const list =
-    named === undefined ? USUAL_FAULTS : named === 'all' ? [...FAULTS] : named === 'none' ? [] : named.split(',');
+    named === undefined
+      ? usual
+      : named === 'all'
+        ? [...FAULTS, ...(sites ? SITE_FAULTS : [])]
+        : named === 'none'
+          ? []
+          : named.split(',');
   for (const f of list) if (!(NAMED_FAULTS as readonly string[]).includes(f)) return null;
   let { classes } = USUAL;
   for (const [name, kind] of CLASSES) if (values[name]) classes = withShare(kind, Number(values[name]), classes);
   return {
     seeds: [Number(range[1]), Number(range[2] ?? range[1])],
-    nodes: values.nodes.split(',').map(Number),
+    nodes: sites ?? values.nodes.split(',').map(Number),
     seconds: Number(values.seconds),
     faults: list as Fault[],
     strict: values.strict,

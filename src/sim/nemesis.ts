@@ -4,8 +4,11 @@
  * It stays within what is promised. Under `everysec` a write is acknowledged before it is on any disk, so a process or
  * a machine dies only while all others are healthy, and not soon after another: then W copies were in memory, and all
  * but one stay. Under `always` anything may die at any time. A disk is lost only when everything else is whole.
+ *
+ * With several sites each fault strikes one of them, and a fault between sites may come on top of any episode.
  */
-import type { Machine, SimCluster } from './cluster.ts';
+import type { Ground, Machine, SimCluster } from './cluster.ts';
+import type { SiteFaults } from './linked/site-faults.ts';
 import { FAST_DISK, SLOW_DISK } from './world/disk.ts';
 import { CALM } from './world/network.ts';
 import type { SeededRandom } from './world/random.ts';
@@ -30,8 +33,11 @@ export const FAULTS = [
   'wipe',
 ] as const;
 
+/** Faults that only a run with several sites has. */
+export const SITE_FAULTS = ['site-cut', 'thin', 'site-lost', 'address'] as const;
+
 /** With those that a run has only if it names them: seeds that tests rely on draw from the list above. */
-export const NAMED_FAULTS = [...FAULTS, 'link'] as const;
+export const NAMED_FAULTS = [...FAULTS, 'link', ...SITE_FAULTS] as const;
 
 export type Fault = (typeof NAMED_FAULTS)[number];
 
@@ -39,13 +45,24 @@ export type Fault = (typeof NAMED_FAULTS)[number];
 export const USUAL_FAULTS: Fault[] = FAULTS.filter((f) => !['join', 'leave', 'wipe'].includes(f));
 
 /** Faults that cost a process its memory: see above. */
-const DEADLY: ReadonlySet<Fault> = new Set<Fault>(['kill', 'power', 'wipe']);
+const DEADLY: ReadonlySet<Fault> = new Set<Fault>(['kill', 'power', 'wipe', 'address']);
 /** Faults that change who holds what: one at a time, and with time to move. */
-const MOVING: ReadonlySet<Fault> = new Set<Fault>(['join', 'leave', 'wipe']);
+const MOVING: ReadonlySet<Fault> = new Set<Fault>(['join', 'leave', 'wipe', 'site-lost', 'address']);
+/** Faults that the clients of a site must not notice. */
+const BETWEEN: ReadonlySet<Fault> = new Set<Fault>(['site-cut', 'thin']);
 /** Faults under which order still holds (`cluster/repair/tenure`). */
-export const ORDERLY: ReadonlySet<Fault> = new Set<Fault>(['slow', 'pause', 'stutter', 'lead', 'join', 'slowdisk']);
+export const ORDERLY: ReadonlySet<Fault> = new Set<Fault>([
+  'slow',
+  'pause',
+  'stutter',
+  'lead',
+  'join',
+  'slowdisk',
+  'site-lost',
+  ...BETWEEN,
+]);
 /** Faults that leave a majority together, unless another comes on top. */
-const SINGLE: ReadonlySet<Fault> = new Set<Fault>(['link', 'kill', 'power']);
+const SINGLE: ReadonlySet<Fault> = new Set<Fault>(['link', 'kill', 'power', 'address']);
 /** Faults that need several nodes. */
 const SOCIAL: ReadonlySet<Fault> = new Set<Fault>(['cut', 'clog', 'swizzle', 'join', 'leave', 'wipe', 'link']);
 
@@ -63,7 +80,8 @@ export class Nemesis {
   readonly episodes: { faults: Fault[]; fromMs: number; toMs: number }[] = [];
   /** Wall clocks were wrong by up to this. */
   clockErrorMs = 0;
-  private readonly cluster: SimCluster;
+  private readonly ground: Ground;
+  private readonly siteFaults: SiteFaults | null;
   private readonly random: SeededRandom;
   private readonly faults: Fault[];
   private readonly safe: boolean;
@@ -73,18 +91,30 @@ export class Nemesis {
 
   /** @param options.mixed nodes join and leave while other things go wrong */
   constructor(
-    cluster: SimCluster,
+    ground: Ground,
     random: SeededRandom,
     faults: readonly Fault[],
-    options: { everyWriteSynced: boolean; mixed?: boolean },
+    options: { everyWriteSynced: boolean; mixed?: boolean; siteFaults?: SiteFaults | null },
   ) {
-    this.cluster = cluster;
+    this.ground = ground;
+    this.siteFaults = options.siteFaults ?? null;
     this.random = random;
     this.safe = options.everyWriteSynced;
     this.mixed = options.mixed ?? false;
+    this.faults = faults.filter((f) => this.sitesFor(f).length > 0);
+  }
+
+  /** The sites that this fault may strike. */
+  private sitesFor(fault: Fault): SimCluster[] {
+    if (this.siteFaults === null && SITE_FAULTS.some((f) => f === fault)) return [];
     // alone, and with acknowledgements from memory, a death may lose data
-    const alone = (f: Fault) => !SOCIAL.has(f) && (this.safe || !DEADLY.has(f));
-    this.faults = cluster.clustered ? [...faults] : faults.filter(alone);
+    const suitsOne = !SOCIAL.has(fault) && (this.safe || !DEADLY.has(fault));
+    return this.ground.sites.filter((site) => site.clustered || suitsOne);
+  }
+
+  /** When something first went wrong within a site. */
+  get firstLocalMs(): number {
+    return this.episodes.find((e) => e.faults.some((f) => !BETWEEN.has(f)))?.fromMs ?? Number.POSITIVE_INFINITY;
   }
 
   private between(from: number, to: number): number {
@@ -105,7 +135,7 @@ export class Nemesis {
   }
 
   private get time() {
-    return this.cluster.time;
+    return this.ground.time;
   }
 
   /** Brings trouble until `untilMs`; resolves when the last episode is over. */
@@ -114,19 +144,24 @@ export class Nemesis {
     for (;;) {
       const first = this.pick(this.faults);
       const second = this.pick(this.faults);
-      const alone = (f: Fault) => (this.mixed ? f === 'wipe' : MOVING.has(f)) || (DEADLY.has(f) && !this.safe);
+      const alone = (f: Fault) =>
+        (MOVING.has(f) && !(this.mixed && (f === 'join' || f === 'leave'))) || (DEADLY.has(f) && !this.safe);
       const faults =
         this.random.next() < (this.mixed ? 0.8 : 0.4) && first !== second && !alone(first) && !alone(second)
           ? [first, second]
           : [first];
+      const onTop = faults.some((f) => BETWEEN.has(f) || f === 'site-lost')
+        ? []
+        : this.faults.filter((f) => BETWEEN.has(f));
+      if (onTop.length > 0 && this.random.next() < 0.5) faults.push(this.pick(onTop));
       await this.time.sleep(faults.some(alone) ? this.between(REST_MS, REST_MS + 2000) : this.between(200, 2500));
       if (this.time.monotonic() >= untilMs) return;
       const episode = { faults, fromMs: this.time.monotonic(), toMs: Number.POSITIVE_INFINITY };
       this.episodes.push(episode);
-      this.cluster.trace.note(`nemesis ${faults.join(' and ')}`);
+      this.ground.trace.note(`nemesis ${faults.join(' and ')}`);
       await Promise.all(faults.map((f) => this.bring(f)));
       episode.toMs = this.time.monotonic();
-      this.cluster.trace.note(`nemesis ${faults.join(' and ')} is over`);
+      this.ground.trace.note(`nemesis ${faults.join(' and ')} is over`);
     }
   }
 
@@ -134,36 +169,53 @@ export class Nemesis {
   wasSplit(fromMs: number, toMs: number): boolean {
     const splits = (faults: Fault[]) =>
       !faults.every((f) => ORDERLY.has(f)) && !(faults.length === 1 && SINGLE.has(faults[0]));
-    return this.episodes.some((e) => splits(e.faults) && e.fromMs <= toMs && fromMs <= e.toMs + MENDING_MS);
+    return this.episodes.some(
+      (e) => splits(e.faults.filter((f) => !BETWEEN.has(f))) && e.fromMs <= toMs && fromMs <= e.toMs + MENDING_MS,
+    );
   }
 
   /** Ends everything that is still wrong. */
   heal(): void {
-    const { cluster } = this;
-    cluster.trace.note('nemesis heals all');
-    cluster.network.healAll();
-    cluster.network.faults = CALM;
-    for (const m of cluster.machines) {
-      m.disk.failing = null;
-      m.disk.times = FAST_DISK;
-      cluster.skew(m, 0);
-      cluster.resume(m);
-      if (m.state === 'down' && m.member) void cluster.start(m);
-    }
+    const { ground } = this;
+    ground.trace.note('nemesis heals all');
+    ground.network.healAll();
+    ground.network.faults = CALM;
+    for (const cluster of ground.sites)
+      for (const m of cluster.machines) {
+        m.disk.failing = null;
+        m.disk.times = FAST_DISK;
+        cluster.skew(m, 0);
+        cluster.resume(m);
+        if (m.state === 'down' && m.member) void cluster.start(m);
+      }
   }
 
-  private up(): Machine[] {
-    return this.cluster.machines.filter((m) => m.state === 'up' && m.member && !this.leaving.has(m));
+  private up(cluster: SimCluster): Machine[] {
+    return cluster.machines.filter((m) => m.state === 'up' && m.member && !this.leaving.has(m));
   }
 
   private async bring(fault: Fault): Promise<void> {
-    const { cluster, random, time } = this;
+    const { random, time, siteFaults } = this;
+    const sites = this.sitesFor(fault);
+    if (sites.length === 0) return;
+    const cluster = sites.length === 1 ? sites[0] : this.pick(sites);
     const { network } = cluster;
     const ms = -Math.log(1 - random.next()) * 2500 + 200;
-    const victims = this.shuffled(this.up());
+    const victims = this.shuffled(this.up(cluster));
     const victim = victims[0];
     if (victim === undefined) return time.sleep(ms);
     switch (fault) {
+      case 'site-cut':
+        return siteFaults!.cut(ms);
+      case 'thin':
+        return siteFaults!.thin(ms);
+      case 'site-lost':
+        return siteFaults!.lose(ms);
+      case 'address':
+        cluster.kill(victim);
+        await time.sleep(ms);
+        siteFaults!.readdress(victim);
+        return this.restart(cluster, victim);
       case 'slow':
         network.faults = { ...network.faults, delay: { kind: 'exponential', min: 1, mean: this.between(5, 150) } };
         await time.sleep(ms);
@@ -182,9 +234,9 @@ export class Nemesis {
         network.faults = { ...network.faults, breakage: 0 };
         return;
       case 'cut':
-        return this.cut(ms);
+        return this.cut(cluster, ms);
       case 'link':
-        return this.link(victims, ms * 2);
+        return this.link(cluster, victims, ms * 2);
       case 'clog': {
         const links: [string, string][] = [];
         for (const a of cluster.machines) {
@@ -196,14 +248,14 @@ export class Nemesis {
         return;
       }
       case 'swizzle':
-        return this.swizzle(victims.slice(0, 1 + random.int(victims.length)), ms);
+        return this.swizzle(cluster, victims.slice(0, 1 + random.int(victims.length)), ms);
       case 'pause':
         cluster.pause(victim);
         await time.sleep(ms * (random.next() < 0.3 ? 5 : 1));
         cluster.resume(victim);
         return;
       case 'stutter':
-        await Promise.all(victims.map((m) => this.stutter(m, time.monotonic() + ms)));
+        await Promise.all(victims.map((m) => this.stutter(cluster, m, time.monotonic() + ms)));
         return;
       case 'lead':
         await Promise.all(
@@ -218,7 +270,7 @@ export class Nemesis {
         if (fault === 'kill') cluster.kill(victim);
         else cluster.powerCut(victim);
         await time.sleep(ms);
-        return this.restart(victim);
+        return this.restart(cluster, victim);
       }
       case 'clock': {
         const off = random.next() < 0.2 ? this.between(-90_000, 90_000) : this.between(-2000, 2000);
@@ -251,11 +303,11 @@ export class Nemesis {
         if (victim.member) this.leaving.delete(victim);
         return;
       case 'wipe': {
-        if (this.up().length < cluster.members.length || cluster.members.length < 3) return;
+        if (this.up(cluster).length < cluster.members.length || cluster.members.length < 3) return;
         const { nodeId } = victim.server!;
         cluster.wipe(victim);
         await time.sleep(ms);
-        await this.restart(victim);
+        await this.restart(cluster, victim);
         await cluster.expel(nodeId, MOVE_LIMIT_MS);
         // until it holds its share again the others are all there is
         await cluster.ready(MOVE_LIMIT_MS);
@@ -266,8 +318,8 @@ export class Nemesis {
   }
 
   /** Pauses for a moment again and again, like a process that has just started or shares its processor. */
-  private async stutter(machine: Machine, untilMs: number): Promise<void> {
-    const { cluster, time } = this;
+  private async stutter(cluster: SimCluster, machine: Machine, untilMs: number): Promise<void> {
+    const { time } = this;
     while (time.monotonic() < untilMs) {
       await time.sleep(this.between(0, STUTTER_MS));
       cluster.pause(machine);
@@ -277,16 +329,16 @@ export class Nemesis {
   }
 
   /** Starts it again; it may be killed meanwhile, so nobody waits for `start` itself. */
-  private async restart(machine: Machine): Promise<void> {
+  private async restart(cluster: SimCluster, machine: Machine): Promise<void> {
     if (machine.state !== 'down') return;
-    void this.cluster.start(machine);
+    void cluster.start(machine);
     const starting = () => machine.state === 'starting';
     for (let i = 0; i < 200 && starting(); i++) await this.time.sleep(50);
   }
 
   /** Cuts some nodes from the others: both ways, one way, or with one node that both sides can reach. */
-  private async cut(ms: number): Promise<void> {
-    const { cluster, random } = this;
+  private async cut(cluster: SimCluster, ms: number): Promise<void> {
+    const { random } = this;
     const all = this.shuffled(cluster.machines.map((m) => m.host));
     const at = 1 + random.int(Math.max(1, all.length - 1));
     const shape = random.int(3);
@@ -312,8 +364,7 @@ export class Nemesis {
   }
 
   /** Takes down the link between two nodes. All others are up before and after: a second one would make it a cut. */
-  private async link([a, b, third]: Machine[], ms: number): Promise<void> {
-    const { cluster } = this;
+  private async link(cluster: SimCluster, [a, b, third]: Machine[], ms: number): Promise<void> {
     if (third === undefined) return;
     await cluster.ready(MENDING_MS);
     cluster.trace.note(`link down: ${a.name} ${b.name}`);
@@ -325,8 +376,7 @@ export class Nemesis {
   }
 
   /** Stops nodes' links one by one and lets them go in another order (FoundationDB's "swizzle-clogging"). */
-  private async swizzle(victims: Machine[], ms: number): Promise<void> {
-    const { cluster } = this;
+  private async swizzle(cluster: SimCluster, victims: Machine[], ms: number): Promise<void> {
     const links = (m: Machine): [string, string][] =>
       cluster.machines
         .filter((o) => o !== m)

@@ -19,14 +19,19 @@ import { checkOrder, type Window } from './checkers/order.ts';
 import { checkSiblingReads, checkSiblings } from './checkers/siblings.ts';
 import { checkNothingUndead } from './checkers/undead.ts';
 import { type Verdict, verdict } from './checkers/verdict.ts';
-import { type ClusterOptions, mix, SimCluster } from './cluster.ts';
+import { type ClusterOptions, type Ground, mix, SimCluster } from './cluster.ts';
+import { isOwned, LinkedSites } from './linked/linked-sites.ts';
+import { SiteFaults } from './linked/site-faults.ts';
+import { SiteWatch } from './linked/site-watch.ts';
 import { type Fault, Nemesis, ORDERLY } from './nemesis.ts';
+import { SimSites } from './sites.ts';
 import { isAddedTo, USUAL, Workload, type WorkloadOptions } from './workload.ts';
 import { SeededRandom } from './world/random.ts';
 
 export interface RunOptions {
   seed: number;
-  nodes: number;
+  /** Of the cluster; or of each of several sites. */
+  nodes: number | readonly number[];
   /** Virtual seconds of trouble. */
   seconds: number;
   faults: readonly Fault[];
@@ -65,23 +70,34 @@ const CONVERGE_MS = 180_000;
 /** How often the replicas are compared while things go wrong. */
 const SAMPLE_MS = 1000;
 /** The highest values of gauges while nothing happens. */
-const FLOORS: Gauges = { 'journal backlog bytes': 64 * 1024, 'dirty keys': 100, hints: 0, 'frames queued': 0 };
+const FLOORS: Gauges = {
+  'journal backlog bytes': 64 * 1024,
+  'dirty keys': 100,
+  hints: 0,
+  'frames queued': 0,
+  'bytes under way to a site': 4096,
+  'bytes waiting from a site': 0,
+};
 
 export async function runSeed(options: RunOptions): Promise<RunResult> {
   const { seed } = options;
   const dice = new SeededRandom(mix(seed, 3));
   const appendfsync = options.cluster?.appendfsync ?? (dice.next() < 0.5 ? 'always' : 'everysec');
-  const cluster = new SimCluster({
-    seed,
-    nodes: options.nodes,
-    print: options.print,
-    ...options.cluster,
-    appendfsync,
-  });
+  const { nodes } = options;
+  const settings = { seed, print: options.print, ...options.cluster, appendfsync };
+  const cluster: Ground =
+    typeof nodes === 'number'
+      ? new SimCluster({ nodes, ...settings })
+      : new LinkedSites(new SimSites({ sizes: nodes, ...settings }));
+  const linked = cluster instanceof LinkedSites ? cluster : null;
+  const siteFaults = linked && new SiteFaults(linked, new SeededRandom(mix(seed, 5)));
+  const watch = linked && new SiteWatch(linked, new SeededRandom(mix(seed, 6)));
+  const hasOrder = (o: Op) => linked === null || isOwned(o.key);
   const workload = new Workload(cluster, seed, { ...USUAL, ...options.workload });
   const nemesis = new Nemesis(cluster, new SeededRandom(mix(seed, 4)), options.faults, {
     everyWriteSynced: appendfsync === 'always',
     mixed: options.mixed ?? false,
+    siteFaults,
   });
   const verdicts: Verdict[] = [];
   const alive = verdict('no process fails');
@@ -95,11 +111,13 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     }
     cluster.trace.note('ready');
     workload.start();
+    watch?.traveller.start();
     await cluster.time.sleep(CALM_MS);
     const troubleMs = cluster.time.monotonic();
     const sampler = cluster.time.every(SAMPLE_MS, () => {
       const one = checkSameContextSameState(cluster.residentCopies(workload.keys()));
       same.judged += one.judged;
+      watch?.sampleQueues();
       for (const p of one.problems) if (!same.problems.includes(p)) same.problems.push(p);
     });
     if (options.faults.length > 0) await nemesis.run(troubleMs + options.seconds * 1000);
@@ -108,19 +126,23 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     nemesis.heal();
     const healedMs = cluster.time.monotonic();
     // clients that wait for a command get its answer, or give up
+    const travelling = watch?.traveller.stop();
     await workload.stop();
+    if (travelling) await travelling;
     if (!(await cluster.ready(READY_MS)))
       alive.problems.push(`not whole ${READY_MS} ms after healing: ${cluster.unready()}`);
 
     // all replicas must agree in time
     let converged: Verdict;
     for (;;) {
+      if (watch) await watch.compare(workload.keys());
       converged = checkConvergence(await cluster.copies(workload.keys()));
       if (converged.problems.length === 0) convergedAfterMs = cluster.time.monotonic() - healedMs;
       if (converged.problems.length === 0 || cluster.time.monotonic() > healedMs + CONVERGE_MS) break;
       await cluster.time.sleep(1000);
     }
-    verdicts.push(converged);
+    verdicts.push(converged, ...(watch?.verdicts(workload.history, nemesis, healedMs) ?? []));
+    siteFaults?.doubtLost(workload.history);
     // a moment more, so that all clocks have passed all deadlines and folds are through
     await cluster.time.sleep(15_000 + nemesis.clockErrorMs);
 
@@ -135,7 +157,9 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     }
     verdicts.push(readable);
     const past = [...workload.history];
-    verdicts.push(judgeFinal(past, final, calmMs, nemesis.clockErrorMs, options.faults.length === 0));
+    verdicts.push(
+      judgeFinal(past, final, calmMs, nemesis.clockErrorMs, options.faults.length === 0 && linked === null),
+    );
     const of = (kind: string) => past.filter((o) => o.key.startsWith(kind) && final.has(o.key));
     verdicts.push(checkNothingLost(of('r'), final));
     verdicts.push(checkIncrements([...of('c'), ...of('h'), ...of('z')], final));
@@ -151,7 +175,8 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     if (workload.options.classes.j || workload.options.classes.g) await workload.readRest();
     const all = (kind: string) => workload.history.filter((o) => o.key.startsWith(kind));
     const wasSplit = (fromMs: number, toMs: number) => !options.strict && nemesis.wasSplit(fromMs, toMs);
-    if (workload.options.classes.j) verdicts.push(checkJobs(all('j'), wasSplit, cluster.machines.length > cluster.n));
+    const [first] = cluster.sites;
+    if (workload.options.classes.j) verdicts.push(checkJobs(all('j'), wasSplit, first.machines.length > first.n));
     if (workload.options.classes.g) verdicts.push(checkGroups(all('g'), wasSplit));
     verdicts.push(checkBounded(cluster.gauges(), FLOORS));
 
@@ -161,7 +186,7 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     await cluster.time.sleep(CALM_MS);
     await workload.stop();
     const endMs = cluster.time.monotonic();
-    const firstFaultMs = nemesis.episodes[0]?.fromMs ?? troubleMs;
+    const firstFaultMs = nemesis.episodes.length === 0 ? troubleMs : Math.min(nemesis.firstLocalMs, healedMs);
     const { faults } = options;
     const orderly = options.strict ?? (faults.every((f) => ORDERLY.has(f)) || faults.every((f) => f === 'link'));
     const windows: Window[] = orderly
@@ -172,7 +197,7 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
         ];
     verdicts.push(
       checkOrder(
-        workload.history.filter((o) => !isAddedTo(o.key) && !o.key.startsWith('q')),
+        workload.history.filter((o) => hasOrder(o) && !isAddedTo(o.key) && !o.key.startsWith('q')),
         windows,
       ),
     );
@@ -187,7 +212,7 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     }
     const reads = verdict('sibling reads');
     for (const { fromMs, toMs } of windows) {
-      const one = checkSiblingReads(workload.history, fromMs, toMs);
+      const one = checkSiblingReads(workload.history.filter(hasOrder), fromMs, toMs);
       reads.judged += one.judged;
       reads.problems.push(...one.problems);
     }

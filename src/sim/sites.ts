@@ -1,6 +1,6 @@
 /** Several sites in one process: a `SimCluster` each, on one network, with slow links between them. */
 import { BUS_PORT, type ClusterOptions, type Machine, SECRET, SimCluster } from './cluster.ts';
-import { CALM } from './world/network.ts';
+import type { LinkFaults } from './world/network.ts';
 
 export const SITE_PORT = 17379;
 
@@ -13,11 +13,16 @@ export interface SitesOptions extends Omit<ClusterOptions, 'nodes' | 'beside'> {
 
 export class SimSites {
   readonly sites: SimCluster[] = [];
+  readonly rttMs: number;
+  /** What each link between two sites carries, while they are thin. */
+  bytesPerSecond: number | undefined;
   private readonly options: SitesOptions;
 
   constructor(options: SitesOptions) {
     this.options = options;
+    this.rttMs = options.rttMs ?? 80;
     for (const size of options.sizes) this.addSite(size);
+    this.network.farFaults = (from, to) => this.faultsBetween(from, to);
     for (const site of this.sites) this.setSeeds(site, this.sites);
   }
 
@@ -34,7 +39,21 @@ export class SimSites {
   }
 
   get problems(): string[] {
-    return this.sites.flatMap((site) => site.problems);
+    return this.sites[0].problems;
+  }
+
+  /** A link between two sites has the faults of the whole network, and its distance. */
+  private faultsBetween(from: string, to: string): LinkFaults | null {
+    const [a, b] = [from, to].map((host) => this.sites.find((site) => site.machines.some((m) => m.host === host)));
+    if (a === undefined || b === undefined || a === b) return null;
+    const { faults } = this.network;
+    const [{ delay }, ms] = [faults, this.rttMs / 2];
+    return {
+      ...faults,
+      delay:
+        delay.kind === 'exponential' ? { ...delay, min: delay.min + ms, mean: delay.mean + ms } : { kind: 'fixed', ms },
+      bytesPerSecond: this.bytesPerSecond,
+    };
   }
 
   nameOf(site: SimCluster): string {
@@ -49,12 +68,6 @@ export class SimSites {
       nodes,
       beside: sites.length === 0 ? undefined : [sites[0], sites.length],
     });
-    const faults = { ...CALM, delay: { kind: 'fixed', ms: (options.rttMs ?? 80) / 2 } } as const;
-    for (const { host } of site.machines)
-      for (const other of sites.flatMap((x) => x.machines)) {
-        site.network.setFaults(host, other.host, faults);
-        site.network.setFaults(other.host, host, faults);
-      }
     sites.push(site);
     return site;
   }

@@ -19,7 +19,7 @@ import type { FamilyOp, Op, OpName } from './checkers/history.ts';
 import { NO_SUCH_KEY } from './checkers/isolation.ts';
 import { DELIVERED_AT_ONCE } from './checkers/jobs.ts';
 import type { Outcome, Reply, SimClient } from './client.ts';
-import { mix, type SimCluster } from './cluster.ts';
+import { type Ground, type Machine, mix } from './cluster.ts';
 import { Messages, readNumber } from './messages.ts';
 import { SeededRandom } from './world/random.ts';
 
@@ -106,7 +106,7 @@ interface Client {
   index: number;
   sim: SimClient;
   random: SeededRandom;
-  node: number;
+  machine: Machine;
   /** The latest operation on each key that gave back a context. */
   reads: Map<string, Op>;
   writes: Map<string, Op>;
@@ -121,20 +121,27 @@ export class Workload {
   /** Families from before this start are not used again: their content is not known for certain. */
   private generation = 0;
   readonly options: WorkloadOptions;
-  private readonly cluster: SimCluster;
+  private readonly cluster: Ground;
   private readonly clients: Client[] = [];
   private nextId = 1;
   private stopped = false;
   private groups: Promise<void> | null = null;
   private running: Promise<void>[] = [];
 
-  constructor(cluster: SimCluster, seed: number, options: WorkloadOptions) {
+  constructor(cluster: Ground, seed: number, options: WorkloadOptions) {
     this.cluster = cluster;
     this.options = options;
-    this.messages = new Messages(cluster, seed);
+    this.messages = new Messages(cluster.sites[0], seed);
     for (let i = 0; i < options.clients; i++) {
       const random = new SeededRandom(mix(seed, 5000 + i));
-      this.clients.push({ index: i, sim: cluster.client(), random, node: 0, reads: new Map(), writes: new Map() });
+      this.clients.push({
+        index: i,
+        sim: cluster.client(),
+        random,
+        machine: cluster.machines[0],
+        reads: new Map(),
+        writes: new Map(),
+      });
     }
   }
 
@@ -164,10 +171,11 @@ export class Workload {
     while (!this.stopped) {
       await cluster.time.sleep(-Math.log(1 - c.random.next()) * options.thinkMs);
       if (this.stopped) return;
-      if (c.random.next() >= STAY_SHARE) c.node = c.random.int(cluster.machines.length);
+      if (c.random.next() >= STAY_SHARE) c.machine = cluster.machines[c.random.int(cluster.machines.length)];
       const kind = weighted(c.random, classes);
+      c.machine = cluster.machineFor(kind, c.machine);
       if (kind === 'p') {
-        await this.messages.tell(c.index, c.sim, cluster.machines[c.node], c.random);
+        await this.messages.tell(c.index, c.sim, c.machine, c.random);
         continue;
       }
       if (kind === 'm' || kind === 't') {
@@ -180,8 +188,8 @@ export class Workload {
       }
       const hot = c.random.next() < options.hotShare;
       const key = `${kind}${hot ? 'h' : ''}${c.random.int(hot ? options.hotKeys : options.coldKeys)}`;
-      const home = c.random.next() < options.direct ? cluster.homes(key)[0] : undefined;
-      if (home !== undefined) c.node = home.index;
+      c.machine = cluster.machineFor(key, c.machine);
+      if (c.random.next() < options.direct) c.machine = cluster.homes(key, c.machine)[0] ?? c.machine;
       await this.one(c, kind, key, readOnly.includes(kind));
     }
   }
@@ -256,7 +264,11 @@ export class Workload {
     if (dice < 0.78) return this.run(c, 'setnx', key, ['SET', key, value, 'NX'], { value });
     if (dice < 0.86) return this.run(c, 'del', key, ['DEL', key]);
     if (dice < 0.92) return this.run(c, 'getdel', key, ['GETDEL', key]);
-    return this.several(c, [...new Set([key, `r${other}`, `r${(other * 7 + 1) % this.options.coldKeys}`])]);
+    const keys = [...new Set([key, `r${other}`, `r${(other * 7 + 1) % this.options.coldKeys}`])];
+    return this.several(
+      c,
+      keys.filter((x) => this.cluster.machineFor(x, c.machine) === c.machine),
+    );
   }
 
   /** A job is pushed, moved to the queue's second list, or popped from either. */
@@ -275,7 +287,7 @@ export class Workload {
   private async makeGroups(): Promise<void> {
     const { cluster } = this;
     for (let i = 0; i < STREAMS; i++)
-      await cluster.ask(cluster.machines[0], ['XGROUP', 'CREATE', `g${i}`, 'all', '0', 'MKSTREAM']);
+      await cluster.sites[0].ask(cluster.machines[0], ['XGROUP', 'CREATE', `g${i}`, 'all', '0', 'MKSTREAM']);
   }
 
   /** An entry is added; or the group's next ones are read, and mostly acknowledged. */
@@ -295,7 +307,7 @@ export class Workload {
   /** Adds to the history what is left in queues of jobs and in streams with a group. */
   async readRest(): Promise<void> {
     const [c] = this.clients;
-    c.node = this.cluster.members[0].index;
+    c.machine = this.cluster.members[0];
     for (let i = 0; i < QUEUES && this.options.classes.j; i++)
       for (const key of [`j${i}`, secondOf(`j${i}`)]) await this.run(c, 'rest', key, readAll(key));
     for (let i = 0; i < STREAMS && this.options.classes.g; i++) {
@@ -353,7 +365,7 @@ export class Workload {
     const op: FamilyOp = {
       id: this.nextId++,
       client: c.index,
-      node: c.node,
+      node: c.machine.index,
       family,
       args: [],
       invokeMs: this.cluster.time.monotonic(),
@@ -368,7 +380,7 @@ export class Workload {
   private async runFamily(c: Client, op: FamilyOp, commands: readonly (readonly string[])[]): Promise<void> {
     const { cluster } = this;
     this.families.push(op);
-    const machine = cluster.machines[c.node];
+    const { machine } = c;
     cluster.trace.note(`c${c.index} > ${machine.name} ${commands.map((words) => words.join(' ')).join('; ')}`);
     const outcome = (await c.sim.pipeline(machine.address, commands, this.options.timeoutMs)).at(-1)!;
     cluster.trace.note(`c${c.index} < ${machine.name} ${JSON.stringify(outcome)}`);
@@ -399,7 +411,7 @@ export class Workload {
 
   private async burst(c: Client, key: string): Promise<void> {
     const ops = Array.from({ length: BURST }, () => this.begin(c, 'incr', key, {}));
-    const machine = this.cluster.machines[c.node];
+    const { machine } = c;
     this.cluster.trace.note(`c${c.index} > ${machine.name} ${BURST} times INCR ${key}`);
     const commands = ops.map(() => ['INCR', key]);
     const outcomes = await c.sim.pipeline(machine.address, commands, this.options.timeoutMs);
@@ -410,7 +422,7 @@ export class Workload {
     const op: Op = {
       id: this.nextId++,
       client: c.index,
-      node: c.node,
+      node: c.machine.index,
       key,
       name,
       value: null,
@@ -430,7 +442,7 @@ export class Workload {
 
   private async record(c: Client, ops: Op[], args: string[]): Promise<void> {
     const { cluster } = this;
-    const machine = cluster.machines[c.node];
+    const { machine } = c;
     cluster.trace.note(`c${c.index} > ${machine.name} ${unpadded(args.join(' '))}`);
     this.note(c, ops, args, await c.sim.call(machine.address, args, this.options.timeoutMs));
   }
@@ -438,7 +450,7 @@ export class Workload {
   /** Writes down what came of a command. */
   private note(c: Client, ops: Op[], args: readonly string[], outcome: Outcome): void {
     const { cluster } = this;
-    const machine = cluster.machines[c.node];
+    const { machine } = c;
     cluster.trace.note(`c${c.index} < ${machine.name} ${unpadded(JSON.stringify(outcome))}`);
     if (outcome.kind === 'unknown' && /internal error/.test(outcome.message))
       cluster.problems.push(`${machine.name}: ${args[0]}: ${outcome.message}`);

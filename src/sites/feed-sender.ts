@@ -110,7 +110,7 @@ export class FeedSender {
       r.skip(r.u32());
       const p = keys.partitionOf(slot);
       for (const site of this.sites.values()) {
-        const node = site.coordinators[p];
+        const node = breaks.feedsReplica ? anotherThan(site.coordinators[p], site) : site.coordinators[p];
         if (!stands || node === null || node.unackedBytes > WINDOW_BYTES) {
           this.drop(site, p, since);
           continue;
@@ -140,4 +140,8 @@ export class FeedSender {
     if (!link.send(FEED, frame.buf, 0, frame.pos)) link.destroy();
     frame.reset();
   }
+}
+
+function anotherThan(node: RemoteNode | null, site: RemoteSite): RemoteNode | null {
+  return [...site.nodes].find((x) => x !== node) ?? node;
 }

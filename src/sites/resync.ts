@@ -3,8 +3,9 @@
  * and send each other what is lacking.
  *
  * A partition is marked when a record was dropped (`feed-sender`), when a coordinator changes in either site, when a
- * member comes or goes, and when its coordinator learns something of its own site late. A node that does not coordinate
- * a marked partition hands the mark to the one that does. Only an exchange without a failed step clears a mark.
+ * member comes or goes, when a third site is forgotten, and when its coordinator learns something of its own site late.
+ * A node that does not coordinate a marked partition hands the mark to the one that does. Only an exchange without a
+ * failed step clears a mark.
  *
  * All partitions are also compared once a minute. That carries writes round a broken link, by way of a third site.
  */

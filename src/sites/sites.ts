@@ -50,6 +50,8 @@ export class Sites implements OtherSites {
   /** For each link with a member: the version of the list that it has confirmed, and when it may be told again. */
   private readonly told = new WeakMap<Link, { version: number; next: number }>();
   private nextSave = 0;
+  /** The older cluster that was last named in the log. */
+  private awaitedCluster = '';
   /** This site's place among all, in the order of their ids. */
   private rank = 0;
   /** This site has the writes of all others up to this time, in ms since 1970. */
@@ -130,6 +132,18 @@ export class Sites implements OtherSites {
     return [...this.sites.values()].some(isBehind);
   }
 
+  /** Not before it is linked too: it would remove this cluster's tombstones without asking the other sites. */
+  mayMergeInto(clusterId: string): boolean {
+    if (this.sites.size === 0 || this.sites.has(clusterId)) return true;
+    if (this.awaitedCluster !== clusterId)
+      this.deps.log.warn(
+        { other: clusterId },
+        'the seeds lead to an older cluster: this one joins it when that is linked with the other sites too',
+      );
+    this.awaitedCluster = clusterId;
+    return false;
+  }
+
   leads(p: number): boolean {
     return p % (this.sites.size + 1) === this.rank;
   }
@@ -193,7 +207,12 @@ export class Sites implements OtherSites {
   private onListChange(): void {
     const { store, clock } = this.deps;
     const { list, sites } = this;
-    for (const id of sites.keys()) if (!list.others.some((entry) => entry.id === id)) sites.delete(id);
+    for (const id of sites.keys()) {
+      if (list.others.some((entry) => entry.id === id)) continue;
+      sites.delete(id);
+      // it may have sent its last writes to some sites only
+      for (const site of sites.values()) this.links?.resync.markOwn(site);
+    }
     for (const { id } of list.others) {
       if (sites.has(id)) continue;
       const site = new RemoteSite(id, store.keys.partitions, clock.monotonic());

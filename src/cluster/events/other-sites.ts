@@ -17,6 +17,8 @@ export interface OtherSites {
   /** Something may be on its way between sites that could bring back a deleted key. */
   readonly hasWork: boolean;
   readonly feed: RecordFeed | null;
+  /** May this cluster become part of that one? */
+  mayMergeInto(clusterId: string): boolean;
   /** Does this site remove the partition's expired keys and tombstones? */
   leads(p: number): boolean;
   /** No other site can extend a deadline of the partition any more that is this time or earlier, in ms since 1970. */
@@ -34,6 +36,7 @@ export const NO_OTHER_SITES: OtherSites = {
   areApart: false,
   hasWork: false,
   feed: null,
+  mayMergeInto: () => true,
   leads: () => true,
   expiresUpTo: () => Number.POSITIVE_INFINITY,
   askTombstones: async (_, list) => list.map(() => true),

@@ -30,6 +30,7 @@ export class ClusterMerge {
   isChanging = false;
   /** Not if other sites have the floors too: they would bring them back. */
   mayLiftFloors = () => true;
+  mayMergeInto = (_clusterId: string) => true;
   private readonly deps: MembershipDeps;
   private readonly membership: Membership;
 
@@ -48,7 +49,8 @@ export class ClusterMerge {
   /** Is this a link with a member of a cluster that this node's cluster has to become part of? */
   isOlder({ own, hello }: Link): boolean {
     const isOther = hello.clusterId !== '' && own.clusterId !== '' && hello.clusterId !== own.clusterId;
-    return isOther && hello.standing?.isMember === true && compareClusters(hello, own) < 0;
+    const isOlder = isOther && hello.standing?.isMember === true && compareClusters(hello, own) < 0;
+    return isOlder && this.mayMergeInto(hello.clusterId);
   }
 
   /** Leaves its cluster, and is a fresh node with the keys that it has. */

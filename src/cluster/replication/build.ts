@@ -65,6 +65,7 @@ export function buildReplication(deps: Deps) {
   const reads = new ReadCoordinator({ store, peers, ring, fetcher, stateTransfer, isLagging: laggingPeers.has });
 
   const singleCoordinator = new SingleCoordinator(ring, peers, options.coordinators, deps.onCoordinatorsChange);
+  singleCoordinator.mustAgree = () => deps.otherSites().mayExist;
   const routeDeps = { ring, peers, journal: store.journal, self, options, laggingPeers };
   const routes = new Routes(routeDeps);
   const majority = new MajorityKeys(routes, routeDeps);

@@ -7,6 +7,9 @@
  * node can do that. So when such commands keep coming, all nodes switch to one order of preference for all keys
  * (`Ring.hasLead`). Simple commands are then up to a third slower, since one node runs them all. Each node switches
  * when it hears of it; until then nodes disagree about who coordinates, as they do when one suspects another.
+ *
+ * With other sites they must not disagree for long: those send a partition's writes to the node that says it
+ * coordinates it, and none might. So there a node that wants a lead says so every second, and all follow meanwhile.
  */
 import { LEADS } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
@@ -15,6 +18,8 @@ import type { Ring } from '../membership/ring-state.ts';
 /** How many borrowing commands a second are many, and for how many seconds in a row. */
 const MANY = 50;
 const SECONDS = 3;
+/** For so many seconds a node follows the last wish of another, where all must agree. */
+const FOLLOW_SECONDS = 3;
 
 export type Coordinators = 'auto' | 'one' | 'each';
 
@@ -31,6 +36,10 @@ export class SingleCoordinator {
   private secondEndsAt = 0;
   /** This node or another one has seen many. */
   private isWanted = false;
+  /** Seconds for which it still follows another node. */
+  private following = 0;
+  /** Must all nodes agree, whatever their directives say? */
+  mustAgree = () => false;
 
   /**
    * @param mode the directive
@@ -53,29 +62,31 @@ export class SingleCoordinator {
     this.secondEndsAt = now + 1000;
     this.busySeconds = this.borrowers >= MANY ? this.busySeconds + 1 : 0;
     this.borrowers = 0;
-    if (this.busySeconds < SECONDS || this.isWanted || this.mode() !== 'auto') return;
-    this.onLeads();
-    for (const peer of this.peers.byId.values()) this.onLinkUp(peer);
+    if (this.following > 0) this.following--;
+    const begins = this.busySeconds >= SECONDS && !this.isWanted && this.mode() === 'auto';
+    this.isWanted ||= begins;
+    this.applyMode();
+    if (begins || this.mustAgree()) for (const peer of this.peers.byId.values()) this.onLinkUp(peer);
   }
 
   /** Follows the directive, which may have changed. */
   applyMode(): void {
     const mode = this.mode();
     if (mode === 'each') this.isWanted = false;
-    const hasLead = mode === 'one' || (mode === 'auto' && this.isWanted);
+    const hasLead = mode === 'one' || this.isWanted || this.following > 0;
     if (hasLead === this.ring.hasLead) return;
     this.ring.hasLead = hasLead;
     this.onChange();
   }
 
   onLinkUp(peer: Peer): void {
-    if (this.isWanted) peer.link?.send(LEADS, NOTHING, 0, 0);
+    if (this.isWanted || (this.mustAgree() && this.mode() === 'one')) peer.link?.send(LEADS, NOTHING, 0, 0);
   }
 
-  /** Another node has many such commands. */
+  /** Another node wants a lead. */
   onLeads(): void {
-    if (this.mode() !== 'auto') return;
-    this.isWanted = true;
+    if (this.mustAgree()) this.following = FOLLOW_SECONDS + 1;
+    else if (this.mode() === 'auto') this.isWanted = true;
     this.applyMode();
   }
 }

@@ -26,6 +26,8 @@ export interface LinkFaults {
   loss: number;
   /** The share of messages at which the session breaks. */
   breakage: number;
+  /** What the link carries, for all its sessions together; by default everything at once. */
+  bytesPerSecond?: number;
 }
 
 export const CALM: LinkFaults = {
@@ -83,6 +85,8 @@ interface Link {
   /** What waits until the link is unclogged. */
   waiting: Parcel[];
   faults: LinkFaults | null;
+  /** When a thin link has sent all that it was given, in ms of the clock. */
+  freeAt: number;
 }
 
 interface SimNode {
@@ -142,6 +146,8 @@ export class SimNetwork {
   private readonly ends = new Set<End>();
   /** Faults of links that have none of their own. */
   faults: LinkFaults;
+  /** The same for links over a distance; null for the others. */
+  farFaults: (from: string, to: string) => LinkFaults | null = () => null;
   /** Told of each delivery: for traces. */
   onDelivered: ((from: string, to: string, bytes: Buffer) => void) | null = null;
 
@@ -218,7 +224,7 @@ export class SimNetwork {
     const key = `${from}\n${to}`;
     let link = this.links.get(key);
     if (link === undefined) {
-      link = { cut: false, cuts: 0, clogged: false, waiting: [], faults: null };
+      link = { cut: false, cuts: 0, clogged: false, waiting: [], faults: null, freeAt: 0 };
       this.links.set(key, link);
     }
     return link;
@@ -341,6 +347,11 @@ export class SimNetwork {
       this.breakSession(end);
       return;
     }
+    if (faults.bytesPerSecond !== undefined) {
+      const [link, now] = [this.link(end.local, end.remote), this.time.monotonic()];
+      link.freeAt = Math.max(now, link.freeAt) + (1000 * bytes.length) / faults.bytesPerSecond;
+      delay += link.freeAt - now;
+    }
     const copy = Buffer.from(bytes);
     const deliver = () => {
       if (!end.other.isOpen) return;
@@ -414,7 +425,7 @@ export class SimNetwork {
   }
 
   private faultsOf(from: string, to: string): LinkFaults {
-    return this.links.get(`${from}\n${to}`)?.faults ?? this.faults;
+    return this.links.get(`${from}\n${to}`)?.faults ?? this.farFaults(from, to) ?? this.faults;
   }
 
   private delay(faults: LinkFaults): number {

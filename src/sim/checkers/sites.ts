@@ -1,0 +1,61 @@
+/** What linked sites promise beyond what one cluster does (docs/SITES.md). */
+import { type Copy, checkConvergence } from './convergence.ts';
+import { type Op, show } from './history.ts';
+import { type Verdict, verdict } from './verdict.ts';
+
+/** A write that `how` has confirmed, and a read of it at a node of another site. */
+export interface Journey {
+  key: string;
+  how: 'WAIT' | 'SYNC';
+  node: number;
+  fromMs: number;
+  toMs: number;
+  isFound: boolean;
+}
+
+/**
+ * *In step*: sites that say so hold the same. A key is judged when its homes agree within each site.
+ * @param bySite the copies of each site, taken while all nodes said that they were in step and without lag
+ */
+export function checkInStep(bySite: readonly ReadonlyMap<string, readonly Copy[]>[]): Verdict {
+  const settled = new Map<string, Copy[]>();
+  for (const key of bySite[0].keys()) {
+    const lists = bySite.map((copies) => copies.get(key)!);
+    if (lists.every((list) => list.every((copy) => copy.state === list[0].state))) settled.set(key, lists.flat());
+  }
+  return { ...checkConvergence(settled, true), checker: 'in step' };
+}
+
+/**
+ * *Confirmed*: a write that WAIT or SYNC has confirmed can be read in the other site.
+ * @param wasSplit a site was split within itself: its other side may have the write alone, or lack it
+ */
+export function checkConfirmed(
+  journeys: readonly Journey[],
+  wasSplit: (fromMs: number, toMs: number) => boolean,
+): Verdict {
+  const v = verdict('confirmed');
+  for (const { key, how, node, fromMs, toMs, isFound } of journeys) {
+    if (wasSplit(fromMs, toMs)) continue;
+    v.judged++;
+    if (!isFound) v.problems.push(`${how} has confirmed ${key}, and n${node} lacks it at ${toMs.toFixed(1)}`);
+  }
+  return v;
+}
+
+/** Commands that may wait because they were asked to. */
+const BLOCKING: ReadonlySet<string> = new Set(['pop', 'move', 'deliver']);
+
+/**
+ * *Local*: whatever happens between sites, each command succeeds, and sooner than another site could answer.
+ * @param untilMs when something first went wrong within a site
+ */
+export function checkLocal(history: readonly Op[], untilMs: number, rttMs: number): Verdict {
+  const v = verdict('local');
+  for (const o of history) {
+    if (o.invokeMs + rttMs >= untilMs || BLOCKING.has(o.name)) continue;
+    v.judged++;
+    if (o.result !== 'ok' || o.respondMs - o.invokeMs >= rttMs) v.problems.push(show(o));
+  }
+  return v;
+}

@@ -1,0 +1,126 @@
+/** Linked sites while they change: one is forgotten, two clusters of one merge, a cut ends under load, a fault lasts. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Machine } from '../cluster.ts';
+import { effort } from '../effort.ts';
+import { SiteScene } from '../site-scene.ts';
+
+test('what a forgotten site had sent to one site only is not missing in another that is in step', () => {
+  const s = new SiteScene({ seed: 1, sizes: [1, 1, 1] });
+  const [a, b, c] = s.sites;
+  return s.play(async () => {
+    await s.startAll();
+    s.cut(c, [a]);
+    await s.call(c, 'SET', 'k', 'v');
+    await s.until('it has arrived', async () => (await s.call(b, 'GET', 'k')) === 'v');
+    c.powerCut(c.machines[0]);
+    await s.call(a, 'DYNAMO', 'SITES', 'FORGET', 'c');
+    await s.ready(5000, [a, b]);
+    assert.equal(await s.call(a, 'GET', 'k'), 'v');
+  });
+});
+
+for (let seed = 1; seed <= effort(1, 10); seed++)
+  test(`clients of hot keys get no error and no wait while a resync brings them (seed ${seed})`, () => {
+    const s = new SiteScene({ seed, sizes: [3, 1], appendfsync: seed % 2 === 0 ? 'always' : 'everysec' });
+    const [a, b] = s.sites;
+    const commands = (i: number) => [
+      ['INCR', 'count'],
+      ['HINCRBY', 'big', 'n', '1'],
+      ['LPUSH', 'list', `x${i}`],
+      ['EVAL', "return redis.call('incr', KEYS[1]) + redis.call('incr', KEYS[2])", '2', 'count', 'other'],
+      ['HLEN', 'big'],
+    ];
+    return s.play(async () => {
+      await s.startAll();
+      s.cut(b);
+      await s.time.sleep(8000);
+      await s.call(b, 'HSET', 'big', ...Array.from({ length: 6000 }, (_, i) => `item ${i}`));
+      for (let i = 0; i < 20; i++) for (const words of commands(i)) await s.call(b, ...words);
+      s.network.healAll();
+      await s.until('the first link is up', () => b.machines[0].server!.sites!.links!.bus.nodes.size > 0);
+      const untilMs = s.time.monotonic() + 1200;
+      const hammer = async (address: string, kind: number) => {
+        const client = a.client();
+        for (let i = 0; s.time.monotonic() < untilMs; i++) {
+          const [began, words] = [s.time.monotonic(), commands(i)[kind]];
+          for (const outcome of await client.pipeline(address, [words, words], 5000))
+            assert.equal(outcome.kind, 'ok', `${words[0]}: ${JSON.stringify(outcome)}`);
+          assert.ok(s.time.monotonic() - began < s.rttMs, `${words[0]} took ${s.time.monotonic() - began} ms`);
+        }
+      };
+      await Promise.all(
+        commands(0).flatMap((_, kind) => [0, 1].map((i) => hammer(a.machines[(kind + i) % 3].address, kind))),
+      );
+      assert.equal(await s.call(a, 'HLEN', 'big'), 3001, 'the resync was within that time');
+      await s.ready();
+      await s.expectEverywhere(await s.call(b, 'GET', 'count'), 'GET', 'count');
+    });
+  });
+
+for (const linked of [0, 1])
+  test(`two clusters of one site merge, of which the ${['older', 'younger'][linked]} is linked`, () => {
+    const s = new SiteScene({ seed: 1, sizes: [2, 1] });
+    const [a, b] = s.sites;
+    const [far] = b.machines;
+    return s.play(async () => {
+      const [near, apart] = [a.machines[linked], a.machines[1 - linked]];
+      s.network.partition([apart.host], [near.host, far.host]);
+      await b.start(far);
+      for (const machine of a.machines) {
+        machine.directives = [...machine.directives, ['cluster-seeds', `${machine.host}:16379`]];
+        await a.start(machine);
+        await s.time.sleep(10_000);
+        await s.call(machine, 'INCR', 'count');
+      }
+      const keys = Array.from({ length: 8 }, (_, i) => `k${i}`);
+      for (const key of keys) await s.call(near, 'SET', key, 'x');
+      assert.equal(await s.call(near, 'DYNAMO', 'SITES', 'WAIT', 1, 20_000), 1);
+      s.cut(b);
+      await s.call(near, 'DEL', ...keys);
+      s.network.heal(near.host, apart.host);
+      s.network.heal(apart.host, near.host);
+      s.setSeeds(a, s.sites);
+      for (const machine of a.machines) await a.stop(machine);
+      await a.startAll(100_000);
+      await s.time.sleep(80_000);
+      await s.heal();
+      await s.expectEverywhere('2', 'GET', 'count');
+      await s.expectEverywhere(0, 'EXISTS', ...keys);
+    });
+  });
+
+/** Faults that a cluster lives with for any time. Each may leave its nodes with different opinions of who coordinates. */
+const LASTING: Record<string, (s: SiteScene, machine: Machine, next: Machine) => unknown> = {
+  'only one node wants a single coordinator': (_, m) => m.server!.config.set([['cluster-coordinators', 'one']]),
+  'a link is down': (s, m, next) => s.network.partition([m.host], [next.host]),
+  'a link is down one way': (s, m, next) => s.network.cut(m.host, next.host),
+  'a disk is full': (_, m) => {
+    m.disk.failing = 'SQLITE_FULL: database or disk is full';
+  },
+};
+
+for (const [name, bring] of Object.entries(LASTING))
+  for (const at of effort(name.startsWith('only') ? [0, 1] : [0], [0, 1, 2]))
+    test(`all keys cross while ${name} (node ${at})`, () => {
+      const s = new SiteScene({ seed: 1, sizes: [3, 1] });
+      const [a, b] = s.sites;
+      const [machine, next, third] = [0, 1, 2].map((i) => a.machines[(at + i) % 3]);
+      const keys = Array.from({ length: 40 }, (_, i) => `k${i}`);
+      const write = (to: Machine, value: string) => s.call(to, 'MSET', ...keys.flatMap((key) => [key, value]));
+      return s.play(async () => {
+        await s.startAll();
+        bring(s, machine, next);
+        await write(third, 'first');
+        await s.time.sleep(20_000);
+        for (const [from, to] of [
+          [b.machines[0], third],
+          [third, b.machines[0]],
+        ]) {
+          assert.equal(await write(from, from.name), 'OK');
+          assert.equal(await s.call(from, 'DYNAMO', 'SITES', 'WAIT', 1, 20_000), 1, `at ${from.name}`);
+          assert.deepEqual(await s.call(to, 'MGET', ...keys), Array(keys.length).fill(from.name));
+        }
+        machine.disk.failing = null;
+      });
+    });

@@ -1,0 +1,50 @@
+/** Several sites under random faults (`linked/`). */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { op } from '../checkers/history.ts';
+import { checkConfirmed, checkInStep, checkLocal } from '../checkers/sites.ts';
+import { effort } from '../effort.ts';
+import { FAULTS, type Fault, SITE_FAULTS } from '../nemesis.ts';
+import { runSeed } from '../run.ts';
+
+/** Few commands on few keys of many kinds: the time goes to faults. */
+const SPARSE = {
+  clients: 4,
+  thinkMs: 60,
+  hotShare: 0.4,
+  coldKeys: 12,
+  classes: { r: 30, c: 15, x: 10, d: 20, e: 8, h: 5, f: 5, l: 4, s: 3, o: 3, z: 3, m: 6, t: 4, j: 3, g: 2 },
+  bursts: 0.2,
+};
+
+function holds(seed: number, nodes: number[], seconds: number, faults: readonly Fault[], judges: string[]): void {
+  test(`sites of ${nodes.join('+')} nodes, seed ${seed}, ${faults.length} kinds of faults`, async () => {
+    const { verdicts } = await runSeed({ seed, nodes, seconds, faults, workload: SPARSE });
+    assert.deepEqual(verdicts.flatMap((v) => v.problems.map((p) => `${v.checker}: ${p}`)).slice(0, 3), []);
+    for (const name of judges) assert.ok(verdicts.find((v) => v.checker === name)!.judged > 0, name);
+  });
+}
+
+for (let seed = 1; seed <= effort(1, 8); seed++) {
+  holds(seed, [3, 1], 10, ['site-cut', 'thin'], ['in step', 'confirmed', 'local', 'isolation when calm']);
+  holds(seed, [1, 1, 1], 15, ['site-cut', 'site-lost', 'kill', 'address'], ['in step', 'nothing lost']);
+  for (const nodes of effort(
+    [],
+    [
+      [3, 3],
+      [5, 1, 1],
+    ],
+  ))
+    holds(seed, nodes, 40, [...FAULTS, ...SITE_FAULTS], ['convergence']);
+}
+
+test('the checkers of sites complain', () => {
+  const site = (...states: string[]) =>
+    new Map([['k', states.map((state, node) => ({ node, context: state, state, live: true }))]]);
+  assert.equal(checkInStep([site('x', 'x'), site('y')]).problems.length, 1);
+  assert.equal(checkInStep([site('x', 'y'), site('y')]).judged, 0);
+  const journey = { key: 'w0', how: 'WAIT', node: 0, fromMs: 0, toMs: 1, isFound: false } as const;
+  assert.equal(checkConfirmed([journey], () => false).problems.length, 1);
+  const history = [{}, { respondMs: 80 }, { result: 'error' as const }].map((x, id) => op({ id, name: 'get', ...x }));
+  assert.equal(checkLocal(history, 1000, 80).problems.length, 2);
+});
