@@ -124,3 +124,20 @@ for (const [name, bring] of Object.entries(LASTING))
         machine.disk.failing = null;
       });
     });
+
+test('what a node writes that is no member yet reaches the other site', () => {
+  const s = new SiteScene({ seed: 1, sizes: [3, 1] });
+  const [a, b] = s.sites;
+  const keys = Array.from({ length: 8 }, (_, i) => `k${i}`);
+  return s.play(async () => {
+    await s.startAll();
+    const guest = a.addMachine();
+    guest.directives = [...guest.directives, ['cluster-auto-join', 'no']];
+    await a.start(guest);
+    await s.time.sleep(5000);
+
+    assert.equal(await s.call(guest, 'MSETNX', ...keys.flatMap((key) => [key, 'x'])), 1);
+    assert.equal(await s.call(a, 'DYNAMO', 'SITES', 'WAIT', 1, 5000), 1);
+    assert.equal(await s.call(b, 'EXISTS', ...keys), keys.length);
+  });
+});
