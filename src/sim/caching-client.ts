@@ -3,8 +3,9 @@
  * Redis's documentation describes. A key that is being read counts as kept, so a message that overtakes a reply
  * invalidates it.
  */
-import type { Reply, SimClient } from './client.ts';
+
 import type { Machine, SimCluster } from './cluster.ts';
+import type { Reply, SimClient } from './world/client.ts';
 
 const TIMEOUT_MS = 8000;
 

@@ -7,8 +7,8 @@
  */
 
 import type { Heard, Listening, Told } from './checkers/history.ts';
-import type { Outcome, SimClient } from './client.ts';
 import { type Machine, mix, type SimCluster } from './cluster.ts';
+import type { Outcome, SimClient } from './world/client.ts';
 import { SeededRandom } from './world/random.ts';
 
 const CHANNEL = 'news';

@@ -8,7 +8,7 @@
  * With several sites each fault strikes one of them, and a fault between sites may come on top of any episode.
  */
 import type { Ground, Machine, SimCluster } from './cluster.ts';
-import type { SiteFaults } from './linked/site-faults.ts';
+import type { SiteFaults } from './site-faults.ts';
 import { FAST_DISK, SLOW_DISK } from './world/disk.ts';
 import { CALM } from './world/network.ts';
 import type { SeededRandom } from './world/random.ts';

@@ -6,8 +6,8 @@
  * back.
  */
 import type { Cluster } from '../cluster/cluster.ts';
-import type { Reply } from './client.ts';
 import { BUS_PORT, type Machine, SimCluster } from './cluster.ts';
+import type { Reply } from './world/client.ts';
 
 const ASK_MS = 8000;
 const WHOLE_MS = 120_000;

@@ -20,11 +20,10 @@ import { checkSiblingReads, checkSiblings } from './checkers/siblings.ts';
 import { checkNothingUndead } from './checkers/undead.ts';
 import { type Verdict, verdict } from './checkers/verdict.ts';
 import { type ClusterOptions, type Ground, mix, SimCluster } from './cluster.ts';
-import { isOwned, LinkedSites } from './linked/linked-sites.ts';
-import { SiteFaults } from './linked/site-faults.ts';
-import { SiteWatch } from './linked/site-watch.ts';
 import { type Fault, Nemesis, ORDERLY } from './nemesis.ts';
-import { SimSites } from './sites.ts';
+import { SiteFaults } from './site-faults.ts';
+import { SiteWatch } from './site-watch.ts';
+import { isOwned, LinkedSites, SimSites } from './sites.ts';
 import { isAddedTo, USUAL, Workload, type WorkloadOptions } from './workload.ts';
 import { SeededRandom } from './world/random.ts';
 

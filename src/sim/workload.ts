@@ -18,9 +18,9 @@
 import type { FamilyOp, Op, OpName } from './checkers/history.ts';
 import { NO_SUCH_KEY } from './checkers/isolation.ts';
 import { DELIVERED_AT_ONCE } from './checkers/jobs.ts';
-import type { Outcome, Reply, SimClient } from './client.ts';
 import { type Ground, type Machine, mix } from './cluster.ts';
 import { Messages, readNumber } from './messages.ts';
+import type { Outcome, Reply, SimClient } from './world/client.ts';
 import { SeededRandom } from './world/random.ts';
 
 export type KeyClass =

@@ -1,9 +1,9 @@
 /** What the operator of a node sees of its clients' commands, when other nodes run them. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { SimClient } from '../client.ts';
 import type { Machine } from '../cluster.ts';
 import { Scene } from '../scene.ts';
+import type { SimClient } from '../world/client.ts';
 
 const KEYS = Array.from({ length: 24 }, (_, i) => `r${i}`);
 const TIMEOUT_MS = 3000;

@@ -4,9 +4,9 @@
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Outcome } from '../client.ts';
 import { type Machine, SimCluster } from '../cluster.ts';
 import { effort } from '../effort.ts';
+import type { Outcome } from '../world/client.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const KEYS = 6;

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { slotOf } from '../../ring/slots.ts';
-import type { SimClient } from '../client.ts';
 import type { Machine } from '../cluster.ts';
 import { effort } from '../effort.ts';
 import { Scene } from '../scene.ts';
+import type { SimClient } from '../world/client.ts';
 
 type Slots = [start: number, end: number, master: [host: string]][];
 

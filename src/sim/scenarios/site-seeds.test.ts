@@ -1,4 +1,4 @@
-/** Several sites under random faults (`linked/`). */
+/** Several sites under random faults. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { op } from '../checkers/history.ts';

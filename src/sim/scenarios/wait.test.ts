@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ASK_COPIES, CallError } from '../../cluster/bus/rpc.ts';
-import type { Reply } from '../client.ts';
 import type { Machine } from '../cluster.ts';
 import { Scene } from '../scene.ts';
+import type { Reply } from '../world/client.ts';
 
 /** Sends commands at once over one connection, and gives the last reply. */
 type Send = (...commands: (string | string[])[]) => Promise<Reply>;

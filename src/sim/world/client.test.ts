@@ -1,12 +1,12 @@
 /** What a client may conclude from what it hears, or doesn't. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { PausableTime } from '../ports/pausable-time.ts';
+import { PausableTime } from '../../ports/pausable-time.ts';
 import { SimClient } from './client.ts';
-import { CALM, SimNetwork } from './world/network.ts';
-import { SeededRandom } from './world/random.ts';
-import { VirtualTime } from './world/time.ts';
-import { SimTransport } from './world/transport.ts';
+import { CALM, SimNetwork } from './network.ts';
+import { SeededRandom } from './random.ts';
+import { VirtualTime } from './time.ts';
+import { SimTransport } from './transport.ts';
 
 /** A server that answers each request with the next of these; null for silence, CLOSE for closing. */
 const CLOSE = 'close';

@@ -5,12 +5,12 @@
  * done. `unknown`: the command may have had its effect, may not, or may still have it. Every doubt is `unknown`.
  */
 import RedisParser from 'redis-parser';
-import { PausableTime } from '../ports/pausable-time.ts';
-import type { Connection } from '../ports/transport.ts';
-import type { SimNetwork } from './world/network.ts';
-import { SeededRandom } from './world/random.ts';
-import type { VirtualTime } from './world/time.ts';
-import { SimTransport } from './world/transport.ts';
+import { PausableTime } from '../../ports/pausable-time.ts';
+import type { Connection } from '../../ports/transport.ts';
+import type { SimNetwork } from './network.ts';
+import { SeededRandom } from './random.ts';
+import type { VirtualTime } from './time.ts';
+import { SimTransport } from './transport.ts';
 
 export type Reply = string | number | null | Reply[];
 
