@@ -1,6 +1,8 @@
 /** Several sites in one process: a `SimCluster` each, on one network, with slow links between them. */
-import { BUS_PORT, type ClusterOptions, type Machine, SECRET, SimCluster } from './cluster.ts';
-import { CALM } from './world/network.ts';
+import type { Gauges } from './checkers/bounded.ts';
+import type { Copy } from './checkers/convergence.ts';
+import { BUS_PORT, type ClusterOptions, type Ground, type Machine, SECRET, SimCluster } from './cluster.ts';
+import type { LinkFaults } from './world/network.ts';
 
 export const SITE_PORT = 17379;
 
@@ -13,11 +15,16 @@ export interface SitesOptions extends Omit<ClusterOptions, 'nodes' | 'beside'> {
 
 export class SimSites {
   readonly sites: SimCluster[] = [];
+  readonly rttMs: number;
+  /** What each link between two sites carries, while they are thin. */
+  bytesPerSecond: number | undefined;
   private readonly options: SitesOptions;
 
   constructor(options: SitesOptions) {
     this.options = options;
+    this.rttMs = options.rttMs ?? 80;
     for (const size of options.sizes) this.addSite(size);
+    this.network.farFaults = (from, to) => this.faultsBetween(from, to);
     for (const site of this.sites) this.setSeeds(site, this.sites);
   }
 
@@ -34,7 +41,21 @@ export class SimSites {
   }
 
   get problems(): string[] {
-    return this.sites.flatMap((site) => site.problems);
+    return this.sites[0].problems;
+  }
+
+  /** A link between two sites has the faults of the whole network, and its distance. */
+  private faultsBetween(from: string, to: string): LinkFaults | null {
+    const [a, b] = [from, to].map((host) => this.sites.find((site) => site.machines.some((m) => m.host === host)));
+    if (a === undefined || b === undefined || a === b) return null;
+    const { faults } = this.network;
+    const [{ delay }, ms] = [faults, this.rttMs / 2];
+    return {
+      ...faults,
+      delay:
+        delay.kind === 'exponential' ? { ...delay, min: delay.min + ms, mean: delay.mean + ms } : { kind: 'fixed', ms },
+      bytesPerSecond: this.bytesPerSecond,
+    };
   }
 
   nameOf(site: SimCluster): string {
@@ -49,12 +70,6 @@ export class SimSites {
       nodes,
       beside: sites.length === 0 ? undefined : [sites[0], sites.length],
     });
-    const faults = { ...CALM, delay: { kind: 'fixed', ms: (options.rttMs ?? 80) / 2 } } as const;
-    for (const { host } of site.machines)
-      for (const other of sites.flatMap((x) => x.machines)) {
-        site.network.setFaults(host, other.host, faults);
-        site.network.setFaults(other.host, host, faults);
-      }
     sites.push(site);
     return site;
   }
@@ -111,4 +126,119 @@ export class SimSites {
   async stopAll(): Promise<void> {
     for (const site of this.sites) for (const machine of site.machines) await site.stop(machine);
   }
+}
+
+/** Only the first site's clients use this key, so order holds for it. All sites write the others. */
+export function isOwned(key: string): boolean {
+  return /^[amtpqjg]/.test(key) || Number(key.at(-1)) % 3 === 1;
+}
+
+/** Several sites as the workload and the checkers of a run see them: as one cluster with more machines. */
+export class LinkedSites implements Ground {
+  readonly all: SimSites;
+  /** Those that are not destroyed. */
+  readonly sites: SimCluster[];
+
+  constructor(all: SimSites) {
+    this.all = all;
+    this.sites = [...all.sites];
+  }
+
+  get time() {
+    return this.all.time;
+  }
+
+  get trace() {
+    return this.sites[0].trace;
+  }
+
+  get network() {
+    return this.all.network;
+  }
+
+  get problems() {
+    return this.all.problems;
+  }
+
+  get machines(): Machine[] {
+    return this.sites.flatMap((site) => site.machines);
+  }
+
+  get members(): Machine[] {
+    return this.sites.flatMap((site) => site.members);
+  }
+
+  client() {
+    return this.sites[0].client();
+  }
+
+  stop(machine: Machine): Promise<void> {
+    return this.sites[0].stop(machine);
+  }
+
+  /** The site's machines are destroyed with their disks. */
+  destroy(site: SimCluster): void {
+    this.sites.splice(this.sites.indexOf(site), 1);
+    for (const machine of site.machines) {
+      site.powerCut(machine);
+      machine.member = false;
+    }
+  }
+
+  /** The homes of a key in the site of this machine. */
+  homes(key: string, near?: Machine): Machine[] {
+    return (this.sites.find((site) => site.machines.includes(near!)) ?? this.sites[0]).homes(key);
+  }
+
+  /** Where a client of this machine goes with a key. */
+  machineFor(key: string, machine: Machine): Machine {
+    const { machines } = this.sites[0];
+    return !isOwned(key) || machines.includes(machine) ? machine : machines[machine.index % machines.length];
+  }
+
+  unready(): string | null {
+    return this.all.unready(this.sites);
+  }
+
+  async startAll(limitMs = 60_000): Promise<boolean> {
+    await Promise.all(this.sites.map((site) => site.startAll(limitMs)));
+    return this.ready(limitMs);
+  }
+
+  ready(limitMs: number): Promise<boolean> {
+    return this.all.ready(limitMs, this.sites).then(
+      () => true,
+      () => false,
+    );
+  }
+
+  copiesBySite(keys: Iterable<string>): Promise<Map<string, Copy[]>[]> {
+    return Promise.all(this.sites.map((site) => site.copies(keys)));
+  }
+
+  async copies(keys: Iterable<string>): Promise<Map<string, Copy[]>> {
+    return together(await this.copiesBySite(keys));
+  }
+
+  residentCopies(keys: Iterable<string>): Map<string, Copy[]> {
+    return together(this.sites.map((site) => site.residentCopies(keys)));
+  }
+
+  gauges(): Map<number, Gauges> {
+    const found = new Map(this.sites.flatMap((site) => [...site.gauges()]));
+    for (const { index, server } of this.machines) {
+      const nodes = server?.sites?.links?.linkedNodes();
+      if (nodes === undefined) continue;
+      found.set(index, {
+        ...found.get(index),
+        'bytes under way to a site': Math.max(0, ...nodes.map((node) => node.unackedBytes)),
+        'bytes waiting from a site': Math.max(0, ...nodes.map((node) => node.inbox.reduce((n, x) => n + x.length, 0))),
+      });
+    }
+    return found;
+  }
+}
+
+function together(bySite: readonly Map<string, Copy[]>[]): Map<string, Copy[]> {
+  return new Map([...bySite[0].keys()].map((key) => [key, bySite.flatMap((copies) => copies.get(key)!)]));
 }
