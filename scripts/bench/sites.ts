@@ -1,8 +1,9 @@
 /** Two linked nodes behind a slow link, beside a node that is alone: what does a second site cost? */
-import { Relay } from '../../src/cli/relay.ts';
+
 import { info, Pipeline } from '../../compat-tests/durability/pipeline.ts';
 import { sleep } from '../../compat-tests/durability/server.ts';
 import { freePort } from '../../compat-tests/lib/ports.ts';
+import { Relay } from '../../src/cli/relay.ts';
 import { fill, run } from './load.ts';
 import { endServer, type Started, startServer } from './servers.ts';
 import { machine, markdown, median, type Row, thousands } from './table.ts';
