@@ -13,6 +13,7 @@
 import { hash32 } from '../../base/hash.ts';
 import { parseLongDouble } from '../../base/longdouble.ts';
 import { ACTOR_BYTES, actorName } from '../../causality/actors.ts';
+import type { Context } from '../../causality/context.ts';
 import { laterDot } from '../../causality/dot.ts';
 import { addDecimals, subtractDecimals } from '../core/decimals.ts';
 import type { Entry } from '../core/entry.ts';
@@ -20,7 +21,7 @@ import type { Addition } from '../core/event.ts';
 import { INCREMENT, RECORD, REGISTER } from '../core/kinds.ts';
 import type { KeyState } from './state.ts';
 
-/** An overwrite keeps the records of this many runs that its own writer has ended. */
+/** An overwrite keeps the records of this many of an actor's runs that have ended. */
 const KEPT_RUNS = 4;
 
 /** The field of a run: the actor, and the stamp of the run's first event. */
@@ -96,7 +97,8 @@ export function recordedSum(state: KeyState, run: string): string | null {
  * earlier.
  *
  * The writer knows that its own runs since its start have ended, and that its context covers all of them. Their records
- * only matter to an undo, so only the latest stay. Otherwise a counter would grow with each reset.
+ * only matter to an undo, so only the latest stay. Otherwise a counter would grow with each reset. The same goes for
+ * the ended runs of others: two writers that reset together would each bring back the records that the other drops.
  * @param chainStart the writer's stamps up to this one come from an earlier process, and a crash may have lost some
  */
 export function recordsForOverwrite(state: KeyState, actor: number, chainStart: number): Addition[] {
@@ -114,5 +116,25 @@ export function recordsForOverwrite(state: KeyState, actor: number, chainStart: 
   const own = RECORD + actorName(actor);
   const ended = [...best.values()].filter(({ field }) => field.startsWith(own) && runStart(field) > chainStart);
   for (const { field } of ended.sort((a, b) => b.num - a.num).slice(KEPT_RUNS)) best.delete(field);
+  if (best.size > KEPT_RUNS) dropEndedRuns(best, state.context);
   return [...best.values()];
+}
+
+/**
+ * An actor adds to one run at a time. So a run has ended when a later one begins, and a context without a gap between
+ * the two beginnings covers all of its steps. Behind a gap there may be a step that still needs the record.
+ */
+function dropEndedRuns(records: Map<string, Addition>, { actors, froms, tos }: Context): void {
+  for (let i = 0; i < actors.length; i++) {
+    const prefix = RECORD + actorName(actors[i]);
+    const runs: { record: Addition; start: number }[] = [];
+    for (const record of records.values()) {
+      const start = record.field.startsWith(prefix) ? runStart(record.field) : 0;
+      if (froms[i] < start && start <= tos[i]) runs.push({ record, start });
+    }
+    if (runs.length <= KEPT_RUNS) continue;
+    const oldestKept = runs.sort((a, b) => b.start - a.start)[KEPT_RUNS - 1].start;
+    // an undo may have brought an old run back, which then has later steps
+    for (const { record } of runs) if (record.num < oldestKept) records.delete(record.field);
+  }
 }

@@ -128,9 +128,26 @@ interface Step {
   base: number | null;
 }
 
+/** So many runs that overwrites drop records, while some events are still on their way. */
+const manyResets: fc.Arbitrary<Op[]> = fc
+  .array(fc.tuple(who, who, op, op, fc.array(fc.nat(5), { maxLength: 12, size: 'max' })), {
+    minLength: 15,
+    maxLength: 30,
+  })
+  .map((windows) =>
+    windows.flatMap(([adder, setter, one, another, arrivals]): Op[] => [
+      { op: 'incr', who: adder, by: 1 },
+      one,
+      { op: 'set', who: setter, to: 0 },
+      another,
+      { op: 'incr', who: adder, by: 100 },
+      ...arrivals.map((which): Op => ({ op: 'deliver', which, again: false })),
+    ]),
+  );
+
 test('every increment counts, except those that an overwrite saw', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(op, { maxLength: 50, size: 'max' }), async (list) => {
+    fc.asyncProperty(fc.oneof(fc.array(op, { maxLength: 50, size: 'max' }), manyResets), async (list) => {
       const time = new VirtualTime();
       const nodes = await Promise.all([11, 22, 33].map((seed) => Node.open(seed, time)));
       const flight: { to: Node; event: KeyEvent }[] = [];
