@@ -25,7 +25,7 @@ import { positionOf } from '../../ring/position.ts';
 import { slotOf, slotOfBytes } from '../../ring/slots.ts';
 import { CompactRecord, type JournalRecord, OVERWRITE, readRecord } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import { COLLECTION } from '../memory/packed-keys.ts';
+import { COLLECTION, HAS_CONTEXT } from '../memory/packed-keys.ts';
 import type { PendingReplay, Shard } from '../memory/shard.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
 import { DIRTY } from '../memory/stored-key.ts';
@@ -451,7 +451,11 @@ export class Replay {
     const { record } = this;
     const { packed } = this.keys;
     const address = packed.find(db.index, buf, record.keyStart, record.keyEnd);
-    if (address === NOT_PACKED || packed.flags(address) & COLLECTION || packed.actor(address) !== record.actor)
+    if (
+      address === NOT_PACKED ||
+      packed.flags(address) & (COLLECTION | HAS_CONTEXT) ||
+      packed.actor(address) !== record.actor
+    )
       return false;
     return record.to > packed.from(address) && record.to <= packed.to(address);
   }
@@ -488,7 +492,7 @@ export class Replay {
 
   private applyOther(db: Database, buf: Buffer, at: number): void {
     const { keys } = this;
-    if (keys.edits.apply(buf, at, this.record.end, null)) return;
+    if (keys.edits.apply(buf, at, this.record.end, null) || keys.sharedStrings.apply(this.record, buf, null)) return;
     const record = readRecord(new ByteReader(buf, at, this.record.end));
     if (record === null || !('key' in record)) throw new TruncatedError();
     if (record.kind === 'event') {

@@ -291,7 +291,7 @@ export class Keyspace {
         return NOT_PACKED;
       }
       // the general path has left it as an object
-      if (o.isBetterPacked) address = this.residents.repack(shard, o);
+      if (o.state !== null && o.isBetterPacked) address = this.residents.repack(shard, o);
       if (address === NOT_PACKED) return NEEDS_OBJECT;
     }
     if (!this.isEditable(address)) return NEEDS_OBJECT;
@@ -300,7 +300,7 @@ export class Keyspace {
     return address;
   }
 
-  /** The record of the key buf[start, end), after packing it if it is a small collection; or NOT_PACKED. */
+  /** The record of the key buf[start, end), after packing it if it is better packed; or NOT_PACKED. */
   packedForm(db: Database, buf: Buffer, start: number, end: number, slot: number): RecordAddress {
     const address = this.packed.find(db.index, buf, start, end);
     if (address !== NOT_PACKED || this.hasOnlyRecords(db, slot)) return address;
@@ -319,10 +319,10 @@ export class Keyspace {
     return address;
   }
 
-  /** Can the packed collection be changed as bytes? Its latest interval must be one that this node continues. */
+  /** Can the packed collection be changed as bytes? It must have an interval that this node continues. */
   isEditable(address: RecordAddress): boolean {
     const { packed } = this;
-    if (!packed.isCollection(address) || packed.actor(address) !== this.actor || !this.isLiveRecord(address))
+    if (!packed.isCollection(address) || !this.isLiveRecord(address) || !packed.turnToActor(address, this.actor))
       return false;
     return this.isSoleMember || packed.to(address) > this.chainStart;
   }

@@ -3,7 +3,7 @@
  * fields, and people keep millions of them: a hash for each user, a list for each thread.
  *
  * It has one head, and items without siblings. The items are one leaf (`crdt/btree/leaf`), whose records are copied
- * unchanged in both directions. The record holds the latest interval of the context, as for a string.
+ * unchanged in both directions. The record holds one interval of the context, the latest of its actor.
  * `store/write/in-place-edits` continues that interval, and changes the fixed places below.
  *
  * A key that other nodes or earlier processes have written has *older* intervals too. They follow the fixed places,
@@ -14,10 +14,10 @@ import { subtractHash } from '../../base/hash.ts';
 import { INLINE_STATE_BYTES, MOST_PACKED_INTERVALS } from '../../base/limits.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
-import { Leaf } from '../../crdt/btree/leaf.ts';
+import { Leaf, lengthBytes, putLength } from '../../crdt/btree/leaf.ts';
 import { headField, isLarge, makeHead } from '../../crdt/collections/head.ts';
 import { COLLECTIONS } from '../../crdt/collections/index.ts';
-import { Entry } from '../../crdt/core/entry.ts';
+import { Entry, HLC_BYTES } from '../../crdt/core/entry.ts';
 import { Items } from '../../crdt/core/items.ts';
 import { ITEM_KINDS } from '../../crdt/core/kinds.ts';
 import { KeyState } from '../../crdt/state/state.ts';
@@ -89,6 +89,49 @@ export function olderIntervalsHash(buf: Buffer, start: number): number {
 export function addOlderIntervals(context: Context, buf: Buffer, start: number): void {
   const r = new ByteReader(buf, start + OLDER_AT + HASH_BYTES, itemsAt(buf, start) - COUNT_BYTES);
   while (!r.done) context.add(r.varint(), r.u53(), r.u53());
+}
+
+/** Where the stamps of this actor's latest older interval are; -1 if it has none. */
+export function olderIntervalAt(buf: Buffer, start: number, actor: number): number {
+  const end = itemsAt(buf, start) - COUNT_BYTES;
+  let found = -1;
+  for (let p = start + OLDER_AT + HASH_BYTES; p < end; p += 2 * HLC_BYTES) {
+    let n = buf[p] & 127;
+    for (let scale = 128; buf[p++] > 127; scale *= 128) n += (buf[p] & 127) * scale;
+    if (n === actor && (found < 0 || u53At(buf, p) > u53At(buf, found))) found = p;
+  }
+  return found;
+}
+
+/** The number of older intervals. */
+export function countOlderIntervals(buf: Buffer, start: number): number {
+  const end = itemsAt(buf, start) - COUNT_BYTES;
+  let count = 0;
+  for (let p = start + OLDER_AT + HASH_BYTES; p < end; p += 2 * HLC_BYTES, count++) while (buf[p++] > 127);
+  return count;
+}
+
+/**
+ * Puts another interval in place of the one of `oldActor` whose stamps are at `at`. Returns false, with nothing
+ * changed, if the two actors' numbers differ in length.
+ * @param hash the sum of the older intervals' hashes afterwards
+ */
+export function replaceOlderInterval(
+  buf: Buffer,
+  start: number,
+  at: number,
+  oldActor: number,
+  actor: number,
+  from: number,
+  to: number,
+  hash: number,
+): boolean {
+  const bytes = lengthBytes(actor);
+  if (bytes !== lengthBytes(oldActor)) return false;
+  putLength(buf, at - bytes, actor);
+  putU53(buf, putU53(buf, at, from), to);
+  putU53(buf, start + OLDER_AT, hash);
+  return true;
 }
 
 /** Does the key hold one small collection and nothing else? What writes that raced have left must be settled first. */

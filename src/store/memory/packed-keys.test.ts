@@ -201,7 +201,7 @@ test('what can not be packed is not', () => {
     { value: 'x'.repeat(MAX_RECORD_BYTES) },
     { to: 0 },
     { flags: COUNTER },
-    { olderContext: packable().context() },
+    { olderContext: packable().context(), flags: COUNTER, value: 7 },
     { state: packable().toState() },
     { bytes: Buffer.alloc(1) },
   ];

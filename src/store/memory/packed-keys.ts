@@ -1,5 +1,5 @@
 /**
- * Keys as bytes, which nearly all are: strings without siblings whose context is one interval, and small collections
+ * Keys as bytes, which nearly all are: strings without siblings, and small collections
  * (`store/memory/packed-collection`). `store/memory/stored-key` has the other forms.
  *
  * A record has the fields of such an object with its key, deadline and value, in one piece of memory outside of the
@@ -10,12 +10,12 @@
  * the list has been processed. If it no longer belongs to its key by then, it is DEAD.
  */
 
-import { copyBytes, copyOf, f64At, putF64, textOf, u53At } from '../../base/bytes.ts';
-import { addHash } from '../../base/hash.ts';
+import { ByteWriter, copyBytes, copyOf, f64At, putF64, textOf, u53At } from '../../base/bytes.ts';
+import { addHash, subtractHash } from '../../base/hash.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { EncodedItems } from '../../crdt/core/encoded-items.ts';
-import { Entry } from '../../crdt/core/entry.ts';
+import { Entry, HLC_BYTES } from '../../crdt/core/entry.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { secretHash, secretHashOfBytes } from './key-map.ts';
@@ -26,13 +26,23 @@ import {
   hasOlderIntervals,
   itemsAt,
   LARGE_AT,
+  olderIntervalAt,
   olderIntervalsHash,
   packCollection,
   packedItems,
   RemovedCollection,
+  replaceOlderInterval,
   SUM_AT,
   unpackCollection,
 } from './packed-collection.ts';
+import {
+  MOST_CONTEXT_BYTES,
+  MOST_STRING_INTERVALS,
+  packContext,
+  packedContextBytes,
+  packedContextHash,
+  unpackContext,
+} from './packed-context.ts';
 import { RecordList } from './record-list.ts';
 import { MAX_RECORD_BYTES, NOT_PACKED, type RecordAddress, Slab } from './slab.ts';
 import { COUNTED, COUNTED_EXPIRES, COUNTER, RAW, StoredKey } from './stored-key.ts';
@@ -53,6 +63,8 @@ export const LISTED = LISTED_DIRTY | LISTED_STALE | LISTED_FOLD;
 const UNLISTED = 1 << 17;
 /** Its value is a collection, as `store/memory/packed-collection` writes it. */
 export const COLLECTION = 1 << 18;
+/** It is a string whose context has several intervals, and follows its value (`store/memory/packed-context`). */
+export const HAS_CONTEXT = 1 << 27;
 /** Commands have changed it in ways that may have to be undone (`packed-undo`). */
 export const HAS_UNDO_RECORDS = 1 << 30;
 
@@ -94,6 +106,9 @@ const TABLE_SHIFT = 32 - TABLE_BITS;
 const LINE_WORDS = 16;
 const FIRST_PAIRS = 8;
 
+/** A string's value and its context. */
+const scratch = new ByteWriter();
+
 /** Can a string of this length be packed? */
 export function isPackable(keyBytes: number, valueBytes: number): boolean {
   return keyBytes <= MAX_KEY_BYTES && HEADER_BYTES + keyBytes + DEADLINE_BYTES + valueBytes <= MAX_RECORD_BYTES;
@@ -107,14 +122,23 @@ function deadlineBytes(flags: number): number {
 export function canPack(o: StoredKey): boolean {
   if (o.state !== null) return o.key.length <= MAX_KEY_BYTES && canPackCollection(o);
   return (
-    o.olderContext === null &&
+    (o.olderContext === null || ((o.flags & COUNTER) === 0 && o.olderContext.size < MOST_STRING_INTERVALS)) &&
     o.run === null &&
     o.bytes === null &&
     o.type === STRING &&
     o.to > 0 &&
     typeof o.value === (o.flags & COUNTER ? 'number' : 'string') &&
-    isPackable(o.key.length, o.size())
+    isPackable(o.key.length, o.size() + (o.olderContext === null ? 0 : MOST_CONTEXT_BYTES))
   );
+}
+
+/** A string's value and its packed context; null if the record's own interval is all of that. */
+function withContext(o: StoredKey, value: string): ByteWriter | null {
+  if (o.olderContext === null) return null;
+  scratch.clear();
+  scratch.rawStr(value);
+  packContext(scratch, o.context());
+  return scratch;
 }
 
 /** The records of all partitions, and the tables that they are found in. */
@@ -413,18 +437,46 @@ export class PackedKeys {
     this.setNumber(address, TERM, term);
   }
 
-  /** Has its context more intervals than the record's own? Only a collection can have such. */
+  /** Has its context more intervals than the record's own? */
   hasOlderIntervals(address: RecordAddress): boolean {
-    return (this.flags(address) & COLLECTION) !== 0 && hasOlderIntervals(this.bytes(address), this.valueStart(address));
+    const flags = this.flags(address);
+    if ((flags & COLLECTION) === 0) return (flags & HAS_CONTEXT) !== 0;
+    return hasOlderIntervals(this.bytes(address), this.valueStart(address));
+  }
+
+  /** The latest stamp in its context. */
+  highestStamp(address: RecordAddress): number {
+    return this.hasOlderIntervals(address) ? this.context(address).highest() : this.to(address);
+  }
+
+  /**
+   * Makes an actor's latest interval the record's own, so that an event can continue it. The collection's context stays
+   * the same. Returns false if that is not possible.
+   */
+  turnToActor(address: RecordAddress, actor: number): boolean {
+    const own = this.actor(address);
+    if (own === actor) return true;
+    const bytes = this.bytes(address);
+    const start = this.valueStart(address);
+    const at = olderIntervalAt(bytes, start, actor);
+    if (at < 0) return false;
+    const from = u53At(bytes, at);
+    const to = u53At(bytes, at + HLC_BYTES);
+    const others = subtractHash(this.contextHash(address), intervalHash(actor, from, to));
+    if (!replaceOlderInterval(bytes, start, at, actor, own, this.from(address), this.to(address), others)) return false;
+    this.setStamps(address, actor, from, to);
+    return true;
   }
 
   context(address: RecordAddress): Context {
+    if (this.flags(address) & HAS_CONTEXT) return unpackContext(this.bytes(address), this.valueEnd(address));
     const context = Context.of(this.actor(address), this.from(address), this.to(address));
     if (this.hasOlderIntervals(address)) addOlderIntervals(context, this.bytes(address), this.valueStart(address));
     return context;
   }
 
   contextHash(address: RecordAddress): number {
+    if (this.flags(address) & HAS_CONTEXT) return packedContextHash(this.bytes(address), this.valueEnd(address));
     const own = intervalHash(this.actor(address), this.from(address), this.to(address));
     return this.hasOlderIntervals(address)
       ? addHash(own, olderIntervalsHash(this.bytes(address), this.valueStart(address)))
@@ -461,6 +513,16 @@ export class PackedKeys {
 
   valueBytes(address: RecordAddress): number {
     return this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE];
+  }
+
+  valueEnd(address: RecordAddress): number {
+    return this.valueStart(address) + this.valueBytes(address);
+  }
+
+  /** Of the bytes that were set as its value only so many are the value. The rest is its packed context. */
+  splitOffContext(address: RecordAddress, valueBytes: number): void {
+    this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE] = valueBytes;
+    this.setFlags(address, this.flags(address) | HAS_CONTEXT);
   }
 
   /** The estimated size of a key. */
@@ -537,7 +599,7 @@ export class PackedKeys {
       (o.flags & ~COUNTED_EXPIRES) | (o.deadline === 0 ? 0 : COUNTED_EXPIRES) | (context === null ? 0 : COLLECTION);
     // a counter's value is its decimal text, as readers expect
     const value = context === null ? String(o.value) : '';
-    const bytes = context === null ? null : packCollection(o, latest);
+    const bytes = context === null ? withContext(o, value) : packCollection(o, latest);
     const length = bytes?.pos ?? value.length;
     const address = this.blank(o.db, o.slot, o.key.length, length, flags);
     const memory = this.bytes(address);
@@ -548,6 +610,7 @@ export class PackedKeys {
       memory.latin1Write(value, this.valueStart(address));
       this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE] = length;
     }
+    if (context === null && bytes !== null) this.splitOffContext(address, value.length);
     if (context === null) this.setStamps(address, o.actor, o.from, o.to);
     else this.setStamps(address, context.actors[latest], context.froms[latest], context.tos[latest]);
     this.setTerm(address, o.term);
@@ -588,10 +651,11 @@ export class PackedKeys {
       o.actor = this.actor(address);
       o.from = this.from(address);
       o.to = this.to(address);
+      if (flags & HAS_CONTEXT) o.olderContext = this.context(address).without(Context.of(o.actor, o.from, o.to));
     }
     o.deadline = this.deadline(address);
     o.term = this.term(address);
-    o.flags = flags & ~(DEAD | LISTED | UNLISTED | COLLECTION | HAS_UNDO_RECORDS);
+    o.flags = flags & ~(DEAD | LISTED | UNLISTED | COLLECTION | HAS_CONTEXT | HAS_UNDO_RECORDS);
     o.used = this.used(address);
     o.wheelMark = this.mark(address);
     return o;
@@ -699,11 +763,14 @@ export class PackedKeys {
     for (const address of this.slab.addressesIn(chunk)) {
       const flags = this.flags(address);
       if (flags === 0 || flags & (DEAD | LISTED)) continue;
-      const n = this.valueBytes(address);
+      const valueBytes = this.valueBytes(address);
+      const n =
+        valueBytes + (flags & HAS_CONTEXT ? packedContextBytes(this.bytes(address), this.valueEnd(address)) : 0);
       const deadline = this.deadline(address);
       const b = this.copyResized(address, deadline, n);
       const start = this.valueStart(address);
       this.setValue(b, deadline, this.bytes(address), start, start + n);
+      if (flags & HAS_CONTEXT) this.splitOffContext(b, valueBytes);
       this.replace(address, b);
       this.retire(address);
     }

@@ -141,11 +141,11 @@ export class StoredKey {
   }
 
   /**
-   * Should it be packed even while it is in use, if it can be? Small collections are fastest as bytes. But a hash whose
-   * fields have had deadlines will probably get more, and would be unpacked again.
+   * Should it be packed even while it is in use, if it can be? Small collections and strings of several actors are
+   * fastest as bytes. But a hash whose fields have had deadlines will probably get more, and would be unpacked again.
    */
   get isBetterPacked(): boolean {
-    return this.state !== null && !this.state.mayHaveFieldDeadlines;
+    return this.state === null ? this.olderContext !== null : !this.state.mayHaveFieldDeadlines;
   }
 
   /** When the next part of it falls due after a time: the key, a sibling, or a field of a hash. 0 for never. */

@@ -75,7 +75,7 @@ export class WholeDatabases {
       const shard = db.shards[i];
       if (shard.complete && shard.size === 0) continue;
       for (const o of shard.objects.values()) if (o.highestStamp() > floor) kept.push(o);
-      for (const a of shard.records.values()) if (packed.to(a) > floor) kept.push(packed.toObject(a));
+      for (const a of shard.records.values()) if (packed.highestStamp(a) > floor) kept.push(packed.toObject(a));
       keys.residents.clearShard(db, i, true);
     }
     keys.dirtyLists.dirty = keys.dirtyLists.dirty.filter((o) => o.db !== db.index);

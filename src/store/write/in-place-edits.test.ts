@@ -62,7 +62,18 @@ const any = fc.oneof(
   words(fc.constantFrom('PERSIST', 'TTL', 'TYPE', 'OBJECT ENCODING'), key),
 );
 const rare = fc.oneof(words(is('DEL'), key), words(is('SET'), key, value), is('RENAME k other'), hash, set, zset, list);
-const rest = fc.constantFrom('pack', 'pack', 'pack', 'pack', 'unpack', 'wait', 'restart', 'hand over');
+const rest = fc.constantFrom(
+  'pack',
+  'pack',
+  'pack',
+  'pack',
+  'unpack',
+  'wait',
+  'restart',
+  'hand over',
+  'take turns',
+  'take turns',
+);
 const undo = fc.constantFrom('note', 'note', 'note', 'revert 0', 'revert 1', 'forget 0', 'forget 1');
 
 const each = (word: string, item: (i: number) => string) =>
@@ -146,13 +157,13 @@ async function play(all: readonly string[], sole: boolean): Promise<number> {
     } else if (line === 'wait') await time.advance(1500);
     else if (line === 'unpack') one.state('k');
     else if (line === 'pack') for (const side of [one, general, other, replica]) side.store.keyCache.pack();
-    else if (line === 'restart' || line === 'hand over') {
-      // the next write begins another interval: of the same actor, or of another
+    else if (line === 'restart' || line === 'hand over' || line === 'take turns') {
+      // the next write begins another interval: of the same actor, or of another. Actors that take turns continue theirs
       for (const changes of done.splice(0))
         [one, general].forEach((side, n) => void side.store.keys.undoLog.forget(changes[n]));
       for (const { store } of [one, general]) {
-        store.keys.chainStart = store.hlc.next();
-        if (line === 'hand over' && !sole) store.keys.actor = store.keys.actor === ACTORS[0] ? ACTORS[1] : ACTORS[0];
+        if (line !== 'take turns') store.keys.chainStart = store.hlc.next();
+        if (line !== 'restart' && !sole) store.keys.actor = store.keys.actor === ACTORS[0] ? ACTORS[1] : ACTORS[0];
       }
     } else {
       if (one.store.keys.packed.size > 0) packed++;
@@ -302,6 +313,13 @@ test('a hash that others have written is changed as bytes from the second write 
     assert.equal(write(next, line), true, line);
     assert.notEqual(next.store.keys.packed.findKey(0, 'k'), 0, line);
     for (const side of [next, replica]) assert.equal(stateOf(side, 'k', false), stateOf(first, 'k', false), line);
+  }
+  // those that have written it once may take turns
+  for (const side of [first, next, first]) {
+    side.store.keyCache.pack();
+    assert.equal(write(side, 'HSET k c 3'), true);
+    assert.notEqual(side.store.keys.packed.findKey(0, 'k'), 0);
+    assert.equal(stateOf(replica, 'k', false), stateOf(side, 'k', false));
   }
   assert.deepEqual(replica.run('HMGET k a b c'), ['6', null, '3']);
 });

@@ -42,6 +42,7 @@ import type { Database } from '../keyspace/database.ts';
 import {
   BYTES_AT,
   countBefore,
+  countOlderIntervals,
   FIRST_ITEMS_AT,
   HEAD_AT,
   headActorAt,
@@ -578,7 +579,7 @@ export class InPlaceEdits {
     keys.scope.lastRecord = b;
     keys.scope.lastFound = null;
     keys.afterRecordChange(b, (packed.flags(b) & ~(RAW | TEXT)) | COLLECTION);
-    if (items.start > FIRST_ITEMS_AT) keys.stats.countIntervals(packed.context(b).size);
+    if (items.start > FIRST_ITEMS_AT) keys.stats.countIntervals(1 + countOlderIntervals(work, 0));
   }
 
   /** Notes the change, since it may have to be undone. */
@@ -593,7 +594,7 @@ export class InPlaceEdits {
 
   /**
    * Applies an event of another node or from the journal, whose record is buf[start, end). It must be the next one in
-   * its key's chain. Throws MISS.
+   * its actor's chain for the key. Throws MISS.
    * @param before hash of the context that the event was made on; null if that does not matter
    */
   apply(buf: Buffer, start: number, end: number, before: number | null): boolean {
@@ -616,6 +617,8 @@ export class InPlaceEdits {
     copyBytes(dot, 0, buf, p, p + DOT_BYTES);
     this.to = to;
     p += DOT_BYTES + HLC_BYTES;
+    // only the event that creates a collection may cover, and then it covers nothing
+    if (flags & COVERS && buf[p] !== 0) return false;
     const slot = slotOfBytes(buf, keyStart, keyEnd);
     const address = keys.packedForm(db, buf, keyStart, keyEnd, slot);
     let type = 0;
@@ -628,7 +631,9 @@ export class InPlaceEdits {
     } else {
       if (flags & COVERS || !packed.isCollection(address)) return false;
       if (before !== null && packed.contextHash(address) !== before) return false;
-      if (packed.actor(address) !== this.actor || packed.to(address) !== from) return false;
+      // the undo log must learn what the event removes
+      if (keys.packedUndo.standInOf(address) !== null) return false;
+      if (!packed.turnToActor(address, this.actor) || packed.to(address) !== from) return false;
       type = packed.type(address);
     }
     this.loadValue(db, slot, address, type);

@@ -15,7 +15,7 @@ import { KeyState } from '../../crdt/state/state.ts';
 import { STRETCHES, slotOf, stretchOf } from '../../ring/slots.ts';
 import { recordEvent, recordForget, recordState, recordStateBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import { COLLECTION, canPack, isPackable } from '../memory/packed-keys.ts';
+import { COLLECTION, canPack, HAS_CONTEXT, isPackable } from '../memory/packed-keys.ts';
 import { expandToState, refreshView } from '../memory/simple-forms.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
@@ -88,7 +88,7 @@ export class RemoteEvents {
       const { packed } = keys;
       let address = packed.find(db.index, buf, keyStart, keyEnd);
       if (address !== NOT_PACKED) {
-        if (packed.flags(address) & (COLLECTION | COUNTER)) return false;
+        if (packed.flags(address) & (COLLECTION | COUNTER | HAS_CONTEXT)) return false;
         if (packed.to(address) !== from || packed.actor(address) !== actor || packed.from(address) !== start)
           return false;
         address = keys.residents.setRecordValue(db, address, deadline, buf, valueStart, valueEnd);

@@ -166,7 +166,8 @@ function applyGeneral(
   before: Basis,
   firm: boolean,
 ): DivergedWrite {
-  if (keys.edits.apply(buf, start, end, typeof before === 'number' ? before : before.hash())) return null;
+  const hash = typeof before === 'number' ? before : before.hash();
+  if (keys.edits.apply(buf, start, end, hash) || keys.sharedStrings.apply(compactRecord, buf, hash)) return null;
   const record = readRecord(new ByteReader(buf, start, end));
   if (record === null || record.kind !== 'event') throw new TruncatedError();
   const db = keys.databases[record.db];

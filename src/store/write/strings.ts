@@ -19,7 +19,7 @@ import { chunkField, hasChunks } from '../../crdt/strings/chunks.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import { recordEvent, recordOverwrite, recordOverwriteBytes, recordStep, recordStepBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import { COLLECTION, isPackable } from '../memory/packed-keys.ts';
+import { COLLECTION, HAS_CONTEXT, isPackable } from '../memory/packed-keys.ts';
 import { expandToState } from '../memory/simple-forms.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
@@ -82,6 +82,7 @@ export class StringWriter {
     if (address !== NOT_PACKED) {
       from = packed.to(address);
       const flags = packed.flags(address);
+      if (flags & HAS_CONTEXT) return this.setShared(db, address, deadline, buf, valueStart, valueEnd);
       if (flags & COLLECTION || packed.actor(address) !== me || !(keys.isSoleMember || from > keys.chainStart))
         return false;
       // in a cluster the event must say what it has seen of the run
@@ -127,8 +128,22 @@ export class StringWriter {
     return true;
   }
 
+  private setShared(
+    db: Database,
+    address: RecordAddress,
+    deadline: number,
+    buf: Buffer,
+    start: number,
+    end: number,
+  ): boolean {
+    const { sharedStrings } = this.keys;
+    if (!sharedStrings.canSet(address, end - start)) return false;
+    sharedStrings.set(db, address, this.beginWrite(end - start), deadline, buf, start, end);
+    return true;
+  }
+
   /**
-   * The same for a value that was made from the present one. The key keeps its deadline.
+   * Like `setBytes`, for a value that was made from the present one. The key keeps its deadline.
    * @param address the key's record, from `Keyspace.editableString`
    */
   setDerivedBytes(

@@ -7,12 +7,14 @@ import { EventWriter } from './event-writer.ts';
 import { WholeDatabases } from './flush-and-swap.ts';
 import { InPlaceEdits } from './in-place-edits.ts';
 import { RemoteEvents } from './remote-events.ts';
+import { SharedStrings } from './shared-strings.ts';
 import { StringWriter } from './strings.ts';
 import { Undo } from './undo.ts';
 
 export class WritableKeyspace extends Keyspace {
   readonly writer: EventWriter = new EventWriter(this);
   readonly strings: StringWriter = new StringWriter(this);
+  readonly sharedStrings: SharedStrings = new SharedStrings(this);
   readonly edits: InPlaceEdits = new InPlaceEdits(this);
   readonly undo: Undo = new Undo(this);
   readonly wholeDatabases: WholeDatabases = new WholeDatabases(this);
