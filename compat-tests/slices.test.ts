@@ -169,7 +169,7 @@ test('a client never gets the reply of another', async (t) => {
   await redis.client('KILL', 'ID', id);
   await sleep(300);
   second.write(all);
-  assert.ok((await second.next()).startsWith(`%${COUNT}\r\n`));
+  assert.equal((await second.next(60_000)).split('\r\n', 1)[0], `%${COUNT}`);
 });
 
 test('DUMP and RESTORE', async () => {
