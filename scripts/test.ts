@@ -74,6 +74,11 @@ const ALONE = new RegExp(
 /** Tests that live in simulated time, and so may wait for the processor. */
 const SIMULATED = /^src\/(cluster\/(?!bus\/bus|repair\/hinted)|(commands|crdt|merkle|ring|sim|store)\/)/;
 
+/** Simulated clusters make much garbage that dies young, and other files need the second core. */
+const SIMULATOR_FLAGS = ['--min-semi-space-size=32', '--max-semi-space-size=64', '--single-threaded-gc'];
+/** These take longest, and begin first. Otherwise they would run alone at the end. */
+const LONGEST = /^src\/sim\/(sim|scenarios\/once)\.test/;
+
 /** After this many ms a test file has failed, as something in it hangs. One that waits for the processor has twice that. */
 const MOST_MS = (process.env['TEST_EFFORT'] === 'long' ? 120 : 15) * 60_000;
 
@@ -102,7 +107,8 @@ async function runFile(file: string, isBeside: boolean): Promise<void> {
   const imports = first.map((lib) => `--import=${pathToFileURL(path.join(COMPILED, `compat-tests/lib/${lib}.js`))}`);
   const options = ['--test', '--test-reporter=spec', `--test-timeout=${isBeside ? 2 * MOST_MS : MOST_MS}`];
   const began = performance.now();
-  const child = spawn(process.execPath, ['--enable-source-maps', ...imports, ...options, file]);
+  const flags = name.startsWith('src/sim/') ? SIMULATOR_FLAGS : [];
+  const child = spawn(process.execPath, ['--enable-source-maps', ...flags, ...imports, ...options, file]);
   if (isBeside) os.setPriority(child.pid!, os.constants.priority.PRIORITY_LOW);
   const [out, errors, [code]] = await Promise.all([text(child.stdout), text(child.stderr), once(child, 'close')]);
   const output = stripVTControlCharacters(out + errors);
@@ -123,7 +129,9 @@ async function run(concurrency: number, list: readonly string[], isBeside = fals
 }
 
 const alone = files.filter((file) => ALONE.test(file));
-const simulated = files.filter((file) => SIMULATED.test(file));
+const simulated = files
+  .filter((file) => SIMULATED.test(file))
+  .sort((a, b) => Number(LONGEST.test(b)) - Number(LONGEST.test(a)));
 const rest = files.filter((file) => !ALONE.test(file) && !SIMULATED.test(file));
 const beside = run(2, simulated, simulated.length < files.length);
 await run(1, alone);

@@ -1,7 +1,7 @@
 // HyperLogLogs: their counts, and their bytes as strings.
 
 import { described } from '../lib/described.ts';
-import { type Family, sequence } from '../lib/sequence.ts';
+import { type Family, sequence, slow } from '../lib/sequence.ts';
 
 /** PFADD of this many elements, a hundred at a time. */
 function adding(key: string, from: number, to: number): string[][] {
@@ -14,7 +14,7 @@ function adding(key: string, from: number, to: number): string[][] {
 export const hyperloglogs: Family = {
   name: 'hyperloglogs',
   sequences: [
-    sequence('what there is to say of them', [...described('pfadd pfcount pfmerge'), 'PFSELFTEST']),
+    sequence('what there is to say of them', [...described('pfadd pfcount pfmerge'), slow('PFSELFTEST')]),
     sequence('adding and counting', [
       'PFADD h',
       'GET h',

@@ -237,6 +237,18 @@ export function scanned(command: string | readonly Argument[]): Step {
   };
 }
 
+/** A command that keeps Redis busy for seconds on a loaded machine. */
+export function slow(command: string): Step {
+  return {
+    label: command,
+    connection: MAIN,
+    run: (connection) => {
+      connection.write(encodeCommand(command.split(' ')));
+      return connection.next(60_000);
+    },
+  };
+}
+
 /** Waits, for keys to expire. */
 export function pause(ms: number): Step {
   return {

@@ -299,7 +299,7 @@ const FAILED_ONCE: {
 ];
 
 const PLAYED = effort(
-  FAILED_ONCE.filter((_, i) => i % 5 === 0),
+  FAILED_ONCE.filter((_, i) => i % 10 === 0),
   FAILED_ONCE,
 );
 for (const { faults, seed, nodes, seconds, direct, bursts, multi, mixed, why } of PLAYED) {

@@ -172,7 +172,8 @@ for (const seed of effort([1], [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]))
     [5, 'everysec'],
   ] as const) {
     const where = `seed ${seed}, ${nodes} nodes, ${appendfsync}`;
-    for (const fault of ['pause', 'kill', ...LINKS])
+    const links = nodes === 3 && appendfsync === 'everysec' ? LINKS : effort(LINKS.slice(0, 1), LINKS);
+    for (const fault of ['pause', 'kill', ...links])
       test(`${where}: one ${fault} costs no error, and little time`, async () => {
         const result = await run({ seed, nodes, fault, appendfsync });
         const calls = result.calls.filter((c) => LINKS.includes(fault) || c.at !== result.victim);

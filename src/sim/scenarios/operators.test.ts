@@ -8,7 +8,7 @@ import { runOperators } from '../operators.ts';
 
 const ACTIONS = 6;
 
-for (let seed = 1; seed <= effort(6, 100); seed++)
+for (let seed = 1; seed <= effort(3, 100); seed++)
   test(`seed ${seed}: restarts at other addresses, empty volumes, copies and strangers lose nothing`, async () => {
     assert.ok((await runOperators(seed, ACTIONS)) > 8 * ACTIONS);
   });
