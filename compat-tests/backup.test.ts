@@ -13,6 +13,7 @@ import { connectTo, eventually, TestCluster, usable } from './nemesis/cluster.ts
 
 const ROOT = path.join(import.meta.dirname, '..');
 const WAIT_MS = 20_000;
+const FILL_ATTEMPTS = 3;
 const FAR = Date.now() + 3_600_000;
 const library = (word: string) => `#!lua name=lib\nredis.register_function('word', function() return '${word}' end)`;
 
@@ -76,7 +77,17 @@ async function fill(redis: Redis): Promise<void> {
     ['SET', 'elsewhere', 'three'],
     ['SELECT', 0],
   ];
-  for (const [name, ...args] of commands) await redis.call(String(name), ...args);
+  // with two copies a node that stands still on a busy machine leaves a write in doubt: then all begins anew
+  for (let attempt = 1; ; attempt++) {
+    try {
+      for (const [name, ...args] of commands) await redis.call(String(name), ...args);
+      return;
+    } catch (error) {
+      if (attempt === FILL_ATTEMPTS || !/NOREPLICAS/.test(String(error))) throw error;
+      await redis.select(0);
+      await redis.call('FUNCTION', 'FLUSH');
+    }
+  }
 }
 
 async function expectAll(redis: Redis): Promise<void> {
