@@ -1,10 +1,8 @@
 /** `gramme local --sites`: what the sites are called, how they find each other, and the delay between them. */
+import { HIGHEST_PORT, SITE_PORT_OFFSET } from '../base/limits.ts';
 import { parseArguments } from '../config/config.ts';
 import { MAX_SITES } from '../sites/site-list.ts';
 import { isRtt, MAX_RTT_MS, Relay } from './relay.ts';
-
-const SITE_PORT_OFFSET = 11_000;
-const HIGHEST_PORT = 65_535;
 
 /** `a`, `b`, `c` and so on. */
 export function siteNames(count: number): string[] {

@@ -1,6 +1,8 @@
 /** Turns the directives about other sites into options, and refuses a start that would be unsafe with them. */
+
 import { isLoopback, parseAddress } from '../base/address.ts';
 import { GrammeError } from '../base/errors.ts';
+import { HIGHEST_PORT, SITE_PORT_OFFSET } from '../base/limits.ts';
 import type { AddressOptions } from '../cluster/discovery/own-address.ts';
 import type { Config } from '../config/config.ts';
 import { tlsOptions } from '../config/tls-options.ts';
@@ -8,9 +10,6 @@ import type { Engine } from '../ports/engine.ts';
 import type { SiteOptions } from '../sites/deps.ts';
 import { SiteList, siteNameOf } from '../sites/site-list.ts';
 import { bindsOf } from './server.ts';
-
-const SITE_PORT_OFFSET = 11_000;
-const HIGHEST_PORT = 65_535;
 
 function sitePortOf(config: Config): number {
   return config.num('site-port') || config.num('port') + SITE_PORT_OFFSET;

@@ -1,6 +1,6 @@
 /**
  * Sends what this node's commands have written to its replicas: each record as it is in the journal, to the nodes that
- * take part in the writes of its partition.
+ * take part in the writes of its partition. The feed to other sites gets them from here too.
  */
 
 import { Context } from '../../causality/context.ts';
