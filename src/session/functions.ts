@@ -17,6 +17,7 @@ import type { Log } from '../ports/log.ts';
 import { ScriptError, type ScriptFunction, type ScriptVM } from '../ports/script-vm.ts';
 import type { LibraryVersion } from '../sites/deps.ts';
 import type { SiteLinks } from '../sites/site-links.ts';
+import { seesAllKeys } from './scripts.ts';
 
 type ClusterView = Pick<Cluster, 'self' | 'status' | 'peers' | 'rpc'>;
 
@@ -30,6 +31,7 @@ const META = 'functions';
 export interface Library {
   readonly name: string;
   readonly source: Buffer;
+  readonly seesAllKeys: boolean;
   readonly functions: readonly ScriptFunction[];
 }
 
@@ -66,7 +68,7 @@ export function readHeader(source: Buffer): { name: string; code: Buffer } {
 export class Functions {
   readonly libraries = new Map<string, Library>();
   /** By their names in lower case: FCALL ignores case. */
-  private readonly byName = new Map<string, ScriptFunction>();
+  private readonly byName = new Map<string, { library: Library; f: ScriptFunction }>();
   private readonly entries = new Map<string, Entry>();
   private readonly vm: ScriptVM;
   private readonly log: Log;
@@ -91,7 +93,11 @@ export class Functions {
   }
 
   find(name: string): ScriptFunction | undefined {
-    return this.byName.get(name.toLowerCase());
+    return this.byName.get(name.toLowerCase())?.f;
+  }
+
+  libraryOf(name: string): Library | undefined {
+    return this.byName.get(name.toLowerCase())?.library;
   }
 
   get count(): number {
@@ -104,7 +110,7 @@ export class Functions {
     try {
       const functions = this.vm.library(code);
       if (functions.length === 0) throw new ReplyError('ERR No functions registered');
-      return { name, source, functions };
+      return { name, source, seesAllKeys: seesAllKeys(code), functions };
     } catch (error) {
       if (error instanceof ScriptError) throw new ReplyError(`ERR ${error.message}`);
       throw error;
@@ -141,8 +147,8 @@ export class Functions {
     this.libraries.delete(name);
     if (library !== null) this.libraries.set(name, library);
     this.byName.clear();
-    for (const { functions } of this.libraries.values())
-      for (const f of functions) this.byName.set(f.name.toLowerCase(), f);
+    for (const library of this.libraries.values())
+      for (const f of library.functions) this.byName.set(f.name.toLowerCase(), { library, f });
   }
 
   // ------------------------------------------------------------------ the node's own memory, and other nodes

@@ -41,6 +41,7 @@ export interface KnownScript {
   readonly source: Buffer;
   readonly script: Script;
   readonly flags: ScriptFlags;
+  readonly seesAllKeys: boolean;
   /** SCRIPT LOAD has brought it, so it is kept until SCRIPT FLUSH. */
   loaded: boolean;
 }
@@ -67,14 +68,17 @@ function readFlags(source: Buffer): { flags: ScriptFlags; length: number } {
   return { flags: { none: false, noWrites: flags.has('no-writes'), noCluster: flags.has('no-cluster') }, length };
 }
 
+/** Does this source name a command that looks at all keys? */
+export function seesAllKeys(source: Buffer): boolean {
+  return /['"[](keys|scan|dbsize|randomkey)['"\]]/i.test(source.latin1Slice());
+}
+
 /** What a script has waited for: it is available when the script runs again. */
 export interface ScriptProgress {
   /** When the script first began, in ms of the monotonic clock. */
   readonly began: number;
   /** By the call: its number within the script, and its arguments. */
   readonly replies: Map<string, Buffer>;
-  /** Names of keys in these replies, each with its database. */
-  readonly listed: [db: number, key: string][];
 }
 
 /** A script that takes long and has written nothing. */
@@ -131,7 +135,14 @@ export class Scripts {
       const { flags, length } = readFlags(source);
       const own = Buffer.from(source);
       try {
-        known = { sha, source: own, script: this.vm.compile(own.subarray(length)), flags, loaded };
+        known = {
+          sha,
+          source: own,
+          script: this.vm.compile(own.subarray(length)),
+          flags,
+          seesAllKeys: seesAllKeys(own),
+          loaded,
+        };
       } catch (error) {
         if (!(error instanceof ScriptError)) throw error;
         throw new ReplyError(`ERR Error compiling script (new function): ${error.message}`);

@@ -18,6 +18,8 @@ export class Transaction {
   db: number;
   /** Some of it concerns the connection itself, so everything runs at the connection's node. */
   concernsConnection = false;
+  /** Some of it may see more than its keys. */
+  seesMore = false;
   /** Bytes of what is queued. */
   bytes = 0;
 

@@ -35,7 +35,7 @@ function pair(modes: { a: Coordinators; b: Coordinators }) {
 function work({ lead }: { lead: SingleCoordinator }, seconds: readonly number[], from = 0): void {
   lead.sweep(from);
   seconds.forEach((n, i) => {
-    for (let k = 0; k < n; k++) lead.countBorrower();
+    for (let k = 0; k < n; k++) lead.noteWait(1);
     lead.sweep(from + (i + 1) * 1000);
   });
 }

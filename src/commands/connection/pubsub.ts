@@ -166,7 +166,6 @@ export const pubsubCommands: CommandSpec[] = [
     name: 'publish',
     arity: 3,
     flags: TELLING,
-    follows: true,
     summary: 'Sends a message to all who listen to a channel; replies how many those are.',
     complexity:
       'O(N+M) where N is the number of clients subscribed to the receiving channel and M is the total number of subscribed patterns (by any client).',
@@ -181,7 +180,6 @@ export const pubsubCommands: CommandSpec[] = [
     flags: TELLING,
     keys: SHARDS(0),
     own: true,
-    follows: true,
     since: '7.0.0',
     summary: 'Sends a message to all who listen to a sharded channel.',
     complexity: 'O(N) where N is the number of clients subscribed to the receiving shard channel.',

@@ -17,6 +17,7 @@ import type { Database } from '../../store/keyspace/database.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
 import type { ItemLookup } from '../../store/write/collections.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
+import type { Lookahead } from './lookahead.ts';
 import type { Command, CommandTable } from './table.ts';
 
 /** The flags of a command, as `COMMAND INFO` names them. */
@@ -281,6 +282,8 @@ export interface CommandContext {
   readonly isScripted: boolean;
   /** May the present command, which runs here, use a key that it has not named? */
   mayAlsoUse(db: Database, key: string, slot: number): boolean;
+  /** Set when it may not: the command then runs again, however its handler ends. */
+  lookahead: Lookahead | null;
   /** Runs something that others notice, once the command's writes are final. If they are undone, it never happens. */
   effect(run: () => void): void;
   /**

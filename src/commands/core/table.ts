@@ -78,6 +78,10 @@ export class Command implements RuledCommand {
   readonly blocks: boolean;
   /** It waits for everything that its connection sent earlier (`CommandSpec.follows`). */
   readonly follows: boolean;
+  /** It is a script or transaction, and may use keys that it has not named. */
+  readonly usesAnyKey: boolean;
+  /** It may publish a message. */
+  readonly publishes: boolean;
   /** It must not be visible before its connection's earlier writes. */
   readonly signal: boolean;
   /** Any home of its keys may answer it, after comparing with others. */
@@ -118,6 +122,8 @@ export class Command implements RuledCommand {
     this.channels = spec.channels ?? null;
     this.blocks = spec.blocks !== undefined;
     this.follows = spec.follows ?? false;
+    this.usesAnyKey = spec.withKeys !== undefined;
+    this.publishes = this.usesAnyKey || (spec.group === 'pubsub' && has('may_replicate'));
     this.signal = spec.signal ?? false;
     this.anyReplica = !this.write && !spec.coordinated && COMPARED.has(spec.group);
     this.parts = partsOf(spec);

@@ -5,17 +5,15 @@
  * undone as one. As with EXEC, another command (`BODY`) runs in its place. Its arguments contain everything that could
  * differ between two runs: the seed of the random numbers, and the time. They are those of the first run, wherever and
  * however often the script runs.
- *
- * A key that the script has not named is noticed when it is used. If this node has it to itself anyway, the script
- * continues. Otherwise it stops, its changes are undone, and it runs again with that key among its named ones.
  */
+
 import { NOT_AN_INTEGER, ReplyError, TooLargeError, writesTooMuch } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
-import { MAX_LISTED_KEYS, MAX_SCRIPT_WAITS, MAX_UNNAMED_KEYS } from '../../base/limits.ts';
+import { MAX_SCRIPT_WAITS, MAX_UNNAMED_KEYS } from '../../base/limits.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { ScriptArguments, ScriptBytes, ScriptHost } from '../../ports/script-vm.ts';
 import { Argv } from '../../resp/argv.ts';
-import { bulksOf, ReplyWriter } from '../../resp/reply.ts';
+import { ReplyWriter } from '../../resp/reply.ts';
 import type { KnownScript, ScriptProgress } from '../../session/scripts.ts';
 import type { Rights } from '../../session/users.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
@@ -24,11 +22,11 @@ import { type CommandContext, type CommandSpec, type NeededKey, RunAgain } from 
 import { container, helpCommand } from '../core/help.ts';
 import { CommandNames } from '../core/renamed-commands.ts';
 import type { Command } from '../core/table.ts';
-import { addKeys, namedBy, noted } from './transactions.ts';
+import { addKeys, noted } from './transactions.ts';
+import { TOO_MANY_KEYS, UnnamedKeys } from './unnamed-keys.ts';
 
 const NO_SCRIPT = new ReplyError('NOSCRIPT No matching script. Please use EVAL.');
 const NO_FUNCTION = new ReplyError('ERR Function not found');
-const TOO_MANY_KEYS = new ReplyError('ERR the script needs too many keys that it does not name');
 const TOO_LONG = new ReplyError('ERR the script took too long where it could not be paused, and was ended');
 const KILLED = new ReplyError('ERR Script killed by user with SCRIPT KILL...');
 const SHA1 = /^[0-9a-f]{40}$/;
@@ -151,6 +149,8 @@ function bodyOf(c: CommandContext, how: By): Argv {
     const { buf, offsets } = argv;
     sha = server.scripts.add(buf.subarray(offsets[2], offsets[3]), false).sha;
   }
+  const known = how === 'function' ? server.functions.libraryOf(sha) : server.scripts.get(sha);
+  if (known?.seesAllKeys !== false) (client.transaction ?? client.routing).seesMore = true;
   const seed = Math.floor(server.random.next() * 2 ** 31);
   const db = client.transaction?.db ?? client.db;
   // the server's own scripts use the usual names
@@ -227,10 +227,7 @@ class Run implements ScriptHost {
   /** The client's number of the database. SELECT only changes it for the script. */
   private db: number;
   private readonly part = new Argv(0);
-  /** The keys that the whole command has named; null until they are needed. */
-  private named: Set<string> | null = null;
-  /** Other keys that it has needed. They are added to the command's arguments together. */
-  private unnamed: NeededKey[] = [];
+  readonly unnamedKeys: UnnamedKeys;
   private readonly reply: ScriptBytes = { buf: OK, start: 0, end: 0 };
   /** When it began, and when it continued after a pause, in ms of the monotonic clock. */
   readonly began: number;
@@ -265,6 +262,7 @@ class Run implements ScriptHost {
   ) {
     this.c = c;
     this.isPart = c.whole !== c.argv;
+    this.unnamedKeys = new UnnamedKeys(c);
     this.wentOn = c.server.clock.monotonic();
     this.waited = c.server.scripts.progressByClient.get(c.client);
     this.began = before?.began ?? this.waited?.began ?? this.wentOn;
@@ -324,11 +322,14 @@ class Run implements ScriptHost {
     if (this.readOnly && (command.write || spec.flags.includes('may_replicate'))) return this.answer(READ_ONLY);
     if (name === 'time') return this.answer(this.time());
     if (name === 'select') return this.answer(this.select());
-    if (command.keyed) this.need(command);
-    if (!c.server.allKeys.isAlone && BEGUN.has(name)) return this.answer(CAN_NOT_WAIT);
+    const isInCluster = !c.server.allKeys.isAlone;
+    if (isInCluster && BEGUN.has(name)) return this.answer(CAN_NOT_WAIT);
     this.calls++;
-    const waited = this.waited?.replies.get(this.nameOf());
-    if (waited !== undefined) return this.answer(waited);
+    const madeUp = isInCluster && command.keyed ? this.unnamedKeys.onCall(command, part, this.db) : null;
+    const known = madeUp ?? this.waited?.replies.get(this.nameOf());
+    if (known !== undefined) return this.answer(known);
+    // only what a run does to keys, and its messages, can be taken back
+    if (c.lookahead !== null && !command.keyed && !command.publishes) throw new RunAgain();
     if (command.write || spec.flags.includes('may_replicate')) this.countWrite(command);
     if (command.write) this.hasWritten = true;
     const { out } = c;
@@ -340,11 +341,7 @@ class Run implements ScriptHost {
     const journaled = journal.w.pos;
     const later = c.partOf(this.db, command, part, this.random);
     if (command.write) this.written += journal.w.pos - journaled;
-    // it has needed more keys
-    if (c.whole.argc !== argc) {
-      this.nameKeys();
-      this.named = null;
-    }
+    if (c.whole.argc !== argc) this.unnamedKeys.onArgumentsChanged();
     reply.buf = out.buf;
     reply.start = before;
     reply.end = out.pos;
@@ -382,26 +379,18 @@ class Run implements ScriptHost {
   private wait(later: Promise<(out: ReplyWriter) => void>, resp3: boolean): ScriptBytes {
     const { client, server } = this.c;
     const { progressByClient } = server.scripts;
-    const { replies, listed }: Omit<ScriptProgress, 'began'> = progressByClient.get(client) ?? {
-      replies: new Map<string, Buffer>(),
-      listed: [],
-    };
+    const replies = progressByClient.get(client)?.replies ?? new Map<string, Buffer>();
     if (this.hasWritten || this.isPart || replies.size >= MAX_SCRIPT_WAITS) {
       later.catch(() => {});
       return this.answer(CAN_NOT_WAIT);
     }
-    progressByClient.set(client, { began: this.began, replies, listed });
+    progressByClient.set(client, { began: this.began, replies });
     const name = this.nameOf();
-    const { db } = this;
-    // the first string of SCAN's reply is its cursor
-    const from = { keys: 0, scan: 1 }[this.part.lower(0)];
     const keep = (write: (out: ReplyWriter) => void) => {
       const out = new ReplyWriter(1024);
       out.resp3 = resp3;
       write(out);
-      const reply = Buffer.from(out.buf.subarray(0, out.pos));
-      replies.set(name, reply);
-      if (from !== undefined) for (const key of bulksOf(reply).slice(from)) listed.push([db, key]);
+      replies.set(name, Buffer.from(out.buf.subarray(0, out.pos)));
     };
     const failed = (error: unknown) =>
       keep((out) => out.error(error instanceof ReplyError ? error.message : `ERR ${error}`));
@@ -423,54 +412,8 @@ class Run implements ScriptHost {
     return OK;
   }
 
-  /** The keys of a call must belong to the command, or to this node alone. */
-  private need(command: Command): void {
-    const { c, part } = this;
-    if (c.server.allKeys.isAlone) return;
-    let more: NeededKey[] | null = null;
-    let mustAsk = false;
-    for (const i of c.table.keyPositions(command.spec, part) ?? []) {
-      const key = part.str(i);
-      const db = part.databaseOf(i, this.db);
-      this.named ??= namedBy(c.whole, c.table);
-      if (this.named.has(`${db}:${key}`)) continue;
-      this.named.add(`${db}:${key}`);
-      more ??= [];
-      more.push([db, key]);
-      if (!c.mayAlsoUse(c.keys.databasesByNumber[db], key, part.slot(i))) mustAsk = true;
-    }
-    if (more === null) return;
-    this.unnamed.push(...more);
-    if (!this.isPart && c.whole.int(1) + this.unnamed.length > MAX_UNNAMED_KEYS) throw TOO_MANY_KEYS;
-    if (!mustAsk) return;
-    this.unnamed.push(...this.listedToo(more));
-    throw new RunAgain();
-  }
-
-  /** Adds the keys that the script has needed to the command. */
-  nameKeys(): void {
-    const { unnamed } = this;
-    if (unnamed.length === 0) return;
-    this.unnamed = [];
-    addKeys(this.c, unnamed);
-  }
-
-  /**
-   * A script that uses one of the keys from a reply of KEYS will use the others too, so all of them are requested at
-   * once.
-   */
-  private listedToo(needed: readonly NeededKey[]): NeededKey[] {
-    const { client, server } = this.c;
-    const listed = server.scripts.progressByClient.get(client)?.listed ?? [];
-    if (listed.length > MAX_LISTED_KEYS || !listed.some(([db, key]) => needed.some((n) => n[0] === db && n[1] === key)))
-      return [];
-    return listed.filter(([db, key]) => {
-      const name = `${db}:${key}`;
-      return !this.named!.has(name) && this.named!.add(name);
-    });
-  }
-
   log(level: number, message: string): void {
+    if (this.c.lookahead !== null) return;
     const { log } = this.c.server;
     const write = [log.debug, log.debug, log.info, log.warn][level];
     write.call(log, {}, message);
@@ -484,6 +427,8 @@ class Run implements ScriptHost {
   interrupt(mayPause: boolean): boolean {
     const { clock, config } = this.c.server;
     const now = clock.monotonic();
+    if (this.c.lookahead?.isOver(now)) throw new RunAgain();
+    if (this.c.lookahead !== null) return false;
     const busyAfter = config.num('busy-reply-threshold');
     if (busyAfter === 0 || now - this.began < busyAfter) return false;
     if (mayPause && !this.hasWritten && !this.isPart) return now - this.wentOn > SLICE_MS;
@@ -569,6 +514,7 @@ function body(c: CommandContext): void {
       scripts.pause(c.client, run, call, run.began, keys.stats.events);
       throw new RunAgain(nextTick());
     }
+    if (c.lookahead !== null) return;
     if (reply.buf[reply.start] === ERROR) {
       let text = reply.buf.latin1Slice(reply.start, reply.end);
       if (text[1] === ' ') text = NAMELESS + text.slice(1);
@@ -583,7 +529,7 @@ function body(c: CommandContext): void {
       keys.undo.undoFailedCommand();
     throw error;
   } finally {
-    run.nameKeys();
+    run.unnamedKeys.addToArguments();
   }
 }
 
@@ -673,7 +619,6 @@ export function evaluating(name: string, how: By, readOnly: boolean): CommandSpe
       internal: name,
       arity: -7,
       flags: ['write', 'skip_monitor', 'skip_slowlog'],
-      follows: true,
       asSent,
       getKeys: keysOfBody,
       withKeys,

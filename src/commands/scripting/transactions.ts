@@ -67,6 +67,7 @@ export function queue({ client, keys, server }: CommandContext, command: Command
   // messages can be published from any node; users belong to this node
   const isOwn = group === 'pubsub' ? name !== 'publish' : group === 'connection' && !ANYWHERE.has(name);
   if (isOwn || command.fullName.startsWith('acl|')) transaction.concernsConnection = true;
+  if (command.follows) transaction.seesMore = true;
   if (name !== 'select') return;
   const db = own.int(1);
   if (db >= 0 && db < keys.databasesByNumber.length) transaction.db = db;
@@ -107,7 +108,7 @@ function asAllowed(c: CommandContext, part: Argv): Argv {
 }
 
 /** Combines the queued commands into the arguments of one command. Throws if it may not run. */
-export function takeTransaction(c: CommandContext): { argv: Argv; own: boolean } {
+export function takeTransaction(c: CommandContext): Argv {
   const { client } = c;
   const { transaction, watched } = client;
   if (transaction === null) throw NO_MULTI('EXEC');
@@ -119,7 +120,10 @@ export function takeTransaction(c: CommandContext): { argv: Argv; own: boolean }
     const part = asAllowed(c, argv);
     list.push(String(db), String(part.argc), part);
   }
-  return { argv: Argv.join(list), own: transaction.concernsConnection };
+  client.isInExec = true;
+  client.routing.mustRunHere = transaction.concernsConnection;
+  client.routing.seesMore = transaction.seesMore;
+  return Argv.join(list);
 }
 
 /**
@@ -431,7 +435,6 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     internal: 'exec',
     arity: -2,
     flags: ['write', 'skip_monitor', 'skip_slowlog'],
-    follows: true,
     categories: [],
     getKeys: keysOfBody,
     withKeys,

@@ -96,8 +96,9 @@ export class NestedCommands {
     const late: Promise<Reply>[] = [];
     try {
       for (const [number, part] of parts) {
-        if (client.tracking !== null) this.trackedReads.trackNested(client, part, argv);
         const command = c.table.resolve(part)!;
+        if (c.lookahead !== null && !command.usesAnyKey) continue;
+        if (client.tracking !== null) this.trackedReads.trackNested(client, part, argv);
         this.run(number, command, part);
         if (journal.w.pos - began > mostBytes && whole.flushesAndSwaps === done) throw writesTooMuch(mostBytes);
         if (c.deferred === null) continue;
@@ -117,7 +118,7 @@ export class NestedCommands {
       c.db = db;
       c.parent = null;
     }
-    if (late.length === 0) return;
+    if (late.length === 0 || c.lookahead !== null) return;
     pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
     out.pos = replyStart;
     c.deferred = Promise.all(late).then((writers) => (w) => {

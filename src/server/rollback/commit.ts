@@ -2,6 +2,7 @@
  * What follows a command in a cluster: its writes go to the other replicas and its reads are compared, and its reply
  * waits for them (`replica-acks`). For a read or a plain write nothing is allocated.
  */
+
 import { assert } from '../../base/assert.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { PUSH_BYTES } from '../../cluster/bus/peers.ts';
@@ -18,6 +19,7 @@ import { type InternalClient, isForwarded, isInternal } from '../execution/inter
 import type { Runner } from '../execution/runner.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 import type { CurrentCommand } from './current-command.ts';
+import type { LaterCommands } from './later-commands.ts';
 import type { Operations } from './operations.ts';
 
 type ClusterView = Pick<Cluster, 'status' | 'peers' | 'ring' | 'replicator' | 'fanOut' | 'uncommitted'>;
@@ -29,6 +31,7 @@ const NOTHING: readonly KeyPlace[] = [];
 interface Deps {
   current: CurrentCommand;
   operations: Operations;
+  laterCommands: LaterCommands;
   forwardReceiver: ForwardReceiver;
   /** Is told what a connection's reply waits for (`server/routing/connection-order`). */
   order: { onRanHere(client: Client, ticket: Ticket, asReplica: boolean, many: boolean): void };
@@ -41,6 +44,7 @@ export class Commit {
   private readonly cluster: ClusterView;
   private readonly current: CurrentCommand;
   private readonly operations: Operations;
+  private readonly laterCommands: LaterCommands;
   private readonly forwardReceiver: ForwardReceiver;
   private readonly order: Deps['order'];
   private readonly leases: Deps['leases'];
@@ -51,6 +55,7 @@ export class Commit {
     this.cluster = cluster;
     this.current = deps.current;
     this.operations = deps.operations;
+    this.laterCommands = deps.laterCommands;
     this.forwardReceiver = deps.forwardReceiver;
     this.order = deps.order;
     this.leases = deps.leases;
@@ -70,6 +75,7 @@ export class Commit {
       for (const run of this.current.effects) run();
       this.current.effects = null;
     }
+    if (runner.hasPublished && this.current.effects !== null && !breaks.overtakesWrites) this.publishInTurn(client);
     const request =
       isForwarded(client) && runner.keys.outbox!.count > 0
         ? this.requestOf(client, command, argv, replyBytes(runner.output.w.buf, start, end))
@@ -85,6 +91,7 @@ export class Commit {
       const group = lastGroup!;
       this.operations.record(ticket, wrote, client, argv, start, end, true, group, moreGroups, changes);
       this.order.onRanHere(client, ticket, false, false);
+      if (command.usesAnyKey) this.laterCommands.onScriptRan(ticket);
       if (this.current.timeoutMs > 0) cluster.replicator.limitWait(ticket, group, this.current.timeoutMs);
       runner.output.wake();
       return;
@@ -97,6 +104,14 @@ export class Commit {
       this.forwardReceiver.replyEarly(client, runner.output.w.buf, start, end);
     // it has neither written nor read, so there is nothing to wait for
     for (const run of this.current.effects ?? []) run();
+  }
+
+  /** The command's messages wait for the replies before its own: these may tell of writes, or have messages too. */
+  private publishInTurn(client: Client): void {
+    const { output } = this.runner;
+    const hole = isInternal(client) ? client.replyHole : client.isBehind ? output.addTurn(client) : null;
+    const effects = this.current.effects!;
+    if (hole !== null) this.current.effects = [() => output.runInTurn(hole, effects)];
   }
 
   /** The keys that a write has only read, if they may still change under it: undecided ones, and all for a minimum. */
@@ -148,7 +163,7 @@ export class Commit {
       const { read } = one ? this.current.route! : this.current.routes.of(keys.partitionOf(slot));
       const asks =
         this.current.isCompared && read.targets.length > 0 && (!failed || keys.isResident(db, argv.str(i), slot));
-      if (!asks && !cluster.uncommitted.isOpen(slot)) continue;
+      if (!asks && !cluster.uncommitted.isOpen(slot) && !this.laterCommands.needsAllReads) continue;
       if (!this.current.isReplicaRead) cluster.uncommitted.noteRead(slot, cluster.replicator.ticket().n);
       hasSeenOpen ||= !asks;
       if (!asks) continue;
@@ -169,6 +184,7 @@ export class Commit {
     const ticket = cluster.replicator.ticket();
     this.operations.record(ticket, op, client, argv, start, end, false, group, null, null);
     this.order.onRanHere(client, ticket, this.current.isReplicaRead, !one);
+    if (command.usesAnyKey) this.laterCommands.onScriptRan(ticket);
   }
 
   /**

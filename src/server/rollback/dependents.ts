@@ -5,13 +5,14 @@
  */
 
 import { nameOf } from '../../cluster/leases/lock-table.ts';
+import type { Client } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isInternal } from '../execution/internal-client.ts';
 import type { Retracted } from './command-undo.ts';
 import type { Operation } from './operations.ts';
 
 /** The same for all commands of a client's connection, wherever they run; null for a command of none. */
-function connectionOf({ client, tag }: Operation): unknown {
+export function connectionOf(client: Client, tag: number): unknown {
   const isInOrder = isInternal(client) && client.connectionId > 0;
   return isInOrder ? `${tag}:${client.connectionId}` : client.routing.written;
 }
@@ -27,7 +28,7 @@ export class Dependents {
 
   add({ op, places }: Retracted): void {
     for (let c = op.changes; c !== null; c = c.next) this.changed.add(`${c.o.db}:${c.o.key}`);
-    const connection = connectionOf(op);
+    const connection = connectionOf(op.client, op.tag);
     if (connection === null) return;
     const names = this.used.get(connection) ?? new Set();
     for (const place of places) names.add(nameOf(place));
@@ -36,7 +37,7 @@ export class Dependents {
 
   /** @param op a later one than all that were added */
   includes(op: Operation, places: readonly KeyPlace[]): boolean {
-    const used = this.used.get(connectionOf(op));
+    const used = this.used.get(connectionOf(op.client, op.tag));
     return places.map(nameOf).some((name) => this.changed.has(name) || used?.has(name));
   }
 }

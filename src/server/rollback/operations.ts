@@ -16,7 +16,7 @@ import type { Client } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import type { Store } from '../../store/store.ts';
-import { isInternal } from '../execution/internal-client.ts';
+import { type InternalClient, isInternal, isRerun } from '../execution/internal-client.ts';
 import type { CurrentCommand, Effects } from './current-command.ts';
 
 const SPARE_OPERATIONS = 65_536;
@@ -28,6 +28,8 @@ const MAX_SPARE_BYTES = 32 * 1024;
 export interface Operation {
   /** Its number in the ticket. */
   n: number;
+  /** The place of its command's first run among all operations of this node. */
+  order: number;
   client: Client;
   /** Its reply is bytes [start, end) of the tick's output. */
   start: number;
@@ -95,6 +97,7 @@ export class Operations {
   private readonly current: CurrentCommand;
   private readonly spareOps: Operation[] = [];
   private readonly spareTables: Table[] = [];
+  private lastOrder = 0;
 
   constructor(store: Store, commands: CommandTable, call: CurrentCommand) {
     this.store = store;
@@ -129,6 +132,7 @@ export class Operations {
     const op = this.spareOps.pop() ?? blankOperation();
     const internal = isInternal(client);
     op.n = n;
+    op.order = isRerun(client) ? (client as InternalClient).order : ++this.lastOrder;
     op.client = client;
     op.start = start;
     op.end = end;
@@ -192,6 +196,7 @@ export class Operations {
 function blankOperation(): Operation {
   return {
     n: 0,
+    order: 0,
     client: null as unknown as Client,
     start: 0,
     end: 0,

@@ -25,6 +25,7 @@ import type { Group, Refusal, Ticket } from '../../cluster/quorum/ticket.ts';
 import { isTaken, quorumVerdict } from '../../cluster/quorum/write-quorum.ts';
 import type { Delta } from '../../cluster/replication/delta.ts';
 import type { TicketOwner } from '../../cluster/replication/replicator.ts';
+import type { CommandTable } from '../../commands/core/table.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Hole } from '../../session/client.ts';
@@ -38,6 +39,7 @@ import { DROPPED, MAY_BE_DONE, OVERTAKEN } from '../forwarding/forward-frame.ts'
 import type { ReceiverOrder } from '../forwarding/receiver-order.ts';
 import type { CommandUndo, Retracted } from './command-undo.ts';
 import { Dependents } from './dependents.ts';
+import { LaterCommands } from './later-commands.ts';
 import { argumentsOf, groupsOf, type Operation, type Operations, operationsOf } from './operations.ts';
 import { Reruns } from './reruns.ts';
 
@@ -83,7 +85,9 @@ export class ReplicaAcks implements TicketOwner {
   private readonly internalClients: InternalClients;
   /** By the names of their keys. */
   private readonly undoBatches = new Map<string, UndoBatch>();
+  private readonly table: CommandTable;
   readonly reruns = new Reruns();
+  readonly laterCommands: LaterCommands;
 
   constructor(
     runner: Runner,
@@ -103,6 +107,8 @@ export class ReplicaAcks implements TicketOwner {
     this.operations = operations;
     this.commandUndo = commandUndo;
     this.internalClients = internalClients;
+    this.table = runner.table;
+    this.laterCommands = new LaterCommands(cluster.replicator, operations);
   }
 
   /**
@@ -121,6 +127,7 @@ export class ReplicaAcks implements TicketOwner {
   /** Enough replicas have taken everything in the ticket, or what there is must do: its replies go out. */
   onTicketDone(ticket: Ticket): void {
     assert(ticket.isDone, 'replies go out only when their ticket is done');
+    this.laterCommands.onTicketDone(ticket);
     this.output.releaseReady();
     this.operations.recycle(ticket);
     this.onReleased(ticket);
@@ -438,6 +445,7 @@ export class ReplicaAcks implements TicketOwner {
     const run = { ...op };
     op.changes = null;
     const argv = argumentsOf(ticket, op);
+    if (this.table.resolve(argv)?.usesAnyKey) this.laterCommands.watch(op, hole);
     return { ticket, op: run, argv, hole, places };
   }
 
@@ -475,6 +483,8 @@ export class ReplicaAcks implements TicketOwner {
     client.setName(op.tag, op.number);
     client.routing.written = op.client.routing.written;
     if (isInternal(op.client)) client.inheritFrom(op.client);
+    client.replyHole = isInternal(op.client) ? op.client.replyHole : hole;
+    client.order = op.order;
     client.reruns = op.reruns + 1;
     // it has its turn already, or the coordinator must run it
     if (op.reruns > 0 || op.isReplicaRead) this.internalClients.run(client, argv);

@@ -44,11 +44,11 @@ export class ClusterRouting implements Routing, CommandRouting {
     this.commandUndo = new CommandUndo(runner, cluster.fanOut);
     this.replicaAcks = new ReplicaAcks(runner, cluster, operations, this.commandUndo, receiverOrder);
     this.multiKeyLeases = new MultiKeyLeases(runner, cluster);
-    this.order = new ConnectionOrder(runner, cluster.routes);
+    this.order = new ConnectionOrder(runner, cluster);
     this.waitForReplicas = new WaitForReplicas(runner, cluster);
 
     const { forwardSender, forwardReceiver, multiKeyLeases, order, waitForReplicas } = this;
-    const { reruns } = this.replicaAcks;
+    const { reruns, laterCommands } = this.replicaAcks;
     this.router = new Router(runner, cluster, {
       current: call,
       order,
@@ -56,11 +56,13 @@ export class ClusterRouting implements Routing, CommandRouting {
       forwardReceiver,
       multiKeyLeases,
       reruns,
+      laterCommands,
       waitForReplicas,
     });
     this.commit = new Commit(runner, cluster, {
       current: call,
       operations,
+      laterCommands,
       forwardReceiver,
       order,
       leases: multiKeyLeases,

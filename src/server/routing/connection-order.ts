@@ -6,35 +6,40 @@
  * (`server/forwarding/receiver-order`). So most need not wait for one another. These wait until everything that their
  * connection has under way is answered:
  *
- * - a command that needs several coordinators' keys at one moment, and everything after it;
- * - a command that sees more than its keys (`CommandSpec.follows`), or that tells others of earlier writes (`signal`),
- *   unless everything under way is at the same node; commands after the first kind wait too;
+ * - a command that needs several coordinators' keys at one moment, or sees more than its keys (`CommandSpec.follows`),
+ *   and everything after it;
+ * - a script or transaction, and everything after it, unless all that is under way is at the same node: it may use keys
+ *   that it has not named;
+ * - a command that tells others of earlier writes (`signal`), unless these are at the same node;
  * - a command that waits for its keys (`BLPOP`, `XREAD BLOCK`), because it gets them in another way;
  * - a write, while this node as a replica still compares what the connection has read, since it may have to read again;
  * - any command after the routes have changed, or while something must run or be sent again: earlier commands may then
  *   be at another node than later ones.
  *
- * And a replica only answers reads while nothing of the connection is at another node.
+ * A replica only answers reads while nothing of the connection is at another node. Messages hold nothing up: each
+ * leaves when the replies before it are final (`Output.runInTurn`).
  */
 
 import { breaks } from '../../base/planted-bugs.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
 import type { Ticket } from '../../cluster/quorum/ticket.ts';
-import type { Routes } from '../../cluster/replication/routes.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { type Client, SEVERAL } from '../../session/client.ts';
 import type { Runner } from '../execution/runner.ts';
 
+type ClusterView = Pick<Cluster, 'routes' | 'singleCoordinator'>;
+
 export class ConnectionOrder {
   /** Commands that had to wait. */
   timesWaited = 0;
   private readonly runner: Runner;
-  private readonly routes: Routes;
+  private readonly cluster: ClusterView;
   private waitingClients: Client[] = [];
 
-  constructor(runner: Runner, routes: Routes) {
+  constructor(runner: Runner, cluster: ClusterView) {
     this.runner = runner;
-    this.routes = routes;
+    this.cluster = cluster;
   }
 
   /**
@@ -42,55 +47,51 @@ export class ConnectionOrder {
    * @param follows it sees more than its keys, or gets them in another way
    */
   mayBegin(client: Client, command: Command, argv: Argv, follows = command.follows): boolean {
-    const { underWay } = client;
-    if (underWay.ticket?.isDone) underWay.ticket = null;
-    if (client.output.holes === 0 && underWay.ticket === null) {
-      underWay.hasBarrier = follows;
-      underWay.lane = undefined;
-      underWay.epoch = this.routes.epoch;
-      return true;
+    const { underWay, routing } = client;
+    // a reply that nobody wants has no place in the order of the others
+    if (command.publishes) follows ||= routing.seesMore || routing.mustRunHere || client.isMuted || underWay.hasMuted;
+    else if (command.spec.group === 'pubsub') follows ||= client.output.turns > 0;
+    if (!client.isBehind) underWay.reset(this.cluster.routes.epoch, follows);
+    else if ((follows && !breaks.overtakesWrites) || this.mustWait(client, command, argv)) {
+      this.timesWaited++;
+      // what was read for it may be old by then
+      routing.hasQuorumRead = false;
+      this.runner.suspend(client, argv);
+      this.waitingClients.push(client);
+      return false;
     }
-    if ((!follows || breaks.overtakesWrites) && !this.mustWait(client, command, argv)) return true;
-    this.timesWaited++;
-    // what was read for it may be old by then
-    client.routing.hasQuorumRead = false;
-    this.runner.suspend(client, argv);
-    this.waitingClients.push(client);
-    return false;
+    if (command.usesAnyKey) underWay.hasScript = true;
+    if (client.isMuted) underWay.hasMuted = true;
+    return true;
   }
 
   private mustWait(client: Client, command: Command, argv: Argv): boolean {
     const { underWay } = client;
     if (!command.keyed || command.local) return false;
-    if (underWay.hasBarrier || underWay.epoch !== this.routes.epoch) return true;
-    if (command.signal && underWay.lane !== undefined) {
-      const lane = this.laneOf(command, argv);
-      if (lane === SEVERAL || lane !== underWay.lane) return true;
-    }
+    if (underWay.hasBarrier || underWay.epoch !== this.cluster.routes.epoch) return true;
     const compares = command.write && underWay.replicaRead !== null && !underWay.replicaRead.isDone;
     if (compares && underWay.multiKeyReplicaRead !== null && !underWay.multiKeyReplicaRead.isDone) return true;
-    if (command.onlyKey > 0) return compares && this.coordinator(argv, command.onlyKey) !== null;
-    const positions = this.runner.table.keyPositions(command.spec, argv) ?? [];
-    if (positions.length === 0) return false;
-    const first = this.coordinator(argv, positions[0]);
-    if (positions.every((i) => this.coordinator(argv, i) === first)) return compares && first !== null;
-    return compares || command.parts === null;
+    const lane = this.laneOf(command, argv);
+    const isInLine = (command.usesAnyKey || underWay.hasScript) && !breaks.overtakesWrites;
+    const ahead = isInLine ? underWay.lane : command.signal ? underWay.writeLane : undefined;
+    if (ahead !== undefined && (lane === SEVERAL || lane !== ahead)) {
+      underWay.waitsForLane = true;
+      return true;
+    }
+    return lane === SEVERAL ? compares || command.parts === null : compares && lane !== null;
   }
 
-  /** A write goes to this coordinator (null: this node), or to several. */
-  noteWriteLane(client: Client, lane: unknown): void {
-    const { underWay } = client;
-    underWay.lane = underWay.lane === undefined || underWay.lane === lane ? lane : SEVERAL;
-  }
-
+  /** The coordinator of the command's keys; null for this node, which also runs those that have none. */
   private laneOf(command: Command, argv: Argv): unknown {
+    if (command.onlyKey > 0) return this.coordinator(argv, command.onlyKey);
     const positions = this.runner.table.keyPositions(command.spec, argv) ?? [];
-    const first = positions.length === 0 ? SEVERAL : this.coordinator(argv, positions[0]);
-    return first !== SEVERAL && positions.every((i) => this.coordinator(argv, i) === first) ? first : SEVERAL;
+    if (positions.length === 0) return null;
+    const first = this.coordinator(argv, positions[0]);
+    return positions.every((i) => this.coordinator(argv, i) === first) ? first : SEVERAL;
   }
 
   private coordinator(argv: Argv, i: number) {
-    return this.routes.of(this.runner.keys.partitionOf(argv.slot(i))).coordinator;
+    return this.cluster.routes.of(this.runner.keys.partitionOf(argv.slot(i))).coordinator;
   }
 
   /**
@@ -110,9 +111,13 @@ export class ConnectionOrder {
     const clients = this.waitingClients;
     this.waitingClients = [];
     for (const client of clients) {
-      const { ticket } = client.underWay;
-      if (client.output.holes > 0 || (ticket !== null && !ticket.isDone)) this.waitingClients.push(client);
-      else this.runner.retry(client);
+      if (client.isBehind && !client.isClosed) {
+        this.waitingClients.push(client);
+        continue;
+      }
+      if (client.underWay.waitsForLane)
+        this.cluster.singleCoordinator.noteWait(this.runner.clock.monotonic() - client.suspension.since);
+      this.runner.retry(client);
     }
   }
 }

@@ -127,14 +127,14 @@ export class MultiKeyLeases {
     };
     if (isInternal(client)) client.askedAt = runner.clock.monotonic();
     runner.suspend(client, argv);
-    cluster.singleCoordinator.countBorrower();
     cluster.leases.borrow({ own, lent, age: attempt.age, toRead, read }, fate);
     return true;
   }
 
   /** The command has its keys for itself: it runs now, or they go back. */
   private run(client: Client, attempt: Attempt, t: LeaseRequest): void {
-    const { leases } = this.cluster;
+    const { leases, singleCoordinator } = this.cluster;
+    singleCoordinator.noteWait(this.runner.clock.monotonic() - attempt.began);
     if (!leases.mayRun(t)) {
       // this node was stalled
       leases.giveBack(t);

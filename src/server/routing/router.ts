@@ -22,6 +22,7 @@ import {
   EXPELLED,
   NO_HOMES_TO_READ,
   NO_HOMES_TO_WRITE,
+  REPLY_OVERTAKEN,
   ReplyError,
   WAITING_TO_JOIN,
 } from '../../base/errors.ts';
@@ -39,6 +40,7 @@ import type { Runner } from '../execution/runner.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 import type { ForwardSender } from '../forwarding/sender.ts';
 import type { CurrentCommand } from '../rollback/current-command.ts';
+import type { LaterCommands } from '../rollback/later-commands.ts';
 import type { Reruns } from '../rollback/reruns.ts';
 import type { ConnectionOrder } from './connection-order.ts';
 import type { MultiKeyLeases } from './multi-key-leases.ts';
@@ -54,6 +56,7 @@ interface Deps {
   forwardReceiver: ForwardReceiver;
   multiKeyLeases: MultiKeyLeases;
   reruns: Reruns;
+  laterCommands: LaterCommands;
   waitForReplicas: WaitForReplicas;
 }
 
@@ -68,6 +71,7 @@ export class Router {
   private readonly forwardReceiver: ForwardReceiver;
   private readonly multiKeyLeases: MultiKeyLeases;
   private readonly reruns: Reruns;
+  private readonly laterCommands: LaterCommands;
   private readonly waitForReplicas: WaitForReplicas;
   /** Clients whose commands arrived before this node serves. */
   private readonly waitingForStart: Client[] = [];
@@ -81,6 +85,7 @@ export class Router {
     this.forwardReceiver = deps.forwardReceiver;
     this.multiKeyLeases = deps.multiKeyLeases;
     this.reruns = deps.reruns;
+    this.laterCommands = deps.laterCommands;
     this.waitForReplicas = deps.waitForReplicas;
   }
 
@@ -121,11 +126,24 @@ export class Router {
     if (command.onlyKey > 0) return this.enterOne(client, command, argv, command.onlyKey, fresh);
     const positions = this.runner.table.keyPositions(command.spec, argv);
     if (positions === null) return true;
-    // it may find keys while it runs
-    if (positions.length === 0 && command.write) this.noteWrite(client, command, ANYWHERE);
-    if (positions.length === 0) return this.admitHere(client, command, argv, false);
+    if (positions.length === 0) {
+      // it may find keys while it runs
+      client.underWay.noteLane(null, command.write);
+      if (command.write) this.noteWrite(client, command, ANYWHERE);
+      return this.admitHere(client, command, argv, false);
+    }
+    if (command.usesAnyKey && isRerun(client) && this.refuseOvertaken(client, argv, positions)) return false;
     if (positions.length === 1) return this.enterOne(client, command, argv, positions[0], fresh);
     return this.enterMany(client, command, argv, positions, fresh);
+  }
+
+  /** A script that runs again fails if a later command of its connection has used one of its keys. */
+  private refuseOvertaken(client: Client, argv: Argv, positions: readonly number[]): boolean {
+    const { runner } = this;
+    const places = positions.map((i) => runner.store.placeOf(runner.dbOf(argv, i), argv.str(i)));
+    if (!places.some((x) => this.laterCommands.hasOvertaken(client, x, runner.keys.partitionOf(x.slot)))) return false;
+    runner.refuseNow(client, REPLY_OVERTAKEN);
+    return true;
   }
 
   /** Notes for WAIT where a connection writes. */
@@ -172,7 +190,7 @@ export class Router {
     const route = this.current.routes.of(partition);
     this.current.route = route;
     this.current.slot = slot;
-    if (command.write) this.order.noteWriteLane(client, route.coordinator);
+    client.underWay.noteLane(route.coordinator, command.write);
     if (command.write) this.noteWrite(client, command, partition);
     this.current.partition = partition;
     let known = this.factsOf(client, fresh) | placement.TOGETHER;
@@ -314,7 +332,7 @@ export class Router {
     );
     const inParts = command.parts !== null;
     const hasKeys = this.multiKeyLeases.hasKeys(client);
-    if (command.write) this.order.noteWriteLane(client, own ? null : SEVERAL);
+    client.underWay.noteLane(together ? first.coordinator : SEVERAL, command.write);
     if (command.write) for (const slot of slots) this.noteWrite(client, command, keys.partitionOf(slot));
     let known = this.factsOf(client, fresh);
     if (own) known |= placement.OWN;
@@ -414,7 +432,8 @@ export class Router {
   }
 
   /** May the present command use a key that it has not named? Only if no other node has to be asked about it. */
-  mayAlsoUse(client: Client, { key, slot }: KeyPlace): boolean {
+  mayAlsoUse(client: Client, place: KeyPlace): boolean {
+    const { key, slot } = place;
     const { cluster, reruns } = this;
     this.waitForReplicas.unnamedKeyUsedAt = this.runner.clock.monotonic();
     if (cluster.status.isAlone) return true;
@@ -425,6 +444,7 @@ export class Router {
     if (cluster.majorityKeys.routesOf(key).writeMin() > 1) return false;
     if (cluster.repair.tenure[partition] !== 1 || !cluster.locks.isFree(slot)) return false;
     if (cluster.uncommitted.isDoubtful(slot) || reruns.isBusy(slot)) return false;
+    if (this.laterCommands.hasOvertaken(client, place, partition)) return false;
     this.current.partition = -1;
     return true;
   }

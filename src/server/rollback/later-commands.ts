@@ -1,0 +1,93 @@
+/**
+ * What a connection has done behind a script or transaction that runs again.
+ *
+ * Later commands on the keys of its first run are taken back with it (`dependents`). The others stand. But a second run
+ * may need other keys than the first. If a later command has used one of these, the script can't come before it any
+ * more, and fails.
+ */
+import { nameOf } from '../../cluster/leases/lock-table.ts';
+import type { Ticket } from '../../cluster/quorum/ticket.ts';
+import type { Replicator } from '../../cluster/replication/replicator.ts';
+import type { Client, Hole } from '../../session/client.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
+import { isInternal } from '../execution/internal-client.ts';
+import { connectionOf } from './dependents.ts';
+import { argumentsOf, type Operation, type Operations, operationsOf } from './operations.ts';
+
+/** Stands for the keys of a plain write to several, which are not kept. */
+const ANY_KEY = -1;
+
+/** A key's name; for a plain write, its partition or `ANY_KEY`. */
+type Used = string | number;
+
+interface Watch {
+  /** The replies that its scripts still owe. */
+  holes: Hole[];
+  /** The latest of its answered commands on each key (`Operation.order`). */
+  readonly lastUse: Map<Used, number>;
+}
+
+export class LaterCommands {
+  private readonly replicator: Replicator;
+  private readonly operations: Operations;
+  /** By connection. */
+  private readonly watches = new Map<unknown, Watch>();
+  private lastScript: Ticket | null = null;
+
+  constructor(replicator: Replicator, operations: Operations) {
+    this.replicator = replicator;
+    this.operations = operations;
+  }
+
+  /** A script or transaction waits for this ticket. */
+  onScriptRan(ticket: Ticket): void {
+    this.lastScript = ticket;
+  }
+
+  /** May a script have to run again? Then every read must be an operation, also one that no replica compares. */
+  get needsAllReads(): boolean {
+    return this.watches.size > 0 || this.lastScript?.isDone === false;
+  }
+
+  /** The reply of a script or transaction was taken back. */
+  watch(op: Operation, hole: Hole): void {
+    const connection = connectionOf(op.client, op.tag);
+    if (connection === null) return;
+    const watch: Watch = this.watches.get(connection) ?? { holes: [], lastUse: new Map() };
+    watch.holes.push(hole);
+    this.watches.set(connection, watch);
+  }
+
+  onTicketDone(ticket: Ticket): void {
+    if (this.watches.size === 0) return;
+    for (const [connection, watch] of this.watches) {
+      watch.holes = watch.holes.filter((hole) => hole.bytes === null);
+      if (watch.holes.length === 0) this.watches.delete(connection);
+    }
+    for (const op of operationsOf(ticket)) {
+      const watch = op === undefined || op.isReplaced ? undefined : this.watches.get(connectionOf(op.client, op.tag));
+      if (watch === undefined) continue;
+      for (const used of this.usedBy(ticket, op))
+        watch.lastUse.set(used, Math.max(op.order, watch.lastUse.get(used) ?? 0));
+    }
+  }
+
+  /** Does the client's command run again, and has a later one of its connection used this key? */
+  hasOvertaken(client: Client, place: KeyPlace, partition: number): boolean {
+    if (this.watches.size === 0 || !isInternal(client) || client.reruns === 0) return false;
+    const connection = connectionOf(client, client.tag);
+    const watch = this.watches.get(connection);
+    if (watch === undefined) return false;
+    const names: Used[] = [nameOf(place), partition, ANY_KEY];
+    if (names.some((name) => (watch.lastUse.get(name) ?? 0) > client.order)) return true;
+    const isLater = (op: Operation | undefined) =>
+      op !== undefined && op.order > client.order && !op.isReplaced && connectionOf(op.client, op.tag) === connection;
+    return this.replicator
+      .unfinishedTickets()
+      .some((t) => operationsOf(t).some((op) => isLater(op) && this.usedBy(t, op).some((x) => names.includes(x))));
+  }
+
+  private usedBy(ticket: Ticket, op: Operation): Used[] {
+    return op.mayRerun ? this.operations.placesOf(op, argumentsOf(ticket, op)).map(nameOf) : [op.partition];
+  }
+}
