@@ -466,7 +466,7 @@ const SECTIONS: Record<string, Row[]> = {
       'auto',
       'run',
       oneOf('auto', 'one', 'each'),
-      'Whether each node coordinates its share of the keys (each), or one node all of them (one). One node is faster for commands over many keys, and possible only if every node holds every key. auto changes to one node when there are many such commands.',
+      'Whether each node coordinates its share of the keys (each), or one node all of them (one). One node is faster for commands over many keys and for pipelines of scripts, transactions or pushes. It is possible only if every node holds every key. auto changes to one node, for good, when such commands keep waiting for three seconds.',
     ],
     [
       'write-min-nodes',

@@ -20,7 +20,7 @@ const OWN_SHARE = 0.7;
 /** Messages that are sent at once, at most. */
 const MOST_AT_ONCE = 3;
 
-/** Any replica may be asked for a string, only the coordinator for others. A push also wakes waiting clients. */
+/** A push also wakes waiting clients. */
 const KINDS = {
   s: { write: 'set', fields: [], read: (key: string) => ['GET', key] },
   h: { write: 'hset', fields: ['f'], read: (key: string) => ['HGET', key, 'f'] },

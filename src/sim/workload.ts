@@ -413,7 +413,8 @@ export class Workload {
     const ops = Array.from({ length: BURST }, () => this.begin(c, 'incr', key, {}));
     const { machine } = c;
     this.cluster.trace.note(`c${c.index} > ${machine.name} ${BURST} times INCR ${key}`);
-    const commands = ops.map(() => ['INCR', key]);
+    const script = ['EVAL', "return redis.call('incr', KEYS[1])", '1', key];
+    const commands = ops.map(({ id }) => (id % 3 === 0 ? script : ['INCR', key]));
     const outcomes = await c.sim.pipeline(machine.address, commands, this.options.timeoutMs);
     for (const [i, op] of ops.entries()) this.note(c, [op], ['INCR', key], outcomes[i]);
   }

@@ -70,7 +70,7 @@ export class FeedReceiver {
     }
     const cold = keyCache.isAllResident ? [] : this.coldKeys(buf, at);
     if (cold.length > 0) {
-      keyCache.load(cold).then(again, (error) => this.fail(node, error));
+      keyCache.loadForUse(cold, true).then(again, (error) => this.fail(node, error));
       return false;
     }
     for (; at < buf.length; at = record.end) {

@@ -217,7 +217,7 @@ export class Expiry {
           if (shard.pendingReplay === null && !shard.has(key) && (keys.mayRemove === null || keys.mayRemove(slot)))
             places.push({ db, key, slot });
         }
-        if (places.length > 0) await this.keyCache.load(places);
+        if (places.length > 0) await this.keyCache.loadForUse(places, true);
         keys.scope.now = this.clock.now();
         for (const { db, key, slot } of places) {
           const o = keys.shard(db, slot).get(key);

@@ -354,7 +354,7 @@ export class Leases {
     const all = [...wish.own, ...[...wish.lent.values()].flat()];
     const missing = all.filter((p) => !keys.isResident(p.db, p.key, p.slot));
     if (missing.length === 0) queueMicrotask(begin);
-    else keyCache.load(missing).then(begin, (error) => this.fail(t, error));
+    else keyCache.loadForUse(missing, true).then(begin, (error) => this.fail(t, error));
   }
 
   /** Has a command that will run here borrowed this key, or asked for it? */

@@ -1,17 +1,19 @@
 /** Makes the objects of this folder, and registers their messages. */
 
 import { ByteReader } from '../../base/bytes.ts';
-import type { Clock } from '../../ports/clock.ts';
+import type { Clock, Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import { keyOfRecord } from '../../store/write/replica-check.ts';
 import { ACK, FETCH, FETCHED, LEADS, REPLICATE, STATES, STATES_TAKEN } from '../bus/messages.ts';
 import type { Peers } from '../bus/peers.ts';
+import type { Rpc } from '../bus/rpc.ts';
 import type { Tick } from '../events/cluster-events.ts';
 import type { MessageHandlers } from '../events/message-handlers.ts';
 import type { OtherSites } from '../events/other-sites.ts';
 import type { Ring } from '../membership/ring-state.ts';
+import { ColdKeys } from './cold-keys.ts';
 import { FanOut } from './fan-out.ts';
 import { KeyFetcher } from './key-fetcher.ts';
 import { MajorityKeys } from './majority-keys.ts';
@@ -31,7 +33,9 @@ interface Deps {
   peers: Peers;
   messages: MessageHandlers;
   tick: Tick;
+  rpc: Rpc;
   clock: Clock;
+  timers: Timers;
   log: Log;
   options: RouteOptions & { coordinators: () => Coordinators };
   /** The nodes that have missed much. Repair knows them, and is made later. */
@@ -79,6 +83,12 @@ export function buildReplication(deps: Deps) {
     onReplicaBehind: (peer, db, key) => stateTransfer.send(peer, placeOf(db, key)),
     onWriteMissed: (owner, buf, start) => addHint(owner, keyOfRecord(store.keys, buf, start)),
   });
+  const coldKeys = new ColdKeys({
+    ...deps,
+    routes,
+    timeoutMs: (peer) => peers.timeoutMs(peer),
+    wake: () => tick.wake(),
+  });
   const fanOut = new FanOut({ store, log, ring, routes, replicator, uncommitted, otherSites: deps.otherSites });
   const receiver = new ReplicaReceiver({
     store,
@@ -105,6 +115,7 @@ export function buildReplication(deps: Deps) {
     routes,
     majority,
     replicator,
+    coldKeys,
     fanOut,
     receiver,
   };

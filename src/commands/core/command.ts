@@ -108,8 +108,8 @@ export interface CommandSpec {
   /** It tells others of what its connection has written earlier, and must not be visible before that. */
   signal?: boolean;
   /**
-   * It reads something that only a key's coordinator knows for certain. Other reads of strings may be answered by any
-   * home, which compares the key's context with other homes.
+   * It reads something that only a key's coordinator knows for certain. Other reads may be answered by any home,
+   * which compares the key's context with other homes.
    */
   coordinated?: boolean;
   /** Its effect and reply do not depend on the old value, so it need not run again if there was more than it saw. */

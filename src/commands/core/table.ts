@@ -24,8 +24,8 @@ function partsOf({ tips = [], keys = [] }: CommandSpec): Joined | null {
   return policy === undefined ? 'list' : (JOINED[policy] ?? null);
 }
 
-/** Groups of commands that read what only differs between replicas during writes. */
-const COMPARED = new Set<CommandSpec['group']>(['generic', 'string', 'bitmap']);
+/** Groups of commands that see more than the values of their keys: versions, the memory that they take, other keys. */
+const COORDINATED = new Set<CommandSpec['group']>(['dynamo', 'server', 'scripting']);
 
 /** ACL categories without '@': those that follow from flags, as in Redis, and the command's own. */
 function categoriesOf(spec: CommandSpec): string[] {
@@ -125,7 +125,7 @@ export class Command implements RuledCommand {
     this.usesAnyKey = spec.withKeys !== undefined;
     this.publishes = this.usesAnyKey || (spec.group === 'pubsub' && has('may_replicate'));
     this.signal = spec.signal ?? false;
-    this.anyReplica = !this.write && !spec.coordinated && COMPARED.has(spec.group);
+    this.anyReplica = !this.write && !spec.coordinated && !COORDINATED.has(spec.group);
     this.parts = partsOf(spec);
     this.internal = spec.internal !== undefined;
     this.becomes = spec.becomes !== undefined;

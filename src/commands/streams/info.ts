@@ -319,6 +319,7 @@ export const streamInfoCommands: CommandSpec[] = [
         arity: 4,
         flags: ['readonly'],
         keys: SUBCOMMAND_KEYS.access,
+        coordinated: true,
         tips: ['nondeterministic_output'],
         summary: 'Lists the consumers of a group.',
         syntax: 'key groupname',
@@ -358,6 +359,7 @@ export const streamInfoCommands: CommandSpec[] = [
     arity: -3,
     flags: ['readonly'],
     keys: RO_ACCESS,
+    coordinated: true,
     tips: ['nondeterministic_output'],
     summary: 'Tells what has been delivered and not acknowledged.',
     complexity:

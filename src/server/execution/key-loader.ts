@@ -58,7 +58,7 @@ export class KeyLoader {
     // work that is done ahead needs the keys in memory as well
     const worksAhead = keys.scope.missing!.preparation !== undefined;
     this.collectKeys(command, argv, places, worksAhead);
-    if (places.length <= FETCH_KEYS || worksAhead) return store.keyCache.load(places);
+    if (places.length <= FETCH_KEYS || worksAhead) return store.keyCache.loadForUse(places, command.write);
     // keys that are in memory by now count as well
     const all: KeyPlace[] = [keys.scope.missing!, ...keys.scope.alsoMissing];
     this.collectKeys(command, argv, all, true);
@@ -74,7 +74,7 @@ export class KeyLoader {
     for (let at = 0; at < places.length; ) {
       const some = places.slice(at, at + step);
       at += step;
-      await store.keyCache.load(some);
+      await store.keyCache.loadForUse(some, command.write);
       for (const place of some) bytes += this.sizeOf(place);
       if (bytes > most) throw tooMuch(most);
       // small keys are read in larger steps
@@ -114,6 +114,7 @@ export class KeyLoader {
     const { argv, parser, runner } = this;
     parser.reset();
     const places: KeyPlace[] = [];
+    let writes = false;
     let at = start;
     for (let n = 0; n < PREFETCH_COMMANDS && at < end; n++) {
       at = parser.next(argv, buf, at, end);
@@ -124,8 +125,9 @@ export class KeyLoader {
       // a command that changes the database changes the meaning of the names after it
       if (command.spec.name === 'select' || command.subcommands !== null) break;
       this.collectKeys(command, argv, places);
+      writes ||= command.write;
     }
     // the command that needs them will report the error
-    if (places.length > 0) runner.store.keyCache.load(places).catch(() => {});
+    if (places.length > 0) runner.store.keyCache.loadForUse(places, writes).catch(() => {});
   }
 }

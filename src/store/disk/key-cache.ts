@@ -164,8 +164,11 @@ export class KeyCache {
     });
   }
 
+  /** Loads keys that this node is about to read or write. In a cluster their replicas then need them too. */
+  loadForUse: (places: KeyPlace[], writes: boolean) => Promise<void> = (places) => this.load(places);
+
   /** Keeps these keys in memory until the work is done and the waiting client has had its turn. */
-  private async withPinned(places: readonly KeyPlace[], work: () => Promise<void>): Promise<void> {
+  async withPinned(places: readonly KeyPlace[], work: () => Promise<void>): Promise<void> {
     const { pinnedKeys: held } = this;
     const all = places.flatMap(({ db, key, slot }) => this.keys.shard(db, slot).objects.get(key) ?? []);
     for (const o of all) held.set(o, (held.get(o) ?? 0) + 1);
