@@ -64,6 +64,17 @@ function copyOf(e: Entry): Entry {
   return new Entry(e.field, e.actor, e.hlc, e.data, e.num, e.aux);
 }
 
+/**
+ * Did the node that set this deadline make the same expiry as the note before, and get nothing back? Then the deadline
+ * belongs to a new key of the same name, and has kept nothing alive.
+ */
+function isCreatedAnew(copy: KeyState, dated: Entry, { deadline, seen }: ExpiryNote): boolean {
+  if ([...copy.nonItemEntries()].some((e) => e.actor === REVIVER)) return false;
+  return siblings(copy, KEY_EXPIRED).some(
+    ({ actor, hlc, num }) => actor === dated.actor && hlc <= dated.hlc && num >= deadline && !seen.has(actor, hlc),
+  );
+}
+
 /** A live copy of a key that is about to meet a note. */
 export class ExtendedTtl {
   /** Collects what the copy loses. */
@@ -112,7 +123,7 @@ export class ExtendedTtl {
     const isOver =
       type === NONE ||
       (this.deadline !== 0 && this.deadline <= Math.max(now, key?.deadline ?? 0)) ||
-      (key !== null && (dated === null || key.seen.has(dated.actor, dated.hlc)));
+      (key !== null && (dated === null || key.seen.has(dated.actor, dated.hlc) || isCreatedAnew(copy, dated, key)));
     this.key = isOver ? null : key;
     this.fields = isOver || type !== HASH ? null : fields;
   }
