@@ -8,6 +8,7 @@ import fc from 'fast-check';
 import { laterDot } from '../../causality/dot.ts';
 import { runs } from '../../sim/effort.ts';
 import { Replica } from '../../sim/world/model-replica.ts';
+import { KeyState } from '../state/state.ts';
 import type { KeyEvent } from './event.ts';
 import { auxOfIncrement, auxOfWrite, shownOf } from './item-counter.ts';
 
@@ -90,7 +91,7 @@ class History {
     const head = r.state.get(FIELD);
     const old = head === null ? 0 : Number(shownOf(head).data);
     const sets = s.kind === 'set';
-    const by = { actor: r.actor, hlc: r.clock + 1, since: r.chainStart };
+    const by = { actor: r.actor, hlc: r.clock + 1, since: r.chainStart, context: r.state.context };
     const aux = sets ? auxOfWrite(head) : auxOfIncrement(FIELD, head, String(s.by), by);
     const event = r.write([FIELD], String(sets ? s.by : old + s.by), { aux });
     this.writes.push({ event, sets, by: s.by, saw });
@@ -142,3 +143,40 @@ test('what was set last, and every increment that no overwrite saw', () => {
     { numRuns: runs(3000) },
   );
 });
+
+function increment(r: Replica, by: number): KeyEvent {
+  const head = r.state.get(FIELD);
+  const author = { actor: r.actor, hlc: r.clock + 1, since: r.chainStart, context: r.state.context };
+  return r.write([FIELD], String(countAt(r) + by), { aux: auxOfIncrement(FIELD, head, String(by), author) });
+}
+
+function countAt({ state }: Replica): number {
+  const head = state.get(FIELD);
+  return head === null ? 0 : Number(shownOf(head).data);
+}
+
+const removal = (r: Replica) => r.write([], '', { remove: [FIELD] });
+
+/** A has counted to 100, which B has seen. Then each does its part, and A adds 1. */
+const RACES: Record<string, [one: (a: Replica) => void, other: (b: Replica) => void, expected: number]> = {
+  'has removed the item counts from nothing': [removal, (b) => increment(b, 5), 6],
+  'has removed the item owes nothing to an overwrite': [
+    removal,
+    (b) => b.write([FIELD], '20', { aux: auxOfWrite(b.state.get(FIELD)) }),
+    21,
+  ],
+  'has lost the item in a crash adds to it': [(a) => a.restart(new KeyState()), (b) => increment(b, 5), 106],
+  'has handed the key over adds to it': [(a) => (a.state = new KeyState()), (b) => increment(b, 5), 106],
+};
+
+for (const [name, [one, other, expected]] of Object.entries(RACES))
+  test(`an actor that ${name}`, () => {
+    const [a, b] = [new Replica('A'), new Replica('B')];
+    b.apply(increment(a, 100));
+    one(a);
+    other(b);
+    increment(a, 1);
+    a.join(b);
+    b.join(a);
+    assert.deepEqual([countAt(a), countAt(b)], [expected, expected]);
+  });

@@ -7,11 +7,15 @@
  * sum that an overwrite saw of it. It is the latest sum and not the highest, because steps may be negative. While an
  * item has no siblings, its value is exactly what the last increment returned.
  *
+ * A removal leaves no record, and a concurrent increment brings back every run that it has seen. So an actor that
+ * counts anew gives its run the same name as before: the new sum is the latest, and takes the place of the removed one.
+ *
  * The values of a sorted set are its scores. They are in `num`, and are added as doubles.
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { parseLongDouble } from '../../base/longdouble.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
+import type { Context } from '../../causality/context.ts';
 import { laterDot } from '../../causality/dot.ts';
 import { addDecimals, subtractDecimals } from './decimals.ts';
 import type { Entry } from './entry.ts';
@@ -22,7 +26,7 @@ interface Run {
   /** The time of the last increment, and the sum. */
   at: number;
   sum: string;
-  /** The same when an overwrite saw it; 0 for never. */
+  /** The same when an overwrite saw it, or when the run began anew; 0 for never. */
   seenAt: number;
   seen: string;
 }
@@ -32,7 +36,7 @@ interface Sums {
   actor: number;
   hlc: number;
   base: string;
-  /** By the actor's name and the stamp of the run's first increment. */
+  /** By the actor's name and a stamp at or before the run's first increment. */
   runs: Map<string, Run>;
 }
 
@@ -43,6 +47,8 @@ export interface Author {
   hlc: number;
   /** Runs that began at or before this can't continue, because a crash may have lost their last steps. */
   since: number;
+  /** What the writer has seen of the key. Left out if what is missing there may come back, as after an expiry. */
+  context?: Context | undefined;
 }
 
 const STAMP_BYTES = 7;
@@ -168,7 +174,7 @@ export function withoutIncrement(
   return { delta, data: parseLongDouble(data) === null ? data : subtractDecimals(data, by), num };
 }
 
-/** The stamp of a run's first increment. */
+/** No increment of the run lies before this stamp. */
 function startOf(name: string): number {
   return ByteReader.latin1(name.slice(ACTOR_BYTES)).u53();
 }
@@ -188,6 +194,15 @@ export function auxOfWrite(head: Entry | null): string {
   return encodeSums(sums, true);
 }
 
+/**
+ * The first stamp of the writer's present chain for the key. It has seen all of its own steps from there on, so if the
+ * item lacks them, they were removed. Steps before a gap may only be missing, and keep a run of their own.
+ */
+function firstOfChain({ actor, hlc, since, context }: Author): number {
+  const last = context?.actors.lastIndexOf(actor) ?? -1;
+  return last < 0 || context!.tos[last] <= since ? hlc : Math.max(context!.froms[last], since) + 1;
+}
+
 /** What an increment of a field must record. */
 export function auxOfIncrement(field: string, head: Entry | null, delta: string, by: Author): string {
   const sums: Sums = head === null ? { actor: 0, hlc: 0, base: '0', runs: new Map() } : mergeSiblings(head);
@@ -196,10 +211,11 @@ export function auxOfIncrement(field: string, head: Entry | null, delta: string,
   for (const run of sums.runs.keys()) if (run.startsWith(me) && startOf(run) > by.since) name = run;
   if (name === '') {
     scratch.reset();
-    scratch.u53(by.hlc);
+    scratch.u53(firstOfChain(by));
     name = me + scratch.latin1();
   }
-  const run = sums.runs.get(name) ?? { at: 0, sum: '0', seenAt: 0, seen: '0' };
+  // what an overwrite saw of a removed run says nothing about the new one
+  const run = sums.runs.get(name) ?? { at: 0, sum: '0', seenAt: startOf(name) < by.hlc ? by.hlc - 1 : 0, seen: '0' };
   const sum = isScored(field) ? String(Number(run.sum) + Number(delta)) : addDecimals(run.sum, delta);
   sums.runs.set(name, { ...run, at: by.hlc, sum });
   return encodeSums(sums, false);
