@@ -31,6 +31,13 @@ test('increments count, and win with what they showed', async () => {
   await race({ before, one: ['HINCRBY k f 5'], other: ['HSET k f 10'], after: after('15') });
   await race({ before, one: ['HDEL k f'], other: ['HINCRBY k f 5'], after: after('105') });
   await race({ before, one: ['HDEL k f', 'HINCRBY k f 1'], other: ['HINCRBY k f 1'], after: after('102') });
+  for (const reset of ['HDEL k f', 'DEL k'])
+    await race({
+      before: ['HINCRBY k f 100'],
+      one: [reset, 'HINCRBY k f 1'],
+      other: ['HINCRBY k f 5'],
+      after: { 'HGET k f': '6' },
+    });
   await race({ before, one: ['HSET k f x'], other: ['HINCRBY k f 5'], after: after('x') });
   await race({
     before: ['HINCRBY k f 1', 'HSET k f 50'],

@@ -30,6 +30,8 @@ interface Limiter {
   request: string[];
   /** Sent when the count is 1. */
   onFirst?: string;
+  /** The highest count that a client may see. */
+  most?: number;
 }
 
 const EXPIRE = `PEXPIRE k ${WINDOW_MS}`;
@@ -39,6 +41,10 @@ const LIMITERS: Record<string, Limiter> = {
   'INCR and DEL': { reset: 'DEL k', request: ['INCR k'] },
   'INCR and SET': { reset: 'SET k 0', request: ['INCR k'] },
   'HINCRBY and HSET': { reset: 'HSET k f 0', request: ['HINCRBY k f 1'] },
+  // for a round trip, the other site's increments bring back the window before
+  'HINCRBY and HDEL': { reset: 'HDEL k f', request: ['HINCRBY k f 1'], most: 2 * MOST_REQUESTS },
+  'HINCRBY and DEL': { reset: 'DEL k', request: ['HINCRBY k f 1'], most: 2 * MOST_REQUESTS },
+  'ZINCRBY and ZREM': { reset: 'ZREM k m', request: ['ZINCRBY k 1 m'], most: 2 * MOST_REQUESTS },
   'a sliding window': { request: ['ZREMRANGEBYSCORE k 0 OLD', 'ZADD k NOW ID', EXPIRE, 'ZCARD k'] },
 };
 
@@ -71,7 +77,7 @@ for (const [name, limiter] of Object.entries(LIMITERS))
     return s.play(async () => {
       await s.startAll();
       for (const counts of await Promise.all(s.sites.map((site) => send(s, site, limiter)))) {
-        assert.ok(Math.min(...counts) >= 1 && Math.max(...counts) <= MOST_REQUESTS, counts.join());
+        assert.ok(Math.min(...counts) >= 1 && Math.max(...counts) <= (limiter.most ?? MOST_REQUESTS), counts.join());
         assert.ok(Math.max(...counts.slice(-3 * WINDOW_STEPS)) > WINDOW_STEPS + 1, counts.join());
       }
       for (const { server } of s.machines) {

@@ -29,7 +29,7 @@ import type { Addition, EntryRef } from '../../crdt/core/event.ts';
 import { auxOfAll, auxOfIncrement, auxOfWrite, shownOf } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { COLLECTION_TYPES, HASH, ITEM_KINDS, LIST, RECORD } from '../../crdt/core/kinds.ts';
-import { carriedNotes, isExpiryNote } from '../../crdt/state/expiry-note.ts';
+import { carriedNotes, hasExpiryNotes, isExpiryNote } from '../../crdt/state/expiry-note.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
@@ -426,9 +426,18 @@ export class CollectionChange implements KeyPlace {
   increment(field: string, delta: string, result: string, num = 0): void {
     const { keys } = this;
     assert(this.itemIncrement === null, 'a second increment needs a change of its own');
-    const by = { actor: keys.actor, hlc: this.to || this.drawStamp(), since: keys.chainStart };
+    const context = keys.isSoleMember ? undefined : this.contextOfFinalRemovals();
+    const by = { actor: keys.actor, hlc: this.to || this.drawStamp(), since: keys.chainStart, context };
     this.itemIncrement = { field, by: delta, isNew: this.get(field) === null };
     this.add(field, result, num, keys.isSoleMember ? '' : auxOfIncrement(field, this.entry(field), delta, by), true);
+  }
+
+  /** The context of the key, also of a deleted one. Undefined if an expiry has taken items, which may come back. */
+  private contextOfFinalRemovals(): Context | undefined {
+    if (this.record !== NOT_PACKED) return this.context;
+    const o = this.o ?? this.keys.objectOf(this.db, this.key, this.slot);
+    if (!o?.state) return o?.context();
+    return hasExpiryNotes(o.state) ? undefined : o.state.context;
   }
 
   remove(field: string): void {
