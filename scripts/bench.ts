@@ -2,9 +2,10 @@
  * Compares Gramme with a real redis-server on this machine. They take turns for several rounds, and the result is the
  * median of the rounds' ratios, as absolute figures say more about the machine than about the server.
  *
- *   npm run bench                       everything (about 10 minutes); `npm run build` comes first
+ *   npm run bench                       everything (about 20 minutes); `npm run build` comes first
  *   npm run bench -- --quick            about a minute: fewer requests, one round, no long runs
- *   npm run bench -- --only set,get     some of: set get incr mix costs sizes always programs collections cold sustained restart sites
+ *   npm run bench -- --only set,get     some of: set get incr mix costs sizes always programs collections cold
+ *                                       sustained restart cluster-costs cold-costs sites
  *   npm run bench -- --rounds 5         rounds of the rate rows (default 3)
  *   npm run bench -- --sustained 60     seconds of the sustained run
  *   npm run bench -- --cold-mb 1000     size of the data that doesn't fit into memory
@@ -15,6 +16,8 @@
 import { parseArgs } from 'node:util';
 import { info, Pipeline, text } from '../compat-tests/durability/pipeline.ts';
 import { type Server, sleep } from '../compat-tests/durability/server.ts';
+import { clusterCostTable } from './bench/cluster-costs.ts';
+import { coldTable } from './bench/cold.ts';
 import { costTable } from './bench/costs.ts';
 import { fill, filled, type LoadOptions, type Measured, OWN_TESTS, run, runOwn, type Workload } from './bench/load.ts';
 import { PROGRAMS } from './bench/programs.ts';
@@ -59,6 +62,14 @@ function print(what: string, gramme: string, redis: string, ratio: string): void
 
 function floor(what: string, ratio: number, least: number | undefined): void {
   if (least !== undefined && ratio < least) missed.push(`${what}: ${ratio.toFixed(2)}, the floor is ${least}`);
+}
+
+/** Measures something that has a table of its own, if it is wanted. */
+async function ownTable(name: string, measure: () => Promise<string>): Promise<void> {
+  if (!wants(name)) return;
+  const table = await measure();
+  if (!quick) updatePage(table, `bench:${name}`);
+  console.log(`\n${table}`);
 }
 
 // ---------------------------------------------------------------------- rates
@@ -385,11 +396,7 @@ for (const workload of ['set', 'get', 'incr', 'mix'] as const) {
     PIPELINED_FLOORS[workload],
   );
 }
-if (wants('costs')) {
-  const costs = await costTable(quick ? 20_000 : undefined);
-  if (!quick) updatePage(costs, 'bench:costs');
-  console.log(`\n${costs}`);
-}
+await ownTable('costs', () => costTable(quick ? 20_000 : undefined));
 if (wants('sizes'))
   for (const kb of [10, 100, 1000]) {
     const size = { requests: Math.ceil((quick ? 100_000 : 500_000) / kb), keyspace: 1000, valueBytes: kb * 1000 };
@@ -404,11 +411,9 @@ if (wants('collections')) {
 if (wants('cold')) await cold();
 if (wants('sustained')) await sustainedRows();
 if (wants('restart')) await restartRows();
-if (wants('sites')) {
-  const sites = await sitesTable(quick);
-  if (!quick) updatePage(sites, 'bench:sites');
-  console.log(`\n${sites}`);
-}
+await ownTable('cluster-costs', () => clusterCostTable(quick ? 2000 : undefined));
+await ownTable('cold-costs', () => coldTable(quick ? 10_000 : undefined));
+await ownTable('sites', () => sitesTable(quick));
 
 notes.push(
   `${machine()}; redis-benchmark -c 50 -d 100 -r 1000000, median of ${rounds} rounds, servers in turn, AOF \`everysec\` unless said`,

@@ -5,15 +5,14 @@
  *   npm run bench -- --only costs                                   all commands below
  *   node --import tsx scripts/bench/costs.ts 'GET k:__rand_int__'   commands of your own, in this order; `npm run build` comes first
  */
-import { readFileSync } from 'node:fs';
+
 import { pathToFileURL } from 'node:url';
 import { COMMAND_KEYS, runCommand } from './load.ts';
+import { processorUs } from './processes.ts';
 import { endServer, isInstalled, type Started, startServer, VALKEY } from './servers.ts';
 import { machine, markdown, median, type Row, thousands } from './table.ts';
 
 const REQUESTS = 100_000;
-/** The kernel counts in hundredths of a second. */
-const TICK_US = 10_000;
 
 /** Each command may use data of those before it. */
 const COMMANDS = `
@@ -48,17 +47,10 @@ DEL h:__rand_int__`;
 
 type Peer = 'gramme' | 'redis' | 'valkey';
 
-/** CPU time of the server's main thread, in µs. */
-function worked({ server }: Started): number {
-  const stat = readFileSync(`/proc/${server.pid}/task/${server.pid}/stat`, 'utf8');
-  const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-  return (Number(fields[11]) + Number(fields[12])) * TICK_US;
-}
-
 async function cost(started: Started, command: string, requests: number): Promise<number> {
-  const before = worked(started);
+  const before = processorUs(started.server.pid, 'main');
   await runCommand(started.server.port, command, requests, 16);
-  return (worked(started) - before) / requests;
+  return (processorUs(started.server.pid, 'main') - before) / requests;
 }
 
 /** A table of what commands cost, with Valkey where that is installed. */

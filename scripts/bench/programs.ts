@@ -41,14 +41,15 @@ function publish(subscribers: number): Measure {
 
 /** Jobs before the measurement: a server that has run for a while has compiled its hot code. */
 async function jobs(port: number, requests: number): Promise<number> {
-  await someJobs(port, requests);
-  return someJobs(port, requests);
+  const count = Math.ceil(requests / COMMANDS_A_JOB);
+  await someJobs(port, count);
+  return someJobs(port, count);
 }
 
-async function someJobs(port: number, requests: number): Promise<number> {
+/** Adds jobs and does them. Returns their rate per second. */
+export async function someJobs(port: number, count: number): Promise<number> {
   const connection = { host: '127.0.0.1', port, maxRetriesPerRequest: null };
   const queue = new Queue('bench', { connection });
-  const count = Math.ceil(requests / COMMANDS_A_JOB);
   let done = 0;
   const began = performance.now();
   await new Promise<void>((resolve) => {

@@ -9,6 +9,8 @@ import { freePort } from '../../compat-tests/lib/ports.ts';
 export type Who = 'gramme' | 'redis';
 /** Valkey's server, where it is installed: `VALKEY_SERVER` says where, unless it is found by its name. */
 export const VALKEY = process.env.VALKEY_SERVER ?? 'valkey-server';
+/** The same for Kvrocks. */
+export const KVROCKS = process.env.KVROCKS ?? 'kvrocks';
 export type Policy = 'always' | 'everysec' | 'no';
 
 export interface Started {
@@ -46,6 +48,15 @@ export async function startServer(
     port,
   );
   return { server: await server.ready(), directory };
+}
+
+/** Starts Kvrocks with one worker and no compression, which would make nothing of the benchmark's values. */
+export async function startKvrocks(cacheMb: number): Promise<Started> {
+  const [port, directory] = [await freePort(), freshDirectory('bench-')];
+  const rocksdb = { compression: 'no', block_cache_size: cacheMb, write_buffer_size: 8 };
+  const args = ['--port', String(port), '--bind', '127.0.0.1', '--dir', directory, '--workers', '1'];
+  for (const [name, value] of Object.entries(rocksdb)) args.push(`--rocksdb.${name}`, String(value));
+  return { server: await new Server(KVROCKS, args, port).ready(), directory };
 }
 
 export async function endServer({ server, directory }: Started): Promise<void> {

@@ -10,6 +10,7 @@ import {
   OP_REQUEST,
   OP_SYNC,
   OP_WRITE_AFTER,
+  OP_WRITE_SAME_VALUE,
   OP_WRITE_UPON,
 } from '../bus/messages.ts';
 
@@ -28,7 +29,7 @@ export function namesKey(kind: number): boolean {
 /** The context that a write was made on, or that a key was read with. */
 export function readBasis(kind: number, r: ByteReader): Basis {
   const plain = kind & OP_KIND;
-  if (plain === OP_WRITE_AFTER || plain === OP_COMPARE) return r.u53();
+  if (plain === OP_WRITE_AFTER || plain === OP_WRITE_SAME_VALUE || plain === OP_COMPARE) return r.u53();
   return plain === OP_WRITE_UPON || plain === OP_BASE ? Context.decode(r) : SAID_BY_RECORD;
 }
 

@@ -138,6 +138,7 @@ const CONDITIONS_HISTORY = [['7.0.0', 'Added options: `NX`, `XX`, `GT` and `LT`.
 export const expireCommands = family({ group: 'generic', categories: ['keyspace'] }, [
   {
     name: 'expire',
+    keepsValue: true,
     arity: -3,
     flags: ['write', 'fast'],
     keys: RW_UPDATE,
@@ -150,6 +151,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
   },
   {
     name: 'expireat',
+    keepsValue: true,
     arity: -3,
     flags: ['write', 'fast'],
     keys: RW_UPDATE,
@@ -174,6 +176,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
   },
   {
     name: 'persist',
+    keepsValue: true,
     arity: 2,
     flags: ['write', 'fast'],
     keys: RW_UPDATE,
@@ -185,6 +188,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
   },
   {
     name: 'pexpire',
+    keepsValue: true,
     arity: -3,
     flags: ['write', 'fast'],
     keys: RW_UPDATE,
@@ -197,6 +201,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
   },
   {
     name: 'pexpireat',
+    keepsValue: true,
     arity: -3,
     flags: ['write', 'fast'],
     keys: RW_UPDATE,

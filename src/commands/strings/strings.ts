@@ -516,6 +516,7 @@ export const stringCommands = family({ group: 'string', categories: ['string'] }
   },
   {
     name: 'getex',
+    keepsValue: true,
     arity: -2,
     flags: ['write', 'fast'],
     keys: [

@@ -13,11 +13,13 @@ import { breaks } from '../../base/planted-bugs.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import type { KeyEvent } from '../../crdt/core/event.ts';
+import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf, slotOfBytes } from '../../ring/slots.ts';
 import { CompactRecord, OVERWRITE, overwriteEvent, readRecord, stepEvent } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
+import { COUNTER } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 export interface RecordKey {
@@ -59,6 +61,10 @@ export type DivergedWrite = { key: RecordKey; before: ReplicaDifference | null }
 /** What a write is based on, if its record does not contain that: a context, or only its hash. */
 export type Basis = Context | number;
 export const SAID_BY_RECORD = -1;
+
+export function hashOf(basis: Basis): number {
+  return typeof basis === 'number' ? basis : basis.hash();
+}
 
 /**
  * Applies one record and journals it. The key must be in memory.
@@ -207,4 +213,40 @@ function replayEvent(
   }
   keys.remoteEvents.replay(db, key, event);
   return unclean;
+}
+
+/** The value of a string that is one register and nothing else; null for any other key. It must be in memory. */
+function plainValueOf(keys: WritableKeyspace, { db, key, slot }: RecordKey): string | null {
+  const o = keys.shard(db, slot).peek(key);
+  if (o?.type !== STRING) return null;
+  if (o.state === null) return o.flags & COUNTER ? null : o.text();
+  return o.state.count === 1 ? (o.state.get(REGISTER)?.data ?? null) : null;
+}
+
+/** How many bytes at the end of this record are its key's value; 0 if it does not end with that. */
+export function valueBytesOf(keys: WritableKeyspace, buf: Buffer, start: number, end: number): number {
+  const value = plainValueOf(keys, keyOfRecord(keys, buf, start)) ?? '';
+  return value.length < end - start && buf.latin1Slice(end - value.length, end) === value ? value.length : 0;
+}
+
+/**
+ * Completes a record that has come without its key's value. Null unless this replica has exactly the record's base,
+ * and so the same value.
+ */
+export function withValue(
+  keys: WritableKeyspace,
+  buf: Buffer,
+  start: number,
+  end: number,
+  base: number,
+): Buffer | null {
+  const place = keyOfRecord(keys, buf, start);
+  const name = Buffer.from(place.key, 'latin1');
+  if (keys.contextHashOf(place.db, name, 0, name.length, place.slot, false) !== base) return null;
+  const value = plainValueOf(keys, place);
+  if (value === null) return null;
+  const record = Buffer.allocUnsafe(end - start + value.length);
+  record.write(value, buf.copy(record, 0, start, end), 'latin1');
+  record.writeUInt32LE(record.length - 4, 0);
+  return record;
 }
