@@ -38,7 +38,7 @@ import { positionOf } from '../../ring/position.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import type { Journal } from '../journal/journal.ts';
 import type { Database } from '../keyspace/database.ts';
-import { DEAD, LISTED_DIRTY, LISTED_FOLD } from '../memory/packed-keys.ts';
+import { DEAD, LISTED_DIRTY, LISTED_FOLD } from '../memory/packed-records.ts';
 import { refreshView } from '../memory/simple-forms.ts';
 import type { RecordAddress } from '../memory/slab.ts';
 import { DIRTY, FOLDING, ROW_EXISTS, ROW_EXPIRES, ROW_LIVE, type StoredKey } from '../memory/stored-key.ts';

@@ -25,7 +25,7 @@ import { positionOf } from '../../ring/position.ts';
 import { slotOf, slotOfBytes } from '../../ring/slots.ts';
 import { CompactRecord, type JournalRecord, OVERWRITE, readRecord } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import { COLLECTION, HAS_CONTEXT } from '../memory/packed-keys.ts';
+import { COLLECTION, HAS_CONTEXT } from '../memory/packed-records.ts';
 import type { PendingReplay, Shard } from '../memory/shard.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
 import { DIRTY } from '../memory/stored-key.ts';

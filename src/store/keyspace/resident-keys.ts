@@ -5,7 +5,8 @@
 
 import type { DirtyLists } from '../memory/dirty-lists.ts';
 import { secretHash } from '../memory/key-map.ts';
-import { canPack, type PackedKeys } from '../memory/packed-keys.ts';
+import type { PackedKeys } from '../memory/packed-keys.ts';
+import { canPack } from '../memory/packed-records.ts';
 import type { PackedUndo } from '../memory/packed-undo.ts';
 import { Shard } from '../memory/shard.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';

@@ -3,7 +3,8 @@
  * (`cluster/repair/merkle-trees`).
  */
 
-import { DEAD, LISTED, LISTED_DIRTY, LISTED_STALE, type PackedKeys } from './packed-keys.ts';
+import type { PackedKeys } from './packed-keys.ts';
+import { DEAD, LISTED, LISTED_DIRTY, LISTED_STALE } from './packed-records.ts';
 import type { RecordAddress } from './slab.ts';
 import { DIRTY, STALE, type StoredKey } from './stored-key.ts';
 

@@ -1,5 +1,5 @@
 /**
- * A small collection as bytes (`store/memory/packed-keys`). As objects it would take a hundred times the size of its
+ * A small collection as bytes (`store/memory/packed-records`). As objects it would take a hundred times the size of its
  * fields, and people keep millions of them: a hash for each user, a list for each thread.
  *
  * It has one head, and items without siblings. The items are one leaf (`crdt/btree/leaf`), whose records are copied

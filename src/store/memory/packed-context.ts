@@ -1,7 +1,7 @@
 /**
  * The context of a packed string that has more than one interval: several actors have written it, or several processes.
  *
- * It follows the value in the record (`store/memory/packed-keys`): its length, its hash, and the bytes of
+ * It follows the value in the record (`store/memory/packed-records`): its length, its hash, and the bytes of
  * `Context.encode`. An overwrite covers exactly these bytes. So this node copies them into its events, and compares them
  * with those of other nodes, without building a `Context`.
  */

@@ -3,7 +3,8 @@
  * has none, so an empty object represents it here.
  */
 
-import { HAS_UNDO_RECORDS, type PackedKeys } from './packed-keys.ts';
+import type { PackedKeys } from './packed-keys.ts';
+import { HAS_UNDO_RECORDS } from './packed-records.ts';
 import type { RecordAddress } from './slab.ts';
 import { StoredKey } from './stored-key.ts';
 import type { UndoLog, UndoRecord } from './undo-log.ts';

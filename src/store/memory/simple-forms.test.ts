@@ -26,7 +26,7 @@ import { MISS } from '../keyspace/command-scope.ts';
 import { Store } from '../store.ts';
 import { CollectionChange } from '../write/collection-change.ts';
 import { applyRecord, SAID_BY_RECORD } from '../write/replica-check.ts';
-import { DEAD, LISTED, LISTED_STALE } from './packed-keys.ts';
+import { DEAD, LISTED, LISTED_STALE } from './packed-records.ts';
 import {
   COUNTED,
   COUNTED_EXPIRES,

@@ -35,9 +35,8 @@ import type { Database, KeyPlace } from '../keyspace/database.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, type StoredKey } from '../memory/stored-key.ts';
 import type { ItemIncrement } from '../memory/undo-log.ts';
-import { ArgvItems } from './argv-items.ts';
+import { ArgvItems, FieldItems } from './changed-items.ts';
 import { expiryNoteOfFields, overwriteWithItems, refOf } from './collections.ts';
-import { FieldItems } from './field-items.ts';
 import { runSliced, type Waiter } from './sliced-work.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 

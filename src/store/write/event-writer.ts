@@ -19,7 +19,7 @@ import type { KeyState } from '../../crdt/state/state.ts';
 import { isSiblingLive, liveSiblings, shownSibling, siblingDeadline } from '../../crdt/strings/register.ts';
 import { recordEvent } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import { COLLECTION, HAS_UNDO_RECORDS } from '../memory/packed-keys.ts';
+import { COLLECTION, HAS_UNDO_RECORDS } from '../memory/packed-records.ts';
 import { expandToState, refreshView } from '../memory/simple-forms.ts';
 import type { RecordAddress } from '../memory/slab.ts';
 import { COUNTER, DIRTY, FOLDING, RAW, ROW_EXISTS, type StoredKey } from '../memory/stored-key.ts';

@@ -55,7 +55,7 @@ import {
   SUM_AT,
   u16At,
 } from '../memory/packed-collection.ts';
-import { COLLECTION, isPackable } from '../memory/packed-keys.ts';
+import { COLLECTION, isPackable } from '../memory/packed-records.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import { EditedBytes, type UndoRecord } from '../memory/undo-log.ts';

@@ -15,7 +15,7 @@ import { KeyState } from '../../crdt/state/state.ts';
 import { STRETCHES, slotOf, stretchOf } from '../../ring/slots.ts';
 import { recordEvent, recordForget, recordState, recordStateBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import { COLLECTION, canPack, HAS_CONTEXT, isPackable } from '../memory/packed-keys.ts';
+import { COLLECTION, canPack, HAS_CONTEXT, isPackable } from '../memory/packed-records.ts';
 import { expandToState, refreshView } from '../memory/simple-forms.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';

@@ -13,7 +13,7 @@ import { slotOfBytes } from '../../ring/slots.ts';
 import { beginRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { ENCODING_AT, LatestInterval, MOST_CONTEXT_BYTES, packedContextBytes } from '../memory/packed-context.ts';
-import { HAS_CONTEXT, isPackable } from '../memory/packed-keys.ts';
+import { HAS_CONTEXT, isPackable } from '../memory/packed-records.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, TEXT } from '../memory/stored-key.ts';
 import { REGISTER_ONLY } from '../memory/undo-log.ts';

@@ -19,7 +19,7 @@ import { chunkField, hasChunks } from '../../crdt/strings/chunks.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import { recordEvent, recordOverwrite, recordOverwriteBytes, recordStep, recordStepBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import { COLLECTION, HAS_CONTEXT, isPackable } from '../memory/packed-keys.ts';
+import { COLLECTION, HAS_CONTEXT, isPackable } from '../memory/packed-records.ts';
 import { expandToState } from '../memory/simple-forms.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
