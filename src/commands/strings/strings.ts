@@ -142,6 +142,13 @@ function setBytes(c: CommandContext, slot: number, i: number, deadline: number):
   return true;
 }
 
+/** Is the key live and packed? A write that this refuses must not unpack it: rate limiters make one for each request. */
+function isPackedAndLive({ argv: { buf, offsets }, keys, db }: CommandContext): boolean {
+  const address = keys.peekRecord(db, buf, offsets[2], offsets[3]);
+  if (address !== NOT_PACKED) keys.countRecordUse(address);
+  return address !== NOT_PACKED;
+}
+
 function set(c: CommandContext): void {
   const { argv, keys, db, out } = c;
   const slot = c.slot(1);
@@ -159,6 +166,10 @@ function set(c: CommandContext): void {
   if (options.deadlineAt > 0)
     deadline = deadlineArgument(c, options.deadlineAt, options.seconds, options.relative, 'set');
   if (flags === 0 && condition === '' && setBytes(c, slot, 2, deadline)) return;
+  if ((flags & (NX | GET)) === NX && isPackedAndLive(c)) {
+    out.nil();
+    return;
+  }
   const old = flags & GET || condition !== '' ? keys.findString(db, key, slot) : keys.peek(db, key, slot);
   const refused =
     (flags & NX && old !== null) ||
@@ -183,7 +194,7 @@ function setnx(c: CommandContext): void {
   const { argv, keys, db } = c;
   const slot = c.slot(1);
   const key = argv.str(1);
-  if (keys.peekForWrite(db, key, slot) !== null) {
+  if (isPackedAndLive(c) || keys.peekForWrite(db, key, slot) !== null) {
     c.out.int(0);
     return;
   }

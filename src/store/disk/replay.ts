@@ -427,7 +427,7 @@ export class Replay {
       // an interrupted fold has written it into its key's row
       if (!complete && this.isSeen(db, buf)) continue;
       if (record.start === (record.kind === OVERWRITE ? record.from : record.to)) this.forgetTombstone(db, buf, record);
-      const left = replayCompact(keys, db, record, buf);
+      const left = replayCompact(keys, db, record, buf, null);
       if (left !== null) this.applyEvent(db, left.key, left.event);
     }
     this.events += places.length;
@@ -492,6 +492,7 @@ export class Replay {
 
   private applyOther(db: Database, buf: Buffer, at: number): void {
     const { keys } = this;
+    if (keys.counters.apply(this.record, buf, null)) return;
     if (keys.edits.apply(buf, at, this.record.end, null) || keys.sharedStrings.apply(this.record, buf, null)) return;
     const record = readRecord(new ByteReader(buf, at, this.record.end));
     if (record === null || !('key' in record)) throw new TruncatedError();

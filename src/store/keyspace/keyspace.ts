@@ -179,7 +179,7 @@ export class Keyspace {
     if (address === NOT_PACKED || this.packed.flags(address) & COLLECTION) return NOT_PACKED;
     this.stats.hits++;
     this.countRecordUse(address);
-    this.stats.siblings[1]++;
+    this.stats.siblings[Math.min(this.packed.siblingCount(address), MOST_SIBLINGS)]++;
     return address;
   }
 

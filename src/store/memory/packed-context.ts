@@ -1,13 +1,14 @@
 /**
  * The context of a packed string that has more than one interval: several actors have written it, or several processes.
+ * A string with packed entries (`packed-entries`) always has it.
  *
  * It follows the value in the record (`store/memory/packed-records`): its length, its hash, and the bytes of
  * `Context.encode`. An overwrite covers exactly these bytes. So this node copies them into its events, and compares them
  * with those of other nodes, without building a `Context`.
  */
-import { ByteReader, type ByteWriter, putU53, u53At } from '../../base/bytes.ts';
+import { ByteReader, type ByteWriter, putU53, textOf, u53At } from '../../base/bytes.ts';
 import { addHash, subtractHash } from '../../base/hash.ts';
-import { ACTOR_BYTES, actorName, intervalHash } from '../../causality/actors.ts';
+import { ACTOR_BYTES, actorName, actorNumber, intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { HLC_BYTES } from '../../crdt/core/entry.ts';
 import { putU16, u16At } from './packed-collection.ts';
@@ -42,6 +43,21 @@ export function unpackContext(buf: Buffer, at: number): Context {
   return Context.decode(new ByteReader(buf, at + ENCODING_AT, at + packedContextBytes(buf, at)));
 }
 
+/** Is the name at `at` that of this actor? */
+export function isActorAt(buf: Buffer, at: number, actor: number): boolean {
+  const name = actorName(actor);
+  for (let i = 0; i < ACTOR_BYTES; i++) if (buf[at + i] !== name.charCodeAt(i)) return false;
+  return true;
+}
+
+let lastActor = 0;
+
+/** The actor whose name is at `at`. Events come in series of one actor. */
+export function actorAt(buf: Buffer, at: number): number {
+  if (!isActorAt(buf, at, lastActor)) lastActor = actorNumber(textOf(buf, at, at + ACTOR_BYTES));
+  return lastActor;
+}
+
 /** The latest interval of one actor in a packed context. One object serves all keys. */
 export class LatestInterval {
   from = 0;
@@ -53,7 +69,6 @@ export class LatestInterval {
 
   /** Returns false if the packed context at `at` has nothing of this actor. */
   find(buf: Buffer, at: number, actor: number): boolean {
-    const name = actorName(actor);
     const end = at + packedContextBytes(buf, at);
     let isFound = false;
     for (let p = at + ENCODING_AT + 1; p < end; ) {
@@ -61,9 +76,7 @@ export class LatestInterval {
       const lengthAt = (p += ACTOR_BYTES + HLC_BYTES);
       let length = buf[p] & 127;
       for (let scale = 128; buf[p++] > 127; scale *= 128) length += (buf[p] & 127) * scale;
-      let same = 0;
-      while (same < ACTOR_BYTES && buf[start + same] === name.charCodeAt(same)) same++;
-      if (same < ACTOR_BYTES) continue;
+      if (!isActorAt(buf, start, actor)) continue;
       // an actor's intervals are in order, so the last one counts
       isFound = true;
       this.actor = actor;

@@ -195,6 +195,7 @@ test('what can not be packed is not', () => {
     return o;
   };
   assert.ok(canPack(packable()));
+  assert.ok(canPack(Object.assign(packable(), { olderContext: packable().context(), flags: COUNTER, value: 7 })));
   const changes: Partial<StoredKey>[] = [
     { type: NONE },
     { value: 7 },
@@ -202,7 +203,6 @@ test('what can not be packed is not', () => {
     { value: 'x'.repeat(MAX_RECORD_BYTES) },
     { to: 0 },
     { flags: COUNTER },
-    { olderContext: packable().context(), flags: COUNTER, value: 7 },
     { state: packable().toState() },
     { bytes: Buffer.alloc(1) },
   ];

@@ -1,5 +1,5 @@
 /**
- * Keys as bytes, which nearly all are: strings without siblings, and small collections
+ * Keys as bytes, which nearly all are: strings, counters, and small collections
  * (`store/memory/packed-collection`). `store/memory/stored-key` has the other forms. This file has the layout of a
  * record; `store/memory/packed-keys` finds the record of a key.
  *
@@ -19,6 +19,7 @@ import { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import { Entry, HLC_BYTES } from '../../crdt/core/entry.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import { runField } from '../../crdt/state/counter.ts';
 import {
   addOlderIntervals,
   canPackCollection,
@@ -43,6 +44,8 @@ import {
   packedContextHash,
   unpackContext,
 } from './packed-context.ts';
+import { canPackEntries, countRegisters, packEntries, packedEntriesBytes, unpackEntries } from './packed-entries.ts';
+import { simplify } from './simple-forms.ts';
 import { MAX_RECORD_BYTES, type RecordAddress, Slab } from './slab.ts';
 import { COUNTED, COUNTED_EXPIRES, COUNTER, RAW, StoredKey } from './stored-key.ts';
 import { SLOT_BITS, SLOT_MASK } from './timing-wheel.ts';
@@ -64,6 +67,8 @@ export const UNLISTED = 1 << 17;
 export const COLLECTION = 1 << 18;
 /** It is a string whose context has several intervals, and follows its value (`store/memory/packed-context`). */
 export const HAS_CONTEXT = 1 << 27;
+/** Its entries follow that context (`store/memory/packed-entries`). It has no interval of its own, and no actor. */
+export const HAS_ENTRIES = 1 << 28;
 /** Commands have changed it in ways that may have to be undone (`packed-undo`). */
 export const HAS_UNDO_RECORDS = 1 << 30;
 
@@ -96,7 +101,7 @@ export const PLACE_BYTES = 28;
 
 const TWO_32 = 4294967296;
 
-/** A string's value and its context. */
+/** A string's value and what follows it. */
 const scratch = new ByteWriter();
 
 /** Can a string of this length be packed? */
@@ -110,10 +115,10 @@ function deadlineBytes(flags: number): number {
 
 /** Does this object have a form that can be packed? */
 export function canPack(o: StoredKey): boolean {
-  if (o.state !== null) return o.key.length <= MAX_KEY_BYTES && canPackCollection(o);
+  if (o.key.length > MAX_KEY_BYTES) return false;
+  if (o.state !== null) return o.type === STRING ? canPackEntries(o.state) : canPackCollection(o);
   return (
-    (o.olderContext === null || ((o.flags & COUNTER) === 0 && o.olderContext.size < MOST_STRING_INTERVALS)) &&
-    o.run === null &&
+    (o.olderContext === null || o.olderContext.size < MOST_STRING_INTERVALS) &&
     o.bytes === null &&
     o.type === STRING &&
     o.to > 0 &&
@@ -122,12 +127,18 @@ export function canPack(o: StoredKey): boolean {
   );
 }
 
-/** A string's value and its packed context; null if the record's own interval is all of that. */
+/** Is it a string that needs its entries in a record? */
+function needsEntries(o: StoredKey): boolean {
+  return o.state !== null ? o.type === STRING : o.olderContext !== null && (o.flags & COUNTER) !== 0;
+}
+
+/** A string's value and what follows it; null if the record's own interval says all of that. */
 function withContext(o: StoredKey, value: string): ByteWriter | null {
-  if (o.olderContext === null) return null;
+  if (o.olderContext === null && o.state === null) return null;
   scratch.clear();
   scratch.rawStr(value);
   packContext(scratch, o.context());
+  if (needsEntries(o)) packEntries(scratch, o.toState().nonItemEntries());
   return scratch;
 }
 
@@ -298,7 +309,7 @@ export class PackedRecords {
     return this.valueStart(address) + this.valueBytes(address);
   }
 
-  /** Of the bytes that were set as its value only so many are the value. The rest is its packed context. */
+  /** Of the bytes that were set as its value only so many are the value. The rest begins with its context. */
   splitOffContext(address: RecordAddress, valueBytes: number): void {
     this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE] = valueBytes;
     this.setFlags(address, this.flags(address) | HAS_CONTEXT);
@@ -372,7 +383,7 @@ export class PackedRecords {
 
   /** Creates a record with everything that the object holds. */
   pack(o: StoredKey): RecordAddress {
-    const context = o.state?.context ?? null;
+    const context = o.type === STRING ? null : o.state!.context;
     const latest = context?.tos.indexOf(context.highest()) ?? 0;
     const flags =
       (o.flags & ~COUNTED_EXPIRES) | (o.deadline === 0 ? 0 : COUNTED_EXPIRES) | (context === null ? 0 : COLLECTION);
@@ -390,7 +401,10 @@ export class PackedRecords {
       this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE] = length;
     }
     if (context === null && bytes !== null) this.splitOffContext(address, value.length);
-    if (context === null) this.setStamps(address, o.actor, o.from, o.to);
+    if (needsEntries(o)) {
+      this.setFlags(address, (this.flags(address) & ~COUNTER) | HAS_ENTRIES);
+      this.setStamps(address, 0, 0, 0);
+    } else if (context === null) this.setStamps(address, o.actor, o.from, o.to);
     else this.setStamps(address, context.actors[latest], context.froms[latest], context.tos[latest]);
     this.setTerm(address, o.term);
     this.setUsed(address, o.used);
@@ -423,6 +437,10 @@ export class PackedRecords {
     if (flags & COLLECTION) {
       o.type = this.type(address);
       o.state = unpackCollection(this.bytes(address), start, end, this.context(address), this.deadline(address));
+    } else if (flags & HAS_ENTRIES) {
+      o.type = STRING;
+      o.value = textOf(this.bytes(address), start, end);
+      o.state = unpackEntries(this.bytes(address), this.entriesAt(address), this.context(address));
     } else {
       o.type = STRING;
       const text = textOf(this.bytes(address), start, end);
@@ -434,7 +452,8 @@ export class PackedRecords {
     }
     o.deadline = this.deadline(address);
     o.term = this.term(address);
-    o.flags = flags & ~(DEAD | LISTED | UNLISTED | COLLECTION | HAS_CONTEXT | HAS_UNDO_RECORDS);
+    o.flags = flags & ~(DEAD | LISTED | UNLISTED | COLLECTION | HAS_CONTEXT | HAS_ENTRIES | HAS_UNDO_RECORDS);
+    if (flags & HAS_ENTRIES) simplify(o, o.state!);
     o.used = this.used(address);
     o.wheelMark = this.mark(address);
     return o;
@@ -447,16 +466,28 @@ export class PackedRecords {
     const flags = this.flags(address);
     if (flags & COLLECTION)
       return new RemovedCollection(copyOf(this.bytes(address), start, end), this.deadline(address));
-    if (flags & COUNTER) return [...this.toObject(address).toState().entries()];
-    return [
-      new Entry(
-        REGISTER,
-        this.actor(address),
-        this.to(address),
-        textOf(this.bytes(address), start, end),
-        this.deadline(address),
-      ),
-    ];
+    return flags & HAS_ENTRIES ? [...this.toObject(address).toState().entries()] : [this.onlyEntry(address)];
+  }
+
+  /** The entry of a string that has a simple form. */
+  onlyEntry(address: RecordAddress): Entry {
+    const actor = this.actor(address);
+    const text = textOf(this.bytes(address), this.valueStart(address), this.valueEnd(address));
+    return this.flags(address) & COUNTER
+      ? new Entry(runField(actor, this.from(address) + 1), actor, this.to(address), '', Number(text))
+      : new Entry(REGISTER, actor, this.to(address), text, this.deadline(address));
+  }
+
+  /** Where the packed entries of a string are. */
+  private entriesAt(address: RecordAddress): number {
+    const contextAt = this.valueEnd(address);
+    return contextAt + packedContextBytes(this.bytes(address), contextAt);
+  }
+
+  /** The number of versions that a reader of the string could see. */
+  siblingCount(address: RecordAddress): number {
+    if ((this.flags(address) & HAS_ENTRIES) === 0) return 1;
+    return Math.max(1, countRegisters(this.bytes(address), this.entriesAt(address)));
   }
 
   /** The type of the record's value. */
@@ -518,11 +549,12 @@ export class PackedRecords {
   protected copy(address: RecordAddress): RecordAddress {
     const flags = this.flags(address);
     const valueBytes = this.valueBytes(address);
-    const n = valueBytes + (flags & HAS_CONTEXT ? packedContextBytes(this.bytes(address), this.valueEnd(address)) : 0);
-    const deadline = this.deadline(address);
-    const b = this.copyResized(address, deadline, n);
+    let end = flags & HAS_CONTEXT ? this.entriesAt(address) : this.valueEnd(address);
+    if (flags & HAS_ENTRIES) end += packedEntriesBytes(this.bytes(address), end);
     const start = this.valueStart(address);
-    this.setValue(b, deadline, this.bytes(address), start, start + n);
+    const deadline = this.deadline(address);
+    const b = this.copyResized(address, deadline, end - start);
+    this.setValue(b, deadline, this.bytes(address), start, end);
     if (flags & HAS_CONTEXT) this.splitOffContext(b, valueBytes);
     return b;
   }

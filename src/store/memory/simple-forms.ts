@@ -11,17 +11,18 @@ import { COUNTER, type StoredKey } from './stored-key.ts';
 export function refreshView(o: StoredKey, now: number): void {
   const s = o.state;
   if (s === null) return;
-  o.run = null;
   const view = viewOf(s, now);
   o.type = view.type;
   o.deadline = view.deadline;
   o.value = view.value;
   o.bytes = view.bytes;
   o.length = view.bytes?.length ?? 0;
-  if (s.count <= 1 && s.rememberedRemovals === null && s.rowChanges === null) simplify(o, s);
+  simplify(o, s);
 }
 
-function simplify(o: StoredKey, s: KeyState): void {
+/** Returns to a simple form if the object's state is one. Its cached view must be up to date. */
+export function simplify(o: StoredKey, s: KeyState): void {
+  if (s.count > 1 || s.rememberedRemovals !== null || s.rowChanges !== null) return;
   const c = s.context;
   if (s.count === 0) {
     const i = c.actors.length - 1;
@@ -60,7 +61,6 @@ function setSimple(o: StoredKey, c: Context, i: number): void {
     c.tos.splice(i, 1);
   }
   o.state = null;
-  o.run = null;
   o.bytes = null;
 }
 

@@ -6,12 +6,14 @@
  * to), and its context is `olderContext` joined with the actor's interval (from, to]. Any other key has a full `state`,
  * and the fields here cache what it shows.
  */
+
 import { addHash } from '../../base/hash.ts';
+import { parseSafeInteger } from '../../base/integer.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { byTime } from '../../crdt/collections/field-expiry-index.ts';
 import { Entry } from '../../crdt/core/entry.ts';
-import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import { INCREMENT, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { runField } from '../../crdt/state/counter.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { siblingDeadline } from '../../crdt/strings/register.ts';
@@ -79,8 +81,6 @@ export class StoredKey {
   deadline = 0;
   olderContext: Context | null = null;
   state: KeyState | null = null;
-  /** The run of this node that the next increment continues, in a full state. */
-  run: Entry | null = null;
   /** The last change that may have to be undone. */
   changes: UndoRecord | null = null;
   flags = 0;
@@ -141,11 +141,21 @@ export class StoredKey {
   }
 
   /**
-   * Should it be packed even while it is in use, if it can be? Small collections and strings of several actors are
-   * fastest as bytes. But a hash whose fields have had deadlines will probably get more, and would be unpacked again.
+   * Should it be packed even while it is in use, if it can be? Small collections, counters of integers and strings of
+   * several actors are fastest as bytes. But a hash whose fields have had deadlines will probably get more, and would
+   * be unpacked again. So would any other string with a full state, by its next write.
    */
   get isBetterPacked(): boolean {
-    return this.state === null ? this.olderContext !== null : !this.state.mayHaveFieldDeadlines;
+    const { state } = this;
+    if (state === null) return this.olderContext !== null;
+    if (this.type !== STRING) return !state.mayHaveFieldDeadlines;
+    let hasRun = false;
+    for (const { field, data } of state.fields.values()) {
+      if (field.charAt(0) !== INCREMENT) continue;
+      if (data !== '') return false;
+      hasRun = true;
+    }
+    return hasRun && typeof this.value === 'string' && !Number.isNaN(parseSafeInteger(this.value));
   }
 
   /** When the next part of it falls due after a time: the key, a sibling, or a field of a hash. 0 for never. */

@@ -13,7 +13,7 @@ import { isExpiryNote } from '../../crdt/state/expiry-note.ts';
 import { joinInto } from '../../crdt/state/join.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { STRETCHES, slotOf, stretchOf } from '../../ring/slots.ts';
-import { recordEvent, recordForget, recordState, recordStateBytes } from '../journal/records.ts';
+import { type CompactRecord, recordEvent, recordForget, recordState, recordStateBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { COLLECTION, canPack, HAS_CONTEXT, isPackable } from '../memory/packed-records.ts';
 import { expandToState, refreshView } from '../memory/simple-forms.ts';
@@ -123,20 +123,13 @@ export class RemoteEvents {
     return true;
   }
 
-  /** The same for an increment of a counter. */
-  replayStep(
-    db: Database,
-    buf: Buffer,
-    keyStart: number,
-    keyEnd: number,
-    slot: number,
-    actor: number,
-    to: number,
-    from: number,
-    runStart: number,
-    sum: number,
-  ): boolean {
+  /**
+   * The same for an increment of a counter, which `step` has read in buf.
+   * @param before see `PackedCounters.apply`. It only matters to a key that has seen more than the step's run
+   */
+  replayStep(db: Database, step: CompactRecord, buf: Buffer, slot: number, before: number | null): boolean {
     const { keys } = this;
+    const { keyStart, keyEnd, actor, to, from, start: runStart, sum } = step;
     if (to <= db.floor) return true;
     if (runStart <= db.floor) return false;
     const { packed } = keys;
@@ -154,6 +147,7 @@ export class RemoteEvents {
       keys.strings.putCounter(db, address, buf, keyStart, keyEnd, slot, actor, runStart, to, sum);
       return true;
     }
+    if (address !== NOT_PACKED && keys.counters.applyStep(db, address, step, before)) return true;
     const o = keys.ensureObject(db, buf.latin1Slice(keyStart, keyEnd), slot);
     if (o.state !== null || o.olderContext !== null) return false;
     if (o.to === 0) {
@@ -354,7 +348,6 @@ export class RemoteEvents {
     const { keys } = this;
     o.state = null;
     o.olderContext = null;
-    o.run = null;
     o.bytes = null;
     o.actor = o.from = o.to = 0;
     o.type = NONE;

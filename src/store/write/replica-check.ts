@@ -108,7 +108,7 @@ const compactRecord = new CompactRecord();
 function applyCompact(keys: WritableKeyspace, buf: Buffer, before: Basis, firm: boolean): DivergedWrite {
   const db = keys.databases[compactRecord.db];
   if (db === undefined) throw new TruncatedError();
-  const left = replayCompact(keys, db, compactRecord, buf);
+  const left = replayCompact(keys, db, compactRecord, buf, typeof before === 'number' ? before : before.hash());
   if (left === null) return null;
   const { actor, from, start } = compactRecord;
   // a record of another site was made on something else than its coordinator here had
@@ -119,12 +119,16 @@ function applyCompact(keys: WritableKeyspace, buf: Buffer, before: Basis, firm: 
   return replayEvent(keys, db, left.key, left.event, basis, firm);
 }
 
-/** Applies a compact record directly. If that is not possible, it returns the key and the record's event. */
+/**
+ * Applies a compact record directly. If that is not possible, it returns the key and the record's event.
+ * @param before the hash of its base or SAID_BY_RECORD; null if that does not matter
+ */
 export function replayCompact(
   keys: WritableKeyspace,
   db: Database,
   record: CompactRecord,
   buf: Buffer,
+  before: number | null,
 ): { key: string; event: KeyEvent } | null {
   const { keyStart, keyEnd, actor, to, from, start } = record;
   const slot = slotOfBytes(buf, keyStart, keyEnd);
@@ -154,7 +158,7 @@ export function replayCompact(
     };
   }
   const { sum } = record;
-  if (keys.remoteEvents.replayStep(db, buf, keyStart, keyEnd, slot, actor, to, from, start, sum)) return null;
+  if (keys.remoteEvents.replayStep(db, record, buf, slot, before)) return null;
   return { key: buf.latin1Slice(keyStart, keyEnd), event: stepEvent({ actor, to, from, runStart: start, sum }) };
 }
 
@@ -167,6 +171,7 @@ function applyGeneral(
   firm: boolean,
 ): DivergedWrite {
   const hash = typeof before === 'number' ? before : before.hash();
+  if (keys.counters.apply(compactRecord, buf, hash)) return null;
   if (keys.edits.apply(buf, start, end, hash) || keys.sharedStrings.apply(compactRecord, buf, hash)) return null;
   const record = readRecord(new ByteReader(buf, start, end));
   if (record === null || record.kind !== 'event') throw new TruncatedError();

@@ -5,15 +5,21 @@
  * The event must continue an interval of its actor and cover the whole context. Any other takes the general path.
  */
 import { ByteWriter, compareBytes, f64At, u53At } from '../../base/bytes.ts';
-import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
+import { ACTOR_BYTES, actorName } from '../../causality/actors.ts';
 import { HAS_NUM, HLC_BYTES } from '../../crdt/core/entry.ts';
 import { ADDS, COVERS } from '../../crdt/core/event.ts';
 import { REGISTER } from '../../crdt/core/kinds.ts';
 import { slotOfBytes } from '../../ring/slots.ts';
 import { beginRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import { ENCODING_AT, LatestInterval, MOST_CONTEXT_BYTES, packedContextBytes } from '../memory/packed-context.ts';
-import { HAS_CONTEXT, isPackable } from '../memory/packed-records.ts';
+import {
+  actorAt,
+  ENCODING_AT,
+  LatestInterval,
+  MOST_CONTEXT_BYTES,
+  packedContextBytes,
+} from '../memory/packed-context.ts';
+import { HAS_CONTEXT, HAS_ENTRIES, isPackable } from '../memory/packed-records.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, TEXT } from '../memory/stored-key.ts';
 import { REGISTER_ONLY } from '../memory/undo-log.ts';
@@ -29,9 +35,6 @@ export class SharedStrings {
   private readonly interval = new LatestInterval();
   /** The new value, and the new context behind it. */
   private readonly scratch = new ByteWriter();
-  /** The actor of the last event that was applied, and its name. */
-  private actor = 0;
-  private readonly name = Buffer.alloc(ACTOR_BYTES);
 
   constructor(keys: WritableKeyspace) {
     this.keys = keys;
@@ -126,7 +129,7 @@ export class SharedStrings {
     for (let scale = 128; buf[p++] > 127; scale *= 128) length += (buf[p] & 127) * scale;
     if (p + length !== end) return false;
 
-    const actor = this.actorAt(buf, keyEnd + 1);
+    const actor = actorAt(buf, keyEnd + 1);
     const to = u53At(buf, keyEnd + 1 + ACTOR_BYTES);
     const from = u53At(buf, keyEnd + 1 + ACTOR_BYTES + HLC_BYTES);
     if (from >= to || from <= db.floor || !this.canContinue(address, actor, length) || this.interval.to !== from)
@@ -137,18 +140,11 @@ export class SharedStrings {
     return true;
   }
 
-  private actorAt(buf: Buffer, at: number): number {
-    if (this.actor === 0 || compareBytes(this.name, 0, ACTOR_BYTES, buf, at, at + ACTOR_BYTES) !== 0) {
-      buf.copy(this.name, 0, at, at + ACTOR_BYTES);
-      this.actor = actorNumber(this.name.latin1Slice(0, ACTOR_BYTES));
-    }
-    return this.actor;
-  }
-
   /** Finds the actor's latest interval. The only member takes the general path, which shortens the context. */
   private canContinue(address: RecordAddress, actor: number, valueBytes: number): boolean {
     const { packed, isSoleMember } = this.keys;
-    if (isSoleMember || !isPackable(packed.keyLength(address), valueBytes + MOST_CONTEXT_BYTES)) return false;
+    if (isSoleMember || packed.flags(address) & HAS_ENTRIES) return false;
+    if (!isPackable(packed.keyLength(address), valueBytes + MOST_CONTEXT_BYTES)) return false;
     return this.interval.find(packed.bytes(address), packed.valueEnd(address), actor);
   }
 

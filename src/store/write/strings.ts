@@ -1,7 +1,7 @@
 /**
  * Changes of strings and counters by commands. Nearly all are made in place, to a packed record or to the fields of a
  * simple object (`store/memory/stored-key`), and write a compact record. The others are general events
- * (`event-writer`). Each of them passes `beginWrite` first.
+ * (`event-writer`), some of them as bytes (`shared-strings`, `packed-counters`). Each of them passes `beginWrite` first.
  */
 
 import { ByteWriter } from '../../base/bytes.ts';
@@ -19,7 +19,7 @@ import { chunkField, hasChunks } from '../../crdt/strings/chunks.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import { recordEvent, recordOverwrite, recordOverwriteBytes, recordStep, recordStepBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import { COLLECTION, HAS_CONTEXT, isPackable } from '../memory/packed-records.ts';
+import { COLLECTION, HAS_CONTEXT, HAS_ENTRIES, isPackable } from '../memory/packed-records.ts';
 import { expandToState } from '../memory/simple-forms.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
@@ -177,7 +177,7 @@ export class StringWriter {
     const { packed } = keys;
     const me = keys.actor;
     if (!isPackable(keyEnd - keyStart, DIGITS_BYTES)) return Number.NaN;
-    let address = packed.find(db.index, buf, keyStart, keyEnd);
+    let address = keys.packedForm(db, buf, keyStart, keyEnd, slot);
     let result = delta + 0;
     let from = 0;
     if (address === NOT_PACKED) {
@@ -185,16 +185,18 @@ export class StringWriter {
     } else {
       const flags = packed.flags(address);
       from = packed.to(address);
-      if (flags & COLLECTION || packed.actor(address) !== me || !(keys.isSoleMember || from > keys.chainStart))
-        return Number.NaN;
-      if (!keys.isLiveRecord(address)) return Number.NaN;
+      if (flags & COLLECTION || !keys.isLiveRecord(address)) return Number.NaN;
       const at = packed.valueStart(address);
       result += parseInteger(packed.bytes(address), at, at + packed.valueBytes(address));
       if (!Number.isSafeInteger(result)) return Number.NaN;
-      if ((flags & COUNTER) === 0) {
+      const isChained = packed.actor(address) === me && (keys.isSoleMember || from > keys.chainStart);
+      if (!isChained || (flags & COUNTER) === 0) {
         // on a single node nobody else can have added to it, so it can be written like a new value
-        const isWritten = keys.isSoleMember && this.rewriteBytes(db, address, packed.deadline(address), String(result));
-        return isWritten ? result : Number.NaN;
+        if (isChained && keys.isSoleMember && this.rewriteBytes(db, address, packed.deadline(address), String(result)))
+          return result;
+        if (!keys.counters.canIncrement(address, delta)) return Number.NaN;
+        keys.counters.increment(db, address, this.beginWrite(DIGITS_BYTES), delta, result);
+        return result;
       }
     }
     const to = this.beginWrite(DIGITS_BYTES);
@@ -253,7 +255,8 @@ export class StringWriter {
     const { keys } = this;
     const { packed } = keys;
     const looks = packed.flags(address) & (RAW | TEXT);
-    if (!this.rewriteBytes(db, address, deadline, null)) return false;
+    if (packed.flags(address) & HAS_ENTRIES || !this.rewriteBytes(db, address, deadline, null))
+      return keys.counters.setDeadline(db, address, deadline);
     packed.setFlags(keys.scope.lastRecord, packed.flags(keys.scope.lastRecord) | looks);
     return true;
   }
@@ -294,7 +297,6 @@ export class StringWriter {
         o.to = c.highestOf(me);
         o.olderContext = null;
         o.state = null;
-        o.run = null;
         o.bytes = null;
       }
       if (o.to === 0 || (o.actor === me && (keys.isSoleMember || o.to > keys.chainStart))) {
@@ -440,7 +442,7 @@ export class StringWriter {
   private addToRun(db: Database, o: StoredKey, delta: string, result: string, to: number): void {
     const { keys } = this;
     const s = expandToState(o);
-    const run = o.run !== null && s.find(o.run.field, o.run.actor, o.run.hlc) === o.run ? o.run : this.ownRun(s);
+    const run = this.ownRun(s);
     const field = run?.field ?? runField(keys.actor, to);
     const sum = run === null ? delta : addDecimals(sumText(run), delta);
     const basis = basisOf(s, field);
@@ -451,7 +453,6 @@ export class StringWriter {
     keys.writer.commit(db, o, { removes, adds: [{ field, ...sumPayload(sum), aux }] }, to);
     keys.undoLog.isRecording = isOn;
     if (isOn || o.changes !== null) this.noteIncrement(o, to, delta, runStart(field), run ?? 0);
-    if (o.state !== null) o.run = this.ownRun(o.state);
   }
 
   /** The run of this actor that can continue: it is live, its chain has no gap, and no overwrite has recorded it. */
@@ -569,7 +570,6 @@ export class StringWriter {
     o.bytes = bytes;
     o.length = length;
     o.value = null;
-    o.run = null;
     keys.afterChange(db, o);
   }
 

@@ -2,10 +2,12 @@
  * A keyspace together with its writers, as `Store` builds it. Code that only finds, loads or evicts keys takes a
  * `Keyspace`, and can't make an event.
  */
+
 import { Keyspace, type KeyspaceOptions } from '../keyspace/keyspace.ts';
 import { EventWriter } from './event-writer.ts';
 import { WholeDatabases } from './flush-and-swap.ts';
 import { InPlaceEdits } from './in-place-edits.ts';
+import { PackedCounters } from './packed-counters.ts';
 import { RemoteEvents } from './remote-events.ts';
 import { SharedStrings } from './shared-strings.ts';
 import { StringWriter } from './strings.ts';
@@ -15,6 +17,7 @@ export class WritableKeyspace extends Keyspace {
   readonly writer: EventWriter = new EventWriter(this);
   readonly strings: StringWriter = new StringWriter(this);
   readonly sharedStrings: SharedStrings = new SharedStrings(this);
+  readonly counters: PackedCounters = new PackedCounters(this);
   readonly edits: InPlaceEdits = new InPlaceEdits(this);
   readonly undo: Undo = new Undo(this);
   readonly wholeDatabases: WholeDatabases = new WholeDatabases(this);
