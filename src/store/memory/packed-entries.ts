@@ -44,7 +44,9 @@ export function canPackEntries(s: KeyState): boolean {
   if (s.context.size >= MOST_STRING_INTERVALS) return false;
   const register = s.get(REGISTER);
   if (register !== null && s.count === 1) return false;
-  for (const { field, num, aux } of s.nonItemEntries()) {
+  for (const { field, actor, hlc, num, aux } of s.nonItemEntries()) {
+    // a drop may have taken its dot, and its removal would then have to be remembered
+    if (!s.context.has(actor, hlc)) return false;
     if (!PACKED_KINDS.includes(field.charAt(0)) || Math.max(field.length, aux.length) > MOST_SHORT_BYTES) return false;
     // siblings with deadlines of their own expire one by one
     if (field === REGISTER && num !== 0 && register!.next !== null) return false;

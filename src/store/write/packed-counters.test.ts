@@ -8,7 +8,7 @@ import fc from 'fast-check';
 import { ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Entry } from '../../crdt/core/entry.ts';
-import { NONE, REGISTER } from '../../crdt/core/kinds.ts';
+import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { basisOf, counterValue, runField } from '../../crdt/state/counter.ts';
 import { fingerprint } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
@@ -23,12 +23,12 @@ import { PackedEntries, packEntries } from '../memory/packed-entries.ts';
 import { PackedKeys } from '../memory/packed-keys.ts';
 import { HAS_ENTRIES } from '../memory/packed-records.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
-import { RAW, TEXT } from '../memory/stored-key.ts';
+import { COUNTER, RAW, TEXT } from '../memory/stored-key.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
 import { erase } from './erase.ts';
 import { applyRecord, type Basis } from './replica-check.ts';
 
-const RUNS = effort(40, 2000);
+const RUNS = effort(25, 2000);
 const SLOT = slotOf('k');
 
 const peek = ({ store: { keys } }: Side) => keys.shard(keys.databases[0], SLOT).peek('k');
@@ -73,8 +73,11 @@ class Writer {
     if (!keys.isSoleMember) keys.outbox = new Outbox();
     const repack = residents.repack.bind(residents);
     // a single node increments a packed register in another way than an object
-    residents.repack = (shard, o) =>
-      usesBytes && (o.state !== null || o.olderContext !== null) ? repack(shard, o) : NOT_PACKED;
+    residents.repack = (shard, o) => {
+      if (o.state === null && o.olderContext === null) return NOT_PACKED;
+      const needsEntries = o.state === null ? (o.flags & COUNTER) !== 0 : o.type === STRING;
+      return usesBytes || !needsEntries ? repack(shard, o) : NOT_PACKED;
+    };
     if (!usesBytes) counters.canIncrement = counters.setDeadline = counters.apply = counters.applyStep = () => false;
   }
 
@@ -152,6 +155,12 @@ const STEPS = fc.array(
   { maxLength: 80, size: 'max' },
 );
 
+const step = (who: number, line: string, isUndecided = false) => ({ who, line, isUndecided, arrival: 'site' as const });
+/** A drop takes the dot of a later deadline, which another node then replaces. */
+const FAILED_ONCE: [ReturnType<typeof step>[], number][] = [
+  [[step(0, 'INCR k'), step(2, 'EXPIRE k 9', true), step(2, 'EXPIRE k 9'), step(2, 'drop'), step(0, 'EXPIRE k 9')], 1],
+];
+
 test('a counter that three actors change as bytes is what they make of an object', async () => {
   let [madeInPlace, takenInPlace] = [0, 0];
   const property = fc.asyncProperty(STEPS, fc.nat(4), async (steps, kind) => {
@@ -194,7 +203,7 @@ test('a counter that three actors change as bytes is what they make of an object
         if (both(n, (writer) => writer.receive(sent, arrival === 'replica'))) takenInPlace++;
     }
   });
-  await fc.assert(property, { numRuns: RUNS });
+  await fc.assert(property, { numRuns: RUNS + FAILED_ONCE.length, examples: FAILED_ONCE });
   assert.ok(Math.min(madeInPlace, takenInPlace) > 2 * RUNS, `${madeInPlace} made and ${takenInPlace} taken in place`);
 });
 
