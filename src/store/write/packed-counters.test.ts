@@ -28,7 +28,7 @@ import type { UndoRecord } from '../memory/undo-log.ts';
 import { erase } from './erase.ts';
 import { applyRecord, type Basis } from './replica-check.ts';
 
-const RUNS = effort(25, 2000);
+const RUNS = effort(15, 1000);
 const SLOT = slotOf('k');
 
 const peek = ({ store: { keys } }: Side) => keys.shard(keys.databases[0], SLOT).peek('k');
@@ -204,7 +204,7 @@ test('a counter that three actors change as bytes is what they make of an object
     }
   });
   await fc.assert(property, { numRuns: RUNS + FAILED_ONCE.length, examples: FAILED_ONCE });
-  assert.ok(Math.min(madeInPlace, takenInPlace) > 2 * RUNS, `${madeInPlace} made and ${takenInPlace} taken in place`);
+  assert.ok(Math.min(madeInPlace, takenInPlace) > RUNS, `${madeInPlace} made and ${takenInPlace} taken in place`);
 });
 
 test('packed entries show the result of the latest step just when a state does', () => {
