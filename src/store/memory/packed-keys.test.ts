@@ -9,7 +9,8 @@ import { actorNumber } from '../../causality/actors.ts';
 import { NONE, STRING } from '../../crdt/core/kinds.ts';
 import { runs } from '../../sim/effort.ts';
 import { secretHash, secretHashOfBytes } from './key-map.ts';
-import { canPack, DEAD, isPackable, LISTED_DIRTY, LISTED_FOLD, LISTED_STALE, PackedKeys } from './packed-keys.ts';
+import { PackedKeys } from './packed-keys.ts';
+import { canPack, DEAD, isPackable, LISTED_DIRTY, LISTED_FOLD, LISTED_STALE } from './packed-records.ts';
 import { RecordList } from './record-list.ts';
 import { MAX_RECORD_BYTES } from './slab.ts';
 import { COUNTED, COUNTED_EXPIRES, COUNTER, DIRTY, FOLDING, IN_TREE, RAW, StoredKey } from './stored-key.ts';
@@ -194,6 +195,7 @@ test('what can not be packed is not', () => {
     return o;
   };
   assert.ok(canPack(packable()));
+  assert.ok(canPack(Object.assign(packable(), { olderContext: packable().context(), flags: COUNTER, value: 7 })));
   const changes: Partial<StoredKey>[] = [
     { type: NONE },
     { value: 7 },
@@ -201,7 +203,6 @@ test('what can not be packed is not', () => {
     { value: 'x'.repeat(MAX_RECORD_BYTES) },
     { to: 0 },
     { flags: COUNTER },
-    { olderContext: packable().context(), flags: COUNTER, value: 7 },
     { state: packable().toState() },
     { bytes: Buffer.alloc(1) },
   ];
