@@ -19,7 +19,7 @@ import { positionOf } from '../../ring/position.ts';
 import { isMisplaced } from '../../store/disk/damage.ts';
 import { decodeObject } from '../../store/disk/rows.ts';
 import type { Database } from '../../store/keyspace/database.ts';
-import { DEAD, LISTED_STALE } from '../../store/memory/packed-keys.ts';
+import { DEAD, LISTED_STALE } from '../../store/memory/packed-records.ts';
 import { COUNTER, IN_TREE, STALE, StoredKey } from '../../store/memory/stored-key.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 

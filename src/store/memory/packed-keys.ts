@@ -20,8 +20,6 @@ import { RecordList } from './record-list.ts';
 import { NOT_PACKED, type RecordAddress, Slab } from './slab.ts';
 import { SLOT_BITS, SLOT_MASK } from './timing-wheel.ts';
 
-export { DEAD, LISTED_STALE } from './packed-records.ts';
-
 /** Marks a removed record in a table. */
 const REMOVED_PAIR = -1;
 /** There is a table for each beginning of a hash. Only one grows at a time, so nobody waits long. */
