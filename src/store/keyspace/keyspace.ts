@@ -16,7 +16,8 @@ import { SLOTS, slotOf } from '../../ring/slots.ts';
 import type { Journal } from '../journal/journal.ts';
 import type { Outbox } from '../journal/outbox.ts';
 import { DirtyLists } from '../memory/dirty-lists.ts';
-import { COLLECTION, PackedKeys } from '../memory/packed-keys.ts';
+import { PackedKeys } from '../memory/packed-keys.ts';
+import { COLLECTION } from '../memory/packed-records.ts';
 import { PackedUndo } from '../memory/packed-undo.ts';
 import type { Shard } from '../memory/shard.ts';
 import { refreshView } from '../memory/simple-forms.ts';
@@ -178,7 +179,7 @@ export class Keyspace {
     if (address === NOT_PACKED || this.packed.flags(address) & COLLECTION) return NOT_PACKED;
     this.stats.hits++;
     this.countRecordUse(address);
-    this.stats.siblings[1]++;
+    this.stats.siblings[Math.min(this.packed.siblingCount(address), MOST_SIBLINGS)]++;
     return address;
   }
 
