@@ -1,7 +1,7 @@
-/** Answers of a calm cluster that once differed from those of one node. */
+/** A calm cluster gives the answers of one node, and sends no more than it must. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SimCluster } from '../cluster.ts';
+import { type Machine, SimCluster } from '../cluster.ts';
 
 async function run(work: (cluster: SimCluster, all: (...command: string[]) => Promise<unknown[]>) => Promise<void>) {
   const cluster = new SimCluster({ seed: 12, nodes: 3, partitions: 16, appendfsync: 'everysec' });
@@ -45,5 +45,45 @@ test('every node knows in which encoding Redis would have a value', () =>
       assert.deepEqual(await all('OBJECT', 'ENCODING', `n${i}`), ['int', 'int', 'int']);
       await all('SETRANGE', `n${i}`, '0', '9');
       assert.deepEqual(await all('OBJECT', 'ENCODING', `n${i}`), ['raw', 'raw', 'raw']);
+    }
+  }));
+
+test('a new deadline goes to the replicas without the value, and reaches one that lacks the value too', () =>
+  run(async (cluster) => {
+    const { time, machines } = cluster;
+    const sent = () => machines.reduce((n, { server }) => n + server!.routing!.cluster.bus.stats.bytesOut, 0);
+    const copyAt = async (machine: Machine, key: string) => {
+      const o = await cluster.object(machine, key);
+      return [o?.text(), o?.deadline, o?.contextHash()];
+    };
+    for (const bytes of [2000, 100_000]) {
+      const [key, value] = [`k${bytes}`, 'v'.repeat(bytes)];
+      const [first, ...others] = cluster.homes(key);
+      await cluster.ask(first, ['SET', key, value]);
+      for (const [i, line] of ['EXPIRE K 900', 'PEXPIRE K 60000', 'PERSIST K', 'GETEX K EX 100'].entries()) {
+        await time.sleep(10);
+        const before = sent();
+        const outcome = await cluster.ask(i < 3 ? machines[i] : first, line.replace('K', key).split(' '));
+        assert.deepEqual(outcome, { kind: 'ok', reply: i < 3 ? 1 : value });
+        assert.ok(sent() - before < 1000, `${line}: ${sent() - before} bytes`);
+        await time.sleep(10);
+        for (const other of others) assert.deepEqual(await copyAt(other, key), await copyAt(first, key), line);
+      }
+      // one replica misses a value of the same length, and then both do
+      for (const behind of [others.slice(1), others]) {
+        const { replicator } = first.server!.routing!.cluster;
+        const later = String(behind.length).repeat(bytes);
+        const { write } = replicator;
+        replicator.write = (group, ...rest) => {
+          const targets = group.targets.filter(({ id }) => !behind.some(({ server }) => server!.nodeId === id));
+          write.call(replicator, { ...group, targets }, ...rest);
+        };
+        await cluster.ask(first, ['SET', key, later]);
+        replicator.write = write;
+        assert.deepEqual(await cluster.ask(first, ['EXPIRE', key, '50']), { kind: 'ok', reply: 1 });
+        await time.sleep(200);
+        assert.equal((await copyAt(first, key))[0], later);
+        for (const other of others) assert.deepEqual(await copyAt(other, key), await copyAt(first, key));
+      }
     }
   }));
