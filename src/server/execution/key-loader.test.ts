@@ -22,7 +22,7 @@ function readFor(...behind: string[]): string[] {
       scope: { missing: { db: null, key: 'k', slot: 0 }, alsoMissing: [] },
       isResident: (_: unknown, key: string) => key === 'here',
     },
-    store: { keyCache: { load } },
+    store: { keyCache: { loadForUse: load } },
     dbOf: () => null,
   };
   const keyLoader = new KeyLoader(runner as unknown as Runner);
@@ -53,6 +53,9 @@ test('whatever is sent behind it, nothing comes of it but reading', () => {
 test('an MGET of more than fits is refused when that is known, and not when all of it is in memory', async () => {
   const MB = 2 ** 20;
   let loaded = 0;
+  const load = async (places: KeyPlace[]) => {
+    loaded += places.length;
+  };
   const runner = {
     table,
     keys: {
@@ -64,9 +67,8 @@ test('an MGET of more than fits is refused when that is known, and not when all 
     store: {
       keyCache: {
         limit: 1000 * MB,
-        load: async (places: KeyPlace[]) => {
-          loaded += places.length;
-        },
+        load,
+        loadForUse: load,
       },
     },
     output: { w: { limit: 256 * MB } },

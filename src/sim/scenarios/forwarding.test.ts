@@ -180,12 +180,13 @@ test('a script that a healthy node works on for long is answered, and has run on
     await s.sleep(300);
     network.faults = { ...network.faults, delay: { kind: 'fixed', ms: 30 } };
     const began = s.time.monotonic();
-    const script = "for i = 1, 300 do redis.call('INCR', 'x' .. i) end return 'done'";
+    // it goes on only with each write's true reply, so it finds its keys one at a time
+    const script = "for i = 1, 300 do assert(redis.call('INCRBY', 'x' .. i, 7) == 7) end return 'done'";
     assert.deepEqual(await ask('EVAL', script, '0'), { kind: 'ok', reply: 'done' });
     assert.ok(s.time.monotonic() - began > STILL_MS, 'it has taken long');
     await s.sleep(STILL_MS);
     const counted = await ask('MGET', ...Array.from({ length: 300 }, (_, i) => `x${i + 1}`));
-    assert.deepEqual(counted, { kind: 'ok', reply: Array.from({ length: 300 }, () => '1') });
+    assert.deepEqual(counted, { kind: 'ok', reply: Array.from({ length: 300 }, () => '7') });
   });
   for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });
