@@ -46,6 +46,7 @@ import type { ConnectionOrder } from './connection-order.ts';
 import type { MultiKeyLeases } from './multi-key-leases.ts';
 import * as placement from './placement.ts';
 import { placementOf } from './placement.ts';
+import { quorumRead } from './quorum-read.ts';
 import { hasAllArguments, scatter } from './scatter.ts';
 import type { WaitForReplicas } from './wait-for-replicas.ts';
 
@@ -425,7 +426,7 @@ export class Router {
   /** Reads keys from R replicas for a command. */
   private async quorumRead(places: readonly KeyPlace[], options: ReadOptions): Promise<void> {
     this.stats.freshened++;
-    await Promise.all(places.map((p) => this.cluster.reads.read(p, options)));
+    await Promise.all(places.map((p) => quorumRead(this.runner, this.cluster, p, options)));
   }
 
   private usualReadOptions(): ReadOptions {

@@ -190,3 +190,20 @@ test('a script that a healthy node works on for long is answered, and has run on
   });
   for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });
+
+test('a script waits for the homes of its keys while all of them are slow', async () => {
+  const s = new Scene({ seed: 1, nodes: 5, partitions: 64 });
+  const verdicts = await s.play(async () => {
+    const { cluster } = s;
+    const homes = cluster.homes('far');
+    const [at] = cluster.machines.filter((machine) => !homes.includes(machine));
+    const own = Array.from({ length: 99 }, (_, i) => `own${i}`).find((key) => cluster.homes(key)[0] === at)!;
+    await cluster.ask(at, ['SET', 'far', '41']);
+    for (const home of homes) cluster.pause(home);
+    const reply = cluster.ask(at, ['EVAL', "return redis.call('INCR', KEYS[2])", '2', own, 'far'], 10_000);
+    await s.sleep(1500);
+    for (const home of homes) cluster.resume(home);
+    assert.deepEqual(await reply, { kind: 'ok', reply: 42 });
+  });
+  for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
+});
