@@ -44,9 +44,9 @@ import type { LaterCommands } from '../rollback/later-commands.ts';
 import type { Reruns } from '../rollback/reruns.ts';
 import type { ConnectionOrder } from './connection-order.ts';
 import type { MultiKeyLeases } from './multi-key-leases.ts';
+import { readPatiently } from './patient-read.ts';
 import * as placement from './placement.ts';
 import { placementOf } from './placement.ts';
-import { quorumRead } from './quorum-read.ts';
 import { hasAllArguments, scatter } from './scatter.ts';
 import type { WaitForReplicas } from './wait-for-replicas.ts';
 
@@ -349,7 +349,7 @@ export class Router {
     if (where <= placement.ANSWER_AS_REPLICA && routes.some((route) => this.refuseBelowMinimum(client, command, route)))
       return false;
     if (where === placement.BORROW) {
-      if (this.borrowKeys(client, argv, positions, routes)) return false;
+      if (this.borrowKeys(client, command, argv, positions, routes)) return false;
       // no node can lend: what the others have is read
       where = placementOf(known & ~placement.LACKS_KEYS);
     }
@@ -392,9 +392,15 @@ export class Router {
   }
 
   /** Borrows those of a command's keys that others coordinate, then runs it again. False if no node can lend. */
-  private borrowKeys(client: Client, argv: Argv, positions: number[], routes: readonly Route[]): boolean {
+  private borrowKeys(
+    client: Client,
+    command: Command,
+    argv: Argv,
+    positions: number[],
+    routes: readonly Route[],
+  ): boolean {
     const options = this.usualReadOptions();
-    const read = (places: readonly KeyPlace[]) => this.quorumRead(places, options);
+    const read = (places: readonly KeyPlace[]) => this.quorumRead(command, places, options);
     return this.multiKeyLeases.beginBorrowing(client, argv, positions, routes, read, client.routing.needsQuorumRead);
   }
 
@@ -413,7 +419,7 @@ export class Router {
       places.set(`${db.index}:${key}`, runner.store.placeOf(db, key));
     }
     runner.suspend(client, argv);
-    this.quorumRead([...places.values()], options).then(
+    this.quorumRead(runner.table.resolve(argv)!, [...places.values()], options).then(
       () => {
         client.routing.hasQuorumRead = true;
         runner.retry(client);
@@ -423,10 +429,15 @@ export class Router {
     );
   }
 
-  /** Reads keys from R replicas for a command. */
-  private async quorumRead(places: readonly KeyPlace[], options: ReadOptions): Promise<void> {
+  /** Reads keys from R replicas for a command. One with a minimum of copies hears at once that they are lacking. */
+  private async quorumRead(command: Command, places: readonly KeyPlace[], options: ReadOptions): Promise<void> {
+    const { cluster, runner } = this;
     this.stats.freshened++;
-    await Promise.all(places.map((p) => quorumRead(this.runner, this.cluster, p, options)));
+    const read = (place: KeyPlace) =>
+      command.usesAnyKey && options.min === 1
+        ? readPatiently(cluster, place, runner.keys.partitionOf(place.slot), options)
+        : cluster.reads.read(place, options);
+    await Promise.all(places.map(read));
   }
 
   private usualReadOptions(): ReadOptions {

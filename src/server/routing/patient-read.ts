@@ -1,0 +1,36 @@
+/**
+ * Reads a key of a script or transaction from R replicas. With more nodes than N such a command needs homes all over the
+ * cluster, so on busy machines some are often suspected for a moment. It waits for them, as any command waits for a
+ * coordinator.
+ */
+import { NO_HOMES_TO_READ } from '../../base/errors.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { ReadOptions } from '../../cluster/replication/read-coordinator.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
+
+/** Homes that may only be slow are asked again after this many ms, and so many times. */
+const RETRY_MS = 100;
+const MAX_TRIES = 30;
+
+type ClusterView = Pick<Cluster, 'reads' | 'ring' | 'peers' | 'sleep'>;
+
+export async function readPatiently(
+  cluster: ClusterView,
+  place: KeyPlace,
+  partition: number,
+  options: ReadOptions,
+): Promise<void> {
+  const mayBeSlow = (id: string) => {
+    const peer = cluster.peers.byId.get(id);
+    return peer !== undefined && peer.link !== null && peer.state !== 'down';
+  };
+  for (let tries = 1; ; tries++) {
+    try {
+      return await cluster.reads.read(place, options);
+    } catch (error) {
+      if (error !== NO_HOMES_TO_READ || tries === MAX_TRIES || !cluster.ring.homes(partition).some(mayBeSlow))
+        throw error;
+    }
+    await cluster.sleep(RETRY_MS);
+  }
+}
