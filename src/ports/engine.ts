@@ -9,6 +9,12 @@
 /** How far an appended batch has got when `append` resolves. */
 export type SyncPolicy = 'always' | 'everysec' | 'no';
 
+/** A place in the journal: a batch, and a number of bytes from its start. Batches count from 1. */
+export interface JournalMark {
+  batch: number;
+  offset: number;
+}
+
 export interface KeyRow {
   db: number;
   pos: number;
@@ -21,6 +27,8 @@ export interface KeyRow {
    */
   state: Buffer;
   spread: boolean;
+  /** The row has all records of its key before this place, and none of the others. Earlier releases wrote no marks. */
+  mark?: JournalMark;
 }
 
 /** When something of a key falls due. */
@@ -36,7 +44,10 @@ export interface EntryRow {
 /** Rows to write in one go. Offsets point into `bytes`, so that nothing is allocated per row. */
 export interface RowBatch {
   bytes: Buffer;
-  /** Key rows to put: [db, pos, keyStart, keyLength, deadline, stateStart, stateLength, spread] each. */
+  /**
+   * Key rows to put: [db, pos, keyStart, keyLength, deadline, stateStart, stateLength, spread] each, and then the batch
+   * and offset of its mark, if it has one. No key comes twice.
+   */
   puts: number[][];
   /** Key rows to delete, with all their entries: [db, pos, keyStart, keyLength]. */
   deletes: number[][];
@@ -81,6 +92,13 @@ export interface Backup {
   read(name: string, at: number, most: number): Promise<Buffer>;
   /** Removes it, finished or not. */
   end(): Promise<void>;
+}
+
+/** The work of bringing rows of an earlier release into the present form. It goes on by itself. */
+export interface RowUpgrade {
+  readonly state: 'done' | 'running' | 'waiting for room' | 'failing';
+  /** Rows that were moved since the start. */
+  readonly rows: number;
 }
 
 export interface Engine {
@@ -146,6 +164,8 @@ export interface Engine {
   keepRoom?(): Promise<Room>;
   /** Called when the disk is full and that room is being used. */
   onFull?: (() => void) | null;
+  /** Missing without a disk. */
+  readonly upgrade?: RowUpgrade;
   /** Bytes on disk. */
   size(): Promise<{ data: number; journal: number }>;
 }

@@ -544,6 +544,8 @@ function dynamoSection({ server }: CommandContext): Fields {
     ['scrubs', store.scrub.passes],
     ['warming_up', store.keyCache.warming ? 1 : 0],
     ['integrity_check', store.trouble ?? store.scrub.failure ?? (store.scrub.passes > 0 ? 'ok' : 'running')],
+    ['file_upgrade', store.engine.upgrade?.state ?? 'done'],
+    ['file_upgrade_rows', store.engine.upgrade?.rows ?? 0],
     ['replayed_events', store.replay.events],
     ['sla_ms', config.num('sla-ms')],
     ['sla_requests', server.sla.requests],

@@ -104,7 +104,13 @@ export class SqliteBackup implements Backup {
       await this.original.keepJournal();
       const rows = new Handle(path.join(this.original.directory, DATA));
       await rows.open('copier');
-      await rows.exec(vacuumInto(this.make(DATA))).finally(() => rows.close());
+      try {
+        // the copy can shrink in any case. In a file that can already, this setting would be a write
+        if (!(await rows.pages()).canShrink) await rows.exec('PRAGMA auto_vacuum = INCREMENTAL');
+        await rows.exec(vacuumInto(this.make(DATA)));
+      } finally {
+        await rows.close();
+      }
     });
   }
 

@@ -2,8 +2,7 @@
  * The `sqlite` engine (docs/STORAGE.md explains the files).
  *
  * `data.db` holds rows, `journal.db` the journal, `node.db` small values. Each is in WAL mode with one writer, and
- * reads use a connection of their own. Many rows are written in one statement, whose parameters are a blob with all
- * bytes and the rows' offsets into it (`rows`).
+ * reads use a connection of their own. The statements for rows are in `rows`.
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
@@ -23,36 +22,39 @@ import type {
   SyncPolicy,
 } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
+import { DiskReserve, isFull } from '../os/disk-reserve.ts';
 import { clearBackups, expectFinished, SqliteBackup } from './backup.ts';
 import { sqliteDriver } from './connection.ts';
-import { DiskReserve, isFull } from './disk-reserve.ts';
-import { DATA, DataFiles, Handle, isCorrupt, JOURNAL, JOURNAL_PAGE_BYTES, LOCK, NODE } from './files.ts';
+import { MAKE_NUMBERS } from './digits.ts';
+import {
+  DATA,
+  DATA_PAGE_BYTES,
+  DataFiles,
+  Handle,
+  isCorrupt,
+  JOURNAL,
+  JOURNAL_PAGE_BYTES,
+  LOCK,
+  NODE,
+} from './files.ts';
 import { HintsFile } from './hints.ts';
 import { BatchLocation, LongBatches, longSuffixes } from './long-batches.ts';
 import { isSound, META_SCHEMA, putMeta, readMeta } from './meta.ts';
+import { prepareMove, RowMover } from './row-mover.ts';
 import {
-  addRowChecksums,
-  CLEAR_ENTRIES,
-  DELETE_ENTRIES,
-  DELETE_KEYS,
-  type Digits,
-  ENTRY_DIGITS,
+  clearDatabase,
+  DATA_SCHEMA,
   entriesIn,
-  KEY_DIGITS,
+  FIND_PAGE_END,
   keysIn,
-  MAKE_NUMBERS,
-  MOST_ROWS,
-  PUT_ENTRIES,
-  PUT_KEYS,
   READ_ENTRIES,
   READ_FIRST,
   READ_LAST,
   READ_PLACE,
   READ_PLACES,
   READ_RANGE,
+  writeRows,
 } from './rows.ts';
-
-const DATA_PAGE_BYTES = 4096;
 
 /** Largest share of the disk for a write-ahead log, and its smallest limit in pages. */
 const LOG_SHARE = 1 / 16;
@@ -67,17 +69,6 @@ const REWRITTEN_PAGES = 5000;
 /** Batches of the journal that are read at once. */
 const JOURNAL_PAGE_BATCHES = 16;
 
-const DATA_SCHEMA = `
-  CREATE TABLE IF NOT EXISTS keys (
-    db INTEGER NOT NULL, pos INTEGER NOT NULL, key BLOB NOT NULL,
-    deadline INTEGER NOT NULL, spread INTEGER NOT NULL, state BLOB NOT NULL, crc INTEGER,
-    PRIMARY KEY (db, pos, key)) WITHOUT ROWID;
-  CREATE INDEX IF NOT EXISTS keys_deadline ON keys (deadline) WHERE deadline > 0;
-  CREATE TABLE IF NOT EXISTS entries (
-    db INTEGER NOT NULL, pos INTEGER NOT NULL, key BLOB NOT NULL, field BLOB NOT NULL,
-    actor BLOB NOT NULL, hlc INTEGER NOT NULL, payload BLOB NOT NULL,
-    PRIMARY KEY (db, pos, key, field, actor, hlc)) WITHOUT ROWID;
-  ${META_SCHEMA}`;
 const JOURNAL_SCHEMA = `CREATE TABLE IF NOT EXISTS batches (seq INTEGER PRIMARY KEY, crc INTEGER NOT NULL, bytes BLOB NOT NULL);`;
 
 export interface SqliteOptions {
@@ -87,6 +78,8 @@ export interface SqliteOptions {
   cacheBytes: number;
   /** The directory is a copy that is being read out: a damaged named value is logged, and counts as missing. */
   isSalvage?: boolean;
+  /** Rows of an earlier release stay where they are (`row-mover`): the files are only open for a moment, or a copy. */
+  leavesOldRows?: boolean;
 }
 
 /**
@@ -136,8 +129,9 @@ export class SqliteEngine implements Engine {
   onDamage: ((why: string) => void) | null = null;
   /** The last long batch, while its row does not say that it is on disk. */
   private unsynced: { seq: number; place: BatchLocation } | null = null;
-  /** A transaction of `beginRows` is open. */
-  private inRows = false;
+  readonly upgrade: RowMover;
+  /** Ends the turn of the transaction of `beginRows`; null if none is open. */
+  private endRows: (() => void) | null = null;
   private sync: SyncPolicy = 'everysec';
   /** This engine has locked the directory. */
   private owner = false;
@@ -152,6 +146,7 @@ export class SqliteEngine implements Engine {
     this.hints = new HintsFile(this.files);
     this.long = new LongBatches(path.join(options.directory, JOURNAL));
     this.reserve = new DiskReserve(options.directory);
+    this.upgrade = new RowMover(this.data, options.log, (error) => this.noteError(error));
   }
 
   async open(): Promise<void> {
@@ -172,7 +167,7 @@ export class SqliteEngine implements Engine {
     this.options.log.info({ sqlite: version, driver: (await sqliteDriver()).name }, 'the data directory is open');
     for (const name of [JOURNAL, DATA]) await this.files.inspectLog(name);
     await this.files.open(this.journal, JOURNAL, JOURNAL_SCHEMA, 'NORMAL', 'EXCLUSIVE');
-    await this.files.open(this.data, DATA, DATA_SCHEMA, 'NORMAL', 'NORMAL');
+    await this.files.open(this.data, DATA, DATA_SCHEMA, 'NORMAL', 'NORMAL', prepareMove);
     await this.letShrink();
     await this.metaOf(this.node);
     await this.metaOf(this.data);
@@ -192,30 +187,25 @@ export class SqliteEngine implements Engine {
     await this.reader.exec(
       `PRAGMA query_only = 1; PRAGMA cell_size_check = 1; PRAGMA busy_timeout = 5000; PRAGMA cache_size = -${Math.ceil(this.options.cacheBytes / 4096)}; PRAGMA mmap_size = 0`,
     );
+    await this.upgrade.open();
+    if (!this.options.leavesOldRows) this.upgrade.start();
   }
 
-  /** Files of earlier releases never return empty pages to the system. Small ones are rewritten so that they do. */
+  /** Files of early releases never return empty pages to the system. Small ones are rewritten so that they do. */
   private async letShrink(): Promise<void> {
-    const [{ auto_vacuum: mode }] = await this.data.all<{ auto_vacuum: number }>('PRAGMA auto_vacuum');
-    const { pages, empty } = await this.pages();
-    if (mode !== 0 || pages - empty > REWRITTEN_PAGES) return;
-    await this.data.exec('PRAGMA auto_vacuum = INCREMENTAL; VACUUM').catch((error) => {
+    const { pages, empty, canShrink } = await this.data.pages();
+    if (canShrink || pages - empty > REWRITTEN_PAGES) return;
+    await this.data.rewrite().catch((error) => {
       if (!isFull(error)) throw error;
     });
   }
 
-  private async pages(): Promise<{ pages: number; empty: number }> {
-    const [{ page_count: pages }] = await this.data.all<{ page_count: number }>('PRAGMA page_count');
-    const [{ freelist_count: empty }] = await this.data.all<{ freelist_count: number }>('PRAGMA freelist_count');
-    return { pages, empty };
-  }
-
   async keepRoom(): Promise<Room> {
     await this.checkFiles();
-    if (!this.inRows) {
-      const { pages, empty } = await this.pages();
-      if (empty > KEPT_EMPTY_PAGES && empty > pages / 4 && !this.inRows)
-        await this.data.exec(`PRAGMA incremental_vacuum(${RETURNED_PAGES})`).catch(() => {});
+    if (!this.data.isTaken) {
+      const { pages, empty } = await this.data.pages();
+      if (empty > KEPT_EMPTY_PAGES && empty > pages / 4 && !this.data.isTaken)
+        await this.data.inTurn(() => this.data.exec(`PRAGMA incremental_vacuum(${RETURNED_PAGES})`)).catch(() => {});
     }
     return this.reserve.keep();
   }
@@ -245,6 +235,7 @@ export class SqliteEngine implements Engine {
   }
 
   async close(): Promise<void> {
+    await Promise.all([this.upgrade.stop(), this.rollbackRows()]);
     await Promise.allSettled([...this.backups].map((backup) => backup.end()));
     for (const fd of this.wal.values()) fs.closeSync(fd);
     this.wal.clear();
@@ -445,53 +436,41 @@ export class SqliteEngine implements Engine {
 
   // ------------------------------------------------------------------ rows
 
-  beginRows(): Promise<void> {
-    this.inRows = true;
-    return this.data.exec('BEGIN IMMEDIATE');
+  async beginRows(): Promise<void> {
+    this.endRows = await this.data.takeTurn();
+    await this.data.exec('BEGIN IMMEDIATE').catch(async (error) => {
+      await this.rollbackRows();
+      throw error;
+    });
   }
 
-  async writeRows(batch: RowBatch): Promise<void> {
-    // one at a time: the package `sqlite3` may run prepared statements of one connection out of order
-    const write = async (sql: string, rows: number[][]) => {
-      if (rows.length > 0) await this.data.run(sql, batch.bytes, JSON.stringify(rows));
-    };
-    await write(CLEAR_ENTRIES, batch.entryClears);
-    await write(CLEAR_ENTRIES, batch.deletes);
-    await write(DELETE_KEYS, batch.deletes);
-    await write(DELETE_ENTRIES, batch.entryDeletes);
-    const put = async (sql: string, digits: Digits, rows: number[][]) => {
-      for (let at = 0; at < rows.length; at += MOST_ROWS) {
-        const some = rows.length <= MOST_ROWS ? rows : rows.slice(at, at + MOST_ROWS);
-        await this.data.run(sql, batch.bytes, digits.write(some), some.length);
-      }
-    };
-    await put(PUT_ENTRIES, ENTRY_DIGITS, batch.entryPuts);
-    addRowChecksums(batch);
-    await put(PUT_KEYS, KEY_DIGITS, batch.puts);
+  writeRows(batch: RowBatch): Promise<void> {
+    return writeRows(this.data, batch);
   }
 
   async commitRows(meta: Record<string, Buffer>): Promise<void> {
     for (const [name, value] of Object.entries(meta)) await putMeta(this.data, name, value);
     await this.data.exec('COMMIT');
-    this.inRows = false;
+    this.endTurn();
   }
 
   syncRows(): Promise<void> {
-    return this.fsyncWal(DATA);
+    return this.data.inTurn(() => this.fsyncWal(DATA));
   }
 
   async rollbackRows(): Promise<void> {
+    if (this.endRows === null) return;
     await this.data.exec('ROLLBACK').catch(() => {});
-    this.inRows = false;
+    this.endTurn();
   }
 
-  async clearDb(db: number): Promise<void> {
-    for (const table of ['keys', 'entries']) {
-      const others = `SELECT 1 FROM ${table} WHERE db < ?1 UNION ALL SELECT 1 FROM ${table} WHERE db > ?1 LIMIT 1`;
-      // a DELETE without a condition frees whole pages and writes none of them, so it works on a full disk
-      if ((await this.data.all(others, db)).length === 0) await this.data.exec(`DELETE FROM ${table}`);
-      else await this.data.run(`DELETE FROM ${table} WHERE db = ?`, db);
-    }
+  private endTurn(): void {
+    this.endRows?.();
+    this.endRows = null;
+  }
+
+  clearDb(db: number): Promise<void> {
+    return clearDatabase(this.data, db);
   }
 
   // ------------------------------------------------------------------ reading
@@ -549,16 +528,7 @@ export class SqliteEngine implements Engine {
    * no row is left. It is for a caller of `range` that can't know how large the values are.
    */
   async pageEnd(db: number, from: number, rows: number, bytes: number): Promise<number | null> {
-    const [{ last }] = await this.reader.all<{ last: number | null }>(
-      `SELECT max(pos) AS last FROM (
-        SELECT pos, sum(size) OVER (ORDER BY pos ROWS UNBOUNDED PRECEDING) - size AS earlier FROM (
-          SELECT pos, length(key) + length(state) AS size FROM keys WHERE db = ? AND pos >= ? ORDER BY pos LIMIT ?))
-        WHERE earlier < ?`,
-      db,
-      from,
-      rows,
-      bytes,
-    );
+    const [{ last }] = await this.reader.all<{ last: number | null }>(FIND_PAGE_END, db, from, rows, bytes);
     return last === null ? null : last + 1;
   }
 
@@ -643,7 +613,7 @@ export class SqliteEngine implements Engine {
   private newBackup(directory: string | null): Backup {
     const { journal, node, options } = this;
     const bytes = async () => {
-      const { pages, empty } = await this.pages();
+      const { pages, empty } = await this.data.pages();
       return (pages - empty) * DATA_PAGE_BYTES + (await this.size()).journal;
     };
     const keepJournal = async () => {

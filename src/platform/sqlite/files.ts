@@ -13,9 +13,11 @@ import { findBadFrame } from './wal-check.ts';
 
 /**
  * 2: rows hold leaves of a collection instead of single items. 3: long batches of the journal are files beside it, and
- * their rows say where. 4: keys and named values have checksums. Data of older versions is read as it is.
+ * their rows say where. 4: keys and named values have checksums. 5: long values are in pieces, and rows have marks.
+ * Data of older versions is read as it is.
  */
-const SCHEMA_VERSION = 4;
+const SCHEMA_VERSION = 5;
+export const DATA_PAGE_BYTES = 4096;
 /** A batch is one long blob. With pages of 4 KB SQLite takes half as much time again. */
 export const JOURNAL_PAGE_BYTES = 16_384;
 export const DATA = 'data.db';
@@ -28,6 +30,9 @@ export const LOCK = 'gramme.lock';
 export class Handle {
   readonly file: string;
   private connection: Connection | null = null;
+  /** Settles when all have had their turn who have asked for one, and how many these are. */
+  private lastTurn: Promise<void> = Promise.resolve();
+  private turns = 0;
 
   constructor(file: string) {
     this.file = file;
@@ -48,6 +53,41 @@ export class Handle {
 
   all<T>(sql: string, ...params: unknown[]): Promise<T[]> {
     return this.connection!.all(sql, ...params);
+  }
+
+  /** Writers take turns, as a connection has one transaction. Resolves with the function that ends this turn. */
+  async takeTurn(): Promise<() => void> {
+    const before = this.lastTurn;
+    let end!: () => void;
+    this.lastTurn = new Promise((resolve) => (end = resolve));
+    this.turns++;
+    await before;
+    return () => {
+      this.turns--;
+      end();
+    };
+  }
+
+  async inTurn<T>(work: () => Promise<T>): Promise<T> {
+    const end = await this.takeTurn();
+    return work().finally(end);
+  }
+
+  get isTaken(): boolean {
+    return this.turns > 0;
+  }
+
+  /** The number of pages, how many of them are empty, and whether these can be returned to the system. */
+  async pages(): Promise<{ pages: number; empty: number; canShrink: boolean }> {
+    const [{ page_count: pages }] = await this.all<{ page_count: number }>('PRAGMA page_count');
+    const [{ freelist_count: empty }] = await this.all<{ freelist_count: number }>('PRAGMA freelist_count');
+    const [{ auto_vacuum: mode }] = await this.all<{ auto_vacuum: number }>('PRAGMA auto_vacuum');
+    return { pages, empty, canShrink: mode !== 0 };
+  }
+
+  /** Writes the whole file again, without empty pages, and so that it can shrink from now on. */
+  rewrite(): Promise<void> {
+    return this.exec('PRAGMA auto_vacuum = INCREMENTAL; VACUUM');
   }
 
   /** Has SQLite check the structure of all pages. Resolves with the first fault, or null. */
@@ -78,10 +118,26 @@ export class DataFiles {
     return new Handle(path.join(this.directory, name));
   }
 
-  /** Opens a file, and creates it if necessary. A damaged one is set aside. */
-  async open(handle: Handle, name: string, schema: string, sync: string, locking: string): Promise<void> {
+  /**
+   * Opens a file, and creates it if necessary. A damaged one is set aside.
+   * @param upgrade changes the tables of an older schema
+   */
+  async open(
+    handle: Handle,
+    name: string,
+    schema: string,
+    sync: string,
+    locking: string,
+    upgrade?: (file: Handle) => Promise<void>,
+  ): Promise<void> {
     try {
-      await this.tryOpen(handle, name, schema, sync, locking);
+      // with the present schema nothing is written: the disk may be full
+      if ((await this.connect(handle, name, sync, locking)) < SCHEMA_VERSION) {
+        await handle.exec(`BEGIN IMMEDIATE; ${schema}`);
+        await addChecksums(handle);
+        await upgrade?.(handle);
+        await handle.exec(`PRAGMA user_version = ${SCHEMA_VERSION}; COMMIT`);
+      }
       // the scrub checks the one file that may be large
       const damage = name === DATA ? null : await handle.check();
       if (damage !== null) throw new Error(`SQLITE_CORRUPT: ${damage}`);
@@ -97,7 +153,8 @@ export class DataFiles {
     }
   }
 
-  private async tryOpen(handle: Handle, name: string, schema: string, sync: string, locking: string): Promise<void> {
+  /** Resolves with the version of the file's schema. */
+  private async connect(handle: Handle, name: string, sync: string, locking: string): Promise<number> {
     await handle.open('writer');
     // this has no effect on a file that exists
     if (name === JOURNAL) await handle.exec(`PRAGMA page_size = ${JOURNAL_PAGE_BYTES}`);
@@ -109,12 +166,7 @@ export class DataFiles {
         `${handle.file} has schema ${version}, this version knows up to ${SCHEMA_VERSION}`,
       );
     }
-    // nothing to do, so nothing is written: the disk may be full
-    if (version === SCHEMA_VERSION) return;
-    // migrations from older versions belong here: a step for each version, in one transaction
-    await handle.exec(`BEGIN IMMEDIATE; ${schema}`);
-    await addChecksums(handle);
-    await handle.exec(`PRAGMA user_version = ${SCHEMA_VERSION}; COMMIT`);
+    return version;
   }
 
   /** Sets a damaged file aside. Returns the error text. */

@@ -1,111 +1,195 @@
 /**
- * Reads and writes many rows of `data.db` in one statement: their numbers and bytes are packed into a few blobs, which
- * the SQL takes apart. Binding values row by row, or making an object for each row, costs several times as much.
+ * The rows of `data.db`: its tables, and the statements that write and read many rows at once. Making an object for
+ * each row in the driver costs several times as much, so a result is one blob.
  */
 import { crcOf } from '../../base/hash.ts';
 import { ACTOR_BYTES } from '../../causality/actors.ts';
 import type { EntryRow, KeyRow, RowBatch } from '../../ports/engine.ts';
+import { Digits, EACH_ROW, part } from './digits.ts';
+import type { Handle } from './files.ts';
+import { META_SCHEMA } from './meta.ts';
+import {
+  ADDRESS_DIGITS,
+  ARE_OF_DATABASE,
+  addressOf,
+  contentOf,
+  deletePieces,
+  deletePiecesOf,
+  FIND_OTHER_PIECES,
+  firstId,
+  homeOf,
+  isLong,
+  type LongValue,
+  lengthOf,
+  PIECES_SCHEMA,
+  putPieces,
+} from './pieces.ts';
 
-/** Most rows of one statement. Each has a number in a temporary table: reading these is faster than counting in SQL. */
-export const MOST_ROWS = 4096;
-export const MAKE_NUMBERS = `CREATE TEMP TABLE numbers (n INTEGER PRIMARY KEY);
-  INSERT INTO numbers WITH RECURSIVE c(n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM c LIMIT ${MOST_ROWS}) SELECT n FROM c`;
+export const DATA_SCHEMA = `
+  CREATE TABLE IF NOT EXISTS keys (
+    db INTEGER NOT NULL, pos INTEGER NOT NULL, key BLOB NOT NULL,
+    deadline INTEGER NOT NULL, spread INTEGER NOT NULL, state BLOB NOT NULL, crc INTEGER,
+    at INTEGER, mark_batch INTEGER, mark_offset INTEGER,
+    PRIMARY KEY (db, pos, key)) WITHOUT ROWID;
+  CREATE INDEX IF NOT EXISTS keys_deadline ON keys (deadline) WHERE deadline > 0;
+  CREATE TABLE IF NOT EXISTS entries (
+    db INTEGER NOT NULL, pos INTEGER NOT NULL, key BLOB NOT NULL, field BLOB NOT NULL,
+    actor BLOB NOT NULL, hlc INTEGER NOT NULL, payload BLOB NOT NULL, at INTEGER,
+    PRIMARY KEY (db, pos, key, field, actor, hlc)) WITHOUT ROWID;
+  ${PIECES_SCHEMA}
+  ${META_SCHEMA}`;
+
+// ---------------------------------------------------------------------- writing
+
+/** How the rows of a table are put. Its rows of numbers begin with the database and the place. */
+interface Puts {
+  digits: Digits;
+  /** Finds the addresses of the rows that will be replaced. */
+  find: string;
+  put: string;
+  /** Where the value's start is among the numbers; its length follows. */
+  value: number;
+  nameBytes(row: number[]): number;
+  homeOf(pos: number): number;
+}
+
+/** In a file without pieces no row is looked for. */
+const findAddresses = (table: string, name: string) => `SELECT n, ${addressOf('r')} AS address
+  FROM ${EACH_ROW} CROSS JOIN ${table} r ON ${name} WHERE EXISTS (SELECT 1 FROM pieces) AND address NOT NULL`;
+
+function keyPuts(): Puts {
+  // the columns of `RowBatch.puts`, the checksum and the address
+  const digits = new Digits([5, 16, 10, 10, 16, 10, 10, 1, 16, 10, 10, ADDRESS_DIGITS]);
+  const [db, pos, key, keyLength, deadline, state, stateLength, spread, batch, offset, crc, address] = digits.columns;
+  return {
+    digits,
+    find: findAddresses('keys', `r.db = ${db} AND r.pos = ${pos} AND r.key = ${part(key, keyLength)}`),
+    put: `INSERT OR REPLACE INTO keys (db, pos, key, deadline, spread, state, crc, at, mark_batch, mark_offset)
+      SELECT ${db}, ${pos}, ${part(key, keyLength)}, ${deadline}, ${spread}, ${part(state, stateLength)}, ${crc},
+        ${firstId(db, address)}, ${batch}, ${offset} FROM ${EACH_ROW}`,
+    value: 5,
+    nameBytes: (row) => row[3],
+    homeOf,
+  };
+}
+
+function entryPuts(): Puts {
+  // the columns of `RowBatch.entryPuts`, and the address
+  const digits = new Digits([5, 16, 10, 10, 10, 10, 10, 16, 10, 10, ADDRESS_DIGITS]);
+  const [db, pos, key, keyLength, field, fieldLength, actor, hlc, payload, payloadLength, address] = digits.columns;
+  const name = `${db}, ${pos}, ${part(key, keyLength)}, ${part(field, fieldLength)}, ${part(actor, `${ACTOR_BYTES}`)}, ${hlc}`;
+  return {
+    digits,
+    find: findAddresses('entries', `(r.db, r.pos, r.key, r.field, r.actor, r.hlc) = (${name})`),
+    put: `INSERT OR REPLACE INTO entries (db, pos, key, field, actor, hlc, payload, at)
+      SELECT ${name}, ${part(payload, payloadLength)}, ${firstId(db, address)} FROM ${EACH_ROW}`,
+    value: 8,
+    nameBytes: (row) => row[3] + row[5],
+    homeOf: () => 0,
+  };
+}
+
+const KEY_PUTS = keyPuts();
+const ENTRY_PUTS = entryPuts();
 
 /**
- * Packs the numbers of rows into a blob, as decimal digits of fixed widths. SQLite reads them in less than half the
- * time of JSON, and most of what the fold writes is rows.
+ * A value that stays long keeps its address, so that the pages around it stay full.
+ * @param rows they are changed, and end with an address of 0
  */
-export class Digits {
-  private readonly widths: readonly number[];
-  private readonly bytes: number;
-  /** SQL for each number of a row. */
-  readonly columns: string[];
-
-  constructor(widths: readonly number[]) {
-    this.widths = widths;
-    const bytes = widths.reduce((sum, width) => sum + width);
-    this.bytes = bytes;
-    let at = 1;
-    this.columns = widths.map((width) => {
-      at += width;
-      return `CAST(substr(?2, n * ${bytes} + ${at - width}, ${width}) AS INTEGER)`;
-    });
+async function put(file: Handle, table: Puts, bytes: Buffer, rows: number[][]): Promise<void> {
+  const { digits, value } = table;
+  const old = await digits.run<{ n: number; address: number }>(file, table.find, bytes, rows);
+  await deletePieces(
+    file,
+    old.map(({ n, address }) => [rows[n][0], address]),
+  );
+  const long = new Map<number, LongValue>();
+  rows.forEach((row, n) => {
+    const length = row[value + 1];
+    if (isLong(table.nameBytes(row), length))
+      long.set(n, { db: row[0], start: row[value], length, home: table.homeOf(row[1]), address: 0 });
+  });
+  for (const { n, address } of old) if (long.has(n)) long.get(n)!.address = address;
+  await putPieces(file, bytes, [...long.values()]);
+  for (const [n, { address }] of long) {
+    rows[n][value + 1] = 0;
+    rows[n][rows[n].length - 1] = address;
   }
-
-  write(rows: readonly number[][]): Buffer {
-    const { widths } = this;
-    const out = Buffer.allocUnsafe(rows.length * this.bytes);
-    let at = 0;
-    for (const row of rows)
-      for (let i = 0; i < widths.length; i++) {
-        let v = row[i];
-        // a wrong number must not end up in another row
-        if (!Number.isSafeInteger(v) || v < 0) throw new Error(`a row's number ${i} is ${v}`);
-        const end = at + widths[i];
-        for (let d = end - 1; d >= at; d--) {
-          const rest = Math.floor(v / 10);
-          out[d] = 48 + (v - rest * 10);
-          v = rest;
-        }
-        if (v > 0) throw new Error(`a row's number ${i} has too many digits`);
-        at = end;
-      }
-    return out;
-  }
+  await digits.run(file, table.put, bytes, rows);
 }
 
-/** ?2: the rows' digits; ?3: the number of rows. */
-const EACH_ROW = 'FROM temp.numbers WHERE n < ?3';
-
-/** A part of ?1, the blob that the offsets point into. */
-const part = (start: string, length: string) => `substr(?1, ${start} + 1, ${length})`;
-
 /**
- * Columns of `RowBatch.puts`: db, place, start and length of the key, deadline, start and length of the state, spread;
- * and the checksum.
+ * The statements that delete rows by the first columns of their names. ?2 has the arrays of their numbers as JSON, and
+ * ?1 the bytes that these point into.
  */
-export const KEY_DIGITS = new Digits([5, 16, 10, 10, 16, 10, 10, 1, 10]);
-/** Columns of `RowBatch.entryPuts`: db, place, key, field, start of the actor, hlc, payload. */
-export const ENTRY_DIGITS = new Digits([5, 16, 10, 10, 10, 10, 10, 16, 10, 10]);
-
-function putKeysSql(): string {
-  const [db, pos, key, keyLength, deadline, state, stateLength, spread, crc] = KEY_DIGITS.columns;
-  return `INSERT OR REPLACE INTO keys (db, pos, key, deadline, spread, state, crc)
-  SELECT ${db}, ${pos}, ${part(key, keyLength)}, ${deadline}, ${spread}, ${part(state, stateLength)}, ${crc}
-  ${EACH_ROW}`;
+function deletion(table: string, columns: string[], name: string): string[] {
+  const ofRow = columns.map((column) => `r.${column}`);
+  return [
+    deletePiecesOf(`json_each(?2) j CROSS JOIN ${table} r ON (${ofRow}) = (${name})`),
+    `DELETE FROM ${table} WHERE (${columns}) IN (SELECT ${name} FROM json_each(?2) j)`,
+  ];
 }
 
-function putEntriesSql(): string {
-  const [db, pos, key, keyLength, field, fieldLength, actor, hlc, payload, payloadLength] = ENTRY_DIGITS.columns;
-  return `INSERT OR REPLACE INTO entries (db, pos, key, field, actor, hlc, payload)
-  SELECT ${db}, ${pos}, ${part(key, keyLength)}, ${part(field, fieldLength)}, ${part(actor, '8')}, ${hlc},
-    ${part(payload, payloadLength)} ${EACH_ROW}`;
+export const KEY_NAME = ['db', 'pos', 'key'];
+export const ENTRY_NAME = [...KEY_NAME, 'field', 'actor', 'hlc'];
+const NAMED_KEY = 'j.value->>0, j.value->>1, substr(?1, (j.value->>2) + 1, j.value->>3)';
+const NAMED_ENTRY = `${NAMED_KEY}, substr(?1, (j.value->>4) + 1, j.value->>5),
+  substr(?1, (j.value->>6) + 1, ${ACTOR_BYTES}), j.value->>7`;
+const DELETE_KEYS = deletion('keys', KEY_NAME, NAMED_KEY);
+const CLEAR_ENTRIES = deletion('entries', KEY_NAME, NAMED_KEY);
+const DELETE_ENTRIES = deletion('entries', ENTRY_NAME, NAMED_ENTRY);
+
+/**
+ * What a row's numbers add to its checksum. Its place is checked against its name (`store/disk/damage`). A row without
+ * a mark has 0 for both of its numbers, which adds nothing.
+ */
+function mixOf(db: number, deadline: number, spread: number, batch: number, offset: number): number {
+  const mark = Math.imul(batch, 0xc2b2ae35) ^ Math.imul(batch / 2 ** 32, 0x165667b1) ^ Math.imul(offset, 0x27d4eb2f);
+  return Math.imul(2 * db + spread, 0x9e3779b1) ^ Math.imul(deadline / 2 ** 32, 0x85ebca6b) ^ deadline ^ mark;
 }
 
-/** What a row's numbers add to its checksum. Its place is checked against its name (`store/disk/damage`). */
-function mixOf(db: number, deadline: number, spread: number): number {
-  return Math.imul(2 * db + spread, 0x9e3779b1) ^ Math.imul(deadline / 2 ** 32, 0x85ebca6b) ^ deadline;
+/** One statement at a time: the package `sqlite3` may run prepared statements of one connection out of order. */
+export async function writeRows(file: Handle, batch: RowBatch): Promise<void> {
+  const { bytes } = batch;
+  const remove = async (statements: string[], rows: number[][]) => {
+    if (rows.length > 0) for (const sql of statements) await file.run(sql, bytes, JSON.stringify(rows));
+  };
+  await remove(CLEAR_ENTRIES, batch.entryClears);
+  await remove([...CLEAR_ENTRIES, ...DELETE_KEYS], batch.deletes);
+  await remove(DELETE_ENTRIES, batch.entryDeletes);
+  const entries = batch.entryPuts.map((row) => [...row, 0]);
+  await put(file, ENTRY_PUTS, bytes, entries);
+  const keys = batch.puts.map(([db, pos, key, keyLength, deadline, state, length, spread, seq = 0, offset = 0]) => {
+    const ofBytes = crcOf(bytes, state, state + length, crcOf(bytes, key, key + keyLength));
+    const crc = (ofBytes ^ mixOf(db, deadline, spread, seq, offset)) >>> 0;
+    return [db, pos, key, keyLength, deadline, state, length, spread, seq, offset, crc, 0];
+  });
+  await put(file, KEY_PUTS, bytes, keys);
 }
 
-/** Adds its checksum to each of `RowBatch.puts`. */
-export function addRowChecksums({ bytes, puts }: RowBatch): void {
-  for (const row of puts) {
-    const [db, , key, keyLength, deadline, state, stateLength, spread] = row;
-    const crc = crcOf(bytes, state, state + stateLength, crcOf(bytes, key, key + keyLength));
-    row[8] = (crc ^ mixOf(db, deadline, spread)) >>> 0;
+export async function clearDatabase(file: Handle, db: number): Promise<void> {
+  const others = (table: string) =>
+    `SELECT 1 FROM ${table} WHERE db < ?1 UNION ALL SELECT 1 FROM ${table} WHERE db > ?1 LIMIT 1`;
+  for (const [table, findOthers, isOwn] of [
+    ['keys', others('keys'), 'db = ?1'],
+    ['entries', others('entries'), 'db = ?1'],
+    ['pieces', FIND_OTHER_PIECES, ARE_OF_DATABASE],
+  ]) {
+    // a DELETE without a condition frees whole pages and writes none of them, so it works on a full disk
+    if ((await file.all(findOthers, db)).length === 0) await file.exec(`DELETE FROM ${table}`);
+    else await file.run(`DELETE FROM ${table} WHERE ${isOwn}`, db);
   }
 }
 
-export const PUT_KEYS = putKeysSql();
-export const PUT_ENTRIES = putEntriesSql();
+// ---------------------------------------------------------------------- reading
 
 /**
- * Reads entry rows as one blob, which costs a quarter of reading them one by one. Each row is: its numbers in
- * hexadecimal digits (length of the field, hlc, length of the payload), actor, field, payload.
+ * Reads entry rows as one blob. Each row is: its numbers in hexadecimal digits (length of the field, hlc, length of the
+ * payload), actor, field, payload.
  */
 export const READ_ENTRIES = `SELECT CAST(group_concat(
     printf('%08x%014x%08x', length(field), hlc, length(payload)) || actor || field || payload, '') AS BLOB) AS bytes
-  FROM (SELECT field, actor, hlc, payload FROM entries WHERE db = ? AND pos = ? AND key = ?
+  FROM (SELECT field, actor, hlc, ${contentOf('r', 'payload')} AS payload FROM entries r WHERE db = ? AND pos = ? AND key = ?
     AND (field, actor, hlc) > (?, ?, ?) ORDER BY field, actor, hlc LIMIT ?)`;
 
 export function entriesIn(bytes: Buffer): EntryRow[] {
@@ -136,22 +220,30 @@ const LIKELY_DATABASES = 256;
 
 /**
  * Reads key rows as one blob in the same way, with decimal digits. A damaged number must not take more of them.
- * @param rows a query for all columns
+ * @param rows what follows FROM, for rows `r`. It has a LIMIT, or SQLite would fetch the pieces for each use of `state`
  */
 const readKeys = (rows: string) => `SELECT CAST(group_concat(iif(
     typeof(key) = 'blob' AND typeof(state) = 'blob' AND db BETWEEN 0 AND 99999 AND pos BETWEEN 0 AND ${LARGEST},
-    printf('%05d%016d%016d%d%010d%010d%010d', db, pos, deadline & ${LARGEST}, spread & 1,
-      ifnull(crc & ${NO_CRC - 1}, ${NO_CRC}), length(key), length(state)) || key || state,
+    printf('%05d%016d%016d%d%010d%016d%010d%010d%010d', db, pos, deadline & ${LARGEST}, spread & 1,
+      ifnull(crc & ${NO_CRC - 1}, ${NO_CRC}), mark_batch & ${LARGEST}, mark_offset & ${2 ** 32 - 1},
+      length(key), length(state)) || key || state,
     '${MALFORMED}'), '') AS BLOB) AS bytes
-  FROM (${rows})`;
+  FROM (SELECT r.db, r.pos, r.key, r.deadline, r.spread, r.crc, r.mark_batch, r.mark_offset,
+    ${contentOf('r', 'state')} AS state FROM ${rows})`;
 
-export const READ_FIRST = readKeys('SELECT * FROM keys ORDER BY db, pos LIMIT 1');
-export const READ_LAST = readKeys('SELECT * FROM keys ORDER BY db DESC, pos DESC LIMIT 1');
-export const READ_PLACE = readKeys('SELECT * FROM keys WHERE db = ? AND pos = ?');
+export const READ_FIRST = readKeys('keys r ORDER BY db, pos LIMIT 1');
+export const READ_LAST = readKeys('keys r ORDER BY db DESC, pos DESC LIMIT 1');
+export const READ_PLACE = readKeys('keys r WHERE db = ? AND pos = ? LIMIT -1');
 export const READ_PLACES = readKeys(
-  'SELECT k.* FROM json_each(?) j CROSS JOIN keys k ON k.db = j.value->>0 AND k.pos = j.value->>1',
+  'json_each(?) j CROSS JOIN keys r ON r.db = j.value->>0 AND r.pos = j.value->>1 LIMIT -1',
 );
-export const READ_RANGE = readKeys('SELECT * FROM keys WHERE db = ? AND pos >= ? AND pos < ? ORDER BY pos LIMIT ?');
+export const READ_RANGE = readKeys('keys r WHERE db = ? AND pos >= ? AND pos < ? ORDER BY pos LIMIT ?');
+
+/** The place of the last row of a page. Parameters: db, the first place, most rows, most bytes. */
+export const FIND_PAGE_END = `SELECT max(pos) AS last FROM (
+  SELECT pos, sum(size) OVER (ORDER BY pos ROWS UNBOUNDED PRECEDING) - size AS earlier FROM (
+    SELECT pos, length(key) + ${lengthOf('r', 'state')} AS size FROM keys r WHERE db = ? AND pos >= ? ORDER BY pos LIMIT ?))
+  WHERE earlier < ?`;
 
 /** The rows that it returns share the blob's memory. */
 export function keysIn(bytes: Buffer): KeyRow[] {
@@ -165,26 +257,21 @@ export function keysIn(bytes: Buffer): KeyRow[] {
   while (at < bytes.length) {
     if (bytes[at] === MALFORMED.charCodeAt(0)) throw new Error('SQLITE_CORRUPT: a row is malformed');
     const [db, pos, deadline, spread] = [number(5), number(16), number(16), number(1)];
-    const [crc, keyBytes, stateBytes] = [number(10), number(10), number(10)];
-    const mix = crc === NO_CRC ? mixOf(db, deadline, spread) : crc ^ crcOf(bytes, at, at + keyBytes + stateBytes);
+    const [crc, batch, offset, keyBytes, stateBytes] = [number(10), number(16), number(10), number(10), number(10)];
+    const mix = crc === NO_CRC ? null : crc ^ crcOf(bytes, at, at + keyBytes + stateBytes);
     const key = bytes.latin1Slice(at, (at += keyBytes));
     const state = bytes.subarray(at, (at += stateBytes)) as Buffer;
-    if (mix === mixOf(db, deadline, spread)) {
-      rows.push({ db, pos, key, deadline, spread: spread === 1, state });
+    // a row with a mark has a checksum
+    if (mix === null ? batch === 0 : mix === mixOf(db, deadline, spread, batch, offset)) {
+      const row: KeyRow = { db, pos, key, deadline, spread: spread === 1, state };
+      if (batch > 0) row.mark = { batch, offset };
+      rows.push(row);
       continue;
     }
     for (let other = 0; other < LIKELY_DATABASES; other++)
-      if (mix === mixOf(other, deadline, spread)) throw new Error('SQLITE_CORRUPT: a row is in the wrong database');
+      if (mix === mixOf(other, deadline, spread, batch, offset))
+        throw new Error('SQLITE_CORRUPT: a row is in the wrong database');
     rows.push({ db, pos, key, deadline, spread: false, state: Buffer.alloc(0) });
   }
   return rows;
 }
-
-// below, `value` is the array of a row's numbers, and ?1 the blob that their offsets point into
-export const DELETE_KEYS = `DELETE FROM keys WHERE (db, pos, key) IN
-  (SELECT value->>0, value->>1, substr(?1, (value->>2) + 1, value->>3) FROM json_each(?2))`;
-export const DELETE_ENTRIES = `DELETE FROM entries WHERE (db, pos, key, field, actor, hlc) IN
-  (SELECT value->>0, value->>1, substr(?1, (value->>2) + 1, value->>3), substr(?1, (value->>4) + 1, value->>5),
-    substr(?1, (value->>6) + 1, 8), value->>7 FROM json_each(?2))`;
-export const CLEAR_ENTRIES = `DELETE FROM entries WHERE (db, pos, key) IN
-  (SELECT value->>0, value->>1, substr(?1, (value->>2) + 1, value->>3) FROM json_each(?2))`;

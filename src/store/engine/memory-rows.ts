@@ -34,18 +34,21 @@ function readField({ buffer, fieldAt, fieldEnd }: Leaf): { n: number; key: strin
 /** Rows in order of place. */
 const ROWS: Codec<KeyRow> = {
   fieldOf: (row) => sortableBytes(row.pos) + row.key,
-  write(w, { db, deadline, spread, state }) {
+  write(w, { db, deadline, spread, state, mark }) {
     w.varint(db);
     w.varint(deadline);
     w.u8(spread ? 1 : 0);
+    w.varint(mark?.batch ?? 0);
+    w.varint(mark?.offset ?? 0);
     w.bytes(state);
   },
   read(leaf) {
     const { n: pos, key } = readField(leaf);
     const r = new ByteReader(leaf.buffer, leaf.restAt, leaf.restEnd);
-    const [db, deadline, spread] = [r.varint(), r.varint(), r.u8() === 1];
+    const [db, deadline, spread, batch, offset] = [r.varint(), r.varint(), r.u8() === 1, r.varint(), r.varint()];
     // the caller keeps it, and the leaf changes
-    return { db, pos, key, deadline, spread, state: Buffer.from(leaf.buffer.subarray(r.pos, r.end)) };
+    const row = { db, pos, key, deadline, spread, state: Buffer.from(leaf.buffer.subarray(r.pos, r.end)) };
+    return batch === 0 ? row : { ...row, mark: { batch, offset } };
   },
 };
 
@@ -153,7 +156,13 @@ export class Rows {
       const row = { field: text(at[4], at[5]), actor: text(at[6], 8), hlc: at[7], payload: copy(at[8], at[9]) };
       return { ...entry(at), row };
     });
-    const put = puts.map((at) => ({ ...named(at), deadline: at[4], state: copy(at[5], at[6]), spread: at[7] !== 0 }));
+    const put = puts.map((at) => ({
+      ...named(at),
+      deadline: at[4],
+      state: copy(at[5], at[6]),
+      spread: at[7] !== 0,
+      mark: { batch: at[8] ?? 0, offset: at[9] ?? 0 },
+    }));
     return (rows) => {
       for (const { db, key } of cleared) rows.table(db).entries.delete(key);
       for (const { db, pos, key } of gone) rows.table(db).delete(pos, key);

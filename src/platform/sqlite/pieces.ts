@@ -1,0 +1,166 @@
+/**
+ * Long values of rows, which stand in the table `pieces` of `data.db` (docs/STORAGE.md, "Formats").
+ *
+ * SQLite packs long rows badly. In `keys` and `entries` a row of more than 1,002 bytes takes a page of its own, which
+ * every search on its way reads. In a table with rowids two rows of just over half a page take two pages. So a long
+ * value is cut into pieces that fill pages well, and its row has their *address*.
+ *
+ * Pieces have no checksum and no name. The row's checksum covers them, so a bad or missing piece is damage of its key.
+ */
+import { MAX_DATABASES } from '../../base/limits.ts';
+import { POSITIONS } from '../../ring/position.ts';
+import { Digits, EACH_ROW, part } from './digits.ts';
+import type { Handle } from './files.ts';
+
+export const PIECES_SCHEMA = 'CREATE TABLE IF NOT EXISTS pieces (id INTEGER PRIMARY KEY, bytes BLOB NOT NULL);';
+
+/** A value stays in its row if it has no more bytes than this, together with the row's name. */
+const ROW_BYTES = 560;
+/** The most bytes of a short piece: seven of them fill a page. */
+const PIECE_BYTES = 568;
+/** A row of this many bytes and a multiple of the second number fills overflow pages exactly (SQLite's file format). */
+const LOCAL_BYTES = 489;
+const OVERFLOW_BYTES = 4092;
+/** Longer values are one piece: they waste less than a page. */
+const MOST_CUT_BYTES = 16 * 1024;
+
+/** Ids that a value may use. */
+const MOST_PIECES = 16;
+/**
+ * Ids from one address to the next. No power of two is a multiple of this, so a flipped bit in a row never leads to
+ * the pieces of another row, which would be deleted with it.
+ */
+const STRIDE = 3 * MOST_PIECES;
+/**
+ * The addresses of a database. Up to `HOMES` they follow the places, so that the values of keys are in the order of
+ * their rows. The others are given out in turn: to entries, and to a key whose home is taken. 0 is no address.
+ */
+const ADDRESSES = 2 ** 43;
+const HOMES = ADDRESSES / 2;
+export const ADDRESS_DIGITS = 13;
+
+export const isLong = (nameBytes: number, valueBytes: number) => valueBytes > 0 && nameBytes + valueBytes > ROW_BYTES;
+
+export const homeOf = (pos: number) => 1 + Math.floor(pos / (POSITIONS / HOMES));
+
+// ---------------------------------------------------------------------- SQL; `row` names a row with the column `at`
+
+/** The id of a value's first piece, which is what `at` holds. It has more bits than a number of JavaScript. */
+export const firstId = (db: string, address: string) => `((${db}) * ${ADDRESSES} + nullif(${address}, 0)) * ${STRIDE}`;
+
+const isPieceAt = (id: string) => `p.id BETWEEN ${id} AND ${id} + ${MOST_PIECES - 1}`;
+
+/** A row's address; NULL if it has none, or a damaged one. */
+export const addressOf = (row: string) =>
+  `iif(${row}.at % ${STRIDE} = 0 AND ${row}.at / ${STRIDE * ADDRESSES} = ${row}.db, ${row}.at / ${STRIDE} % ${ADDRESSES}, NULL)`;
+
+/** A row's value, wherever it stands. */
+export const contentOf = (row: string, column: string) => `iif(${row}.at IS NULL, ${row}.${column},
+  (SELECT CAST(ifnull(group_concat(p.bytes, ''), '') AS BLOB) FROM pieces p WHERE ${isPieceAt(`${row}.at`)}))`;
+
+/** The length of that. */
+export const lengthOf = (row: string, column: string) =>
+  `(length(${row}.${column}) + (SELECT total(length(p.bytes)) FROM pieces p WHERE ${isPieceAt(`${row}.at`)}))`;
+
+/** Deletes the pieces of the rows `r` of a join, before these are deleted. */
+export const deletePiecesOf = (rows: string) => `DELETE FROM pieces WHERE id IN
+  (SELECT p.id FROM ${rows} CROSS JOIN pieces p ON ${addressOf('r')} NOT NULL AND ${isPieceAt('r.at')})`;
+
+/** Of the database ?1, which `node:sqlite` binds as a float. */
+const FIRST_OF_DATABASE = `CAST(?1 AS INTEGER) * ${STRIDE * ADDRESSES}`;
+const FIRST_OF_NEXT = `${FIRST_OF_DATABASE} + ${STRIDE * ADDRESSES}`;
+export const ARE_OF_DATABASE = `id >= ${FIRST_OF_DATABASE} AND id < ${FIRST_OF_NEXT}`;
+export const FIND_OTHER_PIECES = `SELECT 1 FROM pieces WHERE id < ${FIRST_OF_DATABASE}
+  UNION ALL SELECT 1 FROM pieces WHERE id >= ${FIRST_OF_NEXT} LIMIT 1`;
+
+/** Columns: db, address. */
+const AT_DIGITS = new Digits([5, ADDRESS_DIGITS]);
+const PIECES_AT = `pieces p ON ${isPieceAt(firstId(AT_DIGITS.columns[0], AT_DIGITS.columns[1]))}`;
+const FIND_TAKEN = `SELECT DISTINCT n FROM ${EACH_ROW} CROSS JOIN ${PIECES_AT}`;
+const DELETE_AT = `DELETE FROM pieces WHERE id IN (SELECT p.id FROM ${EACH_ROW} CROSS JOIN ${PIECES_AT})`;
+const FIND_LAST = `SELECT id / ${STRIDE} % ${ADDRESSES} AS address FROM pieces WHERE ${ARE_OF_DATABASE} ORDER BY id DESC LIMIT 1`;
+
+/** Columns: db, address, number of the piece, its start and length. */
+const PIECE_DIGITS = new Digits([5, ADDRESS_DIGITS, 2, 10, 10]);
+const PUT_PIECES = (([db, address, piece, start, length]) =>
+  `INSERT INTO pieces (id, bytes) SELECT ${firstId(db, address)} + ${piece}, ${part(start, length)} FROM ${EACH_ROW}`)(
+  PIECE_DIGITS.columns,
+);
+
+// ---------------------------------------------------------------------- writing
+
+export interface LongValue {
+  db: number;
+  /** Where it is in the bytes. */
+  start: number;
+  length: number;
+  /** The address that it would like; 0 for any. */
+  home: number;
+  /** 0 until it has one. */
+  address: number;
+}
+
+/** Has a database addresses? A row's number of it may be damaged. */
+export const hasAddresses = (db: number) => db >= 0 && db < MAX_DATABASES;
+
+/** Deletes the pieces at these pairs of database and address. */
+export async function deletePieces(file: Handle, addresses: readonly number[][]): Promise<void> {
+  await AT_DIGITS.run(file, DELETE_AT, null, addresses);
+}
+
+/** Stores values, and gives an address to each that has none. No pieces may be at the addresses of the others. */
+export async function putPieces(file: Handle, bytes: Buffer, values: readonly LongValue[]): Promise<void> {
+  // first, so that their addresses count as taken
+  await insert(
+    file,
+    bytes,
+    values.filter((value) => value.address !== 0),
+  );
+  const fresh = values.filter((value) => value.address === 0);
+  await giveHomes(
+    file,
+    fresh.filter((value) => value.home !== 0),
+  );
+  const last = new Map<number, number>();
+  for (const value of fresh) {
+    if (value.address !== 0) continue;
+    value.address = 1 + (last.get(value.db) ?? (await lastAddress(file, value.db)));
+    last.set(value.db, value.address);
+  }
+  await insert(file, bytes, fresh);
+}
+
+async function giveHomes(file: Handle, values: readonly LongValue[]): Promise<void> {
+  const homes = values.map(({ db, home }) => [db, home]);
+  const taken = new Set((await AT_DIGITS.run(file, FIND_TAKEN, null, homes)).map(({ n }) => n));
+  // whatever their databases: that only costs a value its home
+  const given = new Set<number>();
+  for (const [n, value] of values.entries()) {
+    if (taken.has(n) || given.has(value.home)) continue;
+    given.add(value.home);
+    value.address = value.home;
+  }
+}
+
+async function lastAddress(file: Handle, db: number): Promise<number> {
+  const [last] = await file.all<{ address: number }>(FIND_LAST, db);
+  return Math.max(HOMES, last?.address ?? 0);
+}
+
+async function insert(file: Handle, bytes: Buffer, values: readonly LongValue[]): Promise<void> {
+  const pieces: number[][] = [];
+  for (const { db, address, start, length } of values)
+    for (let at = 0, n = 0; at < length; n++) {
+      const size = nextPieceBytes(length - at);
+      pieces.push([db, address, n, start + at, size]);
+      at += size;
+    }
+  await PIECE_DIGITS.run(file, PUT_PIECES, bytes, pieces);
+}
+
+/** As much as fills whole overflow pages, and then the rest in short pieces of equal length. */
+function nextPieceBytes(left: number): number {
+  if (left > MOST_CUT_BYTES) return left;
+  if (left >= LOCAL_BYTES + OVERFLOW_BYTES) return left - ((left - LOCAL_BYTES) % OVERFLOW_BYTES);
+  return Math.ceil(left / Math.ceil(left / PIECE_BYTES));
+}

@@ -1,0 +1,255 @@
+/**
+ * Moves the long values of earlier releases out of their rows and into `pieces`, in the background, and returns the
+ * room that this frees (docs/UPGRADING.md).
+ *
+ * Rows are read the same way before and after, so nobody waits for it. It goes through each table once, in short
+ * transactions, and the table `moving` says how far it has got. It copies bytes and checksums as they are, and never
+ * decodes them: a damaged row is just as damaged afterwards.
+ */
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+import type { RowUpgrade } from '../../ports/engine.ts';
+import type { Log } from '../../ports/log.ts';
+import { DATA_PAGE_BYTES, Handle, isCorrupt } from './files.ts';
+import { firstId, hasAddresses, homeOf, isLong, type LongValue, putPieces } from './pieces.ts';
+import { ENTRY_NAME, KEY_NAME } from './rows.ts';
+
+/** One step looks at this many rows and moves this many bytes at most, but at least one row. */
+const STEP_ROWS = 1000;
+const STEP_BYTES = 1024 * 1024;
+/** Or it returns this many empty pages. */
+const STEP_PAGES = 500;
+/** After a step it rests this many times as long as it worked. */
+const REST = 2;
+/** It waits this many ms before the first step and for room, and that many after a failure. */
+const WAIT_MS = 1000;
+const RETRY_MS = 10_000;
+/** A step needs this many times its bytes on the disk, and leaves that many bytes to others. */
+const ROOM_TIMES = 4;
+const LEAVES_BYTES = 4 * 1024 * 1024;
+/** A backup or a check keeps the write-ahead log from being emptied. No step adds to more pages than this. */
+const MOST_LOG_PAGES = 4000;
+/** A file that can't shrink is rewritten in the end, if it needs no more pages than this. Folds wait for that. */
+const MOST_REWRITTEN_PAGES = 65_536;
+
+interface Table {
+  name: string;
+  /** The columns of its primary key, the bytes of those that may be long, and the column of the value. */
+  columns: string[];
+  nameBytes: string;
+  value: string;
+  homeOf(pos: number): number;
+}
+
+const TABLES: Table[] = [
+  { name: 'keys', columns: KEY_NAME, nameBytes: 'length(key)', value: 'state', homeOf },
+  { name: 'entries', columns: ENTRY_NAME, nameBytes: 'length(key) + length(field)', value: 'payload', homeOf: () => 0 },
+];
+
+/** A row of a step. A damaged one may have anything in its columns: it then has -1 as `db`, and stays where it is. */
+interface Found {
+  db: number;
+  pos: number;
+  nameBytes: number;
+  bytes: number;
+}
+
+/** Gives the tables of an older schema their new columns, which takes no time, and notes that rows are to be moved. */
+export async function prepareMove(file: Handle): Promise<void> {
+  const columns = await file.all<{ name: string }>('PRAGMA table_info(keys)');
+  if (columns.some(({ name }) => name === 'at')) return;
+  await file.exec(`ALTER TABLE keys ADD COLUMN at INTEGER; ALTER TABLE entries ADD COLUMN at INTEGER;
+    ALTER TABLE keys ADD COLUMN mark_batch INTEGER; ALTER TABLE keys ADD COLUMN mark_offset INTEGER;
+    CREATE TABLE moving (name TEXT, db INTEGER, pos INTEGER, key BLOB, field BLOB, actor BLOB, hlc INTEGER)`);
+  for (const { name } of TABLES) await file.run("INSERT INTO moving VALUES (?, -1, 0, x'', x'', x'', 0)", name);
+}
+
+export class RowMover implements RowUpgrade {
+  state: RowUpgrade['state'] = 'done';
+  rows = 0;
+  private timer: NodeJS.Timeout | undefined;
+  private isStopped = false;
+  private readonly file: Handle;
+  private readonly log: Log;
+  private readonly onError: (error: unknown) => void;
+
+  /** @param file the connection that writes rows */
+  constructor(file: Handle, log: Log, onError: (error: unknown) => void) {
+    this.file = file;
+    this.log = log;
+    this.onError = onError;
+  }
+
+  async open(): Promise<void> {
+    this.isStopped = false;
+    if ((await this.file.all("SELECT 1 FROM sqlite_master WHERE name = 'moving'")).length > 0) this.state = 'running';
+  }
+
+  start(): void {
+    if (this.state === 'done') return;
+    this.log.info({}, 'data.db is from an earlier release: its rows are upgraded in the background');
+    this.stepAfter(WAIT_MS);
+  }
+
+  /** Resolves when no step runs. The next start goes on from there. */
+  stop(): Promise<void> {
+    this.isStopped = true;
+    clearTimeout(this.timer);
+    return this.file.inTurn(async () => {});
+  }
+
+  private stepAfter(ms: number): void {
+    if (this.isStopped || this.state === 'done') return;
+    this.timer = setTimeout(async () => {
+      try {
+        const worked = await this.step();
+        this.stepAfter(worked === null ? WAIT_MS : worked * REST);
+      } catch (error) {
+        if (this.state !== 'failing')
+          this.log.error({ error: String(error) }, 'the upgrade of data.db was interrupted');
+        this.state = 'failing';
+        this.onError(error);
+        // nothing more is written into a damaged file
+        if (!isCorrupt(error)) this.stepAfter(RETRY_MS);
+      }
+    }, ms).unref();
+  }
+
+  /** Does the next part of the work. Resolves with the ms that this took, or with null if it must wait. */
+  step(): Promise<number | null> {
+    return this.file.inTurn(async () => {
+      if (this.isStopped || this.state === 'done') return null;
+      const began = performance.now();
+      const [log] = await this.file.all<{ log: number; checkpointed: number }>('PRAGMA wal_checkpoint(PASSIVE)');
+      if (log.log - log.checkpointed > MOST_LOG_PAGES) return null;
+      const { bavail, bsize } = await fs.promises.statfs(path.dirname(this.file.file));
+      const mostBytes = (bavail * bsize - LEAVES_BYTES) / ROOM_TIMES;
+      const left = await this.file.all<{ name: string }>('SELECT name FROM moving');
+      const table = TABLES.find(({ name }) => left.some((row) => row.name === name));
+      const hadRoom = mostBytes > 0 && (await (table ? this.move(table, mostBytes) : this.shrink(mostBytes)));
+      if (!hadRoom && this.state !== 'waiting for room')
+        this.log.warn({ freeBytes: bavail * bsize }, 'the upgrade of data.db waits for room on the disk');
+      if (!hadRoom) this.state = 'waiting for room';
+      else if ((this.state as RowUpgrade['state']) !== 'done') this.state = 'running';
+      return hadRoom ? performance.now() - began : null;
+    });
+  }
+
+  /** Goes through the next rows of a table. Returns false if the first one is too large for the disk. */
+  private async move(table: Table, mostBytes: number): Promise<boolean> {
+    const { file } = this;
+    const { name, columns, value } = table;
+    const next = `FROM ${name} WHERE (${columns}) > (SELECT ${columns} FROM moving WHERE name = '${name}')
+      ORDER BY ${columns} LIMIT ?`;
+    const isSound = `typeof(db) = 'integer' AND typeof(pos) = 'integer' AND typeof(${value}) = 'blob'
+      AND db < ${2 ** 31} AND pos BETWEEN 0 AND ${Number.MAX_SAFE_INTEGER} AND at IS NULL`;
+    const found = await file.all<Found>(
+      `SELECT iif(${isSound}, db, -1) AS db, iif(${isSound}, pos, 0) AS pos, ${table.nameBytes} AS nameBytes,
+        length(${value}) AS bytes FROM (SELECT * ${next})`,
+      STEP_ROWS,
+    );
+    if (found.length === 0) {
+      await file.run('DELETE FROM moving WHERE name = ?', name);
+      return true;
+    }
+    let count = 0;
+    for (let bytes = 0; count < found.length; count++) {
+      bytes += found[count].nameBytes + found[count].bytes;
+      if (bytes > mostBytes || (bytes > STEP_BYTES && count > 0)) break;
+    }
+    if (count === 0) return false;
+    await file.exec(`CREATE TEMP TABLE IF NOT EXISTS step_${name} AS SELECT * FROM ${name} WHERE 0; BEGIN IMMEDIATE`);
+    try {
+      await file.run(`INSERT INTO step_${name} SELECT * ${next}`, count);
+      await this.advance(table, count);
+      const moved = await this.moveLongValues(table, found.slice(0, count));
+      await file.exec(`DELETE FROM step_${name}; COMMIT`);
+      this.rows += moved;
+    } catch (error) {
+      await file.exec('ROLLBACK').catch(() => {});
+      throw error;
+    }
+    return true;
+  }
+
+  /** Notes the step's last row. A row that is out of order would not be found again, or be taken for another. */
+  private async advance({ name, columns }: Table, count: number): Promise<void> {
+    const of = (row: string) => `(${columns.map((column) => `${row}.${column}`)})`;
+    const [{ ordered }] = await this.file.all<{ ordered: number }>(
+      `SELECT count(*) AS ordered FROM step_${name} b LEFT JOIN step_${name} a ON a.rowid = b.rowid - 1, moving m
+        WHERE m.name = '${name}' AND ${of('b')} > ${of('m')} AND (b.rowid = 1 OR ${of('b')} > ${of('a')})`,
+    );
+    if (ordered !== count) throw new Error('SQLITE_CORRUPT: its rows are out of order');
+    await this.file.run(
+      `UPDATE moving SET (${columns}) = (SELECT ${columns} FROM step_${name} WHERE rowid = ?) WHERE name = '${name}'`,
+      count,
+    );
+  }
+
+  /** The rows are deleted and put again: SQLite joins pages after a deletion, but not when rows get shorter. */
+  private async moveLongValues(table: Table, found: readonly Found[]): Promise<number> {
+    const { file } = this;
+    const { name, columns, value } = table;
+    const step = `step_${name}`;
+    const rowids: number[] = [];
+    const values: LongValue[] = [];
+    let start = 0;
+    for (const [i, { db, pos, nameBytes, bytes }] of found.entries()) {
+      if (!hasAddresses(db) || !isLong(nameBytes, bytes)) continue;
+      rowids.push(i + 1);
+      values.push({ db, start, length: bytes, home: table.homeOf(pos), address: 0 });
+      start += bytes;
+    }
+    if (values.length === 0) return 0;
+    await file.run(`DELETE FROM ${step} WHERE rowid NOT IN (SELECT value FROM json_each(?))`, JSON.stringify(rowids));
+    const [{ bytes }] = await file.all<{ bytes: Buffer }>(
+      `SELECT CAST(group_concat(${value}, '') AS BLOB) AS bytes FROM ${step}`,
+    );
+    await file.run(`DELETE FROM ${name} WHERE (${columns}) IN (SELECT ${columns} FROM ${step})`);
+    const [{ deleted }] = await file.all<{ deleted: number }>('SELECT changes() AS deleted');
+    if (deleted !== values.length || bytes.length !== start)
+      throw new Error('SQLITE_CORRUPT: a row is not found again');
+    await putPieces(file, bytes, values);
+    await file.run(
+      `UPDATE ${step} SET ${value} = x'', at = ${firstId('db', 'j.value->>1')} FROM json_each(?) j
+        WHERE ${step}.rowid = j.value->>0`,
+      JSON.stringify(values.map(({ address }, i) => [rowids[i], address])),
+    );
+    await file.run(`INSERT INTO ${name} SELECT * FROM ${step}`);
+    return values.length;
+  }
+
+  /** Returns empty pages to the system, and ends the upgrade. Returns false if the disk has no room for that. */
+  private async shrink(mostBytes: number): Promise<boolean> {
+    const { file } = this;
+    const { pages, empty, canShrink } = await file.pages();
+    if (canShrink && empty > 0) {
+      await file.exec(`PRAGMA incremental_vacuum(${Math.min(STEP_PAGES, Math.ceil(mostBytes / DATA_PAGE_BYTES))})`);
+      // folds may empty pages for ever
+      if (empty > STEP_PAGES) return true;
+    } else if (empty > pages / 4) await this.rewrite(pages - empty, mostBytes);
+    await file.exec('DROP TABLE moving; PRAGMA wal_checkpoint(PASSIVE)');
+    this.state = 'done';
+    this.log.info({ rows: this.rows }, 'the rows of data.db are upgraded');
+    return true;
+  }
+
+  /** The first releases made files that can't shrink. */
+  private async rewrite(pages: number, mostBytes: number): Promise<void> {
+    // the connection of the rows would keep SQLite's copy in memory
+    const copier = new Handle(this.file.file);
+    try {
+      if (pages > MOST_REWRITTEN_PAGES) throw new Error('it is too large to be rewritten while it is in use');
+      if (pages * DATA_PAGE_BYTES > mostBytes) throw new Error('the disk has no room to rewrite it');
+      await copier.open('copier');
+      await copier.rewrite();
+    } catch (error) {
+      this.log.warn(
+        { why: (error as Error).message },
+        'data.db keeps its size, and uses its empty room for new rows; a restored backup of it is smaller',
+      );
+    } finally {
+      await copier.close();
+    }
+  }
+}
