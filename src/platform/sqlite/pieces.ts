@@ -15,7 +15,7 @@ import type { Handle } from './files.ts';
 export const PIECES_SCHEMA = 'CREATE TABLE IF NOT EXISTS pieces (id INTEGER PRIMARY KEY, bytes BLOB NOT NULL);';
 
 /** A value stays in its row if it has no more bytes than this, together with the row's name. */
-const ROW_BYTES = 560;
+const ROW_BYTES = 480;
 /** The most bytes of a short piece: seven of them fill a page. */
 const PIECE_BYTES = 568;
 /** A row of this many bytes and a multiple of the second number fills overflow pages exactly (SQLite's file format). */

@@ -10,8 +10,8 @@
  * Records of two partitions are independent of each other, except for a flush, which concerns all. Everything before it
  * is applied first.
  *
- * A key's row may be newer than some of its records. Its context does not always tell, because a node that is alone
- * forgets what it has deleted or overwritten (docs/STORAGE.md, *One node, and a member of a cluster*).
+ * A key's row may be newer than some of its records. Its *mark* says which: those before it are skipped, and all others
+ * are applied (docs/STORAGE.md, *Marks*).
  */
 
 import { ByteReader, TruncatedError } from '../../base/bytes.ts';
@@ -20,20 +20,19 @@ import type { HybridClock } from '../../causality/clock.ts';
 import type { KeyEvent } from '../../crdt/core/event.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
+import type { JournalMark } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { positionOf } from '../../ring/position.ts';
 import { slotOf, slotOfBytes } from '../../ring/slots.ts';
 import { CompactRecord, type JournalRecord, OVERWRITE, readRecord } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import { COLLECTION, HAS_CONTEXT } from '../memory/packed-keys.ts';
 import type { PendingReplay, Shard } from '../memory/shard.ts';
-import { NOT_PACKED } from '../memory/slab.ts';
-import { DIRTY } from '../memory/stored-key.ts';
 import { replayErasure } from '../write/erase.ts';
 import { replayCompact } from '../write/replica-check.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import type { Damage } from './damage.ts';
 import type { KeyCache } from './key-cache.ts';
+import { isInPackedRow, replayOntoUnmarked } from './unmarked-rows.ts';
 
 /** Smaller batches are collected in blocks of this many bytes, so that there are fewer buffers. */
 const BLOCK_BYTES = 1024 * 1024;
@@ -50,6 +49,10 @@ interface ReplayWaiter {
   resolve: () => void;
   reject: (error: unknown) => void;
 }
+
+/** For each key with a row, the place of the first record that the row lacks, or `UNMARKED`. */
+type RowPlaces = ReadonlyMap<string, number>;
+const UNMARKED = -1;
 
 interface PendingPartition {
   db: Database;
@@ -68,6 +71,8 @@ export class Replay {
   private blocks: Buffer[] = [];
   private starts: number[] = [];
   private size = 0;
+  /** The batches, in order, with the places at which they begin and end. */
+  private spans: { seq: number; start: number; end: number }[] = [];
   /** The block that collects small batches, and how much of it is used. */
   private openBlock: Buffer | null = null;
   private openBlockUsed = 0;
@@ -126,6 +131,7 @@ export class Replay {
     const block = this.storeBatch(bytes);
     const start = this.starts[this.starts.length - 1];
     const end = block.end;
+    this.spans.push({ seq, start: start + block.from, end: start + end });
     try {
       for (let at = this.addCompact(block.buf, block.from, end, start); at < end; ) {
         await this.addOther(block.buf, at, start + at, swaps);
@@ -274,6 +280,7 @@ export class Replay {
     if (this.reading || this.keys.partitionsToReplay > 0) return;
     this.blocks = [];
     this.starts = [];
+    this.spans = [];
     this.openBlock = null;
   }
 
@@ -373,6 +380,7 @@ export class Replay {
   private async apply({ db, partition }: PendingPartition, behind: PendingReplay): Promise<void> {
     // an interrupted fold may have written some partitions and not others
     const hasNoRows = behind.complete || (await this.keyCache.hasNoRows(db, partition));
+    const marks = new Map<string, JournalMark>();
     const found = hasNoRows ? [] : await this.keyCache.fetch(db, this.placesOf(behind));
     const isDamaged = this.damage.mayHideKeysOf(db, partition);
     const complete = hasNoRows && !isDamaged;
@@ -383,12 +391,15 @@ export class Replay {
     // all recorded keys with rows are loaded; the others do not exist
     shard.complete = true;
     try {
+      const rows = new Map<string, number>();
       for (const o of found) {
+        const mark = marks.get(o.key);
+        rows.set(o.key, mark === undefined ? UNMARKED : this.placeOf(mark));
         if (shard.has(o.key)) continue;
         this.keys.listener.onLoaded?.(o);
         this.keys.residents.addPackedIfPossible(shard, o);
       }
-      this.applyAll(db, behind.places, complete, isDamaged);
+      this.applyAll(db, behind.places, rows, isDamaged);
       shard.complete = complete;
       this.keys.partitionsToReplay--;
     } catch (error) {
@@ -412,25 +423,45 @@ export class Replay {
     return all.sort().filter((pos, i) => i === 0 || pos !== all[i - 1]);
   }
 
-  /** @param complete the partition has no rows */
-  private applyAll(db: Database, places: Float64Array, complete: boolean, isDamaged: boolean): void {
+  /** The place that divides the records before a mark from the others. The mark's batch may be gone, or not read yet. */
+  private placeOf({ batch, offset }: JournalMark): number {
+    const { spans } = this;
+    let [lo, hi] = [0, spans.length];
+    while (lo < hi) {
+      const mid = (lo + hi) >>> 1;
+      if (spans[mid].seq < batch) lo = mid + 1;
+      else hi = mid;
+    }
+    if (lo === spans.length) return Number.POSITIVE_INFINITY;
+    const { seq, start, end } = spans[lo];
+    return seq === batch ? Math.min(start + offset, end) : start;
+  }
+
+  private applyAll(db: Database, places: Float64Array, rows: RowPlaces, isDamaged: boolean): void {
     const { keys, record } = this;
     const block = new BlockCursor(this.blocks, this.starts);
     for (const place of places) {
       const at = block.seek(place);
       const { buf } = block;
-      if (isDamaged && !this.hasBase(db, buf, at)) continue;
+      const first = rows.size === 0 ? 0 : (rows.get(this.keyAt(buf, at)) ?? 0);
+      if (place < first || (isDamaged && !this.hasBase(db, buf, at))) continue;
+      const isUnmarked = first === UNMARKED;
       if (!record.read(buf, at, buf.length)) {
-        this.applyOther(db, buf, at);
+        this.applyOther(db, buf, at, isUnmarked);
         continue;
       }
-      // an interrupted fold has written it into its key's row
-      if (!complete && this.isSeen(db, buf)) continue;
+      if (isUnmarked && isInPackedRow(keys, db, record, buf)) continue;
       if (record.start === (record.kind === OVERWRITE ? record.from : record.to)) this.forgetTombstone(db, buf, record);
       const left = replayCompact(keys, db, record, buf);
-      if (left !== null) this.applyEvent(db, left.key, left.event);
+      if (left !== null) this.applyEvent(db, left.key, left.event, isUnmarked);
     }
     this.events += places.length;
+  }
+
+  private keyAt(buf: Buffer, at: number): string {
+    const { record } = this;
+    record.skim(buf, at, buf.length);
+    return buf.latin1Slice(record.keyStart, record.keyEnd);
   }
 
   /** A record of a damaged key is passed over, unless it does not depend on what the key was. */
@@ -446,33 +477,14 @@ export class Replay {
     return true;
   }
 
-  /** Does the packed key's context include the present record? */
-  private isSeen(db: Database, buf: Buffer): boolean {
-    const { record } = this;
-    const { packed } = this.keys;
-    const address = packed.find(db.index, buf, record.keyStart, record.keyEnd);
-    if (
-      address === NOT_PACKED ||
-      packed.flags(address) & (COLLECTION | HAS_CONTEXT) ||
-      packed.actor(address) !== record.actor
-    )
-      return false;
-    return record.to > packed.from(address) && record.to <= packed.to(address);
-  }
-
   /** Only a node's own records are in its journal in the order in which they were made. */
   private isOwn(actor: number): boolean {
     return actor === this.keys.actor || actor === this.lastActor;
   }
 
-  private applyEvent(db: Database, key: string, event: KeyEvent): void {
-    const { keys } = this;
-    const o = keys.objectOf(db, key, slotOf(key));
-    const isChanged = o !== null && (o.flags & DIRTY) !== 0;
-    // the row shows the key after it was deleted and made again
-    if (o !== null && !isChanged && this.isOwn(event.actor) && event.to <= o.stampBeforeFirstOf(event.actor)) return;
-    // earlier records may have brought back what this event has removed from the row
-    keys.remoteEvents.replay(db, key, event, isChanged, true);
+  private applyEvent(db: Database, key: string, event: KeyEvent, isUnmarked: boolean): void {
+    if (isUnmarked) replayOntoUnmarked(this.keys, db, key, event, this.isOwn(event.actor));
+    else this.keys.remoteEvents.replay(db, key, event, false, true);
   }
 
   /**
@@ -490,14 +502,14 @@ export class Replay {
     o.actor = o.from = o.to = 0;
   }
 
-  private applyOther(db: Database, buf: Buffer, at: number): void {
+  private applyOther(db: Database, buf: Buffer, at: number, isUnmarked: boolean): void {
     const { keys } = this;
     if (keys.edits.apply(buf, at, this.record.end, null) || keys.sharedStrings.apply(this.record, buf, null)) return;
     const record = readRecord(new ByteReader(buf, at, this.record.end));
     if (record === null || !('key' in record)) throw new TruncatedError();
     if (record.kind === 'event') {
       if (record.event.covers?.size === 0) this.forgetTombstone(db, buf, record.event);
-      this.applyEvent(db, record.key, record.event);
+      this.applyEvent(db, record.key, record.event, isUnmarked);
     } else if (record.kind === 'state')
       keys.remoteEvents.joinState(db, record.key, slotOf(record.key), record.state, false);
     else if (record.kind === 'erasure') replayErasure(keys, db, record.key, record.erasure);

@@ -11,7 +11,7 @@ import { ByteWriter } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
 import { JOURNAL_BATCH_BYTES, JOURNAL_FLUSH_MS, JOURNAL_SYNC_MS } from '../../base/limits.ts';
 import type { Clock, Timer, Timers } from '../../ports/clock.ts';
-import type { Engine, Room, SyncPolicy } from '../../ports/engine.ts';
+import type { Engine, JournalMark, Room, SyncPolicy } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 
 const RETRY_MS = 500;
@@ -136,8 +136,9 @@ export class Journal {
     this.onRecovered();
   }
 
-  /** Adds a batch found at the start to the backlog. */
+  /** Adds a batch found at the start to the backlog. A process that was killed may not have fsynced it. */
   addToBacklog(seq: number, bytes: number): void {
+    this.unsynced = true;
     this.sizes.push({ seq, bytes });
     this.backlogBytes += bytes;
   }
@@ -191,6 +192,16 @@ export class Journal {
   /** The batch that has the latest record. */
   get latestBatch(): number {
     return this.w.pos > 0 ? this.sealed + 1 : this.sealed;
+  }
+
+  /**
+   * A place behind all records so far, and before all later ones. A batch that is under way may still get copies of
+   * later records (`append`), so it does not count as whole before the next one has begun.
+   */
+  get mark(): JournalMark {
+    const { inFlight, w } = this;
+    if (inFlight !== null && w.pos === 0) return { batch: inFlight.seq, offset: inFlight.w.pos };
+    return { batch: this.sealed + 1, offset: w.pos };
   }
 
   /** Bytes that the engine has not stored yet. */
