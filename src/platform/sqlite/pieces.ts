@@ -73,19 +73,24 @@ export const ARE_OF_DATABASE = `id >= ${FIRST_OF_DATABASE} AND id < ${FIRST_OF_N
 export const FIND_OTHER_PIECES = `SELECT 1 FROM pieces WHERE id < ${FIRST_OF_DATABASE}
   UNION ALL SELECT 1 FROM pieces WHERE id >= ${FIRST_OF_NEXT} LIMIT 1`;
 
-/** Columns: db, address. */
-const AT_DIGITS = new Digits([5, ADDRESS_DIGITS]);
-const PIECES_AT = `pieces p ON ${isPieceAt(firstId(AT_DIGITS.columns[0], AT_DIGITS.columns[1]))}`;
-const FIND_TAKEN = `SELECT DISTINCT n FROM ${EACH_ROW} CROSS JOIN ${PIECES_AT}`;
-const DELETE_AT = `DELETE FROM pieces WHERE id IN (SELECT p.id FROM ${EACH_ROW} CROSS JOIN ${PIECES_AT})`;
+/** Columns: db, address, number of the first piece that is meant. */
+const FROM_DIGITS = new Digits([5, ADDRESS_DIGITS, 2]);
+const PIECES_FROM = (([db, address, piece]) => `${EACH_ROW} CROSS JOIN pieces p
+  ON p.id BETWEEN ${firstId(db, address)} + ${piece} AND ${firstId(db, address)} + ${MOST_PIECES - 1}`)(
+  FROM_DIGITS.columns,
+);
+const FIND_TAKEN = `SELECT n FROM ${PIECES_FROM}`;
+const DELETE_FROM = `DELETE FROM pieces WHERE id IN (SELECT p.id FROM ${PIECES_FROM})`;
 const FIND_LAST = `SELECT id / ${STRIDE} % ${ADDRESSES} AS address FROM pieces WHERE ${ARE_OF_DATABASE} ORDER BY id DESC LIMIT 1`;
 
 /** Columns: db, address, number of the piece, its start and length. */
 const PIECE_DIGITS = new Digits([5, ADDRESS_DIGITS, 2, 10, 10]);
-const PUT_PIECES = (([db, address, piece, start, length]) =>
-  `INSERT INTO pieces (id, bytes) SELECT ${firstId(db, address)} + ${piece}, ${part(start, length)} FROM ${EACH_ROW}`)(
+const INTO_PIECES = (([db, address, piece, start, length]) =>
+  `INTO pieces (id, bytes) SELECT ${firstId(db, address)} + ${piece}, ${part(start, length)} FROM ${EACH_ROW}`)(
   PIECE_DIGITS.columns,
 );
+const ADD_PIECES = `INSERT ${INTO_PIECES}`;
+const REPLACE_PIECES = `REPLACE ${INTO_PIECES}`;
 
 // ---------------------------------------------------------------------- writing
 
@@ -103,36 +108,37 @@ export interface LongValue {
 /** Has a database addresses? A row's number of it may be damaged. */
 export const hasAddresses = (db: number) => db >= 0 && db < MAX_DATABASES;
 
-/** Deletes the pieces at these pairs of database and address. */
-export async function deletePieces(file: Handle, addresses: readonly number[][]): Promise<void> {
-  await AT_DIGITS.run(file, DELETE_AT, null, addresses);
+/**
+ * Puts values in place of those at their addresses. One of no length only deletes. A piece that keeps its length moves
+ * no others, so little more than its page is written.
+ */
+export async function replaceValues(file: Handle, bytes: Buffer, values: readonly LongValue[]): Promise<void> {
+  const pieces: number[][] = [];
+  const rests = values.map((value) => [value.db, value.address, cut(value, pieces)]);
+  await FROM_DIGITS.run(file, DELETE_FROM, null, rests);
+  await PIECE_DIGITS.run(file, REPLACE_PIECES, bytes, pieces);
 }
 
-/** Stores values, and gives an address to each that has none. No pieces may be at the addresses of the others. */
-export async function putPieces(file: Handle, bytes: Buffer, values: readonly LongValue[]): Promise<void> {
-  // first, so that their addresses count as taken
-  await insert(
-    file,
-    bytes,
-    values.filter((value) => value.address !== 0),
-  );
-  const fresh = values.filter((value) => value.address === 0);
+/** Stores values, and gives each an address. */
+export async function addValues(file: Handle, bytes: Buffer, values: readonly LongValue[]): Promise<void> {
   await giveHomes(
     file,
-    fresh.filter((value) => value.home !== 0),
+    values.filter((value) => value.home !== 0),
   );
   const last = new Map<number, number>();
-  for (const value of fresh) {
+  for (const value of values) {
     if (value.address !== 0) continue;
     value.address = 1 + (last.get(value.db) ?? (await lastAddress(file, value.db)));
     last.set(value.db, value.address);
   }
-  await insert(file, bytes, fresh);
+  const pieces: number[][] = [];
+  for (const value of values) cut(value, pieces);
+  await PIECE_DIGITS.run(file, ADD_PIECES, bytes, pieces);
 }
 
 async function giveHomes(file: Handle, values: readonly LongValue[]): Promise<void> {
-  const homes = values.map(({ db, home }) => [db, home]);
-  const taken = new Set((await AT_DIGITS.run(file, FIND_TAKEN, null, homes)).map(({ n }) => n));
+  const homes = values.map(({ db, home }) => [db, home, 0]);
+  const taken = new Set((await FROM_DIGITS.run(file, FIND_TAKEN, null, homes)).map(({ n }) => n));
   // whatever their databases: that only costs a value its home
   const given = new Set<number>();
   for (const [n, value] of values.entries()) {
@@ -147,15 +153,15 @@ async function lastAddress(file: Handle, db: number): Promise<number> {
   return Math.max(HOMES, last?.address ?? 0);
 }
 
-async function insert(file: Handle, bytes: Buffer, values: readonly LongValue[]): Promise<void> {
-  const pieces: number[][] = [];
-  for (const { db, address, start, length } of values)
-    for (let at = 0, n = 0; at < length; n++) {
-      const size = nextPieceBytes(length - at);
-      pieces.push([db, address, n, start + at, size]);
-      at += size;
-    }
-  await PIECE_DIGITS.run(file, PUT_PIECES, bytes, pieces);
+/** Adds the numbers of a value's pieces to a list. Returns how many pieces it has. */
+function cut({ db, address, start, length }: LongValue, pieces: number[][]): number {
+  let n = 0;
+  for (let at = 0; at < length; n++) {
+    const size = nextPieceBytes(length - at);
+    pieces.push([db, address, n, start + at, size]);
+    at += size;
+  }
+  return n;
 }
 
 /** As much as fills whole overflow pages, and then the rest in short pieces of equal length. */

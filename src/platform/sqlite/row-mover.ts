@@ -11,7 +11,7 @@ import * as path from 'node:path';
 import type { RowUpgrade } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { DATA_PAGE_BYTES, Handle, isCorrupt } from './files.ts';
-import { firstId, hasAddresses, homeOf, isLong, type LongValue, putPieces } from './pieces.ts';
+import { addValues, firstId, hasAddresses, homeOf, isLong, type LongValue } from './pieces.ts';
 import { ENTRY_NAME, KEY_NAME } from './rows.ts';
 
 /** One step looks at this many rows and moves this many bytes at most, but at least one row. */
@@ -209,7 +209,7 @@ export class RowMover implements RowUpgrade {
     const [{ deleted }] = await file.all<{ deleted: number }>('SELECT changes() AS deleted');
     if (deleted !== values.length || bytes.length !== start)
       throw new Error('SQLITE_CORRUPT: a row is not found again');
-    await putPieces(file, bytes, values);
+    await addValues(file, bytes, values);
     await file.run(
       `UPDATE ${step} SET ${value} = x'', at = ${firstId('db', 'j.value->>1')} FROM json_each(?) j
         WHERE ${step}.rowid = j.value->>0`,

@@ -12,8 +12,8 @@ import {
   ADDRESS_DIGITS,
   ARE_OF_DATABASE,
   addressOf,
+  addValues,
   contentOf,
-  deletePieces,
   deletePiecesOf,
   FIND_OTHER_PIECES,
   firstId,
@@ -22,7 +22,7 @@ import {
   type LongValue,
   lengthOf,
   PIECES_SCHEMA,
-  putPieces,
+  replaceValues,
 } from './pieces.ts';
 
 export const DATA_SCHEMA = `
@@ -98,22 +98,22 @@ const ENTRY_PUTS = entryPuts();
  */
 async function put(file: Handle, table: Puts, bytes: Buffer, rows: number[][]): Promise<void> {
   const { digits, value } = table;
-  const old = await digits.run<{ n: number; address: number }>(file, table.find, bytes, rows);
-  await deletePieces(
-    file,
-    old.map(({ n, address }) => [rows[n][0], address]),
-  );
-  const long = new Map<number, LongValue>();
+  const found = await digits.run<{ n: number; address: number }>(file, table.find, bytes, rows);
+  const old = new Map(found.map(({ n, address }) => [n, address]));
+  const values: (LongValue & { row: number[] })[] = [];
   rows.forEach((row, n) => {
-    const length = row[value + 1];
-    if (isLong(table.nameBytes(row), length))
-      long.set(n, { db: row[0], start: row[value], length, home: table.homeOf(row[1]), address: 0 });
+    const length = isLong(table.nameBytes(row), row[value + 1]) ? row[value + 1] : 0;
+    const address = old.get(n) ?? 0;
+    if (length > 0 || address > 0)
+      values.push({ row, db: row[0], start: row[value], length, home: table.homeOf(row[1]), address });
   });
-  for (const { n, address } of old) if (long.has(n)) long.get(n)!.address = address;
-  await putPieces(file, bytes, [...long.values()]);
-  for (const [n, { address }] of long) {
-    rows[n][value + 1] = 0;
-    rows[n][rows[n].length - 1] = address;
+  const [kept, fresh] = [values.filter(({ address }) => address > 0), values.filter(({ address }) => address === 0)];
+  await replaceValues(file, bytes, kept);
+  await addValues(file, bytes, fresh);
+  for (const { row, length, address } of values) {
+    if (length === 0) continue;
+    row[value + 1] = 0;
+    row[row.length - 1] = address;
   }
   await digits.run(file, table.put, bytes, rows);
 }
