@@ -94,11 +94,15 @@ export interface Backup {
   end(): Promise<void>;
 }
 
-/** The work of bringing rows of an earlier release into the present form. It goes on by itself. */
+/** The work of bringing rows of an earlier release into the present form. */
 export interface RowUpgrade {
   readonly state: 'done' | 'running' | 'waiting for room' | 'failing';
   /** Rows that were moved since the start. */
   readonly rows: number;
+  /** From now on it goes on by itself. A second call does nothing. */
+  start(): void;
+  /** The file's structure is damaged, so nothing more must be written into it. */
+  giveUp(): void;
 }
 
 export interface Engine {

@@ -1,7 +1,7 @@
 /**
  * The scrub reads all rows and checks them, so that damage is found while good copies exist, and before a client needs
  * the key (`store/disk/damage`). It runs after a start and once a day. A small file is checked before the server
- * serves.
+ * serves. The upgrade of an earlier release's rows begins when the structure of the file has been found sound.
  */
 import { BYTE_DATABASES, SCRUB_MS, SCRUB_PAGE_ROWS, SCRUB_REST } from '../base/limits.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
@@ -70,6 +70,8 @@ export class Scrub {
     try {
       const found = await engine.verify();
       if (found !== null) damage.fileIsDamaged(found);
+      if (damage.fileDamage !== null) engine.upgrade?.giveUp();
+      else engine.upgrade?.start();
       // no cluster has more databases, so the others have no tombstones
       const mayHaveRows = (db: Database) => db.index < BYTE_DATABASES || db.keys > 0;
       for (const db of (await engine.isEmpty()) ? [] : keys.databases.filter(mayHaveRows))

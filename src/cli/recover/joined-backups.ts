@@ -58,7 +58,7 @@ async function foldBackup(backup: string, work: string | undefined, log: Log): P
     const { nodeId, clusterId } = store.identity;
     const { databasesByNumber: names } = store.keys;
     const databases = store.keys.databases.map((db) => ({ floor: db.floor, keys: db.keys, number: names.indexOf(db) }));
-    const engine = new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES, leavesOldRows: true });
+    const engine = new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES });
     await engine.open();
     const ring = await engine.getMeta('ring');
     const layout = ring === null || ring.length === 0 ? undefined : Ring.decode(new ByteReader(ring))?.layout;

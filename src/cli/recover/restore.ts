@@ -47,7 +47,7 @@ export async function restore(backup: string, directory: string): Promise<void> 
 async function checkAndMark(directory: string): Promise<void> {
   const damage: string[] = [];
   const log: Log = { debug() {}, info() {}, warn() {}, error: (_, message) => void damage.push(message) };
-  const engine = new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES, leavesOldRows: true });
+  const engine = new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES });
   try {
     await engine.open();
     await engine.readJournal(async () => {});

@@ -145,8 +145,7 @@ async function databasesIn(engine: SqliteEngine): Promise<number> {
 }
 
 async function openStore(directory: string, log: Log): Promise<Store> {
-  const make = () =>
-    new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES, isSalvage: true, leavesOldRows: true });
+  const make = () => new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES, isSalvage: true });
   const first = make();
   let databases: number;
   try {

@@ -78,8 +78,6 @@ export interface SqliteOptions {
   cacheBytes: number;
   /** The directory is a copy that is being read out: a damaged named value is logged, and counts as missing. */
   isSalvage?: boolean;
-  /** Rows of an earlier release stay where they are (`row-mover`): the files are only open for a moment, or a copy. */
-  leavesOldRows?: boolean;
 }
 
 /**
@@ -188,7 +186,6 @@ export class SqliteEngine implements Engine {
       `PRAGMA query_only = 1; PRAGMA cell_size_check = 1; PRAGMA busy_timeout = 5000; PRAGMA cache_size = -${Math.ceil(this.options.cacheBytes / 4096)}; PRAGMA mmap_size = 0`,
     );
     await this.upgrade.open();
-    if (!this.options.leavesOldRows) this.upgrade.start();
   }
 
   /** Files of early releases never return empty pages to the system. Small ones are rewritten so that they do. */
@@ -486,7 +483,9 @@ export class SqliteEngine implements Engine {
   }
 
   private noteError(error: unknown): unknown {
-    if (isCorrupt(error)) this.onDamage?.((error as Error).message);
+    if (!isCorrupt(error)) return error;
+    this.upgrade.giveUp();
+    this.onDamage?.((error as Error).message);
     return error;
   }
 

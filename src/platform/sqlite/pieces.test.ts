@@ -26,9 +26,8 @@ const freshDirectory = () => fs.mkdtempSync(path.join(base, 'd-'));
 const dataOf = (directory: string) => path.join(directory, 'data.db');
 const sizeOf = (directory: string) => fs.statSync(dataOf(directory)).size;
 
-/** Its upgrade goes on only when the test says so. */
 async function open(directory: string, log = new QuietLog()): Promise<SqliteEngine> {
-  const engine = new SqliteEngine({ directory, log, cacheBytes: 16 * MB, leavesOldRows: true });
+  const engine = new SqliteEngine({ directory, log, cacheBytes: 16 * MB });
   await engine.open();
   return engine;
 }
@@ -332,14 +331,17 @@ test('rows that are out of order are not moved', async () => {
   await engine.close();
 });
 
-test('the upgrade goes on by itself, and the log tells of its start and its end', async () => {
+test('the upgrade goes on by itself, leaves a huge value where it is, and the log tells of its start and its end', async () => {
   const { directory } = await oldDirectory(4, true);
   const log = new QuietLog();
-  const engine = new SqliteEngine({ directory, log, cacheBytes: 16 * MB });
-  await engine.open();
+  const engine = await open(directory, log);
+  await engine['data'].exec(`INSERT INTO entries VALUES (0, 9, x'6b', x'', zeroblob(8), 1, zeroblob(${9 * MB}), NULL)`);
+  engine.upgrade.start();
   while (engine.upgrade.state === 'running') await new Promise((resolve) => setTimeout(resolve, 20));
   assert.equal(engine.upgrade.state, 'done');
   assert.ok(engine.upgrade.rows > 400);
   assert.match(JSON.stringify(log.lines), /upgraded in the background.*are upgraded/);
+  assert.equal((await engine.entries(0, 9, 'k'))[0].payload.length, 9 * MB);
   await engine.close();
+  assert.deepEqual(await longRowsIn(directory), [{ key: Buffer.from('k') }]);
 });

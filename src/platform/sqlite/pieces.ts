@@ -7,7 +7,6 @@
  *
  * Pieces have no checksum and no name. The row's checksum covers them, so a bad or missing piece is damage of its key.
  */
-import { MAX_DATABASES } from '../../base/limits.ts';
 import { POSITIONS } from '../../ring/position.ts';
 import { Digits, EACH_ROW, part } from './digits.ts';
 import type { Handle } from './files.ts';
@@ -34,6 +33,7 @@ const STRIDE = 3 * MOST_PIECES;
 /**
  * The addresses of a database. Up to `HOMES` they follow the places, so that the values of keys are in the order of
  * their rows. The others are given out in turn: to entries, and to a key whose home is taken. 0 is no address.
+ * With `MAX_DATABASES` the ids just fit into 63 bits.
  */
 const ADDRESSES = 2 ** 43;
 const HOMES = ADDRESSES / 2;
@@ -104,9 +104,6 @@ export interface LongValue {
   /** 0 until it has one. */
   address: number;
 }
-
-/** Has a database addresses? A row's number of it may be damaged. */
-export const hasAddresses = (db: number) => db >= 0 && db < MAX_DATABASES;
 
 /**
  * Puts values in place of those at their addresses. One of no length only deletes. A piece that keeps its length moves

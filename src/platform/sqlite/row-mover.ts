@@ -8,20 +8,23 @@
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { MAX_DATABASES } from '../../base/limits.ts';
 import type { RowUpgrade } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
-import { DATA_PAGE_BYTES, Handle, isCorrupt } from './files.ts';
-import { addValues, firstId, hasAddresses, homeOf, isLong, type LongValue } from './pieces.ts';
+import { DATA_PAGE_BYTES, Handle } from './files.ts';
+import { addValues, firstId, homeOf, isLong, type LongValue } from './pieces.ts';
 import { ENTRY_NAME, KEY_NAME } from './rows.ts';
 
 /** One step looks at this many rows and moves this many bytes at most, but at least one row. */
 const STEP_ROWS = 1000;
 const STEP_BYTES = 1024 * 1024;
-/** Or it returns this many empty pages. */
+/** A longer value stays in its row until it is written again: it wastes little, and a move holds several copies. */
+const MOST_VALUE_BYTES = 8 * 1024 * 1024;
+/** In the end each step returns this many empty pages. */
 const STEP_PAGES = 500;
 /** After a step it rests this many times as long as it worked. */
 const REST = 2;
-/** It waits this many ms before the first step and for room, and that many after a failure. */
+/** It waits this many ms for room, and that many after a failure. */
 const WAIT_MS = 1000;
 const RETRY_MS = 10_000;
 /** A step needs this many times its bytes on the disk, and leaves that many bytes to others. */
@@ -38,18 +41,34 @@ interface Table {
   columns: string[];
   nameBytes: string;
   value: string;
+  /** The other columns, without `at`. */
+  others: string[];
   homeOf(pos: number): number;
 }
 
 const TABLES: Table[] = [
-  { name: 'keys', columns: KEY_NAME, nameBytes: 'length(key)', value: 'state', homeOf },
-  { name: 'entries', columns: ENTRY_NAME, nameBytes: 'length(key) + length(field)', value: 'payload', homeOf: () => 0 },
+  {
+    name: 'keys',
+    columns: KEY_NAME,
+    nameBytes: 'length(key)',
+    value: 'state',
+    others: ['deadline', 'spread', 'crc', 'mark_batch', 'mark_offset'],
+    homeOf,
+  },
+  {
+    name: 'entries',
+    columns: ENTRY_NAME,
+    nameBytes: 'length(key) + length(field)',
+    value: 'payload',
+    others: [],
+    homeOf: () => 0,
+  },
 ];
 
-/** A row of a step. A damaged one may have anything in its columns: it then has -1 as `db`, and stays where it is. */
+/** A row of a step. One that must stay as it is has 0 for all: a damaged one may have anything in its columns. */
 interface Found {
-  db: number;
-  pos: number;
+  inDb: number;
+  place: number;
   nameBytes: number;
   bytes: number;
 }
@@ -73,7 +92,10 @@ export class RowMover implements RowUpgrade {
   private readonly log: Log;
   private readonly onError: (error: unknown) => void;
 
-  /** @param file the connection that writes rows */
+  /**
+   * @param file the connection that writes rows
+   * @param onError it calls `giveUp` if the error shows damage
+   */
   constructor(file: Handle, log: Log, onError: (error: unknown) => void) {
     this.file = file;
     this.log = log;
@@ -81,14 +103,18 @@ export class RowMover implements RowUpgrade {
   }
 
   async open(): Promise<void> {
-    this.isStopped = false;
     if ((await this.file.all("SELECT 1 FROM sqlite_master WHERE name = 'moving'")).length > 0) this.state = 'running';
   }
 
   start(): void {
-    if (this.state === 'done') return;
+    if (this.state === 'done' || this.isStopped || this.timer !== undefined) return;
     this.log.info({}, 'data.db is from an earlier release: its rows are upgraded in the background');
-    this.stepAfter(WAIT_MS);
+    this.stepAfter(0);
+  }
+
+  giveUp(): void {
+    if (this.state !== 'done') this.state = 'failing';
+    void this.stop();
   }
 
   /** Resolves when no step runs. The next start goes on from there. */
@@ -109,8 +135,7 @@ export class RowMover implements RowUpgrade {
           this.log.error({ error: String(error) }, 'the upgrade of data.db was interrupted');
         this.state = 'failing';
         this.onError(error);
-        // nothing more is written into a damaged file
-        if (!isCorrupt(error)) this.stepAfter(RETRY_MS);
+        this.stepAfter(RETRY_MS);
       }
     }, ms).unref();
   }
@@ -130,7 +155,7 @@ export class RowMover implements RowUpgrade {
       if (!hadRoom && this.state !== 'waiting for room')
         this.log.warn({ freeBytes: bavail * bsize }, 'the upgrade of data.db waits for room on the disk');
       if (!hadRoom) this.state = 'waiting for room';
-      else if ((this.state as RowUpgrade['state']) !== 'done') this.state = 'running';
+      else if (!this.isStopped) this.state = 'running';
       return hadRoom ? performance.now() - began : null;
     });
   }
@@ -141,11 +166,13 @@ export class RowMover implements RowUpgrade {
     const { name, columns, value } = table;
     const next = `FROM ${name} WHERE (${columns}) > (SELECT ${columns} FROM moving WHERE name = '${name}')
       ORDER BY ${columns} LIMIT ?`;
-    const isSound = `typeof(db) = 'integer' AND typeof(pos) = 'integer' AND typeof(${value}) = 'blob'
-      AND db < ${2 ** 31} AND pos BETWEEN 0 AND ${Number.MAX_SAFE_INTEGER} AND at IS NULL`;
+    const mayMove = `typeof(db) = 'integer' AND db BETWEEN 0 AND ${MAX_DATABASES - 1}
+      AND typeof(pos) = 'integer' AND pos BETWEEN 0 AND ${Number.MAX_SAFE_INTEGER}
+      AND typeof(${value}) = 'blob' AND length(${value}) <= ${MOST_VALUE_BYTES} AND at IS NULL`;
+    const of = (column: string) => `iif(${mayMove}, ${column}, 0)`;
     const found = await file.all<Found>(
-      `SELECT iif(${isSound}, db, -1) AS db, iif(${isSound}, pos, 0) AS pos, ${table.nameBytes} AS nameBytes,
-        length(${value}) AS bytes FROM (SELECT * ${next})`,
+      `SELECT ${of('db')} AS inDb, ${of('pos')} AS place, ${of(table.nameBytes)} AS nameBytes,
+        ${of(`length(${value})`)} AS bytes ${next}`,
       STEP_ROWS,
     );
     if (found.length === 0) {
@@ -160,7 +187,8 @@ export class RowMover implements RowUpgrade {
     if (count === 0) return false;
     await file.exec(`CREATE TEMP TABLE IF NOT EXISTS step_${name} AS SELECT * FROM ${name} WHERE 0; BEGIN IMMEDIATE`);
     try {
-      await file.run(`INSERT INTO step_${name} SELECT * ${next}`, count);
+      const copied = [...columns, ...table.others];
+      await file.run(`INSERT INTO step_${name} (${copied}, ${value}) SELECT ${copied}, ${of(value)} ${next}`, count);
       await this.advance(table, count);
       const moved = await this.moveLongValues(table, found.slice(0, count));
       await file.exec(`DELETE FROM step_${name}; COMMIT`);
@@ -194,8 +222,8 @@ export class RowMover implements RowUpgrade {
     const rowids: number[] = [];
     const values: LongValue[] = [];
     let start = 0;
-    for (const [i, { db, pos, nameBytes, bytes }] of found.entries()) {
-      if (!hasAddresses(db) || !isLong(nameBytes, bytes)) continue;
+    for (const [i, { inDb: db, place: pos, nameBytes, bytes }] of found.entries()) {
+      if (!isLong(nameBytes, bytes)) continue;
       rowids.push(i + 1);
       values.push({ db, start, length: bytes, home: table.homeOf(pos), address: 0 });
       start += bytes;
@@ -230,6 +258,7 @@ export class RowMover implements RowUpgrade {
     } else if (empty > pages / 4) await this.rewrite(pages - empty, mostBytes);
     await file.exec('DROP TABLE moving; PRAGMA wal_checkpoint(PASSIVE)');
     this.state = 'done';
+    this.isStopped = true;
     this.log.info({ rows: this.rows }, 'the rows of data.db are upgraded');
     return true;
   }

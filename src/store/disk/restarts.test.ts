@@ -6,6 +6,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
+import type { RowBatch } from '../../ports/engine.ts';
 import { runs } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
@@ -19,6 +20,20 @@ import { applyRecord } from '../write/replica-check.ts';
 /** Keeps the batches that folds have asked it to drop, until `catchUp`. */
 class LateEngine extends MemoryEngine {
   private readonly asked: number[] = [];
+  /** Rows are written as by earlier releases. */
+  omitsMarks = false;
+  /** Called before the keys of a fold are encoded, and after that. */
+  duringFold = () => {};
+
+  override async beginRows(): Promise<void> {
+    this.duringFold();
+    await super.beginRows();
+  }
+
+  override writeRows(batch: RowBatch): Promise<void> {
+    this.duringFold();
+    return super.writeRows(this.omitsMarks ? { ...batch, puts: batch.puts.map((row) => row.slice(0, 8)) } : batch);
+  }
 
   override async dropJournal(upTo: number): Promise<void> {
     this.asked.push(upTo);
@@ -62,6 +77,8 @@ class Node {
   private written = 0;
   /** The context of the last `DGET k`. */
   private token = '';
+  /** The latest write. */
+  private last = 'GET k';
 
   constructor(way: Way) {
     this.way = way;
@@ -119,10 +136,32 @@ class Node {
     return this.side.state('k').context.size;
   }
 
+  private filled(line: string): string {
+    return line
+      .replaceAll('#', () => String(++this.written))
+      .replace(' CONTEXT', this.token === '' ? '' : ` CONTEXT ${this.token}`);
+  }
+
+  /** During a busy one the latest write comes again and again, so that rows have a part of a batch. */
+  private async fold(kind: string): Promise<void> {
+    const { engine, side } = this;
+    engine.omitsMarks = kind === 'old fold';
+    let left = kind === 'busy fold' ? 3 : 0;
+    engine.duringFold = () => {
+      try {
+        if (left-- > 0) side.reply(this.filled(this.last));
+      } catch (error) {
+        if (error !== MISS) throw error;
+      }
+    };
+    await this.during(side.store.fold.drain());
+    left = 0;
+  }
+
   async step(line: string): Promise<void> {
     const { store } = this.side;
     if (line === 'restart' || line === 'restore') await this.restart(line === 'restore');
-    else if (line === 'fold') await this.during(store.fold.drain());
+    else if (line.endsWith('fold')) await this.fold(line);
     else if (line === 'drop') await this.engine.catchUp();
     else if (line === 'flush') store.keys.wholeDatabases.flush(store.keys.databases[0]);
     else if (line === 'wait') await this.time.advance(30);
@@ -130,10 +169,8 @@ class Node {
       const reply = await this.reply(line);
       if (Array.isArray(reply)) this.token = reply[0];
     } else {
-      const filled = line
-        .replaceAll('#', () => String(++this.written))
-        .replace(' CONTEXT', this.token === '' ? '' : ` CONTEXT ${this.token}`);
-      const reply = String(await this.reply(filled));
+      this.last = line;
+      const reply = String(await this.reply(this.filled(line)));
       if (/^[A-Z]{3,} /.test(reply)) assert.match(reply, REFUSALS);
     }
   }
@@ -169,7 +206,7 @@ const OF_ANY_TYPE = [
   'RENAME k other',
   'COPY other k REPLACE',
 ];
-const EVENTS = ['fold', 'fold', 'fold', 'drop', 'wait', 'restart', 'restore']
+const EVENTS = ['fold', 'busy fold', 'old fold', 'drop', 'wait', 'restart', 'restore']
   .flatMap((event) => [event, event])
   .concat('flush');
 
@@ -190,7 +227,7 @@ const lines = fc
 const FAILED_ONCE: string[][] = [
   ['RPUSH k #', 'LPOP k', 'RPUSH k #', 'fold'],
   ['SET k #', 'restore', 'SET k #', 'fold'],
-];
+].flatMap((all) => [all, all.with(-1, 'old fold')]);
 
 for (const [name, way] of Object.entries(WAYS))
   test(`a start shows what was shown before it, ${name}`, async () => {
