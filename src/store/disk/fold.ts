@@ -191,6 +191,8 @@ export class Fold {
 
   /** Folds everything that exists now. Resolves when it is in rows, and rejects if the disk refuses. */
   async drain(): Promise<void> {
+    // only the journal has what is not replayed yet
+    if (this.keys.partitionsToReplay > 0) await this.keys.catchUpAll();
     // the running fold does not rest any more either
     this.politeBytes = 0;
     while (this.running) await new Promise<void>((resolve) => this.idle.push(resolve));
@@ -435,7 +437,8 @@ export class Fold {
       this.sliceMs = this.clock.monotonic();
       this.sliceCommands = this.commands();
       await this.journal.flush();
-      if (this.journal.hasErasure) await this.journal.sync(true);
+      // a power cut must not leave rows that are ahead of the journal: a deleted key has no mark that would say so
+      await this.journal.sync(true);
       meta.names = this.keys.databasesByNumber.map((db) => db.index);
       meta.swapsUpTo = this.journal.committed;
       for (let i = start; i < end; i++) this.updateRowCounts(meta, list[i], rowFlags[i - start]);
@@ -590,7 +593,8 @@ export class Fold {
     const leaves = spread ? this.collectEntries(o) : null;
     const state = w.pos;
     encodeObject(w, o, spread, leaves?.rows);
-    batch.puts.push([...at, rowDeadline(o), state, w.pos - state, spread ? 1 : 0]);
+    const { mark } = this.journal;
+    batch.puts.push([...at, rowDeadline(o), state, w.pos - state, spread ? 1 : 0, mark.batch, mark.offset]);
     return ROW_EXISTS | (o.type !== NONE ? ROW_LIVE : 0) | (o.type !== NONE && o.deadline !== 0 ? ROW_EXPIRES : 0);
   }
 

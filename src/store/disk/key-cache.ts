@@ -16,7 +16,7 @@ import { NONE } from '../../crdt/core/kinds.ts';
 import { encodeState, itemsOfState, type SpreadState, StateEncoder } from '../../crdt/state/encoding.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { Timers } from '../../ports/clock.ts';
-import type { Engine, KeyRow } from '../../ports/engine.ts';
+import type { Engine, JournalMark, KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../../ring/position.ts';
 import { SLOTS } from '../../ring/slots.ts';
@@ -381,8 +381,9 @@ export class KeyCache {
   /**
    * Reads the rows at these places into objects that are in no partition yet. The partition must be behind, so that
    * nothing else loads them. Damaged rows are left out.
+   * @param marks gets those of the rows, by key
    */
-  async fetch(db: Database, places: Float64Array): Promise<StoredKey[]> {
+  async fetch(db: Database, places: Float64Array, marks: Map<string, JournalMark>): Promise<StoredKey[]> {
     const found: StoredKey[] = [];
     for (let at = 0; at < places.length; at += FETCH_KEYS) {
       const flat: number[] = [];
@@ -390,7 +391,10 @@ export class KeyCache {
       for (const row of await this.rowsAt(flat)) {
         const o = this.objectOf(row, slotOfPosition(row.pos), await readEntries(this.engine, row));
         if (o === null || isMisplaced(row)) this.damage.noteDamagedRow(row);
-        else if (o.flags & ROW_EXISTS) found.push(o);
+        else if (o.flags & ROW_EXISTS) {
+          found.push(o);
+          if (row.mark !== undefined) marks.set(row.key, row.mark);
+        }
       }
       this.loads += flat.length >> 1;
     }

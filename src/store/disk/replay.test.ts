@@ -395,3 +395,10 @@ test('a stop ends the replay, and the next start has everything', async () => {
   const again = await open(left(killed), time);
   for (let k = 0; k < KEYS; k++) assert.equal(await command(again, time, () => shown(again, k)), 'v', name(k));
 });
+
+test('a fold that is asked for during the replay drops no batch that is not applied yet', async () => {
+  const { store, engine, time } = await behind();
+  await until(store.fold.drain(), time);
+  const again = await open(left(engine), time);
+  for (let k = 0; k < KEYS; k++) assert.equal(await command(again, time, () => shown(again, k)), 'v2', name(k));
+});

@@ -381,7 +381,7 @@ export class Replay {
     // an interrupted fold may have written some partitions and not others
     const hasNoRows = behind.complete || (await this.keyCache.hasNoRows(db, partition));
     const marks = new Map<string, JournalMark>();
-    const found = hasNoRows ? [] : await this.keyCache.fetch(db, this.placesOf(behind));
+    const found = hasNoRows ? [] : await this.keyCache.fetch(db, this.placesOf(behind), marks);
     const isDamaged = this.damage.mayHideKeysOf(db, partition);
     const complete = hasNoRows && !isDamaged;
     const shard = behind.keysBeforeFlush ?? db.shards[partition];

@@ -48,8 +48,6 @@ export class Journal {
   whenDecided: () => Promise<boolean> | null = () => null;
   /** The number of fsyncs, and the duration of the last one in ms, for INFO and LATENCY. */
   syncs = 0;
-  /** It may hold an erasure. That is only replayed exactly with all later records that the rows show. */
-  hasErasure = false;
 
   /** Why the disk takes no writes, or null. */
   private refusal: string | null = null;
@@ -141,10 +139,6 @@ export class Journal {
     this.unsynced = true;
     this.sizes.push({ seq, bytes });
     this.backlogBytes += bytes;
-  }
-
-  noteErasure(): void {
-    this.hasErasure = this.unsynced = true;
   }
 
   /** Called at the end of each tick. Returns the batch that replies of this tick must wait for; 0 for none. */

@@ -57,7 +57,6 @@ export function erase(keys: WritableKeyspace, changes: readonly UndoRecord[], dr
     left.rememberedRemovals = s.rememberedRemovals;
     for (const e of changes.flatMap((c) => c.displaced)) if (s.find(e.field, e.actor, e.hlc)) left.insert(copyEntry(e));
     recordErasure(keys.journal.w, db.index, key, { seen, added: made, remainder: left });
-    keys.journal.noteErasure();
   } else {
     // a join would not bring anything back
     recordForget(keys.journal.w, db.index, key);
@@ -69,7 +68,6 @@ export function erase(keys: WritableKeyspace, changes: readonly UndoRecord[], dr
 }
 
 export function replayErasure(keys: WritableKeyspace, db: Database, key: string, erasure: Erasure): void {
-  keys.journal.noteErasure();
   dropBelowFloor(erasure.remainder, db.floor);
   if (erasure.seen.highest() <= db.floor) return;
   const o = keys.ensureObject(db, key, slotOf(key));

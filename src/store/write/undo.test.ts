@@ -676,11 +676,9 @@ test('a start finds a large key as it was, whatever has been erased or dropped a
           await store();
           disk.keepsBatches = move === 'halfFold';
           await node.time.until(own.fold.drain(), 1000);
-          // after a power cut the rows must not be ahead of a journal with an erasure
-          if (own.journal.hasErasure) {
-            const { started } = await restarted(Math.max(disk.synced, disk.appended - 1 - (n % 3)));
-            assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
-          }
+          // after a power cut the rows must not be ahead of the journal
+          const { started } = await restarted(Math.max(disk.synced, disk.appended - 1 - (n % 3)));
+          assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
         } else {
           await store();
           const { next, started } = await restarted(Number.POSITIVE_INFINITY);
