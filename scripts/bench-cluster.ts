@@ -4,7 +4,7 @@
  *
  *   npm run bench:cluster                      everything (some 15 minutes); `npm run build` comes first
  *   npm run bench:cluster -- --quick           about two minutes: fewer requests and keys, one round
- *   npm run bench:cluster -- --only rates      some of: rates sizes latency converge faults join
+ *   npm run bench:cluster -- --only rates      some of: rates sizes latency converge faults split join
  *   npm run bench:cluster -- --rounds 5        rounds of the rate rows (default 3)
  *   npm run bench:cluster -- --check           exit code 1 when a floor is missed
  *
@@ -112,8 +112,8 @@ async function redisTurn(): Promise<Measured[]> {
   }
 }
 
-async function withCluster<T>(use: (cluster: TestCluster) => Promise<T>): Promise<T> {
-  const cluster = await TestCluster.start(NODES, ...POLICY);
+async function withCluster<T>(use: (cluster: TestCluster) => Promise<T>, nodes = NODES): Promise<T> {
+  const cluster = await TestCluster.start(nodes, ...POLICY);
   try {
     return await use(cluster);
   } finally {
@@ -327,6 +327,50 @@ const faults = () =>
       missed.push('clients keep less than half of the calm rate while a node is lost');
   });
 
+// ---------------------------------------------------------------------- five nodes, cut into three and two
+
+const SPLIT_NODES = 5;
+const SPLIT_CLIENTS_PER_NODE = 4;
+const SPLIT_MS = quick ? 4000 : 8000;
+
+/** Processor time in us that these nodes have used so far, and the messages that they have sent. */
+async function effortOf(side: TestCluster['members']): Promise<{ us: number; messages: number }> {
+  const each = await Promise.all(side.map((m) => m.info('everything')));
+  const sum = (name: string) => each.reduce((all, fields) => all + Number(fields.get(name) ?? Number.NaN), 0);
+  return { us: (sum('used_cpu_user') + sum('used_cpu_sys')) * 1e6, messages: sum('bus_frames_out') };
+}
+
+/** Measures the clients of each side, before and after the links between the sides are cut. */
+const split = () =>
+  withCluster(async (cluster) => {
+    const sides = [cluster.members.slice(0, 3), cluster.members.slice(3)];
+    const ports = sides.map((side) => side.map((m) => m.port));
+    const crowds = await Promise.all(ports.map((x) => Crowd.start(x, x.length * SPLIT_CLIENTS_PER_NODE)));
+    const measure = async (i: number) => {
+      const before = await effortOf(sides[i]);
+      crowds[i].stretch();
+      await sleep(SPLIT_MS);
+      const stretch = crowds[i].stretch();
+      const after = await effortOf(sides[i]);
+      const commands = (stretch.perSecond * SPLIT_MS) / 1000;
+      const [us, messages] = [(after.us - before.us) / commands, (after.messages - before.messages) / commands];
+      return { stretch, cost: `${us.toFixed(0)} us, ${messages.toFixed(1)} messages` };
+    };
+    await sleep(SPLIT_MS);
+    const calm = await Promise.all([measure(0), measure(1)]);
+    for (const a of sides[0]) for (const b of sides[1]) await a.call('DYNAMO', 'LINKS', 'CUT', b.id);
+    await sleep(SPLIT_MS / 2);
+    const apart = await Promise.all([measure(0), measure(1)]);
+    for (const crowd of crowds) crowd.end();
+    sides.forEach(({ length }, i) => {
+      stretchRow(`clients of ${length} of five nodes, all healthy`, calm[i].stretch, calm[i].stretch);
+      row('... a command costs these nodes', calm[i].cost, '', '');
+      const share = stretchRow('... cut from the others', apart[i].stretch, calm[i].stretch);
+      row('... a command costs these nodes', apart[i].cost, '', '');
+      if (share < FAULT_FLOOR) missed.push(`the side of ${length} nodes keeps less than half of its rate`);
+    });
+  }, SPLIT_NODES);
+
 // ---------------------------------------------------------------------- a fourth node
 
 /** Bytes that the nodes have sent to each other. Only received bytes are counted, so each counts once. */
@@ -376,6 +420,7 @@ try {
   if (wants('latency')) await latency();
   if (wants('converge')) await converge();
   if (wants('faults')) await faults();
+  if (wants('split')) await split();
   if (wants('join')) await join();
 } finally {
   await killLeftovers();

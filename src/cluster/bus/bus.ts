@@ -18,8 +18,7 @@ import { CLOSE_TEXTS, type Hello, KIND_PING, type Versions } from './handshake.t
 import type { Link } from './link.ts';
 import type { Reason } from './link-policy.ts';
 import { LinkSetup } from './link-setup.ts';
-import { DOWN, HANDSHAKING, PROVEN, UP, type Wire } from './wire.ts';
-import { WireBuffers } from './wire-buffers.ts';
+import { DOWN, HANDSHAKING, PROVEN, UP, type Wire, WireBuffers } from './wire.ts';
 
 /** A link that has been silent for this long is asked for a sign of life, and later given up, in ms. */
 export const LINK_PING_MS = 2000;
@@ -284,7 +283,7 @@ export class Bus {
 
   // ------------------------------------------------------------------ time
 
-  /** Asks silent links for a sign of life, and gives up those that give none. */
+  /** Asks silent links that do not rest for a sign of life, and gives up those that give none. */
   private sweep(): void {
     const now = this.options.clock.monotonic();
     // this node itself stood still: what has arrived since has not been read yet
@@ -292,7 +291,7 @@ export class Bus {
     this.lastSweepAt = now;
     for (const wire of [...this.linksByNode.values()]) {
       if (wire.isMuted) continue;
-      wire.silentSweeps = stalled ? 1 : wire.silentSweeps + 1;
+      wire.silentSweeps = stalled || wire.isResting ? 1 : wire.silentSweeps + 1;
       if (wire.silentSweeps * SWEEP_MS > LINK_DEAD_MS) {
         this.options.log.warn(
           { node: wire.nodeId, address: wire.address },

@@ -1,9 +1,10 @@
 /**
  * Failure detection (paper 4.8.3): this node's own opinion of each peer, based on what happens to its requests.
  *
- * Nobody is told and nobody is asked. A peer counts as failed here when it does not answer this node, even if it
- * answers others. While there is traffic, the traffic is the detector; heartbeats are only sent where there is none. A
- * failed peer is tried again from time to time, more and more rarely, and one answer brings it back.
+ * Nobody else's opinion counts. A peer counts as failed here when it does not answer this node, even if it
+ * answers others. While there is traffic, the traffic is the detector; heartbeats are only sent where there is none, and
+ * only to peers that are watched (`watch-list`). A failed peer is tried again from time to time, more and more rarely,
+ * and one answer brings it back.
  *
  *     alive    answers in time
  *     suspect  a request has timed out: requests are still sent, but nobody waits for this peer alone
@@ -135,6 +136,14 @@ export class FailureDetector {
     return this.changeState(id, p, 'alive');
   }
 
+  /** The peer rests (`watch-list`): it counts as heard, and is asked as soon as it is watched again. */
+  onRest(id: string, now: number): void {
+    const p = this.peers.get(id);
+    if (p === undefined) return;
+    p.lastHeard = now;
+    p.nextProbe = now + 1;
+  }
+
   /** A request sent at `sentAt` was not answered in time. */
   onTimeout(id: string, now: number, sentAt: number): StateChange[] {
     const p = this.peers.get(id);
@@ -223,7 +232,7 @@ export class FailureDetector {
     return now - (this.lastTick ?? now) > STALL_MS || now - this.excusedBefore < withinMs;
   }
 
-  /** When anything last arrived from the peer; null for an unknown one. */
+  /** When anything last arrived from the peer, or it last rested; null for an unknown one. */
   heardAt(id: string): number | null {
     return this.peers.get(id)?.lastHeard ?? null;
   }

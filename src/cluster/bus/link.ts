@@ -15,6 +15,10 @@ export interface Link {
   readonly local: string;
   /** The address that was dialled; for an accepted link, the one that the peer announces. */
   readonly address: string;
+  /** Set by `send` for a message that is more than upkeep, and cleared by `watch-list`. */
+  hasCarriedWork: boolean;
+  /** Nothing is expected over it, so its silence means nothing. */
+  isResting: boolean;
   /**
    * Queues one message, which is copied before this returns. It goes out at the end of the tick; a large one goes in
    * parts that other messages may overtake (`laneOf` says which may not). Returns false, with nothing queued, if the

@@ -100,6 +100,20 @@ export const CHANGED = 53;
 export const PUBLISHES = 54;
 /** Many commands need keys of several coordinators: one node is to coordinate them all. */
 export const LEADS = 55;
+/** The sender has lost a neighbour: the receiver is to ask all of its peers (`watch-list`). */
+export const ROLL_CALL = 59;
+
+/** First protocol version in which idle peers get no heartbeats, and gossip may be a hash. */
+export const RESTING_VERSION = 6;
+
+/** Does the sender of such a message depend on its receiver for a while? Of questions, `rpc` knows for how long. */
+export function isWork(kind: number): boolean {
+  return IS_UPKEEP[kind] === 0;
+}
+
+const IS_UPKEEP = new Uint8Array(256);
+for (const kind of [PING, PONG, ROLL_CALL, GOSSIP, RING, RING_NAME, CONFIRM, FLOORS, OWES, LEADS, CALL, ANSWER])
+  IS_UPKEEP[kind] = 1;
 
 /**
  * Kinds that share a lane and so keep their order, by the kind that names the lane. Every other kind has a lane of its

@@ -10,7 +10,8 @@ import type { Clock, Timer, Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import { FailureDetector, type PeerState, type StateChange } from './failure-detector.ts';
 import type { Link } from './link.ts';
-import { PING, PONG } from './messages.ts';
+import { PING, PONG, ROLL_CALL } from './messages.ts';
+import { SMALL_CLUSTER_NODES, WatchList } from './watch-list.ts';
 
 /** How often timeouts are checked, in ms, while anything is outstanding. */
 export const SWEEP_MS = 20;
@@ -60,6 +61,10 @@ export class Peer {
    */
   hasRestarted = false;
   lastPing = 0;
+  /** Until then, in monotonic ms, this node depends on it. */
+  watchedUntil = 0;
+  /** A bit for each slot of `noteKey`; null while nobody wants to know (`cluster/repair/stray-ledger`). */
+  passedSlots: Uint8Array | null = null;
   /** When its last sign of life was recorded. */
   heardAt = 0;
   /** Its disk refuses writes: until then, in monotonic ms, others are asked to coordinate them. */
@@ -79,6 +84,16 @@ export class Peer {
     return this.link !== null && !this.isSilent;
   }
 
+  /** It gets heartbeats until then at least. */
+  watch(until: number): void {
+    if (until > this.watchedUntil) this.watchedUntil = until;
+  }
+
+  /** Something of a key is sent to it, or taken from it. This must be said wherever it may be no home of the key. */
+  noteKey(slot: number): void {
+    if (this.passedSlots !== null) this.passedSlots[slot >> 3] |= 1 << (slot & 7);
+  }
+
   /** The least that its monotonic clock can show when ours shows `now`. */
   clockAt(now: number): number {
     return this.clock + (now - this.clockHeardAt);
@@ -89,6 +104,7 @@ export class Peers {
   readonly self: string;
   readonly detector = new FailureDetector();
   readonly byId = new Map<string, Peer>();
+  readonly watchList: WatchList;
   epoch = 0;
   /** Called when a peer's link or this node's opinion of it has changed. */
   onChange: (peer: Peer, was: boolean) => void = () => {};
@@ -109,6 +125,7 @@ export class Peers {
     this.self = deps.self;
     this.clock = deps.clock;
     this.log = deps.log;
+    this.watchList = new WatchList(deps.self, this.byId);
     this.lastSweep = deps.clock.monotonic();
     this.timer = deps.timers.every(SWEEP_MS, () => this.sweep());
   }
@@ -203,6 +220,7 @@ export class Peers {
     this.detector.onDisconnect(peer.id, this.clock.monotonic());
     peer.state = this.detector.state(peer.id);
     this.epoch++;
+    if (was) this.announceRollCall(peer);
     this.onChange(peer, was);
   }
 
@@ -233,7 +251,16 @@ export class Peers {
   }
 
   onTimeout(peer: Peer, now: number, sentAt: number): void {
+    const wasHealthy = peer.isHealthy;
     this.applyChanges(this.detector.onTimeout(peer.id, now, sentAt));
+    if (wasHealthy && !peer.isHealthy) this.announceRollCall(peer);
+  }
+
+  /** Nodes at which the lost peer rests would not miss it. */
+  private announceRollCall(lost: Peer): void {
+    if (this.byId.size < SMALL_CLUSTER_NODES || !this.watchList.neighbours.has(lost)) return;
+    this.watchList.callRoll();
+    for (const { link } of this.byId.values()) link?.send(ROLL_CALL, this.w.buf, 0, 0);
   }
 
   timeoutMs(peer: Peer): number {
@@ -272,6 +299,8 @@ export class Peers {
         this.onTimeout(peer, now, now - (this.listeningTime(now) - at));
       }
     }
+    this.watchList.update(now, this.epoch, this.pings);
+    for (const peer of this.byId.values()) if (peer.link?.isResting) this.detector.onRest(peer.id, now);
     for (const id of this.detector.dueProbes(now)) {
       const peer = this.byId.get(id);
       if (peer === undefined || peer.link === null || this.pings.has(id)) continue;
@@ -279,7 +308,7 @@ export class Peers {
     }
     for (const peer of this.byId.values()) {
       peer.isSilent = this.detector.isSilent(peer.id, now);
-      if (peer.link !== null && now - peer.lastPing > CLOCK_MS) this.ping(peer, now);
+      if (peer.link?.isResting === false && now - peer.lastPing > CLOCK_MS) this.ping(peer, now);
       if (peer.refusesUntil === 0 || now < peer.refusesUntil) continue;
       peer.refusesUntil = 0;
       this.epoch++;
@@ -336,7 +365,7 @@ const HEARD_MS = 5;
 /** A peer that refuses writes is asked again after this long, in ms. */
 const REFUSAL_MS = 2000;
 
-/** How often a peer is asked for its clock, in ms. */
+/** How often a watched peer is asked for its clock, in ms. */
 const CLOCK_MS = 500;
 
 /** A gap this long between two sweeps is a stall, in ms: others may have taken over meanwhile. */

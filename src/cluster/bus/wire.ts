@@ -24,6 +24,7 @@ import {
 import { type Handshake, type Hello, KIND_CLOSE, KIND_CONFIRM, KIND_PING, KIND_PONG } from './handshake.ts';
 import type { Link } from './link.ts';
 import type { Reason } from './link-policy.ts';
+import { isWork } from './messages.ts';
 
 /** With more bytes than this waiting for a peer `send` refuses. */
 export const MAX_LINK_QUEUE_BYTES = 64 * 1024 * 1024;
@@ -61,6 +62,22 @@ export interface DialTarget {
   timer: Timer | null;
 }
 
+const MAX_SPARE_BUFFERS = 64;
+
+/** Spare buffers for the frames of a tick, so that sending allocates nothing. */
+export class WireBuffers {
+  private readonly spare: Buffer[] = [];
+
+  acquire(n: number): Buffer {
+    if (n > LINK_BUFFER_BYTES) return Buffer.allocUnsafeSlow(n);
+    return this.spare.pop() ?? Buffer.allocUnsafeSlow(LINK_BUFFER_BYTES);
+  }
+
+  recycle(buf: Buffer): void {
+    if (buf.length === LINK_BUFFER_BYTES && this.spare.length < MAX_SPARE_BUFFERS) this.spare.push(buf);
+  }
+}
+
 export class Wire implements Link, ConnectionHandler, FrameSink {
   readonly bus: Bus;
   readonly connection: Connection;
@@ -69,6 +86,8 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   phase = HANDSHAKING;
   /** Cut off on purpose: nothing passes. */
   isMuted = false;
+  hasCarriedWork = false;
+  isResting = false;
   /** Sweeps since anything arrived. */
   silentSweeps = 0;
   upSince = 0;
@@ -172,6 +191,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   send(kind: number, buf: Buffer, start: number, end: number): boolean {
     if (this.phase !== UP) return false;
     assert(kind >= FIRST_MESSAGE_KIND && kind < 256, 'a message has a kind of its own');
+    if (isWork(kind)) this.hasCarriedWork = true;
     const { stats } = this.bus;
     if (this.isMuted) {
       stats.dropped++;

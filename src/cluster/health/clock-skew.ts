@@ -1,6 +1,7 @@
 /**
  * Checks whether the nodes' clocks agree. Where they don't, a key expires at one node earlier than at another. Nothing
- * is corrected here; the log names the clock that differs, once until it is right again.
+ * is corrected here; the log names the clock that differs, once until it is right again. Each node compares with
+ * its neighbours (`cluster/bus/watch-list`).
  */
 import type { Clock, Timer, Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
@@ -9,7 +10,7 @@ import { ASK_TIME, type Rpc } from '../bus/rpc.ts';
 
 /** Difference between two clocks that is tolerated, in seconds. */
 export const CLOCK_SECONDS = 2;
-/** How often the others are asked, and how long they have to answer, in ms. */
+/** How often the neighbours are asked, and how long they have to answer, in ms. */
 const CLOCKS_MS = 20_000;
 const ASK_MS = 1000;
 
@@ -25,7 +26,7 @@ export class ClockSkew {
 
   start(): void {
     this.timer = this.deps.timers.every(CLOCKS_MS, () => {
-      for (const peer of this.deps.peers.byId.values()) if (peer.isHealthy) this.compare(peer).catch(() => {});
+      for (const peer of this.deps.peers.watchList.neighbours) this.compare(peer).catch(() => {});
     });
   }
 

@@ -94,7 +94,10 @@ export class DeadLinks {
 
   private ask(lost: string): Promise<unknown>[] {
     const { peers, ring } = this.deps;
-    const others = ring.members.filter((id) => id !== peers.self && peers.isHealthy(id)).slice(0, MOST_ASKED);
+    const healthy = ring.members.filter((id) => id !== peers.self && peers.isHealthy(id));
+    // the next ones, so that a large cluster's questions do not all go to the same nodes
+    const next = Math.max(0, healthy.length > MOST_ASKED ? healthy.findIndex((id) => id > peers.self) : 0);
+    const others = [...healthy.slice(next), ...healthy.slice(0, next)].slice(0, MOST_ASKED);
     return others.map((id) => this.call(id, peers.self, lost).then(() => this.noteDeadLink(id, lost)));
   }
 
@@ -116,7 +119,9 @@ export class DeadLinks {
 
   /** The link to another node is dead, and `via` reaches both. */
   private noteDeadLink(via: string, other: string): void {
-    const { clock, log, onChange } = this.deps;
+    const { peers, clock, log, onChange } = this.deps;
+    // this end may not have used the link, and has to miss the other too
+    peers.byId.get(other)?.watch(clock.monotonic() + ASIDE_MS);
     const isNew = !this.byOtherEnd.has(other);
     this.byOtherEnd.set(other, { via, until: clock.monotonic() + ASIDE_MS });
     if (!isNew) return;

@@ -2,7 +2,7 @@
  * Membership as each node knows it (paper 4.8.1 and 4.8.2): an entry for every node ever heard of, spread by gossip.
  *
  * An entry has two parts. The *facts* are what the node says of itself, versioned by (session, heartbeat): each start
- * is a session, each round of gossip a heartbeat. The *mark* is what others say of it and the node can't: that it has
+ * is a session, each change or sign of life a heartbeat. The *mark* is what others say of it and the node can't: that it has
  * left, or was expelled. Marks only grow. They apply to one incarnation of the node's data, so a node that comes back
  * empty, as a new incarnation, is free of them. The higher version of each part wins, so merging is idempotent,
  * commutative and associative, and all nodes end with the same entries in whatever order gossip arrives.
@@ -14,6 +14,7 @@
  * that is `cluster/bus/failure-detector`.
  */
 import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { hash52 } from '../../base/hash.ts';
 import type { Random } from '../../ports/clock.ts';
 import { type LayoutName, MAX_MEMBER_FIELD_CHARS, MAX_WEIGHT, NODE_ID_DIGITS, readField } from '../../ring/layout.ts';
 
@@ -34,7 +35,7 @@ export interface Facts {
    * heartbeat alone it would then pass for the same session.
    */
   readonly nonce: number;
-  /** Counts rounds and changes within a session. */
+  /** Counts signs of life and changes within a session. */
   readonly heartbeat: number;
   /** Counts how often the node's data began empty. */
   readonly incarnation: number;
@@ -230,7 +231,7 @@ export class Gossip {
 
   // ------------------------------------------------------------------ our own word
 
-  /** To be called once a round. */
+  /** A sign of life, for nodes that do not reach this one. */
   beat(): void {
     this.change({});
   }
@@ -296,13 +297,18 @@ export class Gossip {
     return [...chosen];
   }
 
+  /** Equal on nodes that have nothing to tell each other. */
+  hash(): number {
+    return hash52(this.digest(this.entries()).toString('latin1'));
+  }
+
   /** The first message of an exchange: each known node with the versions of its two parts. */
-  digest(): Buffer {
+  digest(entries: Iterable<Entry> = this.entriesById.values()): Buffer {
     const w = new ByteWriter(1024);
     w.u8(GOSSIP_FORMAT);
     w.u8(DIGEST);
     w.varint(this.entriesById.size);
-    for (const e of this.entriesById.values()) {
+    for (const e of entries) {
       encodeId(w, e.id);
       w.varint(e.facts.session);
       w.u32(e.facts.nonce);

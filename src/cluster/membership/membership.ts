@@ -20,9 +20,10 @@ import type { Bus } from '../bus/bus.ts';
 import type { Hello } from '../bus/handshake.ts';
 import type { Link } from '../bus/link.ts';
 import { KNOWN_NODE, MET, type Reason } from '../bus/link-policy.ts';
-import { GOSSIP, RING, RING_NAME } from '../bus/messages.ts';
+import { GOSSIP, RESTING_VERSION, RING, RING_NAME } from '../bus/messages.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
+import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
 import { AddressBook } from '../discovery/address-book.ts';
 import type { OwnAddress } from '../discovery/own-address.ts';
 import { LOOKUP_CALM_MS, LOOKUP_MS, type Seeds, seedsText } from '../discovery/seeds.ts';
@@ -367,20 +368,36 @@ export class Membership {
     this.storage.save();
   }
 
-  private sendRingName(link: Link): void {
+  /** @param gossipHash stands in for a digest: a receiver with another one begins an exchange */
+  private sendRingName(link: Link, gossipHash?: number): void {
     const w = new ByteWriter(32);
     w.varint(this.ring.name.version);
     w.u53(this.ring.name.hash);
     w.u53(this.ring.digest());
+    if (gossipHash !== undefined) w.u53(gossipHash);
     link.send(RING_NAME, w.buf, 0, w.pos);
   }
 
+  /**
+   * Heartbeats make every entry news in every round, so an exchange grows with the cluster. They only matter to a node
+   * that does not reach this one, or watches for nodes that have left. A member of a large cluster that reaches all
+   * others therefore does without, and gossips by a hash.
+   */
+  private isCalm(links: readonly Link[]): boolean {
+    const { members } = this.ring;
+    if (members.length <= SMALL_CLUSTER_NODES || !this.isMember) return false;
+    return members.every((id) => this.deps.peers.isHealthy(id)) && links.every((l) => l.version >= RESTING_VERSION);
+  }
+
   private gossipRound(): void {
-    this.gossip.beat();
     const links = this.links();
+    const isCalm = this.isCalm(links);
+    if (!isCalm) this.gossip.beat();
     for (const address of this.gossip.partners(this.deps.random)) {
       const link = links.find((l) => l.address === address || this.gossip.entry(l.nodeId)?.facts.bus === address);
-      if (link !== undefined) this.beginGossip(link);
+      if (link === undefined) continue;
+      if (isCalm) this.sendRingName(link, this.gossip.hash());
+      else this.beginGossip(link);
     }
     for (const link of links) this.noteName(link);
     this.lastHeard.noteNews();
@@ -406,7 +423,9 @@ export class Membership {
       const r = new ByteReader(buf, start, end);
       r.varint();
       r.u53();
-      if (this.ring.layout === null || r.u53() === this.ring.digest()) return;
+      const digest = r.u53();
+      if (!r.done && r.u53() !== this.gossip.hash()) this.beginGossip(link);
+      if (this.ring.layout === null || digest === this.ring.digest()) return;
       const bytes = this.ring.bytes();
       link.send(RING, bytes, 0, bytes.length);
     }

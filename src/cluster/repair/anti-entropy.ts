@@ -2,8 +2,9 @@
  * Anti-entropy (paper 4.7 and 4.9): replicas compare their trees and bring each other up to date. This file decides
  * when each part has its turn:
  *
- * - *Rounds*: regularly with a random peer, and at once with one that has come back, the roots of all partitions that
- *   both hold are compared; those that differ go through an exchange (`merkle-exchange`).
+ * - *Rounds*: regularly with a random one of the peers that share a partition, and at once with one that has come back,
+ *   the roots of all partitions that both hold are compared; those that differ go through an exchange
+ *   (`merkle-exchange`).
  * - *Tenure* (`tenure`): what this node must compare before it coordinates a partition freely.
  * - *Transfer* (`partition-transfer`): partitions that this node takes over.
  * - *Strays* (`stray-handoff`): keys that it holds and others own.
@@ -23,7 +24,7 @@ import { PartitionTransfer } from './partition-transfer.ts';
 import { StrayHandoff } from './stray-handoff.ts';
 import { Tenure } from './tenure.ts';
 import type { Throttle } from './throttle.ts';
-import { REAP_PARTS, TombstoneGc } from './tombstone-gc.ts';
+import { partsAtOnce, REAP_PARTS, TombstoneGc } from './tombstone-gc.ts';
 
 /** Pause between rounds with a random peer, in ms. */
 export const ROUND_MS = 10_000;
@@ -154,8 +155,9 @@ export class AntiEntropy {
       });
     if (now >= this.nextReap)
       this.runOnce('reaping', () => {
-        this.nextReap = now + REAP_MS / REAP_PARTS;
-        return this.tombstoneGc.collectNext();
+        const parts = partsAtOnce(this.ring.members.length);
+        this.nextReap = now + (REAP_MS * parts) / REAP_PARTS;
+        return this.tombstoneGc.collectNext(parts);
       });
   }
 
@@ -192,7 +194,10 @@ export class AntiEntropy {
     this.nextRound = now + ROUND_MS * (0.5 + this.deps.random.next());
     if (busy && now - this.lastRound < ROUND_MS * BUSY_ROUNDS) return;
     this.lastRound = now;
-    const well = [...this.peers.byId.values()].filter((x) => x.isHealthy);
+    const partners = new Set<string>();
+    for (let p = 0; p < this.ring.partitions; p++)
+      if (this.ring.homes(p).includes(this.peers.self)) for (const id of this.ring.homes(p)) partners.add(id);
+    const well = [...this.peers.byId.values()].filter((x) => x.isHealthy && partners.has(x.id));
     if (well.length > 0) await this.runRound(well[Math.floor(this.deps.random.next() * well.length)]);
   }
 

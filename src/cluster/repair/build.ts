@@ -36,7 +36,10 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
 
   /** Is there anything here that may still bring back a deleted key of this partition? */
   function hasWork(p: number): boolean {
-    if (ring.isMoving(p) || (hints.hasPartition(p) && !breaks.reapsDespiteHints)) return true;
+    return ring.isMoving(p) || (hints.hasPartition(p) && !breaks.reapsDespiteHints) || isBusy();
+  }
+
+  function isBusy(): boolean {
     if (breaks.reapsDespiteFrames) return false;
     if (deps.otherSites().hasWork) return true;
     // a frame holds what was written when it was sent: only an old one can hold something old
@@ -65,6 +68,7 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     isLagging: (id) => laggingPeers.has(id),
     isGone: (id) => membership.isGone(id),
     outsiders: () => membership.lastHeard.outsiders(),
+    isBusy,
     hasWork,
     isBorrowed: deps.isBorrowed,
   });

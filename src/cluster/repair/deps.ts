@@ -35,7 +35,9 @@ export interface RepairDeps {
   isGone: (id: string) => boolean;
   /** Nodes that are up, are not members, and may hold old copies of members' keys. */
   outsiders: () => readonly string[];
-  /** Is anything of this partition under way or held back? */
+  /** Is anything under way, of whatever partition, that may be old? */
+  isBusy: () => boolean;
+  /** That, or is anything of this partition under way or held back? */
   hasWork: (p: number) => boolean;
   /** Is the key borrowed here for a command that is going to run? Then it stays, whoever its homes are. */
   isBorrowed: (place: KeyPlace) => boolean;

@@ -1,12 +1,17 @@
 /**
  * Reaping: removes tombstones that are no longer needed.
  *
- * Tombstones go in rounds. The coordinator of a partition names its old ones to every member, and to every node that
- * has left and may still have something to hand over. Each must promise that it holds nothing that could bring these
- * keys back: no hint, no old unacknowledged frame, no state under way, and no other version of the key. Each key is
- * decided by itself, so writes to other keys hold nothing up. A home that misses the end of a round keeps its tombstone
- * and gives it back to the others, and the next round removes it again. Other sites are asked too
- * (`sites/site-tombstones`).
+ * Tombstones go in rounds, which the coordinator of their partition makes:
+ *
+ * 1. It names the old ones to the homes. Each must promise that it has exactly these, and holds nothing that could bring
+ *    the keys back: no hint, no old unacknowledged frame, no state under way. From then on no home gives out an old
+ *    copy. Other sites are asked too (`sites/site-tombstones`).
+ * 2. It finds the other nodes that have keys of the partition (`stray-census`), among the members and the nodes that
+ *    have left. Each of these must promise that it has nothing of the keys.
+ * 3. The homes drop them. One that misses this keeps its tombstone and gives it back to the others, and the next round
+ *    removes it again.
+ *
+ * Each key is decided by itself, so writes to other keys hold nothing up.
  */
 
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
@@ -17,8 +22,10 @@ import type { Store } from '../../store/store.ts';
 import { type Tombstone, Tombstones } from '../../store/tombstones.ts';
 import type { Peers } from '../bus/peers.ts';
 import { ASK_TOMBSTONES, DROP_TOMBSTONES } from '../bus/rpc.ts';
+import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
+import { readLayoutName, StrayCensus, writeLayoutName } from './stray-census.ts';
 import type { Tenure } from './tenure.ts';
 import type { Throttle } from './throttle.ts';
 
@@ -26,12 +33,28 @@ import type { Throttle } from './throttle.ts';
 export const REAP_PARTS = 64;
 /** A younger tombstone is left alone, in ms. */
 export const REAP_AGE_MS = 20_000;
-/** Most partitions for which one part asks all members. */
+/** Most partitions with tombstones in one round. */
 const REAP_ASKS = 32;
 /** Most tombstones in one question. */
 const ROUND_KEYS = 2048;
+/** With this many tombstones a census is taken before the round goes on. */
+const CENSUS_KEYS = 8192;
+
+/** A census asks every node. So a larger cluster has fewer rounds, each over more parts, and a node asks no more. */
+export function partsAtOnce(members: number): number {
+  return Math.min(REAP_PARTS, Math.ceil(members / SMALL_CLUSTER_NODES));
+}
+
+/** Tombstones that the homes have vouched for, and under which ring and list of sites. */
+interface Candidates {
+  readonly p: number;
+  readonly list: readonly Tombstone[];
+  readonly epoch: number;
+  readonly listHash: number;
+}
 
 export class TombstoneGc {
+  readonly census: StrayCensus;
   private cursor = 0;
   private readonly deps: RepairDeps;
   private readonly keys: Keyspace;
@@ -50,6 +73,7 @@ export class TombstoneGc {
     this.throttle = deps.throttle;
     this.tenure = tenure;
     this.stats = stats;
+    this.census = new StrayCensus(deps);
     this.tombstones = new Tombstones(deps.store);
     deps.rpc.on(ASK_TOMBSTONES, async (_, r, w) => {
       const { p, list } = this.readQuestion(r);
@@ -58,53 +82,100 @@ export class TombstoneGc {
     deps.rpc.on(DROP_TOMBSTONES, (_, r) => this.drop(this.readQuestion(r).list));
   }
 
-  /** Looks at the next part of all partitions. */
-  async collectNext(): Promise<void> {
+  /** Looks at the next parts of all partitions. */
+  async collectNext(parts: number): Promise<void> {
     const q = this.ring.partitions;
-    const part = Math.ceil(q / REAP_PARTS);
+    const count = Math.min(q, Math.ceil(q / REAP_PARTS) * parts);
     const horizon = hlcOfMs(this.deps.clock.now() - REAP_AGE_MS);
+    const round: Candidates[] = [];
     let asks = 0;
-    for (let i = 0; i < part && asks < REAP_ASKS && this.holdersToAsk() !== null; i++) {
-      const p = this.cursor++ % q;
-      await this.throttle.runPiece(async () => {
-        if (!this.tenure.has(p) || !this.deps.coordinates(p) || !this.deps.otherSites().leads(p)) return;
-        const found = await this.tombstones.listUpTo(p, horizon);
-        if (found.length > 0) asks++;
-        for (let at = 0; at < found.length; at += ROUND_KEYS)
-          await this.collectPartition(p, found.slice(at, at + ROUND_KEYS));
-      });
+    try {
+      for (let i = 0; i < count && asks < REAP_ASKS; i++) {
+        const p = this.cursor++ % q;
+        if (!this.leads(p) || this.attendance(p) === null) continue;
+        await this.throttle.runPiece(async () => {
+          const found = await this.tombstones.listUpTo(p, horizon);
+          if (found.length > 0) asks++;
+          for (let at = 0; at < found.length; at += ROUND_KEYS) {
+            const candidates = await this.begin(p, found.slice(at, at + ROUND_KEYS));
+            if (candidates !== null) round.push(candidates);
+            // waiting for more only pays where there is a census to share
+            const isFull = round.reduce((n, x) => n + x.list.length, 0) >= CENSUS_KEYS;
+            if (isFull || this.ring.members.length <= this.ring.n) await this.finish(round.splice(0));
+          }
+        });
+      }
+    } finally {
+      if (round.length > 0) await this.throttle.runPiece(() => this.finish(round));
     }
   }
 
-  /** All other members, and the nodes that have left and are still there; null while any of them is not healthy. */
-  private holdersToAsk(): string[] | null {
-    const members = this.ring.members.filter((id) => id !== this.peers.self);
-    const all = [...members, ...this.deps.outsiders()];
-    return all.every((id) => this.peers.isHealthy(id)) ? all : null;
+  private leads(p: number): boolean {
+    return this.tenure.has(p) && this.deps.coordinates(p) && this.deps.otherSites().leads(p);
   }
 
-  private async collectPartition(p: number, list: readonly Tombstone[]): Promise<void> {
-    if (this.holdersToAsk() === null || this.deps.hasWork(p)) return;
+  /**
+   * The members and the nodes that have left and are still there, apart from one member that is away. Null if more are
+   * missing than others can answer for (`stray-ledger`), or a home of the partition.
+   */
+  private attendance(p: number): { present: string[]; absent: string } | null {
+    const all = [...this.ring.members, ...this.deps.outsiders()];
+    const present = all.filter((id) => this.peers.isHealthy(id));
+    const absent = all.find((id) => !this.peers.isHealthy(id)) ?? '';
+    if (absent === '') return { present, absent };
+    if (present.length + 1 < all.length || this.deps.otherSites().mayExist) return null;
+    return this.ring.isMember(absent) && !this.ring.homes(p).includes(absent) ? { present, absent } : null;
+  }
+
+  /** The first step. Null if no tombstone is left. */
+  private async begin(p: number, all: readonly Tombstone[]): Promise<Candidates | null> {
+    if (!this.leads(p) || this.attendance(p) === null || this.deps.hasWork(p)) return null;
     const sites = this.deps.otherSites();
     const [{ epoch }, { listHash }] = [this.ring, sites];
-    const [here, elsewhere] = await Promise.all([this.askMembers(p, list), sites.askTombstones(p, list)]);
-    const free = list.filter((x, i) => here[i] && elsewhere[i] && this.tombstones.hashOf(x) === x.hash);
-    if (free.length === 0 || epoch !== this.ring.epoch || listHash !== sites.listHash) return;
-    sites.dropTombstones(p, free);
-    await this.dropAtHomes(p, free);
+    const [here, elsewhere] = await Promise.all([this.askAll(this.ring.homes(p), p, all), sites.askTombstones(p, all)]);
+    const list = all.filter((_, i) => here[i] && elsewhere[i]);
+    return list.length === 0 ? null : { p, list, epoch, listHash };
+  }
+
+  /** The second and third step. */
+  private async finish(round: readonly Candidates[]): Promise<void> {
+    if (round.length === 0) return;
+    const holders = await this.strayHolders(round.map((x) => x.p));
+    const sites = this.deps.otherSites();
+    for (const { p, list, epoch, listHash } of round) {
+      const ids = holders.get(p);
+      if (ids === undefined) continue;
+      const promised = await this.askAll(ids, p, list);
+      const free = list.filter((x, i) => promised[i] && this.tombstones.hashOf(x) === x.hash);
+      if (free.length === 0 || epoch !== this.ring.epoch || listHash !== sites.listHash || !this.leads(p)) continue;
+      sites.dropTombstones(p, free);
+      await this.dropAtHomes(p, free);
+    }
+  }
+
+  /** As `StrayCensus.take`, of everybody at this time. */
+  private async strayHolders(partitions: readonly number[]): Promise<Map<number, string[]>> {
+    const attendance = this.attendance(partitions[0]);
+    if (attendance === null) return new Map();
+    return this.census.take(attendance.present, attendance.absent, [...new Set(partitions)]);
   }
 
   /** For each tombstone: is there nothing in this cluster that could bring its key back? */
   async askMembers(p: number, list: readonly Tombstone[]): Promise<boolean[]> {
-    // everybody at this time must be asked
-    const holders = this.holdersToAsk();
-    if (holders === null) return list.map(() => false);
+    if (this.attendance(p) === null) return list.map(() => false);
     const { epoch } = this.ring;
-    const answers = await Promise.all([
-      this.vouchFor(p, list),
-      ...holders.map((id) => this.ask(id, ASK_TOMBSTONES, p, list).then((r) => list.map(() => r.u8() === 1))),
-    ]);
-    return list.map((_, i) => epoch === this.ring.epoch && answers.every((answer) => answer[i]));
+    const atHomes = await this.askAll(this.ring.homes(p), p, list);
+    const holders = (await this.strayHolders([p])).get(p);
+    if (holders === undefined) return list.map(() => false);
+    const elsewhere = await this.askAll(holders, p, list);
+    return list.map((_, i) => epoch === this.ring.epoch && atHomes[i] && elsewhere[i]);
+  }
+
+  /** For each tombstone: do all of these nodes vouch for it? */
+  private async askAll(ids: readonly string[], p: number, list: readonly Tombstone[]): Promise<boolean[]> {
+    const ask = (id: string) => this.ask(id, ASK_TOMBSTONES, p, list).then((r) => list.map(() => r.u8() === 1));
+    const answers = await Promise.all(ids.map((id) => (id === this.peers.self ? this.vouchFor(p, list) : ask(id))));
+    return list.map((_, i) => answers.every((answer) => answer[i]));
   }
 
   /** In one step, so that the next write of such a key finds all homes alike. */
@@ -137,16 +208,15 @@ export class TombstoneGc {
 
   private writeQuestion(w: ByteWriter, p: number, list: readonly Tombstone[]): void {
     w.varint(p);
-    w.varint(this.ring.name.version);
-    w.u53(this.ring.name.hash);
+    writeLayoutName(w, this.deps);
     writeTombstones(w, list);
   }
 
   /** Reads a question. Throws if it was asked under another layout. */
   private readQuestion(r: ByteReader): { p: number; list: Tombstone[] } {
     const p = r.varint();
-    if (r.varint() !== this.ring.name.version || r.u53() !== this.ring.name.hash || p >= this.keys.partitions)
-      throw new Error('the layouts differ');
+    readLayoutName(r, this.deps);
+    if (p >= this.keys.partitions) throw new Error('there is no such partition');
     return { p, list: readTombstones(r, this.deps.store) };
   }
 }

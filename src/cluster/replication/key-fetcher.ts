@@ -233,6 +233,7 @@ export class KeyFetcher {
     w.u8(failed ? FAILED : theirs === null ? EQUAL : theirs instanceof MissedEvents ? MISSED : DIFFERS);
     if (theirs instanceof MissedEvents) theirs.encode(w);
     else if (theirs !== null) await this.store.keyCache.encode(w, theirs);
+    if (theirs !== null) peer.noteKey(place.slot);
     peer.link?.send(FETCHED, w.buf, 0, w.pos);
   }
 
@@ -260,6 +261,7 @@ export class KeyFetcher {
       else if (theirs !== null) this.merge(x.place, theirs);
     };
     const { db, key, slot } = x.place;
+    if (status === DIFFERS || status === MISSED) peer.noteKey(slot);
     const isShort = r.end - r.pos <= TAIL_KEPT_BYTES;
     if (status !== DIFFERS && status !== MISSED) take(null);
     else if (isShort && this.keys.isResident(db, key, slot))

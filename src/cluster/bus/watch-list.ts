@@ -1,0 +1,78 @@
+/**
+ * Which peers get heartbeats. If all did, an idle node's traffic would grow with its cluster. So a node watches:
+ *
+ * - its *neighbours*, the next healthy peers on both sides in the order of ids. Up to five nodes that is everybody;
+ * - peers that it has sent any work lately, or has a question open with;
+ * - peers that are not healthy, and those of an earlier release.
+ *
+ * The others *rest*: they are taken to be there, since their own neighbours watch them. A node that loses a
+ * neighbour announces a *roll call*, in which every node asks each of its peers once. So all soon miss whoever has gone,
+ * and each still goes by its own opinion. Resting peers are also asked in turn, which finds an unused link that is dead.
+ */
+import { RESTING_VERSION } from './messages.ts';
+import type { Peer } from './peers.ts';
+
+/** Neighbours on each side. */
+const NEIGHBOURS_EACH_SIDE = 2;
+/** Most nodes of a cluster in which all are neighbours. */
+export const SMALL_CLUSTER_NODES = 2 * NEIGHBOURS_EACH_SIDE + 1;
+/** A peer is watched for this long after it was sent work, in ms: longer than a lend, or than a waiter is silent. */
+export const WATCH_MS = 6000;
+/** The next resting peer has its turn after this long, in ms. */
+export const TURN_MS = 500;
+/** Shortest time between two roll calls at one node, in ms. */
+const ROLL_CALL_MS = 1000;
+
+export class WatchList {
+  neighbours: ReadonlySet<Peer> = new Set();
+  private readonly self: string;
+  private readonly peers: ReadonlyMap<string, Peer>;
+  private epoch = -1;
+  private nextTurn = 0;
+  private nextRollCall = 0;
+  private isRollCallDue = false;
+
+  constructor(self: string, peers: ReadonlyMap<string, Peer>) {
+    this.self = self;
+    this.peers = peers;
+  }
+
+  /** All resting peers are asked, as soon as the last roll call is long enough ago. */
+  callRoll(): void {
+    this.isRollCallDue = true;
+  }
+
+  /**
+   * Decides which peers rest until the next call.
+   * @param epoch changes when a peer's health does
+   * @param awaited peers whose heartbeats are not answered yet
+   */
+  update(now: number, epoch: number, awaited: { has(id: string): boolean }): void {
+    if (epoch !== this.epoch) this.findNeighbours();
+    this.epoch = epoch;
+    const asksAll = this.isRollCallDue && now >= this.nextRollCall;
+    if (asksAll) {
+      this.isRollCallDue = false;
+      this.nextRollCall = now + ROLL_CALL_MS;
+    }
+    let next: Peer | null = null;
+    for (const peer of this.peers.values()) {
+      const { link } = peer;
+      if (link === null) continue;
+      if (link.hasCarriedWork) peer.watch(now + WATCH_MS);
+      link.hasCarriedWork = false;
+      const isNeeded = now < peer.watchedUntil || awaited.has(peer.id) || this.neighbours.has(peer);
+      link.isResting = !asksAll && !isNeeded && peer.isHealthy && link.version >= RESTING_VERSION;
+      if (link.isResting && (next === null || peer.lastPing < next.lastPing)) next = peer;
+    }
+    if (next === null || now < this.nextTurn) return;
+    this.nextTurn = now + TURN_MS;
+    next.link!.isResting = false;
+  }
+
+  private findNeighbours(): void {
+    const healthy = [...this.peers.values()].filter((x) => x.isHealthy).sort((a, b) => (a.id < b.id ? -1 : 1));
+    const around = [...healthy.filter((x) => x.id > this.self), ...healthy.filter((x) => x.id < this.self)];
+    this.neighbours = new Set([...around.slice(0, NEIGHBOURS_EACH_SIDE), ...around.slice(-NEIGHBOURS_EACH_SIDE)]);
+  }
+}
