@@ -34,7 +34,7 @@ export class Peer {
   readonly id: string;
   link: Link | null = null;
   state: PeerState = 'down';
-  /** It has been silent for so long that nobody waits for it. It is still sent everything. */
+  /** It has been silent for so long that nobody waits for it. It is still sent everything, until it is down. */
   isSilent = false;
   /** The replication frame of this tick, and where its operations begin. */
   frame: ByteWriter | null = null;

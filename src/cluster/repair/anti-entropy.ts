@@ -109,6 +109,16 @@ export class AntiEntropy {
     this.tenures.lose();
   }
 
+  /** Has this node compared the partition with enough homes, and not just with stand-ins? */
+  hasFullTenure(p: number): boolean {
+    return this.tenures.isFull(p);
+  }
+
+  /** Nodes that this one does not reach may be reached by others. */
+  onDeadLinksChange(): void {
+    this.tenures.loseProvisional();
+  }
+
   /** This peer was away or is gone: partitions that it shares with this node may have had another coordinator. */
   onPeerChange(peer: Peer): void {
     this.tenures.onPeerChange(peer);
@@ -142,6 +152,7 @@ export class AntiEntropy {
     if (this.ring.layout === null) return;
     const now = this.deps.clock.monotonic();
     this.runOnce('tenure', () => this.tenures.gain());
+    this.runOnce('stand-ins', () => this.tenures.gainProvisional((peer, p) => this.transfers.fetchAll(peer, p)));
     if (now >= this.nextConfirm) {
       this.nextConfirm = now + CONFIRM_MS;
       this.transfers.repeatConfirmations();

@@ -15,7 +15,7 @@ import { REAP_AGE_MS } from './tombstone-gc.ts';
 interface Deps
   extends Pick<
     RepairDeps,
-    'store' | 'peers' | 'rpc' | 'clock' | 'timers' | 'random' | 'log' | 'isBorrowed' | 'otherSites'
+    'store' | 'peers' | 'rpc' | 'clock' | 'timers' | 'random' | 'log' | 'isBorrowed' | 'hasRelay' | 'otherSites'
   > {
   membership: Membership;
   messages: MessageHandlers;
@@ -69,6 +69,7 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     isGone: (id) => membership.isGone(id),
     outsiders: () => membership.lastHeard.outsiders(),
     isBusy,
+    hasRelay: deps.hasRelay,
     hasWork,
     isBorrowed: deps.isBorrowed,
   });

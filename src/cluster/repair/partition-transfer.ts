@@ -212,12 +212,7 @@ export class PartitionTransfer {
       // another node than those it agrees with, if there is one: if only one has a copy, the others have the rest
       const peer = sources.find((x) => !m.agreedSources.has(x.id));
       if (peer === undefined) return;
-      await this.trees.refreshAll();
-      const sums = (w: ByteWriter) => {
-        w.varint(p);
-        this.trees.tree(p).writeSums(w);
-      };
-      await this.deps.rpc.call(peer, ASK_TRANSFER, sums, TRANSFER_MS);
+      await this.fetchAll(peer, p);
       m.isFetched = true;
       return;
     }
@@ -226,6 +221,16 @@ export class PartitionTransfer {
       await this.exchanges.exchange(peer, p);
       m.agreedSources.add(peer.id);
     }
+  }
+
+  /** Has a peer send all keys of a partition that may not be the same here. */
+  async fetchAll(peer: Peer, p: number): Promise<void> {
+    await this.trees.refreshAll();
+    const sums = (w: ByteWriter) => {
+      w.varint(p);
+      this.trees.tree(p).writeSums(w);
+    };
+    await this.deps.rpc.call(peer, ASK_TRANSFER, sums, TRANSFER_MS);
   }
 
   private isLayout(name: LayoutName): boolean {

@@ -6,6 +6,10 @@
  * this node stalled, when the layout changed, or when the partition's new homes took over. Without tenure a coordinator
  * reads the key from R replicas before it runs a command, even for a plain write. Gaining it takes one question to a
  * peer for all partitions. Clients wait for this, so it never asks the governor.
+ *
+ * Where too few homes are left on this side of a network partition, that read would ask stand-ins in their place. So
+ * this node fetches what these have, once, and then has *provisional* tenure. That is enough to run commands, and not
+ * to remove keys. It ends with any change of who reaches whom.
  */
 
 import type { Peer, Peers } from '../bus/peers.ts';
@@ -16,10 +20,13 @@ import type { MerkleTrees } from './merkle-trees.ts';
 
 const NONE_YET = 0;
 const HELD = 1;
+/** Partitions that are fetched from stand-ins at the same time. */
+const MOST_FETCHED = 32;
 
 export class Tenure {
   /** HELD where this node knows that it has missed nothing. */
   readonly held: Uint8Array;
+  private readonly provisional = new Set<number>();
   private readonly credit: Set<string>[] = [];
   /** Counts how often tenure was lost. */
   private epoch = 0;
@@ -40,17 +47,25 @@ export class Tenure {
     for (let p = 0; p < q; p++) this.credit.push(new Set());
   }
 
-  has(p: number): boolean {
-    return this.held[p] === HELD;
+  /** Has it tenure that is not provisional? */
+  isFull(p: number): boolean {
+    return this.held[p] === HELD && !this.provisional.has(p);
+  }
+
+  loseProvisional(): void {
+    for (const p of this.provisional) this.held[p] = NONE_YET;
+    this.provisional.clear();
   }
 
   /** Something may have been missed: of one partition, or of all. */
   lose(p?: number): void {
     this.epoch++;
     if (p === undefined) {
+      this.provisional.clear();
       this.held.fill(NONE_YET);
       for (const c of this.credit) c.clear();
     } else {
+      this.provisional.delete(p);
       this.held[p] = NONE_YET;
       this.credit[p].clear();
     }
@@ -61,6 +76,7 @@ export class Tenure {
    * its process was dead: then comparisons with enough others since remain valid.
    */
   onPeerChange(peer: Peer): void {
+    this.loseProvisional();
     for (let p = 0; p < this.ring.partitions; p++) {
       if (!this.ring.homes(p).includes(peer.id)) continue;
       const credit = this.credit[p];
@@ -124,6 +140,37 @@ export class Tenure {
       }
     }
     await Promise.all([...byPeer].map(([peer, list]) => this.catchUp(peer, list, epoch)));
+  }
+
+  /** @param fetch takes all that a peer has of a partition */
+  async gainProvisional(fetch: (peer: Peer, p: number) => Promise<void>): Promise<void> {
+    const { epoch } = this;
+    const gain = async (p: number) => {
+      const standIns = this.standInsOf(p);
+      if (standIns.length === 0 || epoch !== this.epoch) return;
+      await Promise.all(standIns.map((peer) => fetch(peer, p)));
+      if (this.standInsOf(p).length === 0 || epoch !== this.epoch) return;
+      this.held[p] = HELD;
+      this.provisional.add(p);
+    };
+    const wanting = this.partitionsWithout().filter((p) => this.standInsOf(p).length > 0);
+    while (wanting.length > 0) await Promise.all(wanting.splice(0, MOST_FETCHED).map(gain));
+  }
+
+  /**
+   * The nodes that a read would ask in place of homes. None while a home remains to be compared with, or may still be
+   * writing to these nodes: it is only suspected, or others reach it.
+   */
+  private standInsOf(p: number): Peer[] {
+    const { peers, ring } = this;
+    const credit = this.credit[p];
+    const isBeyondReach = ({ id, isSilent, state }: Peer) => (isSilent || state === 'down') && !this.deps.hasRelay(id);
+    const homes = ring.homes(p);
+    const lacking = homes.filter((id) => id !== peers.self && !credit.has(id));
+    if (this.held[p] === HELD || ring.isMoving(p) || !this.trees.isReady(p)) return [];
+    if (!lacking.every((id) => isBeyondReach(peers.get(id)))) return [];
+    const others = ring.preferenceList(p).filter((id) => !homes.includes(id) && peers.isHealthy(id));
+    return others.slice(0, this.comparisonsNeeded(p) - credit.size).map((id) => peers.get(id));
   }
 
   private async catchUp(peer: Peer, list: number[], epoch: number): Promise<void> {

@@ -111,7 +111,7 @@ export class TombstoneGc {
   }
 
   private leads(p: number): boolean {
-    return this.tenure.has(p) && this.deps.coordinates(p) && this.deps.otherSites().leads(p);
+    return this.tenure.isFull(p) && this.deps.coordinates(p) && this.deps.otherSites().leads(p);
   }
 
   /**

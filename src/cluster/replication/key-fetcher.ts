@@ -176,8 +176,9 @@ export class KeyFetcher {
     w.u53(o?.contextHash() ?? 0);
     w.u8((on.settling ? SETTLING : 0) | (isHere ? SEEN : 0));
     if (isHere) (o?.context() ?? NOTHING_SEEN).encode(w);
-    // a peer that has been silent for long is asked too: if it answers, it is waited for from then on
-    if (peer.link === null || !peer.link.send(FETCH, w.buf, 0, w.pos) || peer.isSilent) {
+    // a silent peer is asked too, until it is down: if it answers, it is waited for from then on
+    const { link, isSilent } = peer;
+    if (link === null || (isSilent && peer.state === 'down') || !link.send(FETCH, w.buf, 0, w.pos) || isSilent) {
       // not within the caller's own step
       queueMicrotask(on.onTimeout);
       return;

@@ -223,7 +223,7 @@ export class Routes {
     const isAmongHealthy = firm && homes.filter(answers).length >= Math.max(2, Math.min(w, homes.length));
     for (const id of this.inOrder([...homes, ...gaining])) {
       const peer = peers.get(id);
-      if (peer.link === null || (isAmongHealthy && !answers(id))) absent.push(id);
+      if (peer.link === null || peer.state === 'down' || (isAmongHealthy && !answers(id))) absent.push(id);
       else {
         targets.push(peer);
         hintFor.push(null);
