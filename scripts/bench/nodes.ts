@@ -7,14 +7,16 @@
  */
 import { parseArgs } from 'node:util';
 import { REAP_AGE_MS } from '../../src/cluster/repair/tombstone-gc.ts';
-import { BUS_PORT, SimCluster } from '../../src/sim/cluster.ts';
+import { SimCluster } from '../../src/sim/cluster.ts';
 import { markdown, thousands, updatePage } from './table.ts';
 
 const SIZES = [3, 6, 12, 24, 200];
 const PARTITIONS = 256;
 const SEEDS = 3;
-const SETTLE_MS = 30_000;
-const IDLE_MS = 20_000;
+/** Between the start and the deletes; and the time of the idle nodes, which ends before a tombstone is old enough. */
+const SETTLE_MS = 3000;
+const IDLE_MS = 10_000;
+const REST_MS = REAP_AGE_MS - IDLE_MS - 1000;
 const TOMBSTONES_PER_NODE = 500;
 const STEP_MS = 100;
 const LIMIT_MS = 600_000;
@@ -32,9 +34,9 @@ async function idle(cluster: SimCluster): Promise<{ bytes: number; messages: num
   return { bytes: (bytesSent(cluster) - bytes) / seconds, messages: (messagesSent(cluster) - messages) / seconds };
 }
 
-/** Each node makes and deletes keys that it coordinates. Returns the bytes for one, beyond those of idle nodes. */
-async function reap(cluster: SimCluster, idleBytesPerSecond: number): Promise<number> {
-  const { time, machines } = cluster;
+/** Each node makes and deletes keys that it coordinates. Returns their number. */
+async function makeTombstones(cluster: SimCluster): Promise<number> {
+  const { machines } = cluster;
   const count = TOMBSTONES_PER_NODE * machines.length;
   const keysOf = new Map(machines.map((m) => [m, [] as string[]]));
   for (let i = 0; i < count; i++) {
@@ -53,22 +55,29 @@ async function reap(cluster: SimCluster, idleBytesPerSecond: number): Promise<nu
     }
   });
   await Promise.all(deletes);
-  await time.sleep(REAP_AGE_MS - 1000);
+  return count;
+}
+
+/** Waits until so many tombstones are gone. Returns the bytes for one, beyond those of idle nodes. */
+async function reap(cluster: SimCluster, count: number, idleBytesPerSecond: number): Promise<number> {
+  const { time } = cluster;
   const [began, before] = [time.monotonic(), bytesSent(cluster)];
   while (sum(partsOf(cluster).map((x) => x.repair.stats.reaped)) < count * cluster.n) await time.sleep(STEP_MS);
   return (bytesSent(cluster) - before - (idleBytesPerSecond * (time.monotonic() - began)) / 1000) / count;
 }
 
 async function measure(nodes: number): Promise<string[]> {
-  const cluster = new SimCluster({ seed: 1, nodes, partitions: PARTITIONS });
-  const seeds = cluster.machines.slice(0, SEEDS).map((m) => `${m.host}:${BUS_PORT}`);
-  for (const m of cluster.machines) m.directives = [['cluster-seeds', ...seeds]];
+  const cluster = new SimCluster({ seed: 1, nodes: SEEDS, partitions: PARTITIONS });
   let column: string[] = [];
   const work = async () => {
-    if (!(await cluster.startAll(LIMIT_MS / 2))) throw new Error(`no cluster: ${cluster.unready()}`);
+    await cluster.startAll();
+    for (let i = SEEDS; i < nodes; i++) void cluster.join();
+    if (!(await cluster.ready(LIMIT_MS / 2))) throw new Error(`no cluster: ${cluster.unready()}`);
     await cluster.time.sleep(SETTLE_MS);
+    const count = await makeTombstones(cluster);
+    await cluster.time.sleep(REST_MS);
     const { bytes, messages } = await idle(cluster);
-    column = [messages / nodes, bytes / nodes, await reap(cluster, bytes)].map(thousands);
+    column = [messages / nodes, bytes / nodes, await reap(cluster, count, bytes)].map(thousands);
   };
   await cluster.time.until(work(), LIMIT_MS);
   console.log(`${nodes} nodes: ${column.join('; ')}`);

@@ -15,6 +15,9 @@ export class Reactions {
   private nextHints = 0;
   /** Until then, in monotonic ms, writes of a member that was away may still arrive. */
   private apartUntil = 0;
+  /** Is a member not healthy, as of this epoch of the routes? */
+  private missesMember = false;
+  private healthEpoch = -1;
   private diskRefuses = false;
 
   constructor(cluster: Cluster, deps: ClusterDeps) {
@@ -160,10 +163,11 @@ export class Reactions {
   }
 
   private noteApart(now: number): void {
-    const { laggingPeers, ring, peers, otherSites } = this.cluster;
+    const { laggingPeers, ring, peers, routes, otherSites } = this.cluster;
     const { store } = this.deps;
-    if (otherSites.areApart || !laggingPeers.isEmpty || !ring.members.every((id) => peers.isHealthy(id)))
-      this.apartUntil = now + APART_MS;
+    if (this.healthEpoch !== routes.epoch) this.missesMember = !ring.members.every((id) => peers.isHealthy(id));
+    this.healthEpoch = routes.epoch;
+    if (otherSites.areApart || !laggingPeers.isEmpty || this.missesMember) this.apartUntil = now + APART_MS;
     store.keys.mayMissWrites = now < this.apartUntil && !store.keys.isSoleMember;
   }
 

@@ -141,7 +141,7 @@ export class FailureDetector {
     const p = this.peers.get(id);
     if (p === undefined) return;
     p.lastHeard = now;
-    p.nextProbe = now + 1;
+    p.nextProbe = now;
   }
 
   /** A request sent at `sentAt` was not answered in time. */
@@ -176,11 +176,13 @@ export class FailureDetector {
    * To be called often. Notices that this node has stalled (its clock jumped between two calls), and declares a suspect
    * down that has been silent for long.
    */
-  tick(now: number): StateChange[] {
+  tick(now: number, ids: Iterable<string> = this.peers.keys()): StateChange[] {
     if (this.lastTick !== null && now - this.lastTick > STALL_MS) this.excusedBefore = now;
     this.lastTick = now;
     const changes: StateChange[] = [];
-    for (const [id, p] of this.peers) {
+    for (const id of ids) {
+      const p = this.peers.get(id);
+      if (p === undefined) continue;
       const since = Math.max(p.failingSince, this.excusedBefore);
       if (p.state === 'suspect' && p.failures >= DOWN_AFTER_FAILURES && now - since >= DOWN_AFTER_MS)
         changes.push(...this.changeState(id, p, 'down'));
@@ -206,10 +208,11 @@ export class FailureDetector {
   // ------------------------------------------------------------------ what to do
 
   /** Peers that need a heartbeat or a new connection now. Each is returned once until its next time comes. */
-  dueProbes(now: number): string[] {
+  dueProbes(now: number, ids: Iterable<string> = this.peers.keys()): string[] {
     const due: string[] = [];
-    for (const [id, p] of this.peers) {
-      if (now < p.nextProbe) continue;
+    for (const id of ids) {
+      const p = this.peers.get(id);
+      if (p === undefined || now < p.nextProbe) continue;
       due.push(id);
       if (p.state === 'alive') p.nextProbe = now + HEARTBEAT_MS;
       else {

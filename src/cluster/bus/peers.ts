@@ -84,11 +84,6 @@ export class Peer {
     return this.link !== null && !this.isSilent;
   }
 
-  /** It gets heartbeats until then at least. */
-  watch(until: number): void {
-    if (until > this.watchedUntil) this.watchedUntil = until;
-  }
-
   /** Something of a key is sent to it, or taken from it. This must be said wherever it may be no home of the key. */
   noteKey(slot: number): void {
     if (this.passedSlots !== null) this.passedSlots[slot >> 3] |= 1 << (slot & 7);
@@ -125,7 +120,7 @@ export class Peers {
     this.self = deps.self;
     this.clock = deps.clock;
     this.log = deps.log;
-    this.watchList = new WatchList(deps.self, this.byId);
+    this.watchList = new WatchList(deps.self, this.byId, (peer, now) => this.detector.onRest(peer.id, now));
     this.lastSweep = deps.clock.monotonic();
     this.timer = deps.timers.every(SWEEP_MS, () => this.sweep());
   }
@@ -169,6 +164,7 @@ export class Peers {
     const peer = this.get(link.nodeId);
     const was = peer.isHealthy;
     peer.link = link;
+    link.onWork = () => this.watch(peer, 0);
     peer.clock = -1;
     peer.hasRestarted = peer.isGone;
     peer.isGone = false;
@@ -284,12 +280,21 @@ export class Peers {
 
   private readonly pings = new Map<string, number>();
 
+  /** This node depends on the peer until then. */
+  watch(peer: Peer, until: number): void {
+    this.watchList.watch(peer, until);
+  }
+
+  private *watchedIds(): Iterable<string> {
+    for (const { id } of this.watchList.watched) yield id;
+  }
+
   private sweep(): void {
     const now = this.clock.monotonic();
     const gap = now - this.lastSweep;
     this.listeningTimeAtSweep = this.listeningTime(now);
     this.lastSweep = now;
-    this.applyChanges(this.detector.tick(now));
+    this.applyChanges(this.detector.tick(now, this.watchedIds()));
     if (gap > STALL_NOTICE_MS) this.onStall(gap);
     for (const [id, at] of this.pings) {
       const peer = this.byId.get(id);
@@ -300,13 +305,12 @@ export class Peers {
       }
     }
     this.watchList.update(now, this.epoch, this.pings);
-    for (const peer of this.byId.values()) if (peer.link?.isResting) this.detector.onRest(peer.id, now);
-    for (const id of this.detector.dueProbes(now)) {
+    for (const id of this.detector.dueProbes(now, this.watchedIds())) {
       const peer = this.byId.get(id);
       if (peer === undefined || peer.link === null || this.pings.has(id)) continue;
       if (this.ping(peer, now)) this.pings.set(id, this.listeningTime(now));
     }
-    for (const peer of this.byId.values()) {
+    for (const peer of this.watchList.watched) {
       peer.isSilent = this.detector.isSilent(peer.id, now);
       if (peer.link?.isResting === false && now - peer.lastPing > CLOCK_MS) this.ping(peer, now);
       if (peer.refusesUntil === 0 || now < peer.refusesUntil) continue;

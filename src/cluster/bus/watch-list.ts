@@ -24,15 +24,19 @@ export const TURN_MS = 500;
 const ROLL_CALL_MS = 1000;
 
 export class WatchList {
+  /** The peers that do not rest. */
+  readonly watched = new Set<Peer>();
   neighbours: ReadonlySet<Peer> = new Set();
   private readonly self: string;
   private readonly peers: ReadonlyMap<string, Peer>;
+  private readonly onRest: (peer: Peer, now: number) => void;
   private epoch = -1;
   private nextTurn = 0;
   private nextRollCall = 0;
   private isRollCallDue = false;
 
-  constructor(self: string, peers: ReadonlyMap<string, Peer>) {
+  constructor(self: string, peers: ReadonlyMap<string, Peer>, onRest: (peer: Peer, now: number) => void) {
+    this.onRest = onRest;
     this.self = self;
     this.peers = peers;
   }
@@ -42,32 +46,49 @@ export class WatchList {
     this.isRollCallDue = true;
   }
 
+  /** The peer is looked at in the next update, and does not rest before this time. */
+  watch(peer: Peer, until: number): void {
+    peer.watchedUntil = Math.max(peer.watchedUntil, until);
+    this.watched.add(peer);
+  }
+
   /**
-   * Decides which peers rest until the next call.
+   * Decides which peers rest until the next call. Those that do are seldom looked at.
    * @param epoch changes when a peer's health does
    * @param awaited peers whose heartbeats are not answered yet
    */
   update(now: number, epoch: number, awaited: { has(id: string): boolean }): void {
-    if (epoch !== this.epoch) this.findNeighbours();
-    this.epoch = epoch;
+    const hasChanged = epoch !== this.epoch;
+    const isTurn = now >= this.nextTurn;
     const asksAll = this.isRollCallDue && now >= this.nextRollCall;
+    this.epoch = epoch;
+    if (hasChanged) this.findNeighbours();
+    if (isTurn) this.nextTurn = now + TURN_MS;
     if (asksAll) {
       this.isRollCallDue = false;
       this.nextRollCall = now + ROLL_CALL_MS;
     }
     let next: Peer | null = null;
-    for (const peer of this.peers.values()) {
+    for (const peer of hasChanged || isTurn || asksAll ? this.peers.values() : this.watched) {
       const { link } = peer;
-      if (link === null) continue;
-      if (link.hasCarriedWork) peer.watch(now + WATCH_MS);
-      link.hasCarriedWork = false;
-      const isNeeded = now < peer.watchedUntil || awaited.has(peer.id) || this.neighbours.has(peer);
-      link.isResting = !asksAll && !isNeeded && peer.isHealthy && link.version >= RESTING_VERSION;
-      if (link.isResting && (next === null || peer.lastPing < next.lastPing)) next = peer;
+      if (link?.hasCarriedWork) {
+        link.hasCarriedWork = false;
+        this.watch(peer, now + WATCH_MS);
+      }
+      const isNeeded = asksAll || now < peer.watchedUntil || awaited.has(peer.id) || this.neighbours.has(peer);
+      const rests = !isNeeded && peer.isHealthy && link!.version >= RESTING_VERSION;
+      this.setResting(peer, rests);
+      if (!rests) continue;
+      this.onRest(peer, now);
+      if (next === null || peer.lastPing < next.lastPing) next = peer;
     }
-    if (next === null || now < this.nextTurn) return;
-    this.nextTurn = now + TURN_MS;
-    next.link!.isResting = false;
+    if (isTurn && next !== null) this.setResting(next, false);
+  }
+
+  private setResting(peer: Peer, rests: boolean): void {
+    if (peer.link !== null) peer.link.isResting = rests;
+    if (rests) this.watched.delete(peer);
+    else this.watched.add(peer);
   }
 
   private findNeighbours(): void {

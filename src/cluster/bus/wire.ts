@@ -87,6 +87,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   /** Cut off on purpose: nothing passes. */
   isMuted = false;
   hasCarriedWork = false;
+  onWork: () => void = () => {};
   isResting = false;
   /** Sweeps since anything arrived. */
   silentSweeps = 0;
@@ -191,7 +192,10 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   send(kind: number, buf: Buffer, start: number, end: number): boolean {
     if (this.phase !== UP) return false;
     assert(kind >= FIRST_MESSAGE_KIND && kind < 256, 'a message has a kind of its own');
-    if (isWork(kind)) this.hasCarriedWork = true;
+    if (!this.hasCarriedWork && isWork(kind)) {
+      this.hasCarriedWork = true;
+      if (this.isResting) this.onWork();
+    }
     const { stats } = this.bus;
     if (this.isMuted) {
       stats.dropped++;

@@ -121,7 +121,7 @@ export class DeadLinks {
   private noteDeadLink(via: string, other: string): void {
     const { peers, clock, log, onChange } = this.deps;
     // this end may not have used the link, and has to miss the other too
-    peers.byId.get(other)?.watch(clock.monotonic() + ASIDE_MS);
+    if (peers.byId.has(other)) peers.watch(peers.get(other), clock.monotonic() + ASIDE_MS);
     const isNew = !this.byOtherEnd.has(other);
     this.byOtherEnd.set(other, { via, until: clock.monotonic() + ASIDE_MS });
     if (!isNew) return;

@@ -42,6 +42,7 @@ export class Ring {
   private serving: (readonly string[] | null)[] = [];
   /** New homes that have confirmed, by partition. */
   private readonly confirmed = new Map<number, Set<string>>();
+  private memberIds = NOBODY;
   private preferences: Preferences | null = null;
   private lists: (readonly string[] | undefined)[] = [];
   private targets: (readonly string[] | undefined)[] = [];
@@ -70,11 +71,11 @@ export class Ring {
   }
 
   get members(): readonly string[] {
-    return this.layout?.members.map((m) => m.id) ?? NOBODY;
+    return this.memberIds;
   }
 
   isMember(id: string): boolean {
-    return this.layout?.members.some((m) => m.id === id) ?? false;
+    return this.memberIds.includes(id);
   }
 
   /**
@@ -167,6 +168,7 @@ export class Ring {
 
   private install(layout: Layout, serving: (readonly string[] | null)[]): void {
     this.layout = layout;
+    this.memberIds = layout.members.map((m) => m.id);
     this.name = layoutName(layout);
     this.preferences = new Preferences(layout);
     this.targets = [];
@@ -179,6 +181,7 @@ export class Ring {
   /** This node belongs to no cluster any more. */
   clear(): void {
     this.layout = this.preferences = null;
+    this.memberIds = NOBODY;
     this.name = { version: 0, hash: 0 };
     this.targets = [];
     this.serving = [];
