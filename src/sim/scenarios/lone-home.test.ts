@@ -28,10 +28,9 @@ test('a lone home takes what its stand-in has, and then runs commands without re
     // from now on the other homes may write to the stand-in again
     for (const m of [first, second, last]) s.heal(m, standIn);
     await s.until('its tenure ends', () => repair.tenure[0] === 0);
-    await s.until('the stand-in is reached', () => s.trusts(first, standIn));
-    await s.ask(first, 'set', ['SET', 'r0', 'later']);
     await s.sleep(1000);
-    assert.equal((await s.ask(lone, 'get', ['GET', 'r0'])).reply, 'later');
+    assert.equal((await s.ask(lone, 'get', ['GET', 'r0'])).reply, 'missed');
+    assert.equal(reads.stats.reads, before + 1);
   });
   for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });

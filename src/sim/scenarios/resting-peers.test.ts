@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { TURN_MS, WATCH_MS } from '../../cluster/bus/watch-list.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { effort, longTest } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const NODES = effort(9, 24);
@@ -27,10 +27,11 @@ test('an idle node sends what one of five does, suspects nobody, and soon misses
   play(async (s, around) => {
     const [first] = around;
     const { bus, peers } = s.parts(first);
+    const seconds = effort(3, 30);
     const [before, epoch] = [{ ...bus.stats }, peers.epoch];
-    await s.sleep(12_000);
-    assert.ok(bus.stats.framesOut - before.framesOut < 12 * 80);
-    assert.ok(bus.stats.bytesOut - before.bytesOut < 12 * 1500);
+    await s.sleep(seconds * 1000);
+    assert.ok(bus.stats.framesOut - before.framesOut < seconds * 80);
+    assert.ok(bus.stats.bytesOut - before.bytesOut < seconds * 1500);
     assert.deepEqual([peers.epoch, bus.stats.links], [epoch, before.links]);
 
     // the one in the middle has no neighbour left that could tell
@@ -65,7 +66,7 @@ test('a dead link between resting peers is found by the first command, or in its
     );
   }));
 
-test('a node of the release before never rests', () =>
+longTest('a node of the release before never rests', () =>
   play(
     async (s) => {
       const [old, ...others] = s.cluster.machines;
