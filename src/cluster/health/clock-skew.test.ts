@@ -15,7 +15,7 @@ test('a clock that differs is told of once, until it has been right again', asyn
     w.f64(time.now() + ahead);
     return new ByteReader(w.toBuffer());
   };
-  const peers = { byId: new Map([['b', { id: 'b', isHealthy: true, link: null }]]) };
+  const peers = { watchList: { neighbours: new Set([{ id: 'b', link: null }]) } };
   const clockSkew = new ClockSkew({
     ...{ clock: time, timers: time, log },
     ...({ peers, rpc: { on() {}, call } } as unknown as Pick<ClockSkewDeps, 'peers' | 'rpc'>),
