@@ -79,4 +79,5 @@ longTest('a node of the release before never rests', () =>
     (ports, machine) => {
       if (machine.index === 0) ports.busVersions = [5, 5];
     },
-  ));
+  ),
+);
