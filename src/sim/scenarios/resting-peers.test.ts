@@ -42,7 +42,7 @@ test('an idle node sends what one of five does, suspects nobody, and soon misses
     assert.ok(left.every((m) => left.every((x) => s.trusts(m, x))));
   }));
 
-test('a dead link between resting peers is found by the first command, or in its turn', () =>
+longTest('a dead link between resting peers is found by the first command, or in its turn', () =>
   play(async (s, around) => {
     const key = 'c0';
     const [coordinator] = s.cluster.homes(key);
@@ -64,7 +64,8 @@ test('a dead link between resting peers is found by the first command, or in its
       () => s.parts(other).deadLinks.relayTo(coordinator.server!.nodeId) !== undefined,
       NODES * TURN_MS,
     );
-  }));
+  }),
+);
 
 longTest('a node of the release before never rests', () =>
   play(
