@@ -6,15 +6,18 @@
  *   node --import tsx scripts/bench/nodes.ts --nodes 3,24     some sizes
  */
 import { parseArgs } from 'node:util';
+import { LEDGER_MS } from '../../src/cluster/repair/stray-ledger.ts';
 import { REAP_AGE_MS } from '../../src/cluster/repair/tombstone-gc.ts';
 import { SimCluster } from '../../src/sim/cluster.ts';
 import { markdown, thousands, updatePage } from './table.ts';
 
+/** The last takes most of the time: over ten minutes of one core, and 3 GB. */
 const SIZES = [3, 6, 12, 24, 200];
 const PARTITIONS = 256;
 const SEEDS = 3;
-/** Between the start and the deletes; and the time of the idle nodes, which ends before a tombstone is old enough. */
-const SETTLE_MS = 3000;
+/** Before the deletes. After a change of the ring each node asks all others once, and that is no idle traffic. */
+const SETTLE_MS = 1.5 * LEDGER_MS;
+/** The time of the idle nodes, which ends before a tombstone is old enough. */
 const IDLE_MS = 10_000;
 const REST_MS = REAP_AGE_MS - IDLE_MS - 1000;
 const TOMBSTONES_PER_NODE = 500;
