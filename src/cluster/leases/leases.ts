@@ -263,6 +263,7 @@ export class Leases {
     }
     if (claim.isOver) return;
     for (const one of looks) w.u8(one);
+    for (const { slot } of claim.places) peer.noteKey(slot);
     this.stats.given++;
     claim.isPinned = lend.pins;
     lend.until = this.now + (lend.pins ? PINNED_MS : LEND_MS);

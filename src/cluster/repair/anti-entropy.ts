@@ -22,6 +22,7 @@ import { MerkleExchange } from './merkle-exchange.ts';
 import type { MerkleTrees } from './merkle-trees.ts';
 import { PartitionTransfer } from './partition-transfer.ts';
 import { StrayHandoff } from './stray-handoff.ts';
+import { LEDGER_MS } from './stray-ledger.ts';
 import { Tenure } from './tenure.ts';
 import type { Throttle } from './throttle.ts';
 import { partsAtOnce, REAP_PARTS, TombstoneGc } from './tombstone-gc.ts';
@@ -56,6 +57,7 @@ export class AntiEntropy {
   /** When the last regular round was made. */
   private lastRound = 0;
   private nextStray = 0;
+  private nextLedger = 0;
   private nextReap = 0;
   /** Tasks that are running. */
   private readonly runningTasks = new Set<string>();
@@ -163,6 +165,11 @@ export class AntiEntropy {
       this.runOnce('strays', () => {
         this.nextStray = now + STRAY_MS;
         return this.strays.handAllOver();
+      });
+    if (now >= this.nextLedger)
+      this.runOnce('ledger', async () => {
+        await this.tombstoneGc.census.ledger.look();
+        this.nextLedger = this.deps.clock.monotonic() + LEDGER_MS;
       });
     if (now >= this.nextReap)
       this.runOnce('reaping', () => {

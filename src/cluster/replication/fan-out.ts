@@ -89,6 +89,7 @@ export class FanOut {
         if (g !== first) (more ??= []).push(g);
         replicator.addGroup(replicator.ticket(), g);
       }
+      for (let k = 0; k < g.targets.length; k++) if (g.hintFor[k] !== null) g.targets[k].noteKey(outbox.slots[i]);
       const follows = firm && uncommitted.isOpen(outbox.slots[i]);
       replicator.write(g, op, w.buf, at, end, outbox.basis(i), i === 0 || isSpread ? name : null, firm, follows);
     }

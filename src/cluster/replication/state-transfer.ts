@@ -332,6 +332,7 @@ export class StateTransfer {
     this.stats.sent += wants.length;
     q.frames.set(id, { wants, bytes: w.pos, until: this.clock.monotonic() + this.retryMs + transferMs(w.pos) });
     for (const want of wants) want.lacking = null;
+    for (const { place } of wants) peer.noteKey(place.slot);
     if (peer.link === null || !peer.link.send(STATES, w.buf, 0, w.pos)) this.onLinkDown(peer);
   }
 
@@ -411,6 +412,7 @@ export class StateTransfer {
           continue;
         }
         this.stats.received++;
+        peer.noteKey(place.slot);
         const passed = this.apply(item, buf, this.isStray(peer, place.slot)) ? this.onNews(place) : undefined;
         if (passed !== undefined) passedOn.push(passed);
       }
