@@ -1,9 +1,10 @@
 /**
  * Failure detection (paper 4.8.3): this node's own opinion of each peer, based on what happens to its requests.
  *
- * Nobody is told and nobody is asked. A peer counts as failed here when it does not answer this node, even if it
- * answers others. While there is traffic, the traffic is the detector; heartbeats are only sent where there is none. A
- * failed peer is tried again from time to time, more and more rarely, and one answer brings it back.
+ * Nobody else's opinion counts. A peer counts as failed here when it does not answer this node, even if it
+ * answers others. While there is traffic, the traffic is the detector; heartbeats are only sent where there is none, and
+ * only to peers that are watched (`watch-list`). A failed peer is tried again from time to time, more and more rarely,
+ * and one answer brings it back.
  *
  *     alive    answers in time
  *     suspect  a request has timed out: requests are still sent, but nobody waits for this peer alone
@@ -135,6 +136,14 @@ export class FailureDetector {
     return this.changeState(id, p, 'alive');
   }
 
+  /** The peer rests (`watch-list`): it counts as heard, and is asked as soon as it is watched again. */
+  onRest(id: string, now: number): void {
+    const p = this.peers.get(id);
+    if (p === undefined) return;
+    p.lastHeard = now;
+    p.nextProbe = now;
+  }
+
   /** A request sent at `sentAt` was not answered in time. */
   onTimeout(id: string, now: number, sentAt: number): StateChange[] {
     const p = this.peers.get(id);
@@ -167,11 +176,13 @@ export class FailureDetector {
    * To be called often. Notices that this node has stalled (its clock jumped between two calls), and declares a suspect
    * down that has been silent for long.
    */
-  tick(now: number): StateChange[] {
+  tick(now: number, ids: Iterable<string> = this.peers.keys()): StateChange[] {
     if (this.lastTick !== null && now - this.lastTick > STALL_MS) this.excusedBefore = now;
     this.lastTick = now;
     const changes: StateChange[] = [];
-    for (const [id, p] of this.peers) {
+    for (const id of ids) {
+      const p = this.peers.get(id);
+      if (p === undefined) continue;
       const since = Math.max(p.failingSince, this.excusedBefore);
       if (p.state === 'suspect' && p.failures >= DOWN_AFTER_FAILURES && now - since >= DOWN_AFTER_MS)
         changes.push(...this.changeState(id, p, 'down'));
@@ -197,10 +208,11 @@ export class FailureDetector {
   // ------------------------------------------------------------------ what to do
 
   /** Peers that need a heartbeat or a new connection now. Each is returned once until its next time comes. */
-  dueProbes(now: number): string[] {
+  dueProbes(now: number, ids: Iterable<string> = this.peers.keys()): string[] {
     const due: string[] = [];
-    for (const [id, p] of this.peers) {
-      if (now < p.nextProbe) continue;
+    for (const id of ids) {
+      const p = this.peers.get(id);
+      if (p === undefined || now < p.nextProbe) continue;
       due.push(id);
       if (p.state === 'alive') p.nextProbe = now + HEARTBEAT_MS;
       else {
@@ -223,7 +235,7 @@ export class FailureDetector {
     return now - (this.lastTick ?? now) > STALL_MS || now - this.excusedBefore < withinMs;
   }
 
-  /** When anything last arrived from the peer; null for an unknown one. */
+  /** When anything last arrived from the peer, or it last rested; null for an unknown one. */
   heardAt(id: string): number | null {
     return this.peers.get(id)?.lastHeard ?? null;
   }

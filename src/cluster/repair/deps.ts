@@ -31,11 +31,15 @@ export interface RepairDeps {
   coordinates: (p: number) => boolean;
   /** Has the node missed much (`lagging-peers`)? */
   isLagging: (id: string) => boolean;
+  /** Does another node reach this one, whose link is dead (`cluster/health/dead-links`)? */
+  hasRelay: (id: string) => boolean;
   /** Will the node never come back as what it was? Then nobody may wait for it. */
   isGone: (id: string) => boolean;
   /** Nodes that are up, are not members, and may hold old copies of members' keys. */
   outsiders: () => readonly string[];
-  /** Is anything of this partition under way or held back? */
+  /** Is anything under way, of whatever partition, that may be old? */
+  isBusy: () => boolean;
+  /** That, or is anything of this partition under way or held back? */
   hasWork: (p: number) => boolean;
   /** Is the key borrowed here for a command that is going to run? Then it stays, whoever its homes are. */
   isBorrowed: (place: KeyPlace) => boolean;

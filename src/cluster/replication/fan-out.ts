@@ -94,6 +94,7 @@ export class FanOut {
         if (g !== first) (more ??= []).push(g);
         replicator.addGroup(replicator.ticket(), g);
       }
+      for (let k = 0; k < g.targets.length; k++) if (g.hintFor[k] !== null) g.targets[k].noteKey(outbox.slots[i]);
       const follows = firm && uncommitted.isOpen(outbox.slots[i]);
       const mayLeaveOut = keepsValue && n === 1 && end - at > LONG_RECORD_BYTES && isRefusalCheap(g);
       const valueBytes = mayLeaveOut ? valueBytesOf(keys, w.buf, at, end) : 0;
