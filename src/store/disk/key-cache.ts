@@ -525,11 +525,11 @@ export class KeyCache {
       const db = databases[Math.floor(this.hand / shards) % databases.length];
       const shard: Shard = db.shards[this.hand % shards];
       if (this.handIterator === null || this.handShard !== shard) {
-        this.handIterator = residents(shard);
+        this.handIterator = shard.size === 0 ? null : residents(shard);
         this.handShard = shard;
       }
-      const next = this.handIterator.next();
-      if (next.done) {
+      const next = this.handIterator?.next();
+      if (next === undefined || next.done) {
         this.handIterator = null;
         this.handShard = null;
         this.hand = (this.hand + 1) % total;

@@ -323,3 +323,31 @@ test('a hash that others have written is changed as bytes from the second write 
   }
   assert.deepEqual(replica.run('HMGET k a b c'), ['6', null, '3']);
 });
+
+test('a replica changes a large collection in its leaves', async () => {
+  const time = new VirtualTime();
+  const [writer, replica] = await Promise.all([1, 2].map((seed) => Side.open(seed, time)));
+  const many = (item: (i: number) => string) => Array.from({ length: 600 }, (_, i) => item(i)).join(' ');
+  const writes = [
+    [
+      `HSET k ${many((i) => `f${i} v`)}`,
+      'HSET k f1 a new b f2 c',
+      'HDEL k f3 f4 none',
+      `HSET k ${many((i) => `f${2 * i} w`)}`,
+    ],
+    [`ZADD k ${many((i) => `${i} m${i}`)}`, 'ZADD k 7 m1 8 new', 'ZINCRBY k 2 m5', 'ZPOPMIN k 3'],
+    [`RPUSH k ${many(String)}`, 'LPUSH k a b', 'RPOP k 2', 'LSET k 9 x', 'LMOVE k k LEFT RIGHT'],
+  ];
+  for (const [first, ...rest] of writes) {
+    for (const line of ['DEL k', first]) writer.run(line);
+    for (const made of writer.made.splice(0)) replica.receive(made);
+    for (const line of rest) {
+      writer.run(line);
+      const [{ record }] = writer.made.splice(0);
+      const { edits } = replica.store.keys;
+      assert.equal(edits.apply(record, 0, record.length, null), true, line);
+      assert.equal(edits.apply(record, 0, record.length, null), false, 'it is not applied twice');
+      assert.equal(stateOf(replica, 'k', false), stateOf(writer, 'k', false), line);
+    }
+  }
+});

@@ -11,7 +11,17 @@
  * nothing fails after that.
  */
 
-import { ByteWriter, compareBytes, copyBytes, f64At, moveBytes, putU53, u53At, workBuffer } from '../../base/bytes.ts';
+import {
+  ByteWriter,
+  compareBytes,
+  copyBytes,
+  f64At,
+  moveBytes,
+  putU53,
+  textOf,
+  u53At,
+  workBuffer,
+} from '../../base/bytes.ts';
 import { addHash, crcOf, spread52, subtractHash } from '../../base/hash.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
@@ -19,6 +29,7 @@ import { LEAF_BYTES, lengthBytes, putLength } from '../../crdt/btree/leaf.ts';
 import { type Arguments, REMOVED_ITEM } from '../../crdt/collections/argv-fields.ts';
 import { headField, makeHead } from '../../crdt/collections/head.ts';
 import { putStep } from '../../crdt/collections/list.ts';
+import { contentOf, DOT_BYTES, ItemSteps, NO_STEP, payloadEnd } from '../../crdt/core/encoded-event.ts';
 import { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import {
   type Entry,
@@ -34,7 +45,7 @@ import {
 import { ADDS, type Addition, COVERS, encodeRef, REMOVES } from '../../crdt/core/event.ts';
 import { PREFIX_BYTES, putNamedField } from '../../crdt/core/hashed-fields.ts';
 import type { Items } from '../../crdt/core/items.ts';
-import { HEAD, KIND_CODES, LIST } from '../../crdt/core/kinds.ts';
+import { HEAD, KIND_CODES, LIST, NONE, STRING } from '../../crdt/core/kinds.ts';
 import { PLACE_BYTES, PLACED_ACTOR, stampAt } from '../../crdt/core/list-position.ts';
 import { slotOfBytes } from '../../ring/slots.ts';
 import { beginRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
@@ -61,7 +72,6 @@ import { RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import { EditedBytes, type UndoRecord } from '../memory/undo-log.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
-const DOT_BYTES = ACTOR_BYTES + HLC_BYTES;
 /** An item's payload follows one byte for its form, and its dot. */
 const PAYLOAD = 1 + DOT_BYTES;
 /** Room for the longest packed collection, with all of its intervals. */
@@ -71,28 +81,6 @@ const MOST_ITEMS_BYTES = LEAF_BYTES - FIRST_ITEMS_AT;
 const HEAD_CODE = HEAD.charCodeAt(0);
 
 const scratch = new ByteWriter();
-
-/** The end of the length that was read last, and of the payload. */
-let lengthEnd = 0;
-let payloadEnd = 0;
-
-function lengthAt(b: Buffer, at: number): number {
-  let n = b[at] & 127;
-  for (let scale = 128; b[at++] > 127; scale *= 128) n += (b[at] & 127) * scale;
-  lengthEnd = at;
-  return n;
-}
-
-/** The length of data and note in the payload at `at`. */
-function contentOf(b: Buffer, at: number): number {
-  const flags = b[at++];
-  if (flags & HAS_NUM) at += 8;
-  const note = flags & HAS_AUX ? lengthAt(b, at) : 0;
-  if (flags & HAS_AUX) at = lengthEnd + note;
-  const data = lengthAt(b, at);
-  payloadEnd = lengthEnd + data;
-  return note + data;
-}
 
 export class InPlaceEdits {
   private readonly keys: WritableKeyspace;
@@ -108,6 +96,7 @@ export class InPlaceEdits {
   /** The new value, and the number of its items. */
   private readonly newValue = workBuffer(WORK_BYTES);
   private readonly items = new EncodedItems();
+  private readonly steps = new ItemSteps();
   private size = 0;
   // the sum of the hashes of all entries: the items and the head
   private sum = 0;
@@ -173,6 +162,11 @@ export class InPlaceEdits {
    * possible in place.
    */
   beginInObject(db: Database, o: StoredKey, to: number): boolean {
+    this.setDot(to);
+    return this.enterObject(db, o);
+  }
+
+  private enterObject(db: Database, o: StoredKey): boolean {
     const { state, type } = o;
     if (
       state === null ||
@@ -182,7 +176,6 @@ export class InPlaceEdits {
     )
       return false;
     this.reset(db, o.slot, 0, type);
-    this.setDot(to);
     this.o = o;
     this.tree = state.itemsOf(type)!;
     this.size = state.count;
@@ -601,10 +594,11 @@ export class InPlaceEdits {
     const { keys, dot, key, items, removes } = this;
     const { packed } = keys;
     const db = keys.databases[buf[start + 5]];
-    if (buf[start + 4] !== KEY_EVENT || db === undefined || end - start > LEAF_BYTES) return false;
+    if (buf[start + 4] !== KEY_EVENT || db === undefined) return false;
     let p = start + 6;
     let n = buf[p++];
     if (n > 127) n = (n & 127) | (buf[p++] << 7);
+    if (buf[p - 1] > 127) return false;
     this.setKey(buf, p, p + n);
     const keyStart = p;
     const keyEnd = (p += n);
@@ -621,6 +615,11 @@ export class InPlaceEdits {
     if (flags & COVERS && buf[p] !== 0) return false;
     const slot = slotOfBytes(buf, keyStart, keyEnd);
     const address = keys.packedForm(db, buf, keyStart, keyEnd, slot);
+    if (address === NOT_PACKED && (flags & COVERS) === 0) {
+      const o = keys.shard(db, slot).objects.get(textOf(buf, keyStart, keyEnd));
+      return o !== undefined && this.applyInObject(db, o, buf, keyEnd, end, before);
+    }
+    if (end - start > LEAF_BYTES) return false;
     let type = 0;
     if (address === NOT_PACKED) {
       // it covers nothing, and its head comes first
@@ -687,6 +686,43 @@ export class InPlaceEdits {
     keys.clock.observe(to);
     keys.remoteEvents.noteNews(slot);
     this.storeValue(address === NOT_PACKED ? from : packed.from(address));
+    return true;
+  }
+
+  /** The same for a collection with an object. The event is buf[event, end). */
+  private applyInObject(
+    db: Database,
+    o: StoredKey,
+    buf: Buffer,
+    event: number,
+    end: number,
+    before: number | null,
+  ): boolean {
+    const { keys, actor, to, steps } = this;
+    const { state } = o;
+    const from = u53At(buf, event + 1 + DOT_BYTES);
+    // the undo log must learn what the event removes
+    if (state === null || o.type === NONE || o.type === STRING || o.changes !== null) return false;
+    if (state.context.highestOf(actor) !== from || (before !== null && state.context.hash() !== before)) return false;
+    if (!this.enterObject(db, o) || !steps.read(this.tree!, buf, event, end)) return false;
+    keys.clock.observe(to);
+    keys.remoteEvents.noteNews(o.slot);
+    for (let i = 0; i < steps.count; i++) {
+      if (steps.starts[i] === NO_STEP) continue;
+      const field = steps.fieldStarts[i];
+      const payload = steps.fieldEnds[i];
+      const found = this.tree!.leaves.find(buf, field, payload);
+      if (found !== null) this.noteRemoval(found);
+      if (steps.isAddition[i]) {
+        const content = contentOf(buf, payload);
+        this.insert(buf, steps.starts[i], payload - field, payload, payloadEnd, content, found !== null);
+      } else if (found !== null) this.removeFound();
+    }
+    state.context.add(actor, from, to);
+    state.adoptSums(this.size, this.bytes, this.sum);
+    if (keys.outbox !== null) state.rememberEvent(buf, event, end);
+    keys.afterChange(db, o);
+    this.o = this.tree = null;
     return true;
   }
 }
