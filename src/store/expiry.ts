@@ -20,7 +20,7 @@ import type { DueRow, Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import type { KeyCache } from './disk/key-cache.ts';
-import type { Database, KeyPlace } from './keyspace/database.ts';
+import { type Database, type KeyPlace, NO_LEAVES } from './keyspace/database.ts';
 import { NOT_PACKED } from './memory/slab.ts';
 import type { StoredKey } from './memory/stored-key.ts';
 import { expireFields } from './write/collections.ts';
@@ -165,6 +165,7 @@ export class Expiry {
       if (due <= until && (breaks.dropsByOwnClock || keys.mayRemove === null || keys.mayRemove(slot))) {
         const db = keys.databases[isPacked ? packed.db(x) : x.db];
         if (isPacked && keys.writer.expireRecord(db, x)) return 1;
+        if (!isPacked && x.state?.absent && !keys.partialKeys.mayExpireUnread(x)) return this.checkWhenWhole(x);
         return this.remove(db, isPacked ? keys.shard(db, slot).get(packed.key(x))! : x, until);
       }
       // the key is gone for every client now, and those that cache it must know
@@ -175,6 +176,25 @@ export class Expiry {
       if (later !== 0 && later < next) next = later;
     }
     keys.residents.scheduleExpiryCheck(x, next);
+    return 0;
+  }
+
+  /** Reads the rest of a partial key, and checks it then. Nothing is removed now. */
+  private checkWhenWhole(o: StoredKey): 0 {
+    const { keys } = this;
+    const check = (isWhole: boolean) => {
+      if (!this.isHere(o)) return;
+      keys.scope.now = this.clock.now();
+      if (isWhole && this.mayGoOn) this.unreplicatedRemovals += this.checkKey(o);
+      else keys.residents.scheduleExpiryCheck(o, keys.scope.now + AGAIN_MS);
+    };
+    this.keyCache
+      .loadForUse([keys.partialKeys.placeOf(o)], true)
+      .then(
+        () => check(true),
+        () => check(false),
+      )
+      .catch((error) => this.log.warn({ error: String(error) }, 'an expired key could not be removed'));
     return 0;
   }
 
@@ -215,7 +235,7 @@ export class Expiry {
           const shard = keys.shard(db, slot);
           if (deadline > this.heardUpTo(slot)) continue;
           if (shard.pendingReplay === null && !shard.has(key) && (keys.mayRemove === null || keys.mayRemove(slot)))
-            places.push({ db, key, slot });
+            places.push({ db, key, slot, leaves: keys.isSoleMember ? NO_LEAVES : undefined });
         }
         if (places.length > 0) await this.keyCache.loadForUse(places, true);
         keys.scope.now = this.clock.now();

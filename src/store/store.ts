@@ -123,6 +123,7 @@ export class Store {
     if (!options.isSalvage) engine.onDamage = (why) => damage.fileIsDamaged(why);
     this.fold = new Fold({ engine, keys, journal, damage, clock, timers, log, meta });
     this.keyCache = new KeyCache(engine, keys, damage, timers, log);
+    this.fold.large.isMemoryShort = () => this.keyCache.isShort;
     this.replay = new Replay({ keys, keyCache: this.keyCache, damage, hlc, clock, timers, log });
     this.scrub = new Scrub(this, options);
     this.expiry = new Expiry({ keys: this.keys, engine, keyCache: this.keyCache, clock, log });
@@ -292,7 +293,7 @@ export class Store {
 
   /**
    * Closes the files. What is not folded yet stays in the journal, and the next start reads it. That is quicker than
-   * folding it now.
+   * folding it now, except for large collections.
    */
   async close(): Promise<void> {
     if (this.closed) return;
@@ -303,6 +304,7 @@ export class Store {
     this.keyCache.stop();
     try {
       await this.replay.stop();
+      if (this.keys.partitionsToReplay === 0) await this.fold.finishLarge();
       await this.fold.stop();
       await this.journal.flush();
       await this.journal.sync(true);

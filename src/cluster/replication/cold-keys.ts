@@ -1,11 +1,12 @@
 /**
  * Keys on disk that a coordinator is about to use. A replica takes frames in order, so while it reads a key for one
  * operation, all behind that wait too (`receiver`). Therefore the replicas are asked to read a slow key at the same
- * time as this node, before anything is sent, and only those wait who need that key.
+ * time as this node, before anything is sent, and only those wait who need that key. Of a large collection they
+ * read the leaves too only if this node needs all of them for a write.
  */
 import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
-import type { KeyPlace } from '../../store/keyspace/database.ts';
+import { type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer } from '../bus/peers.ts';
 import { ASK_LOAD, type Rpc } from '../bus/rpc.ts';
@@ -66,12 +67,15 @@ export class ColdKeys {
     const { store, routes, rpc } = this.deps;
     const byPeer = new Map<Peer, KeyPlace[]>();
     for (const place of places) {
-      if (store.keys.isResident(place.db, place.key, place.slot)) continue;
+      // a read is compared by its context, and a few leaves hold nobody up for long
+      const leaves = writes && place.leaves === undefined ? undefined : NO_LEAVES;
+      const asked = { ...place, leaves };
+      if (store.keys.isAtHand(asked)) continue;
       const route = routes.of(store.keys.partitionOf(place.slot));
       for (const peer of (writes ? route.write : route.read).targets) {
         if (!peer.isHealthy) continue;
-        if (byPeer.has(peer)) byPeer.get(peer)!.push(place);
-        else byPeer.set(peer, [place]);
+        if (byPeer.has(peer)) byPeer.get(peer)!.push(asked);
+        else byPeer.set(peer, [asked]);
       }
     }
     const asked = new Map<Peer, Promise<unknown>>();
@@ -92,15 +96,17 @@ export class ColdKeys {
       const db = store.keys.databases[r.u8()];
       if (db === undefined) throw new TruncatedError();
       const place = store.placeOf(db, r.str());
-      if (!store.keys.isResident(db, place.key, place.slot)) cold.push(place);
+      if (r.u8() === 0) place.leaves = NO_LEAVES;
+      if (!store.keys.isAtHand(place)) cold.push(place);
     }
     if (cold.length > 0) await store.keyCache.load(cold);
   }
 }
 
 function writePlaces(w: ByteWriter, places: readonly KeyPlace[]): void {
-  for (const { db, key } of places) {
+  for (const { db, key, leaves } of places) {
     w.u8(db.index);
     w.str(key);
+    w.u8(leaves === undefined ? 1 : 0);
   }
 }

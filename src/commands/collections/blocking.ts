@@ -2,6 +2,7 @@
  * Commands that wait for new items in a key. Nothing waits here: `server/execution/blocking` runs the command again
  * when something has arrived. Within a transaction or script commands do not wait, as in Redis.
  */
+
 import { formatDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { parseLongDouble } from '../../base/longdouble.ts';
@@ -9,6 +10,7 @@ import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import { LIST, ZSET } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { Blocks, CommandContext, CommandSpec } from '../core/command.ts';
+import { byLeaves } from './by-leaves.ts';
 import { lmove, lmpop, popFrom, rpoplpush } from './lists.ts';
 import { popScored, zmpop } from './zsets.ts';
 
@@ -106,7 +108,7 @@ export const blockingCommands: CommandSpec[] = [
     complexity: 'O(N) where N is the number of provided keys.',
     syntax: 'key [key ...] timeout',
     history: [['6.0.0', '`timeout` is interpreted as a double instead of an integer.']],
-    handler: pop(true),
+    handler: byLeaves(pop(true)),
   },
   {
     ...commonSpec,
@@ -119,7 +121,7 @@ export const blockingCommands: CommandSpec[] = [
     complexity: 'O(N) where N is the number of provided keys.',
     syntax: 'key [key ...] timeout',
     history: [['6.0.0', '`timeout` is interpreted as a double instead of an integer.']],
-    handler: pop(false),
+    handler: byLeaves(pop(false)),
   },
   {
     ...commonSpec,
@@ -132,7 +134,7 @@ export const blockingCommands: CommandSpec[] = [
     since: '6.2.0',
     complexity: 'O(1)',
     syntax: 'source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout',
-    handler: (c) => lmove(c, timeoutInLastArgument),
+    handler: byLeaves((c) => lmove(c, timeoutInLastArgument)),
   },
   {
     ...commonSpec,
@@ -147,10 +149,10 @@ export const blockingCommands: CommandSpec[] = [
     syntax: 'source destination timeout',
     history: [['6.0.0', '`timeout` is interpreted as a double instead of an integer.']],
     deprecated: { since: '6.2.0', replacedBy: '`BLMOVE` with the `RIGHT` and `LEFT` arguments' },
-    handler: (c) => {
+    handler: byLeaves((c) => {
       timeoutInLastArgument(c.argv);
       rpoplpush(c);
-    },
+    }),
   },
   {
     ...commonSpec,
@@ -163,7 +165,7 @@ export const blockingCommands: CommandSpec[] = [
     since: '7.0.0',
     complexity: 'O(N+M) where N is the number of provided keys and M is the number of elements returned.',
     syntax: 'timeout numkeys key [key ...] <LEFT | RIGHT> [COUNT count]',
-    handler: (c) => lmpop(c, 2, timeoutInFirstArgument),
+    handler: byLeaves((c) => lmpop(c, 2, timeoutInFirstArgument)),
   },
   ...(['min', 'max'] as const).map(
     (end): CommandSpec => ({
@@ -180,7 +182,7 @@ export const blockingCommands: CommandSpec[] = [
       complexity: 'O(log(N)) with N being the number of elements in the sorted set.',
       syntax: 'key [key ...] timeout',
       history: [['6.0.0', '`timeout` is interpreted as a double instead of an integer.']],
-      handler: popScore(end === 'max'),
+      handler: byLeaves(popScore(end === 'max')),
     }),
   ),
   {
@@ -197,6 +199,6 @@ export const blockingCommands: CommandSpec[] = [
     complexity:
       'O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the sorted set, and M being the number of elements popped.',
     syntax: 'timeout numkeys key [key ...] <MIN | MAX> [COUNT count]',
-    handler: (c) => zmpop(c, 2, timeoutInFirstArgument),
+    handler: byLeaves((c) => zmpop(c, 2, timeoutInFirstArgument)),
   },
 ];

@@ -29,6 +29,7 @@ import {
   RW_UPDATE,
 } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
+import { ALL_NAMES, byLeaves, FIRST_OF_PAIRS, ONE_NAME } from './by-leaves.ts';
 import { pickCount, pickRanks } from './random-picks.ts';
 import { scanItems } from './scan-items.ts';
 
@@ -328,7 +329,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'] }, [
     complexity: 'O(N) where N is the number of fields to be removed.',
     syntax: 'key field [field ...]',
     history: [['2.4.0', 'Accepts multiple `field` arguments.']],
-    handler: hdel,
+    handler: byLeaves(hdel, ALL_NAMES),
   },
   {
     name: 'hexists',
@@ -339,7 +340,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'] }, [
     since: '2.0.0',
     complexity: 'O(1)',
     syntax: 'key field',
-    handler: hexists,
+    handler: byLeaves(hexists, ONE_NAME),
   },
   {
     name: 'hget',
@@ -350,7 +351,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'] }, [
     since: '2.0.0',
     complexity: 'O(1)',
     syntax: 'key field',
-    handler: hget,
+    handler: byLeaves(hget, ONE_NAME),
   },
   {
     name: 'hgetall',
@@ -373,7 +374,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'] }, [
     since: '2.0.0',
     complexity: 'O(1)',
     syntax: 'key field increment',
-    handler: hincrby,
+    handler: byLeaves(hincrby, ONE_NAME),
   },
   {
     name: 'hincrbyfloat',
@@ -384,7 +385,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'] }, [
     since: '2.6.0',
     complexity: 'O(1)',
     syntax: 'key field increment:double',
-    handler: hincrbyfloat,
+    handler: byLeaves(hincrbyfloat, ONE_NAME),
   },
   {
     name: 'hkeys',
@@ -407,7 +408,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'] }, [
     since: '2.0.0',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: hlen,
+    handler: byLeaves(hlen),
   },
   {
     name: 'hmget',
@@ -418,7 +419,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'] }, [
     since: '2.0.0',
     complexity: 'O(N) where N is the number of fields being requested.',
     syntax: 'key field [field ...]',
-    handler: hmget,
+    handler: byLeaves(hmget, ALL_NAMES),
   },
   {
     name: 'hmset',
@@ -430,7 +431,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'] }, [
     complexity: 'O(N) where N is the number of fields being set.',
     syntax: 'key field value [field value ...]',
     deprecated: { since: '4.0.0', replacedBy: '`HSET` with multiple field-value pairs' },
-    handler: hmset,
+    handler: byLeaves(hmset, FIRST_OF_PAIRS),
   },
   {
     name: 'hrandfield',
@@ -455,7 +456,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'] }, [
     complexity:
       'O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..',
     syntax: 'key cursor [MATCH pattern] [COUNT count] [NOVALUES]',
-    handler: hscan,
+    handler: byLeaves(hscan),
   },
   {
     name: 'hset',
@@ -468,7 +469,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'] }, [
       'O(1) for each field/value pair added, so O(N) to add N field/value pairs when the command is called with multiple field/value pairs.',
     syntax: 'key field value [field value ...]',
     history: [['4.0.0', 'Accepts multiple `field` and `value` arguments.']],
-    handler: hset,
+    handler: byLeaves(hset, FIRST_OF_PAIRS),
   },
   {
     name: 'hsetnx',
@@ -479,7 +480,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'] }, [
     since: '2.0.0',
     complexity: 'O(1)',
     syntax: 'key field value',
-    handler: hsetnx,
+    handler: byLeaves(hsetnx, ONE_NAME),
   },
   {
     name: 'hstrlen',
@@ -490,7 +491,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'] }, [
     since: '3.2.0',
     complexity: 'O(1)',
     syntax: 'key field',
-    handler: hstrlen,
+    handler: byLeaves(hstrlen, ONE_NAME),
   },
   {
     name: 'hvals',

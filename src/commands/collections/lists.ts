@@ -1,6 +1,7 @@
 /**
  * Lists (https://redis.io/docs/latest/commands/?group=list).
  */
+
 import { compareBytes } from '../../base/bytes.ts';
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import type { MemberSource } from '../../crdt/batch/set-algebra.ts';
@@ -23,6 +24,7 @@ import {
   RW_UPDATE,
 } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
+import { byLeaves } from './by-leaves.ts';
 
 const FROM_TO: KeySpec[] = [
   { flags: ['RW', 'access', 'delete'], begin: 1, range: { last: 0, step: 1 } },
@@ -183,6 +185,7 @@ function lrange(c: CommandContext): void {
   const items = c.read(1, LIST);
   const [from, to] = items === null ? [0, 0] : rangeOf(items, start, end);
   if (isLong(c, to - from)) {
+    items!.requireAllLeaves();
     replyLong(c, 1, items!, (w) => {
       w.array(to - from);
       return items!.each(({ data }) => w.bulk(data), false, from, to);
@@ -365,7 +368,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity:
       'O(N) where N is the number of elements to traverse to get to the element at index. This makes asking for the first or the last element of the list O(1).',
     syntax: 'key index',
-    handler: lindex,
+    handler: byLeaves(lindex),
   },
   {
     name: 'linsert',
@@ -388,7 +391,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     since: '1.0.0',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: llen,
+    handler: byLeaves(llen),
   },
   {
     name: 'lmove',
@@ -399,7 +402,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     since: '6.2.0',
     complexity: 'O(1)',
     syntax: 'source destination wherefrom:<LEFT | RIGHT> whereto:<LEFT | RIGHT>',
-    handler: lmove,
+    handler: byLeaves(lmove),
   },
   {
     name: 'lmpop',
@@ -410,7 +413,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     since: '7.0.0',
     complexity: 'O(N+M) where N is the number of provided keys and M is the number of elements returned.',
     syntax: 'numkeys key [key ...] <LEFT | RIGHT> [COUNT count]',
-    handler: (c) => lmpop(c),
+    handler: byLeaves((c) => lmpop(c)),
   },
   {
     name: 'lpop',
@@ -422,7 +425,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity: 'O(N) where N is the number of elements returned',
     syntax: 'key [count]',
     history: COUNT_ADDED,
-    handler: popHandler(true),
+    handler: byLeaves(popHandler(true)),
   },
   {
     name: 'lpos',
@@ -447,7 +450,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity: N_FOR_EACH,
     syntax: 'key element [element ...]',
     history: SEVERAL_ELEMENTS('2.4.0'),
-    handler: pushHandler(true, false),
+    handler: byLeaves(pushHandler(true, false)),
   },
   {
     name: 'lpushx',
@@ -460,7 +463,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity: N_FOR_EACH,
     syntax: 'key element [element ...]',
     history: SEVERAL_ELEMENTS('4.0.0'),
-    handler: pushHandler(true, true),
+    handler: byLeaves(pushHandler(true, true)),
   },
   {
     name: 'lrange',
@@ -472,7 +475,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity:
       'O(S+N) where S is the distance of start offset from HEAD for small lists, from nearest end (HEAD or TAIL) for large lists; and N is the number of elements in the specified range.',
     syntax: 'key start stop:integer',
-    handler: lrange,
+    handler: byLeaves(lrange),
   },
   {
     name: 'lrem',
@@ -495,7 +498,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity:
       'O(N) where N is the length of the list. Setting either the first or the last element of the list is O(1).',
     syntax: 'key index element',
-    handler: lset,
+    handler: byLeaves(lset),
   },
   {
     name: 'ltrim',
@@ -506,7 +509,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     since: '1.0.0',
     complexity: 'O(N) where N is the number of elements to be removed by the operation.',
     syntax: 'key start stop:integer',
-    handler: ltrim,
+    handler: byLeaves(ltrim),
   },
   {
     name: 'rpop',
@@ -518,7 +521,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity: 'O(N) where N is the number of elements returned',
     syntax: 'key [count]',
     history: COUNT_ADDED,
-    handler: popHandler(false),
+    handler: byLeaves(popHandler(false)),
   },
   {
     name: 'rpoplpush',
@@ -530,7 +533,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity: 'O(1)',
     syntax: 'source destination',
     deprecated: { since: '6.2.0', replacedBy: '`LMOVE` with the `RIGHT` and `LEFT` arguments' },
-    handler: rpoplpush,
+    handler: byLeaves(rpoplpush),
   },
   {
     name: 'rpush',
@@ -543,7 +546,7 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity: N_FOR_EACH,
     syntax: 'key element [element ...]',
     history: SEVERAL_ELEMENTS('2.4.0'),
-    handler: pushHandler(false, false),
+    handler: byLeaves(pushHandler(false, false)),
   },
   {
     name: 'rpushx',
@@ -556,6 +559,6 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     complexity: N_FOR_EACH,
     syntax: 'key element [element ...]',
     history: SEVERAL_ELEMENTS('4.0.0'),
-    handler: pushHandler(false, true),
+    handler: byLeaves(pushHandler(false, true)),
   },
 ]);

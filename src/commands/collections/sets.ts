@@ -1,6 +1,7 @@
 /**
  * Sets (https://redis.io/docs/latest/commands/?group=set).
  */
+
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64, parseInteger } from '../../base/integer.ts';
 import {
@@ -33,6 +34,7 @@ import {
 } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { checkRepeats } from '../core/size-limits.ts';
+import { ALL_NAMES, byLeaves } from './by-leaves.ts';
 import { pickCount, pickRanks } from './random-picks.ts';
 import { scanItems } from './scan-items.ts';
 
@@ -304,7 +306,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
       'O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.',
     syntax: 'key member [member ...]',
     history: SEVERAL_MEMBERS,
-    handler: sadd,
+    handler: byLeaves(sadd, ALL_NAMES),
   },
   {
     name: 'scard',
@@ -315,7 +317,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     since: '1.0.0',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: scard,
+    handler: byLeaves(scard),
   },
   {
     name: 'sdiff',
@@ -383,7 +385,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     since: '1.0.0',
     complexity: 'O(1)',
     syntax: 'key member',
-    handler: sismember,
+    handler: byLeaves(sismember, ALL_NAMES),
   },
   {
     name: 'smembers',
@@ -406,7 +408,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     since: '6.2.0',
     complexity: 'O(N) where N is the number of elements being checked for membership',
     syntax: 'key member [member ...]',
-    handler: smismember,
+    handler: byLeaves(smismember, ALL_NAMES),
   },
   {
     name: 'smove',
@@ -458,7 +460,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     complexity: 'O(N) where N is the number of members to be removed.',
     syntax: 'key member [member ...]',
     history: SEVERAL_MEMBERS,
-    handler: srem,
+    handler: byLeaves(srem, ALL_NAMES),
   },
   {
     name: 'sscan',
@@ -471,7 +473,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     complexity:
       'O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..',
     syntax: 'key cursor [MATCH pattern] [COUNT count]',
-    handler: sscan,
+    handler: byLeaves(sscan),
   },
   {
     name: 'sunion',

@@ -2,6 +2,7 @@
  * Ranges of sorted sets, by rank, score or name. Each is converted into two ranks, so that all commands can treat them
  * alike.
  */
+
 import { formatDouble, parseDouble } from '../../base/double.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { orderOf } from '../../base/sorting.ts';
@@ -16,6 +17,7 @@ import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { integer, waiterOf } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO_ACCESS, RW_DELETE } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
+import { byLeaves } from './by-leaves.ts';
 import { memberWriter, ranksOf, readOrder } from './zsets.ts';
 
 const NOT_A_SCORE = new ReplyError('ERR min or max is not a float');
@@ -156,6 +158,7 @@ function zrange(form: RangeForm): Handler {
     const items = form.store ? c.read(source, ZSET) : c.look(source, ZSET);
     const order = items === null ? null : ranksOf(c, source, items);
     const [from, to] = order === null ? [0, 0] : selectRanks(order, range, query);
+    if (isLong(c, to - from)) (items as Items).requireAllLeaves();
     if (!form.store && isLong(c, to - from))
       replyLong(c, source, items as Items, (out) =>
         order!.each(memberWriter(out, to - from, query.withScores), query.reverse, from, to),
@@ -242,7 +245,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     since: '2.0.0',
     complexity: LOGARITHMIC,
     syntax: 'key min:double max:double',
-    handler: countHandler(scoreRange),
+    handler: byLeaves(countHandler(scoreRange)),
   },
   {
     name: 'zlexcount',
@@ -253,7 +256,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     since: '2.8.9',
     complexity: LOGARITHMIC,
     syntax: 'key min max',
-    handler: countHandler(nameRange),
+    handler: byLeaves(countHandler(nameRange)),
   },
   {
     name: 'zrange',
@@ -265,7 +268,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     complexity: RETURNED,
     syntax: 'key start:string stop:string [sortby:<BYSCORE | BYLEX>] [REV] [LIMIT offset count] [WITHSCORES]',
     history: [['6.2.0', 'Added the `REV`, `BYSCORE`, `BYLEX` and `LIMIT` options.']],
-    handler: zrange({}),
+    handler: byLeaves(zrange({})),
   },
   {
     name: 'zrangebylex',
@@ -277,7 +280,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     complexity: BEING_RETURNED,
     syntax: 'key min max [LIMIT offset count]',
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `BYLEX` argument' },
-    handler: zrange({ by: nameRange, reverse: false }),
+    handler: byLeaves(zrange({ by: nameRange, reverse: false })),
   },
   {
     name: 'zrangebyscore',
@@ -290,7 +293,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     syntax: 'key min:double max:double [WITHSCORES] [LIMIT offset count]',
     history: [['2.0.0', 'Added the `WITHSCORES` modifier.']],
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `BYSCORE` argument' },
-    handler: zrange({ by: scoreRange, reverse: false }),
+    handler: byLeaves(zrange({ by: scoreRange, reverse: false })),
   },
   {
     name: 'zrangestore',
@@ -316,7 +319,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     since: '2.8.9',
     complexity: REMOVED,
     syntax: 'key min max',
-    handler: removeRangeHandler(nameRange, 'zremrangebylex'),
+    handler: byLeaves(removeRangeHandler(nameRange, 'zremrangebylex')),
   },
   {
     name: 'zremrangebyrank',
@@ -327,7 +330,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     since: '2.0.0',
     complexity: REMOVED,
     syntax: 'key start stop:integer',
-    handler: removeRangeHandler(byRank, 'zremrangebyrank'),
+    handler: byLeaves(removeRangeHandler(byRank, 'zremrangebyrank')),
   },
   {
     name: 'zremrangebyscore',
@@ -338,7 +341,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     since: '1.2.0',
     complexity: REMOVED,
     syntax: 'key min:double max:double',
-    handler: removeRangeHandler(scoreRange, 'zremrangebyscore'),
+    handler: byLeaves(removeRangeHandler(scoreRange, 'zremrangebyscore')),
   },
   {
     name: 'zrevrange',
@@ -350,7 +353,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     complexity: RETURNED,
     syntax: 'key start stop:integer [WITHSCORES]',
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `REV` argument' },
-    handler: zrange({ by: byRank, reverse: true }),
+    handler: byLeaves(zrange({ by: byRank, reverse: true })),
   },
   {
     name: 'zrevrangebylex',
@@ -362,7 +365,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     complexity: BEING_RETURNED,
     syntax: 'key max min [LIMIT offset count]',
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `REV` and `BYLEX` arguments' },
-    handler: zrange({ by: nameRange, reverse: true }),
+    handler: byLeaves(zrange({ by: nameRange, reverse: true })),
   },
   {
     name: 'zrevrangebyscore',
@@ -375,6 +378,6 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     syntax: 'key max:double min:double [WITHSCORES] [LIMIT offset count]',
     history: [['2.1.6', '`min` and `max` can be exclusive.']],
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `REV` and `BYSCORE` arguments' },
-    handler: zrange({ by: scoreRange, reverse: true }),
+    handler: byLeaves(zrange({ by: scoreRange, reverse: true })),
   },
 ]);

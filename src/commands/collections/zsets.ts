@@ -2,6 +2,7 @@
  * Sorted sets (https://redis.io/docs/latest/commands/?group=sorted-set): single members. `zset-ranges` has their
  * ranges, and `zset-unions` has commands on several sets.
  */
+
 import { formatDouble } from '../../base/double.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { INT64_MAX } from '../../base/integer.ts';
@@ -28,6 +29,7 @@ import {
   RW_DELETE,
   RW_UPDATE,
 } from '../core/command.ts';
+import { ALL_NAMES, byLeaves, ONE_NAME, SECOND_OF_PAIRS } from './by-leaves.ts';
 import { pickCount, pickRanks } from './random-picks.ts';
 import { scanItems } from './scan-items.ts';
 
@@ -114,7 +116,8 @@ export function addScores(c: CommandContext, flags: number, members: readonly Sc
   }
   if (added + updated > 0) set.done(incr ? 'zincr' : 'zadd');
   else set.done();
-  if (!set.isPacked && set.items !== null && set.items.size <= ORDERED_EARLY) scoreOrderOf(set.items);
+  if (!set.isPacked && set.items !== null && set.items.size <= ORDERED_EARLY && !set.items.isPartial)
+    scoreOrderOf(set.items);
   if (!incr) out.int(flags & CH ? added + updated : added);
   else if (result === null) out.nil();
   else out.double(formatDouble(result));
@@ -237,6 +240,7 @@ export function readOrder(c: CommandContext, i: number): ScoreOrder | null {
 export function ranksOf(c: CommandContext, i: number, found: ItemLookup): ScoreOrder {
   if (found instanceof EncodedItems) return ScoreOrder.of(found);
   const items = found as Items;
+  if (items.order === null) items.requireAllLeaves();
   if (items.order === null && items.size > COPY_AT_ONCE && c.whole === c.argv)
     c.keys.scope.miss({ db: c.db, key: c.argv.str(i), slot: c.slot(i), preparation: new ScoreOrderBuilder(items) });
   return scoreOrderOf(items);
@@ -339,7 +343,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
       ['3.0.2', 'Added the `XX`, `NX`, `CH` and `INCR` options.'],
       ['6.2.0', 'Added the `GT` and `LT` options.'],
     ],
-    handler: zadd(0),
+    handler: byLeaves(zadd(0), SECOND_OF_PAIRS),
   },
   {
     name: 'zcard',
@@ -350,7 +354,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     since: '1.2.0',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: zcard,
+    handler: byLeaves(zcard),
   },
   {
     name: 'zincrby',
@@ -361,7 +365,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     since: '1.2.0',
     complexity: 'O(log(N)) where N is the number of elements in the sorted set.',
     syntax: 'key increment member',
-    handler: zadd(INCR),
+    handler: byLeaves(zadd(INCR), SECOND_OF_PAIRS),
   },
   {
     name: 'zmpop',
@@ -373,7 +377,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     complexity:
       'O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in the sorted set, and M being the number of elements popped.',
     syntax: 'numkeys key [key ...] <MIN | MAX> [COUNT count]',
-    handler: (c) => zmpop(c),
+    handler: byLeaves((c) => zmpop(c)),
   },
   {
     name: 'zmscore',
@@ -384,7 +388,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     since: '6.2.0',
     complexity: 'O(N) where N is the number of members being requested.',
     syntax: 'key member [member ...]',
-    handler: zmscore,
+    handler: byLeaves(zmscore, ALL_NAMES),
   },
   {
     name: 'zpopmax',
@@ -395,7 +399,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     since: '5.0.0',
     complexity: POPPED,
     syntax: 'key [count]',
-    handler: zpop(true),
+    handler: byLeaves(zpop(true)),
   },
   {
     name: 'zpopmin',
@@ -406,7 +410,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     since: '5.0.0',
     complexity: POPPED,
     syntax: 'key [count]',
-    handler: zpop(false),
+    handler: byLeaves(zpop(false)),
   },
   {
     name: 'zrandmember',
@@ -430,7 +434,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     complexity: 'O(log(N))',
     syntax: 'key member [WITHSCORE]',
     history: [['7.2.0', 'Added the optional `WITHSCORE` argument.']],
-    handler: zrank(false),
+    handler: byLeaves(zrank(false), ONE_NAME),
   },
   {
     name: 'zrem',
@@ -443,7 +447,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
       'O(M*log(N)) with N being the number of elements in the sorted set and M the number of elements to be removed.',
     syntax: 'key member [member ...]',
     history: [SEVERAL_ELEMENTS],
-    handler: zrem,
+    handler: byLeaves(zrem, ALL_NAMES),
   },
   {
     name: 'zrevrank',
@@ -455,7 +459,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     complexity: 'O(log(N))',
     syntax: 'key member [WITHSCORE]',
     history: [['7.2.0', 'Added the optional `WITHSCORE` argument.']],
-    handler: zrank(true),
+    handler: byLeaves(zrank(true), ONE_NAME),
   },
   {
     name: 'zscan',
@@ -468,7 +472,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     complexity:
       'O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..',
     syntax: 'key cursor [MATCH pattern] [COUNT count] [NOSCORES]',
-    handler: zscan,
+    handler: byLeaves(zscan),
   },
   {
     name: 'zscore',
@@ -479,6 +483,6 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     since: '1.2.0',
     complexity: 'O(1)',
     syntax: 'key member',
-    handler: zscore,
+    handler: byLeaves(zscore, ONE_NAME),
   },
 ]);

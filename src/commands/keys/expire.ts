@@ -8,6 +8,7 @@ import type { Argv } from '../../resp/argv.ts';
 import { NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { deadlineOf } from '../../store/write/collections.ts';
+import { byLeaves } from '../collections/by-leaves.ts';
 import { clampDeadline, invalidExpire } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO_ACCESS, RW_UPDATE } from '../core/command.ts';
 
@@ -147,7 +148,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     complexity: 'O(1)',
     syntax: `key seconds ${CONDITIONS}`,
     history: CONDITIONS_HISTORY,
-    handler: expireHandler('expire', true, true),
+    handler: byLeaves(expireHandler('expire', true, true)),
   },
   {
     name: 'expireat',
@@ -160,7 +161,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     complexity: 'O(1)',
     syntax: `key unix-time-seconds ${CONDITIONS}`,
     history: CONDITIONS_HISTORY,
-    handler: expireHandler('expireat', true, false),
+    handler: byLeaves(expireHandler('expireat', true, false)),
   },
   {
     name: 'expiretime',
@@ -172,7 +173,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     since: '7.0.0',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: ttlHandler(true, true),
+    handler: byLeaves(ttlHandler(true, true)),
   },
   {
     name: 'persist',
@@ -184,7 +185,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     since: '2.2.0',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: persist,
+    handler: byLeaves(persist),
   },
   {
     name: 'pexpire',
@@ -197,7 +198,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     complexity: 'O(1)',
     syntax: `key milliseconds ${CONDITIONS}`,
     history: CONDITIONS_HISTORY,
-    handler: expireHandler('pexpire', false, true),
+    handler: byLeaves(expireHandler('pexpire', false, true)),
   },
   {
     name: 'pexpireat',
@@ -210,7 +211,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     complexity: 'O(1)',
     syntax: `key unix-time-milliseconds ${CONDITIONS}`,
     history: CONDITIONS_HISTORY,
-    handler: expireHandler('pexpireat', false, false),
+    handler: byLeaves(expireHandler('pexpireat', false, false)),
   },
   {
     name: 'pexpiretime',
@@ -222,7 +223,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     since: '7.0.0',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: ttlHandler(false, true),
+    handler: byLeaves(ttlHandler(false, true)),
   },
   {
     name: 'pttl',
@@ -236,7 +237,7 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     complexity: 'O(1)',
     syntax: 'key',
     history: [['2.8.0', 'Added the -2 reply.']],
-    handler: ttlHandler(false, false),
+    handler: byLeaves(ttlHandler(false, false)),
   },
   {
     name: 'ttl',
@@ -250,6 +251,6 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     complexity: 'O(1)',
     syntax: 'key',
     history: [['2.8.0', 'Added the -2 reply.']],
-    handler: ttlHandler(true, false),
+    handler: byLeaves(ttlHandler(true, false)),
   },
 ]);

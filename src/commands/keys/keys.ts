@@ -7,10 +7,12 @@ import { parseInt64 } from '../../base/integer.ts';
 import { COLLECTIONS } from '../../crdt/collections/index.ts';
 import { NONE, STRING, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
+import { WHOLE_KEYS } from '../../store/keyspace/command-scope.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey, TEXT } from '../../store/memory/stored-key.ts';
 import { hasOutgrown } from '../../store/write/collections.ts';
+import { byLeaves } from '../collections/by-leaves.ts';
 import { integer32 } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, family, type KeySpec, RO, RW_ACCESS_UPDATE } from '../core/command.ts';
@@ -28,6 +30,8 @@ const LAZY_ENTRIES = 64;
 function del(c: CommandContext): void {
   const { argv, keys, db } = c;
   const { buf, offsets } = argv;
+  // a removal that may be undone needs all items
+  if (keys.undoLog.isRecording) keys.scope.leafUse = WHOLE_KEYS;
   // no key may be missing from memory once the first is removed
   for (let i = 2; i < argv.argc; i++)
     if (keys.peekRecord(db, buf, offsets[2 * i], offsets[2 * i + 1]) === 0) keys.objectOf(db, argv.str(i), c.slot(i));
@@ -286,7 +290,7 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     since: '2.2.3',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: objectCommand((c, o) => c.out.bulk(encodingOf(o))),
+    handler: byLeaves(objectCommand((c, o) => c.out.bulk(encodingOf(o)))),
   },
   {
     name: 'freq',
@@ -387,7 +391,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     since: '1.0.0',
     complexity: 'O(N) where N is the number of keys that will be removed.',
     syntax: 'key [key ...]',
-    handler: del,
+    handler: byLeaves(del),
   },
   {
     name: 'exists',
@@ -401,7 +405,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     complexity: 'O(N) where N is the number of keys to check.',
     syntax: 'key [key ...]',
     history: [['3.0.3', 'Accepts multiple `key` arguments.']],
-    handler: exists,
+    handler: byLeaves(exists),
   },
   {
     name: 'flushall',
@@ -512,7 +516,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     since: '3.2.1',
     complexity: 'O(N) where N is the number of keys that will be touched.',
     syntax: 'key [key ...]',
-    handler: touch,
+    handler: byLeaves(touch),
   },
   {
     name: 'type',
@@ -524,7 +528,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     since: '1.0.0',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: type,
+    handler: byLeaves(type),
   },
   {
     name: 'unlink',
@@ -537,6 +541,6 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     since: '4.0.0',
     complexity: 'O(1) for each key removed regardless of its size.',
     syntax: 'key [key ...]',
-    handler: del,
+    handler: byLeaves(del),
   },
 ]);

@@ -261,6 +261,7 @@ export function blockingSpec(grouped: boolean): Blocks {
 function nothingForGroup(argv: Argv): (key: string, items: Items) => boolean {
   const { group: name, claim } = parseReadRequest(argv, true);
   return (_, items) => {
+    if (items.isPartial) return false;
     const group = groupIn(items, name!);
     return claim === null && group !== null && !hasUndelivered(items, group);
   };
@@ -272,7 +273,8 @@ function nothingForReader(argv: Argv): (key: string, items: Items) => boolean {
     key: argv.str(first + i),
     id: readId(argv.str(first + keys + i)),
   }));
-  return (key, items) => after.every((one) => one.key !== key || rankAfter(items, one.id) === items.size);
+  return (key, items) =>
+    !items.isPartial && after.every((one) => one.key !== key || rankAfter(items, one.id) === items.size);
 }
 
 /** XREAD with ids in the place of `$` and `+`. */

@@ -1,4 +1,5 @@
 /** Streams (https://redis.io/docs/latest/commands/?group=stream). `groups` has their groups. */
+
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { MAX_STREAM_ENTRY_BYTES } from '../../base/limits.ts';
 import {
@@ -29,6 +30,7 @@ import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
+import { byLeaves } from '../collections/by-leaves.ts';
 import { integer } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO, RO_ACCESS, RW_DELETE, RW_UPDATE } from '../core/command.ts';
 import {
@@ -385,7 +387,7 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
       ['7.0.0', 'Added support for the `<ms>-*` explicit ID form.'],
       ['8.2.0', WAYS_HISTORY],
     ],
-    handler: xadd,
+    handler: byLeaves(xadd),
   },
   {
     name: 'xdel',
@@ -396,7 +398,7 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     since: '5.0.0',
     complexity: 'O(1) for each single item to delete in the stream, regardless of the stream size.',
     syntax: 'key id [id ...]',
-    handler: xdel,
+    handler: byLeaves(xdel),
   },
   {
     name: 'xlen',
@@ -407,7 +409,7 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     since: '5.0.0',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: xlen,
+    handler: byLeaves(xlen),
   },
   {
     name: 'xrange',
@@ -419,7 +421,7 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     complexity: RANGE_COMPLEXITY('being returned'),
     syntax: 'key start:string end:string [COUNT count]',
     history: [['6.2.0', 'Added exclusive ranges.']],
-    handler: rangeHandler(false),
+    handler: byLeaves(rangeHandler(false)),
   },
   {
     name: 'xread',
@@ -433,7 +435,7 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     syntax: '[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]',
     history: [['7.4.0', 'Added `+` as an id: the last entry.']],
     blocks: blockingSpec(false),
-    handler: xread,
+    handler: byLeaves(xread),
   },
   {
     name: 'xrevrange',
@@ -445,7 +447,7 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     complexity: RANGE_COMPLEXITY('returned'),
     syntax: 'key end:string start:string [COUNT count]',
     history: [['6.2.0', 'Added exclusive ranges.']],
-    handler: rangeHandler(true),
+    handler: byLeaves(rangeHandler(true)),
   },
   {
     name: 'xsetid',
@@ -474,6 +476,6 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
       ['6.2.0', TRIM_HISTORY],
       ['8.2.0', WAYS_HISTORY],
     ],
-    handler: xtrim,
+    handler: byLeaves(xtrim),
   },
 ]);

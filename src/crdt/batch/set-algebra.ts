@@ -4,8 +4,8 @@
  */
 import { ByteWriter } from '../../base/bytes.ts';
 import { orderOf } from '../../base/sorting.ts';
-import { Walker } from '../btree/btree.ts';
 import type { Leaf } from '../btree/leaf.ts';
+import { Walker } from '../btree/walker.ts';
 import { scoreOrderOf } from '../collections/zset.ts';
 import { BulkItems } from '../core/bulk-items.ts';
 import { ENTRY_CODEC, type Entry, encodePayload } from '../core/entry.ts';

@@ -6,11 +6,15 @@
  * Full nodes are split, and empty ones are removed. Nodes with few records are left alone. A search above the leaves
  * mostly compares numbers that are close together in memory, made of the first bytes of fields (`sortPrefixOf`).
  * Strings are spread over the heap, and reading each one means waiting for memory.
+ *
+ * Leaves may be on disk only (`absent-leaves`). An emptied leaf then stays until `dropEmptyLeaves`: its fields would
+ * pass to a neighbour, and a write that has found all its leaves in memory must not need another one halfway.
  */
 import { ByteWriter, textOf } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import type { Texts } from '../../base/sorting.ts';
 import { atOnce, type Work } from '../../base/time-slices.ts';
+import type { AbsentLeaves } from './absent-leaves.ts';
 import { Leaf, lengthBytes, longLength } from './leaf.ts';
 
 /** How records are compared, written and read. */
@@ -96,6 +100,8 @@ export class BTree<T> {
   private readonly cursor: Cursor<T>;
   /** Rows of leaves that no longer exist. */
   obsoleteRows: number[] = [];
+  /** Set while some leaves of its collection may be absent. */
+  absent: AbsentLeaves | null = null;
 
   /** @param cursor collections that are read alternately should not share one */
   constructor(codec: Codec<T>, cursor: Cursor<T>, leaf = new Leaf()) {
@@ -127,11 +133,12 @@ export class BTree<T> {
   /** Moves to the place of the field buf[start, end). Returns what `found` returns. */
   find(buf: Buffer, start: number, end: number): Leaf | null {
     const { cursor } = this;
+    // first, because an absent leaf ends the search
+    cursor.record = cursor.field = null;
     const index =
       (cursor.owner === this ? placeNearCursor(cursor, buf, start, end) : null) ?? this.descend(buf, start, end);
     cursor.found = index < 0;
     cursor.index = index < 0 ? ~index : index;
-    cursor.record = cursor.field = null;
     return this.leafAtCursor();
   }
 
@@ -155,6 +162,20 @@ export class BTree<T> {
     cursor.depth = depth;
     cursor.owner = this;
     return node.leaf.find(buf, start, end, low, low === 0 ? 0 : high);
+  }
+
+  /** The leaf to which a field belongs. It is not read, and may be absent. */
+  leafFor(field: string): Leaf {
+    const buf = Buffer.from(field, 'latin1');
+    const key = sortPrefixAt(buf, 0, buf.length);
+    let node = this.root;
+    while (node.leaf === null) node = node.children[childFor(node, key, buf, 0, buf.length)];
+    return node.leaf;
+  }
+
+  /** The same for a record. */
+  leafOf(x: T): Leaf {
+    return this.leafFor(this.codec.fieldOf(x));
   }
 
   /** The leaf with the record at the cursor, after reading it; null if the field does not exist. */
@@ -288,6 +309,7 @@ export class BTree<T> {
     cursor.owner = null;
     if (leaf.row !== 0) this.obsoleteRows.push(leaf.row);
     leaf.row = 0;
+    if (this.absent !== null) return;
     for (let { depth } = cursor; depth > 0 && path[depth].count === 0; depth--) {
       removeAt(path[depth - 1].children, places[depth]);
       removeKey(path[depth - 1].keys, places[depth]);
@@ -310,6 +332,7 @@ export class BTree<T> {
    * turn meanwhile.
    */
   *prepareSweep(fields: Texts, order: Uint32Array, goes: (leaf: Leaf, i: number) => boolean): Work<LeafRemainder[]> {
+    this.absent?.miss(null);
     const { starts, ends } = fields;
     const { buf } = fields.w;
     const all: LeafRemainder[] = [];
@@ -392,8 +415,10 @@ export class BTree<T> {
     let node = (path[0] = this.root);
     let depth = 0;
     while (node.leaf === null) {
-      places[++depth] = first ? 0 : node.children.length - 1;
-      node = path[depth] = node.children[places[depth]];
+      let i = first ? 0 : node.children.length - 1;
+      while (node.children[i].count === 0) i += first ? 1 : -1;
+      places[++depth] = i;
+      node = path[depth] = node.children[i];
     }
     cursor.owner = this;
     cursor.depth = depth;
@@ -457,6 +482,7 @@ export class BTree<T> {
    * and change the collection.
    */
   each(from: number, to: number, backwards: boolean, visit: (leaf: Leaf) => void): Work<void> {
+    this.absent?.miss(null);
     const parts: LeafRange[] = [];
     let before = 0;
     for (const leaf of this.leaves()) {
@@ -467,26 +493,9 @@ export class BTree<T> {
     return eachOf(backwards ? parts.reverse() : parts, backwards, visit);
   }
 
-  /** The fields whose records differ between this collection and another. */
-  differingFields(other: BTree<T>): string[] {
-    const fields: string[] = [];
-    const a = new Walker(this);
-    const b = new Walker(other);
-    while (a.leaf !== null || b.leaf !== null) {
-      if (a.leaf !== null && b.leaf !== null && a.index === 0 && b.index === 0 && a.leaf.isCopyOf(b.leaf)) {
-        a.nextLeaf();
-        b.nextLeaf();
-        continue;
-      }
-      const order = a.leaf === null ? 1 : b.leaf === null ? -1 : a.leaf.compareTo(b.leaf);
-      if (order !== 0 || !a.leaf!.hasSameRest(b.leaf!)) {
-        const { buffer, fieldAt, fieldEnd } = order > 0 ? b.leaf! : a.leaf!;
-        fields.push(textOf(buffer, fieldAt, fieldEnd));
-      }
-      if (order <= 0) a.next();
-      if (order >= 0) b.next();
-    }
-    return fields;
+  dropEmptyLeaves(): void {
+    const all = [...this.leaves()];
+    if (all.some((leaf) => leaf.count === 0)) this.adoptLeaves(all);
   }
 
   /**
@@ -495,7 +504,7 @@ export class BTree<T> {
    */
   adoptLeaves(
     leaves: Leaf[],
-    firsts: readonly string[] = leaves.map((leaf) => (leaf.count > 0 ? leaf.field(0) : '')),
+    firsts: readonly string[] = leaves.map((leaf) => (leaf.count > 0 ? leaf.firstField() : '')),
   ): void {
     this.cursor.owner = null;
     if (leaves.length === 1) {
@@ -549,7 +558,7 @@ function* eachOf(parts: readonly LeafRange[], backwards: boolean, visit: (leaf: 
 function placeNearCursor<T>(cursor: Cursor<T>, buf: Buffer, start: number, end: number): number | null {
   const leaf = cursor.path[cursor.depth].leaf!;
   const last = leaf.count - 1;
-  if (last < 0) return null;
+  if (last < 0 || leaf.absentFrom !== null) return null;
   const i = Math.min(cursor.index, last);
   const order = leaf.compare(i, buf, start, end);
   if (order === 0) return ~i;
@@ -567,85 +576,6 @@ function endsInFirstLeaf<T>({ childIndexes: places, depth }: Cursor<T>): boolean
 function endsInLastLeaf<T>({ path, childIndexes: places, depth }: Cursor<T>): boolean {
   for (let d = 1; d <= depth; d++) if (places[d] < path[d - 1].children.length - 1) return false;
   return true;
-}
-
-/**
- * Goes from record to record. None may change meanwhile. Its leaf has read the present record, and is null at the end.
- */
-export class Walker<T> {
-  leaf: Leaf | null = null;
-  index = 0;
-  /** The number of records before its leaf. */
-  private recordsBefore = 0;
-  private readonly sorted: BTree<T> | null;
-
-  /** @param sorted null stands for an empty collection */
-  constructor(sorted: BTree<T> | null) {
-    this.sorted = sorted;
-    this.leaf = sorted?.leafAtRank(0) ?? null;
-  }
-
-  /** Reads the present record again, since others may have used the leaf. */
-  resume(): void {
-    this.leaf?.readRecord(this.index);
-  }
-
-  nextLeaf(): void {
-    this.recordsBefore += this.leaf!.count;
-    this.leaf = this.sorted!.leafAtRank(this.recordsBefore);
-    this.index = 0;
-  }
-
-  next(): void {
-    this.goTo(this.index + 1);
-  }
-
-  private goTo(index: number): void {
-    this.index = index;
-    if (index < this.leaf!.count) this.leaf!.readRecord(index);
-    else this.nextLeaf();
-  }
-
-  /**
-   * Moves to the first record that does not come before the one that another leaf has read. Returns whether their
-   * fields are equal, without the first bytes, which are the same in all fields of either collection.
-   */
-  advanceTo(other: Leaf): boolean {
-    const { leaf } = this;
-    if (leaf === null) return false;
-    const order = leaf.compareTo(other, 1);
-    if (order >= 0) return order === 0;
-    // it is usually near
-    let low = this.index;
-    let step = 1;
-    for (; low + step < leaf.count && isBefore(leaf, low + step, other); step *= 2) low += step;
-    let high = Math.min(low + step, leaf.count);
-    while (high - low > 1) {
-      const middle = (low + high) >>> 1;
-      if (isBefore(leaf, middle, other)) low = middle;
-      else high = middle;
-    }
-    if (high < leaf.count) this.goTo(high);
-    else this.seek(other);
-    return this.leaf?.compareTo(other, 1) === 0;
-  }
-
-  /** Searches from the root. */
-  private seek({ buffer, fieldAt, fieldEnd }: Leaf): void {
-    const { leaf, sorted } = this;
-    const first = textOf(leaf!.buffer, leaf!.fieldAt, leaf!.fieldAt + 1);
-    const field = first + textOf(buffer, fieldAt + 1, fieldEnd);
-    const { path, depth, index } = sorted!.seek(field);
-    this.recordsBefore = sorted!.rank(field) - index;
-    this.leaf = path[depth].leaf;
-    this.goTo(index);
-  }
-}
-
-/** Does a record come before the one that another leaf has read, without their first bytes? */
-function isBefore(leaf: Leaf, i: number, other: Leaf): boolean {
-  leaf.readRecord(i);
-  return leaf.compareTo(other, 1) < 0;
 }
 
 function countOf(node: Node): number {

@@ -18,6 +18,7 @@ import {
   textOf,
   workBuffer,
 } from '../../base/bytes.ts';
+import type { AbsentLeaves } from './absent-leaves.ts';
 
 /** A leaf with more bytes is split, unless it has only one record. */
 export const LEAF_BYTES = 4096;
@@ -116,6 +117,11 @@ export class Leaf {
   isDirty = true;
   /** It belongs to another order of the items. */
   isOfOrder = false;
+  /** Set while its bytes are on disk only. */
+  absentFrom: AbsentLeaves | null = null;
+  private absentFirst = '';
+  /** It was read since `store/disk/leaf-cache` has last passed it. */
+  isUsed = true;
   private bytes: Buffer = NO_BYTES;
   /** Where the records end, and how many of their bytes are unused. */
   private usedBytes = 0;
@@ -185,6 +191,8 @@ export class Leaf {
     const b = this.bytes;
     if (b.length <= MOST_NARROW) {
       const at = b.length - 2 * i - 2;
+      // every use of a record passes here
+      if (at < 0) this.absentFrom?.miss([this]);
       return b[at] | (b[at + 1] << 8);
     }
     return b.readUInt32LE(b.length - 4 * i - 4);
@@ -201,6 +209,7 @@ export class Leaf {
 
   /** Reads a record: finds its parts. */
   readRecord(i: number): void {
+    this.isUsed = true;
     this.parse(this.startOf(i));
   }
 
@@ -230,6 +239,13 @@ export class Leaf {
     return textOf(this.bytes, this.fieldAt, this.fieldEnd);
   }
 
+  /** The field of its first record, also while it is absent. That does not count as a use. */
+  firstField(): string {
+    if (this.absentFrom !== null) return this.absentFirst;
+    this.parse(this.startOf(0));
+    return textOf(this.bytes, this.fieldAt, this.fieldEnd);
+  }
+
   /** Negative if the field of the record comes before the field buf[start, end). */
   compare(i: number, buf: Buffer, start: number, end: number): number {
     const b = this.bytes;
@@ -254,6 +270,7 @@ export class Leaf {
     const head = end - start < HEAD_BYTES ? -1 : fieldPrefixAt(buf, start);
     let hi = this.count;
     let lo = 0;
+    this.isUsed = true;
     for (let guesses = MOST_GUESSES; lo < hi; guesses--) {
       const isGuessed = guesses > 0 && low < head && head < high;
       const mid = isGuessed ? lo + ((((head - low) / (high - low)) * (hi - lo)) | 0) : (lo + hi) >>> 1;
@@ -448,6 +465,7 @@ export class Leaf {
 
   /** Returns another leaf with the same content. The bytes are copied before the first change of either. */
   share(): Leaf {
+    this.absentFrom?.miss(null);
     const leaf = new Leaf();
     leaf.bytes = this.bytes;
     leaf.count = this.count;
@@ -482,6 +500,31 @@ export class Leaf {
   /** Is the rest of both records the same? */
   hasSameRest(other: Leaf): boolean {
     return compareBytes(this.bytes, this.restAt, this.restEnd, other.bytes, other.restAt, other.restEnd) === 0;
+  }
+
+  /** Gives up its bytes, which its row has. */
+  unload(absent: AbsentLeaves, first = this.firstField()): void {
+    this.absentFirst = first;
+    this.absentFrom = absent;
+    this.bytes = NO_BYTES;
+    this.usedBytes = this.deadBytes = 0;
+    this.isDirty = this.isShared = false;
+    absent.count++;
+  }
+
+  /** Gets its bytes back, from the leaf that was read from its row. */
+  restoreFrom(read: Leaf): void {
+    this.takeOverFrom(read);
+    this.isDirty = false;
+    this.isUsed = true;
+    this.endAbsence();
+  }
+
+  /** Called as well when its tree is given up. */
+  endAbsence(): void {
+    if (this.absentFrom !== null) this.absentFrom.count--;
+    this.absentFrom = null;
+    this.absentFirst = '';
   }
 
   /** Returns what a fold must write. */

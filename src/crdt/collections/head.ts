@@ -64,7 +64,8 @@ export function shownType(state: KeyState): number {
 
 function hasVisibleItems(state: KeyState, type: number): boolean {
   const items = state.itemsOf(type);
-  return items !== null && (COLLECTIONS[type].hasVisibleItems?.(items) ?? true);
+  // a collection that is alone shows in any case, and its leaves may be on disk
+  return items !== null && (state.isOneCollection || (COLLECTIONS[type].hasVisibleItems?.(items) ?? true));
 }
 
 /** Are only heads, notes and records of sums left? They are not visible, and can be forgotten like any tombstone. */

@@ -65,6 +65,8 @@ export class Items {
   private index: Index | null = null;
   /** Changes with every change of the items. */
   version = 0;
+  /** Rows of an order that was given up. */
+  obsoleteOrderRows: number[] = [];
 
   constructor(kind: string, leaf = new Leaf()) {
     this.kind = kind;
@@ -74,6 +76,16 @@ export class Items {
   /** The number of fields. */
   get size(): number {
     return this.tree.size;
+  }
+
+  /** Some leaves may be on disk only. */
+  get isPartial(): boolean {
+    return this.tree.absent !== null;
+  }
+
+  /** Throws MISS unless all leaves are in memory. Work that goes on after its command has stopped must call it first. */
+  requireAllLeaves(): void {
+    this.tree.absent?.miss(null);
   }
 
   /** While none of these changes, what it shows does not change either. */
@@ -130,6 +142,7 @@ export class Items {
   /** The type's index. It is built from all items when it is first needed, and then kept up to date. */
   indexOf<T extends Index>(make: () => T): T {
     if (this.index === null) {
+      this.requireAllLeaves();
       const index = make();
       if (index.fill !== undefined) index.fill(this);
       else this.walk(0, 1, (item) => index.change(null, item));
@@ -151,7 +164,27 @@ export class Items {
     const before = this.index === null || head === null ? null : shownOf(head);
     e.next = head;
     this.tree.put(e);
-    this.index?.change(before, shownOf(e));
+    this.tellIndex(before, shownOf(e));
+  }
+
+  private tellIndex(before: ShownItem | null, after: ShownItem | null): void {
+    const order = this.tree.absent === null ? null : this.order;
+    if (order !== null && [before, after].some((item) => item !== null && order.leafOf(item).absentFrom !== null))
+      this.dropOrder(order);
+    this.index?.change(before, after);
+  }
+
+  /**
+   * The leaves that a write needs are read before it (`crdt/state/needed-leaves`). But the sum of concurrent increments
+   * is only known now. If its place is absent, the order is built again when it is needed.
+   */
+  private dropOrder(order: BTree<Item>): void {
+    for (const row of order.obsoleteRows) this.obsoleteOrderRows.push(row);
+    for (const leaf of order.leaves()) {
+      if (leaf.row !== 0) this.obsoleteOrderRows.push(leaf.row);
+      leaf.endAbsence();
+    }
+    this.index = null;
   }
 
   /** Replaces the only entry of its field. */
@@ -159,7 +192,7 @@ export class Items {
     this.version++;
     const before = this.index === null ? null : this.tree.get(e.field);
     this.tree.put(e);
-    this.index?.change(before, e);
+    this.tellIndex(before, e);
   }
 
   /**
@@ -168,6 +201,7 @@ export class Items {
   write(record: ByteWriter | null): void {
     const { index, tree: sorted } = this;
     assert(this.kind !== FIELD_DEADLINE, 'deadlines of fields are not written as bytes');
+    assert(sorted.absent === null, 'only a collection with all its leaves is written as bytes');
     this.version++;
     if (index?.move !== undefined) {
       const old = sorted.leafAtCursor();
@@ -197,7 +231,7 @@ export class Items {
     const rest = unlink(head, e);
     if (rest === null) this.tree.delete(e.field);
     else this.tree.put(rest);
-    this.index?.change(before, rest === null ? null : shownOf(rest));
+    this.tellIndex(before, rest === null ? null : shownOf(rest));
   }
 
   /**
@@ -240,6 +274,12 @@ export class Items {
   /** The same for their other order; null if there is none yet. */
   get order(): BTree<Item> | null {
     return (this.index as Partial<Order> | null)?.leaves ?? null;
+  }
+
+  /** Both. */
+  get trees(): readonly (BTree<Entry> | BTree<Item>)[] {
+    const { tree, order } = this;
+    return order === null ? [tree] : [tree, order];
   }
 
   adoptOrder(order: Order): void {

@@ -135,6 +135,15 @@ export function summaryOf(r: ByteReader): { contextHash: number; checksum: numbe
   return { contextHash, checksum: r.u53() };
 }
 
+/** What an encoded state says of its leaves and of the size of its entries; null if it has no leaves in rows. */
+export function leafSummaryOf(r: ByteReader): (LeafRows & { entries: number; bytes: number }) | null {
+  if (r.u8() !== STATE_FORMAT || (r.u8() & HAS_LEAVES) === 0) return null;
+  Context.decode(r);
+  decodeRefs(r);
+  r.u53();
+  return { entries: r.varint(), bytes: r.varint(), count: r.varint(), sum: r.varint() };
+}
+
 /** The content of a state's own rows. */
 export interface SpreadState {
   state: KeyState;

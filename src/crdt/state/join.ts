@@ -2,7 +2,9 @@
  * Joins two states of a key. An entry stays if both have it, or if one has it and the other has neither seen its dot
  * nor remembers its removal (docs/CAUSALITY.md).
  */
+
 import { BULK_ITEMS } from '../../base/limits.ts';
+import { differingFields } from '../btree/walker.ts';
 import type { Entry } from '../core/entry.ts';
 import { Items } from '../core/items.ts';
 import { isTwin, replacedTwins } from './duplicate-writes.ts';
@@ -58,7 +60,7 @@ function unlikeEntries(own: KeyState, other: KeyState): { here: Entry[]; there: 
   for (const kind of new Set([...own.collections(), ...other.collections()].map((items) => items.kind))) {
     const mine = own.itemsOfKind(kind) ?? new Items(kind);
     const theirs = other.itemsOfKind(kind) ?? new Items(kind);
-    for (const field of mine.leaves.differingFields(theirs.leaves)) {
+    for (const field of differingFields(mine.leaves, theirs.leaves)) {
       for (let e = mine.entry(field); e !== null; e = e.next) here.push(e);
       for (let e = theirs.entry(field); e !== null; e = e.next) there.push(e);
     }

@@ -17,6 +17,7 @@ import { SWEPT_ITEMS } from '../../base/limits.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { atOnce } from '../../base/time-slices.ts';
 import { Context } from '../../causality/context.ts';
+import type { AbsentLeaves } from '../btree/absent-leaves.ts';
 import type { Leaf } from '../btree/leaf.ts';
 import type { BulkItems, BulkRemovals, LoadedLeaves } from '../core/bulk-items.ts';
 import { prepareRemoval, type Remainder } from '../core/bulk-remove.ts';
@@ -77,6 +78,10 @@ export class KeyState {
   /** The last row number and the last version that a leaf got. */
   lastRow = 0;
   lastVersion = 0;
+  /** The checksums of the rows that list its leaves, by their numbers (`store/disk/directory`). */
+  directory: Map<number, number> | null = null;
+  /** Set while the state is *partial*: it is one collection, and leaves of that may be on disk only. */
+  absent: AbsentLeaves | null = null;
   /** Set while an event is applied that may have to be undone. It collects what the event removes. */
   displaced: DisplacedEntries | null = null;
   /** The latest events, for a large collection in a cluster. */
@@ -188,6 +193,15 @@ export class KeyState {
     if (other.leaves.size === items.size) items.adoptOrder(other);
   }
 
+  /** Makes the state partial, or whole again. Not during a command. */
+  setAbsent(absent: AbsentLeaves | null): void {
+    this.absent = absent;
+    for (const tree of this.items.flatMap((items) => items.trees)) {
+      tree.absent = absent;
+      if (absent === null) tree.dropEmptyLeaves();
+    }
+  }
+
   /** Takes the totals of all entries from the state's row. */
   adoptSums(count: number, bytes: number, sum: number): void {
     this.count = count;
@@ -257,11 +271,13 @@ export class KeyState {
   /** Removes all entries. */
   clear(): void {
     if (this.displaced !== null) {
+      this.absent?.miss(null);
       for (const e of this.nonItemEntries()) this.displaced.push(e);
       for (const items of this.collections()) this.displaced.pushAll(items);
     }
     this.fields.clear();
     this.items = NO_ITEMS;
+    this.absent = null;
     this.count = this.bytes = this.sum = 0;
     if (this.rowChanges !== null) this.rowChanges = { cleared: true, added: [], removed: [] };
   }
@@ -289,7 +305,7 @@ export class KeyState {
     const items = this.itemsOfKind(removals.kind);
     const { displaced } = this;
     let rest: Remainder | null = null;
-    if (items !== null && removals.count >= items.size / SWEPT_ITEMS) {
+    if (items !== null && !items.isPartial && removals.count >= items.size / SWEPT_ITEMS) {
       rest = displaced === null ? removals.remainder : null;
       if (!rest?.commit(items)) {
         rest = atOnce(prepareRemoval(items, removals, displaced === null ? null : (e) => displaced.push(e)));

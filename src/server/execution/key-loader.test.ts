@@ -4,8 +4,9 @@ import { CommandTable } from '../../commands/core/table.ts';
 import { COMMANDS } from '../../commands/index.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
-import { KeyLoader } from './key-loader.ts';
-import type { Runner } from './runner.ts';
+import { KeyLoader, type LoadingRunner } from './key-loader.ts';
+
+const NO_PARTIAL_KEYS = { isEmpty: true, at: () => null };
 
 const table = new CommandTable(COMMANDS);
 
@@ -20,12 +21,13 @@ function readFor(...behind: string[]): string[] {
     table,
     keys: {
       scope: { missing: { db: null, key: 'k', slot: 0 }, alsoMissing: [] },
-      isResident: (_: unknown, key: string) => key === 'here',
+      partialKeys: NO_PARTIAL_KEYS,
+      isAtHand: ({ key }: { key: string }) => key === 'here',
     },
-    store: { keyCache: { load } },
+    store: { keyCache: { load, loadForUse: load } },
     dbOf: () => null,
   };
-  const keyLoader = new KeyLoader(runner as unknown as Runner);
+  const keyLoader = new KeyLoader(runner as unknown as LoadingRunner);
   void keyLoader.fetch(table.command('get')!, Argv.from(['GET', 'k']));
   assert.deepEqual(loads.shift(), ['k', 'k']);
   const input = Buffer.from(behind.map((line) => `${line}\r\n`).join(''));
@@ -57,14 +59,15 @@ test('an MGET of more than fits is refused when that is known, and not when all 
     table,
     keys: {
       scope: { missing: { db: null, key: 'k0', slot: 0 }, alsoMissing: [] },
-      isResident: () => false,
+      partialKeys: NO_PARTIAL_KEYS,
+      isAtHand: () => false,
       shard: () => ({ recordOf: () => 1 }),
       packed: { valueBytes: () => MB },
     },
     store: {
       keyCache: {
         limit: 1000 * MB,
-        load: async (places: KeyPlace[]) => {
+        loadForUse: async (places: KeyPlace[]) => {
           loaded += places.length;
         },
       },
@@ -74,7 +77,7 @@ test('an MGET of more than fits is refused when that is known, and not when all 
   };
   const names = Array.from({ length: 5000 }, (_, i) => `k${i}`);
   const fetch = (name: string) =>
-    new KeyLoader(runner as unknown as Runner).fetch(table.command(name)!, Argv.from([name, ...names]));
+    new KeyLoader(runner as unknown as LoadingRunner).fetch(table.command(name)!, Argv.from([name, ...names]));
   await assert.rejects(fetch('mget'), { message: /^ERR the keys of this command hold more than the 256 MB/ });
   assert.ok(loaded < 400, `${loaded} were read`);
   await fetch('del');

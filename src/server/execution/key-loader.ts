@@ -1,19 +1,35 @@
 /**
  * Keys on disk that commands need. When a command has met one (`MISS`), all keys that it names are read at once,
  * together with those of the commands that its client has sent after it.
+ *
+ * Of a large collection some commands need only leaves (`commands/collections/by-leaves`), and find them one after the
+ * other. Each read names all that the command has missed so far, so none leaves memory before the command is through.
  */
 import { ReplyError } from '../../base/errors.ts';
 import { PREFETCH_COMMANDS } from '../../base/limits.ts';
+import { leavesNamedBy, usesLeaves } from '../../commands/collections/by-leaves.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { BODY } from '../../commands/scripting/transactions.ts';
 import { Argv } from '../../resp/argv.ts';
 import { RequestParser } from '../../resp/parser.ts';
+import type { Client } from '../../session/client.ts';
 import { DamagedKeyError } from '../../store/disk/damage.ts';
-import type { KeyPlace } from '../../store/keyspace/database.ts';
+import { type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { Runner } from './runner.ts';
 
 /** Keys that are read from disk together for one command. */
 const FETCH_KEYS = 64;
+/** A command that has stopped so often gets whole keys. A script or transaction is undone each time, so it has fewer. */
+const MOST_STOPS = 128;
+const MOST_STOPS_OF_MANY = 32;
+
+/** It knows whose command is running. */
+export type LoadingRunner = Runner & { readonly client: Client };
+
+/** Is it a script or transaction? Its parts say by themselves when they need a whole key. */
+function hasParts({ spec }: Command): boolean {
+  return spec.withKeys !== undefined;
+}
 
 /** Most memory for a command's keys together: MGET replies with all of it, and a deletion must always be possible. */
 function mostBytes({ spec, write }: Command, reply: number, memory: number): number {
@@ -29,13 +45,15 @@ function tooMuch(bytes: number): ReplyError {
 }
 
 export class KeyLoader {
-  private readonly runner: Runner;
+  private readonly runner: LoadingRunner;
+  /** What the present commands of clients have missed, each with the command's number. */
+  private readonly missed = new Map<Client, { command: number; places: KeyPlace[] }>();
   private readonly parser = new RequestParser();
   private readonly argv = new Argv(64);
   /** The command that has just run needs a key from disk. */
   private isMet = false;
 
-  constructor(runner: Runner) {
+  constructor(runner: LoadingRunner) {
     this.runner = runner;
   }
 
@@ -58,11 +76,31 @@ export class KeyLoader {
     // work that is done ahead needs the keys in memory as well
     const worksAhead = keys.scope.missing!.preparation !== undefined;
     this.collectKeys(command, argv, places, worksAhead);
+    if (!worksAhead && !keys.partialKeys.isEmpty && places.length <= FETCH_KEYS)
+      return this.loadWithEarlier(command, places);
     if (places.length <= FETCH_KEYS || worksAhead) return store.keyCache.loadForUse(places, command.write);
     // keys that are in memory by now count as well
     const all: KeyPlace[] = [keys.scope.missing!, ...keys.scope.alsoMissing];
     this.collectKeys(command, argv, all, true);
     return this.fetchMany(command, all);
+  }
+
+  /** @param places the one that was missed comes first */
+  private loadWithEarlier(command: Command, [place, ...others]: KeyPlace[]): Promise<void> {
+    const { client, store, timers } = this.runner;
+    const known = this.missed.get(client);
+    const earlier = known?.command === client.commands ? known.places : [];
+    const isTooOften = earlier.length >= (hasParts(command) ? MOST_STOPS_OF_MANY : MOST_STOPS);
+    const missed = {
+      command: client.commands,
+      places: [isTooOften ? { ...place, leaves: undefined } : place, ...earlier],
+    };
+    this.missed.set(client, missed);
+    return store.keyCache.loadForUse([...missed.places, ...others], command.write).finally(() =>
+      timers.endOfTick(() => {
+        if (this.missed.get(client) === missed) this.missed.delete(client);
+      }),
+    );
   }
 
   /** Many keys may take more memory than there is, which is only known when they are loaded: then the command fails. */
@@ -90,17 +128,24 @@ export class KeyLoader {
     const a = shard.recordOf(key);
     if (a !== 0) return keys.packed.valueBytes(a);
     const o = shard.peek(key);
+    if (o?.state?.absent) return o.cost;
     return o?.state?.bytes ?? o?.size() ?? 0;
   }
 
   /** Adds the keys that a command names and that are not in memory, or all of them. */
-  private collectKeys(command: Command, argv: Argv, places: KeyPlace[], all = false): void {
+  private collectKeys(command: Command, argv: Argv, places: KeyPlace[], all = false, holds = true): void {
     const { keys, table } = this.runner;
     for (const i of table.keyPositions(command.spec, argv) ?? []) {
       const key = argv.str(i);
       const slot = argv.slot(i);
       const db = this.runner.dbOf(argv, i);
-      if (all || !keys.isResident(db, key, slot)) places.push({ db, key, slot });
+      const place: KeyPlace = { db, key, slot };
+      if (usesLeaves(command.spec) || hasParts(command)) {
+        const o = keys.partialKeys.at(place);
+        place.leaves = o === null ? NO_LEAVES : leavesNamedBy(command.spec, argv, o);
+      }
+      // named leaves that are in memory must stay there
+      if (all || !keys.isAtHand(place) || (holds && place.leaves?.length)) places.push(place);
     }
   }
 
@@ -124,7 +169,7 @@ export class KeyLoader {
       if (command === null || command.internal) break;
       // a command that changes the database changes the meaning of the names after it
       if (command.spec.name === 'select' || command.subcommands !== null) break;
-      this.collectKeys(command, argv, places);
+      this.collectKeys(command, argv, places, false, false);
       writes ||= command.write;
     }
     // the command that needs them will report the error

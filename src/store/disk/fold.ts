@@ -26,10 +26,7 @@ import {
   FOLD_WRITE_BYTES,
   INLINE_STATE_BYTES,
 } from '../../base/limits.ts';
-import { actorName } from '../../causality/actors.ts';
 import { isTombstone } from '../../crdt/collections/head.ts';
-import { type Entry, encodePayload } from '../../crdt/core/entry.ts';
-import type { EntryRef } from '../../crdt/core/event.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
 import type { Engine, RowBatch } from '../../ports/engine.ts';
@@ -44,7 +41,9 @@ import type { RecordAddress } from '../memory/slab.ts';
 import { DIRTY, FOLDING, ROW_EXISTS, ROW_EXPIRES, ROW_LIVE, type StoredKey } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import type { Damage, DamagedRow } from './damage.ts';
-import { collectLeafChanges, encodeLeaf, encodeLeafName, encodeObject, type LeafChanges, rowDeadline } from './rows.ts';
+import { LargeFolds } from './large-folds.ts';
+import { encodeObject, rowDeadline } from './rows.ts';
+import { distrustRows, SpreadRows } from './spread-rows.ts';
 
 const RETRY_MS = 1000;
 /** After this many failures in a row, writes are refused until a fold succeeds. */
@@ -102,10 +101,12 @@ export class Fold {
   /** The share of the machine's CPU time that is unused. */
   idleShare: () => number = () => 1;
   onProgress: () => void = () => {};
+  readonly large: LargeFolds;
 
   private readonly w = new ByteWriter(FOLD_WRITE_BYTES * 2);
-  /** Entries whose rows belong to the present transaction. */
-  private pendingEntries: { o: StoredKey; added: Entry[]; removed: EntryRef[]; leaves: LeafChanges | null }[] = [];
+  /** Rows of entries that the present transaction has still to write; and all that it has of partial keys. */
+  private pendingEntries: { o: StoredKey; rows: SpreadRows }[] = [];
+  private partialRows: SpreadRows[] = [];
   /** Damaged rows that it deletes. */
   private replacedRows: DamagedRow[] = [];
   /** Databases that were flushed since the last fold began. Their encoded rows are void. */
@@ -151,6 +152,7 @@ export class Fold {
     this.timers = deps.timers;
     this.log = deps.log;
     this.meta = deps.meta;
+    this.large = new LargeFolds(deps.keys, deps.journal);
     this.keys.wholeDatabases.onFlush = (db) => {
       this.flushedDatabases.add(db);
     };
@@ -168,7 +170,8 @@ export class Fold {
       return;
     const now = this.clock.monotonic();
     if (this.firstDirtyMs === 0) this.firstDirtyMs = now;
-    if (now - this.lastCheckMs >= FOLD_LOOK_MS) {
+    const looks = now - this.lastCheckMs >= FOLD_LOOK_MS;
+    if (looks) {
       const commands = this.commands();
       const busy = (commands - this.lastCheckCommands) * 1000 > FOLD_BUSY_COMMANDS * (now - this.lastCheckMs);
       if (busy || this.idleShare() < FOLD_IDLE_SHARE) this.busyMs = now;
@@ -179,13 +182,14 @@ export class Fold {
     // on a small disk the journal must leave room for the rows
     const most = Math.min(this.startBytes, this.journal.room.free / 4);
     if (this.journal.backlogBytes >= most || now - this.firstDirtyMs >= patience) void this.run();
+    else if (looks && this.large.isDue) void this.foldLarge();
     else if (
       this.keys.expiredToFold.length > 0 &&
       this.flushedDatabases.size === 0 &&
       now - this.expiredMs >= FOLD_EXPIRED_MS
     ) {
       this.expiredMs = now;
-      void this.run(true);
+      void this.run(() => this.foldExpired());
     }
   }
 
@@ -196,6 +200,25 @@ export class Fold {
     while (this.running) await new Promise<void>((resolve) => this.idle.push(resolve));
     await this.run();
     if (this.failure !== null) throw new Error(this.failure);
+  }
+
+  /** Folds the large collections, and all other keys if these are few. */
+  private foldLarge(): Promise<void> {
+    if (this.flushedDatabases.size > 0 || this.large.takesOthersAlong) return this.run();
+    return this.run(async () => {
+      // a flush while the journal was written must not be folded without the rest of its database
+      if (this.flushedDatabases.size > 0) return;
+      await this.foldList(this.large.unfolded());
+      this.large.noteFolded(false);
+    });
+  }
+
+  /** Before a stop: folds what the next start would take long to replay. If that fails, the journal still has it. */
+  async finishLarge(): Promise<void> {
+    if (this.large.unfolded().length === 0) return;
+    this.politeBytes = 0;
+    while (this.running) await new Promise<void>((resolve) => this.idle.push(resolve));
+    if (this.pauses === 0 && this.failure === null && this.large.unfolded().length > 0) await this.foldLarge();
   }
 
   /** Ends folding. A running fold ends after its transaction. */
@@ -216,10 +239,10 @@ export class Fold {
     }
   }
 
-  /** @param expired fold only expired keys. The journal is kept, because it holds more than those */
-  private async run(expired = false): Promise<void> {
+  /** @param foldSome folds only some keys. The journal is kept, because it holds more than those */
+  private async run(foldSome: (() => Promise<void>) | null = null): Promise<void> {
     this.running = true;
-    if (!expired) this.firstDirtyMs = 0;
+    if (foldSome === null) this.firstDirtyMs = 0;
     const started = this.clock.monotonic();
     const { events } = this.keys.stats;
     try {
@@ -227,13 +250,14 @@ export class Fold {
       if (this.damage.fileDamage !== null) throw new Error(this.damage.fileDamage);
       await this.journal.flush();
       const upTo = this.journal.committed;
-      if (expired) await this.foldExpired();
+      if (foldSome !== null) await foldSome();
       else {
         await this.foldAll();
         await this.engine.syncRows();
         // the remaining keys of a flushed database are not in rows yet
         if (this.flushedDatabases.size === 0) await this.journal.dropUpTo(upTo);
         this.keys.stats.saved = events;
+        this.large.noteFolded(true);
       }
       this.onSuccess();
     } catch (error) {
@@ -344,7 +368,7 @@ export class Fold {
 
   private relistObject(o: StoredKey): void {
     o.flags = (o.flags & ~FOLDING) | DIRTY;
-    if (o.state !== null) o.state.rowChanges = null;
+    if (o.state !== null) distrustRows(o.state);
     // a key that was written again is on the list twice, and is encoded once
     this.keys.dirtyLists.dirty.push(o);
   }
@@ -442,11 +466,13 @@ export class Fold {
       await this.engine.commitRows({ 'rows.meta': Buffer.from(JSON.stringify(meta)) });
     } catch (error) {
       this.pendingEntries = [];
+      for (const rows of this.partialRows.splice(0)) rows.putBack();
       this.replacedRows = [];
       await this.engine.rollbackRows();
       throw error;
     }
     this.meta = meta;
+    this.partialRows = [];
     this.damage.forgetRows(this.replacedRows.splice(0));
     for (let i = start; i < end; i++) this.afterCommit(list[i], rowFlags[i - start]);
     for (const flags of rowFlags) if (flags >= 0) this.rows++;
@@ -476,7 +502,8 @@ export class Fold {
     const rate = (commands - this.sliceCommands) / Math.max(1, worked);
     const room = 1 - this.journal.backlogBytes / Math.min(this.politeBytes, Math.max(1, this.journal.room.free));
     // writes may be refused until this fold has ended
-    if (room > 0 && this.failure === null && (rate * 1000 > FOLD_BUSY_COMMANDS || this.idleShare() < FOLD_IDLE_SHARE)) {
+    const mayRest = room > 0 && this.failure === null && !this.large.isMemoryShort();
+    if (mayRest && (rate * 1000 > FOLD_BUSY_COMMANDS || this.idleShare() < FOLD_IDLE_SHARE)) {
       const rest = Math.min(200, worked * FOLD_REST * Math.min(1, room * 4));
       await new Promise<void>((resolve) => this.timers.after(rest, resolve));
     }
@@ -565,15 +592,19 @@ export class Fold {
     const key = w.pos;
     w.rawStr(o.key);
     const at = [o.db, pos, key, o.key.length];
+    const s = o.state;
+    if (s?.absent?.count === 0) s.setAbsent(null);
+    const isPartial = s !== null && s.absent !== null;
     for (const row of this.damage.rowsReplacedBy(o)) {
       this.replacedRows.push(row);
-      batch.deletes.push(at, [row.db, row.pos, w.pos, row.key.length]);
+      // a partial key's leaves would go with its row
+      if (!isPartial) batch.deletes.push(at);
+      if (row.key !== o.key || row.pos !== pos) batch.deletes.push([row.db, row.pos, w.pos, row.key.length]);
       w.rawStr(row.key);
-      if (o.state !== null) o.state.rowChanges = null;
+      if (s !== null) distrustRows(s);
     }
-    const s = o.state;
     const wasSpread = s !== null && s.rowChanges !== null;
-    const spread = s !== null && s.count > 1 && s.bytes > INLINE_STATE_BYTES;
+    const spread = isPartial || (s !== null && s.count > 1 && s.bytes > INLINE_STATE_BYTES);
     if (wasSpread && !spread) {
       batch.entryClears.push(at);
       s.rowChanges = null;
@@ -587,64 +618,28 @@ export class Fold {
     }
     // rows of an earlier spread form, or of an interrupted fold
     if (spread && (wasSpread ? s.rowChanges!.cleared : o.flags & ROW_EXISTS)) batch.entryClears.push(at);
-    const leaves = spread ? this.collectEntries(o) : null;
+    const rows = spread ? new SpreadRows(s) : null;
+    if (rows !== null) this.pendingEntries.push({ o, rows });
+    if (isPartial) this.partialRows.push(rows!);
     const state = w.pos;
-    encodeObject(w, o, spread, leaves?.rows);
+    encodeObject(w, o, spread, rows?.leafRows);
     batch.puts.push([...at, rowDeadline(o), state, w.pos - state, spread ? 1 : 0]);
     return ROW_EXISTS | (o.type !== NONE ? ROW_LIVE : 0) | (o.type !== NONE && o.deadline !== 0 ? ROW_EXPIRES : 0);
   }
 
-  /**
-   * Collects the entries whose rows must be written. Entries never change, and leaves are copied before they do. So the
-   * rows show this moment, even if they are written later.
-   */
-  private collectEntries(o: StoredKey): LeafChanges | null {
-    const s = o.state!;
-    const leaves = collectLeafChanges(s, s.rowChanges?.cleared ?? true);
-    const added = s.rowChanges?.added.filter((e) => s.find(e.field, e.actor, e.hlc) === e) ?? [...s.nonItemEntries()];
-    this.pendingEntries.push({ o, added, removed: s.rowChanges?.removed ?? [], leaves });
-    s.rowChanges = { cleared: false, added: [], removed: [] };
-    return leaves;
-  }
-
-  /** Writes the rows that `collectEntries` has collected, in slices. */
+  /** Writes the rows of entries that belong to the keys encoded since the last call, in slices. */
   private async writeEntries(): Promise<void> {
     const { w } = this;
-    for (const { o, added, removed, leaves } of this.pendingEntries.splice(0)) {
-      const { obsolete: lost, changed } = leaves ?? { obsolete: [], changed: [] };
+    for (const { o, rows } of this.pendingEntries.splice(0)) {
       const key = [o.db, positionOf(o.slot, o.key), 0, o.key.length];
-      const deletes = removed.length + lost.length;
-      const all = deletes + added.length + changed.length;
-      for (let at = 0; at < all; ) {
+      for (let at = 0; at < rows.count; ) {
         const batch = this.newBatch();
         w.rawStr(o.key);
-        const end = Math.min(all, at + ENTRY_ROWS);
-        do {
-          if (at < deletes) {
-            const name =
-              at < removed.length ? this.encodeName(removed[at]) : encodeLeafName(w, lost[at - removed.length]);
-            batch.entryDeletes.push([...key, ...name]);
-            continue;
-          }
-          const i = at - deletes;
-          const isLeaf = i >= added.length;
-          const name = isLeaf ? encodeLeafName(w, changed[i - added.length]) : this.encodeName(added[i]);
-          const payload = w.pos;
-          if (isLeaf) encodeLeaf(w, changed[i - added.length]);
-          else encodePayload(w, added[i].data, added[i].num, added[i].aux);
-          batch.entryPuts.push([...key, ...name, payload, w.pos - payload]);
-        } while (++at < end && w.pos < FOLD_WRITE_BYTES);
+        const end = Math.min(rows.count, at + ENTRY_ROWS);
+        do rows.encode(at, w, key, batch);
+        while (++at < end && w.pos < FOLD_WRITE_BYTES);
         await this.write(batch);
       }
     }
-  }
-
-  private encodeName(e: EntryRef): number[] {
-    const { w } = this;
-    const field = w.pos;
-    w.rawStr(e.field);
-    const actor = w.pos;
-    w.rawStr(actorName(e.actor));
-    return [field, e.field.length, actor, e.hlc];
   }
 }

@@ -1,16 +1,10 @@
 /**
- * What is in memory. Keys are loaded when a command needs them and after a start, and leave when memory is short.
- * Memory is a cache bounded by `maxmemory`; keys that are not folded yet must stay.
+ * What is in memory. Keys are loaded when a command needs them and after a start, and leave when memory is short
+ * (`unloader`). Memory is a cache bounded by `maxmemory`; keys that are not folded yet must stay. Large collections come
+ * and go leaf by leaf (`leaf-cache`).
  */
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
-import {
-  AHEAD_BYTES,
-  AHEAD_ITEMS,
-  AHEAD_KEPT_MS,
-  EVICT_PATIENCE,
-  EVICT_STEP_OBJECTS,
-  RANGE_PAGE_ROWS,
-} from '../../base/limits.ts';
+import { AHEAD_BYTES, AHEAD_ITEMS, AHEAD_KEPT_MS, EVICT_PATIENCE, RANGE_PAGE_ROWS } from '../../base/limits.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import { encodeState, itemsOfState, type SpreadState, StateEncoder } from '../../crdt/state/encoding.ts';
@@ -22,37 +16,36 @@ import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../.
 import { SLOTS } from '../../ring/slots.ts';
 import type { Database, KeyPlace, Preparation } from '../keyspace/database.ts';
 import { BloomFilter } from '../memory/bloom-filter.ts';
-import type { Shard } from '../memory/shard.ts';
+import type { RecordAddress } from '../memory/slab.ts';
 import {
   COUNTED,
   COUNTED_EXPIRES,
   DIRTY,
   FOLDING,
+  ITEM_BYTES,
   ROW_EXISTS,
   ROW_EXPIRES,
   ROW_LIVE,
   StoredKey,
 } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
-import { type Damage, isMisplaced } from './damage.ts';
+import { type Damage, DamagedKeyError, isMisplaced } from './damage.ts';
 import { Eviction } from './eviction.ts';
-import { decodeObject, readEntries } from './rows.ts';
+import { LeafCache } from './leaf-cache.ts';
+import { PACK_IDLE_SECONDS, Packer } from './packer.ts';
+import { decodeObject, leafSummaryOfRow, readEntries, readWithoutLeaves, rowDeadline } from './rows.ts';
+import { Unloader } from './unloader.ts';
 
 /** Keys that are read at once for the replay of a partition. */
 const FETCH_KEYS = 4096;
 /** When more dropped keys than this are remembered, those are forgotten that no read needs. */
 const MAX_DROPPED = 100_000;
 
-/** One step of packing looks at this many objects, in at most this many partitions. */
-const PACK_STEP_OBJECTS = 500;
-const PACK_STEP_SHARDS = 64;
-/**
- * Objects are packed when they have not been used for this many seconds, and sooner if all of them take more than this
- * many bytes.
- */
-const PACK_IDLE_SECONDS = 10;
-const PACK_MANY_IDLE_SECONDS = 2;
-const MANY_OBJECTS_BYTES = 64 * 1024 * 1024;
+/** Keys that nobody has asked for are loaded up to this share of the limit. */
+const WARM_SHARE = 0.7;
+/** A partial key with a damaged leaf waits for the fold in so many steps of so many ms. */
+const FOLD_WAITS = 250;
+const FOLD_WAIT_MS = 20;
 
 interface LoadRequest {
   places: KeyPlace[];
@@ -65,8 +58,8 @@ export class KeyCache {
   limit = Number.MAX_SAFE_INTEGER;
   objectLimit = Number.MAX_SAFE_INTEGER;
   loads = 0;
-  evictions = 0;
   warming = false;
+  isStopped = false;
 
   private queue: LoadRequest[] = [];
   private scheduled = false;
@@ -77,33 +70,22 @@ export class KeyCache {
   /** The numbers of running reads. */
   private readonly reads = new Set<number>();
   private lastRead = 0;
-  /** Eviction continues at the end of the tick. */
-  private isEvictionScheduled = false;
   private isLoadingForEviction = false;
-  private hand = 0;
-  /** Iterates over the hand's partition: objects, and records of packed keys. */
-  private handIterator: IterableIterator<StoredKey | number> | null = null;
-  /** The shard that it iterates over. A flush replaces it. */
-  private handShard: Shard | null = null;
-  private packHand = 0;
-  /** Iterates over the objects of the partition that is being packed. */
-  private packIterator: IterableIterator<StoredKey> | null = null;
-  private packShard: Shard | null = null;
   /** Objects are packed after this many seconds without a use. */
   packIdleSeconds = PACK_IDLE_SECONDS;
-  /** When no memory was left to free. */
-  private tidySeconds = 0;
-  private idleSeconds = 64;
   /**
    * Keys that prepared work of commands depends on, with the number of such commands. They stay in memory until these
    * have run.
    */
   private readonly pinnedKeys = new Map<StoredKey, number>();
-  private stopped = false;
   private wasAllResident = false;
   private evictionsWhenWhole = 0;
   private wholeChecked = -1;
+  private largeChecked = -1;
   readonly eviction: Eviction;
+  readonly leafCache: LeafCache;
+  private readonly unloader: Unloader;
+  private readonly packer: Packer;
   private readonly damage: Damage;
   private readonly engine: Engine;
   private readonly keys: WritableKeyspace;
@@ -117,20 +99,46 @@ export class KeyCache {
     this.timers = timers;
     this.log = log;
     this.eviction = new Eviction(keys);
+    this.leafCache = new LeafCache(engine, keys, timers);
+    this.unloader = new Unloader(this, keys, damage, timers);
+    this.packer = new Packer(keys, (db, shard, o, isIdle) => this.unloader.unloadObject(db, shard, o, isIdle));
     const evict = keys.residents.unload.bind(keys);
     keys.residents.unload = (db, o) => {
       if (this.reads.size > 0) this.unloadedDuringReads.set(`${o.db}:${o.key}`, this.lastRead);
+      keys.partialKeys.delete(o);
       evict(db, o);
     };
   }
 
+  get evictions(): number {
+    return this.unloader.evictions;
+  }
+
+  isPinned(o: StoredKey): boolean {
+    return this.pinnedKeys.has(o);
+  }
+
+  onUnloadRecord(db: Database, address: RecordAddress): void {
+    if (this.reads.size > 0)
+      this.unloadedDuringReads.set(`${db.index}:${this.keys.packed.key(address)}`, this.lastRead);
+  }
+
   /** Partitions may be loaded before somebody needs all of their keys. */
   get hasRoom(): boolean {
-    return this.keys.accounts.bytes <= this.limit * 0.7;
+    return this.keys.accounts.bytes <= this.limit * WARM_SHARE;
+  }
+
+  /** Well more is in memory than allowed, and keys are not deleted for that. */
+  get isShort(): boolean {
+    const { bytes, objectBytes } = this.keys.accounts;
+    return (
+      !this.eviction.appliesToAllKeys && Math.max(bytes / this.limit, objectBytes / this.objectLimit) > EVICT_PATIENCE
+    );
   }
 
   /** Everything is in memory, so nothing can be missing. */
   get isAllResident(): boolean {
+    if (!this.keys.partialKeys.isEmpty) return false;
     if (!this.damage.isEmpty) return (this.wasAllResident = false);
     if (this.wasAllResident && this.evictions === this.evictionsWhenWhole) return true;
     if (this.wholeChecked === this.keys.scope.seconds)
@@ -141,7 +149,10 @@ export class KeyCache {
     return this.wasAllResident;
   }
 
-  /** Resolves when all of these keys are in memory, or known to be missing. Reads of a tick are combined. */
+  /**
+   * Resolves when all of these keys are in memory, or known to be missing. Of a place with `leaves` only these may be
+   * there. Reads of a tick are combined.
+   */
   load(places: KeyPlace[]): Promise<void> {
     if (this.keys.partitionsToReplay > 0) {
       const behind = this.whenReplayed(places);
@@ -153,6 +164,11 @@ export class KeyCache {
         await this.runPreparations(ahead);
         await this.load(places.filter((p) => p.preparation === undefined));
       });
+    if (places.some((p) => p.leaves?.length)) return this.leafCache.withHeld(places, () => this.enqueue(places));
+    return this.enqueue(places);
+  }
+
+  private enqueue(places: KeyPlace[]): Promise<void> {
     return new Promise((resolve, reject) => {
       this.queue.push({ places, resolve, reject });
       if (this.scheduled) return;
@@ -166,6 +182,36 @@ export class KeyCache {
 
   /** Loads keys that this node is about to read or write. In a cluster their replicas then need them too. */
   loadForUse: (places: KeyPlace[], writes: boolean) => Promise<void> = (places) => this.load(places);
+
+  /** Reads what partial keys lack of these places. */
+  private loadLeaves(places: KeyPlace[]): Promise<void> {
+    const { partialKeys } = this.keys;
+    const whole = places.filter((p) => p.leaves === undefined);
+    const read = async (place: KeyPlace) => {
+      const o = partialKeys.at(place)!;
+      await this.leafCache.read(o, place.leaves);
+      if (!o.state?.absent?.isDamaged) return;
+      await this.giveUp(place, o);
+      await this.load([{ ...place, leaves: undefined }]);
+    };
+    return this.withPinned(whole, async () => {
+      await Promise.all(places.filter((p) => partialKeys.lacks(p)).map(read));
+    });
+  }
+
+  /** A key with a damaged leaf leaves memory when its changes are folded. It is then damaged like any key on disk. */
+  private async giveUp(place: KeyPlace, o: StoredKey): Promise<void> {
+    const { db, key, slot } = place;
+    for (let waits = 0; this.keys.partialKeys.at(place) === o; waits++) {
+      if ((o.flags & (DIRTY | FOLDING)) === 0) {
+        const deadline = rowDeadline(o);
+        this.unloader.dropKey(db, this.keys.shard(db, slot), o);
+        this.damage.noteDamagedRow({ db: db.index, pos: positionOf(slot, key), key, deadline });
+      } else if (waits === FOLD_WAITS || this.isStopped)
+        throw new DamagedKeyError(key, ', and its changes are not folded yet');
+      else await new Promise<void>((resolve) => this.timers.after(FOLD_WAIT_MS, resolve));
+    }
+  }
 
   /** Keeps these keys in memory until the work is done and the waiting client has had its turn. */
   async withPinned(places: readonly KeyPlace[], work: () => Promise<void>): Promise<void> {
@@ -246,9 +292,9 @@ export class KeyCache {
     for (const w of queue) {
       for (const p of w.places) {
         const name = `${p.db.index}:${p.key}`;
-        if (p.needsAllKeys || this.keys.isResident(p.db, p.key, p.slot) || wanted.has(name)) continue;
-        wanted.set(name, p);
-        flat.push(p.db.index, positionOf(p.slot, p.key));
+        if (p.needsAllKeys || this.keys.isKnown(p.db, p.key, p.slot)) continue;
+        if (!wanted.has(name)) flat.push(p.db.index, positionOf(p.slot, p.key));
+        if (!wanted.has(name) || p.leaves === undefined) wanted.set(name, p);
       }
     }
     try {
@@ -257,19 +303,28 @@ export class KeyCache {
         await this.trackRead(async (read) => {
           for (const row of await this.rowsAt(flat)) {
             const name = `${row.db}:${row.key}`;
-            if ((wanted.has(name) || isMisplaced(row)) && (await this.install(row, read))) wanted.delete(name);
+            const isWhole = wanted.get(name)?.leaves === undefined;
+            if ((wanted.has(name) || isMisplaced(row)) && (await this.install(row, read, isWhole))) wanted.delete(name);
           }
           for (const p of wanted.values()) if (!this.damage.mayHideKey(p)) this.installAbsent(p, read);
         });
       }
       for (const w of queue) {
         const isDamaged = (p: KeyPlace) => wanted.has(`${p.db.index}:${p.key}`) && this.damage.mayHideKey(p);
-        if (this.damage.isEmpty) w.resolve();
-        else Promise.all(w.places.filter(isDamaged).map((p) => this.damage.heal(p))).then(() => w.resolve(), w.reject);
+        if (this.damage.isEmpty) this.finish(w);
+        else
+          Promise.all(w.places.filter(isDamaged).map((p) => this.damage.heal(p))).then(() => this.finish(w), w.reject);
       }
     } catch (error) {
       for (const w of queue) w.reject(this.damage.fileError ?? error);
     }
+  }
+
+  /** The rows of a request's keys have been read. */
+  private finish({ places, resolve, reject }: LoadRequest): void {
+    const { partialKeys } = this.keys;
+    if (partialKeys.isEmpty || !places.some((p) => partialKeys.lacks(p))) resolve();
+    else this.loadLeaves(places).then(resolve, (error) => reject(this.damage.fileError ?? error));
   }
 
   /** In a damaged file, the rows that can be read. @param places flat pairs of database and place */
@@ -311,14 +366,19 @@ export class KeyCache {
 
   /**
    * Returns false if the row is damaged.
+   * @param isWhole a large collection is read with its leaves
    * @param unasked nobody asked for the key. In a cache it is then as old as its last write, since it may have to leave
    *   before others
    */
-  private async install(row: KeyRow, read: number, unasked = false): Promise<boolean> {
+  private async install(row: KeyRow, read: number, isWhole: boolean, unasked = false): Promise<boolean> {
     const db = this.keys.databases[row.db];
     const slot = slotOfPosition(row.pos);
     const { floor } = db;
-    const entries = await readEntries(this.engine, row);
+    // a cache that deletes keys must see how large they are, and a damaged key must not seem sound
+    const mayBePartial =
+      !isWhole && row.spread && !this.eviction.appliesToAllKeys && !this.damage.mayHideKey({ db, key: row.key, slot });
+    const bare = mayBePartial ? await readWithoutLeaves(this.engine, row) : null;
+    const entries = bare !== null && db.floor === floor ? bare : await readEntries(this.engine, row);
     const shard = this.keys.shard(db, slot);
     if (isMisplaced(row)) {
       this.damage.noteDamagedRow(row);
@@ -338,6 +398,7 @@ export class KeyCache {
       return true;
     }
     if (unasked) o.used = Math.floor(msOfHlc(o.highestStamp()) / 1000);
+    if (o.state?.absent) this.leafCache.adopt(o);
     this.keys.listener.onLoaded?.(o);
     this.keys.residents.addPackedIfPossible(shard, o);
     return true;
@@ -425,7 +486,9 @@ export class KeyCache {
         const rows = await this.engine.range(db.index, from, end, RANGE_PAGE_ROWS);
         for (const row of rows) {
           const shard = db.shards[this.keys.partitionOf(slotOfPosition(row.pos))];
-          if (!shard.complete) await this.install(row, read, this.eviction.appliesToAllKeys);
+          // a large row takes long to read, even if it turns out not to be needed
+          if (shard.complete || (row.spread && !isMisplaced(row) && shard.has(row.key))) continue;
+          await this.install(row, read, this.hasRoomFor(row), this.eviction.appliesToAllKeys);
         }
         if (rows.length < RANGE_PAGE_ROWS) break;
         from = rows[rows.length - 1].pos + 1;
@@ -439,6 +502,16 @@ export class KeyCache {
         shard.filter = null;
       }
     return db.shards.slice(first, last).every((shard) => shard.complete);
+  }
+
+  private hasRoomFor(row: KeyRow): boolean {
+    const { accounts } = this.keys;
+    const summary = leafSummaryOfRow(row);
+    const room = Math.min(
+      this.limit * WARM_SHARE - accounts.bytes,
+      this.objectLimit * WARM_SHARE - accounts.objectBytes,
+    );
+    return summary === null || summary.bytes + summary.entries * ITEM_BYTES <= room;
   }
 
   /** Reads the names of a partition's keys, if there is no room for the keys. */
@@ -475,7 +548,7 @@ export class KeyCache {
           if (this.keys.isSoleMember || bare) continue;
         }
         for (let p = 0; p < db.shards.length; p++) {
-          if (this.stopped) return;
+          if (this.isStopped) return;
           if (db.shards[p].complete) continue;
           if (!this.hasRoom) {
             await this.loadKeyNames(db, p);
@@ -500,77 +573,32 @@ export class KeyCache {
   }
 
   stop(): void {
-    this.stopped = true;
+    this.isStopped = true;
   }
 
   // ------------------------------------------------------------------ eviction
 
   /** Removes cold keys from memory until the rest fits, or until this step has done its share. */
   evict(): void {
-    const { keys, eviction } = this;
-    // new keys are added to the partitions' lists; all at once would take long
-    if (eviction.isOn) keys.packed.listNewRecords();
-    if (keys.accounts.bytes <= this.limit) {
-      if (this.idleSeconds < 64) this.idleSeconds *= 2;
-      return;
-    }
-    const { databases } = keys;
-    const { evicted } = keys.stats;
-    const shards = keys.partitions;
-    const total = databases.length * shards;
-    // if everything above the limit is already deleted, little can be done before the next fold
-    let looked = eviction.appliesToAllKeys && !this.isFull ? EVICT_STEP_OBJECTS * 0.9 : 0;
-    let visited = 0;
-    while (looked < EVICT_STEP_OBJECTS && visited <= total && keys.accounts.bytes > this.limit) {
-      const db = databases[Math.floor(this.hand / shards) % databases.length];
-      const shard: Shard = db.shards[this.hand % shards];
-      if (this.handIterator === null || this.handShard !== shard) {
-        this.handIterator = shard.size === 0 ? null : residents(shard);
-        this.handShard = shard;
-      }
-      const next = this.handIterator?.next();
-      if (next === undefined || next.done) {
-        this.handIterator = null;
-        this.handShard = null;
-        this.hand = (this.hand + 1) % total;
-        visited++;
-        if (this.hand === 0) {
-          this.idleSeconds = Math.max(0, Math.floor(this.idleSeconds / 2));
-          eviction.endRound();
-        }
-        continue;
-      }
-      looked++;
-      const x = next.value;
-      if (eviction.appliesTo(x)) this.deleteIfColdest(db, shard, x);
-      else if (this.isCold(x)) this.unloadKey(db, shard, x);
-    }
-    // clients write as fast as they can: it continues after their turn
-    if (keys.stats.evicted === evicted || !this.isFull || this.isEvictionScheduled || this.stopped) return;
-    this.isEvictionScheduled = true;
-    this.timers.endOfTick(() => {
-      this.isEvictionScheduled = false;
-      this.evict();
-    });
+    this.checkLargeKeys();
+    this.unloader.evict();
   }
 
-  /** Is more in memory than allowed, not counting deleted keys? These take memory until the next fold. */
-  private get isFull(): boolean {
-    return this.keys.accounts.bytes - this.keys.accounts.goneBytes > this.limit;
+  /** Removes everything from memory that is on disk. */
+  clear(): void {
+    this.unloader.clear();
   }
 
-  /** Deletes a key if the policy allows it and the key is one of the coldest. */
-  private deleteIfColdest(db: Database, shard: Shard, x: StoredKey | number): void {
-    const { eviction, keys, limit } = this;
-    if (!eviction.isColdest(x)) return;
-    const isPacked = typeof x === 'number';
-    if (!eviction.mayDelete(isPacked ? keys.packed.slot(x) : x.slot)) {
-      // its coordinator is usually short of memory too
-      if (keys.accounts.bytes > limit * EVICT_PATIENCE && this.isCold(x)) this.unloadKey(db, shard, x);
-      return;
-    }
-    if (!this.isFull) return;
-    this.deleteKey(db, isPacked ? shard.get(keys.packed.key(x))! : x);
+  /** Once a second, and all the time while there is damage. */
+  private checkLargeKeys(): void {
+    const { accounts, partialKeys, scope } = this.keys;
+    if (this.damage.isEmpty && scope.seconds === this.largeChecked) return;
+    this.largeChecked = scope.seconds;
+    for (const o of accounts.largeKeys) this.unloader.saveLeaves(o);
+    // if the scrub finds damage in the rows of a partial key, only reading the rest tells whether memory can mend it
+    for (const o of partialKeys.list())
+      if (!this.isPinned(o) && this.damage.rowsReplacedBy(o).length > 0)
+        this.load([partialKeys.placeOf(o)]).catch(() => {});
   }
 
   /**
@@ -600,122 +628,18 @@ export class KeyCache {
       // a flush has replaced it
       if (db.shards[p] !== shard) return;
       for (const name of [...shard.names()]) {
-        if (!this.isFull) return;
+        if (!this.unloader.isFull) return;
         const o = here.has(name) ? undefined : shard.get(name);
         // a key that was written meanwhile is wanted
         if (o === undefined || o.flags & DIRTY || !eviction.appliesTo(o) || !eviction.mayDelete(o.slot)) continue;
-        this.deleteKey(db, o);
+        this.unloader.deleteKey(db, o);
       }
       return;
     }
   }
 
-  private deleteKey(db: Database, o: StoredKey): void {
-    this.keys.writer.evict(db, o);
-    this.keys.listener.onBackgroundWrite?.();
-  }
-
-  /** Removes everything from memory that is on disk. */
-  clear(): void {
-    const { idleSeconds } = this;
-    this.idleSeconds = 0;
-    for (const db of this.keys.databases)
-      for (const shard of db.shards) for (const x of residents(shard)) if (this.isCold(x)) this.unloadKey(db, shard, x);
-    this.idleSeconds = idleSeconds;
-  }
-
-  private unloadKey(db: Database, shard: Shard, x: StoredKey | number): void {
-    if (typeof x !== 'number' && this.pinnedKeys.has(x)) return;
-    if (shard.complete) {
-      // from now on the filter names the keys that only have a row: none so far
-      shard.filter = new BloomFilter();
-      shard.complete = false;
-    }
-    if (typeof x === 'number' || x.type !== NONE) shard.hasKeysOnDiskOnly = true;
-    shard.sorted = null;
-    this.evictions++;
-    if (typeof x !== 'number') this.keys.residents.unload(db, x);
-    else {
-      if (this.reads.size > 0) this.unloadedDuringReads.set(`${db.index}:${this.keys.packed.key(x)}`, this.lastRead);
-      this.keys.residents.unloadRecord(shard, x);
-    }
-  }
-
-  /** Is it folded and unused for a while? */
-  private isCold(x: StoredKey | number): boolean {
-    const { packed } = this.keys;
-    const { seconds } = this.keys.scope;
-    if (typeof x !== 'number') {
-      if (x.flags & (DIRTY | FOLDING)) return false;
-      return x.type === NONE || seconds - x.used >= this.idleSeconds;
-    }
-    return (packed.flags(x) & (DIRTY | FOLDING)) === 0 && seconds - packed.used(x) >= this.idleSeconds;
-  }
-
-  // ------------------------------------------------------------------ packing
-
-  /**
-   * Packs small collections and unused strings, and frees memory. Called every few ms. Objects that can't be packed
-   * leave memory if the heap has no room for so many.
-   */
+  /** Packs keys, and frees memory. Called every few ms. */
   pack(): void {
-    const { keys } = this;
-    // `COPY`, `RESTORE` and repairs make objects faster than the walk below would find them
-    for (const o of keys.residents.newObjects.splice(0)) {
-      const shard = keys.shard(keys.databases[o.db], o.slot);
-      if (o.isBetterPacked && shard.objects.get(o.key) === o) keys.residents.repack(shard, o);
-    }
-    keys.dirtyLists.freeDeadRecords();
-    if (keys.scope.seconds !== this.tidySeconds && !keys.packed.compact()) this.tidySeconds = keys.scope.seconds;
-    const { databases, partitions } = keys;
-    const isMany = keys.accounts.objectBytes > Math.min(MANY_OBJECTS_BYTES, this.objectLimit / 2);
-    const isTooMany = keys.accounts.objectBytes > this.objectLimit;
-    const idleSeconds = isTooMany
-      ? 0
-      : isMany
-        ? Math.min(PACK_MANY_IDLE_SECONDS, this.packIdleSeconds)
-        : this.packIdleSeconds;
-    const most = (isTooMany ? 4 : isMany ? 2 : 1) * PACK_STEP_OBJECTS;
-    let looked = 0;
-    for (let n = 0; n < PACK_STEP_SHARDS && looked < most; ) {
-      const db = databases[Math.floor(this.packHand / partitions) % databases.length];
-      if (db.keys === 0) {
-        this.packHand = (Math.floor(this.packHand / partitions + 1) * partitions) % (databases.length * partitions);
-        n++;
-        continue;
-      }
-      const shard = db.shards[this.packHand % partitions];
-      if (shard.objects.size > 0) {
-        if (this.packIterator === null || this.packShard !== shard) {
-          this.packIterator = shard.objects.values();
-          this.packShard = shard;
-        }
-        const next = this.packIterator.next();
-        if (!next.done) {
-          looked++;
-          const o = next.value;
-          const { cost } = o;
-          const idle = keys.scope.seconds - o.used;
-          if (idle < idleSeconds && !o.isBetterPacked) continue;
-          keys.residents.repack(shard, o);
-          // a long value was copied, so it counts as many
-          if (o.cost === 0) looked += cost >> 10;
-          // a command may be waiting for this key and for others that are still being read
-          else if (isTooMany && idle >= PACK_MANY_IDLE_SECONDS && (o.flags & (DIRTY | FOLDING)) === 0)
-            this.unloadKey(db, shard, o);
-          continue;
-        }
-      }
-      this.packIterator = null;
-      this.packShard = null;
-      this.packHand = (this.packHand + 1) % (databases.length * partitions);
-      n++;
-    }
+    this.packer.step(this.objectLimit, this.packIdleSeconds);
   }
-}
-
-/** What is in memory of a shard: objects, and records of packed keys. */
-function* residents(shard: Shard): IterableIterator<StoredKey | number> {
-  yield* shard.objects.values();
-  yield* shard.records.values();
 }

@@ -24,6 +24,7 @@ import { MISS } from '../keyspace/command-scope.ts';
 import { Store } from '../store.ts';
 import { CollectionChange } from '../write/collection-change.ts';
 import { readItems } from '../write/collections.ts';
+import { DIRECTORY, ITEMS } from './leaf-rows.ts';
 import { rowDeadline } from './rows.ts';
 
 interface Entries {
@@ -139,7 +140,8 @@ test('a change writes the leaves that it is in, and no others', async () => {
   await node.change('h', HASH, (h) => fill(h, 7, 8));
   await node.restart();
   const changed = [...node.rows('h')].filter(([name, row]) => before.get(name)?.payload.equals(row.payload) !== true);
-  assert.equal(changed.length, 1);
+  // the leaf, and the page of the directory that has its version
+  assert.deepEqual(changed.map(([, row]) => row.field.charAt(0)).sort(), [ITEMS, DIRECTORY]);
 });
 
 test('the order of a sorted set is there after a start, and goes on', async () => {

@@ -6,11 +6,9 @@
  */
 
 import { type ByteReader, type ByteWriter, ByteReader as Reader } from '../../base/bytes.ts';
-import { crcOf } from '../../base/hash.ts';
 import { ENTRY_PAGE_ROWS } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
-import type { BTree } from '../../crdt/btree/btree.ts';
-import { Leaf, type LeafSnapshot } from '../../crdt/btree/leaf.ts';
+import type { Leaf } from '../../crdt/btree/leaf.ts';
 import { decodePayload, Entry, encodePayload, hashEncoded } from '../../crdt/core/entry.ts';
 import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import {
@@ -18,6 +16,7 @@ import {
   decodeState,
   encodeState,
   type LeafRows,
+  leafSummaryOf,
   type SpreadState,
   STATE_FORMAT,
 } from '../../crdt/state/encoding.ts';
@@ -26,11 +25,13 @@ import { earliestDeadline } from '../../crdt/view.ts';
 import type { Engine, EntryRow, KeyRow } from '../../ports/engine.ts';
 import { refreshView } from '../memory/simple-forms.ts';
 import { COUNTER, type StoredKey } from '../memory/stored-key.ts';
+import { checksumOfPage, DirectoryReader, LEAST_LISTED_LEAVES } from './directory.ts';
+import { DIRECTORY, decodeLeaf, isLeafRow, numberOfRow, rowBefore } from './leaf-rows.ts';
 
 /**
  * Writes an object's state.
  * @param spread its entries have rows of their own
- * @param leaves the result of `collectLeafChanges`
+ * @param leaves see `SpreadRows`
  */
 export function encodeObject(w: ByteWriter, o: StoredKey, spread: boolean, leaves: LeafRows | null = null): void {
   if (o.state !== null || o.olderContext !== null || o.type !== STRING || o.flags & COUNTER) {
@@ -105,11 +106,11 @@ export async function readEntries(engine: Engine, row: KeyRow): Promise<SpreadSt
         state.lastVersion = Math.max(state.lastVersion, leaf.version);
         continue;
       }
-      const payload = payloadOf(e);
+      // a whole read does without the directory, but the next fold must know its rows
+      if (e.field.charAt(0) === DIRECTORY)
+        (state.directory ??= new Map()).set(numberOfRow(e), checksumOfPage(e.payload));
       // the checksum reveals what is missing
-      if (payload === null) return read;
-      const { data, num, aux } = payload;
-      state.insert(new Entry(e.field, actorNumber(e.actor), e.hlc, data, num, aux));
+      else if (!insertEntry(state, e)) return read;
     }
     if (page.length < ENTRY_PAGE_ROWS) break;
     last = page[page.length - 1];
@@ -118,6 +119,43 @@ export async function readEntries(engine: Engine, row: KeyRow): Promise<SpreadSt
   for (const [kind, some] of byKind((leaf) => leaf.field(0).charAt(0), leaves))
     state.adoptLeaves(kind, some, byKind(firstOfRest, orders).get(kind) ?? []);
   return read;
+}
+
+/**
+ * Like `readEntries`, without the leaves: the state is partial. Returns null unless it is a large collection whose
+ * directory agrees with its row.
+ */
+export async function readWithoutLeaves(engine: Engine, row: KeyRow): Promise<SpreadState | null> {
+  const summary = leafSummaryOfRow(row);
+  if (summary === null || summary.count < LEAST_LISTED_LEAVES) return null;
+  const state = new KeyState();
+  const directory = new DirectoryReader(state);
+  for (let last = rowBefore(DIRECTORY); ; ) {
+    const page = await engine.entries(row.db, row.pos, row.key, last, ENTRY_PAGE_ROWS);
+    for (const e of page)
+      if (!(e.field.charAt(0) === DIRECTORY ? directory.add(e) : insertEntry(state, e))) return null;
+    if (page.length < ENTRY_PAGE_ROWS) break;
+    last = page[page.length - 1];
+  }
+  const leaves = directory.finish();
+  return leaves?.count === summary.count && leaves.sum === summary.sum ? { state, leaves } : null;
+}
+
+/** Null for a key without leaves, and for a damaged row. */
+export function leafSummaryOfRow(row: KeyRow): ReturnType<typeof leafSummaryOf> {
+  try {
+    return row.spread ? leafSummaryOf(new Reader(row.state)) : null;
+  } catch {
+    return null;
+  }
+}
+
+/** Returns false if the row is damaged. */
+function insertEntry(state: KeyState, row: EntryRow): boolean {
+  const payload = payloadOf(row);
+  if (payload === null) return false;
+  state.insert(new Entry(row.field, actorNumber(row.actor), row.hlc, payload.data, payload.num, payload.aux));
+  return true;
 }
 
 function byKind(kindOf: (leaf: Leaf) => string, leaves: readonly Leaf[]): Map<string, Leaf[]> {
@@ -134,93 +172,6 @@ function byKind(kindOf: (leaf: Leaf) => string, leaves: readonly Leaf[]): Map<st
 function firstOfRest(leaf: Leaf): string {
   leaf.readRecord(0);
   return String.fromCharCode(leaf.buffer[leaf.restAt]);
-}
-
-// ---------------------------------------------------------------------- leaves of collections
-
-/** The row of a leaf has one of these and its number as field, no actor, and 0 as stamp. */
-const LEAF_FIELD = '\0';
-const ORDER = '\x01';
-const NOBODY = '\0'.repeat(ACTOR_BYTES);
-
-function isLeafRow({ field }: EntryRow): boolean {
-  return field.charAt(0) <= ORDER;
-}
-
-/** The parts of a collection that a fold must write. */
-export interface LeafChanges {
-  rows: LeafRows;
-  changed: LeafSnapshot[];
-  /** Rows of leaves that no longer exist. */
-  obsolete: LeafName[];
-}
-
-interface LeafName {
-  readonly row: number;
-  readonly isOrder: boolean;
-}
-
-/** Takes the leaves that have changed since the last call, or all of them. Returns null if the state has none. */
-export function collectLeafChanges(s: KeyState, all: boolean): LeafChanges | null {
-  if (!s.hasItems) return null;
-  const taken: LeafChanges = { rows: { count: 0, sum: 0 }, changed: [], obsolete: [] };
-  for (const { leaves, order } of s.collections()) {
-    collectFromTree(s, leaves, false, all, taken);
-    if (order !== null) collectFromTree(s, order, true, all, taken);
-  }
-  return taken;
-}
-
-function collectFromTree<T>(s: KeyState, sorted: BTree<T>, isOrder: boolean, all: boolean, taken: LeafChanges): void {
-  if (!all) for (const row of sorted.obsoleteRows) taken.obsolete.push({ row, isOrder });
-  sorted.obsoleteRows = [];
-  for (const leaf of sorted.leaves()) {
-    if (leaf.count === 0) continue;
-    leaf.isOfOrder = isOrder;
-    if (all || leaf.row === 0) leaf.row = ++s.lastRow;
-    if (all || leaf.isDirty) {
-      leaf.version = ++s.lastVersion;
-      taken.changed.push(leaf.snapshotForFold());
-    }
-    taken.rows.count++;
-    taken.rows.sum += leaf.version;
-  }
-}
-
-/** Writes the name of a leaf's row in the form that batches use. */
-export function encodeLeafName(w: ByteWriter, { row, isOrder }: LeafName): number[] {
-  const field = w.pos;
-  w.rawStr(isOrder ? ORDER : LEAF_FIELD);
-  w.u53(row);
-  const actor = w.pos;
-  w.rawStr(NOBODY);
-  return [field, actor - field, actor, 0];
-}
-
-/** Writes a leaf's row: checksum, version, items. */
-export function encodeLeaf(w: ByteWriter, { leaf, version }: LeafSnapshot): void {
-  const start = w.pos;
-  w.u32(0);
-  w.u53(version);
-  leaf.encode(w);
-  w.buf.writeUInt32LE(crcOf(w.buf, start + 4, w.pos), start);
-}
-
-/** Null when the row is damaged. */
-function decodeLeaf({ field, payload }: EntryRow): Leaf | null {
-  try {
-    const r = new Reader(payload);
-    if (r.u32() !== crcOf(payload, r.pos, r.end)) return null;
-    const version = r.u53();
-    const leaf = Leaf.decode(r);
-    leaf.version = version;
-    leaf.row = Reader.latin1(field.slice(LEAF_FIELD.length)).u53();
-    leaf.isDirty = false;
-    leaf.isOfOrder = field.charAt(0) === ORDER;
-    return leaf;
-  } catch {
-    return null;
-  }
 }
 
 function payloadOf(row: EntryRow): ReturnType<typeof decodePayload> | null {

@@ -13,7 +13,15 @@ import type { KeyPlace } from './database.ts';
 /** Thrown when a command needs a key that is not in memory. */
 export const MISS = { miss: true };
 
+/** How the running code uses a collection of which leaves are on disk only (`partial-keys`). It needs all of it: */
+export const WHOLE_KEYS = 0;
+/** It stops at an absent leaf, and runs again when that is there: */
+export const LEAVES_ON_DEMAND = 1;
+/** It can't stop, and has made sure that its leaves are there: */
+export const LEAVES_AT_HAND = 2;
+
 export class CommandScope {
+  leafUse = WHOLE_KEYS;
   /** Wall-clock ms, set at the start of a command or a batch of commands. */
   now = 0;
   /** Seconds, for idle times. */
@@ -40,6 +48,17 @@ export class CommandScope {
     this.missing = place;
     this.alsoMissing = others;
     throw MISS;
+  }
+
+  /** Runs something that only needs leaves which are in memory. */
+  withLeavesAtHand<T>(run: () => T): T {
+    const { leafUse } = this;
+    this.leafUse = LEAVES_AT_HAND;
+    try {
+      return run();
+    } finally {
+      this.leafUse = leafUse;
+    }
   }
 
   clearLastFound(): void {

@@ -1,6 +1,7 @@
 /**
  * One of a node's numbered databases, and the place of a key in it. Most users of the store need no more than these.
  */
+import type { Leaf } from '../../crdt/btree/leaf.ts';
 import type { Shard } from '../memory/shard.ts';
 
 export interface KeyPlace {
@@ -9,9 +10,14 @@ export interface KeyPlace {
   slot: number;
   /** The command needs all keys, so no partition may be behind the journal. */
   needsAllKeys?: boolean;
+  /** Of a large collection only these leaves are needed, beside what the key's row says. Otherwise all of it is. */
+  leaves?: readonly Leaf[];
   /** The key is in memory, and this work must be done before the command continues. */
   preparation?: Preparation;
 }
+
+/** For a place of which no leaf is needed, or none is known yet. */
+export const NO_LEAVES: readonly Leaf[] = [];
 
 /** Long work that is done in slices while others have their turn. */
 export interface Preparation {

@@ -8,7 +8,11 @@ import { COUNTED, COUNTED_EXPIRES, ROW_EXPIRES, ROW_LIVE, type StoredKey } from 
 import type { Database } from './database.ts';
 import type { KeyspaceListener } from './keyspace-listener.ts';
 
+/** From this estimated size on a key is *large*: a start that finds it in the journal takes noticeably longer. */
+export const LARGE_KEY_BYTES = 1024 * 1024;
+
 export class KeyAccounts {
+  readonly largeKeys = new Set<StoredKey>();
   /** The estimated size of all objects. */
   objectBytes = 0;
   /**
@@ -33,12 +37,17 @@ export class KeyAccounts {
     const cost = o.estimateBytes();
     this.objectBytes += cost - o.cost;
     if ((o.flags & COUNTED) === 0) this.goneBytes += cost - o.cost;
+    if (cost >= LARGE_KEY_BYTES !== o.cost >= LARGE_KEY_BYTES) {
+      if (cost > o.cost) this.largeKeys.add(o);
+      else this.largeKeys.delete(o);
+    }
     o.cost = cost;
   }
 
   /** Called when an object leaves memory, or is packed. */
   releaseBytes(o: StoredKey): void {
     this.objectBytes -= o.cost;
+    if (o.cost >= LARGE_KEY_BYTES) this.largeKeys.delete(o);
     if ((o.flags & COUNTED) === 0) this.goneBytes -= o.cost;
   }
 

@@ -3,7 +3,8 @@
  *
  * It writes nothing by itself: the writers are in `store/write`, and `WritableKeyspace` there adds them.
  *
- * If a key is not in memory and its shard is incomplete, a lookup throws MISS (`command-scope`).
+ * If a key is not in memory and its shard is incomplete, a lookup throws MISS (`command-scope`). It
+ * does so as well for a collection of which leaves are on disk only (`partial-keys`).
  */
 
 import { textOf } from '../../base/bytes.ts';
@@ -25,11 +26,12 @@ import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts'
 import { COUNTED_EXPIRES, RAW, StoredKey, TEXT, USES } from '../memory/stored-key.ts';
 import { TimingWheel } from '../memory/timing-wheel.ts';
 import { UndoLog } from '../memory/undo-log.ts';
-import { CommandScope } from './command-scope.ts';
-import { Database, type KeyPlace } from './database.ts';
+import { CommandScope, LEAVES_ON_DEMAND } from './command-scope.ts';
+import { Database, type KeyPlace, NO_LEAVES } from './database.ts';
 import { KeyAccounts } from './key-accounts.ts';
 import { KeyStats, MOST_SIBLINGS } from './key-stats.ts';
 import { KeyspaceListener } from './keyspace-listener.ts';
+import { PartialKeys } from './partial-keys.ts';
 import { ResidentKeys } from './resident-keys.ts';
 
 /** How the flags RAW and TEXT are sent between nodes. */
@@ -57,6 +59,7 @@ export class Keyspace {
   readonly dirtyLists = new DirtyLists(this.packed);
   readonly accounts = new KeyAccounts(this.packed, this.listener);
   readonly residents: ResidentKeys;
+  readonly partialKeys: PartialKeys = new PartialKeys(this);
   /** Changes of packed keys that may have to be undone. */
   readonly packedUndo: PackedUndo;
   /** Maps clients' database numbers to databases. */
@@ -137,6 +140,7 @@ export class Keyspace {
     const shard = db.shards[slot >> this.shift];
     const o = shard.get(key);
     if (o !== undefined) {
+      if (o.state !== null && o.state.absent !== null) this.partialKeys.admit(o);
       this.countObjectUse(o);
       this.scope.lastFound = o;
       this.scope.lastRecord = NOT_PACKED;
@@ -161,7 +165,10 @@ export class Keyspace {
 
   /** Called for a key that is not in memory. Throws MISS, unless the key is known not to exist. */
   private expectAbsent(shard: Shard, db: Database, key: string, slot: number): void {
-    if (!shard.isKnownAbsent(key)) this.scope.miss({ db, key, slot });
+    if (!shard.isKnownAbsent(key))
+      this.scope.miss(
+        this.scope.leafUse === LEAVES_ON_DEMAND ? { db, key, slot, leaves: NO_LEAVES } : { db, key, slot },
+      );
     this.scope.clearLastFound();
   }
 
@@ -238,6 +245,16 @@ export class Keyspace {
 
   /** True when `objectOf` would not throw. */
   isResident(db: Database, key: string, slot: number): boolean {
+    return this.isKnown(db, key, slot) && (this.partialKeys.isEmpty || this.partialKeys.at({ db, key, slot }) === null);
+  }
+
+  /** Is all in memory that this place asks for? */
+  isAtHand(place: KeyPlace): boolean {
+    return this.isKnown(place.db, place.key, place.slot) && !this.partialKeys.lacks(place);
+  }
+
+  /** True when a key's type, deadline and context are known without the disk. Its leaves may be absent. */
+  isKnown(db: Database, key: string, slot: number): boolean {
     const shard = db.shards[slot >> this.shift];
     return shard.has(key) || shard.isKnownAbsent(key);
   }

@@ -52,6 +52,11 @@ export const STATE_BYTES = 1200;
 export const ENTRY_BYTES = 150;
 export const ITEM_BYTES = 36;
 
+/** The estimated size of a state's items and of its other entries' bytes, if all of them are in memory. */
+export function contentBytes({ bytes, count, fields }: KeyState): number {
+  return bytes + (count - fields.size) * ITEM_BYTES;
+}
+
 /**
  * JavaScript stores each number of more than 31 bits as an object of its own, which the garbage collector must handle.
  * So sixteen objects share an array of doubles, with four numbers for each. The array is freed with the last of them.
@@ -242,8 +247,10 @@ export class StoredKey {
     if (typeof this.value === 'string') cost += this.value.length;
     if (this.bytes !== null) cost += this.bytes.length;
     if (this.state !== null) {
-      const { bytes, count, fields, recentBytes } = this.state;
-      cost += STATE_BYTES + bytes + recentBytes + fields.size * ENTRY_BYTES + (count - fields.size) * ITEM_BYTES;
+      const { absent, fields, recentBytes } = this.state;
+      const content = contentBytes(this.state);
+      cost += STATE_BYTES + recentBytes + fields.size * ENTRY_BYTES;
+      cost += absent === null ? content : Math.max(0, content - absent.savedBytes);
     } else if (this.olderContext !== null) cost += 100;
     return cost;
   }

@@ -31,6 +31,7 @@ import type { Item, Items } from '../../crdt/core/items.ts';
 import { COLLECTION_TYPES, HASH, ITEM_KINDS, LIST, RECORD } from '../../crdt/core/kinds.ts';
 import { carriedNotes, hasExpiryNotes, isExpiryNote } from '../../crdt/state/expiry-note.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
+import { LEAVES_AT_HAND, LEAVES_ON_DEMAND } from '../keyspace/command-scope.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, type StoredKey } from '../memory/stored-key.ts';
@@ -471,7 +472,10 @@ export class CollectionChange implements KeyPlace {
       // the key is removed
       this.size = 0;
       this.removals ??= new BulkRemovals(0);
-    } else if (waiter !== null && keys.isSoleMember && this.prepareBulkRemoval(count)) {
+      return;
+    }
+    if (count > COPY_AT_ONCE) items.requireAllLeaves();
+    if (waiter !== null && keys.isSoleMember && this.prepareBulkRemoval(count)) {
       const begin = () => collectRemovals(items, sets, run, count);
       const gone = runSliced(keys, { db, key, slot }, { waiter, most: count, sources: [items], begin });
       this.removals = gone.removals;
@@ -488,6 +492,7 @@ export class CollectionChange implements KeyPlace {
   /** Are there enough items to remove them in one pass? */
   private prepareBulkRemoval(count: number): boolean {
     if (this.isPacked || count < BULK_ITEMS || count < this.items!.size / SWEPT_ITEMS) return false;
+    if (this.items!.isPartial) return false;
     this.removals ??= new BulkRemovals(this.items!.size);
     return true;
   }
@@ -525,7 +530,10 @@ export class CollectionChange implements KeyPlace {
     return adds;
   }
 
-  /** Makes the event, if anything has changed. @param events its names in keyspace notifications */
+  /**
+   * Makes the event, if anything has changed. For a partial key it may throw MISS, with nothing changed.
+   * @param events its names in keyspace notifications
+   */
   done(...events: string[]): void {
     const { keys, db, type, replaced, fieldDeadlines: timed, itemIncrement: incremented } = this;
     assert(this.isLarge || !this.wasLarge, 'a large collection does not return to the compact encoding');
@@ -538,6 +546,8 @@ export class CollectionChange implements KeyPlace {
     const isIdle = timed === null ? this.fieldItems === null && this.argvItems === null : timed.isIdle;
     if (isIdle && this.removals === undefined && this.bulk === null) return;
     if (!this.writeBytes() && !this.writeEvent()) return;
+    // the command must not stop for a leaf and run again
+    if (keys.scope.leafUse === LEAVES_ON_DEMAND) keys.scope.leafUse = LEAVES_AT_HAND;
     if (incremented !== null) keys.undoLog.noteIncrement(incremented);
     if (keys.listener.notify === null) return;
     const { key } = this;

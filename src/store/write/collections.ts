@@ -163,6 +163,7 @@ export function expiryNoteOfFields(
 
 /**
  * Undoes an increment of an item by subtracting it, since others may have added to the same number.
+ * @param isLatest nobody has, so the very value comes back: a difference of floats is rounded
  * @returns false if there is nothing to subtract from. What the event added is then removed, if it still exists
  */
 export function undoItemIncrement(
@@ -171,6 +172,7 @@ export function undoItemIncrement(
   o: StoredKey,
   change: UndoRecord,
   { field, by, isNew }: ItemIncrement,
+  isLatest: boolean,
 ): boolean {
   const me = keys.actor;
   const head = o.state?.get(field) ?? null;
@@ -186,7 +188,10 @@ export function undoItemIncrement(
       owners.push(c);
       if (!c.undone) break;
     }
-  const { delta, data, num } = withoutIncrement(shownOf(head), by);
+  const difference = withoutIncrement(shownOf(head), by);
+  const { delta } = difference;
+  const before = isLatest ? change.displaced.filter((e) => e.field === field) : [];
+  const { data, num } = before.length === 1 ? before[0] : difference;
   const hlc = keys.clock.next();
   const aux = auxOfIncrement(field, head, delta, { actor: me, hlc, since: keys.chainStart });
   const removes: EntryRef[] = [];

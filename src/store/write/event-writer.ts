@@ -53,7 +53,7 @@ export class EventWriter {
   }
 
   /**
-   * Makes an event, applies it, and records it.
+   * Makes an event, applies it, and records it. For a partial key it may throw MISS, with nothing changed.
    * @param make `shows`: the key shows the same type and deadline as before. `actor`: if it is not this node's
    * @param shown the string's new value, if the caller knows it
    */
@@ -75,7 +75,6 @@ export class EventWriter {
   ): void {
     const { keys } = this;
     const s = expandToState(o);
-    if (keys.outbox !== null) this.noteBasis(o.slot, s.context.hash(), s.context);
     const made: KeyEvent = {
       actor: make.actor ?? keys.actor,
       from: make.actor === undefined ? this.chainFrom(s.context.highestOf(keys.actor), to) : to - 1,
@@ -89,6 +88,10 @@ export class EventWriter {
     if (make.removals !== undefined) made.removals = make.removals;
     // a token may be older than the last flush
     const event = made.covers === null ? made : eventAboveFloor(made, db.floor);
+    // what replaces everything for good need not know what there was
+    if (s.absent !== null && (keys.undoLog.isRecording || !event.covers?.covers(s.context)))
+      keys.partialKeys.requireLeaves(o, event);
+    if (keys.outbox !== null) this.noteBasis(o.slot, s.context.hash(), s.context);
     keys.scope.lastInterval.from = event.from;
     keys.scope.lastInterval.to = to;
     const isWhole = this.applyOwn(o, s, event);

@@ -1,5 +1,6 @@
 /** Changes of whole databases: `FLUSHDB` raises a floor below which all is void, and `SWAPDB` swaps two numbers. */
 
+import { assert } from '../../base/assert.ts';
 import type { EntryRef } from '../../crdt/core/event.ts';
 import { dropBelowFloor } from '../../crdt/flush-floor.ts';
 import { recordFlush, recordSwap } from '../journal/records.ts';
@@ -38,6 +39,7 @@ export class WholeDatabases {
     const floor = keys.clock.next();
     recordFlush(keys.journal.w, db.index, floor);
     // a clock far ahead has stamped these keys, and no floor of this node is above them
+    for (const o of this.partialAbove(db, floor)) o.state!.clear();
     const ahead = this.applyFlush(db, floor);
     for (const o of ahead) keys.writer.overwrite(db, o, []);
     if (ahead.length > 0) keys.listener.onBackgroundWrite?.();
@@ -50,6 +52,7 @@ export class WholeDatabases {
    */
   flushBelow(db: Database, floor: number, until = 0): void {
     const { keys } = this;
+    assert(this.partialAbove(db, floor).length === 0, 'what outlives a flush is in memory, since all rows go');
     keys.clock.observe(floor);
     recordFlush(keys.journal.w, db.index, floor);
     const isVoid = (e: EntryRef) => e.actor === keys.actor && e.hlc <= until;
@@ -62,6 +65,11 @@ export class WholeDatabases {
       if (removes.length > 0) keys.writer.commit(db, o, { removes });
     }
     keys.listener.onBackgroundWrite?.();
+  }
+
+  /** Keys of which something may outlive a flush, and which have leaves on disk only. */
+  partialAbove(db: Database, floor: number): StoredKey[] {
+    return this.keys.partialKeys.list().filter((o) => o.db === db.index && o.highestStamp() > floor);
   }
 
   /** Returns the keys of which something is left. */

@@ -170,6 +170,7 @@ export class InPlaceEdits {
     const { state, type } = o;
     if (
       state === null ||
+      state.absent !== null ||
       state.rememberedRemovals !== null ||
       !state.isOneCollection ||
       state.get(headField(type)) === null

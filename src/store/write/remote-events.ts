@@ -185,6 +185,7 @@ export class RemoteEvents {
       refreshView(o, keys.scope.now);
       return;
     }
+    if (s.absent !== null) keys.partialKeys.requireLeaves(o, event);
     this.noteNews(slot);
     if (o.changes !== null) {
       const takes = removalTestOf(event);

@@ -12,8 +12,10 @@ import { ByteReader, TruncatedError } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
+import type { Leaf } from '../../crdt/btree/leaf.ts';
 import type { KeyEvent } from '../../crdt/core/event.ts';
 import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import { leavesNeededBy } from '../../crdt/state/needed-leaves.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf, slotOfBytes } from '../../ring/slots.ts';
 import { CompactRecord, OVERWRITE, overwriteEvent, readRecord, stepEvent } from '../journal/records.ts';
@@ -37,6 +39,12 @@ export function keyOfRecord(keys: WritableKeyspace, buf: Buffer, start: number):
   return { db, key, slot: slotOf(key) };
 }
 
+/** The leaves of a partial key that the record at `start` needs; undefined if it needs the whole key. */
+export function leavesOfRecord(o: StoredKey, buf: Buffer, start: number): readonly Leaf[] | undefined {
+  const record = readRecord(new ByteReader(buf, start, start + 4 + buf.readUInt32LE(start)));
+  return (record?.kind === 'event' && leavesNeededBy(o.state!, record.event)) || undefined;
+}
+
 /**
  * If a state is larger than this, the acknowledgement contains its context only. Two copies of a collection usually
  * differ by a few items, two plain values by everything.
@@ -50,7 +58,7 @@ export type ReplicaDifference = KeyState | Context;
 export function differenceOf(o: StoredKey | null): ReplicaDifference {
   if (o === null) return new KeyState();
   const isLarge = o.state === null ? o.size() > MAX_TOLD_VALUE_BYTES : o.state.bytes > MAX_TOLD_BYTES;
-  return isLarge ? o.context() : o.copyState();
+  return isLarge || o.state?.absent ? o.context() : o.copyState();
 }
 
 /**

@@ -2,8 +2,10 @@
  * Work that a command needs done on a large collection before it can run. The command throws MISS for it, as for a key
  * on disk, and runs again when the result is there. If a source changes meanwhile, the work begins anew.
  */
+
 import { COPY_AT_ONCE, COPY_PASSES } from '../../base/limits.ts';
 import { atOnce, type Work } from '../../base/time-slices.ts';
+import { differingFields } from '../../crdt/btree/walker.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import type { KeyPlace, Preparation } from '../keyspace/database.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
@@ -108,7 +110,7 @@ export class SlicedWork<T> implements Preparation {
 function isSame(a: Items | null, b: Items | null): boolean {
   if (a === b) return true;
   if (a === null || b === null || a.leaves.onlyLeaf === null || b.leaves.onlyLeaf === null) return false;
-  return a.leaves.differingFields(b.leaves).length === 0;
+  return differingFields(a.leaves, b.leaves).length === 0;
 }
 
 function versionOf(items: Items | null): number {

@@ -27,15 +27,16 @@ export class Undo {
    * Undoes what one event of this node did to a key. What it added is removed. What it removed is restored, unless
    * somebody else has removed it as well. The key must be in memory.
    * @param makerOf finds the change that added an entry, if the caller has it already
+   * @param isLatest nothing has happened to the key since, except what was undone
    * @returns false if others have removed what the event added
    */
-  undoChange(change: UndoRecord, makerOf?: MakerOf): boolean {
+  undoChange(change: UndoRecord, makerOf?: MakerOf, isLatest = false): boolean {
     const { keys } = this;
     const db = keys.databases[change.o.db];
     const o = keys.ensureObject(db, change.o.key, change.o.slot);
     change.undone = true;
     if (change.run !== 0) return this.undoIncrement(db, o, change);
-    if (change.item !== null && undoItemIncrement(keys, db, o, change, change.item)) return true;
+    if (change.item !== null && undoItemIncrement(keys, db, o, change, change.item, isLatest)) return true;
     const me = keys.actor;
     const s = o.toState();
     const removes: EntryRef[] = [];
@@ -81,14 +82,16 @@ export class Undo {
     const known = new Map<StoredKey, MakerOf>();
     for (let c = changes; c !== null; c = c.next) {
       const change = c;
-      this.undoChange(c, (e) => {
+      const makerOf: MakerOf = (e) => {
         if (e.actor !== keys.actor) return null;
         // a packed key may have become an object
         const { o } = change;
         // only when it is needed, but then at once, because the chain is about to be taken apart
         if (!known.has(o)) known.set(o, makerLookupOf(o.changes, keys.actor));
         return known.get(o)!(e);
-      });
+      };
+      // it needs the leaves that the change has used a moment ago
+      keys.scope.withLeavesAtHand(() => this.undoChange(change, makerOf, true));
       keys.undoLog.forgetOne(c);
     }
   }

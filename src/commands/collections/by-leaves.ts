@@ -1,0 +1,52 @@
+/**
+ * Commands that need only a few leaves of a large collection on disk (`store/keyspace/partial-keys`). All others wait
+ * until the whole key is in memory.
+ *
+ * A handler can be one of them if it does the same when it runs again, looks at no item after its first `done`, and
+ * calls `requireAllLeaves` before work in slices.
+ */
+import type { Leaf } from '../../crdt/btree/leaf.ts';
+import { fieldNamedBy } from '../../crdt/collections/argv-fields.ts';
+import { HASH, SET, ZSET } from '../../crdt/core/kinds.ts';
+import type { Argv } from '../../resp/argv.ts';
+import { LEAVES_ON_DEMAND, WHOLE_KEYS } from '../../store/keyspace/command-scope.ts';
+import type { StoredKey } from '../../store/memory/stored-key.ts';
+import type { CommandSpec, Handler } from '../core/command.ts';
+
+/** Which arguments name items, so that their leaves are read together: none, the second, or all from there on. */
+const NO_NAMES = () => [];
+export const ONE_NAME = () => [2];
+export const ALL_NAMES = ({ argc }: Argv) => Array.from({ length: argc - 2 }, (_, i) => 2 + i);
+/** Pairs of arguments end the command. The name is the first or the second of each. */
+export const FIRST_OF_PAIRS = (argv: Argv) => ALL_NAMES(argv).filter((i) => (argv.argc - i) % 2 === 0);
+export const SECOND_OF_PAIRS = (argv: Argv) => ALL_NAMES(argv).filter((i) => (argv.argc - i) % 2 === 1);
+
+type Names = (argv: Argv) => number[];
+
+const NAMES = new WeakMap<Handler, Names>();
+
+export function byLeaves(handler: Handler, names: Names = NO_NAMES): Handler {
+  const run: Handler = (c) => {
+    const { scope, undoLog } = c.keys;
+    // a part of a script or transaction may only stop if the parts before it can be undone
+    if (undoLog.isRecording || c.whole === c.argv) scope.leafUse = LEAVES_ON_DEMAND;
+    try {
+      handler(c);
+    } finally {
+      scope.leafUse = WHOLE_KEYS;
+    }
+  };
+  NAMES.set(run, names);
+  return run;
+}
+
+export function usesLeaves({ handler }: CommandSpec): boolean {
+  return NAMES.has(handler);
+}
+
+/** The leaves of a partial key with the items that a command names. */
+export function leavesNamedBy({ handler }: CommandSpec, argv: Argv, { type, state }: StoredKey): Leaf[] {
+  const items = type === HASH || type === SET || type === ZSET ? state!.itemsOf(type) : null;
+  const names = items === null ? [] : (NAMES.get(handler)?.(argv) ?? []);
+  return names.filter((i) => i < argv.argc).map((i) => items!.leaves.leafFor(fieldNamedBy(type, argv, i)));
+}

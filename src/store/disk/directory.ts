@@ -1,0 +1,145 @@
+/**
+ * The directory of a large collection lists its leaves, so that its trees can be made without reading any of them. It
+ * has rows of its own, the *pages*, and a fold writes only those that have changed.
+ *
+ * It says nothing that the leaves don't say. A collection whose directory is missing, damaged or at odds with the key's
+ * row is read whole.
+ */
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { crcOf } from '../../base/hash.ts';
+import { AbsentLeaves } from '../../crdt/btree/absent-leaves.ts';
+import { Leaf } from '../../crdt/btree/leaf.ts';
+import type { LeafRows } from '../../crdt/state/encoding.ts';
+import { mayBePartial } from '../../crdt/state/needed-leaves.ts';
+import type { KeyState } from '../../crdt/state/state.ts';
+import type { EntryRow } from '../../ports/engine.ts';
+import { numberOfRow } from './leaf-rows.ts';
+
+/** A collection with fewer leaves has no directory, and is read and leaves memory as a whole. */
+export const LEAST_LISTED_LEAVES = 8;
+/**
+ * A page begins with each leaf whose number is a multiple of this, and has that number. So a new leaf changes one page,
+ * and does not shift the others.
+ */
+const PAGE_LEAVES = 128;
+/** A directory would be too large if the first fields of leaves were longer than this on average, in bytes. */
+const MOST_FIELD_BYTES = 1024;
+/** In place of the checksum of a page that must be written again. */
+export const NO_CHECKSUM = -1;
+const CHECKSUM_BYTES = 4;
+
+export interface Page {
+  readonly row: number;
+  readonly bytes: Buffer;
+}
+
+const scratch = new ByteWriter();
+
+/** NO_CHECKSUM if the page is damaged. */
+export function checksumOfPage(bytes: Buffer): number {
+  if (bytes.length <= CHECKSUM_BYTES) return NO_CHECKSUM;
+  const crc = crcOf(bytes, CHECKSUM_BYTES, bytes.length);
+  return crc === bytes.readUInt32LE(0) ? crc : NO_CHECKSUM;
+}
+
+/**
+ * Brings `state.directory` up to date. Returns the pages that must be written, and the numbers of those that must go.
+ * @param trees the leaves of each tree in order, with their rows and versions
+ */
+export function updateDirectory(state: KeyState, trees: readonly Leaf[][]): { changed: Page[]; obsolete: number[] } {
+  const before = state.directory;
+  const now = new Map<number, number>();
+  const changed: Page[] = [];
+  const count = trees.reduce((n, leaves) => n + leaves.length, 0);
+  let room = count * MOST_FIELD_BYTES;
+  if (state.isOneCollection && count >= LEAST_LISTED_LEAVES) {
+    const { kind } = state.collections().find((items) => items.size > 0)!;
+    for (const leaves of trees)
+      for (let from = 0, to = 1; from < leaves.length && room >= 0; from = to++) {
+        while (to < leaves.length && leaves[to].row % PAGE_LEAVES !== 0) to++;
+        const { row } = leaves[from];
+        const crc = encodePage(kind, leaves.slice(from, to));
+        room -= scratch.pos;
+        now.set(row, crc);
+        if (before?.get(row) !== crc) changed.push({ row, bytes: Buffer.from(scratch.buf.subarray(0, scratch.pos)) });
+      }
+  }
+  state.directory = room < 0 || now.size === 0 ? null : now;
+  const obsolete = [...(before?.keys() ?? [])].filter((row) => !state.directory?.has(row));
+  return { changed: state.directory === null ? [] : changed, obsolete };
+}
+
+/** Writes a page into `scratch`, and returns its checksum. */
+function encodePage(kind: string, leaves: readonly Leaf[]): number {
+  const w = scratch;
+  w.reset();
+  w.u32(0);
+  w.rawStr(kind);
+  w.u8(leaves[0].isOfOrder ? 1 : 0);
+  let previous = '';
+  for (const leaf of leaves) {
+    const first = leaf.firstField();
+    let shared = 0;
+    while (shared < previous.length && previous.charCodeAt(shared) === first.charCodeAt(shared)) shared++;
+    w.varint(shared);
+    w.str(first.slice(shared));
+    w.varint(leaf.row);
+    w.varint(leaf.version);
+    w.varint(leaf.count);
+    previous = first;
+  }
+  const crc = crcOf(w.buf, CHECKSUM_BYTES, w.pos);
+  w.buf.writeUInt32LE(crc, 0);
+  return crc;
+}
+
+/** Gives a new state the trees that a directory describes, with all leaves absent. */
+export class DirectoryReader {
+  private readonly state: KeyState;
+  private readonly absent = new AbsentLeaves();
+  private readonly items: Leaf[] = [];
+  private readonly order: Leaf[] = [];
+  private readonly rows: LeafRows = { count: 0, sum: 0 };
+  private kind = '';
+
+  constructor(state: KeyState) {
+    this.state = state;
+  }
+
+  /** Returns false if the page is damaged. */
+  add(page: EntryRow): boolean {
+    const { state, rows } = this;
+    const crc = checksumOfPage(page.payload);
+    if (crc === NO_CHECKSUM) return false;
+    (state.directory ??= new Map()).set(numberOfRow(page), crc);
+    const r = new ByteReader(page.payload, CHECKSUM_BYTES);
+    this.kind = r.rawStr(1);
+    const isOfOrder = r.u8() === 1;
+    for (scratch.reset(); !r.done; ) {
+      scratch.pos = r.varint();
+      scratch.rawStr(r.str());
+      const leaf = new Leaf();
+      leaf.row = r.varint();
+      leaf.version = r.varint();
+      leaf.count = r.varint();
+      leaf.isOfOrder = isOfOrder;
+      leaf.unload(this.absent, scratch.latin1());
+      (isOfOrder ? this.order : this.items).push(leaf);
+      rows.count++;
+      rows.sum += leaf.version;
+      state.lastRow = Math.max(state.lastRow, leaf.row);
+      state.lastVersion = Math.max(state.lastVersion, leaf.version);
+    }
+    return true;
+  }
+
+  /** Returns what the pages say of the leaves' rows; null if the state can't be partial. */
+  finish(): LeafRows | null {
+    const { state, items, order } = this;
+    if (items.length === 0) return null;
+    state.adoptLeaves(this.kind, items, order);
+    if (!mayBePartial(state) || (order.length > 0 && state.collections()[0].order === null)) return null;
+    state.setAbsent(this.absent);
+    return this.rows;
+  }
+}

@@ -1,0 +1,222 @@
+/**
+ * Brings single leaves of large collections into memory, and lets unused ones go (`store/keyspace/partial-keys`).
+ *
+ * Only a leaf whose row is committed goes, and an absent leaf can't change. So no fold touches its row, and a row that
+ * does not have the leaf's version is damaged.
+ */
+import { ByteWriter } from '../../base/bytes.ts';
+import { ENTRY_PAGE_ROWS } from '../../base/limits.ts';
+import { AbsentLeaves } from '../../crdt/btree/absent-leaves.ts';
+import { LEAF_BYTES, type Leaf } from '../../crdt/btree/leaf.ts';
+import { mayBePartial } from '../../crdt/state/needed-leaves.ts';
+import type { KeyState } from '../../crdt/state/state.ts';
+import type { Timers } from '../../ports/clock.ts';
+import type { Engine, EntryRow } from '../../ports/engine.ts';
+import { positionOf } from '../../ring/position.ts';
+import type { KeyPlace } from '../keyspace/database.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
+import { contentBytes, FOLDING, type StoredKey } from '../memory/stored-key.ts';
+import { LEAST_LISTED_LEAVES } from './directory.ts';
+import { decodeLeaf, ITEMS, isLeafRow, numberOfRow, ORDER, rowBefore } from './leaf-rows.ts';
+
+/** The memory of a leaf without its bytes: its object, its node and its first field. */
+const LEAF_OBJECT_BYTES = 320;
+/** If more than one in so many leaves is absent, all rows are read in order, and not each by itself. */
+const FEW_ABSENT = 8;
+/** Single leaves that are asked for at once. */
+const READ_LEAVES = 64;
+
+const scratch = new ByteWriter();
+
+function leavesOf(o: StoredKey): Leaf[] {
+  return o.state!.collections()[0].trees.flatMap((tree): Leaf[] => [...tree.leaves()]);
+}
+
+function hasLeafRows({ rowChanges }: KeyState): boolean {
+  return rowChanges !== null && !rowChanges.cleared;
+}
+
+export class LeafCache {
+  /** Leaves that were read, and that have left memory. */
+  loads = 0;
+  evictions = 0;
+  /** Leaves and keys that somebody waits with, and how many do. */
+  private readonly held = new Map<Leaf | StoredKey, number>();
+  /** Running reads of a leaf, or of all that a key lacks. */
+  private readonly reads = new Map<Leaf | AbsentLeaves, Promise<void>>();
+  /** At which of a key's leaves the search for unused ones goes on. */
+  private readonly hands = new WeakMap<StoredKey, number>();
+  private readonly engine: Engine;
+  private readonly keys: Keyspace;
+  private readonly timers: Timers;
+
+  constructor(engine: Engine, keys: Keyspace, timers: Timers) {
+    this.engine = engine;
+    this.keys = keys;
+    this.timers = timers;
+  }
+
+  /** Called with a key that was read without its leaves, before it is put into memory. */
+  adopt(o: StoredKey): void {
+    this.keys.partialKeys.add(o, o.state!.absent!);
+    this.measure(o, leavesOf(o));
+  }
+
+  private measure({ state }: StoredKey, leaves: readonly Leaf[]): void {
+    const bytes = leaves.reduce((sum, leaf) => sum + LEAF_OBJECT_BYTES + leaf.buffer.length, 0);
+    state!.absent!.savedBytes = contentBytes(state!) - bytes;
+  }
+
+  /** The leaves of these places stay until the work is done and whoever waits for it has had its turn. */
+  async withHeld(places: readonly KeyPlace[], work: () => Promise<void>): Promise<void> {
+    const { held } = this;
+    const all = places.flatMap((p) => [p.leaves ?? [], this.keys.partialKeys.at(p) ?? []].flat());
+    for (const x of all) held.set(x, (held.get(x) ?? 0) + 1);
+    try {
+      await work();
+    } finally {
+      this.timers.endOfTick(() => {
+        for (const x of all) {
+          const others = held.get(x)! - 1;
+          if (others > 0) held.set(x, others);
+          else held.delete(x);
+        }
+      });
+    }
+  }
+
+  isHeld(o: StoredKey): boolean {
+    return this.held.has(o);
+  }
+
+  // ------------------------------------------------------------------ reading
+
+  /**
+   * Reads leaves of a partial key. If one is damaged, the key says so afterwards.
+   * @param leaves all by default; none may leave memory meanwhile then
+   */
+  async read(o: StoredKey, leaves?: readonly Leaf[]): Promise<void> {
+    const absent = o.state!.absent!;
+    if (absent.isDamaged) return;
+    if (leaves === undefined) await this.share(absent, () => this.readAll(o, absent));
+    else await this.readEach(o, absent, leaves);
+    if (this.isCurrent(o, absent)) this.afterRead(o, absent);
+  }
+
+  private afterRead(o: StoredKey, absent: AbsentLeaves): void {
+    if (absent.count === 0) {
+      o.state!.setAbsent(null);
+      this.keys.partialKeys.delete(o);
+    }
+    this.keys.accounts.updateBytes(o);
+  }
+
+  /** It may have been deleted, flushed, unloaded or completed during a read. */
+  private isCurrent(o: StoredKey, absent: AbsentLeaves): boolean {
+    const { partialKeys } = this.keys;
+    return o.state?.absent === absent && partialKeys.at(partialKeys.placeOf(o)) === o;
+  }
+
+  private share(x: Leaf | AbsentLeaves, begin: () => Promise<void>): Promise<void> {
+    const read = this.reads.get(x) ?? begin().finally(() => this.reads.delete(x));
+    this.reads.set(x, read);
+    return read;
+  }
+
+  private async readAll(o: StoredKey, absent: AbsentLeaves): Promise<void> {
+    const leaves = leavesOf(o);
+    if (absent.count * FEW_ABSENT > leaves.length) {
+      const byRow = new Map(leaves.map((leaf) => [leaf.row, leaf]));
+      const pos = positionOf(o.slot, o.key);
+      for (let last: EntryRow | null = null; this.isCurrent(o, absent); ) {
+        const page: EntryRow[] = await this.engine.entries(o.db, pos, o.key, last, ENTRY_PAGE_ROWS);
+        if (!this.isCurrent(o, absent)) return;
+        for (const row of page) {
+          const leaf = isLeafRow(row) ? byRow.get(numberOfRow(row)) : undefined;
+          if (leaf?.absentFrom === absent) this.restore(leaf, row);
+        }
+        this.afterRead(o, absent);
+        last = page[page.length - 1];
+        if (page.length < ENTRY_PAGE_ROWS || !isLeafRow(last)) break;
+      }
+    }
+    await this.readEach(o, absent, leaves);
+  }
+
+  private async readEach(o: StoredKey, absent: AbsentLeaves, leaves: readonly Leaf[]): Promise<void> {
+    const wanted = leaves.filter((leaf) => leaf.absentFrom === absent);
+    for (let at = 0; at < wanted.length && !absent.isDamaged && this.isCurrent(o, absent); at += READ_LEAVES) {
+      const some = wanted.slice(at, at + READ_LEAVES).filter((leaf) => leaf.absentFrom === absent);
+      await Promise.all(some.map((leaf) => this.share(leaf, () => this.readLeaf(o, absent, leaf))));
+    }
+  }
+
+  private async readLeaf(o: StoredKey, absent: AbsentLeaves, leaf: Leaf): Promise<void> {
+    const { version } = leaf;
+    scratch.reset();
+    scratch.rawStr(leaf.isOfOrder ? ORDER : ITEMS);
+    scratch.u53(leaf.row);
+    const [row] = await this.engine.entries(o.db, positionOf(o.slot, o.key), o.key, rowBefore(scratch.latin1()), 1);
+    if (leaf.absentFrom !== absent || leaf.version !== version || !this.isCurrent(o, absent)) return;
+    if (row === undefined || !this.restore(leaf, row)) absent.isDamaged = true;
+    else this.afterRead(o, absent);
+  }
+
+  /** Returns false if the row is not that of the leaf, or damaged. */
+  private restore(leaf: Leaf, row: EntryRow): boolean {
+    const read = isLeafRow(row) ? decodeLeaf(row) : null;
+    if (read === null || read.row !== leaf.row || read.version !== leaf.version || read.count !== leaf.count)
+      return false;
+    if (read.firstField() !== leaf.firstField()) return false;
+    leaf.absentFrom!.savedBytes -= read.buffer.length;
+    leaf.restoreFrom(read);
+    this.loads++;
+    return true;
+  }
+
+  // ------------------------------------------------------------------ letting go
+
+  /** Is it a collection whose leaves leave memory one by one? */
+  hasLeavesToShed({ state }: StoredKey): boolean {
+    if (state === null || state.absent !== null) return state !== null;
+    return state.bytes >= LEAST_LISTED_LEAVES * LEAF_BYTES && mayBePartial(state);
+  }
+
+  /** Has a key that nobody has written leaves without rows? A read may have built its order, or its rows are of old. */
+  hasUnsavedLeaves(o: StoredKey): boolean {
+    const state = o.state!;
+    return !hasLeafRows(state) || state.collections()[0].order?.leaves().next().value?.row === 0;
+  }
+
+  /** Lets leaves go that have about this many bytes, those that are not in use first. Returns false if it has none. */
+  shed(o: StoredKey, bytes: number): boolean {
+    const state = o.state!;
+    if (o.flags & FOLDING || !hasLeafRows(state)) return true;
+    const absent = state.absent ?? new AbsentLeaves();
+    const leaves = leavesOf(o);
+    if (absent.count === leaves.length) return false;
+    const before = absent.count;
+    let hand = this.hands.get(o) ?? 0;
+    for (let left = bytes, steps = 2 * leaves.length; left > 0 && steps > 0; steps--) {
+      const leaf = leaves[(hand = (hand + 1) % leaves.length)];
+      if (leaf.absentFrom !== null || leaf.isDirty || leaf.row === 0 || this.held.has(leaf)) continue;
+      if (leaf.isUsed) leaf.isUsed = false;
+      else {
+        left -= leaf.buffer.length;
+        leaf.unload(absent);
+      }
+    }
+    this.hands.set(o, hand);
+    if (absent.count === before) return true;
+    this.evictions += absent.count - before;
+    // work in slices that has begun without a pin must not go on
+    state.collections()[0].version++;
+    if (state.absent === null) {
+      state.setAbsent(absent);
+      this.keys.partialKeys.add(o, absent);
+    }
+    this.measure(o, leaves);
+    this.keys.accounts.updateBytes(o);
+    return true;
+  }
+}

@@ -1,0 +1,78 @@
+/**
+ * The rows of a collection's leaves (docs/STORAGE.md, "Formats"). Such a row has a prefix and a number as field, no
+ * actor, and 0 as stamp.
+ */
+import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
+import { crcOf } from '../../base/hash.ts';
+import { ACTOR_BYTES } from '../../causality/actors.ts';
+import { Leaf, type LeafSnapshot } from '../../crdt/btree/leaf.ts';
+import type { EntryRow } from '../../ports/engine.ts';
+
+/** The prefixes: a leaf of items, a leaf of their other order, and a page of the list of both (`directory`). */
+export const ITEMS = '\0';
+export const ORDER = '\x01';
+export const DIRECTORY = '\x02';
+
+const NUMBER_BYTES = 7;
+const NOBODY = '\0'.repeat(ACTOR_BYTES);
+const NO_PAYLOAD = Buffer.alloc(0);
+
+export interface RowName {
+  readonly prefix: string;
+  readonly row: number;
+}
+
+export function isLeafRow({ field }: EntryRow): boolean {
+  return field.charAt(0) <= ORDER;
+}
+
+/** The number in a row's name; 0 if that is damaged. */
+export function numberOfRow({ field }: EntryRow): number {
+  try {
+    return field.length === 1 + NUMBER_BYTES ? ByteReader.latin1(field.slice(1)).u53() : 0;
+  } catch {
+    return 0;
+  }
+}
+
+/** Sorts right before the rows with this field, and those with later ones. */
+export function rowBefore(field: string): EntryRow {
+  return { field, actor: '', hlc: -1, payload: NO_PAYLOAD };
+}
+
+/** Writes the name of a row in the form that batches use. */
+export function encodeRowName(w: ByteWriter, { prefix, row }: RowName): number[] {
+  const field = w.pos;
+  w.rawStr(prefix);
+  w.u53(row);
+  const actor = w.pos;
+  w.rawStr(NOBODY);
+  return [field, actor - field, actor, 0];
+}
+
+/** Writes a leaf's row: checksum, version, items. */
+export function encodeLeaf(w: ByteWriter, { leaf, version }: LeafSnapshot): void {
+  const start = w.pos;
+  w.u32(0);
+  w.u53(version);
+  leaf.encode(w);
+  w.buf.writeUInt32LE(crcOf(w.buf, start + 4, w.pos), start);
+}
+
+/** Null when the row is damaged. */
+export function decodeLeaf(row: EntryRow): Leaf | null {
+  const { field, payload } = row;
+  try {
+    const r = new ByteReader(payload);
+    if (r.u32() !== crcOf(payload, r.pos, r.end)) return null;
+    const version = r.u53();
+    const leaf = Leaf.decode(r);
+    leaf.version = version;
+    leaf.row = numberOfRow(row);
+    leaf.isDirty = false;
+    leaf.isOfOrder = field.charAt(0) === ORDER;
+    return leaf.row === 0 ? null : leaf;
+  } catch {
+    return null;
+  }
+}
