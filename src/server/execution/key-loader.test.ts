@@ -67,6 +67,7 @@ test('an MGET of more than fits is refused when that is known, and not when all 
     store: {
       keyCache: {
         limit: 1000 * MB,
+        load: async () => {},
         loadForUse: async (places: KeyPlace[]) => {
           loaded += places.length;
         },
