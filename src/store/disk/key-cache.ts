@@ -487,8 +487,8 @@ export class KeyCache {
         for (const row of rows) {
           const shard = db.shards[this.keys.partitionOf(slotOfPosition(row.pos))];
           // a large row takes long to read, even if it turns out not to be needed
-          if (shard.complete || (row.spread && !isMisplaced(row) && shard.has(row.key))) continue;
-          await this.install(row, read, this.hasRoomFor(row), this.eviction.appliesToAllKeys);
+          if (row.spread && !isMisplaced(row) && shard.has(row.key)) await this.completeIfRoom(row);
+          else if (!shard.complete) await this.install(row, read, this.hasRoomFor(row), this.eviction.appliesToAllKeys);
         }
         if (rows.length < RANGE_PAGE_ROWS) break;
         from = rows[rows.length - 1].pos + 1;
@@ -502,6 +502,12 @@ export class KeyCache {
         shard.filter = null;
       }
     return db.shards.slice(first, last).every((shard) => shard.complete);
+  }
+
+  /** Commands are faster on a whole key than on a partial one. Damage is reported to those who need the key. */
+  private async completeIfRoom(row: KeyRow): Promise<void> {
+    const place = { db: this.keys.databases[row.db], key: row.key, slot: slotOfPosition(row.pos) };
+    if (this.keys.partialKeys.lacks(place) && this.hasRoomFor(row)) await this.load([place]).catch(() => {});
   }
 
   private hasRoomFor(row: KeyRow): boolean {
