@@ -159,6 +159,8 @@ export class Flushes {
       // what is newer than the floor must be in memory, because all rows go
       if (db.keys < FEW_KEYS) await keyCache.loadPartitions(db, 0, db.shards.length);
       for (let p = 0; p < db.shards.length; p++) if (!db.shards[p].complete) await keyCache.loadPartition(db, p);
+      const partial = () => keys.wholeDatabases.partialAbove(db, floor).map((o) => keys.partialKeys.placeOf(o));
+      while (partial().length > 0) await keyCache.load(partial());
       if (db.floor >= floor) continue;
       removed += db.keys;
       keys.wholeDatabases.flushBelow(db, floor, margin === 0 ? 0 : floor + margin);

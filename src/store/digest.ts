@@ -14,7 +14,7 @@ import { partitionRange } from '../merkle/tree.ts';
 import type { Timers } from '../ports/clock.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import { decodeObject, readEntries } from './disk/rows.ts';
-import type { Database } from './keyspace/database.ts';
+import type { Database, KeyPlace } from './keyspace/database.ts';
 import { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 import { deadlineOf } from './write/collections.ts';
@@ -96,6 +96,7 @@ async function addPartition(store: Store, digest: Digest, name: number, db: Data
       for (const row of store.damage.withoutDeletedRows(rows)) {
         if (seen.has(row.key)) continue;
         let o = shard.peek(row.key);
+        if (o?.state?.absent) continue;
         if (o === undefined) {
           o = new StoredKey(row.key, slotOfPosition(row.pos), row.db);
           decodeObject(keys, o, row.state, await readEntries(engine, row));
@@ -106,5 +107,15 @@ async function addPartition(store: Store, digest: Digest, name: number, db: Data
       from = rows.length < RANGE_PAGE_ROWS ? end : rows[rows.length - 1].pos + 1;
     }
   }
-  for (const o of shard.values()) if (!seen.has(o.key)) digest.add(name, o);
+  const partial: KeyPlace[] = [];
+  for (const o of shard.values()) {
+    if (seen.has(o.key)) continue;
+    if (o.state?.absent) partial.push(keys.partialKeys.placeOf(o));
+    else digest.add(name, o);
+  }
+  for (const place of partial) {
+    while (!keys.isResident(db, place.key, place.slot)) await store.keyCache.load([place]);
+    const o = keys.shard(db, place.slot).peek(place.key);
+    if (o !== undefined) digest.add(name, o);
+  }
 }

@@ -102,7 +102,7 @@ export class FanOut {
     }
     for (const { db, key, slot } of read) {
       const g = routes.of(keys.partitionOf(slot))[kind];
-      if ((g !== first && !more?.includes(g)) || !keys.isResident(db, key, slot)) continue;
+      if ((g !== first && !more?.includes(g)) || !keys.isKnown(db, key, slot)) continue;
       const context = keys.shard(db, slot).peek(key)?.context() ?? new Context();
       replicator.sendBase(g, op, db.index, key, context, uncommitted.isOpen(slot));
     }

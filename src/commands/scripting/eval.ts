@@ -524,7 +524,8 @@ function body(c: CommandContext): void {
     scripts.progressByClient.delete(c.client);
   } catch (error) {
     // a key that it has needed from disk will be in memory when it runs again
-    if (error === MISS) addKeys(c, [[keys.databasesByNumber.indexOf(keys.scope.missing!.db), keys.scope.missing!.key]]);
+    if (error === MISS && !keys.scope.missing!.leaves?.length)
+      addKeys(c, [[keys.databasesByNumber.indexOf(keys.scope.missing!.db), keys.scope.missing!.key]]);
     if ((error === TOO_LONG || (error instanceof TooLargeError && run.mayBeUndone)) && isAlone)
       keys.undo.undoFailedCommand();
     throw error;

@@ -17,10 +17,11 @@ import { slotOf } from '../../ring/slots.ts';
 import type { Client } from '../../session/client.ts';
 import { Transaction, type Watched } from '../../session/transaction.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
-import type { Database } from '../../store/keyspace/database.ts';
+import { type Database, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { deadlineOf } from '../../store/write/collections.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
+import { usesLeaves } from '../collections/by-leaves.ts';
 import { denialOf, deniedSince, optionDenied, remember, withRights } from '../core/acl-check.ts';
 import { type CommandContext, family, type NeededKey, RunAgain } from '../core/command.ts';
 import type { Command, CommandTable } from '../core/table.ts';
@@ -163,7 +164,8 @@ function keysOfBody(argv: Argv, table: CommandTable): number[] {
 
 function body(c: CommandContext): void {
   const { argv, out, keys } = c;
-  needAll(c);
+  const parts = partsOf(argv);
+  const hasPartialKey = needAll(c, parts);
   let isChanged = false;
   walk(
     argv,
@@ -177,7 +179,6 @@ function body(c: CommandContext): void {
     out.nilArray();
     return;
   }
-  const parts = partsOf(argv);
   out.array(parts.length);
   // a script may need more keys, and commands on all keys wait for the replay: then everything runs again. What copies
   // one key to another may write too much
@@ -186,7 +187,7 @@ function body(c: CommandContext): void {
     const copies = (spec?.keys?.length ?? 0) > 1;
     return copies || spec?.withKeys !== undefined || spec?.findsKeys === true || spec?.follows === true;
   };
-  if (!parts.some(mayBeUndone)) {
+  if (!hasPartialKey && !parts.some(mayBeUndone)) {
     c.inOne(parts, Number.POSITIVE_INFINITY);
     return;
   }
@@ -283,13 +284,25 @@ export function noted(keys: WritableKeyspace, run: () => void): void {
   undoLog.forget(undoLog.endCommand());
 }
 
-/** Loads all keys into memory before anything is done. */
-function needAll(c: CommandContext): void {
+/**
+ * Loads all keys into memory before anything is done. Returns true if leaves of a large collection may still be on disk:
+ * the transaction is then undone when it needs one, and runs again. That would change the marks of watched keys.
+ */
+function needAll(c: CommandContext, parts: readonly [db: number, part: Argv][]): boolean {
   const { argv, keys, table } = c;
+  const mayRunAgain = ([, part]: [number, Argv]) => {
+    const spec = table.resolve(part)?.spec;
+    return spec !== undefined && (usesLeaves(spec) || spec.group === 'string');
+  };
+  let hasPartialKey = false;
   for (const i of keysOfBody(argv, table)) {
     const place = { db: keys.databasesByNumber[argv.databases!.get(i)!], key: argv.str(i), slot: argv.slot(i) };
-    if (!keys.isResident(place.db, place.key, place.slot)) keys.scope.miss(place);
+    if (keys.isResident(place.db, place.key, place.slot)) continue;
+    if (argv.int(1) > 0 || !parts.every(mayRunAgain)) keys.scope.miss(place);
+    if (!keys.isKnown(place.db, place.key, place.slot)) keys.scope.miss({ ...place, leaves: NO_LEAVES });
+    hasPartialKey = true;
   }
+  return hasPartialKey;
 }
 
 // ---------------------------------------------------------------------- WATCH

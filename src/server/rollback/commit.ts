@@ -162,7 +162,7 @@ export class Commit {
       const slot = one ? this.current.slot : argv.slot(i);
       const { read } = one ? this.current.route! : this.current.routes.of(keys.partitionOf(slot));
       const asks =
-        this.current.isCompared && read.targets.length > 0 && (!failed || keys.isResident(db, argv.str(i), slot));
+        this.current.isCompared && read.targets.length > 0 && (!failed || keys.isKnown(db, argv.str(i), slot));
       if (!asks && !cluster.uncommitted.isOpen(slot) && !this.laterCommands.needsAllReads) continue;
       if (!this.current.isReplicaRead) cluster.uncommitted.noteRead(slot, cluster.replicator.ticket().n);
       hasSeenOpen ||= !asks;
@@ -171,7 +171,7 @@ export class Commit {
       const hash =
         one && !failed
           ? keys.lastContextHash()
-          : keys.isResident(db, argv.str(i), slot)
+          : keys.isKnown(db, argv.str(i), slot)
             ? keys.contextHashOf(db, buf, from, to, slot, !looks)
             : 0;
       if (op < 0) op = cluster.replicator.beginOperation(read);

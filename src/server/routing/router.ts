@@ -253,6 +253,8 @@ export class Router {
     if (this.runner.store.damage.fileDamage !== null) return false;
     return (
       !client.routing.readsAtCoordinator &&
+      // writes overtake a replica's reads, and a large collection that differs is read whole at all its homes
+      !this.runner.keys.partialKeys.mayBeIn(slot) &&
       client.output.holes === 0 &&
       !laggingPeers.has(self) &&
       !uncommitted.isOpen(slot)

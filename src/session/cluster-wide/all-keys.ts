@@ -20,7 +20,7 @@ import { STRING } from '../../crdt/core/kinds.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { POSITIONS, positionOf, slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
-import type { Database } from '../../store/keyspace/database.ts';
+import { type Database, NO_LEAVES } from '../../store/keyspace/database.ts';
 import { randomKey, type ScanStep, type Sought } from '../../store/scan.ts';
 import type { Store } from '../../store/store.ts';
 import { hostAndPort } from './endpoints.ts';
@@ -302,9 +302,9 @@ export class AllKeys {
   private async local({ db, cursor, count, sought }: Walk, wanted?: (partition: number) => boolean): Promise<Part> {
     const { keys, scanner, keyCache } = this.store;
     const step = await scanner.step(db, cursor, count, wanted, sought);
-    const places = step.keys.map((key) => ({ db, key, slot: slotOf(key) }));
+    const places = step.keys.map((key) => ({ db, key, slot: slotOf(key), leaves: NO_LEAVES }));
     // only strings have siblings; the types of other keys are looked up
-    const cold = sought === 'siblings' ? [] : places.filter((p) => !keys.isResident(p.db, p.key, p.slot));
+    const cold = sought === 'siblings' ? [] : places.filter((p) => !keys.isAtHand(p));
     if (cold.length > 0) await keyCache.load(cold);
     const found = places.map(({ key, slot }) => ({
       key,

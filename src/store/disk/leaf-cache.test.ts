@@ -117,7 +117,9 @@ class Scene {
 
 /** A command, and the most leaves that any node may read for it. */
 const COSTS: readonly [string, number][] = [
-  ...['HLEN h', 'TTL h', 'TYPE z', 'EXISTS l s', 'EXPIRE h 9999'].map((x): [string, number] => [x, 0]),
+  ...['HLEN h', 'TTL h', 'TYPE z', 'EXISTS l s', 'EXPIRE h 9999', 'SCAN 0 COUNT 1 TYPE hash'].map(
+    (x): [string, number] => [x, 0],
+  ),
   ['HGET h f7', 1],
   ['HSET h f7 v', 1],
   ['HINCRBY h n 1', 1],
@@ -143,7 +145,8 @@ for (const nodes of [1, 3])
     const scene = new Scene(1, nodes);
     await scene.play(async () => {
       await scene.start();
-      for (const [lines, most] of COSTS) {
+      for (const [lines, most] of [...COSTS, ['MULTI;HSET h f1 v;HGET h f2;EXEC', 2] as const]) {
+        if (lines.startsWith('SCAN')) for (const store of scene.stores) store.keyCache.limit = 50_000;
         await scene.reload();
         assert.doesNotMatch(String(await scene.askAll(lines.split(';'))), /ERR/, lines);
         await scene.cluster.time.sleep(50);
@@ -349,10 +352,14 @@ test('without a sound directory a collection is read whole, and its next fold wr
 });
 
 for (const nodes of [1, 3])
-  test(`a partial key expires, and is flushed (${nodes} nodes)`, async () => {
+  test(`a partial key expires, is flushed, and has the digest of the whole one (${nodes} nodes)`, async () => {
     const scene = new Scene(3, nodes);
     await scene.play(async () => {
       await scene.start();
+      const digest = await scene.ask('DEBUG DIGEST');
+      await scene.reload();
+      await scene.askAll(['HLEN h', 'LINDEX l 5']);
+      assert.equal(await scene.ask('DEBUG DIGEST'), digest);
       await scene.reload();
       await scene.askAll(['PEXPIRE h 100', 'LPUSH l v']);
       await scene.cluster.time.sleep(6000);
