@@ -52,7 +52,9 @@ export class Packer {
     const idleSeconds = isTooMany ? 0 : isMany ? Math.min(PACK_MANY_IDLE_SECONDS, packIdleSeconds) : packIdleSeconds;
     const most = (isTooMany ? 4 : isMany ? 2 : 1) * PACK_STEP_OBJECTS;
     let looked = 0;
-    for (let n = 0; n < PACK_STEP_SHARDS && looked < most; ) {
+    // with few partitions, one step must not look at the same objects again and again
+    const shards = Math.min(PACK_STEP_SHARDS, partitions + databases.length);
+    for (let n = 0; n < shards && looked < most; ) {
       const db = databases[Math.floor(this.packHand / partitions) % databases.length];
       if (db.keys === 0) {
         this.packHand = (Math.floor(this.packHand / partitions + 1) * partitions) % (databases.length * partitions);
