@@ -184,11 +184,11 @@ test('a waiter comes first also when its command needs the disk', { skip }, asyn
   const [mover, popper] = [await waiter('BLMOVE k cold LEFT RIGHT 0'), await waiter('BLPOP k 0')];
   // larger than the memory for keys, so it can't stay there
   await send(`RPUSH cold ${'x'.repeat(2 ** 21)}`);
-  await until('keys_unloaded', (n) => n > 0);
-  const [loaded] = await info('keys_loaded');
+  await until('leaves_unloaded', (n) => n > 0);
+  const [loaded] = await info('leaves_loaded');
   assert.deepEqual(await send('RPUSH k a b c', 'LPOP k', 'LINDEX cold -1'), [3, 'c', 'a']);
   assert.deepEqual([await next(mover), await next(popper)], ['a', ['k', 'b']]);
-  assert.ok((await info('keys_loaded'))[0] > loaded);
+  assert.ok((await info('leaves_loaded'))[0] > loaded);
 });
 
 test('INFO counts clients that wait, and their keys', async () => {

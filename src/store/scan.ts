@@ -18,6 +18,7 @@ import { decodeObject, readEntries } from './disk/rows.ts';
 import type { Database } from './keyspace/database.ts';
 import type { Keyspace } from './keyspace/keyspace.ts';
 import { firstAt, type Shard } from './memory/shard.ts';
+import { NOT_PACKED } from './memory/slab.ts';
 import { StoredKey } from './memory/stored-key.ts';
 
 /**
@@ -176,9 +177,12 @@ export class Scanner {
     return o === null || this.keys.isLive(o);
   }
 
-  /** Of a live key in memory. A packed string has one version, so only objects can have siblings. */
+  /** Of a live key in memory. */
   private isSought(shard: Shard, name: string, sought: Sought): boolean {
-    return sought === 'live' || this.hasSiblings(shard.objects.get(name) ?? null);
+    if (sought === 'live') return true;
+    const address = shard.recordOf(name);
+    if (address !== NOT_PACKED && this.keys.packed.siblingCount(address) === 1) return false;
+    return this.hasSiblings(shard.peek(name) ?? null);
   }
 
   /** Judged by the row alone, so that the walk pushes no key out of memory. */

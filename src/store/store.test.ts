@@ -609,11 +609,14 @@ test('objects take no more of the heap than they may, however large maxmemory is
     key: `large${i}`,
     slot: slotOf(`large${i}`),
   }));
-  const loading = keyCache.load(places);
+  // read at once, as a command does: they are too many to stay
+  const valueAt = (p: (typeof places)[0]) => readItems(keys, p.db, p.key, p.slot, HASH)?.get(hashField('f'))?.data;
+  const values = keyCache.load(places).then(() => places.map(valueAt));
   await time.advance(100);
-  await loading;
-  for (const [i, p] of places.entries())
-    assert.equal(readItems(keys, p.db, p.key, p.slot, HASH)?.get(hashField('f'))?.data, String(i).repeat(10_000));
+  assert.deepEqual(
+    await values,
+    places.map((_, i) => String(i).repeat(10_000)),
+  );
 });
 
 test('whoever drains the journal does not wait for a fold that gives way to others', async () => {

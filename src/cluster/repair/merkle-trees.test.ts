@@ -101,7 +101,7 @@ class Node {
       keyCache.packIdleSeconds = 1e9;
     } else if (what === 'evict') {
       keyCache.limit = 0;
-      (keyCache as unknown as { idleSeconds: number }).idleSeconds = 0;
+      keyCache.unloader.idleSeconds = 0;
       keyCache.evict();
       keyCache.limit = Number.MAX_SAFE_INTEGER;
     }

@@ -539,6 +539,8 @@ function dynamoSection({ server }: CommandContext): Fields {
     ['resident_limit_bytes', store.keyCache.limit],
     ['keys_loaded', store.keyCache.loads],
     ['keys_unloaded', store.keyCache.evictions],
+    ['leaves_loaded', store.keyCache.leafCache.loads],
+    ['leaves_unloaded', store.keyCache.leafCache.evictions],
     ['keys_damaged', store.damage.unreplacedRows().length],
     ['keys_healed', store.damage.healedRows],
     ['scrubs', store.scrub.passes],

@@ -164,7 +164,7 @@ export class Items {
     const before = this.index === null || head === null ? null : shownOf(head);
     e.next = head;
     this.tree.put(e);
-    this.tellIndex(before, shownOf(e));
+    if (this.index !== null) this.tellIndex(before, shownOf(e));
   }
 
   private tellIndex(before: ShownItem | null, after: ShownItem | null): void {
@@ -231,7 +231,7 @@ export class Items {
     const rest = unlink(head, e);
     if (rest === null) this.tree.delete(e.field);
     else this.tree.put(rest);
-    this.tellIndex(before, rest === null ? null : shownOf(rest));
+    if (this.index !== null) this.tellIndex(before, rest === null ? null : shownOf(rest));
   }
 
   /**

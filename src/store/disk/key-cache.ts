@@ -84,7 +84,7 @@ export class KeyCache {
   private largeChecked = -1;
   readonly eviction: Eviction;
   readonly leafCache: LeafCache;
-  private readonly unloader: Unloader;
+  readonly unloader: Unloader;
   private readonly packer: Packer;
   private readonly damage: Damage;
   private readonly engine: Engine;

@@ -42,7 +42,8 @@ export class Unloader {
   private handIterator: IterableIterator<StoredKey | number> | null = null;
   /** The shard that it iterates over. A flush replaces it. */
   private handShard: Shard | null = null;
-  private idleSeconds = 64;
+  /** Keys are cold after this many seconds without a use. It is halved with each round of the hand. */
+  idleSeconds = 64;
   private readonly cache: Cache;
   private readonly eviction: Eviction;
   private readonly leafCache: LeafCache;

@@ -273,7 +273,7 @@ class Driver {
       }
       case 'evict':
         keyCache.limit = 0;
-        (keyCache as unknown as { idleSeconds: number }).idleSeconds = 0;
+        keyCache.unloader.idleSeconds = 0;
         keyCache.evict();
         keyCache.limit = Number.MAX_SAFE_INTEGER;
         return;
@@ -664,7 +664,7 @@ for (const hand of ['pack', 'evict'] as const) {
       keys.strings.set(d, keys.objectOf(d, name, slot), name, slot, value, 0);
     for (const name of names) put(name, 'old');
     await during(time, store.fold.drain());
-    (keyCache as unknown as { idleSeconds: number }).idleSeconds = 0;
+    keyCache.unloader.idleSeconds = 0;
     const step = () => {
       if (hand === 'pack') {
         keyCache.packIdleSeconds = 0;

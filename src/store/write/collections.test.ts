@@ -252,7 +252,7 @@ class World {
       case 'evict': {
         const { keyCache } = this.store;
         keyCache.limit = 0;
-        (keyCache as unknown as { idleSeconds: number }).idleSeconds = 0;
+        keyCache.unloader.idleSeconds = 0;
         keyCache.evict();
         keyCache.limit = Number.MAX_SAFE_INTEGER;
         return;
