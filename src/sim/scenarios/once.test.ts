@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { SILENT_MS } from '../../cluster/bus/failure-detector.ts';
 import { type Machine, SimCluster } from '../cluster.ts';
 import { effort } from '../effort.ts';
 import type { Outcome } from '../world/client.ts';
@@ -13,6 +14,8 @@ const KEYS = 6;
 const CONNECTIONS = 3;
 const FAULT_MS = 1500;
 const LONGEST_WAIT_MS = 400;
+/** A replica that has answered a read, and pauses before its disk has that state, is waited for until it is given up. */
+const LONGEST_UNSTORED_MS = SILENT_MS + 50;
 const LONGEST_DETOUR_MS = 500;
 const LINKS = ['link', 'link after another'];
 
@@ -183,7 +186,8 @@ for (const seed of effort([1], [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]))
         );
         tookEffectOnce(result, fault !== 'kill' || appendfsync === 'always');
         const longest = Math.max(...calls.map((c) => c.ms));
-        assert.ok(longest <= (LINKS.includes(fault) ? LONGEST_DETOUR_MS : LONGEST_WAIT_MS), `${longest} ms`);
+        const most = fault === 'pause' && appendfsync === 'always' ? LONGEST_UNSTORED_MS : LONGEST_WAIT_MS;
+        assert.ok(longest <= (LINKS.includes(fault) ? LONGEST_DETOUR_MS : most), `${longest} ms`);
       });
 
     for (const fault of ['isolate', 'isolate and kill'])
