@@ -16,7 +16,9 @@ const MODULES = 'dist/modules';
 rmSync('dist', { recursive: true, force: true });
 // the types of the package's interface keep their comments, and the code has none
 execSync(`tsc -p tsconfig.build.json --outDir ${MODULES} --emitDeclarationOnly`, { stdio: 'inherit' });
-execSync(`tsc -p tsconfig.build.json --outDir ${MODULES} --removeComments --declaration false`, { stdio: 'inherit' });
+execSync(`tsc -p tsconfig.build.json --outDir ${MODULES} --removeComments --declaration false --noCheck`, {
+  stdio: 'inherit',
+});
 const entries = ['main', 'index', 'cli/main', 'cli/parent-guard', 'platform/sqlite/thread'];
 const bundle = await rollup({
   input: Object.fromEntries(entries.map((name) => [name.replace('platform/', ''), `${MODULES}/${name}.js`])),

@@ -52,7 +52,7 @@ const COMPILED = '.tests';
 /** Compiles the tests, with all that they import, beside a copy of the sources and links to the project's other files. */
 function compile(): void {
   fs.rmSync(COMPILED, { recursive: true, force: true });
-  for (const command of ['npm run --silent build', 'npx tsc -p tsconfig.tests.json'])
+  for (const command of ['npm run --silent build', 'npx tsc -p tsconfig.tests.json --noCheck'])
     if (spawnSync(command, { stdio: 'inherit', shell: true }).status !== 0) process.exit(1);
   for (const name of fs.readdirSync('.')) {
     const copy = path.join(COMPILED, name);

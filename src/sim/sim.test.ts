@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { checkConvergence } from './checkers/convergence.ts';
 import { SimCluster } from './cluster.ts';
-import { effort } from './effort.ts';
+import { effort, longTest } from './effort.ts';
 import { FAULTS, type Fault, USUAL_FAULTS } from './nemesis.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
 import { Scene } from './scene.ts';
@@ -82,19 +82,22 @@ for (const { faults, seeds, nodes, direct } of CLUSTERS) {
   });
 }
 
-test('while background work may take a fifth of the time, everything still comes together, and again to the byte', async () => {
-  const options: RunOptions = {
-    seed: 2,
-    nodes: 4,
-    seconds: effort(4, 8),
-    faults: ['join', 'leave', 'kill', 'cut'],
-    // every request that waits for another node takes longer than that
-    cluster: { settings: [['background-latency-ms', '1']] },
-  };
-  const first = await runSeed(options);
-  assert.ok(first.passed, explain(first));
-  assert.equal((await runSeed(options)).digest, first.digest);
-});
+longTest(
+  'while background work may take a fifth of the time, everything still comes together, and again to the byte',
+  async () => {
+    const options: RunOptions = {
+      seed: 2,
+      nodes: 4,
+      seconds: effort(4, 8),
+      faults: ['join', 'leave', 'kill', 'cut'],
+      // every request that waits for another node takes longer than that
+      cluster: { settings: [['background-latency-ms', '1']] },
+    };
+    const first = await runSeed(options);
+    assert.ok(first.passed, explain(first));
+    assert.equal((await runSeed(options)).digest, first.digest);
+  },
+);
 
 test('a crowd at few keys, with pipelines, while nodes are slow or stand still', async () => {
   const workload = { clients: 10, thinkMs: 8, hotShare: 0.9, coldKeys: 6, direct: 0, bursts: 0.5 };

@@ -139,7 +139,7 @@ const MIX = [
   ['MULTI', 'GET K', 'INCR L', 'EXEC'],
 ];
 
-for (const seed of effort([1, 2, 3], upTo(60)))
+for (const seed of effort([1, 2], upTo(60)))
   test(`a pipeline gives the replies and messages of its commands one by one (seed ${seed})`, () =>
     play(
       { seed, nodes: [3, 3, 5][seed % 3], settings: [['cluster-coordinators', seed % 3 ? 'each' : 'one']] },

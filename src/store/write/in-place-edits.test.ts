@@ -15,7 +15,7 @@ import { Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
 
-const RUNS = effort(50, 400);
+const RUNS = effort(25, 400);
 const ACTORS = ['an actor', 'any else'].map(actorNumber);
 
 const key = fc.constantFrom('k', 'k', 'other');

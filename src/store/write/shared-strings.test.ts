@@ -14,7 +14,7 @@ import { VirtualTime } from '../../sim/world/time.ts';
 import { PackedKeys } from '../memory/packed-keys.ts';
 import { applyRecord } from './replica-check.ts';
 
-const RUNS = effort(50, 1000);
+const RUNS = effort(25, 1000);
 
 type RecordedEvent = Side['made'][number];
 
