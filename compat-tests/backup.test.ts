@@ -1,4 +1,5 @@
 /** `gramme backup` and `gramme restore` with real clusters: all that was there comes back, or the tool says why not. */
+
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
@@ -6,6 +7,7 @@ import * as path from 'node:path';
 import { after, before, test } from 'node:test';
 import type { Redis } from 'ioredis';
 import { restoreLive } from '../src/cli/recover/live-restore.ts';
+import { longTest } from '../src/sim/effort.ts';
 import { freshDirectory, killLeftovers, start } from './durability/server.ts';
 import { contents } from './lib/contents.ts';
 import { run } from './lib/tool.ts';
@@ -223,7 +225,7 @@ test('a download is for one connection, gives only its own files, and ends with 
   assert.ok(await eventually(WAIT_MS, async () => stagedIn(member.directory).length === 0));
 });
 
-test('backups of single nodes are joined: what only the later ones know holds, in any order', async () => {
+longTest('backups of single nodes are joined: what only the later ones know holds, in any order', async () => {
   const backups = cluster.members.map(({ id }) => path.join(base, `own-${id}`));
   const names = Array.from({ length: 100 }, (_, i) => `item ${i}`);
   await original.select(3);

@@ -3,8 +3,10 @@
  * nodes are cut into three and two, or two of five are paused. Results are compared with those of the same clients
  * shortly before, so that the test also works on a busy machine.
  */
+
 import assert from 'node:assert/strict';
 import { after, before, type TestContext, test } from 'node:test';
+import { longTest } from '../src/sim/effort.ts';
 import { killLeftovers, sleep } from './durability/server.ts';
 import { eventually, type Member, TestCluster } from './nemesis/cluster.ts';
 import { type Lap, type Watch, watch } from './nemesis/steady.ts';
@@ -88,7 +90,7 @@ test('five nodes cut into three and two: both sides are as fast as before', asyn
   }
 });
 
-test('two of five nodes are paused: the others are as fast as before', async (t) => {
+longTest('two of five nodes are paused: the others are as fast as before', async (t) => {
   const [still, others] = [cluster.members.slice(0, 2), cluster.members.slice(2)];
   await cluster.settled();
   try {

@@ -97,7 +97,7 @@ for (const release of releases)
     await follow(t, ours, theirs, random);
   });
 
-for (const release of releases)
+for (const release of effort(releases.slice(0, 2), releases))
   test(`the append-only files of ${release.name} after random commands, also when they are rewritten`, async (t) => {
     const options = '--appendonly yes --appendfsync no --aof-use-rdb-preamble no --enable-debug-command yes';
     const source = await startRelease(release, freshDirectory(), ...options.split(' '), ...SMALL_NODES);

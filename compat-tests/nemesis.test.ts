@@ -7,7 +7,7 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
-import { effort } from '../src/sim/effort.ts';
+import { effort, longTest } from '../src/sim/effort.ts';
 import { killLeftovers, sleep } from './durability/server.ts';
 import { converged } from './nemesis/check.ts';
 import { connectTo, reasonOf, TestCluster, usable } from './nemesis/cluster.ts';
@@ -161,7 +161,7 @@ test('a write that asks for three copies fails within its timeout while a node i
   }
 });
 
-test('a node with a damaged data file names it, and gets its data from the others at the next start', async () => {
+longTest('a node with a damaged data file names it, and gets its data from the others at the next start', async () => {
   const cluster = await TestCluster.start(3);
   const [first, , victim] = cluster.members;
   const redis = connectTo(first.port);

@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { effort } from '../src/sim/effort.ts';
+import { effort, longTest } from '../src/sim/effort.ts';
 import { killLeftovers, sleep } from './durability/server.ts';
 import { normalised } from './lib/normalise.ts';
 import { printable } from './lib/pretty.ts';
@@ -92,7 +92,7 @@ async function differences(
   return found.slice(0, TOLD).map((text) => `seed ${seed}, ${window} at once: ${text}`);
 }
 
-for (const window of WINDOWS) {
+for (const window of effort([16], WINDOWS)) {
   test(`${window} commands at once, at any node`, async () => {
     for (const [i, member] of cluster.members.entries())
       assert.deepEqual(await differences(member.port, 100 * window + i, window), []);
@@ -121,7 +121,7 @@ test('the same while a node is paused, dies and comes back', async () => {
   assert.deepEqual(found, []);
 });
 
-test('the same while a node joins, for clients of an old node and of the new one', async () => {
+longTest('the same while a node joins, for clients of an old node and of the new one', async () => {
   const [asked] = cluster.members;
   await cluster.settled();
   const join = async () => {

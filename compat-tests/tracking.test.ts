@@ -3,9 +3,11 @@
  * client keeps the old value for longer than a message takes. This also holds when nodes lose their links, and when one
  * dies.
  */
+
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { createClient } from 'redis';
+import { effort } from '../src/sim/effort.ts';
 import { killLeftovers, sleep } from './durability/server.ts';
 import { encodeCommand, RawConnection } from './lib/raw-connection.ts';
 import { eventually, TestCluster } from './nemesis/cluster.ts';
@@ -129,7 +131,7 @@ class Traffic {
   }
 }
 
-for (const nodes of [3, 5])
+for (const nodes of effort([3], [3, 5]))
   describe(`${nodes} nodes`, () => {
     let cluster: TestCluster;
     let traffic: Traffic;

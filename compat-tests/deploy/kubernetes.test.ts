@@ -2,9 +2,10 @@
  * The life of a cluster that is started from conf/kubernetes.yaml and looked after as docs/DEPLOYING.md says. Clients
  * write all the while, and after each step every acknowledged write is read at every pod.
  */
+
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { test } from 'node:test';
+import { longTest } from '../../src/sim/effort.ts';
 import { allIsWell } from './all-is-well.ts';
 import { buildImage } from './image.ts';
 import { isolate } from './isolation.ts';
@@ -14,7 +15,7 @@ import { Network } from './network.ts';
 import { Namespace } from './stateful-set.ts';
 import { stepsOf } from './steps.ts';
 
-test('a cluster on Kubernetes loses nothing', { skip: isolate() }, async (t) => {
+longTest('a cluster on Kubernetes loses nothing', { skip: isolate() }, async (t) => {
   const [image, network, secret] = [buildImage(), new Network(), newSecret()];
   const live = new Namespace('live', image, network, secret);
   // the careless drill: with the same secret, on the same network

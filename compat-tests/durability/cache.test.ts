@@ -7,7 +7,7 @@ import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { Redis } from 'ioredis';
-import { effort } from '../../src/sim/effort.ts';
+import { effort, longTest } from '../../src/sim/effort.ts';
 import { Prng } from '../lib/prng.ts';
 import { hasRedisServer, startRedis } from '../lib/servers.ts';
 import { info, Pipeline, sendAll } from './pipeline.ts';
@@ -161,7 +161,7 @@ function* zipf(random: Prng, keys: number): Generator<string> {
   }
 }
 
-test('the hit rate is as in Redis', { skip }, async (t) => {
+longTest('the hit rate is as in Redis', { skip }, async (t) => {
   const KEYS = 40_000;
   for (const policy of effort(['allkeys-lru'], ['allkeys-lru', 'allkeys-lfu', 'allkeys-random'])) {
     const ours = await start(freshDirectory(), ...LIMIT, '--maxmemory-policy', policy);

@@ -3,10 +3,12 @@
  * and takes writes again when there is room. The disk is a small tmpfs. The tests are skipped if mounting it is not
  * permitted.
  */
+
 import assert from 'node:assert/strict';
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
+import { longTest } from '../../src/sim/effort.ts';
 import { info, Pipeline, sendAll, text } from './pipeline.ts';
 import { killLeftovers, launch, type Server, sleep, start } from './server.ts';
 import { mount, unmount } from './small-disk.ts';
@@ -126,7 +128,7 @@ test('a disk fills up under `always`', async (t) => {
   });
 });
 
-test('a server is killed while its disk is full', async (t) => {
+longTest('a server is killed while its disk is full', async (t) => {
   await onSmallDisk(t, async (directory, ballast, track) => {
     const server = track(await start(directory, '--appendfsync', 'always'));
     const acknowledged = new Set<string>();

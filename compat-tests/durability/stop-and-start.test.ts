@@ -1,11 +1,13 @@
 /**
  * SIGTERM under load, a second server on the same directory, and a backup of a running node, all while clients write.
  */
+
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { Redis } from 'ioredis';
+import { effort } from '../../src/sim/effort.ts';
 import { contentOf, Ledger } from './ledger.ts';
 import { info, Pipeline, sendAll } from './pipeline.ts';
 import { freshDirectory, killLeftovers, refused, sleep, start } from './server.ts';
@@ -14,7 +16,7 @@ after(killLeftovers);
 
 const CONNECTIONS = 4;
 
-for (const policy of ['always', 'everysec', 'no']) {
+for (const policy of effort(['everysec'], ['always', 'everysec', 'no'])) {
   test(`SIGTERM under load (${policy}): everything acknowledged is there after the next start`, async () => {
     const directory = freshDirectory();
     const ledger = new Ledger();

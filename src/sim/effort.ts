@@ -15,5 +15,5 @@ export const longTest = effort(test.skip, test);
 
 /** The number of cases that a property test tries. */
 export function runs(long: number): number {
-  return effort(Math.ceil(long / 5), long);
+  return effort(Math.ceil(long / 3), long);
 }

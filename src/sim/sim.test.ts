@@ -99,7 +99,7 @@ longTest(
   },
 );
 
-test('a crowd at few keys, with pipelines, while nodes are slow or stand still', async () => {
+longTest('a crowd at few keys, with pipelines, while nodes are slow or stand still', async () => {
   const workload = { clients: 10, thinkMs: 8, hotShare: 0.9, coldKeys: 6, direct: 0, bursts: 0.5 };
   for (const seed of effort([1], [1, 2, 3])) {
     const result = await runSeed({ seed, nodes: 3, seconds: 6, faults: ['slow', 'pause'], workload });

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Machine, SimCluster } from '../../sim/cluster.ts';
+import { longTest } from '../../sim/effort.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { LOOK_MS, MAX_REST_MS, MIN_SHARE, PIECE_KEYS, Throttle } from './throttle.ts';
 
@@ -238,7 +239,7 @@ async function comeback(thresholdMs: number, busy: boolean) {
   return found;
 }
 
-test('hints wait for slow clients and for nobody else; tenure waits for nobody', async () => {
+longTest('hints wait for slow clients and for nobody else; tenure waits for nobody', async () => {
   const free = await comeback(0, true);
   const held = await comeback(1, true);
   const calm = await comeback(1, false);

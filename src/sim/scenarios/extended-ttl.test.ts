@@ -244,7 +244,7 @@ for (const [bytes, areBack] of [
     });
   });
 
-for (let seed = 1; seed <= effort(2, 100); seed++) {
+for (let seed = 1; seed <= effort(1, 100); seed++) {
   const nodes = seed % 2 === 0 ? 5 : 3;
   test(`sliding sessions on ${nodes} nodes under cuts, dead links and kills, seed ${seed}`, async () => {
     const s = new Scene({ seed, nodes, appendfsync: 'always' });

@@ -190,7 +190,7 @@ for (const seed of effort([1], [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]))
         assert.ok(longest <= (LINKS.includes(fault) ? LONGEST_DETOUR_MS : most), `${longest} ms`);
       });
 
-    for (const fault of ['isolate', 'isolate and kill'])
+    for (const fault of effort(['isolate and kill'], ['isolate', 'isolate and kill']))
       test(`${where}: after "${fault}" nothing counts twice`, async () => {
         tookEffectOnce(await run({ seed, nodes, fault, appendfsync }), false);
       });
