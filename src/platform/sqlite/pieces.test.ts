@@ -79,7 +79,7 @@ async function write(engine: Engine, batch: RowBatch): Promise<void> {
 }
 
 const DATABASES = [0, 1, 16_383];
-/** Several keys share a place, and several places a home. */
+/** Several keys share a place. */
 const NAMES: Name[] = DATABASES.flatMap((db) =>
   [0, 1, 2 ** 30, POSITIONS - 1].flatMap((pos) => ['a', 'b'].map((key) => ({ db, pos, key: `${key}${pos}` }))),
 );

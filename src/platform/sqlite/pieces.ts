@@ -7,7 +7,7 @@
  *
  * Pieces have no checksum and no name. The row's checksum covers them, so a bad or missing piece is damage of its key.
  */
-import { POSITIONS } from '../../ring/position.ts';
+import { assert } from '../../base/assert.ts';
 import { Digits, EACH_ROW, part } from './digits.ts';
 import type { Handle } from './files.ts';
 
@@ -31,17 +31,14 @@ const MOST_PIECES = 16;
  */
 const STRIDE = 3 * MOST_PIECES;
 /**
- * The addresses of a database. Up to `HOMES` they follow the places, so that the values of keys are in the order of
- * their rows. The others are given out in turn: to entries, and to a key whose home is taken. 0 is no address.
+ * The addresses of a database. They are given out in turn, so new values fill new pages and touch no old ones. 0 is no
+ * address. At 10,000 new values a second they last for 27 years.
  * With `MAX_DATABASES` the ids just fit into 63 bits.
  */
 const ADDRESSES = 2 ** 43;
-const HOMES = ADDRESSES / 2;
 export const ADDRESS_DIGITS = 13;
 
 export const isLong = (nameBytes: number, valueBytes: number) => valueBytes > 0 && nameBytes + valueBytes > ROW_BYTES;
-
-export const homeOf = (pos: number) => 1 + Math.floor(pos / (POSITIONS / HOMES));
 
 // ---------------------------------------------------------------------- SQL; `row` names a row with the column `at`
 
@@ -79,7 +76,6 @@ const PIECES_FROM = (([db, address, piece]) => `${EACH_ROW} CROSS JOIN pieces p
   ON p.id BETWEEN ${firstId(db, address)} + ${piece} AND ${firstId(db, address)} + ${MOST_PIECES - 1}`)(
   FROM_DIGITS.columns,
 );
-const FIND_TAKEN = `SELECT n FROM ${PIECES_FROM}`;
 const DELETE_FROM = `DELETE FROM pieces WHERE id IN (SELECT p.id FROM ${PIECES_FROM})`;
 const FIND_LAST = `SELECT id / ${STRIDE} % ${ADDRESSES} AS address FROM pieces WHERE ${ARE_OF_DATABASE} ORDER BY id DESC LIMIT 1`;
 
@@ -99,8 +95,6 @@ export interface LongValue {
   /** Where it is in the bytes. */
   start: number;
   length: number;
-  /** The address that it would like; 0 for any. */
-  home: number;
   /** 0 until it has one. */
   address: number;
 }
@@ -118,14 +112,10 @@ export async function replaceValues(file: Handle, bytes: Buffer, values: readonl
 
 /** Stores values, and gives each an address. */
 export async function addValues(file: Handle, bytes: Buffer, values: readonly LongValue[]): Promise<void> {
-  await giveHomes(
-    file,
-    values.filter((value) => value.home !== 0),
-  );
   const last = new Map<number, number>();
   for (const value of values) {
-    if (value.address !== 0) continue;
     value.address = 1 + (last.get(value.db) ?? (await lastAddress(file, value.db)));
+    assert(value.address < ADDRESSES, 'a database has addresses left for long values');
     last.set(value.db, value.address);
   }
   const pieces: number[][] = [];
@@ -133,21 +123,9 @@ export async function addValues(file: Handle, bytes: Buffer, values: readonly Lo
   await PIECE_DIGITS.run(file, ADD_PIECES, bytes, pieces);
 }
 
-async function giveHomes(file: Handle, values: readonly LongValue[]): Promise<void> {
-  const homes = values.map(({ db, home }) => [db, home, 0]);
-  const taken = new Set((await FROM_DIGITS.run(file, FIND_TAKEN, null, homes)).map(({ n }) => n));
-  // whatever their databases: that only costs a value its home
-  const given = new Set<number>();
-  for (const [n, value] of values.entries()) {
-    if (taken.has(n) || given.has(value.home)) continue;
-    given.add(value.home);
-    value.address = value.home;
-  }
-}
-
 async function lastAddress(file: Handle, db: number): Promise<number> {
   const [last] = await file.all<{ address: number }>(FIND_LAST, db);
-  return Math.max(HOMES, last?.address ?? 0);
+  return last?.address ?? 0;
 }
 
 /** Adds the numbers of a value's pieces to a list. Returns how many pieces it has. */

@@ -12,7 +12,7 @@ import { MAX_DATABASES } from '../../base/limits.ts';
 import type { RowUpgrade } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { DATA_PAGE_BYTES, Handle } from './files.ts';
-import { addValues, firstId, homeOf, isLong, type LongValue } from './pieces.ts';
+import { addValues, firstId, isLong, type LongValue } from './pieces.ts';
 import { ENTRY_NAME, KEY_NAME } from './rows.ts';
 
 /** One step looks at this many rows and moves this many bytes at most, but at least one row. */
@@ -43,7 +43,6 @@ interface Table {
   value: string;
   /** The other columns, without `at`. */
   others: string[];
-  homeOf(pos: number): number;
 }
 
 const TABLES: Table[] = [
@@ -53,7 +52,6 @@ const TABLES: Table[] = [
     nameBytes: 'length(key)',
     value: 'state',
     others: ['deadline', 'spread', 'crc', 'mark_batch', 'mark_offset'],
-    homeOf,
   },
   {
     name: 'entries',
@@ -61,14 +59,12 @@ const TABLES: Table[] = [
     nameBytes: 'length(key) + length(field)',
     value: 'payload',
     others: [],
-    homeOf: () => 0,
   },
 ];
 
 /** A row of a step. One that must stay as it is has 0 for all: a damaged one may have anything in its columns. */
 interface Found {
   inDb: number;
-  place: number;
   nameBytes: number;
   bytes: number;
 }
@@ -171,7 +167,7 @@ export class RowMover implements RowUpgrade {
       AND typeof(${value}) = 'blob' AND length(${value}) <= ${MOST_VALUE_BYTES} AND at IS NULL`;
     const of = (column: string) => `iif(${mayMove}, ${column}, 0)`;
     const found = await file.all<Found>(
-      `SELECT ${of('db')} AS inDb, ${of('pos')} AS place, ${of(table.nameBytes)} AS nameBytes,
+      `SELECT ${of('db')} AS inDb, ${of(table.nameBytes)} AS nameBytes,
         ${of(`length(${value})`)} AS bytes ${next}`,
       STEP_ROWS,
     );
@@ -222,10 +218,10 @@ export class RowMover implements RowUpgrade {
     const rowids: number[] = [];
     const values: LongValue[] = [];
     let start = 0;
-    for (const [i, { inDb: db, place: pos, nameBytes, bytes }] of found.entries()) {
+    for (const [i, { inDb: db, nameBytes, bytes }] of found.entries()) {
       if (!isLong(nameBytes, bytes)) continue;
       rowids.push(i + 1);
-      values.push({ db, start, length: bytes, home: table.homeOf(pos), address: 0 });
+      values.push({ db, start, length: bytes, address: 0 });
       start += bytes;
     }
     if (values.length === 0) return 0;

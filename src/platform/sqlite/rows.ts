@@ -17,7 +17,6 @@ import {
   deletePiecesOf,
   FIND_OTHER_PIECES,
   firstId,
-  homeOf,
   isLong,
   type LongValue,
   lengthOf,
@@ -50,7 +49,6 @@ interface Puts {
   /** Where the value's start is among the numbers; its length follows. */
   value: number;
   nameBytes(row: number[]): number;
-  homeOf(pos: number): number;
 }
 
 /** In a file without pieces no row is looked for. */
@@ -69,7 +67,6 @@ function keyPuts(): Puts {
         ${firstId(db, address)}, ${batch}, ${offset} FROM ${EACH_ROW}`,
     value: 5,
     nameBytes: (row) => row[3],
-    homeOf,
   };
 }
 
@@ -85,7 +82,6 @@ function entryPuts(): Puts {
       SELECT ${name}, ${part(payload, payloadLength)}, ${firstId(db, address)} FROM ${EACH_ROW}`,
     value: 8,
     nameBytes: (row) => row[3] + row[5],
-    homeOf: () => 0,
   };
 }
 
@@ -104,8 +100,7 @@ async function put(file: Handle, table: Puts, bytes: Buffer, rows: number[][]): 
   rows.forEach((row, n) => {
     const length = isLong(table.nameBytes(row), row[value + 1]) ? row[value + 1] : 0;
     const address = old.get(n) ?? 0;
-    if (length > 0 || address > 0)
-      values.push({ row, db: row[0], start: row[value], length, home: table.homeOf(row[1]), address });
+    if (length > 0 || address > 0) values.push({ row, db: row[0], start: row[value], length, address });
   });
   const [kept, fresh] = [values.filter(({ address }) => address > 0), values.filter(({ address }) => address === 0)];
   await replaceValues(file, bytes, kept);
