@@ -29,7 +29,7 @@ const LIMIT = "local n = redis.call('INCR', KEYS[1]) if n < 2 then redis.call('E
 const UNLOCK = "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end return redis.call('DEL', KEYS[1])";
 const shaOf = (script: string) => createHash('sha1').update(script).digest('hex');
 
-/** Commands are parted by commas, and N is a key's number. Each may use the data of those before it. */
+/** Commands are parted by commas, N is a key's number, and NEW differs each time. Each may use the data before it. */
 const WORKLOADS = {
   each: {
     '`SET`': `SET s:N ${VALUE}`,
@@ -39,9 +39,9 @@ const WORKLOADS = {
     '`HGET`': 'HGET h:N name',
     '`HGETALL`': 'HGETALL h:N',
     '`EXPIRE` of a hash': 'EXPIRE h:N 600',
-    '`SADD`': 'SADD set:N N',
+    '`SADD`': 'SADD set:N NEW',
     '`SMEMBERS`': 'SMEMBERS set:N',
-    '`ZADD` to one large set': 'ZADD board N m:N',
+    '`ZADD` to one large set': 'ZADD board NEW m:N',
     'rate limiter: `INCR`, `EXPIRE`': 'INCR r:N, EXPIRE r:N 600',
     'session: `SET`, `GET`, `EXPIRE`': `SET u:N ${VALUE.repeat(3)} EX 600, GET u:N, EXPIRE u:N 600`,
     '`SET`, `PUBLISH`': `SET s:N ${VALUE}, PUBLISH news N`,
@@ -55,11 +55,15 @@ const WORKLOADS = {
 };
 type Coordinators = keyof typeof WORKLOADS;
 
+const random = (below: number) => Math.floor(Math.random() * below);
+
 function operationOf(lines: string): Operation {
   const commands = lines.split(', ').map((line) => line.split(' '));
   return () => {
-    const n = String(Math.floor(Math.random() * KEYS));
-    return commands.map((words) => words.map((word) => word.replace(/\bN$/, n)));
+    const n = String(random(KEYS));
+    return commands.map((words) =>
+      words.map((word) => (word === 'NEW' ? String(random(2 ** 30)) : word.replace(/\bN$/, n))),
+    );
   };
 }
 
