@@ -128,7 +128,7 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     const travelling = watch?.traveller.stop();
     await workload.stop();
     if (travelling) await travelling;
-    if (!(await cluster.ready(READY_MS)))
+    if (!(await cluster.ready(READY_MS + cluster.network.backlogMs())))
       alive.problems.push(`not whole ${READY_MS} ms after healing: ${cluster.unready()}`);
 
     // all replicas must agree in time

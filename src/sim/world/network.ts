@@ -268,6 +268,11 @@ export class SimNetwork {
     }
   }
 
+  /** How long the bytes still take that were given to thin links, in ms. Healing does not speed them up. */
+  backlogMs(): number {
+    return Math.max(0, ...[...this.links.values()].map(({ freeAt }) => freeAt - this.time.monotonic()));
+  }
+
   isCut(from: string, to: string): boolean {
     return this.links.get(`${from}\n${to}`)?.cut ?? false;
   }
