@@ -84,7 +84,7 @@ async function follow(t: TestContext, from: Redis, to: Redis, random: Prng): Pro
 
 const releases = [...(hasRedisServer() ? [releaseOf('redis-server')] : []), ...otherReleases()];
 
-for (const release of releases)
+for (const release of effort(releases.slice(-1), releases))
   test(`from ${release.name} and back, while a program writes`, async (t) => {
     const servers = [await startRelease(release, undefined, ...QUICK, ...SMALL_NODES), await startGramme()];
     const [theirs, ours] = servers.map(({ port }) => new Redis({ port, protocol: 2 }));

@@ -4,11 +4,11 @@
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { createInterface } from 'node:readline';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { Cluster, Redis } from 'ioredis';
 import { createCluster } from 'redis';
-import { effort } from '../src/sim/effort.ts';
+import { effort, longTest } from '../src/sim/effort.ts';
 import { freshDirectory, killLeftovers, Server } from './durability/server.ts';
 import { BUS_OFFSET, freePort } from './lib/ports.ts';
 import { run } from './lib/tool.ts';
@@ -127,7 +127,7 @@ async function settled(hosts: string[]): Promise<void> {
 
 const skip = process.platform !== 'linux' && 'only Linux has all of 127.0.0.0/8';
 
-test('cluster clients see each key once through a rolling restart at new addresses', { skip }, async () => {
+longTest('cluster clients see each key once through a rolling restart at new addresses', { skip }, async () => {
   const directories = OLD.map(() => freshDirectory());
   const servers = await Promise.all(OLD.map((host, i) => start(host, directories[i])));
   const hosts = [...OLD];

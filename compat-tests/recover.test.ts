@@ -2,6 +2,7 @@
  * `gramme recover` on the directories of real servers: what it reads, and what it writes to a cluster that has expelled
  * the node. The directory itself must not change.
  */
+
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
@@ -9,6 +10,7 @@ import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFi
 import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
+import { longTest } from '../src/sim/effort.ts';
 import { freshDirectory, killLeftovers, sleep, start } from './durability/server.ts';
 import { connectTo, eventually, type Member, TestCluster, usable } from './nemesis/cluster.ts';
 
@@ -228,7 +230,7 @@ async function keyAt(m: Member, name: string): Promise<string> {
   }
 }
 
-test('an expelled node: missing writes come back as siblings, and deleted values only when asked for', async () => {
+longTest('an expelled node: missing writes come back as siblings, and deleted values only when asked for', async () => {
   const cluster = await TestCluster.start(4);
   const [alone, ...others] = cluster.members;
   try {

@@ -1,7 +1,9 @@
 /** Expired keys disappear from all nodes soon, whichever node coordinates them, and leave nothing behind. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Machine } from '../cluster.ts';
+import { longTest } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const KEYS = 1800;
@@ -39,7 +41,7 @@ function held(m: Machine): { keys: number; expires: number; inMemory: number } {
   return { keys: db.keys, expires: db.expires, inMemory: db.shards.reduce((n, shard) => n + shard.size, 0) };
 }
 
-test('three nodes: keys and fields that live for more than half a minute', async () => {
+longTest('three nodes: keys and fields that live for more than half a minute', async () => {
   const s = new Scene({ seed: 5, nodes: 3, partitions: 16, appendfsync: 'everysec' });
   const verdicts = await s.play(async () => {
     await write(s);

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { REAP_AGE_MS } from '../../cluster/repair/tombstone-gc.ts';
-import { effort } from '../effort.ts';
+import { effort, longTest } from '../effort.ts';
 import { Scene } from '../scene.ts';
 import { CALM } from '../world/network.ts';
 
@@ -51,22 +51,25 @@ test('tombstones of all types go while another key of their partition is written
     assert.deepEqual(await rows(s), [['hot'], ['hot'], ['hot']]);
   }));
 
-test('keys that expire at once are removed no faster than the slowest replica follows, and without it if it is lost', () =>
-  play(async (s, call) => {
-    const { machines, network } = s.cluster;
-    await call("EVAL for\ti=1,6000\tdo\tredis.call('SET',i,'v','EX',2)end 0");
-    const coordinator = machines.find((m) => s.parts(m).routes.coordinates(0))!;
-    const slow = machines.find((m) => m !== coordinator)!;
-    const [own, theirs] = [coordinator, slow].map((m) => m.server!.store.keys.databases[0]);
-    await s.until('the replica has all keys', () => theirs.keys === 6000);
-    network.setFaults(coordinator.host, slow.host, { ...CALM, delay: { kind: 'uniform', min: 20, max: 21 } });
-    await s.until('half of them are gone', () => {
-      assert.ok(theirs.keys - own.keys <= 1000, `the replica is ${theirs.keys - own.keys} removals behind`);
-      return own.keys <= 3000;
-    });
-    s.cut(coordinator, slow);
-    await s.until('all are gone', () => own.keys === 0, 10_000);
-  }));
+longTest(
+  'keys that expire at once are removed no faster than the slowest replica follows, and without it if it is lost',
+  () =>
+    play(async (s, call) => {
+      const { machines, network } = s.cluster;
+      await call("EVAL for\ti=1,6000\tdo\tredis.call('SET',i,'v','EX',2)end 0");
+      const coordinator = machines.find((m) => s.parts(m).routes.coordinates(0))!;
+      const slow = machines.find((m) => m !== coordinator)!;
+      const [own, theirs] = [coordinator, slow].map((m) => m.server!.store.keys.databases[0]);
+      await s.until('the replica has all keys', () => theirs.keys === 6000);
+      network.setFaults(coordinator.host, slow.host, { ...CALM, delay: { kind: 'uniform', min: 20, max: 21 } });
+      await s.until('half of them are gone', () => {
+        assert.ok(theirs.keys - own.keys <= 1000, `the replica is ${theirs.keys - own.keys} removals behind`);
+        return own.keys <= 3000;
+      });
+      s.cut(coordinator, slow);
+      await s.until('all are gone', () => own.keys === 0, 10_000);
+    }),
+);
 
 test('tombstones that have left memory go too', () =>
   play(async (s, call) => {
