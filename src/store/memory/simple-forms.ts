@@ -25,9 +25,8 @@ export function simplify(o: StoredKey, s: KeyState): void {
   if (s.count > 1 || s.rememberedRemovals !== null || s.rowChanges !== null) return;
   const c = s.context;
   if (s.count === 0) {
-    const i = c.actors.length - 1;
-    if (i < 0) return;
-    setSimple(o, c, i);
+    if (c.size > 0) setSimple(o, c, c.size - 1);
+    else setUnknown(o);
     o.flags &= ~COUNTER;
     return;
   }
@@ -60,6 +59,14 @@ function setSimple(o: StoredKey, c: Context, i: number): void {
     c.froms.splice(i, 1);
     c.tos.splice(i, 1);
   }
+  o.state = null;
+  o.bytes = null;
+}
+
+/** Nothing is known of the key, not even a context. The fold deletes the row of such an object. */
+export function setUnknown(o: StoredKey): void {
+  o.actor = o.from = o.to = 0;
+  o.olderContext = null;
   o.state = null;
   o.bytes = null;
 }

@@ -16,7 +16,7 @@ import { STRETCHES, slotOf, stretchOf } from '../../ring/slots.ts';
 import { type CompactRecord, recordEvent, recordForget, recordState, recordStateBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { COLLECTION, canPack, HAS_CONTEXT, isPackable } from '../memory/packed-records.ts';
-import { expandToState, refreshView } from '../memory/simple-forms.ts';
+import { expandToState, refreshView, setUnknown } from '../memory/simple-forms.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
@@ -347,10 +347,7 @@ export class RemoteEvents {
    */
   forgetKey(db: Database, o: StoredKey, isJournaled = false): void {
     const { keys } = this;
-    o.state = null;
-    o.olderContext = null;
-    o.bytes = null;
-    o.actor = o.from = o.to = 0;
+    setUnknown(o);
     o.type = NONE;
     o.value = null;
     o.deadline = 0;
