@@ -1,10 +1,11 @@
 /** What the store asks of a cluster, and tells it. A node without peers has none of these hooks. */
 import { Outbox } from '../store/journal/outbox.ts';
+import type { RemovalRules } from '../store/keyspace/removal-rules.ts';
 import type { Store } from '../store/store.ts';
 import type { Cluster } from './cluster.ts';
 
 export function hookIntoStore(store: Store, cluster: Cluster): void {
-  const { reads, trees, repair, uncommitted, fanOut, locks, status, peers, replicator, options } = cluster;
+  const { reads, trees, repair, uncommitted, fanOut } = cluster;
   store.damage.copiesOf = (place) => reads.copiesOf(place);
   store.damage.onChange = () => {
     trees.rebuild();
@@ -13,12 +14,19 @@ export function hookIntoStore(store: Store, cluster: Cluster): void {
   store.keys.outbox = new Outbox();
   store.keys.remoteEvents.onNews = (slot) => uncommitted.markDoubtful(slot);
   store.keys.listener.onBackgroundWrite = () => fanOut.flush();
-  store.keys.mayRemove = (slot) => locks.isFree(slot) && status.mayRemove(store.keys.partitionOf(slot));
-  store.expiry.settleMs = () => (status.isAlone && !cluster.otherSites.mayExist ? 0 : options.expireSettle());
-  store.expiry.heardUpTo = (slot) => cluster.otherSites.expiresUpTo(store.keys.partitionOf(slot));
-  store.expiry.whenReplicated = () => {
-    cluster.flushWrites();
-    peers.flush();
-    return replicator.whenAcknowledged();
+}
+
+/** Which keys this node may remove by itself. They hold only once the cluster knows of its other sites. */
+export function removalRulesOf({ keys }: Store, cluster: Cluster): RemovalRules {
+  const { locks, status, peers, replicator, options } = cluster;
+  return {
+    mayRemove: (slot) => locks.isFree(slot) && status.mayRemove(keys.partitionOf(slot)),
+    settleMs: () => (status.isAlone && !cluster.otherSites.mayExist ? 0 : options.expireSettle()),
+    heardUpTo: (slot) => cluster.otherSites.expiresUpTo(keys.partitionOf(slot)),
+    whenReplicated: () => {
+      cluster.flushWrites();
+      peers.flush();
+      return replicator.whenAcknowledged();
+    },
   };
 }

@@ -6,7 +6,7 @@
  * back.
  */
 import type { Cluster } from '../cluster/cluster.ts';
-import { BUS_PORT, type Machine, SimCluster } from './cluster.ts';
+import { BUS_PORT, type Machine, SimCluster, START_STEP_MS } from './cluster.ts';
 import type { Reply } from './world/client.ts';
 
 const ASK_MS = 8000;
@@ -33,7 +33,7 @@ export class Pods {
       if (/ (info|warn|error) /.test(line)) this.said.push(line);
       print?.(line);
     };
-    this.cluster = new SimCluster({ seed, nodes: 0, appendfsync: 'always', print: note });
+    this.cluster = new SimCluster({ seed, nodes: 0, appendfsync: 'always', startStepMs: START_STEP_MS, print: note });
   }
 
   /** Pod `i` of a set. Its seeds are the first three of the set, unless `directives` say otherwise. */

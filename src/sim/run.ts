@@ -19,7 +19,7 @@ import { checkOrder, type Window } from './checkers/order.ts';
 import { checkSiblingReads, checkSiblings } from './checkers/siblings.ts';
 import { checkNothingUndead } from './checkers/undead.ts';
 import { type Verdict, verdict } from './checkers/verdict.ts';
-import { type ClusterOptions, type Ground, mix, SimCluster } from './cluster.ts';
+import { type ClusterOptions, type Ground, mix, SimCluster, START_STEP_MS } from './cluster.ts';
 import { type Fault, Nemesis, ORDERLY } from './nemesis.ts';
 import { SiteFaults } from './site-faults.ts';
 import { SiteWatch } from './site-watch.ts';
@@ -83,7 +83,7 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
   const dice = new SeededRandom(mix(seed, 3));
   const appendfsync = options.cluster?.appendfsync ?? (dice.next() < 0.5 ? 'always' : 'everysec');
   const { nodes } = options;
-  const settings = { seed, print: options.print, ...options.cluster, appendfsync };
+  const settings = { seed, print: options.print, startStepMs: START_STEP_MS, ...options.cluster, appendfsync };
   const cluster: Ground =
     typeof nodes === 'number'
       ? new SimCluster({ nodes, ...settings })

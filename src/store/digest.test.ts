@@ -1,18 +1,19 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { slotOf } from '../ring/slots.ts';
+import { startStore } from '../sim/world/lone-store.ts';
 import { QuietLog } from '../sim/world/quiet-log.ts';
 import { SeededRandom } from '../sim/world/random.ts';
 import { VirtualTime } from '../sim/world/time.ts';
 import { digestOf } from './digest.ts';
 import { MemoryEngine } from './engine/memory-engine.ts';
-import { Store } from './store.ts';
+import type { Store } from './store.ts';
 
 const NOTHING = '0'.repeat(40);
 const ALL = [0, 1, 2, 3];
 
 async function open(time: VirtualTime, seed: number): Promise<Store> {
-  return Store.open({
+  return startStore({
     engine: new MemoryEngine(),
     clock: time,
     timers: time,

@@ -5,11 +5,12 @@ import { hashField } from '../crdt/collections/hash.ts';
 import { HASH } from '../crdt/core/kinds.ts';
 import { Argv } from '../resp/argv.ts';
 import { slotOf } from '../ring/slots.ts';
+import { startStore } from '../sim/world/lone-store.ts';
 import { QuietLog } from '../sim/world/quiet-log.ts';
 import { SeededRandom } from '../sim/world/random.ts';
 import { VirtualTime } from '../sim/world/time.ts';
 import { MemoryEngine } from './engine/memory-engine.ts';
-import { Store } from './store.ts';
+import type { Store } from './store.ts';
 import { CollectionChange } from './write/collection-change.ts';
 
 /** Keys are gone so many ms after their deadlines. */
@@ -30,7 +31,7 @@ class Node {
   async start(): Promise<void> {
     const { time, engine } = this;
     this.store = await time.until(
-      Store.open({
+      startStore({
         engine,
         clock: time,
         timers: time,

@@ -41,12 +41,6 @@ const COUNT_ROWS = 10_000;
 
 export class Expiry {
   active = true;
-  /** A key is removed this many ms after its deadline. Alone it is 0, since there is only one clock. */
-  settleMs: () => number = () => 0;
-  /** Other sites may still extend the slot's deadlines that are later than this. Until then those keys stay hidden. */
-  heardUpTo: (slot: number) => number = () => Number.POSITIVE_INFINITY;
-  /** Resolves when the replicas have this node's writes so far; null if there is nothing to wait for. */
-  whenReplicated: () => Promise<void> | null = () => null;
   /** Removals since the replicas were last waited for. */
   private unreplicatedRemovals = 0;
   private timer: Timer | null = null;
@@ -105,7 +99,7 @@ export class Expiry {
   private nextSliceWait(): Promise<void> | null {
     if (this.unreplicatedRemovals < AHEAD_KEYS) return null;
     this.unreplicatedRemovals = 0;
-    return this.whenReplicated();
+    return this.keys.removalRules.whenReplicated();
   }
 
   private get mayGoOn(): boolean {
@@ -159,10 +153,10 @@ export class Expiry {
     if (due === 0) return 0;
     let next = due;
     if (due <= now) {
-      const settleMs = this.settleMs();
+      const settleMs = keys.removalRules.settleMs();
       const slot = isPacked ? packed.slot(x) : x.slot;
-      const until = Math.min(now, this.heardUpTo(slot)) - settleMs;
-      if (due <= until && (breaks.dropsByOwnClock || keys.mayRemove === null || keys.mayRemove(slot))) {
+      const until = Math.min(now, keys.removalRules.heardUpTo(slot)) - settleMs;
+      if (due <= until && (breaks.dropsByOwnClock || keys.mayRemove(slot))) {
         const db = keys.databases[isPacked ? packed.db(x) : x.db];
         if (isPacked && keys.writer.expireRecord(db, x)) return 1;
         if (!isPacked && x.state?.absent && !keys.partialKeys.mayExpireUnread(x)) return this.checkWhenWhole(x);
@@ -227,14 +221,18 @@ export class Expiry {
     try {
       let after: DueRow | null = null;
       while (this.mayGoOn && !this.keyCache.isAllResident) {
-        const rows: DueRow[] = await this.engine.due(this.clock.now() - this.settleMs(), EXPIRE_STEP_KEYS, after);
+        const rows: DueRow[] = await this.engine.due(
+          this.clock.now() - keys.removalRules.settleMs(),
+          EXPIRE_STEP_KEYS,
+          after,
+        );
         const places: KeyPlace[] = [];
         for (const { db: index, pos, key, deadline } of rows) {
           const db = keys.databases[index];
           const slot = slotOfPosition(pos);
           const shard = keys.shard(db, slot);
-          if (deadline > this.heardUpTo(slot)) continue;
-          if (shard.pendingReplay === null && !shard.has(key) && (keys.mayRemove === null || keys.mayRemove(slot)))
+          if (deadline > keys.removalRules.heardUpTo(slot)) continue;
+          if (shard.pendingReplay === null && !shard.has(key) && keys.mayRemove(slot))
             places.push({ db, key, slot, leaves: keys.isSoleMember ? NO_LEAVES : undefined });
         }
         if (places.length > 0) await this.keyCache.loadForUse(places, true);
@@ -281,7 +279,7 @@ export class Expiry {
       if (rows.length < COUNT_ROWS) break;
     }
     const now = this.clock.now();
-    keys.timingWheel.eachUpTo(now + Math.max(this.settleMs(), AGAIN_MS), (hash, index, slot, mark) => {
+    keys.timingWheel.eachUpTo(now + Math.max(keys.removalRules.settleMs(), AGAIN_MS), (hash, index, slot, mark) => {
       const x = index === db.index ? this.findMarked(hash, index, slot, mark) : null;
       if (x === null) return;
       const isHidden = typeof x === 'number' ? !keys.isLiveRecord(x, now) : x.type !== NONE && !keys.isLive(x, now);

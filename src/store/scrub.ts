@@ -28,6 +28,8 @@ export class Scrub {
   failure: string | null = null;
   private timer: Timer | null = null;
   private nextPass = 0;
+  /** The structure of the file has been checked. */
+  private isVerified = false;
   private healed = 0;
   private stopped = false;
   private readonly store: Deps;
@@ -43,7 +45,15 @@ export class Scrub {
   }
 
   start(): void {
-    if (!this.stopped) this.timer = this.timers.every(HEAL_MS, () => this.tick());
+    if (this.stopped) return;
+    this.timer = this.timers.every(HEAL_MS, () => this.tick());
+    this.upgradeIfSound();
+  }
+
+  private upgradeIfSound(): void {
+    const { engine, damage } = this.store;
+    if (damage.fileDamage !== null) engine.upgrade?.giveUp();
+    else if (this.isVerified && this.timer !== null) engine.upgrade?.start();
   }
 
   stop(): void {
@@ -70,8 +80,8 @@ export class Scrub {
     try {
       const found = await engine.verify();
       if (found !== null) damage.fileIsDamaged(found);
-      if (damage.fileDamage !== null) engine.upgrade?.giveUp();
-      else engine.upgrade?.start();
+      this.isVerified = true;
+      this.upgradeIfSound();
       // no cluster has more databases, so the others have no tombstones
       const mayHaveRows = (db: Database) => db.index < BYTE_DATABASES || db.keys > 0;
       for (const db of (await engine.isEmpty()) ? [] : keys.databases.filter(mayHaveRows))

@@ -18,6 +18,7 @@ import { Argv } from '../resp/argv.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
 import { runs } from '../sim/effort.ts';
+import { startStore } from '../sim/world/lone-store.ts';
 import { QuietLog } from '../sim/world/quiet-log.ts';
 import { SeededRandom } from '../sim/world/random.ts';
 import { VirtualTime } from '../sim/world/time.ts';
@@ -26,13 +27,13 @@ import { MemoryEngine } from './engine/memory-engine.ts';
 import { eventOf, readRecord } from './journal/records.ts';
 import { MISS } from './keyspace/command-scope.ts';
 import { StoredKey } from './memory/stored-key.ts';
-import { Store } from './store.ts';
+import type { Store } from './store.ts';
 import { CollectionChange } from './write/collection-change.ts';
 import { readItems } from './write/collections.ts';
 import type { TokenView } from './write/strings.ts';
 
 async function open(engine: MemoryEngine, time: VirtualTime, options: { sole?: boolean } = {}): Promise<Store> {
-  const opening = Store.open({
+  const opening = startStore({
     engine,
     clock: time,
     timers: time,

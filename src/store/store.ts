@@ -1,9 +1,11 @@
 /**
  * One node's data: opening it, replaying what a crash has left, background work, and closing it.
  *
- * Commands use `keys`. Everything else here keeps the disk up to date.
+ * Commands use `keys`. Everything else here keeps the disk up to date. A store that is only open changes nothing by
+ * itself: all background work begins with `start`, which must be told who else holds the keys.
  */
 
+import { assert } from '../base/assert.ts';
 import { GrammeError } from '../base/errors.ts';
 import {
   CLOCK_LEASE_MS,
@@ -32,6 +34,7 @@ import { Expiry } from './expiry.ts';
 import { type Identity, openIdentity, parseMeta, saveIdentity } from './identity.ts';
 import { Journal } from './journal/journal.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
+import { ALONE, type RemovalRules } from './keyspace/removal-rules.ts';
 import { Scanner } from './scan.ts';
 import { Scrub } from './scrub.ts';
 import { COUNTED_TYPES, recount } from './upgrade/recount.ts';
@@ -165,7 +168,7 @@ export class Store {
     store.replay.lastActor = actorOf(lastActor);
     if (!options.isSalvage && (await engine.size()).data <= SCRUB_FIRST_BYTES) await store.scrub.runPass(false);
     await store.readJournal(meta);
-    await store.start();
+    await store.renewLease();
     return store;
   }
 
@@ -219,9 +222,12 @@ export class Store {
     this.logReplayed();
   }
 
-  private async start(): Promise<void> {
-    const { timers, clock } = this.options;
-    await this.renewLease();
+  /** Begins the background work: expiry, eviction, folds, the scrub and the upgrade of rows. */
+  start(rules: RemovalRules): void {
+    const { timers, clock, sole } = this.options;
+    assert(this.timers.length === 0, 'a store is started once');
+    assert(rules !== ALONE || sole !== false, 'a node with peers does not remove keys as if it were alone');
+    this.keys.removalRules = rules;
     this.timers.push(
       timers.every(UPKEEP_MS, () => {
         // a stamp from another node may move the clock past its lease at any time

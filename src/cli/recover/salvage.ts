@@ -28,6 +28,7 @@ import { POSITIONS } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { readRecord } from '../../store/journal/records.ts';
 import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
+import { REMOVES_NOTHING } from '../../store/keyspace/removal-rules.ts';
 import { fewerPartitions } from '../../store/memory/shard.ts';
 import { COUNTER, type StoredKey } from '../../store/memory/stored-key.ts';
 import { Store } from '../../store/store.ts';
@@ -172,6 +173,7 @@ async function openStore(directory: string, log: Log): Promise<Store> {
     // expired keys are reported, too
     store.expiry.active = false;
     store.setMemoryLimit(MEMORY_BYTES);
+    store.start(REMOVES_NOTHING);
     return store;
   } catch (error) {
     await engine.close().catch(() => {});

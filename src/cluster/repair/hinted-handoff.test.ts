@@ -12,12 +12,13 @@ import { systemClock, systemRandom, systemTimers } from '../../platform/os/syste
 import { SqliteEngine } from '../../platform/sqlite/engine.ts';
 import type { Clock, Random, Timers } from '../../ports/clock.ts';
 import type { Engine, HintRow } from '../../ports/engine.ts';
+import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../../store/engine/memory-engine.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
-import { Store } from '../../store/store.ts';
+import type { Store } from '../../store/store.ts';
 import type { Link } from '../bus/link.ts';
 import { STATES, STATES_TAKEN } from '../bus/messages.ts';
 import { Peer, type Peers } from '../bus/peers.ts';
@@ -43,7 +44,7 @@ after(() => fs.rmSync(base, { recursive: true, force: true }));
 
 function openStore(engine: Engine, ports: { clock: Clock; timers: Timers; random: Random }): Promise<Store> {
   const log = new QuietLog();
-  return Store.open({ engine, ...ports, log, databases: 4, partitions: 16, maxSiblings: 10, sync: 'everysec' });
+  return startStore({ engine, ...ports, log, databases: 4, partitions: 16, maxSiblings: 10, sync: 'everysec' });
 }
 
 /** Runs what waits for virtual time, and gives its outcome. */

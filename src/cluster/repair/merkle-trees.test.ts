@@ -8,6 +8,7 @@ import fc from 'fast-check';
 import { leafTerm, MerkleTree, partitionRange } from '../../merkle/tree.ts';
 import { positionOf, slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
@@ -15,7 +16,7 @@ import { decodeObject } from '../../store/disk/rows.ts';
 import { MemoryEngine } from '../../store/engine/memory-engine.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
-import { Store } from '../../store/store.ts';
+import type { Store } from '../../store/store.ts';
 import { checksumOf, MerkleTrees } from './merkle-trees.ts';
 
 const PARTITIONS = 4;
@@ -47,7 +48,7 @@ class Node {
 
   static async open(time: VirtualTime): Promise<Node> {
     const engine = new MemoryEngine();
-    const opening = Store.open({
+    const opening = startStore({
       engine,
       clock: time,
       timers: time,

@@ -143,6 +143,8 @@ export class SimDisk {
 
 /** The disk as one process has it. */
 export class SimEngine implements Engine {
+  /** How much longer the next call takes, because its process is slow. */
+  delayMs = () => 0;
   private readonly disk: SimDisk;
   private readonly time: PausableTime;
   private policy: SyncPolicy = 'everysec';
@@ -161,7 +163,7 @@ export class SimEngine implements Engine {
   private call<T>(file: { freeAtMs: number }, syncs: boolean, effect: () => T): Promise<T> {
     const { random, times } = this.disk;
     const { min, mean } = syncs ? times.sync : times.call;
-    const takes = min - Math.log(1 - random.next()) * (mean - min);
+    const takes = min - Math.log(1 - random.next()) * (mean - min) + this.delayMs();
     const share = random.next();
     const now = this.time.monotonic();
     const start = Math.max(now, file.freeAtMs);

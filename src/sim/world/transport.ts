@@ -183,6 +183,8 @@ class SimConnection implements Connection {
 
 /** One process's sockets. */
 export class SimTransport implements Transport {
+  /** How long it takes to open the next port. */
+  delayMs = () => 0;
   readonly time: PausableTime;
   readonly random: SeededRandom;
   readonly host: string;
@@ -229,7 +231,7 @@ export class SimTransport implements Transport {
   listen(options: ListenOptions, accept: (connection: Connection) => void): Promise<Listener> {
     const { time } = this;
     return new Promise((resolve, reject) => {
-      time.endOfTick(() => {
+      time.after(this.delayMs(), () => {
         const port = options.port ?? 0;
         if (options.path !== undefined || port === 0) {
           reject(new GrammeError('IO', `the simulated transport listens on fixed ports alone`));

@@ -8,12 +8,14 @@ import { test } from 'node:test';
 import { actorNumber } from '../../causality/actors.ts';
 import { NONE, REGISTER } from '../../crdt/core/kinds.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
 import { MISS } from '../keyspace/command-scope.ts';
-import { Store } from '../store.ts';
+import { REMOVES_NOTHING } from '../keyspace/removal-rules.ts';
+import type { Store } from '../store.ts';
 
 const MB = 1024 * 1024;
 const LIMIT = MB;
@@ -35,7 +37,7 @@ class Cache {
   async start(policy: string, samples = 5): Promise<void> {
     const { time, engine } = this;
     this.store = await this.during(
-      Store.open({
+      startStore({
         engine,
         clock: time,
         timers: time,
@@ -232,7 +234,7 @@ test('allkeys-lfu: what is used often outlives what was used last', async () => 
 test('where this node may not delete, cold keys leave memory and stay on disk', async () => {
   const cache = await Cache.open('allkeys-lru');
   const { keys } = cache.store;
-  keys.mayRemove = () => false;
+  keys.removalRules = REMOVES_NOTHING;
   const all = names('k', 3 * FIT);
   for (const [i, name] of all.entries()) {
     await cache.set(name);

@@ -87,16 +87,6 @@ export class Eviction {
     return x.type !== NONE && (!this.isVolatile || x.deadline !== 0);
   }
 
-  /**
-   * May this node delete keys of this slot now? In a cluster that is the coordinator's task, while it knows what the
-   * others have.
-   */
-  mayDelete(slot: number): boolean {
-    const { keys } = this;
-    if (keys.keepsExpired || !keys.journal.acceptsRemovals) return false;
-    return keys.mayRemove === null ? keys.isSoleMember : keys.mayRemove(slot);
-  }
-
   /** Is the key one of the coldest? */
   isColdest(x: StoredKey | number): boolean {
     const warmth = this.warmth(x);

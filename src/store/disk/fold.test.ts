@@ -3,11 +3,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RowBatch } from '../../ports/engine.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
-import { Store } from '../store.ts';
 
 const MB = 1024 * 1024;
 
@@ -27,7 +27,7 @@ class RowsFail extends MemoryEngine {
 async function filled() {
   const [time, engine, log] = [new VirtualTime(), new RowsFail(), new QuietLog()];
   const ports = { engine, clock: time, timers: time, random: new SeededRandom(1), log };
-  const opening = Store.open({ ...ports, databases: 1, partitions: 16, maxSiblings: 10, sync: 'everysec' });
+  const opening = startStore({ ...ports, databases: 1, partitions: 16, maxSiblings: 10, sync: 'everysec' });
   const store = await time.until(opening, 1000);
   store.setMemoryLimit(2 * MB);
   for (const key of 'abcd')

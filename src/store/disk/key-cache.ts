@@ -621,7 +621,7 @@ export class KeyCache {
     const slots = SLOTS / keys.partitions;
     for (const db of keys.databases) {
       if (db.keys === 0) continue;
-      const p = db.shards.findIndex((x, i) => x.hasKeysOnDiskOnly && !x.complete && eviction.mayDelete(i * slots));
+      const p = db.shards.findIndex((x, i) => x.hasKeysOnDiskOnly && !x.complete && keys.mayRemove(i * slots));
       if (p < 0) continue;
       const shard = db.shards[p];
       const here = new Set(shard.names());
@@ -641,7 +641,7 @@ export class KeyCache {
         if (!this.unloader.isFull) return;
         const o = here.has(name) ? undefined : shard.get(name);
         // a key that was written meanwhile is wanted
-        if (o === undefined || o.flags & DIRTY || !eviction.appliesTo(o) || !eviction.mayDelete(o.slot)) continue;
+        if (o === undefined || o.flags & DIRTY || !eviction.appliesTo(o) || !keys.mayRemove(o.slot)) continue;
         this.unloader.deleteKey(db, o);
       }
       return;

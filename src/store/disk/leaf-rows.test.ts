@@ -16,12 +16,13 @@ import type { EntryRow } from '../../ports/engine.ts';
 import { Argv } from '../../resp/argv.ts';
 import { positionOf } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { StoppingEngine } from '../../sim/world/stopping-engine.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MISS } from '../keyspace/command-scope.ts';
-import { Store } from '../store.ts';
+import type { Store } from '../store.ts';
 import { CollectionChange } from '../write/collection-change.ts';
 import { readItems } from '../write/collections.ts';
 import { DIRECTORY, ITEMS } from './leaf-rows.ts';
@@ -49,7 +50,7 @@ class Node {
   async open(): Promise<this> {
     const sizes = { databases: 1, partitions: 16, maxSiblings: 10, sync: 'everysec' as const, sole: true };
     const parts = { engine: this.engine, clock: this.time, timers: this.time, random: new SeededRandom(7) };
-    this.store = await this.during(Store.open({ ...parts, ...sizes, log: new QuietLog() }));
+    this.store = await this.during(startStore({ ...parts, ...sizes, log: new QuietLog() }));
     this.store.keys.scope.now = this.time.now();
     return this;
   }

@@ -14,13 +14,14 @@ import type { Engine } from '../../ports/engine.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { runs } from '../../sim/effort.ts';
+import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
 import { CompactRecord, readRecord, recordOverwrite, recordStep } from '../journal/records.ts';
 import { MISS } from '../keyspace/command-scope.ts';
-import { Store } from '../store.ts';
+import type { Store } from '../store.ts';
 import { CollectionChange } from '../write/collection-change.ts';
 import { readItems } from '../write/collections.ts';
 
@@ -44,7 +45,7 @@ async function open(engine: Engine, time: VirtualTime, sole = true, log = new Qu
     every: (every, run) => time.every(every, run),
     endOfTick: (run) => void time.after(1, run),
   };
-  const opening = Store.open({ engine, clock, timers, random, log, ...options });
+  const opening = startStore({ engine, clock, timers, random, log, ...options });
   let opened = false;
   void opening.finally(() => {
     opened = true;

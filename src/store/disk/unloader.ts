@@ -149,7 +149,7 @@ export class Unloader {
     const { limit } = this.cache;
     if (!eviction.isColdest(x)) return;
     const isPacked = typeof x === 'number';
-    if (!eviction.mayDelete(isPacked ? keys.packed.slot(x) : x.slot)) {
+    if (!keys.mayRemove(isPacked ? keys.packed.slot(x) : x.slot)) {
       // its coordinator is usually short of memory too
       if (keys.accounts.bytes > limit * EVICT_PATIENCE && this.isCold(x)) this.unloadKey(db, shard, x);
       return;

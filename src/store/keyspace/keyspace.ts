@@ -32,6 +32,7 @@ import { KeyAccounts } from './key-accounts.ts';
 import { KeyStats, MOST_SIBLINGS } from './key-stats.ts';
 import { KeyspaceListener } from './keyspace-listener.ts';
 import { PartialKeys } from './partial-keys.ts';
+import { REMOVES_NOTHING, type RemovalRules } from './removal-rules.ts';
 import { ResidentKeys } from './resident-keys.ts';
 
 /** How the flags RAW and TEXT are sent between nodes. */
@@ -90,8 +91,8 @@ export class Keyspace {
   readonly undoLog = new UndoLog();
   /** Expired keys are not removed, because writes are paused. */
   keepsExpired = false;
-  /** In a cluster: may this node remove expired and cold keys of this slot by itself? */
-  mayRemove: ((slot: number) => boolean) | null = null;
+  /** Set by `Store.start`. */
+  removalRules: RemovalRules = REMOVES_NOTHING;
   /** The number of partitions that are behind the journal. It is above 0 from a start until the replay has ended. */
   partitionsToReplay = 0;
   /** Set by the replay: applies what a partition has missed, or all partitions. */
@@ -369,8 +370,12 @@ export class Keyspace {
    * Called when a read finds an expired key. A single node removes it at once; in a cluster the coordinator does that.
    */
   private removeOnSight(db: Database, o: StoredKey): void {
-    if (this.isSoleMember && !this.keepsExpired && this.journal.acceptsRemovals)
-      this.listener.onExpiredKeyFound?.(db, o);
+    if (this.isSoleMember && this.mayRemove(o.slot)) this.listener.onExpiredKeyFound?.(db, o);
+  }
+
+  /** May this node remove expired and cold keys of this slot by itself now? */
+  mayRemove(slot: number): boolean {
+    return !this.keepsExpired && this.journal.acceptsRemovals && this.removalRules.mayRemove(slot);
   }
 
   /** Like `find`, without counting. */

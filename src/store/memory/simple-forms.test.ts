@@ -16,6 +16,7 @@ import { Argv } from '../../resp/argv.ts';
 import { slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { runs } from '../../sim/effort.ts';
+import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { StoppingEngine } from '../../sim/world/stopping-engine.ts';
@@ -23,7 +24,7 @@ import { VirtualTime } from '../../sim/world/time.ts';
 import { decodeObject, readEntries } from '../disk/rows.ts';
 import { recordOverwriteBytes } from '../journal/records.ts';
 import { MISS } from '../keyspace/command-scope.ts';
-import { Store } from '../store.ts';
+import type { Store } from '../store.ts';
 import { CollectionChange } from '../write/collection-change.ts';
 import { applyRecord, SAID_BY_RECORD } from '../write/replica-check.ts';
 import { DEAD, LISTED, LISTED_STALE } from './packed-records.ts';
@@ -64,7 +65,7 @@ async function during<T>(time: VirtualTime, work: Promise<T>): Promise<T> {
 async function open(engine: StoppingEngine, time: VirtualTime, sole: boolean): Promise<Store> {
   const store = await during(
     time,
-    Store.open({
+    startStore({
       engine,
       clock: time,
       timers: time,

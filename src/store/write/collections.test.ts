@@ -12,12 +12,13 @@ import { HASH, LIST } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { runs } from '../../sim/effort.ts';
+import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { StoppingEngine } from '../../sim/world/stopping-engine.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MISS } from '../keyspace/command-scope.ts';
-import { Store } from '../store.ts';
+import type { Store } from '../store.ts';
 import { CollectionChange } from './collection-change.ts';
 import { deadlineOf, readItems } from './collections.ts';
 
@@ -92,7 +93,7 @@ class World {
     const sizes = { databases: 1, partitions: 16, maxSiblings: 10 };
     const parts = { engine: this.engine, clock: this.time, timers: this.time, random: new SeededRandom(7) };
     const rest = { log: new QuietLog(), sync: 'everysec' as const, sole: this.sole };
-    this.store = await this.during(Store.open({ ...parts, ...sizes, ...rest }));
+    this.store = await this.during(startStore({ ...parts, ...sizes, ...rest }));
     this.store.keys.scope.now = this.time.now();
   }
 

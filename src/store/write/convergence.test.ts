@@ -13,6 +13,7 @@ import { fingerprint } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf, stretchOf } from '../../ring/slots.ts';
 import { runs } from '../../sim/effort.ts';
+import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
@@ -20,7 +21,7 @@ import { decodeSimple, encodeObject } from '../disk/rows.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
 import { eventOf, readRecord } from '../journal/records.ts';
 import { StoredKey } from '../memory/stored-key.ts';
-import { Store } from '../store.ts';
+import type { Store } from '../store.ts';
 import { RECENT_NEWS } from './remote-events.ts';
 
 const SLOT = slotOf('k');
@@ -36,7 +37,7 @@ class Node {
   }
 
   static async open(seed: number, time: VirtualTime): Promise<Node> {
-    const store = await Store.open({
+    const store = await startStore({
       engine: new MemoryEngine(),
       clock: time,
       timers: time,

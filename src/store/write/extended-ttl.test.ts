@@ -194,7 +194,7 @@ test('a note is a tombstone, and there is none once it is known that no member i
     const time = new VirtualTime();
     const side = await Side.open(1, time);
     side.store.keys.mayMissWrites = isAway;
-    side.store.expiry.settleMs = () => settleMs;
+    side.store.keys.removalRules = { ...side.store.keys.removalRules, settleMs: () => settleMs };
     side.run('SADD k a');
     side.run(SOON);
     await time.advance(1500 + settleMs);

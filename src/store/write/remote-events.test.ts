@@ -10,11 +10,11 @@ import { fingerprint } from '../../crdt/state/encoding.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
-import { Store } from '../store.ts';
 import { CollectionChange as Changing } from './collection-change.ts';
 
 const SLOT = slotOf('k');
@@ -23,7 +23,7 @@ const LARGE = 'x'.repeat(100_000);
 
 async function setUp() {
   const time = new VirtualTime();
-  const store = await Store.open({
+  const store = await startStore({
     engine: new MemoryEngine(),
     clock: time,
     timers: time,

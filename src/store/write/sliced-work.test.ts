@@ -6,12 +6,12 @@ import { hashField } from '../../crdt/collections/hash.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { StoppingEngine } from '../../sim/world/stopping-engine.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MISS } from '../keyspace/command-scope.ts';
-import { Store } from '../store.ts';
 import { CollectionChange } from './collection-change.ts';
 import { readItems } from './collections.ts';
 
@@ -41,7 +41,7 @@ test('a large collection is copied though it leaves memory whenever it may', asy
   };
   const parts = { engine: new StoppingEngine(), clock: time, timers, random: new SeededRandom(7) };
   const sizes = { databases: 1, partitions: 16, maxSiblings: 10 };
-  const store = await during(Store.open({ ...parts, ...sizes, log: new QuietLog(), sync: 'everysec', sole: true }));
+  const store = await during(startStore({ ...parts, ...sizes, log: new QuietLog(), sync: 'everysec', sole: true }));
   const { keys, keyCache } = store;
   const [db] = keys.databases;
   keys.scope.now = time.now();

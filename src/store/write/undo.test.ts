@@ -18,6 +18,7 @@ import { liveSiblings } from '../../crdt/strings/register.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { runs } from '../../sim/effort.ts';
+import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
@@ -25,7 +26,6 @@ import { MemoryEngine } from '../engine/memory-engine.ts';
 import { Outbox } from '../journal/outbox.ts';
 import { readRecord, recordFlush } from '../journal/records.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
-import { Store } from '../store.ts';
 import { CollectionChange as Changing } from './collection-change.ts';
 import { deadlineOf } from './collections.ts';
 import { erase } from './erase.ts';
@@ -36,7 +36,7 @@ const OTHER = actorNumber('another1');
 
 async function setUp(sole = false, engine = new MemoryEngine(), seed = 7) {
   const time = new VirtualTime();
-  const store = await Store.open({
+  const store = await startStore({
     engine,
     clock: time,
     timers: time,
