@@ -1,143 +1,160 @@
 /**
- * Runs every test: unit and property tests beside the code, then the black-box ones.
- *   npm test                   all
- *   npm test -- src/store      those whose path contains a word
- *   npm run test:quick         those that take a moment
- * They are compiled into `.tests` first, which looks like the project: a loader that compiles would cost each of the
- * two hundred files more processor time than most of their tests do.
- * Files that judge times run one after the other, and then the rest two at a time. Those in simulated time get the
+ * Runs tests: unit and property tests beside the code, and the black-box ones.
+ *   npm test                   a test of every feature
+ *   npm run test:long          what that leaves out
+ *   npm run test:search        new seeds, more rounds and larger sizes; TEST_SEED repeats a search
+ *   npm run test:quick         those of `npm test` that take a moment
+ *   npm test -- src/store      only files whose path contains a word; `--verbose` names each test too
+ * They are compiled into `.tests` first, which looks like the project: a loader that compiles would cost each file more
+ * processor time than most tests do.
+ * Files that judge times run one after the other, and then the rest side by side. Those in simulated time get the
  * processor time that the others leave. Each file gets a line; failures follow in full, and then one summary. The exit
  * code is 1 if any test has failed.
  */
-import { spawn, spawnSync } from 'node:child_process';
-import { once } from 'node:events';
+import { exec } from 'node:child_process';
+import { randomInt } from 'node:crypto';
 import * as fs from 'node:fs';
-import * as os from 'node:os';
 import * as path from 'node:path';
-import { text } from 'node:stream/consumers';
 import { pathToFileURL } from 'node:url';
-import { stripVTControlCharacters } from 'node:util';
+import { parseArgs, promisify, stripVTControlCharacters } from 'node:util';
+import { ALONE, belongsTo, type Effort, hasProperties, SIMULATED, SLOW, TOGETHER, testFiles } from './test/files.ts';
+import { processorSeconds } from './test/reports.ts';
+import { type Result, TestProcess } from './test/test-process.ts';
 
-function testsBelow(directory: string): string[] {
-  return fs.readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {
-    const file = path.join(directory, entry.name);
-    if (entry.isDirectory()) return testsBelow(file);
-    return entry.name.endsWith('.test.ts') ? [file] : [];
-  });
-}
+const COMPILED = '.tests';
+/** Files that take more processor time than this, in seconds, are named at the end. */
+const COSTLY_SECONDS = 10;
+/** After this many minutes a file hangs. One that waits for the processor has twice as long. */
+const MOST_MINUTES = { usual: 10, long: 15, search: 120 };
+/** Files with real servers that run side by side, and shared processes. */
+const LANES = 2;
+/** Simulated clusters make much garbage that dies young, and other files need the second core. */
+const SIMULATOR_FLAGS = ['--min-semi-space-size=32', '--max-semi-space-size=64', '--single-threaded-gc'];
 
-/** Tests that start servers, simulate clusters or search for long: `--quick` leaves them out. */
-const SLOW = new RegExp(
-  [
-    '^(compat-tests|src/(sim|embed|lua|platform/sqlite|crdt/batch|store/write))/',
-    '/(bus|throttle|partition-transfer|streams|btree|state|hyperloglog|diff|claim|pubsub-functions)\\.test',
-    '/(store|eviction|restarts|expiry|packed-keys|simple-forms|slab)\\.test',
-  ].join('|'),
-);
+const flag = { type: 'boolean' } as const;
+const { values: flags, positionals: words } = parseArgs({
+  options: { long: flag, search: flag, quick: flag, verbose: flag },
+  allowPositionals: true,
+});
+const effort: Effort = flags.search ? 'search' : flags.long ? 'long' : 'usual';
+process.env['TEST_EFFORT'] = effort;
+if (effort === 'search') console.log(`TEST_SEED=${(process.env['TEST_SEED'] ??= String(randomInt(1000, 2 ** 30)))}`);
 
-const isQuick = process.argv.includes('--quick');
-const words = process.argv.slice(2).filter((word) => word !== '--quick');
-const files = ['src', 'compat-tests']
-  .flatMap(testsBelow)
-  .filter((file) => !isQuick || !SLOW.test(file))
-  .filter((file) => words.length === 0 || words.some((word) => file.includes(word)));
-
+const files = testFiles()
+  .filter((file) => words.length === 0 || words.some((word) => file.includes(word)))
+  .filter((file) => belongsTo(effort, file) && !(flags.quick && SLOW.test(file)));
 if (files.length === 0) {
   console.error('no test file matches');
   process.exit(1);
 }
+const simulated = files.filter((file) => SIMULATED.test(file));
+const real = files.filter((file) => !SIMULATED.test(file));
 
-const COMPILED = '.tests';
+async function shell(command: string): Promise<void> {
+  await promisify(exec)(command).catch(({ stdout, stderr }) => {
+    console.error(`${command} has failed\n${stdout}${stderr}`);
+    process.exit(1);
+  });
+}
 
 /** Compiles the tests, with all that they import, beside a copy of the sources and links to the project's other files. */
-function compile(): void {
+async function compile(): Promise<void> {
   fs.rmSync(COMPILED, { recursive: true, force: true });
-  for (const command of ['npm run --silent build', 'npx tsc -p tsconfig.tests.json --noCheck'])
-    if (spawnSync(command, { stdio: 'inherit', shell: true }).status !== 0) process.exit(1);
+  const commands = ['npx tsc -p tsconfig.tests.json --noCheck', ...(real.length > 0 ? ['npm run --silent build'] : [])];
+  await Promise.all(commands.map(shell));
   for (const name of fs.readdirSync('.')) {
     const copy = path.join(COMPILED, name);
     if (fs.existsSync(copy)) fs.cpSync(name, copy, { recursive: true });
     else if (!name.startsWith('.')) fs.symlinkSync(path.join('..', name), copy);
   }
 }
-compile();
 
-/** Tests that judge how long something takes, or keep both cores busy by themselves. They run one after the other. */
-const ALONE = new RegExp(
-  [
-    '^src/cluster/bus/bus\\.test',
-    '^compat-tests/(cluster-clients|cut|join|large|nemesis|order|overload|quorum|tracking)\\.test',
-    '^compat-tests/(hostile/|durability/kill\\.|programs/failover|deploy/(compose|kubernetes))',
-  ].join('|'),
-);
+const compiled = (file: string) => path.resolve(COMPILED, file.replace(/\.ts$/, '.js'));
+const moduleOf = (name: string) => pathToFileURL(compiled(`scripts/test/${name}.ts`)).href;
 
-/** Tests that live in simulated time, and so may wait for the processor. */
-const SIMULATED = /^src\/(cluster\/(?!bus\/bus|repair\/hinted)|(commands|crdt|merkle|ring|sim|store)\/)/;
-
-/** Simulated clusters make much garbage that dies young, and other files need the second core. */
-const SIMULATOR_FLAGS = ['--min-semi-space-size=32', '--max-semi-space-size=64', '--single-threaded-gc'];
-/** These take longest, and begin first. Otherwise they would run alone at the end. */
-const LONGEST = /^src\/sim\/(sim|scenarios\/once)\.test/;
-
-/** After this many ms a test file has failed, as something in it hangs. One that waits for the processor has twice that. */
-const MOST_MS = (process.env['TEST_EFFORT'] === 'long' ? 120 : 15) * 60_000;
-
-/** Programs that share their servers, and so run in one process (`compat-tests/programs/targets`). */
-const TOGETHER = /^compat-tests\/programs\/(?!failover)/;
-
-/** Returns the compiled files to run. */
-function compiled(list: readonly string[]): string[] {
-  const js = (file: string) => file.replace(/\.ts$/, '.js');
-  const programs = list.filter((file) => TOGETHER.test(file));
-  const others = list.filter((file) => !TOGETHER.test(file)).map((file) => path.join(COMPILED, js(file)));
-  if (programs.length === 0) return others;
-  const all = path.join(COMPILED, 'programs.test.js');
-  fs.writeFileSync(all, programs.map((file) => `import './${js(file)}';\n`).join(''));
-  return [all, ...others];
+/** Arguments of Node.js. @param first modules of `scripts/test` that are loaded before the tests */
+function argsOf(file: string, first: readonly string[]): string[] {
+  const imports = first.map((name) => `--import=${moduleOf(name)}`);
+  return ['--enable-source-maps', ...imports, `--test-reporter=${moduleOf('reporter')}`, compiled(file)];
 }
 
-const KINDS = ['pass', 'fail', 'cancelled', 'skipped'] as const;
-const totals = { pass: 0, fail: 0, cancelled: 0, skipped: 0 };
-const failures: { name: string; output: string }[] = [];
+const results = new Map<string, Result>();
+const hasFailed = ({ failure, tests }: Result) => failure !== null || tests.some((t) => t.outcome === 'failed');
+const count = (of: readonly Result[], outcome: string) =>
+  of.flatMap(({ tests }) => tests).filter((t) => t.outcome === outcome).length;
 
-/** @param isBeside it runs beside others, with the lowest priority */
-async function runFile(file: string, isBeside: boolean): Promise<void> {
-  const name = path.relative(COMPILED, file).replace(/\.js$/, '.ts');
-  const first = SIMULATED.test(name) ? ['untracked', 'left-open'] : ['left-open'];
-  const imports = first.map((lib) => `--import=${pathToFileURL(path.join(COMPILED, `compat-tests/lib/${lib}.js`))}`);
-  const options = ['--test', '--test-reporter=spec', `--test-timeout=${isBeside ? 2 * MOST_MS : MOST_MS}`];
+async function report(name: string, run: () => Promise<Result>): Promise<void> {
   const began = performance.now();
-  const flags = name.startsWith('src/sim/') ? SIMULATOR_FLAGS : [];
-  const child = spawn(process.execPath, ['--enable-source-maps', ...flags, ...imports, ...options, file]);
-  if (isBeside) os.setPriority(child.pid!, os.constants.priority.PRIORITY_LOW);
-  const [out, errors, [code]] = await Promise.all([text(child.stdout), text(child.stderr), once(child, 'close')]);
-  const output = stripVTControlCharacters(out + errors);
-  const count = (kind: string) => Number(new RegExp(`^ℹ ${kind} (\\d+)$`, 'm').exec(output)?.[1] ?? 0);
-  for (const kind of KINDS) totals[kind] += count(kind);
+  const result = await run();
+  results.set(name, result);
   const seconds = ((performance.now() - began) / 1000).toFixed(0);
-  const skipped = count('skipped') > 0 ? `, ${count('skipped')} skipped` : '';
-  console.log(`${code === 0 ? 'ok  ' : 'FAIL'} ${name}: ${count('pass')} passed${skipped}, ${seconds} s`);
-  if (code !== 0) failures.push({ name, output: output.replace(/^\s*[✔﹣].*\n/gm, '') });
+  const times = `${result.processorSeconds.toFixed(1)} s of processor time in ${seconds} s`;
+  console.log(`${hasFailed(result) ? 'FAIL' : 'ok  '} ${name}: ${count([result], 'passed')} passed, ${times}`);
+  for (const { name, outcome, ms, why } of result.tests)
+    if (outcome === 'skipped') console.log(`       skipped: ${name}: ${why}`);
+    else if (flags.verbose) console.log(`       ${(ms / 1000).toFixed(1)} s, ${outcome}: ${name}`);
 }
 
-async function run(concurrency: number, list: readonly string[], isBeside = false): Promise<void> {
-  const queue = compiled(list);
-  const lane = async () => {
-    for (let file = queue.shift(); file !== undefined; file = queue.shift()) await runFile(file, isBeside);
-  };
-  await Promise.all(Array.from({ length: concurrency }, lane));
+const mostMs = MOST_MINUTES[effort] * 60_000;
+
+/** Runs the files of the queue, each in a process of its own. */
+async function ownLane(queue: string[]): Promise<void> {
+  for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
+    const first = fs.existsSync(file) && hasProperties(file) ? ['left-open', 'fixed-seed'] : ['left-open'];
+    await report(file, () => new TestProcess(argsOf(file, first), { hasLowPriority: false, mostMs }).end());
+  }
 }
 
-const alone = files.filter((file) => ALONE.test(file));
-const simulated = files
-  .filter((file) => SIMULATED.test(file))
-  .sort((a, b) => Number(LONGEST.test(b)) - Number(LONGEST.test(a)));
-const rest = files.filter((file) => !ALONE.test(file) && !SIMULATED.test(file));
-const beside = run(2, simulated, simulated.length < files.length);
-await run(1, alone);
-await run(2, rest);
+/** Runs them in one process. After a failure the next file gets a new one. */
+async function sharedLane(queue: string[]): Promise<void> {
+  const args = [...SIMULATOR_FLAGS, ...argsOf('scripts/test/shared-process.ts', ['untracked', 'fixed-seed'])];
+  while (queue.length > 0) {
+    const shared = new TestProcess(args, { hasLowPriority: real.length > 0, mostMs: 2 * mostMs });
+    let file: string;
+    do {
+      file = queue.shift()!;
+      await report(file, () => shared.run(compiled(file)));
+    } while (queue.length > 0 && !hasFailed(results.get(file)!));
+    const last = await shared.end();
+    if (last.failure !== null && !hasFailed(results.get(file)!)) results.set(`the process of ${file}`, last);
+  }
+}
+
+/** The programs become one file. */
+function joinPrograms(list: readonly string[]): string[] {
+  const programs = list.filter((file) => TOGETHER.test(file));
+  if (programs.length === 0) return [...list];
+  const all = 'compat-tests/programs/all.test.ts';
+  fs.writeFileSync(compiled(all), programs.map((file) => `import '${pathToFileURL(compiled(file))}';\n`).join(''));
+  return [all, ...list.filter((file) => !TOGETHER.test(file))];
+}
+
+const inLanes = (lane: (queue: string[]) => Promise<void>, queue: string[]) =>
+  Promise.all(Array.from({ length: LANES }, () => lane(queue)));
+
+await compile();
+// whole clusters take longest, and begin first
+const isCluster = (file: string) => Number(file.startsWith('src/sim/'));
+const beside = inLanes(
+  sharedLane,
+  simulated.sort((a, b) => isCluster(b) - isCluster(a)),
+);
+await ownLane(real.filter((file) => ALONE.test(file)));
+await inLanes(ownLane, joinPrograms(real.filter((file) => !ALONE.test(file))));
 await beside;
-for (const { name, output } of failures) console.log(`\n===== ${name}\n${output}`);
-console.log(`\n${totals.pass} passed, ${totals.fail + totals.cancelled} failed, ${totals.skipped} skipped`);
-for (const { name } of failures) console.log(`FAIL ${name}`);
-process.exitCode = failures.length === 0 ? 0 : 1;
+
+const failed = [...results].filter(([, result]) => hasFailed(result));
+for (const [file, { tests, output, failure }] of failed) {
+  const failures = tests.filter((t) => t.outcome === 'failed').map(({ name, why }) => `✖ ${name}\n${why}\n`);
+  console.log(stripVTControlCharacters(`\n===== ${file}\n${output}${failures.join('\n')}${failure ?? ''}`));
+}
+const costly = [...results].filter(([, result]) => result.processorSeconds > COSTLY_SECONDS);
+if (costly.length > 0) console.log(`\nmore than ${COSTLY_SECONDS} s of processor time:`);
+for (const [file, result] of costly.sort(([, a], [, b]) => b.processorSeconds - a.processorSeconds))
+  console.log(`${result.processorSeconds.toFixed(0).padStart(5)} s  ${file}`);
+console.log(`\n${processorSeconds().toFixed(0)} s of processor time in ${process.uptime().toFixed(0)} s`);
+const all = [...results.values()];
+const failures = failed.reduce((sum, [, result]) => sum + Math.max(1, count([result], 'failed')), 0);
+console.log(`${count(all, 'passed')} passed, ${failures} failed, ${count(all, 'skipped')} skipped`);
+for (const [file] of failed) console.log(`FAIL ${file}`);
+process.exitCode = failed.length === 0 ? 0 : 1;

@@ -1,19 +1,50 @@
 /**
- * How much the tests try. `npm test`: what finds nearly everything in a few minutes. `npm run test:long`: all seeds,
- * rounds and sizes.
+ * Which tests run, and how much they try. `npm test` has a test of every feature, `npm run test:long` has only what that
+ * leaves out, and both have fixed seeds. `npm run test:search` tries new seeds, more rounds and larger sizes.
+ *
+ * A file that has a `longTest` or a `scaledTest` takes `test` from here too, so that no test runs twice.
  */
-import { test } from 'node:test';
+import { test as define, type TestContext, type TestOptions } from 'node:test';
 
-const isLong = process.env['TEST_EFFORT'] === 'long';
+const EFFORT = process.env['TEST_EFFORT'] ?? 'usual';
+const isSearch = EFFORT === 'search';
 
-export function effort<T>(usual: T, long: T): T {
-  return isLong ? long : usual;
+/** The seed of property tests, and the first of a search's `seeds`. */
+export const SEED = Number(process.env['TEST_SEED'] ?? (EFFORT === 'long' ? 2 : 1));
+
+type Body = (t: TestContext) => unknown;
+type Define = (name: string, ...rest: [Body] | [TestOptions, Body]) => void;
+
+function definedIn(...efforts: string[]): Define {
+  return isSearch || efforts.includes(EFFORT) ? (define as Define) : () => {};
 }
 
-/** A test that only `npm run test:long` runs: others find the same, or it takes very long. */
-export const longTest = effort(test.skip, test);
+/** A test of `npm test`. */
+export const test = definedIn('usual');
+
+/** A test of `npm run test:long`: another one covers its feature, and it takes long. */
+export const longTest = definedIn('long');
+
+/** A test of both, which gives each its own `cases` or `seeds`. */
+export const scaledTest = definedIn('usual', 'long');
+
+/** What a `scaledTest` tries in `npm test`, and what else in `npm run test:long`. */
+export function cases<const T>(usual: readonly T[], long: readonly T[]): T[] {
+  return isSearch ? [...usual, ...long] : [...(EFFORT === 'long' ? long : usual)];
+}
+
+/** The same for so many seeds. Those of `npm test` begin at 1, the others follow them, and a search has new ones. */
+export function seeds(usual: number, long: number, search = 2 * (usual + long)): number[] {
+  const [first, length] = isSearch ? [SEED, search] : EFFORT === 'long' ? [usual + 1, long] : [1, usual];
+  return Array.from({ length }, (_, i) => first + i);
+}
+
+/** A number of rounds or a size, and a larger one for searches. */
+export function effort<T>(usual: T, search: T): T {
+  return isSearch ? search : usual;
+}
 
 /** The number of cases that a property test tries. */
-export function runs(long: number): number {
-  return effort(Math.ceil(long / 3), long);
+export function runs(search: number): number {
+  return effort(Math.ceil(search / 3), search);
 }

@@ -1,5 +1,5 @@
 /**
- * Loaded before each test file (`scripts/test.ts`). A client, server or timer that a test leaves open keeps its process
+ * Loaded before each test file that has a process of its own. A client, server or timer that a test leaves open keeps its process
  * alive. This makes the file fail soon after its last test, and names what is open.
  */
 import { after, beforeEach } from 'node:test';

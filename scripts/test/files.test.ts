@@ -1,0 +1,40 @@
+/** Every test is in `npm test` or in `npm run test:long`, and only in one of them. */
+import assert from 'node:assert/strict';
+import * as fs from 'node:fs';
+import { test } from 'node:test';
+import { SIMULATED, testFiles } from './files.ts';
+
+const texts = testFiles()
+  .filter((file) => !file.startsWith('scripts/'))
+  .map((file) => ({ file, text: fs.readFileSync(file, 'utf8') }));
+
+function filesWhere(isWrong: (text: string, file: string) => boolean): string[] {
+  assert.ok(texts.length > 200);
+  return texts.filter(({ text, file }) => isWrong(text, file)).map(({ file }) => file);
+}
+
+/** What a file takes from a module, apart from types. */
+function importsFrom(module: string, text: string): string[] {
+  const names = new RegExp(`import \\{([^}]*)\\} from '[^']*${module}'`).exec(text)?.[1] ?? '';
+  return names.split(/\s*,\s*/).flatMap((name) => /^\s*(\w+)\s*$/.exec(name)?.[1] ?? []);
+}
+
+test('a file with long tests takes `test` from effort.ts, or its other tests would run twice', () => {
+  const runsTwice = (text: string) =>
+    /\b(longTest|scaledTest)\b/.test(text) && importsFrom('node:test', text).some((x) => x === 'test' || x === 'it');
+  assert.deepEqual(filesWhere(runsTwice), []);
+});
+
+test('a file with `cases` or `seeds` has a `scaledTest`, or the long ones would never run', () => {
+  const neverRuns = (text: string) => {
+    const names = importsFrom('effort.ts', text);
+    return (names.includes('cases') || names.includes('seeds')) && !names.includes('scaledTest');
+  };
+  assert.deepEqual(filesWhere(neverRuns), []);
+});
+
+test('files that share a process have no suites and no hooks', () => {
+  const leavesTraces = (text: string, file: string) =>
+    SIMULATED.test(file) && importsFrom('node:test', text).some((name) => name !== 'test');
+  assert.deepEqual(filesWhere(leavesTraces), []);
+});

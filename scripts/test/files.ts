@@ -1,0 +1,54 @@
+/** The test files: which of them a run takes, and what each needs of the machine. */
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+
+export type Effort = 'usual' | 'long' | 'search';
+
+export function testFiles(): string[] {
+  const below = (directory: string) =>
+    (fs.readdirSync(directory, { recursive: true }) as string[]).map((file) => path.join(directory, file)).sort();
+  return ['src', 'compat-tests', 'scripts'].flatMap(below).filter((file) => file.endsWith('.test.ts'));
+}
+
+const textOf = (file: string) => fs.readFileSync(file, 'utf8');
+
+export const hasProperties = (file: string) => textOf(file).includes("from 'fast-check'");
+
+/** Has the file anything for a run of this effort (`src/sim/effort.ts`)? */
+export function belongsTo(effort: Effort, file: string): boolean {
+  if (effort === 'long') return /\b(longTest|scaledTest)\b/.test(textOf(file));
+  return effort === 'usual' || hasProperties(file) || /\b(seeds|effort)\(/.test(textOf(file));
+}
+
+/** Tests that start servers, simulate clusters or search for long: `--quick` leaves them out. */
+export const SLOW = new RegExp(
+  [
+    '^(compat-tests|scripts|src/(sim|embed|lua|platform/sqlite|crdt/batch|store/write))/',
+    '/(bus|throttle|partition-transfer|streams|btree|state|hyperloglog|diff|claim|pubsub-functions)\\.test',
+    '/(store|eviction|restarts|expiry|packed-keys|simple-forms|slab)\\.test',
+  ].join('|'),
+);
+
+/** Tests that judge how long something takes, or keep both cores busy by themselves. They run one after the other. */
+export const ALONE = new RegExp(
+  [
+    '^src/cluster/bus/bus\\.test',
+    '^compat-tests/(cluster-clients|cut|join|large|nemesis|order|overload|quorum|tracking)\\.test',
+    '^compat-tests/(hostile/|durability/kill\\.|programs/failover|deploy/(compose|kubernetes))',
+  ].join('|'),
+);
+
+/** Programs that share their servers, and so run as one file (`compat-tests/programs/targets`). */
+export const TOGETHER = /^compat-tests\/programs\/(?!failover)/;
+
+/**
+ * Tests that live in simulated time or in none, and so may wait for the processor. They share processes, and must not
+ * use `describe`, hooks around all tests of a file, or anything that a later file would meet.
+ */
+export const SIMULATED = new RegExp(
+  [
+    '^src/(base|causality|commands|crdt|merkle|rdb|resp|ring|server|session|sim|sites|status|store)/',
+    '^src/cluster/(?!bus/bus|repair/hinted)',
+    '^compat-tests/simulated-order',
+  ].join('|'),
+);

@@ -1,0 +1,90 @@
+/** The runner's end of a process that runs test files: one of its own, or those that it is given (`shared-process`). */
+import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
+import * as os from 'node:os';
+import { createInterface } from 'node:readline';
+import { MARK, type Report } from './reports.ts';
+
+export interface Result {
+  tests: Extract<Report, { kind: 'test' }>[];
+  /** What it has printed. */
+  output: string;
+  /** Why the process has failed, apart from its tests; null if it has not. */
+  failure: string | null;
+  processorSeconds: number;
+}
+
+const newResult = (): Result => ({ tests: [], output: '', failure: null, processorSeconds: 0 });
+
+export interface ProcessOptions {
+  /** It gets the processor time that others leave. */
+  hasLowPriority: boolean;
+  /** A file that takes longer than this hangs. */
+  mostMs: number;
+}
+
+export class TestProcess {
+  hasEnded = false;
+  private readonly child: ChildProcessWithoutNullStreams;
+  private readonly options: ProcessOptions;
+  private result = newResult();
+  private secondsSoFar = 0;
+  private onResult = () => {};
+
+  /** @param args those of Node.js */
+  constructor(args: readonly string[], options: ProcessOptions) {
+    this.options = options;
+    this.child = spawn(process.execPath, args);
+    if (options.hasLowPriority) os.setPriority(this.child.pid!, os.constants.priority.PRIORITY_LOW);
+    for (const input of [this.child.stdout, this.child.stderr])
+      createInterface({ input }).on('line', (line) => this.onLine(line));
+    // the end of the process is reported below
+    this.child.stdin.on('error', () => {});
+    this.child.on('close', (code, signal) => {
+      this.hasEnded = true;
+      if (code !== 0) this.result.failure ??= `the process has ended with ${signal ?? `exit code ${code}`}`;
+      this.onResult();
+    });
+  }
+
+  /** Runs a file in a shared process. */
+  async run(file: string): Promise<Result> {
+    this.child.stdin.write(`${file}\n`);
+    const result = await this.nextResult();
+    if (this.hasEnded) result.failure ??= 'the process has ended before the tests';
+    return result;
+  }
+
+  /** Resolves when the process has ended. */
+  end(): Promise<Result> {
+    this.child.stdin.end();
+    return this.nextResult();
+  }
+
+  private async nextResult(): Promise<Result> {
+    const { result, options } = this;
+    const limit = setTimeout(() => {
+      result.failure = `it has not ended within ${options.mostMs / 60_000} minutes`;
+      this.child.kill('SIGKILL');
+      // its servers may keep the pipes open
+      for (const stream of [this.child.stdout, this.child.stderr]) stream.destroy();
+    }, options.mostMs);
+    if (!this.hasEnded) await new Promise<void>((resolve) => (this.onResult = resolve));
+    clearTimeout(limit);
+    this.result = newResult();
+    return result;
+  }
+
+  private onLine(line: string): void {
+    const [text, json] = line.split(MARK);
+    if (text !== '') this.result.output += `${text}\n`;
+    if (json === undefined) return;
+    const report = JSON.parse(json) as Report;
+    if (report.kind === 'test') {
+      this.result.tests.push(report);
+      return;
+    }
+    this.result.processorSeconds = report.seconds - this.secondsSoFar;
+    this.secondsSoFar = report.seconds;
+    if (!this.child.stdin.writableEnded) this.onResult();
+  }
+}
