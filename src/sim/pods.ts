@@ -11,7 +11,6 @@ import type { Reply } from './world/client.ts';
 
 const ASK_MS = 8000;
 const WHOLE_MS = 120_000;
-const LIMIT_MS = 3_600_000;
 
 export interface Pod extends Machine {
   /** Its name in DNS. */
@@ -87,11 +86,8 @@ export class Pods {
     return this.cluster.time.sleep(ms);
   }
 
-  async until(what: string | (() => string), is: () => boolean, limitMs = WHOLE_MS): Promise<void> {
-    for (let waited = 0; !is(); waited += 50) {
-      if (waited >= limitMs) throw new Error(`it never came to this: ${typeof what === 'string' ? what : what()}`);
-      await this.sleep(50);
-    }
+  until(what: string | (() => string), is: () => boolean, limitMs = WHOLE_MS): Promise<void> {
+    return this.cluster.time.waitFor(what, is, limitMs, 50);
   }
 
   ready(pod: Machine): Promise<void> {
@@ -162,13 +158,7 @@ export class Pods {
   }
 
   /** Runs a history in virtual time. Throws if it fails, or if a process does. */
-  async play(history: () => Promise<void>): Promise<void> {
-    const { cluster } = this;
-    const work = async () => {
-      await history();
-      for (const m of cluster.machines) if (m.server !== null) await cluster.stop(m);
-    };
-    await cluster.time.until(work(), LIMIT_MS);
-    if (cluster.problems.length > 0) throw new Error(cluster.problems.join('\n'));
+  play(history: () => Promise<void>): Promise<void> {
+    return this.cluster.tell(() => history().then(() => this.cluster.stopAll()));
   }
 }

@@ -10,7 +10,7 @@ import { checkIncrements, checkNothingLost } from './checkers/lost.ts';
 import { checkOrder } from './checkers/order.ts';
 import { checkSiblings } from './checkers/siblings.ts';
 import { checkNothingUndead } from './checkers/undead.ts';
-import { type Verdict, verdict } from './checkers/verdict.ts';
+import { problemsOf, type Verdict, verdict } from './checkers/verdict.ts';
 import { type ClusterOptions, type Machine, SimCluster } from './cluster.ts';
 
 const READY_MS = 60_000;
@@ -41,12 +41,8 @@ export class Scene {
   }
 
   /** Waits until this is true. A scene that does not get there fails. */
-  async until(what: string, is: () => boolean, limitMs = 20_000): Promise<void> {
-    const end = this.time.monotonic() + limitMs;
-    while (!is()) {
-      if (this.time.monotonic() >= end) throw new Error(`it never came to this: ${what}`);
-      await this.time.sleep(1);
-    }
+  until(what: string, is: () => boolean, limitMs = 20_000): Promise<void> {
+    return this.time.waitFor(what, is, limitMs, 1);
   }
 
   parts(machine: Machine): Cluster {
@@ -110,8 +106,14 @@ export class Scene {
     return done;
   }
 
+  /** Like `judge`, and throws if a checker complains. */
+  async play(scene: () => Promise<void>): Promise<void> {
+    const problems = problemsOf(await this.judge(scene));
+    if (problems.length > 0) throw new Error(problems.join('\n'));
+  }
+
   /** Plays a scene on a complete cluster, heals it, and judges. The first letters of keys are those of the workload. */
-  async play(scene: () => Promise<void>): Promise<Verdict[]> {
+  async judge(scene: () => Promise<void>): Promise<Verdict[]> {
     const { cluster } = this;
     const verdicts: Verdict[] = [];
     const work = async () => {
@@ -150,7 +152,7 @@ export class Scene {
       const dated = [...of('r'), ...of('e')];
       verdicts.push(checkNothingUndead(dated, final, 0, { atMs: this.time.monotonic(), clockErrorMs: 1000 }));
       if (this.orderly) verdicts.push(checkOrder(this.history, [{ fromMs: 0, toMs: this.time.monotonic() }]));
-      for (const m of cluster.machines) if (m.server !== null) await cluster.stop(m);
+      await cluster.stopAll();
     };
     await this.time.until(work(), LIMIT_MS);
     const alive = verdict('no process fails');

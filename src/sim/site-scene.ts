@@ -3,8 +3,6 @@ import assert from 'node:assert/strict';
 import type { Machine, SimCluster } from './cluster.ts';
 import { SimSites } from './sites.ts';
 
-const LIMIT_MS = 3_600_000;
-
 export class SiteScene extends SimSites {
   /** The reply; an error as its text behind a '-'. A site stands for its first node. */
   async call(at: Machine | SimCluster, ...words: (string | number)[]): Promise<unknown> {
@@ -21,12 +19,8 @@ export class SiteScene extends SimSites {
       assert.deepEqual(await this.call(machine, ...words), expected, `${words.join(' ')} at ${machine.name}`);
   }
 
-  async until(what: string, is: () => boolean | Promise<boolean>, limitMs = 30_000): Promise<void> {
-    const end = this.time.monotonic() + limitMs;
-    while (!(await is())) {
-      if (this.time.monotonic() >= end) throw new Error(`it never came to this: ${what}`);
-      await this.time.sleep(100);
-    }
+  until(what: string, is: () => boolean | Promise<boolean>, limitMs = 30_000): Promise<void> {
+    return this.time.waitFor(what, is, limitMs, 100);
   }
 
   async heal(): Promise<void> {
@@ -40,11 +34,7 @@ export class SiteScene extends SimSites {
     assert.ok(await site.startAll());
   }
 
-  async play(story: () => Promise<void>): Promise<void> {
-    await this.time.until(
-      story().then(() => this.stopAll()),
-      LIMIT_MS,
-    );
-    assert.deepEqual(this.problems, []);
+  play(story: () => Promise<void>): Promise<void> {
+    return this.sites[0].tell(() => story().then(() => this.stopAll()));
   }
 }

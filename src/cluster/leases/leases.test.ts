@@ -1,6 +1,6 @@
 /** Both ends of a lend over links and a clock made by hand: how it goes, and every way in which it ends. */
 import assert from 'node:assert/strict';
-import { beforeEach, test } from 'node:test';
+import { test } from 'node:test';
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { encodeState } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
@@ -31,13 +31,21 @@ let nodes: Node[] = [];
 let held: Set<string>;
 let onTheirWay: (() => void)[] = [];
 
-beforeEach(() => {
+function reset(): void {
   now = 1000;
   frames = [];
   nodes = [];
   held = new Set();
   onTheirWay = [];
-});
+}
+
+/** A test that begins without nodes and frames. */
+function story(name: string, tell: () => unknown): void {
+  test(name, async () => {
+    reset();
+    await tell();
+  });
+}
 
 /** A node with nothing but its lends: it coordinates the keys that begin with its name. */
 class Node {
@@ -190,7 +198,7 @@ function nothingLeft(): void {
   }
 }
 
-test('one lender: it pins at once, and serves the key again when it has it back', async () => {
+story('one lender: it pins at once, and serves the key again when it has it back', async () => {
   const [a, b] = [new Node('a'), new Node('b')];
   const asked = a.borrow(['a1', 'b1']);
   await soon();
@@ -204,7 +212,7 @@ test('one lender: it pins at once, and serves the key again when it has it back'
   assert.deepEqual([b.leases.stats.given, a.leases.stats.taken], [1, 1]);
 });
 
-test('how Redis would keep a key is known to the borrower, and to the lender afterwards', async () => {
+story('how Redis would keep a key is known to the borrower, and to the lender afterwards', async () => {
   const a = new Node('a');
   const b = new Node('b');
   b.looks.set('b1', 1);
@@ -217,7 +225,7 @@ test('how Redis would keep a key is known to the borrower, and to the lender aft
   assert.deepEqual([b.looks.get('b1'), b.looks.get('b2')], [1, 2]);
 });
 
-test('several lenders: each is asked to pin when all have lent', async () => {
+story('several lenders: each is asked to pin when all have lent', async () => {
   const [a] = [new Node('a'), new Node('b'), new Node('c')];
   const asked = a.borrow(['b1', 'c1', 'b2']);
   await soon();
@@ -231,7 +239,7 @@ test('several lenders: each is asked to pin when all have lent', async () => {
   nothingLeft();
 });
 
-test('from the question to the return a borrowed key is not to be dropped as a stray', async () => {
+story('from the question to the return a borrowed key is not to be dropped as a stray', async () => {
   const [a] = [new Node('a'), new Node('b')];
   const asked = a.borrow(['a1', 'b1']);
   // the lender may be told by now that it is here
@@ -242,25 +250,28 @@ test('from the question to the return a borrowed key is not to be dropped as a s
   assert.equal(a.leases.isBorrowed(place('b1')), false);
 });
 
-test('what the borrower lacks comes along; a lender without tenure reads first; what is not decided is waited for', async () => {
-  const [a, b] = [new Node('a'), new Node('b')];
-  b.news.add('b1');
-  b.tenure = false;
-  let decide = () => {};
-  b.open = new Promise((resolve) => {
-    decide = resolve;
-  });
-  const asked = a.borrow(['b1', 'b2']);
-  await soon();
-  assert.equal(asked.fate, 'waits');
-  assert.equal(isHeld(b, 'b1'), true, 'later work waits already');
-  decide();
-  await soon();
-  assert.equal(asked.fate, 'ready');
-  assert.deepEqual([a.merged, b.reads], [['b1'], ['b1', 'b2']]);
-});
+story(
+  'what the borrower lacks comes along; a lender without tenure reads first; what is not decided is waited for',
+  async () => {
+    const [a, b] = [new Node('a'), new Node('b')];
+    b.news.add('b1');
+    b.tenure = false;
+    let decide = () => {};
+    b.open = new Promise((resolve) => {
+      decide = resolve;
+    });
+    const asked = a.borrow(['b1', 'b2']);
+    await soon();
+    assert.equal(asked.fate, 'waits');
+    assert.equal(isHeld(b, 'b1'), true, 'later work waits already');
+    decide();
+    await soon();
+    assert.equal(asked.fate, 'ready');
+    assert.deepEqual([a.merged, b.reads], [['b1'], ['b1', 'b2']]);
+  },
+);
 
-test('a lend has its time; it is over then, and a late return is refused', async () => {
+story('a lend has its time; it is over then, and a late return is refused', async () => {
   const [a, b] = [new Node('a'), new Node('b'), new Node('c')];
   held.add('PIN');
   const asked = a.borrow(['b1', 'c1']);
@@ -280,7 +291,7 @@ test('a lend has its time; it is over then, and a late return is refused', async
   nothingLeft();
 });
 
-test('a pinned lend lasts longer, and not for ever; its borrower does not run any more by then', async () => {
+story('a pinned lend lasts longer, and not for ever; its borrower does not run any more by then', async () => {
   const [a, b] = [new Node('a'), new Node('b')];
   const asked = a.borrow(['b1']);
   await soon();
@@ -301,7 +312,7 @@ test('a pinned lend lasts longer, and not for ever; its borrower does not run an
   nothingLeft();
 });
 
-test('PIN gives a lend its longer time', async () => {
+story('PIN gives a lend its longer time', async () => {
   const [a, b] = [new Node('a'), new Node('b'), new Node('c')];
   const asked = a.borrow(['b1', 'c1']);
   await soon();
@@ -315,7 +326,7 @@ test('PIN gives a lend its longer time', async () => {
   await soon();
 });
 
-test('a lender that does not answer is not waited for', async () => {
+story('a lender that does not answer is not waited for', async () => {
   const [a] = [new Node('a'), new Node('b')];
   held.add('LENT');
   const asked = a.borrow(['a1', 'b1']);
@@ -329,7 +340,7 @@ test('a lender that does not answer is not waited for', async () => {
   nothingLeft();
 });
 
-test('of two that want the same keys the older one gets them, and the younger is put back with its age', async () => {
+story('of two that want the same keys the older one gets them, and the younger is put back with its age', async () => {
   const [a, b, c] = [new Node('a'), new Node('b'), new Node('c'), new Node('d')];
   held.add('PIN');
   const young = a.borrow(['b1', 'd1'], 20);
@@ -355,7 +366,7 @@ test('of two that want the same keys the older one gets them, and the younger is
   nothingLeft();
 });
 
-test('a pinned lend is not taken away: the older one waits', async () => {
+story('a pinned lend is not taken away: the older one waits', async () => {
   const [a, b, c] = [new Node('a'), new Node('b'), new Node('c')];
   const young = a.borrow(['b1'], 20);
   await soon();
@@ -368,7 +379,7 @@ test('a pinned lend is not taken away: the older one waits', async () => {
   assert.equal(b.leases.stats.recalled, 0);
 });
 
-test('two that want each other’s keys do not wait for ever', async () => {
+story('two that want each other’s keys do not wait for ever', async () => {
   const [a, b] = [new Node('a'), new Node('b')];
   const first = a.borrow(['a1', 'b1'], 1);
   const second = b.borrow(['a1', 'b1'], 2);
@@ -379,7 +390,7 @@ test('two that want each other’s keys do not wait for ever', async () => {
   nothingLeft();
 });
 
-test('a borrower dies: pinned or not, its lends are over', async () => {
+story('a borrower dies: pinned or not, its lends are over', async () => {
   for (const pinned of [false, true]) {
     const [a, b] = [new Node('a'), new Node('b'), new Node('c')];
     if (!pinned) held.add('PIN');
@@ -393,7 +404,7 @@ test('a borrower dies: pinned or not, its lends are over', async () => {
   }
 });
 
-test('a borrower that is merely suspected keeps what it has pinned', async () => {
+story('a borrower that is merely suspected keeps what it has pinned', async () => {
   for (const pinned of [false, true]) {
     const [a, b] = [new Node('a'), new Node('b'), new Node('c')];
     if (!pinned) held.add('PIN');
@@ -406,7 +417,7 @@ test('a borrower that is merely suspected keeps what it has pinned', async () =>
   }
 });
 
-test('a lender dies: the transaction is put back, and the others have their keys again', async () => {
+story('a lender dies: the transaction is put back, and the others have their keys again', async () => {
   const [a, b, c] = [new Node('a'), new Node('b'), new Node('c')];
   held.add('PINNED');
   const asked = a.borrow(['a1', 'b1', 'c1']);
@@ -418,7 +429,7 @@ test('a lender dies: the transaction is put back, and the others have their keys
   assert.deepEqual([isHeld(a, 'a1'), isHeld(c, 'c1')], [false, false]);
 });
 
-test('a node that does not coordinate, or is starting, does not lend: the key is read instead', async () => {
+story('a node that does not coordinate, or is starting, does not lend: the key is read instead', async () => {
   const [a, b] = [new Node('a'), new Node('b'), new Node('c')];
   b.serves = false;
   const asked = a.borrow(['a1', 'b1', 'c1']);
@@ -431,7 +442,7 @@ test('a node that does not coordinate, or is starting, does not lend: the key is
   nothingLeft();
 });
 
-test('nobody sees a key before what its borrower has written is applied', async () => {
+story('nobody sees a key before what its borrower has written is applied', async () => {
   const [a, b] = [new Node('a'), new Node('b')];
   const asked = a.borrow(['b1']);
   await soon();

@@ -22,15 +22,6 @@ import { checksumOf, MerkleTrees } from './merkle-trees.ts';
 const PARTITIONS = 4;
 const NAMES = Array.from({ length: 8 }, (_, i) => `key:${i}`);
 
-async function during<T>(time: VirtualTime, work: Promise<T>): Promise<T> {
-  let done = false;
-  void work.finally(() => {
-    done = true;
-  });
-  for (let i = 0; i < 1000 && !done; i++) await time.advance(1);
-  return work;
-}
-
 class Node {
   readonly store: Store;
   readonly trees: MerkleTrees;
@@ -60,13 +51,13 @@ class Node {
       sync: 'everysec',
       sole: false,
     });
-    return new Node(await during(time, opening), engine, time);
+    return new Node(await time.during(opening), engine, time);
   }
 
   async step(op: Op): Promise<void> {
     const { store, time } = this;
     if (op.what === 'wait') await time.advance(op.n * 100);
-    else if (op.what === 'fold') await during(time, store.fold.drain());
+    else if (op.what === 'fold') await time.during(store.fold.drain());
     else {
       for (;;) {
         store.keys.scope.now = time.now();
@@ -75,7 +66,7 @@ class Node {
           return;
         } catch (error) {
           if (error !== MISS) throw error;
-          await during(time, store.keyCache.load([store.keys.scope.missing!]));
+          await time.during(store.keyCache.load([store.keys.scope.missing!]));
         }
       }
     }

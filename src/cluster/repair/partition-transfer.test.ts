@@ -74,13 +74,10 @@ class Moves {
   }
 
   run(work: () => Promise<void>): Promise<void> {
-    const all = async () => {
-      assert.ok(await this.cluster.startAll());
+    return this.cluster.play(async () => {
       await this.fill();
       await work();
-      assert.deepEqual(this.cluster.problems, []);
-    };
-    return this.cluster.time.until(all(), 600_000);
+    });
   }
 }
 
@@ -187,8 +184,7 @@ test('a move that is interrupted goes on with what is missing', async () => {
 test('a node that has stood in for another keeps none of its hashes when it is back, however long others take to say what they have', async () => {
   const cluster = new SimCluster({ seed: 7, nodes: 3, n: 2, r: 1, w: 1, partitions: 1 });
   const { time } = cluster;
-  const all = async () => {
-    assert.ok(await cluster.startAll());
+  await cluster.play(async () => {
     const [owner, other] = cluster.homes('any');
     const standIn = cluster.machines.find((m) => m !== owner && m !== other)!;
     // there are others' keys wherever its own are in the tree: it has to ask for each of them
@@ -216,7 +212,5 @@ test('a node that has stood in for another keeps none of its hashes when it is b
       await time.sleep(5);
       assert.ok(time.monotonic() < until, 'it has them still');
     }
-    assert.deepEqual(cluster.problems, []);
-  };
-  await time.until(all(), 600_000);
+  });
 });

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { type Machine, SimCluster } from '../../sim/cluster.ts';
-import { longTest } from '../../sim/effort.ts';
+import { longTest, test } from '../../sim/effort.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { LOOK_MS, MAX_REST_MS, MIN_SHARE, PIECE_KEYS, Throttle } from './throttle.ts';
 
@@ -195,8 +194,7 @@ async function comeback(thresholdMs: number, busy: boolean) {
   const { time } = cluster;
   const parts = (m: Machine) => m.server!.routing!.cluster;
   const found = { share: 0, tenureMs: 0, hintsMs: 0 };
-  const work = async (): Promise<void> => {
-    await cluster.startAll();
+  await cluster.play(async () => {
     const [a, b, c] = cluster.machines;
     cluster.kill(c);
     await time.sleep(3000);
@@ -233,9 +231,7 @@ async function comeback(thresholdMs: number, busy: boolean) {
     }
     stopped = true;
     await Promise.all(clients);
-    assert.deepEqual(cluster.problems, []);
-  };
-  await time.until(work(), 600_000);
+  });
   return found;
 }
 

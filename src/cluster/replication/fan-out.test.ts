@@ -13,12 +13,9 @@ const parts = (m: Machine) => m.server!.routing!.cluster;
 
 async function run(nodes: number, work: (cluster: SimCluster) => Promise<void>): Promise<void> {
   const cluster = new SimCluster({ seed: 11, nodes, partitions: 64, appendfsync: 'everysec' });
-  const all = async () => {
-    assert.ok(await cluster.startAll());
+  await cluster.play(async () => {
     await work(cluster);
-    assert.deepEqual(cluster.problems, []);
-  };
-  await cluster.time.until(all(), 600_000);
+  });
 }
 
 /** What a machine holds of a key. */

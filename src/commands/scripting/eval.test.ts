@@ -10,8 +10,7 @@ const TIMEOUT_MS = 20_000;
 
 test('an error has a code, whatever a script has raised', async () => {
   const cluster = new SimCluster({ seed: 1, nodes: 1, partitions: 64 });
-  const all = async () => {
-    assert.ok(await cluster.startAll());
+  await cluster.play(async () => {
     const client = cluster.client();
     const scripts = ['error{}', "error{ok='a'}", 'error{err={}}', 'error{1,2}', "error{err='MINE'}", 'error()'];
     const lines = scripts.map((script) => ['EVAL', script, '0']);
@@ -19,6 +18,5 @@ test('an error has a code, whatever a script has raised', async () => {
     const told = replies.map((r) => JSON.stringify(r).replace(/.*"(\w+(?: \w+)*) script: .*/, '$1'));
     assert.deepEqual(told, [...Array(4).fill('ERR unknown error'), 'MINE', 'ERR nil']);
     client.drop();
-  };
-  await cluster.time.until(all(), 60_000);
+  });
 });

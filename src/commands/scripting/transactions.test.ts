@@ -22,12 +22,9 @@ function play(scene: (cluster: SimCluster, at: Machine, run: Run) => Promise<voi
     client.drop();
     return last.kind === 'ok' ? last.reply : last;
   };
-  const all = async () => {
-    assert.ok(await cluster.startAll());
+  return cluster.play(async () => {
     await scene(cluster, at, run);
-    assert.deepEqual(cluster.problems, []);
-  };
-  return cluster.time.until(all(), 600_000);
+  });
 }
 
 for (const [last, reply] of [

@@ -11,3 +11,8 @@ export interface Verdict {
 export function verdict(checker: string): Verdict {
   return { checker, judged: 0, undecided: 0, problems: [] };
 }
+
+/** All complaints, each with the name of its checker. */
+export function problemsOf(verdicts: readonly Verdict[]): string[] {
+  return verdicts.flatMap((v) => v.problems.map((problem) => `${v.checker}: ${problem}`));
+}

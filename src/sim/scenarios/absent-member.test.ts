@@ -1,10 +1,9 @@
 /** A member that is away holds back the tombstones of which it may have a copy, and no others. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { LEDGER_MS } from '../../cluster/repair/stray-ledger.ts';
 import { REAP_AGE_MS } from '../../cluster/repair/tombstone-gc.ts';
 import type { Machine } from '../cluster.ts';
-import { effort, longTest } from '../effort.ts';
+import { cases, longTest, scaledTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const KEY = 'r0';
@@ -20,7 +19,7 @@ interface Cast {
 /** @param before ends with `away` down. Then KEY is deleted */
 async function play(isReaped: boolean, before: (cast: Cast) => Promise<void>): Promise<void> {
   const s = new Scene({ seed: 1, nodes: 4, partitions: 4, appendfsync: 'always' });
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     const homes = s.cluster.homes(KEY);
     const away = s.cluster.machines.find((m) => !homes.includes(m))!;
     await s.ask(homes[0], 'set', ['SET', KEY, 'first']);
@@ -36,7 +35,6 @@ async function play(isReaped: boolean, before: (cast: Cast) => Promise<void>): P
     );
     assert.ok(homes.filter((m) => s.has(m, own)).length >= 2);
   });
-  for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 }
 
 /** A key that this machine coordinates. */
@@ -78,8 +76,8 @@ const WAYS: Record<string, (cast: Cast) => Promise<unknown>> = {
 
 test('tombstones of other partitions go', () => play(true, async ({ s, away }) => s.cluster.kill(away)));
 
-for (const way of effort(['has stood in'], Object.keys(WAYS)))
-  test(`they stay if it ${way}`, () =>
+for (const way of cases(Object.keys(WAYS).slice(0, 1), Object.keys(WAYS).slice(1)))
+  scaledTest(`they stay if it ${way}`, () =>
     play(false, async (cast) => {
       const { s, homes } = cast;
       await WAYS[way](cast);
@@ -87,7 +85,8 @@ for (const way of effort(['has stood in'], Object.keys(WAYS)))
       s.cluster.resume(homes[1]);
       s.cluster.network.healAll();
       await s.until('the homes meet', () => homes.every((m) => homes.every((x) => s.trusts(m, x))));
-    }));
+    }),
+  );
 
 longTest('they stay if the only node that knew of its copy has started again', () =>
   play(false, async (cast) => {
@@ -100,8 +99,8 @@ longTest('they stay if the only node that knew of its copy has started again', (
   }),
 );
 
-for (const waitMs of effort([], [0, 3 * LEDGER_MS]))
-  test(`they stay if it wrote the key when it reached no home, and handed it to some ${waitMs} ms before`, () =>
+for (const waitMs of [0, 3 * LEDGER_MS])
+  longTest(`they stay if it wrote the key when it reached no home, and handed it to some ${waitMs} ms before`, () =>
     play(false, async (cast) => {
       const { s, homes, away } = cast;
       for (const m of homes.slice(0, 2)) s.cut(away, m);
@@ -113,4 +112,5 @@ for (const waitMs of effort([], [0, 3 * LEDGER_MS]))
       while (!(await shows())) await s.sleep(100);
       await s.sleep(waitMs);
       await dieWithCopy(cast);
-    }));
+    }),
+  );

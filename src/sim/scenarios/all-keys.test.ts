@@ -1,13 +1,13 @@
 /** Commands about all keys return all of them or an error, while nodes pause, die or are suspected. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import type { Machine } from '../cluster.ts';
+import { cases, scaledTest } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const KEYS = 300;
 
-for (const nodes of [3, 5])
-  test(`all keys of ${nodes} nodes are there while one pauses, and when it has died`, async () => {
+for (const nodes of cases([3], [5]))
+  scaledTest(`all keys of ${nodes} nodes are there while one pauses, and when it has died`, async () => {
     const s = new Scene({ seed: 3, nodes, partitions: 64, appendfsync: 'everysec' });
     await s.play(async () => {
       const { cluster } = s;

@@ -14,12 +14,9 @@ async function run(work: (cluster: SimCluster, all: (...command: string[]) => Pr
     }
     return replies;
   };
-  const play = async () => {
-    assert.ok(await cluster.startAll());
+  await cluster.play(async () => {
     await work(cluster, all);
-    assert.deepEqual(cluster.problems, []);
-  };
-  await cluster.time.until(play(), 600_000);
+  });
 }
 
 test('a key past its deadline is not counted, whoever has still to remove it', () =>

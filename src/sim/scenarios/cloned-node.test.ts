@@ -3,9 +3,8 @@
  * way for good; the other, and the clients of all others, notice nothing.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import type { Machine } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { scaledTest, seeds, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const CALM_MS = 15_000;
@@ -25,7 +24,7 @@ function sessionOf(s: Scene, m: Machine): number {
 test('a copy of a node that runs is refused, gives way, and disturbs nobody', async () => {
   const said = new Said();
   const s = new Scene({ seed: 1, nodes: 3, print: said.print });
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     const { cluster } = s;
     const [one, two, three] = cluster.machines;
     const copy = cluster.addMachine();
@@ -58,13 +57,12 @@ test('a copy of a node that runs is refused, gives way, and disturbs nobody', as
     await s.sleep(65_000);
     assert.equal(s.parts(one).bus.setup.twin, null);
   });
-  for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });
 
-for (const seed of effort([1], [1, 2, 3])) {
-  test(`seed ${seed}: of two copies that start at once one remains`, async () => {
+for (const seed of seeds(1, 2)) {
+  scaledTest(`seed ${seed}: of two copies that start at once one remains`, async () => {
     const s = new Scene({ seed, nodes: 4 });
-    const verdicts = await s.play(async () => {
+    await s.play(async () => {
       const { cluster } = s;
       const [one, two, three] = cluster.machines;
       await cluster.stop(one);
@@ -85,6 +83,5 @@ for (const seed of effort([1], [1, 2, 3])) {
       await s.sleep(CALM_MS);
       assert.equal(gone().length, 1);
     });
-    for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
   });
 }

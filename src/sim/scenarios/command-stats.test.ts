@@ -11,15 +11,11 @@ const TIMEOUT_MS = 3000;
 /** Plays on three nodes, by way of the first. Of the keys, some are coordinated by each. */
 async function play(scene: (s: Scene, at: Machine, others: Machine[], client: SimClient) => Promise<void>) {
   const s = new Scene({ seed: 3, nodes: 3, partitions: 64 });
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     const [at, ...others] = s.cluster.machines;
     await scene(s, at, others, s.cluster.client());
     assert.ok(Number(at.server!.routing!.stats.forwarded) > 0);
   });
-  assert.deepEqual(
-    verdicts.flatMap((v) => v.problems),
-    [],
-  );
 }
 
 function callsOf(machine: Machine, name: string): [calls: number, timed: number, failed: number] {

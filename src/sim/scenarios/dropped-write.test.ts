@@ -13,7 +13,7 @@ const FIRST_WRITES = [
 
 test('a first write that is dropped leaves no object and no row', async () => {
   const s = new Scene({ seed: 1, nodes: 3, partitions: 1, settings: [['write-min-nodes', '2']] });
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     const [first, ...others] = s.cluster.homes('string');
     await s.until('it has tenure', () => s.parts(first).repair.tenure[0] === 1);
     for (const other of others) s.cut(first, other);
@@ -28,8 +28,4 @@ test('a first write that is dropped leaves no object and no row', async () => {
     assert.deepEqual(await store.engine.range(0, 0, POSITIONS, 10), []);
     for (const [, key] of FIRST_WRITES) assert.equal(await s.cluster.object(first, key), null, key);
   });
-  assert.deepEqual(
-    verdicts.flatMap((x) => x.problems),
-    [],
-  );
 });

@@ -3,9 +3,8 @@
  * was just written is there, and in the end all nodes hold the same.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { cases, scaledTest } from '../effort.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const LIMIT = 512 * 1024;
@@ -16,8 +15,8 @@ const SECONDS = 8;
 /** For so long nothing that has been written can be among the coldest. */
 const FRESH_MS = 200;
 
-for (const cut of effort([true], [false, true])) {
-  test(`allkeys-lru on three nodes${cut ? ', one of them cut off for a while' : ''}`, async () => {
+for (const cut of cases([true], [false])) {
+  scaledTest(`allkeys-lru on three nodes${cut ? ', one of them cut off for a while' : ''}`, async () => {
     const settings = [
       ['maxmemory', String(LIMIT)],
       ['maxmemory-policy', 'allkeys-lru'],
@@ -51,8 +50,7 @@ for (const cut of effort([true], [false, true])) {
       }
     };
     let most = 0;
-    const scene = async () => {
-      assert.ok(await cluster.startAll(60_000));
+    await cluster.play(async () => {
       const clients = Array.from({ length: WRITERS }, (_, n) => work(machines[n % 3], n));
       const [first, ...others] = machines;
       for (let second = 0; second < SECONDS; second++) {
@@ -72,9 +70,7 @@ for (const cut of effort([true], [false, true])) {
       // a look at everything would push out something
       for (const m of machines) await cluster.ask(m, ['CONFIG', 'SET', 'maxmemory-policy', 'noeviction']);
       await time.sleep(30_000);
-      await check();
-    };
-    const check = async () => {
+
       assert.deepEqual([cluster.problems, wrong.slice(0, 5), wrong.length], [[], [], 0]);
       assert.ok(checked > 2000, `${checked} checked`);
       const evicted = machines.map((m) => m.server!.keys.stats.evicted);
@@ -100,7 +96,6 @@ for (const cut of effort([true], [false, true])) {
       }
       // what could not be deleted during the cut is on disk, and goes a partition at a time
       assert.ok(left > 500 && left < KEYS * (cut ? 0.75 : 0.5), `${left} are left`);
-    };
-    await time.until(scene(), 300_000);
+    });
   });
 }

@@ -1,9 +1,8 @@
 /** Expired keys disappear from all nodes soon, whichever node coordinates them, and leave nothing behind. */
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import type { Machine } from '../cluster.ts';
-import { longTest } from '../effort.ts';
+import { longTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const KEYS = 1800;
@@ -43,7 +42,7 @@ function held(m: Machine): { keys: number; expires: number; inMemory: number } {
 
 longTest('three nodes: keys and fields that live for more than half a minute', async () => {
   const s = new Scene({ seed: 5, nodes: 3, partitions: 16, appendfsync: 'everysec' });
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     await write(s);
     await s.sleep(30_000);
     for (const m of s.cluster.machines) assert.equal(held(m).keys, KEYS + 1);
@@ -57,10 +56,6 @@ longTest('three nodes: keys and fields that live for more than half a minute', a
     await s.sleep(REAPED_MS);
     for (const m of s.cluster.machines) assert.equal(held(m).inMemory, 1);
   });
-  assert.deepEqual(
-    verdicts.flatMap((v) => v.problems),
-    [],
-  );
 });
 
 test('three nodes: the coordinator of some is lost when they fall due', async () => {

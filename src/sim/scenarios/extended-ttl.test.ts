@@ -1,10 +1,9 @@
 /** Sliding sessions in whole clusters: a key lives until its last acknowledged deadline, with its contents. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { LARGE_BYTES } from '../../crdt/core/recent-events.ts';
 import { checkConvergence } from '../checkers/convergence.ts';
 import type { Machine } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { scaledTest, seeds, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 import { SeededRandom } from '../world/random.ts';
 
@@ -75,17 +74,13 @@ function sessions(each: number): Session[] {
 }
 
 async function play(s: Scene, all: readonly Session[], scene: () => Promise<void>): Promise<void> {
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     await scene();
     const differences = async () => checkConvergence(await s.cluster.copies(all.map((x) => x.key))).problems;
     // replicas differ for a moment while a tombstone is reaped
     for (let i = 0; i < 60 && (await differences()).length > 0; i++) await s.sleep(1000);
     assert.deepEqual(await differences(), []);
   });
-  assert.deepEqual(
-    verdicts.flatMap((v) => v.problems),
-    [],
-  );
 }
 
 async function heal(s: Scene): Promise<void> {
@@ -244,9 +239,9 @@ for (const [bytes, areBack] of [
     });
   });
 
-for (let seed = 1; seed <= effort(1, 100); seed++) {
+for (const seed of seeds(1, 5, 100)) {
   const nodes = seed % 2 === 0 ? 5 : 3;
-  test(`sliding sessions on ${nodes} nodes under cuts, dead links and kills, seed ${seed}`, async () => {
+  scaledTest(`sliding sessions on ${nodes} nodes under cuts, dead links and kills, seed ${seed}`, async () => {
     const s = new Scene({ seed, nodes, appendfsync: 'always' });
     const random = new SeededRandom(seed);
     const all = sessions(3);

@@ -16,7 +16,7 @@ const STILL_MS = 6000;
 
 test('a forwarded command is not sent back because it is worked on for long', async () => {
   const s = new Scene({ seed: 1, nodes: 3, partitions: 1 });
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     const coordinator = s.cluster.machines.find((m) => s.parts(m).routes.of(0).coordinator === null)!;
     const other = s.cluster.machines.find((m) => m !== coordinator)!;
     const client = s.cluster.client();
@@ -34,12 +34,11 @@ test('a forwarded command is not sent back because it is worked on for long', as
     assert.ok(s.time.monotonic() - began >= SLICES_MS, 'it has taken long');
     assert.equal(coordinator.server!.routing!.stats.expired, 0);
   });
-  for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });
 
 test('what was answered elsewhere while its node stood still does not run again there', async () => {
   const s = new Scene({ seed: 1, nodes: 3, partitions: 1 });
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     const { machines, network } = s.cluster;
     const coordinator = machines.find((m) => s.parts(m).routes.of(0).coordinator === null)!;
     const other = machines.find((m) => m !== coordinator)!;
@@ -58,12 +57,11 @@ test('what was answered elsewhere while its node stood still does not run again 
     await s.sleep(5000);
     assert.deepEqual(await ask('TYPE', 'key'), { kind: 'ok', reply: 'none' });
   });
-  for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });
 
 test('a reply leaves its node before what was written behind it leaves for anybody', async () => {
   const s = new Scene({ seed: 1, nodes: 3, partitions: 1 });
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     const { machines, network } = s.cluster;
     const coordinator = machines.find((m) => s.parts(m).routes.of(0).coordinator === null)!;
     await s.until('it need not ask for keys first', () => s.parts(coordinator).repair.tenure[0] === 1);
@@ -88,12 +86,11 @@ test('a reply leaves its node before what was written behind it leaves for anybo
     }
     network.onDelivered = noted;
   });
-  for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });
 
 test('what needs the keys of several nodes ends in time on slow links, too, whether it names them or not', async () => {
   const s = new Scene({ seed: 1, nodes: 5 });
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     const { machines, network } = s.cluster;
     network.faults = { ...network.faults, delay: { kind: 'fixed', ms: 100 } };
     const script = 'for i = 1, 8 do redis.call("INCR", "key " .. i) end return redis.call("GET", "key 8")';
@@ -105,12 +102,11 @@ test('what needs the keys of several nodes ends in time on slow links, too, whet
       assert.deepEqual(await ask('SINTERSTORE', 'x', 'y', 'z'), { kind: 'ok', reply: 0 });
     }
   });
-  for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });
 
 test('a subcommand that writes runs once, though its node dies before it has replied', async () => {
   const s = new Scene({ seed: 1, nodes: 3, partitions: 1 });
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     const { machines, network } = s.cluster;
     const coordinator = machines.find((m) => s.parts(m).routes.of(0).coordinator === null)!;
     const other = machines.find((m) => m !== coordinator)!;
@@ -124,12 +120,11 @@ test('a subcommand that writes runs once, though its node dies before it has rep
     s.cluster.kill(coordinator);
     assert.deepEqual(await created, { kind: 'ok', reply: 'OK' });
   });
-  for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });
 
 test('a node that stood still has no command given up whose reply waits to be read', async () => {
   const s = new Scene({ seed: 3, nodes: 3 });
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     const [one] = s.cluster.machines;
     const pairs = (i: number) => Array.from({ length: 8 }, (_, k) => [`m${i}.${k}`, 'x']).flat();
     const asked = Array.from({ length: 8 }, (_, i) =>
@@ -142,7 +137,6 @@ test('a node that stood still has no command given up whose reply waits to be re
     s.cluster.resume(one);
     for (const outcome of await Promise.all(asked)) assert.deepEqual(outcome, { kind: 'ok', reply: 'OK' });
   });
-  for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });
 
 test('a node of the release before coordinates nothing while another home can', async () => {
@@ -171,7 +165,7 @@ test('a node of the release before coordinates nothing while another home can', 
 
 test('a script that a healthy node works on for long is answered, and has run once', async () => {
   const s = new Scene({ seed: 1, nodes: 3, partitions: 64 });
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     const { machines, network } = s.cluster;
     const client = s.cluster.client();
     const ask = (...args: string[]) => client.call(machines[0].address, args, STILL_MS * 5);
@@ -188,12 +182,11 @@ test('a script that a healthy node works on for long is answered, and has run on
     const counted = await ask('MGET', ...Array.from({ length: 300 }, (_, i) => `x${i + 1}`));
     assert.deepEqual(counted, { kind: 'ok', reply: Array.from({ length: 300 }, () => '7') });
   });
-  for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });
 
 test('a script waits for the homes of its keys while all of them are slow', async () => {
   const s = new Scene({ seed: 1, nodes: 5, partitions: 64 });
-  const verdicts = await s.play(async () => {
+  await s.play(async () => {
     const { cluster } = s;
     const homes = cluster.homes('far');
     const [at] = cluster.machines.filter((machine) => !homes.includes(machine));
@@ -205,5 +198,4 @@ test('a script waits for the homes of its keys while all of them are slow', asyn
     for (const home of homes) cluster.resume(home);
     assert.deepEqual(await reply, { kind: 'ok', reply: 42 });
   });
-  for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
 });

@@ -3,9 +3,8 @@
  * its journal is then the only place where the write can be.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import type { Machine } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { scaledTest, seeds } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const WRITES = [
@@ -43,12 +42,12 @@ const ABSENCES: Record<string, Absence> = {
   },
 };
 
-for (const seed of effort([1], [1, 2, 3, 4, 5, 6]))
+for (const seed of seeds(1, 2, 6))
   for (const [absence, arrange] of Object.entries(ABSENCES))
     for (const [name, words] of WRITES)
-      test(`seed ${seed}: ${words[0]} outlives its node when ${absence}`, async () => {
+      scaledTest(`seed ${seed}: ${words[0]} outlives its node when ${absence}`, async () => {
         const scene = new Scene({ seed, nodes: 3, appendfsync: 'everysec' });
-        const verdicts = await scene.play(async () => {
+        await scene.play(async () => {
           const { network } = scene.cluster;
           network.faults = { ...network.faults, delay: { kind: 'fixed', ms: 2 } };
           await scene.sleep(2000);
@@ -59,8 +58,4 @@ for (const seed of effort([1], [1, 2, 3, 4, 5, 6]))
           if (!absence.includes('coordinator')) assert.equal(result, 'ok');
           await scene.sleep(3000);
         });
-        assert.deepEqual(
-          verdicts.flatMap((x) => x.problems),
-          [],
-        );
       });

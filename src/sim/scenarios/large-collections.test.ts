@@ -4,10 +4,9 @@
  * takes long.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { checkConvergence } from '../checkers/convergence.ts';
 import { type ClusterOptions, type Machine, mix, SimCluster } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { cases, scaledTest, seeds, test } from '../effort.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const ITEMS = 5000;
@@ -58,8 +57,7 @@ async function play(
       cluster.resume(machine);
     }
   };
-  const scene = async () => {
-    assert.ok(await cluster.startAll(60_000));
+  await cluster.play(async () => {
     if (misses) cluster.kill(machines[2]);
     for (let n = 0; n < ITEMS; n += PUSHED_AT_ONCE) {
       const items = Array.from({ length: PUSHED_AT_ONCE }, (_, i) => item(`${n + i}`));
@@ -79,24 +77,22 @@ async function play(
     await time.sleep(20_000);
     assert.deepEqual(checkConvergence(await cluster.copies(['l', 'other'])).problems, []);
     bytes = counted;
-  };
-  await time.until(scene(), 120_000);
-  assert.deepEqual(cluster.problems, []);
+  });
   assert.ok(commands > 100, `${commands} commands`);
   return { commands, bytes };
 }
 
 const pushOrPop = (name: string, n: number) => (n % 2 === 0 ? ['RPUSH', 'l', item(name)] : ['LPOP', 'l']);
 
-for (const seed of effort([MISSES], [1, MISSES])) {
-  test(`nodes that stutter tell one another what is missing of a large list (seed ${seed})`, async () => {
+for (const seed of cases([MISSES], [1])) {
+  scaledTest(`nodes that stutter tell one another what is missing of a large list (seed ${seed})`, async () => {
     const { commands, bytes } = await play({ seed }, pushOrPop);
     assert.ok(bytes < commands * BYTES_PER_COMMAND, `${bytes} bytes for ${commands} commands`);
   });
 }
 
-test('a node that has missed all of it gets it once', async () => {
-  for (const seed of effort([1], [1, 2])) {
+scaledTest('a node that has missed all of it gets it once', async () => {
+  for (const seed of seeds(1, 1)) {
     const { commands, bytes } = await play({ seed }, pushOrPop, true);
     const most = commands * BYTES_PER_COMMAND + 1.5 * ITEMS * ITEM_BYTES;
     assert.ok(bytes < most, `${bytes} bytes for ${commands} commands`);

@@ -3,10 +3,9 @@
  * little time; and under any fault a command takes effect once at most.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { SILENT_MS } from '../../cluster/bus/failure-detector.ts';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { cases, scaledTest, seeds } from '../effort.ts';
 import type { Outcome } from '../world/client.ts';
 import { SeededRandom } from '../world/random.ts';
 
@@ -108,8 +107,7 @@ async function run({ seed, nodes, fault, appendfsync, settings }: Run) {
       await cluster.time.sleep(random.next() * 30);
     }
   };
-  const work = async () => {
-    assert.ok(await cluster.startAll());
+  await cluster.play(async () => {
     await cluster.time.sleep(2000);
     const connections = cluster.machines.flatMap((m) => Array.from({ length: CONNECTIONS }, () => connection(m)));
     await cluster.time.sleep(200 + random.next() * 100);
@@ -129,10 +127,8 @@ async function run({ seed, nodes, fault, appendfsync, settings }: Run) {
         assert.equal(outcome.kind, 'ok');
         if (outcome.kind === 'ok') final.set(words[1], outcome.reply);
       }
-    for (const m of cluster.machines) await cluster.stop(m);
-  };
-  await cluster.time.until(work(), 600_000);
-  assert.deepEqual(cluster.problems, []);
+    await cluster.stopAll();
+  });
   return { calls, final, victim };
 }
 
@@ -168,16 +164,17 @@ function tookEffectOnce({ calls, final }: Result, isSerial: boolean): void {
   }
 }
 
-for (const seed of effort([1], [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]))
-  for (const [nodes, appendfsync] of [
-    [3, 'everysec'],
-    [3, 'always'],
-    [5, 'everysec'],
-  ] as const) {
+const SHAPES = [
+  [3, 'everysec'],
+  [3, 'always'],
+  [5, 'everysec'],
+] as const;
+
+for (const seed of seeds(1, 1, 12))
+  for (const [nodes, appendfsync] of cases(SHAPES.slice(0, 1), SHAPES.slice(1))) {
     const where = `seed ${seed}, ${nodes} nodes, ${appendfsync}`;
-    const links = nodes === 3 && appendfsync === 'everysec' ? LINKS : effort(LINKS.slice(0, 1), LINKS);
-    for (const fault of ['pause', 'kill', ...links])
-      test(`${where}: one ${fault} costs no error, and little time`, async () => {
+    for (const fault of ['pause', 'kill', ...LINKS])
+      scaledTest(`${where}: one ${fault} costs no error, and little time`, async () => {
         const result = await run({ seed, nodes, fault, appendfsync });
         const calls = result.calls.filter((c) => LINKS.includes(fault) || c.at !== result.victim);
         assert.deepEqual(
@@ -190,12 +187,12 @@ for (const seed of effort([1], [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]))
         assert.ok(longest <= (LINKS.includes(fault) ? LONGEST_DETOUR_MS : most), `${longest} ms`);
       });
 
-    for (const fault of effort(['isolate and kill'], ['isolate', 'isolate and kill']))
-      test(`${where}: after "${fault}" nothing counts twice`, async () => {
+    for (const fault of ['isolate', 'isolate and kill'])
+      scaledTest(`${where}: after "${fault}" nothing counts twice`, async () => {
         tookEffectOnce(await run({ seed, nodes, fault, appendfsync }), false);
       });
 
-    test(`${where}: with a majority a node that is cut off takes nothing that the others have too`, async () => {
+    scaledTest(`${where}: with a majority a node that is cut off takes nothing that the others have too`, async () => {
       const result = await run({ seed, nodes, fault: 'isolate', appendfsync, settings: [['majority-keys', '*']] });
       tookEffectOnce(result, true);
       const isAnswered = ({ outcome }: Call) => outcome.kind === 'ok' || /may have run/.test(outcome.message);

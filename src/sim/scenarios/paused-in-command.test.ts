@@ -3,9 +3,9 @@
  * When the first goes on, its run must not hide them.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { msOfHlc } from '../../causality/clock.ts';
 import { type Machine, SimCluster } from '../cluster.ts';
+import { scaledTest, seeds } from '../effort.ts';
 
 const STILL_MS = 1000;
 
@@ -22,13 +22,11 @@ function standStillInNextCommand(cluster: SimCluster, machine: Machine): void {
   };
 }
 
-/** With each of these an `INCR` counted on from the overwritten value. */
-for (const seed of [5, 14, 32])
-  test(`a run that is interrupted is not newer than what is written meanwhile (seed ${seed})`, async () => {
+for (const seed of seeds(2, 30))
+  scaledTest(`a run that is interrupted is not newer than what is written meanwhile (seed ${seed})`, async () => {
     const cluster = new SimCluster({ seed, nodes: 3, partitions: 1 });
     const { time, network } = cluster;
-    const scene = async () => {
-      assert.ok(await cluster.startAll(60_000));
+    await cluster.play(async () => {
       network.faults = { ...network.faults, delay: { kind: 'exponential', min: 0.1, mean: 1 } };
       const [first, ...others] = cluster.homes('k');
       const client = cluster.client();
@@ -50,7 +48,5 @@ for (const seed of [5, 14, 32])
       await time.sleep(10_000);
       const { keys } = first.server!;
       assert.ok(msOfHlc(keys.clock.next()) >= Math.floor(first.time!.now()), 'stamps follow the wall clock again');
-    };
-    await time.until(scene(), 120_000);
-    assert.deepEqual(cluster.problems, []);
+    });
   });

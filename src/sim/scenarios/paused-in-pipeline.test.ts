@@ -3,9 +3,8 @@
  * the first goes on at any moment of that. No client gets a wrong result.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { type Machine, mix, SimCluster } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { scaledTest, seeds, test } from '../effort.ts';
 import type { Outcome } from '../world/client.ts';
 import { SeededRandom } from '../world/random.ts';
 
@@ -32,13 +31,10 @@ async function play(seed: number, scene: (c: SimCluster, random: SeededRandom, s
     await time.sleep(fromMs + random.next() * 700);
     cluster.resume(first);
   };
-  const all = async () => {
-    assert.ok(await cluster.startAll(60_000));
+  await cluster.play(async () => {
     network.faults = { ...network.faults, delay: { kind: 'exponential', min: 0.2, mean: DELAYS[seed % 3] } };
     await scene(cluster, random, standStill);
-  };
-  await time.until(all(), 600_000);
-  assert.deepEqual(cluster.problems, []);
+  });
 }
 
 const SCRIPT = "local\tn=redis.call('INCR',KEYS[1])redis.call('RPUSH',KEYS[2],n)return\tn";
@@ -62,8 +58,8 @@ function commandOf(line: string, key: string, n: number): string[] {
   return line.split(' ').map((word, i) => (i === 0 ? word : (words[word] ?? word.replace(/(?<![A-Z])N/, String(n)))));
 }
 
-for (const seed of effort([4, 14, 17, 20, 21, 59], upTo(100)))
-  test(`a connection gets the replies that it would get in a calm cluster (seed ${seed})`, () =>
+for (const seed of seeds(1, 12, 100))
+  scaledTest(`a connection gets the replies that it would get in a calm cluster (seed ${seed})`, () =>
     play(seed, async (cluster, random, standStill) => {
       const [first, ...others] = cluster.homes('k');
       const client = cluster.client();
@@ -86,12 +82,13 @@ for (const seed of effort([4, 14, 17, 20, 21, 59], upTo(100)))
         replies.push(...(await ask(at, key, 30, 36)));
         assert.deepEqual(replies, await ask(first, `calm${round}`, 0, 36), lines.join(', '));
       }
-    }));
+    }),
+  );
 
 const ELEMENTS = 1500;
 
-for (const seed of effort([5, 12], upTo(60)))
-  test(`clients of all nodes get each number and each element once (seed ${seed})`, () =>
+for (const seed of seeds(1, 5, 60))
+  scaledTest(`clients of all nodes get each number and each element once (seed ${seed})`, () =>
     play(seed, async (cluster, random, standStill) => {
       const { time, machines } = cluster;
       await cluster.ask(machines[0], ['RPUSH', 'list', ...upTo(ELEMENTS).map(String)]);
@@ -119,7 +116,8 @@ for (const seed of effort([5, 12], upTo(60)))
         given.sort((a, b) => a - b);
         assert.deepEqual(given, upTo(given.length), line);
       }
-    }));
+    }),
+  );
 
 for (const slow of [0, 1])
   test(`writes that a replica has taken stay when a read before them is compared late (replica ${slow})`, () =>
@@ -144,8 +142,8 @@ for (const slow of [0, 1])
       assert.deepEqual((await early).map(shown), ['1', 2, 3]);
     }));
 
-for (const seed of effort([4, 24, 28], upTo(120)))
-  test(`a plain write that has run twice does not bring back a deleted key (seed ${seed})`, () =>
+for (const seed of seeds(2, 28, 120))
+  scaledTest(`a plain write that has run twice does not bring back a deleted key (seed ${seed})`, () =>
     play(seed, async (cluster) => {
       const { time } = cluster;
       const [first, ...others] = cluster.homes('k');
@@ -159,4 +157,5 @@ for (const seed of effort([4, 24, 28], upTo(120)))
       assert.equal(await call('DEL', 'k'), 1);
       cluster.resume(first);
       for (let n = 1; n <= 10; n++) assert.equal(await call('INCR', 'k'), n);
-    }));
+    }),
+  );

@@ -1,9 +1,8 @@
 /** Pipelines in a cluster: how many round trips they take, and that their commands and messages keep their order. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { Argv } from '../../resp/argv.ts';
 import { type ClusterOptions, type Machine, mix, SimCluster } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { scaledTest, seeds, test } from '../effort.ts';
 import type { Outcome, Reply } from '../world/client.ts';
 import { SeededRandom } from '../world/random.ts';
 
@@ -17,16 +16,13 @@ const TELL = "redis.call('PUBLISH', 'news', ARGV[1]) return redis.call('INCR', K
 async function play(options: Partial<ClusterOptions>, scene: (c: SimCluster) => Promise<void>): Promise<void> {
   const cluster = new SimCluster({ seed: 1, nodes: 3, partitions: 16, ...options });
   const { time, network, machines } = cluster;
-  const all = async () => {
-    assert.ok(await cluster.startAll());
+  await cluster.play(async () => {
     const links = (ms: number) => ({ ...network.faults, delay: { kind: 'fixed' as const, ms } });
     network.faults = links(0);
     for (const a of machines) for (const b of machines) network.setFaults(a.host, b.host, links(1));
     await time.sleep(1000);
     await scene(cluster);
-  };
-  await time.until(all(), 600_000);
-  assert.deepEqual(cluster.problems, []);
+  });
 }
 
 async function send(cluster: SimCluster, at: Machine, commands: string[][]) {
@@ -139,8 +135,8 @@ const MIX = [
   ['MULTI', 'GET K', 'INCR L', 'EXEC'],
 ];
 
-for (const seed of effort([1, 2], upTo(60)))
-  test(`a pipeline gives the replies and messages of its commands one by one (seed ${seed})`, () =>
+for (const seed of seeds(2, 10, 60))
+  scaledTest(`a pipeline gives the replies and messages of its commands one by one (seed ${seed})`, () =>
     play(
       { seed, nodes: [3, 3, 5][seed % 3], settings: [['cluster-coordinators', seed % 3 ? 'each' : 'one']] },
       async (cluster) => {
@@ -174,7 +170,8 @@ for (const seed of effort([1, 2], upTo(60)))
           assert.deepEqual(piped, [single, heard.splice(0)]);
         }
       },
-    ));
+    ),
+  );
 
 test('messages wait for an earlier command that runs again, also when their client is gone', async () => {
   for (const home of [0, 2])

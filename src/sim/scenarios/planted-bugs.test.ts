@@ -4,14 +4,13 @@
  * it is a seed; elsewhere a scene.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { type Break, breaks } from '../../base/planted-bugs.ts';
 import { SILENT_MS } from '../../cluster/bus/failure-detector.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import type { Op } from '../checkers/history.ts';
-import type { Verdict } from '../checkers/verdict.ts';
+import { problemsOf, type Verdict } from '../checkers/verdict.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';
-import { longTest } from '../effort.ts';
+import { longTest, test } from '../effort.ts';
 import { type RunOptions, runSeed } from '../run.ts';
 import { Scene } from '../scene.ts';
 import type { WorkloadOptions } from '../workload.ts';
@@ -37,13 +36,9 @@ async function planted<T>(name: Break, work: () => Promise<T>): Promise<T> {
   }
 }
 
-function problems(verdicts: readonly Verdict[]): string[] {
-  return verdicts.flatMap((v) => v.problems.map((p) => `${v.checker}: ${p}`));
-}
-
 /** With the rule no checker complains of this history; without it each of `checkers` does. */
 async function finds(name: Break, checkers: readonly string[], history: () => Promise<Verdict[]>): Promise<void> {
-  assert.deepEqual(problems(await history()).slice(0, 3), [], 'with the rule in place');
+  assert.deepEqual(problemsOf(await history()).slice(0, 3), [], 'with the rule in place');
   const found = await planted(name, history);
   const named = found.filter((v) => v.problems.length > 0).map((v) => v.checker);
   for (const checker of checkers) assert.ok(named.includes(checker), `${name}: ${named.join(', ') || 'nothing'} found`);
@@ -61,7 +56,7 @@ async function findsAmong(
     const found = await planted(name, history);
     const named = found.filter((v) => v.problems.length > 0).map((v) => v.checker);
     if (!checkers.every((c) => named.includes(c))) continue;
-    assert.deepEqual(problems(await history()).slice(0, 3), [], `seed ${seed} with the rule in place`);
+    assert.deepEqual(problemsOf(await history()).slice(0, 3), [], `seed ${seed} with the rule in place`);
     return;
   }
   assert.fail(`${name}: nothing found with seeds ${seeds.join(', ')}`);
@@ -79,7 +74,7 @@ function scene(
 ): () => Promise<Verdict[]> {
   return () => {
     const s = new Scene({ seed: 1, appendfsync: 'everysec', ...options });
-    return s.play(() => {
+    return s.judge(() => {
       const homes = s.cluster.homes(key);
       return play(s, [...homes, ...s.cluster.machines.filter((m) => !homes.includes(m))]);
     });
@@ -338,7 +333,7 @@ const underWay = (clogMs: number) =>
 test('reaping while a state is under way', () => finds('reapsDespiteFrames', ['nothing undead'], underWay(ROUNDS_MS)));
 
 test('nothing is reaped while a state is on a link that its sender has given up on', async () =>
-  assert.deepEqual(problems(await underWay(7000)()), []));
+  assert.deepEqual(problemsOf(await underWay(7000)()), []));
 
 test('reaping while another node holds a copy', () =>
   finds(
@@ -487,7 +482,7 @@ test('a stray copy is dropped before its owner has the key on disk', async () =>
 });
 
 test('a stray copy stays until its owner has the key on disk, whatever the trees say', async () =>
-  assert.deepEqual(problems(await stray(2, true, 4000)()), []));
+  assert.deepEqual(problemsOf(await stray(2, true, 4000)()), []));
 
 test('rows that each node drops by its own clock', () =>
   finds(

@@ -3,8 +3,8 @@
  * suspect one another, so that several run commands on a key at once; and nobody is told what another has been told.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { type Machine, mix, SimCluster } from '../cluster.ts';
+import { scaledTest, seeds } from '../effort.ts';
 import { SeededRandom } from '../world/random.ts';
 
 /** Longest moment for which a node stands still, and goes on, in ms. */
@@ -13,9 +13,8 @@ const SECONDS = 3;
 const CLIENTS_PER_NODE = 5;
 const KEYS = 3;
 
-/** Each of these had two clients with the same number. */
-for (const seed of [104, 117, 120, 144, 155]) {
-  test(`each number is given once while nodes stutter (seed ${seed})`, async () => {
+for (const seed of seeds(1, 8)) {
+  scaledTest(`each number is given once while nodes stutter (seed ${seed})`, async () => {
     const cluster = new SimCluster({ seed, nodes: 3, partitions: 64 });
     const { time, machines, network } = cluster;
     const random = new SeededRandom(mix(seed, 9));
@@ -42,17 +41,14 @@ for (const seed of [104, 117, 120, 144, 155]) {
         cluster.resume(machine);
       }
     };
-    const scene = async () => {
-      assert.ok(await cluster.startAll(60_000));
+    await cluster.play(async () => {
       network.faults = { ...network.faults, delay: { kind: 'exponential', min: 0.2, mean: 10 } };
       const clients = machines.flatMap((m) => Array.from({ length: CLIENTS_PER_NODE }, () => count(m)));
       const all = [...clients, ...machines.map(stutter)];
       await time.sleep(SECONDS * 1000);
       stopping = true;
       await Promise.all(all);
-    };
-    await time.until(scene(), 120_000);
-    assert.deepEqual(cluster.problems, []);
+    });
     assert.ok(given.size > 50, `${given.size} numbers given`);
     assert.deepEqual(twice, []);
   });

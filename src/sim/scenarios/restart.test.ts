@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Pods } from '../pods.ts';
+import { Scene } from '../scene.ts';
 import { SiteScene } from '../site-scene.ts';
 
 const MAKERS = [['SET', 'v'], ['HSET', 'f', 'v'], ['SADD', 'm'], ['INCR']];
@@ -77,5 +78,22 @@ test('a site of one node that starts slowly deletes no key', async () => {
     await s.ready();
     await s.time.sleep(SPREAD_MS);
     await s.expectEverywhere(KEYS.length, 'EXISTS', ...KEYS);
+  });
+});
+
+test('a replay keeps what an overwrite has covered, or the old value would come back from a replica that missed it', async () => {
+  const s = new Scene({ seed: 1, nodes: 3, partitions: 1, appendfsync: 'always' });
+  await s.play(async () => {
+    const [first, second, third] = s.cluster.homes('r0');
+    await s.ask(first, 'set', ['SET', 'r0', 'old']);
+    await s.sleep(1000);
+    s.cluster.kill(first);
+    await s.ask(second, 'set', ['SET', 'r0', 'new']);
+    // only their journals have it
+    for (const m of [second, third]) s.cluster.kill(m);
+    await Promise.all([second, third].map((m) => s.cluster.start(m)));
+    await s.cluster.start(first);
+    assert.ok(await s.cluster.ready(60_000));
+    for (const m of [first, second, third]) assert.deepEqual((await s.ask(m, 'dget', ['DGET', 'r0'])).values, ['new']);
   });
 });

@@ -1,9 +1,8 @@
 /** In a large cluster most idle peers get no heartbeats, and failures are noticed all the same. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { TURN_MS, WATCH_MS } from '../../cluster/bus/watch-list.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';
-import { effort, longTest } from '../effort.ts';
+import { effort, longTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const NODES = effort(9, 24);
@@ -11,14 +10,11 @@ const NODES = effort(9, 24);
 /** Plays a scene on a cluster that has come to rest. Its machines are given in the order of their ids. */
 async function play(scene: (s: Scene, around: Machine[]) => Promise<void>, tamper?: ClusterOptions['tamper']) {
   const s = new Scene({ seed: 1, nodes: NODES, tamper });
-  const work = async () => {
-    assert.ok(await s.cluster.startAll());
+  await s.cluster.play(async () => {
     await s.sleep(WATCH_MS + 2000);
     const around = [...s.cluster.machines].sort((a, b) => (a.server!.nodeId < b.server!.nodeId ? -1 : 1));
     await scene(s, around);
-    assert.deepEqual(s.cluster.problems, []);
-  };
-  await s.time.until(work(), 600_000);
+  });
 }
 
 const linkOf = (s: Scene, from: Machine, to: Machine) => s.parts(from).bus.link(to.server!.nodeId)!;

@@ -1,9 +1,8 @@
 /** With `cluster-enabled`, what the masters of a client's map list adds up to all keys, or the client gets an error. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { slotOf } from '../../ring/slots.ts';
 import type { Machine } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { cases, scaledTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 import type { SimClient } from '../world/client.ts';
 
@@ -78,11 +77,14 @@ async function back(s: Scene, machine: Machine): Promise<void> {
 }
 
 // above 10,000 keys a node does not walk them to count
-for (const [nodes, keys] of [
-  [3, 10_501],
-  [5, effort(501, 10_501)],
-])
-  test(`old and new maps of ${nodes} nodes count ${keys} keys exactly`, () =>
+for (const [nodes, keys] of cases(
+  [[5, 501]],
+  [
+    [3, 10_501],
+    [5, 10_501],
+  ],
+))
+  scaledTest(`old and new maps of ${nodes} nodes count ${keys} keys exactly`, () =>
     play(nodes, keys, async (s, client) => {
       const { machines } = s.cluster;
       const [first, second] = machines;
@@ -98,7 +100,8 @@ for (const [nodes, keys] of [
       await client.expect(old, keys + 199, 'the old map');
       assert.deepEqual(await client.map(second), machines);
       await client.expect(machines, keys + 199, 'a new map');
-    }));
+    }),
+  );
 
 test('a node lists its own slots until one is missed, and the keys of its hash tags always', () =>
   play(3, 300, async (s, client) => {

@@ -1,8 +1,7 @@
 /** Linked sites while they change: one is forgotten, two clusters of one merge, a cut ends under load, a fault lasts. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import type { Machine } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { cases, scaledTest, seeds, test } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 
 test('what a forgotten site had sent to one site only is not missing in another that is in step', () => {
@@ -20,8 +19,8 @@ test('what a forgotten site had sent to one site only is not missing in another 
   });
 });
 
-for (let seed = 1; seed <= effort(1, 10); seed++)
-  test(`clients of hot keys get no error and no wait while a resync brings them (seed ${seed})`, () => {
+for (const seed of seeds(1, 2, 10))
+  scaledTest(`clients of hot keys get no error and no wait while a resync brings them (seed ${seed})`, () => {
     const s = new SiteScene({ seed, sizes: [3, 1], appendfsync: seed % 2 === 0 ? 'always' : 'everysec' });
     const [a, b] = s.sites;
     const commands = (i: number) => [
@@ -101,8 +100,8 @@ const LASTING: Record<string, (s: SiteScene, machine: Machine, next: Machine) =>
 };
 
 for (const [name, bring] of Object.entries(LASTING))
-  for (const at of effort(name.startsWith('only') ? [0, 1] : [0], [0, 1, 2]))
-    test(`all keys cross while ${name} (node ${at})`, () => {
+  for (const at of cases([0], [1, 2]))
+    scaledTest(`all keys cross while ${name} (node ${at})`, () => {
       const s = new SiteScene({ seed: 1, sizes: [3, 1] });
       const [a, b] = s.sites;
       const [machine, next, third] = [0, 1, 2].map((i) => a.machines[(at + i) % 3]);

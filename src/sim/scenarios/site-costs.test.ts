@@ -1,8 +1,7 @@
 /** Keys that two sites write stay small, however long that goes on. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { slotOf } from '../../ring/slots.ts';
-import { effort } from '../effort.ts';
+import { cases, effort, scaledTest } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 
 const WINDOWS = effort(90, 3000);
@@ -30,8 +29,8 @@ function sizeOf(s: SiteScene): number {
 }
 
 for (const [name, { reset, step, read }] of Object.entries(LIMITERS))
-  for (const lateMs of effort([30], [0, 30, 60, 140]))
-    test(`a limiter that two sites reset by ${name}, ${lateMs} ms apart, does not grow and counts right`, () => {
+  for (const lateMs of cases([30], [0, 60, 140]))
+    scaledTest(`a limiter that two sites reset by ${name}, ${lateMs} ms apart, does not grow and counts right`, () => {
       const s = new SiteScene({ seed: 1, sizes: [1, 1] });
       const inBoth = (lines: string[]) =>
         Promise.all(

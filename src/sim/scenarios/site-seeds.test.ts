@@ -1,9 +1,9 @@
 /** Several sites under random faults. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { op } from '../checkers/history.ts';
 import { checkConfirmed, checkInStep, checkLocal } from '../checkers/sites.ts';
-import { effort } from '../effort.ts';
+import { problemsOf } from '../checkers/verdict.ts';
+import { scaledTest, seeds, test } from '../effort.ts';
 import { FAULTS, type Fault, SITE_FAULTS } from '../nemesis.ts';
 import { runSeed } from '../run.ts';
 
@@ -18,25 +18,24 @@ const SPARSE = {
 };
 
 function holds(seed: number, nodes: number[], seconds: number, faults: readonly Fault[], judges: string[]): void {
-  test(`sites of ${nodes.join('+')} nodes, seed ${seed}, ${faults.length} kinds of faults`, async () => {
+  scaledTest(`sites of ${nodes.join('+')} nodes, seed ${seed}, ${faults.length} kinds of faults`, async () => {
     const { verdicts } = await runSeed({ seed, nodes, seconds, faults, workload: SPARSE });
-    assert.deepEqual(verdicts.flatMap((v) => v.problems.map((p) => `${v.checker}: ${p}`)).slice(0, 3), []);
+    assert.deepEqual(problemsOf(verdicts).slice(0, 3), []);
     for (const name of judges) assert.ok(verdicts.find((v) => v.checker === name)!.judged > 0, name);
   });
 }
 
-for (let seed = 1; seed <= effort(1, 8); seed++) {
+for (const seed of seeds(1, 2, 8)) {
   holds(seed, [3, 1], 10, ['site-cut', 'thin'], ['in step', 'confirmed', 'local', 'isolation when calm']);
   holds(seed, [1, 1, 1], 15, ['site-cut', 'site-lost', 'kill', 'address'], ['in step', 'nothing lost']);
-  for (const nodes of effort(
-    [],
-    [
-      [3, 3],
-      [5, 1, 1],
-    ],
-  ))
-    holds(seed, nodes, 40, [...FAULTS, ...SITE_FAULTS], ['convergence']);
 }
+
+for (const seed of seeds(0, 1, 8))
+  for (const nodes of [
+    [3, 3],
+    [5, 1, 1],
+  ])
+    holds(seed, nodes, 40, [...FAULTS, ...SITE_FAULTS], ['convergence']);
 
 test('the checkers of sites complain', () => {
   const site = (...states: string[]) =>

@@ -1,23 +1,22 @@
 /** Linked sites: each answers by itself, and all come to hold the same keys. */
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
-import { effort } from '../effort.ts';
+import { cases, scaledTest } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 
-const SHAPES = [
-  [1, 1],
-  [3, 3],
-  [5, 1, 1],
-];
-
-/** For stories that take minutes of simulated time. */
-const FEW_SHAPES = effort([[3, 1]], SHAPES);
+const SHAPES = cases(
+  [[3, 1]],
+  [
+    [1, 1],
+    [3, 3],
+    [5, 1, 1],
+  ],
+);
 
 /** A test for each shape, on sites that are in step. */
 function story(name: string, tell: (s: SiteScene) => Promise<void>, shapes = SHAPES, settings: string[][] = []): void {
   for (const sizes of shapes)
-    test(`${sizes.join('+')} nodes: ${name}`, () => {
+    scaledTest(`${sizes.join('+')} nodes: ${name}`, () => {
       const s = new SiteScene({ seed: 1, sizes, settings });
       return s.play(async () => {
         await s.startAll();
@@ -55,99 +54,83 @@ story('commands answer at local speed, and each write crosses each link once', a
   assert.equal(exchanged(), before);
 });
 
-story(
-  'after a long cut counters add up, deleted keys stay deleted, and both carts show',
-  async (s) => {
-    const [a, b] = s.sites;
-    await s.call(a, 'MSET', 'gone', 'x', 'cart', 'book');
-    await s.call(a, 'HSET', 'big', ...Array.from({ length: 6000 }, (_, i) => `item ${i}`));
+story('after a long cut counters add up, deleted keys stay deleted, and both carts show', async (s) => {
+  const [a, b] = s.sites;
+  await s.call(a, 'MSET', 'gone', 'x', 'cart', 'book');
+  await s.call(a, 'HSET', 'big', ...Array.from({ length: 6000 }, (_, i) => `item ${i}`));
+  await s.ready();
+  s.cut(b);
+  await s.call(a, 'DEL', 'gone');
+  await s.call(b, 'SET', 'long', 'x'.repeat(1 << 20));
+  await s.call(b, 'HDEL', 'big', 'item 0');
+  for (const [i, site] of [a, b].entries()) {
+    await s.call(site, 'INCRBY', 'count', 5 + i);
+    await s.call(site, 'SET', 'cart', ['pen', 'cup'][i]);
+  }
+  await s.time.sleep(120_000);
+  assert.equal(a.machines[0].server!.sites!.status().find((x) => x.name === 'b')!.state, 'unreachable');
+  assert.ok(a.machines[0].server!.sites!.status().find((x) => x.name === 'b')!.lagMs >= 100_000);
+  await s.heal();
+  await s.expectEverywhere('11', 'GET', 'count');
+  await s.expectEverywhere(0, 'EXISTS', 'gone');
+  await s.expectEverywhere(1 << 20, 'STRLEN', 'long');
+  await s.expectEverywhere(2999, 'HLEN', 'big');
+  const [token, carts] = (await s.call(a, 'DGET', 'cart')) as [string, string[]];
+  assert.deepEqual(carts, ['cup', 'pen']);
+  assert.match(String(await s.call(b, 'DSET', 'cart', 'both', 'CONTEXT', token)), /^g1\./, 'a token holds in any site');
+  await s.ready();
+  assert.deepEqual(((await s.call(a, 'DGET', 'cart')) as unknown[])[1], ['both']);
+});
+
+story('a session that one site keeps alive stays, and one that nobody does is removed everywhere', async (s) => {
+  const [a, b] = s.sites;
+  const names = Array.from({ length: 12 }, (_, i) => `session${i}`);
+  for (const key of [...names, 'idle']) {
+    await s.call(a, 'HSET', key, ...Array.from({ length: 600 }, (_, i) => `item ${i}`));
+    await s.call(a, 'EXPIRE', key, 10);
+  }
+  await s.ready();
+  s.cut(b);
+  for (const key of names) assert.equal(await s.call(b, 'EXPIRE', key, 3600), 1);
+  await s.time.sleep(40_000);
+  assert.equal(await s.call(a, 'EXISTS', ...names), 0);
+  assert.equal(await s.call(a, 'DBSIZE'), 0);
+  assert.equal(await s.call(a, 'EVAL', 'return redis.call("dbsize")', 0), 0);
+  const expired = () => sum(s, (server) => server.keys.stats.expired);
+  assert.equal(expired(), 0, 'nobody removes what a site that is cut off may have extended');
+  await s.heal();
+  for (const key of names) await s.expectEverywhere(300, 'HLEN', key);
+  await s.time.sleep(5000);
+  assert.equal(expired(), 1);
+  await s.expectEverywhere(0, 'EXISTS', 'idle');
+});
+
+story('tombstones wait for a site that is away, and go when it is back or forgotten', async (s) => {
+  const [a, b] = s.sites;
+  const keys = Array.from({ length: 20 }, (_, i) => `k${i}`);
+  const held = async (site: typeof a) =>
+    [...(await site.copies(keys)).values()].flat().filter((copy) => copy.context).length;
+  const deleteInCut = async () => {
+    for (const key of keys) await s.call(a, 'SET', key, 'x');
     await s.ready();
     s.cut(b);
-    await s.call(a, 'DEL', 'gone');
-    await s.call(b, 'SET', 'long', 'x'.repeat(1 << 20));
-    await s.call(b, 'HDEL', 'big', 'item 0');
-    for (const [i, site] of [a, b].entries()) {
-      await s.call(site, 'INCRBY', 'count', 5 + i);
-      await s.call(site, 'SET', 'cart', ['pen', 'cup'][i]);
-    }
-    await s.time.sleep(120_000);
-    assert.equal(a.machines[0].server!.sites!.status().find((x) => x.name === 'b')!.state, 'unreachable');
-    assert.ok(a.machines[0].server!.sites!.status().find((x) => x.name === 'b')!.lagMs >= 100_000);
-    await s.heal();
-    await s.expectEverywhere('11', 'GET', 'count');
-    await s.expectEverywhere(0, 'EXISTS', 'gone');
-    await s.expectEverywhere(1 << 20, 'STRLEN', 'long');
-    await s.expectEverywhere(2999, 'HLEN', 'big');
-    const [token, carts] = (await s.call(a, 'DGET', 'cart')) as [string, string[]];
-    assert.deepEqual(carts, ['cup', 'pen']);
-    assert.match(
-      String(await s.call(b, 'DSET', 'cart', 'both', 'CONTEXT', token)),
-      /^g1\./,
-      'a token holds in any site',
-    );
-    await s.ready();
-    assert.deepEqual(((await s.call(a, 'DGET', 'cart')) as unknown[])[1], ['both']);
-  },
-  FEW_SHAPES,
-);
-
-story(
-  'a session that one site keeps alive stays, and one that nobody does is removed everywhere',
-  async (s) => {
-    const [a, b] = s.sites;
-    const names = Array.from({ length: 12 }, (_, i) => `session${i}`);
-    for (const key of [...names, 'idle']) {
-      await s.call(a, 'HSET', key, ...Array.from({ length: 600 }, (_, i) => `item ${i}`));
-      await s.call(a, 'EXPIRE', key, 10);
-    }
-    await s.ready();
-    s.cut(b);
-    for (const key of names) assert.equal(await s.call(b, 'EXPIRE', key, 3600), 1);
-    await s.time.sleep(40_000);
-    assert.equal(await s.call(a, 'EXISTS', ...names), 0);
-    assert.equal(await s.call(a, 'DBSIZE'), 0);
-    assert.equal(await s.call(a, 'EVAL', 'return redis.call("dbsize")', 0), 0);
-    const expired = () => sum(s, (server) => server.keys.stats.expired);
-    assert.equal(expired(), 0, 'nobody removes what a site that is cut off may have extended');
-    await s.heal();
-    for (const key of names) await s.expectEverywhere(300, 'HLEN', key);
-    await s.time.sleep(5000);
-    assert.equal(expired(), 1);
-    await s.expectEverywhere(0, 'EXISTS', 'idle');
-  },
-  FEW_SHAPES,
-);
-
-story(
-  'tombstones wait for a site that is away, and go when it is back or forgotten',
-  async (s) => {
-    const [a, b] = s.sites;
-    const keys = Array.from({ length: 20 }, (_, i) => `k${i}`);
-    const held = async (site: typeof a) =>
-      [...(await site.copies(keys)).values()].flat().filter((copy) => copy.context).length;
-    const deleteInCut = async () => {
-      for (const key of keys) await s.call(a, 'SET', key, 'x');
-      await s.ready();
-      s.cut(b);
-      for (const key of keys) await s.call(a, 'DEL', key);
-      await s.time.sleep(90_000);
-      assert.equal(await held(a), keys.length * a.n);
-    };
-    await deleteInCut();
-    await s.heal();
-    await s.until('no tombstone is left', async () => (await held(a)) + (await held(b)) === 0, 200_000);
-    await s.expectEverywhere(0, 'EXISTS', ...keys);
-    await deleteInCut();
-    assert.equal(await s.call(a, 'DYNAMO', 'SITES', 'FORGET', 'b'), 'OK');
-    await s.until('no tombstone is left', async () => (await held(a)) === 0, 200_000);
-    s.network.healAll();
-    await s.restart(a);
-    await s.time.sleep(15_000);
-    assert.equal(await s.call(a, 'EXISTS', ...keys), 0, 'a forgotten site brings nothing back');
-    assert.match(String(await s.call(b, 'DYNAMO', 'SITES')), /refused.*site b is forgotten/);
-  },
-  FEW_SHAPES,
-);
+    for (const key of keys) await s.call(a, 'DEL', key);
+    await s.time.sleep(90_000);
+    assert.equal(await held(a), keys.length * a.n);
+  };
+  await deleteInCut();
+  await s.heal();
+  await s.until('no tombstone is left', async () => (await held(a)) + (await held(b)) === 0, 200_000);
+  await s.expectEverywhere(0, 'EXISTS', ...keys);
+  await deleteInCut();
+  assert.equal(await s.call(a, 'DYNAMO', 'SITES', 'FORGET', 'b'), 'OK');
+  await s.until('no tombstone is left', async () => (await held(a)) === 0, 200_000);
+  s.network.healAll();
+  await s.restart(a);
+  await s.time.sleep(15_000);
+  assert.equal(await s.call(a, 'EXISTS', ...keys), 0, 'a forgotten site brings nothing back');
+  assert.match(String(await s.call(b, 'DYNAMO', 'SITES')), /refused.*site b is forgotten/);
+});
 
 story('a flush reaches all sites, and later writes of others stay', async (s) => {
   const [a, b] = s.sites;
@@ -277,7 +260,7 @@ story(
     assert.match(String(await s.call(a.machines.at(-1)!, 'LPOP', 'jobs:1')), /^-READONLY/);
     assert.match(String(await s.call(a, 'CONFIG', 'SET', 'site-owner', 'jobs:*')), /^-ERR .*pairs/);
   },
-  SHAPES.slice(0, 2),
+  SHAPES.filter((sizes) => sizes.length === 2),
   [
     ['site-owner', 'jobs:b:*', 'b'],
     ['site-owner', 'jobs:*', 'a'],

@@ -1,8 +1,7 @@
 /** Deleted keys leave nothing behind in a cluster: whatever their type, however busy it is, and from disk too. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { REAP_AGE_MS } from '../../cluster/repair/tombstone-gc.ts';
-import { effort, longTest } from '../effort.ts';
+import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 import { CALM } from '../world/network.ts';
 
@@ -13,7 +12,7 @@ MAKERS.push('XADD % * f v', 'PFADD % e', 'SETBIT % 100000 1');
 
 async function play(scene: (s: Scene, call: (line: string) => Promise<unknown>) => Promise<void>): Promise<void> {
   const s = new Scene({ seed: 3, nodes: 3, partitions: 1, appendfsync: 'everysec' });
-  const verdicts = await s.play(() => {
+  await s.play(() => {
     const client = s.cluster.client();
     return scene(s, async (line) => {
       const outcome = await client.call(s.cluster.machines[0].address, line.split(' '), 8000);
@@ -21,10 +20,6 @@ async function play(scene: (s: Scene, call: (line: string) => Promise<unknown>) 
       return outcome.reply;
     });
   });
-  assert.deepEqual(
-    verdicts.flatMap((v) => v.problems),
-    [],
-  );
 }
 
 async function makeAndDelete(call: (line: string) => Promise<unknown>, count: number): Promise<void> {
@@ -99,10 +94,10 @@ for (const reset of ['DEL n', 'SET n 0', 'PEXPIRE n 1'])
       assert.deepEqual(sizes[39], sizes[9]);
     }));
 
-for (let seed = 1; seed <= effort(1, 20); seed++)
-  test(`seed ${seed}: counters begin again at 0 while they are being reaped`, async () => {
+for (const seed of seeds(1, 3, 20))
+  scaledTest(`seed ${seed}: counters begin again at 0 while they are being reaped`, async () => {
     const s = new Scene({ seed, nodes: seed % 2 === 0 ? 3 : 5, partitions: 1, appendfsync: 'everysec' });
-    const verdicts = await s.play(async () => {
+    await s.play(async () => {
       const { machines } = s.cluster;
       const count = async (i: number) => {
         const client = s.cluster.client();
@@ -123,8 +118,4 @@ for (let seed = 1; seed <= effort(1, 20); seed++)
       assert.deepEqual((await rows(s)).flat(), []);
       for (const m of machines) assert.equal(s.parts(m).repair.stats.damaged, 0);
     });
-    assert.deepEqual(
-      verdicts.flatMap((v) => v.problems),
-      [],
-    );
   });

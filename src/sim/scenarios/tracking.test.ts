@@ -3,10 +3,9 @@
  * than a message takes, and whatever has happened, nobody has one for good.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { CachingClient } from '../caching-client.ts';
 import { SimCluster } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { cases, scaledTest } from '../effort.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const KEYS = 16;
@@ -22,14 +21,8 @@ const readOf = (i: number) => (i % 2 === 0 ? ['GET', `r${i}`] : ['HGET', `r${i}`
 const writeOf = (i: number, value: number) =>
   i % 2 === 0 ? ['SET', `r${i}`, String(value)] : ['HSET', `r${i}`, 'f', String(value)];
 
-for (const [nodes, seed] of effort(
-  [[3, 2]],
-  [
-    [3, 2],
-    [5, 3],
-  ],
-))
-  test(`${nodes} nodes, seed ${seed}: no client that caches keeps an old value`, async () => {
+for (const [nodes, seed] of cases([[3, 2]], [[5, 3]]))
+  scaledTest(`${nodes} nodes, seed ${seed}: no client that caches keeps an old value`, async () => {
     const cluster = new SimCluster({ seed, nodes, partitions: 32 });
     const { machines, network, time } = cluster;
     const random = new SeededRandom(seed);
@@ -88,18 +81,15 @@ for (const [nodes, seed] of effort(
             problems.push(`node ${client.machine.index} keeps ${value} of ${key}, it is ${now.reply}`);
         }
     };
-    const work = async () => {
-      assert.ok(await cluster.startAll(), cluster.unready() ?? '');
+    await cluster.play(async () => {
       const loops = [...written.keys()].map(write).concat(clients.map(read));
       await time.sleep(CALM_MS);
       isCalm = false;
       for (let n = 0; n < FAULTS; n++) await strike();
       isOver = true;
       await Promise.all(loops);
-      for (const m of machines) await cluster.stop(m);
-    };
-    await time.until(work(), 600_000);
+      await cluster.stopAll();
+    });
     assert.deepEqual(problems.slice(0, 5), []);
-    assert.deepEqual(cluster.problems, []);
     assert.ok(clients.every((client) => client.hits > 100));
   });

@@ -3,9 +3,8 @@
  * is the simulator's, so what is measured is who waits for whom, and not this machine.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { cases, scaledTest } from '../effort.ts';
 
 const SECONDS = 3;
 const FIRST_WAIT_MS = 600;
@@ -22,8 +21,8 @@ const SCENES = [
   ['five nodes cut into three and two', 5, 2, false],
 ] as const;
 
-for (const [what, nodes, away, paused] of SCENES.slice(0, effort(2, SCENES.length))) {
-  test(`${what}: clients wait for a moment, and then no longer than before`, async () => {
+for (const [what, nodes, away, paused] of cases(SCENES.slice(0, 1), SCENES.slice(1))) {
+  scaledTest(`${what}: clients wait for a moment, and then no longer than before`, async () => {
     const cluster = new SimCluster({ seed: 1, nodes, partitions: 64 });
     const { time, machines, network } = cluster;
     const [few, many] = [machines.slice(0, away), machines.slice(away)];
@@ -50,8 +49,7 @@ for (const [what, nodes, away, paused] of SCENES.slice(0, effort(2, SCENES.lengt
         if (kind === 'ok' || nowMs - askedMs > LATER_P99_MS) waits[second].push(nowMs - askedMs);
       }
     };
-    const scene = async () => {
-      assert.ok(await cluster.startAll(60_000));
+    await cluster.play(async () => {
       await time.sleep(1000);
       startMs = time.monotonic();
       const clients = [...(paused ? [] : few.map((m) => work('few', m))), ...many.map((m) => work('many', m))];
@@ -69,9 +67,7 @@ for (const [what, nodes, away, paused] of SCENES.slice(0, effort(2, SCENES.lengt
       await time.sleep(SECONDS * 1000);
       stopping = true;
       await Promise.all(clients);
-    };
-    await time.until(scene(), 120_000);
-    assert.deepEqual(cluster.problems, []);
+    });
     for (const [side, [calm, first, ...later]] of sides) {
       const longest = sorted(first).at(-1)!;
       assert.ok(longest <= FIRST_WAIT_MS, `${side}: a wait of ${longest.toFixed(0)} ms`);

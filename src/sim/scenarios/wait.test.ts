@@ -20,13 +20,10 @@ async function play(nodes: number, steps: (s: Scene, connect: (at: Machine) => S
       return (outcomes.at(-1) as { reply: Reply }).reply;
     };
   };
-  const work = async () => {
-    assert.ok(await s.cluster.startAll());
+  await s.cluster.play(async () => {
     await s.sleep(1000);
     await steps(s, connect);
-  };
-  await s.time.until(work(), 600_000);
-  assert.deepEqual(s.cluster.problems, []);
+  });
 }
 
 /** The reply, and whether it came within so many ms. */

@@ -17,13 +17,10 @@ async function play(
     const outcome = await cluster.client().call(at.address, args, 8000);
     return outcome.kind === 'ok' ? outcome.reply : outcome.message;
   };
-  const work = async () => {
-    assert.ok(await cluster.startAll(60_000));
+  await cluster.play(async () => {
     await cluster.time.sleep(2000);
     await scene(cluster, cluster.homes('k'), call);
-  };
-  await cluster.time.until(work(), 120_000);
-  assert.deepEqual(cluster.problems, []);
+  });
 }
 
 test('a write that the replicas have taken stands, though a later one of its tick is refused', () =>

@@ -33,6 +33,8 @@ class Due implements Timer {
 const START_MS = 1_780_000_000_000;
 /** So many steps in a row before the real event loop has its turn (signals, the test runner's timers). */
 const STEPS_A_TURN = 4096;
+/** Work that is not done after so many steps of `during` hangs. */
+const MOST_STEPS = 10_000;
 /** A heap with more cancelled timers than this, and than live ones, is swept. */
 const SWEEP_AT = 1024;
 
@@ -88,6 +90,34 @@ export class VirtualTime implements Clock, Timers {
     await this.pump(this.ms + limitMs, () => settled);
     if (!settled) throw new Error(`not done after ${limitMs} ms of virtual time`);
     return work;
+  }
+
+  /** Like `until`, in whole steps of time: what falls due within the last one has run too. */
+  async during<T>(work: Promise<T>, stepMs = 1): Promise<T> {
+    let isSettled = false;
+    const end = () => {
+      isSettled = true;
+    };
+    work.then(end, end);
+    for (let steps = 0; !isSettled; steps++) {
+      if (steps === MOST_STEPS) throw new Error(`not done after ${steps * stepMs} ms of virtual time`);
+      await this.advance(stepMs);
+    }
+    return work;
+  }
+
+  /** Resolves when something is true, which is asked every `everyMs`. Throws if it is not within `limitMs`. */
+  async waitFor(
+    what: string | (() => string),
+    is: () => boolean | Promise<boolean>,
+    limitMs: number,
+    everyMs: number,
+  ): Promise<void> {
+    const end = this.ms + limitMs;
+    while (!(await is())) {
+      if (this.ms >= end) throw new Error(`it never came to this: ${typeof what === 'string' ? what : what()}`);
+      await this.sleep(everyMs);
+    }
   }
 
   // ------------------------------------------------------------------ the loop

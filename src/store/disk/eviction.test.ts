@@ -53,14 +53,8 @@ class Cache {
     this.store.keyCache.eviction.setRules({ policy, samples, isLimited: true, logFactor: 10, decayMinutes: 1 });
   }
 
-  async during<T>(work: Promise<T>): Promise<T> {
-    let over = false;
-    const end = () => {
-      over = true;
-    };
-    work.then(end, end);
-    while (!over) await this.time.advance(10);
-    return work;
+  during<T>(work: Promise<T>): Promise<T> {
+    return this.time.during(work, 10);
   }
 
   get db() {

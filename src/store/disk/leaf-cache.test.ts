@@ -3,7 +3,6 @@
  * as from a server that has everything, and damage.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { addHash } from '../../base/hash.ts';
 import { hashEntry } from '../../crdt/core/entry.ts';
 import type { EntryRow } from '../../ports/engine.ts';
@@ -11,7 +10,7 @@ import { positionOf } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { checkConvergence } from '../../sim/checkers/convergence.ts';
 import { type Machine, SimCluster } from '../../sim/cluster.ts';
-import { effort } from '../../sim/effort.ts';
+import { effort, scaledTest, seeds, test } from '../../sim/effort.ts';
 import type { Reply } from '../../sim/world/client.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { DIRECTORY, ITEMS, isLeafRow } from './leaf-rows.ts';
@@ -216,11 +215,8 @@ const comparable = (lines: readonly string[], replies: Reply[]) =>
   replies.map((reply, i) => (lines[i] === WHOLE[0] ? (reply as string[]).toSorted() : reply));
 
 for (const nodes of [1, 3])
-  for (const seed of effort(
-    [nodes],
-    Array.from({ length: 12 }, (_, i) => i + 1),
-  ))
-    test(`with little memory clients see the same as with much (${nodes} nodes, seed ${seed})`, async () => {
+  for (const seed of seeds(1, 2, 12))
+    scaledTest(`with little memory clients see the same as with much (${nodes} nodes, seed ${seed})`, async () => {
       const small = new Scene(seed, nodes);
       const ample = new Scene(seed, 1, small);
       const { cluster } = small;

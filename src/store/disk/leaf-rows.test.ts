@@ -37,27 +37,17 @@ class Node {
   engine = new StoppingEngine();
   store!: Store;
 
-  async during<T>(work: Promise<T>): Promise<T> {
-    let done = false;
-    const settled = work.finally(() => {
-      done = true;
-    });
-    settled.catch(() => {});
-    for (let i = 0; i < 10_000 && !done; i++) await this.time.advance(1);
-    return settled;
-  }
-
   async open(): Promise<this> {
     const sizes = { databases: 1, partitions: 16, maxSiblings: 10, sync: 'everysec' as const, sole: true };
     const parts = { engine: this.engine, clock: this.time, timers: this.time, random: new SeededRandom(7) };
-    this.store = await this.during(startStore({ ...parts, ...sizes, log: new QuietLog() }));
+    this.store = await this.time.during(startStore({ ...parts, ...sizes, log: new QuietLog() }));
     this.store.keys.scope.now = this.time.now();
     return this;
   }
 
   /** @param harm what happens to the files meanwhile */
   async restart(harm: () => void | Promise<void> = () => {}): Promise<void> {
-    await this.during(this.store.fold.drain());
+    await this.time.during(this.store.fold.drain());
     this.engine = this.engine.copyAfterCrash(new StoppingEngine());
     await harm();
     await this.open();
@@ -68,7 +58,7 @@ class Node {
       return work();
     } catch (error) {
       if (error !== MISS) throw error;
-      await this.during(this.store.keyCache.load([this.store.keys.scope.missing!]));
+      await this.time.during(this.store.keyCache.load([this.store.keys.scope.missing!]));
       return work();
     }
   }

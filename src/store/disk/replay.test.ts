@@ -66,20 +66,9 @@ async function command<T>(store: Store, time: VirtualTime, run: () => T): Promis
       return run();
     } catch (error) {
       if (error !== MISS) throw error;
-      await until(store.keyCache.load([store.keys.scope.missing!]), time);
+      await time.during(store.keyCache.load([store.keys.scope.missing!]));
     }
   }
-}
-
-async function until<T>(work: Promise<T>, time: VirtualTime): Promise<T> {
-  let done = false;
-  void work.then(
-    () => (done = true),
-    () => (done = true),
-  );
-  for (let i = 0; i < 10_000 && !done; i++) await time.advance(1);
-  assert.ok(done, 'it goes on for ever');
-  return work;
 }
 
 const shown = (store: Store, k: number) => store.keys.peek(store.keys.databasesByNumber[0], name(k))?.text() ?? null;
@@ -195,7 +184,7 @@ test('a scan, a count and a flush wait for what they need', async () => {
       const seen = new Set<string>();
       let cursor = 0;
       do {
-        const step = await until(Promise.resolve(store.scanner.step(db, cursor, 5)), time);
+        const step = await time.during(Promise.resolve(store.scanner.step(db, cursor, 5)));
         for (const k of step.keys) seen.add(k);
         cursor = step.cursor;
       } while (cursor !== 0);
@@ -262,7 +251,7 @@ test('a damaged row holds up no replay, and an overwrite in the journal replaces
   assert.equal(store.trouble, null);
   assert.equal(store.keys.databases[0].keys, KEYS);
   for (let k = 0; k < KEYS; k++) assert.equal(await command(store, time, () => shown(store, k)), 'v2');
-  await until(store.close(), time);
+  await time.during(store.close());
 });
 
 test('a compact record that is read in place says what the general reader says', () => {
@@ -356,10 +345,10 @@ test("another node's flush takes no row with it that is newer", async () => {
   set(1);
   const floor = store.hlc.next();
   set(2);
-  await until(store.fold.drain(), time);
+  await time.during(store.fold.drain());
   keys.wholeDatabases.flushBelow(db, floor);
   assert.deepEqual([shown(store, 1), shown(store, 2)], [null, 'v']);
-  await until(store.journal.flush(), time);
+  await time.during(store.journal.flush());
 
   const again = await open(left(engine), time, false);
   for (const [k, value] of [
@@ -367,7 +356,7 @@ test("another node's flush takes no row with it that is newer", async () => {
     [2, 'v'],
   ] as const)
     assert.equal(await command(again, time, () => shown(again, k)), value, name(k));
-  await until(again.fold.drain(), time);
+  await time.during(again.fold.drain());
   assert.equal(await command(again, time, () => shown(again, 2)), 'v', 'once its row has been written anew');
 });
 
@@ -377,7 +366,7 @@ test('a stop ends the replay, and the next start has everything', async () => {
   const store = await open(engine, time);
   const { keys } = store;
   for (let k = 0; k < KEYS; k++) keys.strings.set(keys.databasesByNumber[0], null, name(k), slotOf(name(k)), 'v', 0);
-  await until(store.journal.flush(), time);
+  await time.during(store.journal.flush());
 
   const log = new QuietLog();
   const killed = left(engine);
@@ -385,7 +374,7 @@ test('a stop ends the replay, and the next start has everything', async () => {
   const { partitionsToReplay: behind } = stopped.keys;
   assert.ok(behind > 8);
   const all = assert.rejects(stopped.replay.catchUpAll(), /closed/);
-  await until(stopped.close(), time);
+  await time.during(stopped.close());
   await all;
   assert.ok(stopped.keys.partitionsToReplay >= behind - 1, 'only the partition under way is finished');
   assert.deepEqual(
@@ -399,7 +388,7 @@ test('a stop ends the replay, and the next start has everything', async () => {
 
 test('a fold that is asked for during the replay drops no batch that is not applied yet', async () => {
   const { store, engine, time } = await behind();
-  await until(store.fold.drain(), time);
+  await time.during(store.fold.drain());
   const again = await open(left(engine), time);
   for (let k = 0; k < KEYS; k++) assert.equal(await command(again, time, () => shown(again, k)), 'v2', name(k));
 });

@@ -50,21 +50,8 @@ const HASHES = 4;
 const SOON_MS = 29_000;
 const THEIR_ACTOR = actorNumber('another1');
 
-/** Waits for something that takes virtual time. */
-async function during<T>(time: VirtualTime, work: Promise<T>): Promise<T> {
-  let done = false;
-  const settled = work.finally(() => {
-    done = true;
-  });
-  settled.catch(() => {});
-  for (let i = 0; i < 10_000 && !done; i++) await time.advance(1);
-  assert.ok(done, 'it takes for ever');
-  return settled;
-}
-
 async function open(engine: StoppingEngine, time: VirtualTime, sole: boolean): Promise<Store> {
-  const store = await during(
-    time,
+  const store = await time.during(
     startStore({
       engine,
       clock: time,
@@ -214,7 +201,7 @@ class Driver {
       else {
         // what is newer than the floor must be in memory, since all rows go
         for (let p = 0; p < PARTITIONS; p++)
-          while (!d.shards[p].complete) await during(time, store.keyCache.loadPartition(d, p));
+          while (!d.shards[p].complete) await time.during(store.keyCache.loadPartition(d, p));
         store.keys.wholeDatabases.flushBelow(d, floor);
       }
       for (const [name, seen] of this.model) {
@@ -232,7 +219,7 @@ class Driver {
           return;
         } catch (error) {
           if (error !== MISS) throw error;
-          await during(time, store.keyCache.load([store.keys.scope.missing!]));
+          await time.during(store.keyCache.load([store.keys.scope.missing!]));
         }
       }
     }
@@ -240,7 +227,7 @@ class Driver {
 
   async finishFold(): Promise<void> {
     this.engine.go();
-    if (this.folding !== null) await during(this.time, this.folding);
+    if (this.folding !== null) await this.time.during(this.folding);
     this.folding = null;
   }
 
@@ -443,7 +430,7 @@ class Driver {
     for (let n = 0; n < DATABASES; n++) {
       const d = store.keys.databasesByNumber[n];
       const places = NAMES.map((name) => ({ db: d, key: name, slot: slotOf(name) }));
-      await during(time, store.keyCache.load(places));
+      await time.during(store.keyCache.load(places));
       store.keys.scope.now = time.now();
       for (const { key: name, slot } of places) {
         const o = store.keys.shard(d, slot).peek(name);
@@ -500,7 +487,7 @@ class Driver {
     const { keys, fold } = store;
     await this.finishFold();
     await time.advance(1500);
-    await during(time, fold.drain());
+    await time.during(fold.drain());
     this.refresh();
     assert.deepEqual(
       [keys.dirtyLists.dirty.length, keys.dirtyLists.dirtyRecords.length, keys.dirtyLists.staleRecords.length],
@@ -664,7 +651,7 @@ for (const hand of ['pack', 'evict'] as const) {
     const put = (name: string, value: string) =>
       keys.strings.set(d, keys.objectOf(d, name, slot), name, slot, value, 0);
     for (const name of names) put(name, 'old');
-    await during(time, store.fold.drain());
+    await time.during(store.fold.drain());
     keyCache.unloader.idleSeconds = 0;
     const step = () => {
       if (hand === 'pack') {

@@ -78,22 +78,11 @@ class World {
     this.sole = sole;
   }
 
-  private async during<T>(work: Promise<T>): Promise<T> {
-    let done = false;
-    const settled = work.finally(() => {
-      done = true;
-    });
-    settled.catch(() => {});
-    for (let i = 0; i < 10_000 && !done; i++) await this.time.advance(1);
-    assert.ok(done, 'it takes for ever');
-    return settled;
-  }
-
   async open(): Promise<void> {
     const sizes = { databases: 1, partitions: 16, maxSiblings: 10 };
     const parts = { engine: this.engine, clock: this.time, timers: this.time, random: new SeededRandom(7) };
     const rest = { log: new QuietLog(), sync: 'everysec' as const, sole: this.sole };
-    this.store = await this.during(startStore({ ...parts, ...sizes, ...rest }));
+    this.store = await this.time.during(startStore({ ...parts, ...sizes, ...rest }));
     this.store.keys.scope.now = this.time.now();
   }
 
@@ -105,7 +94,7 @@ class World {
         return work();
       } catch (error) {
         if (error !== MISS) throw error;
-        await this.during(this.store.keyCache.load([this.store.keys.scope.missing!]));
+        await this.time.during(this.store.keyCache.load([this.store.keys.scope.missing!]));
       }
     }
   }
@@ -263,7 +252,7 @@ class World {
         for (const name of [...this.hashes.keys(), ...this.lists.keys()]) this.forget(name);
         return;
       case 'crash':
-        await this.during(this.store.journal.flush());
+        await this.time.during(this.store.journal.flush());
         this.engine = this.engine.copyAfterCrash(new StoppingEngine());
         this.folding = null;
         await this.open();
@@ -272,7 +261,7 @@ class World {
 
   private async finishFold(): Promise<void> {
     this.engine.go();
-    if (this.folding !== null) await this.during(this.folding);
+    if (this.folding !== null) await this.time.during(this.folding);
     this.folding = null;
   }
 
@@ -326,7 +315,7 @@ class World {
   /** All is in rows, and read back from them. */
   async end(): Promise<void> {
     await this.finishFold();
-    await this.during(this.store.fold.drain());
+    await this.time.during(this.store.fold.drain());
     await this.step({ op: 'crash' });
     for (let k = 0; k < 3; k++) await this.step({ op: 'read', key: k });
     const { keys } = this.store;

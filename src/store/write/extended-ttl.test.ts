@@ -1,10 +1,9 @@
 /** One side prolongs a key, the other removes it at its old deadline, and then they meet. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { isTombstone } from '../../crdt/collections/head.ts';
 import { fingerprint } from '../../crdt/state/encoding.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { effort } from '../../sim/effort.ts';
+import { scaledTest, seeds, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
@@ -212,11 +211,11 @@ test('a prolonged string outlives the deadline with which it was set', async () 
   assert.equal(side.run('GET k'), `${LONG}y`);
 });
 
-test('three replicas that count, prolong, expire and meet at random agree, and count nothing twice', async () => {
+scaledTest('three replicas that count, prolong, expire and meet at random agree, and count nothing twice', async () => {
   const time = new VirtualTime();
   const sides = [await Side.open(1, time), await Side.open(2, time), await Side.open(3, time)];
   for (const side of sides) side.store.keys.mayMissWrites = true;
-  for (let seed = 1; seed <= effort(40, 3000); seed++) {
+  for (const seed of seeds(20, 100, 3000)) {
     const random = new SeededRandom(seed);
     const [counter, hash] = [`c${seed}`, `h${seed}`];
     const meet = (to: Side, from: Side) => {
