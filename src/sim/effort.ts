@@ -29,7 +29,7 @@ export const longTest = definedIn('long');
 export const scaledTest = definedIn('usual', 'long');
 
 /** What a `scaledTest` tries in `npm test`, and what else in `npm run test:long`. */
-export function cases<const T>(usual: readonly T[], long: readonly T[]): T[] {
+export function cases<T>(usual: readonly T[], long: readonly T[]): T[] {
   return isSearch ? [...usual, ...long] : [...(EFFORT === 'long' ? long : usual)];
 }
 
