@@ -221,7 +221,7 @@ function memoryStats(c: CommandContext): void {
     ['overhead.total', overhead],
     ['db.dict.rehashing.count', 0],
     ['keys.count', count],
-    ['keys.accounts.bytes-per-key', count > 0 ? Math.floor(keys / count) : 0],
+    ['keys.bytes-per-key', count > 0 ? Math.floor(keys / count) : 0],
     ['dataset.bytes', keys],
     ['dataset.percentage', ratio((keys / used) * 100)],
     ['peak.percentage', ratio((used / peak) * 100)],
