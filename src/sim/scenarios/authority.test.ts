@@ -34,6 +34,7 @@ const floors = (w: ByteWriter, { target }: Stage) => {
   w.varint(1);
   w.u8(0);
   w.u53(target.server!.store.hlc.next());
+  w.str('');
 };
 const isEmpty = ({ target }: Stage) => target.server!.keys.databases[0].keys === 0;
 const stampOf = ({ target }: Stage) => target.server!.store.hlc.next();

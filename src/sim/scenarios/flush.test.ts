@@ -102,6 +102,7 @@ test('what is written behind a flush stays, though that has to wait for rows and
     w.varint(1);
     w.u8(0);
     w.u53(keys.clock.next() + 5000 * COUNTS_PER_MS);
+    w.str('');
     const taken = flushes.onFloors('another', new ByteReader(w.toBuffer()));
     const { db, key, slot } = store.placeOf(keys.databases[0], 'r1');
     keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, 'new', 0);
