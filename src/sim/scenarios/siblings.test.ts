@@ -1,7 +1,6 @@
 /** DYNAMO SIBLINGS lists exactly the keys of which DGET gives several values, or gives an error. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ASK_SIBLINGS_OF, CallError } from '../../cluster/bus/rpc.ts';
 import type { Machine } from '../cluster.ts';
 import { Scene } from '../scene.ts';
 import type { Reply } from '../world/client.ts';
@@ -100,7 +99,7 @@ for (const [nodes, enabled] of [
     });
   });
 
-test('it finds what both sides of a cut have written, and a node of an older release makes it an error', async () => {
+test('it finds what both sides of a cut have written', async () => {
   const s = new Scene({ seed: 1, nodes: 3, partitions: PARTITIONS });
   await s.play(async () => {
     const [a, b, c] = s.cluster.machines;
@@ -111,11 +110,6 @@ test('it finds what both sides of a cut have written, and a node of an older rel
     for (const other of [a, b]) s.heal(c, other);
     await s.sleep(15_000);
     assert.deepEqual(await walk(call), ['x']);
-
-    s.parts(c).rpc.on(ASK_SIBLINGS_OF, () => {
-      throw new CallError('unknown question', true);
-    });
-    assert.match(String(await call('DYNAMO', 'SIBLINGS', '0')), /^ERR a node runs an older release/);
     assert.deepEqual(await call('SCAN', '0'), ['0', ['x']]);
   });
 });

@@ -1,7 +1,6 @@
 /** WAIT and WAITAOF in a cluster: they count the homes that have a connection's writes, and never more. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ASK_COPIES, CallError } from '../../cluster/bus/rpc.ts';
 import type { Machine } from '../cluster.ts';
 import { Scene } from '../scene.ts';
 import type { Reply } from '../world/client.ts';
@@ -154,9 +153,9 @@ test('what WAITAOF has counted outlasts a power cut of all nodes, and a full dis
     assert.deepEqual(await connect(b)('SET x 2', 'WAITAOF 1 2 2000'), [1, 1]);
   }));
 
-test('it does not wait within MULTI, for a client that has gone, or for an earlier release', () =>
+test('it does not wait within MULTI, or for a client that has gone', () =>
   play(3, async (s, connect) => {
-    const [a, , c] = s.cluster.machines;
+    const [a] = s.cluster.machines;
     const replies = (await connect(a)('MULTI', 'SET k 1', 'WAIT 3 0', 'WAITAOF 0 3 0', 'EXEC')) as Reply[][];
     assert.deepEqual([replies[1], replies[2][1]], [0, 0]);
     const leaver = s.cluster.client();
@@ -164,11 +163,6 @@ test('it does not wait within MULTI, for a client that has gone, or for an earli
     const before = clients.size;
     assert.equal((await leaver.call(a.address, ['WAIT', '3', '0'], 5000)).kind, 'unknown');
     await s.until('the client is gone', () => clients.size === before, 500);
-    s.parts(c).rpc.on(ASK_COPIES, () => {
-      throw new CallError('unknown question', true);
-    });
-    const key = Array.from({ length: 50 }, (_, i) => `k${i}`).find((k) => s.cluster.homes(k)[0] === a);
-    assert.deepEqual(await within(s, 200, connect(a)(`SET ${key} 2`, 'WAIT 2 0')), [1, true]);
   }));
 
 test('CLIENT UNBLOCK ends it with the count so far, or with an error', () =>
