@@ -1,5 +1,5 @@
 /**
- * Nodes of the last release are upgraded one by one, and clients write at old and new ones. Afterwards all counts are
+ * Nodes of 0.4.0 are upgraded one by one, and clients write at old and new ones. Afterwards all counts are
  * right. The test needs the repository's history.
  */
 import assert from 'node:assert/strict';
@@ -11,7 +11,8 @@ import { Redis } from 'ioredis';
 import { freshDirectory, killLeftovers, Server, sleep } from './durability/server.ts';
 import { freePort } from './lib/ports.ts';
 
-const OLD = '7ae78e5';
+/** The commit of 0.4.0. */
+const OLD = '15a2cf5';
 /** The project itself, not the copy of it in which compiled tests run. */
 const ROOT = path.dirname(fs.realpathSync(path.join(import.meta.dirname, '..', 'package.json')));
 const hasHistory = spawnSync('git', ['cat-file', '-e', `${OLD}^{commit}`], { cwd: ROOT }).status === 0;

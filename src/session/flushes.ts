@@ -118,7 +118,7 @@ export class Flushes {
   onFloors(from: string, r: ByteReader, waitsMs = 0): Promise<void> {
     const floors: number[] = [];
     for (let n = r.varint(); n > 0; n--) floors[r.u8()] = r.u53();
-    const by = (r.done ? '' : r.str()) || `a member, as node ${from.slice(0, 8)} tells`;
+    const by = r.str() || `a member, as node ${from.slice(0, 8)} tells`;
     return this.adoptFloors(floors, by, waitsMs);
   }
 

@@ -2,8 +2,7 @@
  * What all members must agree to before their site is linked for the first time (`admission`).
  *
  * Each looks whether the other site's floors would void one of its keys. Then each consents, to one site at a time:
- * otherwise an empty site could meet two at once, and carry a floor of one to the keys of the other. A member of an
- * earlier release can't consent. It would remove tombstones without asking the other sites.
+ * otherwise an empty site could meet two at once, and carry a floor of one to the keys of the other.
  */
 
 import type { ByteWriter } from '../base/bytes.ts';
@@ -66,9 +65,8 @@ export class FirstMeeting {
     try {
       return (await rpc.call(peers.get(id), what, fill, timeoutMs)).varint();
     } catch (error) {
-      if (!(error instanceof CallError) || (error.isRefused && !error.isUnknown)) throw error;
-      const why = error.isUnknown ? 'runs an earlier release' : 'does not answer';
-      throw new Error(`a first meeting needs all members, and node ${id.slice(0, 8)} ${why}`);
+      if (!(error instanceof CallError) || error.isRefused) throw error;
+      throw new Error(`a first meeting needs all members, and node ${id.slice(0, 8)} does not answer`);
     }
   }
 

@@ -53,7 +53,7 @@ export class SiteBus {
   constructor(deps: SiteDeps) {
     const { cluster, store, clock, log, options } = deps;
     const { nodeId, actor, session } = store.identity;
-    const { uncommitted, replyCache, trees } = cluster;
+    const { uncommitted, trees } = cluster;
     this.deps = deps;
     this.address = new OwnAddress(options.address, options.seeds);
     // a restored copy has its original's node id, and must not take its links
@@ -71,7 +71,6 @@ export class SiteBus {
     const fetcher = (this.fetcher = new KeyFetcher({
       store,
       peers: PATIENT,
-      replyCache,
       clock,
       stateTransfer,
       uncommitted,

@@ -66,8 +66,7 @@ function nodeStatus(about: Fields, answers: Answers | null, reason: Reason | '')
   const troubles: Record<string, string> = {};
   for (const other of listOf(answers?.ring['nodes'] ?? null)) {
     if (other['state'] !== 'self') sees[String(other['id'])] = String(other['state']);
-    // a release without this field says nothing
-    troubles[String(other['id'])] = String(other['trouble'] ?? '');
+    troubles[String(other['id'])] = String(other['trouble']);
   }
   return {
     id: String(about['id']),

@@ -3,7 +3,6 @@
  * and gives a bounded part of the names at a time. Names are bytes, one character each.
  */
 import type { ToolConnection } from '../client/connection.ts';
-import { Refused } from './http.ts';
 import { ask, type Nodes } from './nodes.ts';
 
 /** How long one question looks for keys or items, in ms. */
@@ -61,10 +60,5 @@ export async function search(nodes: Nodes, asked: Search): Promise<Found> {
 }
 
 async function step(node: ToolConnection, siblings: boolean, args: string[]): Promise<[string, string[]]> {
-  try {
-    return (await ask(node, ...(siblings ? ['DYNAMO', 'SIBLINGS'] : ['SCAN']), ...args)) as [string, string[]];
-  } catch (error) {
-    if (!/unknown subcommand/i.test(String(error))) throw error;
-    throw new Refused('this node runs an older release, which can not list keys with siblings: upgrade all nodes');
-  }
+  return (await ask(node, ...(siblings ? ['DYNAMO', 'SIBLINGS'] : ['SCAN']), ...args)) as [string, string[]];
 }

@@ -14,7 +14,7 @@ const PART_BYTES = 64 * 1024;
 
 export interface Version {
   value: string;
-  /** Ms since 1970; 0 when nobody knows, as of a node of an earlier release. */
+  /** Ms since 1970; 0 for a value that is too long to be read whole. */
   at: number;
   /** Address of the node that took it, or '' when that is gone. */
   node: string;
@@ -52,13 +52,9 @@ export class Versions {
   }
 
   private async versionsOf(node: ToolConnection, key: string): Promise<Pick<ShownKey, 'versions' | 'context'>> {
-    const [context, values, dots] = (await ask(node, 'DGET', key, 'WITHDOTS').catch((error: Error) => {
-      // a node of an earlier release
-      if (!/syntax/i.test(error.message)) throw error;
-      return ask(node, 'DGET', key);
-    })) as [string, string[], Reply[][] | undefined];
+    const [context, values, dots] = (await ask(node, 'DGET', key, 'WITHDOTS')) as [string, string[], Reply[][]];
     const versions = values.map((value, i): Version => {
-      const [actor, at, deadline] = dots?.[i] ?? ['', 0, 0];
+      const [actor, at, deadline] = dots[i];
       return { value, at: Number(at), node: this.writer(String(actor)), deadline: Number(deadline) };
     });
     return { context, versions };

@@ -61,8 +61,6 @@ class BackupSource {
 
   async step(...args: string[]): Promise<Reply> {
     return this.node!.ask(ANSWER_MS, 'DYNAMO', 'DOWNLOAD', ...args).catch((error: Error) => {
-      if (/unknown subcommand/i.test(error.message))
-        throw new Error('it runs an earlier release: upgrade it, or make a backup on each node without --cluster');
       // replies are bytes
       throw new Error(Buffer.from(error.message, 'latin1').toString());
     });

@@ -11,15 +11,7 @@ import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { Bus, type BusOptions, LINK_DEAD_MS } from './bus.ts';
 import { FRAME_HEADER_BYTES, FrameReader, MAX_FRAME_BYTES, writeFrame } from './frames.ts';
-import {
-  BUS_VERSION,
-  encodeHello,
-  type Hello,
-  KIND_CLOSE,
-  KIND_HELLO,
-  KIND_PROOF,
-  MIN_BUS_VERSION,
-} from './handshake.ts';
+import { BUS_VERSION, encodeHello, type Hello, KIND_CLOSE, KIND_HELLO, KIND_PROOF } from './handshake.ts';
 import type { Link } from './link.ts';
 import { CHALLENGE_MS, HANDSHAKE_MS, MAX_UNPROVEN_CONNECTIONS } from './link-setup.ts';
 import { MAX_LINK_QUEUE_BYTES, type Wire } from './wire.ts';
@@ -804,25 +796,27 @@ test('versions: an old and a new node speak the older; two with none in common d
   await close(old, both, both2, late);
 });
 
-test('a node from before the last release is refused, and the log says how to upgrade', async () => {
-  const old = await node(1, { versions: [1, MIN_BUS_VERSION - 1] });
-  const now = await node(2);
-  now.bus.dialer.want(old.address);
-  await until(() => now.refusals.length > 0, 'the refusal');
-  assert.match(now.refusals[0], /it speaks versions 1 to 4, this node versions 5 to 6\. Upgrade all nodes from one/);
-  assert.equal(now.bus.link(old.id), null);
-  await close(old, now);
+test('a node of 0.3.0 is refused whoever dials, and the log says how to upgrade', async () => {
+  for (const oldDials of [true, false]) {
+    const old = await node(1, { versions: [1, 5] });
+    const now = await node(2);
+    if (oldDials) old.bus.dialer.want(now.address);
+    else now.bus.dialer.want(old.address);
+    await until(() => now.refusals.length > 0 && old.refusals.length > 0, 'the refusals');
+    const why = /it speaks versions 1 to 5, this node version 6\. Upgrade all nodes from one/;
+    assert.match(now.refusals[0], why);
+    assert.match(JSON.stringify(now.log.lines.filter((l) => l.level === 'warn')), why);
+    assert.equal(now.bus.link(old.id), null);
+    await close(old, now);
+  }
 });
 
-test('this build and the one before it speak what that one knows', async () => {
-  const before = await node(1, { versions: [MIN_BUS_VERSION, BUS_VERSION - 1] });
+test('this build and 0.4.0 speak version 6', async () => {
+  const before = await node(1, { versions: [5, 6] });
   const now = await node(2);
   now.bus.dialer.want(before.address);
   await linked(now, before);
-  assert.deepEqual(
-    [now.bus.link(before.id)!.version, before.bus.link(now.id)!.version],
-    [BUS_VERSION - 1, BUS_VERSION - 1],
-  );
+  assert.deepEqual([now.bus.link(before.id)!.version, before.bus.link(now.id)!.version], [6, 6]);
   await close(now, before);
 });
 

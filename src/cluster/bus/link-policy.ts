@@ -72,7 +72,7 @@ export function whyNoLink(dialler: Hello, acceptor: Hello): 'cluster' | 'copy' |
   const [d, a] = [dialler.standing, acceptor.standing];
   const bothBelong = dialler.clusterId !== '' && acceptor.clusterId !== '';
   if (bothBelong && dialler.clusterId === acceptor.clusterId) return null;
-  // an earlier release says nothing of its standing, and can't merge
+  // the bus between sites has no standing, and nothing merges over it
   if (d === undefined || a === undefined) return bothBelong ? 'cluster' : null;
   const returns = d.origins.includes(acceptor.clusterId);
   if ((returns && d.hasForked) || (a.origins.includes(dialler.clusterId) && a.hasForked)) return 'copy';
@@ -82,13 +82,10 @@ export function whyNoLink(dialler: Hello, acceptor: Hello): 'cluster' | 'copy' |
   return isAskedFor ? null : 'stranger';
 }
 
-/**
- * Were the two ends peers when they shook hands? A fresh node of an earlier release stays on its link when it joins.
- */
+/** Were the two ends peers when they shook hands? */
 export function arePeers(own: Hello, other: Hello): boolean {
   if (own.clusterId === '') return false;
-  if (other.standing === undefined) return true;
-  return own.clusterId === other.clusterId && own.standing?.era === other.standing.era;
+  return own.clusterId === other.clusterId && own.standing?.era === other.standing?.era;
 }
 
 /** Orders clusters: negative if `a` stays when the two merge. */

@@ -57,9 +57,6 @@ export const OP_ANSWERS = 0x10;
 export const OP_FOLLOWS = 0x08;
 export const OP_KIND = 0x07;
 
-/** First protocol version in which a forwarded command can be withdrawn. */
-export const WITHDRAW_VERSION = 6;
-
 /** What an ACK says of its frames: they are stored as the node's policy demands; refused; taken and not stored yet. */
 export const ACK_STORED = 0;
 export const ACK_REFUSED = 1;
@@ -104,9 +101,6 @@ export const PUBLISHES = 54;
 export const LEADS = 55;
 /** The sender has lost a neighbour: the receiver is to ask all of its peers (`watch-list`). */
 export const ROLL_CALL = 59;
-
-/** First protocol version in which idle peers get no heartbeats, and gossip may be a hash. */
-export const RESTING_VERSION = 6;
 
 /** Does the sender of such a message depend on its receiver for a while? Of questions, `rpc` knows for how long. */
 export function isWork(kind: number): boolean {

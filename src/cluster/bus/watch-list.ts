@@ -3,13 +3,12 @@
  *
  * - its *neighbours*, the next healthy peers on both sides in the order of ids. Up to five nodes that is everybody;
  * - peers that it has sent any work lately, or has a question open with;
- * - peers that are not healthy, and those of an earlier release.
+ * - peers that are not healthy.
  *
  * The others *rest*: they are taken to be there, since their own neighbours watch them. A node that loses a
  * neighbour announces a *roll call*, in which every node asks each of its peers once. So all soon miss whoever has gone,
  * and each still goes by its own opinion. Resting peers are also asked in turn, which finds an unused link that is dead.
  */
-import { RESTING_VERSION } from './messages.ts';
 import type { Peer } from './peers.ts';
 
 /** Neighbours on each side. */
@@ -76,7 +75,7 @@ export class WatchList {
         this.watch(peer, now + WATCH_MS);
       }
       const isNeeded = asksAll || now < peer.watchedUntil || awaited.has(peer.id) || this.neighbours.has(peer);
-      const rests = !isNeeded && peer.isHealthy && link!.version >= RESTING_VERSION;
+      const rests = !isNeeded && peer.isHealthy;
       this.setResting(peer, rests);
       if (!rests) continue;
       this.onRest(peer, now);

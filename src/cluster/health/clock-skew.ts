@@ -34,7 +34,7 @@ export class ClockSkew {
     this.timer?.cancel();
   }
 
-  /** Ignores a peer that does not answer or does not know the question. */
+  /** Ignores a peer that does not answer. */
   private async compare(peer: Peer): Promise<void> {
     const { clock, rpc, log } = this.deps;
     const asked = clock.now();

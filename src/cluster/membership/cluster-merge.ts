@@ -83,12 +83,10 @@ export class ClusterMerge {
 
   /** Begins a new era, for a joiner with keys below a floor. Returns what to tell the joiner meanwhile. */
   makeRoomFor(joiner: string): string {
-    const { store, past, log, bus } = this.deps;
+    const { store, past, log } = this.deps;
     const why = 'this node has keys from before the last flush of the cluster';
     if (!this.membership.isMember) return `${why}, and the node that was asked is no member`;
     if (!this.mayLiftFloors()) return `${why}, which is linked with other sites: start it empty, and import its keys`;
-    for (const { hello } of bus.links())
-      if (hello.standing === undefined) return `${why}: it can join when all nodes there are upgraded`;
     log.warn({ node: joiner.slice(0, 8) }, 'a node brings keys from before the last flush: they are kept');
     const lift = async () => {
       const { era, lifted } = store.identity;

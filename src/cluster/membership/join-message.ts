@@ -1,4 +1,4 @@
-/** The question JOIN and its answer (docs/BUS.md). Earlier releases end both before the fields that they don't know. */
+/** The question JOIN and its answer (docs/BUS.md). */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Member } from '../../ring/layout.ts';
 import type { Charter } from '../../store/identity.ts';
@@ -19,7 +19,7 @@ export interface JoinRequest {
 
 export interface JoinAnswer {
   readonly charter: Charter;
-  readonly ring: RingState | null;
+  readonly ring: RingState;
   /** The asker is to take a member's place. */
   readonly replacesMember: boolean;
   /** Why it is not made a member yet; '' if nothing is in the way. */
@@ -52,7 +52,6 @@ export function readRequest(r: ByteReader): JoinRequest {
   const wants = r.u8() === 1;
   const member = { id: r.str(), host: r.str(), zone: r.str(), bus: r.str(), client: r.str(), weight: r.varint() };
   const partitions = r.varint();
-  if (r.done) return { wantsMembership: wants, member, partitions, name: '', since: 0, databases: [] };
   return {
     wantsMembership: wants,
     member,
@@ -83,10 +82,7 @@ export function writeAnswer(w: ByteWriter, ring: Ring, answer: Omit<JoinAnswer, 
 export function readAnswer(r: ByteReader): JoinAnswer {
   const [clusterId, tokenKey] = [r.str(), r.str()];
   const ring = Ring.decode(r);
-  if (ring === null || r.done) {
-    const charter = { clusterId, tokenKey, tokenCluster: clusterId, founded: 0, era: 0, lifted: [], origins: [] };
-    return { charter, ring, replacesMember: false, whyDelayed: '', names: new Map() };
-  }
+  if (ring === null) throw new Error('the layout of the cluster can not be read');
   const charter = {
     clusterId,
     tokenKey,

@@ -293,7 +293,6 @@ export class Join {
     const { membership } = this;
     const { identity } = this.deps.store;
     const isFresh = membership.ring.layout === null;
-    if (ring === null) throw new Error('the layout of the cluster can not be read');
     if (membership.clusterMerge.isChanging || (!isFresh && charter.clusterId !== identity.clusterId)) return;
     if (!membership.isMember) this.replacesFormerSelf = replacesMember;
     if (whyDelayed !== '' && this.deps.clock.monotonic() - this.startedAt > TELL_AFTER_MS) this.logWait(whyDelayed);

@@ -20,7 +20,7 @@ import type { Bus } from '../bus/bus.ts';
 import type { Hello } from '../bus/handshake.ts';
 import type { Link } from '../bus/link.ts';
 import { KNOWN_NODE, MET, type Reason } from '../bus/link-policy.ts';
-import { GOSSIP, RESTING_VERSION, RING, RING_NAME } from '../bus/messages.ts';
+import { GOSSIP, RING, RING_NAME } from '../bus/messages.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
 import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
@@ -383,15 +383,15 @@ export class Membership {
    * that does not reach this one, or watches for nodes that have left. A member of a large cluster that reaches all
    * others therefore does without, and gossips by a hash.
    */
-  private isCalm(links: readonly Link[]): boolean {
+  private isCalm(): boolean {
     const { members } = this.ring;
     if (members.length <= SMALL_CLUSTER_NODES || !this.isMember) return false;
-    return members.every((id) => this.deps.peers.isHealthy(id)) && links.every((l) => l.version >= RESTING_VERSION);
+    return members.every((id) => this.deps.peers.isHealthy(id));
   }
 
   private gossipRound(): void {
     const links = this.links();
-    const isCalm = this.isCalm(links);
+    const isCalm = this.isCalm();
     if (!isCalm) this.gossip.beat();
     for (const address of this.gossip.partners(this.deps.random)) {
       const link = links.find((l) => l.address === address || this.gossip.entry(l.nodeId)?.facts.bus === address);

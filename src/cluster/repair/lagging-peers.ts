@@ -3,7 +3,7 @@
  * coordinator it would keep clients waiting and take back most of its replies. So a node that keeps many hints for
  * another says so to everybody, and until few are left others coordinate that node's keys
  * (`cluster/replication/routes`), if they can. A node that has just started says so of itself, until it serves. The
- * same is said of the ends of a dead link (`cluster/health/dead-links`), and of nodes of an earlier release.
+ * same is said of the ends of a dead link (`cluster/health/dead-links`).
  */
 import type { ByteReader } from '../../base/bytes.ts';
 import { ByteWriter } from '../../base/bytes.ts';
@@ -18,9 +18,7 @@ const FEW_HINTS = 100;
 export class LaggingPeers {
   private readonly peers: Peers;
   private readonly hints: HintedHandoff;
-  /**
-   * Nodes that must not coordinate for other reasons: this one until it serves, ends of a dead link, earlier releases.
-   */
+  /** Nodes that must not coordinate for other reasons: this one until it serves, and the ends of a dead link. */
   private readonly steppingAside: () => Iterable<string>;
   /** Nodes for which this node keeps many hints, and those for which others do. */
   private owedByThisNode: ReadonlySet<string> = new Set();

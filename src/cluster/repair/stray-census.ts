@@ -51,7 +51,7 @@ export class StrayCensus {
       if (foreign.length === 0 && absent === '') return;
       const asked = id === peers.self ? this.report(partitions, absent) : this.ask(peers.get(id), partitions, absent);
       const report = await asked.catch((error) => {
-        // it is busy, or of an earlier release
+        // it is busy
         if (error instanceof CallError && error.isRefused && absent === '') return { own: foreign, absent: [] };
         throw error;
       });

@@ -11,7 +11,6 @@
  * have anything until it has answered again. One that has no strays and gets none is asked no more.
  */
 import { SLOTS } from '../../ring/slots.ts';
-import { RESTING_VERSION } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import type { RepairDeps } from './deps.ts';
 
@@ -73,7 +72,7 @@ export class StrayLedger {
 
   /** The question must overtake nothing. */
   private mayAsk({ isHealthy, link }: Peer): boolean {
-    return isHealthy && link!.version >= RESTING_VERSION && link!.pending() === 0;
+    return isHealthy && link!.pending() === 0;
   }
 
   /** Partitions of which the peer is no home, and a key has passed since the last look. */

@@ -79,7 +79,7 @@ export class ColdKeys {
       }
     }
     const asked = new Map<Peer, Promise<unknown>>();
-    // one that can't, or whose release does not know the question, reads them when it needs them
+    // one that can't reads them when it needs them
     for (const [peer, list] of byPeer)
       asked.set(
         peer,

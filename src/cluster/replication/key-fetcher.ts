@@ -17,7 +17,6 @@ import type { Peer, Peers } from '../bus/peers.ts';
 import type { Difference } from '../quorum/read-quorum.ts';
 import { whenDecided } from './committed-state.ts';
 import { applyAhead, type Delta, deltaSince, emptyDelta, isLong, wholeDelta } from './delta.ts';
-import type { ReplyCache } from './reply-cache.ts';
 import type { StateTransfer } from './state-transfer.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
 
@@ -31,11 +30,12 @@ const MISSED = 3;
  * arrived.
  */
 export const COMING = 4;
-/** What a FETCH also asks for: whether the peer knows of a run of a command (before version 6); a state for an undo. */
-const NAMED = 1;
+/** The asker needs the state for an undo. */
 const SETTLING = 2;
 /** The asker's context follows. */
 const SEEN = 4;
+/** The byte behind the number of a FETCHED. It has no meaning, and version 6 of the bus has it. */
+const UNUSED = 0;
 /** How long a suspected peer is waited for, in ms. */
 const SUSPECT_MS = 40;
 /** How long a large key that is on its way is waited for, in ms: by then its sender has given it up. */
@@ -78,7 +78,6 @@ export class KeyFetcher {
   private readonly store: Store;
   private readonly keys: WritableKeyspace;
   private readonly peers: PeerTiming;
-  private readonly replyCache: ReplyCache;
   private readonly clock: Clock;
   private readonly stateTransfer: StateTransfer;
   private readonly uncommitted: UncommittedWrites;
@@ -86,7 +85,6 @@ export class KeyFetcher {
   constructor(deps: {
     store: Store;
     peers: PeerTiming;
-    replyCache: ReplyCache;
     clock: Clock;
     stateTransfer: StateTransfer;
     uncommitted: UncommittedWrites;
@@ -94,7 +92,6 @@ export class KeyFetcher {
     this.store = deps.store;
     this.keys = deps.store.keys;
     this.peers = deps.peers;
-    this.replyCache = deps.replyCache;
     this.clock = deps.clock;
     this.stateTransfer = deps.stateTransfer;
     this.uncommitted = deps.uncommitted;
@@ -199,7 +196,6 @@ export class KeyFetcher {
     const key = r.str();
     const hash = r.u53();
     const asks = r.u8();
-    const request = asks & NAMED ? { tag: r.u32(), id: r.u53() } : null;
     const seen = asks & SEEN ? Context.decode(r) : null;
     const place = this.store.placeOf(db, key);
     let theirs: Delta | null | typeof COMING = null;
@@ -215,13 +211,7 @@ export class KeyFetcher {
     }
     const w = new ByteWriter(256);
     w.u53(id);
-    const done = request === null ? undefined : this.replyCache.get(request.tag, request.id);
-    w.u8(done?.reply.length ? 1 : 0);
-    if (done?.reply.length) {
-      w.str(done.by);
-      w.varint(done.reply.length);
-      w.bytes(done.reply);
-    }
+    w.u8(UNUSED);
     if (theirs === COMING) {
       w.u8(COMING);
       peer.link?.send(FETCHED, w.buf, 0, w.pos);
@@ -229,7 +219,7 @@ export class KeyFetcher {
       theirs = this.keys.isResident(db, key, place.slot) ? emptyDelta(this.keys.objectOf(db, key, place.slot)) : null;
       w.reset();
       w.u53(id);
-      w.u8(0);
+      w.u8(UNUSED);
     }
     w.u8(failed ? FAILED : theirs === null ? EQUAL : theirs instanceof MissedEvents ? MISSED : DIFFERS);
     if (theirs instanceof MissedEvents) theirs.encode(w);
@@ -245,7 +235,7 @@ export class KeyFetcher {
     const isLate = !this.pendingFetches.has(id);
     this.peers.onAnswer(peer, now, x === undefined || isLate || x.isComing ? null : now - x.at);
     if (x === undefined || x.peer !== peer) return;
-    // no command was asked for
+    // UNUSED
     r.u8();
     const status = r.u8();
     if (status === COMING) {

@@ -63,8 +63,8 @@ interface Called {
 }
 
 /**
- * The rights follow the script's name. The names of commands are written as a last selector that allows nothing, so
- * that a node of the release before still runs the script.
+ * The rights follow the script's name. The names of commands are written as a last selector that allows nothing:
+ * version 6 of the bus has no other place for them.
  */
 const NAMES_BEGIN = ',["resetkeys","~';
 const NAMES_END = '"]]';

@@ -145,8 +145,8 @@ export class Withdrawal {
     replyCache.withdraw(by, tag, ids.at(-1) ?? 0);
     const found: [number, Buffer][] = [];
     for (const id of ids) {
-      const done = replyCache.get(tag, id);
-      if (done !== undefined) found.push([id, done.reply]);
+      const reply = replyCache.get(tag, id);
+      if (reply !== undefined) found.push([id, reply]);
     }
     // their coordinator may drop them, and then this copy is the only one
     if (found.length > 0 && journal.failure === null) await journal.flush();

@@ -10,7 +10,7 @@
  * started again, may be replaced by all other members together: a forwarded write is at two nodes.
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { ASK_COPIES, CallError } from '../../cluster/bus/rpc.ts';
+import { ASK_COPIES } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { CALL_MS } from '../../cluster/repair/deps.ts';
 import { TREE_BUCKETS } from '../../merkle/tree.ts';
@@ -112,11 +112,7 @@ export class WaitForReplicas {
             if (inquiry.asked.has(holder) || !this.isUp(holder)) continue;
             underWay++;
             this.ask(ledger, holder, home, inquiry, onDisk)
-              .catch((error) => {
-                inquiry.asked.delete(holder);
-                // an earlier release can't tell, and its clients have never had to wait
-                if (error instanceof CallError && error.isUnknown) wanted = 0;
-              })
+              .catch(() => inquiry.asked.delete(holder))
               .then(() => {
                 underWay--;
                 judge();

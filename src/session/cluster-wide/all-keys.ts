@@ -11,7 +11,7 @@
  * its portion of the partitions, in the same way. `scan-owners` says which that is.
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { KEYS_INCOMPLETE, PARTS_CHANGED, ReplyError, WAITING_TO_JOIN } from '../../base/errors.ts';
+import { KEYS_INCOMPLETE, PARTS_CHANGED, WAITING_TO_JOIN } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_COUNT, ASK_SCAN_OF, ASK_SIBLINGS_OF, CallError } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -100,10 +100,6 @@ class Partitions {
     return (this.bits[p >> 3] & (1 << (p & 7))) !== 0;
   }
 }
-
-const OLDER_RELEASE = new ReplyError(
-  'ERR a node runs an older release, which can not list keys with siblings: upgrade all nodes',
-);
 
 /** What all nodes have found, in order of position, as far as the node that got least far. */
 function together(parts: readonly Part[]): TypedStep {
@@ -247,8 +243,7 @@ export class AllKeys {
         [...shares].map(([peer, asked]) =>
           peer === null
             ? this.local(walk, (p) => asked.has(p))
-            : this.ask(peer, walk, asked, tries * SCAN_MS).catch((error) => {
-                if (walk.sought === 'siblings' && error instanceof CallError && error.isUnknown) throw OLDER_RELEASE;
+            : this.ask(peer, walk, asked, tries * SCAN_MS).catch(() => {
                 late.add(peer);
                 return null;
               }),

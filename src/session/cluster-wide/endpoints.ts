@@ -3,7 +3,7 @@
  *
  * Gossip carries one address for clients, with the plain port. A node that has a TLS port or a host name tells these to
  * each peer when they meet, and when it changes them. What it has told holds for that link: a node that returns without
- * them, or as a release that does not know them, tells nothing.
+ * them tells nothing.
  */
 import type { Link } from '../../cluster/bus/link.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';

@@ -168,8 +168,8 @@ export class ScanOwners {
   }
 
   /**
-   * The division that all healthy members agree on. Null while one of them does not divide in this way: it lists what
-   * it coordinates, so all have to.
+   * The division that all healthy members agree on. Null while one of them runs without `cluster-enabled`, as
+   * while that is being turned on node by node. Then each lists what it coordinates.
    * @param host the machine of the client that asks
    */
   async agreed(host: string): Promise<Division | null> {

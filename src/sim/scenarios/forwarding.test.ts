@@ -4,7 +4,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
-import type { Machine } from '../cluster.ts';
 import { Scene } from '../scene.ts';
 
 const MEMBERS = 2 * COPY_AT_ONCE;
@@ -143,30 +142,6 @@ test('a node that stood still has no command given up whose reply waits to be re
     for (const outcome of await Promise.all(asked)) assert.deepEqual(outcome, { kind: 'ok', reply: 'OK' });
   });
   for (const v of verdicts) assert.deepEqual(v.problems, [], v.checker);
-});
-
-test('a node of the release before coordinates nothing while another home can', async () => {
-  const s = new Scene({
-    seed: 1,
-    nodes: 3,
-    tamper: (ports, machine) => {
-      if (machine.index > 0) ports.busVersions = [1, 5];
-    },
-  });
-  await s.play(async () => {
-    const [upgraded, ...old] = s.cluster.machines;
-    const coordinated = (m: Machine) => {
-      const { ring, routes } = s.parts(m);
-      return Array.from({ length: ring.partitions }, (_, p) => routes.coordinates(p));
-    };
-    await s.sleep(1000);
-    assert.ok(!coordinated(upgraded).includes(false));
-    assert.ok(!old.flatMap(coordinated).includes(true));
-    s.cluster.kill(upgraded);
-    await s.sleep(1000);
-    assert.ok(old.every((m) => coordinated(m).includes(true)));
-  });
-  assert.deepEqual(s.cluster.problems, []);
 });
 
 test('a script that a healthy node works on for long is answered, and has run once', async () => {

@@ -2,15 +2,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { TURN_MS, WATCH_MS } from '../../cluster/bus/watch-list.ts';
-import type { ClusterOptions, Machine } from '../cluster.ts';
+import type { Machine } from '../cluster.ts';
 import { effort, longTest } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const NODES = effort(9, 24);
 
 /** Plays a scene on a cluster that has come to rest. Its machines are given in the order of their ids. */
-async function play(scene: (s: Scene, around: Machine[]) => Promise<void>, tamper?: ClusterOptions['tamper']) {
-  const s = new Scene({ seed: 1, nodes: NODES, tamper });
+async function play(scene: (s: Scene, around: Machine[]) => Promise<void>) {
+  const s = new Scene({ seed: 1, nodes: NODES });
   const work = async () => {
     assert.ok(await s.cluster.startAll());
     await s.sleep(WATCH_MS + 2000);
@@ -65,20 +65,4 @@ longTest('a dead link between resting peers is found by the first command, or in
       NODES * TURN_MS,
     );
   }),
-);
-
-longTest('a node of the release before never rests', () =>
-  play(
-    async (s) => {
-      const [old, ...others] = s.cluster.machines;
-      for (let i = 0; i < 20; i++) {
-        assert.ok(others.every((m) => !linkOf(s, m, old).isResting));
-        await s.sleep(50);
-      }
-      assert.ok(others.some((m) => others.some((x) => x !== m && linkOf(s, m, x).isResting)));
-    },
-    (ports, machine) => {
-      if (machine.index === 0) ports.busVersions = [5, 5];
-    },
-  ),
 );
