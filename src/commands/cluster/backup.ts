@@ -152,7 +152,6 @@ const COMMON = {
   flags: ['admin', 'noscript'],
   categories: [],
   group: 'dynamo',
-  since: '0.1.0',
   complexity: 'O(N)',
 } as const;
 
@@ -161,6 +160,7 @@ export const backupSubcommands: CommandSpec[] = [
   {
     ...COMMON,
     name: 'backup',
+    since: '0.1.0',
     arity: 3,
     summary: 'Writes a consistent copy of all data into an empty directory.',
     syntax: 'directory',
@@ -169,6 +169,7 @@ export const backupSubcommands: CommandSpec[] = [
   {
     ...COMMON,
     name: 'download',
+    since: '0.4.0',
     arity: -3,
     summary: "Makes a backup of this node and gives its files, step by step: what 'gramme backup --cluster' sends.",
     syntax: '<BEGIN | STATUS | SEAL | READ file offset | END>',

@@ -302,6 +302,7 @@ const PER_NODE = 'O(N) where N is the number of nodes.';
 export const ringSubcommands: CommandSpec[] = [
   sub({
     name: 'allkeys',
+    since: '0.4.0',
     arity: 2,
     flags: ['readonly', 'noscript'],
     summary: 'Has SCAN, KEYS, DBSIZE and RANDOMKEY of this connection cover all nodes, also with cluster-enabled.',

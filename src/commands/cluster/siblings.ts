@@ -20,7 +20,7 @@ export const siblingsSubcommand: CommandSpec = {
   tips: ['nondeterministic_output'],
   summary:
     'As SCAN, for the keys of which DGET gives several values. COUNT is how many keys it looks at, so a step may give none: go on until the cursor is 0. Any node covers the whole cluster, also with cluster-enabled.',
-  since: '0.1.0',
+  since: '0.4.0',
   group: 'dynamo',
   complexity: 'O(1) for every call. O(N) for a complete walk, where N is the number of keys.',
   syntax: 'cursor [MATCH pattern] [COUNT count]',

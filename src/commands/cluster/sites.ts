@@ -92,7 +92,7 @@ export const sitesSubcommand: CommandSpec = {
   categories: ['connection'],
   summary:
     'Lists the other sites. FORGET removes one for good. WAIT waits until so many have what this site has acknowledged, SYNC until this site has what they have.',
-  since: '0.1.0',
+  since: '0.4.0',
   group: 'dynamo',
   complexity: 'O(N) where N is the number of sites.',
   syntax: '[FORGET name | WAIT sites milliseconds | SYNC milliseconds]',
