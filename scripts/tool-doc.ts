@@ -12,7 +12,7 @@ const PAGE = path.join(import.meta.dirname, '..', 'docs', 'TOOL.md');
 const help = new Help();
 
 /** The tool with all its commands. `main` builds it, and is kept from running it. */
-async function tool(): Promise<Command> {
+export async function tool(): Promise<Command> {
   const { parseAsync } = Command.prototype;
   const built: Command[] = [];
   Command.prototype.parseAsync = async function (this: Command) {

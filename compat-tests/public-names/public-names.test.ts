@@ -1,0 +1,15 @@
+/** No name that programs may rely on goes unnoticed, and every new one is recorded. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { differences, HOW_TO_RECORD, LIST } from './record.ts';
+
+const { lost, added } = await differences();
+
+test('every recorded name is still there', () => {
+  const what = `Programs rely on these names. Bring them back, or delete them from ${LIST} and say so in CHANGELOG.md`;
+  assert.ok(lost.length === 0, `${what}:\n${lost.join('\n')}`);
+});
+
+test('every public name is recorded', () => {
+  assert.ok(added.length === 0, `These names are new. Record them with '${HOW_TO_RECORD}':\n${added.join('\n')}`);
+});

@@ -1,0 +1,244 @@
+/**
+ * The names that running servers show: commands, fields of replies and of INFO, directives, metrics. They are asked for
+ * as a client would, at a single node, a cluster and a site. Fields that only appear with some state need that state
+ * here, so a new reply with fields gets a line in `SINGLE`, `CLUSTER` or `SITE`.
+ */
+import assert from 'node:assert/strict';
+import * as fs from 'node:fs';
+import * as os from 'node:os';
+import * as path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { type Directives, type RunningServer, start } from '../../src/index.ts';
+import { freePort } from '../lib/ports.ts';
+import { encodeCommand, RawConnection } from '../lib/raw-connection.ts';
+import { isAggregate, parseReply, type Reply, textOf } from '../lib/reply.ts';
+
+const WAIT_MS = 30_000;
+const HOST = '127.0.0.1';
+
+/** Makes the state without which some fields are absent. Arguments are separated by spaces; `~` is one within them. */
+const PREPARE = [
+  'SET k v',
+  'SET other v EX 1000',
+  'XADD s 1-1 f v',
+  'XGROUP CREATE s g 0',
+  'XREADGROUP GROUP g c STREAMS s >',
+  "FUNCTION LOAD #!lua~name=lib\nredis.register_function('f',function()end)",
+  'ACL SETUSER u (+get~allkeys)',
+  'AUTH nobody wrong',
+];
+
+/** Commands whose replies have fields. What follows a `|` is sent too, and is no part of the name. */
+const SINGLE = [
+  'HELLO|3',
+  'ACL GETUSER|u',
+  'ACL LOG',
+  'CLIENT INFO',
+  'CLIENT LIST',
+  'CLIENT TRACKINGINFO',
+  'COMMAND INFO|set',
+  'DEBUG OBJECT|k',
+  'DYNAMO EXPLAIN|k',
+  'DYNAMO RING',
+  'FUNCTION LIST|WITHCODE',
+  'FUNCTION STATS',
+  'LATENCY HISTOGRAM|set',
+  'LCS|k other IDX',
+  'MEMORY STATS',
+  'XINFO CONSUMERS|s g',
+  'XINFO GROUPS|s',
+  'XINFO STREAM|s',
+  'XINFO STREAM|s FULL',
+];
+const CLUSTER = [
+  'CLUSTER INFO',
+  'CLUSTER LINKS',
+  'CLUSTER SHARDS',
+  'CLUSTER SLOTS',
+  'DYNAMO EXPLAIN|k',
+  'DYNAMO RING',
+  'SENTINEL MASTERS',
+  'SENTINEL SENTINELS|main',
+];
+const SITE = ['DYNAMO SITES'];
+
+const itemsOf = (reply: Reply | undefined): Reply[] => (reply !== undefined && isAggregate(reply) && reply.items) || [];
+
+function entriesOf(map: Reply | undefined): Map<string, Reply> {
+  const items = itemsOf(map);
+  return new Map(items.flatMap((item, i) => (i % 2 === 0 ? [[textOf(item), items[i + 1]] as const] : [])));
+}
+
+/** The keys of all maps in a reply, each behind those that lead to it. */
+function fieldsOf(reply: Reply): string[] {
+  if (reply.type !== '%') return itemsOf(reply).flatMap(fieldsOf);
+  return [...entriesOf(reply)].flatMap(([key, value]) => {
+    // the buckets of a histogram, and ids of nodes
+    const name = /^(\d+|[\da-f]{40})$/.test(key) ? '*' : key;
+    return [name, ...fieldsOf(value).map((inner) => `${name} ${inner}`)];
+  });
+}
+
+/** The fields of a text such as `a=1 b=2` or lines of `a:1`. */
+const fieldsOfText = (text: string) =>
+  [...text.replace(/^txt:/, '').matchAll(/(?<=^|\s)([a-z][\w-]*)[=:]/g)].map(([, name]) => name);
+
+function fieldsOfJson(value: unknown): string[] {
+  if (Array.isArray(value)) return value.flatMap(fieldsOfJson);
+  if (typeof value !== 'object' || value === null) return [];
+  return Object.entries(value).flatMap(([key, inner]) => [key, ...fieldsOfJson(inner).map((x) => `${key} ${x}`)]);
+}
+
+function fieldsOfInfo(text: string): string[] {
+  let section = '';
+  return text.split('\r\n').flatMap((line) => {
+    section = /^(?:txt:)?# (\w+)/.exec(line)?.[1].toLowerCase() ?? section;
+    const [, field, value] = /^([^#:]+):(?!#)(.*)/.exec(line) ?? [];
+    if (field === undefined) return [];
+    const name = `${section} ${field.replace(/^(cmdstat_|errorstat_|latency_percentiles_usec_).*/, '$1*')}`;
+    return [name, ...[...value.matchAll(/(?:^|,)([\w.-]+)=/g)].map(([, part]) => `${name} ${part}`)];
+  });
+}
+
+/** The words among the arguments that COMMAND DOCS gives. */
+function wordsOf(described: Reply): string[] {
+  return itemsOf(entriesOf(described).get('arguments')).flatMap((argument) => {
+    const token = entriesOf(argument).get('token');
+    return [...(token === undefined ? [] : [textOf(token)]), ...wordsOf(argument)];
+  });
+}
+
+function commandsOf(docs: Reply | undefined): string[] {
+  return [...entriesOf(docs)].flatMap(([name, described]) => [
+    name,
+    ...wordsOf(described).map((word) => `${name} ${word}`),
+    ...commandsOf(entriesOf(described).get('subcommands')),
+  ]);
+}
+
+interface Node {
+  call(line: string): Promise<Reply>;
+  /** The address of its metrics port. */
+  readonly pages: string;
+}
+
+class Survey {
+  readonly names = new Set<string>();
+  private readonly servers: RunningServer[] = [];
+  private readonly connections: RawConnection[] = [];
+
+  add(kind: string, names: Iterable<string>): void {
+    for (const name of names) this.names.add(`${kind} ${name}`);
+  }
+
+  async start(directives: Directives): Promise<Node> {
+    const metrics = await freePort();
+    const server = await start({ 'enable-debug-command': true, 'metrics-port': metrics, ...directives });
+    this.servers.push(server);
+    const connection = await RawConnection.connect(HOST, server.port);
+    this.connections.push(connection);
+    const call = async (line: string) => {
+      const args = line.split(' ').map((arg) => arg.replaceAll('~', ' '));
+      connection.write(encodeCommand(args));
+      return parseReply(await connection.next(WAIT_MS));
+    };
+    // in RESP3 a map can be told from a list
+    await call('HELLO 3');
+    return { call, pages: `http://${HOST}:${metrics}` };
+  }
+
+  async replies(node: Node, lines: readonly string[]): Promise<void> {
+    for (const line of lines) {
+      const reply = await node.call(line.replace('|', ' '));
+      if (reply.type === '-') continue;
+      this.add(`reply ${line.split('|')[0]}:`, isAggregate(reply) ? fieldsOf(reply) : fieldsOfText(textOf(reply)));
+    }
+  }
+
+  /** What every kind of node has, each with names of its own. */
+  async monitoring(kind: string, node: Node): Promise<void> {
+    for (const line of PREPARE) await node.call(line);
+    this.add(`info ${kind}:`, fieldsOfInfo(textOf(await node.call('INFO everything'))));
+    const page = await (await fetch(`${node.pages}/metrics`)).text();
+    // the others are those of the library, and depend on the system
+    for (const [, name] of page.matchAll(/^# TYPE (gramme_\w+)/gm)) this.add('metric', [name]);
+    for (const [, name, labels] of page.matchAll(/^(gramme_\w+)\{(.*)\}/gm))
+      for (const [, label] of labels.matchAll(/(\w+)="/g)) this.add('metric', [`${name} ${label}`]);
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all(this.connections.map((connection) => connection.close()));
+    await Promise.all(this.servers.map((server) => server.stop()));
+  }
+}
+
+async function until(what: string, holds: () => Promise<boolean>): Promise<void> {
+  for (const end = Date.now() + WAIT_MS; !(await holds()); await sleep(20)) assert.ok(Date.now() < end, what);
+}
+
+const says = async (node: Node, line: string, text: RegExp) => text.test(JSON.stringify(await node.call(line)));
+
+async function single(survey: Survey, dir: string): Promise<void> {
+  // with files and a bus, as `gramme-server` runs
+  const node = await survey.start({ engine: 'sqlite', dir, 'cluster-port': await freePort() });
+  await survey.monitoring('single', node);
+  await survey.replies(node, SINGLE);
+  survey.add('command', commandsOf(await node.call('COMMAND DOCS')));
+  const help = itemsOf(await node.call('DEBUG HELP')).slice(1);
+  for (const line of help) survey.add('command debug', /^[A-Z-]+/.exec(textOf(line)) ?? []);
+  survey.add('directive', entriesOf(await node.call('CONFIG GET *')).keys());
+  const api = await node.call('EVAL local~t={}for~k~in~pairs(redis)do~t[#t+1]=k~end~return~t 0');
+  survey.add('lua redis', itemsOf(api).map(textOf));
+  for (const page of ['/', '/alive', '/metrics', '/ready', '/ring.json']) {
+    const answer = await fetch(node.pages + page);
+    const body = await answer.text();
+    if (answer.ok) survey.add('page', [page]);
+    if (answer.ok && page.endsWith('.json')) survey.add(`page ${page}`, fieldsOfJson(JSON.parse(body)));
+  }
+}
+
+async function cluster(survey: Survey): Promise<void> {
+  const [bus, otherBus] = [await freePort(), await freePort()];
+  const both = { 'cluster-enabled': true, 'cluster-partitions': 64, 'sentinel-master-name': 'main' };
+  const node = await survey.start({ ...both, 'cluster-port': bus });
+  await survey.start({ ...both, 'cluster-port': otherBus, 'cluster-seeds': `${HOST}:${bus}` });
+  await until('there is a plan', async () => (await node.call('DYNAMO PLAN')).type === '%');
+  await survey.replies(node, ['DYNAMO PLAN']);
+  await node.call('DYNAMO COMMIT');
+  await until('both are members', () => says(node, 'CLUSTER INFO', /cluster_size:2/));
+  await until('nothing moves', () => says(node, 'DYNAMO RING', /"moving"},{[^}]*"0"},{[^}]*"imbalance"/));
+  await survey.monitoring('cluster', node);
+  await survey.replies(node, CLUSTER);
+}
+
+async function site(survey: Survey): Promise<void> {
+  const ports = [await freePort(), await freePort()];
+  const siteOf = async (i: number) =>
+    survey.start({
+      'cluster-port': await freePort(),
+      'cluster-partitions': 64,
+      'cluster-secret': 'secret',
+      'site-name': 'ab'[i],
+      'site-port': ports[i],
+      'site-seeds': `${HOST}:${ports[1 - i]}`,
+    });
+  const node = await siteOf(0);
+  await siteOf(1);
+  await until('the sites are linked', () => says(node, 'DYNAMO SITES', /in-step/));
+  await survey.monitoring('site', node);
+  await survey.replies(node, SITE);
+}
+
+export async function servedNames(): Promise<Set<string>> {
+  const survey = new Survey();
+  const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-names-'));
+  try {
+    await single(survey, dir);
+    await cluster(survey);
+    await site(survey);
+  } finally {
+    await survey.stop();
+    fs.rmSync(dir, { recursive: true });
+  }
+  return survey.names;
+}
