@@ -88,7 +88,7 @@ export async function run(argv: string[], signals: Signals): Promise<number> {
   }
 }
 
-/** Earlier releases without a `dir` kept their files in the current directory: these are found again. */
+/** Without a `dir`, 0.1.0 and 0.2.0 kept their files in the current directory: these are found again. */
 function ownDirectory(settings: readonly Setting[]): Setting[] {
   if (settings.some(({ name }) => name.toLowerCase() === 'dir') || !fs.existsSync(OWN_FILE)) return [];
   return [{ name: 'dir', values: ['.'], where: `${OWN_FILE} is in the current directory` }];

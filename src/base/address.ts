@@ -9,7 +9,7 @@ export function formatAddress(host: string, port: number): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
-/** Null if it is no address. Earlier releases announce IPv6 addresses without brackets. */
+/** Null if it is no address. Layouts that 0.3.0 and older stored have IPv6 addresses without brackets. */
 export function parseAddress(address: string): Address | null {
   const m = /^(?:\[([^\]]+)\]|([^:]+|[\da-f]*:[\da-f]*:[\da-f:.]+)):(\d{1,5})$/i.exec(address);
   const port = Number(m?.[3]);

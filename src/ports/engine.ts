@@ -27,7 +27,7 @@ export interface KeyRow {
    */
   state: Buffer;
   spread: boolean;
-  /** The row has all records of its key before this place, and none of the others. Earlier releases wrote no marks. */
+  /** The row has all records of its key before this place, and none of the others. 0.3.0 and older wrote no marks. */
   mark?: JournalMark;
 }
 
@@ -94,7 +94,7 @@ export interface Backup {
   end(): Promise<void>;
 }
 
-/** The work of bringing rows of an earlier release into the present form. */
+/** The work of bringing rows of 0.3.0 or older into the present form. */
 export interface RowUpgrade {
   readonly state: 'done' | 'running' | 'waiting for room' | 'failing';
   /** Rows that were moved since the start. */

@@ -20,7 +20,7 @@ export interface Charter {
   /** The cluster id that clients' tokens name, and the key that signs them; hex. */
   tokenCluster: string;
   tokenKey: string;
-  /** In ms since 1970; 0 if an earlier release has founded it. Of two clusters that merge the older one stays. */
+  /** In ms since 1970; 0 if 0.3.0 or older has founded it. Of two clusters that merge the older one stays. */
   founded: number;
   /** Counts how often the cluster has lifted its floors, for a node that brought older data. */
   era: number;
@@ -51,7 +51,7 @@ export function newCharter(random: Random): Charter {
   return { clusterId, tokenCluster: clusterId, tokenKey, founded: 0, era: 0, lifted: [], origins: [] };
 }
 
-/** Earlier releases wrote named values without checksums, so one may be damaged without failing its own. */
+/** 0.3.0 and older wrote named values without checksums, so one may be damaged without failing its own. */
 export function parseMeta<T>(name: string, bytes: Buffer): T {
   try {
     return JSON.parse(bytes.latin1Slice());

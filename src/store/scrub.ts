@@ -1,7 +1,7 @@
 /**
  * The scrub reads all rows and checks them, so that damage is found while good copies exist, and before a client needs
  * the key (`store/disk/damage`). It runs after a start and once a day. A small file is checked before the server
- * serves. The upgrade of an earlier release's rows begins when the structure of the file has been found sound.
+ * serves. The upgrade of rows of 0.3.0 or older begins when the structure of the file has been found sound.
  */
 import { BYTE_DATABASES, SCRUB_MS, SCRUB_PAGE_ROWS, SCRUB_REST } from '../base/limits.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';

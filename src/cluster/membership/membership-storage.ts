@@ -47,7 +47,7 @@ export class MembershipStorage {
     if (!hasBook && store.identity.origins.length === 0) this.bookFrom(history);
   }
 
-  /** Earlier releases keep addresses in the history only, with all seeds that the node has ever had. */
+  /** 0.3.0 and older kept addresses in the history only, with all seeds that the node has ever had. */
   private bookFrom(history: readonly Entry[]): void {
     const own = history.find((e) => e.id === this.membership.self);
     const others = history.filter((e) => e !== own && effectiveMark(e) === 'none');

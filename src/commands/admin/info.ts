@@ -450,7 +450,7 @@ function clusterFields({ routing: router, nodeId, keys }: Server): Fields {
     ['lends_late', leases.stats.late],
     ['commands_in_doubt', router.stats.inDoubt],
     ['writes_dropped', router.stats.dropped],
-    // earlier releases could run a command twice, and monitors may still ask
+    // 0.3.0 and older could run a command twice, and monitors may still ask
     ['commands_run_twice', 0],
     ['voids_waiting', 0],
     ['writes_replicated', replicator.stats.writes],

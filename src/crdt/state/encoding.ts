@@ -166,7 +166,7 @@ export function decodeState(r: ByteReader, spread: SpreadState | null = null): K
     s.adoptSums(count, bytes, sum);
   }
   if (flags & SPREAD) {
-    // earlier versions wrote a row for each item; with the next change everything is written again
+    // 0.1.0 wrote a row for each item; with the next change everything is written again
     const isOld = (flags & HAS_LEAVES) === 0 && s.hasItems;
     s.rowChanges = { cleared: isOld, added: isOld ? [...s.nonItemEntries()] : [], removed: [] };
   } else {

@@ -2,7 +2,7 @@
  * The file that says whether a node's backup is whole: the SHA-256 of each of its files, as `sha256sum` writes them.
  *
  * It is made first, empty, and gets its lines last. So a backup that was interrupted is known by its empty list.
- * Backups of earlier releases have no such file.
+ * Backups of 0.3.0 and older have no such file.
  */
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';

@@ -63,7 +63,7 @@ const LEAST_LOG_PAGES = 100;
 /** Empty pages that `data.db` keeps for later use, and how many of the others it returns to the system each second. */
 const KEPT_EMPTY_PAGES = 2500;
 const RETURNED_PAGES = 2000;
-/** A file of an earlier release is rewritten if it has no more pages than this, which takes some tenths of a second. */
+/** A file of 0.1.0 or 0.2.0 is rewritten if it has no more pages than this, which takes some tenths of a second. */
 const REWRITTEN_PAGES = 5000;
 
 /** Batches of the journal that are read at once. */
@@ -188,7 +188,7 @@ export class SqliteEngine implements Engine {
     await this.upgrade.open();
   }
 
-  /** Files of early releases never return empty pages to the system. Small ones are rewritten so that they do. */
+  /** Files of 0.1.0 and 0.2.0 never return empty pages to the system. Small ones are rewritten so that they do. */
   private async letShrink(): Promise<void> {
     const { pages, empty, canShrink } = await this.data.pages();
     if (canShrink || pages - empty > REWRITTEN_PAGES) return;

@@ -14,7 +14,7 @@ import { findBadFrame } from './wal-check.ts';
 /**
  * 2: rows hold leaves of a collection instead of single items. 3: long batches of the journal are files beside it, and
  * their rows say where. 4: keys and named values have checksums. 5: long values are in pieces, and rows have marks.
- * Data of older versions is read as it is.
+ * Data of older schemas is read as it is. docs/UPGRADING.md has the schema of each release.
  */
 const SCHEMA_VERSION = 5;
 export const DATA_PAGE_BYTES = 4096;

@@ -1,5 +1,5 @@
 /**
- * Moves the long values of earlier releases out of their rows and into `pieces`, in the background, and returns the
+ * Moves the long values of 0.3.0 and older out of their rows and into `pieces`, in the background, and returns the
  * room that this frees (docs/UPGRADING.md).
  *
  * Rows are read the same way before and after, so nobody waits for it. It goes through each table once, in short
@@ -104,7 +104,7 @@ export class RowMover implements RowUpgrade {
 
   start(): void {
     if (this.state === 'done' || this.isStopped || this.timer !== undefined) return;
-    this.log.info({}, 'data.db is from an earlier release: its rows are upgraded in the background');
+    this.log.info({}, 'data.db is from 0.3.0 or older: its rows are upgraded in the background');
     this.stepAfter(0);
   }
 
@@ -259,7 +259,7 @@ export class RowMover implements RowUpgrade {
     return true;
   }
 
-  /** The first releases made files that can't shrink. */
+  /** 0.1.0 and 0.2.0 made files that can't shrink. */
   private async rewrite(pages: number, mostBytes: number): Promise<void> {
     // the connection of the rows would keep SQLite's copy in memory
     const copier = new Handle(this.file.file);

@@ -77,7 +77,7 @@ export interface RowsMeta {
   names: number[];
   /** The names include the SWAPDBs of all batches up to this one. */
   swapsUpTo: number;
-  /** Which types are counted (`recount`). Releases that did not know all types have not written it. */
+  /** Which types are counted (`recount`). 0.1.0 and 0.2.0 have not written it. */
   types?: number;
 }
 

@@ -1,5 +1,5 @@
 /**
- * Replays records onto rows of earlier releases, which have no mark. Their contexts must tell which records they have.
+ * Replays records onto rows of 0.3.0 and older, which have no mark. Their contexts must tell which records they have.
  *
  * A context does not always show that directly, because a node that is alone forgets what it has deleted or overwritten
  * (docs/STORAGE.md, *Marks*).

@@ -1,6 +1,6 @@
 /**
- * Counts the live keys in the rows again after an upgrade from a release that did not note which types it counted. It
- * may have stored keys of types that it did not know, and left them out.
+ * Counts the live keys in the rows again after an upgrade from 0.1.0 or 0.2.0, which did not note which types they
+ * counted. A node may have stored keys of types that it did not know, and left them out.
  *
  * Old forms that need no pass over the data are accepted where the present form is read: a row for each item in
  * `crdt/state/encoding`, and rows without checksums in `platform/sqlite`.
