@@ -193,7 +193,7 @@ test("one node's backup goes where a relative path of any letters says, and come
   const backup = path.join(base, name);
   await assert.rejects(target.call('DYNAMO', 'BACKUP', backup), /备份\/data\.db exists already/);
   await assert.rejects(target.call('DYNAMO', 'BACKUP', Buffer.from([255])), /UTF-8/);
-  // as earlier releases wrote it
+  // as 0.3.0 and older wrote it
   fs.rmSync(path.join(backup, 'gramme-backup.sha256'));
   await fails(/different clusters/, 'restore', monday, backup, '--check');
   const data = path.join(base, 'données');

@@ -147,7 +147,7 @@ test('idle clients do not use up the open files that the data needs', { timeout 
   assert.equal(await server.stop(), 0);
 });
 
-test('data is kept in ./data, or where an earlier release has left it', { timeout }, async () => {
+test('data is kept in ./data, or where 0.1.0 or 0.2.0 has left it', { timeout }, async () => {
   const startIn = async (cwd: string) => {
     const port = await freePort();
     const child = spawn(SERVER, ['--port', String(port)], { cwd, stdio: ['ignore', 'pipe', 'inherit'] });

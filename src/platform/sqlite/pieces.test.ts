@@ -180,7 +180,7 @@ for (const what of ['keys', 'leaves'])
     }
   });
 
-// ---------------------------------------------------------------------- files of earlier releases
+// ---------------------------------------------------------------------- files of 0.3.0 and older
 
 /** Rows of more than two steps. Some keys have entries. */
 const OLD_NAMES = [

@@ -1,5 +1,5 @@
 /**
- * Leaves of large collections in rows: those of earlier versions, orders beside the items, and rows that are not the
+ * Leaves of large collections in rows: those of 0.1.0, orders beside the items, and rows that are not the
  * right ones.
  */
 import assert from 'node:assert/strict';
@@ -97,7 +97,7 @@ const fill = (items: CollectionChange, from: number, to: number) => {
   for (let i = from; i < to; i++) items.put(hashField(`f${i}`), `value ${i}`);
 };
 
-test('a collection that an earlier version has written, a row an item, is read, and written anew with its next change', async () => {
+test('a collection that 0.1.0 has written, a row an item, is read, and written anew with its next change', async () => {
   const node = await new Node().open();
   await node.change('h', HASH, (h) => fill(h, 0, 1000));
   await node.restart();

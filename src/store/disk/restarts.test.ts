@@ -20,7 +20,7 @@ import { applyRecord } from '../write/replica-check.ts';
 /** Keeps the batches that folds have asked it to drop, until `catchUp`. */
 class LateEngine extends MemoryEngine {
   private readonly asked: number[] = [];
-  /** Rows are written as by earlier releases. */
+  /** Rows are written as by 0.3.0 and older. */
   omitsMarks = false;
   /** Called before the keys of a fold are encoded, and after that. */
   duringFold = () => {};
