@@ -1,11 +1,10 @@
 /** Exchanges: equal trees cost one root, all differences are found and nothing else, and few bytes are spent. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { hash52 } from '../base/hash.ts';
 import { positionOf } from '../ring/position.ts';
 import { SLOTS, slotOf } from '../ring/slots.ts';
-import { runs } from '../sim/effort.ts';
+import { longTest, runs, scaledTest, test } from '../sim/effort.ts';
 import { Exchange, type ExchangeEffect, type TreeRow } from './diff.ts';
 import { leafTerm, MerkleTree } from './tree.ts';
 
@@ -104,7 +103,7 @@ const side = fc.array(
   { maxLength: 300, size: 'max' },
 );
 
-test('random differences are all found and nothing else', () => {
+scaledTest('random differences are all found and nothing else', () => {
   fc.assert(
     fc.property(side, side, fc.constantFrom(1, 16, 1024, 16384), fc.nat({ max: 3 }), (x, y, partitions, crowd) => {
       const make = (list: typeof x) => {
@@ -155,7 +154,7 @@ test('malformed messages are refused', () => {
     assert.throws(() => fresh().receive(Buffer.from([1, 0, 0, ...items])));
 });
 
-test('cost: 300 of 300,000 keys differ', (t) => {
+longTest('cost: 300 of 300,000 keys differ', (t) => {
   const KEYS = 300_000;
   const DIFFERENT = 300;
   // a lower bound of what a key is: its name and the two hashes. Values make the allowance only larger.

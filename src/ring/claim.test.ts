@@ -3,10 +3,9 @@
  * over 1 to 64 nodes and prints what it measured.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { hash52 } from '../base/hash.ts';
-import { runs } from '../sim/effort.ts';
+import { longTest, runs, scaledTest, test } from '../sim/effort.ts';
 import { balance, fairShares, IMBALANCE_LIMIT } from './balance.ts';
 import { claim } from './claim.ts';
 import { type Layout, layoutHash, type Member } from './layout.ts';
@@ -39,7 +38,7 @@ function tokensOf(layout: Layout): Map<string, number> {
   return tokens;
 }
 
-test('any history of members: tokens by weight, N distinct hosts, every replica on somebody', () => {
+scaledTest('any history of members: tokens by weight, N distinct hosts, every replica on somebody', () => {
   fc.assert(
     fc.property(fc.array(members, { minLength: 1, maxLength: 4 }), (history) => {
       let layout: Layout | null = null;
@@ -72,7 +71,7 @@ test('any history of members: tokens by weight, N distinct hosts, every replica 
   );
 });
 
-test('the order in which members are named does not matter, and claiming again changes nothing', () => {
+scaledTest('the order in which members are named does not matter, and claiming again changes nothing', () => {
   fc.assert(
     fc.property(members, members, (first, second) => {
       const a = claim(claim(null, first, { partitions: 128 }), second);
@@ -156,7 +155,7 @@ test('a member of weight 0 owns nothing and is last on every list', () => {
   for (let p = 0; p < 64; p++) assert.equal(preferences.list(p).at(-1), idle);
 });
 
-test('a cluster that grows one by one, loses nodes and grows again stays balanced', () => {
+longTest('a cluster that grows one by one, loses nodes and grows again stays balanced', () => {
   let layout: Layout | null = null;
   let moved = 0;
   const check = (now: Member[]) => {
@@ -183,7 +182,7 @@ test('the plan can be read', () => {
 /** Of this process: others may be busy. */
 const cpuMs = () => process.cpuUsage().user / 1000;
 
-test('table: 1 to 64 equal nodes, imbalance and movement', (t) => {
+longTest('table: 1 to 64 equal nodes, imbalance and movement', (t) => {
   const rows: string[] = [];
   let grown: Layout | null = null;
   let slowest = 0;

@@ -44,7 +44,7 @@ export function effort<T>(usual: T, search: T): T {
   return isSearch ? search : usual;
 }
 
-/** The number of cases that a property test tries. */
-export function runs(search: number): number {
-  return effort(Math.ceil(search / 3), search);
+/** The number of cases that a property tries in a `scaledTest`: a tenth of `all`, then a third with another seed. */
+export function runs(all: number, search = all): number {
+  return effort(Math.ceil(all / (EFFORT === 'long' ? 3 : 10)), search);
 }

@@ -152,8 +152,8 @@ for (const nodes of [3, 5])
     assert.ok(isolation.judged > 400 && isolation.undecided === 0, JSON.stringify(isolation));
   });
 
-scaledTest('commands over several keys, while nodes are cut off, stand still and die', async () => {
-  for (const seed of seeds(1, 1)) {
+longTest('commands over several keys, while nodes are cut off, stand still and die', async () => {
+  for (const seed of seeds(0, 2)) {
     const result = await runSeed({ seed, nodes: 3, seconds: 8, faults: ['cut', 'pause', 'kill'], workload: FAMILIES });
     assert.ok(result.passed, explain(result));
   }
@@ -198,8 +198,8 @@ const NEWS_RUNS = [
   [['cut', 'slow'], 3, 5],
 ] as const;
 
-for (const [faults, seed, nodes] of cases(NEWS_RUNS.slice(0, 1), NEWS_RUNS.slice(1)))
-  scaledTest(
+for (const [faults, seed, nodes] of NEWS_RUNS)
+  longTest(
     `${nodes} nodes, ${faults.join(', ') || 'nothing wrong'}: whoever hears of a write can read it, and hears all in order`,
     async () => {
       const result = await runSeed({ seed, nodes, seconds: 3, faults: [...faults], workload: NEWS });
@@ -232,7 +232,7 @@ for (const options of FRUITFUL)
       assert.ok(result.passed, explain(result));
     });
 
-test('without fsync a power cut loses what was acknowledged, and the checkers say so', async () => {
+longTest('without fsync a power cut loses what was acknowledged, and the checkers say so', async () => {
   // the same deaths, with a disk that forgets: a planted bug in the engine
   const lossy: Fault[] = ['power'];
   const found = new Set<string>();

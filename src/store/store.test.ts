@@ -3,7 +3,6 @@
  * eviction, deadlines, scans. What a real disk does is in `platform/sqlite/engine.test.ts` and the black-box tests.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { CLOCK_LEASE_MS, CLOCK_SPARE_MS, MAX_CLOCK_DRIFT_MS } from '../base/limits.ts';
@@ -17,7 +16,7 @@ import { KeyState } from '../crdt/state/state.ts';
 import { Argv } from '../resp/argv.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
-import { runs } from '../sim/effort.ts';
+import { runs, scaledTest, test } from '../sim/effort.ts';
 import { startStore } from '../sim/world/lone-store.ts';
 import { QuietLog } from '../sim/world/quiet-log.ts';
 import { SeededRandom } from '../sim/world/random.ts';
@@ -237,45 +236,48 @@ class Driver {
   }
 }
 
-test('the fast paths make what the general rules make: the journal, replayed event by event, gives the same states', async () => {
-  await fc.assert(
-    fc.asyncProperty(ops, async (list) => {
-      const time = new VirtualTime();
-      const store = await open(new MemoryEngine(), time, { sole: false });
-      const states = new Map<string, KeyState>();
-      const batches: Buffer[] = [];
-      const append = store.engine.append.bind(store.engine);
-      store.engine.append = async (seq, bytes, length) => {
-        batches.push(Buffer.from(bytes.subarray(0, length)));
-        await append(seq, bytes, length);
-      };
-      const driver = new Driver(store, time);
-      // a flush is a floor and not an event
-      await driver.run(list.filter((o) => o.op !== 'flush'));
-      await time.advance(50);
-      for (const batch of batches) {
-        const r = new ByteReader(batch);
-        for (let record = readRecord(r); record !== null; record = readRecord(r)) {
-          assert.ok(record.kind === 'event' || record.kind === 'overwrite' || record.kind === 'step');
-          const name = `${record.db}:${record.key}`;
-          if (!states.has(name)) states.set(name, new KeyState());
-          states.get(name)!.apply(eventOf(record));
-        }
-      }
-      for (const db of store.keys.databases) {
-        for (const shard of db.shards) {
-          for (const o of shard.values()) {
-            const expected = states.get(`${db.index}:${o.key}`);
-            assert.equal(fingerprint(o.toState()), fingerprint(expected ?? new KeyState()), o.key);
+scaledTest(
+  'the fast paths make what the general rules make: the journal, replayed event by event, gives the same states',
+  async () => {
+    await fc.assert(
+      fc.asyncProperty(ops, async (list) => {
+        const time = new VirtualTime();
+        const store = await open(new MemoryEngine(), time, { sole: false });
+        const states = new Map<string, KeyState>();
+        const batches: Buffer[] = [];
+        const append = store.engine.append.bind(store.engine);
+        store.engine.append = async (seq, bytes, length) => {
+          batches.push(Buffer.from(bytes.subarray(0, length)));
+          await append(seq, bytes, length);
+        };
+        const driver = new Driver(store, time);
+        // a flush is a floor and not an event
+        await driver.run(list.filter((o) => o.op !== 'flush'));
+        await time.advance(50);
+        for (const batch of batches) {
+          const r = new ByteReader(batch);
+          for (let record = readRecord(r); record !== null; record = readRecord(r)) {
+            assert.ok(record.kind === 'event' || record.kind === 'overwrite' || record.kind === 'step');
+            const name = `${record.db}:${record.key}`;
+            if (!states.has(name)) states.set(name, new KeyState());
+            states.get(name)!.apply(eventOf(record));
           }
         }
-      }
-    }),
-    { numRuns: runs(250) },
-  );
-});
+        for (const db of store.keys.databases) {
+          for (const shard of db.shards) {
+            for (const o of shard.values()) {
+              const expected = states.get(`${db.index}:${o.key}`);
+              assert.equal(fingerprint(o.toState()), fingerprint(expected ?? new KeyState()), o.key);
+            }
+          }
+        }
+      }),
+      { numRuns: runs(250) },
+    );
+  },
+);
 
-test('a crash at any moment, with any part of the journal folded, shows the same keys', async () => {
+scaledTest('a crash at any moment, with any part of the journal folded, shows the same keys', async () => {
   await fc.assert(
     fc.asyncProperty(ops, ops, fc.boolean(), async (before, after, sole) => {
       const time = new VirtualTime();
@@ -309,7 +311,7 @@ async function load(store: Store, time: VirtualTime): Promise<void> {
 /** What a killed process leaves. */
 const cloneEngine = (engine: MemoryEngine) => engine.copyAfterCrash(new MemoryEngine());
 
-test('keys that leave memory come back as they were', async () => {
+scaledTest('keys that leave memory come back as they were', async () => {
   await fc.assert(
     fc.asyncProperty(ops, async (list) => {
       const time = new VirtualTime();
@@ -335,7 +337,7 @@ test('keys that leave memory come back as they were', async () => {
   );
 });
 
-test('a reload takes everything out of memory at once, and shows what was there', async () => {
+scaledTest('a reload takes everything out of memory at once, and shows what was there', async () => {
   await fc.assert(
     fc.asyncProperty(ops, async (list) => {
       const time = new VirtualTime();
@@ -357,7 +359,7 @@ test('a reload takes everything out of memory at once, and shows what was there'
   );
 });
 
-test('the direct row codec and the general one agree to the byte', async () => {
+scaledTest('the direct row codec and the general one agree to the byte', async () => {
   await fc.assert(
     fc.asyncProperty(ops, async (list) => {
       const time = new VirtualTime();

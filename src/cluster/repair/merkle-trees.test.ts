@@ -3,11 +3,11 @@
  * sums are those of trees that are made anew of the same keys.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { leafTerm, MerkleTree, partitionRange } from '../../merkle/tree.ts';
 import { positionOf, slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { runs, scaledTest } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -163,7 +163,7 @@ const LEAVES_BEFORE_THE_BUILD: Op[] = [
   { what: 'evict', key: 0, n: 0 },
 ];
 
-test('a tree that is kept has the sums of one that is made anew', async () => {
+scaledTest('a tree that is kept has the sums of one that is made anew', async () => {
   await fc.assert(
     fc.asyncProperty(ops, async (list) => {
       const time = new VirtualTime();
@@ -178,6 +178,6 @@ test('a tree that is kept has the sums of one that is made anew', async () => {
       assert.equal(node.trees.readyCount, PARTITIONS);
       await node.check();
     }),
-    { numRuns: 150, examples: [[LEAVES_BEFORE_THE_BUILD]] },
+    { numRuns: runs(450), examples: [[LEAVES_BEFORE_THE_BUILD]] },
   );
 });

@@ -3,8 +3,8 @@
  * former homes do not send what their successors have.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { type Machine, SimCluster } from '../../sim/cluster.ts';
+import { longTest, test } from '../../sim/effort.ts';
 import { SLOW_DISK } from '../../sim/world/disk.ts';
 
 const KEYS = 6000;
@@ -106,7 +106,7 @@ test('a fourth node joins: at most twice what it gets is on the bus, and its for
   });
 });
 
-test('a node leaves: what it held goes to who takes over, once', async () => {
+longTest('a node leaves: what it held goes to who takes over, once', async () => {
   const s = new Moves(2, 4);
   await s.run(async () => {
     const [leaver, other] = s.cluster.machines;
@@ -131,7 +131,7 @@ test('a node leaves: what it held goes to who takes over, once', async () => {
   });
 });
 
-test('written to meanwhile: what changed travels again, and no more', async () => {
+longTest('written to meanwhile: what changed travels again, and no more', async () => {
   const s = new Moves(3, 3);
   await s.run(async () => {
     const [at] = s.cluster.machines;

@@ -1,7 +1,7 @@
 /** What streams come to when two sides of a cut have written to them (docs/CONSISTENCY.md has this table). */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { race, Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 
@@ -133,7 +133,7 @@ test('an entry that one acknowledges and the other claims stays pending', async 
   });
 });
 
-test('a group gets every entry at least once, whoever adds, reads and meets', async () => {
+scaledTest('a group gets every entry at least once, whoever adds, reads and meets', async () => {
   const step = fc.record({ who: fc.nat(2), what: fc.constantFrom('add', 'add', 'read', 'read', 'some', 'join') });
   await fc.assert(
     fc.asyncProperty(fc.array(step, { maxLength: 40, size: 'max' }), async (steps) => {
@@ -164,6 +164,6 @@ test('a group gets every entry at least once, whoever adds, reads and meets', as
       for (let most = added.length + 2; read(sides[0], '2'); most--) assert.ok(most > 0, 'no end');
       assert.deepEqual([...given].sort(), added.sort());
     }),
-    { numRuns: 300 },
+    { numRuns: runs(900) },
   );
 });

@@ -1,11 +1,10 @@
 /** A set that is made a slice at a time is the one that is made at once, or is given up. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { SlicedWork } from '../../store/write/sliced-work.ts';
 import { BulkItems, dotOf } from '../core/bulk-items.ts';
 import type { Addition, KeyEvent } from '../core/event.ts';
@@ -36,7 +35,7 @@ function holds(bulk: BulkItems): KeyState {
   return s;
 }
 
-test('what is made in slices is what is made at once, and nothing when its sources change', () => {
+scaledTest('what is made in slices is what is made at once, and nothing when its sources change', () => {
   const size = fc.constantFrom(130, 5000, 12_000);
   const operation = fc.constantFrom(union, intersection, difference);
   // some name a set twice

@@ -2,13 +2,12 @@
  * A copy that is made while its source changes is what the source is when it is taken; and nobody waits for many items.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { BulkItems, type BulkReader } from '../core/bulk-items.ts';
 import type { Addition, KeyEvent } from '../core/event.ts';
 import { namedField } from '../core/hashed-fields.ts';
@@ -34,7 +33,7 @@ function large(): KeyState {
   return s;
 }
 
-test('what has changed since it was copied is copied again', () => {
+scaledTest('what has changed since it was copied is copied again', () => {
   fc.assert(
     fc.property(fc.array(fc.record({ at: fc.nat(12), i: fc.nat(COUNT + 50), gone: fc.boolean() })), (changes) => {
       const s = large();

@@ -1,9 +1,8 @@
 /** The ordered structure against a plain array that is kept in order. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import type { ByteWriter } from '../../base/bytes.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { BTree, type Codec, Cursor } from './btree.ts';
 
 interface Thing {
@@ -110,7 +109,7 @@ class Model {
   }
 }
 
-test('it does what an array does that is kept in order', () => {
+scaledTest('it does what an array does that is kept in order', () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 60, size: 'max' }), (steps) => {
       const model = new Model();

@@ -1,9 +1,8 @@
 /** Ids as bytes: they sort as pairs of numbers do, and none is the beginning of another. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import {
   decodeParts,
   encodeParts,
@@ -24,7 +23,7 @@ import {
 const u64 = fc.oneof(fc.bigInt({ min: 0n, max: MAX_U64 }), fc.bigInt({ min: 0n, max: 70_000n }));
 const pair = fc.tuple(u64, u64);
 
-test('ids sort as their numbers do, whatever stands behind them', () => {
+scaledTest('ids sort as their numbers do, whatever stands behind them', () => {
   fc.assert(
     fc.property(pair, pair, (a, b) => {
       const order = a[0] - b[0] || a[1] - b[1];

@@ -1,13 +1,12 @@
 /** Items that come all at once make the same state as those that come one by one. */
 import '../collections/index.ts';
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import type { Context } from '../../causality/context.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { placesAtEnd } from '../collections/list.ts';
 import { scoreOrderOf } from '../collections/zset.ts';
 import { decodeState, encodeState, fingerprint } from '../state/encoding.ts';
@@ -48,7 +47,7 @@ function additions(type: number, count: number, lengths: readonly number[], stam
   }));
 }
 
-test('an event of many items, read or made in one go, is the same as one of single ones', () => {
+scaledTest('an event of many items, read or made in one go, is the same as one of single ones', () => {
   fc.assert(
     fc.property(kind, fc.integer({ min: 1, max: 3 * BULK_ITEMS }), sizes, fc.boolean(), (type, n, lengths, own) => {
       const adds = additions(type, n, lengths, own ? STAMP : STAMP - 9);
@@ -83,7 +82,7 @@ test('an event of many items, read or made in one go, is the same as one of sing
   );
 });
 
-test('a state of many items comes back as it was, versions of one field beside each other', () => {
+scaledTest('a state of many items comes back as it was, versions of one field beside each other', () => {
   fc.assert(
     fc.property(kind, fc.integer({ min: BULK_ITEMS - 5, max: 3 * BULK_ITEMS }), sizes, (type, n, lengths) => {
       const s = new KeyState();

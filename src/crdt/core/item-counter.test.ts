@@ -3,10 +3,9 @@
  * and crash: afterwards all show what was set last, and every increment that no overwrite saw.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { laterDot } from '../../causality/dot.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { Replica } from '../../sim/world/model-replica.ts';
 import { KeyState } from '../state/state.ts';
 import type { KeyEvent } from './event.ts';
@@ -129,7 +128,7 @@ class History {
   }
 }
 
-test('what was set last, and every increment that no overwrite saw', () => {
+scaledTest('what was set last, and every increment that no overwrite saw', () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 50, size: 'max' }), (steps) => {
       const h = new History();

@@ -1,10 +1,9 @@
 /** Whoever replaces one of two runs of a write replaces the other, whatever is heard of first. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest } from '../../sim/effort.ts';
 import type { KeyEvent } from '../core/event.ts';
 import { REGISTER } from '../core/kinds.ts';
 import { twinEntry } from './duplicate-writes.ts';
@@ -62,7 +61,7 @@ for (const [name, covers] of [
   ['the second', Context.of(b, 1, 2)],
   ['the last', Context.of(c, 2, 3)],
 ] as const)
-  test(`a writer that has read ${name} of three runs, and replaces it, replaces all`, () => {
+  scaledTest(`a writer that has read ${name} of three runs, and replaces it, replaces all`, () => {
     const events = [...RUNS, event(d, 7, { covers, adds: version('w') })];
     fc.assert(
       fc.property(anyOrder(events), ([order, joins]) => {
@@ -72,7 +71,7 @@ for (const [name, covers] of [
     );
   });
 
-test('a writer that has replaced none of them replaces none', () => {
+scaledTest('a writer that has replaced none of them replaces none', () => {
   const events = [...RUNS, event(d, 7, { covers: Context.of(d, 3, 4), adds: version('w') })];
   fc.assert(
     fc.property(anyOrder(events), ([order, joins]) => {
@@ -82,7 +81,7 @@ test('a writer that has replaced none of them replaces none', () => {
   );
 });
 
-test('an undo that the writer has seen takes nothing with it that the writer has not seen', () => {
+scaledTest('an undo that the writer has seen takes nothing with it that the writer has not seen', () => {
   const covers = Context.of(a, 0, 1);
   covers.add(a, 4, 5);
   const events = [RUNS[0], RUNS[1], RUNS[3], event(d, 7, { covers, adds: version('w') })];

@@ -3,10 +3,9 @@
  * hand-over: same context, same state; join is idempotent, commutative and associative; nothing lost, nothing undead.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { Replica } from '../../sim/world/model-replica.ts';
 import { decodeEvent, encodeEvent, type KeyEvent } from '../core/event.ts';
 import { LARGE_BYTES, MissedEvents } from '../core/recent-events.ts';
@@ -191,7 +190,7 @@ class History {
   }
 }
 
-test('same context, same state; nothing lost, nothing undead', () => {
+scaledTest('same context, same state; nothing lost, nothing undead', () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 60, size: 'max' }), (steps) => {
       const h = new History();
@@ -205,7 +204,7 @@ test('same context, same state; nothing lost, nothing undead', () => {
   );
 });
 
-test('join is idempotent, commutative and associative, and keeps a running sum', () => {
+scaledTest('join is idempotent, commutative and associative, and keeps a running sum', () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
       const h = new History();
@@ -225,7 +224,7 @@ test('join is idempotent, commutative and associative, and keeps a running sum',
   );
 });
 
-test('the events that a replica lacks of a large collection come to the same as a join', () => {
+scaledTest('the events that a replica lacks of a large collection come to the same as a join', () => {
   const large = 'x'.repeat(LARGE_BYTES);
   let compared = 0;
   fc.assert(
@@ -257,7 +256,7 @@ test('the events that a replica lacks of a large collection come to the same as 
   assert.ok(compared > 500, `${compared} compared`);
 });
 
-test('states survive their encoding, and a flipped bit is noticed', () => {
+scaledTest('states survive their encoding, and a flipped bit is noticed', () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 30, size: 'max' }), fc.nat(), (steps, where) => {
       const h = new History();

@@ -1,8 +1,7 @@
 /** Both forms of a HyperLogLog say the same, and versions that were made apart show their union. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { race } from '../../sim/sides.ts';
 import { countOf, HyperLogLog, hasCounted, isDense, unionOf } from './hyperloglog.ts';
 
@@ -19,7 +18,7 @@ function madeOf(elements: readonly number[], dense: boolean): HyperLogLog {
 const NOT_ONE = 'WRONGTYPE Key is not a valid HyperLogLog string value.';
 const elements = fc.array(fc.nat(5000), { maxLength: 3000, size: 'max' });
 
-test('the sparse and the dense form have the same registers, and the union has those of all elements', () => {
+scaledTest('the sparse and the dense form have the same registers, and the union has those of all elements', () => {
   fc.assert(
     fc.property(elements, elements, fc.boolean(), (a, b, dense) => {
       const x = madeOf(a, dense);

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict';
 import type { Machine } from '../cluster.ts';
-import { scaledTest, seeds, test } from '../effort.ts';
+import { longTest, scaledTest, seeds } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const CALM_MS = 15_000;
@@ -21,7 +21,7 @@ function sessionOf(s: Scene, m: Machine): number {
   return s.parts(m).membership.gossip.self.facts.session;
 }
 
-test('a copy of a node that runs is refused, gives way, and disturbs nobody', async () => {
+longTest('a copy of a node that runs is refused, gives way, and disturbs nobody', async () => {
   const said = new Said();
   const s = new Scene({ seed: 1, nodes: 3, print: said.print });
   await s.play(async () => {

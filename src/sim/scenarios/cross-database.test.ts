@@ -1,6 +1,6 @@
 /** Commands that write to another database than their client's: of two who want the same new key there, one gets it. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { longTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const ROUNDS = 150;
@@ -9,7 +9,7 @@ const ROUNDS = 150;
  */
 const LINK_MS = 5;
 
-test('of a COPY or MOVE to another database and an MSETNX there, one wins', async () => {
+longTest('of a COPY or MOVE to another database and an MSETNX there, one wins', async () => {
   const s = new Scene({ seed: 1, nodes: 4, settings: [['databases', '16']] });
   await s.play(async () => {
     const { machines, network } = s.cluster;

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import type { Machine } from '../cluster.ts';
-import { longTest, test } from '../effort.ts';
+import { cases, longTest, scaledTest } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const KEYS = 1800;
@@ -15,7 +15,7 @@ const TAKEN_OVER_MS = 5000;
 /** Tombstones go when they are old enough and all nodes agree on that. */
 const REAPED_MS = 90_000;
 
-async function write(s: Scene): Promise<void> {
+async function write(s: Scene, keys = KEYS): Promise<void> {
   const { machines } = s.cluster;
   const writeSome = async (c: number) => {
     const client = s.cluster.client();
@@ -23,7 +23,7 @@ async function write(s: Scene): Promise<void> {
       const outcome = await client.call(machines[c % 3].address, args, 8000);
       assert.equal(outcome.kind, 'ok', `${args}: ${JSON.stringify(outcome)}`);
     };
-    for (let i = c; i < KEYS; i += CLIENTS) {
+    for (let i = c; i < keys; i += CLIENTS) {
       const ms = String(34_000 + i);
       if (i % 3 === 0) {
         await call('HSET', `hash:${i}`, 'a', '1', 'b', '2');
@@ -58,14 +58,15 @@ longTest('three nodes: keys and fields that live for more than half a minute', a
   });
 });
 
-test('three nodes: the coordinator of some is lost when they fall due', async () => {
-  const s = new Scene({ seed: 6, nodes: 3, partitions: 16, appendfsync: 'everysec' });
-  await s.play(async () => {
-    await write(s);
-    await s.sleep(30_000);
-    const [lost, ...others] = s.cluster.machines;
-    s.cluster.kill(lost);
-    await s.sleep(7000 + SETTLE_MS + SOON_MS + TAKEN_OVER_MS);
-    for (const m of others) assert.deepEqual([held(m).keys, held(m).expires], [1, 0]);
+for (const keys of cases([90], [KEYS]))
+  scaledTest(`three nodes: the coordinator of some of ${keys} keys is lost when they fall due`, async () => {
+    const s = new Scene({ seed: 6, nodes: 3, partitions: 16, appendfsync: 'everysec' });
+    await s.play(async () => {
+      await write(s, keys);
+      await s.sleep(30_000);
+      const [lost, ...others] = s.cluster.machines;
+      s.cluster.kill(lost);
+      await s.sleep(7000 + SETTLE_MS + SOON_MS + TAKEN_OVER_MS);
+      for (const m of others) assert.deepEqual([held(m).keys, held(m).expires], [1, 0]);
+    });
   });
-});

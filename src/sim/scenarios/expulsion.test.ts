@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import type { Machine } from '../cluster.ts';
-import { scaledTest, seeds, test } from '../effort.ts';
+import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const GRACE_S = 60;
@@ -80,7 +80,7 @@ for (const seed of seeds(1, 2)) {
   );
 }
 
-test('two halves that are cut apart for longer than the grace expel nobody, and come together again', async () => {
+longTest('two halves that are cut apart for longer than the grace expel nobody, and come together again', async () => {
   const s = scene(4, 4);
   await s.play(async () => {
     const { machines } = s.cluster;
@@ -94,25 +94,28 @@ test('two halves that are cut apart for longer than the grace expel nobody, and 
   });
 });
 
-test('one that is cut off expels nobody; it is expelled itself, and serves nothing once it hears of it', async () => {
-  const s = scene(5, 4);
-  await s.play(async () => {
-    const { machines } = s.cluster;
-    // the lowest id would decide, if it saw enough of the others
-    const sorted = [...machines].sort((a, b) => (a.server!.nodeId < b.server!.nodeId ? -1 : 1));
-    const [alone, ...rest] = sorted;
-    for (const m of rest) s.cut(alone, m);
-    await s.until('the others expel it', () => rest.every((m) => members(s, m) === 3), 2 * GRACE_S * 1000);
-    await s.sleep(2 * GRACE_S * 1000);
-    assert.equal(members(s, alone), 4);
-    assert.ok(!s.parts(alone).status.isExpelled);
-    alone.member = false;
-    for (const m of rest) s.heal(alone, m);
-    await s.until('it knows', () => s.parts(alone).status.isExpelled);
-  });
-});
+longTest(
+  'one that is cut off expels nobody; it is expelled itself, and serves nothing once it hears of it',
+  async () => {
+    const s = scene(5, 4);
+    await s.play(async () => {
+      const { machines } = s.cluster;
+      // the lowest id would decide, if it saw enough of the others
+      const sorted = [...machines].sort((a, b) => (a.server!.nodeId < b.server!.nodeId ? -1 : 1));
+      const [alone, ...rest] = sorted;
+      for (const m of rest) s.cut(alone, m);
+      await s.until('the others expel it', () => rest.every((m) => members(s, m) === 3), 2 * GRACE_S * 1000);
+      await s.sleep(2 * GRACE_S * 1000);
+      assert.equal(members(s, alone), 4);
+      assert.ok(!s.parts(alone).status.isExpelled);
+      alone.member = false;
+      for (const m of rest) s.heal(alone, m);
+      await s.until('it knows', () => s.parts(alone).status.isExpelled);
+    });
+  },
+);
 
-test('as many members as copies, or no grace: nobody is expelled', async () => {
+longTest('as many members as copies, or no grace: nobody is expelled', async () => {
   for (const [nodes, settings] of [
     [3, []],
     [4, [['tombstone-grace', '0']]],
@@ -128,59 +131,65 @@ test('as many members as copies, or no grace: nobody is expelled', async () => {
   }
 });
 
-test('two homes of a partition are expelled at once: the third has what they had, and gives it to the new ones', async () => {
-  const s = scene(9, 5);
-  await s.play(async () => {
-    const { machines } = s.cluster;
-    for (let i = 0; i < 16; i++) await s.ask(machines[0], 'set', ['SET', `r${i * 7919}`, 'v']);
-    await s.sleep(2000);
-    const lost = machines.slice(3);
-    const ids = lost.map((m) => m.server!.nodeId);
-    const { membership, ring } = s.parts(machines[0]);
-    const shared = Array.from({ length: ring.partitions }, (_, p) => p).filter((p) =>
-      ids.every((id) => ring.homes(p).includes(id)),
-    );
-    assert.ok(shared.length > 0);
-    for (const m of lost) {
-      s.cluster.kill(m);
-      m.member = false;
-    }
-    await s.sleep(5000);
-    assert.ok(membership.planner.plan(ids) !== null && membership.planner.commit(ids) !== null);
-    await s.until('the ring is whole', () => s.cluster.unready() === null, 30_000);
-    for (let i = 0; i < 16; i++)
-      assert.equal((await s.ask(machines[2], 'get', ['GET', `r${i * 7919}`])).reply, 'v', `r${i * 7919}`);
-  });
-});
-
-test('of two plans that are committed at once one holds, and in either case the one who was expelled is no member', async () => {
-  const versions = new Set<number>();
-  for (const seed of [1, 2]) {
-    const s = scene(seed, 5);
+longTest(
+  'two homes of a partition are expelled at once: the third has what they had, and gives it to the new ones',
+  async () => {
+    const s = scene(9, 5);
     await s.play(async () => {
-      const [one, another, leaver, gone] = s.cluster.machines;
-      for (let i = 0; i < 8; i++) await s.ask(one, 'set', ['SET', `r${i * 7919}`, 'v']);
+      const { machines } = s.cluster;
+      for (let i = 0; i < 16; i++) await s.ask(machines[0], 'set', ['SET', `r${i * 7919}`, 'v']);
       await s.sleep(2000);
-      const { nodeId } = gone.server!;
-      s.cluster.kill(gone);
-      gone.member = leaver.member = false;
-      s.parts(leaver).membership.leave();
-      await s.sleep(3000);
-      const plans: [Machine, string[]][] = [
-        [one, [nodeId]],
-        [another, []],
-      ];
-      for (const [m, without] of plans) assert.ok(s.parts(m).membership.planner.plan(without) !== null);
-      for (const [m, without] of plans) assert.equal(s.parts(m).membership.planner.commit(without), 2);
+      const lost = machines.slice(3);
+      const ids = lost.map((m) => m.server!.nodeId);
+      const { membership, ring } = s.parts(machines[0]);
+      const shared = Array.from({ length: ring.partitions }, (_, p) => p).filter((p) =>
+        ids.every((id) => ring.homes(p).includes(id)),
+      );
+      assert.ok(shared.length > 0);
+      for (const m of lost) {
+        s.cluster.kill(m);
+        m.member = false;
+      }
+      await s.sleep(5000);
+      assert.ok(membership.planner.plan(ids) !== null && membership.planner.commit(ids) !== null);
       await s.until('the ring is whole', () => s.cluster.unready() === null, 30_000);
-      for (const m of s.cluster.members) assert.equal(members(s, m), 3);
-      versions.add(s.parts(one).ring.name.version);
+      for (let i = 0; i < 16; i++)
+        assert.equal((await s.ask(machines[2], 'get', ['GET', `r${i * 7919}`])).reply, 'v', `r${i * 7919}`);
     });
-  }
-  assert.ok(versions.size > 1, 'each of the two has held once');
-});
+  },
+);
 
-test('the count goes on after a restart of all that count', async () => {
+longTest(
+  'of two plans that are committed at once one holds, and in either case the one who was expelled is no member',
+  async () => {
+    const versions = new Set<number>();
+    for (const seed of [1, 2]) {
+      const s = scene(seed, 5);
+      await s.play(async () => {
+        const [one, another, leaver, gone] = s.cluster.machines;
+        for (let i = 0; i < 8; i++) await s.ask(one, 'set', ['SET', `r${i * 7919}`, 'v']);
+        await s.sleep(2000);
+        const { nodeId } = gone.server!;
+        s.cluster.kill(gone);
+        gone.member = leaver.member = false;
+        s.parts(leaver).membership.leave();
+        await s.sleep(3000);
+        const plans: [Machine, string[]][] = [
+          [one, [nodeId]],
+          [another, []],
+        ];
+        for (const [m, without] of plans) assert.ok(s.parts(m).membership.planner.plan(without) !== null);
+        for (const [m, without] of plans) assert.equal(s.parts(m).membership.planner.commit(without), 2);
+        await s.until('the ring is whole', () => s.cluster.unready() === null, 30_000);
+        for (const m of s.cluster.members) assert.equal(members(s, m), 3);
+        versions.add(s.parts(one).ring.name.version);
+      });
+    }
+    assert.ok(versions.size > 1, 'each of the two has held once');
+  },
+);
+
+longTest('the count goes on after a restart of all that count', async () => {
   const s = scene(7, 4, [['tombstone-grace', '300']]);
   await s.play(async () => {
     const [gone, ...others] = s.cluster.machines;

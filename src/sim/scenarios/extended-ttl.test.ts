@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { LARGE_BYTES } from '../../crdt/core/recent-events.ts';
 import { checkConvergence } from '../checkers/convergence.ts';
 import type { Machine } from '../cluster.ts';
-import { scaledTest, seeds, test } from '../effort.ts';
+import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 import { SeededRandom } from '../world/random.ts';
 
@@ -90,26 +90,29 @@ async function heal(s: Scene): Promise<void> {
   await s.sleep(10_000);
 }
 
-test('a node prolongs keys in a cut and dies: the others do not wait for it, and it brings the keys back', async () => {
-  const s = new Scene({ seed: 1, nodes: 3, appendfsync: 'always' });
-  const all = sessions(2);
-  await play(s, all, async () => {
-    const [a, ...others] = s.cluster.machines;
-    const first = s.time.now() + 10_000;
-    for (const x of all) await x.begin(s, first);
-    for (const m of others) s.cut(a, m);
-    await s.sleep(3000);
-    const kept = all.filter((x) => x.key.endsWith(':0'));
-    for (const x of kept) assert.ok(await x.slide(s, a, first + 3_600_000));
-    await s.cluster.stop(a);
-    await s.sleep(first + 7000 - s.time.now());
-    for (const m of others) assert.equal(m.server!.store.keys.databasesByNumber[0].keys, 0);
-    // so that they are on disk only
-    for (const m of others) await s.cluster.stop(m);
-    await heal(s);
-    for (const x of all) await x.check(s, kept.includes(x));
-  });
-});
+longTest(
+  'a node prolongs keys in a cut and dies: the others do not wait for it, and it brings the keys back',
+  async () => {
+    const s = new Scene({ seed: 1, nodes: 3, appendfsync: 'always' });
+    const all = sessions(2);
+    await play(s, all, async () => {
+      const [a, ...others] = s.cluster.machines;
+      const first = s.time.now() + 10_000;
+      for (const x of all) await x.begin(s, first);
+      for (const m of others) s.cut(a, m);
+      await s.sleep(3000);
+      const kept = all.filter((x) => x.key.endsWith(':0'));
+      for (const x of kept) assert.ok(await x.slide(s, a, first + 3_600_000));
+      await s.cluster.stop(a);
+      await s.sleep(first + 7000 - s.time.now());
+      for (const m of others) assert.equal(m.server!.store.keys.databasesByNumber[0].keys, 0);
+      // so that they are on disk only
+      for (const m of others) await s.cluster.stop(m);
+      await heal(s);
+      for (const x of all) await x.check(s, kept.includes(x));
+    });
+  },
+);
 
 /** Runs a line that must not fail, and returns its reply. */
 async function say(s: Scene, at: Machine, line: string | string[]): Promise<unknown> {
@@ -147,7 +150,7 @@ test('DEL and SET win against contents that are brought back elsewhere', async (
   });
 });
 
-test('a write removes an expired key before its node has noticed the cut', async () => {
+longTest('a write removes an expired key before its node has noticed the cut', async () => {
   const s = new Scene({ seed: 4, nodes: 3 });
   const WRITES: [kind: string, write: string, read: string, shows: unknown][] = [
     ['hash', 'HSET K b 2', 'HMGET K a b', ['1', '2']],

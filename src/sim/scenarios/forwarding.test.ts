@@ -2,8 +2,8 @@
  * Commands that another node has sent: ones that take long, and ones whose node stands still or dies in the middle.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
+import { longTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const MEMBERS = 2 * COPY_AT_ONCE;
@@ -87,21 +87,24 @@ test('a reply leaves its node before what was written behind it leaves for anybo
   });
 });
 
-test('what needs the keys of several nodes ends in time on slow links, too, whether it names them or not', async () => {
-  const s = new Scene({ seed: 1, nodes: 5 });
-  await s.play(async () => {
-    const { machines, network } = s.cluster;
-    network.faults = { ...network.faults, delay: { kind: 'fixed', ms: 100 } };
-    const script = 'for i = 1, 8 do redis.call("INCR", "key " .. i) end return redis.call("GET", "key 8")';
-    for (const [i, { address }] of machines.entries()) {
-      const client = s.cluster.client();
-      const ask = (...args: string[]) => client.call(address, args, 8000);
-      assert.deepEqual(await ask('EVAL', script, '0'), { kind: 'ok', reply: String(i + 1) });
-      assert.deepEqual(await ask('MSETNX', 'a', '1', 'b', '2', 'c', '3'), { kind: 'ok', reply: i === 0 ? 1 : 0 });
-      assert.deepEqual(await ask('SINTERSTORE', 'x', 'y', 'z'), { kind: 'ok', reply: 0 });
-    }
-  });
-});
+longTest(
+  'what needs the keys of several nodes ends in time on slow links, too, whether it names them or not',
+  async () => {
+    const s = new Scene({ seed: 1, nodes: 5 });
+    await s.play(async () => {
+      const { machines, network } = s.cluster;
+      network.faults = { ...network.faults, delay: { kind: 'fixed', ms: 100 } };
+      const script = 'for i = 1, 8 do redis.call("INCR", "key " .. i) end return redis.call("GET", "key 8")';
+      for (const [i, { address }] of machines.entries()) {
+        const client = s.cluster.client();
+        const ask = (...args: string[]) => client.call(address, args, 8000);
+        assert.deepEqual(await ask('EVAL', script, '0'), { kind: 'ok', reply: String(i + 1) });
+        assert.deepEqual(await ask('MSETNX', 'a', '1', 'b', '2', 'c', '3'), { kind: 'ok', reply: i === 0 ? 1 : 0 });
+        assert.deepEqual(await ask('SINTERSTORE', 'x', 'y', 'z'), { kind: 'ok', reply: 0 });
+      }
+    });
+  },
+);
 
 test('a subcommand that writes runs once, though its node dies before it has replied', async () => {
   const s = new Scene({ seed: 1, nodes: 3, partitions: 1 });
@@ -138,7 +141,7 @@ test('a node that stood still has no command given up whose reply waits to be re
   });
 });
 
-test('a script that a healthy node works on for long is answered, and has run once', async () => {
+longTest('a script that a healthy node works on for long is answered, and has run once', async () => {
   const s = new Scene({ seed: 1, nodes: 3, partitions: 64 });
   await s.play(async () => {
     const { machines, network } = s.cluster;

@@ -1,6 +1,6 @@
 /** Queues of jobs and groups of streams in whole runs: with one link down, and across cuts. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { cases, scaledTest } from '../effort.ts';
 import type { Fault } from '../nemesis.ts';
 import { type RunResult, runSeed } from '../run.ts';
 
@@ -10,11 +10,8 @@ function run(seed: number, nodes: number, faults: Fault[], thinkMs = 60): Promis
 
 const problemsOf = ({ verdicts }: RunResult) => verdicts.flatMap((v) => v.problems);
 
-for (const [nodes, fault] of [
-  [3, 'link'],
-  [3, 'cut'],
-] as const)
-  test(`${nodes} nodes, ${fault}: work is handed out as promised`, async () => {
+for (const [nodes, fault] of cases<[number, Fault]>([[3, 'cut']], [[3, 'link']]))
+  scaledTest(`${nodes} nodes, ${fault}: work is handed out as promised`, async () => {
     const result = await run(1, nodes, [fault]);
     assert.deepEqual(problemsOf(result), []);
     assert.ok(result.stats.episodes > 0);

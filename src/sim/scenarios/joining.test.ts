@@ -1,16 +1,16 @@
 /** Which nodes become one cluster and which stay apart, and whose place a node takes. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { FALL_BACK_MS } from '../../cluster/discovery/address-book.ts';
 import { BUS_PORT } from '../cluster.ts';
+import { cases, scaledTest, seeds, test } from '../effort.ts';
 import { type Pod, Pods } from '../pods.ts';
 
 const seeds = (...hosts: string[]) => ['cluster-seeds', ...hosts.map((host) => `${host}:${BUS_PORT}`)];
 const NO_NAME = ['cluster-announce-hostname', ''];
 const library = (n: number) => `#!lua name=lib\nredis.register_function('f', function() return ${n} end)`;
 
-function story(name: string, history: (world: Pods) => Promise<void>): void {
-  test(name, async () => {
+function story(name: string, history: (world: Pods) => Promise<void>, define = test): void {
+  define(name, async () => {
     const world = new Pods(1);
     await world.play(() => history(world));
   });
@@ -105,25 +105,29 @@ story("a newcomer's functions are added, and replace or delete none", async (wor
   }
 });
 
-for (const count of [1, 3])
-  story(`two clusters with ${count} seeds each that swap addresses stay apart, and say so`, async (world) => {
-    const hosts = [0, 1].map(() => [0, 1, 2].map(() => world.newAddress()));
-    const sets = hosts.map((own, s) =>
-      own.map((_, i) => world.pod(`s${s}`, i, seeds(...own.slice(0, count)), NO_NAME)),
-    );
-    for (const s of [0, 1]) for (const [i, pod] of sets[s].entries()) await world.start(pod, hosts[s][i]);
-    for (const pods of sets) await world.whole(pods);
-    for (const s of [0, 1]) await world.ask(sets[s][0], 'SET', `of ${s}`, 'x');
-    for (const pod of sets.flat()) await world.stop(pod);
-    for (const s of [0, 1]) for (const [i, pod] of sets[s].entries()) await world.start(pod, hosts[1 - s][i]);
-    await world.sleep(60_000);
-    for (const s of [0, 1])
-      for (const pod of sets[s]) {
-        assert.equal(membersOf(world, pod), 3);
-        assert.equal(await world.ask(pod, 'EXISTS', `of ${1 - s}`), 0);
-        assert.match(pod.server!.whyIncomplete ?? '', /it belongs to another cluster/);
-      }
-  });
+for (const count of cases([1], [3]))
+  story(
+    `two clusters with ${count} seeds each that swap addresses stay apart, and say so`,
+    async (world) => {
+      const hosts = [0, 1].map(() => [0, 1, 2].map(() => world.newAddress()));
+      const sets = hosts.map((own, s) =>
+        own.map((_, i) => world.pod(`s${s}`, i, seeds(...own.slice(0, count)), NO_NAME)),
+      );
+      for (const s of [0, 1]) for (const [i, pod] of sets[s].entries()) await world.start(pod, hosts[s][i]);
+      for (const pods of sets) await world.whole(pods);
+      for (const s of [0, 1]) await world.ask(sets[s][0], 'SET', `of ${s}`, 'x');
+      for (const pod of sets.flat()) await world.stop(pod);
+      for (const s of [0, 1]) for (const [i, pod] of sets[s].entries()) await world.start(pod, hosts[1 - s][i]);
+      await world.sleep(60_000);
+      for (const s of [0, 1])
+        for (const pod of sets[s]) {
+          assert.equal(membersOf(world, pod), 3);
+          assert.equal(await world.ask(pod, 'EXISTS', `of ${1 - s}`), 0);
+          assert.match(pod.server!.whyIncomplete ?? '', /it belongs to another cluster/);
+        }
+    },
+    scaledTest,
+  );
 
 story('a fresh node is not taken in by a cluster that dials its address', async (world) => {
   const pods = await running(world, 'g', 3);

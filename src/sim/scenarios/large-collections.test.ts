@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { checkConvergence } from '../checkers/convergence.ts';
 import { type ClusterOptions, type Machine, mix, SimCluster } from '../cluster.ts';
-import { cases, scaledTest, seeds, test } from '../effort.ts';
+import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const ITEMS = 5000;
@@ -84,8 +84,8 @@ async function play(
 
 const pushOrPop = (name: string, n: number) => (n % 2 === 0 ? ['RPUSH', 'l', item(name)] : ['LPOP', 'l']);
 
-for (const seed of cases([MISSES], [1])) {
-  scaledTest(`nodes that stutter tell one another what is missing of a large list (seed ${seed})`, async () => {
+for (const seed of [1, MISSES]) {
+  longTest(`nodes that stutter tell one another what is missing of a large list (seed ${seed})`, async () => {
     const { commands, bytes } = await play({ seed }, pushOrPop);
     assert.ok(bytes < commands * BYTES_PER_COMMAND, `${bytes} bytes for ${commands} commands`);
   });

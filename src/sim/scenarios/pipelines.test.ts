@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { Argv } from '../../resp/argv.ts';
 import { type ClusterOptions, type Machine, mix, SimCluster } from '../cluster.ts';
-import { scaledTest, seeds, test } from '../effort.ts';
+import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import type { Outcome, Reply } from '../world/client.ts';
 import { SeededRandom } from '../world/random.ts';
 
@@ -88,7 +88,7 @@ test('a hundred scripts, transactions, pushes or messages with one tag take two 
       }
   }));
 
-test('pipelines that keep stopping between coordinators bring three nodes to one coordinator', async () => {
+longTest('pipelines that keep stopping between coordinators bring three nodes to one coordinator', async () => {
   for (const name of ['script', 'push'])
     await play({ settings: [['cluster-coordinators', 'auto']] }, async (cluster) => {
       const { time, machines } = cluster;
@@ -135,7 +135,7 @@ const MIX = [
   ['MULTI', 'GET K', 'INCR L', 'EXEC'],
 ];
 
-for (const seed of seeds(2, 10, 60))
+for (const seed of seeds(1, 10, 60))
   scaledTest(`a pipeline gives the replies and messages of its commands one by one (seed ${seed})`, () =>
     play(
       { seed, nodes: [3, 3, 5][seed % 3], settings: [['cluster-coordinators', seed % 3 ? 'each' : 'one']] },

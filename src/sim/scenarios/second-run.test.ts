@@ -45,9 +45,9 @@ const STORIES: Record<string, [string, unknown][]> = {
 type Fault = (cluster: SimCluster, first: Machine, others: Machine[]) => Promise<() => void>;
 
 const hasRun = ({ time }: SimCluster, first: Machine) => {
-  const { stats } = first.server!.routing!;
-  const { served } = stats;
-  return time.waitFor('it has run one', () => stats.served > served, 1000, 0.05);
+  const served = () => first.server!.routing!.stats.served;
+  const before = served();
+  return time.waitFor('it has run one', () => served() > before, 1000, 0.05);
 };
 
 const FAULTS: Record<string, Fault> = {

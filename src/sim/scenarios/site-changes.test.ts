@@ -19,7 +19,7 @@ test('what a forgotten site had sent to one site only is not missing in another 
   });
 });
 
-for (const seed of seeds(1, 2, 10))
+for (const seed of seeds(0, 2, 10))
   scaledTest(`clients of hot keys get no error and no wait while a resync brings them (seed ${seed})`, () => {
     const s = new SiteScene({ seed, sizes: [3, 1], appendfsync: seed % 2 === 0 ? 'always' : 'everysec' });
     const [a, b] = s.sites;
@@ -57,8 +57,8 @@ for (const seed of seeds(1, 2, 10))
     });
   });
 
-for (const linked of [0, 1])
-  test(`two clusters of one site merge, of which the ${['older', 'younger'][linked]} is linked`, () => {
+for (const linked of cases([0], [1]))
+  scaledTest(`two clusters of one site merge, of which the ${['older', 'younger'][linked]} is linked`, () => {
     const s = new SiteScene({ seed: 1, sizes: [2, 1] });
     const [a, b] = s.sites;
     const [far] = b.machines;
@@ -100,7 +100,7 @@ const LASTING: Record<string, (s: SiteScene, machine: Machine, next: Machine) =>
 };
 
 for (const [name, bring] of Object.entries(LASTING))
-  for (const at of cases([0], [1, 2]))
+  for (const at of name === 'a link is down' ? cases([0], [1, 2]) : cases([], [0, 1, 2]))
     scaledTest(`all keys cross while ${name} (node ${at})`, () => {
       const s = new SiteScene({ seed: 1, sizes: [3, 1] });
       const [a, b] = s.sites;

@@ -28,8 +28,8 @@ function sizeOf(s: SiteScene): number {
   return Math.max(...sizes);
 }
 
-for (const [name, { reset, step, read }] of Object.entries(LIMITERS))
-  for (const lateMs of cases([30], [0, 60, 140]))
+for (const [i, [name, { reset, step, read }]] of Object.entries(LIMITERS).entries())
+  for (const lateMs of i < 2 ? cases([30], [0, 60, 140]) : cases([], [0, 30, 60, 140]))
     scaledTest(`a limiter that two sites reset by ${name}, ${lateMs} ms apart, does not grow and counts right`, () => {
       const s = new SiteScene({ seed: 1, sizes: [1, 1] });
       const inBoth = (lines: string[]) =>

@@ -1,15 +1,15 @@
 /** Linking sites destroys nothing: a first meeting that could is refused, and says why. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import type { SimCluster } from '../cluster.ts';
+import { cases, scaledTest, test } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 
 const library = (n: number) => `#!lua name=lib\nredis.register_function('f', function() return ${n} end)`;
 
 /** Two sites that run by themselves, and a key in the first. */
 function story(name: string, tell: (s: SiteScene, production: SimCluster, other: SimCluster) => Promise<void>): void {
-  for (const size of [1, 3])
-    test(`sites of ${size}: ${name}`, () => {
+  for (const size of cases([1], [3]))
+    scaledTest(`sites of ${size}: ${name}`, () => {
       const s = new SiteScene({ seed: 2, sizes: [size, size] });
       return s.play(async () => {
         for (const site of s.sites) {

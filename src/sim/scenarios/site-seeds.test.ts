@@ -25,8 +25,10 @@ function holds(seed: number, nodes: number[], seconds: number, faults: readonly 
   });
 }
 
-for (const seed of seeds(1, 2, 8)) {
+for (const seed of seeds(0, 2, 8))
   holds(seed, [3, 1], 10, ['site-cut', 'thin'], ['in step', 'confirmed', 'local', 'isolation when calm']);
+
+for (const seed of seeds(1, 2, 8)) {
   holds(seed, [1, 1, 1], 15, ['site-cut', 'site-lost', 'kill', 'address'], ['in step', 'nothing lost']);
 }
 

@@ -94,7 +94,7 @@ for (const reset of ['DEL n', 'SET n 0', 'PEXPIRE n 1'])
       assert.deepEqual(sizes[39], sizes[9]);
     }));
 
-for (const seed of seeds(1, 3, 20))
+for (const seed of seeds(0, 4, 20))
   scaledTest(`seed ${seed}: counters begin again at 0 while they are being reaped`, async () => {
     const s = new Scene({ seed, nodes: seed % 2 === 0 ? 3 : 5, partitions: 1, appendfsync: 'everysec' });
     await s.play(async () => {

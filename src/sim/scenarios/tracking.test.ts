@@ -12,7 +12,6 @@ const KEYS = 16;
 /** More than a message takes here, in ms. */
 const MESSAGE_MS = 100;
 const CALM_MS = 2000;
-const FAULTS = 4;
 /** Everything is compared and delivered this long after a fault, in ms. */
 const HEALED_MS = 5000;
 
@@ -21,8 +20,14 @@ const readOf = (i: number) => (i % 2 === 0 ? ['GET', `r${i}`] : ['HGET', `r${i}`
 const writeOf = (i: number, value: number) =>
   i % 2 === 0 ? ['SET', `r${i}`, String(value)] : ['HSET', `r${i}`, 'f', String(value)];
 
-for (const [nodes, seed] of cases([[3, 2]], [[5, 3]]))
-  scaledTest(`${nodes} nodes, seed ${seed}: no client that caches keeps an old value`, async () => {
+for (const [nodes, seed, faults] of cases(
+  [[3, 2, 1]],
+  [
+    [3, 2, 4],
+    [5, 3, 4],
+  ],
+))
+  scaledTest(`${nodes} nodes, seed ${seed}, ${faults} faults: no client that caches keeps an old value`, async () => {
     const cluster = new SimCluster({ seed, nodes, partitions: 32 });
     const { machines, network, time } = cluster;
     const random = new SeededRandom(seed);
@@ -85,7 +90,7 @@ for (const [nodes, seed] of cases([[3, 2]], [[5, 3]]))
       const loops = [...written.keys()].map(write).concat(clients.map(read));
       await time.sleep(CALM_MS);
       isCalm = false;
-      for (let n = 0; n < FAULTS; n++) await strike();
+      for (let n = 0; n < faults; n++) await strike();
       isOver = true;
       await Promise.all(loops);
       await cluster.stopAll();

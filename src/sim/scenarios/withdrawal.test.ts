@@ -3,8 +3,8 @@
  * it.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { type ClusterOptions, type Machine, SimCluster } from '../cluster.ts';
+import { scaledTest, seeds, test } from '../effort.ts';
 
 type Call = (at: Machine, ...args: string[]) => Promise<unknown>;
 
@@ -81,8 +81,8 @@ test('a command is withdrawn from a member at the other end of a dead link too',
     assert.equal(await call(origin, 'INCR', 'k'), 1);
   }));
 
-for (const seed of [1, 2])
-  test(`a read of several keys that runs again takes no other client's write with it (seed ${seed})`, () =>
+for (const seed of seeds(1, 1))
+  scaledTest(`a read of several keys that runs again takes no other client's write with it (seed ${seed})`, () =>
     play({ seed, partitions: 64, settings: [['cluster-coordinators', 'each']] }, async (cluster, _, call) => {
       const { network, machines } = cluster;
       network.faults = { ...network.faults, delay: { kind: 'exponential', min: 0.1, mean: 2 } };
@@ -100,7 +100,8 @@ for (const seed of [1, 2])
         );
       }
       for (const m of machines) assert.equal(m.server!.routing!.stats.dropped + m.server!.routing!.stats.byEvent, 0);
-    }));
+    }),
+  );
 
 for (const [what, up, down] of [
   ['counters', '"INCRBY", KEYS[1]', '"INCRBY", KEYS[2]'],
@@ -145,23 +146,26 @@ test('a dropped write is not waited for when two members are silent, though its 
     assert.ok(cluster.time.monotonic() - began < 700, `${cluster.time.monotonic() - began} ms`);
   }));
 
-for (const seed of [1, 2, 3])
-  test(`a coordinator stops while forwarded writes wait for its replicas, and each counts once (seed ${seed})`, () =>
-    play({ seed }, async (cluster, [first, second], call) => {
-      const { network, time } = cluster;
-      network.faults = { ...network.faults, delay: { kind: 'exponential', min: 1, mean: 3 } };
-      const replies: unknown[] = [];
-      const increments = Array.from({ length: 100 }, async (_, i) => {
-        await time.sleep(i);
-        replies.push(await call(second, 'INCR', 'k'));
-      });
-      await time.sleep(40);
-      await cluster.stop(first);
-      await Promise.all(increments);
-      await cluster.start(first);
-      assert.equal(new Set(replies.filter((reply) => typeof reply === 'number')).size, 100);
-      assert.equal(await call(first, 'INCR', 'k'), 101);
-    }));
+for (const seed of seeds(1, 2))
+  scaledTest(
+    `a coordinator stops while forwarded writes wait for its replicas, and each counts once (seed ${seed})`,
+    () =>
+      play({ seed }, async (cluster, [first, second], call) => {
+        const { network, time } = cluster;
+        network.faults = { ...network.faults, delay: { kind: 'exponential', min: 1, mean: 3 } };
+        const replies: unknown[] = [];
+        const increments = Array.from({ length: 100 }, async (_, i) => {
+          await time.sleep(i);
+          replies.push(await call(second, 'INCR', 'k'));
+        });
+        await time.sleep(40);
+        await cluster.stop(first);
+        await Promise.all(increments);
+        await cluster.start(first);
+        assert.equal(new Set(replies.filter((reply) => typeof reply === 'number')).size, 100);
+        assert.equal(await call(first, 'INCR', 'k'), 101);
+      }),
+  );
 
 for (const single of ['before', 'behind'])
   test(`no half remains of a transfer that has a write to one of its keys ${single} it`, () =>

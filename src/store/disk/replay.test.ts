@@ -3,7 +3,6 @@
  * journal stays until all of it has been applied.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
@@ -13,7 +12,7 @@ import type { Timers } from '../../ports/clock.ts';
 import type { Engine } from '../../ports/engine.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -112,49 +111,59 @@ const op: fc.Arbitrary<Op> = fc.record({
 });
 const ops = fc.array(op, { maxLength: 120, size: 'max' });
 
-test('commands between a start and the end of its replay see all that was acknowledged, and so does the start after', async () => {
-  let everBehind = 0;
-  await fc.assert(
-    fc.asyncProperty(ops, ops, ops, fc.boolean(), fc.boolean(), async (folded, unfolded, during, flushed, swapped) => {
-      const time = new VirtualTime();
-      const engine = new MemoryEngine();
-      const model = new Map<number, string>();
-      const first = await open(engine, time);
-      for (const o of folded) await command(first, time, () => apply(first, model, o));
-      await time.advance(20_000);
-      if (flushed) {
-        for (const o of unfolded.slice(0, 20)) await command(first, time, () => apply(first, model, o));
-        await command(first, time, () => first.keys.wholeDatabases.flush(first.keys.databasesByNumber[0]));
-        model.clear();
-      }
-      if (swapped) first.keys.wholeDatabases.swap(0, 1);
-      if (swapped) first.keys.wholeDatabases.swap(1, 0);
-      for (const o of unfolded) await command(first, time, () => apply(first, model, o));
-      await time.advance(30);
+scaledTest(
+  'commands between a start and the end of its replay see all that was acknowledged, and so does the start after',
+  async () => {
+    let everBehind = 0;
+    await fc.assert(
+      fc.asyncProperty(
+        ops,
+        ops,
+        ops,
+        fc.boolean(),
+        fc.boolean(),
+        async (folded, unfolded, during, flushed, swapped) => {
+          const time = new VirtualTime();
+          const engine = new MemoryEngine();
+          const model = new Map<number, string>();
+          const first = await open(engine, time);
+          for (const o of folded) await command(first, time, () => apply(first, model, o));
+          await time.advance(20_000);
+          if (flushed) {
+            for (const o of unfolded.slice(0, 20)) await command(first, time, () => apply(first, model, o));
+            await command(first, time, () => first.keys.wholeDatabases.flush(first.keys.databasesByNumber[0]));
+            model.clear();
+          }
+          if (swapped) first.keys.wholeDatabases.swap(0, 1);
+          if (swapped) first.keys.wholeDatabases.swap(1, 0);
+          for (const o of unfolded) await command(first, time, () => apply(first, model, o));
+          await time.advance(30);
 
-      const disk = left(engine);
-      const second = await open(disk, time);
-      everBehind = Math.max(everBehind, second.keys.partitionsToReplay);
-      for (const o of during) {
-        const now = await command(second, time, () => shown(second, o.key));
-        assert.equal(now, model.get(o.key) ?? null);
-        await command(second, time, () => apply(second, model, o));
-      }
-      await second.journal.flush();
-      const third = await open(left(disk), time);
-      const keys = Array.from({ length: KEYS }, (_, k) => (k * 37) % KEYS);
-      for (const store of [second, third]) {
-        for (const k of keys) assert.equal(await command(store, time, () => shown(store, k)), model.get(k) ?? null);
-        await command(store, time, () => store.keys.requireAllKeys());
-        assert.equal(store.keys.databasesByNumber[0].keys, model.size, 'the count of keys');
-      }
-      await time.advance(20_000);
-      assert.equal((await disk.size()).journal, 0, 'it is folded in the end');
-    }),
-    { numRuns: runs(50) },
-  );
-  assert.ok(everBehind > 8, 'partitions were behind while commands ran');
-});
+          const disk = left(engine);
+          const second = await open(disk, time);
+          everBehind = Math.max(everBehind, second.keys.partitionsToReplay);
+          for (const o of during) {
+            const now = await command(second, time, () => shown(second, o.key));
+            assert.equal(now, model.get(o.key) ?? null);
+            await command(second, time, () => apply(second, model, o));
+          }
+          await second.journal.flush();
+          const third = await open(left(disk), time);
+          const keys = Array.from({ length: KEYS }, (_, k) => (k * 37) % KEYS);
+          for (const store of [second, third]) {
+            for (const k of keys) assert.equal(await command(store, time, () => shown(store, k)), model.get(k) ?? null);
+            await command(store, time, () => store.keys.requireAllKeys());
+            assert.equal(store.keys.databasesByNumber[0].keys, model.size, 'the count of keys');
+          }
+          await time.advance(20_000);
+          assert.equal((await disk.size()).journal, 0, 'it is folded in the end');
+        },
+      ),
+      { numRuns: runs(50) },
+    );
+    assert.ok(everBehind > 8, 'partitions were behind while commands ran');
+  },
+);
 
 /** A store that is behind: 60 keys whose rows are older than the journal. */
 async function behind(): Promise<{ store: Store; engine: MemoryEngine; time: VirtualTime }> {
@@ -254,7 +263,7 @@ test('a damaged row holds up no replay, and an overwrite in the journal replaces
   await time.during(store.close());
 });
 
-test('a compact record that is read in place says what the general reader says', () => {
+scaledTest('a compact record that is read in place says what the general reader says', () => {
   const compact = new CompactRecord();
   const actors = [actorNumber('actor--1'), actorNumber('actor--2')];
   const number = fc.oneof(

@@ -4,10 +4,9 @@
  * and go often, because a node that is alone forgets what they were.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import type { RowBatch } from '../../ports/engine.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -230,7 +229,7 @@ const FAILED_ONCE: string[][] = [
 ].flatMap((all) => [all, all.with(-1, 'old fold')]);
 
 for (const [name, way] of Object.entries(WAYS))
-  test(`a start shows what was shown before it, ${name}`, async () => {
+  scaledTest(`a start shows what was shown before it, ${name}`, async () => {
     const property = fc.asyncProperty(lines, async (all) => {
       const node = new Node(way);
       await node.start();

@@ -3,11 +3,10 @@
  * memory is free when it has left its key and no list names it any more, and not before.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
 import { NONE, STRING } from '../../crdt/core/kinds.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { secretHash, secretHashOfBytes } from './key-map.ts';
 import { PackedKeys } from './packed-keys.ts';
 import { canPack, DEAD, isPackable, LISTED_DIRTY, LISTED_FOLD, LISTED_STALE } from './packed-records.ts';
@@ -87,7 +86,7 @@ const stamp = fc.oneof(
   fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER }),
 );
 
-test('an object and its record say the same, and so does the object that is made of that', () => {
+scaledTest('an object and its record say the same, and so does the object that is made of that', () => {
   fc.assert(
     fc.property(
       fc.record({
@@ -211,7 +210,7 @@ test('what can not be packed is not', () => {
 
 type Step = { op: 'put' | 'grow' | 'remove' | 'look' | 'rush' | 'drop'; key: number; size: number };
 
-test('a table of records is a map in order of coming', () => {
+scaledTest('a table of records is a map in order of coming', () => {
   const step: fc.Arbitrary<Step> = fc.record({
     op: fc.constantFrom(
       'put' as const,
@@ -326,7 +325,7 @@ test('records whose places in the table collide are told apart', () => {
   }
 });
 
-test('a record that lists name stays until the last of them has been gone through, and is freed once', () => {
+scaledTest('a record that lists name stays until the last of them has been gone through, and is freed once', () => {
   const lists = [LISTED_DIRTY, LISTED_STALE, LISTED_FOLD];
   fc.assert(
     fc.property(fc.subarray(lists), fc.shuffledSubarray(lists, { minLength: 3 }), fc.nat(3), (named, order, when) => {

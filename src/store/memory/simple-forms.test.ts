@@ -4,7 +4,6 @@
  * rows say whether the store's own books are right.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
@@ -15,7 +14,7 @@ import { fingerprint } from '../../crdt/state/encoding.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -553,7 +552,7 @@ const FOLDED_AND_GONE: Op[] = [
 for (const sole of [true, false]) {
   const where = sole ? 'a store that is alone' : 'a store of a cluster';
 
-  test(`${where}: keys change their form at any moment of a fold, and all books are right`, async () => {
+  scaledTest(`${where}: keys change their form at any moment of a fold, and all books are right`, async () => {
     await fc.assert(
       fc.asyncProperty(ops, async (list) => {
         const time = new VirtualTime();
@@ -568,7 +567,7 @@ for (const sole of [true, false]) {
     );
   });
 
-  test(`${where}: a crash at any moment of a fold loses nothing that was in the journal`, async () => {
+  scaledTest(`${where}: a crash at any moment of a fold loses nothing that was in the journal`, async () => {
     await fc.assert(
       fc.asyncProperty(ops, async (list) => {
         const time = new VirtualTime();

@@ -3,9 +3,8 @@
  * can be emptied and are given back.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { MAX_RECORD_BYTES, Slab } from './slab.ts';
 
 const MIB = 1024 * 1024;
@@ -77,7 +76,7 @@ const bytes = fc.oneof(
   fc.integer({ min: 1, max: 2048 }),
 );
 
-test('records that come and go never share a byte, and all memory but one chunk a class is given back', () => {
+scaledTest('records that come and go never share a byte, and all memory but one chunk a class is given back', () => {
   fc.assert(
     fc.property(
       fc.array(fc.record({ give: fc.boolean(), which: fc.nat(), bytes, times: fc.constantFrom(1, 1, 3, 700) }), {

@@ -3,7 +3,6 @@
  * that stop halfway, or fail and are tried again. Plain arrays and maps say what clients must see.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { hashField } from '../../crdt/collections/hash.ts';
 import { placesAtEnd } from '../../crdt/collections/list.ts';
@@ -11,7 +10,7 @@ import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import { HASH, LIST } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -328,15 +327,18 @@ class World {
 }
 
 for (const sole of [true, false]) {
-  test(`collections are what was written, ${sole ? 'alone' : 'in a cluster'}, whatever happens to their rows`, async () => {
-    await fc.assert(
-      fc.asyncProperty(fc.array(op, { maxLength: 40, size: 'max' }), async (ops) => {
-        const world = new World(sole);
-        await world.open();
-        for (const o of ops) await world.step(o);
-        await world.end();
-      }),
-      { numRuns: runs(150) },
-    );
-  });
+  scaledTest(
+    `collections are what was written, ${sole ? 'alone' : 'in a cluster'}, whatever happens to their rows`,
+    async () => {
+      await fc.assert(
+        fc.asyncProperty(fc.array(op, { maxLength: 40, size: 'max' }), async (ops) => {
+          const world = new World(sole);
+          await world.open();
+          for (const o of ops) await world.step(o);
+          await world.end();
+        }),
+        { numRuns: runs(150) },
+      );
+    },
+  );
 }

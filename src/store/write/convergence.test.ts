@@ -3,7 +3,6 @@
  * lost, and a counter is its base and every increment that no overwrite saw.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
@@ -12,7 +11,7 @@ import { NONE, REGISTER } from '../../crdt/core/kinds.ts';
 import { fingerprint } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf, stretchOf } from '../../ring/slots.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -146,7 +145,7 @@ const manyResets: fc.Arbitrary<Op[]> = fc
     ]),
   );
 
-test('every increment counts, except those that an overwrite saw', async () => {
+scaledTest('every increment counts, except those that an overwrite saw', async () => {
   await fc.assert(
     fc.asyncProperty(fc.oneof(fc.array(op, { maxLength: 50, size: 'max' }), manyResets), async (list) => {
       const time = new VirtualTime();
@@ -239,7 +238,7 @@ const flushed: fc.Arbitrary<Flushed> = fc.oneof(
   { weight: 1, arbitrary: fc.record({ op: fc.constant('join' as const), who, from: who }) },
 );
 
-test('in whatever order a flush and the writes around it come, all replicas end up with the same', async () => {
+scaledTest('in whatever order a flush and the writes around it come, all replicas end up with the same', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(flushed, { maxLength: 30, size: 'max' }), async (list) => {
       const time = new VirtualTime();

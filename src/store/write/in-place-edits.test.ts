@@ -3,19 +3,18 @@
  * bring another store, which applies them as events, to the very same states and checksums.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { encodeEntries, fingerprint } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { effort } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
 
-const RUNS = effort(25, 400);
+const RUNS = runs(75, 400);
 const ACTORS = ['an actor', 'any else'].map(actorNumber);
 
 const key = fc.constantFrom('k', 'k', 'other');
@@ -186,16 +185,19 @@ async function play(all: readonly string[], sole: boolean): Promise<number> {
 
 for (const sole of [true, false])
   for (const [type, own] of Object.entries({ hash, set, zset, list }))
-    test(`a ${type} that is written as bytes is what events make of it, ${sole ? 'alone' : 'in a cluster'}`, async () => {
-      let packed = 0;
-      await fc.assert(
-        fc.asyncProperty(lines(own, false, LARGE[type]), async (all) => {
-          packed += await play(all, sole);
-        }),
-        { numRuns: RUNS },
-      );
-      assert.ok(packed > 4 * RUNS);
-    });
+    scaledTest(
+      `a ${type} that is written as bytes is what events make of it, ${sole ? 'alone' : 'in a cluster'}`,
+      async () => {
+        let packed = 0;
+        await fc.assert(
+          fc.asyncProperty(lines(own, false, LARGE[type]), async (all) => {
+            packed += await play(all, sole);
+          }),
+          { numRuns: RUNS },
+        );
+        assert.ok(packed > 4 * RUNS);
+      },
+    );
 
 const text = fc.constantFrom('1', '-5', '0', '9007199254740991', 'v', '007', '1.5', 't'.repeat(50));
 const string = fc.oneof(
@@ -212,18 +214,21 @@ const string = fc.oneof(
   words(is('INCRBYFLOAT'), key, is('0.5')),
 );
 for (const sole of [true, false])
-  test(`a counter that is written as bytes is what events make of it, ${sole ? 'alone' : 'in a cluster'}`, async () => {
-    await fc.assert(
-      fc.asyncProperty(lines(string), async (all) => void (await play(all, sole))),
-      { numRuns: RUNS },
-    );
-  });
+  scaledTest(
+    `a counter that is written as bytes is what events make of it, ${sole ? 'alone' : 'in a cluster'}`,
+    async () => {
+      await fc.assert(
+        fc.asyncProperty(lines(string), async (all) => void (await play(all, sole))),
+        { numRuns: RUNS },
+      );
+    },
+  );
 
 /** The second was none, since it was the same: the key lost it with the first. */
 const TWO_DEADLINES = ['SADD k a', 'note', 'EXPIRE k 1000', 'EXPIRE k 1000', 'revert 0'];
 
 for (const [type, own] of Object.entries({ hash, set, zset, list, string }))
-  test(`what has been written to a ${type} as bytes is undone as events are`, async () => {
+  scaledTest(`what has been written to a ${type} as bytes is undone as events are`, async () => {
     await fc.assert(
       fc.asyncProperty(lines(own, true, LARGE[type]), async (all) => void (await play(all, false))),
       { numRuns: RUNS, examples: [[TWO_DEADLINES]] },
@@ -239,7 +244,7 @@ const seenOf = (side: Side) =>
   );
 
 for (const [type, own] of Object.entries({ hash, set, zset, list, string }))
-  test(`alone, a script that writes and deletes a ${type} counts as a whole or leaves no trace`, async () => {
+  scaledTest(`alone, a script that writes and deletes a ${type} counts as a whole or leaves no trace`, async () => {
     // the name of a string's encoding is no part of its state, and is not restored
     const line = fc.oneof(own, own, own, any, rare, words(is('DEL'), key)).filter((l) => !l.startsWith('OBJECT'));
     const script = fc.tuple(fc.array(line, { maxLength: 6 }), fc.boolean());

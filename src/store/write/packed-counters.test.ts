@@ -3,7 +3,6 @@
  * objects. Both must give the same replies, write the same records and hold the same states.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
@@ -13,7 +12,7 @@ import { basisOf, counterValue, runField } from '../../crdt/state/counter.ts';
 import { fingerprint } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { effort } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { encodeObject, rowDeadline } from '../disk/rows.ts';
@@ -28,7 +27,7 @@ import type { UndoRecord } from '../memory/undo-log.ts';
 import { erase } from './erase.ts';
 import { applyRecord, type Basis } from './replica-check.ts';
 
-const RUNS = effort(15, 1000);
+const RUNS = runs(45, 1000);
 const SLOT = slotOf('k');
 
 const peek = ({ store: { keys } }: Side) => keys.shard(keys.databases[0], SLOT).peek('k');
@@ -161,7 +160,7 @@ const FAILED_ONCE: [ReturnType<typeof step>[], number][] = [
   [[step(0, 'INCR k'), step(2, 'EXPIRE k 9', true), step(2, 'EXPIRE k 9'), step(2, 'drop'), step(0, 'EXPIRE k 9')], 1],
 ];
 
-test('a counter that three actors change as bytes is what they make of an object', async () => {
+scaledTest('a counter that three actors change as bytes is what they make of an object', async () => {
   let [madeInPlace, takenInPlace] = [0, 0];
   const property = fc.asyncProperty(STEPS, fc.nat(4), async (steps, kind) => {
     const time = new VirtualTime();
@@ -207,7 +206,7 @@ test('a counter that three actors change as bytes is what they make of an object
   assert.ok(Math.min(madeInPlace, takenInPlace) > RUNS, `${madeInPlace} made and ${takenInPlace} taken in place`);
 });
 
-test('packed entries show the result of the latest step just when a state does', () => {
+scaledTest('packed entries show the result of the latest step just when a state does', () => {
   const actors = ['\xffaaaaaaa', 'bbbbbbbb', 'bbbbbbba'].map(actorNumber);
   // stamps have sixteen digits from 2027 on, and are ordered as text
   const dot = fc.tuple(fc.constantFrom(...actors), fc.constantFrom(36, 1e15 - 1, 1e15, 2 ** 53 - 2));

@@ -3,18 +3,17 @@
  * same writes as events, and must hold the very same state after each.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { fingerprint } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { effort } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { PackedKeys } from '../memory/packed-keys.ts';
 import { applyRecord } from './replica-check.ts';
 
-const RUNS = effort(25, 1000);
+const RUNS = runs(75, 1000);
 
 type RecordedEvent = Side['made'][number];
 
@@ -69,7 +68,7 @@ const stepsOf = (lines: string[]) =>
   );
 
 for (const [type, lines] of Object.entries(LINES))
-  test(`a ${type} that three actors write as bytes is what their events make of it`, async () => {
+  scaledTest(`a ${type} that three actors write as bytes is what their events make of it`, async () => {
     let inPlace = 0;
     const property = fc.asyncProperty(stepsOf(lines), async (steps) => {
       const time = new VirtualTime();

@@ -3,7 +3,6 @@
  * since.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
@@ -17,7 +16,7 @@ import { KeyState } from '../../crdt/state/state.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { runs } from '../../sim/effort.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -165,7 +164,7 @@ const DELETED_TWICE: Step[] = [
   { write: { op: 'del' }, undoneIn: null, isNoted: false },
 ];
 
-test('what is undone, in whatever order, might as well never have been', async () => {
+scaledTest('what is undone, in whatever order, might as well never have been', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 12 }), fc.boolean(), async (script, sole) => {
       const steps = closed(script);
@@ -220,7 +219,7 @@ const onHash: fc.Arbitrary<OnHash> = fc.oneof(
   { weight: 1, arbitrary: fc.record({ op: fc.constant('expire' as const), deadline }) },
 );
 
-test('all that has been done to a collection since some moment is undone, the latest first', async () => {
+scaledTest('all that has been done to a collection since some moment is undone, the latest first', async () => {
   const writes = fc.array(onHash, { maxLength: 8 });
   await fc.assert(
     fc.asyncProperty(writes, writes, fc.constantFrom('one by one', 'doomed', 'whole'), async (before, since, how) => {
@@ -335,37 +334,40 @@ test('a part that fails is undone alone, and the whole command can still be undo
   assert.equal(shown(), 'before');
 });
 
-test('increments of a field are taken back one by one, in any order, and leave nothing of a field that they made', async () => {
-  const op = fc.record({ by: fc.integer({ min: -9, max: 9 }), order: fc.nat(99), isUndone: fc.boolean() });
-  await fc.assert(
-    fc.asyncProperty(fc.array(op, { minLength: 1, maxLength: 8 }), fc.boolean(), async (ops, isNew) => {
-      const { keys, db, noted, undo } = await setUp();
-      const field = hashField('f');
-      const change = (work: (c: Changing) => void) => {
-        const c = new Changing(keys, db, Argv.from(['k']), 0, HASH);
-        work(c);
-        c.done();
-      };
-      change((c) => c.put(hashField('other'), 'x'));
-      if (!isNew) change((c) => c.put(field, '100'));
-      const value = () => new Changing(keys, db, Argv.from(['k']), 0, HASH).get(field)?.data ?? null;
-      const made = ops.map(({ by, order, isUndone }) => {
-        const result = String(Number(value() ?? 0) + by);
-        return { by, order, isUndone, changes: noted(() => change((c) => c.increment(field, String(by), result))) };
-      });
-      const gone = made.filter((m) => m.isUndone).sort((a, b) => a.order - b.order);
-      for (const m of gone) undo(m.changes);
-      const left = made.filter((m) => !m.isUndone);
-      const sum = left.reduce((n, m) => n + m.by, isNew ? 0 : 100);
-      if (left.length > 0 || !isNew) assert.equal(value(), String(sum));
-      else assert.ok(value() === null || value() === '0');
-      // what a command has done that stops halfway is undone the latest first: then it is as it was
-      const isBackwards = gone.every((m, i) => i === 0 || made.indexOf(m) < made.indexOf(gone[i - 1]));
-      if (isNew && left.length === 0 && isBackwards) assert.equal(value(), null);
-    }),
-    { numRuns: runs(1000) },
-  );
-});
+scaledTest(
+  'increments of a field are taken back one by one, in any order, and leave nothing of a field that they made',
+  async () => {
+    const op = fc.record({ by: fc.integer({ min: -9, max: 9 }), order: fc.nat(99), isUndone: fc.boolean() });
+    await fc.assert(
+      fc.asyncProperty(fc.array(op, { minLength: 1, maxLength: 8 }), fc.boolean(), async (ops, isNew) => {
+        const { keys, db, noted, undo } = await setUp();
+        const field = hashField('f');
+        const change = (work: (c: Changing) => void) => {
+          const c = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+          work(c);
+          c.done();
+        };
+        change((c) => c.put(hashField('other'), 'x'));
+        if (!isNew) change((c) => c.put(field, '100'));
+        const value = () => new Changing(keys, db, Argv.from(['k']), 0, HASH).get(field)?.data ?? null;
+        const made = ops.map(({ by, order, isUndone }) => {
+          const result = String(Number(value() ?? 0) + by);
+          return { by, order, isUndone, changes: noted(() => change((c) => c.increment(field, String(by), result))) };
+        });
+        const gone = made.filter((m) => m.isUndone).sort((a, b) => a.order - b.order);
+        for (const m of gone) undo(m.changes);
+        const left = made.filter((m) => !m.isUndone);
+        const sum = left.reduce((n, m) => n + m.by, isNew ? 0 : 100);
+        if (left.length > 0 || !isNew) assert.equal(value(), String(sum));
+        else assert.ok(value() === null || value() === '0');
+        // what a command has done that stops halfway is undone the latest first: then it is as it was
+        const isBackwards = gone.every((m, i) => i === 0 || made.indexOf(m) < made.indexOf(gone[i - 1]));
+        if (isNew && left.length === 0 && isBackwards) assert.equal(value(), null);
+      }),
+      { numRuns: runs(1000) },
+    );
+  },
+);
 
 test('a deadline comes back with the counter that it was made for', async () => {
   const { write, noted, undo, shown } = await setUp();
@@ -459,42 +461,45 @@ test('what was there before comes back though the write in its place was past it
   }
 });
 
-test('erased writes leave the entries that were there, without those that others have removed, also after a restart', async () => {
-  const writes = fc.array(step, { maxLength: 6 }).map((steps) => steps.map((s) => s.write));
-  await fc.assert(
-    fc.asyncProperty(writes, writes, fc.boolean(), async (before, since, isDeleted) => {
-      const { store, time, engine, keys, db, write, noted, object } = await setUp();
-      const run = (w: Write) => {
-        if (w.op === 'set') write.set(w.value, w.deadline);
-        else if (w.op === 'incr') write.incr(w.by);
-        else if (w.op === 'del') write.del();
-        else if (w.op === 'append') write.append(w.text);
-        else if (w.op === 'expire') write.expire(w.deadline);
-        else write.sibling(w.value);
-      };
-      for (const w of before) run(w);
-      const expected = object()?.copyState() ?? new KeyState();
-      const changes: UndoRecord[] = [];
-      const latest = noted(() => [...since, { op: 'incr', by: 1 } as const].forEach(run));
-      for (let c = latest; c !== null; c = c.next) changes.push(c);
-      if (isDeleted) {
-        const to = keys.clock.next();
-        const covers = expected.context.clone();
-        const event = { actor: OTHER, from: to - 1, to, covers, coversGone: [], removes: [], adds: [] };
-        keys.remoteEvents.replay(db, 'k', event);
-        expected.apply(event);
-      }
-      expected.context = object()!.context().clone();
-      assert.ok(erase(keys, changes));
-      assert.equal(fingerprint(object()!.toState()), fingerprint(expected));
-      await time.until(store.journal.flush(), 1000);
-      const next = await setUp(false, engine.copyAfterCrash(new MemoryEngine()));
-      await next.time.until(next.store.keyCache.load([{ db: next.db, key: 'k', slot: SLOT }]), 1000);
-      assert.equal(fingerprint(next.object()!.toState()), fingerprint(expected));
-    }),
-    { numRuns: runs(600) },
-  );
-});
+scaledTest(
+  'erased writes leave the entries that were there, without those that others have removed, also after a restart',
+  async () => {
+    const writes = fc.array(step, { maxLength: 6 }).map((steps) => steps.map((s) => s.write));
+    await fc.assert(
+      fc.asyncProperty(writes, writes, fc.boolean(), async (before, since, isDeleted) => {
+        const { store, time, engine, keys, db, write, noted, object } = await setUp();
+        const run = (w: Write) => {
+          if (w.op === 'set') write.set(w.value, w.deadline);
+          else if (w.op === 'incr') write.incr(w.by);
+          else if (w.op === 'del') write.del();
+          else if (w.op === 'append') write.append(w.text);
+          else if (w.op === 'expire') write.expire(w.deadline);
+          else write.sibling(w.value);
+        };
+        for (const w of before) run(w);
+        const expected = object()?.copyState() ?? new KeyState();
+        const changes: UndoRecord[] = [];
+        const latest = noted(() => [...since, { op: 'incr', by: 1 } as const].forEach(run));
+        for (let c = latest; c !== null; c = c.next) changes.push(c);
+        if (isDeleted) {
+          const to = keys.clock.next();
+          const covers = expected.context.clone();
+          const event = { actor: OTHER, from: to - 1, to, covers, coversGone: [], removes: [], adds: [] };
+          keys.remoteEvents.replay(db, 'k', event);
+          expected.apply(event);
+        }
+        expected.context = object()!.context().clone();
+        assert.ok(erase(keys, changes));
+        assert.equal(fingerprint(object()!.toState()), fingerprint(expected));
+        await time.until(store.journal.flush(), 1000);
+        const next = await setUp(false, engine.copyAfterCrash(new MemoryEngine()));
+        await next.time.until(next.store.keyCache.load([{ db: next.db, key: 'k', slot: SLOT }]), 1000);
+        assert.equal(fingerprint(next.object()!.toState()), fingerprint(expected));
+      }),
+      { numRuns: runs(600) },
+    );
+  },
+);
 
 test('a key whose write was erased is still there after two starts without a fold', async () => {
   let node = await setUp();
@@ -594,104 +599,107 @@ const moves = fc.array(
   { maxLength: 40, size: 'max' },
 );
 
-test('a start finds a large key as it was, whatever has been erased or dropped and whatever its rows hold', async () => {
-  let erasures = 0;
-  await fc.assert(
-    fc.asyncProperty(fc.constantFrom(LIST, HASH, STRING), moves, async (type, script) => {
-      let disk = new Disk();
-      let node = await nodeOn(disk);
-      const peer = await nodeOn(new Disk(), 8);
-      let open: UndoRecord[] = [];
-      let release = () => {};
-      const store = async () => {
-        release();
-        await node.time.until(node.store.journal.flush(), 1000);
-      };
-      const decide = () => {
-        for (const c of open.splice(0)) node.keys.undoLog.forgetOne(c);
-      };
-      const note = (work: () => void) => {
-        const change = node.noted(work);
-        if (change !== null) open.unshift(change);
-      };
-      const restarted = async (lastKept: number) => {
-        const next = Object.assign(disk.copyAfterCrash(new Disk()), { lastKept });
-        return { next, started: await nodeOn(next) };
-      };
-      fill(node, type);
-      for (const [move, n] of [...script, ['restart', 0] as const]) {
-        const { keys, db, store: own } = node;
-        if (move === 'noted') note(() => writeTo(node, type, n));
-        else if (move === 'del') note(node.write.del);
-        else if (move === 'decided') decide();
-        else if (move === 'unnoted')
-          keys.writer.commit(db, keys.ensureObject(db, 'k', SLOT), {
-            removes: [...stateOf(node).entries()].slice(2, 3),
-          });
-        else if (move === 'fill') {
-          decide();
-          fill(node, type);
-        } else if (move === 'erase' || move === 'drop') {
-          const back = open.findIndex((c) => c.isKnownElsewhere);
-          const changes = open.splice(0, Math.min(1 + (n % 3), back < 0 ? open.length : back));
-          if (changes.length === 0) continue;
-          // a write that the peer has is never erased
-          const drops = move === 'drop' || changes.some((c) => stateOf(peer).context.has(keys.actor, c.to));
-          const at = own.journal.w.pos;
-          for (const c of changes) c.undone = true;
-          if (erase(keys, changes, drops))
-            if (readRecord(new ByteReader(own.journal.w.buf, at))!.kind === 'erasure') erasures++;
-          for (const c of changes) keys.undoLog.forgetOne(c);
-        } else if (move === 'theirs' || move === 'lostTheirs') {
-          const { w } = peer.keys.journal;
-          const at = w.pos;
-          peer.hlc.observe(node.hlc.current());
-          writeTo(peer, type, n);
-          if (move === 'theirs' && w.pos > at) applyRecord(keys, w.buf, at, w.pos, 0, false);
-        } else if (move === 'toPeer') {
-          const byEvents = stateOf(peer);
-          const missed = node.object()?.state?.eventsMissedBy(byEvents.context) ?? null;
-          peer.keys.remoteEvents.joinState(peer.db, 'k', SLOT, stateOf(node), true);
-          // the events that the key remembers lead to the same
-          if (missed === null || keys.writer.lastUnrecordedStamp > 0 || db.floor > 0) continue;
-          for (let event = missed.next(); event !== null; event = missed.next()) byEvents.apply(event);
-          assert.equal(fingerprint(byEvents), fingerprint(stateOf(peer)));
-        } else if (move === 'fromPeer') keys.remoteEvents.joinState(db, 'k', SLOT, stateOf(peer), true);
-        else if (move === 'wipe') {
-          decide();
-          if (n % 2 === 0) keys.remoteEvents.forgetKey(db, keys.ensureObject(db, 'k', SLOT));
-          else keys.wholeDatabases.flush(db);
-          fill(node, type);
-        } else if (move === 'hold') {
-          // the batch waits for a drop, so the records from now on are stored twice
-          await store();
-          recordFlush(own.journal.w, 0, 0);
-          own.journal.whenDecided = () => {
-            own.journal.whenDecided = () => null;
-            return new Promise((resolve) => (release = () => resolve(true)));
-          };
-          void own.journal.flush();
-        } else if (move === 'store') await store();
-        else if (move === 'fold' || move === 'halfFold') {
-          await store();
-          disk.keepsBatches = move === 'halfFold';
-          await node.time.until(own.fold.drain(), 1000);
-          // after a power cut the rows must not be ahead of the journal
-          const { started } = await restarted(Math.max(disk.synced, disk.appended - 1 - (n % 3)));
-          assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
-        } else {
-          await store();
-          const { next, started } = await restarted(Number.POSITIVE_INFINITY);
-          assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
-          next.appended = disk.appended;
-          [disk, node, open] = [next, started, []];
+scaledTest(
+  'a start finds a large key as it was, whatever has been erased or dropped and whatever its rows hold',
+  async () => {
+    let erasures = 0;
+    await fc.assert(
+      fc.asyncProperty(fc.constantFrom(LIST, HASH, STRING), moves, async (type, script) => {
+        let disk = new Disk();
+        let node = await nodeOn(disk);
+        const peer = await nodeOn(new Disk(), 8);
+        let open: UndoRecord[] = [];
+        let release = () => {};
+        const store = async () => {
+          release();
+          await node.time.until(node.store.journal.flush(), 1000);
+        };
+        const decide = () => {
+          for (const c of open.splice(0)) node.keys.undoLog.forgetOne(c);
+        };
+        const note = (work: () => void) => {
+          const change = node.noted(work);
+          if (change !== null) open.unshift(change);
+        };
+        const restarted = async (lastKept: number) => {
+          const next = Object.assign(disk.copyAfterCrash(new Disk()), { lastKept });
+          return { next, started: await nodeOn(next) };
+        };
+        fill(node, type);
+        for (const [move, n] of [...script, ['restart', 0] as const]) {
+          const { keys, db, store: own } = node;
+          if (move === 'noted') note(() => writeTo(node, type, n));
+          else if (move === 'del') note(node.write.del);
+          else if (move === 'decided') decide();
+          else if (move === 'unnoted')
+            keys.writer.commit(db, keys.ensureObject(db, 'k', SLOT), {
+              removes: [...stateOf(node).entries()].slice(2, 3),
+            });
+          else if (move === 'fill') {
+            decide();
+            fill(node, type);
+          } else if (move === 'erase' || move === 'drop') {
+            const back = open.findIndex((c) => c.isKnownElsewhere);
+            const changes = open.splice(0, Math.min(1 + (n % 3), back < 0 ? open.length : back));
+            if (changes.length === 0) continue;
+            // a write that the peer has is never erased
+            const drops = move === 'drop' || changes.some((c) => stateOf(peer).context.has(keys.actor, c.to));
+            const at = own.journal.w.pos;
+            for (const c of changes) c.undone = true;
+            if (erase(keys, changes, drops))
+              if (readRecord(new ByteReader(own.journal.w.buf, at))!.kind === 'erasure') erasures++;
+            for (const c of changes) keys.undoLog.forgetOne(c);
+          } else if (move === 'theirs' || move === 'lostTheirs') {
+            const { w } = peer.keys.journal;
+            const at = w.pos;
+            peer.hlc.observe(node.hlc.current());
+            writeTo(peer, type, n);
+            if (move === 'theirs' && w.pos > at) applyRecord(keys, w.buf, at, w.pos, 0, false);
+          } else if (move === 'toPeer') {
+            const byEvents = stateOf(peer);
+            const missed = node.object()?.state?.eventsMissedBy(byEvents.context) ?? null;
+            peer.keys.remoteEvents.joinState(peer.db, 'k', SLOT, stateOf(node), true);
+            // the events that the key remembers lead to the same
+            if (missed === null || keys.writer.lastUnrecordedStamp > 0 || db.floor > 0) continue;
+            for (let event = missed.next(); event !== null; event = missed.next()) byEvents.apply(event);
+            assert.equal(fingerprint(byEvents), fingerprint(stateOf(peer)));
+          } else if (move === 'fromPeer') keys.remoteEvents.joinState(db, 'k', SLOT, stateOf(peer), true);
+          else if (move === 'wipe') {
+            decide();
+            if (n % 2 === 0) keys.remoteEvents.forgetKey(db, keys.ensureObject(db, 'k', SLOT));
+            else keys.wholeDatabases.flush(db);
+            fill(node, type);
+          } else if (move === 'hold') {
+            // the batch waits for a drop, so the records from now on are stored twice
+            await store();
+            recordFlush(own.journal.w, 0, 0);
+            own.journal.whenDecided = () => {
+              own.journal.whenDecided = () => null;
+              return new Promise((resolve) => (release = () => resolve(true)));
+            };
+            void own.journal.flush();
+          } else if (move === 'store') await store();
+          else if (move === 'fold' || move === 'halfFold') {
+            await store();
+            disk.keepsBatches = move === 'halfFold';
+            await node.time.until(own.fold.drain(), 1000);
+            // after a power cut the rows must not be ahead of the journal
+            const { started } = await restarted(Math.max(disk.synced, disk.appended - 1 - (n % 3)));
+            assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
+          } else {
+            await store();
+            const { next, started } = await restarted(Number.POSITIVE_INFINITY);
+            assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
+            next.appended = disk.appended;
+            [disk, node, open] = [next, started, []];
+          }
         }
-      }
-    }),
-    { numRuns: runs(600) },
-  );
-  assert.ok(erasures > 0);
-});
+      }),
+      { numRuns: runs(600) },
+    );
+    assert.ok(erasures > 0);
+  },
+);
 
 test('if the journal has lost its end, nothing that was popped after an erasure is there for good', async () => {
   const disk = Object.assign(new Disk(), { keepsBatches: true });
