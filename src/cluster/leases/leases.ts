@@ -180,6 +180,11 @@ export class Leases {
     return this.lends.size + this.transactions.size;
   }
 
+  /** Peers that may be writing keys of this node at the moment. */
+  get borrowers(): Set<Peer> {
+    return new Set([...this.lends.values()].filter(({ claim }) => claim.isPinned).map(({ peer }) => peer));
+  }
+
   private get now(): number {
     return this.deps.peers.listeningTime(this.deps.clock.monotonic());
   }

@@ -13,7 +13,7 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { KEYS_INCOMPLETE, PARTS_CHANGED, WAITING_TO_JOIN } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_COUNT, ASK_SCAN_OF, ASK_SIBLINGS_OF, CallError } from '../../cluster/bus/rpc.ts';
+import { ASK_COUNT, ASK_SCAN_OF, ASK_SIBLINGS_OF, ASK_TIME, CallError } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
@@ -35,6 +35,8 @@ const COUNT_MS = 5000;
  */
 const SCAN_MS = 1000;
 const SCAN_TRIES = 6;
+/** Of that time a node waits so many ms for those who have borrowed its keys. */
+const BORROWER_MS = SCAN_MS / 2;
 /** Pause before a partition is tried again that no node can answer for, in ms. */
 const SCAN_REST_MS = 250;
 /** A smaller database than this is read in one go, in keys. */
@@ -296,6 +298,7 @@ export class AllKeys {
   /** What this node has of these partitions; of all if none are named. */
   private async local({ db, cursor, count, sought }: Walk, wanted?: (partition: number) => boolean): Promise<Part> {
     const { keys, scanner, keyCache } = this.store;
+    if (this.cluster !== null) await this.hearBorrowers(this.cluster);
     const step = await scanner.step(db, cursor, count, wanted, sought);
     const places = step.keys.map((key) => ({ db, key, slot: slotOf(key), leaves: NO_LEAVES }));
     // only strings have siblings; the types of other keys are looked up
@@ -307,6 +310,14 @@ export class AllKeys {
       pos: positionOf(slot, key),
     }));
     return { found, upTo: step.cursor === 0 ? POSITIONS : step.cursor };
+  }
+
+  /**
+   * A borrower answers its client when W nodes have its write, and this one need not be among them. A link keeps its
+   * order, so that write is here when the borrower has answered a question.
+   */
+  private hearBorrowers({ leases, rpc }: Cluster): Promise<unknown> {
+    return Promise.allSettled([...leases.borrowers].map((peer) => rpc.call(peer, ASK_TIME, () => {}, BORROWER_MS)));
   }
 
   private async ask(

@@ -1,7 +1,7 @@
 /** Commands about all keys return all of them or an error, while nodes pause, die or are suspected. */
 import assert from 'node:assert/strict';
-import type { Machine } from '../cluster.ts';
-import { cases, scaledTest } from '../effort.ts';
+import { type Machine, SimCluster } from '../cluster.ts';
+import { cases, scaledTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const KEYS = 300;
@@ -44,3 +44,21 @@ for (const nodes of cases([3], [5]))
       await all('it has died');
     });
   });
+
+test('KEYS shows what a borrower has written and answered, though its coordinator is the last to get it', () => {
+  const cluster = new SimCluster({ seed: 1, nodes: 3 });
+  return cluster.play(async () => {
+    const { machines, network, time } = cluster;
+    const [borrower, lender] = machines;
+    const keyOf = (m: Machine) => Array.from({ length: 99 }, (_, i) => `k${i}`).find((k) => cluster.homes(k)[0] === m)!;
+    await time.sleep(2000);
+    network.setFaults(borrower.host, lender.host, { ...network.faults, delay: { kind: 'fixed', ms: 40 } });
+    await cluster.ask(borrower, ['SET', keyOf(borrower), 'v']);
+    assert.deepEqual(await cluster.ask(borrower, ['RENAME', keyOf(borrower), keyOf(lender)]), {
+      kind: 'ok',
+      reply: 'OK',
+    });
+    assert.equal(borrower.server!.routing!.stats.borrowers, 1);
+    assert.deepEqual(await cluster.ask(lender, ['KEYS', '*']), { kind: 'ok', reply: [keyOf(lender)] });
+  });
+});

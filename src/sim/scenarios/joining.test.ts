@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { FALL_BACK_MS } from '../../cluster/discovery/address-book.ts';
 import { BUS_PORT } from '../cluster.ts';
-import { cases, scaledTest, seeds, test } from '../effort.ts';
+import { cases, scaledTest, test } from '../effort.ts';
 import { type Pod, Pods } from '../pods.ts';
 
 const seeds = (...hosts: string[]) => ['cluster-seeds', ...hosts.map((host) => `${host}:${BUS_PORT}`)];
