@@ -39,6 +39,11 @@ export function seeds(usual: number, long: number, search = 2 * (usual + long)):
   return Array.from({ length }, (_, i) => first + i);
 }
 
+/** The same for a number of rounds or a size. */
+export function scaled(usual: number, long: number, search = long): number {
+  return isSearch ? search : EFFORT === 'long' ? long : usual;
+}
+
 /** A number of rounds or a size, and a larger one for searches. */
 export function effort<T>(usual: T, search: T): T {
   return isSearch ? search : usual;
