@@ -17,7 +17,17 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { parseArgs, promisify, stripVTControlCharacters } from 'node:util';
-import { ALONE, belongsTo, type Effort, hasProperties, SIMULATED, SLOW, TOGETHER, testFiles } from './test/files.ts';
+import {
+  ALONE,
+  belongsTo,
+  type Effort,
+  hasProperties,
+  PROGRAMS,
+  SIMULATED,
+  SLOW,
+  TOGETHER,
+  testFiles,
+} from './test/files.ts';
 import { processorSeconds } from './test/reports.ts';
 import { type Result, TestProcess } from './test/test-process.ts';
 
@@ -26,7 +36,7 @@ const COMPILED = '.tests';
 const COSTLY_SECONDS = 10;
 /** After this many minutes a file hangs. One that waits for the processor has twice as long. */
 const MOST_MINUTES = { usual: 10, long: 15, search: 120 };
-/** Files with real servers that run side by side, and shared processes. */
+/** Shared processes for files in simulated time. */
 const LANES = 2;
 /** Simulated clusters make much garbage that dies young, and other files need the second core. */
 const SIMULATOR_FLAGS = ['--min-semi-space-size=32', '--max-semi-space-size=64', '--single-threaded-gc'];
@@ -105,11 +115,12 @@ async function ownLane(queue: string[]): Promise<void> {
   }
 }
 
+const SHARED = argsOf('scripts/test/shared-process.ts', ['untracked', 'fixed-seed']);
+
 /** Runs them in one process. After a failure the next file gets a new one. */
-async function sharedLane(queue: string[]): Promise<void> {
-  const args = [...SIMULATOR_FLAGS, ...argsOf('scripts/test/shared-process.ts', ['untracked', 'fixed-seed'])];
+async function sharedLane(queue: string[], args: readonly string[], hasLowPriority: boolean): Promise<void> {
   while (queue.length > 0) {
-    const shared = new TestProcess(args, { hasLowPriority: real.length > 0, mostMs: 2 * mostMs });
+    const shared = new TestProcess(args, { hasLowPriority, mostMs: 2 * mostMs });
     let file: string;
     do {
       file = queue.shift()!;
@@ -120,13 +131,24 @@ async function sharedLane(queue: string[]): Promise<void> {
   }
 }
 
+const simulatedLane = (queue: string[]) => sharedLane(queue, [...SIMULATOR_FLAGS, ...SHARED], real.length > 0);
+
+/** Runs files with real servers in two lanes. The first begins with those that share a process, the other with the rest. */
+async function sideBySide(list: readonly string[]): Promise<void> {
+  const together = list.filter((file) => TOGETHER.test(file));
+  const apart = list.filter((file) => !TOGETHER.test(file));
+  const args = ['--max-semi-space-size=32', ...SHARED, '--suites'];
+  const [shared, own] = [() => sharedLane(together, args, false), () => ownLane(apart)];
+  await Promise.all([shared().then(own), own().then(shared)]);
+}
+
 /** The programs become one file. */
 function joinPrograms(list: readonly string[]): string[] {
-  const programs = list.filter((file) => TOGETHER.test(file));
+  const programs = list.filter((file) => PROGRAMS.test(file));
   if (programs.length === 0) return [...list];
   const all = 'compat-tests/programs/all.test.ts';
   fs.writeFileSync(compiled(all), programs.map((file) => `import '${pathToFileURL(compiled(file))}';\n`).join(''));
-  return [all, ...list.filter((file) => !TOGETHER.test(file))];
+  return [all, ...list.filter((file) => !PROGRAMS.test(file))];
 }
 
 const inLanes = (lane: (queue: string[]) => Promise<void>, queue: string[]) =>
@@ -136,11 +158,11 @@ await compile();
 // whole clusters take longest, and begin first
 const isCluster = (file: string) => Number(file.startsWith('src/sim/'));
 const beside = inLanes(
-  sharedLane,
+  simulatedLane,
   simulated.sort((a, b) => isCluster(b) - isCluster(a)),
 );
 await ownLane(real.filter((file) => ALONE.test(file)));
-await inLanes(ownLane, joinPrograms(real.filter((file) => !ALONE.test(file))));
+await sideBySide(joinPrograms(real.filter((file) => !ALONE.test(file))));
 await beside;
 
 const failed = [...results].filter(([, result]) => hasFailed(result));

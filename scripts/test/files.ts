@@ -17,7 +17,7 @@ export const hasProperties = (file: string) => textOf(file).includes("from 'fast
 /** Has the file anything for a run of this effort (`src/sim/effort.ts`)? */
 export function belongsTo(effort: Effort, file: string): boolean {
   if (effort === 'long') return /\b(longTest|scaledTest)\b/.test(textOf(file));
-  return effort === 'usual' || hasProperties(file) || /\b(seeds|effort)\(/.test(textOf(file));
+  return effort === 'usual' || hasProperties(file) || /\b(seeds|scaled|effort)\(/.test(textOf(file));
 }
 
 /** Tests that start servers, simulate clusters or search for long: `--quick` leaves them out. */
@@ -39,7 +39,22 @@ export const ALONE = new RegExp(
 );
 
 /** Programs that share their servers, and so run as one file (`compat-tests/programs/targets`). */
-export const TOGETHER = /^compat-tests\/programs\/(?!failover)/;
+export const PROGRAMS = /^compat-tests\/programs\/(?!failover)/;
+
+/**
+ * Tests in real time that share a process, so that servers, clients and the tool are loaded and optimised once. Each
+ * file is a suite there, and may have hooks. It must leave nothing that a later file would meet.
+ */
+export const TOGETHER = new RegExp(
+  [
+    PROGRAMS.source,
+    '^src/(cli|config|lua|platform)/',
+    '^compat-tests/(backup|blocking|browsers|certificates|compat|console|console-browser|docs|dumps|embedding)\\.test',
+    '^compat-tests/(first-minutes|following|import|isolation|lua|metrics|monitor|moving-in|newer|newer-hashes)\\.test',
+    '^compat-tests/(node-versions|process|pubsub|recover|releases|renamed|scripts|sentinel|slices|tls-only)\\.test',
+    '^compat-tests/(too-much|users|waiters|lib/(lib|tool))\\.test',
+  ].join('|'),
+);
 
 /**
  * Tests that live in simulated time or in none, and so may wait for the processor. They share processes, and must not

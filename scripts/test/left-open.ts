@@ -13,11 +13,14 @@ function fail(): void {
   process.exit(1);
 }
 
+/** For the moment when the last test is over. */
+export const failIfLeftOpen = () => setTimeout(fail, CLOSING_MS).unref();
+
 // threads and child processes of a test inherit the option that loads this file
 if (isMainThread && !process.execArgv.includes('--test') && /\.test\.m?js$/.test(process.argv[1] ?? '')) {
   let timer: NodeJS.Timeout | undefined;
   after(() => {
-    timer = setTimeout(fail, CLOSING_MS).unref();
+    timer = failIfLeftOpen();
   });
   // a file may define more tests after an `await`
   beforeEach(() => clearTimeout(timer));

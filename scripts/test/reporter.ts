@@ -13,6 +13,8 @@ export default async function* report(events: AsyncIterable<TestEvent>): AsyncGe
     const test = { kind: 'test', name: data.name, ms: data.details.duration_ms } as const;
     if (type === 'test:fail') {
       const { error } = data.details;
+      // these tests have been reported
+      if (data.details.type === 'suite' && 'failureType' in error && error.failureType === 'subtestsFailed') continue;
       yield lineOf({ ...test, outcome: 'failed', why: inspect(error.cause ?? error, { depth: 4 }) });
     } else if (data.name === END_OF_FILE) yield lineOf({ kind: 'end', seconds: processorSeconds() });
     else if (data.skip) yield lineOf({ ...test, outcome: 'skipped', why: String(data.skip) });
