@@ -10,8 +10,10 @@ import { spawnSync } from 'node:child_process';
 import { mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { cases } from '../../src/sim/effort.ts';
 import { Server } from '../durability/server.ts';
 import { freePort } from './ports.ts';
+import { hasRedisServer } from './servers.ts';
 
 export interface Release {
   /** `redis 8.8.0`, `valkey 9.1.0`. */
@@ -31,6 +33,22 @@ export function releaseOf(program: string): Release {
 
 export function otherReleases(): Release[] {
   return (process.env['OTHER_SERVERS'] ?? '').split(':').flatMap((program) => (program ? releaseOf(program) : []));
+}
+
+/** The installed release, and then the others. */
+export const allReleases = () => [...(hasRedisServer() ? [releaseOf('redis-server')] : []), ...otherReleases()];
+
+/**
+ * The same for a `scaledTest`: one of them in `npm test`, the rest in `npm run test:long`.
+ * @param usual the index of that one; the first if there are fewer
+ */
+export function releaseCases(usual: number): Release[] {
+  const all = allReleases();
+  const one = all[usual] ?? all[0];
+  return cases(
+    all.filter((release) => release === one),
+    all.filter((release) => release !== one),
+  );
 }
 
 export interface RunningRelease {

@@ -6,6 +6,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { FEW_PARTITIONS, NODE_FLAGS } from '../durability/server.ts';
 import { freePort } from './ports.ts';
 
 export interface Address {
@@ -98,7 +99,7 @@ export async function startGramme(options: { args?: string[] } = {}): Promise<Ru
   const port = await freePort();
   const dir = mkdtempSync(join(tmpdir(), 'compat-gramme-'));
   const server = join(ROOT, 'bin/gramme-server');
-  const args = ['--max-semi-space-size=32', server, '--port', String(port), '--save', '', '--dir', dir];
-  args.push(...(options.args ?? []));
+  const args = [...NODE_FLAGS, server, '--port', String(port), '--save', '', '--dir', dir];
+  args.push(...FEW_PARTITIONS, ...(options.args ?? []));
   return start('gramme-server', process.execPath, args, dir, port);
 }
