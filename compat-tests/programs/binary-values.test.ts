@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
-import { test } from 'node:test';
 import { gunzipSync, gzipSync } from 'node:zlib';
+import { scaledTest } from '../../src/sim/effort.ts';
 import { CLIENTS } from './clients.ts';
 import { onEveryServer } from './targets.ts';
 
 onEveryServer('binary values', (target) => {
   for (const [name, connect] of CLIENTS) {
-    test(`over ${name}`, async () => {
+    scaledTest(`over ${name}`, async () => {
       const client = await connect(target);
       try {
         const everyByte = Buffer.from(Array.from({ length: 256 }, (_, i) => i));

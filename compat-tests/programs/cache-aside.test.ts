@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { test } from 'node:test';
+import { scaledTest } from '../../src/sim/effort.ts';
 import { CLIENTS, type Client } from './clients.ts';
 import { onEveryServer, sleep } from './targets.ts';
 
@@ -53,7 +53,7 @@ class Cache {
 
 onEveryServer('cache-aside', (target) => {
   for (const [name, connect] of CLIENTS) {
-    test(`over ${name}`, async () => {
+    scaledTest(`over ${name}`, async () => {
       const clients = await Promise.all([connect(target), connect(target), connect(target)]);
       try {
         let price = 10;

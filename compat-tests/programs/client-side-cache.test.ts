@@ -1,12 +1,15 @@
 // node-redis's own cache: the client answers repeated reads itself, until the value is changed at any node.
 
 import assert from 'node:assert/strict';
-import { afterEach, test } from 'node:test';
+import { afterEach } from 'node:test';
 import { createClient, createClientPool } from 'redis';
+import { scaled, scaledTest } from '../../src/sim/effort.ts';
 import { onEveryServer, sleep } from './targets.ts';
 
 /** Time after which all caching clients have heard of a change, also on a busy machine, in ms. */
 const HEARD_MS = 300;
+const OWN_WRITES = scaled(40, 200);
+const ROUNDS = scaled(10, 30);
 
 onEveryServer('client-side caching', (target) => {
   const left: (() => void)[] = [];
@@ -27,7 +30,7 @@ onEveryServer('client-side caching', (target) => {
     return client;
   };
 
-  test('a value is read once until it changes', async () => {
+  scaledTest('a value is read once until it changes', async () => {
     const [reader, writer] = [await connect(true), await connect(false)];
     const stats = () => reader.clientSideCache!.stats();
     await writer.mSet({ a: '1', b: '1' });
@@ -46,9 +49,9 @@ onEveryServer('client-side caching', (target) => {
     assert.deepEqual(await read(), [null, null, null, null]);
   });
 
-  test('a client reads a value again after changing it itself', async () => {
+  scaledTest('a client reads a value again after changing it itself', async () => {
     const client = await connect(true);
-    for (let i = 0; i < 200; i++) {
+    for (let i = 0; i < OWN_WRITES; i++) {
       const key = `own:${i % 8}`;
       await client.set(key, `${i}`);
       assert.equal(await client.get(key), `${i}`);
@@ -63,7 +66,7 @@ onEveryServer('client-side caching', (target) => {
     }
   });
 
-  test('many clients read while many write', async () => {
+  scaledTest('many clients read while many write', async () => {
     const readers = await Promise.all(Array.from({ length: 4 }, () => connect(true)));
     const writers = await Promise.all([0, 1].map((other) => connect(false, other)));
     let done = false;
@@ -73,15 +76,15 @@ onEveryServer('client-side caching', (target) => {
         await sleep(0);
       }
     });
-    for (let round = 1; round <= 30; round++)
+    for (let round = 1; round <= ROUNDS; round++)
       await Promise.all(Array.from({ length: 20 }, (_, i) => writers[(i + round) % 2].set(`k${i}`, `${round}`)));
     done = true;
     await Promise.all(reading);
     await sleep(HEARD_MS);
-    for (const reader of readers) for (let i = 0; i < 20; i++) assert.equal(await reader.get(`k${i}`), '30');
+    for (const reader of readers) for (let i = 0; i < 20; i++) assert.equal(await reader.get(`k${i}`), String(ROUNDS));
   });
 
-  test('the connections of a pool share their cache', async () => {
+  scaledTest('the connections of a pool share their cache', async () => {
     const writer = await connect(false);
     const pool = createClientPool(
       { RESP: 3, socket: { host: target.host, port: target.port } },

@@ -2,10 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { type ChildProcess, execFile, spawn, spawnSync } from 'node:child_process';
-import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-import { effort } from '../../src/sim/effort.ts';
+import { longTest, scaledTest } from '../../src/sim/effort.ts';
 import { onEveryServer, type Target } from './targets.ts';
 
 const FOLDER = fileURLToPath(new URL('elsewhere', import.meta.url));
@@ -17,11 +16,9 @@ function found(candidates: readonly string[], ...args: string[]): string | undef
 }
 
 // packages of the system belong to its own interpreter, which may not be the first in the path
-const python = found(['python3', '/usr/bin/python3'], '-c', 'import celery, redis, rq');
+const findPython = () => found(['python3', '/usr/bin/python3'], '-c', 'import celery, redis, rq');
 const ruby = found(['ruby', '/usr/bin/ruby'], '-e', 'require "sidekiq"');
 const php = found(['php', '/usr/bin/php'], '-r', 'exit(class_exists("Redis") ? 0 : 1);');
-
-const SERVERS = effort(['three nodes'], ['gramme-server', 'three nodes', 'redis-server']);
 
 function programs(target: Target): void {
   const { host } = target;
@@ -51,9 +48,11 @@ function programs(target: Target): void {
     }
   }
 
-  test('Celery: tasks, chords, chains, retries', { skip: python === undefined && 'no Celery installed' }, async () => {
+  longTest('Celery: tasks, chords, chains, retries', async (t) => {
+    const python = findPython();
+    if (python === undefined) return t.skip('no Celery installed');
     const worker = ['-m', 'celery', '-A', 'celery_tasks', 'worker', '-P', 'threads', '-c', '4'];
-    assert.deepEqual(await beside(python!, worker, () => run(python!, 'celery_tasks.py')), {
+    assert.deepEqual(await beside(python, worker, () => run(python, 'celery_tasks.py')), {
       tasks: Array.from({ length: 50 }, (_, i) => 2 * i),
       chord: 55,
       chain: 6,
@@ -62,10 +61,10 @@ function programs(target: Target): void {
     });
   });
 
-  test('RQ: jobs, one that depends on another, and one that fails', {
-    skip: python === undefined && 'no RQ installed',
-  }, async () => {
-    assert.deepEqual(await run(python!, 'rq_jobs.py'), {
+  longTest('RQ: jobs, one that depends on another, and one that fails', async (t) => {
+    const python = findPython();
+    if (python === undefined) return t.skip('no RQ installed');
+    assert.deepEqual(await run(python, 'rq_jobs.py'), {
       results: Array.from({ length: 30 }, (_, i) => i + 1),
       behind: 10,
       failing: 'failed',
@@ -74,20 +73,24 @@ function programs(target: Target): void {
     });
   });
 
-  test('Sidekiq: jobs, and one that is tried again', {
-    skip: ruby === undefined && 'no Sidekiq installed',
-  }, async () => {
-    const worker = ['-S', 'sidekiq', '-r', './sidekiq_jobs.rb', '-c', '5'];
-    assert.deepEqual(await beside(ruby!, worker, () => run(ruby!, 'sidekiq_jobs.rb')), {
-      sum: 1225,
-      retries: 1,
-      waiting: 0,
-    });
-  });
+  scaledTest(
+    'Sidekiq: jobs, and one that is tried again',
+    {
+      skip: ruby === undefined && 'no Sidekiq installed',
+    },
+    async () => {
+      const worker = ['-S', 'sidekiq', '-r', './sidekiq_jobs.rb', '-c', '5'];
+      assert.deepEqual(await beside(ruby!, worker, () => run(ruby!, 'sidekiq_jobs.rb')), {
+        sum: 1225,
+        retries: 1,
+        waiting: 0,
+      });
+    },
+  );
 
-  test("PHP's sessions, and phpredis", { skip: php === undefined && 'no phpredis installed' }, async () => {
+  scaledTest("PHP's sessions, and phpredis", { skip: php === undefined && 'no phpredis installed' }, async () => {
     assert.deepEqual(await run(php!, 'sessions.php'), { visits: 3, fields: 500, basket: { apple: 2 } });
   });
 }
 
-onEveryServer('programs in other languages', programs, SERVERS);
+onEveryServer('programs in other languages', programs);

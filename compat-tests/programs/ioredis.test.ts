@@ -2,7 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { afterEach, test } from 'node:test';
+import { afterEach } from 'node:test';
+import { scaledTest } from '../../src/sim/effort.ts';
 import { IOREDIS } from './clients.ts';
 import { onEveryServer, sleep } from './targets.ts';
 
@@ -19,7 +20,7 @@ onEveryServer('ioredis', (target) => {
       for (const redis of open.splice(0)) redis.disconnect();
     });
 
-    test(`${name}: replies of a pipeline are in order, errors included`, async () => {
+    scaledTest(`${name}: replies of a pipeline are in order, errors included`, async () => {
       const redis = connect();
       const pipeline = redis.pipeline();
       for (let i = 0; i < 500; i++) pipeline.set(`key:${i}`, i).incr(`key:${i}`);
@@ -38,7 +39,7 @@ onEveryServer('ioredis', (target) => {
       await redis.quit();
     });
 
-    test(`${name}: automatic pipelining`, async () => {
+    scaledTest(`${name}: automatic pipelining`, async () => {
       const redis = connect({ enableAutoPipelining: true });
       await Promise.all(Array.from({ length: 300 }, (_, i) => redis.set(`auto:${i}`, `v${i}`)));
       const values = await Promise.all(Array.from({ length: 300 }, (_, i) => redis.get(`auto:${i}`)));
@@ -48,7 +49,7 @@ onEveryServer('ioredis', (target) => {
       await redis.quit();
     });
 
-    test(`${name}: scanStream sees every key`, async () => {
+    scaledTest(`${name}: scanStream sees every key`, async () => {
       const redis = connect();
       await redis.mset(Object.fromEntries(Array.from({ length: 1000 }, (_, i) => [`item:${i}`, i])));
       await redis.mset({ 'else:1': 1, 'else:2': 2 });
@@ -59,7 +60,7 @@ onEveryServer('ioredis', (target) => {
       await redis.quit();
     });
 
-    test(`${name}: keyPrefix`, async () => {
+    scaledTest(`${name}: keyPrefix`, async () => {
       const redis = connect({ keyPrefix: 'app:' });
       const plain = connect();
       await redis.mset('a', 1, 'b', 2);
@@ -71,7 +72,7 @@ onEveryServer('ioredis', (target) => {
       await Promise.all([redis.quit(), plain.quit()]);
     });
 
-    test(`${name}: buffers`, async () => {
+    scaledTest(`${name}: buffers`, async () => {
       const redis = connect();
       const key = Buffer.from([0, 1, 255]);
       const value = Buffer.from([255, 0, 13, 10, 1]);
@@ -86,7 +87,7 @@ onEveryServer('ioredis', (target) => {
       await redis.quit();
     });
 
-    test(`${name}: database, name and multiple arguments`, async () => {
+    scaledTest(`${name}: database, name and multiple arguments`, async () => {
       const redis = connect({ db: 5, connectionName: 'worker-1' });
       await redis.set('k', 'v', 'EX', 100, 'NX');
       assert.equal(await redis.client('GETNAME'), 'worker-1');
@@ -99,7 +100,7 @@ onEveryServer('ioredis', (target) => {
       await Promise.all([redis.quit(), other.quit()]);
     });
 
-    test(`${name}: reconnects after CLIENT KILL`, async () => {
+    scaledTest(`${name}: reconnects after CLIENT KILL`, async () => {
       const redis = connect({ retryStrategy: () => 20, maxRetriesPerRequest: 5 });
       const killer = connect();
       await redis.set('k', 'v');
@@ -112,7 +113,7 @@ onEveryServer('ioredis', (target) => {
       await Promise.all([redis.quit(), killer.quit()]);
     });
 
-    test(`${name}: commands during a lost connection are sent later`, async () => {
+    scaledTest(`${name}: commands during a lost connection are sent later`, async () => {
       const redis = connect({ retryStrategy: () => 20 });
       await redis.ping();
       redis.stream.destroy();

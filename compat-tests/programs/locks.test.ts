@@ -1,13 +1,13 @@
 // Packages for locks, rate limits and caching, unchanged: redlock, rate-limiter-flexible and keyv.
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import KeyvRedis from '@keyv/redis';
 import { Redis } from 'ioredis';
 import { Redis as Redis5 } from 'ioredis5';
 import Keyv from 'keyv';
 import { RateLimiterRedis } from 'rate-limiter-flexible';
 import Redlock from 'redlock';
+import { scaledTest } from '../../src/sim/effort.ts';
 import { onEveryServer, sleep } from './targets.ts';
 
 const WORKERS = 6;
@@ -19,7 +19,7 @@ onEveryServer('locks and limits', (target) => {
     ['5', (port: number) => new Redis5({ host: target.host, port })],
     ['6', (port: number) => new Redis({ host: target.host, port })],
   ] as const) {
-    test(`redlock over ioredis ${version}: one holder at a time, from any node`, async () => {
+    scaledTest(`redlock over ioredis ${version}: one holder at a time, from any node`, async () => {
       const ports = [target.port, ...target.others.map((x) => x.port)];
       const clients = Array.from({ length: WORKERS }, (_, i) => open(ports[i % ports.length]));
       let holders = 0;
@@ -46,7 +46,7 @@ onEveryServer('locks and limits', (target) => {
     });
   }
 
-  test('rate-limiter-flexible keeps its limit', async () => {
+  scaledTest('rate-limiter-flexible keeps its limit', async () => {
     const clients = [target, ...target.others].map(({ host, port }) => new Redis({ host, port }));
     const limiters = clients.map(
       (storeClient) => new RateLimiterRedis({ storeClient, points: POINTS, duration: 60, keyPrefix: 'limit' }),
@@ -60,7 +60,7 @@ onEveryServer('locks and limits', (target) => {
     for (const client of clients) client.disconnect();
   });
 
-  test('keyv stores, expires and clears values', async () => {
+  scaledTest('keyv stores, expires and clears values', async () => {
     const keyv = new Keyv({ store: new KeyvRedis(`redis://${target.host}:${target.port}`), namespace: 'cache' });
     await keyv.set('a', { n: 1 });
     await keyv.set('b', 'short', 50);

@@ -2,8 +2,9 @@
 // after CLIENT KILL.
 
 import assert from 'node:assert/strict';
-import { afterEach, test } from 'node:test';
+import { afterEach } from 'node:test';
 import { createClient } from 'redis';
+import { scaledTest } from '../../src/sim/effort.ts';
 import { onEveryServer } from './targets.ts';
 
 onEveryServer('node-redis', (target) => {
@@ -22,7 +23,7 @@ onEveryServer('node-redis', (target) => {
       return client;
     };
 
-    test(`RESP${protocol}: strings, counters, expiry`, async () => {
+    scaledTest(`RESP${protocol}: strings, counters, expiry`, async () => {
       const client = await connect();
       assert.equal(await client.set('k', 'v', { expiration: { type: 'EX', value: 100 } }), 'OK');
       assert.equal(await client.set('k', 'w', { condition: 'NX' }), null);
@@ -40,7 +41,7 @@ onEveryServer('node-redis', (target) => {
       await client.close();
     });
 
-    test(`RESP${protocol}: a thousand commands at once`, async () => {
+    scaledTest(`RESP${protocol}: a thousand commands at once`, async () => {
       const client = await connect();
       await Promise.all(Array.from({ length: 1000 }, (_, i) => client.set(`key:${i}`, String(i))));
       const values = await Promise.all(Array.from({ length: 1000 }, (_, i) => client.get(`key:${i}`)));
@@ -53,7 +54,7 @@ onEveryServer('node-redis', (target) => {
       await client.close();
     });
 
-    test(`RESP${protocol}: commands about the server`, async () => {
+    scaledTest(`RESP${protocol}: commands about the server`, async () => {
       const client = await connect();
       const config = await client.configGet('maxmemory-policy');
       assert.equal(config['maxmemory-policy'], 'noeviction');
@@ -67,7 +68,7 @@ onEveryServer('node-redis', (target) => {
       await client.close();
     });
 
-    test(`RESP${protocol}: reconnects after CLIENT KILL`, async () => {
+    scaledTest(`RESP${protocol}: reconnects after CLIENT KILL`, async () => {
       const client = await connect();
       const killer = await connect();
       await client.set('k', 'v');

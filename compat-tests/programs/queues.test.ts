@@ -2,9 +2,10 @@
 // and bee-queue.
 
 import assert from 'node:assert/strict';
-import { type TestContext, test } from 'node:test';
+import type { TestContext } from 'node:test';
 import BeeQueue from 'bee-queue';
 import { FlowProducer, type Job, Queue, QueueEvents, Worker } from 'bullmq';
+import { scaledTest } from '../../src/sim/effort.ts';
 import { onEveryServer, sleep, type Target } from './targets.ts';
 
 const JOBS = 60;
@@ -28,7 +29,7 @@ onEveryServer('queues', (target: Target) => {
     return { host, port, maxRetriesPerRequest: null };
   };
 
-  test('BullMQ: every job is done once, by one of several workers', async (t) => {
+  scaledTest('BullMQ: every job is done once, by one of several workers', async (t) => {
     const queue = closing(t, new Queue('mail', { connection: at(0) }));
     const done: string[] = [];
     const work = async (job: Job) => {
@@ -46,7 +47,7 @@ onEveryServer('queues', (target: Target) => {
     assert.equal(some.progress, 50);
   });
 
-  test('BullMQ: delays, priorities, retries and events', async (t) => {
+  scaledTest('BullMQ: delays, priorities, retries and events', async (t) => {
     const queue = closing(t, new Queue('later', { connection: at(0) }));
     const events = closing(t, new QueueEvents('later', { connection: at(1) }));
     await events.waitUntilReady();
@@ -81,55 +82,58 @@ onEveryServer('queues', (target: Target) => {
     await until('their events are heard', () => heard.length === 4);
   });
 
-  test('BullMQ: a flow waits for its children, a schedule repeats, and another worker takes over a stalled job', async (t) => {
-    const flow = closing(t, new FlowProducer({ connection: at(0) }));
-    const order: string[] = [];
-    await flow.add({
-      name: 'parent',
-      queueName: 'parents',
-      children: ['a', 'b', 'c'].map((name) => ({ name, queueName: 'children' })),
-    });
-    closing(t, new Worker('children', async (job) => void order.push(job.name), { connection: at(1) }));
-    closing(
-      t,
-      new Worker(
-        'parents',
-        async (job) => {
-          order.push(job.name);
-          return Object.keys(await job.getChildrenValues()).length;
-        },
-        { connection: at(2) },
-      ),
-    );
-    await until('the parent is done', () => order.includes('parent'));
-    assert.equal(order.length, 4);
-    assert.equal(order.at(-1), 'parent');
+  scaledTest(
+    'BullMQ: a flow waits for its children, a schedule repeats, and another worker takes over a stalled job',
+    async (t) => {
+      const flow = closing(t, new FlowProducer({ connection: at(0) }));
+      const order: string[] = [];
+      await flow.add({
+        name: 'parent',
+        queueName: 'parents',
+        children: ['a', 'b', 'c'].map((name) => ({ name, queueName: 'children' })),
+      });
+      closing(t, new Worker('children', async (job) => void order.push(job.name), { connection: at(1) }));
+      closing(
+        t,
+        new Worker(
+          'parents',
+          async (job) => {
+            order.push(job.name);
+            return Object.keys(await job.getChildrenValues()).length;
+          },
+          { connection: at(2) },
+        ),
+      );
+      await until('the parent is done', () => order.includes('parent'));
+      assert.equal(order.length, 4);
+      assert.equal(order.at(-1), 'parent');
 
-    const queue = closing(t, new Queue('ticks', { connection: at(0) }));
-    let ticks = 0;
-    await queue.upsertJobScheduler('every', { every: 100 }, { name: 'tick' });
-    closing(t, new Worker('ticks', async () => void ticks++, { connection: at(1) }));
-    await until('it has ticked', () => ticks >= 3);
-    await queue.removeJobScheduler('every');
+      const queue = closing(t, new Queue('ticks', { connection: at(0) }));
+      let ticks = 0;
+      await queue.upsertJobScheduler('every', { every: 100 }, { name: 'tick' });
+      closing(t, new Worker('ticks', async () => void ticks++, { connection: at(1) }));
+      await until('it has ticked', () => ticks >= 3);
+      await queue.removeJobScheduler('every');
 
-    const slow = closing(t, new Queue('slow', { connection: at(0) }));
-    await slow.add('stalls', {});
-    const options = { lockDuration: 300, stalledInterval: 300 };
-    let begun = false;
-    const first = new Worker('slow', () => new Promise(() => (begun = true)), {
-      connection: at(1),
-      ...options,
-      skipLockRenewal: true,
-    });
-    t.after(() => first.close(true));
-    await until('the first has it', () => begun);
-    await first.close(true);
-    let saved = false;
-    closing(t, new Worker('slow', async () => void (saved = true), { connection: at(2), ...options }));
-    await until('the second does it', () => saved);
-  });
+      const slow = closing(t, new Queue('slow', { connection: at(0) }));
+      await slow.add('stalls', {});
+      const options = { lockDuration: 300, stalledInterval: 300 };
+      let begun = false;
+      const first = new Worker('slow', () => new Promise(() => (begun = true)), {
+        connection: at(1),
+        ...options,
+        skipLockRenewal: true,
+      });
+      t.after(() => first.close(true));
+      await until('the first has it', () => begun);
+      await first.close(true);
+      let saved = false;
+      closing(t, new Worker('slow', async () => void (saved = true), { connection: at(2), ...options }));
+      await until('the second does it', () => saved);
+    },
+  );
 
-  test('bee-queue: jobs with replies, over several workers', async (t) => {
+  scaledTest('bee-queue: jobs with replies, over several workers', async (t) => {
     const settings = (i: number) => ({ redis: { host: at(i).host, port: at(i).port }, activateDelayedJobs: true });
     const producer = closing(t, new BeeQueue('sums', { ...settings(0), isWorker: false }));
     const workers = [0, 1].map((i) => closing(t, new BeeQueue('sums', settings(i))));

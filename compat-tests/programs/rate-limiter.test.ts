@@ -1,7 +1,7 @@
 // A fixed-window rate limiter: INCR a counter, give it a TTL when it is new.
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { scaledTest } from '../../src/sim/effort.ts';
 import { CLIENTS, type Client } from './clients.ts';
 import { onEveryServer, sleep } from './targets.ts';
 
@@ -14,7 +14,7 @@ async function allowed(client: Client, who: string, limit: number, windowMs: num
 
 onEveryServer('rate limiter', (target) => {
   for (const [name, connect] of CLIENTS) {
-    test(`over ${name}`, async () => {
+    scaledTest(`over ${name}`, async () => {
       const clients = await Promise.all([connect(target), connect(target)]);
       try {
         const ask = (who: string, windowMs: number) =>

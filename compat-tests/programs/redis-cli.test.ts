@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
-import { test } from 'node:test';
+import { scaled, scaledTest } from '../../src/sim/effort.ts';
 import { hasTool } from '../lib/servers.ts';
 import { onEveryServer, type Target } from './targets.ts';
 
@@ -33,6 +33,8 @@ function run(tool: string, target: Target, args: string[], input = ''): Promise<
   });
 }
 
+const REQUESTS = String(scaled(800, 5000));
+
 const noCli = !hasTool('redis-cli') && 'no redis-cli installed';
 const noBenchmark = !hasTool('redis-benchmark') && 'no redis-benchmark installed';
 
@@ -41,7 +43,7 @@ onEveryServer('redis-cli', (target) => {
   const says = async (args: string[], stdout: string) =>
     assert.deepEqual(await cli(args), { code: 0, stdout, stderr: '' }, args.join(' '));
 
-  test('single commands', { skip: noCli }, async () => {
+  scaledTest('single commands', { skip: noCli }, async () => {
     await says(['SET', 'k', 'hello world'], 'OK\n');
     await says(['GET', 'k'], 'hello world\n');
     await says(['GET', 'missing'], '\n');
@@ -59,13 +61,13 @@ onEveryServer('redis-cli', (target) => {
     assert.notEqual(failing.code, 0);
   });
 
-  test('in RESP3', { skip: noCli }, async () => {
+  scaledTest('in RESP3', { skip: noCli }, async () => {
     await says(['-3', 'SET', 'k', 'v'], 'OK\n');
     await says(['-3', '--no-raw', 'GET', 'missing'], '(nil)\n');
     await says(['-3', '--no-raw', 'CONFIG', 'GET', 'timeout'], '1# "timeout" => "0"\n');
   });
 
-  test('commands and values from standard input', { skip: noCli }, async () => {
+  scaledTest('commands and values from standard input', { skip: noCli }, async () => {
     const outcome = await cli([], 'SET a 1\nINCR a\nGET a\nNOSUCH\n');
     assert.match(outcome.stdout, /^OK\n2\n2\nERR unknown command 'NOSUCH', with args beginning with: \n/);
     await says(['SET', 'k', 'x'], 'OK\n');
@@ -73,7 +75,7 @@ onEveryServer('redis-cli', (target) => {
     await says(['GET', 'k'], 'from stdin\n');
   });
 
-  test('mass insertion', { skip: noCli }, async () => {
+  scaledTest('mass insertion', { skip: noCli }, async () => {
     let commands = '';
     for (let i = 0; i < 5000; i++) {
       const key = `mass:${i}`;
@@ -88,7 +90,7 @@ onEveryServer('redis-cli', (target) => {
     assert.match(inline.stdout + inline.stderr, /errors: 1, replies: 3/);
   });
 
-  test('--scan and --bigkeys', { skip: noCli }, async () => {
+  scaledTest('--scan and --bigkeys', { skip: noCli }, async () => {
     const keys = Array.from({ length: 300 }, (_, i) => `scan:${i}`);
     await says(['MSET', ...keys.flatMap((key, i) => [key, 'x'.repeat(i)])], 'OK\n');
     await says(['SET', 'other', 'v'], 'OK\n');
@@ -103,8 +105,8 @@ onEveryServer('redis-cli', (target) => {
     assert.match(memory.stdout, /Biggest string found ['"]+scan:\d+['"]+ has \d+ bytes/);
   });
 
-  test('redis-benchmark', { skip: noBenchmark }, async () => {
-    const args = ['-t', 'set,get,incr,mset', '-P', '16', '-n', '5000', '-q'];
+  scaledTest('redis-benchmark', { skip: noBenchmark }, async () => {
+    const args = ['-t', 'set,get,incr,mset', '-P', '16', '-n', REQUESTS, '-q'];
     const outcome = await run('redis-benchmark', target, args);
     assert.equal(outcome.code, 0, outcome.stderr);
     assert.doesNotMatch(outcome.stdout + outcome.stderr, /error|warning/i);
@@ -113,7 +115,7 @@ onEveryServer('redis-cli', (target) => {
     }
   });
 
-  test('redis-benchmark in RESP3, with random keys', { skip: noBenchmark }, async () => {
+  scaledTest('redis-benchmark in RESP3, with random keys', { skip: noBenchmark }, async () => {
     const outcome = await run('redis-benchmark', target, [
       '-3',
       '-t',
@@ -121,7 +123,7 @@ onEveryServer('redis-cli', (target) => {
       '-r',
       '1000',
       '-n',
-      '5000',
+      REQUESTS,
       '-c',
       '20',
       '-q',

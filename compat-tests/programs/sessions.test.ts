@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict';
 import type { Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { test } from 'node:test';
 import { RedisStore } from 'connect-redis';
 import express from 'express';
 import session from 'express-session';
 import { createClient } from 'redis';
+import { scaledTest } from '../../src/sim/effort.ts';
 import { onEveryServer, type Target } from './targets.ts';
 
 const COOKIE_MS = 600_000;
@@ -89,7 +89,7 @@ onEveryServer('sessions', (target) => {
     }
   }
 
-  test('logging in, counting visits, logging out', () =>
+  scaledTest('logging in, counting visits, logging out', () =>
     withApp(async (app) => {
       const browser = new Browser(app.url);
       assert.equal((await browser.send('GET', '/visit')).status, 401);
@@ -101,9 +101,10 @@ onEveryServer('sessions', (target) => {
       assert.equal((await browser.send('POST', '/logout')).status, 204);
       assert.equal(await app.client.dbSize(), 0);
       assert.equal((await browser.send('GET', '/visit')).status, 401);
-    }));
+    }),
+  );
 
-  test('loading a page extends the session', () =>
+  scaledTest('loading a page extends the session', () =>
     withApp(async (app) => {
       const browser = new Browser(app.url);
       await browser.send('POST', '/login', { user: 'grace' });
@@ -114,9 +115,10 @@ onEveryServer('sessions', (target) => {
       assert.deepEqual((await browser.send('GET', '/peek')).body, { user: 'grace' });
       const touched = await app.client.pTTL(key);
       assert.ok(touched > COOKIE_MS - 5000, `TTL is ${touched}`);
-    }));
+    }),
+  );
 
-  test('an expired session is gone', () =>
+  scaledTest('an expired session is gone', () =>
     withApp(async (app) => {
       const browser = new Browser(app.url);
       await browser.send('POST', '/login', { user: 'alan' });
@@ -124,9 +126,10 @@ onEveryServer('sessions', (target) => {
       await app.client.pExpire(key, 1);
       await new Promise((resolve) => setTimeout(resolve, 20));
       assert.deepEqual((await browser.send('GET', '/peek')).body, { user: null });
-    }));
+    }),
+  );
 
-  test('many browsers at once, over two application servers', () =>
+  scaledTest('many browsers at once, over two application servers', () =>
     withApp((one) =>
       withApp(async (two) => {
         const visitors = Array.from({ length: 8 }, (_, i) => ({ name: `user-${i}`, browser: new Browser(one.url) }));
@@ -151,5 +154,6 @@ onEveryServer('sessions', (target) => {
         await one.store.clear();
         assert.equal(await two.store.length(), 0);
       }),
-    ));
+    ),
+  );
 });

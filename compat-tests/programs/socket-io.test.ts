@@ -4,11 +4,11 @@
 import assert from 'node:assert/strict';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { test } from 'node:test';
 import { createAdapter } from '@socket.io/redis-adapter';
 import { Redis } from 'ioredis';
 import { Server } from 'socket.io';
 import { io, type Socket } from 'socket.io-client';
+import { scaledTest } from '../../src/sim/effort.ts';
 import { onEveryServer, type Target } from './targets.ts';
 
 /** A server with a browser that is connected to it. */
@@ -41,7 +41,7 @@ const heard = (browser: Socket, event: string) =>
   new Promise<unknown>((resolve) => browser.once(event, (value: unknown) => resolve(value)));
 
 onEveryServer('socket.io', (target: Target) => {
-  test('two servers reach all browsers, a room, and each other', async () => {
+  scaledTest('two servers reach all browsers, a room, and each other', async () => {
     const sites = [await site(target, 'readers'), await site(target.others[0], 'writers')];
     const [here, there] = sites;
     try {
