@@ -1,27 +1,31 @@
 /** `gramme backup` and `gramme restore` with real clusters: all that was there comes back, or the tool says why not. */
 
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
+import { execFile } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { after, before, test } from 'node:test';
+import { promisify } from 'node:util';
 import type { Redis } from 'ioredis';
 import { restoreLive } from '../src/cli/recover/live-restore.ts';
-import { longTest } from '../src/sim/effort.ts';
-import { freshDirectory, killLeftovers, start } from './durability/server.ts';
+import { type RunningServer, start } from '../src/index.ts';
+import { freshDirectory, killLeftovers } from './durability/server.ts';
 import { contents } from './lib/contents.ts';
-import { run } from './lib/tool.ts';
+import { runHere, succeeds } from './lib/tool-here.ts';
 import { connectTo, eventually, TestCluster, usable } from './nemesis/cluster.ts';
 
 const ROOT = path.join(import.meta.dirname, '..');
 const WAIT_MS = 20_000;
 const FILL_ATTEMPTS = 3;
+/** More than the tool reads and writes at once. */
+const ITEMS = 1100;
 const FAR = Date.now() + 3_600_000;
 const library = (word: string) => `#!lua name=lib\nredis.register_function('word', function() return '${word}' end)`;
 
 const base = freshDirectory('gramme-backup-');
 const monday = path.join(base, 'monday');
 const clients: Redis[] = [];
+const servers: RunningServer[] = [];
 let cluster: TestCluster;
 let original: Redis;
 /** A node of its own, to restore into. */
@@ -36,20 +40,21 @@ async function connected(port: number): Promise<Redis> {
   return redis;
 }
 
-async function succeeds(...args: string[]): Promise<string> {
-  const { code, said } = await run(...args).done;
-  assert.equal(code, 0, said);
-  return said;
+/** A node with files, within this process. */
+async function startOn(dir: string): Promise<RunningServer> {
+  const server = await start({ engine: 'sqlite', dir, 'cluster-partitions': 4 });
+  servers.push(server);
+  return server;
 }
 
 async function fails(why: RegExp, ...args: string[]): Promise<void> {
-  const { code, said } = await run(...args).done;
+  const { code, said } = await runHere(...args);
   assert.match(said, why);
   assert.notEqual(code, 0);
 }
 
 async function fill(redis: Redis): Promise<void> {
-  const many = Array.from({ length: 2000 }, (_, i) => `item ${i}`);
+  const many = Array.from({ length: ITEMS }, (_, i) => `item ${i}`);
   const commands: (string | number | Buffer)[][] = [
     ['SET', 'flushed', 'x'],
     ['FLUSHALL'],
@@ -108,7 +113,7 @@ const stagedIn = (directory: string) => fs.readdirSync(directory).filter((name) 
 
 before(async () => {
   // with two copies of each key, no node has them all
-  const [three, one] = await Promise.all([TestCluster.start(3, '--cluster-n', '2'), start(freshDirectory())]);
+  const [three, one] = await Promise.all([TestCluster.start(3, '--cluster-n', '2'), startOn(freshDirectory())]);
   cluster = three;
   targetPort = String(one.port);
   [original, target] = await Promise.all([connected(cluster.members[0].port), connected(one.port)]);
@@ -119,6 +124,7 @@ before(async () => {
 
 after(async () => {
   for (const redis of clients) redis.disconnect();
+  for (const server of servers) await server.stop();
   await cluster?.end();
   await killLeftovers();
 });
@@ -139,7 +145,7 @@ test('keys and libraries of the target are refused, kept or replaced, as the ope
   await fails(/has keys in database 0/, 'restore', monday, '--port', targetPort);
   assert.equal(await target.exists('list'), 0);
   await succeeds('restore', monday, '--port', targetPort, '--keep');
-  assert.equal(await target.llen('list'), 2000);
+  assert.equal(await target.llen('list'), ITEMS);
   assert.deepEqual(((await target.call('DGET', 'cart')) as unknown[])[1], ['mine']);
   assert.equal(await target.call('FCALL', 'word', 0), 'mine');
   await target.rpush('list', 'mine');
@@ -189,7 +195,7 @@ test("one node's backup goes where a relative path of any letters says, and come
   await target.set('only', 'here');
   const name = `größe "1" it's 备份`;
   const args = [path.join(ROOT, 'bin/gramme'), 'backup', name, '--port', targetPort];
-  assert.equal(spawnSync(process.execPath, args, { cwd: base }).status, 0);
+  await promisify(execFile)(process.execPath, args, { cwd: base });
   const backup = path.join(base, name);
   await assert.rejects(target.call('DYNAMO', 'BACKUP', backup), /备份\/data\.db exists already/);
   await assert.rejects(target.call('DYNAMO', 'BACKUP', Buffer.from([255])), /UTF-8/);
@@ -199,7 +205,7 @@ test("one node's backup goes where a relative path of any letters says, and come
   const data = path.join(base, 'données');
   await succeeds('restore', backup, '--dir', data);
   await fails(/exists; restore into an empty/, 'restore', backup, '--dir', data);
-  assert.equal(await (await connected((await start(data)).port)).get('only'), 'here');
+  assert.equal(await (await connected((await startOn(data)).port)).get('only'), 'here');
 });
 
 test('a password may have any letters', async () => {
@@ -225,7 +231,7 @@ test('a download is for one connection, gives only its own files, and ends with 
   assert.ok(await eventually(WAIT_MS, async () => stagedIn(member.directory).length === 0));
 });
 
-longTest('backups of single nodes are joined: what only the later ones know holds, in any order', async () => {
+test('backups of single nodes are joined: what only the later ones know holds, in any order', async () => {
   const backups = cluster.members.map(({ id }) => path.join(base, `own-${id}`));
   const names = Array.from({ length: 100 }, (_, i) => `item ${i}`);
   await original.select(3);
@@ -235,7 +241,7 @@ longTest('backups of single nodes are joined: what only the later ones know hold
   await original.select(0);
   await original.del(names.slice(0, 50));
   for (const name of names.slice(50)) await original.set(name, 'later');
-  await original.spop('set', 1000);
+  await original.spop('set', 100);
   for (const i of [1, 2]) await cluster.members[i].call('DYNAMO', 'BACKUP', backups[i]);
   const now = await contents(original);
   for (const order of [backups, backups.toReversed()]) {

@@ -4,17 +4,15 @@
  */
 
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
-import { fileURLToPath } from 'node:url';
-import { longTest } from '../src/sim/effort.ts';
-import { freshDirectory, killLeftovers, sleep, start } from './durability/server.ts';
+import { FEW_PARTITIONS, freshDirectory, killLeftovers, sleep, start } from './durability/server.ts';
+import { run } from './lib/tool.ts';
+import { runHere } from './lib/tool-here.ts';
 import { connectTo, eventually, type Member, TestCluster, usable } from './nemesis/cluster.ts';
 
-const TOOL = fileURLToPath(new URL('../bin/gramme', import.meta.url));
 /** Longer than the journal waits before it writes a batch. */
 const WRITTEN_MS = 300;
 
@@ -37,17 +35,8 @@ interface Told {
 }
 
 async function recover(...args: string[]): Promise<Told> {
-  const child = spawn(process.execPath, [TOOL, 'recover', ...args], { stdio: ['ignore', 'pipe', 'pipe'] });
-  let out = '';
-  let said = '';
-  child.stdout.on('data', (chunk) => {
-    out += chunk;
-  });
-  child.stderr.on('data', (chunk) => {
-    said += chunk;
-  });
-  const code = await new Promise<number | null>((resolve) => child.once('close', resolve));
-  return { code, said, lines: linesOf(out) };
+  const { code, out, err } = await runHere('recover', ...args);
+  return { code, said: err, lines: linesOf(out) };
 }
 
 function linesOf(text: string): Line[] {
@@ -78,7 +67,7 @@ function outcomes(told: Told, key: string): (string | undefined)[] {
 
 test('it reads everything, also from the journal, siblings, deadlines and binary values, and changes no file', async () => {
   const directory = freshDirectory('gramme-recover-test-');
-  const server = await start(directory);
+  const server = await start(directory, ...FEW_PARTITIONS);
   const redis = connectTo(server.port);
   assert.ok(await usable(redis));
   const until = Date.now() + 100_000;
@@ -115,12 +104,12 @@ test('it reads everything, also from the journal, siblings, deadlines and binary
   assert.deepEqual(bytes?.siblings[0].value, { base64: Buffer.from([0, 128]).toString('base64') });
 
   // the same into a file, after a clean stop, when everything is in rows
-  const again = await start(directory);
+  const again = await start(directory, ...FEW_PARTITIONS);
   assert.equal(await again.stop(), 0);
   const file = join(freshDirectory('gramme-recover-out-'), 'lines');
-  const toFile = await recover(directory, '--out', file);
+  const toFile = await run('recover', directory, '--out', file).done;
   assert.equal(toFile.code, 0, toFile.said);
-  assert.deepEqual(toFile.lines, []);
+  assert.deepEqual(linesOf(toFile.said), []);
   const lines = linesOf(readFileSync(file, 'utf8'));
   // the server that ran meanwhile has removed expired keys
   const names = (list: Line[]) => list.map((line) => JSON.stringify(line.key)).filter((k) => k !== '"over"');
@@ -140,7 +129,7 @@ function itemsOf(told: Told, key: string): object[] {
 
 test('collections are printed item by item in a readable form', async () => {
   const directory = freshDirectory('gramme-recover-test-');
-  const server = await start(directory);
+  const server = await start(directory, ...FEW_PARTITIONS);
   const redis = connectTo(server.port);
   assert.ok(await usable(redis));
   const until = Date.now() + 100_000;
@@ -188,7 +177,7 @@ test('collections are printed item by item in a readable form', async () => {
 
 test('damage is reported and the rest is read; wrong use has its own exit code', async () => {
   const directory = freshDirectory('gramme-recover-test-');
-  const server = await start(directory, '--enable-debug-command', 'yes');
+  const server = await start(directory, ...FEW_PARTITIONS, '--enable-debug-command', 'yes');
   const redis = connectTo(server.port);
   assert.ok(await usable(redis));
   await redis.set('k', 'v');
@@ -212,7 +201,7 @@ test('damage is reported and the rest is read; wrong use has its own exit code',
   const empty = freshDirectory('gramme-recover-test-');
   assert.match((await recover(empty)).said, /is not a data directory/);
   assert.equal((await recover(join(empty, 'nothing'))).code, 1);
-  assert.equal((await recover()).code, 2);
+  assert.equal((await run('recover').done).code, 2);
   assert.equal((await recover(directory, '--yes')).code, 1);
 });
 
@@ -230,12 +219,12 @@ async function keyAt(m: Member, name: string): Promise<string> {
   }
 }
 
-longTest('an expelled node: missing writes come back as siblings, and deleted values only when asked for', async () => {
+test('an expelled node: missing writes come back as siblings, and deleted values only when asked for', async () => {
   const cluster = await TestCluster.start(4);
   const [alone, ...others] = cluster.members;
   try {
     const [other] = others;
-    const many = Array.from({ length: 2500 }, (_, i) => `member:${i}`);
+    const many = Array.from({ length: 1100 }, (_, i) => `member:${i}`);
     const deleted = Array.from({ length: 12 }, (_, i) => `deleted:${i}`);
     const kinds = ['hash', 'set', 'zset', 'list', 'stream', 'mixed'];
     const [hash, set, zset, list, stream, mixed] = await Promise.all(kinds.map((name) => keyAt(alone, name)));
@@ -314,7 +303,10 @@ longTest('an expelled node: missing writes come back as siblings, and deleted va
     assert.equal(contexts.length, 3);
     for (const context of contexts) assert.match(context, /^([0-9a-f]{16}:\(\d+,\d+\] ?)+$/);
 
-    const to = ['--to', `127.0.0.1:${other.port}`];
+    // on a busy machine, a node gives up a large command that it has sent on
+    const explained = (await other.call('DYNAMO', 'EXPLAIN', absentSet)) as string[];
+    const asked = others.find((m) => m.id === explained[explained.indexOf('coordinator') + 1])!;
+    const to = ['--to', `127.0.0.1:${asked.port}`];
     const told = await recover(alone.directory, ...to);
     assert.equal(told.code, 0, told.said);
     assert.equal(find(told, 'same'), undefined, 'the cluster has it');
@@ -369,7 +361,7 @@ longTest('an expelled node: missing writes come back as siblings, and deleted va
     assert.match(nothing.said, /0 of 0 written/);
     assert.deepEqual(itemOutcomes(nothing, hash), { ours: 'by hand', raced: 'by hand' });
     // it is unknown what a replica has seen that does not answer
-    await others[1].kill();
+    await others.find((m) => m !== asked)!.kill();
     const partly = await recover(alone.directory, ...to);
     assert.equal(partly.code, 1);
     assert.deepEqual(itemOutcomes(partly, hash), { ours: 'unknown', raced: 'unknown' });
