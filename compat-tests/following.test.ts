@@ -4,20 +4,25 @@
  */
 import assert from 'node:assert/strict';
 import { cpSync } from 'node:fs';
-import { after, type TestContext, test } from 'node:test';
+import { after, type TestContext } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
 import { Redis } from 'ioredis';
-import { effort } from '../src/sim/effort.ts';
-import { freshDirectory, killLeftovers, sleep, start } from './durability/server.ts';
+import { start as embed } from '../src/index.ts';
+import { effort, longTest, SEED, scaled, scaledTest } from '../src/sim/effort.ts';
+import { freshDirectory, killLeftovers, sleep } from './durability/server.ts';
 import { contents } from './lib/contents.ts';
-import { otherReleases, releaseOf, startRelease } from './lib/other-releases.ts';
+import { allReleases, releaseCases, startRelease } from './lib/other-releases.ts';
 import { Prng } from './lib/prng.ts';
 import { drawCommand } from './lib/random-commands.ts';
-import { hasRedisServer, startGramme } from './lib/servers.ts';
 import { run } from './lib/tool.ts';
+import { succeeds } from './lib/tool-here.ts';
 import { eventually } from './nemesis/cluster.ts';
 
 after(killLeftovers);
+
+const FOLLOWED_ROUNDS = effort(6, 20);
+const REWRITES = scaled(1, 4, 10);
+const WRITES_PER_REWRITE = scaled(300, 1000);
 
 const QUICK = ['--repl-diskless-sync-delay', '0', '--repl-ping-replica-period', '1'];
 /** Approximate trimming only removes whole nodes. */
@@ -70,7 +75,7 @@ async function follow(t: TestContext, from: Redis, to: Redis, random: Prng): Pro
   const following = run('import', source, '--follow', '--replace', '--port', String(to.options.port));
   t.after(() => following.child.kill());
   await Promise.all([following.heard('up to date'), write(from, random, 500)]);
-  for (let round = 0; round < effort(3, 20); round++) {
+  for (let round = 0; round < FOLLOWED_ROUNDS; round++) {
     await write(from, random, 300);
     // a key may change while it is read
     const isSame = async () => isDeepStrictEqual(await contents(to).catch(() => null), await contents(from));
@@ -82,14 +87,12 @@ async function follow(t: TestContext, from: Redis, to: Redis, random: Prng): Pro
   assert.deepEqual(await contents(to), await contents(from));
 }
 
-const releases = [...(hasRedisServer() ? [releaseOf('redis-server')] : []), ...otherReleases()];
-
-for (const release of effort(releases.slice(-1), releases))
-  test(`from ${release.name} and back, while a program writes`, async (t) => {
-    const servers = [await startRelease(release, undefined, ...QUICK, ...SMALL_NODES), await startGramme()];
+for (const release of allReleases())
+  longTest(`from ${release.name} and back, while a program writes`, async (t) => {
+    const servers = [await startRelease(release, undefined, ...QUICK, ...SMALL_NODES), await embed()];
     const [theirs, ours] = servers.map(({ port }) => new Redis({ port, protocol: 2 }));
     t.after(() => Promise.all([theirs.disconnect(), ours.disconnect(), ...servers.map((server) => server.stop())]));
-    const random = new Prng(Number(process.env['SEED'] ?? 1));
+    const random = new Prng(effort(1, SEED));
     await write(theirs, random, 300);
     await follow(t, theirs, ours, random);
     // Redis 7.0 can't take deadlines of fields
@@ -97,32 +100,34 @@ for (const release of effort(releases.slice(-1), releases))
     await follow(t, ours, theirs, random);
   });
 
-for (const release of effort(releases.slice(0, 2), releases))
-  test(`the append-only files of ${release.name} after random commands, also when they are rewritten`, async (t) => {
-    const options = '--appendonly yes --appendfsync no --aof-use-rdb-preamble no --enable-debug-command yes';
-    const source = await startRelease(release, freshDirectory(), ...options.split(' '), ...SMALL_NODES);
-    const target = await startGramme();
-    const [theirs, ours] = [source, target].map(({ port }) => new Redis({ port, protocol: 2 }));
-    t.after(() => Promise.all([theirs.disconnect(), ours.disconnect(), source.stop(), target.stop()]));
-    const random = new Prng(Number(process.env['SEED'] ?? 2));
-    const isSame = async () => {
-      await ours.flushall();
-      const { code, said } = await run('import', `${source.directory}/appendonlydir`, '--port', `${target.port}`).done;
-      assert.equal(code, 0, said);
-      // a server does not write down all that it does: what counts is what it loads. Releases differ in whether a
-      // claim of a deleted entry makes a consumer
-      await theirs.call('DEBUG', 'LOADAOF');
-      assert.deepEqual(await contents(ours, false), await contents(theirs, false));
-    };
-    for (let round = 0; round < effort(1, 10); round++) {
-      await write(theirs, random, effort(300, 1000));
-      await isSame();
-      await theirs.bgrewriteaof();
-      const isDone = async () => /aof_rewrite_in_progress:0\s+aof_rewrite_scheduled:0/.test(await theirs.info());
-      assert.ok(await eventually(10_000, isDone));
-      await isSame();
-    }
-  });
+for (const release of releaseCases(1))
+  scaledTest(
+    `the append-only files of ${release.name} after random commands, also when they are rewritten`,
+    async (t) => {
+      const options = '--appendonly yes --appendfsync no --aof-use-rdb-preamble no --enable-debug-command yes';
+      const source = await startRelease(release, freshDirectory(), ...options.split(' '), ...SMALL_NODES);
+      const target = await embed();
+      const [theirs, ours] = [source, target].map(({ port }) => new Redis({ port, protocol: 2 }));
+      t.after(() => Promise.all([theirs.disconnect(), ours.disconnect(), source.stop(), target.stop()]));
+      const random = new Prng(effort(2, SEED));
+      const isSame = async () => {
+        await ours.flushall();
+        await succeeds('import', `${source.directory}/appendonlydir`, '--port', `${target.port}`);
+        // a server does not write down all that it does: what counts is what it loads. Releases differ in whether a
+        // claim of a deleted entry makes a consumer
+        await theirs.call('DEBUG', 'LOADAOF');
+        assert.deepEqual(await contents(ours, false), await contents(theirs, false));
+      };
+      for (let round = 0; round < REWRITES; round++) {
+        await write(theirs, random, WRITES_PER_REWRITE);
+        await isSame();
+        await theirs.bgrewriteaof();
+        const isDone = async () => /aof_rewrite_in_progress:0\s+aof_rewrite_scheduled:0/.test(await theirs.info());
+        assert.ok(await eventually(10_000, isDone));
+        await isSame();
+      }
+    },
+  );
 
 const SOON_MS = 4000;
 const SHORT = `SET session 1 PX %; SET kept 1 PX %; SET renamed 1 PX %; SET goes 1 PX %; SET counter 1 PX %
@@ -139,8 +144,8 @@ async function say(redis: Redis, lines: string): Promise<void> {
   );
 }
 
-for (const release of effort(releases.slice(0, 2), releases))
-  test(`${release.name}: keys whose first deadlines have passed, and were prolonged in time`, async (t) => {
+for (const release of releaseCases(1))
+  scaledTest(`${release.name}: keys whose first deadlines have passed, and were prolonged in time`, async (t) => {
     const options = '--appendonly yes --appendfsync always --repl-diskless-sync-delay 1'.split(' ');
     const source = await startRelease(release, undefined, ...options);
     const connect = (server: { port: number; stop(): unknown }) => {
@@ -148,7 +153,7 @@ for (const release of effort(releases.slice(0, 2), releases))
       t.after(() => Promise.all([redis.disconnect(), server.stop()]));
       return redis;
     };
-    const [theirs, ours] = [connect(source), connect(await startGramme())];
+    const [theirs, ours] = [connect(source), connect(await embed())];
     const shows = async (text: RegExp) =>
       assert.ok(await eventually(10_000, async () => text.test(await theirs.info())));
 
@@ -177,8 +182,8 @@ for (const release of effort(releases.slice(0, 2), releases))
     assert.deepEqual(await contents(ours), expected, 'followed');
 
     await ours.flushall();
-    const { code, said } = await run('import', `${directory}/appendonlydir`, '--port', String(ours.options.port)).done;
-    assert.equal(code, 0, said);
+    await succeeds('import', `${directory}/appendonlydir`, '--port', String(ours.options.port));
     assert.deepEqual(await contents(ours), expected, 'from the folder');
-    assert.deepEqual(await contents(connect(await start(directory))), expected, 'at a first start');
+    const started = await embed({ engine: 'sqlite', dir: directory, 'cluster-partitions': 4 });
+    assert.deepEqual(await contents(connect(started)), expected, 'at a first start');
   });

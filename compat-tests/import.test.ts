@@ -12,10 +12,12 @@ import { isDeepStrictEqual } from 'node:util';
 import { Cluster, Redis } from 'ioredis';
 import { ByteStream } from '../src/cli/redis-files/byte-stream.ts';
 import { readSnapshot } from '../src/cli/redis-files/rdb-reader.ts';
+import { type RunningServer as Embedded, start as embed } from '../src/index.ts';
 import { killLeftovers, Server, start } from './durability/server.ts';
 import { freePort } from './lib/ports.ts';
-import { hasRedisServer, type RunningServer, startGramme, startRedis } from './lib/servers.ts';
+import { hasRedisServer, type RunningServer, startRedis } from './lib/servers.ts';
 import { run } from './lib/tool.ts';
+import { runHere } from './lib/tool-here.ts';
 
 const TOOL = path.join(import.meta.dirname, '..', 'bin', 'gramme');
 const skip = !hasRedisServer() && 'no redis-server';
@@ -23,14 +25,14 @@ const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-import-test-'));
 const LIBRARY = "#!lua name=numbers\nredis.register_function('seven', function() return 7 end)";
 
 let source: RunningServer;
-let target: RunningServer;
+let target: Embedded;
 let from: Redis;
 let to: Redis;
 
 before(async () => {
   if (skip) return;
   source = await startRedis({ args: ['--repl-diskless-sync-delay', '0', '--dbfilename', 'dump.rdb'] });
-  target = await startGramme();
+  target = await embed();
   from = new Redis(source.port);
   to = new Redis(target.port);
   await fill(from);
@@ -101,9 +103,10 @@ async function contentsOf(redis: Redis): Promise<Record<string, unknown>> {
   return all;
 }
 
+/** An import that follows ends with a signal, so it needs a process of its own. */
 const importFrom = (...args: string[]) => run('import', ...args);
 
-const url = (server: RunningServer) => `redis://127.0.0.1:${server.port}`;
+const url = (server: { port: number }) => `redis://127.0.0.1:${server.port}`;
 
 test('a snapshot file is read in pieces of any size', { skip }, async () => {
   await from.save();
@@ -120,7 +123,7 @@ test('a snapshot file is read in pieces of any size', { skip }, async () => {
   const whole = await read(file.length);
   assert.equal(whole.length, 18);
   for (const bytes of [1, 7, 1000]) assert.deepEqual(await read(bytes), whole, `${bytes} bytes at a time`);
-  const { code, said } = await importFrom(path.join(dir, 'dump.rdb'), '--port', String(target.port)).done;
+  const { code, said } = await runHere('import', path.join(dir, 'dump.rdb'), '--port', String(target.port));
   assert.equal(code, 0, said);
   assert.deepEqual(await contentsOf(to), await contentsOf(from));
   assert.equal(await to.fcall('seven', 0), 7);
@@ -130,7 +133,7 @@ test('as a replica during writes; existing keys are only replaced with --replace
   skip,
 }, async () => {
   await to.set('text', 'mine');
-  const once = await importFrom(url(source), '--port', String(target.port)).done;
+  const once = await runHere('import', url(source), '--port', String(target.port));
   assert.match(once.said, /left alone, for they were there +17/);
   assert.equal(await to.get('text'), 'mine');
   const following = importFrom(url(source), '--follow', '--replace', '--port', String(target.port));
@@ -151,7 +154,7 @@ test('as a replica during writes; existing keys are only replaced with --replace
 test('back to Redis, although it is no replica of ours', { skip }, async () => {
   const there = await contentsOf(to);
   await from.flushall();
-  const { code, said } = await importFrom(url(target), '--port', String(source.port)).done;
+  const { code, said } = await runHere('import', url(target), '--port', String(source.port));
   assert.equal(code, 0, said);
   assert.deepEqual(await contentsOf(from), there);
 });
@@ -175,12 +178,12 @@ test('an append-only folder and file, also when they end in the middle of a comm
   ]) {
     fs.writeFileSync(path.join(folder, last), Buffer.concat([whole, Buffer.from(end)]));
     await to.flushall();
-    const { code, said } = await importFrom(folder, '--port', String(target.port)).done;
+    const { code, said } = await runHere('import', folder, '--port', String(target.port));
     assert.equal(code, 0, said);
     assert.deepEqual(await contentsOf(to), expected);
   }
   await to.flushall();
-  const alone = await importFrom(path.join(folder, last), '--port', String(target.port)).done;
+  const alone = await runHere('import', path.join(folder, last), '--port', String(target.port));
   assert.equal(alone.code, 0, alone.said);
   assert.equal(await to.get('later'), 'yes');
   redis.disconnect();
@@ -189,7 +192,7 @@ test('an append-only folder and file, also when they end in the middle of a comm
 
 test('an import that cannot work fails with a sentence that says why', { skip }, async () => {
   const said = async (from: string) => {
-    const done = await importFrom(from, '--port', String(target.port)).done;
+    const done = await runHere('import', from, '--port', String(target.port));
     assert.equal(done.code, 1);
     assert.doesNotMatch(done.said, /\n\s+at /);
     return done.said;
@@ -249,7 +252,7 @@ test('all masters of a Redis Cluster are imported at once', { skip }, async () =
   const made = spawnSync('redis-cli', ['--cluster', 'create', ...addresses, '--cluster-yes'], { encoding: 'utf8' });
   assert.equal(made.status, 0, made.stdout);
   const cluster = new Cluster(masters.map(({ port }) => ({ host: '127.0.0.1', port })));
-  const gramme = await startGramme();
+  const gramme = await embed();
   const here = new Redis(gramme.port);
   const all = async (f: (key: string) => Promise<unknown>) =>
     Promise.all(Array.from({ length: 300 }, (_, i) => f(`key:${i}`)));
@@ -287,7 +290,7 @@ test('all masters of a Redis Cluster are imported at once', { skip }, async () =
 
 test('a Redis is kept as a copy of Gramme', { skip }, async () => {
   const port = String(source.port);
-  const refused = await importFrom(url(target), '--follow', '--port', port).done;
+  const refused = await runHere('import', url(target), '--follow', '--port', port);
   assert.equal(refused.code, 1);
   assert.match(refused.said, /say --replace/);
 
@@ -324,7 +327,7 @@ test('an export is a file that Redis reads when it starts', { skip }, async () =
   await to.call('FUNCTION', 'FLUSH');
   await fill(to);
   const file = path.join(directory, 'dump.rdb');
-  const { code, said } = await run('export', file, '--port', String(target.port)).done;
+  const { code, said } = await runHere('export', file, '--port', String(target.port));
   assert.equal(code, 0, said);
   const redis = await startRedis({ args: ['--dir', directory, '--dbfilename', 'dump.rdb'] });
   const client = new Redis(redis.port);
@@ -340,7 +343,7 @@ test('an export is a file that Redis reads when it starts', { skip }, async () =
 test('a file that is no snapshot is refused with an error', { skip }, async () => {
   const file = path.join(directory, 'other');
   fs.writeFileSync(file, 'something else altogether');
-  const { code, said } = await importFrom(file, '--port', String(target.port)).done;
+  const { code, said } = await runHere('import', file, '--port', String(target.port));
   assert.equal(code, 1);
   assert.match(said, /neither a snapshot of Redis or Valkey nor an append-only file/);
 });
@@ -360,7 +363,7 @@ test('a server started in the directory of a Redis has its keys, and leaves its 
     await redis.stop();
     const files = () => fs.readdirSync(dir).filter((name) => /^(dump|appendonly)/.test(name));
     const before = files();
-    const ours = await start(dir);
+    const ours = await start(dir, '--cluster-partitions', '4');
     const here = new Redis(ours.port);
     assert.deepEqual(await contentsOf(here), expected, args.join(' '));
     assert.match(ours.output, /everything has been taken over/);
@@ -368,7 +371,8 @@ test('a server started in the directory of a Redis has its keys, and leaves its 
     here.disconnect();
     await ours.stop();
     assert.deepEqual(files(), before);
-    const again = await start(dir);
+    const directives = { engine: 'sqlite', dir, 'cluster-partitions': 4 } as const;
+    const again = await embed(directives);
     const later = new Redis(again.port);
     assert.equal(await later.dbsize(), 0, 'once is enough');
     await later.set('half of it', 'yes');
@@ -376,7 +380,7 @@ test('a server started in the directory of a Redis has its keys, and leaves its 
     await again.stop();
     // the state after an interrupted first start
     fs.writeFileSync(path.join(dir, 'taking-over'), '');
-    const third = await start(dir);
+    const third = await embed(directives);
     const last = new Redis(third.port);
     assert.deepEqual(await contentsOf(last), expected);
     last.disconnect();

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { after, type TestContext, test } from 'node:test';
+import { after, type TestContext } from 'node:test';
 import { Redis } from 'ioredis';
 import { ToolConnection } from '../src/cli/client/connection.ts';
 import { importFiles } from '../src/cli/migrate/aof-reader.ts';
@@ -10,13 +10,14 @@ import { TargetWriter } from '../src/cli/migrate/target-writer.ts';
 import { filesIn } from '../src/cli/redis-files/manifest.ts';
 import { start as embed } from '../src/index.ts';
 import { crc64 } from '../src/rdb/encoding.ts';
-import { effort } from '../src/sim/effort.ts';
+import { scaledTest, test } from '../src/sim/effort.ts';
 import { freshDirectory, killLeftovers, Server } from './durability/server.ts';
 import { contents } from './lib/contents.ts';
-import { otherReleases, releaseOf, startRelease } from './lib/other-releases.ts';
+import { releaseCases, startRelease } from './lib/other-releases.ts';
 import { freePort } from './lib/ports.ts';
 import { hasRedisServer } from './lib/servers.ts';
 import { run } from './lib/tool.ts';
+import { succeeds } from './lib/tool-here.ts';
 
 after(killLeftovers);
 
@@ -165,10 +166,8 @@ test('the first start takes the files that Redis would load, and refuses in doub
   await assert.rejects(ending('*3\r\n$3', { 'aof-load-truncated': false }), /aof-load-truncated is no/);
 });
 
-const releases = [...(hasRedisServer() ? [releaseOf('redis-server')] : []), ...otherReleases()];
-
-for (const release of effort(releases.slice(0, 2), releases))
-  test(`values at the limits of a listpack's lengths come from ${release.name}, and go back`, async (t) => {
+for (const release of releaseCases(0))
+  scaledTest(`values at the limits of a listpack's lengths come from ${release.name}, and go back`, async (t) => {
     const source = await startRelease(release, freshDirectory(), '--hash-max-listpack-value', '20000');
     const target = await embed({ 'hash-max-listpack-value': 20_000 });
     const [theirs, ours] = [connect(t, source), connect(t, target)];
@@ -180,10 +179,6 @@ for (const release of effort(releases.slice(0, 2), releases))
     }
     await theirs.save();
     const expected = await contents(theirs);
-    const succeeds = async (...args: string[]) => {
-      const { code, said } = await run(...args).done;
-      assert.equal(code, 0, said);
-    };
     await succeeds('import', `${source.directory}/dump.rdb`, '--port', String(target.port));
     assert.deepEqual(await contents(ours), expected);
     await theirs.flushall();
@@ -194,7 +189,9 @@ for (const release of effort(releases.slice(0, 2), releases))
     assert.deepEqual(await contents(connect(t, await startRelease(release, back))), expected);
   });
 
-test('a source that falls silent is not called up to date', { skip: !hasRedisServer() }, async (t) => {
+test('a source that falls silent is not called up to date', {
+  skip: !hasRedisServer() && 'no redis-server',
+}, async (t) => {
   const port = await freePort();
   const flags = `--port ${port} --bind 127.0.0.1 --repl-diskless-sync-delay 0 --repl-ping-replica-period 1`;
   const source = await new Server(

@@ -4,27 +4,24 @@
  * them; `RECORD=1` writes these again.
  */
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { Redis } from 'ioredis';
-import { effort } from '../src/sim/effort.ts';
+import { start as embed } from '../src/index.ts';
+import { cases, scaledTest, test } from '../src/sim/effort.ts';
 import { killLeftovers } from './durability/server.ts';
 import { contents } from './lib/contents.ts';
 import { otherReleases, type Release, startRelease } from './lib/other-releases.ts';
-import { startGramme } from './lib/servers.ts';
+import { succeeds } from './lib/tool-here.ts';
 
-const TOOL = path.join(import.meta.dirname, '..', 'bin', 'gramme');
 const RECORDED = path.join('compat-tests', 'recorded', 'snapshots');
 const LATER = Date.UTC(2200, 0);
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-releases-'));
 after(killLeftovers);
 after(() => fs.rmSync(directory, { recursive: true, force: true }));
-
-const gramme = (...args: string[]) => spawnSync(process.execPath, [TOOL, ...args], { encoding: 'utf8' });
 
 async function fill(redis: Redis, release: Release): Promise<void> {
   const many = Array.from({ length: 700 }, (_, i) => i);
@@ -59,11 +56,10 @@ function digests(all: Record<string, unknown>): Record<string, string> {
 
 for (const name of ['redis-8.8', 'valkey-9.1'])
   test(`a recorded snapshot of ${name}`, async (t) => {
-    const ours = await startGramme();
+    const ours = await embed();
     const to = new Redis(ours.port);
     t.after(() => Promise.all([to.disconnect(), ours.stop()]));
-    const { status, stderr } = gramme('import', path.join(RECORDED, `${name}.rdb`), '--port', String(ours.port));
-    assert.equal(status, 0, stderr);
+    await succeeds('import', path.join(RECORDED, `${name}.rdb`), '--port', String(ours.port));
     assert.deepEqual(
       digests(await contents(to)),
       JSON.parse(fs.readFileSync(path.join(RECORDED, `${name}.json`), 'utf8')),
@@ -73,49 +69,38 @@ for (const name of ['redis-8.8', 'valkey-9.1'])
 /** Our keys go to a file that the release loads, and then directly to its running server. */
 async function wayBack(release: Release, port: number, expected: unknown): Promise<void> {
   const back = fs.mkdtempSync(path.join(directory, 'back-'));
-  const exported = gramme('export', path.join(back, 'dump.rdb'), '--for', release.name, '--port', String(port));
-  assert.equal(exported.status, 0, exported.stdout + exported.stderr);
+  await succeeds('export', path.join(back, 'dump.rdb'), '--for', release.name, '--port', String(port));
   const again = await startRelease(release, back);
   const copy = new Redis(again.port);
   assert.deepEqual(await contents(copy), expected, 'from a snapshot');
 
   await copy.flushall();
-  const returned = gramme('import', `redis://127.0.0.1:${port}`, '--port', String(again.port));
-  assert.equal(returned.status, 0, returned.stdout + returned.stderr);
+  await succeeds('import', `redis://127.0.0.1:${port}`, '--port', String(again.port));
   assert.deepEqual(await contents(copy), expected, 'straight');
   copy.disconnect();
   await again.stop();
 }
 
-for (const release of otherReleases()) {
-  test(`from ${release.name}: from its file, as its replica and key by key, and back`, async () => {
-    const theirs = await startRelease(release, undefined, '--repl-diskless-sync-delay', '0');
-    const from = new Redis(theirs.port);
-    await fill(from, release);
-    const expected = await contents(from);
-    await from.save();
-    const file = path.join(theirs.directory, 'dump.rdb');
-    if (process.env['RECORD']) {
-      const recorded = path.join(RECORDED, release.name.replace(' ', '-'));
-      fs.copyFileSync(file, `${recorded}.rdb`);
-      fs.writeFileSync(`${recorded}.json`, `${JSON.stringify(digests(expected), null, 2)}\n`);
-    }
-    for (const source of [
-      [file],
-      [`redis://127.0.0.1:${theirs.port}`],
-      [`redis://127.0.0.1:${theirs.port}`, '--scan'],
-    ]) {
-      const ours = await startGramme();
-      const to = new Redis(ours.port);
-      const { status, stdout, stderr } = gramme('import', ...source, '--port', String(ours.port));
-      assert.equal(status, 0, stdout + stderr);
-      assert.deepEqual(await contents(to), expected, source.join(' '));
+for (const release of otherReleases())
+  for (const way of cases(['from its file', 'key by key'], ['as its replica']))
+    scaledTest(`from ${release.name}: ${way}, and back`, async (t) => {
+      const theirs = await startRelease(release, undefined, '--repl-diskless-sync-delay', '0');
+      const ours = await embed();
+      const [from, to] = [new Redis(theirs.port), new Redis(ours.port)];
+      t.after(() => Promise.all([from.disconnect(), to.disconnect(), theirs.stop(), ours.stop()]));
+      await fill(from, release);
+      const expected = await contents(from);
+      await from.save();
+      const file = path.join(theirs.directory, 'dump.rdb');
+      if (process.env['RECORD']) {
+        const recorded = path.join(RECORDED, release.name.replace(' ', '-'));
+        fs.copyFileSync(file, `${recorded}.rdb`);
+        fs.writeFileSync(`${recorded}.json`, `${JSON.stringify(digests(expected), null, 2)}\n`);
+      }
+      const url = `redis://127.0.0.1:${theirs.port}`;
+      const source = { 'from its file': [file], 'key by key': [url, '--scan'], 'as its replica': [url] }[way];
+      await succeeds('import', ...source, '--port', String(ours.port));
+      assert.deepEqual(await contents(to), expected);
       assert.equal(await to.fcall('seven', 0), 7);
-      if (effort(source[0] === file, true)) await wayBack(release, ours.port, expected);
-      to.disconnect();
-      await ours.stop();
-    }
-    from.disconnect();
-    await theirs.stop();
-  });
-}
+      await wayBack(release, ours.port, expected);
+    });
