@@ -2,18 +2,19 @@
 // an ordinary test run notices a reply that differs from Redis's.
 
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
-import { effort } from '../src/sim/effort.ts';
+import { after, before, describe } from 'node:test';
+import { cases, scaledTest, seeds, test } from '../src/sim/effort.ts';
 import { FAMILIES } from './families/index.ts';
 import { KEPT_DIFFERENCES } from './kept-differences.ts';
 import { compareFamily, type FamilyResult, KeptList, liveReference, type Reference } from './lib/compare.ts';
-import { PROTOCOLS } from './lib/play.ts';
+import { PROTOCOLS, type Protocol } from './lib/play.ts';
 import { compareRandom, RANDOM_FAMILY } from './lib/random.ts';
 import { NOT_RECORDED, recordedReference } from './lib/recorded.ts';
 import { describeAll } from './lib/report.ts';
 import { hasRedisServer, type RunningServer, startGramme, startRedis } from './lib/servers.ts';
 
-const RANDOM_SEQUENCES = effort(5, 40);
+/** `npm test` plays these families in both protocols, and the others in RESP3, whose replies tell more of their types. */
+const ABOUT_PROTOCOLS = ['connection', 'protocol', 'pubsub', 'tracking'];
 // A failed test only shows the first differences; `npm run compat` shows all.
 const LONGEST_MESSAGE = 20_000;
 
@@ -41,20 +42,24 @@ describe('replies are those of Redis', () => {
   }
 
   for (const family of FAMILIES) {
-    for (const protocol of PROTOCOLS) {
-      test(`${family.name} in RESP${protocol}`, async () => {
+    for (const protocol of ABOUT_PROTOCOLS.includes(family.name) ? cases(PROTOCOLS, []) : cases<Protocol>([3], [2])) {
+      scaledTest(`${family.name} in RESP${protocol}`, async () => {
         check(await compareFamily(family, protocol, server, reference, kept));
       });
     }
   }
 
   for (const protocol of PROTOCOLS) {
-    test(`${RANDOM_FAMILY} sequences in RESP${protocol}`, {
-      skip: !hasRedisServer() && 'no redis-server',
-    }, async () => {
-      const seeds = Array.from({ length: RANDOM_SEQUENCES }, (_, i) => 1000 * protocol + i);
-      check(await compareRandom(seeds, { server, reference: redis!, protocol }, kept, { shrink: true }));
-    });
+    scaledTest(
+      `${RANDOM_FAMILY} sequences in RESP${protocol}`,
+      {
+        skip: !hasRedisServer() && 'no redis-server',
+      },
+      async () => {
+        const own = seeds(5, 35).map((seed) => 1000 * protocol + seed - 1);
+        check(await compareRandom(own, { server, reference: redis!, protocol }, kept, { shrink: true }));
+      },
+    );
   }
 });
 

@@ -10,9 +10,9 @@ import { execFile, execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { promisify } from 'node:util';
-import { effort } from '../src/sim/effort.ts';
+import { longTest, test } from '../src/sim/effort.ts';
 
 const run = promisify(execFile);
 /** The project itself, not the copy of it in which compiled tests run. */
@@ -21,13 +21,10 @@ const MODULES = path.join(ROOT, 'node_modules');
 const LIMIT_MS = 60_000;
 const INSTALL_MS = 120_000;
 /** The last versions for Node.js 20. */
-const RUNNERS = effort(
-  [['vitest', '4']],
-  [
-    ['vitest', '4'],
-    ['jest', '30'],
-  ],
-);
+const RUNNERS = [
+  ['vitest', '4'],
+  ['jest', '30'],
+];
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-package-'));
 after(() => fs.rmSync(directory, { recursive: true, force: true }));
@@ -133,7 +130,7 @@ test('the programs start', async () => {
   assert.match(await passes(process.execPath, [bin('gramme'), '--help']), /Usage: gramme/);
 });
 
-test('vitest and jest run their examples', async (t) => {
+longTest('vitest and jest run their examples', async (t) => {
   const tools = path.join(directory, 'tools');
   fs.mkdirSync(tools);
   const wanted = RUNNERS.map(([name, version]) => `${name}@${version}`);
@@ -148,6 +145,5 @@ test('vitest and jest run their examples', async (t) => {
   for (const [name] of RUNNERS) link(name, from);
   const bin = (name: string) => path.join(from, '.bin', name);
   assert.match(await passes(bin('vitest'), ['run', '--root', 'vitest']), /1 passed/);
-  if (fs.existsSync(bin('jest')))
-    assert.match(await passes(bin('jest'), ['--rootDir', '.'], path.join(project, 'jest')), /1 passed/);
+  assert.match(await passes(bin('jest'), ['--rootDir', '.'], path.join(project, 'jest')), /1 passed/);
 });

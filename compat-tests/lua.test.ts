@@ -4,11 +4,12 @@
  * redis-server.
  */
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { LuaVM } from '../src/lua/vm.ts';
 import { systemClock } from '../src/platform/os/system.ts';
 import type { ScriptHost } from '../src/ports/script-vm.ts';
 import { Argv } from '../src/resp/argv.ts';
+import { scaled, scaledTest, test } from '../src/sim/effort.ts';
 import { Prng } from './lib/prng.ts';
 import { type Argument, encodeCommand, RawConnection } from './lib/raw-connection.ts';
 import { hasRedisServer, type RunningServer, startRedis } from './lib/servers.ts';
@@ -394,7 +395,7 @@ test("the library has the same functions as Redis's", { skip }, async () => {
   );
 });
 
-test('numbers are written as in C', { skip }, async () => {
+scaledTest('numbers are written as in C', { skip }, async () => {
   const random = new Prng(1);
   const number = () => {
     const kind = random.int(8);
@@ -411,7 +412,7 @@ test('numbers are written as in C', { skip }, async () => {
   const flags = () =>
     random.pick(['', '', '-', '+', ' ', '0', '#', '-+', '010', '10', '-10', '.3', '12.3', '+.0', '.15']);
   const cases: Case[] = [];
-  for (let i = 0; i < 3000; i++) {
+  for (let i = 0; i < scaled(600, 3000); i++) {
     const x = number();
     const format = `%${flags()}${random.pick([...'diuxXogeEfG'])}`;
     const value = random.chance(0.3) ? `'${x.replace(/[()]|\^.*/g, '') || 1}'` : x;
@@ -425,7 +426,7 @@ test('numbers are written as in C', { skip }, async () => {
   await compare(cases);
 });
 
-test('bit and struct', { skip }, async () => {
+scaledTest('bit and struct', { skip }, async () => {
   const random = new Prng(2);
   const cases: Case[] = [];
   const x = () =>
@@ -445,7 +446,7 @@ test('bit and struct', { skip }, async () => {
       '33',
       '{}',
     ]);
-  for (let i = 0; i < 1500; i++) {
+  for (let i = 0; i < scaled(300, 1500); i++) {
     const name = random.pick([
       'tobit',
       'bnot',
@@ -495,7 +496,7 @@ test('bit and struct', { skip }, async () => {
     "'5'",
     'nil',
   ];
-  for (let i = 0; i < 4000; i++) {
+  for (let i = 0; i < scaled(800, 4000); i++) {
     const format = Array.from({ length: 1 + random.int(5) }, () => random.pick(formats)).join('');
     const args = Array.from({ length: random.int(6) }, () => random.pick(values));
     cases.push({ source: `return {pcall(struct.pack, ${[`'${format}'`, ...args].join(', ')})}` });
@@ -533,10 +534,10 @@ function text(random: Prng): string {
   return `'${Array.from({ length }, () => `\\${String(byte()).padStart(3, '0')}`).join('')}'`;
 }
 
-test('cjson and cmsgpack: encoding', { skip }, async () => {
+scaledTest('cjson and cmsgpack: encoding', { skip }, async () => {
   const random = new Prng(3);
   const cases: Case[] = [];
-  for (let i = 0; i < 4000; i++) {
+  for (let i = 0; i < scaled(800, 4000); i++) {
     const v = value(random, 0);
     cases.push({ source: `return {pcall(cjson.encode, ${v})}` });
     cases.push({ source: `return {pcall(cmsgpack.pack, ${v})}` });
@@ -546,7 +547,7 @@ test('cjson and cmsgpack: encoding', { skip }, async () => {
   await compare(cases);
 });
 
-test('cjson and cmsgpack: decoding whole and damaged input', { skip }, async () => {
+scaledTest('cjson and cmsgpack: decoding whole and damaged input', { skip }, async () => {
   const random = new Prng(4);
   const json = (depth: number): string => {
     const blank = random.pick(['', '', '', ' ', '\n\t', '\r']);
@@ -593,7 +594,7 @@ test('cjson and cmsgpack: decoding whole and damaged input', { skip }, async () 
     );
   };
   const cases: Case[] = [];
-  for (let i = 0; i < 6000; i++) {
+  for (let i = 0; i < scaled(1200, 6000); i++) {
     const blanks = random.chance(0.1) ? ' x' : '';
     cases.push({
       source: 'local ok, v = pcall(cjson.decode, ARGV[1]) if ok then return {cmsgpack.pack(v)} end return v',

@@ -8,8 +8,9 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { after, type TestContext, test } from 'node:test';
+import { after, type TestContext } from 'node:test';
 import { Redis } from 'ioredis';
+import { cases, scaledTest } from '../src/sim/effort.ts';
 import { freshDirectory, killLeftovers, Server } from './durability/server.ts';
 import { BUS_OFFSET, freePort } from './lib/ports.ts';
 import { eventually } from './nemesis/cluster.ts';
@@ -46,15 +47,23 @@ async function starter(t: TestContext, node: string, ...directives: string[]) {
   };
 }
 
-for (const node of (process.env['OTHER_NODES'] || process.execPath).split(':').filter(Boolean)) {
+const nodes = (process.env['OTHER_NODES'] || process.execPath).split(':').filter(Boolean);
+/** `npm test` takes the first whose SQLite no other test meets. */
+const ownSqlite = sqliteOf(process.execPath);
+const usual = nodes.find((node) => sqliteOf(node) !== ownSqlite) ?? nodes[0];
+const others = nodes.filter((node) => node !== usual);
+
+for (const node of cases([usual], others)) {
   const name = `Node.js ${execFileSync(node, ['--version'], { encoding: 'utf8' }).trim()}`;
 
-  test(`${name} writes rows and hints, and reads them after a restart`, async (t) => {
+  scaledTest(`${name} writes rows and hints, and reads them after a restart`, async (t) => {
     const cluster = ['--cluster-auto-join', 'yes', '--cluster-secret', 'sesame', '--cluster-partitions', '16'];
     const [startFirst, startSecond] = [await starter(t, node, ...cluster), await starter(t, node, ...cluster)];
     let first = await startFirst();
     const seeds = ['--cluster-seeds', `127.0.0.1:${first.port + BUS_OFFSET}`];
     let second = await startSecond(...seeds);
+    // each run of the tool is a process, so it is not the one to wait
+    for (const line of ['cluster_size:2', 'partitions_moving:0']) await first.shows(line);
     const status = ['bin/gramme', 'status', '--check', '--port', `${first.port}`];
     assert.ok(await eventually(PATIENCE_MS, async () => (await new Server(node, status, 0).ended) === 0));
 

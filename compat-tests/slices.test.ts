@@ -3,13 +3,14 @@
  * shows the collection at a single moment.
  */
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Redis } from 'ioredis';
+import { cases, scaled, scaledTest } from '../src/sim/effort.ts';
 import { encodeCommand, RawConnection } from './lib/raw-connection.ts';
 import { type RunningServer, startGramme } from './lib/servers.ts';
 
-const COUNT = 100_000;
+const COUNT = scaled(50_000, 100_000);
 const STEP = 10_000;
 /** Least number of replies to others during a command. A command that blocks the server allows one or two. */
 const LEAST_REPLIES = 5;
@@ -69,7 +70,7 @@ async function inSlicesAfter(
 /** In RESP3 each pair is an array. */
 const textsOf = (reply: unknown) => (reply as Buffer[]).flat().map(String);
 
-test('replies about a whole collection', async () => {
+scaledTest('replies about a whole collection', async () => {
   const fields = textsOf(await inSlices('HGETALL', 'hash'));
   assert.equal(fields.length, 2 * COUNT);
   for (let i = 0; i < fields.length; i += 2) assert.equal(fields[i].replace('field', 'value'), fields[i + 1]);
@@ -91,7 +92,7 @@ test('replies about a whole collection', async () => {
   );
 });
 
-test('expired fields are not shown, even before they are removed', async () => {
+scaledTest('expired fields are not shown, even before they are removed', async () => {
   await redis.call('DEBUG', 'SET-ACTIVE-EXPIRE', '0');
   await redis.call('COPY', 'hash', 'timed', 'REPLACE');
   await redis.call('HPEXPIRE', 'timed', '1', 'FIELDS', '2', 'field7', 'field8');
@@ -105,7 +106,7 @@ test('expired fields are not shown, even before they are removed', async () => {
   await redis.call('DEBUG', 'SET-ACTIVE-EXPIRE', '1');
 });
 
-test('a write during a long reply is in it completely or not at all, and replies keep their order', async () => {
+scaledTest('a write during a long reply is in it completely or not at all, and replies keep their order', async () => {
   let isOver = false;
   let n = 0;
   const write = (async () => {
@@ -125,7 +126,7 @@ test('a write during a long reply is in it completely or not at all, and replies
   await redis.hdel('hash', 'first', 'last', ...Array.from({ length: n }, (_, i) => `new${i}`));
 });
 
-test('a caching client hears of changes during a long reply, or has them in it', async (t) => {
+scaledTest('a caching client hears of changes during a long reply, or has them in it', async (t) => {
   const keeper = new Redis(server.port);
   t.after(() => keeper.disconnect());
   await keeper.call('HELLO', '3');
@@ -151,7 +152,7 @@ test('a caching client hears of changes during a long reply, or has them in it',
   await redis.call('DEBUG', 'SET-ACTIVE-EXPIRE', '1');
 });
 
-test('a client never gets the reply of another', async (t) => {
+scaledTest('a client never gets the reply of another', async (t) => {
   const first = await RawConnection.connect(server.host, server.port);
   const second = await RawConnection.connect(server.host, server.port);
   t.after(() => Promise.all([first.close(), second.close()]));
@@ -172,8 +173,8 @@ test('a client never gets the reply of another', async (t) => {
   assert.equal((await second.next(60_000)).split('\r\n', 1)[0], `%${COUNT}`);
 });
 
-test('DUMP and RESTORE', async () => {
-  for (const key of ['hash', 'list', 'set', 'zset']) {
+scaledTest('DUMP and RESTORE', async () => {
+  for (const key of cases(['zset'], ['hash', 'list', 'set', 'zset'])) {
     const payload = (await inSlices('DUMP', key)) as Buffer;
     assert.equal(String(await inSlices('RESTORE', `${key}:copy`, 0, payload, 'REPLACE')), 'OK');
     const again = (await redis.callBuffer('DUMP', `${key}:copy`)) as Buffer;
@@ -183,7 +184,7 @@ test('DUMP and RESTORE', async () => {
   }
 });
 
-test('SORT', async () => {
+scaledTest('SORT', async () => {
   const numbers = Array.from({ length: COUNT }, (_, i) => String(i));
   assert.deepEqual(textsOf(await inSlices('SORT', 'list')), numbers);
   assert.deepEqual(textsOf(await inSlices('SORT', 'list', 'DESC', 'LIMIT', 1, 2)), numbers.slice(-3, -1).reverse());
@@ -197,7 +198,7 @@ test('SORT', async () => {
   await redis.rpop('list');
 });
 
-test('removing half of a collection', async () => {
+scaledTest('removing half of a collection', async () => {
   const half = COUNT / 2;
   const removed = (key: string, command: string, ...args: (string | number)[]) =>
     inSlicesAfter(() => redis.call('COPY', key, 'left', 'REPLACE'), command, 'left', ...args);

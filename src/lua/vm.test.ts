@@ -1,9 +1,9 @@
 /** Limits for hostile scripts, and pauses and exceptions of the host in the middle of a script. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { LUA_CALL_MS, LUA_KEPT_BYTES } from '../base/limits.ts';
 import { type ScriptArguments, ScriptError, type ScriptHost } from '../ports/script-vm.ts';
 import { Argv } from '../resp/argv.ts';
+import { cases, scaledTest, test } from '../sim/effort.ts';
 import { Machine } from './machine.ts';
 import { Random } from './sandbox.ts';
 import { LuaVM } from './vm.ts';
@@ -134,13 +134,15 @@ test('a single call that never ends is cut off', () => {
   pace = 0;
 });
 
-test('memory is limited, and freed afterwards', () => {
-  for (const source of [
-    "local s = 'x' while true do s = s .. s end",
-    "local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 2e7) .. i end",
-    "return string.rep('x', 2^30)",
-    "local s = string.rep('x', 2^27) return s .. s",
-  ])
+scaledTest('memory is limited, and freed afterwards', () => {
+  for (const source of cases(
+    ["return string.rep('x', 2^30)"],
+    [
+      "local s = 'x' while true do s = s .. s end",
+      "local t = {} for i = 1, 1e9 do t[i] = string.rep('x', 2e7) .. i end",
+      "local s = string.rep('x', 2^27) return s .. s",
+    ],
+  ))
     assert.match(start(source) ?? '', /not enough memory/, source);
   assert.match(start("local s = 'x' return pcall(function() while true do s = s .. s end end)") ?? '', /\$-1/);
   assertClean();

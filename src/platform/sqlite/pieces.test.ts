@@ -6,11 +6,11 @@ import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { crc32 } from 'node:zlib';
 import type { Engine, RowBatch } from '../../ports/engine.ts';
 import { POSITIONS } from '../../ring/position.ts';
-import { effort } from '../../sim/effort.ts';
+import { scaled, scaledTest, test } from '../../sim/effort.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { MemoryEngine } from '../../store/engine/memory-engine.ts';
@@ -111,25 +111,31 @@ function randomBatch(random: SeededRandom): RowBatch {
   );
 }
 
-test('values of all lengths are read as they were written, also of keys that share a place, and leave no pieces', async () => {
-  const random = new SeededRandom(2);
-  const directory = freshDirectory();
-  const [engine, model] = [await open(directory), new MemoryEngine()];
-  for (let round = 0; round < effort(25, 1000); round++) {
-    const batch = randomBatch(random);
-    const cleared = random.next() < 0.2 ? DATABASES[random.int(DATABASES.length)] : null;
-    for (const one of [engine, model]) {
-      await one.beginRows();
-      if (cleared !== null) await one.clearDb(cleared);
-      await one.writeRows(batch);
-      await one.commitRows({});
+const ROUNDS = scaled(25, 250, 1000);
+const VALUES_BYTES = scaled(MB, 5 * MB, 20 * MB);
+
+scaledTest(
+  'values of all lengths are read as they were written, also of keys that share a place, and leave no pieces',
+  async () => {
+    const random = new SeededRandom(2);
+    const directory = freshDirectory();
+    const [engine, model] = [await open(directory), new MemoryEngine()];
+    for (let round = 0; round < ROUNDS; round++) {
+      const batch = randomBatch(random);
+      const cleared = random.next() < 0.2 ? DATABASES[random.int(DATABASES.length)] : null;
+      for (const one of [engine, model]) {
+        await one.beginRows();
+        if (cleared !== null) await one.clearDb(cleared);
+        await one.writeRows(batch);
+        await one.commitRows({});
+      }
+      assert.deepEqual(await contents(engine), await contents(model));
     }
-    assert.deepEqual(await contents(engine), await contents(model));
-  }
-  await write(engine, batchOf([], NAMES));
-  await engine.close();
-  assert.deepEqual(await withFile(directory, (file) => file.all('SELECT id FROM pieces')), []);
-});
+    await write(engine, batchOf([], NAMES));
+    await engine.close();
+    assert.deepEqual(await withFile(directory, (file) => file.all('SELECT id FROM pieces')), []);
+  },
+);
 
 test('a page of rows ends by the bytes of their pieces too', async () => {
   const engine = await open(freshDirectory());
@@ -158,27 +164,30 @@ test('a flipped bit in an address or a mark is damage of that key, and its delet
 });
 
 for (const what of ['keys', 'leaves'])
-  test(`the file is at most 1.5 times the values of ${what}, which come in any order and are written again`, async () => {
-    const random = new SeededRandom(4);
-    const sizes = what === 'keys' ? [1000, 1500, 2100, 3000, 4000, 4200, 10_000] : [2100, 3000, 4100];
-    for (const bytes of sizes) {
-      const directory = freshDirectory();
-      const engine = await open(directory);
-      const count = Math.ceil(effort(MB, 20 * MB) / bytes);
-      const names = Array.from({ length: count }, (_, i) =>
-        what === 'keys'
-          ? { db: 0, pos: Math.floor(random.next() * POSITIONS), key: `key:${i}` }
-          : { db: 0, pos: 7, key: 'large', field: `${random.int(2 ** 30)}` },
-      );
-      // the state of a string has about 50 bytes beside its value
-      const rowOf = (name: Omit<Row, 'value'>) => randomRow(random, name, bytes + (what === 'keys' ? 50 : 0));
-      await write(engine, batchOf(names.map(rowOf)));
-      await write(engine, batchOf(names.filter(() => random.next() < 0.5).map(rowOf)));
-      await engine.close();
-      const times = sizeOf(directory) / count / bytes;
-      assert.ok(times <= 1.5, `${times} times the values of ${bytes} bytes`);
-    }
-  });
+  scaledTest(
+    `the file is at most 1.5 times the values of ${what}, which come in any order and are written again`,
+    async () => {
+      const random = new SeededRandom(4);
+      const sizes = what === 'keys' ? [1000, 1500, 2100, 3000, 4000, 4200, 10_000] : [2100, 3000, 4100];
+      for (const bytes of sizes) {
+        const directory = freshDirectory();
+        const engine = await open(directory);
+        const count = Math.ceil(VALUES_BYTES / bytes);
+        const names = Array.from({ length: count }, (_, i) =>
+          what === 'keys'
+            ? { db: 0, pos: Math.floor(random.next() * POSITIONS), key: `key:${i}` }
+            : { db: 0, pos: 7, key: 'large', field: `${random.int(2 ** 30)}` },
+        );
+        // the state of a string has about 50 bytes beside its value
+        const rowOf = (name: Omit<Row, 'value'>) => randomRow(random, name, bytes + (what === 'keys' ? 50 : 0));
+        await write(engine, batchOf(names.map(rowOf)));
+        await write(engine, batchOf(names.filter(() => random.next() < 0.5).map(rowOf)));
+        await engine.close();
+        const times = sizeOf(directory) / count / bytes;
+        assert.ok(times <= 1.5, `${times} times the values of ${bytes} bytes`);
+      }
+    },
+  );
 
 // ---------------------------------------------------------------------- files of earlier releases
 
