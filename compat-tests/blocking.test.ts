@@ -1,41 +1,25 @@
 /**
- * Blocked clients on three real processes: an element that is pushed at any node goes to exactly one of the clients
+ * Blocked clients on three nodes: an element that is pushed at any node goes to exactly one of the clients
  * that wait at any node, and soon. Nothing is lost when a waiting client leaves.
  */
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
-import type { Redis } from 'ioredis';
-import { killLeftovers, sleep } from './durability/server.ts';
-import { connectTo, eventually, TestCluster, usable } from './nemesis/cluster.ts';
+import { scaled, scaledTest, test } from '../src/sim/effort.ts';
+import { sleep } from './durability/server.ts';
+import { NODES, ThreeNodes } from './lib/three-nodes.ts';
+import { eventually } from './nemesis/cluster.ts';
 
-const JOBS = 300;
+const JOBS = scaled(60, 300);
 const WORKERS_PER_NODE = 3;
 /** Longer than a worker's last wait. */
 const CALL_MS = 60_000;
 
-let cluster: TestCluster;
-const open: Redis[] = [];
+const nodes = new ThreeNodes();
+const connect = (node: number) => nodes.connect(node, CALL_MS);
 
-async function connect(i: number): Promise<Redis> {
-  const redis = connectTo(cluster.members[i].port, CALL_MS);
-  open.push(redis);
-  assert.ok(await usable(redis));
-  return redis;
-}
-
-before(async () => {
-  cluster = await TestCluster.start(3);
-});
-after(async () => {
-  for (const redis of open) redis.disconnect();
-  await cluster?.end();
-  await killLeftovers();
-});
-
-test('each job goes to one worker, whatever nodes they use', async () => {
+scaledTest('each job goes to one worker, whatever nodes they use', async () => {
   const done: string[] = [];
   let over = false;
-  const workers = cluster.members.flatMap((_, i) =>
+  const workers = NODES.flatMap((i) =>
     Array.from({ length: WORKERS_PER_NODE }, async () => {
       const redis = await connect(i);
       while (!over) {
@@ -44,7 +28,7 @@ test('each job goes to one worker, whatever nodes they use', async () => {
       }
     }),
   );
-  const producers = await Promise.all(cluster.members.map((_, i) => connect(i)));
+  const producers = await Promise.all(NODES.map(connect));
   for (let i = 0; i < JOBS; i++) {
     await producers[i % producers.length].rpush('queue', `job ${i}`);
     if (i % 50 === 0) await sleep(100);
@@ -67,7 +51,7 @@ test('a job that is pushed after a worker has left goes to the next one', async 
     const staying = await connect((i + 1) % 3);
     const waits = staying.blpop('few', 10);
     await sleep(i % 2 === 0 ? 30 : 0);
-    await open[0].rpush('few', `x${i}`);
+    await nodes.call(0, 'RPUSH', 'few', `x${i}`);
     assert.deepEqual(await waits, ['few', `x${i}`]);
   }
 });
@@ -90,13 +74,12 @@ test('CLIENT UNBLOCK works on a client that has just begun to wait', async () =>
 });
 
 test('waiting clients are served after the coordinator of their key dies', async () => {
-  const facts = (await cluster.members[0].call('DYNAMO', 'EXPLAIN', 'orders')) as string[];
-  const coordinator = facts[facts.indexOf('coordinator') + 1];
-  const others = cluster.members.filter((m) => m.id !== coordinator).map((m) => cluster.members.indexOf(m));
+  const coordinator = await nodes.coordinatorOf('orders');
+  const others = NODES.filter((node) => node !== coordinator);
   const waiting = await connect(others[0]);
   const waits = waiting.blpop('orders', 30);
   await sleep(100);
-  await cluster.members.find((m) => m.id === coordinator)!.kill();
+  nodes.cluster.kill(coordinator);
   const producer = await connect(others[1]);
   await producer.rpush('orders', 'one');
   assert.deepEqual(await waits, ['orders', 'one']);

@@ -1,5 +1,5 @@
 /**
- * The console's page in a real browser, beside three real nodes: one is killed and comes back, and somebody finds and
+ * The console's page in a real browser, beside three nodes: one is killed and comes back, and somebody finds and
  * settles two versions, makes a key and types commands, also on a phone.
  * The browser is the `chromium` that is found on PATH, or the program that GRAMME_BROWSER names; without one this is
  * skipped.
@@ -9,7 +9,8 @@ import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
 import { chromium, type Page } from 'playwright-core';
 import { startConsole } from '../src/cli/console/console.ts';
-import { eventually, TestCluster } from './nemesis/cluster.ts';
+import { ThreeNodes } from './lib/three-nodes.ts';
+import { eventually } from './nemesis/cluster.ts';
 
 const EVIL = '<img src=x onerror=alert(1)>';
 /** How long anything may take to come true on a busy machine, in ms. */
@@ -24,6 +25,7 @@ function browser(): string {
 }
 
 const program = browser();
+const nodes = new ThreeNodes();
 
 async function says(page: Page, text: RegExp): Promise<void> {
   await page.locator('h1', { hasText: text }).waitFor();
@@ -92,9 +94,10 @@ async function typesCommands(tab: Page): Promise<void> {
 }
 
 test('a person looks after a cluster', { skip: program === '' && 'there is no chromium' }, async () => {
-  const cluster = await TestCluster.start(3, '--cluster-partitions', '64');
-  const [first, , third] = cluster.members;
-  const page = await startConsole({ host: '127.0.0.1', port: first.port, user: '', password: '', isSecure: false }, 0);
+  const page = await startConsole(
+    { host: '127.0.0.1', port: nodes.ports[0], user: '', password: '', isSecure: false },
+    0,
+  );
   const window = await chromium.launch({ executablePath: program, args: ['--disable-background-networking'] });
   try {
     const tab = await window.newPage({ viewport: DESKTOP });
@@ -114,15 +117,15 @@ test('a person looks after a cluster', { skip: program === '' && 'there is no ch
     await says(tab, /All 3 nodes are up and every key has its copies/);
     await tab.locator('.chart canvas').nth(6).waitFor();
 
-    await third.kill();
+    nodes.cluster.kill(2);
     await says(tab, /1 of 3 nodes has been down since \d\d:\d\d/);
     for (const value of ['<script>alert(1)</script> pen', '<script>alert(1)</script> cup'])
-      await first.call('DSET', EVIL, value);
+      await nodes.call(0, 'DSET', EVIL, value);
     await says(tab, /1 key is waiting for it; nothing is lost/);
     assert.match((await tab.locator('.ring .mark').allTextContents()).join(' '), /node \d is down/);
-    await readsTheNodesOnAPhone(tab, `:${third.port}`);
+    await readsTheNodesOnAPhone(tab, `:${nodes.ports[2]}`);
 
-    await first.call('MSET', ...Array.from({ length: 150 }, (_, i) => [`user:${i}:name`, 'Ada']).flat());
+    await nodes.call(0, 'MSET', ...Array.from({ length: 150 }, (_, i) => [`user:${i}:name`, 'Ada']).flat());
     await tab.getByRole('link', { name: 'Keys' }).click();
     await tab.getByLabel('Only keys with siblings').check();
     await tab.getByText('1 key with siblings', { exact: true }).waitFor();
@@ -133,31 +136,30 @@ test('a person looks after a cluster', { skip: program === '' && 'there is no ch
     await tab.getByText(/keeps a hint for/).waitFor();
 
     // somebody else is faster
-    await first.call('DSET', EVIL, 'hat');
+    await nodes.call(0, 'DSET', EVIL, 'hat');
     await tab.getByLabel('Or write what is to stand in their place').fill('pen, cup');
     await tab.getByRole('button', { name: 'Save in place of all' }).click();
     await tab.getByText(/Somebody else was faster/).waitFor();
     assert.deepEqual(await tab.locator('.version pre').allTextContents(), ['pen, cup', 'hat']);
     await tab.getByRole('button', { name: 'Keep this one' }).first().click();
     await tab.getByText('Saved.').waitFor();
-    assert.deepEqual(((await first.call('DGET', EVIL)) as unknown[])[1], ['pen, cup']);
+    assert.deepEqual(((await nodes.call(0, 'DGET', EVIL)) as unknown[])[1], ['pen, cup']);
     await tab.getByText('No key has siblings.').waitFor();
 
     await browsesAndMakesKeys(tab);
     await typesCommands(tab);
 
-    await third.restart();
+    await nodes.cluster.restart(2);
     await says(tab, /All 3 nodes are up and every key has its copies/);
     assert.ok(
       await eventually(
         WAIT_MS,
-        async () => ((await third.call('DYNAMO', 'PEEK', EVIL)) as string[][])[1][0] === 'pen, cup',
+        async () => ((await nodes.call(2, 'DYNAMO', 'PEEK', EVIL)) as string[][])[1][0] === 'pen, cup',
       ),
     );
     assert.deepEqual(wrong, []);
   } finally {
     await window.close();
     page.stop();
-    await cluster.end();
   }
 });

@@ -1,17 +1,19 @@
 /** `gramme console`: who is let in, and what the page is told and may do. In a browser: `console-browser.test.ts`. */
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
+import { execFile } from 'node:child_process';
 import * as http from 'node:http';
 import { after, before, test } from 'node:test';
+import { promisify } from 'node:util';
 import { Redis } from 'ioredis';
 import type { Ran } from '../src/cli/console/command-line.ts';
 import { type Console, startConsole } from '../src/cli/console/console.ts';
 import type { Found } from '../src/cli/console/search.ts';
-import { freshDirectory, killLeftovers, type Server, start } from './durability/server.ts';
+import { type RunningServer, start } from '../src/index.ts';
+import { hasTool } from './lib/servers.ts';
 
 const EVIL = '<img src=x onerror=alert(1)>';
 
-let server: Server;
+let server: RunningServer;
 let redis: Redis;
 const open: Console[] = [];
 
@@ -22,7 +24,7 @@ async function consoleFor(user = '', password = ''): Promise<Console> {
 }
 
 before(async () => {
-  server = await start(freshDirectory());
+  server = await start();
   redis = new Redis(server.port, '127.0.0.1');
 });
 
@@ -30,7 +32,6 @@ after(async () => {
   for (const page of open) page.stop();
   redis.disconnect();
   await server.stop();
-  await killLeftovers();
 });
 
 interface Answer {
@@ -268,10 +269,10 @@ test('a typed line is read and answered as in redis-cli', async () => {
   for (const [line, text] of replies) assert.equal((await run(page, line)).text, text, line);
   assert.match((await run(page, 'INFO server')).text, /^# Server\nredis_version/);
   const script = "return {1,'a',{2,{},{'b',false}},4,5,6,7,8,9,{ok='fine'},{{err='ERR no'},3}}";
-  const real = spawnSync('redis-cli', ['-p', String(server.port), '--no-raw', 'EVAL', script, '0'], {
-    encoding: 'utf8',
-  });
-  if (real.error === undefined) assert.equal((await run(page, `EVAL "${script}" 0`)).text, real.stdout.trimEnd());
+  if (hasTool('redis-cli')) {
+    const real = await promisify(execFile)('redis-cli', ['-p', String(server.port), '--no-raw', 'EVAL', script, '0']);
+    assert.equal((await run(page, `EVAL "${script}" 0`)).text, real.stdout.trimEnd());
+  }
 
   assert.deepEqual([(await run(page, 'SELECT 3')).db, (await run(page, 'SELECT 99999', 3)).db], [3, 3]);
   assert.equal((await run(page, 'EXISTS big', 3)).text, '(integer) 0');

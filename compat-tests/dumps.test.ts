@@ -3,10 +3,11 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { start } from '../src/index.ts';
 import { withoutFields } from './lib/normalise.ts';
 import { RawConnection } from './lib/raw-connection.ts';
 import { parseReply, type Reply, textOf } from './lib/reply.ts';
-import { hasRedisServer, startGramme, startRedis } from './lib/servers.ts';
+import { hasRedisServer, startRedis } from './lib/servers.ts';
 
 type Command = readonly (string | Buffer)[];
 
@@ -79,7 +80,7 @@ function withoutNodes(reply: Reply): Reply {
 const withoutActivity = withoutFields('active-time');
 
 test('dumps work in both directions', { skip: !hasRedisServer() && 'no redis-server here' }, async (t) => {
-  const servers = [await startRedis(), await startGramme()];
+  const servers = [await startRedis(), await start()];
   const connections = await Promise.all(servers.map((s) => RawConnection.connect(s.host, s.port)));
   try {
     const known = await Promise.all(connections.map((c) => c.send(['COMMAND', 'LIST'])));

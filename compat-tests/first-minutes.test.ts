@@ -6,6 +6,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { after, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
+import { start as embed } from '../src/index.ts';
 import { freshDirectory, killLeftovers, launch, type Server, sleep, start } from './durability/server.ts';
 import { freePort } from './lib/ports.ts';
 import { RawConnection } from './lib/raw-connection.ts';
@@ -64,7 +65,7 @@ test('gramme local names the port that is taken, and leaves nothing behind', { t
   const port = (await freePort(3)) + 2;
   const taken = createServer().listen(port, '127.0.0.1');
   await once(taken, 'listening');
-  const args = [TOOL, 'local', '3', '--port', String(port - 2), '--dir', freshDirectory()];
+  const args = [TOOL, 'local', '3', '--port', String(port - 2), '--dir', freshDirectory(), '--partitions', '16'];
   const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'pipe'] });
   let errors = '';
   child.stderr.on('data', (text) => {
@@ -79,19 +80,18 @@ test('gramme local names the port that is taken, and leaves nothing behind', { t
   taken.close();
 });
 
-test('nodes present themselves as a Redis Cluster only when configured to', { timeout }, async () => {
+test('nodes present themselves as a Redis Cluster only when configured to', { timeout }, async (t) => {
   for (const [enabled, mode, field] of [
     ['no', 'standalone', '0'],
     ['yes', 'cluster', '1'],
   ]) {
-    const args = ['--cluster-port', String(await freePort()), '--cluster-enabled', enabled];
-    const server = await start(freshDirectory(), ...JOINING, ...args);
+    const server = await embed({ 'cluster-auto-join': true, 'cluster-secret': 's', 'cluster-enabled': enabled });
+    t.after(() => server.stop());
     const client = await RawConnection.connect('127.0.0.1', server.port);
     assert.match(await client.send(['INFO']), new RegExp(`redis_mode:${mode}\r\n[^]*cluster_enabled:${field}\r\n`));
     assert.match(await client.send(['HELLO']), new RegExp(`mode\r\n\\$\\d+\r\n${mode}\r\n`));
     // the ring is shown in any case
     assert.match(await client.send(['CLUSTER', 'INFO']), /cluster_state:ok/);
     await client.close();
-    await server.kill();
   }
 });

@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Redis } from 'ioredis';
-import { hasRedisServer, type RunningServer, startGramme, startRedis } from './lib/servers.ts';
+import { type RunningServer, start } from '../src/index.ts';
+import { hasRedisServer, startRedis } from './lib/servers.ts';
 
 const GET = 'return redis.call("get", KEYS[1])';
 const UNKNOWN = 'a'.repeat(40);
@@ -30,7 +31,7 @@ const SENT: readonly (readonly string[])[] = [
 ];
 
 /** The lines that a monitor sees of these commands, without times and addresses. */
-async function seen({ port }: RunningServer): Promise<string[]> {
+async function seen({ port }: { port: number }): Promise<string[]> {
   const clients = [0, 1].map(() => new Redis({ port }));
   try {
     return await seenBy(clients[0], clients[1]);
@@ -59,7 +60,7 @@ async function seenBy(watching: Redis, redis: Redis): Promise<string[]> {
 
 let ours: RunningServer;
 before(async () => {
-  ours = await startGramme();
+  ours = await start();
 });
 after(() => ours.stop());
 

@@ -1,14 +1,11 @@
 /** `rename-command` holds wherever a command can be named, also in a cluster whose nodes differ in it. */
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
+import { test } from 'node:test';
 import { Redis } from 'ioredis';
 import { start as embed } from '../src/index.ts';
-import { freshDirectory, killLeftovers, start } from './durability/server.ts';
 import { freePort } from './lib/ports.ts';
 import { hasRedisServer, startRedis } from './lib/servers.ts';
 import { eventually } from './nemesis/cluster.ts';
-
-after(killLeftovers);
 
 /** INCR and DECR change places. */
 const RENAMES = [
@@ -53,14 +50,19 @@ test('a name that does not exist, or is taken, stops the start', async () => {
 
 test('a client has the names of its own node, wherever its commands run', async (t) => {
   const buses = [await freePort(), await freePort(), await freePort()];
-  const seeds = buses.map((bus) => `127.0.0.1:${bus}`).join(' ');
-  const common = '--cluster-auto-join yes --cluster-partitions 16 --cluster-coordinators each'.split(' ');
-  common.push('--min-replicas-to-write', '1', '--cluster-seeds', seeds);
+  const common = {
+    'cluster-auto-join': true,
+    'cluster-coordinators': 'each',
+    'min-replicas-to-write': 1,
+    'cluster-seeds': buses.map((bus) => `127.0.0.1:${bus}`),
+  };
   const servers = await Promise.all(
-    [FLAGS, [], []].map((own, i) => start(freshDirectory(), ...common, '--cluster-port', String(buses[i]), ...own)),
+    [{ 'rename-command': RENAMES.flat() }, {}, {}].map((own, i) =>
+      embed({ ...common, 'cluster-port': buses[i], ...own }),
+    ),
   );
   const [renamed, plain] = servers.slice(0, 2).map(({ port }) => new Redis({ port, protocol: 2 }));
-  t.after(() => [renamed.disconnect(), plain.disconnect()]);
+  t.after(() => Promise.all([renamed.disconnect(), plain.disconnect(), ...servers.map((server) => server.stop())]));
   const isWhole = async () => /cluster_size:3/.test(await plain.cluster('INFO'));
   assert.ok(await eventually(20_000, isWhole));
   for (let i = 0; i < 20; i++) {

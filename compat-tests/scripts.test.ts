@@ -2,7 +2,15 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Redis } from 'ioredis';
-import { freshDirectory, killLeftovers, removeDirectory, Server, sleep } from './durability/server.ts';
+import {
+  FEW_PARTITIONS,
+  freshDirectory,
+  killLeftovers,
+  NODE_FLAGS,
+  removeDirectory,
+  Server,
+  sleep,
+} from './durability/server.ts';
 import { freePort } from './lib/ports.ts';
 import { connectTo, usable } from './nemesis/cluster.ts';
 
@@ -16,7 +24,7 @@ let redis: Redis;
 async function start(...args: string[]): Promise<void> {
   server = new Server(
     process.execPath,
-    ['bin/gramme-server', '--port', String(port), '--dir', directory, ...args],
+    [...NODE_FLAGS, 'bin/gramme-server', '--port', String(port), '--dir', directory, ...FEW_PARTITIONS, ...args],
     port,
   );
   await server.ready();

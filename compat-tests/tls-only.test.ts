@@ -8,15 +8,18 @@ import { fileURLToPath } from 'node:url';
 import { Cluster } from 'ioredis';
 import { connectTo, listOf, pairs, placeOf, type Target, withNode } from '../src/cli/client/node-options.ts';
 import { startConsole } from '../src/cli/console/console.ts';
+import { start as embed } from '../src/index.ts';
 import { freshDirectory, killLeftovers, start } from './durability/server.ts';
 import { Certificates, hasOpenssl } from './lib/certificates.ts';
 import { BUS_OFFSET, freePort } from './lib/ports.ts';
+import { runHere } from './lib/tool-here.ts';
 import { eventually } from './nemesis/cluster.ts';
 
 const TOOL = fileURLToPath(new URL('../bin/gramme', import.meta.url));
 const WAIT_MS = 20_000;
 
-function gramme(args: string[], env: Record<string, string> = {}): Promise<{ code: unknown; said: string }> {
+/** The tool in a process of its own, with this environment. */
+function gramme(args: string[], env: Record<string, string>): Promise<{ code: unknown; said: string }> {
   return new Promise((resolve) =>
     execFile(process.execPath, [TOOL, ...args], { env: { ...process.env, ...env } }, (error, out, err) =>
       resolve({ code: error?.code ?? 0, said: out + err }),
@@ -78,23 +81,32 @@ describe('nodes with TLS', { skip: !hasOpenssl() && 'no openssl' }, () => {
     assert.deepEqual(ring.map((node) => node['address']).sort(), [`127.0.0.1:${own}`, `127.0.0.1:${other}`]);
   });
 
-  test('a cluster client, and the commands of the tool, reach every node', async () => {
+  test('a cluster client, and the commands of the tool, reach every node', async (t) => {
     const [ca, cert, key] = [files.cacert, files.cert, files.key].map((file) => readFileSync(file));
     const redisOptions = { password: 'a b', tls: { ca, cert, key, servername: 'localhost' } };
     const client = new Cluster([{ host: '127.0.0.1', port: ports[0] }], { redisOptions });
     await Promise.all(Array.from({ length: 50 }, (_, i) => client.set(`k${i}`, i))).finally(() => client.disconnect());
     const file = `${freshDirectory()}/dump.rdb`;
-    const [status, exported] = await Promise.all([
-      gramme(['status', url(ports[0]), '--json', ...flags]),
-      gramme(['export', file, '-u', url(ports[1]), '--json', ...flags]),
-    ]);
+    const status = await runHere('status', url(ports[0]), '--json', ...flags);
+    const exported = await runHere('export', file, '-u', url(ports[1]), '--json', ...flags);
     assert.equal(JSON.parse(status.said).up, 2);
     assert.equal(JSON.parse(exported.said).keys, 50);
-    const plain = await start(freshDirectory());
-    const [imported, bench] = await Promise.all([
-      gramme(['import', url(ports[0]), '--port', String(plain.port), ...flags]),
-      gramme(['bench', '--tls', '-p', String(ports[0]), '-a', 'a b', '--seconds', '0.2', '--reads', '100', ...flags]),
-    ]);
+    const plain = await embed();
+    t.after(() => plain.stop());
+    const imported = await runHere('import', url(ports[0]), '--port', String(plain.port), ...flags);
+    const bench = await runHere(
+      'bench',
+      '--tls',
+      '-p',
+      String(ports[0]),
+      '-a',
+      'a b',
+      '--seconds',
+      '0.2',
+      '--reads',
+      '100',
+      ...flags,
+    );
     assert.equal(await ask({ host: '127.0.0.1', port: String(plain.port) }, 'DBSIZE'), 50, imported.said);
     assert.match(bench.said, /mode +cluster\ncommands +[1-9]\d*\nerrors +0\n/);
   });
