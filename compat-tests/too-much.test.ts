@@ -52,7 +52,6 @@ before(async () => {
 after(async () => {
   redis.disconnect();
   await server.stop();
-  mock.restoreAll();
 });
 
 async function refuses(error: RegExp, run: () => Promise<unknown>): Promise<void> {
