@@ -21,7 +21,10 @@ import { SiteBus } from './site-bus.ts';
 import { readEntries, readFloors, type SiteEntry, type SiteList, siteNameOf, writeFloors } from './site-list.ts';
 
 const BEAT_MS = 250;
-/** A node that was not admitted is asked again after this long, in ms. */
+/**
+ * A node that was not admitted is asked again after about this long, in ms. Not exactly: three new sites that have each
+ * consented to the next would do so again and again.
+ */
 const REFUSED_MS = 1000;
 /** The same reason for a refusal is logged again after this long, in ms. */
 const COMPLAINT_MS = 60_000;
@@ -176,7 +179,7 @@ export class SiteLinks {
   }
 
   private introduce(node: RemoteNode, now: number): void {
-    const { clock, log } = this.deps;
+    const { clock, random, log } = this.deps;
     const state = this.introductions.get(node) ?? { next: 0, refusal: '', loggedAt: 0 };
     this.introductions.set(node, state);
     if (now < state.next) return;
@@ -184,7 +187,7 @@ export class SiteLinks {
     this.admission.introduce(node).catch((error) => {
       const [why, time] = [messageOf(error), clock.monotonic()];
       const isOwn = error instanceof OwnSiteError;
-      state.next = time + (isOwn ? COMPLAINT_MS : REFUSED_MS);
+      state.next = time + (isOwn ? COMPLAINT_MS : REFUSED_MS * (0.5 + random.next()));
       if (isOwn || !node.isLinked || node.site !== null) return;
       if (why === state.refusal && time - state.loggedAt < COMPLAINT_MS) return;
       Object.assign(state, { refusal: why, loggedAt: time });

@@ -251,7 +251,7 @@ scaledTest('the events that a replica lacks of a large collection come to the sa
           }
       }
     }),
-    { numRuns: runs(50) },
+    { numRuns: runs(200) },
   );
   assert.ok(compared > 500, `${compared} compared`);
 });

@@ -15,97 +15,96 @@ const SECONDS = 8;
 /** For so long nothing that has been written can be among the coldest. */
 const FRESH_MS = 200;
 
-for (const [cut, restMs] of cases<[boolean, number]>(
-  [[true, 4]],
+for (const [cut, size] of cases<[boolean, number]>(
+  [[true, 1 / 4]],
   [
-    [true, 0],
-    [false, 0],
+    [true, 1],
+    [false, 1],
   ],
 )) {
-  scaledTest(
-    `allkeys-lru on three nodes${cut ? ', one of them cut off for a while' : ''}, writers resting ${restMs} ms`,
-    async () => {
-      const settings = [
-        ['maxmemory', String(LIMIT)],
-        ['maxmemory-policy', 'allkeys-lru'],
-      ];
-      const cluster = new SimCluster({ seed: 5, nodes: 3, partitions: 64, settings });
-      const { time, machines, network } = cluster;
-      const random = new SeededRandom(3);
-      /** By key: its last acknowledged value, and when it was sent. */
-      const written = new Map<string, { value: string; ms: number }>();
-      let stopping = false;
-      let stopped = 0;
-      let checked = 0;
-      const wrong: string[] = [];
-      const work = async (machine: Machine, n: number) => {
-        const client = cluster.client();
-        for (let i = 0; !stopping; i++) {
-          // each key has one writer
-          const key = `k:${WRITERS * Math.floor(random.next() * (KEYS / WRITERS)) + n}`;
-          const value = `${i}:${VALUE}`;
-          const ms = time.now();
-          const set = await client.call(machine.address, ['SET', key, value], 10_000);
-          if (set.kind !== 'ok') {
-            written.delete(key);
-            continue;
+  const [limit, keys] = [LIMIT * size, KEYS * size];
+  scaledTest(`allkeys-lru on three nodes${cut ? ', one of them cut off for a while' : ''}, ${keys} keys`, async () => {
+    const settings = [
+      ['maxmemory', String(limit)],
+      ['maxmemory-policy', 'allkeys-lru'],
+    ];
+    const cluster = new SimCluster({ seed: 5, nodes: 3, partitions: 64, settings });
+    const { time, machines, network } = cluster;
+    const random = new SeededRandom(3);
+    /** By key: its last acknowledged value, and when it was sent. */
+    const written = new Map<string, { value: string; ms: number }>();
+    let stopping = false;
+    let stopped = 0;
+    let checked = 0;
+    const wrong: string[] = [];
+    const work = async (machine: Machine, n: number) => {
+      const client = cluster.client();
+      for (let i = 0; !stopping; i++) {
+        // each key has one writer
+        const key = `k:${WRITERS * Math.floor(random.next() * (keys / WRITERS)) + n}`;
+        const value = `${i}:${VALUE}`;
+        const ms = time.now();
+        const set = await client.call(machine.address, ['SET', key, value], 10_000);
+        if (set.kind !== 'ok') {
+          written.delete(key);
+          continue;
+        }
+        written.set(key, { value, ms });
+        const got = await client.call(machine.address, ['GET', key], 10_000);
+        if (got.kind !== 'ok' || time.now() - ms > FRESH_MS) continue;
+        if (got.reply !== value) wrong.push(`${key} was ${i}, and is ${String(got.reply).slice(0, 9)}`);
+        checked++;
+        // a smaller cache is written to more slowly, so that keys stay as long
+        if (size < 1) await time.sleep(2 / size);
+      }
+    };
+    let most = 0;
+    await cluster.play(async () => {
+      const clients = Array.from({ length: WRITERS }, (_, n) => work(machines[n % 3], n));
+      const [first, ...others] = machines;
+      for (let second = 0; second < SECONDS; second++) {
+        if (cut && second === 3)
+          for (const m of others) {
+            network.cut(first.host, m.host);
+            network.cut(m.host, first.host);
           }
-          written.set(key, { value, ms });
-          const got = await client.call(machine.address, ['GET', key], 10_000);
-          if (got.kind !== 'ok' || time.now() - ms > FRESH_MS) continue;
-          if (got.reply !== value) wrong.push(`${key} was ${i}, and is ${String(got.reply).slice(0, 9)}`);
-          checked++;
-          if (restMs > 0) await time.sleep(restMs);
-        }
-      };
-      let most = 0;
-      await cluster.play(async () => {
-        const clients = Array.from({ length: WRITERS }, (_, n) => work(machines[n % 3], n));
-        const [first, ...others] = machines;
-        for (let second = 0; second < SECONDS; second++) {
-          if (cut && second === 3)
-            for (const m of others) {
-              network.cut(first.host, m.host);
-              network.cut(m.host, first.host);
-            }
-          if (cut && second === 5) network.healAll();
-          await time.sleep(1000);
-          for (const m of machines)
-            most = Math.max(most, m.server!.keys.accounts.bytes - m.server!.keys.accounts.goneBytes);
-        }
-        stopping = true;
-        stopped = time.now();
-        await Promise.all(clients);
-        // a look at everything would push out something
-        for (const m of machines) await cluster.ask(m, ['CONFIG', 'SET', 'maxmemory-policy', 'noeviction']);
-        await time.sleep(30_000);
+        if (cut && second === 5) network.healAll();
+        await time.sleep(1000);
+        for (const m of machines)
+          most = Math.max(most, m.server!.keys.accounts.bytes - m.server!.keys.accounts.goneBytes);
+      }
+      stopping = true;
+      stopped = time.now();
+      await Promise.all(clients);
+      // a look at everything would push out something
+      for (const m of machines) await cluster.ask(m, ['CONFIG', 'SET', 'maxmemory-policy', 'noeviction']);
+      await time.sleep(30_000);
 
-        assert.deepEqual([cluster.problems, wrong.slice(0, 5), wrong.length], [[], [], 0]);
-        assert.ok(checked > 2000, `${checked} checked`);
-        const evicted = machines.map((m) => m.server!.keys.stats.evicted);
-        assert.ok(
-          evicted.every((n) => n > 100),
-          `evicted: ${evicted}`,
-        );
-        assert.ok(most < 1.5 * LIMIT, `${most} bytes`);
+      assert.deepEqual([cluster.problems, wrong.slice(0, 5), wrong.length], [[], [], 0]);
+      assert.ok(checked > 2000 * size, `${checked} checked`);
+      const evicted = machines.map((m) => m.server!.keys.stats.evicted);
+      assert.ok(
+        evicted.every((n) => n > 100 * size),
+        `evicted: ${evicted}`,
+      );
+      assert.ok(most < 1.5 * limit, `${most} bytes`);
 
-        const copies = await cluster.copies(written.keys());
-        const client = cluster.client();
-        let left = 0;
-        for (const [key, { value, ms }] of written) {
-          const states = new Set(copies.get(key)!.map((c) => (c.live ? c.state : 'gone')));
-          assert.equal(states.size, 1, `${key} is not the same everywhere`);
-          const got = await client.call(machines[0].address, ['GET', key], 10_000);
-          assert.ok(got.kind === 'ok');
-          if (got.reply === null) assert.ok(ms < stopped - FRESH_MS, `${key} was written last`);
-          else {
-            assert.ok(got.reply === value, `${key} shows another value`);
-            left++;
-          }
+      const copies = await cluster.copies(written.keys());
+      const client = cluster.client();
+      let left = 0;
+      for (const [key, { value, ms }] of written) {
+        const states = new Set(copies.get(key)!.map((c) => (c.live ? c.state : 'gone')));
+        assert.equal(states.size, 1, `${key} is not the same everywhere`);
+        const got = await client.call(machines[0].address, ['GET', key], 10_000);
+        assert.ok(got.kind === 'ok');
+        if (got.reply === null) assert.ok(ms < stopped - FRESH_MS, `${key} was written last`);
+        else {
+          assert.ok(got.reply === value, `${key} shows another value`);
+          left++;
         }
-        // what could not be deleted during the cut is on disk, and goes a partition at a time
-        assert.ok(left > 500 && left < KEYS * (cut ? 0.75 : 0.5), `${left} are left`);
-      });
-    },
-  );
+      }
+      // what could not be deleted during the cut is on disk, and goes a partition at a time
+      assert.ok(left > 500 * size && left < keys * (cut ? 0.75 : 0.5), `${left} are left`);
+    });
+  });
 }

@@ -1,7 +1,7 @@
 /** Linking sites destroys nothing: a first meeting that could is refused, and says why. */
 import assert from 'node:assert/strict';
 import type { SimCluster } from '../cluster.ts';
-import { cases, scaledTest, test } from '../effort.ts';
+import { cases, scaledTest, seeds, test } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 
 const library = (n: number) => `#!lua name=lib\nredis.register_function('f', function() return ${n} end)`;
@@ -167,4 +167,11 @@ test('a server that has run without any cluster directive leaves its flushes beh
     await s.ready();
     await s.expectEverywhere('x', 'GET', 'precious');
   });
+});
+
+scaledTest('three new sites that start at one moment are linked, whom each of them consents to first', async () => {
+  for (const seed of seeds(10, 50)) {
+    const s = new SiteScene({ seed, sizes: [1, 1, 1] });
+    await s.play(() => s.startAll());
+  }
 });
