@@ -36,6 +36,8 @@ export const breaks = {
   takesStale: false,
   /** Each node drops expired rows by its own clock, without an event. */
   dropsByOwnClock: false,
+  /** Each node goes by its own wall clock. */
+  trustsOwnClock: false,
   /** A copy that has lost an entry is joined although its context is equal. */
   joinsLosses: false,
   /** After its own stall a coordinator counts acknowledgements as missing that it has not read yet. */

@@ -61,6 +61,7 @@ export class Reactions {
       () => leases.sweep(),
       (now) => singleCoordinator.sweep(now),
       (now) => deadLinks.sweep(now),
+      (now) => cluster.clockVote.sweep(now),
       (now) => this.checkOwnState(now),
     );
   }
@@ -109,6 +110,7 @@ export class Reactions {
       repair.loseTenure();
       for (const peer of peers.byId.values()) this.remind(peer);
     }
+    if (what === 'layout') this.cluster.clockVote.onVoter();
     if (ring.layout === null) {
       status.forgetReadiness();
       this.waitForLinks();
@@ -126,6 +128,7 @@ export class Reactions {
     repair.onPeerChange(peer);
     if (peer.isHealthy) {
       deadLinks.onPeerBack(peer);
+      this.cluster.clockVote.onVoter();
       throttle.beginSlowly();
       this.welcomeBack(peer);
     } else {
@@ -181,7 +184,11 @@ export class Reactions {
       peers.epoch++;
     }
     if (status.isAlone) store.keys.isSoleMember = status.isSole;
-    if (startupGate.tryOpen(now)) {
+    if (!startupGate.hasWaited(now)) return;
+    // it knows the time as well as it is going to
+    if (!store.isStamping) store.beginStamping().catch(() => {});
+    else {
+      startupGate.open();
       laggingPeers.sweep();
       events.routesChanged.emit();
     }

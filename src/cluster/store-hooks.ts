@@ -17,12 +17,12 @@ export function hookIntoStore(store: Store, cluster: Cluster): void {
 }
 
 /** Which keys this node may remove by itself. They hold only once the cluster knows of its other sites. */
-export function removalRulesOf({ keys }: Store, cluster: Cluster): RemovalRules {
+export function removalRulesOf(store: Store, cluster: Cluster): RemovalRules {
   const { locks, status, peers, replicator, options } = cluster;
   return {
-    mayRemove: (slot) => locks.isFree(slot) && status.mayRemove(keys.partitionOf(slot)),
+    mayRemove: (slot) => store.isStamping && locks.isFree(slot) && status.mayRemove(store.keys.partitionOf(slot)),
     settleMs: () => (status.isAlone && !cluster.otherSites.mayExist ? 0 : options.expireSettle()),
-    heardUpTo: (slot) => cluster.otherSites.expiresUpTo(keys.partitionOf(slot)),
+    heardUpTo: (slot) => cluster.otherSites.expiresUpTo(store.keys.partitionOf(slot)),
     whenReplicated: () => {
       cluster.flushWrites();
       peers.flush();

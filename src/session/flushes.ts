@@ -128,7 +128,7 @@ export class Flushes {
     // of this node's own clock, and not of stamps that it hears of here
     const margin = waitsMs === 0 ? 0 : waitsMs * COUNTS_PER_MS + clock.msAhead();
     // what is written from now on comes later, even if the floor has to wait for rows and is ahead of the time
-    for (const floor of floors) clock.observe(floor ?? 0);
+    for (const floor of floors) clock.pass(floor ?? 0);
     return this.inTurn(() => this.raiseFloors(floors, by, margin));
   }
 

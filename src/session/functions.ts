@@ -133,10 +133,16 @@ export class Functions {
         taken.add(name.toLowerCase());
       }
     this.askedBy = this.cluster === null ? by : `${by}, at node ${this.cluster.self.slice(0, 8)}`;
-    for (const name of leaves) this.put(name, { stamp: this.nextStamp(), source: null }, null);
-    for (const library of list) this.put(library.name, { stamp: this.nextStamp(), source: library.source }, library);
+    for (const name of leaves) this.put(name, { stamp: this.stampAfter(name), source: null }, null);
+    for (const library of list)
+      this.put(library.name, { stamp: this.stampAfter(library.name), source: library.source }, library);
     await this.save();
     await this.broadcastLibraries();
+  }
+
+  /** A change wins over what it replaces, even if a clock that was far ahead has stamped that. */
+  private stampAfter(name: string): number {
+    return Math.max(this.nextStamp(), (this.entries.get(name)?.stamp ?? 0) + 1);
   }
 
   private put(name: string, entry: Entry, library: Library | null): void {

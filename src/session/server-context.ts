@@ -95,6 +95,8 @@ export interface Server {
   readonly sites: Sites | null;
   /** Why what this node shows may not be all that its cluster has; null if nothing says so. */
   readonly whyIncomplete: string | null;
+  /** What is wrong with its clock, or with that of a peer; null for nothing. */
+  readonly clockTrouble: string | null;
   /** Stops the server cleanly; resolves when everything is on disk. */
   shutdown(): Promise<void>;
 }

@@ -71,6 +71,8 @@ const REST_MS = 4000;
 /** How long nodes may still be apart after a fault has ended, in ms. */
 const MENDING_MS = 5000;
 const MOVE_LIMIT_MS = 30_000;
+/** An hour, a day and a year. */
+const CLOCK_LEAPS_MS = [1, 24, 365 * 24].map((hours) => hours * 3_600_000);
 const MAX_EXTRA_NODES = 2;
 /** Longest time for which a stuttering node stands still, and runs, in ms. */
 const STUTTER_MS = 400;
@@ -273,6 +275,13 @@ export class Nemesis {
         return this.restart(cluster, victim);
       }
       case 'clock': {
+        if (cluster.clustered && random.next() < 0.3) {
+          // only its peers can tell that it is wrong, so it is right again before anything else happens
+          cluster.skew(victim, this.pick([-1, 1]) * this.pick(CLOCK_LEAPS_MS));
+          await time.sleep(ms);
+          cluster.skew(victim, 0);
+          return;
+        }
         const off = random.next() < 0.2 ? this.between(-90_000, 90_000) : this.between(-2000, 2000);
         this.clockErrorMs = Math.max(this.clockErrorMs, Math.abs(off));
         cluster.skew(victim, off);

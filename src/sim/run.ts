@@ -1,6 +1,7 @@
 /**
  * Runs one seed: a cluster starts, clients work, faults happen, everything heals, and the checkers look at the result.
  */
+import { CLOCK_TOLERANCE_MS } from '../base/limits.ts';
 import { checkBounded, type Gauges } from './checkers/bounded.ts';
 import { checkConvergence, checkSameContextSameState } from './checkers/convergence.ts';
 import type { Op } from './checkers/history.ts';
@@ -101,6 +102,7 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
   const verdicts: Verdict[] = [];
   const alive = verdict('no process fails');
   const same = verdict('same context, same state');
+  const times = verdict('agreed times are right');
   let convergedAfterMs = -1;
 
   const work = async () => {
@@ -117,6 +119,7 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
       const one = checkSameContextSameState(cluster.residentCopies(workload.keys()));
       same.judged += one.judged;
       watch?.sampleQueues();
+      judgeTimes(times, cluster, nemesis.clockErrorMs);
       for (const p of one.problems) if (!same.problems.includes(p)) same.problems.push(p);
     });
     if (options.faults.length > 0) await nemesis.run(troubleMs + options.seconds * 1000);
@@ -216,7 +219,7 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
       reads.problems.push(...one.problems);
     }
     verdicts.push(reads);
-    verdicts.push(same);
+    verdicts.push(same, times);
     for (const m of cluster.machines) if (m.server !== null) options.cluster?.atEnd?.(m);
     for (const m of cluster.machines) if (m.server !== null) await cluster.stop(m);
   };
@@ -250,6 +253,16 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     },
     history,
   };
+}
+
+/** No agreed time is further off than clocks that a majority may have had. */
+function judgeTimes(times: Verdict, { machines, time }: Ground, clockErrorMs: number): void {
+  for (const { name, server } of machines) {
+    if (server === null || server.store.time.followsWall) continue;
+    times.judged++;
+    const offMs = server.clock.now() - time.now();
+    if (Math.abs(offMs) > clockErrorMs + CLOCK_TOLERANCE_MS) times.problems.push(`${name} is off by ${offMs} ms`);
+  }
 }
 
 function judgeFinal(

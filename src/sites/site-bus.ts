@@ -67,6 +67,7 @@ export class SiteBus {
     const messages = (this.messages = new MessageHandlers(log));
     const rpc = (this.rpc = new Rpc(PATIENT, clock));
     rpc.isMember = () => true;
+    cluster.clockVote.answerOn(rpc);
     const stateTransfer = (this.stateTransfer = new StateTransfer({ store, clock, log, uncommitted }, PATIENCE_MS));
     const fetcher = (this.fetcher = new KeyFetcher({
       store,

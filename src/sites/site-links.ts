@@ -212,6 +212,7 @@ export class SiteLinks {
     // the floors come before any key that they void
     this.tellChanges(node);
     this.linked.emit(node);
+    this.deps.cluster.clockVote.onVoter();
   }
 
   private onLinkDown(node: RemoteNode): void {

@@ -10,7 +10,7 @@ import { ReplyError } from '../base/errors.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import type { Link } from '../cluster/bus/link.ts';
 import type { Peer } from '../cluster/bus/peers.ts';
-import type { OtherSites, RecordFeed } from '../cluster/events/other-sites.ts';
+import type { OtherSites, RecordFeed, Voter } from '../cluster/events/other-sites.ts';
 import { REAP_AGE_MS } from '../cluster/repair/tombstone-gc.ts';
 import type { TlsOptions } from '../ports/transport.ts';
 import type { Tombstone } from '../store/tombstones.ts';
@@ -106,6 +106,15 @@ export class Sites implements OtherSites {
   }
 
   // ------------------------------------------------------------------ what the cluster asks
+
+  get nodes(): number {
+    return this.sites.size === 0 ? 0 : this.list.others.reduce((sum, { members }) => sum + members.length, 0);
+  }
+
+  voters(): Voter[] {
+    const { links } = this;
+    return links?.linkedNodes().map(({ peer }) => ({ peer, rpc: links.bus.rpc })) ?? [];
+  }
 
   get mayExist(): boolean {
     return this.links !== null || this.sites.size > 0;

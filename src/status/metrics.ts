@@ -36,6 +36,14 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
     'Keys whose rows are damaged, and not replaced yet.',
     () => store.damage.unreplacedRows().length,
   );
+  gauge('clock_trouble', '1 while a clock is wrong: its own, or that of a peer.', () =>
+    server.clockTrouble === null ? 0 : 1,
+  );
+  gauge(
+    'clock_error_seconds',
+    'How far its wall clock is ahead of the time that it goes by.',
+    () => store.time.wallErrorMs / 1000,
+  );
   counter('keys_healed', 'Damaged rows that were replaced by a good copy.', () => store.damage.healedRows);
   counter('journal_fsyncs', 'Forced writes of the journal.', () => store.journal.syncs);
   counter('folded_rows', 'Rows that the fold has written.', () => store.fold.rows);

@@ -1,6 +1,7 @@
 /** What falls due is gone soon after: from memory, from disk and from the counts, however far off its deadline was. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { CLOCK_DOUBT_MS } from '../base/limits.ts';
 import { hashField } from '../crdt/collections/hash.ts';
 import { HASH } from '../crdt/core/kinds.ts';
 import { Argv } from '../resp/argv.ts';
@@ -151,19 +152,21 @@ test('removal keeps up with clients that set thousands of deadlines in each tick
   }
 });
 
-test('a clock that is set delays nothing', async () => {
+test('a clock that is set delays nothing, unless it leaps ahead by more than a minute', async () => {
   const node = await Node.open();
   const { time } = node;
   for (let i = 0; i < 100; i++) node.set(`key:${i}`, 100_000);
   await time.advance(1000);
-  for (const skew of [-DAY_MS, -5000, 50_000, 0]) {
+  for (const skew of [50_000, 0, -5000, -DAY_MS]) {
     time.skewMs = skew;
     node.set('another', 5000);
     await time.advance(5000 + SOON_MS);
     assert.equal(node.db.keys, 100, `${skew}`);
   }
   time.skewMs = DAY_MS;
-  await time.advance(SOON_MS);
+  await time.advance(CLOCK_DOUBT_MS - SOON_MS);
+  assert.equal(node.db.keys, 100);
+  await time.advance(2 * SOON_MS + 1000);
   await node.holds(0);
 });
 

@@ -155,7 +155,7 @@ export class Expiry {
     if (due <= now) {
       const settleMs = keys.removalRules.settleMs();
       const slot = isPacked ? packed.slot(x) : x.slot;
-      const until = Math.min(now, keys.removalRules.heardUpTo(slot)) - settleMs;
+      const until = Math.min(now, keys.removableUpTo(slot)) - settleMs;
       if (due <= until && (breaks.dropsByOwnClock || keys.mayRemove(slot))) {
         const db = keys.databases[isPacked ? packed.db(x) : x.db];
         if (isPacked && keys.writer.expireRecord(db, x)) return 1;
@@ -231,7 +231,7 @@ export class Expiry {
           const db = keys.databases[index];
           const slot = slotOfPosition(pos);
           const shard = keys.shard(db, slot);
-          if (deadline > keys.removalRules.heardUpTo(slot)) continue;
+          if (deadline > keys.removableUpTo(slot)) continue;
           if (shard.pendingReplay === null && !shard.has(key) && keys.mayRemove(slot))
             places.push({ db, key, slot, leaves: keys.isSoleMember ? NO_LEAVES : undefined });
         }

@@ -16,11 +16,13 @@ import {
   FOLD_START_BYTES,
   JOURNAL_LIMIT_BYTES,
   JOURNAL_UNWRITTEN_BYTES,
+  MAX_CLOCK_DRIFT_MS,
   SCRUB_FIRST_BYTES,
 } from '../base/limits.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { ACTOR_BYTES, actorHex, actorNumber } from '../causality/actors.ts';
 import { COUNTS_PER_MS, HybridClock, hlcOfMs } from '../causality/clock.ts';
+import { NodeTime } from '../causality/node-time.ts';
 import { TokenMint } from '../causality/token.ts';
 import type { Clock, Random, Timer, Timers } from '../ports/clock.ts';
 import type { Engine, SyncPolicy } from '../ports/engine.ts';
@@ -75,7 +77,11 @@ export class Store {
   readonly expiry: Expiry;
   readonly scanner: Scanner;
   readonly engine: Engine;
+  /** The clock of everything on this node. */
+  readonly time: NodeTime;
   readonly hlc: HybridClock;
+  /** Set by `beginStamping`. */
+  isStamping = false;
   readonly identity: Identity;
   tokens: TokenMint;
   /** The keys of other sites' tokens (`TokenMint`). */
@@ -91,11 +97,13 @@ export class Store {
   private readonly timers: Timer[] = [];
   private clockLease: number;
   private isRenewingLease = false;
+  private stampingBegun: Promise<void> | null = null;
   private closed = false;
 
   private constructor(options: StoreOptions, identity: Identity, lease: number, meta: RowsMeta, empty: boolean) {
-    const { engine, clock, timers, log } = options;
-    this.options = options;
+    const { engine, timers, log } = options;
+    const clock = (this.time = new NodeTime(options.clock, options.sole ?? true));
+    this.options = { ...options, clock };
     this.engine = engine;
     this.identity = identity;
     this.tokens = new TokenMint(identity.tokenCluster, identity.tokenKey, this.foreignTokenKeys);
@@ -105,6 +113,7 @@ export class Store {
     this.keys = new WritableKeyspace({
       actor: actorOf(identity.actor),
       clock: this.hlc,
+      time: clock,
       journal: this.journal,
       databases: options.databases,
       partitions: options.partitions,
@@ -112,13 +121,14 @@ export class Store {
       complete: empty,
     });
     this.keys.isSoleMember = options.sole ?? true;
-    this.keys.chainStart = breaks.hidesGaps ? 0 : this.hlc.current();
+    this.keys.chainStart = breaks.hidesGaps ? 0 : Math.max(lease, hlcOfMs(clock.now()));
     this.keys.scope.now = clock.now();
     this.keys.timingWheel.start(this.keys.scope.now);
     this.keys.databases.forEach((db, i) => {
       db.keys = meta.keys[i] ?? 0;
       db.expires = meta.expires[i] ?? 0;
       db.floor = meta.floors[i] ?? 0;
+      this.hlc.pass(db.floor);
     });
     this.keys.databasesByNumber = this.keys.databases.map((_, i) => this.keys.databases[meta.names[i] ?? i]);
     const { keys, journal, hlc } = this;
@@ -168,7 +178,7 @@ export class Store {
     store.replay.lastActor = actorOf(lastActor);
     if (!options.isSalvage && (await engine.size()).data <= SCRUB_FIRST_BYTES) await store.scrub.runPass(false);
     await store.readJournal(meta);
-    await store.renewLease();
+    if (options.sole !== false) await store.beginStamping();
     return store;
   }
 
@@ -231,7 +241,7 @@ export class Store {
     this.timers.push(
       timers.every(UPKEEP_MS, () => {
         // a stamp from another node may move the clock past its lease at any time
-        void this.renewLease().catch(() => {});
+        if (this.isStamping) this.renewLease().catch(() => {});
         this.keys.scope.now = clock.now();
         this.keys.scope.seconds = Math.floor(this.keys.scope.now / 1000);
         this.keyCache.evict();
@@ -264,6 +274,49 @@ export class Store {
     const [aside] = this.engine.setAside?.filter((name) => !name.startsWith('hints')) ?? [];
     const cut = aside === undefined ? null : `the start could not read all of a file, and has kept it as ${aside}`;
     return this.damage.trouble ?? this.journalGap ?? cut;
+  }
+
+  /**
+   * Takes the node's time into its stamps, which never go back. So a node with peers does this when it has asked them:
+   * a clock that was a year ahead at a start would otherwise win every race for a year.
+   */
+  beginStamping(): Promise<void> {
+    const begin = async () => {
+      if (this.stampsAheadMs > 0) await this.rewindStamps();
+      const stamp = this.hlc.next();
+      if (!breaks.hidesGaps) this.keys.chainStart = stamp;
+      await this.renewLease();
+      if (this.identity.since > stamp) await this.changeIdentity({ since: stamp });
+    };
+    this.stampingBegun ??= begin().finally(() => {
+      this.isStamping = true;
+    });
+    return this.stampingBegun;
+  }
+
+  /** The lowest stamp that fits the time and is not void. */
+  private get rightStamp(): number {
+    return this.keys.databases.reduce((stamp, db) => Math.max(stamp, db.floor), hlcOfMs(this.time.now()));
+  }
+
+  /** How far a clock that was wrong has taken the stamps beyond the agreed time; 0 if other nodes still follow them. */
+  get stampsAheadMs(): number {
+    if (this.time.followsWall || this.hlc.msAhead() <= MAX_CLOCK_DRIFT_MS) return 0;
+    const ms = (this.hlc.current() - this.rightStamp) / COUNTS_PER_MS;
+    return ms > MAX_CLOCK_DRIFT_MS ? ms : 0;
+  }
+
+  /** Stamps by the time again, under a new actor. Only at a start: a write under way could not be taken back. */
+  private async rewindStamps(): Promise<void> {
+    const actor = this.options.random.bytes(ACTOR_BYTES).toString('hex');
+    this.options.log.warn(
+      { seconds: Math.round(this.stampsAheadMs / 1000) },
+      'the stamps of this node were ahead of the time: it goes on under a new actor',
+    );
+    await this.changeIdentity({ actor });
+    this.keys.actor = actorOf(actor);
+    this.hlc.rewind(this.rightStamp);
+    this.clockLease = 0;
   }
 
   private async renewLease(): Promise<void> {

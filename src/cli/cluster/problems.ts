@@ -1,5 +1,5 @@
 /** Finds what is wrong with a cluster. Each problem is a sentence, with advice on what to do about it. */
-import { CLOCK_SECONDS } from '../../cluster/health/clock-skew.ts';
+import { describeOff, isOff } from '../../causality/node-time.ts';
 import { DAMAGE_ADVICE, DOUBT_ADVICE } from '../../status/health.ts';
 import type { ClusterStatus, NodeStatus, Problem } from './status-model.ts';
 
@@ -19,6 +19,8 @@ const ADVICE: Record<Exclude<NodeStatus['reason'], ''>, { what: string; advice: 
     advice: 'make a plan without the lost node: gramme plan --remove ID',
   },
 };
+
+const CLOCK_ADVICE = 'set the clock, and keep it right with NTP';
 
 export function problemsOf({ nodes }: ClusterStatus): Problem[] {
   const members = nodes.filter((n) => n.member);
@@ -54,16 +56,10 @@ function findClockSkew(up: readonly NodeStatus[]): Problem[] {
   const offsets = up.map((n) => n.clockOffset).sort((a, b) => a - b);
   const usual = offsets[offsets.length >> 1] ?? 0;
   return up.flatMap((n) => {
-    const off = Math.round(n.clockOffset - usual);
-    if (Math.abs(off) < CLOCK_SECONDS) return [];
-    const word = off > 0 ? 'ahead' : 'behind';
-    return [
-      about(
-        n,
-        `has a clock that is ${Math.abs(off)} s ${word}: keys expire at the wrong time there`,
-        'set the clock, and keep it right with NTP',
-      ),
-    ];
+    const offMs = (n.clockOffset - usual) * 1000;
+    if (isOff(offMs))
+      return [about(n, `has a clock that is ${describeOff(offMs)}: keys expire at the wrong time there`, CLOCK_ADVICE)];
+    return n.clockTrouble ? [about(n, `says: ${n.clockTrouble}`, CLOCK_ADVICE)] : [];
   });
 }
 

@@ -39,8 +39,10 @@ export interface NodeStatus {
   sees: Record<string, string>;
   /** Why it has no link with another; of itself, where another server runs with its id. */
   troubles: Record<string, string>;
-  /** Seconds by which its clock is ahead of this machine's. */
+  /** Seconds by which its time is ahead of this machine's clock. */
   clockOffset: number;
+  /** What it finds wrong with its clock or a peer's, or ''. */
+  clockTrouble: string;
   /** Why it takes no writes, or ''. */
   disk: string;
   /** What is damaged on its disk, or ''. */

@@ -94,6 +94,7 @@ function nodeStatus(about: Fields, answers: Answers | null, reason: Reason | '')
     sees,
     troubles,
     clockOffset: answers?.clockOffset ?? 0,
+    clockTrouble: info['clock_trouble'] ?? '',
     disk: info['disk_trouble'] ?? '',
     damage: /^(ok|running)$/.test(info['integrity_check'] ?? 'ok') ? '' : info['integrity_check'],
     doubt: info['cluster_trouble'] ?? '',

@@ -1,5 +1,7 @@
 /** What a cluster asks about other sites, and tells them. `sites` answers; without it there are none. */
 import type { Tombstone } from '../../store/tombstones.ts';
+import type { Peer } from '../bus/peers.ts';
+import type { Rpc } from '../bus/rpc.ts';
 
 /** What a write waits for before it stands (`cluster/quorum/ticket`). */
 export interface Ticket {
@@ -11,7 +13,16 @@ export interface RecordFeed {
   add(slot: number, buf: Buffer, start: number, end: number, ticket: Ticket | null): void;
 }
 
+/** A node that can be asked for its time (`cluster/health/clock-vote`). */
+export interface Voter {
+  readonly peer: Peer;
+  readonly rpc: Rpc;
+}
+
 export interface OtherSites {
+  /** The number of their members, and those that can be asked now. */
+  readonly nodes: number;
+  voters(): Voter[];
   /** What is stored here may be in another site too, now or later. */
   readonly mayExist: boolean;
   /** Changes when a site is linked or forgotten. */
@@ -35,6 +46,8 @@ export interface OtherSites {
 }
 
 export const NO_OTHER_SITES: OtherSites = {
+  nodes: 0,
+  voters: () => [],
   mayExist: false,
   listHash: 0,
   areApart: false,

@@ -1,10 +1,12 @@
 /** Makes the objects of this folder. */
-import type { Clock, Timers } from '../../ports/clock.ts';
+import type { NodeTime } from '../../causality/node-time.ts';
+import type { Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
+import type { OtherSites } from '../events/other-sites.ts';
 import type { Ring } from '../membership/ring-state.ts';
-import { ClockSkew } from './clock-skew.ts';
+import { ClockVote } from './clock-vote.ts';
 import { DeadLinks } from './dead-links.ts';
 import { StartupGate } from './startup-gate.ts';
 
@@ -12,17 +14,19 @@ interface Deps {
   ring: Ring;
   peers: Peers;
   rpc: Rpc;
-  clock: Clock;
+  time: NodeTime;
+  otherSites: () => OtherSites;
   timers: Timers;
   log: Log;
   /** Other nodes step aside now, or commands need not wait any longer. */
   onDeadLinksChange: () => void;
 }
 
-export function buildHealth({ ring, peers, rpc, clock, timers, log, onDeadLinksChange }: Deps) {
+export function buildHealth({ ring, peers, rpc, time, otherSites, timers, log, onDeadLinksChange }: Deps) {
+  const startupGate = new StartupGate(ring, peers);
   return {
-    startupGate: new StartupGate(ring, peers),
-    clockSkew: new ClockSkew({ peers, rpc, clock, timers, log }),
-    deadLinks: new DeadLinks({ peers, ring, rpc, clock, timers, log, onChange: onDeadLinksChange }),
+    startupGate,
+    clockVote: new ClockVote({ time, ring, peers, rpc, startupGate, otherSites }),
+    deadLinks: new DeadLinks({ peers, ring, rpc, clock: time, timers, log, onChange: onDeadLinksChange }),
   };
 }

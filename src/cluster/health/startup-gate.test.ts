@@ -18,17 +18,17 @@ function start(share: number): { startupGate: StartupGate; byId: Map<string, Par
 test('a node serves when all are healthy, or gone, or have been waited for', () => {
   for (const peer of [{ isHealthy: true }, { isGone: true }]) {
     const { startupGate, byId } = start(1);
-    assert.ok(!startupGate.tryOpen(100));
+    assert.ok(!startupGate.hasWaited(100));
     byId.set('b', peer);
-    assert.ok(startupGate.tryOpen(120));
+    assert.ok(startupGate.hasWaited(120));
   }
   const { startupGate } = start(1);
-  assert.ok(!startupGate.tryOpen(1400));
-  assert.ok(startupGate.tryOpen(1600));
+  assert.ok(!startupGate.hasWaited(1400));
+  assert.ok(startupGate.hasWaited(1600));
 });
 
 test('one that stands still again and again waits for longer: it has not listened meanwhile', () => {
   const { startupGate } = start(0.2);
-  assert.ok(!startupGate.tryOpen(5000));
-  assert.ok(startupGate.tryOpen(8000));
+  assert.ok(!startupGate.hasWaited(5000));
+  assert.ok(startupGate.hasWaited(8000));
 });

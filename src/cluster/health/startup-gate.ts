@@ -40,8 +40,8 @@ export class StartupGate {
     work.finally(() => this.unfinishedWork--);
   }
 
-  /** Checks whether it may serve; returns true when it has just stopped waiting. */
-  tryOpen(now: number): boolean {
+  /** Is it closed, and may open? */
+  hasWaited(now: number): boolean {
     if (!this.isClosed) return false;
     const { layout } = this.ring;
     const listened = this.peers.listeningTime(now);
@@ -54,9 +54,11 @@ export class StartupGate {
       const peer = this.peers.byId.get(x.id);
       return peer === undefined || !(peer.isHealthy || peer.isGone);
     });
-    if ((missing || this.unfinishedWork > 0) && listened - this.since < START_MS) return false;
+    return (!missing && this.unfinishedWork === 0) || listened - this.since >= START_MS;
+  }
+
+  open(): void {
     this.isClosed = false;
     this.resolveOpened();
-    return true;
   }
 }

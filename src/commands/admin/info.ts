@@ -205,6 +205,8 @@ function persistenceSection(c: CommandContext): Fields {
     ['ready', notReady === null ? 1 : 0],
     ['not_ready', notReady ?? ''],
     ['cluster_trouble', server.whyIncomplete ?? ''],
+    ['clock_trouble', server.clockTrouble ?? ''],
+    ['clock_error_ms', Math.round(server.store.time.wallErrorMs)],
     ['current_cow_peak', 0],
     ['current_cow_size', 0],
     ['current_cow_size_age', 0],

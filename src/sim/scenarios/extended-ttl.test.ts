@@ -5,6 +5,7 @@ import { checkConvergence } from '../checkers/convergence.ts';
 import type { Machine } from '../cluster.ts';
 import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
+import { planted } from '../world/planted.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const LONG = 'x'.repeat(5000);
@@ -164,7 +165,7 @@ longTest('a write removes an expired key before its node has noticed the cut', a
     Array.from({ length: 8 }, (_, i) => ({ x: new Session(kind, i), use })),
   );
   const keys = all.map(({ x }) => x);
-  await play(s, keys, async () => {
+  const story = async () => {
     const [a, b, c] = s.cluster.machines;
     // the start of a cluster counts as time apart
     await s.until('calm', () => s.cluster.machines.every((m) => !m.server!.store.keys.mayMissWrites), 90_000);
@@ -186,7 +187,8 @@ longTest('a write removes an expired key before its node has noticed the cut', a
     await Promise.all(writes);
     await heal(s);
     for (const { x, use } of all) assert.deepEqual([x.key, await say(s, c, words(use[1], x.key))], [x.key, use[2]]);
-  });
+  };
+  await planted('trustsOwnClock', () => play(s, keys, story));
 });
 
 test('a few fields are kept alive while very many expire', async () => {

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict';
 import { msOfHlc } from '../../causality/clock.ts';
 import { type Machine, SimCluster } from '../cluster.ts';
 import { scaledTest, seeds } from '../effort.ts';
+import { planted } from '../world/planted.ts';
 
 const STILL_MS = 1000;
 
@@ -26,7 +27,7 @@ for (const seed of seeds(2, 30))
   scaledTest(`a run that is interrupted is not newer than what is written meanwhile (seed ${seed})`, async () => {
     const cluster = new SimCluster({ seed, nodes: 3, partitions: 1 });
     const { time, network } = cluster;
-    await cluster.play(async () => {
+    const story = async () => {
       network.faults = { ...network.faults, delay: { kind: 'exponential', min: 0.1, mean: 1 } };
       const [first, ...others] = cluster.homes('k');
       const client = cluster.client();
@@ -48,5 +49,6 @@ for (const seed of seeds(2, 30))
       await time.sleep(10_000);
       const { keys } = first.server!;
       assert.ok(msOfHlc(keys.clock.next()) >= Math.floor(first.time!.now()), 'stamps follow the wall clock again');
-    });
+    };
+    await planted('trustsOwnClock', () => cluster.play(story));
   });

@@ -4,7 +4,7 @@
  * it is a seed; elsewhere a scene.
  */
 import assert from 'node:assert/strict';
-import { type Break, breaks } from '../../base/planted-bugs.ts';
+import type { Break } from '../../base/planted-bugs.ts';
 import { SILENT_MS } from '../../cluster/bus/failure-detector.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import type { Op } from '../checkers/history.ts';
@@ -15,6 +15,7 @@ import { type RunOptions, runSeed } from '../run.ts';
 import { Scene } from '../scene.ts';
 import type { WorkloadOptions } from '../workload.ts';
 import { SLOW_DISK } from '../world/disk.ts';
+import { planted } from '../world/planted.ts';
 
 /** Everybody at the same few keys, by way of any node. */
 const CROWD = {
@@ -26,15 +27,6 @@ const CROWD = {
   direct: 0,
   bursts: 0.5,
 };
-
-async function planted<T>(name: Break, work: () => Promise<T>): Promise<T> {
-  breaks[name] = true;
-  try {
-    return await work();
-  } finally {
-    breaks[name] = false;
-  }
-}
 
 /** With the rule no checker complains of this history; without it each of `checkers` does. */
 async function finds(name: Break, checkers: readonly string[], history: () => Promise<Verdict[]>): Promise<void> {
@@ -81,6 +73,9 @@ function scene(
   };
 }
 
+/** The same with nodes that go by their own clocks, so that a wrong one has an effect. */
+const sceneOfClocks: typeof scene = (options, key, play) => () => planted('trustsOwnClock', scene(options, key, play));
+
 // ---------------------------------------------------------------------- from seeds
 // they take a minute together, and only what changes the checkers or the simulator can break them
 
@@ -105,7 +100,7 @@ test('a coordinator without tenure', () =>
   finds(
     'assumesTenure',
     ['nothing undead'],
-    scene({ nodes: 3, partitions: 1 }, 'r0', async (s, [first, second, third]) => {
+    sceneOfClocks({ nodes: 3, partitions: 1 }, 'r0', async (s, [first, second, third]) => {
       s.cluster.kill(first);
       await s.until('the first is missed', () => !s.trusts(second, first) && !s.trusts(third, first));
       // longer than what the clock's lease has in hand
@@ -298,7 +293,7 @@ test('reaping while somebody holds hints: a frame that was given up on comes aft
   finds(
     'reapsDespiteHints',
     ['nothing undead'],
-    scene({ nodes: 3, partitions: 1 }, 'r0', async (s, [first, second, third]) => {
+    sceneOfClocks({ nodes: 3, partitions: 1 }, 'r0', async (s, [first, second, third]) => {
       for (const other of [second, third]) s.cut(first, other);
       await s.until('the second takes over', () => !s.trusts(second, first));
       // sessions across the cut are gone, so that there are new ones as soon as it is healed
@@ -316,7 +311,7 @@ test('reaping while somebody holds hints: a frame that was given up on comes aft
   ));
 
 const underWay = (clogMs: number) =>
-  scene({ nodes: 3, partitions: 1 }, 'r0', async (s, [first, second, third]) => {
+  sceneOfClocks({ nodes: 3, partitions: 1 }, 'r0', async (s, [first, second, third]) => {
     await s.ask(first, 'set', ['SET', 'r0', 'old']);
     await s.sleep(500);
     s.cluster.network.clog(second.host, third.host);
@@ -339,20 +334,24 @@ test('reaping while another node holds a copy', () =>
   finds(
     'reapsDespiteCopies',
     ['nothing undead'],
-    scene({ nodes: 4, partitions: 1, appendfsync: 'always' }, 'r0', async (s, [first, second, third, other]) => {
-      s.cluster.kill(third);
-      await s.until('the third is missed', () => !s.trusts(first, third));
-      await s.ask(first, 'set', ['SET', 'r0', 'old']);
-      await s.until('the other stands in', () => s.has(other, 'r0'));
-      // it can't give its copy to all owners as long as it does not reach one
-      s.cut(other, second);
-      void s.cluster.start(third);
-      await s.until('the third is back', () => s.trusts(first, third) && s.trusts(other, third));
-      await s.until('hints are delivered', () => s.cluster.machines.every((m) => s.parts(m).hints.count === 0));
-      await s.ask(first, 'del', ['DEL', 'r0']);
-      s.cluster.skew(first, AHEAD_MS);
-      await s.sleep(ROUNDS_MS);
-    }),
+    sceneOfClocks(
+      { nodes: 4, partitions: 1, appendfsync: 'always' },
+      'r0',
+      async (s, [first, second, third, other]) => {
+        s.cluster.kill(third);
+        await s.until('the third is missed', () => !s.trusts(first, third));
+        await s.ask(first, 'set', ['SET', 'r0', 'old']);
+        await s.until('the other stands in', () => s.has(other, 'r0'));
+        // it can't give its copy to all owners as long as it does not reach one
+        s.cut(other, second);
+        void s.cluster.start(third);
+        await s.until('the third is back', () => s.trusts(first, third) && s.trusts(other, third));
+        await s.until('hints are delivered', () => s.cluster.machines.every((m) => s.parts(m).hints.count === 0));
+        await s.ask(first, 'del', ['DEL', 'r0']);
+        s.cluster.skew(first, AHEAD_MS);
+        await s.sleep(ROUNDS_MS);
+      },
+    ),
   ));
 
 // ---------------------------------------------------------------------- causality
@@ -488,7 +487,7 @@ test('rows that each node drops by its own clock', () =>
   finds(
     'dropsByOwnClock',
     ['nothing undead'],
-    scene({ nodes: 3 }, 'e0', async (s, [first, second, third]) => {
+    sceneOfClocks({ nodes: 3 }, 'e0', async (s, [first, second, third]) => {
       await s.ask(first, 'set', ['SET', 'e0', 'old']);
       await s.sleep(200);
       s.cut(first, third);

@@ -164,7 +164,6 @@ export class Replay {
     if (record === null) throw new TruncatedError();
     if (record.kind === 'flush') {
       const db = this.database(record.db);
-      this.hlc.observe(record.floor);
       if (db.floor < record.floor) {
         this.assignToPartitions();
         await this.catchUpAll();

@@ -11,6 +11,7 @@ import { textOf } from '../../base/bytes.ts';
 import { WRONG_TYPE } from '../../base/errors.ts';
 import { UNNOTICED_MS } from '../../base/limits.ts';
 import type { HybridClock } from '../../causality/clock.ts';
+import type { NodeTime } from '../../causality/node-time.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { isSiblingLive } from '../../crdt/strings/register.ts';
 import { SLOTS, slotOf } from '../../ring/slots.ts';
@@ -42,6 +43,7 @@ const SENT_TEXT = 2;
 export interface KeyspaceOptions {
   actor: number;
   clock: HybridClock;
+  time: NodeTime;
   journal: Journal;
   databases: number;
   partitions: number;
@@ -101,6 +103,7 @@ export class Keyspace {
   readonly stats = new KeyStats();
 
   readonly clock: HybridClock;
+  private readonly time: NodeTime;
   readonly journal: Journal;
   private readonly shift: number;
   readonly partitions: number;
@@ -108,6 +111,7 @@ export class Keyspace {
   constructor(options: KeyspaceOptions) {
     this.actor = options.actor;
     this.clock = options.clock;
+    this.time = options.time;
     this.journal = options.journal;
     this.maxSiblings = options.maxSiblings;
     this.partitions = options.partitions;
@@ -370,7 +374,13 @@ export class Keyspace {
    * Called when a read finds an expired key. A single node removes it at once; in a cluster the coordinator does that.
    */
   private removeOnSight(db: Database, o: StoredKey): void {
-    if (this.isSoleMember && this.mayRemove(o.slot)) this.listener.onExpiredKeyFound?.(db, o);
+    if (this.isSoleMember && this.mayRemove(o.slot) && o.deadline <= this.removableUpTo(o.slot))
+      this.listener.onExpiredKeyFound?.(db, o);
+  }
+
+  /** Keys of this slot with a later deadline than this stay hidden for now. */
+  removableUpTo(slot: number): number {
+    return Math.min(this.time.certainUpTo(), this.removalRules.heardUpTo(slot));
   }
 
   /** May this node remove expired and cold keys of this slot by itself now? */

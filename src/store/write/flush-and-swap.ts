@@ -53,7 +53,6 @@ export class WholeDatabases {
   flushBelow(db: Database, floor: number, until = 0): void {
     const { keys } = this;
     assert(this.partialAbove(db, floor).length === 0, 'what outlives a flush is in memory, since all rows go');
-    keys.clock.observe(floor);
     recordFlush(keys.journal.w, db.index, floor);
     const isVoid = (e: EntryRef) => e.actor === keys.actor && e.hlc <= until;
     for (const o of this.applyFlush(db, floor)) {
@@ -76,6 +75,7 @@ export class WholeDatabases {
   applyFlush(db: Database, floor: number): StoredKey[] {
     const { keys } = this;
     db.floor = floor;
+    keys.clock.pass(floor);
     const kept: StoredKey[] = [];
     const { packed } = keys;
     // all remaining rows are below the floor, so an empty, complete shard is correct

@@ -1,0 +1,157 @@
+/**
+ * Agrees on the time with other nodes (`causality/node-time`), in the manner of TigerBeetle, without its refusal to work.
+ *
+ * The voters are this node and its neighbours (`cluster/bus/watch-list`). With fewer than three members, nodes of other
+ * sites vote too. The time follows the median of their wall clocks while most voters are near it; otherwise it goes on
+ * by the monotonic clock. A node that starts has no time of its own yet, so it takes that of a peer that has one.
+ */
+import { CLOCK_TOLERANCE_MS } from '../../base/limits.ts';
+import { breaks } from '../../base/planted-bugs.ts';
+import { describeOff, isOff, type NodeTime, nearestIn, type Vote, voteOf } from '../../causality/node-time.ts';
+import type { Peers } from '../bus/peers.ts';
+import { ASK_TIME, CallError, type Rpc } from '../bus/rpc.ts';
+import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
+import type { OtherSites, Voter } from '../events/other-sites.ts';
+import type { Ring } from '../membership/ring-state.ts';
+import type { StartupGate } from './startup-gate.ts';
+
+/** The interval of rounds in ms: while all is well, and while this node doubts its clock. */
+const CALM_MS = 5000;
+const DOUBT_MS = 250;
+/** With so many members a cluster outvotes one wrong clock by itself. */
+const ENOUGH_MEMBERS = 3;
+
+interface Answer {
+  voter: Voter;
+  wall: Vote;
+  time: Vote;
+  isConfirmed: boolean;
+}
+
+/**
+ * The median of the votes, if more than half of all voters are near it; otherwise null. Of two in the middle it is the
+ * offset between them that is nearest to the present one.
+ */
+export function agreedOffset(offset: number, own: Vote, others: readonly Vote[], voters: number): number | null {
+  const mine = nearestIn(own, offset);
+  // a round trip blurs a vote, and this node's own clock is believed wherever that fits
+  const votes = [mine, ...others.map((vote) => nearestIn(vote, mine))].sort((a, b) => a - b);
+  const median = nearestIn({ least: votes[(votes.length - 1) >> 1], most: votes[votes.length >> 1] }, offset);
+  return votes.filter((vote) => !isOff(vote - median)).length > voters / 2 ? median : null;
+}
+
+export interface ClockVoteDeps {
+  time: NodeTime;
+  ring: Ring;
+  peers: Peers;
+  rpc: Rpc;
+  startupGate: StartupGate;
+  otherSites: () => OtherSites;
+}
+
+export class ClockVote {
+  /** Which voter goes by another time, for operators; null for none. */
+  trouble: string | null = null;
+  private readonly deps: ClockVoteDeps;
+  /** When the last round began, in monotonic ms; and how many are under way. */
+  private askedAt = Number.NEGATIVE_INFINITY;
+  private rounds = 0;
+  private wasAlone = false;
+
+  constructor(deps: ClockVoteDeps) {
+    this.deps = deps;
+    this.answerOn(deps.rpc);
+  }
+
+  answerOn(rpc: Rpc): void {
+    const { time } = this.deps;
+    rpc.on(ASK_TIME, (_, __, w) => {
+      w.f64(time.now());
+      w.f64(time.wallNow());
+      w.u8(time.isConfirmed ? 1 : 0);
+    });
+  }
+
+  /** Another voter can be asked. A node that starts does so before it serves. */
+  onVoter(): void {
+    const { time, startupGate } = this.deps;
+    if (!time.isConfirmed) startupGate.waitFor(this.round());
+  }
+
+  sweep(now: number): void {
+    const { time, ring } = this.deps;
+    if (ring.layout === null) return;
+    const isAlone = this.voters === 1;
+    if (isAlone) {
+      time.followWall();
+      this.trouble = null;
+    } else if (this.wasAlone) time.agree(time.offset);
+    this.wasAlone = isAlone;
+    if (isAlone || this.rounds > 0 || now - this.askedAt < DOUBT_MS) return;
+    if (now - this.askedAt >= CALM_MS || !time.isConfirmed || isOff(time.wallErrorMs)) void this.round();
+  }
+
+  /** How many votes there can be, also of nodes that are away. */
+  private get voters(): number {
+    const { ring, peers, otherSites } = this.deps;
+    if (breaks.trustsOwnClock) return 1;
+    const near = ring.members.length + (ring.isMember(peers.self) ? 0 : 1);
+    return Math.min(SMALL_CLUSTER_NODES, near + (near < ENOUGH_MEMBERS ? otherSites().nodes : 0));
+  }
+
+  private reachableVoters(): Voter[] {
+    const { ring, peers, rpc, otherSites } = this.deps;
+    const healthy = ring.members.flatMap((id) => (id !== peers.self && peers.isHealthy(id) ? [peers.get(id)] : []));
+    const isNeighbour = ({ peer }: Voter) => Number(peers.watchList.neighbours.has(peer));
+    const near = healthy.map((peer) => ({ peer, rpc })).sort((a, b) => isNeighbour(b) - isNeighbour(a));
+    const far = ring.members.length < ENOUGH_MEMBERS ? otherSites().voters() : [];
+    return [...near, ...far].slice(0, this.voters - 1);
+  }
+
+  private async round(): Promise<void> {
+    const { time } = this.deps;
+    const asked = this.reachableVoters();
+    if (asked.length === 0) {
+      this.trouble = null;
+      return;
+    }
+    this.askedAt = time.monotonic();
+    this.rounds++;
+    const results = await Promise.allSettled(asked.map((voter) => this.ask(voter)));
+    this.rounds--;
+    const answers = results.flatMap((x) => (x.status === 'fulfilled' && x.value !== null ? [x.value] : []));
+    // a site of 0.4.0 does not know the question
+    const mute = results.filter((x) => x.status === 'rejected' && x.reason instanceof CallError && x.reason.isUnknown);
+    const voters = this.voters - mute.length;
+    if (voters <= 1) time.followWall();
+    else this.count(answers, voters);
+  }
+
+  private count(answers: readonly Answer[], voters: number): void {
+    const { time } = this.deps;
+    const walls = answers.map(({ wall }) => wall);
+    const agreed = agreedOffset(time.offset, time.ownVote(), walls, voters);
+    const witness = time.isConfirmed ? undefined : answers.find(({ isConfirmed }) => isConfirmed);
+    if (agreed !== null) time.agree(agreed);
+    else if (witness !== undefined) time.agree(nearestIn(witness.time, time.offset));
+    const errorOf = (answer: Answer) => nearestIn(answer.time, time.offset) - time.offset;
+    const other = answers.find((answer) => isOff(errorOf(answer)));
+    this.trouble =
+      other === undefined
+        ? null
+        : `node ${other.voter.peer.link?.address} goes by a time that is ${describeOff(errorOf(other))}: keys expire at different times`;
+  }
+
+  /** Null if the answer took too long to tell anything. */
+  private async ask(voter: Voter): Promise<Answer | null> {
+    const { time } = this.deps;
+    const before = time.monotonic();
+    const r = await voter.rpc.call(voter.peer, ASK_TIME, () => {}, CLOCK_TOLERANCE_MS);
+    const after = time.monotonic();
+    if (after - before >= CLOCK_TOLERANCE_MS) return null;
+    const theirs = voteOf(r.f64(), before, after);
+    // the time of 0.4.0 is its wall clock
+    if (r.done) return { voter, time: theirs, wall: theirs, isConfirmed: false };
+    return { voter, time: theirs, wall: voteOf(r.f64(), before, after), isConfirmed: r.u8() === 1 };
+  }
+}
