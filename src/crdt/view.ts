@@ -77,6 +77,6 @@ export function earliestDeadline(state: KeyState): number {
     if (kind === REGISTER || kind === DEADLINE)
       earliest = earlierDeadline(earliest, kind === REGISTER ? siblingDeadline(state, e) : e.num);
   }
-  const { deadlines } = state;
+  const deadlines = type === HASH ? state.deadlines : null;
   return deadlines === null ? earliest : earlierDeadline(earliest, firstDue(deadlines));
 }

@@ -101,8 +101,8 @@ export type RestoredValue = { value: string } | CollectionValue;
 
 /** The payload of `DUMP`, in parts. */
 export function dumpValue(o: StoredKey, mostIntegers: number, now: number): Work<Buffer[]> {
-  const { deadlines } = o.state ?? { deadlines: null };
-  if (o.type === HASH && deadlines !== null) {
+  const deadlines = o.fieldDeadlines;
+  if (deadlines !== null) {
     const shown = itemsShown(o.state!, HASH, now) ?? o.state!.itemsOf(HASH)!;
     return framePayloadInSlices((w) => writeTimedHash(w, shown, deadlines, hasOutgrown(o)), TIMED_RDB_VERSION);
   }

@@ -38,7 +38,7 @@ function visibleContent(store: Store, o: StoredKey, parts: (string | number)[]):
   }
   const { now } = store.keys.scope;
   itemsShown(o.state!, o.type, now)?.walk(0, 1, ({ field, data }) => parts.push(field, data));
-  o.state!.deadlines?.walk(0, 1, ({ field, num }) => num > now && parts.push(field, num));
+  o.fieldDeadlines?.walk(0, 1, ({ field, num }) => num > now && parts.push(field, num));
   return text(parts);
 }
 

@@ -316,7 +316,7 @@ export function salvageKey(o: StoredKey, db: number): SalvagedKey | null {
     const isLarge = items.size > BATCH_ITEMS || state.bytes > BATCH_BYTES;
     // the items before a stream's entries describe the stream itself
     const first = o.type === STREAM ? firstRank(items) : 0;
-    return { ...key, type: o.type, isLarge, batches: () => batchesOf(items, first, key.deadline, state.deadlines) };
+    return { ...key, type: o.type, isLarge, batches: () => batchesOf(items, first, key.deadline, o.fieldDeadlines) };
   }
   const { counter, siblings } = siblingsOf(o);
   return siblings.length === 0 ? null : { ...key, type: STRING, counter, siblings };

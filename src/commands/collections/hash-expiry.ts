@@ -106,7 +106,7 @@ function ttlHandler(seconds: boolean, absolute: boolean): Handler {
     const first = readFieldsClause(argv, 2);
     const state = o?.state ?? null;
     const items = state === null ? null : itemsShown(state, HASH, c.now);
-    const deadlines = state?.deadlines ?? null;
+    const deadlines = o?.fieldDeadlines ?? null;
     out.array(argv.argc - first);
     for (let i = first; i < argv.argc; i++) {
       const field = fieldNamedBy(HASH, argv, i);

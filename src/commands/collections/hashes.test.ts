@@ -1,8 +1,10 @@
 /** What hashes come to when two sides of a cut have written to them (docs/CONSISTENCY.md has this table). */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { slotOf } from '../../ring/slots.ts';
 import { race, Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
+import { rowDeadline } from '../../store/disk/rows.ts';
 
 test('a field that both have written shows the later value, until it is written next', async () => {
   await race({
@@ -213,4 +215,34 @@ test('hidden fields count for nothing, however many there are, until they are re
   assert.equal(side.run('EXISTS k'), 0);
   assert.equal(side.run('HSET k g 1'), 1);
   assert.deepEqual(side.run('HGETALL k'), ['g', '1']);
+});
+
+const BEATEN = { before: ['HSET k f old'], one: [EXPIRE(100)] };
+
+test('a string that has beaten a hash with deadlines of fields has a TTL of its own', async () => {
+  await race({
+    ...BEATEN,
+    other: ['SET k v'],
+    after: { 'TTL k': -1, 'PERSIST k': 0, 'EXPIRE k 60 NX': 1, 'PTTL k': 60_000, 'GET k': 'v' },
+  });
+  await race({ ...BEATEN, other: ['SET k v EX 500'], after: { 'TTL k': 500, 'PERSIST k': 1, 'PTTL k': -1 } });
+});
+
+test("a set that has beaten a hash does not get the deadlines of the hash's fields", async () => {
+  const other = ['DEL k', 'SADD k 1'];
+  await race({ ...BEATEN, other, after: { 'OBJECT ENCODING k': 'intset', 'TTL k': -1, 'SMEMBERS k': ['1'] } });
+
+  const time = new VirtualTime();
+  const [a, b] = [await Side.open(1, time), await Side.open(2, time)];
+  for (const line of [...BEATEN.before, ...BEATEN.one]) a.run(line);
+  await time.advance(5);
+  b.run('SADD k f');
+  b.join('k', a.state('k'));
+  const { keys } = b.store;
+  const o = keys.objectOf(keys.databases[0], 'k', slotOf('k'))!;
+  assert.deepEqual([o.dueAfter(0), rowDeadline(o)], [0, 0], 'nothing would remove them when they fall due');
+  b.run('COPY k copy');
+  assert.equal(b.state('copy').deadlines, null);
+  b.run('SADD k g');
+  assert.ok(b.state('k').isOneCollection, 'the next write removes all of the hash');
 });

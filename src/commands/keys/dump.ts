@@ -28,7 +28,7 @@ function dump(c: CommandContext): void {
   const write = () => dumpValue(o, c.server.config.num('set-max-intset-entries'), c.now);
   const items = o.type === STRING ? null : o.state!.itemsOf(o.type)!;
   if (o.type === ZSET) ranksOf(c, 1, items!);
-  if (items === null || !isLong(c, items.size) || o.state!.deadlines !== null) {
+  if (items === null || !isLong(c, items.size) || o.fieldDeadlines !== null) {
     c.out.bulkBytes(Buffer.concat(atOnce(write())));
     return;
   }

@@ -227,7 +227,7 @@ function isPristine(db: Database): boolean {
 export function encodingOf(o: StoredKey): string {
   if (o.type !== STRING) {
     if (hasOutgrown(o)) return COLLECTIONS[o.type].encodings[1];
-    return o.state?.deadlines ? 'listpackex' : COLLECTIONS[o.type].encodings[0];
+    return o.fieldDeadlines ? 'listpackex' : COLLECTIONS[o.type].encodings[0];
   }
   if (o.bytes !== null || o.flags & RAW) return 'raw';
   if (!(o.flags & TEXT) && o.size() <= 20 && parseInt64(o.text()) !== null) return 'int';

@@ -13,7 +13,8 @@ import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { byTime } from '../../crdt/collections/field-expiry-index.ts';
 import { Entry } from '../../crdt/core/entry.ts';
-import { INCREMENT, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import type { Items } from '../../crdt/core/items.ts';
+import { HASH, INCREMENT, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { runField } from '../../crdt/state/counter.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { siblingDeadline } from '../../crdt/strings/register.ts';
@@ -163,6 +164,11 @@ export class StoredKey {
     return hasRun && typeof this.value === 'string' && !Number.isNaN(parseSafeInteger(this.value));
   }
 
+  /** The deadlines of the fields of the hash that shows. The state may also have those of a hash that has lost. */
+  get fieldDeadlines(): Items | null {
+    return this.type === HASH ? (this.state?.deadlines ?? null) : null;
+  }
+
   /** When the next part of it falls due after a time: the key, a sibling, or a field of a hash. 0 for never. */
   dueAfter(time: number): number {
     let due = this.deadline > time ? this.deadline : 0;
@@ -172,9 +178,9 @@ export class StoredKey {
       if (at > time && (due === 0 || at < due)) due = at;
     };
     for (let e = state.get(REGISTER); e !== null; e = e.next) note(siblingDeadline(state, e));
-    const { deadlines } = state;
-    if (deadlines === null) return due;
-    const order = byTime(deadlines);
+    const { fieldDeadlines } = this;
+    if (fieldDeadlines === null) return due;
+    const order = byTime(fieldDeadlines);
     const next = order.at(time === 0 ? 0 : order.countBelow(time, true));
     if (next !== null) note(next.num);
     return due;

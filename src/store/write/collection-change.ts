@@ -633,6 +633,7 @@ export class CollectionChange implements KeyPlace {
         removes.push(refOf(e));
     for (const other of COLLECTION_TYPES)
       if (other !== type) for (const e of state.itemsOf(other)?.all() ?? []) removes.push(refOf(e));
+    if (type !== HASH) for (const e of state.deadlines?.all() ?? []) removes.push(refOf(e));
     if (this.size === 0 || (head !== null && large === this.wasLarge)) return false;
     adds.push(makeHead(type, headDeadline(state, type), large));
     for (let e = head; e !== null; e = e.next) removes.push(refOf(e));

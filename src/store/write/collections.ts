@@ -92,7 +92,7 @@ export function lookUp(
 
 /** A live key's own deadline, 0 for none. A hash may disappear earlier, with its last field. */
 export function deadlineOf(o: StoredKey): number {
-  return o.state?.deadlines ? headDeadline(o.state, o.type) : o.deadline;
+  return o.fieldDeadlines === null ? o.deadline : headDeadline(o.state!, HASH);
 }
 
 /**
@@ -122,8 +122,8 @@ export function setCollectionDeadline(keys: WritableKeyspace, db: Database, o: S
  */
 export function expireFields(keys: WritableKeyspace, db: Database, o: StoredKey, until: number): void {
   const { state } = o;
-  const deadlines = state?.deadlines ?? null;
-  if (o.type !== HASH || deadlines === null || firstDue(deadlines) > until) return;
+  const deadlines = o.fieldDeadlines;
+  if (deadlines === null || firstDue(deadlines) > until) return;
   const items = state!.itemsOf(HASH)!;
   const removes: EntryRef[] = [];
   const timed: EntryRef[] = [];
@@ -267,7 +267,7 @@ export function copyCollection(
   const head = makeHead(type, deadline, hasOutgrown(source));
   target.flags &= ~RAW;
   const seen = Context.of(keys.actor, to - 1, to);
-  const { deadlines } = state;
+  const deadlines = source.fieldDeadlines;
   const bulk = copying.toBulk(seen);
   const timed = deadlines === null ? null : new SlicedCopy(deadlines, keys.actor, null).toBulk(seen);
   keys.writer.overwrite(db, target, [head], to, bulk);
