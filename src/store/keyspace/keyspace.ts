@@ -343,7 +343,12 @@ export class Keyspace {
     const { packed } = this;
     if (!packed.isCollection(address) || !this.isLiveRecord(address) || !packed.turnToActor(address, this.actor))
       return false;
-    return this.isSoleMember || packed.to(address) > this.chainStart;
+    return this.canFollow(this.actor, packed.to(address));
+  }
+
+  /** May this node's next event follow that one? Not across a restart: a crash may have lost one in between. */
+  canFollow(actor: number, stamp: number): boolean {
+    return actor === this.actor && (this.isSoleMember || stamp > this.chainStart);
   }
 
   /** May another node have written something until this time that has not arrived? A cut is not noticed at once. */

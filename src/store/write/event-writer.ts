@@ -42,7 +42,7 @@ export class EventWriter {
   /** The stamp before `to` in this node's chain for the key: the event's `from`. */
   chainFrom(previous: number, to: number): number {
     const { keys } = this;
-    return previous > 0 && (keys.isSoleMember || previous > keys.chainStart) ? previous : to - 1;
+    return previous > 0 && keys.canFollow(keys.actor, previous) ? previous : to - 1;
   }
 
   /** Notes the base of a record that does not contain it. */
@@ -159,8 +159,8 @@ export class EventWriter {
     if (
       o.state === null &&
       o.olderContext === null &&
-      o.actor === me &&
-      (keys.isSoleMember || ((o.flags & COUNTER) === 0 && o.to > keys.chainStart))
+      keys.canFollow(o.actor, o.to) &&
+      (keys.isSoleMember || (o.flags & COUNTER) === 0)
     ) {
       const displaced = content ?? keys.strings.displacedBy(o);
       const to = keys.clock.next();

@@ -91,7 +91,7 @@ export class PackedCounters {
       // the key shows the result of its latest step, and this one would not be that
       if (hlc > keys.clock.current()) return false;
       if (run >= 0 || !entries.isOf(i, keys.actor)) continue;
-      if ((keys.isSoleMember || hlc > keys.chainStart) && entries.recordOf(i) < 0) run = i;
+      if (keys.canFollow(keys.actor, hlc) && entries.recordOf(i) < 0) run = i;
     }
     this.run = run;
     if (run < 0) return true;

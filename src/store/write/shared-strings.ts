@@ -42,7 +42,8 @@ export class SharedStrings {
 
   /** Can this node write a value of this length to the record? If so, `set` must follow before any other write. */
   canSet(address: RecordAddress, valueBytes: number): boolean {
-    return this.canContinue(address, this.keys.actor, valueBytes) && this.interval.to > this.keys.chainStart;
+    const { keys } = this;
+    return this.canContinue(address, keys.actor, valueBytes) && keys.canFollow(keys.actor, this.interval.to);
   }
 
   /** Writes the value buf[start, end) by an event with the stamp `to`. */

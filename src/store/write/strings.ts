@@ -83,8 +83,7 @@ export class StringWriter {
       from = packed.to(address);
       const flags = packed.flags(address);
       if (flags & HAS_CONTEXT) return this.setShared(db, address, deadline, buf, valueStart, valueEnd);
-      if (flags & COLLECTION || packed.actor(address) !== me || !(keys.isSoleMember || from > keys.chainStart))
-        return false;
+      if (flags & COLLECTION || !keys.canFollow(packed.actor(address), from)) return false;
       // in a cluster the event must say what it has seen of the run
       if (flags & COUNTER && !keys.isSoleMember) return false;
       if (undoLog.isRecording) displaced = packed.entries(address);
@@ -189,7 +188,7 @@ export class StringWriter {
       const at = packed.valueStart(address);
       result += parseInteger(packed.bytes(address), at, at + packed.valueBytes(address));
       if (!Number.isSafeInteger(result)) return Number.NaN;
-      const isChained = packed.actor(address) === me && (keys.isSoleMember || from > keys.chainStart);
+      const isChained = keys.canFollow(packed.actor(address), from);
       if (!isChained || (flags & COUNTER) === 0) {
         // on a single node nobody else can have added to it, so it can be written like a new value
         if (isChained && keys.isSoleMember && this.rewriteBytes(db, address, packed.deadline(address), String(result)))
@@ -299,7 +298,7 @@ export class StringWriter {
         o.state = null;
         o.bytes = null;
       }
-      if (o.to === 0 || (o.actor === me && (keys.isSoleMember || o.to > keys.chainStart))) {
+      if (o.to === 0 || keys.canFollow(o.actor, o.to)) {
         const fresh = o.to === 0;
         const from = fresh ? to - 1 : o.to;
         if (fresh) {
@@ -390,7 +389,7 @@ export class StringWriter {
     o.flags &= ~(RAW | TEXT);
     const me = keys.actor;
     if (o.state === null && o.olderContext === null) {
-      const chained = o.actor === me && (keys.isSoleMember || o.to > keys.chainStart);
+      const chained = keys.canFollow(o.actor, o.to);
       if (o.flags & COUNTER && chained) {
         if (keys.outbox !== null) keys.outbox.add(slot, -1, null, keys.journal);
         recordStep(keys.journal.w, db.index, key, me, to, o.to, o.from + 1, result);
@@ -462,9 +461,7 @@ export class StringWriter {
   }
 
   canContinueRun(s: KeyState, run: Entry): boolean {
-    const { keys } = this;
-    if (run.actor !== keys.actor || (!keys.isSoleMember && run.hlc <= keys.chainStart)) return false;
-    return s.get(RECORD + run.field.slice(1)) === null;
+    return this.keys.canFollow(run.actor, run.hlc) && s.get(RECORD + run.field.slice(1)) === null;
   }
 
   /**
