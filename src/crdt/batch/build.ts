@@ -6,7 +6,8 @@ import { ByteReader } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { LEAF_BYTES } from '../btree/leaf.ts';
-import { type BulkItems, DOT_BYTES, ItemOffsets } from '../core/bulk-items.ts';
+import { type BulkItems, ItemOffsets } from '../core/bulk-items.ts';
+import { DOT_BYTES } from '../core/entry.ts';
 import { bulkOf, type CopiedLeaf, copiedLeafOf } from './copy.ts';
 import { type MemberCursor, type MemberSource, type MemberWriter, resumeCursors } from './set-algebra.ts';
 

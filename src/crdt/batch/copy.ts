@@ -11,16 +11,8 @@ import { addHash, spread52 } from '../../base/hash.ts';
 import { ACTOR_BYTES } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { Leaf, lengthBytes } from '../btree/leaf.ts';
-import {
-  BulkItems,
-  crcOfParts,
-  DOT_BYTES,
-  dotOf,
-  ItemOffsets,
-  type LoadedLeaves,
-  writePlain,
-} from '../core/bulk-items.ts';
-import { ENTRY_CODEC, encodePayload, encodeShown, HLC_BYTES } from '../core/entry.ts';
+import { BulkItems, crcOfParts, dotOf, ItemOffsets, type LoadedLeaves, writePlain } from '../core/bulk-items.ts';
+import { DOT_BYTES, ENTRY_CODEC, encodePayload, encodeShown, HLC_BYTES } from '../core/entry.ts';
 import { shownOf } from '../core/item-counter.ts';
 import type { Item, Items } from '../core/items.ts';
 

@@ -3,7 +3,16 @@
  * collection. They stay bytes all the way into the leaves (`crdt/btree/leaf`). With an object for each, a search for
  * its place and splits of leaves it would take ten times as long, and everybody would wait.
  */
-import { ByteReader, ByteWriter, compareBytes, copyBytes, putU53, u53At } from '../../base/bytes.ts';
+import {
+  ByteReader,
+  ByteWriter,
+  compareBytes,
+  copyBytes,
+  f64At,
+  putU53,
+  TruncatedError,
+  u53At,
+} from '../../base/bytes.ts';
 import { addHash, crcOf, spread52 } from '../../base/hash.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
 import { Texts } from '../../base/sorting.ts';
@@ -12,13 +21,13 @@ import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { type Leaf, LeafFiller, lengthBytes, putLength } from '../btree/leaf.ts';
 import type { Remainder } from './bulk-remove.ts';
 import {
+  DOT_BYTES,
   decodeEntry,
   decodePayload,
   type Entry,
   encodePayload,
   HAS_AUX,
   HAS_NUM,
-  HLC_BYTES,
   PLACED,
   PLAIN,
 } from './entry.ts';
@@ -26,7 +35,6 @@ import type { Addition, EntryRef } from './event.ts';
 import { isItem } from './kinds.ts';
 import { PLACE_BYTES, PLACED_ACTOR, stampAt } from './list-position.ts';
 
-export const DOT_BYTES = ACTOR_BYTES + HLC_BYTES;
 /** The kind of a list's elements. Their places may contain the dot. */
 const PLACED_KIND = 76;
 
@@ -37,28 +45,40 @@ export class ItemOffsets {
   fieldEnd = 0;
   dotAt = 0;
   payloadAt = 0;
-  /** The length of the payload's note, if it has one, and where its data begins. */
+  /** The payload's note, if it has one, and where its data begins. */
+  auxAt = 0;
   auxBytes = 0;
   dataAt = 0;
   end = 0;
 
-  read(r: ByteReader, dotBytes: number): void {
+  /** Reads what comes before the payload. A removal has nothing else. */
+  readName(r: ByteReader, dotBytes: number): void {
     this.start = r.pos;
-    const n = r.varint();
-    this.fieldAt = r.skip(n);
+    this.fieldAt = r.skip(r.varint());
     this.fieldEnd = r.pos;
     this.dotAt = r.skip(dotBytes);
+  }
+
+  read(r: ByteReader, dotBytes: number): void {
+    this.readName(r, dotBytes);
     this.payloadAt = r.pos;
     const flags = r.u8();
+    if (flags > (HAS_NUM | HAS_AUX)) throw new TruncatedError();
     if (flags & HAS_NUM) r.skip(8);
-    this.auxBytes = 0;
-    if (flags & HAS_AUX) {
-      this.auxBytes = r.varint();
-      r.skip(this.auxBytes);
-    }
-    const length = r.varint();
-    this.dataAt = r.skip(length);
+    this.auxBytes = flags & HAS_AUX ? r.varint() : 0;
+    this.auxAt = r.skip(this.auxBytes);
+    this.dataAt = r.skip(r.varint());
     this.end = r.pos;
+  }
+
+  /** The length of data and note. */
+  get contentBytes(): number {
+    return this.auxBytes + this.end - this.dataAt;
+  }
+
+  /** The payload's number. @param buf what was read */
+  numIn(buf: Buffer): number {
+    return buf[this.payloadAt] & HAS_NUM ? f64At(buf, this.payloadAt + 1) : 0;
   }
 }
 

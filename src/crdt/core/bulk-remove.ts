@@ -5,8 +5,8 @@
 import { ByteWriter } from '../../base/bytes.ts';
 import { addHash, crcOf, spread52 } from '../../base/hash.ts';
 import type { Work } from '../../base/time-slices.ts';
-import { type BulkRemovals, DOT_BYTES } from './bulk-items.ts';
-import { dataStart, ENTRY_CODEC, type Entry, encodeShown } from './entry.ts';
+import type { BulkRemovals } from './bulk-items.ts';
+import { DOT_BYTES, dataStart, ENTRY_CODEC, type Entry, encodeShown } from './entry.ts';
 import type { Items } from './items.ts';
 
 const scratch = new ByteWriter(8192);

@@ -48,17 +48,23 @@ export class Entry {
 export const HAS_NUM = 1;
 export const HAS_AUX = 2;
 export const HLC_BYTES = 7;
+export const DOT_BYTES = ACTOR_BYTES + HLC_BYTES;
 
-function payloadFlags(num: number, aux: string): number {
+function payloadFlags(num: number, hasAux: boolean): number {
   // -0 is a different number from 0, as scores show
-  return (num !== 0 || Object.is(num, -0) ? HAS_NUM : 0) | (aux !== '' ? HAS_AUX : 0);
+  return (num !== 0 || Object.is(num, -0) ? HAS_NUM : 0) | (hasAux ? HAS_AUX : 0);
+}
+
+/** Writes a payload's flags and number. The note follows, if it has one, and then the data; each behind its length. */
+export function beginPayload(w: ByteWriter, num: number, hasAux: boolean): void {
+  const flags = payloadFlags(num, hasAux);
+  w.u8(flags);
+  if (flags & HAS_NUM) w.f64(num);
 }
 
 export function encodePayload(w: ByteWriter, data: string, num: number, aux: string): void {
-  const flags = payloadFlags(num, aux);
-  w.u8(flags);
-  if (flags & HAS_NUM) w.f64(num);
-  if (flags & HAS_AUX) w.str(aux);
+  beginPayload(w, num, aux !== '');
+  if (aux !== '') w.str(aux);
   w.str(data);
 }
 
@@ -167,7 +173,8 @@ let lastLow = 0;
 let lastHigh = 0;
 let lastActor = 0;
 
-function actorAt(b: Buffer, at: number): number {
+/** The actor whose name is at `at`. */
+export function actorAt(b: Buffer, at: number): number {
   const low = b[at] | (b[at + 1] << 8) | (b[at + 2] << 16) | (b[at + 3] << 24);
   const high = b[at + 4] | (b[at + 5] << 8) | (b[at + 6] << 16) | (b[at + 7] << 24);
   if (low !== lastLow || high !== lastHigh || lastActor === 0) {
@@ -256,7 +263,12 @@ export function plainNumber(record: RecordView): number | null {
  */
 export function payloadBytes({ buffer: b, restAt }: RecordView, actor: number, hlc: number): number {
   if (b[restAt] !== PLAIN || actorAt(b, restAt + 1) !== actor || u53At(b, restAt + 1 + ACTOR_BYTES) !== hlc) return -1;
-  readPosition = restAt + 1 + ACTOR_BYTES + HLC_BYTES;
+  return contentOf(b, restAt + 1 + DOT_BYTES);
+}
+
+/** The length of data and note in the payload at `at`. */
+export function contentOf(b: Buffer, at: number): number {
+  readPosition = at;
   const flags = b[readPosition++];
   if (flags & HAS_NUM) readPosition += 8;
   let bytes = 0;
@@ -291,7 +303,7 @@ export const ENTRY_CODEC: Codec<Entry> = {
       for (let e: Entry | null = head; e !== null; e = e.next) encodeWrite(w, e);
     } else if (isPlaced(head)) {
       const { data, num, aux } = head;
-      const flags = payloadFlags(num, aux);
+      const flags = payloadFlags(num, aux !== '');
       w.u8(PLACED | flags);
       if (flags & HAS_NUM) w.f64(num);
       if (flags & HAS_AUX) w.str(aux);

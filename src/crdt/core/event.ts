@@ -1,13 +1,21 @@
 /**
  * The effect of one write on one key, and its encoding: in the journal, on the bus, and in what large collections
  * remember (`recent-events`).
+ *
+ * The bytes are: flags, actor, `to`, `from`, and then the parts that the flags name, in this order:
+ *
+ *     covers     a context; a count, and field and dot of each remembered removal
+ *     removals   a count, and field and dot of each
+ *     additions  a count, and field and payload of each
+ *
+ * Only this file knows that. Who must not make a `KeyEvent` writes by `beginEvent` and reads by an `EventCursor`.
  */
-import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { ByteReader, type ByteWriter, compareBytes, TruncatedError } from '../../base/bytes.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
-import { BulkItems, BulkReader, BulkRemovals, dotOf } from './bulk-items.ts';
-import { decodePayload, encodePayload } from './entry.ts';
+import { BulkItems, BulkReader, BulkRemovals, dotOf, ItemOffsets } from './bulk-items.ts';
+import { actorAt, DOT_BYTES, decodePayload, encodePayload } from './entry.ts';
 import { isItem } from './kinds.ts';
 
 /** Names one entry, to remove it. */
@@ -74,38 +82,144 @@ export function decodeRefs(r: ByteReader): EntryRef[] {
 }
 
 /** Flags in an event's first byte: which parts it has. */
-export const COVERS = 1;
-export const REMOVES = 2;
-export const ADDS = 4;
+const COVERS = 1;
+const REMOVES = 2;
+const ADDS = 4;
 
-/** Does an event cover anything? Its first byte tells. */
-export function hasCovers(flags: number): boolean {
-  return (flags & COVERS) !== 0;
+/** The encoding of an empty context. The event that creates a collection covers that. */
+export const NOTHING = Buffer.of(0);
+
+/** Writes an event that does nothing. Returns where it begins, which each of its parts must be told. */
+export function beginEvent(w: ByteWriter, actor: number, to: number, from: number): number {
+  const at = w.pos;
+  w.u8(0);
+  w.rawStr(actorName(actor));
+  w.u53(to);
+  w.u53(from);
+  return at;
 }
 
-/** Writes an event: flags, actor, `to`, the distance to `from`, then what it covers, removes and adds. */
+/** The event covers the context whose encoding is buf[start, end), and no remembered removals. */
+export function putCovers(w: ByteWriter, event: number, buf: Buffer, start: number, end: number): void {
+  w.buf[event] |= COVERS;
+  w.copy(buf, start, end);
+  w.varint(0);
+}
+
+/** The caller writes this many removals next. */
+export function beginRemovals(w: ByteWriter, event: number, count: number): void {
+  if (count === 0) return;
+  w.buf[event] |= REMOVES;
+  w.varint(count);
+}
+
+/** The caller writes this many additions next. */
+export function beginAdditions(w: ByteWriter, event: number, count: number): void {
+  if (count === 0) return;
+  w.buf[event] |= ADDS;
+  w.varint(count);
+}
+
 export function encodeEvent(w: ByteWriter, ev: KeyEvent): void {
-  const removes = ev.removes.length + (ev.removals?.count ?? 0);
-  w.u8((ev.covers ? COVERS : 0) | (removes > 0 ? REMOVES : 0) | (ev.adds.length || ev.bulk ? ADDS : 0));
-  w.rawStr(actorName(ev.actor));
-  w.u53(ev.to);
-  w.u53(ev.from);
+  const event = beginEvent(w, ev.actor, ev.to, ev.from);
   if (ev.covers) {
+    w.buf[event] |= COVERS;
     ev.covers.encode(w);
     encodeRefs(w, ev.coversGone);
   }
-  if (removes > 0) {
-    w.varint(removes);
-    for (const g of ev.removes) encodeRef(w, g);
-    ev.removals?.encode(w);
+  beginRemovals(w, event, ev.removes.length + (ev.removals?.count ?? 0));
+  for (const g of ev.removes) encodeRef(w, g);
+  ev.removals?.encode(w);
+  beginAdditions(w, event, ev.adds.length + (ev.bulk?.count ?? 0));
+  for (const a of ev.adds) {
+    w.str(a.field);
+    encodePayload(w, a.data, a.num, a.aux);
   }
-  if (ev.adds.length || ev.bulk) {
-    w.varint(ev.adds.length + (ev.bulk?.count ?? 0));
-    for (const a of ev.adds) {
-      w.str(a.field);
-      encodePayload(w, a.data, a.num, a.aux);
-    }
-    ev.bulk?.encode(w);
+  ev.bulk?.encode(w);
+}
+
+/**
+ * Reads an event where its bytes are, and makes no objects. The caller asks for the parts in their order. Throws
+ * TruncatedError, so all of an event must be read before the first change.
+ */
+export class EventCursor {
+  actor = 0;
+  to = 0;
+  from = 0;
+  private flags = 0;
+  /** Where the removal or addition that was read last is. */
+  private readonly offsets = new ItemOffsets();
+  private readonly r: ByteReader;
+
+  constructor(r = new ByteReader(NOTHING)) {
+    this.r = r;
+  }
+
+  /** Turns to the event buf[start, end), and reads its head. */
+  open(buf: Buffer, start: number, end: number): this {
+    const { r } = this;
+    r.reset(buf, start, end);
+    this.flags = r.u8();
+    this.actor = actorAt(buf, r.skip(ACTOR_BYTES));
+    this.to = r.u53();
+    this.from = r.u53();
+    if (this.from >= this.to) throw new TruncatedError();
+    return this;
+  }
+
+  get hasCovers(): boolean {
+    return (this.flags & COVERS) !== 0;
+  }
+
+  get hasRemovals(): boolean {
+    return (this.flags & REMOVES) !== 0;
+  }
+
+  get hasAdditions(): boolean {
+    return (this.flags & ADDS) !== 0;
+  }
+
+  get isDone(): boolean {
+    return this.r.done;
+  }
+
+  /** Does it cover more than one interval? Nothing is read. */
+  get coversSeveralIntervals(): boolean {
+    return this.hasCovers && this.r.buf[this.r.pos] > 1;
+  }
+
+  /** Reads what `putCovers` has written for buf[start, end). Returns false if the event has anything else there. */
+  coversExactly(buf: Buffer, start: number, end: number): boolean {
+    const { r } = this;
+    const stop = r.pos + end - start;
+    if (!this.hasCovers || stop >= r.end || compareBytes(buf, start, end, r.buf, r.pos, stop) !== 0) return false;
+    r.pos = stop;
+    return r.varint() === 0;
+  }
+
+  /** Reads the covered context, as an object. The remembered removals follow it. */
+  readCovers(): Context | null {
+    return this.hasCovers ? Context.decode(this.r) : null;
+  }
+
+  readRemovalCount(): number {
+    return this.hasRemovals ? this.r.varint() : 0;
+  }
+
+  /** The result is valid until the next one is read. */
+  readRemoval(): ItemOffsets {
+    this.offsets.readName(this.r, DOT_BYTES);
+    return this.offsets;
+  }
+
+  readAdditionCount(): number {
+    return this.hasAdditions ? this.r.varint() : 0;
+  }
+
+  /** The result is valid until the next one is read. */
+  readAddition(): ItemOffsets {
+    this.offsets.read(this.r, 0);
+    return this.offsets;
   }
 }
 
@@ -129,18 +243,15 @@ function readEvent(
   r: ByteReader,
   readItems: (r: ByteReader, count: number, event: KeyEvent) => BulkItems | null,
 ): KeyEvent {
-  const flags = r.u8();
-  const actor = actorNumber(r.rawStr(ACTOR_BYTES));
-  const to = r.u53();
-  const from = r.u53();
-  if (from >= to) throw new TruncatedError();
-  const covers = flags & COVERS ? Context.decode(r) : null;
+  const cursor = new EventCursor(r).open(r.buf, r.pos, r.end);
+  const { actor, from, to } = cursor;
+  const covers = cursor.readCovers();
   const coversGone = covers ? decodeRefs(r) : [];
   const removes: EntryRef[] = [];
   const adds: Addition[] = [];
   const event: KeyEvent = { actor, from, to, covers, coversGone, removes, adds };
   let hasRemoved = false;
-  for (let left = flags & REMOVES ? r.varint() : 0; left > 0; left--) {
+  for (let left = cursor.readRemovalCount(); left > 0; left--) {
     const removals = hasRemoved || !isItemAt(r) ? null : BulkRemovals.read(r, left);
     if (removals !== null) {
       event.removals = removals;
@@ -149,8 +260,7 @@ function readEvent(
     removes.push(decodeRef(r));
     hasRemoved ||= isItem(removes[removes.length - 1].field);
   }
-  if ((flags & ADDS) === 0) return event;
-  const n = r.varint();
+  const n = cursor.readAdditionCount();
   let hasItems = covers === null;
   for (let i = 0; i < n; i++) {
     // if a collection is created, its items come last

@@ -5,10 +5,9 @@
  * They are kept as bytes in two parts, older and newer ones; when the newer part is full it replaces the older one.
  * Contexts alone decide whether the events are enough. So a missing event can cause a transfer, but never lose a write.
  */
-import { ByteReader, ByteWriter, putU53 } from '../../base/bytes.ts';
-import { ACTOR_BYTES, actorNumber } from '../../causality/actors.ts';
-import { Context } from '../../causality/context.ts';
-import { decodeEvent, encodeEvent, hasCovers, type KeyEvent } from './event.ts';
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { Context } from '../../causality/context.ts';
+import { beginEvent, decodeEvent, EventCursor, encodeEvent, type KeyEvent } from './event.ts';
 
 /**
  * From this size on a collection is large. The events of smaller ones are not remembered, and they are sent as a whole.
@@ -85,19 +84,19 @@ export class RecentEvents {
 
   /** Leaves of erased events only what the context keeps: their dots, or if they are dropped the stamps before them. */
   erase(actor: number, stamps: Set<number>, drops: boolean): void {
+    const cursor = new EventCursor();
     for (const w of [this.newer, this.older]) {
       if (w === null) continue;
       const kept: Buffer[] = [];
       while (w.pos > 0 && stamps.size > 0) {
         const { buf, start, end } = eventBefore(w.buf, w.pos);
-        const r = new ByteReader(buf, start + 1, end);
-        const [by, to, from] = [actorNumber(r.rawStr(ACTOR_BYTES)), r.u53(), r.u53()];
+        const { actor: by, to, from } = cursor.open(buf, start, end);
         w.pos = start;
         if (by !== actor || !stamps.delete(to)) kept.push(Buffer.from(buf.subarray(start, end)));
         else if (!drops || (stamps.size === 0 && from < to - 1)) {
-          buf[start] = 0;
-          if (drops) putU53(buf, start + 1 + ACTOR_BYTES, to - 1);
-          kept.push(Buffer.from(buf.subarray(start, r.pos)));
+          const empty = new ByteWriter(end - start);
+          beginEvent(empty, actor, drops ? to - 1 : to, from);
+          kept.push(empty.toBuffer());
         }
       }
       for (const event of kept.reverse()) {
@@ -109,6 +108,7 @@ export class RecentEvents {
 
   /** The events that lead from one context to another or beyond it; null if that would need older ones. */
   between(seen: Context, all: Context): MissedEvents | null {
+    const cursor = new EventCursor();
     const reached = seen.clone();
     const found: EventBytes[] = [];
     let bytes = 0;
@@ -116,13 +116,11 @@ export class RecentEvents {
       for (let end = w?.pos ?? 0; end > 0 && !reached.covers(all); ) {
         const { buf, start, end: stop } = eventBefore(w!.buf, end);
         end = start;
-        const r = new ByteReader(buf, start, stop);
-        const isWhole = hasCovers(r.u8());
-        const actor = actorNumber(r.rawStr(ACTOR_BYTES));
-        const to = r.u53();
+        const { actor, to, from } = cursor.open(buf, start, stop);
         if (seen.has(actor, to)) continue;
-        reached.add(actor, r.u53(), to);
-        if (isWhole) reached.join(Context.decode(r));
+        reached.add(actor, from, to);
+        const covers = cursor.readCovers();
+        if (covers !== null) reached.join(covers);
         found.push({ buf, start, end: stop });
         bytes += stop - start;
       }

@@ -4,7 +4,7 @@
  * A record has its length (u32), a kind, and the kind's fields. Nearly all writes have one of the two compact kinds.
  * They mean the same events as the general kind, and a test compares them.
  */
-import { ByteReader, type ByteWriter, TruncatedError, u53At } from '../../base/bytes.ts';
+import { ByteReader, type ByteWriter, TruncatedError, textOf, u53At } from '../../base/bytes.ts';
 import { BYTE_DATABASES } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
@@ -78,7 +78,7 @@ export type JournalRecord =
   | { kind: 'flush'; db: number; floor: number }
   | { kind: 'swap'; a: number; b: number };
 
-export function beginRecord(w: ByteWriter, kind: number, db: number, isWide = db >= BYTE_DATABASES): number {
+function beginRecord(w: ByteWriter, kind: number, db: number, isWide = db >= BYTE_DATABASES): number {
   const at = w.pos;
   w.ensure(7);
   w.pos = at + 4;
@@ -86,6 +86,29 @@ export function beginRecord(w: ByteWriter, kind: number, db: number, isWide = db
   w.buf[w.pos++] = db;
   if (isWide) w.buf[w.pos++] = db >>> 8;
   return at;
+}
+
+/** Begins a record of the key buf[start, end). */
+export function beginKeyRecord(
+  w: ByteWriter,
+  kind: number,
+  db: number,
+  buf: Uint8Array,
+  start: number,
+  end: number,
+): number {
+  const at = beginRecord(w, kind, db);
+  w.varint(end - start);
+  w.copy(buf, start, end);
+  return at;
+}
+
+/** What follows the key in both compact kinds. */
+function putStamps(w: ByteWriter, actor: number, to: number, from: number, start: number): void {
+  w.rawStr(actorName(actor));
+  w.u53(to);
+  w.u53(from);
+  w.u53(start);
 }
 
 export function finishRecord(w: ByteWriter, at: number): void {
@@ -117,10 +140,7 @@ export function recordOverwrite(
 ): void {
   const at = beginRecord(w, OVERWRITE, db);
   w.str(key);
-  w.rawStr(actorName(actor));
-  w.u53(to);
-  w.u53(from);
-  w.u53(start);
+  putStamps(w, actor, to, from, start);
   w.varint(deadline);
   w.rawStr(value);
   finishRecord(w, at);
@@ -141,13 +161,8 @@ export function recordOverwriteBytes(
   valueStart: number,
   valueEnd: number,
 ): void {
-  const at = beginRecord(w, OVERWRITE, db);
-  w.varint(keyEnd - keyStart);
-  w.copy(buf, keyStart, keyEnd);
-  w.rawStr(actorName(actor));
-  w.u53(to);
-  w.u53(from);
-  w.u53(start);
+  const at = beginKeyRecord(w, OVERWRITE, db, buf, keyStart, keyEnd);
+  putStamps(w, actor, to, from, start);
   w.varint(deadline);
   w.copy(buf, valueStart, valueEnd);
   finishRecord(w, at);
@@ -166,13 +181,8 @@ export function recordStepBytes(
   runStart: number,
   sum: number,
 ): void {
-  const at = beginRecord(w, STEP, db);
-  w.varint(keyEnd - keyStart);
-  w.copy(buf, keyStart, keyEnd);
-  w.rawStr(actorName(actor));
-  w.u53(to);
-  w.u53(from);
-  w.u53(runStart);
+  const at = beginKeyRecord(w, STEP, db, buf, keyStart, keyEnd);
+  putStamps(w, actor, to, from, runStart);
   w.f64(sum);
   finishRecord(w, at);
 }
@@ -189,10 +199,7 @@ export function recordStep(
 ): void {
   const at = beginRecord(w, STEP, db);
   w.str(key);
-  w.rawStr(actorName(actor));
-  w.u53(to);
-  w.u53(from);
-  w.u53(runStart);
+  putStamps(w, actor, to, from, runStart);
   w.f64(sum);
   finishRecord(w, at);
 }
@@ -297,6 +304,7 @@ function readDatabase(r: ByteReader, kind: number): number {
 /** Reads the next record, or null at the end. */
 export function readRecord(r: ByteReader): JournalRecord | null {
   if (r.done) return null;
+  const at = r.pos;
   const length = r.u32();
   const end = r.pos + length;
   if (end > r.end) throw new TruncatedError();
@@ -307,24 +315,16 @@ export function readRecord(r: ByteReader): JournalRecord | null {
       const key = r.str();
       return { kind: 'event', db, key, event: decodeEvent(r) };
     }
-    case OVERWRITE: {
-      const key = r.str();
-      const actor = actorNumber(r.rawStr(ACTOR_BYTES));
-      const to = r.u53();
-      const from = r.u53();
-      const start = r.u53();
-      const deadline = r.varint();
-      const value = r.rawStr(end - r.pos);
-      if (start > from || from >= to) throw new TruncatedError();
-      return { kind: 'overwrite', db, key, actor, to, from, start, deadline, value };
-    }
+    case OVERWRITE:
     case STEP: {
-      const key = r.str();
-      const actor = actorNumber(r.rawStr(ACTOR_BYTES));
-      const to = r.u53();
-      const from = r.u53();
-      const runStart = r.u53();
-      return { kind: 'step', db, key, actor, to, from, runStart, sum: r.f64() };
+      const { buf } = r;
+      compact.read(buf, at, end);
+      r.pos = end;
+      const { actor, to, from, start } = compact;
+      const key = textOf(buf, compact.keyStart, compact.keyEnd);
+      if (compact.kind === STEP) return { kind: 'step', db, key, actor, to, from, runStart: start, sum: compact.sum };
+      const value = textOf(buf, compact.valueStart, end);
+      return { kind: 'overwrite', db, key, actor, to, from, start, deadline: compact.deadline, value };
     }
     case STATE: {
       const key = r.str();
@@ -465,6 +465,9 @@ export class CompactRecord {
     throw new TruncatedError();
   }
 }
+
+/** Serves `readRecord`. */
+const compact = new CompactRecord();
 
 function wordAt(buf: Buffer, at: number): number {
   return (buf[at] | (buf[at + 1] << 8) | (buf[at + 2] << 16) | (buf[at + 3] << 24)) >>> 0;

@@ -6,9 +6,9 @@
  * `Context.encode`. An overwrite covers exactly these bytes. So this node copies them into its events, and compares them
  * with those of other nodes, without building a `Context`.
  */
-import { ByteReader, type ByteWriter, putU53, textOf, u53At } from '../../base/bytes.ts';
+import { ByteReader, type ByteWriter, putU53, u53At } from '../../base/bytes.ts';
 import { addHash, subtractHash } from '../../base/hash.ts';
-import { ACTOR_BYTES, actorName, actorNumber, intervalHash } from '../../causality/actors.ts';
+import { ACTOR_BYTES, actorName, intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { HLC_BYTES } from '../../crdt/core/entry.ts';
 import { putU16, u16At } from './packed-collection.ts';
@@ -48,14 +48,6 @@ export function isActorAt(buf: Buffer, at: number, actor: number): boolean {
   const name = actorName(actor);
   for (let i = 0; i < ACTOR_BYTES; i++) if (buf[at + i] !== name.charCodeAt(i)) return false;
   return true;
-}
-
-let lastActor = 0;
-
-/** The actor whose name is at `at`. Events come in series of one actor. */
-export function actorAt(buf: Buffer, at: number): number {
-  if (!isActorAt(buf, at, lastActor)) lastActor = actorNumber(textOf(buf, at, at + ACTOR_BYTES));
-  return lastActor;
 }
 
 /** The latest interval of one actor in a packed context. One object serves all keys. */

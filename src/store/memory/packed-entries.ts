@@ -12,7 +12,7 @@ import { hash32OfBytes } from '../../base/hash.ts';
 import { parseInteger } from '../../base/integer.ts';
 import { ACTOR_BYTES } from '../../causality/actors.ts';
 import type { Context } from '../../causality/context.ts';
-import { decodeEntry, type Entry, encodeEntry, HAS_AUX, HAS_NUM, HLC_BYTES } from '../../crdt/core/entry.ts';
+import { DOT_BYTES, decodeEntry, type Entry, encodeEntry, HAS_AUX, HAS_NUM } from '../../crdt/core/entry.ts';
 import { DEADLINE, EXPIRED, INCREMENT, RECORD, REGISTER } from '../../crdt/core/kinds.ts';
 import { laterDeadline } from '../../crdt/state/key-deadline.ts';
 import { ENTRY_ROOM, KeyState } from '../../crdt/state/state.ts';
@@ -24,7 +24,6 @@ export const MOST_ENTRIES = 64;
 export const MOST_ENTRIES_BYTES = 4096;
 /** The length of a field or a note must fit one byte. */
 export const MOST_SHORT_BYTES = 127;
-export const DOT_BYTES = ACTOR_BYTES + HLC_BYTES;
 const REGISTERS_AT = 2;
 const FIRST_ENTRY_AT = 3;
 

@@ -11,44 +11,44 @@
  * nothing fails after that.
  */
 
-import {
-  ByteWriter,
-  compareBytes,
-  copyBytes,
-  f64At,
-  moveBytes,
-  putU53,
-  textOf,
-  u53At,
-  workBuffer,
-} from '../../base/bytes.ts';
+import { ByteWriter, compareBytes, copyBytes, moveBytes, putU53, textOf, u53At, workBuffer } from '../../base/bytes.ts';
 import { addHash, crcOf, spread52, subtractHash } from '../../base/hash.ts';
-import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
+import { ACTOR_BYTES, actorName } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { LEAF_BYTES, lengthBytes, putLength } from '../../crdt/btree/leaf.ts';
 import { type Arguments, REMOVED_ITEM } from '../../crdt/collections/argv-fields.ts';
 import { headField, makeHead } from '../../crdt/collections/head.ts';
 import { putStep } from '../../crdt/collections/list.ts';
-import { contentOf, DOT_BYTES, ItemSteps, NO_STEP, payloadEnd } from '../../crdt/core/encoded-event.ts';
+import type { ItemOffsets } from '../../crdt/core/bulk-items.ts';
 import { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import {
+  beginPayload,
+  contentOf,
+  DOT_BYTES,
   type Entry,
   encodePayload,
-  HAS_AUX,
-  HAS_NUM,
-  HLC_BYTES,
   PLACED,
   PLAIN as PLAIN_ITEM,
   type RecordView,
   readEntries,
 } from '../../crdt/core/entry.ts';
-import { ADDS, type Addition, COVERS, encodeRef, REMOVES } from '../../crdt/core/event.ts';
+import {
+  type Addition,
+  beginAdditions,
+  beginEvent,
+  beginRemovals,
+  EventCursor,
+  encodeRef,
+  NOTHING,
+  putCovers,
+} from '../../crdt/core/event.ts';
 import { PREFIX_BYTES, putNamedField } from '../../crdt/core/hashed-fields.ts';
+import { ItemSteps, NO_STEP } from '../../crdt/core/item-steps.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { HEAD, KIND_CODES, LIST, NONE, STRING } from '../../crdt/core/kinds.ts';
 import { PLACE_BYTES, PLACED_ACTOR, stampAt } from '../../crdt/core/list-position.ts';
 import { slotOfBytes } from '../../ring/slots.ts';
-import { beginRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
+import { beginKeyRecord, CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import {
   BYTES_AT,
@@ -96,6 +96,9 @@ export class InPlaceEdits {
   /** The new value, and the number of its items. */
   private readonly newValue = workBuffer(WORK_BYTES);
   private readonly items = new EncodedItems();
+  /** What `apply` reads. */
+  private readonly record = new CompactRecord();
+  private readonly event = new EventCursor();
   private readonly steps = new ItemSteps();
   private size = 0;
   // the sum of the hashes of all entries: the items and the head
@@ -147,7 +150,7 @@ export class InPlaceEdits {
     deadline: number | null,
   ): void {
     const { keys } = this;
-    this.setDot(to);
+    this.setDot(keys.actor, to);
     this.loadValue(db, slot, address, type);
     if (address === NOT_PACKED && (keys.packed.slab.isFull || !isPackable(this.key.pos, WORK_BYTES)))
       this.needsGeneralPath = true;
@@ -162,7 +165,7 @@ export class InPlaceEdits {
    * possible in place.
    */
   beginInObject(db: Database, o: StoredKey, to: number): boolean {
-    this.setDot(to);
+    this.setDot(this.keys.actor, to);
     return this.enterObject(db, o);
   }
 
@@ -185,11 +188,11 @@ export class InPlaceEdits {
     return true;
   }
 
-  private setDot(to: number): void {
-    const { keys, dot } = this;
-    if (this.actor !== keys.actor) {
-      this.actor = keys.actor;
-      dot.latin1Write(actorName(keys.actor));
+  private setDot(actor: number, to: number): void {
+    const { dot } = this;
+    if (this.actor !== actor) {
+      this.actor = actor;
+      dot.latin1Write(actorName(actor));
     }
     this.to = to;
     putU53(dot, ACTOR_BYTES, to);
@@ -329,9 +332,7 @@ export class InPlaceEdits {
     if (!this.hasRoomFor(fieldBytes + content)) return;
     const payload = adds.pos;
     if (data !== REMOVED_ITEM) {
-      const hasNum = num !== 0 || Object.is(num, -0);
-      adds.u8(hasNum ? HAS_NUM : 0);
-      if (hasNum) adds.f64(num);
+      beginPayload(adds, num, false);
       adds.varint(content);
       if (content > 0) adds.copy(buf, offsets[2 * data], offsets[2 * data + 1]);
     }
@@ -364,7 +365,7 @@ export class InPlaceEdits {
   }
 
   /** Notes that the event removes the item that was read last. The caller writes what replaces it. */
-  private noteRemoval(found: RecordView): true {
+  private noteRemoval(found: RecordView): void {
     const { removes } = this;
     const { buffer: b, recordAt, fieldAt, fieldEnd, restAt, restEnd } = found;
     const form = b[restAt];
@@ -389,11 +390,10 @@ export class InPlaceEdits {
       // siblings, or an increment of one item
       removes.pos = at;
       for (let e: Entry | null = readEntries(found, null); e !== null; e = e.next) this.displaceEntry(e);
-      return true;
+      return;
     }
     this.size--;
     this.bytes -= fieldEnd - fieldAt + content;
-    return true;
   }
 
   private displaceEntry(e: Entry): void {
@@ -521,30 +521,17 @@ export class InPlaceEdits {
 
   // ------------------------------------------------------------------ what comes of it
 
-  /** Writes the journal record, as `recordEvent` does. Returns where its event begins. */
+  /** Writes the journal record. Returns where its event begins. */
   private writeJournalRecord(isNew: boolean, from: number): number {
-    const { keys, key, dot, removed, removes, added, adds } = this;
+    const { keys, key, removes, adds } = this;
     const { w } = keys.journal;
-    const at = beginRecord(w, KEY_EVENT, this.db.index);
-    w.varint(key.pos);
-    w.copy(key.buf, 0, key.pos);
-    const event = w.pos;
-    w.u8((isNew ? COVERS : 0) | (removed > 0 ? REMOVES : 0) | (added > 0 ? ADDS : 0));
-    w.copy(dot, 0, DOT_BYTES);
-    w.u53(from);
-    if (isNew) {
-      // it covers everything that existed: nothing
-      w.u8(0);
-      w.u8(0);
-    }
-    if (removed > 0) {
-      w.varint(removed);
-      w.copy(removes.buf, 0, removes.pos);
-    }
-    if (added > 0) {
-      w.varint(added);
-      w.copy(adds.buf, 0, adds.pos);
-    }
+    const at = beginKeyRecord(w, KEY_EVENT, this.db.index, key.buf, 0, key.pos);
+    const event = beginEvent(w, this.actor, this.to, from);
+    if (isNew) putCovers(w, event, NOTHING, 0, NOTHING.length);
+    beginRemovals(w, event, this.removed);
+    w.copy(removes.buf, 0, removes.pos);
+    beginAdditions(w, event, this.added);
+    w.copy(adds.buf, 0, adds.pos);
     finishRecord(w, at);
     return event;
   }
@@ -592,120 +579,116 @@ export class InPlaceEdits {
    * @param before hash of the context that the event was made on; null if that does not matter
    */
   apply(buf: Buffer, start: number, end: number, before: number | null): boolean {
-    const { keys, dot, key, items, removes } = this;
+    const { keys, record } = this;
     const { packed } = keys;
-    const db = keys.databases[buf[start + 5]];
-    if (buf[start + 4] !== KEY_EVENT || db === undefined) return false;
-    let p = start + 6;
-    let n = buf[p++];
-    if (n > 127) n = (n & 127) | (buf[p++] << 7);
-    if (buf[p - 1] > 127) return false;
-    this.setKey(buf, p, p + n);
-    const keyStart = p;
-    const keyEnd = (p += n);
-    const flags = buf[p++];
-    const to = u53At(buf, p + ACTOR_BYTES);
-    const from = u53At(buf, p + DOT_BYTES);
-    if (to <= db.floor || from >= to) return false;
-    if (compareBytes(dot, 0, ACTOR_BYTES, buf, p, p + ACTOR_BYTES) !== 0 || this.actor === 0)
-      this.actor = actorNumber(buf.latin1Slice(p, p + ACTOR_BYTES));
-    copyBytes(dot, 0, buf, p, p + DOT_BYTES);
-    this.to = to;
-    p += DOT_BYTES + HLC_BYTES;
+    record.skim(buf, start, end);
+    const { keyStart, keyEnd } = record;
+    const db = keys.databases[record.db];
+    if (record.kind !== KEY_EVENT || db === undefined) return false;
+    const event = this.event.open(buf, keyEnd, end);
+    const { actor, to, from } = event;
+    if (to <= db.floor) return false;
     // only the event that creates a collection may cover, and then it covers nothing
-    if (flags & COVERS && buf[p] !== 0) return false;
+    if (event.hasCovers && !event.coversExactly(NOTHING, 0, NOTHING.length)) return false;
+    this.setKey(buf, keyStart, keyEnd);
+    this.setDot(actor, to);
     const slot = slotOfBytes(buf, keyStart, keyEnd);
     const address = keys.packedForm(db, buf, keyStart, keyEnd, slot);
-    if (address === NOT_PACKED && (flags & COVERS) === 0) {
+    if (address === NOT_PACKED && !event.hasCovers) {
       const o = keys.shard(db, slot).objects.get(textOf(buf, keyStart, keyEnd));
       return o !== undefined && this.applyInObject(db, o, buf, keyEnd, end, before);
     }
     if (end - start > LEAF_BYTES) return false;
-    let type = 0;
     if (address === NOT_PACKED) {
-      // it covers nothing, and its head comes first
-      if ((flags & (COVERS | REMOVES)) !== COVERS || buf[p++] !== 0 || buf[p++] !== 0) return false;
-      type = buf[p + 2] === HEAD_CODE ? KIND_CODES.indexOf(buf[p + 3]) : -1;
-      if (before || type < 0 || packed.slab.isFull || !isPackable(key.pos, WORK_BYTES)) return false;
-      if (!keys.isUnknownKey(db, buf, keyStart, keyEnd, slot)) return false;
+      if (before || event.hasRemovals || packed.slab.isFull || !isPackable(keyEnd - keyStart, WORK_BYTES)) return false;
+      const additions = event.readAdditionCount();
+      if (additions === 0) return false;
+      // its head comes first
+      const head = event.readAddition();
+      const type = buf[head.fieldAt] === HEAD_CODE ? KIND_CODES.indexOf(buf[head.fieldAt + 1]) : -1;
+      if (type < 0 || !keys.isUnknownKey(db, buf, keyStart, keyEnd, slot)) return false;
+      this.loadValue(db, slot, address, type);
+      this.applyHead(buf, head);
+      if (!this.applyAdditions(buf, additions - 1, 1)) return false;
     } else {
-      if (flags & COVERS || !packed.isCollection(address)) return false;
+      if (event.hasCovers || !packed.isCollection(address)) return false;
       if (before !== null && packed.contextHash(address) !== before) return false;
       // the undo log must learn what the event removes
       if (keys.packedUndo.standInOf(address) !== null) return false;
-      if (!packed.turnToActor(address, this.actor) || packed.to(address) !== from) return false;
-      type = packed.type(address);
+      if (!packed.turnToActor(address, actor) || packed.to(address) !== from) return false;
+      this.loadValue(db, slot, address, packed.type(address));
+      const heads = this.applyRemovals(buf);
+      if (heads < 0 || !this.applyAdditions(buf, event.readAdditionCount(), heads)) return false;
     }
-    this.loadValue(db, slot, address, type);
-    const kind = KIND_CODES[type];
-    let heads = address === NOT_PACKED ? 0 : 1;
-    if (flags & REMOVES) {
-      n = buf[p++];
-      if (n > 127) n = (n & 127) | (buf[p++] << 7);
-      for (; n > 0; n--) {
-        let length = buf[p++];
-        if (length > 127) length = (length & 127) | (buf[p++] << 7);
-        const field = p;
-        p += length;
-        if (buf[field] === HEAD_CODE) {
-          if (buf[field + 1] !== kind || u53At(buf, p + ACTOR_BYTES) !== this.headStamp) return false;
-          this.displaceHead();
-          heads--;
-        } else {
-          if (buf[field] !== kind || !items.seek(buf, field, p) || !this.noteRemoval(items)) return false;
-          this.removeFound();
-        }
-        // it has the same dot here
-        if (compareBytes(removes.buf, removes.pos - DOT_BYTES, removes.pos, buf, p, p + DOT_BYTES) !== 0) return false;
-        p += DOT_BYTES;
-      }
-    }
-    if (flags & ADDS) {
-      n = buf[p++];
-      if (n > 127) n = (n & 127) | (buf[p++] << 7);
-      for (; n > 0; n--) {
-        const at = p;
-        let length = buf[p++];
-        if (length > 127) length = (length & 127) | (buf[p++] << 7);
-        const field = p;
-        p += length;
-        if (buf[p] > (HAS_NUM | HAS_AUX)) return false;
-        const content = contentOf(buf, p);
-        if (buf[field] === HEAD_CODE) {
-          if (buf[field + 1] !== kind) return false;
-          this.addToChecksum(buf, at, p, payloadEnd);
-          this.setHead(buf[p] & HAS_NUM ? f64At(buf, p + 1) : 0, (buf[p] & HAS_AUX) !== 0, length + content);
-          heads++;
-        } else {
-          if (buf[field] !== kind || items.seek(buf, field, p)) return false;
-          this.insert(buf, at, length, p, payloadEnd, content, false);
-        }
-        p = payloadEnd;
-      }
-    }
-    if (p !== end || heads !== 1 || this.needsGeneralPath || this.size === 0) return false;
+    if (!event.isDone || this.needsGeneralPath || this.size === 0) return false;
     keys.clock.observe(to);
     keys.remoteEvents.noteNews(slot);
     this.storeValue(address === NOT_PACKED ? from : packed.from(address));
     return true;
   }
 
-  /** The same for a collection with an object. The event is buf[event, end). */
+  /** Takes from the copy what the open event removes. Returns how many heads are left; -1 if something isn't there. */
+  private applyRemovals(buf: Buffer): number {
+    const { event, items, removes } = this;
+    const kind = KIND_CODES[this.type];
+    let heads = 1;
+    for (let n = event.readRemovalCount(); n > 0; n--) {
+      const { fieldAt, fieldEnd, dotAt } = event.readRemoval();
+      if (buf[fieldAt] === HEAD_CODE) {
+        if (buf[fieldAt + 1] !== kind) return -1;
+        this.displaceHead();
+        heads--;
+      } else {
+        if (buf[fieldAt] !== kind || !items.seek(buf, fieldAt, fieldEnd)) return -1;
+        this.noteRemoval(items);
+        this.removeFound();
+      }
+      // it has the same dot here
+      if (compareBytes(removes.buf, removes.pos - DOT_BYTES, removes.pos, buf, dotAt, dotAt + DOT_BYTES) !== 0)
+        return -1;
+    }
+    return heads;
+  }
+
+  /** Puts the open event's next additions into the copy. Returns false unless they are new, and it then has one head. */
+  private applyAdditions(buf: Buffer, count: number, heads: number): boolean {
+    const kind = KIND_CODES[this.type];
+    for (; count > 0; count--) {
+      const added = this.event.readAddition();
+      const { start, fieldAt, fieldEnd, end } = added;
+      if (buf[fieldAt] === HEAD_CODE) {
+        if (buf[fieldAt + 1] !== kind) return false;
+        this.applyHead(buf, added);
+        heads++;
+      } else {
+        if (buf[fieldAt] !== kind || this.items.seek(buf, fieldAt, fieldEnd)) return false;
+        this.insert(buf, start, fieldEnd - fieldAt, fieldEnd, end, added.contentBytes, false);
+      }
+    }
+    return heads === 1;
+  }
+
+  private applyHead(buf: Buffer, head: ItemOffsets): void {
+    this.addToChecksum(buf, head.start, head.payloadAt, head.end);
+    this.setHead(head.numIn(buf), head.auxBytes > 0, head.fieldEnd - head.fieldAt + head.contentBytes);
+  }
+
+  /** `apply` for a collection with an object. The open event is buf[start, end). */
   private applyInObject(
     db: Database,
     o: StoredKey,
     buf: Buffer,
-    event: number,
+    start: number,
     end: number,
     before: number | null,
   ): boolean {
-    const { keys, actor, to, steps } = this;
+    const { keys, event, steps } = this;
+    const { actor, to, from } = event;
     const { state } = o;
-    const from = u53At(buf, event + 1 + DOT_BYTES);
     // the undo log must learn what the event removes
     if (state === null || o.type === NONE || o.type === STRING || o.changes !== null) return false;
     if (state.context.highestOf(actor) !== from || (before !== null && state.context.hash() !== before)) return false;
-    if (!this.enterObject(db, o) || !steps.read(this.tree!, buf, event, end)) return false;
+    if (!this.enterObject(db, o) || !steps.read(this.tree!, buf, event)) return false;
     keys.clock.observe(to);
     keys.remoteEvents.noteNews(o.slot);
     for (let i = 0; i < steps.count; i++) {
@@ -716,12 +699,12 @@ export class InPlaceEdits {
       if (found !== null) this.noteRemoval(found);
       if (steps.isAddition[i]) {
         const content = contentOf(buf, payload);
-        this.insert(buf, steps.starts[i], payload - field, payload, payloadEnd, content, found !== null);
+        this.insert(buf, steps.starts[i], payload - field, payload, steps.ends[i], content, found !== null);
       } else if (found !== null) this.removeFound();
     }
     state.context.add(actor, from, to);
     state.adoptSums(this.size, this.bytes, this.sum);
-    if (keys.outbox !== null) state.rememberEvent(buf, event, end);
+    if (keys.outbox !== null) state.rememberEvent(buf, start, end);
     keys.afterChange(db, o);
     this.o = this.tree = null;
     return true;

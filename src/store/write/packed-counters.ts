@@ -7,16 +7,16 @@
  * (`strings`, `event-writer`, `remote-events`). Each method that refuses has changed nothing, and the general path
  * follows.
  */
-import { ByteWriter, copyBytes, f64At, u53At } from '../../base/bytes.ts';
+import { ByteWriter, copyBytes, u53At } from '../../base/bytes.ts';
 import { ACTOR_BYTES, actorName } from '../../causality/actors.ts';
-import { type Entry, HAS_AUX, HAS_NUM, HLC_BYTES } from '../../crdt/core/entry.ts';
-import { ADDS, REMOVES } from '../../crdt/core/event.ts';
+import type { ItemOffsets } from '../../crdt/core/bulk-items.ts';
+import { actorAt, beginPayload, DOT_BYTES, type Entry } from '../../crdt/core/entry.ts';
+import { beginAdditions, beginEvent, beginRemovals, EventCursor } from '../../crdt/core/event.ts';
 import { DEADLINE } from '../../crdt/core/kinds.ts';
 import { slotOfBytes } from '../../ring/slots.ts';
-import { beginRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
+import { beginKeyRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import {
-  actorAt,
   ENCODING_AT,
   LatestInterval,
   MOST_CONTEXT_BYTES,
@@ -28,7 +28,6 @@ import {
 import {
   COLON,
   DEADLINE_CODE,
-  DOT_BYTES,
   INCREMENT_CODE,
   MOST_ENTRIES,
   MOST_ENTRIES_BYTES,
@@ -47,8 +46,6 @@ import type { WritableKeyspace } from './writable-keyspace.ts';
 const MOST_VALUE_BYTES = 24;
 /** The longest entry that is added: field, dot, flags, number, note, and the length of its empty data. */
 const MOST_ADDED_BYTES = 2 * (1 + MOST_SHORT_BYTES) + DOT_BYTES + 10;
-/** The highest byte of the largest stamp. */
-const MOST_HIGH_BYTE = 0x1f;
 const DEADLINE_ONLY: readonly string[] = [DEADLINE];
 
 export class PackedCounters {
@@ -71,6 +68,9 @@ export class PackedCounters {
   private readonly next = new ByteWriter();
   private readonly nextEntries = new PackedEntries();
   private readonly value = new ByteWriter();
+  /** The event that `apply` reads, and where each of its removals begins. */
+  private readonly event = new EventCursor();
+  private readonly removalStarts = new Int32Array(MOST_ENTRIES);
   /** The run that `canIncrement` has found; -1 if a new one begins. */
   private run = -1;
 
@@ -173,16 +173,19 @@ export class PackedCounters {
     const { w } = journal;
     const keyStart = packed.keyStart(address);
     const dot = 1 + added.buf[0];
-    const at = beginRecord(w, KEY_EVENT, db.index);
-    w.varint(packed.keyLength(address));
-    w.copy(packed.bytes(address), keyStart, keyStart + packed.keyLength(address));
-    w.u8(removes > 0 ? REMOVES | ADDS : ADDS);
-    w.copy(added.buf, dot, dot + DOT_BYTES);
-    w.u53(from);
-    if (removes > 0) w.varint(removes);
+    const at = beginKeyRecord(
+      w,
+      KEY_EVENT,
+      db.index,
+      packed.bytes(address),
+      keyStart,
+      keyStart + packed.keyLength(address),
+    );
+    const event = beginEvent(w, keys.actor, to, from);
+    beginRemovals(w, event, removes);
     for (let i = 0; i < entries.count; i++)
       if (isRemoved[i] === 1) w.copy(entries.buf, entries.starts[i], entries.dotAt(i) + DOT_BYTES);
-    w.varint(1);
+    beginAdditions(w, event, 1);
     w.copy(added.buf, 0, dot);
     w.copy(added.buf, dot + DOT_BYTES, added.pos);
     finishRecord(w, at);
@@ -197,31 +200,33 @@ export class PackedCounters {
    * @param before hash of the context that the event was made on; null if that does not matter
    */
   apply(record: CompactRecord, buf: Buffer, before: number | null): boolean {
-    const { keys, added } = this;
+    const { keys, removalStarts } = this;
     const { keyStart, keyEnd, end } = record;
     const db = keys.databases[record.db];
-    const dot = keyEnd + 1;
-    if (record.kind !== KEY_EVENT || db === undefined || (buf[keyEnd] & ~REMOVES) !== ADDS) return false;
-    let p = dot + DOT_BYTES + HLC_BYTES;
-    const removes = buf[keyEnd] & REMOVES ? buf[p++] : 0;
-    const firstRemoved = p;
+    if (record.kind !== KEY_EVENT || db === undefined) return false;
+    const event = this.event.open(buf, keyEnd, end);
+    if (event.hasCovers) return false;
+    const removes = event.readRemovalCount();
     if (removes > MOST_ENTRIES) return false;
-    for (let n = 0; n < removes && p < end; n++) p += 1 + buf[p] + DOT_BYTES;
-    const field = p + 1;
-    const kind = buf[field + 1];
-    if (buf[p] !== 1 || (kind !== INCREMENT_CODE && kind !== DEADLINE_CODE)) return false;
-    const payload = field + 1 + buf[field];
-    if (buf[field] > MOST_SHORT_BYTES || !isCanonicalWithoutData(buf, payload, end)) return false;
-    if ((buf[dot + DOT_BYTES - 1] | buf[dot + DOT_BYTES + HLC_BYTES - 1]) > MOST_HIGH_BYTE) return false;
+    for (let i = 0; i < removes; i++) {
+      const removed = event.readRemoval();
+      if (!hasShortField(removed)) return false;
+      removalStarts[i] = removed.start;
+    }
+    if (event.readAdditionCount() !== 1) return false;
+    const entry = event.readAddition();
+    const kind = buf[entry.fieldAt];
+    if ((kind !== INCREMENT_CODE && kind !== DEADLINE_CODE) || !hasShortField(entry)) return false;
+    if (entry.auxBytes > MOST_SHORT_BYTES || entry.dataAt !== end) return false;
 
+    const { actor, from, to } = event;
     const address = keys.packedForm(db, buf, keyStart, keyEnd, slotOfBytes(buf, keyStart, keyEnd));
-    const actor = actorAt(buf, dot);
     if (address === NOT_PACKED || !this.open(address, actor)) return false;
-    added.copy(buf, field, payload);
-    added.copy(buf, dot, dot + DOT_BYTES);
-    added.copy(buf, payload, end);
-    for (p = firstRemoved; p < field - 1; p += 1 + buf[p] + DOT_BYTES) if (!this.remove(address, buf, p)) return false;
-    return this.applyAdded(db, address, actor, u53At(buf, dot + DOT_BYTES), u53At(buf, dot + ACTOR_BYTES), before);
+    this.added.copy(buf, entry.start, entry.fieldEnd);
+    this.note.copy(buf, entry.auxAt, entry.auxAt + entry.auxBytes);
+    this.finishAdded(actor, to, entry.numIn(buf));
+    for (let i = 0; i < removes; i++) if (!this.remove(address, buf, removalStarts[i])) return false;
+    return this.applyAdded(db, address, actor, from, to, before);
   }
 
   /** The same for a compact step, whose maker has seen no other run. */
@@ -255,8 +260,7 @@ export class PackedCounters {
       return entries.hasField(i, added.buf, 0) && !(hasChanges && entries.isOf(i, keys.actor));
     }
     // a concurrent event has removed it too
-    if (hasChanges || buf[at] > MOST_SHORT_BYTES || !seen.find(entries.buf, this.contextAt, actorAt(buf, dot)))
-      return false;
+    if (hasChanges || !seen.find(entries.buf, this.contextAt, actorAt(buf, dot))) return false;
     const hlc = u53At(buf, dot + ACTOR_BYTES);
     return seen.from < hlc && hlc <= seen.to;
   }
@@ -347,8 +351,7 @@ export class PackedCounters {
     const { added, note } = this;
     added.rawStr(actorName(actor));
     added.u53(to);
-    added.u8((num === 0 ? 0 : HAS_NUM) | (note.pos === 0 ? 0 : HAS_AUX));
-    if (num !== 0) added.f64(num);
+    beginPayload(added, num, note.pos > 0);
     if (note.pos > 0) added.u8(note.pos);
     added.copy(note.buf, 0, note.pos);
     added.u8(0);
@@ -388,14 +391,7 @@ export class PackedCounters {
   }
 }
 
-/** Is buf[at, end) a payload as `encodePayload` writes it, with a short note and no data? */
-function isCanonicalWithoutData(buf: Buffer, at: number, end: number): boolean {
-  const flags = buf[at];
-  let p = at + (flags & HAS_NUM ? 9 : 1);
-  if (p >= end || flags > (HAS_NUM | HAS_AUX) || (flags & HAS_NUM && f64At(buf, at + 1) === 0)) return false;
-  if (flags & HAS_AUX) {
-    if (buf[p] === 0 || buf[p] > MOST_SHORT_BYTES) return false;
-    p += 1 + buf[p];
-  }
-  return p === end - 1 && buf[p] === 0;
+/** Does the length of its field take one byte, as in packed entries? */
+function hasShortField({ start, fieldAt }: ItemOffsets): boolean {
+  return fieldAt === start + 1;
 }

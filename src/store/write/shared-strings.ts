@@ -4,35 +4,26 @@
  *
  * The event must continue an interval of its actor and cover the whole context. Any other takes the general path.
  */
-import { ByteWriter, compareBytes, f64At, u53At } from '../../base/bytes.ts';
-import { ACTOR_BYTES, actorName } from '../../causality/actors.ts';
-import { HAS_NUM, HLC_BYTES } from '../../crdt/core/entry.ts';
-import { ADDS, COVERS } from '../../crdt/core/event.ts';
+import { ByteWriter } from '../../base/bytes.ts';
+import { beginPayload } from '../../crdt/core/entry.ts';
+import { beginAdditions, beginEvent, EventCursor, putCovers } from '../../crdt/core/event.ts';
 import { REGISTER } from '../../crdt/core/kinds.ts';
 import { slotOfBytes } from '../../ring/slots.ts';
-import { beginRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
+import { beginKeyRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import {
-  actorAt,
-  ENCODING_AT,
-  LatestInterval,
-  MOST_CONTEXT_BYTES,
-  packedContextBytes,
-} from '../memory/packed-context.ts';
+import { ENCODING_AT, LatestInterval, MOST_CONTEXT_BYTES, packedContextBytes } from '../memory/packed-context.ts';
 import { HAS_CONTEXT, HAS_ENTRIES, isPackable } from '../memory/packed-records.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, TEXT } from '../memory/stored-key.ts';
 import { REGISTER_ONLY } from '../memory/undo-log.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
-/** What follows the context in such an event: no remembered removals, and one addition, whose field is the register. */
-const ONE_REGISTER = Buffer.from([0, 1, REGISTER.length, REGISTER.charCodeAt(0)]);
-/** An event's flags, actor, `to` and `from`. */
-const EVENT_HEAD_BYTES = 1 + ACTOR_BYTES + 2 * HLC_BYTES;
+const REGISTER_CODE = REGISTER.charCodeAt(0);
 
 export class SharedStrings {
   private readonly keys: WritableKeyspace;
   private readonly interval = new LatestInterval();
+  private readonly event = new EventCursor();
   /** The new value, and the new context behind it. */
   private readonly scratch = new ByteWriter();
 
@@ -67,17 +58,12 @@ export class SharedStrings {
     const memory = packed.bytes(address);
     const keyStart = packed.keyStart(address);
     const contextAt = packed.valueEnd(address);
-    const at = beginRecord(w, KEY_EVENT, db.index);
-    w.varint(packed.keyLength(address));
-    w.copy(memory, keyStart, keyStart + packed.keyLength(address));
-    w.u8(COVERS | ADDS);
-    w.rawStr(actorName(keys.actor));
-    w.u53(to);
-    w.u53(this.interval.to);
-    w.copy(memory, contextAt + ENCODING_AT, contextAt + packedContextBytes(memory, contextAt));
-    w.bytes(ONE_REGISTER);
-    w.u8(deadline === 0 ? 0 : HAS_NUM);
-    if (deadline !== 0) w.f64(deadline);
+    const at = beginKeyRecord(w, KEY_EVENT, db.index, memory, keyStart, keyStart + packed.keyLength(address));
+    const event = beginEvent(w, keys.actor, to, this.interval.to);
+    putCovers(w, event, memory, contextAt + ENCODING_AT, contextAt + packedContextBytes(memory, contextAt));
+    beginAdditions(w, event, 1);
+    w.str(REGISTER);
+    beginPayload(w, deadline, false);
     w.varint(end - start);
     w.copy(buf, start, end);
     finishRecord(w, at);
@@ -102,9 +88,9 @@ export class SharedStrings {
     const { packed } = keys;
     const { keyStart, keyEnd, end } = record;
     const db = keys.databases[record.db];
-    const covers = keyEnd + EVENT_HEAD_BYTES;
-    if (record.kind !== KEY_EVENT || db === undefined || covers >= end) return false;
-    if (buf[keyEnd] !== (COVERS | ADDS) || buf[covers] < 2) return false;
+    if (record.kind !== KEY_EVENT || db === undefined) return false;
+    const event = this.event.open(buf, keyEnd, end);
+    if (!event.coversSeveralIntervals || event.hasRemovals || !event.hasAdditions) return false;
     const slot = slotOfBytes(buf, keyStart, keyEnd);
     const address = keys.packedForm(db, buf, keyStart, keyEnd, slot);
     if (address === NOT_PACKED || (packed.flags(address) & HAS_CONTEXT) === 0) return false;
@@ -114,30 +100,19 @@ export class SharedStrings {
 
     const memory = packed.bytes(address);
     const contextAt = packed.valueEnd(address);
-    const contextBytes = packedContextBytes(memory, contextAt);
-    const register = covers + contextBytes - ENCODING_AT;
-    let p = register + ONE_REGISTER.length;
-    if (p >= end) return false;
-    if (compareBytes(memory, contextAt + ENCODING_AT, contextAt + contextBytes, buf, covers, register) !== 0)
+    if (!event.coversExactly(memory, contextAt + ENCODING_AT, contextAt + packedContextBytes(memory, contextAt)))
       return false;
-    if (compareBytes(ONE_REGISTER, 0, ONE_REGISTER.length, buf, register, p) !== 0) return false;
-    let deadline = 0;
-    if (buf[p] === HAS_NUM && p + 9 < end) {
-      deadline = f64At(buf, p + 1);
-      p += 9;
-    } else if (buf[p++] !== 0) return false;
-    let length = buf[p] & 127;
-    for (let scale = 128; buf[p++] > 127; scale *= 128) length += (buf[p] & 127) * scale;
-    if (p + length !== end) return false;
+    if (event.readAdditionCount() !== 1) return false;
+    const added = event.readAddition();
+    const isRegister = added.fieldEnd - added.fieldAt === 1 && buf[added.fieldAt] === REGISTER_CODE;
+    if (!isRegister || added.auxBytes > 0 || !event.isDone) return false;
 
-    const actor = actorAt(buf, keyEnd + 1);
-    const to = u53At(buf, keyEnd + 1 + ACTOR_BYTES);
-    const from = u53At(buf, keyEnd + 1 + ACTOR_BYTES + HLC_BYTES);
-    if (from >= to || from <= db.floor || !this.canContinue(address, actor, length) || this.interval.to !== from)
+    const { actor, to, from } = event;
+    if (from <= db.floor || !this.canContinue(address, actor, end - added.dataAt) || this.interval.to !== from)
       return false;
     keys.clock.observe(to);
     keys.remoteEvents.noteNews(slot);
-    this.store(db, address, actor, to, deadline, buf, p, end);
+    this.store(db, address, actor, to, added.numIn(buf), buf, added.dataAt, end);
     return true;
   }
 
