@@ -142,6 +142,11 @@ export class StoredKey {
     this.numbers[this.at + 3] = x;
   }
 
+  /** Is it simple, and has it seen nothing but (from, to], which may be empty? */
+  get hasOneInterval(): boolean {
+    return this.state === null && this.olderContext === null;
+  }
+
   isLive(now: number): boolean {
     return this.type !== NONE && (this.deadline === 0 || this.deadline > now);
   }
@@ -153,7 +158,7 @@ export class StoredKey {
    */
   get isBetterPacked(): boolean {
     const { state } = this;
-    if (state === null) return this.olderContext !== null;
+    if (state === null) return this.olderContext !== null || (this.flags & COUNTER) !== 0;
     if (this.type !== STRING) return !state.mayHaveFieldDeadlines;
     let hasRun = false;
     for (const { field, data } of state.fields.values()) {

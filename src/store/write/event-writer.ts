@@ -11,13 +11,13 @@ import type { Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef, KeyEvent } from '../../crdt/core/event.ts';
 import { CHUNK, DEADLINE, HASH, INCREMENT, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { eventAboveFloor } from '../../crdt/flush-floor.ts';
-import { recordsForOverwrite } from '../../crdt/state/counter.ts';
+import { recordsForOverwrite, runStart } from '../../crdt/state/counter.ts';
 import { DisplacedEntries } from '../../crdt/state/displaced.ts';
 import { carriedNotes, ExpiryNote, hasExpiryNotes, isExpiryNote, REVIVER } from '../../crdt/state/expiry-note.ts';
 import { registerName } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { isSiblingLive, liveSiblings, shownSibling, siblingDeadline } from '../../crdt/strings/register.ts';
-import { recordEvent } from '../journal/records.ts';
+import { recordEvent, recordStep } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { COLLECTION, HAS_UNDO_RECORDS } from '../memory/packed-records.ts';
 import { expandToState, refreshView } from '../memory/simple-forms.ts';
@@ -54,7 +54,8 @@ export class EventWriter {
 
   /**
    * Makes an event, applies it, and records it. For a partial key it may throw MISS, with nothing changed.
-   * @param make `shows`: the key shows the same type and deadline as before. `actor`: if it is not this node's
+   * @param make `shows`: the key shows the same type and deadline as before. `actor`: if it is not this node's.
+   *   `isStep`: it is a step of an integer, and the key has seen nothing but that run. A compact record can say that
    * @param shown the string's new value, if the caller knows it
    */
   commit(
@@ -69,6 +70,7 @@ export class EventWriter {
       bulk?: BulkItems;
       shows?: boolean;
       actor?: number;
+      isStep?: boolean;
     },
     to = this.keys.clock.next(),
     shown: string | null = null,
@@ -91,11 +93,15 @@ export class EventWriter {
     // what replaces everything for good need not know what there was
     if (s.absent !== null && (keys.undoLog.isRecording || !event.covers?.covers(s.context)))
       keys.partialKeys.requireLeaves(o, event);
-    if (keys.outbox !== null) this.noteBasis(o.slot, s.context.hash(), s.context);
+    if (make.isStep) keys.outbox?.add(o.slot, -1, null, keys.journal);
+    else if (keys.outbox !== null) this.noteBasis(o.slot, s.context.hash(), s.context);
     keys.scope.lastInterval.from = event.from;
     keys.scope.lastInterval.to = to;
     const isWhole = this.applyOwn(o, s, event);
-    recordEvent(keys.journal.w, db.index, o.key, event);
+    if (make.isStep) {
+      const [{ field, num }] = event.adds;
+      recordStep(keys.journal.w, db.index, o.key, event.actor, to, event.from, runStart(field), num);
+    } else recordEvent(keys.journal.w, db.index, o.key, event);
     if (event.covers !== null) this.compactSoleContext(o, isWhole);
     if (shown !== null) o.value = shown;
     else if (!make.shows) refreshView(o, keys.scope.now);
@@ -152,29 +158,17 @@ export class EventWriter {
     this.commit(db, o, { covers, gone: s.listRememberedRemovals(), adds: all, bulk }, to);
   }
 
-  /** Removes the key, whatever its type. @param content what it held, if the object lacks that and it may be needed */
+  /**
+   * Removes the key, whatever its type. A simple object needs no state for that: `removeRecord` brings packed keys here
+   * without their values, and in a cluster nearly every `DEL` and expiry of a string comes this way.
+   * @param content what it held, if the object lacks that and it may be needed
+   */
   remove(db: Database, o: StoredKey, content: Entry[] | LazyEntries | null = null): void {
     const { keys } = this;
-    const me = keys.actor;
-    if (
-      o.state === null &&
-      o.olderContext === null &&
-      keys.canFollow(o.actor, o.to) &&
-      (keys.isSoleMember || (o.flags & COUNTER) === 0)
-    ) {
+    if (o.hasOneInterval && keys.canFollow(o.actor, o.to) && (keys.isSoleMember || (o.flags & COUNTER) === 0)) {
       const displaced = content ?? keys.strings.displacedBy(o);
-      const to = keys.clock.next();
       if (keys.outbox !== null) this.noteBasis(o.slot, o.contextHash(), o);
-      recordEvent(keys.journal.w, db.index, o.key, {
-        actor: me,
-        from: o.to,
-        to,
-        covers: Context.of(me, o.from, o.to),
-        coversGone: [],
-        removes: [],
-        adds: [],
-      });
-      o.to = to;
+      o.to = this.recordRemoval(db, o.key, o.from, o.to);
       o.type = NONE;
       o.value = null;
       o.deadline = 0;
@@ -184,6 +178,15 @@ export class EventWriter {
       return;
     }
     this.overwrite(db, o, []);
+  }
+
+  /** Records the removal of a key whose context is this node's interval (start, from]. Returns the event's stamp. */
+  private recordRemoval(db: Database, key: string, start: number, from: number): number {
+    const { actor, clock, journal } = this.keys;
+    const to = clock.next();
+    const covers = Context.of(actor, start, from);
+    recordEvent(journal.w, db.index, key, { actor, from, to, covers, coversGone: [], removes: [], adds: [] });
+    return to;
   }
 
   /** Removes the siblings that were due at `until`, if another one keeps the key alive. */
@@ -270,7 +273,7 @@ export class EventWriter {
   forgetDeleted(o: StoredKey): void {
     const { keys } = this;
     if (o.type !== NONE || !keys.isSoleMember || keys.outbox !== null || this.isWatched) return;
-    if (o.state !== null || o.olderContext !== null || o.actor !== keys.actor) return;
+    if (!o.hasOneInterval || o.actor !== keys.actor) return;
     if ((o.flags & (DIRTY | ROW_EXISTS | FOLDING)) !== DIRTY) return;
     const db = keys.databases[o.db];
     // a command that runs again must not have to ask the disk for it
@@ -293,16 +296,7 @@ export class EventWriter {
       return false;
     if (flags & (ROW_EXISTS | FOLDING | HAS_UNDO_RECORDS) || packed.hasOlderIntervals(address)) return false;
     const key = packed.key(address);
-    const from = packed.to(address);
-    recordEvent(keys.journal.w, db.index, key, {
-      actor: me,
-      from,
-      to: keys.clock.next(),
-      covers: Context.of(me, packed.from(address), from),
-      coversGone: [],
-      removes: [],
-      adds: [],
-    });
+    this.recordRemoval(db, key, packed.from(address), packed.to(address));
     keys.residents.forgetRecord(db, address);
     keys.listener.onKeyChanged?.(db.index, key);
     keys.stats.events++;

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { ByteWriter } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Entry } from '../../crdt/core/entry.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
@@ -19,6 +19,7 @@ import { VirtualTime } from '../../sim/world/time.ts';
 import { encodeObject, rowDeadline } from '../disk/rows.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
 import { Outbox } from '../journal/outbox.ts';
+import { readRecord } from '../journal/records.ts';
 import { PackedEntries, packEntries } from '../memory/packed-entries.ts';
 import { PackedKeys } from '../memory/packed-keys.ts';
 import { HAS_ENTRIES } from '../memory/packed-records.ts';
@@ -26,7 +27,7 @@ import { NOT_PACKED } from '../memory/slab.ts';
 import { COUNTER, RAW, TEXT } from '../memory/stored-key.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
 import { erase } from './erase.ts';
-import { applyRecord, type Basis } from './replica-check.ts';
+import { applyRecord, type Basis, SAID_BY_RECORD } from './replica-check.ts';
 
 const RUNS = effort(15, 1000);
 const SLOT = slotOf('k');
@@ -290,4 +291,24 @@ test('a counter of two actors is packed after the replay, after the fold, and af
   while (packed.compact());
   assert.ok(kept.some((db) => packed.findKey(db, 'k') !== copies[db]));
   for (const db of kept) assert.equal(fingerprint(packed.toObject(packed.findKey(db, 'k')).toState()), expected);
+});
+
+test("a counter that can't be packed has compact records and a simple form all the same", async () => {
+  const key = 'k'.repeat(2000);
+  for (const isSole of [true, false]) {
+    const time = new VirtualTime();
+    const [side, replica] = [await Side.open(1, time, isSole), await Side.open(2, time)];
+    // a single node forgets the context of a deleted key
+    if (isSole) for (const line of [`INCR ${key}`, `DEL ${key}`]) side.run(line);
+    side.made.length = 0;
+    for (let n = 1; n <= 3; n++) assert.equal(side.run(`INCRBY ${key} 5`), 5 * n);
+    for (const made of side.made) {
+      assert.equal(readRecord(new ByteReader(made.record))?.kind, 'step');
+      assert.ok(replica.apply(made, SAID_BY_RECORD));
+    }
+    for (const { keys } of [side.store, replica.store]) {
+      const o = keys.objectOf(keys.databases[0], key, slotOf(key))!;
+      assert.deepEqual([o.value, o.hasOneInterval], [15, true]);
+    }
+  }
 });

@@ -65,7 +65,8 @@ export class RemoteEvents {
   /**
    * Applies an overwrite from the journal or from its coordinator. These are the most frequent records, so the simple
    * case needs no event. The key is buf[keyStart, keyEnd), the value buf[valueStart, valueEnd). Returns false if the
-   * case is not simple, or if the overwrite is not the next one in its key's chain.
+   * case is not simple, or if the overwrite is not the next one in its key's chain. Simple objects are changed in place
+   * too, for the reasons that `StringWriter.set` gives.
    */
   replayOverwrite(
     db: Database,
@@ -108,7 +109,7 @@ export class RemoteEvents {
       }
     }
     const o = keys.ensureObject(db, buf.latin1Slice(keyStart, keyEnd), slot);
-    if (o.state !== null || o.olderContext !== null || o.flags & COUNTER) return false;
+    if (!o.hasOneInterval || o.flags & COUNTER) return false;
     if (o.to === 0) {
       o.actor = actor;
       o.from = start;
@@ -124,7 +125,7 @@ export class RemoteEvents {
   }
 
   /**
-   * The same for an increment of a counter, which `step` has read in buf.
+   * The same for an increment of a packed counter, which `step` has read in buf.
    * @param before see `PackedCounters.apply`. It only matters to a key that has seen more than the step's run
    */
   replayStep(db: Database, step: CompactRecord, buf: Buffer, slot: number, before: number | null): boolean {
@@ -133,7 +134,7 @@ export class RemoteEvents {
     if (to <= db.floor) return true;
     if (runStart <= db.floor) return false;
     const { packed } = keys;
-    const address = packed.find(db.index, buf, keyStart, keyEnd);
+    const address = keys.packedForm(db, buf, keyStart, keyEnd, slot);
     const isNext =
       address === NOT_PACKED
         ? from < runStart &&
@@ -147,23 +148,7 @@ export class RemoteEvents {
       keys.strings.putCounter(db, address, buf, keyStart, keyEnd, slot, actor, runStart, to, sum);
       return true;
     }
-    if (address !== NOT_PACKED && keys.counters.applyStep(db, address, step, before)) return true;
-    const o = keys.ensureObject(db, buf.latin1Slice(keyStart, keyEnd), slot);
-    if (o.state !== null || o.olderContext !== null) return false;
-    if (o.to === 0) {
-      if (from >= runStart) return false;
-      o.actor = actor;
-      o.from = runStart - 1;
-    } else if ((o.flags & COUNTER) === 0 || o.actor !== actor || o.from !== runStart - 1 || o.to !== from) return false;
-    keys.clock.observe(to);
-    this.noteNews(slot);
-    o.flags = (o.flags & ~(RAW | TEXT)) | COUNTER;
-    o.to = to;
-    o.type = STRING;
-    o.value = sum;
-    o.deadline = 0;
-    keys.afterChange(db, o);
-    return true;
+    return address !== NOT_PACKED && keys.counters.applyStep(db, address, step, before);
   }
 
   /**
@@ -178,8 +163,7 @@ export class RemoteEvents {
     keys.clock.observe(event.to);
     const slot = slotOf(key);
     const o = keys.ensureObject(db, key, slot);
-    if (event.actor === o.actor && o.state === null && o.olderContext === null && event.to <= o.to && event.to > o.from)
-      return;
+    if (event.actor === o.actor && o.hasOneInterval && event.to <= o.to && event.to > o.from) return;
     const s = expandToState(o);
     if (!again && s.context.has(event.actor, event.to)) {
       refreshView(o, keys.scope.now);
@@ -305,7 +289,7 @@ export class RemoteEvents {
     const o = known ?? fresh;
     if (known === null) fresh.used = keys.scope.seconds;
     else {
-      if (o.state !== null || o.olderContext !== null || o.to !== 0) return null;
+      if (!o.hasOneInterval || o.to !== 0) return null;
       o.actor = fresh.actor;
       o.from = fresh.from;
       o.to = fresh.to;

@@ -1,7 +1,7 @@
 /**
- * Changes of strings and counters by commands. Nearly all are made in place, to a packed record or to the fields of a
- * simple object (`store/memory/stored-key`), and write a compact record. The others are general events
- * (`event-writer`), some of them as bytes (`shared-strings`, `packed-counters`). Each of them passes `beginWrite` first.
+ * Changes of strings and counters by commands. Nearly all are made in place, to a packed record, and write a compact
+ * record. The others are general events (`event-writer`), some of them as bytes (`shared-strings`, `packed-counters`).
+ * Only `set` also changes a simple object (`store/memory/stored-key`) in place. Each of them passes `beginWrite` first.
  */
 
 import { ByteWriter } from '../../base/bytes.ts';
@@ -17,10 +17,10 @@ import { basisOf, runField, runStart, sumPayload, sumText } from '../../crdt/sta
 import type { KeyState } from '../../crdt/state/state.ts';
 import { chunkField, hasChunks } from '../../crdt/strings/chunks.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
-import { recordEvent, recordOverwrite, recordOverwriteBytes, recordStep, recordStepBytes } from '../journal/records.ts';
+import { recordEvent, recordOverwrite, recordOverwriteBytes, recordStepBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { COLLECTION, HAS_CONTEXT, HAS_ENTRIES, isPackable } from '../memory/packed-records.ts';
-import { expandToState } from '../memory/simple-forms.ts';
+import { expandToState, setUnknown } from '../memory/simple-forms.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import { type LazyEntries, REGISTER_ONLY } from '../memory/undo-log.ts';
@@ -277,7 +277,10 @@ export class StringWriter {
   }
 
   /**
-   * Replaces whatever the key holds by a register. `o` is the result of `object` for it.
+   * Replaces whatever the key holds by a register. `o` is the result of `objectOf` for it.
+   *
+   * A simple object is changed without an event, which would take several times as long. A tombstone can't be packed, so
+   * a key that is deleted and set again comes this way, such as a lock. So does every value above a megabyte.
    * @param deadline wall-clock ms, 0 for never
    */
   set(db: Database, o: StoredKey | null, key: string, slot: number, value: string, deadline: number): StoredKey {
@@ -364,64 +367,20 @@ export class StringWriter {
     change.displaced = displaced;
   }
 
-  /** @param by what was added, @param run the first stamp of its run, @param before see `UndoRecord` */
-  private noteIncrement(o: StoredKey, to: number, by: number | string, run: number, before: Entry | number): void {
-    const { keys } = this;
-    if (!keys.undoLog.isRecording) {
-      keys.undoLog.continueRun(o.changes, run);
-      return;
-    }
-    const change = keys.undoLog.noteEvent(o, to);
-    change.incrementBy = by;
-    change.run = run;
-    change.previousStep = before;
-  }
-
   /**
-   * Adds to a counter whose value is the integer that `o` shows. `o` is the result of `object`; the caller has checked
+   * Adds to a counter whose value is the integer that `o` shows. `o` is the result of `objectOf`; the caller has checked
    * type and number.
    * @param value the value before, @param result the value after
    */
   increment(db: Database, o: StoredKey | null, key: string, slot: number, value: number, result: number): void {
     const { keys } = this;
-    const to = this.beginWrite(DIGITS_BYTES);
-    if (o === null) o = keys.createObject(db, key, slot);
-    o.flags &= ~(RAW | TEXT);
-    const me = keys.actor;
-    if (o.state === null && o.olderContext === null) {
-      const chained = keys.canFollow(o.actor, o.to);
-      if (o.flags & COUNTER && chained) {
-        if (keys.outbox !== null) keys.outbox.add(slot, -1, null, keys.journal);
-        recordStep(keys.journal.w, db.index, key, me, to, o.to, o.from + 1, result);
-        if (keys.undoLog.isRecording || o.changes !== null) this.noteIncrement(o, to, result - value, o.from + 1, o.to);
-        o.to = to;
-        o.value = result;
-        keys.afterChange(db, o);
-        return;
-      }
-      // a single node forgets a deleted key's context, as its next fold would: with it the run has no simple form
-      if (
-        o.to === 0 ||
-        (o.type === NONE && o.changes === null && chained && keys.isSoleMember && keys.outbox === null)
-      ) {
-        if (keys.outbox !== null) keys.outbox.add(slot, -1, null, keys.journal);
-        recordStep(keys.journal.w, db.index, key, me, to, to - 1, to, result);
-        if (keys.undoLog.isRecording) this.noteIncrement(o, to, result, to, 0);
-        o.actor = me;
-        o.from = to - 1;
-        o.to = to;
-        o.type = STRING;
-        o.value = result;
-        o.deadline = 0;
-        o.flags |= COUNTER;
-        keys.afterChange(db, o);
-        return;
-      }
-    }
-    this.addToRun(db, o, String(result - value), String(result), to);
+    // a single node forgets a deleted key's context, as its next fold would: with it the run has no simple form
+    const isTombstone = o?.type === NONE && o.hasOneInterval && o.changes === null;
+    if (isTombstone && keys.isSoleMember && keys.outbox === null && o.actor === keys.actor) setUnknown(o);
+    this.incrementBy(db, o, key, slot, String(result - value), String(result));
   }
 
-  /** Adds to a counter in decimal, for floats and for integers that a double can't hold. */
+  /** Adds to a counter in decimal: continues this node's run of increments by an event, or begins one. */
   incrementBy(
     db: Database,
     o: StoredKey | null,
@@ -431,15 +390,12 @@ export class StringWriter {
     result: string,
     float = false,
   ): void {
-    const to = this.beginWrite(result.length);
-    if (o === null) o = this.keys.ensureObject(db, key, slot);
-    o.flags = (o.flags & ~(RAW | TEXT)) | (float ? TEXT : 0);
-    this.addToRun(db, o, delta, result, to);
-  }
-
-  /** Continues this node's run of increments by a general event, or begins one. */
-  private addToRun(db: Database, o: StoredKey, delta: string, result: string, to: number): void {
     const { keys } = this;
+    const { undoLog } = keys;
+    const to = this.beginWrite(result.length);
+    if (o === null) o = keys.ensureObject(db, key, slot);
+    o.flags = (o.flags & ~(RAW | TEXT)) | (float ? TEXT : 0);
+    const isOnlyRun = o.hasOneInterval && (o.to === 0 || ((o.flags & COUNTER) !== 0 && keys.canFollow(o.actor, o.to)));
     const s = expandToState(o);
     const run = this.ownRun(s);
     const field = run?.field ?? runField(keys.actor, to);
@@ -447,11 +403,17 @@ export class StringWriter {
     const basis = basisOf(s, field);
     const aux = basis === '' && result === sum ? '' : `${basis}:${result}`;
     const removes = run === null ? [] : [{ field, actor: run.actor, hlc: run.hlc }];
-    const { isRecording: isOn } = keys.undoLog;
-    keys.undoLog.isRecording = false;
-    keys.writer.commit(db, o, { removes, adds: [{ field, ...sumPayload(sum), aux }] }, to);
-    keys.undoLog.isRecording = isOn;
-    if (isOn || o.changes !== null) this.noteIncrement(o, to, delta, runStart(field), run ?? 0);
+    const step = { field, ...sumPayload(sum), aux };
+    const { isRecording } = undoLog;
+    undoLog.isRecording = false;
+    keys.writer.commit(db, o, { removes, adds: [step], isStep: isOnlyRun && step.data === '' && aux === '' }, to);
+    undoLog.isRecording = isRecording;
+    if (isRecording) {
+      const change = undoLog.noteEvent(o, to);
+      change.incrementBy = delta;
+      change.run = runStart(field);
+      change.previousStep = run ?? 0;
+    } else undoLog.continueRun(o.changes, runStart(field));
   }
 
   /** The run of this actor that can continue: it is live, its chain has no gap, and no overwrite has recorded it. */
