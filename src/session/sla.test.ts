@@ -134,18 +134,18 @@ test('a reply that comes later than its tick moves one request to its own time',
   const { at, sla, tick } = make();
   tick(1, 9);
   sla.beginTick();
-  const { tickBeganAt: begun } = sla;
+  const { tickBeganAt } = sla;
   at.commands += 1;
   const n = sla.resetCount();
   // filled before its tick is sent: it goes out with it, and is counted so
   at.ms += 400;
-  sla.onLateReply(begun);
+  sla.onLateReply(tickBeganAt);
   assert.equal(sla.recent(60), 9);
-  sla.onRepliesSent(n, begun);
+  sla.onRepliesSent(n, tickBeganAt);
   assert.deepEqual([sla.recent(60), sla.requests, sla.withinLimit], [10, 10, 9]);
   near(sla.percentile(99), 400);
   // later ticks, and then the late reply
-  const first = begun - 1;
+  const first = tickBeganAt - 1;
   tick(1, 5);
   sla.onLateReply(first + 0.5);
   assert.deepEqual([sla.recent(60), sla.withinLimit], [15, 13]);
@@ -153,7 +153,7 @@ test('a reply that comes later than its tick moves one request to its own time',
   near(sla.percentile(85), 1);
   // the tick itself was late already: it is not late twice
   at.ms += 500;
-  sla.onLateReply(begun);
+  sla.onLateReply(tickBeganAt);
   assert.deepEqual([sla.recent(60), sla.withinLimit], [15, 13]);
   near(sla.percentile(100), 901);
 });

@@ -17,7 +17,7 @@ const PERCENTILES: readonly [name: string, percent: number][] = [
 
 /** Registers this server's numbers. Once a process. */
 export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
-  const { stats, keys, store, sla, routing: router } = server;
+  const { stats, keys, store, sla, routing } = server;
   const gauge = (name: string, help: string, read: () => number) => metrics.gauge(`gramme_${name}`, help, read);
   const counter = (name: string, help: string, read: () => number) =>
     metrics.counter(`gramme_${name}_total`, help, read);
@@ -62,9 +62,9 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
     `Changes that left a key with a context of more than ${LARGE_CONTEXT_INTERVALS} intervals.`,
     () => keys.stats.largeContexts,
   );
-  if (router === null) return;
+  if (routing === null) return;
 
-  const { cluster } = router;
+  const { cluster } = routing;
   const { peers, ring, repair, hints, replicator, reads, bus, throttle, leases } = cluster;
   const seen = (state: string) => [...peers.byId.values()].filter((p) => p.state === state).length;
   gauge('members', 'Nodes that own partitions.', () => ring.members.length);
@@ -83,31 +83,31 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   );
   gauge('hints_held', 'Keys that wait for an owner who was away.', () => hints.count);
   counter('hints_delivered', 'Hinted keys that their owners have on disk.', () => hints.stats.delivered);
-  counter('commands_forwarded', 'Commands sent to the node that coordinates their key.', () => router.stats.forwarded);
+  counter('commands_forwarded', 'Commands sent to the node that coordinates their key.', () => routing.stats.forwarded);
   counter(
     'commands_answered_by_writes',
     'Forwarded commands whose reply came with their write.',
-    () => router.stats.piggybacked,
+    () => routing.stats.piggybacked,
   );
   gauge(
     'commands_under_way',
     "Clients' commands that other nodes have yet to confirm or answer.",
-    () => router.backpressure.underWay,
+    () => routing.backpressure.underWay,
   );
   counter(
     'inputs_held',
     "Times that a client's input had to wait for what was under way.",
-    () => router.backpressure.timesHeld,
+    () => routing.backpressure.timesHeld,
   );
-  counter('commands_retried', 'Forwarded commands that were sent again.', () => router.stats.retried);
-  counter('commands_in_doubt', 'Commands whose clients were told that they may have run.', () => router.stats.inDoubt);
+  counter('commands_retried', 'Forwarded commands that were sent again.', () => routing.stats.retried);
+  counter('commands_in_doubt', 'Commands whose clients were told that they may have run.', () => routing.stats.inDoubt);
   counter('commands_run_twice', 'Always 0.', () => 0);
-  counter('commands_freshened', 'Commands that read from R replicas before they ran.', () => router.stats.freshened);
-  counter('commands_borrowing', 'Commands that ran with keys of other coordinators.', () => router.stats.borrowers);
+  counter('commands_freshened', 'Commands that read from R replicas before they ran.', () => routing.stats.freshened);
+  counter('commands_borrowing', 'Commands that ran with keys of other coordinators.', () => routing.stats.borrowers);
   counter(
     'commands_waited_for_lend',
     'Commands that waited for a key that was lent.',
-    () => router.stats.waitedForLend,
+    () => routing.stats.waitedForLend,
   );
   counter('lends_given', 'Lends given to other nodes.', () => leases.stats.given);
   counter('lends_taken', 'Lends taken from other nodes.', () => leases.stats.taken);

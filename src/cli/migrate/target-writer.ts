@@ -239,13 +239,13 @@ export class TargetWriter {
   }
 
   summary(): Record<string, number> {
-    const { keys, there, libraries, changes, lostFieldTtls: untimed, failed } = this;
+    const { keys, there, libraries, changes, lostFieldTtls, failed } = this;
     return {
       keys,
       ...(there > 0 ? { 'left alone, for they were there': there } : {}),
       ...(libraries > 0 ? { libraries } : {}),
       ...(changes > 0 ? { changes } : {}),
-      ...(untimed > 0 ? { 'hashes without the deadlines of their fields': untimed } : {}),
+      ...(lostFieldTtls > 0 ? { 'hashes without the deadlines of their fields': lostFieldTtls } : {}),
       failed,
     };
   }

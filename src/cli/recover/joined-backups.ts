@@ -56,8 +56,12 @@ async function foldBackup(backup: string, work: string | undefined, log: Log): P
       await store.close();
     }
     const { nodeId, clusterId } = store.identity;
-    const { databasesByNumber: names } = store.keys;
-    const databases = store.keys.databases.map((db) => ({ floor: db.floor, keys: db.keys, number: names.indexOf(db) }));
+    const { databasesByNumber } = store.keys;
+    const databases = store.keys.databases.map((db) => ({
+      floor: db.floor,
+      keys: db.keys,
+      number: databasesByNumber.indexOf(db),
+    }));
     const engine = new SqliteEngine({ directory, log, cacheBytes: CACHE_BYTES });
     await engine.open();
     const ring = await engine.getMeta('ring');

@@ -148,14 +148,14 @@ function replicaContextIn(explained: Reply): ReplicaContext {
 export function outcomeOf(
   w: WriteInfo,
   there: Comparison,
-  { context, allAnswered: whole }: ReplicaContext,
+  { context, allAnswered }: ReplicaContext,
   now: number,
   since: number | null,
 ): Outcome {
   if (there === 'same') return 'has';
   if (w.deadline !== 0 && w.deadline <= now) return 'expired';
   if (w.dots.every((dot) => context.has(dot.actor, dot.hlc))) return there === 'nothing' ? 'deleted' : 'replaced';
-  if (!whole) return 'unknown';
+  if (!allAnswered) return 'unknown';
   if (there === 'instead') return 'by hand';
   if (context.size > 0) return 'lacks';
   return since !== null && w.at >= since ? 'lacks' : 'no trace';

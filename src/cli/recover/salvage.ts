@@ -239,8 +239,8 @@ class OpenSalvage implements Salvage {
   }
 
   async *keys(): AsyncGenerator<SalvagedKey> {
-    const { databasesByNumber: names } = this.store.keys;
-    for (const [n, db] of names.entries()) {
+    const { databasesByNumber } = this.store.keys;
+    for (const [n, db] of databasesByNumber.entries()) {
       if (await this.isEmpty(db)) continue;
       for (let p = 0; p < db.shards.length; p++) yield* this.partition(db, n, p);
     }

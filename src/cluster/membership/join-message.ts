@@ -36,11 +36,11 @@ function readList<T>(r: ByteReader, read: () => T): T[] {
 
 export function writeRequest(
   w: ByteWriter,
-  { wantsMembership, member: m, partitions, name, databases, since }: JoinRequest,
+  { wantsMembership, member, partitions, name, databases, since }: JoinRequest,
 ): void {
   w.u8(wantsMembership ? 1 : 0);
-  for (const s of [m.id, m.host, m.zone, m.bus, m.client]) w.str(s);
-  w.varint(m.weight);
+  for (const s of [member.id, member.host, member.zone, member.bus, member.client]) w.str(s);
+  w.varint(member.weight);
   w.varint(partitions);
   w.str(name);
   w.u53(since);

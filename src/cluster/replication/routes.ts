@@ -144,7 +144,7 @@ export class Routes {
     const { ring, peers, self } = this;
     const { failure } = this.journal;
     let coordinator: Peer | null = null;
-    let nobody = true;
+    let isUnreachable = true;
     // a node whose disk refuses writes coordinates only if there is no other
     for (const strict of [true, false]) {
       for (const id of ring.preferenceList(p)) {
@@ -152,10 +152,10 @@ export class Routes {
         if (strict && (id === self ? failure !== null : peers.get(id).refusesUntil > 0)) continue;
         if (strict && this.laggingPeers.has(id) && this.hasAnother(p, id)) continue;
         coordinator = id === self ? null : peers.get(id);
-        nobody = false;
+        isUnreachable = false;
         break;
       }
-      if (!nobody) break;
+      if (!isUnreachable) break;
     }
     const { r, w, writeMin, readMin } = this.options;
     const homes = ring.homes(p);
@@ -164,7 +164,7 @@ export class Routes {
     const route: Route = {
       epoch: this.epoch,
       coordinator,
-      isUnreachable: nobody,
+      isUnreachable,
       isHome: homes.includes(self),
       isReplicated: Math.min(homes.length, ring.targetHomes(p).length) > 1,
       homesIfTooFew:
@@ -180,7 +180,7 @@ export class Routes {
       this.groupNumbers.get(g),
     );
     const doubtful = route.homesIfTooFew === null ? '' : homes.join();
-    const name = `${nobody ? '' : (coordinator?.id ?? self)}|${route.isHome}|${route.isReplicated}|${doubtful}|${groups.join()}`;
+    const name = `${isUnreachable ? '' : (coordinator?.id ?? self)}|${route.isHome}|${route.isReplicated}|${doubtful}|${groups.join()}`;
     const known = this.shared.get(name);
     if (known !== undefined) return known;
     this.shared.set(name, route);

@@ -119,10 +119,10 @@ function replicaof(c: CommandContext): void {
 
 /** The copies of the connection's writes besides one; null on a single node, and where nothing may wait. */
 function copies(c: CommandContext, wanted: number, timeoutMs: number, onDisk: boolean): Promise<number> | null {
-  const { routing: router } = c.server;
-  if (router === null || router.cluster.status.isAlone || c.whole !== c.argv || c.client.routing.written === null)
+  const { routing } = c.server;
+  if (routing === null || routing.cluster.status.isAlone || c.whole !== c.argv || c.client.routing.written === null)
     return null;
-  return router.waitForReplicas.count(c.client, wanted, timeoutMs, onDisk);
+  return routing.waitForReplicas.count(c.client, wanted, timeoutMs, onDisk);
 }
 
 /** WAIT: how many other nodes have this client's writes. On a single node it is 0. */

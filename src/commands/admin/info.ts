@@ -406,16 +406,16 @@ function keyspaceSection({ server }: CommandContext): Fields {
 }
 
 /** Fields of a node with peers. */
-function clusterFields({ routing: router, nodeId, keys }: Server): Fields {
-  if (router === null) return [];
+function clusterFields({ routing, nodeId, keys }: Server): Fields {
+  if (routing === null) return [];
   const { ring, repair, trees, replicator, reads, fetcher, hints, receiver, stateTransfer, throttle, leases } =
-    router.cluster;
+    routing.cluster;
   let homes = 0;
   let coordinated = 0;
   let tenured = 0;
   for (let p = 0; p < ring.partitions; p++) {
     if (ring.homes(p).includes(nodeId)) homes++;
-    if (!router.cluster.routes.coordinates(p)) continue;
+    if (!routing.cluster.routes.coordinates(p)) continue;
     coordinated++;
     if (repair.tenure[p] === 1) tenured++;
   }
@@ -431,25 +431,25 @@ function clusterFields({ routing: router, nodeId, keys }: Server): Fields {
     ['partitions_fetched', repair.stats.transferred],
     ['partitions_stray', repair.strayPartitions],
     ['trees_ready', `${trees.readyCount}/${keys.partitions}`],
-    ['commands_local', router.stats.local],
-    ['commands_as_replica', router.stats.replicaReads],
-    ['commands_forwarded', router.stats.forwarded],
-    ['commands_served_for_others', router.stats.served],
-    ['commands_retried', router.stats.retried],
-    ['commands_answered_by_writes', router.stats.piggybacked],
-    ['commands_under_way', router.backpressure.underWay],
-    ['inputs_held', router.backpressure.timesHeld],
-    ['commands_freshened', router.stats.freshened],
-    ['commands_borrowing', router.stats.borrowers],
-    ['commands_waited_for_lend', router.stats.waitedForLend],
+    ['commands_local', routing.stats.local],
+    ['commands_as_replica', routing.stats.replicaReads],
+    ['commands_forwarded', routing.stats.forwarded],
+    ['commands_served_for_others', routing.stats.served],
+    ['commands_retried', routing.stats.retried],
+    ['commands_answered_by_writes', routing.stats.piggybacked],
+    ['commands_under_way', routing.backpressure.underWay],
+    ['inputs_held', routing.backpressure.timesHeld],
+    ['commands_freshened', routing.stats.freshened],
+    ['commands_borrowing', routing.stats.borrowers],
+    ['commands_waited_for_lend', routing.stats.waitedForLend],
     ['lends_given', leases.stats.given],
     ['lends_taken', leases.stats.taken],
     ['lends_refused', leases.stats.refused],
     ['lends_recalled', leases.stats.recalled],
     ['lends_expired', leases.stats.expired],
     ['lends_late', leases.stats.late],
-    ['commands_in_doubt', router.stats.inDoubt],
-    ['writes_dropped', router.stats.dropped],
+    ['commands_in_doubt', routing.stats.inDoubt],
+    ['writes_dropped', routing.stats.dropped],
     // 0.3.0 and older could run a command twice, and monitors may still ask
     ['commands_run_twice', 0],
     ['voids_waiting', 0],
@@ -501,8 +501,8 @@ function siteFields({ sites, config }: Server): Fields {
 }
 
 function dynamoSection({ server }: CommandContext): Fields {
-  const { store, keys, config, routing: router } = server;
-  const cluster = router === null || router.cluster.ring.layout === null ? null : router.cluster;
+  const { store, keys, config, routing } = server;
+  const cluster = routing === null || routing.cluster.ring.layout === null ? null : routing.cluster;
   const fields: Fields = [];
   for (let n = 1; n <= MOST_SIBLINGS; n++) {
     fields.push([
@@ -519,8 +519,8 @@ function dynamoSection({ server }: CommandContext): Fields {
     ['events', keys.stats.events],
     ['changes_with_large_contexts', keys.stats.largeContexts],
     ['acks_with_news', cluster?.replicator.stats.unclean ?? 0],
-    ['writes_undone', router?.stats.undone ?? 0],
-    ['reruns', router?.stats.reruns ?? 0],
+    ['writes_undone', routing?.stats.undone ?? 0],
+    ['reruns', routing?.stats.reruns ?? 0],
     ['read_repairs', cluster?.reads.stats.repairs ?? 0],
     ['hints_held', cluster?.hints.count ?? 0],
     ['hints_delivered', cluster?.hints.stats.delivered ?? 0],

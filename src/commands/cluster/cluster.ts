@@ -45,9 +45,9 @@ export function knownNodes(cluster: Cluster): string[] {
 }
 
 function enabled(c: CommandContext): Cluster {
-  const { routing: router } = c.server;
-  if (router === null) throw DISABLED;
-  return router.cluster;
+  const { routing } = c.server;
+  if (routing === null) throw DISABLED;
+  return routing.cluster;
 }
 
 // ---------------------------------------------------------------------- SLOTS, SHARDS, NODES

@@ -208,7 +208,7 @@ function readOptions(c: CommandContext, name: string, other: 'PERSIST' | 'KEEPTT
 function hgetex(c: CommandContext): void {
   const { argv } = c;
   const hash = c.change(1, HASH);
-  const { deadline, hasPersistOrKeepTtl: keepsOrDrops, first, end } = readOptions(c, 'hgetex', 'PERSIST', 1);
+  const { deadline, hasPersistOrKeepTtl, first, end } = readOptions(c, 'hgetex', 'PERSIST', 1);
   const values: (string | null)[] = [];
   let event = '';
   let bytes = 0;
@@ -220,7 +220,7 @@ function hgetex(c: CommandContext): void {
     checkReply(c, bytes);
     bytes += item.data.length;
     if (deadline !== null) event = expireField(c, hash, field, deadline) === DELETED ? 'hdel' : 'hexpire';
-    else if (keepsOrDrops && hash.deadlineOf(field) !== 0) {
+    else if (hasPersistOrKeepTtl && hash.deadlineOf(field) !== 0) {
       hash.persist(field);
       event = 'hpersist';
     }
@@ -239,14 +239,7 @@ function replyValues({ out }: CommandContext, values: readonly (string | null)[]
 
 function hsetex(c: CommandContext): void {
   const { argv, out } = c;
-  const {
-    deadline,
-    hasPersistOrKeepTtl: keepsOrDrops,
-    condition,
-    keyCondition,
-    first,
-    end,
-  } = readOptions(c, 'hsetex', 'KEEPTTL', 2);
+  const { deadline, hasPersistOrKeepTtl, condition, keyCondition, first, end } = readOptions(c, 'hsetex', 'KEEPTTL', 2);
   const hash = c.change(1, HASH);
   if (keyCondition === (hash.size > 0 ? 'NX' : 'XX')) {
     out.int(0);
@@ -260,7 +253,7 @@ function hsetex(c: CommandContext): void {
   const events = ['hset'];
   for (let i = first; i < end; i += 2) {
     const field = fieldNamedBy(HASH, argv, i);
-    putField(c, hash, field, argv.str(i + 1), keepsOrDrops);
+    putField(c, hash, field, argv.str(i + 1), hasPersistOrKeepTtl);
     if (deadline !== null) events[1] = expireField(c, hash, field, deadline) === DELETED ? 'hdel' : 'hexpire';
   }
   hash.done(...events);

@@ -88,8 +88,8 @@ export function scanItems(
   let next = 0;
   let isBare = reply === null;
   if (items !== null) {
-    const { count, pattern, namesOnly: bare } = readScanOptions(argv, 3, type);
-    isBare ||= bare;
+    const { count, pattern, namesOnly } = readScanOptions(argv, 3, type);
+    isBare ||= namesOnly;
     const take = (item: Item) => {
       if (pattern === null || globMatch(pattern, nameIn(item.field))) found.push(item);
     };

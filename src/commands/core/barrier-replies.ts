@@ -5,8 +5,8 @@ import type { CommandContext } from './command.ts';
 
 /** Resolves when this node knows everything that the others have told; null if it does already. */
 export function informed(c: CommandContext): Promise<void> | null {
-  const { routing: router } = c.server;
-  return router === null || router.cluster.status.isAlone ? null : awaitPeerBarrier(router.cluster);
+  const { routing } = c.server;
+  return routing === null || routing.cluster.status.isAlone ? null : awaitPeerBarrier(routing.cluster);
 }
 
 /** Replies after that. A part of a transaction or script does not wait, and replies what this node knows. */

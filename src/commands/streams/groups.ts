@@ -103,21 +103,21 @@ function findNew(stream: CollectionChange, items: Items, group: Group, count: nu
   const late = group.lateEntries(items, count + 1);
   const entries = late.slice(0, count);
   const { last, positions } = group;
-  const { context: seen } = stream;
+  const { context } = stream;
   if (late.length > count) {
-    const at = { last: idIn(entries[count - 1].field), seen };
+    const at = { last: idIn(entries[count - 1].field), seen: context };
     return { entries, positions: [...positions.filter((p) => p.last > at.last), at], read: group.entriesRead };
   }
   const counts = new EntryCounts(extentOf(items));
-  let { entriesRead: read } = group;
+  let { entriesRead } = group;
   if (entries.length < count)
     items.walk(rankAfter(items, last), 1, (item) => {
       entries.push(item);
-      read = counts.readAfter(read, idIn(item.field));
+      entriesRead = counts.readAfter(entriesRead, idIn(item.field));
       return entries.length < count;
     });
   const top = entries.length === 0 ? last : idIn(entries[entries.length - 1].field);
-  return { entries, positions: [{ last: laterId(top, last), seen }], read };
+  return { entries, positions: [{ last: laterId(top, last), seen: context }], read: entriesRead };
 }
 
 /** An entry that was delivered and not acknowledged. */

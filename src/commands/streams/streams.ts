@@ -83,7 +83,7 @@ function defaultTrimLimit(c: CommandContext): number {
 function readOptions(c: CommandContext, adds: boolean): Options {
   const { argv } = c;
   let trim: Trim | null = null;
-  let only = false;
+  let mustExist = false;
   let limit = -1;
   let way = '';
   let i = 2;
@@ -98,7 +98,7 @@ function readOptions(c: CommandContext, adds: boolean): Options {
     } else if (more && argv.is(i, 'LIMIT')) {
       limit = integer(argv, ++i);
       if (limit < 0) throw new ReplyError('ERR The LIMIT argument must be >= 0.');
-    } else if (adds && argv.is(i, 'NOMKSTREAM')) only = true;
+    } else if (adds && argv.is(i, 'NOMKSTREAM')) mustExist = true;
     else if (way === '' && PENDING_POLICIES.includes(argv.str(i).toUpperCase())) way = argv.str(i).toUpperCase();
     else if (adds) {
       readIdParts(argv.str(i), 0n);
@@ -112,7 +112,7 @@ function readOptions(c: CommandContext, adds: boolean): Options {
     throw new ReplyError('ERR syntax error, LIMIT cannot be used without the special ~ option');
   if (trim?.approximate) trim.limit = limit < 0 ? defaultTrimLimit(c) : limit || Infinity;
   if (trim !== null) trim.pendingPolicy = way;
-  return { trim, mustExist: only, end: i };
+  return { trim, mustExist, end: i };
 }
 
 function readTrim(argv: Argv, i: number): Trim {
@@ -211,14 +211,14 @@ function xtrim(c: CommandContext): void {
 
 function xadd(c: CommandContext): void {
   const { argv, out, keys } = c;
-  const { trim, mustExist: only, end } = readOptions(c, true);
+  const { trim, mustExist, end } = readOptions(c, true);
   const first = end + 1;
   if (argv.argc - first < 2 || (argv.argc - first) % 2 === 1)
     throw new ReplyError("ERR wrong number of arguments for 'xadd' command");
   const given = argv.is(end, '*') ? null : readIdParts(argv.str(end), 0n);
   if (given !== null && given[0] === 0n && given[1] === 0n) throw ZERO_ID;
   const stream = c.change(1, STREAM);
-  if (only && stream.items === null) {
+  if (mustExist && stream.items === null) {
     out.nil();
     return;
   }

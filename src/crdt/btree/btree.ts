@@ -145,7 +145,7 @@ export class BTree<T> {
   /** Sets the cursor's path. Returns the place in its leaf, as `Leaf.find` does. */
   private descend(buf: Buffer, start: number, end: number): number {
     const { cursor } = this;
-    const { path, childIndexes: places } = cursor;
+    const { path, childIndexes } = cursor;
     let node = (path[0] = this.root);
     let depth = 0;
     const key = node.leaf === null ? sortPrefixAt(buf, start, end) : 0;
@@ -156,7 +156,7 @@ export class BTree<T> {
       const i = childFor(node, key, buf, start, end);
       if (i > 0) low = (keys[i] / HEAD_SCALE) | 0;
       if (i + 1 < keys.length) high = (keys[i + 1] / HEAD_SCALE) | 0;
-      places[++depth] = i;
+      childIndexes[++depth] = i;
       node = path[depth] = children[i];
     }
     cursor.depth = depth;
@@ -265,10 +265,10 @@ export class BTree<T> {
   }
 
   /** Inserts a node behind the one at the end of the path. Its records were already counted. */
-  private insertNode({ path, childIndexes: places, depth }: Cursor<T>, right: Node): void {
+  private insertNode({ path, childIndexes, depth }: Cursor<T>, right: Node): void {
     for (; depth > 0; depth--) {
       const parent = path[depth - 1];
-      const at = places[depth] + 1;
+      const at = childIndexes[depth] + 1;
       insertAt(parent.children, at, right);
       insertKey(parent.keys, at, sortPrefixOf(right.first));
       const full = parent.children.length;
@@ -297,7 +297,7 @@ export class BTree<T> {
   /** Removes the record at the cursor. */
   removeAtCursor(): void {
     const { cursor } = this;
-    const { path, childIndexes: places } = cursor;
+    const { path, childIndexes } = cursor;
     const leaf = path[cursor.depth].leaf!;
     for (let d = cursor.depth; d >= 0; d--) path[d].count--;
     leaf.remove(cursor.index);
@@ -311,8 +311,8 @@ export class BTree<T> {
     leaf.row = 0;
     if (this.absent !== null) return;
     for (let { depth } = cursor; depth > 0 && path[depth].count === 0; depth--) {
-      removeAt(path[depth - 1].children, places[depth]);
-      removeKey(path[depth - 1].keys, places[depth]);
+      removeAt(path[depth - 1].children, childIndexes[depth]);
+      removeKey(path[depth - 1].keys, childIndexes[depth]);
     }
     while (this.root.children.length === 1) this.root = this.root.children[0];
     if (this.root.count === 0) this.root = new Node('', new Leaf());
@@ -386,11 +386,11 @@ export class BTree<T> {
 
   /** The number of records before this field, which need not exist. */
   rank(field: string): number {
-    const { path, childIndexes: places, depth, index } = this.seek(field);
+    const { path, childIndexes, depth, index } = this.seek(field);
     let rank = index;
     for (let d = 1; d <= depth; d++) {
       const { children } = path[d - 1];
-      for (let i = 0; i < places[d]; i++) rank += children[i].count;
+      for (let i = 0; i < childIndexes[d]; i++) rank += children[i].count;
     }
     return rank;
   }
@@ -411,13 +411,13 @@ export class BTree<T> {
   leafAtEnd(first: boolean): Leaf | null {
     if (this.size === 0) return null;
     const { cursor } = this;
-    const { path, childIndexes: places } = cursor;
+    const { path, childIndexes } = cursor;
     let node = (path[0] = this.root);
     let depth = 0;
     while (node.leaf === null) {
       let i = first ? 0 : node.children.length - 1;
       while (node.children[i].count === 0) i += first ? 1 : -1;
-      places[++depth] = i;
+      childIndexes[++depth] = i;
       node = path[depth] = node.children[i];
     }
     cursor.owner = this;
@@ -567,14 +567,14 @@ function placeNearCursor<T>(cursor: Cursor<T>, buf: Buffer, start: number, end: 
 }
 
 /** Does a path end in the first leaf? */
-function endsInFirstLeaf<T>({ childIndexes: places, depth }: Cursor<T>): boolean {
-  for (let d = 1; d <= depth; d++) if (places[d] > 0) return false;
+function endsInFirstLeaf<T>({ childIndexes, depth }: Cursor<T>): boolean {
+  for (let d = 1; d <= depth; d++) if (childIndexes[d] > 0) return false;
   return true;
 }
 
 /** Does a path end in the last leaf? */
-function endsInLastLeaf<T>({ path, childIndexes: places, depth }: Cursor<T>): boolean {
-  for (let d = 1; d <= depth; d++) if (places[d] < path[d - 1].children.length - 1) return false;
+function endsInLastLeaf<T>({ path, childIndexes, depth }: Cursor<T>): boolean {
+  for (let d = 1; d <= depth; d++) if (childIndexes[d] < path[d - 1].children.length - 1) return false;
   return true;
 }
 

@@ -302,9 +302,9 @@ export class Leaf {
     this.makeRoom(record.pos, 1);
     const b = this.bytes;
     if (i < this.count) {
-      const { offsetBytes: width } = this;
-      const from = b.length - width * this.count;
-      moveBytes(b, from - width, from, b.length - width * i);
+      const { offsetBytes } = this;
+      const from = b.length - offsetBytes * this.count;
+      moveBytes(b, from - offsetBytes, from, b.length - offsetBytes * i);
     }
     this.count++;
     this.append(i, record);
@@ -338,9 +338,9 @@ export class Leaf {
     this.beforeChange();
     this.deadBytes += this.restEnd - start;
     const b = this.bytes;
-    const { offsetBytes: width } = this;
-    const from = b.length - width * this.count;
-    if (i < this.count - 1) moveBytes(b, from + width, from, b.length - width * (i + 1));
+    const { offsetBytes } = this;
+    const from = b.length - offsetBytes * this.count;
+    if (i < this.count - 1) moveBytes(b, from + offsetBytes, from, b.length - offsetBytes * (i + 1));
     this.count--;
   }
 
@@ -384,12 +384,12 @@ export class Leaf {
 
   /** @param without a record that will be written again, and whose bytes are not needed */
   private makeRoom(bytes: number, more: number, without = -1): void {
-    const { offsetBytes: width } = this;
-    if (this.usedBytes + bytes + (this.count + more) * width <= this.bytes.length) {
+    const { offsetBytes } = this;
+    if (this.usedBytes + bytes + (this.count + more) * offsetBytes <= this.bytes.length) {
       this.beforeChange();
       return;
     }
-    const need = this.size + bytes + more * width;
+    const need = this.size + bytes + more * offsetBytes;
     let room = LEAST_BYTES;
     if (need <= SMALL_BYTES) while (room < need) room *= 2;
     else {
@@ -405,9 +405,9 @@ export class Leaf {
     const next = new Leaf();
     next.bytes = allocateToChange(room);
     if (this.deadBytes === 0 && next.offsetBytes === this.offsetBytes) {
-      const { bytes, count, offsetBytes: width } = this;
+      const { bytes, count, offsetBytes } = this;
       next.usedBytes = copyBytes(next.bytes, 0, bytes, 0, this.usedBytes);
-      copyBytes(next.bytes, room - count * width, bytes, bytes.length - count * width, bytes.length);
+      copyBytes(next.bytes, room - count * offsetBytes, bytes, bytes.length - count * offsetBytes, bytes.length);
     } else this.copyTo(next, 0, this.count, without);
     this.bytes = next.bytes;
     this.usedBytes = next.usedBytes;

@@ -204,24 +204,24 @@ export class Group {
 
   /** Up to `most` late entries, in order. */
   lateEntries(items: Items, most: number): Item[] {
-    const { last, lateIds: late } = this;
+    const { last, lateIds } = this;
     if (this.checkedUpTo < last) {
       const from = this.checkedUpTo === '' ? firstRank(items) : rankAfter(items, this.checkedUpTo);
       let left = rankAfter(items, last) - from;
       if (left > 0)
         items.walk(from, 1, (e) => {
-          if (!this.has(e)) late.put(e);
+          if (!this.has(e)) lateIds.put(e);
           return --left > 0;
         });
       this.checkedUpTo = last;
     }
     const found: Item[] = [];
     const delivered: Item[] = [];
-    late.walk(0, 1, (e) => {
+    lateIds.walk(0, 1, (e) => {
       (this.has(e) ? delivered : found).push(e);
       return found.length < most;
     });
-    for (const { field } of delivered) late.delete(field);
+    for (const { field } of delivered) lateIds.delete(field);
     return found;
   }
 
@@ -421,8 +421,8 @@ export class EntryCounts {
    */
   lag(group: Group): number | null {
     if (this.added === 0) return 0;
-    const { last, entriesRead: read } = group;
-    const done = read !== UNKNOWN_READ_COUNT && !this.hasGaps(last) ? read : this.addedUpTo(last);
+    const { last, entriesRead } = group;
+    const done = entriesRead !== UNKNOWN_READ_COUNT && !this.hasGaps(last) ? entriesRead : this.addedUpTo(last);
     return done === UNKNOWN_READ_COUNT ? null : this.added - done;
   }
 }

@@ -405,20 +405,20 @@ export class BulkReader {
 
   /** Reads this many more. Returns false at the end, or if other entries follow. */
   step(most = Number.POSITIVE_INFINITY): boolean {
-    const { r, offsets: x, dot } = this;
+    const { r, offsets, dot } = this;
     for (let n = 0; n < most; n++) {
       if (this.left === 0) break;
-      const { fieldAt, fieldEnd } = x;
+      const { fieldAt, fieldEnd } = offsets;
       const start = r.pos;
-      x.read(r, dot === null ? DOT_BYTES : 0);
-      if (this.kind === 0) this.kind = r.buf[x.fieldAt];
-      if (r.buf[x.fieldAt] !== this.kind || !isItem(String.fromCharCode(this.kind))) {
+      offsets.read(r, dot === null ? DOT_BYTES : 0);
+      if (this.kind === 0) this.kind = r.buf[offsets.fieldAt];
+      if (r.buf[offsets.fieldAt] !== this.kind || !isItem(String.fromCharCode(this.kind))) {
         r.pos = start;
         break;
       }
       this.left--;
-      const follows = compareBytes(r.buf, fieldAt, fieldEnd, r.buf, x.fieldAt, x.fieldEnd) < 0;
-      if (follows) this.loader.add(r.buf, x, dot ?? r.buf, dot === null ? x.dotAt : 0);
+      const follows = compareBytes(r.buf, fieldAt, fieldEnd, r.buf, offsets.fieldAt, offsets.fieldEnd) < 0;
+      if (follows) this.loader.add(r.buf, offsets, dot ?? r.buf, dot === null ? offsets.dotAt : 0);
       else if (dot === null) this.siblings.push(decodeEntry(new ByteReader(r.buf, start)));
       else break;
       if (n === most - 1) return true;

@@ -199,22 +199,22 @@ export class Items {
    * Writes a record in place of what `leaves` has just found, or where it found nothing. Null removes what it found.
    */
   write(record: ByteWriter | null): void {
-    const { index, tree: sorted } = this;
+    const { index, tree } = this;
     assert(this.kind !== FIELD_DEADLINE, 'deadlines of fields are not written as bytes');
-    assert(sorted.absent === null, 'only a collection with all its leaves is written as bytes');
+    assert(tree.absent === null, 'only a collection with all its leaves is written as bytes');
     this.version++;
     if (index?.move !== undefined) {
-      const old = sorted.leafAtCursor();
+      const old = tree.leafAtCursor();
       const before = old === null ? null : numberShown(old);
-      if (record !== null) sorted.write(record);
-      const item = sorted.leafAtCursor()!;
+      if (record !== null) tree.write(record);
+      const item = tree.leafAtCursor()!;
       index.move(item, before, record === null ? null : numberShown(item));
-      if (record === null) sorted.removeAtCursor();
+      if (record === null) tree.removeAtCursor();
       return;
     }
     const before = index === null ? null : this.current();
-    if (record === null) sorted.removeAtCursor();
-    else sorted.write(record);
+    if (record === null) tree.removeAtCursor();
+    else tree.write(record);
     index?.change(before, this.current());
   }
 
@@ -240,11 +240,11 @@ export class Items {
    * have changed meanwhile.
    */
   *prepareRemoval(fields: Texts, goes: (leaf: Leaf, i: number) => boolean): Work<() => boolean> {
-    const { tree: sorted, index, version } = this;
+    const { tree, index, version } = this;
     const order = Uint32Array.from({ length: fields.count }, (_, i) => i);
     const leaving = index?.beginRemoval?.(fields.count);
     const gone: ShownItem[] = [];
-    const left = yield* sorted.prepareSweep(fields, order, (leaf, i) => {
+    const left = yield* tree.prepareSweep(fields, order, (leaf, i) => {
       if (!goes(leaf, i)) return false;
       if (leaving !== undefined) leaving.add(numberShown(leaf), leaf);
       else if (index !== null) gone.push(shownOf(ENTRY_CODEC.read(leaf, null)));
@@ -254,7 +254,7 @@ export class Items {
     return () => {
       if (this.version !== version || this.index !== index) return false;
       this.version++;
-      sorted.commitSweep(left);
+      tree.commitSweep(left);
       leave?.();
       for (const item of gone) index!.change(item, null);
       return true;

@@ -327,14 +327,14 @@ export class KeyState {
    * thousands.
    */
   private forgetRemovalsOf({ actor, to, covers, adds, bulk, isCut }: KeyEvent): void {
-    const { rememberedRemovals: gone } = this;
-    if (gone === null) return;
+    const { rememberedRemovals } = this;
+    if (rememberedRemovals === null) return;
     if (covers !== null || bulk !== undefined || isCut) {
       this.forgetSeenRemovals();
       return;
     }
-    for (const { field } of adds) gone.delete(refKey(field, actor, to));
-    if (gone.size === 0) this.rememberedRemovals = null;
+    for (const { field } of adds) rememberedRemovals.delete(refKey(field, actor, to));
+    if (rememberedRemovals.size === 0) this.rememberedRemovals = null;
   }
 
   /** Forgets removals whose entries' events have arrived. */
@@ -432,12 +432,12 @@ export class KeyState {
   }
 
   /** Repeats an erasure. This state may be a later one: it then forgets the later events, which must follow again. */
-  rewind({ seen, added: made, remainder: left }: Erasure): void {
-    if (!seen.covers(this.context)) this.dropEntries((e) => !left.context.has(e.actor, e.hlc));
-    for (const e of made) this.removeOne(e.field, e.actor, e.hlc);
-    for (const e of left.entries()) if (this.find(e.field, e.actor, e.hlc) === null) this.insert(copyEntry(e));
-    this.context = left.context;
-    this.rememberedRemovals = left.rememberedRemovals;
+  rewind({ seen, added, remainder }: Erasure): void {
+    if (!seen.covers(this.context)) this.dropEntries((e) => !remainder.context.has(e.actor, e.hlc));
+    for (const e of added) this.removeOne(e.field, e.actor, e.hlc);
+    for (const e of remainder.entries()) if (this.find(e.field, e.actor, e.hlc) === null) this.insert(copyEntry(e));
+    this.context = remainder.context;
+    this.rememberedRemovals = remainder.rememberedRemovals;
     this.recentEvents = null;
   }
 

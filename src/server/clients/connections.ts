@@ -406,9 +406,9 @@ export class Connections {
     this.resumeInput(client);
     if (client.suspension.closesAfterReply && !client.suspension.isWaiting && !client.input.isHeld)
       this.close(client, true);
-    const { onResume: afterWaiting } = client.suspension;
+    const { onResume } = client.suspension;
     client.suspension.onResume = null;
-    afterWaiting?.();
+    onResume?.();
   }
 }
 

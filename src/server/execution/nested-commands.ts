@@ -87,8 +87,8 @@ export class NestedCommands {
   runTransaction(parts: readonly (readonly [db: number, argv: Argv])[], mostBytes: number): void {
     const c = this.whole;
     const { argv, client, db, out, replyStart } = c;
-    const { journal, wholeDatabases: whole } = c.keys;
-    const { flushesAndSwaps: done } = whole;
+    const { journal, wholeDatabases } = c.keys;
+    const { flushesAndSwaps } = wholeDatabases;
     const began = journal.w.pos;
     c.parent = argv;
     // later replies are put in their places then
@@ -100,7 +100,8 @@ export class NestedCommands {
         if (c.lookahead !== null && !command.usesAnyKey) continue;
         if (client.tracking !== null) this.trackedReads.trackNested(client, part, argv);
         this.run(number, command, part);
-        if (journal.w.pos - began > mostBytes && whole.flushesAndSwaps === done) throw writesTooMuch(mostBytes);
+        if (journal.w.pos - began > mostBytes && wholeDatabases.flushesAndSwaps === flushesAndSwaps)
+          throw writesTooMuch(mostBytes);
         if (c.deferred === null) continue;
         pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
         const started = c.clock.monotonic();

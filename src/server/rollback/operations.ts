@@ -188,8 +188,8 @@ export class Operations {
     const command = commands.resolve(argv);
     if (command === null) return [];
     const positions = command.onlyKey > 0 ? [command.onlyKey] : (commands.keyPositions(command.spec, argv) ?? []);
-    const { databasesByNumber: names } = store.keys;
-    return positions.map((i) => store.placeOf(names[argv.databaseOf(i, db)], argv.str(i)));
+    const { databasesByNumber } = store.keys;
+    return positions.map((i) => store.placeOf(databasesByNumber[argv.databaseOf(i, db)], argv.str(i)));
   }
 }
 

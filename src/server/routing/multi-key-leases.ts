@@ -101,8 +101,8 @@ export class MultiKeyLeases {
       const name = `${place.db.index}:${place.key}`;
       if (seen.has(name)) return;
       seen.add(name);
-      const { coordinator, isUnreachable: nobody } = routes[k];
-      if (coordinator === null && !nobody) own.push(place);
+      const { coordinator, isUnreachable } = routes[k];
+      if (coordinator === null && !isUnreachable) own.push(place);
       else if (coordinator === null || !coordinator.isHealthy) others.push(place);
       else if (lent.has(coordinator)) lent.get(coordinator)!.push(place);
       else lent.set(coordinator, [place]);

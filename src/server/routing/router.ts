@@ -453,8 +453,8 @@ export class Router {
     this.waitForReplicas.unnamedKeyUsedAt = this.runner.clock.monotonic();
     if (cluster.status.isAlone) return true;
     const partition = this.runner.keys.partitionOf(slot);
-    const { coordinator, isUnreachable: nobody } = cluster.routes.of(partition);
-    if (coordinator !== null || nobody || client.routing.needsQuorumRead) return false;
+    const { coordinator, isUnreachable } = cluster.routes.of(partition);
+    if (coordinator !== null || isUnreachable || client.routing.needsQuorumRead) return false;
     // replicas check only the keys that a command names
     if (cluster.majorityKeys.routesOf(key).writeMin() > 1) return false;
     if (cluster.repair.tenure[partition] !== 1 || !cluster.locks.isFree(slot)) return false;

@@ -276,14 +276,14 @@ export class AllKeys {
     const first = cursor < POSITIONS ? this.store.keys.partitionOf(slotOfPosition(cursor)) : ring.partitions;
     for (let p = first; p < ring.partitions; p++) {
       if (portion !== null && !portion.has(p)) continue;
-      const { coordinator, isUnreachable: nobody } = routes.of(p);
+      const { coordinator, isUnreachable } = routes.of(p);
       const homes = ring.homes(p);
       const lead = coordinator?.id ?? self;
       const able = longestThere(
         homes.filter((id) => can(p, id)),
         portion?.division ?? null,
       );
-      const id = !nobody && able.includes(lead) ? lead : (able.find((x) => !laggingPeers.has(x)) ?? able[0]);
+      const id = !isUnreachable && able.includes(lead) ? lead : (able.find((x) => !laggingPeers.has(x)) ?? able[0]);
       if (id === undefined) return null;
       const who = id === self ? null : peers.get(id);
       let asked = shares.get(who);

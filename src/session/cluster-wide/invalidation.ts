@@ -200,10 +200,10 @@ export class Invalidation {
 
   private readonly onLocalChange = (_db: number, key: string): void => {
     const { keys } = this.deps;
-    const { coordinator, isUnreachable: nobody, write } = this.cluster!.routes.of(keys.partitionOf(slotOf(key)));
+    const { coordinator, isUnreachable, write } = this.cluster!.routes.of(keys.partitionOf(slotOf(key)));
     const byOthers = keys.remoteEvents.newsCount !== this.news;
     this.news = keys.remoteEvents.newsCount;
-    const coordinates = coordinator === null && !nobody;
+    const coordinates = coordinator === null && !isUnreachable;
     for (const [peer, wants] of this.followers)
       if (byOthers ? coordinates || wants === ALL : !write.targets.includes(peer)) this.add(peer, key);
   };

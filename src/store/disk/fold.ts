@@ -291,10 +291,10 @@ export class Fold {
 
   private async foldExpired(): Promise<void> {
     const { keys } = this;
-    const { expiredToFold: expired } = keys;
+    const { expiredToFold } = keys;
     keys.expiredToFold = [];
-    await this.foldList(expired);
-    keys.dirtyLists.countEmptied(expired.length);
+    await this.foldList(expiredToFold);
+    keys.dirtyLists.countEmptied(expiredToFold.length);
   }
 
   private async foldAll(): Promise<void> {

@@ -215,17 +215,17 @@ export class KeyCache {
 
   /** Keeps these keys in memory until the work is done and the waiting client has had its turn. */
   async withPinned(places: readonly KeyPlace[], work: () => Promise<void>): Promise<void> {
-    const { pinnedKeys: held } = this;
+    const { pinnedKeys } = this;
     const all = places.flatMap(({ db, key, slot }) => this.keys.shard(db, slot).objects.get(key) ?? []);
-    for (const o of all) held.set(o, (held.get(o) ?? 0) + 1);
+    for (const o of all) pinnedKeys.set(o, (pinnedKeys.get(o) ?? 0) + 1);
     try {
       await work();
     } finally {
       this.timers.endOfTick(() => {
         for (const o of all) {
-          const others = held.get(o)! - 1;
-          if (others > 0) held.set(o, others);
-          else held.delete(o);
+          const others = pinnedKeys.get(o)! - 1;
+          if (others > 0) pinnedKeys.set(o, others);
+          else pinnedKeys.delete(o);
         }
       });
     }

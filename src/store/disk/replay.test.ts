@@ -371,12 +371,12 @@ test('a stop ends the replay, and the next start has everything', async () => {
   const log = new QuietLog();
   const killed = left(engine);
   const stopped = await open(killed, time, true, log);
-  const { partitionsToReplay: behind } = stopped.keys;
-  assert.ok(behind > 8);
+  const { partitionsToReplay } = stopped.keys;
+  assert.ok(partitionsToReplay > 8);
   const all = assert.rejects(stopped.replay.catchUpAll(), /closed/);
   await time.during(stopped.close());
   await all;
-  assert.ok(stopped.keys.partitionsToReplay >= behind - 1, 'only the partition under way is finished');
+  assert.ok(stopped.keys.partitionsToReplay >= partitionsToReplay - 1, 'only the partition under way is finished');
   assert.deepEqual(
     log.lines.filter((line) => line.level === 'error'),
     [],

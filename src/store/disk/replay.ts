@@ -249,17 +249,17 @@ export class Replay {
 
   /** Divides the noted places among the partitions, in order. */
   private assignToPartitions(): void {
-    const { notedCount: noted, places, owners, keys } = this;
+    const { notedCount, places, owners, keys } = this;
     const ends = new Int32Array(keys.databases.length * keys.partitions);
-    for (let i = 0; i < noted; i++) ends[owners[i]]++;
+    for (let i = 0; i < notedCount; i++) ends[owners[i]]++;
     let end = 0;
     for (let i = 0; i < ends.length; i++) {
       const count = ends[i];
       ends[i] = end;
       end += count;
     }
-    const shared = new Float64Array(noted);
-    for (let i = 0; i < noted; i++) shared[ends[owners[i]]++] = places[i];
+    const shared = new Float64Array(notedCount);
+    for (let i = 0; i < notedCount; i++) shared[ends[owners[i]]++] = places[i];
     for (const { db, partition } of this.pendingPartitions) {
       const owner = db.index * keys.partitions + partition;
       db.shards[partition].pendingReplay!.places = shared.subarray(owner === 0 ? 0 : ends[owner - 1], ends[owner]);
@@ -288,12 +288,12 @@ export class Replay {
 
   /** Resolves when the partition's records have been applied. They are among the next. */
   private catchUp(db: Database, partition: number): Promise<void> {
-    const { pendingReplay: behind } = db.shards[partition];
-    if (behind === null) return Promise.resolve();
+    const { pendingReplay } = db.shards[partition];
+    if (pendingReplay === null) return Promise.resolve();
     return new Promise((resolve, reject) => {
-      const list = this.waiting.get(behind);
+      const list = this.waiting.get(pendingReplay);
       if (list === undefined) {
-        this.waiting.set(behind, [{ resolve, reject }]);
+        this.waiting.set(pendingReplay, [{ resolve, reject }]);
         this.wanted.push({ db, partition });
       } else list.push({ resolve, reject });
       this.resume();
@@ -342,15 +342,15 @@ export class Replay {
     while (!this.stopped) {
       const part = this.wanted.shift() ?? (this.waitingForAll.length > 0 ? all.pop() : undefined);
       if (part === undefined) break;
-      const { pendingReplay: behind } = part.db.shards[part.partition];
-      if (behind === null) continue;
+      const { pendingReplay } = part.db.shards[part.partition];
+      if (pendingReplay === null) continue;
       const waiting = () => {
-        const list = this.waiting.get(behind) ?? [];
-        this.waiting.delete(behind);
+        const list = this.waiting.get(pendingReplay) ?? [];
+        this.waiting.delete(pendingReplay);
         return list;
       };
       try {
-        await this.apply(part, behind);
+        await this.apply(part, pendingReplay);
         for (const w of waiting()) w.resolve();
       } catch (error) {
         failure = error;

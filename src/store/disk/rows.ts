@@ -5,7 +5,7 @@
  * directly, without a state. The result must be the same to the byte, and a test compares both.
  */
 
-import { type ByteReader, type ByteWriter, ByteReader as Reader } from '../../base/bytes.ts';
+import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { ENTRY_PAGE_ROWS } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
@@ -76,7 +76,7 @@ export function decodeObject(
   state: Buffer,
   entries: SpreadState | null,
 ): void {
-  const r = new Reader(state);
+  const r = new ByteReader(state);
   if (entries === null && decodeSimple(o, r)) return;
   r.pos = 0;
   o.state = decodeState(r, entries);
@@ -144,7 +144,7 @@ export async function readWithoutLeaves(engine: Engine, row: KeyRow): Promise<Sp
 /** Null for a key without leaves, and for a damaged row. */
 export function leafSummaryOfRow(row: KeyRow): ReturnType<typeof leafSummaryOf> {
   try {
-    return row.spread ? leafSummaryOf(new Reader(row.state)) : null;
+    return row.spread ? leafSummaryOf(new ByteReader(row.state)) : null;
   } catch {
     return null;
   }
@@ -176,7 +176,7 @@ function firstOfRest(leaf: Leaf): string {
 
 function payloadOf(row: EntryRow): ReturnType<typeof decodePayload> | null {
   try {
-    return decodePayload(new Reader(row.payload));
+    return decodePayload(new ByteReader(row.payload));
   } catch {
     return null;
   }

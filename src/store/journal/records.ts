@@ -232,17 +232,12 @@ export function recordForget(w: ByteWriter, db: number, key: string): void {
   finishRecord(w, at);
 }
 
-export function recordErasure(
-  w: ByteWriter,
-  db: number,
-  key: string,
-  { seen, added: made, remainder: left }: Erasure,
-): void {
+export function recordErasure(w: ByteWriter, db: number, key: string, { seen, added, remainder }: Erasure): void {
   const at = beginRecord(w, ERASURE, db);
   w.str(key);
   seen.encode(w);
-  encodeRefs(w, made);
-  encodeState(w, left, false);
+  encodeRefs(w, added);
+  encodeState(w, remainder, false);
   finishRecord(w, at);
 }
 

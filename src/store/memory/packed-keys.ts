@@ -229,15 +229,15 @@ export class PackedKeys extends PackedRecords {
 
   /** Adds new records to their partitions' lists. */
   listNewRecords(): void {
-    const { unlisted: arrived, slab } = this;
-    if (arrived.size === 0) return;
-    for (const address of arrived.values()) {
+    const { unlisted, slab } = this;
+    if (unlisted.size === 0) return;
+    for (const address of unlisted.values()) {
       const w = slab.words[Slab.chunk(address)];
       const at = Slab.word(address);
       w[at + FLAGS] &= ~UNLISTED;
       w[at + INDEX] = this.listOf(w[at + KEY] >>> 16, w[at + SLOT] & SLOT_MASK).push(address);
     }
-    arrived.clear();
+    unlisted.clear();
   }
 
   /** Sets a record's index in its list. */

@@ -307,9 +307,10 @@ export class UndoLog {
     for (let c = o.changes; c !== null; c = c.earlier) {
       const by = c;
       if (c.hasDisplaced) c.displaced = c.displaced.filter((e) => !isLost(e, by));
-      const { previousStep: before } = c;
-      const step = typeof before === 'number' ? { field: runField(me, c.run), actor: me, hlc: before } : before;
-      if (before !== 0 && isLost(step, c)) c.previousStep = 0;
+      const { previousStep } = c;
+      const step =
+        typeof previousStep === 'number' ? { field: runField(me, c.run), actor: me, hlc: previousStep } : previousStep;
+      if (previousStep !== 0 && isLost(step, c)) c.previousStep = 0;
     }
   }
 

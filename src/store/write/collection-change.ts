@@ -263,10 +263,10 @@ export class CollectionChange implements KeyPlace {
 
   /** The bytes of the item that argument `i` names, as it was before the command. */
   private lookUp(i: number): RecordView | null {
-    const { record, oldItems: old } = this;
-    if (record === NOT_PACKED && old === null) return null;
+    const { record, oldItems } = this;
+    if (record === NOT_PACKED && oldItems === null) return null;
     const { buf, pos } = bytesNamedBy(this.type, this.argv, i);
-    if (record === NOT_PACKED) return old!.leaves.find(buf, 0, pos);
+    if (record === NOT_PACKED) return oldItems!.leaves.find(buf, 0, pos);
     const items = this.keys.packed.itemsInPlace(record);
     return items.seek(buf, 0, pos) ? items : null;
   }
@@ -414,9 +414,9 @@ export class CollectionChange implements KeyPlace {
 
   /** The deadline of a hash's field, including this command's changes; 0 for none. */
   deadlineOf(field: string): number {
-    const { old, newDeadlines: given } = this.fieldDeadlines ?? { old: null, newDeadlines: null };
+    const { old, newDeadlines } = this.fieldDeadlines ?? { old: null, newDeadlines: null };
     const name = deadlineField(field);
-    return given?.get(name) ?? old?.get(name)?.num ?? 0;
+    return newDeadlines?.get(name) ?? old?.get(name)?.num ?? 0;
   }
 
   /**
@@ -521,9 +521,9 @@ export class CollectionChange implements KeyPlace {
   }
 
   /** Replaces the deadlines of fields. The old ones are added to `removes`. */
-  private deadlineEntries({ old, newDeadlines: given }: FieldDeadlines, removes: EntryRef[]): Addition[] {
+  private deadlineEntries({ old, newDeadlines }: FieldDeadlines, removes: EntryRef[]): Addition[] {
     const adds: Addition[] = [];
-    for (const [field, num] of given) {
+    for (const [field, num] of newDeadlines) {
       for (let e = old?.entry(field) ?? null; e !== null; e = e.next) removes.push(refOf(e));
       if (num !== 0) adds.push({ field, data: '', num, aux: '' });
     }
@@ -535,23 +535,24 @@ export class CollectionChange implements KeyPlace {
    * @param events its names in keyspace notifications
    */
   done(...events: string[]): void {
-    const { keys, db, type, replaced, fieldDeadlines: timed, itemIncrement: incremented } = this;
+    const { keys, db, type, replaced, fieldDeadlines, itemIncrement } = this;
     assert(this.isLarge || !this.wasLarge, 'a large collection does not return to the compact encoding');
     if (replaced !== null && this.size === 0) {
       keys.writer.remove(db, replaced);
       keys.listener.notify?.(db, 'del', this.key, 'g');
       return;
     }
-    if (timed !== null && !timed.isIdle) keys.stats.expiredFields += timed.expiredCount;
-    const isIdle = timed === null ? this.fieldItems === null && this.argvItems === null : timed.isIdle;
+    if (fieldDeadlines !== null && !fieldDeadlines.isIdle) keys.stats.expiredFields += fieldDeadlines.expiredCount;
+    const isIdle =
+      fieldDeadlines === null ? this.fieldItems === null && this.argvItems === null : fieldDeadlines.isIdle;
     if (isIdle && this.removals === undefined && this.bulk === null) return;
     if (!this.writeBytes() && !this.writeEvent()) return;
     // the command must not stop for a leaf and run again
     if (keys.scope.leafUse === LEAVES_ON_DEMAND) keys.scope.leafUse = LEAVES_AT_HAND;
-    if (incremented !== null) keys.undoLog.noteIncrement(incremented);
+    if (itemIncrement !== null) keys.undoLog.noteIncrement(itemIncrement);
     if (keys.listener.notify === null) return;
     const { key } = this;
-    if (timed !== null && timed.expiredCount > 0) keys.listener.notify(db, 'hexpired', key, 'h');
+    if (fieldDeadlines !== null && fieldDeadlines.expiredCount > 0) keys.listener.notify(db, 'hexpired', key, 'h');
     for (const event of events) keys.listener.notify(db, event, key, ITEM_KINDS[type].toLowerCase());
     if (this.size === 0) keys.listener.notify(db, 'del', key, 'g');
   }
@@ -580,11 +581,11 @@ export class CollectionChange implements KeyPlace {
 
   /** Makes the event in the general way. Returns false if nothing has changed after all. */
   private writeEvent(): boolean {
-    const { keys, db, type, fieldDeadlines: timed, isLarge: large, size } = this;
+    const { keys, db, type, fieldDeadlines, isLarge, size } = this;
     this.materializeFields();
     if (this.isPacked) {
       this.useAsBase(false);
-      this.isLarge = large;
+      this.isLarge = isLarge;
       this.size = size;
     }
     const { state, fieldItems } = this;
@@ -597,16 +598,18 @@ export class CollectionChange implements KeyPlace {
       if (size === 0) return false;
       // only a tombstone is left: its deadline must not pass to the new head
       const notes = !this.replacesKey && o.state !== null && this.keepsNotes(o.state) ? carriedNotes(o.state) : [];
-      overwriteWithItems(keys, db, o, [makeHead(type, 0, large), ...notes], this.bulk ?? adds, to);
-      const deadlines = timed === null ? [] : this.deadlineEntries(timed, []);
+      overwriteWithItems(keys, db, o, [makeHead(type, 0, isLarge), ...notes], this.bulk ?? adds, to);
+      const deadlines = fieldDeadlines === null ? [] : this.deadlineEntries(fieldDeadlines, []);
       if (deadlines.length > 0) keys.writer.commit(db, o, { adds: deadlines });
     } else if (size === 0 && keys.isSoleMember) keys.writer.remove(db, o);
     else {
-      const shows = this.settleHead(state, adds) && timed === null;
-      if (timed !== null) {
-        const expired = Array.from({ length: timed.expiredCount }, (_, i) => ({ field: fieldItems!.fieldAt(i) }));
+      const shows = this.settleHead(state, adds) && fieldDeadlines === null;
+      if (fieldDeadlines !== null) {
+        const expired = Array.from({ length: fieldDeadlines.expiredCount }, (_, i) => ({
+          field: fieldItems!.fieldAt(i),
+        }));
         adds.push(
-          ...this.deadlineEntries(timed, this.removes),
+          ...this.deadlineEntries(fieldDeadlines, this.removes),
           ...expiryNoteOfFields(keys, state, expired, this.removes),
         );
       }
@@ -625,17 +628,17 @@ export class CollectionChange implements KeyPlace {
    * whether type and deadline stay the same.
    */
   private settleHead(state: KeyState, adds: Addition[]): boolean {
-    const { type, isLarge: large, removes } = this;
+    const { type, isLarge, removes } = this;
     const head = state.get(headField(type));
-    if (head !== null && state.isOneCollection && large === this.wasLarge) return this.size > 0;
+    if (head !== null && state.isOneCollection && isLarge === this.wasLarge) return this.size > 0;
     for (const e of state.nonItemEntries())
       if (e.field.charAt(0) !== RECORD && e.field !== headField(type) && !(isExpiryNote(e) && this.keepsNotes(state)))
         removes.push(refOf(e));
     for (const other of COLLECTION_TYPES)
       if (other !== type) for (const e of state.itemsOf(other)?.all() ?? []) removes.push(refOf(e));
     if (type !== HASH) for (const e of state.deadlines?.all() ?? []) removes.push(refOf(e));
-    if (this.size === 0 || (head !== null && large === this.wasLarge)) return false;
-    adds.push(makeHead(type, headDeadline(state, type), large));
+    if (this.size === 0 || (head !== null && isLarge === this.wasLarge)) return false;
+    adds.push(makeHead(type, headDeadline(state, type), isLarge));
     for (let e = head; e !== null; e = e.next) removes.push(refOf(e));
     return false;
   }

@@ -219,11 +219,12 @@ export function replaceCollection(
   whole: CollectionValue,
   to: number,
 ): void {
-  const { type, deadline, large, items, fieldDeadlines: timed = [] } = whole;
+  const { type, deadline, large, items, fieldDeadlines = [] } = whole;
   const adds =
     items instanceof BulkItems ? items : items.map(({ field, data, num }) => ({ field, data, num, aux: '' }));
   overwriteWithItems(keys, db, o, [makeHead(type, deadline, large)], adds, to);
-  if (timed.length > 0) keys.writer.commit(db, o, { adds: timed.map((item) => ({ ...item, aux: '' })) });
+  if (fieldDeadlines.length > 0)
+    keys.writer.commit(db, o, { adds: fieldDeadlines.map((item) => ({ ...item, aux: '' })) });
 }
 
 export function overwriteWithItems(

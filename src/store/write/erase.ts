@@ -52,11 +52,12 @@ export function erase(keys: WritableKeyspace, changes: readonly UndoRecord[], dr
   const isNamed =
     changes.every((c) => c.covers === null && c.run === 0) && !(drops && keys.writer.lastUnrecordedStamp > first);
   if (s.bytes >= LARGE_BYTES && isNamed) {
-    const made = changes.flatMap((c) => c.fields.map((field) => ({ field, actor: keys.actor, hlc: c.to })));
-    const left = new KeyState(s.context);
-    left.rememberedRemovals = s.rememberedRemovals;
-    for (const e of changes.flatMap((c) => c.displaced)) if (s.find(e.field, e.actor, e.hlc)) left.insert(copyEntry(e));
-    recordErasure(keys.journal.w, db.index, key, { seen, added: made, remainder: left });
+    const added = changes.flatMap((c) => c.fields.map((field) => ({ field, actor: keys.actor, hlc: c.to })));
+    const remainder = new KeyState(s.context);
+    remainder.rememberedRemovals = s.rememberedRemovals;
+    for (const e of changes.flatMap((c) => c.displaced))
+      if (s.find(e.field, e.actor, e.hlc)) remainder.insert(copyEntry(e));
+    recordErasure(keys.journal.w, db.index, key, { seen, added, remainder });
   } else {
     // a join would not bring anything back
     recordForget(keys.journal.w, db.index, key);
@@ -94,8 +95,8 @@ function removeChanges(s: KeyState, changes: readonly UndoRecord[], me: number, 
   return true;
 }
 
-function stepBefore(step: Entry, { previousStep: before, incrementBy: by }: UndoRecord): Entry[] {
-  if (typeof before !== 'number') return [before];
-  const { data, num } = sumPayload(subtractDecimals(sumText(step), String(by)));
-  return before === 0 ? [] : [new Entry(step.field, step.actor, before, data, num)];
+function stepBefore(step: Entry, { previousStep, incrementBy }: UndoRecord): Entry[] {
+  if (typeof previousStep !== 'number') return [previousStep];
+  const { data, num } = sumPayload(subtractDecimals(sumText(step), String(incrementBy)));
+  return previousStep === 0 ? [] : [new Entry(step.field, step.actor, previousStep, data, num)];
 }

@@ -204,7 +204,7 @@ export class EventWriter {
    */
   expire(db: Database, o: StoredKey): void {
     const { keys } = this;
-    const { isRecording: isOn } = keys.undoLog;
+    const { isRecording } = keys.undoLog;
     const own = deadlineOf(o);
     const fields = o.type === HASH ? o.state!.itemsOf(HASH)!.size : 0;
     if (o.changes === null) keys.undoLog.isRecording = false;
@@ -217,7 +217,7 @@ export class EventWriter {
       this.overwrite(db, o, carriedNotes(s, note.entry));
     } else this.remove(db, o);
     keys.scope.isExpiring = false;
-    keys.undoLog.isRecording = isOn;
+    keys.undoLog.isRecording = isRecording;
     keys.expiredToFold.push(o);
     if (byFields) {
       keys.stats.expiredFields += fields;

@@ -119,23 +119,26 @@ export class ExtendedTtl {
       const note = new ExpiryNote(field, notes);
       return note.witness !== null && copy.context.has(note.witness.actor, note.witness.hlc) ? note : null;
     });
-    const { deadlineEntry: dated } = this;
+    const { deadlineEntry } = this;
     const isOver =
       type === NONE ||
       (this.deadline !== 0 && this.deadline <= Math.max(now, key?.deadline ?? 0)) ||
-      (key !== null && (dated === null || key.seen.has(dated.actor, dated.hlc) || isCreatedAnew(copy, dated, key)));
+      (key !== null &&
+        (deadlineEntry === null ||
+          key.seen.has(deadlineEntry.actor, deadlineEntry.hlc) ||
+          isCreatedAnew(copy, deadlineEntry, key)));
     this.key = isOver ? null : key;
     this.fields = isOver || type !== HASH ? null : fields;
   }
 
   /** Puts back what the copy has lost by the expiry. The key has been merged. */
   restore(keys: WritableKeyspace, db: Database, o: StoredKey): void {
-    const { isRecording: isOn } = keys.undoLog;
+    const { isRecording } = keys.undoLog;
     const { events } = keys.stats;
     keys.undoLog.isRecording = false;
     if (this.type === STRING) this.restoreString(keys, db, o);
     else this.restoreItems(keys, db, o);
-    keys.undoLog.isRecording = isOn;
+    keys.undoLog.isRecording = isRecording;
     if (keys.stats.events === events) return;
     // this node's undecided writes are no longer its latest, so they can't be erased
     for (let c = o.changes; c !== null; c = c.earlier) c.isRewritten = true;
@@ -156,31 +159,31 @@ export class ExtendedTtl {
   }
 
   private restoreString(keys: WritableKeyspace, db: Database, o: StoredKey): void {
-    const { withoutItems: held, deadlineEntry: dated } = this;
+    const { withoutItems, deadlineEntry } = this;
     const { seen, witness } = this.key!;
     const s = o.toState();
     const isLost = (e: Entry) => s.find(e.field, e.actor, e.hlc) === null;
-    const expired = [...held.nonItemEntries()].filter((e) => {
+    const expired = [...withoutItems.nonItemEntries()].filter((e) => {
       const { actor, hlc } = firstWrite(e);
       return [REGISTER, CHUNK, RAISED, INCREMENT].includes(e.field.charAt(0)) && seen.has(actor, hlc);
     });
     if (expired.length === 0) return;
-    if (siblings(s, REGISTER).some((e) => !held.context.has(e.actor, e.hlc))) {
+    if (siblings(s, REGISTER).some((e) => !withoutItems.context.has(e.actor, e.hlc))) {
       // another replica has put the value back, under a name that this copy's deadline does not know
-      if (o.type === STRING && !isLost(dated!) && laterDeadline(o.deadline, this.deadline) !== o.deadline)
+      if (o.type === STRING && !isLost(deadlineEntry!) && laterDeadline(o.deadline, this.deadline) !== o.deadline)
         keys.writer.setDeadline(db, o, this.deadline);
       return;
     }
     // The expiry has recorded the sums of runs, which no longer count. They go into the base, so runs may go on.
     let counted = '0';
     const records: Addition[] = [];
-    const fields = [...s.fields.keys(), ...held.fields.keys()];
+    const fields = [...s.fields.keys(), ...withoutItems.fields.keys()];
     for (const run of new Set(fields.filter((f) => f[0] === RECORD || f[0] === INCREMENT).map((f) => f.slice(1)))) {
-      const own = held.get(INCREMENT + run);
+      const own = withoutItems.get(INCREMENT + run);
       if (own === null && !siblings(s, RECORD + run).some((e) => e.num >= witness!.hlc)) continue;
       const sum = recordedSum(s, run) ?? (own !== null && s.get(own.field) === null ? sumText(own) : null);
       if (sum === null) continue;
-      counted = addDecimals(counted, subtractDecimals(sum, recordedSum(held, run) ?? '0'));
+      counted = addDecimals(counted, subtractDecimals(sum, recordedSum(withoutItems, run) ?? '0'));
       // a replica may get the base before the expiry
       const old = siblings(s, RECORD + run);
       records.push({
@@ -197,14 +200,14 @@ export class ExtendedTtl {
     const adds: Addition[] = [];
     for (const field of new Set(expired.map((e) => e.field)))
       if ((field[0] === CHUNK || field[0] === RAISED) && s.get(field) === null)
-        adds.push({ ...shownOf(held.get(field)!), aux: '' });
+        adds.push({ ...shownOf(withoutItems.get(field)!), aux: '' });
     const removes: EntryRef[] = [];
-    const register = shownSibling(held, keys.scope.now);
+    const register = shownSibling(withoutItems, keys.scope.now);
     const isCounted = register === null || parseLongDouble(register.data) !== null;
     const needsBase = register === null ? expired.some((e) => e.field[0] === INCREMENT) : isLost(register);
     if (needsBase || (isCounted && counted !== '0')) {
       const num = o.type === STRING && o.deadline !== 0 ? laterDeadline(o.deadline, this.deadline) : this.deadline;
-      for (const e of liveSiblings(held, keys.scope.now).reverse())
+      for (const e of liveSiblings(withoutItems, keys.scope.now).reverse())
         if (e !== register && isLost(e)) put({ adds: [{ ...e, num }] });
       const base = register?.data ?? '0';
       adds.push({
@@ -221,12 +224,12 @@ export class ExtendedTtl {
   }
 
   private restoreItems(keys: WritableKeyspace, db: Database, o: StoredKey): void {
-    const { withoutItems: held, type } = this;
+    const { withoutItems, type } = this;
     const s = expandToState(o);
     const lost = new KeyState();
     for (const e of this.lost.entries())
       if (isItem(e.field) && s.find(e.field, e.actor, e.hlc) === null) lost.insert(copyOf(e));
-    const isNews = (e: Entry) => !held.context.has(e.actor, e.hlc);
+    const isNews = (e: Entry) => !withoutItems.context.has(e.actor, e.hlc);
     const adds: Addition[] = [];
     for (const head of lost.itemsOf(type)?.all() ?? []) {
       const { field } = head;
@@ -276,7 +279,7 @@ export class ExtendedTtl {
       adds.push(note.entry);
     }
     if (head === null || laterDeadline(headDeadline(s, type), this.deadline) !== headDeadline(s, type))
-      adds.push(makeHead(type, this.deadline, isLarge(held, type)));
+      adds.push(makeHead(type, this.deadline, isLarge(withoutItems, type)));
     keys.writer.commit(db, o, { removes, adds, actor }, to);
   }
 

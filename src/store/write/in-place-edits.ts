@@ -28,7 +28,7 @@ import {
   type Entry,
   encodePayload,
   PLACED,
-  PLAIN as PLAIN_ITEM,
+  PLAIN,
   type RecordView,
   readEntries,
 } from '../../crdt/core/entry.ts';
@@ -214,25 +214,25 @@ export class InPlaceEdits {
 
   /** Copies the present value. */
   private loadValue(db: Database, slot: number, address: RecordAddress, type: number): void {
-    const { newValue: work, items } = this;
+    const { newValue, items } = this;
     const { packed } = this.keys;
     this.reset(db, slot, address, type);
     if (address === NOT_PACKED) {
-      items.set(work, FIRST_ITEMS_AT, FIRST_ITEMS_AT);
+      items.set(newValue, FIRST_ITEMS_AT, FIRST_ITEMS_AT);
       this.size = this.sum = this.bytes = this.deadline = 0;
       this.large = false;
       return;
     }
     const start = packed.valueStart(address);
     const end = packed.valueBytes(address);
-    copyBytes(work, 0, packed.bytes(address), start, start + end);
-    items.set(work, itemsAt(work, 0), end);
-    this.size = countBefore(work, items.start);
-    this.sum = u53At(work, SUM_AT);
-    this.bytes = u16At(work, BYTES_AT);
-    this.headActor = headActorAt(work, 0);
-    this.headStamp = u53At(work, HEAD_AT);
-    this.large = work[LARGE_AT] === 1;
+    copyBytes(newValue, 0, packed.bytes(address), start, start + end);
+    items.set(newValue, itemsAt(newValue, 0), end);
+    this.size = countBefore(newValue, items.start);
+    this.sum = u53At(newValue, SUM_AT);
+    this.bytes = u16At(newValue, BYTES_AT);
+    this.headActor = headActorAt(newValue, 0);
+    this.headStamp = u53At(newValue, HEAD_AT);
+    this.large = newValue[LARGE_AT] === 1;
     this.deadline = packed.deadline(address);
   }
 
@@ -372,7 +372,7 @@ export class InPlaceEdits {
     const at = removes.pos;
     removes.copy(b, recordAt, fieldEnd);
     let content = restEnd - restAt - 1;
-    if (form === PLAIN_ITEM) {
+    if (form === PLAIN) {
       const payload = restAt + PAYLOAD;
       removes.copy(b, restAt + 1, payload);
       content = contentOf(b, payload);
@@ -409,12 +409,12 @@ export class InPlaceEdits {
 
   /** Subtracts an entry from the checksum. `removes` has its name from `at` on, and its payload is b[start, end). */
   private subtractFromChecksum(at: number, b: Buffer, start: number, end: number): void {
-    const { removes, displacedBytes: taken } = this;
+    const { removes, displacedBytes } = this;
     this.sum = subtractHash(this.sum, spread52(crcOf(b, start, end, crcOf(removes.buf, at, removes.pos))));
     this.removed++;
     if (!this.keys.undoLog.isRecording) return;
-    taken.copy(removes.buf, at, removes.pos);
-    taken.copy(b, start, end);
+    displacedBytes.copy(removes.buf, at, removes.pos);
+    displacedBytes.copy(b, start, end);
   }
 
   /** Adds an entry to the checksum. Its field and payload are b[at, payload, end). */
@@ -454,7 +454,7 @@ export class InPlaceEdits {
     this.size++;
     this.bytes += fieldBytes + content;
     p = putLength(to, copyBytes(to, p, b, at, payload), rest);
-    to[p++] = isPlaced ? PLACED : PLAIN_ITEM;
+    to[p++] = isPlaced ? PLACED : PLAIN;
     if (!isPlaced) p = copyBytes(to, p, dot, 0, DOT_BYTES);
     copyBytes(to, p, b, isPlaced ? end - content : payload, end);
     tree?.write(scratch);
@@ -464,13 +464,13 @@ export class InPlaceEdits {
    * Moves the bytes behind `from` to `to`. Returns false, with nothing changed, if the result is too long for one leaf.
    */
   private splice(from: number, to: number): boolean {
-    const { newValue: work, items } = this;
+    const { newValue, items } = this;
     const { end } = items;
     if (to > from && end - items.start + to - from > MOST_ITEMS_BYTES) {
       this.needsGeneralPath = true;
       return false;
     }
-    if (from !== to && from < end) moveBytes(work, to, from, end);
+    if (from !== to && from < end) moveBytes(newValue, to, from, end);
     items.end = end + to - from;
     return true;
   }
@@ -538,21 +538,21 @@ export class InPlaceEdits {
 
   /** Stores the value. @param start where the context's interval begins */
   private storeValue(start: number): void {
-    const { keys, newValue: work, address, to, db, key, deadline, items } = this;
+    const { keys, newValue, address, to, db, key, deadline, items } = this;
     const { packed } = keys;
-    work[0] = this.type;
-    putU16(work, ITEMS_AT, items.start);
-    work[LARGE_AT] = this.large ? 1 : 0;
-    putHead(work, this.headActor, this.headStamp);
-    putU53(work, SUM_AT, this.sum);
-    putU16(work, BYTES_AT, this.bytes);
-    putCount(work, items.start, this.size);
+    newValue[0] = this.type;
+    putU16(newValue, ITEMS_AT, items.start);
+    newValue[LARGE_AT] = this.large ? 1 : 0;
+    putHead(newValue, this.headActor, this.headStamp);
+    putU53(newValue, SUM_AT, this.sum);
+    putU16(newValue, BYTES_AT, this.bytes);
+    putCount(newValue, items.start, this.size);
     const { end } = items;
     let b = address;
     if (address === NOT_PACKED) {
       b = keys.residents.newRecord(db, this.slot, key.buf, 0, key.pos, deadline, end);
-      packed.setValue(b, deadline, work, 0, end);
-    } else b = keys.residents.setRecordValue(db, address, deadline, work, 0, end);
+      packed.setValue(b, deadline, newValue, 0, end);
+    } else b = keys.residents.setRecordValue(db, address, deadline, newValue, 0, end);
     packed.setStamps(b, this.actor, start, to);
     // a new key has not been used yet
     if (address === NOT_PACKED) packed.setUsed(b, keys.scope.seconds);
@@ -560,7 +560,7 @@ export class InPlaceEdits {
     keys.scope.lastRecord = b;
     keys.scope.lastFound = null;
     keys.afterRecordChange(b, (packed.flags(b) & ~(RAW | TEXT)) | COLLECTION);
-    if (items.start > FIRST_ITEMS_AT) keys.stats.countIntervals(1 + countOlderIntervals(work, 0));
+    if (items.start > FIRST_ITEMS_AT) keys.stats.countIntervals(1 + countOlderIntervals(newValue, 0));
   }
 
   /** Notes the change, since it may have to be undone. */

@@ -251,7 +251,7 @@ export class PackedCounters {
    * if the undo log must learn of it.
    */
   private remove(address: RecordAddress, buf: Buffer, at: number): boolean {
-    const { keys, entries, added, otherInterval: seen } = this;
+    const { keys, entries, added, otherInterval } = this;
     const dot = at + 1 + buf[at];
     const hasChanges = keys.packedUndo.standInOf(address) !== null;
     for (let i = 0; i < entries.count; i++) {
@@ -260,9 +260,9 @@ export class PackedCounters {
       return entries.hasField(i, added.buf, 0) && !(hasChanges && entries.isOf(i, keys.actor));
     }
     // a concurrent event has removed it too
-    if (hasChanges || !seen.find(entries.buf, this.contextAt, actorAt(buf, dot))) return false;
+    if (hasChanges || !otherInterval.find(entries.buf, this.contextAt, actorAt(buf, dot))) return false;
     const hlc = u53At(buf, dot + ACTOR_BYTES);
-    return seen.from < hlc && hlc <= seen.to;
+    return otherInterval.from < hlc && hlc <= otherInterval.to;
   }
 
   /** Applies the event that has been read, if it is its actor's latest, and no flush has voided a part of it. */

@@ -15,7 +15,7 @@ import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
-import { CollectionChange as Changing } from './collection-change.ts';
+import { CollectionChange } from './collection-change.ts';
 
 const SLOT = slotOf('k');
 const OTHER = actorNumber('another1');
@@ -38,8 +38,8 @@ async function setUp() {
   keys.isSoleMember = false;
   const [db] = keys.databases;
   const object = () => keys.objectOf(db, 'k', SLOT)!;
-  const write = (work: (change: Changing) => void) => {
-    const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+  const write = (work: (change: CollectionChange) => void) => {
+    const change = new CollectionChange(keys, db, Argv.from(['k']), 0, HASH);
     work(change);
     change.done();
   };

@@ -26,7 +26,7 @@ import { MemoryEngine } from '../engine/memory-engine.ts';
 import { Outbox } from '../journal/outbox.ts';
 import { readRecord, recordFlush } from '../journal/records.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
-import { CollectionChange as Changing } from './collection-change.ts';
+import { CollectionChange } from './collection-change.ts';
 import { deadlineOf } from './collections.ts';
 import { erase } from './erase.ts';
 import { applyRecord } from './replica-check.ts';
@@ -233,7 +233,7 @@ test('all that has been done to a collection since some moment is undone, the la
         else if (w.op === 'set') write.set(String(n));
         else if (w.op === 'expire') write.expire(w.deadline);
         else if ('field' in w && (o === null || o.type === HASH)) {
-          const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+          const change = new CollectionChange(keys, db, Argv.from(['k']), 0, HASH);
           const field = hashField(w.field);
           const shown = change.get(field)?.data ?? '0';
           if (w.op === 'put') change.put(field, String(n));
@@ -276,17 +276,17 @@ test('all that has been done to a collection since some moment is undone, the la
 test('many items that went at once come back where nobody has written since', async () => {
   const { keys, db, noted, undo, object } = await setUp();
   const fields = Array.from({ length: 1000 }, (_, i) => hashField(String(i)));
-  const filled = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+  const filled = new CollectionChange(keys, db, Argv.from(['k']), 0, HASH);
   for (const field of fields) filled.put(field, 'before');
   filled.done();
   const items = () => object()!.state!.itemsOf(HASH)!;
   const changes = noted(() => {
-    const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+    const change = new CollectionChange(keys, db, Argv.from(['k']), 0, HASH);
     change.removeAll(fields.slice(0, 600).map((field) => items().get(field)!));
     change.done();
   });
   assert.equal(items().size, 400);
-  const later = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+  const later = new CollectionChange(keys, db, Argv.from(['k']), 0, HASH);
   later.put(fields[5], 'after');
   later.done();
   undo(changes);
@@ -298,7 +298,7 @@ test('many items that went at once come back where nobody has written since', as
 test('a script that has done a hundred thousand things to a key is taken back at once', async () => {
   const { keys, db, object } = await setUp(true);
   const put = (field: string, value: string) => {
-    const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+    const change = new CollectionChange(keys, db, Argv.from(['k']), 0, HASH);
     change.put(hashField(field), value);
     change.done();
   };
@@ -316,7 +316,7 @@ test('a script that has done a hundred thousand things to a key is taken back at
 test('a part that fails is undone alone, and the whole command can still be undone', async () => {
   const { keys, db, object } = await setUp(true);
   const put = (value: string) => {
-    const change = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+    const change = new CollectionChange(keys, db, Argv.from(['k']), 0, HASH);
     change.put(hashField('f'), value);
     change.done();
   };
@@ -341,14 +341,14 @@ test('increments of a field are taken back one by one, in any order, and leave n
     fc.asyncProperty(fc.array(op, { minLength: 1, maxLength: 8 }), fc.boolean(), async (ops, isNew) => {
       const { keys, db, noted, undo } = await setUp();
       const field = hashField('f');
-      const change = (work: (c: Changing) => void) => {
-        const c = new Changing(keys, db, Argv.from(['k']), 0, HASH);
+      const change = (work: (c: CollectionChange) => void) => {
+        const c = new CollectionChange(keys, db, Argv.from(['k']), 0, HASH);
         work(c);
         c.done();
       };
       change((c) => c.put(hashField('other'), 'x'));
       if (!isNew) change((c) => c.put(field, '100'));
-      const value = () => new Changing(keys, db, Argv.from(['k']), 0, HASH).get(field)?.data ?? null;
+      const value = () => new CollectionChange(keys, db, Argv.from(['k']), 0, HASH).get(field)?.data ?? null;
       const made = ops.map(({ by, order, isUndone }) => {
         const result = String(Number(value() ?? 0) + by);
         return { by, order, isUndone, changes: noted(() => change((c) => c.increment(field, String(by), result))) };
@@ -550,7 +550,7 @@ function writeTo({ keys, db }: Node, type: number, n: number, value = String(n))
     keys.strings.patch(db, keys.objectOf(db, 'k', SLOT), 'k', SLOT, 500 * n, value);
     return;
   }
-  const change = new Changing(keys, db, Argv.from(['k', value]), 0, type);
+  const change = new CollectionChange(keys, db, Argv.from(['k', value]), 0, type);
   const field = hashField(String(n >> 2));
   if (type === LIST) {
     if (n & 2 && change.size > 0) change.pop(n % 2 === 0);
@@ -710,7 +710,13 @@ test('if the journal has lost its end, nothing that was popped after an erasure 
 test('to erase or drop a pop of a long list costs about what the pop costs, here and at a replica', async () => {
   const node = await setUp();
   const { keys, db } = node;
-  const list = new Changing(keys, db, Argv.from(['k', ...Array.from({ length: 1e6 }, (_, i) => String(i))]), 0, LIST);
+  const list = new CollectionChange(
+    keys,
+    db,
+    Argv.from(['k', ...Array.from({ length: 1e6 }, (_, i) => String(i))]),
+    0,
+    LIST,
+  );
   list.push(1, false);
   list.done();
   keys.outbox = new Outbox();
