@@ -239,8 +239,8 @@ class OpenSalvage implements Salvage {
   }
 
   async *keys(): AsyncGenerator<SalvagedKey> {
-    const { databasesByNumber: names } = this.store.keys;
-    for (const [n, db] of names.entries()) {
+    const { databasesByNumber } = this.store.keys;
+    for (const [n, db] of databasesByNumber.entries()) {
       if (await this.isEmpty(db)) continue;
       for (let p = 0; p < db.shards.length; p++) yield* this.partition(db, n, p);
     }
@@ -316,7 +316,7 @@ export function salvageKey(o: StoredKey, db: number): SalvagedKey | null {
     const isLarge = items.size > BATCH_ITEMS || state.bytes > BATCH_BYTES;
     // the items before a stream's entries describe the stream itself
     const first = o.type === STREAM ? firstRank(items) : 0;
-    return { ...key, type: o.type, isLarge, batches: () => batchesOf(items, first, key.deadline, state.deadlines) };
+    return { ...key, type: o.type, isLarge, batches: () => batchesOf(items, first, key.deadline, o.fieldDeadlines) };
   }
   const { counter, siblings } = siblingsOf(o);
   return siblings.length === 0 ? null : { ...key, type: STRING, counter, siblings };

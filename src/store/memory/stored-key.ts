@@ -13,7 +13,8 @@ import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { byTime } from '../../crdt/collections/field-expiry-index.ts';
 import { Entry } from '../../crdt/core/entry.ts';
-import { INCREMENT, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import type { Items } from '../../crdt/core/items.ts';
+import { HASH, INCREMENT, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { runField } from '../../crdt/state/counter.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { siblingDeadline } from '../../crdt/strings/register.ts';
@@ -141,6 +142,11 @@ export class StoredKey {
     this.numbers[this.at + 3] = x;
   }
 
+  /** Is it simple, and has it seen nothing but (from, to], which may be empty? */
+  get hasOneInterval(): boolean {
+    return this.state === null && this.olderContext === null;
+  }
+
   isLive(now: number): boolean {
     return this.type !== NONE && (this.deadline === 0 || this.deadline > now);
   }
@@ -152,7 +158,7 @@ export class StoredKey {
    */
   get isBetterPacked(): boolean {
     const { state } = this;
-    if (state === null) return this.olderContext !== null;
+    if (state === null) return this.olderContext !== null || (this.flags & COUNTER) !== 0;
     if (this.type !== STRING) return !state.mayHaveFieldDeadlines;
     let hasRun = false;
     for (const { field, data } of state.fields.values()) {
@@ -161,6 +167,11 @@ export class StoredKey {
       hasRun = true;
     }
     return hasRun && typeof this.value === 'string' && !Number.isNaN(parseSafeInteger(this.value));
+  }
+
+  /** The deadlines of the fields of the hash that shows. The state may also have those of a hash that has lost. */
+  get fieldDeadlines(): Items | null {
+    return this.type === HASH ? (this.state?.deadlines ?? null) : null;
   }
 
   /** When the next part of it falls due after a time: the key, a sibling, or a field of a hash. 0 for never. */
@@ -172,9 +183,9 @@ export class StoredKey {
       if (at > time && (due === 0 || at < due)) due = at;
     };
     for (let e = state.get(REGISTER); e !== null; e = e.next) note(siblingDeadline(state, e));
-    const { deadlines } = state;
-    if (deadlines === null) return due;
-    const order = byTime(deadlines);
+    const { fieldDeadlines } = this;
+    if (fieldDeadlines === null) return due;
+    const order = byTime(fieldDeadlines);
     const next = order.at(time === 0 ? 0 : order.countBelow(time, true));
     if (next !== null) note(next.num);
     return due;

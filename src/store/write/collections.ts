@@ -92,7 +92,7 @@ export function lookUp(
 
 /** A live key's own deadline, 0 for none. A hash may disappear earlier, with its last field. */
 export function deadlineOf(o: StoredKey): number {
-  return o.state?.deadlines ? headDeadline(o.state, o.type) : o.deadline;
+  return o.fieldDeadlines === null ? o.deadline : headDeadline(o.state!, HASH);
 }
 
 /**
@@ -122,8 +122,8 @@ export function setCollectionDeadline(keys: WritableKeyspace, db: Database, o: S
  */
 export function expireFields(keys: WritableKeyspace, db: Database, o: StoredKey, until: number): void {
   const { state } = o;
-  const deadlines = state?.deadlines ?? null;
-  if (o.type !== HASH || deadlines === null || firstDue(deadlines) > until) return;
+  const deadlines = o.fieldDeadlines;
+  if (deadlines === null || firstDue(deadlines) > until) return;
   const items = state!.itemsOf(HASH)!;
   const removes: EntryRef[] = [];
   const timed: EntryRef[] = [];
@@ -219,11 +219,12 @@ export function replaceCollection(
   whole: CollectionValue,
   to: number,
 ): void {
-  const { type, deadline, large, items, fieldDeadlines: timed = [] } = whole;
+  const { type, deadline, large, items, fieldDeadlines = [] } = whole;
   const adds =
     items instanceof BulkItems ? items : items.map(({ field, data, num }) => ({ field, data, num, aux: '' }));
   overwriteWithItems(keys, db, o, [makeHead(type, deadline, large)], adds, to);
-  if (timed.length > 0) keys.writer.commit(db, o, { adds: timed.map((item) => ({ ...item, aux: '' })) });
+  if (fieldDeadlines.length > 0)
+    keys.writer.commit(db, o, { adds: fieldDeadlines.map((item) => ({ ...item, aux: '' })) });
 }
 
 export function overwriteWithItems(
@@ -267,7 +268,7 @@ export function copyCollection(
   const head = makeHead(type, deadline, hasOutgrown(source));
   target.flags &= ~RAW;
   const seen = Context.of(keys.actor, to - 1, to);
-  const { deadlines } = state;
+  const deadlines = source.fieldDeadlines;
   const bulk = copying.toBulk(seen);
   const timed = deadlines === null ? null : new SlicedCopy(deadlines, keys.actor, null).toBulk(seen);
   keys.writer.overwrite(db, target, [head], to, bulk);
