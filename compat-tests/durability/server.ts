@@ -15,6 +15,21 @@ const READY = 'Ready to accept connections';
 const START_TIMEOUT_MS = 30_000;
 const STOP_TIMEOUT_MS = 30_000;
 
+/** Tests with fixed seeds save processor time. Searches, benchmarks and the soak test run a server as people do. */
+export const IS_THRIFTY = ['usual', 'long'].includes(process.env['TEST_EFFORT'] ?? '');
+
+/**
+ * Options of Node.js for a server. One that lives for seconds spends a quarter of its time on optimising code that it
+ * hardly runs again, so only the hottest code is optimised. Later versions of Node.js lack that option.
+ */
+export const NODE_FLAGS = [
+  '--max-semi-space-size=32',
+  ...(IS_THRIFTY && process.version.startsWith('v20.') ? ['--interrupt-budget=1000000'] : []),
+];
+
+/** The first directives of a node. Each partition costs time at every start, and when it moves. */
+export const FEW_PARTITIONS = IS_THRIFTY ? ['--cluster-partitions', '32'] : [];
+
 const running = new Set<ChildProcess>();
 const directories = new Set<string>();
 process.once('exit', () => {
@@ -120,7 +135,7 @@ export class Server {
 /** Starts a server on a directory, and does not wait for it. */
 export async function launch(directory: string, ...directives: string[]): Promise<Server> {
   const port = await freePort();
-  const args = ['--max-semi-space-size=32', join(ROOT, 'bin/gramme-server')];
+  const args = [...NODE_FLAGS, join(ROOT, 'bin/gramme-server')];
   args.push('--bind', '127.0.0.1', '--port', String(port), '--dir', directory, ...directives);
   return new Server(process.execPath, args, port);
 }

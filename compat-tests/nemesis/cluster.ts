@@ -6,7 +6,7 @@ import { rmSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { Redis } from 'ioredis';
-import { freshDirectory, removeDirectory, Server, sleep } from '../durability/server.ts';
+import { FEW_PARTITIONS, freshDirectory, NODE_FLAGS, removeDirectory, Server, sleep } from '../durability/server.ts';
 import { BUS_OFFSET, freePort } from '../lib/ports.ts';
 
 const ROOT = fileURLToPath(new URL('../../', import.meta.url));
@@ -77,15 +77,7 @@ export class Member {
   constructor(port: number, args: readonly Argument[]) {
     this.port = port;
     this.directory = freshDirectory('gramme-nemesis-');
-    this.args = [
-      '--max-semi-space-size=32',
-      '--no-parallel-scavenge',
-      SERVER,
-      '--bind',
-      '127.0.0.1',
-      '--port',
-      String(port),
-    ];
+    this.args = [...NODE_FLAGS, '--no-parallel-scavenge', SERVER, '--bind', '127.0.0.1', '--port', String(port)];
     this.args.push('--dir', this.directory);
     for (const arg of args) this.args.push(typeof arg === 'string' ? arg : arg(port));
     this.server = this.spawn();
@@ -173,7 +165,7 @@ export class TestCluster {
     const ports = await Promise.all(Array.from({ length: nodes }, () => freePort(NODE_PORTS)));
     const seeds = ports.map((port) => `127.0.0.1:${port + BUS_OFFSET}`).join(' ');
     const args: Argument[] = ['--cluster-seeds', seeds, '--cluster-auto-join', 'yes', '--cluster-secret', 'nemesis'];
-    args.push('--enable-debug-command', 'yes', ...directives);
+    args.push('--enable-debug-command', 'yes', ...FEW_PARTITIONS, ...directives);
     const cluster = new TestCluster(args);
     try {
       for (const port of ports) cluster.members.push(new Member(port, args));
