@@ -1,6 +1,6 @@
 /** When a cluster of containers has come to rest, by the word of the operator's tool. */
 import assert from 'node:assert/strict';
-import type { Container } from './container.ts';
+import { CLIENT_PORT, type Container } from './container.ts';
 import { withClient } from './load.ts';
 import { eventually } from './waiting.ts';
 
@@ -11,7 +11,7 @@ interface NodeStatus {
 
 /** Asking a node costs far less than starting the tool, so the waiting is done here. */
 async function assertCalm({ address, spec }: Container, size: number): Promise<void> {
-  const endpoint = { host: address, port: 6379, password: spec.env['GRAMME_PASSWORD'] };
+  const endpoint = { host: address, port: CLIENT_PORT, password: spec.env['GRAMME_PASSWORD'] };
   const info = await withClient(endpoint, (client) => client.info('dynamo', 'cluster'));
   for (const line of [`peers_alive:${size - 1}`, 'partitions_moving:0', 'partitions_to_fetch:0', 'hints_held:0'])
     assert.ok(info.includes(`\n${line}\r`), `${spec.hostname} does not say ${line}\n${info}`);

@@ -2,12 +2,11 @@
 import assert from 'node:assert/strict';
 import { execSync } from 'node:child_process';
 import { parse } from 'yaml';
-import { Container, FEWER_PARTITIONS, newVolume } from './container.ts';
+import { Container, newVolume } from './container.ts';
 import type { Image } from './image.ts';
 import type { Endpoint } from './load.ts';
 import type { Network } from './network.ts';
 import { commandInHeader, read } from './project.ts';
-import { eventually } from './waiting.ts';
 
 export const COMPOSE_FILE = 'conf/compose.yaml';
 
@@ -48,6 +47,8 @@ export class ComposeProject {
   constructor(
     private readonly image: Image,
     private readonly network: Network,
+    /** Beside those of the file. */
+    private readonly directives: readonly string[],
   ) {
     network.zones.push((name) =>
       [...this.running]
@@ -101,7 +102,7 @@ export class ComposeProject {
     const container = this.running.get(service)!;
     const [form, ...command] = this.services[service].healthcheck.test;
     assert.equal(form, 'CMD');
-    await eventually(() => container.succeeds(...command), [container]);
+    await container.becomesHealthy(command);
     this.healthy.add(service);
   }
 
@@ -121,7 +122,7 @@ export class ComposeProject {
       hostname,
       ownNames: [hostname],
       resolver: ['options ndots:0'],
-      command: [...service.entrypoint, ...service.command, ...FEWER_PARTITIONS],
+      command: [...service.entrypoint, ...service.command, ...this.directives],
       env: service.environment,
       user: this.image.user,
       isReadOnly: service.read_only === true,

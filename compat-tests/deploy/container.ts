@@ -2,20 +2,23 @@
  * A container without an engine: the image's files as its root, its own address, name, mounts and processes, and a user
  * who is not root. The server is process 1 in it. Limits of memory and processor time are not applied.
  */
+
 import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import * as fs from 'node:fs';
+import { connect } from 'node:net';
 import * as path from 'node:path';
 import type { Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
-import { effort } from '../../src/sim/effort.ts';
 import type { Image } from './image.ts';
 import { scratchDirectory } from './isolation.ts';
 import { GATEWAY, type Link } from './network.ts';
+import { eventually } from './waiting.ts';
 
-/** Moving a thousand partitions takes its time even when they are empty. The long tests add nothing to the files. */
-export const FEWER_PARTITIONS = effort(['--cluster-partitions', '32'], []);
+export const CLIENT_PORT = 6379;
+/** Moving a thousand partitions takes its time even when they are empty. */
+export const FEWER_PARTITIONS = ['--cluster-partitions', '32'];
 
 export interface ContainerSpec {
   hostname: string;
@@ -121,6 +124,15 @@ export class Container {
     const { code, said } = await this.exec(...command);
     assert.equal(code, 0, `${command.join(' ')} in ${this.spec.hostname}: ${said}`);
     return said;
+  }
+
+  /** Repeats a health check until it succeeds. Each costs a start of the tool, so it begins when the port is open. */
+  async becomesHealthy(check: string[]): Promise<void> {
+    await eventually(() => {
+      const socket = connect(CLIENT_PORT, this.address);
+      return once(socket, 'connect').finally(() => socket.destroy());
+    }, [this]);
+    await eventually(() => this.succeeds(...check), [this]);
   }
 
   /** Ends it, and takes its address away. Resolves with its exit code. */

@@ -5,121 +5,130 @@
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { longTest } from '../../src/sim/effort.ts';
+import { cases, effort, scaledTest } from '../../src/sim/effort.ts';
 import { allIsWell } from './all-is-well.ts';
-import { buildImage } from './image.ts';
-import { isolate } from './isolation.ts';
+import { FEWER_PARTITIONS } from './container.ts';
 import { assertHas, Load, ownCopy, withClient } from './load.ts';
+import { machine, skip } from './machine.ts';
 import { newSecret } from './manifest.ts';
-import { Network } from './network.ts';
 import { Namespace } from './stateful-set.ts';
-import { stepsOf } from './steps.ts';
+import { ALL_STEPS, type Story, stepsOf } from './steps.ts';
 
-longTest('a cluster on Kubernetes loses nothing', { skip: isolate() }, async (t) => {
-  const [image, network, secret] = [buildImage(), new Network(), newSecret()];
-  const live = new Namespace('live', image, network, secret);
-  // the careless drill: with the same secret, on the same network
-  const drill = new Namespace('drill', image, network, secret);
-  const load = new Load(() => live.endpoints());
-  t.after(() => Promise.all([load.stop(), live.killAll(), drill.killAll()]));
-  const { step, longStep } = stepsOf(t, () => [...live.pods, ...drill.pods]);
+const STORIES = cases<Story>(
+  [{ name: 'pods become a cluster, and keep their data', directives: FEWER_PARTITIONS, steps: 2 }],
+  [
+    { name: 'pods of the manifest as it is keep their data', directives: [], steps: effort(2, ALL_STEPS) },
+    { name: 'a cluster on Kubernetes loses nothing', directives: FEWER_PARTITIONS, steps: ALL_STEPS },
+  ],
+);
 
-  const nothingIsLost = async (pods: number) => {
-    await allIsWell(live.pods);
-    assert.equal(live.endpoints().length, pods);
-    await load.check();
-    for (const pod of live.pods)
-      assert.ok(!pod.hasFailedLiveness, `${pod.spec.hostname} has said that it is not alive`);
-  };
-  const ask = (command: string, ...args: string[]) =>
-    withClient(live.endpoints()[0], (client) => client.call(command, ...args));
-  /** With three pods each has all keys. */
-  const emptyVolumeOf = async (ordinal: number) => {
-    const before = await load.acknowledged();
-    await live.replace([ordinal], 'empty');
-    const endpoint = live.endpoints().find(({ host }) => host === live.pod(ordinal).address)!;
-    await assertHas(endpoint, before, ownCopy);
-  };
-  const names = Array.from({ length: 50 }, (_, i) => `name:${i}`);
+for (const { name, directives, steps } of STORIES)
+  scaledTest(name, { skip }, async (t) => {
+    const [{ image, network }, secret] = [machine(), newSecret()];
+    const live = new Namespace('live', image, network, secret, directives);
+    // the careless drill: with the same secret, on the same network
+    const drill = new Namespace('drill', image, network, secret, directives);
+    const load = new Load(() => live.endpoints());
+    t.after(() => Promise.all([load.stop(), live.killAll(), drill.killAll()]));
+    const step = stepsOf(t, steps, () => [...live.pods, ...drill.pods]);
 
-  await step('three pods become a cluster, which wants the password', async () => {
-    await live.scale();
-    await nothingIsLost(3);
-    const { host, port } = live.endpoints()[0];
-    await assert.rejects(withClient({ host, port }, (client) => client.get('key:0')));
-    await ask('MSET', ...names.flatMap((name) => [name, 'first']));
+    const nothingIsLost = async (pods: number) => {
+      await allIsWell(live.pods);
+      assert.equal(live.endpoints().length, pods);
+      await load.check();
+      for (const pod of live.pods)
+        assert.ok(!pod.hasFailedLiveness, `${pod.spec.hostname} has said that it is not alive`);
+    };
+    const ask = (command: string, ...args: string[]) =>
+      withClient(live.endpoints()[0], (client) => client.call(command, ...args));
+    /** With three pods each has all keys. */
+    const emptyVolumeOf = async (ordinal: number) => {
+      const before = await load.acknowledged();
+      await live.replace([ordinal], 'empty');
+      const endpoint = live.endpoints().find(({ host }) => host === live.pod(ordinal).address)!;
+      await assertHas(endpoint, before, ownCopy);
+    };
+    const names = Array.from({ length: 50 }, (_, i) => `name:${i}`);
+
+    await step('three pods become a cluster, which wants the password', async () => {
+      await live.scale();
+      await nothingIsLost(3);
+      const { host, port } = live.endpoints()[0];
+      await assert.rejects(withClient({ host, port }, (client) => client.get('key:0')));
+      await ask('MSET', ...names.flatMap((name) => [name, 'first']));
+    });
+
+    await step('all restart at once, at new addresses', async () => {
+      await live.replace([0, 1, 2], 'kept');
+      await nothingIsLost(3);
+    });
+
+    await step('two more join, at addresses that others had', async () => {
+      network.reusesAddresses = true;
+      await live.scale(5);
+      await nothingIsLost(5);
+    });
+
+    await step('these two leave', async () => {
+      await live.pod(4).succeeds('gramme', 'leave');
+      await live.pod(3).succeeds('gramme', 'leave');
+      await live.scale(3);
+      await nothingIsLost(3);
+    });
+
+    await step('one volume is replaced', async () => {
+      await emptyVolumeOf(0);
+      await nothingIsLost(3);
+    });
+
+    await step('a rolling restart replaces every volume: a pod is ready when it has its data again', async () => {
+      for (const ordinal of [2, 1, 0]) await emptyVolumeOf(ordinal);
+      await nothingIsLost(3);
+    });
+
+    await step('a backup is restored in another namespace', async () => {
+      const before = await load.acknowledged();
+      await live.pod(0).succeeds('gramme', 'backup', '/tmp/backup', '--cluster');
+      await drill.scale();
+      await allIsWell(drill.pods);
+      // as `kubectl cp` does, out of one pod and into the other
+      const [from, to] = [live, drill].map((namespace) => `${namespace.pod(0).spec.mounts['/tmp']}/backup`);
+      execFileSync('cp', ['--archive', from, to]);
+      await drill.pod(0).succeeds('gramme', 'restore', '/tmp/backup', '--port', '6379');
+      for (const endpoint of drill.endpoints()) await assertHas(endpoint, before);
+    });
+
+    await step('the copy is flushed while a pod of the original restarts', async () => {
+      const flush = () => withClient(drill.endpoints()[0], (client) => client.flushall());
+      await Promise.all([live.replace([0], 'kept'), flush()]);
+      await flush();
+      await nothingIsLost(3);
+      await allIsWell(drill.pods);
+      for (const endpoint of drill.endpoints())
+        assert.equal(await withClient(endpoint, (client) => client.dbsize()), 0);
+    });
+
+    await step('the two that left return on their old volumes, and bring back nothing that was deleted', async () => {
+      await drill.killAll();
+      const [deleted, changed] = [names.slice(0, 25), names.slice(25)];
+      assert.equal(await ask('DEL', ...deleted), deleted.length);
+      await ask('MSET', ...changed.flatMap((name) => [name, 'second']));
+      await live.scale(5);
+      await nothingIsLost(5);
+      const expected = [...deleted.map(() => null), ...changed.map(() => 'second')];
+      for (const endpoint of live.endpoints())
+        assert.deepEqual(await withClient(endpoint, (client) => client.mget(names)), expected);
+    });
+
+    await step('scaling down without leave is mended by scaling up', async () => {
+      await live.scale(3);
+      await load.acknowledged();
+      await live.scale(5);
+      await nothingIsLost(5);
+    });
+
+    await step('a rolling restart replaces every volume of five', async () => {
+      for (const ordinal of [4, 3, 2, 1, 0]) await live.replace([ordinal], 'empty');
+      await nothingIsLost(5);
+    });
   });
-
-  await step('all restart at once, at new addresses', async () => {
-    await live.replace([0, 1, 2], 'kept');
-    await nothingIsLost(3);
-  });
-
-  await step('two more join, at addresses that others had', async () => {
-    network.reusesAddresses = true;
-    await live.scale(5);
-    await nothingIsLost(5);
-  });
-
-  await step('these two leave', async () => {
-    await live.pod(4).succeeds('gramme', 'leave');
-    await live.pod(3).succeeds('gramme', 'leave');
-    await live.scale(3);
-    await nothingIsLost(3);
-  });
-
-  await longStep('one volume is replaced', async () => {
-    await emptyVolumeOf(0);
-    await nothingIsLost(3);
-  });
-
-  await step('a rolling restart replaces every volume: a pod is ready when it has its data again', async () => {
-    for (const ordinal of [2, 1, 0]) await emptyVolumeOf(ordinal);
-    await nothingIsLost(3);
-  });
-
-  await step('a backup is restored in another namespace', async () => {
-    const before = await load.acknowledged();
-    await live.pod(0).succeeds('gramme', 'backup', '/tmp/backup', '--cluster');
-    await drill.scale();
-    await allIsWell(drill.pods);
-    // as `kubectl cp` does, out of one pod and into the other
-    const [from, to] = [live, drill].map((namespace) => `${namespace.pod(0).spec.mounts['/tmp']}/backup`);
-    execFileSync('cp', ['--archive', from, to]);
-    await drill.pod(0).succeeds('gramme', 'restore', '/tmp/backup', '--port', '6379');
-    for (const endpoint of drill.endpoints()) await assertHas(endpoint, before);
-  });
-
-  await step('the copy is flushed while a pod of the original restarts', async () => {
-    const flush = () => withClient(drill.endpoints()[0], (client) => client.flushall());
-    await Promise.all([live.replace([0], 'kept'), flush()]);
-    await flush();
-    await nothingIsLost(3);
-    await allIsWell(drill.pods);
-    for (const endpoint of drill.endpoints()) assert.equal(await withClient(endpoint, (client) => client.dbsize()), 0);
-  });
-
-  await step('the two that left return on their old volumes, and bring back nothing that was deleted', async () => {
-    await drill.killAll();
-    const [deleted, changed] = [names.slice(0, 25), names.slice(25)];
-    assert.equal(await ask('DEL', ...deleted), deleted.length);
-    await ask('MSET', ...changed.flatMap((name) => [name, 'second']));
-    await live.scale(5);
-    await nothingIsLost(5);
-    const expected = [...deleted.map(() => null), ...changed.map(() => 'second')];
-    for (const endpoint of live.endpoints())
-      assert.deepEqual(await withClient(endpoint, (client) => client.mget(names)), expected);
-  });
-
-  await longStep('scaling down without leave is mended by scaling up', async () => {
-    await live.scale(3);
-    await load.acknowledged();
-    await live.scale(5);
-    await nothingIsLost(5);
-  });
-
-  await longStep('a rolling restart replaces every volume of five', async () => {
-    for (const ordinal of [4, 3, 2, 1, 0]) await live.replace([ordinal], 'empty');
-    await nothingIsLost(5);
-  });
-});

@@ -41,6 +41,12 @@ export class Network {
     serveNames(GATEWAY, (name) => this.zones.flatMap((zone) => zone(name)));
   }
 
+  /** Forgets the containers of an earlier test, which have all been removed. */
+  reset(): void {
+    this.zones.length = this.freed.length = 0;
+    this.reusesAddresses = false;
+  }
+
   attach(): Link {
     const host = (this.reusesAddresses ? this.freed.shift() : undefined) ?? ++this.lastHost;
     const [name, address] = [`host${host}`, `${SUBNET}.${host}`];

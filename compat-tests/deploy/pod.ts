@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import { get } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Container, FEWER_PARTITIONS } from './container.ts';
+import { Container } from './container.ts';
 import type { Image } from './image.ts';
 import { scratchDirectory } from './isolation.ts';
 import type { PodSpec, Probe, Secret, Variable } from './manifest.ts';
@@ -21,6 +21,8 @@ export interface Placement {
   secret: Secret;
   /** The directory of each claimed volume. */
   claims: Record<string, string>;
+  /** Beside those of the manifest. */
+  directives: readonly string[];
 }
 
 function resolve({ name, valueFrom: { fieldRef, secretKeyRef } }: Variable, at: Placement): string {
@@ -63,7 +65,7 @@ export class Pod extends Container {
       hostname: at.name,
       ownNames: [`${at.name}.${at.subdomain}.${at.namespace}.svc.${DOMAIN}`, at.name],
       resolver: [`search ${at.namespace}.svc.${DOMAIN} svc.${DOMAIN} ${DOMAIN}`, 'options ndots:5'],
-      command: [...(container.command ?? image.entrypoint), ...container.args, ...FEWER_PARTITIONS].map(expand),
+      command: [...(container.command ?? image.entrypoint), ...container.args, ...at.directives].map(expand),
       env,
       user: `${pod.securityContext.runAsUser}:${pod.securityContext.runAsGroup}`,
       isReadOnly: container.securityContext.readOnlyRootFilesystem === true,

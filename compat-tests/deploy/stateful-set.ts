@@ -23,6 +23,7 @@ export class Namespace {
     private readonly image: Image,
     private readonly network: Network,
     private readonly secret: Secret,
+    private readonly directives: readonly string[],
   ) {
     assert.equal(spec.podManagementPolicy, 'Parallel', 'pods are started here without waiting for each other');
     network.zones.push((name) => this.lookUp(name));
@@ -99,6 +100,7 @@ export class Namespace {
       link: this.network.attach(),
       secret: this.secret,
       claims,
+      directives: this.directives,
     });
     this.running.set(ordinal, pod);
   }

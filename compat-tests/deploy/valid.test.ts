@@ -3,6 +3,7 @@
  * loopback. Without these on the PATH the tests are skipped; conda-forge has them as docker-compose, kubernetes-server,
  * kubernetes-client and etcd.
  */
+
 import assert from 'node:assert/strict';
 import { exec, spawn, spawnSync } from 'node:child_process';
 import { generateKeyPairSync, randomUUID } from 'node:crypto';
@@ -10,9 +11,9 @@ import { once } from 'node:events';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, type TestContext, test } from 'node:test';
+import { after, type TestContext } from 'node:test';
 import { promisify } from 'node:util';
-import { longTest } from '../../src/sim/effort.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
 import { freePort } from '../lib/ports.ts';
 import { hasTool } from '../lib/servers.ts';
 import { COMPOSE_FILE, newVariables, servicesWith } from './compose.ts';
@@ -143,7 +144,7 @@ async function startApiServer(t: TestContext): Promise<(command: string) => Prom
   return shell;
 }
 
-test(
+longTest(
   'Kubernetes takes the manifest, under its strictest rules',
   needs('kube-apiserver', 'etcd', 'kubectl'),
   async (t) => {

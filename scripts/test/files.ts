@@ -34,7 +34,7 @@ export const ALONE = new RegExp(
   [
     '^src/cluster/bus/bus\\.test',
     '^compat-tests/(cluster-clients|cut|join|large|nemesis|order|overload|quorum|tracking)\\.test',
-    '^compat-tests/(hostile/|durability/kill\\.|programs/failover|deploy/(compose|kubernetes))',
+    '^compat-tests/(hostile/|durability/kill\\.|programs/failover)',
   ].join('|'),
 );
 
