@@ -2,10 +2,19 @@
  * A steady load like that of ordinary programs: sessions, a queue, leaderboards, counters, streams, scripts, messages,
  * and connections that come and go. All data expires or is bounded, so its amount levels off.
  */
+
 import { Redis } from 'ioredis';
 import { sleep } from '../durability/server.ts';
+import { Prng } from '../lib/prng.ts';
 
-/** How long sessions live, in seconds. Some live longer than the 30 s for which a server keeps deadlines in memory. */
+export interface Pace {
+  /** Units of work a second, of two or three commands each. */
+  rate: number;
+  /** How long sessions live, at least and at most. */
+  sessionSeconds: readonly [number, number];
+}
+
+/** Such sessions live longer than the 30 s for which a server keeps deadlines in memory. */
 export const SESSION_SECONDS = [34, 45] as const;
 const USERS = 20_000;
 const PLAYERS = 5000;
@@ -18,8 +27,8 @@ const LIMITER = `local n = redis.call('INCR', KEYS[1])
 if n == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end
 return n`;
 
-const random = (n: number) => Math.floor(Math.random() * n);
-const sessionSeconds = () => SESSION_SECONDS[0] + random(SESSION_SECONDS[1] - SESSION_SECONDS[0] + 1);
+const prng = new Prng(1);
+const random = (n: number) => prng.int(n);
 
 export interface Wait {
   /** When the wait ended, and how long it was, in ms. */
@@ -41,10 +50,11 @@ export class Load {
   private readonly clients = new Set<Redis>();
   private readonly loops: Promise<void>[] = [];
   private readonly ports: readonly number[];
+  private readonly sessionSeconds: () => number;
   private running = true;
 
-  /** @param rate units of work a second, of two or three commands each */
-  constructor(ports: readonly number[], rate: number) {
+  constructor(ports: readonly number[], { rate, sessionSeconds: [least, most] }: Pace) {
+    this.sessionSeconds = () => least + random(most - least + 1);
     this.ports = ports;
     const shares: [number, (redis: Redis) => Promise<unknown>][] = [
       [30, (redis) => this.session(redis)],
@@ -93,15 +103,15 @@ export class Load {
 
   private async session(redis: Redis): Promise<void> {
     const id = `session:${random(1e9)}`;
-    await redis.set(id, JSON.stringify({ id, user: random(USERS), seen: Date.now() }), 'EX', sessionSeconds());
+    await redis.set(id, JSON.stringify({ id, user: random(USERS), seen: Date.now() }), 'EX', this.sessionSeconds());
     await redis.get(id);
   }
 
   private async profile(redis: Redis): Promise<void> {
     const key = `profile:${random(USERS)}`;
     await redis.hset(key, 'name', 'Ada', 'city', 'Ulm', 'visits', random(100));
-    await redis.expire(key, sessionSeconds());
-    await redis.call('HEXPIRE', key, sessionSeconds() - 10, 'FIELDS', 1, 'visits').catch((error) => {
+    await redis.expire(key, this.sessionSeconds());
+    await redis.call('HEXPIRE', key, Math.max(1, this.sessionSeconds() - 10), 'FIELDS', 1, 'visits').catch((error) => {
       // Redis 7.0 lacks it
       if (!/unknown command/.test(String(error))) throw error;
     });
@@ -114,14 +124,14 @@ export class Load {
   private async score(redis: Redis): Promise<void> {
     await redis.zincrby('board', 1 + random(10), `player:${random(PLAYERS)}`);
     const minute = `board:${Math.floor(Date.now() / 60_000)}`;
-    await redis.multi().zadd(minute, random(1000), random(PLAYERS)).expire(minute, sessionSeconds()).exec();
+    await redis.multi().zadd(minute, random(1000), random(PLAYERS)).expire(minute, this.sessionSeconds()).exec();
     await redis.zrevrange('board', 0, 9, 'WITHSCORES');
   }
 
   private async limit(redis: Redis): Promise<void> {
     // a key for each minute, or one key that begins again all the time
     const minute = Math.floor(Date.now() / 60_000);
-    if (random(4) > 0) await redis.eval(LIMITER, 1, `limit:${random(USERS)}:${minute}`, sessionSeconds() * 1000);
+    if (random(4) > 0) await redis.eval(LIMITER, 1, `limit:${random(USERS)}:${minute}`, this.sessionSeconds() * 1000);
     else await redis.eval(LIMITER, 1, 'limit:all', 200);
   }
 

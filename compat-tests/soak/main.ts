@@ -7,30 +7,31 @@
  * for each every minute, at the end what kept growing, and exits with 1 when anything did, when a client waited for
  * over a second without a reason, or when something acknowledged is missing.
  */
+
 import { parseArgs } from 'node:util';
 import { sleep } from '../durability/server.ts';
 import { hasRedisServer } from '../lib/servers.ts';
+import { type Pace, SESSION_SECONDS } from './load.ts';
 import { Target } from './target.ts';
 
 const SAMPLE_MS = 10_000;
 const PRINT_MS = 60_000;
 
-export interface SoakOptions {
+export interface SoakOptions extends Pace {
   minutes: number;
   nodes: number[];
   sites?: number[];
-  rate: number;
   redis: boolean;
   print: (line: string) => void;
 }
 
 /** Resolves with the faults that were found, and with the waits that were too long. */
 export async function soak(options: SoakOptions): Promise<{ faults: string[]; waits: string[] }> {
-  const { minutes, nodes, rate, redis, print } = options;
+  const { minutes, nodes, redis, print } = options;
   const targets: Target[] = [];
-  for (const n of nodes) targets.push(await Target.gramme(n, rate));
-  if (options.sites !== undefined) targets.push(await Target.sites(options.sites, rate));
-  if (redis) targets.push(await Target.redis(rate));
+  for (const n of nodes) targets.push(await Target.gramme(n, options));
+  if (options.sites !== undefined) targets.push(await Target.sites(options.sites, options));
+  if (redis) targets.push(await Target.redis(options));
   const until = Date.now() + minutes * 60_000;
   let printed = Date.now();
   while (Date.now() < until) {
@@ -61,6 +62,7 @@ if (process.argv[1] === import.meta.filename) {
     nodes: values.sites === undefined ? values.nodes.split(',').map(Number) : [],
     sites: values.sites?.split(',').map(Number),
     rate: Number(values.rate),
+    sessionSeconds: SESSION_SECONDS,
     redis: !values['no-redis'] && hasRedisServer(),
     print: console.log,
   });

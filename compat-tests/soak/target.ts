@@ -6,7 +6,7 @@ import { Redis } from 'ioredis';
 import { freshDirectory, Server, sleep, start } from '../durability/server.ts';
 import { freePort } from '../lib/ports.ts';
 import { type Member, TestCluster } from '../nemesis/cluster.ts';
-import { COUNTERS, LASTING_KEYS, Load, SESSION_SECONDS, type Wait } from './load.ts';
+import { COUNTERS, LASTING_KEYS, Load, type Pace, type Wait } from './load.ts';
 import { areInStep, startSites } from './sites.ts';
 import { growth, type Series } from './trend.ts';
 
@@ -52,6 +52,7 @@ export class Target {
   /** One for each site. */
   private readonly loads: Load[];
   private readonly sites: Member[][];
+  private readonly pace: Pace;
   private readonly admin: Redis;
   private readonly end: () => Promise<unknown>;
   private readonly pauses: { from: number; to: number }[] = [];
@@ -67,37 +68,40 @@ export class Target {
     processes: Process[];
     members?: Member[];
     sites?: Member[][];
-    rate: number;
+    pace: Pace;
     end: () => Promise<unknown>;
   }) {
     this.name = deps.name;
     this.processes = deps.processes;
     this.members = deps.members ?? [];
+    this.pace = deps.pace;
     this.end = deps.end;
     this.admin = new Redis(deps.ports[0], { maxRetriesPerRequest: null });
     this.admin.on('error', () => {});
     this.sites = deps.sites ?? [];
     const portsOfLoads = deps.sites?.map((site) => site.map((member) => member.port)) ?? [deps.ports];
-    this.loads = portsOfLoads.map((ports) => new Load(ports, deps.rate / portsOfLoads.length));
+    this.loads = portsOfLoads.map(
+      (ports) => new Load(ports, { ...deps.pace, rate: deps.pace.rate / portsOfLoads.length }),
+    );
   }
 
-  static async redis(rate: number): Promise<Target> {
+  static async redis(pace: Pace): Promise<Target> {
     const port = await freePort();
     const directory = freshDirectory('soak-redis-');
     const args = ['--port', String(port), '--dir', directory, '--appendonly', 'yes', '--save', ''];
     const server = await new Server('redis-server', args, port).ready();
-    return Target.single('redis-server', server, directory, rate);
+    return Target.single('redis-server', server, directory, pace);
   }
 
-  private static single(name: string, server: Server, directory: string, rate: number): Target {
+  private static single(name: string, server: Server, directory: string, pace: Pace): Target {
     const processes = [{ name, pid: server.pid, directory }];
-    return new Target({ name, ports: [server.port], processes, rate, end: () => server.stop() });
+    return new Target({ name, ports: [server.port], processes, pace, end: () => server.stop() });
   }
 
-  static async gramme(nodes: number, rate: number): Promise<Target> {
+  static async gramme(nodes: number, pace: Pace): Promise<Target> {
     if (nodes === 1) {
       const directory = freshDirectory('soak-gramme-');
-      return Target.single('one node', await start(directory), directory, rate);
+      return Target.single('one node', await start(directory), directory, pace);
     }
     const cluster = await TestCluster.start(nodes);
     const processes = cluster.members.map((m, i) => ({
@@ -107,11 +111,11 @@ export class Target {
     }));
     const ports = cluster.members.map((m) => m.port);
     const name = `${nodes} nodes`;
-    return new Target({ name, ports, processes, members: cluster.members, rate, end: () => cluster.end() });
+    return new Target({ name, ports, processes, members: cluster.members, pace, end: () => cluster.end() });
   }
 
   /** Linked sites, each with its share of the load. */
-  static async sites(sizes: readonly number[], rate: number): Promise<Target> {
+  static async sites(sizes: readonly number[], pace: Pace): Promise<Target> {
     const sites = await startSites(sizes);
     const members = sites.flat();
     const processes = members.map((m, i) => ({ name: `node ${i + 1}`, pid: m.server.pid, directory: m.directory }));
@@ -122,7 +126,7 @@ export class Target {
       processes,
       members,
       sites,
-      rate,
+      pace,
       end,
     });
   }
@@ -137,7 +141,7 @@ export class Target {
   async disturb(): Promise<void> {
     if (this.members.length < 2 || Date.now() < this.nextPause) return;
     this.nextPause = Date.now() + PAUSE_EVERY_MS;
-    const member = this.members[1 + Math.floor(Math.random() * (this.members.length - 1))];
+    const member = this.members[1 + (this.pauses.length % (this.members.length - 1))];
     const pause = { from: Date.now(), to: Number.POSITIVE_INFINITY };
     this.pauses.push(pause);
     member.pause();
@@ -207,7 +211,7 @@ export class Target {
 
   /** Some seconds after the last deadline only keys without a deadline may be left, and all counts must agree. */
   private async expectExpiry(): Promise<void> {
-    await sleep((SESSION_SECONDS[1] + EXPIRY_SECONDS) * 1000);
+    await sleep((this.pace.sessionSeconds[1] + EXPIRY_SECONDS) * 1000);
     const { keys, scanned } = await this.count();
     if (keys !== scanned || keys > LASTING_KEYS)
       this.faults.push(`DBSIZE is ${keys} and SCAN finds ${scanned}; ${LASTING_KEYS} keys at most have no deadline`);
