@@ -2,14 +2,16 @@
  * Gramme as a cache: `maxmemory-policy allkeys-lru` with many times the data that fits. Memory and disk stay bounded,
  * keys that are read stay, also over a restart, and the hit rate is that of a real redis-server with as many keys.
  */
+
 import assert from 'node:assert/strict';
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { Redis } from 'ioredis';
-import { effort, longTest } from '../../src/sim/effort.ts';
+import { cases, longTest, scaledTest, test } from '../../src/sim/effort.ts';
 import { Prng } from '../lib/prng.ts';
 import { hasRedisServer, startRedis } from '../lib/servers.ts';
+import { eventually } from '../nemesis/cluster.ts';
 import { info, Pipeline, sendAll } from './pipeline.ts';
 import { freshDirectory, killLeftovers, sleep, start } from './server.ts';
 
@@ -19,72 +21,77 @@ const skip = !hasRedisServer() && 'no redis-server';
 const MB = 1024 * 1024;
 const LIMIT = ['--maxmemory', '8mb', '--maxmemory-policy', 'allkeys-lru'];
 const VALUE = 'x'.repeat(1000);
-const WRITES = 100_000;
+/** After half of so many writes the rows have all the room that they need. */
+const STEADY_WRITES = 100_000;
 const MOST_RSS = 300 * MB;
 
 const count = async (client: Pipeline) => Number((await client.call('DBSIZE')).slice(1));
 
-test('with more data than fits, memory and disk are bounded, and keys that are read stay, also over a restart', async (t) => {
-  const directory = freshDirectory();
-  let server = await start(directory, ...LIMIT);
-  let client = await Pipeline.connect(server.port);
-  let [rss, disk] = [0, 0];
-  const watch = setInterval(() => {
-    rss = Math.max(rss, server.rss());
-    disk = Math.max(disk, statSync(join(directory, 'data.db')).size);
-  }, 100);
-  t.after(() => clearInterval(watch));
-  const ok = (_: unknown, reply: string | null) => assert.equal(reply, 'OK');
-  const write = (first: number, n: number) =>
-    sendAll(
-      server.port,
-      Array.from({ length: n }, (_, i) => `cold:${first + i}`),
-      (key) => ['SET', key, VALUE],
-      ok,
-    );
+for (const writes of cases([16_000], [STEADY_WRITES]))
+  scaledTest(
+    `with ${writes} keys, more than fit, the server stays bounded, and keys that are read stay, also over a restart`,
+    async (t) => {
+      const directory = freshDirectory();
+      let server = await start(directory, ...LIMIT);
+      let client = await Pipeline.connect(server.port);
+      let [rss, disk] = [0, 0];
+      const watch = setInterval(() => {
+        rss = Math.max(rss, server.rss());
+        disk = Math.max(disk, statSync(join(directory, 'data.db')).size);
+      }, 100);
+      t.after(() => clearInterval(watch));
+      const ok = (_: unknown, reply: string | null) => assert.equal(reply, 'OK');
+      const write = (first: number, n: number) =>
+        sendAll(
+          server.port,
+          Array.from({ length: n }, (_, i) => `cold:${first + i}`),
+          (key) => ['SET', key, VALUE],
+          ok,
+        );
 
-  const began = performance.now();
-  await write(0, WRITES / 2);
-  // the second half reuses the room that files took in the first
-  const half = disk;
-  await write(WRITES / 2, WRITES / 2);
-  const rate = (WRITES / (performance.now() - began)) * 1000;
-  const hot = Array.from({ length: 500 }, (_, i) => `hot:${i}`);
-  await sendAll(server.port, hot, (key) => ['SET', key, VALUE], ok);
-  const ROUNDS = 20;
-  const AT_ONCE = 400;
-  for (let n = 0; n < ROUNDS; n++) {
-    await write(WRITES + n * AT_ONCE, AT_ONCE);
-    await sendAll(
-      server.port,
-      hot,
-      (key) => ['GET', key],
-      (key, value) => {
-        if (value !== VALUE) assert.fail(`${key} has gone in round ${n}`);
-      },
-    );
-    await sleep(150);
-  }
-  const fit = await count(client);
-  const stats = await info(client, 'stats');
-  t.diagnostic(`${Math.round(rate)} writes a second, ${fit} keys fit, ${Math.round(rss / MB)} MB resident`);
-  t.diagnostic(`${Math.round(half / MB)} MB on disk at half-time, ${Math.round(disk / MB)} MB in the end`);
-  assert.equal(Number(stats.get('evicted_keys')), WRITES + ROUNDS * AT_ONCE + hot.length - fit);
-  assert.ok(fit > 5000 && fit < 8000, `${fit} keys`);
-  assert.ok(rss < MOST_RSS, `${Math.round(rss / MB)} MB resident`);
-  assert.ok(disk < 1.2 * half, `${Math.round(disk / MB)} MB on disk`);
+      const began = performance.now();
+      await write(0, writes / 2);
+      // the second half reuses the room that files took in the first
+      const half = disk;
+      await write(writes / 2, writes / 2);
+      const rate = (writes / (performance.now() - began)) * 1000;
+      const hot = Array.from({ length: 500 }, (_, i) => `hot:${i}`);
+      await sendAll(server.port, hot, (key) => ['SET', key, VALUE], ok);
+      const ROUNDS = 20;
+      const AT_ONCE = 400;
+      for (let n = 0; n < ROUNDS; n++) {
+        await write(writes + n * AT_ONCE, AT_ONCE);
+        await sendAll(
+          server.port,
+          hot,
+          (key) => ['GET', key],
+          (key, value) => {
+            if (value !== VALUE) assert.fail(`${key} has gone in round ${n}`);
+          },
+        );
+        await sleep(150);
+      }
+      const fit = await count(client);
+      const stats = await info(client, 'stats');
+      t.diagnostic(`${Math.round(rate)} writes a second, ${fit} keys fit, ${Math.round(rss / MB)} MB resident`);
+      t.diagnostic(`${Math.round(half / MB)} MB on disk at half-time, ${Math.round(disk / MB)} MB in the end`);
+      assert.equal(Number(stats.get('evicted_keys')), writes + ROUNDS * AT_ONCE + hot.length - fit);
+      assert.ok(fit > 5000 && fit < 8000, `${fit} keys`);
+      assert.ok(rss < MOST_RSS, `${Math.round(rss / MB)} MB resident`);
+      if (writes >= STEADY_WRITES) assert.ok(disk < 1.2 * half, `${Math.round(disk / MB)} MB on disk`);
 
-  client.close();
-  assert.equal(await server.stop(), 0, server.output.slice(-2000));
-  server = await start(directory, ...LIMIT);
-  client = await Pipeline.connect(server.port);
-  assert.equal(await count(client), fit);
-  assert.equal(await client.call('EXISTS', ...hot), `:${hot.length}\r\n`);
-  const first = Array.from({ length: 1000 }, (_, i) => `cold:${i}`);
-  assert.equal(await client.call('EXISTS', ...first), ':0\r\n', 'what went has come back');
-  client.close();
-  assert.equal(await server.stop(), 0, server.output.slice(-2000));
-});
+      client.close();
+      assert.equal(await server.stop(), 0, server.output.slice(-2000));
+      server = await start(directory, ...LIMIT);
+      client = await Pipeline.connect(server.port);
+      assert.equal(await count(client), fit);
+      assert.equal(await client.call('EXISTS', ...hot), `:${hot.length}\r\n`);
+      const first = Array.from({ length: 1000 }, (_, i) => `cold:${i}`);
+      assert.equal(await client.call('EXISTS', ...first), ':0\r\n', 'what went has come back');
+      client.close();
+      assert.equal(await server.stop(), 0, server.output.slice(-2000));
+    },
+  );
 
 test('OBJECT answers by the policy, as in Redis', { skip }, async (t) => {
   const ours = await start(freshDirectory());
@@ -119,15 +126,20 @@ test('OBJECT answers by the policy, as in Redis', { skip }, async (t) => {
   await ours.stop();
 });
 
-test('WATCH and keyspace notifications notice evicted keys', async () => {
-  const server = await start(freshDirectory(), ...LIMIT, '--notify-keyspace-events', 'Ee');
+test('WATCH and keyspace notifications notice evicted keys', async (t) => {
+  const server = await start(freshDirectory(), ...LIMIT, '--maxmemory', '2mb', '--notify-keyspace-events', 'Ee');
   const [client, listener] = [new Redis(server.port), new Redis(server.port)];
+  t.after(() => {
+    client.disconnect();
+    listener.disconnect();
+    return server.stop();
+  });
   const gone = new Set<string>();
   listener.on('message', (_, key) => gone.add(key));
   await listener.subscribe('__keyevent@0__:evicted');
   await client.set('watched', VALUE);
   await client.watch('watched');
-  const cold = Array.from({ length: 20_000 }, (_, i) => `cold:${i}`);
+  const cold = Array.from({ length: 5000 }, (_, i) => `cold:${i}`);
   await sendAll(
     server.port,
     cold,
@@ -137,11 +149,13 @@ test('WATCH and keyspace notifications notice evicted keys', async () => {
   await sleep(200);
   assert.equal(await client.multi().ping().exec(), null, 'WATCH has not seen it go');
   assert.ok(gone.has('watched'));
-  const evicted = /evicted_keys:(\d+)/.exec(await client.info('stats'))![1];
-  assert.equal(gone.size, Number(evicted));
-  client.disconnect();
-  listener.disconnect();
-  await server.stop();
+  // eviction may still go on, and its messages may be under way
+  let evicted = 0;
+  await eventually(5000, async () => {
+    evicted = Number(/evicted_keys:(\d+)/.exec(await client.info('stats'))![1]);
+    return gone.size === evicted;
+  });
+  assert.equal(gone.size, evicted);
 });
 
 /** Keys with a Zipf distribution: the n-th is read 1 / n times as often as the first. */
@@ -163,7 +177,7 @@ function* zipf(random: Prng, keys: number): Generator<string> {
 
 longTest('the hit rate is as in Redis', { skip }, async (t) => {
   const KEYS = 40_000;
-  for (const policy of effort(['allkeys-lru'], ['allkeys-lru', 'allkeys-lfu', 'allkeys-random'])) {
+  for (const policy of ['allkeys-lru', 'allkeys-lfu', 'allkeys-random']) {
     const ours = await start(freshDirectory(), ...LIMIT, '--maxmemory-policy', policy);
     const redis = await startRedis({});
     t.after(() => redis.stop());

@@ -2,10 +2,12 @@
  * Damaged files: a server never starts on them as if nothing were missing. It names the files that it sets aside, and
  * keeps them on disk. A damaged row is an error for its own key only.
  */
+
 import assert from 'node:assert/strict';
-import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
+import { cases, longTest, scaledTest, test } from '../../src/sim/effort.ts';
 import { info, Pipeline, sendAll, text } from './pipeline.ts';
 import { freshDirectory, killLeftovers, refused, type Server, sleep, start } from './server.ts';
 
@@ -51,6 +53,16 @@ async function rowsOnly(): Promise<string> {
   return directory;
 }
 
+const originals = new Map<() => Promise<string>, Promise<string>>();
+
+/** A copy of the directory that a function makes. It runs only once. */
+async function copyOf(make: () => Promise<string>): Promise<string> {
+  if (!originals.has(make)) originals.set(make, make());
+  const copy = freshDirectory();
+  cpSync(await originals.get(make)!, copy, { recursive: true });
+  return copy;
+}
+
 function flip(file: string, at: number, bytes = 1): Buffer {
   const content = readFileSync(file);
   for (let i = 0; i < bytes; i++) content[at + i] ^= 0xff;
@@ -79,15 +91,17 @@ function wasSetAside(output: string, directory: string, name: string, damaged: B
   return told[1];
 }
 
-for (const [what, at] of [
-  ['in the header', () => 3],
-  // the second one; the header says how long they are
-  ['in the root page', (file: Buffer) => file.readUInt16BE(16)],
-  ['in the middle of a batch', (file: Buffer) => file.indexOf(contentOf(1000)) + 5],
-  ['at the end of the last batch', (file: Buffer) => file.indexOf(contentOf(KEYS - 1)) + 40],
-] as [string, (file: Buffer) => number][]) {
-  test(`journal.db with bytes flipped ${what}`, async () => {
-    const directory = await journalOnly();
+for (const [what, at] of cases<[string, (file: Buffer) => number]>(
+  [['in the middle of a batch', (file: Buffer) => file.indexOf(contentOf(1000)) + 5]],
+  [
+    ['in the header', () => 3],
+    // the second one; the header says how long they are
+    ['in the root page', (file: Buffer) => file.readUInt16BE(16)],
+    ['at the end of the last batch', (file: Buffer) => file.indexOf(contentOf(KEYS - 1)) + 40],
+  ],
+)) {
+  scaledTest(`journal.db with bytes flipped ${what}`, async () => {
+    const directory = await copyOf(journalOnly);
     const file = join(directory, 'journal.db');
     const place = at(readFileSync(file));
     assert.ok(place > 0);
@@ -100,14 +114,14 @@ for (const [what, at] of [
   });
 }
 
-test('data.db with a damaged header', async () => {
-  const directory = await rowsOnly();
+longTest('data.db with a damaged header', async () => {
+  const directory = await copyOf(rowsOnly);
   const damaged = flip(join(directory, 'data.db'), 0, 16);
   await isSetAside(directory, 'data.db', damaged);
 });
 
 test('data.db that was cut short', async (t) => {
-  const directory = await rowsOnly();
+  const directory = await copyOf(rowsOnly);
   const file = join(directory, 'data.db');
   const content = readFileSync(file);
   const damaged = content.subarray(0, Math.floor(content.length / 2 / 4096) * 4096);
@@ -136,7 +150,7 @@ test('data.db that was cut short', async (t) => {
 });
 
 test('data.db with damaged rows: errors for their keys, and right values for the others', async () => {
-  const directory = await rowsOnly();
+  const directory = await copyOf(rowsOnly);
   const file = join(directory, 'data.db');
   const content = readFileSync(file);
   const damaged = [3, 77, 500, 1999];
@@ -219,7 +233,7 @@ async function lostKeys(directory: string): Promise<number | 'refused' | 'told'>
 }
 
 test('a missing lock, log or shared memory file is no damage', async () => {
-  const directory = await rowsOnly();
+  const directory = await copyOf(rowsOnly);
   for (const name of readdirSync(directory)) {
     if (/-(wal|shm)$|lock$/.test(name)) rmSync(join(directory, name));
   }

@@ -7,20 +7,24 @@
 import assert from 'node:assert/strict';
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, test } from 'node:test';
-import { longTest } from '../../src/sim/effort.ts';
+import { after } from 'node:test';
+import { longTest, test } from '../../src/sim/effort.ts';
+import { Prng } from '../lib/prng.ts';
 import { info, Pipeline, sendAll, text } from './pipeline.ts';
 import { killLeftovers, launch, type Server, sleep, start } from './server.ts';
 import { mount, unmount } from './small-disk.ts';
 
 after(killLeftovers);
 
-const DISK_MB = 160;
+const DISK_MB = 96;
 const SMALL_DISK_MB = 60;
 /** Data is written to the journal, to rows and to the logs of both, so it takes four times its size. */
-const BALLAST_MB = 136;
+const BALLAST_MB = 84;
 const VALUE = 'v'.repeat(1000);
 const DEPTH = 50;
+
+/** Scatters the keys over the pages of the rows. */
+const random = new Prng(1);
 
 /** Writes unique keys until the server refuses them. Resolves with the acknowledged keys and the error. */
 async function fill(server: Server, acknowledged: Set<string>): Promise<string> {
@@ -29,7 +33,7 @@ async function fill(server: Server, acknowledged: Set<string>): Promise<string> 
     const client = await Pipeline.connect(server.port);
     while (refusal === '' && !client.closed) {
       await client.room(DEPTH);
-      const key = `key:${acknowledged.size}:${Math.random()}`;
+      const key = `key:${random.int(2 ** 31)}:${acknowledged.size}`;
       client.send(['SET', key, VALUE + key], (reply) => {
         if (reply === '+OK\r\n') acknowledged.add(key);
         else if (reply !== null) refusal = reply;
@@ -90,7 +94,7 @@ async function onSmallDisk(
   }
 }
 
-test('a disk fills up under `always`', async (t) => {
+longTest('a disk fills up under `always`', async (t) => {
   await onSmallDisk(t, async (directory, ballast, track) => {
     const server = track(await start(directory, '--appendfsync', 'always'));
     const acknowledged = new Set<string>();
@@ -128,7 +132,7 @@ test('a disk fills up under `always`', async (t) => {
   });
 });
 
-longTest('a server is killed while its disk is full', async (t) => {
+test('a server is killed while its disk is full', async (t) => {
   await onSmallDisk(t, async (directory, ballast, track) => {
     const server = track(await start(directory, '--appendfsync', 'always'));
     const acknowledged = new Set<string>();
@@ -158,47 +162,50 @@ longTest('a server is killed while its disk is full', async (t) => {
   });
 });
 
-test('a disk fills up under `everysec`: kill -9 loses nothing, the server starts again, and FLUSHALL frees the disk', async (t) => {
-  const disk = mount(SMALL_DISK_MB);
-  if ('why' in disk) {
-    t.skip(disk.why);
-    return;
-  }
-  const directory = join(disk.directory, 'data');
-  const servers = [await start(directory)];
-  try {
-    // the reserve exists
-    for (const until = Date.now() + 10_000; !existsSync(join(directory, 'reserve')); await sleep(50))
-      assert.ok(Date.now() < until);
-    const acknowledged = new Set<string>();
-    assert.match(await fill(servers[0], acknowledged), /^-MISCONF /);
-    await servers[0].kill();
-
-    servers.push(await start(directory));
-    const client = await Pipeline.connect(servers[1].port);
-    await allThere(servers[1], acknowledged);
-    assert.match(await client.call('SET', 'one', 'more'), /^-MISCONF /);
-    assert.equal(await client.call('FLUSHALL'), '+OK\r\n');
-    await writesAgain(servers[1]);
-    // overwriting the same few megabytes again and again must not fill the disk with the journal
-    for (let i = 0; i < 60_000; i++) {
-      await client.room(DEPTH);
-      client.send(['SET', `key:${i % 1000}`, VALUE + VALUE], (reply) =>
-        assert.match(String(reply), /^(\+OK|-MISCONF)/),
-      );
+longTest(
+  'a disk fills up under `everysec`: kill -9 loses nothing, the server starts again, and FLUSHALL frees the disk',
+  async (t) => {
+    const disk = mount(SMALL_DISK_MB);
+    if ('why' in disk) {
+      t.skip(disk.why);
+      return;
     }
-    await client.drained();
-    client.close();
-    await writesAgain(servers[1]);
+    const directory = join(disk.directory, 'data');
+    const servers = [await start(directory)];
+    try {
+      // the reserve exists
+      for (const until = Date.now() + 10_000; !existsSync(join(directory, 'reserve')); await sleep(50))
+        assert.ok(Date.now() < until);
+      const acknowledged = new Set<string>();
+      assert.match(await fill(servers[0], acknowledged), /^-MISCONF /);
+      await servers[0].kill();
 
-    writeFileSync(join(disk.directory, 'ballast'), Buffer.alloc(SMALL_DISK_MB * 1024 * 1024, 1), { flush: false });
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ENOSPC')
-      throw new Error(`${(error as Error).message}\n${servers.at(-1)!.output.slice(-3000)}`, { cause: error });
-    // full again, then a clean stop
-    assert.equal(await servers[1].stop(), 0, servers[1].output.slice(-2000));
-  } finally {
-    for (const server of servers) await server.kill();
-    unmount(disk.directory);
-  }
-});
+      servers.push(await start(directory));
+      const client = await Pipeline.connect(servers[1].port);
+      await allThere(servers[1], acknowledged);
+      assert.match(await client.call('SET', 'one', 'more'), /^-MISCONF /);
+      assert.equal(await client.call('FLUSHALL'), '+OK\r\n');
+      await writesAgain(servers[1]);
+      // overwriting the same few megabytes again and again must not fill the disk with the journal
+      for (let i = 0; i < 60_000; i++) {
+        await client.room(DEPTH);
+        client.send(['SET', `key:${i % 1000}`, VALUE + VALUE], (reply) =>
+          assert.match(String(reply), /^(\+OK|-MISCONF)/),
+        );
+      }
+      await client.drained();
+      client.close();
+      await writesAgain(servers[1]);
+
+      writeFileSync(join(disk.directory, 'ballast'), Buffer.alloc(SMALL_DISK_MB * 1024 * 1024, 1), { flush: false });
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ENOSPC')
+        throw new Error(`${(error as Error).message}\n${servers.at(-1)!.output.slice(-3000)}`, { cause: error });
+      // full again, then a clean stop
+      assert.equal(await servers[1].stop(), 0, servers[1].output.slice(-2000));
+    } finally {
+      for (const server of servers) await server.kill();
+      unmount(disk.directory);
+    }
+  },
+);

@@ -2,9 +2,11 @@
  * Several times as much data as `maxmemory`. Memory is only a cache, so all replies are as on a server with enough
  * memory, and the process stays within bounds.
  */
+
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
-import { effort } from '../../src/sim/effort.ts';
+import { after } from 'node:test';
+import { cases, effort, SEED, scaledTest } from '../../src/sim/effort.ts';
+import { Prng } from '../lib/prng.ts';
 import { parseReply, textOf } from '../lib/reply.ts';
 import { info, Pipeline, sendAll } from './pipeline.ts';
 import { freshDirectory, killLeftovers, type Server, start } from './server.ts';
@@ -12,9 +14,11 @@ import { freshDirectory, killLeftovers, type Server, start } from './server.ts';
 after(killLeftovers);
 
 const MB = 1024 * 1024;
-const KEYS = effort(40_000, 75_000);
+const SIZES = cases<{ keys: number; memoryMb: number; reads: number }>(
+  [{ keys: 10_000, memoryMb: 8, reads: 1500 }],
+  [{ keys: effort(40_000, 75_000), memoryMb: 32, reads: 5000 }],
+);
 const VALUE_BYTES = 2000;
-const READS = 5_000;
 const MOST_RSS = 400 * MB;
 
 const contentOf = (i: number, version = 0) =>
@@ -34,65 +38,67 @@ async function scan(client: Pipeline): Promise<string[]> {
   return names;
 }
 
-test(`${(KEYS * VALUE_BYTES) / 1e6} MB under \`maxmemory 32mb\``, async (t) => {
-  const directory = freshDirectory();
-  let server = await start(directory, '--maxmemory', '32mb');
-  let client = await Pipeline.connect(server.port);
-  let most = 0;
-  const watch = setInterval(() => {
-    most = Math.max(most, server.rss());
-  }, 100);
-  t.after(() => clearInterval(watch));
-  const ok = (_: unknown, reply: string | null) => assert.equal(reply, 'OK');
+for (const { keys, memoryMb, reads } of SIZES)
+  scaledTest(`${(keys * VALUE_BYTES) / 1e6} MB under \`maxmemory ${memoryMb}mb\``, async (t) => {
+    const random = new Prng(SEED);
+    const directory = freshDirectory();
+    let server = await start(directory, '--maxmemory', `${memoryMb}mb`);
+    let client = await Pipeline.connect(server.port);
+    let most = 0;
+    const watch = setInterval(() => {
+      most = Math.max(most, server.rss());
+    }, 100);
+    t.after(() => clearInterval(watch));
+    const ok = (_: unknown, reply: string | null) => assert.equal(reply, 'OK');
 
-  const began = performance.now();
-  await sendAll(server.port, Array(KEYS).keys(), (i) => ['SET', `key:${i}`, contentOf(i)], ok);
-  const rate = (KEYS / (performance.now() - began)) * 1000;
+    const began = performance.now();
+    await sendAll(server.port, Array(keys).keys(), (i) => ['SET', `key:${i}`, contentOf(i)], ok);
+    const rate = (keys / (performance.now() - began)) * 1000;
 
-  // long after keys have left memory, some are overwritten, deleted or incremented
-  const versions = new Map<number, number>();
-  for (let i = 0; i < KEYS; i += 37) versions.set(i, 1);
-  await sendAll(server.port, versions.keys(), (i) => ['SET', `key:${i}`, contentOf(i, 1)], ok);
-  const gone = new Set<number>();
-  for (let i = 5; i < KEYS; i += 101) if (!versions.has(i)) gone.add(i);
-  await sendAll(
-    server.port,
-    gone,
-    (i) => ['DEL', `key:${i}`],
-    (_, reply) => assert.equal(reply, '1'),
-  );
-
-  const check = async (server: Server) => {
-    const picks = Array.from({ length: READS }, () => Math.floor(Math.random() * KEYS));
-    const reads = performance.now();
+    // long after keys have left memory, some are overwritten, deleted or incremented
+    const versions = new Map<number, number>();
+    for (let i = 0; i < keys; i += 37) versions.set(i, 1);
+    await sendAll(server.port, versions.keys(), (i) => ['SET', `key:${i}`, contentOf(i, 1)], ok);
+    const gone = new Set<number>();
+    for (let i = 5; i < keys; i += 101) if (!versions.has(i)) gone.add(i);
     await sendAll(
       server.port,
-      picks,
-      (i) => ['GET', `key:${i}`],
-      (i, value) => {
-        const expected = gone.has(i) ? null : contentOf(i, versions.get(i) ?? 0);
-        if (value !== expected) assert.fail(`key:${i} is ${String(value).slice(0, 40)}`);
-      },
+      gone,
+      (i) => ['DEL', `key:${i}`],
+      (_, reply) => assert.equal(reply, '1'),
     );
-    t.diagnostic(`${Math.round((READS / (performance.now() - reads)) * 1000)} reads a second`);
-    assert.equal(await client.call('DBSIZE'), `:${KEYS - gone.size}\r\n`);
-    const names = await scan(client);
-    const distinct = new Set(names);
-    assert.equal(distinct.size, KEYS - gone.size, 'SCAN sees every key');
-    assert.equal(names.length, distinct.size, 'and none twice');
-    for (const i of gone) assert.ok(!distinct.has(`key:${i}`));
-    assert.ok(Number((await info(client, 'dynamo')).get('resident_bytes')) < 64 * MB);
-    most = Math.max(most, server.rss());
-  };
-  await check(server);
-  client.close();
-  assert.equal(await server.stop(), 0, server.output.slice(-2000));
 
-  server = await start(directory, '--maxmemory', '32mb');
-  client = await Pipeline.connect(server.port);
-  await check(server);
-  client.close();
-  assert.equal(await server.stop(), 0, server.output.slice(-2000));
-  t.diagnostic(`${Math.round(rate)} writes a second, at most ${Math.round(most / MB)} MB resident`);
-  assert.ok(most < MOST_RSS, `${Math.round(most / MB)} MB resident`);
-});
+    const check = async (server: Server) => {
+      const picks = Array.from({ length: reads }, () => random.int(keys));
+      const readsBegan = performance.now();
+      await sendAll(
+        server.port,
+        picks,
+        (i) => ['GET', `key:${i}`],
+        (i, value) => {
+          const expected = gone.has(i) ? null : contentOf(i, versions.get(i) ?? 0);
+          if (value !== expected) assert.fail(`key:${i} is ${String(value).slice(0, 40)}`);
+        },
+      );
+      t.diagnostic(`${Math.round((reads / (performance.now() - readsBegan)) * 1000)} reads a second`);
+      assert.equal(await client.call('DBSIZE'), `:${keys - gone.size}\r\n`);
+      const names = await scan(client);
+      const distinct = new Set(names);
+      assert.equal(distinct.size, keys - gone.size, 'SCAN sees every key');
+      assert.equal(names.length, distinct.size, 'and none twice');
+      for (const i of gone) assert.ok(!distinct.has(`key:${i}`));
+      assert.ok(Number((await info(client, 'dynamo')).get('resident_bytes')) < 2 * memoryMb * MB);
+      most = Math.max(most, server.rss());
+    };
+    await check(server);
+    client.close();
+    assert.equal(await server.stop(), 0, server.output.slice(-2000));
+
+    server = await start(directory, '--maxmemory', `${memoryMb}mb`);
+    client = await Pipeline.connect(server.port);
+    await check(server);
+    client.close();
+    assert.equal(await server.stop(), 0, server.output.slice(-2000));
+    t.diagnostic(`${Math.round(rate)} writes a second, at most ${Math.round(most / MB)} MB resident`);
+    assert.ok(most < MOST_RSS, `${Math.round(most / MB)} MB resident`);
+  });

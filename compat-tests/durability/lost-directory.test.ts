@@ -1,13 +1,15 @@
 /**
  * A data directory is deleted or moved while the server runs: it must stop acknowledging writes, as they would be lost.
  */
+
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { Redis } from 'ioredis';
+import { cases, scaledTest } from '../../src/sim/effort.ts';
 import { killLeftovers, sleep, start } from './server.ts';
 
 const TOOL = path.join(import.meta.dirname, '..', '..', 'bin', 'gramme');
@@ -16,11 +18,11 @@ const home = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-lost-'));
 after(killLeftovers);
 after(() => fs.rmSync(home, { recursive: true, force: true }));
 
-for (const [name, lose] of [
-  ['deleted', (dir: string) => fs.rmSync(dir, { recursive: true })],
-  ['moved', (dir: string) => fs.renameSync(dir, `${dir}-elsewhere`)],
-] as const)
-  test(`a data directory that is ${name}`, async (t) => {
+for (const [name, lose] of cases<[string, (dir: string) => void]>(
+  [['deleted', (dir) => fs.rmSync(dir, { recursive: true })]],
+  [['moved', (dir) => fs.renameSync(dir, `${dir}-elsewhere`)]],
+))
+  scaledTest(`a data directory that is ${name}`, async (t) => {
     const dir = path.join(home, name);
     const server = await start(dir);
     const redis = new Redis(server.port);

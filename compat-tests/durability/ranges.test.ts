@@ -1,9 +1,11 @@
 /** A number that a directive accepts must work: all of them at both ends of their ranges, through restarts. */
+
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { Redis } from 'ioredis';
 import { DIRECTIVES } from '../../src/config/directives.ts';
 import { readValue } from '../../src/config/value-forms.ts';
+import { cases, scaledTest } from '../../src/sim/effort.ts';
 import { freshDirectory, killLeftovers, type Server, start } from './server.ts';
 
 after(killLeftovers);
@@ -59,28 +61,31 @@ async function contents(redis: Redis, databases: number[]): Promise<unknown[]> {
   return all;
 }
 
-for (const [end, databases] of [
-  ['low', [0]],
+for (const [end, databases] of cases<['low' | 'high', number[]]>(
   // each has the low byte of another
-  ['high', [0, 255, 256, 10_240, 16_383]],
-] as const)
-  test(`all numeric directives at their ${end} end: a start finds the same keys in the journal, and in rows`, async () => {
-    const directory = freshDirectory();
-    let server = await start(directory, ...ends(end));
-    let redis = clientOf(server);
-    for (const round of [1, 2]) {
-      for (const db of databases) await write(redis, db, round);
-      await redis.swapdb(0, databases.at(-1)!);
-      if (round === 2) await redis.call('DEBUG', 'RELOAD');
-      const before = await contents(redis, [...databases]);
-      assert.equal(before[3], `${databases.at(-1)}.${round}`);
+  [['high', [0, 255, 256, 10_240, 16_383]]],
+  [['low', [0]]],
+))
+  scaledTest(
+    `all numeric directives at their ${end} end: a start finds the same keys in the journal, and in rows`,
+    async () => {
+      const directory = freshDirectory();
+      let server = await start(directory, ...ends(end));
+      let redis = clientOf(server);
+      for (const round of [1, 2]) {
+        for (const db of databases) await write(redis, db, round);
+        await redis.swapdb(0, databases.at(-1)!);
+        if (round === 2) await redis.call('DEBUG', 'RELOAD');
+        const before = await contents(redis, databases);
+        assert.equal(before[3], `${databases.at(-1)}.${round}`);
+        redis.disconnect();
+        assert.equal(await server.stop(), 0, server.output);
+        server = await start(directory, ...ends(end));
+        redis = clientOf(server);
+        assert.deepEqual(await contents(redis, databases), before);
+      }
       redis.disconnect();
-      assert.equal(await server.stop(), 0, server.output);
-      server = await start(directory, ...ends(end));
-      redis = clientOf(server);
-      assert.deepEqual(await contents(redis, [...databases]), before);
-    }
-    redis.disconnect();
-    assert.doesNotMatch(server.output, /"level":50/);
-    await server.kill();
-  });
+      assert.doesNotMatch(server.output, /"level":50/);
+      await server.kill();
+    },
+  );

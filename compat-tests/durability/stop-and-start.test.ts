@@ -5,9 +5,10 @@
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { Redis } from 'ioredis';
-import { effort } from '../../src/sim/effort.ts';
+import { cases, longTest, SEED, scaledTest, test } from '../../src/sim/effort.ts';
+import { Prng } from '../lib/prng.ts';
 import { contentOf, Ledger } from './ledger.ts';
 import { info, Pipeline, sendAll } from './pipeline.ts';
 import { freshDirectory, killLeftovers, refused, sleep, start } from './server.ts';
@@ -16,8 +17,8 @@ after(killLeftovers);
 
 const CONNECTIONS = 4;
 
-for (const policy of effort(['everysec'], ['always', 'everysec', 'no'])) {
-  test(`SIGTERM under load (${policy}): everything acknowledged is there after the next start`, async () => {
+for (const policy of cases(['everysec'], ['always', 'no'])) {
+  scaledTest(`SIGTERM under load (${policy}): everything acknowledged is there after the next start`, async () => {
     const directory = freshDirectory();
     const ledger = new Ledger();
     const server = await start(directory, '--appendfsync', policy);
@@ -64,7 +65,7 @@ test('a path that is no directory is refused with an error that names it', async
   assert.match(output, /gramme-server: can't use the data directory .*file/);
 });
 
-test('a backup of a running node has all writes that were acknowledged before it began', async () => {
+longTest('a backup of a running node has all writes that were acknowledged before it began', async () => {
   const ledger = new Ledger();
   const server = await start(freshDirectory());
   let running = true;
@@ -110,7 +111,8 @@ test('a backup of a running node has all writes that were acknowledged before it
   assert.equal(await server.stop(), 0, server.output.slice(-2000));
 });
 
-test('jobs that were taken from their queues while a fold ran stay away after the next start', async () => {
+longTest('jobs that were taken from their queues while a fold ran stay away after the next start', async () => {
+  const random = new Prng(SEED);
   const queues = Array.from({ length: 30 }, (): string[] => []);
   const directory = freshDirectory();
   // with little memory the fold begins after a megabyte, however busy the server is
@@ -119,7 +121,7 @@ test('jobs that were taken from their queues while a fold ran stay away after th
   let isFolded = false;
   const load = (async () => {
     for (let job = 0; !isFolded; job++) {
-      const i = Math.floor(Math.random() * queues.length);
+      const i = random.int(queues.length);
       const isEmpty = queues[i].length === 0;
       client.send(isEmpty ? ['RPUSH', `queue:${i}`, `${job}`] : ['LPOP', `queue:${i}`], () => {});
       queues[i] = isEmpty ? [`${job}`] : [];
