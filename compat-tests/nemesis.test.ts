@@ -3,11 +3,12 @@
  * the data is compared with the replies that clients got. `npm run nemesis` runs longer, and prints the seed that
  * repeats a round (`NEMESIS_SEED` does the same here).
  */
+
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, test } from 'node:test';
-import { effort, longTest } from '../src/sim/effort.ts';
+import { after } from 'node:test';
+import { cases, effort, longTest, SEED, scaledTest, test } from '../src/sim/effort.ts';
 import { killLeftovers, sleep } from './durability/server.ts';
 import { converged } from './nemesis/check.ts';
 import { connectTo, reasonOf, TestCluster, usable } from './nemesis/cluster.ts';
@@ -17,26 +18,28 @@ import { watch } from './nemesis/steady.ts';
 
 after(killLeftovers);
 
-const SEED = Number(process.env['NEMESIS_SEED'] ?? Math.floor(Math.random() * 1_000_000));
+const seed = Number(process.env['NEMESIS_SEED'] ?? SEED);
+/** Each fault of a round comes once. A search adds random ones for so many seconds. */
+const seconds = effort(0, 20);
 /** Replies that clients must get while a node is away, and again while it comes back. */
 const REPLIES = 2000;
 const CONVERGE_MS = 15_000;
 
-type Round = [name: string, nodes: number, seconds: number, faults: Fault[]];
-const ROUNDS = effort<Round[]>(
-  [['three nodes, killed, paused and cut apart', 3, 6, ['kill', 'isolate', 'pause', 'half-cut']]],
+type Round = [name: string, nodes: number, restMs: number, faults: Fault[]];
+const ROUNDS = cases<Round>(
+  [['three nodes, killed, paused and cut apart', 3, 150, ['kill', 'isolate', 'pause', 'half-cut']]],
   [
-    ['three nodes, killed and paused', 3, 8, ['kill', 'pause', 'kill', 'pause']],
-    ['three nodes, cut apart', 3, 8, ['cut', 'isolate', 'half-cut', 'swizzle']],
-    ['five nodes, everything', 5, 10, ['kill', 'add', 'isolate', 'wipe', 'leave']],
+    ['three nodes, killed and paused', 3, effort(20, 0), ['kill', 'pause', 'kill', 'pause']],
+    ['three nodes, cut apart', 3, effort(20, 0), ['cut', 'isolate', 'half-cut', 'swizzle']],
+    ['five nodes, everything', 5, effort(50, 0), ['kill', 'add', 'isolate', 'wipe', 'leave']],
   ],
 );
 
-for (const [name, nodes, seconds, faults] of ROUNDS) {
-  test(`${name}: no acknowledged write is lost, and no other value appears`, async (t) => {
+for (const [name, nodes, restMs, faults] of ROUNDS) {
+  scaledTest(`${name}: no acknowledged write is lost, and no other value appears`, async (t) => {
     const directives = nodes > 3 ? ['--cluster-partitions', '64'] : [];
-    const story: string[] = [`seed ${SEED}`];
-    const result = await round({ nodes, seconds, faults, seed: SEED, directives, say: (text) => story.push(text) });
+    const story: string[] = [`seed ${seed}`];
+    const result = await round({ nodes, seconds, faults, seed, restMs, directives, say: (text) => story.push(text) });
     const { violations } = result;
     t.diagnostic(
       `${result.faults} faults, ${result.acks} answers, ${result.unknown} without; agreed after ${result.convergedMs.toFixed(0)} ms`,
@@ -52,7 +55,7 @@ for (const [name, nodes, seconds, faults] of ROUNDS) {
 const ms = (list: readonly number[]) => list.map((x) => x.toFixed(0)).join(' ');
 
 // `npm run soak` and `npm run bench:cluster -- --only faults` measure how long clients wait
-test('clients of other nodes get no errors while a node is dead or paused, or when it is back', async (t) => {
+longTest('clients of other nodes get no errors while a node is dead or paused, or when it is back', async (t) => {
   const cluster = await TestCluster.start(3);
   try {
     for (const what of ['killed', 'paused'] as const) {
@@ -80,58 +83,61 @@ test('clients of other nodes get no errors while a node is dead or paused, or wh
   }
 });
 
-test('a node that is cut off takes writes and answers reads, and its writes are everywhere after healing', async (t) => {
-  const cluster = await TestCluster.start(3);
-  const [alone, ...others] = cluster.members;
-  const inside = connectTo(alone.port);
-  const outside = connectTo(others[0].port);
-  try {
-    await Promise.all([usable(inside), usable(outside)]);
-    const keys = Array.from({ length: 500 }, (_, i) => `key:${i}`);
-    for (const key of keys) await outside.set(key, 'before');
-    await converged(cluster, CONVERGE_MS);
-    for (const m of others) await alone.call('DYNAMO', 'LINKS', 'CUT', m.id);
+longTest(
+  'a node that is cut off takes writes and answers reads, and its writes are everywhere after healing',
+  async (t) => {
+    const cluster = await TestCluster.start(3);
+    const [alone, ...others] = cluster.members;
+    const inside = connectTo(alone.port);
+    const outside = connectTo(others[0].port);
+    try {
+      await Promise.all([usable(inside), usable(outside)]);
+      const keys = Array.from({ length: 500 }, (_, i) => `key:${i}`);
+      for (const key of keys) await outside.set(key, 'before');
+      await converged(cluster, CONVERGE_MS);
+      for (const m of others) await alone.call('DYNAMO', 'LINKS', 'CUT', m.id);
 
-    const began = performance.now();
-    const times: number[] = [];
-    const timed = async <T>(sent: Promise<T>): Promise<T> => {
-      const asked = performance.now();
-      const reply = await sent;
-      times.push(performance.now() - asked);
-      return reply;
-    };
-    for (const [i, key] of keys.entries()) {
-      assert.equal(await timed(inside.get(key)), 'before', `${key}, read alone`);
-      await timed(inside.set(`alone:${i}`, 'written alone'));
-      await timed(inside.incr('count'));
-      await outside.set(`others:${i}`, 'written by the others');
-      await outside.incr('count');
-    }
-    const tookMs = performance.now() - began;
-    assert.equal(await inside.get('others:0'), null, 'the node is not alone');
-    for (const m of others) await alone.call('DYNAMO', 'LINKS', 'HEAL', m.id);
-    const agreedMs = await converged(cluster, CONVERGE_MS);
-    t.diagnostic(
-      `${keys.length * 5} commands in ${tookMs.toFixed(0)} ms, the slowest ${Math.max(...times).toFixed(0)} ms; agreed ${agreedMs.toFixed(0)} ms after healing`,
-    );
-    for (const m of cluster.members) {
-      const redis = connectTo(m.port);
-      await usable(redis);
-      for (const i of keys.keys()) {
-        assert.equal(await redis.get(`alone:${i}`), 'written alone', `alone:${i} on ${m.name}`);
-        assert.equal(await redis.get(`others:${i}`), 'written by the others', `others:${i} on ${m.name}`);
+      const began = performance.now();
+      const times: number[] = [];
+      const timed = async <T>(sent: Promise<T>): Promise<T> => {
+        const asked = performance.now();
+        const reply = await sent;
+        times.push(performance.now() - asked);
+        return reply;
+      };
+      for (const [i, key] of keys.entries()) {
+        assert.equal(await timed(inside.get(key)), 'before', `${key}, read alone`);
+        await timed(inside.set(`alone:${i}`, 'written alone'));
+        await timed(inside.incr('count'));
+        await outside.set(`others:${i}`, 'written by the others');
+        await outside.incr('count');
       }
-      assert.equal(await redis.get('count'), String(2 * keys.length));
-      redis.disconnect();
+      const tookMs = performance.now() - began;
+      assert.equal(await inside.get('others:0'), null, 'the node is not alone');
+      for (const m of others) await alone.call('DYNAMO', 'LINKS', 'HEAL', m.id);
+      const agreedMs = await converged(cluster, CONVERGE_MS);
+      t.diagnostic(
+        `${keys.length * 5} commands in ${tookMs.toFixed(0)} ms, the slowest ${Math.max(...times).toFixed(0)} ms; agreed ${agreedMs.toFixed(0)} ms after healing`,
+      );
+      for (const m of cluster.members) {
+        const redis = connectTo(m.port);
+        await usable(redis);
+        for (const i of keys.keys()) {
+          assert.equal(await redis.get(`alone:${i}`), 'written alone', `alone:${i} on ${m.name}`);
+          assert.equal(await redis.get(`others:${i}`), 'written by the others', `others:${i} on ${m.name}`);
+        }
+        assert.equal(await redis.get('count'), String(2 * keys.length));
+        redis.disconnect();
+      }
+    } finally {
+      inside.disconnect();
+      outside.disconnect();
+      await cluster.end();
     }
-  } finally {
-    inside.disconnect();
-    outside.disconnect();
-    await cluster.end();
-  }
-});
+  },
+);
 
-test('a write that asks for three copies fails within its timeout while a node is dead', async () => {
+longTest('a write that asks for three copies fails within its timeout while a node is dead', async () => {
   const cluster = await TestCluster.start(3);
   const redis = connectTo(cluster.members[0].port);
   try {
@@ -161,14 +167,14 @@ test('a write that asks for three copies fails within its timeout while a node i
   }
 });
 
-longTest('a node with a damaged data file names it, and gets its data from the others at the next start', async () => {
+test('a node with a damaged data file names it, and gets its data from the others at the next start', async () => {
   const cluster = await TestCluster.start(3);
   const [first, , victim] = cluster.members;
   const redis = connectTo(first.port);
   try {
     await usable(redis);
-    const keys = Array.from({ length: 500 }, (_, i) => `key:${i}`);
-    for (const key of keys) await redis.set(key, 'v');
+    const keys = Array.from({ length: effort(100, 500) }, (_, i) => `key:${i}`);
+    await Promise.all(keys.map((key) => redis.set(key, 'v')));
     await redis.del(keys[0]);
     await converged(cluster, CONVERGE_MS);
     // after a clean stop there is no write-ahead log that still holds the pages
@@ -179,7 +185,7 @@ longTest('a node with a damaged data file names it, and gets its data from the o
     bytes.fill(0x55, 0, 64);
     writeFileSync(file, bytes);
     await assert.rejects(victim.restart(), /data\.db is damaged .* set aside as data\.db\.damaged-/);
-    for (const key of keys) await redis.incr(`meanwhile:${key}`);
+    await Promise.all(keys.map((key) => redis.incr(`meanwhile:${key}`)));
     await victim.restart();
     await cluster.settled();
     await converged(cluster, CONVERGE_MS);

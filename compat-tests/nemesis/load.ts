@@ -33,6 +33,7 @@ class Writer extends Client {
 export class Load {
   private readonly ledger: Ledger;
   private readonly prng: Prng;
+  private readonly restMs: number;
   private readonly running = new Map<Member, { stop: boolean; ended: Promise<unknown> }>();
   private readonly racers = new Map<Member, Redis>();
   private racing: Promise<void> | null = null;
@@ -42,7 +43,9 @@ export class Load {
   private clients = 0;
   private serial = 0;
 
-  constructor(ledger: Ledger, seed: number) {
+  /** @param restMs each client rests so long after each step */
+  constructor(ledger: Ledger, seed: number, restMs = 0) {
+    this.restMs = restMs;
     this.ledger = ledger;
     this.prng = new Prng(seed);
   }
@@ -109,6 +112,7 @@ export class Load {
       } finally {
         this.busy--;
       }
+      if (this.restMs > 0) await sleep(this.restMs);
     }
     c.redis.disconnect();
   }

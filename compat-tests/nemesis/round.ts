@@ -9,10 +9,12 @@ import { Load } from './load.ts';
 
 export interface RoundOptions {
   nodes: number;
-  /** The faults: first each in turn, then at random. */
+  /** The faults: first each in turn, and then at random until the time is up. */
   faults: readonly Fault[];
   seconds: number;
   seed: number;
+  /** Each client rests so long after each step. Without that they take all the time that the nodes have. */
+  restMs?: number;
   directives?: readonly string[];
   say?: (text: string) => void;
 }
@@ -35,11 +37,11 @@ const SLOW_MS = 3000;
 const CONVERGE_MS = 30_000;
 
 export async function round(options: RoundOptions): Promise<RoundResult> {
-  const { nodes, faults, seconds, seed, directives = [], say = () => {} } = options;
+  const { nodes, faults, seconds, seed, restMs, directives = [], say = () => {} } = options;
   const prng = new Prng(seed);
   const ledger = new Ledger();
   const cluster = await TestCluster.start(nodes, ...directives);
-  const load = new Load(ledger, prng.int(0x7fff_ffff));
+  const load = new Load(ledger, prng.int(0x7fff_ffff), restMs);
   const began = performance.now();
   const tell = (text: string) => say(`${((performance.now() - began) / 1000).toFixed(1)} s: ${text}`);
   const result: RoundResult = { violations: [], acks: 0, unknown: 0, faults: 0, convergedMs: 0, errors: ledger.errors };
@@ -47,7 +49,7 @@ export async function round(options: RoundOptions): Promise<RoundResult> {
     for (const m of cluster.members) load.attach(m);
     await sleep(WARM_UP_MS);
     const until = performance.now() + seconds * 1000;
-    for (let i = 0; performance.now() < until; i++) {
+    for (let i = 0; i < faults.length || performance.now() < until; i++) {
       const fault = i < faults.length ? faults[i] : prng.pick(faults);
       const done = await inflict(fault, { cluster, load, prng, say: tell }).catch((error) => {
         throw new Error(`${fault}: ${reasonOf(error)}`);
