@@ -19,14 +19,15 @@ const WAIT_MS = 20_000;
 
 after(killLeftovers);
 
-/** Builds the old release. */
+/** Compiles the old release. Its own build would check types and join the modules too, which takes many times as long. */
 function build(): string {
   const to = freshDirectory();
   fs.mkdirSync(to, { recursive: true });
   const archive = execFileSync('git', ['archive', OLD], { cwd: ROOT, maxBuffer: 2 ** 28 });
   execFileSync('tar', ['-x', '-C', to], { input: archive });
   fs.symlinkSync(path.join(ROOT, 'node_modules'), path.join(to, 'node_modules'));
-  execFileSync('npm', ['run', '-s', 'build'], { cwd: to });
+  const options = ['-p', 'tsconfig.build.json', '--noCheck', '--declaration', 'false'];
+  execFileSync(path.join(ROOT, 'node_modules/.bin/tsc'), options, { cwd: to });
   return to;
 }
 
