@@ -245,11 +245,14 @@ describe('a cluster of three', { timeout: 60_000 }, () => {
     assert.match((await gramme('status', ...port)).stdout, /verdict +all is well/);
   });
 
-  test('a node is killed, and clients of the others are still served', async () => {
+  test('a node is killed, and clients of the others are still served', async (t) => {
     const [victim] = cluster.pids.slice(-1);
     const living = cluster.ports.slice(0, -1);
     const plain = living.map((port) => new Redis({ port }));
     const routed = IOREDIS.map(([, Client]) => new Client.Cluster([{ host: '127.0.0.1', port: cluster.port }]));
+    t.after(() => {
+      for (const c of [...plain, ...routed]) c.disconnect();
+    });
     // a client whose node is gone reports errors, and continues
     for (const c of routed) c.on('error', () => {});
     await Promise.all(routed.map((c) => c.ping()));
@@ -287,7 +290,6 @@ describe('a cluster of three', { timeout: 60_000 }, () => {
     // no acknowledged write is missing
     for (const [k, n] of done.entries())
       assert.equal(await plain[0].get(`load:${k}:${n - 1}`), String(n - 1), `client ${k}`);
-    for (const c of [...plain, ...routed]) c.disconnect();
   });
 
   test('the other nodes report the dead one', async () => {

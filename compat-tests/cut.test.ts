@@ -5,10 +5,11 @@
  */
 
 import assert from 'node:assert/strict';
-import { after, before, type TestContext, test } from 'node:test';
+import type { TestContext } from 'node:test';
 import { longTest } from '../src/sim/effort.ts';
-import { killLeftovers, sleep } from './durability/server.ts';
-import { eventually, type Member, TestCluster } from './nemesis/cluster.ts';
+import { sleep } from './durability/server.ts';
+import { eventually, type Member } from './nemesis/cluster.ts';
+import { sharedCluster } from './nemesis/shared-cluster.ts';
 import { type Lap, type Watch, watch } from './nemesis/steady.ts';
 
 const RAMP_UP_MS = 2000;
@@ -27,14 +28,7 @@ const TURNS = 4;
 /** If calm clients wait longer than this, in ms, the machine is too busy and the test is skipped. */
 const CALM_P99_MS = 250;
 
-let cluster: TestCluster;
-before(async () => {
-  cluster = await TestCluster.start(5, '--cluster-partitions', '64');
-});
-after(async () => {
-  await cluster.end();
-  await killLeftovers();
-});
+const fiveNodes = sharedCluster(5, '--cluster-partitions', '64');
 
 async function laps(clients: Watch, count: number): Promise<Lap[]> {
   const list: Lap[] = [];
@@ -79,7 +73,8 @@ async function compare(t: TestContext, sides: readonly Member[][], wrong: () => 
   }
 }
 
-test('five nodes cut into three and two: both sides are as fast as before', async (t) => {
+longTest('five nodes cut into three and two: both sides are as fast as before', async (t) => {
+  const cluster = await fiveNodes();
   const [few, many] = [cluster.members.slice(0, 2), cluster.members.slice(2)];
   const links = (what: string) =>
     Promise.all(few.flatMap((a) => many.map((b) => a.call('DYNAMO', 'LINKS', what, b.id))));
@@ -91,6 +86,7 @@ test('five nodes cut into three and two: both sides are as fast as before', asyn
 });
 
 longTest('two of five nodes are paused: the others are as fast as before', async (t) => {
+  const cluster = await fiveNodes();
   const [still, others] = [cluster.members.slice(0, 2), cluster.members.slice(2)];
   await cluster.settled();
   try {

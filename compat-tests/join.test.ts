@@ -1,27 +1,22 @@
 /** A node joins while clients write. Their commands may take longer, but none fails. */
+
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
-import { effort } from '../src/sim/effort.ts';
+import { after } from 'node:test';
+import { cases, effort, scaledTest } from '../src/sim/effort.ts';
 import { Pipeline } from './durability/pipeline.ts';
-import { killLeftovers } from './durability/server.ts';
+import { killLeftovers, sleep } from './durability/server.ts';
 import { converged } from './nemesis/check.ts';
 import { eventually, TestCluster } from './nemesis/cluster.ts';
 
-const KEYS = effort(3000, 60_000);
 const WRITERS = 6;
 const SETTLE_MS = 120_000;
+/** Commands that a writer has under way, and that it sends between two rests. */
+const DEPTH = 20;
 
-let cluster: TestCluster;
+after(killLeftovers);
 
-before(async () => {
-  cluster = await TestCluster.start(3, '--cluster-partitions', effort('128', '1024'));
-});
-after(async () => {
-  await cluster.end();
-  await killLeftovers();
-});
-
-test('no command fails, and nothing is lost, while a fourth node joins', async () => {
+/** @param restMs without rests the writers take all the time that the nodes have */
+async function join(cluster: TestCluster, keys: number, restMs: number): Promise<void> {
   const { members } = cluster;
   const wrong = new Map<string, number>();
   const not = (reply: unknown) => wrong.set(String(reply), (wrong.get(String(reply)) ?? 0) + 1);
@@ -29,18 +24,19 @@ test('no command fails, and nothing is lost, while a fourth node joins', async (
   const clients = await Promise.all(Array.from({ length: WRITERS }, (_, i) => connect(i)));
   const value = 'v'.repeat(100);
   const written: number[] = new Array(WRITERS).fill(0);
-  const write = async (c: number, until: () => boolean) => {
+  const write = async (c: number, until: () => boolean, restMs = 0) => {
     while (!until()) {
       const i = written[c]++;
       clients[c].send(['SET', `k:${c}:${i}`, `${i}${value}`], (reply) => reply === '+OK\r\n' || not(reply));
       clients[c].send(['INCR', `n:${c}:${i % 50}`], (reply) => (reply ?? '').startsWith(':') || not(reply));
-      await clients[c].room(20);
+      await clients[c].room(DEPTH);
+      if (restMs > 0 && (2 * i) % DEPTH === 0) await sleep(restMs);
     }
     await clients[c].drained();
   };
-  await Promise.all(clients.map((_, c) => write(c, () => written[c] >= KEYS / WRITERS)));
+  await Promise.all(clients.map((_, c) => write(c, () => written[c] >= keys / WRITERS)));
   let over = false;
-  const writers = clients.map((_, c) => write(c, () => over));
+  const writers = clients.map((_, c) => write(c, () => over, restMs));
   await cluster.add();
   await cluster.settled(SETTLE_MS);
   // former homes hand over the keys that they no longer own
@@ -68,4 +64,17 @@ test('no command fails, and nothing is lost, while a fourth node joins', async (
   await Promise.all(clients.map((client) => client.drained()));
   for (const client of clients) client.close();
   assert.deepEqual([...wrong], []);
-});
+}
+
+for (const { partitions, keys, restMs } of cases<{ partitions: number; keys: number; restMs: number }>(
+  [{ partitions: 32, keys: 600, restMs: 150 }],
+  [{ partitions: 1024, keys: effort(12_000, 60_000), restMs: effort(50, 0) }],
+))
+  scaledTest(
+    `no command fails, and nothing is lost, while a fourth node joins: ${partitions} partitions`,
+    async (t) => {
+      const cluster = await TestCluster.start(3, '--cluster-partitions', String(partitions));
+      t.after(() => cluster.end());
+      await join(cluster, keys, restMs);
+    },
+  );

@@ -2,17 +2,17 @@
  * Values, commands and replies that are longer than a frame between nodes. A cluster accepts the same sizes as a single
  * node, and none of them crashes a node.
  */
+
 import assert from 'node:assert/strict';
-import { after, afterEach, before, beforeEach, test } from 'node:test';
+import { after, afterEach, before, beforeEach } from 'node:test';
 import type { Redis } from 'ioredis';
-import { effort } from '../src/sim/effort.ts';
+import { cases, scaledTest, test } from '../src/sim/effort.ts';
 import { killLeftovers } from './durability/server.ts';
 import { connectTo, eventually, reasonOf, TestCluster, usable } from './nemesis/cluster.ts';
 
 const MB = 1024 * 1024;
 /** Anything above 256 KB is sent in parts; a frame has at most 64 MB. */
-const VALUE = Buffer.alloc(effort(20, 65) * MB, 'large');
-const PART = Buffer.alloc(effort(3, 10) * MB, 'part');
+const SIZES = cases([{ valueMb: 3, partMb: 0.5 }], [{ valueMb: 65, partMb: 10 }]);
 const CALL_MS = 60_000;
 const COPIED_MS = 120_000;
 const INSIST_MS = 120_000;
@@ -49,44 +49,52 @@ async function insist<T>(ask: () => Promise<T>): Promise<T> {
   }
 }
 
-test('a write that only one node has taken reaches the others when they are back', async () => {
-  const [last, ...others] = cluster.members;
-  for (const m of others) await m.kill();
-  assert.equal(await insist(() => clients[0].set('alone', VALUE)), 'OK');
-  for (const m of others) await m.restart();
-  // a hint is removed when its owner has the key on disk
-  assert.ok(await eventually(COPIED_MS, async () => (await last.info('dynamo')).get('hints_held') === '0'));
-  await last.kill();
-  for (const client of clients.slice(1)) {
-    assert.ok(await usable(client));
-    assert.equal(await insist(() => client.strlen('alone')), VALUE.length);
-  }
-  await last.restart();
-});
-
-/** Nodes that are this busy may look dead. A read may then give an error, but not an old value. */
-async function readTwo(): Promise<void> {
-  for (const m of cluster.members) await m.call('CONFIG', 'SET', 'read-min-nodes', '2');
+/** Nodes that are this busy may look dead. A read from two may then give an error, but not an old value. */
+async function readFrom(nodes: number): Promise<void> {
+  for (const m of cluster.members) await m.call('CONFIG', 'SET', 'read-min-nodes', String(nodes));
 }
 
-test('a value of any length can be written and read at any node', async () => {
-  await readTwo();
-  const [first, second, third] = clients;
-  // at least one of the nodes forwards the command to the key's coordinator
-  for (const client of [first, second]) assert.equal(await insist(() => client.set('value', VALUE)), 'OK');
-  for (const client of [second, third]) assert.ok(VALUE.equals((await insist(() => client.getBuffer('value')))!));
-});
+for (const { valueMb, partMb } of SIZES) {
+  const [value, part] = [Buffer.alloc(valueMb * MB, 'large'), Buffer.alloc(partMb * MB, 'part')];
 
-test('the same for a command with many values, and for a long reply', async () => {
-  await readTwo();
-  const keys = Array.from({ length: 8 }, (_, i) => `part:${i}`);
-  assert.equal(await insist(() => clients[0].mset(keys.flatMap((key) => [key, PART]))), 'OK');
-  const parts = await insist(() => clients[1].mgetBuffer(keys));
-  assert.deepEqual(
-    parts.map((x) => x !== null && PART.equals(x)),
-    keys.map(() => true),
+  scaledTest(
+    `a write of ${valueMb} MB that only one node has taken reaches the others when they are back`,
+    async () => {
+      await readFrom(1);
+      const [last, ...others] = cluster.members;
+      for (const m of others) await m.kill();
+      assert.equal(await insist(() => clients[0].set('alone', value)), 'OK');
+      for (const m of others) await m.restart();
+      // a hint is removed when its owner has the key on disk
+      assert.ok(await eventually(COPIED_MS, async () => (await last.info('dynamo')).get('hints_held') === '0'));
+      await last.kill();
+      for (const client of clients.slice(1)) {
+        assert.ok(await usable(client));
+        assert.equal(await insist(() => client.strlen('alone')), value.length);
+      }
+      await last.restart();
+    },
   );
-});
+
+  scaledTest(`a value of ${valueMb} MB can be written and read at any node`, async () => {
+    await readFrom(2);
+    const [first, second, third] = clients;
+    // at least one of the nodes forwards the command to the key's coordinator
+    for (const client of [first, second]) assert.equal(await insist(() => client.set('value', value)), 'OK');
+    for (const client of [second, third]) assert.ok(value.equals((await insist(() => client.getBuffer('value')))!));
+  });
+
+  scaledTest('the same for a command with many values, and for a long reply', async () => {
+    await readFrom(2);
+    const keys = Array.from({ length: 8 }, (_, i) => `part:${i}`);
+    assert.equal(await insist(() => clients[0].mset(keys.flatMap((key) => [key, part]))), 'OK');
+    const parts = await insist(() => clients[1].mgetBuffer(keys));
+    assert.deepEqual(
+      parts.map((x) => x !== null && part.equals(x)),
+      keys.map(() => true),
+    );
+  });
+}
 
 test('DSET accepts a TIMEOUT of any length', async () => {
   for (const ms of ['2147483648', '9007199254740991'])

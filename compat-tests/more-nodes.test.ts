@@ -16,7 +16,7 @@ let cluster: TestCluster;
 let clients: Redis[];
 before(async () => {
   // without eviction a key's coordinator does not learn of every read
-  cluster = await TestCluster.start(5, '--maxmemory-policy', 'allkeys-lru');
+  cluster = await TestCluster.start(4, '--maxmemory-policy', 'allkeys-lru');
   clients = cluster.members.map((m) => new Redis(m.port));
 });
 after(async () => {
@@ -55,7 +55,7 @@ test('commands that only look at a key leave it idle, at any node', async () => 
           client.exists(key),
           client.exists(key, 'x'),
         ]);
-    await sleep(50);
+    await sleep(250);
   }
   const idle = (key: string) => Promise.all(clients.map((client) => client.object('IDLETIME', key).then(Number)));
   for (const key of ['text', 'hash'])

@@ -1,15 +1,15 @@
-// The cluster clients of ioredis, node-redis and redis-py, while all nodes restart at new addresses. Whenever a client
+// The cluster clients of ioredis, node-redis and redis-py, while nodes restart at new addresses. Whenever a client
 // has connected, it lists and counts each key once, or gets an error.
 
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { createInterface } from 'node:readline';
-import { after } from 'node:test';
+import { afterEach } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { Cluster, Redis } from 'ioredis';
 import { createCluster } from 'redis';
-import { effort, longTest } from '../src/sim/effort.ts';
-import { freshDirectory, killLeftovers, Server } from './durability/server.ts';
+import { cases, scaledTest } from '../src/sim/effort.ts';
+import { freshDirectory, killLeftovers, NODE_FLAGS, Server } from './durability/server.ts';
 import { BUS_OFFSET, freePort } from './lib/ports.ts';
 import { run } from './lib/tool.ts';
 import { eventually } from './nemesis/cluster.ts';
@@ -40,8 +40,8 @@ interface Program {
 }
 
 const ends: (() => unknown)[] = [];
-after(async () => {
-  for (const end of ends) await end();
+afterEach(async () => {
+  for (const end of ends.splice(0)) await end();
   await killLeftovers();
 });
 
@@ -104,7 +104,18 @@ async function redisPy(): Promise<Program> {
 
 function start(host: string, directory: string): Promise<Server> {
   const seeds = HOSTS.map((seed) => `${seed}:${port + BUS_OFFSET}`).join(' ');
-  const args = [SERVER, '--bind', host, '--port', String(port), '--dir', directory, '--cluster-seeds', seeds];
+  const args = [
+    ...NODE_FLAGS,
+    SERVER,
+    '--bind',
+    host,
+    '--port',
+    String(port),
+    '--dir',
+    directory,
+    '--cluster-seeds',
+    seeds,
+  ];
   args.push('--cluster-auto-join', 'yes', '--cluster-enabled', 'yes', '--cluster-partitions', '64');
   return new Server(process.execPath, [...args, '--protected-mode', 'no'], port).ready();
 }
@@ -127,57 +138,69 @@ async function settled(hosts: string[]): Promise<void> {
 
 const skip = process.platform !== 'linux' && 'only Linux has all of 127.0.0.0/8';
 
-longTest('cluster clients see each key once through a rolling restart at new addresses', { skip }, async () => {
-  const directories = OLD.map(() => freshDirectory());
-  const servers = await Promise.all(OLD.map((host, i) => start(host, directories[i])));
-  const hosts = [...OLD];
-  await settled(hosts);
-  const keys: string[] = [];
-  const write = async (host: string) => {
-    const more = Array.from({ length: 100 }, (_, i) => `key:${keys.length + i}`);
-    await call(host, 'MSET', ...more.flatMap((key) => [key, 'x']));
-    keys.push(...more);
-    keys.sort();
-  };
-  const programs: Program[] = [];
-  const connect = async (masters: number) => {
-    for (const program of await Promise.all([ioredis(), nodeRedis(), ...(python === undefined ? [] : [redisPy()])])) {
-      assert.equal(program.masters, masters, program.name);
-      programs.push(program);
-    }
-  };
-  const check = (when: string) =>
-    Promise.all(
-      programs.map(async ({ name, look }, i) => {
-        const who = `${name}, client ${i}, ${when}`;
-        // it may fail until it has found the nodes; its first answer has to be right
-        let seen = new Error('not asked') as Seen | Error;
-        await eventually(WAIT_MS, async () => !((seen = await look().catch((error: Error) => error)) instanceof Error));
-        if (seen instanceof Error) assert.fail(`${who}: ${seen.message}`);
-        assert.equal(seen.count, keys.length, who);
-        assert.deepEqual(seen.listed.sort(), keys, who);
-        assert.deepEqual(seen.scanned.sort(), keys, who);
-      }),
-    );
+for (const moved of cases([1], [3]))
+  scaledTest(
+    `cluster clients see each key once while ${moved} of 3 nodes restart at new addresses`,
+    { skip },
+    async () => {
+      const directories = OLD.map(() => freshDirectory());
+      const servers = await Promise.all(OLD.map((host, i) => start(host, directories[i])));
+      const hosts = [...OLD];
+      await settled(hosts);
+      const keys: string[] = [];
+      const write = async (host: string) => {
+        const more = Array.from({ length: 100 }, (_, i) => `key:${keys.length + i}`);
+        await call(host, 'MSET', ...more.flatMap((key) => [key, 'x']));
+        keys.push(...more);
+        keys.sort();
+      };
+      const programs: Program[] = [];
+      const connect = async (masters: number) => {
+        for (const program of await Promise.all([
+          ioredis(),
+          nodeRedis(),
+          ...(python === undefined ? [] : [redisPy()]),
+        ])) {
+          assert.equal(program.masters, masters, program.name);
+          programs.push(program);
+        }
+      };
+      const check = (when: string) =>
+        Promise.all(
+          programs.map(async ({ name, look }, i) => {
+            const who = `${name}, client ${i}, ${when}`;
+            // it may fail until it has found the nodes; its first answer has to be right
+            let seen = new Error('not asked') as Seen | Error;
+            await eventually(
+              WAIT_MS,
+              async () => !((seen = await look().catch((error: Error) => error)) instanceof Error),
+            );
+            if (seen instanceof Error) assert.fail(`${who}: ${seen.message}`);
+            assert.equal(seen.count, keys.length, who);
+            assert.deepEqual(seen.listed.sort(), keys, who);
+            assert.deepEqual(seen.scanned.sort(), keys, who);
+          }),
+        );
 
-  await write(hosts[0]);
-  await connect(3);
-  await check('at first');
-  for (const i of hosts.keys()) {
-    await servers[i].stop();
-    const others = hosts.filter((_, k) => k !== i);
-    await settled(others);
-    await write(others[0]);
-    if (effort(i === 0, true)) await connect(2);
-    await check(`while node ${i} is away`);
-    servers[i] = await start((hosts[i] = NEW[i]), directories[i]);
-    await settled(hosts);
-    await check(`when node ${i} is back`);
-  }
-  await connect(3);
-  await check('at last');
+      await write(hosts[0]);
+      await connect(3);
+      await check('at first');
+      for (let i = 0; i < moved; i++) {
+        await servers[i].stop();
+        const others = hosts.filter((_, k) => k !== i);
+        await settled(others);
+        await write(others[0]);
+        await connect(2);
+        await check(`while node ${i} is away`);
+        servers[i] = await start((hosts[i] = NEW[i]), directories[i]);
+        await settled(hosts);
+        await check(`when node ${i} is back`);
+      }
+      await connect(3);
+      await check('at last');
 
-  const file = `${freshDirectory()}/dump.rdb`;
-  const exported = await run('export', file, '--json', '--host', hosts[2], '--port', String(port)).done;
-  assert.equal(JSON.parse(exported.said).keys, keys.length, 'the tool sees all keys at a node that lists none');
-});
+      const file = `${freshDirectory()}/dump.rdb`;
+      const exported = await run('export', file, '--json', '--host', hosts[moved - 1], '--port', String(port)).done;
+      assert.equal(JSON.parse(exported.said).keys, keys.length, 'the tool sees all keys at a node that lists none');
+    },
+  );

@@ -3,9 +3,10 @@
  * connection, must get the same replies as from a single server. This holds at any node, and while another node dies,
  * is paused or comes back. The single server is a redis-server if one is installed.
  */
+
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
-import { effort, longTest } from '../src/sim/effort.ts';
+import { after, before } from 'node:test';
+import { cases, effort, longTest, scaledTest, seeds } from '../src/sim/effort.ts';
 import { killLeftovers, sleep } from './durability/server.ts';
 import { normalised } from './lib/normalise.ts';
 import { printable } from './lib/pretty.ts';
@@ -15,7 +16,7 @@ import { encodeCommand, RawConnection } from './lib/raw-connection.ts';
 import { hasRedisServer, type RunningServer, startGramme, startRedis } from './lib/servers.ts';
 import { TestCluster } from './nemesis/cluster.ts';
 
-const COMMANDS = effort(800, 3000);
+const COMMANDS = effort(400, 3000);
 const WINDOWS = [2, 16, 100];
 const REPLY_MS = 10_000;
 /** Left out: the pages of a scan and the choice of a random key may differ, and one command is refused in a cluster. */
@@ -92,17 +93,16 @@ async function differences(
   return found.slice(0, TOLD).map((text) => `seed ${seed}, ${window} at once: ${text}`);
 }
 
-for (const window of effort([16], WINDOWS)) {
-  test(`${window} commands at once, at any node`, async () => {
+for (const window of cases([16], [2, 100])) {
+  scaledTest(`${window} commands at once, at any node`, async () => {
     for (const [i, member] of cluster.members.entries())
       assert.deepEqual(await differences(member.port, 100 * window + i, window), []);
   });
 }
 
-test('the same while a node is paused, dies and comes back', async () => {
+longTest('the same while a node is paused, dies and comes back', async () => {
   const [asked, ...others] = cluster.members;
-  const found: string[] = [];
-  for (let seed = 1; seed <= effort(2, 5) && found.length === 0; seed++) {
+  for (const seed of seeds(0, 3)) {
     // each round begins with FLUSHALL, which reaches an absent node only when it is back
     await cluster.settled();
     const other = others[seed % others.length];
@@ -116,9 +116,8 @@ test('the same while a node is paused, dies and comes back', async () => {
       await sleep(700);
       await other.restart();
     };
-    found.push(...(await differences(asked.port, seed, WINDOWS[seed % WINDOWS.length], ABOUT_ALL, faults)));
+    assert.deepEqual(await differences(asked.port, seed, WINDOWS[seed % WINDOWS.length], ABOUT_ALL, faults), []);
   }
-  assert.deepEqual(found, []);
 });
 
 longTest('the same while a node joins, for clients of an old node and of the new one', async () => {

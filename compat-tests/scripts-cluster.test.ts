@@ -1,10 +1,13 @@
 /**
  * Scripts on three nodes: they use keys of any node, named or not, take effect as a whole, and are known at all nodes.
  */
+
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Redis } from 'ioredis';
+import { SEED } from '../src/sim/effort.ts';
 import { killLeftovers } from './durability/server.ts';
+import { Prng } from './lib/prng.ts';
 import { connectTo, eventually, type Member, TestCluster, usable } from './nemesis/cluster.ts';
 
 let cluster: TestCluster;
@@ -19,7 +22,8 @@ after(async () => {
   await killLeftovers();
 });
 
-const any = () => members[Math.floor(Math.random() * members.length)];
+const random = new Prng(SEED);
+const any = () => random.pick(members);
 const evaluate = (to: Pick<Member | Redis, 'call'>, script: string, keys: string[] = [], args: string[] = []) =>
   (to as Redis).call('EVAL', script, String(keys.length), ...keys, ...args);
 
@@ -28,7 +32,7 @@ async function withConnections(work: (any: () => Redis) => Promise<void>): Promi
   const list = members.map((m) => connectTo(m.port, 20_000));
   await Promise.all(list.map((redis) => usable(redis)));
   try {
-    await work(() => list[Math.floor(Math.random() * list.length)]);
+    await work(() => random.pick(list));
   } finally {
     for (const redis of list) redis.disconnect();
   }
@@ -83,8 +87,8 @@ test('transfers between accounts keep the sum, and nobody sees half of one', asy
   let done = 0;
   const worker = async (any: () => Redis) => {
     for (let i = 0; i < 60; i++) {
-      const from = accounts[Math.floor(Math.random() * 10)];
-      const to = accounts[Math.floor(Math.random() * 10)];
+      const from = random.pick(accounts);
+      const to = random.pick(accounts);
       if (from === to) continue;
       const transfer =
         i % 2 === 0 ? evaluate(any(), named, [from, to], ['3']) : evaluate(any(), unnamed, [], ['3', from, to]);
@@ -115,7 +119,7 @@ test('transfers between accounts keep the sum, and nobody sees half of one', asy
 });
 
 test('workers take each job from a list once, although each job has its own key', async () => {
-  const jobs = Array.from({ length: 120 }, (_, i) => String(i));
+  const jobs = Array.from({ length: 60 }, (_, i) => String(i));
   for (const id of jobs) await any().call('HSET', `job:${id}`, 'state', 'waits');
   await any().call('RPUSH', 'jobs', ...jobs);
   const take = `

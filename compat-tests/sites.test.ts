@@ -1,13 +1,15 @@
 /** Linked sites of real processes: what clients and operators see across them, and who gets no link. */
+
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { connect as dial } from 'node:net';
 import { join } from 'node:path';
-import { after, before, describe, type TestContext, test } from 'node:test';
+import { after, before, describe, type TestContext } from 'node:test';
 import { Redis } from 'ioredis';
 import { Relay } from '../src/cli/relay.ts';
+import { cases, scaledTest, test } from '../src/sim/effort.ts';
 import { freshDirectory, killLeftovers, refused, Server } from './durability/server.ts';
 import { Certificates, hasOpenssl } from './lib/certificates.ts';
 import { freePort } from './lib/ports.ts';
@@ -88,7 +90,7 @@ interface Pair {
 function acrossSites(sites: Pair): void {
   const clients = (t: TestContext) => [connect(t, sites.east[0]), connect(t, sites.west.at(-1)!)];
 
-  test('messages reach channels, patterns and sharded channels, once and in order', async (t) => {
+  scaledTest('messages reach channels, patterns and sharded channels, once and in order', async (t) => {
     const [east, west] = clients(t);
     const heard: string[] = [];
     west.on('message', (channel, text) => channel === 'news' && heard.push(`plain ${text}`));
@@ -106,7 +108,7 @@ function acrossSites(sites: Pair): void {
       );
   });
 
-  test('each site is told once that a key was set, and once that it has expired', async (t) => {
+  scaledTest('each site is told once that a key was set, and once that it has expired', async (t) => {
     const [east, west] = clients(t);
     const heard = await Promise.all(
       [sites.east[0], sites.west[0]].map(async (node) => {
@@ -129,7 +131,7 @@ function acrossSites(sites: Pair): void {
   });
 
   for (const mode of [[], ['BCAST', 'PREFIX', 'cached:']])
-    test(`a write in the other site invalidates a client's cache ${mode[0] ?? 'by key'}`, async (t) => {
+    scaledTest(`a write in the other site invalidates a client's cache ${mode[0] ?? 'by key'}`, async (t) => {
       const [east, west] = [connect(t, sites.east[0]), connect(t, sites.west[0], 2)];
       const listener = connect(t, sites.west[0], 2);
       const id = await listener.client('ID');
@@ -146,7 +148,7 @@ function acrossSites(sites: Pair): void {
       for (const key of keys) assert.equal(await west.get(key), 'new');
     });
 
-  test('a write in the other site breaks WATCH', async (t) => {
+  scaledTest('a write in the other site breaks WATCH', async (t) => {
     const [east, west] = clients(t);
     for (const key of KEYS.slice(0, 4).map((k) => `watched:${k}`)) {
       await west.watch(key);
@@ -157,7 +159,7 @@ function acrossSites(sites: Pair): void {
     }
   });
 
-  test('a push in the other site ends BLPOP, and the item is gone in both', async (t) => {
+  scaledTest('a push in the other site ends BLPOP, and the item is gone in both', async (t) => {
     const [east, west] = clients(t);
     const popped = west.blpop('jobs', 0);
     await until('it waits', async () => (await sites.west.at(-1)!.info('clients')).get('blocked_clients') === '1');
@@ -167,7 +169,7 @@ function acrossSites(sites: Pair): void {
     assert.equal(await east.llen('jobs'), 0);
   });
 
-  test('a transaction that would write a key of another site writes nothing', async (t) => {
+  scaledTest('a transaction that would write a key of another site writes nothing', async (t) => {
     const [east, west] = clients(t);
     await assert.rejects(west.set('lock:1', 'west'), /^ReplyError: READONLY/);
     await assert.rejects(
@@ -180,7 +182,7 @@ function acrossSites(sites: Pair): void {
     assert.deepEqual(await west.mget('lock:1', 'beside'), ['east', null]);
   });
 
-  test('garbage at the site port ends that connection and nothing else', async (t) => {
+  scaledTest('garbage at the site port ends that connection and nothing else', async (t) => {
     const [east, west] = clients(t);
     const noise = Buffer.concat(KEYS.map((key) => createHash('sha512').update(key).digest()));
     for (const bytes of [noise, Buffer.alloc(4096, 0xff), Buffer.from('*1\r\n$8\r\nFLUSHALL\r\n')]) {
@@ -193,7 +195,7 @@ function acrossSites(sites: Pair): void {
     assert.equal(await east.get('lock:1'), 'east');
   });
 
-  test('gramme status and the metrics tell of the other site', async () => {
+  scaledTest('gramme status and the metrics tell of the other site', async () => {
     await inStep([...sites.east, ...sites.west], sites.east.length);
     const { code, said } = await status(sites.east[0], '--json');
     const { site, sites: others, problems } = JSON.parse(said);
@@ -208,7 +210,7 @@ function acrossSites(sites: Pair): void {
       assert.match(page, new RegExp(`^gramme_site_${name}_total [1-9]`, 'm'));
   });
 
-  test('a node that was killed catches up, and no increment counts twice', async (t) => {
+  scaledTest('a node that was killed catches up, and no increment counts twice', async (t) => {
     const [east, west] = [connect(t, sites.east[0]), connect(t, sites.west[0])];
     const count = (redis: Redis) => Promise.all(KEYS.map((key) => redis.incr(key)));
     await Promise.all([count(east), count(west), west.set('doomed', 'x')]);
@@ -225,7 +227,7 @@ function acrossSites(sites: Pair): void {
   });
 }
 
-describe('two sites of one node, with TLS and behind other addresses', () => {
+function ofOneNode(): void {
   const sites: Pair = { east: [], west: [] };
   const relays: Relay[] = [];
   const tls = hasOpenssl() ? tlsOfNewAuthority() : [];
@@ -249,7 +251,7 @@ describe('two sites of one node, with TLS and behind other addresses', () => {
 
   acrossSites(sites);
 
-  test('a wrong secret and a wrong certificate get no link', { skip: tls.length === 0 }, async (t) => {
+  scaledTest('a wrong secret and a wrong certificate get no link', { skip: tls.length === 0 }, async (t) => {
     const seed = ['--site-seeds', seedOfEast()];
     const [stranger] = await Promise.all([
       getsNoLink(t, seedOfEast(), /secret/, ...seed, ...tls, '--cluster-secret', 'another'),
@@ -261,7 +263,7 @@ describe('two sites of one node, with TLS and behind other addresses', () => {
     assert.match((await status(stranger)).said, /no other site has been met/);
   });
 
-  test('sites use the announced addresses only; one that stays away can be forgotten', async (t) => {
+  scaledTest('sites use the announced addresses only; one that stays away can be forgotten', async (t) => {
     const [east, west] = [connect(t, sites.east[0]), connect(t, sites.west[0])];
     relays[0].cut();
     await east.set('announced', 'x');
@@ -286,9 +288,9 @@ describe('two sites of one node, with TLS and behind other addresses', () => {
     assert.match((await status(sites.east[0])).said, /is refused \(127[\d.:]+\)\n +site west is forgotten/);
     assert.equal(await hasKeptSites(sites.east[0]), true);
   });
-});
+}
 
-describe('two sites of three nodes', () => {
+function ofThreeNodes(): void {
   const sites: Pair = { east: [], west: [] };
 
   before(async () => {
@@ -302,7 +304,7 @@ describe('two sites of three nodes', () => {
 
   acrossSites(sites);
 
-  test('a bus port is no site seed, and a site port no cluster seed', async (t) => {
+  scaledTest('a bus port is no site seed, and a site port no cluster seed', async (t) => {
     const [first] = sites.east;
     const [bus, site] = [busAddressOf(first.port), siteAddressOf(first.port)];
     await Promise.all([
@@ -313,7 +315,7 @@ describe('two sites of three nodes', () => {
     assert.match(String(await first.call('CLUSTER', 'INFO')), /cluster_known_nodes:3\r/);
   });
 
-  test('gramme status names a member that runs without site-seeds', async () => {
+  scaledTest('gramme status names a member that runs without site-seeds', async () => {
     const node = sites.east[2];
     const [program, ...args] = node.server.child.spawnargs;
     args.splice(args.indexOf('--site-seeds'), 2);
@@ -323,7 +325,13 @@ describe('two sites of three nodes', () => {
     assert.equal(code, 1);
     assert.ok(said.includes(`:${node.port} has no site-seeds`), said);
   });
-});
+}
+
+for (const [name, suite] of cases<[string, () => void]>(
+  [['two sites of one node, with TLS and behind other addresses', ofOneNode]],
+  [['two sites of three nodes', ofThreeNodes]],
+))
+  describe(name, suite);
 
 test('without a secret, a node that binds more than loopback does not start with site-seeds', async () => {
   // the refusal comes before any socket is opened

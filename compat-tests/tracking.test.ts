@@ -5,10 +5,11 @@
  */
 
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before, describe } from 'node:test';
 import { createClient } from 'redis';
-import { effort } from '../src/sim/effort.ts';
+import { cases, SEED, scaledTest } from '../src/sim/effort.ts';
 import { killLeftovers, sleep } from './durability/server.ts';
+import { Prng } from './lib/prng.ts';
 import { encodeCommand, RawConnection } from './lib/raw-connection.ts';
 import { eventually, TestCluster } from './nemesis/cluster.ts';
 
@@ -17,6 +18,10 @@ const KEYS = 24;
 const MESSAGE_MS = 500;
 /** Time until a lost link is noticed and all clients have been told, in ms. */
 const FOUND_OUT_MS = 2500;
+/** Between two turns of a client, in ms. It is short beside the times that are judged. */
+const REST_MS = 20;
+
+const random = new Prng(SEED);
 
 const connect = async (port: number, caches: boolean) => {
   const client = createClient({
@@ -79,14 +84,14 @@ class Traffic {
     const loop = async (turn: () => Promise<void>) => {
       while (!this.stopping) {
         await turn().catch(() => sleep(20));
-        await sleep(1);
+        await sleep(REST_MS);
       }
     };
     for (let i = 0; i < KEYS; i++)
       this.loops.push(
         loop(async () => {
           await this.write(i);
-          await sleep(Math.random() * 300);
+          await sleep(random.int(300));
         }),
       );
     for (const [n, reader] of this.readers.entries())
@@ -131,12 +136,12 @@ class Traffic {
   }
 }
 
-for (const nodes of effort([3], [3, 5]))
+for (const nodes of cases([3], [5]))
   describe(`${nodes} nodes`, () => {
     let cluster: TestCluster;
     let traffic: Traffic;
     before(async () => {
-      cluster = await TestCluster.start(nodes, '--cluster-partitions', '64');
+      cluster = await TestCluster.start(nodes);
       traffic = await Traffic.at(cluster.members.map((m) => m.port));
     });
     after(async () => {
@@ -145,7 +150,7 @@ for (const nodes of effort([3], [3, 5]))
       await killLeftovers();
     });
 
-    test('values are cached, and old ones are dropped', async (t) => {
+    scaledTest('values are cached, and old ones are dropped', async (t) => {
       traffic.start();
       await sleep(2000);
       await traffic.stop();
@@ -158,7 +163,7 @@ for (const nodes of effort([3], [3, 5]))
       assert.equal(traffic.hits - hits, KEYS * nodes);
     });
 
-    test('each change is announced once, after the reply', async () => {
+    scaledTest('each change is announced once, after the reply', async () => {
       const [a, b] = await Promise.all([0, 1].map((i) => RawConnection.connect('127.0.0.1', cluster.members[i].port)));
       const say = (line: string, to = a) => to.send(line.split(' '));
       await say('HELLO 3');
@@ -186,7 +191,7 @@ for (const nodes of effort([3], [3, 5]))
     }
     const twenty = (name: string) => Array.from({ length: 20 }, (_, i) => `${name}:${i}`).sort();
 
-    test('a client is told of its own writes once, and with NOLOOP of those of others', async () => {
+    scaledTest('a client is told of its own writes once, and with NOLOOP of those of others', async () => {
       const again = await told('ON NOLOOP', 'again', ['GET %', 'INCR %', 'GET %'], 'INCR %');
       assert.deepEqual([...new Set(again)], twenty('again'));
       assert.deepEqual(await told('ON', 'own', ['GET %', 'INCR %']), twenty('own'));
@@ -197,12 +202,12 @@ for (const nodes of effort([3], [3, 5]))
       assert.deepEqual(await told('ON NOLOOP', 'quiet', ['GET %', 'INCR %']), []);
     });
 
-    test('what a script reads within a transaction is tracked', async () => {
+    scaledTest('what a script reads within a transaction is tracked', async () => {
       const lines = ['MULTI', "EVAL return(redis.call('get',KEYS[1])) 1 %", 'EXEC'];
       assert.deepEqual(await told('ON', 'script', lines, 'SET % 1'), twenty('script'));
     });
 
-    test('clients drop an expired key before it is removed', async () => {
+    scaledTest('clients drop an expired key before it is removed', async () => {
       const client = await connect(cluster.members[0].port, true);
       const began = performance.now();
       for (let i = 0; i < 6; i++) await client.set(`short:${i}`, 'v', { expiration: { type: 'PX', value: 1000 } });
@@ -214,7 +219,7 @@ for (const nodes of effort([3], [3, 5]))
       client.destroy();
     });
 
-    test(nodes === 3 ? 'two nodes lose their link' : 'a node dies', async () => {
+    scaledTest(nodes === 3 ? 'two nodes lose their link' : 'a node dies', async () => {
       const [a, b] = cluster.members;
       const dies = cluster.members.at(-1)!;
       if (nodes === 3) await a.call('DYNAMO', 'LINKS', 'CUT', b.id);

@@ -2,20 +2,20 @@
 // holders.
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { type Job, Queue, Worker } from 'bullmq';
 import { Redis } from 'ioredis';
 import Redlock from 'redlock';
-import { longTest } from '../../src/sim/effort.ts';
-import { killLeftovers } from '../durability/server.ts';
+import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
+import { killLeftovers, sleep } from '../durability/server.ts';
 import { type Member, TestCluster } from '../nemesis/cluster.ts';
-import { sleep } from './targets.ts';
 
 const WAIT_MS = 60_000;
-/** For how long jobs are added, and how long each takes, in ms. The node is killed meanwhile. */
-const JOBS = 200;
-const JOB_EVERY_MS = 15;
-const JOB_MS = 10;
+/** For how long jobs are added, in ms. The node is killed meanwhile. */
+const ADDING_MS = 3000;
+/** The share of the time in which a job is being done, however many there are. */
+const BUSY_SHARE = 2 / 3;
+const MANY_JOBS = 200;
 const DOWN_MS = 1500;
 
 let cluster: TestCluster;
@@ -40,12 +40,18 @@ async function lose(member: Member): Promise<void> {
 }
 
 /** Adds jobs while a node dies and comes back. Returns how often each job was started. */
-async function work(name: string, lost: Member, workersAt: readonly Member[]): Promise<Map<string, number>> {
+async function work(
+  name: string,
+  jobs: number,
+  lost: Member,
+  workersAt: readonly Member[],
+): Promise<Map<string, number>> {
+  const everyMs = ADDING_MS / jobs;
   const queue = new Queue(name, { connection: at(cluster.members[0]) });
   const begun = new Map<string, number>();
   const job = async ({ name }: Job) => {
     begun.set(name, (begun.get(name) ?? 0) + 1);
-    await sleep(JOB_MS);
+    await sleep(BUSY_SHARE * everyMs);
   };
   const workers = workersAt.map((member) => {
     const settings = { concurrency: 4, lockDuration: 8000, stalledInterval: 2000, maxStalledCount: 5 };
@@ -55,20 +61,20 @@ async function work(name: string, lost: Member, workersAt: readonly Member[]): P
     return worker;
   });
   let back: Promise<void> | undefined;
-  for (let i = 0; i < JOBS; i++) {
-    if (i === JOBS / 4) back = lose(lost);
+  for (let i = 0; i < jobs; i++) {
+    if (i === jobs / 4) back = lose(lost);
     await queue.add(`job ${i}`, { i });
-    await sleep(JOB_EVERY_MS);
+    await sleep(everyMs);
   }
   await back;
-  await until('all jobs are done', async () => (await queue.getCompletedCount()) === JOBS);
+  await until('all jobs are done', async () => (await queue.getCompletedCount()) === jobs);
   assert.deepEqual(await queue.getJobCounts('active', 'waiting', 'failed', 'delayed'), {
     active: 0,
     waiting: 0,
     failed: 0,
     delayed: 0,
   });
-  assert.equal(begun.size, JOBS);
+  assert.equal(begun.size, jobs);
   for (const worker of workers) await worker.close();
   await queue.close();
   return begun;
@@ -76,20 +82,21 @@ async function work(name: string, lost: Member, workersAt: readonly Member[]): P
 
 longTest('BullMQ: a node without workers dies, and every job is done once', async () => {
   const [first, second, lost] = cluster.members;
-  const begun = await work('calm', lost, [first, second]);
+  const begun = await work('calm', MANY_JOBS, lost, [first, second]);
   assert.deepEqual(
     [...begun].filter(([, times]) => times > 1),
     [],
   );
 });
 
-test('BullMQ: a node dies together with its workers, and others do their jobs', async () => {
-  const [first, lost] = cluster.members;
-  await cluster.settled();
-  await work('hit', lost, [first, lost]);
-});
+for (const jobs of cases([40], [MANY_JOBS]))
+  scaledTest(`BullMQ: a node dies together with its workers, and others do all ${jobs} jobs`, async () => {
+    const [first, lost] = cluster.members;
+    await cluster.settled();
+    await work(`hit ${jobs}`, jobs, lost, [first, lost]);
+  });
 
-test('redlock: a lock has one holder at a time, even when a third node dies', async () => {
+longTest('redlock: a lock has one holder at a time, even when a third node dies', async () => {
   const [first, second, lost] = cluster.members;
   await cluster.settled();
   const clients = [first, second, first, second].map((member) => new Redis(at(member)));
