@@ -13,7 +13,10 @@ export interface Endpoint {
 
 const WRITERS = 2;
 const WRITES_PER_CONNECTION = 10;
-const PAUSE_MS = effort(40, 5);
+/** Every check reads all writes so far, so a long story pays for each of them many times. */
+const PAUSE_MS = effort(100, 5);
+/** Writes that are read at once: a command's timeout runs while it waits behind the others. */
+const READ_AT_ONCE = 500;
 /** Members go into few sets, so that all nodes write to the same keys. */
 const SETS = 8;
 /** Writes that must be acknowledged between two checks. */
@@ -62,7 +65,11 @@ export const ownCopy: Reader = async (client, writes) => {
 };
 
 export async function assertHas(endpoint: Endpoint, writes: number[], reader = byCommands): Promise<void> {
-  const found = await withClient(endpoint, (client) => reader(client, writes));
+  const found: boolean[] = [];
+  await withClient(endpoint, async (client) => {
+    for (let at = 0; at < writes.length; at += READ_AT_ONCE)
+      found.push(...(await reader(client, writes.slice(at, at + READ_AT_ONCE))));
+  });
   const lost = writes.filter((_, i) => !found[i]);
   const which = lost.slice(0, 10).join(', ');
   assert.equal(
