@@ -81,8 +81,10 @@ async function wayBack(release: Release, port: number, expected: unknown): Promi
   await again.stop();
 }
 
+type Way = 'from its file' | 'key by key' | 'as its replica';
+
 for (const release of otherReleases())
-  for (const way of cases(['from its file', 'key by key'], ['as its replica']))
+  for (const way of cases<Way>(['from its file', 'key by key'], ['as its replica']))
     scaledTest(`from ${release.name}: ${way}, and back`, async (t) => {
       const theirs = await startRelease(release, undefined, '--repl-diskless-sync-delay', '0');
       const ours = await embed();

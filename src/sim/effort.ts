@@ -45,7 +45,7 @@ export function scaled(usual: number, long: number, search = long): number {
 }
 
 /** A number of rounds or a size, and a larger one for searches. */
-export function effort<T>(usual: T, search: T): T {
+export function effort(usual: number, search: number): number {
   return isSearch ? search : usual;
 }
 

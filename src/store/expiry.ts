@@ -201,11 +201,12 @@ export class Expiry {
     const { expiredFields } = keys.stats;
     // a key with siblings is removed when the last sibling is due, and so is a hash whose fields have deadlines
     if (!keys.isLive(o, until)) keys.writer.expire(db, o);
-    else if (o.state?.deadlines) {
+    else {
+      keys.writer.dropExpiredSiblings(db, o, until);
       expireFields(keys, db, o, until);
       const due = o.dueAfter(0);
-      if (due !== 0 && due <= until) this.unfinishedHash = o;
-    } else keys.writer.dropExpiredSiblings(db, o, until);
+      if (o.fieldDeadlines !== null && due !== 0 && due <= until) this.unfinishedHash = o;
+    }
     keys.listener.onBackgroundWrite?.();
     return 1 + keys.stats.expiredFields - expiredFields;
   }

@@ -1,6 +1,7 @@
 /** What hashes come to when two sides of a cut have written to them (docs/CONSISTENCY.md has this table). */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { REGISTER } from '../../crdt/core/kinds.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { race, Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
@@ -245,4 +246,26 @@ test("a set that has beaten a hash does not get the deadlines of the hash's fiel
   assert.equal(b.state('copy').deadlines, null);
   b.run('SADD k g');
   assert.ok(b.state('k').isOneCollection, 'the next write removes all of the hash');
+});
+
+test('a due sibling is removed whichever type shows beside deadlines of fields', async () => {
+  const hash = ['HSET k f v', EXPIRE(100)];
+  const siblings = ['SET k brief EX 1', 'DSET k stays'];
+  for (const [first, later] of [
+    [hash, siblings],
+    [siblings, hash],
+  ]) {
+    const time = new VirtualTime();
+    const [a, b] = [await Side.open(1, time), await Side.open(2, time)];
+    for (const line of first) a.run(line);
+    await time.advance(5);
+    for (const line of later) b.run(line);
+    b.join('k', a.state('k'));
+    await time.advance(2000);
+    const left = [...b.state('k').entries()].filter((e) => e.field === REGISTER);
+    assert.deepEqual(
+      left.map((e) => e.data),
+      ['stays'],
+    );
+  }
 });
