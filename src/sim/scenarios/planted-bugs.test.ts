@@ -160,12 +160,12 @@ async function stopped(
 ) {
   await s.ask(first, 'incr', ['INCR', key]);
   await s.sleep(1000);
-  const copy = (await s.cluster.object(first, key))!;
-  const before = copy.contextHash();
+  const { stats } = first.server!.keys;
+  const { events } = stats;
   const { network } = s.cluster;
   for (const m of [second, third]) network.clog(first.host, m.host);
   const reply = increment();
-  await s.until('it has run', () => copy.contextHash() !== before);
+  await s.until('it has run', () => stats.events > events);
   s.cluster.pause(first);
   await s.until('the first is missed', () => !s.trusts(second, first) && !s.trusts(third, first));
   // longer than anybody waits for an acknowledgement
