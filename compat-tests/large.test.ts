@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, beforeEach } from 'node:test';
 import type { Redis } from 'ioredis';
-import { cases, scaledTest, test } from '../src/sim/effort.ts';
+import { cases, longTest, scaledTest, test } from '../src/sim/effort.ts';
 import { killLeftovers } from './durability/server.ts';
 import { connectTo, eventually, reasonOf, TestCluster, usable } from './nemesis/cluster.ts';
 
@@ -57,24 +57,21 @@ async function readFrom(nodes: number): Promise<void> {
 for (const { valueMb, partMb } of SIZES) {
   const [value, part] = [Buffer.alloc(valueMb * MB, 'large'), Buffer.alloc(partMb * MB, 'part')];
 
-  scaledTest(
-    `a write of ${valueMb} MB that only one node has taken reaches the others when they are back`,
-    async () => {
-      await readFrom(1);
-      const [last, ...others] = cluster.members;
-      for (const m of others) await m.kill();
-      assert.equal(await insist(() => clients[0].set('alone', value)), 'OK');
-      for (const m of others) await m.restart();
-      // a hint is removed when its owner has the key on disk
-      assert.ok(await eventually(COPIED_MS, async () => (await last.info('dynamo')).get('hints_held') === '0'));
-      await last.kill();
-      for (const client of clients.slice(1)) {
-        assert.ok(await usable(client));
-        assert.equal(await insist(() => client.strlen('alone')), value.length);
-      }
-      await last.restart();
-    },
-  );
+  longTest(`a write of ${valueMb} MB that only one node has taken reaches the others when they are back`, async () => {
+    await readFrom(1);
+    const [last, ...others] = cluster.members;
+    for (const m of others) await m.kill();
+    assert.equal(await insist(() => clients[0].set('alone', value)), 'OK');
+    for (const m of others) await m.restart();
+    // a hint is removed when its owner has the key on disk
+    assert.ok(await eventually(COPIED_MS, async () => (await last.info('dynamo')).get('hints_held') === '0'));
+    await last.kill();
+    for (const client of clients.slice(1)) {
+      assert.ok(await usable(client));
+      assert.equal(await insist(() => client.strlen('alone')), value.length);
+    }
+    await last.restart();
+  });
 
   scaledTest(`a value of ${valueMb} MB can be written and read at any node`, async () => {
     await readFrom(2);

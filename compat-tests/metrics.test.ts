@@ -1,8 +1,9 @@
 /** The pages of the metrics port: the metrics for Prometheus, and the ring for a browser. */
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import { Redis } from 'ioredis';
+import { longTest, test } from '../src/sim/effort.ts';
 import { freshDirectory, killLeftovers, start } from './durability/server.ts';
 import { freePort } from './lib/ports.ts';
 import { eventually, type Member, PAGES, TestCluster } from './nemesis/cluster.ts';
@@ -18,7 +19,7 @@ function sample(page: string, name: string): number {
 
 const read = async (url: string) => (await fetch(url)).text();
 
-test('used_memory includes memory outside of the JavaScript heap', async () => {
+longTest('used_memory includes memory outside of the JavaScript heap', async () => {
   const server = await start(freshDirectory());
   const redis = new Redis(server.port, '127.0.0.1');
   const used = async () => Number(/used_memory:(\d+)/.exec(await redis.info('memory'))?.[1]);

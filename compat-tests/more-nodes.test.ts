@@ -4,8 +4,9 @@ import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Redis } from 'ioredis';
+import { longTest } from '../src/sim/effort.ts';
 import { killLeftovers, sleep } from './durability/server.ts';
 import { TestCluster } from './nemesis/cluster.ts';
 
@@ -25,7 +26,7 @@ after(async () => {
   await killLeftovers();
 });
 
-test('an export from any node includes databases of which that node has no keys', async () => {
+longTest('an export from any node includes databases of which that node has no keys', async () => {
   const client = new Redis(cluster.members[0].port, { db: 3 });
   await client.set('only', 'here');
   client.disconnect();
@@ -39,7 +40,7 @@ test('an export from any node includes databases of which that node has no keys'
   fs.rmSync(file);
 });
 
-test('commands that only look at a key leave it idle, at any node', async () => {
+longTest('commands that only look at a key leave it idle, at any node', async () => {
   await clients[0].set('text', 'value');
   await clients[0].hset('hash', 'field', 'value');
   const read = Array.from({ length: 50 }, (_, i) => `read:${i}`);

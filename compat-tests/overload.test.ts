@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
-import { cases, scaledTest } from '../src/sim/effort.ts';
+import { longTest } from '../src/sim/effort.ts';
 import { Pipeline } from './durability/pipeline.ts';
 import { killLeftovers } from './durability/server.ts';
 import { TestCluster } from './nemesis/cluster.ts';
 
 const CLIENTS = 48;
 /** Commands that each client sends without waiting for a reply: more than a node takes at once, or work for seconds. */
-const EACH = cases([400], [4000]);
+const EACH = [400, 4000];
 
 let cluster: TestCluster;
 
@@ -22,7 +22,7 @@ after(async () => {
 });
 
 for (const each of EACH)
-  scaledTest(`${CLIENTS * each} commands at once are all answered, in order, and each runs once`, async () => {
+  longTest(`${CLIENTS * each} commands at once are all answered, in order, and each runs once`, async () => {
     const { members } = cluster;
     const clients = await Promise.all(
       Array.from({ length: CLIENTS }, (_, i) => Pipeline.connect(members[i % members.length].port)),

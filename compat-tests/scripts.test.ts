@@ -1,7 +1,8 @@
 /** Scripts on one node: those that need keys from disk, those that run long, and those that are killed. */
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Redis } from 'ioredis';
+import { longTest, test } from '../src/sim/effort.ts';
 import {
   FEW_PARTITIONS,
   freshDirectory,
@@ -100,7 +101,7 @@ test('a script outlives its client, as in Redis, and can be killed', async () =>
   assert.equal(await redis.get('k'), 'v');
 });
 
-test('an endless script that has written is killed, and none of its writes remain', async () => {
+longTest('an endless script that has written is killed, and none of its writes remain', async () => {
   await redis.set('n', '5');
   await assert.rejects(
     redis.eval("redis.call('INCR', 'n') redis.call('SET', 'k', 'x') while true do end", 0),

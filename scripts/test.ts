@@ -41,6 +41,9 @@ const LANES = 2;
 /** Simulated clusters make much garbage that dies young, and other files need the second core. */
 const SIMULATOR_FLAGS = ['--min-semi-space-size=32', '--max-semi-space-size=64', '--single-threaded-gc'];
 
+/** In short tests, optimising large functions costs more processor time than it saves. */
+const BRIEF_FLAGS = ['--no-turbo-inlining'];
+
 const flag = { type: 'boolean' } as const;
 const { values: flags, positionals: words } = parseArgs({
   options: { long: flag, search: flag, quick: flag, verbose: flag },
@@ -67,10 +70,21 @@ async function shell(command: string): Promise<void> {
   });
 }
 
+/** Is `dist` newer than all that it is built from? It is after `npm install`. */
+function isBuilt(): boolean {
+  const changedAt = (file: string) => fs.statSync(file, { throwIfNoEntry: false })?.mtimeMs ?? 0;
+  const sources = (fs.readdirSync('src', { recursive: true }) as string[]).map((file) => path.join('src', file));
+  const inputs = [...sources, 'scripts/build.ts', 'scripts/constant-names.ts', 'tsconfig.json', 'tsconfig.build.json'];
+  // the build makes this folder last
+  const builtAt = changedAt('dist/console');
+  return inputs.every((file) => changedAt(file) < builtAt);
+}
+
 /** Compiles the tests, with all that they import, beside a copy of the sources and links to the project's other files. */
 async function compile(): Promise<void> {
   fs.rmSync(COMPILED, { recursive: true, force: true });
-  const commands = ['npx tsc -p tsconfig.tests.json --noCheck', ...(real.length > 0 ? ['npm run --silent build'] : [])];
+  const commands = ['npx tsc -p tsconfig.tests.json --noCheck'];
+  if (real.length > 0 && !isBuilt()) commands.push('npm run --silent build');
   await Promise.all(commands.map(shell));
   for (const name of fs.readdirSync('.')) {
     const copy = path.join(COMPILED, name);
@@ -85,7 +99,13 @@ const moduleOf = (name: string) => pathToFileURL(compiled(`scripts/test/${name}.
 /** Arguments of Node.js. @param first modules of `scripts/test` that are loaded before the tests */
 function argsOf(file: string, first: readonly string[]): string[] {
   const imports = first.map((name) => `--import=${moduleOf(name)}`);
-  return ['--enable-source-maps', ...imports, `--test-reporter=${moduleOf('reporter')}`, compiled(file)];
+  return [
+    '--enable-source-maps',
+    ...(effort === 'usual' ? BRIEF_FLAGS : []),
+    ...imports,
+    `--test-reporter=${moduleOf('reporter')}`,
+    compiled(file),
+  ];
 }
 
 const results = new Map<string, Result>();

@@ -8,7 +8,7 @@ import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import { after } from 'node:test';
 import { Redis } from 'ioredis';
-import { cases, longTest, scaledTest, test } from '../../src/sim/effort.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
 import { Prng } from '../lib/prng.ts';
 import { hasRedisServer, startRedis } from '../lib/servers.ts';
 import { eventually } from '../nemesis/cluster.ts';
@@ -27,8 +27,8 @@ const MOST_RSS = 300 * MB;
 
 const count = async (client: Pipeline) => Number((await client.call('DBSIZE')).slice(1));
 
-for (const writes of cases([16_000], [STEADY_WRITES]))
-  scaledTest(
+for (const writes of [16_000, STEADY_WRITES])
+  longTest(
     `with ${writes} keys, more than fit, the server stays bounded, and keys that are read stay, also over a restart`,
     async (t) => {
       const directory = freshDirectory();

@@ -8,13 +8,13 @@ import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { before } from 'node:test';
 import { start } from '../../src/index.ts';
-import { cases, effort, SEED, scaledTest } from '../../src/sim/effort.ts';
+import { effort, longTest, SEED } from '../../src/sim/effort.ts';
 import { SeededRandom } from '../../src/sim/world/random.ts';
 import { Pipeline } from './pipeline.ts';
 import { freshDirectory, removeDirectory } from './server.ts';
 
 /** How many bits are flipped in a file, one at a time: this many times its share. */
-const FLIPS = cases([10], [effort(60, 600)]);
+const FLIPS = effort(60, 600);
 const PAGE_BYTES = 4096;
 const FAR = '4000000000000';
 const LIBRARY = "#!lua name=kept\nredis.register_function('answer', function() return 42 end)";
@@ -102,31 +102,29 @@ for (const [what, file, share] of [
   ['a long batch', /^journal\.db-\d+$/, 0.1],
   ['the named values', /^node\.db$/, 1],
 ] as const)
-  for (const flips of FLIPS)
-    scaledTest(`a flipped bit in ${what} never gives wrong data`, async (t) => {
-      const name = readdirSync(original).find((x) => file.test(x))!;
-      const random = new SeededRandom(SEED);
-      const outcomes = { refused: 0, errors: 0, harmless: 0 };
-      const wrong: string[] = [];
-      for (let n = 0; n < flips * share; n++)
-        await withCopy(async (dir) => {
-          const bytes = readFileSync(join(dir, name));
-          const [at, bit] = [placeIn(bytes, random), 1 << random.int(8)];
-          bytes[at] ^= bit;
-          writeFileSync(join(dir, name), bytes);
-          const replies = await run(dir, reads).catch((error: Error) => error.message);
-          if (typeof replies === 'string') {
-            outcomes.refused++;
-            if (!replies.includes(name.replace(/-\d+$/, ''))) wrong.push(`bit ${bit} at ${at}: ${replies}`);
-            return;
-          }
-          const differ = range(reads.length).filter((i) => replies[i] !== right[i]);
-          outcomes[differ.length > 0 ? 'errors' : 'harmless']++;
-          const i = differ.find((k) => !/-IOERR/.test(replies[k]) || !/damaged/.test(replies[k]));
-          if (i !== undefined)
-            wrong.push(`bit ${bit} at ${at}: ${reads[i].join(' ')} gives ${replies[i].slice(0, 100)}`);
-        });
-      t.diagnostic(JSON.stringify(outcomes));
-      assert.deepEqual(wrong, []);
-      assert.ok(outcomes.refused + outcomes.errors > 0, 'some flip was noticed');
-    });
+  longTest(`a flipped bit in ${what} never gives wrong data`, async (t) => {
+    const name = readdirSync(original).find((x) => file.test(x))!;
+    const random = new SeededRandom(SEED);
+    const outcomes = { refused: 0, errors: 0, harmless: 0 };
+    const wrong: string[] = [];
+    for (let n = 0; n < FLIPS * share; n++)
+      await withCopy(async (dir) => {
+        const bytes = readFileSync(join(dir, name));
+        const [at, bit] = [placeIn(bytes, random), 1 << random.int(8)];
+        bytes[at] ^= bit;
+        writeFileSync(join(dir, name), bytes);
+        const replies = await run(dir, reads).catch((error: Error) => error.message);
+        if (typeof replies === 'string') {
+          outcomes.refused++;
+          if (!replies.includes(name.replace(/-\d+$/, ''))) wrong.push(`bit ${bit} at ${at}: ${replies}`);
+          return;
+        }
+        const differ = range(reads.length).filter((i) => replies[i] !== right[i]);
+        outcomes[differ.length > 0 ? 'errors' : 'harmless']++;
+        const i = differ.find((k) => !/-IOERR/.test(replies[k]) || !/damaged/.test(replies[k]));
+        if (i !== undefined) wrong.push(`bit ${bit} at ${at}: ${reads[i].join(' ')} gives ${replies[i].slice(0, 100)}`);
+      });
+    t.diagnostic(JSON.stringify(outcomes));
+    assert.deepEqual(wrong, []);
+    assert.ok(outcomes.refused + outcomes.errors > 0, 'some flip was noticed');
+  });

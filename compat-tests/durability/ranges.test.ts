@@ -5,7 +5,7 @@ import { after } from 'node:test';
 import { Redis } from 'ioredis';
 import { DIRECTIVES } from '../../src/config/directives.ts';
 import { readValue } from '../../src/config/value-forms.ts';
-import { cases, scaledTest } from '../../src/sim/effort.ts';
+import { longTest } from '../../src/sim/effort.ts';
 import { freshDirectory, killLeftovers, type Server, start } from './server.ts';
 
 after(killLeftovers);
@@ -61,12 +61,12 @@ async function contents(redis: Redis, databases: number[]): Promise<unknown[]> {
   return all;
 }
 
-for (const [end, databases] of cases<['low' | 'high', number[]]>(
+for (const [end, databases] of [
   // each has the low byte of another
-  [['high', [0, 255, 256, 10_240, 16_383]]],
-  [['low', [0]]],
-))
-  scaledTest(
+  ['high', [0, 255, 256, 10_240, 16_383]],
+  ['low', [0]],
+] as ['low' | 'high', number[]][])
+  longTest(
     `all numeric directives at their ${end} end: a start finds the same keys in the journal, and in rows`,
     async () => {
       const directory = freshDirectory();

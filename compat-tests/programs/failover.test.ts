@@ -6,7 +6,7 @@ import { after, before } from 'node:test';
 import { type Job, Queue, Worker } from 'bullmq';
 import { Redis } from 'ioredis';
 import Redlock from 'redlock';
-import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
+import { longTest } from '../../src/sim/effort.ts';
 import { killLeftovers, sleep } from '../durability/server.ts';
 import { type Member, TestCluster } from '../nemesis/cluster.ts';
 
@@ -89,12 +89,11 @@ longTest('BullMQ: a node without workers dies, and every job is done once', asyn
   );
 });
 
-for (const jobs of cases([40], [MANY_JOBS]))
-  scaledTest(`BullMQ: a node dies together with its workers, and others do all ${jobs} jobs`, async () => {
-    const [first, lost] = cluster.members;
-    await cluster.settled();
-    await work(`hit ${jobs}`, jobs, lost, [first, lost]);
-  });
+longTest('BullMQ: a node dies together with its workers, and others do all jobs', async () => {
+  const [first, lost] = cluster.members;
+  await cluster.settled();
+  await work('hit', MANY_JOBS, lost, [first, lost]);
+});
 
 longTest('redlock: a lock has one holder at a time, even when a third node dies', async () => {
   const [first, second, lost] = cluster.members;

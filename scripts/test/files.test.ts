@@ -25,10 +25,10 @@ test('a file with long tests takes `test` from effort.ts, or its other tests wou
   assert.deepEqual(filesWhere(runsTwice), []);
 });
 
-test('a file with `cases`, `seeds` or `scaled` has a `scaledTest`, or the long ones would never run', () => {
+test('a file with `cases`, `seeds` or `scaled` has a `scaledTest` or a `longTest`, or the long ones would never run', () => {
   const neverRuns = (text: string) => {
     const names = importsFrom('effort.ts', text);
-    return ['cases', 'seeds', 'scaled'].some((name) => names.includes(name)) && !names.includes('scaledTest');
+    return ['cases', 'seeds', 'scaled'].some((name) => names.includes(name)) && !/\b(longTest|scaledTest)\b/.test(text);
   };
   assert.deepEqual(filesWhere(neverRuns), []);
 });

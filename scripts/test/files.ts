@@ -16,8 +16,11 @@ export const hasProperties = (file: string) => textOf(file).includes("from 'fast
 
 /** Has the file anything for a run of this effort (`src/sim/effort.ts`)? */
 export function belongsTo(effort: Effort, file: string): boolean {
-  if (effort === 'long') return /\b(longTest|scaledTest)\b/.test(textOf(file));
-  return effort === 'usual' || hasProperties(file) || /\b(seeds|scaled|effort)\(/.test(textOf(file));
+  const text = textOf(file);
+  if (effort === 'long') return /\b(longTest|scaledTest)\b/.test(text);
+  if (effort === 'search') return hasProperties(file) || /\b(seeds|scaled|effort)\(/.test(text);
+  // the hooks of a file that has only long tests would start servers for nothing
+  return !/\blongTest\b/.test(text) || /^import .*\b(test|scaledTest)\b.*effort\.ts/m.test(text);
 }
 
 /** Tests that start servers, simulate clusters or search for long: `--quick` leaves them out. */

@@ -3,10 +3,11 @@ import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, type TestContext, test } from 'node:test';
+import { after, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Cluster, Redis } from 'ioredis';
 import { type RunningCluster, start, startCluster } from '../index.ts';
+import { longTest, test } from '../sim/effort.ts';
 
 /** Linux's list of this process's open files. */
 const FILES = '/proc/self/fd';
@@ -74,7 +75,7 @@ test('nothing is saved of what is in memory only, and nobody is told otherwise',
   assert.deepEqual(await redis.config('GET', 'engine'), ['engine', 'memory']);
 });
 
-test('there may be more than maxmemory, with collections, deadlines and flushes', async (t) => {
+longTest('there may be more than maxmemory, with collections, deadlines and flushes', async (t) => {
   const server = await start({ maxmemory: '1mb' });
   t.after(() => server.stop());
   const redis = connect(t, server);

@@ -114,9 +114,9 @@ longTest('3 nodes, nothing wrong: fields count exactly, and every element is the
   assert.ok(judged('pushes') > 100 && judged('increments') > 100);
 });
 
-for (const faults of cases<Fault[]>([['kill', 'power']], [['cut'], ['pause', 'slow'], ['join', 'leave']]))
-  test(`collections, while there is ${faults.join(', ')}`, async () => {
-    for (const seed of seeds(1, 1)) {
+for (const faults of [['kill', 'power'], ['cut'], ['pause', 'slow'], ['join', 'leave']] as const)
+  longTest(`collections, while there is ${faults.join(', ')}`, async () => {
+    for (const seed of seeds(0, 1)) {
       const result = await runSeed({ seed, nodes: 4, seconds: 6, faults: [...faults], workload: COLLECTIONS });
       assert.ok(result.passed, explain(result));
     }
@@ -135,7 +135,7 @@ longTest('fields with deadlines, whatever happens: none is back after its time',
 const QUEUES = { classes: { q: 80, r: 10 }, hotShare: 1, direct: 0 };
 
 for (const faults of cases<Fault[]>([['pause', 'slow']], [[], ['kill'], ['cut']]))
-  test(`queues that clients wait at, with ${faults.join(', ') || 'nothing wrong'}`, async () => {
+  scaledTest(`queues that clients wait at, with ${faults.join(', ') || 'nothing wrong'}`, async () => {
     const result = await runSeed({ seed: 1, nodes: 3, seconds: 6, faults: [...faults], workload: QUEUES });
     assert.ok(result.passed, explain(result));
     assert.ok(result.verdicts.find((v) => v.checker === 'queues')!.judged > 200);

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { checkConvergence } from '../checkers/convergence.ts';
 import { type ClusterOptions, type Machine, mix, SimCluster } from '../cluster.ts';
-import { longTest, scaledTest, seeds, test } from '../effort.ts';
+import { longTest, scaledTest, seeds } from '../effort.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const ITEMS = 5000;
@@ -99,7 +99,7 @@ scaledTest('a node that has missed all of it gets it once', async () => {
   }
 });
 
-test('so do those that lend it', async () => {
+longTest('so do those that lend it', async () => {
   const { commands, bytes } = await play({ seed: 1 }, (name, n) =>
     n % 4 === 0
       ? ['LMOVE', 'l', 'other', 'LEFT', 'RIGHT']

@@ -173,7 +173,7 @@ const SHAPES = [
 for (const seed of seeds(1, 1, 12))
   for (const [nodes, appendfsync] of cases(SHAPES.slice(0, 1), SHAPES)) {
     const where = `seed ${seed}, ${nodes} nodes, ${appendfsync}`;
-    for (const fault of cases(['pause', 'kill', 'link'], ['pause', 'kill', ...LINKS]))
+    for (const fault of cases(['pause', 'kill'], ['pause', 'kill', ...LINKS]))
       scaledTest(`${where}: one ${fault} costs no error, and little time`, async () => {
         const result = await run({ seed, nodes, fault, appendfsync });
         const calls = result.calls.filter((c) => LINKS.includes(fault) || c.at !== result.victim);

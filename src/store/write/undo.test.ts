@@ -16,7 +16,7 @@ import { KeyState } from '../../crdt/state/state.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { longTest, runs, scaledTest, test } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -294,7 +294,7 @@ test('many items that went at once come back where nobody has written since', as
   assert.equal(items().get(fields[599])!.data, 'before');
 });
 
-test('a script that has done a hundred thousand things to a key is taken back at once', async () => {
+longTest('a script that has done a hundred thousand things to a key is taken back at once', async () => {
   const { keys, db, object } = await setUp(true);
   const put = (field: string, value: string) => {
     const change = new CollectionChange(keys, db, Argv.from(['k']), 0, HASH);
@@ -715,7 +715,7 @@ test('if the journal has lost its end, nothing that was popped after an erasure 
   assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
 });
 
-test('to erase or drop a pop of a long list costs about what the pop costs, here and at a replica', async () => {
+longTest('to erase or drop a pop of a long list costs about what the pop costs, here and at a replica', async () => {
   const node = await setUp();
   const { keys, db } = node;
   const list = new CollectionChange(
