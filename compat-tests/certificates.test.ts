@@ -5,14 +5,14 @@ import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { connect, type TLSSocket } from 'node:tls';
-import { freshDirectory, killLeftovers, type Server, sleep, start } from './durability/server.ts';
+import { until } from '../src/sim/world/until.ts';
+import { freshDirectory, killLeftovers, type Server, start } from './durability/server.ts';
 import { Certificates, hasOpenssl } from './lib/certificates.ts';
 import { freePort } from './lib/ports.ts';
 import { RawConnection } from './lib/raw-connection.ts';
 
 const skip = hasOpenssl() ? false : 'there is no openssl here';
 const timeout = 60_000;
-const WAIT_MS = 15_000;
 const certificates = new Certificates(freshDirectory('gramme-certificates-'));
 const file = (name: string) => certificates.file(name);
 
@@ -21,10 +21,6 @@ before(() => {
   certificates.make('schlüssel 钥匙', 'locked', 'öffne dich');
 });
 after(killLeftovers);
-
-async function until(what: string, holds: () => boolean): Promise<void> {
-  for (const end = Date.now() + WAIT_MS; !holds(); await sleep(5)) assert.ok(Date.now() < end, `never: ${what}`);
-}
 
 /** The name in the certificate of the server at this port. */
 async function dial(port: number): Promise<{ socket: TLSSocket; name: string }> {

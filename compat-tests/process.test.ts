@@ -9,19 +9,15 @@ import { connect, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
-import { freshDirectory, killLeftovers, launch, Server, sleep, start } from './durability/server.ts';
+import { until } from '../src/sim/world/until.ts';
+import { freshDirectory, killLeftovers, launch, Server, start } from './durability/server.ts';
 import { freePort } from './lib/ports.ts';
 import { RawConnection } from './lib/raw-connection.ts';
 
 const SERVER = fileURLToPath(new URL('../bin/gramme-server', import.meta.url));
-const WAIT_MS = 15_000;
 const timeout = 60_000;
 
 after(killLeftovers);
-
-async function until(what: string, holds: () => boolean): Promise<void> {
-  for (const end = Date.now() + WAIT_MS; !holds(); await sleep(5)) assert.ok(Date.now() < end, `never: ${what}`);
-}
 
 async function ask(port: number, ...command: string[]): Promise<string> {
   const connection = await RawConnection.connect('127.0.0.1', port);

@@ -10,6 +10,7 @@ import { after, before, describe, type TestContext } from 'node:test';
 import { Redis } from 'ioredis';
 import { Relay } from '../src/cli/relay.ts';
 import { cases, scaledTest, test } from '../src/sim/effort.ts';
+import { until } from '../src/sim/world/until.ts';
 import { freshDirectory, killLeftovers, refused, Server } from './durability/server.ts';
 import { Certificates, hasOpenssl } from './lib/certificates.ts';
 import { freePort } from './lib/ports.ts';
@@ -22,7 +23,6 @@ import {
   sitePortOf,
   startNode,
   startSite,
-  until,
   WAIT_MS,
 } from './lib/sites.ts';
 import { run } from './lib/tool.ts';

@@ -8,6 +8,7 @@ import os from 'node:os';
 import path from 'node:path';
 import { after, afterEach, before, beforeEach, test } from 'node:test';
 import { type RunningServer, start, startCluster } from '../src/index.ts';
+import { until } from '../src/sim/world/until.ts';
 import { plain, REFERENCE } from './lib/expected.ts';
 import { encodeCommand, RawConnection } from './lib/raw-connection.ts';
 import { parseReply } from './lib/reply.ts';
@@ -46,17 +47,15 @@ async function info(...names: string[]): Promise<number[]> {
   return names.map((name) => Number(new RegExp(`^${name}:(\\d+)`, 'm').exec(String(text))?.[1]));
 }
 
-async function until(name: string, isReached: (n: number) => boolean): Promise<void> {
-  const end = Date.now() + PATIENCE_MS;
-  while (!isReached((await info(name))[0])) assert.ok(Date.now() < end, name);
-}
+const untilInfo = (name: string, isReached: (n: number) => boolean) =>
+  until(name, async () => isReached((await info(name))[0]), PATIENCE_MS);
 
 /** A new client, once it waits in this command. */
 async function waiter(line: string): Promise<RawConnection> {
   const [earlier] = await info('blocked_clients');
   const connection = await connect();
   write(connection, line);
-  await until('blocked_clients', (n) => n > earlier);
+  await untilInfo('blocked_clients', (n) => n > earlier);
   return connection;
 }
 
@@ -71,7 +70,7 @@ before(async () => {
 after(() => server.stop());
 beforeEach(async () => {
   await use(REFERENCE || server.port);
-  await until('connected_clients', (n) => n === 1);
+  await untilInfo('connected_clients', (n) => n === 1);
   await send('CLIENT UNPAUSE', 'FLUSHALL', 'CONFIG SET slowlog-log-slower-than 10000');
 });
 afterEach(() => Promise.all(open.splice(0).map((connection) => connection.close())));
@@ -184,7 +183,7 @@ test('a waiter comes first also when its command needs the disk', { skip }, asyn
   const [mover, popper] = [await waiter('BLMOVE k cold LEFT RIGHT 0'), await waiter('BLPOP k 0')];
   // larger than the memory for keys, so it can't stay there
   await send(`RPUSH cold ${'x'.repeat(2 ** 21)}`);
-  await until('leaves_unloaded', (n) => n > 0);
+  await untilInfo('leaves_unloaded', (n) => n > 0);
   const [loaded] = await info('leaves_loaded');
   assert.deepEqual(await send('RPUSH k a b c', 'LPOP k', 'LINDEX cold -1'), [3, 'c', 'a']);
   assert.deepEqual([await next(mover), await next(popper)], ['a', ['k', 'b']]);
@@ -229,7 +228,7 @@ test('paused clients count as blocked, and the commands of those that leave do n
   const leaving = [await waiter('BLMOVE k l LEFT LEFT 0'), await waiter('SET s v')];
   const staying = await waiter('BLPOP k 0');
   for (const client of leaving) await client.close();
-  await until('blocked_clients', (n) => n === 1);
+  await untilInfo('blocked_clients', (n) => n === 1);
   await send('CLIENT UNPAUSE');
   assert.deepEqual(await next(staying), ['k', 'a']);
   assert.deepEqual(await send('EXISTS l s'), [0]);

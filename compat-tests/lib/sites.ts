@@ -1,6 +1,5 @@
-/** Linked sites of real processes, for tests. */
-import assert from 'node:assert/strict';
-import { eventually, Member, PAGES } from '../nemesis/cluster.ts';
+import { until } from '../../src/sim/world/until.ts';
+import { Member, PAGES } from '../nemesis/cluster.ts';
 import { BUS_OFFSET, freePort } from './ports.ts';
 
 /** How long anything may take to come true on a busy machine, in ms. */
@@ -13,10 +12,6 @@ export const nodePort = () => freePort(NODE_PORTS);
 export const sitePortOf = (port: number) => port + NODE_PORTS - 1;
 export const siteAddressOf = (port: number) => `127.0.0.1:${sitePortOf(port)}`;
 export const busAddressOf = (port: number) => `127.0.0.1:${port + BUS_OFFSET}`;
-
-export async function until(what: string, holds: () => boolean | Promise<boolean>): Promise<void> {
-  assert.ok(await eventually(WAIT_MS, async () => holds()), `waited in vain: ${what}`);
-}
 
 /** Starts a node, and does not wait for it. */
 export function startNode(port: number, ...directives: string[]): Member {

@@ -7,10 +7,10 @@ import { type Job, Queue, Worker } from 'bullmq';
 import { Redis } from 'ioredis';
 import Redlock from 'redlock';
 import { longTest } from '../../src/sim/effort.ts';
+import { until } from '../../src/sim/world/until.ts';
 import { killLeftovers, sleep } from '../durability/server.ts';
 import { type Member, TestCluster } from '../nemesis/cluster.ts';
 
-const WAIT_MS = 60_000;
 /** For how long jobs are added, in ms. The node is killed meanwhile. */
 const ADDING_MS = 3000;
 /** The share of the time in which a job is being done, however many there are. */
@@ -28,10 +28,6 @@ after(async () => {
 });
 
 const at = ({ port }: Member) => ({ host: '127.0.0.1', port, maxRetriesPerRequest: null, retryStrategy: () => 100 });
-
-async function until(what: string, holds: () => boolean | Promise<boolean>): Promise<void> {
-  for (const end = Date.now() + WAIT_MS; !(await holds()); await sleep(50)) assert.ok(Date.now() < end, what);
-}
 
 async function lose(member: Member): Promise<void> {
   await member.kill();

@@ -6,14 +6,10 @@ import type { TestContext } from 'node:test';
 import BeeQueue from 'bee-queue';
 import { FlowProducer, type Job, Queue, QueueEvents, Worker } from 'bullmq';
 import { scaledTest } from '../../src/sim/effort.ts';
-import { onEveryServer, sleep, type Target } from './targets.ts';
+import { until } from '../../src/sim/world/until.ts';
+import { onEveryServer, type Target } from './targets.ts';
 
 const JOBS = 60;
-const WAIT_MS = 30_000;
-
-async function until(what: string, holds: () => boolean | Promise<boolean>): Promise<void> {
-  for (const end = Date.now() + WAIT_MS; !(await holds()); await sleep(20)) assert.ok(Date.now() < end, what);
-}
 
 /** Closes what a test has opened, even if it fails: an open queue would keep the process running. */
 function closing<Q extends { close(): Promise<unknown> }>(t: TestContext, queue: Q): Q {

@@ -1,14 +1,8 @@
-/**
- * The names that running servers show: commands, fields of replies and of INFO, directives, metrics. They are asked for
- * as a client would, at a single node, a cluster and a site. Fields that only appear with some state need that state
- * here, so a new reply with fields gets a line in `SINGLE`, `CLUSTER` or `SITE`.
- */
-import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { type Directives, type RunningServer, start } from '../../src/index.ts';
+import { until } from '../../src/sim/world/until.ts';
 import { freePort } from '../lib/ports.ts';
 import { encodeCommand, RawConnection } from '../lib/raw-connection.ts';
 import { isAggregate, parseReply, type Reply, textOf } from '../lib/reply.ts';
@@ -170,10 +164,6 @@ class Survey {
     await Promise.all(this.connections.map((connection) => connection.close()));
     await Promise.all(this.servers.map((server) => server.stop()));
   }
-}
-
-async function until(what: string, holds: () => Promise<boolean>): Promise<void> {
-  for (const end = Date.now() + WAIT_MS; !(await holds()); await sleep(20)) assert.ok(Date.now() < end, what);
 }
 
 const says = async (node: Node, line: string, text: RegExp) => text.test(JSON.stringify(await node.call(line)));

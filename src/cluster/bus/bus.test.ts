@@ -9,6 +9,7 @@ import type { Clock, Timers } from '../../ports/clock.ts';
 import type { Connection, ConnectOptions, Listener, ListenOptions, Transport } from '../../ports/transport.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
+import { until } from '../../sim/world/until.ts';
 import { Bus, type BusOptions, LINK_DEAD_MS } from './bus.ts';
 import { FRAME_HEADER_BYTES, FrameReader, MAX_FRAME_BYTES, writeFrame } from './frames.ts';
 import { BUS_VERSION, encodeHello, type Hello, KIND_CLOSE, KIND_HELLO, KIND_PROOF } from './handshake.ts';
@@ -69,16 +70,9 @@ async function node(i: number, extra: Extra = {}): Promise<Node> {
   return n;
 }
 
-async function until(condition: () => boolean, what: string, ms = 5000): Promise<void> {
-  const end = Date.now() + ms;
-  while (!condition()) {
-    if (Date.now() > end) assert.fail(`never happened: ${what}`);
-    await sleep(2);
-  }
-}
+const soon = (what: string, holds: () => boolean, limitMs = 5000) => until(what, holds, limitMs);
 
-const linked = (a: Node, b: Node) =>
-  until(() => !!a.bus.link(b.id) && !!b.bus.link(a.id), `${a.id} and ${b.id} linked`);
+const linked = (a: Node, b: Node) => soon(`${a.id} and ${b.id} linked`, () => !!a.bus.link(b.id) && !!b.bus.link(a.id));
 const send = (link: Link | null, text: string, kind = 16) => {
   const bytes = Buffer.from(text, 'latin1');
   return link!.send(kind, bytes, 0, bytes.length);
@@ -276,7 +270,7 @@ test('a link comes up at both ends, and each knows the other', async () => {
   assert.deepEqual([ab.version, ba.version], [BUS_VERSION, BUS_VERSION]);
   assert.deepEqual([...a.bus.links()], [ab]);
   assert.ok(send(ab, 'to b') && send(ba, 'to a', 255) && send(ba, ''));
-  await until(() => a.events.length === 3 && b.events.length === 2, 'frames');
+  await soon('frames', () => a.events.length === 3 && b.events.length === 2);
   assert.deepEqual(a.events, ['up 2', '2: 255 to a', '2: 16 ']);
   assert.deepEqual(b.events, ['up 1', '1: 16 to b']);
   assert.equal(ab.pending(), 0);
@@ -312,7 +306,7 @@ test('frames come whole through every split, of every size, and those of a kind 
       assert.ok(link.send(16 + (i % 240), noise, i, i + plan[i]));
     if (i % 100 === 0) await sleep(1);
   }
-  await until(() => got.a === plan.length && got.b === plan.length, 'all frames', 15_000);
+  await soon('all frames', () => got.a === plan.length && got.b === plan.length, 15_000);
   await close(a, b);
 });
 
@@ -333,7 +327,7 @@ test('two that dial each other at once have one link, and lose nothing', async (
     a.bus.dialer.want(b.address);
     if (round % 5 === 4) await sleep(round % 4);
     b.bus.dialer.want(a.address);
-    await until(() => a.events.length >= 21 && b.events.length >= 21, `round ${round}`);
+    await soon(`round ${round}`, () => a.events.length >= 21 && b.events.length >= 21);
     // whatever else is under way must change nothing
     await sleep(round % 10 === 0 ? 120 : 5);
     for (const [n, other] of [
@@ -351,7 +345,7 @@ test('two that dial each other at once have one link, and lose nothing', async (
 test('a crowd that dials in all directions has one link a pair', async () => {
   const nodes = await Promise.all(Array.from({ length: 12 }, (_, i) => node(i + 1)));
   for (const n of nodes) for (const m of nodes) n.bus.dialer.want(m.address);
-  await until(() => nodes.every((n) => [...n.bus.links()].length === 11), 'all linked');
+  await soon('all linked', () => nodes.every((n) => [...n.bus.links()].length === 11));
   // a challenge that nobody answers would be over by now
   await sleep(CHALLENGE_MS + 200);
   for (const n of nodes) {
@@ -399,7 +393,7 @@ test('a link that ends is made again, from either end, and by whoever dials; a f
     old.destroy();
     assert.equal(x.bus.link(y.id), null);
     assert.equal(old.send(16, Buffer.alloc(1), 0, 1), false);
-    await until(() => a.bus.link(b.id) !== null && b.events.at(-1) === 'up 1', 'linked again');
+    await soon('linked again', () => a.bus.link(b.id) !== null && b.events.at(-1) === 'up 1');
   }
   assert.deepEqual(a.events, ['up 2', 'down 2', 'up 2', 'down 2', 'up 2']);
   a.bus.dialer.forget(b.address);
@@ -428,12 +422,12 @@ test('a link ends with a message that can not be decoded, or a frame that has no
     throw new TruncatedError();
   };
   send(a.bus.link(b.id), 'nonsense');
-  await until(() => b.events.at(-1) === 'down 1', 'down');
+  await soon('down', () => b.events.at(-1) === 'down 1');
   await linked(a, b);
   for (const bytes of ['0100000001', '0100000000', '00000000', 'ffffffff', '0200000007aa', '060000000701ffffff00']) {
     const ups = count(b, 'up 1');
     taken.at(-1)!.write(Buffer.from(bytes, 'hex'), 0, bytes.length / 2);
-    await until(() => count(b, 'up 1') === ups + 1, `another link after ${bytes}`);
+    await soon(`another link after ${bytes}`, () => count(b, 'up 1') === ups + 1);
     await linked(a, b);
   }
   const still = b.events.length;
@@ -452,7 +446,7 @@ test('an address where nobody is yet is dialled until somebody is', async () => 
   a.bus.dialer.want(address);
   a.bus.dialer.want('nonsense');
   a.bus.dialer.want('host:99999');
-  await until(() => a.refusals.length >= 4, 'refusals');
+  await soon('refusals', () => a.refusals.length >= 4);
   assert.equal(a.refusals.filter((r) => /not an address/.test(r)).length, 2);
   assert.ok(a.refusals.some((r) => /ECONNREFUSED/.test(r)));
   const c = await node(3);
@@ -476,11 +470,11 @@ for (const [i, j] of [
     middle.blackhole();
     b.bus.link(a.id)!.destroy();
     const started = Date.now();
-    await until(() => a.bus.link(b.id) !== old && b.bus.link(a.id) !== null, 'replaced');
+    await soon('replaced', () => a.bus.link(b.id) !== old && b.bus.link(a.id) !== null);
     assert.ok(Date.now() - started < CHALLENGE_MS + 1000);
     assert.deepEqual(a.events, [`up ${j}`, `down ${j}`, `up ${j}`]);
     send(b.bus.link(a.id), 'hello');
-    await until(() => a.events.at(-1) === `${j}: 16 hello`, 'a frame');
+    await soon('a frame', () => a.events.at(-1) === `${j}: 16 hello`);
     middle.destroy();
     await close(a, b);
   });
@@ -496,7 +490,7 @@ for (const [i, j] of [
     const again = await node(j, { hi: { session: 2 } });
     const started = Date.now();
     again.bus.dialer.want(middle.address);
-    await until(() => a.bus.link(b.id)?.hello.session === 2, 'replaced');
+    await soon('replaced', () => a.bus.link(b.id)?.hello.session === 2);
     assert.ok(Date.now() - started < CHALLENGE_MS + 1000);
     assert.deepEqual(a.events, [`up ${j}`, `down ${j}`, `up ${j}`]);
     middle.destroy();
@@ -512,14 +506,11 @@ for (const [i, j] of [
     const twins: string[] = [];
     copy.bus.onTwin = (address) => twins.push(address);
     copy.bus.dialer.want(a.address);
-    await until(() => twins.length > 1, 'refused');
+    await soon('refused', () => twins.length > 1);
     assert.deepEqual([...new Set(twins)], [b.address]);
     assert.deepEqual(a.events, [`up ${j}`]);
     copy.bus.dialer.want(b.address);
-    await until(
-      () => b.bus.setup.twin === copy.address && copy.bus.setup.twin === b.address,
-      'they know of each other',
-    );
+    await soon('they know of each other', () => b.bus.setup.twin === copy.address && copy.bus.setup.twin === b.address);
     // it is not taken in any more, though there is room
     copy.bus.retire();
     await close(b);
@@ -541,7 +532,7 @@ test('a link that has gone silent is given up, one that is only idle is not', as
   assert.ok(a.bus.link(b.id) !== null && a.bus.link(c.id) !== null);
   middle.blackhole();
   await middle.shut();
-  await until(() => a.bus.link(b.id) === null && b.bus.link(a.id) === null, 'given up');
+  await soon('given up', () => a.bus.link(b.id) === null && b.bus.link(a.id) === null);
   assert.deepEqual([count(a, 'down 2'), count(a, 'down 3')], [1, 0]);
   middle.destroy();
   await close(a, b, c);
@@ -560,7 +551,7 @@ test('a cut drops everything in silence until it heals', async () => {
   assert.ok(send(a.bus.link(b.id), 'lost'));
   assert.ok(send(b.bus.link(a.id), 'lost too'));
   send(a.bus.link(c.id), 'not lost');
-  await until(() => c.events.at(-1) === '1: 16 not lost', 'the other link works');
+  await soon('the other link works', () => c.events.at(-1) === '1: 16 not lost');
   b.bus.link(a.id)!.destroy();
   await sleep(300);
   assert.equal(b.bus.link(a.id), null);
@@ -568,7 +559,7 @@ test('a cut drops everything in silence until it heals', async () => {
   a.bus.heal(b.id);
   await linked(a, b);
   send(a.bus.link(b.id), 'again');
-  await until(() => b.events.at(-1) === '1: 16 again', 'frames pass again');
+  await soon('frames pass again', () => b.events.at(-1) === '1: 16 again');
   for (const n of [a, b]) assert.ok(!n.events.some((e) => e.includes('lost')), n.events.join());
   assert.equal(a.bus.stats.dropped, 1);
   await close(a, b, c);
@@ -584,7 +575,7 @@ test('a link that was cut does not go on after frames were lost', async () => {
   a.bus.heal(b.id);
   assert.deepEqual(a.events, ['up 2', 'down 2']);
   await linked(a, b);
-  await until(() => count(b, 'up 1') === 2, 'a new link');
+  await soon('a new link', () => count(b, 'up 1') === 2);
   assert.deepEqual(b.events, ['up 1', 'down 1', 'up 1']);
   await close(a, b);
 });
@@ -596,7 +587,7 @@ test('a connection that waits for the place of a dead link is cut off too', asyn
   await linked(a, b);
   middle.blackhole();
   b.bus.link(a.id)!.destroy();
-  await until(() => (a.bus.link(b.id) as Wire).challenger !== null, 'another has come');
+  await soon('another has come', () => (a.bus.link(b.id) as Wire).challenger !== null);
   a.bus.cut(b.id);
   a.bus.link(b.id)!.destroy();
   await sleep(CHALLENGE_MS + 100);
@@ -660,11 +651,11 @@ test('a peer that takes nothing has a bounded queue, and gets all of it in the e
   assert.equal(link.send(20, payload, 0, 200_000), false);
   assert.ok(a.bus.stats.full > 1);
   held[0].resume();
-  await until(() => got.length === sent, 'all of it', 15_000);
+  await soon('all of it', () => got.length === sent, 15_000);
   assert.ok(got.every((n, i) => n === i));
-  await until(() => link.pending() === 0, 'an empty queue');
+  await soon('an empty queue', () => link.pending() === 0);
   assert.ok(more(500));
-  await until(() => got.length === sent, 'one more');
+  await soon('one more', () => got.length === sent);
   await close(a, b);
 });
 
@@ -685,9 +676,9 @@ test('a message of any size arrives; meanwhile others pass it, but not those of 
   const was = message.readUInt32LE(1);
   message.writeUInt32LE(0, 1);
   assert.ok(send(link, 'ahead', 17));
-  await until(() => b.bus.link(a.id)!.isReceiving(18), 'the first part');
+  await soon('the first part', () => b.bus.link(a.id)!.isReceiving(18));
   assert.ok(send(link, 'in between', 17) && send(link, 'also behind', 18));
-  await until(() => got.length === 5, 'all of it', 20_000);
+  await soon('all of it', () => got.length === 5, 20_000);
   message.writeUInt32LE(was, 1);
   assert.deepEqual(got, ['17 ahead', '17 in between', '18 large', '18 behind it', '18 also behind']);
   assert.ok(message.subarray(1).equals(large!));
@@ -733,7 +724,7 @@ test('small frames for a peer that lags are gathered, not piled up one by one', 
   }
   assert.ok(writes <= 6, `${writes} writes`);
   held[0].resume();
-  await until(() => got.length === 30_001, 'all of it');
+  await soon('all of it', () => got.length === 30_001);
   assert.ok(got.slice(1).every((t, i) => t === `${i}`));
   await close(a, b);
 });
@@ -743,7 +734,7 @@ test('small frames for a peer that lags are gathered, not piled up one by one', 
 test('another secret is refused, and logged once', async () => {
   const [a, b] = [await node(1, fast(10)), await node(2, { ...fast(10), secret: 'other' })];
   a.bus.dialer.want(b.address);
-  await until(() => a.refusals.length >= 3 && b.refusals.length >= 3, 'refusals');
+  await soon('refusals', () => a.refusals.length >= 3 && b.refusals.length >= 3);
   assert.ok(a.refusals.every((r) => /cluster-secret/.test(r)));
   assert.ok(b.refusals.every((r) => /cluster-secret/.test(r)));
   for (const n of [a, b]) assert.equal(n.log.lines.filter((l) => l.level === 'warn').length, 1);
@@ -755,7 +746,7 @@ test('another secret is refused, and logged once', async () => {
 test('another cluster is refused, with the reason', async () => {
   const [a, b] = [await node(1, { hi: { clusterId: 'x' } }), await node(2, { hi: { clusterId: 'y' } })];
   a.bus.dialer.want(b.address);
-  await until(() => a.refusals.length > 0 && b.refusals.length > 0, 'refusals');
+  await soon('refusals', () => a.refusals.length > 0 && b.refusals.length > 0);
   assert.match(a.refusals[0], /another cluster/);
   assert.match(b.refusals[0], /another cluster/);
   a.hello = { ...a.hello, clusterId: 'y' };
@@ -766,7 +757,7 @@ test('another cluster is refused, with the reason', async () => {
 test('a copy of a node is refused', async () => {
   const [a, b] = [await node(1), await node(1)];
   a.bus.dialer.want(b.address);
-  await until(() => a.refusals.length > 0 && b.refusals.length > 0, 'refusals');
+  await soon('refusals', () => a.refusals.length > 0 && b.refusals.length > 0);
   assert.match(a.refusals[0], /same node id/);
   await close(a, b);
 });
@@ -790,7 +781,7 @@ test('versions: an old and a new node speak the older; two with none in common d
       [2, 2],
     ],
   );
-  await until(() => late.refusals.length > 0 && old.refusals.length > 0, 'refusals');
+  await soon('refusals', () => late.refusals.length > 0 && old.refusals.length > 0);
   assert.match(late.refusals[0], /it speaks version 1, this node version 2/);
   assert.equal(late.bus.link(old.id), null);
   await close(old, both, both2, late);
@@ -802,7 +793,7 @@ test('a node of 0.3.0 is refused whoever dials, and the log says how to upgrade'
     const now = await node(2);
     if (oldDials) old.bus.dialer.want(now.address);
     else now.bus.dialer.want(old.address);
-    await until(() => now.refusals.length > 0 && old.refusals.length > 0, 'the refusals');
+    await soon('the refusals', () => now.refusals.length > 0 && old.refusals.length > 0);
     const why = /it speaks versions 1 to 5, this node version 6\. Upgrade all nodes from one/;
     assert.match(now.refusals[0], why);
     assert.match(JSON.stringify(now.log.lines.filter((l) => l.level === 'warn')), why);
@@ -827,10 +818,10 @@ test('a handshake that was listened to is worth nothing when it is said again', 
   await linked(a, b);
   const said = Buffer.concat(middle.recorded);
   await b.bus.close();
-  await until(() => a.bus.link(b.id) === null, 'down');
+  await soon('down', () => a.bus.link(b.id) === null);
   const raw = await Raw.dial(a.address);
   raw.write(said);
-  await until(() => raw.closed, 'closed');
+  await soon('closed', () => raw.closed);
   assert.equal(count(a, 'up 2'), 1);
   assert.match(a.refusals.at(-1)!, /cluster-secret/);
   middle.destroy();
@@ -875,7 +866,7 @@ test('a node that is told its own words back is not convinced', async () => {
   });
   a.bus.dialer.want(listener.address);
   a.bus.dialer.want(honest.address);
-  await until(() => proofs >= 2 && a.refusals.length >= 2, 'refusals');
+  await soon('refusals', () => proofs >= 2 && a.refusals.length >= 2);
   assert.ok(a.refusals.every((r) => /cluster-secret/.test(r)));
   assert.deepEqual(a.events, []);
   await close(a);
@@ -915,7 +906,7 @@ test('strangers with random bytes, huge lengths and bits of handshakes get nowhe
         break;
     }
   }
-  await until(() => raws.filter((r) => !r.closed).length <= 5, 'closed');
+  await soon('closed', () => raws.filter((r) => !r.closed).length <= 5);
   // some random bytes promise a frame of a size that is allowed, and are waited for
   for (const r of raws) r.connection.destroy();
   assert.ok(process.memoryUsage().external - before < 8 * 1024 * 1024);
@@ -932,12 +923,12 @@ test('strangers who say nothing are few and soon gone', async () => {
   const a = await node(1, fast(factor));
   const raws: Raw[] = [];
   for (let i = 0; i < MAX_UNPROVEN_CONNECTIONS + 50; i++) raws.push(await Raw.dial(a.address));
-  await until(() => raws.filter((r) => r.closed).length >= 50, 'the oldest are closed');
+  await soon('the oldest are closed', () => raws.filter((r) => r.closed).length >= 50);
   assert.ok(raws.slice(0, 50).every((r) => r.closed) && raws.slice(-50).every((r) => !r.closed));
   const b = await node(2);
   b.bus.dialer.want(a.address);
   await linked(a, b);
-  await until(() => raws.every((r) => r.closed), 'all gone', HANDSHAKE_MS / factor + 1000);
+  await soon('all gone', () => raws.every((r) => r.closed), HANDSHAKE_MS / factor + 1000);
   await close(a, b);
 });
 
@@ -947,10 +938,7 @@ test('a dialler is not kept waiting for ever either', async () => {
   const a = await node(1, fast(20));
   a.bus.dialer.want(silent.address);
   a.bus.dialer.want(rude.address);
-  await until(
-    () => a.refusals.some((r) => /took too long/.test(r)) && a.refusals.some((r) => /closed/.test(r)),
-    'both',
-  );
+  await soon('both', () => a.refusals.some((r) => /took too long/.test(r)) && a.refusals.some((r) => /closed/.test(r)));
   await close(a);
   await silent.close();
   await rude.close();

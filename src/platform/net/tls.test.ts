@@ -13,6 +13,7 @@ import { GrammeError } from '../../base/errors.ts';
 import { Bus } from '../../cluster/bus/bus.ts';
 import type { Connection, TlsOptions } from '../../ports/transport.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
+import { until } from '../../sim/world/until.ts';
 import { systemClock, systemRandom, systemTimers } from '../os/system.ts';
 import { TcpTransport } from './tcp.ts';
 
@@ -241,39 +242,37 @@ test('the bus over TLS carries frames, and refuses nodes without a certificate',
     address = await bus.listen('127.0.0.1', 0);
     return { id, bus, refusals, got, address };
   };
-  const until = async (condition: () => boolean) => {
-    for (let i = 0; !condition(); i++) {
-      assert.ok(i < 1000, 'never happened');
-      await sleep(5);
-    }
-  };
   try {
     const a = await make(1, of('server', { authClients: 'no' }));
     const b = await make(2, of('client', { authClients: 'no' }));
     a.bus.dialer.want(b.address);
     b.bus.dialer.want(a.address);
-    await until(() => a.bus.link(b.id) !== null && b.bus.link(a.id) !== null);
+    await until('a link', () => a.bus.link(b.id) !== null && b.bus.link(a.id) !== null, 5000);
     const payload = Buffer.alloc(300_000, 7);
     const sizes = Array.from({ length: 600 }, (_, i) => (i % 100 === 0 ? 300_000 : 1 + i));
     for (const n of sizes) {
       assert.ok(a.bus.link(b.id)!.send(33, payload, 0, n));
       if (n % 7 === 0) await sleep(0);
     }
-    await until(() => b.got.length === sizes.length);
+    await until('all frames', () => b.got.length === sizes.length, 5000);
     assert.deepEqual(
       b.got,
       sizes.map((n) => `33 ${n} 7 7`),
     );
-    await until(() => a.bus.link(b.id)!.pending() === 0);
+    await until('an empty queue', () => a.bus.link(b.id)!.pending() === 0, 5000);
     const stranger = await make(3, of('stranger'));
     const plain = await make(4, null);
     stranger.bus.dialer.want(a.address);
     plain.bus.dialer.want(a.address);
     a.bus.dialer.want(plain.address);
-    await until(() => stranger.refusals.length > 1 && plain.refusals.length > 1 && a.refusals.length > 1);
+    await until(
+      'the refusals',
+      () => stranger.refusals.length > 1 && plain.refusals.length > 1 && a.refusals.length > 1,
+      5000,
+    );
     assert.equal([...a.bus.links()].length, 1);
     a.bus.dialer.want(stranger.address);
-    await until(() => a.bus.dialer.troubleWith(stranger.address) !== null);
+    await until('the trouble is known', () => a.bus.dialer.troubleWith(stranger.address) !== null, 5000);
     assert.match(a.bus.dialer.troubleWith(stranger.address)!, /^its certificate is not accepted here: /);
   } finally {
     await Promise.all(opened.map((bus) => bus.close()));
