@@ -230,7 +230,8 @@ test('an expelled node: missing writes come back as siblings, and deleted values
     const [hash, set, zset, list, stream, mixed] = await Promise.all(kinds.map((name) => keyAt(alone, name)));
     const absent = await Promise.all(kinds.map((name) => keyAt(alone, `absent ${name}`)));
     const [absentHash, absentSet, , absentList, absentStream] = absent;
-    for (const key of [...deleted, 'both', 'same']) await other.call('SET', key, 'before');
+    const deletedLate = await keyAt(alone, 'deleted late');
+    for (const key of [...deleted, deletedLate, 'both', 'same']) await other.call('SET', key, 'before');
     await other.call('HSET', hash, 'same', '1', 'theirs', '1', 'ours', '1', 'gone', '1', 'raced', '1');
     await other.call('SADD', set, 'a', 'gone');
     await other.call('ZADD', zset, '1', 'a');
@@ -283,6 +284,9 @@ test('an expelled node: missing writes come back as siblings, and deleted values
     assert.ok(others.some((m) => /it is expelled, and what it alone holds is set aside/.test(m.server.output)));
     cluster.members = others;
     await cluster.settled();
+    // the other tombstones may have been reaped by now; this one stays
+    for (const m of others) await m.call('CONFIG', 'SET', 'tombstone-grace', '3600');
+    await other.call('DEL', deletedLate);
 
     // it comes back, serves no clients, and sends nothing to the others
     await alone.restart();
@@ -312,7 +316,8 @@ test('an expelled node: missing writes come back as siblings, and deleted values
     assert.equal(find(told, 'same'), undefined, 'the cluster has it');
     assert.deepEqual(outcomes(told, 'both'), ['lacks']);
     assert.deepEqual(outcomes(told, 'only'), ['no trace']);
-    assert.ok(deleted.some((key) => outcomes(told, key)[0] === 'deleted'));
+    assert.deepEqual(outcomes(told, deletedLate), ['deleted']);
+    for (const key of deleted) assert.match(outcomes(told, key).join(), /^(deleted|no trace|)$/);
     assert.deepEqual(itemOutcomes(told, hash), { gone: 'deleted', new: 'lacks', ours: 'by hand', raced: 'by hand' });
     assert.deepEqual(itemOutcomes(told, set), { gone: 'deleted', new: 'lacks' });
     assert.deepEqual(itemOutcomes(told, zset), { new: 'lacks', raced: 'by hand' });
@@ -349,7 +354,7 @@ test('an expelled node: missing writes come back as siblings, and deleted values
     const all = await recover(alone.directory, ...to, '--yes', '--include-deleted');
     assert.equal(all.code, 0, all.said);
     assert.equal(await other.call('GET', 'only'), 'by the one');
-    assert.equal(await other.call('GET', deleted.find((key) => find(told, key) !== undefined)!), 'before');
+    assert.equal(await other.call('GET', deletedLate), 'before');
     assert.deepEqual(await other.call('HGETALL', absentHash), ['a', '1', 'b', '2']);
     assert.equal(await other.call('PEXPIRETIME', absentHash), until);
     assert.deepEqual(await other.call('LRANGE', absentList, '0', '-1'), ['a', 'b', 'a']);

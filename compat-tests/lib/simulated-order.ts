@@ -3,7 +3,7 @@
  * while other nodes are paused, die and come back. They must get the same replies as from a single node without faults.
  * The simulation finds errors sooner than real processes do, and repeats them from their seeds.
  */
-import { type Machine, SimCluster } from '../../src/sim/cluster.ts';
+import { SimCluster } from '../../src/sim/cluster.ts';
 import { SeededRandom } from '../../src/sim/world/random.ts';
 import { Prng } from './prng.ts';
 import { drawCommand } from './random-commands.ts';
@@ -24,7 +24,7 @@ const SCRIPT = `local replies = {}
 for i, command in ipairs(ARGV) do replies[i] = redis.pcall(unpack(cjson.decode(command))) end
 return replies`;
 const MOST_IN_ONE = 5;
-/** The longest pause of the other nodes, in ms. */
+/** The longest pause of the client's own node, in ms. */
 const STUTTER_MS = 600;
 
 export interface Trouble {
@@ -36,7 +36,7 @@ export interface Trouble {
   nodes?: number;
   /** Share of commands that are sent together in transactions and scripts. */
   together?: number;
-  /** During a fault, other nodes are also paused for a moment, including the client's own. */
+  /** The client's own node is also paused for moments. Not a second other one: that counts as a network partition. */
   stutter?: boolean;
 }
 
@@ -65,21 +65,17 @@ export async function findDisorder(
   const events: string[] = [];
   let isOver = false;
   const event = (what: string) => events.push(`${what} at ${time.monotonic().toFixed(1)}`);
-  let away: Machine | null = null;
   const stutters = async () => {
     while (!isOver) {
       await time.sleep(100 + chance.int(400));
-      const machine = machines[chance.int(nodes)];
-      if (machine === away || machine.state !== 'up') continue;
-      cluster.pause(machine, false);
+      cluster.pause(machines[0], false);
       await time.sleep(50 + chance.int(STUTTER_MS - 50));
-      cluster.resume(machine);
+      cluster.resume(machines[0]);
     }
   };
   const trouble = async () => {
     while (!isOver) {
       const machine = machines[1 + chance.int(nodes - 1)];
-      away = machine;
       await time.sleep(200 + chance.int(300));
       if (pause) {
         event(`${machine.name} stands still`);
