@@ -129,15 +129,20 @@ longTest('a reply that goes out despite news', () =>
 );
 
 /** A crowd at commands over several keys of several coordinators. */
-const FAMILIES: Partial<WorkloadOptions> = { clients: 10, thinkMs: 5, classes: { m: 80, c: 5, r: 5 }, direct: 0 };
+const FAMILIES: Partial<WorkloadOptions> = { clients: 20, thinkMs: 1, classes: { m: 50, t: 50 }, direct: 1 };
 
 longTest('a lender that goes on serving what it has lent', () =>
-  findsAmong('servesLent', ['isolation when calm'], [2, 1, 3, 4, 5, 6, 7, 8], {
-    nodes: 3,
-    seconds: 2,
-    faults: [],
-    workload: FAMILIES,
-  }),
+  findsAmong(
+    'servesLent',
+    ['isolation when calm'],
+    Array.from({ length: 30 }, (_, i) => i + 2),
+    {
+      nodes: 3,
+      seconds: 1,
+      faults: [],
+      workload: FAMILIES,
+    },
+  ),
 );
 
 /** Clients that tell of what they write. */
