@@ -1,8 +1,10 @@
 /** Hash fields with deadlines, and their commands. The expected replies are those of Redis 7.4 and 8.0. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Redis } from 'ioredis';
 import { startCluster } from '../src/index.ts';
+import { until } from '../src/sim/world/until.ts';
 import { type ExpectedSequences, testExpected } from './lib/expected.ts';
 import { words } from './lib/words.ts';
 
@@ -277,15 +279,11 @@ test('a value and a deadline that were written on two sides of a cut are merged,
     assert.equal(await redis.exists('gone'), 0);
   }
   // each field is removed exactly once
-  await new Promise((resolve) => setTimeout(resolve, 2000));
+  const countAt = async (redis: Redis) => Number(/expired_subkeys:(\d+)/.exec(await redis.info('stats'))![1]);
+  const removed = async () => (await Promise.all(nodes.map(countAt))).reduce((sum, n) => sum + n);
+  await until('the fields are removed', async () => (await removed()) >= 3);
   await cluster.settled();
-  const removed = await Promise.all(
-    nodes.map(async (redis) => Number(/expired_subkeys:(\d+)/.exec(await redis.info('stats'))![1])),
-  );
   // each by the coordinator of its key
-  assert.equal(
-    removed.reduce((sum, n) => sum + n),
-    3,
-  );
+  assert.equal(await removed(), 3);
   assert.equal(await left.dbsize(), 1);
 });

@@ -2,7 +2,9 @@
  * A dot names one write: (actor, hlc). The latest of two writes is the one with the higher (hlc, actor name),
  * the same on every node.
  */
-import { compareActors } from './actors.ts';
+import { actorName, compareActors } from './actors.ts';
+
+const STAMP_BYTES = 7;
 
 export interface Dot {
   actor: number;
@@ -11,4 +13,19 @@ export interface Dot {
 
 export function laterDot(actorA: number, hlcA: number, actorB: number, hlcB: number): boolean {
   return hlcA > hlcB || (hlcA === hlcB && compareActors(actorA, actorB) > 0);
+}
+
+/** Bytes that name a dot and sort like it. */
+export function sortableDot(actor: number, hlc: number): string {
+  let bytes = '';
+  for (let i = 0, rest = hlc; i < STAMP_BYTES; i++, rest = Math.floor(rest / 256))
+    bytes = String.fromCharCode(rest % 256) + bytes;
+  return bytes + actorName(actor);
+}
+
+/** The stamp in such bytes, which begin at `at`. */
+export function stampOfSortable(bytes: string, at: number): number {
+  let stamp = 0;
+  for (let i = at; i < at + STAMP_BYTES; i++) stamp = stamp * 256 + bytes.charCodeAt(i);
+  return stamp;
 }

@@ -2,7 +2,6 @@
  * What the parts of the cluster do when a link, a peer or the ring changes, and at each sweep. The order matters, and
  * runs across folders, so all stand here.
  */
-import { APART_MS } from '../base/limits.ts';
 import type { Peer } from './bus/peers.ts';
 import type { Cluster, ClusterDeps } from './cluster.ts';
 
@@ -13,11 +12,6 @@ export class Reactions {
   private readonly cluster: Cluster;
   private readonly deps: ClusterDeps;
   private nextHints = 0;
-  /** Until then, in monotonic ms, writes of a member that was away may still arrive. */
-  private apartUntil = 0;
-  /** Is a member not healthy, as of this epoch of the routes? */
-  private missesMember = false;
-  private healthEpoch = -1;
   private diskRefuses = false;
 
   constructor(cluster: Cluster, deps: ClusterDeps) {
@@ -37,6 +31,7 @@ export class Reactions {
       deadLinks,
     } = cluster;
     events.linkUp.add(
+      (peer) => cluster.releases.onLink(peer.id, peer.link!.version),
       (peer) => laggingPeers.onLinkUp(peer),
       (peer) => singleCoordinator.onLinkUp(peer),
       (peer) => this.welcomeBack(peer),
@@ -52,7 +47,7 @@ export class Reactions {
       (peer) => leases.onLinkDown(peer),
     );
     events.sweep.add(
-      (now) => this.noteApart(now),
+      (now) => cluster.contact.update(now),
       (now) => replicator.sweep(now),
       (now) => fetcher.sweep(now),
       (now) => rpc.sweep(now),
@@ -104,6 +99,7 @@ export class Reactions {
     const { ring, peers, repair, status, events } = this.cluster;
     const { keys } = this.deps.store;
     keys.isSoleMember = status.isSole;
+    this.cluster.releases.update();
     // between commands there are only records that no command has made
     keys.outbox!.clear();
     if (what === 'layout') {
@@ -123,7 +119,7 @@ export class Reactions {
     if (wasHealthy && !peer.isHealthy && !startupGate.isClosed) deadLinks.onPeerLost(peer);
     if (peer.isGone) events.peerLost.emit(peer);
     if (wasHealthy === peer.isHealthy) return;
-    this.noteApart(this.deps.clock.monotonic());
+    this.cluster.contact.update(this.deps.clock.monotonic());
     if (!peer.isHealthy) replicator.hedgeAll(peer);
     repair.onPeerChange(peer);
     if (peer.isHealthy) {
@@ -163,15 +159,6 @@ export class Reactions {
 
   private remind(peer: Peer): void {
     if (peer.link !== null && this.cluster.membership.isMember) this.cluster.events.reminderDue.emit(peer);
-  }
-
-  private noteApart(now: number): void {
-    const { laggingPeers, ring, peers, routes, otherSites } = this.cluster;
-    const { store } = this.deps;
-    if (this.healthEpoch !== routes.epoch) this.missesMember = !ring.members.every((id) => peers.isHealthy(id));
-    this.healthEpoch = routes.epoch;
-    if (otherSites.areApart || !laggingPeers.isEmpty || this.missesMember) this.apartUntil = now + APART_MS;
-    store.keys.mayMissWrites = now < this.apartUntil && !store.keys.isSoleMember;
   }
 
   /** Has the disk begun or ceased to refuse writes? Is this node the only one? May it begin to serve? */

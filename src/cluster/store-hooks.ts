@@ -11,6 +11,9 @@ export function hookIntoStore(store: Store, cluster: Cluster): void {
     trees.rebuild();
     repair.loseTenure();
   };
+  cluster.contact.onLost = () => {
+    if (store.keys.writesChanges) store.keys.runsSince = store.keys.clock.current();
+  };
   store.keys.outbox = new Outbox();
   store.keys.remoteEvents.onNews = (slot) => uncommitted.markDoubtful(slot);
   store.keys.listener.onBackgroundWrite = () => fanOut.flush();
@@ -22,7 +25,11 @@ export function removalRulesOf(store: Store, cluster: Cluster): RemovalRules {
   return {
     mayRemove: (slot) => store.isStamping && locks.isFree(slot) && status.mayRemove(store.keys.partitionOf(slot)),
     settleMs: () => (status.isAlone && !cluster.otherSites.mayExist ? 0 : options.expireSettle()),
-    heardUpTo: (slot) => cluster.otherSites.expiresUpTo(store.keys.partitionOf(slot)),
+    sitesHeardUpTo: (slot) => cluster.otherSites.expiresUpTo(store.keys.partitionOf(slot)),
+    membersHeardUpTo: (slot) => cluster.contact.expiresUpTo(store.keys.partitionOf(slot)),
+    leads: (slot) => cluster.contact.leads(store.keys.partitionOf(slot)),
+    exchangedUpTo: () => cluster.contact.exchangedUpTo,
+    horizon: () => cluster.contact.horizon,
     whenReplicated: () => {
       cluster.flushWrites();
       peers.flush();

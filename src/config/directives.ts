@@ -256,6 +256,13 @@ const SECTIONS: Record<string, Row[]> = {
       'Seconds after its TTL has run out that a key is removed; it is hidden at once. A node without others removes it at once.',
     ],
     [
+      'expire-wait',
+      '3600',
+      'run',
+      size,
+      'Seconds for which an expired key stays hidden while a member is away that may have prolonged it. Then the side with most of its replicas removes it.',
+    ],
+    [
       'max-siblings',
       '100',
       'run',

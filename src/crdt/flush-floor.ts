@@ -6,21 +6,23 @@
  */
 
 import type { EntryRef, KeyEvent } from './core/event.ts';
-import { INCREMENT, RECORD } from './core/kinds.ts';
+import { firstStampOf } from './core/item-counter.ts';
+import { INCREMENT, isItem, RECORD } from './core/kinds.ts';
 import { runStart } from './state/counter.ts';
 import type { KeyState } from './state/state.ts';
 
-export function isVoid(field: string, hlc: number, floor: number): boolean {
+export function isVoid({ field, aux = '' }: { field: string; aux?: string }, hlc: number, floor: number): boolean {
   if (hlc <= floor) return true;
   const kind = field.charAt(0);
   // the sum of a run that began before the flush has older increments in it
+  if (isItem(field)) return firstStampOf(field, hlc, aux) <= floor;
   return (kind === INCREMENT || kind === RECORD) && runStart(field) <= floor;
 }
 
 /** Removes void entries from a state. */
 export function dropBelowFloor(s: KeyState, floor: number): void {
   if (floor > 0 && (s.context.forgetUpTo(floor) || s.rememberedRemovals !== null))
-    s.dropEntries((e) => isVoid(e.field, e.hlc, floor));
+    s.dropEntries((e) => isVoid(e, e.hlc, floor));
 }
 
 function removesOf({ removes, removals }: KeyEvent, floor: number): EntryRef[] {
@@ -37,7 +39,7 @@ export function eventAboveFloor(event: KeyEvent, floor: number): KeyEvent {
     covers = covers.clone();
     covers.forgetUpTo(floor);
   }
-  const adds = event.adds.filter((a) => !isVoid(a.field, event.to, floor));
+  const adds = event.adds.filter((a) => !isVoid(a, event.to, floor));
   return {
     ...event,
     isCut: adds.length < event.adds.length,

@@ -1,13 +1,14 @@
 /** What a state shows to Redis's commands: its type, its value if that is one string, and its deadline. */
 
-import { firstDue, lastDue } from './collections/field-expiry.ts';
+import { firstDue, lastDue, orNone } from './collections/field-expiry.ts';
 import { headDeadline, shownType } from './collections/head.ts';
 import type { Entry } from './core/entry.ts';
-import { DEADLINE, HASH, NONE, RAISED, REGISTER, STRING } from './core/kinds.ts';
-import { counterValue } from './state/counter.ts';
-import { keyDeadline } from './state/key-deadline.ts';
+import { HASH, NONE, RAISED, REGISTER, STRING } from './core/kinds.ts';
+import { counterValue, hasSteps } from './state/counter.ts';
+import { stringDeadline } from './state/key-deadline.ts';
 import type { KeyState } from './state/state.ts';
 import { hasChunks, overlayChunks, shownChunks } from './strings/chunks.ts';
+import { editedValue, isEdited } from './strings/edit-log.ts';
 import { unionOf } from './strings/hyperloglog.ts';
 import { isSiblingLive, liveSiblings, shownSibling, siblingDeadline } from './strings/register.ts';
 
@@ -16,6 +17,8 @@ export interface View {
   /** A string's value; null for other types, and for chunked strings, whose bytes are in `bytes`. */
   value: string | null;
   bytes: Buffer | null;
+  /** The length of the value in `bytes`. */
+  length: number;
   /** Wall-clock ms at which the key is hidden, by its own deadline or those of its fields; 0 for never. */
   deadline: number;
 }
@@ -25,14 +28,26 @@ export function viewOf(state: KeyState, now: number): View {
   if (type !== STRING) {
     const deadline =
       type === NONE ? 0 : earlierDeadline(headDeadline(state, type), type === HASH ? lastDue(state, now) : 0);
-    return { type, value: null, bytes: null, deadline };
+    return { type, value: null, bytes: null, length: 0, deadline };
   }
   const register = shownSibling(state, now);
-  const deadline = keyDeadline(state, register)?.num ?? register?.num ?? 0;
+  const deadline = stringDeadline(state, register);
   const data = shownData(state, register, now);
+  if (isEdited(state)) {
+    const { bytes, length } = editedValue(state, data ?? '');
+    const sum = hasSteps(state) ? counterValue(state, bytes.latin1Slice(0, length)) : null;
+    if (sum !== null) return { type, value: sum, bytes: null, length: 0, deadline };
+    return { type, value: null, bytes, length, deadline };
+  }
   const base = counterValue(state, data) ?? data ?? '';
-  if (!hasChunks(state)) return { type, value: base, bytes: null, deadline };
-  return { type, value: null, bytes: overlayChunks(base, shownChunks(state)), deadline };
+  if (!hasChunks(state)) return { type, value: base, bytes: null, length: 0, deadline };
+  const bytes = overlayChunks(base, shownChunks(state));
+  return { type, value: null, bytes, length: bytes.length, deadline };
+}
+
+/** The value that a string's chunks and edits apply to. */
+export function baseOf(state: KeyState, now: number): string {
+  return shownData(state, shownSibling(state, now), now) ?? '';
 }
 
 /** The earlier of two deadlines; 0 means none. */
@@ -71,12 +86,15 @@ function raisedIn(state: KeyState): ReadonlyMap<number, number> {
 /** The earliest ms at which any part of the state falls due, 0 for never. It goes into the index of deadlines. */
 export function earliestDeadline(state: KeyState): number {
   const type = shownType(state);
-  let earliest = type === NONE || type === STRING ? 0 : headDeadline(state, type);
-  for (const e of state.nonItemEntries()) {
-    const kind = e.field.charAt(0);
-    if (kind === REGISTER || kind === DEADLINE)
-      earliest = earlierDeadline(earliest, kind === REGISTER ? siblingDeadline(state, e) : e.num);
+  if (type === NONE) return 0;
+  let earliest = type === STRING ? 0 : headDeadline(state, type);
+  const registers = type === STRING ? state.siblings(REGISTER) : [];
+  if (type === STRING && registers.length === 0) earliest = stringDeadline(state, null);
+  for (const e of registers) {
+    const own = registers.length === 1 ? stringDeadline(state, e) : siblingDeadline(state, e);
+    earliest = earlierDeadline(earliest, own);
   }
+  if (registers.length > 1) earliest = earlierDeadline(earliest, stringDeadline(state, shownSibling(state, 0)));
   const deadlines = type === HASH ? state.deadlines : null;
-  return deadlines === null ? earliest : earlierDeadline(earliest, firstDue(deadlines));
+  return deadlines === null ? earliest : earlierDeadline(earliest, orNone(firstDue(deadlines)));
 }

@@ -9,7 +9,7 @@ import { INFINITY } from '../base/double.ts';
 import { parseInt64 } from '../base/integer.ts';
 import { MOST_TIMED_MS } from '../base/limits.ts';
 import { atOnce, inSlices, type Work } from '../base/time-slices.ts';
-import { deadlineField, firstDue, itemsShown } from '../crdt/collections/field-expiry.ts';
+import { deadlineField, deadlineOfField, firstDue, itemsShown, NEVER_DUE } from '../crdt/collections/field-expiry.ts';
 import { hashField, inOrderOfArrival } from '../crdt/collections/hash.ts';
 import { COLLECTIONS } from '../crdt/collections/index.ts';
 import { ListWriter } from '../crdt/collections/list.ts';
@@ -102,7 +102,7 @@ export type RestoredValue = { value: string } | CollectionValue;
 /** The payload of `DUMP`, in parts. */
 export function dumpValue(o: StoredKey, mostIntegers: number, now: number): Work<Buffer[]> {
   const deadlines = o.fieldDeadlines;
-  if (deadlines !== null) {
+  if (deadlines !== null && firstDue(deadlines) !== NEVER_DUE) {
     const shown = itemsShown(o.state!, HASH, now) ?? o.state!.itemsOf(HASH)!;
     return framePayloadInSlices((w) => writeTimedHash(w, shown, deadlines, hasOutgrown(o)), TIMED_RDB_VERSION);
   }
@@ -224,8 +224,8 @@ function* writeTimedHash(w: ByteWriter, items: Items, deadlines: Items, large: b
   w.u32(Math.floor(first / 2 ** 32));
   writeLength(w, items.size);
   const write = ({ field, data }: Item) => {
-    const deadline = deadlines.get(deadlineField(field));
-    writeLength(w, deadline === null ? 0 : deadline.num - first + 1);
+    const deadline = deadlineOfField(deadlines, field);
+    writeLength(w, deadline === 0 ? 0 : deadline - first + 1);
     writeString(w, nameIn(field));
     writeString(w, data);
   };

@@ -109,7 +109,7 @@ export class FirstMeeting {
         for (const { key, slot } of places) {
           const o = keys.shard(db, slot).peek(key);
           if (o === undefined || !keys.isLive(o)) continue;
-          for (const e of o.toState().entries()) if (isVoid(e.field, e.hlc, floor)) return true;
+          for (const e of o.toState().entries()) if (isVoid(e, e.hlc, floor)) return true;
         }
       }
     }

@@ -72,6 +72,8 @@ export class RemoteSite {
   isReachable = false;
   /** The latest time up to which it was seen to have everything of this node, in monotonic ms. */
   deliveredAt: number;
+  /** The most that `heardUpTo` has been. */
+  lastHeardUpTo = 0;
   /** For each partition: records aside that are under way, the site has everything up to this time, in monotonic ms. */
   private readonly upTo: Float64Array;
   /** The same, counting only marks since the partition's last comparison began. */

@@ -73,7 +73,9 @@ export class Sites implements OtherSites {
     this.tombstones = links && new SiteTombstones(deps, list, this.sites, links.bus.rpc);
     list.follow(store.identity);
     list.onChange = () => this.onListChange();
+    cluster.otherSites = this;
     this.onListChange();
+    links?.linked.add(({ nodeId, link }) => cluster.releases.onLink(nodeId, link.version));
     if (links === null && this.sites.size > 0)
       log.warn(
         {},
@@ -86,7 +88,6 @@ export class Sites implements OtherSites {
       return list.save();
     });
     cluster.events.sweep.add((now) => this.sweep(now));
-    cluster.otherSites = this;
   }
 
   async start(): Promise<void> {
@@ -107,8 +108,8 @@ export class Sites implements OtherSites {
 
   // ------------------------------------------------------------------ what the cluster asks
 
-  get nodes(): number {
-    return this.sites.size === 0 ? 0 : this.list.others.reduce((sum, { members }) => sum + members.length, 0);
+  get members(): string[] {
+    return this.list.others.flatMap(({ members }) => members);
   }
 
   voters(): Voter[] {
@@ -124,8 +125,11 @@ export class Sites implements OtherSites {
     return this.list.hash;
   }
 
-  get areApart(): boolean {
-    return this.sites.size > 0 && this.heardUpTo < this.deps.clock.now() - LATE_MS;
+  get apart(): string[] {
+    const { clock } = this.deps;
+    const isLate = (site: RemoteSite) =>
+      site.lastHeardUpTo < clock.now() - LATE_MS || site.deliveredAt < clock.monotonic() - LATE_MS;
+    return [...this.sites.values()].filter(isLate).map(({ id }) => id);
   }
 
   get hasWork(): boolean {
@@ -230,6 +234,7 @@ export class Sites implements OtherSites {
       this.heardUpTo = 0;
     }
     this.rank = list.ids.indexOf(store.identity.clusterId);
+    this.deps.cluster.releases.update();
     store.foreignTokenKeys.clear();
     for (const { tokenCluster, tokenKey } of list.all) store.foreignTokenKeys.set(tokenCluster, tokenKey);
   }
@@ -239,6 +244,7 @@ export class Sites implements OtherSites {
     list.follow(deps.store.identity);
     this.links?.sweep(now);
     if (list.isEmpty && list.isSaved) return;
+    for (const site of this.sites.values()) site.lastHeardUpTo = Math.max(site.lastHeardUpTo, site.heardUpTo);
     this.heardUpTo = Math.min(...[...this.sites.values()].map((site) => site.heardUpTo));
     for (const peer of this.untold()) if (now >= (this.told.get(peer.link!)?.next ?? 0)) void this.tell(peer);
     if (list.isSaved || now < this.nextSave) return;

@@ -5,10 +5,11 @@
  * to it. The digest is the exclusive or of the keys' hashes, as in Redis. So order does not matter, and memory and rows
  * can be read in any order.
  */
+
 import { createHash } from 'node:crypto';
 import { RANGE_PAGE_ROWS } from '../base/limits.ts';
-import { itemsShown } from '../crdt/collections/field-expiry.ts';
-import { STRING } from '../crdt/core/kinds.ts';
+import { itemsShown, orNone } from '../crdt/collections/field-expiry.ts';
+import { STRING, ZSET } from '../crdt/core/kinds.ts';
 import { liveSiblings } from '../crdt/strings/register.ts';
 import { partitionRange } from '../merkle/tree.ts';
 import type { Timers } from '../ports/clock.ts';
@@ -37,8 +38,8 @@ function visibleContent(store: Store, o: StoredKey, parts: (string | number)[]):
     return text(parts);
   }
   const { now } = store.keys.scope;
-  itemsShown(o.state!, o.type, now)?.walk(0, 1, ({ field, data }) => parts.push(field, data));
-  o.fieldDeadlines?.walk(0, 1, ({ field, num }) => num > now && parts.push(field, num));
+  itemsShown(o.state!, o.type, now)?.walk(0, 1, ({ field, data }) => parts.push(field, o.type === ZSET ? '' : data));
+  o.fieldDeadlines?.walk(0, 1, ({ field, num }) => orNone(num) > now && parts.push(field, num));
   return text(parts);
 }
 

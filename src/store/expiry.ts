@@ -1,8 +1,9 @@
 /**
  * Deadlines. A key past its deadline is hidden at once, by the clock. Here it is removed, by an ordinary event.
  *
- * In a cluster that event comes `expire-settle` later. Each node hides keys by its own clock. A coordinator whose clock
- * is a little ahead would otherwise remove keys that others still show, and whose deadline a client may still extend.
+ * In a cluster that event comes `expire-settle` later, and only when every member and site has been heard up to the
+ * deadline (`removal-rules`): one of them may have prolonged the key, which then shows again. Listeners do not wait for
+ * a member.
  *
  * Keys in memory are checked when they fall due (`store/memory/timing-wheel`). Keys that are on disk only are loaded
  * then, and removed in the same way.
@@ -28,6 +29,9 @@ import type { WritableKeyspace } from './write/writable-keyspace.ts';
 
 /** After this many ms a key is checked again that another node must remove, or that can't be removed now. */
 const AGAIN_MS = 1000;
+/** Later it is checked after this share of the time that it has waited, and at least this often. */
+const AGAIN_SHARE = 16;
+const MOST_AGAIN_MS = 30_000;
 /** Interval in ms between passes over the rows. After a pass it rests a multiple of the time that the pass took. */
 const PASS_MS = 1000;
 const PASS_REST = 4;
@@ -49,6 +53,10 @@ export class Expiry {
   /** Keys are being checked in slices. */
   private isSlicing = false;
   private nextPassMs = 0;
+  /** No overdue key in memory is checked later than this. */
+  private lastLookAt = 0;
+  /** Listeners have been told of the rows with deadlines up to this time. */
+  private announcedUpTo = 0;
   /** A hash with more expired fields than can be removed at once. */
   private unfinishedHash: StoredKey | null = null;
   private readonly keys: WritableKeyspace;
@@ -155,22 +163,36 @@ export class Expiry {
     if (due <= now) {
       const settleMs = keys.removalRules.settleMs();
       const slot = isPacked ? packed.slot(x) : x.slot;
-      const until = Math.min(now, keys.removableUpTo(slot)) - settleMs;
-      if (due <= until && (breaks.dropsByOwnClock || keys.mayRemove(slot))) {
+      if (due <= keys.expiredUpTo(slot) && (breaks.dropsByOwnClock || keys.mayRemove(slot))) {
         const db = keys.databases[isPacked ? packed.db(x) : x.db];
-        if (isPacked && keys.writer.expireRecord(db, x)) return 1;
-        if (!isPacked && x.state?.absent && !keys.partialKeys.mayExpireUnread(x)) return this.checkWhenWhole(x);
-        return this.remove(db, isPacked ? keys.shard(db, slot).get(packed.key(x))! : x, until);
+        const until = keys.removableUpTo(slot);
+        const isRemovable = due <= until || breaks.dropsByOwnClock;
+        if (isRemovable || keys.listener.notify !== null) {
+          if (isPacked && isRemovable && keys.writer.expireRecord(db, x)) return 1;
+          if (!isPacked && x.state?.absent && !keys.partialKeys.mayExpireUnread(x)) return this.checkWhenWhole(x);
+          const o = isPacked ? keys.shard(db, slot).get(packed.key(x))! : x;
+          if (isRemovable) return this.remove(db, o, until);
+          if (isPacked) return this.checkKey(o);
+          if (keys.writer.announceExpiry(db, o)) keys.listener.onBackgroundWrite?.();
+        }
       }
       // the key is gone for every client now, and those that cache it must know
       if (due + settleMs > now)
         keys.listener.onKeyChanged?.(isPacked ? packed.db(x) : x.db, isPacked ? packed.key(x) : x.key);
-      next = due + settleMs > now ? due + settleMs : now + AGAIN_MS;
+      next = due + settleMs > now ? due + settleMs : this.nextLook(due + settleMs);
       const later = isPacked ? 0 : x.dueAfter(now);
       if (later !== 0 && later < next) next = later;
     }
     keys.residents.scheduleExpiryCheck(x, next);
     return 0;
+  }
+
+  /** When a key is checked again that could have been removed since this time. Millions may wait for a member. */
+  private nextLook(since: number): number {
+    const overdueMs = this.keys.time.certainUpTo() - since;
+    const at = this.keys.scope.now + Math.min(MOST_AGAIN_MS, Math.max(AGAIN_MS, overdueMs / AGAIN_SHARE));
+    this.lastLookAt = Math.max(this.lastLookAt, at);
+    return at;
   }
 
   /** Reads the rest of a partial key, and checks it then. Nothing is removed now. */
@@ -220,19 +242,18 @@ export class Expiry {
     this.nextPassMs = Number.POSITIVE_INFINITY;
     const began = this.clock.monotonic();
     try {
+      const until = this.clock.now() - keys.removalRules.settleMs();
       let after: DueRow | null = null;
       while (this.mayGoOn && !this.keyCache.isAllResident) {
-        const rows: DueRow[] = await this.engine.due(
-          this.clock.now() - keys.removalRules.settleMs(),
-          EXPIRE_STEP_KEYS,
-          after,
-        );
+        const rows: DueRow[] = await this.engine.due(until, EXPIRE_STEP_KEYS, after);
         const places: KeyPlace[] = [];
+        keys.scope.now = this.clock.now();
         for (const { db: index, pos, key, deadline } of rows) {
           const db = keys.databases[index];
           const slot = slotOfPosition(pos);
           const shard = keys.shard(db, slot);
-          if (deadline > keys.removableUpTo(slot)) continue;
+          const isNews = keys.listener.notify !== null && deadline > this.announcedUpTo;
+          if (deadline > (isNews ? keys.expiredUpTo(slot) : keys.removableUpTo(slot))) continue;
           if (shard.pendingReplay === null && !shard.has(key) && keys.mayRemove(slot))
             places.push({ db, key, slot, leaves: keys.isSoleMember ? NO_LEAVES : undefined });
         }
@@ -246,6 +267,7 @@ export class Expiry {
         after = rows[rows.length - 1];
         await this.nextSliceWait();
       }
+      this.announcedUpTo = until;
     } catch (error) {
       if (!this.stopped) this.log.warn({ error: String(error) }, 'expired keys on disk could not be removed');
     }
@@ -280,7 +302,8 @@ export class Expiry {
       if (rows.length < COUNT_ROWS) break;
     }
     const now = this.clock.now();
-    keys.timingWheel.eachUpTo(now + Math.max(keys.removalRules.settleMs(), AGAIN_MS), (hash, index, slot, mark) => {
+    const lastLookAt = Math.max(this.lastLookAt, now + Math.max(keys.removalRules.settleMs(), AGAIN_MS));
+    keys.timingWheel.eachUpTo(lastLookAt, (hash, index, slot, mark) => {
       const x = index === db.index ? this.findMarked(hash, index, slot, mark) : null;
       if (x === null) return;
       const isHidden = typeof x === 'number' ? !keys.isLiveRecord(x, now) : x.type !== NONE && !keys.isLive(x, now);

@@ -174,10 +174,10 @@ class Driver {
         keys.strings.set(db, any, name, slot, o.value, o.ttl === 0 ? 0 : keys.scope.now + o.ttl);
         break;
       case 'patch':
-        if (o.value !== '') keys.strings.patch(db, found ?? any, name, slot, o.offset, o.value);
+        if (o.value !== '') keys.strings.patch(db, name, slot, o.offset, o.value);
         break;
       case 'append':
-        if (o.value !== '') keys.strings.patch(db, found ?? any, name, slot, found?.size() ?? 0, o.value);
+        if (o.value !== '') keys.strings.patch(db, name, slot, found?.size() ?? 0, o.value);
         break;
       case 'del':
         if (found !== null) keys.writer.remove(db, found);

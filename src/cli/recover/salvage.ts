@@ -13,7 +13,7 @@ import { GrammeError } from '../../base/errors.ts';
 import { MOST_SHARDS } from '../../base/limits.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import type { Dot } from '../../causality/dot.ts';
-import { deadlineField } from '../../crdt/collections/field-expiry.ts';
+import { deadlineOfField } from '../../crdt/collections/field-expiry.ts';
 import { firstRank } from '../../crdt/collections/stream.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
 import { shownOf } from '../../crdt/core/item-counter.ts';
@@ -346,7 +346,7 @@ function* batchesOf(items: Items, first: number, deadline: number, deadlines: It
     items.leaves.walk(rank, 1, (head) => {
       const entries: Entry[] = [];
       for (let e: Entry | null = head; e !== null; e = e.next) entries.push(e);
-      const ownDeadline = deadlines?.get(deadlineField(head.field))?.num ?? 0;
+      const ownDeadline = deadlineOfField(deadlines, head.field);
       batch.push({ item: shownOf(head), ownDeadline, ...writeInfoOf(entries, ownDeadline || deadline) });
       bytes += head.field.length + head.data.length;
       return batch.length < BATCH_ITEMS && bytes < BATCH_BYTES;

@@ -40,7 +40,7 @@ export const OP_WRITE_UPON = 4;
 export const OP_SYNC = 5;
 /** A key that a firm write's command has only read, and its context: it is judged like the base of a write. */
 export const OP_BASE = 6;
-/** As OP_WRITE_AFTER, but the record lacks its end: the key's present value. Any other base than that refuses it. */
+/** As OP_WRITE_AFTER, but the record lacks its end: the key's present value. Any other base refuses it. Only 0.4.0 sends it. */
 export const OP_WRITE_SAME_VALUE = 7;
 /** Flag on a write: its reply depends on the old value, so a replica that has seen more does not apply it. */
 export const OP_FIRM = 0x20;

@@ -20,15 +20,15 @@ export interface Voter {
 }
 
 export interface OtherSites {
-  /** The number of their members, and those that can be asked now. */
-  readonly nodes: number;
+  /** The ids of their members, and those that can be asked now. */
+  readonly members: readonly string[];
   voters(): Voter[];
   /** What is stored here may be in another site too, now or later. */
   readonly mayExist: boolean;
   /** Changes when a site is linked or forgotten. */
   readonly listHash: number;
-  /** Writes of another site have been missing here for seconds. */
-  readonly areApart: boolean;
+  /** The ids of the sites whose writes have been missing here for seconds, or which lack those of this node. */
+  readonly apart: readonly string[];
   /** Something may be on its way between sites that could bring back a deleted key. */
   readonly hasWork: boolean;
   readonly feed: RecordFeed | null;
@@ -46,11 +46,11 @@ export interface OtherSites {
 }
 
 export const NO_OTHER_SITES: OtherSites = {
-  nodes: 0,
+  members: [],
   voters: () => [],
   mayExist: false,
   listHash: 0,
-  areApart: false,
+  apart: [],
   hasWork: false,
   feed: null,
   mayMergeInto: () => true,

@@ -96,7 +96,7 @@ export class ClockVote {
     const { ring, peers, otherSites } = this.deps;
     if (breaks.trustsOwnClock) return 1;
     const near = ring.members.length + (ring.isMember(peers.self) ? 0 : 1);
-    return Math.min(SMALL_CLUSTER_NODES, near + (near < ENOUGH_MEMBERS ? otherSites().nodes : 0));
+    return Math.min(SMALL_CLUSTER_NODES, near + (near < ENOUGH_MEMBERS ? otherSites().members.length : 0));
   }
 
   private reachableVoters(): Voter[] {

@@ -63,7 +63,6 @@ export function buildReplication(deps: Deps) {
   const replyCache = new ReplyCache();
 
   const stateTransfer = new StateTransfer({ store, clock, log, uncommitted });
-  stateTransfer.isStray = (peer, slot) => !ring.homes(keys.partitionOf(slot)).includes(peer?.id ?? self);
   const fetcher = new KeyFetcher({ store, peers, clock, stateTransfer, uncommitted });
   stateTransfer.onNews = fetcher.onNews = ({ slot }) => void deps.otherSites().onLateNews(keys.partitionOf(slot));
   const reads = new ReadCoordinator({ store, peers, ring, fetcher, stateTransfer, isLagging: laggingPeers.has });

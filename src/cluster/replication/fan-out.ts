@@ -7,7 +7,6 @@ import { Context } from '../../causality/context.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
-import { valueBytesOf } from '../../store/write/replica-check.ts';
 import type { OtherSites } from '../events/other-sites.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import type { Group, Ticket } from '../quorum/ticket.ts';
@@ -16,8 +15,6 @@ import { type RequestName, UNSURE } from './reply-cache.ts';
 import type { Routes } from './routes.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
 
-/** A longer record that only changes a deadline is sent without its value. */
-const LONG_RECORD_BYTES = 256;
 const NOTHING: readonly KeyPlace[] = [];
 
 interface Deps {
@@ -37,8 +34,6 @@ export interface WriteOptions {
   readonly routes: Routes;
   /** A replica that has seen more does not apply them. */
   readonly firm: boolean;
-  /** It has only changed a deadline, so the replicas have the value. */
-  readonly keepsValue?: boolean;
 }
 
 export class FanOut {
@@ -62,7 +57,7 @@ export class FanOut {
    * @returns the operation's number, or -1 if nothing was written
    */
   replicate(
-    { group, routes, firm, keepsValue }: WriteOptions,
+    { group, routes, firm }: WriteOptions,
     request: RequestName | null = null,
     read: readonly KeyPlace[] = NOTHING,
   ): number {
@@ -96,10 +91,8 @@ export class FanOut {
       }
       for (let k = 0; k < g.targets.length; k++) if (g.hintFor[k] !== null) g.targets[k].noteKey(outbox.slots[i]);
       const follows = firm && uncommitted.isOpen(outbox.slots[i]);
-      const mayLeaveOut = keepsValue && n === 1 && end - at > LONG_RECORD_BYTES && isRefusalCheap(g);
-      const valueBytes = mayLeaveOut ? valueBytesOf(keys, w.buf, at, end) : 0;
       const named = i === 0 || isSpread ? name : null;
-      replicator.write(g, op, w.buf, at, end, outbox.basis(i), named, firm, follows, valueBytes);
+      replicator.write(g, op, w.buf, at, end, outbox.basis(i), named, firm, follows);
     }
     for (const { db, key, slot } of read) {
       const g = routes.of(keys.partitionOf(slot))[kind];
@@ -150,9 +143,4 @@ export class FanOut {
     outbox.clear();
     return true;
   }
-}
-
-/** Does a write stand if any home takes it? Then one that lacks the key may refuse it, and is sent the key. */
-function isRefusalCheap({ quotas, hintFor }: Group): boolean {
-  return quotas.length === 1 && quotas[0].need <= 1 && hintFor.every((owner) => owner === null);
 }

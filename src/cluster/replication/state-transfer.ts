@@ -132,8 +132,6 @@ export class StateTransfer {
   private readonly clock: Clock;
   private readonly log: Log;
   private readonly uncommitted: UncommittedWrites;
-  /** Is that node no home of the slot's keys? Null stands for this one. */
-  isStray: (peer: Peer | null, slot: number) => boolean = () => false;
   /** Called with a key that has got news. The sender is answered when the promise, if any, has settled. */
   onNews: (place: KeyPlace) => Promise<unknown> | undefined = () => undefined;
   stats = { sent: 0, received: 0 };
@@ -319,13 +317,8 @@ export class StateTransfer {
     void this.pump(peer, q);
   }
 
-  /**
-   * A stray that differs both ways goes whole: its home may have to put the contents back (`store/write/extended-ttl`).
-   */
-  private deltaFor(o: StoredKey | null, { seen, place }: KeyToSend): Delta {
-    const own = o?.state?.context;
-    const differs = own && seen && !own.covers(seen) && !seen.covers(own);
-    return (differs && this.isStray(null, place.slot) ? null : deltaSince(o, seen)) ?? wholeDelta(o);
+  private deltaFor(o: StoredKey | null, { seen }: KeyToSend): Delta {
+    return deltaSince(o, seen) ?? wholeDelta(o);
   }
 
   private sendFrame(peer: Peer, q: Queue, id: number, wants: KeyToSend[], w: ByteWriter): void {
@@ -413,7 +406,7 @@ export class StateTransfer {
         }
         this.stats.received++;
         peer.noteKey(place.slot);
-        const passed = this.apply(item, buf, this.isStray(peer, place.slot)) ? this.onNews(place) : undefined;
+        const passed = this.apply(item, buf) ? this.onNews(place) : undefined;
         if (passed !== undefined) passedOn.push(passed);
       }
       if (passedOn.length > 0) await Promise.all(passedOn);
@@ -452,7 +445,7 @@ export class StateTransfer {
   }
 
   /** Joins what came for a key in memory, or replaces a damaged copy. Returns whether it was news. */
-  private apply({ place, replace, start, end, what }: Item, buf: Buffer, isStray: boolean): boolean {
+  private apply({ place, replace, start, end, what }: Item, buf: Buffer): boolean {
     const { db, key, slot } = place;
     const { remoteEvents } = this.keys;
     if (what instanceof MissedEvents) {
@@ -466,7 +459,7 @@ export class StateTransfer {
       );
     const state = what as KeyState;
     if (!replace || this.keys.objectOf(db, key, slot)?.contextHash() !== state.context.hash())
-      return remoteEvents.joinState(db, key, slot, state, buf.subarray(start, end), isStray);
+      return remoteEvents.joinState(db, key, slot, state, buf.subarray(start, end));
     remoteEvents.replaceState(db, key, slot, state);
     return true;
   }

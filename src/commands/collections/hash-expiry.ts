@@ -6,7 +6,7 @@ import { NOT_AN_INTEGER, ReplyError, SYNTAX_ERROR, WRONG_TYPE } from '../../base
 import { parseInt64 } from '../../base/integer.ts';
 import { MOST_TIMED_MS } from '../../base/limits.ts';
 import { fieldNamedBy } from '../../crdt/collections/argv-fields.ts';
-import { deadlineField, itemsShown } from '../../crdt/collections/field-expiry.ts';
+import { deadlineOfField, itemsShown } from '../../crdt/collections/field-expiry.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
@@ -110,7 +110,7 @@ function ttlHandler(seconds: boolean, absolute: boolean): Handler {
     out.array(argv.argc - first);
     for (let i = first; i < argv.argc; i++) {
       const field = fieldNamedBy(HASH, argv, i);
-      const deadline = deadlines?.get(deadlineField(field))?.num ?? 0;
+      const deadline = deadlineOfField(deadlines, field);
       if ((items?.get(field) ?? null) === null) out.int(MISSING);
       else if (deadline === 0) out.int(NO_DEADLINE);
       else {

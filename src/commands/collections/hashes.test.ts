@@ -1,11 +1,12 @@
-/** What hashes come to when two sides of a cut have written to them (docs/CONSISTENCY.md has this table). */
+/** What hashes come to when two sides of a cut have written to them. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { REGISTER } from '../../crdt/core/kinds.ts';
+import { HASH, REGISTER } from '../../crdt/core/kinds.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { race, Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { rowDeadline } from '../../store/disk/rows.ts';
+import { REMOVES_NOTHING } from '../../store/keyspace/removal-rules.ts';
 
 test('a field that both have written shows the later value, until it is written next', async () => {
   await race({
@@ -21,10 +22,10 @@ test('a field that one writes and the other removes is there', async () => {
   const before = ['HSET k f 1 g 1', 'EXPIRE k 100'];
   await race({ before, one: ['HSET k f 2'], other: ['HDEL k f'], after: { 'HGETALL k': ['f', '2', 'g', '1'] } });
   await race({ before, one: ['HSET k f 2'], other: ['HDEL k f g'], after: { 'HGETALL k': ['f', '2'], 'TTL k': 100 } });
-  await race({ before, one: ['HSET k f 2'], other: ['DEL k'], after: { 'HGETALL k': ['f', '2'], 'TTL k': -1 } });
+  await race({ before, one: ['HSET k f 2'], other: ['DEL k'], after: { 'HGETALL k': ['f', '2'], 'TTL k': 100 } });
 });
 
-test('increments count, and win with what they showed', async () => {
+test('increments count, except those that a reset has seen', async () => {
   const before = ['HSET k f 100'];
   const after = (value: string) => ({ 'HGET k f': value, 'HLEN k': 1 });
   await race({ before, one: ['HINCRBY k f 5'], other: ['HINCRBY k f 3'], after: after('108') });
@@ -32,8 +33,8 @@ test('increments count, and win with what they showed', async () => {
   await race({ before, one: ['HINCRBYFLOAT k f 0.5'], other: ['HINCRBY k f 3'], after: after('103.5') });
   await race({ before, one: ['HSET k f 10'], other: ['HINCRBY k f 5'], after: after('15') });
   await race({ before, one: ['HINCRBY k f 5'], other: ['HSET k f 10'], after: after('15') });
-  await race({ before, one: ['HDEL k f'], other: ['HINCRBY k f 5'], after: after('105') });
-  await race({ before, one: ['HDEL k f', 'HINCRBY k f 1'], other: ['HINCRBY k f 1'], after: after('102') });
+  await race({ before, one: ['HDEL k f'], other: ['HINCRBY k f 5'], after: after('5') });
+  await race({ before, one: ['HDEL k f', 'HINCRBY k f 1'], other: ['HINCRBY k f 1'], after: after('2') });
   for (const reset of ['HDEL k f', 'DEL k'])
     await race({
       before: ['HINCRBY k f 100'],
@@ -69,7 +70,7 @@ test('a head alone shows nothing, and its deadline is not inherited', async () =
     before,
     one: ['EXPIRE k 10'],
     other: ['DEL k', 'HSET k g 1'],
-    after: { 'HGETALL k': ['g', '1'], 'TTL k': -1 },
+    after: { 'HGETALL k': ['g', '1'], 'TTL k': 10 },
   });
   await race({
     before: [...before, 'EXPIRE k 10', 'HDEL k f'],
@@ -141,7 +142,7 @@ test('a value and a deadline that are written on two sides both hold', async () 
   });
 });
 
-test('of two deadlines of a field the later holds, and one outlives its removal', async () => {
+test('of two deadlines of a field the later holds, and "never" is the latest', async () => {
   const before = ['HSET k f 1'];
   await race({ before, one: [EXPIRE(10)], other: [EXPIRE(20)], after: { 'HTTL k FIELDS 1 f': [20] } });
   await race({ before, one: [EXPIRE(20)], other: [EXPIRE(10)], after: { 'HTTL k FIELDS 1 f': [20] } });
@@ -149,7 +150,7 @@ test('of two deadlines of a field the later holds, and one outlives its removal'
     before: [...before, EXPIRE(5)],
     one: ['HPERSIST k FIELDS 1 f'],
     other: [EXPIRE(10)],
-    after: { 'HTTL k FIELDS 1 f': [10] },
+    after: { 'HTTL k FIELDS 1 f': [-1] },
   });
   await race({
     before: [...before, EXPIRE(5)],
@@ -268,4 +269,18 @@ test('a due sibling is removed whichever type shows beside deadlines of fields',
       ['stays'],
     );
   }
+});
+
+test('a field that is hidden by its deadline is new to a write, and stays if another one is written', async () => {
+  const time = new VirtualTime();
+  const side = await Side.open(1, time);
+  side.store.keys.removalRules = REMOVES_NOTHING;
+  for (const line of ['HSET k f 5 g 5 h 5 lasts 1', 'HPEXPIRE k 10 FIELDS 3 f g h']) side.run(line);
+  await time.advance(20);
+  assert.deepEqual(
+    ['HSET k f 1', 'HINCRBY k g 1', 'HDEL k h', 'HLEN k'].map((line) => side.run(line)),
+    [1, 1, 0, 3],
+  );
+  assert.deepEqual(side.run('HTTL k FIELDS 3 f g h'), [-1, -1, -2]);
+  assert.equal(side.state('k').itemsOf(HASH)!.size, 4);
 });

@@ -9,8 +9,9 @@ import { addLongDouble, formatLongDouble, isInfinite, parseLongDouble } from '..
 import { bytesNamedBy, fieldNamedBy } from '../../crdt/collections/argv-fields.ts';
 import { inOrderOfArrival } from '../../crdt/collections/hash.ts';
 import { EncodedItems } from '../../crdt/core/encoded-items.ts';
-import { dataStart, numberIn } from '../../crdt/core/entry.ts';
+import { dataStart, numberIn, readEntries } from '../../crdt/core/entry.ts';
 import { nameIn, PREFIX_BYTES } from '../../crdt/core/hashed-fields.ts';
+import { shownOf } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -162,7 +163,7 @@ function valueOrNil(c: CommandContext, items: ItemLookup | null, i: number): voi
   const { argv, out } = c;
   if (items instanceof EncodedItems) {
     const { buf, pos } = bytesNamedBy(HASH, argv, i);
-    if (items.seek(buf, 0, pos)) out.bulkFrom(items.buffer, dataStart(items), items.restEnd);
+    if (items.seek(buf, 0, pos)) replyValueInPlace(out, items);
     else out.nil();
     return;
   }
@@ -231,12 +232,19 @@ function replyEach(
   eachField(c, items, (item) => write(out, item));
 }
 
+/** Replies with the value of the item that was read last. */
+function replyValueInPlace(out: ReplyWriter, items: EncodedItems): void {
+  const start = dataStart(items);
+  if (start >= 0) out.bulkFrom(items.buffer, start, items.restEnd);
+  else out.bulk(shownOf(readEntries(items, null)).data);
+}
+
 /** Replies with all fields of a small hash in the order in which they were added, without copying them. */
 function replyInPlace(out: ReplyWriter, items: EncodedItems): void {
   const places: number[] = [];
   const arrivals: number[] = [];
   while (items.next()) {
-    const num = numberIn(items)!;
+    const num = numberIn(items) ?? shownOf(readEntries(items, null)).num;
     let i = places.length;
     for (; i > 0 && arrivals[i - 1] > num; i--) {
       arrivals[i] = arrivals[i - 1];
@@ -248,9 +256,8 @@ function replyInPlace(out: ReplyWriter, items: EncodedItems): void {
   out.map(items.size);
   for (const place of places) {
     items.readRecord(place);
-    const { buffer } = items;
-    out.bulkFrom(buffer, items.fieldAt + PREFIX_BYTES, items.fieldEnd);
-    out.bulkFrom(buffer, dataStart(items), items.restEnd);
+    out.bulkFrom(items.buffer, items.fieldAt + PREFIX_BYTES, items.fieldEnd);
+    replyValueInPlace(out, items);
   }
 }
 

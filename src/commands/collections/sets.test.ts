@@ -1,4 +1,4 @@
-/** What sets come to when two sides of a cut have written to them (docs/CONSISTENCY.md has this table). */
+/** What sets come to when two sides of a cut have written to them. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { race, Side } from '../../sim/sides.ts';
@@ -9,7 +9,7 @@ test('what both add is there, and a member that one adds and the other removes',
   const before = ['SADD k 1 2', 'EXPIRE k 100'];
   await race({ before, one: ['SADD k 1'], other: ['SREM k 1'], after: { 'SMEMBERS k': ['1', '2'], 'TTL k': 100 } });
   await race({ before, one: ['SREM k 1 2'], other: ['SADD k 1'], after: { 'SMEMBERS k': ['1'], 'TTL k': 100 } });
-  await race({ before, one: ['SADD k 1'], other: ['DEL k'], after: { 'SMEMBERS k': ['1'], 'TTL k': -1 } });
+  await race({ before, one: ['SADD k 1'], other: ['DEL k'], after: { 'SMEMBERS k': ['1'], 'TTL k': 100 } });
   await race({ before, one: ['SREM k 1'], other: ['SREM k 1 2'], after: { 'EXISTS k': 0 } });
 });
 

@@ -1,4 +1,4 @@
-/** What sorted sets come to when two sides of a cut have written to them (docs/CONSISTENCY.md has this table). */
+/** What sorted sets come to when two sides of a cut have written to them. */
 import { test } from 'node:test';
 import { race } from '../../sim/sides.ts';
 
@@ -33,10 +33,10 @@ test('increments count, and stand beside a score that is set', async () => {
 
 test('a member that one writes and the other removes is there', async () => {
   const before = ['ZADD k 10 m 11 n', 'EXPIRE k 100'];
-  await race({ before, one: ['ZREM k m'], other: ['ZINCRBY k 5 m'], after: { [ALL]: ['n', '11', 'm', '15'] } });
+  await race({ before, one: ['ZREM k m'], other: ['ZINCRBY k 5 m'], after: { [ALL]: ['m', '5', 'n', '11'] } });
   await race({ before, one: ['ZADD k 10 m'], other: ['ZREM k m'], after: { [ALL]: ['m', '10', 'n', '11'] } });
   await race({ before, one: ['ZPOPMIN k 2'], other: ['ZADD k GT 12 m'], after: { [ALL]: ['m', '12'], 'TTL k': 100 } });
-  await race({ before, one: ['DEL k'], other: ['ZADD k 9 m'], after: { [ALL]: ['m', '9'], 'TTL k': -1 } });
+  await race({ before, one: ['DEL k'], other: ['ZADD k 9 m'], after: { [ALL]: ['m', '9'], 'TTL k': 100 } });
   await race({ before, one: ['ZPOPMIN k'], other: ['ZPOPMIN k'], after: { [ALL]: ['n', '11'] } });
 });
 

@@ -11,6 +11,7 @@ import { fieldNamedBy, NO_DATA } from '../../crdt/collections/argv-fields.ts';
 import { ScoreOrder, ScoreOrderBuilder, scoreOrderOf } from '../../crdt/collections/zset.ts';
 import { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
+import { LOWERS, RAISES } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -74,6 +75,7 @@ function setScore(
   isNew: boolean,
   score: number,
   increment: number,
+  flags: number,
 ): void {
   const { argv } = c;
   const { config } = c.server;
@@ -86,6 +88,7 @@ function setScore(
   // an infinite score is set, as nothing can be added to it
   if (Number.isFinite(increment) && Number.isFinite(score))
     set.increment(fieldNamedBy(ZSET, argv, name), String(increment), '', kept);
+  else if (flags & (GT | LT)) set.boundFound(flags & GT ? RAISES : LOWERS, kept);
   else set.setFound(NO_DATA, kept);
 }
 
@@ -107,12 +110,12 @@ export function addScores(c: CommandContext, flags: number, members: readonly Sc
     result = next;
     if (!isNew && old === next) {
       // in a cluster the member is written again, to survive a concurrent removal
-      if (!c.keys.isSoleMember) set.setFound(NO_DATA, old);
+      if (!c.keys.isSoleMember && !incr) set.setFound(NO_DATA, old);
       continue;
     }
     if (isNew) added++;
     else updated++;
-    setScore(c, set, name, isNew, next, incr ? score : Number.NaN);
+    setScore(c, set, name, isNew, next, incr ? score : Number.NaN, flags);
   }
   if (added + updated > 0) set.done(incr ? 'zincr' : 'zadd');
   else set.done();

@@ -5,7 +5,7 @@ import { INT64_MAX, parseInt64 } from '../../base/integer.ts';
 import type { Work } from '../../base/time-slices.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import type { Argv } from '../../resp/argv.ts';
-import { runSliced, type Waiter } from '../../store/write/sliced-work.ts';
+import { runSliced, type Waiter } from '../../store/keyspace/sliced-work.ts';
 import type { CommandContext } from './command.ts';
 
 /**

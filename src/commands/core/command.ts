@@ -118,8 +118,6 @@ export interface CommandSpec {
   deletes?: boolean;
   /** From this argument on it accepts the number of replicas it wants: `R n`, `W n`, `TIMEOUT ms`. */
   quorumAt?: number;
-  /** It only changes its key's deadline, so the value need not be sent to replicas again. */
-  keepsValue?: boolean;
   /** It may write although it has no flag `write`. */
   alsoWrites?: boolean;
   /** With these arguments it does not write, whatever its flags say. */

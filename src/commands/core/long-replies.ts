@@ -7,7 +7,7 @@ import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { concatInSlices, type Work, writeInParts } from '../../base/time-slices.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
-import { SlicedWork } from '../../store/write/sliced-work.ts';
+import { SlicedWork } from '../../store/keyspace/sliced-work.ts';
 import { workOutOf } from './args.ts';
 import type { CommandContext } from './command.ts';
 

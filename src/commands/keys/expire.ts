@@ -139,7 +139,6 @@ const CONDITIONS_HISTORY = [['7.0.0', 'Added options: `NX`, `XX`, `GT` and `LT`.
 export const expireCommands = family({ group: 'generic', categories: ['keyspace'] }, [
   {
     name: 'expire',
-    keepsValue: true,
     arity: -3,
     flags: ['write', 'fast'],
     keys: RW_UPDATE,
@@ -152,7 +151,6 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
   },
   {
     name: 'expireat',
-    keepsValue: true,
     arity: -3,
     flags: ['write', 'fast'],
     keys: RW_UPDATE,
@@ -177,7 +175,6 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
   },
   {
     name: 'persist',
-    keepsValue: true,
     arity: 2,
     flags: ['write', 'fast'],
     keys: RW_UPDATE,
@@ -189,7 +186,6 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
   },
   {
     name: 'pexpire',
-    keepsValue: true,
     arity: -3,
     flags: ['write', 'fast'],
     keys: RW_UPDATE,
@@ -202,7 +198,6 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
   },
   {
     name: 'pexpireat',
-    keepsValue: true,
     arity: -3,
     flags: ['write', 'fast'],
     keys: RW_UPDATE,

@@ -30,8 +30,8 @@ const LAZY_ENTRIES = 64;
 function del(c: CommandContext): void {
   const { argv, keys, db } = c;
   const { buf, offsets } = argv;
-  // a removal that may be undone needs all items
-  if (keys.undoLog.isRecording) keys.scope.leafUse = WHOLE_KEYS;
+  // a removal that may be undone needs all items, and so does one that records their increments
+  if (keys.undoLog.isRecording || keys.writesChanges) keys.scope.leafUse = WHOLE_KEYS;
   // no key may be missing from memory once the first is removed
   for (let i = 2; i < argv.argc; i++)
     if (keys.peekRecord(db, buf, offsets[2 * i], offsets[2 * i + 1]) === 0) keys.objectOf(db, argv.str(i), c.slot(i));
@@ -42,7 +42,7 @@ function del(c: CommandContext): void {
     if (address === NOT_PACKED || !keys.writer.removeRecord(db, address)) {
       const o = keys.peekForWrite(db, argv.str(i), c.slot(i));
       if (o === null) {
-        keys.writer.removeExpired(db, keys.scope.lastFound);
+        keys.writer.removeHidden(db, keys.scope.lastFound);
         if (c.server.store.damage.wasDiscarded(db, argv, i)) n++;
         continue;
       }
@@ -229,7 +229,7 @@ export function encodingOf(o: StoredKey): string {
     if (hasOutgrown(o)) return COLLECTIONS[o.type].encodings[1];
     return o.fieldDeadlines ? 'listpackex' : COLLECTIONS[o.type].encodings[0];
   }
-  if (o.bytes !== null || o.flags & RAW) return 'raw';
+  if (o.flags & RAW) return 'raw';
   if (!(o.flags & TEXT) && o.size() <= 20 && parseInt64(o.text()) !== null) return 'int';
   return o.size() <= 44 ? 'embstr' : 'raw';
 }

@@ -2,7 +2,9 @@
  * Consumer groups of streams (https://redis.io/docs/latest/commands/?group=stream). `crdt/collections/stream-groups`
  * describes how they merge.
  */
+
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { sortableDot } from '../../causality/dot.ts';
 import {
   FIRST_ID,
   idAfter,
@@ -27,8 +29,10 @@ import {
   type GroupPosition,
   groupField,
   groupIn,
+  groupsOf,
   hasUndelivered,
   NEVER_ACTIVE,
+  originField,
   pendingField,
   pendingId,
   pendingRanks,
@@ -65,10 +69,11 @@ function writeGroup(
   name: string,
   positions: readonly GroupPosition[],
   read: number,
+  lineage = groupIn(stream.items, name)?.lineage,
 ): void {
   const own = groupField(name, c.keys.actor);
   for (const field of groupIn(stream.items, name)?.fields() ?? []) if (field !== own) stream.remove(field);
-  stream.put(own, encodePositions(positions), read);
+  stream.put(own, encodePositions(positions, lineage), read);
 }
 
 /**
@@ -458,6 +463,11 @@ function openGroup(c: CommandContext): { stream: CollectionChange; items: Items;
   return { stream, items, group };
 }
 
+/** Sorts by time. '' where nothing needs to name a write. */
+function nameOfWrite({ keys }: CommandContext, stream: CollectionChange): string {
+  return keys.writesChanges ? sortableDot(keys.actor, stream.drawStamp()) : '';
+}
+
 function groupCreate(c: CommandContext): void {
   const { argv, out } = c;
   const { make, read } = readGroupOptions(c, true);
@@ -467,8 +477,10 @@ function groupCreate(c: CommandContext): void {
   const name = argv.str(3);
   const last = argv.str(4) === '$' ? lastIdOf(items) : readId(argv.str(4));
   if (groupIn(items, name) !== null) throw new ReplyError('BUSYGROUP Consumer Group name already exists');
-  if (items !== null) removePending(stream, items, name);
-  writeGroup(c, stream, name, [{ last, seen: stream.context }], read);
+  if (items !== null) removeGroup(stream, items, name);
+  const origin = nameOfWrite(c, stream);
+  if (origin !== '') stream.put(originField(name, origin), '');
+  writeGroup(c, stream, name, [{ last, seen: stream.context }], read, { origin, setAt: '' });
   stream.done('xgroup-create');
   out.ok();
 }
@@ -478,14 +490,21 @@ function groupSetId(c: CommandContext): void {
   const { read } = readGroupOptions(c, false);
   const { stream, items, group } = openGroup(c);
   const last = argv.str(4) === '$' ? lastIdOf(items) : readAnyId(argv.str(4));
-  writeGroup(c, stream, group.name, [{ last, seen: stream.context }], read);
+  const lineage = { ...group.lineage, setAt: nameOfWrite(c, stream) };
+  writeGroup(c, stream, group.name, [{ last, seen: stream.context }], read, lineage);
   stream.done('xgroup-setid');
   out.ok();
 }
 
-function removePending(stream: CollectionChange, items: Items, group: string): void {
-  const [from, end] = pendingRanks(items, group);
+/** Removes a group, or what has outlived one. */
+function removeGroup(stream: CollectionChange, items: Items, name: string): void {
+  const group = groupsOf(items).remainsOf(name);
+  if (group === null) return;
+  const [from, end] = pendingRanks(items, name);
   for (let rank = from; rank < end; rank++) stream.remove(items.at(rank)!.field);
+  for (const consumer of group.consumers.keys()) stream.remove(consumerField(name, consumer));
+  for (const field of group.fields()) stream.remove(field);
+  for (const origin of group.origins) stream.remove(originField(name, origin));
 }
 
 function groupDestroy(c: CommandContext): void {
@@ -495,9 +514,7 @@ function groupDestroy(c: CommandContext): void {
   if (items === null) throw NEEDS_KEY;
   const group = groupIn(items, argv.str(3));
   if (group !== null) {
-    removePending(stream, items, group.name);
-    for (const name of group.consumers.keys()) stream.remove(consumerField(group.name, name));
-    for (const field of group.fields()) stream.remove(field);
+    removeGroup(stream, items, group.name);
     // the stream must continue to exist, even if it has nothing else
     if (stream.get(LAST_ID_FIELD) === null) stream.put(LAST_ID_FIELD, lastIdOf(items));
     stream.done('xgroup-destroy');

@@ -1,4 +1,4 @@
-/** What streams come to when two sides of a cut have written to them (docs/CONSISTENCY.md has this table). */
+/** What streams come to when two sides of a cut have written to them. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { runs, scaledTest, test } from '../../sim/effort.ts';
@@ -47,7 +47,7 @@ test('what is added stays, though the other side removes what it knows', async (
   const other = ['XADD k 3-1 f c'];
   await race({ before, one: ['XTRIM k MAXLEN 0'], other, after: { [ALL]: entries('3-1 c'), 'TTL k': 100 } });
   await race({ before, one: ['XDEL k 1-1 2-1'], other, after: { [ALL]: entries('3-1 c'), 'TTL k': 100 } });
-  await race({ before, one: ['DEL k'], other, after: { [ALL]: entries('3-1 c'), 'TTL k': -1 } });
+  await race({ before, one: ['DEL k'], other, after: { [ALL]: entries('3-1 c'), 'TTL k': 100 } });
   await race({ before, one: ['XDEL k 1-1'], other: ['XDEL k 1-1'], after: { [ALL]: entries('2-1 b') } });
 });
 
@@ -129,7 +129,7 @@ test('an entry that one acknowledges and the other claims stays pending', async 
     before,
     one: ['XGROUP DESTROY k g'],
     other: ['XADD k 2-1 f b', 'XREADGROUP GROUP g me STREAMS k >'],
-    after: { 'XPENDING k g': [1, '2-1', '2-1', [['me', '1']]] },
+    after: { 'XINFO GROUPS k': [], 'XLEN k': 2, 'XGROUP CREATE k g 0': 'OK', 'XPENDING k g - + 9': [] },
   });
 });
 

@@ -2,6 +2,7 @@
 
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { MAX_STREAM_ENTRY_BYTES } from '../../base/limits.ts';
+import { sortableDot } from '../../causality/dot.ts';
 import {
   encodeArguments,
   entryField,
@@ -22,7 +23,6 @@ import {
   rankOf,
   removedCountOf,
   type StreamId,
-  tieBreakerOf,
   topId,
 } from '../../crdt/collections/stream.ts';
 import { type Group, groupsOf, pendingField } from '../../crdt/collections/stream-groups.ts';
@@ -232,7 +232,7 @@ function xadd(c: CommandContext): void {
   let bytes = 0;
   for (let i = first; i < argv.argc; i++) bytes += argv.len(i);
   if (bytes > MAX_STREAM_ENTRY_BYTES) throw TOO_LARGE;
-  const field = entryField(id, own || keys.isSoleMember ? '' : tieBreakerOf(keys.actor, stream.drawStamp()));
+  const field = entryField(id, own || keys.isSoleMember ? '' : sortableDot(keys.actor, stream.drawStamp()));
   stream.insert(field, encodeArguments(argv, first, bytes));
   const trimmed = trim === null ? 0 : trimTo(c, stream, trim, field);
   if (trimmed > 0) stream.done('xadd', 'xtrim');

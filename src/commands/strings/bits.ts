@@ -1,7 +1,7 @@
 /**
  * Strings as arrays of bits: SETBIT, GETBIT, BITCOUNT, BITPOS, BITOP and BITFIELD.
  *
- * Only the changed bytes are written, so that setting one bit of a large bitmap writes and replicates one chunk. Bit 0
+ * Only what changes is written: an edit in a cluster, and one chunk of a large bitmap on a single node. Bit 0
  * is the highest bit of the first byte, as in Redis.
  */
 
@@ -9,6 +9,15 @@ import { copyBytes } from '../../base/bytes.ts';
 import { NOT_AN_INTEGER, ReplyError, STRING_TOO_LONG, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { CHUNK_BYTES, MAX_STRING_BYTES } from '../../base/limits.ts';
+import {
+  ByteWindow,
+  endByteOf,
+  type FieldOperation,
+  firstByteOf,
+  type Overflow,
+  runOperation,
+} from '../../crdt/strings/bit-fields.ts';
+import type { Edit } from '../../crdt/strings/edits.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
@@ -51,6 +60,8 @@ function bitOffset(c: CommandContext, i: number, width = 0): number {
 
 // ------------------------------------------------------------------ SETBIT, GETBIT
 
+const ONE_BIT = { kind: 'set', signed: false, width: 1, overflow: 'wrap' } as const;
+
 function setbit(c: CommandContext): void {
   const { argv, keys, db } = c;
   const offset = bitOffset(c, 2);
@@ -70,8 +81,8 @@ function setbit(c: CommandContext): void {
   if (at >= size || was !== on) {
     const byte = on === 1 ? old | mask : old & ~mask;
     if (!patchBytes(c, address, slot, at, byte)) {
-      const key = argv.str(1);
-      keys.strings.patch(db, o ?? keys.findStringForWrite(db, key, slot), key, slot, at, String.fromCharCode(byte));
+      const operation: FieldOperation = { ...ONE_BIT, offset, operand: BigInt(on) };
+      keys.strings.patch(db, argv.str(1), slot, at, String.fromCharCode(byte), [{ kind: 'bits', operation }]);
     }
     keys.listener.notify?.(db, 'setbit', argv.str(1), '$');
   }
@@ -86,7 +97,7 @@ function patchBytes(
   at: number,
   byte: number,
 ): boolean {
-  if (address === NEEDS_OBJECT || at >= CHUNK_BYTES) return false;
+  if (address === NEEDS_OBJECT || at >= CHUNK_BYTES || keys.writesChanges) return false;
   const { buf, offsets } = argv;
   const { packed } = keys;
   const size = address === NOT_PACKED ? 0 : packed.valueBytes(address);
@@ -308,17 +319,6 @@ function bitop(c: CommandContext): void {
 
 // ------------------------------------------------------------------ BITFIELD
 
-type Overflow = 'wrap' | 'sat' | 'fail';
-
-interface FieldOperation {
-  kind: 'get' | 'set' | 'incrby';
-  signed: boolean;
-  width: number;
-  offset: number;
-  operand: bigint;
-  overflow: Overflow;
-}
-
 function fieldType(text: string): { signed: boolean; width: number } {
   const signed = text.charCodeAt(0) === 105;
   const width = parseInt64(text.slice(1));
@@ -360,70 +360,13 @@ function readOperations(c: CommandContext, readonly: boolean): FieldOperation[] 
   return list;
 }
 
-/** The bytes of one or more fields, which are read, changed, and written back. */
-class ByteWindow {
-  readonly bytes: Buffer;
-  readonly start: number;
-  changed = false;
-
-  constructor(o: StoredKey | null, start: number, end: number) {
-    this.start = start;
-    this.bytes = Buffer.alloc(end - start);
-    if (o === null || start >= o.size()) return;
-    if (o.bytes !== null) o.bytes.copy(this.bytes, 0, start, Math.min(end, o.length));
-    else this.bytes.latin1Write(o.text().slice(start, end), 0);
+function windowOf(o: StoredKey | null, start: number, end: number): ByteWindow {
+  const bytes = Buffer.alloc(end - start);
+  if (o !== null && start < o.size()) {
+    if (o.bytes !== null) o.bytes.copy(bytes, 0, start, Math.min(end, o.length));
+    else bytes.latin1Write(o.text().slice(start, end), 0);
   }
-
-  read(op: FieldOperation): bigint {
-    const at = op.offset - this.start * 8;
-    const last = Math.floor((at + op.width - 1) / 8);
-    let v = 0n;
-    for (let i = Math.floor(at / 8); i <= last; i++) v = (v << 8n) | BigInt(this.bytes[i]);
-    v = BigInt.asUintN(op.width, v >> BigInt((last + 1) * 8 - at - op.width));
-    return op.signed ? BigInt.asIntN(op.width, v) : v;
-  }
-
-  write(op: FieldOperation, value: bigint): void {
-    const at = op.offset - this.start * 8;
-    const first = Math.floor(at / 8);
-    const last = Math.floor((at + op.width - 1) / 8);
-    const shift = BigInt((last + 1) * 8 - at - op.width);
-    let v = 0n;
-    for (let i = first; i <= last; i++) v = (v << 8n) | BigInt(this.bytes[i]);
-    const mask = ((1n << BigInt(op.width)) - 1n) << shift;
-    v = (v & ~mask) | (BigInt.asUintN(op.width, value) << shift);
-    for (let i = last; i >= first; i--) {
-      this.bytes[i] = Number(v & 255n);
-      v >>= 8n;
-    }
-    this.changed = true;
-  }
-}
-
-/** Makes a value fit into its field. Null if it doesn't fit and the operation must fail. */
-function fitToField(op: FieldOperation, value: bigint): bigint | null {
-  const width = BigInt(op.width);
-  const min = op.signed ? -(1n << (width - 1n)) : 0n;
-  const max = op.signed ? (1n << (width - 1n)) - 1n : (1n << width) - 1n;
-  if (value >= min && value <= max) return value;
-  if (op.overflow === 'fail') return null;
-  // for SET, Redis computes the distance to the maximum in 64 bits: if that overflows, a value far below counts as too
-  // high
-  const above = op.kind === 'set' && op.signed ? BigInt.asIntN(64, max - value) < 0n : value > max;
-  if (op.overflow === 'sat') return above ? max : min;
-  return op.signed ? BigInt.asIntN(op.width, value) : BigInt.asUintN(op.width, value);
-}
-
-/** Runs one operation. Returns its reply; null if it has failed. */
-function runOperation(op: FieldOperation, w: ByteWindow): bigint | null {
-  const old = w.read(op);
-  if (op.kind === 'get') return old;
-  // Redis gives an unsigned field all 64 bits of the operand, so a negative one is far too large
-  const wanted = op.kind === 'incrby' ? old + op.operand : op.signed ? op.operand : BigInt.asUintN(64, op.operand);
-  const value = fitToField(op, wanted);
-  if (value === null) return null;
-  if (value !== old) w.write(op, value);
-  return op.kind === 'set' ? old : value;
+  return new ByteWindow(start, bytes);
 }
 
 /** Fields that are further apart are written one by one. */
@@ -436,35 +379,34 @@ function bitfieldOf(c: CommandContext, readonly: boolean): void {
   const slot = c.slot(1);
   const writes = operations.some((op) => op.kind !== 'get');
   let o = writes ? keys.findStringForWrite(db, key, slot) : keys.findString(db, key, slot);
-  const firstByte = (op: FieldOperation) => Math.floor(op.offset / 8);
-  const endByte = (op: FieldOperation) => Math.floor((op.offset + op.width - 1) / 8) + 1;
-  const end = operations.reduce((n, op) => (op.kind === 'get' ? n : Math.max(n, endByte(op))), 0);
+  const end = operations.reduce((n, op) => (op.kind === 'get' ? n : Math.max(n, endByteOf(op))), 0);
   if (end > (o?.size() ?? 0)) checkRoom(c, end);
   const replies: (bigint | null)[] = [];
   let changes = 0;
   const runAll = (list: FieldOperation[]) => {
-    const start = Math.min(...list.map(firstByte));
-    const w = new ByteWindow(o, start, Math.max(...list.map(endByte)));
+    const start = Math.min(...list.map(firstByteOf));
+    const w = windowOf(o, start, Math.max(...list.map(endByteOf)));
     for (const op of list) replies.push(runOperation(op, w));
     if (!w.changed) return;
     changes++;
     // reading beyond the last written field does not extend the string
     const size = o === null ? 0 : o.size();
     const written = Math.max(
-      ...list.filter((op) => op.kind !== 'get').map(endByte),
+      ...list.filter((op) => op.kind !== 'get').map(endByteOf),
       Math.min(size, start + w.bytes.length),
     );
-    keys.strings.patch(db, o, key, slot, start, w.bytes.latin1Slice(0, written - start));
+    const edits = list.filter((op) => op.kind !== 'get').map((operation): Edit => ({ kind: 'bits', operation }));
+    keys.strings.patch(db, key, slot, start, w.bytes.latin1Slice(0, written - start), edits);
     o = keys.objectOf(db, key, slot);
   };
   if (operations.length > 0) {
-    const span = Math.max(...operations.map(endByte)) - Math.min(...operations.map(firstByte));
+    const span = Math.max(...operations.map(endByteOf)) - Math.min(...operations.map(firstByteOf));
     if (span <= WINDOW_BYTES) runAll(operations);
     else for (const op of operations) runAll([op]);
   }
   // the string grows up to the last field of a write, even if OVERFLOW FAIL has left that unchanged
   if (end > (o === null ? 0 : o.size())) {
-    keys.strings.patch(db, o, key, slot, end - 1, '\0');
+    keys.strings.patch(db, key, slot, end - 1, '\0', [{ kind: 'put', offset: end, data: '' }]);
     changes++;
   }
   if (changes > 0) keys.listener.notify?.(db, 'setbit', key, '$');

@@ -6,6 +6,7 @@
 
 import { copyOf } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
+import type { Edit } from '../../crdt/strings/edits.ts';
 import {
   type ByteAt,
   countOf,
@@ -13,6 +14,7 @@ import {
   HyperLogLog,
   hasCounted,
   isDense,
+  MOST_HLL_BYTES,
   REGISTERS,
 } from '../../crdt/strings/hyperloglog.ts';
 import { NEEDS_OBJECT, type RecordAddress } from '../../store/memory/slab.ts';
@@ -46,13 +48,15 @@ function readHll(c: CommandContext, i: number): HyperLogLog | null {
 }
 
 /** Writes it to the key in argument i, which keeps its deadline. */
-function writeHll(c: CommandContext, i: number, hll: HyperLogLog): void {
-  const { argv, keys, db } = c;
-  const key = argv.str(i);
-  const slot = c.slot(i);
-  const deadline = keys.peekForWrite(db, key, slot)?.deadline ?? 0;
-  const o = keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, hll.bytes.latin1Slice(), deadline);
-  o.flags |= RAW;
+function writeHll({ argv, keys, db }: CommandContext, i: number, hll: HyperLogLog): void {
+  keys.strings.setKeepingDeadline(db, argv.str(i), argv.slot(i), hll.bytes.latin1Slice()).flags |= RAW;
+}
+
+/** Writes only what has been raised of it. Returns false where the result must be written. */
+function writeRaised(c: CommandContext, i: number, hll: HyperLogLog, makesDense: boolean): boolean {
+  const sparseBytes = Math.min(c.server.config.num('hll-sparse-max-bytes'), MOST_HLL_BYTES);
+  const edit: Edit = { kind: 'raise', registers: hll.raised, sparseBytes, makesDense };
+  return c.keys.stringEdits.write(c.db, c.argv.str(i), c.slot(i), [edit]) !== null;
 }
 
 /** Wraps a handler that reports a damaged HyperLogLog with Redis's error. */
@@ -108,26 +112,43 @@ function pfadd(c: CommandContext): void {
     if (hll.add(argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1])) changed = true;
   if (changed) {
     hll.invalidateCount();
-    if (!keys.strings.setDerivedBytes(db, buf, offsets[2], offsets[3], slot, address, hll.bytes)) {
+    const isWritten =
+      writeRaised(c, 1, hll, false) ||
+      keys.strings.setDerivedBytes(db, buf, offsets[2], offsets[3], slot, address, hll.bytes);
+    if (!isWritten) {
       const o = wasDense ? keys.objectOf(db, argv.str(1), slot) : null;
-      if (o === null || !keys.strings.raiseRegisters(db, o, hll.raised!, hll.bytes.latin1Slice())) writeHll(c, 1, hll);
+      if (o === null || !keys.strings.raiseRegisters(db, o, hll.raised, hll.bytes.latin1Slice())) writeHll(c, 1, hll);
     }
     keys.listener.notify?.(db, 'pfadd', argv.str(1), '$');
   }
   out.int(changed ? 1 : 0);
 }
 
+/** The counts that this node has worked out in a cluster, each for one context of its key. */
+const counts = new WeakMap<StoredKey, { contextHash: number; count: number }>();
+
+/**
+ * The count is stored, so that it need not be computed again. As in Redis, clients that read the string see that. In a
+ * cluster it would be a write that outlives a `DEL` elsewhere, so there it stays in memory.
+ */
+function countOne(c: CommandContext): number {
+  const o = c.keys.findString(c.db, c.argv.str(1), c.slot(1));
+  if (o === null) return 0;
+  const known = counts.get(o);
+  if (known?.contextHash === o.contextHash() && !c.keys.isSoleMember && o.changes === null) return known.count;
+  const hll = hllOf(c, o)!;
+  const count = hll.count();
+  if (hll.isStale && c.keys.isSoleMember) {
+    hll.setCount(count);
+    writeHll(c, 1, hll);
+  } else if (hll.isStale && o.changes === null) counts.set(o, { contextHash: o.contextHash(), count });
+  return count;
+}
+
 function pfcount(c: CommandContext): void {
   const { argv, out } = c;
   if (argv.argc === 2) {
-    const hll = readHll(c, 1);
-    const n = hll?.count() ?? 0;
-    out.int(n);
-    // stores the count, so that it need not be computed again. As in Redis, clients that read the string see that
-    if (hll?.isStale) {
-      hll.setCount(n);
-      writeHll(c, 1, hll);
-    }
+    out.int(countOne(c));
     return;
   }
   checkRepeats(c, 1, argv.argc, REGISTERS);
@@ -152,7 +173,7 @@ function pfmerge(c: CommandContext): void {
     if (value > 0) target.raise(i, value);
   });
   target.invalidateCount();
-  writeHll(c, 1, target);
+  if (!writeRaised(c, 1, target, dense)) writeHll(c, 1, target);
   keys.listener.notify?.(db, 'pfadd', argv.str(1), '$');
   out.ok();
 }
@@ -180,7 +201,7 @@ function pfdebug(c: CommandContext): void {
   else throw new ReplyError(`ERR Unknown PFDEBUG subcommand '${argv.str(1)}'`);
   if (wasDense || !(argv.is(1, 'TODENSE') || argv.is(1, 'GETREG'))) return;
   hll.makeDense();
-  writeHll(c, 2, hll);
+  if (!writeRaised(c, 2, hll, true)) writeHll(c, 2, hll);
 }
 
 const TEST_ELEMENTS = 20_000;

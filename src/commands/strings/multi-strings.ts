@@ -29,7 +29,7 @@ function mset(c: CommandContext): void {
   const { argv, keys, db } = c;
   if (argv.argc % 2 === 0) throw new ReplyError("ERR wrong number of arguments for 'mset' command");
   for (let i = 1; i < argv.argc; i += 2) keys.objectOf(db, argv.str(i), c.slot(i));
-  setPairs(c);
+  setPairs(c, false);
   c.out.ok();
 }
 
@@ -38,17 +38,18 @@ function msetnx(c: CommandContext): void {
   if (argv.argc % 2 === 0) throw new ReplyError("ERR wrong number of arguments for 'msetnx' command");
   let exists = false;
   for (let i = 1; i < argv.argc; i += 2) if (keys.peek(db, argv.str(i), c.slot(i)) !== null) exists = true;
-  if (!exists) setPairs(c);
+  if (!exists) setPairs(c, true);
   c.out.int(exists ? 0 : 1);
 }
 
 /** Sets all pairs of MSET or MSETNX. */
-function setPairs(c: CommandContext): void {
+function setPairs(c: CommandContext, areNew: boolean): void {
   const { argv, keys, db } = c;
   for (let i = 1; i < argv.argc; i += 2) {
     const key = argv.str(i);
     const slot = c.slot(i);
-    keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(i + 1), 0);
+    if (areNew) keys.strings.setKeepingDeadline(db, key, slot, argv.str(i + 1));
+    else keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(i + 1), 0);
     if (keys.listener.notify !== null) keys.listener.notify(db, 'set', key, '$');
   }
 }
@@ -74,10 +75,10 @@ function msetex(c: CommandContext): void {
   for (let i = 2; i < end; i += 2) {
     const key = argv.str(i);
     const slot = c.slot(i);
-    const deadline = flags & KEEP ? (keys.peek(db, key, slot)?.deadline ?? 0) : given;
-    keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(i + 1), deadline);
+    if (flags & (KEEP | NX) && given === 0) keys.strings.setKeepingDeadline(db, key, slot, argv.str(i + 1));
+    else keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(i + 1), given);
     // a deadline in the past: the key disappears at once
-    if (deadline !== 0 && deadline <= c.now) keys.peekForWrite(db, key, slot);
+    if (given !== 0 && given <= c.now) keys.peekForWrite(db, key, slot);
     if (given !== 0) keys.listener.notify?.(db, 'expire', key, 'g');
     keys.listener.notify?.(db, 'set', key, '$');
   }

@@ -11,7 +11,7 @@ import { addLongDouble, formatLongDouble, isInfinite, parseLongDouble } from '..
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
-import type { StoredKey } from '../../store/memory/stored-key.ts';
+import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
 import { deadlineArgument, integer, integer64 } from '../core/args.ts';
 import {
   type CommandContext,
@@ -179,8 +179,8 @@ function set(c: CommandContext): void {
   if (flags & GET) replyValueOrNil(out, old);
   else if (refused) out.nil();
   if (refused) return;
-  if (flags & KEEP && old !== null) deadline = old.deadline;
-  keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(2), deadline);
+  if (flags & (KEEP | NX) && deadline === 0) keys.strings.setKeepingDeadline(db, key, slot, argv.str(2));
+  else keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(2), deadline);
   // a deadline in the past: the key disappears at once
   if (deadline !== 0 && deadline <= c.now) keys.peekForWrite(db, key, slot);
   if (keys.listener.notify !== null) {
@@ -198,7 +198,7 @@ function setnx(c: CommandContext): void {
     c.out.int(0);
     return;
   }
-  keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(2), 0);
+  keys.strings.setKeepingDeadline(db, key, slot, argv.str(2));
   keys.listener.notify?.(db, 'set', key, '$');
   c.out.int(1);
 }
@@ -287,8 +287,11 @@ function append(c: CommandContext): void {
   const size = o?.size() ?? 0;
   const added = argv.len(2);
   checkLength(c, size, size + added);
-  if (o === null) keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(2), 0);
-  else if (added > 0) keys.strings.patch(db, o, key, slot, size, argv.str(2));
+  const data = argv.str(2);
+  if (o === null) {
+    const made = keys.stringEdits.write(db, key, slot, [{ kind: 'append', data }]);
+    (made ?? keys.strings.setKeepingDeadline(db, key, slot, data)).flags &= ~RAW;
+  } else if (added > 0) keys.strings.patch(db, key, slot, size, data, [{ kind: 'append', data }]);
   keys.listener.notify?.(db, 'append', key, '$');
   c.out.int(size + added);
 }
@@ -306,7 +309,7 @@ function setrange(c: CommandContext): void {
     return;
   }
   checkLength(c, o?.size() ?? 0, offset + n);
-  keys.strings.patch(db, o ?? keys.objectOf(db, key, slot), key, slot, offset, argv.str(3));
+  keys.strings.patch(db, key, slot, offset, argv.str(3));
   keys.listener.notify?.(db, 'setrange', key, '$');
   c.out.int(Math.max(o?.size() ?? 0, offset + n));
 }
@@ -527,7 +530,6 @@ export const stringCommands = family({ group: 'string', categories: ['string'] }
   },
   {
     name: 'getex',
-    keepsValue: true,
     arity: -2,
     flags: ['write', 'fast'],
     keys: [

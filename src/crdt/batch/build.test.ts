@@ -5,7 +5,7 @@ import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { runs, scaledTest, test } from '../../sim/effort.ts';
-import { SlicedWork } from '../../store/write/sliced-work.ts';
+import { SlicedWork } from '../../store/keyspace/sliced-work.ts';
 import { BulkItems, dotOf } from '../core/bulk-items.ts';
 import type { Addition, KeyEvent } from '../core/event.ts';
 import { namedField } from '../core/hashed-fields.ts';

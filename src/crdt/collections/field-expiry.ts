@@ -2,13 +2,15 @@
  * Deadlines of hashes' fields (HEXPIRE).
  *
  * A deadline is a separate entry with its own kind. So one side of a cut can write the value while the other sets the
- * deadline. A write of the field removes the deadlines that it has seen. A deadline without a field has no effect, and
- * is removed when it falls due.
+ * deadline. A write of the field removes the deadlines that it has seen. As for keys, one that was asked for holds
+ * against one that was only found (`crdt/state/key-deadline`). A deadline without a field has no effect, and is removed
+ * when it falls due.
  *
  * Each node hides expired fields by its own clock until they are removed. A hash without such deadlines has none of
  * this.
  */
 
+import { MOST_TIMED_MS } from '../../base/limits.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { type Index, type Item, Items, type ShownItem } from '../core/items.ts';
 import { FIELD_DEADLINE, HASH, HASH_ITEMS } from '../core/kinds.ts';
@@ -25,6 +27,19 @@ export function deadlineField(field: string): string {
 /** The hash's field to which a deadline belongs. */
 export function fieldOfDeadline(timed: string): string {
   return FIELDS + timed.slice(FIELD_DEADLINE.length);
+}
+
+/** Stands for "never" where that needs an entry. It is later than any deadline that a client can give. */
+export const NEVER_DUE = MOST_TIMED_MS + 1;
+
+/** A deadline from an entry; 0 for never. */
+export function orNone(deadline: number): number {
+  return deadline === NEVER_DUE ? 0 : deadline;
+}
+
+/** The deadline of a hash's field; 0 for none. */
+export function deadlineOfField(deadlines: Items | null, field: string): number {
+  return orNone(deadlines?.get(deadlineField(field))?.num ?? 0);
 }
 
 /** When the first of them falls due. */
@@ -54,7 +69,7 @@ export function lastDue(state: KeyState, now: number): number {
   if (deadlines === null || items === null || deadlines.size < items.size) return 0;
   const order = byTime(deadlines);
   const last = order.at(order.size - 1)!.num;
-  return last > now || unexpiredItems(items, deadlines, now) === null ? last : 0;
+  return last > now || unexpiredItems(items, deadlines, now) === null ? orNone(last) : 0;
 }
 
 /** A collection's items as clients see them, without the expired fields of a hash. Null if there are none. */

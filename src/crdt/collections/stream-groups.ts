@@ -6,6 +6,10 @@
  * delivered next. Meanwhile there are two positions, one for late entries and one for the others. Each delivery
  * replaces the positions that its node sees. If two sides of a cut have delivered, both positions apply.
  *
+ * A group's *origin* is the write that created it. Its positions name that, and are void without it. So a delivery does
+ * not bring back a group that was destroyed elsewhere. Positions that name none, as those of 0.4.0, always count.
+ * They also name the last `XGROUP SETID` that they have seen, and give way to those of a later one.
+ *
  * All of this consists of items of the stream, and this is an index over them. It finds a consumer's pending entries,
  * and late entries, without a search through everything.
  */
@@ -35,6 +39,7 @@ import {
 } from './stream.ts';
 
 // the second characters of their fields
+const ORIGIN = 0x04;
 const GROUP = 0x10;
 const CONSUMER = 0x11;
 const PENDING = 0x12;
@@ -80,21 +85,36 @@ export function groupField(group: string, actor: number): string {
   return fieldOf(GROUP, group, actorName(actor));
 }
 
-export function encodePositions(positions: readonly GroupPosition[]): string {
+/** The field of the item that says that a group was created. @param origin names that write */
+export function originField(group: string, origin: string): string {
+  return fieldOf(ORIGIN, group, origin);
+}
+
+/** The writes that positions go back to: the one that created the group, and the last that set its id; '' for none. */
+export interface Lineage {
+  origin: string;
+  setAt: string;
+}
+
+export function encodePositions(positions: readonly GroupPosition[], lineage?: Lineage): string {
   scratch.reset();
   scratch.varint(positions.length);
   for (const { last, seen } of positions) {
     scratch.str(last);
     seen.encode(scratch);
   }
+  if (lineage?.origin || lineage?.setAt) {
+    scratch.str(lineage.origin);
+    scratch.str(lineage.setAt);
+  }
   return scratch.latin1();
 }
 
-function decodePositions(data: string): GroupPosition[] {
+function decodePositions(data: string): Lineage & { positions: GroupPosition[] } {
   const r = ByteReader.latin1(data);
   const positions: GroupPosition[] = [];
   for (let n = r.varint(); n > 0; n--) positions.push({ last: r.str(), seen: Context.decode(r) });
-  return positions;
+  return { positions, origin: r.done ? '' : r.str(), setAt: r.done ? '' : r.str() };
 }
 
 /** The field of a consumer's item. Its number is the time of the consumer's last command. */
@@ -158,11 +178,19 @@ export class Consumer {
   }
 }
 
+interface GroupItem extends Lineage {
+  positions: GroupPosition[];
+  read: number;
+}
+
 export class Group {
   readonly name: string;
   readonly consumers = new Map<string, Consumer>();
-  /** By field. */
-  private readonly ownItems = new Map<string, { positions: GroupPosition[]; read: number }>();
+  /** By field, and those of them that are not void. */
+  private readonly ownItems = new Map<string, GroupItem>();
+  private validItems: GroupItem[] = [];
+  /** The writes that have created it. Two sides of a cut may both have done that. */
+  readonly origins = new Set<string>();
   /** Entries that were skipped when later ones were delivered. Some delivered ones may still be among them. */
   private readonly lateIds = new BTree(SHOWN_CODEC, CURSOR);
   /** Its progress, according to all actors that have written it. */
@@ -177,12 +205,17 @@ export class Group {
   }
 
   get exists(): boolean {
-    return this.ownItems.size > 0;
+    return this.validItems.length > 0;
   }
 
   /** Is nothing left of the group? */
   get isEmpty(): boolean {
-    return !this.exists && this.consumers.size === 0;
+    return this.ownItems.size + this.origins.size + this.consumers.size === 0;
+  }
+
+  /** What its next positions go back to. */
+  get lineage(): Lineage {
+    return { origin: [...this.origins].sort()[0] ?? '', setAt: this.validItems[0]?.setAt ?? '' };
   }
 
   /** The fields of its own items. */
@@ -193,7 +226,7 @@ export class Group {
   /** The number of entries that it has read, or UNKNOWN. */
   get entriesRead(): number {
     const { last } = this;
-    for (const w of this.ownItems.values()) if (w.positions.some((p) => p.last === last)) return w.read;
+    for (const w of this.validItems) if (w.positions.some((p) => p.last === last)) return w.read;
     return UNKNOWN_READ_COUNT;
   }
 
@@ -234,10 +267,22 @@ export class Group {
   // ---------------------------------------------------------------- for the index
 
   write(field: string, item: Item | null): void {
-    const before = this.ownItems.get(field)?.positions ?? [];
     if (item === null) this.ownItems.delete(field);
-    else this.ownItems.set(field, { positions: decodePositions(item.data), read: item.num });
-    const now = [...this.ownItems.values()].flatMap((w) => w.positions);
+    else this.ownItems.set(field, { ...decodePositions(item.data), read: item.num });
+    this.updatePositions();
+  }
+
+  writeOrigin(origin: string, isLive: boolean): void {
+    if (isLive) this.origins.add(origin);
+    else this.origins.delete(origin);
+    this.updatePositions();
+  }
+
+  private updatePositions(): void {
+    const before = this.positions;
+    const rooted = [...this.ownItems.values()].filter(({ origin }) => origin === '' || this.origins.has(origin));
+    this.validItems = rooted.filter(({ setAt }) => rooted.every((other) => other.setAt <= setAt));
+    const now = this.validItems.flatMap((w) => w.positions);
     this.positions = now;
     this.last = now.reduce((last, p) => laterId(last, p.last), FIRST_ID);
     if (before.every((old) => now.some((p) => p.last >= old.last && p.seen.covers(old.seen)))) return;
@@ -293,6 +338,11 @@ export class Groups implements Index {
     return group?.exists ? group : null;
   }
 
+  /** What there is under this name, even if the group does not exist. */
+  remainsOf(name: string): Group | null {
+    return this.byName.get(name) ?? null;
+  }
+
   /** All groups, in the order of their names. */
   all(): Group[] {
     return [...this.byName.values()].filter((g) => g.exists).sort((a, b) => (a.name < b.name ? -1 : 1));
@@ -305,14 +355,15 @@ export class Groups implements Index {
       return;
     }
     const kind = field.charCodeAt(1);
-    if (kind < GROUP) return;
+    if (kind < ORIGIN) return;
     const [name, rest] = partsOf(field);
     let group = this.byName.get(name);
     if (group === undefined) {
       group = new Group(name);
       this.byName.set(name, group);
     }
-    if (kind === GROUP) group.write(field, after);
+    if (kind === ORIGIN) group.writeOrigin(rest, after !== null);
+    else if (kind === GROUP) group.write(field, after);
     else if (kind === CONSUMER) group.nameConsumer(rest, after);
     else group.changePending(before, after);
     if (group.isEmpty) this.byName.delete(name);
@@ -337,16 +388,8 @@ export function hasUndelivered(items: Items, group: Group): boolean {
 export function copiedItem({ field }: Item, items: Items, seen: Context): string | null {
   if (field.charCodeAt(1) !== GROUP) return null;
   const [name] = partsOf(field);
-  return encodePositions([{ last: groupsOf(items).get(name)!.safeLastId(items), seen }]);
-}
-
-/**
- * The item for a group whose entries are written again under the dot `seen`, so that they are not delivered again.
- * @param items these entries as they were, and the group's items
- */
-export function groupItemAfterRewrite(group: Group, items: Items, actor: number, seen: Context): Item {
-  const data = encodePositions([...group.positions, { last: group.safeLastId(items), seen }]);
-  return { field: groupField(group.name, actor), data, num: group.entriesRead };
+  const group = groupsOf(items).get(name);
+  return group === null ? null : encodePositions([{ last: group.safeLastId(items), seen }], group.lineage);
 }
 
 /** The ranks of a group's pending entries. */

@@ -1,7 +1,9 @@
 /** Ids as bytes: they sort as pairs of numbers do, and none is the beginning of another. */
+
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
+import { sortableDot } from '../../causality/dot.ts';
 import { runs, scaledTest, test } from '../../sim/effort.ts';
 import {
   decodeParts,
@@ -17,7 +19,6 @@ import {
   makeId,
   msOf,
   seqOf,
-  tieBreakerOf,
 } from './stream.ts';
 
 const u64 = fc.oneof(fc.bigInt({ min: 0n, max: MAX_U64 }), fc.bigInt({ min: 0n, max: 70_000n }));
@@ -31,7 +32,7 @@ scaledTest('ids sort as their numbers do, whatever stands behind them', () => {
       assert.equal(x < y, order < 0n);
       assert.equal(x === y, order === 0n);
       assert.equal(`${msOf(x)}-${seqOf(x)}`, `${a[0]}-${a[1]}`);
-      const field = entryField(x, tieBreakerOf(actorNumber('somebody'), 2 ** 53 - 1));
+      const field = entryField(x, sortableDot(actorNumber('somebody'), 2 ** 53 - 1));
       assert.ok(isEntry(field) && idIn(field) === x && idIn(entryField(x)) === x);
       if (order < 0n) assert.ok(field < entryField(y));
     }),

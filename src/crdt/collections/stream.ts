@@ -146,15 +146,6 @@ export function entryField(id: StreamId, tie = ''): string {
   return scratch.latin1();
 }
 
-/** Follows an id that a client has given. It sorts by time. */
-export function tieBreakerOf(actor: number, stamp: number): string {
-  scratch.reset();
-  const n = BigInt(stamp);
-  for (let i = 6; i >= 0; i--) scratch.u8(Number((n >> BigInt(8 * i)) & 255n));
-  scratch.rawStr(actorName(actor));
-  return scratch.latin1();
-}
-
 export function isEntry(field: string): boolean {
   return field.charCodeAt(1) >= ENTRY_FIRST_BYTE;
 }

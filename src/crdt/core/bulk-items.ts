@@ -3,6 +3,7 @@
  * collection. They stay bytes all the way into the leaves (`crdt/btree/leaf`). With an object for each, a search for
  * its place and splits of leaves it would take ten times as long, and everybody would wait.
  */
+
 import {
   ByteReader,
   ByteWriter,
@@ -32,6 +33,7 @@ import {
   PLAIN,
 } from './entry.ts';
 import type { Addition, EntryRef } from './event.ts';
+import { ONLY_RECORDS } from './item-counter.ts';
 import { isItem } from './kinds.ts';
 import { PLACE_BYTES, PLACED_ACTOR, stampAt } from './list-position.ts';
 
@@ -74,6 +76,11 @@ export class ItemOffsets {
   /** The length of data and note. */
   get contentBytes(): number {
     return this.auxBytes + this.end - this.dataAt;
+  }
+
+  /** Is it an entry with only records, which is not kept among the items? @param buf what was read */
+  isOnlyRecordsIn(buf: Buffer): boolean {
+    return this.auxBytes > 0 && buf[this.auxAt] === ONLY_RECORDS;
   }
 
   /** The payload's number. @param buf what was read */
@@ -394,6 +401,9 @@ export class BulkReader {
   private readonly count: number;
   private left: number;
   private kind = 0;
+  /** The field that was loaded last. */
+  private fieldAt = 0;
+  private fieldEnd = 0;
 
   /** @param dot the dot of all items; null for a state, whose items each have their own */
   constructor(r: ByteReader, count: number, dot: Buffer | null = null) {
@@ -408,7 +418,7 @@ export class BulkReader {
     const { r, offsets, dot } = this;
     for (let n = 0; n < most; n++) {
       if (this.left === 0) break;
-      const { fieldAt, fieldEnd } = offsets;
+      const { fieldAt, fieldEnd } = this;
       const start = r.pos;
       offsets.read(r, dot === null ? DOT_BYTES : 0);
       if (this.kind === 0) this.kind = r.buf[offsets.fieldAt];
@@ -418,8 +428,11 @@ export class BulkReader {
       }
       this.left--;
       const follows = compareBytes(r.buf, fieldAt, fieldEnd, r.buf, offsets.fieldAt, offsets.fieldEnd) < 0;
-      if (follows) this.loader.add(r.buf, offsets, dot ?? r.buf, dot === null ? offsets.dotAt : 0);
-      else if (dot === null) this.siblings.push(decodeEntry(new ByteReader(r.buf, start)));
+      if (follows && !offsets.isOnlyRecordsIn(r.buf)) {
+        this.loader.add(r.buf, offsets, dot ?? r.buf, dot === null ? offsets.dotAt : 0);
+        this.fieldAt = offsets.fieldAt;
+        this.fieldEnd = offsets.fieldEnd;
+      } else if (dot === null) this.siblings.push(decodeEntry(new ByteReader(r.buf, start)));
       else break;
       if (n === most - 1) return true;
     }

@@ -57,7 +57,7 @@ export class EncodedItems implements RecordView {
   /** Visits all items, with their numbers. */
   eachNumber(visit: (num: number, item: RecordView) => unknown): void {
     this.restEnd = this.start;
-    while (this.next()) visit(numberIn(this)!, this);
+    while (this.next()) visit(numberIn(this) ?? shownOf(readEntries(this, null)).num, this);
   }
 
   /** Reads the first or last item. Returns false if there is none. */

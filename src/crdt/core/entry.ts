@@ -294,6 +294,14 @@ export function readEntries(
   return head;
 }
 
+/** The number of entries in the record that was read last. */
+export function countEntries(record: RecordView): number {
+  if (record.buffer[record.restAt] !== SIBLINGS) return 1;
+  let count = 0;
+  for (let e: Entry | null = readEntries(record, ''); e !== null; e = e.next) count++;
+  return count;
+}
+
 /** Stores entries with all their siblings. */
 export const ENTRY_CODEC: Codec<Entry> = {
   fieldOf: (e) => e.field,

@@ -183,11 +183,6 @@ export class EventCursor {
     return this.r.done;
   }
 
-  /** Does it cover more than one interval? Nothing is read. */
-  get coversSeveralIntervals(): boolean {
-    return this.hasCovers && this.r.buf[this.r.pos] > 1;
-  }
-
   /** Reads what `putCovers` has written for buf[start, end). Returns false if the event has anything else there. */
   coversExactly(buf: Buffer, start: number, end: number): boolean {
     const { r } = this;

@@ -52,8 +52,9 @@ export class ItemSteps {
     // replaced items are in the same order in both lists
     let replaced = 0;
     for (let n = 0; n < additions; n++) {
-      const { fieldAt, fieldEnd } = this.addStep(event.readAddition(), true);
-      if (buf[fieldAt] !== kind) return false;
+      const added = this.addStep(event.readAddition(), true);
+      const { fieldAt, fieldEnd } = added;
+      if (buf[fieldAt] !== kind || added.isOnlyRecordsIn(buf)) return false;
       if (items.leaves.find(buf, fieldAt, fieldEnd) === null) continue;
       for (; replaced < removals; replaced++)
         if (compareBytes(buf, fieldStarts[replaced], fieldEnds[replaced], buf, fieldAt, fieldEnd) === 0) break;

@@ -223,8 +223,8 @@ export class Items {
     return e === null ? null : shownOf(e);
   }
 
-  /** Removes an entry that exists. */
-  remove(e: Entry): void {
+  /** Removes an entry that exists. Returns its siblings. */
+  remove(e: Entry): Entry | null {
     this.version++;
     const head = this.tree.get(e.field)!;
     const before = this.index === null ? null : shownOf(head);
@@ -232,6 +232,7 @@ export class Items {
     if (rest === null) this.tree.delete(e.field);
     else this.tree.put(rest);
     if (this.index !== null) this.tellIndex(before, rest === null ? null : shownOf(rest));
+    return rest;
   }
 
   /**

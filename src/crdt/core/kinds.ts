@@ -34,6 +34,15 @@ export const CHUNK = 'c';
  * payload: num).
  */
 export const RAISED = 'p';
+/** Edits of a string (field: 'B' + stamp and actor, payload: data). They are items: see `crdt/strings/edit-log`. */
+export const EDITS = 'B';
+/** What folded edits depend on (field: 'm' + the dot of the edit that wrote it). */
+export const ANCHOR = 'm';
+/**
+ * A chunk with the edits up to a stamp (field: 'f' + chunk number, payload: data = bytes, num = that stamp, aux = the
+ * string's length, ':' and the field of an anchor).
+ */
+export const FOLDED = 'f';
 /** One actor's run of increments (field: 'i' + run, payload: see `crdt/state/counter`). */
 export const INCREMENT = 'i';
 /**
@@ -46,12 +55,16 @@ export const RECORD = 'r';
  */
 export const TWIN = 't';
 /**
- * The deadline of a key without a single register (payload: num = deadline in ms or 0 for never, aux = the register's
- * dot).
+ * A deadline of the key (payload: num = deadline in ms or 0 for never, data = `FOUND` or '', aux = the dot of the
+ * register or the field of the head that it is for). See `crdt/state/key-deadline`.
  */
 export const DEADLINE = 'd';
-/** What an expiry has removed while a later deadline may have been set elsewhere (see `crdt/state/expiry-note`). */
+/** The data of a deadline that its command has not asked for. */
+export const FOUND = 'f';
+/** What is left of an expiry, and means nothing for the value. 0.4.0 wrote notes of this kind. */
 export const EXPIRED = 'e';
+/** Listeners have been told that the key has expired, and it waits to be removed (payload: num = its deadline). */
+export const ANNOUNCED = `${EXPIRED}a`;
 
 /**
  * The facts about a collection beside its items (field: 'h' + their kind, payload: num = deadline in ms or 0 for never,
@@ -60,10 +73,16 @@ export const EXPIRED = 'e';
 export const HEAD = 'h';
 
 /**
- * The deadline of a hash's field (field: like the item's, with this kind; payload: num = deadline in ms). They are kept
+ * The deadline of a hash's field (field: like the item's, with this kind; payload: num = deadline in ms, data = `FOUND` or ''). They are kept
  * in order like items, and are no type of their own: see `crdt/collections/field-expiry`.
  */
 export const FIELD_DEADLINE = 'X';
+
+/**
+ * Items of a hash or a sorted set that have only records of increments (`crdt/core/item-counter`). They keep their
+ * fields, and do not exist for clients. So they are kept apart, under this kind.
+ */
+export const ITEM_RECORDS = 'R';
 
 /** The kinds of the items of collections. Each is also the letter of its class of keyspace notifications. */
 export const LIST_ITEMS = 'L';
@@ -127,6 +146,8 @@ export function typeOfField(field: string): number {
     case REGISTER:
     case CHUNK:
     case RAISED:
+    case EDITS:
+    case ANCHOR:
     case INCREMENT:
       return STRING;
     default:

@@ -18,11 +18,14 @@ import { laterDot } from '../../causality/dot.ts';
 import { addDecimals, subtractDecimals } from '../core/decimals.ts';
 import type { Entry } from '../core/entry.ts';
 import type { Addition } from '../core/event.ts';
-import { INCREMENT, RECORD, REGISTER } from '../core/kinds.ts';
+import { ANCHOR, EDITS, INCREMENT, RECORD, REGISTER } from '../core/kinds.ts';
 import type { KeyState } from './state.ts';
 
 /** An overwrite keeps the records of this many of an actor's runs that have ended. */
 const KEPT_RUNS = 4;
+
+/** The `aux` of a step that no command has made. No set of entries has this basis. */
+export const NO_RESULT = '-:';
 
 /** The field of a run: the actor, and the stamp of the run's first event. */
 export function runField(actor: number, hlc: number): string {
@@ -44,15 +47,22 @@ export function sumPayload(text: string): { data: string; num: number } {
   return Number.isSafeInteger(n) && String(n) === text ? { data: '', num: n } : { data: text, num: 0 };
 }
 
+export function hasSteps(state: KeyState): boolean {
+  for (const field of state.fields.keys()) if (field.charAt(0) === INCREMENT) return true;
+  return false;
+}
+
 /** Names the set of live value entries without `own`. Equal sets have equal names. */
 export function basisOf(state: KeyState, own: string): string {
   const dots: string[] = [];
   for (const e of state.nonItemEntries()) {
     const kind = e.field.charAt(0);
-    if ((kind === REGISTER || kind === INCREMENT || kind === RECORD) && e.field !== own) {
+    if ((REGISTER + INCREMENT + RECORD + ANCHOR).includes(kind) && e.field !== own) {
       dots.push(`${e.hlc}${actorName(e.actor)}${kind}`);
     }
   }
+  const edits = state.itemsOfKind(EDITS);
+  if (edits?.size) dots.push(`${edits.size}${edits.fieldAt(edits.size - 1)}`);
   if (dots.length === 0) return '';
   return hash32(dots.sort().join()).toString(36);
 }

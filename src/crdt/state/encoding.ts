@@ -2,6 +2,7 @@
  * The bytes of a key's state, in rows, in the journal and between nodes. They are canonical: equal states have equal
  * bytes on every node.
  */
+
 import { type ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
 import { Context } from '../../causality/context.ts';
@@ -10,6 +11,7 @@ import { BulkReader } from '../core/bulk-items.ts';
 import { compareWrites, decodeEntry, type Entry, encodeEntry, encodeRecord } from '../core/entry.ts';
 import { decodeRefs, encodeRefs } from '../core/event.ts';
 import type { Items } from '../core/items.ts';
+import { ITEM_RECORDS } from '../core/kinds.ts';
 
 import { ENTRY_ROOM, KeyState, refKey } from './state.ts';
 
@@ -85,18 +87,22 @@ function encodeHead(w: ByteWriter, s: KeyState, spread: boolean, leaves: LeafRow
   }
 }
 
-/** Writes live entries in canonical order: by field, then dot. Items come first, because their kinds do. */
+/** Writes live entries in canonical order: by field, then dot. Items come first, and removed ones last. */
 export function encodeEntries(s: KeyState, w: ByteWriter): void {
   for (const { leaves } of collectionsInOrder(s)) leaves.visit(0, 1, (leaf) => encodeRecord(w, leaf));
   encodeOthers(s, w);
 }
 
 function collectionsInOrder(s: KeyState): Items[] {
-  return [...s.collections()].sort((a, b) => (a.kind < b.kind ? -1 : 1));
+  return s
+    .collections()
+    .filter(({ kind }) => kind !== ITEM_RECORDS)
+    .sort((a, b) => (a.kind < b.kind ? -1 : 1));
 }
 
 function encodeOthers(s: KeyState, w: ByteWriter): void {
   for (const e of [...s.nonItemEntries()].sort(compareEntries)) encodeEntry(w, e);
+  s.removedItems?.leaves.visit(0, 1, (leaf) => encodeRecord(w, leaf));
 }
 
 /** Reads the output of `encodeEntries` into an empty state. */

@@ -2,8 +2,10 @@
  * Which leaves an event needs. An event can't stop halfway, so with a partial state (`KeyState.absent`) these are read
  * before it is applied.
  */
+
 import type { Leaf } from '../btree/leaf.ts';
 import type { KeyEvent } from '../core/event.ts';
+import { isOnlyRecords } from '../core/item-counter.ts';
 import { HEAD } from '../core/kinds.ts';
 import type { KeyState } from './state.ts';
 
@@ -18,7 +20,7 @@ export function mayBePartial(state: KeyState): boolean {
  * the other order is only known once its own leaf is there, so the answer may grow when these have been read.
  */
 export function leavesNeededBy(state: KeyState, { covers, bulk, removes, removals, adds }: KeyEvent): Leaf[] | null {
-  if (covers !== null || bulk !== undefined) return null;
+  if (covers !== null || bulk !== undefined || adds.some(isOnlyRecords)) return null;
   const [items] = state.collections();
   const { kind, order } = items;
   const fields = [...removes, ...adds].map(({ field }) => field);
@@ -29,6 +31,8 @@ export function leavesNeededBy(state: KeyState, { covers, bulk, removes, removal
     if (field.charAt(0) !== kind) return null;
     const leaf = items.leaves.leafFor(field);
     leaves.add(leaf);
+    // its records may be all that is left of the item
+    if (leaf.absentFrom === null && state.siblings(field).some(isOnlyRecords)) return null;
     const old = order === null || leaf.absentFrom !== null ? null : items.get(field);
     if (old !== null) leaves.add(order!.leafOf(old));
   }

@@ -23,8 +23,9 @@ import type { BulkItems, BulkRemovals, LoadedLeaves } from '../core/bulk-items.t
 import { prepareRemoval, type Remainder } from '../core/bulk-remove.ts';
 import { Entry, hashEntry, hashInPlace, payloadBytes } from '../core/entry.ts';
 import type { Addition, EntryRef, KeyEvent } from '../core/event.ts';
+import { isOnlyRecords } from '../core/item-counter.ts';
 import { Items, unlink } from '../core/items.ts';
-import { FIELD_DEADLINE, ITEM_KINDS, isItem, newOrderOf } from '../core/kinds.ts';
+import { FIELD_DEADLINE, ITEM_KINDS, ITEM_RECORDS, isItem, newOrderOf } from '../core/kinds.ts';
 import { LARGE_BYTES, MissedEvents, RecentEvents } from '../core/recent-events.ts';
 import type { DisplacedEntries } from './displaced.ts';
 import { isTwin, replacedTwins } from './duplicate-writes.ts';
@@ -60,6 +61,13 @@ export interface Erasure {
 export const ENTRY_ROOM = 34;
 
 const NO_ITEMS: readonly Items[] = [];
+
+function moveItem(field: string, from: Items, to: Items): void {
+  for (let e = from.entry(field); e !== null; e = from.entry(field)) {
+    to.add(copyEntry(e));
+    from.remove(e);
+  }
+}
 
 export class KeyState {
   context: Context;
@@ -106,7 +114,15 @@ export class KeyState {
   // ------------------------------------------------------------------ entries
 
   get(field: string): Entry | null {
-    return (isItem(field) ? this.itemsOfKind(field.charAt(0))?.entry(field) : this.fields.get(field)) ?? null;
+    if (!isItem(field)) return this.fields.get(field) ?? null;
+    return this.itemsOfKind(field.charAt(0))?.entry(field) ?? this.removedItems?.entry(field) ?? null;
+  }
+
+  /** All entries of a field. */
+  siblings(field: string): Entry[] {
+    const list: Entry[] = [];
+    for (let e = this.get(field); e !== null; e = e.next) list.push(e);
+    return list;
   }
 
   find(field: string, actor: number, hlc: number): Entry | null {
@@ -118,6 +134,12 @@ export class KeyState {
   itemsOfKind(kind: string): Items | null {
     for (const items of this.items) if (items.kind === kind) return items;
     return null;
+  }
+
+  /** The items that have only records; null if there are none. */
+  get removedItems(): Items | null {
+    const items = this.itemsOfKind(ITEM_RECORDS);
+    return items === null || items.size === 0 ? null : items;
   }
 
   /** The items of a type of collection; null if there are none. */
@@ -161,12 +183,35 @@ export class KeyState {
 
   /** Adds an entry that does not exist yet. */
   insert(e: Entry): void {
-    if (isItem(e.field)) this.ensureItems(e.field.charAt(0)).add(e);
+    if (isItem(e.field)) this.addItem(e);
     else this.link(e);
     this.count++;
     this.bytes += e.field.length + e.data.length + e.aux.length;
     if (this.sum >= 0) this.sum = addHash(this.sum, this.hashOf(e));
     if (this.rowChanges !== null && !isItem(e.field)) this.rowChanges.added.push(e);
+  }
+
+  private addItem(e: Entry): void {
+    const kind = e.field.charAt(0);
+    if (isOnlyRecords(e)) {
+      this.ensureItems(this.itemsOfKind(kind)?.entry(e.field) ? kind : ITEM_RECORDS).add(e);
+      return;
+    }
+    const items = this.ensureItems(kind);
+    items.add(e);
+    const { removedItems } = this;
+    if (removedItems !== null) moveItem(e.field, removedItems, items);
+  }
+
+  private removeItem(e: Entry): void {
+    const items = this.itemsOfKind(e.field.charAt(0));
+    if (isOnlyRecords(e) && !items?.entry(e.field)) {
+      this.removedItems!.remove(e);
+      return;
+    }
+    const head = items!.remove(e);
+    for (let rest = head; rest !== null; rest = rest.next) if (!isOnlyRecords(rest)) return;
+    if (head !== null) moveItem(e.field, items!, this.ensureItems(ITEM_RECORDS));
   }
 
   private link(e: Entry): void {
@@ -220,13 +265,13 @@ export class KeyState {
 
   /** The hash of an existing entry. */
   private hashOf(e: Entry): number {
-    const leaf = isItem(e.field) ? this.ensureItems(e.field.charAt(0)).leaves.leafWith(e.field) : null;
+    const leaf = isItem(e.field) ? (this.itemsOfKind(e.field.charAt(0))?.leaves.leafWith(e.field) ?? null) : null;
     return (leaf === null ? null : hashInPlace(leaf)) ?? hashEntry(e);
   }
 
   deleteEntry(e: Entry): void {
     if (this.sum >= 0) this.sum = subtractHash(this.sum, this.hashOf(e));
-    if (isItem(e.field)) this.itemsOfKind(e.field.charAt(0))!.remove(e);
+    if (isItem(e.field)) this.removeItem(e);
     else {
       const rest = unlink(this.fields.get(e.field)!, e);
       if (rest === null) this.fields.delete(e.field);
@@ -242,7 +287,7 @@ export class KeyState {
    * Replaces the only item of its field directly. Returns false, with nothing changed, if the field has another one.
    */
   private replaceItem({ field, actor, hlc }: EntryRef, e: Entry): boolean {
-    if (!isItem(field)) return false;
+    if (!isItem(field) || isOnlyRecords(e)) return false;
     const items = this.ensureItems(field.charAt(0));
     const leaf = items.leaves.leafWith(field);
     // usually the item can be recognized without reading it
@@ -456,7 +501,7 @@ export class KeyState {
   private reserve(adds: readonly Addition[]): void {
     if (adds.length < 3) return;
     const { field } = adds[adds.length - 1];
-    if (!isItem(field)) return;
+    if (!isItem(field) || isOnlyRecords(adds[adds.length - 1])) return;
     let bytes = 0;
     for (const a of adds) bytes += a.field.length + a.data.length + a.aux.length + ENTRY_ROOM;
     this.ensureItems(field.charAt(0)).leaves.onlyLeaf?.reserve(bytes);
@@ -464,7 +509,7 @@ export class KeyState {
 
   private addBulk(bulk: BulkItems, actor: number, hlc: number): void {
     const { kind } = bulk;
-    if (this.rememberedRemovals === null && this.itemsOfKind(kind) === null) {
+    if (this.rememberedRemovals === null && this.itemsOfKind(kind) === null && this.removedItems === null) {
       this.adoptBulk(kind, bulk.load(actor, hlc), bulk.order);
       return;
     }

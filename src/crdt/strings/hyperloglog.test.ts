@@ -63,7 +63,7 @@ test('what both sides of a cut add is counted', async () => {
     other: ['PFADD k c d'],
     after: { 'PFADD k b d': 0, 'PFCOUNT k': 3, 'PFADD k e': 1 },
   });
-  await race({ before, one: ['PFADD k b'], other: ['DEL k'], after: { 'PFCOUNT k': 2 } });
+  await race({ before, one: ['PFADD k b'], other: ['DEL k'], after: { 'PFCOUNT k': 1, 'TTL k': 100 } });
   await race({ before, one: ['PFADD k b'], other: ['SET k v'], after: { 'GET k': 'v' } });
 });
 

@@ -92,6 +92,9 @@ function runLength(): number {
 
 // ---------------------------------------------------------------------- the two forms
 
+/** No valid one is longer: the sparse form takes at most two bytes for a register. */
+export const MOST_HLL_BYTES = HEADER_BYTES + 2 * REGISTERS;
+
 /** A run of the sparse form. */
 interface Run {
   /** The number of registers in the run, and their value. */
@@ -155,8 +158,8 @@ export class DamagedHllError extends Error {}
 
 export class HyperLogLog {
   bytes: Buffer;
-  /** Registers of the dense form that were raised, with their new values. */
-  raised: Map<number, number> | null = null;
+  /** The registers that were raised, with their new values. */
+  readonly raised = new Map<number, number>();
   private readonly sparseBytes: number;
 
   /** @param sparseBytes the longest sparse form */
@@ -183,8 +186,10 @@ export class HyperLogLog {
   /** Raises a register to a value. Returns whether it was lower. */
   raise(index: number, value: number): boolean {
     const changed = this.isDense ? this.raiseDense(index, value) : this.raiseSparse(index, value);
-    if (changed) this.invalidateCount();
-    return changed;
+    if (!changed) return false;
+    this.invalidateCount();
+    this.raised.set(index, value);
+    return true;
   }
 
   /** Marks the stored count as outdated. */
@@ -201,8 +206,6 @@ export class HyperLogLog {
   private raiseDense(index: number, value: number): boolean {
     if (this.dense(index) >= value) return false;
     const { bytes } = this;
-    this.raised ??= new Map();
-    this.raised.set(index, value);
     const at = HEADER_BYTES + ((index * 6) >> 3);
     const shift = (index * 6) & 7;
     const pair = ((bytes[at] | (bytes[at + 1] << 8)) & ~(63 << shift)) | (value << shift);

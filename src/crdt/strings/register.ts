@@ -6,7 +6,7 @@
 import { laterDot } from '../../causality/dot.ts';
 import type { Entry } from '../core/entry.ts';
 import { DEADLINE, REGISTER } from '../core/kinds.ts';
-import { keyDeadline, laterDeadline } from '../state/key-deadline.ts';
+import { laterDeadline, registerName, stringDeadline } from '../state/key-deadline.ts';
 import type { KeyState } from '../state/state.ts';
 
 /**
@@ -16,8 +16,12 @@ export function siblingDeadline(state: KeyState, e: Entry): number {
   let end = e.num;
   if (!state.fields.has(DEADLINE)) return end;
   for (let named = state.get(REGISTER); named !== null; named = named.next)
-    if (named.hlc >= e.hlc) end = laterDeadline(end, keyDeadline(state, named)?.num ?? end);
+    if (named.hlc >= e.hlc && isNamed(state, named)) end = laterDeadline(end, stringDeadline(state, named));
   return end;
+}
+
+function isNamed(state: KeyState, register: Entry): boolean {
+  return state.siblings(DEADLINE).some(({ aux }) => aux === registerName(register));
 }
 
 export function isSiblingLive(state: KeyState, e: Entry, now: number): boolean {

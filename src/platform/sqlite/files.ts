@@ -16,7 +16,7 @@ import { findBadFrame } from './wal-check.ts';
  * their rows say where. 4: keys and named values have checksums. 5: long values are in pieces, and rows have marks.
  * Data of older schemas is read as it is. docs/UPGRADING.md has the schema of each release.
  */
-const SCHEMA_VERSION = 5;
+const SCHEMA_VERSION = 6;
 export const DATA_PAGE_BYTES = 4096;
 /** A batch is one long blob. With pages of 4 KB SQLite takes half as much time again. */
 export const JOURNAL_PAGE_BYTES = 16_384;

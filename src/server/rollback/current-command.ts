@@ -23,8 +23,6 @@ export class CurrentCommand {
   isCompared = true;
   /** It writes, and replicas may refuse that. */
   firm = false;
-  /** It only changes a deadline (`CommandSpec.keepsValue`), and its replicas have not refused that before. */
-  keepsValue = false;
   /** Its write is dropped unless another node takes it: it was forwarded, or has a minimum. */
   needsCopy = false;
   /**
@@ -47,7 +45,7 @@ export class CurrentCommand {
     this.partition = -1;
     this.isReplicaRead = false;
     this.isCompared = true;
-    this.firm = this.keepsValue = false;
+    this.firm = false;
     this.group = null;
     this.timeoutMs = 0;
   }

@@ -276,7 +276,6 @@ export class Router {
     current.needsCopy = current.routes.writeMin() > 1 || isForwarded(client);
     const firm = isBehind || current.needsCopy || command.restsOnState(argv);
     current.firm = keys.scope.isFirm = firm;
-    current.keepsValue = command.spec.keepsValue === true && !isRerun(client);
     if (firm) keys.undoLog.begin();
   }
 

@@ -139,7 +139,8 @@ test('all clocks are wrong for a while: no write is lost to a flush, and a resta
     for (const m of machines) cluster.skew(m, 0);
     await time.sleep(1000);
     for (const m of machines) assert.ok(timeErrorOf(cluster, m) < 5);
-    assert.match(second.server!.clockTrouble ?? '', /its stamps are 315\d+ s ahead.*restart it/);
+    const isTold = () => /its stamps are 315\d+ s ahead.*restart it/.test(second.server!.clockTrouble ?? '');
+    await time.waitFor('it says that its stamps are ahead', isTold, LONG_MS, 100);
 
     const { actorHex } = second.server!.store;
     await cluster.stop(second);

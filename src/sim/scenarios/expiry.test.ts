@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import type { Machine } from '../cluster.ts';
-import { cases, longTest, scaledTest } from '../effort.ts';
+import { cases, longTest, scaledTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const KEYS = 1800;
@@ -67,6 +67,50 @@ for (const keys of cases([90], [KEYS]))
       const [lost, ...others] = s.cluster.machines;
       s.cluster.kill(lost);
       await s.sleep(7000 + SETTLE_MS + SOON_MS + TAKEN_OVER_MS);
+      for (const m of others) {
+        assert.equal(held(m).keys, keys + 1, 'it may have prolonged them');
+        assert.deepEqual(await s.cluster.ask(m, ['DBSIZE']), { kind: 'ok', reply: 1 });
+        await s.cluster.ask(m, ['CONFIG', 'SET', 'expire-wait', '20']);
+      }
+      await s.sleep(10_000);
       for (const m of others) assert.deepEqual([held(m).keys, held(m).expires], [1, 0]);
     });
   });
+
+test('the smaller side of a cut removes nothing, however long it waits', async () => {
+  const s = new Scene({ seed: 7, nodes: 3, partitions: 4, settings: [['expire-wait', '5']] });
+  await s.play(async () => {
+    const [alone, ...others] = s.cluster.machines;
+    await s.cluster.ask(alone, ['SET', 'session', 'ada', 'EX', '3']);
+    await s.sleep(100);
+    for (const m of others) s.cut(alone, m);
+    await s.sleep(20_000);
+    assert.deepEqual(
+      s.cluster.machines.map((m) => held(m).keys),
+      [1, 0, 0],
+    );
+  });
+});
+
+test('listeners hear once of each expiry, and do not wait for a member that is away', async () => {
+  const s = new Scene({ seed: 8, nodes: 3, partitions: 16, settings: [['notify-keyspace-events', 'Ex']] });
+  await s.play(async () => {
+    const [first, second, away] = s.cluster.machines;
+    const keys = Array.from({ length: 20 }, (_, i) => `timer:${i}`).sort();
+    const heard: string[] = [];
+    const listener = s.cluster.client();
+    listener.onMessage = (message) => heard.push(String((message as string[]).at(-1)));
+    await listener.call(first.address, ['SUBSCRIBE', '__keyevent@0__:expired'], 4000);
+    for (const [i, key] of keys.entries()) {
+      await s.cluster.ask(second, i % 2 === 0 ? ['SET', key, 'v'] : ['SADD', key, 'v']);
+      await s.cluster.ask(second, ['EXPIRE', key, '2']);
+    }
+    s.cluster.kill(away);
+    await s.sleep(2000 + SETTLE_MS + SOON_MS);
+    assert.deepEqual(heard.toSorted(), keys);
+    await s.cluster.start(away);
+    await s.until('they are removed', () => s.cluster.machines.every((m) => held(m).keys === 0), 30_000);
+    await s.sleep(1000);
+    assert.deepEqual(heard.toSorted(), keys);
+  });
+});

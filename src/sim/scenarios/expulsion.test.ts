@@ -3,7 +3,9 @@
  * deleted meanwhile comes back with them. And deadlines: what is past its own is hidden at once and removed
  * `expire-settle` later.
  */
+
 import assert from 'node:assert/strict';
+import { UNNOTICED_MS } from '../../base/limits.ts';
 import type { Machine } from '../cluster.ts';
 import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
@@ -209,7 +211,7 @@ longTest('the count goes on after a restart of all that count', async () => {
 });
 
 test('in a cluster a key is hidden at its deadline, and removed expire-settle later', async () => {
-  const s = new Scene({ seed: 8, nodes: 3, settings: [['expire-settle', '4']] });
+  const s = new Scene({ seed: 8, nodes: 3, settings: [['expire-settle', '8']] });
   await s.play(async () => {
     const { machines } = s.cluster;
     const first = s.cluster.homes('e0')[0];
@@ -228,17 +230,18 @@ test('in a cluster a key is hidden at its deadline, and removed expire-settle la
     await s.ask(first, 'append', ['APPEND', 'e1', 'w']);
     assert.equal((await s.ask(machines[1], 'get', ['GET', 'e1'])).reply, 'w');
     const before = stats.expired;
-    while (s.time.now() < due + 3900) {
-      assert.ok(isThere('e0'), `removed ${due + 4000 - s.time.now()} ms early`);
+    while (s.time.now() < due + 7900) {
+      assert.ok(isThere('e0'), `removed ${due + 8000 - s.time.now()} ms early`);
       await s.sleep(50);
     }
     assert.ok(before <= removed + 1 && stats.expired === before);
     await s.until('it is removed', () => !isThere('e0'), 1000);
-    assert.ok(s.time.now() >= due + 4000);
+    assert.ok(s.time.now() >= due + 8000);
     // at run time
     await s.ask(first, 'set', ['SET', 'e2', 'v', 'PX', '200'], { ttlMs: 200 });
     for (const m of machines) await s.cluster.ask(m, ['CONFIG', 'SET', 'expire-settle', '0']);
-    await s.until('the next one goes at once', () => !isThere('e2') || holders(s, 'e2') === 0, 1500);
+    const isGone = () => !isThere('e2') || holders(s, 'e2') === 0;
+    await s.until('the next one goes when all members are heard', isGone, UNNOTICED_MS + 1500);
   });
 });
 

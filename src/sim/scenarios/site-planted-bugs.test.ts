@@ -110,8 +110,7 @@ finds(
     for (const key of KEYS) assert.equal(await s.call(b, 'EXPIRE', key, 3600), 1);
     await s.time.sleep(40_000);
     await s.heal();
-    assert.equal(await s.call(b, 'EXISTS', ...KEYS), KEYS.length);
-    return a.machines[0].server!.keys.stats.expired > 0;
+    return (await s.call(b, 'EXISTS', ...KEYS)) !== KEYS.length;
   },
 );
 

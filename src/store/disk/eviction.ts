@@ -87,8 +87,10 @@ export class Eviction {
     return x.type !== NONE && (!this.isVolatile || x.deadline !== 0);
   }
 
-  /** Is the key one of the coldest? */
+  /** Is the key one of the coldest? One that is hidden by its deadline always is. */
   isColdest(x: StoredKey | number): boolean {
+    const { keys } = this;
+    if (typeof x === 'number' ? !keys.isLiveRecord(x) : !keys.isLive(x)) return true;
     const warmth = this.warmth(x);
     if (++this.passed >= this.stride) {
       this.passed = 0;

@@ -88,7 +88,7 @@ function apply(store: Store, model: Map<number, string>, { op, key, value }: Op)
     if (found !== null) keys.writer.remove(db, found);
     model.delete(key);
   } else if (op === 'append') {
-    keys.strings.patch(db, found ?? any, name(key), slot, found?.size() ?? 0, `a${value}`);
+    keys.strings.patch(db, name(key), slot, found?.size() ?? 0, `a${value}`);
     model.set(key, `${was ?? ''}a${value}`);
   } else if (was === undefined || /^-?\d+$/.test(was)) {
     const now = Number(was ?? 0);

@@ -483,7 +483,7 @@ export class Replay {
 
   private applyEvent(db: Database, key: string, event: KeyEvent, isUnmarked: boolean): void {
     if (isUnmarked) replayOntoUnmarked(this.keys, db, key, event, this.isOwn(event.actor));
-    else this.keys.remoteEvents.replay(db, key, event, false, true);
+    else this.keys.remoteEvents.replay(db, key, event);
   }
 
   /**

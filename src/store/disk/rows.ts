@@ -9,8 +9,9 @@ import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { ENTRY_PAGE_ROWS } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
-import { decodePayload, Entry, encodePayload, hashEncoded } from '../../crdt/core/entry.ts';
-import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import { decodePayload, ENTRY_CODEC, Entry, encodePayload, hashEncoded } from '../../crdt/core/entry.ts';
+import { isOnlyRecords } from '../../crdt/core/item-counter.ts';
+import { ITEM_RECORDS, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import {
   DamagedStateError,
   decodeState,
@@ -116,7 +117,7 @@ export async function readEntries(engine: Engine, row: KeyRow): Promise<SpreadSt
     last = page[page.length - 1];
   }
   // records of an order begin with the beginning of their items' fields
-  for (const [kind, some] of byKind((leaf) => leaf.field(0).charAt(0), leaves))
+  for (const [kind, some] of byKind(kindOfLeaf, leaves))
     state.adoptLeaves(kind, some, byKind(firstOfRest, orders).get(kind) ?? []);
   return read;
 }
@@ -167,6 +168,13 @@ function byKind(kindOf: (leaf: Leaf) => string, leaves: readonly Leaf[]): Map<st
     else some.push(leaf);
   }
   return found;
+}
+
+function kindOfLeaf(leaf: Leaf): string {
+  leaf.readRecord(0);
+  const head = ENTRY_CODEC.read(leaf, null);
+  for (let e: Entry | null = head; e !== null; e = e.next) if (!isOnlyRecords(e)) return head.field.charAt(0);
+  return ITEM_RECORDS;
 }
 
 function firstOfRest(leaf: Leaf): string {

@@ -38,5 +38,5 @@ export function replayOntoUnmarked(
   // the row shows the key after it was deleted and made again
   if (o !== null && !isChanged && isOwn && event.to <= o.stampBeforeFirstOf(event.actor)) return;
   // earlier records may have brought back what this event has removed from the row
-  keys.remoteEvents.replay(db, key, event, isChanged, true);
+  keys.remoteEvents.replay(db, key, event, isChanged);
 }

@@ -118,6 +118,11 @@ export class Journal {
     this.refusal = error.message;
   }
 
+  /** Writes are refused for want of room, or will be soon. */
+  get isShortOfSpace(): boolean {
+    return this.isLowOnSpace || this.room.free < 2 * this.room.reserved;
+  }
+
   /** Less than twice the reserve is free. The rest is kept for commands that free memory, and for the next start. */
   private get isLowOnSpace(): boolean {
     return this.room.reserved === 0 || this.room.free < this.room.reserved;

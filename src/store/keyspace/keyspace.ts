@@ -9,8 +9,8 @@
 
 import { textOf } from '../../base/bytes.ts';
 import { WRONG_TYPE } from '../../base/errors.ts';
-import { UNNOTICED_MS } from '../../base/limits.ts';
 import type { HybridClock } from '../../causality/clock.ts';
+import { msOfHlc } from '../../causality/clock.ts';
 import type { NodeTime } from '../../causality/node-time.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { isSiblingLive } from '../../crdt/strings/register.ts';
@@ -80,10 +80,12 @@ export class Keyspace {
    * be dropped.
    */
   isSoleMember = true;
-  /** A member is away, or was a moment ago: it may have given a key a later deadline (`store/write/extended-ttl`). */
-  mayMissWrites = false;
+  /** Every member of every site reads the forms of schema 6 (`cluster/releases`). */
+  areAllUpgraded = true;
   /** This node's own stamps up to this one come from an earlier process. */
   chainStart = 0;
+  /** Runs of increments that began up to this stamp do not go on (`store/write/flush-survivors`). */
+  runsSince = 0;
   maxSiblings: number;
   /** In a cluster: records made here that `cluster/replication/replicator` has not sent yet. Null for a single node. */
   outbox: Outbox | null = null;
@@ -103,7 +105,7 @@ export class Keyspace {
   readonly stats = new KeyStats();
 
   readonly clock: HybridClock;
-  private readonly time: NodeTime;
+  readonly time: NodeTime;
   readonly journal: Journal;
   private readonly shift: number;
   readonly partitions: number;
@@ -355,9 +357,14 @@ export class Keyspace {
     return actor === this.actor && (this.isSoleMember || stamp > this.chainStart);
   }
 
-  /** May another node have written something until this time that has not arrived? A cut is not noticed at once. */
-  mayHaveMissed(untilMs: number): boolean {
-    return this.mayMissWrites || (!this.isSoleMember && this.scope.now < untilMs + UNNOTICED_MS);
+  /** Do commands write only what they change, so that it merges? Otherwise they write their results. */
+  get writesChanges(): boolean {
+    return !this.isSoleMember && this.areAllUpgraded;
+  }
+
+  /** Has everybody long had the write with this stamp, and all that is concurrent with it? */
+  isBehindHorizon(stamp: number): boolean {
+    return msOfHlc(stamp) < this.removalRules.horizon();
   }
 
   isLiveRecord(address: RecordAddress, now = this.scope.now): boolean {
@@ -383,9 +390,17 @@ export class Keyspace {
       this.listener.onExpiredKeyFound?.(db, o);
   }
 
-  /** Keys of this slot with a later deadline than this stay hidden for now. */
+  /** Keys of this slot with deadlines up to this time count as expired for good, and listeners are told so. */
+  expiredUpTo(slot: number): number {
+    const { removalRules, journal } = this;
+    const heard = journal.isShortOfSpace ? Number.POSITIVE_INFINITY : removalRules.sitesHeardUpTo(slot);
+    return Math.min(this.scope.now, this.time.certainUpTo(), heard) - removalRules.settleMs();
+  }
+
+  /** Those with a later deadline than this stay hidden for now, unless the disk needs their room. */
   removableUpTo(slot: number): number {
-    return Math.min(this.time.certainUpTo(), this.removalRules.heardUpTo(slot));
+    const expired = this.expiredUpTo(slot);
+    return this.journal.isShortOfSpace ? expired : Math.min(expired, this.removalRules.membersHeardUpTo(slot));
   }
 
   /** May this node remove expired and cold keys of this slot by itself now? */
@@ -431,12 +446,13 @@ export class Keyspace {
     this.stats.siblings[Math.min(Math.max(1, n), MOST_SIBLINGS)]++;
   }
 
-  /** Like `peek`, for a command that will write. It removes an expired key first. */
+  /** Like `peek`, for a command that may write. A single node removes an expired key first. */
   peekForWrite(db: Database, key: string, slot: number): StoredKey | null {
     const o = this.objectOf(db, key, slot);
     if (o === null || o.type === NONE) return null;
     if (!this.isLive(o)) {
-      this.listener.onExpiredKeyFound?.(db, o);
+      // elsewhere it may have been prolonged: only a write takes it away (`EventWriter.clearHidden`)
+      if (this.isSoleMember) this.listener.onExpiredKeyFound?.(db, o);
       return null;
     }
     return o;

@@ -75,9 +75,9 @@ export class PartialKeys {
     if (leafUse === WHOLE_KEYS || o.state!.absent!.isDamaged || (isDue && !this.mayExpireUnread(o))) this.miss(o, null);
   }
 
-  /** With other nodes, or with writes that may be undone, an expiry notes what it removes. */
+  /** With other nodes, or with writes that may be undone, an expiry must know what it removes. */
   mayExpireUnread(o: StoredKey): boolean {
-    return !this.keys.mayHaveMissed(o.deadline) && o.changes === null;
+    return this.keys.isSoleMember && o.changes === null;
   }
 
   /** Called before an event changes a partial key. Throws MISS unless all of the event can be applied. */

@@ -2,7 +2,7 @@
  * A small collection as bytes (`store/memory/packed-records`). As objects it would take a hundred times the size of its
  * fields, and people keep millions of them: a hash for each user, a list for each thread.
  *
- * It has one head, and items without siblings. The items are one leaf (`crdt/btree/leaf`), whose records are copied
+ * It has one head, and items without siblings, except for the steps of counters. The items are one leaf (`crdt/btree/leaf`), whose records are copied
  * unchanged in both directions. The record holds one interval of the context, the latest of its actor.
  * `store/write/in-place-edits` continues that interval, and changes the fixed places below.
  *
@@ -17,9 +17,9 @@ import { Context } from '../../causality/context.ts';
 import { Leaf, lengthBytes, putLength } from '../../crdt/btree/leaf.ts';
 import { headField, isLarge, makeHead } from '../../crdt/collections/head.ts';
 import { COLLECTIONS } from '../../crdt/collections/index.ts';
-import { Entry, HLC_BYTES } from '../../crdt/core/entry.ts';
+import { countEntries, Entry, HLC_BYTES } from '../../crdt/core/entry.ts';
 import { Items } from '../../crdt/core/items.ts';
-import { ITEM_KINDS } from '../../crdt/core/kinds.ts';
+import { HASH, ITEM_KINDS, ZSET } from '../../crdt/core/kinds.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import type { StoredKey } from './stored-key.ts';
 import type { LazyEntries } from './undo-log.ts';
@@ -140,7 +140,8 @@ export function canPackCollection({ type, state, deadline }: StoredKey): boolean
   // a longer one will have rows of its own soon
   if (state.rememberedRemovals !== null || state.rowChanges !== null || state.bytes > INLINE_STATE_BYTES) return false;
   const items = state.itemsOf(type);
-  if (items === null || items.leaves.onlyLeaf === null || state.count !== items.size + 1) return false;
+  if (items === null || items.leaves.onlyLeaf === null || state.get(headField(type))?.next !== null) return false;
+  if (state.count !== items.size + 1 && type !== HASH && type !== ZSET) return false;
   return state.context.size <= MOST_PACKED_INTERVALS && state.get(headField(type))?.num === deadline;
 }
 
@@ -194,7 +195,12 @@ export function unpackCollection(
   const head = new Entry(field, headActorAt(buf, start), u53At(buf, start + HEAD_AT), data, num, aux);
   const leaf = leafOf(buf, start, end, false);
   const state = KeyState.ofLeaf(context, head, ITEM_KINDS[type], leaf);
-  state.adoptSums(leaf.count + 1, u16At(buf, start + BYTES_AT), u53At(buf, start + SUM_AT));
+  let count = 1;
+  for (let i = 0; i < leaf.count; i++) {
+    leaf.readRecord(i);
+    count += countEntries(leaf);
+  }
+  state.adoptSums(count, u16At(buf, start + BYTES_AT), u53At(buf, start + SUM_AT));
   return state;
 }
 

@@ -6,13 +6,17 @@
  * value (`packed-context`), and the entries follow the context: their length, the number of registers, and their
  * canonical bytes in the order of the state. What the key shows must not depend on the time, since nothing computes it
  * again until the next write.
+ *
+ * A long value is not there twice: the only register of a string without steps then has no data, and stands for it.
  */
+
 import { ByteReader, ByteWriter, compareBytes, f64At, u53At } from '../../base/bytes.ts';
 import { hash32OfBytes } from '../../base/hash.ts';
 import { parseInteger } from '../../base/integer.ts';
 import { ACTOR_BYTES } from '../../causality/actors.ts';
+import { msOfHlc } from '../../causality/clock.ts';
 import type { Context } from '../../causality/context.ts';
-import { DOT_BYTES, decodeEntry, type Entry, encodeEntry, HAS_AUX, HAS_NUM } from '../../crdt/core/entry.ts';
+import { DOT_BYTES, decodeEntry, Entry, encodeEntry, HAS_AUX, HAS_NUM } from '../../crdt/core/entry.ts';
 import { DEADLINE, EXPIRED, INCREMENT, RECORD, REGISTER } from '../../crdt/core/kinds.ts';
 import { laterDeadline } from '../../crdt/state/key-deadline.ts';
 import { ENTRY_ROOM, KeyState } from '../../crdt/state/state.ts';
@@ -26,6 +30,10 @@ export const MOST_ENTRIES_BYTES = 4096;
 export const MOST_SHORT_BYTES = 127;
 const REGISTERS_AT = 2;
 const FIRST_ENTRY_AT = 3;
+/** In the number of registers: the only one has the record's value. */
+const HAS_THE_VALUE = 128;
+/** The longest value that a packed counter shows. */
+export const MOST_VALUE_BYTES = 24;
 
 export const REGISTER_CODE = REGISTER.charCodeAt(0);
 export const INCREMENT_CODE = INCREMENT.charCodeAt(0);
@@ -36,10 +44,20 @@ export const COLON = 58;
 const COMMA = 44;
 const MINUS = 45;
 
+/** The register that is packed without its data; null for none. */
+function registerWithValue(entries: readonly Entry[]): Entry | null {
+  const values = entries.filter(({ field }) => field === REGISTER || field.charAt(0) === INCREMENT);
+  return values.length === 1 && values[0].field === REGISTER && values[0].data.length > MOST_VALUE_BYTES
+    ? values[0]
+    : null;
+}
+
 /** Can the state of a string be packed with its entries? A register alone has a simpler form. */
 export function canPackEntries(s: KeyState): boolean {
   if (s.hasItems || s.rememberedRemovals !== null || s.rowChanges !== null) return false;
-  if (s.count > MOST_ENTRIES || s.bytes + s.count * ENTRY_ROOM > MOST_ENTRIES_BYTES) return false;
+  if (s.count > MOST_ENTRIES) return false;
+  const bytes = s.bytes - (registerWithValue([...s.nonItemEntries()])?.data.length ?? 0);
+  if (bytes + s.count * ENTRY_ROOM > MOST_ENTRIES_BYTES) return false;
   if (s.context.size >= MOST_STRING_INTERVALS) return false;
   const register = s.get(REGISTER);
   if (register !== null && s.count === 1) return false;
@@ -53,14 +71,19 @@ export function canPackEntries(s: KeyState): boolean {
   return true;
 }
 
-export function packEntries(w: ByteWriter, entries: Iterable<Entry>): void {
+export function packEntries(w: ByteWriter, entries: readonly Entry[]): void {
   const at = beginEntries(w);
-  let registers = 0;
+  const shown = registerWithValue(entries);
+  let registers = shown === null ? 0 : HAS_THE_VALUE;
   for (const e of entries) {
-    encodeEntry(w, e);
+    encodeEntry(w, e === shown ? withData(e, '') : e);
     if (e.field === REGISTER) registers++;
   }
   finishEntries(w, at, registers);
+}
+
+function withData({ field, actor, hlc, num, aux }: Entry, data: string): Entry {
+  return new Entry(field, actor, hlc, data, num, aux);
 }
 
 function beginEntries(w: ByteWriter): number {
@@ -80,15 +103,16 @@ export function packedEntriesBytes(buf: Buffer, at: number): number {
 }
 
 export function countRegisters(buf: Buffer, at: number): number {
-  return buf[at + REGISTERS_AT];
+  return buf[at + REGISTERS_AT] & ~HAS_THE_VALUE;
 }
 
 /** The state with the packed entries at `at`. They keep their order, which that of an event's parts follows. */
-export function unpackEntries(buf: Buffer, at: number, context: Context): KeyState {
+export function unpackEntries(buf: Buffer, at: number, context: Context, value: string): KeyState {
   const s = new KeyState(context);
   const siblings: Entry[] = [];
   for (const r = new ByteReader(buf, at + FIRST_ENTRY_AT, at + packedEntriesBytes(buf, at)); !r.done; ) {
-    const e = decodeEntry(r);
+    let e = decodeEntry(r);
+    if (e.field === REGISTER && buf[at + REGISTERS_AT] & HAS_THE_VALUE) e = withData(e, value);
     // an inserted entry comes before its siblings
     while (siblings.length > 0 && siblings[0].field !== e.field) s.insert(siblings.pop()!);
     siblings.push(e);
@@ -314,22 +338,33 @@ export class PackedEntries {
     return total;
   }
 
-  /** The deadline that the key shows; 0 for never. */
-  deadline(): number {
+  /** Is there an entry with a deadline up to this time? */
+  hasDeadlineUpTo(ms: number): boolean {
+    for (let i = 0; i < this.count; i++)
+      if (this.kind(i) === DEADLINE_CODE && this.num(i) !== 0 && this.num(i) <= ms) return true;
+    return false;
+  }
+
+  /**
+   * The deadline that the key shows, 0 for never, if that is plain to see: all were asked for, for the register that
+   * shows, and no step was made after one has passed. Otherwise -1.
+   */
+  plainDeadline(): number {
     const { buf } = this;
-    const register = this.latest(REGISTER_CODE);
+    const step = this.latest(INCREMENT_CODE);
+    if (step >= 0 && this.hasDeadlineUpTo(msOfHlc(this.hlc(step)))) return -1;
     expected.reset();
     this.writeRegisterName(expected);
     let deadline = -1;
     for (let i = 0; i < this.count; i++) {
       if (this.kind(i) !== DEADLINE_CODE) continue;
       const note = this.noteAt(i);
-      const applies =
-        register < 0 ||
-        (note >= 0 && compareBytes(buf, note + 1, note + 1 + buf[note], expected.buf, 0, expected.pos) === 0);
-      if (applies) deadline = deadline < 0 ? this.num(i) : laterDeadline(deadline, this.num(i));
+      const isNamed =
+        note >= 0 && compareBytes(buf, note + 1, note + 1 + buf[note], expected.buf, 0, expected.pos) === 0;
+      if (this.dataStarts[i] !== this.starts[i + 1] || (expected.pos > 0 && !isNamed)) return -1;
+      deadline = deadline < 0 ? this.num(i) : laterDeadline(deadline, this.num(i));
     }
-    return deadline >= 0 ? deadline : register < 0 ? 0 : this.num(register);
+    return deadline;
   }
 
   /**
@@ -351,7 +386,7 @@ export class PackedEntries {
       kept = i + 1;
     }
     w.copy(buf, starts[kept], starts[count]);
-    finishEntries(w, at, countRegisters(buf, starts[0] - FIRST_ENTRY_AT));
+    finishEntries(w, at, buf[starts[0] - FIRST_ENTRY_AT + REGISTERS_AT]);
   }
 
   private integerData(i: number): number {

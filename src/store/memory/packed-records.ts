@@ -44,7 +44,14 @@ import {
   packedContextHash,
   unpackContext,
 } from './packed-context.ts';
-import { canPackEntries, countRegisters, packEntries, packedEntriesBytes, unpackEntries } from './packed-entries.ts';
+import {
+  canPackEntries,
+  countRegisters,
+  MOST_ENTRIES_BYTES,
+  packEntries,
+  packedEntriesBytes,
+  unpackEntries,
+} from './packed-entries.ts';
 import { simplify } from './simple-forms.ts';
 import { MAX_RECORD_BYTES, type RecordAddress, Slab } from './slab.ts';
 import { COUNTED, COUNTED_EXPIRES, COUNTER, RAW, StoredKey } from './stored-key.ts';
@@ -116,7 +123,9 @@ function deadlineBytes(flags: number): number {
 /** Does this object have a form that can be packed? */
 export function canPack(o: StoredKey): boolean {
   if (o.key.length > MAX_KEY_BYTES) return false;
-  if (o.state !== null) return o.type === STRING ? canPackEntries(o.state) : canPackCollection(o);
+  if (o.state !== null && o.type !== STRING) return canPackCollection(o);
+  if (o.state !== null)
+    return isPackable(o.key.length, o.size() + MOST_CONTEXT_BYTES + MOST_ENTRIES_BYTES) && canPackEntries(o.state);
   return (
     (o.olderContext === null || o.olderContext.size < MOST_STRING_INTERVALS) &&
     o.bytes === null &&
@@ -138,7 +147,7 @@ function withContext(o: StoredKey, value: string): ByteWriter | null {
   scratch.clear();
   scratch.rawStr(value);
   packContext(scratch, o.context());
-  if (needsEntries(o)) packEntries(scratch, o.toState().nonItemEntries());
+  if (needsEntries(o)) packEntries(scratch, [...o.toState().nonItemEntries()]);
   return scratch;
 }
 
@@ -440,7 +449,7 @@ export class PackedRecords {
     } else if (flags & HAS_ENTRIES) {
       o.type = STRING;
       o.value = textOf(this.bytes(address), start, end);
-      o.state = unpackEntries(this.bytes(address), this.entriesAt(address), this.context(address));
+      o.state = unpackEntries(this.bytes(address), this.entriesAt(address), this.context(address), o.value);
     } else {
       o.type = STRING;
       const text = textOf(this.bytes(address), start, end);

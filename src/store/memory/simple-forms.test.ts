@@ -320,7 +320,7 @@ class Driver {
         const found = keys.peekForWrite(d, name, slot);
         if (o.size === 0) return;
         const value = this.fresh(o.size);
-        keys.strings.patch(d, found ?? keys.objectOf(d, name, slot), name, slot, found?.size() ?? 0, value);
+        keys.strings.patch(d, name, slot, found?.size() ?? 0, value);
         const before = this.model.get(id);
         this.wrote(o.db, name, (before === undefined ? '' : shownOf(before)) + value);
         return;
@@ -349,9 +349,9 @@ class Driver {
         const found = keys.peekForWrite(d, name, slot);
         if (found === null) return;
         keys.writer.setDeadline(d, found, o.op === 'persist' ? 0 : keys.scope.now + (o.op === 'soon' ? SOON_MS : 1e9));
-        // the text is written again with its deadline; what has been counted goes on
+        // a single node writes the text again with its deadline; what has been counted goes on
         const seen = this.model.get(id)!;
-        if (seen.countedFrom === 0) seen.writtenAt = this.store.hlc.current();
+        if (seen.countedFrom === 0 && keys.isSoleMember) seen.writtenAt = this.store.hlc.current();
       }
     }
   }

@@ -16,7 +16,7 @@ export function refreshView(o: StoredKey, now: number): void {
   o.deadline = view.deadline;
   o.value = view.value;
   o.bytes = view.bytes;
-  o.length = view.bytes?.length ?? 0;
+  o.length = view.length;
   simplify(o, s);
 }
 

@@ -11,10 +11,11 @@ import { addHash } from '../../base/hash.ts';
 import { parseSafeInteger } from '../../base/integer.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
+import { orNone } from '../../crdt/collections/field-expiry.ts';
 import { byTime } from '../../crdt/collections/field-expiry-index.ts';
 import { Entry } from '../../crdt/core/entry.ts';
 import type { Items } from '../../crdt/core/items.ts';
-import { HASH, INCREMENT, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import { DEADLINE, HASH, INCREMENT, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { runField } from '../../crdt/state/counter.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { siblingDeadline } from '../../crdt/strings/register.ts';
@@ -160,6 +161,8 @@ export class StoredKey {
     const { state } = this;
     if (state === null) return this.olderContext !== null || (this.flags & COUNTER) !== 0;
     if (this.type !== STRING) return !state.mayHaveFieldDeadlines;
+    // a session that is kept alive
+    if (state.count === 2 && state.fields.has(REGISTER) && state.fields.has(DEADLINE)) return true;
     let hasRun = false;
     for (const { field, data } of state.fields.values()) {
       if (field.charAt(0) !== INCREMENT) continue;
@@ -187,7 +190,7 @@ export class StoredKey {
     if (fieldDeadlines === null) return due;
     const order = byTime(fieldDeadlines);
     const next = order.at(time === 0 ? 0 : order.countBelow(time, true));
-    if (next !== null) note(next.num);
+    if (next !== null) note(orNone(next.num));
     return due;
   }
 

@@ -106,6 +106,8 @@ export class UndoRecord {
   /** Entries that it added, that were removed, and that were restored under these names. */
   restoredAs: Set<string> | null = null;
   undone = false;
+  /** It only says that the key is new, and belongs to whatever is written into it (`EventWriter.prepareAddition`). */
+  isPreparation = false;
   /** Another node's state or event has shown that it has this change. */
   isKnownElsewhere = false;
   /** The undo of another change has rewritten the list of what it removed. */
@@ -183,7 +185,7 @@ export class UndoRecord {
     for (let c = this.later; c !== null; c = c.later) {
       // what this change added must not be restored either
       if (c.hasDisplaced) c.displaced = c.displaced.filter((e) => isIncrement(e) || !this.hasAdded(e, me));
-      if (c.undone || back.length === 0) continue;
+      if (c.undone || c.isPreparation || back.length === 0) continue;
       const takes = c.removalTest();
       const taken = back.filter(takes);
       if (taken.length === 0) continue;

@@ -7,38 +7,53 @@
  *
  * Nearly all changes are made to bytes (`in-place-edits`), the others in the general way (`event-writer`).
  */
+
 import { assert } from '../../base/assert.ts';
 import { textOf } from '../../base/bytes.ts';
 import { WRONG_TYPE } from '../../base/errors.ts';
 import { BULK_ITEMS, COPY_AT_ONCE, EXPIRE_WRITE_FIELDS, SWEPT_ITEMS } from '../../base/limits.ts';
+import { parseLongDouble } from '../../base/longdouble.ts';
 import { textsOf } from '../../base/sorting.ts';
-import { msOfHlc } from '../../causality/clock.ts';
 import { Context } from '../../causality/context.ts';
 import { buildLeaves } from '../../crdt/batch/build.ts';
 import { collectRemovals } from '../../crdt/batch/remove.ts';
 import { MemberCursor, type MemberSource, MemberWriter } from '../../crdt/batch/set-algebra.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
-import { type Arguments, bytesNamedBy, fieldNamedBy, REMOVED_ITEM } from '../../crdt/collections/argv-fields.ts';
-import { deadlineField, eachDue, isDue } from '../../crdt/collections/field-expiry.ts';
+import {
+  type Arguments,
+  bytesNamedBy,
+  fieldNamedBy,
+  NO_DATA,
+  REMOVED_ITEM,
+} from '../../crdt/collections/argv-fields.ts';
+import { deadlineField, eachDue, firstDue, isDue, NEVER_DUE, orNone } from '../../crdt/collections/field-expiry.ts';
 import { headDeadline, headField, isLarge, makeHead } from '../../crdt/collections/head.ts';
 import { numberAtEnd, placeOf } from '../../crdt/collections/list.ts';
 import { type BulkItems, BulkRemovals, dotOf } from '../../crdt/core/bulk-items.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
 import { dataStart, ENTRY_CODEC, plainNumber, type RecordView, readEntries } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
-import { auxOfAll, auxOfIncrement, auxOfWrite, shownOf } from '../../crdt/core/item-counter.ts';
+import {
+  auxOfIncrement,
+  auxOfReset,
+  auxOfWrite,
+  recordsOfRemoval,
+  shownOf,
+  stepOf,
+  type Writer,
+} from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { COLLECTION_TYPES, HASH, ITEM_KINDS, LIST, RECORD } from '../../crdt/core/kinds.ts';
-import { carriedNotes, hasExpiryNotes, isExpiryNote } from '../../crdt/state/expiry-note.ts';
+import { DEADLINE, FOUND, HASH, ITEM_KINDS, LIST, ZSET } from '../../crdt/core/kinds.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { LEAVES_AT_HAND, LEAVES_ON_DEMAND } from '../keyspace/command-scope.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
+import { fadedRecords, writerOf } from '../keyspace/item-records.ts';
+import { runSliced, type Waiter } from '../keyspace/sliced-work.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, type StoredKey } from '../memory/stored-key.ts';
 import type { ItemIncrement } from '../memory/undo-log.ts';
 import { ArgvItems, FieldItems } from './changed-items.ts';
-import { expiryNoteOfFields, overwriteWithItems, refOf } from './collections.ts';
-import { runSliced, type Waiter } from './sliced-work.ts';
+import { overwriteWithItems, refOf, strangersIn } from './collections.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 const EMPTY_CONTEXT = new Context();
@@ -48,12 +63,18 @@ interface FieldDeadlines {
   readonly old: Items | null;
   /** Deadlines that the command sets, by the entry's field; 0 removes one. */
   readonly newDeadlines: Map<string, number>;
-  /** Fields whose deadlines had passed before the command. Any change removes them. */
+  /** Those of them that it has not asked for. */
+  readonly found: Set<string>;
+  /** Expired fields that may be removed. Any change removes them. */
   expiredCount: number;
-  /** There are more such fields than this change removes. They stay hidden, and still count. */
+  /** There are more expired fields than this change removes. They stay hidden, and still count. */
   hasMoreExpired: boolean;
   /** The command has not changed anything yet. */
   isIdle: boolean;
+}
+
+function unchanged(old: Items | null): FieldDeadlines {
+  return { old, newDeadlines: new Map(), found: new Set(), expiredCount: 0, hasMoreExpired: false, isIdle: true };
 }
 
 /** A collection that a command is about to change, or to create in place of what its key holds. */
@@ -70,7 +91,6 @@ export class CollectionChange implements KeyPlace {
   private readonly keyAt: number;
   private keyText: string | null = null;
   private readonly type: number;
-  private readonly replacesKey: boolean;
   /** The collection is small or new, and is changed as bytes (`in-place-edits`). */
   isPacked = false;
   /** Its record, if it is packed and exists. */
@@ -102,6 +122,10 @@ export class CollectionChange implements KeyPlace {
   private removals: BulkRemovals | undefined = undefined;
   private to = 0;
   private itemIncrement: ItemIncrement | null = null;
+  /** The entries that its step replaces, if others stay beside it; otherwise null. */
+  private stepReplaces: Entry[] | null = null;
+  /** What removed items leave of their increments, by field. */
+  private records: Map<string, Addition> | null = null;
   /** Null if no field of the hash has or gets a deadline. */
   private fieldDeadlines: FieldDeadlines | null = null;
 
@@ -119,7 +143,6 @@ export class CollectionChange implements KeyPlace {
     this.keyAt = i;
     this.slot = found === NOT_PACKED ? argv.slot(i) : packed.slot(found);
     this.type = type;
-    this.replacesKey = anew;
     this.size = 0;
     this.isLarge = false;
     const address = anew ? NEEDS_OBJECT : keys.editableCollection(this, found);
@@ -151,6 +174,11 @@ export class CollectionChange implements KeyPlace {
     if (anew) {
       this.replaced = o;
       return;
+    }
+    if (o === null && keys.writesChanges) {
+      // the fields of a hash that is made anew do not have the deadlines of the hidden one
+      const old = keys.objectOf(this.db, this.key, this.slot)?.fieldDeadlines ?? null;
+      if (old !== null && type === HASH) this.fieldDeadlines = unchanged(old);
     }
     this.state = o?.state ?? null;
     this.size = this.oldItems?.size ?? 0;
@@ -192,20 +220,18 @@ export class CollectionChange implements KeyPlace {
 
   private removeDueFields(old: Items | null): void {
     if (old === null) return;
-    const timed: FieldDeadlines = {
-      old,
-      newDeadlines: new Map(),
-      expiredCount: 0,
-      hasMoreExpired: false,
-      isIdle: true,
-    };
+    const timed = unchanged(old);
     this.fieldDeadlines = timed;
+    const { keys } = this;
+    const { now } = keys.scope;
+    // others may have been prolonged elsewhere
+    const until = keys.isSoleMember ? now : keys.removableUpTo(this.slot);
     let left = EXPIRE_WRITE_FIELDS;
-    eachDue(old, this.keys.scope.now, (field) => {
+    eachDue(old, until, (field) => {
       if (left-- > 0) this.remove(field);
       return left >= 0;
     });
-    timed.hasMoreExpired = left < 0;
+    timed.hasMoreExpired = left < 0 || (until < now && firstDue(old) <= now);
     timed.expiredCount = this.fieldItems?.count ?? 0;
     timed.isIdle = true;
   }
@@ -226,8 +252,9 @@ export class CollectionChange implements KeyPlace {
     const i = this.indexOf(field);
     if (i >= 0) return this.fieldItems!.itemAt(i);
     if (this.fieldDeadlines?.hasMoreExpired && isDue(this.fieldDeadlines.old!, field, this.keys.scope.now)) return null;
-    if (this.isPacked) return this.entry(field);
-    return this.items?.get(field) ?? null;
+    if (!this.isPacked) return this.items?.get(field) ?? null;
+    const head = this.entry(field);
+    return head === null ? null : shownOf(head);
   }
 
   /**
@@ -280,6 +307,12 @@ export class CollectionChange implements KeyPlace {
     } else this.put(this.foundField, data < 0 ? '' : argv.str(data), num);
   }
 
+  /** The same for a score that `ZADD GT` or `LT` writes. @param bound `RAISES` or `LOWERS` */
+  boundFound(bound: string, num: number): void {
+    if (this.keys.writesChanges) this.put(fieldNamedBy(this.type, this.argv, this.foundArgument), bound, num);
+    else this.setFound(NO_DATA, num);
+  }
+
   /** Removes the item that was looked up last, if it exists. */
   removeFound(): void {
     if (!this.foundExists) return;
@@ -317,11 +350,22 @@ export class CollectionChange implements KeyPlace {
   private write(field: string, item: Addition | null, keeps = false): void {
     if (this.fieldDeadlines !== null) {
       this.fieldDeadlines.isIdle = false;
-      if (!keeps) this.setFieldDeadline(field, 0);
+      if (!keeps) this.dropFieldDeadline(field, item);
     }
     const i = this.indexOf(field);
     if (i >= 0) this.fieldItems!.replaceAt(i, item);
     else this.appendFieldItem(field, item);
+  }
+
+  /** An increment elsewhere brings the deadline that it has found. Against that, a number says that it has none. */
+  private dropFieldDeadline(field: string, item: Addition | null): void {
+    const { keys } = this;
+    const old = this.fieldDeadlines!.old?.get(deadlineField(field)) ?? null;
+    const isSaid = old?.num === NEVER_DUE && old.data === FOUND;
+    const mustSay = old !== null && item !== null && keys.writesChanges && parseLongDouble(item.data) !== null;
+    if (!mustSay || (isSaid && keys.isBehindHorizon(old.hlc))) this.setFieldDeadline(field, 0);
+    else if (!isSaid) this.setFieldDeadline(field, NEVER_DUE, false);
+    else this.fieldDeadlines!.newDeadlines.delete(old.field);
   }
 
   private appendFieldItem(field: string, item: Addition | null): void {
@@ -334,9 +378,11 @@ export class CollectionChange implements KeyPlace {
     else this.argvItems.add(name, data, num);
   }
 
-  /** The event removes all entries of a field, hidden siblings too. */
+  /** The event removes all entries of a field, hidden siblings too. A step only removes the one before it. */
   private removeEntriesOf(field: string): void {
-    for (let e = this.entry(field); e !== null; e = e.next) this.removes.push(refOf(e));
+    if (this.stepReplaces !== null && field === this.itemIncrement!.field)
+      this.removes.push(...this.stepReplaces.map(refOf));
+    else for (let e = this.entry(field); e !== null; e = e.next) this.removes.push(refOf(e));
   }
 
   /** Adds an item whose field can't exist yet. */
@@ -386,37 +432,47 @@ export class CollectionChange implements KeyPlace {
 
   /** Puts an item in place of whatever its field held. @param keeps a hash's field keeps its deadline */
   put(field: string, data: string, num = 0, keeps = false): void {
-    this.add(field, data, num, this.keys.isSoleMember ? '' : auxOfWrite(this.entry(field)), keeps);
+    const head = this.keys.isSoleMember ? null : this.entry(field);
+    const aux = head === null ? '' : this.hasSteps ? auxOfReset(head, this.writer) : auxOfWrite(head);
+    this.add(field, data, num, aux, keeps);
+  }
+
+  /** Are increments of items written as steps? */
+  private get hasSteps(): boolean {
+    return this.keys.writesChanges && (this.type === HASH || this.type === ZSET);
+  }
+
+  private get writer(): Writer {
+    return writerOf(this.keys, this.to || this.drawStamp(), this.context);
+  }
+
+  /** Notes what the removal of these entries leaves. */
+  private noteRecords(head: Entry | null): void {
+    if (head === null || (head.aux === '' && head.next === null) || !this.hasSteps) return;
+    const left = recordsOfRemoval(head, this.writer);
+    if (left !== null) (this.records ??= new Map()).set(left.field, left);
   }
 
   /** Sets the deadline of an existing field of a hash; 0 removes it. */
-  setFieldDeadline(field: string, deadline: number): void {
-    this.fieldDeadlines ??= {
-      old: null,
-      newDeadlines: new Map(),
-      expiredCount: 0,
-      hasMoreExpired: false,
-      isIdle: false,
-    };
+  setFieldDeadline(field: string, deadline: number, isAsked = true): void {
+    this.fieldDeadlines ??= unchanged(null);
     this.fieldDeadlines.isIdle = false;
-    this.fieldDeadlines.newDeadlines.set(deadlineField(field), deadline);
+    const { newDeadlines, found } = this.fieldDeadlines;
+    newDeadlines.set(deadlineField(field), deadline);
+    if (isAsked) found.delete(deadlineField(field));
+    else found.add(deadlineField(field));
   }
 
-  /**
-   * Takes a field's deadline away. That leaves no entry, so the value is written again, to outlive an expiry elsewhere.
-   */
+  /** Takes a field's deadline away. In a cluster that is a deadline too, which holds against any other. */
   persist(field: string): void {
-    const head = this.entry(field)!;
-    const { data, num } = shownOf(head);
-    if (!this.keys.isSoleMember) this.add(field, data, num, auxOfAll(head), true);
-    this.setFieldDeadline(field, 0);
+    this.setFieldDeadline(field, this.keys.writesChanges ? NEVER_DUE : 0);
   }
 
   /** The deadline of a hash's field, including this command's changes; 0 for none. */
   deadlineOf(field: string): number {
     const { old, newDeadlines } = this.fieldDeadlines ?? { old: null, newDeadlines: null };
     const name = deadlineField(field);
-    return newDeadlines?.get(name) ?? old?.get(name)?.num ?? 0;
+    return orNone(newDeadlines?.get(name) ?? old?.get(name)?.num ?? 0);
   }
 
   /**
@@ -426,22 +482,32 @@ export class CollectionChange implements KeyPlace {
   increment(field: string, delta: string, result: string, num = 0): void {
     const { keys } = this;
     assert(this.itemIncrement === null, 'a second increment needs a change of its own');
-    const context = keys.isSoleMember ? undefined : this.contextOfFinalRemovals();
-    const by = { actor: keys.actor, hlc: this.to || this.drawStamp(), since: keys.chainStart, context };
-    this.itemIncrement = { field, by: delta, isNew: this.get(field) === null };
-    this.add(field, result, num, keys.isSoleMember ? '' : auxOfIncrement(field, this.entry(field), delta, by), true);
+    const isNew = this.get(field) === null;
+    this.itemIncrement = { field, by: delta, isNew };
+    const head = keys.isSoleMember ? null : this.entry(field);
+    if (this.hasSteps) {
+      const { step, replaces } = stepOf({ field, data: result, num }, head, delta, this.writer, isNew);
+      if (!isNew && (replaces.length === 0 || head!.next !== null)) this.stepReplaces = replaces;
+      this.add(field, step.data, step.num, step.aux, true);
+    } else if (keys.isSoleMember) this.add(field, result, num, '', true);
+    else {
+      const by = { ...this.writer, context: this.contextOfFinalRemovals() };
+      this.add(field, result, num, auxOfIncrement(field, head, delta, by), true);
+    }
+    const deadline = this.deadlineOf(field);
+    if (deadline !== 0 && keys.writesChanges) this.setFieldDeadline(field, deadline, false);
   }
 
-  /** The context of the key, also of a deleted one. Undefined if an expiry has taken items, which may come back. */
+  /** The context of the key, also of a deleted one. */
   private contextOfFinalRemovals(): Context | undefined {
     if (this.record !== NOT_PACKED) return this.context;
     const o = this.o ?? this.keys.objectOf(this.db, this.key, this.slot);
-    if (!o?.state) return o?.context();
-    return hasExpiryNotes(o.state) ? undefined : o.state.context;
+    return o?.state?.context ?? o?.context();
   }
 
   remove(field: string): void {
     if (this.get(field) === null) return;
+    if (!this.keys.isSoleMember) this.noteRecords(this.entry(field));
     this.write(field, null);
     this.size--;
   }
@@ -500,6 +566,7 @@ export class CollectionChange implements KeyPlace {
   /** The event removes the item at this place of a leaf. */
   private removeAt(leaf: Leaf): void {
     this.size--;
+    if (this.hasSteps && plainNumber(leaf) === null) this.noteRecords(ENTRY_CODEC.read(leaf, null));
     if (this.removals!.add(leaf)) return;
     for (let e: Entry | null = ENTRY_CODEC.read(leaf, null); e !== null; e = e.next) this.removes.push(refOf(e));
   }
@@ -516,16 +583,20 @@ export class CollectionChange implements KeyPlace {
 
   private add(field: string, data: string, num: number, aux: string, keeps: boolean): void {
     const isNew = this.get(field) === null;
+    this.records?.delete(field);
     if (isNew) this.size++;
     this.write(field, { field, data, num, aux }, keeps && !isNew);
   }
 
   /** Replaces the deadlines of fields. The old ones are added to `removes`. */
-  private deadlineEntries({ old, newDeadlines }: FieldDeadlines, removes: EntryRef[]): Addition[] {
+  private deadlineEntries({ old, newDeadlines, found }: FieldDeadlines, removes: EntryRef[]): Addition[] {
     const adds: Addition[] = [];
     for (const [field, num] of newDeadlines) {
-      for (let e = old?.entry(field) ?? null; e !== null; e = e.next) removes.push(refOf(e));
-      if (num !== 0) adds.push({ field, data: '', num, aux: '' });
+      // what is only carried along does not replace what was asked for
+      const isCarried = found.has(field) && num !== NEVER_DUE;
+      for (let e = old?.entry(field) ?? null; e !== null; e = e.next)
+        if (!isCarried || e.data === FOUND) removes.push(refOf(e));
+      if (num !== 0) adds.push({ field, data: found.has(field) ? FOUND : '', num, aux: '' });
     }
     return adds;
   }
@@ -567,13 +638,15 @@ export class CollectionChange implements KeyPlace {
   private writeBytes(): boolean {
     const { keys, db, argv, keyAt, slot, record, o } = this;
     const { edits } = keys;
-    if (this.fieldDeadlines !== null) return false;
+    if (this.fieldDeadlines !== null || this.records?.size) return false;
     edits.setKey(argv.buf, argv.offsets[2 * keyAt], argv.offsets[2 * keyAt + 1]);
     if (!this.isPacked) {
       if (o === null || !this.changesOnlyItems || !edits.beginInObject(db, o, this.to || this.drawStamp()))
         return false;
     } else if (this.size === 0) return record !== NOT_PACKED && keys.writer.removeRecord(db, record);
     else edits.begin(db, slot, record, this.type, this.to || this.drawStamp(), this.isLarge, null);
+    if (this.stepReplaces !== null)
+      return edits.writeStep(this.fieldItems!.itemAt(0)!, this.stepReplaces[0] ?? null) && edits.done();
     this.fieldItems?.writeTo(edits);
     this.argvItems?.writeTo(edits, argv, this.type);
     return edits.done();
@@ -591,36 +664,24 @@ export class CollectionChange implements KeyPlace {
     const { state, fieldItems } = this;
     if (state !== null && fieldItems !== null)
       for (let i = 0; i < fieldItems.count; i++) this.removeEntriesOf(fieldItems.fieldAt(i));
-    const adds = fieldItems?.additions() ?? [];
+    const adds = [...(fieldItems?.additions() ?? []), ...(this.records?.values() ?? [])];
     const to = this.to || this.drawStamp();
+    if (state !== null) for (const e of fadedRecords(keys, state, to)) this.removes.push(refOf(e));
     const o = this.o ?? keys.ensureObject(db, this.key, this.slot);
     if (state === null) {
       if (size === 0) return false;
+      keys.writer.noteReplaced(db, o);
       // only a tombstone is left: its deadline must not pass to the new head
-      const notes = !this.replacesKey && o.state !== null && this.keepsNotes(o.state) ? carriedNotes(o.state) : [];
-      overwriteWithItems(keys, db, o, [makeHead(type, 0, isLarge), ...notes], this.bulk ?? adds, to);
+      overwriteWithItems(keys, db, o, [makeHead(type, 0, isLarge)], this.bulk ?? adds, to);
       const deadlines = fieldDeadlines === null ? [] : this.deadlineEntries(fieldDeadlines, []);
       if (deadlines.length > 0) keys.writer.commit(db, o, { adds: deadlines });
     } else if (size === 0 && keys.isSoleMember) keys.writer.remove(db, o);
     else {
       const shows = this.settleHead(state, adds) && fieldDeadlines === null;
-      if (fieldDeadlines !== null) {
-        const expired = Array.from({ length: fieldDeadlines.expiredCount }, (_, i) => ({
-          field: fieldItems!.fieldAt(i),
-        }));
-        adds.push(
-          ...this.deadlineEntries(fieldDeadlines, this.removes),
-          ...expiryNoteOfFields(keys, state, expired, this.removes),
-        );
-      }
+      if (fieldDeadlines !== null) adds.push(...this.deadlineEntries(fieldDeadlines, this.removes));
       keys.writer.commit(db, o, { removes: this.removes, removals: this.removals, adds, shows }, to);
     }
     return true;
-  }
-
-  /** May a note of an expiry still be needed? */
-  private keepsNotes(state: KeyState): boolean {
-    return [...state.nonItemEntries()].some((e) => isExpiryNote(e) && this.keys.mayHaveMissed(msOfHlc(e.hlc)));
   }
 
   /**
@@ -628,16 +689,16 @@ export class CollectionChange implements KeyPlace {
    * whether type and deadline stay the same.
    */
   private settleHead(state: KeyState, adds: Addition[]): boolean {
-    const { type, isLarge, removes } = this;
+    const { keys, type, isLarge, removes } = this;
     const head = state.get(headField(type));
     if (head !== null && state.isOneCollection && isLarge === this.wasLarge) return this.size > 0;
-    for (const e of state.nonItemEntries())
-      if (e.field.charAt(0) !== RECORD && e.field !== headField(type) && !(isExpiryNote(e) && this.keepsNotes(state)))
-        removes.push(refOf(e));
-    for (const other of COLLECTION_TYPES)
-      if (other !== type) for (const e of state.itemsOf(other)?.all() ?? []) removes.push(refOf(e));
-    if (type !== HASH) for (const e of state.deadlines?.all() ?? []) removes.push(refOf(e));
-    if (this.size === 0 || (head !== null && isLarge === this.wasLarge)) return false;
+    // a deadline beside the head stays while a concurrent one may arrive
+    const isOpen = (e: Entry) => e.field === DEADLINE && e.aux === headField(type) && !keys.isBehindHorizon(e.hlc);
+    const strangers = strangersIn(state, type).filter((e) => !isOpen(e));
+    for (const e of strangers) removes.push(refOf(e));
+    // the head alone must say what holds
+    const isDated = strangers.some((e) => e.field === DEADLINE) && head?.next !== null;
+    if (!isDated && (this.size === 0 || (head !== null && isLarge === this.wasLarge))) return false;
     adds.push(makeHead(type, headDeadline(state, type), isLarge));
     for (let e = head; e !== null; e = e.next) removes.push(refOf(e));
     return false;

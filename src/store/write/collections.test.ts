@@ -319,7 +319,9 @@ class World {
     for (let k = 0; k < 3; k++) await this.step({ op: 'read', key: k });
     const { keys } = this.store;
     // what nobody sees any more is counted until it is removed
-    for (let k = 0; k < 3; k++) await this.run(() => keys.peekForWrite(keys.databases[0], `h${k}`, slotOf(`h${k}`)));
+    const [db] = keys.databases;
+    for (let k = 0; k < 3; k++)
+      await this.run(() => keys.writer.clearHidden(db, keys.objectOf(db, `h${k}`, slotOf(`h${k}`))));
     for (let k = 0; k < 3; k++) this.fallDue(`h${k}`);
     assert.equal(keys.databases[0].keys, this.hashes.size + this.lists.size);
     assert.equal(this.store.damage.unreplacedRows().length, 0);

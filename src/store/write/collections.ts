@@ -15,12 +15,20 @@ import { BulkItems } from '../../crdt/core/bulk-items.ts';
 import type { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
-import { auxOfIncrement, hasIncrement, shownOf, withoutIncrement } from '../../crdt/core/item-counter.ts';
+import {
+  auxOfIncrement,
+  hasIncrement,
+  ownStep,
+  shownOf,
+  stepOf,
+  withoutIncrement,
+} from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { HASH } from '../../crdt/core/kinds.ts';
-import { ExpiryNote, FIELDS_EXPIRED } from '../../crdt/state/expiry-note.ts';
+import { FIELD_DEADLINE, HASH, ITEM_KINDS, ITEM_RECORDS, RECORD } from '../../crdt/core/kinds.ts';
+import { askedDeadline } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { Database } from '../keyspace/database.ts';
+import { writerOf } from '../keyspace/item-records.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
 import { RAW, type StoredKey } from '../memory/stored-key.ts';
 import { type ItemIncrement, makerLookupOf, type UndoRecord } from '../memory/undo-log.ts';
@@ -111,9 +119,25 @@ export function refOf(e: Entry): EntryRef {
 export function setCollectionDeadline(keys: WritableKeyspace, db: Database, o: StoredKey, deadline: number): void {
   const { type } = o;
   const state = o.state!;
-  const removes: EntryRef[] = [];
-  for (let e = state.get(headField(type)); e !== null; e = e.next) removes.push(refOf(e));
-  keys.writer.commit(db, o, { removes, adds: [makeHead(type, deadline, isLarge(state, type))] });
+  const removes = [...state.siblings(headField(type)), ...strangersIn(state, type)].map(refOf);
+  const adds = [makeHead(type, deadline, isLarge(state, type))];
+  if (deadline === 0 && keys.writesChanges) adds.push(askedDeadline(0, headField(type)));
+  keys.writer.commit(db, o, { removes, adds });
+}
+
+/** What a state has beside a collection of this type and its heads: deadlines, and what other types have left. */
+export function strangersIn(state: KeyState, type: number): Entry[] {
+  const found = [...state.nonItemEntries()].filter((e) => e.field.charAt(0) !== RECORD && e.field !== headField(type));
+  for (const items of state.collections()) {
+    if (
+      items.kind === ITEM_KINDS[type] ||
+      items.kind === ITEM_RECORDS ||
+      (items.kind === FIELD_DEADLINE && type === HASH)
+    )
+      continue;
+    for (const head of items.all()) for (let e: Entry | null = head; e !== null; e = e.next) found.push(e);
+  }
+  return found;
 }
 
 /**
@@ -142,23 +166,10 @@ export function expireFields(keys: WritableKeyspace, db: Database, o: StoredKey,
   }
   keys.stats.expiredFields += fields;
   keys.scope.isExpiring = true;
-  const adds = expiryNoteOfFields(keys, state!, removes, timed);
-  keys.writer.commit(db, o, { removes: [...removes, ...timed], adds });
+  keys.writer.commit(db, o, { removes: [...removes, ...timed] });
   keys.scope.isExpiring = false;
   keys.expiredToFold.push(o);
   if (fields > 0) keys.listener.notify?.(db, 'hexpired', o.key, 'h');
-}
-
-/** The note for fields that expire, if one is needed. The note that it replaces is added to `removes`. */
-export function expiryNoteOfFields(
-  keys: WritableKeyspace,
-  state: KeyState,
-  fields: readonly { field: string }[],
-  removes: EntryRef[],
-): Addition[] {
-  if (!fields.some(({ field }) => keys.mayHaveMissed(state.deadlines?.get(deadlineField(field))?.num ?? 0))) return [];
-  for (let e = state.get(FIELDS_EXPIRED); e !== null; e = e.next) removes.push(refOf(e));
-  return [ExpiryNote.ofFields(state, fields).entry];
 }
 
 /**
@@ -177,10 +188,13 @@ export function undoItemIncrement(
   const me = keys.actor;
   const head = o.state?.get(field) ?? null;
   if (head === null || !hasIncrement(head, me, change.to)) return false;
-  if (isNew) for (let e: Entry | null = head; e !== null; e = e.next) if (change.hasAdded(e, me)) return false;
+  const writer = writerOf(keys, keys.clock.next(), o.state!.context);
+  const step = ownStep(head, writer);
+  const isOwn = o.state!.siblings(field).some((e) => change.hasAdded(e, me));
+  if (isOwn && (isNew || (isLatest && step !== null && !change.earlier?.undone))) return false;
   // whoever wrote the present entry must find it again; of this change's own entry, whoever wrote the field before
   const owners: UndoRecord[] = [];
-  const maker = makerLookupOf(o.changes, me)(head);
+  const maker = makerLookupOf(o.changes, me)(step ?? head);
   if (maker !== change) owners.push(...(maker === null ? [] : [maker]));
   else
     for (let c = change.earlier; c !== null; c = c.earlier) {
@@ -191,12 +205,15 @@ export function undoItemIncrement(
   const difference = withoutIncrement(shownOf(head), by);
   const { delta } = difference;
   const before = isLatest ? change.displaced.filter((e) => e.field === field) : [];
-  const { data, num } = before.length === 1 ? before[0] : difference;
-  const hlc = keys.clock.next();
-  const aux = auxOfIncrement(field, head, delta, { actor: me, hlc, since: keys.chainStart });
-  const removes: EntryRef[] = [];
-  for (let e: Entry | null = head; e !== null; e = e.next) removes.push(refOf(e));
-  keys.writer.commit(db, o, { removes, adds: [{ field, data, num, aux }] }, hlc);
+  const { hlc } = writer;
+  if (step !== null) {
+    const opposite = stepOf({ ...difference, field }, head, delta, writer, false);
+    keys.writer.commit(db, o, { removes: [refOf(step)], adds: [opposite.step] }, hlc);
+  } else {
+    const { data, num } = before.length === 1 ? before[0] : difference;
+    const aux = auxOfIncrement(field, head, delta, { actor: me, hlc, since: keys.chainStart });
+    keys.writer.commit(db, o, { removes: o.state!.siblings(field).map(refOf), adds: [{ field, data, num, aux }] }, hlc);
+  }
   for (const c of owners) c.noteRestored({ field, actor: me, hlc });
   return true;
 }

@@ -7,7 +7,7 @@ import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import type { KeyEvent } from '../../crdt/core/event.ts';
-import { NONE, REGISTER } from '../../crdt/core/kinds.ts';
+import { DEADLINE, NONE, REGISTER } from '../../crdt/core/kinds.ts';
 import { fingerprint } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf, stretchOf } from '../../ring/slots.ts';
@@ -156,6 +156,12 @@ scaledTest('every increment counts, except those that an overwrite saw', async (
       const sawOf = new Map<Step, Set<Step>>();
       const spread = (n: number, step: Omit<Step, 'event'>) => {
         for (const event of nodes[n].collect()) {
+          // an increment of a deleted key says first that it has no deadline
+          const isMark = !step.overwrites && event.adds[0].field === DEADLINE;
+          if (isMark) {
+            for (const other of nodes) if (other !== nodes[n]) flight.push({ to: other, event });
+            continue;
+          }
           const s = { ...step, event };
           steps.push(s);
           sawOf.set(s, new Set(seenAt[n]));
@@ -166,7 +172,8 @@ scaledTest('every increment counts, except those that an overwrite saw', async (
       const arrived = (to: Node, event: KeyEvent) => {
         const n = nodes.indexOf(to);
         to.receive(event);
-        const step = steps.find((s) => s.event === event)!;
+        const step = steps.find((s) => s.event === event);
+        if (step === undefined) return;
         seenAt[n].add(step);
         // an overwrite carries its context: whoever has it has seen what it saw
         if (step.overwrites) for (const s of sawOf.get(step)!) seenAt[n].add(s);
@@ -275,7 +282,7 @@ scaledTest('in whatever order a flush and the writes around it come, all replica
           const now = live ? Number(found.text()) : 0;
           keys.strings.increment(db, found, 'k', SLOT, now, now + 1);
         } else if (o.op === 'set') keys.strings.set(db, found, 'k', SLOT, '5', 0);
-        else if (o.op === 'append') keys.strings.patch(db, found, 'k', SLOT, live ? found.size() : 0, '1');
+        else if (o.op === 'append') keys.strings.patch(db, 'k', SLOT, live ? found.size() : 0, '1');
         else if (!live) continue;
         else if (o.op === 'expire') keys.writer.setDeadline(db, found, 4e12);
         else keys.writer.remove(db, found);

@@ -90,7 +90,7 @@ function removeChanges(s: KeyState, changes: readonly UndoRecord[], me: number, 
     if (c.run !== 0 && made.length === 0) return false;
     for (const e of made) s.removeOne(e.field, e.actor, e.hlc);
     for (const e of c.run === 0 ? c.displaced : stepBefore(made[0], c))
-      if (!isVoid(e.field, e.hlc, floor)) s.insert(copyEntry(e));
+      if (!isVoid(e, e.hlc, floor)) s.insert(copyEntry(e));
   }
   return true;
 }

@@ -4,21 +4,22 @@
  * general rules and must get the same states.
  */
 
+import { parseLongDouble } from '../../base/longdouble.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { Context } from '../../causality/context.ts';
 import type { BulkItems, BulkRemovals } from '../../crdt/core/bulk-items.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef, KeyEvent } from '../../crdt/core/event.ts';
-import { CHUNK, DEADLINE, HASH, INCREMENT, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import { ANNOUNCED, DEADLINE, HASH, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { eventAboveFloor } from '../../crdt/flush-floor.ts';
 import { recordsForOverwrite, runStart } from '../../crdt/state/counter.ts';
 import { DisplacedEntries } from '../../crdt/state/displaced.ts';
-import { carriedNotes, ExpiryNote, hasExpiryNotes, isExpiryNote, REVIVER } from '../../crdt/state/expiry-note.ts';
-import { registerName } from '../../crdt/state/key-deadline.ts';
+import { askedDeadline, foundDeadline, registerName } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { isSiblingLive, liveSiblings, shownSibling, siblingDeadline } from '../../crdt/strings/register.ts';
 import { recordEvent, recordStep } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
+import { recordsOfAllItems } from '../keyspace/item-records.ts';
 import { COLLECTION, HAS_UNDO_RECORDS } from '../memory/packed-records.ts';
 import { expandToState, refreshView } from '../memory/simple-forms.ts';
 import type { RecordAddress } from '../memory/slab.ts';
@@ -54,7 +55,7 @@ export class EventWriter {
 
   /**
    * Makes an event, applies it, and records it. For a partial key it may throw MISS, with nothing changed.
-   * @param make `shows`: the key shows the same type and deadline as before. `actor`: if it is not this node's.
+   * @param make `shows`: the key shows the same type and deadline as before.
    *   `isStep`: it is a step of an integer, and the key has seen nothing but that run. A compact record can say that
    * @param shown the string's new value, if the caller knows it
    */
@@ -69,7 +70,6 @@ export class EventWriter {
       adds?: Addition[];
       bulk?: BulkItems;
       shows?: boolean;
-      actor?: number;
       isStep?: boolean;
     },
     to = this.keys.clock.next(),
@@ -78,8 +78,8 @@ export class EventWriter {
     const { keys } = this;
     const s = expandToState(o);
     const made: KeyEvent = {
-      actor: make.actor ?? keys.actor,
-      from: make.actor === undefined ? this.chainFrom(s.context.highestOf(keys.actor), to) : to - 1,
+      actor: keys.actor,
+      from: this.chainFrom(s.context.highestOf(keys.actor), to),
       to,
       covers: make.covers ?? null,
       coversGone: make.gone ?? [],
@@ -153,18 +153,23 @@ export class EventWriter {
     const { keys } = this;
     const s = expandToState(o);
     const all = keys.isSoleMember ? adds : [...adds, ...recordsForOverwrite(s, keys.actor, keys.chainStart)];
-    const covers = s.context.clone();
-    if (hasExpiryNotes(s) && !adds.some(isExpiryNote)) covers.add(REVIVER, 0, to);
-    this.commit(db, o, { covers, gone: s.listRememberedRemovals(), adds: all, bulk }, to);
+    const records = s.hasItems ? recordsOfAllItems(keys, s, to) : [];
+    this.commit(db, o, { covers: s.context.clone(), gone: s.listRememberedRemovals(), adds: all, bulk }, to);
+    // an event has one entry for a field, and the new contents may have the same fields
+    if (records.length > 0) this.commit(db, o, { adds: records });
   }
 
   /**
-   * Removes the key, whatever its type. A simple object needs no state for that: `removeRecord` brings packed keys here
+   * Removes the key, whatever its type. Its deadline stays as found, for a write that outlives this. A simple object needs no state for that: `removeRecord` brings packed keys here
    * without their values, and in a cluster nearly every `DEL` and expiry of a string comes this way.
    * @param content what it held, if the object lacks that and it may be needed
    */
   remove(db: Database, o: StoredKey, content: Entry[] | LazyEntries | null = null): void {
     const { keys } = this;
+    if (keys.writesChanges && this.leavesDeadline(o)) {
+      this.overwrite(db, o, [foundDeadline(deadlineOf(o))]);
+      return;
+    }
     if (o.hasOneInterval && keys.canFollow(o.actor, o.to) && (keys.isSoleMember || (o.flags & COUNTER) === 0)) {
       const displaced = content ?? keys.strings.displacedBy(o);
       if (keys.outbox !== null) this.noteBasis(o.slot, o.contextHash(), o);
@@ -178,6 +183,16 @@ export class EventWriter {
       return;
     }
     this.overwrite(db, o, []);
+  }
+
+  /**
+   * Can a write outlive the key's removal, and need its deadline? Not if everybody has been heard up to that. Nor if it
+   * is a plain text, such as a lock: that can't be incremented, and an edit brings the deadline along.
+   */
+  private leavesDeadline(o: StoredKey): boolean {
+    const deadline = o.type === NONE ? 0 : deadlineOf(o);
+    if (deadline === 0 || deadline <= this.keys.removalRules.exchangedUpTo()) return false;
+    return o.state !== null || (o.flags & COUNTER) !== 0 || parseLongDouble(o.text()) !== null;
   }
 
   /** Records the removal of a key whose context is this node's interval (start, from]. Returns the event's stamp. */
@@ -201,37 +216,97 @@ export class EventWriter {
   /**
    * Removes an expired key for good, whatever happens to the command that found it. But if the write that set the
    * deadline may be undone, the earlier value must be restored then.
+   * @param leaves in place of its deadline
    */
-  expire(db: Database, o: StoredKey): void {
+  expire(db: Database, o: StoredKey, leaves: Addition[] | null = null): void {
     const { keys } = this;
     const { isRecording } = keys.undoLog;
-    const own = deadlineOf(o);
-    const fields = o.type === HASH ? o.state!.itemsOf(HASH)!.size : 0;
     if (o.changes === null) keys.undoLog.isRecording = false;
-    // a hash whose last fields have expired
-    const byFields = own === 0 || own > keys.scope.now;
+    const tell = this.reportOfExpiry(db, o);
     keys.scope.isExpiring = true;
-    if (keys.mayHaveMissed(o.deadline)) {
-      const s = expandToState(o);
-      const note = byFields ? ExpiryNote.ofFields(s, s.itemsOf(HASH)?.all() ?? []) : ExpiryNote.ofKey(s, own);
-      this.overwrite(db, o, carriedNotes(s, note.entry));
-    } else this.remove(db, o);
+    if (leaves === null) this.remove(db, o);
+    else this.overwrite(db, o, leaves);
     keys.scope.isExpiring = false;
     keys.undoLog.isRecording = isRecording;
     keys.expiredToFold.push(o);
-    if (byFields) {
-      keys.stats.expiredFields += fields;
-      keys.listener.notify?.(db, 'hexpired', o.key, 'h');
-      keys.listener.notify?.(db, 'del', o.key, 'g');
-      return;
-    }
-    keys.stats.expired++;
-    keys.listener.notify?.(db, 'expired', o.key, 'x');
+    tell();
   }
 
-  /** Deletes a key that is not there. If it has expired here, it must not come back with a later deadline. */
-  removeExpired(db: Database, o: StoredKey | null): void {
-    if (o?.state && hasExpiryNotes(o.state)) this.remove(db, o);
+  /** Returns what counts the expiry of a hidden key, and tells listeners of it. */
+  private reportOfExpiry(db: Database, o: StoredKey): () => void {
+    const { stats, listener, scope } = this.keys;
+    const own = deadlineOf(o);
+    const isAnnounced = this.isAnnounced(o);
+    // a hash whose last fields have expired
+    const fields = o.type === HASH && (own === 0 || own > scope.now) ? o.state!.itemsOf(HASH)!.size : 0;
+    return () => {
+      stats.expiredFields += fields;
+      if (fields > 0) {
+        listener.notify?.(db, 'hexpired', o.key, 'h');
+        listener.notify?.(db, 'del', o.key, 'g');
+        return;
+      }
+      stats.expired++;
+      if (!isAnnounced) listener.notify?.(db, 'expired', o.key, 'x');
+    };
+  }
+
+  /**
+   * Tells listeners of an expired key whose removal must wait. An entry says so, since another node may be the one that
+   * removes it. Returns false if there is nothing to tell.
+   */
+  announceExpiry(db: Database, o: StoredKey): boolean {
+    const { keys } = this;
+    const deadline = deadlineOf(o);
+    if (deadline === 0 || deadline > keys.expiredUpTo(o.slot) || keys.isLive(o) || this.isAnnounced(o)) return false;
+    const removes = o.state?.siblings(ANNOUNCED).map(refOf) ?? [];
+    keys.scope.isExpiring = true;
+    this.commit(db, o, { removes, adds: [{ field: ANNOUNCED, data: '', num: deadline, aux: '' }] });
+    keys.scope.isExpiring = false;
+    keys.listener.notify?.(db, 'expired', o.key, 'x');
+    return true;
+  }
+
+  private isAnnounced(o: StoredKey): boolean {
+    return o.state?.siblings(ANNOUNCED).some(({ num }) => num === deadlineOf(o)) ?? false;
+  }
+
+  /** A write to a key that is hidden by its deadline is a `DEL` and a new key. This is the `DEL`. */
+  clearHidden(db: Database, o: StoredKey | null, leaves: Addition[] = []): void {
+    if (this.isHidden(o)) this.expire(db, o!, leaves.length > 0 ? leaves : null);
+  }
+
+  /** The same before a write that replaces everything anyway: only listeners must be told. */
+  noteReplaced(db: Database, o: StoredKey | null): void {
+    if (this.isHidden(o)) this.reportOfExpiry(db, o!)();
+  }
+
+  private isHidden(o: StoredKey | null): boolean {
+    return o !== null && o.type !== NONE && !this.keys.isLive(o);
+  }
+
+  /**
+   * Before a write that adds to a string and brings no deadline. If it makes the key anew, deadlines that are left of
+   * the old one must not apply to it, nor those that have passed elsewhere.
+   */
+  prepareAddition(db: Database, o: StoredKey): void {
+    const { keys } = this;
+    const made = keys.writesChanges ? [foundDeadline(0)] : [];
+    if (this.isHidden(o)) {
+      this.clearHidden(db, o, made);
+      return;
+    }
+    if (o.state === null || (o.type !== NONE && (o.deadline !== 0 || o.state.fields.has(REGISTER)))) return;
+    const old = o.state.siblings(DEADLINE);
+    const isSettled = old.every(({ num }) => num === 0) && (o.type !== NONE || old.length > 0 || made.length === 0);
+    if (isSettled) return;
+    this.commit(db, o, { removes: old.map(refOf), adds: made });
+    if (keys.undoLog.isRecording) o.changes!.isPreparation = true;
+  }
+
+  /** Deletes a key that is not there for clients. If it is hidden here, a later deadline must not show it again. */
+  removeHidden(db: Database, o: StoredKey | null): void {
+    if (!this.keys.isSoleMember) this.clearHidden(db, o);
   }
 
   /**
@@ -306,6 +381,10 @@ export class EventWriter {
   /** Deletes a key because memory is short (`eviction`). */
   evict(db: Database, o: StoredKey): void {
     const { keys } = this;
+    if (!keys.isLive(o)) {
+      this.expire(db, o);
+      return;
+    }
     this.remove(db, o);
     keys.stats.evicted++;
     keys.listener.notify?.(db, 'evicted', o.key, 'e');
@@ -316,7 +395,7 @@ export class EventWriter {
     const { keys } = this;
     const { packed, edits } = keys;
     if ((packed.flags(address) & COLLECTION) === 0) return keys.strings.setRecordDeadline(db, address, deadline);
-    if (!keys.isEditable(address)) return false;
+    if (!keys.isEditable(address) || (deadline === 0 && keys.writesChanges)) return false;
     edits.setKey(packed.bytes(address), packed.keyStart(address), packed.keyStart(address) + packed.keyLength(address));
     edits.begin(
       db,
@@ -337,7 +416,8 @@ export class EventWriter {
       setCollectionDeadline(keys, db, o, deadline);
       return;
     }
-    if (o.state === null && (o.flags & COUNTER) === 0) {
+    // a single node writes the value again, which keeps the simple form
+    if (keys.isSoleMember && o.state === null && (o.flags & COUNTER) === 0) {
       const raw = o.flags & RAW;
       keys.strings.set(db, o, o.key, o.slot, o.text(), deadline);
       o.flags |= raw;
@@ -345,23 +425,10 @@ export class EventWriter {
     }
     const s = expandToState(o);
     const register = shownSibling(s, keys.scope.now);
-    const plain =
-      register !== null && ![...s.fields.keys()].some((f) => f.charAt(0) === CHUNK || f.charAt(0) === INCREMENT);
-    const removes: EntryRef[] = [];
     // expired siblings must not be prolonged
-    for (let e = s.get(REGISTER); e !== null; e = e.next)
-      if (e !== register && !isSiblingLive(s, e, keys.scope.now)) removes.push(refOf(e));
-    // the deadline of a key with siblings applies to all of them: the others must not appear when the visible one
-    // expires
-    if (plain && (deadline === 0 || s.get(REGISTER)!.next === null)) {
-      removes.push({ field: REGISTER, actor: register.actor, hlc: register.hlc });
-      for (let e = s.get(DEADLINE); e !== null; e = e.next)
-        removes.push({ field: DEADLINE, actor: e.actor, hlc: e.hlc });
-      this.commit(db, o, { removes, adds: [{ field: REGISTER, data: o.text(), num: deadline, aux: '' }] });
-      return;
-    }
-    for (let e = s.get(DEADLINE); e !== null; e = e.next) removes.push({ field: DEADLINE, actor: e.actor, hlc: e.hlc });
-    this.commit(db, o, { removes, adds: [{ field: DEADLINE, data: '', num: deadline, aux: registerName(register) }] });
+    const expired = s.siblings(REGISTER).filter((e) => e !== register && !isSiblingLive(s, e, keys.scope.now));
+    const removes = [...expired, ...s.siblings(DEADLINE)].map(refOf);
+    this.commit(db, o, { removes, adds: [askedDeadline(deadline, registerName(register))] });
   }
 
   /**
@@ -371,6 +438,7 @@ export class EventWriter {
   copyTo(source: StoredKey, targetDb: Database, key: string, slot: number, mayWait = false): void {
     const { keys } = this;
     const old = keys.objectOf(targetDb, key, slot);
+    if (source.type !== STRING) this.noteReplaced(targetDb, old);
     if (source.type !== STRING) {
       copyCollection(keys, source, targetDb, old ?? keys.createObject(targetDb, key, slot), mayWait);
       return;

@@ -16,6 +16,7 @@ import {
   ROW_LIVE,
   type StoredKey,
 } from '../memory/stored-key.ts';
+import { FlushSurvivor } from './flush-survivors.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 export class WholeDatabases {
@@ -55,7 +56,9 @@ export class WholeDatabases {
     assert(this.partialAbove(db, floor).length === 0, 'what outlives a flush is in memory, since all rows go');
     recordFlush(keys.journal.w, db.index, floor);
     const isVoid = (e: EntryRef) => e.actor === keys.actor && e.hlc <= until;
-    for (const o of this.applyFlush(db, floor)) {
+    const survivors: FlushSurvivor[] = [];
+    const look = (o: StoredKey) => keys.writesChanges && survivors.push(new FlushSurvivor(keys, o, floor));
+    for (const o of this.applyFlush(db, floor, look)) {
       const removes: EntryRef[] = [];
       for (const e of o.toState().entries())
         if (isVoid(e)) removes.push({ field: e.field, actor: e.actor, hlc: e.hlc });
@@ -63,6 +66,7 @@ export class WholeDatabases {
       if (o.changes !== null) keys.undoLog.dropDisplaced(o, keys.actor, isVoid);
       if (removes.length > 0) keys.writer.commit(db, o, { removes });
     }
+    for (const survivor of survivors) survivor.writeAgain(db);
     keys.listener.onBackgroundWrite?.();
   }
 
@@ -71,8 +75,8 @@ export class WholeDatabases {
     return this.keys.partialKeys.list().filter((o) => o.db === db.index && o.highestStamp() > floor);
   }
 
-  /** Returns the keys of which something is left. */
-  applyFlush(db: Database, floor: number): StoredKey[] {
+  /** Returns the keys of which something is left. @param look sees each of them first, as it was */
+  applyFlush(db: Database, floor: number, look?: (o: StoredKey) => unknown): StoredKey[] {
     const { keys } = this;
     db.floor = floor;
     keys.clock.pass(floor);
@@ -89,7 +93,10 @@ export class WholeDatabases {
     keys.dirtyLists.dirty = keys.dirtyLists.dirty.filter((o) => o.db !== db.index);
     db.keys = 0;
     db.expires = 0;
-    for (const o of kept) this.keepSurvivor(db, o);
+    for (const o of kept) {
+      look?.(o);
+      this.keepSurvivor(db, o);
+    }
     this.onFlush(db);
     for (const hear of this.onFlushed) hear(db);
     return kept;

@@ -314,7 +314,7 @@ test('a hash that others have written is changed as bytes from the second write 
   assert.equal(write(first, 'HSET k a 1 b 2'), true);
   await time.advance(1);
   assert.equal(write(next, 'HSET k c 3'), false);
-  for (const line of ['HINCRBY k a 5', 'EXPIRE k 100', 'HDEL k b']) {
+  for (const line of ['HINCRBY k a 4', 'HINCRBY k a 1', 'EXPIRE k 100', 'HDEL k b']) {
     assert.equal(write(next, line), true, line);
     assert.notEqual(next.store.keys.packed.findKey(0, 'k'), 0, line);
     for (const side of [next, replica]) assert.equal(stateOf(side, 'k', false), stateOf(first, 'k', false), line);
@@ -340,7 +340,14 @@ test('a replica changes a large collection in its leaves', async () => {
       'HDEL k f3 f4 none',
       `HSET k ${many((i) => `f${2 * i} w`)}`,
     ],
-    [`ZADD k ${many((i) => `${i} m${i}`)}`, 'ZADD k 7 m1 8 new', 'ZINCRBY k 2 m5', 'ZPOPMIN k 3'],
+    [
+      `ZADD k ${many((i) => `${i} m${i}`)}`,
+      'ZADD k 7 m1 8 new',
+      'ZINCRBY k 2 m5',
+      'ZINCRBY k 2 m5',
+      'ZINCRBY k 2 counted',
+      'ZPOPMIN k 3',
+    ],
     [`RPUSH k ${many(String)}`, 'LPUSH k a b', 'RPOP k 2', 'LSET k 9 x', 'LMOVE k k LEFT RIGHT'],
   ];
   for (const [first, ...rest] of writes) {

@@ -11,10 +11,21 @@
  * nothing fails after that.
  */
 
-import { ByteWriter, compareBytes, copyBytes, moveBytes, putU53, textOf, u53At, workBuffer } from '../../base/bytes.ts';
+import {
+  ByteReader,
+  ByteWriter,
+  compareBytes,
+  copyBytes,
+  moveBytes,
+  putU53,
+  textOf,
+  u53At,
+  workBuffer,
+} from '../../base/bytes.ts';
 import { addHash, crcOf, spread52, subtractHash } from '../../base/hash.ts';
 import { ACTOR_BYTES, actorName } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
+import type { Dot } from '../../causality/dot.ts';
 import { LEAF_BYTES, lengthBytes, putLength } from '../../crdt/btree/leaf.ts';
 import { type Arguments, REMOVED_ITEM } from '../../crdt/collections/argv-fields.ts';
 import { headField, makeHead } from '../../crdt/collections/head.ts';
@@ -22,10 +33,13 @@ import { putStep } from '../../crdt/collections/list.ts';
 import type { ItemOffsets } from '../../crdt/core/bulk-items.ts';
 import { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import {
+  actorAt,
   beginPayload,
   contentOf,
   DOT_BYTES,
-  type Entry,
+  decodePayload,
+  ENTRY_CODEC,
+  Entry,
   encodePayload,
   PLACED,
   PLAIN,
@@ -44,8 +58,8 @@ import {
 } from '../../crdt/core/event.ts';
 import { PREFIX_BYTES, putNamedField } from '../../crdt/core/hashed-fields.ts';
 import { ItemSteps, NO_STEP } from '../../crdt/core/item-steps.ts';
-import type { Items } from '../../crdt/core/items.ts';
-import { HEAD, KIND_CODES, LIST, NONE, STRING } from '../../crdt/core/kinds.ts';
+import { type Items, unlink } from '../../crdt/core/items.ts';
+import { HASH, HEAD, KIND_CODES, LIST, NONE, STRING, ZSET } from '../../crdt/core/kinds.ts';
 import { PLACE_BYTES, PLACED_ACTOR, stampAt } from '../../crdt/core/list-position.ts';
 import { slotOfBytes } from '../../ring/slots.ts';
 import { beginKeyRecord, CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
@@ -78,9 +92,12 @@ const PAYLOAD = 1 + DOT_BYTES;
 const WORK_BYTES = 4 * LEAF_BYTES;
 /** The items of a packed collection take at most this much. */
 const MOST_ITEMS_BYTES = LEAF_BYTES - FIRST_ITEMS_AT;
+const NO_REMOVAL = { fieldAt: 0, fieldEnd: 0, dotAt: 0 };
 const HEAD_CODE = HEAD.charCodeAt(0);
 
 const scratch = new ByteWriter();
+/** The entries of one item. */
+const siblings = new ByteWriter();
 
 export class InPlaceEdits {
   private readonly keys: WritableKeyspace;
@@ -100,6 +117,7 @@ export class InPlaceEdits {
   private readonly record = new CompactRecord();
   private readonly event = new EventCursor();
   private readonly steps = new ItemSteps();
+  /** The number of items of a packed collection, and of entries of any other. */
   private size = 0;
   // the sum of the hashes of all entries: the items and the head
   private sum = 0;
@@ -248,6 +266,55 @@ export class InPlaceEdits {
     this.replace(at, field.length, payload, content);
   }
 
+  /**
+   * Adds the step of a counter to an item that has other entries, which stay. Returns false, with nothing changed, if
+   * the item or the step before this one is missing.
+   */
+  writeStep(step: Addition, before: Dot | null): boolean {
+    const { adds, items, tree } = this;
+    const { field, data, num, aux } = step;
+    const at = adds.pos;
+    adds.str(field);
+    const payload = adds.pos;
+    const found = this.find(adds.buf, payload - field.length, payload);
+    let others = found === null ? null : readEntries(found, field);
+    let old = before === null ? null : others;
+    while (old !== null && (old.hlc !== before!.hlc || old.actor !== before!.actor)) old = old.next;
+    if (others === null || (before !== null && old === null)) {
+      adds.pos = at;
+      return false;
+    }
+    if (old !== null) {
+      others = unlink(others, old);
+      this.displaceEntry(old);
+    }
+    encodePayload(adds, data, num, aux);
+    this.addToChecksum(adds.buf, at, payload, adds.pos);
+    this.added++;
+    this.bytes += field.length + data.length + aux.length;
+    const head = new Entry(field, this.actor, this.to, data, num, aux);
+    head.next = others;
+    siblings.clear();
+    ENTRY_CODEC.write(siblings, head);
+    scratch.reset();
+    scratch.str(field);
+    scratch.varint(siblings.pos);
+    scratch.copy(siblings.buf, 0, siblings.pos);
+    if (tree !== null) {
+      this.size++;
+      tree.write(scratch);
+    } else if (this.splice(items.restEnd, items.recordAt + scratch.pos))
+      copyBytes(this.newValue, items.recordAt, scratch.buf, 0, scratch.pos);
+    return true;
+  }
+
+  /** The item whose field is buf[start, end). If there is none, its place is the next one to be written. */
+  private find(buf: Buffer, start: number, end: number): RecordView | null {
+    const { tree, items } = this;
+    if (tree !== null) return tree.leaves.find(buf, start, end);
+    return items.seek(buf, start, end) ? items : null;
+  }
+
   /** The same for the item that an argument names. @param data the argument that is its data, `NO_DATA` or `GONE` */
   writeNamed(argv: Arguments, name: number, data: number, num: number): void {
     const { adds } = this;
@@ -343,11 +410,9 @@ export class InPlaceEdits {
    * Stores the item that `adds` has from `at` on, in place of what its field held. Without a payload it removes that.
    */
   private replace(at: number, fieldBytes: number, payload: number, content: number): void {
-    const { adds, items, tree } = this;
+    const { adds } = this;
     const { buf, pos } = adds;
-    let found: RecordView | null;
-    if (tree !== null) found = tree.leaves.find(buf, payload - fieldBytes, payload);
-    else found = items.seek(buf, payload - fieldBytes, payload) ? items : null;
+    const found = this.find(buf, payload - fieldBytes, payload);
     if (found !== null) this.noteRemoval(found);
     if (pos > payload) {
       this.added++;
@@ -390,6 +455,7 @@ export class InPlaceEdits {
       // siblings, or an increment of one item
       removes.pos = at;
       for (let e: Entry | null = readEntries(found, null); e !== null; e = e.next) this.displaceEntry(e);
+      if (this.tree === null) this.size--;
       return;
     }
     this.size--;
@@ -403,7 +469,7 @@ export class InPlaceEdits {
     scratch.reset();
     encodePayload(scratch, e.data, e.num, e.aux);
     this.subtractFromChecksum(at, scratch.buf, 0, scratch.pos);
-    this.size--;
+    if (this.tree !== null) this.size--;
     this.bytes -= e.field.length + e.data.length + e.aux.length;
   }
 
@@ -617,14 +683,45 @@ export class InPlaceEdits {
       if (keys.packedUndo.standInOf(address) !== null) return false;
       if (!packed.turnToActor(address, actor) || packed.to(address) !== from) return false;
       this.loadValue(db, slot, address, packed.type(address));
-      const heads = this.applyRemovals(buf);
-      if (heads < 0 || !this.applyAdditions(buf, event.readAdditionCount(), heads)) return false;
+      if (!this.applyStep(buf, keyEnd, end)) {
+        const heads = this.applyRemovals(buf);
+        if (heads < 0 || !this.applyAdditions(buf, event.readAdditionCount(), heads)) return false;
+      }
     }
     if (!event.isDone || this.needsGeneralPath || this.size === 0) return false;
     keys.clock.observe(to);
     keys.remoteEvents.noteNews(slot);
     this.storeValue(address === NOT_PACKED ? from : packed.from(address));
     return true;
+  }
+
+  /** Applies the event buf[start, end) if it is a step beside other entries. Otherwise it is open again afterwards. */
+  private applyStep(buf: Buffer, start: number, end: number): boolean {
+    if (this.type !== HASH && this.type !== ZSET) return false;
+    const step = this.readStep(buf);
+    if (step !== null && this.writeStep(step.added, step.before)) return true;
+    this.event.open(buf, start, end);
+    return false;
+  }
+
+  private readStep(buf: Buffer): { added: Addition; before: Dot | null } | null {
+    const { event } = this;
+    const removals = event.readRemovalCount();
+    if (removals > 1) return null;
+    const { fieldAt, fieldEnd, dotAt } = removals === 1 ? event.readRemoval() : NO_REMOVAL;
+    if (event.readAdditionCount() !== 1) return null;
+    const added = event.readAddition();
+    if (added.auxBytes === 0 || added.isOnlyRecordsIn(buf) || buf[added.fieldAt] !== KIND_CODES[this.type]) return null;
+    if (!event.isDone) return null;
+    if (removals === 1) {
+      if (compareBytes(buf, fieldAt, fieldEnd, buf, added.fieldAt, added.fieldEnd) !== 0) return null;
+      // an entry that is alone is replaced sooner as bytes
+      const found = this.find(buf, fieldAt, fieldEnd);
+      if (found === null || found.buffer[found.restAt] === PLAIN) return null;
+    }
+    const field = textOf(buf, added.fieldAt, added.fieldEnd);
+    const before = removals === 0 ? null : { actor: actorAt(buf, dotAt), hlc: u53At(buf, dotAt + ACTOR_BYTES) };
+    return { added: { field, ...decodePayload(new ByteReader(buf, added.payloadAt, added.end)) }, before };
   }
 
   /** Takes from the copy what the open event removes. Returns how many heads are left; -1 if something isn't there. */
@@ -661,7 +758,8 @@ export class InPlaceEdits {
         this.applyHead(buf, added);
         heads++;
       } else {
-        if (buf[fieldAt] !== kind || this.items.seek(buf, fieldAt, fieldEnd)) return false;
+        if (buf[fieldAt] !== kind || added.isOnlyRecordsIn(buf)) return false;
+        if (this.items.seek(buf, fieldAt, fieldEnd)) return false;
         this.insert(buf, start, fieldEnd - fieldAt, fieldEnd, end, added.contentBytes, false);
       }
     }
@@ -688,10 +786,12 @@ export class InPlaceEdits {
     // the undo log must learn what the event removes
     if (state === null || o.type === NONE || o.type === STRING || o.changes !== null) return false;
     if (state.context.highestOf(actor) !== from || (before !== null && state.context.hash() !== before)) return false;
-    if (!this.enterObject(db, o) || !steps.read(this.tree!, buf, event)) return false;
+    if (!this.enterObject(db, o)) return false;
+    const isStep = this.applyStep(buf, start, end);
+    if (!isStep && !steps.read(this.tree!, buf, event)) return false;
     keys.clock.observe(to);
     keys.remoteEvents.noteNews(o.slot);
-    for (let i = 0; i < steps.count; i++) {
+    for (let i = 0; i < steps.count && !isStep; i++) {
       if (steps.starts[i] === NO_STEP) continue;
       const field = steps.fieldStarts[i];
       const payload = steps.fieldEnds[i];

@@ -221,7 +221,7 @@ scaledTest('packed entries show the result of the latest step just when a state 
     const field = runField(actors[0], 36);
     s.insert(new Entry(field, actors[0], 2 ** 53 - 1, '', 5, `${isOnBasis ? basisOf(s, field) : 'other'}:-77`));
     const w = new ByteWriter();
-    packEntries(w, s.nonItemEntries());
+    packEntries(w, [...s.nonItemEntries()]);
     const entries = new PackedEntries();
     entries.read(w.buf, 0);
     const base = entries.latest(REGISTER.charCodeAt(0));

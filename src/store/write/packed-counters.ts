@@ -1,5 +1,5 @@
 /**
- * Changes in place a packed counter that has no simple form, or loses it by the change
+ * Changes in place a packed counter, or the deadline of any packed string, if it has no simple form or loses it
  * (`store/memory/packed-entries`).
  *
  * One kind of event is enough for that. It adds one entry, the step of a run or a deadline, and removes only entries of
@@ -7,8 +7,10 @@
  * (`strings`, `event-writer`, `remote-events`). Each method that refuses has changed nothing, and the general path
  * follows.
  */
-import { ByteWriter, copyBytes, u53At } from '../../base/bytes.ts';
+
+import { ByteWriter, u53At } from '../../base/bytes.ts';
 import { ACTOR_BYTES, actorName } from '../../causality/actors.ts';
+import { msOfHlc } from '../../causality/clock.ts';
 import type { ItemOffsets } from '../../crdt/core/bulk-items.ts';
 import { actorAt, beginPayload, DOT_BYTES, type Entry } from '../../crdt/core/entry.ts';
 import { beginAdditions, beginEvent, beginRemovals, EventCursor } from '../../crdt/core/event.ts';
@@ -32,6 +34,7 @@ import {
   MOST_ENTRIES,
   MOST_ENTRIES_BYTES,
   MOST_SHORT_BYTES,
+  MOST_VALUE_BYTES,
   PackedEntries,
   packEntries,
   runStartAt,
@@ -42,8 +45,6 @@ import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { COUNTER, RAW, TEXT } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
-/** The longest value that a counter shows here. */
-const MOST_VALUE_BYTES = 24;
 /** The longest entry that is added: field, dot, flags, number, note, and the length of its empty data. */
 const MOST_ADDED_BYTES = 2 * (1 + MOST_SHORT_BYTES) + DOT_BYTES + 10;
 const DEADLINE_ONLY: readonly string[] = [DEADLINE];
@@ -64,7 +65,7 @@ export class PackedCounters {
   private readonly added = new ByteWriter();
   private readonly note = new ByteWriter();
   private readonly isRemoved = new Uint8Array(MOST_ENTRIES);
-  /** Room for the value, then context and entries after the event. */
+  /** Context and entries after the event, and the value. */
   private readonly next = new ByteWriter();
   private readonly nextEntries = new PackedEntries();
   private readonly value = new ByteWriter();
@@ -91,8 +92,10 @@ export class PackedCounters {
       // the key shows the result of its latest step, and this one would not be that
       if (hlc > keys.clock.current()) return false;
       if (run >= 0 || !entries.isOf(i, keys.actor)) continue;
-      if (keys.canFollow(keys.actor, hlc) && entries.recordOf(i) < 0) run = i;
+      const isRecent = keys.runsSince === 0 || runStartAt(entries.buf, entries.starts[i]) > keys.runsSince;
+      if (isRecent && keys.canFollow(keys.actor, hlc) && entries.recordOf(i) < 0) run = i;
     }
+    if (entries.hasDeadlineUpTo(Math.max(keys.scope.now, msOfHlc(keys.clock.current())) + 1)) return false;
     this.run = run;
     if (run < 0) return true;
     return Number.isSafeInteger(entries.sum(run) + delta) && !this.mayBecomeSimple(entries.buf, entries.starts[run]);
@@ -130,12 +133,11 @@ export class PackedCounters {
     } else if (changes !== null) undoLog.continueRun(changes, runStartAt(added.buf, 0));
   }
 
-  /** Sets the deadline of a live counter; 0 removes it. Returns false for a string without a run. */
+  /** Sets the deadline of a live string; 0 removes it. */
   setDeadline(db: Database, address: RecordAddress, deadline: number): boolean {
     const { keys, entries, added } = this;
-    const { packed, undoLog } = keys;
-    if ((packed.flags(address) & (COUNTER | HAS_ENTRIES)) === 0 || !this.open(address, keys.actor)) return false;
-    if (entries.latest(INCREMENT_CODE) < 0) return false;
+    const { undoLog } = keys;
+    if (!this.open(address, keys.actor)) return false;
     const to = keys.clock.next();
     const displaced: Entry[] | null = undoLog.isRecording ? [] : null;
     for (let i = 0; i < entries.count; i++) {
@@ -281,8 +283,13 @@ export class PackedCounters {
     const isStep = added.buf[1] === INCREMENT_CODE;
     if (isStep && ((db.floor > 0 && runStartAt(added.buf, 0) <= db.floor) || this.mayBecomeSimple(added.buf, 0)))
       return false;
+    // a step may tell that the key was made after a deadline
+    if (isStep && (this.entries.hasDeadlineUpTo(msOfHlc(to)) || packed.valueBytes(address) > MOST_VALUE_BYTES))
+      return false;
     this.writeNext(actor, from, to);
-    nextEntries.read(next.buf, MOST_VALUE_BYTES + packedContextBytes(next.buf, MOST_VALUE_BYTES));
+    nextEntries.read(next.buf, packedContextBytes(next.buf, 0));
+    const deadline = isStep ? packed.deadline(address) : nextEntries.plainDeadline();
+    if (deadline < 0) return false;
     if (isStep) {
       const shown = nextEntries.counterValue();
       if (Number.isNaN(shown)) return false;
@@ -291,7 +298,7 @@ export class PackedCounters {
     } else this.keepValue(address);
     keys.clock.observe(to);
     keys.remoteEvents.noteNews(packed.slot(address));
-    this.store(db, address, isStep ? packed.deadline(address) : nextEntries.deadline(), 0);
+    this.store(db, address, deadline, 0);
     return true;
   }
 
@@ -302,9 +309,8 @@ export class PackedCounters {
     const { entries, simple, isRemoved } = this;
     const { packed } = this.keys;
     const flags = packed.flags(address);
-    if (flags & COLLECTION || packed.valueBytes(address) > MOST_VALUE_BYTES) return false;
-    if (!isPackable(packed.keyLength(address), MOST_VALUE_BYTES + MOST_CONTEXT_BYTES + MOST_ENTRIES_BYTES))
-      return false;
+    const most = packed.valueBytes(address) + MOST_VALUE_BYTES + MOST_CONTEXT_BYTES + MOST_ENTRIES_BYTES;
+    if (flags & COLLECTION || !isPackable(packed.keyLength(address), most)) return false;
     let buf = packed.bytes(address);
     let at = packed.valueEnd(address);
     if ((flags & HAS_ENTRIES) === 0) {
@@ -359,13 +365,13 @@ export class PackedCounters {
 
   private keepValue(address: RecordAddress): void {
     const { packed } = this.keys;
-    this.value.reset();
+    this.value.clear();
     this.value.copy(packed.bytes(address), packed.valueStart(address), packed.valueEnd(address));
   }
 
   private writeNext(actor: number, from: number, to: number): void {
     const { next, entries, interval, contextAt } = this;
-    next.pos = MOST_VALUE_BYTES;
+    next.reset();
     if (this.hasInterval && interval.to === from) interval.writeExtended(next, entries.buf, contextAt, to);
     else {
       const context = unpackContext(entries.buf, contextAt);
@@ -379,13 +385,13 @@ export class PackedCounters {
   private store(db: Database, address: RecordAddress, deadline: number, cleared: number): RecordAddress {
     const { keys, next, value } = this;
     const { packed } = keys;
-    const start = MOST_VALUE_BYTES - value.pos;
-    copyBytes(next.buf, start, value.buf, 0, value.pos);
-    const written = keys.residents.setRecordValue(db, address, deadline, next.buf, start, next.pos);
-    packed.splitOffContext(written, value.pos);
+    const valueBytes = value.pos;
+    value.copy(next.buf, 0, next.pos);
+    const written = keys.residents.setRecordValue(db, address, deadline, value.buf, 0, value.pos);
+    packed.splitOffContext(written, valueBytes);
     packed.setStamps(written, 0, 0, 0);
     keys.countRecordUse(written);
-    keys.stats.countIntervals(next.buf[MOST_VALUE_BYTES + ENCODING_AT]);
+    keys.stats.countIntervals(next.buf[ENCODING_AT]);
     keys.afterRecordChange(written, (packed.flags(written) & ~(COUNTER | cleared)) | HAS_ENTRIES);
     return written;
   }

@@ -1,6 +1,6 @@
 /**
  * Applies what comes from other nodes or from the journal: records of events, whole states, and keys that this node
- * must drop. Only `extended-ttl` answers any of it with an event.
+ * must drop. None of it is answered with an event.
  */
 
 import { breaks } from '../../base/planted-bugs.ts';
@@ -9,7 +9,6 @@ import { type KeyEvent, removalTestOf } from '../../crdt/core/event.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import type { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { dropBelowFloor, eventAboveFloor } from '../../crdt/flush-floor.ts';
-import { isExpiryNote } from '../../crdt/state/expiry-note.ts';
 import { joinInto } from '../../crdt/state/join.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { STRETCHES, slotOf, stretchOf } from '../../ring/slots.ts';
@@ -20,7 +19,7 @@ import { expandToState, refreshView, setUnknown } from '../memory/simple-forms.t
 import { NOT_PACKED } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
-import { ExtendedTtl } from './extended-ttl.ts';
+import { showInPlace } from './string-edits.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /** The latest news are remembered by slot: enough for some ms under the heaviest load. */
@@ -154,9 +153,8 @@ export class RemoteEvents {
   /**
    * Applies an event of another node or from the journal. Repeating it changes nothing.
    * @param again if the key has seen the event, it still loses what the event removes
-   * @param isJournaled it comes from the journal, and so does whatever this node has answered
    */
-  replay(db: Database, key: string, whole: KeyEvent, again = false, isJournaled = false): void {
+  replay(db: Database, key: string, whole: KeyEvent, again = false): void {
     const { keys } = this;
     if (whole.to <= db.floor) return;
     const event = eventAboveFloor(whole, db.floor);
@@ -177,18 +175,14 @@ export class RemoteEvents {
         event.covers?.has(keys.actor, hlc) || fields.some((field) => takes({ field, actor: keys.actor, hlc }));
       keys.undoLog.noteKnownElsewhere(o, hasMet);
     }
-    const kept =
-      isJournaled || !event.adds.some(isExpiryNote) ? null : ExtendedTtl.of(s, entriesOf(event), keys.scope.now);
     // an undo must not restore what others have removed as well. There may be thousands of changes to check
-    if (o.changes !== null && !kept?.key && removesMissingEntries(s, event))
+    if (o.changes !== null && removesMissingEntries(s, event))
       keys.undoLog.dropDisplaced(o, keys.actor, removalTestOf(event));
-    s.displaced = kept?.lost ?? null;
+    const isShown = showInPlace(o, s, event);
     const isWhole = s.apply(event, keys.outbox !== null);
-    s.displaced = null;
     if (event.covers !== null) keys.writer.compactSoleContext(o, isWhole && event.actor === keys.actor);
-    refreshView(o, keys.scope.now);
+    if (!isShown) refreshView(o, keys.scope.now);
     keys.afterChange(db, o);
-    kept?.restore(keys, db, o);
   }
 
   /**
@@ -213,16 +207,8 @@ export class RemoteEvents {
   /**
    * Joins another replica's state of a key. Returns true if it contained something new.
    * @param record its bytes, if there are any; false when it is replayed from the journal
-   * @param isStray its sender is no home, and will drop it without learning what has happened here
    */
-  joinState(
-    db: Database,
-    key: string,
-    slot: number,
-    state: KeyState,
-    record: boolean | Buffer,
-    isStray = false,
-  ): boolean {
+  joinState(db: Database, key: string, slot: number, state: KeyState, record: boolean | Buffer): boolean {
     const { keys } = this;
     dropBelowFloor(state, db.floor);
     if (state.context.highest() <= db.floor) return false;
@@ -244,11 +230,8 @@ export class RemoteEvents {
     }
     keys.clock.observe(state.context.highest());
     const sum = breaks.joinsLosses ? s.checksum() : 0;
-    const kept = record === false ? null : ExtendedTtl.of(s, state.nonItemEntries(), keys.scope.now);
-    const stray = isStray ? ExtendedTtl.of(state, s.nonItemEntries(), keys.scope.now) : null;
-    if (stray !== null) for (const items of state.collections()) stray.lost.pushAll(items);
     // if the sender has this change itself, it can't be told whether it lost more than that
-    if (o.changes !== null && !kept?.key)
+    if (o.changes !== null)
       keys.undoLog.dropDisplaced(
         o,
         keys.actor,
@@ -258,9 +241,7 @@ export class RemoteEvents {
           state.find(e.field, e.actor, e.hlc) === null,
       );
     keys.undoLog.noteKnownElsewhere(o, (c) => state.context.has(keys.actor, c.to));
-    s.displaced = kept?.lost ?? null;
     joinInto(s, state);
-    s.displaced = null;
     if (breaks.joinsByTimestamp) keepLatest(s);
     const news = s.context.hash() !== before || (breaks.joinsLosses && s.checksum() !== sum);
     if (news) this.noteNews(slot);
@@ -270,8 +251,6 @@ export class RemoteEvents {
       refreshView(o, keys.scope.now);
       keys.afterChange(db, o);
     } else refreshView(o, keys.scope.now);
-    kept?.restore(keys, db, o);
-    stray?.restore(keys, db, o);
     return news;
   }
 
@@ -339,10 +318,6 @@ export class RemoteEvents {
     if (!isJournaled) recordForget(keys.journal.w, db.index, o.key);
     keys.listener.muteChanges(() => keys.afterChange(db, o));
   }
-}
-
-function entriesOf({ actor, to, adds }: KeyEvent): Entry[] {
-  return adds.map((addition) => new Entry(addition.field, actor, to, addition.data, addition.num, addition.aux));
 }
 
 /** Does an event remove something that is already gone, or might it? */

@@ -236,14 +236,8 @@ function plainValueOf(keys: WritableKeyspace, { db, key, slot }: RecordKey): str
   return o.state.count === 1 ? (o.state.get(REGISTER)?.data ?? null) : null;
 }
 
-/** How many bytes at the end of this record are its key's value; 0 if it does not end with that. */
-export function valueBytesOf(keys: WritableKeyspace, buf: Buffer, start: number, end: number): number {
-  const value = plainValueOf(keys, keyOfRecord(keys, buf, start)) ?? '';
-  return value.length < end - start && buf.latin1Slice(end - value.length, end) === value ? value.length : 0;
-}
-
 /**
- * Completes a record that has come without its key's value. Null unless this replica has exactly the record's base,
+ * Completes a record that a node of 0.4.0 has sent without its key's value. Null unless this replica has exactly the record's base,
  * and so the same value.
  */
 export function withValue(

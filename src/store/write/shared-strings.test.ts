@@ -104,10 +104,10 @@ for (const [type, lines] of Object.entries(LINES))
           const previous = context.highestOf(keys.actor);
           side.run(line);
           if (wasPacked && isPacked(side) && previous < context.highest()) inPlace++;
+          const { from, to, covers } = side.made[0]?.event ?? {};
+          if (to !== undefined) assert.equal(from, previous > keys.chainStart ? previous : to - 1);
+          if (to !== undefined && line.startsWith('SET') && context.size > 0) assert.ok(covers?.equals(context));
           for (const made of side.made.splice(0)) {
-            const { from, to, covers } = made.event;
-            assert.equal(from, previous > keys.chainStart ? previous : to - 1);
-            if (line.startsWith('SET') && context.size > 0) assert.ok(covers?.equals(context));
             mirrors[who].receive(made);
             for (const n of [0, 1, 2]) if (n !== who) flight.push([n, made]);
           }

@@ -1,9 +1,11 @@
 /**
- * Overwrites in place a packed string that several actors write (`store/memory/packed-context`). No compact record can
+ * Overwrites in place a packed string that several actors write (`store/memory/packed-context`), or that has got a
+ * deadline since it was set. No compact record can
  * say what such a write covers. So it is a general event, which is written and read as bytes here.
  *
  * The event must continue an interval of its actor and cover the whole context. Any other takes the general path.
  */
+
 import { ByteWriter } from '../../base/bytes.ts';
 import { beginPayload } from '../../crdt/core/entry.ts';
 import { beginAdditions, beginEvent, EventCursor, putCovers } from '../../crdt/core/event.ts';
@@ -12,18 +14,18 @@ import { slotOfBytes } from '../../ring/slots.ts';
 import { beginKeyRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { ENCODING_AT, LatestInterval, MOST_CONTEXT_BYTES, packedContextBytes } from '../memory/packed-context.ts';
+import { DEADLINE_CODE, PackedEntries, REGISTER_CODE } from '../memory/packed-entries.ts';
 import { HAS_CONTEXT, HAS_ENTRIES, isPackable } from '../memory/packed-records.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, TEXT } from '../memory/stored-key.ts';
 import { REGISTER_ONLY } from '../memory/undo-log.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
-const REGISTER_CODE = REGISTER.charCodeAt(0);
-
 export class SharedStrings {
   private readonly keys: WritableKeyspace;
   private readonly interval = new LatestInterval();
   private readonly event = new EventCursor();
+  private readonly entries = new PackedEntries();
   /** The new value, and the new context behind it. */
   private readonly scratch = new ByteWriter();
 
@@ -90,7 +92,7 @@ export class SharedStrings {
     const db = keys.databases[record.db];
     if (record.kind !== KEY_EVENT || db === undefined) return false;
     const event = this.event.open(buf, keyEnd, end);
-    if (!event.coversSeveralIntervals || event.hasRemovals || !event.hasAdditions) return false;
+    if (!event.hasCovers || event.hasRemovals || !event.hasAdditions) return false;
     const slot = slotOfBytes(buf, keyStart, keyEnd);
     const address = keys.packedForm(db, buf, keyStart, keyEnd, slot);
     if (address === NOT_PACKED || (packed.flags(address) & HAS_CONTEXT) === 0) return false;
@@ -119,9 +121,20 @@ export class SharedStrings {
   /** Finds the actor's latest interval. The only member takes the general path, which shortens the context. */
   private canContinue(address: RecordAddress, actor: number, valueBytes: number): boolean {
     const { packed, isSoleMember } = this.keys;
-    if (isSoleMember || packed.flags(address) & HAS_ENTRIES) return false;
+    if (isSoleMember || (packed.flags(address) & HAS_ENTRIES && !this.hasOnlyValues(address))) return false;
     if (!isPackable(packed.keyLength(address), valueBytes + MOST_CONTEXT_BYTES)) return false;
     return this.interval.find(packed.bytes(address), packed.valueEnd(address), actor);
+  }
+
+  /** Has it only registers and deadlines? An overwrite of anything else leaves records. */
+  private hasOnlyValues(address: RecordAddress): boolean {
+    const { entries } = this;
+    const memory = this.keys.packed.bytes(address);
+    const contextAt = this.keys.packed.valueEnd(address);
+    entries.read(memory, contextAt + packedContextBytes(memory, contextAt));
+    for (let i = 0; i < entries.count; i++)
+      if (entries.kind(i) !== REGISTER_CODE && entries.kind(i) !== DEADLINE_CODE) return false;
+    return true;
   }
 
   /** Stores the value, and extends the interval that was found. Returns the record. */
@@ -140,11 +153,15 @@ export class SharedStrings {
     scratch.clear();
     scratch.copy(buf, start, end);
     interval.writeExtended(scratch, packed.bytes(address), packed.valueEnd(address), to);
-    const written = keys.residents.setRecordValue(db, address, deadline, scratch.buf, 0, scratch.pos);
-    packed.splitOffContext(written, end - start);
+    const intervals = scratch.buf[end - start + ENCODING_AT];
+    // a single interval is the record's own
+    const bytes = intervals > 1 ? scratch.pos : end - start;
+    const written = keys.residents.setRecordValue(db, address, deadline, scratch.buf, 0, bytes);
+    packed.setFlags(written, packed.flags(written) & ~(HAS_CONTEXT | HAS_ENTRIES));
+    if (intervals > 1) packed.splitOffContext(written, end - start);
     packed.setStamps(written, actor, interval.from, to);
     keys.countRecordUse(written);
-    keys.stats.countIntervals(scratch.buf[end - start + ENCODING_AT]);
+    keys.stats.countIntervals(intervals);
     keys.afterRecordChange(written, packed.flags(written) & ~(RAW | TEXT));
     return written;
   }

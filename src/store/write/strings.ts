@@ -14,8 +14,11 @@ import type { Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef, KeyEvent } from '../../crdt/core/event.ts';
 import { INCREMENT, NONE, RAISED, RECORD, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { basisOf, runField, runStart, sumPayload, sumText } from '../../crdt/state/counter.ts';
+import { foundDeadline, registerName } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { chunkField, hasChunks } from '../../crdt/strings/chunks.ts';
+import { isEdited } from '../../crdt/strings/edit-log.ts';
+import type { Edit } from '../../crdt/strings/edits.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import { recordEvent, recordOverwrite, recordOverwriteBytes, recordStepBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
@@ -24,6 +27,7 @@ import { expandToState, setUnknown } from '../memory/simple-forms.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import { type LazyEntries, REGISTER_ONLY } from '../memory/undo-log.ts';
+import { deadlineOf } from './collections.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 const NO_ENTRIES: Entry[] = [];
@@ -189,10 +193,10 @@ export class StringWriter {
       result += parseInteger(packed.bytes(address), at, at + packed.valueBytes(address));
       if (!Number.isSafeInteger(result)) return Number.NaN;
       const isChained = keys.canFollow(packed.actor(address), from);
-      if (!isChained || (flags & COUNTER) === 0) {
+      if (!isChained || (flags & COUNTER) === 0 || packed.from(address) < keys.runsSince) {
         // on a single node nobody else can have added to it, so it can be written like a new value
-        if (isChained && keys.isSoleMember && this.rewriteBytes(db, address, packed.deadline(address), String(result)))
-          return result;
+        const isOwn = isChained && keys.isSoleMember && (flags & COUNTER) === 0;
+        if (isOwn && this.rewriteBytes(db, address, packed.deadline(address), String(result))) return result;
         if (!keys.counters.canIncrement(address, delta)) return Number.NaN;
         keys.counters.increment(db, address, this.beginWrite(DIGITS_BYTES), delta, result);
         return result;
@@ -254,7 +258,7 @@ export class StringWriter {
     const { keys } = this;
     const { packed } = keys;
     const looks = packed.flags(address) & (RAW | TEXT);
-    if (packed.flags(address) & HAS_ENTRIES || !this.rewriteBytes(db, address, deadline, null))
+    if (!keys.isSoleMember || packed.flags(address) & HAS_ENTRIES || !this.rewriteBytes(db, address, deadline, null))
       return keys.counters.setDeadline(db, address, deadline);
     packed.setFlags(keys.scope.lastRecord, packed.flags(keys.scope.lastRecord) | looks);
     return true;
@@ -286,6 +290,7 @@ export class StringWriter {
   set(db: Database, o: StoredKey | null, key: string, slot: number, value: string, deadline: number): StoredKey {
     const { keys } = this;
     const to = this.beginWrite(value.length);
+    keys.writer.noteReplaced(db, o);
     if (o === null) o = keys.createObject(db, key, slot);
     o.flags &= ~(RAW | TEXT);
     const simple = o.state === null && (o.flags & COUNTER) === 0;
@@ -341,6 +346,24 @@ export class StringWriter {
     return o;
   }
 
+  /**
+   * Like `set`, for a command that asks for no deadline: the key keeps the one that it has, or is made without one. A
+   * deadline that is asked for elsewhere meanwhile applies to this value too.
+   */
+  setKeepingDeadline(db: Database, key: string, slot: number, value: string): StoredKey {
+    const { keys } = this;
+    const found = keys.objectOf(db, key, slot);
+    const deadline = found !== null && keys.isLive(found) ? deadlineOf(found) : 0;
+    if (!keys.writesChanges) return this.set(db, found, key, slot, value, deadline);
+    const to = this.beginWrite(value.length);
+    keys.writer.noteReplaced(db, found);
+    const o = found ?? keys.createObject(db, key, slot);
+    o.flags &= ~(RAW | TEXT);
+    const register = { field: REGISTER, data: value, num: deadline, aux: '' };
+    keys.writer.overwrite(db, o, [register, foundDeadline(deadline, registerName({ actor: keys.actor, hlc: to }))], to);
+    return o;
+  }
+
   /** True for a state that only this actor has made and that is in one row. `set` can then replace it directly. */
   private isOnlyOwn(s: KeyState): boolean {
     return (
@@ -392,8 +415,9 @@ export class StringWriter {
   ): void {
     const { keys } = this;
     const { undoLog } = keys;
-    const to = this.beginWrite(result.length);
     if (o === null) o = keys.ensureObject(db, key, slot);
+    keys.writer.prepareAddition(db, o);
+    const to = this.beginWrite(result.length);
     o.flags = (o.flags & ~(RAW | TEXT)) | (float ? TEXT : 0);
     const isOnlyRun = o.hasOneInterval && (o.to === 0 || ((o.flags & COUNTER) !== 0 && keys.canFollow(o.actor, o.to)));
     const s = expandToState(o);
@@ -418,30 +442,45 @@ export class StringWriter {
 
   /** The run of this actor that can continue: it is live, its chain has no gap, and no overwrite has recorded it. */
   ownRun(s: KeyState): Entry | null {
-    for (const e of s.entries()) if (e.field.charAt(0) === INCREMENT && this.canContinueRun(s, e)) return e;
+    for (const e of s.nonItemEntries()) if (e.field.charAt(0) === INCREMENT && this.canContinueRun(s, e)) return e;
     return null;
   }
 
   canContinueRun(s: KeyState, run: Entry): boolean {
-    return this.keys.canFollow(run.actor, run.hlc) && s.get(RECORD + run.field.slice(1)) === null;
+    const { keys } = this;
+    if (runStart(run.field) <= keys.runsSince) return false;
+    return keys.canFollow(run.actor, run.hlc) && s.get(RECORD + run.field.slice(1)) === null;
   }
 
   /**
    * Writes `patch` at `offset` of a string and fills a gap with zeros, for SETRANGE, APPEND, SETBIT and BITFIELD. Keeps
-   * the deadline. Strings of up to one chunk are written as a whole, longer ones chunk by chunk.
+   * the deadline. Where the result is written, strings of up to one chunk are written as a whole, longer ones chunk by
+   * chunk.
+   * @param edits what has this result here
    */
-  patch(db: Database, o: StoredKey | null, key: string, slot: number, offset: number, patch: string): void {
+  patch(
+    db: Database,
+    key: string,
+    slot: number,
+    offset: number,
+    patch: string,
+    edits: readonly Edit[] = [{ kind: 'put', offset, data: patch }],
+  ): void {
     const { keys } = this;
+    if (keys.stringEdits.write(db, key, slot, edits) !== null) return;
+    let o = keys.objectOf(db, key, slot);
+    keys.writer.clearHidden(db, o);
     if (o === null || o.type === NONE) {
       if (offset + patch.length <= CHUNK_BYTES) {
-        this.set(db, o ?? keys.objectOf(db, key, slot), key, slot, '\0'.repeat(offset) + patch, 0).flags |= RAW;
+        this.set(db, o, key, slot, '\0'.repeat(offset) + patch, 0).flags |= RAW;
         return;
       }
       o = o ?? keys.ensureObject(db, key, slot);
+      keys.writer.prepareAddition(db, o);
     }
     const size = o.type === NONE ? 0 : o.size();
     const end = Math.max(size, offset + patch.length);
-    if (end <= CHUNK_BYTES && o.bytes === null) {
+    if ((end <= CHUNK_BYTES && o.bytes === null) || isEdited(o.state)) {
       const old = o.text();
       const head = offset <= old.length ? old.slice(0, offset) : old + '\0'.repeat(offset - old.length);
       this.rewrite(db, o, head + patch + old.slice(offset + patch.length));
@@ -462,7 +501,7 @@ export class StringWriter {
   raiseRegisters(db: Database, o: StoredKey, raised: ReadonlyMap<number, number>, shown: string): boolean {
     const { keys } = this;
     const s = expandToState(o);
-    if (s.fields.size + raised.size > MAX_RAISED || hasChunks(s)) return false;
+    if (s.fields.size + raised.size > MAX_RAISED || hasChunks(s) || isEdited(s)) return false;
     const removes: EntryRef[] = [];
     const adds: Addition[] = [];
     for (const [i, num] of raised) {
@@ -476,8 +515,7 @@ export class StringWriter {
 
   /** Replaces the value by a register, and keeps the key's deadline. */
   private rewrite(db: Database, o: StoredKey, value: string): void {
-    this.set(db, o, o.key, o.slot, value, o.deadline);
-    o.flags |= RAW;
+    this.setKeepingDeadline(db, o.key, o.slot, value).flags |= RAW;
   }
 
   /** The object's bytes with room up to `end`, filled with zeros. */
@@ -544,6 +582,8 @@ export class StringWriter {
     const { keys } = this;
     const found = keys.objectOf(db, key, slot);
     if (found !== null && keys.isLive(found) && found.type !== STRING) throw WRONG_TYPE;
+    keys.writer.clearHidden(db, found);
+    if (found !== null && !seen?.context.covers(found.context())) keys.stringEdits.makePlain(db, found);
     const before = found?.toState();
     const covered = coverage(seen);
     if (before !== undefined) {
@@ -561,6 +601,7 @@ export class StringWriter {
   removeSeen(db: Database, key: string, slot: number, seen: TokenView): StoredKey {
     const { keys } = this;
     const o = keys.objectOf(db, key, slot) ?? keys.ensureObject(db, key, slot);
+    if (!seen.context.covers(o.context())) keys.stringEdits.makePlain(db, o);
     keys.writer.commit(db, o, { ...coverage(seen), adds: seenRecords(seen) }, this.beginWrite(0));
     return o;
   }

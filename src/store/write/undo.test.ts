@@ -67,7 +67,7 @@ async function setUp(sole = false, engine = new MemoryEngine(), seed = 7) {
       const o = object();
       if (o !== null) keys.writer.remove(db, o);
     },
-    append: (text: string) => keys.strings.patch(db, object(), 'k', SLOT, find()?.size() ?? 0, text),
+    append: (text: string) => keys.strings.patch(db, 'k', SLOT, find()?.size() ?? 0, text),
     expire: (deadline: number) => {
       const o = keys.peekForWrite(db, 'k', SLOT);
       if (o !== null) keys.writer.setDeadline(db, o, deadline);
@@ -408,12 +408,12 @@ test('floats are taken back too', async () => {
 });
 
 test('a part of a long string comes back, and costs no more than that part', async () => {
-  const { keys, db, noted, undo, text, object } = await setUp();
+  const { keys, db, noted, undo, text } = await setUp();
   const long = 'abcdefgh'.repeat(10_000);
-  keys.strings.patch(db, null, 'k', SLOT, 0, long);
-  const changes = noted(() => keys.strings.patch(db, object(), 'k', SLOT, 50_000, 'X'));
-  assert.equal(changes!.displaced.length, 1);
-  const grown = noted(() => keys.strings.patch(db, object(), 'k', SLOT, 90_000, 'X'));
+  keys.strings.patch(db, 'k', SLOT, 0, long);
+  const changes = noted(() => keys.strings.patch(db, 'k', SLOT, 50_000, 'X'));
+  assert.equal(changes!.displaced.length, 0);
+  const grown = noted(() => keys.strings.patch(db, 'k', SLOT, 90_000, 'X'));
   assert.equal(text()!.length, 90_001);
   undo(changes);
   undo(grown);
@@ -552,7 +552,7 @@ const stateOf = (node: Node) => node.object()?.copyState() ?? new KeyState();
 /** A write to a list, a hash or a part of a string, chosen by a number. */
 function writeTo({ keys, db }: Node, type: number, n: number, value = String(n)): void {
   if (type === STRING) {
-    keys.strings.patch(db, keys.objectOf(db, 'k', SLOT), 'k', SLOT, 500 * n, value);
+    keys.strings.patch(db, 'k', SLOT, 500 * n, value);
     return;
   }
   const change = new CollectionChange(keys, db, Argv.from(['k', value]), 0, type);

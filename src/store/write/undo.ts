@@ -6,7 +6,7 @@
 import { subtractDecimals } from '../../crdt/core/decimals.ts';
 import { Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
-import { DEADLINE, INCREMENT, RECORD, REGISTER } from '../../crdt/core/kinds.ts';
+import { DEADLINE, FOUND, INCREMENT, NONE, RECORD, REGISTER, typeOfField } from '../../crdt/core/kinds.ts';
 import { isVoid } from '../../crdt/flush-floor.ts';
 import { runField, sumPayload, sumText } from '../../crdt/state/counter.ts';
 import { registerName } from '../../crdt/state/key-deadline.ts';
@@ -15,6 +15,15 @@ import type { StoredKey } from '../memory/stored-key.ts';
 import { type MakerOf, makerLookupOf, type UndoRecord } from '../memory/undo-log.ts';
 import { undoItemIncrement } from './collections.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
+
+function isLeftByRemoval({ field, data, aux }: Entry): boolean {
+  return field === DEADLINE && data === FOUND && aux === '';
+}
+
+/** See `EventWriter.prepareAddition`. */
+function isMarkOfNewKey(e: Entry): boolean {
+  return isLeftByRemoval(e) && e.num === 0;
+}
 
 export class Undo {
   private readonly keys: WritableKeyspace;
@@ -35,6 +44,7 @@ export class Undo {
     const db = keys.databases[change.o.db];
     const o = keys.ensureObject(db, change.o.key, change.o.slot);
     change.undone = true;
+    if (change.isPreparation && o.type !== NONE) return true;
     if (change.run !== 0) return this.undoIncrement(db, o, change);
     if (change.item !== null && undoItemIncrement(keys, db, o, change, change.item, isLatest)) return true;
     const me = keys.actor;
@@ -47,12 +57,20 @@ export class Undo {
     const isCovered = (e: Entry) => {
       if (e.field === REGISTER || e.field.charAt(0) === INCREMENT) return false;
       for (let x = s.get(e.field); x !== null; x = x.next)
-        if (x.actor === me && x.hlc > change.to && !change.hasAdded(x, me)) return true;
+        if (x.actor === me && x.hlc > change.to && !change.hasAdded(x, me) && !isMarkOfNewKey(x)) return true;
       return false;
     };
-    const back = change.release(me, makerOf).filter((e) => !isCovered(e) && !isVoid(e.field, e.hlc, db.floor));
+    const released = change.release(me, makerOf);
+    // a tombstone's deadline must not apply to what has been written since
+    const wasTombstone = change.replacedAll && released.every((e) => typeOfField(e.field) === NONE);
+    const isStale = (e: Entry) => isVoid(e, e.hlc, db.floor) || (wasTombstone && e.field === DEADLINE);
+    const back = released.filter((e) => !isCovered(e) && !isStale(e));
+    const isAdded = removes.length > 0;
+    // the key was not made anew after all
+    if (back.some((e) => e.field === DEADLINE && !isLeftByRemoval(e)))
+      removes.push(...s.siblings(DEADLINE).filter((e) => isMarkOfNewKey(e) && !change.hasAdded(e, me)));
     if (removes.length > 0 || back.length > 0) this.restore(db, o, removes, back, makerOf);
-    return removes.length > 0 || change.fields.length === 0;
+    return isAdded || change.fields.length === 0;
   }
 
   /** Runs a command, or a part of a transaction or script. If it throws, what it has written is undone. */

@@ -10,12 +10,14 @@ import { InPlaceEdits } from './in-place-edits.ts';
 import { PackedCounters } from './packed-counters.ts';
 import { RemoteEvents } from './remote-events.ts';
 import { SharedStrings } from './shared-strings.ts';
+import { StringEdits } from './string-edits.ts';
 import { StringWriter } from './strings.ts';
 import { Undo } from './undo.ts';
 
 export class WritableKeyspace extends Keyspace {
   readonly writer: EventWriter = new EventWriter(this);
   readonly strings: StringWriter = new StringWriter(this);
+  readonly stringEdits: StringEdits = new StringEdits(this);
   readonly sharedStrings: SharedStrings = new SharedStrings(this);
   readonly counters: PackedCounters = new PackedCounters(this);
   readonly edits: InPlaceEdits = new InPlaceEdits(this);

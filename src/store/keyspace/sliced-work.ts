@@ -7,8 +7,8 @@ import { COPY_AT_ONCE, COPY_PASSES } from '../../base/limits.ts';
 import { atOnce, type Work } from '../../base/time-slices.ts';
 import { differingFields } from '../../crdt/btree/walker.ts';
 import type { Items } from '../../crdt/core/items.ts';
-import type { KeyPlace, Preparation } from '../keyspace/database.ts';
-import type { Keyspace } from '../keyspace/keyspace.ts';
+import type { KeyPlace, Preparation } from './database.ts';
+import type { Keyspace } from './keyspace.ts';
 
 /** The client that waits for a command. */
 export interface Waiter {

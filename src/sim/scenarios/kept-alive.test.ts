@@ -5,7 +5,6 @@ import { checkConvergence } from '../checkers/convergence.ts';
 import type { Machine } from '../cluster.ts';
 import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
-import { planted } from '../world/planted.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const LONG = 'x'.repeat(5000);
@@ -91,29 +90,26 @@ async function heal(s: Scene): Promise<void> {
   await s.sleep(10_000);
 }
 
-longTest(
-  'a node prolongs keys in a cut and dies: the others do not wait for it, and it brings the keys back',
-  async () => {
-    const s = new Scene({ seed: 1, nodes: 3, appendfsync: 'always' });
-    const all = sessions(2);
-    await play(s, all, async () => {
-      const [a, ...others] = s.cluster.machines;
-      const first = s.time.now() + 10_000;
-      for (const x of all) await x.begin(s, first);
-      for (const m of others) s.cut(a, m);
-      await s.sleep(3000);
-      const kept = all.filter((x) => x.key.endsWith(':0'));
-      for (const x of kept) assert.ok(await x.slide(s, a, first + 3_600_000));
-      await s.cluster.stop(a);
-      await s.sleep(first + 7000 - s.time.now());
-      for (const m of others) assert.equal(m.server!.store.keys.databasesByNumber[0].keys, 0);
-      // so that they are on disk only
-      for (const m of others) await s.cluster.stop(m);
-      await heal(s);
-      for (const x of all) await x.check(s, kept.includes(x));
-    });
-  },
-);
+longTest('a node prolongs keys in a cut and dies: the others hide them until it is back', async () => {
+  const s = new Scene({ seed: 1, nodes: 3, appendfsync: 'always' });
+  const all = sessions(2);
+  await play(s, all, async () => {
+    const [a, ...others] = s.cluster.machines;
+    const first = s.time.now() + 10_000;
+    for (const x of all) await x.begin(s, first);
+    for (const m of others) s.cut(a, m);
+    await s.sleep(3000);
+    const kept = all.filter((x) => x.key.endsWith(':0'));
+    for (const x of kept) assert.ok(await x.slide(s, a, first + 3_600_000));
+    await s.cluster.stop(a);
+    await s.sleep(first + 7000 - s.time.now());
+    for (const m of others) assert.equal(await say(s, m, 'DBSIZE'), 0);
+    // so that they are on disk only
+    for (const m of others) await s.cluster.stop(m);
+    await heal(s);
+    for (const x of all) await x.check(s, kept.includes(x));
+  });
+});
 
 /** Runs a line that must not fail, and returns its reply. */
 async function say(s: Scene, at: Machine, line: string | string[]): Promise<unknown> {
@@ -122,10 +118,9 @@ async function say(s: Scene, at: Machine, line: string | string[]): Promise<unkn
   return outcome.reply;
 }
 
-test('DEL and SET win against contents that are brought back elsewhere', async () => {
+test('DEL and SET of a hidden key win against a later deadline from elsewhere', async () => {
   const s = new Scene({ seed: 3, nodes: 3, appendfsync: 'always' });
-  // a plain string and a small HyperLogLog are written again by their deadlines
-  const all = sessions(3).filter((x) => !/^(string|hll)/.test(x.key));
+  const all = sessions(3);
   const [kept, deleted, set] = [0, 1, 2].map((i) => all.filter((x) => x.key.endsWith(`:${i}`)));
   await play(s, all, async () => {
     const [a, b, c] = s.cluster.machines;
@@ -142,7 +137,6 @@ test('DEL and SET win against contents that are brought back elsewhere', async (
     s.heal(a, c);
     await s.sleep(10_000);
     for (const x of all) assert.equal(await say(s, c, `EXISTS ${x.key}`), 1, x.key);
-    // what was brought back is in the journals
     for (const m of [a, c]) s.cluster.kill(m);
     await heal(s);
     for (const x of set) assert.deepEqual([x.key, await say(s, a, `GET ${x.key}`)], [x.key, 'new']);
@@ -151,44 +145,35 @@ test('DEL and SET win against contents that are brought back elsewhere', async (
   });
 });
 
-longTest('a write removes an expired key before its node has noticed the cut', async () => {
+test('a write to a hidden key makes a new one, which gets the deadline that was asked for elsewhere', async () => {
   const s = new Scene({ seed: 4, nodes: 3 });
   const WRITES: [kind: string, write: string, read: string, shows: unknown][] = [
-    ['hash', 'HSET K b 2', 'HMGET K a b', ['1', '2']],
-    ['set', 'SADD K c', 'SCARD K', 3],
-    ['counter', 'INCR K', 'GET K', '9'],
-    ['based', 'INCR K', 'GET K', '13'],
-    ['field', 'HSET K g w', 'HMGET K f g', ['v', 'w']],
+    ['hash', 'HSET K b 2', 'HMGET K a b', [null, '2']],
+    ['set', 'SADD K c', 'SCARD K', 1],
+    ['counter', 'INCR K', 'GET K', '1'],
+    ['based', 'INCR K', 'GET K', '1'],
+    ['long', 'APPEND K z', 'GET K', 'z'],
+    // these find nothing to change, and remove nothing
+    ['list', 'LPOP K', 'LLEN K', 3],
+    ['string', 'EXPIRE K 1', 'GET K', 'ada'],
   ];
-  // each node coordinates some of them
-  const all = WRITES.flatMap(([kind, ...use]) =>
-    Array.from({ length: 8 }, (_, i) => ({ x: new Session(kind, i), use })),
-  );
+  const all = WRITES.map(([kind, ...use]) => ({ x: new Session(kind, 0), use }));
   const keys = all.map(({ x }) => x);
-  const story = async () => {
+  await play(s, keys, async () => {
     const [a, b, c] = s.cluster.machines;
-    // the start of a cluster counts as time apart
-    await s.until('calm', () => s.cluster.machines.every((m) => !m.server!.store.keys.mayMissWrites), 90_000);
-    const first = s.time.now() + 10_000;
+    const first = s.time.now() + 8000;
     for (const x of keys) await x.begin(s, first);
-    for (const x of keys) if (/^field:[0-3]/.test(x.key)) await say(s, a, `HSET ${x.key} other 1`);
-    // its clock is behind, so it notices the cut before the deadline and the others after it
-    s.cluster.skew(a, -900);
-    await s.sleep(first - 20 - s.time.now());
     for (const m of [b, c]) s.cut(a, m);
-    await s.sleep(21);
-    assert.ok(!b.server!.store.keys.mayMissWrites);
-    const writes = all.map(async ({ x, use }) => {
-      for (let i = 0; i < 2; i++) await say(s, b, words(use[0], x.key));
-    });
-    await s.sleep(750);
-    const slides = keys.map((x) => say(s, a, words(x.kind.slide ?? 'PEXPIREAT K T', x.key, first + 3_600_000)));
-    for (const reply of await Promise.all(slides)) assert.equal(String(reply), '1');
-    await Promise.all(writes);
+    await s.sleep(3000);
+    for (const x of keys) assert.ok(await x.slide(s, a, first + 3_600_000));
+    await s.sleep(first + 100 - s.time.now());
+    for (const { x, use } of all) await say(s, b, words(use[0], x.key));
     await heal(s);
-    for (const { x, use } of all) assert.deepEqual([x.key, await say(s, c, words(use[1], x.key))], [x.key, use[2]]);
-  };
-  await planted('trustsOwnClock', () => play(s, keys, story));
+    for (const { x, use } of all) {
+      assert.deepEqual([x.key, await say(s, c, words(use[1], x.key))], [x.key, use[2]]);
+      assert.equal(await say(s, c, `PEXPIRETIME ${x.key}`), x.promised, x.key);
+    }
+  });
 });
 
 test('a few fields are kept alive while very many expire', async () => {

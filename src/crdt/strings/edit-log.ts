@@ -1,0 +1,201 @@
+/**
+ * The edits of a string in its state (docs/CAUSALITY.md, *Edits*). The string shows its base, then what has been
+ * folded, then the edits in the order of their stamps.
+ *
+ * Edits are items, so that there may be many. A *fold* replaces the oldest ones by the chunks that result from them.
+ * It only takes edits that everybody has, so of two concurrent folds the one that goes further includes the other. A
+ * folded chunk names an *anchor*, which the first edit has written, and is void without that. So a fold does not
+ * outlive a `DEL` or `SET`.
+ */
+import { CHUNK_BYTES } from '../../base/limits.ts';
+import { laterDot, sortableDot, stampOfSortable } from '../../causality/dot.ts';
+import type { Entry } from '../core/entry.ts';
+import type { Addition } from '../core/event.ts';
+import type { Item, Items } from '../core/items.ts';
+import { ANCHOR, EDITS, FOLDED } from '../core/kinds.ts';
+import { registerName } from '../state/key-deadline.ts';
+import type { KeyState } from '../state/state.ts';
+import { chunkIndex, overlayChunks, shownChunks } from './chunks.ts';
+import { applyEdit, decodeEdits, type Edit, type EditedString, encodeEdits } from './edits.ts';
+
+/** A string's memory grows by at most this much beyond what it needs. */
+const SPARE_BYTES = 16 * 1024 * 1024;
+
+export function editEntry(actor: number, stamp: number, edits: readonly Edit[]): Addition {
+  return { field: EDITS + sortableDot(actor, stamp), data: encodeEdits(edits), num: 0, aux: '' };
+}
+
+/** When an edit was made. An undo may have given it another dot since. */
+export function stampOfEdit({ field }: Item): number {
+  return stampOfSortable(field, EDITS.length);
+}
+
+export function anchorEntry(actor: number, hlc: number): Addition {
+  return { field: ANCHOR + registerName({ actor, hlc }), data: '', num: 0, aux: '' };
+}
+
+/** The field of an anchor; null if there is none. */
+export function anchorOf(state: KeyState): string | null {
+  for (const field of state.fields.keys()) if (field.charAt(0) === ANCHOR) return field;
+  return null;
+}
+
+/** The edits that are not folded; null if there are none. */
+export function editsOf(state: KeyState): Items | null {
+  const items = state.itemsOfKind(EDITS);
+  return items === null || items.size === 0 ? null : items;
+}
+
+export function isEdited(state: KeyState | null): boolean {
+  return state !== null && (editsOf(state) !== null || anchorOf(state) !== null);
+}
+
+/** What is folded of a chunk; null for nothing. */
+function foldedChunk(state: KeyState, field: string): Entry | null {
+  let best: Entry | null = null;
+  for (let e = state.get(field); e !== null; e = e.next)
+    if (state.fields.has(e.aux.slice(e.aux.indexOf(':') + 1)) && goesFurther(e, best)) best = e;
+  return best;
+}
+
+function goesFurther(e: Entry, other: Entry | null): boolean {
+  return other === null || (e.num === other.num ? laterDot(e.actor, e.hlc, other.actor, other.hlc) : e.num > other.num);
+}
+
+/** All folded chunks, and the one that goes furthest. That says how long the string was then. */
+function foldsOf(state: KeyState): { chunks: Entry[]; last: Entry | null } {
+  const chunks: Entry[] = [];
+  let last: Entry | null = null;
+  for (const field of state.fields.keys()) {
+    const e = field.charAt(0) === FOLDED ? foldedChunk(state, field) : null;
+    if (e === null) continue;
+    chunks.push(e);
+    if (goesFurther(e, last)) last = e;
+  }
+  return { chunks, last };
+}
+
+function lengthAfter(fold: Entry): number {
+  return Number.parseInt(fold.aux, 10);
+}
+
+/** A string in one piece of memory, with room to grow. All of that room is zeros, unless the string has shrunk. */
+export class WholeString implements EditedString {
+  bytes: Buffer;
+  length: number;
+
+  constructor(bytes: Buffer, length = bytes.length) {
+    this.bytes = bytes;
+    this.length = length;
+  }
+
+  read(start: number, end: number): Buffer {
+    const copy = Buffer.alloc(end - start);
+    if (start < this.length) this.bytes.copy(copy, 0, start, Math.min(end, this.length));
+    return copy;
+  }
+
+  write(offset: number, bytes: Buffer): void {
+    const end = offset + bytes.length;
+    if (end > this.bytes.length) {
+      const larger = Buffer.alloc(Math.max(end, Math.min(2 * this.length, end + SPARE_BYTES)));
+      this.bytes.copy(larger, 0, 0, this.length);
+      this.bytes = larger;
+    } else if (offset > this.length) this.bytes.fill(0, this.length, offset);
+    bytes.copy(this.bytes, offset);
+    this.length = Math.max(this.length, end);
+  }
+}
+
+/** What the string shows. @param base the value of its register */
+export function editedValue(state: KeyState, base: string): WholeString {
+  const text = new WholeString(overlayChunks(base, shownChunks(state)));
+  const { chunks, last } = foldsOf(state);
+  if (last !== null) text.write(lengthAfter(last), Buffer.alloc(0));
+  for (const { field, data } of chunks) text.write(chunkIndex(field) * CHUNK_BYTES, Buffer.from(data, 'latin1'));
+  if (last !== null) text.length = lengthAfter(last);
+  editsOf(state)?.walk(0, 1, ({ data }) => {
+    for (const edit of decodeEdits(data)) applyEdit(text, edit);
+  });
+  return text;
+}
+
+/** A string as it is before its edits, of which only the chunks are read that these touch. */
+export class Fold implements EditedString {
+  length: number;
+  private readonly state: KeyState;
+  private readonly base: string;
+  /** Chunks that were written as results. */
+  private readonly written: Map<number, Entry>;
+  private readonly touched = new Map<number, Buffer>();
+  /** How far the latest fold has gone. */
+  private reach: number;
+
+  constructor(state: KeyState, base: string) {
+    this.state = state;
+    this.base = base;
+    this.written = shownChunks(state);
+    const { last } = foldsOf(state);
+    this.reach = last?.num ?? 0;
+    this.length = base.length;
+    for (const [index, { data }] of this.written)
+      this.length = Math.max(this.length, index * CHUNK_BYTES + data.length);
+    if (last !== null) this.length = lengthAfter(last);
+  }
+
+  /** The number of chunks that it has touched. */
+  get size(): number {
+    return this.touched.size;
+  }
+
+  /** Takes the next edit in. */
+  add(item: Item): void {
+    for (const edit of decodeEdits(item.data)) applyEdit(this, edit);
+    // one that has come late still counts as going further
+    this.reach = Math.max(this.reach + 1, stampOfEdit(item));
+  }
+
+  /** The chunks that result. One of them is always written, since it says how long the string is. */
+  entries(anchor: string): Addition[] {
+    const { length, reach } = this;
+    if (this.touched.size === 0) this.chunk(0);
+    return [...this.touched].map(([index, bytes]) => ({
+      field: FOLDED + index.toString(36),
+      data: bytes.latin1Slice(0, Math.max(0, Math.min(CHUNK_BYTES, length - index * CHUNK_BYTES))),
+      num: reach,
+      aux: `${length}:${anchor}`,
+    }));
+  }
+
+  read(start: number, end: number): Buffer {
+    const copy = Buffer.alloc(end - start);
+    this.eachPart(start, Math.min(end, this.length), (chunk, from, to, at) => chunk.copy(copy, at, from, to));
+    return copy;
+  }
+
+  write(offset: number, bytes: Buffer): void {
+    const end = offset + bytes.length;
+    this.eachPart(offset, end, (chunk, from, to, at) => bytes.copy(chunk, from, at, at + to - from));
+    this.length = Math.max(this.length, end);
+  }
+
+  private eachPart(start: number, end: number, visit: (chunk: Buffer, from: number, to: number, at: number) => void) {
+    for (let at = start; at < end; ) {
+      const from = at % CHUNK_BYTES;
+      const to = Math.min(CHUNK_BYTES, from + end - at);
+      visit(this.chunk(Math.floor(at / CHUNK_BYTES)), from, to, at - start);
+      at += to - from;
+    }
+  }
+
+  private chunk(index: number): Buffer {
+    let bytes = this.touched.get(index);
+    if (bytes !== undefined) return bytes;
+    bytes = Buffer.alloc(CHUNK_BYTES);
+    const folded = foldedChunk(this.state, FOLDED + index.toString(36));
+    bytes.latin1Write(this.base.slice(index * CHUNK_BYTES, (index + 1) * CHUNK_BYTES));
+    for (const layer of [this.written.get(index), folded]) bytes.latin1Write(layer?.data ?? '');
+    this.touched.set(index, bytes);
+    return bytes;
+  }
+}

@@ -1,0 +1,134 @@
+/**
+ * An *edit* is what a command does to a part of a string, by its arguments and not by its result. So edits that have
+ * not seen each other all take effect. `edit-log` keeps them in a key's state.
+ */
+import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { ByteWindow, endByteOf, type FieldOperation, firstByteOf, OVERFLOWS, runOperation } from './bit-fields.ts';
+import { DamagedHllError, HyperLogLog, MOST_HLL_BYTES } from './hyperloglog.ts';
+
+export type Edit =
+  | { readonly kind: 'append'; readonly data: string }
+  /** A gap before it is filled with zeros. Without data it only makes the string this long. */
+  | { readonly kind: 'put'; readonly offset: number; readonly data: string }
+  | { readonly kind: 'bits'; readonly operation: FieldOperation }
+  /** Raises registers of a HyperLogLog. It does nothing to any other string. */
+  | {
+      readonly kind: 'raise';
+      readonly registers: ReadonlyMap<number, number>;
+      readonly sparseBytes: number;
+      readonly makesDense: boolean;
+    };
+
+/** The bytes of a string that is being edited. */
+export interface EditedString {
+  length: number;
+  /** A copy of these bytes. Those beyond the end are zeros. */
+  read(start: number, end: number): Buffer;
+  /** The string grows as needed. */
+  write(offset: number, bytes: Buffer): void;
+}
+
+export function applyEdit(text: EditedString, edit: Edit): void {
+  if (edit.kind === 'append') text.write(text.length, Buffer.from(edit.data, 'latin1'));
+  else if (edit.kind === 'put') text.write(edit.offset, Buffer.from(edit.data, 'latin1'));
+  else if (edit.kind === 'raise') raise(text, edit);
+  else {
+    const start = firstByteOf(edit.operation);
+    const window = new ByteWindow(start, text.read(start, endByteOf(edit.operation)));
+    runOperation(edit.operation, window);
+    text.write(start, window.bytes);
+  }
+}
+
+function raise(text: EditedString, { registers, sparseBytes, makesDense }: Edit & { kind: 'raise' }): void {
+  if (text.length > MOST_HLL_BYTES) return;
+  const bytes = text.length === 0 ? null : text.read(0, text.length);
+  if (bytes !== null && !HyperLogLog.isHyperLogLog(bytes)) return;
+  const hll = new HyperLogLog(bytes, sparseBytes);
+  try {
+    if (makesDense) hll.makeDense();
+    for (const [index, value] of registers) hll.raise(index, value);
+  } catch (error) {
+    if (error instanceof DamagedHllError) return;
+    throw error;
+  }
+  hll.invalidateCount();
+  text.write(0, hll.bytes);
+  text.length = hll.bytes.length;
+}
+
+/** Do two edits give the same bytes in either order? @param isDense the string is a dense HyperLogLog before both */
+export function commute(a: Edit, b: Edit, isDense: boolean): boolean {
+  if (a.kind === 'raise' || b.kind === 'raise') return isDense && a.kind === b.kind;
+  if (a.kind === 'append' || b.kind === 'append') return false;
+  const [x, y] = [bitsOf(a), bitsOf(b)];
+  return x.end <= y.start || y.end <= x.start;
+}
+
+function bitsOf(edit: Edit & { kind: 'put' | 'bits' }): { start: number; end: number } {
+  if (edit.kind === 'put') return { start: 8 * edit.offset, end: 8 * (edit.offset + edit.data.length) };
+  return { start: edit.operation.offset, end: edit.operation.offset + edit.operation.width };
+}
+
+// ---------------------------------------------------------------------- bytes
+
+const KINDS = ['append', 'put', 'bits', 'raise'] as const;
+const SIGNED = 1;
+const INCREMENTS = 2;
+const OVERFLOW_SHIFT = 2;
+
+export function encodeEdits(edits: readonly Edit[]): string {
+  const w = new ByteWriter(64);
+  for (const edit of edits) {
+    w.u8(KINDS.indexOf(edit.kind));
+    if (edit.kind === 'put') w.varint(edit.offset);
+    if (edit.kind === 'append' || edit.kind === 'put') w.str(edit.data);
+    else if (edit.kind === 'bits') {
+      const { kind, signed, width, offset, operand, overflow } = edit.operation;
+      w.u8(
+        (signed ? SIGNED : 0) | (kind === 'incrby' ? INCREMENTS : 0) | (OVERFLOWS.indexOf(overflow) << OVERFLOW_SHIFT),
+      );
+      w.u8(width);
+      w.varint(offset);
+      w.str(String(operand));
+    } else {
+      w.u8(edit.makesDense ? 1 : 0);
+      w.varint(edit.sparseBytes);
+      w.varint(edit.registers.size);
+      for (const [index, value] of edit.registers) {
+        w.varint(index);
+        w.u8(value);
+      }
+    }
+  }
+  return w.latin1();
+}
+
+export function decodeEdits(data: string): Edit[] {
+  const edits: Edit[] = [];
+  for (const r = ByteReader.latin1(data); !r.done; ) edits.push(decodeEdit(r));
+  return edits;
+}
+
+function decodeEdit(r: ByteReader): Edit {
+  const kind = KINDS[r.u8()];
+  if (kind === 'append') return { kind, data: r.str() };
+  if (kind === 'put') return { kind, offset: r.varint(), data: r.str() };
+  if (kind === 'bits') {
+    const flags = r.u8();
+    const operation: FieldOperation = {
+      kind: flags & INCREMENTS ? 'incrby' : 'set',
+      signed: (flags & SIGNED) !== 0,
+      overflow: OVERFLOWS[flags >> OVERFLOW_SHIFT],
+      width: r.u8(),
+      offset: r.varint(),
+      operand: BigInt(r.str()),
+    };
+    return { kind, operation };
+  }
+  if (kind !== 'raise') throw new TruncatedError();
+  const [makesDense, sparseBytes] = [r.u8() === 1, r.varint()];
+  const registers = new Map<number, number>();
+  for (let n = r.varint(); n > 0; n--) registers.set(r.varint(), r.u8());
+  return { kind, registers, sparseBytes, makesDense };
+}

@@ -1,0 +1,151 @@
+/**
+ * Writes the edits of strings in a cluster, and folds old ones (`crdt/strings/edit-log`). The object's bytes are changed
+ * in place where that is possible, as building them again costs the string's length and all of its edits.
+ */
+
+import { TOO_MANY_EDITS } from '../../base/errors.ts';
+import { EDITS_BEFORE_FOLD, FOLD_CHUNKS, FOLD_EDITS, MANY_EDITS, MAX_EDITS } from '../../base/limits.ts';
+import { msOfHlc } from '../../causality/clock.ts';
+import type { Addition, EntryRef, KeyEvent } from '../../crdt/core/event.ts';
+import { DEADLINE, EDITS, FOLDED, NONE, REGISTER, STRING, typeOfField } from '../../crdt/core/kinds.ts';
+import { hasSteps } from '../../crdt/state/counter.ts';
+import { foundDeadline } from '../../crdt/state/key-deadline.ts';
+import type { KeyState } from '../../crdt/state/state.ts';
+import {
+  anchorEntry,
+  anchorOf,
+  editEntry,
+  editsOf,
+  Fold,
+  isEdited,
+  stampOfEdit,
+  WholeString,
+} from '../../crdt/strings/edit-log.ts';
+import { applyEdit, commute, decodeEdits, type Edit } from '../../crdt/strings/edits.ts';
+import { isDense } from '../../crdt/strings/hyperloglog.ts';
+import { shownSibling } from '../../crdt/strings/register.ts';
+import { baseOf } from '../../crdt/view.ts';
+import type { Database } from '../keyspace/database.ts';
+import { expandToState } from '../memory/simple-forms.ts';
+import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
+import { refOf } from './collections.ts';
+import type { WritableKeyspace } from './writable-keyspace.ts';
+
+export class StringEdits {
+  private readonly keys: WritableKeyspace;
+
+  constructor(keys: WritableKeyspace) {
+    this.keys = keys;
+  }
+
+  /**
+   * Edits a string, or makes one. Returns null, with nothing changed, if the result must be written instead: on a
+   * single node, and for a counter, whose steps come after all edits.
+   */
+  write(db: Database, key: string, slot: number, edits: readonly Edit[]): StoredKey | null {
+    const { keys } = this;
+    if (!keys.writesChanges) return null;
+    const o = keys.ensureObject(db, key, slot);
+    const isLive = keys.isLive(o);
+    if (isLive && (o.flags & COUNTER || (o.state !== null && hasSteps(o.state)))) return null;
+    if (isLive && o.state !== null && (editsOf(o.state)?.size ?? 0) >= MAX_EDITS) throw TOO_MANY_EDITS;
+    keys.writer.prepareAddition(db, o);
+    const s = expandToState(o);
+    const anchor = anchorOf(s);
+    if (anchor !== null) this.fold(db, o, s, anchor);
+    const to = keys.clock.next();
+    const entry = editEntry(keys.actor, to, edits);
+    const adds: Addition[] = [entry];
+    if (anchor === null) adds.push(anchorEntry(keys.actor, to));
+    // a plain text is removed without leaving its deadline
+    if (anchor === null && !s.fields.has(DEADLINE) && (o.type === NONE || o.deadline !== 0))
+      adds.push(foundDeadline(o.deadline));
+    const shows = anchor !== null && applyInPlace(o, s, entry);
+    o.flags = (o.flags & ~TEXT) | RAW;
+    keys.writer.commit(db, o, { adds, shows }, to);
+    return o;
+  }
+
+  /** Writes an edited string as a plain version, in place of the one that it was made of. Other versions stay. */
+  makePlain(db: Database, o: StoredKey): void {
+    const { keys } = this;
+    const s = o.state;
+    if (s === null || o.type !== STRING || !isEdited(s)) return;
+    const shown = shownSibling(s, keys.scope.now);
+    const isPart = ({ field }: EntryRef) =>
+      field === DEADLINE || field.charAt(0) === FOLDED || (field !== REGISTER && typeOfField(field) === STRING);
+    const removes = [...s.entries()].filter((e) => e === shown || isPart(e)).map(refOf);
+    const adds = [{ field: REGISTER, data: o.text(), num: o.deadline, aux: '' }];
+    keys.writer.commit(db, o, { removes, adds });
+  }
+
+  /** Folds the oldest edits, if there are enough that everybody has. With too many, one node does so without that. */
+  private fold(db: Database, o: StoredKey, s: KeyState, anchor: string): void {
+    const { keys } = this;
+    const items = editsOf(s);
+    if (items === null || items.size < EDITS_BEFORE_FOLD) return;
+    const isForced = items.size > MANY_EDITS && keys.removalRules.leads(o.slot);
+    const until = isForced ? Number.POSITIVE_INFINITY : keys.removalRules.exchangedUpTo();
+    // a fold costs others more when there are many edits
+    const least = Math.max(EDITS_BEFORE_FOLD, Math.min(FOLD_CHUNKS, items.size >> 3));
+    if (msOfHlc(stampOfEdit(items.at(least - 1)!)) > until) return;
+    const fold = new Fold(s, baseOf(s, keys.scope.now));
+    const removes: EntryRef[] = [];
+    items.walk(0, 1, (item) => {
+      if (msOfHlc(stampOfEdit(item)) > until) return false;
+      fold.add(item);
+      removes.push(...s.siblings(item.field).map(refOf));
+      return removes.length < FOLD_EDITS && fold.size < FOLD_CHUNKS;
+    });
+    const adds = fold.entries(anchor);
+    for (const { field } of adds) removes.push(...s.siblings(field).map(refOf));
+    keys.writer.commit(db, o, { removes, adds, shows: true });
+  }
+}
+
+/**
+ * Brings the object's bytes to what they are after another node's event, before that is applied. Returns false, with
+ * nothing changed, unless the event is an edit or a fold that allows it.
+ */
+export function showInPlace(o: StoredKey, s: KeyState, event: KeyEvent): boolean {
+  const { adds, removes, removals, covers } = event;
+  if (o.bytes === null || covers !== null || adds.length === 0 || s.rememberedRemovals !== null) return false;
+  if (s.context.has(event.actor, event.to) || !isEdited(s)) return false;
+  if (adds.length === 1 && removes.length === 0 && removals === undefined)
+    return adds[0].field.charAt(0) === EDITS && applyInPlace(o, s, adds[0]);
+  const isFolded = ({ field, aux }: Addition) =>
+    field.charAt(0) === FOLDED && s.fields.has(aux.slice(aux.indexOf(':') + 1));
+  if (!adds.every(isFolded)) return false;
+  // a fold changes nothing that shows if it takes the first edits that are here, and the chunks that are here
+  const all = [...removes, ...Array.from({ length: removals?.count ?? 0 }, (_, i) => removals!.ref(i))];
+  const edits = all.filter(({ field }) => field.charAt(0) === EDITS);
+  const items = editsOf(s);
+  return (
+    all.every(({ field, actor, hlc }) => s.find(field, actor, hlc) !== null) &&
+    all.length - edits.length === adds.reduce((n, { field }) => n + s.siblings(field).length, 0) &&
+    edits.length > 0 &&
+    edits.every(({ field }) => items!.rank(field) < edits.length)
+  );
+}
+
+/** Applies an edit that is not in the state yet. Returns false if its order among the later ones matters. */
+function applyInPlace(o: StoredKey, s: KeyState, { field, data }: Addition): boolean {
+  const { bytes, length } = o;
+  if (bytes === null || o.type !== STRING || hasSteps(s)) return false;
+  const edits = decodeEdits(data);
+  const items = editsOf(s);
+  // a dense one with a sparse base may have been sparse at this edit's place, and comes to the same bytes
+  const dense = isDense((i) => bytes[i], length);
+  let isFree = true;
+  items?.walk(items.rank(field), 1, (later) => {
+    isFree = later.field !== field && decodeEdits(later.data).every((a) => edits.every((b) => commute(a, b, dense)));
+    return isFree;
+  });
+  if (!isFree) return false;
+  const text = new WholeString(bytes, length);
+  for (const edit of edits) applyEdit(text, edit);
+  o.bytes = text.bytes;
+  o.length = text.length;
+  o.value = null;
+  return true;
+}
