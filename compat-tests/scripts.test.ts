@@ -102,7 +102,7 @@ test('a script outlives its client, as in Redis, and can be killed', async () =>
 });
 
 longTest('an endless script that has written is killed, and none of its writes remain', async () => {
-  await redis.set('n', '5');
+  await redis.mset({ n: '5', k: 'v' });
   await assert.rejects(
     redis.eval("redis.call('INCR', 'n') redis.call('SET', 'k', 'x') while true do end", 0),
     /took too long/,
