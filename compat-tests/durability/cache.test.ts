@@ -22,7 +22,7 @@ const MB = 1024 * 1024;
 const LIMIT = ['--maxmemory', '8mb', '--maxmemory-policy', 'allkeys-lru'];
 const VALUE = 'x'.repeat(1000);
 /** After half of so many writes the rows have all the room that they need. */
-const STEADY_WRITES = 100_000;
+const STEADY_WRITES = 200_000;
 const MOST_RSS = 300 * MB;
 
 const count = async (client: Pipeline) => Number((await client.call('DBSIZE')).slice(1));
