@@ -73,7 +73,7 @@ const counted: Normaliser = (reply) => {
 
 /** Directives that the servers are started with, and those that Redis does not have. */
 const OWN_DIRECTIVES =
-  /^(appendonly|bind|dir|port|background-latency-ms|cluster-(auto-join|coordinators|host|n|partitions|r|secret|seeds|w|weight|zone)|durable-writes|site-(announce|name|owner|port|seeds)|engine|expire-(settle|wait)|majority-keys|max-siblings|metrics-.*|read-min-nodes|sentinel-master-name|set-max-listpack-.*|sla-ms|tombstone-grace|write-min-nodes)$/;
+  /^(appendonly|bind|dir|port|background-latency-ms|cluster-(auto-join|coordinators|host|n|partitions|r|secret|seeds|w|weight|zone)|durable-writes|site-(announce|name|owner|port|seeds)|engine|expire-(settle|wait)|linearizable-keys|majority-keys|max-siblings|metrics-.*|read-min-nodes|sentinel-master-name|set-max-listpack-.*|sla-ms|tombstone-grace|write-min-nodes)$/;
 
 const directives: Normaliser = (reply) => {
   const items = itemsOf(reply).map(textOf);

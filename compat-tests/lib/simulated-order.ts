@@ -28,7 +28,7 @@ const MOST_IN_ONE = 5;
 /** The longest pause of the client's own node, in ms. */
 const STUTTER_MS = 600;
 
-/** Two nodes that pause together may leave a write in doubt (docs/CONSISTENCY.md). Nothing after it can be compared. */
+/** Two nodes that pause together may leave a write in doubt (docs/COMMANDS.md). Nothing after it can be compared. */
 export const IN_DOUBT = 'in doubt';
 
 export interface Trouble {

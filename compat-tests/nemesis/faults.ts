@@ -11,6 +11,7 @@ import type { Load } from './load.ts';
 
 export const FAULTS = ['kill', 'pause', 'cut', 'half-cut', 'isolate', 'swizzle', 'wipe', 'add', 'leave'] as const;
 export type Fault = (typeof FAULTS)[number];
+export type PassingFault = Exclude<Fault, 'wipe' | 'add' | 'leave'>;
 
 /** Faults during which a cluster must answer like a single server. */
 export const STRICT_FAULTS: readonly Fault[] = ['kill', 'pause'];
@@ -39,13 +40,14 @@ export async function agree({ cluster, load, say }: Scene): Promise<void> {
   load.release();
 }
 
-/** Causes a fault and undoes it. Returns a description, or null if the cluster is too small or too large for it. */
-export async function inflict(fault: Fault, scene: Scene): Promise<string | null> {
-  const { cluster, load, prng } = scene;
-  const { members } = cluster;
-  const victim = prng.pick(members);
+/** Causes a fault that leaves members and disks as they are, and undoes it after `hold` ms. Returns a description. */
+export async function disturb(
+  fault: PassingFault,
+  victim: Member,
+  hold: number,
+  { cluster: { members }, prng }: Pick<Scene, 'cluster' | 'prng'>,
+): Promise<string> {
   const others = members.filter((m) => m !== victim);
-  const hold = 200 + prng.int(1800);
   switch (fault) {
     case 'kill':
       await victim.kill();
@@ -93,6 +95,17 @@ export async function inflict(fault: Fault, scene: Scene): Promise<string | null
       }
       return `${order.map((m) => m.name).join(', ')} fell apart`;
     }
+  }
+}
+
+/** Causes a fault and undoes it. Returns a description, or null if the cluster is too small or too large for it. */
+export async function inflict(fault: Fault, scene: Scene): Promise<string | null> {
+  const { cluster, load, prng } = scene;
+  const { members } = cluster;
+  const victim = prng.pick(members);
+  const others = members.filter((m) => m !== victim);
+  const hold = 200 + prng.int(1800);
+  switch (fault) {
     case 'wipe': {
       await agree(scene);
       const lost = victim.id;
@@ -121,5 +134,7 @@ export async function inflict(fault: Fault, scene: Scene): Promise<string | null
         await victim.end();
       }
       return `${victim.name} has left`;
+    default:
+      return disturb(fault, victim, hold, scene);
   }
 }

@@ -149,10 +149,11 @@ class Survey {
     }
   }
 
-  /** What every kind of node has, each with names of its own. */
-  async monitoring(kind: string, node: Node): Promise<void> {
+  /** What every kind of node has, each with names of its own. @param fields those of `INFO` that count */
+  async monitoring(kind: string, node: Node, fields = /./): Promise<void> {
     for (const line of PREPARE) await node.call(line);
-    this.add(`info ${kind}:`, fieldsOfInfo(textOf(await node.call('INFO everything'))));
+    const info = [...fieldsOfInfo(textOf(await node.call('INFO everything')))].filter((name) => fields.test(name));
+    this.add(`info ${kind}:`, info);
     const page = await (await fetch(`${node.pages}/metrics`)).text();
     // the others are those of the library, and depend on the system
     for (const [, name] of page.matchAll(/^# TYPE (gramme_\w+)/gm)) this.add('metric', [name]);
@@ -201,6 +202,17 @@ async function cluster(survey: Survey): Promise<void> {
   await survey.replies(node, CLUSTER);
 }
 
+async function groups(survey: Survey): Promise<void> {
+  const node = await survey.start({
+    'cluster-port': await freePort(),
+    'cluster-partitions': 64,
+    'linearizable-keys': 'locks lock:',
+  });
+  await until('the group serves', () => says(node, 'DYNAMO GROUPS', /serving/));
+  await survey.monitoring('groups', node, /^dynamo group/);
+  await survey.replies(node, ['DYNAMO GROUPS', 'DYNAMO EXPLAIN|lock:1']);
+}
+
 async function site(survey: Survey): Promise<void> {
   const ports = [await freePort(), await freePort()];
   const siteOf = async (i: number) =>
@@ -225,6 +237,7 @@ export async function servedNames(): Promise<Set<string>> {
   try {
     await single(survey, dir);
     await cluster(survey);
+    await groups(survey);
     await site(survey);
   } finally {
     await survey.stop();

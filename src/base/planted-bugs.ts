@@ -64,6 +64,18 @@ export const breaks = {
   reapsWithoutSites: false,
   /** A site is linked whatever its floors would void. */
   takesStrangersFloors: false,
+  /** A voter of a group answers before its log is on disk. */
+  votesFromMemory: false,
+  /** A new leader adopts the longest log, whatever its ballot. */
+  adoptsLongest: false,
+  /** An entry leaves the log when it is decided, before a majority has it in its store. */
+  settlesEarly: false,
+  /** A read of a group is answered without a majority confirming the ballot. */
+  readsUnconfirmed: false,
+  /** A new leader that has missed entries serves without comparing its store. */
+  leadsUncompared: false,
+  /** The next voters of a group are not given its keys first. */
+  changesVotersUncopied: false,
 };
 
 export type Break = keyof typeof breaks;

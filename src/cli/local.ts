@@ -11,7 +11,17 @@ import * as path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArguments } from '../config/config.ts';
 import { type Reply, ToolConnection } from './client/connection.ts';
-import { type Fields, listOf, pairs, printLine, printProgress, sayJson, sleep } from './client/node-options.ts';
+import {
+  type Fields,
+  infoFields,
+  listOf,
+  pairs,
+  printLine,
+  printProgress,
+  sayJson,
+  sleep,
+} from './client/node-options.ts';
+import { areGroupsSettled } from './cluster/groups.ts';
 import { LocalSites } from './local-sites.ts';
 
 const BUS_PORT_OFFSET = 10_000;
@@ -121,8 +131,8 @@ export function directivesOf(i: number, directives: readonly string[]): string[]
   ]);
 }
 
-/** A node's reply to a subcommand of `DYNAMO`; null when the node does not answer. */
-async function ask(port: number, password: string | undefined, subcommand: string): Promise<Reply> {
+/** A node's reply to a command; null when the node does not answer. */
+async function ask(port: number, password: string | undefined, ...command: string[]): Promise<Reply> {
   try {
     const node = await ToolConnection.open(
       '127.0.0.1',
@@ -131,7 +141,7 @@ async function ask(port: number, password: string | undefined, subcommand: strin
       CONNECT_MS,
     );
     try {
-      return await node.ask(CONNECT_MS, 'DYNAMO', subcommand);
+      return await node.ask(CONNECT_MS, ...command);
     } finally {
       node.close();
     }
@@ -142,7 +152,7 @@ async function ask(port: number, password: string | undefined, subcommand: strin
 
 /** Does every node own partitions, have their data, and see the others? */
 async function isFormed(nodes: readonly LocalNode[], password: string | undefined): Promise<boolean> {
-  const replies = await Promise.all(nodes.map((n) => ask(n.port, password, 'RING')));
+  const replies = await Promise.all(nodes.map((n) => ask(n.port, password, 'DYNAMO', 'RING')));
   const rings = replies.map((reply): Fields | null => (reply === null ? null : pairs(reply)));
   const ids = rings.map((r) => String(listOf(r?.['nodes'] ?? null).find((x) => x['state'] === 'self')?.['id'] ?? ''));
   return rings.every((r) => {
@@ -155,15 +165,22 @@ async function isFormed(nodes: readonly LocalNode[], password: string | undefine
   });
 }
 
-/** Is every site a whole cluster, and in step with all others? */
+/** Does every node know a coordinator of each group, and are the voters its homes? */
+async function doGroupsServe(nodes: readonly LocalNode[], password: string | undefined): Promise<boolean> {
+  const replies = await Promise.all(nodes.map((n) => ask(n.port, password, 'INFO', 'dynamo')));
+  return replies.every((reply) => reply !== null && areGroupsSettled(infoFields(String(reply))));
+}
+
+/** Is every site a whole cluster whose groups serve, and in step with all others? */
 async function isReady(nodes: readonly LocalNode[], password: string | undefined): Promise<boolean> {
   const sites = new Set(nodes.map((n) => n.site));
   for (const site of sites) {
     const members = nodes.filter((n) => n.site === site);
     if (!(await isFormed(members, password))) return false;
   }
+  if (!(await doGroupsServe(nodes, password))) return false;
   if (sites.size === 1) return true;
-  const lists = await Promise.all(nodes.map(async (n) => listOf(await ask(n.port, password, 'SITES'))));
+  const lists = await Promise.all(nodes.map(async (n) => listOf(await ask(n.port, password, 'DYNAMO', 'SITES'))));
   return lists.every((list) => list.filter((site) => site['state'] === 'in-step').length >= sites.size - 1);
 }
 

@@ -30,10 +30,13 @@ export async function main(argv: string[]): Promise<number> {
     onNode(name, description).argument('[server]', 'the same as --url');
   const waiting = (command: Command) =>
     command
-      .option('--no-wait', "don't wait until every partition is where it belongs")
+      .option(
+        '--no-wait',
+        "don't wait until every partition is where it belongs, and the voters of groups have followed",
+      )
       .option('--timeout <seconds>', 'give up waiting after this long; the transfer goes on');
-  onServer('status', 'tell how the cluster is, as each of its nodes sees it')
-    .option('--check', 'exit with 1 unless all is well')
+  onServer('status', 'tell how the cluster and its groups of keys are, as each of its nodes sees it')
+    .option('--check', 'exit with 1 unless all is well and every group serves; advice does not count')
     .action(async (_, target: Target & { check?: boolean }) => {
       const ok = await status(target);
       if (target.check && !ok) code = 1;
@@ -87,7 +90,9 @@ export async function main(argv: string[]): Promise<number> {
     .action((file: string, options: ExportOptions) => exportTo(file, options));
   program
     .command('local')
-    .description('run a cluster on this machine, for as long as this command runs')
+    .description(
+      "run a cluster on this machine, for as long as this command runs; it says 'cluster ready' when all keys are served",
+    )
     .argument('<nodes>', 'how many')
     .argument('[directives...]', "directives for every server, after '--'")
     .option('-p, --port <port>', "the first node's client port; the others follow, the bus is 10000 above", '7001')

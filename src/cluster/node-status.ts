@@ -2,6 +2,7 @@
 import { CHANGING_CLUSTER, NO_MEMBER } from '../base/errors.ts';
 import type { Store } from '../store/store.ts';
 import type { Cluster } from './cluster.ts';
+import { whyGroupsNotReady } from './group-status.ts';
 
 export class NodeStatus {
   private readonly cluster: Cluster;
@@ -24,8 +25,9 @@ export class NodeStatus {
     return this.cluster.startupGate.isClosed || this.cluster.deadLinks.openQuestions > 0;
   }
 
+  /** Then it runs commands as a single node does. Not with groups of keys: their logs must outlast a second member. */
   get isAlone(): boolean {
-    return this.cluster.ring.isSole(this.cluster.self);
+    return this.cluster.ring.isSole(this.cluster.self) && this.store.keys.groups.isEmpty;
   }
 
   /**
@@ -66,8 +68,9 @@ export class NodeStatus {
     if (joining.replacesFormerSelf && this.cluster.ring.movingPartitions().length > 0)
       return 'partitions of its former self are still on their way';
     if (this.cluster.laggingPeers.has(this.cluster.self)) return 'it is given the writes that it has missed';
-    this.wasReady = true;
-    return null;
+    const why = whyGroupsNotReady(this.cluster, this.store.keys.groups);
+    this.wasReady = why === null;
+    return why;
   }
 
   /**

@@ -45,7 +45,9 @@ export class Reactions {
       (peer) => receiver.onLinkDown(peer),
       (peer) => replicator.onLinkDown(peer),
       (peer) => leases.onLinkDown(peer),
+      (peer) => cluster.groups.onLinkDown(peer),
     );
+    events.peerBack.add((peer) => cluster.groups.announceTo(peer));
     events.sweep.add(
       (now) => cluster.contact.update(now),
       (now) => replicator.sweep(now),
@@ -54,6 +56,7 @@ export class Reactions {
       (now) => stateTransfer.sweep(now),
       (now) => repair.sweep(now),
       () => leases.sweep(),
+      (now) => cluster.groups.sweep(now),
       (now) => singleCoordinator.sweep(now),
       (now) => deadLinks.sweep(now),
       (now) => cluster.clockVote.sweep(now),
@@ -142,7 +145,8 @@ export class Reactions {
     );
     this.cluster.repair.loseTenure();
     // its links may be gone without its knowledge: as after a start, it waits for them before it serves
-    this.waitForLinks();
+    this.cluster.startupGate.onStall(this.deps.clock.monotonic());
+    if (this.cluster.startupGate.isStarved) this.cluster.events.starved.emit();
     this.cluster.peers.doubtAll();
   }
 

@@ -5,25 +5,35 @@ import type { Store } from '../store/store.ts';
 import type { Cluster } from './cluster.ts';
 
 export function hookIntoStore(store: Store, cluster: Cluster): void {
-  const { reads, trees, repair, uncommitted, fanOut } = cluster;
+  const { reads, trees, repair, uncommitted, fanOut, groups } = cluster;
   store.damage.copiesOf = (place) => reads.copiesOf(place);
   store.damage.onChange = () => {
     trees.rebuild();
     repair.loseTenure();
+    groups.doubtStore();
   };
   cluster.contact.onLost = () => {
     if (store.keys.writesChanges) store.keys.runsSince = store.keys.clock.current();
   };
   store.keys.outbox = new Outbox();
   store.keys.remoteEvents.onNews = (slot) => uncommitted.markDoubtful(slot);
-  store.keys.listener.onBackgroundWrite = () => fanOut.flush();
+  store.keys.listener.onBackgroundWrite = () => {
+    const { outbox, undoLog } = store.keys;
+    const group = outbox!.count > 0 ? groups.at(outbox!.slots[0]) : null;
+    if (group === null) fanOut.flush();
+    else group.add(undoLog.endCommand(), null);
+  };
+  if (!store.keys.groups.isEmpty) uncommitted.inLog = (slot) => groups.at(slot)?.undecided;
 }
 
 /** Which keys this node may remove by itself. They hold only once the cluster knows of its other sites. */
 export function removalRulesOf(store: Store, cluster: Cluster): RemovalRules {
   const { locks, status, peers, replicator, options } = cluster;
   return {
-    mayRemove: (slot) => store.isStamping && locks.isFree(slot) && status.mayRemove(store.keys.partitionOf(slot)),
+    mayRemove: (slot) => {
+      if (store.keys.isLogged(slot)) return cluster.groups.at(slot)?.isServing ?? false;
+      return store.isStamping && locks.isFree(slot) && status.mayRemove(store.keys.partitionOf(slot));
+    },
     settleMs: () => (status.isAlone && !cluster.otherSites.mayExist ? 0 : options.expireSettle()),
     sitesHeardUpTo: (slot) => cluster.otherSites.expiresUpTo(store.keys.partitionOf(slot)),
     membersHeardUpTo: (slot) => cluster.contact.expiresUpTo(store.keys.partitionOf(slot)),

@@ -4,9 +4,11 @@
  * Reading is pure: whoever has the text of a file (and of the files that it includes) passes it in. Values are kept
  * as canonical text, as `CONFIG GET` prints them, and as numbers, so that a hot path can read one without parsing.
  */
+
 import { GrammeError } from '../base/errors.ts';
 import { globMatch, isPattern } from '../base/glob.ts';
 import { splitInline } from '../resp/parser.ts';
+import { splitGroups } from '../ring/key-groups.ts';
 import { DIRECTIVES } from './directives.ts';
 import { textOf, trimBlanks } from './file-text.ts';
 import { DEFAULT_ALONE, FOREIGN, RENAMED, UNSUPPORTED } from './ignored-directives.ts';
@@ -121,6 +123,8 @@ export class Config {
     if (!directive.words && words.length !== 1) throw problem(setting.where, 'wrong number of arguments');
     if (directive.words && words.length === 1 && words[0] !== '') words = splitInline(words[0]) ?? words;
     if (directive.words && words.length === 0) words = [''];
+    if (name === 'linearizable-keys' && words.length > 1 && words.some((word) => word === '' || word.includes(' ')))
+      throw problem(setting.where, 'a prefix must not be empty or have a space in it');
     const text = words.join(' ');
     if (name === 'appendonly') this.saysAppendOnly = text.toLowerCase() === 'yes';
     const tolerated = directive.tolerated;
@@ -187,7 +191,7 @@ export class Config {
       if (slot === undefined) return `ERR Unknown option or number of arguments for CONFIG SET - '${name}'`;
       const { changeable } = slot.directive;
       // a program may write back all that it has read
-      if (changeable === 'start' && value !== slot.text) return refusal(name, "can't set immutable config");
+      if (changeable === 'start' && value !== valueForClients(slot)) return refusal(name, "can't set immutable config");
       if (changeable === 'protected') {
         const who = this.get('enable-protected-configs');
         const may = who === 'yes' || (who === 'local' && local);
@@ -314,7 +318,9 @@ export class Config {
       return lines;
     }
     if (directive.memory) return [`${directive.name} ${withUnit(text)}`];
-    if (directive.words && text !== '') return [`${directive.name} ${text.split(' ').map(quoteWord).join(' ')}`];
+    const lines = directive.name === 'linearizable-keys' ? splitGroups(text) : [text];
+    if (directive.words && text !== '')
+      return lines.map((line) => `${directive.name} ${line.split(' ').map(quoteWord).join(' ')}`);
     return [`${directive.name} ${quoteWord(text)}`];
   }
 }
@@ -330,7 +336,7 @@ function put(slot: DirectiveValue, text: string): void {
 
 /** A value as clients are sent it: each character is a byte. */
 function valueForClients({ directive, text }: DirectiveValue): string {
-  return directive.file ? Buffer.from(text).latin1Slice() : text;
+  return directive.file || directive.name === 'linearizable-keys' ? Buffer.from(text).latin1Slice() : text;
 }
 
 function refusal(name: string, why: string): string {
@@ -353,7 +359,7 @@ function withUnit(bytes: string): string {
 }
 
 /** A word as a configuration file has it. */
-function quoteWord(word: string): string {
+export function quoteWord(word: string): string {
   if (word !== '' && /^[\x21-\x7e]+$/.test(word) && !/["'#\\]/.test(word)) return word;
   let s = '"';
   for (const c of word) {
@@ -373,12 +379,19 @@ function quotedRule(word: string): string {
   return /^[\x21-\x7e]+$/.test(word) && !/["'\\]/.test(word) ? word : quoteWord(word);
 }
 
-/** Their values are compared with what clients send, so each character is a byte. Errors don't show them. */
-export const SECRET = /^(user|requirepass)\b/i;
+/** Their values are compared with what clients send, so each character is a byte. */
+const BYTES = /^(user|requirepass|majority-keys|site-owner)\b/i;
+/** Errors don't show their values. */
+export const SECRET = /^(user|requirepass|masterauth|cluster-secret|tls-(client-)?key-file-pass)\b/i;
+
+/** A directive with its values, as an error may show it. */
+function shown(line: string): string {
+  return SECRET.test(line) ? line.replace(/(?<=\s).*/s, '...') : line;
+}
 
 /** A directive's words as `Config` takes them, for callers that have them as text. */
 export function asBytes(name: string, text: string): string {
-  return SECRET.test(name) ? Buffer.from(text, 'utf8').latin1Slice() : text;
+  return BYTES.test(name) ? Buffer.from(text, 'utf8').latin1Slice() : text;
 }
 
 const MAX_INCLUDE_DEPTH = 16;
@@ -403,9 +416,8 @@ export function parseConfigText(
   for (let i = 0; i < lines.length; i++) {
     const bytes = trimBlanks(lines[i]);
     if (bytes === '' || bytes.startsWith('#')) continue;
-    // passwords are bytes, everything else is text
-    const line = SECRET.test(bytes) ? bytes : textOf(bytes);
-    const where = `${file}:${i + 1}: '${line.replace(/(?<=^(user|requirepass)\s).*/i, '...')}'`;
+    const line = BYTES.test(bytes) ? bytes : textOf(bytes);
+    const where = `${file}:${i + 1}: '${shown(textOf(bytes))}'`;
     const words = splitInline(line);
     if (words === null) throw problem(where, 'Unbalanced quotes in configuration line');
     if (words.length === 0) continue;
@@ -452,9 +464,10 @@ export function parseArguments(argv: readonly string[]): Arguments {
     const arg = argv[i];
     const wantsValue = current !== null && current.values.length === 0 && argv[i - 1].startsWith('--');
     if (arg.startsWith('--') && !wantsValue) {
-      const words = splitInline(arg.slice(2));
-      if (words === null || words.length === 0) throw problem(`'${arg}'`, 'Bad directive or wrong number of arguments');
-      current = { name: words[0].toLowerCase(), values: words.slice(1), where: `'${arg}'` };
+      const words = splitInline(asBytes(arg.slice(2), arg.slice(2)));
+      const where = `'--${shown(arg.slice(2))}'`;
+      if (words === null || words.length === 0) throw problem(where, 'Bad directive or wrong number of arguments');
+      current = { name: words[0].toLowerCase(), values: words.slice(1), where };
       parsed.settings.push(current);
       // `--save` with nothing behind it turns snapshots off
       if (current.name === 'save' && (argv[i + 1] ?? '--').startsWith('--')) current.values.push('');

@@ -9,6 +9,7 @@ import { BYTE_DATABASES, MAX_DATABASES, MAX_STRING_BYTES } from '../base/limits.
 import { IDLE_SECTIONS } from './ignored-directives.ts';
 import {
   amount,
+  appendGroups,
   appendRepeated,
   bytes,
   count,
@@ -19,6 +20,7 @@ import {
   INT_MAX,
   INT_MIN,
   integer,
+  keyGroups,
   keyspaceEvents,
   LLONG_MAX,
   memory,
@@ -490,12 +492,20 @@ const SECTIONS: Record<string, Row[]> = {
       'Fewest nodes that must answer a read when others are down; fewer is an error.',
     ],
     [
+      'linearizable-keys',
+      '',
+      'start',
+      keyGroups,
+      'A name and prefixes: keys that behave as in one Redis through any failure, such as locks, queues and balances; it may be repeated.',
+      { words: true, merge: appendGroups },
+    ],
+    [
       'majority-keys',
       '',
       'run',
       text,
-      'Patterns of keys that are only read and written with a majority of their replicas: locks, queues, balances.',
-      several,
+      'Patterns of keys that are only read and written with a majority of their replicas: a strict quorum, and no safe lock; it may be repeated.',
+      { words: true, merge: appendRepeated },
     ],
     [
       'durable-writes',

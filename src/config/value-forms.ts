@@ -3,6 +3,7 @@
  * Redis's text.
  */
 
+import { joinGroups, KeyGroups } from '../ring/key-groups.ts';
 /** How a value may be written: returns the canonical text, or throws the text of the refusal as a string. */
 export type Form = (text: string) => string;
 
@@ -263,6 +264,19 @@ export const file = { file: true };
 export function appendRepeated(was: string, now: string, repeated: boolean): string {
   return repeated && now !== '' && was !== '' ? `${was} ${now}` : now;
 }
+
+export function appendGroups(was: string, now: string, repeated: boolean): string {
+  return repeated && now !== '' ? joinGroups([was, now]) : now;
+}
+
+/** Whether groups fit together shows when all lines are read. */
+export const keyGroups: Form = (text) => {
+  try {
+    return new KeyGroups(text).text;
+  } catch (error) {
+    throw (error as Error).message;
+  }
+};
 
 export const siteName: Form = (text) => {
   if (!/^[\w.-]{0,64}$/.test(text)) throw "a site's name has up to 64 letters, digits, '.', '-' and '_'";

@@ -74,6 +74,16 @@ export interface HintRow {
   key: string;
 }
 
+/** Gives a row's new place. */
+export type RowPlacer = (row: Omit<DueRow, 'deadline'>) => number;
+
+/** One step of the log of a group of keys (`cluster/groups/log-file`). Each group's steps are numbered from 1. */
+export interface LogStep {
+  group: string;
+  seq: number;
+  bytes: Buffer;
+}
+
 /** Room on the disk, in bytes. */
 export interface Room {
   /** Reserved for what has been acknowledged and is not written yet; 0 if the disk is full. */
@@ -131,6 +141,8 @@ export interface Engine {
   syncRows(): Promise<void>;
   /** Gives up the transaction that an error interrupted. */
   rollbackRows(): Promise<void>;
+  /** Within a transaction: gives each row, with its entries, the place that the function names. */
+  moveRows(placeOf: RowPlacer): Promise<void>;
   /** Removes every row of one database. */
   clearDb(db: number): Promise<void>;
 
@@ -150,6 +162,13 @@ export interface Engine {
   putHints(hints: HintRow[]): Promise<void>;
   dropHints(hints: HintRow[]): Promise<void>;
   readHints(): Promise<HintRow[]>;
+
+  /**
+   * The logs of groups, in a file of their own. A step is fsynced before it resolves, and with it the group's steps
+   * before `keepFrom` go. A damaged file is set aside, and then has no steps.
+   */
+  appendLog(step: LogStep, keepFrom: number): Promise<void>;
+  readLogs(): Promise<LogStep[]>;
 
   /** Copies everything consistently into another directory. Reads, writes and folds go on. */
   backup(directory: string): Promise<void>;

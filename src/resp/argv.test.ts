@@ -1,8 +1,10 @@
 /** Arguments on their way through a frame. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
+import { NO_GROUPS } from '../ring/key-groups.ts';
 import { slotOf } from '../ring/slots.ts';
 import { Argv } from './argv.ts';
 
@@ -28,5 +30,5 @@ test('arguments are read as they were written, in place and behind whatever stan
 
 test('the slot of an argument is that of its key', () => {
   const argv = Argv.from(['GET', 'a{user}b', 'c{user}', 'user']);
-  for (const i of [1, 2, 3]) assert.equal(argv.slot(i), slotOf('user'));
+  for (const i of [1, 2, 3]) assert.equal(argv.slot(i, NO_GROUPS), slotOf('user'));
 });

@@ -25,6 +25,10 @@ export function listenToCluster({ server, output, blocking }: Runner, routing: C
     () => router.onRoutesChanged(),
     () => forwardSender.onRoutesChanged(),
   );
+  events.starved.add(
+    () => router.onStarved(),
+    () => forwardSender.onStarved(),
+  );
   events.sweep.add(
     () => output.drainDelayed(),
     (now) => forwardSender.sweep(now),

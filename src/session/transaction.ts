@@ -3,6 +3,16 @@
  */
 import type { Argv } from '../resp/argv.ts';
 
+/** A script or transaction uses the keys that it names, and no more; it also tells of earlier writes; it may do anything. */
+export const NAMED_KEYS = 0;
+export const SIGNALS = 1;
+export const ANY_KEY = 2;
+export type Reach = typeof NAMED_KEYS | typeof SIGNALS | typeof ANY_KEY;
+
+export function widerOf(a: Reach, b: Reach): Reach {
+  return a > b ? a : b;
+}
+
 /** A command that waits for EXEC. */
 export interface QueuedCommand {
   /** The client's number of its database. */
@@ -20,6 +30,7 @@ export class Transaction {
   concernsConnection = false;
   /** Some of it may see more than its keys. */
   seesMore = false;
+  reach: Reach = NAMED_KEYS;
   /** Bytes of what is queued. */
   bytes = 0;
 

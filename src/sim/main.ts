@@ -12,8 +12,8 @@ import { runOperators } from './operators.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
 import { USUAL, type WorkloadOptions, withShare } from './workload.ts';
 
-const USAGE = `Usage: npm run sim -- --seed N [--nodes M | --sites M,M,...] [--seconds S] [--faults a,b,...|none|all] [--strict] [--mixed] [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--parts BYTES] [--trace] [--history KEY]
-       npm run sim:soak -- --seeds A-B [--nodes M,... | --sites M,M,... ...] [--seconds S] [--faults ...] [--mixed] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--parts BYTES]
+const USAGE = `Usage: npm run sim -- --seed N [--nodes M | --sites M,M,...] [--seconds S] [--faults a,b,...|none|all] [--strict] [--linearizable] [--mixed] [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--parts BYTES] [--trace] [--history KEY]
+       npm run sim:soak -- --seeds A-B [--nodes M,... | --sites M,M,... ...] [--seconds S] [--faults ...] [--linearizable] [--mixed] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--parts BYTES]
        npm run sim -- --operators ACTIONS (--seed N | --seeds A-B) [--trace]
 Faults: ${NAMED_FAULTS.join(' ')}
 `;
@@ -35,6 +35,8 @@ interface Asked {
   seconds: number;
   faults: Fault[];
   strict: boolean;
+  /** All keys are in one group, and are judged as strictly under every fault. */
+  linearizable: boolean;
   mixed: boolean;
   /** Share of operations that go straight to the key's first home. */
   direct: number | null;
@@ -59,6 +61,7 @@ function read(argv: string[]): Asked | null {
       seconds: { type: 'string', default: '20' },
       faults: { type: 'string' },
       strict: { type: 'boolean', default: false },
+      linearizable: { type: 'boolean', default: false },
       mixed: { type: 'boolean', default: false },
       direct: { type: 'string' },
       bursts: { type: 'string' },
@@ -96,6 +99,7 @@ function read(argv: string[]): Asked | null {
     seconds: Number(values.seconds),
     faults: list as Fault[],
     strict: values.strict,
+    linearizable: values.linearizable,
     mixed: values.mixed,
     direct: values.direct === undefined ? null : Number(values.direct),
     bursts: values.bursts === undefined ? null : Number(values.bursts),
@@ -150,6 +154,7 @@ async function main(argv: string[]): Promise<number> {
     const nodes = asked.nodes[seed % asked.nodes.length];
     const options: RunOptions = { seed, nodes, seconds: asked.seconds, faults: asked.faults, print };
     if (asked.strict) options.strict = true;
+    if (asked.linearizable) options.linearizable = true;
     if (asked.mixed) options.mixed = true;
     if (asked.parts !== null) options.cluster = { partBytes: asked.parts };
     options.workload = {

@@ -39,6 +39,8 @@ export interface RunOptions {
   workload?: Partial<WorkloadOptions>;
   /** Judge order over the whole run, whatever the faults; by default only where it is promised. */
   strict?: boolean;
+  /** All keys are in one group. That is judged strictly, and anything may die at any time. */
+  linearizable?: boolean;
   /** Nodes join and leave while other things go wrong, and not by themselves. */
   mixed?: boolean;
   print?: (line: string) => void;
@@ -83,8 +85,10 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
   const { seed } = options;
   const dice = new SeededRandom(mix(seed, 3));
   const appendfsync = options.cluster?.appendfsync ?? (dice.next() < 0.5 ? 'always' : 'everysec');
-  const { nodes } = options;
+  const { nodes, linearizable = false } = options;
+  const strict = linearizable || options.strict;
   const settings = { seed, print: options.print, startStepMs: START_STEP_MS, ...options.cluster, appendfsync };
+  if (linearizable) settings.settings = [...(settings.settings ?? []), ['linearizable-keys', 'all', '*']];
   const cluster: Ground =
     typeof nodes === 'number'
       ? new SimCluster({ nodes, ...settings })
@@ -95,7 +99,7 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
   const hasOrder = (o: Op) => linked === null || isOwned(o.key);
   const workload = new Workload(cluster, seed, { ...USUAL, ...options.workload });
   const nemesis = new Nemesis(cluster, new SeededRandom(mix(seed, 4)), options.faults, {
-    everyWriteSynced: appendfsync === 'always',
+    everyWriteSynced: linearizable || appendfsync === 'always',
     mixed: options.mixed ?? false,
     siteFaults,
   });
@@ -176,9 +180,8 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     }
     if (workload.options.classes.j || workload.options.classes.g) await workload.readRest();
     const all = (kind: string) => workload.history.filter((o) => o.key.startsWith(kind));
-    const wasSplit = (fromMs: number, toMs: number) => !options.strict && nemesis.wasSplit(fromMs, toMs);
-    const [first] = cluster.sites;
-    if (workload.options.classes.j) verdicts.push(checkJobs(all('j'), wasSplit, first.machines.length > first.n));
+    const wasSplit = (fromMs: number, toMs: number) => !strict && nemesis.wasSplit(fromMs, toMs);
+    if (workload.options.classes.j) verdicts.push(checkJobs(all('j'), wasSplit));
     if (workload.options.classes.g) verdicts.push(checkGroups(all('g'), wasSplit));
     verdicts.push(checkBounded(cluster.gauges(), FLOORS));
 
@@ -190,7 +193,7 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     const endMs = cluster.time.monotonic();
     const firstFaultMs = nemesis.episodes.length === 0 ? troubleMs : Math.min(nemesis.firstLocalMs, healedMs);
     const { faults } = options;
-    const orderly = options.strict ?? (faults.every((f) => ORDERLY.has(f)) || faults.every((f) => f === 'link'));
+    const orderly = strict ?? (faults.every((f) => ORDERLY.has(f)) || faults.every((f) => f === 'link'));
     const windows: Window[] = orderly
       ? [{ fromMs: 0, toMs: endMs }]
       : [

@@ -42,6 +42,8 @@ interface SiteFacts {
   /** The other end of this link is one of its seeds. */
   readonly hasAsSeed: boolean;
   readonly partitions: number;
+  /** The hash of its `linearizable-keys`, which give keys their slots. It ends a message, and 0.4.0 has none. */
+  readonly groups: number;
   /** The database behind each number that clients select. */
   readonly databases: readonly number[];
   readonly libraries: readonly LibraryVersion[];
@@ -72,11 +74,15 @@ export class Admission {
     this.rpc = bus.rpc;
     this.events = events;
     const { nodeOf } = bus;
-    this.rpc.on(ASK_SITE_FACTS, (peer, _, w) => writeFacts(w, this.ownFacts(nodeOf(peer))));
+    this.rpc.on(ASK_SITE_FACTS, (peer, _, w) => {
+      const own = this.ownFacts(nodeOf(peer));
+      writeFacts(w, own);
+      w.u53(own.groups);
+    });
     this.rpc.on(ASK_ADMISSION, async (peer, r) => {
       const node = nodeOf(peer);
-      const theirs = readFacts(r);
-      const floors = r.str();
+      const [facts, floors] = [readFacts(r), r.str()];
+      const theirs = withGroups(facts, r);
       const commit = await this.judge(node, theirs);
       if (this.floors().join() !== floors) throw new Error('a site was flushed while they met');
       await commit();
@@ -85,12 +91,14 @@ export class Admission {
 
   /** Asks for a node's facts, and for admission if they are acceptable. Rejects with the reason why not. */
   async introduce(node: RemoteNode): Promise<void> {
-    const theirs = readFacts(await this.rpc.call(node.peer, ASK_SITE_FACTS, () => {}, PATIENCE_MS));
+    const r = await this.rpc.call(node.peer, ASK_SITE_FACTS, () => {}, PATIENCE_MS);
+    const theirs = withGroups(readFacts(r), r);
     const commit = await this.judge(node, theirs);
     const own = this.ownFacts(node);
     const ask = (w: ByteWriter) => {
       writeFacts(w, own);
       w.str(theirs.entry.floors.join());
+      w.u53(own.groups);
     };
     await this.rpc.call(node.peer, ASK_ADMISSION, ask, PATIENCE_MS).catch((error) => {
       throw error.isRefused ? new Error(`it refuses, and says: ${error.message}`) : error;
@@ -109,6 +117,7 @@ export class Admission {
       linked: this.list.others.length,
       hasAsSeed: this.events.isSeed(node),
       partitions: store.keys.partitions,
+      groups: store.keys.groups.hash,
       databases: store.keys.databasesByNumber.map((db) => db.index),
       libraries: server.libraries(),
     };
@@ -177,6 +186,7 @@ function replaces(theirs: LibraryVersion, own: LibraryVersion): boolean {
 function whyUnfit(own: SiteFacts, theirs: SiteFacts): string | null {
   if (own.partitions !== theirs.partitions)
     return `cluster-partitions differs: ${own.partitions} and ${theirs.partitions}`;
+  if (own.groups !== theirs.groups) return 'linearizable-keys differs';
   if (own.databases.length !== theirs.databases.length)
     return `the number of databases differs: ${own.databases.length} and ${theirs.databases.length}`;
   if (own.databases.join() !== theirs.databases.join())
@@ -213,7 +223,11 @@ function writeFacts(w: ByteWriter, facts: SiteFacts): void {
   }
 }
 
-function readFacts(r: ByteReader): SiteFacts {
+function withGroups(facts: Omit<SiteFacts, 'groups'>, r: ByteReader): SiteFacts {
+  return { ...facts, groups: r.done ? 0 : r.u53() };
+}
+
+function readFacts(r: ByteReader): Omit<SiteFacts, 'groups'> {
   return {
     entry: readEntry(r),
     nodeId: readField(r),

@@ -9,7 +9,6 @@ import { ByteWriter, TruncatedError } from '../base/bytes.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import type { Ticket } from '../cluster/quorum/ticket.ts';
 import type { Timer } from '../ports/clock.ts';
-import { slotOfBytes } from '../ring/slots.ts';
 import { CompactRecord } from '../store/journal/records.ts';
 import type { KeyPlace } from '../store/keyspace/database.ts';
 import { applyRecord, keyOfRecord } from '../store/write/replica-check.ts';
@@ -78,7 +77,7 @@ export class FeedReceiver {
       const { keyStart, keyEnd, end } = record;
       const db = keys.databases[record.db];
       if (db === undefined) throw new TruncatedError();
-      const slot = slotOfBytes(buf, keyStart, keyEnd);
+      const slot = keys.groups.slotOfBytes(buf, keyStart, keyEnd);
       // the borrower of a key must not be refused either
       if (!cluster.locks.isFree(slot) && cluster.locks.isHeld(keyOfRecord(keys, buf, at))) {
         cluster.locks.wait(keyOfRecord(keys, buf, at), again);

@@ -36,6 +36,10 @@ export interface Seen {
   readonly waiting: number;
   /** What else is wrong. */
   readonly problems: readonly { what: string; advice: string }[];
+  /** The groups of keys that do not serve. */
+  readonly stoppedGroups?: readonly string[];
+  /** What could be better, though nothing is wrong. */
+  readonly tips?: readonly Advice[];
   /** What tells `gramme` which node to ask: `--port 7001`. */
   readonly target: string;
 }
@@ -87,6 +91,7 @@ export function allWell(seen: Seen, now: number): AllWell {
   if (seen.moving > 0) parts.push(movingWords(seen));
   if (seen.waiting > 0) parts.push(waitingWords(seen.waiting, down.length));
   if (down.length > 0) parts.push(lossWords(down.length, Math.min(seen.n, members.length)));
+  if (down.length > 0 && seen.stoppedGroups?.length) parts.push(stoppedWords(seen.stoppedGroups));
   const calm = down.length === 0 && seen.moving === 0 && seen.waiting === 0;
   if (calm && seen.problems.length === 0) {
     parts[0] += members.length === 1 ? ' and has every key' : ' and every key has its copies';
@@ -107,6 +112,7 @@ export function allWell(seen: Seen, now: number): AllWell {
             },
           ]
         : []),
+      ...(seen.tips ?? []),
     ],
   };
 }
@@ -152,6 +158,10 @@ function waitingWords(keys: number, down: number): string {
 function lossWords(down: number, copies: number): string {
   if (down < copies) return 'nothing is lost';
   return `keys that only they hold can't be read until one of them is back`;
+}
+
+function stoppedWords(groups: readonly string[]): string {
+  return groups.length === 1 ? `the group ${groups[0]} does not serve` : `${groups.length} groups do not serve`;
 }
 
 function adviceFor({ id, address, start }: SeenNode, target: string): Advice[] {

@@ -2,11 +2,14 @@
  * What a node tells Prometheus. Everything is read when it is asked for. The names are ours, with Prometheus'
  * conventions (`_total` for what only grows, base units).
  */
+
 import { LARGE_CONTEXT_INTERVALS } from '../base/limits.ts';
+import { countMoving } from '../cluster/group-status.ts';
 import { memoryUse } from '../commands/admin/info.ts';
 import type { Metrics } from '../ports/metrics.ts';
 import type { GrammeServer } from '../server/server.ts';
 import { MOST_SIBLINGS } from '../store/keyspace/key-stats.ts';
+import { registerGroupMetrics } from './group-metrics.ts';
 import { registerSiteMetrics } from './site-metrics.ts';
 
 const PERCENTILES: readonly [name: string, percent: number][] = [
@@ -70,6 +73,7 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
     `Changes that left a key with a context of more than ${LARGE_CONTEXT_INTERVALS} intervals.`,
     () => keys.stats.largeContexts,
   );
+  if (!keys.groups.isEmpty) registerGroupMetrics(server, metrics);
   if (routing === null) return;
 
   const { cluster } = routing;
@@ -79,10 +83,8 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   gauge('peers_alive', 'Other nodes that this one believes healthy.', () => seen('alive'));
   gauge('peers_suspect', 'Other nodes that have not answered in time.', () => seen('suspect'));
   gauge('peers_down', 'Other nodes that are out of reach.', () => seen('down'));
-  gauge(
-    'partitions_moving',
-    'Partitions whose new owners do not have everything yet.',
-    () => ring.movingPartitions().length,
+  gauge('partitions_moving', 'Partitions whose new owners do not have everything yet.', () =>
+    countMoving(cluster, server.keys.groups),
   );
   gauge(
     'partitions_stray',

@@ -9,10 +9,13 @@
  * other places, and the Content-Security-Policy forbids everything that is not in the page.
  */
 import { createHash } from 'node:crypto';
+import type { GroupStatus } from '../cluster/group-status.ts';
+import { groupsOf } from '../commands/cluster/groups.ts';
 import { clusterOf, type RingFacts, type RingNode, ringFacts } from '../commands/cluster/ring-facts.ts';
 import type { Page } from '../ports/pages.ts';
 import type { Plan } from '../ring/plan.ts';
 import type { Server } from '../session/server-context.ts';
+import { groupProblems } from './group-health.ts';
 import { type AllWell, allWell, DAMAGE_ADVICE, DOUBT_ADVICE } from './health.ts';
 import { escapeHtml, toHtml } from './markup.ts';
 import { RING_SCRIPT } from './ring-page-script.ts';
@@ -35,6 +38,9 @@ export interface RingView {
   readonly doubt?: string | null;
   /** As `Store.trouble`. */
   readonly damage?: string | null;
+  readonly groups?: readonly GroupStatus[];
+  /** As `Groups.isListChanging`. */
+  readonly isListChanging?: boolean;
   /** Ms since 1970. */
   readonly now: number;
 }
@@ -78,6 +84,8 @@ function viewOf(server: Server): RingView {
   return {
     ring,
     owners: owners.map((o) => indices[o]),
+    groups: groupsOf(server),
+    isListChanging: cluster.groups.isListChanging,
     hints: cluster.hints.byOwner(),
     plan: cluster.membership.planner.pendingPlan,
     doubt: server.whyIncomplete,
@@ -147,7 +155,20 @@ function isUp({ state, silent }: RingNode): boolean {
   return state === 'self' || state === 'alive' || (state === 'suspect' && (silent ?? 0) < SILENT_SECONDS);
 }
 
-function outlook({ ring, hints, now, doubt, damage }: RingView): AllWell {
+function problemsOfGroups({ ring, groups = [], isListChanging = false }: RingView) {
+  const addressOf = (id: string) => ring.nodes.find((x) => x.id === id)?.address ?? short(id);
+  const absent = ring.nodes.filter((x) => x.member && !isUp(x)).map((x) => x.address);
+  return groupProblems(
+    groups.map((group) => ({
+      ...group,
+      voters: group.voters.map(({ id, state }) => ({ address: addressOf(id), state })),
+    })),
+    { absent, isListChanging, isMoving: ring.moving > 0 },
+  );
+}
+
+function outlook(view: RingView): AllWell {
+  const { ring, hints, now, doubt, damage } = view;
   const self = ring.nodes.find((x) => x.state === 'self');
   const seen = {
     hasLayout: ring.layout > 0,
@@ -168,7 +189,9 @@ function outlook({ ring, hints, now, doubt, damage }: RingView): AllWell {
     problems: [
       ...(doubt ? [{ what: `this node may not show all keys: ${doubt}`, advice: DOUBT_ADVICE }] : []),
       ...(damage ? [{ what: `this node has damage: ${damage}`, advice: DAMAGE_ADVICE }] : []),
+      ...problemsOfGroups(view),
     ],
+    stoppedGroups: view.groups?.filter(({ state }) => state !== 'serving').map(({ name }) => name),
     target: `--port ${self?.address.slice(self.address.lastIndexOf(':') + 1)}`,
   };
   return allWell(seen, now);

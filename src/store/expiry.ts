@@ -5,6 +5,9 @@
  * deadline (`removal-rules`): one of them may have prolonged the key, which then shows again. Listeners do not wait for
  * a member.
  *
+ * In a group the coordinator removes a key at once, and before any command that meets it (`removeNow`). So no later
+ * coordinator with a slower clock shows it again.
+ *
  * Keys in memory are checked when they fall due (`store/memory/timing-wheel`). Keys that are on disk only are loaded
  * then, and removed in the same way.
  *
@@ -13,6 +16,7 @@
  * otherwise fall seconds behind, and clients' writes would queue behind the removals.
  */
 
+import { assert } from '../base/assert.ts';
 import { EXPIRE_LOOK_MS, EXPIRE_LOOKS_PER_KEY, EXPIRE_STEP_KEYS } from '../base/limits.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { NONE } from '../crdt/core/kinds.ts';
@@ -163,7 +167,13 @@ export class Expiry {
     if (due <= now) {
       const settleMs = keys.removalRules.settleMs();
       const slot = isPacked ? packed.slot(x) : x.slot;
-      if (due <= keys.expiredUpTo(slot) && (breaks.dropsByOwnClock || keys.mayRemove(slot))) {
+      if (keys.isLogged(slot)) {
+        if (due <= keys.time.certainUpTo() && keys.mayRemove(slot)) {
+          const db = keys.databases[isPacked ? packed.db(x) : x.db];
+          const o = isPacked ? keys.shard(db, slot).get(packed.key(x))! : x;
+          return o.state?.absent ? this.checkWhenWhole(o) : this.removeLogged(db, o);
+        }
+      } else if (due <= keys.expiredUpTo(slot) && (breaks.dropsByOwnClock || keys.mayRemove(slot))) {
         const db = keys.databases[isPacked ? packed.db(x) : x.db];
         const until = keys.removableUpTo(slot);
         const isRemovable = due <= until || breaks.dropsByOwnClock;
@@ -214,6 +224,33 @@ export class Expiry {
     return 0;
   }
 
+  /** Is something of a key in memory past its deadline? */
+  isDue({ db, key, slot }: KeyPlace): boolean {
+    const { keys } = this;
+    const shard = keys.shard(db, slot);
+    const address = shard.recordOf(key);
+    const due = address === NOT_PACKED ? (shard.objects.get(key)?.dueAfter(0) ?? 0) : keys.packed.deadline(address);
+    return due !== 0 && due <= keys.scope.now;
+  }
+
+  /** Removes all that is due of a key of a group. It must be in memory, whole. */
+  removeNow(place: KeyPlace): void {
+    const { keys } = this;
+    for (let events = -1; events !== keys.stats.events && this.isDue(place); ) {
+      events = keys.stats.events;
+      this.removeLogged(place.db, keys.shard(place.db, place.slot).get(place.key)!);
+    }
+  }
+
+  /** The removal becomes an entry of the log, and is noted until that is decided. */
+  private removeLogged(db: Database, o: StoredKey): number {
+    const { undoLog, scope } = this.keys;
+    undoLog.begin();
+    const removed = this.remove(db, o, scope.now);
+    assert(undoLog.endCommand() === null, 'the log has taken what was removed');
+    return removed;
+  }
+
   private remove(db: Database, o: StoredKey, until: number): number {
     const { keys } = this;
     if (breaks.dropsByOwnClock) {
@@ -253,7 +290,8 @@ export class Expiry {
           const slot = slotOfPosition(pos);
           const shard = keys.shard(db, slot);
           const isNews = keys.listener.notify !== null && deadline > this.announcedUpTo;
-          if (deadline > (isNews ? keys.expiredUpTo(slot) : keys.removableUpTo(slot))) continue;
+          const upTo = isNews || keys.isLogged(slot) ? keys.expiredUpTo(slot) : keys.removableUpTo(slot);
+          if (deadline > upTo) continue;
           if (shard.pendingReplay === null && !shard.has(key) && keys.mayRemove(slot))
             places.push({ db, key, slot, leaves: keys.isSoleMember ? NO_LEAVES : undefined });
         }
@@ -291,20 +329,21 @@ export class Expiry {
   }
 
   /** The number of a database's keys that are past their deadlines and not removed yet. */
-  async countOverdue(db: Database): Promise<number> {
+  async countOverdue(db: Database, inPartition = (_: number) => true): Promise<number> {
     const { keys } = this;
+    const isAsked = (index: number, slot: number) => index === db.index && inPartition(keys.partitionOf(slot));
     let n = 0;
     let rows: DueRow[] = [];
     while (!this.keyCache.isAllResident) {
       rows = await this.engine.due(this.clock.now(), COUNT_ROWS, rows[rows.length - 1]);
       for (const { db: index, pos, key } of rows)
-        if (index === db.index && !keys.shard(db, slotOfPosition(pos)).has(key)) n++;
+        if (isAsked(index, slotOfPosition(pos)) && !keys.shard(db, slotOfPosition(pos)).has(key)) n++;
       if (rows.length < COUNT_ROWS) break;
     }
     const now = this.clock.now();
     const lastLookAt = Math.max(this.lastLookAt, now + Math.max(keys.removalRules.settleMs(), AGAIN_MS));
     keys.timingWheel.eachUpTo(lastLookAt, (hash, index, slot, mark) => {
-      const x = index === db.index ? this.findMarked(hash, index, slot, mark) : null;
+      const x = isAsked(index, slot) ? this.findMarked(hash, index, slot, mark) : null;
       if (x === null) return;
       const isHidden = typeof x === 'number' ? !keys.isLiveRecord(x, now) : x.type !== NONE && !keys.isLive(x, now);
       if (isHidden) n++;

@@ -8,7 +8,6 @@ import type { Clock, Timer, Timers } from '../ports/clock.ts';
 import type { KeyRow } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { POSITIONS } from '../ring/position.ts';
-import { slotOf } from '../ring/slots.ts';
 import { isMisplaced } from './disk/damage.ts';
 import { decodeObject, readEntries } from './disk/rows.ts';
 import type { Database } from './keyspace/database.ts';
@@ -69,7 +68,7 @@ export class Scrub {
     // in turns, so that keys which nobody has do not keep the others waiting
     for (let i = 0; i < Math.min(HEAL_KEYS, open.length); i++) {
       const { db, name: key } = open[this.healed++ % open.length];
-      keyCache.load([{ db: keys.databases[db], key, slot: slotOf(key) }]).catch(() => {});
+      keyCache.load([{ db: keys.databases[db], key, slot: keys.groups.slotOf(key) }]).catch(() => {});
     }
   }
 
@@ -115,7 +114,7 @@ export class Scrub {
     const entries = await readEntries(this.store.engine, row);
     try {
       decodeObject(this.store.keys, new StoredKey(row.key, 0, row.db), row.state, entries);
-      return !isMisplaced(row);
+      return !isMisplaced(row, this.store.keys.groups);
     } catch {
       return false;
     }

@@ -27,7 +27,7 @@ import { TokenMint } from '../causality/token.ts';
 import type { Clock, Random, Timer, Timers } from '../ports/clock.ts';
 import type { Engine, SyncPolicy } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
-import { slotOf } from '../ring/slots.ts';
+import type { KeyGroups } from '../ring/key-groups.ts';
 import { Damage } from './disk/damage.ts';
 import { Fold, type RowsMeta } from './disk/fold.ts';
 import { KeyCache } from './disk/key-cache.ts';
@@ -37,6 +37,7 @@ import { type Identity, openIdentity, parseMeta, saveIdentity } from './identity
 import { Journal } from './journal/journal.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
 import { ALONE, type RemovalRules } from './keyspace/removal-rules.ts';
+import { groupsOfRows, regroupRows } from './regroup.ts';
 import { Scanner } from './scan.ts';
 import { Scrub } from './scrub.ts';
 import { COUNTED_TYPES, recount } from './upgrade/recount.ts';
@@ -52,6 +53,8 @@ export interface StoreOptions {
   log: Log;
   databases: number;
   partitions: number;
+  /** By default those by which the rows are placed. */
+  groups?: KeyGroups;
   maxSiblings: number;
   sync: SyncPolicy;
   /**
@@ -100,7 +103,13 @@ export class Store {
   private stampingBegun: Promise<void> | null = null;
   private closed = false;
 
-  private constructor(options: StoreOptions, identity: Identity, lease: number, meta: RowsMeta, empty: boolean) {
+  private constructor(
+    options: StoreOptions & { groups: KeyGroups },
+    identity: Identity,
+    lease: number,
+    meta: RowsMeta,
+    empty: boolean,
+  ) {
     const { engine, timers, log } = options;
     const clock = (this.time = new NodeTime(options.clock, options.sole ?? true));
     this.options = { ...options, clock };
@@ -117,6 +126,7 @@ export class Store {
       journal: this.journal,
       databases: options.databases,
       partitions: options.partitions,
+      groups: options.groups,
       maxSiblings: options.maxSiblings,
       complete: empty,
     });
@@ -127,6 +137,7 @@ export class Store {
     this.keys.databases.forEach((db, i) => {
       db.keys = meta.keys[i] ?? 0;
       db.expires = meta.expires[i] ?? 0;
+      db.keysByPartition.set(meta.byPartition[i] ?? []);
       db.floor = meta.floors[i] ?? 0;
       this.hlc.pass(db.floor);
     });
@@ -148,6 +159,8 @@ export class Store {
     await engine.open();
     await options.checkData?.();
     await engine.setSync(options.sync);
+    if (options.groups !== undefined) await regroupRows(engine, options.groups, options.log);
+    const groups = options.groups ?? (await groupsOfRows(engine));
     const { identity, lastActor } = await openIdentity(
       engine,
       options.random,
@@ -162,22 +175,29 @@ export class Store {
         ? {
             keys: zeros(),
             expires: zeros(),
+            byPartition: {},
             floors: zeros(),
             names: zeros().map((_, i) => i),
             swapsUpTo: 0,
             types: COUNTED_TYPES,
           }
         : parseMeta('rows.meta', metaBytes);
+    // counts of another number of partitions say nothing
+    meta.byPartition = Object.fromEntries(
+      Object.entries(meta.byPartition ?? {}).filter(([, counts]) => counts.length === options.partitions),
+    );
     if (meta.keys.some((n, i) => n > 0 && i >= options.databases)) {
       throw new GrammeError('CONFIG', `there are keys in databases beyond ${options.databases}; raise 'databases'`);
     }
     if (meta.names.some((index, i) => i < options.databases && index >= options.databases))
       throw new GrammeError('CONFIG', `SWAPDB has used databases beyond ${options.databases}; raise 'databases'`);
     for (const list of [meta.keys, meta.expires, meta.floors]) while (list.length < options.databases) list.push(0);
-    const store = new Store(options, identity, lease, meta, await engine.isEmpty());
+    const store = new Store({ ...options, groups }, identity, lease, meta, await engine.isEmpty());
     store.replay.lastActor = actorOf(lastActor);
     if (!options.isSalvage && (await engine.size()).data <= SCRUB_FIRST_BYTES) await store.scrub.runPass(false);
     await store.readJournal(meta);
+    // nobody may see a write to a group that a power cut could still take
+    if (!groups.isEmpty) await store.journal.sync(true);
     if (options.sole !== false) await store.beginStamping();
     return store;
   }
@@ -260,7 +280,9 @@ export class Store {
 
   private async recount(): Promise<void> {
     const { engine, fold, journal, keys } = this;
-    if (fold.meta.types === COUNTED_TYPES || this.closed) return;
+    // only a cluster asks for the keys of some partitions
+    const lacksCounts = this.options.sole === false && !keys.databases.every((db) => db.isCountedByPartition);
+    if ((fold.meta.types === COUNTED_TYPES && !lacksCounts) || this.closed) return;
     const mayGoOn = () => !this.closed && journal.backlogBytes < fold.politeBytes;
     await fold
       .pauseDuring(() => recount(engine, keys, fold.meta, mayGoOn))
@@ -453,7 +475,7 @@ export class Store {
   }
 
   placeOf(db: Database, key: string): KeyPlace {
-    return { db, key, slot: slotOf(key) };
+    return { db, key, slot: this.keys.groups.slotOf(key) };
   }
 
   /** Makes a consistent copy in another directory while serving clients. */

@@ -44,7 +44,10 @@ export interface WaitOptions {
   timeout?: string;
 }
 
-/** Waits until no partition is in transfer. If this node is no member, also until it has handed over all its strays. */
+/**
+ * Waits until no partition is in transfer, and the voters of groups have followed. If this node is no member, also until
+ * it has handed over all its strays and has no vote.
+ */
 async function awaitTransfers(
   node: ToolConnection,
   target: Target,
@@ -59,7 +62,9 @@ async function awaitTransfers(
     const info = infoFields(String(await node.call('INFO', 'dynamo')));
     const moving = Number(ring['moving']);
     const strays = info['member'] === '0' ? Number(info['partitions_stray'] ?? 0) : 0;
-    const open = moving + strays;
+    const groups = Number(info[info['member'] === '0' ? 'groups_voting' : 'groups_moving'] ?? 0);
+    // a group is one partition, which may be counted already
+    const open = Math.max(moving + strays, groups);
     const seconds = (Date.now() - started) / 1000;
     if (open > most) {
       most = open;

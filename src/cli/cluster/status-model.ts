@@ -1,4 +1,5 @@
 /** What `gramme status` and `gramme console` know of a cluster. */
+import type { GroupState, VoterState } from '../../cluster/group-status.ts';
 import type { Reason } from './reachability.ts';
 
 /** What is wrong, and what to do about it. */
@@ -60,6 +61,28 @@ export interface OtherSite {
   lagMs: number;
 }
 
+/** A group of keys (`linearizable-keys`). */
+export interface ListedGroup {
+  name: string;
+  prefixes: string[];
+  slot: number;
+  state: GroupState;
+  term: number;
+  voters: { id: string; address: string; state: VoterState }[];
+  /** Its address, or ''. */
+  coordinator: string;
+  hasMajority: boolean;
+  votersAreHomes: boolean;
+  /** The addresses of members that are up and know no coordinator. */
+  notServedAt: string[];
+}
+
+/** Nothing is wrong, and a group would do better. */
+export interface GroupAdvice extends Problem {
+  /** For the configuration. */
+  line: string;
+}
+
 export interface ClusterStatus {
   ok: boolean;
   nodes: NodeStatus[];
@@ -72,6 +95,10 @@ export interface ClusterStatus {
   moving: number;
   hints: number;
   problems: Problem[];
+  /** It has no part in `ok`. */
+  advice: GroupAdvice[];
+  /** Absent without groups. */
+  groups?: ListedGroup[];
   /** This site's name, and the other sites. Both are absent without sites. */
   site?: string;
   sites?: OtherSite[];

@@ -18,11 +18,13 @@ import {
   table,
   withNode,
 } from '../client/node-options.ts';
+import { groupAdviceOf, prefixWord } from './group-advice.ts';
+import { askGroups, type GroupView, groupProblemsOf, groupsOf } from './groups.ts';
 import { problemsOf } from './problems.ts';
 import { type Reason, whyNot } from './reachability.ts';
 import { lagWords, siteProblemsOf } from './site-problems.ts';
 import { askSites, type SiteView, worstOf } from './sites.ts';
-import type { ClusterStatus, NodeStatus } from './status-model.ts';
+import type { ClusterStatus, ListedGroup, NodeStatus } from './status-model.ts';
 
 /** How long a node has for each answer, in ms. */
 const ANSWER_MS = 3000;
@@ -34,18 +36,20 @@ export interface Answers {
   ring: Fields;
   hints: Fields;
   sites: SiteView | null;
+  groups: GroupView;
 }
 
 export async function askNode(node: Pick<ToolConnection, 'ask'>): Promise<Answers> {
   const asked = Date.now();
   const info = infoFields(String(await node.ask(ANSWER_MS, 'INFO', 'everything')));
   const clockOffset = Number(info['server_time_usec']) / 1e6 - (asked + Date.now()) / 2000;
-  const [ring, hints, sites] = await Promise.all([
+  const [ring, hints, sites, groups] = await Promise.all([
     node.ask(ANSWER_MS, 'DYNAMO', 'RING'),
     node.ask(ANSWER_MS, 'DYNAMO', 'HINTS'),
     askSites(node, info, ANSWER_MS),
+    askGroups(node, info, ANSWER_MS),
   ]);
-  return { clockOffset, info, ring: pairs(ring), hints: pairs(hints), sites };
+  return { clockOffset, info, ring: pairs(ring), hints: pairs(hints), sites, groups };
 }
 
 /** Keys of all databases. */
@@ -119,14 +123,14 @@ export async function statusOf(
   entry: string,
   ask: (address: string) => Promise<Answers>,
 ): Promise<ClusterStatus> {
-  const siteViews = new Map<string, SiteView | null>();
+  const answered = new Map<string, Answers>();
   const nodes = await Promise.all(
     listOf(ring['nodes']).map(async (about) => {
       const address = about['state'] === 'self' ? entry : String(about['address']);
       try {
         const answers = await ask(address);
         if (answers.info['node_id'] !== about['id']) return nodeStatus(about, null, 'replaced');
-        siteViews.set(String(about['id']), answers.sites);
+        answered.set(String(about['id']), answers);
         return nodeStatus(about, answers, '');
       } catch (error) {
         return nodeStatus(about, null, await whyNot(splitAddress(address).host, error));
@@ -150,13 +154,20 @@ export async function statusOf(
     moving,
     hints: nodes.reduce((sum, n) => sum + Object.values(n.hints).reduce((a, b) => a + b, 0), 0),
     problems: [],
+    advice: [],
   };
-  const views = members.filter((n) => n.up).map(({ id, address }) => ({ address, view: siteViews.get(id) ?? null }));
+  const heard = members.filter((n) => n.up).map(({ id, address }) => ({ address, ...answered.get(id)! }));
+  const views = heard.map(({ address, sites }) => ({ address, view: sites }));
   if (views.some(({ view }) => view !== null)) {
     status.site = views.map(({ view }) => view?.name).find(Boolean) ?? '';
     status.sites = worstOf(views);
   }
-  status.problems = [...problemsOf(status), ...siteProblemsOf(views)];
+  const groupViews = heard.map(({ address, groups }) => ({ address, ...groups }));
+  const groups = groupsOf(groupViews, nodes);
+  if (groups.length > 0) status.groups = groups;
+  const borrowed = groupViews.flatMap((view) => view.borrowed);
+  status.advice = groupAdviceOf(borrowed, groups);
+  status.problems = [...problemsOf(status), ...groupProblemsOf(groupViews, status), ...siteProblemsOf(views)];
   status.ok &&= status.problems.length === 0;
   return status;
 }
@@ -175,6 +186,19 @@ function stateWords(n: NodeStatus): string {
 function opinionLetters(n: NodeStatus, nodes: readonly NodeStatus[]): string {
   if (!n.up) return '?'.repeat(nodes.length);
   return nodes.map((m) => (m === n ? '-' : (n.sees[m.id]?.charAt(0) ?? '?'))).join('');
+}
+
+function groupTable(groups: readonly ListedGroup[]): string {
+  const rows = groups.map((group) => [
+    group.name,
+    group.state,
+    group.hasMajority ? 'yes' : 'no',
+    group.coordinator || '-',
+    group.term,
+    group.voters.map(({ address, state }) => (state === 'up' ? address : `${address} (${state})`)).join(', ') || '-',
+    group.prefixes.map(prefixWord).join(' '),
+  ]);
+  return table(['group', 'state', 'majority', 'coordinator', 'term', 'voters', 'prefixes'], rows);
 }
 
 /** @returns whether all is well */
@@ -210,6 +234,7 @@ export async function status(target: Target): Promise<boolean> {
     ),
   );
   printLine('');
+  if (s.groups !== undefined) printLine(`${groupTable(s.groups)}\n`);
   printLine(`members        ${s.members} (${s.up} of ${s.nodes.length} known nodes up)`);
   printLine(`layout         ${s.layout}, ${s.partitions} partitions, N = ${s.n}, imbalance ${percent(s.imbalance)}`);
   printLine(`in transfer    ${s.moving} partitions`);
@@ -224,6 +249,8 @@ export async function status(target: Target): Promise<boolean> {
   for (const { name, nodes, state, lagMs } of s.sites ?? [])
     printLine(`other site     ${name}: ${nodes} ${nodes === 1 ? 'node' : 'nodes'}, ${state}, lag ${lagWords(lagMs)}`);
   for (const { what, advice } of s.problems) printLine(`problem        ${what}\n               ${advice}`);
+  for (const { what, advice, line } of s.advice)
+    printLine(`advice         ${what}\n               ${advice}:\n               ${line}`);
   printLine(`verdict        ${s.ok ? 'all is well' : 'not all is well'}`);
   return s.ok;
 }

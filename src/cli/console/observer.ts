@@ -6,8 +6,9 @@ import { type AllWell, allWell, type Seen, type SeenNode } from '../../status/he
 import type { Drawn } from '../../status/markup.ts';
 import { byAddress, drawRing } from '../../status/ring-svg.ts';
 import { type Fields, listOf, pairs } from '../client/node-options.ts';
+import { prefixWord } from '../cluster/group-advice.ts';
 import { askNode, statusOf } from '../cluster/status.ts';
-import type { ClusterStatus, NodeStatus, OtherSite } from '../cluster/status-model.ts';
+import type { ClusterStatus, ListedGroup, NodeStatus, OtherSite } from '../cluster/status-model.ts';
 import { type Nodes, textOf } from './nodes.ts';
 import { type Sample, Series } from './series.ts';
 
@@ -26,6 +27,8 @@ export interface ListedNode extends Omit<NodeStatus, 'hints' | 'sees' | 'trouble
   waiting: number;
   /** Partitions that it has keys of without being a home: what a node that leaves has yet to hand over. */
   strays: number;
+  /** Groups in which it has a vote. */
+  votes: number;
 }
 
 export interface Overview {
@@ -39,6 +42,8 @@ export interface Overview {
   partitions: number;
   layout: number;
   samples: Sample[];
+  /** Their prefixes are written as in the configuration. Absent without groups. */
+  groups?: ListedGroup[];
   /** This site's name, and the other sites. Both are absent without sites. */
   site?: string;
   sites?: OtherSite[];
@@ -146,7 +151,8 @@ export class Observer {
     if (this.last === null) return;
     const { status } = this.last;
     const nodes = status.nodes.map((n): NodeStatus => ({ ...n, up: false, reason: n.reason || 'no answer' }));
-    this.last = { ...this.last, status: { ...status, nodes, up: 0, ok: false, problems: [], sites: undefined } };
+    const unknown = { problems: [], advice: [], groups: undefined, sites: undefined };
+    this.last = { ...this.last, status: { ...status, nodes, up: 0, ok: false, ...unknown } };
     this.series.add(Date.now(), nodes, new Map(), '', status.n);
   }
 
@@ -168,6 +174,7 @@ export class Observer {
       number: i + 1,
       waiting: status.nodes.reduce((sum, other) => sum + (other.hints[node.id] ?? 0), 0),
       strays: Number(this.info.get(node.id)?.['partitions_stray'] ?? 0),
+      votes: Number(this.info.get(node.id)?.['groups_voting'] ?? 0),
     }));
     const silent = new Map(listOf(ring['nodes'] ?? null).map((n) => [String(n['id']), n['silent'] ?? null]));
     const seen: Seen = {
@@ -180,6 +187,8 @@ export class Observer {
       waiting: status.hints,
       // what is said of nodes that are away is said already
       problems: status.problems.filter((p) => !nodes.some((n) => !n.up && p.what.startsWith(`${n.address} `))),
+      stoppedGroups: status.groups?.filter(({ state }) => state !== 'serving').map(({ name }) => name),
+      tips: status.advice.map(({ what, advice, line }) => ({ what: `${what}: ${advice}`, command: line })),
       target: targetOf(this.nodes.entry),
     };
     const { moving, partitions, layout, site, sites } = status;
@@ -191,6 +200,7 @@ export class Observer {
       nodes,
       keys: this.series.keys,
       ...{ moving, partitions, layout, site, sites },
+      groups: status.groups?.map((group) => ({ ...group, prefixes: group.prefixes.map(prefixWord) })),
       samples: this.series.since(after),
     };
   }

@@ -198,6 +198,11 @@ export class TargetWriter {
 
   /** Runs the commands that the other server has run between MULTI and EXEC. */
   async transaction(commands: readonly string[][]): Promise<void> {
+    // Redis selects the database after MULTI, which a transaction on keys of a group must not do
+    if (commands.length > 0 && isSelect(commands[0])) {
+      await this.change(commands[0]);
+      return this.transaction(commands.slice(1));
+    }
     const { db } = this;
     for (const args of commands)
       if (isSelect(args) && !this.databases.has(Number(args[1]))) await this.selectAgain(Number(args[1]));

@@ -7,7 +7,7 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { z } from 'zod';
-import { CHECKSUMS, checksumOf, checksumsIn } from '../../platform/sqlite/backup-checksums.ts';
+import { CHECKSUMS, checksumOf, checksumsIn } from '../../platform/os/backup-checksums.ts';
 import { DATA, JOURNAL, NODE } from '../../platform/sqlite/files.ts';
 import { longSuffixes } from '../../platform/sqlite/long-batches.ts';
 

@@ -8,8 +8,8 @@
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { CHECKSUMS, checksumOf, checksumsIn } from '../../platform/os/backup-checksums.ts';
 import { replaceFile, syncDirectory } from '../../platform/os/replace-file.ts';
-import { CHECKSUMS, checksumOf, checksumsIn } from '../../platform/sqlite/backup-checksums.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { connectTo, infoFields, listOf, pairs, sleep, type Target } from '../client/node-options.ts';
 import { CLUSTER_LIST, type ClusterList, LIST_FORMAT, NODE_ID } from './backup-directory.ts';

@@ -5,6 +5,7 @@
  * Memory does not grow with the data. One backup after the other is copied and its journal folded. Then the rows of all
  * are read side by side, a page at a time.
  */
+
 import { ByteReader } from '../../base/bytes.ts';
 import { Ring } from '../../cluster/membership/ring-state.ts';
 import { dropBelowFloor } from '../../crdt/flush-floor.ts';
@@ -14,12 +15,14 @@ import { systemClock } from '../../platform/os/system.ts';
 import { SqliteEngine } from '../../platform/sqlite/engine.ts';
 import type { KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
+import type { KeyGroups } from '../../ring/key-groups.ts';
 import { slotOfPosition } from '../../ring/position.ts';
 import { Functions } from '../../session/functions.ts';
 import { isMisplaced } from '../../store/disk/damage.ts';
 import { decodeObject, readEntries } from '../../store/disk/rows.ts';
 import { refreshView } from '../../store/memory/simple-forms.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
+import { groupsOfRows } from '../../store/regroup.ts';
 import { openCopy } from './salvage.ts';
 
 /** The size of a page of one backup's rows. Larger collections have rows of their own, and are read one at a time. */
@@ -126,11 +129,14 @@ export class JoinedBackups {
    */
   async *keys(damaged: (key: string, why: string) => void): AsyncGenerator<[db: number, o: StoredKey]> {
     const { databases } = this.nodes.reduce((a, b) => (b.databases.length > a.databases.length ? b : a));
+    const [groups, ...others] = await Promise.all(this.nodes.map((node) => groupsOfRows(node.engine)));
+    if (others.some(({ text }) => text !== groups.text))
+      throw new Error('the backups were made with different linearizable-keys');
     for (const [index, { number }] of databases.entries()) {
       const floor = Math.max(...this.nodes.map((node) => node.databases[index]?.floor ?? 0));
       for await (const page of this.pages(index))
         for (const copies of page) {
-          const o = await joinCopies(copies, floor, damaged);
+          const o = await joinCopies(copies, floor, groups, damaged);
           if (o !== null) yield [number, o];
         }
     }
@@ -160,7 +166,12 @@ export class JoinedBackups {
 }
 
 /** Null for a key that is deleted or has expired. */
-async function joinCopies(copies: Copies, floor: number, damaged: (key: string, why: string) => void) {
+async function joinCopies(
+  copies: Copies,
+  floor: number,
+  groups: KeyGroups,
+  damaged: (key: string, why: string) => void,
+) {
   const { key, pos, db } = copies[0].row;
   const now = Date.now();
   const fresh = () => new StoredKey(key, slotOfPosition(pos), db);
@@ -171,7 +182,7 @@ async function joinCopies(copies: Copies, floor: number, damaged: (key: string, 
     if (taken.some((state) => state.equals(row.state))) continue;
     const copy = fresh();
     try {
-      if (isMisplaced(row)) throw new Error('its name may be wrong');
+      if (isMisplaced(row, groups)) throw new Error('its name may be wrong');
       decodeObject({ scope: { now } }, copy, row.state, await readEntries(engine, row));
     } catch (error) {
       damaged(key, `a copy of it is damaged (${String(error)})`);

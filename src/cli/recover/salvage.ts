@@ -25,7 +25,6 @@ import { isInUse, SqliteEngine } from '../../platform/sqlite/engine.ts';
 import { longSuffixes } from '../../platform/sqlite/long-batches.ts';
 import type { Log } from '../../ports/log.ts';
 import { POSITIONS } from '../../ring/position.ts';
-import { slotOf } from '../../ring/slots.ts';
 import { readRecord } from '../../store/journal/records.ts';
 import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
 import { REMOVES_NOTHING } from '../../store/keyspace/removal-rules.ts';
@@ -262,7 +261,7 @@ class OpenSalvage implements Salvage {
         // with little memory a key may have been unloaded before its turn
         if (bad.has(place.key) || (await this.load([place])).size > 0) continue;
         const o = this.store.keys.shard(db, place.slot).get(place.key);
-        const key = o === undefined ? null : salvageKey(o, n);
+        const key = o?.slot !== place.slot ? null : salvageKey(o, n);
         if (key !== null) yield key;
       }
     }
@@ -308,7 +307,7 @@ class OpenSalvage implements Salvage {
 
 /** Null for a tombstone. */
 export function salvageKey(o: StoredKey, db: number): SalvagedKey | null {
-  if (o.type === NONE || slotOf(o.key) !== o.slot) return null;
+  if (o.type === NONE) return null;
   const key = { db, key: o.key, deadline: deadlineOf(o) };
   if (o.type !== STRING) {
     const state = o.state!;

@@ -168,6 +168,7 @@ test('what a later version adds to its hello is covered and otherwise left alone
     hasForked: false,
     seeds: [5],
     name: 'n:1',
+    groups: 9,
   } as const;
   const a = end('dial', 1, { hello: { standing } });
   const b = end('accept', 2);

@@ -32,6 +32,8 @@ export interface Standing {
   readonly seeds: readonly number[];
   /** `cluster-announce-hostname` with the port of the bus; '' for none. */
   readonly name: string;
+  /** The hash of its `linearizable-keys`. Version 6 of the bus has none, and no such keys. */
+  readonly groups: number;
 }
 
 const MAX_SEED_HASHES = 4;
@@ -46,6 +48,7 @@ export function encodeStanding(w: ByteWriter, s: Standing): void {
   w.varint(s.seeds.length);
   for (const hash of s.seeds) w.u53(hash);
   w.str(s.name.slice(-MAX_MEMBER_FIELD_CHARS));
+  w.u53(s.groups);
 }
 
 export function decodeStanding(r: ByteReader): Standing {
@@ -64,11 +67,17 @@ export function decodeStanding(r: ByteReader): Standing {
     origins: Array.from({ length: atMost(MAX_ORIGINS) }, () => readField(r)),
     seeds: Array.from({ length: atMost(MAX_SEED_HASHES) }, () => r.u53()),
     name: readField(r),
+    groups: r.done ? 0 : r.u53(),
   };
 }
 
 /** Why these two may have no link; null if they may. */
-export function whyNoLink(dialler: Hello, acceptor: Hello): 'cluster' | 'copy' | 'stranger' | null {
+export function whyNoLink(dialler: Hello, acceptor: Hello): 'cluster' | 'copy' | 'stranger' | 'groups' | null {
+  const haveSameGroups = (dialler.standing?.groups ?? 0) === (acceptor.standing?.groups ?? 0);
+  return whyStrangers(dialler, acceptor) ?? (haveSameGroups ? null : 'groups');
+}
+
+function whyStrangers(dialler: Hello, acceptor: Hello): 'cluster' | 'copy' | 'stranger' | null {
   const [d, a] = [dialler.standing, acceptor.standing];
   const bothBelong = dialler.clusterId !== '' && acceptor.clusterId !== '';
   if (bothBelong && dialler.clusterId === acceptor.clusterId) return null;

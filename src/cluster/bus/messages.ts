@@ -101,6 +101,8 @@ export const PUBLISHES = 54;
 export const LEADS = 55;
 /** The sender has lost a neighbour: the receiver is to ask all of its peers (`watch-list`). */
 export const ROLL_CALL = 59;
+/** Whatever the logs of a group of keys say to one another (`cluster/groups/terms`). */
+export const GROUP = 60;
 
 /** Does the sender of such a message depend on its receiver for a while? Of questions, `rpc` knows for how long. */
 export function isWork(kind: number): boolean {

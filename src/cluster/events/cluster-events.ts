@@ -27,6 +27,8 @@ export class ClusterEvents {
   readonly reminderDue = new Listeners<Peer>();
   /** Some partitions have another coordinator. */
   readonly routesChanged = new Listeners();
+  /** This node has stood still again before it could serve, as on a machine that swaps. */
+  readonly starved = new Listeners();
   /** Every few ms, with the monotonic time. */
   readonly sweep = new Listeners<number>();
 }

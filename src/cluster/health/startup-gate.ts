@@ -8,14 +8,20 @@ import type { Ring } from '../membership/ring-state.ts';
 
 /** How long it listens for the others, in ms. While it stands still itself, their answers are not read. */
 const START_MS = 1500;
+/** A node that stalls again and again for so long, and never gets to serve in between, is starved. */
+const STARVED_MS = 1000;
 
 export class StartupGate {
   /** Is this node waiting? */
   isClosed = true;
+  /** Clients had better try another node than wait for this one. */
+  isStarved = false;
   /** Resolves when this node serves. */
   readonly opened: Promise<void>;
   private resolveOpened: () => void = () => {};
   private since = 0;
+  /** The end of the first stall since it last served, in monotonic ms. */
+  private stalledAt: number | null = null;
   /** Work in progress that must be finished first. */
   private unfinishedWork = 0;
   private readonly ring: Ring;
@@ -32,6 +38,12 @@ export class StartupGate {
   close(now: number): void {
     this.isClosed = true;
     this.since = this.peers.listeningTime(now);
+  }
+
+  onStall(now: number): void {
+    this.stalledAt ??= now;
+    this.isStarved = now - this.stalledAt >= STARVED_MS;
+    this.close(now);
   }
 
   /** This must be finished before the node serves. */
@@ -58,7 +70,8 @@ export class StartupGate {
   }
 
   open(): void {
-    this.isClosed = false;
+    this.isClosed = this.isStarved = false;
+    this.stalledAt = null;
     this.resolveOpened();
   }
 }

@@ -20,6 +20,7 @@
  * (the peer is suspected, does not believe that it coordinates the key, or has too many
  * lends), the key is read from R replicas and the command runs all the same: atomic, but not isolated.
  */
+import { assert } from '../../base/assert.ts';
 import { type ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
 import { Context } from '../../causality/context.ts';
@@ -33,6 +34,7 @@ import { PART_BYTES } from '../bus/fragments.ts';
 import { LEND, LENT, PIN, PINNED, RECALL, RETURN } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import { applyAhead, type Delta, deltaSince, isLong, wholeDelta } from '../replication/delta.ts';
+import { BorrowedPrefixes } from './borrowed-prefixes.ts';
 import { Claim, type LockTable } from './lock-table.ts';
 
 /** A lend that is not pinned ends after this long on the lender's clock, in ms. It should last two round trips. */
@@ -165,6 +167,7 @@ export interface LeasesDeps {
 export class Leases {
   /** Lends: given, refused, taken back for an older transaction, timed out, returned too late; borrowed. */
   readonly stats = { given: 0, refused: 0, recalled: 0, expired: 0, late: 0, taken: 0 };
+  readonly prefixes: BorrowedPrefixes;
   private readonly lends = new Map<string, Lend>();
   private readonly transactions = new Map<number, LeaseRequest>();
   private lastNumber = 0;
@@ -173,6 +176,7 @@ export class Leases {
 
   constructor(deps: LeasesDeps) {
     this.deps = deps;
+    this.prefixes = new BorrowedPrefixes(deps.clock);
   }
 
   /** Lends given, and transactions under way. */
@@ -349,6 +353,7 @@ export class Leases {
 
   /** Asks for all keys at once. The outcome is told later. */
   borrow(wish: BorrowRequest, fate: BorrowCallbacks): void {
+    assert(wish.lent.size > 0, 'a command borrows only if another node coordinates one of its keys');
     const age = wish.age || hlcOfMs(this.deps.clock.now());
     const t = new LeaseRequest(++this.lastNumber, wish, age, fate, this.now + ASK_MS);
     this.transactions.set(t.number, t);
@@ -467,6 +472,7 @@ export class Leases {
       return;
     }
     for (const { isPinned } of t.lenders.values()) if (!isPinned) return;
+    assert(t.claim?.isHeld !== false, 'a command is ready only while it has its own keys too');
     t.isReady = true;
     if (t.claim !== null) t.claim.isPinned = true;
     t.fate.onReady(t);
@@ -491,6 +497,7 @@ export class Leases {
   }
 
   private pin(t: LeaseRequest): void {
+    assert(!t.isPinning && !t.isOver, 'keys are pinned once, and not after they have gone back');
     t.isPinning = true;
     const { w } = this;
     for (const lender of t.lenders.values()) {

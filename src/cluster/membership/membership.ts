@@ -204,6 +204,7 @@ export class Membership {
       hasForked: origins.length > 0 && store.identity.seeds !== seedsText(seeds.list),
       seeds: seeks ? seeds.hashes(names, store.keys.partitions) : [],
       name: ownAddress.name,
+      groups: store.keys.groups.hash,
     };
     return { nodeId, clusterId: this.clusterId, session, ...at, standing };
   }

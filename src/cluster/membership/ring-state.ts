@@ -142,6 +142,11 @@ export class Ring {
     return former === null || former === undefined ? NOBODY : this.targetHomes(p).filter((id) => !former.includes(id));
   }
 
+  /** Otherwise the partition's keys are strays at this node. */
+  isHomeOrGaining(p: number, id: string): boolean {
+    return this.homes(p).includes(id) || this.gainingHomes(p).includes(id);
+  }
+
   isMoving(p: number): boolean {
     return this.serving[p] !== null && this.serving[p] !== undefined;
   }

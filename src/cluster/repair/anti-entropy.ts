@@ -132,6 +132,17 @@ export class AntiEntropy {
     return this.strays.count;
   }
 
+  /** See `StrayHandoff.hasHandedOver`. */
+  hasHandedOver(): boolean {
+    return this.strays.hasHandedOver();
+  }
+
+  /** Brings one partition level with a peer, now. Resolves with whether nothing is left. */
+  async compareWith(peer: Peer, p: number): Promise<boolean> {
+    if (!this.trees.isReady(p)) return false;
+    return (await this.exchanges.compareRoots(peer, [p])).size === 0 || this.exchanges.exchange(peer, p);
+  }
+
   onExchange(peer: Peer, r: ByteReader): void {
     this.exchanges.onExchange(peer, r);
   }

@@ -15,7 +15,17 @@ import { REAP_AGE_MS } from './tombstone-gc.ts';
 interface Deps
   extends Pick<
     RepairDeps,
-    'store' | 'peers' | 'rpc' | 'clock' | 'timers' | 'random' | 'log' | 'isBorrowed' | 'hasRelay' | 'otherSites'
+    | 'store'
+    | 'peers'
+    | 'rpc'
+    | 'clock'
+    | 'timers'
+    | 'random'
+    | 'log'
+    | 'isBorrowed'
+    | 'groups'
+    | 'hasRelay'
+    | 'otherSites'
   > {
   membership: Membership;
   messages: MessageHandlers;
@@ -72,6 +82,7 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     hasRelay: deps.hasRelay,
     hasWork,
     isBorrowed: deps.isBorrowed,
+    groups: deps.groups,
   });
   messages.on(EXCHANGE, (peer, r) => repair.onExchange(peer, r));
   messages.on(CONFIRM, (peer, r) => repair.onConfirm(peer, r));

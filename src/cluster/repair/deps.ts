@@ -43,6 +43,11 @@ export interface RepairDeps {
   hasWork: (p: number) => boolean;
   /** Is the key borrowed here for a command that is going to run? Then it stays, whoever its homes are. */
   isBorrowed: (place: KeyPlace) => boolean;
+  /** What the logs of groups ask of repair (`cluster/groups/groups`). They are made later. */
+  groups: () => {
+    keepsKeysOf(partition: number): boolean;
+    mayBringBack(places: readonly KeyPlace[]): Promise<boolean[]>;
+  };
 }
 
 /** Counted since the start. */

@@ -327,7 +327,7 @@ export class MerkleTrees {
   /** What a row adds to its tree: nothing if it is damaged. Entries in rows of their own need not be read for that. */
   private summaryOf(row: KeyRow): Summary {
     try {
-      if (isMisplaced(row)) return NOTHING;
+      if (isMisplaced(row, this.keys.groups)) return NOTHING;
       if (row.spread) return summaryOf(new ByteReader(row.state));
       const o = new StoredKey(row.key, 0, row.db);
       decodeObject(this.keys, o, row.state, null);

@@ -90,6 +90,7 @@ export class StrayCensus {
     const { ring, peers, trees, store } = this.deps;
     if (ring.isMoving(p)) return true;
     if (ring.homes(p).includes(peers.self)) return false;
+    if (this.deps.groups().keepsKeysOf(p)) return true;
     // a tree has all rows, and may lag behind memory
     return !trees.isReady(p) || trees.tree(p).count() > 0 || store.keys.databases.some((db) => db.shards[p].size > 0);
   }

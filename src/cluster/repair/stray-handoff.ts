@@ -51,6 +51,8 @@ interface UnconfirmedKey {
 }
 
 export class StrayHandoff {
+  /** See `hasHandedOver`. */
+  private unchecked: { layout: number; partitions: number[] } | null = null;
   private readonly deps: RepairDeps;
   private readonly keys: WritableKeyspace;
   private readonly peers: Peers;
@@ -76,7 +78,7 @@ export class StrayHandoff {
   /** Number of partitions with keys here that belong to others. */
   get count(): number {
     let n = 0;
-    for (let p = 0; p < this.ring.partitions; p++) if (this.isStray(p)) n++;
+    for (let p = 0; p < this.ring.partitions; p++) if (this.isStray(p) || this.isKept(p)) n++;
     return n;
   }
 
@@ -85,8 +87,23 @@ export class StrayHandoff {
   }
 
   private belongsToOthers(p: number): boolean {
-    const { self } = this.peers;
-    return !this.ring.homes(p).includes(self) && !this.ring.gainingHomes(p).includes(self);
+    return !this.ring.isHomeOrGaining(p, this.peers.self) && !this.isKept(p);
+  }
+
+  /** A voter of a group keeps its partition until it hears of other voters, whatever the ring says. */
+  private isKept(p: number): boolean {
+    return this.deps.groups().keepsKeysOf(p) && !this.ring.isHomeOrGaining(p, this.peers.self);
+  }
+
+  /** Has each partition been without strays at some time, under this layout? Commands keep making new ones. */
+  hasHandedOver(): boolean {
+    const { ring, keys, trees } = this;
+    if (this.unchecked?.layout !== ring.name.hash)
+      this.unchecked = { layout: ring.name.hash, partitions: [...keys.databases[0].shards.keys()] };
+    const hasKeys = (p: number) =>
+      !trees.isReady(p) || trees.tree(p).count() > 0 || keys.databases.some((db) => db.keysByPartition[p] > 0);
+    this.unchecked.partitions = this.unchecked.partitions.filter((p) => this.belongsToOthers(p) && hasKeys(p));
+    return this.unchecked.partitions.length === 0;
   }
 
   /** Hands over what can be handed over: partitions whose homes are all healthy. */

@@ -4,7 +4,8 @@
  * Tombstones go in rounds, which the coordinator of their partition makes:
  *
  * 1. It names the old ones to the homes. Each must promise that it has exactly these, and holds nothing that could bring
- *    the keys back: no hint, no old unacknowledged frame, no state under way. From then on no home gives out an old
+ *    the keys back: no hint, no old unacknowledged frame, no state under way, no entry of a log.
+ *    From then on no home gives out an old
  *    copy. Other sites are asked too (`sites/site-tombstones`).
  * 2. It finds the other nodes that have keys of the partition (`stray-census`), among the members and the nodes that
  *    have left. Each of these must promise that it has nothing of the keys.
@@ -193,13 +194,14 @@ export class TombstoneGc {
   /** For each tombstone: is there nothing here that could bring its key back, even after a crash? */
   private async vouchFor(p: number, list: readonly Tombstone[]): Promise<boolean[]> {
     const { journal, keyCache } = this.deps.store;
+    const isInLog = await this.deps.groups().mayBringBack(list);
     await keyCache.load([...list]);
     if (this.deps.hasWork(p)) return list.map(() => false);
     const isHome = this.ring.homes(p).includes(this.peers.self);
     const free = list.map((x) => breaks.reapsDespiteCopies || this.tombstones.hashOf(x) === (isHome ? x.hash : 0));
     await journal.flush();
     await journal.sync(true);
-    return free;
+    return free.map((isFree, i) => isFree && !isInLog[i]);
   }
 
   private drop(list: readonly Tombstone[]): void {

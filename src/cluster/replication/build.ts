@@ -42,6 +42,8 @@ interface Deps {
   laggingPeers: () => RouteDeps['laggingPeers'];
   /** They are made later too. */
   otherSites: () => OtherSites;
+  /** Does this node keep a hint for the key? */
+  hasHint: (place: KeyPlace) => boolean;
   /** Notes that this owner has missed a write of the key. */
   addHint: (owner: string, place: KeyPlace) => void;
   /** One node coordinates all keys from now on, or each its share again. */
@@ -63,7 +65,9 @@ export function buildReplication(deps: Deps) {
   const replyCache = new ReplyCache();
 
   const stateTransfer = new StateTransfer({ store, clock, log, uncommitted });
-  const fetcher = new KeyFetcher({ store, peers, clock, stateTransfer, uncommitted });
+  const isCarried = (place: KeyPlace) =>
+    !ring.isHomeOrGaining(keys.partitionOf(place.slot), self) && !deps.hasHint(place);
+  const fetcher = new KeyFetcher({ store, peers, clock, stateTransfer, uncommitted, isCarried });
   stateTransfer.onNews = fetcher.onNews = ({ slot }) => void deps.otherSites().onLateNews(keys.partitionOf(slot));
   const reads = new ReadCoordinator({ store, peers, ring, fetcher, stateTransfer, isLagging: laggingPeers.has });
 
@@ -74,6 +78,7 @@ export function buildReplication(deps: Deps) {
   const majority = new MajorityKeys(routes, routeDeps);
 
   const replicator = new Replicator(peers, uncommitted, clock, {
+    slotOf: (key) => keys.groups.slotOf(key),
     wake: () => tick.wake(),
     spareFor: (peer, db, key) => {
       const { read } = routes.of(keys.partitionOf(placeOf(db, key).slot));
@@ -93,7 +98,12 @@ export function buildReplication(deps: Deps) {
     store,
     log,
     replyCache,
-    events: { addHint, isOpen: (slot) => uncommitted.isOpen(slot), wake: () => tick.wake() },
+    events: {
+      addHint,
+      isStray: (slot) => !ring.isHomeOrGaining(keys.partitionOf(slot), self),
+      isOpen: (slot) => uncommitted.isOpen(slot),
+      wake: () => tick.wake(),
+    },
   });
 
   messages.onInPlace(REPLICATE, (peer, buf, start, end) => receiver.onReplicate(peer, buf, start, end));

@@ -1,15 +1,19 @@
 /**
  * Sends what this node's commands have written to its replicas: each record as it is in the journal, to the nodes that
  * take part in the writes of its partition. The feed to other sites gets them from here too.
+ *
+ * Whoever is sent one record of a command is sent all of them, and takes all or none. What belongs to other homes is a
+ * stray there, and is handed over like any other. So a command that has reached one node reaches all its homes.
  */
 
+import { assert } from '../../base/assert.ts';
 import { Context } from '../../causality/context.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { OtherSites } from '../events/other-sites.ts';
 import type { Ring } from '../membership/ring-state.ts';
-import type { Group, Ticket } from '../quorum/ticket.ts';
+import { emptyGroup, type Group, type Ticket } from '../quorum/ticket.ts';
 import type { Replicator } from './replicator.ts';
 import { type RequestName, UNSURE } from './reply-cache.ts';
 import type { Routes } from './routes.ts';
@@ -65,34 +69,35 @@ export class FanOut {
     const outbox = keys.outbox!;
     const n = outbox.count;
     if (n === 0) return -1;
+    assert(!keys.isLogged(outbox.slots[0]), 'a write to a group goes through its log');
     const { w } = this.store.journal;
     const { replicator, uncommitted } = this.deps;
     if (this.dropsSealed()) return -1;
     const kind = request !== null ? 'forwardedWrite' : firm ? 'firmWrite' : 'write';
-    // no node has all of a command whose keys have different homes, so none may answer it
-    let isSpread = false;
-    for (let i = 1; i < n && request !== null && group === null; i++)
-      isSpread ||=
-        routes.of(keys.partitionOf(outbox.slots[i]))[kind] !== routes.of(keys.partitionOf(outbox.slots[0]))[kind];
-    const name: RequestName | null = isSpread ? { ...request!, reply: UNSURE, piggyback: null } : request;
-    let op = -1;
-    let first: Group | null = null;
+    const first = group ?? routes.of(keys.partitionOf(outbox.slots[0]))[kind];
+    const op = replicator.beginOperation(first);
     let more: Group[] | null = null;
+    for (let i = 1; i < n && group === null; i++) {
+      const g = routes.of(keys.partitionOf(outbox.slots[i]))[kind];
+      if (g === first || more?.includes(g)) continue;
+      (more ??= []).push(g);
+      replicator.addGroup(replicator.ticket(), g);
+    }
+    const carriers = more === null ? null : carriersOf([first, ...more]);
+    // one node's word does not show that the homes of all keys have enough copies
+    const name = more === null || request === null ? request : { ...request, reply: UNSURE, piggyback: null };
     for (let i = 0; i < n; i++) {
       const at = outbox.starts[i];
       const end = at + 4 + w.buf.readUInt32LE(at);
-      const g = group ?? routes.of(keys.partitionOf(outbox.slots[i]))[kind];
-      if (op < 0) {
-        op = replicator.beginOperation(g);
-        first = g;
-      } else {
-        if (g !== first) (more ??= []).push(g);
-        replicator.addGroup(replicator.ticket(), g);
-      }
-      for (let k = 0; k < g.targets.length; k++) if (g.hintFor[k] !== null) g.targets[k].noteKey(outbox.slots[i]);
-      const follows = firm && uncommitted.isOpen(outbox.slots[i]);
-      const named = i === 0 || isSpread ? name : null;
-      replicator.write(g, op, w.buf, at, end, outbox.basis(i), named, firm, follows);
+      const slot = outbox.slots[i];
+      const g = more === null ? first : routes.of(keys.partitionOf(slot))[kind];
+      for (let k = 0; k < g.targets.length; k++) if (g.hintFor[k] !== null) g.targets[k].noteKey(slot);
+      const named = i === 0 ? name : null;
+      replicator.write(g, op, w.buf, at, end, outbox.basis(i), named, firm, firm && uncommitted.isOpen(slot));
+      if (carriers === null) continue;
+      const others = carriers.get(g)!;
+      for (const peer of others.targets) peer.noteKey(slot);
+      replicator.write(others, op, w.buf, at, end, outbox.basis(i), named, firm);
     }
     for (const { db, key, slot } of read) {
       const g = routes.of(keys.partitionOf(slot))[kind];
@@ -143,4 +148,15 @@ export class FanOut {
     outbox.clear();
     return true;
   }
+}
+
+/** For each of a command's groups, the nodes of the others. They carry its records, and do not count as copies. */
+function carriersOf(groups: readonly Group[]): Map<Group, Group> {
+  const all = [...new Set(groups.flatMap((g) => g.targets))];
+  const durable = groups.flatMap((g) => g.durable);
+  const othersThan = (own: Group): Group => {
+    const targets = all.filter((peer) => !own.targets.includes(peer));
+    return { ...emptyGroup(), targets, hintFor: targets.map(() => null), durable };
+  };
+  return new Map(groups.map((g) => [g, othersThan(g)]));
 }

@@ -34,8 +34,8 @@ export const COMING = 4;
 const SETTLING = 2;
 /** The asker's context follows. */
 const SEEN = 4;
-/** The byte behind the number of a FETCHED. It has no meaning, and version 6 of the bus has it. */
-const UNUSED = 0;
+/** In the byte behind the number of a FETCHED: the sender only carries the key (`KeyFetcher.isCarried`). */
+const CARRIED = 2;
 /** How long a suspected peer is waited for, in ms. */
 const SUSPECT_MS = 40;
 /** How long a large key that is on its way is waited for, in ms: by then its sender has given it up. */
@@ -56,7 +56,7 @@ interface PendingFetch {
   isComing: boolean;
   /** The answer does not depend on what is here. */
   isWhole?: boolean;
-  onAnswer: (status: number, theirs: Delta | null) => void;
+  onAnswer: (status: number, theirs: Delta | null, isCarried: boolean) => void;
   onTimeout: () => void;
   onHedge: () => void;
 }
@@ -69,6 +69,8 @@ export type PeerTiming = Pick<Peers, 'listeningTime' | 'timeoutMs' | 'onAnswer' 
 export class KeyFetcher {
   /** Called with a key that a merge has changed. */
   onNews: (place: KeyPlace) => void = () => {};
+  /** Is this node neither a home of the key nor a stand-in? What it has may then be one record of it, and no copy. */
+  readonly isCarried: (place: KeyPlace) => boolean;
   readonly stats = { hedged: 0 };
   private readonly pendingFetches = new Map<number, PendingFetch>();
   /** Questions that nobody waits for any more; their answers may still come. */
@@ -88,7 +90,9 @@ export class KeyFetcher {
     clock: Clock;
     stateTransfer: StateTransfer;
     uncommitted: UncommittedWrites;
+    isCarried?: (place: KeyPlace) => boolean;
   }) {
+    this.isCarried = deps.isCarried ?? (() => false);
     this.store = deps.store;
     this.keys = deps.store.keys;
     this.peers = deps.peers;
@@ -210,8 +214,9 @@ export class KeyFetcher {
       failed = true;
     }
     const w = new ByteWriter(256);
+    const flags = this.isCarried(place) ? CARRIED : 0;
     w.u53(id);
-    w.u8(UNUSED);
+    w.u8(flags);
     if (theirs === COMING) {
       w.u8(COMING);
       peer.link?.send(FETCHED, w.buf, 0, w.pos);
@@ -219,7 +224,7 @@ export class KeyFetcher {
       theirs = this.keys.isResident(db, key, place.slot) ? emptyDelta(this.keys.objectOf(db, key, place.slot)) : null;
       w.reset();
       w.u53(id);
-      w.u8(UNUSED);
+      w.u8(flags);
     }
     w.u8(failed ? FAILED : theirs === null ? EQUAL : theirs instanceof MissedEvents ? MISSED : DIFFERS);
     if (theirs instanceof MissedEvents) theirs.encode(w);
@@ -235,19 +240,18 @@ export class KeyFetcher {
     const isLate = !this.pendingFetches.has(id);
     this.peers.onAnswer(peer, now, x === undefined || isLate || x.isComing ? null : now - x.at);
     if (x === undefined || x.peer !== peer) return;
-    // UNUSED
-    r.u8();
+    const isCarried = (r.u8() & CARRIED) !== 0;
     const status = r.u8();
     if (status === COMING) {
       x.isComing = true;
       x.until = this.peers.listeningTime(now) + Math.max(COMING_MS, this.peers.timeoutMs(peer));
-      if (!isLate) x.onAnswer(COMING, null);
+      if (!isLate) x.onAnswer(COMING, null, isCarried);
       return;
     }
     this.pendingFetches.delete(id);
     this.abandonedFetches.delete(id);
     const take = (theirs: Delta | null) => {
-      if (!isLate) x.onAnswer(status, theirs);
+      if (!isLate) x.onAnswer(status, theirs, isCarried);
       // otherwise the next question would get the same answer and more, even later
       else if (theirs !== null) this.merge(x.place, theirs);
     };

@@ -102,7 +102,7 @@ export class ReadCoordinator {
       r: options.r,
       min: options.min,
       self: peers.self,
-      selfHolds: own !== null && own.contextHash() !== 0,
+      selfHolds: own !== null && own.contextHash() !== 0 && !this.fetcher.isCarried(place),
       // one that has missed much is only asked when the others are too few
       isHealthy: (id) => peers.isHealthy(id) && !this.isLagging(id),
     });
@@ -134,13 +134,13 @@ export class ReadCoordinator {
     const isHere = () => (this.keys.shard(place.db, place.slot).get(place.key)?.contextHash() ?? 0) !== 0;
     this.fetcher.fetch(peer, place, {
       timeoutMs: options.timeoutMs,
-      onAnswer: (status, theirs) => {
+      onAnswer: (status, theirs, isCarried) => {
         if (status === COMING) return;
         if (status === FAILED) act(quorum.onFailure(peer.id));
-        else if (theirs === null) act(quorum.onReply(peer.id, isHere()));
+        else if (theirs === null) act(quorum.onReply(peer.id, isHere() && !isCarried));
         else {
           const holds = theirs instanceof MissedEvents ? theirs.hash !== 0 : theirs.context.size > 0;
-          act(quorum.onReply(peer.id, holds, this.fetcher.merge(place, theirs)));
+          act(quorum.onReply(peer.id, holds && !isCarried, this.fetcher.merge(place, theirs)));
         }
       },
       onTimeout: () => act(quorum.onFailure(peer.id)),

@@ -55,6 +55,7 @@ class World {
       {
         wake() {},
         spareFor: () => this.spare,
+        slotOf,
         onReplicaBehind: (peer, _, key) => this.told.push(`${peer.id} lacks ${key}`),
         onWriteMissed: (owner) => this.told.push(`${owner} missed`),
       },

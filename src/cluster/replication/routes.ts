@@ -12,7 +12,7 @@ import { MAX_PARTITIONS } from '../../ring/layout.ts';
 import type { Journal } from '../../store/journal/journal.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
-import type { Group, Quota } from '../quorum/ticket.ts';
+import { emptyGroup, type Group, type Quota } from '../quorum/ticket.ts';
 
 const NO_PEERS: readonly Peer[] = [];
 
@@ -58,6 +58,16 @@ export interface Route {
   /** For those that another node has sent: they need a second copy, whatever W is. */
   forwardedWrite: Group;
   read: Group;
+  /** Set for a group of keys: since when it has had no coordinator, on the listening clock; null while it has one. */
+  logged: { unservedSince: number | null } | null;
+}
+
+/** The route of a group of keys (`cluster/groups`), whose log does the work of replicas. */
+export function loggedRoute(coordinator: Peer | null, unservedSince: number | null): Route {
+  const none = emptyGroup();
+  const groups = { write: none, firmWrite: none, forwardedWrite: none, read: none };
+  const facts = { isUnreachable: unservedSince !== null, isHome: false, isReplicated: false, homesIfTooFew: null };
+  return { epoch: 0, coordinator, ...facts, ...groups, logged: { unservedSince } };
 }
 
 export class Routes {
@@ -175,6 +185,7 @@ export class Routes {
       firmWrite: this.writeGroup(p, w, writeMin(), true),
       forwardedWrite: this.writeGroup(p, Math.max(2, w), writeMin(), true),
       read: this.readGroup(p, r, readMin(), this.options.evicts() ? coordinator : null),
+      logged: null,
     };
     const groups = [route.write, route.firmWrite, route.forwardedWrite, route.read].map((g) =>
       this.groupNumbers.get(g),

@@ -17,7 +17,6 @@ import { decodeState, encodeState } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
-import { slotOf } from '../../ring/slots.ts';
 import { decodeSimple, encodeObject } from '../../store/disk/rows.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
@@ -438,7 +437,7 @@ export class StateTransfer {
     if (form === OFFER) return item(r.u53());
     if (form === EVENTS) return item(MissedEvents.decode(r));
     if (db === undefined) return item(decodeState(r));
-    const simple = new StoredKey(key, slotOf(key), db.index);
+    const simple = new StoredKey(key, this.store.keys.groups.slotOf(key), db.index);
     if (!replace && decodeSimple(simple, r)) return item(simple);
     r.pos = start;
     return item(decodeState(r));

@@ -12,6 +12,8 @@ import { SLOTS, STRETCHES, stretchOf } from '../../ring/slots.ts';
 const TICKET_BITS = 0xffff;
 
 export class UncommittedWrites {
+  /** Set if there are groups of keys: the writes that wait for the slot's log, if it has one. */
+  inLog: ((slot: number) => { hasWrites: boolean; whenDecided(): Promise<unknown> } | undefined) | null = null;
   /** The newest ticket known here. */
   private newestTicket = 0;
   /** The last ticket that is done together with all before it. */
@@ -76,7 +78,7 @@ export class UncommittedWrites {
 
   /** Is there a write to a key of the slot here that may still be undone? */
   isOpen(slot: number): boolean {
-    return this.openTicket(slot) !== 0 || this.isSettling(slot);
+    return this.openTicket(slot) !== 0 || this.isSettling(slot) || this.inLog?.(slot)?.hasWrites === true;
   }
 
   /** Has a write to a key of the slot been refused that is not undone yet? */
@@ -95,7 +97,7 @@ export class UncommittedWrites {
 
   /** Resolves when everything written to the slot's keys until now is decided, and undone if need be. */
   async whenDecided(slot: number): Promise<void> {
-    await this.whenAnswered(slot);
+    await (this.inLog?.(slot)?.whenDecided() ?? this.whenAnswered(slot));
     await this.settling.get(slot);
   }
 

@@ -2,7 +2,6 @@
 
 import { NO_SUCH_KEY, ReplyError } from '../../base/errors.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
-import { slotOf } from '../../ring/slots.ts';
 import { digestOf, digestOfValue } from '../../store/digest.ts';
 import { isAllowed, notAllowed } from '../core/acl-check.ts';
 import { partitionArgument, wrongArguments } from '../core/args.ts';
@@ -74,7 +73,7 @@ function digestValue(c: CommandContext): void {
 
 function debugObject(c: CommandContext): void {
   // also an expired key, which nobody else sees
-  const o = c.keys.objectOf(c.db, c.argv.str(2), slotOf(c.argv.str(2)));
+  const o = c.keys.objectOf(c.db, c.argv.str(2), c.keys.groups.slotOf(c.argv.str(2)));
   if (o === null || o.type === NONE) throw NO_SUCH_KEY;
   const idle = Math.max(0, c.keys.scope.seconds - o.used);
   const lru = o.used & 0xffffff;

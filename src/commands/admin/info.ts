@@ -5,11 +5,13 @@
  */
 
 import { REDIS_VERSION, VERSION } from '../../base/version.ts';
+import { countMoving } from '../../cluster/group-status.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import { CHANNEL, PATTERN, SHARD } from '../../session/pubsub.ts';
 import type { Server } from '../../session/server-context.ts';
 import { MOST_SIBLINGS } from '../../store/keyspace/key-stats.ts';
 import { clusterEnabled, clusterSize, knownNodes } from '../cluster/cluster.ts';
+import { groupsOf } from '../cluster/groups.ts';
 import { watchedBy } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 
@@ -428,7 +430,7 @@ function clusterFields({ routing, nodeId, keys }: Server): Fields {
     ['partitions_held', homes],
     ['partitions_coordinated', coordinated],
     ['partitions_tenured', tenured],
-    ['partitions_moving', moving.length],
+    ['partitions_moving', countMoving(routing.cluster, keys.groups)],
     ['partitions_to_fetch', moving.filter((p) => ring.gainingHomes(p).includes(nodeId)).length],
     ['partitions_fetched', repair.stats.transferred],
     ['partitions_stray', repair.strayPartitions],
@@ -444,6 +446,7 @@ function clusterFields({ routing, nodeId, keys }: Server): Fields {
     ['commands_freshened', routing.stats.freshened],
     ['commands_borrowing', routing.stats.borrowers],
     ['commands_waited_for_lend', routing.stats.waitedForLend],
+    ['borrowed_prefixes', leases.prefixes.list().length],
     ['lends_given', leases.stats.given],
     ['lends_taken', leases.stats.taken],
     ['lends_refused', leases.stats.refused],
@@ -474,6 +477,23 @@ function clusterFields({ routing, nodeId, keys }: Server): Fields {
     ['strays_handed_over', repair.stats.strays],
     ['background_share', throttle.share.toFixed(3)],
     ['background_rested_ms', Math.round(throttle.stats.restedMs)],
+  ];
+}
+
+/** Nothing without groups, unless the last one has just been removed. */
+function groupFields(server: Server): Fields {
+  const groups = groupsOf(server);
+  const isListChanging = server.routing?.cluster.groups.isListChanging ?? false;
+  if (groups.length === 0 && !isListChanging) return [];
+  return [
+    ['groups', groups.length],
+    ['groups_serving', groups.filter(({ state }) => state === 'serving').length],
+    ['groups_moving', groups.filter(({ isMoving }) => isMoving).length],
+    ['groups_voting', groups.filter(({ isVoter }) => isVoter).length],
+    ['groups_coordinated', groups.filter(({ coordinator }) => coordinator === server.nodeId).length],
+    ['groups_list_changing', isListChanging ? 1 : 0],
+    ['group_ballots', groups.reduce((sum, { ballots }) => sum + ballots, 0)],
+    ['group_commands', server.routing?.stats.logged ?? 0],
   ];
 }
 
@@ -529,6 +549,7 @@ function dynamoSection({ server }: CommandContext): Fields {
     ['keys_exchanged', cluster?.repair.stats.keys ?? 0],
     ['tombstones_reaped', cluster?.repair.stats.reaped ?? 0],
     ...clusterFields(server),
+    ...groupFields(server),
     ...siteFields(server),
     ['engine', config.get('engine')],
     ['journal_policy', store.journal.policy],

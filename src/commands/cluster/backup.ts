@@ -88,11 +88,14 @@ class Download {
     if (this.status !== 'copied') throw NOT_COPIED;
     expectJournal(this.server);
     this.status = 'sealing';
-    const flushed = this.server.store.journal.flush();
-    this.follow(
-      flushed.then(() => this.backup.seal()),
-      'sealed',
-    );
+    this.follow(this.sealWhenStored(), 'sealed');
+  }
+
+  private async sealWhenStored(): Promise<void> {
+    const { routing, store } = this.server;
+    await routing?.cluster.groups.whenApplied();
+    await store.journal.flush();
+    await this.backup.seal();
   }
 
   async end(): Promise<void> {

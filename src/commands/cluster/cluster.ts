@@ -11,7 +11,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import type { Connection } from '../../ports/transport.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { firstPositionOfSlot } from '../../ring/position.ts';
-import { SLOTS, slotOf } from '../../ring/slots.ts';
+import { SLOTS } from '../../ring/slots.ts';
 import { type Endpoint, hostAndPort } from '../../session/cluster-wide/endpoints.ts';
 import { masterRanges, type SlotRange, slotRanges } from '../../session/cluster-wide/slot-map.ts';
 import type { Server } from '../../session/server-context.ts';
@@ -279,7 +279,7 @@ function myid(c: CommandContext): void {
 }
 
 function keyslot(c: CommandContext): void {
-  c.out.int(slotOf(c.argv.str(2)));
+  c.out.int(c.keys.groups.slotOf(c.argv.str(2)));
 }
 
 /** This node's own opinion. No other node reports failures to it. */
@@ -298,7 +298,7 @@ async function keysInSlot(server: Server, db: Database, slot: number, limit: num
   let cursor = firstPositionOfSlot(slot);
   do {
     const step = await scanner.step(db, cursor, Math.min(SLOT_STEP_KEYS, limit));
-    for (const key of step.keys) if (slotOf(key) === slot) found.push(key);
+    for (const key of step.keys) if (server.keys.groups.slotOf(key) === slot) found.push(key);
     cursor = step.cursor;
   } while (cursor !== 0 && cursor < end && found.length < limit);
   return found.length > limit ? found.slice(0, limit) : found;

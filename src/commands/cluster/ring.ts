@@ -9,12 +9,13 @@ import { type Holding, holdingOf } from '../../cluster/admin-rpc.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { TYPE_NAMES } from '../../crdt/core/kinds.ts';
+import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { formatPlan } from '../../ring/plan.ts';
 import { positionOf } from '../../ring/position.ts';
 import type { Server } from '../../session/server-context.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
-import { isAllowed } from '../core/acl-check.ts';
+import { denialOf, isAllowed } from '../core/acl-check.ts';
 import { partitionArgument } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
@@ -33,7 +34,7 @@ const EXPLAINED_NODES = 16;
 type Value = string | number | null | readonly Value[] | { readonly [name: string]: Value };
 
 /** Writes a value: whole numbers as integers, objects as maps in the order of their fields. */
-function replyValue(out: ReplyWriter, v: Value): void {
+export function replyValue(out: ReplyWriter, v: Value): void {
   if (v === null) out.nil();
   else if (typeof v === 'string') out.bulk(v);
   else if (typeof v === 'number') {
@@ -50,6 +51,12 @@ function replyValue(out: ReplyWriter, v: Value): void {
       replyValue(out, value);
     }
   }
+}
+
+/** May this user change the members? Some words of subcommands that anybody may run need the same right. */
+export function mayCommit({ client, table }: CommandContext): boolean {
+  const commit = Argv.from(['DYNAMO', 'COMMIT']);
+  return client.hasAllRights || denialOf(client.user!, table.resolve(commit)!, commit, table) === null;
 }
 
 function peersOf(c: CommandContext): Cluster {
@@ -100,9 +107,10 @@ async function holders(server: Server, cluster: Cluster | null, place: KeyPlace)
 
 async function explained(server: Server, cluster: Cluster | null, place: KeyPlace): Promise<Value> {
   const partition = server.keys.partitionOf(place.slot);
+  const group = server.keys.groups.at(place.slot);
   const found = await holders(server, cluster, place);
   const homes = cluster?.ring.homes(partition) ?? [server.nodeId];
-  const route = cluster?.routes.of(partition);
+  const route = cluster?.routeOf(place.slot);
   const coordinator =
     route === undefined ? server.nodeId : route.isUnreachable ? '' : (route.coordinator?.id ?? server.nodeId);
   const by = (id: string) => found.find((h) => h.node === id)?.holding ?? null;
@@ -118,6 +126,7 @@ async function explained(server: Server, cluster: Cluster | null, place: KeyPlac
   };
   return {
     slot: place.slot,
+    ...(group === null ? {} : { group: group.name }),
     partition,
     position: positionOf(place.slot, place.key),
     'preference-list':

@@ -1,12 +1,11 @@
 /** `DYNAMO SITES`: the other sites, forgetting one, and waiting for them (docs/SITES.md). */
 import { ReplyError, SYNTAX_ERROR, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER } from '../../base/errors.ts';
-import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Delivery, Patience } from '../../sites/delivery.ts';
-import { denialOf } from '../core/acl-check.ts';
 import { integer } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { mayCommit } from './ring.ts';
 
 const NO_SITES = new ReplyError('ERR this node is linked with no other site');
 const MAY_NOT_FORGET = new ReplyError("NOPERM only a user who may run 'dynamo|commit' can forget a site");
@@ -47,12 +46,9 @@ function list({ out, server: { sites } }: CommandContext): void {
 }
 
 function forget(c: CommandContext): void {
-  const { client, table, server } = c;
-  const { sites } = server;
+  const { sites } = c.server;
   // applications may wait for sites; removing one needs the rights for removing a member
-  const commit = Argv.from(['DYNAMO', 'COMMIT']);
-  if (!client.hasAllRights && denialOf(client.user!, table.resolve(commit)!, commit, table) !== null)
-    throw MAY_NOT_FORGET;
+  if (!mayCommit(c)) throw MAY_NOT_FORGET;
   if (sites === null) throw NO_SITES;
   c.defer(sites.forget(c.argv.str(3), whoIs(c.client)).then(() => (out) => out.ok()));
 }

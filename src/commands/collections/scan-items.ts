@@ -20,7 +20,8 @@ export function readCursor(argv: Argv, i: number): number {
   if (!CURSOR.test(text) || text.length > 20) throw new ReplyError('ERR invalid cursor');
   const cursor = Number(text === '-' || text === '+' ? 0 : text);
   if (cursor >= 2 ** 64 && text !== '18446744073709551615') throw new ReplyError('ERR invalid cursor');
-  return cursor;
+  // as in C, a negative one counts from the end
+  return cursor < 0 ? 2 ** 64 + cursor : cursor;
 }
 
 interface ScanOptions {
@@ -65,7 +66,7 @@ export function readScanOptions(argv: Argv, from: number, type = NONE): ScanOpti
 function isOutgrown({ argv, db, keys }: CommandContext): boolean {
   const address = keys.peekRecord(db, argv.buf, argv.offsets[2], argv.offsets[3]);
   if (address !== NOT_PACKED) return keys.packed.hasOutgrown(address);
-  const o = keys.peek(db, argv.str(1), argv.slot(1));
+  const o = keys.peek(db, argv.str(1), argv.slot(1, keys.groups));
   return o !== null && hasOutgrown(o);
 }
 

@@ -86,8 +86,10 @@ export class Command implements RuledCommand {
   readonly signal: boolean;
   /** Any home of its keys may answer it, after comparing with others. */
   readonly anyReplica: boolean;
-  /** How it is divided if its keys have several coordinators; null if it runs in one place. */
+  /** How the replies of its parts are combined; null if it always runs in one place. */
   readonly parts: Joined | null;
+  /** It counts key by key, so it is divided whenever its keys have several coordinators. `MSET` does not. */
+  readonly isKeyByKey: boolean;
   /** Clients can't send it. */
   readonly internal: boolean;
   /** Another command runs in its place. */
@@ -127,6 +129,7 @@ export class Command implements RuledCommand {
     this.signal = spec.signal ?? false;
     this.anyReplica = !this.write && !spec.coordinated && !COORDINATED.has(spec.group);
     this.parts = partsOf(spec);
+    this.isKeyByKey = this.parts === 'list' || this.parts === 'sum';
     this.internal = spec.internal !== undefined;
     this.becomes = spec.becomes !== undefined;
     this.local = spec.own === true || /^(dynamo|debug|command|cluster)\|/.test(this.fullName);

@@ -196,7 +196,7 @@ function dbsize(c: CommandContext): void {
   const { fileError } = c.server.store.damage;
   if (fileError !== null) throw fileError;
   c.keys.requireAllKeys();
-  const count = c.server.allKeys.count(c.db, c.client);
+  const count = c.server.allKeys.count(c.db, c.client, c.whole !== c.argv);
   if (typeof count === 'number') c.out.int(count);
   else c.defer(count.then((n) => (out) => out.int(n)));
 }
@@ -210,11 +210,30 @@ function flushHandler(all: boolean): (c: CommandContext) => void {
     const alone = c.server.allKeys.isAlone && !c.server.sites?.mayExist;
     c.server.allKeys.mustHaveJoined();
     c.server.routing?.cluster.status.mustBeMember();
-    c.server.tracking.invalidateAll();
-    const done = c.server.flushes.flush(alone ? databases.filter((db) => !isPristine(db)) : databases, whoIs(c.client));
+    const { server, client } = c;
+    const flush = () => {
+      server.tracking.invalidateAll();
+      return server.flushes.flush(alone ? databases.filter((db) => !isPristine(db)) : databases, whoIs(client));
+    };
+    const done = server.routing === null || c.keys.groups.isEmpty ? flush() : flushThroughLogs(c, flush);
     if (done === null) c.out.ok();
     else c.defer(done.then(() => (out) => out.ok()));
   };
+}
+
+const FLUSH_NOT_ALONE = new ReplyError('ERR a cluster with groups of keys takes no flush in a transaction or script');
+
+/** With groups of keys a flush is an entry of each log too. */
+function flushThroughLogs(
+  { server, keys, whole, argv }: CommandContext,
+  flush: () => Promise<void> | null,
+): Promise<void> {
+  const { groups } = server.routing!.cluster;
+  if (whole !== argv) throw FLUSH_NOT_ALONE;
+  const fed = keys.groups.list.find(groups.isFed);
+  if (fed !== undefined)
+    throw new ReplyError(`READONLY another site owns the group ${fed.name}: flush there (site-owner)`);
+  return groups.flush(flush);
 }
 
 function isPristine(db: Database): boolean {

@@ -21,8 +21,10 @@ import type { CommandContext, CommandSpec } from '../core/command.ts';
 function withTag({ server }: CommandContext, pattern: string | null): (portion: Portion) => Portion {
   const tag = /^[^{]*(\{[^}*?[\\]+\})/.exec(pattern ?? '')?.[1];
   if (tag === undefined || !isMasterOf(server.routing!.cluster, slotOf(tag))) return (portion) => portion;
-  const partition = server.keys.partitionOf(slotOf(tag));
-  return (portion) => ({ ...portion, has: (p) => p === partition || portion.has(p) });
+  // keys of a group have its slot, whatever their tag
+  const slots = [slotOf(tag), ...server.keys.groups.list.map((group) => group.slot)];
+  const partitions = slots.map((slot) => server.keys.partitionOf(slot));
+  return (portion) => ({ ...portion, has: (p) => partitions.includes(p) || portion.has(p) });
 }
 
 /** A larger COUNT is taken for this many keys. */

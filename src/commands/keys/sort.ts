@@ -24,7 +24,6 @@ import { HASH, LIST, SET, STRING, ZSET } from '../../crdt/core/kinds.ts';
 import { dumpList } from '../../rdb/values.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import { slotOf } from '../../ring/slots.ts';
 import type { Server } from '../../session/server-context.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { RAW } from '../../store/memory/stored-key.ts';
@@ -236,10 +235,11 @@ function lookUpValues(c: CommandContext, wanted: readonly (ValueRef | null)[], b
     );
   const places: KeyPlace[] = [];
   for (const w of wanted)
-    if (w !== null && !keys.isResident(db, w.key, slotOf(w.key))) places.push({ db, key: w.key, slot: slotOf(w.key) });
+    if (w !== null && !keys.isResident(db, w.key, keys.groups.slotOf(w.key)))
+      places.push({ db, key: w.key, slot: keys.groups.slotOf(w.key) });
   if (places.length > 0) keys.scope.miss(places[0], places);
   return wanted.map((w) => {
-    const o = w === null ? null : keys.find(db, w.key, slotOf(w.key));
+    const o = w === null ? null : keys.find(db, w.key, keys.groups.slotOf(w.key));
     if (o === null || o.type !== (w!.field === null ? STRING : HASH)) return null;
     if (w!.field === null) return budget.chargeValue(o.text());
     return budget.chargeValue(itemsShown(o.state!, HASH, c.now)?.get(hashField(w!.field))?.data ?? null);

@@ -15,6 +15,7 @@ import type { ScriptArguments, ScriptBytes, ScriptHost } from '../../ports/scrip
 import { Argv } from '../../resp/argv.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
 import type { KnownScript, ScriptProgress } from '../../session/scripts.ts';
+import { ANY_KEY, widerOf } from '../../session/transaction.ts';
 import type { Rights } from '../../session/users.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { denialOf, deniedInScript, optionDenied, remember } from '../core/acl-check.ts';
@@ -22,6 +23,7 @@ import { type CommandContext, type CommandSpec, type NeededKey, RunAgain } from 
 import { container, helpCommand } from '../core/help.ts';
 import { CommandNames } from '../core/renamed-commands.ts';
 import type { Command } from '../core/table.ts';
+import { reachOfScript } from './reach.ts';
 import { addKeys, noted } from './transactions.ts';
 import { TOO_MANY_KEYS, UnnamedKeys } from './unnamed-keys.ts';
 
@@ -155,6 +157,10 @@ function bodyOf(c: CommandContext, how: By): Argv {
   const db = client.transaction?.db ?? client.db;
   // the server's own scripts use the usual names
   const names = client.origin !== 'connection' ? null : (c.table.names?.text ?? null);
+  const script = how === 'function' || names !== null || server.routing === null ? undefined : server.scripts.get(sha);
+  const reach = script === undefined ? ANY_KEY : reachOfScript(script, c.table);
+  if (client.transaction === null) client.routing.reach = reach;
+  else client.transaction.reach = widerOf(client.transaction.reach, reach);
   return Argv.join([
     name + BODY,
     '0',
@@ -325,7 +331,8 @@ class Run implements ScriptHost {
     const isInCluster = !c.server.allKeys.isAlone;
     if (isInCluster && BEGUN.has(name)) return this.answer(CAN_NOT_WAIT);
     this.calls++;
-    const madeUp = isInCluster && command.keyed ? this.unnamedKeys.onCall(command, part, this.db) : null;
+    const mustName = isInCluster || !c.keys.groups.isEmpty;
+    const madeUp = mustName && command.keyed ? this.unnamedKeys.onCall(command, part, this.db) : null;
     const known = madeUp ?? this.waited?.replies.get(this.nameOf());
     if (known !== undefined) return this.answer(known);
     // only what a run does to keys, and its messages, can be taken back
@@ -629,7 +636,7 @@ export function evaluating(name: string, how: By, readOnly: boolean): CommandSpe
       since: '2.6.0',
       complexity: '',
       syntax: '',
-      handler: (c) => noted(c.keys, () => body(c)),
+      handler: (c) => noted(c, () => body(c)),
     },
   ];
 }

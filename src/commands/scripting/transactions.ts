@@ -13,9 +13,8 @@ import { ReplyError, TooLargeError, writesTooMuch } from '../../base/errors.ts';
 import { addHash, hash52 } from '../../base/hash.ts';
 import { NONE, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
-import { slotOf } from '../../ring/slots.ts';
 import type { Client } from '../../session/client.ts';
-import { Transaction, type Watched } from '../../session/transaction.ts';
+import { Transaction, type Watched, widerOf } from '../../session/transaction.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { type Database, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
@@ -25,6 +24,7 @@ import { usesLeaves } from '../collections/by-leaves.ts';
 import { denialOf, deniedSince, optionDenied, remember, withRights } from '../core/acl-check.ts';
 import { type CommandContext, family, type NeededKey, RunAgain } from '../core/command.ts';
 import type { Command, CommandTable } from '../core/table.ts';
+import { reachOf } from './reach.ts';
 
 const NESTED = new ReplyError('ERR MULTI calls can not be nested');
 const WATCH_INSIDE = new ReplyError('ERR WATCH inside MULTI is not allowed');
@@ -69,6 +69,8 @@ export function queue({ client, keys, server }: CommandContext, command: Command
   const isOwn = group === 'pubsub' ? name !== 'publish' : group === 'connection' && !ANYWHERE.has(name);
   if (isOwn || command.fullName.startsWith('acl|')) transaction.concernsConnection = true;
   if (command.follows) transaction.seesMore = true;
+  // a script has said what it does
+  if (!command.usesAnyKey) transaction.reach = widerOf(transaction.reach, reachOf(command));
   if (name !== 'select') return;
   const db = own.int(1);
   if (db >= 0 && db < keys.databasesByNumber.length) transaction.db = db;
@@ -124,6 +126,7 @@ export function takeTransaction(c: CommandContext): Argv {
   client.isInExec = true;
   client.routing.mustRunHere = transaction.concernsConnection;
   client.routing.seesMore = transaction.seesMore;
+  client.routing.reach = transaction.reach;
   return Argv.join(list);
 }
 
@@ -170,7 +173,7 @@ function body(c: CommandContext): void {
   walk(
     argv,
     (db, i) => {
-      if (!isSame(argv.str(i + 1), markOf(keys, keys.databasesByNumber[db], argv.str(i), argv.slot(i))))
+      if (!isSame(argv.str(i + 1), markOf(keys, keys.databasesByNumber[db], argv.str(i), argv.slot(i, keys.groups))))
         isChanged = true;
     },
     () => {},
@@ -191,7 +194,7 @@ function body(c: CommandContext): void {
     c.inOne(parts, Number.POSITIVE_INFINITY);
     return;
   }
-  noted(keys, () => {
+  noted(c, () => {
     try {
       c.inOne(parts, c.server.memory.command);
     } catch (error) {
@@ -263,12 +266,12 @@ export function needKeys(c: CommandContext, keys: Iterable<string>): void {
     c,
     more.map((key) => [db, key]),
   );
-  if (!more.every((key) => c.mayAlsoUse(c.db, key, slotOf(key)))) throw new RunAgain();
+  if (!more.every((key) => c.mayAlsoUse(c.db, key, c.keys.groups.slotOf(key)))) throw new RunAgain();
 }
 
 /** A single node only notes a command's changes if the command may fail halfway. */
-export function noted(keys: WritableKeyspace, run: () => void): void {
-  const { undoLog } = keys;
+export function noted(c: CommandContext, run: () => void): void {
+  const { undoLog } = c.keys;
   if (undoLog.isRecording) {
     run();
     return;
@@ -278,10 +281,10 @@ export function noted(keys: WritableKeyspace, run: () => void): void {
     run();
   } catch (error) {
     // if the command runs again, everything is undone
-    if (error !== MISS && !(error instanceof RunAgain)) undoLog.forget(undoLog.endCommand());
+    if (error !== MISS && !(error instanceof RunAgain) && c.lookahead === null) undoLog.forget(undoLog.endCommand());
     throw error;
   }
-  undoLog.forget(undoLog.endCommand());
+  if (c.lookahead === null) undoLog.forget(undoLog.endCommand());
 }
 
 /**
@@ -296,7 +299,11 @@ function needAll(c: CommandContext, parts: readonly [db: number, part: Argv][]):
   };
   let hasPartialKey = false;
   for (const i of keysOfBody(argv, table)) {
-    const place = { db: keys.databasesByNumber[argv.databases!.get(i)!], key: argv.str(i), slot: argv.slot(i) };
+    const place = {
+      db: keys.databasesByNumber[argv.databases!.get(i)!],
+      key: argv.str(i),
+      slot: argv.slot(i, keys.groups),
+    };
     if (keys.isResident(place.db, place.key, place.slot)) continue;
     if (argv.int(1) > 0 || !parts.every(mayRunAgain)) keys.scope.miss(place);
     if (!keys.isKnown(place.db, place.key, place.slot)) keys.scope.miss({ ...place, leaves: NO_LEAVES });
@@ -342,7 +349,9 @@ function isSame(before: string, now: string): boolean {
 
 function marks(c: CommandContext): void {
   const { argv, out, keys, db } = c;
-  const list = Array.from({ length: argv.argc - 1 }, (_, i) => markOf(keys, db, argv.str(i + 1), argv.slot(i + 1)));
+  const list = Array.from({ length: argv.argc - 1 }, (_, i) =>
+    markOf(keys, db, argv.str(i + 1), argv.slot(i + 1, keys.groups)),
+  );
   out.array(list.length);
   for (const mark of list) out.bulk(mark);
 }
@@ -358,7 +367,7 @@ function watch(c: CommandContext): void {
     client.watched.push(watched);
   };
   if (server.routing === null || server.routing.cluster.status.isAlone) {
-    names.map((key, i) => markOf(keys, db, key, argv.slot(i + 1))).forEach(add);
+    names.map((key, i) => markOf(keys, db, key, argv.slot(i + 1, keys.groups))).forEach(add);
     c.out.ok();
     return;
   }

@@ -46,9 +46,9 @@ export class UnnamedKeys {
       if (!this.known.has(name)) {
         this.known.add(name);
         this.needed.push([number, key]);
-        if (!c.mayAlsoUse(database, key, part.slot(i))) mustAsk = true;
+        if (!c.mayAlsoUse(database, key, part.slot(i, c.keys.groups))) mustAsk = true;
       }
-      if (mustAsk || c.lookahead !== null) isCold ||= !c.keys.isResident(database, key, part.slot(i));
+      if (mustAsk || c.lookahead !== null) isCold ||= !c.keys.isResident(database, key, part.slot(i, c.keys.groups));
     }
     // a script's arguments and a transaction's count such keys in the same place
     const added = c.whole.int(1);

@@ -49,7 +49,7 @@ function readHll(c: CommandContext, i: number): HyperLogLog | null {
 
 /** Writes it to the key in argument i, which keeps its deadline. */
 function writeHll({ argv, keys, db }: CommandContext, i: number, hll: HyperLogLog): void {
-  keys.strings.setKeepingDeadline(db, argv.str(i), argv.slot(i), hll.bytes.latin1Slice()).flags |= RAW;
+  keys.strings.setKeepingDeadline(db, argv.str(i), argv.slot(i, keys.groups), hll.bytes.latin1Slice()).flags |= RAW;
 }
 
 /** Writes only what has been raised of it. Returns false where the result must be written. */

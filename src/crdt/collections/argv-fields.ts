@@ -9,7 +9,6 @@ export interface Arguments {
   readonly offsets: Int32Array;
   readonly argc: number;
   str(i: number): string;
-  slot(i: number): number;
 }
 
 /** These stand in place of the argument with an item's data: it has none, or it is removed. */

@@ -1,7 +1,7 @@
 /** Both forms of a HyperLogLog say the same, and versions that were made apart show their union. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { longTest, runs, scaledTest, test } from '../../sim/effort.ts';
 import { race } from '../../sim/sides.ts';
 import { countOf, HyperLogLog, hasCounted, isDense, unionOf } from './hyperloglog.ts';
 
@@ -67,7 +67,7 @@ test('what both sides of a cut add is counted', async () => {
   await race({ before, one: ['PFADD k b'], other: ['SET k v'], after: { 'GET k': 'v' } });
 });
 
-test('a large one is written register by register, and comes to the same', async () => {
+longTest('a large one is written register by register, and comes to the same', async () => {
   const many = (from: number, to: number) => Array.from({ length: to - from }, (_, i) => `e${from + i}`).join(' ');
   const counted = madeOf([], true);
   for (const name of many(0, 4000).split(' ')) counted.add(Buffer.from(name), 0, name.length);

@@ -9,8 +9,8 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { GrammeError } from '../../base/errors.ts';
 import type { Backup } from '../../ports/engine.ts';
+import { CHECKSUMS, checksumLine, checksumOf } from '../os/backup-checksums.ts';
 import { replaceFile } from '../os/replace-file.ts';
-import { CHECKSUMS, checksumLine, checksumOf } from './backup-checksums.ts';
 import { DATA, Handle, JOURNAL, JOURNAL_PAGE_BYTES, NODE } from './files.ts';
 import { BatchLocation } from './long-batches.ts';
 

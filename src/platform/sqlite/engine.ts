@@ -4,6 +4,7 @@
  * `data.db` holds rows, `journal.db` the journal, `node.db` small values. Each is in WAL mode with one writer, and
  * reads use a connection of their own. The statements for rows are in `rows`.
  */
+
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { crc32 } from 'node:zlib';
@@ -17,8 +18,10 @@ import type {
   HintRow,
   JournalRow,
   KeyRow,
+  LogStep,
   Room,
   RowBatch,
+  RowPlacer,
   SyncPolicy,
 } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
@@ -37,6 +40,7 @@ import {
   LOCK,
   NODE,
 } from './files.ts';
+import { GroupLogsFile } from './group-logs.ts';
 import { HintsFile } from './hints.ts';
 import { BatchLocation, LongBatches, longSuffixes } from './long-batches.ts';
 import { isSound, META_SCHEMA, putMeta, readMeta } from './meta.ts';
@@ -47,6 +51,7 @@ import {
   entriesIn,
   FIND_PAGE_END,
   keysIn,
+  moveRows,
   READ_ENTRIES,
   READ_FIRST,
   READ_LAST,
@@ -110,6 +115,7 @@ export class SqliteEngine implements Engine {
   private readonly journal: Handle;
   private readonly node: Handle;
   private readonly hints: HintsFile;
+  private readonly groupLogs: GroupLogsFile;
   private readonly files: DataFiles;
   private readonly options: SqliteOptions;
   private readonly wal = new Map<string, number>();
@@ -142,6 +148,7 @@ export class SqliteEngine implements Engine {
     this.journal = this.files.handle(JOURNAL);
     this.node = this.files.handle(NODE);
     this.hints = new HintsFile(this.files);
+    this.groupLogs = new GroupLogsFile(this.files, options.log);
     this.long = new LongBatches(path.join(options.directory, JOURNAL));
     this.reserve = new DiskReserve(options.directory);
     this.upgrade = new RowMover(this.data, options.log, (error) => this.noteError(error));
@@ -163,6 +170,7 @@ export class SqliteEngine implements Engine {
     clearBackups(directory);
     const [{ version }] = await this.node.all<{ version: string }>('SELECT sqlite_version() AS version');
     this.options.log.info({ sqlite: version, driver: (await sqliteDriver()).name }, 'the data directory is open');
+    await this.groupLogs.giveUpWithout([JOURNAL, DATA]);
     for (const name of [JOURNAL, DATA]) await this.files.inspectLog(name);
     await this.files.open(this.journal, JOURNAL, JOURNAL_SCHEMA, 'NORMAL', 'EXCLUSIVE');
     await this.files.open(this.data, DATA, DATA_SCHEMA, 'NORMAL', 'NORMAL', prepareMove);
@@ -241,6 +249,7 @@ export class SqliteEngine implements Engine {
     await this.journal.close();
     await this.long.close();
     await this.hints.close();
+    await this.groupLogs.close();
     await this.node.close();
     if (this.owner) fs.rmSync(path.join(this.options.directory, LOCK), { force: true });
     this.owner = false;
@@ -256,6 +265,14 @@ export class SqliteEngine implements Engine {
 
   readHints(): Promise<HintRow[]> {
     return this.hints.read();
+  }
+
+  appendLog(step: LogStep, keepFrom: number): Promise<void> {
+    return this.withReserve(() => this.groupLogs.append(step, keepFrom));
+  }
+
+  readLogs(): Promise<LogStep[]> {
+    return this.groupLogs.read();
   }
 
   /** Files that were found damaged and set aside. */
@@ -464,6 +481,10 @@ export class SqliteEngine implements Engine {
   private endTurn(): void {
     this.endRows?.();
     this.endRows = null;
+  }
+
+  moveRows(placeOf: RowPlacer): Promise<void> {
+    return moveRows(this.data, placeOf);
   }
 
   clearDb(db: number): Promise<void> {

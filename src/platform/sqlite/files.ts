@@ -24,6 +24,7 @@ export const DATA = 'data.db';
 export const JOURNAL = 'journal.db';
 export const NODE = 'node.db';
 export const HINTS = 'hints.db';
+export const GROUPS = 'groups.db';
 export const LOCK = 'gramme.lock';
 
 /** A file, with a connection to it while it is open. */

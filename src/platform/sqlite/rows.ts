@@ -4,7 +4,7 @@
  */
 import { crcOf } from '../../base/hash.ts';
 import { ACTOR_BYTES } from '../../causality/actors.ts';
-import type { EntryRow, KeyRow, RowBatch } from '../../ports/engine.ts';
+import type { EntryRow, KeyRow, RowBatch, RowPlacer } from '../../ports/engine.ts';
 import { Digits, EACH_ROW, part } from './digits.ts';
 import type { Handle } from './files.ts';
 import { META_SCHEMA } from './meta.ts';
@@ -160,6 +160,36 @@ export async function writeRows(file: Handle, batch: RowBatch): Promise<void> {
     return [db, pos, key, keyLength, deadline, state, length, spread, seq, offset, crc, 0];
   });
   await put(file, KEY_PUTS, bytes, keys);
+}
+
+/** Names of rows that are read at once to be moved. */
+const MOVE_PAGE_ROWS = 5000;
+const READ_NAMES = `SELECT db, pos, key FROM keys WHERE (db, pos, key) > (?, ?, ?) ORDER BY db, pos, key LIMIT ${MOVE_PAGE_ROWS}`;
+const MOVES = ['keys', 'entries'].map(
+  (table) => `UPDATE ${table} SET pos = m.target FROM (
+    SELECT value->>0 AS db, value->>1 AS pos, substr(?1, (value->>2) + 1, value->>3) AS key, value->>4 AS target
+    FROM json_each(?2)) m WHERE ${table}.db = m.db AND ${table}.pos = m.pos AND ${table}.key = m.key`,
+);
+
+/** A row that moves ahead is met again, so `placeOf` must leave it where it is then. No checksum covers a place. */
+export async function moveRows(file: Handle, placeOf: RowPlacer): Promise<void> {
+  type Name = { db: number; pos: number; key: Buffer };
+  for (let after: Name | undefined = { db: -1, pos: 0, key: Buffer.alloc(1) }; after !== undefined; ) {
+    const page: Name[] = await file.all<Name>(READ_NAMES, after.db, after.pos, after.key);
+    const moves: number[][] = [];
+    let names = '';
+    for (const { db, pos, key } of page) {
+      const name = key.latin1Slice();
+      const target = placeOf({ db, pos, key: name });
+      if (target === pos) continue;
+      moves.push([db, pos, names.length, name.length, target]);
+      names += name;
+    }
+    // SQLite has no part of an empty blob
+    const bytes = Buffer.from(`${names} `, 'latin1');
+    if (moves.length > 0) for (const sql of MOVES) await file.run(sql, bytes, JSON.stringify(moves));
+    after = page[MOVE_PAGE_ROWS - 1];
+  }
 }
 
 export async function clearDatabase(file: Handle, db: number): Promise<void> {

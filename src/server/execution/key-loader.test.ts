@@ -3,6 +3,7 @@ import { test } from 'node:test';
 import { CommandTable } from '../../commands/core/table.ts';
 import { COMMANDS } from '../../commands/index.ts';
 import { Argv } from '../../resp/argv.ts';
+import { NO_GROUPS } from '../../ring/key-groups.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { KeyLoader, type LoadingRunner } from './key-loader.ts';
 
@@ -22,6 +23,7 @@ function readFor(...behind: string[]): string[] {
     keys: {
       scope: { missing: { db: null, key: 'k', slot: 0 }, alsoMissing: [] },
       partialKeys: NO_PARTIAL_KEYS,
+      groups: NO_GROUPS,
       isAtHand: ({ key }: { key: string }) => key === 'here',
     },
     store: { keyCache: { load, loadForUse: load } },
@@ -60,6 +62,7 @@ test('an MGET of more than fits is refused when that is known, and not when all 
     keys: {
       scope: { missing: { db: null, key: 'k0', slot: 0 }, alsoMissing: [] },
       partialKeys: NO_PARTIAL_KEYS,
+      groups: NO_GROUPS,
       isAtHand: () => false,
       shard: () => ({ recordOf: () => 1 }),
       packed: { valueBytes: () => MB },

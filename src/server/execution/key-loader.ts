@@ -137,7 +137,7 @@ export class KeyLoader {
     const { keys, table } = this.runner;
     for (const i of table.keyPositions(command.spec, argv) ?? []) {
       const key = argv.str(i);
-      const slot = argv.slot(i);
+      const slot = argv.slot(i, keys.groups);
       const db = this.runner.dbOf(argv, i);
       const place: KeyPlace = { db, key, slot };
       if (usesLeaves(command.spec) || hasParts(command)) {

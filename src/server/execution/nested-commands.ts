@@ -20,8 +20,6 @@ export interface OuterCommand extends CommandContext, Runner {
   isScripted: boolean;
   /** The arguments of the whole command, while one of its parts runs. */
   parent: Argv | null;
-  /** What will write the part's reply, if that comes later. */
-  deferred: Promise<Reply> | null;
 }
 
 export class NestedCommands {

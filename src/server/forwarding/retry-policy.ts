@@ -1,10 +1,14 @@
 /** What becomes of a forwarded command that has no reply. Pure: facts and times go in, a decision comes out. */
+
 import { transferMs } from '../../cluster/bus/fragments.ts';
+import { ANSWER_MS } from '../../cluster/groups/deps.ts';
 
 /** A command without a coordinator is tried again for this long, in ms; a large one for longer. */
 const PATIENCE_MS = 5000;
 /** The same for one that a node has, or has had: it may be what keeps that node busy. */
 const BUSY_PATIENCE_MS = 30_000;
+/** The same at a node that has ceased to coordinate. */
+const REPLACED_PATIENCE_MS = 1000;
 /** A node is not suspected for a forwarded command sooner than this, in ms. */
 const MIN_FORWARD_MS = 250;
 
@@ -34,14 +38,30 @@ export function outcomeOf(
   return isDropped || known.length < takers ? 'unknown' : known[0];
 }
 
-/** What to do about the oldest command at a node that seems healthy, after so many ms. */
-export function afterWaiting(ms: number, bytes: number, timeoutMs: number): 'wait' | 'suspect' | 'withdraw' {
+/**
+ * What to do about the oldest command at a node that seems healthy, after so many ms.
+ * @param isReplaced another node coordinates its keys by now, as when that node's disk is slow
+ */
+export function afterWaiting(
+  ms: number,
+  bytes: number,
+  timeoutMs: number,
+  isReplaced = false,
+): 'wait' | 'suspect' | 'withdraw' {
   const waited = ms - transferMs(bytes);
-  if (waited > BUSY_PATIENCE_MS) return 'withdraw';
+  if (waited > (isReplaced ? REPLACED_PATIENCE_MS : BUSY_PATIENCE_MS)) return 'withdraw';
   return waited > Math.max(MIN_FORWARD_MS, timeoutMs) ? 'suspect' : 'wait';
 }
 
 /** Has a command been tried for long enough? @param wasServed a node has had it */
 export function isLate(ms: number, bytes: number, wasServed: boolean): boolean {
   return ms > (wasServed ? BUSY_PATIENCE_MS : PATIENCE_MS) + transferMs(bytes);
+}
+
+/**
+ * Has a command waited long enough for its group? Once the group has been without a coordinator for that long, later
+ * commands are refused sooner, so that a pipeline does not wait for each in turn.
+ */
+export function isLateForGroup(waitedMs: number, unservedMs: number): boolean {
+  return waitedMs > ANSWER_MS || (unservedMs > ANSWER_MS && waitedMs > MIN_FORWARD_MS);
 }

@@ -48,6 +48,16 @@ export class RetryQueue<C extends Command> {
     this.resend(connection);
   }
 
+  /** Takes out all commands of connections that have nothing at other nodes. */
+  takeIdle(): C[] {
+    const idle = [...this.byConnection].filter(([connection]) => connection.underWay.forwardedCount === 0);
+    for (const [connection] of idle) {
+      this.byConnection.delete(connection);
+      connection.underWay.turn++;
+    }
+    return idle.flatMap(([, commands]) => commands);
+  }
+
   /** This node may have begun to serve. */
   resendAll(): void {
     for (const connection of [...this.byConnection.keys()]) this.resend(connection);

@@ -1,6 +1,6 @@
 /**
  * Takes back the writes of commands whose replies were retracted: erased, dropped, or undone by an event
- * (docs/ARCHITECTURE.md, "When a write is refused").
+ * (`way-back`).
  */
 import type { Ticket } from '../../cluster/quorum/ticket.ts';
 import { isTaken, isUntaken } from '../../cluster/quorum/write-quorum.ts';
@@ -14,7 +14,8 @@ import type { Store } from '../../store/store.ts';
 import { erase } from '../../store/write/erase.ts';
 import type { Output } from '../execution/output.ts';
 import type { Runner } from '../execution/runner.ts';
-import { groupsOf, type Operation } from './operations.ts';
+import { groupsOf, isWrite, type Operation } from './operations.ts';
+import { type DoubtfulWrite, mustBeDropped, wayBack } from './way-back.ts';
 
 /** An operation whose reply was taken back. */
 export interface Retracted {
@@ -43,7 +44,7 @@ export class CommandUndo {
   /** Takes back what the operations have written, the latest first. `dropped`: those that must not run again here. */
   undoAll(runs: readonly Retracted[]): { hasErased: boolean; dropped: Set<Retracted> } {
     const { keys } = this.store;
-    const writes = runs.filter(({ op }) => op.wrote).reverse();
+    const writes = runs.filter(({ op }) => isWrite(op)).reverse();
     // what later ones have removed of earlier ones must not come back in between
     for (const { op } of runs) keys.undoLog.markForUndo(op.changes);
     const byKey = new Map<string, { changes: UndoRecord[]; mayBeTaken: boolean }>();
@@ -58,8 +59,7 @@ export class CommandUndo {
         one.mayBeTaken = true;
         mayBeTaken.add(run);
       }
-    const doubtful = [...mayBeTaken].filter(mustBeDropped);
-    const drops = !doubtful.every(isSpreadCount);
+    const drops = [...mayBeTaken].map(factsOf).some(mustBeDropped);
     const left = new Set<UndoRecord>();
     let hasErased = false;
     for (const one of byKey.values()) {
@@ -70,12 +70,13 @@ export class CommandUndo {
       if (changes.length === 0 || !keys.isResident(keys.databases[db], key, slot)) continue;
       this.stats.undone += changes.length;
       keys.undoCounts[slot]++;
-      if ((drops || !one.mayBeTaken) && erase(keys, changes, one.mayBeTaken)) {
+      const way = wayBack(one.mayBeTaken, drops);
+      if (way !== 'undo-by-event' && erase(keys, changes, way)) {
         hasErased = true;
-        if (one.mayBeTaken) this.stats.dropped += changes.length;
+        if (way === 'drop') this.stats.dropped += changes.length;
       } else {
         // an event is the lesser evil then, but no case is known
-        if (drops && one.mayBeTaken) this.log.error({ key }, 'assertion failed: a write can be dropped');
+        if (way === 'drop') this.log.error({ key }, 'assertion failed: a write can be dropped');
         for (const c of changes) left.add(c);
       }
     }
@@ -89,18 +90,10 @@ export class CommandUndo {
     }
     this.output.wake();
     for (const { op } of runs) keys.undoLog.forget(op.changes);
-    return { hasErased, dropped: doubtful.length > 0 ? mayBeTaken : new Set() };
+    return { hasErased, dropped: drops ? mayBeTaken : new Set() };
   }
 }
 
-/** Only an event takes back a command of which the homes of one key have refused what those of another may have. */
-function mustBeDropped({ ticket, op }: Retracted): boolean {
-  if (op.groups !== null && ticket.refusalsByOp?.has(op.n)) return false;
-  return op.tag !== 0 || !isTaken(ticket, op.n, groupsOf(op));
-}
-
-/** Of a drop, the part that one key's homes have would come back alone. An event takes back increments exactly. */
-function isSpreadCount({ op }: Retracted): boolean {
-  for (let c = op.changes; c !== null; c = c.next) if (c.run === 0 && c.item === null) return false;
-  return op.groups !== null;
+function factsOf({ ticket, op }: Retracted): DoubtfulWrite {
+  return { isSpread: op.groups !== null, isForwarded: op.tag !== 0, isTaken: isTaken(ticket, op.n, groupsOf(op)) };
 }

@@ -7,6 +7,7 @@ import { assert } from '../../base/assert.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { PUSH_BYTES } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Group as KeyGroup } from '../../cluster/groups/group.ts';
 import { nameOf } from '../../cluster/leases/lock-table.ts';
 import { emptyGroup, type Group, type Ticket } from '../../cluster/quorum/ticket.ts';
 import { type RequestName, replyBytes } from '../../cluster/replication/reply-cache.ts';
@@ -35,6 +36,8 @@ interface Deps {
   forwardReceiver: ForwardReceiver;
   /** Is told what a connection's reply waits for (`server/routing/connection-order`). */
   order: { onRanHere(client: Client, ticket: Ticket, asReplica: boolean, many: boolean): void };
+  /** Takes over a command on the keys of a group (`server/routing/group-commands`). */
+  groupCommands: { leave(client: Client, group: KeyGroup, start: number): void };
   /** Gives borrowed keys back when the command's writes stand (`server/routing/multi-key-leases`). */
   leases: { hasKeys(client: Client): boolean; onCommandRan(ticket: Ticket | null): void };
 }
@@ -48,6 +51,9 @@ export class Commit {
   private readonly forwardReceiver: ForwardReceiver;
   private readonly order: Deps['order'];
   private readonly leases: Deps['leases'];
+  private readonly groupCommands: Deps['groupCommands'];
+  /** A command of this tick has written, or has read a key. */
+  private hasUsedStore = false;
   private readonly emptyGroup = emptyGroup();
 
   constructor(runner: Runner, cluster: ClusterView, deps: Deps) {
@@ -59,11 +65,17 @@ export class Commit {
     this.forwardReceiver = deps.forwardReceiver;
     this.order = deps.order;
     this.leases = deps.leases;
+    this.groupCommands = deps.groupCommands;
   }
 
   /** The handler has run: sends its writes, and has its reads compared. */
   leave(client: Client, command: Command, argv: Argv, start: number, end: number, failed: boolean): void {
     const { cluster, runner } = this;
+    if (this.current.logged !== null) {
+      this.groupCommands.leave(client, this.current.logged, start);
+      return;
+    }
+    this.hasUsedStore ||= command.keyed || command.write;
     const changes = runner.keys.undoLog.endCommand();
     if (cluster.status.isAlone || cluster.ring.layout === null) {
       cluster.fanOut.flush();
@@ -99,8 +111,8 @@ export class Commit {
     runner.keys.undoLog.forget(changes);
     // a reply that comes later is made of others, which are compared
     if (end > start && command.keyed && !command.local) this.compare(client, command, argv, start, end, failed);
-    // a command without a reply will have one later
-    if (isInternal(client) && client.connectionId > 0 && end > start)
+    // a command without a reply will have one later; one with a minimum has none before replicas have compared it
+    if (isInternal(client) && client.connectionId > 0 && end > start && this.current.routes.readMin() === 1)
       this.forwardReceiver.replyEarly(client, runner.output.w.buf, start, end);
     // it has neither written nor read, so there is nothing to wait for
     for (const run of this.current.effects ?? []) run();
@@ -129,9 +141,10 @@ export class Commit {
 
   /** The name of a forwarded command, and whether its only write may answer it at the node that it came from. */
   private requestOf(client: InternalClient, command: Command, argv: Argv, reply: Buffer): RequestName {
-    // what it publishes comes before its reply, and under `always` it is answered when it is on disk
+    // its reply may come later; what it publishes comes before that, and under `always` it must be on disk first
     const mayPiggyback =
       client.mayPiggyback &&
+      reply.length > 0 &&
       (this.current.effects === null || !command.restsOnState(argv)) &&
       this.current.group === null &&
       this.runner.keys.outbox!.count === 1 &&
@@ -159,7 +172,7 @@ export class Commit {
       const { buf, offsets } = argv;
       const from = offsets[2 * i];
       const to = offsets[2 * i + 1];
-      const slot = one ? this.current.slot : argv.slot(i);
+      const slot = one ? this.current.slot : argv.slot(i, keys.groups);
       const { read } = one ? this.current.route! : this.current.routes.of(keys.partitionOf(slot));
       const asks =
         this.current.isCompared && read.targets.length > 0 && (!failed || keys.isKnown(db, argv.str(i), slot));
@@ -185,6 +198,14 @@ export class Commit {
     this.operations.record(ticket, op, client, argv, start, end, false, group, null, null);
     this.order.onRanHere(client, ticket, this.current.isReplicaRead, !one);
     if (command.usesAnyKey) this.laterCommands.onScriptRan(ticket);
+  }
+
+  /** The batch of the journal that this tick's replies wait for. A slow disk holds up only those that rest on it. */
+  batchToAwait(): number {
+    const { journal } = this.runner.store;
+    const [batch, isNeeded] = [journal.tickEnd(), this.hasUsedStore];
+    this.hasUsedStore = false;
+    return batch > 0 && !isNeeded && journal.isSlow ? 0 : batch;
   }
 
   /**

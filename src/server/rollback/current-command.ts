@@ -3,6 +3,7 @@
  * since they run one at a time, so nothing is allocated per command.
  */
 
+import type { Group as KeyGroup } from '../../cluster/groups/group.ts';
 import type { Group } from '../../cluster/quorum/ticket.ts';
 import type { Route, Routes } from '../../cluster/replication/routes.ts';
 
@@ -17,6 +18,8 @@ export class CurrentCommand {
   /** The routes for its keys (`cluster/replication/majority-keys`). */
   routes: Routes;
   private readonly usualRoutes: Routes;
+  /** The group of its keys, if they have one whose log this node leads. */
+  logged: KeyGroup | null = null;
   /** It reads as a replica and not as the coordinator. */
   isReplicaRead = false;
   /** What it reads is compared with other replicas. */
@@ -42,6 +45,7 @@ export class CurrentCommand {
   begin(): void {
     this.routes = this.usualRoutes;
     this.needsCopy = false;
+    this.logged = null;
     this.partition = -1;
     this.isReplicaRead = false;
     this.isCompared = true;

@@ -12,7 +12,7 @@ import type { Client, Hole } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isInternal } from '../execution/internal-client.ts';
 import { connectionOf } from './dependents.ts';
-import { argumentsOf, type Operation, type Operations, operationsOf } from './operations.ts';
+import { argumentsOf, type Operation, type Operations, operationsOf, PLAIN_WRITE, WAITING } from './operations.ts';
 
 /** Stands for the keys of a plain write to several, which are not kept. */
 const ANY_KEY = -1;
@@ -65,7 +65,7 @@ export class LaterCommands {
       if (watch.holes.length === 0) this.watches.delete(connection);
     }
     for (const op of operationsOf(ticket)) {
-      const watch = op === undefined || op.isReplaced ? undefined : this.watches.get(connectionOf(op.client, op.tag));
+      const watch = op?.state !== WAITING ? undefined : this.watches.get(connectionOf(op.client, op.tag));
       if (watch === undefined) continue;
       for (const used of this.usedBy(ticket, op))
         watch.lastUse.set(used, Math.max(op.order, watch.lastUse.get(used) ?? 0));
@@ -81,13 +81,13 @@ export class LaterCommands {
     const names: Used[] = [nameOf(place), partition, ANY_KEY];
     if (names.some((name) => (watch.lastUse.get(name) ?? 0) > client.order)) return true;
     const isLater = (op: Operation | undefined) =>
-      op !== undefined && op.order > client.order && !op.isReplaced && connectionOf(op.client, op.tag) === connection;
+      op?.state === WAITING && op.order > client.order && connectionOf(op.client, op.tag) === connection;
     return this.replicator
       .unfinishedTickets()
       .some((t) => operationsOf(t).some((op) => isLater(op) && this.usedBy(t, op).some((x) => names.includes(x))));
   }
 
   private usedBy(ticket: Ticket, op: Operation): Used[] {
-    return op.mayRerun ? this.operations.placesOf(op, argumentsOf(ticket, op)).map(nameOf) : [op.partition];
+    return op.kind !== PLAIN_WRITE ? this.operations.placesOf(op, argumentsOf(ticket, op)).map(nameOf) : [op.partition];
   }
 }

@@ -5,6 +5,17 @@
  * reply, to undo its writes and to run it again, in a table by the operation's number, until nobody asks any more.
  * There is an entry for each command of a node in a cluster, so entries and tables are pooled, and a command's
  * arguments are only copied if it may run again.
+ *
+ *     from       to         when
+ *     ANSWERED   WAITING    its command has run: the objects are used again
+ *     WAITING    ANSWERED   its ticket is done, and its reply has gone out
+ *                FAILED     too few replicas are left: an error goes out, and what it wrote stays
+ *                RETRACTED  it was based on less than there is, or its write must not stand
+ *     RETRACTED  RERUN      what it wrote is taken back (`way-back`), and its command runs again
+ *                IN_DOUBT   its write is dropped, and another node may have it
+ *                FAILED     it has run too often, or a later command of its connection may count
+ *
+ * So a command runs again only by way of RETRACTED, and never after a drop.
  */
 
 import { assert } from '../../base/assert.ts';
@@ -24,10 +35,40 @@ const SPARE_TABLES = 4096;
 /** Tables whose arguments took more bytes than this are not reused. */
 const MAX_SPARE_BYTES = 32 * 1024;
 
+/** A read of a key that another node coordinates; any other read. */
+export const REPLICA_READ = 0;
+export const READ = 1;
+/** A write that replicas may refuse; one that is also dropped unless another node takes it (`CurrentCommand.needsCopy`). */
+export const FIRM_WRITE = 2;
+export const COPIED_WRITE = 3;
+/** A write whose reply does not depend on the old value. It stands, whatever replicas say. */
+export const PLAIN_WRITE = 4;
+type Kind = typeof REPLICA_READ | typeof READ | typeof FIRM_WRITE | typeof COPIED_WRITE | typeof PLAIN_WRITE;
+
+export const ANSWERED = 1;
+export const WAITING = 2;
+export const RETRACTED = 4;
+export const RERUN = 8;
+export const IN_DOUBT = 16;
+export const FAILED = 32;
+type State = typeof ANSWERED | typeof WAITING | typeof RETRACTED | typeof RERUN | typeof IN_DOUBT | typeof FAILED;
+
+/** The states that may follow each. */
+const NEXT: Record<State, number> = {
+  [ANSWERED]: WAITING,
+  [WAITING]: ANSWERED | FAILED | RETRACTED,
+  [RETRACTED]: RERUN | IN_DOUBT | FAILED,
+  [RERUN]: 0,
+  [IN_DOUBT]: 0,
+  [FAILED]: 0,
+};
+
 /** One operation of a ticket: what is needed to run its command again. */
 export interface Operation {
   /** Its number in the ticket. */
   n: number;
+  kind: Kind;
+  state: State;
   /** The place of its command's first run among all operations of this node. */
   order: number;
   client: Client;
@@ -36,8 +77,6 @@ export interface Operation {
   end: number;
   /** Position of its arguments in the table's bytes; negative if nobody will ask for them. */
   argsAt: number;
-  /** Its reply depends on the old value: it runs again if there was news. */
-  mayRerun: boolean;
   group: Group;
   /** The groups of its other keys, if it has several. */
   groups: readonly Group[] | null;
@@ -51,18 +90,32 @@ export interface Operation {
   partition: number;
   /** How much news of other nodes the keyspace had seen when it ran (`RemoteEvents.newsCount`). */
   newsSeen: number;
-  wrote: boolean;
-  /** As `CurrentCommand.needsCopy`. */
-  needsCopy: boolean;
-  /** It only reads, and another node coordinates. */
-  isReplicaRead: boolean;
-  /** Something else is sent in place of its reply. */
-  isReplaced: boolean;
   /** How often its command had run before, because of news. */
   reruns: number;
   /** The command's name in the cluster if it was forwarded; `tag` is 0 for others. */
   tag: number;
   number: number;
+}
+
+export function transition(op: Operation, to: State): void {
+  assert((NEXT[op.state] & to) !== 0, 'an operation goes from state to state as its table says');
+  assert(to !== RETRACTED || op.kind !== PLAIN_WRITE, 'a plain write is never taken back');
+  op.state = to;
+}
+
+export function isWrite({ kind }: Operation): boolean {
+  return kind >= FIRM_WRITE;
+}
+
+/** May its reply still be taken back? */
+export function isRetractable(op: Operation | undefined): op is Operation {
+  return op !== undefined && op.state === WAITING && op.kind !== PLAIN_WRITE;
+}
+
+function kindOf(wrote: boolean, { firm, needsCopy, isReplicaRead }: CurrentCommand, { quotas }: Group): Kind {
+  if (!wrote) return isReplicaRead ? REPLICA_READ : READ;
+  if (!firm) return PLAIN_WRITE;
+  return needsCopy && quotas[0].need > 0 ? COPIED_WRITE : FIRM_WRITE;
 }
 
 /** A ticket's operations by number, and the arguments of those that may run again. */
@@ -132,15 +185,16 @@ export class Operations {
     const op = this.spareOps.pop() ?? blankOperation();
     const internal = isInternal(client);
     op.n = n;
+    op.kind = kindOf(wrote, current, group);
+    transition(op, WAITING);
     op.order = isRerun(client) ? (client as InternalClient).order : ++this.lastOrder;
     op.client = client;
     op.start = start;
     op.end = end;
     op.argsAt = -1;
-    op.mayRerun = !wrote || current.firm;
     op.tag = internal ? client.tag : 0;
     op.number = internal ? client.number : 0;
-    if (op.mayRerun) {
+    if (op.kind !== PLAIN_WRITE) {
       op.argsAt = table.args.pos;
       argv.write(table.args);
     }
@@ -156,11 +210,7 @@ export class Operations {
     }
     op.partition = current.partition;
     op.newsSeen = store.keys.remoteEvents.newsCount;
-    op.wrote = wrote;
-    op.needsCopy = wrote && current.needsCopy && group.quotas[0].need > 0;
-    if (op.needsCopy) ticket.mayDrop = true;
-    op.isReplicaRead = current.isReplicaRead;
-    op.isReplaced = false;
+    if (op.kind === COPIED_WRITE) ticket.mayDrop = true;
     op.reruns = internal ? client.reruns : 0;
     table.ops[n] = op;
   }
@@ -174,7 +224,9 @@ export class Operations {
       if (op === undefined) continue;
       if (op.changes !== null) this.store.keys.undoLog.forget(op.changes);
       op.changes = null;
-      if (!op.isReplaced && this.spareOps.length < SPARE_OPERATIONS) this.spareOps.push(op);
+      if (op.state !== WAITING) continue;
+      transition(op, ANSWERED);
+      if (this.spareOps.length < SPARE_OPERATIONS) this.spareOps.push(op);
     }
     table.ops.length = 0;
     table.args.reset();
@@ -196,12 +248,13 @@ export class Operations {
 function blankOperation(): Operation {
   return {
     n: 0,
+    kind: READ,
+    state: ANSWERED,
     order: 0,
     client: null as unknown as Client,
     start: 0,
     end: 0,
     argsAt: -1,
-    mayRerun: false,
     group: null as unknown as Group,
     groups: null,
     db: 0,
@@ -210,10 +263,6 @@ function blankOperation(): Operation {
     effects: null,
     partition: -1,
     newsSeen: 0,
-    wrote: false,
-    needsCopy: false,
-    isReplicaRead: false,
-    isReplaced: false,
     reruns: 0,
     tag: 0,
     number: 0,

@@ -40,12 +40,29 @@ import type { ReceiverOrder } from '../forwarding/receiver-order.ts';
 import type { CommandUndo, Retracted } from './command-undo.ts';
 import { Dependents } from './dependents.ts';
 import { LaterCommands } from './later-commands.ts';
-import { argumentsOf, groupsOf, type Operation, type Operations, operationsOf } from './operations.ts';
+import {
+  argumentsOf,
+  COPIED_WRITE,
+  FAILED,
+  groupsOf,
+  IN_DOUBT,
+  isRetractable,
+  isWrite,
+  type Operation,
+  type Operations,
+  operationsOf,
+  PLAIN_WRITE,
+  REPLICA_READ,
+  RERUN,
+  RETRACTED,
+  transition,
+  WAITING,
+} from './operations.ts';
 import { Reruns } from './reruns.ts';
 
 type ClusterView = Pick<
   Cluster,
-  'options' | 'replicator' | 'uncommitted' | 'reads' | 'fetcher' | 'stateTransfer' | 'sleep'
+  'options' | 'replicator' | 'uncommitted' | 'reads' | 'fetcher' | 'stateTransfer' | 'groups' | 'sleep'
 >;
 
 /** After this many rounds of news and running again the client is told to try again itself. */
@@ -98,7 +115,10 @@ export class ReplicaAcks implements TicketOwner {
   ) {
     const { store, output, log, internalClients } = runner;
     this.receiverOrder = receiverOrder;
-    store.journal.whenDecided = () => this.whenDecided();
+    store.journal.whenDecided = () => {
+      const [atReplicas, inLogs] = [this.whenDecided(), cluster.groups.whenDecided()];
+      return inLogs === null ? atReplicas : Promise.all([atReplicas, inLogs]).then((dropped) => dropped.includes(true));
+    };
     cluster.replicator.owner = this;
     this.cluster = cluster;
     this.store = store;
@@ -119,7 +139,7 @@ export class ReplicaAcks implements TicketOwner {
     for (const op of operationsOf(ticket)) {
       if (op === undefined) continue;
       // what is taken back is published when it has run again
-      if (!op.isReplaced) for (const run of op.effects ?? []) run();
+      if (op.state === WAITING) for (const run of op.effects ?? []) run();
       op.effects = null;
     }
   }
@@ -142,8 +162,8 @@ export class ReplicaAcks implements TicketOwner {
   /** Takes back writes that need a copy and have none, and whatever has seen a write that is taken back. */
   private retractUnconfirmed(ticket: Ticket, isShort: boolean): void {
     for (const op of operationsOf(ticket)) {
-      if (op === undefined || op.isReplaced || !op.mayRerun || op.isReplicaRead) continue;
-      const isAlone = isShort && op.needsCopy && !isTaken(ticket, op.n, groupsOf(op));
+      if (!isRetractable(op) || op.kind === REPLICA_READ) continue;
+      const isAlone = isShort && op.kind === COPIED_WRITE && !isTaken(ticket, op.n, groupsOf(op));
       if (!(isAlone && !breaks.standsAlone) && !this.followsRetracted(ticket, op)) continue;
       const run = this.retract(ticket, op);
       if (run !== null) this.scheduleUndo(this.retractDependents([run]));
@@ -162,7 +182,7 @@ export class ReplicaAcks implements TicketOwner {
     const { replicator, uncommitted } = this.cluster;
     const last = [...replicator.unansweredTickets(), replicator.openTicket].findLast((t) => t?.mayDrop);
     const drops = () =>
-      [...new Set(this.undoBatches.values())].filter(({ runs }) => runs.some(({ op }) => op.needsCopy));
+      [...new Set(this.undoBatches.values())].filter(({ runs }) => runs.some(({ op }) => op.kind === COPIED_WRITE));
     if (last === undefined && drops().length === 0) return null;
     const { undone } = this.commandUndo.stats;
     return uncommitted
@@ -185,11 +205,11 @@ export class ReplicaAcks implements TicketOwner {
   /** There are too few copies for a group's operations: an error goes out in place of their replies. */
   onTooFewCopies(ticket: Ticket, group: Group): void {
     for (const op of operationsOf(ticket)) {
-      if (op === undefined || op.isReplaced || op.end <= op.start) continue;
+      if (op?.state !== WAITING || op.end <= op.start) continue;
       if (op.group !== group && !op.groups?.includes(group)) continue;
       const hole = this.patch(ticket, op);
-      op.isReplaced = true;
-      if (hole !== null) this.output.fill(hole, op.wrote ? NO_REPLICAS : NO_REPLICAS_TO_READ);
+      transition(op, FAILED);
+      if (hole !== null) this.output.fill(hole, isWrite(op) ? NO_REPLICAS : NO_REPLICAS_TO_READ);
     }
   }
 
@@ -215,12 +235,12 @@ export class ReplicaAcks implements TicketOwner {
     if (!isHere || (theirs instanceof Context && !this.covers(place, theirs))) {
       // it has news, or may have, which did not come along: what was written stands, and what was read is read again
       cluster.reads.catchUp(peer, place).catch(() => {});
-      if (op !== undefined && !op.wrote && !breaks.repliesDespiteNews) this.doubtRead(ticket!, op, place);
+      if (op !== undefined && !isWrite(op) && !breaks.repliesDespiteNews) this.doubtRead(ticket!, op, place);
       return;
     }
     // commands of this very tick are judged with the rest
     if (cluster.replicator.openTicket !== null) this.output.flush();
-    if (op !== undefined && !op.wrote && cluster.uncommitted.isOpen(place.slot)) {
+    if (op !== undefined && !isWrite(op) && cluster.uncommitted.isOpen(place.slot)) {
       // a replica that was asked late (`Replicator.hedge`) has what was written here since: that is not news
       if (!this.store.keys.remoteEvents.hadNews(place.slot, op.newsSeen) && this.covers(place, theirs)) return;
       // what is here may have to be undone: nothing may be mixed with it before that is known
@@ -229,9 +249,9 @@ export class ReplicaAcks implements TicketOwner {
     }
     const isBehind = theirs instanceof Context || cluster.fetcher.merge(place, theirs).isBehind;
     if (isBehind) cluster.stateTransfer.send(peer, place);
-    if (op === undefined || op.isReplaced || breaks.repliesDespiteNews) return;
+    if (op?.state !== WAITING || breaks.repliesDespiteNews) return;
     // the replica has taken it all the same, and others may have built on it since: one with news refuses
-    if (op.wrote) return;
+    if (isWrite(op)) return;
     // the news may have arrived in another way since the command ran
     if (!this.store.keys.remoteEvents.hadNews(place.slot, op.newsSeen)) return;
     this.rerun(this.retractDependents([], place), false);
@@ -249,7 +269,7 @@ export class ReplicaAcks implements TicketOwner {
    */
   onReplicaUndecided(peer: Peer, ticket: Ticket | null, opNumber: number, dbIndex: number, key: string): void {
     const op = ticket === null ? undefined : operationsOf(ticket)[opNumber];
-    if (op === undefined || op.wrote) this.cluster.stateTransfer.send(peer, this.placeOf(dbIndex, key));
+    if (op === undefined || isWrite(op)) this.cluster.stateTransfer.send(peer, this.placeOf(dbIndex, key));
     else if (!breaks.repliesDespiteNews) this.doubtRead(ticket!, op, this.placeOf(dbIndex, key));
   }
 
@@ -259,14 +279,14 @@ export class ReplicaAcks implements TicketOwner {
    */
   private doubtRead(ticket: Ticket, op: Operation, place: KeyPlace): void {
     const { replicator, uncommitted } = this.cluster;
-    if (op.isReplaced) return;
-    if (op.isReplicaRead || !uncommitted.isOpen(place.slot)) {
+    if (op.state !== WAITING) return;
+    if (op.kind === REPLICA_READ || !uncommitted.isOpen(place.slot)) {
       this.readAgain(ticket, op);
       return;
     }
     if (replicator.openTicket !== null) this.output.flush();
     replicator.decideAfterAnswers(ticket, () => {
-      if (!op.isReplaced && !this.isConfirmed(ticket, op, place)) this.readAgain(ticket, op);
+      if (op.state === WAITING && !this.isConfirmed(ticket, op, place)) this.readAgain(ticket, op);
     });
   }
 
@@ -274,7 +294,7 @@ export class ReplicaAcks implements TicketOwner {
   private isConfirmed(ticket: Ticket, read: Operation, { db, key, slot }: KeyPlace): boolean {
     for (const t of this.cluster.replicator.unansweredTickets())
       for (const op of operationsOf(t)) {
-        if (op === undefined || !op.mayRerun || (t.n - ticket.n || op.n - read.n) <= 0) continue;
+        if (op === undefined || op.kind === PLAIN_WRITE || (t.n - ticket.n || op.n - read.n) <= 0) continue;
         let c = op.changes;
         while (c !== null && (c.o.key !== key || c.o.db !== db.index)) c = c.next;
         if (c === null) continue;
@@ -290,15 +310,14 @@ export class ReplicaAcks implements TicketOwner {
   private readAgain(ticket: Ticket, op: Operation): void {
     const run = this.retract(ticket, op);
     if (run === null) return;
-    if (op.isReplicaRead) this.runAgain(run.op, run.hole, run.argv, true);
+    if (op.kind === REPLICA_READ) this.runAgain(run.op, run.hole, run.argv, true);
     else this.rerun(this.retractDependents([run]), true);
   }
 
   /** An operation's groups; null if nobody waits for its reply. */
   groupsOf(ticket: Ticket, opNumber: number): readonly Group[] | null {
     const op = operationsOf(ticket)[opNumber];
-    if (op === undefined || op.isReplaced) return null;
-    return groupsOf(op);
+    return op?.state === WAITING ? groupsOf(op) : null;
   }
 
   /** Too many have refused a firm write: it is undone, and runs again when it is known what they had seen. */
@@ -328,10 +347,10 @@ export class ReplicaAcks implements TicketOwner {
     };
     for (const ticket of this.cluster.replicator.unansweredTickets())
       for (const op of operationsOf(ticket)) {
-        if (op === undefined || !op.mayRerun || op.isReplaced) continue;
+        if (!isRetractable(op)) continue;
         while (waiting.length > 0 && byOrder(waiting.at(-1)!, { ticket, op }) < 0) add(waiting.pop()!);
         if (op.partition >= 0 && !partitions.has(op.partition)) continue;
-        const isOld = news !== null && !op.wrote && keys.remoteEvents.hadNews(news.slot, op.newsSeen);
+        const isOld = news !== null && !isWrite(op) && keys.remoteEvents.hadNews(news.slot, op.newsSeen);
         if (stale.length === 0 && !isOld) continue;
         const places = this.placesOf(ticket, op);
         const hasMissed = isOld && places.some((place) => nameOf(place) === nameOf(news));
@@ -343,7 +362,7 @@ export class ReplicaAcks implements TicketOwner {
 
   /** Runs operations again in their order, since later commands have seen earlier ones. Writes are undone first. */
   private rerun(runs: readonly Retracted[], mustRead: boolean): void {
-    if (runs.some(({ op, places }) => op.wrote || places.some((place) => this.undoBatches.has(nameOf(place)))))
+    if (runs.some(({ op, places }) => isWrite(op) || places.some((place) => this.undoBatches.has(nameOf(place)))))
       this.scheduleUndo(runs);
     else for (const { op, hole, argv } of runs) this.runAgain(op, hole, argv, mustRead);
   }
@@ -409,19 +428,26 @@ export class ReplicaAcks implements TicketOwner {
       run.op.tag === 0 && [...dropped].some((x) => x.op.client === run.op.client && byOrder(run, x) < 0);
     for (const run of runs) {
       if (dropped.has(run)) continue;
-      if (isOvertaken(run)) this.output.fill(run.hole, OVERTAKEN);
+      if (isOvertaken(run)) this.fail(run.op, run.hole, OVERTAKEN);
       else this.runAgain(run.op, run.hole, run.argv, true);
     }
     return hasErased;
   }
 
   /** A run was dropped here, and another node may have it: only the command's origin can find that out. */
-  private replyInDoubt({ op: { tag, client }, hole }: Retracted): void {
+  private replyInDoubt({ op, hole }: Retracted): void {
+    const { tag, client } = op;
+    transition(op, IN_DOUBT);
     this.log.debug({ tag }, 'a write is dropped, and another node may have it');
     if (tag === 0) this.stats.inDoubt++;
     else if (isInternal(client) && client.connectionId > 0)
       this.receiverOrder.refuseTurn(tag, client.connectionId, client.turn, this.output.sla?.tickBeganAt ?? 0);
     this.output.fill(hole, tag === 0 ? MAY_BE_DONE : DROPPED);
+  }
+
+  private fail(op: Operation, hole: Hole, error: Buffer): void {
+    transition(op, FAILED);
+    this.output.fill(hole, error);
   }
 
   /** What a replica that has refused a write had seen: what that has removed must not come back. */
@@ -462,23 +488,23 @@ export class ReplicaAcks implements TicketOwner {
 
   /** The reply must not go out: it was based on less than there is. */
   private retractReply(ticket: Ticket, op: Operation): Hole | null {
-    if (!op.mayRerun || op.isReplaced) return null;
-    op.isReplaced = true;
+    if (!isRetractable(op)) return null;
+    transition(op, RETRACTED);
     return this.patch(ticket, op);
   }
 
   /** Runs a command again whose reply was taken back. */
   private runAgain(op: Operation, hole: Hole, argv: Argv, mustRead: boolean): void {
-    assert(op.mayRerun && op.isReplaced, 'a command runs again only after its reply was taken back');
     this.stats.reruns++;
     if (op.reruns >= MAX_RERUNS) {
-      this.output.fill(hole, TRY_AGAIN);
+      this.fail(op, hole, TRY_AGAIN);
       return;
     }
-    const client = this.internalClients.acquire(op.db, op.resp, !op.isReplicaRead);
+    transition(op, RERUN);
+    const client = this.internalClients.acquire(op.db, op.resp, op.kind !== REPLICA_READ);
     const fill: Sink = (buf, start, end) => this.output.fill(hole, Buffer.from(buf.subarray(start, end)));
     client.sink = fill;
-    client.routing.readsAtCoordinator = op.isReplicaRead;
+    client.routing.readsAtCoordinator = op.kind === REPLICA_READ;
     client.routing.needsQuorumRead = mustRead;
     client.setName(op.tag, op.number);
     client.routing.written = op.client.routing.written;
@@ -487,7 +513,7 @@ export class ReplicaAcks implements TicketOwner {
     client.order = op.order;
     client.reruns = op.reruns + 1;
     // it has its turn already, or the coordinator must run it
-    if (op.reruns > 0 || op.isReplicaRead) this.internalClients.run(client, argv);
+    if (op.reruns > 0 || op.kind === REPLICA_READ) this.internalClients.run(client, argv);
     else {
       const slots = this.operations.placesOf(op, argv).map((place) => place.slot);
       this.reruns.add(slots, (over) => {

@@ -1,4 +1,5 @@
 /** Builds what the server needs in a cluster: routing, forwarding and rollback. */
+
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Client } from '../../session/client.ts';
 import type { Routing } from '../../session/server-context.ts';
@@ -15,6 +16,7 @@ import { CurrentCommand } from '../rollback/current-command.ts';
 import { Operations } from '../rollback/operations.ts';
 import { ReplicaAcks } from '../rollback/replica-acks.ts';
 import { ConnectionOrder } from './connection-order.ts';
+import { GroupCommands } from './group-commands.ts';
 import { MultiKeyLeases } from './multi-key-leases.ts';
 import { Router } from './router.ts';
 import { WaitForReplicas } from './wait-for-replicas.ts';
@@ -28,6 +30,7 @@ export class ClusterRouting implements Routing, CommandRouting {
   readonly waitForReplicas: WaitForReplicas;
   readonly forwardSender: ForwardSender;
   readonly forwardReceiver: ForwardReceiver;
+  private readonly groupCommands: GroupCommands;
   private readonly commandUndo: CommandUndo;
   private readonly replicaAcks: ReplicaAcks;
   private readonly multiKeyLeases: MultiKeyLeases;
@@ -40,14 +43,15 @@ export class ClusterRouting implements Routing, CommandRouting {
     this.forwardSender = new ForwardSender(runner, cluster, receiverOrder, new Withdrawal(runner, cluster));
     this.forwardReceiver = new ForwardReceiver(runner, cluster, receiverOrder);
     const { pending } = this.forwardSender;
-    this.backpressure = new Backpressure(() => pending.count + weightOf(pending.bytes));
+    this.backpressure = new Backpressure(() => pending.count + weightOf(pending.bytes) + cluster.groups.undecidedCount);
+    this.groupCommands = new GroupCommands(runner, this.forwardSender, this.forwardReceiver);
     this.commandUndo = new CommandUndo(runner, cluster.fanOut);
     this.replicaAcks = new ReplicaAcks(runner, cluster, operations, this.commandUndo, receiverOrder);
     this.multiKeyLeases = new MultiKeyLeases(runner, cluster);
     this.order = new ConnectionOrder(runner, cluster);
     this.waitForReplicas = new WaitForReplicas(runner, cluster);
 
-    const { forwardSender, forwardReceiver, multiKeyLeases, order, waitForReplicas } = this;
+    const { forwardSender, forwardReceiver, multiKeyLeases, order, waitForReplicas, groupCommands } = this;
     const { reruns, laterCommands } = this.replicaAcks;
     this.router = new Router(runner, cluster, {
       current: call,
@@ -58,6 +62,7 @@ export class ClusterRouting implements Routing, CommandRouting {
       reruns,
       laterCommands,
       waitForReplicas,
+      groupCommands,
     });
     this.commit = new Commit(runner, cluster, {
       current: call,
@@ -65,6 +70,7 @@ export class ClusterRouting implements Routing, CommandRouting {
       laterCommands,
       forwardReceiver,
       order,
+      groupCommands,
       leases: multiKeyLeases,
     });
     this.replicaAcks.onReleased = (ticket) => multiKeyLeases.onTicketDone(ticket);
@@ -88,7 +94,8 @@ export class ClusterRouting implements Routing, CommandRouting {
       ...this.forwardSender.stats,
       ...this.forwardReceiver.stats,
       ...this.replicaAcks.stats,
-      inDoubt: this.forwardSender.stats.inDoubt + this.replicaAcks.stats.inDoubt,
+      inDoubt: this.forwardSender.stats.inDoubt + this.replicaAcks.stats.inDoubt + this.groupCommands.stats.inDoubt,
+      logged: this.groupCommands.stats.logged,
       ...this.commandUndo.stats,
       ...this.multiKeyLeases.stats,
     };

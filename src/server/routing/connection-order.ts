@@ -8,13 +8,16 @@
  *
  * - a command that needs several coordinators' keys at one moment, or sees more than its keys (`CommandSpec.follows`),
  *   and everything after it;
- * - a script or transaction, and everything after it, unless all that is under way is at the same node: it may use keys
- *   that it has not named;
+ * - a script or transaction that may use keys which it has not named (`commands/scripting/reach`), and everything after
+ *   it, unless all that is under way is at the same node;
  * - a command that tells others of earlier writes (`signal`), unless these are at the same node;
  * - a command that waits for its keys (`BLPOP`, `XREAD BLOCK`), because it gets them in another way;
  * - a write, while this node as a replica still compares what the connection has read, since it may have to read again;
  * - any command after the routes have changed, or while something must run or be sent again: earlier commands may then
  *   be at another node than later ones.
+ *
+ * Other scripts and transactions, and `MSET`, *run beside* the rest if their keys have several coordinators. They keep
+ * no place on a link, so they wait for commands that name one of their keys, and such commands wait for them.
  *
  * A replica only answers reads while nothing of the connection is at another node. Messages hold nothing up: each
  * leaves when the replies before it are final (`Output.runInTurn`).
@@ -26,9 +29,13 @@ import type { Ticket } from '../../cluster/quorum/ticket.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { type Client, SEVERAL } from '../../session/client.ts';
+import { ANY_KEY, SIGNALS } from '../../session/transaction.ts';
 import type { Runner } from '../execution/runner.ts';
 
-type ClusterView = Pick<Cluster, 'routes' | 'singleCoordinator'>;
+/** With more keys listed than this, a connection waits until everything is answered. */
+const MAX_LISTED_KEYS = 4096;
+
+type ClusterView = Pick<Cluster, 'routes' | 'groups' | 'singleCoordinator'>;
 
 export class ConnectionOrder {
   /** Commands that had to wait. */
@@ -48,6 +55,7 @@ export class ConnectionOrder {
    */
   mayBegin(client: Client, command: Command, argv: Argv, follows = command.follows): boolean {
     const { underWay, routing } = client;
+    routing.runsBeside = false;
     // a reply that nobody wants has no place in the order of the others
     if (command.publishes) follows ||= routing.seesMore || routing.mustRunHere || client.isMuted || underWay.hasMuted;
     else if (command.spec.group === 'pubsub') follows ||= client.output.turns > 0;
@@ -60,7 +68,10 @@ export class ConnectionOrder {
       this.waitingClients.push(client);
       return false;
     }
-    if (command.usesAnyKey) underWay.hasScript = true;
+    if (usesAnyKey(client, command)) underWay.hasScript = true;
+    if (underWay.keys !== null || (command.onlyKey === 0 && mayRunBeside(client, command)))
+      this.listKeys(client, command, argv);
+    else if (command.keyed) underWay.hasUnlisted = true;
     if (client.isMuted) underWay.hasMuted = true;
     return true;
   }
@@ -72,13 +83,34 @@ export class ConnectionOrder {
     const compares = command.write && underWay.replicaRead !== null && !underWay.replicaRead.isDone;
     if (compares && underWay.multiKeyReplicaRead !== null && !underWay.multiKeyReplicaRead.isDone) return true;
     const lane = this.laneOf(command, argv);
-    const isInLine = (command.usesAnyKey || underWay.hasScript) && !breaks.overtakesWrites;
-    const ahead = isInLine ? underWay.lane : command.signal ? underWay.writeLane : undefined;
+    const isInLine = (usesAnyKey(client, command) || underWay.hasScript) && !breaks.overtakesWrites;
+    const signals =
+      command.signal || (command.usesAnyKey && client.routing.reach >= SIGNALS && !breaks.overtakesWrites);
+    const ahead = isInLine ? underWay.lane : signals ? underWay.writeLane : undefined;
     if (ahead !== undefined && (lane === SEVERAL || lane !== ahead)) {
       underWay.waitsForLane = true;
       return true;
     }
-    return lane === SEVERAL ? compares || command.parts === null : compares && lane !== null;
+    const runsBeside = lane === SEVERAL && mayRunBeside(client, command) && !underWay.hasUnlisted;
+    if (underWay.keys !== null) {
+      const listed = this.keysOf(command, argv).map((key) => underWay.keys!.get(key));
+      if (listed.includes(true) || (runsBeside && listed.includes(false))) return true;
+    }
+    return lane === SEVERAL ? compares || !(command.isKeyByKey || runsBeside) : compares && lane !== null;
+  }
+
+  private listKeys(client: Client, command: Command, argv: Argv): void {
+    const { underWay, routing } = client;
+    if (!command.keyed || command.local) return;
+    routing.runsBeside = mayRunBeside(client, command) && this.laneOf(command, argv) === SEVERAL;
+    underWay.keys ??= new Map();
+    for (const key of this.keysOf(command, argv)) underWay.keys.set(key, routing.runsBeside);
+    if (underWay.keys.size > MAX_LISTED_KEYS) underWay.hasBarrier = true;
+  }
+
+  /** Their names, in whatever database. */
+  private keysOf(command: Command, argv: Argv): string[] {
+    return (this.runner.table.keyPositions(command.spec, argv) ?? []).map((i) => argv.str(i));
   }
 
   /** The coordinator of the command's keys; null for this node, which also runs those that have none. */
@@ -90,8 +122,11 @@ export class ConnectionOrder {
     return positions.every((i) => this.coordinator(argv, i) === first) ? first : SEVERAL;
   }
 
+  /** A group is a lane of its own: its replies do not wait for those of other keys at the same node. */
   private coordinator(argv: Argv, i: number) {
-    return this.cluster.routes.of(this.runner.keys.partitionOf(argv.slot(i))).coordinator;
+    const { keys } = this.runner;
+    const slot = argv.slot(i, keys.groups);
+    return this.cluster.groups.at(slot) ?? this.cluster.routes.of(keys.partitionOf(slot)).coordinator;
   }
 
   /**
@@ -120,4 +155,14 @@ export class ConnectionOrder {
       this.runner.retry(client);
     }
   }
+}
+
+function usesAnyKey({ routing }: Client, command: Command): boolean {
+  return command.usesAnyKey && routing.reach === ANY_KEY;
+}
+
+/** A client that caches must hear of its own writes in order, and some transactions concern their connection. */
+function mayRunBeside({ routing, tracking }: Client, command: Command): boolean {
+  const isWhole = command.usesAnyKey ? routing.reach !== ANY_KEY : command.parts === 'ok';
+  return isWhole && tracking === null && !routing.mustRunHere;
 }

@@ -21,7 +21,7 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isInternal } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
 
-type ClusterView = Pick<Cluster, 'singleCoordinator' | 'locks' | 'leases' | 'repair'>;
+type ClusterView = Pick<Cluster, 'singleCoordinator' | 'locks' | 'leases' | 'repair' | 'peers'>;
 
 /** A command whose keys are taken away, or whose lenders fail, is tried again for this long, in ms, ... */
 const PATIENCE_MS = 5000;
@@ -33,6 +33,7 @@ interface Attempt {
   /** The age of its first transaction; 0 before there is one. */
   age: number;
   tries: number;
+  /** On the listening clock, so that a stall of this node does not count. */
   began: number;
 }
 
@@ -58,6 +59,10 @@ export class MultiKeyLeases {
   constructor(runner: Runner, cluster: ClusterView) {
     this.runner = runner;
     this.cluster = cluster;
+  }
+
+  private get now(): number {
+    return this.cluster.peers.listeningTime(this.runner.clock.monotonic());
   }
 
   /** Does the client's present command have its keys for itself? */
@@ -117,7 +122,7 @@ export class MultiKeyLeases {
       this.restartedAttempts.get(client) ?? {
         age: 0,
         tries: 0,
-        began: runner.clock.monotonic(),
+        began: this.now,
       };
     const fate: BorrowCallbacks = {
       onReady: (t) => this.run(client, attempt, t),
@@ -134,7 +139,7 @@ export class MultiKeyLeases {
   /** The command has its keys for itself: it runs now, or they go back. */
   private run(client: Client, attempt: Attempt, t: LeaseRequest): void {
     const { leases, singleCoordinator } = this.cluster;
-    singleCoordinator.noteWait(this.runner.clock.monotonic() - attempt.began);
+    singleCoordinator.noteWait(this.now - attempt.began);
     if (!leases.mayRun(t)) {
       // this node was stalled
       leases.giveBack(t);
@@ -170,7 +175,7 @@ export class MultiKeyLeases {
   private retryBorrowing(client: Client, attempt: Attempt, t: LeaseRequest): void {
     attempt.age = t.age;
     attempt.tries++;
-    if (attempt.tries > MAX_TRIES || this.runner.clock.monotonic() - attempt.began > PATIENCE_MS) {
+    if (attempt.tries > MAX_TRIES || this.now - attempt.began > PATIENCE_MS) {
       this.runner.failWaiting(client, KEYS_CONTENDED);
       return;
     }

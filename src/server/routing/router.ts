@@ -9,6 +9,7 @@
  * - In parts, if it is one of the plain commands over many keys (`scatter`).
  * - At one node that borrows the keys of the others, if it is another command over keys of several coordinators
  *   (`multi-key-leases`). A command on a lent key waits for its return.
+ * - At the node that has the ballot, if its keys are those of a group (`group-commands`).
  *
  * A connection's commands keep their order wherever they run (`connection-order`).
  *
@@ -20,10 +21,12 @@ import { assert } from '../../base/assert.ts';
 import {
   DUPLICATE_NODE,
   EXPELLED,
+  GROUPS_CHANGING,
   NO_HOMES_TO_READ,
   NO_HOMES_TO_WRITE,
   REPLY_OVERTAKEN,
   ReplyError,
+  STARVED,
   WAITING_TO_JOIN,
 } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
@@ -43,6 +46,7 @@ import type { CurrentCommand } from '../rollback/current-command.ts';
 import type { LaterCommands } from '../rollback/later-commands.ts';
 import type { Reruns } from '../rollback/reruns.ts';
 import type { ConnectionOrder } from './connection-order.ts';
+import type { GroupCommands } from './group-commands.ts';
 import type { MultiKeyLeases } from './multi-key-leases.ts';
 import { readPatiently } from './patient-read.ts';
 import * as placement from './placement.ts';
@@ -59,6 +63,7 @@ interface Deps {
   reruns: Reruns;
   laterCommands: LaterCommands;
   waitForReplicas: WaitForReplicas;
+  groupCommands: GroupCommands;
 }
 
 export class Router {
@@ -74,6 +79,7 @@ export class Router {
   private readonly reruns: Reruns;
   private readonly laterCommands: LaterCommands;
   private readonly waitForReplicas: WaitForReplicas;
+  private readonly groupCommands: GroupCommands;
   /** Clients whose commands arrived before this node serves. */
   private readonly waitingForStart: Client[] = [];
 
@@ -88,12 +94,18 @@ export class Router {
     this.reruns = deps.reruns;
     this.laterCommands = deps.laterCommands;
     this.waitForReplicas = deps.waitForReplicas;
+    this.groupCommands = deps.groupCommands;
   }
 
   /** Runs the commands that have waited for this node to serve, if it does now. */
   onRoutesChanged(): void {
     if (!this.cluster.status.isWaiting && this.waitingForStart.length > 0)
       for (const c of this.waitingForStart.splice(0)) this.runner.retry(c);
+  }
+
+  /** The commands that wait for this node to serve are refused now. */
+  onStarved(): void {
+    for (const client of this.waitingForStart.splice(0)) this.runner.retry(client);
   }
 
   /** May the command run here and now? If not, it has been taken care of. */
@@ -112,6 +124,23 @@ export class Router {
     if (isForwarded(client) && !this.forwardReceiver.mayBegin(client)) return false;
     if (cluster.status.isExpelled) {
       this.runner.refuseNow(client, cluster.membership.hasGivenWay ? DUPLICATE_NODE : EXPELLED);
+      return false;
+    }
+    if (cluster.groups.isListChanging) {
+      this.runner.refuseNow(client, GROUPS_CHANGING);
+      return false;
+    }
+    const { group: declared, isMixed } = this.runner.groupGuard;
+    const group = declared === null ? null : cluster.groups.at(declared.slot);
+    // its log does not depend on what this node believes of the others
+    if (group !== null) {
+      client.underWay.noteLane(group, command.write);
+      if (command.write) this.noteWrite(client, command, group.partition);
+      this.current.logged = this.groupCommands.enter(client, command, argv, group) ? group : null;
+      return this.current.logged !== null;
+    }
+    if (cluster.status.isWaiting && cluster.startupGate.isStarved) {
+      this.runner.refuseNow(client, STARVED);
       return false;
     }
     if (cluster.status.isWaiting) {
@@ -133,9 +162,25 @@ export class Router {
       if (command.write) this.noteWrite(client, command, ANYWHERE);
       return this.admitHere(client, command, argv, false);
     }
+    if (isMixed && this.splitAtBorders(client, command, argv, positions)) return false;
     if (command.usesAnyKey && isRerun(client) && this.refuseOvertaken(client, argv, positions)) return false;
     if (positions.length === 1) return this.enterOne(client, command, argv, positions[0], fresh);
     return this.enterMany(client, command, argv, positions, fresh);
+  }
+
+  /** Runs a part for each group. Returns false if there is nothing to split, since other sites own its groups. */
+  private splitAtBorders(client: Client, command: Command, argv: Argv, positions: number[]): boolean {
+    const { cluster, runner } = this;
+    const slots = positions.map((i) => argv.slot(i, runner.keys.groups));
+    const routes = slots.map((slot) => cluster.routeOf(slot));
+    if (routes.every((route) => route.logged === null)) return false;
+    client.underWay.noteLane(SEVERAL, command.write);
+    if (command.write) for (const slot of slots) this.noteWrite(client, command, runner.keys.partitionOf(slot));
+    if (!command.isKeyByKey && !client.routing.runsBeside) client.underWay.hasBarrier = true;
+    if (hasAllArguments(command, argv, positions))
+      scatter(this.forwardSender, runner, client, command, argv, positions, routes);
+    else runner.refuseNow(client, new ReplyError(`ERR wrong number of arguments for '${command.fullName}' command`));
+    return true;
   }
 
   /** A script that runs again fails if a later command of its connection has used one of its keys. */
@@ -185,7 +230,7 @@ export class Router {
   }
 
   private enterOne(client: Client, command: Command, argv: Argv, i: number, fresh: boolean): boolean {
-    const slot = argv.slot(i);
+    const slot = argv.slot(i, this.runner.keys.groups);
     const partition = this.runner.keys.partitionOf(slot);
     this.current.routes = this.cluster.majorityKeys.routesFor(argv, i);
     const route = this.current.routes.of(partition);
@@ -325,7 +370,7 @@ export class Router {
 
   private enterMany(client: Client, command: Command, argv: Argv, positions: number[], fresh: boolean): boolean {
     const { keys } = this.runner;
-    const slots = positions.map((i) => argv.slot(i));
+    const slots = positions.map((i) => argv.slot(i, this.runner.keys.groups));
     this.current.routes = this.cluster.majorityKeys.routesFor(argv, positions);
     const routes = slots.map((slot) => this.current.routes.of(keys.partitionOf(slot)));
     const [first] = routes;
@@ -333,7 +378,7 @@ export class Router {
     const together = routes.every(
       (r) => r.coordinator === first.coordinator && r.isUnreachable === first.isUnreachable,
     );
-    const inParts = command.parts !== null;
+    const inParts = command.isKeyByKey;
     const hasKeys = this.multiKeyLeases.hasKeys(client);
     client.underWay.noteLane(together ? first.coordinator : SEVERAL, command.write);
     if (command.write) for (const slot of slots) this.noteWrite(client, command, keys.partitionOf(slot));
@@ -381,7 +426,7 @@ export class Router {
         return false;
       default:
         // several coordinators: one of them borrows the others' keys and writes to all their replicas
-        if (!together) client.underWay.hasBarrier = true;
+        if (!together && !client.routing.runsBeside) client.underWay.hasBarrier = true;
         this.forwardSender.send(
           client,
           command,
@@ -402,6 +447,10 @@ export class Router {
   ): boolean {
     const options = this.usualReadOptions();
     const read = (places: readonly KeyPlace[]) => this.quorumRead(command, places, options);
+    if (command.spec.group === 'scripting') {
+      const names = positions.map((i) => argv.str(i));
+      this.cluster.leases.prefixes.note(names, this.runner.keys.groups);
+    }
     return this.multiKeyLeases.beginBorrowing(client, argv, positions, routes, read, client.routing.needsQuorumRead);
   }
 
@@ -438,7 +487,9 @@ export class Router {
       command.usesAnyKey && options.min === 1
         ? readPatiently(cluster, place, runner.keys.partitionOf(place.slot), options)
         : cluster.reads.read(place, options);
-    await Promise.all(places.map(read));
+    const reads = places.map(read);
+    // a plain write is taken even if no home can be reached
+    await (command.spec.blind === true && options.min === 1 ? Promise.allSettled(reads) : Promise.all(reads));
   }
 
   private usualReadOptions(): ReadOptions {
@@ -451,6 +502,7 @@ export class Router {
     const { cluster, reruns } = this;
     this.waitForReplicas.unnamedKeyUsedAt = this.runner.clock.monotonic();
     if (cluster.status.isAlone) return true;
+    if (this.current.logged !== null) return this.groupCommands.mayAlsoUse(place);
     const partition = this.runner.keys.partitionOf(slot);
     const { coordinator, isUnreachable } = cluster.routes.of(partition);
     if (coordinator !== null || isUnreachable || client.routing.needsQuorumRead) return false;

@@ -3,8 +3,9 @@
  * part, perhaps this node too, and the replies are put together.
  *
  * A part is a command like any other and may fail alone: then the client gets that part's error although the others are
- * done. The keys are not looked at in one moment; a command that needs that runs in one place (`Router`).
+ * done, unless that would say that nothing was changed. The keys are not looked at in one moment; a command that needs that runs in one place (`Router`).
  */
+import { errorBytes, PARTLY_RUN } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
 import type { Command } from '../../commands/core/table.ts';
@@ -12,6 +13,9 @@ import { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import type { Runner } from '../execution/runner.ts';
 import type { ForwardSender } from '../forwarding/sender.ts';
+
+/** Errors after which a client may send a command again. */
+const NOTHING_CHANGED = /^-(TRYAGAIN|CLUSTERDOWN|LOADING)|nothing was changed/;
 
 /** Number of arguments for each key, including the key. */
 const stepOf = (command: Command) => command.spec.keys![0].range!.step;
@@ -41,9 +45,11 @@ export function scatter(
   const step = stepOf(command);
   const name = argv.str(0);
   // keys without a coordinator at the moment wait by themselves
-  const byNode = new Map<Peer | 'here' | 'nobody', number[]>();
+  const byNode = new Map<Peer | Route | 'here' | 'nobody', number[]>();
   routes.forEach((r, k) => {
-    const node = r.isUnreachable ? 'nobody' : (r.coordinator ?? 'here');
+    // each group has a part of its own, and of the other keys an MSET has one
+    const node =
+      r.logged !== null ? r : !command.isKeyByKey ? 'here' : r.isUnreachable ? 'nobody' : (r.coordinator ?? 'here');
     const list = byNode.get(node);
     if (list === undefined) byNode.set(node, [k]);
     else list.push(k);
@@ -51,10 +57,12 @@ export function scatter(
   const answers = new Array<Buffer>(positions.length);
   let open = byNode.size;
   let error: Buffer | null = null;
+  let refusals = 0;
   let sum = 0;
   const finish = () => {
     if (--open > 0) return;
-    if (error !== null) output.fill(hole, error);
+    if (command.write && refusals > 0 && refusals < byNode.size) output.fill(hole, errorBytes(PARTLY_RUN));
+    else if (error !== null) output.fill(hole, error);
     else if (how === 'ok') output.fill(hole, Buffer.from('+OK\r\n'));
     else if (how === 'sum') output.fill(hole, Buffer.from(`:${sum}\r\n`));
     else output.fill(hole, Buffer.concat([Buffer.from(`*${answers.length}\r\n`), ...answers]));
@@ -70,8 +78,10 @@ export function scatter(
       client,
       null,
       (buf, start, end) => {
-        if (buf[start] === 45) error ??= Buffer.from(buf.subarray(start, end));
-        else if (how === 'sum') sum += Number(buf.latin1Slice(start + 1, end - 2));
+        if (buf[start] === 45) {
+          error ??= Buffer.from(buf.subarray(start, end));
+          if (NOTHING_CHANGED.test(buf.latin1Slice(start, end))) refusals++;
+        } else if (how === 'sum') sum += Number(buf.latin1Slice(start + 1, end - 2));
         else if (how === 'list') splitList(buf, start, list, answers);
         finish();
       },

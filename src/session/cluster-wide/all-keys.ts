@@ -13,13 +13,12 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { KEYS_INCOMPLETE, PARTS_CHANGED, WAITING_TO_JOIN } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_COUNT, ASK_SCAN_OF, ASK_SIBLINGS_OF, ASK_TIME, CallError } from '../../cluster/bus/rpc.ts';
+import { ASK_COUNT, ASK_COUNT_OF, ASK_SCAN_OF, ASK_SIBLINGS_OF, ASK_TIME, CallError } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { POSITIONS, positionOf, slotOfPosition } from '../../ring/position.ts';
-import { slotOf } from '../../ring/slots.ts';
 import { type Database, NO_LEAVES } from '../../store/keyspace/database.ts';
 import { randomKey, type ScanStep, type Sought } from '../../store/scan.ts';
 import type { Store } from '../../store/store.ts';
@@ -39,10 +38,8 @@ const SCAN_TRIES = 6;
 const BORROWER_MS = SCAN_MS / 2;
 /** Pause before a partition is tried again that no node can answer for, in ms. */
 const SCAN_REST_MS = 250;
-/** A smaller database than this is read in one go, in keys. */
+/** A smaller database than this is walked if its keys are not counted by partition, in keys. */
 const FEW_KEYS = 10_000;
-/** A larger one is not walked to be counted, even if the count is then an estimate, in keys. */
-const MANY_KEYS = 1_000_000;
 const PAGE_KEYS = 4096;
 
 /** A step of a walk, with each key's type. */
@@ -92,6 +89,15 @@ class Partitions {
 
   static none(partitions: number): Partitions {
     return new Partitions(Buffer.alloc(Math.ceil(partitions / 8)));
+  }
+
+  static read(r: ByteReader): Partitions {
+    return new Partitions(Buffer.from(r.rawStr(r.varint()), 'latin1'));
+  }
+
+  write(w: ByteWriter): void {
+    w.varint(this.bits.length);
+    w.bytes(this.bits);
   }
 
   add(p: number): void {
@@ -145,6 +151,11 @@ export class AllKeys {
     cluster.rpc.on(ASK_COUNT, async (_, r, w) => {
       const db = this.store.keys.databases[r.u8()];
       w.varint(db === undefined ? 0 : await this.held(db));
+    });
+    cluster.rpc.on(ASK_COUNT_OF, async (_, r, w) => {
+      const asked = this.readAsked(r);
+      const count = await this.countHere(this.store.keys.databases[r.u8()], (p) => asked.has(p));
+      if (count !== null) w.varint(count);
     });
   }
 
@@ -233,25 +244,37 @@ export class AllKeys {
     const { cluster } = this;
     if (this.isAlone || cluster === null) return together([await this.local(walk)]);
     if (portion?.division === null) return together([await this.local(walk, portion.has)]);
+    const parts = await this.askShares(walk.cursor, portion, (peer, asked, timeoutMs) =>
+      peer === null ? this.local(walk, (p) => asked.has(p)) : this.ask(peer, walk, asked, timeoutMs),
+    );
+    return together(parts);
+  }
+
+  /** Asks each node that answers for some of the partitions from the cursor on; null stands for this one. */
+  private async askShares<T>(
+    cursor: number,
+    portion: Portion | null,
+    ask: (peer: Peer | null, asked: Partitions, timeoutMs: number) => Promise<T>,
+  ): Promise<T[]> {
     const late = new Set<Peer>();
     for (let tries = 1; tries <= SCAN_TRIES; tries++) {
-      const shares = this.share(walk.cursor, late, portion);
+      const shares = this.share(cursor, late, portion);
       if (shares === null) {
-        if (late.size === 0) await cluster.sleep(SCAN_REST_MS);
+        if (late.size === 0) await this.cluster!.sleep(SCAN_REST_MS);
         late.clear();
         continue;
       }
-      const parts = await Promise.all(
-        [...shares].map(([peer, asked]) =>
-          peer === null
-            ? this.local(walk, (p) => asked.has(p))
-            : this.ask(peer, walk, asked, tries * SCAN_MS).catch(() => {
-                late.add(peer);
-                return null;
-              }),
-        ),
-      );
-      if (!parts.includes(null)) return together(parts as Part[]);
+      const answers: T[] = [];
+      const askOne = async ([peer, asked]: [Peer | null, Partitions]) => {
+        try {
+          answers.push(await ask(peer, asked, tries * SCAN_MS));
+        } catch (error) {
+          if (peer === null) throw error;
+          late.add(peer);
+        }
+      };
+      await Promise.all([...shares].map(askOne));
+      if (answers.length === shares.size) return answers;
     }
     throw KEYS_INCOMPLETE;
   }
@@ -298,9 +321,10 @@ export class AllKeys {
   /** What this node has of these partitions; of all if none are named. */
   private async local({ db, cursor, count, sought }: Walk, wanted?: (partition: number) => boolean): Promise<Part> {
     const { keys, scanner, keyCache } = this.store;
-    if (this.cluster !== null) await this.hearBorrowers(this.cluster);
+    const first = keys.partitionOf(slotOfPosition(cursor));
+    if (this.cluster !== null) await this.hearWriters(this.cluster, (p) => p >= first && (wanted?.(p) ?? true));
     const step = await scanner.step(db, cursor, count, wanted, sought);
-    const places = step.keys.map((key) => ({ db, key, slot: slotOf(key), leaves: NO_LEAVES }));
+    const places = step.keys.map((key) => ({ db, key, slot: this.store.keys.groups.slotOf(key), leaves: NO_LEAVES }));
     // only strings have siblings; the types of other keys are looked up
     const cold = sought === 'siblings' ? [] : places.filter((p) => !keys.isAtHand(p));
     if (cold.length > 0) await keyCache.load(cold);
@@ -314,10 +338,11 @@ export class AllKeys {
 
   /**
    * A borrower answers its client when W nodes have its write, and this one need not be among them. A link keeps its
-   * order, so that write is here when the borrower has answered a question.
+   * order, so that write is here when the borrower has answered a question. A group's coordinator is asked too.
    */
-  private hearBorrowers({ leases, rpc }: Cluster): Promise<unknown> {
-    return Promise.allSettled([...leases.borrowers].map((peer) => rpc.call(peer, ASK_TIME, () => {}, BORROWER_MS)));
+  private hearWriters({ leases, rpc, groups }: Cluster, wanted: (partition: number) => boolean): Promise<unknown> {
+    const borrowers = [...leases.borrowers].map((peer) => rpc.call(peer, ASK_TIME, () => {}, BORROWER_MS));
+    return Promise.allSettled([...borrowers, groups.whenCurrent(wanted)]);
   }
 
   private async ask(
@@ -328,8 +353,7 @@ export class AllKeys {
   ): Promise<Part> {
     const { rpc } = this.cluster!;
     const fill = (w: ByteWriter) => {
-      w.varint(asked.bits.length);
-      w.bytes(asked.bits);
+      asked.write(w);
       w.u8(db.index);
       w.u53(cursor);
       w.varint(count);
@@ -339,15 +363,21 @@ export class AllKeys {
     const found: Found[] = [];
     while (!r.done) {
       const key = r.str();
-      found.push({ key, type: r.u8(), pos: positionOf(slotOf(key), key) });
+      found.push({ key, type: r.u8(), pos: positionOf(this.store.keys.groups.slotOf(key), key) });
     }
     return { found, upTo };
   }
 
-  private async answerScan(r: ByteReader, w: ByteWriter, sought: Sought): Promise<void> {
-    const asked = new Partitions(Buffer.from(r.rawStr(r.varint()), 'latin1'));
+  /** Throws if this node can't answer for one of them. */
+  private readAsked(r: ByteReader): Partitions {
+    const asked = Partitions.read(r);
     for (let p = 0; p < this.cluster!.ring.partitions; p++)
       if (asked.has(p) && !this.mayAnswer(p)) throw new CallError('not a home of it', true);
+    return asked;
+  }
+
+  private async answerScan(r: ByteReader, w: ByteWriter, sought: Sought): Promise<void> {
+    const asked = this.readAsked(r);
     const walk: Walk = { db: this.store.keys.databases[r.u8()], cursor: r.u53(), count: r.varint(), sought };
     const { found, upTo } = await this.local(walk, (p) => asked.has(p));
     w.u8(upTo >= POSITIONS ? 1 : 0);
@@ -384,12 +414,42 @@ export class AllKeys {
     return db.expires === 0 ? db.keys : this.store.expiry.countOverdue(db).then((n) => Math.max(0, db.keys - n));
   }
 
-  /** Keys of the database; for a client that adds up, this node's part of them. */
-  count(db: Database, client: Client): number | Promise<number> {
+  /**
+   * Keys of the database; for a client that adds up, this node's part of them.
+   * @param isPart of a script or transaction, which must see its own writes
+   */
+  count(db: Database, client: Client, isPart: boolean): number | Promise<number> {
     this.mustHaveJoined();
     // with other sites even a node that is alone removes expired keys late
     if (this.isAlone) return this.cluster?.otherSites.mayExist ? this.held(db) : db.keys;
-    return this.addsUp(client) ? this.countPortion(db, client) : this.total(db);
+    if (this.addsUp(client)) return this.countPortion(db, client);
+    if (isPart && this.holdsAll && this.cluster!.groups.all.every((group) => group.isServing)) return this.held(db);
+    return this.countShares(db, null).then((count) => count ?? this.estimate(db));
+  }
+
+  /** The keys of these partitions here; null if this node has not counted them by partition yet. */
+  private async countHere(db: Database, wanted: (partition: number) => boolean): Promise<number | null> {
+    await this.hearWriters(this.cluster!, wanted);
+    if (!db.isCountedByPartition) return null;
+    const overdue = db.expires === 0 ? 0 : await this.store.expiry.countOverdue(db, wanted);
+    return Math.max(0, db.keysByPartition.reduce((sum, n, p) => sum + (wanted(p) ? n : 0), 0) - overdue);
+  }
+
+  /** Adds up what the coordinators have counted. Null if one can't tell, as a node of 0.4.0 can't. */
+  private async countShares(db: Database, portion: Portion | null): Promise<number | null> {
+    if (portion?.division === null) return this.countHere(db, portion.has);
+    const counts = await this.askShares(0, portion, (peer, asked, timeoutMs) => {
+      if (peer === null) return this.countHere(db, (p) => asked.has(p));
+      const fill = (w: ByteWriter) => {
+        asked.write(w);
+        w.u8(db.index);
+      };
+      return this.cluster!.rpc.call(peer, ASK_COUNT_OF, fill, timeoutMs).then(
+        (r) => (r.done ? null : r.varint()),
+        (error: CallError) => (error.isUnknown ? null : Promise.reject(error)),
+      );
+    });
+    return counts.reduce((sum, n) => (sum === null || n === null ? null : sum + n), 0);
   }
 
   private get holdsAll(): boolean {
@@ -402,7 +462,7 @@ export class AllKeys {
    * Exact if this node holds every key. Otherwise the sum over all nodes that are up, divided by how many of them hold
    * a key; absent nodes, hints and moving partitions make that inexact.
    */
-  private total(db: Database): number | Promise<number> {
+  private estimate(db: Database): number | Promise<number> {
     if (this.holdsAll) return this.held(db);
     const cluster = this.cluster!;
     const { ring } = cluster;
@@ -423,35 +483,18 @@ export class AllKeys {
     );
   }
 
-  /**
-   * Nobody counts keys by partition, and a walk takes long. So of many keys each lister reports an equal part of the
-   * total, where that is exact: the sum is what clients want.
-   */
   private async countPortion(db: Database, client: Client): Promise<number> {
     const portion = await this.portion(client);
-    const { division } = portion;
-    if (division === null) return db.keys < FEW_KEYS ? this.walked(db, portion) : this.estimateCoordinated(db);
-    const { index, count, isCalm } = division;
-    if (index < 0) return 0;
-    const total = await this.total(db);
-    if (total < (isCalm || this.holdsAll ? FEW_KEYS : MANY_KEYS)) return this.walked(db, portion);
-    return Math.floor((total * (index + 1)) / count) - Math.floor((total * index) / count);
+    const count = await this.countShares(db, portion);
+    if (count !== null) return count;
+    if (db.keys < FEW_KEYS) return this.walked(db, portion);
+    const share = db.shards.filter((_, p) => portion.has(p)).length / db.shards.length;
+    return Math.round(share * (await this.estimate(db)));
   }
 
   private async walked(db: Database, portion: Portion): Promise<number> {
     let n = 0;
     for await (const page of this.all(db, portion)) n += page.length;
     return n;
-  }
-
-  /** Keys that this node coordinates, from its share of what it holds. */
-  private async estimateCoordinated(db: Database): Promise<number> {
-    const { ring, routes, self } = this.cluster!;
-    let [own, homes] = [0, 0];
-    for (let p = 0; p < ring.partitions; p++) {
-      if (routes.coordinates(p)) own++;
-      if (ring.homes(p).includes(self)) homes++;
-    }
-    return Math.round(((await this.held(db)) * own) / Math.max(1, own, homes));
   }
 }

@@ -22,10 +22,9 @@ import type { Peer } from '../../cluster/bus/peers.ts';
 import { TELL_FOLLOWING } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
-import { slotOf } from '../../ring/slots.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 
-type ClusterView = Pick<Cluster, 'self' | 'messages' | 'status' | 'peers' | 'rpc' | 'ring' | 'routes'>;
+type ClusterView = Pick<Cluster, 'self' | 'messages' | 'status' | 'peers' | 'rpc' | 'ring' | 'routes' | 'routeOf'>;
 
 /** What a node wants to be told: nothing, what it would miss otherwise, or all changes. */
 const NOTHING = 0;
@@ -200,7 +199,7 @@ export class Invalidation {
 
   private readonly onLocalChange = (_db: number, key: string): void => {
     const { keys } = this.deps;
-    const { coordinator, isUnreachable, write } = this.cluster!.routes.of(keys.partitionOf(slotOf(key)));
+    const { coordinator, isUnreachable, write } = this.cluster!.routeOf(keys.groups.slotOf(key));
     const byOthers = keys.remoteEvents.newsCount !== this.news;
     this.news = keys.remoteEvents.newsCount;
     const coordinates = coordinator === null && !isUnreachable;

@@ -40,9 +40,6 @@ export interface Division {
   /** Equal on nodes that divide the keys alike. */
   name: string;
   has(partition: number): boolean;
-  /** This node's place among the listers, and their number; -1 if it is none of them. */
-  index: number;
-  count: number;
   /** All members are up, and every key is on its homes and nowhere else. */
   isCalm: boolean;
   /** When a node was last missed; 0 for never. While the cluster is not calm, a later one may still lack keys. */
@@ -203,8 +200,6 @@ export class ScanOwners {
     return {
       name,
       has: (p) => own[p],
-      index: ids.indexOf(self),
-      count: ids.length,
       isCalm,
       missed: (id) => this.missed(id),
     };

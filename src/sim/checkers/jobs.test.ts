@@ -27,12 +27,12 @@ const move = (reply: string | null): Step => ({ name: 'move', reply });
 const pop = (reply: string): Step => ({ name: 'pop', reply });
 const finish = (reply: string): Step => ({ name: 'pop', key: 'j:moved', reply });
 
-function queue(steps: Step[], waiting: string, moved: string, calm: RegExp | null, cut = calm, isSpread = false): void {
+function queue(steps: Step[], waiting: string, moved: string, calm: RegExp | null, cut = calm): void {
   const rest: Step[] = [
     { name: 'rest', values: words(waiting) },
     { name: 'rest', key: 'j:moved', values: words(moved) },
   ];
-  expect((isCut) => checkJobs(inTurn('j', [...steps, ...rest]), () => isCut, isSpread).problems, calm, cut);
+  expect((isCut) => checkJobs(inTurn('j', [...steps, ...rest]), () => isCut).problems, calm, cut);
 }
 
 test('jobs: what was acknowledged has happened once', () => {
@@ -57,7 +57,6 @@ test('jobs: an operation without an answer explains one thing', () => {
   queue([push('a'), unanswered(move('a'))], '', 'a', null);
   queue([push('a'), push('b'), unanswered(move('a'))], '', 'a b', /moved by nobody/);
   queue([push('a'), unanswered(move('a'))], '', '', /^lost/);
-  queue([push('a'), unanswered(move('a'))], '', '', null, null, true);
 });
 
 test('jobs: only two sides take the same one, or in another order', () => {

@@ -28,16 +28,13 @@ function acrossCut(ops: readonly Op[], wasSplit: WasSplit): boolean {
   return wasSplit(Math.min(...ops.map((o) => o.invokeMs)), Math.max(...ops.map((o) => o.respondMs)));
 }
 
-/**
- * A queue's second list is named `<queue>:...`.
- * @param isSpread there are more nodes than copies: of a move between two slots that got no answer, half may remain
- */
-export function checkJobs(history: readonly Op[], wasSplit: WasSplit, isSpread = false): Verdict {
+/** A queue's second list is named `<queue>:...`. */
+export function checkJobs(history: readonly Op[], wasSplit: WasSplit): Verdict {
   const v = verdict('jobs');
   const lists = byKey(history);
   for (const [key, first] of lists) {
     if (key.includes(':')) continue;
-    const [secondKey, second] = [...lists].find(([k]) => k.startsWith(`${key}:`)) ?? ['', []];
+    const [, second] = [...lists].find(([k]) => k.startsWith(`${key}:`)) ?? ['', []];
     const [waiting, moved] = [first, second].map((ops) => ok(ops, 'rest')[0]?.values);
     if (!waiting || !moved) {
       v.problems.push(`${key} could not be read at the end`);
@@ -76,14 +73,13 @@ export function checkJobs(history: readonly Op[], wasSplit: WasSplit, isSpread =
       if (passed !== undefined) complain(`passed over by ${show(passed)}`);
     }
     const [mayMove, mayPop, mayPopLater] = [open(first, 'move'), open(first, 'pop'), open(second, 'pop')];
-    const mayHalve = isSpread && !secondKey.includes('{') ? mayMove.length : 0;
     const atMost = (what: string, ops: Op[], most: number) => {
       if (ops.length > most) v.problems.push(`${what}: ${ops.length}, and ${most} can be explained: ${shown(ops)}`);
     };
     atMost('moved and lost', goneLater, mayPopLater.length);
-    atMost('lost', [...gone, ...goneLater], mayPop.length + mayPopLater.length + mayHalve);
+    atMost('lost', [...gone, ...goneLater], mayPop.length + mayPopLater.length);
     atMost('moved by nobody', arrived, mayMove.length);
-    atMost('doubled', halves, mayHalve);
+    atMost('doubled', halves, 0);
   }
   return v;
 }

@@ -1,6 +1,6 @@
 /**
- * Every write against every other on one key (docs/CONSISTENCY.md, *Races*). A test holds these examples against the
- * table of commands, so that a new write command can't be left out.
+ * Every write against every other on one key (docs/MERGING.md#when-two-sides-write). A test holds these examples
+ * against the table of commands, so that a new write command can't be left out.
  *
  * In a line `K` is the key, `D` a second one, and `S` one that nobody changes. `?` becomes the writer's letter and `#`
  * its number, `@name` a deadline. `&` joins the commands of one writer.

@@ -21,6 +21,7 @@ for (const nodes of cases([3], [5]))
       await s.sleep(1000);
       const all = async (when: string) => {
         assert.equal(((await call(asked, 'KEYS', '*')) as string[]).length, KEYS, when);
+        assert.equal(await call(asked, 'DBSIZE'), KEYS, when);
         const found = new Set<string>();
         let cursor = '0';
         do {
@@ -35,9 +36,6 @@ for (const nodes of cases([3], [5]))
       await all('one has just stood still');
       await s.sleep(3000);
       await all('one stands still');
-      // with more nodes than N it is an estimate
-      const count = Number(await call(asked, 'DBSIZE'));
-      assert.ok(nodes === 3 ? count === KEYS : Math.abs(count - KEYS) < KEYS / 10, `DBSIZE ${count}`);
       cluster.resume(absent);
       await all('it goes on');
       cluster.kill(absent);
@@ -62,3 +60,27 @@ test('KEYS shows what a borrower has written and answered, though its coordinato
     assert.deepEqual(await cluster.ask(lender, ['KEYS', '*']), { kind: 'ok', reply: [keyOf(lender)] });
   });
 });
+
+for (const settings of [[], [['linearizable-keys', 'all', '*']]])
+  test(`every node answers for all keys within a transaction or script, ${settings.length} groups`, () => {
+    const cluster = new SimCluster({ seed: 1, nodes: 3, settings });
+    return cluster.play(async () => {
+      await cluster.time.sleep(2000);
+      for (const [i, { address }] of cluster.machines.entries()) {
+        const commands = [
+          ['MULTI'],
+          ['KEYS', 'other'],
+          ['SET', 'k', 'v'],
+          ['EXEC'],
+          ['SET', `k${i}`, 'v'],
+          ['EVAL', "return redis.call('DBSIZE')", '0'],
+          ['SCAN', '-1'],
+        ];
+        const outcomes = await cluster.client().pipeline(address, commands, 5000);
+        assert.deepEqual(
+          outcomes.slice(3).map((outcome) => (outcome.kind === 'ok' ? outcome.reply : outcome.message)),
+          [[[], 'OK'], 'OK', i + 2, ['0', []]],
+        );
+      }
+    });
+  });

@@ -249,6 +249,7 @@ story(
     for (const words of [
       ['LPOP', 'jobs:1'],
       ['BLPOP', 'other', 'jobs:1', 0],
+      ['XREADGROUP', 'GROUP', 'g', 'c', 'STREAMS', 'jobs:stream', '>'],
       ['MSET', 'k', 'v', 'jobs:2', 'v'],
       ['EVAL', script, 0],
     ])

@@ -9,6 +9,7 @@
  * Every call takes time from the seed, in order for each file. The process may die in the middle of one: the effect may
  * be there, and nobody was told.
  */
+
 import { assert } from '../../base/assert.ts';
 import { GrammeError } from '../../base/errors.ts';
 import type {
@@ -18,10 +19,13 @@ import type {
   HintRow,
   JournalRow,
   KeyRow,
+  LogStep,
   RowBatch,
+  RowPlacer,
   SyncPolicy,
 } from '../../ports/engine.ts';
 import type { PausableTime } from '../../ports/pausable-time.ts';
+import { withLogStep } from '../../store/engine/memory-engine.ts';
 import { Rows, type RowsChange } from '../../store/engine/memory-rows.ts';
 import type { SeededRandom } from './random.ts';
 
@@ -100,6 +104,8 @@ export class SimDisk {
   hints = new SimFile(new HintFile());
   /** `node.db`: each write is synced. */
   values = new Map<string, Buffer>();
+  /** `groups.db`: so is each of these. */
+  logs: LogStep[] = [];
   times: DiskTimes = FAST_DISK;
   /** Why writes fail, as a full disk or a broken one says it; null when they don't. */
   failing: string | null = null;
@@ -129,6 +135,7 @@ export class SimDisk {
     this.journal = other.journal.copy();
     this.hints = other.hints.copy();
     this.values = new Map(other.values);
+    this.logs = other.logs;
   }
 
   /** A new disk. */
@@ -138,6 +145,7 @@ export class SimDisk {
     this.journal = new SimFile(new JournalFile());
     this.hints = new SimFile(new HintFile());
     this.values = new Map();
+    this.logs = [];
   }
 }
 
@@ -150,6 +158,7 @@ export class SimEngine implements Engine {
   private policy: SyncPolicy = 'everysec';
   private staged: RowsChange[] | null = null;
   private readonly reader = { freeAtMs: 0 };
+  private readonly logs = { freeAtMs: 0 };
   private readonly node = { freeAtMs: 0 };
 
   constructor(disk: SimDisk, time: PausableTime) {
@@ -279,6 +288,10 @@ export class SimEngine implements Engine {
     await this.write(this.disk.data, false, () => void this.staged!.push((rows) => rows.clear(db)));
   }
 
+  async moveRows(placeOf: RowPlacer): Promise<void> {
+    await this.write(this.disk.data, false, () => void this.staged!.push((rows) => rows.move(placeOf)));
+  }
+
   async commitRows(meta: Record<string, Buffer>): Promise<void> {
     const copies = Object.entries(meta).map(([name, value]) => [name, Buffer.from(value)] as const);
     await this.write(this.disk.data, false, () => {
@@ -364,6 +377,17 @@ export class SimEngine implements Engine {
 
   readHints(): Promise<HintRow[]> {
     return this.read(() => [...this.disk.hints.cached.rows.values()].map((h) => ({ ...h })));
+  }
+
+  appendLog(step: LogStep, keepFrom: number): Promise<void> {
+    return this.write(this.logs, true, () => {
+      this.disk.logs = withLogStep(this.disk.logs, step, keepFrom);
+    });
+  }
+
+  async readLogs(): Promise<LogStep[]> {
+    // as with the real one, a node without groups has no file to read
+    return this.disk.logs.length === 0 ? [] : this.call(this.logs, false, () => this.disk.logs);
   }
 
   async backup(): Promise<void> {

@@ -4,12 +4,13 @@
  * A damaged row stays until there is something to put in its place: the key in memory, the copies of its other homes,
  * or what a client writes over it. Until then its key is neither there nor missing, and whatever needs it fails.
  */
+
 import { ReplyError } from '../../base/errors.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { DueRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
+import type { KeyGroups } from '../../ring/key-groups.ts';
 import { positionOf, slotOfPosition } from '../../ring/position.ts';
-import { slotOf } from '../../ring/slots.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
 import { COUNTED, COUNTED_EXPIRES, ROW_EXISTS, ROW_EXPIRES, ROW_LIVE, StoredKey } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
@@ -20,20 +21,20 @@ const SHOWN_BYTES = 128;
 const RESTORED_BYTES = 512;
 
 const printableKey = (key: string) => JSON.stringify(key.slice(0, SHOWN_BYTES));
-const placeOfName = (key: string) => positionOf(slotOf(key), key);
+const placeOfName = (key: string, groups: KeyGroups) => positionOf(groups.slotOf(key), key);
 const nameOf = (db: number, key: string) => `${db}:${key}`;
 
 /** A row's name gives its place. If it does not, one of the two is damaged. */
-export function isMisplaced({ pos, key }: DueRow): boolean {
-  return pos !== placeOfName(key);
+export function isMisplaced({ pos, key }: DueRow, groups: KeyGroups): boolean {
+  return pos !== placeOfName(key, groups);
 }
 
 /** The name that gives the row's place, if it differs by one bit; otherwise the name as it stands. */
-function restoredName({ pos, key }: DueRow): string {
+function restoredName({ pos, key }: DueRow, groups: KeyGroups): string {
   const bytes = Buffer.from(key, 'latin1');
   for (let bit = 0; bit < 8 * bytes.length && bytes.length <= RESTORED_BYTES; bit++) {
     bytes[bit >> 3] ^= 1 << (bit & 7);
-    if (placeOfName(bytes.latin1Slice()) === pos) return bytes.latin1Slice();
+    if (placeOfName(bytes.latin1Slice(), groups) === pos) return bytes.latin1Slice();
     bytes[bit >> 3] ^= 1 << (bit & 7);
   }
   return key;
@@ -113,19 +114,24 @@ export class Damage {
   noteDamagedRow(row: DueRow): void {
     if (this.known(row) !== undefined || this.deleted.has(`${row.db}:${row.pos}:${row.key}`)) return;
     const { db: index, pos, key, deadline } = row;
-    const name = isMisplaced(row) ? restoredName(row) : key;
+    const name = isMisplaced(row, this.keys.groups) ? restoredName(row, this.keys.groups) : key;
     const entry: DamagedRow = { db: index, pos, key, name, deadline, successor: null };
     const db = this.keys.databases[index];
-    this.log.error({ key: name, db: index, isNameDoubtful: placeOfName(name) !== pos }, 'the row of a key is damaged');
+    this.log.error(
+      { key: name, db: index, isNameDoubtful: placeOfName(name, this.keys.groups) !== pos },
+      'the row of a key is damaged',
+    );
     this.rows.add(entry);
-    for (const at of placesOf(entry)) this.places.set(`${index}:${at}`, [...this.rowsAt(index, at), entry]);
+    for (const at of placesOf(entry, this.keys.groups))
+      this.places.set(`${index}:${at}`, [...this.rowsAt(index, at), entry]);
     // only the place tells: a damaged name may be that of another key
     const [held] = this.residentKeysAt(db, pos);
     if (held !== undefined) {
       this.rewrite(held, entry);
       return;
     }
-    for (const at of placesOf(entry)) this.markIncomplete(db, this.keys.partitionOf(slotOfPosition(at)));
+    for (const at of placesOf(entry, this.keys.groups))
+      this.markIncomplete(db, this.keys.partitionOf(slotOfPosition(at)));
     this.onChange();
   }
 
@@ -168,7 +174,7 @@ export class Damage {
   private rowsOf({ db, key, slot }: KeyPlace): DamagedRow[] {
     if (this.rows.size === 0) return [];
     const rows = this.rowsAt(db.index, positionOf(slot, key));
-    return rows.filter((row) => row.successor === null && (row.key === key || isMisplaced(row)));
+    return rows.filter((row) => row.successor === null && (row.key === key || isMisplaced(row, this.keys.groups)));
   }
 
   /** May a key exist although no sound row of it is found? */
@@ -181,14 +187,14 @@ export class Damage {
     const isThere = (pos: number) => this.keys.partitionOf(slotOfPosition(pos)) === partition;
     return (
       this.fileDamage !== null ||
-      this.unreplacedRows().some((row) => row.db === db.index && placesOf(row).some(isThere))
+      this.unreplacedRows().some((row) => row.db === db.index && placesOf(row, this.keys.groups).some(isThere))
     );
   }
 
   /** The rows without those that wait to be deleted. Throws if a name among them may be wrong. */
   withoutDeletedRows<Row extends DueRow>(rows: readonly Row[]): Row[] {
     return rows.filter((row) => {
-      if (!isMisplaced(row)) return true;
+      if (!isMisplaced(row, this.keys.groups)) return true;
       this.noteDamagedRow(row);
       const known = this.known(row);
       if (known?.successor !== null) return false;
@@ -267,8 +273,8 @@ export class Damage {
   forgetRows(rows: readonly DamagedRow[]): void {
     for (const row of rows) {
       this.rows.delete(row);
-      if (isMisplaced(row)) this.deleted.add(`${row.db}:${row.pos}:${row.key}`);
-      for (const pos of placesOf(row)) {
+      if (isMisplaced(row, this.keys.groups)) this.deleted.add(`${row.db}:${row.pos}:${row.key}`);
+      for (const pos of placesOf(row, this.keys.groups)) {
         const others = this.rowsAt(row.db, pos).filter((x) => x !== row);
         if (others.length > 0) this.places.set(`${row.db}:${pos}`, others);
         else this.places.delete(`${row.db}:${pos}`);
@@ -279,6 +285,6 @@ export class Damage {
 
 const NONE: readonly DamagedRow[] = [];
 
-function placesOf({ pos, name }: DamagedRow): number[] {
-  return [...new Set([pos, placeOfName(name)])];
+function placesOf({ pos, name }: DamagedRow, groups: KeyGroups): number[] {
+  return [...new Set([pos, placeOfName(name, groups)])];
 }

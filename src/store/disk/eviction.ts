@@ -80,9 +80,10 @@ export class Eviction {
     return this.isOn && !this.isVolatile;
   }
 
-  /** May the policy delete this key? */
+  /** May the policy delete this key? Never one of a group. */
   appliesTo(x: StoredKey | number): boolean {
     if (!this.isOn) return false;
+    if (this.keys.groups.at(typeof x === 'number' ? this.keys.packed.slot(x) : x.slot) !== null) return false;
     if (typeof x === 'number') return !this.isVolatile || this.keys.packed.deadline(x) !== 0;
     return x.type !== NONE && (!this.isVolatile || x.deadline !== 0);
   }

@@ -73,6 +73,8 @@ const FOLD_LULL_MS = 1000;
 export interface RowsMeta {
   keys: number[];
   expires: number[];
+  /** `keys` by partition, for the databases that have had any. 0.4.0 and older have not written it. */
+  byPartition: Record<number, number[]>;
   floors: number[];
   names: number[];
   /** The names include the SWAPDBs of all batches up to this one. */
@@ -435,6 +437,7 @@ export class Fold {
       ...this.meta,
       keys: [...this.meta.keys],
       expires: [...this.meta.expires],
+      byPartition: structuredClone(this.meta.byPartition),
       floors: [...this.meta.floors],
     };
     const rowFlags: number[] = [];
@@ -444,6 +447,7 @@ export class Fold {
         meta.floors[clears[i].index] = floors[i];
         meta.keys[clears[i].index] = 0;
         meta.expires[clears[i].index] = 0;
+        delete meta.byPartition[clears[i].index];
       }
       for (let at = start; at < end; ) {
         const batch = this.newBatch();
@@ -526,7 +530,10 @@ export class Fold {
     const { packed } = this.keys;
     const before = typeof o === 'number' ? packed.flags(o) : o.flags;
     const db = typeof o === 'number' ? packed.db(o) : o.db;
-    meta.keys[db] += (flags & ROW_LIVE ? 1 : 0) - (before & ROW_LIVE ? 1 : 0);
+    const more = (flags & ROW_LIVE ? 1 : 0) - (before & ROW_LIVE ? 1 : 0);
+    meta.keys[db] += more;
+    meta.byPartition[db] ??= new Array<number>(this.keys.partitions).fill(0);
+    meta.byPartition[db][this.keys.partitionOf(typeof o === 'number' ? packed.slot(o) : o.slot)] += more;
     meta.expires[db] += (flags & ROW_EXPIRES ? 1 : 0) - (before & ROW_EXPIRES ? 1 : 0);
   }
 

@@ -304,7 +304,8 @@ export class KeyCache {
           for (const row of await this.rowsAt(flat)) {
             const name = `${row.db}:${row.key}`;
             const isWhole = wanted.get(name)?.leaves === undefined;
-            if ((wanted.has(name) || isMisplaced(row)) && (await this.install(row, read, isWhole))) wanted.delete(name);
+            if ((wanted.has(name) || isMisplaced(row, this.keys.groups)) && (await this.install(row, read, isWhole)))
+              wanted.delete(name);
           }
           for (const p of wanted.values()) if (!this.damage.mayHideKey(p)) this.installAbsent(p, read);
         });
@@ -380,7 +381,7 @@ export class KeyCache {
     const bare = mayBePartial ? await readWithoutLeaves(this.engine, row) : null;
     const entries = bare !== null && db.floor === floor ? bare : await readEntries(this.engine, row);
     const shard = this.keys.shard(db, slot);
-    if (isMisplaced(row)) {
+    if (isMisplaced(row, this.keys.groups)) {
       this.damage.noteDamagedRow(row);
       return false;
     }
@@ -451,7 +452,7 @@ export class KeyCache {
       for (const pos of places.subarray(at, at + FETCH_KEYS)) flat.push(db.index, pos);
       for (const row of await this.rowsAt(flat)) {
         const o = this.objectOf(row, slotOfPosition(row.pos), await readEntries(this.engine, row));
-        if (o === null || isMisplaced(row)) this.damage.noteDamagedRow(row);
+        if (o === null || isMisplaced(row, this.keys.groups)) this.damage.noteDamagedRow(row);
         else if (o.flags & ROW_EXISTS) {
           found.push(o);
           if (row.mark !== undefined) marks.set(row.key, row.mark);
@@ -491,7 +492,7 @@ export class KeyCache {
         for (const row of rows) {
           const shard = db.shards[this.keys.partitionOf(slotOfPosition(row.pos))];
           // a large row takes long to read, even if it turns out not to be needed
-          if (row.spread && !isMisplaced(row) && shard.has(row.key)) await this.completeIfRoom(row);
+          if (row.spread && !isMisplaced(row, this.keys.groups) && shard.has(row.key)) await this.completeIfRoom(row);
           else if (!shard.complete) await this.install(row, read, this.hasRoomFor(row), this.eviction.appliesToAllKeys);
         }
         if (rows.length < RANGE_PAGE_ROWS) break;

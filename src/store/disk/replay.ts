@@ -23,7 +23,6 @@ import type { Clock, Timers } from '../../ports/clock.ts';
 import type { JournalMark } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { positionOf } from '../../ring/position.ts';
-import { slotOf, slotOfBytes } from '../../ring/slots.ts';
 import { CompactRecord, type JournalRecord, OVERWRITE, readRecord } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { PendingReplay, Shard } from '../memory/shard.ts';
@@ -151,7 +150,7 @@ export class Replay {
     const { record, hlc } = this;
     for (; at < end; at = record.end) {
       if (!record.skim(buf, at, end)) return at;
-      this.note(record.db, slotOfBytes(buf, record.keyStart, record.keyEnd), start + at);
+      this.note(record.db, this.keys.groups.slotOfBytes(buf, record.keyStart, record.keyEnd), start + at);
       hlc.observe(record.to);
     }
     return at;
@@ -175,7 +174,7 @@ export class Replay {
     } else if (record.kind === 'swap') {
       if (swaps) this.keys.wholeDatabases.applySwap(this.database(record.a).index, this.database(record.b).index);
     } else {
-      this.note(record.db, slotOf(record.key), place);
+      this.note(record.db, this.keys.groups.slotOf(record.key), place);
       if (record.kind === 'event') this.hlc.observe(record.event.to);
       else if (record.kind === 'state') this.hlc.observe(record.state.context.highest());
     }
@@ -417,7 +416,7 @@ export class Replay {
       const { buf } = block;
       record.skim(buf, at, buf.length);
       const { keyStart, keyEnd } = record;
-      return positionOf(slotOfBytes(buf, keyStart, keyEnd), buf.latin1Slice(keyStart, keyEnd));
+      return positionOf(this.keys.groups.slotOfBytes(buf, keyStart, keyEnd), buf.latin1Slice(keyStart, keyEnd));
     });
     return all.sort().filter((pos, i) => i === 0 || pos !== all[i - 1]);
   }
@@ -467,7 +466,7 @@ export class Replay {
   private hasBase(db: Database, buf: Buffer, at: number): boolean {
     const { keys, damage } = this;
     const record = readRecord(new ByteReader(buf, at, buf.length)) as JournalRecord & { key: string };
-    const place = { db, key: record.key, slot: slotOf(record.key) };
+    const place = { db, key: record.key, slot: this.keys.groups.slotOf(record.key) };
     if (keys.shard(db, place.slot).has(place.key) || !damage.mayHideKey(place)) return true;
     const isOverwrite = record.kind === 'overwrite' || (record.kind === 'event' && record.event.covers !== null);
     // an overwrite in a cluster leaves the versions that it has not seen
@@ -492,7 +491,7 @@ export class Replay {
    */
   private forgetTombstone(db: Database, buf: Buffer, { actor, to }: { actor: number; to: number }): void {
     const { keyStart, keyEnd } = this.record;
-    const shard = this.keys.shard(db, slotOfBytes(buf, keyStart, keyEnd));
+    const shard = this.keys.shard(db, this.keys.groups.slotOfBytes(buf, keyStart, keyEnd));
     const o = shard.objects.size === 0 ? undefined : shard.objects.get(buf.latin1Slice(keyStart, keyEnd));
     if (o === undefined || o.type !== NONE || o.state !== null || to <= o.highestStamp()) return;
     // the event may have come back from a peer, and others still need what they have deleted
@@ -511,10 +510,10 @@ export class Replay {
       if (record.event.covers?.size === 0) this.forgetTombstone(db, buf, record.event);
       this.applyEvent(db, record.key, record.event, isUnmarked);
     } else if (record.kind === 'state')
-      keys.remoteEvents.joinState(db, record.key, slotOf(record.key), record.state, false);
+      keys.remoteEvents.joinState(db, record.key, this.keys.groups.slotOf(record.key), record.state, false);
     else if (record.kind === 'erasure') replayErasure(keys, db, record.key, record.erasure);
     else if (record.kind === 'forget') {
-      const o = keys.objectOf(db, record.key, slotOf(record.key));
+      const o = keys.objectOf(db, record.key, this.keys.groups.slotOf(record.key));
       if (o !== null) keys.remoteEvents.forgetKey(db, o, true);
     }
   }

@@ -130,6 +130,8 @@ export class Unloader {
   private shed(db: Database, shard: Shard, o: StoredKey, bytes: number): void {
     // a leaf whose row is damaged must stay until it is written again
     if (this.cache.isPinned(o) || this.damage.rowsReplacedBy(o).length > 0) return;
+    // its writes may have to be dropped at any moment
+    if (o.changes !== null && this.keys.isLogged(o.slot)) return;
     this.saveLeaves(o);
     const idle = this.keys.scope.seconds - o.used;
     const isClean = (o.flags & (DIRTY | FOLDING)) === 0;

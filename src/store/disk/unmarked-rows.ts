@@ -5,7 +5,6 @@
  * (docs/STORAGE.md, *Marks*).
  */
 import type { KeyEvent } from '../../crdt/core/event.ts';
-import { slotOf } from '../../ring/slots.ts';
 import type { CompactRecord } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { COLLECTION, HAS_CONTEXT } from '../memory/packed-records.ts';
@@ -33,7 +32,7 @@ export function replayOntoUnmarked(
   event: KeyEvent,
   isOwn: boolean,
 ): void {
-  const o = keys.objectOf(db, key, slotOf(key));
+  const o = keys.objectOf(db, key, keys.groups.slotOf(key));
   const isChanged = o !== null && (o.flags & DIRTY) !== 0;
   // the row shows the key after it was deleted and made again
   if (o !== null && !isChanged && isOwn && event.to <= o.stampBeforeFirstOf(event.actor)) return;

@@ -9,7 +9,9 @@ import type {
   HintRow,
   JournalRow,
   KeyRow,
+  LogStep,
   RowBatch,
+  RowPlacer,
   SyncPolicy,
 } from '../../ports/engine.ts';
 import { Rows, type RowsChange } from './memory-rows.ts';
@@ -19,6 +21,7 @@ export class MemoryEngine implements Engine {
   private journal: JournalRow[] = [];
   private rows = new Rows();
   private hints = new Map<string, HintRow>();
+  private logs: LogStep[] = [];
   private staged: RowsChange[] = [];
   /** Set it to make every write fail, like a full disk. */
   failing: string | null = null;
@@ -36,6 +39,7 @@ export class MemoryEngine implements Engine {
     other.journal = [...this.journal];
     other.rows = this.rows.clone();
     other.hints = new Map(this.hints);
+    other.logs = this.logs;
     return other;
   }
 
@@ -61,6 +65,19 @@ export class MemoryEngine implements Engine {
 
   async dropJournal(upTo: number): Promise<void> {
     this.journal = this.journal.filter((row) => row.seq > upTo);
+  }
+
+  async appendLog(step: LogStep, keepFrom: number): Promise<void> {
+    if (this.failing !== null) throw new Error(this.failing);
+    this.logs = withLogStep(this.logs, step, keepFrom);
+  }
+
+  async readLogs(): Promise<LogStep[]> {
+    return this.logs;
+  }
+
+  async moveRows(placeOf: RowPlacer): Promise<void> {
+    this.staged.push((rows) => rows.move(placeOf));
   }
 
   async putHints(hints: HintRow[]): Promise<void> {
@@ -138,4 +155,9 @@ export class MemoryEngine implements Engine {
   async size(): Promise<{ data: number; journal: number }> {
     return { data: 0, journal: this.journal.reduce((n, row) => n + row.bytes.length, 0) };
   }
+}
+
+/** What `Engine.appendLog` makes of these steps. */
+export function withLogStep(steps: readonly LogStep[], step: LogStep, keepFrom: number): LogStep[] {
+  return [...steps.filter(({ group, seq }) => group !== step.group || seq >= keepFrom), step];
 }

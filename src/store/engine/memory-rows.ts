@@ -7,7 +7,7 @@
 import { ByteReader } from '../../base/bytes.ts';
 import { BTree, type Codec, Cursor } from '../../crdt/btree/btree.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
-import type { DueRow, EntryRow, KeyRow, RowBatch } from '../../ports/engine.ts';
+import type { DueRow, EntryRow, KeyRow, RowBatch, RowPlacer } from '../../ports/engine.ts';
 
 const SORTABLE_BYTES = 7;
 
@@ -176,6 +176,17 @@ export class Rows {
     let n = 0;
     for (const { rows } of this.tables.values()) n += rows.size;
     return n;
+  }
+
+  move(placeOf: RowPlacer): void {
+    for (const table of this.tables.values())
+      for (const row of [...table.rows.all()]) {
+        const [pos, entries] = [placeOf(row), table.entries.get(row.key)];
+        if (pos === row.pos) continue;
+        table.delete(row.pos, row.key);
+        table.put({ ...row, pos });
+        if (entries !== undefined) table.entries.set(row.key, entries);
+      }
   }
 
   clear(db: number): void {

@@ -15,10 +15,22 @@ import type { Engine, JournalMark, Room, SyncPolicy } from '../../ports/engine.t
 import type { Log } from '../../ports/log.ts';
 
 const RETRY_MS = 500;
+/** A disk that takes so long for what replies wait for is slow, and counts as that for so long afterwards, in ms. */
+const SLOW_MS = 700;
+const SLOW_FOR_MS = 10_000;
+/** A large batch has more time. */
+const SLOW_BYTES_PER_MS = 20_000;
 const FULL = 'the disk is full: only commands that free memory are taken until there is room';
 /** The initial size of a batch's buffer, and the size above which a buffer is not reused. */
 const FIRST_BYTES = 256 * 1024;
 const MAX_KEPT_BYTES = 64 * 1024 * 1024;
+
+interface Batch {
+  w: ByteWriter;
+  seq: number;
+  /** It counts as stored only when it is fsynced, whatever the policy. */
+  needsSync: boolean;
+}
 
 export class Journal {
   /** The records of the present batch. */
@@ -54,7 +66,12 @@ export class Journal {
   private spare: ByteWriter | null = new ByteWriter(FIRST_BYTES);
   /** The size of the largest batch since the buffers were last checked. */
   private largestBatchBytes = 0;
-  private inFlight: { w: ByteWriter; seq: number } | null = null;
+  private inFlight: Batch | null = null;
+  /** When the engine was given the batch in flight, and until when the disk counts as slow, in monotonic ms. */
+  private appendingSince = Number.POSITIVE_INFINITY;
+  private slowUntil = Number.NEGATIVE_INFINITY;
+  /** See `requireSync`. */
+  private isSyncRequired = false;
   /** Sizes of the stored batches that are not folded yet. */
   private sizes: { seq: number; bytes: number }[] = [];
   private unsynced = false;
@@ -79,6 +96,15 @@ export class Journal {
       this.room.reserved = 0;
       this.refuseWrites();
     };
+  }
+
+  /** Under `always`: does the disk keep replies waiting, or has it lately? Then other nodes had better coordinate. */
+  get isSlow(): boolean {
+    if (this.policy !== 'always') return false;
+    const now = this.clock.monotonic();
+    if (now - this.appendingSince > SLOW_MS + (this.inFlight?.w.pos ?? 0) / SLOW_BYTES_PER_MS)
+      this.slowUntil = now + SLOW_FOR_MS;
+    return now < this.slowUntil;
   }
 
   /** Why writes are refused, or null. */
@@ -155,10 +181,18 @@ export class Journal {
       if (this.w.pos > 0) return this.sealed + 1;
       return this.sealed > this.committed ? this.sealed : 0;
     }
-    if (this.w.pos >= JOURNAL_BATCH_BYTES) this.flushIfIdle();
+    this.isSyncRequired &&= this.w.pos > 0;
+    if (this.isSyncRequired || this.w.pos >= JOURNAL_BATCH_BYTES) this.flushIfIdle();
+    if (this.isSyncRequired) return this.sealed + 1;
+    if (this.inFlight?.needsSync) return this.inFlight.seq;
     // nothing is acknowledged that would not fit into the reserve
     if (this.unwrittenBytes <= this.room.reserved / 2) return 0;
     return this.latestBatch;
+  }
+
+  /** The replies of this tick, and all later ones, wait until what it writes is on disk. */
+  requireSync(): void {
+    this.isSyncRequired = true;
   }
 
   /**
@@ -180,7 +214,8 @@ export class Journal {
     const w = this.w;
     this.w = this.spare ?? new ByteWriter(FIRST_BYTES);
     this.spare = null;
-    const batch = { w, seq: ++this.sealed };
+    const batch = { w, seq: ++this.sealed, needsSync: this.isSyncRequired };
+    this.isSyncRequired = false;
     this.inFlight = batch;
     this.sizes.push({ seq: batch.seq, bytes: w.pos });
     this.backlogBytes += w.pos;
@@ -227,13 +262,16 @@ export class Journal {
     this.largestBatchBytes = 0;
   }
 
-  private async append(batch: { w: ByteWriter; seq: number }): Promise<void> {
+  private async append(batch: Batch): Promise<void> {
     for (let decided = this.whenDecided(); decided !== null && (await decided); decided = this.whenDecided())
       // the drop is stored with what it drops, and again with the next batch
       batch.w.copy(this.w.buf, 0, this.w.pos);
-    for (;;) {
+    this.appendingSince = this.clock.monotonic();
+    for (let isAppended = false; ; ) {
       try {
-        await this.engine.append(batch.seq, batch.w.buf, batch.w.pos);
+        if (!isAppended) await this.engine.append(batch.seq, batch.w.buf, batch.w.pos);
+        isAppended = this.unsynced = true;
+        if (batch.needsSync) await this.sync(true);
         break;
       } catch (error) {
         const why = error instanceof Error ? error.message : String(error);
@@ -253,11 +291,12 @@ export class Journal {
       else this.recovered();
     }
     this.inFlight = null;
+    this.appendingSince = Number.POSITIVE_INFINITY;
     // SQLite writes it twice: to its log, and then to its file
     this.room.free -= 2 * batch.w.pos;
     if (this.refusal === null && this.isLowOnSpace) this.refuseWrites();
     this.committed = batch.seq;
-    this.unsynced = true;
+    this.unsynced ||= !batch.needsSync;
     batch.w.reset();
     this.spare = batch.w.buf.length > MAX_KEPT_BYTES ? null : batch.w;
     this.onCommitted(batch.seq);

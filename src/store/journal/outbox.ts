@@ -34,6 +34,12 @@ export class Outbox {
     return this.contexts[i] ?? this.hashes[i];
   }
 
+  bytes({ w }: Journal): number {
+    let bytes = 0;
+    for (let i = 0; i < this.count; i++) bytes += 4 + w.buf.readUInt32LE(this.starts[i]);
+    return bytes;
+  }
+
   clear(): void {
     // a context that stays here is replaced with the next command
     this.count = 0;

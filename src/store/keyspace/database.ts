@@ -1,7 +1,9 @@
 /**
  * One of a node's numbered databases, and the place of a key in it. Most users of the store need no more than these.
  */
+
 import type { Leaf } from '../../crdt/btree/leaf.ts';
+import { SLOTS } from '../../ring/slots.ts';
 import type { Shard } from '../memory/shard.ts';
 
 export interface KeyPlace {
@@ -40,11 +42,26 @@ export class Database {
   /** The number of live keys, including expired ones that are not removed yet, and of those with a deadline. */
   keys = 0;
   expires = 0;
+  /** `keys` by partition. It lacks the rows of an older release until they are counted (`store/upgrade/recount`). */
+  readonly keysByPartition: Int32Array;
   /** Everything stamped at or below this is void (`FLUSHDB`). */
   floor = 0;
+  private readonly slotsPerPartition: number;
 
   constructor(index: number, partitions: number) {
     this.index = index;
     this.onlyRecords = new Uint8Array(partitions);
+    this.keysByPartition = new Int32Array(partitions);
+    this.slotsPerPartition = SLOTS / partitions;
+  }
+
+  /** There are so many more live keys in the slot. */
+  countKeys(slot: number, more: number): void {
+    this.keys += more;
+    this.keysByPartition[(slot / this.slotsPerPartition) | 0] += more;
+  }
+
+  get isCountedByPartition(): boolean {
+    return this.keysByPartition.reduce((sum, n) => sum + n, 0) === this.keys;
   }
 }

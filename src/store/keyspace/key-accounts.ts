@@ -57,7 +57,7 @@ export class KeyAccounts {
     if (live !== ((o.flags & COUNTED) !== 0)) {
       o.flags ^= COUNTED;
       this.goneBytes += live ? -o.cost : o.cost;
-      db.keys += live ? 1 : -1;
+      db.countKeys(o.slot, live ? 1 : -1);
       if (live) this.listener.notify?.(db, 'new', o.key, 'n');
     }
     const expires = live && o.deadline !== 0;
@@ -68,8 +68,8 @@ export class KeyAccounts {
   }
 
   /** Counts a key with these flags as its row has it, because its changes in memory are dropped. */
-  revertToRow(db: Database, flags: number): void {
-    db.keys -= (flags & COUNTED ? 1 : 0) - (flags & ROW_LIVE ? 1 : 0);
+  revertToRow(db: Database, slot: number, flags: number): void {
+    db.countKeys(slot, (flags & ROW_LIVE ? 1 : 0) - (flags & COUNTED ? 1 : 0));
     db.expires -= (flags & COUNTED_EXPIRES ? 1 : 0) - (flags & ROW_EXPIRES ? 1 : 0);
   }
 }

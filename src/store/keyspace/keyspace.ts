@@ -14,7 +14,8 @@ import { msOfHlc } from '../../causality/clock.ts';
 import type { NodeTime } from '../../causality/node-time.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { isSiblingLive } from '../../crdt/strings/register.ts';
-import { SLOTS, slotOf } from '../../ring/slots.ts';
+import type { KeyGroups } from '../../ring/key-groups.ts';
+import { SLOTS } from '../../ring/slots.ts';
 import type { Journal } from '../journal/journal.ts';
 import type { Outbox } from '../journal/outbox.ts';
 import { DirtyLists } from '../memory/dirty-lists.ts';
@@ -47,6 +48,7 @@ export interface KeyspaceOptions {
   journal: Journal;
   databases: number;
   partitions: number;
+  groups: KeyGroups;
   maxSiblings: number;
   complete: boolean;
 }
@@ -109,6 +111,8 @@ export class Keyspace {
   readonly journal: Journal;
   private readonly shift: number;
   readonly partitions: number;
+  /** They give each key its slot. */
+  readonly groups: KeyGroups;
 
   constructor(options: KeyspaceOptions) {
     this.actor = options.actor;
@@ -117,6 +121,7 @@ export class Keyspace {
     this.journal = options.journal;
     this.maxSiblings = options.maxSiblings;
     this.partitions = options.partitions;
+    this.groups = options.groups;
     this.shift = Math.log2(SLOTS / options.partitions);
     this.packedUndo = new PackedUndo(this.packed, this.undoLog, (o) => this.listener.onChangesFinal?.(o));
     this.residents = new ResidentKeys(this, this.shift);
@@ -136,6 +141,11 @@ export class Keyspace {
 
   partitionOf(slot: number): number {
     return slot >> this.shift;
+  }
+
+  /** Do the slot's writes go through a log (`cluster/groups`)? Then nothing but its coordinator writes there. */
+  isLogged(slot: number): boolean {
+    return this.groups.at(slot) !== null && this.outbox !== null;
   }
 
   /** The object of a key in whatever state; null if the key does not exist. Throws MISS. */
@@ -409,7 +419,7 @@ export class Keyspace {
   }
 
   /** Like `find`, without counting. */
-  peek(db: Database, key: string, slot = slotOf(key)): StoredKey | null {
+  peek(db: Database, key: string, slot = this.groups.slotOf(key)): StoredKey | null {
     const o = this.objectOf(db, key, slot);
     if (o === null || o.type === NONE) return null;
     if (this.isLive(o)) return o;

@@ -59,12 +59,12 @@ export class ResidentKeys {
     const shard = db.shards[partition];
     for (const o of shard.objects.values()) {
       this.accounts.releaseBytes(o);
-      this.accounts.revertToRow(db, o.flags);
+      this.accounts.revertToRow(db, o.slot, o.flags);
       // lists may still name it
       o.flags &= ~(DIRTY | STALE);
     }
     for (const address of [...shard.records.values()]) {
-      this.accounts.revertToRow(db, this.packed.flags(address));
+      this.accounts.revertToRow(db, this.packed.slot(address), this.packed.flags(address));
       this.dropRecord(address);
     }
     db.shards[partition] = this.newShard(db, partition, complete);
@@ -118,7 +118,7 @@ export class ResidentKeys {
     const address = this.packed.createRecord(db.index, slot, buf, keyStart, keyEnd, deadline, valueBytes);
     this.packed.add(address);
     this.listener.notify?.(db, 'new', this.packed.key(address), 'n');
-    db.keys++;
+    db.countKeys(slot, 1);
     if (deadline !== 0) db.expires++;
     return address;
   }
@@ -166,7 +166,7 @@ export class ResidentKeys {
 
   /** Drops a packed key without leaving anything behind. */
   forgetRecord(db: Database, address: RecordAddress): void {
-    db.keys--;
+    db.countKeys(this.packed.slot(address), -1);
     if (this.packed.flags(address) & COUNTED_EXPIRES) db.expires--;
     this.dropRecord(address);
   }

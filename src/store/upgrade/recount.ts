@@ -1,6 +1,6 @@
 /**
- * Counts the live keys in the rows again after an upgrade from 0.1.0 or 0.2.0, which did not note which types they
- * counted. A node may have stored keys of types that it did not know, and left them out.
+ * Counts the live keys in the rows again. 0.1.0 and 0.2.0 did not note which types they counted: a node may have stored
+ * keys of types that it did not know, and left them out. 0.4.0 and older did not count by partition.
  *
  * Old forms that need no pass over the data are accepted where the present form is read: a row for each item in
  * `crdt/state/encoding`, and rows without checksums in `platform/sqlite`.
@@ -8,7 +8,7 @@
 
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Engine } from '../../ports/engine.ts';
-import { POSITIONS } from '../../ring/position.ts';
+import { POSITIONS, slotOfPosition } from '../../ring/position.ts';
 import type { RowsMeta } from '../disk/fold.ts';
 import { decodeObject, readEntries } from '../disk/rows.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
@@ -30,28 +30,34 @@ export async function recount(engine: Engine, keys: Keyspace, meta: RowsMeta, ma
     const { floor } = db;
     // a flush is not folded yet: all rows will be deleted, and the database's counts are without them already
     if (floor !== meta.floors[db.index]) continue;
-    let [live, expires] = [0, 0];
+    const byPartition = new Array<number>(keys.partitions).fill(0);
+    let expires = 0;
     for (let at = 0; at < POSITIONS; ) {
       if (!mayGoOn()) return;
       const rows = await engine.range(db.index, at, POSITIONS, PAGE_ROWS);
       for (const row of rows) {
         const o = new StoredKey(row.key, 0, row.db);
+        const partition = keys.partitionOf(slotOfPosition(row.pos));
         try {
           decodeObject(keys, o, row.state, await readEntries(engine, row));
         } catch {
           // as `damage` counts it when it is replaced
-          live++;
+          byPartition[partition]++;
           if (row.deadline !== 0) expires++;
           continue;
         }
         if (o.type === NONE || o.highestStamp() <= floor) continue;
-        live++;
+        byPartition[partition]++;
         if (o.deadline !== 0) expires++;
       }
       at = rows.length < PAGE_ROWS ? POSITIONS : rows[rows.length - 1].pos + 1;
     }
     // flushed meanwhile, so all rows will be deleted
     if (db.floor !== floor) continue;
+    const live = byPartition.reduce((sum, n) => sum + n, 0);
+    for (const [p, n] of byPartition.entries()) db.keysByPartition[p] += n - (meta.byPartition[db.index]?.[p] ?? 0);
+    if (live > 0) meta.byPartition[db.index] = byPartition;
+    else delete meta.byPartition[db.index];
     db.keys += live - meta.keys[db.index];
     db.expires += expires - meta.expires[db.index];
     meta.keys[db.index] = live;

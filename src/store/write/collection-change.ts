@@ -141,7 +141,10 @@ export class CollectionChange implements KeyPlace {
     this.db = db;
     this.argv = argv;
     this.keyAt = i;
-    this.slot = found === NOT_PACKED ? argv.slot(i) : packed.slot(found);
+    this.slot =
+      found === NOT_PACKED
+        ? keys.groups.slotOfBytes(argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1])
+        : packed.slot(found);
     this.type = type;
     this.size = 0;
     this.isLarge = false;

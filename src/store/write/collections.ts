@@ -95,7 +95,16 @@ export function lookUp(
   i: number,
   type: number,
 ): ItemLookup | null {
-  return itemsInPlace(keys, db, argv, i, type) ?? readItems(keys, db, argv.str(i), argv.slot(i), type);
+  return (
+    itemsInPlace(keys, db, argv, i, type) ??
+    readItems(
+      keys,
+      db,
+      argv.str(i),
+      keys.groups.slotOfBytes(argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1]),
+      type,
+    )
+  );
 }
 
 /** A live key's own deadline, 0 for none. A hash may disappear earlier, with its last field. */

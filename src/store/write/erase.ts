@@ -7,8 +7,9 @@
  * others do to it holds.
  *
  * Events that another node may have are *dropped*: their dots go too, as if a crash had lost them. If a node has them
- * after all, they come back from there.
+ * after all, they come back from there. Events that have never left this node may *vanish*: the key is exactly as it was.
  */
+import { assert } from '../../base/assert.ts';
 import { Context } from '../../causality/context.ts';
 import { subtractDecimals } from '../../crdt/core/decimals.ts';
 import { Entry } from '../../crdt/core/entry.ts';
@@ -16,7 +17,6 @@ import { LARGE_BYTES } from '../../crdt/core/recent-events.ts';
 import { dropBelowFloor, isVoid } from '../../crdt/flush-floor.ts';
 import { runField, sumPayload, sumText } from '../../crdt/state/counter.ts';
 import { copyEntry, type Erasure, KeyState } from '../../crdt/state/state.ts';
-import { slotOf } from '../../ring/slots.ts';
 import { recordErasure, recordForget, recordState } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { expandToState, refreshView } from '../memory/simple-forms.ts';
@@ -28,9 +28,19 @@ import type { WritableKeyspace } from './writable-keyspace.ts';
  * journal has this on disk: after a crash the events would count again.
  * @param changes of one key in memory, the latest first
  */
-export function erase(keys: WritableKeyspace, changes: readonly UndoRecord[], drops = false): boolean {
+export function erase(
+  keys: WritableKeyspace,
+  changes: readonly UndoRecord[],
+  how: 'erase' | 'drop' | 'vanish' = 'erase',
+): boolean {
+  const drops = how !== 'erase';
   const { key, slot } = changes[0].o;
   const db = keys.databases[changes[0].o.db];
+  assert(
+    changes.every((c, i) => c.o.key === key && c.o.db === db.index && (i === 0 || c.to < changes[i - 1].to)),
+    'changes that are erased together are of one key, the latest first',
+  );
+  assert(keys.isResident(db, key, slot), 'a key is in memory, whole, when its changes are erased');
   const o = keys.ensureObject(db, key, slot);
   const areLatest = changes.every((c, i) => c === (i === 0 ? o.changes : changes[i - 1].earlier));
   if (!areLatest || !changes.every(isExact)) return false;
@@ -45,8 +55,9 @@ export function erase(keys: WritableKeyspace, changes: readonly UndoRecord[], dr
   if (drops) {
     s.context = seen.without(Context.of(keys.actor, first - 1, Number.MAX_SAFE_INTEGER));
     for (const { unseen } of changes) if (unseen !== null) s.context = s.context.without(unseen);
+    assert(!stamps.some((to) => s.context.has(keys.actor, to)), 'a dropped write can come back from another node');
     // as after a start: later events do not claim to follow these, and counters begin new runs
-    keys.chainStart = keys.clock.current();
+    if (how === 'drop') keys.chainStart = keys.clock.current();
   }
   // the notes must name every entry whose dot goes
   const isNamed =
@@ -68,10 +79,22 @@ export function erase(keys: WritableKeyspace, changes: readonly UndoRecord[], dr
   return true;
 }
 
+/** Changes by their key, each list the latest first. @param commands the changes of each, the latest command first */
+export function changesByKey(commands: readonly (UndoRecord | null)[]): UndoRecord[][] {
+  const byKey = new Map<string, UndoRecord[]>();
+  for (const latest of commands)
+    for (let c = latest; c !== null; c = c.next) {
+      const list = byKey.get(`${c.o.db}:${c.o.key}`) ?? [];
+      byKey.set(`${c.o.db}:${c.o.key}`, list);
+      list.push(c);
+    }
+  return [...byKey.values()];
+}
+
 export function replayErasure(keys: WritableKeyspace, db: Database, key: string, erasure: Erasure): void {
   dropBelowFloor(erasure.remainder, db.floor);
   if (erasure.seen.highest() <= db.floor) return;
-  const o = keys.ensureObject(db, key, slotOf(key));
+  const o = keys.ensureObject(db, key, keys.groups.slotOf(key));
   expandToState(o).rewind(erasure);
   refreshView(o, keys.scope.now);
   keys.afterChange(db, o);

@@ -215,13 +215,13 @@ export class EventWriter {
 
   /**
    * Removes an expired key for good, whatever happens to the command that found it. But if the write that set the
-   * deadline may be undone, the earlier value must be restored then.
+   * deadline may be undone, the earlier value must be restored then. And in a group the log decides.
    * @param leaves in place of its deadline
    */
   expire(db: Database, o: StoredKey, leaves: Addition[] | null = null): void {
     const { keys } = this;
     const { isRecording } = keys.undoLog;
-    if (o.changes === null) keys.undoLog.isRecording = false;
+    if (o.changes === null && !keys.isLogged(o.slot)) keys.undoLog.isRecording = false;
     const tell = this.reportOfExpiry(db, o);
     keys.scope.isExpiring = true;
     if (leaves === null) this.remove(db, o);

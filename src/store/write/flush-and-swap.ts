@@ -41,7 +41,7 @@ export class WholeDatabases {
     recordFlush(keys.journal.w, db.index, floor);
     // a clock far ahead has stamped these keys, and no floor of this node is above them
     for (const o of this.partialAbove(db, floor)) o.state!.clear();
-    const ahead = this.applyFlush(db, floor);
+    const ahead = this.applyFlush(db, floor).filter((o) => !keys.isLogged(o.slot));
     for (const o of ahead) keys.writer.overwrite(db, o, []);
     if (ahead.length > 0) keys.listener.onBackgroundWrite?.();
   }
@@ -57,8 +57,10 @@ export class WholeDatabases {
     recordFlush(keys.journal.w, db.index, floor);
     const isVoid = (e: EntryRef) => e.actor === keys.actor && e.hlc <= until;
     const survivors: FlushSurvivor[] = [];
-    const look = (o: StoredKey) => keys.writesChanges && survivors.push(new FlushSurvivor(keys, o, floor));
+    const look = (o: StoredKey) =>
+      keys.writesChanges && !keys.isLogged(o.slot) && survivors.push(new FlushSurvivor(keys, o, floor));
     for (const o of this.applyFlush(db, floor, look)) {
+      if (keys.isLogged(o.slot)) continue;
       const removes: EntryRef[] = [];
       for (const e of o.toState().entries())
         if (isVoid(e)) removes.push({ field: e.field, actor: e.actor, hlc: e.hlc });
@@ -92,6 +94,7 @@ export class WholeDatabases {
     }
     keys.dirtyLists.dirty = keys.dirtyLists.dirty.filter((o) => o.db !== db.index);
     db.keys = 0;
+    db.keysByPartition.fill(0);
     db.expires = 0;
     for (const o of kept) {
       look?.(o);

@@ -61,7 +61,6 @@ import { ItemSteps, NO_STEP } from '../../crdt/core/item-steps.ts';
 import { type Items, unlink } from '../../crdt/core/items.ts';
 import { HASH, HEAD, KIND_CODES, LIST, NONE, STRING, ZSET } from '../../crdt/core/kinds.ts';
 import { PLACE_BYTES, PLACED_ACTOR, stampAt } from '../../crdt/core/list-position.ts';
-import { slotOfBytes } from '../../ring/slots.ts';
 import { beginKeyRecord, CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import {
@@ -658,7 +657,7 @@ export class InPlaceEdits {
     if (event.hasCovers && !event.coversExactly(NOTHING, 0, NOTHING.length)) return false;
     this.setKey(buf, keyStart, keyEnd);
     this.setDot(actor, to);
-    const slot = slotOfBytes(buf, keyStart, keyEnd);
+    const slot = this.keys.groups.slotOfBytes(buf, keyStart, keyEnd);
     const address = keys.packedForm(db, buf, keyStart, keyEnd, slot);
     if (address === NOT_PACKED && !event.hasCovers) {
       const o = keys.shard(db, slot).objects.get(textOf(buf, keyStart, keyEnd));

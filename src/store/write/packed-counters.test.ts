@@ -101,7 +101,7 @@ class Writer {
       if (changes.length === 0) return null;
       const notes = changes.map((c) => [c.isKnownElsewhere, c.runHasFinalSteps, c.previousStep === 0]);
       undoLog.markForUndo(changes[0]);
-      const isErased = line !== 'undo' && erase(keys, changes, line === 'drop');
+      const isErased = line !== 'undo' && erase(keys, changes, line === 'drop' ? 'drop' : 'erase');
       const results = isErased ? null : changes.map((c) => keys.undo.undoChange(c));
       undoLog.forget(changes[0]);
       return [notes, results];

@@ -15,7 +15,6 @@ import type { ItemOffsets } from '../../crdt/core/bulk-items.ts';
 import { actorAt, beginPayload, DOT_BYTES, type Entry } from '../../crdt/core/entry.ts';
 import { beginAdditions, beginEvent, beginRemovals, EventCursor } from '../../crdt/core/event.ts';
 import { DEADLINE } from '../../crdt/core/kinds.ts';
-import { slotOfBytes } from '../../ring/slots.ts';
 import { beginKeyRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import {
@@ -222,7 +221,7 @@ export class PackedCounters {
     if (entry.auxBytes > MOST_SHORT_BYTES || entry.dataAt !== end) return false;
 
     const { actor, from, to } = event;
-    const address = keys.packedForm(db, buf, keyStart, keyEnd, slotOfBytes(buf, keyStart, keyEnd));
+    const address = keys.packedForm(db, buf, keyStart, keyEnd, keys.groups.slotOfBytes(buf, keyStart, keyEnd));
     if (address === NOT_PACKED || !this.open(address, actor)) return false;
     this.added.copy(buf, entry.start, entry.fieldEnd);
     this.note.copy(buf, entry.auxAt, entry.auxAt + entry.auxBytes);

@@ -11,7 +11,7 @@ import type { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { dropBelowFloor, eventAboveFloor } from '../../crdt/flush-floor.ts';
 import { joinInto } from '../../crdt/state/join.ts';
 import { KeyState } from '../../crdt/state/state.ts';
-import { STRETCHES, slotOf, stretchOf } from '../../ring/slots.ts';
+import { STRETCHES, stretchOf } from '../../ring/slots.ts';
 import { type CompactRecord, recordEvent, recordForget, recordState, recordStateBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { COLLECTION, canPack, HAS_CONTEXT, isPackable } from '../memory/packed-records.ts';
@@ -159,7 +159,7 @@ export class RemoteEvents {
     if (whole.to <= db.floor) return;
     const event = eventAboveFloor(whole, db.floor);
     keys.clock.observe(event.to);
-    const slot = slotOf(key);
+    const slot = this.keys.groups.slotOf(key);
     const o = keys.ensureObject(db, key, slot);
     if (event.actor === o.actor && o.hasOneInterval && event.to <= o.to && event.to > o.from) return;
     const s = expandToState(o);

@@ -17,7 +17,6 @@ import type { KeyEvent } from '../../crdt/core/event.ts';
 import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { leavesNeededBy } from '../../crdt/state/needed-leaves.ts';
 import { KeyState } from '../../crdt/state/state.ts';
-import { slotOf, slotOfBytes } from '../../ring/slots.ts';
 import { CompactRecord, OVERWRITE, overwriteEvent, readRecord, stepEvent } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
@@ -36,7 +35,7 @@ export function keyOfRecord(keys: WritableKeyspace, buf: Buffer, start: number):
   const db = keys.databases[r.u8()];
   if (db === undefined) throw new TruncatedError();
   const key = r.str();
-  return { db, key, slot: slotOf(key) };
+  return { db, key, slot: keys.groups.slotOf(key) };
 }
 
 /** The leaves of a partial key that the record at `start` needs; undefined if it needs the whole key. */
@@ -145,7 +144,7 @@ export function replayCompact(
   before: number | null,
 ): { key: string; event: KeyEvent } | null {
   const { keyStart, keyEnd, actor, to, from, start } = record;
-  const slot = slotOfBytes(buf, keyStart, keyEnd);
+  const slot = keys.groups.slotOfBytes(buf, keyStart, keyEnd);
   if (record.kind === OVERWRITE) {
     const { deadline, valueStart, end } = record;
     if (
@@ -211,7 +210,7 @@ function replayEvent(
   basis: Basis,
   firm: boolean,
 ): DivergedWrite {
-  const slot = slotOf(key);
+  const slot = keys.groups.slotOf(key);
   const o = keys.objectOf(db, key, slot);
   let unclean: DivergedWrite = null;
   const expected = typeof basis === 'number' ? basis : basis.hash();

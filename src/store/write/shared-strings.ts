@@ -10,7 +10,6 @@ import { ByteWriter } from '../../base/bytes.ts';
 import { beginPayload } from '../../crdt/core/entry.ts';
 import { beginAdditions, beginEvent, EventCursor, putCovers } from '../../crdt/core/event.ts';
 import { REGISTER } from '../../crdt/core/kinds.ts';
-import { slotOfBytes } from '../../ring/slots.ts';
 import { beginKeyRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { ENCODING_AT, LatestInterval, MOST_CONTEXT_BYTES, packedContextBytes } from '../memory/packed-context.ts';
@@ -93,7 +92,7 @@ export class SharedStrings {
     if (record.kind !== KEY_EVENT || db === undefined) return false;
     const event = this.event.open(buf, keyEnd, end);
     if (!event.hasCovers || event.hasRemovals || !event.hasAdditions) return false;
-    const slot = slotOfBytes(buf, keyStart, keyEnd);
+    const slot = this.keys.groups.slotOfBytes(buf, keyStart, keyEnd);
     const address = keys.packedForm(db, buf, keyStart, keyEnd, slot);
     if (address === NOT_PACKED || (packed.flags(address) & HAS_CONTEXT) === 0) return false;
     if (before !== null && before !== packed.contextHash(address)) return false;

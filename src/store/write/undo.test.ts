@@ -646,7 +646,7 @@ scaledTest(
             const drops = move === 'drop' || changes.some((c) => stateOf(peer).context.has(keys.actor, c.to));
             const at = own.journal.w.pos;
             for (const c of changes) c.undone = true;
-            if (erase(keys, changes, drops))
+            if (erase(keys, changes, drops ? 'drop' : 'erase'))
               if (readRecord(new ByteReader(own.journal.w.buf, at))!.kind === 'erasure') erasures++;
             for (const c of changes) keys.undoLog.forgetOne(c);
           } else if (move === 'theirs' || move === 'lostTheirs') {
@@ -733,7 +733,7 @@ longTest('to erase or drop a pop of a long list costs about what the pop costs, 
     const replica = stateOf(node);
     const changes = [node.noted(() => writeTo(node, LIST, 2))!];
     const at = keys.journal.w.pos;
-    assert.ok(erase(keys, changes, drops));
+    assert.ok(erase(keys, changes, drops ? 'drop' : 'erase'));
     assert.ok(keys.journal.w.pos - at < 200);
     keys.undoLog.forget(changes[0]);
     const missed = node.object()!.state!.eventsMissedBy(replica.context)!;
@@ -745,7 +745,7 @@ longTest('to erase or drop a pop of a long list costs about what the pop costs, 
   const began = process.cpuUsage();
   for (let i = 0; i < 500; i++) {
     const change = node.noted(() => writeTo(node, LIST, 2))!;
-    assert.ok(erase(keys, [change], i % 2 === 0));
+    assert.ok(erase(keys, [change], i % 2 === 0 ? 'drop' : 'erase'));
     keys.undoLog.forget(change);
   }
   assert.ok(process.cpuUsage(began).user < 1_000_000, 'what it takes grows with the list');

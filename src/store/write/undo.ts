@@ -3,6 +3,7 @@
  * that failed halfway. `store/memory/undo-log` has the notes.
  */
 
+import { assert } from '../../base/assert.ts';
 import { subtractDecimals } from '../../crdt/core/decimals.ts';
 import { Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
@@ -14,6 +15,7 @@ import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import { type MakerOf, makerLookupOf, type UndoRecord } from '../memory/undo-log.ts';
 import { undoItemIncrement } from './collections.ts';
+import { changesByKey, erase } from './erase.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 function isLeftByRemoval({ field, data, aux }: Entry): boolean {
@@ -41,6 +43,7 @@ export class Undo {
    */
   undoChange(change: UndoRecord, makerOf?: MakerOf, isLatest = false): boolean {
     const { keys } = this;
+    assert(!keys.undoLog.isRecording, 'an undo is final: it is not noted as a change of the present command');
     const db = keys.databases[change.o.db];
     const o = keys.ensureObject(db, change.o.key, change.o.slot);
     change.undone = true;
@@ -78,11 +81,12 @@ export class Undo {
     const { undoLog } = this.keys;
     const wasOn = undoLog.isRecording;
     const earlier = undoLog.endCommand();
+    const records = this.keys.outbox?.count ?? 0;
     undoLog.begin();
     try {
       run();
     } catch (error) {
-      this.undoFailedCommand();
+      this.undoFailedCommand(records);
       throw error;
     } finally {
       if (wasOn) undoLog.resume(earlier);
@@ -90,11 +94,22 @@ export class Undo {
     }
   }
 
-  /** Undoes the noted changes of the present command, which has failed halfway. */
-  undoFailedCommand(): void {
+  /**
+   * Undoes the noted changes of the present command, which has failed halfway.
+   * @param records so many of the outbox were made before these changes
+   */
+  undoFailedCommand(records = 0): void {
     const { keys } = this;
     const changes = keys.undoLog.endCommand();
     keys.undoLog.markForUndo(changes);
+    // behind an event that undoes, earlier writes could not be dropped any more
+    if (changes !== null && keys.isLogged(changes.o.slot)) {
+      for (const ofKey of changesByKey([changes]))
+        assert(erase(keys, ofKey, 'vanish'), 'the latest changes of a key in a group can be erased');
+      keys.undoLog.forget(changes);
+      keys.outbox!.count = records;
+      return;
+    }
     // a script may have done a million things to one key: the changes are forgotten at once, and the makers of entries
     // are found once
     const known = new Map<StoredKey, MakerOf>();

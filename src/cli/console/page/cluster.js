@@ -1,4 +1,4 @@
-// The ring, the nodes, who joins and leaves, and the other sites.
+// The ring, the nodes, who joins and leaves, the groups of keys, and the other sites.
 import { api } from './api.js';
 import { showCharts } from './charts.js';
 import { ask, drawn, el, show, table } from './dom.js';
@@ -22,6 +22,8 @@ const HEAD = [
   '',
 ];
 
+const GROUP_HEAD = ['Group', 'Prefixes', 'State', 'Majority', 'Coordinator', 'Voters', '#Term'];
+
 const SITE_HEAD = ['Site', 'State', '#Nodes', '#Lag'];
 
 export function showCluster(section, state) {
@@ -41,11 +43,28 @@ export function showCluster(section, state) {
     'at-rest',
     overview.nodes.every((n) => n.fetching === 0),
   );
-  const { site, sites = [] } = overview;
+  const { site, sites = [], groups = [] } = overview;
+  parts.groups.hidden = groups.length === 0;
+  show(parts.groupsBody, groups, () => groups.map(groupRow));
   parts.sites.hidden = sites.length === 0;
   parts.sitesTitle.textContent = site ? `Other sites (this is site ${site})` : 'Other sites';
   show(parts.sitesBody, sites, () => sites.map(siteRow));
   showCharts(parts.charts, state);
+}
+
+function groupRow({ name, prefixes, state, hasMajority, coordinator, voters, term }) {
+  const voterWords = voters.map(({ address, state }) => (state === 'up' ? address : `${address} (${state})`));
+  return el(
+    'tr',
+    { class: state === 'serving' ? null : 'ill' },
+    el('td', {}, name),
+    el('td', {}, el('code', {}, prefixes.join(' '))),
+    el('td', { 'data-label': 'State' }, state.replace('-', ' ')),
+    el('td', { 'data-label': 'Majority' }, hasMajority ? 'yes' : 'no'),
+    el('td', { 'data-label': 'Coordinator' }, coordinator || '–'),
+    el('td', { 'data-label': 'Voters' }, voterWords.join(', ') || '–'),
+    el('td', { class: 'n', 'data-label': 'Term' }, count(term)),
+  );
 }
 
 function siteRow({ name, state, nodes, lagMs }) {
@@ -78,6 +97,8 @@ function build(section, rights) {
   const sitesTitle = el('h2', {});
   const sitesList = table('Other sites', SITE_HEAD, []);
   const sites = el('div', { class: 'sites' }, sitesTitle, sitesList);
+  const groupsList = table('Groups of keys', GROUP_HEAD, []);
+  const groups = el('section', { class: 'card groups' }, el('h2', {}, 'Groups of keys'), groupsList);
   const charts = el('div', {});
   section.append(
     el(
@@ -86,14 +107,16 @@ function build(section, rights) {
       el('section', { class: 'card', 'aria-label': 'The ring' }, ring, facts),
       el('section', { class: 'card' }, el('h2', {}, 'Nodes'), list, join, sites),
     ),
+    groups,
     charts,
   );
-  const [body, sitesBody] = [list, sitesList].map((x) => x.querySelector('tbody'));
-  return { ring, facts, rows, body, join, sites, sitesTitle, sitesBody, charts };
+  const [body, groupsBody, sitesBody] = [list, groupsList, sitesList].map((x) => x.querySelector('tbody'));
+  return { ring, facts, rows, body, join, groups, groupsBody, sites, sitesTitle, sitesBody, charts };
 }
 
 function stateOf(n, isMoving) {
-  if (n.up && n.leaving && !n.member) return isMoving || n.strays > 0 ? 'handing over' : 'left: may be stopped';
+  if (n.up && n.leaving && !n.member)
+    return isMoving || n.strays > 0 || n.votes > 0 ? 'handing over' : 'left: may be stopped';
   const words = [n.up ? 'up' : n.reason || 'down'];
   if (!n.member) words.push(n.leaving ? 'has left' : 'no member');
   else if (n.leaving) words.push('leaving');

@@ -1,0 +1,106 @@
+/**
+ * Measures the README's table of faults. For each kind of fault a new cluster of real processes serves the same work
+ * twice at once: on ordinary keys, and on the keys of a group. The nodes are struck in turn, one at a time.
+ *
+ *   npm run faults                       about seven minutes (npm run build comes first)
+ *   npm run faults -- --seconds 20       for each kind of fault (default: 120)
+ *   npm run faults -- --nodes 5          (default: 3)
+ *   npm run faults -- --faults cuts      some of: kills pauses cuts
+ *   npm run faults -- --seed 42          it decides the commands and how long the faults last, but not their timing
+ *
+ * It needs a quiet machine: nodes that can't keep up with the clients' rate show as commands that have timed out.
+ * The table goes to stdout, and the faults and errors to stderr. The exit code is 1 if anything is lost or false, or if
+ * a group has answered as one Redis would not.
+ */
+import { parseArgs } from 'node:util';
+import { sleep } from '../durability/server.ts';
+import { Prng } from '../lib/prng.ts';
+import { converged } from '../nemesis/check.ts';
+import { reasonOf, TestCluster } from '../nemesis/cluster.ts';
+import { disturb, type PassingFault } from '../nemesis/faults.ts';
+import { Clients } from './clients.ts';
+
+const KINDS = new Map<string, PassingFault>([
+  ['kills', 'kill'],
+  ['pauses', 'pause'],
+  ['cuts', 'isolate'],
+]);
+const KEYS = [
+  { name: 'ordinary', prefix: 'ordinary:', isGroup: false },
+  { name: 'a group', prefix: 'group:', isGroup: true },
+];
+/** A fault lasts between these, and the next comes so long after its end, in ms. */
+const SHORTEST_MS = 1000;
+const LONGEST_MS = 4000;
+const REST_MS = 3000;
+const CONVERGE_MS = 30_000;
+const HEADER = [
+  '| faults | keys | commands | refused | in doubt | lost or false | given twice | stale reads |',
+  '|---|---|---:|---:|---:|---:|---:|---:|',
+];
+
+const { values: flags } = parseArgs({
+  options: {
+    seconds: { type: 'string', default: '120' },
+    nodes: { type: 'string', default: '3' },
+    faults: { type: 'string', default: [...KINDS.keys()].join(',') },
+    seed: { type: 'string', default: '1' },
+  },
+});
+const [seconds, nodes, seed] = [flags.seconds, flags.nodes, flags.seed].map(Number);
+const kinds = flags.faults.split(',');
+if (!(seconds > 0 && Number.isInteger(nodes) && nodes >= 3 && seed >= 0) || !kinds.every((kind) => KINDS.has(kind))) {
+  console.error(
+    `expected --seconds above 0, --nodes from 3, --seed from 0, --faults of ${[...KINDS.keys()].join(',')}`,
+  );
+  process.exit(2);
+}
+
+interface Row {
+  text: string;
+  isWrong: boolean;
+}
+
+async function measure(kind: string): Promise<Row[]> {
+  const prng = new Prng(seed);
+  // with more nodes than copies, replicas are compared partition by partition
+  const partitions = nodes > 3 ? ['--cluster-partitions', '64'] : [];
+  const cluster = await TestCluster.start(nodes, '--linearizable-keys', 'group', 'group:', ...partitions);
+  const all = KEYS.map(({ prefix }) => new Clients(cluster.members, prefix, seed));
+  try {
+    await Promise.all(all.map((clients) => clients.start()));
+    await sleep(REST_MS);
+    let faults = 0;
+    for (const until = performance.now() + seconds * 1000; performance.now() < until; faults++) {
+      const holdMs = SHORTEST_MS + prng.int(LONGEST_MS - SHORTEST_MS);
+      console.error(await disturb(KINDS.get(kind)!, cluster.members[faults % nodes], holdMs, { cluster, prng }));
+      await sleep(REST_MS);
+    }
+    await Promise.all(all.map((clients) => clients.stop()));
+    console.error(`  all replicas agree after ${Math.round(await converged(cluster, CONVERGE_MS))} ms`);
+    return await Promise.all(all.map((clients, i) => rowOf(`${faults} ${kind}`, KEYS[i], clients)));
+  } finally {
+    for (const clients of all) clients.close();
+    await cluster.end();
+  }
+}
+
+async function rowOf(faults: string, { name, isGroup }: (typeof KEYS)[number], clients: Clients): Promise<Row> {
+  const { tally, errors } = clients;
+  const remains = await clients.remains();
+  const [lost, twice] = [tally.lostOrFalse(remains), tally.givenTwice(remains)];
+  for (const [text, n] of errors) console.error(`  ${name}: ${n} x ${text}`);
+  const counts = [tally.operations, tally.refused, tally.inDoubt, lost, twice, tally.stale];
+  return {
+    text: `| ${[faults, name, ...counts.map((n) => n.toLocaleString('en-US'))].join(' | ')} |`,
+    isWrong: lost > 0 || (isGroup && twice + tally.stale > 0),
+  };
+}
+
+const rows: Row[] = [];
+for (const kind of kinds) {
+  const failed = (error: unknown) => [{ text: `| ${kind} | not measured: ${reasonOf(error)} |`, isWrong: true }];
+  rows.push(...(await measure(kind).catch(failed)));
+}
+console.log([...HEADER, ...rows.map((row) => row.text)].join('\n'));
+process.exit(rows.some((row) => row.isWrong) ? 1 : 0);

@@ -1,0 +1,71 @@
+/** Advises a group for keys that scripts keep borrowing, with a line that the configuration will accept. */
+import { quoteWord } from '../../config/config.ts';
+import { joinGroups, KeyGroups } from '../../ring/key-groups.ts';
+import type { Borrowing } from './groups.ts';
+import type { GroupAdvice, ListedGroup } from './status-model.ts';
+
+/** Scripts must have borrowed so often in the last minute or two, at all nodes together. */
+export const ADVISED_FROM = 50;
+const MOST_ADVICE = 3;
+/** Names that are tried for a group, since its slot may be taken; and their most characters before the number. */
+const MOST_NAMES = 20;
+const NAME_LENGTH = 32;
+
+/** Characters that can't be seen, or that steer a terminal. */
+const UNSEEN = /[\p{C}\p{Z}]/gu;
+const isReadable = (prefix: string) => prefix.search(UNSEEN) < 0;
+
+/** A prefix for people. A readable one is written as the configuration takes it. */
+export function prefixWord(prefix: string): string {
+  if (isReadable(prefix) && !/["'#\\]/.test(prefix)) return prefix;
+  return quoteWord(prefix).replace(UNSEEN, (c) => `\\u{${c.codePointAt(0)!.toString(16)}}`);
+}
+
+/** Scripts that share a prefix need the same group. */
+function joinShared(all: readonly Borrowing[]): Borrowing[] {
+  let sets: Borrowing[] = [];
+  for (const one of all) {
+    const shared = [one, ...sets.filter(({ prefixes }) => prefixes.some((x) => one.prefixes.includes(x)))];
+    sets = sets.filter((set) => !shared.includes(set));
+    sets.push({
+      prefixes: [...new Set(shared.flatMap((set) => set.prefixes))].sort(),
+      times: shared.reduce((sum, set) => sum + set.times, 0),
+    });
+  }
+  return sets.sort((a, b) => b.times - a.times);
+}
+
+/** A name with which the prefixes can stand beside these lines; null if there is none. */
+function nameFor(prefixes: readonly string[], lines: readonly string[]): string | null {
+  const stem = (prefixes[0].match(/\w+/g)?.join('-') ?? 'keys').slice(0, NAME_LENGTH);
+  for (let i = 1; i <= MOST_NAMES; i++) {
+    const name = i === 1 ? stem : `${stem}-${i}`;
+    try {
+      // a name that is there already would add to that group
+      if (new KeyGroups(joinGroups([...lines, [name, ...prefixes].join(' ')])).list.length > lines.length) return name;
+    } catch {
+      // it does not fit
+    }
+  }
+  return null;
+}
+
+export function groupAdviceOf(
+  borrowed: readonly Borrowing[],
+  declared: readonly Pick<ListedGroup, 'name' | 'prefixes'>[],
+): GroupAdvice[] {
+  const lines = declared.map(({ name, prefixes }) => [name, ...prefixes].join(' '));
+  const frequent = joinShared(borrowed).filter((set) => set.times >= ADVISED_FROM && set.prefixes.every(isReadable));
+  return frequent.slice(0, MOST_ADVICE).flatMap(({ prefixes, times }) => {
+    const name = nameFor(prefixes, lines);
+    if (name === null) return [];
+    lines.push([name, ...prefixes].join(' '));
+    const written = prefixes.map(prefixWord).join(' ');
+    return {
+      what: `scripts keep borrowing keys that begin with ${written} (${times} times lately)`,
+      advice:
+        'a group borrows nothing. If no command mixes these keys with others, stop all nodes and give each this line (docs/GROUPS.md)',
+      line: `linearizable-keys ${name} ${written}`,
+    };
+  });
+}

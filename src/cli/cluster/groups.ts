@@ -1,0 +1,101 @@
+/** Groups of keys for `gramme status` and the console: what each member says of them, and what that comes to. */
+import { GROUP_STATES, type GroupState, type VoterState } from '../../cluster/group-status.ts';
+import { groupProblems } from '../../status/group-health.ts';
+import type { Reply, ToolConnection } from '../client/connection.ts';
+import { type Fields, listOf } from '../client/node-options.ts';
+import type { ClusterStatus, ListedGroup, NodeStatus, Problem } from './status-model.ts';
+
+export interface Borrowing {
+  prefixes: string[];
+  times: number;
+}
+
+/** What one node says. */
+export interface GroupView {
+  /** The rows of `DYNAMO GROUPS`; null if the user may not ask. */
+  rows: Fields[] | null;
+  isSettled: boolean;
+  isListChanging: boolean;
+  borrowed: Borrowing[];
+}
+
+export interface MemberGroups extends GroupView {
+  address: string;
+}
+
+const words = (reply: Reply) => (reply as Reply[]).map(String);
+
+/** By a node's `INFO dynamo`: do all groups serve, and are no other voters about to follow? */
+export function areGroupsSettled(info: Record<string, string>): boolean {
+  if (info['groups'] === undefined) return true;
+  return (
+    info['groups_serving'] === info['groups'] && info['groups_moving'] === '0' && info['groups_list_changing'] === '0'
+  );
+}
+
+/** `INFO` tells whether there is anything to ask. A node of 0.4.0 has neither these fields nor the subcommand. */
+export async function askGroups(
+  node: Pick<ToolConnection, 'ask'>,
+  info: Record<string, string>,
+  timeoutMs: number,
+): Promise<GroupView> {
+  const count = (field: string) => Number(info[field] ?? 0);
+  const askIf = (field: string, ...args: string[]) =>
+    count(field) > 0 ? node.ask(timeoutMs, 'DYNAMO', 'GROUPS', ...args).then(listOf, () => null) : [];
+  const [rows, borrowed] = await Promise.all([askIf('groups'), askIf('borrowed_prefixes', 'BORROWED')]);
+  return {
+    rows,
+    isSettled: areGroupsSettled(info),
+    isListChanging: count('groups_list_changing') > 0,
+    borrowed: (borrowed ?? []).map((row) => ({ prefixes: words(row['prefixes']), times: Number(row['times']) })),
+  };
+}
+
+/** Each group as the member tells it that knows most: the latest term, and of those the best state. */
+export function groupsOf(members: readonly MemberGroups[], nodes: readonly NodeStatus[]): ListedGroup[] {
+  const addressOf = (id: string) => nodes.find((n) => n.id === id)?.address ?? id.slice(0, 8);
+  const told = members.flatMap(({ address, rows }) => (rows ?? []).map((row) => ({ address, row })));
+  const rank = (row: Fields) => GROUP_STATES.indexOf(row['state'] as GroupState);
+  told.sort((a, b) => Number(b.row['term']) - Number(a.row['term']) || rank(a.row) - rank(b.row));
+  return [...new Set(told.map(({ row }) => String(row['name'])))].sort().map((name) => {
+    const all = told.filter(({ row }) => row['name'] === name);
+    const [{ row }] = all;
+    return {
+      name,
+      prefixes: words(row['prefixes']),
+      slot: Number(row['slot']),
+      state: row['state'] as GroupState,
+      term: Number(row['term']),
+      voters: listOf(row['voters']).map(({ id, state }) => ({
+        id: String(id),
+        address: addressOf(String(id)),
+        state: state as VoterState,
+      })),
+      coordinator: row['coordinator'] === '' ? '' : addressOf(String(row['coordinator'])),
+      hasMajority: row['majority'] === 1,
+      votersAreHomes: row['voters-are-homes'] === 1,
+      notServedAt: all.filter((x) => x.row['state'] !== 'serving').map(({ address }) => address),
+    };
+  });
+}
+
+export function groupProblemsOf(members: readonly MemberGroups[], status: ClusterStatus): Problem[] {
+  const { groups = [], nodes, moving } = status;
+  const absent = nodes.filter((n) => n.member && !n.up).map((n) => n.address);
+  const isListChanging = members.some((member) => member.isListChanging);
+  const problems = groupProblems(groups, { absent, isListChanging, isMoving: moving > 0 });
+  if (isListChanging) return problems;
+  for (const { name, state, notServedAt } of groups)
+    if (state === 'serving' && notServedAt.length > 0)
+      problems.push({
+        what: `the group ${name} is not served at ${notServedAt.join(', ')}`,
+        advice: 'look at the links from there to its coordinator; clients of the other nodes are served',
+      });
+  for (const { address, rows, isSettled } of members)
+    if (rows === null && !isSettled)
+      problems.push({
+        what: `${address} has a group that does not serve, or whose voters change`,
+        advice: 'DYNAMO GROUPS says more, to a user who may run it',
+      });
+  return problems;
+}

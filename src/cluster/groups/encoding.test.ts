@@ -1,0 +1,99 @@
+/** Messages and saves of a group are read as they were written, and other bytes give nothing but `TruncatedError`. */
+import assert from 'node:assert/strict';
+import fc from 'fast-check';
+import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { readMessage, readSave, writeMessage, writeSave } from './encoding.ts';
+import { type Body, type Entry, type Message, NO_TERM, type Save, type Term } from './terms.ts';
+
+const record = <T>(fields: { [K in keyof T]: fc.Arbitrary<T[K]> }) => fc.record(fields).map((x) => ({ ...x }) as T);
+const is = <const T>(kind: T) => fc.constant(kind);
+const few = <T>(item: fc.Arbitrary<T>) => fc.array(item, { maxLength: 3 });
+const bytes = (maxLength: number) => fc.uint8Array({ maxLength, size: 'max' }).map((x) => Buffer.from(x));
+
+const n = fc.oneof(fc.nat(300), fc.maxSafeNat());
+const id = bytes(40).map((x) => x.latin1Slice());
+const term = record<Term>({ n, list: n, voters: few(record({ id, disk: n })) });
+const entries = few<Entry>(
+  fc.oneof(
+    record({ kind: is('records'), bytes: bytes(200) }),
+    record({ kind: is('floors'), floors: few(n) }),
+    record({ kind: is('term'), term }),
+  ),
+);
+const BODIES: { [K in Body['kind']]: fc.Arbitrary<Body & { kind: K }> } = {
+  news: record({ kind: is('news'), serves: n }),
+  ask: record({ kind: is('ask') }),
+  willing: record({ kind: is('willing'), promised: n }),
+  prepare: record({ kind: is('prepare'), ballot: n, isInvited: fc.boolean() }),
+  promise: record({ kind: is('promise'), ballot: n, tail: record({ ballot: n, first: n, entries }) }),
+  append: record({ kind: is('append'), ballot: n, round: n, first: n, start: n, decided: n, entries }),
+  appended: record({ kind: is('appended'), ballot: n, round: n, last: n.map((x) => x - 1), stored: n }),
+  gap: record({ kind: is('gap'), ballot: n, round: n, held: n }),
+  outvoted: record({ kind: is('outvoted'), promised: n }),
+  invite: record({ kind: is('invite'), ballot: n }),
+};
+const message = record<Message>({ term, disk: n, body: fc.oneof(...Object.values<fc.Arbitrary<Body>>(BODIES)) });
+const head = record({ disk: n, term, promised: n, ballot: n, first: n, isWhole: fc.boolean(), keeps: fc.boolean() });
+const save = record<Save>({ head, start: n, entries });
+
+function encode<T>(write: (w: ByteWriter, value: T) => void, value: T): Buffer {
+  const w = new ByteWriter(16);
+  write(w, value);
+  return w.toBuffer();
+}
+
+function testForm<T>(
+  name: string,
+  values: fc.Arbitrary<T>,
+  write: (w: ByteWriter, value: T) => void,
+  read: (r: ByteReader) => T,
+): void {
+  scaledTest(`a ${name} is read as it was written, and not if its end is missing`, () => {
+    const property = fc.property(values, fc.nat(), (value, cut) => {
+      const all = encode(write, value);
+      const r = new ByteReader(all);
+      assert.deepEqual(read(r), value);
+      assert.equal(r.pos, all.length);
+      for (const end of [cut % all.length, all.length - 1])
+        assert.throws(() => read(new ByteReader(all, 0, end)), TruncatedError);
+    });
+    fc.assert(property, { numRuns: runs(1500) });
+  });
+
+  scaledTest(`a ${name} with wrong bytes is refused, or is another ${name}`, () => {
+    const property = fc.property(values, fc.nat(), bytes(9), (value, at, wrong) => {
+      const all = encode(write, value);
+      wrong.copy(all, at % all.length);
+      let other: T;
+      try {
+        other = read(new ByteReader(all));
+      } catch (error) {
+        assert.ok(error instanceof TruncatedError, String(error));
+        return;
+      }
+      assert.deepEqual(read(new ByteReader(encode(write, other))), other);
+    });
+    fc.assert(property, { numRuns: runs(1500) });
+  });
+}
+
+testForm('message', message, writeMessage, readMessage);
+testForm('save', save, writeSave, readSave);
+
+test('unknown kinds are refused, and so are counts and lengths that the bytes do not bear out', () => {
+  const empty = { term: NO_TERM, disk: 1 };
+  const append = { kind: 'append', ballot: 1, round: 1, first: 1, start: 1, decided: 0, entries: [] } as const;
+  const beforeKind = encode(writeMessage, { ...empty, body: { kind: 'ask' } }).subarray(0, -1);
+  const beforeCount = encode(writeMessage, { ...empty, body: append }).subarray(0, -1);
+  const huge = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
+  const wrong: [Buffer, number[]][] = [
+    [beforeKind, [10, 0, 0, 0, 0, 0, 0, 0]],
+    [beforeCount, [1, 3, 0]],
+    [beforeCount, [...huge, 0, 0]],
+    [beforeCount, [1, 0, ...huge, 0]],
+    [beforeCount, [1, 1, ...huge, 0]],
+  ];
+  for (const [start, rest] of wrong)
+    assert.throws(() => readMessage(new ByteReader(Buffer.from([...start, ...rest]))), TruncatedError);
+});

@@ -1,0 +1,386 @@
+/**
+ * One group of keys at one node: connects its `log` with links, disk and store, and knows where its commands go.
+ *
+ * Every node has one for each group, also a node that is no voter. Commands go to the node that says it serves, and not
+ * to the first healthy home: a wrong suspicion then costs nothing.
+ */
+
+import { assert } from '../../base/assert.ts';
+import { ByteWriter } from '../../base/bytes.ts';
+import type { KeyGroup } from '../../ring/key-groups.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
+import type { UndoRecord } from '../../store/memory/undo-log.ts';
+import { transferMs } from '../bus/fragments.ts';
+import { GROUP } from '../bus/messages.ts';
+import type { Peer } from '../bus/peers.ts';
+import { nameOf } from '../leases/lock-table.ts';
+import { loggedRoute, type Route } from '../replication/routes.ts';
+import { Applier, eachRecord, keysOf, syncStore } from './applier.ts';
+import { Coordinator, type Surroundings } from './coordinator.ts';
+import { Copies, reportOf } from './copies.ts';
+import { ANSWER_MS, type GroupDeps } from './deps.ts';
+import { writeMessage } from './encoding.ts';
+import type { GroupLog } from './log.ts';
+import type { LogFile } from './log-file.ts';
+import { askGroup, RENEW_TERM, type Report } from './questions.ts';
+import type { Message, Save } from './terms.ts';
+import { type Outcome, Undecided } from './undecided.ts';
+
+/** With this many bytes in the log, commands wait until some are settled. */
+const MAX_LOG_BYTES = 64 * 1024 * 1024;
+/** Pause between two tries of what has failed, in ms: a save, a comparison, the first term. */
+const RETRY_MS = 100;
+/** A node that keeps keys for no reason says so this often, in ms. */
+const RENEW_MS = 5000;
+/** Any message may be lost, so the node that serves says so again this often, in ms. */
+const NEWS_MS = 1000;
+
+export class Group implements Surroundings {
+  readonly name: string;
+  readonly slot: number;
+  readonly partition: number;
+  readonly log: GroupLog;
+  readonly copies: Copies;
+  readonly undecided: Undecided;
+  /** Where its commands go. */
+  route: Route;
+  /** Set while this node has the ballot. */
+  coordinator: Coordinator | null = null;
+  /** This node stops: it hands its ballot over, and asks for no other. */
+  isLeaving = false;
+  /** Ballots that this node has had since its start. */
+  ballots = 0;
+
+  private readonly deps: GroupDeps;
+  private readonly file: LogFile;
+  private readonly clusterId: string;
+  private readonly applier: Applier;
+  /** Who has said that it serves, and under which ballot of the present term. */
+  private holder = { id: '', ballot: 0 };
+  /** The term that this node has last told of, and when. */
+  private toldTerm: number;
+  private toldAt = 0;
+  private readonly disks = new Map<string, number>();
+  private waits: { is: () => boolean; resolve: () => void }[] = [];
+  private saving: Promise<void> | null = null;
+  private isBusy = false;
+  private nextChoreAt = 0;
+  private isAdvancing = false;
+  private mustAdvance = false;
+  private isStopped = false;
+
+  /** @param file has the log as it is given */
+  constructor(deps: GroupDeps, { name, slot }: KeyGroup, log: GroupLog, file: LogFile, clusterId: string) {
+    this.deps = deps;
+    this.name = name;
+    this.slot = slot;
+    this.partition = deps.store.keys.partitionOf(slot);
+    this.log = log;
+    this.file = file;
+    this.clusterId = clusterId;
+    this.toldTerm = log.head.term.n;
+    this.copies = new Copies(deps, log, name, this.partition);
+    this.undecided = new Undecided(deps.store.keys, deps.log);
+    this.applier = new Applier(deps, log, () => this.advance());
+    this.route = loggedRoute(null, this.now);
+  }
+
+  private get now(): number {
+    return this.deps.peers.listeningTime(this.deps.clock.monotonic());
+  }
+
+  /** May commands run here? */
+  get isServing(): boolean {
+    return this.coordinator?.phase === 'serving';
+  }
+
+  /** The node that serves; '' for none. */
+  get holderId(): string {
+    return this.holder.id;
+  }
+
+  /** Does it have a coordinator, and are its voters the homes? */
+  get isSettled(): boolean {
+    const { voters } = this.log.head.term;
+    const homes = this.deps.ring.homes(this.partition);
+    const votes = (id: string) => this.log.hasVote(id, this.diskOf(id));
+    return this.holder.id !== '' && voters.length === homes.length && homes.every(votes);
+  }
+
+  /** Must this node keep the keys of the partition, even if it is not their home? */
+  get keepsKeys(): boolean {
+    return this.log.isVoter || this.log.head.keeps;
+  }
+
+  diskOf(id: string): number {
+    return id === this.log.self ? this.log.head.disk : (this.disks.get(id) ?? 0);
+  }
+
+  /** Resolves when this is true, or the group has stopped. It is looked at whenever the log has changed. */
+  until(is: () => boolean): Promise<void> {
+    return is() || this.isStopped ? Promise.resolve() : new Promise((resolve) => this.waits.push({ is, resolve }));
+  }
+
+  // ------------------------------------------------------------------ commands
+
+  get isFull(): boolean {
+    return this.log.bytes > MAX_LOG_BYTES;
+  }
+
+  /**
+   * A command has run here. The records in the outbox, if any, become the next entry.
+   * @param changes what it did
+   */
+  add(changes: UndoRecord | null, tell: Outcome | null): void {
+    const { log, deps } = this;
+    const { keys, journal } = deps.store;
+    const outbox = keys.outbox!;
+    assert(this.isServing, 'only a coordinator that serves runs commands of a group');
+    assert((outbox.count === 0) === (changes === null), 'each write to a group is noted, so that it can be dropped');
+    const { buf } = journal.w;
+    const records = outbox.starts.slice(0, outbox.count).map((at) => buf.subarray(at, at + 4 + buf.readUInt32LE(at)));
+    outbox.clear();
+    const bytes = changes === null ? null : Buffer.concat(records);
+    const index = bytes === null ? log.last : log.propose({ kind: 'records', bytes });
+    const round = bytes === null ? log.confirm() : 0;
+    this.undecided.add({ index, round, changes, tell, until: this.now + ANSWER_MS + transferMs(log.bytes) });
+    deps.tick.wake();
+  }
+
+  // ------------------------------------------------------------------ what goes into the log
+
+  onMessage(peer: Peer, message: Message): void {
+    const { log } = this;
+    const { term, disk, body } = message;
+    this.disks.set(peer.id, disk);
+    log.setTime(this.now);
+    log.step(peer.id, message);
+    // a later ballot serves, so this node's can decide nothing more
+    const isOusted = body.kind === 'news' && term.n === log.head.term.n && body.serves > log.head.ballot;
+    if (isOusted && log.role === 'leading') log.stepDown('');
+    this.advance();
+    if (body.kind !== 'news' || term.n !== log.head.term.n) return;
+    if (body.serves > 0 && body.serves >= this.holder.ballot) this.setHolder(peer.id, body.serves);
+    else if (body.serves === 0 && peer.id === this.holder.id) this.setHolder('');
+  }
+
+  onLinkDown({ id }: Peer): void {
+    this.log.setTime(this.now);
+    this.log.onLinkDown(id);
+    if (id === this.holder.id) this.setHolder('');
+    // the next link may lead to another disk
+    this.disks.delete(id);
+  }
+
+  /** Tells a peer the term, and whether this node serves. */
+  announceTo({ id }: Peer): void {
+    this.log.send(id, { kind: 'news', serves: this.isServing ? this.coordinator!.ballot : 0 });
+    this.deps.tick.wake();
+  }
+
+  private announce(): void {
+    this.toldAt = this.now;
+    for (const peer of this.deps.peers.byId.values()) this.announceTo(peer);
+  }
+
+  /** Called every few ms, with the listening time. */
+  sweep(now: number): void {
+    const { log, deps } = this;
+    const mustLeave = this.isLeaving || deps.store.journal.failure !== null || deps.isExpelled();
+    log.setTime(now);
+    for (const { id } of log.head.term.voters)
+      if (deps.peers.byId.get(id)?.link?.isReceiving(GROUP)) log.onSignOfLife(id);
+    log.mayStand = !mustLeave && deps.store.isStamping;
+    log.tick();
+    if (this.isServing && now - this.toldAt >= NEWS_MS) this.announce();
+    this.advance();
+    this.applier.sweep(now);
+    this.undecided.sweep(now);
+    this.coordinator?.sweep(now, mustLeave);
+    if (!this.isBusy && now >= this.nextChoreAt && !mustLeave) this.beginChore(now);
+  }
+
+  // ------------------------------------------------------------------ what comes out of it
+
+  /** Does whatever follows from the log's state. Commands leave that to the end of their tick, and share an fsync. */
+  advance(): void {
+    this.mustAdvance = true;
+    if (this.isAdvancing || this.isStopped) return;
+    this.isAdvancing = true;
+    try {
+      while (this.mustAdvance) {
+        this.mustAdvance = false;
+        this.advanceOnce();
+      }
+    } finally {
+      this.isAdvancing = false;
+    }
+  }
+
+  private advanceOnce(): void {
+    const { log } = this;
+    log.setTime(this.now);
+    // first: under another ballot, other entries may have been decided in place of those that ran here
+    if (this.coordinator !== null && (log.role !== 'leading' || log.head.ballot !== this.coordinator.ballot))
+      this.resign();
+    if (this.coordinator === null && log.role === 'leading') {
+      this.ballots++;
+      this.coordinator = new Coordinator(this.deps, this);
+    }
+    this.tellChanges();
+    this.sendAndSave();
+    if (this.undecided.count > 0) this.undecided.confirm(log.decided, log.confirmed, (index) => this.onOwnEntry(index));
+    this.applier.applyDecided();
+    this.coordinator?.check();
+    if (this.waits.length > 0) this.waits = this.waits.filter(({ is, resolve }) => !is() || void resolve());
+  }
+
+  private sendAndSave(): void {
+    const { log, deps } = this;
+    if (this.isStopped) return;
+    for (const { to, message } of log.takeSendings()) {
+      const w = new ByteWriter(512);
+      w.str(this.name);
+      writeMessage(w, message);
+      deps.peers.byId.get(to)?.link?.send(GROUP, w.buf, 0, w.pos);
+    }
+    const save = log.takeSave();
+    if (save !== null) this.saving = this.save(save);
+  }
+
+  private async save(save: Save): Promise<void> {
+    const { deps } = this;
+    for (let tries = 0; !this.isStopped; tries++) {
+      const failure = await this.file.save(this.clusterId, save).catch((error) => String(error));
+      if (failure === undefined) {
+        this.log.onSaved();
+        this.advance();
+        return;
+      }
+      if (tries === 0) deps.log.warn({ group: this.name, error: failure }, 'the log of a group can not be written');
+      await deps.sleep(RETRY_MS);
+    }
+  }
+
+  /** An entry is decided that is in the store already. Now other sites may have it. */
+  private onOwnEntry(index: number): void {
+    const entry = this.log.entryAt(index);
+    const { feed } = this.deps.otherSites();
+    this.log.onApplied(index);
+    if (feed !== null && entry.kind === 'records')
+      eachRecord(entry.bytes, (start, end) => feed.add(this.slot, entry.bytes, start, end, null));
+  }
+
+  private resign(): void {
+    const { count } = this.undecided;
+    if (count > 0)
+      this.deps.log.warn({ group: this.name, commands: count }, 'this node has lost the ballot of a group');
+    this.coordinator!.end();
+    this.coordinator = null;
+    this.undecided.dropAll(this.slot);
+    this.deps.tick.wake();
+  }
+
+  /** Tells all peers of a new term, and whether this node has begun or ceased to serve. */
+  private tellChanges(): void {
+    const { log, deps, isServing } = this;
+    const { n, voters } = log.head.term;
+    if (n === this.toldTerm && isServing === (this.holder.id === log.self)) return;
+    if (n !== this.toldTerm) {
+      deps.log.info(
+        { group: this.name, term: n, voters: voters.map(({ id }) => id.slice(0, 8)) },
+        'a group has a new term',
+      );
+      this.holder.ballot = 0;
+    } else if (isServing) deps.log.info({ group: this.name, ballot: log.head.ballot }, 'this node coordinates a group');
+    this.toldTerm = n;
+    this.announce();
+    this.sendAndSave();
+    if (isServing) this.setHolder(log.self, log.head.ballot);
+    else this.setHolder('');
+  }
+
+  private setHolder(id: string, ballot = this.holder.ballot): void {
+    const { peers, onRouteChange } = this.deps;
+    const isSame = id === this.holder.id;
+    this.holder = { id, ballot };
+    if (isSame) return;
+    this.route = id === '' ? loggedRoute(null, this.now) : loggedRoute(id === peers.self ? null : peers.get(id), null);
+    onRouteChange();
+  }
+
+  // ------------------------------------------------------------------ the store
+
+  private beginChore(now: number): void {
+    const { log, deps, partition } = this;
+    const homes = deps.ring.homes(partition);
+    const { term, isWhole, keeps } = log.head;
+    const holder = this.route.coordinator;
+    let [chore, restMs]: [Promise<unknown> | null, number] = [null, RETRY_MS];
+    if (term.n === 0 && homes.toSorted()[0] === log.self) chore = this.found();
+    else if (log.isVoter && !isWhole && holder?.id === log.leader) chore = this.copies.catchUp([log.leader]);
+    else if (keeps && !log.isVoter && holder !== null && !deps.ring.isHomeOrGaining(partition, log.self))
+      [chore, restMs] = [askGroup(deps.rpc, holder, this.name, RENEW_TERM, ANSWER_MS), RENEW_MS];
+    if (chore === null) return;
+    this.isBusy = true;
+    void chore
+      .catch(() => {})
+      .then(() => {
+        this.isBusy = false;
+        this.nextChoreAt = now + restMs;
+        this.advance();
+      });
+  }
+
+  /**
+   * Begins the first term, with this node as its only voter. It serves nothing, and ends when the homes have the keys.
+   * Nobody else begins one: all members have this layout, and know of no term.
+   */
+  private async found(): Promise<void> {
+    const { log } = this;
+    const reports = await this.copies.survey();
+    if (reports?.every(({ term }) => term === 0) && log.head.term.n === 0)
+      log.beginTerm({ n: 1, voters: [{ id: log.self, disk: log.head.disk }], list: 0 });
+  }
+
+  /** @param giver its store is copied first */
+  async keepKeys(giver?: Peer): Promise<Report> {
+    const { log, deps } = this;
+    const { n } = log.head.term;
+    log.keep();
+    this.advance();
+    const theirs = giver === undefined ? null : await this.copies.takeFrom(giver);
+    await syncStore(deps.store);
+    await this.whenSaved();
+    if (log.head.term.n !== n || (theirs?.term ?? n) !== n || this.isStopped) throw new Error('the terms differ');
+    return reportOf(deps, log);
+  }
+
+  /** Resolves when the log, as it is now, is on disk. */
+  async whenSaved(): Promise<void> {
+    // the save that is under way may lack the latest
+    await this.saving;
+    this.sendAndSave();
+    await this.saving;
+  }
+
+  /** Returns a test: could an entry still be applied that would bring this key back, if its tombstone went? */
+  testOfOldEntries(): (place: KeyPlace) => boolean {
+    const { log, deps } = this;
+    if (!log.isVoter) return () => false;
+    // an old entry may be on its way to a voter that lacks it
+    const haveAll = log.holdersOf(log.head.first - 1).length + 1 === log.head.term.voters.length;
+    if (!(log.role === 'leading' ? haveAll : log.hasLeader)) return () => true;
+    const named = new Set(log.tail.entries.flatMap((entry) => keysOf(deps.store, entry)).map(nameOf));
+    return (place) => named.has(nameOf(place));
+  }
+
+  /** Nothing more is sent or saved. */
+  async stop(): Promise<void> {
+    if (this.coordinator !== null) this.resign();
+    this.isStopped = true;
+    this.setHolder('');
+    for (const { resolve } of this.waits.splice(0)) resolve();
+    await this.saving;
+  }
+}

@@ -1,0 +1,326 @@
+/**
+ * All groups of keys at one node (`linearizable-keys`, docs/GROUPS.md): opens their logs, gives each its messages, and
+ * does what concerns all of them.
+ */
+import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { FLUSH_IN_DOUBT, FLUSH_NO_MAJORITY, ReplyError } from '../../base/errors.ts';
+import type { KeyGroup } from '../../ring/key-groups.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
+import { GROUP } from '../bus/messages.ts';
+import type { Peer } from '../bus/peers.ts';
+import { ASK_GROUP, ASK_TIME, CallError } from '../bus/rpc.ts';
+import type { MessageHandlers } from '../events/message-handlers.ts';
+import { applyEntry, syncStore } from './applier.ts';
+import { Copies, reportOf } from './copies.ts';
+import { ANSWER_MS, type GroupDeps } from './deps.ts';
+import { readFloors, readMessage, writeFloors } from './encoding.ts';
+import { Group } from './group.ts';
+import { GroupLog } from './log.ts';
+import { LogFile } from './log-file.ts';
+import * as q from './questions.ts';
+import { newHead, type Save } from './terms.ts';
+
+/** Pause between two looks at the members after the list has changed, in ms. */
+const SURVEY_MS = 100;
+/** A node that stops waits no longer than this for others to take over, in ms. */
+const LEAVE_MS = 2000;
+/** A forced term skips between so many and twice so many, which lost voters may have begun. */
+const SKIPPED_TERMS = 1000;
+/** A walk over all keys waits no longer than this for a group's latest entries, in ms. */
+const CURRENT_MS = 400;
+
+const emptySave = (disk: number): Save => ({ head: newHead(disk), start: 1, entries: [] });
+
+export class Groups {
+  /** As in `KeyGroups.list`. */
+  all: readonly Group[] = [];
+  /**
+   * The list has changed since the last start, and not all members are known to have the new one and to have handed over
+   * the keys that have moved. No key is served meanwhile: this node may be the only one with that list.
+   */
+  isListChanging = false;
+  /** Does another site own the group? Then its keys come by the feed, and are read as all others are. */
+  isFed: (group: KeyGroup) => boolean = () => false;
+  private readonly deps: GroupDeps;
+  private readonly files = new Map<string, LogFile>();
+  /** The cluster that the logs belong to; null while they are being made anew. */
+  private clusterId: string | null = null;
+  private isStopped = false;
+
+  constructor(deps: GroupDeps, messages: MessageHandlers) {
+    this.deps = deps;
+    messages.on(GROUP, (peer, r) => this.named(r.str())?.onMessage(peer, readMessage(r)));
+    deps.rpc.on(ASK_GROUP, (peer, r, w) => this.answer(peer, r, w));
+  }
+
+  named(name: string): Group | undefined {
+    return this.all.find((group) => group.name === name);
+  }
+
+  /** The group whose log the slot's commands go through; null for none. */
+  at(slot: number): Group | null {
+    const declared = this.deps.store.keys.groups.at(slot);
+    return declared === null || this.isFed(declared) ? null : this.named(declared.name)!;
+  }
+
+  // ------------------------------------------------------------------ start and stop
+
+  async open(): Promise<void> {
+    const { engine, keys, identity, trouble } = this.deps.store;
+    const steps = await engine.readLogs();
+    for (const name of new Set([...keys.groups.list.map((x) => x.name), ...steps.map((x) => x.group)]))
+      this.files.set(name, new LogFile(engine, name, steps));
+    const terms = [...this.files.values()].flatMap(({ found }) =>
+      found?.clusterId === identity.clusterId ? found.head.term : [],
+    );
+    this.isListChanging = terms.some(({ list }) => list !== 0 && list !== keys.groups.hash);
+    await this.makeGroups(true);
+    if (trouble !== null) this.doubtStore();
+  }
+
+  start(): void {
+    if (this.isListChanging) void this.finishListChange();
+  }
+
+  /** @param mayResume a log on disk goes on, if it is of this cluster */
+  private async makeGroups(mayResume: boolean): Promise<void> {
+    const { store, peers, random } = this.deps;
+    const { clusterId } = store.identity;
+    const groups: Group[] = [];
+    for (const declared of store.keys.groups.list) {
+      const file = this.files.get(declared.name)!;
+      const saved = mayResume && file.found?.clusterId === clusterId ? file.found : null;
+      const { head, entries } = saved ?? emptySave(random.bytes(6).readUIntLE(0, 6) + 1);
+      // nobody may hear of a disk that a crash could take back
+      if (saved === null) await file.save(clusterId, { head, start: 1, entries });
+      groups.push(new Group(this.deps, declared, new GroupLog(peers.self, head, entries), file, clusterId));
+    }
+    this.all = groups;
+    this.clusterId = clusterId;
+  }
+
+  /** This node is in another cluster now, or its disk has turned out to be an old copy. Its promises are void. */
+  async beginAnew(): Promise<void> {
+    const { peers, log, sleep } = this.deps;
+    if (this.clusterId === null || this.all.length === 0) return;
+    this.clusterId = null;
+    await Promise.all(this.all.map((group) => group.stop()));
+    while (this.clusterId === null && !this.isStopped)
+      await this.makeGroups(false).catch((error) => {
+        log.warn({ error: String(error) }, 'the logs of groups can not be written');
+        return sleep(ANSWER_MS);
+      });
+    for (const peer of peers.byId.values()) this.announceTo(peer);
+  }
+
+  /** The logs of groups that are gone have nobody left to decide them. Their entries count as ordinary writes. */
+  private async finishListChange(): Promise<void> {
+    const { deps } = this;
+    const members = new Copies(deps, new GroupLog(deps.peers.self, newHead(0), []), '', 0);
+    const hasCurrentTerms = () =>
+      this.all.length > 0 && this.all.every(({ log }) => log.head.term.list === deps.store.keys.groups.hash);
+    deps.log.warn({}, 'linearizable-keys has changed: no key is served until all members are up with the same list');
+    while (!this.isStopped && !hasCurrentTerms() && (await members.survey()) === null) await deps.sleep(SURVEY_MS);
+    try {
+      for (const [name, file] of this.files) {
+        if (this.isStopped || this.named(name) !== undefined || file.found === null) continue;
+        const entries = file.found.clusterId === deps.store.identity.clusterId ? file.found.entries : [];
+        for (const entry of entries)
+          for (let first = applyEntry(deps, entry); first !== null; first = applyEntry(deps, entry)) await first;
+        await syncStore(deps.store);
+        await file.save('', emptySave(0));
+      }
+      this.isListChanging = false;
+    } catch (error) {
+      deps.log.error({ error: String(error) }, 'the log of a former group could not be applied; start the node again');
+    }
+  }
+
+  /** Lets others take over, so that no client gets an error from a restart. */
+  async handOver(): Promise<void> {
+    const { peers, rpc, sleep } = this.deps;
+    for (const group of this.all) group.isLeaving = true;
+    const hasOthers = ({ log }: Group) => log.holdersOf(0).length >= log.majority;
+    const led = this.all.filter((group) => group.coordinator !== null);
+    if (led.length === 0) return;
+    const isOver = (group: Group) => group.undecided.count === 0 && !hasOthers(group);
+    await Promise.race([sleep(LEAVE_MS), Promise.all(led.map((group) => group.until(() => isOver(group))))]);
+    // a link keeps its order: when a peer has answered, all commands have come that it sent before it knew
+    const healthy = [...peers.byId.values()].filter((peer) => peer.isHealthy);
+    await Promise.allSettled(healthy.map((peer) => rpc.call(peer, ASK_TIME, () => {}, CURRENT_MS)));
+    await sleep(1);
+  }
+
+  async stop(): Promise<void> {
+    this.isStopped = true;
+    await Promise.all(this.all.map((group) => group.stop()));
+  }
+
+  // ------------------------------------------------------------------ what the node tells and asks
+
+  announceTo(peer: Peer): void {
+    for (const group of this.all) group.announceTo(peer);
+  }
+
+  onLinkDown(peer: Peer): void {
+    for (const group of this.all) group.onLinkDown(peer);
+  }
+
+  sweep(now: number): void {
+    const { store, peers, ring } = this.deps;
+    if (this.all.length === 0) return;
+    if (this.clusterId !== store.identity.clusterId) void this.beginAnew();
+    else if (ring.layout !== null) for (const group of this.all) group.sweep(peers.listeningTime(now));
+  }
+
+  onTickEnd(): void {
+    for (let i = 0; i < this.all.length; i++) this.all[i].advance();
+  }
+
+  /** The store may lack something: it is damaged, or keys have come by another way than the log. */
+  doubtStore(): void {
+    for (const { log } of this.all) log.doubt();
+  }
+
+  /** Commands that wait for their voters. */
+  get undecidedCount(): number {
+    return this.all.reduce((sum, group) => sum + group.undecided.count, 0);
+  }
+
+  /** See `Journal.whenDecided`. */
+  whenDecided(): Promise<boolean> | null {
+    const open = this.all.filter((group) => group.undecided.hasWrites);
+    if (open.length === 0) return null;
+    return Promise.all(open.map((group) => group.undecided.whenDecided())).then((dropped) => dropped.includes(true));
+  }
+
+  keepsKeysOf(partition: number): boolean {
+    return this.all.some((group) => group.partition === partition && group.keepsKeys);
+  }
+
+  /** For each key: may a log bring it back? What it says holds after a crash too. */
+  async mayBringBack(places: readonly KeyPlace[]): Promise<boolean[]> {
+    const groups = this.all.filter(({ slot }) => places.some((x) => x.slot === slot));
+    const tests = new Map(groups.map((group) => [group.slot, group.testOfOldEntries()]));
+    const may = places.map((place) => tests.get(place.slot)?.(place) ?? false);
+    await Promise.all(groups.map((group) => group.whenSaved()));
+    return may;
+  }
+
+  /** Resolves when this store has what the groups of these partitions have acknowledged, or that takes too long. */
+  whenCurrent(isWanted: (partition: number) => boolean): Promise<unknown> {
+    const follow = async (group: Group, holder: Peer) => {
+      const { term, applied } = await group.copies.reportFrom(holder.id, CURRENT_MS);
+      const { log } = group;
+      await group.until(() => log.head.term.n !== term || (log.applied >= applied && log.head.isWhole));
+    };
+    const behind = this.all.filter(
+      (group) => isWanted(group.partition) && group.log.isVoter && group.route.coordinator !== null,
+    );
+    if (behind.length === 0) return Promise.resolve();
+    return Promise.race([
+      this.deps.sleep(CURRENT_MS),
+      Promise.allSettled(behind.map((group) => follow(group, group.route.coordinator!))),
+    ]);
+  }
+
+  /** Resolves when the store has all that this node's logs have now, for a backup. Rejects if that takes too long. */
+  async whenApplied(): Promise<void> {
+    const apply = async (group: Group) => {
+      const { log } = group;
+      const [term, { last }] = [log.head.term.n, log];
+      const isApplied = () => log.head.term.n !== term || log.applied >= Math.min(last, log.last);
+      await Promise.race([group.until(isApplied), this.deps.sleep(ANSWER_MS)]);
+      if (!isApplied()) throw new Error(`the group ${group.name} has no majority, so its latest writes may be missing`);
+    };
+    await Promise.all(this.all.map(apply));
+  }
+
+  // ------------------------------------------------------------------ a flush
+
+  /**
+   * Has a flush take its place in every log. All groups let commands wait first, so that one floor is above all that
+   * they have written. Rejects with the error for the client.
+   * @param flush draws the floors at once, and resolves when the other nodes have them
+   */
+  async flush(flush: () => Promise<void> | null): Promise<void> {
+    const { store } = this.deps;
+    const holds = await Promise.allSettled(this.all.map((group) => this.hold(group)));
+    const held = holds.flatMap((hold) => (hold.status === 'fulfilled' ? hold.value : []));
+    const isHeld = held.length === this.all.length;
+    if (isHeld) for (const { stamp } of held) store.keys.clock.pass(stamp);
+    const elsewhere = isHeld ? flush() : null;
+    const floors = isHeld ? store.keys.databases.map((db) => db.floor) : [];
+    const [, ...ends] = await Promise.allSettled([elsewhere, ...held.map(({ end }) => end(floors))]);
+    if (!isHeld) throw FLUSH_NO_MAJORITY;
+    if (ends.some(({ status }) => status === 'rejected')) throw FLUSH_IN_DOUBT;
+    await elsewhere;
+  }
+
+  private async hold(group: Group): Promise<{ stamp: number; end: (floors: readonly number[]) => Promise<unknown> }> {
+    const { rpc, store, sleep } = this.deps;
+    await Promise.race([sleep(ANSWER_MS / 2), group.until(() => !group.route.isUnreachable)]);
+    const { coordinator, route, name } = group;
+    if (route.isUnreachable) throw FLUSH_NO_MAJORITY;
+    const peer = route.coordinator;
+    if (peer === null) {
+      await coordinator!.hold();
+      return { stamp: store.keys.clock.current(), end: (floors) => coordinator!.flush(floors) };
+    }
+    const stamp = (await q.askGroup(rpc, peer, name, q.HOLD, ANSWER_MS / 2)).u53();
+    return { stamp, end: (floors) => q.askGroup(rpc, peer, name, q.FLUSH, ANSWER_MS, (w) => writeFloors(w, floors)) };
+  }
+
+  // ------------------------------------------------------------------ a majority that is lost for good
+
+  /** The voter with the best log that can be reached becomes the only one, until the homes can follow. Returns its id. */
+  async force(group: Group): Promise<string> {
+    const { peers, rpc } = this.deps;
+    const { log } = group;
+    if (log.head.term.n === 0) throw new ReplyError('ERR the group has no term yet: it begins when all members are up');
+    const ids = log.head.term.voters.map(({ id }) => id).filter((id) => peers.isHealthy(id));
+    const reports = await Promise.all(ids.map(async (id) => ({ id, ...(await group.copies.reportFrom(id)) })));
+    const voters = reports.filter(({ id, disk }) => log.hasVote(id, disk));
+    if (voters.length >= log.majority || peers.isHealthy(group.holderId))
+      throw new ReplyError('ERR the group has a majority, so nothing is forced');
+    const [best] = voters.sort((a, b) => b.term - a.term || b.ballot - a.ballot || b.last - a.last);
+    if (best === undefined || best.id === peers.self) await this.forceHere(group);
+    else await q.askGroup(rpc, peers.get(best.id), group.name, q.FORCE, 60_000);
+    return best?.id ?? peers.self;
+  }
+
+  private async forceHere(group: Group): Promise<void> {
+    const { peers, ring, random, store } = this.deps;
+    const { log, copies, partition } = group;
+    const ids = new Set([...log.head.term.voters.map(({ id }) => id), ...ring.homes(partition)]);
+    for (const id of ids) if (id !== peers.self && peers.isHealthy(id)) await copies.takeFrom(peers.get(id));
+    await syncStore(store);
+    const { term, disk } = log.head;
+    const n = term.n + Math.floor(SKIPPED_TERMS * (1 + random.next()));
+    this.deps.log.warn(
+      { group: group.name, term: n },
+      'an operator has forced a new term: acknowledged writes may be missing',
+    );
+    log.forceTerm({ n, voters: [{ id: peers.self, disk }], list: term.list });
+    group.advance();
+    await group.whenSaved();
+  }
+
+  private async answer(peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
+    const { deps } = this;
+    const [name, what] = [r.str(), r.u8()];
+    const group = this.named(name);
+    if (what === q.REPORT && name === '') return q.writeReport(w, reportOf(deps, new GroupLog('', newHead(0), [])));
+    if (group === undefined || this.clusterId === null) throw new CallError('this node has no log of the group', true);
+    if (what === q.REPORT) return q.writeReport(w, reportOf(deps, group.log));
+    if (what === q.TAKE_KEYS) return q.writeReport(w, await group.keepKeys(peer));
+    if (what !== q.RENEW_TERM && !deps.rpc.isMember(peer.id)) throw new CallError('only a member may ask that', true);
+    if (what === q.FORCE) return this.forceHere(group);
+    const { coordinator } = group;
+    if (coordinator === null) throw new CallError('this node does not coordinate the group', true);
+    if (what === q.RENEW_TERM) coordinator.wantsNewTerm = true;
+    else if (what === q.FLUSH) await coordinator.flush(readFloors(r).slice(0, deps.store.keys.databases.length));
+    else if (what === q.HOLD) w.u53(await coordinator.hold().then(() => deps.store.keys.clock.current()));
+    else throw new TruncatedError();
+  }
+}

@@ -1,0 +1,90 @@
+/** A log is read back from its steps as it was last saved, and steps that it no longer needs go. */
+import assert from 'node:assert/strict';
+import type { LogStep } from '../../ports/engine.ts';
+import { scaledTest, seeds, test } from '../../sim/effort.ts';
+import { SeededRandom } from '../../sim/world/random.ts';
+import { MemoryEngine } from '../../store/engine/memory-engine.ts';
+import { LogFile, type SavedLog } from './log-file.ts';
+import { type Entry, newHead, type Save } from './terms.ts';
+
+const entryOf = (text: string): Entry => ({ kind: 'records', bytes: Buffer.from(text) });
+const open = async (engine: MemoryEngine, group = 'a') => new LogFile(engine, group, await engine.readLogs());
+
+/** A write may fail before or after it has reached the disk. */
+class FailingEngine extends MemoryEngine {
+  fails: 'before' | 'after' | null = null;
+
+  override async appendLog(step: LogStep, keepFrom: number): Promise<void> {
+    if (this.fails !== 'before') await super.appendLog(step, keepFrom);
+    if (this.fails !== null) throw new Error('the disk has failed');
+  }
+}
+
+/** Entries are added, replaced or settled; or a gap or a new term leaves none of them. */
+function nextSave(random: SeededRandom, { head, entries }: SavedLog): Save {
+  const end = head.first + entries.length;
+  const between = (from: number, to: number) => from + random.int(to - from + 1);
+  const first = [1, end + 3, between(head.first, end), Math.min(head.first + 1, end)][random.int(12)] ?? head.first;
+  const isAnew = first < head.first || first > end;
+  const start = isAnew ? first : random.int(5) === 0 ? between(first, end) : end;
+  const added = Array.from({ length: random.int(4) }, () => entryOf(String(random.next())));
+  return { head: { ...head, first, promised: head.promised + 1 }, start, entries: added };
+}
+
+scaledTest('random saves, failures and restarts of two groups give what a list in memory gives', async () => {
+  for (const seed of seeds(5, 80)) {
+    const [random, engine] = [new SeededRandom(seed), new FailingEngine()];
+    const logs: Record<string, SavedLog> = {};
+    const files = { a: await open(engine, 'a'), b: await open(engine, 'b') };
+    for (let i = 0; i < 100; i++) {
+      const group = random.int(2) === 0 ? 'a' : 'b';
+      const was = logs[group] ?? { clusterId: 'c', head: newHead(seed), entries: [] };
+      const save = nextSave(random, was);
+      const { head, start } = save;
+      const kept = start === head.first ? [] : was.entries.slice(head.first - was.head.first, start - was.head.first);
+      engine.fails = (['before', 'after'] as const)[random.int(10)] ?? null;
+      if (engine.fails !== null) await assert.rejects(files[group].save('c', save), /the disk has failed/);
+      const restarts = random.int(4) === 0;
+      if (!restarts) engine.fails = null;
+      if (engine.fails === null) await files[group].save('c', save);
+      if (engine.fails !== 'before') logs[group] = { clusterId: 'c', head, entries: [...kept, ...save.entries] };
+      if (restarts) files[group] = await open(engine, group);
+      assert.deepEqual((await open(engine, group)).found, logs[group] ?? null, `seed ${seed}, save ${i}`);
+    }
+  }
+});
+
+test('only steps with entries of the log stay, also across a restart', async () => {
+  const engine = new MemoryEngine();
+  const seqs = async () => (await engine.readLogs()).map(({ seq }) => seq);
+  const save = (file: LogFile, first: number, start: number, ...texts: string[]) =>
+    file.save('c', { head: { ...newHead(1), first }, start, entries: texts.map(entryOf) });
+  const before = await open(engine);
+  await save(before, 1, 1, 'a', 'b');
+  await save(before, 1, 3, 'c');
+  await save(before, 2, 4, 'd');
+  assert.deepEqual(await seqs(), [1, 2, 3]);
+  const after = await open(engine);
+  await save(after, 3, 5);
+  assert.deepEqual(await seqs(), [2, 3, 4]);
+  await save(after, 3, 3, 'x');
+  assert.deepEqual(await seqs(), [5]);
+  await save(after, 4, 4);
+  await save(after, 4, 4);
+  assert.deepEqual(await seqs(), [7]);
+});
+
+test('a log that is begun anew has nothing of the former one', async () => {
+  const engine = new MemoryEngine();
+  await (await open(engine)).save('old', { head: newHead(1), start: 1, entries: [entryOf('a')] });
+  await (await open(engine)).save('new', { head: newHead(2), start: 1, entries: [] });
+  assert.deepEqual((await open(engine)).found, { clusterId: 'new', head: newHead(2), entries: [] });
+});
+
+test('a log whose steps lack an entry is not used', async () => {
+  const engine = new MemoryEngine();
+  const file = await open(engine);
+  for (const start of [1, 2, 3]) await file.save('c', { head: newHead(1), start, entries: [entryOf('a')] });
+  const steps = (await engine.readLogs()).filter(({ seq }) => seq !== 2);
+  assert.throws(() => new LogFile(engine, 'a', steps), /have all its entries/);
+});

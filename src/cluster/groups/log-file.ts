@@ -1,0 +1,66 @@
+/**
+ * A group's log on disk. Each save is appended as a *step*: the id of the cluster, the head, and the entries from some
+ * number on. A step goes when none of its entries is in the log any more.
+ */
+import { assert } from '../../base/assert.ts';
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { Engine, LogStep } from '../../ports/engine.ts';
+import { readSave, writeSave } from './encoding.ts';
+import { bytesOf, type Entry, type Head, type Save } from './terms.ts';
+
+export interface SavedLog {
+  /** A log of another cluster says nothing. */
+  readonly clusterId: string;
+  readonly head: Head;
+  readonly entries: readonly Entry[];
+}
+
+export class LogFile {
+  /** What the steps came to when the file was read; null if there were none. */
+  readonly found: SavedLog | null = null;
+  private readonly engine: Pick<Engine, 'appendLog'>;
+  private readonly group: string;
+  private lastSeq = 0;
+  /** The steps that have entries of the log, each with the first and the last of these. */
+  private needed: { seq: number; start: number; last: number }[] = [];
+
+  /** @param steps of all groups, in their order */
+  constructor(engine: Pick<Engine, 'appendLog'>, group: string, steps: readonly LogStep[]) {
+    this.engine = engine;
+    this.group = group;
+    const byNumber = new Map<number, Entry>();
+    let latest: { clusterId: string; save: Save } | null = null;
+    for (const { seq, bytes } of steps.filter((step) => step.group === group)) {
+      const r = new ByteReader(bytes);
+      latest = { clusterId: r.str(), save: readSave(r) };
+      for (const [i, entry] of latest.save.entries.entries()) byNumber.set(latest.save.start + i, entry);
+      this.note(seq, latest.save);
+    }
+    if (latest === null) return;
+    const { head, start, entries } = latest.save;
+    const all = Array.from({ length: start + entries.length - head.first }, (_, i) => byNumber.get(head.first + i)!);
+    assert(!all.includes(undefined!), 'the steps of a log have all its entries');
+    this.found = { clusterId: latest.clusterId, head, entries: all };
+  }
+
+  /** Resolves when it is on disk. One at a time; after a failure the same one comes again. */
+  async save(clusterId: string, save: Save): Promise<void> {
+    const w = new ByteWriter(512 + bytesOf(save.entries) + 8 * save.entries.length);
+    w.str(clusterId);
+    writeSave(w, save);
+    const seq = this.lastSeq + 1;
+    const keepFrom = this.neededBeside(save)[0]?.seq ?? seq;
+    await this.engine.appendLog({ group: this.group, seq, bytes: w.buf.subarray(0, w.pos) }, keepFrom);
+    this.note(seq, save);
+  }
+
+  private neededBeside({ head, start }: Save): LogFile['needed'] {
+    const cut = this.needed.map((step) => ({ ...step, last: Math.min(step.last, start - 1) }));
+    return cut.filter((step) => step.last >= Math.max(step.start, head.first));
+  }
+
+  private note(seq: number, save: Save): void {
+    this.lastSeq = seq;
+    this.needed = [...this.neededBeside(save), { seq, start: save.start, last: save.start + save.entries.length - 1 }];
+  }
+}

@@ -1,0 +1,28 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { KeyGroups, NO_GROUPS } from '../../ring/key-groups.ts';
+import { BorrowedPrefixes, MAX_SETS, PERIOD_MS } from './borrowed-prefixes.ts';
+
+function counted(keys: string[], groups = NO_GROUPS): (readonly string[])[] {
+  const borrowed = new BorrowedPrefixes({ monotonic: () => 0 });
+  borrowed.note(keys, groups);
+  return borrowed.list().map(({ prefixes }) => prefixes);
+}
+
+test('a script counts only if a group could have all of its keys', () => {
+  assert.deepEqual(counted(['b:1', 'a:x:1', 'b:2']), [['a:', 'b:']]);
+  for (const key of ['plain', 'a b:1', '\xff:1', `${'x'.repeat(100)}:1`]) assert.deepEqual(counted(['a:1', key]), []);
+  assert.deepEqual(counted(['bull:sms:1'], new KeyGroups('mail bull:mail:')), [['bull:sms:']]);
+});
+
+test('a frequent prefix is found among any number of rare ones, and is forgotten later', () => {
+  let now = 0;
+  const borrowed = new BorrowedPrefixes({ monotonic: () => now });
+  for (let i = 0; i < 5000; i++) borrowed.note([i > 100 && i % 5 === 0 ? 'bull:1' : `user${i}:1`], NO_GROUPS);
+  assert.ok(borrowed.list().length <= MAX_SETS);
+  now += PERIOD_MS;
+  const [{ prefixes, times }] = borrowed.list();
+  assert.ok(prefixes[0] === 'bull:' && times > 800);
+  now += PERIOD_MS;
+  assert.deepEqual(borrowed.list(), []);
+});

@@ -1,0 +1,95 @@
+/** `DYNAMO GROUPS`: how the groups of keys are, which keys might want one, and the last resort (docs/GROUPS.md). */
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { type GroupStatus, groupStatuses } from '../../cluster/group-status.ts';
+import type { Server } from '../../session/server-context.ts';
+import { whoIs } from '../core/client-line.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { mayCommit, replyValue } from './ring.ts';
+
+const MAY_NOT_FORCE = new ReplyError("NOPERM only a user who may run 'dynamo|commit' can force a group");
+const NO_SUCH_GROUP = new ReplyError('ERR no group has that name: DYNAMO GROUPS lists them');
+const NO_LOG = new ReplyError('ERR this node has no peers, so its groups have no voters and nothing is forced');
+const NOT_IN_TRANSACTION = new ReplyError('ERR DYNAMO GROUPS FORCE is not allowed in a transaction');
+
+/** A node without peers has no log. It is the one voter, unless its data is that of a member. */
+export function groupsOf(server: Server): GroupStatus[] {
+  if (server.routing !== null) return groupStatuses(server.routing.cluster, server.keys.groups);
+  const serves = server.whyIncomplete === null;
+  return server.keys.groups.list.map((declared) => ({
+    ...declared,
+    state: serves ? 'serving' : 'no-majority',
+    voters: serves ? [{ id: server.nodeId, state: 'up' }] : [],
+    coordinator: serves ? server.nodeId : '',
+    ...{ hasMajority: serves, votersAreHomes: serves, isVoter: serves },
+    ...{ term: 0, ballots: 0, isMoving: false, isFed: false },
+  }));
+}
+
+function list({ out, server }: CommandContext): void {
+  const rows = groupsOf(server).map((group) => ({
+    name: group.name,
+    prefixes: group.prefixes.map((prefix) => prefix || '*'),
+    slot: group.slot,
+    state: group.state,
+    term: group.term,
+    voters: group.voters,
+    coordinator: group.coordinator,
+    majority: Number(group.hasMajority),
+    'voters-are-homes': Number(group.votersAreHomes),
+    ballots: group.ballots,
+    fed: Number(group.isFed),
+  }));
+  replyValue(out, rows);
+}
+
+function borrowed({ out, server }: CommandContext): void {
+  const sets = server.routing?.cluster.leases.prefixes.list() ?? [];
+  replyValue(
+    out,
+    sets.map((set) => ({ ...set })),
+  );
+}
+
+function force(c: CommandContext): void {
+  const { argv, client, server } = c;
+  const name = argv.str(3);
+  // monitors may list the groups; giving up writes needs the rights for removing a member
+  if (!mayCommit(c)) throw MAY_NOT_FORCE;
+  if (c.whole !== argv) throw NOT_IN_TRANSACTION;
+  if (!server.keys.groups.list.some((group) => group.name === name)) throw NO_SUCH_GROUP;
+  if (server.routing === null) throw NO_LOG;
+  const { groups, status } = server.routing.cluster;
+  status.mustBeMember();
+  server.log.warn({ group: name, by: whoIs(client) }, 'an operator asks to force a new term');
+  c.defer(
+    groups.force(groups.named(name)!).then(
+      (id) => (out) => out.simple(`OK the group goes on from the copy of ${id}; acknowledged writes may be missing`),
+      (error) => {
+        if (error instanceof ReplyError) throw error;
+        throw new ReplyError(`ERR forcing was interrupted, and DYNAMO GROUPS shows how the group is: ${error.message}`);
+      },
+    ),
+  );
+}
+
+function groups(c: CommandContext): void {
+  const { argv } = c;
+  if (argv.argc === 2) list(c);
+  else if (argv.argc === 3 && argv.is(2, 'BORROWED')) borrowed(c);
+  else if (argv.argc === 4 && argv.is(2, 'FORCE')) force(c);
+  else throw SYNTAX_ERROR;
+}
+
+export const groupsSubcommand: CommandSpec = {
+  name: 'groups',
+  arity: -2,
+  flags: ['readonly', 'noscript'],
+  categories: [],
+  summary:
+    'Lists the groups of keys, with their voters and coordinators. BORROWED counts the prefixes that scripts have borrowed lately. FORCE has a group go on whose majority is lost for good: acknowledged writes may be missing. It needs the right to run DYNAMO COMMIT.',
+  since: '0.5.0',
+  group: 'dynamo',
+  complexity: 'O(N) where N is the number of groups.',
+  syntax: '[BORROWED | FORCE name]',
+  handler: groups,
+};

@@ -1,0 +1,87 @@
+/**
+ * What a script can do at most, as far as its source shows. A script that can only use the keys that it names is
+ * ordered like the commands in it, and does not stop a pipeline (`server/routing/connection-order`).
+ *
+ * That is so if each call has a literal command and `KEYS[n]` for its keys. Whatever could get round this counts as
+ * using any key: another name for `redis` or its functions, a change of `KEYS`, the table of globals, loaded code.
+ */
+import { Argv } from '../../resp/argv.ts';
+import type { KnownScript } from '../../session/scripts.ts';
+import { ANY_KEY, NAMED_KEYS, type Reach, SIGNALS, widerOf } from '../../session/transaction.ts';
+import type { Command, CommandTable } from '../core/table.ts';
+
+/** Longer sources are not read, in bytes. */
+const MAX_SOURCE_BYTES = 16 * 1024;
+/** Lua's comments, strings, names and numbers, `==` and `..`, and single signs. What is left open goes to the end. */
+const TOKEN =
+  /^#.*|--\[(=*)\[[\s\S]*?(?:\]\1\]|$)|--.*|\[(=*)\[[\s\S]*?(?:\]\2\]|$)|"(?:\\[\s\S]|[^"\\])*"?|'(?:\\[\s\S]|[^'\\])*'?|\w+|==|\.\.+|\S/g;
+/** An argument that is one value for sure: it does not end in a call or in `...`. */
+const ONE_VALUE = /^(\w+( \[ \w+ \])*|"[^"]*"|'[^']*')$/;
+const WAYS_ROUND = new Set(['_G', 'getfenv', 'setfenv', 'load', 'loadstring', 'getmetatable']);
+/** `KEYS[n]` is not assigned to behind these. */
+const BEFORE_VALUE = new Set(['=', '==', '..', 'return']);
+const NAMED_KEY = /^KEYS \[ \d+ \]$/;
+const [OPENING, CLOSING] = [new Set('([{'), new Set(')]}')];
+
+const known = new WeakMap<KnownScript, Reach>();
+
+export function reachOf({ follows, publishes, signal, spec }: Command): Reach {
+  if (follows || publishes || spec.findsKeys) return ANY_KEY;
+  return signal ? SIGNALS : NAMED_KEYS;
+}
+
+export function reachOfScript(script: KnownScript, table: CommandTable): Reach {
+  const reach = known.get(script) ?? reachOfSource(script.source.latin1Slice(), table);
+  known.set(script, reach);
+  return reach;
+}
+
+export function reachOfSource(source: string, table: CommandTable): Reach {
+  if (source.length > MAX_SOURCE_BYTES) return ANY_KEY;
+  const tokens = (source.match(TOKEN) ?? []).filter((token) => !token.startsWith('--'));
+  /** Where the arguments of calls begin. */
+  const starts = new Set<number>();
+  let reach: Reach = NAMED_KEYS;
+  for (const [i, token] of tokens.entries()) {
+    if (WAYS_ROUND.has(token)) return ANY_KEY;
+    if (token === 'KEYS') {
+      const isRead = starts.has(i) || BEFORE_VALUE.has(tokens[i - 1]);
+      if (!isRead || !NAMED_KEY.test(tokens.slice(i, i + 4).join(' '))) return ANY_KEY;
+    }
+    if (token !== 'redis' && token !== 'server') continue;
+    if (tokens[i + 1] !== '.') return ANY_KEY;
+    if (tokens[i + 2] !== 'call' && tokens[i + 2] !== 'pcall') continue;
+    if (tokens[i + 3] !== '(') return ANY_KEY;
+    reach = widerOf(reach, reachOfCall(argumentsAt(tokens, i + 4, starts), table));
+  }
+  return reach;
+}
+
+/** The arguments of a call, each as its tokens with spaces between them. */
+function argumentsAt(tokens: readonly string[], from: number, starts: Set<number>): string[] {
+  const args: string[] = [];
+  let [start, depth] = [from, 0];
+  for (let i = from; i < tokens.length && depth >= 0; i++) {
+    if (OPENING.has(tokens[i])) depth++;
+    else if (CLOSING.has(tokens[i])) depth--;
+    if (depth > 0 || (depth === 0 && tokens[i] !== ',')) continue;
+    starts.add(start);
+    args.push(tokens.slice(start, i).join(' '));
+    start = i + 1;
+  }
+  return args;
+}
+
+function reachOfCall([name, ...args]: readonly string[], table: CommandTable): Reach {
+  const command = /^(['"])\w+\1$/.test(name) ? table.command(name.slice(1, -1)) : undefined;
+  if (command === undefined || command.subcommands !== null) return ANY_KEY;
+  if (!command.keyed) return command.name === 'time' ? NAMED_KEYS : ANY_KEY;
+  const { keys = [], getKeys } = command.spec;
+  // other arguments say where the keys are, or the last one may stand for several
+  const isFixed = getKeys === undefined && keys.every((k) => typeof k.begin === 'number' && k.range !== undefined);
+  if (!isFixed || (command.onlyKey === 0 && !ONE_VALUE.test(args.at(-1) ?? ''))) return ANY_KEY;
+  // the commas of a function's body do not part arguments
+  if (args.some((arg) => /\bfunction\b/.test(arg))) return ANY_KEY;
+  const positions = table.keyPositions(command.spec, Argv.from([command.name, ...args])) ?? [];
+  return positions.length > 0 && positions.every((i) => NAMED_KEY.test(args[i - 1])) ? reachOf(command) : ANY_KEY;
+}

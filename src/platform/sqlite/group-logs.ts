@@ -1,0 +1,81 @@
+/**
+ * `groups.db`: the logs of groups of keys, as steps that are only appended. The file is only created on a node that has
+ * peers and groups. No backup has it: a restored node must not vote with old promises.
+ */
+import * as fs from 'node:fs';
+import { crc32 } from 'node:zlib';
+import type { LogStep } from '../../ports/engine.ts';
+import type { Log } from '../../ports/log.ts';
+import { type DataFiles, GROUPS, type Handle } from './files.ts';
+import { findBadFrame } from './wal-check.ts';
+
+/** With the trigger, appending and dropping is one statement and one fsync. */
+const SCHEMA = `CREATE TABLE IF NOT EXISTS steps (
+    name TEXT NOT NULL, seq INTEGER NOT NULL, keep_from INTEGER NOT NULL, crc INTEGER NOT NULL, bytes BLOB NOT NULL,
+    PRIMARY KEY (name, seq));
+  CREATE TRIGGER IF NOT EXISTS drop_steps AFTER INSERT ON steps
+    BEGIN DELETE FROM steps WHERE name = new.name AND seq < new.keep_from; END;`;
+/** After a failed fsync the step may be there. */
+const APPEND = 'INSERT OR REPLACE INTO steps (name, seq, keep_from, crc, bytes) VALUES (?, ?, ?, ?, ?)';
+const READ = 'SELECT name AS "group", seq, crc, bytes FROM steps ORDER BY name, seq';
+
+const checksumOf = ({ group, seq, bytes }: LogStep) => crc32(bytes, crc32(`${group} ${seq}`));
+
+export class GroupLogsFile {
+  private readonly files: DataFiles;
+  private readonly handle: Handle;
+  private readonly log: Log;
+  private opening: Promise<void> | null = null;
+
+  constructor(files: DataFiles, log: Log) {
+    this.files = files;
+    this.handle = files.handle(GROUPS);
+    this.log = log;
+  }
+
+  private open(): Promise<void> {
+    this.opening ??= this.files.open(this.handle, GROUPS, SCHEMA, 'FULL', 'EXCLUSIVE').catch((error) => {
+      this.opening = null;
+      throw error;
+    });
+    return this.opening;
+  }
+
+  async append(step: LogStep, keepFrom: number): Promise<void> {
+    await this.open();
+    await this.handle.run(APPEND, step.group, step.seq, keepFrom, checksumOf(step), step.bytes);
+  }
+
+  /** A log of which any part is lost may have lost a promise, so nothing of a damaged file is used. */
+  async read(): Promise<LogStep[]> {
+    if (!fs.existsSync(this.handle.file)) return [];
+    if ((await findBadFrame(`${this.handle.file}-wal`)) !== null) return this.giveUp('its write-ahead log is damaged');
+    try {
+      await this.open();
+    } catch (error) {
+      if ((error as { code?: string }).code !== 'DATA_DAMAGED') throw error;
+      return this.giveUp((error as Error).message);
+    }
+    const rows = await this.handle.all<LogStep & { crc: number }>(READ);
+    const isSound = rows.every((row) => Buffer.isBuffer(row.bytes) && row.crc === checksumOf(row));
+    return isSound ? rows : this.giveUp('a step fails its checksum');
+  }
+
+  /** A log says what the store has. That is no longer true if one of the store's files is gone. */
+  async giveUpWithout(names: readonly string[]): Promise<void> {
+    const gone = names.find((name) => !fs.existsSync(this.files.handle(name).file));
+    if (gone !== undefined && fs.existsSync(this.handle.file)) await this.giveUp(`${gone} is missing`);
+  }
+
+  private async giveUp(why: string): Promise<LogStep[]> {
+    await this.close();
+    if (fs.existsSync(this.handle.file)) this.files.setAsideDamaged(GROUPS, why);
+    this.log.error({ why }, `${GROUPS} is set aside: this node has no vote until the other voters take it in again`);
+    return [];
+  }
+
+  close(): Promise<void> {
+    this.opening = null;
+    return this.handle.close();
+  }
+}

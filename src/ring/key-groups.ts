@@ -1,0 +1,131 @@
+/**
+ * Groups of keys (`linearizable-keys`), and the slot of any key where there are some.
+ *
+ * A key belongs to a group if its name, or else its hash tag, begins with one of the group's prefixes. All its keys have
+ * the slot of the group's name, and no other key has: one that would goes to the slot beside it. So a slot tells the
+ * group, and whatever is kept by slot needs to know no more.
+ */
+import { GrammeError } from '../base/errors.ts';
+import { hash52 } from '../base/hash.ts';
+import { SLOTS, slotOf, slotOfBytes } from './slots.ts';
+
+export const MAX_GROUPS = 64;
+/** In the text of the list, this word stands between two groups. As a prefix, that one stands for all keys. */
+const BETWEEN = ';';
+const ALL_KEYS = '*';
+
+export interface KeyGroup {
+  readonly name: string;
+  /** A character a byte. */
+  readonly prefixes: readonly string[];
+  readonly slot: number;
+}
+
+const problem = (why: string) => new GrammeError('CONFIG', `linearizable-keys: ${why}`);
+
+export class KeyGroups {
+  /** By name. */
+  readonly list: readonly KeyGroup[];
+  readonly isEmpty: boolean;
+  /** The same for equal lists, in whatever order they were written; empty and 0 for none. */
+  readonly text: string;
+  readonly hash: number;
+  /** The place in `list`, from 1, of each slot's group. */
+  private readonly bySlot: Uint8Array;
+  /** The prefixes by their first byte. The empty one is in all lists. */
+  private readonly byFirstByte: { prefix: string; slot: number }[][] = Array.from({ length: 256 }, () => []);
+
+  /** @param text each group's name and prefixes, with `;` between groups. Throws if they make no sense */
+  constructor(text: string) {
+    const prefixesByName = parse(text);
+    const names = [...prefixesByName.keys()].sort();
+    const wordsOf = (name: string) => [...prefixesByName.get(name)!].sort();
+    const bytesOf = (word: string) => (word === ALL_KEYS ? '' : Buffer.from(word).latin1Slice());
+    this.list = names.map((name) => ({ name, prefixes: wordsOf(name).map(bytesOf), slot: slotOf(name) }));
+    this.isEmpty = names.length === 0;
+    this.text = names.map((name) => [name, ...wordsOf(name)].join(' ')).join(` ${BETWEEN} `);
+    this.hash = this.isEmpty ? 0 : hash52(Buffer.from(this.text).latin1Slice());
+    this.bySlot = new Uint8Array(this.isEmpty ? 0 : SLOTS);
+    for (const [i, group] of this.list.entries()) {
+      for (const other of this.list.slice(0, i)) expectApart(other, group);
+      this.bySlot[group.slot] = i + 1;
+      for (const prefix of group.prefixes)
+        for (const list of prefix === '' ? this.byFirstByte : [this.byFirstByte[prefix.charCodeAt(0)]])
+          list.push({ prefix, slot: group.slot });
+    }
+  }
+
+  at(slot: number): KeyGroup | null {
+    return this.isEmpty || this.bySlot[slot] === 0 ? null : this.list[this.bySlot[slot] - 1];
+  }
+
+  /** Slot of a latin1 key. */
+  slotOf(key: string): number {
+    if (this.isEmpty) return slotOf(key);
+    const bytes = Buffer.from(key, 'latin1');
+    return this.slotAmongGroups(bytes, 0, bytes.length);
+  }
+
+  /** Slot of the key at buf[start, end). */
+  slotOfBytes(buf: Uint8Array, start: number, end: number): number {
+    return this.isEmpty ? slotOfBytes(buf, start, end) : this.slotAmongGroups(buf, start, end);
+  }
+
+  private slotAmongGroups(buf: Uint8Array, start: number, end: number): number {
+    const byName = this.slotOfPrefix(buf, start, end);
+    if (byName >= 0) return byName;
+    let open = start;
+    while (open < end && buf[open] !== OPEN) open++;
+    let close = open + 1;
+    while (close < end && buf[close] !== CLOSE) close++;
+    const byTag = close < end ? this.slotOfPrefix(buf, open + 1, close) : -1;
+    if (byTag >= 0) return byTag;
+    const slot = slotOfBytes(buf, start, end);
+    return this.bySlot[slot] === 0 ? slot : slot ^ 1;
+  }
+
+  /** The slot of the group with a prefix of these bytes; -1 for none. */
+  private slotOfPrefix(buf: Uint8Array, start: number, end: number): number {
+    const list = this.byFirstByte[start < end ? buf[start] : 0];
+    for (let k = 0; k < list.length; k++) {
+      const { prefix, slot } = list[k];
+      let i = 0;
+      while (i < prefix.length && start + i < end && buf[start + i] === prefix.charCodeAt(i)) i++;
+      if (i === prefix.length) return slot;
+    }
+    return -1;
+  }
+}
+
+const [OPEN, CLOSE] = [0x7b, 0x7d];
+
+export const NO_GROUPS = new KeyGroups('');
+
+/** The lines of a directive that is repeated, as one text. */
+export function joinGroups(lines: readonly string[]): string {
+  return lines.filter((line) => line !== '').join(` ${BETWEEN} `);
+}
+
+export function splitGroups(text: string): string[] {
+  return text.split(` ${BETWEEN} `);
+}
+
+function parse(text: string): Map<string, Set<string>> {
+  const groups = new Map<string, Set<string>>();
+  for (const line of text === '' ? [] : splitGroups(text)) {
+    const [name = '', ...prefixes] = line.split(' ').filter((word) => word !== '');
+    if (!/^[\w.-]{1,64}$/.test(name) || prefixes.length === 0 || prefixes.includes(BETWEEN))
+      throw problem("expected a name of up to 64 letters, digits, '.', '-' and '_', and then its prefixes");
+    const pattern = prefixes.find((prefix) => prefix !== ALL_KEYS && prefix.endsWith('*'));
+    if (pattern !== undefined) throw problem(`it takes prefixes, not patterns: write ${pattern.slice(0, -1)}`);
+    groups.set(name, new Set([...(groups.get(name) ?? []), ...prefixes]));
+  }
+  if (groups.size > MAX_GROUPS) throw problem(`there may be at most ${MAX_GROUPS} groups`);
+  return groups;
+}
+
+function expectApart(a: KeyGroup, b: KeyGroup): void {
+  if (a.slot >> 1 === b.slot >> 1) throw problem(`${a.name} and ${b.name} would share a slot: rename one of them`);
+  if (a.prefixes.some((x) => b.prefixes.some((y) => x.startsWith(y) || y.startsWith(x))))
+    throw problem(`a prefix of ${a.name} and one of ${b.name} match the same keys`);
+}

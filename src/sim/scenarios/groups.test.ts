@@ -1,0 +1,322 @@
+/** Groups of keys (`linearizable-keys`): their borders, what else writes to them, and how soon they answer after a fault. */
+
+import assert from 'node:assert/strict';
+import type { Group } from '../../cluster/groups/group.ts';
+import { type ClusterOptions, type Machine, SimCluster } from '../cluster.ts';
+import { cases, scaledTest, seeds, test } from '../effort.ts';
+import { SiteScene } from '../site-scene.ts';
+import { planted } from '../world/planted.ts';
+
+const GROUPS = [
+  ['linearizable-keys', 'money', 'balance:', 'ledger:'],
+  ['linearizable-keys', 'locks', 'lock:'],
+];
+
+class GroupScene extends SimCluster {
+  constructor(nodes: number, options: Partial<ClusterOptions> = {}) {
+    super({ seed: 1, nodes, partitions: 16, appendfsync: 'everysec', settings: GROUPS, ...options });
+  }
+
+  /** The reply; an error as its text behind a '-'. */
+  async call(at: Machine, ...words: (string | number)[]): Promise<unknown> {
+    const client = this.client();
+    const outcome = await client.call(at.address, words.map(String), 10_000);
+    client.drop();
+    return outcome.kind === 'ok' ? outcome.reply : `-${outcome.message}`;
+  }
+
+  groupAt(machine: Machine, name = 'money'): Group {
+    return machine.server!.routing!.cluster.groups.named(name)!;
+  }
+
+  /** The coordinator, the other voters, and the other members. */
+  roles(name = 'money'): Machine[] {
+    const rank = (m: Machine) => (this.groupAt(m, name).isServing ? 0 : this.groupAt(m, name).log.isVoter ? 1 : 2);
+    return this.members.filter((m) => m.state === 'up').sort((a, b) => rank(a) - rank(b));
+  }
+
+  isolate(machine: Machine): void {
+    const others = this.machines.filter((m) => m !== machine).map((m) => m.host);
+    this.network.partition([machine.host], others);
+  }
+
+  async heal(): Promise<void> {
+    this.network.healAll();
+    for (const m of this.members) if (m.state === 'down') void this.start(m);
+    assert.ok(await this.ready(60_000), this.unready() ?? '');
+  }
+
+  /** How long it takes until a write at this node succeeds, in ms. */
+  async msUntilWritable(at: Machine): Promise<number> {
+    const began = this.time.monotonic();
+    while ((await this.call(at, 'SET', 'balance:probe', 1)) !== 'OK') await this.time.sleep(10);
+    return this.time.monotonic() - began;
+  }
+
+  /** Increments at any of these nodes until the work is done. Resolves with all replies. */
+  async incrementDuring(at: () => Machine, work: () => Promise<void>): Promise<unknown[]> {
+    const replies: unknown[] = [];
+    let isOver = false;
+    const increment = async () => {
+      for (; !isOver; await this.time.sleep(15)) replies.push(await this.call(at(), 'INCR', 'balance:n'));
+    };
+    await Promise.all([increment(), increment(), work().finally(() => (isOver = true))]);
+    return replies;
+  }
+}
+
+function assertCountsUp(replies: unknown[]): void {
+  assert.deepEqual(
+    replies.filter((reply) => typeof reply === 'string' && reply.startsWith('-')),
+    [],
+  );
+  assert.deepEqual(
+    replies.map(Number).sort((a, b) => a - b),
+    replies.map((_, i) => i + 1),
+  );
+}
+
+for (const nodes of cases([1, 3], [5]))
+  scaledTest(`a command stays on one side of a group's border, on ${nodes} nodes`, () => {
+    const s = new GroupScene(nodes);
+    return s.play(async () => {
+      const at = s.machines.at(-1)!;
+      assert.equal(await s.call(at, 'MSET', 'balance:a', 1, 'lock:a', 2, 'plain', 3, 'x{ledger:1}', 4), 'OK');
+      assert.deepEqual(await s.call(at, 'MGET', 'plain', 'balance:a', 'x{ledger:1}', 'lock:a'), ['3', '1', '4', '2']);
+      for (const words of [
+        ['RENAME', 'balance:a', 'plain'],
+        ['COPY', 'lock:a', 'balance:b'],
+        ['MSETNX', 'balance:c', '1', 'other', '1'],
+        ['EVAL', 'return 1', '2', 'balance:a', 'plain'],
+        ['EVAL', "redis.call('incr', KEYS[1]) return redis.call('incr', 'plain')", '1', 'balance:a'],
+        ['EVAL', "redis.call('incr', KEYS[1]) return redis.call('incr', 'balance:a')", '1', 'plain'],
+      ])
+        assert.match(String(await s.call(at, ...words)), /CROSSSLOT/, words.join(' '));
+      const transaction = [['MULTI'], ['INCR', 'balance:a'], ['INCR', 'plain'], ['EXEC']];
+      assert.match(JSON.stringify((await s.client().pipeline(at.address, transaction, 5000))[3]), /CROSSSLOT/);
+      assert.deepEqual(await s.call(at, 'MGET', 'plain', 'balance:a'), ['3', '1']);
+
+      const unnamed = "redis.call('incr', 'ledger:n') return redis.call('incr', 'balance:a')";
+      assert.equal(await s.call(at, 'EVAL', unnamed, 1, 'balance:a'), 2);
+      assert.equal(await s.call(at, 'EVAL', unnamed, 0), 3);
+      assert.equal(await s.call(at, 'RENAME', 'balance:a', 'ledger:a'), 'OK');
+      assert.equal(await s.call(at, 'DBSIZE'), 5);
+      assert.deepEqual(((await s.call(at, 'KEYS', 'l*')) as string[]).sort(), ['ledger:a', 'ledger:n', 'lock:a']);
+      assert.equal(await s.call(at, 'DEL', 'ledger:a', 'lock:a', 'plain', 'none'), 3);
+
+      const waiting = s.call(s.machines[0], 'BLMOVE', 'ledger:in', 'ledger:out', 'LEFT', 'LEFT', 5);
+      await s.time.sleep(200);
+      assert.equal(await s.call(at, 'RPUSH', 'ledger:in', 'job'), 1);
+      assert.equal(await waiting, 'job');
+    });
+  });
+
+for (const nodes of cases([1, 3], [5]))
+  scaledTest(`an acknowledged write outlasts a power cut of all ${nodes} nodes, under everysec`, () => {
+    const s = new GroupScene(nodes);
+    return s.play(async () => {
+      for (let i = 1; i <= 3; i++) {
+        assert.equal(await s.call(s.machines[0], 'INCR', 'balance:n'), i);
+        for (const m of s.machines) s.powerCut(m);
+        await s.heal();
+      }
+    });
+  });
+
+for (const seed of seeds(1, 5))
+  scaledTest(
+    `a group answers within a second of the kill of its coordinator, and two of its pause (seed ${seed})`,
+    () => {
+      const s = new GroupScene(5, { seed });
+      return s.play(async () => {
+        await s.time.sleep(1000);
+        const [killed, , , asked] = s.roles();
+        s.kill(killed);
+        assert.ok((await s.msUntilWritable(asked)) < 1000);
+        await s.heal();
+        await s.time.sleep(1000);
+        s.pause(s.roles()[0]);
+        assert.ok((await s.msUntilWritable(asked)) < 2000);
+      });
+    },
+  );
+
+test('a minority refuses within two seconds, also to read, and other keys stay writable there', () => {
+  const s = new GroupScene(3);
+  return s.play(async () => {
+    const [former, other] = s.roles('locks');
+    assert.equal(await s.call(former, 'SET', 'lock:a', 'old'), 'OK');
+    s.isolate(former);
+    for (const words of [
+      ['GET', 'lock:a'],
+      ['SET', 'lock:b', 'minority', 'NX'],
+    ]) {
+      const began = s.time.monotonic();
+      assert.match(String(await s.call(former, ...words)), /^-TRYAGAIN no coordinator/);
+      assert.ok(s.time.monotonic() - began < 2000);
+    }
+    assert.match(String(await s.call(former, 'MSET', 'lock:a', 'new', 'plain', 'v')), /for the others it may have run/);
+    assert.equal(await s.call(other, 'SET', 'lock:b', 'majority', 'NX'), 'OK');
+    assert.match(String(await s.call(former, 'FLUSHALL')), /^-TRYAGAIN a group has no majority/);
+    await s.heal();
+    assert.deepEqual(await s.call(former, 'MGET', 'lock:a', 'lock:b', 'plain'), ['old', 'majority', 'v']);
+  });
+});
+
+for (const seed of seeds(1, 3))
+  scaledTest(`a rolling restart gives no error (seed ${seed})`, () => {
+    const s = new GroupScene(seed % 2 === 1 ? 3 : 5, { seed });
+    return s.play(async () => {
+      let at = s.machines[1];
+      const restartAll = async () => {
+        for (const [i, m] of s.machines.entries()) {
+          at = s.machines[(i + 1) % s.machines.length];
+          await s.time.sleep(300);
+          await s.stop(m);
+          await s.heal();
+        }
+      };
+      assertCountsUp(await s.incrementDuring(() => at, restartAll));
+    });
+  });
+
+for (const seed of seeds(1, 2))
+  scaledTest(`all voters are replaced, and no client notices (seed ${seed})`, () => {
+    const s = new GroupScene(3, { seed });
+    return s.play(async () => {
+      const former = [...s.machines];
+      await s.call(former[0], 'RPUSH', 'ledger:old', 'a', 'b');
+      let at = former[2];
+      const replaceAll = async () => {
+        for (const m of former) {
+          const joined = await s.join();
+          await s.heal();
+          at = joined;
+          assert.ok(await s.leave(m, 120_000), s.unready() ?? '');
+        }
+      };
+      assertCountsUp(await s.incrementDuring(() => at, replaceAll));
+      assert.deepEqual(await s.call(at, 'LRANGE', 'ledger:old', 0, -1), ['a', 'b']);
+    });
+  });
+
+test('a key that was seen to expire, or was flushed, stays away under the next coordinator', () => {
+  const s = new GroupScene(3);
+  return s.play(async () => {
+    const [first, second, absent] = s.roles();
+    await s.call(first, 'MSET', 'balance:old', 1, 'lock:old', 1, 'plain', 1);
+    s.kill(absent);
+    await s.msUntilWritable(second);
+    assert.equal(await s.call(second, 'FLUSHALL'), 'OK');
+    await s.call(first, 'MSET', 'balance:new', 2);
+    await s.call(first, 'SET', 'balance:short', 3, 'PX', 100);
+    await s.time.sleep(110);
+    assert.equal(await s.call(first, 'GET', 'balance:short'), null);
+    s.powerCut(first);
+    for (const m of [second, absent]) s.skew(m, -2000);
+    await s.start(absent);
+    await s.msUntilWritable(absent);
+    const keys = ['balance:old', 'lock:old', 'plain', 'balance:short', 'balance:new'];
+    assert.deepEqual(await s.call(absent, 'MGET', ...keys), [null, null, null, null, '2']);
+  });
+});
+
+test('keys follow when a group is declared, widened and given up, and none is served while the lists differ', () => {
+  const s = new GroupScene(5, { settings: [] });
+  return s.play(async () => {
+    const keys = Array.from({ length: 60 }, (_, i) => `${['balance', 'ledger', 'plain'][i % 3]}:${i}`);
+    let count = 0;
+    const incrementAll = async () => {
+      count++;
+      for (const [i, key] of keys.entries()) assert.equal(await s.call(s.machines[i % 5], 'INCR', key), count, key);
+      assert.equal(await s.call(s.machines[0], 'DBSIZE'), keys.length);
+    };
+    await incrementAll();
+    for (const list of [[['linearizable-keys', 'money', 'balance:']], GROUPS, []]) {
+      await s.stopAll();
+      for (const m of s.machines) m.directives = list;
+      for (const m of s.machines.slice(1)) await s.start(m);
+      await s.time.sleep(4000);
+      assert.match(String(await s.call(s.machines[1], 'INCR', keys[0])), /^-TRYAGAIN/);
+      await s.heal();
+      await s.time.waitFor(
+        'all serve',
+        () => s.machines.every((m) => !m.server!.routing!.cluster.groups.isListChanging),
+        60_000,
+        100,
+      );
+      await incrementAll();
+    }
+  });
+});
+
+test('a voter that was emptied has no vote, so a lost majority needs an operator', () => {
+  const s = new GroupScene(3);
+  return s.play(async () => {
+    const [survivor, ...lost] = s.roles().reverse();
+    assert.equal(await s.call(survivor, 'INCR', 'balance:n'), 1);
+    await s.time.sleep(50);
+    for (const m of lost) s.wipe(m);
+    for (const m of lost) await s.start(m);
+    await s.time.sleep(5000);
+    assert.match(String(await s.call(survivor, 'INCR', 'balance:n')), /^-TRYAGAIN no coordinator/);
+    await survivor.server!.routing!.cluster.groups.force(s.groupAt(survivor));
+    await s.msUntilWritable(survivor);
+    assert.equal(await s.call(survivor, 'INCR', 'balance:n'), 2);
+  });
+});
+
+test('the site that owns a group writes it, and the others read', () => {
+  const settings = [...GROUPS, ['site-owner', 'balance:*', 'a', 'ledger:*', 'a']];
+  const s = new SiteScene({ seed: 1, sizes: [3, 3], partitions: 16, settings });
+  const [a, b] = s.sites;
+  return s.play(async () => {
+    await s.startAll();
+    assert.equal(await s.call(a, 'INCRBY', 'balance:a', 5), 5);
+    await s.until('it has arrived', async () => (await s.call(b, 'GET', 'balance:a')) === '5', 1000);
+    assert.match(String(await s.call(b, 'INCR', 'balance:a')), /^-READONLY/);
+    assert.match(String(await s.call(a, 'SET', 'lock:a', 1)), /need a site-owner for the group locks/);
+    s.cut(b);
+    assert.equal(await s.call(a, 'INCR', 'balance:a'), 6);
+    await s.time.sleep(10_000);
+    await s.heal();
+    await s.expectEverywhere('6', 'GET', 'balance:a');
+  });
+});
+
+test('a coordinator that has missed settled entries compares its store first', async () => {
+  const story = () => {
+    const s = new GroupScene(3);
+    return s.play(async () => {
+      const [first, second, absent] = s.roles();
+      s.kill(absent);
+      await s.msUntilWritable(second);
+      assert.equal(await s.call(second, 'INCR', 'balance:n'), 1);
+      await s.time.sleep(1000);
+      s.kill(first);
+      // nothing else brings the write there, and the other voter asks for no ballot
+      s.groupAt(second).isLeaving = true;
+      s.isolate(absent);
+      await s.start(absent);
+      for (const m of [second, absent]) Object.assign(m.server!.routing!.cluster.repair, { step() {} });
+      s.network.healAll();
+      await s.msUntilWritable(absent);
+      assert.equal(await s.call(absent, 'INCR', 'balance:n'), 2);
+    });
+  };
+  await story();
+  await assert.rejects(planted('leadsUncompared', story), /1 !== 2/);
+});
+
+test('the next voters are given what was written since they fetched the partition', async () => {
+  const story = () => {
+    const s = new GroupScene(2, { n: 1, r: 1, w: 1 });
+    return s.play(async () => {
+      const [voter, next] = s.roles();
+      const leave = async () => assert.ok(await s.leave(voter, 60_000));
+      assertCountsUp(await s.incrementDuring(() => next, leave));
+    });
+  };
+  await story();
+  await assert.rejects(planted('changesVotersUncopied', story), /deep-equal/);
+});

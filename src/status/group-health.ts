@@ -1,0 +1,74 @@
+/** What is wrong with a group of keys, and what an operator can do: for `gramme status`, the console and the ring's page. */
+import type { GroupState, VoterState } from '../cluster/group-status.ts';
+
+export interface SeenGroup {
+  readonly name: string;
+  readonly state: GroupState;
+  readonly voters: readonly { readonly address: string; readonly state: VoterState }[];
+  readonly votersAreHomes: boolean;
+}
+
+/** What is known of the rest of the cluster. */
+export interface AroundGroups {
+  /** The addresses of the members that do not answer. */
+  readonly absent: readonly string[];
+  readonly isListChanging: boolean;
+  /** Partitions are in transfer. */
+  readonly isMoving: boolean;
+}
+
+interface Problem {
+  what: string;
+  advice: string;
+}
+
+const OR_REMOVE = 'or remove what is lost for good: gramme plan --remove ID';
+
+export function groupProblems(groups: readonly SeenGroup[], around: AroundGroups): Problem[] {
+  if (!around.isListChanging) return groups.flatMap((group) => problemOf(group, around) ?? []);
+  return [
+    {
+      what: 'linearizable-keys has changed, and no key is served until all members are up with the new list',
+      advice: waitForAll(around),
+    },
+  ];
+}
+
+function waitForAll({ absent }: AroundGroups): string {
+  if (absent.length === 0) return 'wait while the members hand over the keys; if it lasts, their logs say why';
+  return `start ${absent.join(', ')} with the same linearizable-keys, ${OR_REMOVE}`;
+}
+
+function problemOf(group: SeenGroup, around: AroundGroups): Problem | null {
+  const about = (what: string, advice: string) => ({ what: `the group ${group.name} ${what}`, advice });
+  switch (group.state) {
+    case 'list-changing':
+    case 'first-term':
+      return about('waits for its first term, which needs all members', waitForAll(around));
+    case 'no-majority':
+      return about('has no majority, and serves nothing', regainMajority(group));
+    case 'electing':
+      return about(
+        'has no coordinator, though a majority of its voters is up',
+        'an election takes a second or two; if it lasts, look at the logs and disks of the voters',
+      );
+    case 'serving':
+      if (group.votersAreHomes || around.isMoving) return null;
+      return about(
+        'has other voters than its homes',
+        around.absent.length === 0
+          ? 'they follow by themselves; stop no node until then'
+          : `they follow when most homes are up: start ${around.absent.join(', ')}, ${OR_REMOVE}`,
+      );
+  }
+}
+
+function regainMajority({ name, voters }: SeenGroup): string {
+  if (voters.length === 0) return 'start this node with the directives of its cluster';
+  const force = `DYNAMO GROUPS FORCE ${name}, after which acknowledged writes may be missing (docs/RECOVERY.md)`;
+  const inState = (state: VoterState) => voters.filter((x) => x.state === state).map((x) => x.address);
+  const replaced = inState('replaced');
+  if (2 * replaced.length >= voters.length)
+    return `the disks of ${replaced.join(', ')} were emptied or restored. Unless the former ones come back: ${force}`;
+  return `start or reconnect ${inState('down').join(', ')}. Only if a majority is lost for good: ${force}`;
+}
