@@ -396,3 +396,29 @@ test('paths are text, for clients and in files', () => {
   assert.deepEqual(config.match(['tls-cert-*']), [['tls-cert-file', bytes]]);
   assert.equal(read(config.rewrite('')).get('tls-cert-file'), path);
 });
+
+test('patterns of keys add up, and are the bytes that clients send', () => {
+  const bytes = (text: string) => Buffer.from(text).latin1Slice();
+  const file = bytes('majority-keys lock:*\nmajority-keys bü:* 库:*\nsite-owner ä:* b\nlinearizable-keys g 队:\n');
+  for (const config of [read(file), read(read(file).rewrite(file))]) {
+    assert.deepEqual(config.list('majority-keys'), ['lock:*', 'bü:*', '库:*'].map(bytes));
+    assert.deepEqual(config.list('site-owner'), [bytes('ä:*'), 'b']);
+    assert.equal(config.set([['linearizable-keys', bytes('g 队:')]]), null);
+  }
+  assert.equal(new Config(parseArguments(['--majority-keys', 'ü*']).settings).get('majority-keys'), bytes('ü*'));
+});
+
+test('a file with bare CR line ends is not one comment', () => {
+  assert.equal(read(fileBytes(Buffer.from('# ours\rrequirepass word\rport 7000\r'))).get('requirepass'), 'word');
+});
+
+test('no error shows a secret', () => {
+  for (const name of ['requirepass', 'masterauth', 'cluster-secret', 'tls-key-file-pass'])
+    for (const run of [
+      () => read(`${name} "hidden`),
+      () => read(`${name} hidden hidden`),
+      () => new Config(parseArguments([`--${name}`, 'hidden', 'hidden']).settings),
+      () => new Config(parseArguments([`--${name} hidden hidden`]).settings),
+    ])
+      assert.doesNotMatch(refused(run), /hidden/);
+});

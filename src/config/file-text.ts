@@ -1,13 +1,15 @@
 /**
- * Reads operators' files as people save them: with line ends of Windows or not, with a byte order mark or without. The
+ * Reads operators' files as people save them: with the line ends of any system, with a byte order mark or without. The
  * content is bytes, a character each, because a password is whatever bytes clients send.
  */
 
-/** The file without its byte order mark. UTF-16, which some editors call Unicode, becomes UTF-8. */
+/** The file without its byte order mark. UTF-16, which some editors call Unicode, becomes UTF-8, and a bare CR an LF. */
 export function fileBytes(file: Buffer): string {
   const start = file.toString('latin1', 0, 3);
-  if (start.startsWith('\xff\xfe')) return Buffer.from(file.toString('utf16le', 2)).latin1Slice();
-  return file.latin1Slice(start === '\xef\xbb\xbf' ? 3 : 0);
+  const bytes = start.startsWith('\xff\xfe')
+    ? Buffer.from(file.toString('utf16le', 2)).latin1Slice()
+    : file.latin1Slice(start === '\xef\xbb\xbf' ? 3 : 0);
+  return bytes.replace(/\r(?!\n)/g, '\n');
 }
 
 /** Bytes as the text that they are. */
