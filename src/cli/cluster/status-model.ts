@@ -95,6 +95,8 @@ export interface ClusterStatus {
   moving: number;
   hints: number;
   problems: Problem[];
+  /** What needs a person soon, and must not hold up a rolling upgrade. It has no part in `ok`. */
+  warnings: Problem[];
   /** It has no part in `ok`. */
   advice: GroupAdvice[];
   /** Absent without groups. */

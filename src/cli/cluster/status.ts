@@ -154,6 +154,7 @@ export async function statusOf(
     moving,
     hints: nodes.reduce((sum, n) => sum + Object.values(n.hints).reduce((a, b) => a + b, 0), 0),
     problems: [],
+    warnings: [],
     advice: [],
   };
   const heard = members.filter((n) => n.up).map(({ id, address }) => ({ address, ...answered.get(id)! }));
@@ -249,6 +250,7 @@ export async function status(target: Target): Promise<boolean> {
   for (const { name, nodes, state, lagMs } of s.sites ?? [])
     printLine(`other site     ${name}: ${nodes} ${nodes === 1 ? 'node' : 'nodes'}, ${state}, lag ${lagWords(lagMs)}`);
   for (const { what, advice } of s.problems) printLine(`problem        ${what}\n               ${advice}`);
+  for (const { what, advice } of s.warnings) printLine(`warning        ${what}\n               ${advice}`);
   for (const { what, advice, line } of s.advice)
     printLine(`advice         ${what}\n               ${advice}:\n               ${line}`);
   printLine(`verdict        ${s.ok ? 'all is well' : 'not all is well'}`);

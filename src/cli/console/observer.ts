@@ -151,7 +151,7 @@ export class Observer {
     if (this.last === null) return;
     const { status } = this.last;
     const nodes = status.nodes.map((n): NodeStatus => ({ ...n, up: false, reason: n.reason || 'no answer' }));
-    const unknown = { problems: [], advice: [], groups: undefined, sites: undefined };
+    const unknown = { problems: [], warnings: [], advice: [], groups: undefined, sites: undefined };
     this.last = { ...this.last, status: { ...status, nodes, up: 0, ok: false, ...unknown } };
     this.series.add(Date.now(), nodes, new Map(), '', status.n);
   }
