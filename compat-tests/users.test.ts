@@ -81,7 +81,6 @@ before(async () => {
   cluster = await startCluster(3);
   const [, AnyRedis] = IOREDIS[0];
   const admin = new AnyRedis(cluster.nodes[0].url);
-  // the other nodes do not know this user
   await admin.acl('SETUSER', 'app', ...RULES, '-incr');
   await Promise.all(KEYS.map((i) => admin.set(`other:${i}`, 'theirs')));
   admin.disconnect();

@@ -54,15 +54,19 @@ export async function run(argv: string[], signals: Signals): Promise<number> {
       return 0;
     }
     const include = (pattern: string) => filesOf(pattern).map((file) => [file, readBytes(file)] as const);
-    const settings =
-      args.file === null
-        ? []
-        : parseConfigText(readBytes(args.file === '-' ? '/dev/stdin' : args.file), include, args.file);
-    config = new Config([...ownDirectory([...settings, ...args.settings]), ...settings, ...args.settings]);
+    const read = () => {
+      const settings =
+        args.file === null
+          ? []
+          : parseConfigText(readBytes(args.file === '-' ? '/dev/stdin' : args.file), include, args.file);
+      return new Config([...ownDirectory([...settings, ...args.settings]), ...settings, ...args.settings]);
+    };
+    config = read();
     if (args.file !== null && args.file !== '-') {
       const file = path.resolve(args.file);
       config.file = file;
       config.rewriteFile = (change) => rewrite(file, change);
+      config.readAgain = read;
     }
     log = openLog(config.get('loglevel'), config.get('logfile'));
   } catch (error) {

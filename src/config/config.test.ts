@@ -8,6 +8,7 @@ import { DIRECTIVES } from './directives.ts';
 import { fileBytes } from './file-text.ts';
 import { followReplicaDirectives, writeMinOf } from './replica-directives.ts';
 import { readValue } from './value-forms.ts';
+import { type GuardFacts, weakGuards } from './weak-guards.ts';
 
 const none = (path: string): never => {
   throw new Error(`no ${path}`);
@@ -368,6 +369,28 @@ test('what only tunes Redis is accepted and listed', () => {
   );
 });
 
+test('a guard that can not do its job says so', () => {
+  const well = { hasPeers: true, copies: 3, hosts: 3, isDefaultOpen: false, sites: ['b'] };
+  const cases: [lines: string, facts: Partial<GuardFacts>, said: RegExp][] = [
+    ['min-replicas-to-write 1', { copies: 1 }, /^min-replicas-to-write asks for more copies than there are/],
+    ['write-min-nodes 3', { copies: 2 }, /^write-min-nodes asks for more/],
+    ['read-min-nodes 3', { copies: 2 }, /^read-min-nodes asks for more/],
+    ['durable-writes 2', { copies: 2 }, /^durable-writes asks for more/],
+    ['', { hosts: 2 }, /on one machine/],
+    ['requirepass x', { isDefaultOpen: true }, /needs no password/],
+    ['site-name a\nsite-owner x:* a y:* b', { sites: [] }, /names b, and no site/],
+    ['site-name a\nsite-owner x:* a', { sites: ['a'] }, /2 sites have that site-name/],
+  ];
+  for (const [lines, facts, said] of cases) {
+    assert.deepEqual(weakGuards(read(lines), well), []);
+    assert.match(weakGuards(read(lines), { ...well, ...facts }).join(), said);
+  }
+  assert.match(weakGuards(read('engine memory\nappendfsync always'), well).join(), /keeps nothing on disk/);
+  assert.match(weakGuards(read('bind *'), well).join(), /cluster-secret is not set/);
+  assert.deepEqual(weakGuards(read('bind *'), { ...well, hasPeers: false }), []);
+  assert.match(weakGuards(read('tls-auto-reload-interval 60'), well).join(), /SIGHUP/);
+});
+
 test('what is promised about replicas holds for nodes, or is said not to', () => {
   assert.equal(writeMinOf(read('min-slaves-to-write 1')), 2);
   assert.equal(writeMinOf(read('min-replicas-to-write 1\nwrite-min-nodes 3')), 3);
@@ -378,8 +401,6 @@ test('what is promised about replicas holds for nodes, or is said not to', () =>
     followReplicaDirectives(read(text), hasPeers, log);
     return said.join();
   };
-  assert.match(warnings('min-replicas-to-write 1', false), /more copies than there are/);
-  assert.equal(warnings('min-replicas-to-write 2', true), '');
   assert.equal(warnings('tls-replication yes', false) + warnings('tls-replication yes\ntls-cluster yes', true), '');
   assert.match(
     refused(() => warnings('tls-replication yes', true)),

@@ -65,6 +65,9 @@ export class Config {
   /** Replaces the file's text by the function's result; set by the code that may access files. */
   rewriteFile: ((change: (oldText: string) => string) => Promise<void>) | null = null;
 
+  /** What a start would read now; set with `rewriteFile`. */
+  readAgain: (() => Config) | null = null;
+
   /** Set by the code that may access files. */
   aclFile: AclFile | null = null;
   /** What the settings say about users (`users`), and what must be written about them. */
@@ -75,6 +78,7 @@ export class Config {
   /** Does the Redis that these settings were written for load append-only files? Null if they don't say. */
   saysAppendOnly: boolean | null = null;
 
+  private readonly given = new Set<Directive>();
   private readonly includedUsers: readonly string[];
   private readonly slots = new Map<string, DirectiveValue>();
   private readonly listeners = new Map<string, Listener[]>();
@@ -84,8 +88,7 @@ export class Config {
       const slot: DirectiveValue = { directive, text: directive.initial, number: numberOf(directive.initial) };
       for (const name of [directive.name, ...directive.aliases]) this.slots.set(name, slot);
     }
-    const seen = new Set<Directive>();
-    for (const setting of settings) this.load(setting, seen);
+    for (const setting of settings) this.load(setting);
     const depths = new Map<string, number>();
     for (const { values, depth = 0 } of this.users)
       depths.set(values[0], Math.min(depth, depths.get(values[0]) ?? depth));
@@ -94,7 +97,7 @@ export class Config {
     this.users = this.users.filter(({ values, depth = 0 }) => depth === depths.get(values[0]));
   }
 
-  private load(setting: Setting, seen: Set<Directive>): void {
+  private load(setting: Setting): void {
     const given = setting.name.toLowerCase();
     const name = RENAMED[given] ?? given;
     const directive = BY_NAME.get(name);
@@ -135,8 +138,8 @@ export class Config {
     const slot = this.slots.get(name)!;
     const { value, refusal } = readValue(directive, text);
     if (refusal !== null) throw problem(setting.where, refusal);
-    put(slot, directive.merge?.(slot.text, value, seen.has(directive)) ?? value);
-    seen.add(directive);
+    put(slot, directive.merge?.(slot.text, value, this.given.has(directive)) ?? value);
+    this.given.add(directive);
   }
 
   /** A program can give a directive only once, so there may be several pairs. */
@@ -169,6 +172,16 @@ export class Config {
   list(name: string): string[] {
     const { text } = this.slot(name);
     return text === '' ? [] : text.split(' ');
+  }
+
+  /** Did the settings have a line for it? */
+  isGiven(name: string): boolean {
+    return this.given.has(this.slot(name).directive);
+  }
+
+  /** The name of the directive that clients mean by this one; null if there is none. */
+  nameOf(alias: string): string | null {
+    return this.slots.get(alias.toLowerCase())?.directive.name ?? null;
   }
 
   /** Calls `fn` after each change of the directive. What it returns, if anything, refuses the change. */
@@ -216,7 +229,8 @@ export class Config {
     if (failed === null) {
       for (const [name] of pairs) {
         const slot = named.get(name.toLowerCase())!;
-        const isSame = slot.text === before.get(slot) && !slot.directive.file;
+        // the file may have changed, and so may the default user's password
+        const isSame = slot.text === before.get(slot) && !slot.directive.file && slot.directive.name !== 'requirepass';
         const why = isSame ? null : this.announce(slot);
         if (why !== null) {
           failed = refusal(name, why);

@@ -3,11 +3,10 @@ import { GrammeError } from '../base/errors.ts';
 import type { Log } from '../ports/log.ts';
 import type { Config } from './config.ts';
 
-const MIN_REPLICAS = ['min-replicas-to-write', 'min-replicas-max-lag'];
-export const WRITE_MIN_DIRECTIVES = ['write-min-nodes', ...MIN_REPLICAS];
+export const WRITE_MIN_DIRECTIVES = ['write-min-nodes', 'min-replicas-to-write', 'min-replicas-max-lag'];
 
 /** Redis does not count the master. */
-function copiesAsked(config: Config): number {
+export function copiesAsked(config: Config): number {
   return config.num('min-replicas-max-lag') === 0 ? 1 : config.num('min-replicas-to-write') + 1;
 }
 
@@ -16,7 +15,7 @@ export function writeMinOf(config: Config): number {
   return Math.max(config.num('write-min-nodes'), copiesAsked(config));
 }
 
-/** Says where such a promise is not kept, now and after changes. Throws CONFIG if data would travel unencrypted. */
+/** Throws CONFIG if data would travel unencrypted in spite of `tls-replication`, and refuses such changes. */
 export function followReplicaDirectives(config: Config, hasPeers: boolean, log: Log): void {
   const hasSites = config.list('site-seeds').length > 0;
   const atStart = config.bool('tls-replication');
@@ -32,12 +31,4 @@ export function followReplicaDirectives(config: Config, hasPeers: boolean, log: 
   const why = checkTls();
   if (why !== null) throw new GrammeError('CONFIG', `tls-replication yes: ${why}`);
   config.onChange('tls-replication', checkTls);
-
-  const checkCopies = () => {
-    const [asked, most] = [copiesAsked(config), hasPeers ? config.num('cluster-n') : 1];
-    if (asked > most)
-      log.warn({ asked, most }, 'min-replicas-to-write asks for more copies than there are: writes go on with fewer');
-  };
-  checkCopies();
-  for (const name of MIN_REPLICAS) config.onChange(name, checkCopies);
 }

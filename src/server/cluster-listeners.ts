@@ -16,6 +16,7 @@ export function listenToCluster({ server, output, blocking }: Runner, routing: C
   events.peerBack.add(
     (peer) => server.channels.onPeerBack(peer),
     (peer) => invalidation.onPeerBack(peer),
+    (peer) => server.sharedSettings!.onPeerBack(peer),
   );
   events.peerLost.add(
     (peer) => invalidation.onPeerLost(peer),

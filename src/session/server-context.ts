@@ -16,6 +16,8 @@ import type { AclLog } from './acl-log.ts';
 import type { Client } from './client.ts';
 import type { AllKeys } from './cluster-wide/all-keys.ts';
 import type { Endpoints } from './cluster-wide/endpoints.ts';
+import type { SettingsExchange } from './cluster-wide/settings-exchange.ts';
+import type { SiteOwnerCheck } from './cluster-wide/site-owner-check.ts';
 import type { Flushes } from './flushes.ts';
 import type { Functions } from './functions.ts';
 import type { Channels } from './pubsub.ts';
@@ -93,10 +95,15 @@ export interface Server {
   readonly routing: Routing | null;
   /** Null for a node without peers. */
   readonly sites: Sites | null;
+  readonly sharedSettings: SettingsExchange | null;
+  /** Null without other sites. */
+  readonly siteOwnerCheck: SiteOwnerCheck | null;
   /** Why what this node shows may not be all that its cluster has; null if nothing says so. */
   readonly whyIncomplete: string | null;
   /** What is wrong with its clock, or with that of a peer; null for nothing. */
   readonly clockTrouble: string | null;
+  /** What its directives promise and it can't keep. */
+  readonly weakGuards: readonly string[];
   /** Stops the server cleanly; resolves when everything is on disk. */
   shutdown(): Promise<void>;
 }

@@ -1,6 +1,5 @@
 /**
- * Users: who may log in, and what each may do. Each node has its own, as in a Redis Cluster: operators give all nodes
- * the same.
+ * Users: who may log in, and what each may do. In a cluster all nodes have the same (`cluster-wide/settings`).
  *
  * A client that may do everything is not checked (`Client.hasAllRights`). That is determined at the login, and for all
  * clients when a user changes.
@@ -25,7 +24,7 @@ const BAD_HASH = 'The password hash must be exactly 64 characters and contain on
 const NO_SUCH_PASSWORD = 'The password you are trying to remove from the user does not exist';
 const DUPLICATE = 'Duplicate user found. A user can only be defined once in config files';
 const NOTHING_CHANGED = 'WARNING: ACL errors detected, no change to the previously active ACL rules was performed';
-const DEFAULT = 'default';
+export const DEFAULT_USER = 'default';
 const EVERYTHING = ['+@all', '~*', '&*', 'on', 'nopass'];
 
 function sha256(password: string): string {
@@ -159,12 +158,16 @@ function joined(words: readonly string[]): string[] {
   return rules;
 }
 
+const wordsOfLine = (line: string) => line.split(' ').slice(1);
+
 export class Users {
   /** Connected clients, and a function to close one; set by the server. */
   clients: ReadonlyMap<number, Client> = new Map();
   close: (client: Client) => void = () => {};
   /** The user of clients that have not logged in. */
   readonly default: User;
+  /** The lines of `aclfile` as it was read or written last: a name, and rules. */
+  inFile: string[][] = [];
   private byName = new Map<string, User>();
   private readonly config: Config;
   private readonly catalogue: Catalogue;
@@ -177,7 +180,7 @@ export class Users {
     this.catalogue = catalogue;
     this.log = log;
     this.default = this.usualDefault();
-    this.byName.set(DEFAULT, this.default);
+    this.byName.set(DEFAULT_USER, this.default);
     this.loadConfigured();
     config.onChange('requirepass', () => {
       this.setRequired(this.default);
@@ -189,7 +192,7 @@ export class Users {
   private readonly empty = () => new Selector(this.catalogue, this.config.get('acl-pubsub-default') === 'allchannels');
 
   private usualDefault(): User {
-    const user = new User(DEFAULT, this.empty);
+    const user = new User(DEFAULT_USER, this.empty);
     for (const rule of EVERYTHING) user.set(rule);
     this.setRequired(user);
     return user;
@@ -254,7 +257,7 @@ export class Users {
     }
   }
 
-  private closeAllOf(user: User): void {
+  closeAllOf(user: User | undefined): void {
     for (const client of [...this.clients.values()]) if (client.user === user) this.close(client);
   }
 
@@ -275,6 +278,28 @@ export class Users {
     }
     if (user === undefined) this.byName.set(name, draft);
     else this.replace(user, draft);
+  }
+
+  /**
+   * Makes the user that `User.describe` tells of, or deletes it. Returns why not; nobody can then log in as that user.
+   */
+  define(name: string, rules: string | null): string | null {
+    if (rules === null && name !== DEFAULT_USER) {
+      this.remove(name);
+      return null;
+    }
+    let draft = new User(name, this.empty);
+    let refused: string | null = null;
+    try {
+      for (const rule of joined((rules ?? '').split(' '))) draft.set(rule);
+    } catch (error) {
+      if (!(error instanceof BadRule)) throw error;
+      [draft, refused] = [new User(name, this.empty), error.message];
+    }
+    const user = this.byName.get(name);
+    if (user === undefined) this.byName.set(name, draft);
+    else this.replace(user, draft);
+    return refused;
   }
 
   /** Clients that are logged in have the new rights at once. */
@@ -318,12 +343,12 @@ export class Users {
       const user = new User(name, this.empty);
       try {
         // an existing user begins again
-        for (const rule of [name === DEFAULT ? 'reset' : '', ...joined(words)]) user.set(rule);
+        for (const rule of [name === DEFAULT_USER ? 'reset' : '', ...joined(words)]) user.set(rule);
       } catch (error) {
         throw error instanceof BadRule ? problem(error.message) : error;
       }
       if (!user.isOn) this.log.warn({ user: name }, "a user is disabled: there is no 'on' in its description");
-      if (name === DEFAULT) this.default.copyFrom(user);
+      if (name === DEFAULT_USER) this.default.copyFrom(user);
       else this.byName.set(name, user);
     }
   }
@@ -339,14 +364,18 @@ export class Users {
     }
     const users = new Map<string, User>();
     const wrong: string[] = [];
+    const lines: string[] = [];
     text.split('\n').forEach((line, i) => {
       const rules = trimBlanks(line);
-      if (rules !== '' && !rules.startsWith('#')) this.loadLine(rules, `${file}:${i + 1}`, users, wrong);
+      if (rules === '' || rules.startsWith('#')) return;
+      lines.push(rules);
+      this.loadLine(rules, `${file}:${i + 1}`, users, wrong);
     });
     if (wrong.length > 0) return [...wrong, NOTHING_CHANGED].join(' ');
+    this.inFile = lines.map(wordsOfLine);
     const former = this.byName;
-    const draft = users.get(DEFAULT) ?? this.usualDefault();
-    this.byName = users.set(DEFAULT, this.default);
+    const draft = users.get(DEFAULT_USER) ?? this.usualDefault();
+    this.byName = users.set(DEFAULT_USER, this.default);
     this.replace(this.default, draft);
     for (const user of former.values()) if (user !== this.default) this.closeAllOf(user);
     return null;
@@ -399,13 +428,15 @@ export class Users {
   }
 
   async save(): Promise<void> {
-    await this.config.aclFile!.write(`${this.lines().join('\n')}\n`);
+    const lines = this.lines();
+    await this.config.aclFile!.write(`${lines.join('\n')}\n`);
+    this.inFile = lines.map(wordsOfLine);
   }
 
   /** `CONFIG REWRITE`: no users if they have a file of their own, and no default user if `requirepass` describes it. */
   private configuredLines(): string[] {
     if (this.config.get('aclfile') !== '') return [];
-    const usual = `user ${DEFAULT} ${this.usualDefault().describe()}`;
+    const usual = `user ${DEFAULT_USER} ${this.usualDefault().describe()}`;
     return this.lines().filter((line) => line !== usual);
   }
 

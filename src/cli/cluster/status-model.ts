@@ -83,6 +83,16 @@ export interface GroupAdvice extends Problem {
   line: string;
 }
 
+/** A setting of the cluster that somebody has changed. */
+export interface ChangedSetting {
+  name: string;
+  /** Null for a deleted user. */
+  value: string | null;
+  by: string;
+  /** In ms since 1970. */
+  at: number;
+}
+
 export interface ClusterStatus {
   ok: boolean;
   nodes: NodeStatus[];
@@ -99,6 +109,8 @@ export interface ClusterStatus {
   warnings: Problem[];
   /** It has no part in `ok`. */
   advice: GroupAdvice[];
+  /** Only `gramme status` asks for them. */
+  settings?: ChangedSetting[];
   /** Absent without groups. */
   groups?: ListedGroup[];
   /** This site's name, and the other sites. Both are absent without sites. */

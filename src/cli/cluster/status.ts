@@ -22,6 +22,7 @@ import { groupAdviceOf, prefixWord } from './group-advice.ts';
 import { askGroups, type GroupView, groupProblemsOf, groupsOf } from './groups.ts';
 import { problemsOf } from './problems.ts';
 import { type Reason, whyNot } from './reachability.ts';
+import { askChangedSettings, settingFindingsOf, settingLines } from './settings.ts';
 import { lagWords, siteProblemsOf } from './site-problems.ts';
 import { askSites, type SiteView, worstOf } from './sites.ts';
 import type { ClusterStatus, ListedGroup, NodeStatus } from './status-model.ts';
@@ -169,6 +170,9 @@ export async function statusOf(
   const borrowed = groupViews.flatMap((view) => view.borrowed);
   status.advice = groupAdviceOf(borrowed, groups);
   status.problems = [...problemsOf(status), ...groupProblemsOf(groupViews, status), ...siteProblemsOf(views)];
+  const findings = settingFindingsOf(heard);
+  status.problems.push(...findings.problems);
+  status.warnings.push(...findings.warnings);
   status.ok &&= status.problems.length === 0;
   return status;
 }
@@ -205,6 +209,7 @@ function groupTable(groups: readonly ListedGroup[]): string {
 /** @returns whether all is well */
 export async function status(target: Target): Promise<boolean> {
   const s = await clusterStatus(target);
+  s.settings = await withNode(target, askChangedSettings);
   if (target.json) {
     sayJson(s);
     return s.ok;
@@ -249,6 +254,7 @@ export async function status(target: Target): Promise<boolean> {
   if (s.site) printLine(`this site      ${s.site}`);
   for (const { name, nodes, state, lagMs } of s.sites ?? [])
     printLine(`other site     ${name}: ${nodes} ${nodes === 1 ? 'node' : 'nodes'}, ${state}, lag ${lagWords(lagMs)}`);
+  settingLines(s.settings).forEach(printLine);
   for (const { what, advice } of s.problems) printLine(`problem        ${what}\n               ${advice}`);
   for (const { what, advice } of s.warnings) printLine(`warning        ${what}\n               ${advice}`);
   for (const { what, advice, line } of s.advice)

@@ -7,7 +7,7 @@ import type { Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
 
 /** How long it listens for the others, in ms. While it stands still itself, their answers are not read. */
-const START_MS = 1500;
+export const START_MS = 1500;
 /** A node that stalls again and again for so long, and never gets to serve in between, is starved. */
 const STARVED_MS = 1000;
 

@@ -4,10 +4,12 @@ import { ReplyError } from '../../base/errors.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { BadRule, CATEGORIES, hasBlanks, type Selector } from '../../session/acl-rules.ts';
+import { settingOfUser } from '../../session/cluster-wide/setting-entries.ts';
 import { denialOf } from '../core/acl-check.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
+import { replyShared } from '../core/shared-settings.ts';
 import { specs } from './admin.ts';
 
 const GENPASS_BITS = new ReplyError(
@@ -47,18 +49,21 @@ function list(c: CommandContext): void {
 function setuser(c: CommandContext): void {
   const name = c.argv.str(2);
   if (hasBlanks(name)) throw BAD_NAME;
+  const isKnown = c.server.users.get(name) !== undefined;
   try {
     c.server.users.change(name, c.argv.strings(3));
   } catch (error) {
     throw error instanceof BadRule ? new ReplyError(`ERR ${error.message}`) : error;
   }
-  c.out.ok();
+  replyShared(c, [settingOfUser(name)], isKnown, (out) => out.ok());
 }
 
 function deluser(c: CommandContext): void {
   const names = c.argv.strings(2);
   if (names.includes('default')) throw KEEPS_DEFAULT;
-  c.out.int(names.filter((name) => c.server.users.remove(name)).length);
+  const removed = names.filter((name) => c.server.users.remove(name)).length;
+  // a user that this node lacks may exist at another
+  replyShared(c, names.map(settingOfUser), true, (out) => out.int(removed));
 }
 
 function replySelector(out: ReplyWriter, selector: Selector): void {
@@ -119,22 +124,27 @@ function dryrun(c: CommandContext): void {
 function load(c: CommandContext): void {
   const { config, users } = c.server;
   if (config.get('aclfile') === '') throw NO_FILE;
+  const before = users.all();
   const wrong = users.load();
   if (wrong !== null) throw new ReplyError(`ERR ${wrong}`);
-  c.out.ok();
+  const names = new Set([...before, ...users.all()].map((user) => settingOfUser(user.name)));
+  replyShared(c, [...names], true, (out) => out.ok());
 }
 
 function save(c: CommandContext): void {
-  const { config, log, users } = c.server;
+  const { config, log, users, sharedSettings } = c.server;
   if (config.get('aclfile') === '') throw NO_FILE;
   c.defer(
-    users.save().then(
-      () => (out) => out.ok(),
-      (error: unknown) => {
-        log.warn({ error: error instanceof Error ? error.message : String(error) }, 'ACL SAVE failed');
-        throw NOT_SAVED;
-      },
-    ),
+    users
+      .save()
+      .then(() => sharedSettings?.settings.save())
+      .then(
+        () => (out) => out.ok(),
+        (error: unknown) => {
+          log.warn({ error: error instanceof Error ? error.message : String(error) }, 'ACL SAVE failed');
+          throw NOT_SAVED;
+        },
+      ),
   );
 }
 

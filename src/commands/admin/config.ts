@@ -1,10 +1,13 @@
 /** CONFIG: reads and changes the directives of `config/directives` while the server runs. */
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { broadcastSettings } from '../../session/cluster-wide/config-broadcast.ts';
+import { CLUSTER_DIRECTIVES, GUARD_DIRECTIVES } from '../../config/cluster-directives.ts';
+import { settingOfUser } from '../../session/cluster-wide/setting-entries.ts';
+import { DEFAULT_USER } from '../../session/users.ts';
 import { isLocal } from '../core/acl-check.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
+import { replyShared } from '../core/shared-settings.ts';
 
 function get(c: CommandContext): void {
   const { out } = c;
@@ -23,20 +26,11 @@ function set(c: CommandContext): void {
   for (let i = 2; i < argv.argc; i += 2) pairs.push([argv.str(i), argv.str(i + 1)]);
   const refused = server.config.set(pairs, isLocal(c));
   if (refused !== null) throw new ReplyError(refused);
-  const told = broadcastSettings(server.routing?.cluster ?? null, pairs);
-  if (told === null) {
-    c.out.ok();
-    return;
-  }
-  c.defer(
-    told.then((missing) => (out) => {
-      if (missing.length === 0) out.ok();
-      else
-        out.error(
-          `ERR set, but not at ${missing.join(' and ')}: set it there too, as it has to be the same at all nodes`,
-        );
-    }),
-  );
+  const names = pairs.map(([name]) => server.config.nameOf(name)!);
+  const shared = names.filter((name) => CLUSTER_DIRECTIVES.includes(name));
+  const isPassword = names.includes('requirepass');
+  if (isPassword) shared.push(settingOfUser(DEFAULT_USER));
+  replyShared(c, shared, isPassword || names.some((name) => GUARD_DIRECTIVES.includes(name)), (out) => out.ok());
 }
 
 function resetstat(c: CommandContext): void {
@@ -53,11 +47,12 @@ function resetstat(c: CommandContext): void {
 }
 
 function rewrite(c: CommandContext): void {
-  const { config, log } = c.server;
+  const { config, log, sharedSettings } = c.server;
   if (config.rewriteFile === null) throw new ReplyError('ERR The server is running without a config file');
   c.defer(
     config
       .rewriteFile((text) => config.rewrite(text))
+      .then(() => sharedSettings?.settings.noteRewrite())
       .then(
         () => (out) => out.ok(),
         (error: unknown) => {

@@ -12,6 +12,7 @@ import type { Server } from '../../session/server-context.ts';
 import { MOST_SIBLINGS } from '../../store/keyspace/key-stats.ts';
 import { clusterEnabled, clusterSize, knownNodes } from '../cluster/cluster.ts';
 import { groupsOf } from '../cluster/groups.ts';
+import { settingFields } from '../cluster/settings.ts';
 import { watchedBy } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 
@@ -551,6 +552,7 @@ function dynamoSection({ server }: CommandContext): Fields {
     ...clusterFields(server),
     ...groupFields(server),
     ...siteFields(server),
+    ...settingFields(server),
     ['engine', config.get('engine')],
     ['journal_policy', store.journal.policy],
     ['journal_backlog_bytes', store.journal.backlogBytes],

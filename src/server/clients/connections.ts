@@ -182,16 +182,16 @@ export class Connections {
     }
   }
 
-  /** Writes arrive faster than the disk takes them: clients are not read from until it has caught up. */
-  throttle(isOverloaded: boolean): void {
-    if (isOverloaded === this.isThrottled) return;
-    this.isThrottled = isOverloaded;
+  /** Clients are not read from: writes arrive faster than the disk takes them, or the users are not known yet. */
+  throttle(isThrottled: boolean): void {
+    if (isThrottled === this.isThrottled) return;
+    this.isThrottled = isThrottled;
     for (const client of this.clients.values()) {
-      if (isOverloaded) client.connection.pause();
+      if (isThrottled) client.connection.pause();
       else this.resumeReading(client);
     }
     const { log, store } = this.server;
-    log.debug({ backlog: store.journal.backlogBytes }, isOverloaded ? 'input waits for the fold' : 'input goes on');
+    log.debug({ backlog: store.journal.backlogBytes }, isThrottled ? 'input waits' : 'input goes on');
   }
 
   /**

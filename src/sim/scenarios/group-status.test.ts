@@ -1,66 +1,14 @@
 /** What an operator sees of groups of keys, and does about them: `gramme status` asks the nodes of the simulator. */
 import assert from 'node:assert/strict';
-import type { Reply } from '../../cli/client/connection.ts';
-import { listOf, pairs } from '../../cli/client/node-options.ts';
-import { askNode, statusOf } from '../../cli/cluster/status.ts';
-import type { ClusterStatus } from '../../cli/cluster/status-model.ts';
+import { Operator } from '../../../compat-tests/lib/simulated-operator.ts';
+import { listOf } from '../../cli/client/node-options.ts';
 import type { Metrics, Sample } from '../../ports/metrics.ts';
 import { registerGroupMetrics } from '../../status/group-metrics.ts';
-import { type Machine, SimCluster } from '../cluster.ts';
+import type { Machine } from '../cluster.ts';
 import { longTest, test } from '../effort.ts';
 
 const LOCKS = ['linearizable-keys', 'locks', 'lock:'];
-/** After any other error the tool would ping the address, in the real network. */
-const REFUSED = new Error('ECONNREFUSED');
 const LIMIT_MS = 30_000;
-
-class Operator {
-  readonly cluster: SimCluster;
-  /** Changes what a node is heard to reply, or throws in its place. */
-  hear = (_args: readonly string[], reply: Reply): Reply => reply;
-
-  constructor(nodes: number, ...settings: string[][]) {
-    this.cluster = new SimCluster({ seed: 1, nodes, settings });
-  }
-
-  async call(at: Machine, ...args: string[]): Promise<Reply> {
-    const outcome = await this.cluster.ask(at, args, 5000);
-    if (outcome.kind !== 'ok') throw new Error(outcome.message);
-    return this.hear(args, outcome.reply);
-  }
-
-  async status(at: Machine): Promise<ClusterStatus> {
-    return statusOf(pairs(await this.call(at, 'DYNAMO', 'RING')), at.address, async (address) => {
-      const machine = this.cluster.machines.find((m) => m.address === address);
-      if (machine?.state !== 'up') throw REFUSED;
-      const answers = await askNode({ ask: (_, ...args) => this.call(machine, ...args) }).catch(() =>
-        Promise.reject(REFUSED),
-      );
-      // the tool goes by the real time
-      return { ...answers, clockOffset: 0 };
-    });
-  }
-
-  /** Resolves when the status has such a problem, with its advice. */
-  async finds(at: Machine, problem: RegExp): Promise<ClusterStatus> {
-    return this.awaits(at, ({ problems }) => problems.some(({ what, advice }) => problem.test(`${what}. ${advice}`)));
-  }
-
-  async awaits(at: Machine, is: (status: ClusterStatus) => boolean): Promise<ClusterStatus> {
-    const { time } = this.cluster;
-    for (const until = time.monotonic() + LIMIT_MS; ; await time.sleep(500)) {
-      const status = await this.status(at);
-      if (is(status)) return status;
-      assert.ok(time.monotonic() < until, JSON.stringify([status.groups, status.problems]));
-    }
-  }
-
-  async restart(machines: readonly Machine[], ...directives: string[][]): Promise<void> {
-    await this.cluster.stopAll();
-    for (const m of this.cluster.machines) m.directives = directives;
-    await Promise.all(machines.map((m) => this.cluster.start(m)));
-  }
-}
 
 const assertHas = (actual: object, some: object) => assert.deepEqual(actual, { ...actual, ...some });
 const whyNotReady = ({ server }: Machine) => server!.routing!.cluster.status.whyNotReady();

@@ -256,7 +256,14 @@ story(
       assert.match(String(await s.call(b.machines.at(-1)!, ...words)), refusal, words.join(' '));
     assert.equal(await s.call(b, 'COPY', 'jobs:1', 'copy'), 1, 'they can be read');
     assert.equal(await s.call(b, 'SET', 'jobs:b:1', 'x'), 'OK', 'the first pattern counts');
-    for (const site of [a, b]) assert.equal(await s.call(site, 'CONFIG', 'SET', 'site-owner', 'jobs:* b'), 'OK');
+    for (const [site, differs] of [
+      [a, 'a'],
+      [b, ''],
+    ] as const) {
+      assert.equal(await s.call(site, 'CONFIG', 'SET', 'site-owner', 'jobs:* b'), 'OK');
+      await s.time.sleep(1000);
+      assert.match(String(await s.call(b, 'INFO', 'dynamo')), new RegExp(`site_owner_differs:${differs}\r`));
+    }
     assert.equal(await s.call(b.machines.at(-1)!, 'LPOP', 'jobs:1'), 'x');
     assert.match(String(await s.call(a.machines.at(-1)!, 'LPOP', 'jobs:1')), /^-READONLY/);
     assert.match(String(await s.call(a, 'CONFIG', 'SET', 'site-owner', 'jobs:*')), /^-ERR .*pairs/);

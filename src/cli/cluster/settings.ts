@@ -1,0 +1,109 @@
+/** Finds what should be alike on all members and is not: settings, users and releases; and weak guards (docs/SETTINGS.md). */
+import { quoteWord } from '../../config/config.ts';
+import { clockTime } from '../../status/health.ts';
+import type { ToolConnection } from '../client/connection.ts';
+import { infoFields, listOf } from '../client/node-options.ts';
+import type { ChangedSetting, Problem } from './status-model.ts';
+
+interface MemberInfo {
+  address: string;
+  info: Record<string, string>;
+}
+
+/** The latest changes that `gramme status` prints. */
+const SHOWN_CHANGES = 8;
+/** What releases before 0.5.0 call themselves. */
+const UNNAMED = '0.1.0';
+
+/** The addresses of the members that have each value; null if all have the same. */
+function sidesOf(members: readonly MemberInfo[], of: (member: MemberInfo) => string): Map<string, string> | null {
+  const sides = new Map<string, string>();
+  for (const member of members) {
+    const others = sides.get(of(member));
+    sides.set(of(member), others === undefined ? member.address : `${others}, ${member.address}`);
+  }
+  return sides.size > 1 ? sides : null;
+}
+
+/** Compares a field of `INFO` that has a digest for each name. */
+function differences(members: readonly MemberInfo[], field: string): { name: string; what: string }[] {
+  const telling = members.filter(({ info }) => info[field] !== undefined);
+  const digestsOf = ({ info }: MemberInfo) =>
+    new Map(info[field].split(',').map((pair) => pair.split('=') as [string, string]));
+  const names = new Set(telling.flatMap((member) => [...digestsOf(member).keys()]));
+  return [...names].sort().flatMap((name) => {
+    const sides = sidesOf(telling, (member) => digestsOf(member).get(name) ?? '');
+    if (sides === null) return [];
+    const [first, ...others] = sides.values();
+    const differ = name === 'users' ? 'the users differ' : `${name} differs`;
+    return [{ name, what: `${differ} between ${first} and ${others.join(' and ')}` }];
+  });
+}
+
+function releaseFinding(members: readonly MemberInfo[]): Problem[] {
+  const sides = sidesOf(members, ({ info }) => info['gramme_version']);
+  if (sides === null) return [];
+  const words = [...sides].map(([release, who]) => `${release === UNNAMED ? '0.4.0' : release} at ${who}`);
+  return [{ what: `the releases differ: ${words.join('; ')}`, advice: 'finish the upgrade (docs/UPGRADING.md)' }];
+}
+
+function guardFindings(members: readonly MemberInfo[]): Problem[] {
+  const guardsOf = ({ info }: MemberInfo) =>
+    Array.from({ length: Number(info['weak_guards'] ?? 0) }, (_, i) => info[`weak_guard${i}`]);
+  return [...new Set(members.flatMap(guardsOf))].map((guard) => {
+    const at = members.filter((member) => guardsOf(member).includes(guard)).map(({ address }) => address);
+    return {
+      what: at.length === members.length ? guard : `at ${at.join(', ')}: ${guard}`,
+      advice: 'give the directive what it needs, or take it out (docs/SETTINGS.md)',
+    };
+  });
+}
+
+/** While an upgrade is under way nothing here is a problem, since each step of it waits until there is none. */
+export function settingFindingsOf(members: readonly MemberInfo[]): { problems: Problem[]; warnings: Problem[] } {
+  const releases = releaseFinding(members);
+  const ofCluster = differences(members, 'settings_of_cluster').map(({ name, what }) => ({
+    what,
+    advice:
+      name === 'users'
+        ? 'ACL LIST at each shows how. ACL SETUSER, DELUSER or LOAD at the node that is right settles it for all'
+        : `CONFIG SET ${name} at any node settles it for all`,
+  }));
+  const ofNodes = differences(members, 'settings_of_node').map(({ what }) => ({
+    what,
+    advice: 'give all nodes the same line in their configuration',
+  }));
+  const sites = new Set(members.flatMap(({ info }) => info['site_owner_differs']?.split(',').filter(Boolean) ?? []));
+  const ofSites = [...sites].map((site) => ({
+    what: `site-owner differs between this site and ${site}, so both may write a key, or neither`,
+    advice: 'CONFIG SET site-owner to the same value in each site',
+  }));
+  const serious = [...ofCluster, ...ofSites];
+  const warnings = [...ofNodes, ...guardFindings(members)];
+  if (releases.length > 0) return { problems: [], warnings: [...releases, ...serious, ...warnings] };
+  return { problems: serious, warnings };
+}
+
+/** The settings that were changed since the cluster began, the latest first. None for a user who may not see them. */
+export async function askChangedSettings(node: ToolConnection): Promise<ChangedSetting[]> {
+  const changed = Number(infoFields(String(await node.call('INFO', 'dynamo')))['settings_changed'] ?? 0);
+  const rows = changed === 0 ? [] : listOf(await node.call('DYNAMO', 'SETTINGS').catch(() => null));
+  return rows
+    .filter(({ at }) => Number(at) > 0)
+    .map(({ name, value, by, at }) => ({
+      name: String(name),
+      value: value === null ? null : String(value),
+      by: String(by),
+      at: Number(at),
+    }));
+}
+
+export function settingLines(settings: readonly ChangedSetting[]): string[] {
+  const words = (text: string) => text.split(' ').map(quoteWord).join(' ');
+  const lines = settings.slice(0, SHOWN_CHANGES).flatMap(({ name, value, by, at }) => {
+    const how = value === null ? 'is deleted' : name.startsWith('user ') ? 'is set' : words(value);
+    return [`setting        ${words(name)} ${how}`, `               by ${words(by)}, ${clockTime(at, Date.now())}`];
+  });
+  const more = settings.length - SHOWN_CHANGES;
+  return more > 0 ? [...lines, `               and ${more} earlier ones: DYNAMO SETTINGS lists all`] : lines;
+}

@@ -1,0 +1,76 @@
+/** `DYNAMO SETTINGS`: the cluster's settings and who has set them; and what `INFO` tells to compare nodes by. */
+import { createHmac } from 'node:crypto';
+import { ALIKE_DIRECTIVES, CLUSTER_DIRECTIVES } from '../../config/cluster-directives.ts';
+import { DIRECTIVES } from '../../config/directives.ts';
+import type { Server } from '../../session/server-context.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { replyValue } from './ring.ts';
+
+const DIGEST_DIGITS = 8;
+const DEFAULTS = new Map(DIRECTIVES.map(({ name, initial }) => [name, initial]));
+
+/**
+ * Digests of all that is not at its default. Any user with `+info` may compare them, and none can guess a password from
+ * them: they are signed with the cluster's key.
+ */
+function digestFields({ config, users, store, sharedSettings, siteOwnerCheck }: Server): [string, string][] {
+  if (sharedSettings === null) return [];
+  const digests = (directives: readonly string[], more: [string, string][]) =>
+    [...directives.map((name) => [name, config.get(name)]), ...more]
+      .filter(([name, value]) => value !== (DEFAULTS.get(name) ?? ''))
+      .map(([name, value]) => {
+        const digest = createHmac('sha256', store.identity.tokenKey).update(`${name} ${value}`, 'latin1').digest('hex');
+        return `${name}=${digest.slice(0, DIGEST_DIGITS)}`;
+      })
+      .join(',');
+  const evicts = config.get('maxmemory-policy') !== 'noeviction';
+  const renames = config.renames.map(({ values }) => values.join(' ').toLowerCase());
+  const changed = [...sharedSettings.settings.all.values()].filter(({ stamp }) => stamp > 0);
+  const fields: [string, string][] = [
+    ['settings_of_cluster', digests(CLUSTER_DIRECTIVES, [['users', users.lines().join('\n')]])],
+    [
+      'settings_of_node',
+      digests([...ALIKE_DIRECTIVES, ...(evicts ? ['maxmemory'] : [])], [['rename-command', renames.sort().join('\n')]]),
+    ],
+    ['settings_changed', String(changed.length)],
+  ];
+  if (siteOwnerCheck !== null) fields.push(['site_owner_differs', siteOwnerCheck.differing().join(',')]);
+  return fields;
+}
+
+export function settingFields(server: Server): [string, string][] {
+  const { weakGuards } = server;
+  return [
+    ['weak_guards', String(weakGuards.length)],
+    ...weakGuards.map((guard, i): [string, string] => [`weak_guard${i}`, guard]),
+    ...digestFields(server),
+  ];
+}
+
+function settings({ out, server }: CommandContext): void {
+  const entries = [...(server.sharedSettings?.settings.all ?? [])];
+  entries.sort(([a, x], [b, y]) => y.stamp - x.stamp || (a < b ? -1 : 1));
+  replyValue(
+    out,
+    entries.map(([name, { value, stamp, by }]) => ({
+      name,
+      value: value?.replace(/(?<= )#[0-9a-f]{64}\b/g, '#...') ?? null,
+      by,
+      at: stamp,
+    })),
+  );
+}
+
+export const settingsSubcommand: CommandSpec = {
+  name: 'settings',
+  arity: 2,
+  flags: ['admin', 'noscript', 'loading', 'stale'],
+  categories: [],
+  summary:
+    'Lists the settings and users that belong to the cluster, the latest change first: who has set each, and when, in ms since 1970. A node without peers has none.',
+  since: '0.5.0',
+  group: 'dynamo',
+  complexity: 'O(N) where N is the number of users.',
+  syntax: '',
+  handler: settings,
+};

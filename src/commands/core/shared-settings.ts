@@ -1,0 +1,44 @@
+/** The reply to a command that has changed settings of the cluster: it comes when they are kept and told. */
+import { ReplyError } from '../../base/errors.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import type { Untold } from '../../session/cluster-wide/settings-exchange.ts';
+import { whoIs } from './client-line.ts';
+import type { CommandContext } from './command.ts';
+
+function refusalOf({ silent, old }: Untold, isGuard: boolean): string | null {
+  if (old.length > 0)
+    return `ERR set, but not at ${old.join(' and ')}: an older release runs there, so set it there too`;
+  if (!isGuard || silent.length === 0) return null;
+  return `ERR set, but not at ${silent.join(' and ')}: a node that does not answer gets it as soon as it is reached`;
+}
+
+/**
+ * @param names settings that the command has applied at this node
+ * @param isGuard the change may forbid something, so the client must know of a node that may still allow it
+ */
+export function replyShared(
+  c: CommandContext,
+  names: readonly string[],
+  isGuard: boolean,
+  reply: (out: ReplyWriter) => void,
+): void {
+  const shared = names.length === 0 ? undefined : c.server.sharedSettings?.share(names, whoIs(c.client));
+  // a client that has ended its own connection can't wait
+  if (shared === undefined || c.client.isClosing) {
+    shared?.catch((error) => c.server.log.error({ error: String(error) }, 'the settings could not be saved'));
+    reply(c.out);
+    return;
+  }
+  c.defer(
+    shared.then(
+      (untold) => {
+        const refusal = refusalOf(untold, isGuard);
+        if (refusal !== null) throw new ReplyError(refusal);
+        return reply;
+      },
+      (error: Error) => {
+        throw new ReplyError(`ERR set, but not kept on the disk of this node: ${error.message}`);
+      },
+    ),
+  );
+}

@@ -1,0 +1,78 @@
+/**
+ * Directives that promise something which this node can't keep as things are. The server runs all the same, since a
+ * cluster grows into its configuration; `INFO`, `gramme status` and the log at the start say what is missing.
+ */
+import { isLoopback } from '../base/address.ts';
+import type { Config } from './config.ts';
+import { copiesAsked } from './replica-directives.ts';
+
+export interface GuardFacts {
+  hasPeers: boolean;
+  /** Replicas of each key, and the machines that all members are on. */
+  copies: number;
+  hosts: number;
+  /** Anybody may log in as the default user. */
+  isDefaultOpen: boolean;
+  /** The names of the other sites. */
+  sites: readonly string[];
+}
+
+/** Each is a sentence. */
+export function weakGuards(config: Config, facts: GuardFacts): string[] {
+  return [...ofCopies(config, facts), ...ofAccess(config, facts), ...ofSites(config, facts)];
+}
+
+const when = (is: boolean, sentence: string) => (is ? [sentence] : []);
+
+function ofCopies(config: Config, { copies, hosts }: GuardFacts): string[] {
+  const asked = {
+    'write-min-nodes': config.num('write-min-nodes'),
+    'read-min-nodes': config.num('read-min-nodes'),
+    'min-replicas-to-write': copiesAsked(config),
+    'durable-writes': config.num('durable-writes') + 1,
+  };
+  const wantsDisk = config.get('appendfsync') === 'always' || config.num('durable-writes') > 0;
+  return [
+    ...Object.entries(asked).flatMap(([name, n]) =>
+      when(n > copies, `${name} asks for more copies than there are (${copies}), so commands go on with fewer`),
+    ),
+    ...when(
+      hosts < copies,
+      'several replicas of a key are on one machine, since too few members differ in cluster-host',
+    ),
+    ...when(
+      wantsDisk && config.get('engine') === 'memory',
+      'engine memory keeps nothing on disk, whatever appendfsync and durable-writes say',
+    ),
+  ];
+}
+
+function ofAccess(config: Config, { hasPeers, isDefaultOpen }: GuardFacts): string[] {
+  const isReachable = !config.list('bind').every((bind) => isLoopback(bind.replace(/^-/, '')));
+  return [
+    ...when(
+      config.get('requirepass') !== '' && isDefaultOpen,
+      'requirepass is set, but the default user has nopass and needs no password',
+    ),
+    ...when(
+      hasPeers && isReachable && config.get('cluster-secret') === '',
+      'cluster-secret is not set, so whoever reaches the bus port can join the cluster',
+    ),
+    ...when(
+      config.idle.has('tls-auto-reload-interval'),
+      'tls-auto-reload-interval has no effect: send SIGHUP when the certificates are renewed',
+    ),
+  ];
+}
+
+function ofSites(config: Config, { sites }: GuardFacts): string[] {
+  const own = config.get('site-name');
+  const owners = new Set(config.list('site-owner').filter((_, i) => i % 2 === 1));
+  return [...owners].flatMap((owner) => {
+    const bearers = [own, ...sites].filter((name) => name === owner).length;
+    return [
+      ...when(bearers === 0, `site-owner names ${owner}, and no site is known by that name: its keys can't be written`),
+      ...when(bearers > 1, `site-owner names ${owner}, and ${bearers} sites have that site-name: each writes its keys`),
+    ];
+  });
+}

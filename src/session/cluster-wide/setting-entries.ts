@@ -1,0 +1,61 @@
+/**
+ * The settings of a cluster as one node knows them, and how two nodes' knowledge merges: of two changes to a setting the
+ * later one wins, in whatever order they arrive. A value that nobody has changed yet has no stamp, and replaces nothing.
+ */
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+
+/** So many deleted users are remembered however long ago that was. */
+const KEPT_DELETIONS = 1000;
+
+export interface SettingEntry {
+  /** A directive's text or a user's rules; null for a deleted user. */
+  readonly value: string | null;
+  /** When it was set, in ms since 1970; 0 for what a node's configuration said at its first start. */
+  readonly stamp: number;
+  readonly by: string;
+}
+
+export type SettingEntries = Map<string, SettingEntry>;
+
+const USER = 'user ';
+export const settingOfUser = (user: string) => USER + user;
+/** Null for a directive. */
+export const userOfSetting = (name: string) => (name.startsWith(USER) ? name.slice(USER.length) : null);
+
+/** A change wins over what it replaces, even if a clock that was ahead has stamped that. */
+export function changeOf(old: SettingEntry | undefined, value: string | null, by: string, nowMs: number): SettingEntry {
+  return { value, by, stamp: Math.max(Math.floor(nowMs), (old?.stamp ?? 0) + 1) };
+}
+
+/** At the same stamp a deletion wins, and otherwise the greater text. */
+export function replaces(entry: SettingEntry, old: SettingEntry | undefined): boolean {
+  if (entry.stamp === 0) return false;
+  if (old === undefined || entry.stamp !== old.stamp) return entry.stamp > (old?.stamp ?? 0);
+  return old.value !== null && (entry.value === null || entry.value > old.value);
+}
+
+/** A node that has missed a deletion from before that time is no member any more. */
+export function forgetDeletions(entries: SettingEntries, beforeMs: number): void {
+  const deleted = [...entries].filter(([, { value }]) => value === null).sort(([, a], [, b]) => b.stamp - a.stamp);
+  for (const [name, { stamp }] of deleted.slice(KEPT_DELETIONS)) if (stamp < beforeMs) entries.delete(name);
+}
+
+export function writeEntries(w: ByteWriter, entries: SettingEntries): void {
+  w.varint(entries.size);
+  for (const [name, { value, stamp, by }] of entries) {
+    w.str(name);
+    w.u53(stamp);
+    w.str(by);
+    w.u8(value === null ? 0 : 1);
+    if (value !== null) w.str(value);
+  }
+}
+
+export function readEntries(r: ByteReader): SettingEntries {
+  const entries: SettingEntries = new Map();
+  for (let n = r.varint(); n > 0; n--) {
+    const [name, stamp, by] = [r.str(), r.u53(), r.str()];
+    entries.set(name, { stamp, by, value: r.u8() === 0 ? null : r.str() });
+  }
+  return entries;
+}

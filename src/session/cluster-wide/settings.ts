@@ -1,0 +1,245 @@
+/**
+ * The settings that belong to a cluster: some directives, and the users (docs/SETTINGS.md). Each node keeps them on its
+ * disk, and applies them in place of what its files say.
+ *
+ * A setting is changed by a command, or by a line that has changed in a node's files since its last start. A node that
+ * joins gives up its own values. `settings-exchange` carries them between nodes.
+ */
+import { createHash } from 'node:crypto';
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { CLUSTER_DIRECTIVES } from '../../config/cluster-directives.ts';
+import type { Config } from '../../config/config.ts';
+import type { Clock } from '../../ports/clock.ts';
+import type { Log } from '../../ports/log.ts';
+import type { Store } from '../../store/store.ts';
+import { DEFAULT_USER, type Users } from '../users.ts';
+import {
+  changeOf,
+  forgetDeletions,
+  readEntries,
+  replaces,
+  type SettingEntries,
+  type SettingEntry,
+  settingOfUser,
+  userOfSetting,
+  writeEntries,
+} from './setting-entries.ts';
+
+/** The name under which the node keeps them. */
+const META = 'settings';
+const DEFAULT = settingOfUser(DEFAULT_USER);
+const OVERRULED = "the cluster's settings apply in place of this node's: see DYNAMO SETTINGS";
+const STAYS_CLOSED =
+  'the configuration has lost its password, and the cluster keeps it. To do without one, write: requirepass ""';
+
+export interface SettingsDeps {
+  config: Config;
+  users: Users;
+  store: Pick<Store, 'engine' | 'identity'>;
+  clock: Clock;
+  log: Log;
+  /** Hears of each change at the node where it is made. */
+  onChange(what: string): void;
+}
+
+/** What a node's files say of each setting, as hashes. */
+type Lines = Map<string, string>;
+
+const hashOf = (text: string) => createHash('sha256').update(text, 'latin1').digest('base64').slice(0, 22);
+
+/** Users go by the words of their lines: the rules that these come to change with the table of commands. */
+const lineOfUser = (words: readonly string[]) => [settingOfUser(words[0]), hashOf(words.join(' '))] as const;
+
+function linesOf(config: Config): Lines {
+  return new Map([
+    ...CLUSTER_DIRECTIVES.map((name) => [name, hashOf(config.get(name))] as const),
+    ...(config.isGiven('requirepass') ? [lineOfUser([DEFAULT_USER, 'requirepass', config.get('requirepass')])] : []),
+    ...config.users.map(({ values }) => lineOfUser(values)),
+  ]);
+}
+
+export class Settings {
+  private entries: SettingEntries = new Map();
+  /** Of the configuration alone, as it was read or rewritten last. */
+  private configured: Lines;
+  /** The cluster whose settings these are. */
+  private clusterId = '';
+  private isJoining = false;
+  private readonly deps: SettingsDeps;
+
+  private constructor(deps: SettingsDeps) {
+    this.deps = deps;
+    this.configured = linesOf(deps.config);
+  }
+
+  /** Applies what the node has kept. Call it before anything is served or removed. */
+  static async open(deps: SettingsDeps): Promise<Settings> {
+    const settings = new Settings(deps);
+    await settings.load();
+    return settings;
+  }
+
+  get all(): ReadonlyMap<string, SettingEntry> {
+    this.followCluster();
+    return this.entries;
+  }
+
+  /** This node has come from elsewhere, and has not heard its cluster's settings yet. */
+  get isNew(): boolean {
+    this.followCluster();
+    return this.isJoining;
+  }
+
+  private get node(): string {
+    return `node ${this.deps.store.identity.nodeId.slice(0, 8)}`;
+  }
+
+  private get lines(): Lines {
+    return new Map([...this.configured, ...this.deps.users.inFile.map(lineOfUser)]);
+  }
+
+  /** What this node goes by. */
+  valuesInUse(): Map<string, string> {
+    const { config, users } = this.deps;
+    return new Map([
+      ...CLUSTER_DIRECTIVES.map((name) => [name, config.get(name)] as const),
+      ...users.all().map((user) => [settingOfUser(user.name), user.describe()] as const),
+    ]);
+  }
+
+  // ------------------------------------------------------------------ the node's disk
+
+  private async load(): Promise<void> {
+    const { store, log } = this.deps;
+    const bytes = await store.engine.getMeta(META);
+    const by = `the configuration of ${this.node}`;
+    const [own, lines] = [this.valuesInUse(), this.lines];
+    this.clusterId = store.identity.clusterId;
+    const before = bytes === null ? null : this.decode(bytes);
+    for (const name of new Set([...own.keys(), ...(before?.keys() ?? [])])) {
+      const [value, entry] = [own.get(name) ?? null, this.all.get(name)];
+      if (before === null || (entry === undefined && userOfSetting(name) === null)) {
+        if (value !== null) this.entries.set(name, { value, stamp: 0, by });
+      } else if (lines.get(name) === before.get(name) || (entry?.value === value && entry.stamp > 0)) continue;
+      // a file that was forgotten at one start must not open all nodes
+      else if (name === DEFAULT && !lines.has(name)) log.warn({}, STAYS_CLOSED);
+      else this.put(name, value, by);
+    }
+    const overruled = this.applyAll();
+    if (overruled.length > 0) log.warn({ settings: overruled }, OVERRULED);
+    // a node with a full disk starts too
+    if (!bytes?.equals(this.encode()))
+      await this.save().catch((error) => log.error({ error: String(error) }, 'the settings could not be saved'));
+  }
+
+  /** Returns the lines of the last start. */
+  private decode(bytes: Buffer): Lines {
+    const r = new ByteReader(bytes, 0, bytes.length);
+    const clusterId = r.str();
+    // a restored backup keeps the settings of the cluster that it is a copy of
+    if (!this.deps.store.identity.origins.includes(clusterId)) this.clusterId = clusterId;
+    this.isJoining = r.u8() === 1;
+    this.entries = readEntries(r);
+    return new Map(Array.from({ length: r.varint() }, () => [r.str(), r.str()]));
+  }
+
+  private encode(): Buffer {
+    const [w, lines] = [new ByteWriter(), this.lines];
+    w.str(this.clusterId);
+    w.u8(Number(this.isJoining));
+    writeEntries(w, this.entries);
+    w.varint(lines.size);
+    for (const text of [...lines].flat()) w.str(text);
+    return w.toBuffer();
+  }
+
+  save(): Promise<void> {
+    const { config, clock, store } = this.deps;
+    const graceMs = config.num('tombstone-grace') * 1000;
+    if (graceMs > 0) forgetDeletions(this.entries, clock.now() - graceMs);
+    return store.engine.setMeta(META, this.encode());
+  }
+
+  /** `CONFIG REWRITE` is done: what it has written is no change at the next start. */
+  noteRewrite(): Promise<void> {
+    this.configured = linesOf(this.deps.config.readAgain!());
+    return this.save();
+  }
+
+  // ------------------------------------------------------------------ changes
+
+  /** What this node has changed in another cluster is not this one's word. */
+  private followCluster(): void {
+    const { clusterId } = this.deps.store.identity;
+    if (clusterId === this.clusterId) return;
+    this.clusterId = clusterId;
+    this.isJoining = true;
+    for (const [name, entry] of this.entries)
+      if (entry.value === null) this.entries.delete(name);
+      else this.entries.set(name, { ...entry, stamp: 0 });
+  }
+
+  /**
+   * A command has set these at this node. One that has kept its value counts too: other nodes may have another.
+   * @returns the entries for other nodes
+   */
+  record(names: readonly string[], by: string): SettingEntries {
+    const values = this.valuesInUse();
+    return new Map(names.map((name) => [name, this.put(name, values.get(name) ?? null, `${by}, at ${this.node}`)]));
+  }
+
+  private put(name: string, value: string | null, by: string): SettingEntry {
+    const old = this.all.get(name);
+    const entry = changeOf(old, value, by, this.deps.clock.now());
+    this.entries.set(name, entry);
+    if (value !== (old?.value ?? null)) this.deps.onChange(this.logChange(name, entry));
+    return entry;
+  }
+
+  private logChange(name: string, { value, by }: SettingEntry): string {
+    const how = userOfSetting(name) === null ? `set to "${value}"` : value === null ? 'deleted' : 'set';
+    this.deps.log.info({ setting: name, how, by }, 'a setting of the cluster has changed');
+    return `${name} was ${how} by ${by}`;
+  }
+
+  /** Takes what is newer, and returns that. */
+  merge(theirs: SettingEntries): SettingEntries {
+    const news = new Map([...theirs].filter(([name, entry]) => replaces(entry, this.all.get(name))));
+    for (const [name, entry] of news) {
+      this.entries.set(name, entry);
+      if (this.apply(name)) this.logChange(name, entry);
+    }
+    return news;
+  }
+
+  /** A node that is new takes all of a member's settings, and keeps only what was changed here since it has joined. */
+  adopt(theirs: SettingEntries): void {
+    const own = [...this.all].filter(([name, entry]) => replaces(entry, theirs.get(name)));
+    const unknown = [...this.entries].filter(([name]) => userOfSetting(name) === null);
+    this.entries = new Map([...unknown, ...theirs, ...own]);
+    this.isJoining = false;
+    const overruled = this.applyAll();
+    if (overruled.length === 0) return;
+    const { users, log } = this.deps;
+    log.warn({ settings: overruled }, OVERRULED);
+    // they have logged in with what only this node knew
+    for (const name of overruled.map(userOfSetting)) if (name !== null) users.closeAllOf(users.get(name));
+  }
+
+  /** Returns the names of those that were different. */
+  private applyAll(): string[] {
+    return [...new Set([...this.entries.keys(), ...this.valuesInUse().keys()])].filter((name) => this.apply(name));
+  }
+
+  /** Returns whether it was different. */
+  private apply(name: string): boolean {
+    const { config, users, log } = this.deps;
+    const [user, value] = [userOfSetting(name), this.entries.get(name)?.value ?? null];
+    if (user === null && (value === null || !CLUSTER_DIRECTIVES.includes(name))) return false;
+    if (value === (user === null ? config.get(name) : (users.get(user)?.describe() ?? null))) return false;
+    const refused = user === null ? config.set([[name, value!]]) : users.define(user, value);
+    if (refused !== null)
+      log.error({ setting: name, error: refused }, "a setting of the cluster can't be applied here");
+    return true;
+  }
+}
