@@ -138,6 +138,8 @@ export interface CommandSpec {
    * script around it may then have to run again.
    */
   findsKeys?: true;
+  /** The argument that names a second database, in which it uses its one key too. */
+  databaseAt?: number;
   /** The positions of keys if `keys` can't describe them, because options move them. */
   getKeys?: (argv: Argv, table: CommandTable) => number[];
   /** Its arguments include channels, which the user must be allowed to use. */

@@ -18,6 +18,7 @@ import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, family, type KeySpec, RO, RW_ACCESS_UPDATE } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import type { CommandTable } from '../core/table.ts';
+import { needKeys } from '../scripting/transactions.ts';
 
 const KEYS_RO: KeySpec[] = [{ flags: ['RO'], begin: 1, range: { last: -1, step: 1 } }];
 const SUM_TIPS = ['request_policy:multi_shard', 'response_policy:agg_sum'];
@@ -164,6 +165,7 @@ function move(c: CommandContext): void {
   if (target === db) throw new ReplyError('ERR source and destination objects are the same');
   const key = argv.str(1);
   const slot = c.slot(1);
+  if (!isStandaloneCommand(c) && !c.server.allKeys.isAlone) needKeys(c, [key], target);
   const source = keys.peekForWrite(db, key, slot);
   const old = keys.peekForWrite(target, key, slot);
   if (source === null || old !== null) {
@@ -468,6 +470,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     flags: ['write', 'fast'],
     keys: RW_ACCESS_UPDATE,
     findsKeys: true,
+    databaseAt: 2,
     summary: 'Moves a key to another database.',
     since: '1.0.0',
     complexity: 'O(1)',

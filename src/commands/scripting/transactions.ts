@@ -257,8 +257,8 @@ export function addKeys(c: CommandContext, more: readonly NeededKey[]): void {
  * A part of the present command turned out to need these keys. If other nodes must be asked, the whole command runs
  * again.
  */
-export function needKeys(c: CommandContext, keys: Iterable<string>): void {
-  const db = c.keys.databasesByNumber.indexOf(c.db);
+export function needKeys(c: CommandContext, keys: Iterable<string>, database = c.db): void {
+  const db = c.keys.databasesByNumber.indexOf(database);
   const named = namedBy(c.whole, c.table);
   const more = [...new Set(keys)].filter((key) => !named.has(`${db}:${key}`));
   if (more.length === 0) return;
@@ -266,7 +266,7 @@ export function needKeys(c: CommandContext, keys: Iterable<string>): void {
     c,
     more.map((key) => [db, key]),
   );
-  if (!more.every((key) => c.mayAlsoUse(c.db, key, c.keys.groups.slotOf(key)))) throw new RunAgain();
+  if (!more.every((key) => c.mayAlsoUse(database, key, c.keys.groups.slotOf(key)))) throw new RunAgain();
 }
 
 /** A single node only notes a command's changes if the command may fail halfway. */

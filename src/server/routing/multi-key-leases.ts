@@ -71,9 +71,9 @@ export class MultiKeyLeases {
   }
 
   /** Suspends the command if its key, argument `i`, is held by another. Only called if the slot has held keys. */
-  waitIfLent(client: Client, argv: Argv, i: number): boolean {
+  waitIfLent(client: Client, argv: Argv, i: number, db = this.runner.dbOf(argv, i)): boolean {
     const { runner, cluster } = this;
-    const place = runner.store.placeOf(runner.dbOf(argv, i), argv.str(i));
+    const place = runner.store.placeOf(db, argv.str(i));
     if (!cluster.locks.isHeld(place) || breaks.servesLent) return false;
     this.stats.waitedForLend++;
     runner.suspend(client, argv);

@@ -253,7 +253,7 @@ export class Router {
     )
       return false;
     if (where <= placement.READ_FIRST) {
-      if (!this.cluster.locks.isFree(slot) && this.multiKeyLeases.waitIfLent(client, argv, i)) return false;
+      if (!this.cluster.locks.isFree(slot) && this.waitIfLent(client, command, argv, i)) return false;
       if (this.mustWait(client, argv, slot)) return false;
       const { quorumAt } = command.spec;
       if (quorumAt !== undefined && argv.argc > quorumAt && !this.applyQuorumOptions(client, argv, quorumAt, fresh))
@@ -271,6 +271,12 @@ export class Router {
         this.forwardSender.send(client, command, argv, route);
         return false;
     }
+  }
+
+  private waitIfLent(client: Client, { spec }: Command, argv: Argv, i: number): boolean {
+    if (this.multiKeyLeases.waitIfLent(client, argv, i)) return true;
+    const second = spec.databaseAt && this.runner.keys.databasesByNumber[argv.int(spec.databaseAt)];
+    return !!second && this.multiKeyLeases.waitIfLent(client, argv, i, second);
   }
 
   /** A command that can't get its minimum of copies does not run at all. */

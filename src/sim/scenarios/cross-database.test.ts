@@ -8,6 +8,7 @@ const ROUNDS = 150;
  * Of one way between two hosts. What a command costs is several of these, and the other one comes at any moment of it.
  */
 const LINK_MS = 5;
+const MOVING = 'redis.call("set", KEYS[1], 1) return redis.call("move", KEYS[2], 5)';
 
 longTest('of a COPY or MOVE to another database and an MSETNX there, one wins', async () => {
   const s = new Scene({ seed: 1, nodes: 4, settings: [['databases', '16']] });
@@ -26,9 +27,10 @@ longTest('of a COPY or MOVE to another database and an MSETNX there, one wins', 
     for (let i = 0; i < ROUNDS; i++) {
       const source = `source ${i}`;
       await ask(clients, i, 'SET', source, 'copied');
-      const isMove = i % 3 === 0;
+      const isMove = i % 3 < 2;
       const target = isMove ? source : `target ${i}`;
-      const command = isMove ? ['MOVE', source, '5'] : ['COPY', source, target, 'DB', '5'];
+      const move = i % 3 === 0 ? ['MOVE', source, '5'] : ['EVAL', MOVING, '2', `first ${i}`, source];
+      const command = isMove ? move : ['COPY', source, target, 'DB', '5'];
       const copied = s.sleep((i * 7) % 31).then(() => ask(clients, i + 1, ...command));
       const set = s.sleep(i % 29).then(() => ask(others, i + 2, 'MSETNX', target, 'set', `other ${i}`, 'set'));
       const value = (await copied) === 1 ? 'copied' : 'set';
