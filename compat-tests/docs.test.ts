@@ -6,6 +6,9 @@ import * as path from 'node:path';
 import { test } from 'node:test';
 import { page } from '../scripts/commands-doc.ts';
 import { toolPage } from '../scripts/tool-doc.ts';
+import * as errors from '../src/base/errors.ts';
+import { Config, parseConfigText } from '../src/config/config.ts';
+import { weakGuards } from '../src/config/weak-guards.ts';
 
 /** The project itself, not the copy of it in which compiled tests run. */
 const ROOT = path.dirname(fs.realpathSync(path.join(import.meta.dirname, '..', 'package.json')));
@@ -62,4 +65,71 @@ test('the pages that sources and configuration files name are there', () => {
     mentions.filter(({ file, anchor }) => !leadsSomewhere(file, anchor)),
     [],
   );
+});
+
+const SOURCES = FILES.filter((file) => /^(src|compat-tests)\/.*\.ts$/.test(file));
+
+test('the example of a command in docs/ARCHITECTURE.md is the real one', () => {
+  const [, file, example] = /```ts\n\/\/ (\S+)\n(.*?)```/s.exec(read('docs/ARCHITECTURE.md'))!;
+  const bare = (code: string) => code.replace(/\s/g, '');
+  for (const part of example.split('\n\n')) assert.ok(bare(read(file)).includes(bare(part)), part);
+});
+
+test('the files, classes and methods that docs/ARCHITECTURE.md names exist', () => {
+  const names = [...proseOf('docs/ARCHITECTURE.md').matchAll(/`([^`]+)`/g)].map(([, name]) => name);
+  const code = SOURCES.filter((file) => !file.endsWith('.test.ts')).map(read);
+  const exists = (name: string) => {
+    if (/^[\w./-]+\.ts$/.test(name)) return SOURCES.some((file) => `/${file}`.endsWith(`/${name}`));
+    const [, type, member] = /^([A-Z]\w+)\.(\w+)$/.exec(name) ?? [];
+    const declares = (text: string) =>
+      new RegExp(`(class|interface) ${type}\\b[^]*?\\n  (\\w+ )*${member}\\b`).test(text);
+    if (type !== undefined) return code.some(declares);
+    const path = /^((c|cluster|config|keys)(\.\w+)+|[a-z]+[A-Z]\w+)(\(|$)/.exec(name)?.[1].split('.') ?? [];
+    return path.every((word) =>
+      code.some((text) => new RegExp(`^(export )?( {2}| {0}function )?(\\w+ )*${word}\\b`, 'm').test(text)),
+    );
+  };
+  assert.deepEqual(
+    names.filter((name) => !exists(name)),
+    [],
+  );
+});
+
+test("the pages for users have Redis's words, and not those of our source", () => {
+  const inner = ['ARCHITECTURE', 'BUS', 'CAUSALITY', 'PAPER', 'SIMULATION', 'STORAGE'].map((name) => `docs/${name}.md`);
+  const pages = FILES.filter(
+    (file) => /^(README.md|docs\/.*\.md|conf\/gramme.conf)$/.test(file) && !inner.includes(file),
+  );
+  const found = pages.flatMap((file) => {
+    const words = proseOf(file)
+      .replace(/`[^`]*`/g, '')
+      .match(/\b(homes?|deadlines?|(un)?fold(s|ed|ing)?|ticks?|news)\b/gi);
+    return words === null ? [] : [`${file}: ${words}`];
+  });
+  assert.deepEqual(found, []);
+});
+
+test('docs/TROUBLE.md has each common error that Redis lacks, and none that is gone', () => {
+  const quoted = [...read('docs/TROUBLE.md').matchAll(/`-([A-Z]+\b[^`]*)`/g)].map(([, text]) => text);
+  const patternOf = (text: string) => new RegExp(text.replace(/[()]/g, '\\$&').replace(' ... ', ' .*'));
+  const messages = Object.values(errors).flatMap((error) =>
+    error instanceof errors.ReplyError ? [error.message] : [],
+  );
+  const own = messages.filter((message) => !/^(ERR|WRONGTYPE|NOAUTH) /.test(message));
+  assert.deepEqual(
+    own.filter((message) => !quoted.some((text) => patternOf(text).test(message))),
+    [],
+  );
+  const code = SOURCES.map(read);
+  assert.deepEqual(
+    quoted.filter((text) => !code.some((source) => patternOf(text).test(source))),
+    [],
+  );
+});
+
+test('the configuration in docs/PRODUCTION.md is taken, and all its guards hold on three machines', () => {
+  const [, text] = /```conf\n(.*?)```/s.exec(read('docs/PRODUCTION.md'))!;
+  const config = new Config(parseConfigText(text, () => []));
+  assert.deepEqual([...config.warnings, ...config.idle], []);
+  assert.deepEqual(weakGuards(config, { hasPeers: true, copies: 3, hosts: 3, isDefaultOpen: false, sites: [] }), []);
 });

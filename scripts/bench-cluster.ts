@@ -21,7 +21,7 @@ import { Crowd, type Stretch } from './bench/crowd.ts';
 import { fill, type Measured, run, type Workload } from './bench/load.ts';
 import { paced } from './bench/paced.ts';
 import { endServer, isInstalled, startServer } from './bench/servers.ts';
-import { machine, markdown, median, type Row, thousands, updatePage } from './bench/table.ts';
+import { machine, markdown, median, middleRound, type Row, thousands, updatePage, withP99 } from './bench/table.ts';
 
 const NODES = 3;
 const CLIENTS = 50;
@@ -140,16 +140,14 @@ async function rates(): Promise<void> {
     one.push(await grammeTurn(1));
     three.push(await grammeTurn(NODES));
   }
-  const shown = (list: Measured[]) =>
-    `${thousands(median(list.map((m) => m.perSecond)))}/s (p99 ${median(list.map((m) => m.p99)).toFixed(1)} ms)`;
   for (const [where, ours] of [
     ['via one node', one],
     ['spread over three', three],
   ] as const) {
     STEPS.forEach(({ name, floor }, s) => {
-      const ratio = median(ours.map((turn, i) => turn[s].perSecond / redis[i][s].perSecond));
+      const [a, b, ratio] = middleRound(ours, redis, (turn) => turn[s].perSecond);
       const what = `${name}, ${where}`;
-      row(what, shown(ours.map((t) => t[s])), shown(redis.map((t) => t[s])), ratio.toFixed(2));
+      row(what, withP99(a[s]), withP99(b[s]), ratio.toFixed(2));
       if (ratio < floor) missed.push(`${what}: ${ratio.toFixed(2)}, the floor is ${floor}`);
     });
   }
@@ -172,9 +170,9 @@ async function sizes(): Promise<void> {
           ours.push(await run(members[0].port, 'set', size));
           theirs.push(await run(redis.server.port, 'set', size));
         }
-        const ratio = median(ours.map((m, i) => m.perSecond / theirs[i].perSecond));
-        const shown = (list: Measured[]) => `${thousands(median(list.map((m) => m.perSecond)))}/s`;
-        row(`SET of ${thousands(kb)} KB, via one node`, shown(ours), shown(theirs), ratio.toFixed(2));
+        const [a, b, ratio] = middleRound(ours, theirs, (m) => m.perSecond);
+        const shown = (m: Measured) => `${thousands(m.perSecond)}/s`;
+        row(`SET of ${thousands(kb)} KB, via one node`, shown(a), shown(b), ratio.toFixed(2));
         if (ratio < SIZE_FLOOR) missed.push(`SET of ${kb} KB: ${ratio.toFixed(2)}, the floor is ${SIZE_FLOOR}`);
       }
     });
@@ -426,7 +424,7 @@ try {
   await killLeftovers();
 }
 const notes = [
-  `${machine()}; redis-benchmark -c ${CLIENTS} -d 100 -r 1000000, median of ${rounds} rounds, servers in turn, AOF \`everysec\``,
+  `${machine()}; redis-benchmark -c ${CLIENTS} -d 100 -r 1000000, the middle of ${rounds} rounds, servers in turn, AOF \`everysec\``,
 ];
 const table = markdown(rows, notes);
 console.log(`\n${table}`);

@@ -1,11 +1,11 @@
 /**
  * Compares Gramme with a real redis-server on this machine. They take turns for several rounds, and the result is the
- * median of the rounds' ratios, as absolute figures say more about the machine than about the server.
+ * round with the median ratio, as absolute figures say more about the machine than about the server.
  *
  *   npm run bench                       everything (about 20 minutes); `npm run build` comes first
  *   npm run bench -- --quick            about a minute: fewer requests, one round, no long runs
  *   npm run bench -- --only set,get     some of: set get incr mix costs sizes always programs collections cold
- *                                       sustained restart cluster-costs cold-costs sites
+ *                                       sustained restart cluster-costs cold-costs room sites
  *   npm run bench -- --rounds 5         rounds of the rate rows (default 3)
  *   npm run bench -- --sustained 60     seconds of the sustained run
  *   npm run bench -- --cold-mb 1000     size of the data that doesn't fit into memory
@@ -21,9 +21,10 @@ import { coldTable } from './bench/cold.ts';
 import { costTable } from './bench/costs.ts';
 import { fill, filled, type LoadOptions, type Measured, OWN_TESTS, run, runOwn, type Workload } from './bench/load.ts';
 import { PROGRAMS } from './bench/programs.ts';
+import { roomTable } from './bench/room.ts';
 import { endServer, isInstalled, type Policy, startServer, type Who } from './bench/servers.ts';
 import { sitesTable } from './bench/sites.ts';
-import { machine, markdown, median, type Row, thousands, updatePage } from './bench/table.ts';
+import { machine, markdown, median, middleRound, type Row, thousands, updatePage, withP99 } from './bench/table.ts';
 
 const MB = 1024 * 1024;
 const { values: flags } = parseArgs({
@@ -101,10 +102,8 @@ async function rate(
     const order: Who[] = i % 2 === 0 ? ['gramme', 'redis'] : ['redis', 'gramme'];
     for (const who of order) (who === 'gramme' ? ours : theirs).push(await turn(who, policy, workload, options));
   }
-  const ratio = median(ours.map((m, i) => m.perSecond / theirs[i].perSecond));
-  const shown = (list: Measured[]) =>
-    `${thousands(median(list.map((m) => m.perSecond)))}/s (p99 ${median(list.map((m) => m.p99)).toFixed(1)} ms)`;
-  row(what, shown(ours), shown(theirs), ratio.toFixed(2));
+  const [a, b, ratio] = middleRound(ours, theirs, (m) => m.perSecond);
+  row(what, withP99(a), withP99(b), ratio.toFixed(2));
   floor(what, ratio, least);
 }
 
@@ -129,11 +128,10 @@ async function collections(requests: number): Promise<void> {
           else await runOwn(port, test, n / 10);
           measured[who].push(await runOwn(port, test, n));
         }
-      const ratio = median(measured.gramme.map((m, i) => m.perSecond / measured.redis[i].perSecond));
+      const [a, b, ratio] = middleRound(measured.gramme, measured.redis, (m) => m.perSecond);
       ratios.push(ratio);
-      const shown = (list: Measured[]) => `${thousands(median(list.map((m) => m.perSecond)))}/s`;
       // the page has these commands in the table of costs
-      print(`${test} -P 16, one key`, shown(measured.gramme), shown(measured.redis), ratio.toFixed(2));
+      print(`${test} -P 16, one key`, `${thousands(a.perSecond)}/s`, `${thousands(b.perSecond)}/s`, ratio.toFixed(2));
       floor(test, ratio, COLLECTION_LEAST);
     }
   } finally {
@@ -156,8 +154,8 @@ async function programs(requests: number): Promise<void> {
       for (let i = 0; i < rounds; i++)
         for (const who of i % 2 === 0 ? (['gramme', 'redis'] as const) : (['redis', 'gramme'] as const))
           measured[who].push(await measure(servers[who].server.port, requests / 3));
-      const ratio = median(measured.gramme.map((perSecond, i) => perSecond / measured.redis[i]));
-      row(name, `${thousands(median(measured.gramme))}/s`, `${thousands(median(measured.redis))}/s`, ratio.toFixed(2));
+      const [a, b, ratio] = middleRound(measured.gramme, measured.redis, Number);
+      row(name, `${thousands(a)}/s`, `${thousands(b)}/s`, ratio.toFixed(2));
       floor(name, ratio, PROGRAM_LEAST);
     }
   } finally {
@@ -363,7 +361,7 @@ async function restartRows(): Promise<void> {
   row(`${name} a clean stop`, ms(ours.clean), ms(theirs.clean), (theirs.clean / ours.clean).toFixed(2));
   row(`${name} kill -9`, ms(ours.killed), ms(theirs.killed), (theirs.killed / ours.killed).toFixed(2));
   row(
-    `${name} kill -9 as the last was written (${thousands(full.unfoldedMb)} MB unfolded)`,
+    `${name} kill -9 as the last was written (${thousands(full.unfoldedMb)} MB in the journal)`,
     ms(full.ms),
     ms(fullTheirs.ms),
     (fullTheirs.ms / full.ms).toFixed(2),
@@ -413,10 +411,11 @@ if (wants('sustained')) await sustainedRows();
 if (wants('restart')) await restartRows();
 await ownTable('cluster-costs', () => clusterCostTable(quick ? 2000 : undefined));
 await ownTable('cold-costs', () => coldTable(quick ? 10_000 : undefined));
+await ownTable('room', () => roomTable(quick ? 10_000 : undefined));
 await ownTable('sites', () => sitesTable(quick));
 
 notes.push(
-  `${machine()}; redis-benchmark -c 50 -d 100 -r 1000000, median of ${rounds} rounds, servers in turn, AOF \`everysec\` unless said`,
+  `${machine()}; redis-benchmark -c 50 -d 100 -r 1000000, the middle of ${rounds} rounds, servers in turn, AOF \`everysec\` unless said`,
 );
 const table = markdown(rows, notes);
 if (rows.length > 0) console.log(`\n${table}`);

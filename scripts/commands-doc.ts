@@ -111,7 +111,7 @@ export function page(): string {
     '| reads in a pipeline | one that a lost node answered just before a later write of the pipeline keeps that answer, though nobody has compared it. It gets `-TRYAGAIN` instead if a write of the pipeline is in doubt |',
     "| `it may have run` | a write whose coordinator falls silent runs elsewhere. It gets this error if your node can't reach a second node either, or only two replicas of the key are up and one pauses. It may also get it if two nodes pause within half a second, if replicas refuse a command over keys of several nodes, and rarely just after one link has died |",
     '| `-CLUSTERDOWN`, `-LOADING` | no coordinator was found for 5 s, the node was expelled, or the command is for members only; the node has no layout yet |',
-    '| `TOUCH`, `SETEX`, `PSETEX`, `RESTORE`, `DSET`, `DDEL`, `MSET`, a plain `SET` | their replies are not corrected when a replica turns out to have had news |',
+    '| `TOUCH`, `SETEX`, `PSETEX`, `RESTORE`, `DSET`, `DDEL`, `MSET`, a plain `SET` | their replies are not corrected when a replica turns out to have seen a later write |',
     '| `WATCH` | a write on the other side of a network partition does not count. Sometimes `EXEC` gives nil though nobody has written, because it had to run again. Retry, as always with `WATCH` |',
     '| an error within `EXEC` or a script | what came before it stays, as in Redis |',
     '| a script that needs a key it has not named | is undone and begins again, once or a few times |',

@@ -16,6 +16,19 @@ export function median(values: readonly number[]): number {
   return sorted.length % 2 === 1 ? sorted[middle] : (sorted[middle - 1] + sorted[middle]) / 2;
 }
 
+/** The round whose ratio is the median, so that the figures of a row fit its ratio. Of two in the middle, the worse. */
+export function middleRound<T>(
+  ours: readonly T[],
+  theirs: readonly T[],
+  rateOf: (measured: T) => number,
+): [ours: T, theirs: T, ratio: number] {
+  const rounds = ours.map((m, i): [T, T, number] => [m, theirs[i], rateOf(m) / rateOf(theirs[i])]);
+  return rounds.sort((a, b) => a[2] - b[2])[(rounds.length - 1) >> 1];
+}
+
+export const withP99 = (m: { perSecond: number; p99: number }) =>
+  `${thousands(m.perSecond)}/s (p99 ${m.p99.toFixed(1)} ms)`;
+
 export function markdown(rows: readonly Row[], notes: readonly string[], head = HEAD): string {
   const line = (cells: readonly string[]) => `| ${cells.join(' | ')} |`;
   const text = [line(head), line(head.map((_, i) => (i === 0 ? '---' : '---:'))), ...rows.map(line)];

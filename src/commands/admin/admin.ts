@@ -264,7 +264,7 @@ export const adminCommands: CommandSpec[] = [
       arity: 1,
       flags: SAVING,
       since: '1.0.0',
-      summary: 'Does nothing: the journal is folded into rows all the time.',
+      summary: 'Does nothing: the journal is moved into data.db all the time.',
       handler: bgrewriteaof,
     },
     {
