@@ -28,7 +28,7 @@ for (const [cut, size] of cases<[boolean, number]>(
       ['maxmemory', String(limit)],
       ['maxmemory-policy', 'allkeys-lru'],
     ];
-    const cluster = new SimCluster({ seed: 5, nodes: 3, partitions: 64, settings });
+    const cluster = new SimCluster({ seed: 6, nodes: 3, partitions: 64, settings });
     const { time, machines, network } = cluster;
     const random = new SeededRandom(3);
     /** By key: its last acknowledged value, and when it was sent. */
