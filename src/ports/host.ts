@@ -17,4 +17,6 @@ export interface Host {
   /** The machine's IP addresses, other than loopback and link-local ones. */
   addresses(): string[];
   readonly executable: string;
+  /** What starts this server again in a shell, without secrets. Missing within another program. */
+  readonly startCommand?: string;
 }

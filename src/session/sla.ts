@@ -7,6 +7,7 @@
  * when it is there. So a tick costs a few additions and nothing is allocated.
  */
 import { bucketAt, bucketEnd, bucketOf } from '../base/histogram.ts';
+import { Durations } from './vitals/durations.ts';
 
 /** Eight buckets for each power of two: percentiles are at most an eighth too high. */
 const HISTOGRAM_BITS = 3;
@@ -24,6 +25,8 @@ export class Sla {
   requests = 0;
   withinLimit = 0;
   limitMs = 0;
+  /** All requests since the start. */
+  readonly durations = new Durations();
   private readonly monotonic: () => number;
   /** Commands run so far. */
   private readonly commands: () => number;
@@ -41,6 +44,7 @@ export class Sla {
   /** Second and bucket in which its requests were counted, as one number; -1 while they have not been. */
   private readonly tickCell = new Float64Array(TICKS);
   private readonly tickWithin = new Uint8Array(TICKS);
+  private readonly tickMs = new Float64Array(TICKS);
   private ticks = 0;
   /** Ticks up to the last one whose requests were counted. */
   private sentTicks = 0;
@@ -83,6 +87,7 @@ export class Sla {
     const isWithin = now - at <= this.limitMs;
     this.requests += requests;
     if (isWithin) this.withinLimit += requests;
+    this.durations.add(now - at, requests);
     this.roll(now);
     const bucket = bucketOfMs(now - at);
     this.counts[(this.second % SLA_WINDOW_SECONDS) * BUCKETS + bucket] += requests;
@@ -90,6 +95,7 @@ export class Sla {
     if (tick < 0) return;
     this.tickCell[tick % TICKS] = this.second * BUCKETS + bucket;
     this.tickWithin[tick % TICKS] = isWithin ? 1 : 0;
+    this.tickMs[tick % TICKS] = now - at;
     this.sentTicks = Math.max(this.sentTicks, tick + 1);
   }
 
@@ -108,6 +114,7 @@ export class Sla {
     const before = cell - second * BUCKETS;
     const bucket = bucketOfMs(now - at);
     if (bucket <= before) return;
+    this.durations.lengthen(this.tickMs[tick % TICKS], now - at);
     this.roll(now);
     const old = (second % SLA_WINDOW_SECONDS) * BUCKETS + before;
     if (second > this.second - SLA_WINDOW_SECONDS && this.counts[old] > 0) this.counts[old]--;

@@ -14,8 +14,7 @@ import { clusterEnabled, clusterSize, knownNodes } from '../cluster/cluster.ts';
 import { groupsOf } from '../cluster/groups.ts';
 import { watchedBy } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
-
-type Fields = [name: string, value: string | number][];
+import { delayFields, diskFields, eventFields, type Fields, hasSingleCoordinator } from './vitals.ts';
 
 /** A number of bytes for people: 1.50M. */
 export function humanBytes(n: number): string {
@@ -83,6 +82,7 @@ function serverSection({ server, now }: CommandContext): Fields {
     ['lru_clock', Math.floor(now / 1000) & 0xffffff],
     ['executable', host.executable],
     ['config_file', config.file],
+    ['start_command', Buffer.from(host.startCommand ?? '').latin1Slice()],
     ['io_threads_active', 0],
     ...listeners(server),
   ];
@@ -235,6 +235,7 @@ function persistenceSection(c: CommandContext): Fields {
     ['aof_rewrites_consecutive_failures', 0],
     ['aof_last_write_status', journal.failure === null ? 'ok' : 'err'],
     ['disk_trouble', journal.failure ?? ''],
+    ...diskFields(server),
     ['aof_last_cow_size', 0],
     ['module_fork_in_progress', 0],
     ['module_fork_last_cow_size', 0],
@@ -410,7 +411,8 @@ function keyspaceSection({ server }: CommandContext): Fields {
 }
 
 /** Fields of a node with peers. */
-function clusterFields({ routing, nodeId, keys }: Server): Fields {
+function clusterFields(server: Server): Fields {
+  const { routing, nodeId, keys } = server;
   if (routing === null) return [];
   const { ring, repair, trees, replicator, reads, fetcher, hints, receiver, stateTransfer, throttle, leases } =
     routing.cluster;
@@ -429,6 +431,7 @@ function clusterFields({ routing, nodeId, keys }: Server): Fields {
     ['member', ring.isMember(nodeId) ? 1 : 0],
     ['partitions_held', homes],
     ['partitions_coordinated', coordinated],
+    ['single_coordinator', hasSingleCoordinator(server) ? 1 : 0],
     ['partitions_tenured', tenured],
     ['partitions_moving', countMoving(routing.cluster, keys.groups)],
     ['partitions_to_fetch', moving.filter((p) => ring.gainingHomes(p).includes(nodeId)).length],
@@ -578,6 +581,8 @@ function dynamoSection({ server }: CommandContext): Fields {
     ['sla_p50_ms', server.sla.percentile(50).toFixed(3)],
     ['sla_p99_ms', server.sla.percentile(99).toFixed(3)],
     ['sla_p999_ms', server.sla.percentile(99.9).toFixed(3)],
+    ...delayFields(server),
+    ['history_events', server.history.noted],
   );
   return fields;
 }
@@ -586,6 +591,8 @@ interface Section {
   title: string;
   /** Shown if no section is named. */
   usual: boolean;
+  /** Not even part of `everything`, which exporters ask for every few seconds. */
+  onlyByName?: boolean;
   fields: (c: CommandContext) => Fields;
 }
 
@@ -605,6 +612,7 @@ const SECTIONS: Record<string, Section> = {
   cluster: { title: 'Cluster', usual: true, fields: clusterSection },
   keyspace: { title: 'Keyspace', usual: true, fields: keyspaceSection },
   dynamo: { title: 'Dynamo', usual: true, fields: dynamoSection },
+  events: { title: 'Events', usual: false, onlyByName: true, fields: ({ server }) => eventFields(server) },
 };
 
 /** The text of INFO for these sections; without names the usual ones. */
@@ -614,7 +622,7 @@ export function infoText(c: CommandContext, names: readonly string[]): string {
     const name = given.toLowerCase();
     const everything = name === 'all' || name === 'everything';
     for (const [id, section] of Object.entries(SECTIONS)) {
-      if (everything || id === name || (name === 'default' && section.usual)) wanted.add(id);
+      if ((everything && !section.onlyByName) || id === name || (name === 'default' && section.usual)) wanted.add(id);
     }
   }
   const texts: string[] = [];

@@ -122,7 +122,7 @@ const ADVICE: Record<string, string> = {
   command: 'Look at SLOWLOG for the commands that took long; commands over large values and KEYS are the usual ones.',
   'fast-command': 'Commands that should be fast were not: is the machine busy, or out of memory?',
   'journal-fsync': 'The disk is slow to sync. See appendfsync, and what else writes to that disk.',
-  fold: 'Folding the journal into rows took long. A faster disk helps, and so does a larger maxmemory.',
+  fold: 'Writing the journal into the data file took long. A faster disk helps, and so does a larger maxmemory.',
 };
 
 function latencyDoctor(c: CommandContext): void {
@@ -262,7 +262,7 @@ function memoryDoctor(c: CommandContext): void {
     );
   }
   if (server.store.journal.backlogBytes > BACKLOG_WORRY) {
-    findings.push('Writes come faster than they are folded into rows; what is not folded yet stays in memory.');
+    findings.push('Writes come faster than they reach the data file; until then they stay in memory.');
   }
   let unsent = 0;
   for (const client of server.clients.values()) unsent += client.connection.pending();

@@ -33,23 +33,24 @@ export class DiskReserve {
 
   /** Makes the reserve if there is enough room. */
   async keep(): Promise<Room> {
-    const { bsize, blocks, bavail } = await fs.promises.statfs(this.directory);
+    const { bsize, blocks, bfree, bavail } = await fs.promises.statfs(this.directory);
     const free = bavail * bsize;
-    if (this.held > 0) return { reserved: this.held, free };
+    const disk = { size: blocks * bsize, used: (blocks - bfree) * bsize, free };
+    if (this.held > 0) return { reserved: this.held, free, disk };
     const wanted = Math.floor(Math.min(MOST_BYTES, blocks * bsize * SHARE));
     const there = (await fs.promises.stat(this.file).catch(() => null))?.size ?? 0;
     if (there < wanted) {
-      if (free < SPARE * wanted) return { reserved: 0, free };
+      if (free < SPARE * wanted) return { reserved: 0, free, disk };
       try {
         await this.fill(wanted);
       } catch {
         // another program has filled the disk meanwhile
         this.release();
-        return { reserved: 0, free };
+        return { reserved: 0, free, disk };
       }
     }
     this.held = wanted;
-    return { reserved: wanted, free: free - Math.max(0, wanted - there) };
+    return { reserved: wanted, free: free - Math.max(0, wanted - there), disk };
   }
 
   /** A start writes a little: on a full disk this deletes the reserve before it. */

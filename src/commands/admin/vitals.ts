@@ -1,0 +1,62 @@
+/** What `INFO` and the metrics tell whoever is on call: the disk's room, what commands wait for, and what has happened. */
+import type { Server } from '../../session/server-context.ts';
+import { CAUSES } from '../../session/vitals/delays.ts';
+import { eventLine } from '../../session/vitals/history.ts';
+
+export type Fields = [name: string, value: string | number][];
+
+export interface DiskRoom {
+  readonly sizeBytes: number;
+  readonly freeBytes: number;
+  /** As `df` counts it: room that only root may use is left out. */
+  readonly usedPercent: number;
+  /** Until writes are refused; null if that is not in sight. */
+  readonly secondsLeft: number | null;
+}
+
+/** As of the journal's last look, a second ago: nobody waits for the disk here. Null without a disk. */
+export function diskRoomOf({ store, diskTrend }: Server): DiskRoom | null {
+  const { disk, reserved } = store.journal.room;
+  if (disk === undefined || disk.used + disk.free <= 0) return null;
+  return {
+    sizeBytes: disk.size,
+    freeBytes: disk.free,
+    usedPercent: (100 * disk.used) / (disk.used + disk.free),
+    secondsLeft: diskTrend.secondsLeft(disk.free - reserved),
+  };
+}
+
+export function diskFields(server: Server): Fields {
+  const room = diskRoomOf(server);
+  if (room === null) return [];
+  return [
+    ['disk_size_bytes', room.sizeBytes],
+    ['disk_free_bytes', room.freeBytes],
+    ['disk_used_percent', room.usedPercent.toFixed(2)],
+    ['disk_full_in_seconds', room.secondsLeft ?? -1],
+  ];
+}
+
+export function delayFields({ delays }: Server): Fields {
+  return CAUSES.map((cause) => {
+    const { count, totalMs } = delays[cause].all;
+    const lately = delays[cause].lately(delays.now());
+    const numbers = {
+      ...{ count, ms: totalMs },
+      ...{ recent_count: lately.count, recent_ms: lately.ms, recent_longest_ms: lately.longestMs },
+    };
+    const words = Object.entries(numbers).map(([name, n]) => `${name}=${Math.round(n)}`);
+    return [`wait_${cause}`, words.join(',')];
+  });
+}
+
+export function eventFields({ history }: Server): Fields {
+  return history.events.map((event, i) => [`event${i}`, eventLine(event)]);
+}
+
+/** Does one node coordinate the keys of several (`cluster/replication/single-coordinator`)? */
+export function hasSingleCoordinator({ routing }: Server): boolean {
+  if (routing === null) return false;
+  const { hasLead, members, n } = routing.cluster.ring;
+  return hasLead && members.length > 1 && members.length <= n;
+}

@@ -1,0 +1,150 @@
+/**
+ * Looks at the node twice a second, and notes in its history what has changed. It only looks, so no part of the server
+ * has to know that there is a history.
+ */
+
+import { VERSION } from '../base/version.ts';
+import type { Cluster } from '../cluster/cluster.ts';
+import { hasSingleCoordinator } from '../commands/admin/vitals.ts';
+import { groupsOf } from '../commands/cluster/groups.ts';
+import { clusterOf, stateOf } from '../commands/cluster/ring-facts.ts';
+import { addressOf } from '../session/cluster-wide/endpoints.ts';
+import type { Server } from '../session/server-context.ts';
+import type { EventKind } from '../session/vitals/history.ts';
+
+const LOOK_MS = 500;
+/** After its start a node needs this long to meet the others. Whom it misses meanwhile is no event. */
+const MEETING_MS = 10_000;
+/** A group or a site that is gone for less than this is no event: a node doubts its peers after each stall. */
+const LASTING_MS = 2000;
+/** A shorter stall is counted, and is no event. */
+const LONG_STALL_MS = 1000;
+
+export class Watchman {
+  private readonly server: Server;
+  /** What was seen last of each thing. */
+  private readonly seen = new Map<string, string>();
+  private readonly unwellSince = new Map<string, number>();
+  private members: readonly string[] | null = null;
+  private startedAt = 0;
+  private lookedAt = Number.NEGATIVE_INFINITY;
+
+  constructor(server: Server) {
+    this.server = server;
+  }
+
+  start(): void {
+    const { history, delays, nodeId, clock } = this.server;
+    this.startedAt = clock.monotonic();
+    history.addressOf = (id) => {
+      const endpoint = clusterOf(this.server) && this.server.endpoints.of(id, null);
+      return endpoint?.port ? addressOf(endpoint) : '';
+    };
+    const last = history.events.findLast(({ kind }) => kind === 'started' || kind === 'stopped');
+    const how = last?.kind === 'started' ? ', after a crash or a kill' : '';
+    history.note('started', `has started with version ${VERSION}${how}`, nodeId);
+    history.save();
+    delays.onStall = (ms) => {
+      if (ms >= LONG_STALL_MS) history.note('stalled', `has stood still for ${(ms / 1000).toFixed(1)} s`, nodeId);
+    };
+  }
+
+  async stop(): Promise<void> {
+    const { history, nodeId } = this.server;
+    history.note('stopped', 'was stopped', nodeId);
+    await history.close();
+  }
+
+  look(): void {
+    const { clock, store, diskTrend, history } = this.server;
+    const now = clock.monotonic();
+    if (now - this.lookedAt < LOOK_MS) return;
+    this.lookedAt = now;
+    const { disk } = store.journal.room;
+    if (disk !== undefined) diskTrend.add(now, disk.free);
+    this.lookAtItself();
+    const cluster = clusterOf(this.server);
+    if (cluster !== null) this.lookAtOthers(cluster, now);
+    history.save();
+  }
+
+  /** @returns what was seen before, if this is something else; null for the same. At first that is ''. */
+  private changeOf(thing: string, state: string): string | null {
+    const before = this.seen.get(thing) ?? '';
+    this.seen.set(thing, state);
+    return before === state ? null : before;
+  }
+
+  private lookAtItself(): void {
+    const { store, history, nodeId, clockTrouble } = this.server;
+    // the reason may have a number that keeps changing, so only its coming and going count
+    const follow = (kind: EventKind, why: string | null, begins: string, ends: string) => {
+      if (this.changeOf(kind, why === null ? '' : 'trouble') !== null)
+        history.note(kind, why === null ? ends : `${begins}: ${why}`, nodeId);
+    };
+    follow('disk', store.journal.failure, 'takes no writes', 'takes writes again');
+    follow('damage', store.trouble, 'has damage', 'has no damage any more');
+    follow('clock', clockTrouble, 'says', 'finds the clocks right again');
+    const { healedRows } = store.damage;
+    if (this.changeOf('healed', healedRows === 0 ? '' : String(healedRows)) !== null)
+      history.note('damage', `has replaced damaged keys by good copies: ${healedRows} since its start`, nodeId);
+  }
+
+  private lookAtOthers(cluster: Cluster, now: number): void {
+    const isMeeting = now - this.startedAt < MEETING_MS;
+    /** What a node finds after its start has happened before, and others have noted it at its time. */
+    const follow = (thing: string, state: string, isWell: boolean, note: () => void) => {
+      if (isMeeting && !isWell && !this.seen.has(thing)) return;
+      if (this.changeOf(thing, state)) note();
+    };
+    const followLasting: typeof follow = (thing, state, isWell, note) => {
+      const since = this.unwellSince.get(thing) ?? now;
+      if (isWell) this.unwellSince.delete(thing);
+      else this.unwellSince.set(thing, since);
+      if (isWell || now - since >= LASTING_MS) follow(thing, state, isWell, note);
+    };
+    const { history, sites } = this.server;
+    this.lookAtMembers(cluster);
+    for (const id of cluster.ring.members) {
+      if (id === cluster.self) continue;
+      const isUp = cluster.peers.isHealthy(id);
+      // a suspicion is often wrong
+      if (!isUp && !['down', 'cut'].includes(stateOf(cluster, id))) continue;
+      const kind = isUp ? 'up' : 'down';
+      follow(`node ${id}`, kind, isUp, () => history.note(kind, `is ${kind}`, id));
+    }
+    for (const { name, state, coordinator } of groupsOf(this.server)) {
+      const text = state === 'serving' ? `coordinates the group ${name}` : `the group ${name} does not serve: ${state}`;
+      const node = state === 'serving' ? coordinator : '';
+      followLasting(`group ${name}`, node || 'none', node !== '', () => history.note('group', text, node));
+    }
+    for (const { id, name, state } of sites?.mayExist ? sites.status() : []) {
+      const words = state === 'unreachable' || state === 'forgotten' ? state : 'reachable';
+      followLasting(`site ${id}`, words, words === 'reachable', () =>
+        history.note('site', `the site ${name} is ${words}`),
+      );
+    }
+    const one = hasSingleCoordinator(this.server) ? 'one' : '';
+    if (this.changeOf('coordinators', one) !== null)
+      history.note(
+        'coordinators',
+        one ? 'one node coordinates all keys' : 'each node coordinates its share of the keys',
+      );
+  }
+
+  private lookAtMembers({ ring, self }: Cluster): void {
+    const { history } = this.server;
+    const [before, now] = [this.members, ring.members];
+    this.members = now;
+    if (before === null || before === now) return;
+    for (const id of before) {
+      if (now.includes(id)) continue;
+      history.note('left', 'is no member any more', id);
+      this.seen.delete(`node ${id}`);
+    }
+    // to a node that joins, all others are new
+    const isJoining = !before.includes(self);
+    for (const id of now)
+      if (!before.includes(id) && (!isJoining || id === self)) history.note('joined', 'has joined', id);
+  }
+}

@@ -1,0 +1,57 @@
+/**
+ * When the disk will be full, whoever fills it.
+ *
+ * Free room goes up and down with the journal, and falls in one step for a backup. Neither is a trend. So time is cut
+ * into spans, each with the most room that it had, and the rate is the least by which that fell in each of the last
+ * three. Short spans find a flood within a minute, and long ones the growth of a day.
+ */
+
+const SPANS_MS = [15_000, 300_000, 7_200_000];
+const FALLS = 3;
+/** A trend foretells at most so many times as long as it was watched: a minute says nothing about next week. */
+const FORESIGHT = 200;
+
+interface Span {
+  readonly began: number;
+  mostFree: number;
+}
+
+class Scale {
+  private readonly spanMs: number;
+  /** The last one is not over. */
+  private readonly spans: Span[] = [];
+
+  constructor(spanMs: number) {
+    this.spanMs = spanMs;
+  }
+
+  add(now: number, free: number): void {
+    const last = this.spans.at(-1);
+    if (last !== undefined && now - last.began < this.spanMs) last.mostFree = Math.max(last.mostFree, free);
+    else if (this.spans.push({ began: now, mostFree: free }) > FALLS + 1) this.spans.shift();
+  }
+
+  msLeft(roomBytes: number): number {
+    const { spans } = this;
+    if (spans.length <= FALLS) return Number.POSITIVE_INFINITY;
+    const fall = (span: Span, i: number) => (spans[i].mostFree - span.mostFree) / (span.began - spans[i].began);
+    const bytesPerMs = Math.min(...spans.slice(1).map(fall));
+    const isInSight = roomBytes < bytesPerMs * FORESIGHT * FALLS * this.spanMs;
+    return isInSight ? roomBytes / bytesPerMs : Number.POSITIVE_INFINITY;
+  }
+}
+
+export class DiskTrend {
+  private readonly scales = SPANS_MS.map((ms) => new Scale(ms));
+
+  /** @param now monotonic ms */
+  add(now: number, freeBytes: number): void {
+    for (const scale of this.scales) scale.add(now, freeBytes);
+  }
+
+  /** Until so much more is used; null if that is not in sight. */
+  secondsLeft(roomBytes: number): number | null {
+    const ms = Math.min(...this.scales.map((scale) => scale.msLeft(Math.max(0, roomBytes))));
+    return Number.isFinite(ms) ? Math.round(ms / 1000) : null;
+  }
+}

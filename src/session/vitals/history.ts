@@ -1,0 +1,142 @@
+/**
+ * What happened at 3 o'clock? The events that this node has seen, for `INFO events`. `gramme status` merges those of all
+ * nodes, and takes the same words at about the same time for one event.
+ *
+ * The list is a help and no data: a file that can't be read or written costs events, and never a start or a write.
+ */
+import type { Clock } from '../../ports/clock.ts';
+import type { Log } from '../../ports/log.ts';
+
+export const MOST_EVENTS = 500;
+const MOST_TEXT_BYTES = 400;
+
+export type EventKind =
+  | 'started'
+  | 'stopped'
+  | 'down'
+  | 'up'
+  | 'joined'
+  | 'left'
+  | 'stalled'
+  | 'flushed'
+  | 'coordinators'
+  | 'group'
+  | 'site'
+  | 'disk'
+  | 'damage'
+  | 'clock'
+  | 'settings'
+  | 'users';
+
+export interface HistoryEvent {
+  /** Ms since 1970. */
+  readonly at: number;
+  readonly kind: string;
+  /** The id of the node that the text is about, and its address at that time if that was known; or ''. */
+  readonly node: string;
+  readonly address: string;
+  readonly text: string;
+}
+
+export interface HistoryFile {
+  /** '' if there is none. */
+  read(): Promise<string>;
+  write(text: string): Promise<void>;
+}
+
+/** One line, in the file and in `INFO`. The text comes last, so it may have commas. */
+export function eventLine({ at, kind, node, address, text }: HistoryEvent): string {
+  return `time=${at},kind=${kind},node=${node},address=${address},text=${text}`;
+}
+
+export function eventOf(line: string): HistoryEvent | null {
+  const found = /^time=(\d{1,15}),kind=([a-z-]+),node=(\w*),address=([^,]*),text=(.*)$/s.exec(line);
+  if (found === null) return null;
+  const [, at, kind, node, address, text] = found;
+  return { at: Number(at), kind, node, address, text };
+}
+
+function oneLine(text: string): string {
+  const cut = text.length > MOST_TEXT_BYTES ? `${text.slice(0, MOST_TEXT_BYTES)}...` : text;
+  return cut.replace(/[^ -~\x80-\xff]/g, '?');
+}
+
+export class History {
+  /** Oldest first. */
+  readonly events: HistoryEvent[] = [];
+  /** Events since the start. */
+  noted = 0;
+  addressOf: (node: string) => string = () => '';
+  private readonly clock: Clock;
+  private readonly log: Log;
+  private file: HistoryFile | null = null;
+  private saved = 0;
+  private saving: Promise<void> | null = null;
+  private isFailing = false;
+
+  constructor(clock: Clock, log: Log) {
+    this.clock = clock;
+    this.log = log;
+  }
+
+  /**
+   * @param text bytes, one character each, as in a reply. Whoever may run `INFO` reads it, so it has no secrets. All
+   *   nodes that see the event should say it in the same words
+   * @param node the id of the node that it is about. The text then goes on from its address: `is down`
+   */
+  note(kind: EventKind, text: string, node = ''): void {
+    const address = node === '' ? '' : oneLine(this.addressOf(node)).replaceAll(',', '?');
+    this.add({ at: Math.floor(this.clock.now()), kind, node, address, text: oneLine(text) });
+    this.noted++;
+  }
+
+  /** The most frequent kind makes room, so that a flood of flushes does not push out the night's one crash. */
+  private add(event: HistoryEvent): void {
+    const { events } = this;
+    if (events.push(event) <= MOST_EVENTS) return;
+    const counts = new Map<string, number>();
+    for (const { kind } of events) counts.set(kind, (counts.get(kind) ?? 0) + 1);
+    const most = Math.max(...counts.values());
+    const oldest = events.findIndex(({ kind }) => counts.get(kind) === most);
+    events.splice(oldest, 1);
+  }
+
+  /** Takes the events of earlier runs from the file, and saves to it from now on. */
+  async keepIn(file: HistoryFile): Promise<void> {
+    const text = await file.read().catch((error) => {
+      this.log.warn({ error: String(error) }, 'the list of events could not be read, and begins anew');
+      return '';
+    });
+    const earlier = text.split('\n').flatMap((line) => eventOf(line) ?? []);
+    const kept = earlier.slice(-MOST_EVENTS).map((event) => ({ ...event, text: oneLine(event.text) }));
+    for (const event of [...kept, ...this.events.splice(0)]) this.add(event);
+    this.file = file;
+  }
+
+  /** Begins to write what is new, unless a write is under way. After a failure the next call tries again. */
+  save(): void {
+    const { file, noted } = this;
+    if (file === null || noted === this.saved || this.saving !== null) return;
+    const write = async () => {
+      try {
+        await file.write(this.events.map((event) => `${eventLine(event)}\n`).join(''));
+        this.saved = noted;
+        this.isFailing = false;
+      } catch (error) {
+        if (!this.isFailing) this.log.warn({ error: String(error) }, 'the list of events could not be saved');
+        this.isFailing = true;
+      }
+    };
+    this.saving = write().finally(() => {
+      this.saving = null;
+    });
+  }
+
+  /** Saves for the last time. */
+  async close(): Promise<void> {
+    await this.saving;
+    this.save();
+    this.file = null;
+    await this.saving;
+  }
+}
