@@ -90,6 +90,8 @@ export interface Room {
   reserved: number;
   /** Free beside it. */
   free: number;
+  /** The whole file system, as `df` tells it. */
+  readonly disk?: { readonly size: number; readonly used: number; readonly free: number };
 }
 
 /** A backup that is made step by step, so that those of several nodes can show the same moment. */

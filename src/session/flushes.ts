@@ -19,6 +19,7 @@ import type { Cluster } from '../cluster/cluster.ts';
 import type { Log } from '../ports/log.ts';
 import type { Database } from '../store/keyspace/database.ts';
 import type { Store } from '../store/store.ts';
+import type { History } from './vitals/history.ts';
 
 type ClusterView = Pick<Cluster, 'messages' | 'status' | 'peers' | 'rpc' | 'membership' | 'ring' | 'startupGate'>;
 
@@ -31,14 +32,16 @@ export class Flushes {
   private cluster: ClusterView | null = null;
 
   private readonly log: Log;
+  private readonly history: History;
   /** Who has asked for the last flush that this process knows of. */
   private askedBy = '';
   /** Floors are raised and lifted one after the other. */
   private turn: Promise<unknown> = Promise.resolve();
 
-  constructor(store: Store, log: Log) {
+  constructor(store: Store, log: Log, history: History) {
     this.store = store;
     this.log = log;
+    this.history = history;
   }
 
   join(cluster: ClusterView): void {
@@ -75,9 +78,13 @@ export class Flushes {
     );
   }
 
-  private broadcastFloors(databases: readonly Database[], keys: number): void {
-    if (databases.length > 0)
-      this.log.info({ databases: databases.map((db) => db.index), keys, by: this.askedBy }, 'databases are flushed');
+  private broadcastFloors(databases: readonly Database[], keys: number, isLate = false): void {
+    if (databases.length === 0) return;
+    this.log.info({ databases: databases.map((db) => db.index), keys, by: this.askedBy }, 'databases are flushed');
+    const numbers = databases.map((db) => this.store.keys.databasesByNumber.indexOf(db));
+    const which =
+      numbers.length === this.store.keys.databases.length ? 'all databases' : `database ${numbers.join(', ')}`;
+    this.history.note('flushed', `${isLate ? 'catching up with a ' : ''}flush of ${which} by ${this.askedBy}`);
   }
 
   /** A link may be replaced by another one at that moment; a node without a link follows when it is back. */
@@ -168,6 +175,6 @@ export class Flushes {
       flushed.push(db);
       this.askedBy = by;
     }
-    this.broadcastFloors(flushed, removed);
+    this.broadcastFloors(flushed, removed, margin === 0);
   }
 }

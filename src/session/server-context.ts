@@ -24,6 +24,9 @@ import type { Sla } from './sla.ts';
 import type { Stats } from './stats.ts';
 import type { Tracking } from './tracking.ts';
 import type { Users } from './users.ts';
+import type { Delays } from './vitals/delays.ts';
+import type { DiskTrend } from './vitals/disk-trend.ts';
+import type { History } from './vitals/history.ts';
 
 /** What commands may know about routing. */
 export interface Routing {
@@ -89,6 +92,10 @@ export interface Server {
   readonly pausedClients: ReadonlySet<Client>;
   /** Counts requests by how long they took. */
   readonly sla: Sla;
+  readonly delays: Delays;
+  readonly diskTrend: DiskTrend;
+  /** `history.note` tells whoever is on call what has happened. */
+  readonly history: History;
   /** Access to the other nodes; null for a node that is configured without any. */
   readonly routing: Routing | null;
   /** Null for a node without peers. */

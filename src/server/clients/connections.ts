@@ -49,6 +49,7 @@ export class Connections {
   maxClientBytes = Number.POSITIVE_INFINITY;
   private nextClientId = 1;
   private isThrottled = false;
+  private throttledAt = 0;
   /** Clients whose input waits until there is room. */
   private readonly heldClients = new Set<Client>();
   /** When each message about a connection that is no client was last logged. */
@@ -190,7 +191,9 @@ export class Connections {
       if (isOverloaded) client.connection.pause();
       else this.resumeReading(client);
     }
-    const { log, store } = this.server;
+    const { log, store, delays } = this.server;
+    if (isOverloaded) this.throttledAt = delays.now();
+    else if (this.clients.size > 0) delays.waited(delays.disk, this.throttledAt, this.clients.size);
     log.debug({ backlog: store.journal.backlogBytes }, isOverloaded ? 'input waits for the fold' : 'input goes on');
   }
 

@@ -95,10 +95,16 @@ export class Suspension {
   fetchAndRetry(client: Client, command: Command, argv: Argv): void {
     this.undoWrites();
     // it has begun in time, however long it takes: if it were sent again, that would take as long
-    if (this.executor.keys.scope.missing!.preparation !== undefined && isInternal(client)) client.deadline = 0;
+    const worksAhead = this.executor.keys.scope.missing!.preparation !== undefined;
+    if (worksAhead && isInternal(client)) client.deadline = 0;
     this.suspend(client, argv);
+    const { delays } = this.executor.server;
+    const since = delays.now();
     this.keyLoader.fetch(command, argv).then(
-      () => this.retry(client),
+      () => {
+        if (!worksAhead) delays.waited(delays.disk, since);
+        this.retry(client);
+      },
       (error) => {
         if (error instanceof ReplyError) {
           this.fail(client, command, error.message);

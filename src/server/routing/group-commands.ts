@@ -115,6 +115,7 @@ export class GroupCommands {
         if (turn !== null) output.runInTurn(turn, effects);
         else for (const run of effects) run();
       }
+      runner.server.delays.waited(runner.server.delays.replicas, hole.at);
       output.fill(hole, stands ? reply : onDoubt());
     });
   }

@@ -77,7 +77,12 @@ export class MultiKeyLeases {
     if (!cluster.locks.isHeld(place) || breaks.servesLent) return false;
     this.stats.waitedForLend++;
     runner.suspend(client, argv);
-    cluster.locks.wait(place, () => runner.retry(client));
+    const { delays } = runner.server;
+    const since = delays.now();
+    cluster.locks.wait(place, () => {
+      delays.waited(delays.borrowing, since);
+      runner.retry(client);
+    });
     return true;
   }
 
@@ -124,9 +129,17 @@ export class MultiKeyLeases {
         tries: 0,
         began: this.now,
       };
+    const { delays } = runner.server;
+    const since = delays.now();
     const fate: BorrowCallbacks = {
-      onReady: (t) => this.run(client, attempt, t),
-      onPutBack: (t) => this.retryBorrowing(client, attempt, t),
+      onReady: (t) => {
+        delays.waited(delays.borrowing, since);
+        this.run(client, attempt, t);
+      },
+      onPutBack: (t) => {
+        delays.waited(delays.borrowing, since);
+        this.retryBorrowing(client, attempt, t);
+      },
       onError: (error) =>
         runner.failWaiting(client, error instanceof ReplyError ? error : new ReplyError(`ERR ${String(error)}`)),
     };

@@ -489,7 +489,14 @@ export class Router {
         : cluster.reads.read(place, options);
     const reads = places.map(read);
     // a plain write is taken even if no home can be reached
-    await (command.spec.blind === true && options.min === 1 ? Promise.allSettled(reads) : Promise.all(reads));
+    const all = command.spec.blind === true && options.min === 1 ? Promise.allSettled(reads) : Promise.all(reads);
+    const { delays } = runner.server;
+    const since = delays.now();
+    try {
+      await all;
+    } finally {
+      delays.waited(delays.replicas, since);
+    }
   }
 
   private usualReadOptions(): ReadOptions {

@@ -71,7 +71,7 @@ function gauges({ server }: Machine): Record<string, number> {
   const take = (name: string, _help: string, _labels: readonly string[], read: () => readonly Sample[]) => {
     for (const { labels, value } of read()) values[labels['state'] ?? name.replace('gramme_group_', '')] = value;
   };
-  registerGroupMetrics(server!, { gauges: take, gauge() {}, counter() {} } satisfies Metrics);
+  registerGroupMetrics(server!, { gauges: take, gauge() {}, counter() {}, histograms() {} } satisfies Metrics);
   return values;
 }
 
@@ -108,7 +108,7 @@ test('a group is shown, loses its majority, and is forced to go on', async () =>
     assert.match(JSON.stringify(forced), /NOPERM/);
 
     assert.match(String(await operator.call(a, 'DYNAMO', 'GROUPS', 'FORCE', 'locks')), /writes may be missing/);
-    await operator.finds(a, /locks has other voters than its homes.*--remove/);
+    await operator.finds(a, /locks has other voters than its replicas.*--remove/);
     assert.equal(await operator.call(a, 'GET', 'lock:1'), 'held');
     await operator.call(a, 'DYNAMO', 'PLAN', 'REMOVE', ...lost);
     await operator.call(a, 'DYNAMO', 'COMMIT');
