@@ -12,6 +12,7 @@ import { type OpenLog, openLog } from './platform/os/log.ts';
 import { writePidFile } from './platform/os/pid-file.ts';
 import { replaceFile } from './platform/os/replace-file.ts';
 import type { Signals } from './platform/os/signals.ts';
+import { ownStartCommand } from './platform/os/start-command.ts';
 import {
   inlineMore,
   keepHeapTight,
@@ -159,7 +160,7 @@ async function untilStopped(config: Config, log: OpenLog, signals: Signals): Pro
       clock: systemClock,
       timers: systemTimers,
       random: systemRandom,
-      host: systemHost,
+      host: { ...systemHost, startCommand: ownStartCommand(process.argv.slice(2)) },
       log,
       scripts: new LuaVM(systemClock),
     };

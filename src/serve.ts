@@ -6,6 +6,7 @@ import { VERSION } from './base/version.ts';
 import type { Config } from './config/config.ts';
 import { fileBytes } from './config/file-text.ts';
 import { HttpPages } from './platform/net/http.ts';
+import { historyFile } from './platform/os/history-file.ts';
 import { replaceFile } from './platform/os/replace-file.ts';
 import { openFilesLimit, systemHost } from './platform/os/system.ts';
 import type { Engine } from './ports/engine.ts';
@@ -59,6 +60,7 @@ export async function serve(
   const server = await openNode(ports, config, onStopped);
   onOpened(server);
   try {
+    if (config.get('engine') !== 'memory') await server.history.keepIn(historyFile(path.resolve(config.get('dir'))));
     await takeOver(server, left);
     let pages: HttpPages | null = null;
     const addresses = await server.listen();
