@@ -5,6 +5,8 @@ import type { Page } from '../../ports/pages.ts';
 
 export class PrometheusMetrics implements Metrics {
   private readonly registry = new Registry();
+  /** The library's histograms can't be given counts that were made elsewhere, so these write their own lines. */
+  private readonly writers: (() => string)[] = [];
 
   constructor() {
     // metrics of the process: CPU, memory, event loop, garbage collection
@@ -47,8 +49,26 @@ export class PrometheusMetrics implements Metrics {
     });
   }
 
+  histograms(...[name, help, read]: Parameters<Metrics['histograms']>): void {
+    this.writers.push(() => {
+      const lines = ['', `# HELP ${name} ${help}`, `# TYPE ${name} histogram`];
+      for (const { labels, bounds, counts, sum } of read()) {
+        const line = (part: string, value: number, more = {}) => {
+          const all = Object.entries({ ...labels, ...more }).map(([label, text]) => `${label}=${JSON.stringify(text)}`);
+          lines.push(`${name}_${part}${all.length === 0 ? '' : `{${all.join(',')}}`} ${value}`);
+        };
+        let count = 0;
+        for (const [i, n] of counts.entries()) line('bucket', (count += n), { le: String(bounds[i] ?? '+Inf') });
+        line('sum', sum);
+        line('count', count);
+      }
+      return `${lines.join('\n')}\n`;
+    });
+  }
+
   get page(): Page {
-    const { registry } = this;
-    return { path: '/metrics', type: registry.contentType, body: () => registry.metrics() };
+    const { registry, writers } = this;
+    const body = async () => (await registry.metrics()) + writers.map((write) => write()).join('');
+    return { path: '/metrics', type: registry.contentType, body };
   }
 }
