@@ -55,10 +55,10 @@ function problemOf(group: SeenGroup, around: AroundGroups): Problem | null {
     case 'serving':
       if (group.votersAreHomes || around.isMoving) return null;
       return about(
-        'has other voters than its homes',
+        'has other voters than its replicas',
         around.absent.length === 0
           ? 'they follow by themselves; stop no node until then'
-          : `they follow when most homes are up: start ${around.absent.join(', ')}, ${OR_REMOVE}`,
+          : `they follow when most replicas are up: start ${around.absent.join(', ')}, ${OR_REMOVE}`,
       );
   }
 }

@@ -51,7 +51,7 @@ test('nobody answers', () => {
 
 test('what moves is no trouble', () => {
   const said = say([node(1), node(2), node(3), node(4, { member: false })], { moving: 312, secondsLeft: 41 });
-  const moving = '312 of 1,024 partitions are on their way to new homes, about 41 s to go';
+  const moving = '312 of 1,024 partitions are on their way to new replicas, about 41 s to go';
   assert.equal(said.sentence, `All 3 nodes are up; ${moving}; 1 more node waits to be a member`);
   assert.equal(said.state, 'busy');
   assert.deepEqual(

@@ -36,6 +36,8 @@ export interface Seen {
   readonly waiting: number;
   /** What else is wrong. */
   readonly problems: readonly { what: string; advice: string }[];
+  /** What needs a person soon. */
+  readonly warnings?: readonly { what: string; advice: string }[];
   /** The groups of keys that do not serve. */
   readonly stoppedGroups?: readonly string[];
   /** What could be better, though nothing is wrong. */
@@ -45,8 +47,8 @@ export interface Seen {
 }
 
 export interface AllWell {
-  /** `busy`: nothing is wrong, and not everything is in its place yet. */
-  readonly state: 'well' | 'busy' | 'ill';
+  /** `busy`: nothing is wrong, and not everything is in its place yet. `warned`: nothing is wrong yet. */
+  readonly state: 'well' | 'busy' | 'warned' | 'ill';
   readonly sentence: string;
   readonly advice: readonly Advice[];
 }
@@ -64,6 +66,7 @@ const SHORT_ID = 8;
 
 export const count = (n: number) => n.toLocaleString('en');
 const plural = (n: number, one: string, many: string) => `${count(n)} ${n === 1 ? one : many}`;
+export const warningCount = (n: number) => plural(n, 'warning', 'warnings');
 
 /** `12:03`, of another day with its date, and where clocks show UTC it says so. */
 export function clockTime(ms: number, now: number): string {
@@ -76,7 +79,8 @@ export function clockTime(ms: number, now: number): string {
 
 export function duration(seconds: number): string {
   if (seconds < 100) return `${Math.max(1, Math.round(seconds))} s`;
-  return seconds < 6000 ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / 3600)} h`;
+  if (seconds < 6000) return `${Math.round(seconds / 60)} min`;
+  return seconds < 3 * 86_400 ? `${Math.round(seconds / 3600)} h` : `${Math.round(seconds / 86_400)} days`;
 }
 
 /** @param now ms since 1970 */
@@ -98,12 +102,15 @@ export function allWell(seen: Seen, now: number): AllWell {
   }
   if (down.length === 0 && seen.problems.length > 0) parts.push(seen.problems[0].what);
   if (outside.length > 0) parts.push(`${plural(outside.length, 'more node waits', 'more nodes wait')} to be a member`);
+  const { warnings = [] } = seen;
+  if (warnings.length > 0) parts.push(`there ${warnings.length === 1 ? 'is' : 'are'} ${warningCount(warnings.length)}`);
+  const isIll = down.length > 0 || seen.problems.length > 0;
   return {
-    state: down.length > 0 || seen.problems.length > 0 ? 'ill' : calm ? 'well' : 'busy',
+    state: isIll ? 'ill' : warnings.length > 0 ? 'warned' : calm ? 'well' : 'busy',
     sentence: parts.join('; '),
     advice: [
       ...down.slice(0, MOST_ADVISED).flatMap((x) => adviceFor(x, seen.target)),
-      ...seen.problems.map(asAdvice),
+      ...[...seen.problems, ...warnings].map(asAdvice),
       ...(outside.length > 0
         ? [
             {
@@ -145,12 +152,12 @@ function whoIsDown(down: readonly SeenNode[], members: number, now: number): str
 
 function movingWords({ moving, partitions, secondsLeft }: Seen): string {
   const left = secondsLeft === null ? '' : `, about ${duration(secondsLeft)} to go`;
-  return `${count(moving)} of ${count(partitions)} partitions are on their way to new homes${left}`;
+  return `${count(moving)} of ${count(partitions)} partitions are on their way to new replicas${left}`;
 }
 
 function waitingWords(keys: number, down: number): string {
   const what = plural(keys, 'key is', 'keys are');
-  if (down === 0) return `${what} being copied to ${keys === 1 ? 'its' : 'their'} last home`;
+  if (down === 0) return `${what} being copied to ${keys === 1 ? 'its' : 'their'} last replica`;
   return `${what} waiting for ${down === 1 ? 'it' : 'them'}`;
 }
 

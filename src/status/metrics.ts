@@ -6,8 +6,10 @@
 import { LARGE_CONTEXT_INTERVALS } from '../base/limits.ts';
 import { countMoving } from '../cluster/group-status.ts';
 import { memoryUse } from '../commands/admin/info.ts';
+import { type DiskRoom, diskRoomOf, hasSingleCoordinator } from '../commands/admin/vitals.ts';
 import type { Metrics } from '../ports/metrics.ts';
 import type { GrammeServer } from '../server/server.ts';
+import { CAUSES } from '../session/vitals/delays.ts';
 import { MOST_SIBLINGS } from '../store/keyspace/key-stats.ts';
 import { registerGroupMetrics } from './group-metrics.ts';
 import { registerSiteMetrics } from './site-metrics.ts';
@@ -18,6 +20,36 @@ const PERCENTILES: readonly [name: string, percent: number][] = [
   ['p999', 99.9],
 ];
 
+function registerDiskRoom(server: GrammeServer, metrics: Metrics): void {
+  const gauge = (name: string, help: string, read: (room: DiskRoom) => number) =>
+    metrics.gauge(`gramme_disk_${name}`, help, () => {
+      const room = diskRoomOf(server);
+      return room === null ? Number.NaN : read(room);
+    });
+  gauge('size_bytes', 'Size of the file system that has the data.', (room) => room.sizeBytes);
+  gauge('free_bytes', 'Room on it that the server may use.', (room) => room.freeBytes);
+  gauge('used_ratio', 'Share of it that is used, as df counts.', (room) => room.usedPercent / 100);
+  gauge(
+    'full_in_seconds',
+    'Time until writes are refused, at the present rate; +Inf if that is not in sight.',
+    (room) => room.secondsLeft ?? Number.POSITIVE_INFINITY,
+  );
+}
+
+function registerDurations({ sla, delays }: GrammeServer, metrics: Metrics): void {
+  metrics.histograms('gramme_request_duration_seconds', 'Time from a request to its reply, within this node.', () => [
+    { labels: {}, ...sla.durations.read() },
+  ]);
+  metrics.histograms(
+    'gramme_wait_duration_seconds',
+    'Stalls of the event loop, and waits of commands for the disk, for replicas and for borrowed keys.',
+    () => CAUSES.map((cause) => ({ labels: { cause }, ...delays[cause].all.read() })),
+  );
+  metrics.histograms('gramme_journal_fsync_duration_seconds', 'Time of a forced write of the journal.', () => [
+    { labels: {}, ...delays.fsyncs.read() },
+  ]);
+}
+
 /** Registers this server's numbers. Once a process. */
 export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   const { stats, keys, store, sla, routing } = server;
@@ -27,11 +59,11 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
 
   gauge('connected_clients', 'Connections of clients.', () => server.clients.size);
   counter('commands', 'Commands that clients have sent, and that other nodes have sent on.', () => stats.commands);
-  counter('writes', 'Events: writes of keys, those that came from other nodes included.', () => keys.stats.events);
+  counter('writes', 'Writes of keys, those that came from other nodes included.', () => keys.stats.events);
   gauge('keys', 'Keys that this node holds.', () => keys.databasesByNumber.reduce((n, db) => n + db.keys, 0));
   gauge('resident_bytes', 'Estimated bytes of keys and values in memory.', () => keys.accounts.bytes);
   gauge('memory_used_bytes', 'Heap in use, and the memory of packed keys beside it.', () => memoryUse(server).used);
-  gauge('journal_backlog_bytes', 'Journal that is not yet rows.', () => store.journal.backlogBytes);
+  gauge('journal_backlog_bytes', 'Journal that is not yet in the data file.', () => store.journal.backlogBytes);
   gauge('disk_refuses', '1 while the disk takes no writes.', () => (store.journal.failure === null ? 0 : 1));
   gauge('disk_damaged', '1 while something on disk is known to be damaged.', () => (store.trouble === null ? 0 : 1));
   gauge(
@@ -49,7 +81,7 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   );
   counter('keys_healed', 'Damaged rows that were replaced by a good copy.', () => store.damage.healedRows);
   counter('journal_fsyncs', 'Forced writes of the journal.', () => store.journal.syncs);
-  counter('folded_rows', 'Rows that the fold has written.', () => store.fold.rows);
+  counter('folded_rows', 'Rows written from the journal into the data file.', () => store.fold.rows);
   counter('hits', 'Reads that found their key.', () => keys.stats.hits);
   counter('misses', 'Reads that did not.', () => keys.stats.misses);
   counter('keys_evicted', 'Keys that maxmemory-policy has deleted.', () => keys.stats.evicted);
@@ -73,6 +105,8 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
     `Changes that left a key with a context of more than ${LARGE_CONTEXT_INTERVALS} intervals.`,
     () => keys.stats.largeContexts,
   );
+  registerDurations(server, metrics);
+  if (store.engine.keepRoom !== undefined) registerDiskRoom(server, metrics);
   if (!keys.groups.isEmpty) registerGroupMetrics(server, metrics);
   if (routing === null) return;
 
@@ -80,19 +114,20 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   const { peers, ring, repair, hints, replicator, reads, bus, throttle, leases } = cluster;
   const seen = (state: string) => [...peers.byId.values()].filter((p) => p.state === state).length;
   gauge('members', 'Nodes that own partitions.', () => ring.members.length);
+  gauge('single_coordinator', '1 while one node coordinates all keys.', () => Number(hasSingleCoordinator(server)));
   gauge('peers_alive', 'Other nodes that this one believes healthy.', () => seen('alive'));
   gauge('peers_suspect', 'Other nodes that have not answered in time.', () => seen('suspect'));
   gauge('peers_down', 'Other nodes that are out of reach.', () => seen('down'));
-  gauge('partitions_moving', 'Partitions whose new owners do not have everything yet.', () =>
+  gauge('partitions_moving', 'Partitions whose new replicas do not have everything yet.', () =>
     countMoving(cluster, server.keys.groups),
   );
   gauge(
     'partitions_stray',
-    'Partitions of which this node holds keys that it does not own.',
+    'Partitions of which this node holds keys without being a replica.',
     () => repair.strayPartitions,
   );
-  gauge('hints_held', 'Keys that wait for an owner who was away.', () => hints.count);
-  counter('hints_delivered', 'Hinted keys that their owners have on disk.', () => hints.stats.delivered);
+  gauge('hints_held', 'Keys that wait for a replica that was away.', () => hints.count);
+  counter('hints_delivered', 'Hinted keys that their replicas have on disk.', () => hints.stats.delivered);
   counter('commands_forwarded', 'Commands sent to the node that coordinates their key.', () => routing.stats.forwarded);
   counter(
     'commands_answered_by_writes',
@@ -124,7 +159,11 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   counter('lends_refused', 'Lends that were asked for and not given.', () => leases.stats.refused);
   counter('lends_recalled', 'Lends taken back for an older command.', () => leases.stats.recalled);
   counter('lends_expired', 'Lends whose time was over before they were returned.', () => leases.stats.expired);
-  counter('acks_with_news', 'Acknowledgements that brought something unseen.', () => replicator.stats.unclean);
+  counter(
+    'acks_with_news',
+    'Answers of replicas that had seen more than the coordinator.',
+    () => replicator.stats.unclean,
+  );
   counter('writes_degraded', 'Writes with fewer copies than W.', () => replicator.stats.degraded);
   counter('writes_failed', 'Writes with fewer copies than they must have.', () => replicator.stats.failed);
   counter('read_repairs', 'Keys sent to a replica that was behind.', () => reads.stats.repairs);

@@ -10,11 +10,13 @@
  */
 import { createHash } from 'node:crypto';
 import type { GroupStatus } from '../cluster/group-status.ts';
+import { type DiskRoom, diskRoomOf } from '../commands/admin/vitals.ts';
 import { groupsOf } from '../commands/cluster/groups.ts';
 import { clusterOf, type RingFacts, type RingNode, ringFacts } from '../commands/cluster/ring-facts.ts';
 import type { Page } from '../ports/pages.ts';
 import type { Plan } from '../ring/plan.ts';
 import type { Server } from '../session/server-context.ts';
+import { roomFindings } from './disk-health.ts';
 import { groupProblems } from './group-health.ts';
 import { type AllWell, allWell, DAMAGE_ADVICE, DOUBT_ADVICE } from './health.ts';
 import { escapeHtml, toHtml } from './markup.ts';
@@ -38,6 +40,11 @@ export interface RingView {
   readonly doubt?: string | null;
   /** As `Store.trouble`. */
   readonly damage?: string | null;
+  /** Why its disk takes no writes. */
+  readonly refusal?: string | null;
+  readonly room?: DiskRoom | null;
+  /** Clients reach this node with TLS only. */
+  readonly needsTls?: boolean;
   readonly groups?: readonly GroupStatus[];
   /** As `Groups.isListChanging`. */
   readonly isListChanging?: boolean;
@@ -64,6 +71,10 @@ export function ringPages(server: Server): Page[] {
 function viewOf(server: Server): RingView {
   const ring = ringFacts(server);
   const now = server.clock.now();
+  const own = {
+    ...{ doubt: server.whyIncomplete, damage: server.store.trouble, needsTls: server.config.num('port') === 0 },
+    ...{ refusal: server.store.journal.failure, room: diskRoomOf(server) },
+  };
   const cluster = clusterOf(server);
   if (cluster === null) {
     // alone it owns them all; while it waits for its cluster, none
@@ -74,8 +85,7 @@ function viewOf(server: Server): RingView {
       hints: new Map(),
       plan: null,
       now,
-      doubt: server.whyIncomplete,
-      damage: server.store.trouble,
+      ...own,
     };
   }
   const { members, owners } = cluster.ring.layout!;
@@ -88,8 +98,7 @@ function viewOf(server: Server): RingView {
     isListChanging: cluster.groups.isListChanging,
     hints: cluster.hints.byOwner(),
     plan: cluster.membership.planner.pendingPlan,
-    doubt: server.whyIncomplete,
-    damage: server.store.trouble,
+    ...own,
     now,
   };
 }
@@ -189,10 +198,14 @@ function outlook(view: RingView): AllWell {
     problems: [
       ...(doubt ? [{ what: `this node may not show all keys: ${doubt}`, advice: DOUBT_ADVICE }] : []),
       ...(damage ? [{ what: `this node has damage: ${damage}`, advice: DAMAGE_ADVICE }] : []),
+      ...(view.refusal
+        ? [{ what: `this node takes no writes: ${view.refusal}`, advice: 'its log says more' }]
+        : roomFindings('this node', view.room ?? null, 'problem')),
       ...problemsOfGroups(view),
     ],
+    warnings: roomFindings('this node', view.room ?? null, 'warning'),
     stoppedGroups: view.groups?.filter(({ state }) => state !== 'serving').map(({ name }) => name),
-    target: `--port ${self?.address.slice(self.address.lastIndexOf(':') + 1)}`,
+    target: `--port ${self?.address.slice(self.address.lastIndexOf(':') + 1)}${view.needsTls ? ' --tls' : ''}`,
   };
   return allWell(seen, now);
 }
@@ -205,7 +218,7 @@ function drawing({ ring }: RingView): string {
 }
 
 /** Beside the colour there is a sign, and the sentence says it too. */
-const SIGNS = { well: '✓', busy: '…', ill: '!' };
+const SIGNS = { well: '✓', busy: '…', warned: '!', ill: '!' };
 
 function headline(view: RingView): string {
   const { state, sentence, advice } = outlook(view);

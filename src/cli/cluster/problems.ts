@@ -1,6 +1,7 @@
 /** Finds what is wrong with a cluster. Each problem is a sentence, with advice on what to do about it. */
 import { describeOff, isOff } from '../../causality/node-time.ts';
 import { DAMAGE_ADVICE, DOUBT_ADVICE } from '../../status/health.ts';
+import { diskFindings } from './disks.ts';
 import type { ClusterStatus, NodeStatus, Problem } from './status-model.ts';
 
 const ADVICE: Record<Exclude<NodeStatus['reason'], ''>, { what: string; advice: string }> = {
@@ -28,6 +29,7 @@ export function problemsOf({ nodes }: ClusterStatus): Problem[] {
     ...members.flatMap((n) => (n.reason === '' ? [] : [about(n, ADVICE[n.reason].what, ADVICE[n.reason].advice)])),
     ...findDuplicateNodes(nodes),
     ...nodes.filter((n) => n.disk !== '').map((n) => about(n, `takes no writes: ${n.disk}`, 'its log says more')),
+    ...diskFindings(nodes, 'problem'),
     ...nodes.filter((n) => n.damage).map((n) => about(n, `has damage: ${n.damage}`, DAMAGE_ADVICE)),
     ...nodes.filter((n) => n.doubt).map((n) => about(n, `may not show all keys: ${n.doubt}`, DOUBT_ADVICE)),
     ...findClockSkew(nodes.filter((n) => n.up)),

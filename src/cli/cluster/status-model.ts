@@ -1,5 +1,7 @@
 /** What `gramme status` and `gramme console` know of a cluster. */
 import type { GroupState, VoterState } from '../../cluster/group-status.ts';
+import type { DiskRoom } from '../../commands/admin/vitals.ts';
+import type { Cause, Lately } from '../../session/vitals/delays.ts';
 import type { Reason } from './reachability.ts';
 
 /** What is wrong, and what to do about it. */
@@ -50,6 +52,28 @@ export interface NodeStatus {
   damage: string;
   /** Why what it shows may not be all that its cluster has, or ''. */
   doubt: string;
+  /** Null if it has no disk, or does not tell. */
+  room: DiskRoom | null;
+  /** What its commands have waited for in the last minutes. */
+  waits: Partial<Record<Cause, Lately>>;
+}
+
+/** The node that has waited longest for something in the last minutes. */
+export interface Wait extends Problem {
+  cause: Cause;
+  address: string;
+  ms: number;
+}
+
+export interface ClusterEvent {
+  /** When the first node saw it, in ms since 1970. */
+  at: number;
+  kind: string;
+  /** The id of the node that it is about, or ''. */
+  node: string;
+  text: string;
+  /** The addresses of the nodes that tell of it. */
+  seenBy: string[];
 }
 
 /** Another site. Its state and lag are the worst that a member tells. */
@@ -99,6 +123,12 @@ export interface ClusterStatus {
   warnings: Problem[];
   /** It has no part in `ok`. */
   advice: GroupAdvice[];
+  /** The largest first. They have no part in `ok`. */
+  waits: Wait[];
+  /** Oldest first. */
+  events: ClusterEvent[];
+  /** The address of the node that coordinates all keys. Absent while each has its share. */
+  singleCoordinator?: string;
   /** Absent without groups. */
   groups?: ListedGroup[];
   /** This site's name, and the other sites. Both are absent without sites. */

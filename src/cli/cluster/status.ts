@@ -3,6 +3,7 @@
  * the others.
  */
 
+import { warningCount } from '../../status/health.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import {
   connectTo,
@@ -18,6 +19,8 @@ import {
   table,
   withNode,
 } from '../client/node-options.ts';
+import { diskFindings, fullestDisks, roomOf } from './disks.ts';
+import { askEvents, eventTime, eventWords, mergeEvents, type NodeEvents } from './events.ts';
 import { groupAdviceOf, prefixWord } from './group-advice.ts';
 import { askGroups, type GroupView, groupProblemsOf, groupsOf } from './groups.ts';
 import { problemsOf } from './problems.ts';
@@ -25,9 +28,12 @@ import { type Reason, whyNot } from './reachability.ts';
 import { lagWords, siteProblemsOf } from './site-problems.ts';
 import { askSites, type SiteView, worstOf } from './sites.ts';
 import type { ClusterStatus, ListedGroup, NodeStatus } from './status-model.ts';
+import { largestWaits, waitsOf } from './waits.ts';
 
 /** How long a node has for each answer, in ms. */
 const ANSWER_MS = 3000;
+/** Events that are shown unless more are asked for. */
+const SHOWN_EVENTS = 5;
 
 /** What one node says. */
 export interface Answers {
@@ -37,19 +43,30 @@ export interface Answers {
   hints: Fields;
   sites: SiteView | null;
   groups: GroupView;
+  events: NodeEvents;
 }
 
-export async function askNode(node: Pick<ToolConnection, 'ask'>): Promise<Answers> {
+/** For one who asks again and again. */
+interface Watcher {
+  /** What nodes have told before, by their ids. */
+  events: ReadonlyMap<string, NodeEvents>;
+  /** Is called before the node is asked anything more. */
+  onInfo(info: Record<string, string>): void;
+}
+
+export async function askNode(node: Pick<ToolConnection, 'ask'>, watcher?: Watcher): Promise<Answers> {
   const asked = Date.now();
   const info = infoFields(String(await node.ask(ANSWER_MS, 'INFO', 'everything')));
   const clockOffset = Number(info['server_time_usec']) / 1e6 - (asked + Date.now()) / 2000;
-  const [ring, hints, sites, groups] = await Promise.all([
+  watcher?.onInfo(info);
+  const [ring, hints, sites, groups, events] = await Promise.all([
     node.ask(ANSWER_MS, 'DYNAMO', 'RING'),
     node.ask(ANSWER_MS, 'DYNAMO', 'HINTS'),
     askSites(node, info, ANSWER_MS),
     askGroups(node, info, ANSWER_MS),
+    askEvents(node, info, ANSWER_MS, watcher?.events.get(info['node_id'])),
   ]);
-  return { clockOffset, info, ring: pairs(ring), hints: pairs(hints), sites, groups };
+  return { clockOffset, info, ring: pairs(ring), hints: pairs(hints), sites, groups, events };
 }
 
 /** Keys of all databases. */
@@ -102,6 +119,8 @@ function nodeStatus(about: Fields, answers: Answers | null, reason: Reason | '')
     disk: info['disk_trouble'] ?? '',
     damage: /^(ok|running)$/.test(info['integrity_check'] ?? 'ok') ? '' : info['integrity_check'],
     doubt: info['cluster_trouble'] ?? '',
+    room: roomOf(info),
+    waits: waitsOf(info),
   };
 }
 
@@ -154,10 +173,14 @@ export async function statusOf(
     moving,
     hints: nodes.reduce((sum, n) => sum + Object.values(n.hints).reduce((a, b) => a + b, 0), 0),
     problems: [],
-    warnings: [],
+    warnings: diskFindings(nodes, 'warning'),
     advice: [],
+    waits: largestWaits(nodes),
+    events: mergeEvents(new Map([...answered].map(([id, { events }]) => [id, events])), nodes),
   };
   const heard = members.filter((n) => n.up).map(({ id, address }) => ({ address, ...answered.get(id)! }));
+  if (heard.some(({ info }) => info['single_coordinator'] === '1'))
+    status.singleCoordinator = [...members].sort((a, b) => b.coordinates - a.coordinates)[0].address;
   const views = heard.map(({ address, sites }) => ({ address, view: sites }));
   if (views.some(({ view }) => view !== null)) {
     status.site = views.map(({ view }) => view?.name).find(Boolean) ?? '';
@@ -202,9 +225,32 @@ function groupTable(groups: readonly ListedGroup[]): string {
   return table(['group', 'state', 'majority', 'coordinator', 'term', 'voters', 'prefixes'], rows);
 }
 
+export interface StatusOptions extends Target {
+  /** How many events to show; true for all. */
+  events?: string | true;
+}
+
+function eventCount({ events = String(SHOWN_EVENTS) }: StatusOptions): number {
+  if (events === true) return Number.POSITIVE_INFINITY;
+  if (!/^\d+$/.test(events)) throw new Error(`--events takes a number, and ${events} is none`);
+  return Number(events);
+}
+
+/** The first line has the title, and the others stand below it. */
+function printLines(title: string, lines: readonly string[]): void {
+  for (const [i, line] of lines.entries()) printLine(`${(i === 0 ? title : '').padEnd(15)}${line}`);
+}
+
+function verdict({ ok, warnings }: ClusterStatus): string {
+  const words = ok ? 'all is well' : 'not all is well';
+  return warnings.length === 0 ? words : `${words}, with ${warningCount(warnings.length)}`;
+}
+
 /** @returns whether all is well */
-export async function status(target: Target): Promise<boolean> {
+export async function status(target: StatusOptions): Promise<boolean> {
+  const shown = eventCount(target);
   const s = await clusterStatus(target);
+  const earlier = s.events.splice(0, Math.max(0, s.events.length - shown)).length;
   if (target.json) {
     sayJson(s);
     return s.ok;
@@ -220,6 +266,7 @@ export async function status(target: Target): Promise<boolean> {
     n.coordinates,
     n.keys,
     n.memory === '' ? '-' : n.memory,
+    n.room === null ? '-' : `${Math.floor(n.room.usedPercent)} %`,
     n.opsPerSecond,
     Object.values(n.hints).reduce((a, b) => a + b, 0),
     n.fetching,
@@ -229,7 +276,7 @@ export async function status(target: Target): Promise<boolean> {
     table(
       [
         ...['node', 'address', 'state', 'zone', 'share', 'off', 'replicas', 'coordinates', 'keys', 'memory'],
-        ...['ops/s', 'hints', 'fetching', 'sees'],
+        ...['disk', 'ops/s', 'hints', 'fetching', 'sees'],
       ],
       rows,
     ),
@@ -246,13 +293,25 @@ export async function status(target: Target): Promise<boolean> {
       printLine(`               ${count} at ${n.address} for ${to}`);
     }
   }
+  printLines('fullest disk', fullestDisks(s.nodes));
+  if (s.singleCoordinator !== undefined)
+    printLine(`coordinator    ${s.singleCoordinator} coordinates all keys (cluster-coordinators)`);
   if (s.site) printLine(`this site      ${s.site}`);
   for (const { name, nodes, state, lagMs } of s.sites ?? [])
     printLine(`other site     ${name}: ${nodes} ${nodes === 1 ? 'node' : 'nodes'}, ${state}, lag ${lagWords(lagMs)}`);
+  printLines('events', [
+    ...(earlier > 0 && shown > 0 ? [`(${earlier} earlier; --events shows all)`] : []),
+    ...s.events.map((event) => `${eventTime(event.at)}  ${eventWords(event)}`),
+  ]);
+  // the largest comes with what to do about it
+  printLines(
+    'waits',
+    s.waits.flatMap(({ what, advice }, i) => (i === 0 ? [what, `  ${advice}`] : [what])),
+  );
   for (const { what, advice } of s.problems) printLine(`problem        ${what}\n               ${advice}`);
   for (const { what, advice } of s.warnings) printLine(`warning        ${what}\n               ${advice}`);
   for (const { what, advice, line } of s.advice)
     printLine(`advice         ${what}\n               ${advice}:\n               ${line}`);
-  printLine(`verdict        ${s.ok ? 'all is well' : 'not all is well'}`);
+  printLine(`verdict        ${verdict(s)}`);
   return s.ok;
 }

@@ -1,0 +1,83 @@
+/** What has happened, for `gramme status` and the console: the lists of all nodes as one, without repeats. */
+import { eventOf, type HistoryEvent } from '../../session/vitals/history.ts';
+import type { ToolConnection } from '../client/connection.ts';
+import { infoFields } from '../client/node-options.ts';
+import type { ClusterEvent, NodeStatus } from './status-model.ts';
+
+/** Nodes that say the same within this time have seen one event. Each has its own clock, and its own patience. */
+const SAME_EVENT_MS = 15_000;
+/** Each node has its own opinion of these, so it matters who says so. */
+const OPINIONS = ['down', 'up', 'group', 'site'];
+
+/** Characters that steer a terminal, or turn text round. */
+const UNSEEN = /[\p{C}\p{Zl}\p{Zp}]/gu;
+
+/** One node's list. */
+export interface NodeEvents {
+  /** It changes when the list does. */
+  version: string;
+  list: HistoryEvent[];
+}
+
+/**
+ * A node of 0.4.0 has none.
+ * @param known what it has said before
+ */
+export async function askEvents(
+  node: Pick<ToolConnection, 'ask'>,
+  info: Record<string, string>,
+  timeoutMs: number,
+  known?: NodeEvents,
+): Promise<NodeEvents> {
+  if (info['history_events'] === undefined) return { version: '', list: [] };
+  const version = `${info['run_id']} ${info['history_events']}`;
+  if (known?.version === version) return known;
+  const lines = Object.values(infoFields(String(await node.ask(timeoutMs, 'INFO', 'events'))));
+  return { version, list: lines.flatMap((line) => eventOf(line.replace(UNSEEN, '?')) ?? []) };
+}
+
+/**
+ * Oldest first.
+ * @param lists by the id of the node that tells them
+ */
+export function mergeEvents(
+  lists: ReadonlyMap<string, NodeEvents>,
+  nodes: readonly Pick<NodeStatus, 'id' | 'address'>[],
+): ClusterEvent[] {
+  const told = [...lists].flatMap(([by, { list }]) => list.map((event) => ({ ...event, by })));
+  told.sort((a, b) => a.at - b.at);
+  const addresses = new Map([
+    ...told.filter(({ address }) => address !== '').map(({ node, address }) => [node, address] as const),
+    ...nodes.map(({ id, address }) => [id, address] as const),
+  ]);
+  const nameOf = (id: string) => addresses.get(id) ?? `node ${id.slice(0, 8)}`;
+  const events: ClusterEvent[] = [];
+  const alike = new Map<string, ClusterEvent[]>();
+  for (const { at, kind, node, text, by } of told) {
+    const words = `${kind} ${node} ${text}`;
+    const recent = (alike.get(words) ?? []).filter((event) => at - event.at <= SAME_EVENT_MS);
+    // what one node says twice has happened twice
+    const same = recent.findLast(({ seenBy }) => !seenBy.includes(nameOf(by)));
+    if (same !== undefined) same.seenBy.push(nameOf(by));
+    else {
+      const event = { at, kind, node, text: node === '' ? text : `${nameOf(node)} ${text}`, seenBy: [nameOf(by)] };
+      events.push(event);
+      recent.push(event);
+    }
+    alike.set(words, recent);
+  }
+  return events;
+}
+
+export function eventWords({ kind, text, seenBy }: ClusterEvent): string {
+  if (!OPINIONS.includes(kind)) return text;
+  return `${text} (seen by ${seenBy.length === 1 ? seenBy[0] : `${seenBy.length} nodes`})`;
+}
+
+/** `2026-12-28 03:00:12 +01:00`: the time of this machine, in a form that `grep` and `sort` take. */
+export function eventTime(ms: number): string {
+  const ahead = -new Date(ms).getTimezoneOffset();
+  const local = new Date(ms + ahead * 60_000).toISOString().slice(0, 19).replace('T', ' ');
+  const zone = new Date(Math.abs(ahead) * 60_000).toISOString().slice(11, 16);
+  return `${local} ${ahead === 0 ? 'UTC' : `${ahead > 0 ? '+' : '-'}${zone}`}`;
+}
