@@ -8,7 +8,7 @@ import { type BenchOptions, bench } from './bench.ts';
 import { accessOptions, nodeCommand, type Target, URL_FORM } from './client/node-options.ts';
 import { type PingOptions, ping } from './cluster/ping.ts';
 import { commit, explain, leave, plan, repair, type WaitOptions } from './cluster/plan.ts';
-import { status } from './cluster/status.ts';
+import { type StatusOptions, status } from './cluster/status.ts';
 import { type ConsoleOptions, openConsole } from './console/command.ts';
 import { type LocalOptions, local } from './local.ts';
 import { type ExportOptions, exportTo } from './migrate/export.ts';
@@ -36,8 +36,9 @@ export async function main(argv: string[]): Promise<number> {
       )
       .option('--timeout <seconds>', 'give up waiting after this long; the transfer goes on');
   onServer('status', 'tell how the cluster and its groups of keys are, as each of its nodes sees it')
-    .option('--check', 'exit with 1 unless all is well and every group serves; advice does not count')
-    .action(async (_, target: Target & { check?: boolean }) => {
+    .option('--check', 'exit with 1 unless all is well and every group serves; warnings and advice do not count')
+    .option('--events [count]', 'show all that has happened, or so many events; the last 5 unless set')
+    .action(async (_, target: StatusOptions & { check?: boolean }) => {
       const ok = await status(target);
       if (target.check && !ok) code = 1;
     });
