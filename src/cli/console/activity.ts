@@ -9,6 +9,8 @@ const SLOW_COMMANDS = 64;
 const ROWS = 500;
 /** Longest command that is shown, in characters. */
 const COMMAND_CHARS = 500;
+/** What the console and `gramme status` look at a node with, also where they may not name their connection. */
+const LOOKS = /^(INFO (everything|events)|DYNAMO (RING|HINTS|GROUPS|GROUPS BORROWED))$/;
 
 export interface SlowCommand {
   node: string;
@@ -41,9 +43,10 @@ export interface CountedError {
 }
 
 export interface Activity {
+  events: ReturnType<Observer['events']>;
   slow: SlowCommand[];
   clients: ListedClient[];
-  /** All that there are, shown or not. */
+  /** All that there are, shown or not, but for those of consoles. */
   clientCount: number;
   errors: CountedError[];
   /** What could not be asked, and why. */
@@ -74,20 +77,19 @@ export async function activity(nodes: Nodes, observer: Observer): Promise<Activi
     all(['CLIENT', 'LIST'], clientList),
   ]);
   return {
+    events: observer.events().slice(0, ROWS),
     slow: slow.sort((a, b) => b.ms - a.ms).slice(0, ROWS),
-    clients: clients.sort((a, b) => isOwn(a) - isOwn(b) || a.idle - b.idle || b.memory - a.memory).slice(0, ROWS),
+    clients: clients.sort((a, b) => a.idle - b.idle || b.memory - a.memory).slice(0, ROWS),
     clientCount: clients.length,
     errors: errorCounts(observer).sort((a, b) => b.at - a.at || b.count - a.count),
     refused: [...refused].map(([why, addresses]) => `${addresses.sort().join(', ')}: ${why}`),
   };
 }
 
-/** The console's own connections come last. */
-const isOwn = ({ name }: ListedClient) => Number(name === CLIENT_NAME);
-
 function slowCommands(reply: Reply, node: string): SlowCommand[] {
-  // what the console asks itself is nobody's trouble
-  const others = ((reply ?? []) as Reply[][]).filter((entry) => entry[5] !== CLIENT_NAME);
+  const others = ((reply ?? []) as Reply[][]).filter(
+    ([, , , args, , name]) => name !== CLIENT_NAME && !LOOKS.test((args as string[]).join(' ')),
+  );
   return others.map(([, at, micros, args, client]) => ({
     ...{ node, at: Number(at) * 1000, ms: Number(micros) / 1000, client: String(client ?? '') },
     command: (args as string[]).join(' ').slice(0, COMMAND_CHARS),
@@ -106,7 +108,8 @@ function clientList(reply: Reply, node: string): ListedClient[] {
         command: text('cmd').replace('|', ' '),
         ...{ age: Number(text('age')), idle: Number(text('idle')), memory: Number(text('tot-mem')) },
       };
-    });
+    })
+    .filter(({ name }) => name !== CLIENT_NAME);
 }
 
 /** As of the last look. */

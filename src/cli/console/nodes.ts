@@ -51,10 +51,61 @@ async function opened<T extends Asked>(address: Address, over: (socket: Socket) 
 
 export const forBytes = (socket: Socket): ToolConnection => new ToolConnection(socket, true);
 
+/** What the console itself has caused at one node, since that node's start. */
+class OwnWork {
+  commands = 0;
+  /** By their codes. It finds rights and databases by trying them. */
+  readonly errors = new Map<string, number>();
+  private runId: string | null = null;
+
+  /** The node's `INFO`, which has just come, as it would be without a console. */
+  leaveOut(info: Record<string, string>): Record<string, string> {
+    if ((this.runId ?? info['run_id']) !== info['run_id']) {
+      this.commands = 0;
+      this.errors.clear();
+    }
+    this.runId = info['run_id'];
+    const rest = { ...info };
+    rest['total_commands_processed'] = String(Number(info['total_commands_processed']) - this.commands);
+    for (const [code, count] of this.errors) {
+      const name = `errorstat_${code}`;
+      const others = Number(info[name]?.replace('count=', '') ?? 0) - count;
+      if (others > 0) rest[name] = `count=${others}`;
+      else delete rest[name];
+    }
+    return rest;
+  }
+}
+
+class CountingConnection extends ToolConnection {
+  private readonly work: OwnWork;
+
+  constructor(socket: Socket, work: OwnWork) {
+    super(socket, true);
+    this.work = work;
+  }
+
+  override async call(...args: string[]): Promise<Reply> {
+    const { work } = this;
+    try {
+      const reply = await super.call(...args);
+      work.commands++;
+      return reply;
+    } catch (error) {
+      const { name, message } = error as Error;
+      const [code] = message.split(' ', 1);
+      if (name === 'ReplyError') work.errors.set(code, (work.errors.get(code) ?? 0) + 1);
+      if (name === 'ReplyError' && code !== 'NOPERM') work.commands++;
+      throw error;
+    }
+  }
+}
+
 export class Nodes {
   /** The node that was named. */
   readonly named: string;
-  private readonly address: Address;
+  readonly address: Address;
+  private readonly ownWork = new Map<string, OwnWork>();
   /** Where the cluster's nodes are, the one that is asked first. */
   private known: string[];
   private readonly open = new Map<string, Promise<ToolConnection>>();
@@ -96,10 +147,18 @@ export class Nodes {
       if (this.open.get(name) === there) this.open.delete(name);
       return this.at(address, purpose);
     }
-    const opening = opened({ ...this.address, ...splitAddress(address) }, forBytes);
+    const opening = opened(
+      { ...this.address, ...splitAddress(address) },
+      (socket) => new CountingConnection(socket, this.ownWorkAt(address)),
+    );
     this.open.set(name, opening);
     opening.catch(() => this.open.get(name) === opening && this.open.delete(name));
     return opening;
+  }
+
+  ownWorkAt(address: string): OwnWork {
+    if (!this.ownWork.has(address)) this.ownWork.set(address, new OwnWork());
+    return this.ownWork.get(address)!;
   }
 
   /** Does some work on a connection that nothing else uses, and closes it. Only nodes of the cluster are dialled. */

@@ -2,13 +2,16 @@
  * Looks at all nodes every other second, for as long as the console runs: whether all is well, what the ring is, and
  * the numbers for the charts. What a node said last is kept, so that the page can tell since when it has been away.
  */
+import { resolve } from 'node:path';
+import { shellWord } from '../../platform/os/start-command.ts';
 import { type AllWell, allWell, type Seen, type SeenNode } from '../../status/health.ts';
 import type { Drawn } from '../../status/markup.ts';
 import { byAddress, drawRing } from '../../status/ring-svg.ts';
-import { type Fields, listOf, pairs } from '../client/node-options.ts';
+import { type Address, type Fields, listOf, pairs, splitAddress } from '../client/node-options.ts';
+import { eventWords, mergeEvents, type NodeEvents } from '../cluster/events.ts';
 import { prefixWord } from '../cluster/group-advice.ts';
 import { askNode, statusOf } from '../cluster/status.ts';
-import type { ClusterStatus, ListedGroup, NodeStatus, OtherSite } from '../cluster/status-model.ts';
+import type { ClusterStatus, ListedGroup, NodeStatus, OtherSite, Wait } from '../cluster/status-model.ts';
 import { type Nodes, textOf } from './nodes.ts';
 import { type Sample, Series } from './series.ts';
 
@@ -42,6 +45,9 @@ export interface Overview {
   partitions: number;
   layout: number;
   samples: Sample[];
+  waits: Wait[];
+  /** The address of the node that coordinates all keys, if one does. */
+  singleCoordinator?: string;
   /** Their prefixes are written as in the configuration. Absent without groups. */
   groups?: ListedGroup[];
   /** This site's name, and the other sites. Both are absent without sites. */
@@ -66,6 +72,8 @@ export class Observer {
   readonly info = new Map<string, Record<string, string>>();
   /** When an error was counted last, by node and name, since the console was started. */
   readonly errorAt = new Map<string, number>();
+  /** Also of nodes that have gone down since. */
+  private readonly eventsByNode = new Map<string, NodeEvents>();
   private readonly heardAt = new Map<string, number>();
   /** Since when partitions have been moving, and how many there were. */
   private transfer: { at: number; moving: number } | null = null;
@@ -98,6 +106,12 @@ export class Observer {
     return this.last.status;
   }
 
+  /** The newest first. */
+  events(): { at: number; kind: string; text: string }[] {
+    const events = mergeEvents(this.eventsByNode, this.status.nodes).reverse();
+    return events.map((event) => ({ at: event.at, kind: event.kind, text: eventWords(event) }));
+  }
+
   /** Is it the node that is asked for the whole cluster? It is found where it was named, whatever it says of itself. */
   isEntry(id: string): boolean {
     return listOf(this.last?.ring['nodes'] ?? null).some((n) => n['id'] === id && n['state'] === 'self');
@@ -119,8 +133,12 @@ export class Observer {
     const answered = new Map<string, Record<string, string>>();
     const status = await statusOf(ring, entry, async (address) => {
       const node = await this.nodes.at(address, 'watch');
-      const answers = await askNode({ ask: async (ms, ...args) => textOf(await node.ask(ms, ...args)) });
-      answered.set(answers.info['node_id'], answers.info);
+      const asker = { ask: async (ms: number, ...args: string[]) => textOf(await node.ask(ms, ...args)) };
+      const answers = await askNode(asker, {
+        events: this.eventsByNode,
+        onInfo: (info) => answered.set(info['node_id'], this.nodes.ownWorkAt(address).leaveOut(info)),
+      });
+      this.eventsByNode.set(answers.info['node_id'], answers.events);
       return answers;
     });
     const now = Date.now();
@@ -132,8 +150,7 @@ export class Observer {
     this.last = { at: now, status, ring };
     const addresses = (isUp: boolean) => status.nodes.filter((n) => n.up === isUp).map((n) => n.address);
     this.nodes.learn(addresses(true), addresses(false));
-    const asked = listOf(ring['nodes'] ?? null).find((n) => n['state'] === 'self');
-    this.series.add(now, status.nodes, answered, String(asked?.['id']), status.n);
+    this.series.add(now, status.nodes, answered, status.n);
     if (status.moving === 0) this.transfer = null;
     else if (this.transfer === null || status.moving > this.transfer.moving)
       this.transfer = { at: now, moving: status.moving };
@@ -151,9 +168,17 @@ export class Observer {
     if (this.last === null) return;
     const { status } = this.last;
     const nodes = status.nodes.map((n): NodeStatus => ({ ...n, up: false, reason: n.reason || 'no answer' }));
-    const unknown = { problems: [], warnings: [], advice: [], groups: undefined, sites: undefined };
+    const unknown = {
+      problems: [],
+      warnings: [],
+      advice: [],
+      waits: [],
+      singleCoordinator: undefined,
+      groups: undefined,
+      sites: undefined,
+    };
     this.last = { ...this.last, status: { ...status, nodes, up: 0, ok: false, ...unknown } };
-    this.series.add(Date.now(), nodes, new Map(), '', status.n);
+    this.series.add(Date.now(), nodes, new Map(), status.n);
   }
 
   /** How long partitions will go on moving, judged by how many have arrived. */
@@ -187,11 +212,12 @@ export class Observer {
       waiting: status.hints,
       // what is said of nodes that are away is said already
       problems: status.problems.filter((p) => !nodes.some((n) => !n.up && p.what.startsWith(`${n.address} `))),
+      warnings: status.warnings,
       stoppedGroups: status.groups?.filter(({ state }) => state !== 'serving').map(({ name }) => name),
       tips: status.advice.map(({ what, advice, line }) => ({ what: `${what}: ${advice}`, command: line })),
-      target: targetOf(this.nodes.entry),
+      target: targetOf(this.nodes.entry, this.nodes.address),
     };
-    const { moving, partitions, layout, site, sites } = status;
+    const { moving, partitions, layout, site, sites, waits, singleCoordinator } = status;
     return {
       now: Date.now(),
       entry: this.nodes.entry,
@@ -199,7 +225,7 @@ export class Observer {
       ring: drawRing({ nodes, partitions, moving, secondsLeft }),
       nodes,
       keys: this.series.keys,
-      ...{ moving, partitions, layout, site, sites },
+      ...{ moving, partitions, layout, site, sites, waits, singleCoordinator },
       groups: status.groups?.map((group) => ({ ...group, prefixes: group.prefixes.map(prefixWord) })),
       samples: this.series.since(after),
     };
@@ -207,16 +233,23 @@ export class Observer {
 
   private seenNode(n: ListedNode, silent: unknown, at: number): SeenNode {
     const heardAt = this.heardAt.get(n.id) ?? (typeof silent === 'number' ? at - silent * 1000 : null);
-    const { executable, config_file: file } = this.info.get(n.id) ?? {};
-    const start = executable && file ? `${executable} ${file}` : '';
+    const start = this.info.get(n.id)?.['start_command'] ?? '';
     const { id, address, member, leaving, up } = n;
     return { id, address, member, leaving, up, heardAt, start };
   }
 }
 
-/** What tells `gramme` to ask this node. */
-export function targetOf(address: string): string {
-  const colon = address.lastIndexOf(':');
-  const [host, port] = [address.slice(0, colon).replace(/^\[|\]$/g, ''), address.slice(colon + 1)];
-  return host === '127.0.0.1' ? `--port ${port}` : `--host ${host} --port ${port}`;
+/** What tells `gramme` to ask this node as the console does. The password is left to GRAMME_PASSWORD. */
+export function targetOf(address: string, { user, isSecure, tls = {} }: Address): string {
+  const { host, port } = splitAddress(address);
+  const { cacert, cacertdir, cert, key, sni, insecure, tlsCiphers, tlsCiphersuites } = isSecure ? tls : {};
+  const files = Object.entries({ cacert, cacertdir, cert, key }).map(([name, file]) => [name, file && resolve(file)]);
+  const options = {
+    ...{ host: host !== '127.0.0.1' && host, port: String(port), user, tls: isSecure },
+    ...Object.fromEntries(files),
+    ...{ sni, insecure, 'tls-ciphers': tlsCiphers, 'tls-ciphersuites': tlsCiphersuites },
+  };
+  return Object.entries(options)
+    .flatMap(([name, value]) => (!value ? [] : value === true ? `--${name}` : `--${name} ${shellWord(String(value))}`))
+    .join(' ');
 }

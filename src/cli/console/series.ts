@@ -4,13 +4,11 @@ import type { NodeStatus } from '../cluster/status-model.ts';
 /** How far back the charts go, in ms. */
 const KEPT_MS = 15 * 60_000;
 
-/** Commands by which a node is looked at; they are not drawn. The one that is asked for the ring gets one more. */
-const OWN_COMMANDS = 3;
 /** A node's latencies are those of so many ms. */
 const LATENCY_MS = 60_000;
 
 /** What is drawn, in the order in which a sample has it. */
-export const MEASURES = ['commands', 'p50', 'p99', 'memory', 'keys', 'traffic', 'hints', 'background'] as const;
+export const MEASURES = ['commands', 'p50', 'p99', 'memory', 'keys', 'traffic', 'hints', 'background', 'disk'] as const;
 
 export interface Sample {
   /** Ms since 1970. */
@@ -18,7 +16,7 @@ export interface Sample {
   /** Keys of the whole cluster, copies not counted. */
   keys: number;
   /**
-   * By node, one number for each measure; null for a latency that nobody has felt. A node that did not answer is not
+   * By node, one number for each measure; null for a latency that nobody has felt, and without a disk. A node that did not answer is not
    * there.
    */
   nodes: Record<string, (number | null)[]>;
@@ -41,38 +39,32 @@ export class Series {
   private readonly busyAt = new Map<string, number>();
 
   /**
-   * @param entry id of the node that was asked for the ring
+   * @param info without the console's own commands
    * @param n copies of each key
    */
-  add(
-    now: number,
-    nodes: readonly NodeStatus[],
-    info: ReadonlyMap<string, Record<string, string>>,
-    entry: string,
-    n: number,
-  ): void {
+  add(now: number, nodes: readonly NodeStatus[], info: ReadonlyMap<string, Record<string, string>>, n: number): void {
     const sample: Sample = { at: now, keys: keysOf(nodes, n), nodes: {} };
     for (const node of nodes) {
       const about = info.get(node.id);
       if (!node.up || about === undefined) this.last.delete(node.id);
-      else sample.nodes[node.id] = this.measure(now, node, about, OWN_COMMANDS + (node.id === entry ? 1 : 0));
+      else sample.nodes[node.id] = this.measure(now, node, about);
     }
     this.samples.push(sample);
     const first = this.samples.findIndex((s) => s.at >= now - KEPT_MS);
     if (first > 0) this.samples = this.samples.slice(first);
   }
 
-  private measure(now: number, node: NodeStatus, info: Record<string, string>, own: number): (number | null)[] {
+  private measure(now: number, node: NodeStatus, info: Record<string, string>): (number | null)[] {
     const num = (name: string) => Number(info[name] ?? 0);
     const counters: Counters = {
-      commands: num('total_commands_processed') - own,
+      commands: num('total_commands_processed'),
       traffic: num('bus_bytes_in') + num('bus_bytes_out'),
       background: num('states_sent'),
       at: now,
       run: info['run_id'] ?? '',
     };
     const before = this.last.get(node.id);
-    this.last.set(node.id, { ...counters, commands: counters.commands + own });
+    this.last.set(node.id, counters);
     const aSecond = (name: 'commands' | 'traffic' | 'background') => {
       if (before === undefined || before.run !== counters.run) return 0;
       return Math.max(0, ((counters[name] - before[name]) * 1000) / (now - before.at));
@@ -90,6 +82,7 @@ export class Series {
       aSecond('traffic'),
       hints,
       aSecond('background'),
+      node.room?.freeBytes ?? null,
     ].map((x) => (x === null ? null : Math.round(x * 1000) / 1000));
   }
 

@@ -94,7 +94,12 @@ export class Versions {
       if (!states.has(state) && h['context']) states.set(state, states.size);
       const holds = h['context'] === null ? 'no answer' : h['context'] === '' ? 'nothing' : 'a copy';
       return {
-        ...{ node: name(h['node']), role: String(h['role']), holds, copy: states.get(state) ?? -1 },
+        ...{
+          node: name(h['node']),
+          role: String(h['role']).replace('home', 'replica'),
+          holds,
+          copy: states.get(state) ?? -1,
+        },
         siblings: Number(h['siblings']),
         isCoordinator: h['node'] === rest['coordinator'],
       };
@@ -112,7 +117,7 @@ export class Versions {
 export interface Where {
   partition: number;
   slot: number;
-  /** All homes that answer have the same. */
+  /** All replicas that answer have the same. */
   agree: boolean;
   /** `copy`: those with the same number hold the same; -1 for none. */
   holders: { node: string; role: string; holds: string; copy: number; siblings: number; isCoordinator: boolean }[];

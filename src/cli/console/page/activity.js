@@ -1,4 +1,4 @@
-// Slow commands, clients and errors of all nodes.
+// Events, slow commands, clients and errors of all nodes.
 import { api } from './api.js';
 import { el, show, table } from './dom.js';
 import { count, moment, size, span } from './words.js';
@@ -9,9 +9,10 @@ let parts = null;
 
 export function showActivity(section) {
   if (parts !== null) return;
-  parts = { slow: el('div'), clients: el('div'), errors: el('div'), refused: el('div') };
+  parts = { events: el('div'), slow: el('div'), clients: el('div'), errors: el('div'), refused: el('div') };
   section.append(
     parts.refused,
+    el('section', { class: 'card' }, el('h2', {}, 'Events'), parts.events),
     el('section', { class: 'card' }, el('h2', {}, 'Slow commands'), parts.slow),
     el('section', { class: 'card' }, el('h2', {}, 'Clients'), parts.clients),
     el('section', { class: 'card' }, el('h2', {}, 'Errors'), parts.errors),
@@ -29,7 +30,7 @@ const n = (text) => el('td', { class: 'n' }, text);
 
 async function look() {
   try {
-    const { slow, clients, clientCount, errors, refused } = await api('activity');
+    const { events, slow, clients, clientCount, errors, refused } = await api('activity');
     show(parts.refused, refused, () =>
       refused.length === 0
         ? null
@@ -37,6 +38,15 @@ async function look() {
             'div',
             { class: 'notice late' },
             refused.map((why) => el('p', {}, `Could not be asked: ${why}`)),
+          ),
+    );
+    show(parts.events, events, () =>
+      events.length === 0
+        ? el('p', { class: 'muted' }, 'No node tells of an event.')
+        : table(
+            'Events',
+            ['When', 'Kind', 'What'],
+            events.map((e) => el('tr', {}, cells([moment(e.at), e.kind, e.text]))),
           ),
     );
     show(parts.slow, slow, () =>
@@ -64,28 +74,30 @@ async function look() {
       el(
         'p',
         { class: 'muted' },
-        `${count(clientCount)} connected${clientCount > clients.length ? `; the ${count(clients.length)} that were busy last` : ''}`,
+        `${count(clientCount)} connected beside the console${clientCount > clients.length ? `; the ${count(clients.length)} that were busy last` : ''}`,
       ),
-      table(
-        'Clients',
-        ['Client', 'Name', 'User', 'Last command', '#Idle', '#Connected for', '#Memory', 'Node'],
-        clients.map((c) =>
-          el(
-            'tr',
-            {},
-            cells([
-              c.address,
-              c.name || '–',
-              c.user,
-              c.command,
-              n(span(c.idle)),
-              n(span(c.age)),
-              n(size(c.memory)),
-              c.node,
-            ]),
+      clients.length === 0
+        ? null
+        : table(
+            'Clients',
+            ['Client', 'Name', 'User', 'Last command', '#Idle', '#Connected for', '#Memory', 'Node'],
+            clients.map((c) =>
+              el(
+                'tr',
+                {},
+                cells([
+                  c.address,
+                  c.name || '–',
+                  c.user,
+                  c.command,
+                  n(span(c.idle)),
+                  n(span(c.age)),
+                  n(size(c.memory)),
+                  c.node,
+                ]),
+              ),
+            ),
           ),
-        ),
-      ),
     ]);
     show(parts.errors, errors, () =>
       errors.length === 0

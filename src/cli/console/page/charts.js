@@ -5,6 +5,7 @@ import { short, size } from './words.js';
 
 const sum = (numbers) => numbers.reduce((a, b) => a + b, 0);
 const most = (numbers) => Math.max(0, ...numbers);
+const least = (numbers) => Math.min(...numbers);
 const ms = (n) => (n >= 1000 ? `${(n / 1000).toFixed(1)} s` : `${n >= 10 ? Math.round(n) : n.toFixed(1)} ms`);
 
 /** Steps of an axis: whole numbers, and for bytes those that are round in KB, MB and GB. */
@@ -18,6 +19,7 @@ const CHARTS = [
   { title: 'Commands a second', lines: ['commands'], all: sum, words: short, incrs: WHOLE },
   { title: 'Latency', lines: ['p50', 'p99'], all: most, words: ms },
   { title: 'Memory', lines: ['memory'], all: sum, words: size, incrs: BYTES },
+  { title: 'Least free disk', lines: ['disk'], all: least, words: size, incrs: BYTES },
   { title: 'Keys', lines: ['keys'], all: null, words: short, incrs: WHOLE },
   { title: 'Traffic between nodes', lines: ['traffic'], all: sum, words: (n) => `${size(n)}/s`, incrs: BYTES },
   { title: 'Keys kept for absent nodes', lines: ['hints'], all: sum, words: short, incrs: WHOLE },
@@ -26,6 +28,14 @@ const CHARTS = [
 const HEIGHT = 120;
 /** The shortest time that is drawn, in s. */
 const SHORTEST_S = 120;
+/** Steps of the time axis, in s. The first that leaves room for the marks is taken. */
+const TIME_STEPS_S = [30, 60, 120, 180, 300];
+
+/** `03:15`, and between the minutes `:30`. */
+function timeMark(seconds) {
+  const time = new Date(seconds * 1000).toLocaleTimeString('en-GB');
+  return time.endsWith(':00') ? time.slice(0, -3) : time.slice(-3);
+}
 
 let built = null;
 
@@ -142,10 +152,10 @@ function plotIn(chart) {
       {
         ...axis,
         grid: { show: false },
-        space: 70,
+        space: 38,
+        incrs: TIME_STEPS_S,
         size: 22,
-        values: (_, at) =>
-          at.map((s) => new Date(s * 1000).toLocaleTimeString('en-GB', { hour: '2-digit', minute: '2-digit' })),
+        values: (_, at) => at.map(timeMark),
       },
       {
         ...axis,

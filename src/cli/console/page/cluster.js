@@ -2,7 +2,7 @@
 import { api } from './api.js';
 import { showCharts } from './charts.js';
 import { ask, drawn, el, show, table } from './dom.js';
-import { count, short, span } from './words.js';
+import { count, short, size, span } from './words.js';
 
 /** The parts of the view, made once. */
 let parts = null;
@@ -14,7 +14,8 @@ const HEAD = [
   '#Share',
   '#Keys',
   '#Memory',
-  '#Commands/s',
+  '#Disk',
+  '#Ops/s',
   '#Waiting for it',
   '#Fetching',
   'Zone',
@@ -49,6 +50,12 @@ export function showCluster(section, state) {
   parts.sites.hidden = sites.length === 0;
   parts.sitesTitle.textContent = site ? `Other sites (this is site ${site})` : 'Other sites';
   show(parts.sitesBody, sites, () => sites.map(siteRow));
+  parts.coordinator.hidden = overview.singleCoordinator === undefined;
+  parts.coordinator.textContent = `${overview.singleCoordinator ?? ''} coordinates all keys (cluster-coordinators).`;
+  parts.waits.hidden = overview.waits.length === 0;
+  show(parts.waitsList, overview.waits, (waits) =>
+    waits.map(({ what, advice }) => el('li', {}, what, el('div', { class: 'muted' }, advice))),
+  );
   showCharts(parts.charts, state);
 }
 
@@ -99,19 +106,44 @@ function build(section, rights) {
   const sites = el('div', { class: 'sites' }, sitesTitle, sitesList);
   const groupsList = table('Groups of keys', GROUP_HEAD, []);
   const groups = el('section', { class: 'card groups' }, el('h2', {}, 'Groups of keys'), groupsList);
+  const coordinator = el('p', { class: 'muted' });
+  const waitsList = el('ol', {});
+  const waits = el('section', { class: 'card waits' }, el('h2', {}, 'What commands have waited for'), waitsList);
   const charts = el('div', {});
   section.append(
     el(
       'div',
       { class: 'split' },
       el('section', { class: 'card', 'aria-label': 'The ring' }, ring, facts),
-      el('section', { class: 'card' }, el('h2', {}, 'Nodes'), list, join, sites),
+      el('section', { class: 'card' }, el('h2', {}, 'Nodes'), list, coordinator, join, sites),
     ),
     groups,
+    waits,
     charts,
   );
   const [body, groupsBody, sitesBody] = [list, groupsList, sitesList].map((x) => x.querySelector('tbody'));
-  return { ring, facts, rows, body, join, groups, groupsBody, sites, sitesTitle, sitesBody, charts };
+  return {
+    ring,
+    facts,
+    rows,
+    body,
+    join,
+    groups,
+    groupsBody,
+    sites,
+    sitesTitle,
+    sitesBody,
+    coordinator,
+    waits,
+    waitsList,
+    charts,
+  };
+}
+
+function diskOf(room) {
+  if (room === null) return '–';
+  const trend = room.secondsLeft === null ? '' : `\nfull in ${span(room.secondsLeft)}`;
+  return `${Math.floor(room.usedPercent)} % of ${size(room.sizeBytes)}\n${size(room.freeBytes)} free${trend}`;
 }
 
 function stateOf(n, isMoving) {
@@ -151,6 +183,7 @@ function showNodes(nodes, rights, isMoving) {
       `${(n.share * 100).toFixed(1)} %`,
       gone ?? count(n.keys),
       gone ?? n.memory,
+      gone ?? diskOf(n.room),
       gone ?? short(n.opsPerSecond),
       count(n.waiting),
       count(n.fetching),
@@ -221,7 +254,7 @@ async function preview(step, title, changed = false) {
         {},
         plan.copies === 0
           ? `Nothing has to be fetched. ${EXPLAINED[step.kind]}`
-          : `${count(plan.copies)} copies of partitions would be fetched by their new homes. ${EXPLAINED[step.kind]}`,
+          : `${count(plan.copies)} copies of partitions would be fetched by their new replicas. ${EXPLAINED[step.kind]}`,
       ),
       table('What would move', ['Node', 'Change', '#Partitions', '#Fetches', '#Hands off'], rows),
     ],

@@ -132,19 +132,19 @@ function setDeadline(db, key, found, again) {
   ask('When is it to go?', [el('p', {}, el('label', { for: 'seconds' }, 'Seconds from now '), seconds)], actions);
 }
 
-/** The homes of a key, and whether they agree. */
+/** The replicas of a key, and whether they agree. */
 async function locate(section, db, key) {
-  section.replaceChildren(el('p', { class: 'muted' }, 'Asking its homes …'));
+  section.replaceChildren(el('p', { class: 'muted' }, 'Asking its replicas …'));
   try {
     const { holders, hints, agree, partition } = await api('where', { db, key });
-    const homes = holders.filter((h) => h.role === 'home');
-    const silent = homes.filter((h) => h.holds === 'no answer').length;
+    const replicas = holders.filter((h) => h.role === 'replica');
+    const silent = replicas.filter((h) => h.holds === 'no answer').length;
     const words =
       silent > 0
-        ? `${homes.length - silent} of its ${homes.length} homes answer${agree ? ', and agree' : '; they do not agree yet'}.`
+        ? `${replicas.length - silent} of its ${replicas.length} replicas answer${agree ? ', and agree' : '; they do not agree yet'}.`
         : agree
-          ? `Its ${homes.length === 1 ? 'home has it' : `${homes.length} homes agree`}.`
-          : 'Its homes do not agree yet: what one of them lacks is on its way.';
+          ? `Its ${replicas.length === 1 ? 'replica has it' : `${replicas.length} replicas agree`}.`
+          : 'Its replicas do not agree yet: what one of them lacks is on its way.';
     const rows = holders.map((h) =>
       el(
         'tr',

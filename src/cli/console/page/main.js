@@ -9,7 +9,7 @@ import { moment } from './words.js';
 
 const LOOK_MS = 2000;
 const VIEWS = { cluster: showCluster, keys: showKeys, commands: showCommands, activity: showActivity };
-const SIGNS = { well: '✓', busy: '…', ill: '!' };
+const SIGNS = { well: '✓', busy: '…', warned: '!', ill: '!' };
 
 /**
  * What all views need: the user's rights, the last look at the cluster, the samples of the charts, and how many
