@@ -4,9 +4,10 @@ import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { parse } from 'yaml';
 import { type RunningServer, start } from '../src/index.ts';
+import { longTest, test } from '../src/sim/effort.ts';
 import { freePort } from './lib/ports.ts';
 import { hasTool } from './lib/servers.ts';
 import { eventually } from './nemesis/cluster.ts';
@@ -90,7 +91,7 @@ test('promtool accepts the rules, the queries of the dashboard and our metrics',
   assert.deepEqual(promtool(['check', 'metrics'], `${ours.join('\n')}\n`), { status: 0, said: '' });
 });
 
-test('alerts fire for the node that has the trouble, and not for the one that is well', { skip }, () => {
+longTest('alerts fire for the node that has the trouble, and not for the one that is well', { skip }, () => {
   const series = (name: string, ill: string, well: string, labels = '') => [
     { series: `gramme_${name}{instance="ill"${labels}}`, values: ill },
     { series: `gramme_${name}{instance="well"${labels}}`, values: well },

@@ -61,7 +61,7 @@ longTest('each kind of wait is counted as what it is', async () => {
   const [a] = cluster.machines;
   const counts = () =>
     (['disk', 'replicas', 'borrowing'] as const).map((cause) =>
-      cluster.machines.reduce((sum, m) => sum + m.server!.delays[cause].all.count, 0),
+      cluster.machines.reduce((sum, m) => sum + (m.server?.delays[cause].all.count ?? 0), 0),
     );
   const waitedFor = async (...command: string[]) => {
     const before = counts();
