@@ -49,6 +49,7 @@ export class Connections {
   maxClientBytes = Number.POSITIVE_INFINITY;
   private nextClientId = 1;
   private isThrottled = false;
+  private overloadedAt: number | null = null;
   /** Clients whose input waits until there is room. */
   private readonly heldClients = new Set<Client>();
   /** When each message about a connection that is no client was last logged. */
@@ -183,7 +184,14 @@ export class Connections {
   }
 
   /** Clients are not read from: writes arrive faster than the disk takes them, or the users are not known yet. */
-  throttle(isThrottled: boolean): void {
+  throttle(isOverloaded: boolean, awaitsUsers: boolean): void {
+    const { delays } = this.server;
+    if (isOverloaded) this.overloadedAt ??= delays.now();
+    else if (this.overloadedAt !== null) {
+      if (this.clients.size > 0) delays.waited(delays.disk, this.overloadedAt, this.clients.size);
+      this.overloadedAt = null;
+    }
+    const isThrottled = isOverloaded || awaitsUsers;
     if (isThrottled === this.isThrottled) return;
     this.isThrottled = isThrottled;
     for (const client of this.clients.values()) {

@@ -13,6 +13,7 @@ import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Store } from '../../store/store.ts';
 import { DEFAULT_USER, type Users } from '../users.ts';
+import type { History } from '../vitals/history.ts';
 import {
   changeOf,
   forgetDeletions,
@@ -39,7 +40,7 @@ export interface SettingsDeps {
   clock: Clock;
   log: Log;
   /** Hears of each change at the node where it is made. */
-  onChange(what: string): void;
+  history: Pick<History, 'note'>;
 }
 
 /** What a node's files say of each setting, as hashes. */
@@ -192,7 +193,8 @@ export class Settings {
     const old = this.all.get(name);
     const entry = changeOf(old, value, by, this.deps.clock.now());
     this.entries.set(name, entry);
-    if (value !== (old?.value ?? null)) this.deps.onChange(this.logChange(name, entry));
+    if (value !== (old?.value ?? null))
+      this.deps.history.note(userOfSetting(name) === null ? 'settings' : 'users', this.logChange(name, entry));
     return entry;
   }
 
