@@ -2,9 +2,10 @@
  * `gramme bench`: a short load that shows whether a cluster works, and roughly how fast. For real measurements use
  * redis-benchmark or memtier, which work with Gramme unchanged.
  */
+import { setDefaultAutoSelectFamilyAttemptTimeout } from 'node:net';
 import { Cluster, Redis } from 'ioredis';
 import { connectionOptions } from './client/dial.ts';
-import { infoFields, loginOf, print, type Target, withNode } from './client/node-options.ts';
+import { CONNECT_MS, infoFields, loginOf, print, type Target, withNode } from './client/node-options.ts';
 
 export interface BenchOptions extends Target {
   seconds: string;
@@ -36,6 +37,8 @@ export async function bench(options: BenchOptions): Promise<void> {
   const access = { username, password, tls: options.tls ? connectionOptions(options) : undefined };
   // a certificate may be for the name, so names stay names
   const dnsLookup = (name: string, found: (error: null, address: string) => void) => found(null, name);
+  // ioredis leaves it to Node, which gives each address of a name but the last 250 ms
+  setDefaultAutoSelectFamilyAttemptTimeout(CONNECT_MS);
   const redis = isCluster
     ? new Cluster([node], { redisOptions: access, dnsLookup })
     : new Redis({ ...node, ...access });

@@ -8,6 +8,7 @@
 import * as fs from 'node:fs';
 import * as net from 'node:net';
 import * as tls from 'node:tls';
+import { connectToAny, handshakeOf, type OneAddress } from '../../platform/net/any-address.ts';
 import { authorities, cipherList } from '../../platform/net/tls.ts';
 import { addressOf } from '../../session/cluster-wide/endpoints.ts';
 
@@ -73,26 +74,23 @@ export function inWords(error: NodeJS.ErrnoException & { reason?: string; librar
 }
 
 /** @param timeoutMs 0 for no limit */
-export function dial(
+export async function dial(
   { host, port, isSecure, tls: choices, named = '' }: DialTarget,
   timeoutMs: number,
 ): Promise<net.Socket> {
   const servername = [host, named].find((name) => !net.isIP(name)) ?? '';
-  return new Promise((resolve, reject) => {
-    const socket = isSecure
-      ? tls.connect({ host, port, servername, ...connectionOptions(choices) })
-      : net.connect({ host, port });
-    const fail = (error: Error) => {
-      clearTimeout(timer);
-      socket.destroy();
-      reject(new Error(`can't connect to ${addressOf({ host, port })}: ${inWords(error)}`));
-    };
-    const timer = timeoutMs > 0 ? setTimeout(() => fail(new Error('no answer in time')), timeoutMs) : undefined;
-    socket.once('error', fail);
-    socket.once(isSecure ? 'secureConnect' : 'connect', () => {
-      clearTimeout(timer);
-      socket.off('error', fail);
-      resolve(socket);
-    });
-  });
+  const secure = isSecure ? { servername, ...connectionOptions(choices) } : null;
+  const open = (at: OneAddress) =>
+    secure === null ? net.connect({ host, port, ...at }) : tls.connect({ host, port, ...at, ...secure });
+  const late = new AbortController();
+  const timer = timeoutMs > 0 ? setTimeout(() => late.abort(new Error('no answer in time')), timeoutMs) : undefined;
+  try {
+    const socket = await connectToAny(host, open, late.signal);
+    if (isSecure) await handshakeOf(socket, late.signal);
+    return socket;
+  } catch (error) {
+    throw new Error(`can't connect to ${addressOf({ host, port })}: ${inWords(error as Error)}`);
+  } finally {
+    clearTimeout(timer);
+  }
 }

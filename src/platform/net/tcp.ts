@@ -28,6 +28,7 @@ import {
   type TlsOptions,
   type Transport,
 } from '../../ports/transport.ts';
+import { connectToAny, handshakeOf, type OneAddress } from './any-address.ts';
 import { clientTls } from './tls.ts';
 import { TlsAcceptor } from './tls-acceptor.ts';
 
@@ -35,6 +36,8 @@ import { TlsAcceptor } from './tls-acceptor.ts';
 const shared = workBuffer(READ_BUFFER_BYTES);
 
 const BAD_CERTIFICATE = 'its certificate is not accepted here: compare tls-cert-file there with tls-ca-cert-file here';
+const NO_TLS =
+  'it does not answer in TLS: give both ends the same tls-cluster and tls-replication, and look at the port';
 
 /** The option that makes a socket read into the shared buffer. */
 type OnRead = { buffer: Uint8Array; callback: (bytes: number, buf: Uint8Array) => boolean };
@@ -217,6 +220,17 @@ function acceptTls(accepted: tls.TLSSocket, port: number, keepAlive: number): Co
   return connection;
 }
 
+/** CONFIG is for what stays wrong until an operator corrects it. @param socket if TCP has connected */
+function whyNotConnected(error: NodeJS.ErrnoException, socket?: net.Socket): [why: string, code: 'IO' | 'CONFIG'] {
+  const { code = '', message } = error;
+  // unreadable certificates or an invalid port
+  if (error instanceof GrammeError || code === 'ERR_SOCKET_BAD_PORT') return [message, 'CONFIG'];
+  // set when the other end's certificate was checked and rejected
+  if ((socket as Partial<tls.TLSSocket>)?.authorizationError) return [`${BAD_CERTIFICATE} (${message})`, 'CONFIG'];
+  if (/wrong version number|packet length too long/.test(message)) return [NO_TLS, 'CONFIG'];
+  return [message || code || 'failed', /^(EPROTO|ERR_SSL)/.test(code) ? 'CONFIG' : 'IO'];
+}
+
 export class TcpTransport implements Transport {
   readTls(options: TlsOptions): void {
     clientTls(options);
@@ -226,51 +240,41 @@ export class TcpTransport implements Transport {
     return (await dns.lookup(host, { all: true })).map((found) => found.address);
   }
 
-  connect(options: ConnectOptions): Promise<Connection> {
-    const { host, port } = options;
-    return new Promise((resolve, reject) => {
-      const refuse = (why: string, code: 'IO' | 'CONFIG' = 'IO') =>
-        reject(new GrammeError(code, `can't connect to ${endpoint(host, port)}: ${why}`));
-      let socket: net.Socket;
-      let connection: SocketConnection;
-      try {
-        const secure = options.tls === undefined ? null : clientTls(options.tls);
-        connection = new SocketConnection((onread) => {
-          const plain = { host, port, allowHalfOpen: true };
-          socket = secure === null ? net.connect({ ...plain, onread }) : tls.connect({ ...plain, ...secure });
-          return socket;
-        }, options.keepAliveSeconds ?? 0);
-      } catch (error) {
-        // unreadable certificates or an invalid port
-        refuse((error as Error).message, 'CONFIG');
-        return;
-      }
-      const timer = setTimeout(() => {
-        refuse(`no answer within ${options.timeoutMs} ms`);
-        socket.destroy();
-      }, options.timeoutMs);
-      // when several addresses have failed, the error has no message
-      socket!.once('error', (error: NodeJS.ErrnoException) => {
-        const why = error.message || (error.code ?? 'failed');
-        // set when the other end's certificate was checked and rejected
-        if ((socket as Partial<tls.TLSSocket>).authorizationError) refuse(`${BAD_CERTIFICATE} (${why})`, 'CONFIG');
-        else refuse(why, /^(EPROTO|ERR_SSL)/.test(error.code ?? '') ? 'CONFIG' : 'IO');
-      });
-      socket!.once('close', () => {
-        clearTimeout(timer);
-        refuse('closed');
-      });
-      socket!.once(options.tls === undefined ? 'connect' : 'secureConnect', () => {
-        clearTimeout(timer);
-        connection.remote = endpoint(socket.remoteAddress, socket.remotePort);
-        connection.local = endpoint(socket.localAddress, socket.localPort);
-        connection.fd = fdOf(socket);
-        resolve(connection);
-        // bytes that are already decrypted must wait until the caller has set the handler
-        if (options.tls !== undefined) setImmediate(() => connection.readData());
-        else connection.writeDirectly();
-      });
-    });
+  async connect(options: ConnectOptions): Promise<Connection> {
+    const { host, port, timeoutMs } = options;
+    const refusal = (why: string, code: 'IO' | 'CONFIG') =>
+      new GrammeError(code, `can't connect to ${endpoint(host, port)}: ${why}`);
+    const connections = new Map<net.Socket, SocketConnection>();
+    const open = (at: OneAddress) => {
+      let socket!: net.Socket;
+      const secure = options.tls === undefined ? null : clientTls(options.tls);
+      const connection = new SocketConnection((onread) => {
+        const plain = { host, port, allowHalfOpen: true, ...at };
+        socket = secure === null ? net.connect({ ...plain, onread }) : tls.connect({ ...plain, ...secure });
+        return socket;
+      }, options.keepAliveSeconds ?? 0);
+      connections.set(socket, connection);
+      return socket;
+    };
+    const late = new AbortController();
+    const timer = setTimeout(() => late.abort(new Error(`no answer within ${timeoutMs} ms`)), timeoutMs);
+    let socket: net.Socket | undefined;
+    try {
+      socket = await connectToAny(host, open, late.signal);
+      if (options.tls !== undefined) await handshakeOf(socket, late.signal);
+    } catch (error) {
+      throw refusal(...whyNotConnected(error as Error, socket));
+    } finally {
+      clearTimeout(timer);
+    }
+    const connection = connections.get(socket)!;
+    connection.remote = endpoint(socket.remoteAddress, socket.remotePort);
+    connection.local = endpoint(socket.localAddress, socket.localPort);
+    connection.fd = fdOf(socket);
+    // bytes that are already decrypted must wait until the caller has set the handler
+    if (options.tls !== undefined) setImmediate(() => connection.readData());
+    else connection.writeDirectly();
+    return connection;
   }
 
   async listen(options: ListenOptions, accept: (connection: Connection) => void): Promise<Listener> {
