@@ -14,7 +14,7 @@ import type { Listener, TlsOptions, Transport } from '../../ports/transport.ts';
 import { Complaints } from './complaints.ts';
 import { Dialer, KEEPALIVE_SECONDS } from './dialer.ts';
 import { PART_BYTES } from './fragments.ts';
-import { CLOSE_TEXTS, type Hello, KIND_PING, type Versions } from './handshake.ts';
+import { closeText, type Hello, KIND_PING, type Versions } from './handshake.ts';
 import type { Link } from './link.ts';
 import type { Reason } from './link-policy.ts';
 import { LinkSetup } from './link-setup.ts';
@@ -243,15 +243,15 @@ export class Bus {
     this.end(wire);
     if (want === null || wire.isMuted || (phase !== HANDSHAKING && phase !== PROVEN)) return;
     const perhaps =
-      this.tls === null ? '' : '; perhaps it does not accept the certificate of this node (tls-cert-file)';
-    this.reportRefusal(want.address, `it closed the connection during the handshake${perhaps}`, 'warn');
+      this.tls === null ? 'it wants TLS' : 'it does not accept the certificate of this node (tls-cert-file)';
+    this.reportRefusal(want.address, `it closed the connection during the handshake; perhaps ${perhaps}`, 'warn');
   }
 
   /** @internal what came is not a frame, or not one that belongs here */
   onMalformedFrame(wire: Wire): void {
     if (wire.phase === DOWN) return;
     if (wire.phase !== UP) {
-      this.setup.refuse(wire, 'protocol', CLOSE_TEXTS.protocol);
+      this.setup.refuse(wire, 'protocol', closeText('protocol', wire.handshake.own));
       return;
     }
     const { address, nodeId } = wire;

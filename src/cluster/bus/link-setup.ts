@@ -15,6 +15,7 @@ import {
   CLOSE_TEXTS,
   type CloseReason,
   closeReason,
+  closeText,
   Handshake,
   KIND_CLOSE,
   KIND_CONFIRM,
@@ -142,7 +143,7 @@ export class LinkSetup {
     const reason = closeReason(end > start ? buf[start] : 0);
     const { phase } = wire;
     if (reason === 'duplicate' || (phase === UP && reason !== 'twin')) this.bus.end(wire);
-    else this.refuse(wire, reason, `it refuses: ${CLOSE_TEXTS[reason]}`, false);
+    else this.refuse(wire, reason, `it refuses: ${closeText(reason, wire.handshake.own)}`, false);
     // only a node that has proven itself is believed
     if (reason === 'twin' && phase !== HANDSHAKING) this.bus.onTwin(buf.latin1Slice(start + 1, end));
   }
