@@ -260,7 +260,7 @@ function ofOneNode(): void {
     assert.equal((await sites.east[0].info('dynamo')).get('sites'), '1');
     await stranger.ready();
     assert.equal(await stranger.call('DBSIZE'), 0);
-    assert.match((await status(stranger)).said, /no other site has been met/);
+    assert.match((await status(stranger)).said, /no other site has been met\n.*cluster-secret differs, and all sites/);
   });
 
   scaledTest('sites use the announced addresses only; one that stays away can be forgotten', async (t) => {
@@ -304,12 +304,13 @@ function ofThreeNodes(): void {
 
   acrossSites(sites);
 
-  scaledTest('a bus port is no site seed, and a site port no cluster seed', async (t) => {
+  scaledTest('a wrong port among the seeds is named for what it is', async (t) => {
     const [first] = sites.east;
-    const [bus, site] = [busAddressOf(first.port), siteAddressOf(first.port)];
+    const [client, bus, site] = [`127.0.0.1:${first.port}`, busAddressOf(first.port), siteAddressOf(first.port)];
     await Promise.all([
-      getsNoLink(t, bus, /another cluster/, ...SECRET, '--site-seeds', bus),
-      getsNoLink(t, site, /cluster-secret differs/, ...SECRET, '--cluster-seeds', site, '--cluster-auto-join', 'yes'),
+      getsNoLink(t, bus, /its cluster bus; site-seeds name/, ...SECRET, '--site-seeds', bus),
+      getsNoLink(t, client, /for clients; site-seeds name/, ...SECRET, '--site-seeds', client),
+      getsNoLink(t, site, /its port for other sites/, ...SECRET, '--cluster-seeds', site, '--cluster-auto-join', 'yes'),
     ]);
     assert.equal((await first.info('dynamo')).get('sites'), '1');
     assert.match(String(await first.call('CLUSTER', 'INFO')), /cluster_known_nodes:3\r/);

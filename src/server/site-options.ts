@@ -11,8 +11,11 @@ import type { SiteOptions } from '../sites/deps.ts';
 import { SiteList, siteNameOf } from '../sites/site-list.ts';
 import { bindsOf } from './server.ts';
 
+/** With `port 0`, 0.4.0 listened at the offset itself. Sites whose seeds name that port keep it. */
 function sitePortOf(config: Config): number {
-  return config.num('site-port') || config.num('port') + SITE_PORT_OFFSET;
+  const isSetUpForOffset = config.list('site-seeds').some((seed) => parseAddress(seed)?.port === SITE_PORT_OFFSET);
+  const clientPort = config.num('port') || (isSetUpForOffset ? 0 : config.num('tls-port'));
+  return config.num('site-port') || clientPort + SITE_PORT_OFFSET;
 }
 
 export function siteOptions(config: Config, own: AddressOptions): SiteOptions {

@@ -6,6 +6,7 @@
  */
 import { createHash } from 'node:crypto';
 import { Bus } from '../cluster/bus/bus.ts';
+import { SITE_BUS } from '../cluster/bus/handshake.ts';
 import type { Link } from '../cluster/bus/link.ts';
 import * as m from '../cluster/bus/messages.ts';
 import type { Peer } from '../cluster/bus/peers.ts';
@@ -60,7 +61,7 @@ export class SiteBus {
     const name = createHash('sha1').update(`${nodeId} ${actor}`).digest('hex');
     const bus = (this.bus = new Bus({
       ...deps,
-      hello: (local) => ({ nodeId: name, clusterId: 'sites', session, ...this.address.at(local) }),
+      hello: (local) => ({ nodeId: name, clusterId: SITE_BUS, session, ...this.address.at(local) }),
       secret: `${cluster.options.secret}\0sites`,
       tls: options.tls,
     }));

@@ -36,6 +36,13 @@ interface Introduction {
   loggedAt: number;
 }
 
+export interface Unreached {
+  readonly address: string;
+  /** The id of the site that has a node there; '' for a seed of which that is not known. */
+  readonly site: string;
+  readonly why: string;
+}
+
 export class SiteLinks {
   readonly bus: SiteBus;
   readonly sender: FeedSender;
@@ -103,13 +110,28 @@ export class SiteLinks {
     });
   }
 
+  /** The seeds and known nodes that this node dials in vain, with the reason. */
+  unreached(): Unreached[] {
+    const { dialer } = this.bus.bus;
+    const linked = new Set(this.linkedNodes().map(({ nodeId }) => nodeId));
+    const siteAt = new Map(this.deps.options.seeds.map((seed) => [seed, '']));
+    // a node may be linked by the way that it has dialled
+    for (const { id, nodes } of this.list.others)
+      for (const [nodeId, { address }] of nodes) if (!linked.has(nodeId)) siteAt.set(address, id);
+    return [...siteAt].flatMap(([address, site]) => {
+      const why = dialer.troubleWith(address);
+      return why === null || dialer.isSelf(address) || dialer.linkAt(address) !== null ? [] : [{ address, site, why }];
+    });
+  }
+
   /** This site as it is now; null while this node does not speak for it. */
   ownEntry(): SiteEntry | null {
     const { cluster, store, clock, options } = this.deps;
     const { ring, membership, self } = cluster;
     if (!ring.isOwner(self) || membership.isExpelled || membership.clusterMerge.isChanging) return null;
     const { clusterId: id, tokenCluster, tokenKey } = store.identity;
-    const [address, siteName] = [this.bus.address.name || this.bus.address.bus, options.name];
+    // not `cluster-announce-hostname`: in another site that name is unknown, or belongs to one of its own nodes
+    const [address, siteName] = [this.bus.address.bus, options.name];
     const told = this.list.get(id)?.nodes.get(self);
     const isTold = told?.address === address && told.siteName === siteName;
     const node = isTold

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { siteProblemsOf } from './site-problems.ts';
+import { siteProblemsOf, siteWarningsOf } from './site-problems.ts';
 import { type MemberView, type SiteView, worstOf } from './sites.ts';
 
 const HOUR_MS = 3_600_000;
@@ -12,7 +12,7 @@ function member(
   site: Partial<SiteView['others'][number]> = {},
   view: Partial<SiteView> = {},
 ): MemberView {
-  const usual = { name: 'east', refused: [], hasMetNone: false, hasSeeds: true, graceMs: 5 * HOUR_MS };
+  const usual = { name: 'east', refused: [], unreached: [], hasMetNone: false, hasSeeds: true, graceMs: 5 * HOUR_MS };
   return { address, view: { ...usual, others: [{ ...WEST, ...site }], ...view } };
 }
 
@@ -43,6 +43,23 @@ test('FORGET is advised only after tombstone-grace, and only if no member has a 
 test('a member without site-seeds is named, and the other site is not blamed', () => {
   for (const view of [null, member('b', AWAY, { hasSeeds: false }).view])
     assert.match(told(member('a'), { address: 'b', view }), /^b has no site-seeds[^\n]*$/);
+});
+
+test('the reason for each address is told with its site; a bad seed beside good links is a warning', () => {
+  const unreached = [
+    { address: 'w:1', site: 'f00d', why: 'another secret' },
+    { address: 's:1', site: '', why: 'another port' },
+  ];
+  assert.match(told(member('a', AWAY, { unreached })), /If it runs, look at w:1 \(another secret\)$/);
+  const alone = member('a', {}, { others: [], hasMetNone: true, unreached: unreached.slice(1) });
+  assert.match(told(alone), /no other site has been met. look at s:1 \(another port\)$/);
+  assert.deepEqual(siteWarningsOf([alone]), []);
+  const linked = ['a', 'b'].map((address) => member(address, {}, { unreached }));
+  assert.equal(told(...linked), '');
+  assert.deepEqual(
+    siteWarningsOf(linked).map(({ what }) => what),
+    ['the seed s:1 is not reached: another port'],
+  );
 });
 
 test('refusals for one reason are one problem', () => {

@@ -5,7 +5,10 @@ import type { OtherSite, Problem } from './status-model.ts';
 
 /** A site with a longer lag, in ms, is far behind. */
 const FAR_BEHIND_MS = 60_000;
+/** For nodes that don't say why they reach nobody. */
 const LOOK_AT_LINK = 'look at the network and at site-port; the logs tell of a wrong cluster-secret or certificate';
+/** So many addresses are named with their reasons. */
+const MOST_ADDRESSES = 4;
 
 export const lagWords = (ms: number) => (ms < 1000 ? `${ms} ms` : duration(ms / 1000));
 
@@ -21,8 +24,30 @@ export function siteProblemsOf(members: readonly MemberView[]): Problem[] {
       advice: 'restart it with site-seeds, as every member of a linked site needs them',
     }));
   if (seeded.length > 0 && seeded.every(({ view }) => view!.hasMetNone))
-    problems.push({ what: 'site-seeds is set, and no other site has been met', advice: LOOK_AT_LINK });
+    problems.push({ what: 'site-seeds is set, and no other site has been met', advice: adviceOn(seeded, '') });
   return [...problems, ...sites.flatMap((site) => problemsWith(site, seeded, sites)), ...findRefusals(members)];
+}
+
+/** Seeds that lead nowhere although a site has been met: a new node would not find the other sites by them. */
+export function siteWarningsOf(members: readonly MemberView[]): Problem[] {
+  const met = members.filter(({ view }) => view?.hasMetNone === false);
+  return [...reasonsOf(met, '')].map(([address, why]) => ({
+    what: `the seed ${address} is not reached: ${why}`,
+    advice: 'if that node runs, correct site-seeds or the network',
+  }));
+}
+
+/** By address. @param site its id; '' for seeds that belong to no known site */
+function reasonsOf(members: readonly MemberView[], site: string): Map<string, string> {
+  const all = members.flatMap(({ view }) => view?.unreached ?? []).filter((x) => x.site === site);
+  return new Map(all.map(({ address, why }) => [address, why]));
+}
+
+function adviceOn(members: readonly MemberView[], site: string): string {
+  const reasons = [...reasonsOf(members, site)].map(([address, why]) => `${address} (${why})`);
+  if (reasons.length === 0) return LOOK_AT_LINK;
+  const more = reasons.length > MOST_ADDRESSES ? `, and ${reasons.length - MOST_ADDRESSES} more` : '';
+  return `look at ${reasons.slice(0, MOST_ADDRESSES).join(', ')}${more}`;
 }
 
 function problemsWith(site: OtherSite, members: readonly MemberView[], all: readonly OtherSite[]): Problem[] {
@@ -40,13 +65,13 @@ function problemsWith(site: OtherSite, members: readonly MemberView[], all: read
   if (opinions.some(({ linkedNodes }) => linkedNodes > 0)) {
     const who = opinions.filter((opinion) => opinion.state === 'unreachable').map(({ address }) => address);
     const what = `site ${name}, or a part of it, is unreachable from ${who.join(', ')}; it ${lag}`;
-    return [{ what, advice: `run gramme status there, and ${LOOK_AT_LINK}` }];
+    return [{ what, advice: `run gramme status there, and ${adviceOn(members, id)}` }];
   }
   const what = `site ${name} is unreachable, and ${lag}`;
   if (!opinions.every(({ graceMs }) => graceMs > 0 && lagMs > graceMs))
-    return [{ what, advice: `it catches up when it is back. If it runs, ${LOOK_AT_LINK}` }];
+    return [{ what, advice: `it catches up when it is back. If it runs, ${adviceOn(members, id)}` }];
   const word = all.some((other) => other !== site && other.name === name) ? id : name;
-  const advice = `that is longer than tombstone-grace, and tombstones and expired keys stay until it is back. Only if it is lost for good: DYNAMO SITES FORGET ${word}`;
+  const advice = `that is longer than tombstone-grace, and tombstones and expired keys stay until it is back. If it runs, ${adviceOn(members, id)}. Only if it is lost for good: DYNAMO SITES FORGET ${word}`;
   return [{ what, advice }];
 }
 

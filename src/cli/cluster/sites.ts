@@ -1,4 +1,5 @@
 /** Other sites for `gramme status` and the console: what each member says of them, and the worst of that. */
+import type { Unreached } from '../../sites/site-links.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
 import type { OtherSite } from './status-model.ts';
@@ -12,6 +13,8 @@ export interface SiteView {
   name: string;
   others: (OtherSite & { linkedNodes: number })[];
   refused: { address: string; why: string }[];
+  /** Empty at a node of 0.4.0. */
+  unreached: Unreached[];
   /** It knows no other site, not even a forgotten one. */
   hasMetNone: boolean;
   /** False only if it says so. */
@@ -26,7 +29,7 @@ export interface MemberView {
   view: SiteView | null;
 }
 
-/** While all is well `INFO` says enough. The further questions may be refused: the user need not have the rights. */
+/** The questions after `INFO` may be refused: the user need not have the rights. */
 export async function askSites(
   node: Pick<ToolConnection, 'ask'>,
   info: Record<string, string>,
@@ -41,8 +44,9 @@ export async function askSites(
     isNeeded ? node.ask(timeoutMs, ...args).catch(() => null) : null;
   const refusals = Number(info['site_nodes_refused']);
   const isUnlinked = others.some((site) => site.linkedNodes === 0);
-  const [rows, settings] = await Promise.all([
+  const [rows, dialled, settings] = await Promise.all([
     askIf(refusals > 0 || others.length === 0, 'DYNAMO', 'SITES'),
+    askIf(true, 'DYNAMO', 'SITES', 'UNREACHED'),
     askIf(isUnlinked, 'CONFIG', 'GET', 'site-seeds', 'tombstone-grace'),
   ]);
   const refused = listOf(rows)
@@ -53,6 +57,7 @@ export async function askSites(
     name: info['site_name'],
     others,
     refused,
+    unreached: listOf(dialled).map((x) => ({ address: `${x['address']}`, site: `${x['site']}`, why: `${x['why']}` })),
     hasMetNone: rows !== null && listOf(rows).length === 0,
     hasSeeds: pairs(settings)['site-seeds'] !== '',
     graceMs: Number(pairs(settings)['tombstone-grace'] ?? 0) * 1000,

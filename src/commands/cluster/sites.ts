@@ -45,6 +45,10 @@ function list({ out, server: { sites } }: CommandContext): void {
   writeRows(out, [...known, ...refused]);
 }
 
+function unreached({ out, server: { sites } }: CommandContext): void {
+  writeRows(out, (sites?.links?.unreached() ?? []).map(Object.entries));
+}
+
 function forget(c: CommandContext): void {
   const { sites } = c.server;
   // applications may wait for sites; removing one needs the rights for removing a member
@@ -72,6 +76,7 @@ function replyCount(c: CommandContext, count: (delivery: Delivery, patience: Pat
 function sites(c: CommandContext): void {
   const { argv } = c;
   if (argv.argc === 2) list(c);
+  else if (argv.argc === 3 && argv.is(2, 'UNREACHED')) unreached(c);
   else if (argv.argc === 4 && argv.is(2, 'FORGET')) forget(c);
   else if (argv.argc === 4 && argv.is(2, 'SYNC'))
     replyCount(c, (delivery, patience) => delivery.awaitReceived(patience));
@@ -87,10 +92,10 @@ export const sitesSubcommand: CommandSpec = {
   flags: ['noscript'],
   categories: ['connection'],
   summary:
-    'Lists the other sites. FORGET removes one for good. WAIT waits until so many have what this site has acknowledged, SYNC until this site has what they have.',
+    'Lists the other sites. UNREACHED lists the addresses that this node dials in vain, and why. FORGET removes one for good. WAIT waits until so many have what this site has acknowledged, SYNC until this site has what they have.',
   since: '0.4.0',
   group: 'dynamo',
   complexity: 'O(N) where N is the number of sites.',
-  syntax: '[FORGET name | WAIT sites milliseconds | SYNC milliseconds]',
+  syntax: '[UNREACHED | FORGET name | WAIT sites milliseconds | SYNC milliseconds]',
   handler: sites,
 };

@@ -4,6 +4,19 @@ import type { Machine } from '../cluster.ts';
 import { cases, scaledTest, seeds, test } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 
+test("sites link fully although their nodes' host names are known only within each", () => {
+  const s = new SiteScene({ seed: 1, sizes: [2, 2] });
+  for (const [i, machine] of s.machines.entries())
+    machine.directives = [...machine.directives, ['cluster-announce-hostname', `gramme-${i % 2}.svc`]];
+  return s.play(async () => {
+    await s.startAll();
+    for (const machine of s.machines) {
+      assert.match(String(await s.call(machine, 'DYNAMO', 'SITES')), /linked_nodes,2/);
+      assert.deepEqual(await s.call(machine, 'DYNAMO', 'SITES', 'UNREACHED'), []);
+    }
+  });
+});
+
 test('what a forgotten site had sent to one site only is not missing in another that is in step', () => {
   const s = new SiteScene({ seed: 1, sizes: [1, 1, 1] });
   const [a, b, c] = s.sites;
