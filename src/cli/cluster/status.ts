@@ -22,7 +22,7 @@ import { groupAdviceOf, prefixWord } from './group-advice.ts';
 import { askGroups, type GroupView, groupProblemsOf, groupsOf } from './groups.ts';
 import { problemsOf } from './problems.ts';
 import { type Reason, whyNot } from './reachability.ts';
-import { lagWords, siteProblemsOf } from './site-problems.ts';
+import { lagWords, siteProblemsOf, siteWarningsOf } from './site-problems.ts';
 import { askSites, type SiteView, worstOf } from './sites.ts';
 import type { ClusterStatus, ListedGroup, NodeStatus } from './status-model.ts';
 
@@ -162,6 +162,7 @@ export async function statusOf(
   if (views.some(({ view }) => view !== null)) {
     status.site = views.map(({ view }) => view?.name).find(Boolean) ?? '';
     status.sites = worstOf(views);
+    status.warnings.push(...siteWarningsOf(views));
   }
   const groupViews = heard.map(({ address, groups }) => ({ address, ...groups }));
   const groups = groupsOf(groupViews, nodes);
