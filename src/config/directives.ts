@@ -425,7 +425,7 @@ const SECTIONS: Record<string, Row[]> = {
       '127.0.0.1',
       'start',
       text,
-      'Address of the metrics port. Its pages have no password, and change nothing.',
+      'Address of the metrics port, or "*" for all. Its pages have no password, and change nothing.',
     ],
   ],
   Cluster: [
@@ -615,7 +615,13 @@ const SECTIONS: Record<string, Row[]> = {
       several,
     ],
     ['site-name', '', 'start', siteName, 'Name of this site, for people and for site-owner.'],
-    ['site-port', '0', 'start', port, 'Port for nodes of other sites; 0 for port + 11000.'],
+    [
+      'site-port',
+      '0',
+      'start',
+      port,
+      'Port for nodes of other sites; 0 for port + 11000, or with port 0 for tls-port + 11000.',
+    ],
     [
       'site-announce',
       '',
