@@ -154,6 +154,8 @@ export interface Engine {
   keyNames(db: number, from: number, to: number): Promise<string[]>;
   /** Entry rows of a key in order of field, actor and hlc: at most `limit` of those that come after one. */
   entries(db: number, pos: number, key: string, after?: EntryRow | null, limit?: number): Promise<EntryRow[]>;
+  /** The bytes of their payloads, which are not read for this. Missing without a disk. */
+  entryBytes?(db: number, pos: number, key: string): Promise<number>;
   /** Rows with a deadline of `until` or earlier, the earliest first: at most `limit` of those that come after one. */
   due(until: number, limit: number, after?: DueRow | null): Promise<DueRow[]>;
   isEmpty(): Promise<boolean>;

@@ -58,6 +58,7 @@ import {
   READ_PLACE,
   READ_PLACES,
   READ_RANGE,
+  SUM_ENTRIES,
   writeRows,
 } from './rows.ts';
 
@@ -560,6 +561,11 @@ export class SqliteEngine implements Engine {
       to,
     );
     return rows.map((r) => r.key.latin1Slice());
+  }
+
+  async entryBytes(db: number, pos: number, key: string): Promise<number> {
+    const [{ bytes }] = await this.reader.all<{ bytes: number }>(SUM_ENTRIES, db, pos, Buffer.from(key, 'latin1'));
+    return bytes;
   }
 
   async entries(

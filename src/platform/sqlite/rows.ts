@@ -217,6 +217,8 @@ export const READ_ENTRIES = `SELECT CAST(group_concat(
   FROM (SELECT field, actor, hlc, ${contentOf('r', 'payload')} AS payload FROM entries r WHERE db = ? AND pos = ? AND key = ?
     AND (field, actor, hlc) > (?, ?, ?) ORDER BY field, actor, hlc LIMIT ?)`;
 
+export const SUM_ENTRIES = `SELECT total(${lengthOf('r', 'payload')}) AS bytes FROM entries r WHERE db = ? AND pos = ? AND key = ?`;
+
 export function entriesIn(bytes: Buffer): EntryRow[] {
   const rows: EntryRow[] = [];
   let at = 0;
