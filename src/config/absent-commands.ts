@@ -6,7 +6,7 @@
 const COMMANDS = new Set(
   `failover migrate psync replconf sync
   arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring
-  arscan arseek arset hotkeys increx sflush trimslots xcfgset xidmprecord xnack
+  arscan arseek arset increx sflush trimslots xcfgset xidmprecord xnack
   vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim
   clusterscan commandlog`.split(/\s+/),
 );
@@ -21,7 +21,7 @@ const OF_MODULE = /^_?(bf|cf|cms|ft|json|search|tdigest|timeseries|topk|ts)\.\w/
 
 const CATEGORIES = new Set(['array', 'bloom', 'cms', 'cuckoo', 'json', 'search', 'tdigest', 'timeseries', 'topk']);
 
-/** @param name in lower case: `psync`, `hotkeys|get` or `@json` */
+/** @param name in lower case: `psync`, `script|show` or `@json` */
 export function isAbsent(name: string): boolean {
   if (name.startsWith('@')) return CATEGORIES.has(name.slice(1));
   return COMMANDS.has(name.split('|')[0]) || SUBCOMMANDS.has(name) || OF_MODULE.test(name);

@@ -22,6 +22,7 @@ import type { Channels } from './pubsub.ts';
 import type { Scripts } from './scripts.ts';
 import type { Sla } from './sla.ts';
 import type { Stats } from './stats.ts';
+import type { HotKeys } from './top/hot-keys.ts';
 import type { Tracking } from './tracking.ts';
 import type { Users } from './users.ts';
 
@@ -50,6 +51,7 @@ export interface Server {
   /** In bytes: the memory for one command's input or writes, and for objects on the heap. */
   readonly memory: { readonly command: number; readonly objects: number };
   readonly stats: Stats;
+  readonly hotKeys: HotKeys;
   readonly clock: Clock;
   readonly timers: Timers;
   readonly random: Random;

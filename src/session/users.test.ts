@@ -152,7 +152,7 @@ test('a file with anything wrong in it changes nothing, and tells no passwords',
 });
 
 test('files may have comments, and rules about what only Redis or Valkey has', () => {
-  const rules = '-@all alldbs +info +arcount +hotkeys|get +cluster|slot-stats +JSON.GET +@search -@array';
+  const rules = '-@all alldbs +info +arcount +xnack|x +cluster|slot-stats +JSON.GET +@search -@array';
   const users = usersOf('aclfile x', `# the exporter\r\n  #user b on\r\nuser a on nopass ${rules}\r\n`);
   assert.deepEqual(users.lines(), ['user a on nopass resetchannels -@all +info', 'user default on nopass ~* &* +@all']);
   assert.throws(() => usersOf('user a +@all -flushal'), /Unknown command/);

@@ -31,7 +31,7 @@ const NOTHING_PLANNED = new ReplyError('ERR nothing is planned: DYNAMO PLAN show
 /** EXPLAIN shows and asks up to this many nodes of the preference list. */
 const EXPLAINED_NODES = 16;
 
-type Value = string | number | null | readonly Value[] | { readonly [name: string]: Value };
+export type Value = string | number | null | readonly Value[] | { readonly [name: string]: Value };
 
 /** Writes a value: whole numbers as integers, objects as maps in the order of their fields. */
 export function replyValue(out: ReplyWriter, v: Value): void {

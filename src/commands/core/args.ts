@@ -27,6 +27,12 @@ export function integerFrom(argv: Argv, i: number, least: number, message: strin
   return Number(n);
 }
 
+export function integerWithin(argv: Argv, i: number, least: number, most: number, message: string): number {
+  const n = argv.int(i);
+  if (!(n >= least && n <= most)) throw new ReplyError(message);
+  return n;
+}
+
 /** Argument i as a 32-bit integer, for database numbers. */
 export function integer32(argv: Argv, i: number): number {
   const n = integer(argv, i);

@@ -23,6 +23,8 @@ export class CommandStats {
   private readonly monitorLines: string[] = [];
   /** The tick of the last command. The first of each tick is timed, so under low load all are. */
   private tick = 0;
+  /** While hot keys are counted: bytes of the present reply that are not in the output's buffer. */
+  givenBytes = 0;
 
   constructor(context: CommandContext, output: Output) {
     this.context = context;
@@ -36,10 +38,10 @@ export class CommandStats {
    * Must this call be timed? Of brief commands only a sample is, as reading the clock takes a good part of their time.
    */
   isTimed(client: Client, { brief, stat }: Command, argv: Argv): boolean {
-    const { sla, stats } = this.context.server;
+    const { sla, stats, hotKeys } = this.context.server;
     const isFirst = sla.tickBeganAt !== this.tick;
     this.tick = sla.tickBeganAt;
-    if (!brief || argv.argc > MANY_ARGUMENTS || stats.timeAll) return true;
+    if (!brief || argv.argc > MANY_ARGUMENTS || stats.timeAll || hotKeys.isOn) return true;
     return client.origin === 'connection' && (isFirst || stat.calls >= stat.nextTimedCall);
   }
 
@@ -57,6 +59,38 @@ export class CommandStats {
     stats.latency(command.stat.event, ms);
     if (!command.skipSlowlog && stats.isSlow(ms * 1000))
       stats.recordSlow(ms * 1000, withoutSecrets(command, argv), client);
+  }
+
+  /**
+   * For hot keys: a command's handler has run here. The parts of a transaction count by themselves; what a script calls
+   * counts for the keys that the script has named.
+   * @param db the client's number
+   */
+  countKeys(command: Command, argv: Argv, db: number, started: number, replyBytes: number): void {
+    const { clock, hotKeys } = this.context.server;
+    const microseconds = (clock.monotonic() - started) * 1000;
+    const sent = command.spec.asSent?.(this.context, argv) ?? argv;
+    const bytes = bytesOnWire(sent) + replyBytes + this.givenBytes;
+    this.givenBytes = 0;
+    const positions = this.keysOf(command, sent);
+    if (positions.length > 0)
+      hotKeys.add({ argv: sent, positions, db, cost: [1, microseconds, bytes] }, this.context.keys.groups);
+  }
+
+  /** The same for a reply that comes after its handler. */
+  countLateReply(command: Command, argv: Argv, db: number, bytes: number): void {
+    const { server, keys } = this.context;
+    const sent = command.spec.asSent?.(this.context, argv) ?? argv;
+    const positions = this.keysOf(command, sent);
+    if (positions.length > 0) server.hotKeys.add({ argv: sent, positions, db, cost: [0, 0, bytes] }, keys.groups);
+  }
+
+  private keysOf(command: Command, sent: Argv): number[] {
+    const { table } = this.context;
+    const asSent = command.spec.asSent === undefined ? command : table.find(sent);
+    if (asSent === null || !asSent.keyed || asSent.internal) return [];
+    const positions = asSent.onlyKey > 0 ? [asSent.onlyKey] : (table.keyPositions(asSent.spec, sent) ?? []);
+    return positions.filter((i) => i < sent.argc);
   }
 
   /** Another node has run a client's command. It took as long as the client has waited. */
@@ -138,6 +172,13 @@ export class CommandStats {
         if (monitor !== client) this.output.select(monitor).simple(line);
     this.output.select(client);
   }
+}
+
+/** Of a command as RESP. */
+function bytesOnWire(argv: Argv): number {
+  let bytes = String(argv.argc).length + 3;
+  for (let i = 0; i < argv.argc; i++) bytes += String(argv.len(i)).length + argv.len(i) + 5;
+  return bytes;
 }
 
 /** A command without its secrets. */

@@ -76,6 +76,8 @@ export class NestedCommands {
       this.errors.replyThrown(client, command, out, before, error);
     }
     if (isSeen) this.commandStats.addMonitorLine(client, command, part, from);
+    if (isTimed && from === undefined && c.server.hotKeys.isOn)
+      this.commandStats.countKeys(command, part, db, started, out.pos - before);
     if (c.deferred !== null) return;
     if (isTimed) this.commandStats.recordDuration(client, command, part, started);
     else if (client.origin === 'connection') command.stat.calls++;

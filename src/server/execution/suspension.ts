@@ -142,6 +142,7 @@ export class Suspension {
       }
       // the node that has run it has counted the rest
       if (started === null) commandStats.countError(command.stat, out.buf, before, out.pos);
+      else if (executor.server.hotKeys.isOn) commandStats.countLateReply(command, own, client.db, out.pos - before);
       client.endCommand();
       this.resume(client);
     };
