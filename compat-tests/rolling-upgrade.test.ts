@@ -10,6 +10,7 @@ import { after, test } from 'node:test';
 import { Redis } from 'ioredis';
 import { freshDirectory, killLeftovers, Server, sleep } from './durability/server.ts';
 import { freePort } from './lib/ports.ts';
+import { run } from './lib/tool.ts';
 
 /** The commit of 0.4.0. */
 const OLD = '15a2cf5';
@@ -48,6 +49,8 @@ test('nodes are upgraded one by one', { skip: hasHistory ? false : 'no history h
   // a node that is being upgraded refuses connections
   for (const c of clients) c.on('error', () => {});
   const upgrade = async (i: number) => {
+    const { code, said } = await run('may-stop', '--timeout', '20', '--port', String(nodes[i].port)).done;
+    assert.equal(code, 0, said);
     await servers[i].stop();
     servers[i] = await start(nodes[i], ROOT);
   };

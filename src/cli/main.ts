@@ -1,11 +1,13 @@
 /**
  * The operator's tool: what `bin/gramme` runs. Exit codes: 0 done, 1 failed, 2 misused; `status --check` also gives 1
- * when not all is well.
+ * when not all is well, and `may-stop` for a no.
  */
-import { Command, CommanderError } from 'commander';
+import { Command, CommanderError, InvalidArgumentError } from 'commander';
 import { VERSION } from '../base/version.ts';
+import { MOST_DEPTH, MOST_HOT_MS, MOST_ROWS, MOST_SIZES_MS } from '../session/top/limits.ts';
 import { type BenchOptions, bench } from './bench.ts';
 import { accessOptions, nodeCommand, type Target, URL_FORM } from './client/node-options.ts';
+import { type MayStopOptions, mayStop } from './cluster/may-stop.ts';
 import { type PingOptions, ping } from './cluster/ping.ts';
 import { commit, explain, leave, plan, repair, type WaitOptions } from './cluster/plan.ts';
 import { status } from './cluster/status.ts';
@@ -15,6 +17,17 @@ import { type ExportOptions, exportTo } from './migrate/export.ts';
 import { type ImportOptions, importFrom } from './migrate/import.ts';
 import { addBackupCommands } from './recover/backup.ts';
 import { type RecoverOptions, recover } from './recover/recover.ts';
+import { type TopCommandOptions, top } from './top/command.ts';
+
+/** Reads the number of an option. */
+const numberFrom =
+  (least: number, most = Number.POSITIVE_INFINITY) =>
+  (text: string): number => {
+    if (/^\d+$/.test(text) && Number(text) >= least && Number(text) <= most) return Number(text);
+    throw new InvalidArgumentError(
+      `It must be a whole number from ${least} ${most === Number.POSITIVE_INFINITY ? 'on' : `to ${most}`}.`,
+    );
+  };
 
 export async function main(argv: string[]): Promise<number> {
   let code = 0;
@@ -41,6 +54,12 @@ export async function main(argv: string[]): Promise<number> {
       const ok = await status(target);
       if (target.check && !ok) code = 1;
     });
+  onServer('may-stop', 'tell whether this node may be stopped or restarted now, or why not; exit with 1 for a no')
+    .option('--wait', 'wait for a yes, unless waiting cannot help')
+    .option('--timeout <seconds>', 'wait, and for this long at most', numberFrom(0))
+    .action(async (_, options: MayStopOptions) => {
+      if (!(await mayStop(options))) code = 1;
+    });
   onServer('console', 'show the cluster and its keys in a browser on this machine, until ^C')
     .option('--listen <port>', 'the port of the page; the first free one from 8600 on unless set')
     .option('--open', 'open it in your browser')
@@ -51,6 +70,18 @@ export async function main(argv: string[]): Promise<number> {
   onNode('explain', 'tell where a key lives and which node holds what of it')
     .argument('<key>')
     .action((key: string, target: Target) => explain(key, target));
+  onServer('top', 'show the hot keys, the large keys and the sizes by prefix of the whole cluster')
+    .option('--seconds <n>', 'count commands for this long; 0 not at all', numberFrom(0, MOST_HOT_MS / 1000), 3)
+    .option(
+      '--scan <seconds>',
+      'measure keys for this long at most; 0 not at all',
+      numberFrom(0, MOST_SIZES_MS / 1000),
+      10,
+    )
+    .option('--count <n>', 'rows of each table', numberFrom(1, MOST_ROWS), 10)
+    .option('--separator <text>', 'what a prefix ends with', ':')
+    .option('--depth <n>', 'how many of these a prefix may have', numberFrom(1, MOST_DEPTH), 1)
+    .action((_, options: TopCommandOptions) => top(options));
   onServer('plan', 'show what would move if everybody who is known became, or stayed, a member')
     .option('--remove <id...>', 'leave out these nodes, which are lost for good')
     .action((_, target: Target & { remove?: string[] }) => plan(target));

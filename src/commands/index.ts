@@ -4,6 +4,7 @@ import { adminCommands } from './admin/admin.ts';
 import { introspectionCommands } from './admin/command.ts';
 import { configCommands } from './admin/config.ts';
 import { debugCommands } from './admin/debug.ts';
+import { hotkeysCommands } from './admin/hotkeys.ts';
 import { infoCommands } from './admin/info.ts';
 import { monitoringCommands } from './admin/monitoring.ts';
 import { clusterCommands } from './cluster/cluster.ts';
@@ -59,6 +60,7 @@ export const COMMANDS: CommandSpec[] = [
   ...functionCommands,
   ...hashCommands,
   ...hashDeadlineCommands,
+  ...hotkeysCommands,
   ...hyperLogLogCommands,
   ...infoCommands,
   ...introspectionCommands,

@@ -1,0 +1,70 @@
+/** `gramme may-stop`: asks all nodes, also those of 0.4.0, and tells whether one of them may be stopped now. */
+import {
+  connectTo,
+  listOf,
+  pairs,
+  printLine,
+  printProgress,
+  sayJson,
+  sleep,
+  type Target,
+  withNode,
+} from '../client/node-options.ts';
+import { askNode, statusOf } from './status.ts';
+import { QUORUM_SETTINGS, reasonsNotToStop, type StopReason } from './stop-reasons.ts';
+
+/** How long the node has for each answer, and the pause between two looks, in ms. */
+const ANSWER_MS = 3000;
+const PAUSE_MS = 500;
+/** While it waits, other reasons are printed at most this often, in ms: numbers in them change all the time. */
+const PROGRESS_MS = 5000;
+
+export interface MayStopOptions extends Target {
+  wait?: boolean;
+  /** In seconds. */
+  timeout?: number;
+}
+
+/** Rejects if the node itself does not answer. */
+export async function whyNotStop(target: Target): Promise<StopReason[]> {
+  const [ring, settings] = await withNode(target, (node) =>
+    Promise.all([
+      node.ask(ANSWER_MS, 'DYNAMO', 'RING').then(pairs),
+      // CONFIG may be renamed, or beyond this user's rights
+      node.ask(ANSWER_MS, 'CONFIG', 'GET', ...QUORUM_SETTINGS).then(pairs, () => ({})),
+    ]),
+  );
+  const id = String(listOf(ring['nodes']).find((node) => node['state'] === 'self')?.['id']);
+  const infos = new Map<string, Record<string, string>>();
+  const status = await statusOf(ring, `${target.host}:${target.port}`, async (address) => {
+    const node = await connectTo(target, address);
+    const answers = await askNode(node).finally(() => node.close());
+    infos.set(answers.info['node_id'], answers.info);
+    return answers;
+  });
+  const self = status.nodes.find((node) => node.id === id);
+  if (!self?.up) throw new Error(`the node does not tell how it is (${self?.reason ?? 'it is not in its own ring'})`);
+  return reasonsNotToStop({ id, status, infos, settings });
+}
+
+/** @returns whether it may */
+export async function mayStop(options: MayStopOptions): Promise<boolean> {
+  const patienceMs = (options.timeout ?? (options.wait ? Number.POSITIVE_INFINITY : 0)) * 1000;
+  const until = performance.now() + patienceMs;
+  let reasons = await whyNotStop(options);
+  let told = { text: '', at: Number.NEGATIVE_INFINITY };
+  while (reasons.length > 0 && !reasons.some((x) => x.isLasting) && performance.now() + PAUSE_MS < until) {
+    const [text, at] = [reasons.map((x) => x.what).join('; '), performance.now()];
+    if (text !== told.text && at - told.at >= PROGRESS_MS) {
+      printProgress(`waiting: ${text}`);
+      told = { text, at };
+    }
+    await sleep(PAUSE_MS);
+    reasons = await whyNotStop(options);
+  }
+  const may = reasons.length === 0;
+  if (options.json) sayJson({ mayStop: may, reasons });
+  else if (may) printLine('yes: this node may stop now');
+  else for (const { what } of reasons) printLine(`no: ${what}`);
+  return may;
+}

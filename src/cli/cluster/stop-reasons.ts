@@ -1,0 +1,110 @@
+/**
+ * Decides whether a node may be stopped now: whether every key keeps its other replicas, with all writes, and stays
+ * served.
+ *
+ * What is wrong with the node itself is no reason, since a restart may be the cure. Nor are warnings, clocks and other
+ * sites: a stop makes none of these worse.
+ */
+import { whyNotReady } from './ping.ts';
+import type { ClusterStatus, ListedGroup, NodeStatus } from './status-model.ts';
+
+export interface StopReason {
+  what: string;
+  /** Waiting does not help: it comes from the size or the settings of the cluster. */
+  isLasting: boolean;
+}
+
+export interface StopFacts {
+  /** The id of the node that is to stop. */
+  id: string;
+  status: Pick<ClusterStatus, 'nodes' | 'n' | 'moving' | 'groups'>;
+  /** `INFO` of the nodes that answer, by id. */
+  infos: ReadonlyMap<string, Record<string, string>>;
+  /** What the node says to `CONFIG GET` of `QUORUM_SETTINGS`. */
+  settings: Record<string, unknown>;
+}
+
+/** Settings with which commands fail when too few nodes are left. */
+export const QUORUM_SETTINGS = [
+  'majority-keys',
+  'read-min-nodes',
+  'write-min-nodes',
+  'min-replicas-to-write',
+  'min-replicas-max-lag',
+];
+
+const forNow = (what: string): StopReason => ({ what, isLasting: false });
+const lasting = (what: string): StopReason => ({ what, isLasting: true });
+const counted = (n: number, thing: string) => `${n} ${thing}${n === 1 ? '' : 's'}`;
+
+/** Empty if it may stop. */
+export function reasonsNotToStop(facts: StopFacts): StopReason[] {
+  const { id, status, infos } = facts;
+  const self = status.nodes.find((node) => node.id === id)!;
+  const info = infos.get(id) ?? {};
+  const others = status.nodes.filter((node) => node.member && node !== self);
+  const strays = Number(info['partitions_stray'] ?? 0);
+  const reasons = hintsAt(self, status.nodes).map(({ hints, to }) => forNow(`this node holds ${hints} for ${to}`));
+  if (strays > 0) reasons.push(forNow(`this node has yet to hand over keys of ${counted(strays, 'partition')}`));
+  // a node that has left is no member while its partitions are still on their way
+  if (status.moving > 0 && (self.member || self.leaving || self.keys > 0))
+    reasons.push(forNow(`${counted(status.moving, 'partition')} in transfer`));
+  reasons.push(...(status.groups ?? []).flatMap((group) => ofGroup(group, id)));
+  if (Number(info['groups'] ?? 0) > 0 && status.groups === undefined && self.member)
+    reasons.push(lasting('there are groups of keys, and this user may not run DYNAMO GROUPS to see their voters'));
+  if (!self.member) return reasons;
+  const ofOthers = others.flatMap((node) => ofOther(node, self, others, facts));
+  return [...ofSize(others.length, facts).map(lasting), ...ofOthers.map(forNow), ...reasons];
+}
+
+function hintsAt(holder: NodeStatus, nodes: readonly NodeStatus[]): { id: string; hints: string; to: string }[] {
+  return Object.entries(holder.hints)
+    .filter(([, n]) => n > 0)
+    .map(([id, n]) => ({ id, hints: counted(n, 'hint'), to: nodes.find((x) => x.id === id)?.address ?? id }));
+}
+
+function ofSize(others: number, { status, settings }: StopFacts): string[] {
+  if (others === 0) return ['this is a single node: nothing is served while it is stopped'];
+  if (status.n === 1) return ['cluster-n is 1: no other node has the keys of this one'];
+  const replicas = Math.min(status.n, others + 1);
+  const number = (name: string) => Number(settings[name] ?? 0);
+  const needs: [setting: string, nodes: number][] = [
+    ['read-min-nodes', number('read-min-nodes')],
+    ['write-min-nodes', number('write-min-nodes')],
+    ['min-replicas-to-write', number('min-replicas-max-lag') === 0 ? 0 : number('min-replicas-to-write') + 1],
+  ];
+  const reasons = needs
+    .filter(([, nodes]) => Math.min(nodes, replicas) > others)
+    .map(([setting, nodes]) => `${setting} needs ${nodes} nodes, and ${others} would be left`);
+  if (settings['majority-keys'] && replicas < 3) reasons.push('majority-keys need both of their 2 replicas');
+  return reasons;
+}
+
+function ofOther(node: NodeStatus, self: NodeStatus, others: readonly NodeStatus[], facts: StopFacts): string[] {
+  const { address } = node;
+  if (!node.up) return [`${address} is not up (${node.reason})`];
+  const notReady = whyNotReady(facts.infos.get(node.id)!);
+  if (notReady !== null) return [`${address} is not ready: ${notReady}`];
+  const unseen = others.filter((other) => other !== node && other.up && node.sees[other.id] !== 'alive');
+  // hints for the node that stops wait for it, as those of the next minute will
+  const hints = hintsAt(node, facts.status.nodes).filter(({ id }) => id !== self.id);
+  return [
+    node.disk && `${address} takes no writes: ${node.disk}`,
+    node.damage && `${address} has damage: ${node.damage}`,
+    node.doubt && `${address} may not have all its keys: ${node.doubt}`,
+    node.layout === self.layout ? '' : `${address} has layout ${node.layout}, and this node ${self.layout}`,
+    ...unseen.map((other) => `${address} does not reach ${other.address}`),
+    ...hints.map(({ hints, to }) => `${address} holds ${hints} for ${to}`),
+  ].filter((what) => what !== '');
+}
+
+function ofGroup({ name, state, voters, votersAreHomes }: ListedGroup, id: string): StopReason[] {
+  if (!voters.some((voter) => voter.id === id)) return [];
+  const left = voters.filter((voter) => voter.id !== id && voter.state === 'up').length;
+  if (2 * left <= voters.length) {
+    const what = `the group ${name} would have no majority: ${left} of ${counted(voters.length, 'voter')} would be up`;
+    return [{ what, isLasting: voters.length < 3 && votersAreHomes }];
+  }
+  if (state !== 'serving') return [forNow(`the group ${name} does not serve yet (${state})`)];
+  return votersAreHomes ? [] : [forNow(`the group ${name} is about to change its voters`)];
+}

@@ -1,0 +1,92 @@
+/** `DYNAMO TOP`: one node's part of `gramme top` (docs/KEYS.md). Nothing of it is left when it has replied. */
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
+import type { Server } from '../../session/server-context.ts';
+import { SizeWalk } from '../../session/top/key-sizes.ts';
+import { MOST_DEPTH, MOST_HOT_MS, MOST_ROWS, MOST_SIZES_MS } from '../../session/top/limits.ts';
+import { integerWithin } from '../core/args.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { replyValue, type Value } from './ring.ts';
+
+/** Each takes time from clients, and up to 5 MB. */
+const MOST_AT_ONCE = 8;
+
+const TOO_MANY = new ReplyError(
+  `ERR ${MOST_AT_ONCE} DYNAMO TOP run at this node already: try again when one has ended`,
+);
+const NOT_IN_TRANSACTION = new ReplyError('ERR DYNAMO TOP is not allowed in a transaction');
+
+const running = new WeakMap<Server, number>();
+
+const within = ({ argv }: CommandContext, i: number, what: string, least: number, most: number) =>
+  integerWithin(argv, i, least, most, `ERR ${what} must be between ${least} and ${most}`);
+
+function hot(c: CommandContext): Promise<Value> {
+  const { hotKeys, timers } = c.server;
+  const [ms, rows] = [within(c, 3, 'milliseconds', 0, MOST_HOT_MS), within(c, 4, 'count', 1, MOST_ROWS)];
+  const count = hotKeys.start({ durationMs: 0, sample: 1, slots: null, byDatabase: true });
+  return new Promise<void>((done) => timers.after(ms, done)).then(() => {
+    hotKeys.stop(count);
+    const keys = count.keys.leaders(rows).map(([name, sums]) => {
+      const colon = name.indexOf(':');
+      return [Number(name.slice(0, colon)), name.slice(colon + 1), ...sums.map(Math.round)];
+    });
+    return { ms: Math.round(count.elapsed.ms), totals: count.keys.totals.map(Math.round), keys };
+  });
+}
+
+/** The partitions that this node measures. Those of these nodes that hold one all choose the same among them. */
+function shareOf({ routing, keys, nodeId }: Server, ids: readonly string[]): number[] {
+  const all = Array.from({ length: keys.partitions }, (_, p) => p);
+  if (routing === null) return all;
+  const { ring } = routing.cluster;
+  const among = new Set([nodeId, ...ids]);
+  return all.filter((p) => {
+    const holders = ring.homes(p).filter((id) => among.has(id));
+    return holders.sort()[p % holders.length] === nodeId;
+  });
+}
+
+function sizes(c: CommandContext): Promise<Value> {
+  const { argv, client, server } = c;
+  const [timeMs, count] = [within(c, 3, 'milliseconds', 1, MOST_SIZES_MS), within(c, 4, 'count', 1, MOST_ROWS)];
+  const [separator, depth] = [argv.str(5), within(c, 6, 'depth', 1, MOST_DEPTH)];
+  if (separator === '') throw new ReplyError('ERR the separator is empty');
+  const partitions = shareOf(server, argv.strings(7));
+  const walk = new SizeWalk(server, { timeMs, count, separator, depth, partitions, isWanted: () => !client.isClosed });
+  return walk.run().then(({ prefixes, largest, unmeasured }) => ({
+    partitions: partitions.length,
+    totals: prefixes.totals,
+    unmeasured,
+    largest: largest.map((x) => [x.db, x.key, x.type === NONE ? '' : TYPE_NAMES[x.type], x.bytes, x.memory]),
+    prefixes: prefixes.leaders(count).map(([prefix, sums]) => [prefix, ...sums]),
+  }));
+}
+
+function top(c: CommandContext): void {
+  const { argv, server } = c;
+  const run = argv.argc === 5 && argv.is(2, 'HOT') ? hot : argv.argc >= 7 && argv.is(2, 'SIZES') ? sizes : null;
+  if (run === null) throw SYNTAX_ERROR;
+  if (c.whole !== argv) throw NOT_IN_TRANSACTION;
+  const others = running.get(server) ?? 0;
+  if (others >= MOST_AT_ONCE) throw TOO_MANY;
+  const work = run(c).finally(() => running.set(server, running.get(server)! - 1));
+  running.set(server, others + 1);
+  c.defer(work.then((value) => (out) => replyValue(out, value)));
+}
+
+export const topSubcommand: CommandSpec = {
+  name: 'top',
+  arity: -5,
+  // it shows the names of all keys, and takes as long as it is told to
+  flags: ['admin', 'noscript', 'skip_slowlog'],
+  categories: [],
+  tips: ['nondeterministic_output'],
+  summary:
+    "This node's part of `gramme top`. HOT counts the commands on each key for a while. SIZES measures its share of the keys that it holds with these other nodes.",
+  since: '0.5.0',
+  group: 'dynamo',
+  complexity: 'O(N) where N is the number of keys, within the given time.',
+  syntax: 'HOT milliseconds count | SIZES milliseconds count separator depth [node [node ...]]',
+  handler: top,
+};

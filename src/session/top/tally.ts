@@ -1,0 +1,72 @@
+/**
+ * Adds up numbers by name in bounded memory, and keeps the names with the largest sums (Misra and Gries, with weights).
+ *
+ * A name has several sums. When the tally is full, it drops the names that stand out in none of them. A name that has more
+ * than one part in `KEPT` of a total is never dropped for good. A sum lacks what came before its name was last dropped, so
+ * it is never too high.
+ */
+
+/** Most names at a time, and how many are kept for each kind of sum when that is reached. */
+export const MOST_NAMES = 4096;
+const KEPT = 512;
+/** Longer names of keys are cut, in bytes. */
+export const NAME_BYTES = 1024;
+
+export type Sums = [number, number, number];
+const COLUMNS = [0, 1, 2];
+
+interface Entry {
+  readonly sums: Sums;
+  /** The sums, less what all names have lost when others were dropped. */
+  readonly leads: Sums;
+}
+
+export class Tally {
+  readonly totals: Sums = [0, 0, 0];
+  private readonly entries = new Map<string, Entry>();
+
+  get size(): number {
+    return this.entries.size;
+  }
+
+  add(name: string, a: number, b: number, c: number): void {
+    let entry = this.entries.get(name);
+    if (entry === undefined) {
+      if (this.entries.size >= MOST_NAMES) this.makeRoom();
+      entry = { sums: [0, 0, 0], leads: [0, 0, 0] };
+      this.entries.set(name, entry);
+    }
+    addTo(entry.sums, a, b, c);
+    addTo(entry.leads, a, b, c);
+    addTo(this.totals, a, b, c);
+  }
+
+  /** The names with the largest sums of one kind, the largest first. */
+  top(column: number, count: number): [name: string, sums: Sums][] {
+    return [...this.entries]
+      .filter(([, { sums }]) => sums[column] > 0)
+      .sort(([, x], [, y]) => y.sums[column] - x.sums[column])
+      .slice(0, count)
+      .map(([name, { sums }]) => [name, sums]);
+  }
+
+  /** The names that are among the largest in any kind of sum. */
+  leaders(count: number): [name: string, sums: Sums][] {
+    return [...new Map(COLUMNS.flatMap((column) => this.top(column, count)))];
+  }
+
+  private makeRoom(): void {
+    const all = [...this.entries.values()];
+    const cuts = COLUMNS.map((i) => new Float64Array(all.map(({ leads }) => leads[i])).sort()[all.length - KEPT]);
+    for (const [name, { leads }] of this.entries) {
+      for (const i of COLUMNS) leads[i] = Math.max(0, leads[i] - cuts[i]);
+      if (leads[0] + leads[1] + leads[2] === 0) this.entries.delete(name);
+    }
+  }
+}
+
+function addTo(sums: Sums, a: number, b: number, c: number): void {
+  sums[0] += a;
+  sums[1] += b;
+  sums[2] += c;
+}
