@@ -1,4 +1,4 @@
-# A node in a container: data in /data, clients at 6379, other nodes at 16379. For clusters see docs/DEPLOYING.md.
+# A node in a container: data in /data, clients at 6379, other nodes at 16379, other sites at 17379. See docs/DEPLOYING.md.
 #   docker build -t gramme .
 #   docker run -p 127.0.0.1:6379:6379 -v gramme:/data gramme
 FROM node:24-bookworm-slim AS build
@@ -21,6 +21,6 @@ RUN mkdir /data && chown node:node /data
 # the user `node`, by number: Kubernetes can't tell from a name that it is not root
 USER 1000:1000
 VOLUME /data
-EXPOSE 6379 16379
+EXPOSE 6379 16379 17379
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["gramme", "ping"]
 ENTRYPOINT ["gramme-server", "conf/container.conf"]

@@ -69,7 +69,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
+      # Five minutes for the hook below, and one for the server.
+      terminationGracePeriodSeconds: 360
       securityContext:
         runAsNonRoot: true
         runAsUser: 1000
@@ -99,6 +100,9 @@ spec:
             # A pod that returns with an empty volume replaces the member of this name.
             - --cluster-announce-hostname
             - $(POD_NAME).gramme-nodes.$(POD_NAMESPACE).svc
+            # Where pods share a machine, the replicas of a key go to distinct machines.
+            - --cluster-host
+            - $(NODE_NAME)
             - --cluster-auto-join
             - "yes"
             - --cluster-secret
@@ -110,8 +114,9 @@ spec:
             - "yes"
             - --metrics-port
             - "9121"
+            # Probes come to the pod's address, of IPv4 or IPv6, and `kubectl port-forward` to its loopback.
             - --metrics-bind
-            - $(POD_IP)
+            - "*"
           env:
             - name: POD_NAME
               valueFrom:
@@ -121,10 +126,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            - name: POD_IP
+            - name: NODE_NAME
               valueFrom:
                 fieldRef:
-                  fieldPath: status.podIP
+                  fieldPath: spec.nodeName
             - name: GRAMME_CLUSTER_SECRET
               valueFrom:
                 secretKeyRef:
@@ -143,6 +148,12 @@ spec:
               containerPort: 16379
             - name: metrics
               containerPort: 9121
+          # An update stops a pod even while another is down. The hook can't refuse that, but holds it up for five minutes.
+          # The pause lets all pods get their yes when the whole set is deleted.
+          lifecycle:
+            preStop:
+              exec:
+                command: [sh, -c, "gramme may-stop --wait --timeout 295 && sleep 5"]
           # A start after a crash reads the journal, and may take ten minutes.
           startupProbe:
             httpGet:

@@ -5,6 +5,7 @@
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { cases, effort, scaledTest } from '../../src/sim/effort.ts';
 import { allIsWell } from './all-is-well.ts';
 import { FEWER_PARTITIONS } from './container.ts';
@@ -63,15 +64,33 @@ for (const { name, directives, steps } of STORIES)
       await nothingIsLost(3);
     });
 
+    await step('an update waits while another pod is down; the whole set can be deleted', async () => {
+      const [bringBack, next] = [await live.lose(0), live.pod(2)];
+      const updated = live.update([2]);
+      // longer than the hook takes after a yes
+      await sleep(10_000);
+      assert.ok(next.isRunning);
+      bringBack();
+      await updated;
+      await nothingIsLost(3);
+      await live.update([0, 1, 2]);
+      await nothingIsLost(3);
+    });
+
     await step('two more join, at addresses that others had', async () => {
       network.reusesAddresses = true;
       await live.scale(5);
       await nothingIsLost(5);
+      // two pairs of pods share a machine, so the pod that is alone has a replica of everything
+      const { nodes, partitions } = JSON.parse(await live.pod(0).succeeds('gramme', 'status', '--json'));
+      const alone = nodes.find((node: { address: string }) => node.address.startsWith(`${live.pod(2).address}:`));
+      assert.equal(alone.replicas, partitions);
     });
 
     await step('these two leave', async () => {
       await live.pod(4).succeeds('gramme', 'leave');
       await live.pod(3).succeeds('gramme', 'leave');
+      for (const ordinal of [4, 3]) await live.pod(ordinal).succeeds('gramme', 'may-stop', '--timeout', '20');
       await live.scale(3);
       await nothingIsLost(3);
     });

@@ -26,6 +26,7 @@ export interface PodSpec {
     args: string[];
     env: Variable[];
     ports: { name: string; containerPort: number }[];
+    lifecycle: { preStop: { exec: { command: string[] } } };
     startupProbe: Probe;
     livenessProbe: Probe;
     readinessProbe: Probe;

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import { get } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Container } from './container.ts';
+import { Container, type Outcome } from './container.ts';
 import type { Image } from './image.ts';
 import { scratchDirectory } from './isolation.ts';
 import type { PodSpec, Probe, Secret, Variable } from './manifest.ts';
@@ -17,6 +17,7 @@ export interface Placement {
   name: string;
   namespace: string;
   subdomain: string;
+  machine: string;
   link: Link;
   secret: Secret;
   /** The directory of each claimed volume. */
@@ -29,7 +30,7 @@ function resolve({ name, valueFrom: { fieldRef, secretKeyRef } }: Variable, at: 
   const fields: Record<string, string> = {
     'metadata.name': at.name,
     'metadata.namespace': at.namespace,
-    'status.podIP': at.link.address,
+    'spec.nodeName': at.machine,
   };
   const value =
     secretKeyRef?.name === at.secret.name ? at.secret.data[secretKeyRef.key] : fields[fieldRef?.fieldPath ?? ''];
@@ -80,6 +81,12 @@ export class Pod extends Container {
     const port = this.pod.containers[0].ports.find((port) => port.name === name);
     assert.ok(port !== undefined, `no port has the name ${name}`);
     return port.containerPort;
+  }
+
+  /** Runs the hook that comes before SIGTERM. The pod gets no new clients from now on. */
+  preStop(): Promise<Outcome> {
+    this.isStopping = true;
+    return this.exec(...this.pod.containers[0].lifecycle.preStop.exec.command);
   }
 
   private ask({ httpGet, timeoutSeconds }: Probe): Promise<'yes' | 'no' | 'no answer'> {

@@ -8,6 +8,9 @@ import type { Network } from './network.ts';
 import { DOMAIN, Pod } from './pod.ts';
 import { eventually } from './waiting.ts';
 
+/** With more pods than this, some share a machine. */
+const MACHINES = 3;
+
 const [{ metadata, spec }] = objectsOf<StatefulSet>('StatefulSet');
 const selects = ({ spec: { selector } }: Service) =>
   Object.entries(selector).every(([label, value]) => spec.template.metadata.labels[label] === value);
@@ -64,6 +67,25 @@ export class Namespace {
     await this.ready();
   }
 
+  /** As `replace`, but each pod first runs its hook, which must succeed. */
+  async update(ordinals: number[]): Promise<void> {
+    const stop = async (ordinal: number) => {
+      const { code, said } = await this.pod(ordinal).preStop();
+      assert.equal(code, 0, said);
+      await this.remove([ordinal]);
+    };
+    await Promise.all(ordinals.map(stop));
+    for (const ordinal of ordinals) this.create(ordinal);
+    await this.ready();
+  }
+
+  /** A pod's machine fails. Resolves with a function that brings the pod back. */
+  async lose(ordinal: number): Promise<() => void> {
+    await this.pod(ordinal).remove('SIGKILL');
+    this.running.delete(ordinal);
+    return () => this.create(ordinal);
+  }
+
   async killAll(): Promise<void> {
     await Promise.all(this.pods.map((pod) => pod.remove('SIGKILL')));
     this.running.clear();
@@ -97,6 +119,7 @@ export class Namespace {
       name: `${metadata.name}-${ordinal}`,
       namespace: this.name,
       subdomain: spec.serviceName,
+      machine: `machine-${ordinal % MACHINES}`,
       link: this.network.attach(),
       secret: this.secret,
       claims,

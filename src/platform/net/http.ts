@@ -1,5 +1,6 @@
 /** The pages port over HTTP. It answers `GET` and `HEAD` only. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
+import { formatAddress } from '../../base/address.ts';
 import { GrammeError } from '../../base/errors.ts';
 import type { Page } from '../../ports/pages.ts';
 
@@ -16,7 +17,10 @@ export class HttpPages {
     this.pages = new Map(pages.map((p) => [p.path, p]));
   }
 
-  /** Serves the pages. Resolves with the address, `host:port`; throws BUSY or IO. */
+  /**
+   * Serves the pages. Resolves with the address, `host:port`; throws BUSY or IO.
+   * @param host `*` for all addresses of IPv4, and of IPv6 where the machine has it
+   */
   listen(host: string, port: number): Promise<string> {
     const server = createServer((request, response) => void this.answer(request, response));
     server.maxConnections = MAX_CONNECTIONS;
@@ -26,9 +30,9 @@ export class HttpPages {
         const code = error.code === 'EADDRINUSE' ? 'BUSY' : 'IO';
         reject(new GrammeError(code, `can't serve metrics on ${host}:${port}: ${error.message}`));
       });
-      server.listen(port, host, () => {
+      server.listen({ port, host: host === '*' ? undefined : host }, () => {
         const bound = server.address();
-        resolve(`${host}:${typeof bound === 'object' && bound !== null ? bound.port : port}`);
+        resolve(formatAddress(host, typeof bound === 'object' && bound !== null ? bound.port : port));
       });
     });
   }
