@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import { Redis } from 'ioredis';
+import type { Reply } from '../src/cli/client/connection.ts';
 import { pairs } from '../src/cli/client/node-options.ts';
 import { start, startCluster } from '../src/index.ts';
 import { longTest, test } from '../src/sim/effort.ts';
@@ -11,8 +12,12 @@ import { otherReleases, startRelease } from './lib/other-releases.ts';
 function connect(t: TestContext, port: number) {
   const redis = new Redis({ host: '127.0.0.1', port, protocol: 2 });
   t.after(() => redis.disconnect());
-  const hotkeys = (words: string) => redis.call('HOTKEYS', ...words.split(' ')).catch((error) => error.message);
-  const report = async () => pairs((await hotkeys('GET'))[0]);
+  const hotkeys = (words: string): Promise<Reply> =>
+    redis.call('HOTKEYS', ...words.split(' ')).then(
+      (reply) => reply as Reply,
+      (error) => error.message,
+    );
+  const report = async () => pairs(((await hotkeys('GET')) as Reply[])[0]);
   return { redis, hotkeys, report };
 }
 
@@ -35,8 +40,8 @@ async function behavesAsRedis(t: TestContext, port: number): Promise<void> {
   assert.deepEqual([await hotkeys('GET'), await hotkeys('STOP'), await hotkeys('RESET')], [null, null, 'OK']);
   await redis.set('before', 'x');
   assert.equal(await hotkeys('START METRICS 2 CPU NET'), 'OK');
-  assert.match(await hotkeys('START METRICS 1 CPU'), /already in progress$/);
-  assert.match(await hotkeys('RESET'), /stop tracking first$/);
+  assert.match(String(await hotkeys('START METRICS 1 CPU')), /already in progress$/);
+  assert.match(String(await hotkeys('RESET')), /stop tracking first$/);
   await redis.set('a', '12345');
   await redis.get('a');
   await redis.mget('b', 'c');
@@ -76,7 +81,7 @@ longTest('in a cluster a command counts once, where it runs; SLOTS, SAMPLE and D
   t.after(() => cluster.stop());
   const nodes = cluster.nodes.map(({ port }) => connect(t, port));
   const { redis } = nodes[0];
-  const names = ['ab', 'kt', 'x7', 'qq', 'ze', 'm0'];
+  const names = ['ab', 'kt', 'm0', 'qq', 'x7', 'ze'];
   for (const node of nodes) await node.hotkeys('START METRICS 1 NET COUNT 64');
   for (const i of names) {
     await redis.set(`s${i}`, 'x');

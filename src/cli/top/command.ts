@@ -67,7 +67,9 @@ function sizeLines({ keys, measuredKeys, bytes, memoryBytes, largest, prefixes }
   for (const x of prefixes) for (const field of ['keys', 'bytes', 'memoryBytes'] as const) rest[field] -= x[field];
   const named = prefixes.map((x) => ({ ...x, name: x.prefix === '' ? '(none)' : shown(x.prefix) }));
   // estimates are rounded
-  if (rest.keys > (about === '' ? 0 : prefixes.length)) named.push({ ...rest, prefix: '', name: '(others)' });
+  rest.memoryBytes = Math.max(0, Math.min(rest.memoryBytes, rest.bytes));
+  if (rest.keys > (about === '' ? 0 : prefixes.length) && rest.bytes > 0)
+    named.push({ ...rest, prefix: '', name: '(others)' });
   const sums = named.map((x) => [column(x.bytes), column(x.memoryBytes), shareOf(x.bytes, bytes), x.keys, x.name]);
   return [
     title,

@@ -138,7 +138,8 @@ export const hotkeysCommands: CommandSpec[] = [
         name: 'start',
         arity: -2,
         summary: 'Begins to count, and forgets the last result.',
-        syntax: 'METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot [slot ...]]',
+        syntax:
+          'METRICS count [CPU] [NET] [COUNT k:integer] [DURATION seconds] [SAMPLE ratio:integer] [SLOTS count slot [slot ...]]',
         handler: start,
       },
       { ...COMMON, name: 'stop', summary: 'Ends the counting, and keeps its result.', handler: stop },

@@ -87,6 +87,6 @@ export const topSubcommand: CommandSpec = {
   since: '0.5.0',
   group: 'dynamo',
   complexity: 'O(N) where N is the number of keys, within the given time.',
-  syntax: 'HOT milliseconds count | SIZES milliseconds count separator depth [node [node ...]]',
+  syntax: '<HOT milliseconds count | SIZES milliseconds count separator depth:integer [node [node ...]]>',
   handler: top,
 };

@@ -64,7 +64,7 @@ interface Deps {
   readonly random: Random;
 }
 
-export function prefixOf(key: string, separator: string, depth: number): string {
+function prefixOf(key: string, separator: string, depth: number): string {
   let end = 0;
   for (let n = 0, at = key.indexOf(separator); n < depth && at >= 0; n++, at = key.indexOf(separator, end))
     end = at + separator.length;
@@ -95,6 +95,7 @@ export class SizeWalk {
     const parts = store.keys.databasesByNumber.flatMap((db, number) =>
       partitions.filter((p) => mayHaveKeys(db, p)).map((p) => ({ db, number, p, order: random.next() })),
     );
+    this.addKnownLarge();
     this.restAt = clock.monotonic() + SLICE_MS;
     for (const [i, { db, number, p }] of parts.sort((a, b) => a.order - b.order).entries()) {
       const [now, before] = [clock.monotonic(), sizes.prefixes.totals[0]];
@@ -105,6 +106,17 @@ export class SizeWalk {
       sizes.unmeasured += Math.max(1, db.keysByPartition[p] - (sizes.prefixes.totals[0] - before));
     }
     return sizes;
+  }
+
+  /** The store has a list of the large keys in memory, so a sample need not miss these. */
+  private addKnownLarge(): void {
+    const { keys } = this.deps.store;
+    const partitions = new Set(this.options.partitions);
+    for (const o of keys.accounts.largeKeys) {
+      if (!partitions.has(keys.partitionOf(o.slot)) || !keys.isLive(o)) continue;
+      this.db = keys.databasesByNumber.findIndex(({ index }) => index === o.db);
+      this.rank(shortened(o.key), o.type, wholeBytes(o), o.cost);
+    }
   }
 
   /** Returns false if the time was not enough. */
@@ -122,7 +134,7 @@ export class SizeWalk {
       if (++n % SLICE_KEYS === 0 && !(await goesOn())) return false;
     }
     for (const o of shard.objects.values()) {
-      if (keys.isLive(o)) this.add(o.key, o.type, o.cost + (o.state?.absent?.savedBytes ?? 0), o.cost);
+      if (keys.isLive(o)) this.add(o.key, o.type, wholeBytes(o), o.cost);
       if (++n % SLICE_KEYS === 0 && !(await goesOn())) return false;
     }
     if (!shard.complete) return this.walkRows(db, p, shard);
@@ -202,15 +214,27 @@ export class SizeWalk {
   }
 
   private add(name: string, type: number, bytes: number, memory: number): void {
-    const { separator, depth, count } = this.options;
-    const { prefixes, largest } = this.sizes;
-    // a part of a string keeps all of it alive, so a long name is copied
-    const key = name.length > NAME_BYTES ? Buffer.from(name.slice(0, NAME_BYTES), 'latin1').latin1Slice() : name;
-    prefixes.add(prefixOf(key, separator, depth), 1, bytes, memory);
+    const key = shortened(name);
+    this.sizes.prefixes.add(prefixOf(key, this.options.separator, this.options.depth), 1, bytes, memory);
+    this.rank(key, type, bytes, memory);
+  }
+
+  private rank(key: string, type: number, bytes: number, memory: number): void {
+    const { largest } = this.sizes;
     if (!this.isAmongLargest(bytes) || largest.some((x) => x.key === key && x.db === this.db)) return;
     largest.push({ db: this.db, key, type, bytes, memory });
-    largest.sort((a, b) => b.bytes - a.bytes).splice(count);
+    largest.sort((a, b) => b.bytes - a.bytes).splice(this.options.count);
   }
+}
+
+/** With the leaves that are on disk only. */
+function wholeBytes(o: StoredKey): number {
+  return o.cost + (o.state?.absent?.savedBytes ?? 0);
+}
+
+/** A part of a string keeps all of it alive, so the part is copied. */
+function shortened(name: string): string {
+  return name.length > NAME_BYTES ? Buffer.from(name.slice(0, NAME_BYTES), 'latin1').latin1Slice() : name;
 }
 
 /** The counts by partition may lag after a start, or lack the rows of an older release. */
