@@ -38,6 +38,7 @@ const shared = workBuffer(READ_BUFFER_BYTES);
 const BAD_CERTIFICATE = 'its certificate is not accepted here: compare tls-cert-file there with tls-ca-cert-file here';
 const NO_TLS =
   'it does not answer in TLS: give both ends the same tls-cluster and tls-replication, and look at the port';
+const CLOSED_EARLY = 'it closed the connection before TLS was set up; perhaps that port does not speak TLS';
 
 /** The option that makes a socket read into the shared buffer. */
 type OnRead = { buffer: Uint8Array; callback: (bytes: number, buf: Uint8Array) => boolean };
@@ -228,6 +229,7 @@ function whyNotConnected(error: NodeJS.ErrnoException, socket?: net.Socket): [wh
   // set when the other end's certificate was checked and rejected
   if ((socket as Partial<tls.TLSSocket>)?.authorizationError) return [`${BAD_CERTIFICATE} (${message})`, 'CONFIG'];
   if (/wrong version number|packet length too long/.test(message)) return [NO_TLS, 'CONFIG'];
+  if (socket !== undefined && code === 'ECONNRESET') return [CLOSED_EARLY, 'IO'];
   return [message || code || 'failed', /^(EPROTO|ERR_SSL)/.test(code) ? 'CONFIG' : 'IO'];
 }
 
