@@ -119,7 +119,8 @@ async function askAll(nodes: readonly TopNode[], notes: string[], ms: number, ar
   const failures = answers.flatMap((answer, i) => {
     if (answer.status === 'fulfilled') return [];
     const why = String(answer.reason.message).replace(/^ERR unknown subcommand.*/, 'it needs release 0.5.0 or later');
-    return [`${nodes[i].address} is left out: ${why}`];
+    // an error may name a key
+    return [`${nodes[i].address} is left out: ${why.replace(/[^ -~]/g, '?')}`];
   });
   if (parts.length === 0) throw new Error(failures.join('; ') || 'the node belongs to no cluster yet');
   notes.push(...failures);
