@@ -26,7 +26,7 @@ import { askGroups, type GroupView, groupProblemsOf, groupsOf } from './groups.t
 import { problemsOf } from './problems.ts';
 import { type Reason, whyNot } from './reachability.ts';
 import { askChangedSettings, settingFindingsOf, settingLines } from './settings.ts';
-import { lagWords, siteProblemsOf } from './site-problems.ts';
+import { lagWords, siteProblemsOf, siteWarningsOf } from './site-problems.ts';
 import { askSites, type SiteView, worstOf } from './sites.ts';
 import type { ClusterStatus, ListedGroup, NodeStatus } from './status-model.ts';
 import { largestWaits, waitsOf } from './waits.ts';
@@ -186,6 +186,7 @@ export async function statusOf(
   if (views.some(({ view }) => view !== null)) {
     status.site = views.map(({ view }) => view?.name).find(Boolean) ?? '';
     status.sites = worstOf(views);
+    status.warnings.push(...siteWarningsOf(views));
   }
   const groupViews = heard.map(({ address, groups }) => ({ address, ...groups }));
   const groups = groupsOf(groupViews, nodes);
