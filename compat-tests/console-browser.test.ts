@@ -71,6 +71,18 @@ async function browsesAndMakesKeys(tab: Page): Promise<void> {
   await tab.locator('a[aria-current]', { hasText: /^likeshash.*expires in 10 h/ }).waitFor();
 }
 
+/** One node is down, and the page has a phone's size. */
+async function findsTheLargestKey(tab: Page): Promise<void> {
+  await nodes.call(0, 'SET', `${EVIL}:large`, 'x'.repeat(50_000));
+  await tab.getByRole('link', { name: 'Top' }).click();
+  await tab.getByRole('button', { name: 'Measure' }).click();
+  await tab.getByText(/ is left out: /).waitFor();
+  await tab.getByRole('row', { name: /^user: 151 / }).waitFor();
+  await hasNoSideScroll(tab);
+  await tab.getByRole('region', { name: 'Large keys' }).getByRole('link').first().click();
+  await tab.getByRole('heading', { name: `${EVIL}:large` }).waitFor();
+}
+
 async function typesCommands(tab: Page): Promise<void> {
   await tab.setViewportSize(PHONE);
   await tab.getByRole('link', { name: 'Commands' }).click();
@@ -148,6 +160,7 @@ test('a person looks after a cluster', { skip: program === '' && 'there is no ch
 
     await browsesAndMakesKeys(tab);
     await typesCommands(tab);
+    await findsTheLargestKey(tab);
 
     await nodes.cluster.restart(2);
     await says(tab, /All 3 nodes are up and every key has its copies/);

@@ -23,6 +23,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} keeps restarting'
           description: gramme status --events says whether it was stopped or has crashed, and its log says why.
+      - alert: GrammeWeakGuard
+        expr: gramme_weak_guards > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} can not keep what a directive promises'
+          description: gramme status names it.
       - alert: GrammeClockWrong
         expr: gramme_clock_trouble == 1 or abs(gramme_clock_error_seconds) >= 2
         for: 2m

@@ -71,6 +71,7 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
     'Keys whose rows are damaged, and not replaced yet.',
     () => store.damage.unreplacedRows().length,
   );
+  gauge('weak_guards', 'Directives that promise what this node can not keep.', () => server.weakGuards.length);
   gauge('clock_trouble', '1 while a clock is wrong: its own, or that of a peer.', () =>
     server.clockTrouble === null ? 0 : 1,
   );

@@ -1,5 +1,6 @@
-/** What the nodes are busy with: slow commands, clients and errors of all of them, in one list each. */
+/** What the nodes are busy with: slow commands, clients and errors of all of them, in one list each; and their top keys. */
 import type { Reply } from '../client/connection.ts';
+import { gatherTop, type Top, type TopOptions } from '../top/gather.ts';
 import { ask, CLIENT_NAME, type Nodes, textOf } from './nodes.ts';
 import type { Observer } from './observer.ts';
 
@@ -9,6 +10,7 @@ const SLOW_COMMANDS = 64;
 const ROWS = 500;
 /** Longest command that is shown, in characters. */
 const COMMAND_CHARS = 500;
+const TOP: TopOptions = { hotMs: 3000, sizesMs: 10_000, count: 20, separator: ':', depth: 1 };
 /** What the console and `gramme status` look at a node with, also where they may not name their connection. */
 const LOOKS = /^(INFO (everything|events)|DYNAMO (RING|HINTS|GROUPS|GROUPS BORROWED))$/;
 
@@ -122,4 +124,13 @@ function errorCounts({ status, info, errorAt }: Observer): CountedError[] {
       return [{ node: address, error: found[1], count, at: errorAt.get(`${id} ${name}`) ?? 0 }];
     }),
   );
+}
+
+export async function topKeys(nodes: Nodes, { status }: Observer): Promise<Top> {
+  const members = status.nodes.filter((n) => n.member);
+  const asked = members.map(async ({ id, address, up, reason }) => {
+    const connection = up ? await nodes.at(address, 'top').catch((error: Error) => error) : new Error(reason);
+    return { id, address, connection };
+  });
+  return gatherTop(await Promise.all(asked), status.partitions, TOP);
 }

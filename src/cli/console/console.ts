@@ -2,7 +2,7 @@
 import { z } from 'zod';
 import { RING_STYLE } from '../../status/ring-svg.ts';
 import type { Address } from '../client/node-options.ts';
-import { activity } from './activity.ts';
+import { activity, topKeys } from './activity.ts';
 import { runLine } from './command-line.ts';
 import { type Answer, ConsoleServer, Refused } from './http.ts';
 import { aboutKeys, type Change, change, create, databases, pageOf } from './keys.ts';
@@ -79,6 +79,8 @@ export async function startConsole(address: Address, port: number | null = null)
   const versions = new Versions(nodes, observer);
   const steps = new MembershipSteps(nodes, observer);
   const key = { db, key: bytes };
+  /** Pages that ask meanwhile get the same. */
+  let measuring: Promise<unknown> | null = null;
   const answers: Record<string, Answer> = {
     about: question(z.object({}), async () => ({
       rights: await rightsOf(await nodes.any('watch'), nodes.user),
@@ -108,6 +110,12 @@ export async function startConsole(address: Address, port: number | null = null)
     ),
     where: question(z.object(key), (q) => versions.where(q.db, q.key)),
     activity: question(z.object({}), () => activity(nodes, observer)),
+    top: question(z.object({}), () => {
+      measuring ??= topKeys(nodes, observer).finally(() => {
+        measuring = null;
+      });
+      return measuring;
+    }),
     preview: question(z.object({ step: STEP }), ({ step }) => steps.preview(step as Step)),
     commit: question(z.object({ step: STEP, shown: z.unknown() }), ({ step, shown }) =>
       steps.commit(step as Step, shown as ShownPlan),

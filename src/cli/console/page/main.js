@@ -5,10 +5,11 @@ import { showCluster } from './cluster.js';
 import { showCommands } from './commands.js';
 import { copyable, el, show } from './dom.js';
 import { showKeys } from './keys.js';
+import { showTop } from './top.js';
 import { moment } from './words.js';
 
 const LOOK_MS = 2000;
-const VIEWS = { cluster: showCluster, keys: showKeys, commands: showCommands, activity: showActivity };
+const VIEWS = { cluster: showCluster, keys: showKeys, top: showTop, commands: showCommands, activity: showActivity };
 const SIGNS = { well: '✓', busy: '…', warned: '!', ill: '!' };
 
 /**
