@@ -14,13 +14,12 @@ import { filesIn, MANIFEST } from './cli/redis-files/manifest.ts';
 import { isAbsent } from './config/absent-commands.ts';
 import type { Config } from './config/config.ts';
 import { replaceFile, syncDirectory } from './platform/os/replace-file.ts';
+import { hasStoreFiles } from './platform/sqlite/files.ts';
 import type { Log } from './ports/log.ts';
 import { Argv } from './resp/argv.ts';
 import { hasPeers } from './server/node.ts';
 import type { GrammeServer } from './server/server.ts';
 
-/** A file in each directory that this server has used. */
-const OWN_FILE = 'node.db';
 /** This file is there while others are being imported: a start that finds it begins again. */
 const UNFINISHED_MARKER = 'taking-over';
 const TELL_MS = 5000;
@@ -46,12 +45,9 @@ export async function findRedisFiles(config: Config): Promise<RedisFiles | null>
   const mark = path.join(directory, UNFINISHED_MARKER);
   if (config.get('engine') === 'memory') return null;
   const isMarked = fs.existsSync(mark);
-  if (fs.existsSync(path.join(directory, OWN_FILE)) && !isMarked) return null;
+  if (hasStoreFiles(directory) && !isMarked) return null;
   const left = redisFilesIn(directory, config);
-  // a mark that nobody takes away would cost a later start what has been written by then
-  if (left === null || hasPeers(config)) {
-    if (isMarked) fs.rmSync(mark);
-  } else await replaceFile(mark, namesIn(left).join('\n'));
+  if (left !== null && !hasPeers(config)) await replaceFile(mark, namesIn(left).join('\n'));
   return left;
 }
 
@@ -113,6 +109,8 @@ async function takeOverFiles(server: GrammeServer, left: RedisFiles): Promise<Ta
 /** @param left what `findRedisFiles` has found */
 export async function takeOver(server: GrammeServer, left: RedisFiles | null): Promise<void> {
   const { config, log, store } = server;
+  const directory = path.resolve(config.get('dir'));
+  if (left === null || hasPeers(config)) await giveUpUnfinished(server, directory);
   if (left === null) return;
   if (hasPeers(config)) {
     const files = (config.saysAppendOnly === null ? namesIn(left) : [chooseFile(left, config)]).join(' or ');
@@ -122,6 +120,7 @@ export async function takeOver(server: GrammeServer, left: RedisFiles | null): P
     );
     return;
   }
+  await store.loss.end('what this node has lost is taken over again');
   const targetWriter = await takeOverFiles(server, left).catch(async (error: Error) => {
     // if the files are moved away, the next start must not serve a part of them
     await clearServer(server).catch(() => {});
@@ -129,10 +128,25 @@ export async function takeOver(server: GrammeServer, left: RedisFiles | null): P
   });
   await store.journal.flush();
   await store.journal.sync(true);
-  const directory = path.resolve(config.get('dir'));
+  const { failed } = targetWriter;
+  if (failed > 0) await store.loss.note(`${failed} of Redis's keys or commands could not be taken over`);
+  await removeMarker(directory);
+  logImportEnd(log, targetWriter);
+  store.loss.tell();
+}
+
+/** A takeover that broke off, and can't begin again, may have left a part of the keys. */
+async function giveUpUnfinished({ config, store }: GrammeServer, directory: string): Promise<void> {
+  if (config.get('engine') === 'memory' || !fs.existsSync(path.join(directory, UNFINISHED_MARKER))) return;
+  await store.loss.note("the takeover of Redis's files broke off, and can't begin again");
+  await removeMarker(directory);
+  store.loss.tell();
+}
+
+/** A marker that stays would cost a later start what has been written by then. */
+async function removeMarker(directory: string): Promise<void> {
   fs.rmSync(path.join(directory, UNFINISHED_MARKER));
   await syncDirectory(directory);
-  logImportEnd(log, targetWriter);
 }
 
 function logImportEnd(log: Log, targetWriter: TargetWriter): void {

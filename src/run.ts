@@ -9,6 +9,7 @@ import { fileBytes } from './config/file-text.ts';
 import { LuaVM } from './lua/vm.ts';
 import { TcpTransport } from './platform/net/tcp.ts';
 import { type OpenLog, openLog } from './platform/os/log.ts';
+import { LOSS_FILE } from './platform/os/loss-file.ts';
 import { writePidFile } from './platform/os/pid-file.ts';
 import { replaceFile } from './platform/os/replace-file.ts';
 import type { Signals } from './platform/os/signals.ts';
@@ -24,8 +25,8 @@ import { engineOf, ready, type Serving, serve } from './serve.ts';
 import { planMemory } from './server/memory-plan.ts';
 import type { GrammeServer } from './server/server.ts';
 
-/** A file that each data directory has. */
-const OWN_FILE = 'node.db';
+/** A data directory has one of these. The second stands for a first that was set aside. */
+const OWN_FILES = ['node.db', LOSS_FILE];
 
 const USAGE = `Usage: gramme-server [/path/to/gramme.conf] [--directive value ...]
        gramme-server -v | --version
@@ -90,8 +91,9 @@ export async function run(argv: string[], signals: Signals): Promise<number> {
 
 /** Without a `dir`, 0.1.0 and 0.2.0 kept their files in the current directory: these are found again. */
 function ownDirectory(settings: readonly Setting[]): Setting[] {
-  if (settings.some(({ name }) => name.toLowerCase() === 'dir') || !fs.existsSync(OWN_FILE)) return [];
-  return [{ name: 'dir', values: ['.'], where: `${OWN_FILE} is in the current directory` }];
+  if (settings.some(({ name }) => name.toLowerCase() === 'dir') || !OWN_FILES.some((name) => fs.existsSync(name)))
+    return [];
+  return [{ name: 'dir', values: ['.'], where: 'the data is in the current directory' }];
 }
 
 /** CONFIG REWRITE. */

@@ -56,7 +56,11 @@ export async function serve(
     write: async (text) => replaceFile(aclFile, text, 'latin1'),
   };
   const left = await findRedisFiles(config);
-  const server = await openNode(ports, config, onStopped);
+  const server = await openNode(ports, config, onStopped).catch(async (error) => {
+    // a program that embeds the server may try again
+    await ports.engine.close().catch(() => {});
+    throw error;
+  });
   onOpened(server);
   try {
     await takeOver(server, left);

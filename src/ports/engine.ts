@@ -115,6 +115,16 @@ export interface RowUpgrade {
   giveUp(): void;
 }
 
+/** What a node has lost, as it is kept on its disk until `clear` (`store/data-loss`). */
+export interface Losses {
+  /** Lines of printable ASCII; none if nothing is lost. */
+  readonly findings: readonly string[];
+  /** The journal had this batch on disk before this start; 0 if that is unknown. */
+  readonly journalReached: number;
+  note(finding: string): Promise<void>;
+  clear(): Promise<void>;
+}
+
 export interface Engine {
   /** Opens or creates the files; checks and migrates the schema. */
   open(): Promise<void>;
@@ -180,6 +190,8 @@ export interface Engine {
   onDamage?: ((why: string) => void) | null;
   /** Copies of files that the start found damaged. It has gone on without a part of each. */
   readonly setAside?: readonly string[];
+  /** Missing without a disk. */
+  readonly losses?: Losses;
   /**
    * Called each second: reserves room, and returns emptied space to the system. Rejects with `DATA_GONE` when the files
    * are no longer there. Missing without a disk.

@@ -8,7 +8,7 @@ import type { Server } from '../session/server-context.ts';
 const TEXT = 'text/plain; charset=utf-8';
 
 export function probePages(server: Server): Page[] {
-  const whyNot = () => server.routing?.cluster.status.whyNotReady() ?? null;
+  const whyNot = () => server.store.loss.whyNotServing ?? server.routing?.cluster.status.whyNotReady() ?? null;
   return [
     { path: '/alive', type: TEXT, body: () => 'alive\n' },
     { path: '/ready', type: TEXT, body: () => 'ready\n', whyUnavailable: whyNot },

@@ -28,6 +28,7 @@ import type { Clock, Random, Timer, Timers } from '../ports/clock.ts';
 import type { Engine, SyncPolicy } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import type { KeyGroups } from '../ring/key-groups.ts';
+import { DataLoss } from './data-loss.ts';
 import { Damage } from './disk/damage.ts';
 import { Fold, type RowsMeta } from './disk/fold.ts';
 import { KeyCache } from './disk/key-cache.ts';
@@ -93,8 +94,7 @@ export class Store {
   readonly replay: Replay;
   readonly damage: Damage;
   readonly scrub: Scrub;
-  /** What the start found missing in the journal. */
-  private journalGap: string | null = null;
+  readonly loss: DataLoss;
 
   private readonly options: StoreOptions;
   private readonly timers: Timer[] = [];
@@ -119,6 +119,7 @@ export class Store {
     this.clockLease = lease;
     this.hlc = new HybridClock(clock, lease);
     this.journal = new Journal(engine, clock, timers, log, options.sync);
+    this.loss = new DataLoss(engine, this.journal, log);
     this.keys = new WritableKeyspace({
       actor: actorOf(identity.actor),
       clock: this.hlc,
@@ -195,7 +196,9 @@ export class Store {
     const store = new Store({ ...options, groups }, identity, lease, meta, await engine.isEmpty());
     store.replay.lastActor = actorOf(lastActor);
     if (!options.isSalvage && (await engine.size()).data <= SCRUB_FIRST_BYTES) await store.scrub.runPass(false);
+    await store.loss.open();
     await store.readJournal(meta);
+    if (options.sole !== false) store.loss.tell();
     // nobody may see a write to a group that a power cut could still take
     if (!groups.isEmpty) await store.journal.sync(true);
     if (options.sole !== false) await store.beginStamping();
@@ -214,23 +217,20 @@ export class Store {
     let lastSeq = 0;
     await this.engine.readJournal(async ({ seq, bytes }) => {
       // batches are only deleted when rows hold them, so there must be no gap behind the rows
-      if (seq !== lastSeq + 1 && (lastSeq > 0 || seq > meta.swapsUpTo + 1)) {
-        const from = Math.max(lastSeq, meta.swapsUpTo) + 1;
-        this.options.log.error(
-          { from, to: seq - 1 },
-          'journal batches are missing: data.db or journal.db was damaged, or put here from elsewhere; acknowledged writes may be missing',
-        );
-        this.journalGap = `journal batches ${from} to ${seq - 1} are missing`;
-      }
+      if (seq !== lastSeq + 1 && (lastSeq > 0 || seq > meta.swapsUpTo + 1))
+        await this.loss.noteGap((lastSeq || meta.swapsUpTo) + 1, seq - 1);
       lastSeq = seq;
       this.journal.addToBacklog(seq, bytes.length);
       await this.replay.addBatch(seq, bytes, seq > meta.swapsUpTo);
     });
+    const end = Math.max(lastSeq, meta.swapsUpTo);
+    const reached = this.engine.losses?.journalReached ?? 0;
+    if (end < reached) await this.loss.note(`the files end at journal batch ${end}, and had reached ${reached}`);
     // the reserve must be there before the first write: clients can fill a small disk within a second
     await this.journal.checkFreeSpace();
     this.replay.endReading();
     this.replay.ms = this.options.clock.monotonic() - started;
-    this.journal.start(Math.max(lastSeq, meta.swapsUpTo));
+    this.journal.start(end);
     if (this.options.sole === false) await this.replay.catchUpAll();
     if (this.keys.partitionsToReplay === 0) this.logReplayed();
     else
@@ -295,7 +295,7 @@ export class Store {
   get trouble(): string | null {
     const [aside] = this.engine.setAside?.filter((name) => !name.startsWith('hints')) ?? [];
     const cut = aside === undefined ? null : `the start could not read all of a file, and has kept it as ${aside}`;
-    return this.damage.trouble ?? this.journalGap ?? cut;
+    return this.loss.trouble ?? this.damage.trouble ?? cut;
   }
 
   /**

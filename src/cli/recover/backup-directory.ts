@@ -8,6 +8,7 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { z } from 'zod';
 import { CHECKSUMS, checksumOf, checksumsIn } from '../../platform/os/backup-checksums.ts';
+import { readLosses } from '../../platform/os/loss-file.ts';
 import { DATA, JOURNAL, NODE } from '../../platform/sqlite/files.ts';
 import { longSuffixes } from '../../platform/sqlite/long-batches.ts';
 
@@ -65,6 +66,8 @@ export function filesOf(node: string): string[] {
 
 async function checkNode(node: string): Promise<void> {
   const fileOf = (name: string) => path.join(node, name);
+  const [loss] = await readLosses(node);
+  if (loss !== undefined) throw new Error(`${node} has lost data ('gramme recover' reads the rest): ${loss}`);
   const hasChecksums = fs.existsSync(fileOf(CHECKSUMS));
   if (!hasChecksums && !fs.existsSync(fileOf(DATA)) && fs.readdirSync(node).some((name) => NODE_ID.test(name)))
     throw new Error(`${node} is a cluster's backup that was not finished: it has no ${CLUSTER_LIST}`);

@@ -263,7 +263,8 @@ export async function recover(directory: string, options: RecoverOptions): Promi
       }
       await run.recoverBatch(batch);
       for (const line of salvage.damage) printLine(`damage: ${line}`);
-      return run.printTotals() && salvage.damage.length === 0 ? 0 : 1;
+      for (const line of salvage.unread) printLine(line);
+      return run.printTotals() && salvage.damage.length + salvage.unread.length === 0 ? 0 : 1;
     } finally {
       await salvage.close();
     }

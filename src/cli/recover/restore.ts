@@ -7,10 +7,13 @@
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { HIGH_WATER_SUFFIX } from '../../platform/os/high-water.ts';
+import { LOSS_FILE } from '../../platform/os/loss-file.ts';
 import { syncDirectory } from '../../platform/os/replace-file.ts';
 import { systemRandom } from '../../platform/os/system.ts';
 import { syncFile } from '../../platform/sqlite/backup.ts';
 import { SqliteEngine } from '../../platform/sqlite/engine.ts';
+import { JOURNAL } from '../../platform/sqlite/files.ts';
 import type { Log } from '../../ports/log.ts';
 import { filesOf, verifiedNodeBackups } from './backup-directory.ts';
 import { copyWritable, refuseIfInUse } from './salvage.ts';
@@ -38,6 +41,8 @@ export async function restore(backup: string, directory: string): Promise<void> 
     const names = filesOf(copy);
     for (const name of names) await syncFile(path.join(copy, name));
     for (const name of names) fs.renameSync(path.join(copy, name), path.join(directory, name));
+    // of the files that these replace
+    for (const name of [LOSS_FILE, JOURNAL + HIGH_WATER_SUFFIX]) fs.rmSync(path.join(directory, name), { force: true });
     await syncDirectory(directory);
   } finally {
     remove();

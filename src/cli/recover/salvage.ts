@@ -13,6 +13,7 @@ import { GrammeError } from '../../base/errors.ts';
 import { MOST_SHARDS } from '../../base/limits.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import type { Dot } from '../../causality/dot.ts';
+import { LogFile } from '../../cluster/groups/log-file.ts';
 import { deadlineOfField } from '../../crdt/collections/field-expiry.ts';
 import { firstRank } from '../../crdt/collections/stream.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
@@ -20,8 +21,11 @@ import { shownOf } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { INCREMENT, NONE, RAISED, STREAM, STRING } from '../../crdt/core/kinds.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
+import { HIGH_WATER_SUFFIX } from '../../platform/os/high-water.ts';
+import { readLosses } from '../../platform/os/loss-file.ts';
 import { systemClock, systemRandom, systemTimers } from '../../platform/os/system.ts';
 import { isInUse, SqliteEngine } from '../../platform/sqlite/engine.ts';
+import { GROUPS } from '../../platform/sqlite/files.ts';
 import { longSuffixes } from '../../platform/sqlite/long-batches.ts';
 import type { Log } from '../../ports/log.ts';
 import { POSITIONS } from '../../ring/position.ts';
@@ -34,7 +38,7 @@ import { Store } from '../../store/store.ts';
 import { deadlineOf } from '../../store/write/collections.ts';
 
 const FILES = ['data.db', 'journal.db', 'node.db'];
-const SUFFIXES = ['', '-wal'];
+const SUFFIXES = ['', '-wal', HIGH_WATER_SUFFIX];
 const PARTITIONS = 1024;
 const DATABASES = 16;
 const LOAD_KEYS = 256;
@@ -95,6 +99,8 @@ export interface Salvage {
   keys(): AsyncGenerator<SalvagedKey>;
   /** Descriptions of what could not be read. */
   readonly damage: string[];
+  /** What the directory has beside its keys, and is not read. */
+  readonly unread: string[];
   close(): Promise<void>;
 }
 
@@ -190,7 +196,27 @@ export interface StoreCopy {
 }
 
 export async function openSalvage(directory: string, work?: string): Promise<Salvage> {
-  return new OpenSalvage(await openCopy(directory, work));
+  const copy = await openCopy(directory, work);
+  for (const finding of await readLosses(directory)) copy.damage.push(`the node had lost data: ${finding}`);
+  return new OpenSalvage(copy, await unreadLogs(directory, copy));
+}
+
+/** An entry of a group's log may be acknowledged and in no store yet. Only its voters can tell whether it was decided. */
+async function unreadLogs(directory: string, { store, directory: copy, damage }: StoreCopy): Promise<string[]> {
+  const names = [GROUPS, `${GROUPS}-wal`].filter((name) => fs.existsSync(path.join(directory, name)));
+  if (!names.includes(GROUPS)) return [];
+  for (const name of names) copyWritable(path.join(directory, name), path.join(copy, name));
+  try {
+    const steps = await store.engine.readLogs();
+    return [...new Set(steps.map(({ group }) => group))].flatMap((group) => {
+      const entries = new LogFile(store.engine, group, steps).found!.entries.length;
+      const what = `${GROUPS} has ${entries} entries of the group ${JSON.stringify(group)}, which are not read`;
+      return entries === 0 ? [] : [`${what}: its latest writes may be missing here`];
+    });
+  } catch (error) {
+    damage.push(`${GROUPS} can't be read: ${String(error)}`);
+    return [];
+  }
 }
 
 /** @param work directory for the copy, which is removed by `remove` or when the process ends */
@@ -214,7 +240,11 @@ export async function openCopy(directory: string, work: string = os.tmpdir()): P
     await refuseIfInUse(directory);
     for (let tries = 1; ; tries++) {
       try {
-        return { store: await openStore(copy, log), directory: copy, damage, remove };
+        const store = await openStore(copy, log);
+        // a file that is gone, which no error has named; `node.db` has no keys
+        const gone = store.engine.losses!.findings.filter((finding) => /^(?!node).* was missing/.test(finding));
+        damage.push(...gone);
+        return { store, directory: copy, damage, remove };
       } catch (error) {
         if (!(error instanceof GrammeError) || error.code !== 'DATA_DAMAGED' || tries === MAX_OPENS) throw error;
         damage.push(error.message.replace(/ and has been set aside.*/, ': the rest is read without it'));
@@ -228,10 +258,12 @@ export async function openCopy(directory: string, work: string = os.tmpdir()): P
 
 class OpenSalvage implements Salvage {
   readonly damage: string[];
+  readonly unread: string[];
   private readonly store: Store;
   private readonly remove: () => void;
 
-  constructor({ store, damage, remove }: StoreCopy) {
+  constructor({ store, damage, remove }: StoreCopy, unread: string[]) {
+    this.unread = unread;
     this.store = store;
     this.damage = damage;
     this.remove = remove;

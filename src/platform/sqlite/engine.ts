@@ -19,6 +19,7 @@ import type {
   JournalRow,
   KeyRow,
   LogStep,
+  Losses,
   Room,
   RowBatch,
   RowPlacer,
@@ -30,15 +31,18 @@ import { clearBackups, expectFinished, SqliteBackup } from './backup.ts';
 import { sqliteDriver } from './connection.ts';
 import { MAKE_NUMBERS } from './digits.ts';
 import {
+  confirmed,
   DATA,
   DATA_PAGE_BYTES,
   DataFiles,
   Handle,
+  hasStoreFiles,
   isCorrupt,
   JOURNAL,
   JOURNAL_PAGE_BYTES,
   LOCK,
   NODE,
+  unreadable,
 } from './files.ts';
 import { GroupLogsFile } from './group-logs.ts';
 import { HintsFile } from './hints.ts';
@@ -137,6 +141,9 @@ export class SqliteEngine implements Engine {
   /** Ends the turn of the transaction of `beginRows`; null if none is open. */
   private endRows: (() => void) | null = null;
   private sync: SyncPolicy = 'everysec';
+  /** The last batch that was appended since the start, and the last that is safe from a power cut. */
+  private appended = 0;
+  private synced = 0;
   /** This engine has locked the directory. */
   private owner = false;
 
@@ -164,18 +171,22 @@ export class SqliteEngine implements Engine {
     }
     expectFinished(directory);
     this.reserve.makeWay();
-    await this.files.open(this.node, NODE, META_SCHEMA, 'FULL', 'EXCLUSIVE');
+    const isNew = !hasStoreFiles(directory);
+    await this.openNodeFile();
     fs.writeFileSync(path.join(directory, LOCK), String(process.pid));
     this.owner = true;
     clearBackups(directory);
     const [{ version }] = await this.node.all<{ version: string }>('SELECT sqlite_version() AS version');
     this.options.log.info({ sqlite: version, driver: (await sqliteDriver()).name }, 'the data directory is open');
+    await this.files.readLosses(isNew);
+    // a node gets its identity when all files are made
+    if ((await this.metaOf(this.node)).has('identity'))
+      for (const name of [JOURNAL, DATA]) if (await this.files.isGone(name)) await this.files.noteGone(name);
     await this.groupLogs.giveUpWithout([JOURNAL, DATA]);
     for (const name of [JOURNAL, DATA]) await this.files.inspectLog(name);
     await this.files.open(this.journal, JOURNAL, JOURNAL_SCHEMA, 'NORMAL', 'EXCLUSIVE');
     await this.files.open(this.data, DATA, DATA_SCHEMA, 'NORMAL', 'NORMAL', prepareMove);
     await this.letShrink();
-    await this.metaOf(this.node);
     await this.metaOf(this.data);
     for (const name of [NODE, JOURNAL, DATA]) this.inodes.set(name, fs.statSync(path.join(directory, name)).ino);
     const { blocks, bsize } = await fs.promises.statfs(directory);
@@ -196,6 +207,16 @@ export class SqliteEngine implements Engine {
     await this.upgrade.open();
   }
 
+  /** `node.db` is made first, and fsynced. So if it is new beside another file, there has been an earlier one. */
+  private async openNodeFile(): Promise<void> {
+    const { files } = this;
+    const hasOthers = !(await files.isGone(JOURNAL)) || !(await files.isGone(DATA));
+    if (hasOthers && (await files.isGone(NODE))) await files.noteGone(NODE);
+    await files.open(this.node, NODE, META_SCHEMA, 'FULL', 'EXCLUSIVE', async (_, version) => {
+      if (hasOthers && version === 0) await files.noteGone(NODE);
+    });
+  }
+
   /** Files of 0.1.0 and 0.2.0 never return empty pages to the system. Small ones are rewritten so that they do. */
   private async letShrink(): Promise<void> {
     const { pages, empty, canShrink } = await this.data.pages();
@@ -207,6 +228,7 @@ export class SqliteEngine implements Engine {
 
   async keepRoom(): Promise<Room> {
     await this.checkFiles();
+    void this.files.journalEnd.raise(this.synced);
     if (!this.data.isTaken) {
       const { pages, empty } = await this.data.pages();
       if (empty > KEPT_EMPTY_PAGES && empty > pages / 4 && !this.data.isTaken)
@@ -248,6 +270,8 @@ export class SqliteEngine implements Engine {
     await this.data.close();
     await this.journal.close();
     await this.long.close();
+    await this.files.journalEnd.raise(this.synced);
+    await this.files.journalEnd.close();
     await this.hints.close();
     await this.groupLogs.close();
     await this.node.close();
@@ -275,6 +299,10 @@ export class SqliteEngine implements Engine {
     return this.groupLogs.read();
   }
 
+  get losses(): Losses {
+    return this.files;
+  }
+
   /** Files that were found damaged and set aside. */
   get setAside(): readonly string[] {
     return this.files.setAside;
@@ -291,7 +319,7 @@ export class SqliteEngine implements Engine {
       if (this.options.isSalvage) return this.options.log.error({}, why);
       throw new GrammeError('DATA_DAMAGED', `${why}; restore a backup, or read the keys out with 'gramme recover'`);
     };
-    const rows = await readMeta(file).catch((error) => {
+    const rows = await confirmed(() => readMeta(file)).catch((error) => {
       if (!isCorrupt(error)) throw error;
       damaged(error.message);
       return [];
@@ -321,6 +349,8 @@ export class SqliteEngine implements Engine {
       place?.toString() ?? blob,
     );
     if (place !== null && place.synced < seq) this.unsynced = { seq, place };
+    this.appended = seq;
+    if (this.sync === 'always') this.synced = seq;
   }
 
   async setSync(policy: SyncPolicy): Promise<void> {
@@ -330,7 +360,7 @@ export class SqliteEngine implements Engine {
 
   async syncJournal(): Promise<void> {
     if (this.sync === 'always') return;
-    const { unsynced } = this;
+    const { unsynced, appended } = this;
     await this.long.sync();
     if (unsynced !== null) {
       // from now on bytes that fail their checksum are damage, and not what a power cut has left
@@ -340,6 +370,7 @@ export class SqliteEngine implements Engine {
       if (this.unsynced === unsynced) this.unsynced = null;
     }
     await this.fsyncWal(JOURNAL);
+    this.synced = Math.max(this.synced, appended);
   }
 
   /**
@@ -372,10 +403,8 @@ export class SqliteEngine implements Engine {
     const sql = 'SELECT seq, crc, bytes FROM batches WHERE seq > ? ORDER BY seq LIMIT ?';
     const file = path.join(this.options.directory, JOURNAL);
     const page = async (after: number) => {
-      const rows = await this.journal.all<{ seq: number; crc: number; bytes: Buffer | string }>(
-        sql,
-        after,
-        JOURNAL_PAGE_BATCHES,
+      const rows = await confirmed(() =>
+        this.journal.all<{ seq: number; crc: number; bytes: Buffer | string }>(sql, after, JOURNAL_PAGE_BATCHES),
       );
       const batches: { seq: number; crc: number; bytes: Buffer; place: BatchLocation | null }[] = [];
       for (const { seq, crc, bytes } of rows) {
@@ -393,7 +422,8 @@ export class SqliteEngine implements Engine {
         batches = await next;
       } catch (error) {
         await this.journal.close().catch(() => {});
-        throw new GrammeError('DATA_DAMAGED', this.files.setAsideDamaged(JOURNAL, (error as Error).message));
+        if (!isCorrupt(error)) throw unreadable(file, error);
+        throw new GrammeError('DATA_DAMAGED', await this.files.setAsideDamaged(JOURNAL, (error as Error).message));
       }
       if (batches.length === 0) break;
       next = page(batches[batches.length - 1].seq);
@@ -409,7 +439,10 @@ export class SqliteEngine implements Engine {
             return;
           }
           await this.journal.close();
-          throw new GrammeError('DATA_DAMAGED', this.files.setAsideDamaged(JOURNAL, `batch ${seq} fails its checksum`));
+          throw new GrammeError(
+            'DATA_DAMAGED',
+            await this.files.setAsideDamaged(JOURNAL, `batch ${seq} fails its checksum`),
+          );
         }
         place?.note(seq, files);
         if (place !== null) this.unsynced = place.synced < seq ? { seq, place } : null;
@@ -496,7 +529,7 @@ export class SqliteEngine implements Engine {
   /** Runs one of the `READ_` queries for keys. Callers halve their request when the result is too large for a blob. */
   private async readKeys(sql: string, ...params: unknown[]): Promise<KeyRow[]> {
     try {
-      const [{ bytes }] = await this.reader.all<{ bytes: Buffer | null }>(sql, ...params);
+      const [{ bytes }] = await confirmed(() => this.reader.all<{ bytes: Buffer | null }>(sql, ...params));
       return bytes === null ? [] : keysIn(bytes);
     } catch (error) {
       throw this.noteError(error);
@@ -569,18 +602,19 @@ export class SqliteEngine implements Engine {
     after: EntryRow | null = null,
     limit = Number.MAX_SAFE_INTEGER,
   ): Promise<EntryRow[]> {
-    const read = this.reader.all<{ bytes: Buffer | null }>(
-      READ_ENTRIES,
-      db,
-      pos,
-      Buffer.from(key, 'latin1'),
-      Buffer.from(after?.field ?? '', 'latin1'),
-      Buffer.from(after?.actor ?? '', 'latin1'),
-      after?.hlc ?? -1,
-      limit,
-    );
+    const read = () =>
+      this.reader.all<{ bytes: Buffer | null }>(
+        READ_ENTRIES,
+        db,
+        pos,
+        Buffer.from(key, 'latin1'),
+        Buffer.from(after?.field ?? '', 'latin1'),
+        Buffer.from(after?.actor ?? '', 'latin1'),
+        after?.hlc ?? -1,
+        limit,
+      );
     try {
-      const [{ bytes }] = await read;
+      const [{ bytes }] = await confirmed(read);
       return bytes === null ? [] : entriesIn(bytes);
     } catch (error) {
       if (!isTooBig(error) || limit < 2) throw this.noteError(error);
@@ -661,9 +695,10 @@ export class SqliteEngine implements Engine {
       if ((await this.size()).data > CHECK_PAGES_BYTES) return null;
       await checker.open('copier');
       await checker.exec('PRAGMA busy_timeout = 5000');
-      return await checker.check();
+      // a fault that a second look does not find was an I/O error
+      return (await confirmed(() => checker.check())) && (await checker.check());
     } catch (error) {
-      if (isCorrupt(error) || /SQLITE_IOERR/.test((error as Error).message)) return (error as Error).message;
+      if (isCorrupt(error)) return (error as Error).message;
       throw error;
     } finally {
       await checker.close();

@@ -5,7 +5,10 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { GrammeError } from '../../base/errors.ts';
+import type { Losses } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
+import { HighWater } from '../os/high-water.ts';
+import { addLoss, clearLosses, nullIfMissing, readLosses } from '../os/loss-file.ts';
 import { type Connection, type Mode, sqliteDriver } from './connection.ts';
 import { longSuffixes } from './long-batches.ts';
 import { addChecksums } from './meta.ts';
@@ -26,6 +29,17 @@ export const NODE = 'node.db';
 export const HINTS = 'hints.db';
 export const GROUPS = 'groups.db';
 export const LOCK = 'gramme.lock';
+/** Without any of these something is lost that clients were promised. */
+export const STORE_FILES: readonly string[] = [NODE, JOURNAL, DATA];
+/** SQLite's smallest page. It takes a shorter file for a new one, or may. */
+const LEAST_FILE_BYTES = 512;
+/** So much of a file must be readable before it counts as damaged. */
+const PROBED_BYTES = 1024 * 1024 * 1024;
+
+/** Has a server kept its data here? One file is enough, since another may have been set aside. */
+export function hasStoreFiles(directory: string): boolean {
+  return STORE_FILES.some((name) => fs.existsSync(path.join(directory, name)));
+}
 
 /** A file, with a connection to it while it is open. */
 export class Handle {
@@ -104,15 +118,54 @@ export class Handle {
   }
 }
 
-export class DataFiles {
+export class DataFiles implements Losses {
   readonly directory: string;
   /** Files that were found damaged and set aside, for reports to the operator. */
   readonly setAside: string[] = [];
+  findings: readonly string[] = [];
+  journalReached = 0;
+  /** The journal's last batch that is on disk. */
+  readonly journalEnd: HighWater;
   private readonly log: Log;
 
   constructor(directory: string, log: Log) {
     this.directory = directory;
     this.log = log;
+    this.journalEnd = new HighWater(path.join(directory, JOURNAL));
+  }
+
+  /** Reads what earlier starts have noted. @param isNew the directory had none of the store's files */
+  async readLosses(isNew: boolean): Promise<void> {
+    if (isNew) await this.journalEnd.forget();
+    this.findings = await readLosses(this.directory);
+    this.journalReached = await this.journalEnd.read();
+  }
+
+  async note(finding: string): Promise<void> {
+    this.findings = await addLoss(this.directory, finding);
+    // batches may be numbered from an earlier one now
+    await this.journalEnd.forget();
+    this.journalReached = 0;
+  }
+
+  async clear(): Promise<void> {
+    await clearLosses(this.directory);
+    this.findings = [];
+    this.setAside.length = 0;
+  }
+
+  /** Is a file missing, or too short to hold anything? */
+  async isGone(name: string): Promise<boolean> {
+    const stat = await fs.promises.stat(path.join(this.directory, name)).catch(nullIfMissing);
+    return stat === null || stat.size < LEAST_FILE_BYTES;
+  }
+
+  /** Notes that a file is gone. What is left of it is kept: SQLite would delete its write-ahead log. */
+  async noteGone(name: string): Promise<void> {
+    // the start that has set it aside has said more
+    const isKnown = (await readLosses(this.directory)).some((finding) => finding.startsWith(`${name} is damaged`));
+    if (!isKnown) await this.note(`${name} was missing or empty`);
+    if (await this.isGone(name)) this.moveAside(name);
   }
 
   handle(name: string): Handle {
@@ -120,8 +173,8 @@ export class DataFiles {
   }
 
   /**
-   * Opens a file, and creates it if necessary. A damaged one is set aside.
-   * @param upgrade changes the tables of an older schema
+   * Opens a file, and creates it if necessary. A damaged one is set aside, if a second try finds the same.
+   * @param upgrade changes the tables of an older schema; version 0 is a file without any
    */
   async open(
     handle: Handle,
@@ -129,20 +182,23 @@ export class DataFiles {
     schema: string,
     sync: string,
     locking: string,
-    upgrade?: (file: Handle) => Promise<void>,
+    upgrade?: (file: Handle, version: number) => Promise<void>,
   ): Promise<void> {
-    try {
+    const attempt = async () => {
       // with the present schema nothing is written: the disk may be full
-      if ((await this.connect(handle, name, sync, locking)) < SCHEMA_VERSION) {
+      const version = await this.connect(handle, name, sync, locking);
+      if (version < SCHEMA_VERSION) {
         await handle.exec(`BEGIN IMMEDIATE; ${schema}`);
         await addChecksums(handle);
-        await upgrade?.(handle);
+        await upgrade?.(handle, version);
         await handle.exec(`PRAGMA user_version = ${SCHEMA_VERSION}; COMMIT`);
       }
       // the scrub checks the one file that may be large
       const damage = name === DATA ? null : await handle.check();
       if (damage !== null) throw new Error(`SQLITE_CORRUPT: ${damage}`);
-      return;
+    };
+    try {
+      await confirmed(attempt, () => handle.close());
     } catch (error) {
       const message = (error as Error).message;
       await handle.close().catch(() => {});
@@ -150,7 +206,7 @@ export class DataFiles {
       if (!isCorrupt(error)) {
         throw error instanceof GrammeError ? error : new GrammeError('IO', `can't open ${handle.file}: ${message}`);
       }
-      throw new GrammeError('DATA_DAMAGED', this.setAsideDamaged(name, message));
+      throw new GrammeError('DATA_DAMAGED', await this.setAsideDamaged(name, message));
     }
   }
 
@@ -170,20 +226,40 @@ export class DataFiles {
     return version;
   }
 
-  /** Sets a damaged file aside. Returns the error text. */
-  setAsideDamaged(name: string, why: string): string {
-    const aside = `${name}.damaged-${stamp()}`;
+  /** Sets a damaged file aside, which must be closed. Resolves with the error text. */
+  async setAsideDamaged(name: string, why: string): Promise<string> {
+    await this.expectReadable(name);
+    const aside = asideName(name);
+    const finding = `${name} is damaged (${why}) and has been set aside as ${aside}`;
+    if (STORE_FILES.includes(name)) await this.note(finding);
+    this.moveAside(name, aside);
+    return `${finding}. Restore a backup, or start again: other replicas then heal this node, and without them it serves nothing until DYNAMO ACCEPT-LOSS`;
+  }
+
+  /** SQLite reports a disk that refuses to read (EIO) as a damaged file. The file may be sound once the disk is. */
+  private async expectReadable(name: string): Promise<void> {
+    for (const file of [name, `${name}-wal`].map((x) => path.join(this.directory, x))) {
+      try {
+        for await (const _ of fs.createReadStream(file, { end: PROBED_BYTES }));
+      } catch (error) {
+        if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw unreadable(file, error);
+      }
+    }
+  }
+
+  /** Renames a file and all that belongs to it. */
+  moveAside(name: string, aside = asideName(name)): void {
     for (const suffix of ['', '-wal', '-shm', ...longSuffixes(path.join(this.directory, name))]) {
       const from = path.join(this.directory, name + suffix);
-      if (fs.existsSync(from)) fs.renameSync(from, path.join(this.directory, aside + suffix));
+      if (!fs.existsSync(from)) continue;
+      fs.renameSync(from, path.join(this.directory, aside + suffix));
+      if (!this.setAside.includes(aside)) this.setAside.push(aside);
     }
-    this.setAside.push(aside);
-    return `${name} is damaged (${why}) and has been set aside as ${aside}; restore a backup, or start again to begin without it`;
   }
 
   /** Keeps a copy of the open journal, of which something is about to be deleted. Returns its name. */
   async keepCopy(journal: Handle): Promise<string> {
-    const aside = `${JOURNAL}.damaged-${stamp()}`;
+    const aside = asideName(JOURNAL);
     const copy = path.join(this.directory, aside);
     await journal.run('VACUUM INTO ?', copy);
     for (const suffix of longSuffixes(journal.file))
@@ -202,13 +278,15 @@ export class DataFiles {
 
   /**
    * If a log is damaged in its middle, this keeps a copy, reports it, and cuts the log off at the damage. SQLite then
-   * uses what is before, and the next start does not find the same damage again.
+   * uses what is before, and the next start does not find the same damage again. What the rows lose that way may still
+   * be in the journal: the store finds out.
    */
   async inspectLog(name: string): Promise<void> {
     const file = path.join(this.directory, `${name}-wal`);
     const bad = await findBadFrame(file);
     if (bad === null) return;
-    const aside = `${name}-wal.damaged-${stamp()}`;
+    const aside = asideName(`${name}-wal`);
+    if (name !== DATA) await this.note(`${name}-wal was damaged, and a copy is kept as ${aside}`);
     await fs.promises.copyFile(file, path.join(this.directory, aside), fs.constants.COPYFILE_FICLONE);
     await fs.promises.truncate(file, bad.at);
     this.setAside.push(aside);
@@ -224,6 +302,19 @@ export function isCorrupt(error: unknown): boolean {
   return /SQLITE_(CORRUPT|NOTADB)|no such (table|column)|unsupported file format/.test((error as Error).message);
 }
 
-function stamp(): string {
-  return new Date().toISOString().replace(/[:.]/g, '-');
+/** Runs a read again that has found damage, since SQLite says the same of an I/O error that passes. */
+export function confirmed<T>(read: () => Promise<T>, between?: () => Promise<void>): Promise<T> {
+  return read().catch(async (error) => {
+    if (!isCorrupt(error)) throw error;
+    await between?.();
+    return read();
+  });
+}
+
+export function unreadable(file: string, error: unknown): GrammeError {
+  return new GrammeError('IO', `can't read ${file}: ${(error as Error).message}; the file is left as it is`);
+}
+
+function asideName(name: string): string {
+  return `${name}.damaged-${new Date().toISOString().replace(/[:.]/g, '-')}`;
 }

@@ -119,6 +119,13 @@ test('a file is set aside if a step, its header, its end or the middle of its wr
   await expectSetAside(change(crashed, WAL, flip(100)));
 });
 
+test('so is one whose write-ahead log has lost its end after a crash, or is gone', async () => {
+  const { crashed } = await written();
+  await expectSetAside(change(crashed, WAL, (bytes) => flip(bytes.length - 1)(bytes)));
+  fs.rmSync(path.join(crashed, WAL));
+  await expectSetAside(crashed);
+});
+
 scaledTest('a wrong bit anywhere in the file gives all steps, none, or an error', async () => {
   const { stopped } = await written();
   const bytes = fs.readFileSync(path.join(stopped, GROUPS));

@@ -6,7 +6,8 @@ import * as fs from 'node:fs';
 import { crc32 } from 'node:zlib';
 import type { LogStep } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
-import { type DataFiles, GROUPS, type Handle } from './files.ts';
+import { HighWater } from '../os/high-water.ts';
+import { confirmed, type DataFiles, GROUPS, type Handle } from './files.ts';
 import { findBadFrame } from './wal-check.ts';
 
 /** With the trigger, appending and dropping is one statement and one fsync. */
@@ -26,11 +27,15 @@ export class GroupLogsFile {
   private readonly handle: Handle;
   private readonly log: Log;
   private opening: Promise<void> | null = null;
+  /** Each group's last step. It is never dropped, so their sum only grows, and shows a file that has gone back. */
+  private readonly lastSteps = new Map<string, number>();
+  private readonly end: HighWater;
 
   constructor(files: DataFiles, log: Log) {
     this.files = files;
     this.handle = files.handle(GROUPS);
     this.log = log;
+    this.end = new HighWater(this.handle.file);
   }
 
   private open(): Promise<void> {
@@ -44,11 +49,22 @@ export class GroupLogsFile {
   async append(step: LogStep, keepFrom: number): Promise<void> {
     await this.open();
     await this.handle.run(APPEND, step.group, step.seq, keepFrom, checksumOf(step), step.bytes);
+    this.lastSteps.set(step.group, step.seq);
+    // before anybody hears of the step
+    await this.end.raise(this.steps);
+  }
+
+  private get steps(): number {
+    return [...this.lastSteps.values()].reduce((sum, seq) => sum + seq, 0);
   }
 
   /** A log of which any part is lost may have lost a promise, so nothing of a damaged file is used. */
   async read(): Promise<LogStep[]> {
-    if (!fs.existsSync(this.handle.file)) return [];
+    if (!fs.existsSync(this.handle.file)) {
+      await this.end.forget();
+      return [];
+    }
+    if (this.files.findings.length > 0) return this.giveUp('the node has lost data');
     if ((await findBadFrame(`${this.handle.file}-wal`)) !== null) return this.giveUp('its write-ahead log is damaged');
     try {
       await this.open();
@@ -56,9 +72,11 @@ export class GroupLogsFile {
       if ((error as { code?: string }).code !== 'DATA_DAMAGED') throw error;
       return this.giveUp((error as Error).message);
     }
-    const rows = await this.handle.all<LogStep & { crc: number }>(READ);
+    const rows = await confirmed(() => this.handle.all<LogStep & { crc: number }>(READ));
     const isSound = rows.every((row) => Buffer.isBuffer(row.bytes) && row.crc === checksumOf(row));
-    return isSound ? rows : this.giveUp('a step fails its checksum');
+    if (!isSound) return this.giveUp('a step fails its checksum');
+    for (const { group, seq } of rows) this.lastSteps.set(group, seq);
+    return this.steps < (await this.end.read()) ? this.giveUp('its latest steps are missing') : rows;
   }
 
   /** A log says what the store has. That is no longer true if one of the store's files is gone. */
@@ -69,13 +87,16 @@ export class GroupLogsFile {
 
   private async giveUp(why: string): Promise<LogStep[]> {
     await this.close();
-    if (fs.existsSync(this.handle.file)) this.files.setAsideDamaged(GROUPS, why);
+    this.files.moveAside(GROUPS);
+    this.lastSteps.clear();
+    await this.end.forget();
     this.log.error({ why }, `${GROUPS} is set aside: this node has no vote until the other voters take it in again`);
     return [];
   }
 
-  close(): Promise<void> {
+  async close(): Promise<void> {
     this.opening = null;
-    return this.handle.close();
+    await this.end.close();
+    await this.handle.close();
   }
 }

@@ -8,6 +8,7 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { JOURNAL_FILE_BYTES } from '../../base/limits.ts';
+import { nullIfMissing } from '../os/loss-file.ts';
 import { syncDirectory } from '../os/replace-file.ts';
 
 /** Size of the pieces in which a file is written again, in bytes. */
@@ -56,7 +57,9 @@ export class BatchLocation {
 
   /** Reads the batch. The result is shorter, or empty, when the file has no more. */
   async read(journal: string): Promise<Buffer> {
-    const handle = await fs.promises.open(`${journal}-${this.file}`).catch(() => null);
+    // the row is damaged
+    if (![this.file, this.at, this.length].every((n) => Number.isSafeInteger(n) && n >= 0)) return Buffer.alloc(0);
+    const handle = await fs.promises.open(`${journal}-${this.file}`).catch(nullIfMissing);
     if (handle === null) return Buffer.alloc(0);
     try {
       const { size } = await handle.stat();

@@ -8,6 +8,7 @@
  * https://www.sqlite.org/walformat.html
  */
 import * as fs from 'node:fs';
+import { nullIfMissing } from '../os/loss-file.ts';
 
 const HEADER_BYTES = 32;
 const FRAME_HEADER_BYTES = 24;
@@ -50,7 +51,7 @@ class Checksum {
 
 /** Null for a log without damage. A damaged header gives a bad frame at 0, and 0 commits, as none can be counted. */
 export async function findBadFrame(file: string): Promise<BadFrame | null> {
-  const handle = await fs.promises.open(file).catch(() => null);
+  const handle = await fs.promises.open(file).catch(nullIfMissing);
   if (handle === null) return null;
   try {
     const header = Buffer.alloc(HEADER_BYTES);

@@ -1,0 +1,264 @@
+/** A node that has lost data serves nothing, however often it is started, until it is healed or a person says so. */
+
+import assert from 'node:assert/strict';
+import * as fs from 'node:fs';
+import { join } from 'node:path';
+import { after } from 'node:test';
+import { Redis } from 'ioredis';
+import { type Directives, start as embed } from '../../src/index.ts';
+import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
+import { until } from '../../src/sim/world/until.ts';
+import { inStep, nodePort, siteAddressOf, startSite } from '../lib/sites.ts';
+import { runHere } from '../lib/tool-here.ts';
+import { type Member, PAGES, TestCluster } from '../nemesis/cluster.ts';
+import { freshDirectory, killLeftovers, sleep, start } from './server.ts';
+
+after(killLeftovers);
+
+const REFUSED = /DATALOSS .* DYNAMO ACCEPT-LOSS/;
+const KEYS = Array.from({ length: 200 }, (_, i) => `key:${i}`);
+
+async function withNode<T>(dir: string, use: (redis: Redis, port: string) => Promise<T>, more: Directives = {}) {
+  const node = await embed({ engine: 'sqlite', dir, 'cluster-partitions': 4, 'enable-debug-command': 'yes', ...more });
+  const redis = new Redis(node.port);
+  try {
+    return await use(redis, String(node.port));
+  } finally {
+    redis.disconnect();
+    await node.stop();
+  }
+}
+
+/** A directory with one key in rows and one in the journal, and copies of its files from before that. */
+async function written(): Promise<{ dir: string; earlier: string }> {
+  const [dir, earlier] = [freshDirectory(), freshDirectory()];
+  await withNode(dir, async () => {});
+  fs.cpSync(dir, earlier, { recursive: true });
+  await withNode(dir, async (redis) => {
+    await redis.set('folded', 'in the rows');
+    await redis.call('DEBUG', 'RELOAD');
+    await redis.set('late', 'in the journal');
+  });
+  return { dir, earlier };
+}
+
+function flipIn(file: string, text: string): void {
+  const bytes = fs.readFileSync(file);
+  for (let at = bytes.indexOf(text); at >= 0; at = bytes.indexOf(text)) bytes[at] ^= 1;
+  fs.writeFileSync(file, bytes);
+}
+
+async function expectRefusal(redis: Redis, port: string): Promise<void> {
+  const commands = ['GET late', 'SET a b', 'DBSIZE', 'SCAN 0', 'BLPOP a 0', 'EVAL return 0', 'DYNAMO DOWNLOAD BEGIN'];
+  for (const [name, ...args] of commands.map((line) => line.split(' ')))
+    await assert.rejects(redis.call(name, ...args), REFUSED, name);
+  await assert.rejects(redis.multi().get('late').exec(), REFUSED);
+  assert.equal(await redis.ping(), 'PONG');
+  assert.match(await redis.info('persistence'), /\nready:0\r\nnot_ready:.*ACCEPT-LOSS/);
+  const { code, said } = await runHere('status', '--check', '--port', port);
+  assert.match(said, /DYNAMO ACCEPT-LOSS/);
+  assert.equal(code, 1);
+}
+
+type Harm = [what: string, harm: (dir: string, earlier: string) => void, left: string[]];
+const putBack = (name: string) => (dir: string, earlier: string) =>
+  fs.copyFileSync(join(earlier, name), join(dir, name));
+
+for (const [what, harm, left] of cases<Harm>(
+  [['a bit of journal.db is flipped', (dir) => flipIn(join(dir, 'journal.db'), 'in the journal'), ['folded']]],
+  [
+    ['the header of data.db is damaged', (dir) => flipIn(join(dir, 'data.db'), 'SQLite format'), ['late']],
+    ['the header of node.db is damaged', (dir) => flipIn(join(dir, 'node.db'), 'SQLite format'), ['folded', 'late']],
+    ['journal.db is missing', (dir) => fs.rmSync(join(dir, 'journal.db')), ['folded']],
+    ['data.db is missing', (dir) => fs.rmSync(join(dir, 'data.db')), ['late']],
+    ['node.db is missing', (dir) => fs.rmSync(join(dir, 'node.db')), ['folded', 'late']],
+    ['journal.db is emptied', (dir) => fs.truncateSync(join(dir, 'journal.db')), ['folded']],
+    ['data.db is cut to one byte', (dir) => fs.truncateSync(join(dir, 'data.db'), 1), ['late']],
+    ['journal.db is an earlier one', putBack('journal.db'), ['folded']],
+    ['data.db is an earlier one', putBack('data.db'), ['late']],
+    ['a takeover has broken off', (dir) => fs.writeFileSync(join(dir, 'taking-over'), ''), ['folded', 'late']],
+  ],
+)) {
+  scaledTest(`a single node serves nothing until the loss is accepted: ${what}`, async () => {
+    const { dir, earlier } = await written();
+    harm(dir, earlier);
+    if (/flipped|damaged/.test(what))
+      await assert.rejects(
+        withNode(dir, async () => {}),
+        /set aside .* DYNAMO ACCEPT-LOSS/,
+      );
+    await withNode(dir, expectRefusal);
+    await withNode(dir, async (redis, port) => {
+      await expectRefusal(redis, port);
+      assert.equal(await redis.call('DYNAMO', 'ACCEPT-LOSS'), 'OK');
+      assert.deepEqual((await redis.keys('*')).sort(), left);
+      assert.equal((await runHere('status', '--check', '--port', port)).code, 0);
+    });
+    await withNode(dir, async (redis) => {
+      assert.deepEqual((await redis.keys('*')).sort(), left);
+      await assert.rejects(redis.call('DYNAMO', 'ACCEPT-LOSS'), /no loss/);
+    });
+  });
+}
+
+longTest('a write-ahead log that is deleted after a crash is a loss, and the crash alone is none', async () => {
+  const dir = freshDirectory();
+  const server = await start(dir, '--appendfsync', 'always');
+  const redis = new Redis(server.port);
+  await redis.set('late', 'v').finally(() => redis.disconnect());
+  await until('the end of the journal is noted', async () => fs.existsSync(join(dir, 'journal.db-end')));
+  await sleep(50);
+  await server.kill();
+  const copy = freshDirectory();
+  fs.cpSync(dir, copy, { recursive: true });
+  await withNode(copy, async (redis) => assert.equal(await redis.get('late'), 'v'));
+  fs.rmSync(join(dir, 'journal.db-wal'));
+  assert.match((await runHere('recover', dir)).said, /damage: the files end at journal batch 0/);
+  await withNode(dir, expectRefusal);
+  assert.equal((await runHere('recover', dir)).code, 1);
+  assert.match((await runHere('restore', dir, '--check')).said, /has lost data/);
+});
+
+longTest('files of Redis that were taken over do not replace the keys when node.db is gone', async () => {
+  const { dir } = await written();
+  await withNode(freshDirectory(), (_, port) => runHere('export', join(dir, 'dump.rdb'), '--port', port));
+  fs.rmSync(join(dir, 'node.db'));
+  await withNode(dir, async (redis) => {
+    await redis.call('DYNAMO', 'ACCEPT-LOSS');
+    assert.equal(await redis.dbsize(), 2);
+  });
+});
+
+longTest('a file that can not be read stays where it is', async () => {
+  const dir = freshDirectory();
+  await withNode(dir, (redis) => redis.set('long', 'x'.repeat(200_000)));
+  // a loop of links gives an error of reading that even root gets
+  const file = join(dir, 'journal.db-1');
+  fs.renameSync(file, `${file}.kept`);
+  fs.symlinkSync(file, file);
+  const before = fs.readdirSync(dir).filter((name) => !/-(wal|shm)$/.test(name));
+  await assert.rejects(
+    withNode(dir, async () => {}),
+    /can't read .*ELOOP.* left as it is/,
+  );
+  fs.renameSync(`${file}.kept`, file);
+  await withNode(dir, async (redis) => assert.equal(await redis.strlen('long'), 200_000));
+  assert.deepEqual(
+    fs.readdirSync(dir).filter((name) => !before.includes(name)),
+    [],
+  );
+});
+
+// ---------------------------------------------------------------------- members
+
+async function fill(node: Member): Promise<void> {
+  await Promise.all(KEYS.map((key) => node.call('SET', key, 'v')));
+}
+
+async function stop(node: Member, losesData: boolean): Promise<void> {
+  await node.server.stop();
+  if (losesData) for (const name of ['data.db', 'journal.db']) fs.rmSync(join(node.directory, name));
+}
+
+const isMarked = (node: Member) => fs.existsSync(join(node.directory, 'data-lost'));
+const readAll = (node: Member) => Promise.all(KEYS.map((key) => node.call('GET', key).catch(String)));
+const healed = (...nodes: Member[]) => until('they are healed', async () => !nodes.some(isMarked));
+const ALL_THERE = KEYS.map(() => 'v');
+
+longTest('members wait for a replica that has lost nothing, and for a person when all have lost', async () => {
+  const cluster = await TestCluster.start(3, ...PAGES);
+  const [a, b, c] = cluster.members;
+  try {
+    await fill(a);
+    await stop(a, true);
+    await a.restart();
+    assert.deepEqual(await readAll(a), ALL_THERE);
+    await healed(a);
+
+    await Promise.all([stop(a, true), stop(b, true), stop(c, false)]);
+    await Promise.all([a.restart(), b.restart()]);
+    for (const node of [a, b]) {
+      for (const reply of await readAll(node)) assert.match(String(reply), /DATALOSS .* down, or have lost data too/);
+      assert.equal((await fetch(`${node.pages}/ready`)).status, 503);
+      assert.equal((await fetch(`${node.pages}/alive`)).status, 200);
+    }
+    await c.restart();
+    await healed(a, b);
+    await c.server.stop();
+    assert.deepEqual(await readAll(a), ALL_THERE);
+    await c.restart();
+
+    await Promise.all(cluster.members.map((node) => stop(node, true)));
+    await Promise.all(cluster.members.map((node) => node.restart()));
+    await sleep(1000);
+    for (const node of cluster.members) await assert.rejects(node.call('GET', KEYS[0]), REFUSED);
+    await b.call('DYNAMO', 'ACCEPT-LOSS');
+    await healed(a, c);
+    assert.equal(await c.call('GET', KEYS[0]), null);
+  } finally {
+    await cluster.end();
+  }
+});
+
+longTest('with one copy no other member answers for the lost keys, or takes their partitions', async () => {
+  const cluster = await TestCluster.start(2, '--cluster-n', '1', '--cluster-r', '1', '--cluster-w', '1');
+  const [a, b] = cluster.members;
+  try {
+    await fill(a);
+    await stop(a, true);
+    await a.restart();
+    await until('b forwards to a', async () => (await readAll(b)).some((reply) => REFUSED.test(String(reply))));
+    const replies = await readAll(b);
+    assert.ok(replies.includes('v') && !replies.includes(null));
+    for (const [name, ...args] of [
+      ['KEYS', '*'],
+      ['DBSIZE'],
+      ['MGET', ...KEYS],
+      ['SUNION', ...KEYS.map((key) => `no ${key}`)],
+    ])
+      await assert.rejects(b.call(name, ...args), /DATALOSS|CLUSTERDOWN|TRYAGAIN|NOREPLICAS/, name);
+    await b.call('DYNAMO', 'LEAVE', a.id);
+    await sleep(3000);
+    assert.ok(!(await readAll(b)).includes(null));
+    await a.call('DYNAMO', 'ACCEPT-LOSS');
+    await until('b serves all keys', async () => (await readAll(b)).every((reply) => reply === null || reply === 'v'));
+  } finally {
+    await cluster.end();
+  }
+});
+
+longTest('a site of one node gets its keys from another site, and serves them when a person says so', async () => {
+  const [p, q] = [await nodePort(), await nodePort()];
+  const [east] = startSite('east', [p], '--site-seeds', siteAddressOf(q));
+  const [west] = startSite('west', [q], '--site-seeds', siteAddressOf(p));
+  try {
+    await Promise.all([east.ready(), west.ready()]);
+    await inStep([east, west], 1);
+    await fill(east);
+    await west.call('DYNAMO', 'SITES', 'SYNC', '0');
+    await stop(east, true);
+    await east.restart();
+    await east.call('DYNAMO', 'SITES', 'SYNC', '0');
+    await assert.rejects(east.call('GET', KEYS[0]), /only other sites have a copy/);
+    await east.call('DYNAMO', 'ACCEPT-LOSS');
+    assert.deepEqual(await readAll(east), ALL_THERE);
+  } finally {
+    await Promise.all([east.end(), west.end()]);
+  }
+});
+
+longTest('a sole member with a group serves it again when the loss is accepted', async () => {
+  const cluster = await TestCluster.start(1, '--linearizable-keys', 'locks', 'lock:');
+  const [a] = cluster.members;
+  const takes = () => a.call('SET', 'lock:1', 'mine').then(Boolean, () => false);
+  try {
+    await until('the group serves', takes);
+    await stop(a, true);
+    await a.restart();
+    await assert.rejects(a.call('GET', 'lock:1'), REFUSED);
+    await a.call('DYNAMO', 'ACCEPT-LOSS');
+    await until('the group serves again', takes);
+  } finally {
+    await cluster.end();
+  }
+});

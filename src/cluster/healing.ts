@@ -1,0 +1,140 @@
+/**
+ * Heals a member that has lost data (`store/data-loss`), and says whether it may serve meanwhile.
+ *
+ * A *healer* of a partition is another home that is up and has lost nothing itself. This node serves while each of its
+ * partitions has one, or has been compared with one. When all have been compared, the loss is over. Other sites are no
+ * healers: they lack what had not been sent yet, so only a person can say that they are enough.
+ */
+import type { Timer } from '../ports/clock.ts';
+import type { DataLoss } from '../store/data-loss.ts';
+import type { Peer } from './bus/peers.ts';
+import { ASK_LOSS, CallError } from './bus/rpc.ts';
+import type { Cluster, ClusterDeps } from './cluster.ts';
+
+/** How often the others are asked, and how long they have to answer, in ms. */
+const LOOK_MS = 100;
+const ASK_MS = 1000;
+/** A node that has lost data itself, or has not answered, is asked again after this many ms. */
+const ASK_AGAIN_MS = 500;
+
+const NO_CLUSTER = 'it has not found its cluster';
+const NO_REPLICA = 'no other node has a copy of some keys';
+const ONLY_SITES = 'only other sites have a copy of some keys (DYNAMO SITES SYNC 0 waits for theirs)';
+const NO_HEALER = 'the other replicas of some keys are down, or have lost data too';
+
+export class Healing {
+  private readonly cluster: Cluster;
+  private readonly deps: ClusterDeps;
+  private readonly loss: DataLoss;
+  private readonly healed = new Set<number>();
+  /** The links over which peers have said that they have lost nothing. A loss only begins with a start. */
+  private readonly soundLinks = new WeakSet<object>();
+  private readonly askedMs = new Map<string, number>();
+  private isComparing = false;
+  private timer: Timer | null = null;
+
+  constructor(cluster: Cluster, deps: ClusterDeps) {
+    this.cluster = cluster;
+    this.deps = deps;
+    this.loss = deps.store.loss;
+    cluster.rpc.on(ASK_LOSS, (_peer, _r, w) => w.u8(this.loss.isOpen ? 1 : 0));
+    cluster.events.linkUp.add((peer) => {
+      // clients wait for the answer, and are not refused for want of it
+      if (this.timer !== null) cluster.startupGate.waitFor(this.ask(peer));
+    });
+    // before the commands that have waited are run
+    cluster.events.routesChanged.add(() => {
+      if (this.timer !== null) this.decide();
+    });
+  }
+
+  start(): void {
+    if (!this.loss.isOpen) return;
+    this.timer = this.deps.timers.every(LOOK_MS, () => this.look());
+    this.decide();
+  }
+
+  stop(): void {
+    this.timer?.cancel();
+    this.timer = null;
+  }
+
+  private async ask(peer: Peer): Promise<void> {
+    const { link } = peer;
+    this.askedMs.set(peer.id, this.deps.clock.monotonic());
+    const isSound = await this.cluster.rpc
+      .call(peer, ASK_LOSS, () => {}, ASK_MS)
+      .then((r) => r.u8() === 0)
+      // 0.4.0 keeps no record of a loss
+      .catch((error) => error instanceof CallError && error.isUnknown);
+    if (isSound && link !== null) this.soundLinks.add(link);
+    this.decide();
+  }
+
+  private isHealer(peer: Peer | undefined): peer is Peer {
+    return peer?.isHealthy === true && this.soundLinks.has(peer.link!);
+  }
+
+  private otherHomes(p: number): string[] {
+    return this.cluster.ring.homes(p).filter((id) => id !== this.cluster.self);
+  }
+
+  private healerOf(p: number): Peer | undefined {
+    const { byId } = this.cluster.peers;
+    return this.otherHomes(p)
+      .map((id) => byId.get(id))
+      .find((peer) => this.isHealer(peer));
+  }
+
+  private unhealed(): number[] {
+    const { ring, self } = this.cluster;
+    const all = Array.from({ length: ring.partitions }, (_, p) => p);
+    return all.filter((p) => !this.healed.has(p) && ring.homes(p).includes(self));
+  }
+
+  private whyAlone(): string | null {
+    const { ring, otherSites } = this.cluster;
+    if (ring.layout === null) return NO_CLUSTER;
+    const p = this.unhealed().find((p) => this.healerOf(p) === undefined);
+    if (p === undefined) return null;
+    if (this.otherHomes(p).length > 0) return NO_HEALER;
+    return otherSites.members.length > 0 ? ONLY_SITES : NO_REPLICA;
+  }
+
+  private decide(): void {
+    this.loss.setWhyAlone(this.whyAlone());
+    // while it waits for its links, it is too early to say that nobody is there
+    if (!this.cluster.startupGate.isClosed) this.loss.tell();
+  }
+
+  private look(): void {
+    if (!this.loss.isOpen) this.stop();
+    if (this.timer === null) return;
+    const now = this.deps.clock.monotonic();
+    for (const peer of this.cluster.peers.byId.values()) {
+      const isDue = now - (this.askedMs.get(peer.id) ?? Number.NEGATIVE_INFINITY) >= ASK_AGAIN_MS;
+      if (peer.isHealthy && isDue && !this.soundLinks.has(peer.link!)) void this.ask(peer);
+    }
+    this.decide();
+    if (this.isComparing || this.loss.refusal !== null) return;
+    this.isComparing = true;
+    this.compareAll()
+      .catch((error) => this.deps.log.debug({ error: String(error) }, 'healing was interrupted'))
+      .finally(() => {
+        this.isComparing = false;
+      });
+  }
+
+  private async compareAll(): Promise<void> {
+    const { repair, throttle, ring } = this.cluster;
+    for (const p of this.unhealed()) {
+      const peer = this.healerOf(p);
+      if (peer === undefined || this.timer === null) return;
+      const { link } = peer;
+      // another process there may have lost what the first one had
+      if ((await throttle.runPiece(() => repair.compareWith(peer, p))) && peer.link === link) this.healed.add(p);
+    }
+    if (this.timer !== null && ring.layout !== null && this.unhealed().length === 0)
+      await this.loss.end('this node has got back from other replicas what it had lost');
+  }
+}

@@ -1,0 +1,42 @@
+/** What a node answers while it has lost data that nobody heals (`store/data-loss`), and the command that ends that. */
+import { ReplyError } from '../../base/errors.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
+import type { Command } from '../core/table.ts';
+
+/** These show no key, though Redis does not answer them while it loads, or does not have them. */
+const WITHOUT_KEYS =
+  /^(ping|echo|dynamo\|(accept-loss|ring|hints|sites|groups|plan|commit|links)|cluster\|(?!.*keysinslot).*)$/;
+
+/** Is it answered by a node that serves nothing? Such a node can be looked at, set up and stopped. */
+export function isAnsweredDespiteLoss({ spec, fullName, internal, keyed }: Command): boolean {
+  return !internal && !keyed && (spec.flags.includes('loading') || WITHOUT_KEYS.test(fullName));
+}
+
+const NOTHING_LOST = new ReplyError('ERR this node has no loss of data to accept');
+
+function acceptLoss(c: CommandContext): void {
+  const { loss, journal } = c.server.store;
+  if (!loss.isOpen) throw NOTHING_LOST;
+  const failed = (why: unknown) => new ReplyError(`ERR that could not be saved: ${String(why)}`);
+  if (!journal.acceptsRemovals) throw failed(journal.failure);
+  c.defer(
+    loss.end(`client ${c.client.id} has accepted the loss of data: this node serves what is left`).then(
+      () => (out: ReplyWriter) => out.ok(),
+      (error) => Promise.reject(failed(error)),
+    ),
+  );
+}
+
+export const acceptLossSubcommand: CommandSpec = {
+  name: 'accept-loss',
+  arity: 2,
+  flags: ['admin', 'noscript', 'no_multi'],
+  categories: [],
+  summary: 'Lets a node that has lost data serve what is left.',
+  since: '0.5.0',
+  group: 'dynamo',
+  complexity: 'O(1)',
+  syntax: '',
+  handler: acceptLoss,
+};

@@ -1,0 +1,42 @@
+/**
+ * The file `data-lost`: what a data directory has lost, a line for each finding (docs/STORAGE.md, "Lost data").
+ *
+ * A finding is written before its evidence is moved or replaced, so no start after it can take the rest for the whole.
+ */
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+import { replaceFile, syncDirectory } from './replace-file.ts';
+
+export const LOSS_FILE = 'data-lost';
+/** Findings that are kept: the first ones. */
+const MOST_FINDINGS = 16;
+const NO_REASON = `${LOSS_FILE} is there, and does not say why`;
+
+/** For `catch`: null if the file is not there. Any other error says nothing about the file, and is thrown. */
+export function nullIfMissing(error: NodeJS.ErrnoException): null {
+  if (error.code === 'ENOENT') return null;
+  throw error;
+}
+
+/** None if the directory has lost nothing. */
+export async function readLosses(directory: string): Promise<string[]> {
+  const text = await fs.promises.readFile(path.join(directory, LOSS_FILE), 'latin1').catch(nullIfMissing);
+  if (text === null) return [];
+  const lines = text.split('\n').filter((line) => line !== '');
+  return lines.length === 0 ? [NO_REASON] : lines.slice(0, MOST_FINDINGS).map(printable);
+}
+
+/** Resolves with all findings when they are on disk. */
+export async function addLoss(directory: string, finding: string): Promise<string[]> {
+  const all = [...new Set([...(await readLosses(directory)), printable(finding)])].slice(0, MOST_FINDINGS);
+  await replaceFile(path.join(directory, LOSS_FILE), `${all.join('\n')}\n`);
+  return all;
+}
+
+export async function clearLosses(directory: string): Promise<void> {
+  await fs.promises.rm(path.join(directory, LOSS_FILE), { force: true });
+  await syncDirectory(directory);
+}
+
+/** A finding becomes part of replies and of `INFO`. */
+const printable = (line: string) => line.replace(/[^ -~]+/g, ' ').slice(0, 300);
