@@ -85,7 +85,9 @@ export class AntiEntropy {
     this.ring = deps.ring;
     this.trees = deps.trees;
     this.throttle = deps.throttle;
-    this.exchanges = new MerkleExchange(deps, this.stats);
+    // a partition that moved away from here would look whole at its new home
+    const isWithheld = () => deps.store.loss.refusal !== null;
+    this.exchanges = new MerkleExchange({ ...deps, isWithheld }, this.stats);
     this.tenures = new Tenure(deps, this.exchanges);
     this.tenure = this.tenures.held;
     this.transfers = new PartitionTransfer(deps, this.exchanges, this.stats);

@@ -22,6 +22,8 @@ export interface ExchangeDeps
   extends Pick<RepairDeps, 'store' | 'trees' | 'clock' | 'rpc' | 'stateTransfer' | 'fetcher'> {
   /** Called with a key that has got news from the peer. Its repair is done when the promise, if any, has settled. */
   passOn?: (place: KeyPlace) => Promise<unknown> | undefined;
+  /** While this is true, no peer may conclude that it has all that this node should have. */
+  isWithheld?: () => boolean;
 }
 
 interface Limits {
@@ -101,13 +103,17 @@ export class MerkleExchange {
     return differ;
   }
 
+  private mayShow(p: number): boolean {
+    return p < this.keys.partitions && this.trees.isReady(p) && !this.deps.isWithheld?.();
+  }
+
   private async onAskRoots(_peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
     await this.trees.refreshAll();
     const differ: number[] = [];
     for (let n = r.varint(); n > 0; n--) {
       const p = r.varint();
       const root = r.u53();
-      if (p >= this.keys.partitions || !this.trees.isReady(p) || this.trees.tree(p).root() !== root) differ.push(p);
+      if (!this.mayShow(p) || this.trees.tree(p).root() !== root) differ.push(p);
     }
     w.varint(differ.length);
     for (const p of differ) w.varint(p);
@@ -163,7 +169,7 @@ export class MerkleExchange {
     let s = this.sessions.get(name);
     if (s === undefined) {
       if (!theirs || bytes.length === 0) return;
-      if (p >= this.keys.partitions || !this.trees.isReady(p)) {
+      if (!this.mayShow(p)) {
         this.sendMessage(peer, YOURS_FAILED, id, p, Buffer.alloc(0));
         return;
       }

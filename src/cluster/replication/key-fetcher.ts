@@ -205,6 +205,7 @@ export class KeyFetcher {
     let theirs: Delta | null | typeof COMING = null;
     let failed = false;
     try {
+      if (this.store.loss.refusal !== null) throw new Error('what is missing here may have been lost');
       if (asks & SETTLING && this.uncommitted.isSettling(place.slot)) throw new Error('undecided here too');
       theirs = await whenDecided(this.store, this.uncommitted, place, (o) => {
         if ((o?.contextHash() ?? 0) === hash) return null;

@@ -200,7 +200,7 @@ function persistenceSection(c: CommandContext): Fields {
   const { server } = c;
   const { journal, fold } = server.store;
   const { events, saved } = server.keys.stats;
-  const notReady = server.routing?.cluster.status.whyNotReady() ?? null;
+  const notReady = server.store.loss.whyNotServing ?? server.routing?.cluster.status.whyNotReady() ?? null;
   return [
     ['loading', server.allKeys.isWaiting ? 1 : 0],
     ['async_loading', 0],

@@ -283,6 +283,7 @@ export class AllKeys {
   private mayAnswer(p: number): boolean {
     const { ring, startupGate, self } = this.cluster!;
     const { isExpelled } = this.cluster!.status;
+    if (this.store.loss.refusal !== null) return false;
     return !startupGate.isClosed && !isExpelled && ring.homes(p).includes(self);
   }
 
