@@ -101,32 +101,81 @@ function readTime(r: ByteReader): number {
   return Number(r.buf.readBigInt64LE(r.skip(8)));
 }
 
+export interface ConsumerFacts {
+  name: string;
+  /** When it has asked last, and when it has got something; ms since 1970. */
+  seen: number;
+  active: number;
+  pending: { id: StreamId; at: number; count: number }[];
+}
+
+export interface GroupFacts {
+  name: string;
+  last: StreamId;
+  /** How many entries it has read; null in the format of Redis 5. */
+  read: number | null;
+  consumers: ConsumerFacts[];
+}
+
+/** What follows a stream's entries. */
+export interface StreamEnd {
+  length: number;
+  last: StreamId;
+  first: StreamId;
+  /** The highest deleted id, and how many entries were ever added. */
+  deleted: StreamId;
+  added: bigint;
+  groups: GroupFacts[];
+}
+
+export const EMPTY_STREAM: StreamEnd = {
+  length: 0,
+  last: FIRST_ID,
+  first: FIRST_ID,
+  deleted: FIRST_ID,
+  added: 0n,
+  groups: [],
+};
+
 // ---------------------------------------------------------------------- writing
 
 export function writeStream(w: ByteWriter, items: Items): void {
-  writeEntries(w, items);
-  writeLength(w, lengthOf(items));
-  writeId(w, lastIdOf(items));
-  writeId(w, bottomId(items) ?? FIRST_ID);
-  writeId(w, maxDeletedOf(items));
-  writeLength(w, lengthOf(items) + removedCountOf(items));
-  const groups = groupsOf(items).all();
+  const nodes = nodesOf((add) => items.walk(firstRank(items), 1, add));
+  writeLength(w, nodes.length);
+  for (const node of nodes) writeNode(w, node);
+  writeStreamEnd(w, {
+    length: lengthOf(items),
+    last: lastIdOf(items),
+    first: bottomId(items) ?? FIRST_ID,
+    deleted: maxDeletedOf(items),
+    added: BigInt(lengthOf(items) + removedCountOf(items)),
+    groups: groupsOf(items)
+      .all()
+      .map((group) => factsOf(items, group)),
+  });
+}
+
+export function writeStreamEnd(w: ByteWriter, { length, last, first, deleted, added, groups }: StreamEnd): void {
+  writeLength(w, length);
+  for (const id of [last, first, deleted]) writeId(w, id);
+  writeLength(w, added);
   writeLength(w, groups.length);
-  for (const group of groups) writeGroup(w, items, group);
+  for (const group of groups) writeGroup(w, group);
 }
 
 /** Entries that are stored together. */
-interface StreamNode {
+export interface StreamNode {
   first: StreamId;
   fields: string[];
   entries: { id: StreamId; parts: string[] }[];
   bytes: number;
 }
 
-function writeEntries(w: ByteWriter, items: Items): void {
+/** @param each gives the entries in their order */
+export function nodesOf(each: (add: (entry: Item) => void) => void): StreamNode[] {
   const pieces: StreamNode[] = [];
   let last: StreamId = '';
-  items.walk(firstRank(items), 1, ({ field, data }) => {
+  each(({ field, data }) => {
     // a cut can leave two entries with the same id: the later one gets the next id
     const id = idIn(field) === last ? (idAfter(last) ?? last) : idIn(field);
     last = id;
@@ -139,11 +188,12 @@ function writeEntries(w: ByteWriter, items: Items): void {
     piece.entries.push({ id, parts });
     piece.bytes += data.length;
   });
-  writeLength(w, pieces.length);
-  for (const piece of pieces) {
-    writeString(w, rawId(piece.first));
-    writeString(w, listpackOfNode(piece));
-  }
+  return pieces;
+}
+
+export function writeNode(w: ByteWriter, node: StreamNode): void {
+  writeString(w, rawId(node.first));
+  writeString(w, listpackOfNode(node));
 }
 
 function listpackOfNode({ first, fields, entries }: StreamNode): string {
@@ -166,26 +216,41 @@ function listpackOfNode({ first, fields, entries }: StreamNode): string {
   return w.takeBytes();
 }
 
-function writeGroup(w: ByteWriter, items: Items, group: Group): void {
-  writeString(w, group.name);
-  writeId(w, group.safeLastId(items));
-  writeLength(w, group.entriesRead === UNKNOWN_READ_COUNT ? MAX_U64 : group.entriesRead);
+function factsOf(items: Items, group: Group): GroupFacts {
+  const deliveries = new Map<StreamId, ConsumerFacts['pending'][number]>();
   const [from, end] = pendingRanks(items, group.name);
-  writeLength(w, end - from);
   let left = end - from;
   if (left > 0)
     items.walk(from, 1, ({ field, data, num }) => {
-      w.rawStr(rawId(pendingId(field)));
-      writeTime(w, num);
-      writeLength(w, decodeDelivery(data).count);
+      const id = pendingId(field);
+      deliveries.set(id, { id, at: num, count: decodeDelivery(data).count });
       return --left > 0;
     });
-  writeLength(w, group.consumers.size);
-  for (const { name, seen, pending } of group.consumers.values()) {
+  const consumers = [...group.consumers.values()].map(({ name, seen, pending: own }) => {
+    const pending: ConsumerFacts['pending'] = [];
+    own.walk(0, 1, ({ field }) => void pending.push(deliveries.get(pendingId(field))!));
+    return { name, seen, active: seen, pending };
+  });
+  return { name: group.name, last: group.safeLastId(items), read: group.entriesRead, consumers };
+}
+
+function writeGroup(w: ByteWriter, { name, last, read, consumers }: GroupFacts): void {
+  writeString(w, name);
+  writeId(w, last);
+  writeLength(w, read === null || read === UNKNOWN_READ_COUNT ? MAX_U64 : read);
+  const all = consumers.flatMap(({ pending }) => pending).sort((a, b) => (a.id < b.id ? -1 : 1));
+  writeLength(w, all.length);
+  for (const { id, at, count } of all) {
+    w.rawStr(rawId(id));
+    writeTime(w, at);
+    writeLength(w, count);
+  }
+  writeLength(w, consumers.length);
+  for (const { name, seen, pending } of consumers) {
     writeString(w, name);
     writeTime(w, seen);
-    writeLength(w, pending.size);
-    pending.walk(0, 1, ({ field }) => w.rawStr(rawId(pendingId(field))));
+    writeLength(w, pending.length);
+    for (const { id } of pending) w.rawStr(rawId(id));
   }
 }
 
@@ -199,8 +264,35 @@ const HAS_RETURNED = 4;
 
 /** @param edition 0 for Redis 5, 1 for 7.0, 2 for 7.2, 3 for 8.6, 4 for 8.8 */
 export function readStream(r: ByteReader, edition: number): (place: RestoreTarget) => Item[] {
-  const counted = edition >= COUNTS_ADDED;
-  const items: Item[] = [];
+  const items = [...streamEntries(r)];
+  const { length, last, deleted, added, groups } = readStreamEnd(r, edition);
+  const [first, top] =
+    items.length === 0 ? [FIRST_ID, FIRST_ID] : [items[0], items.at(-1)!].map(({ field }) => idIn(field));
+  if (length !== items.length || last < top) throw new TruncatedError();
+  // older releases do not store how much their groups have read
+  const guess = new EntryCounts({ length, added: length, first, last, deleted: FIRST_ID });
+  items.push({ field: LAST_ID_FIELD, data: last, num: 0 });
+  if (deleted !== FIRST_ID) items.push({ field: MAX_DELETED_FIELD, data: deleted, num: 0 });
+  if (added > length) items.push({ field: REMOVED_COUNT_FIELD, data: String(added - BigInt(length)), num: 0 });
+  for (const { name: group, consumers } of groups)
+    for (const { name: consumer, seen, active, pending } of consumers) {
+      if (seen !== NEVER_SEEN)
+        items.push({ field: consumerField(group, consumer), data: encodeActivity(seen, active), num: seen });
+      for (const { id, at, count } of pending)
+        items.push({ field: pendingField(group, id), data: encodeDelivery({ consumer, count }), num: at });
+    }
+  // a group's progress can only be written at the end
+  return ({ actor, to }) => [
+    ...items,
+    ...groups.map(({ name, last, read }) => ({
+      field: groupField(name, actor),
+      data: encodePositions([{ last, seen: Context.of(actor, to - 1, to) }]),
+      num: read ?? guess.addedUpTo(last),
+    })),
+  ];
+}
+
+export function* streamEntries(r: ByteReader): Generator<Item> {
   let top = FIRST_ID;
   for (let n = readLength(r); n > 0; n--) {
     const first = numbersIn(readString(r));
@@ -209,36 +301,28 @@ export function readStream(r: ByteReader, edition: number): (place: RestoreTarge
       // ids must increase
       if (id <= top) throw new TruncatedError();
       top = id;
-      items.push(entry);
+      yield entry;
     }
   }
-  const length = readNumber(r);
-  if (length !== BigInt(items.length)) throw new TruncatedError();
-  const last = readId(r);
-  if (last < top) throw new TruncatedError();
-  // older releases do not store how much their groups have read
-  const first = items.length === 0 ? FIRST_ID : idIn(items[0].field);
-  const extent = { length: items.length, added: items.length, first, last, deleted: FIRST_ID };
-  const guess = counted ? null : new EntryCounts(extent);
-  items.push({ field: LAST_ID_FIELD, data: last, num: 0 });
-  if (counted) {
-    readId(r);
-    const deleted = readId(r);
-    if (deleted !== FIRST_ID) items.push({ field: MAX_DELETED_FIELD, data: deleted, num: 0 });
-    const removed = readNumber(r) - length;
-    if (removed < 0n) throw new TruncatedError();
-    if (removed > 0n) items.push({ field: REMOVED_COUNT_FIELD, data: String(removed), num: 0 });
+}
+
+export function readStreamEnd(r: ByteReader, edition: number): StreamEnd {
+  const length = Number(readNumber(r));
+  const end: StreamEnd = { ...EMPTY_STREAM, length, added: BigInt(length), last: readId(r), groups: [] };
+  if (edition >= COUNTS_ADDED) {
+    end.first = readId(r);
+    end.deleted = readId(r);
+    end.added = readNumber(r);
+    if (end.added < length) throw new TruncatedError();
   }
-  const groups: ((place: RestoreTarget) => Item)[] = [];
-  const names = new Set<string>();
-  for (let n = readLength(r); n > 0; n--) {
-    const name = readString(r);
-    if (names.has(name)) throw new TruncatedError();
-    names.add(name);
-    groups.push(readGroup(r, name, guess, items, edition));
-  }
+  for (let n = readLength(r); n > 0; n--) end.groups.push(readGroup(r, edition));
+  expectDistinct(end.groups);
   if (edition >= HAS_PRODUCERS) skipProducers(r);
-  return (place) => [...items, ...groups.map((make) => make(place))];
+  return end;
+}
+
+function expectDistinct(all: readonly { name: string }[]): void {
+  if (new Set(all.map(({ name }) => name)).size < all.length) throw new TruncatedError();
 }
 
 /**
@@ -292,55 +376,37 @@ function* entriesIn(elements: readonly string[], [firstMs, firstSeq]: [bigint, b
   if (at < elements.length) throw new TruncatedError();
 }
 
-/** Adds a group's consumers and pending entries. Its progress can only be written at the end. */
-function readGroup(
-  r: ByteReader,
-  name: string,
-  guess: EntryCounts | null,
-  items: Item[],
-  edition: number,
-): (place: RestoreTarget) => Item {
+/** Stands for the time of the consumer without a name that has the entries which were given back. */
+const NEVER_SEEN = Number.NEGATIVE_INFINITY;
+
+function readGroup(r: ByteReader, edition: number): GroupFacts {
+  const name = readString(r);
   const last = readId(r);
-  const counted = guess === null ? readNumber(r) : MAX_U64;
-  const read = guess?.addedUpTo(last) ?? (counted === MAX_U64 ? UNKNOWN_READ_COUNT : Number(counted));
-  const pending = new Map<string, { at: number; count: number }>();
+  const counted = edition >= COUNTS_ADDED ? readNumber(r) : null;
+  const read = counted === null ? null : counted === MAX_U64 ? UNKNOWN_READ_COUNT : Number(counted);
+  const deliveries = new Map<string, { at: number; count: number }>();
   for (let n = readLength(r); n > 0; n--) {
     const id = r.rawStr(ID_BYTES);
-    pending.set(id, { at: readTime(r), count: Number(readNumber(r)) });
+    deliveries.set(id, { at: readTime(r), count: Number(readNumber(r)) });
   }
-  const consumers = new Set<string>();
-  for (let n = readLength(r); n > 0; n--) {
-    const consumer = readString(r);
-    if (consumers.has(consumer)) throw new TruncatedError();
-    consumers.add(consumer);
-    const seen = readTime(r);
-    const active = edition >= TELLS_ACTIVITY ? readTime(r) : seen;
-    items.push({ field: consumerField(name, consumer), data: encodeActivity(seen, active), num: seen });
-    for (let m = readLength(r); m > 0; m--) {
+  const readPending = () =>
+    Array.from({ length: readLength(r) }, () => {
       const id = r.rawStr(ID_BYTES);
-      const delivery = pending.get(id);
+      const delivery = deliveries.get(id);
       // it was delivered to nobody, or to two consumers
       if (delivery === undefined) throw new TruncatedError();
-      pending.delete(id);
-      const data = encodeDelivery({ consumer, count: delivery.count });
-      items.push({ field: pendingField(name, makeId(...numbersIn(id))), data, num: delivery.at });
-    }
+      deliveries.delete(id);
+      return { id: makeId(...numbersIn(id)), ...delivery };
+    });
+  const consumers: ConsumerFacts[] = [];
+  for (let n = readLength(r); n > 0; n--) {
+    const [name, seen] = [readString(r), readTime(r)];
+    consumers.push({ name, seen, active: edition >= TELLS_ACTIVITY ? readTime(r) : seen, pending: readPending() });
   }
-  if (edition >= HAS_RETURNED) {
-    // a consumer has given these back: XPENDING shows them with an empty name
-    for (let n = readLength(r); n > 0; n--) {
-      const id = r.rawStr(ID_BYTES);
-      const delivery = pending.get(id);
-      if (delivery === undefined) throw new TruncatedError();
-      pending.delete(id);
-      const data = encodeDelivery({ consumer: '', count: delivery.count });
-      items.push({ field: pendingField(name, makeId(...numbersIn(id))), data, num: delivery.at });
-    }
-  }
-  if (pending.size > 0) throw new TruncatedError();
-  return ({ actor, to }) => ({
-    field: groupField(name, actor),
-    data: encodePositions([{ last, seen: Context.of(actor, to - 1, to) }]),
-    num: read,
-  });
+  expectDistinct(consumers);
+  // a consumer has given these back: XPENDING shows them with an empty name
+  const returned = edition >= HAS_RETURNED ? readPending() : [];
+  if (returned.length > 0) consumers.push({ name: '', seen: NEVER_SEEN, active: NEVER_SEEN, pending: returned });
+  if (deliveries.size > 0) throw new TruncatedError();
+  return { name, last, read, consumers };
 }

@@ -321,24 +321,32 @@ export const hasFieldDeadlines = (kind: number): boolean => TIMED.includes(kind)
 
 /** The fields of a hash, as names, values and deadlines in turn; 0 means no deadline. */
 export function readTimedFields(r: ByteReader, kind: number): string[] {
-  if (kind === RDB.timedListpack) readTime(r);
-  if (kind === RDB.timedListpack || kind === RDB.timedListpackEarly) return readListpack(readString(r));
   const parts: string[] = [];
-  const from = kind === RDB.timedFields ? readTime(r) - 1 : 0;
-  for (let n = readLength(r); n > 0; n--) {
-    if (kind === RDB.valkeyTimedFields) {
-      parts.push(readString(r), readString(r));
-      // -1 for none
-      parts.push(String(Math.max(0, Number(r.buf.readBigInt64LE(r.skip(8))))));
-      continue;
-    }
-    const deadline = Number(readNumber(r));
-    parts.push(readString(r), readString(r), String(deadline === 0 ? 0 : deadline + from));
-  }
+  for (const field of eachTimedField(r, kind)) parts.push(...field);
   return parts;
 }
 
-function readListNode(r: ByteReader): string[] {
+/** The same field by field. */
+export function* eachTimedField(r: ByteReader, kind: number): Generator<string[]> {
+  if (kind === RDB.timedListpack) readTime(r);
+  if (kind === RDB.timedListpack || kind === RDB.timedListpackEarly) {
+    const parts = readListpack(readString(r));
+    for (let i = 0; i < parts.length; i += 3) yield parts.slice(i, i + 3);
+    return;
+  }
+  const from = kind === RDB.timedFields ? readTime(r) - 1 : 0;
+  for (let n = readLength(r); n > 0; n--) {
+    if (kind === RDB.valkeyTimedFields) {
+      // -1 for none
+      yield [readString(r), readString(r), String(Math.max(0, Number(r.buf.readBigInt64LE(r.skip(8)))))];
+      continue;
+    }
+    const deadline = Number(readNumber(r));
+    yield [readString(r), readString(r), String(deadline === 0 ? 0 : deadline + from)];
+  }
+}
+
+export function readListNode(r: ByteReader): string[] {
   const how = readLength(r);
   if (how !== PLAIN && how !== PACKED) throw new TruncatedError();
   return how === PLAIN ? [readString(r)] : readListpack(readString(r));
@@ -347,7 +355,7 @@ function readListNode(r: ByteReader): string[] {
 type ScoredMember = readonly [name: string, score: number];
 
 /** Reads a length and text. Special lengths stand for infinite numbers and NaN. */
-function readScoreText(r: ByteReader): number {
+export function readScoreText(r: ByteReader): number {
   const n = r.u8();
   if (n >= 253) return [Number.NaN, Infinity, -Infinity][n - 253];
   return numberOf(r.rawStr(n));
@@ -358,7 +366,7 @@ function numberOf(text: string): number {
   return text === '' ? Number.NaN : Number(text);
 }
 
-function scoredMembers(parts: readonly string[]): ScoredMember[] {
+export function scoredMembers(parts: readonly string[]): ScoredMember[] {
   const members: ScoredMember[] = [];
   for (let i = 0; i < parts.length; i += 2) members.push([parts[i], numberOf(parts[i + 1] ?? '')]);
   return members;

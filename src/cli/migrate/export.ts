@@ -20,12 +20,10 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   let keys = 0;
   let timed = 0;
   let padded = 0;
+  let isPart = false;
   try {
     const { cluster_enabled } = infoFields(String(await node.call('INFO', 'cluster')));
-    if (cluster_enabled === '1' && !(await askForAllKeys(node)))
-      printProgress(
-        'this node of a cluster lists only its part of the keys, and refuses DYNAMO ALLKEYS: the others are left out',
-      );
+    if (cluster_enabled === '1' && !(await askForAllKeys(node))) isPart = true;
     const file = await SnapshotFile.open(path, format?.version ?? RDB_VERSION);
     try {
       for await (const part of new KeyReader(node).readAll()) {
@@ -59,4 +57,8 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
     ...(lost ? { 'hashes without the deadlines of their fields': timed } : {}),
     seconds: ((performance.now() - began) / 1000).toFixed(1),
   });
+  if (isPart)
+    throw new Error(
+      'this node of a cluster lists only its part of the keys, and refuses DYNAMO ALLKEYS: the others are left out',
+    );
 }

@@ -27,6 +27,7 @@ import { ChangeStream } from './change-stream.ts';
 import { KeyReader, login } from './key-reader.ts';
 import { type Position, RedisReplica, SourceRefusalError } from './redis-replica.ts';
 import { Followers, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
+import { limitsOf, watchEvictions } from './target-limits.ts';
 import { NoDatabaseError, TargetWriter } from './target-writer.ts';
 import { TrackingMirror } from './tracking-mirror.ts';
 
@@ -92,9 +93,13 @@ async function withTargetWriter(
   try {
     const format = formatOf(infoFields(String(await node.call('INFO', 'server'))));
     const targetWriter = new TargetWriter(node, options.replace === true, format);
+    targetWriter.limits = await limitsOf(node);
+    const evictions = await watchEvictions(node, options);
     const end = showProgress(targetWriter);
     await give(targetWriter).finally(end);
     await targetWriter.idle();
+    const evicted = await evictions();
+    if (evicted !== null) targetWriter.reportFailure('the target', evicted);
     return targetWriter;
   } finally {
     node.close();
@@ -133,6 +138,7 @@ async function importFromServers(address: Address, options: ImportOptions): Prom
   const followers = new Followers(sources);
   const take = (source: Source) =>
     withTargetWriter(options, async (targetWriter) => {
+      followers.writers.push(targetWriter);
       const changes = options.follow ? new ChangeStream(targetWriter, followers, source, () => open(options)) : null;
       if (!options.scan && (await beReplica(source, targetWriter, changes).finally(() => changes?.end()))) return;
       if (options.follow) await mirror(source, targetWriter, followers, options);

@@ -3,12 +3,16 @@ import { FRAME_BYTES, RDB_VERSION, versionOf } from '../../rdb/encoding.ts';
 import { type Reply, ToolConnection } from '../client/connection.ts';
 import { type Address, CONNECT_MS, infoFields, printProgress } from '../client/node-options.ts';
 import type { SnapshotKey, SnapshotLibrary } from '../redis-files/rdb-reader.ts';
+import { readLargeValue } from './large-values.ts';
 
 const SCAN_KEYS = 500;
 /** Databases that are asked for at once. */
 const DATABASES = 16;
 /** Values that are requested at once. */
 const VALUES = 100;
+/** Their size together, in bytes. A larger collection is read in pages. */
+const VALUES_BYTES = 8 * 1024 * 1024;
+const PAGED_BYTES = 32 * 1024 * 1024;
 
 /** A connection that is logged in. */
 export async function login(address: Address): Promise<ToolConnection> {
@@ -27,12 +31,15 @@ export function askForAllKeys(server: Pick<ToolConnection, 'call'>): Promise<boo
 
 export class KeyReader {
   private readonly server: Pick<ToolConnection, 'call'>;
+  private readonly pagedBytes: number;
   private tellsDeadlines = true;
+  private tellsSizes = true;
   private isOurs: boolean | null = null;
 
   /** @param server a connection on which no other code sends SELECT */
-  constructor(server: Pick<ToolConnection, 'call'>) {
+  constructor(server: Pick<ToolConnection, 'call'>, pagedBytes = PAGED_BYTES) {
     this.server = server;
+    this.pagedBytes = pagedBytes;
   }
 
   /** Databases that have keys. */
@@ -95,8 +102,39 @@ export class KeyReader {
   /** These keys as they are now, in the same order. A key that does not exist has the value null. */
   async *values(db: number, names: readonly string[]): AsyncGenerator<SnapshotKey> {
     await this.server.call('SELECT', String(db));
-    for (let i = 0; i < names.length; i += VALUES)
-      yield* await Promise.all(names.slice(i, i + VALUES).map((key) => this.value(db, key)));
+    for (let i = 0; i < names.length; i += VALUES) {
+      const keys = names.slice(i, i + VALUES);
+      const sizes = await Promise.all(keys.map((key) => this.sizeOf(key)));
+      for (let from = 0, to = 1; from < keys.length; from = to++) {
+        if (sizes[from] > this.pagedBytes) {
+          yield await this.largeValue(db, keys[from], sizes[from]);
+          continue;
+        }
+        const room = Math.min(VALUES_BYTES, this.pagedBytes);
+        for (let bytes = sizes[from]; to < keys.length && bytes + sizes[to] <= room; ) bytes += sizes[to++];
+        yield* await Promise.all(keys.slice(from, to).map((key) => this.value(db, key)));
+      }
+    }
+  }
+
+  /** About; 0 if the server does not tell. */
+  private async sizeOf(key: string): Promise<number> {
+    if (!this.tellsSizes) return 0;
+    return this.server.call('MEMORY', 'USAGE', key).then(Number, (error: Error) => {
+      if (/^NOPERM|unknown command/i.test(error.message)) this.tellsSizes = false;
+      return 0;
+    });
+  }
+
+  /** One that can't be read in pages is left to `DUMP`, which is of one moment, or fails. */
+  private async largeValue(db: number, key: string, bytes: number): Promise<SnapshotKey> {
+    const paged = await readLargeValue((...args) => this.server.call(...args), key, bytes).catch(() => null);
+    const deadline = paged === null ? null : await this.deadline(key);
+    if (paged !== null && deadline !== null) return { db, key, deadline, ...paged };
+    return this.value(db, key).catch((error: Error) => {
+      const name = JSON.stringify(Buffer.from(key, 'latin1').toString());
+      throw new Error(`${name} has about ${bytes} bytes, and can't be read in pages or whole: ${error.message}`);
+    });
   }
 
   private async value(db: number, key: string): Promise<SnapshotKey> {

@@ -47,6 +47,8 @@ const LOOK_MS = 500;
 /** Knows how far the sources have been copied, reports when all are up to date, and stops them together. */
 export class Followers {
   isStopped = false;
+  /** What the sources are copied by. */
+  readonly writers: { readonly failed: number }[] = [];
   private isUpToDate = false;
   private readonly sources: readonly Source[];
   /** For the sources that are heard: since when, and the moment up to which everything is here (`performance.now`). */
@@ -77,7 +79,12 @@ export class Followers {
     const last = Math.max(...[...copied.values()].map(({ since }) => since));
     if ([...copied.values()].some(({ upTo }) => upTo < last)) return;
     this.isUpToDate = true;
-    printProgress('up to date: programs may be moved now, and changes are copied until you press ^C');
+    const failed = this.writers.reduce((sum, writer) => sum + writer.failed, 0);
+    printProgress(
+      failed === 0
+        ? 'up to date: programs may be moved now, and changes are copied until you press ^C'
+        : `up to date, but ${failed} keys or changes have failed: move no program that needs them. Changes are copied until you press ^C`,
+    );
   }
 
   /** A source can't be followed at the moment. */

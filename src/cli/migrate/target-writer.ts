@@ -1,18 +1,38 @@
 /**
- * Writes keys and commands of another server to this one. Keys go by RESTORE, so their values are never decoded here.
+ * Writes keys and commands of another server to this one. A key goes by one RESTORE if the server takes that, and in
+ * parts otherwise (`key-parts`).
+ *
+ * A key in parts is written in its place: a RENAME would copy it in one piece, on each replica. So that it is never left
+ * looking whole, it has a short TTL until its last part is there, and is removed if a part fails.
  */
-import { framePayload } from '../../rdb/encoding.ts';
+import { TruncatedError } from '../../base/bytes.ts';
+import { FRAME_BYTES, framePayload, RDB_VERSION } from '../../rdb/encoding.ts';
+import { RDB } from '../../rdb/values.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { printProgress } from '../client/node-options.ts';
 import { type Format, fitToFormat } from '../redis-files/rdb-formats.ts';
 import type { SnapshotKey, SnapshotLibrary } from '../redis-files/rdb-reader.ts';
 import { forClients, rewriteCommand } from './command-rewrites.ts';
+import { type KeyParts, type PartRules, partsOfValue } from './key-parts.ts';
 import { KeyReader } from './key-reader.ts';
+import { exceeds, NO_LIMITS, type TargetLimits } from './target-limits.ts';
 import { TtlShift } from './ttl-shift.ts';
 
 /** How many commands may wait for replies, and how many bytes of them. */
 const MOST_UNDER_WAY = 1000;
 const MOST_BYTES_UNDER_WAY = 16 * 1024 * 1024;
+/** A larger collection goes in parts, which have about the second size. */
+const WHOLE_BYTES = 32 * 1024 * 1024;
+const PART_BYTES = 1024 * 1024;
+/** A smaller value is never refused for its size, however well it is compressed. */
+const SURELY_TAKEN_BYTES = 128 * 1024;
+/** What a command takes beside its arguments, at most, for each of them. */
+const WORD_BYTES = 16;
+/** The TTL of a key whose parts are being written, in ms. */
+const UNFINISHED_MS = 60_000;
+const TOO_LARGE = /^ERR .* than the (\d+) MB that there is memory for/;
+const MAY_BE_UNFINISHED = `it is there with a TTL of at most ${UNFINISHED_MS / 1000} s, as a large key is that an interrupted run has not finished: run this again when it is gone, or with --replace`;
+const VANISHED = 'it was evicted, or changed by somebody else, while its parts were written';
 /** Failures that are reported one by one; further ones are only counted. */
 const MOST_COMPLAINTS = 20;
 
@@ -21,6 +41,13 @@ export type CommandSink = Pick<ToolConnection, 'call' | 'failure'>;
 
 /** The server lacks a database of the source. */
 export class NoDatabaseError extends Error {}
+
+/** Where a key goes, and its deadline in ms since 1970; 0 for none. */
+export type KeyTarget = Pick<SnapshotKey, 'db' | 'key' | 'deadline'>;
+
+export const keyName = (key: string) => JSON.stringify(Buffer.from(key, 'latin1').toString());
+
+const bytesOf = (args: readonly string[]) => args.reduce((sum, a) => sum + a.length + WORD_BYTES, WORD_BYTES);
 
 /** Sends many commands at once, in their order. */
 export class TargetWriter {
@@ -36,6 +63,9 @@ export class TargetWriter {
   private readonly node: CommandSink;
   /** Replace keys that exist already? */
   replaces: boolean;
+  limits: TargetLimits = NO_LIMITS;
+  /** See `WHOLE_BYTES`. */
+  wholeBytes = WHOLE_BYTES;
   private db = 0;
   /** Databases that the server is known to have. */
   private readonly databases = new Set([0]);
@@ -68,7 +98,11 @@ export class TargetWriter {
     failed: (why: string) => void,
     done: (reply: Reply) => void = () => {},
   ): Promise<void> {
-    const bytes = args.reduce((sum, a) => sum + a.length, 0);
+    const refusal = this.whyTooLong(args);
+    if (refusal !== null) return failed(refusal);
+    const bytes = bytesOf(args);
+    const room = Math.min(MOST_BYTES_UNDER_WAY, this.limits.input.bytes / 4);
+    if (this.bytes + bytes > room) await this.until(() => this.underWay === 0 || this.bytes + bytes <= room);
     this.underWay++;
     this.bytes += bytes;
     const over = () => {
@@ -80,8 +114,34 @@ export class TargetWriter {
       .call(...args)
       .then(done, (error: Error) => this.isGone || failed(error.message))
       .then(over);
-    await this.until(() => this.underWay < MOST_UNDER_WAY && this.bytes < MOST_BYTES_UNDER_WAY);
-    if (this.isGone) throw this.node.failure;
+    await this.until(() => this.underWay < MOST_UNDER_WAY);
+    this.expectThere();
+  }
+
+  /** The server would close the connection. */
+  private whyTooLong(args: readonly string[]): string | null {
+    const { argument, input } = this.limits;
+    const long = args.find((a) => a.length > argument.bytes);
+    if (long !== undefined) return exceeds('a value', long.length, argument);
+    return bytesOf(args) > input.bytes ? exceeds('a command', bytesOf(args), input) : null;
+  }
+
+  private expectThere(): void {
+    if (this.node.failure === null) return;
+    const why = 'if it still runs, its log says why (client-query-buffer-limit, maxmemory-clients, proto-max-bulk-len)';
+    throw this.limits === NO_LIMITS ? this.node.failure : new Error(`${this.node.failure.message}; ${why}`);
+  }
+
+  /** Sends a command and waits for all replies. An error is returned. */
+  private async ask(...args: string[]): Promise<Reply> {
+    let answer: Reply = null;
+    await this.send(
+      args,
+      (why) => (answer = new Error(why)),
+      (reply) => (answer = reply),
+    );
+    await this.idle();
+    return answer;
   }
 
   get isGone(): boolean {
@@ -95,7 +155,7 @@ export class TargetWriter {
   /** Resolves when every command has its reply. */
   async idle(): Promise<void> {
     await this.until(() => this.underWay === 0);
-    if (this.isGone) throw this.node.failure;
+    this.expectThere();
   }
 
   reportFailure(what: string, why: string): void {
@@ -120,34 +180,132 @@ export class TargetWriter {
   }
 
   async key(given: SnapshotKey): Promise<void> {
+    const { key, value, version } = given;
+    if (value === null) return this.reportFailure(keyName(key), given.why ?? 'it has no value');
+    const inParts = (refusal?: string) =>
+      this.keyInParts(given, (rules) => partsOfValue(value, version, rules), refusal);
+    // a server must hold a string in one piece anyway
+    if (value.length > (value[0] === RDB.string ? this.mostPayloadBytes(key) : this.mostWholeBytes(key)))
+      return inParts();
     const { format, ttlShift } = this;
     const { key: fits, lost } =
       format === null && !ttlShift.isOn
         ? { key: given, lost: false }
         : fitToFormat(given, format, (at) => ttlShift.of(at, true));
-    const { db, key, deadline, value, version } = fits;
-    const name = JSON.stringify(Buffer.from(key, 'latin1').toString());
-    if (value === null) {
-      this.reportFailure(name, given.why ?? 'it has no value');
-      return;
+    await this.select(given.db);
+    const args = this.restoreCommand(key, fits.value!, fits.version, String(ttlShift.of(given.deadline)), 'ABSTTL');
+    if (this.whyTooLong(args) !== null) return inParts();
+    const failed = (why: string) => (why.startsWith('BUSYKEY') ? this.there++ : this.reportFailure(keyName(key), why));
+    if (value.length <= SURELY_TAKEN_BYTES) await this.send(args, failed, () => this.keys++);
+    else {
+      const reply = await this.ask(...args);
+      if (!(reply instanceof Error)) this.keys++;
+      else if (TOO_LARGE.test(reply.message)) return inParts(reply.message);
+      else if (reply.message.startsWith('BUSYKEY')) await this.keepLargeKey(key);
+      else failed(reply.message);
     }
     if (lost) this.lostFieldTtls++;
+  }
+
+  private mostPayloadBytes(key: string): number {
+    const { argument, input } = this.limits;
+    return Math.min(argument.bytes, input.bytes - key.length) - FRAME_BYTES;
+  }
+
+  /** A larger collection goes in parts. Redis takes whatever its limits allow. */
+  mostWholeBytes(key: string): number {
+    return Math.min(this.mostPayloadBytes(key), this.format === null ? this.wholeBytes : Number.POSITIVE_INFINITY);
+  }
+
+  private restoreCommand(key: string, value: Buffer, version: number, ttl: string, ...options: string[]): string[] {
+    const payload = framePayload((w) => w.bytes(value), version).latin1Slice();
+    return ['RESTORE', key, ttl, payload, ...options, ...(this.replaces ? ['REPLACE'] : [])];
+  }
+
+  /** The server has the key already. */
+  private async keepLargeKey(key: string): Promise<void> {
+    const left = await this.ask('PTTL', key);
+    if (typeof left === 'number' && left !== -1 && left <= UNFINISHED_MS)
+      this.reportFailure(keyName(key), MAY_BE_UNFINISHED);
+    else this.there++;
+  }
+
+  /**
+   * @param make gives null if nothing of the key is left
+   * @param refusal what the server has said of the whole value
+   */
+  async keyInParts(target: KeyTarget, make: (rules: PartRules) => KeyParts | null, refusal = ''): Promise<void> {
+    const { db, key } = target;
+    const { format, ttlShift, limits } = this;
+    let hasLostTtls = false;
+    const fieldDeadline = (at: number) => {
+      hasLostTtls = format?.timed === null;
+      return hasLostTtls ? 0 : ttlShift.of(at, true);
+    };
+    const partBytes = Math.floor(Math.min(PART_BYTES, limits.input.bytes / 8, limits.argument.bytes));
     await this.select(db);
-    const how = this.replaces ? ['ABSTTL', 'REPLACE'] : ['ABSTTL'];
-    await this.send(
-      [
-        'RESTORE',
-        key,
-        String(ttlShift.of(deadline)),
-        framePayload((w) => w.bytes(value), version).latin1Slice(),
-        ...how,
-      ],
-      (why) => {
-        if (why.startsWith('BUSYKEY')) this.there++;
-        else this.reportFailure(name, why);
-      },
-      () => this.keys++,
-    );
+    let isMade = false;
+    let why: string | null;
+    try {
+      const parts = make({ key, partBytes, fieldDeadline });
+      if (parts === null) return await this.remove(db, this.replaces ? [key] : []);
+      const made =
+        this.whyNoString(parts, refusal) ??
+        (await this.ask(...this.restoreCommand(key, parts.seed, RDB_VERSION, String(UNFINISHED_MS))));
+      if (made instanceof Error && made.message.startsWith('BUSYKEY')) return await this.keepLargeKey(key);
+      isMade = !(made instanceof Error);
+      why = made instanceof Error ? made.message : await this.addParts(target, parts, partBytes);
+    } catch (error) {
+      if (this.isGone && isMade)
+        this.say(`${keyName(key)} is unfinished, and expires within ${UNFINISHED_MS / 1000} s`);
+      if (!(error instanceof TruncatedError)) throw error;
+      why = 'ERR Bad data format';
+    }
+    if (why === null) {
+      this.keys++;
+      if (hasLostTtls) this.lostFieldTtls++;
+      return;
+    }
+    // a key of another type is somebody else's
+    if (isMade && !why.startsWith('WRONGTYPE')) await this.ask('UNLINK', key);
+    this.reportFailure(keyName(key), isMade ? `${why}; the unfinished key is removed` : why);
+  }
+
+  /** A string that the server can't hold must not cost it the value that it has. */
+  private whyNoString({ length = 0 }: KeyParts, refusal: string): Error | null {
+    const { argument } = this.limits;
+    if (length > argument.bytes) return new Error(exceeds('the string', length, argument));
+    const [, mb] = TOO_LARGE.exec(refusal) ?? [];
+    return length >= (Number(mb) + 1) * 2 ** 20 ? new Error(refusal) : null;
+  }
+
+  /** Resolves with null when the key is whole and has its own deadline; otherwise with the reason. */
+  private async addParts(
+    { key, deadline }: KeyTarget,
+    { commands }: KeyParts,
+    partBytes: number,
+  ): Promise<string | null> {
+    let failure: string | null = null;
+    /** A key without a TTL is not the one that was begun. */
+    const confirm = async (...args: string[]) => {
+      const reply = await this.ask(...args);
+      if (reply !== 1) failure ??= reply instanceof Error ? reply.message : VANISHED;
+    };
+    const renew = () => confirm('PEXPIRE', key, String(UNFINISHED_MS), 'XX');
+    let [bytes, count] = [0, 0];
+    for (const args of commands) {
+      await this.send(args, (why) => (failure ??= why));
+      bytes += bytesOf(args);
+      if (bytes < partBytes && ++count < MOST_UNDER_WAY) continue;
+      [bytes, count] = [0, 0];
+      await renew();
+      if (failure !== null) return failure;
+    }
+    await this.idle();
+    if (failure !== null) return failure;
+    if (deadline === 0) await confirm('PERSIST', key);
+    else await confirm('PEXPIREAT', key, String(this.ttlShift.of(deadline)), 'XX');
+    return failure;
   }
 
   /** Removes keys that the source does not have any more. */
@@ -207,6 +365,13 @@ export class TargetWriter {
     for (const args of commands)
       if (isSelect(args) && !this.databases.has(Number(args[1]))) await this.selectAgain(Number(args[1]));
     await this.select(db);
+    // it must not run without one of its commands
+    const refusal = commands.map((args) => this.whyTooLong(args)).find((why) => why !== null);
+    if (refusal !== undefined) {
+      this.reportFailure('a transaction', refusal);
+      for (const args of commands.filter(isSelect)) await this.change(args);
+      return;
+    }
     await this.change(['MULTI']);
     const sent: string[][] = [];
     for (const args of commands) {

@@ -28,7 +28,9 @@ async function restoreAny(backups: string[], options: Options): Promise<void> {
   const started = Date.now();
   const told = await (options.check ? checkBackups : restoreLive)(backups, options);
   print(options, { ...told, seconds: (Date.now() - started) / 1000 });
-  if (told['failed'] > 0) throw new Error(options.check ? 'the backup is damaged' : 'not everything was restored');
+  if (told['failed'] === 0) return;
+  if (!options.check) throw new Error('not everything was restored');
+  throw new Error(options.match === undefined ? 'the backup is damaged' : 'not everything was found');
 }
 
 export function addBackupCommands(program: Command): void {
@@ -42,6 +44,11 @@ export function addBackupCommands(program: Command): void {
     .argument('<backup...>', "a cluster's backup, or those of its nodes")
     .addOption(new Option('--keep', 'the target may have keys: add only those that it lacks').conflicts('replace'))
     .option('--replace', 'the target may have keys: overwrite those that the backup has too')
+    .option(
+      '--match <pattern>',
+      'only keys that match, as in SCAN; may be repeated. Those that the target has stay, unless --replace',
+      (pattern: string, earlier: string[] = []) => [...earlier, pattern],
+    )
     .option('--partial', 'go on although the backups of some members are missing')
     .option('--work <directory>', 'where the backup is copied for reading; the one for temporary files unless set')
     .addOption(new Option('--check', 'read the whole backup, and restore nothing').conflicts(['keep', 'replace']))
@@ -51,6 +58,7 @@ export function addBackupCommands(program: Command): void {
         'replace',
         'partial',
         'check',
+        'match',
       ]),
     )
     .action((backups: string[], options: Options) => {

@@ -126,8 +126,12 @@ export class JoinedBackups {
   /**
    * All keys that are live now, with their database's number.
    * @param damaged is told of each copy that can't be read; the key is joined from the others
+   * @param wants says by its name whether a key is read
    */
-  async *keys(damaged: (key: string, why: string) => void): AsyncGenerator<[db: number, o: StoredKey]> {
+  async *keys(
+    damaged: (key: string, why: string) => void,
+    wants: (key: string) => boolean,
+  ): AsyncGenerator<[db: number, o: StoredKey]> {
     const { databases } = this.nodes.reduce((a, b) => (b.databases.length > a.databases.length ? b : a));
     const [groups, ...others] = await Promise.all(this.nodes.map((node) => groupsOfRows(node.engine)));
     if (others.some(({ text }) => text !== groups.text))
@@ -136,6 +140,7 @@ export class JoinedBackups {
       const floor = Math.max(...this.nodes.map((node) => node.databases[index]?.floor ?? 0));
       for await (const page of this.pages(index))
         for (const copies of page) {
+          if (!wants(copies[0].row.key)) continue;
           const o = await joinCopies(copies, floor, groups, damaged);
           if (o !== null) yield [number, o];
         }

@@ -4,24 +4,25 @@
  * Everything arrives as new writes, by ordinary commands. So the target may have any number of nodes, a flush or a
  * delete there voids nothing of it, and no identity, address or floor of the original comes along.
  */
+import { globMatch } from '../../base/glob.ts';
 import { atOnce } from '../../base/time-slices.ts';
-import { STREAM } from '../../crdt/core/kinds.ts';
+import { nameIn } from '../../crdt/core/hashed-fields.ts';
+import { HASH, LIST, STREAM, ZSET } from '../../crdt/core/kinds.ts';
+import type { Element } from '../../rdb/elements.ts';
 import { FRAME_BYTES, framePayload, versionOf, writeString } from '../../rdb/encoding.ts';
 import { dumpValue, RDB } from '../../rdb/values.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { connectTo, infoFields, listOf, printProgress, type Target } from '../client/node-options.ts';
-import { TargetWriter } from '../migrate/target-writer.ts';
+import { partsOfElements } from '../migrate/key-parts.ts';
+import { limitsOf, watchEvictions } from '../migrate/target-limits.ts';
+import { type KeyTarget, keyName, TargetWriter } from '../migrate/target-writer.ts';
 import { verifiedNodeBackups } from './backup-directory.ts';
 import { clusterViewOf } from './cluster-backup.ts';
-import { KINDS, siblingCommand } from './item-kinds.ts';
+import { siblingCommand } from './item-kinds.ts';
 import { JoinedBackups } from './joined-backups.ts';
 import { type SalvagedCollection, type SalvagedString, salvageKey } from './salvage.ts';
 
-/** A collection of more bytes goes item by item, since one argument may have 512 MB. Streams always go whole. */
-const WHOLE_BYTES = 256 * 1024 * 1024;
-/** The most that `RESTORE` is given: its command is one string here. */
-const MOST_PAYLOAD_BYTES = 511 * 1024 * 1024;
 /** Sets of up to this many integers are written compactly, as by a server with the usual configuration. */
 const MOST_INTEGERS = 512;
 /** How often progress is told, in ms. */
@@ -34,6 +35,8 @@ export interface RestoreOptions extends Target {
   /** The backups of some members may be missing. */
   partial?: boolean;
   work?: string;
+  /** Only keys that match one of these, and no libraries. Those that the target has are kept, unless `replace`. */
+  match?: string[];
 }
 
 /** Counts for the operator; `failed` is 0 when all is well. */
@@ -60,27 +63,68 @@ async function withBackups(
   }
 }
 
-const nameOf = (key: string) => JSON.stringify(Buffer.from(key, 'latin1').toString());
+/** Chooses the keys that the options ask for, and knows which patterns have matched none. */
+class KeyChoice {
+  /** The patterns that have matched no key yet, by their bytes. */
+  private readonly unmatched: Map<string, string>;
+  private readonly patterns: readonly string[];
+
+  constructor({ match = [] }: RestoreOptions) {
+    this.unmatched = new Map(match.map((given) => [patternBytes(given), given]));
+    this.patterns = [...this.unmatched.keys()];
+  }
+
+  get isAll(): boolean {
+    return this.patterns.length === 0;
+  }
+
+  readonly wants = (key: string): boolean => this.isAll || this.patterns.some((pattern) => globMatch(pattern, key));
+
+  noteFound(key: string): void {
+    for (const pattern of this.unmatched.keys()) if (globMatch(pattern, key)) this.unmatched.delete(pattern);
+  }
+
+  reportUnmatched(fail: (what: string, why: string) => void): void {
+    for (const given of this.unmatched.values())
+      fail(`--match ${JSON.stringify(given)}`, 'no key of the backup matches, or its TTL has run out');
+  }
+}
+
+/** A command line is text, so `\xff` stands for a byte. It matches that byte, even if that is a `*`. */
+function patternBytes(given: string): string {
+  const literal = (whole: string, hex?: string) => (hex ? `\\${String.fromCharCode(Number.parseInt(hex, 16))}` : whole);
+  return Buffer.from(given)
+    .latin1Slice()
+    .replace(/\\(?:x([0-9a-fA-F]{2})|.)/gs, literal);
+}
 
 /** Reads all that a restore would, and writes nothing. */
 export function checkBackups(directories: readonly string[], options: RestoreOptions): Promise<RestoreCounts> {
   return withBackups(directories, options, async (backups) => {
-    const told = { keys: 0, libraries: backups.libraries.size, failed: 0 };
-    const damaged = (key: string, why: string) => {
+    const choice = new KeyChoice(options);
+    const told = { keys: 0, libraries: choice.isAll ? backups.libraries.size : 0, failed: 0 };
+    const fail = (what: string, why: string) => {
       told.failed++;
-      printProgress(`${nameOf(key)}: ${why}`);
+      printProgress(`${what}: ${why}`);
     };
-    for await (const _ of backups.keys(damaged)) told.keys++;
+    for await (const [db, { key }] of backups.keys((key, why) => fail(keyName(key), why), choice.wants)) {
+      told.keys++;
+      choice.noteFound(key);
+      if (!choice.isAll) printProgress(`${keyName(key)} of database ${db}`);
+    }
+    choice.reportUnmatched(fail);
     return told;
   });
 }
 
-/** @param wholeBytes see `WHOLE_BYTES` */
+/** @param wholeBytes a larger collection goes in parts */
 export async function restoreLive(
   directories: readonly string[],
-  options: RestoreOptions,
-  wholeBytes = WHOLE_BYTES,
+  given: RestoreOptions,
+  wholeBytes?: number,
 ): Promise<RestoreCounts> {
+  const choice = new KeyChoice(given);
+  const options = { ...given, keep: given.keep || (!choice.isAll && !given.replace) };
   // opening the backups takes long, so the target is looked at before that, and again after it
   (await openTarget(options)).node.close();
   return withBackups(directories, options, async (backups) => {
@@ -88,15 +132,24 @@ export async function restoreLive(
     const targetWriter = new TargetWriter(node, options.replace === true, null);
     const progress = setInterval(() => printProgress(`${targetWriter.keys} keys so far`), PROGRESS_MS);
     try {
-      if (backups.databases > databases)
+      targetWriter.limits = await limitsOf(node);
+      targetWriter.wholeBytes = wholeBytes ?? targetWriter.wholeBytes;
+      const evictions = await watchEvictions(node, options);
+      if (choice.isAll && backups.databases > databases)
         throw new Error(`the backup needs ${backups.databases} databases, and the target has ${databases}`);
-      for (const code of await librariesToLoad(node, backups.libraries, options)) await targetWriter.library(code);
-      const writer = new KeyWriter(targetWriter, wholeBytes);
-      for await (const [db, o] of backups.keys((key, why) => targetWriter.reportFailure(nameOf(key), why))) {
+      const libraries = choice.isAll ? await librariesToLoad(node, backups.libraries, options) : [];
+      for (const code of libraries) await targetWriter.library(code);
+      const writer = new KeyWriter(targetWriter);
+      const damaged = (key: string, why: string) => targetWriter.reportFailure(keyName(key), why);
+      for await (const [db, o] of backups.keys(damaged, choice.wants)) {
+        choice.noteFound(o.key);
         if (db < databases) await writer.write(db, o);
-        else targetWriter.reportFailure(nameOf(o.key), `the target has no database ${db}`);
+        else targetWriter.reportFailure(keyName(o.key), `the target has no database ${db}`);
       }
       await targetWriter.idle();
+      choice.reportUnmatched((what, why) => targetWriter.reportFailure(what, why));
+      const evicted = await evictions();
+      if (evicted !== null) targetWriter.reportFailure('the target', evicted);
       if (targetWriter.there > 0 && !options.keep)
         targetWriter.reportFailure(
           `${targetWriter.there} keys`,
@@ -177,58 +230,57 @@ async function librariesToLoad(
 /** Writes keys by `RESTORE`. Other commands add what a payload can't hold, once `RESTORE` has made the key. */
 class KeyWriter {
   private readonly targetWriter: TargetWriter;
-  private readonly wholeBytes: number;
 
-  constructor(targetWriter: TargetWriter, wholeBytes: number) {
+  constructor(targetWriter: TargetWriter) {
     this.targetWriter = targetWriter;
-    this.wholeBytes = wholeBytes;
   }
 
   async write(db: number, o: StoredKey): Promise<void> {
+    const { targetWriter } = this;
     const k = salvageKey(o, db)!;
     if ('siblings' in k) await this.writeString(k);
-    else if (k.type !== STREAM && o.state!.bytes > this.wholeBytes) await this.writeItems(k);
+    // its payload would only take memory
+    else if (k.type !== STREAM && o.state!.bytes > targetWriter.mostWholeBytes(k.key))
+      await targetWriter.keyInParts(k, (rules) => partsOfElements({ type: k.type, all: elementsOf(k) }, rules));
     else await this.restore(k, Buffer.concat(atOnce(dumpValue(o, MOST_INTEGERS, Date.now()))));
   }
 
-  private async restore({ db, key, deadline }: { db: number; key: string; deadline: number }, payload: Buffer) {
-    const value = payload.length > MOST_PAYLOAD_BYTES ? null : payload.subarray(0, payload.length - FRAME_BYTES);
-    const why = "it has more than 511 MB: only 'gramme restore --dir' brings it back";
-    await this.targetWriter.key({ db, key, deadline, value, version: versionOf(payload), why });
-  }
-
-  /** As `restore`. Resolves with whether the key was made, and not left alone. */
-  private async createKey(k: { db: number; key: string; deadline: number }, payload: Buffer): Promise<boolean> {
-    const { targetWriter } = this;
-    await targetWriter.idle();
-    const before = targetWriter.keys;
-    await this.restore(k, payload);
-    await targetWriter.idle();
-    return targetWriter.keys > before;
+  private restore({ db, key, deadline }: KeyTarget, payload: Buffer): Promise<void> {
+    const value = payload.subarray(0, payload.length - FRAME_BYTES);
+    return this.targetWriter.key({ db, key, deadline, value, version: versionOf(payload) });
   }
 
   private async writeString({ db, key, siblings }: SalvagedString): Promise<void> {
+    const { targetWriter } = this;
     const now = Date.now();
     // the oldest first, so that GET shows the latest
     const [first, ...later] = siblings.filter(({ deadline }) => deadline === 0 || deadline > now).reverse();
     if (first === undefined) return;
-    const place = { db, key, deadline: first.deadline };
-    const payload = stringPayload(first.value);
-    if (later.length === 0) await this.restore(place, payload);
-    else if (await this.createKey(place, payload))
-      for (const sibling of later) await this.targetWriter.change(siblingCommand(key, sibling));
+    const restore = () => this.restore({ db, key, deadline: first.deadline }, stringPayload(first.value));
+    if (later.length === 0) return restore();
+    await targetWriter.idle();
+    const { keys, failed } = targetWriter;
+    await restore();
+    await targetWriter.idle();
+    if (targetWriter.keys === keys) return;
+    for (const sibling of later) await targetWriter.change(siblingCommand(key, sibling));
+    await targetWriter.idle();
+    if (targetWriter.failed === failed) return;
+    // GET must not show an older sibling as if it were the latest
+    const { value, deadline } = later.at(-1)!;
+    await targetWriter.remove(db, [key]);
+    targetWriter.keys--;
+    await this.restore({ db, key, deadline }, stringPayload(value));
   }
+}
 
-  /** An empty string claims the name first, so that a key of the target is kept or replaced like any other. */
-  private async writeItems(k: SalvagedCollection): Promise<void> {
-    const { targetWriter } = this;
-    if (!(await this.createKey({ ...k, deadline: 0 }, stringPayload('')))) return;
-    await targetWriter.change(['DEL', k.key]);
-    for (const items of k.batches())
-      for (const { item, ownDeadline } of items)
-        await targetWriter.change(KINDS[k.type].addCommand(k.key, item, ownDeadline));
-    if (k.deadline !== 0) await targetWriter.change(['PEXPIREAT', k.key, String(k.deadline)]);
-  }
+function* elementsOf({ type, batches }: SalvagedCollection): Generator<Element> {
+  for (const batch of batches())
+    for (const { item, ownDeadline } of batch) {
+      if (type === LIST) yield { name: item.data };
+      else if (type === HASH) yield { name: nameIn(item.field), value: item.data, deadline: ownDeadline };
+      else yield { name: nameIn(item.field), ...(type === ZSET && { score: item.num }) };
+    }
 }
 
 function stringPayload(value: string): Buffer {

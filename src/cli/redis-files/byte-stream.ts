@@ -83,7 +83,8 @@ export class ByteStream {
       } catch (error) {
         if (!(error instanceof TruncatedError)) throw error;
       }
-      if (this.buf.length - this.pos > MOST_BYTES) throw new Error('this is not a snapshot of a Redis server');
+      if (this.buf.length - this.pos > MOST_BYTES)
+        throw new Error('it is damaged, or has a key of more than 2 GB: --scan reads that from a running server');
       if (!(await this.readMore())) throw new EarlyEndError('it ends in the middle');
     }
   }

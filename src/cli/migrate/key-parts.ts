@@ -1,0 +1,179 @@
+/**
+ * A key that is too large for one command, as a small value for `RESTORE` and commands that add the rest.
+ * `target-writer` sends them. They are made one by one, so a large key is never decoded as a whole.
+ */
+import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { formatDouble } from '../../base/double.ts';
+import { decodeParts, FIRST_ID, idIn, idText, type StreamId } from '../../crdt/collections/stream.ts';
+import { UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-groups.ts';
+import { HASH, LIST, SET, ZSET } from '../../crdt/core/kinds.ts';
+import { type Element, type Elements, readElements } from '../../rdb/elements.ts';
+import { readLength, readString, skipString, writeLength, writeString } from '../../rdb/encoding.ts';
+import { EMPTY_STREAM, readStreamEnd, streamEntries, writeStreamEnd } from '../../rdb/streams.ts';
+import { kindOf, RDB, STREAMS } from '../../rdb/values.ts';
+
+/** The most elements in one command, and what each takes there beside its bytes. */
+const MOST_ELEMENTS = 2000;
+const WORD_BYTES = 16;
+
+export interface KeyParts {
+  /** What `RESTORE` makes the key of, without its frame. */
+  seed: Buffer;
+  commands: Iterable<string[]>;
+  /** Of a string. */
+  length?: number;
+}
+
+export interface PartRules {
+  key: string;
+  /** About the size of a command. */
+  partBytes: number;
+  /** The deadline to write for that of a field; 0 for none. */
+  fieldDeadline(deadline: number): number;
+}
+
+const TYPES: Readonly<Record<number, { kind: number; add: string }>> = {
+  [LIST]: { kind: RDB.list, add: 'RPUSH' },
+  [SET]: { kind: RDB.set, add: 'SADD' },
+  [ZSET]: { kind: RDB.zset, add: 'ZADD' },
+  [HASH]: { kind: RDB.hash, add: 'HSET' },
+};
+
+/** Null for a hash whose fields have all expired. Throws TruncatedError for a damaged value, now or later. */
+export function partsOfValue(value: Buffer, version: number, rules: PartRules): KeyParts | null {
+  const r = new ByteReader(value, 1);
+  const kind = kindOf(value[0], version);
+  if (kind === RDB.string) return partsOfString(readString(r), rules);
+  if (STREAMS.includes(kind)) return partsOfStream(value, STREAMS.indexOf(kind), rules);
+  return partsOfElements(readElements(r, kind), rules);
+}
+
+function seedOf(kind: number, write: (w: ByteWriter) => void): Buffer {
+  const w = new ByteWriter(64);
+  w.u8(kind);
+  write(w);
+  return w.buf.subarray(0, w.pos);
+}
+
+export function partsOfString(text: string, { key, partBytes }: PartRules): KeyParts {
+  function* commands() {
+    for (let at = 0; at < text.length; at += partBytes) yield ['APPEND', key, text.slice(at, at + partBytes)];
+  }
+  return { seed: seedOf(RDB.string, (w) => writeString(w, '')), commands: commands(), length: text.length };
+}
+
+/** Null if none is left. */
+export function partsOfElements({ type, all }: Elements, rules: PartRules): KeyParts | null {
+  const rest = unexpired(all, rules);
+  const next = rest.next();
+  if (next.done) return null;
+  const first = next.value;
+  const seed = seedOf(TYPES[type].kind, (w) => {
+    writeLength(w, 1);
+    writeElement(w, first);
+  });
+  function* commands() {
+    let batch: Element[] = [];
+    let bytes = 0;
+    for (const element of rest) {
+      const size = element.name.length + (element.value?.length ?? 0) + 2 * WORD_BYTES;
+      if (batch.length === MOST_ELEMENTS || (batch.length > 0 && bytes + size > rules.partBytes)) {
+        yield* addAll(type, rules.key, batch);
+        [batch, bytes] = [[], 0];
+      }
+      batch.push(element);
+      bytes += size;
+    }
+    if (batch.length > 0) yield* addAll(type, rules.key, batch);
+    yield* expireFields(rules.key, [first]);
+  }
+  return { seed, commands: commands() };
+}
+
+/** As it stands in a value that is not packed. */
+export function writeElement(w: ByteWriter, { name, value, score }: Element): void {
+  writeString(w, name);
+  if (value !== undefined) writeString(w, value);
+  if (score !== undefined) w.f64(score);
+}
+
+function* unexpired(all: Iterable<Element>, { fieldDeadline }: PartRules): Generator<Element> {
+  for (const element of all) {
+    if (!element.deadline) yield element;
+    else {
+      const deadline = fieldDeadline(element.deadline);
+      if (deadline === 0 || deadline > Date.now()) yield { ...element, deadline };
+    }
+  }
+}
+
+function* addAll(type: number, key: string, batch: readonly Element[]): Generator<string[]> {
+  const wordsOf = ({ name, value, score }: Element) =>
+    score !== undefined ? [formatDouble(score), name] : value !== undefined ? [name, value] : [name];
+  yield [TYPES[type].add, key, ...batch.flatMap(wordsOf)];
+  yield* expireFields(key, batch);
+}
+
+function* expireFields(key: string, batch: readonly Element[]): Generator<string[]> {
+  const byDeadline = new Map<number, string[]>();
+  for (const { name, deadline } of batch) {
+    if (!deadline) continue;
+    if (!byDeadline.has(deadline)) byDeadline.set(deadline, []);
+    byDeadline.get(deadline)!.push(name);
+  }
+  for (const [at, names] of byDeadline) yield ['HPEXPIREAT', key, String(at), 'FIELDS', String(names.length), ...names];
+}
+
+/**
+ * `XCLAIM` only makes an entry pending that is there. So a pending entry that was deleted is added without its content,
+ * and deleted again.
+ */
+function partsOfStream(value: Buffer, edition: number, { key }: PartRules): KeyParts {
+  const behind = new ByteReader(value, 1);
+  for (let n = 2 * readLength(behind); n > 0; n--) skipString(behind);
+  const { length, last, deleted, added, groups } = readStreamEnd(behind, edition);
+  const pending = groups.flatMap(({ consumers }) => consumers.flatMap((one) => one.pending.map(({ id }) => id)));
+  function* commands() {
+    const wanted = [...new Set(pending)].sort().reverse();
+    const standIns: StreamId[] = [];
+    function* standInsUpTo(limit: StreamId | null) {
+      while (wanted.length > 0 && (limit === null || wanted.at(-1)! <= limit)) {
+        const id = wanted.pop()!;
+        if (id === limit) return;
+        standIns.push(id);
+        yield ['XADD', key, idText(id), '', ''];
+      }
+    }
+    let first: StreamId | null = null;
+    let count = 0;
+    for (const { field, data } of streamEntries(new ByteReader(value, 1))) {
+      first ??= idIn(field);
+      count++;
+      yield* standInsUpTo(idIn(field));
+      yield ['XADD', key, idText(idIn(field)), ...decodeParts(data)];
+    }
+    if (count !== length) throw new TruncatedError();
+    yield* standInsUpTo(null);
+    for (const { name: group, last, read, consumers } of groups) {
+      const counted = read === null || read === UNKNOWN_READ_COUNT ? [] : ['ENTRIESREAD', String(read)];
+      yield ['XGROUP', 'CREATE', key, group, idText(last), ...counted];
+      for (const { name, pending } of consumers) {
+        yield ['XGROUP', 'CREATECONSUMER', key, group, name];
+        for (const { id, at, count } of pending) {
+          const how = ['TIME', String(at), 'RETRYCOUNT', String(count), 'FORCE', 'JUSTID'];
+          yield ['XCLAIM', key, group, name, '0', idText(id), ...how];
+        }
+      }
+    }
+    // unlike XDEL, trimming leaves the highest deleted id alone
+    if (standIns.length > 0) yield ['XTRIM', key, ...(first === null ? ['MAXLEN', '0'] : ['MINID', idText(first)])];
+    for (const id of standIns) if (first !== null && id > first) yield ['XDEL', key, idText(id)];
+    const highest = deleted === FIRST_ID ? [] : ['MAXDELETEDID', idText(deleted)];
+    yield ['XSETID', key, idText(last), 'ENTRIESADDED', String(added), ...highest];
+  }
+  const seed = seedOf(RDB.stream2, (w) => {
+    writeLength(w, 0);
+    writeStreamEnd(w, EMPTY_STREAM);
+  });
+  return { seed, commands: commands() };
+}

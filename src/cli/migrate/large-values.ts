@@ -1,0 +1,208 @@
+/**
+ * Reads a large collection of a running server page by page, and gives what `DUMP` would. For `DUMP` itself a server
+ * holds the key three times, and may close the connection (`maxmemory-clients`).
+ *
+ * `WATCH` shows that the pages are of one moment.
+ */
+import { ByteWriter } from '../../base/bytes.ts';
+import { parseDouble } from '../../base/double.ts';
+import { encodeParts, entryField, makeId, type StreamId } from '../../crdt/collections/stream.ts';
+import { UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-groups.ts';
+import type { Element } from '../../rdb/elements.ts';
+import { RDB_VERSION, TIMED_RDB_VERSION, writeLength } from '../../rdb/encoding.ts';
+import {
+  type ConsumerFacts,
+  type GroupFacts,
+  nodesOf,
+  writeNode,
+  writeStreamEnd,
+  writeTime,
+} from '../../rdb/streams.ts';
+import { RDB } from '../../rdb/values.ts';
+import type { Reply, ToolConnection } from '../client/connection.ts';
+import { listOf, pairs } from '../client/node-options.ts';
+import { writeElement } from './key-parts.ts';
+
+/** About the size of a page, and the most elements in one. */
+const PAGE_BYTES = 1024 * 1024;
+const PAGE_ELEMENTS = 2000;
+/** How often a key is read that changes meanwhile. */
+const TRIES = 2;
+
+const LENGTHS: Readonly<Record<string, string>> = {
+  list: 'LLEN',
+  set: 'SCARD',
+  zset: 'ZCARD',
+  hash: 'HLEN',
+  stream: 'XLEN',
+};
+
+type Call = ToolConnection['call'];
+
+export interface DumpedValue {
+  /** Without its frame. */
+  value: Buffer;
+  version: number;
+}
+
+/** Null if it is no collection, or keeps changing. @param bytes about its size */
+export async function readLargeValue(call: Call, key: string, bytes: number): Promise<DumpedValue | null> {
+  for (let tries = 0; tries < TRIES; tries++) {
+    await call('WATCH', key);
+    let found: DumpedValue | null;
+    try {
+      const type = String(await call('TYPE', key));
+      const length = LENGTHS[type] === undefined ? 0 : Number(await call(LENGTHS[type], key));
+      if (length === 0) return null;
+      const count = Math.max(1, Math.min(PAGE_ELEMENTS, Math.floor((PAGE_BYTES * length) / bytes)));
+      const pages = new Pages(call, key, length, count);
+      found = await (type === 'stream' ? pages.stream() : pages.collection(type));
+      await call('MULTI');
+      if ((await call('EXEC')) !== null && found !== null) return found;
+    } finally {
+      await call('UNWATCH');
+    }
+  }
+  return null;
+}
+
+function idOf(text: Reply): StreamId {
+  const [ms, seq] = String(text).split('-');
+  return makeId(BigInt(ms), BigInt(seq));
+}
+
+function bytesOf(write: (w: ByteWriter) => void): Buffer {
+  const w = new ByteWriter(1024);
+  write(w);
+  return Buffer.from(w.buf.subarray(0, w.pos));
+}
+
+class Pages {
+  private readonly call: Call;
+  private readonly key: string;
+  private readonly length: number;
+  private readonly count: number;
+
+  constructor(call: Call, key: string, length: number, count: number) {
+    this.call = call;
+    this.key = key;
+    this.length = length;
+    this.count = count;
+  }
+
+  /** Null if the pages do not add up to its length. */
+  async collection(type: string): Promise<DumpedValue | null> {
+    const isTimed = type === 'hash' && (await this.hasDeadlines());
+    const parts: Buffer[] = [];
+    let count = 0;
+    for await (const page of this.elements(type)) {
+      const deadlines = isTimed ? await this.deadlinesOf(page) : [];
+      count += page.length;
+      const write = (w: ByteWriter) => {
+        for (const [i, element] of page.entries()) {
+          if (isTimed) writeLength(w, deadlines[i]);
+          writeElement(w, element);
+        }
+      };
+      parts.push(bytesOf(write));
+    }
+    if (count !== this.length) return null;
+    const head = bytesOf((w) => {
+      w.u8(isTimed ? RDB.timedFields : RDB[type as 'list' | 'set' | 'zset' | 'hash']);
+      // deadlines are written as their distance from this time, plus one
+      if (isTimed) writeTime(w, 1);
+      writeLength(w, count);
+    });
+    return { value: Buffer.concat([head, ...parts]), version: isTimed ? TIMED_RDB_VERSION : RDB_VERSION };
+  }
+
+  private async *elements(type: string): AsyncGenerator<Element[]> {
+    const { call, key, count } = this;
+    const inPairs = (words: string[], make: (name: string, other: string) => Element) =>
+      Array.from({ length: words.length / 2 }, (_, i) => make(words[2 * i], words[2 * i + 1]));
+    if (type === 'list') {
+      for (let at = 0; at < this.length; at += count)
+        yield ((await call('LRANGE', key, String(at), String(at + count - 1))) as string[]).map((name) => ({ name }));
+      return;
+    }
+    const scan = `${type[0].toUpperCase()}SCAN`;
+    let cursor = '0';
+    do {
+      const [next, words] = (await call(scan, key, cursor, 'COUNT', String(count))) as [string, string[]];
+      cursor = next;
+      if (type === 'set') yield words.map((name) => ({ name }));
+      else if (type === 'hash') yield inPairs(words, (name, value) => ({ name, value }));
+      else yield inPairs(words, (name, score) => ({ name, score: parseDouble(score) }));
+    } while (cursor !== '0');
+  }
+
+  private async hasDeadlines(): Promise<boolean> {
+    try {
+      for await (const page of this.elements('hash')) if ((await this.deadlinesOf(page)).some(Boolean)) return true;
+    } catch (error) {
+      // HPEXPIRETIME exists since Redis 7.4
+      if (!/unknown command/i.test((error as Error).message)) throw error;
+    }
+    return false;
+  }
+
+  /** 0 for none. A field that has expired since it was read gets a time long ago. */
+  private async deadlinesOf(page: readonly Element[]): Promise<number[]> {
+    if (page.length === 0) return [];
+    const names = page.map(({ name }) => name);
+    const times = (await this.call('HPEXPIRETIME', this.key, 'FIELDS', String(names.length), ...names)) as number[];
+    return times.map((at) => (at === -1 ? 0 : Math.max(1, at)));
+  }
+
+  async stream(): Promise<DumpedValue | null> {
+    const { call, key } = this;
+    const nodes: Buffer[] = [];
+    let length = 0;
+    for (let from = '-'; length < this.length; ) {
+      const page = (await call('XRANGE', key, from, '+', 'COUNT', String(this.count))) as [string, string[]][];
+      if (page.length === 0) return null;
+      const entries = page.map(([id, parts]) => ({ field: entryField(idOf(id)), data: encodeParts(parts), num: 0 }));
+      for (const node of nodesOf((add) => entries.forEach(add))) nodes.push(bytesOf((w) => writeNode(w, node)));
+      length += page.length;
+      from = `(${page.at(-1)![0]}`;
+    }
+    const info = pairs(await call('XINFO', 'STREAM', key));
+    const groups: GroupFacts[] = [];
+    for (const group of listOf(await call('XINFO', 'GROUPS', key))) {
+      const name = String(group['name']);
+      const read = Number(group['entries-read'] ?? UNKNOWN_READ_COUNT);
+      groups.push({ name, last: idOf(group['last-delivered-id']), read, consumers: await this.consumersOf(name) });
+    }
+    const end = {
+      length,
+      last: idOf(info['last-generated-id']),
+      first: idOf((info['first-entry'] as Reply[] | null)?.[0] ?? '0-0'),
+      deleted: idOf(info['max-deleted-entry-id'] ?? '0-0'),
+      added: BigInt(String(info['entries-added'] ?? length)),
+      groups,
+    };
+    const head = bytesOf((w) => {
+      w.u8(RDB.stream2);
+      writeLength(w, nodes.length);
+    });
+    return { value: Buffer.concat([head, ...nodes, bytesOf((w) => writeStreamEnd(w, end))]), version: RDB_VERSION };
+  }
+
+  private async consumersOf(group: string): Promise<ConsumerFacts[]> {
+    const { call, key } = this;
+    const all = new Map<string, ConsumerFacts>();
+    const named = (name: string, idle: number) => {
+      if (!all.has(name)) all.set(name, { name, seen: Date.now() - idle, active: Date.now() - idle, pending: [] });
+      return all.get(name)!;
+    };
+    for (const { name, idle } of listOf(await call('XINFO', 'CONSUMERS', key, group)))
+      named(String(name), Number(idle));
+    for (let from = '-'; ; ) {
+      const page = (await call('XPENDING', key, group, from, '+', String(PAGE_ELEMENTS))) as Reply[][];
+      for (const [id, name, idle, count] of page)
+        named(String(name), 0).pending.push({ id: idOf(id), at: Date.now() - Number(idle), count: Number(count) });
+      if (page.length < PAGE_ELEMENTS) return [...all.values()];
+      from = `(${page.at(-1)![0]}`;
+    }
+  }
+}

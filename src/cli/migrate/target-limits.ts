@@ -1,0 +1,93 @@
+/**
+ * The limits of a server that a tool writes to. A server closes a connection that exceeds one, and evicts keys, without
+ * a word to the client. So the tool asks, and can say why keys are missing.
+ */
+import type { Reply, ToolConnection } from '../client/connection.ts';
+import { connectTo, infoFields, listOf, pairs, sleep, type Target } from '../client/node-options.ts';
+
+/** The longest argument that the tool can send: its command is one string. */
+const MOST_TOOL_BYTES = 511 * 1024 * 1024;
+/** How long a node has to answer, how long to evict what is above its limit, and how often it is asked, in ms. */
+const ANSWER_MS = 5000;
+const SETTLE_MS = 30_000;
+const LOOK_MS = 200;
+
+export interface Limit {
+  bytes: number;
+  /** What sets it. */
+  name: string;
+}
+
+export interface TargetLimits {
+  /** For an argument, and for a string. */
+  argument: Limit;
+  /** For what a client has sent and the server has not run yet. */
+  input: Limit;
+}
+
+export const NO_LIMITS: TargetLimits = {
+  argument: { bytes: Number.POSITIVE_INFINITY, name: '' },
+  input: { bytes: MOST_TOOL_BYTES, name: 'what the tool can send at once' },
+};
+
+/** What a server does not tell counts as no limit. */
+export async function limitsOf(node: Pick<ToolConnection, 'call'>): Promise<TargetLimits> {
+  const textOf = (name: string) =>
+    node.call('CONFIG', 'GET', name).then(
+      (reply) => String((reply as Reply[])[1] ?? ''),
+      () => '',
+    );
+  const limitOf = async (name: string): Promise<Limit> => {
+    const text = await textOf(name);
+    const bytes = text.endsWith('%') ? (Number(await textOf('maxmemory')) * Number.parseInt(text, 10)) / 100 : +text;
+    return { bytes: bytes > 0 ? Math.floor(bytes) : Number.POSITIVE_INFINITY, name: `the target's ${name}` };
+  };
+  const inputs = [NO_LIMITS.input, await limitOf('client-query-buffer-limit'), await limitOf('maxmemory-clients')];
+  return {
+    argument: await limitOf('proto-max-bulk-len'),
+    input: inputs.reduce((a, b) => (b.bytes < a.bytes ? b : a)),
+  };
+}
+
+export const exceeds = (what: string, bytes: number, limit: Limit) =>
+  `${what} has ${bytes} bytes, and ${limit.name} is ${limit.bytes}`;
+
+type Info = Record<string, string>;
+
+const mayEvict = (info: Info) => Number(info['maxmemory']) > 0 && info['maxmemory_policy'] !== 'noeviction';
+/** Gramme evicts in the background. */
+const isOver = (info: Info) => mayEvict(info) && Number(info['used_memory_dataset']) > Number(info['maxmemory']);
+
+/** The `INFO` of each member that can be reached, by its id; only the server's own if it does not evict. */
+async function infosOf(node: ToolConnection, target: Target): Promise<Map<string, Info>> {
+  const infoOf = async (one: ToolConnection) => infoFields(String(await one.call('INFO', 'everything')));
+  const own = await infoOf(node).catch((): Info => ({}));
+  const all = new Map([['', own]]);
+  if (!mayEvict(own) || own['gramme_version'] === undefined) return all;
+  const ring = pairs(await node.call('DYNAMO', 'RING').catch(() => []));
+  for (const { id, address, state, member } of listOf(ring['nodes'] ?? null)) {
+    if (state === 'self' || member !== 1) continue;
+    const other = await connectTo(target, String(address)).catch(() => null);
+    const text = await other?.ask(ANSWER_MS, 'INFO', 'everything').catch(() => null);
+    other?.close();
+    if (typeof text === 'string') all.set(String(id), infoFields(text));
+  }
+  return all;
+}
+
+/** Resolves with a function that says, when all is written, whether keys were evicted: null if none was. */
+export async function watchEvictions(node: ToolConnection, target: Target): Promise<() => Promise<string | null>> {
+  const before = await infosOf(node, target);
+  return async () => {
+    for (const until = Date.now() + SETTLE_MS; ; await sleep(LOOK_MS)) {
+      const after = await infosOf(node, target);
+      const evictedAt = (id: string, info: Info) =>
+        Math.max(0, Number(info['evicted_keys']) - Number(before.get(id)?.['evicted_keys'])) || 0;
+      const evicted = [...after].reduce((sum, [id, info]) => sum + evictedAt(id, info), 0);
+      if (evicted === 0 && ![...after.values()].some(isOver)) return null;
+      if (evicted === 0 && Date.now() < until) continue;
+      const what = evicted > 0 ? `has evicted ${evicted} keys meanwhile` : 'is about to evict keys';
+      return `it ${what}, so some may be missing: raise its maxmemory, or set maxmemory-policy noeviction`;
+    }
+  };
+}
