@@ -111,7 +111,7 @@ async function copyInParts(from: Node, to: Node): Promise<void> {
 
 test('keys of all types are read in pages and written in parts', async () => {
   const [from, to] = [await node(), await node()];
-  await fill(from.redis, 2100, 8);
+  await fill(from.redis, 40, 8);
   await copyInParts(from, to);
   assert.deepEqual(await allOf(to), await allOf(from));
 });

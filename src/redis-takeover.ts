@@ -22,6 +22,8 @@ import type { GrammeServer } from './server/server.ts';
 
 /** This file is there while others are being imported: a start that finds it begins again. */
 const UNFINISHED_MARKER = 'taking-over';
+/** What it says when the start has failed with an error, and has removed what it had imported. */
+const NOTHING_KEPT = 'nothing was kept';
 const TELL_MS = 5000;
 const MOST_TOGETHER = 1000;
 const DAMAGED = /^ERR (Bad data format|unknown command)/;
@@ -123,7 +125,11 @@ export async function takeOver(server: GrammeServer, left: RedisFiles | null): P
   await store.loss.end('what this node has lost is taken over again');
   const targetWriter = await takeOverFiles(server, left).catch(async (error: Error) => {
     // if the files are moved away, the next start must not serve a part of them
-    await clearServer(server).catch(() => {});
+    await clearServer(server)
+      .then(() => store.journal.flush())
+      .then(() => store.journal.sync(true))
+      .then(() => replaceFile(path.join(directory, UNFINISHED_MARKER), NOTHING_KEPT))
+      .catch(() => {});
     throw new GrammeError('DATA_DIR', `the data of Redis can't be taken over: ${error.message}`);
   });
   await store.journal.flush();
@@ -137,8 +143,10 @@ export async function takeOver(server: GrammeServer, left: RedisFiles | null): P
 
 /** A takeover that broke off, and can't begin again, may have left a part of the keys. */
 async function giveUpUnfinished({ config, store }: GrammeServer, directory: string): Promise<void> {
-  if (config.get('engine') === 'memory' || !fs.existsSync(path.join(directory, UNFINISHED_MARKER))) return;
-  await store.loss.note("the takeover of Redis's files broke off, and can't begin again");
+  const marker = path.join(directory, UNFINISHED_MARKER);
+  if (config.get('engine') === 'memory' || !fs.existsSync(marker)) return;
+  if (fs.readFileSync(marker, 'latin1') !== NOTHING_KEPT)
+    await store.loss.note("the takeover of Redis's files broke off, and can't begin again");
   await removeMarker(directory);
   store.loss.tell();
 }

@@ -115,7 +115,7 @@ export class ChangeStream {
       const server = await this.open();
       await targetWriter.ttlShift.moveBack(server, (key) => isOf(source, key)).finally(() => server.close());
     } catch (error) {
-      targetWriter.reportFailure('some deadlines are too late; import again with --replace', (error as Error).message);
+      targetWriter.reportFailure('some TTLs are too long; import again with --replace', (error as Error).message);
     }
   }
 }

@@ -47,7 +47,7 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   }
   if (timed > 0 && format === null)
     printProgress(
-      `${timed} hashes have fields with deadlines, which only Redis 7.4 and later can read: for others use --for 7.0`,
+      `${timed} hashes have fields with TTLs, which only Redis 7.4 and later can read: for others use --for 7.0`,
     );
   if (padded > 0)
     printProgress(`${padded} keys have values that crash Redis 8.8 and Valkey 9.1 in this form: for these use --for`);

@@ -6,6 +6,7 @@
  * looking whole, it has a short TTL until its last part is there, and is removed if a part fails.
  */
 import { TruncatedError } from '../../base/bytes.ts';
+import { MIN_COMMAND_BYTES } from '../../base/limits.ts';
 import { FRAME_BYTES, framePayload, RDB_VERSION } from '../../rdb/encoding.ts';
 import { RDB } from '../../rdb/values.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
@@ -24,8 +25,11 @@ const MOST_BYTES_UNDER_WAY = 16 * 1024 * 1024;
 /** A larger collection goes in parts, which have about the second size. */
 const WHOLE_BYTES = 32 * 1024 * 1024;
 const PART_BYTES = 1024 * 1024;
-/** A smaller value is never refused for its size, however well it is compressed. */
-const SURELY_TAKEN_BYTES = 128 * 1024;
+/** No server refuses a smaller value for want of memory. One with compressed strings may become 88 times as large. */
+const SURELY_TAKEN_BYTES = MIN_COMMAND_BYTES / 2;
+const SURELY_TAKEN_COMPRESSED_BYTES = MIN_COMMAND_BYTES / 128;
+/** The first byte of a compressed string. */
+const COMPRESSED = 0xc3;
 /** What a command takes beside its arguments, at most, for each of them. */
 const WORD_BYTES = 16;
 /** The TTL of a key whose parts are being written, in ms. */
@@ -48,6 +52,12 @@ export type KeyTarget = Pick<SnapshotKey, 'db' | 'key' | 'deadline'>;
 export const keyName = (key: string) => JSON.stringify(Buffer.from(key, 'latin1').toString());
 
 const bytesOf = (args: readonly string[]) => args.reduce((sum, a) => sum + a.length + WORD_BYTES, WORD_BYTES);
+
+function isSurelyTaken(value: Buffer): boolean {
+  if (value.length <= SURELY_TAKEN_COMPRESSED_BYTES) return true;
+  const mayBeCompressed = value[0] === RDB.string ? value[1] === COMPRESSED : value.includes(COMPRESSED);
+  return value.length <= SURELY_TAKEN_BYTES && !mayBeCompressed;
+}
 
 /** Sends many commands at once, in their order. */
 export class TargetWriter {
@@ -196,7 +206,7 @@ export class TargetWriter {
     const args = this.restoreCommand(key, fits.value!, fits.version, String(ttlShift.of(given.deadline)), 'ABSTTL');
     if (this.whyTooLong(args) !== null) return inParts();
     const failed = (why: string) => (why.startsWith('BUSYKEY') ? this.there++ : this.reportFailure(keyName(key), why));
-    if (value.length <= SURELY_TAKEN_BYTES) await this.send(args, failed, () => this.keys++);
+    if (isSurelyTaken(value)) await this.send(args, failed, () => this.keys++);
     else {
       const reply = await this.ask(...args);
       if (!(reply instanceof Error)) this.keys++;

@@ -33,7 +33,9 @@ function failed(error: unknown): ReplyError {
 }
 
 /** A backup waits for acknowledged writes to reach the journal, which they don't while the disk refuses them. */
-function expectJournal({ store: { journal } }: Server): void {
+function expectJournal({ store: { journal, loss } }: Server): void {
+  // the backup would pass for a whole one
+  if (loss.isOpen) throw failed(loss.trouble);
   if (!journal.acceptsRemovals) throw failed(journal.failure);
 }
 

@@ -233,7 +233,7 @@ export class DataFiles implements Losses {
     const finding = `${name} is damaged (${why}) and has been set aside as ${aside}`;
     if (STORE_FILES.includes(name)) await this.note(finding);
     this.moveAside(name, aside);
-    return `${finding}. Restore a backup, or start again: other replicas then heal this node, and without them it serves nothing until DYNAMO ACCEPT-LOSS`;
+    return `${finding}; restore a backup, or start again: other replicas then heal this node, and without them it serves nothing until DYNAMO ACCEPT-LOSS`;
   }
 
   /** SQLite reports a disk that refuses to read (EIO) as a damaged file. The file may be sound once the disk is. */
