@@ -4,7 +4,10 @@ import type { Connection, Mode } from './connection.ts';
 
 export class PackageConnection implements Connection {
   private db!: sqlite3.Database;
+  private isOpen = false;
   private readonly statements = new Map<string, sqlite3.Statement>();
+  /** The calls that wait for a statement to be prepared. If that fails, the package never answers them. */
+  private readonly unprepared = new Map<string, ((error: Error) => void)[]>();
 
   async open(file: string, mode: Mode): Promise<void> {
     const create = mode === 'writer' ? sqlite3.OPEN_CREATE : 0;
@@ -12,36 +15,45 @@ export class PackageConnection implements Connection {
     await new Promise<void>((resolve, reject) => {
       this.db = new sqlite3.Database(file, flags | sqlite3.OPEN_FULLMUTEX, (e) => (e ? reject(e) : resolve()));
     });
+    this.isOpen = true;
   }
 
   exec(sql: string): Promise<void> {
     return new Promise((resolve, reject) => this.db.exec(sql, (e) => (e ? reject(e) : resolve())));
   }
 
-  private statement(sql: string): sqlite3.Statement {
+  private statement(sql: string, fail: (error: Error) => void): sqlite3.Statement {
     let s = this.statements.get(sql);
     if (s === undefined) {
       s = this.db.prepare(sql, (e: Error | null) => {
         if (e) this.statements.delete(sql);
+        if (e) for (const reject of this.unprepared.get(sql)!) reject(e);
+        this.unprepared.delete(sql);
       });
       this.statements.set(sql, s);
+      this.unprepared.set(sql, []);
     }
+    this.unprepared.get(sql)?.push(fail);
     return s;
   }
 
   run(sql: string, ...params: unknown[]): Promise<void> {
     return new Promise((resolve, reject) =>
-      this.statement(sql).run(...params, (e: Error | null) => (e ? reject(e) : resolve())),
+      this.statement(sql, reject).run(...params, (e: Error | null) => (e ? reject(e) : resolve())),
     );
   }
 
   all<T>(sql: string, ...params: unknown[]): Promise<T[]> {
     return new Promise((resolve, reject) =>
-      this.statement(sql).all(...params, (e: Error | null, rows: unknown[]) => (e ? reject(e) : resolve(rows as T[]))),
+      this.statement(sql, reject).all(...params, (e: Error | null, rows: unknown[]) =>
+        e ? reject(e) : resolve(rows as T[]),
+      ),
     );
   }
 
   async close(): Promise<void> {
+    // the package would wait for ever for a file that it could not open
+    if (!this.isOpen) return;
     await Promise.all([...this.statements.values()].map((s) => new Promise<void>((r) => s.finalize(() => r()))));
     this.statements.clear();
     await new Promise<void>((resolve, reject) => this.db.close((e) => (e ? reject(e) : resolve())));

@@ -252,6 +252,24 @@ for (const name of ['data.db', 'journal.db', 'node.db']) {
   });
 }
 
+test('a file that can not be opened is named, and is not set aside', async () => {
+  const directory = freshDirectory();
+  fs.mkdirSync(path.join(directory, 'journal.db'), { recursive: true });
+  const engine = new SqliteEngine({ directory, log: NO_LOG, cacheBytes: MB });
+  await assert.rejects(engine.open(), isCode('IO', /can't open .*journal\.db/));
+  await engine.close();
+  assert.deepEqual(engine.setAside, []);
+});
+
+test('a file without its table is reported', async () => {
+  const directory = freshDirectory();
+  await (await open(directory)).close();
+  await sql(path.join(directory, 'journal.db'), 'DROP TABLE batches');
+  const engine = await open(directory);
+  await assert.rejects(journal(engine), isCode('DATA_DAMAGED', /no such table/));
+  await engine.close();
+});
+
 test('key rows are put, replaced and deleted, and may hold any bytes', async () => {
   const engine = await open(freshDirectory());
   assert.ok(await engine.isEmpty());
