@@ -166,7 +166,7 @@ const healed = (...nodes: Member[]) => until('they are healed', async () => !nod
 const ALL_THERE = KEYS.map(() => 'v');
 
 longTest('members wait for a replica that has lost nothing, and for a person when all have lost', async () => {
-  const cluster = await TestCluster.start(3, ...PAGES);
+  const cluster = await TestCluster.start(3, ...PAGES, '--background-latency-ms', '0');
   const [a, b, c] = cluster.members;
   try {
     await fill(a);
