@@ -14,15 +14,16 @@ import { filesIn, MANIFEST } from './cli/redis-files/manifest.ts';
 import { isAbsent } from './config/absent-commands.ts';
 import type { Config } from './config/config.ts';
 import { replaceFile, syncDirectory } from './platform/os/replace-file.ts';
+import { hasStoreFiles } from './platform/sqlite/files.ts';
 import type { Log } from './ports/log.ts';
 import { Argv } from './resp/argv.ts';
 import { hasPeers } from './server/node.ts';
 import type { GrammeServer } from './server/server.ts';
 
-/** A file in each directory that this server has used. */
-const OWN_FILE = 'node.db';
 /** This file is there while others are being imported: a start that finds it begins again. */
 const UNFINISHED_MARKER = 'taking-over';
+/** What it says when the start has failed with an error, and has removed what it had imported. */
+const NOTHING_KEPT = 'nothing was kept';
 const TELL_MS = 5000;
 const MOST_TOGETHER = 1000;
 const DAMAGED = /^ERR (Bad data format|unknown command)/;
@@ -46,12 +47,9 @@ export async function findRedisFiles(config: Config): Promise<RedisFiles | null>
   const mark = path.join(directory, UNFINISHED_MARKER);
   if (config.get('engine') === 'memory') return null;
   const isMarked = fs.existsSync(mark);
-  if (fs.existsSync(path.join(directory, OWN_FILE)) && !isMarked) return null;
+  if (hasStoreFiles(directory) && !isMarked) return null;
   const left = redisFilesIn(directory, config);
-  // a mark that nobody takes away would cost a later start what has been written by then
-  if (left === null || hasPeers(config)) {
-    if (isMarked) fs.rmSync(mark);
-  } else await replaceFile(mark, namesIn(left).join('\n'));
+  if (left !== null && !hasPeers(config)) await replaceFile(mark, namesIn(left).join('\n'));
   return left;
 }
 
@@ -113,6 +111,8 @@ async function takeOverFiles(server: GrammeServer, left: RedisFiles): Promise<Ta
 /** @param left what `findRedisFiles` has found */
 export async function takeOver(server: GrammeServer, left: RedisFiles | null): Promise<void> {
   const { config, log, store } = server;
+  const directory = path.resolve(config.get('dir'));
+  if (left === null || hasPeers(config)) await giveUpUnfinished(server, directory);
   if (left === null) return;
   if (hasPeers(config)) {
     const files = (config.saysAppendOnly === null ? namesIn(left) : [chooseFile(left, config)]).join(' or ');
@@ -122,17 +122,39 @@ export async function takeOver(server: GrammeServer, left: RedisFiles | null): P
     );
     return;
   }
+  await store.loss.end('what this node has lost is taken over again');
   const targetWriter = await takeOverFiles(server, left).catch(async (error: Error) => {
     // if the files are moved away, the next start must not serve a part of them
-    await clearServer(server).catch(() => {});
+    await clearServer(server)
+      .then(() => store.journal.flush())
+      .then(() => store.journal.sync(true))
+      .then(() => replaceFile(path.join(directory, UNFINISHED_MARKER), NOTHING_KEPT))
+      .catch(() => {});
     throw new GrammeError('DATA_DIR', `the data of Redis can't be taken over: ${error.message}`);
   });
   await store.journal.flush();
   await store.journal.sync(true);
-  const directory = path.resolve(config.get('dir'));
+  const { failed } = targetWriter;
+  if (failed > 0) await store.loss.note(`${failed} of Redis's keys or commands could not be taken over`);
+  await removeMarker(directory);
+  logImportEnd(log, targetWriter);
+  store.loss.tell();
+}
+
+/** A takeover that broke off, and can't begin again, may have left a part of the keys. */
+async function giveUpUnfinished({ config, store }: GrammeServer, directory: string): Promise<void> {
+  const marker = path.join(directory, UNFINISHED_MARKER);
+  if (config.get('engine') === 'memory' || !fs.existsSync(marker)) return;
+  if (fs.readFileSync(marker, 'latin1') !== NOTHING_KEPT)
+    await store.loss.note("the takeover of Redis's files broke off, and can't begin again");
+  await removeMarker(directory);
+  store.loss.tell();
+}
+
+/** A marker that stays would cost a later start what has been written by then. */
+async function removeMarker(directory: string): Promise<void> {
   fs.rmSync(path.join(directory, UNFINISHED_MARKER));
   await syncDirectory(directory);
-  logImportEnd(log, targetWriter);
 }
 
 function logImportEnd(log: Log, targetWriter: TargetWriter): void {

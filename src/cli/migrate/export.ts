@@ -20,12 +20,10 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   let keys = 0;
   let timed = 0;
   let padded = 0;
+  let isPart = false;
   try {
     const { cluster_enabled } = infoFields(String(await node.call('INFO', 'cluster')));
-    if (cluster_enabled === '1' && !(await askForAllKeys(node)))
-      printProgress(
-        'this node of a cluster lists only its part of the keys, and refuses DYNAMO ALLKEYS: the others are left out',
-      );
+    if (cluster_enabled === '1' && !(await askForAllKeys(node))) isPart = true;
     const file = await SnapshotFile.open(path, format?.version ?? RDB_VERSION);
     try {
       for await (const part of new KeyReader(node).readAll()) {
@@ -49,7 +47,7 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   }
   if (timed > 0 && format === null)
     printProgress(
-      `${timed} hashes have fields with deadlines, which only Redis 7.4 and later can read: for others use --for 7.0`,
+      `${timed} hashes have fields with TTLs, which only Redis 7.4 and later can read: for others use --for 7.0`,
     );
   if (padded > 0)
     printProgress(`${padded} keys have values that crash Redis 8.8 and Valkey 9.1 in this form: for these use --for`);
@@ -59,4 +57,8 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
     ...(lost ? { 'hashes without the deadlines of their fields': timed } : {}),
     seconds: ((performance.now() - began) / 1000).toFixed(1),
   });
+  if (isPart)
+    throw new Error(
+      'this node of a cluster lists only its part of the keys, and refuses DYNAMO ALLKEYS: the others are left out',
+    );
 }
