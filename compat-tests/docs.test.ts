@@ -102,6 +102,7 @@ test("the pages for users have Redis's words, and not those of our source", () =
   );
   const found = pages.flatMap((file) => {
     const words = proseOf(file)
+      .replace(/^ {4}.*/gm, '')
       .replace(/`[^`]*`/g, '')
       .match(/\b(homes?|deadlines?|(un)?fold(s|ed|ing)?|ticks?|news)\b/gi);
     return words === null ? [] : [`${file}: ${words}`];
