@@ -2,16 +2,14 @@
 import { DIRECTIVES } from './directives.ts';
 
 /** A node that lacks one of these lets clients do what the others forbid. */
-export const GUARD_DIRECTIVES: readonly string[] = [
-  ...['majority-keys', 'site-owner', 'write-min-nodes', 'read-min-nodes', 'durable-writes'],
-  ...['min-replicas-to-write', 'min-replicas-max-lag'],
-];
+export const GUARD_DIRECTIVES: readonly string[] = ['majority-keys', 'site-owner'];
 
 const ENCODINGS = /^((hash|list|set|zset)-max-(listpack|intset)-\w+|stream-node-max-\w+|hll-sparse-max-bytes)$/;
 
 /** The node that coordinates a key applies them, so a client can't tell whose value it will meet. */
 export const CLUSTER_DIRECTIVES: readonly string[] = [
   ...GUARD_DIRECTIVES,
+  ...['write-min-nodes', 'read-min-nodes', 'durable-writes', 'min-replicas-to-write', 'min-replicas-max-lag'],
   ...['notify-keyspace-events', 'cluster-coordinators', 'maxmemory-policy', 'lfu-log-factor', 'lfu-decay-time'],
   ...['tombstone-grace', 'expire-settle', 'expire-wait', 'max-siblings', 'acl-pubsub-default'],
   ...DIRECTIVES.map(({ name }) => name).filter((name) => ENCODINGS.test(name)),

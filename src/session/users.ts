@@ -24,7 +24,7 @@ const BAD_HASH = 'The password hash must be exactly 64 characters and contain on
 const NO_SUCH_PASSWORD = 'The password you are trying to remove from the user does not exist';
 const DUPLICATE = 'Duplicate user found. A user can only be defined once in config files';
 const NOTHING_CHANGED = 'WARNING: ACL errors detected, no change to the previously active ACL rules was performed';
-export const DEFAULT_USER = 'default';
+const DEFAULT = 'default';
 const EVERYTHING = ['+@all', '~*', '&*', 'on', 'nopass'];
 
 function sha256(password: string): string {
@@ -180,7 +180,7 @@ export class Users {
     this.catalogue = catalogue;
     this.log = log;
     this.default = this.usualDefault();
-    this.byName.set(DEFAULT_USER, this.default);
+    this.byName.set(DEFAULT, this.default);
     this.loadConfigured();
     config.onChange('requirepass', () => {
       this.setRequired(this.default);
@@ -192,7 +192,7 @@ export class Users {
   private readonly empty = () => new Selector(this.catalogue, this.config.get('acl-pubsub-default') === 'allchannels');
 
   private usualDefault(): User {
-    const user = new User(DEFAULT_USER, this.empty);
+    const user = new User(DEFAULT, this.empty);
     for (const rule of EVERYTHING) user.set(rule);
     this.setRequired(user);
     return user;
@@ -257,8 +257,8 @@ export class Users {
     }
   }
 
-  closeAllOf(user: User | undefined): void {
-    for (const client of [...this.clients.values()]) if (client.user === user) this.close(client);
+  closeClientsOf(name: string): void {
+    for (const client of [...this.clients.values()]) if (client.user?.name === name) this.close(client);
   }
 
   // ------------------------------------------------------------------ changes
@@ -284,7 +284,7 @@ export class Users {
    * Makes the user that `User.describe` tells of, or deletes it. Returns why not; nobody can then log in as that user.
    */
   define(name: string, rules: string | null): string | null {
-    if (rules === null && name !== DEFAULT_USER) {
+    if (rules === null && name !== DEFAULT) {
       this.remove(name);
       return null;
     }
@@ -314,7 +314,7 @@ export class Users {
     const user = this.byName.get(name);
     if (user === undefined) return false;
     this.byName.delete(name);
-    this.closeAllOf(user);
+    this.closeClientsOf(user.name);
     return true;
   }
 
@@ -343,12 +343,12 @@ export class Users {
       const user = new User(name, this.empty);
       try {
         // an existing user begins again
-        for (const rule of [name === DEFAULT_USER ? 'reset' : '', ...joined(words)]) user.set(rule);
+        for (const rule of [name === DEFAULT ? 'reset' : '', ...joined(words)]) user.set(rule);
       } catch (error) {
         throw error instanceof BadRule ? problem(error.message) : error;
       }
       if (!user.isOn) this.log.warn({ user: name }, "a user is disabled: there is no 'on' in its description");
-      if (name === DEFAULT_USER) this.default.copyFrom(user);
+      if (name === DEFAULT) this.default.copyFrom(user);
       else this.byName.set(name, user);
     }
   }
@@ -374,10 +374,10 @@ export class Users {
     if (wrong.length > 0) return [...wrong, NOTHING_CHANGED].join(' ');
     this.inFile = lines.map(wordsOfLine);
     const former = this.byName;
-    const draft = users.get(DEFAULT_USER) ?? this.usualDefault();
-    this.byName = users.set(DEFAULT_USER, this.default);
+    const draft = users.get(DEFAULT) ?? this.usualDefault();
+    this.byName = users.set(DEFAULT, this.default);
     this.replace(this.default, draft);
-    for (const user of former.values()) if (user !== this.default) this.closeAllOf(user);
+    for (const user of former.values()) if (user !== this.default) this.closeClientsOf(user.name);
     return null;
   }
 
@@ -436,7 +436,7 @@ export class Users {
   /** `CONFIG REWRITE`: no users if they have a file of their own, and no default user if `requirepass` describes it. */
   private configuredLines(): string[] {
     if (this.config.get('aclfile') !== '') return [];
-    const usual = `user ${DEFAULT_USER} ${this.usualDefault().describe()}`;
+    const usual = `user ${DEFAULT} ${this.usualDefault().describe()}`;
     return this.lines().filter((line) => line !== usual);
   }
 

@@ -23,7 +23,7 @@ export class ClusterEvents {
   readonly peerBack = new Listeners<Peer>();
   /** A peer's link is gone, or nobody waits for the peer any longer. */
   readonly peerLost = new Listeners<Peer>();
-  /** This node is a member, and a peer must be told again what only a member may say: floors and functions. */
+  /** This node is a member, and a peer must be told again what only a member may say: floors, functions, settings. */
   readonly reminderDue = new Listeners<Peer>();
   /** Some partitions have another coordinator. */
   readonly routesChanged = new Listeners();

@@ -2,8 +2,7 @@
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { CLUSTER_DIRECTIVES, GUARD_DIRECTIVES } from '../../config/cluster-directives.ts';
-import { settingOfUser } from '../../session/cluster-wide/setting-entries.ts';
-import { DEFAULT_USER } from '../../session/users.ts';
+import { DEFAULT_USER_SETTING } from '../../session/cluster-wide/setting-entries.ts';
 import { isLocal } from '../core/acl-check.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
@@ -29,7 +28,7 @@ function set(c: CommandContext): void {
   const names = pairs.map(([name]) => server.config.nameOf(name)!);
   const shared = names.filter((name) => CLUSTER_DIRECTIVES.includes(name));
   const isPassword = names.includes('requirepass');
-  if (isPassword) shared.push(settingOfUser(DEFAULT_USER));
+  if (isPassword) shared.push(DEFAULT_USER_SETTING);
   replyShared(c, shared, isPassword || names.some((name) => GUARD_DIRECTIVES.includes(name)), (out) => out.ok());
 }
 

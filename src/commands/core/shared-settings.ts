@@ -5,11 +5,13 @@ import type { Untold } from '../../session/cluster-wide/settings-exchange.ts';
 import { whoIs } from './client-line.ts';
 import type { CommandContext } from './command.ts';
 
-function refusalOf({ silent, old }: Untold, isGuard: boolean): string | null {
+function refusalOf({ silent, old }: Untold, isGuard: boolean, isMember: boolean): string | null {
+  if (!isGuard) return null;
   if (old.length > 0)
     return `ERR set, but not at ${old.join(' and ')}: an older release runs there, so set it there too`;
-  if (!isGuard || silent.length === 0) return null;
-  return `ERR set, but not at ${silent.join(' and ')}: a node that does not answer gets it as soon as it is reached`;
+  if (silent.length === 0) return null;
+  const when = isMember ? 'as soon as it answers' : 'when this node is a member';
+  return `ERR set, but not at ${silent.join(' and ')}: another node gets it ${when}`;
 }
 
 /**
@@ -29,10 +31,11 @@ export function replyShared(
     reply(c.out);
     return;
   }
+  const { membership } = c.server.routing!.cluster;
   c.defer(
     shared.then(
       (untold) => {
-        const refusal = refusalOf(untold, isGuard);
+        const refusal = refusalOf(untold, isGuard, membership.isMember);
         if (refusal !== null) throw new ReplyError(refusal);
         return reply;
       },

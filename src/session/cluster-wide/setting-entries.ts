@@ -19,6 +19,8 @@ export type SettingEntries = Map<string, SettingEntry>;
 
 const USER = 'user ';
 export const settingOfUser = (user: string) => USER + user;
+/** `requirepass` is a part of it. */
+export const DEFAULT_USER_SETTING = settingOfUser('default');
 /** Null for a directive. */
 export const userOfSetting = (name: string) => (name.startsWith(USER) ? name.slice(USER.length) : null);
 

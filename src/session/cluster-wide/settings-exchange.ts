@@ -1,6 +1,7 @@
 /**
  * Carries the cluster's settings between nodes. A change is told to all peers, and each passes on what was news to it.
- * Whenever a peer is back, a node asks it for all that it has.
+ * Whenever a peer is back, a node asks it for all that it has. Only a member's word counts: what was changed at another
+ * node follows when that is one.
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
@@ -13,14 +14,14 @@ import type { Clock } from '../../ports/clock.ts';
 import { readEntries, type SettingEntries, writeEntries } from './setting-entries.ts';
 import type { Settings } from './settings.ts';
 
-type ClusterView = Pick<Cluster, 'self' | 'peers' | 'rpc' | 'ring' | 'startupGate'>;
+type ClusterView = Pick<Cluster, 'self' | 'peers' | 'rpc' | 'ring' | 'startupGate' | 'membership'>;
 
 /** Time for a peer to save a change and answer, in ms. */
 const ANSWER_MS = 2000;
 
 /** The addresses of members that may be serving without a change. */
 export interface Untold {
-  /** They get it when they answer again. */
+  /** They get it when they answer again, or when this node is a member. */
   silent: string[];
   /** They run 0.4.0, which has its own. */
   old: string[];
@@ -67,7 +68,7 @@ export class SettingsExchange {
   }
 
   onPeerBack(peer: Peer): void {
-    const { rpc, startupGate } = this.cluster;
+    const { rpc, ring, startupGate } = this.cluster;
     const asked = rpc.call(peer, ASK_SETTINGS, () => {}, ANSWER_MS);
     const heard = () => {
       this.hasHeard = true;
@@ -75,6 +76,7 @@ export class SettingsExchange {
     };
     const taken = asked.then(
       (r) => {
+        if (r.done || (ring.layout !== null && !rpc.isMember(peer.id))) return;
         // what is not saved is asked for again after the next start
         this.takeAll(r, peer).catch(() => {});
         heard();
@@ -87,7 +89,14 @@ export class SettingsExchange {
     startupGate.waitFor(taken);
   }
 
+  /** This node is a member, and the peer may not have known that so far. */
+  remindPeer(peer: Peer): void {
+    const changed = new Map([...this.settings.all].filter(([, { stamp }]) => stamp > 0));
+    if (changed.size > 0) this.tell(peer, changed).catch(() => {});
+  }
+
   private writeAll(w: ByteWriter): void {
+    if (!this.cluster.membership.isMember) return;
     w.u8(Number(this.settings.isNew));
     writeEntries(w, new Map(this.settings.all));
   }

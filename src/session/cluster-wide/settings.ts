@@ -12,10 +12,10 @@ import type { Config } from '../../config/config.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Store } from '../../store/store.ts';
-import { DEFAULT_USER, type Users } from '../users.ts';
 import type { History } from '../vitals/history.ts';
 import {
   changeOf,
+  DEFAULT_USER_SETTING,
   forgetDeletions,
   readEntries,
   replaces,
@@ -28,10 +28,18 @@ import {
 
 /** The name under which the node keeps them. */
 const META = 'settings';
-const DEFAULT = settingOfUser(DEFAULT_USER);
 const OVERRULED = "the cluster's settings apply in place of this node's: see DYNAMO SETTINGS";
 const STAYS_CLOSED =
   'the configuration has lost its password, and the cluster keeps it. To do without one, write: requirepass ""';
+
+/** What is needed of `session/users`. */
+interface Users {
+  readonly inFile: readonly string[][];
+  all(): readonly { readonly name: string; describe(): string }[];
+  get(name: string): { describe(): string } | undefined;
+  define(name: string, rules: string | null): string | null;
+  closeClientsOf(name: string): void;
+}
 
 export interface SettingsDeps {
   config: Config;
@@ -54,7 +62,7 @@ const lineOfUser = (words: readonly string[]) => [settingOfUser(words[0]), hashO
 function linesOf(config: Config): Lines {
   return new Map([
     ...CLUSTER_DIRECTIVES.map((name) => [name, hashOf(config.get(name))] as const),
-    ...(config.isGiven('requirepass') ? [lineOfUser([DEFAULT_USER, 'requirepass', config.get('requirepass')])] : []),
+    ...(config.isGiven('requirepass') ? [lineOfUser(['default', 'requirepass', config.get('requirepass')])] : []),
     ...config.users.map(({ values }) => lineOfUser(values)),
   ]);
 }
@@ -123,7 +131,7 @@ export class Settings {
         if (value !== null) this.entries.set(name, { value, stamp: 0, by });
       } else if (lines.get(name) === before.get(name) || (entry?.value === value && entry.stamp > 0)) continue;
       // a file that was forgotten at one start must not open all nodes
-      else if (name === DEFAULT && !lines.has(name)) log.warn({}, STAYS_CLOSED);
+      else if (name === DEFAULT_USER_SETTING && !lines.has(name)) log.warn({}, STAYS_CLOSED);
       else this.put(name, value, by);
     }
     const overruled = this.applyAll();
@@ -225,7 +233,7 @@ export class Settings {
     const { users, log } = this.deps;
     log.warn({ settings: overruled }, OVERRULED);
     // they have logged in with what only this node knew
-    for (const name of overruled.map(userOfSetting)) if (name !== null) users.closeAllOf(users.get(name));
+    for (const name of overruled.map(userOfSetting)) if (name !== null) users.closeClientsOf(name);
   }
 
   /** Returns the names of those that were different. */

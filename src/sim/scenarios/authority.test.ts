@@ -10,6 +10,7 @@ import * as rpc from '../../cluster/bus/rpc.ts';
 import { Gossip } from '../../cluster/membership/gossip.ts';
 import { Ring } from '../../cluster/membership/ring-state.ts';
 import { claim } from '../../ring/claim.ts';
+import { writeEntries } from '../../session/cluster-wide/setting-entries.ts';
 import { type Pod, Pods } from '../pods.ts';
 
 const LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return 1 end)";
@@ -58,9 +59,15 @@ const MESSAGES: Record<string, Message> = {
     },
     hasEffect: ({ target }) => target.server!.functions.count === 0,
   },
-  SETTINGS: {
+  TELL_SETTINGS: {
     kind: m.CALL,
     question: rpc.TELL_SETTINGS,
+    write: (w) => writeEntries(w, new Map([['lfu-log-factor', { value: '7', stamp: 1, by: '' }]])),
+    hasEffect: ({ target }) => target.server!.config.get('lfu-log-factor') === '7',
+  },
+  DIRECTIVES: {
+    kind: m.CALL,
+    question: rpc.TELL_DIRECTIVES,
     write(w) {
       w.varint(1);
       for (const text of ['maxmemory-policy', 'allkeys-lru']) w.str(text);

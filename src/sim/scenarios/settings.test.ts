@@ -161,6 +161,27 @@ longTest('directives of nodes and releases that differ are warnings, which pass 
   });
 });
 
+longTest('a node that is no member has the users of the cluster, and its changes count when it is one', async () => {
+  const o = new Admin(3);
+  for (const m of o.cluster.machines) m.directives = [BOB];
+  await o.cluster.play(async () => {
+    const [a] = o.cluster.machines;
+    const waiting = o.cluster.addMachine();
+    waiting.directives = [['cluster-auto-join', 'no']];
+    await o.cluster.start(waiting);
+    await o.cluster.time.sleep(3000);
+    o.expectUsers('bob', 'default');
+    assert.match(String(await o.say(waiting, 'ACL DELUSER bob')), /^-ERR set, but .* when this node is a member$/);
+    await o.cluster.stop(a);
+    await o.cluster.start(a);
+    await o.cluster.time.sleep(3000);
+    assert.ok(a.server!.users.get('bob'));
+    await o.say(a, 'DYNAMO PLAN', 'DYNAMO COMMIT');
+    await o.settle();
+    o.expectUsers('default');
+  });
+});
+
 longTest('a change goes round a link that is down, and a user can delete itself', async () => {
   const o = new Admin(3, BOB);
   await o.cluster.play(async () => {
