@@ -3,7 +3,7 @@
  * while other nodes are paused, die and come back. They must get the same replies as from a single node without faults.
  * The simulation finds errors sooner than real processes do, and repeats them from their seeds.
  */
-import { MAY_HAVE_RUN } from '../../src/base/errors.ts';
+import { MAY_HAVE_RUN, STARVED } from '../../src/base/errors.ts';
 import { SimCluster } from '../../src/sim/cluster.ts';
 import { SeededRandom } from '../../src/sim/world/random.ts';
 import { Prng } from './prng.ts';
@@ -28,8 +28,12 @@ const MOST_IN_ONE = 5;
 /** The longest pause of the client's own node, in ms. */
 const STUTTER_MS = 600;
 
-/** Two nodes that pause together may leave a write in doubt (docs/COMMANDS.md). Nothing after it can be compared. */
+/**
+ * Two nodes that pause together may leave a write in doubt (docs/COMMANDS.md), and one that pauses again and again refuses
+ * commands (docs/CLUSTER.md#slow-nodes). Nothing after that can be compared.
+ */
 export const IN_DOUBT = 'in doubt';
+const ENDINGS = [MAY_HAVE_RUN.message, STARVED.message];
 
 export interface Trouble {
   /** Nodes are paused; nodes die. */
@@ -112,7 +116,7 @@ export async function findDisorder(
       const batch = commands.slice(i, i + window);
       const replies = (await client.pipeline(machines[0].address, batch, REPLY_MS)).map(textOf);
       const wrong = replies.findIndex((reply, k) => reply !== expected[i + k]);
-      if (wrong >= 0 && stutter && replies[wrong] === MAY_HAVE_RUN.message) found = IN_DOUBT;
+      if (wrong >= 0 && stutter && ENDINGS.includes(replies[wrong])) found = IN_DOUBT;
       else if (wrong >= 0) {
         const n = i + wrong;
         const keys = commands[n].slice(1);

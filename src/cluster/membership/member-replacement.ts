@@ -35,7 +35,10 @@ function isNamesake(a: Named, b: Named): boolean {
 
 /** The one member with the joiner's name; null if there is none, or more than one. */
 export function predecessorOf(joiner: Named, members: readonly Named[]): string | null {
-  const found = members.filter((m) => m.id !== joiner.id && isNamesake(joiner, m));
+  const namesakes = members.filter((m) => m.id !== joiner.id && isNamesake(joiner, m));
+  // pods on one machine have one port too, so a chosen name counts first
+  const named = namesakes.filter(({ name }) => name !== '' && name === joiner.name);
+  const found = named.length > 0 ? named : namesakes;
   return found.length === 1 ? found[0].id : null;
 }
 

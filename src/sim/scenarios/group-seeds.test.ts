@@ -17,12 +17,12 @@ async function assertPasses(seed: number, seconds: number, faults: readonly Faul
   assert.ok(stats.episodes > 0 && stats.acknowledged > stats.operations / 2, JSON.stringify(stats));
 }
 
-for (const seed of seeds(1, 5))
+for (const seed of seeds(1, 2, 12))
   scaledTest(`a group through cuts, pauses, kills and power cuts (seed ${seed})`, () =>
     assertPasses(seed, 8, ['cut', 'pause', 'kill', 'power']),
   );
 
-for (const seed of seeds(0, 4)) {
+for (const seed of seeds(0, 2, 8)) {
   longTest(`a group through all faults (seed ${seed})`, () => assertPasses(seed, 10, USUAL_FAULTS));
   longTest(`a group while the ring changes amid faults (seed ${seed})`, () =>
     assertPasses(seed, 10, ['join', 'leave', 'wipe', 'cut', 'kill', 'pause'], true),

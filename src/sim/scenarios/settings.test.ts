@@ -194,7 +194,7 @@ longTest('a change goes round a link that is down, and a user can delete itself'
 });
 
 scaledTest('after random changes, cuts and restarts all nodes have the last change of each setting', async () => {
-  for (const seed of seeds(1, 8)) {
+  for (const seed of seeds(1, 3, 20)) {
     const o = new Admin(4);
     const random = new SeededRandom(seed);
     const pick = <T>(list: readonly T[]) => list[Math.floor(random.next() * list.length)];
