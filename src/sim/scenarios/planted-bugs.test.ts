@@ -88,7 +88,7 @@ longTest('contexts that one node shortens by itself', () =>
 );
 
 longTest('a forwarded command that is sent again whatever has become of it', () =>
-  findsAmong('resendsBlindly', ['order when calm'], [27, 29, 37, 23, 30, 34], {
+  findsAmong('resendsBlindly', ['order when calm'], [23, 27, 29, 37, 30, 34], {
     nodes: 3,
     seconds: 2,
     faults: ['pause'],
@@ -135,7 +135,7 @@ longTest('a lender that goes on serving what it has lent', () =>
   findsAmong(
     'servesLent',
     ['isolation when calm'],
-    Array.from({ length: 30 }, (_, i) => i + 2),
+    Array.from({ length: 30 }, (_, i) => i + 24),
     {
       nodes: 3,
       seconds: 1,
