@@ -1,4 +1,5 @@
 /** Finds what should be alike on all members and is not: settings, users and releases; and weak guards (docs/SETTINGS.md). */
+import { GUARD_DIRECTIVES } from '../../config/cluster-directives.ts';
 import { quoteWord } from '../../config/config.ts';
 import { clockTime } from '../../status/health.ts';
 import type { ToolConnection } from '../client/connection.ts';
@@ -62,13 +63,16 @@ function guardFindings(members: readonly MemberInfo[]): Problem[] {
 /** While an upgrade is under way nothing here is a problem, since each step of it waits until there is none. */
 export function settingFindingsOf(members: readonly MemberInfo[]): { problems: Problem[]; warnings: Problem[] } {
   const releases = releaseFinding(members);
-  const ofCluster = differences(members, 'settings_of_cluster').map(({ name, what }) => ({
+  const ofCluster = differences(members, 'settings_of_cluster');
+  const advised = ({ name, what }: { name: string; what: string }): Problem => ({
     what,
     advice:
       name === 'users'
         ? 'ACL LIST at each shows how. ACL SETUSER, DELUSER or LOAD at the node that is right settles it for all'
         : `CONFIG SET ${name} at any node settles it for all`,
-  }));
+  });
+  // in 0.4.0 each node had its own users and limits, and an upgrade keeps them
+  const isGuard = ({ name }: { name: string }) => GUARD_DIRECTIVES.includes(name);
   const ofNodes = differences(members, 'settings_of_node').map(({ what }) => ({
     what,
     advice: 'give all nodes the same line in their configuration',
@@ -78,8 +82,8 @@ export function settingFindingsOf(members: readonly MemberInfo[]): { problems: P
     what: `site-owner differs between this site and ${site}, so both may write a key, or neither`,
     advice: 'CONFIG SET site-owner to the same value in each site',
   }));
-  const serious = [...ofCluster, ...ofSites];
-  const warnings = [...ofNodes, ...guardFindings(members)];
+  const serious = [...ofCluster.filter(isGuard).map(advised), ...ofSites];
+  const warnings = [...ofCluster.filter((x) => !isGuard(x)).map(advised), ...ofNodes, ...guardFindings(members)];
   if (releases.length > 0) return { problems: [], warnings: [...releases, ...serious, ...warnings] };
   return { problems: serious, warnings };
 }

@@ -112,8 +112,10 @@ test('the reply names a node that may still allow what was forbidden, and the st
     const replies = await o.say(a, 'CONFIG SET notify-keyspace-events KEA', 'ACL SETUSER eve', 'ACL DELUSER bob');
     assert.deepEqual(replies.slice(0, 2), ['OK', 'OK']);
     assert.match(String(replies[2]), new RegExp(`^-ERR set, but not at ${c.address}: `));
-    await o.finds(a, new RegExp(`^the users differ between .*${c.address}`));
-    await o.finds(a, /^notify-keyspace-events differs between .*CONFIG SET notify-keyspace-events/);
+    assert.match(String(await o.say(a, 'CONFIG SET majority-keys lock:*')), /^-ERR set, but not at /);
+    const { warnings } = await o.finds(a, /^majority-keys differs between .*CONFIG SET majority-keys/);
+    assert.match(warnings[0].what, /^notify-keyspace-events differs between /);
+    assert.match(warnings[1].what, new RegExp(`^the users differ between .*${c.address}`));
     o.cluster.network.healAll();
     await o.awaits(a, ({ ok }) => ok);
     o.expect('notify-keyspace-events', 'AKE');
