@@ -6,8 +6,8 @@ import { each, inOrder, type Normaliser, withoutFields } from '../lib/normalise.
 import { blob, isAggregate, textOf } from '../lib/reply.ts';
 import { type Family, type StepLike, sequence, step } from '../lib/sequence.ts';
 
-const ENTRIES = 'xadd xdel xlen xrange xread xrevrange xsetid xtrim';
-const GROUPS = 'xack xautoclaim xclaim xgroup xinfo xpending xreadgroup';
+const ENTRIES = 'xadd xcfgset xdel xidmprecord xlen xrange xread xrevrange xsetid xtrim';
+const GROUPS = 'xack xautoclaim xclaim xgroup xinfo xnack xpending xreadgroup';
 
 const ALL = 'XRANGE k - +';
 const BAD_IDS = ['x', '', '1-', '-1', '1-x', '1-2-3', '18446744073709551616', '1-18446744073709551616', '+', '-', '$'];
@@ -15,6 +15,8 @@ const ODD_IDS = ['5', '+5', '007-02', '18446744073709551615-18446744073709551615
 
 /** Ten entries, from 1-1 to 10-1. */
 const TEN = Array.from({ length: 10 }, (_, i) => `XADD k ${i + 1}-1 f ${i + 1}`);
+
+const EVENTS = ['event added name mail', 'event waiting', `event completed returnvalue ${'x'.repeat(70)} prev active`];
 
 /** Times are either ms since a delivery, or the time of the delivery. */
 const withoutTimes: Normaliser = (reply) => {
@@ -170,6 +172,46 @@ export const streams: Family = {
       ...Array.from({ length: 130 }, (_, i) => ['XADD', 'k', 'MAXLEN', '~', '20', `${i + 1}`, 'a', 'x'.repeat(500)]),
       'XLEN k',
       'CONFIG SET stream-node-max-bytes 4096',
+    ]),
+    sequence(
+      'approximate trimming of entries with different fields',
+      Array.from({ length: 400 }, (_, i) => [
+        `XADD k MAXLEN ~ 100 ${1000 + 37 * i}-0 ${EVENTS[i % 7 % EVENTS.length]} jobId ${i * i}`,
+        ...(i % 5 === 0 ? ['XLEN k'] : []),
+      ]).flat(),
+    ),
+    sequence('idempotent producers', [
+      // later ids are generated from this one, and not from the time
+      'XADD k 9999999999999-1 f v',
+      ...['IDMP p a * f v', 'IDMP p a * f w', 'IDMP q a * f v', 'MAXLEN 0 IDMP p a * f v'].map((s) => `XADD k ${s}`),
+      ...['a 1 b 2', 'b 2 a 1', 'ab c', 'a bc', 'a 1 a 1', 'b 1 b 1'].map((s) => `XADD k IDMPAUTO r * ${s}`),
+      ...['IDMP p b 5-1', 'IDMP p b 5-*', 'IDMP "" b *', 'IDMP p "" *', 'IDMPAUTO "" *', 'IDMPAUTO p IDMP p a *'].map((s) => `XADD k ${s} f v`),
+      ...['XADD k IDMP p a', 'XADD k MAXLEN 5 IDMP p', 'XTRIM k IDMP p a MAXLEN 0', 'XADD no NOMKSTREAM IDMP p a * f v'],
+      ...['k p z 9999999999999-1', 'k p z 9999999999999-1', 'k p z 9999999999999-2', 'k p y 1-1', 'no p y 1-1', 'k "" y 1', 'k p "" 1', 'k p y x'].map((s) => `XIDMPRECORD ${s}`),
+      ...['XADD k IDMP p z * f v', 'XINFO STREAM k', 'COPY k l', 'XTRIM l MAXLEN 0', 'XADD l IDMP p a * f v', 'XLEN l'],
+      ...['no', 'k', 'k IDMP-DURATION 0', 'k IDMP-DURATION x', 'k IDMP-MAXSIZE 10001', 'k IDMP-MAXSIZE', 'k x 1', 'k IDMP-MAXSIZE 5 IDMP-MAXSIZE 5', 'k IDMP-MAXSIZE 100'].map((s) => `XCFGSET ${s}`),
+      ...['XINFO STREAM k', 'XCFGSET k IDMP-MAXSIZE 2 IDMP-DURATION 50'],
+      ...[...'abacab'].map((name) => `XADD k IDMP p ${name} * f v`),
+      'XINFO STREAM k',
+    ]),
+    sequence('XNACK', [
+      ...TEN,
+      ...['XNACK k g FAIL IDS 1 1-1', 'XGROUP CREATE k g 0', 'XREADGROUP GROUP g me COUNT 3 STREAMS k >'],
+      ...['x IDS 1 1-1', 'FAIL IDS 0 1-1', 'FAIL IDS 2 1-1', 'FAIL IDS 1 1-1 2-1', 'FAIL IDS 2 1-1 x', 'FAIL FORCE FORCE FORCE', 'FAIL IDS 1 1-1 RETRYCOUNT -1'].map((s) => `XNACK k g ${s}`),
+      ...['FAIL IDS 1 3-1', 'FATAL IDS 2 2-1 2-1', 'SILENT IDS 2 1-1 9-1', 'FAIL FORCE IDS 2 9-1 99-1', 'FATAL FORCE RETRYCOUNT 7 IDS 1 8-1'].map((s) => `XNACK k g ${s}`),
+      ...['XPENDING k g', 'XPENDING k g IDLE 99999999999999 - + 9', 'XPENDING k g - + 9 ""', 'XINFO GROUPS k'],
+      step('XINFO STREAM k FULL', withoutActivity),
+      step('XREADGROUP GROUP g you COUNT 3 CLAIM 60000 STREAMS k >', withoutTimes),
+      ...['XCLAIM k g he 99999999999999 1-1 9-1', 'XAUTOCLAIM k g she 99999999999999 0', 'XNACK k g SILENT IDS 1 2-1'],
+      'XCLAIM k g he 0 1-1 RETRYCOUNT 9223372036854775807',
+      untimed('XPENDING k g - + 9'),
+    ]),
+    sequence('the lag of a group that trimming and deleting pass', [
+      ...TEN,
+      ...['XGROUP CREATE k g 0', 'XGROUP CREATE k h 3 ENTRIESREAD 99'],
+      ...['XLEN k', 'XTRIM k MAXLEN 7', 'XDEL k 6-1', 'XLEN k', 'XDEL k 10-1', 'XTRIM k MAXLEN 0'].flatMap((change) => [
+        change, 'XINFO GROUPS k', 'XREADGROUP GROUP g me COUNT 1 STREAMS k >', 'XINFO GROUPS k']),
+      ...['XSETID k 9-1', 'XREADGROUP GROUP g new STREAMS k >', 'XCLAIM k g newer 0 99', 'XINFO GROUPS k'],
     ]),
     sequence('XDEL', [
       ...TEN,

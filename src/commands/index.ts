@@ -34,6 +34,8 @@ import { transactionCommands } from './scripting/transactions.ts';
 import { streamDeletionCommands } from './streams/deletions.ts';
 import { streamGroupCommands } from './streams/groups.ts';
 import { streamInfoCommands } from './streams/info.ts';
+import { streamPendingCommands } from './streams/pending.ts';
+import { streamProducerCommands } from './streams/producers.ts';
 import { streamCommands } from './streams/streams.ts';
 import { bitCommands } from './strings/bits.ts';
 import { conditionCommands } from './strings/conditions.ts';
@@ -79,6 +81,8 @@ export const COMMANDS: CommandSpec[] = [
   ...streamDeletionCommands,
   ...streamGroupCommands,
   ...streamInfoCommands,
+  ...streamPendingCommands,
+  ...streamProducerCommands,
   ...stringCommands,
   ...transactionCommands,
   ...zsetCommands,

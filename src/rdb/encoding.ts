@@ -14,7 +14,7 @@ import { atOnce, inSlices, type Work, writeInParts } from '../base/time-slices.t
 export const RDB_VERSION = 10;
 export const TIMED_RDB_VERSION = 12;
 /** The version that Redis 8.8 writes. */
-const LATEST_RDB_VERSION = 14;
+export const LATEST_RDB_VERSION = 14;
 /** Valkey has its own versions since release 9. From this one on, some types have another meaning than in Redis. */
 export const VALKEY_RDB_VERSION = 80;
 const LATEST_VALKEY_RDB_VERSION = 81;

@@ -78,6 +78,24 @@ function expectLengthBehind(r: ByteReader, n: number): void {
   if (found !== n) throw new TruncatedError();
 }
 
+/** The length of a listpack without elements. */
+export const EMPTY_LISTPACK_BYTES = HEADER_BYTES + 1;
+
+/** The room that a number takes in a listpack. */
+export function bytesOfInteger(n: number): number {
+  if (n >= 0 && n < 128) return 2;
+  if (n >= -4096 && n < 4096) return 3;
+  const size = n < 0 ? -n - 1 : n;
+  return size < 2 ** 15 ? 4 : size < 2 ** 23 ? 5 : size < 2 ** 31 ? 6 : 10;
+}
+
+/** The same for a string, which is stored as a number if it is one. */
+export function bytesOfString(s: string): number {
+  if (/^(0|-?[1-9]\d{0,18})$/.test(s)) return bytesOfInteger(Number(s));
+  const n = s.length + (s.length < 64 ? 1 : s.length < 4096 ? 2 : LONG_HEAD_BYTES);
+  return n + Math.ceil((32 - Math.clz32(n)) / 7);
+}
+
 export class ListpackWriter {
   private readonly w = new ByteWriter(256);
   private count = 0;

@@ -1,7 +1,6 @@
-/**
- * Streams in Redis's dump format. Entries are in listpacks, each of which begins with the fields that most of its
- * entries have. Ids, counts and groups follow.
- */
+/** Streams in Redis's dump format: the entries (`stream-nodes`), then ids, counts, groups and producers. */
+import { ID_BYTES, nodesOf, numbersIn, rawId, streamEntries, writeNode } from './stream-nodes.ts';
+import { allMessages, countsItem, countsOf, HIGHEST_LIMITS, idOfMessage, itemsOfMessage, limitsItem, limitsOf, type Message, type MessageCounts, type MessageLimits, USUAL_LIMITS } from '../crdt/collections/stream-producers.ts';
 import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.ts';
 import { parseInt64 } from '../base/integer.ts';
 import { Context } from '../causality/context.ts';
@@ -30,6 +29,10 @@ import {
 import {
   consumerField,
   decodeDelivery,
+  isReleased,
+  releaseTime,
+  shownCount,
+  storedCount,
   EntryCounts,
   encodeActivity,
   encodeDelivery,
@@ -54,32 +57,11 @@ import {
 } from './encoding.ts';
 import { ListpackWriter, readListpack } from './listpack.ts';
 
-/** Flags of an entry: it was deleted; it has the fields with which the listpack begins. */
-const DELETED_FLAG = 1;
-const SAME_FIELDS = 2;
-
-/** The most entries in one listpack, and its approximate size in bytes. */
-const PIECE_ENTRIES = 100;
-const PIECE_BYTES = 4096;
-
-const ID_BYTES = 16;
-
-function u64(n: bigint): string {
-  const bytes = Buffer.alloc(8);
-  bytes.writeBigUInt64BE(n);
-  return bytes.latin1Slice();
-}
-
-/** An id in sixteen bytes, the highest first. */
-function rawId(id: StreamId): string {
-  return u64(msOf(id)) + u64(seqOf(id));
-}
-
-function numbersIn(raw: string): [ms: bigint, seq: bigint] {
-  if (raw.length !== ID_BYTES) throw new TruncatedError();
-  const bytes = Buffer.from(raw, 'latin1');
-  return [bytes.readBigUInt64BE(0), bytes.readBigUInt64BE(8)];
-}
+/** The first edition that contains each fact. */
+const COUNTS_ADDED = 1;
+const TELLS_ACTIVITY = 2;
+const HAS_PRODUCERS = 3;
+const HAS_RELEASED = 4;
 
 function writeId(w: ByteWriter, id: StreamId): void {
   writeLength(w, msOf(id));
@@ -101,12 +83,18 @@ function readTime(r: ByteReader): number {
   return Number(r.buf.readBigInt64LE(r.skip(8)));
 }
 
+export interface PendingFacts {
+  id: StreamId;
+  at: number;
+  count: number;
+}
+
 export interface ConsumerFacts {
   name: string;
   /** When it has asked last, and when it has got something; ms since 1970. */
   seen: number;
   active: number;
-  pending: { id: StreamId; at: number; count: number }[];
+  pending: PendingFacts[];
 }
 
 export interface GroupFacts {
@@ -115,6 +103,14 @@ export interface GroupFacts {
   /** How many entries it has read; null in the format of Redis 5. */
   read: number | null;
   consumers: ConsumerFacts[];
+  /** What consumers have given back, in that order. */
+  released: PendingFacts[];
+}
+
+export interface ProducerFacts {
+  limits: MessageLimits;
+  counts: MessageCounts;
+  messages: Message[];
 }
 
 /** What follows a stream's entries. */
@@ -126,6 +122,8 @@ export interface StreamEnd {
   deleted: StreamId;
   added: bigint;
   groups: GroupFacts[];
+  /** Null if it has had none, and has no limits of its own. */
+  producers: ProducerFacts | null;
 }
 
 export const EMPTY_STREAM: StreamEnd = {
@@ -135,9 +133,15 @@ export const EMPTY_STREAM: StreamEnd = {
   deleted: FIRST_ID,
   added: 0n,
   groups: [],
+  producers: null,
 };
 
 // ---------------------------------------------------------------------- writing
+
+/** A stream with idempotent producers is written as by Redis 8.8, any other as by 7.0. */
+export function hasProducers(items: Items): boolean {
+  return limitsOf(items) !== null;
+}
 
 export function writeStream(w: ByteWriter, items: Items): void {
   const nodes = nodesOf((add) => items.walk(firstRank(items), 1, add));
@@ -152,120 +156,101 @@ export function writeStream(w: ByteWriter, items: Items): void {
     groups: groupsOf(items)
       .all()
       .map((group) => factsOf(items, group)),
+    producers: producersOf(items),
   });
 }
 
-export function writeStreamEnd(w: ByteWriter, { length, last, first, deleted, added, groups }: StreamEnd): void {
+export function writeStreamEnd(w: ByteWriter, { length, last, first, deleted, added, groups, producers }: StreamEnd): void {
   writeLength(w, length);
   for (const id of [last, first, deleted]) writeId(w, id);
   writeLength(w, added);
   writeLength(w, groups.length);
-  for (const group of groups) writeGroup(w, group);
+  for (const group of groups) writeGroup(w, group, producers !== null);
+  if (producers !== null) writeProducers(w, producers);
 }
 
-/** Entries that are stored together. */
-export interface StreamNode {
-  first: StreamId;
-  fields: string[];
-  entries: { id: StreamId; parts: string[] }[];
-  bytes: number;
+function producersOf(items: Items): ProducerFacts | null {
+  const limits = limitsOf(items);
+  if (limits === null) return null;
+  const messages = allMessages(items).filter(({ producer, name, id }) => idOfMessage(items, producer, name) === id);
+  return { limits, counts: countsOf(items), messages };
 }
 
-/** @param each gives the entries in their order */
-export function nodesOf(each: (add: (entry: Item) => void) => void): StreamNode[] {
-  const pieces: StreamNode[] = [];
-  let last: StreamId = '';
-  each(({ field, data }) => {
-    // a cut can leave two entries with the same id: the later one gets the next id
-    const id = idIn(field) === last ? (idAfter(last) ?? last) : idIn(field);
-    last = id;
-    const parts = decodeParts(data);
-    let piece = pieces.at(-1);
-    if (piece === undefined || piece.entries.length === PIECE_ENTRIES || piece.bytes + data.length > PIECE_BYTES) {
-      piece = { first: id, fields: parts.filter((_, i) => i % 2 === 0), entries: [], bytes: 0 };
-      pieces.push(piece);
+function writeProducers(w: ByteWriter, { limits, counts, messages }: ProducerFacts): void {
+  const byProducer = new Map<string, Message[]>(messages.map(({ producer }) => [producer, []]));
+  for (const message of messages) byProducer.get(message.producer)!.push(message);
+  for (const n of [limits.seconds, limits.most, byProducer.size]) writeLength(w, n);
+  for (const [producer, all] of byProducer) {
+    const latest = all.slice(-limits.most);
+    writeString(w, producer);
+    writeLength(w, latest.length);
+    for (const { name, id } of latest) {
+      writeString(w, name);
+      writeId(w, id);
     }
-    piece.entries.push({ id, parts });
-    piece.bytes += data.length;
-  });
-  return pieces;
-}
-
-export function writeNode(w: ByteWriter, node: StreamNode): void {
-  writeString(w, rawId(node.first));
-  writeString(w, listpackOfNode(node));
-}
-
-function listpackOfNode({ first, fields, entries }: StreamNode): string {
-  const w = new ListpackWriter();
-  w.integer(BigInt(entries.length));
-  w.integer(0n);
-  w.integer(BigInt(fields.length));
-  for (const field of fields) w.string(field);
-  w.integer(0n);
-  for (const { id, parts } of entries) {
-    const same = parts.length === 2 * fields.length && fields.every((field, i) => field === parts[2 * i]);
-    w.integer(BigInt(same ? SAME_FIELDS : 0));
-    w.integer(BigInt.asIntN(64, msOf(id) - msOf(first)));
-    w.integer(BigInt.asIntN(64, seqOf(id) - seqOf(first)));
-    if (!same) w.integer(BigInt(parts.length / 2));
-    for (let i = 0; i < parts.length; i++) if (!same || i % 2 === 1) w.string(parts[i]);
-    // the number of elements before this one, for reading backwards
-    w.integer(BigInt(same ? fields.length + 3 : parts.length + 4));
   }
-  return w.takeBytes();
+  writeLength(w, counts.added);
+  writeLength(w, counts.duplicates);
 }
 
 function factsOf(items: Items, group: Group): GroupFacts {
-  const deliveries = new Map<StreamId, ConsumerFacts['pending'][number]>();
+  const consumers = new Map<string, ConsumerFacts>();
+  for (const { name, seen, active } of group.consumers.values()) consumers.set(name, { name, seen, active, pending: [] });
+  const released: PendingFacts[] = [];
   const [from, end] = pendingRanks(items, group.name);
   let left = end - from;
   if (left > 0)
-    items.walk(from, 1, ({ field, data, num }) => {
-      const id = pendingId(field);
-      deliveries.set(id, { id, at: num, count: decodeDelivery(data).count });
+    items.walk(from, 1, (item) => {
+      const { consumer, count } = decodeDelivery(item.data);
+      const list = isReleased(item) ? released : consumers.get(consumer)!.pending;
+      list.push({ id: pendingId(item.field), at: item.num, count });
       return --left > 0;
     });
-  const consumers = [...group.consumers.values()].map(({ name, seen, pending: own }) => {
-    const pending: ConsumerFacts['pending'] = [];
-    own.walk(0, 1, ({ field }) => void pending.push(deliveries.get(pendingId(field))!));
-    return { name, seen, active: seen, pending };
-  });
-  return { name: group.name, last: group.safeLastId(items), read: group.entriesRead, consumers };
+  released.sort((a, b) => a.at - b.at);
+  const { name, entriesRead: read } = group;
+  return { name, last: group.safeLastId(items), read, consumers: [...consumers.values()], released };
 }
 
-function writeGroup(w: ByteWriter, { name, last, read, consumers }: GroupFacts): void {
+/** Before Redis 8.8 every pending entry needs a consumer. Released ones get the one without a name. */
+export function withReleased({ consumers, released }: GroupFacts): ConsumerFacts[] {
+  if (released.length === 0) return consumers;
+  const nameless = consumers.find(({ name }) => name === '') ?? { name: '', seen: 0, active: 0, pending: [] };
+  return [{ ...nameless, pending: [...nameless.pending, ...released] }, ...consumers.filter((c) => c !== nameless)];
+}
+
+function writeGroup(w: ByteWriter, group: GroupFacts, isLatest: boolean): void {
+  const { name, last, read, released } = group;
+  const writeIds = (pending: readonly PendingFacts[]) => {
+    writeLength(w, pending.length);
+    for (const { id } of pending) w.rawStr(rawId(id));
+  };
   writeString(w, name);
   writeId(w, last);
   writeLength(w, read === null || read === UNKNOWN_READ_COUNT ? MAX_U64 : read);
-  const all = consumers.flatMap(({ pending }) => pending).sort((a, b) => (a.id < b.id ? -1 : 1));
+  const all = withReleased(group).flatMap(({ pending }) => pending).sort((a, b) => (a.id < b.id ? -1 : 1));
   writeLength(w, all.length);
   for (const { id, at, count } of all) {
     w.rawStr(rawId(id));
-    writeTime(w, at);
-    writeLength(w, count);
+    writeTime(w, Math.max(0, at));
+    writeLength(w, shownCount(count));
   }
+  const consumers = isLatest ? group.consumers : withReleased(group);
   writeLength(w, consumers.length);
-  for (const { name, seen, pending } of consumers) {
+  for (const { name, seen, active, pending } of consumers) {
     writeString(w, name);
     writeTime(w, seen);
-    writeLength(w, pending.length);
-    for (const { id } of pending) w.rawStr(rawId(id));
+    if (isLatest) writeTime(w, active);
+    writeIds(pending);
   }
+  if (isLatest) writeIds(released);
 }
 
 // ---------------------------------------------------------------------- reading
 
-/** The first edition that contains each fact. */
-const COUNTS_ADDED = 1;
-const TELLS_ACTIVITY = 2;
-const HAS_PRODUCERS = 3;
-const HAS_RETURNED = 4;
-
 /** @param edition 0 for Redis 5, 1 for 7.0, 2 for 7.2, 3 for 8.6, 4 for 8.8 */
 export function readStream(r: ByteReader, edition: number): (place: RestoreTarget) => Item[] {
   const items = [...streamEntries(r)];
-  const { length, last, deleted, added, groups } = readStreamEnd(r, edition);
+  const { length, last, deleted, added, groups, producers } = readStreamEnd(r, edition);
   const [first, top] =
     items.length === 0 ? [FIRST_ID, FIRST_ID] : [items[0], items.at(-1)!].map(({ field }) => idIn(field));
   if (length !== items.length || last < top) throw new TruncatedError();
@@ -274,13 +259,19 @@ export function readStream(r: ByteReader, edition: number): (place: RestoreTarge
   items.push({ field: LAST_ID_FIELD, data: last, num: 0 });
   if (deleted !== FIRST_ID) items.push({ field: MAX_DELETED_FIELD, data: deleted, num: 0 });
   if (added > length) items.push({ field: REMOVED_COUNT_FIELD, data: String(added - BigInt(length)), num: 0 });
-  for (const { name: group, consumers } of groups)
-    for (const { name: consumer, seen, active, pending } of consumers) {
-      if (seen !== NEVER_SEEN)
-        items.push({ field: consumerField(group, consumer), data: encodeActivity(seen, active), num: seen });
-      for (const { id, at, count } of pending)
-        items.push({ field: pendingField(group, id), data: encodeDelivery({ consumer, count }), num: at });
+  for (const { name: group, consumers, released } of groups) {
+    const addPending = (consumer: string, { id, count }: PendingFacts, num: number) =>
+      items.push({ field: pendingField(group, id), data: encodeDelivery({ consumer, count }), num });
+    for (const { name, seen, active, pending } of consumers) {
+      items.push({ field: consumerField(group, name), data: encodeActivity(seen, active), num: seen });
+      for (const one of pending) addPending(name, one, one.at);
     }
+    for (const [turn, one] of released.entries()) addPending('', one, releaseTime(turn));
+  }
+  if (producers !== null) {
+    items.push(limitsItem(producers.limits), countsItem(producers.counts));
+    for (const message of producers.messages) items.push(...itemsOfMessage(message));
+  }
   // a group's progress can only be written at the end
   return ({ actor, to }) => [
     ...items,
@@ -290,20 +281,6 @@ export function readStream(r: ByteReader, edition: number): (place: RestoreTarge
       num: read ?? guess.addedUpTo(last),
     })),
   ];
-}
-
-export function* streamEntries(r: ByteReader): Generator<Item> {
-  let top = FIRST_ID;
-  for (let n = readLength(r); n > 0; n--) {
-    const first = numbersIn(readString(r));
-    for (const entry of entriesIn(readListpack(readString(r)), first)) {
-      const id = idIn(entry.field);
-      // ids must increase
-      if (id <= top) throw new TruncatedError();
-      top = id;
-      yield entry;
-    }
-  }
 }
 
 export function readStreamEnd(r: ByteReader, edition: number): StreamEnd {
@@ -317,7 +294,7 @@ export function readStreamEnd(r: ByteReader, edition: number): StreamEnd {
   }
   for (let n = readLength(r); n > 0; n--) end.groups.push(readGroup(r, edition));
   expectDistinct(end.groups);
-  if (edition >= HAS_PRODUCERS) skipProducers(r);
+  if (edition >= HAS_PRODUCERS) end.producers = readProducers(r);
   return end;
 }
 
@@ -325,59 +302,21 @@ function expectDistinct(all: readonly { name: string }[]): void {
   if (new Set(all.map(({ name }) => name)).size < all.length) throw new TruncatedError();
 }
 
-/**
- * Skips the ids by which Redis recognizes repeated messages: for how long and how many are kept, the ids by producer,
- * and two counts. This server has nothing like it.
- */
-export function skipProducers(r: ByteReader): void {
-  readNumber(r);
-  readNumber(r);
-  for (let producers = readNumber(r); producers > 0n; producers--) {
-    skipString(r);
-    for (let n = readNumber(r); n > 0n; n--) {
-      skipString(r);
-      readId(r);
-    }
+export function readProducers(r: ByteReader): ProducerFacts | null {
+  const number = () => Number(readNumber(r));
+  const limits = { seconds: number(), most: number() };
+  const names = ['seconds', 'most'] as const;
+  if (names.some((name) => limits[name] < 1 || limits[name] > HIGHEST_LIMITS[name])) throw new TruncatedError();
+  const messages: Message[] = [];
+  for (let producers = number(); producers > 0; producers--) {
+    const producer = readString(r);
+    for (let n = number(); n > 0; n--) messages.push({ producer, name: readString(r), id: readId(r) });
   }
-  readNumber(r);
-  readNumber(r);
+  expectDistinct(messages.map((message) => ({ name: itemsOfMessage(message)[0].field })));
+  const counts = { added: number(), duplicates: number() };
+  const isUnused = counts.added + messages.length === 0 && names.every((name) => limits[name] === USUAL_LIMITS[name]);
+  return isUnused ? null : { limits, counts, messages };
 }
-
-function* entriesIn(elements: readonly string[], [firstMs, firstSeq]: [bigint, bigint]): Generator<Item> {
-  let at = 0;
-  const next = () => {
-    if (at >= elements.length) throw new TruncatedError();
-    return elements[at++];
-  };
-  const number = () => {
-    const n = parseInt64(next());
-    if (n === null) throw new TruncatedError();
-    return n;
-  };
-  const several = (n: bigint) => {
-    if (n < 0n || n > elements.length - at) throw new TruncatedError();
-    return Array.from({ length: Number(n) }, next);
-  };
-  let left = number() + number();
-  const fields = several(number());
-  number();
-  for (; left > 0n; left--) {
-    const flags = number();
-    const ms = BigInt.asUintN(64, firstMs + number());
-    const seq = BigInt.asUintN(64, firstSeq + number());
-    const same = (flags & BigInt(SAME_FIELDS)) !== 0n;
-    const parts = same
-      ? several(BigInt(fields.length)).flatMap((value, i) => [fields[i], value])
-      : several(2n * number());
-    number();
-    if ((flags & BigInt(DELETED_FLAG)) === 0n)
-      yield { field: entryField(makeId(ms, seq)), data: encodeParts(parts), num: 0 };
-  }
-  if (at < elements.length) throw new TruncatedError();
-}
-
-/** Stands for the time of the consumer without a name that has the entries which were given back. */
-const NEVER_SEEN = Number.NEGATIVE_INFINITY;
 
 function readGroup(r: ByteReader, edition: number): GroupFacts {
   const name = readString(r);
@@ -387,7 +326,7 @@ function readGroup(r: ByteReader, edition: number): GroupFacts {
   const deliveries = new Map<string, { at: number; count: number }>();
   for (let n = readLength(r); n > 0; n--) {
     const id = r.rawStr(ID_BYTES);
-    deliveries.set(id, { at: readTime(r), count: Number(readNumber(r)) });
+    deliveries.set(id, { at: readTime(r), count: storedCount(readNumber(r)) });
   }
   const readPending = () =>
     Array.from({ length: readLength(r) }, () => {
@@ -404,9 +343,9 @@ function readGroup(r: ByteReader, edition: number): GroupFacts {
     consumers.push({ name, seen, active: edition >= TELLS_ACTIVITY ? readTime(r) : seen, pending: readPending() });
   }
   expectDistinct(consumers);
-  // a consumer has given these back: XPENDING shows them with an empty name
-  const returned = edition >= HAS_RETURNED ? readPending() : [];
-  if (returned.length > 0) consumers.push({ name: '', seen: NEVER_SEEN, active: NEVER_SEEN, pending: returned });
+  const isStandIn = ({ name, seen, pending }: ConsumerFacts) =>
+    name === '' && seen === 0 && pending.every(({ at }) => at === 0);
+  const released = [...(consumers.find(isStandIn)?.pending ?? []), ...(edition >= HAS_RELEASED ? readPending() : [])];
   if (deliveries.size > 0) throw new TruncatedError();
-  return { name, last, read, consumers };
+  return { name, last, read, consumers: consumers.filter((consumer) => !isStandIn(consumer)), released };
 }

@@ -27,6 +27,8 @@ import {
   readLength,
   readNumber,
   readString,
+  LATEST_RDB_VERSION,
+  RDB_VERSION,
   TIMED_RDB_VERSION,
   VALKEY_RDB_VERSION,
   versionOf,
@@ -42,7 +44,7 @@ import {
   readListpack,
   readZiplist,
 } from './listpack.ts';
-import { readStream, writeStream } from './streams.ts';
+import { hasProducers, readStream, writeStream } from './streams.ts';
 
 /** The format's numbers for types and their encodings. */
 export const RDB = {
@@ -106,6 +108,7 @@ export function dumpValue(o: StoredKey, mostIntegers: number, now: number): Work
     const shown = itemsShown(o.state!, HASH, now) ?? o.state!.itemsOf(HASH)!;
     return framePayloadInSlices((w) => writeTimedHash(w, shown, deadlines, hasOutgrown(o)), TIMED_RDB_VERSION);
   }
+  const isLatest = o.type === STREAM && hasProducers(o.state!.itemsOf(STREAM)!);
   return framePayloadInSlices(function* (w) {
     if (o.type === STRING) {
       w.u8(RDB.string);
@@ -119,10 +122,10 @@ export function dumpValue(o: StoredKey, mostIntegers: number, now: number): Work
     else if (o.type === ZSET) yield* writeSortedSet(w, items, large);
     else if (o.type === HASH) yield* writeHash(w, items, large);
     else {
-      w.u8(RDB.stream2);
+      w.u8(isLatest ? RDB.stream5 : RDB.stream2);
       writeStream(w, items);
     }
-  });
+  }, isLatest ? LATEST_RDB_VERSION : RDB_VERSION);
 }
 
 export function dumpList(elements: readonly string[]): Buffer {

@@ -4,7 +4,7 @@
 import { RDB_VERSION } from '../../rdb/encoding.ts';
 import { hasFieldDeadlines, kindOf } from '../../rdb/values.ts';
 import { connectTo, infoFields, print, printProgress, type Target } from '../client/node-options.ts';
-import { fitToFormat, formatNamed, repackValue } from '../redis-files/rdb-formats.ts';
+import { fitToFormat, formatNamed, repackValue, withoutProducers } from '../redis-files/rdb-formats.ts';
 import { SnapshotFile } from '../redis-files/rdb-writer.ts';
 import { askForAllKeys, KeyReader } from './key-reader.ts';
 
@@ -20,17 +20,20 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   let keys = 0;
   let timed = 0;
   let padded = 0;
+  let idempotent = 0;
   let isPart = false;
   try {
     const { cluster_enabled } = infoFields(String(await node.call('INFO', 'cluster')));
     if (cluster_enabled === '1' && !(await askForAllKeys(node))) isPart = true;
     const file = await SnapshotFile.open(path, format?.version ?? RDB_VERSION);
     try {
-      for await (const part of new KeyReader(node).readAll()) {
-        if ('code' in part) {
-          file.library(part.code);
+      for await (const read of new KeyReader(node).readAll()) {
+        if ('code' in read) {
+          file.library(read.code);
           continue;
         }
+        const part = withoutProducers(read);
+        if (part !== read) idempotent++;
         if (part.value !== null && hasFieldDeadlines(kindOf(part.value[0], part.version))) timed++;
         const value = format === null && part.value !== null ? repackValue(part.value, true) : null;
         if (value !== null) padded++;
@@ -55,6 +58,7 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   print(options, {
     keys,
     ...(lost ? { 'hashes without the deadlines of their fields': timed } : {}),
+    ...(idempotent > 0 ? { 'streams without their idempotent producers': idempotent } : {}),
     seconds: ((performance.now() - began) / 1000).toFixed(1),
   });
   if (isPart)

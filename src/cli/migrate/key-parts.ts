@@ -2,14 +2,15 @@
  * A key that is too large for one command, as a small value for `RESTORE` and commands that add the rest.
  * `target-writer` sends them. They are made one by one, so a large key is never decoded as a whole.
  */
+import { streamEntries } from '../../rdb/stream-nodes.ts';
 import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { formatDouble } from '../../base/double.ts';
 import { decodeParts, FIRST_ID, idIn, idText, type StreamId } from '../../crdt/collections/stream.ts';
-import { UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-groups.ts';
+import { shownCount, UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-groups.ts';
 import { HASH, LIST, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { type Element, type Elements, readElements } from '../../rdb/elements.ts';
 import { readLength, readString, skipString, writeLength, writeString } from '../../rdb/encoding.ts';
-import { EMPTY_STREAM, readStreamEnd, streamEntries, writeStreamEnd } from '../../rdb/streams.ts';
+import { EMPTY_STREAM, readStreamEnd, withReleased, writeStreamEnd } from '../../rdb/streams.ts';
 import { kindOf, RDB, STREAMS } from '../../rdb/values.ts';
 
 /** The most elements in one command, and what each takes there beside its bytes. */
@@ -28,6 +29,8 @@ export interface PartRules {
   key: string;
   /** About the size of a command. */
   partBytes: number;
+  /** Other servers are only sent what Redis 7.0 knows of streams. */
+  isForGramme: boolean;
   /** The deadline to write for that of a field; 0 for none. */
   fieldDeadline(deadline: number): number;
 }
@@ -128,11 +131,11 @@ function* expireFields(key: string, batch: readonly Element[]): Generator<string
  * `XCLAIM` only makes an entry pending that is there. So a pending entry that was deleted is added without its content,
  * and deleted again.
  */
-function partsOfStream(value: Buffer, edition: number, { key }: PartRules): KeyParts {
+function partsOfStream(value: Buffer, edition: number, { key, isForGramme }: PartRules): KeyParts {
   const behind = new ByteReader(value, 1);
   for (let n = 2 * readLength(behind); n > 0; n--) skipString(behind);
-  const { length, last, deleted, added, groups } = readStreamEnd(behind, edition);
-  const pending = groups.flatMap(({ consumers }) => consumers.flatMap((one) => one.pending.map(({ id }) => id)));
+  const { length, last, deleted, added, groups, producers } = readStreamEnd(behind, edition);
+  const pending = groups.flatMap(withReleased).flatMap((one) => one.pending.map(({ id }) => id));
   function* commands() {
     const wanted = [...new Set(pending)].sort().reverse();
     const standIns: StreamId[] = [];
@@ -154,26 +157,33 @@ function partsOfStream(value: Buffer, edition: number, { key }: PartRules): KeyP
     }
     if (count !== length) throw new TruncatedError();
     yield* standInsUpTo(null);
-    for (const { name: group, last, read, consumers } of groups) {
-      const counted = read === null || read === UNKNOWN_READ_COUNT ? [] : ['ENTRIESREAD', String(read)];
-      yield ['XGROUP', 'CREATE', key, group, idText(last), ...counted];
-      for (const { name, pending } of consumers) {
+    for (const facts of groups) {
+      const { name: group, last, consumers, released } = facts;
+      yield ['XGROUP', 'CREATE', key, group, idText(last)];
+      for (const { name, pending } of isForGramme ? consumers : withReleased(facts)) {
         yield ['XGROUP', 'CREATECONSUMER', key, group, name];
         for (const { id, at, count } of pending) {
-          const how = ['TIME', String(at), 'RETRYCOUNT', String(count), 'FORCE', 'JUSTID'];
+          const how = ['TIME', String(at), 'RETRYCOUNT', String(shownCount(count)), 'FORCE', 'JUSTID'];
           yield ['XCLAIM', key, group, name, '0', idText(id), ...how];
         }
       }
+      if (isForGramme)
+ for (const { id, count } of released)
+ yield ['XNACK', key, group, 'FAIL', 'IDS', '1', idText(id), 'RETRYCOUNT', String(shownCount(count)), 'FORCE'];
     }
     // unlike XDEL, trimming leaves the highest deleted id alone
     if (standIns.length > 0) yield ['XTRIM', key, ...(first === null ? ['MAXLEN', '0'] : ['MINID', idText(first)])];
     for (const id of standIns) if (first !== null && id > first) yield ['XDEL', key, idText(id)];
     const highest = deleted === FIRST_ID ? [] : ['MAXDELETEDID', idText(deleted)];
     yield ['XSETID', key, idText(last), 'ENTRIESADDED', String(added), ...highest];
+    // only now, since a group can't have read more than was added
+    for (const { name, last, read } of groups)
+ if (read !== null && read !== UNKNOWN_READ_COUNT) yield ['XGROUP', 'SETID', key, name, idText(last), 'ENTRIESREAD', String(read)];
   }
-  const seed = seedOf(RDB.stream2, (w) => {
+  const kept = isForGramme ? producers : null;
+  const seed = seedOf(kept === null ? RDB.stream2 : RDB.stream5, (w) => {
     writeLength(w, 0);
-    writeStreamEnd(w, EMPTY_STREAM);
+    writeStreamEnd(w, { ...EMPTY_STREAM, producers: kept });
   });
   return { seed, commands: commands() };
 }

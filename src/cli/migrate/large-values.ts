@@ -4,17 +4,17 @@
  *
  * `WATCH` shows that the pages are of one moment.
  */
+import { nodesOf, writeNode } from '../../rdb/stream-nodes.ts';
 import { ByteWriter } from '../../base/bytes.ts';
 import { parseDouble } from '../../base/double.ts';
 import { encodeParts, entryField, makeId, type StreamId } from '../../crdt/collections/stream.ts';
-import { UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-groups.ts';
+import { storedCount, UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-groups.ts';
 import type { Element } from '../../rdb/elements.ts';
 import { RDB_VERSION, TIMED_RDB_VERSION, writeLength } from '../../rdb/encoding.ts';
 import {
   type ConsumerFacts,
   type GroupFacts,
-  nodesOf,
-  writeNode,
+  type PendingFacts,
   writeStreamEnd,
   writeTime,
 } from '../../rdb/streams.ts';
@@ -171,7 +171,7 @@ class Pages {
     for (const group of listOf(await call('XINFO', 'GROUPS', key))) {
       const name = String(group['name']);
       const read = Number(group['entries-read'] ?? UNKNOWN_READ_COUNT);
-      groups.push({ name, last: idOf(group['last-delivered-id']), read, consumers: await this.consumersOf(name) });
+      groups.push({ name, last: idOf(group['last-delivered-id']), read, ...(await this.consumersOf(name)) });
     }
     const end = {
       length,
@@ -180,6 +180,7 @@ class Pages {
       deleted: idOf(info['max-deleted-entry-id'] ?? '0-0'),
       added: BigInt(String(info['entries-added'] ?? length)),
       groups,
+      producers: null,
     };
     const head = bytesOf((w) => {
       w.u8(RDB.stream2);
@@ -188,7 +189,8 @@ class Pages {
     return { value: Buffer.concat([head, ...nodes, bytesOf((w) => writeStreamEnd(w, end))]), version: RDB_VERSION };
   }
 
-  private async consumersOf(group: string): Promise<ConsumerFacts[]> {
+  private async consumersOf(group: string): Promise<Pick<GroupFacts, 'consumers' | 'released'>> {
+    const released: PendingFacts[] = [];
     const { call, key } = this;
     const all = new Map<string, ConsumerFacts>();
     const named = (name: string, idle: number) => {
@@ -199,9 +201,12 @@ class Pages {
       named(String(name), Number(idle));
     for (let from = '-'; ; ) {
       const page = (await call('XPENDING', key, group, from, '+', String(PAGE_ELEMENTS))) as Reply[][];
-      for (const [id, name, idle, count] of page)
-        named(String(name), 0).pending.push({ id: idOf(id), at: Date.now() - Number(idle), count: Number(count) });
-      if (page.length < PAGE_ELEMENTS) return [...all.values()];
+      for (const [id, name, idle, given] of page) {
+        const count = storedCount(BigInt(Number(given)));
+        if (Number(idle) < 0) released.push({ id: idOf(id), at: 0, count });
+        else named(String(name), 0).pending.push({ id: idOf(id), at: Date.now() - Number(idle), count });
+      }
+      if (page.length < PAGE_ELEMENTS) return { consumers: [...all.values()], released };
       from = `(${page.at(-1)![0]}`;
     }
   }

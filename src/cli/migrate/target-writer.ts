@@ -13,7 +13,7 @@ import type { Reply, ToolConnection } from '../client/connection.ts';
 import { printProgress } from '../client/node-options.ts';
 import { type Format, fitToFormat } from '../redis-files/rdb-formats.ts';
 import type { SnapshotKey, SnapshotLibrary } from '../redis-files/rdb-reader.ts';
-import { forClients, rewriteCommand } from './command-rewrites.ts';
+import { forClients } from './command-rewrites.ts';
 import { type KeyParts, type PartRules, partsOfValue } from './key-parts.ts';
 import { KeyReader } from './key-reader.ts';
 import { exceeds, NO_LIMITS, type TargetLimits } from './target-limits.ts';
@@ -257,7 +257,7 @@ export class TargetWriter {
     let isMade = false;
     let why: string | null;
     try {
-      const parts = make({ key, partBytes, fieldDeadline });
+      const parts = make({ key, partBytes, fieldDeadline, isForGramme: this.format === null });
       if (parts === null) return await this.remove(db, this.replaces ? [key] : []);
       const made =
         this.whyNoString(parts, refusal) ??
@@ -403,7 +403,7 @@ export class TargetWriter {
 
   /** Null for nothing. */
   private toSend(args: string[]): string[] | null {
-    const known = this.format === null ? rewriteCommand(forClients(args)) : forClients(args);
+    const known = forClients(args);
     return known === null ? null : this.ttlShift.command(known);
   }
 

@@ -16,7 +16,7 @@ import {
   writeString,
 } from '../../rdb/encoding.ts';
 import { hasAmbiguousLength, listpackOf, readListpack } from '../../rdb/listpack.ts';
-import { writeTime } from '../../rdb/streams.ts';
+import { readStreamEnd, writeStreamEnd, writeTime } from '../../rdb/streams.ts';
 import { hasFieldDeadlines, kindOf, PACKED, RDB, readTimedFields, STREAMS } from '../../rdb/values.ts';
 import type { SnapshotKey } from './rdb-reader.ts';
 
@@ -89,6 +89,18 @@ export function repackValue(value: Buffer, isPadded: boolean): Buffer | null {
   return parts.length === 0 ? null : Buffer.concat([...parts, value.subarray(copied)]);
 }
 
+/** A stream of Redis 8.6 or later as Redis 7.0 has it, which is without its producers; any other value as it is. */
+export function withoutProducers(key: SnapshotKey): SnapshotKey {
+  const { value } = key;
+  if (value === null || (value[0] !== RDB.stream4 && value[0] !== RDB.stream5)) return key;
+  const r = new ByteReader(value, 1);
+  for (let n = 2 * readLength(r); n > 0; n--) skipString(r);
+  const entries = value.subarray(1, r.pos);
+  const w = new ByteWriter(value.length - r.pos);
+  writeStreamEnd(w, { ...readStreamEnd(r, STREAMS.indexOf(value[0])), producers: null });
+  return { ...key, value: Buffer.concat([Buffer.of(RDB.stream2), entries, w.buf.subarray(0, w.pos)]), version: RDB_VERSION };
+}
+
 /**
  * Converts a key to a format. `lost`: its fields had deadlines, which the format can't hold.
  * @param wanted null for Gramme
@@ -99,7 +111,7 @@ export function fitToFormat(
   wanted: Format | null,
   moved = (deadline: number) => deadline,
 ): { key: SnapshotKey; lost: boolean } {
-  const { value, version } = key;
+  const { value, version } = wanted === null ? key : withoutProducers(key);
   const kind = value === null ? RDB.string : kindOf(value[0], version);
   if (value === null || !hasFieldDeadlines(kind)) {
     const packed = value === null || wanted === null ? null : repackValue(value, wanted.isPadded);

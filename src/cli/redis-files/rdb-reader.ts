@@ -15,7 +15,7 @@ import {
   skipString,
   VALKEY_RDB_VERSION,
 } from '../../rdb/encoding.ts';
-import { skipProducers } from '../../rdb/streams.ts';
+import { readProducers } from '../../rdb/streams.ts';
 import { kindOf, RDB } from '../../rdb/values.ts';
 import type { ByteStream } from './byte-stream.ts';
 
@@ -283,7 +283,7 @@ function skipStream(r: ByteReader, kind: number): void {
     });
     if (kind === RDB.stream5) r.skip(Number(readNumber(r)) * ID_BYTES);
   });
-  if (kind >= RDB.stream4) skipProducers(r);
+  if (kind >= RDB.stream4) readProducers(r);
 }
 
 function skipArray(r: ByteReader): void {

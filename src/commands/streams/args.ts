@@ -84,13 +84,13 @@ export function readEnd(text: string): StreamId {
 // ---------------------------------------------------------------------- entries
 
 /** Writes an entry: its id, then its fields and values. */
-export function replyEntry(out: ReplyWriter, { field, data }: Item, ...more: number[]): void {
+export function replyEntry(out: ReplyWriter, { field, data }: Item, ...more: (number | bigint)[]): void {
   const parts = decodeParts(data);
   out.array(2 + more.length);
   out.bulk(idText(idIn(field)));
   out.array(parts.length);
   for (const part of parts) out.bulk(part);
-  for (const n of more) out.int(n);
+  for (const n of more) out.bigint(n);
 }
 
 /** Writes at most `most` entries between two ranks. */
@@ -109,36 +109,6 @@ export function replyEntries(
       replyEntry(out, item);
       return --left > 0;
     });
-}
-
-/** The size of a listpack and of an entry in it, without fields and values. */
-const PIECE_HEAD_BYTES = 15;
-const ENTRY_HEAD_BYTES = 9;
-
-/** The size of a string in a listpack, with its length before and behind it. */
-function packedBytes(text: string): number {
-  const n = text.length;
-  return n + (n < 64 ? 2 : n < 4096 ? 4 : 8);
-}
-
-/** How many entries Redis would store in one node of a stream, if all were like the first. */
-export function entriesPerNode(c: CommandContext, items: Items | null): number {
-  const { config } = c.server;
-  const most = config.num('stream-node-max-entries') || Infinity;
-  const limit = config.num('stream-node-max-bytes') || Infinity;
-  const first = items?.at(firstRank(items)) ?? null;
-  if (first === null) return most;
-  let own = 0;
-  let fields = 0;
-  let values = 0;
-  decodeParts(first.data).forEach((part, i) => {
-    own += part.length;
-    if (i % 2 === 0) fields += packedBytes(part);
-    else values += packedBytes(part);
-  });
-  // a node takes entries while they fit completely, and stores the names of fields once
-  const room = limit - own - PIECE_HEAD_BYTES - fields;
-  return Math.min(most, Math.max(1, Math.ceil(room / (ENTRY_HEAD_BYTES + values))));
 }
 
 /** The entry with an id; if there are several, the earliest. */
@@ -191,7 +161,8 @@ export function parseReadRequest(argv: Argv, grouped: boolean): ReadRequest {
     else if (more > 0 && argv.is(i, 'STREAMS')) {
       if (more % 2 !== 0)
         throw new ReplyError(
-          "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
+          grouped ? "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be specified."
+ : "ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be specified.",
         );
       reading.first = i + 1;
       reading.keys = more / 2;
@@ -226,9 +197,6 @@ function readCount(argv: Argv, i: number): number {
 const MIN_LOOK_MS = 100;
 const MAX_LOOK_MS = 1000;
 
-const GROUP_GONE = 'NOGROUP the consumer group this client was blocked on no longer exists';
-const STREAM_GONE = 'UNBLOCKED the stream key no longer exists';
-
 /** How both commands wait with BLOCK. */
 export function blockingSpec(grouped: boolean): Blocks {
   return {
@@ -246,12 +214,7 @@ export function blockingSpec(grouped: boolean): Blocks {
       const { claim } = parseReadRequest(argv, grouped);
       return claim === null ? 0 : Math.min(MAX_LOOK_MS, Math.max(MIN_LOOK_MS, claim / 10));
     },
-    lost: async (error, ask) => {
-      if (!grouped) return null;
-      const [, key] = /^-NOGROUP No such key '([\s\S]*)' or consumer group/.exec(error) ?? [];
-      const isThere = key !== undefined && (await ask('EXISTS', key)).latin1Slice() === ':1\r\n';
-      return isThere ? GROUP_GONE : STREAM_GONE;
-    },
+    lost: grouped ? undefined : async (error) => (error.startsWith('-WRONGTYPE') ? null : error.slice(1, -2)),
     needsKey: grouped,
     nothingTest: grouped ? nothingForGroup : nothingForReader,
     begun: grouped ? undefined : withLastIds,

@@ -30,6 +30,11 @@ import {
   groupField,
   groupIn,
   groupsOf,
+  isReleased,
+  MOST_DELIVERIES,
+  releaseTime,
+  shownCount,
+  storedCount,
   hasUndelivered,
   NEVER_ACTIVE,
   originField,
@@ -41,7 +46,7 @@ import {
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
-import { integer, integerFrom, wrongArguments } from '../core/args.ts';
+import { integer, integer64, integerFrom, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RW_DELETE, RW_UPDATE } from '../core/command.ts';
 import { containerAlone } from '../core/help.ts';
 import { checkRepeats, checkReply } from '../core/size-limits.ts';
@@ -63,7 +68,7 @@ import {
 } from './args.ts';
 
 /** Writes a group's progress, in place of everything stored about it. */
-function writeGroup(
+export function writeGroup(
   c: CommandContext,
   stream: CollectionChange,
   name: string,
@@ -76,20 +81,25 @@ function writeGroup(
   stream.put(own, encodePositions(positions, lineage), read);
 }
 
+/** A consumer that gets nothing is noted this often, in ms, so that polling does not write all the time. */
+const SEEN_EVERY_MS = 100;
+
 /**
  * Notes that a consumer is there. Returns the event to report if it is new.
  * @param gets it gets an entry that it did not have
  */
-function touchConsumer(
+export function touchConsumer(
   c: CommandContext,
   stream: CollectionChange,
   group: Group,
   name: string,
   gets: boolean,
 ): string[] {
-  const active = gets ? c.now : (group.consumers.get(name)?.active ?? NEVER_ACTIVE);
+  const known = group.consumers.get(name);
+  if (!gets && known !== undefined && c.now - known.seen < SEEN_EVERY_MS) return [];
+  const active = gets ? c.now : (known?.active ?? NEVER_ACTIVE);
   stream.put(consumerField(group.name, name), encodeActivity(c.now, active), c.now);
-  return group.consumers.has(name) ? [] : ['xgroup-createconsumer'];
+  return known !== undefined ? [] : ['xgroup-createconsumer'];
 }
 
 // ---------------------------------------------------------------------- XREADGROUP
@@ -115,10 +125,12 @@ function findNew(stream: CollectionChange, items: Items, group: Group, count: nu
   }
   const counts = new EntryCounts(extentOf(items));
   let { entriesRead } = group;
+  let previous = last;
   if (entries.length < count)
     items.walk(rankAfter(items, last), 1, (item) => {
       entries.push(item);
-      entriesRead = counts.readAfter(entriesRead, idIn(item.field));
+      entriesRead = counts.readAfter(entriesRead, previous, idIn(item.field));
+      previous = idIn(item.field);
       return entries.length < count;
     });
   const top = entries.length === 0 ? last : idIn(entries[entries.length - 1].field);
@@ -141,7 +153,7 @@ function findIdle(items: Items, group: string, until: number, count: number): Id
   let rank = start;
   if (start < end)
     items.walk(start, 1, ({ field, data, num }) => {
-      const entry = num <= until ? entryAt(items, pendingId(field)) : null;
+      const entry = Math.max(0, num) <= until ? entryAt(items, pendingId(field)) : null;
       if (entry !== null) found.push({ entry, field, count: decodeDelivery(data).count, at: num });
       return ++rank < end;
     });
@@ -171,6 +183,14 @@ function xreadgroup(c: CommandContext): void {
     if (id !== null || found.length > 0 || hasUndelivered(items, groupIn(items, group)!)) served.push(first + i);
     return found;
   });
+  for (let key = first, next = 0; key < first + keys; key++) {
+    if (key === served[next]) {
+      next++;
+      continue;
+    }
+    const stream = c.change(key, STREAM);
+    stream.done(...touchConsumer(c, stream, groupIn(stream.items, group)!, consumer, false));
+  }
   if (served.length === 0) {
     out.nilArray();
     return;
@@ -192,7 +212,7 @@ function xreadgroup(c: CommandContext): void {
       if (left > 0) writeGroup(c, stream, group, positions, read);
       out.array(claimed.length + entries.length);
       for (const { entry, field, count: given, at } of claimed) {
-        replyEntry(out, entry, Math.max(0, now - at), given);
+        replyEntry(out, entry, Math.max(0, now - Math.max(0, at)), shownCount(given));
         stream.put(field, encodeDelivery({ consumer, count: given + 1 }), now);
       }
       for (const entry of entries) {
@@ -240,197 +260,6 @@ function replyHistory(
   }
 }
 
-// ---------------------------------------------------------------------- XACK, XCLAIM, XAUTOCLAIM
-
-function xack(c: CommandContext): void {
-  const { argv, out } = c;
-  const name = argv.str(2);
-  const stream = c.change(1, STREAM);
-  if (groupIn(stream.items, name) === null) {
-    out.int(0);
-    return;
-  }
-  const ids = argv.strings(3).map((text) => readId(text));
-  const before = stream.size;
-  for (const id of ids) stream.remove(pendingField(name, id));
-  stream.done();
-  out.int(before - stream.size);
-}
-
-/** The minimum idle time in ms. 0 and negative numbers mean any. */
-function readIdle(c: CommandContext, command: string): number {
-  return Math.max(0, integerFrom(c.argv, 4, -Infinity, `Invalid min-idle-time argument for ${command}`));
-}
-
-/** Claims entries for one consumer, and collects the reply. */
-class Claim {
-  readonly claimed: Item[] = [];
-  private events: string[] = [];
-  private readonly c: CommandContext;
-  private readonly stream: CollectionChange;
-  private readonly group: Group;
-  private readonly consumer: string;
-
-  constructor(c: CommandContext, stream: CollectionChange, group: Group) {
-    this.c = c;
-    this.stream = stream;
-    this.group = group;
-    this.consumer = c.argv.str(3);
-  }
-
-  claimEntry(entry: Item, field: string, count: number, at: number): void {
-    if (this.claimed.length === 0) this.events = touchConsumer(this.c, this.stream, this.group, this.consumer, true);
-    this.stream.put(field, encodeDelivery({ consumer: this.consumer, count }), at);
-    this.claimed.push(entry);
-  }
-
-  done(): void {
-    this.stream.done(...this.events);
-  }
-
-  reply(idsOnly: boolean): void {
-    const { out } = this.c;
-    out.array(this.claimed.length);
-    for (const entry of this.claimed) {
-      if (idsOnly) out.bulk(idText(idIn(entry.field)));
-      else replyEntry(out, entry);
-    }
-  }
-}
-
-interface ClaimOptions {
-  at: number;
-  count: number;
-  force: boolean;
-  idsOnly: boolean;
-  last: StreamId;
-}
-
-function readClaimOptions(c: CommandContext, from: number): ClaimOptions {
-  const { argv, now } = c;
-  const options: ClaimOptions = { at: -1, count: -1, force: false, idsOnly: false, last: FIRST_ID };
-  const number = (i: number, option: string) =>
-    integerFrom(argv, i, -Infinity, `Invalid ${option} option argument for XCLAIM`);
-  for (let i = from; i < argv.argc; i++) {
-    const more = i + 1 < argv.argc;
-    if (argv.is(i, 'FORCE')) options.force = true;
-    else if (argv.is(i, 'JUSTID')) options.idsOnly = true;
-    else if (more && argv.is(i, 'IDLE')) options.at = now - number(++i, 'IDLE');
-    else if (more && argv.is(i, 'TIME')) options.at = number(++i, 'TIME');
-    else if (more && argv.is(i, 'RETRYCOUNT')) options.count = number(++i, 'RETRYCOUNT');
-    else if (more && argv.is(i, 'LASTID')) options.last = readId(argv.str(++i));
-    else throw new ReplyError(`ERR Unrecognized XCLAIM option '${argv.str(i)}'`);
-  }
-  if (options.at < 0 || options.at > now) options.at = now;
-  return options;
-}
-
-function xclaim(c: CommandContext): void {
-  const { argv, now } = c;
-  const name = argv.str(2);
-  const stream = c.change(1, STREAM);
-  const { items } = stream;
-  const group = groupIn(items, name);
-  if (items === null || group === null) throw noGroup(argv.str(1), name);
-  const idle = readIdle(c, 'XCLAIM');
-  const ids: StreamId[] = [];
-  let i = 5;
-  for (; i < argv.argc; i++) {
-    const id = idOrNull(argv.str(i));
-    if (id === null) break;
-    ids.push(id);
-  }
-  const { at, count, force, idsOnly, last } = readClaimOptions(c, i);
-  if (last > group.last) writeGroup(c, stream, name, [{ last, seen: stream.context }], group.entriesRead);
-  const claim = new Claim(c, stream, group);
-  let bytes = 0;
-  for (const id of ids) {
-    const field = pendingField(name, id);
-    const pending = stream.get(field);
-    const entry = entryAt(items, id);
-    if (entry === null) stream.remove(field);
-    else if (pending === null ? force : now - pending.num >= idle) {
-      const before = pending === null ? 1 : decodeDelivery(pending.data).count;
-      checkReply(c, bytes);
-      if (!idsOnly) bytes += entry.data.length;
-      claim.claimEntry(
-        idsOnly ? { ...entry, data: '' } : entry,
-        field,
-        count >= 0 ? count : idsOnly ? before : before + 1,
-        at,
-      );
-    }
-  }
-  claim.done();
-  claim.reply(idsOnly);
-}
-
-function idOrNull(text: string): StreamId | null {
-  try {
-    return readId(text);
-  } catch {
-    return null;
-  }
-}
-
-/** The most entries that XAUTOCLAIM takes, as in Redis. */
-const MOST_CLAIMED = 2 ** 63 / 16;
-/** It checks this many pending entries for each one that it may claim. */
-const ATTEMPTS_PER_CLAIM = 10;
-
-function xautoclaim(c: CommandContext): void {
-  const { argv, out, now } = c;
-  const idle = readIdle(c, 'XAUTOCLAIM');
-  const start = readStart(argv.str(5));
-  let left = 100;
-  let idsOnly = false;
-  for (let i = 6; i < argv.argc; i++) {
-    if (i + 1 < argv.argc && argv.is(i, 'COUNT')) {
-      left = integerFrom(argv, ++i, 1, 'COUNT must be > 0');
-      if (left > MOST_CLAIMED) throw new ReplyError('ERR COUNT must be > 0');
-    } else if (argv.is(i, 'JUSTID')) idsOnly = true;
-    else throw SYNTAX_ERROR;
-  }
-  const name = argv.str(2);
-  const stream = c.change(1, STREAM);
-  const { items } = stream;
-  const group = groupIn(items, name);
-  if (items === null || group === null) throw noGroup(argv.str(1), name);
-  const claim = new Claim(c, stream, group);
-  const gone: StreamId[] = [];
-  let attempts = left * ATTEMPTS_PER_CLAIM;
-  let next = FIRST_ID;
-  const from = items.rank(pendingField(name, start));
-  const [, end] = pendingRanks(items, name);
-  let rank = from;
-  if (from < end)
-    items.walk(from, 1, ({ field, data, num }) => {
-      if (rank++ === end) return false;
-      const id = pendingId(field);
-      if (left === 0 || attempts-- === 0) {
-        next = id;
-        return false;
-      }
-      const entry = entryAt(items, id);
-      if (entry === null) {
-        stream.remove(field);
-        gone.push(id);
-        left--;
-      } else if (now - num >= idle) {
-        const { count } = decodeDelivery(data);
-        claim.claimEntry(entry, field, idsOnly ? count : count + 1, now);
-        left--;
-      }
-      return true;
-    });
-  claim.done();
-  out.array(3);
-  out.bulk(idText(next));
-  claim.reply(idsOnly);
-  out.array(gone.length);
-  for (const id of gone) out.bulk(idText(id));
-}
-
 // ---------------------------------------------------------------------- XGROUP
 
 const NEEDS_KEY = new ReplyError(
@@ -450,6 +279,11 @@ function readGroupOptions(c: CommandContext, creates: boolean): { make: boolean;
     } else throw wrongArguments(c);
   }
   return { make, read };
+}
+
+/** A group can't have read more than was added. */
+function cappedRead(items: Items | null, read: number): number {
+  return Math.min(read, items === null ? 0 : extentOf(items).added);
 }
 
 /** The stream and group of a subcommand. */
@@ -480,7 +314,7 @@ function groupCreate(c: CommandContext): void {
   if (items !== null) removeGroup(stream, items, name);
   const origin = nameOfWrite(c, stream);
   if (origin !== '') stream.put(originField(name, origin), '');
-  writeGroup(c, stream, name, [{ last, seen: stream.context }], read, { origin, setAt: '' });
+  writeGroup(c, stream, name, [{ last, seen: stream.context }], cappedRead(items, read), { origin, setAt: '' });
   stream.done('xgroup-create');
   out.ok();
 }
@@ -491,7 +325,7 @@ function groupSetId(c: CommandContext): void {
   const { stream, items, group } = openGroup(c);
   const last = argv.str(4) === '$' ? lastIdOf(items) : readAnyId(argv.str(4));
   const lineage = { ...group.lineage, setAt: nameOfWrite(c, stream) };
-  writeGroup(c, stream, group.name, [{ last, seen: stream.context }], read, lineage);
+  writeGroup(c, stream, group.name, [{ last, seen: stream.context }], cappedRead(items, read), lineage);
   stream.done('xgroup-setid');
   out.ok();
 }
@@ -560,47 +394,10 @@ const GROUP_HELP = [
   'SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]',
   '    Set the current group ID and entries_read counter.',
   'HELP',
-  '    Prints this help.',
+  '    Print this help.',
 ];
 
 export const streamGroupCommands: CommandSpec[] = [
-  streamCommand({
-    name: 'xack',
-    arity: -4,
-    flags: ['write', 'fast'],
-    keys: RW_UPDATE,
-    summary: 'Acknowledges entries: they are pending no longer.',
-    complexity: 'O(1) for each message ID processed.',
-    syntax: 'key group id [id ...]',
-    handler: xack,
-  }),
-  streamCommand({
-    name: 'xautoclaim',
-    arity: -6,
-    flags: ['write', 'fast'],
-    keys: RW_DELETE,
-    tips: ['nondeterministic_output'],
-    summary: 'Gives a consumer what others have had pending for long.',
-    since: '6.2.0',
-    complexity: 'O(1) if COUNT is small.',
-    syntax: 'key group consumer min-idle-time:string start:string [COUNT count] [JUSTID]',
-    history: [
-      ['7.0.0', 'Added an element to the reply array, containing deleted entries the command cleared from the PEL'],
-    ],
-    handler: xautoclaim,
-  }),
-  streamCommand({
-    name: 'xclaim',
-    arity: -6,
-    flags: ['write', 'fast'],
-    keys: RW_UPDATE,
-    tips: ['nondeterministic_output'],
-    summary: 'Gives a consumer entries that another one has pending.',
-    complexity: 'O(log N) with N being the number of messages in the PEL of the consumer group.',
-    syntax:
-      'key group consumer min-idle-time:string id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]',
-    handler: xclaim,
-  }),
   streamCommand({
     name: 'xgroup',
     arity: -2,

@@ -1,4 +1,6 @@
 /** Facts about streams and their groups: XINFO and XPENDING (https://redis.io/docs/latest/commands/?group=stream). */
+import { nodeCountOf } from './nodes.ts';
+import { producerFacts } from './producers.ts';
 import { NO_SUCH_KEY, SYNTAX_ERROR } from '../../base/errors.ts';
 import {
   bottomId,
@@ -19,6 +21,8 @@ import {
   type Group,
   groupIn,
   groupsOf,
+  isReleased,
+  shownCount,
   NEVER_ACTIVE,
   pendingField,
   pendingId,
@@ -32,7 +36,6 @@ import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/comman
 import { containerAlone } from '../core/help.ts';
 import { helpHandler } from '../keys/keys.ts';
 import {
-  entriesPerNode,
   HELP,
   noGroup,
   noSuchGroup,
@@ -72,7 +75,7 @@ function xpending(c: CommandContext): void {
   const last = pendingField(name, end);
   const visit = (item: Item) => {
     if (count === 0 || item.field > last) return false;
-    if (now - item.num >= idle) {
+    if (now - item.num >= idle || isReleased(item)) {
       found.push([item, decodeDelivery(item.data)]);
       count--;
     }
@@ -85,12 +88,12 @@ function xpending(c: CommandContext): void {
     pending?.walk(pending.rank(first), 1, visit);
   }
   out.array(found.length);
-  for (const [{ field, num }, delivery] of found) {
+  for (const [item, delivery] of found) {
     out.array(4);
-    out.bulk(idText(pendingId(field)));
+    out.bulk(idText(pendingId(item.field)));
     out.bulk(delivery.consumer);
-    out.int(Math.max(0, now - num));
-    out.int(delivery.count);
+    out.int(isReleased(item) ? -1 : Math.max(0, now - item.num));
+    out.bigint(shownCount(delivery.count));
   }
 }
 
@@ -196,8 +199,9 @@ function infoStream(c: CommandContext): void {
   const items = readStream(c);
   const length = lengthOf(items);
   const removed = removedCountOf(items);
-  const pieces = nodeCountOf(entriesPerNode(c, items), removed, length);
-  out.map(full ? 9 : 10);
+  const pieces = nodeCountOf(c, items);
+  const producers = producerFacts(c, items);
+  out.map(producers.length + (full ? 9 : 10));
   out.bulk('length');
   out.int(length);
   out.bulk('radix-tree-keys');
@@ -212,6 +216,10 @@ function infoStream(c: CommandContext): void {
   out.int(length + removed);
   out.bulk('recorded-first-entry-id');
   out.bulk(idText(bottomId(items) ?? FIRST_ID));
+  for (const [name, n] of producers) {
+    out.bulk(name);
+    out.int(n);
+  }
   if (full) {
     replyFull(c, items, count || Infinity);
     return;
@@ -228,11 +236,6 @@ function infoStream(c: CommandContext): void {
   }
 }
 
-/** The number of nodes in which Redis would store a stream, if they were full. */
-function nodeCountOf(size: number, removed: number, length: number): number {
-  return length === 0 ? 0 : Math.ceil(((removed % size) + length) / size) || 1;
-}
-
 function replyFull(c: CommandContext, items: Items, count: number): void {
   const { out } = c;
   out.bulk('entries');
@@ -243,12 +246,15 @@ function replyFull(c: CommandContext, items: Items, count: number): void {
   out.array(groups.length);
   for (const group of groups) {
     const [from, end] = pendingRanks(items, group.name);
-    out.map(7);
+    const consumers = consumersOf(group);
+    out.map(8);
     out.bulk('name');
     out.bulk(group.name);
     replyProgress(c, counts, group);
     out.bulk('pel-count');
     out.int(end - from);
+    out.bulk('nacked-count');
+    out.int(consumers.reduce((left, { pending }) => left - pending.size, end - from));
     out.bulk('pending');
     let left = Math.min(end - from, count);
     out.array(left);
@@ -257,7 +263,6 @@ function replyFull(c: CommandContext, items: Items, count: number): void {
         replyPending(c, item, true);
         return --left > 0;
       });
-    const consumers = consumersOf(group);
     out.bulk('consumers');
     out.array(consumers.length);
     for (const { name, seen, active, pending } of consumers) {
@@ -287,8 +292,8 @@ function replyPending({ out }: CommandContext, { field, data, num }: Item, named
   out.array(named ? 4 : 3);
   out.bulk(idText(pendingId(field)));
   if (named) out.bulk(consumer);
-  out.int(num);
-  out.int(count);
+  out.int(Math.max(0, num));
+  out.bigint(shownCount(count));
 }
 
 // ---------------------------------------------------------------------- the table's part
@@ -302,7 +307,7 @@ const INFO_HELP = [
   'STREAM <key> [FULL [COUNT <count>]',
   '    Show information about the stream.',
   'HELP',
-  '    Prints this help.',
+  '    Print this help.',
 ];
 
 export const streamInfoCommands: CommandSpec[] = [

@@ -133,6 +133,42 @@ test('an entry that one acknowledges and the other claims stays pending', async 
   });
 });
 
+test('an entry that one gives back and the other acknowledges or claims stays pending', async () => {
+  const before = ['XADD k 1-1 f a', 'XGROUP CREATE k g 0', 'XREADGROUP GROUP g me STREAMS k >'];
+  const one = ['XNACK k g FAIL IDS 1 1-1'];
+  await race({ before, one, other: ['XACK k g 1-1'], after: { 'XPENDING k g - + 9': [['1-1', '', -1, 1]] } });
+  await race({ before, one, other: ['XCLAIM k g you 0 1-1'], after: { 'XPENDING k g': [1, '1-1', '1-1', [['you', '1']]] } });
+});
+
+test('after a merge the messages of both sides are known', async () => {
+  const time = new VirtualTime();
+  const [a, b] = [await Side.open(1, time), await Side.open(2, time)];
+  const send = (side: Side, name: string) => side.run(`XADD k IDMP p ${name} * f v`);
+  const ids = [send(a, 'x'), send(b, 'y')];
+  for (const side of [a, b]) send(side, 'both');
+  a.join('k', b.state('k'));
+  b.join('k', a.state('k'));
+  assert.deepEqual([send(b, 'x'), send(a, 'y')], ids);
+  assert.equal(send(a, 'both'), send(b, 'both'));
+  assert.deepEqual([a.run('XLEN k'), b.run('XLEN k')], [4, 4]);
+});
+
+test('old messages are forgotten, also those of producers that never return', async () => {
+  const time = new VirtualTime();
+  const side = await Side.open(1, time);
+  const first = side.run('XADD k IDMP p x * f v');
+  await time.advance(99_000);
+  assert.equal(side.run('XADD k IDMP p x * f v'), first);
+  await time.advance(2000);
+  assert.notEqual(side.run('XADD k IDMP p x * f v'), first);
+  for (let i = 0; i < 600; i++) {
+    await time.advance(5000);
+    side.run(`XADD k MAXLEN 1 IDMPAUTO p${i} * f v`);
+  }
+  const kept = String(side.run('DUMP k')).match(/p\d{3}/g)!.length;
+  assert.ok(kept >= 20 && kept < 40, `${kept} producers are kept, and 20 have sent in time`);
+});
+
 scaledTest('a group gets every entry at least once, whoever adds, reads and meets', async () => {
   const step = fc.record({ who: fc.nat(2), what: fc.constantFrom('add', 'add', 'read', 'read', 'some', 'join') });
   await fc.assert(

@@ -1,5 +1,7 @@
 /** Streams (https://redis.io/docs/latest/commands/?group=stream). `groups` has their groups. */
 
+import { entriesInWholeNodes } from './nodes.ts';
+import { countMessage, findMessage, nameOfContent, readSender, rememberMessage, type Sender } from './producers.ts';
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { MAX_STREAM_ENTRY_BYTES } from '../../base/limits.ts';
 import { sortableDot } from '../../causality/dot.ts';
@@ -35,7 +37,6 @@ import { integer } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO, RO_ACCESS, RW_DELETE, RW_UPDATE } from '../core/command.ts';
 import {
   blockingSpec,
-  entriesPerNode,
   PENDING_POLICIES,
   parseReadRequest,
   readEnd,
@@ -50,6 +51,7 @@ const TWO_STRATEGIES = new ReplyError('ERR syntax error, MAXLEN and MINID option
 const ZERO_ID = new ReplyError('ERR The ID specified in XADD must be greater than 0-0');
 const EXHAUSTED = new ReplyError('ERR The stream has exhausted the last possible ID, unable to add more items');
 const TOO_SMALL = new ReplyError('ERR The ID specified in XADD is equal or smaller than the target stream top item');
+const NEEDS_GENERATED_ID = new ReplyError('ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs');
 const TOO_LARGE = new ReplyError('ERR Elements are too large to be stored');
 
 // ---------------------------------------------------------------------- trimming
@@ -70,6 +72,7 @@ interface Options {
   trim: Trim | null;
   /** The stream must exist. */
   mustExist: boolean;
+  sender: Sender | null;
   /** The position behind the options: XADD's id. */
   end: number;
 }
@@ -84,6 +87,7 @@ function readOptions(c: CommandContext, adds: boolean): Options {
   const { argv } = c;
   let trim: Trim | null = null;
   let mustExist = false;
+  let sender: Sender | null = null;
   let limit = -1;
   let way = '';
   let i = 2;
@@ -101,8 +105,14 @@ function readOptions(c: CommandContext, adds: boolean): Options {
     } else if (adds && argv.is(i, 'NOMKSTREAM')) mustExist = true;
     else if (way === '' && PENDING_POLICIES.includes(argv.str(i).toUpperCase())) way = argv.str(i).toUpperCase();
     else if (adds) {
-      readIdParts(argv.str(i), 0n);
-      break;
+      const named = readSender(argv, i, sender);
+      if (named === null) {
+        readIdParts(argv.str(i), 0n);
+        if (sender !== null) throw NEEDS_GENERATED_ID;
+        break;
+      }
+      sender = named;
+      i += named.name === null ? 1 : 2;
     } else throw SYNTAX_ERROR;
   }
   if (trim === null && limit > 0)
@@ -112,7 +122,7 @@ function readOptions(c: CommandContext, adds: boolean): Options {
     throw new ReplyError('ERR syntax error, LIMIT cannot be used without the special ~ option');
   if (trim?.approximate) trim.limit = limit < 0 ? defaultTrimLimit(c) : limit || Infinity;
   if (trim !== null) trim.pendingPolicy = way;
-  return { trim, mustExist, end: i };
+  return { trim, mustExist, sender, end: i };
 }
 
 function readTrim(argv: Argv, i: number): Trim {
@@ -145,7 +155,7 @@ function trimTo(c: CommandContext, stream: CollectionChange, trim: Trim, added: 
     if (added !== null && n === old && idIn(added) < trim.from) n++;
   }
   if (trim.approximate && n > 0)
-    n = entriesInWholeNodes(entriesPerNode(c, items), removedCountOf(items), total, Math.min(n, trim.limit));
+    n = entriesInWholeNodes(c, items, total, Math.min(n, trim.limit));
   if (n === 0) return 0;
   const asksGroups = items !== null && (trim.pendingPolicy === 'DELREF' || trim.pendingPolicy === 'ACKED');
   const groups = asksGroups ? groupsOf(items).all() : [];
@@ -182,19 +192,6 @@ export function isAwaited(stream: CollectionChange, groups: readonly Group[], id
   return groups.some(({ name, last }) => last < id || stream.get(pendingField(name, id)) !== null);
 }
 
-/**
- * Redis stores entries in nodes, and approximate trimming only removes whole ones. There are none here, so this removes
- * as many entries as Redis would with full nodes.
- */
-function entriesInWholeNodes(size: number, removed: number, total: number, most: number): number {
-  let n = 0;
-  for (;;) {
-    const piece = Math.min(size - ((removed + n) % size), total - n);
-    if (piece === 0 || n + piece > most) return n;
-    n += piece;
-  }
-}
-
 function countRemoved(stream: CollectionChange, n: number): void {
   stream.increment(REMOVED_COUNT_FIELD, String(n), String(removedCountOf(stream.items) + n));
 }
@@ -211,7 +208,7 @@ function xtrim(c: CommandContext): void {
 
 function xadd(c: CommandContext): void {
   const { argv, out, keys } = c;
-  const { trim, mustExist, end } = readOptions(c, true);
+  const { trim, mustExist, sender, end } = readOptions(c, true);
   const first = end + 1;
   if (argv.argc - first < 2 || (argv.argc - first) % 2 === 1)
     throw new ReplyError("ERR wrong number of arguments for 'xadd' command");
@@ -220,6 +217,15 @@ function xadd(c: CommandContext): void {
   const stream = c.change(1, STREAM);
   if (mustExist && stream.items === null) {
     out.nil();
+    return;
+  }
+  const name = sender === null ? '' : (sender.name ?? nameOfContent(argv, first));
+  const known = sender === null ? null : findMessage(c, stream.items, sender.producer, name);
+  if (known !== null) {
+    // as a write it waits for the replicas, which may still lack the entry
+    countMessage(stream, 'duplicates');
+    stream.done();
+    out.bulk(idText(known));
     return;
   }
   const last = lastIdOf(stream.items);
@@ -234,6 +240,7 @@ function xadd(c: CommandContext): void {
   if (bytes > MAX_STREAM_ENTRY_BYTES) throw TOO_LARGE;
   const field = entryField(id, own || keys.isSoleMember ? '' : sortableDot(keys.actor, stream.drawStamp()));
   stream.insert(field, encodeArguments(argv, first, bytes));
+  if (sender !== null) rememberMessage(c, stream, { producer: sender.producer, name, id });
   const trimmed = trim === null ? 0 : trimTo(c, stream, trim, field);
   if (trimmed > 0) stream.done('xadd', 'xtrim');
   else stream.done('xadd');
@@ -297,6 +304,8 @@ function xsetid(c: CommandContext): void {
   const { items } = stream;
   if (items === null) throw NO_SUCH_KEY;
   const length = lengthOf(items);
+  if (id < maxDeletedOf(items))
+    throw new ReplyError('ERR The ID specified in XSETID is smaller than current max_deleted_entry_id');
   if (id < (topId(items) ?? FIRST_ID))
     throw new ReplyError('ERR The ID specified in XSETID is smaller than the target stream top item');
   if (added >= 0 && length > added)
@@ -381,7 +390,7 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     summary: 'Adds an entry at the end of a stream.',
     since: '5.0.0',
     complexity: 'O(1) when adding a new entry, O(N) when trimming where N being the number of entries evicted.',
-    syntax: `key [NOMKSTREAM] ${WAY} [${TRIM}] <* | id> field value [field value ...]`,
+    syntax: `key [NOMKSTREAM] ${WAY} [idmp:<IDMPAUTO pid | IDMP pid iid>] [${TRIM}] <* | id> field value [field value ...]`,
     history: [
       ['6.2.0', 'Added the `NOMKSTREAM` option, `MINID` trimming strategy and the `LIMIT` option.'],
       ['7.0.0', 'Added support for the `<ms>-*` explicit ID form.'],

@@ -137,9 +137,33 @@ export interface Delivery {
   count: number;
 }
 
+/** The highest count of deliveries, which XNACK FATAL gives. It and those near it stand for counts near 2^63. */
+export const MOST_DELIVERIES = Number.MAX_SAFE_INTEGER;
+const HIGH_COUNTS = 2 ** 52;
+const HIGH_OFFSET = 2n ** 63n - 2n ** 53n;
+
+export function shownCount(count: number): number | bigint {
+  return count < HIGH_COUNTS ? count : BigInt(count) + HIGH_OFFSET;
+}
+
+export function storedCount(count: bigint): number {
+  if (count < HIGH_COUNTS) return Number(count);
+  return Math.min(MOST_DELIVERIES, Math.max(HIGH_COUNTS - 1, Number(count - HIGH_OFFSET)));
+}
+
+/** The time of an entry that was given back. It is before all real times. @param turn sorts such entries */
+export function releaseTime(turn: number): number {
+  return turn - Number.MAX_SAFE_INTEGER;
+}
+
+/** Has a pending entry been given back, so that it belongs to nobody? */
+export function isReleased({ data, num }: Item): boolean {
+  return num <= 0 && decodeDelivery(data).consumer === '';
+}
+
 export function encodeDelivery({ consumer, count }: Delivery): string {
   scratch.reset();
-  scratch.varint(count);
+  scratch.varint(Math.min(count, MOST_DELIVERIES));
   scratch.rawStr(consumer);
   return scratch.latin1();
 }
@@ -316,12 +340,12 @@ export class Group {
   }
 
   changePending(before: ShownItem | null, after: ShownItem | null): void {
-    if (before !== null) {
+    if (before !== null && !isReleased(before)) {
       const old = this.consumer(decodeDelivery(before.data).consumer);
       old.pending.delete(before.field);
       this.dropConsumerIfUnused(old);
     }
-    if (after !== null) this.consumer(decodeDelivery(after.data).consumer).pending.put(after);
+    if (after !== null && !isReleased(after)) this.consumer(decodeDelivery(after.data).consumer).pending.put(after);
   }
 
   private dropConsumerIfUnused(consumer: Consumer): void {
@@ -355,7 +379,7 @@ export class Groups implements Index {
       return;
     }
     const kind = field.charCodeAt(1);
-    if (kind < ORIGIN) return;
+    if (kind < GROUP && kind !== ORIGIN) return;
     const [name, rest] = partsOf(field);
     let group = this.byName.get(name);
     if (group === undefined) {
@@ -382,6 +406,18 @@ export function groupIn(items: Items | null, name: string): Group | null {
 /** Are there entries that a group has not got yet? */
 export function hasUndelivered(items: Items, group: Group): boolean {
   return (topId(items) ?? FIRST_ID) > group.last || group.lateEntries(items, 1).length > 0;
+}
+
+/** Changes whenever a waiting reader may find something else: with the entries, and with the groups' progress. */
+export function progressMark(items: Items): string {
+  let mark = `${lengthOf(items)} ${removedCountOf(items)} ${items.at(items.size - 1)?.field}`;
+  for (const kind of [ORIGIN, GROUP])
+    items.walk(items.rank(STREAM_ITEMS + String.fromCharCode(kind)), 1, ({ field, hlc }) => {
+      const isOfKind = field.charCodeAt(1) === kind;
+      if (isOfKind) mark += ` ${hlc}`;
+      return isOfKind;
+    });
+  return mark;
 }
 
 /** A group's content in a copy of its stream, whose entries have the context `seen`; null for any other item. */
@@ -439,7 +475,7 @@ export class EntryCounts {
 
   /** Was anything removed from this id on? */
   private hasGaps(from: StreamId): boolean {
-    if (this.length === 0 || this.deleted === FIRST_ID || this.first > this.deleted) return false;
+    if (this.length === 0 || this.deleted === FIRST_ID) return false;
     return from <= this.deleted;
   }
 
@@ -447,24 +483,21 @@ export class EntryCounts {
   addedUpTo(id: StreamId): number {
     if (this.added === 0) return 0;
     if (id === this.last || (this.length === 0 && id < this.last)) return this.added;
+    if (id !== FIRST_ID && id < this.deleted) return UNKNOWN_READ_COUNT;
     if (id > this.last || (this.deleted !== FIRST_ID && this.deleted >= this.first)) return UNKNOWN_READ_COUNT;
     if (id < this.first) return this.added - this.length;
     return id === this.first ? this.added - this.length + 1 : UNKNOWN_READ_COUNT;
   }
 
-  /** How many entries a group has read after this one is delivered to it. */
-  readAfter(read: number, id: StreamId): number {
-    if (read !== UNKNOWN_READ_COUNT && !this.hasGaps(id)) return read + 1;
+  /** How many entries a group has read when `id` is delivered to it, after `last`. */
+  readAfter(read: number, last: StreamId, id: StreamId): number {
+    if (read !== UNKNOWN_READ_COUNT && last >= this.first && !this.hasGaps(last)) return read + 1;
     return this.added > 0 ? this.addedUpTo(id) : read;
   }
 
-  /**
-   * The number of entries that a group has not read yet; null if it is unknown. It is negative if a client has set a
-   * higher count.
-   */
-  lag(group: Group): number | null {
-    if (this.added === 0) return 0;
-    const { last, entriesRead } = group;
+  /** The number of entries that are left for a group to read; null if it is unknown. */
+  lag({ last, entriesRead }: Group): number | null {
+    if (this.length === 0 || (last < this.first && this.deleted < this.first)) return this.length;
     const done = entriesRead !== UNKNOWN_READ_COUNT && !this.hasGaps(last) ? entriesRead : this.addedUpTo(last);
     return done === UNKNOWN_READ_COUNT ? null : this.added - done;
   }

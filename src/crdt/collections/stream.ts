@@ -90,6 +90,12 @@ export function seqOf(id: StreamId): bigint {
   return BigInt(numberAt(id, secondAt(id, 0)));
 }
 
+/** By how much the two numbers of an id exceed those of another; roughly, if they are huge. */
+export function distanceOf(id: StreamId, from: StreamId): [ms: number, seq: number] {
+  const minus = (at: number, fromAt: number) => Number(numberAt(id, at)) - Number(numberAt(from, fromAt));
+  return [minus(0, 0), minus(secondAt(id, 0), secondAt(from, 0))];
+}
+
 /** An id as clients see it. */
 export function idText(id: StreamId): string {
   return `${numberAt(id, 0)}-${numberAt(id, secondAt(id, 0))}`;

@@ -73,7 +73,7 @@ export const KEY_KINDS: Readonly<Record<string, KeyKind>> = {
       XADD K * v ?, XDEL K 1-1, XDELEX K IDS 1 2-1, XTRIM K MAXLEN 0, XSETID K 9-9, XACK K g 1-1
       XACKDEL K g IDS 1 1-1, XCLAIM K g ? 0 1-1, XAUTOCLAIM K g ? 0 0, XREADGROUP GROUP g ? STREAMS K >
       XGROUP CREATE K h 0, XGROUP SETID K g 0, XGROUP DESTROY K g, XGROUP CREATECONSUMER K g ?
-      XGROUP DELCONSUMER K g p`),
+      XGROUP DELCONSUMER K g p, XNACK K g FAIL IDS 1 1-1`),
   },
 };
 
@@ -88,7 +88,7 @@ export const WITHOUT_EXAMPLES: Readonly<Record<string, readonly string[]>> = {
   'writes as ZADD or ZRANGESTORE does': ['geoadd', 'georadius', 'georadiusbymember', 'geosearchstore'],
   'writes as COPY or RENAME does': ['restore', 'restore-asking', 'move'],
   'keeps siblings on purpose': ['dset', 'ddel'],
-  'changes no contents': ['pfdebug'],
+  'changes no contents': ['pfdebug', 'xcfgset', 'xidmprecord'],
 };
 
 /** `due`: the key's deadline passes after the first writer, and before the others. */

@@ -1,0 +1,91 @@
+/**
+ * Redis stores a stream's entries in *nodes*, and approximate trimming only removes whole ones. There are none here. So
+ * that `MAXLEN ~` keeps as many entries, this works out where Redis would begin each node.
+ */
+import { decodeParts, firstRank, idIn, lengthOf, removedCountOf } from '../../crdt/collections/stream.ts';
+import type { Item, Items } from '../../crdt/core/items.ts';
+import { NodeSize } from '../../rdb/stream-nodes.ts';
+import type { CommandContext } from '../core/command.ts';
+
+/** Each XADD asks about the first node of its stream again, so this many are remembered. */
+const KNOWN_NODES = 1024;
+
+/** A node, as far as its entries have been looked at. */
+class Node {
+  entries = 0;
+  /** The next entry does not fit. */
+  isFull = false;
+  readonly firstField: string;
+  readonly mostBytes: number;
+  private size: NodeSize | null = null;
+
+  constructor(firstField: string, mostBytes: number) {
+    this.firstField = firstField;
+    this.mostBytes = mostBytes;
+  }
+
+  offer({ field, data }: Item): void {
+    const parts = decodeParts(data);
+    const own = parts.reduce((sum, part) => sum + part.length, 0);
+    if (this.size === null || this.size.bytes + own < this.mostBytes) {
+      (this.size ??= new NodeSize(idIn(field), parts)).add(idIn(field), parts);
+      this.entries++;
+      if (this.size.bytes < this.mostBytes) return;
+    }
+    this.isFull = true;
+    this.size = null;
+  }
+}
+
+/** For each keyspace, by the stamp of their first entry. */
+const KNOWN = new WeakMap<object, Map<number, Node>>();
+
+/** How many entries from a rank on fit into the bytes of a node; Infinity if `most` do, or all that there are. */
+function entriesThatFit(c: CommandContext, items: Items, rank: number, most: number): number {
+  const mostBytes = c.server.config.num('stream-node-max-bytes');
+  const first = items.at(rank);
+  if (first === null || mostBytes === 0) return Infinity;
+  if (!KNOWN.has(c.keys)) KNOWN.set(c.keys, new Map());
+  const known = KNOWN.get(c.keys)!;
+  let node = known.get(first.hlc);
+  if (node?.firstField !== first.field || node.mostBytes !== mostBytes) {
+    if (known.size === KNOWN_NODES) known.clear();
+    node = new Node(first.field, mostBytes);
+    known.set(first.hlc, node);
+  }
+  const wantsMore = () => !node.isFull && node.entries < most;
+  if (wantsMore())
+    items.walk(rank + node.entries, 1, (entry) => {
+      node.offer(entry);
+      return wantsMore();
+    });
+  return node.isFull && node.entries < most ? node.entries : Infinity;
+}
+
+function mostEntries(c: CommandContext): number {
+  return c.server.config.num('stream-node-max-entries') || Infinity;
+}
+
+/**
+ * How many of the first `most` entries are in whole nodes.
+ * @param total the stream's length, with an entry that is being added
+ */
+export function entriesInWholeNodes(c: CommandContext, items: Items | null, total: number, most: number): number {
+  if (items === null || most >= total) return most;
+  const size = mostEntries(c);
+  const start = firstRank(items);
+  for (let n = 0; ; ) {
+    const fit = entriesThatFit(c, items, start + n, size);
+    // exact trimming may have taken a part of the first node
+    const entries = fit < size ? fit : n === 0 ? size - (removedCountOf(items) % size) : size;
+    if (n + entries > most) return n;
+    n += entries;
+  }
+}
+
+/** The number of a stream's nodes, if all are like the first. */
+export function nodeCountOf(c: CommandContext, items: Items): number {
+  const length = lengthOf(items);
+  const size = Math.min(mostEntries(c), entriesThatFit(c, items, firstRank(items), mostEntries(c)));
+  return length === 0 ? 0 : Math.ceil(((removedCountOf(items) % size) + length) / size) || 1;
+}

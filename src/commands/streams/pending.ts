@@ -1,0 +1,353 @@
+/** What becomes of entries that were delivered: XACK, XNACK, XCLAIM, XAUTOCLAIM. */
+import { touchConsumer, writeGroup } from './groups.ts';
+import type { Argv } from '../../resp/argv.ts';
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { sortableDot } from '../../causality/dot.ts';
+import {
+  FIRST_ID,
+  idAfter,
+  idIn,
+  idText,
+  LAST_ID_FIELD,
+  lastIdOf,
+  laterId,
+  rankAfter,
+  type StreamId,
+} from '../../crdt/collections/stream.ts';
+import {
+  type Consumer,
+  consumerField,
+  decodeDelivery,
+  EntryCounts,
+  encodeActivity,
+  encodeDelivery,
+  encodePositions,
+  extentOf,
+  type Group,
+  type GroupPosition,
+  groupField,
+  groupIn,
+  groupsOf,
+  isReleased,
+  MOST_DELIVERIES,
+  releaseTime,
+  shownCount,
+  storedCount,
+  hasUndelivered,
+  NEVER_ACTIVE,
+  originField,
+  pendingField,
+  pendingId,
+  pendingRanks,
+  UNKNOWN_READ_COUNT,
+} from '../../crdt/collections/stream-groups.ts';
+import type { Item, Items } from '../../crdt/core/items.ts';
+import { STREAM } from '../../crdt/core/kinds.ts';
+import type { CollectionChange } from '../../store/write/collection-change.ts';
+import { integer, integer64, integerFrom, wrongArguments } from '../core/args.ts';
+import { type CommandContext, type CommandSpec, RW_DELETE, RW_UPDATE } from '../core/command.ts';
+import { containerAlone } from '../core/help.ts';
+import { checkRepeats, checkReply } from '../core/size-limits.ts';
+import { helpHandler } from '../keys/keys.ts';
+import {
+  blockingSpec,
+  entryAt,
+  HELP,
+  noGroup,
+  noSuchGroup,
+  parseReadRequest,
+  readAnyId,
+  readId,
+  readStart,
+  replyEntry,
+  replyStream,
+  SUBCOMMAND_KEYS,
+  streamCommand,
+} from './args.ts';
+
+function xack(c: CommandContext): void {
+  const { argv, out } = c;
+  const name = argv.str(2);
+  const stream = c.change(1, STREAM);
+  if (groupIn(stream.items, name) === null) {
+    out.int(0);
+    return;
+  }
+  const ids = argv.strings(3).map((text) => readId(text));
+  const before = stream.size;
+  for (const id of ids) stream.remove(pendingField(name, id));
+  stream.done();
+  out.int(before - stream.size);
+}
+
+/** What each mode of XNACK makes of the count of deliveries. */
+const RELEASE_MODES = new Map<string, (count: number) => number>([
+  ['SILENT', (count) => Math.max(0, count - 1)],
+  ['FAIL', (count) => count],
+  ['FATAL', () => MOST_DELIVERIES],
+]);
+
+function readRelease(argv: Argv): { ids: StreamId[]; force: boolean; recount: (count: number) => number } {
+  let recount = RELEASE_MODES.get(argv.str(3).toUpperCase());
+  if (recount === undefined) throw new ReplyError('ERR mode must be SILENT, FAIL, or FATAL');
+  let [first, count, force] = [0, 0, false];
+  for (let i = 4; i < argv.argc; i++) {
+    const more = i + 1 < argv.argc;
+    if (argv.is(i, 'FORCE')) force = true;
+    else if (more && argv.is(i, 'IDS')) {
+      count = integerFrom(argv, ++i, 1, 'numids must be a positive integer');
+      first = i + 1;
+      i += count;
+      if (i >= argv.argc) throw new ReplyError("ERR number of IDs doesn't match numids");
+    } else if (more && argv.is(i, 'RETRYCOUNT')) {
+      const given = integer64(argv, ++i);
+      if (given < 0n) throw new ReplyError('ERR Invalid RETRYCOUNT value, must be >= 0');
+      recount = () => storedCount(given);
+    } else throw new ReplyError(`ERR Unrecognized XNACK option '${argv.str(i)}'`);
+  }
+  if (count === 0) throw new ReplyError('ERR syntax error, expected IDS keyword');
+  return { ids: Array.from({ length: count }, (_, i) => readId(argv.str(first + i))), force, recount };
+}
+
+function xnack(c: CommandContext): void {
+  const { argv, out } = c;
+  const name = argv.str(2);
+  const stream = c.change(1, STREAM);
+  const { items } = stream;
+  if (items === null || groupIn(items, name) === null) throw noGroup(argv.str(1), name);
+  const { ids, force, recount } = readRelease(argv);
+  let released = 0;
+  for (const id of ids) {
+    const field = pendingField(name, id);
+    const pending = stream.get(field);
+    if (pending === null && (!force || entryAt(items, id) === null)) continue;
+    const count = recount(pending === null ? 0 : decodeDelivery(pending.data).count);
+    stream.put(field, encodeDelivery({ consumer: '', count }), releaseTime(stream.drawStamp()));
+    released++;
+  }
+  stream.done();
+  out.int(released);
+}
+
+/** The minimum idle time in ms. 0 and negative numbers mean any. */
+function readIdle(c: CommandContext, command: string): number {
+  return Math.max(0, integerFrom(c.argv, 4, -Infinity, `Invalid min-idle-time argument for ${command}`));
+}
+
+/** Claims entries for one consumer, and collects the reply. */
+class Claim {
+  readonly claimed: Item[] = [];
+  private readonly c: CommandContext;
+  private readonly stream: CollectionChange;
+  private readonly group: Group;
+  private readonly consumer: string;
+
+  constructor(c: CommandContext, stream: CollectionChange, group: Group) {
+    this.c = c;
+    this.stream = stream;
+    this.group = group;
+    this.consumer = c.argv.str(3);
+  }
+
+  claimEntry(entry: Item, field: string, count: number, at: number): void {
+    this.stream.put(field, encodeDelivery({ consumer: this.consumer, count }), at);
+    this.claimed.push(entry);
+  }
+
+  done(): void {
+    this.stream.done(...touchConsumer(this.c, this.stream, this.group, this.consumer, this.claimed.length > 0));
+  }
+
+  reply(idsOnly: boolean): void {
+    const { out } = this.c;
+    out.array(this.claimed.length);
+    for (const entry of this.claimed) {
+      if (idsOnly) out.bulk(idText(idIn(entry.field)));
+      else replyEntry(out, entry);
+    }
+  }
+}
+
+interface ClaimOptions {
+  at: number;
+  count: number;
+  force: boolean;
+  idsOnly: boolean;
+  last: StreamId;
+}
+
+function readClaimOptions(c: CommandContext, from: number): ClaimOptions {
+  const { argv, now } = c;
+  const options: ClaimOptions = { at: -1, count: -1, force: false, idsOnly: false, last: FIRST_ID };
+  const number = (i: number, option: string) =>
+    integerFrom(argv, i, -Infinity, `Invalid ${option} option argument for XCLAIM`);
+  for (let i = from; i < argv.argc; i++) {
+    const more = i + 1 < argv.argc;
+    if (argv.is(i, 'FORCE')) options.force = true;
+    else if (argv.is(i, 'JUSTID')) options.idsOnly = true;
+    else if (more && argv.is(i, 'IDLE')) options.at = now - number(++i, 'IDLE');
+    else if (more && argv.is(i, 'TIME')) options.at = number(++i, 'TIME');
+    else if (more && argv.is(i, 'RETRYCOUNT')) options.count = number(++i, 'RETRYCOUNT') < 0 ? -1 : storedCount(integer64(argv, i));
+    else if (more && argv.is(i, 'LASTID')) options.last = readId(argv.str(++i));
+    else throw new ReplyError(`ERR Unrecognized XCLAIM option '${argv.str(i)}'`);
+  }
+  if (options.at < 0 || options.at > now) options.at = now;
+  return options;
+}
+
+function xclaim(c: CommandContext): void {
+  const { argv, now } = c;
+  const name = argv.str(2);
+  const stream = c.change(1, STREAM);
+  const { items } = stream;
+  const group = groupIn(items, name);
+  if (items === null || group === null) throw noGroup(argv.str(1), name);
+  const idle = readIdle(c, 'XCLAIM');
+  const ids: StreamId[] = [];
+  let i = 5;
+  for (; i < argv.argc; i++) {
+    const id = idOrNull(argv.str(i));
+    if (id === null) break;
+    ids.push(id);
+  }
+  const { at, count, force, idsOnly, last } = readClaimOptions(c, i);
+  if (last > group.last) writeGroup(c, stream, name, [{ last, seen: stream.context }], group.entriesRead);
+  const claim = new Claim(c, stream, group);
+  let bytes = 0;
+  for (const id of ids) {
+    const field = pendingField(name, id);
+    const pending = stream.get(field);
+    const entry = entryAt(items, id);
+    if (entry === null) stream.remove(field);
+    else if (pending === null ? force : now - pending.num >= idle || isReleased(pending)) {
+      const before = pending === null ? 1 : decodeDelivery(pending.data).count;
+      checkReply(c, bytes);
+      if (!idsOnly) bytes += entry.data.length;
+      claim.claimEntry(
+        idsOnly ? { ...entry, data: '' } : entry,
+        field,
+        count >= 0 ? count : idsOnly ? before : before + 1,
+        at,
+      );
+    }
+  }
+  claim.done();
+  claim.reply(idsOnly);
+}
+
+function idOrNull(text: string): StreamId | null {
+  try {
+    return readId(text);
+  } catch {
+    return null;
+  }
+}
+
+/** The most entries that XAUTOCLAIM takes, as in Redis. */
+const MOST_CLAIMED = 2 ** 63 / 16;
+/** It checks this many pending entries for each one that it may claim. */
+const ATTEMPTS_PER_CLAIM = 10;
+
+function xautoclaim(c: CommandContext): void {
+  const { argv, out, now } = c;
+  const idle = readIdle(c, 'XAUTOCLAIM');
+  const start = readStart(argv.str(5));
+  let left = 100;
+  let idsOnly = false;
+  for (let i = 6; i < argv.argc; i++) {
+    if (i + 1 < argv.argc && argv.is(i, 'COUNT')) {
+      left = integerFrom(argv, ++i, 1, 'COUNT must be > 0');
+      if (left > MOST_CLAIMED) throw new ReplyError('ERR COUNT must be > 0');
+    } else if (argv.is(i, 'JUSTID')) idsOnly = true;
+    else throw SYNTAX_ERROR;
+  }
+  const name = argv.str(2);
+  const stream = c.change(1, STREAM);
+  const { items } = stream;
+  const group = groupIn(items, name);
+  if (items === null || group === null) throw noGroup(argv.str(1), name);
+  const claim = new Claim(c, stream, group);
+  const gone: StreamId[] = [];
+  let attempts = left * ATTEMPTS_PER_CLAIM;
+  let next = FIRST_ID;
+  const from = items.rank(pendingField(name, start));
+  const [, end] = pendingRanks(items, name);
+  let rank = from;
+  if (from < end)
+    items.walk(from, 1, ({ field, data, num }) => {
+      if (rank++ === end) return false;
+      const id = pendingId(field);
+      if (left === 0 || attempts-- === 0) {
+        next = id;
+        return false;
+      }
+      const entry = entryAt(items, id);
+      if (entry === null) {
+        stream.remove(field);
+        gone.push(id);
+        left--;
+      } else if (now - num >= idle || isReleased({ field, data, num })) {
+        const { count } = decodeDelivery(data);
+        claim.claimEntry(entry, field, idsOnly ? count : count + 1, now);
+        left--;
+      }
+      return true;
+    });
+  claim.done();
+  out.array(3);
+  out.bulk(idText(next));
+  claim.reply(idsOnly);
+  out.array(gone.length);
+  for (const id of gone) out.bulk(idText(id));
+}
+
+export const streamPendingCommands: CommandSpec[] = [
+  streamCommand({
+    name: 'xack',
+    arity: -4,
+    flags: ['write', 'fast'],
+    keys: RW_UPDATE,
+    summary: 'Acknowledges entries: they are pending no longer.',
+    complexity: 'O(1) for each message ID processed.',
+    syntax: 'key group id [id ...]',
+    handler: xack,
+  }),
+  streamCommand({
+    name: 'xautoclaim',
+    arity: -6,
+    flags: ['write', 'fast'],
+    keys: RW_DELETE,
+    tips: ['nondeterministic_output'],
+    summary: 'Gives a consumer what others have had pending for long.',
+    since: '6.2.0',
+    complexity: 'O(1) if COUNT is small.',
+    syntax: 'key group consumer min-idle-time:string start:string [COUNT count] [JUSTID]',
+    history: [
+      ['7.0.0', 'Added an element to the reply array, containing deleted entries the command cleared from the PEL'],
+    ],
+    handler: xautoclaim,
+  }),
+  streamCommand({
+    name: 'xclaim',
+    arity: -6,
+    flags: ['write', 'fast'],
+    keys: RW_UPDATE,
+    tips: ['nondeterministic_output'],
+    summary: 'Gives a consumer entries that another one has pending.',
+    complexity: 'O(log N) with N being the number of messages in the PEL of the consumer group.',
+    syntax:
+      'key group consumer min-idle-time:string id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]',
+    handler: xclaim,
+  }),
+  streamCommand({
+    name: 'xnack',
+    arity: -7,
+    flags: ['write', 'fast'],
+    keys: RW_UPDATE,
+    summary: 'Gives pending entries back, so that they are claimed first.',
+    since: '8.8.0',
+    complexity: 'O(1) for each message ID processed.',
+    syntax: 'key group mode:<SILENT | FAIL | FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]',
+    handler: xnack,
+  }),
+];
