@@ -271,6 +271,20 @@ const SECTIONS: Record<string, Row[]> = {
       integer(1n, 1000000n),
       'Most siblings of one key that clients can make by writing without a context.',
     ],
+    [
+      'stream-idmp-duration',
+      '100',
+      'run',
+      integer(1n, 86400n),
+      'Seconds for which a stream remembers the id of a message (XADD IDMP); XCFGSET sets it for one stream.',
+    ],
+    [
+      'stream-idmp-maxsize',
+      '100',
+      'run',
+      integer(1n, 10000n),
+      'Most such ids that a stream remembers for each producer.',
+    ],
   ],
   Memory: [
     [

@@ -240,8 +240,6 @@ export const FOREIGN: ReadonlySet<string> = new Set([
   'slot-migration-max-failover-repl-bytes',
   'slowlog-entry-max-argc',
   'slowlog-entry-max-string-len',
-  'stream-idmp-duration',
-  'stream-idmp-maxsize',
   'tls-auto-reload-interval',
   'unixsocketgroup',
   'vset-force-single-threaded-execution',

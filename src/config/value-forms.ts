@@ -221,18 +221,21 @@ export function mergeOutputLimits(was: string, now: string): string {
   return CLIENT_CLASSES.map((c) => limits.get(c)).join(' ');
 }
 
-const EVENT_CLASSES = 'g$lshzxetd';
+/** What `A` stands for. */
+export const EVENT_CLASSES = 'g$lshzxetda';
+/** Redis leaves n, o and c out when it prints `A`. They stay here, or CONFIG REWRITE and other nodes would lose them. */
+const OTHER_EVENT_FLAGS = 'nocKEmSTIV';
 
 export const keyspaceEvents: Form = (t) => {
   const flags = new Set<string>();
   for (const c of t) {
     if (c === 'A') for (const each of EVENT_CLASSES) flags.add(each);
-    else if (`${EVENT_CLASSES}nKEm`.includes(c)) flags.add(c);
-    else throw "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
+    else if ((EVENT_CLASSES + OTHER_EVENT_FLAGS).includes(c)) flags.add(c);
+    else throw "Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.";
   }
   const all = [...EVENT_CLASSES].every((c) => flags.has(c));
   const classes = all ? 'A' : [...EVENT_CLASSES].filter((c) => flags.has(c)).join('');
-  return classes + [...'nKEm'].filter((c) => flags.has(c)).join('');
+  return classes + [...OTHER_EVENT_FLAGS].filter((c) => flags.has(c)).join('');
 };
 
 export const percentiles: Form = (t) => {
