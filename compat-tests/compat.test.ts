@@ -10,8 +10,9 @@ import { compareFamily, type FamilyResult, KeptList, liveReference, type Referen
 import { PROTOCOLS, type Protocol } from './lib/play.ts';
 import { compareRandom, RANDOM_FAMILY } from './lib/random.ts';
 import { NOT_RECORDED, recordedReference } from './lib/recorded.ts';
+import { noReference, startReference } from './lib/reference.ts';
 import { describeAll } from './lib/report.ts';
-import { hasRedisServer, type RunningServer, startGramme, startRedis } from './lib/servers.ts';
+import { type RunningServer, startGramme } from './lib/servers.ts';
 
 /** `npm test` plays these families in both protocols, and the others in RESP3, whose replies tell more of their types. */
 const ABOUT_PROTOCOLS = ['connection', 'protocol', 'pubsub', 'tracking'];
@@ -26,7 +27,7 @@ describe('replies are those of Redis', () => {
 
   before(async () => {
     server = await startGramme();
-    redis = hasRedisServer() ? await startRedis() : undefined;
+    redis = noReference ? undefined : await startReference();
     reference = redis ? liveReference(redis) : recordedReference();
   });
 
@@ -53,7 +54,7 @@ describe('replies are those of Redis', () => {
     scaledTest(
       `${RANDOM_FAMILY} sequences in RESP${protocol}`,
       {
-        skip: !hasRedisServer() && 'no redis-server',
+        skip: noReference,
       },
       async () => {
         const own = seeds(5, 35).map((seed) => 1000 * protocol + seed - 1);
@@ -63,7 +64,7 @@ describe('replies are those of Redis', () => {
   }
 });
 
-test('every sequence has recorded replies, for machines without a redis-server', async () => {
+test('every sequence has recorded replies, for machines without the reference', async () => {
   const recorded = recordedReference();
   const missing: string[] = [];
   for (const { name, sequences } of FAMILIES)

@@ -1,7 +1,6 @@
 // The command line of the compatibility suite: plays every family against a server and reports replies that differ from
 // Redis's. `npm run compat -- --help` lists the options.
 
-import { spawnSync } from 'node:child_process';
 import { parseArgs } from 'node:util';
 import { FAMILIES } from './families/index.ts';
 import { KEPT_DIFFERENCES } from './kept-differences.ts';
@@ -9,8 +8,9 @@ import { compareFamily, type FamilyResult, KeptList, liveReference } from './lib
 import { PROTOCOLS } from './lib/play.ts';
 import { compareRandom, RANDOM_FAMILY } from './lib/random.ts';
 import { record, recordedReference } from './lib/recorded.ts';
+import { noReference, REFERENCE_RELEASE, startReference } from './lib/reference.ts';
 import { describeAll, describeUnused, table } from './lib/report.ts';
-import { type Address, hasRedisServer, type RunningServer, startGramme, startRedis } from './lib/servers.ts';
+import { type Address, type RunningServer, startGramme } from './lib/servers.ts';
 
 const USAGE = `npm run compat -- [options]
 
@@ -20,7 +20,7 @@ const USAGE = `npm run compat -- [options]
   --family F     only this family; may be given several times; 'random' are the random sequences
   --random N     how many random sequences (40)
   --seed S       the first one's seed (1)
-  --record       write the replies of the installed redis-server to recorded/ and compare nothing
+  --record       write the replies of Redis ${REFERENCE_RELEASE} to recorded/ and compare nothing
   --json         the results as JSON
 `;
 
@@ -55,15 +55,14 @@ function chosenFamilies(): Set<string> {
 }
 
 async function recordAll(chosen: Set<string>): Promise<number> {
-  const redis = await remembered(startRedis());
-  const version = /v=([\d.]+)/.exec(spawnSync('redis-server', ['--version']).stdout.toString())?.[1] ?? 'unknown';
+  const redis = await remembered(startReference());
   const unstable: string[] = [];
   for (const family of FAMILIES) {
     if (!chosen.has(family.name)) continue;
-    for (const protocol of PROTOCOLS) unstable.push(...(await record(family, protocol, redis, version)));
+    for (const protocol of PROTOCOLS) unstable.push(...(await record(family, protocol, redis, REFERENCE_RELEASE)));
   }
   for (const step of unstable) console.log(`not the same twice on one server: ${step}`);
-  console.log(`recorded the replies of Redis ${version}`);
+  console.log(`recorded the replies of Redis ${REFERENCE_RELEASE}`);
   return unstable.length > 0 ? 1 : 0;
 }
 
@@ -72,7 +71,7 @@ async function compareAll(chosen: Set<string>): Promise<number> {
     options.port === undefined
       ? await remembered(startGramme())
       : { host: options.host, port: Number(options.port), password: options.password };
-  const redis = hasRedisServer() ? await remembered(startRedis({ password: options.password })) : undefined;
+  const redis = noReference ? undefined : await remembered(startReference({ password: options.password }));
   const reference = redis ? liveReference(redis) : recordedReference();
   const kept = new KeptList(KEPT_DIFFERENCES);
   const results: FamilyResult[] = [];

@@ -225,9 +225,9 @@ const SEQUENCES: ExpectedSequences = {
     ['CLIENT KILL MAXAGE 1000', 0],
   ],
   'the version': [
-    ['INFO server', matches(/^redis_version:7\.4\.7\r$/m)],
-    ['HELLO', has('version,7.4.7')],
-    ['EVAL "return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM}" 0', ['7.4.7', 0x070407]],
+    ['INFO server', matches(/^redis_version:8\.8\.0\r$/m)],
+    ['HELLO', has('version,8.8.0')],
+    ['EVAL "return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM}" 0', ['8.8.0', 0x080800]],
   ],
   'commands that wait do not in scripts': [
     ['RPUSH l a b', 2],

@@ -31,7 +31,7 @@ process.once('exit', () => {
 
 let redisInstalled: boolean | undefined;
 
-/** Can replies be compared with a real Redis? `COMPAT_REFERENCE=recorded` always uses the recorded ones. */
+/** Is a Redis of any release on the PATH? With `COMPAT_REFERENCE=recorded` tests do without it. */
 export function hasRedisServer(): boolean {
   if (process.env['COMPAT_REFERENCE'] === 'recorded') return false;
   redisInstalled ??= spawnSync('redis-server', ['--version']).status === 0;
@@ -85,14 +85,19 @@ async function start(name: string, command: string, args: string[], dir: string,
   return { name, host: '127.0.0.1', port, stop };
 }
 
-/** Starts the reference, a real redis-server that keeps nothing on disk. */
-export async function startRedis(options: { password?: string; args?: string[] } = {}): Promise<RunningServer> {
+export interface RedisOptions {
+  password?: string;
+  args?: string[];
+}
+
+/** Starts a real redis-server that keeps nothing on disk. */
+export async function startRedis(options: RedisOptions = {}, program = 'redis-server'): Promise<RunningServer> {
   const port = await freePort();
   const dir = mkdtempSync(join(tmpdir(), 'compat-redis-'));
   const args = ['--port', String(port), '--bind', '127.0.0.1', '--save', '', '--appendonly', 'no', '--dir', dir];
   if (options.password !== undefined) args.push('--requirepass', options.password);
   args.push(...(options.args ?? []));
-  return { ...(await start('redis-server', 'redis-server', args, dir, port)), password: options.password };
+  return { ...(await start('redis-server', program, args, dir, port)), password: options.password };
 }
 
 export async function startGramme(options: { args?: string[] } = {}): Promise<RunningServer> {
