@@ -2,7 +2,7 @@
 // entries.
 
 import { described } from '../lib/described.ts';
-import { each, inOrder, type Normaliser, withoutFields } from '../lib/normalise.ts';
+import { each, type Normaliser } from '../lib/normalise.ts';
 import { blob, isAggregate, textOf } from '../lib/reply.ts';
 import { type Family, type StepLike, sequence, step } from '../lib/sequence.ts';
 
@@ -23,11 +23,11 @@ const withoutTimes: Normaliser = (reply) => {
   if (reply.type === ':' && Number(textOf(reply)) > 1e12) return blob('(a time)');
   if (!isAggregate(reply) || !reply.items) return reply;
   const names = reply.items.map(textOf);
-  const items = reply.items.map((item, i) => (names[i - 1] === 'idle' ? blob('(some ms)') : withoutTimes(item)));
+  const items = reply.items.map((item, i) =>
+    /^(idle|inactive)$/.test(names[i - 1]) && textOf(item) !== '-1' ? blob('(some ms)') : withoutTimes(item),
+  );
   return { ...reply, items };
 };
-
-const withoutActivity = inOrder(withoutFields('inactive', 'active-time'), withoutTimes);
 
 /** The third field of a pending entry is the time since its delivery. */
 const withoutIdleTimes = each((reply) => {
@@ -176,7 +176,7 @@ export const streams: Family = {
     sequence(
       'approximate trimming of entries with different fields',
       Array.from({ length: 400 }, (_, i) => [
-        `XADD k MAXLEN ~ 100 ${1000 + 37 * i}-0 ${EVENTS[i % 7 % EVENTS.length]} jobId ${i * i}`,
+        `XADD k MAXLEN ~ 100 ${1000 + 37 * i}-0 ${EVENTS[(i % 7) % EVENTS.length]} jobId ${i * i}`,
         ...(i % 5 === 0 ? ['XLEN k'] : []),
       ]).flat(),
     ),
@@ -185,11 +185,37 @@ export const streams: Family = {
       'XADD k 9999999999999-1 f v',
       ...['IDMP p a * f v', 'IDMP p a * f w', 'IDMP q a * f v', 'MAXLEN 0 IDMP p a * f v'].map((s) => `XADD k ${s}`),
       ...['a 1 b 2', 'b 2 a 1', 'ab c', 'a bc', 'a 1 a 1', 'b 1 b 1'].map((s) => `XADD k IDMPAUTO r * ${s}`),
-      ...['IDMP p b 5-1', 'IDMP p b 5-*', 'IDMP "" b *', 'IDMP p "" *', 'IDMPAUTO "" *', 'IDMPAUTO p IDMP p a *'].map((s) => `XADD k ${s} f v`),
-      ...['XADD k IDMP p a', 'XADD k MAXLEN 5 IDMP p', 'XTRIM k IDMP p a MAXLEN 0', 'XADD no NOMKSTREAM IDMP p a * f v'],
-      ...['k p z 9999999999999-1', 'k p z 9999999999999-1', 'k p z 9999999999999-2', 'k p y 1-1', 'no p y 1-1', 'k "" y 1', 'k p "" 1', 'k p y x'].map((s) => `XIDMPRECORD ${s}`),
+      ...['IDMP p b 5-1', 'IDMP p b 5-*', 'IDMP "" b *', 'IDMP p "" *', 'IDMPAUTO "" *', 'IDMPAUTO p IDMP p a *'].map(
+        (s) => `XADD k ${s} f v`,
+      ),
+      ...[
+        'XADD k IDMP p a',
+        'XADD k MAXLEN 5 IDMP p',
+        'XTRIM k IDMP p a MAXLEN 0',
+        'XADD no NOMKSTREAM IDMP p a * f v',
+      ],
+      ...[
+        'k p z 9999999999999-1',
+        'k p z 9999999999999-1',
+        'k p z 9999999999999-2',
+        'k p y 1-1',
+        'no p y 1-1',
+        'k "" y 1',
+        'k p "" 1',
+        'k p y x',
+      ].map((s) => `XIDMPRECORD ${s}`),
       ...['XADD k IDMP p z * f v', 'XINFO STREAM k', 'COPY k l', 'XTRIM l MAXLEN 0', 'XADD l IDMP p a * f v', 'XLEN l'],
-      ...['no', 'k', 'k IDMP-DURATION 0', 'k IDMP-DURATION x', 'k IDMP-MAXSIZE 10001', 'k IDMP-MAXSIZE', 'k x 1', 'k IDMP-MAXSIZE 5 IDMP-MAXSIZE 5', 'k IDMP-MAXSIZE 100'].map((s) => `XCFGSET ${s}`),
+      ...[
+        'no',
+        'k',
+        'k IDMP-DURATION 0',
+        'k IDMP-DURATION x',
+        'k IDMP-MAXSIZE 10001',
+        'k IDMP-MAXSIZE',
+        'k x 1',
+        'k IDMP-MAXSIZE 5 IDMP-MAXSIZE 5',
+        'k IDMP-MAXSIZE 100',
+      ].map((s) => `XCFGSET ${s}`),
       ...['XINFO STREAM k', 'XCFGSET k IDMP-MAXSIZE 2 IDMP-DURATION 50'],
       ...[...'abacab'].map((name) => `XADD k IDMP p ${name} * f v`),
       'XINFO STREAM k',
@@ -197,10 +223,24 @@ export const streams: Family = {
     sequence('XNACK', [
       ...TEN,
       ...['XNACK k g FAIL IDS 1 1-1', 'XGROUP CREATE k g 0', 'XREADGROUP GROUP g me COUNT 3 STREAMS k >'],
-      ...['x IDS 1 1-1', 'FAIL IDS 0 1-1', 'FAIL IDS 2 1-1', 'FAIL IDS 1 1-1 2-1', 'FAIL IDS 2 1-1 x', 'FAIL FORCE FORCE FORCE', 'FAIL IDS 1 1-1 RETRYCOUNT -1'].map((s) => `XNACK k g ${s}`),
-      ...['FAIL IDS 1 3-1', 'FATAL IDS 2 2-1 2-1', 'SILENT IDS 2 1-1 9-1', 'FAIL FORCE IDS 2 9-1 99-1', 'FATAL FORCE RETRYCOUNT 7 IDS 1 8-1'].map((s) => `XNACK k g ${s}`),
+      ...[
+        'x IDS 1 1-1',
+        'FAIL IDS 0 1-1',
+        'FAIL IDS 2 1-1',
+        'FAIL IDS 1 1-1 2-1',
+        'FAIL IDS 2 1-1 x',
+        'FAIL FORCE FORCE FORCE',
+        'FAIL IDS 1 1-1 RETRYCOUNT -1',
+      ].map((s) => `XNACK k g ${s}`),
+      ...[
+        'FAIL IDS 1 3-1',
+        'FATAL IDS 2 2-1 2-1',
+        'SILENT IDS 2 1-1 9-1',
+        'FAIL FORCE IDS 2 9-1 99-1',
+        'FATAL FORCE RETRYCOUNT 7 IDS 1 8-1',
+      ].map((s) => `XNACK k g ${s}`),
       ...['XPENDING k g', 'XPENDING k g IDLE 99999999999999 - + 9', 'XPENDING k g - + 9 ""', 'XINFO GROUPS k'],
-      step('XINFO STREAM k FULL', withoutActivity),
+      step('XINFO STREAM k FULL', withoutTimes),
       step('XREADGROUP GROUP g you COUNT 3 CLAIM 60000 STREAMS k >', withoutTimes),
       ...['XCLAIM k g he 99999999999999 1-1 9-1', 'XAUTOCLAIM k g she 99999999999999 0', 'XNACK k g SILENT IDS 1 2-1'],
       'XCLAIM k g he 0 1-1 RETRYCOUNT 9223372036854775807',
@@ -210,7 +250,11 @@ export const streams: Family = {
       ...TEN,
       ...['XGROUP CREATE k g 0', 'XGROUP CREATE k h 3 ENTRIESREAD 99'],
       ...['XLEN k', 'XTRIM k MAXLEN 7', 'XDEL k 6-1', 'XLEN k', 'XDEL k 10-1', 'XTRIM k MAXLEN 0'].flatMap((change) => [
-        change, 'XINFO GROUPS k', 'XREADGROUP GROUP g me COUNT 1 STREAMS k >', 'XINFO GROUPS k']),
+        change,
+        'XINFO GROUPS k',
+        'XREADGROUP GROUP g me COUNT 1 STREAMS k >',
+        'XINFO GROUPS k',
+      ]),
       ...['XSETID k 9-1', 'XREADGROUP GROUP g new STREAMS k >', 'XCLAIM k g newer 0 99', 'XINFO GROUPS k'],
     ]),
     sequence('XDEL', [
@@ -506,13 +550,13 @@ export const streams: Family = {
       'XREADGROUP GROUP g b COUNT 1 STREAMS k >',
       'XREADGROUP GROUP h a COUNT 1 STREAMS k >',
       'XINFO GROUPS k',
-      step('XINFO CONSUMERS k g', withoutActivity),
+      step('XINFO CONSUMERS k g', withoutTimes),
       'XINFO CONSUMERS k missing',
       'XINFO CONSUMERS missing g',
-      step('XINFO STREAM k FULL', withoutActivity),
-      step('XINFO STREAM k FULL COUNT 1', withoutActivity),
-      step('XINFO STREAM k FULL COUNT 0', withoutActivity),
-      step('XINFO STREAM k FULL COUNT -1', withoutActivity),
+      step('XINFO STREAM k FULL', withoutTimes),
+      step('XINFO STREAM k FULL COUNT 1', withoutTimes),
+      step('XINFO STREAM k FULL COUNT 0', withoutTimes),
+      step('XINFO STREAM k FULL COUNT -1', withoutTimes),
       'XINFO STREAM k FULL COUNT x',
       'XINFO STREAM k FULL COUNT',
       'XINFO STREAM k FULL BOGUS 1',

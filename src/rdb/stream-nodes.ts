@@ -4,7 +4,19 @@
  */
 import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.ts';
 import { parseInt64 } from '../base/integer.ts';
-import { decodeParts, distanceOf, encodeParts, entryField, FIRST_ID, idAfter, idIn, makeId, msOf, type StreamId, seqOf } from '../crdt/collections/stream.ts';
+import {
+  decodeParts,
+  distanceOf,
+  encodeParts,
+  entryField,
+  FIRST_ID,
+  idAfter,
+  idIn,
+  makeId,
+  msOf,
+  type StreamId,
+  seqOf,
+} from '../crdt/collections/stream.ts';
 import type { Item } from '../crdt/core/items.ts';
 import { readLength, readString, writeString } from './encoding.ts';
 import { bytesOfInteger, bytesOfString, EMPTY_LISTPACK_BYTES, ListpackWriter, readListpack } from './listpack.ts';
@@ -166,4 +178,3 @@ function* entriesIn(elements: readonly string[], [firstMs, firstSeq]: [bigint, b
   }
   if (at < elements.length) throw new TruncatedError();
 }
-

@@ -1,17 +1,11 @@
 /** Streams in Redis's dump format: the entries (`stream-nodes`), then ids, counts, groups and producers. */
-import { ID_BYTES, nodesOf, numbersIn, rawId, streamEntries, writeNode } from './stream-nodes.ts';
-import { allMessages, countsItem, countsOf, HIGHEST_LIMITS, idOfMessage, itemsOfMessage, limitsItem, limitsOf, type Message, type MessageCounts, type MessageLimits, USUAL_LIMITS } from '../crdt/collections/stream-producers.ts';
+
 import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.ts';
-import { parseInt64 } from '../base/integer.ts';
 import { Context } from '../causality/context.ts';
 import {
   bottomId,
-  decodeParts,
-  encodeParts,
-  entryField,
   FIRST_ID,
   firstRank,
-  idAfter,
   idIn,
   LAST_ID_FIELD,
   lastIdOf,
@@ -29,10 +23,6 @@ import {
 import {
   consumerField,
   decodeDelivery,
-  isReleased,
-  releaseTime,
-  shownCount,
-  storedCount,
   EntryCounts,
   encodeActivity,
   encodeDelivery,
@@ -40,22 +30,32 @@ import {
   type Group,
   groupField,
   groupsOf,
+  isReleased,
   pendingField,
   pendingId,
   pendingRanks,
+  releaseTime,
+  shownCount,
+  storedCount,
   UNKNOWN_READ_COUNT,
 } from '../crdt/collections/stream-groups.ts';
-import type { Item, Items } from '../crdt/core/items.ts';
 import {
-  type RestoreTarget,
-  readLength,
-  readNumber,
-  readString,
-  skipString,
-  writeLength,
-  writeString,
-} from './encoding.ts';
-import { ListpackWriter, readListpack } from './listpack.ts';
+  allMessages,
+  countsItem,
+  countsOf,
+  HIGHEST_LIMITS,
+  idOfMessage,
+  itemsOfMessage,
+  limitsItem,
+  limitsOf,
+  type Message,
+  type MessageCounts,
+  type MessageLimits,
+  USUAL_LIMITS,
+} from '../crdt/collections/stream-producers.ts';
+import type { Item, Items } from '../crdt/core/items.ts';
+import { type RestoreTarget, readLength, readNumber, readString, writeLength, writeString } from './encoding.ts';
+import { ID_BYTES, nodesOf, numbersIn, rawId, streamEntries, writeNode } from './stream-nodes.ts';
 
 /** The first edition that contains each fact. */
 const COUNTS_ADDED = 1;
@@ -160,7 +160,10 @@ export function writeStream(w: ByteWriter, items: Items): void {
   });
 }
 
-export function writeStreamEnd(w: ByteWriter, { length, last, first, deleted, added, groups, producers }: StreamEnd): void {
+export function writeStreamEnd(
+  w: ByteWriter,
+  { length, last, first, deleted, added, groups, producers }: StreamEnd,
+): void {
   writeLength(w, length);
   for (const id of [last, first, deleted]) writeId(w, id);
   writeLength(w, added);
@@ -195,7 +198,8 @@ function writeProducers(w: ByteWriter, { limits, counts, messages }: ProducerFac
 
 function factsOf(items: Items, group: Group): GroupFacts {
   const consumers = new Map<string, ConsumerFacts>();
-  for (const { name, seen, active } of group.consumers.values()) consumers.set(name, { name, seen, active, pending: [] });
+  for (const { name, seen, active } of group.consumers.values())
+    consumers.set(name, { name, seen, active, pending: [] });
   const released: PendingFacts[] = [];
   const [from, end] = pendingRanks(items, group.name);
   let left = end - from;
@@ -227,7 +231,9 @@ function writeGroup(w: ByteWriter, group: GroupFacts, isLatest: boolean): void {
   writeString(w, name);
   writeId(w, last);
   writeLength(w, read === null || read === UNKNOWN_READ_COUNT ? MAX_U64 : read);
-  const all = withReleased(group).flatMap(({ pending }) => pending).sort((a, b) => (a.id < b.id ? -1 : 1));
+  const all = withReleased(group)
+    .flatMap(({ pending }) => pending)
+    .sort((a, b) => (a.id < b.id ? -1 : 1));
   writeLength(w, all.length);
   for (const { id, at, count } of all) {
     w.rawStr(rawId(id));

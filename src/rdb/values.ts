@@ -22,13 +22,13 @@ import type { StoredKey } from '../store/memory/stored-key.ts';
 import { type CollectionValue, hasOutgrown } from '../store/write/collections.ts';
 import {
   framePayloadInSlices,
+  LATEST_RDB_VERSION,
   payloadReaderOf,
+  RDB_VERSION,
   type RestoreTarget,
   readLength,
   readNumber,
   readString,
-  LATEST_RDB_VERSION,
-  RDB_VERSION,
   TIMED_RDB_VERSION,
   VALKEY_RDB_VERSION,
   versionOf,
@@ -109,23 +109,26 @@ export function dumpValue(o: StoredKey, mostIntegers: number, now: number): Work
     return framePayloadInSlices((w) => writeTimedHash(w, shown, deadlines, hasOutgrown(o)), TIMED_RDB_VERSION);
   }
   const isLatest = o.type === STREAM && hasProducers(o.state!.itemsOf(STREAM)!);
-  return framePayloadInSlices(function* (w) {
-    if (o.type === STRING) {
-      w.u8(RDB.string);
-      writeString(w, o.text());
-      return;
-    }
-    const items = o.state!.itemsOf(o.type)!;
-    const large = hasOutgrown(o);
-    if (o.type === LIST) yield* writeList(w, (add) => items.each(({ data }) => add(data)));
-    else if (o.type === SET) yield* writeSet(w, items, mostIntegers);
-    else if (o.type === ZSET) yield* writeSortedSet(w, items, large);
-    else if (o.type === HASH) yield* writeHash(w, items, large);
-    else {
-      w.u8(isLatest ? RDB.stream5 : RDB.stream2);
-      writeStream(w, items);
-    }
-  }, isLatest ? LATEST_RDB_VERSION : RDB_VERSION);
+  return framePayloadInSlices(
+    function* (w) {
+      if (o.type === STRING) {
+        w.u8(RDB.string);
+        writeString(w, o.text());
+        return;
+      }
+      const items = o.state!.itemsOf(o.type)!;
+      const large = hasOutgrown(o);
+      if (o.type === LIST) yield* writeList(w, (add) => items.each(({ data }) => add(data)));
+      else if (o.type === SET) yield* writeSet(w, items, mostIntegers);
+      else if (o.type === ZSET) yield* writeSortedSet(w, items, large);
+      else if (o.type === HASH) yield* writeHash(w, items, large);
+      else {
+        w.u8(isLatest ? RDB.stream5 : RDB.stream2);
+        writeStream(w, items);
+      }
+    },
+    isLatest ? LATEST_RDB_VERSION : RDB_VERSION,
+  );
 }
 
 export function dumpList(elements: readonly string[]): Buffer {

@@ -2,7 +2,7 @@
  * A key that is too large for one command, as a small value for `RESTORE` and commands that add the rest.
  * `target-writer` sends them. They are made one by one, so a large key is never decoded as a whole.
  */
-import { streamEntries } from '../../rdb/stream-nodes.ts';
+
 import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { formatDouble } from '../../base/double.ts';
 import { decodeParts, FIRST_ID, idIn, idText, type StreamId } from '../../crdt/collections/stream.ts';
@@ -10,6 +10,7 @@ import { shownCount, UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-gr
 import { HASH, LIST, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { type Element, type Elements, readElements } from '../../rdb/elements.ts';
 import { readLength, readString, skipString, writeLength, writeString } from '../../rdb/encoding.ts';
+import { streamEntries } from '../../rdb/stream-nodes.ts';
 import { EMPTY_STREAM, readStreamEnd, withReleased, writeStreamEnd } from '../../rdb/streams.ts';
 import { kindOf, RDB, STREAMS } from '../../rdb/values.ts';
 
@@ -168,8 +169,8 @@ function partsOfStream(value: Buffer, edition: number, { key, isForGramme }: Par
         }
       }
       if (isForGramme)
- for (const { id, count } of released)
- yield ['XNACK', key, group, 'FAIL', 'IDS', '1', idText(id), 'RETRYCOUNT', String(shownCount(count)), 'FORCE'];
+        for (const { id, count } of released)
+          yield ['XNACK', key, group, 'FAIL', 'IDS', '1', idText(id), 'RETRYCOUNT', String(shownCount(count)), 'FORCE'];
     }
     // unlike XDEL, trimming leaves the highest deleted id alone
     if (standIns.length > 0) yield ['XTRIM', key, ...(first === null ? ['MAXLEN', '0'] : ['MINID', idText(first)])];
@@ -178,7 +179,8 @@ function partsOfStream(value: Buffer, edition: number, { key, isForGramme }: Par
     yield ['XSETID', key, idText(last), 'ENTRIESADDED', String(added), ...highest];
     // only now, since a group can't have read more than was added
     for (const { name, last, read } of groups)
- if (read !== null && read !== UNKNOWN_READ_COUNT) yield ['XGROUP', 'SETID', key, name, idText(last), 'ENTRIESREAD', String(read)];
+      if (read !== null && read !== UNKNOWN_READ_COUNT)
+        yield ['XGROUP', 'SETID', key, name, idText(last), 'ENTRIESREAD', String(read)];
   }
   const kept = isForGramme ? producers : null;
   const seed = seedOf(kept === null ? RDB.stream2 : RDB.stream5, (w) => {

@@ -4,13 +4,14 @@
  *
  * `WATCH` shows that the pages are of one moment.
  */
-import { nodesOf, writeNode } from '../../rdb/stream-nodes.ts';
+
 import { ByteWriter } from '../../base/bytes.ts';
 import { parseDouble } from '../../base/double.ts';
 import { encodeParts, entryField, makeId, type StreamId } from '../../crdt/collections/stream.ts';
 import { storedCount, UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-groups.ts';
 import type { Element } from '../../rdb/elements.ts';
 import { RDB_VERSION, TIMED_RDB_VERSION, writeLength } from '../../rdb/encoding.ts';
+import { nodesOf, writeNode } from '../../rdb/stream-nodes.ts';
 import {
   type ConsumerFacts,
   type GroupFacts,

@@ -98,7 +98,11 @@ export function withoutProducers(key: SnapshotKey): SnapshotKey {
   const entries = value.subarray(1, r.pos);
   const w = new ByteWriter(value.length - r.pos);
   writeStreamEnd(w, { ...readStreamEnd(r, STREAMS.indexOf(value[0])), producers: null });
-  return { ...key, value: Buffer.concat([Buffer.of(RDB.stream2), entries, w.buf.subarray(0, w.pos)]), version: RDB_VERSION };
+  return {
+    ...key,
+    value: Buffer.concat([Buffer.of(RDB.stream2), entries, w.buf.subarray(0, w.pos)]),
+    version: RDB_VERSION,
+  };
 }
 
 /**

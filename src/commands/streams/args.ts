@@ -5,7 +5,6 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import {
   decodeParts,
   FIRST_ID,
-  firstRank,
   idAfter,
   idBefore,
   idIn,
@@ -161,8 +160,9 @@ export function parseReadRequest(argv: Argv, grouped: boolean): ReadRequest {
     else if (more > 0 && argv.is(i, 'STREAMS')) {
       if (more % 2 !== 0)
         throw new ReplyError(
-          grouped ? "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be specified."
- : "ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be specified.",
+          grouped
+            ? "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be specified."
+            : "ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be specified.",
         );
       reading.first = i + 1;
       reading.keys = more / 2;

@@ -3,10 +3,9 @@
  * describes how they merge.
  */
 
-import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { ReplyError } from '../../base/errors.ts';
 import { sortableDot } from '../../causality/dot.ts';
 import {
-  FIRST_ID,
   idAfter,
   idIn,
   idText,
@@ -30,26 +29,22 @@ import {
   groupField,
   groupIn,
   groupsOf,
-  isReleased,
-  MOST_DELIVERIES,
-  releaseTime,
-  shownCount,
-  storedCount,
   hasUndelivered,
   NEVER_ACTIVE,
   originField,
   pendingField,
   pendingId,
   pendingRanks,
+  shownCount,
   UNKNOWN_READ_COUNT,
 } from '../../crdt/collections/stream-groups.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
-import { integer, integer64, integerFrom, wrongArguments } from '../core/args.ts';
-import { type CommandContext, type CommandSpec, RW_DELETE, RW_UPDATE } from '../core/command.ts';
+import { integer, wrongArguments } from '../core/args.ts';
+import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { containerAlone } from '../core/help.ts';
-import { checkRepeats, checkReply } from '../core/size-limits.ts';
+import { checkRepeats } from '../core/size-limits.ts';
 import { helpHandler } from '../keys/keys.ts';
 import {
   blockingSpec,
@@ -60,7 +55,6 @@ import {
   parseReadRequest,
   readAnyId,
   readId,
-  readStart,
   replyEntry,
   replyStream,
   SUBCOMMAND_KEYS,

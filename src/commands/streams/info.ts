@@ -1,6 +1,5 @@
 /** Facts about streams and their groups: XINFO and XPENDING (https://redis.io/docs/latest/commands/?group=stream). */
-import { nodeCountOf } from './nodes.ts';
-import { producerFacts } from './producers.ts';
+
 import { NO_SUCH_KEY, SYNTAX_ERROR } from '../../base/errors.ts';
 import {
   bottomId,
@@ -22,11 +21,11 @@ import {
   groupIn,
   groupsOf,
   isReleased,
-  shownCount,
   NEVER_ACTIVE,
   pendingField,
   pendingId,
   pendingRanks,
+  shownCount,
   UNKNOWN_READ_COUNT,
 } from '../../crdt/collections/stream-groups.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
@@ -46,6 +45,8 @@ import {
   SUBCOMMAND_KEYS,
   streamCommand,
 } from './args.ts';
+import { nodeCountOf } from './nodes.ts';
+import { producerFacts } from './producers.ts';
 
 // ---------------------------------------------------------------------- XPENDING
 

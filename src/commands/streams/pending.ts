@@ -1,69 +1,29 @@
 /** What becomes of entries that were delivered: XACK, XNACK, XCLAIM, XAUTOCLAIM. */
-import { touchConsumer, writeGroup } from './groups.ts';
-import type { Argv } from '../../resp/argv.ts';
+
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { sortableDot } from '../../causality/dot.ts';
+import { FIRST_ID, idIn, idText, type StreamId } from '../../crdt/collections/stream.ts';
 import {
-  FIRST_ID,
-  idAfter,
-  idIn,
-  idText,
-  LAST_ID_FIELD,
-  lastIdOf,
-  laterId,
-  rankAfter,
-  type StreamId,
-} from '../../crdt/collections/stream.ts';
-import {
-  type Consumer,
-  consumerField,
   decodeDelivery,
-  EntryCounts,
-  encodeActivity,
   encodeDelivery,
-  encodePositions,
-  extentOf,
   type Group,
-  type GroupPosition,
-  groupField,
   groupIn,
-  groupsOf,
   isReleased,
   MOST_DELIVERIES,
-  releaseTime,
-  shownCount,
-  storedCount,
-  hasUndelivered,
-  NEVER_ACTIVE,
-  originField,
   pendingField,
   pendingId,
   pendingRanks,
-  UNKNOWN_READ_COUNT,
+  releaseTime,
+  storedCount,
 } from '../../crdt/collections/stream-groups.ts';
-import type { Item, Items } from '../../crdt/core/items.ts';
+import type { Item } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
+import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
-import { integer, integer64, integerFrom, wrongArguments } from '../core/args.ts';
+import { integer64, integerFrom } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RW_DELETE, RW_UPDATE } from '../core/command.ts';
-import { containerAlone } from '../core/help.ts';
-import { checkRepeats, checkReply } from '../core/size-limits.ts';
-import { helpHandler } from '../keys/keys.ts';
-import {
-  blockingSpec,
-  entryAt,
-  HELP,
-  noGroup,
-  noSuchGroup,
-  parseReadRequest,
-  readAnyId,
-  readId,
-  readStart,
-  replyEntry,
-  replyStream,
-  SUBCOMMAND_KEYS,
-  streamCommand,
-} from './args.ts';
+import { checkReply } from '../core/size-limits.ts';
+import { entryAt, noGroup, readId, readStart, replyEntry, streamCommand } from './args.ts';
+import { touchConsumer, writeGroup } from './groups.ts';
 
 function xack(c: CommandContext): void {
   const { argv, out } = c;
@@ -187,7 +147,8 @@ function readClaimOptions(c: CommandContext, from: number): ClaimOptions {
     else if (argv.is(i, 'JUSTID')) options.idsOnly = true;
     else if (more && argv.is(i, 'IDLE')) options.at = now - number(++i, 'IDLE');
     else if (more && argv.is(i, 'TIME')) options.at = number(++i, 'TIME');
-    else if (more && argv.is(i, 'RETRYCOUNT')) options.count = number(++i, 'RETRYCOUNT') < 0 ? -1 : storedCount(integer64(argv, i));
+    else if (more && argv.is(i, 'RETRYCOUNT'))
+      options.count = number(++i, 'RETRYCOUNT') < 0 ? -1 : storedCount(integer64(argv, i));
     else if (more && argv.is(i, 'LASTID')) options.last = readId(argv.str(++i));
     else throw new ReplyError(`ERR Unrecognized XCLAIM option '${argv.str(i)}'`);
   }

@@ -137,7 +137,12 @@ test('an entry that one gives back and the other acknowledges or claims stays pe
   const before = ['XADD k 1-1 f a', 'XGROUP CREATE k g 0', 'XREADGROUP GROUP g me STREAMS k >'];
   const one = ['XNACK k g FAIL IDS 1 1-1'];
   await race({ before, one, other: ['XACK k g 1-1'], after: { 'XPENDING k g - + 9': [['1-1', '', -1, 1]] } });
-  await race({ before, one, other: ['XCLAIM k g you 0 1-1'], after: { 'XPENDING k g': [1, '1-1', '1-1', [['you', '1']]] } });
+  await race({
+    before,
+    one,
+    other: ['XCLAIM k g you 0 1-1'],
+    after: { 'XPENDING k g': [1, '1-1', '1-1', [['you', '1']]] },
+  });
 });
 
 test('after a merge the messages of both sides are known', async () => {

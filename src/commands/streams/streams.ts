@@ -1,7 +1,5 @@
 /** Streams (https://redis.io/docs/latest/commands/?group=stream). `groups` has their groups. */
 
-import { entriesInWholeNodes } from './nodes.ts';
-import { countMessage, findMessage, nameOfContent, readSender, rememberMessage, type Sender } from './producers.ts';
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { MAX_STREAM_ENTRY_BYTES } from '../../base/limits.ts';
 import { sortableDot } from '../../causality/dot.ts';
@@ -46,6 +44,8 @@ import {
   replyEntries,
   replyStream,
 } from './args.ts';
+import { entriesInWholeNodes } from './nodes.ts';
+import { countMessage, findMessage, nameOfContent, readSender, rememberMessage, type Sender } from './producers.ts';
 
 const TWO_STRATEGIES = new ReplyError('ERR syntax error, MAXLEN and MINID options at the same time are not compatible');
 const ZERO_ID = new ReplyError('ERR The ID specified in XADD must be greater than 0-0');
@@ -154,8 +154,7 @@ function trimTo(c: CommandContext, stream: CollectionChange, trim: Trim, added: 
     n = items === null ? 0 : rankOf(items, trim.from) - start;
     if (added !== null && n === old && idIn(added) < trim.from) n++;
   }
-  if (trim.approximate && n > 0)
-    n = entriesInWholeNodes(c, items, total, Math.min(n, trim.limit));
+  if (trim.approximate && n > 0) n = entriesInWholeNodes(c, items, total, Math.min(n, trim.limit));
   if (n === 0) return 0;
   const asksGroups = items !== null && (trim.pendingPolicy === 'DELREF' || trim.pendingPolicy === 'ACKED');
   const groups = asksGroups ? groupsOf(items).all() : [];

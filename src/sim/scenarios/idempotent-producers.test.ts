@@ -4,7 +4,10 @@ import { SimCluster } from '../cluster.ts';
 import { scaledTest, seeds, test } from '../effort.ts';
 
 for (const seed of seeds(1, 3))
-  for (const [nodes, fault] of [[3, 'kill'], [5, 'pause']] as const)
+  for (const [nodes, fault] of [
+    [3, 'kill'],
+    [5, 'pause'],
+  ] as const)
     scaledTest(`seed ${seed}: each message is there once after a ${fault}, on ${nodes} nodes`, async () => {
       const cluster = new SimCluster({ seed, nodes });
       const { time, machines } = cluster;
@@ -21,7 +24,7 @@ for (const seed of seeds(1, 3))
           }
         };
         const producing = Promise.all(machines.map((_, i) => produce(i)));
-        await time.waitFor('some are added', () => told.size > 20 + seed % 20, 20_000, 1);
+        await time.waitFor('some are added', () => told.size > 20 + (seed % 20), 20_000, 1);
         const [coordinator] = cluster.homes('k');
         cluster[fault](coordinator);
         await time.sleep(3000);
@@ -48,10 +51,12 @@ test('a consumer that finds nothing does not wake those that wait', async () => 
       await time.sleep(500);
       await cluster.ask(machines[0], read('poller'));
     }
-    const { reply } = await cluster.ask(machines[0], ['XINFO', 'CONSUMERS', 'k', 'g']);
-    const [poller, waiter] = reply.map((fields) => fields[fields.indexOf('idle') + 1]);
+    const info = await cluster.ask(machines[0], ['XINFO', 'CONSUMERS', 'k', 'g']);
+    assert.equal(info.kind, 'ok');
+    const [poller, waiter] = (info.reply as string[][]).map((fields) => Number(fields[fields.indexOf('idle') + 1]));
     assert.ok(poller < 400 && waiter > 4000, `idle for ${poller} and ${waiter} ms`);
     await cluster.ask(machines[0], ['XADD', 'k', '1-1', 'f', 'v']);
-    assert.deepEqual((await waiting).reply, [['k', [['1-1', ['f', 'v']]]]]);
+    const woken = await waiting;
+    assert.deepEqual(woken.kind === 'ok' && woken.reply, [['k', [['1-1', ['f', 'v']]]]]);
   });
 });
