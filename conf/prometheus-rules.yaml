@@ -106,7 +106,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Repair at {{ $labels.instance }} gives way to clients all the time
-          description: Add capacity, or raise background-latency-ms.
+          description: Add capacity, or set background-latency-ms to 0 for a while.
       - alert: GrammeGroupNotServed
         expr: gramme_group_state{state="serving"} == 0
         for: 1m

@@ -4,7 +4,7 @@
  *
  *   npm run bench:cluster                      everything (some 15 minutes); `npm run build` comes first
  *   npm run bench:cluster -- --quick           about two minutes: fewer requests and keys, one round
- *   npm run bench:cluster -- --only rates      some of: rates sizes latency converge faults split join
+ *   npm run bench:cluster -- --only rates      some of: rates sizes latency converge faults split join tail
  *   npm run bench:cluster -- --rounds 5        rounds of the rate rows (default 3)
  *   npm run bench:cluster -- --check           exit code 1 when a floor is missed
  *
@@ -12,6 +12,7 @@
  * one for each node. We don't use `redis-benchmark --cluster`: its keys come from one slot per node, so it would only
  * measure a few local partitions.
  */
+
 import { parseArgs } from 'node:util';
 import { sendAll } from '../compat-tests/durability/pipeline.ts';
 import { killLeftovers, sleep } from '../compat-tests/durability/server.ts';
@@ -22,6 +23,7 @@ import { fill, type Measured, run, type Workload } from './bench/load.ts';
 import { paced } from './bench/paced.ts';
 import { endServer, isInstalled, startServer } from './bench/servers.ts';
 import { machine, markdown, median, middleRound, type Row, thousands, updatePage, withP99 } from './bench/table.ts';
+import { tailTable } from './bench/tail.ts';
 
 const NODES = 3;
 const CLIENTS = 50;
@@ -55,6 +57,11 @@ const missed: string[] = [];
 function row(what: string, gramme: string, redis: string, ratio: string): void {
   rows.push([what, gramme, redis, ratio]);
   console.log(`${what.padEnd(60)} ${gramme.padStart(26)} ${redis.padStart(26)} ${ratio.padStart(6)}`);
+}
+
+function showTable(name: string, table: string): void {
+  if (!quick) updatePage(table, `bench:${name}`);
+  console.log(`\n${table}`);
 }
 
 // ---------------------------------------------------------------------- rates
@@ -420,6 +427,7 @@ try {
   if (wants('faults')) await faults();
   if (wants('split')) await split();
   if (wants('join')) await join();
+  if (wants('tail')) showTable('tail', await tailTable(quick ? 15 : 40));
 } finally {
   await killLeftovers();
 }

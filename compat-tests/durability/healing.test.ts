@@ -96,7 +96,7 @@ test('the scrub writes a damaged row again from memory', async () => {
     await client.call('SET', 'k', 'precious');
     await store.fold.drain();
     await (store.engine as SqliteEngine)['data'].exec('UPDATE keys SET deadline = 1');
-    await store.scrub.runPass(true);
+    await store.scrub.runPass();
     assert.equal(store.damage.healedRows, 1);
     await store.reload();
     assert.equal(text(await client.call('GET', 'k')), 'precious');

@@ -25,9 +25,10 @@ const APPLY_MS = 30;
 const CHANGE_MS = 3000;
 
 const VALUE = 'v'.repeat(100);
-const LIMIT = "local n = redis.call('INCR', KEYS[1]) if n < 2 then redis.call('EXPIRE', KEYS[1], 600) end return n";
+export const LIMIT =
+  "local n = redis.call('INCR', KEYS[1]) if n < 2 then redis.call('EXPIRE', KEYS[1], 600) end return n";
 const UNLOCK = "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end return redis.call('DEL', KEYS[1])";
-const shaOf = (script: string) => createHash('sha1').update(script).digest('hex');
+export const shaOf = (script: string) => createHash('sha1').update(script).digest('hex');
 
 /** Commands are parted by commas, N is a key's number, and NEW differs each time. Each may use the data before it. */
 const WORKLOADS = {
@@ -57,7 +58,7 @@ type Coordinators = keyof typeof WORKLOADS;
 
 const random = (below: number) => Math.floor(Math.random() * below);
 
-function operationOf(lines: string): Operation {
+export function operationOf(lines: string): Operation {
   const commands = lines.split(', ').map((line) => line.split(' '));
   return () => {
     const n = String(random(KEYS));
@@ -86,11 +87,11 @@ async function cheapest({ pids }: Servers, round: () => Promise<number>): Promis
   return least;
 }
 
-async function ask(port: number, ...command: string[]): Promise<void> {
+export async function ask(port: number, ...command: string[]): Promise<void> {
   await operate([port], () => [command], 1, 1);
 }
 
-async function startPeers(): Promise<Started[]> {
+export async function startPeers(): Promise<Started[]> {
   const who = isInstalled(VALKEY) ? 'valkey' : 'redis';
   const primary = await startServer(who, 'everysec', undefined, '--repl-diskless-sync-delay', '0');
   const all = [primary];

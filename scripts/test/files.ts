@@ -27,7 +27,7 @@ export function belongsTo(effort: Effort, file: string): boolean {
 export const SLOW = new RegExp(
   [
     '^(compat-tests|scripts|src/(sim|embed|lua|platform/sqlite|crdt/batch|store/write))/',
-    '/(bus|throttle|partition-transfer|streams|btree|state|hyperloglog|diff|claim|pubsub-functions)\\.test',
+    '/(bus|scheduler|partition-transfer|streams|btree|state|hyperloglog|diff|claim|pubsub-functions)\\.test',
     '/(store|eviction|restarts|expiry|packed-keys|simple-forms|slab)\\.test',
   ].join('|'),
 );

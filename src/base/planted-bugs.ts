@@ -76,6 +76,8 @@ export const breaks = {
   leadsUncompared: false,
   /** The next voters of a group are not given its keys first. */
   changesVotersUncopied: false,
+  /** A node that has started or stalled coordinates all its partitions at once. */
+  takesOverAtOnce: false,
 };
 
 export type Break = keyof typeof breaks;

@@ -126,13 +126,14 @@ export class Healing {
   }
 
   private async compareAll(): Promise<void> {
-    const { repair, throttle, ring } = this.cluster;
+    const { repair, ring } = this.cluster;
+    const task = this.deps.store.scheduler.tasks.transfers;
     for (const p of this.unhealed()) {
       const peer = this.healerOf(p);
       if (peer === undefined || this.timer === null) return;
       const { link } = peer;
       // another process there may have lost what the first one had
-      if ((await throttle.runPiece(() => repair.compareWith(peer, p))) && peer.link === link) this.healed.add(p);
+      if ((await task.runPiece(() => repair.compareWith(peer, p))) && peer.link === link) this.healed.add(p);
     }
     if (this.timer !== null && ring.layout !== null && this.unhealed().length === 0)
       await this.loss.end('this node has got back from other replicas what it had lost');

@@ -45,7 +45,7 @@ export class NodeStatus {
   }
 
   /** Has this node partitions to fetch? */
-  private get isFetching(): boolean {
+  get isFetching(): boolean {
     const { ring, self } = this.cluster;
     return ring.movingPartitions().some((p) => ring.gainingHomes(p).includes(self) && !ring.hasConfirmed(p, self));
   }

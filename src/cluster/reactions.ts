@@ -33,11 +33,13 @@ export class Reactions {
     events.linkUp.add(
       (peer) => cluster.releases.onLink(peer.id, peer.link!.version),
       (peer) => laggingPeers.onLinkUp(peer),
+      (peer) => cluster.takeover.onLinkUp(peer),
       (peer) => singleCoordinator.onLinkUp(peer),
       (peer) => this.welcomeBack(peer),
     );
     events.linkDown.add(
       (peer) => laggingPeers.onLinkDown(peer),
+      (peer) => cluster.takeover.onLinkDown(peer),
       (peer) => fetcher.onLinkDown(peer),
       (peer) => rpc.onLinkDown(peer),
       (peer) => stateTransfer.onLinkDown(peer),
@@ -61,6 +63,7 @@ export class Reactions {
       (now) => deadLinks.sweep(now),
       (now) => cluster.clockVote.sweep(now),
       (now) => this.checkOwnState(now),
+      (now) => cluster.takeover.sweep(now),
     );
   }
 
@@ -118,7 +121,7 @@ export class Reactions {
   }
 
   private onPeerChange(peer: Peer, wasHealthy: boolean): void {
-    const { startupGate, deadLinks, replicator, repair, throttle, leases, events } = this.cluster;
+    const { startupGate, deadLinks, replicator, repair, leases, events } = this.cluster;
     if (wasHealthy && !peer.isHealthy && !startupGate.isClosed) deadLinks.onPeerLost(peer);
     if (peer.isGone) events.peerLost.emit(peer);
     if (wasHealthy === peer.isHealthy) return;
@@ -128,7 +131,6 @@ export class Reactions {
     if (peer.isHealthy) {
       deadLinks.onPeerBack(peer);
       this.cluster.clockVote.onVoter();
-      throttle.beginSlowly();
       this.welcomeBack(peer);
     } else {
       leases.onPeerSuspected(peer);
@@ -147,6 +149,7 @@ export class Reactions {
     // its links may be gone without its knowledge: as after a start, it waits for them before it serves
     this.cluster.startupGate.onStall(this.deps.clock.monotonic());
     if (this.cluster.startupGate.isStarved) this.cluster.events.starved.emit();
+    this.cluster.takeover.onStall();
     this.cluster.peers.doubtAll();
   }
 

@@ -547,7 +547,7 @@ const SECTIONS: Record<string, Row[]> = {
       '150',
       'run',
       integer(0n, INT_MAX),
-      "Milliseconds above which clients' latency (99th percentile) slows hints, transfers and exchanges; 0 for never.",
+      'Above this latency in ms (99th percentile) background work gets its least share; with 0 it never rests.',
     ],
     [
       'cluster-enabled',

@@ -11,6 +11,7 @@
  *    lists really give and by how far they have to walk. Exchanges that move nothing more come first; others only
  *    while some node is still out of balance.
  */
+import { atOnce, type Work } from '../base/time-slices.ts';
 import { fairShares } from './balance.ts';
 import { canonicalMembers, checkPartitions, DEFAULT_PARTITIONS, type Layout, type Member } from './layout.ts';
 import { type RingShape, RingWalk, ringShape } from './preference.ts';
@@ -32,8 +33,9 @@ const BACK_SLACK = 4;
 const SPREAD_STEPS_PER_PARTITION = 8000;
 const MAX_SPREAD_STEPS = 8_000_000;
 const MAX_PASSES = 8;
-/** Partners tried for one token. */
+/** Partners tried for one token, and in one step of the work. */
 const MAX_PARTNERS = 96;
+const PARTNERS_A_STEP = 16;
 /** Spreading moves further tokens only while some node is off its share by more than this, ... */
 const SPREAD_ABOVE = 0.1;
 /** ... and an exchange that moves tokens must improve the cost by this much for each. */
@@ -249,7 +251,7 @@ function moveSurplusTokens(owners: Int32Array, shape: RingShape, quota: readonly
 }
 
 /** Step 3: exchanges tokens while that improves what the preference lists give. */
-function improveByExchanges(draft: DraftRing, before: Int32Array): void {
+function* improveByExchanges(draft: DraftRing, before: Int32Array): Work<void> {
   const { owners } = draft;
   const q = owners.length;
   const maxSteps = Math.min(MAX_SPREAD_STEPS, q * SPREAD_STEPS_PER_PARTITION);
@@ -270,7 +272,7 @@ function improveByExchanges(draft: DraftRing, before: Int32Array): void {
         const then = Number(before[s] !== b) + Number(before[t] !== a);
         const further = then - now;
         if (further > 0 && !(mayMove && draft.isUneven())) continue;
-        partners++;
+        if (partners++ % PARTNERS_A_STEP === 0) yield;
         const cost = draft.cost;
         draft.exchange(s, t);
         if (draft.cost < cost - 1e-9 - (further > 0 ? further * MOVE_COST : 0)) {
@@ -290,6 +292,11 @@ function improveByExchanges(draft: DraftRing, before: Int32Array): void {
  * for its version. Throws `LayoutError` when the members cannot make a layout.
  */
 export function claim(old: Layout | null, members: readonly Member[], options: ClaimOptions = {}): Layout {
+  return atOnce(claiming(old, members, options));
+}
+
+/** The same in steps, since it can take a second. */
+export function* claiming(old: Layout | null, members: readonly Member[], options: ClaimOptions): Work<Layout> {
   const n = options.n ?? DEFAULT_N;
   const partitions = old?.partitions ?? options.partitions ?? DEFAULT_PARTITIONS;
   checkPartitions(partitions);
@@ -314,7 +321,7 @@ export function claim(old: Layout | null, members: readonly Member[], options: C
   const isEven = shape.weighted <= n && sorted.every((m) => m.weight === sorted[0].weight);
   if (shape.weighted > 1 && !isEven) {
     const fair = fairShares(sorted, partitions, n);
-    improveByExchanges(new DraftRing(owners, shape, fair, Math.min(n, shape.weighted)), before);
+    yield* improveByExchanges(new DraftRing(owners, shape, fair, Math.min(n, shape.weighted)), before);
   }
   return { version: (old?.version ?? 0) + 1, partitions, members: sorted, owners: Array.from(owners) };
 }

@@ -19,6 +19,8 @@ import type { RemoteNode } from './remote-site.ts';
 
 /** While the disk is behind or refuses writes, frames are looked at again after this long, in ms. */
 const RETRY_MS = 50;
+/** So much of a frame is applied without asking the scheduler. */
+const STEP_BYTES = 4096;
 
 export class FeedReceiver {
   readonly stats = { taken: 0 };
@@ -30,6 +32,8 @@ export class FeedReceiver {
 
   constructor(deps: SiteDeps) {
     this.deps = deps;
+    // the other site drops what is not taken in time, and comparing costs more
+    deps.store.scheduler.tasks.sites.backlog = () => 1;
   }
 
   onFeed(node: RemoteNode, frame: Buffer): void {
@@ -72,7 +76,12 @@ export class FeedReceiver {
       keyCache.loadForUse(cold, true).then(again, (error) => this.fail(node, error));
       return false;
     }
+    const task = store.scheduler.tasks.sites;
     for (; at < buf.length; at = record.end) {
+      if (at - from > STEP_BYTES && task.mustYield()) {
+        void task.turn().then(again);
+        return false;
+      }
       record.skim(buf, at, buf.length);
       const { keyStart, keyEnd, end } = record;
       const db = keys.databases[record.db];

@@ -112,7 +112,7 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   if (routing === null) return;
 
   const { cluster } = routing;
-  const { peers, ring, repair, hints, replicator, reads, bus, throttle, leases } = cluster;
+  const { peers, ring, repair, hints, replicator, reads, bus, leases } = cluster;
   const seen = (state: string) => [...peers.byId.values()].filter((p) => p.state === state).length;
   gauge('members', 'Nodes that own partitions.', () => ring.members.length);
   gauge('single_coordinator', '1 while one node coordinates all keys.', () => Number(hasSingleCoordinator(server)));
@@ -169,7 +169,7 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   counter('writes_failed', 'Writes with fewer copies than they must have.', () => replicator.stats.failed);
   counter('read_repairs', 'Keys sent to a replica that was behind.', () => reads.stats.repairs);
   counter('exchange_differences', 'Keys that an exchange found to differ.', () => repair.stats.differences);
-  gauge('background_share', 'Share of time that background work may take.', () => throttle.share);
+  gauge('background_share', 'Share of time that background work may take.', () => server.store.scheduler.share);
   counter('exchange_bytes', 'Bytes that exchanges took.', () => repair.stats.bytes);
   counter('bus_bytes_in', 'Bytes from other nodes.', () => bus.stats.bytesIn);
   counter('bus_bytes_out', 'Bytes to other nodes.', () => bus.stats.bytesOut);

@@ -50,7 +50,7 @@ class Node {
   /** Clients keep the server busy, so that it folds every two minutes. */
   beBusy(): void {
     let commands = 0;
-    this.store.fold.commands = () => (commands += 100_000);
+    this.store.scheduler.foreground.operations = () => (commands += 100_000);
   }
 
   get db() {

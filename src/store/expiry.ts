@@ -11,13 +11,14 @@
  * Keys in memory are checked when they fall due (`store/memory/timing-wheel`). Keys that are on disk only are loaded
  * then, and removed in the same way.
  *
- * Many keys are removed in slices, and clients have their turn between them. A slice grows by the deadlines that were
- * set since the last one, so removal keeps up with writers. In a cluster it also waits for the replicas: they would
+ * Many keys are removed in slices, and clients have their turn between them. Their share of the time rises for as long
+ * as keys are overdue, so removal keeps up with writers. In a cluster it also waits for the replicas: they would
  * otherwise fall seconds behind, and clients' writes would queue behind the removals.
  */
 
+import type { Task } from '../background/task.ts';
 import { assert } from '../base/assert.ts';
-import { EXPIRE_LOOK_MS, EXPIRE_LOOKS_PER_KEY, EXPIRE_STEP_KEYS } from '../base/limits.ts';
+import { EXPIRE_LOOK_MS, EXPIRE_STEP_KEYS } from '../base/limits.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { NONE } from '../crdt/core/kinds.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
@@ -39,8 +40,8 @@ const MOST_AGAIN_MS = 30_000;
 /** Interval in ms between passes over the rows. After a pass it rests a multiple of the time that the pass took. */
 const PASS_MS = 1000;
 const PASS_REST = 4;
-/** A slice grows by at most this many keys. */
-const MAX_EXTRA_KEYS = 16_384;
+/** Removal that has gone on for this long takes all the time that it can get, in ms. */
+const BEHIND_MS = 1000;
 /** Removals after which the replicas must have caught up. */
 const AHEAD_KEYS = 512;
 const TTL_SAMPLES = 1000;
@@ -52,10 +53,9 @@ export class Expiry {
   /** Removals since the replicas were last waited for. */
   private unreplicatedRemovals = 0;
   private timer: Timer | null = null;
-  private timers!: Timers;
   private stopped = false;
-  /** Keys are being checked in slices. */
-  private isSlicing = false;
+  /** Since when keys are being checked; null while none is due. */
+  private slicingSince: number | null = null;
   private nextPassMs = 0;
   /** No overdue key in memory is checked later than this. */
   private lastLookAt = 0;
@@ -66,21 +66,31 @@ export class Expiry {
   private readonly keys: WritableKeyspace;
   private readonly engine: Engine;
   private readonly keyCache: KeyCache;
+  private readonly task: Task;
   private readonly clock: Clock;
   private readonly log: Log;
 
-  constructor(deps: { keys: WritableKeyspace; engine: Engine; keyCache: KeyCache; clock: Clock; log: Log }) {
+  constructor(deps: {
+    keys: WritableKeyspace;
+    engine: Engine;
+    keyCache: KeyCache;
+    task: Task;
+    clock: Clock;
+    log: Log;
+  }) {
     this.keys = deps.keys;
     this.engine = deps.engine;
     this.keyCache = deps.keyCache;
     this.clock = deps.clock;
     this.log = deps.log;
+    this.task = deps.task;
+    this.task.backlog = () =>
+      this.slicingSince === null ? 0 : Math.min(1, (this.clock.monotonic() - this.slicingSince) / BEHIND_MS);
   }
 
   start(timers: Timers): void {
-    this.timers = timers;
     this.timer = timers.every(EXPIRE_LOOK_MS, () => {
-      if (!this.isSlicing) this.removeDue(0);
+      if (this.slicingSince === null) void this.removeDue();
       if (this.clock.monotonic() >= this.nextPassMs) void this.loadDueRows();
     });
   }
@@ -90,21 +100,17 @@ export class Expiry {
     this.timer?.cancel();
   }
 
-  /** Removes what is due, beginning with a slice that has `extra` more keys than usual. */
-  private removeDue(extra: number): void {
+  private async removeDue(): Promise<void> {
+    this.slicingSince = this.clock.monotonic();
     try {
-      this.isSlicing = this.removeSlice(extra);
+      while (this.removeSlice()) {
+        await this.nextSliceWait();
+        if (this.task.mustYield()) await this.task.turn();
+      }
     } catch (error) {
-      this.isSlicing = false;
       this.log.warn({ error: String(error) }, 'expired keys could not be removed');
     }
-    if (!this.isSlicing) return;
-    const replicas = this.nextSliceWait();
-    const { timingWheel } = this.keys;
-    const { puts } = timingWheel;
-    const next = () => this.timers.endOfTick(() => this.removeDue(Math.min(timingWheel.puts - puts, MAX_EXTRA_KEYS)));
-    if (replicas === null) next();
-    else void replicas.then(next);
+    this.slicingSince = null;
   }
 
   /** What the next slice has to wait for, if anything. */
@@ -119,14 +125,12 @@ export class Expiry {
   }
 
   /** Removes one slice. Returns true if there is more. */
-  private removeSlice(extra: number): boolean {
+  private removeSlice(): boolean {
     const { keys } = this;
     if (!this.mayGoOn) return false;
     const { timingWheel, packed } = keys;
     keys.scope.now = this.clock.now();
-    const most = EXPIRE_STEP_KEYS + extra;
-    const end = this.unreplicatedRemovals + most;
-    for (let looked = 0; looked < EXPIRE_LOOKS_PER_KEY * most && this.unreplicatedRemovals < end; looked++) {
+    do {
       if (this.unfinishedHash !== null) {
         const o = this.unfinishedHash;
         this.unfinishedHash = null;
@@ -139,7 +143,7 @@ export class Expiry {
       if (typeof x === 'number') packed.setMark(x, 0);
       else x.wheelMark = 0;
       this.unreplicatedRemovals += this.checkKey(x);
-    }
+    } while (this.unreplicatedRemovals < AHEAD_KEYS && !this.task.mustYield());
     return true;
   }
 

@@ -3,7 +3,7 @@
  * the key (`store/disk/damage`). It runs after a start and once a day. A small file is checked before the server
  * serves. The upgrade of rows of 0.3.0 or older begins when the structure of the file has been found sound.
  */
-import { BYTE_DATABASES, SCRUB_MS, SCRUB_PAGE_ROWS, SCRUB_REST } from '../base/limits.ts';
+import { BYTE_DATABASES, SCRUB_MS, SCRUB_PAGE_ROWS } from '../base/limits.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
 import type { KeyRow } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
@@ -18,7 +18,7 @@ import type { Store } from './store.ts';
 const HEAL_MS = 1000;
 const HEAL_KEYS = 256;
 
-type Deps = Pick<Store, 'engine' | 'keys' | 'keyCache' | 'fold' | 'damage'>;
+type Deps = Pick<Store, 'engine' | 'keys' | 'keyCache' | 'fold' | 'damage' | 'scheduler'>;
 
 export class Scrub {
   /** Passes that have ended. */
@@ -61,7 +61,7 @@ export class Scrub {
   }
 
   private tick(): void {
-    if (this.clock.monotonic() >= this.nextPass) void this.runPass(true);
+    if (this.clock.monotonic() >= this.nextPass) void this.runPass();
     const { damage, keys, keyCache } = this.store;
     if (damage.copiesOf === null) return;
     const open = damage.unreplacedRows();
@@ -72,8 +72,7 @@ export class Scrub {
     }
   }
 
-  /** @param rests clients are being served */
-  async runPass(rests: boolean): Promise<void> {
+  async runPass(): Promise<void> {
     const { engine, keys, damage } = this.store;
     this.nextPass = Number.POSITIVE_INFINITY;
     try {
@@ -83,8 +82,7 @@ export class Scrub {
       this.upgradeIfSound();
       // no cluster has more databases, so the others have no tombstones
       const mayHaveRows = (db: Database) => db.index < BYTE_DATABASES || db.keys > 0;
-      for (const db of (await engine.isEmpty()) ? [] : keys.databases.filter(mayHaveRows))
-        await this.checkRows(db, rests);
+      for (const db of (await engine.isEmpty()) ? [] : keys.databases.filter(mayHaveRows)) await this.checkRows(db);
       this.failure = null;
     } catch (error) {
       this.failure = String(error);
@@ -94,19 +92,19 @@ export class Scrub {
     this.nextPass = this.clock.monotonic() + SCRUB_MS;
   }
 
-  private async checkRows(db: Database, rests: boolean): Promise<void> {
+  private async checkRows(db: Database): Promise<void> {
     const { engine, damage } = this.store;
+    const task = this.store.scheduler.tasks.scrub;
     for (let at = 0; at < POSITIONS && !this.stopped && damage.fileDamage === null; ) {
-      const began = this.clock.monotonic();
-      const rows = await engine.range(db.index, at, POSITIONS, SCRUB_PAGE_ROWS);
+      const most = task.pieceOf(SCRUB_PAGE_ROWS);
+      const rows = await task.runPiece(() => engine.range(db.index, at, POSITIONS, most));
       for (const row of rows) {
+        if (this.timer !== null && task.mustYield()) await task.turn();
         if (row.pos < at) damage.fileIsDamaged('its rows are out of order');
         at = row.pos;
         if (!(await this.isSound(row))) await this.confirmDamage(db, row.pos);
       }
-      at = rows.length < SCRUB_PAGE_ROWS ? POSITIONS : at + 1;
-      const rest = (this.clock.monotonic() - began) * SCRUB_REST;
-      if (rests && at < POSITIONS) await new Promise<void>((resolve) => this.timers.after(rest, resolve));
+      at = rows.length < most ? POSITIONS : at + 1;
     }
   }
 

@@ -540,7 +540,7 @@ test('a fold waits while the machine is busy, but not for ever, and writes in or
       keys.strings.set(db, keys.objectOf(db, `k${i}`, slotOf(`k${i}`)), `k${i}`, slotOf(`k${i}`), 'v', 0);
   };
   let idle = 0;
-  fold.idleShare = () => idle;
+  store.scheduler.foreground.idleShare = () => idle;
   write();
   await time.advance(60_000);
   assert.equal(fold.rows, 0);
@@ -633,8 +633,8 @@ test('whoever drains the journal does not wait for a fold that gives way to othe
   const store = await open(engine, time);
   const { keys, fold } = store;
   for (let i = 0; i < 20_000; i++) keys.strings.set(keys.databasesByNumber[0], null, `k${i}`, slotOf(`k${i}`), 'v', 0);
-  // others need the machine as soon as it begins
-  fold.idleShare = () => (fold.running ? 0 : 1);
+  // clients are asking
+  Object.assign(store.scheduler.foreground, { operations: () => time.monotonic(), ceilingMs: () => 150 });
   for (let i = 0; i < 500 && !fold.running; i++) await time.advance(10);
   assert.ok(fold.running);
   await time.advance(100);

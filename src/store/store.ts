@@ -5,6 +5,7 @@
  * itself: all background work begins with `start`, which must be told who else holds the keys.
  */
 
+import { Scheduler } from '../background/scheduler.ts';
 import { assert } from '../base/assert.ts';
 import { GrammeError } from '../base/errors.ts';
 import {
@@ -76,6 +77,7 @@ const LOAD_FOR_EVICTION_MS = 100;
 export class Store {
   readonly keys: WritableKeyspace;
   readonly journal: Journal;
+  readonly scheduler: Scheduler;
   readonly fold: Fold;
   readonly keyCache: KeyCache;
   readonly expiry: Expiry;
@@ -146,12 +148,20 @@ export class Store {
     const { keys, journal, hlc } = this;
     const damage = (this.damage = new Damage(keys, log));
     if (!options.isSalvage) engine.onDamage = (why) => damage.fileIsDamaged(why);
-    this.fold = new Fold({ engine, keys, journal, damage, clock, timers, log, meta });
+    const scheduler = (this.scheduler = new Scheduler(clock, timers));
+    this.fold = new Fold({ engine, keys, journal, damage, clock, scheduler, log, meta });
     this.keyCache = new KeyCache(engine, keys, damage, timers, log);
     this.fold.large.isMemoryShort = () => this.keyCache.isShort;
     this.replay = new Replay({ keys, keyCache: this.keyCache, damage, hlc, clock, timers, log });
     this.scrub = new Scrub(this, options);
-    this.expiry = new Expiry({ keys: this.keys, engine, keyCache: this.keyCache, clock, log });
+    this.expiry = new Expiry({
+      keys: this.keys,
+      engine,
+      keyCache: this.keyCache,
+      task: scheduler.tasks.expiry,
+      clock,
+      log,
+    });
     this.scanner = new Scanner(keys, engine, this.keyCache, damage);
   }
 
@@ -195,7 +205,7 @@ export class Store {
     for (const list of [meta.keys, meta.expires, meta.floors]) while (list.length < options.databases) list.push(0);
     const store = new Store({ ...options, groups }, identity, lease, meta, await engine.isEmpty());
     store.replay.lastActor = actorOf(lastActor);
-    if (!options.isSalvage && (await engine.size()).data <= SCRUB_FIRST_BYTES) await store.scrub.runPass(false);
+    if (!options.isSalvage && (await engine.size()).data <= SCRUB_FIRST_BYTES) await store.scrub.runPass();
     await store.loss.open();
     await store.readJournal(meta);
     if (options.sole !== false) store.loss.tell();
@@ -258,6 +268,7 @@ export class Store {
     assert(this.timers.length === 0, 'a store is started once');
     assert(rules !== ALONE || sole !== false, 'a node with peers does not remove keys as if it were alone');
     this.keys.removalRules = rules;
+    this.scheduler.start();
     this.timers.push(
       timers.every(UPKEEP_MS, () => {
         // a stamp from another node may move the clock past its lease at any time
@@ -274,7 +285,7 @@ export class Store {
     this.expiry.start(timers);
     void this.finishReplay()
       .then(() => this.recount())
-      .then(() => this.keyCache.warmUp())
+      .then(() => this.keyCache.warmUp(this.scheduler.tasks.loading))
       .then(() => this.options.isSalvage || this.scrub.start());
   }
 
@@ -365,11 +376,8 @@ export class Store {
   }
 
   private async foldAll(): Promise<void> {
-    const { politeBytes } = this.fold;
     await this.journal.flush();
-    await this.fold.drain().finally(() => {
-      this.fold.politeBytes = politeBytes;
-    });
+    await this.fold.drain();
   }
 
   /**
@@ -380,6 +388,7 @@ export class Store {
     if (this.closed) return;
     this.closed = true;
     for (const t of this.timers) t.cancel();
+    this.scheduler.stop();
     this.expiry.stop();
     this.scrub.stop();
     this.keyCache.stop();

@@ -1,7 +1,9 @@
 /** What `gramme status` and `gramme console` know of a cluster. */
+
 import type { GroupState, VoterState } from '../../cluster/group-status.ts';
 import type { DiskRoom } from '../../commands/admin/vitals.ts';
 import type { Cause, Lately } from '../../session/vitals/delays.ts';
+import type { Background } from './background.ts';
 import type { Reason } from './reachability.ts';
 
 /** What is wrong, and what to do about it. */
@@ -56,6 +58,7 @@ export interface NodeStatus {
   room: DiskRoom | null;
   /** What its commands have waited for in the last minutes. */
   waits: Partial<Record<Cause, Lately>>;
+  background: Background;
 }
 
 /** The node that has waited longest for something in the last minutes. */

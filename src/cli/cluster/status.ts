@@ -19,6 +19,7 @@ import {
   table,
   withNode,
 } from '../client/node-options.ts';
+import { backgroundLines, backgroundOf } from './background.ts';
 import { diskFindings, fullestDisks, roomOf } from './disks.ts';
 import { askEvents, eventTime, eventWords, mergeEvents, type NodeEvents } from './events.ts';
 import { groupAdviceOf, prefixWord } from './group-advice.ts';
@@ -122,6 +123,7 @@ function nodeStatus(about: Fields, answers: Answers | null, reason: Reason | '')
     doubt: info['cluster_trouble'] ?? '',
     room: roomOf(info),
     waits: waitsOf(info),
+    background: backgroundOf(info),
   };
 }
 
@@ -310,6 +312,10 @@ export async function status(target: StatusOptions): Promise<boolean> {
     ...(earlier > 0 && shown > 0 ? [`(${earlier} earlier; --events shows all)`] : []),
     ...s.events.map((event) => `${eventTime(event.at)}  ${eventWords(event)}`),
   ]);
+  printLines(
+    'background',
+    s.nodes.flatMap((n) => backgroundLines(n.address, n.background)),
+  );
   // the largest comes with what to do about it
   printLines(
     'waits',

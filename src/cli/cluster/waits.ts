@@ -41,7 +41,7 @@ export function waitsOf(info: Record<string, string>): Partial<Record<Cause, Lat
   return waits;
 }
 
-const time = (ms: number) => (ms < 1000 ? `${ms} ms` : `${(ms / 1000).toFixed(1)} s`);
+export const duration = (ms: number) => (ms < 1000 ? `${ms} ms` : `${(ms / 1000).toFixed(1)} s`);
 
 /** For each cause the node that has waited longest. The largest comes first. */
 export function largestWaits(nodes: readonly NodeStatus[]): Wait[] {
@@ -51,8 +51,8 @@ export function largestWaits(nodes: readonly NodeStatus[]): Wait[] {
     if (node === undefined || msOf(node) < NAMED_FROM_MS) return [];
     const { count: n, ms, longestMs } = node.waits[cause]!;
     const { did, counted, advice } = WORDS[cause];
-    const detail = `${count(n)} ${counted[n === 1 ? 0 : 1]}, at most ${time(longestMs)}`;
-    const what = `${node.address} ${did} for ${time(ms)} of the last ${LATELY_MINUTES} minutes (${detail})`;
+    const detail = `${count(n)} ${counted[n === 1 ? 0 : 1]}, at most ${duration(longestMs)}`;
+    const what = `${node.address} ${did} for ${duration(ms)} of the last ${LATELY_MINUTES} minutes (${detail})`;
     return [{ cause, address: node.address, ms, what, advice }];
   });
   return worst.sort((a, b) => b.ms - a.ms);

@@ -4,7 +4,7 @@
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Timer } from '../../ports/clock.ts';
-import { claim } from '../../ring/claim.ts';
+import { claiming } from '../../ring/claim.ts';
 import { canonicalMembers } from '../../ring/layout.ts';
 import type { Peer } from '../bus/peers.ts';
 import { type JoinRequest, readRequest, writeAnswer } from './join-message.ts';
@@ -20,6 +20,8 @@ export class JoinAcceptor {
   private readonly joiners = new Map<string, JoinRequest>();
   /** For joiners that have a namesake: since when they ask, in monotonic ms. */
   private readonly askedAt = new Map<string, number>();
+  private isStopped = false;
+  /** Set until the layout is worked out. */
   private timer: Timer | null = null;
 
   constructor(deps: MembershipDeps, membership: Membership) {
@@ -28,6 +30,7 @@ export class JoinAcceptor {
   }
 
   stop(): void {
+    this.isStopped = true;
     this.timer?.cancel();
   }
 
@@ -50,7 +53,7 @@ export class JoinAcceptor {
     const { replaces, delay } = isNew ? this.judgeReplacement(request) : { replaces: null, delay: '' };
     if (isNew && delay === '') {
       this.joiners.set(id, request);
-      this.timer ??= this.deps.timers.after(JOIN_BATCH_MS, () => this.admitJoiners());
+      this.admitSoon();
     }
     writeAnswer(w, ring, {
       charter: identity,
@@ -84,27 +87,37 @@ export class JoinAcceptor {
     return { replaces: former, delay: `${who}, and no other home of some of its partitions is up: ${advice}` };
   }
 
-  /** Commits a layout with all nodes that have asked. */
-  private admitJoiners(): void {
-    this.timer = null;
+  private admitSoon(): void {
+    this.timer ??= this.deps.timers.after(JOIN_BATCH_MS, async () => {
+      await this.admitJoiners().catch((error) => this.deps.log.warn({ error: String(error) }, 'no layout could be made'));
+      this.timer = null;
+      if (this.joiners.size > 0 && !this.isStopped) this.admitSoon();
+    });
+  }
+
+  /** Commits a layout with all nodes that have asked. If things change while it is worked out, they ask again. */
+  private async admitJoiners(): Promise<void> {
     const { membership } = this;
-    const { layout } = membership.ring;
+    const { layout, n } = membership.ring;
     const asked = [...this.joiners.values()];
     this.joiners.clear();
     if (layout === null || !membership.isMember) return;
-    let members = [...layout.members];
-    let joined = 0;
-    for (const request of asked) {
-      const { id } = request.member;
-      const { replaces, delay } = this.judgeReplacement(request);
-      if (delay !== '' || members.some((m) => m.id === id)) continue;
-      if (replaces !== null) membership.expel(replaces, `node ${id.slice(0, 8)}, which has come in its place`);
-      members = [...members.filter((m) => m.id !== replaces), request.member];
-      this.askedAt.delete(id);
-      joined++;
+    const admitted = asked
+      .map((request) => ({ request, ...this.judgeReplacement(request) }))
+      .filter(({ request, delay }) => delay === '' && !membership.ring.isMember(request.member.id));
+    // whether a second member may be given up depends on the first
+    const replacing = admitted.find(({ replaces }) => replaces !== null);
+    const joining = admitted.filter((x) => x.replaces === null || x === replacing).map(({ request }) => request.member);
+    if (joining.length === 0) return;
+    const members = [...layout.members.filter(({ id }) => id !== replacing?.replaces), ...joining];
+    const next = await this.deps.store.scheduler.tasks.layout.runInSlices(claiming(layout, members, { n }));
+    if (this.isStopped || membership.ring.layout !== layout || !membership.isMember) return;
+    if (replacing !== undefined) {
+      const { replaces, delay } = this.judgeReplacement(replacing.request);
+      if (replaces !== replacing.replaces || delay !== '') return;
+      membership.expel(replaces!, `node ${replacing.request.member.id.slice(0, 8)}, which has come in its place`);
     }
-    if (joined === 0) return;
-    const next = claim(layout, members, { n: membership.ring.n });
+    for (const { id } of joining) this.askedAt.delete(id);
     this.deps.log.info({ version: next.version, members: members.length }, 'new members: a new layout');
     membership.advance(next);
   }

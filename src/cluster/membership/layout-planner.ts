@@ -1,28 +1,45 @@
 /** A change of members in two steps: a plan that an operator can look at, and its commit. */
-import { claim } from '../../ring/claim.ts';
+import { atOnce, type Work } from '../../base/time-slices.ts';
+import { CATCHING_UP } from '../../background/task.ts';
+import { claiming } from '../../ring/claim.ts';
 import type { Layout, Member } from '../../ring/layout.ts';
 import { type Plan, plan as planMoves } from '../../ring/plan.ts';
 import { effectiveMark } from './gossip.ts';
 import type { Membership, MembershipDeps, MembershipOptions } from './membership.ts';
+
+export interface Planned {
+  next: Layout;
+  plan: Plan;
+}
 
 export class LayoutPlanner {
   private readonly deps: MembershipDeps;
   private readonly options: MembershipOptions;
   private readonly membership: Membership;
   /** The last result of `plan`. */
-  private planned: { next: Layout; plan: Plan } | null = null;
+  private planned: Planned | null = null;
 
   constructor(deps: MembershipDeps, options: MembershipOptions, membership: Membership) {
     this.deps = deps;
     this.options = options;
     this.membership = membership;
+    deps.store.scheduler.tasks.layout.backlog = () => 2 * CATCHING_UP;
   }
 
   /**
    * The layout that would follow: all known nodes that don't want to leave.
    * @param without ids of nodes to remove, including dead ones
    */
-  plan(without: readonly string[] = []): { next: Layout; plan: Plan } | null {
+  plan(without: readonly string[] = []): Planned | null {
+    return atOnce(this.planning(without));
+  }
+
+  /** The same while clients go on. */
+  planInSlices(without: readonly string[]): Promise<Planned | null> {
+    return this.deps.store.scheduler.tasks.layout.runInSlices(this.planning(without));
+  }
+
+  private *planning(without: readonly string[]): Work<Planned | null> {
     // whatever comes of this, an earlier plan can no longer be committed
     this.planned = null;
     const { layout } = this.membership.ring;
@@ -36,16 +53,16 @@ export class LayoutPlanner {
       if (e.facts.leaving || effectiveMark(e) !== 'none' || without.includes(e.id)) members.delete(e.id);
     for (const id of without) members.delete(id);
     if (members.size === 0) return null;
-    const next = claim(layout, [...members.values()], {
+    const next = yield* claiming(layout, [...members.values()], {
       n: this.options.n,
       partitions: layout?.partitions ?? this.deps.store.keys.partitions,
     });
+    if (layout !== this.membership.ring.layout) return yield* this.planning(without);
     const same =
       layout !== null &&
       layout.members.length === next.members.length &&
       layout.members.every((m, i) => JSON.stringify(m) === JSON.stringify(next.members[i]));
-    if (same) return null;
-    this.planned = { next, plan: planMoves(layout, next, this.options.n) };
+    this.planned = same ? null : { next, plan: planMoves(layout, next, this.options.n) };
     return this.planned;
   }
 

@@ -92,9 +92,11 @@ export class Ring {
     this.invalidate();
   }
 
-  private invalidate(): void {
+  /** @param p only this partition has changed */
+  private invalidate(p?: number): void {
     this.epoch++;
-    this.lists = [];
+    if (p === undefined) this.lists = [];
+    else this.lists[p] = undefined;
     this.ownerIds = null;
   }
 
@@ -216,7 +218,7 @@ export class Ring {
     set.add(id);
     if (!this.gainingHomes(p).every((x) => set.has(x))) return false;
     this.serving[p] = null;
-    this.invalidate();
+    this.invalidate(p);
     return true;
   }
 

@@ -10,9 +10,11 @@
  * - *Strays* (`stray-handoff`): keys that it holds and others own.
  * - *Reaping* (`tombstone-gc`): tombstones that are no longer needed.
  *
- * All of these run under the `Throttle`, each in a task of its own, in pieces, so that one that rests delays no other.
+ * All of these ask the scheduler, each by itself, so that one that rests delays no other.
  * Tenure does not, because clients wait for it.
  */
+
+import type { Task } from '../../background/task.ts';
 import type { ByteReader } from '../../base/bytes.ts';
 import type { Timer } from '../../ports/clock.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
@@ -24,7 +26,6 @@ import { PartitionTransfer } from './partition-transfer.ts';
 import { StrayHandoff } from './stray-handoff.ts';
 import { LEDGER_MS } from './stray-ledger.ts';
 import { Tenure } from './tenure.ts';
-import type { Throttle } from './throttle.ts';
 import { partsAtOnce, REAP_PARTS, TombstoneGc } from './tombstone-gc.ts';
 
 /** Pause between rounds with a random peer, in ms. */
@@ -34,12 +35,7 @@ const STEP_MS = 200;
 /** Simultaneous exchanges of a round. */
 const MAX_SESSIONS = 4;
 const STRAY_MS = 1000;
-/**
- * Above this number of writes a second, rounds are BUSY_ROUNDS times as far apart. The governor does not notice this
- * cost: comparing works out a term for each key that was written since the last time, on both sides, which reduces
- * throughput and may leave latency alone. With fewer rounds a key that is written over and over is hashed less often.
- */
-const BUSY_EVENTS = 2000;
+/** While the trees put their terms off, rounds are so many times as far apart: a round needs all terms, on both sides. */
 const BUSY_ROUNDS = 30;
 /** Confirmations without an effect are repeated after this long, in ms. */
 const CONFIRM_MS = 2000;
@@ -52,8 +48,6 @@ export class AntiEntropy {
   private timer: Timer | null = null;
   private nextRound = 0;
   private nextConfirm = 0;
-  private eventsAtRound = 0;
-  private roundAt = 0;
   /** When the last regular round was made. */
   private lastRound = 0;
   private nextStray = 0;
@@ -67,7 +61,7 @@ export class AntiEntropy {
   private readonly peers: Peers;
   private readonly ring: Ring;
   private readonly trees: MerkleTrees;
-  private readonly throttle: Throttle;
+  private readonly task: Task;
   readonly stats = new RepairStats();
   /** 1 for each partition of which this node knows that it has missed nothing. Each command looks at this. */
   readonly tenure: Uint8Array;
@@ -84,7 +78,7 @@ export class AntiEntropy {
     this.peers = deps.peers;
     this.ring = deps.ring;
     this.trees = deps.trees;
-    this.throttle = deps.throttle;
+    this.task = deps.store.scheduler.tasks.repair;
     // a partition that moved away from here would look whole at its new home
     const isWithheld = () => deps.store.loss.refusal !== null;
     this.exchanges = new MerkleExchange({ ...deps, isWithheld }, this.stats);
@@ -218,12 +212,8 @@ export class AntiEntropy {
       if (!done || !whole) this.urgentPeers.add(id);
     }
     if (now < this.nextRound) return;
-    const { events } = this.deps.store.keys.stats;
-    const busy = (events - this.eventsAtRound) * 1000 > BUSY_EVENTS * Math.max(1, now - this.roundAt);
-    this.eventsAtRound = events;
-    this.roundAt = now;
     this.nextRound = now + ROUND_MS * (0.5 + this.deps.random.next());
-    if (busy && now - this.lastRound < ROUND_MS * BUSY_ROUNDS) return;
+    if (this.trees.isPuttingOff && now - this.lastRound < ROUND_MS * BUSY_ROUNDS) return;
     this.lastRound = now;
     const partners = new Set<string>();
     for (let p = 0; p < this.ring.partitions; p++)
@@ -241,7 +231,7 @@ export class AntiEntropy {
    * One round with one peer over all partitions that both hold.
    * @param piece runs a part of it: as background work, unless somebody has asked for the round
    */
-  async runRound(peer: Peer, piece: Piece = (work) => this.throttle.runPiece(work)): Promise<void> {
+  async runRound(peer: Peer, piece: Piece = (work) => this.task.runPiece(work)): Promise<void> {
     this.stats.rounds++;
     const shared: number[] = [];
     for (let p = 0; p < this.ring.partitions; p++) if (this.sharesPartition(peer, p)) shared.push(p);

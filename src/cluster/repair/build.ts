@@ -9,7 +9,6 @@ import type { RepairDeps } from './deps.ts';
 import { HintedHandoff } from './hinted-handoff.ts';
 import { LaggingPeers } from './lagging-peers.ts';
 import { MerkleTrees } from './merkle-trees.ts';
-import { type Foreground, Throttle } from './throttle.ts';
 import { REAP_AGE_MS } from './tombstone-gc.ts';
 
 interface Deps
@@ -29,20 +28,18 @@ interface Deps
   > {
   membership: Membership;
   messages: MessageHandlers;
-  foreground: Foreground;
-  options: { r: number; w: number; backgroundLatency: () => number };
+  options: { r: number; w: number };
   /** Nodes that must not coordinate, although they have missed little. */
   steppingAside: () => string[];
 }
 
 export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiver }: Replication) {
-  const { store, peers, rpc, clock, timers, random, log, membership, messages, foreground, options } = deps;
+  const { store, peers, rpc, clock, timers, random, log, membership, messages, options } = deps;
   const { ring } = membership;
-  const throttle = new Throttle({ foreground, clock, timers, thresholdMs: options.backgroundLatency });
   const isOwner = (id: string) => ring.layout === null || ring.isOwner(id);
-  const hints = new HintedHandoff({ store, peers, stateTransfer, throttle, clock, timers, log, isOwner });
+  const hints = new HintedHandoff({ store, peers, stateTransfer, clock, timers, log, isOwner });
   const laggingPeers = new LaggingPeers(peers, hints, deps.steppingAside);
-  const trees = new MerkleTrees({ keys: store.keys, engine: store.engine, timers, log });
+  const trees = new MerkleTrees({ keys: store.keys, engine: store.engine, scheduler: store.scheduler, timers, log });
 
   /** Is there anything here that may still bring back a deleted key of this partition? */
   function hasWork(p: number): boolean {
@@ -66,7 +63,6 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     fetcher,
     otherSites: deps.otherSites,
     stateTransfer,
-    throttle,
     rpc,
     clock,
     timers,
@@ -87,5 +83,5 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
   messages.on(EXCHANGE, (peer, r) => repair.onExchange(peer, r));
   messages.on(CONFIRM, (peer, r) => repair.onConfirm(peer, r));
   messages.on(OWES, (peer, r) => laggingPeers.onOwes(peer, r));
-  return { throttle, hints, laggingPeers, trees, repair };
+  return { hints, laggingPeers, trees, repair };
 }

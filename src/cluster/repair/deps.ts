@@ -10,7 +10,6 @@ import type { Ring } from '../membership/ring-state.ts';
 import type { KeyFetcher } from '../replication/key-fetcher.ts';
 import type { StateTransfer } from '../replication/state-transfer.ts';
 import type { MerkleTrees } from './merkle-trees.ts';
-import type { Throttle } from './throttle.ts';
 
 export interface RepairDeps {
   store: Store;
@@ -20,7 +19,6 @@ export interface RepairDeps {
   fetcher: KeyFetcher;
   otherSites: () => OtherSites;
   stateTransfer: StateTransfer;
-  throttle: Throttle;
   rpc: Rpc;
   clock: Clock;
   timers: Timers;

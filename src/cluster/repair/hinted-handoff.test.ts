@@ -25,13 +25,6 @@ import { Peer, type Peers } from '../bus/peers.ts';
 import { StateTransfer } from '../replication/state-transfer.ts';
 import { UncommittedWrites } from '../replication/uncommitted.ts';
 import { HintedHandoff } from './hinted-handoff.ts';
-import { Throttle } from './throttle.ts';
-
-/** Nobody asks this node anything, so nothing has to give way. */
-function unhurried(clock: Clock, timers: Timers = clock as VirtualTime): Throttle {
-  const foreground = { percentile: () => 0, recent: () => 0 };
-  return new Throttle({ foreground, clock, timers, thresholdMs: () => 0 });
-}
 
 /** Longer than hints wait to be written, in ms. */
 const WRITTEN_MS = 60;
@@ -83,7 +76,6 @@ async function setUp(options: { engine?: MemoryEngine; limit?: number } = {}) {
     store,
     peers: { self: 'a', byId } as unknown as Peers,
     stateTransfer: states as unknown as StateTransfer,
-    throttle: unhurried(time),
     clock: time,
     timers: time,
     log,
@@ -302,7 +294,6 @@ test('hints.db: what was hinted is there after a restart, whatever the key; what
       store,
       peers: { self: 'a', byId: new Map([['b', healthyPeer('b')]]) } as unknown as Peers,
       stateTransfer: states as unknown as StateTransfer,
-      throttle: unhurried(systemClock, systemTimers),
       clock: systemClock,
       timers: systemTimers,
       log: new QuietLog(),
@@ -376,7 +367,6 @@ test('the owner says that it has a key when it has synced it, and the hint stays
     store: here,
     peers,
     stateTransfer: sender,
-    throttle: unhurried(time),
     clock: time,
     timers: time,
     log,

@@ -6,6 +6,8 @@
  * when the owner is back, and are dropped when it has the key on disk. A hint that a crash has lost does no harm: the
  * trees find what the owner misses, and a stand-in's keys are handed over as strays.
  */
+
+import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Clock, Timer, Timers } from '../../ports/clock.ts';
 import type { Engine, HintRow } from '../../ports/engine.ts';
@@ -14,7 +16,6 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { StateTransfer } from '../replication/state-transfer.ts';
-import type { Throttle } from './throttle.ts';
 
 /** Most hints for one owner. Beyond it only the trees know what the owner has missed. */
 export const MAX_HINTS = 1_000_000;
@@ -45,7 +46,7 @@ export class HintedHandoff {
   private readonly engine: Engine;
   private readonly peers: Peers;
   private readonly stateTransfer: StateTransfer;
-  private readonly throttle: Throttle;
+  private readonly task: Task;
   private readonly clock: Clock;
   private readonly timers: Timers;
   private readonly log: Log;
@@ -57,7 +58,6 @@ export class HintedHandoff {
     store: Store;
     peers: Peers;
     stateTransfer: StateTransfer;
-    throttle: Throttle;
     clock: Clock;
     timers: Timers;
     log: Log;
@@ -71,7 +71,8 @@ export class HintedHandoff {
     this.engine = deps.store.engine;
     this.peers = deps.peers;
     this.stateTransfer = deps.stateTransfer;
-    this.throttle = deps.throttle;
+    this.task = deps.store.scheduler.tasks.hints;
+    this.task.backlog = () => CATCHING_UP;
     this.clock = deps.clock;
     this.timers = deps.timers;
     this.log = deps.log;
@@ -199,24 +200,16 @@ export class HintedHandoff {
   }
 
   private deliverTo(peer: Peer, o: Owner, now: number): void {
-    const { throttle } = this;
-    const window = throttle.pieceOf(WINDOW);
-    if (o.underWay.size >= window || !throttle.mayWork()) return;
-    // what one call sends is a piece of background work, which ends when everything has been answered
-    let open = 1;
-    const over = () => {
-      if (--open === 0) throttle.countWork(this.clock.monotonic() - now);
-    };
+    const window = this.task.pieceOf(WINDOW);
     for (const [name, place] of o.keys) {
       if (o.underWay.size >= window) break;
       if (o.underWay.has(name)) continue;
       const delivery = ++this.deliveries;
       o.underWay.set(name, delivery);
-      open++;
       this.stateTransfer.send(peer, place, {
         durable: !breaks.dropsUnsynced,
+        task: this.task,
         done: (ok) => {
-          over();
           const current = o.underWay.get(name) === delivery;
           if (current) o.underWay.delete(name);
           if (!ok) {
@@ -226,9 +219,9 @@ export class HintedHandoff {
           if (!current) return;
           this.stats.delivered++;
           if (o.keys.delete(name)) this.toDrop.push({ owner: peer.id, db: place.db.index, key: place.key });
+          if (o.underWay.size === 0 && window < WINDOW) this.deliver(this.clock.monotonic());
         },
       });
     }
-    over();
   }
 }

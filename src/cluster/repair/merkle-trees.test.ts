@@ -32,7 +32,13 @@ class Node {
     this.store = store;
     this.engine = engine;
     this.time = time;
-    this.trees = new MerkleTrees({ keys: store.keys, engine, timers: time, log: new QuietLog() });
+    this.trees = new MerkleTrees({
+      keys: store.keys,
+      engine,
+      scheduler: store.scheduler,
+      timers: time,
+      log: new QuietLog(),
+    });
     store.keyCache.packIdleSeconds = 1e9;
     this.trees.start();
   }

@@ -5,6 +5,8 @@
  * that is written a thousand times a second is hashed once. Keys on disk are in the tree through their rows. After a
  * start the trees are built in the background, and until then a partition takes part in no exchange.
  */
+import type { Scheduler } from '../../background/scheduler.ts';
+import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { ByteReader } from '../../base/bytes.ts';
 import { RANGE_PAGE_ROWS } from '../../base/limits.ts';
 import { Entry, hashEntry } from '../../crdt/core/entry.ts';
@@ -26,12 +28,13 @@ import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 type Summary = ReturnType<typeof summaryOf>;
 const NOTHING: Summary = { contextHash: 0, checksum: 0 };
 
-/** Objects whose terms are worked out in one go, and how often, in ms. */
-const SLICE_OBJECTS = 1000;
-const SLICE_MS = 50;
-/** A busy node leaves this many for later, since many of them will be written again before anybody asks. */
+/** Objects whose terms are worked out in one step, and how often that begins, in ms. */
+const STEP_OBJECTS = 64;
+const LOOK_MS = 50;
+/** A busy node leaves up to this many for later, since many of them will be written again before anybody asks. */
 const LAZY_OBJECTS = 1_000_000;
-const BUSY_COMMANDS = 2000;
+/** Fewer than this are not worth waiting for. */
+const FEW_OBJECTS = 128;
 
 /** The sum over an object's live entries, as in `KeyState.checksum`. */
 export function checksumOf(o: StoredKey): number {
@@ -49,6 +52,11 @@ export class MerkleTrees {
   private readonly engine: Engine;
   private readonly log: Log;
   private readonly timers: Timers;
+  private readonly scheduler: Scheduler;
+  private readonly task: Task;
+  private isRefreshing = false;
+  /** Callers of `refreshAll` that wait. */
+  private waiters = 0;
   private timer: Timer | null = null;
   private isStopped = false;
   /**
@@ -61,11 +69,14 @@ export class MerkleTrees {
   /** All trees must be emptied at the end of the tick. */
   private startsAnew = false;
 
-  constructor(deps: { keys: WritableKeyspace; engine: Engine; timers: Timers; log: Log }) {
+  constructor(deps: { keys: WritableKeyspace; engine: Engine; scheduler: Scheduler; timers: Timers; log: Log }) {
     this.keys = deps.keys;
     this.engine = deps.engine;
     this.timers = deps.timers;
     this.log = deps.log;
+    this.scheduler = deps.scheduler;
+    this.task = deps.scheduler.tasks.trees;
+    this.task.backlog = () => (this.waiters > 0 || this.pendingTerms > LAZY_OBJECTS ? 1 : CATCHING_UP);
     const q = this.keys.partitions;
     for (let p = 0; p < q; p++) this.trees.push(new MerkleTree(p, q));
     this.built = new Uint8Array(q);
@@ -77,7 +88,7 @@ export class MerkleTrees {
   }
 
   start(): void {
-    this.timer = this.timers.every(SLICE_MS, () => this.slice());
+    this.timer = this.timers.every(LOOK_MS, () => void this.refreshInBackground());
     void this.build();
   }
 
@@ -108,24 +119,40 @@ export class MerkleTrees {
 
   // ------------------------------------------------------------------ terms
 
-  private events = 0;
-
-  private slice(): void {
-    const { events } = this.keys.stats;
-    const busy = (events - this.events) * (1000 / SLICE_MS) > BUSY_COMMANDS;
-    this.events = events;
-    const { pendingTerms } = this;
-    if (!busy) this.refresh(SLICE_OBJECTS);
-    else if (pendingTerms > LAZY_OBJECTS) this.refresh(4 * SLICE_OBJECTS);
+  get isPuttingOff(): boolean {
+    return this.scheduler.isBusy && this.scheduler.isAsked && this.pendingTerms > FEW_OBJECTS;
   }
 
-  /** Works everything out, in steps that let others have their turn. */
+  private async refreshInBackground(): Promise<void> {
+    // otherwise the next exchange would list them all at once
+    this.keys.packed.listNewRecords();
+    if (this.isRefreshing) return;
+    this.isRefreshing = true;
+    await this.refreshDownTo(this.isPuttingOff ? LAZY_OBJECTS : 0);
+    this.isRefreshing = false;
+  }
+
+  /** Works everything out, in slices and without a rest: clients may be waiting for it. */
   async refreshAll(): Promise<void> {
-    while (this.pendingTerms > 2 * SLICE_OBJECTS && !this.isStopped) {
-      this.refresh(2 * SLICE_OBJECTS);
-      await new Promise<void>((resolve) => this.timers.endOfTick(resolve));
+    if (this.pendingTerms > FEW_OBJECTS) {
+      this.waiters++;
+      this.task.endRest();
+      await this.refreshDownTo(FEW_OBJECTS);
+      this.waiters--;
     }
     this.refresh(Number.MAX_SAFE_INTEGER);
+  }
+
+  /** Does as many as there are too many now, and twice that at most, so that it ends however fast keys are written. */
+  private async refreshDownTo(left: number): Promise<void> {
+    for (
+      let n = 2 * (this.pendingTerms - left);
+      n > 0 && this.pendingTerms > left && !this.isStopped;
+      n -= STEP_OBJECTS
+    ) {
+      if (this.task.mustYield()) await this.task.turn();
+      this.refresh(STEP_OBJECTS);
+    }
   }
 
   /** Works out the terms of what has changed. */
@@ -270,7 +297,7 @@ export class MerkleTrees {
         if (this.isStopped || run !== this.builds) return;
         if (this.built[p] === 1) continue;
         await this.buildOne(p, run);
-        if ((p & 63) === 63) await new Promise<void>((resolve) => this.timers.after(1, resolve));
+        if (this.task.mustYield()) await this.task.turn();
       }
       this.log.debug({ partitions: this.trees.length }, 'the Merkle trees are built');
     } catch (error) {
@@ -310,9 +337,10 @@ export class MerkleTrees {
     this.buildingDb = db.index;
     this.builtTo = first;
     for (;;) {
-      const rows = await this.engine.range(db.index, from, end, RANGE_PAGE_ROWS);
+      const most = this.task.pieceOf(RANGE_PAGE_ROWS);
+      const rows = await this.engine.range(db.index, from, end, most);
       if (this.isStopped || run !== this.builds) return;
-      const next = rows.length < RANGE_PAGE_ROWS ? end : rows[rows.length - 1].pos + 1;
+      const next = rows.length < most ? end : rows[rows.length - 1].pos + 1;
       for (const row of rows) {
         if (shard.has(row.key)) continue;
         const { contextHash, checksum } = this.summaryOf(row);

@@ -7,6 +7,8 @@
  * roots are compared again. Comparing and confirming is done for all moves together, so that a single partition costs
  * no wait for the network or the disk, and no change of the ring.
  */
+
+import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { LayoutName } from '../../ring/layout.ts';
 import { positionOf } from '../../ring/position.ts';
@@ -19,7 +21,6 @@ import { fewestWithAll, type Ring } from '../membership/ring-state.ts';
 import type { RepairDeps, RepairStats } from './deps.ts';
 import type { MerkleExchange } from './merkle-exchange.ts';
 import type { MerkleTrees } from './merkle-trees.ts';
-import type { Throttle } from './throttle.ts';
 
 /** Partitions that are fetched at the same time; fewer while clients need the time. */
 const MAX_FETCHES = 16;
@@ -59,7 +60,7 @@ export class PartitionTransfer {
   private readonly peers: Peers;
   private readonly ring: Ring;
   private readonly trees: MerkleTrees;
-  private readonly throttle: Throttle;
+  private readonly task: Task;
   private readonly exchanges: MerkleExchange;
   private readonly stats: RepairStats;
   /** Called when a partition's new homes begin to serve it. */
@@ -73,7 +74,8 @@ export class PartitionTransfer {
     this.peers = deps.peers;
     this.ring = deps.ring;
     this.trees = deps.trees;
-    this.throttle = deps.throttle;
+    this.task = deps.store.scheduler.tasks.transfers;
+    this.task.backlog = () => CATCHING_UP;
     this.exchanges = exchanges;
     this.stats = stats;
     deps.rpc.on(ASK_TRANSFER, (peer, r, w) => this.onAskTransfer(peer, r, w));
@@ -134,11 +136,9 @@ export class PartitionTransfer {
     const ask = async (peer: Peer): Promise<void> => {
       const list = moves.filter((m) => !m.agreedSources.has(peer.id) && this.ring.homes(m.p).includes(peer.id));
       if (list.length === 0) return;
-      const differ = await this.throttle.runPiece(() =>
-        this.exchanges.compareRoots(
-          peer,
-          list.map((m) => m.p),
-        ),
+      const differ = await this.exchanges.compareRoots(
+        peer,
+        list.map((m) => m.p),
       );
       for (const m of list) if (!differ.has(m.p)) m.agreedSources.add(peer.id);
     };
@@ -171,7 +171,7 @@ export class PartitionTransfer {
   }
 
   private get fetches(): number {
-    return this.throttle.share === 1 ? MAX_FETCHES : FEW_FETCHES;
+    return this.deps.store.scheduler.share === 1 ? MAX_FETCHES : FEW_FETCHES;
   }
 
   /**
@@ -184,7 +184,7 @@ export class PartitionTransfer {
         const m = this.queue.pop();
         if (m === undefined) return;
         try {
-          await this.throttle.runPiece(() => this.fetch(m));
+          await this.fetch(m);
         } catch (error) {
           m.retryAt = this.deps.clock.monotonic() + RETRY_MS;
           this.onInterrupted(m.p, error);
@@ -276,22 +276,28 @@ export class PartitionTransfer {
     await this.trees.refreshAll();
     const tree = this.trees.tree(p);
     const differ = this.trees.isReady(p) ? tree.differingBuckets(r) : null;
+    const { task } = this;
+    const send = (place: KeyPlace) =>
+      new Promise<boolean>((done) => this.deps.stateTransfer.send(peer, place, { task, done }));
     const sendAll = async (places: KeyPlace[]): Promise<void> => {
-      const oks = await Promise.all(places.map((place) => this.deps.stateTransfer.sendToAll([peer], place, false)));
+      const oks = await Promise.all(places.map(send));
       if (!oks.every((ok) => ok)) throw new Error('the transfer was interrupted');
     };
     let sent = 0;
     for (const db of this.keys.databases) {
-      // in order of position, so that after an interruption most buckets are either there or not
-      const all = (await this.trees.keysOf(db, p))
-        .map((key) => this.deps.store.placeOf(db, key))
-        .map((place) => ({ place, pos: positionOf(place.slot, place.key) }))
-        .filter((x) => differ === null || differ[tree.bucketOf(x.pos)] === 1)
-        .sort((x, y) => x.pos - y.pos);
+      // bucket by bucket, so that after an interruption most are either there or not
+      const buckets: KeyPlace[][] = [];
+      for (const key of await this.trees.keysOf(db, p)) {
+        if (task.mustYield()) await task.turn();
+        const place = this.deps.store.placeOf(db, key);
+        const bucket = tree.bucketOf(positionOf(place.slot, key));
+        if (differ === null || differ[bucket] === 1) (buckets[bucket] ??= []).push(place);
+      }
+      const all = buckets.flat();
       for (let i = 0; i < all.length; ) {
-        const some = all.slice(i, i + this.throttle.pieceOf(TRANSFER_KEYS));
+        const some = all.slice(i, i + task.pieceOf(TRANSFER_KEYS));
         i += some.length;
-        await this.throttle.runPiece(() => sendAll(some.map((x) => x.place)));
+        await sendAll(some);
       }
       sent += all.length;
     }

@@ -8,6 +8,7 @@
  * nothing in it has changed here.
  */
 
+import type { Task } from '../../background/task.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { subtractHash } from '../../base/hash.ts';
 import { breaks } from '../../base/planted-bugs.ts';
@@ -21,7 +22,6 @@ import { ASK_KEYS_HELD, ASK_PARTS_HELD, type Rpc } from '../bus/rpc.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
 import { checksumOf, type MerkleTrees } from './merkle-trees.ts';
-import type { Throttle } from './throttle.ts';
 
 /** Keys of a stray partition that are looked at in one go. */
 const STRAY_KEYS = 2000;
@@ -58,7 +58,7 @@ export class StrayHandoff {
   private readonly peers: Peers;
   private readonly ring: Ring;
   private readonly trees: MerkleTrees;
-  private readonly throttle: Throttle;
+  private readonly task: Task;
   private readonly rpc: Rpc;
   private readonly stats: RepairStats;
 
@@ -68,7 +68,7 @@ export class StrayHandoff {
     this.peers = deps.peers;
     this.ring = deps.ring;
     this.trees = deps.trees;
-    this.throttle = deps.throttle;
+    this.task = deps.store.scheduler.tasks.transfers;
     this.rpc = deps.rpc;
     this.stats = stats;
     this.rpc.on(ASK_PARTS_HELD, (_, r, w) => this.onAskBuckets(r, w));
@@ -118,7 +118,7 @@ export class StrayHandoff {
     }
     for (let i = 0; i < list.length; i += ASKED_PARTITIONS) {
       const some = list.slice(i, i + ASKED_PARTITIONS);
-      await this.throttle.runPiece(() => this.askBuckets(some));
+      await this.task.runPiece(() => this.askBuckets(some));
       for (const s of some) await this.handOver(s);
     }
   }
@@ -133,9 +133,9 @@ export class StrayHandoff {
     for (const db of this.keys.databases) {
       const keys = await this.trees.keysOf(db, s.p);
       for (let i = 0; i < keys.length && this.isCurrent(s); ) {
-        const some = keys.slice(i, i + this.throttle.pieceOf(STRAY_KEYS));
+        const some = keys.slice(i, i + this.task.pieceOf(STRAY_KEYS));
         i += some.length;
-        await this.throttle.runPiece(() => this.handKeysOver(s, db, some));
+        await this.task.runPiece(() => this.handKeysOver(s, db, some));
       }
     }
   }

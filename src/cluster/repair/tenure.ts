@@ -5,7 +5,7 @@
  * enough other homes that R agree. It might have missed something when a peer of the partition went or came back, when
  * this node stalled, when the layout changed, or when the partition's new homes took over. Without tenure a coordinator
  * reads the key from R replicas before it runs a command, even for a plain write. Gaining it takes one question to a
- * peer for all partitions. Clients wait for this, so it never asks the governor.
+ * peer for all partitions. Clients wait for this, so it never rests.
  *
  * Where too few homes are left on this side of a network partition, that read would ask stand-ins in their place. So
  * this node fetches what these have, once, and then has *provisional* tenure. That is enough to run commands, and not
@@ -28,8 +28,9 @@ export class Tenure {
   readonly held: Uint8Array;
   private readonly provisional = new Set<number>();
   private readonly credit: Set<string>[] = [];
-  /** Counts how often tenure was lost. */
+  /** Counts how often tenure was lost; and that count when it was last lost of each partition. */
   private epoch = 0;
+  private readonly lostAt: Float64Array;
   private readonly deps: RepairDeps;
   private readonly peers: Peers;
   private readonly ring: Ring;
@@ -43,6 +44,7 @@ export class Tenure {
     this.trees = deps.trees;
     this.exchanges = exchanges;
     const q = deps.store.keys.partitions;
+    this.lostAt = new Float64Array(q);
     this.held = new Uint8Array(q);
     for (let p = 0; p < q; p++) this.credit.push(new Set());
   }
@@ -62,9 +64,11 @@ export class Tenure {
     this.epoch++;
     if (p === undefined) {
       this.provisional.clear();
+      this.lostAt.fill(this.epoch);
       this.held.fill(NONE_YET);
       for (const c of this.credit) c.clear();
     } else {
+      this.lostAt[p] = this.epoch;
       this.provisional.delete(p);
       this.held[p] = NONE_YET;
       this.credit[p].clear();
@@ -85,11 +89,11 @@ export class Tenure {
       this.held[p] = NONE_YET;
       this.credit[p].clear();
     }
-    this.epoch++;
+    this.lostAt.fill(++this.epoch);
   }
 
   private creditComparison(p: number, peer: string, epoch: number): void {
-    if (epoch !== this.epoch || this.held[p] === HELD) return;
+    if (epoch < this.lostAt[p] || this.held[p] === HELD) return;
     const credit = this.credit[p];
     if (peer !== '' && this.ring.homes(p).includes(peer)) credit.add(peer);
     if (credit.size >= this.comparisonsNeeded(p)) this.held[p] = HELD;
@@ -178,7 +182,7 @@ export class Tenure {
       const differ = await this.exchanges.compareRoots(peer, list);
       for (const p of list) if (!differ.has(p)) this.creditComparison(p, peer.id, epoch);
       for (const p of list) {
-        if (!differ.has(p) || this.held[p] === HELD || epoch !== this.epoch) continue;
+        if (!differ.has(p) || this.held[p] === HELD || epoch < this.lostAt[p]) continue;
         await this.exchanges.exchange(peer, p);
         this.creditComparison(p, peer.id, epoch);
       }

@@ -15,6 +15,7 @@
  * Each key is decided by itself, so writes to other keys hold nothing up.
  */
 
+import type { Task } from '../../background/task.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
@@ -28,7 +29,6 @@ import type { Ring } from '../membership/ring-state.ts';
 import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
 import { readLayoutName, StrayCensus, writeLayoutName } from './stray-census.ts';
 import type { Tenure } from './tenure.ts';
-import type { Throttle } from './throttle.ts';
 
 /** Parts in which all partitions are looked at. */
 export const REAP_PARTS = 64;
@@ -61,7 +61,9 @@ export class TombstoneGc {
   private readonly keys: Keyspace;
   private readonly peers: Peers;
   private readonly ring: Ring;
-  private readonly throttle: Throttle;
+  /** Tombstones in the partition that was looked at last. */
+  private lastFound = 0;
+  private readonly task: Task;
   private readonly tenure: Tenure;
   private readonly tombstones: Tombstones;
   private readonly stats: RepairStats;
@@ -71,7 +73,8 @@ export class TombstoneGc {
     this.keys = deps.store.keys;
     this.peers = deps.peers;
     this.ring = deps.ring;
-    this.throttle = deps.throttle;
+    this.task = deps.store.scheduler.tasks.tombstones;
+    this.task.backlog = () => Math.min(1, this.lastFound / ROUND_KEYS);
     this.tenure = tenure;
     this.stats = stats;
     this.census = new StrayCensus(deps);
@@ -94,8 +97,9 @@ export class TombstoneGc {
       for (let i = 0; i < count && asks < REAP_ASKS; i++) {
         const p = this.cursor++ % q;
         if (!this.leads(p) || this.attendance(p) === null) continue;
-        await this.throttle.runPiece(async () => {
+        await this.task.runPiece(async () => {
           const found = await this.tombstones.listUpTo(p, horizon);
+          this.lastFound = found.length;
           if (found.length > 0) asks++;
           for (let at = 0; at < found.length; at += ROUND_KEYS) {
             const candidates = await this.begin(p, found.slice(at, at + ROUND_KEYS));
@@ -107,7 +111,7 @@ export class TombstoneGc {
         });
       }
     } finally {
-      if (round.length > 0) await this.throttle.runPiece(() => this.finish(round));
+      if (round.length > 0) await this.task.runPiece(() => this.finish(round));
     }
   }
 

@@ -40,6 +40,7 @@ interface Deps {
   options: RouteOptions & { coordinators: () => Coordinators };
   /** The nodes that have missed much. Repair knows them, and is made later. */
   laggingPeers: () => RouteDeps['laggingPeers'];
+  learners: RouteDeps['learners'];
   /** They are made later too. */
   otherSites: () => OtherSites;
   /** Does this node keep a hint for the key? */
@@ -73,7 +74,7 @@ export function buildReplication(deps: Deps) {
 
   const singleCoordinator = new SingleCoordinator(ring, peers, options.coordinators, deps.onCoordinatorsChange);
   singleCoordinator.mustAgree = () => deps.otherSites().mayExist;
-  const routeDeps = { ring, peers, journal: store.journal, self, options, laggingPeers };
+  const routeDeps = { ring, peers, journal: store.journal, self, options, laggingPeers, learners: deps.learners };
   const routes = new Routes(routeDeps);
   const majority = new MajorityKeys(routes, routeDeps);
 

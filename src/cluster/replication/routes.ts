@@ -15,6 +15,8 @@ import type { Ring } from '../membership/ring-state.ts';
 import { emptyGroup, type Group, type Quota } from '../quorum/ticket.ts';
 
 const NO_PEERS: readonly Peer[] = [];
+/** In the name of a route each node is one character, beyond those of ASCII. */
+const FIRST_NODE_NAME = 128;
 
 export interface RouteOptions {
   /** Replicas that a read asks, and that a write waits for. */
@@ -37,6 +39,8 @@ export interface RouteDeps {
   options: RouteOptions;
   /** Nodes that have missed much. */
   laggingPeers: { has(id: string): boolean; readonly isEmpty: boolean };
+  /** Nodes that are taking over, each with the partition below which it has done so (`cluster/takeover`). */
+  learners: ReadonlyMap<string, number>;
 }
 
 /** Who does what for some partitions, as this node sees it now. */
@@ -77,6 +81,7 @@ export class Routes {
   private readonly self: string;
   private readonly options: RouteOptions;
   private readonly laggingPeers: RouteDeps['laggingPeers'];
+  private readonly learners: RouteDeps['learners'];
   private readonly routes = new Array<Route | null>(MAX_PARTITIONS).fill(null);
   private readonly groups = new Map<string, Group>();
   private groupsEpoch = -1;
@@ -85,6 +90,7 @@ export class Routes {
   private readonly shared = new Map<string, Route>();
   /** Routes by the order of nodes that they were derived from; and whether all members were healthy. */
   private readonly patterns = new Map<string, Route>();
+  private readonly nodeNames = new Map<string, string>();
   private areAllHealthy = false;
 
   constructor(deps: RouteDeps) {
@@ -94,6 +100,7 @@ export class Routes {
     this.self = deps.self;
     this.options = deps.options;
     this.laggingPeers = deps.laggingPeers;
+    this.learners = deps.learners;
   }
 
   /** Counts changes of the ring and of who is healthy. */
@@ -125,13 +132,25 @@ export class Routes {
   private makeRoute(p: number): Route {
     this.startEpoch();
     const { ring } = this;
-    const target = ring.isMoving(p) ? ring.targetHomes(p).join() : '';
-    const name = `${ring.homes(p).join()}|${target}|${this.areAllHealthy ? '' : ring.preferenceList(p).join()}`;
+    let name = `${this.nameOf(ring.homes(p))}|${ring.isMoving(p) ? this.nameOf(ring.targetHomes(p)) : ''}|`;
+    if (!this.areAllHealthy) name += this.nameOf(ring.preferenceList(p));
+    for (const upTo of this.learners.values()) name += p < upTo ? '+' : '-';
     const known = this.patterns.get(name);
     if (known !== undefined) return known;
     const route = this.workOutRoute(p);
     this.patterns.set(name, route);
     return route;
+  }
+
+  /** Ids are long, and a name is made for each partition. */
+  private nameOf(ids: readonly string[]): string {
+    const { nodeNames } = this;
+    let name = '';
+    for (const id of ids) {
+      if (!nodeNames.has(id)) nodeNames.set(id, String.fromCharCode(FIRST_NODE_NAME + nodeNames.size));
+      name += nodeNames.get(id);
+    }
+    return name;
   }
 
   /** Forgets what was derived from the ring and the peers' health, if these have changed. */
@@ -142,6 +161,7 @@ export class Routes {
     this.groupNumbers.clear();
     this.shared.clear();
     this.patterns.clear();
+    this.nodeNames.clear();
     const { peers, self } = this;
     const ids = [...this.ring.members, ...[...peers.byId.keys()].filter((id) => this.ring.isOwner(id))];
     this.areAllHealthy =
@@ -160,7 +180,7 @@ export class Routes {
       for (const id of ring.preferenceList(p)) {
         if (id !== self && !peers.isHealthy(id)) continue;
         if (strict && (id === self ? failure !== null : peers.get(id).refusesUntil > 0)) continue;
-        if (strict && this.laggingPeers.has(id) && this.hasAnother(p, id)) continue;
+        if (strict && this.hasReadier(p, id)) continue;
         coordinator = id === self ? null : peers.get(id);
         isUnreachable = false;
         break;
@@ -198,9 +218,18 @@ export class Routes {
     return route;
   }
 
-  /** Is there a home that is healthy and has not missed much? */
-  private hasAnother(p: number, but: string): boolean {
-    return this.ring.homes(p).some((id) => id !== but && this.peers.isHealthy(id) && !this.laggingPeers.has(id));
+  private isLearning(id: string, p: number): boolean {
+    return p >= (this.learners.get(id) ?? MAX_PARTITIONS);
+  }
+
+  /** 0 for a node that is ready, more for a learner, and most for one that has missed much. */
+  private unreadiness(id: string, p: number): number {
+    return this.laggingPeers.has(id) ? 2 : this.isLearning(id, p) ? 1 : 0;
+  }
+
+  private hasReadier(p: number, than: string): boolean {
+    const own = this.unreadiness(than, p);
+    return this.ring.homes(p).some((id) => this.peers.isHealthy(id) && this.unreadiness(id, p) < own);
   }
 
   /** Does this node coordinate it? */
@@ -297,14 +326,12 @@ export class Routes {
     return [...ids.filter((id) => id > self).sort(), ...ids.filter((id) => id < self).sort()];
   }
 
-  /** The other healthy homes in that order; those that have missed much come last. */
+  /** The other healthy homes in that order; those that are not ready come last. */
   private healthyHomes(p: number): Peer[] {
     const well = this.inOrder(this.ring.homes(p))
       .map((id) => this.peers.get(id))
       .filter((x) => x.isHealthy);
-    if (this.laggingPeers.isEmpty) return well;
-    const isBehind = (x: Peer) => this.laggingPeers.has(x.id);
-    return [...well.filter((x) => !isBehind(x)), ...well.filter(isBehind)];
+    return well.sort((a, b) => this.unreadiness(a.id, p) - this.unreadiness(b.id, p));
   }
 
   /** @param first is asked before others */

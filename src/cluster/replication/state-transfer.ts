@@ -9,6 +9,7 @@
  * that is on its way is not sent again before the answer, whoever asks for it: later changes are sent then. So a slow
  * peer does not get more work by being slow.
  */
+import type { Task } from '../../background/task.ts';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { Context } from '../../causality/context.ts';
@@ -38,7 +39,11 @@ const FRAME_KEYS = 512;
 /** Frames without an answer after this long are sent again, in ms; large ones have more time. */
 const RETRY_MS = 5000;
 
+/** Flags of a frame: it is answered when it is on disk; no client waits for it. */
 const DURABLE = 1;
+const IN_BACKGROUND = 2;
+/** They follow its number. */
+const ID_BYTES = 7;
 /**
  * What comes for a key: its state, to be joined; its state, to replace a damaged copy; the hash of its context; events.
  */
@@ -55,6 +60,7 @@ interface KeyToSend {
   readonly place: KeyPlace;
   durable: boolean;
   replace: boolean;
+  task: Task | null;
   done: ((ok: boolean) => void) | null;
   /** What the peer has seen of it; null if it has not been asked. */
   seen: Context | null;
@@ -123,7 +129,7 @@ export class StateTransfer {
   private readonly queues = new Map<Peer, Queue>();
   /** Frames that were given up and may still arrive. */
   private readonly abandonedFrames = new Map<number, Peer>();
-  /** The last frame that is a large one being read, or waits for one. */
+  /** The last frame that is being read in slices, or waits for one. */
   private readonly reading = new Map<Peer, Promise<void>>();
   private lastId = 0;
   private readonly store: Store;
@@ -156,27 +162,29 @@ export class StateTransfer {
    * Sends a peer what it lacks of a key, as the key is when its turn comes, without writes that may still be undone.
    * @param durable `done` is called when the peer has it on disk, not just in memory
    * @param replace the peer gets everything, in place of a copy with an equal context
+   * @param task it is part of this background work, and waits for its turns here and there
    */
   send(
     peer: Peer,
     place: KeyPlace,
-    options: { durable?: boolean; replace?: boolean; done?: (ok: boolean) => void } = {},
+    options: { durable?: boolean; replace?: boolean; task?: Task; done?: (ok: boolean) => void } = {},
   ): void {
     let q = this.queues.get(peer);
     if (q === undefined) {
       q = { waitingKeys: new Map(), underWay: new Map(), ready: [], frames: new Map(), isBusy: false };
       this.queues.set(peer, q);
     }
-    const { durable = false, replace = false, done = null } = options;
+    const { durable = false, replace = false, task = null, done = null } = options;
     const name = `${place.db.index}:${place.key}`;
     const known = q.waitingKeys.get(name);
     if (known === undefined) {
-      q.waitingKeys.set(name, { name, place, durable, replace, done, seen: null, lacking: null });
+      q.waitingKeys.set(name, { name, place, durable, replace, task, done, seen: null, lacking: null });
       void this.pump(peer, q);
       return;
     }
     known.durable ||= durable;
     known.replace ||= replace;
+    known.task &&= task;
     const before = known.done;
     if (before === null || done === null) known.done = before ?? done;
     else
@@ -208,7 +216,9 @@ export class StateTransfer {
         const batch = nextOf(q);
         if (batch.length === 0) break;
         await this.load(q, batch);
-        await this.sendBatch(peer, q, batch);
+        const task = batch.every((want) => want.task !== null) ? batch[0].task : null;
+        if (task?.mustYield()) await task.turn();
+        await this.sendBatch(peer, q, batch, task === null ? 0 : IN_BACKGROUND);
       }
     } catch (error) {
       this.log.warn({ error: String(error) }, 'states could not be sent');
@@ -234,13 +244,14 @@ export class StateTransfer {
    * Undecided keys are sent later. A long key gets a frame of its own, which is made in slices while other work goes
    * on.
    */
-  private async sendBatch(peer: Peer, q: Queue, batch: readonly KeyToSend[]): Promise<void> {
-    const w = new ByteWriter(FRAME_BYTES);
+  private async sendBatch(peer: Peer, q: Queue, batch: readonly KeyToSend[], pace: number): Promise<void> {
+    // most frames have one key, and large buffers make V8 collect its whole heap
+    const w = new ByteWriter((batch.length * FRAME_BYTES) / FRAME_KEYS);
     const id = ++this.lastId;
     w.u53(id);
     const flagAt = w.pos;
     w.u8(0);
-    let flags = 0;
+    let flags = pace;
     const wants: KeyToSend[] = [];
     const long: KeyToSend[] = [];
     for (const want of batch) {
@@ -251,7 +262,8 @@ export class StateTransfer {
         q.ready.push(want);
         continue;
       }
-      const o = this.keys.objectOf(db, key, slot);
+      // a packed key stays packed
+      const o = this.keys.shard(db, slot).peek(key) ?? null;
       const isOffered = want.seen === null && !want.replace && isLarge(o);
       if (!isOffered && want.lacking === null) {
         if (this.uncommitted.isOpen(slot)) {
@@ -358,7 +370,8 @@ export class StateTransfer {
   async onStates(peer: Peer, buf: Buffer, start: number, end: number): Promise<void> {
     // an answer means that everything before it has been taken
     const before = this.reading.get(peer);
-    if (before === undefined && end - start <= PART_BYTES) return this.applyFrame(peer, buf, start, end);
+    const isSliced = end - start > PART_BYTES || (buf[start + ID_BYTES] & IN_BACKGROUND) !== 0;
+    if (before === undefined && !isSliced) return this.applyFrame(peer, buf, start, end);
     const all = (before ?? Promise.resolve()).catch(() => {}).then(() => this.applyFrame(peer, buf, start, end));
     this.reading.set(peer, all);
     try {
@@ -373,7 +386,9 @@ export class StateTransfer {
     const id = r.u53();
     const flags = r.u8();
     const items: (Item | null)[] = [];
+    const task = flags & IN_BACKGROUND ? this.store.scheduler.tasks.transfers : null;
     while (!r.done) {
+      if (task?.mustYield()) await task.turn();
       if (end - r.pos > PART_BYTES && (buf[r.pos] & (OFFER | EVENTS)) === 0) {
         const next = new ByteReader(buf, r.pos + 2);
         next.str();
@@ -393,6 +408,7 @@ export class StateTransfer {
       for (const [i, item] of items.entries()) {
         if (!ok) break;
         if (item === null) continue;
+        if (task?.mustYield()) await task.turn();
         const { place, what } = item;
         if (what instanceof MissedEvents) await applyAhead(this.store, place, what);
         while (!this.keys.isResident(place.db, place.key, place.slot)) await this.store.keyCache.load([place]);

@@ -15,7 +15,7 @@ import { groupsOf } from '../cluster/groups.ts';
 import { settingFields } from '../cluster/settings.ts';
 import { watchedBy } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
-import { delayFields, diskFields, eventFields, type Fields, hasSingleCoordinator } from './vitals.ts';
+import { backgroundFields, delayFields, diskFields, eventFields, type Fields, hasSingleCoordinator } from './vitals.ts';
 
 /** A number of bytes for people: 1.50M. */
 export function humanBytes(n: number): string {
@@ -415,7 +415,7 @@ function keyspaceSection({ server }: CommandContext): Fields {
 function clusterFields(server: Server): Fields {
   const { routing, nodeId, keys } = server;
   if (routing === null) return [];
-  const { ring, repair, trees, replicator, reads, fetcher, hints, receiver, stateTransfer, throttle, leases } =
+  const { ring, repair, trees, replicator, reads, fetcher, hints, receiver, stateTransfer, takeover, leases } =
     routing.cluster;
   let homes = 0;
   let coordinated = 0;
@@ -479,8 +479,7 @@ function clusterFields(server: Server): Fields {
     ['exchange_bytes', repair.stats.bytes],
     ['keys_damaged_elsewhere', repair.stats.damaged],
     ['strays_handed_over', repair.stats.strays],
-    ['background_share', throttle.share.toFixed(3)],
-    ['background_rested_ms', Math.round(throttle.stats.restedMs)],
+    ['takeover_percent', Math.floor((100 * takeover.upTo) / ring.partitions)],
   ];
 }
 
@@ -584,6 +583,7 @@ function dynamoSection({ server }: CommandContext): Fields {
     ['sla_p99_ms', server.sla.percentile(99).toFixed(3)],
     ['sla_p999_ms', server.sla.percentile(99.9).toFixed(3)],
     ...delayFields(server),
+    ...backgroundFields(server),
     ['history_events', server.history.noted],
   );
   return fields;

@@ -1,4 +1,5 @@
 /** What `INFO` and the metrics tell whoever is on call: the disk's room, what commands wait for, and what has happened. */
+import { TASK_NAMES } from '../../background/scheduler.ts';
 import type { Server } from '../../session/server-context.ts';
 import { CAUSES } from '../../session/vitals/delays.ts';
 import { eventLine } from '../../session/vitals/history.ts';
@@ -48,6 +49,15 @@ export function delayFields({ delays }: Server): Fields {
     const words = Object.entries(numbers).map(([name, n]) => `${name}=${Math.round(n)}`);
     return [`wait_${cause}`, words.join(',')];
   });
+}
+
+export function backgroundFields({ store: { scheduler } }: Server): Fields {
+  const worked = TASK_NAMES.map((name) => `${name}=${Math.round(scheduler.tasks[name].workedMs)}`);
+  return [
+    ['background_share', scheduler.share.toFixed(3)],
+    ['background_rested_ms', Math.round(scheduler.restedMs)],
+    ['background_worked_ms', worked.join(',')],
+  ];
 }
 
 export function eventFields({ history }: Server): Fields {

@@ -145,11 +145,15 @@ function download(c: CommandContext): void {
 function read(c: CommandContext, backup: Backup): void {
   const at = integer(c.argv, 4);
   if (at < 0) throw SYNTAX_ERROR;
+  const file = c.argv.str(3);
+  const task = c.server.store.scheduler.tasks.backup;
   c.defer(
-    backup.read(c.argv.str(3), at, PIECE_BYTES).then(
-      (bytes) => (out: ReplyWriter) => out.bulkBytes(bytes),
-      (error) => Promise.reject(failed(error)),
-    ),
+    task
+      .runPiece(() => backup.read(file, at, PIECE_BYTES))
+      .then(
+        (bytes) => (out: ReplyWriter) => out.bulkBytes(bytes),
+        (error) => Promise.reject(failed(error)),
+      ),
   );
 }
 

@@ -4,6 +4,7 @@
  *
  * A node is named by its id, or by any beginning of the id that only this node has.
  */
+import type { Planned } from '../../cluster/membership/layout-planner.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { type Holding, holdingOf } from '../../cluster/admin-rpc.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
@@ -235,8 +236,16 @@ function plan(c: CommandContext): void {
     const { id } = named(c, cluster, i);
     if (!without.includes(id)) without.push(id);
   }
-  const planned = cluster.membership.planner.plan(without);
-  removals.set(cluster, without);
+  const { planner } = cluster.membership;
+  const replyOf = (planned: Planned | null) => {
+    removals.set(cluster, without);
+    return (out: ReplyWriter) => replyPlan(out, planned);
+  };
+  if (c.whole === argv) c.defer(planner.planInSlices(without).then(replyOf));
+  else replyOf(planner.plan(without))(out);
+}
+
+function replyPlan(out: ReplyWriter, planned: Planned | null): void {
   if (planned === null) {
     out.nil();
     return;

@@ -21,6 +21,10 @@ import { MultiKeyLeases } from './multi-key-leases.ts';
 import { Router } from './router.ts';
 import { WaitForReplicas } from './wait-for-replicas.ts';
 
+/** A node that stops waits this long for the commands that are under way, and looks this often, in ms. */
+const DRAIN_MS = 1000;
+const DRAIN_LOOK_MS = 5;
+
 export class ClusterRouting implements Routing, CommandRouting {
   readonly cluster: Cluster;
   readonly router: Router;
@@ -78,6 +82,17 @@ export class ClusterRouting implements Routing, CommandRouting {
       forwardReceiver.onForward(peer, buf, start, end, inOrder);
       this.commit.pushIfLarge();
     };
+  }
+
+  /** Before a stop: waits for the commands that this node runs or has sent away, which would be left in doubt. */
+  async drain(): Promise<void> {
+    const { replicator, fetcher, leases } = this.cluster;
+    const underWay = () =>
+      replicator.unfinishedTickets().length +
+      this.forwardSender.pending.count +
+      fetcher.outstanding +
+      leases.outstanding;
+    for (let ms = 0; ms < DRAIN_MS && underWay() > 0; ms += DRAIN_LOOK_MS) await this.cluster.sleep(DRAIN_LOOK_MS);
   }
 
   /** Number of replicas of each key. */

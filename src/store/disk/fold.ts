@@ -10,25 +10,23 @@
  * reads.
  */
 
+import type { Scheduler } from '../../background/scheduler.ts';
+import type { Task } from '../../background/task.ts';
 import { ByteWriter } from '../../base/bytes.ts';
 import {
-  FOLD_BUSY_COMMANDS,
   FOLD_EXPIRED_MS,
-  FOLD_IDLE_SHARE,
   FOLD_POLITE_BYTES,
-  FOLD_REST,
-  FOLD_SLICE_ROWS,
-  FOLD_SLICES,
   FOLD_START_BUSY_MS,
   FOLD_START_BYTES,
   FOLD_START_MS,
   FOLD_TRANSACTION_ROWS,
   FOLD_WRITE_BYTES,
+  FOLD_WRITE_ROWS,
   INLINE_STATE_BYTES,
 } from '../../base/limits.ts';
 import { isTombstone } from '../../crdt/collections/head.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
-import type { Clock, Timers } from '../../ports/clock.ts';
+import type { Clock } from '../../ports/clock.ts';
 import type { Engine, RowBatch } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { positionOf } from '../../ring/position.ts';
@@ -58,16 +56,11 @@ const ROW_ROOM_BYTES = 2 * 4096;
 /** The flags that describe an object's row. */
 const ROW_FLAGS = ROW_EXISTS | ROW_LIVE | ROW_EXPIRES;
 /** Objects that are sorted at once. */
-const FOLD_SORT_OBJECTS = 20_000;
+const FOLD_SORT_OBJECTS = 1024;
 /** Rows of entries that are written at once. */
 const ENTRY_ROWS = 2048;
-/** Interval in ms at which the fold checks whether the server is busy. */
+/** Interval in ms at which the fold looks for large collections. */
 const FOLD_LOOK_MS = 250;
-/**
- * A server counts as busy until it has been calm for this many ms. A fold that begins in a short lull would soon be in
- * the way.
- */
-const FOLD_LULL_MS = 1000;
 
 /** Counts, floors and database names as of the last committed transaction. */
 export interface RowsMeta {
@@ -93,15 +86,10 @@ export class Fold {
   meta: RowsMeta;
   /** The fold starts when the journal has this many bytes. With little memory it is less. */
   startBytes = FOLD_START_BYTES;
-  /** While the journal has fewer bytes than this, the fold of a busy server rests between slices. */
+  /** While the journal has fewer bytes than this, the fold rests for clients. */
   politeBytes = FOLD_POLITE_BYTES;
-  /** Rows of a transaction, and of a slice. */
+  /** Rows of a transaction. */
   transactionRows = FOLD_TRANSACTION_ROWS;
-  sliceRows = FOLD_SLICE_ROWS;
-  /** The number of client commands so far. It tells whether the server is busy. */
-  commands: () => number = () => 0;
-  /** The share of the machine's CPU time that is unused. */
-  idleShare: () => number = () => 1;
   onProgress: () => void = () => {};
   readonly large: LargeFolds;
 
@@ -123,17 +111,15 @@ export class Fold {
   private idle: (() => void)[] = [];
   private stopped = false;
   private lastCheckMs = 0;
-  /** When the server was last busy. */
-  private busyMs = Number.NEGATIVE_INFINITY;
-  private lastCheckCommands = 0;
-  private sliceMs = 0;
-  private sliceCommands = 0;
+  /** Callers that wait for a fold to end. */
+  private waiters = 0;
   private readonly engine: Engine;
   private readonly keys: WritableKeyspace;
   private readonly journal: Journal;
   private readonly damage: Damage;
   private readonly clock: Clock;
-  private readonly timers: Timers;
+  private readonly scheduler: Scheduler;
+  private readonly task: Task;
   private readonly log: Log;
 
   constructor(deps: {
@@ -142,7 +128,7 @@ export class Fold {
     journal: Journal;
     damage: Damage;
     clock: Clock;
-    timers: Timers;
+    scheduler: Scheduler;
     log: Log;
     meta: RowsMeta;
   }) {
@@ -151,7 +137,9 @@ export class Fold {
     this.journal = deps.journal;
     this.damage = deps.damage;
     this.clock = deps.clock;
-    this.timers = deps.timers;
+    this.scheduler = deps.scheduler;
+    this.task = deps.scheduler.tasks.disk;
+    this.task.backlog = () => this.backlog;
     this.log = deps.log;
     this.meta = deps.meta;
     this.large = new LargeFolds(deps.keys, deps.journal);
@@ -173,14 +161,8 @@ export class Fold {
     const now = this.clock.monotonic();
     if (this.firstDirtyMs === 0) this.firstDirtyMs = now;
     const looks = now - this.lastCheckMs >= FOLD_LOOK_MS;
-    if (looks) {
-      const commands = this.commands();
-      const busy = (commands - this.lastCheckCommands) * 1000 > FOLD_BUSY_COMMANDS * (now - this.lastCheckMs);
-      if (busy || this.idleShare() < FOLD_IDLE_SHARE) this.busyMs = now;
-      this.lastCheckCommands = commands;
-      this.lastCheckMs = now;
-    }
-    const patience = now - this.busyMs < FOLD_LULL_MS ? FOLD_START_BUSY_MS : FOLD_START_MS;
+    if (looks) this.lastCheckMs = now;
+    const patience = this.scheduler.isBusy ? FOLD_START_BUSY_MS : FOLD_START_MS;
     // on a small disk the journal must leave room for the rows
     const most = Math.min(this.startBytes, this.journal.room.free / 4);
     if (this.journal.backlogBytes >= most || now - this.firstDirtyMs >= patience) void this.run();
@@ -199,10 +181,7 @@ export class Fold {
   async drain(): Promise<void> {
     // only the journal has what is not replayed yet
     if (this.keys.partitionsToReplay > 0) await this.keys.catchUpAll();
-    // the running fold does not rest any more either
-    this.politeBytes = 0;
-    while (this.running) await new Promise<void>((resolve) => this.idle.push(resolve));
-    await this.run();
+    await this.afterFold(() => this.run());
     if (this.failure !== null) throw new Error(this.failure);
   }
 
@@ -220,26 +199,36 @@ export class Fold {
   /** Before a stop: folds what the next start would take long to replay. If that fails, the journal still has it. */
   async finishLarge(): Promise<void> {
     if (this.large.unfolded().length === 0) return;
-    this.politeBytes = 0;
-    while (this.running) await new Promise<void>((resolve) => this.idle.push(resolve));
-    if (this.pauses === 0 && this.failure === null && this.large.unfolded().length > 0) await this.foldLarge();
+    await this.afterFold(async () => {
+      if (this.pauses === 0 && this.failure === null && this.large.unfolded().length > 0) await this.foldLarge();
+    });
   }
 
   /** Ends folding. A running fold ends after its transaction. */
   async stop(): Promise<void> {
     this.stopped = true;
-    this.politeBytes = 0;
-    while (this.running) await new Promise<void>((resolve) => this.idle.push(resolve));
+    await this.afterFold(async () => {});
   }
 
   /** Prevents folds while `work` runs. */
   async pauseDuring<T>(work: () => Promise<T>): Promise<T> {
     this.pauses++;
     try {
+      return await this.afterFold(work);
+    } finally {
+      this.pauses--;
+    }
+  }
+
+  /** Runs `work` when the present fold has ended. No fold rests meanwhile. */
+  private async afterFold<T>(work: () => Promise<T>): Promise<T> {
+    this.waiters++;
+    this.task.endRest();
+    try {
       while (this.running) await new Promise<void>((resolve) => this.idle.push(resolve));
       return await work();
     } finally {
-      this.pauses--;
+      this.waiters--;
     }
   }
 
@@ -409,7 +398,7 @@ export class Fold {
       for (let at = 0; at < list.length; ) {
         const end = Math.min(list.length, at + FOLD_SORT_OBJECTS);
         for (; at < end; at++) step(list[at]);
-        if (at < list.length) await new Promise<void>((resolve) => this.timers.endOfTick(resolve));
+        if (this.task.mustYield()) await this.task.turn();
       }
     };
     await inSteps((o) => {
@@ -431,8 +420,6 @@ export class Fold {
   ): Promise<void> {
     const floors = clears.map((db) => db.floor);
     await this.engine.beginRows();
-    this.sliceMs = this.clock.monotonic();
-    this.sliceCommands = this.commands();
     const meta: RowsMeta = {
       ...this.meta,
       keys: [...this.meta.keys],
@@ -451,19 +438,15 @@ export class Fold {
       }
       for (let at = start; at < end; ) {
         const batch = this.newBatch();
-        const last = Math.min(end, at + FOLD_SLICES * this.sliceRows);
-        for (;;) {
-          const stop = Math.min(last, at + this.sliceRows);
-          while (at < stop && this.w.pos < FOLD_WRITE_BYTES) rowFlags.push(this.encodeNext(list, at++, batch));
-          if (at === last || this.w.pos >= FOLD_WRITE_BYTES) break;
-          // each write to disk costs as much as some hundred rows, so clients have their turn first
-          await new Promise<void>((resolve) => this.timers.endOfTick(resolve));
+        // each write costs as much as some hundred rows, which a busy node can't afford
+        const last = Math.min(end, at + (this.scheduler.isBusy ? FOLD_WRITE_ROWS : this.task.pieceOf(FOLD_WRITE_ROWS)));
+        while (at < last && this.w.pos < FOLD_WRITE_BYTES) {
+          if (this.task.mustYield()) await this.task.turn();
+          rowFlags.push(this.encodeNext(list, at++, batch));
         }
         await this.write(batch);
         await this.writeEntries();
       }
-      this.sliceMs = this.clock.monotonic();
-      this.sliceCommands = this.commands();
       await this.journal.flush();
       // a power cut must not leave rows that are ahead of the journal: a deleted key has no mark that would say so
       await this.journal.sync(true);
@@ -483,7 +466,6 @@ export class Fold {
     this.damage.forgetRows(this.replacedRows.splice(0));
     for (let i = start; i < end; i++) this.afterCommit(list[i], rowFlags[i - start]);
     for (const flags of rowFlags) if (flags >= 0) this.rows++;
-    await this.yieldToClients();
   }
 
   private newBatch(): RowBatch {
@@ -493,29 +475,16 @@ export class Fold {
 
   private async write(batch: RowBatch): Promise<void> {
     batch.bytes = this.w.buf.subarray(0, this.w.pos) as Buffer;
-    await this.engine.writeRows(batch);
+    await this.task.runPiece(() => this.engine.writeRows(batch));
     this.onProgress();
-    await this.yieldToClients();
   }
 
-  /**
-   * Lets clients have their turn between slices and after a commit. On a busy server or machine the fold rests far
-   * longer than it works, and less as the backlog nears its limit. Otherwise it continues at once.
-   */
-  private async yieldToClients(): Promise<void> {
-    const now = this.clock.monotonic();
-    const worked = now - this.sliceMs;
-    const commands = this.commands();
-    const rate = (commands - this.sliceCommands) / Math.max(1, worked);
-    const room = 1 - this.journal.backlogBytes / Math.min(this.politeBytes, Math.max(1, this.journal.room.free));
+  /** For the scheduler. It rises over the last quarter of the journal's room. */
+  private get backlog(): number {
     // writes may be refused until this fold has ended
-    const mayRest = room > 0 && this.failure === null && !this.large.isMemoryShort();
-    if (mayRest && (rate * 1000 > FOLD_BUSY_COMMANDS || this.idleShare() < FOLD_IDLE_SHARE)) {
-      const rest = Math.min(200, worked * FOLD_REST * Math.min(1, room * 4));
-      await new Promise<void>((resolve) => this.timers.after(rest, resolve));
-    }
-    this.sliceMs = this.clock.monotonic();
-    this.sliceCommands = this.commands();
+    if (this.waiters > 0 || this.failure !== null || this.large.isMemoryShort()) return 1;
+    const used = this.journal.backlogBytes / Math.min(this.politeBytes, Math.max(1, this.journal.room.free));
+    return Math.min(1, Math.max(0, 4 * used - 3));
   }
 
   /** False if the object's database was flushed since the fold began. Its row is deleted with the others. */

@@ -3,6 +3,7 @@
  * (`unloader`). Memory is a cache bounded by `maxmemory`; keys that are not folded yet must stay. Large collections come
  * and go leaf by leaf (`leaf-cache`).
  */
+import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_BYTES, AHEAD_ITEMS, AHEAD_KEPT_MS, EVICT_PATIENCE, RANGE_PAGE_ROWS } from '../../base/limits.ts';
 import { msOfHlc } from '../../causality/clock.ts';
@@ -478,7 +479,7 @@ export class KeyCache {
   }
 
   /** The same for partitions [first, last), page by page. One query is enough for many small ones. */
-  async loadPartitions(db: Database, first: number, last: number): Promise<boolean> {
+  async loadPartitions(db: Database, first: number, last: number, task?: Task): Promise<boolean> {
     for (let p = first; p < last; p++) if (db.shards[p].pendingReplay !== null) await this.keys.catchUp(db, p);
     const shards = db.shards.slice(first, last);
     if (shards.every((shard) => shard.complete)) return true;
@@ -488,14 +489,16 @@ export class KeyCache {
     const evictions = this.evictions;
     await this.trackRead(async (read) => {
       for (;;) {
-        const rows = await this.engine.range(db.index, from, end, RANGE_PAGE_ROWS);
+        const most = task?.pieceOf(RANGE_PAGE_ROWS) ?? RANGE_PAGE_ROWS;
+        const rows = await this.engine.range(db.index, from, end, most);
         for (const row of rows) {
+          if (task?.mustYield()) await task.turn();
           const shard = db.shards[this.keys.partitionOf(slotOfPosition(row.pos))];
           // a large row takes long to read, even if it turns out not to be needed
           if (row.spread && !isMisplaced(row, this.keys.groups) && shard.has(row.key)) await this.completeIfRoom(row);
           else if (!shard.complete) await this.install(row, read, this.hasRoomFor(row), this.eviction.appliesToAllKeys);
         }
-        if (rows.length < RANGE_PAGE_ROWS) break;
+        if (rows.length < most) break;
         from = rows[rows.length - 1].pos + 1;
       }
     });
@@ -546,7 +549,8 @@ export class KeyCache {
   }
 
   /** After a start: loads partitions while there is room. */
-  async warmUp(): Promise<void> {
+  async warmUp(task: Task): Promise<void> {
+    task.backlog = () => 2 * CATCHING_UP;
     this.warming = true;
     let loaded = 0;
     let partly = false;
@@ -566,7 +570,7 @@ export class KeyCache {
             partly = true;
             continue;
           }
-          await this.loadPartition(db, p);
+          await this.loadPartitions(db, p, p + 1, task);
           loaded++;
         }
       }

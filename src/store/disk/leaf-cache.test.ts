@@ -257,7 +257,7 @@ for (const nodes of [1, 3])
         await compare(WHOLE);
         for (const machine of cluster.machines) {
           const { scrub, damage } = machine.server!.store;
-          await scrub.runPass(false);
+          await scrub.runPass();
           assert.deepEqual([scrub.failure, damage.trouble, damage.healedRows], [null, null, 0]);
           for (const key of KEYS) {
             const state = (await cluster.object(machine, key))?.state;
@@ -322,7 +322,7 @@ test('damage that the scrub finds is mended from memory if the leaf is there, an
       // the first leaf, or none
       await scene.ask(isThere ? 'HSCAN h 0 COUNT 1' : 'HLEN h');
       await scene.harm(ITEMS, flipped);
-      await scene.stores[0].scrub.runPass(false);
+      await scene.stores[0].scrub.runPass();
       await scene.cluster.time.sleep(3000);
       assert.equal(scene.stores[0].damage.trouble, isThere ? null : 'the key "h" is damaged on disk');
       await scene.reload();

@@ -65,7 +65,7 @@ async function open(engine: StoppingEngine, time: VirtualTime, sole: boolean): P
     }),
   );
   store.keys.scope.now = time.now();
-  store.fold.sliceRows = 1;
+  store.scheduler.stepsPerSlice = 0;
   store.fold.transactionRows = 2;
   // packing is the operations' own doing
   store.keyCache.packIdleSeconds = 1e9;

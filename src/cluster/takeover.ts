@@ -1,0 +1,166 @@
+/**
+ * How a node begins and ceases to coordinate while clients are asking, so that nobody waits for one that is not ready.
+ *
+ * A node that has started or stalled is a *learner*: it takes writes as a replica, and others coordinate its partitions
+ * if they can (`cluster/replication/routes`). When it has caught up, and its peers find that it answers as fast as the
+ * others, it takes a few partitions at a time. Each step waits for the tenure of the last, so only few commands at once
+ * have to read before they run. Without clients, and beside a node of 0.4.0, it takes all at once.
+ *
+ * This only moves work. Nodes may disagree about it for a moment, as they do when one suspects another.
+ */
+import type { ByteReader, ByteWriter } from '../base/bytes.ts';
+import { breaks } from '../base/planted-bugs.ts';
+import type { Peer } from './bus/peers.ts';
+import { TELL_TAKEOVER } from './bus/rpc.ts';
+import type { Cluster, ClusterDeps } from './cluster.ts';
+
+type ClusterView = Pick<
+  Cluster,
+  | 'self'
+  | 'ring'
+  | 'peers'
+  | 'rpc'
+  | 'routes'
+  | 'repair'
+  | 'trees'
+  | 'status'
+  | 'startupGate'
+  | 'laggingPeers'
+  | 'events'
+  | 'flushWrites'
+>;
+
+export const STEPS = 16;
+export const STEP_MS = 200;
+/** A learner that has caught up waits for so many steps in all. It may be slower for good, or further away. */
+const MOST_WAITS = 100;
+/** A node is slow if its answers take so many times as long as those of the slowest other one, and this much more. */
+const SLOW_FACTOR = 2;
+const SLOW_MS = 1;
+const ANSWER_MS = 500;
+
+/** Bits of the answer. */
+const HAS_CLIENTS = 1;
+const FINDS_IT_SLOW = 2;
+
+export class Takeover {
+  /** This node is about to stop. */
+  isLeaving = false;
+  private isLearner = true;
+  private waits = 0;
+  private nextStepAt = 0;
+  private readonly answers = new Map<Peer, number>();
+  private readonly learners: Map<string, number>;
+  private readonly cluster: ClusterView;
+  private readonly deps: ClusterDeps;
+
+  /** @param learners is kept up to date for the routes */
+  constructor(cluster: ClusterView, deps: ClusterDeps, learners: Map<string, number>) {
+    this.cluster = cluster;
+    this.deps = deps;
+    this.learners = learners;
+    cluster.rpc.on(TELL_TAKEOVER, (peer, r, w) => this.onTold(peer, r, w));
+  }
+
+  /** This node coordinates its partitions below this one. */
+  get upTo(): number {
+    return this.learners.get(this.cluster.self) ?? this.cluster.ring.partitions;
+  }
+
+  onLinkUp(peer: Peer): void {
+    if (this.isLearner) this.cluster.startupGate.waitFor(this.tell(peer).then(() => this.holdBackIfWanted()));
+  }
+
+  onLinkDown(peer: Peer): void {
+    this.answers.delete(peer);
+    if (this.learners.delete(peer.id)) this.cluster.peers.epoch++;
+  }
+
+  onStall(): void {
+    if (!this.isWanted) return;
+    this.isLearner = true;
+    this.waits = 0;
+    this.moveTo(0);
+  }
+
+  sweep(now: number): void {
+    if (!this.isLearner || now < this.nextStepAt) return;
+    const { ring, self, status, startupGate, laggingPeers, trees } = this.cluster;
+    const all = ring.partitions;
+    const serves = ring.isMember(self) && !startupGate.isClosed && !status.isFetching && !laggingPeers.has(self);
+    if (!serves) this.holdBackIfWanted();
+    if (this.upTo < all) {
+      this.nextStepAt = now + STEP_MS;
+      const mayGoOn = serves && trees.readyCount === all && (this.keepsUp || ++this.waits > MOST_WAITS);
+      // one coordinator has all keys or none
+      const step = !this.isWanted ? all : !mayGoOn ? 0 : ring.hasLead ? all : Math.ceil(all / STEPS);
+      this.moveTo(Math.min(all, this.upTo + step));
+    }
+    this.isLearner = !serves || this.upTo < all;
+  }
+
+  /** Before a stop. Resolves when the peers send their commands elsewhere, and those sent before have arrived. */
+  async handOver(): Promise<void> {
+    const { laggingPeers, events, peers } = this.cluster;
+    this.isLeaving = true;
+    this.cluster.flushWrites();
+    laggingPeers.sweep();
+    events.routesChanged.emit();
+    await Promise.all([...peers.byId.values()].filter((peer) => peer.isHealthy).map((peer) => this.tell(peer)));
+  }
+
+  /** Would clients feel it if this node took everything at once, and do all nodes know of learners? */
+  private get isWanted(): boolean {
+    const { keys, scheduler } = this.deps.store;
+    if (!keys.areAllUpgraded || this.cluster.status.isAlone || breaks.takesOverAtOnce) return false;
+    return scheduler.isAsked || (this.isLearner && [...this.answers.values()].some((bits) => bits & HAS_CLIENTS));
+  }
+
+  private get keepsUp(): boolean {
+    const { routes, repair } = this.cluster;
+    for (let p = 0; p < this.upTo; p++) if (routes.coordinates(p) && repair.tenure[p] === 0) return false;
+    if (this.deps.store.keyCache.warming) return false;
+    const critics = [...this.answers.values()].filter((bits) => bits & FINDS_IT_SLOW);
+    return 2 * critics.length <= this.answers.size;
+  }
+
+  private holdBackIfWanted(): void {
+    if (this.isLearner && this.upTo === this.cluster.ring.partitions && this.isWanted) this.moveTo(0);
+  }
+
+  private moveTo(upTo: number): void {
+    const { self, peers } = this.cluster;
+    // its last writes come before its word, and its word before the commands that follow from it
+    this.cluster.flushWrites();
+    for (const peer of peers.byId.values()) if (peer.link !== null) void this.tell(peer, upTo);
+    this.note(self, upTo);
+  }
+
+  private note(id: string, upTo: number): void {
+    const { ring, peers, events } = this.cluster;
+    if (upTo === (this.learners.get(id) ?? ring.partitions)) return;
+    if (upTo < ring.partitions) this.learners.set(id, upTo);
+    else this.learners.delete(id);
+    peers.epoch++;
+    events.routesChanged.emit();
+  }
+
+  private async tell(peer: Peer, upTo = this.upTo): Promise<void> {
+    try {
+      this.answers.set(peer, (await this.cluster.rpc.call(peer, TELL_TAKEOVER, (w) => w.varint(upTo), ANSWER_MS)).u8());
+    } catch {
+      // it runs 0.4.0, or is told again with its next link
+      this.answers.delete(peer);
+    }
+  }
+
+  private onTold(peer: Peer, r: ByteReader, w: ByteWriter): void {
+    const { peers } = this.cluster;
+    this.cluster.flushWrites();
+    this.note(peer.id, r.varint());
+    const others = [...peers.byId.values()].filter((x) => x !== peer && x.isHealthy);
+    const isSlow =
+      others.length > 0 && others.every((x) => peers.latencyMs(peer) > SLOW_FACTOR * peers.latencyMs(x) + SLOW_MS);
+    w.u8((this.deps.store.scheduler.isAsked ? HAS_CLIENTS : 0) | (isSlow ? FINDS_IT_SLOW : 0));
+  }
+}
