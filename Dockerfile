@@ -17,10 +17,14 @@ COPY bin ./bin
 COPY conf/container.conf conf/gramme.conf ./conf/
 COPY --from=build /opt/gramme/dist ./dist
 COPY --from=build /opt/gramme/node_modules ./node_modules
-RUN mkdir /data && chown node:node /data
-# the user `node`, by number: Kubernetes can't tell from a name that it is not root
-USER 1000:1000
+# the paths and users that files written for the images of Redis and Valkey name
+RUN ln -sf /opt/gramme/bin/redis-* /opt/gramme/bin/valkey-* /opt/gramme/bin/docker-entrypoint.sh /usr/local/bin/
+RUN for name in redis valkey; do groupadd -r -o -g 999 $name && useradd -r -o -u 999 -g 999 $name || exit 1; done
+# any user that a container is given can write to a new volume
+RUN install -d -o 1000 -g 1000 -m 1777 /data
+WORKDIR /data
 VOLUME /data
 EXPOSE 6379 16379 17379
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["gramme", "ping"]
-ENTRYPOINT ["gramme-server", "conf/container.conf"]
+# it begins as root, and runs the server as the owner of the volume
+ENTRYPOINT ["docker-entrypoint.sh"]

@@ -19,7 +19,7 @@ execSync(`tsc -p tsconfig.build.json --outDir ${MODULES} --emitDeclarationOnly`,
 execSync(`tsc -p tsconfig.build.json --outDir ${MODULES} --removeComments --declaration false --noCheck`, {
   stdio: 'inherit',
 });
-const entries = ['main', 'index', 'cli/main', 'cli/parent-guard', 'platform/sqlite/thread'];
+const entries = ['main', 'index', 'cli/main', 'cli/parent-guard', 'cli/redis-cli/main', 'platform/sqlite/thread'];
 const bundle = await rollup({
   input: Object.fromEntries(entries.map((name) => [name.replace('platform/', ''), `${MODULES}/${name}.js`])),
   external: /^[^./]/,

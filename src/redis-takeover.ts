@@ -89,7 +89,9 @@ async function takeOverFiles(server: GrammeServer, left: RedisFiles): Promise<Ta
   log.info({ files }, 'Redis has left data here, and this server has none: taking it over');
   for (const other of namesIn(left).filter((name) => name !== files))
     log.warn({}, `${other} is not read: Redis loads only one kind of files, and appendonly says which`);
-  const targetWriter = new TargetWriter(new LocalConnection(server), true, null, (line) => log.warn({}, line));
+  const hidesKeys = config.bool('hide-user-data-from-log');
+  const complain = (line: string) => log.warn({}, hidesKeys ? 'a key or command is not taken over as it was' : line);
+  const targetWriter = new TargetWriter(new LocalConnection(server), true, null, complain);
   // of an earlier start, which was interrupted
   await clearServer(server);
   const timer = setInterval(
@@ -192,8 +194,11 @@ class LocalConnection {
       const bytes = await this.server.ask(Argv.from(args), db, 2);
       if (bytes[0] !== 0x2d) return replyIn(bytes);
       const why = bytes.latin1Slice(1).trimEnd();
-      if (DAMAGED.test(why) && !isAbsent(name))
-        this.failure ??= new Error(`${args[0]} ${JSON.stringify(args[1] ?? '')}: ${why}. gramme import takes the rest`);
+      if (DAMAGED.test(why) && !isAbsent(name)) {
+        const hidesKeys = this.server.config.bool('hide-user-data-from-log');
+        const what = hidesKeys ? `: ${DAMAGED.exec(why)![0]}` : ` ${JSON.stringify(args[1] ?? '')}: ${why}`;
+        this.failure ??= new Error(`${args[0]}${what}. gramme import takes the rest`);
+      }
       throw new Error(why);
     };
     // commands of a snapshot or a walk, which are about one key each, run side by side

@@ -4,7 +4,7 @@ import * as path from 'node:path';
 import { GrammeError } from './base/errors.ts';
 import { globMatch, isPattern } from './base/glob.ts';
 import { VERSION } from './base/version.ts';
-import { Config, parseArguments, parseConfigText, type Setting } from './config/config.ts';
+import { type Arguments, Config, parseArguments, parseConfigText, type Setting } from './config/config.ts';
 import { fileBytes } from './config/file-text.ts';
 import { LuaVM } from './lua/vm.ts';
 import { TcpTransport } from './platform/net/tcp.ts';
@@ -40,7 +40,7 @@ Examples:
 `;
 
 /** Runs a server until it is told to stop. Resolves with the process's exit code. */
-export async function run(argv: string[], signals: Signals): Promise<number> {
+export async function run(argv: string[], defaults: string[], signals: Signals): Promise<number> {
   // a pipe without a reader is no reason to end
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => {});
   let config: Config;
@@ -55,13 +55,9 @@ export async function run(argv: string[], signals: Signals): Promise<number> {
       process.stdout.write(`gramme-server ${VERSION}\n`);
       return 0;
     }
-    const include = (pattern: string) => filesOf(pattern).map((file) => [file, readBytes(file)] as const);
     const read = () => {
-      const settings =
-        args.file === null
-          ? []
-          : parseConfigText(readBytes(args.file === '-' ? '/dev/stdin' : args.file), include, args.file);
-      return new Config([...ownDirectory([...settings, ...args.settings]), ...settings, ...args.settings]);
+      const settings = [parseArguments(defaults), args].flatMap(settingsOf);
+      return new Config([...ownDirectory(settings), ...settings]);
     };
     config = read();
     if (args.file !== null && args.file !== '-') {
@@ -70,7 +66,7 @@ export async function run(argv: string[], signals: Signals): Promise<number> {
       config.rewriteFile = (change) => rewrite(file, change);
       config.readAgain = read;
     }
-    log = openLog(config.get('loglevel'), config.get('logfile'));
+    log = openLog(config.get('loglevel'), config.get('logfile'), config);
   } catch (error) {
     process.stderr.write(`gramme-server: ${error instanceof Error ? error.message : String(error)}\n`);
     return 1;
@@ -92,6 +88,18 @@ export async function run(argv: string[], signals: Signals): Promise<number> {
     process.stderr.write(`gramme-server: ${error instanceof Error ? error.message : String(error)}\n`);
     return 1;
   }
+}
+
+/** What a command line says, with the files that it names. */
+function settingsOf({ file, settings }: Arguments): Setting[] {
+  const include = (pattern: string) => filesOf(pattern).map((name) => [name, readBytes(name)] as const);
+  const expanded = settings.flatMap((setting) =>
+    setting.name === 'include' && setting.values.length === 1
+      ? include(setting.values[0]).flatMap(([name, text]) => parseConfigText(text, include, name))
+      : [setting],
+  );
+  if (file === null) return expanded;
+  return [...parseConfigText(readBytes(file === '-' ? '/dev/stdin' : file), include, file), ...expanded];
 }
 
 /** Without a `dir`, 0.1.0 and 0.2.0 kept their files in the current directory: these are found again. */

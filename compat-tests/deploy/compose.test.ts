@@ -1,6 +1,7 @@
 /** The image by itself, and a cluster from conf/compose.yaml under a load whose acknowledged writes are checked. */
 
 import assert from 'node:assert/strict';
+import * as fs from 'node:fs';
 import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
 import { allIsWell } from './all-is-well.ts';
 import { ComposeProject } from './compose.ts';
@@ -11,8 +12,7 @@ import { ALL_STEPS, type Story, stepsOf } from './steps.ts';
 
 longTest('the image alone becomes healthy, and keeps its data in its volume', { skip }, async (t) => {
   const { image, network } = machine();
-  const [uid, gid] = image.user.split(':').map(Number);
-  const mounts = { '/data': newVolume(uid, gid, 0o755) };
+  const mounts = { '/data': newVolume(...image.volume) };
   const spec = { hostname: 'alone', ownNames: ['alone'], resolver: [], env: {}, isReadOnly: true, mounts };
   for (const visits of [1, 2]) {
     const container = new Container(image, network.attach(), {
@@ -28,6 +28,69 @@ longTest('the image alone becomes healthy, and keeps its data in its volume', { 
     );
     assert.equal(await container.remove('SIGTERM'), 0, container.log);
   }
+});
+
+/** The machine's own, which containers see too. */
+const REDIS = '/usr/bin/redis-server';
+
+/** Runs a command on a volume until `use` is over. Its clients have the password `secret`. */
+async function inContainer(
+  volume: string,
+  user: string,
+  command: string[],
+  use: (container: Container) => Promise<unknown>,
+): Promise<void> {
+  const { image, network } = machine();
+  const spec = {
+    hostname: 'redis',
+    ownNames: ['redis'],
+    resolver: [],
+    env: { REDISCLI_AUTH: 'secret' },
+    isReadOnly: true,
+  };
+  const container = new Container(image, network.attach(), { ...spec, mounts: { '/data': volume }, command, user });
+  try {
+    await container.becomesHealthy(['sh', '-c', `redis-cli -h ${container.address} ping | grep PONG`]);
+    await use(container);
+  } finally {
+    await container.remove('SIGKILL');
+  }
+}
+
+const userOfServer = async (container: Container) =>
+  /^Uid:\t(\d+)/m.exec(await container.succeeds('cat', '/proc/1/status'))![1];
+
+scaledTest(
+  'only the image changes: the volume and the commands of a Redis',
+  { skip: skip || !fs.existsSync(REDIS) },
+  async () => {
+    const { entrypoint, user } = machine().image;
+    const volume = newVolume(999, 999, 0o755);
+    fs.writeFileSync(`${volume}/redis.conf`, 'dir ./\nappendonly yes\nappendfsync always\nrequirepass secret\n');
+    const redis = ['sh', '-c', `umask 077; exec ${REDIS} redis.conf`];
+    await inContainer(volume, '999:999', redis, (container) => container.succeeds('redis-cli', '-e', 'incr', 'visits'));
+    const commands = cases(
+      [['redis-server', '/data/redis.conf', '--save', '60', '1']],
+      [
+        ['sh', '-c', 'valkey-server --requirepass "$REDISCLI_AUTH" --appendfsync always'],
+        ['redis.conf'],
+        ['--include', 'redis.conf'],
+      ],
+    );
+    for (const [i, command] of commands.entries())
+      await inContainer(volume, user, [...entrypoint, ...command], async (container) => {
+        assert.equal(await container.succeeds('valkey-cli', '--raw', 'incr', 'visits'), `${i + 2}\n`);
+        assert.equal(await userOfServer(container), command[0] === 'sh' ? '0' : '999');
+      });
+    assert.equal(fs.statSync(`${volume}/appendonlydir`).uid, 999);
+  },
+);
+
+longTest('a directory that Docker has made for root goes to user 1000', { skip }, async () => {
+  const { entrypoint, user } = machine().image;
+  await inContainer(newVolume(0, 0, 0o755), user, [...entrypoint, 'requirepass', 'secret'], async (container) => {
+    assert.equal(await userOfServer(container), '1000');
+  });
 });
 
 const STORIES = cases<Story>(

@@ -17,6 +17,7 @@ export interface ComposeService {
   environment: Record<string, string>;
   networks: { default: { aliases: string[] } };
   healthcheck: { test: string[] };
+  user: string;
   read_only?: boolean;
   tmpfs: string[];
   ports: string[];
@@ -109,10 +110,8 @@ export class ComposeProject {
   private create(name: string): void {
     const service = this.services[name];
     const mounts = Object.fromEntries(service.tmpfs.map((at) => [at, newVolume(0, 0, 0o1777)]));
-    // a new volume belongs to the owner of its directory in the image
-    const [uid, gid] = this.image.user.split(':').map(Number);
     for (const [volume, at] of service.volumes.map((entry) => entry.split(':'))) {
-      mounts[at] = this.volumes.get(volume) ?? newVolume(uid, gid, 0o755);
+      mounts[at] = this.volumes.get(volume) ?? newVolume(...this.image.volume);
       this.volumes.set(volume, mounts[at]);
     }
     const link = this.network.attach();
@@ -124,7 +123,7 @@ export class ComposeProject {
       resolver: ['options ndots:0'],
       command: [...service.entrypoint, ...service.command, ...this.directives],
       env: service.environment,
-      user: this.image.user,
+      user: service.user,
       isReadOnly: service.read_only === true,
       mounts,
     });

@@ -17,6 +17,8 @@ export interface Image {
   env: Record<string, string>;
   entrypoint: string[];
   healthcheck: string[];
+  /** A new volume is like its directory in the image. */
+  volume: [uid: number, gid: number, mode: number];
 }
 
 const SYSTEM_PATH = '/node/bin:/usr/sbin:/usr/bin:/sbin:/bin';
@@ -59,8 +61,21 @@ export function stages(): [string, string][][] {
     .map((stage) => [...stage.matchAll(/^([A-Z]+) (.*)$/gm)].map(([, name, rest]) => [name, rest]));
 }
 
+function ownerIn(install: string): Image['volume'] {
+  const [, uid, gid, mode] = /-o (\d+) -g (\d+) -m (\d+)/.exec(install)!;
+  return [Number(uid), Number(gid), Number.parseInt(mode, 8)];
+}
+
 export function buildImage(): Image {
-  const image: Image = { root: baseImage(), workdir: '/', user: '0:0', env: {}, entrypoint: [], healthcheck: [] };
+  const image: Image = {
+    root: baseImage(),
+    workdir: '/',
+    user: '0:0',
+    env: {},
+    entrypoint: [],
+    healthcheck: [],
+    volume: [0, 0, 0o755],
+  };
   for (const [name, rest] of stages().at(-1)!) {
     if (name === 'ENV')
       image.env = Object.fromEntries(rest.split(' ').map((pair) => pair.replace('$PATH', SYSTEM_PATH).split('=')));
@@ -68,6 +83,7 @@ export function buildImage(): Image {
     else if (name === 'COPY') copy(image, rest);
     else if (name === 'USER') image.user = rest;
     else if (name === 'VOLUME') fs.mkdirSync(image.root + rest);
+    else if (name === 'RUN' && rest.startsWith('install -d ')) image.volume = ownerIn(rest);
     else if (name === 'ENTRYPOINT') image.entrypoint = JSON.parse(rest);
     else if (name === 'HEALTHCHECK') image.healthcheck = JSON.parse(rest.split(' CMD ')[1]);
     else assert.match(name, /^(RUN|EXPOSE)$/, 'an instruction that the tests do not know');

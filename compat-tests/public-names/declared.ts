@@ -4,7 +4,7 @@ import * as path from 'node:path';
 import type { Command } from 'commander';
 import { tool } from '../../scripts/tool-doc.ts';
 import { Config, parseArguments, parseConfigText } from '../../src/config/config.ts';
-import { DEFAULT_ALONE, FOREIGN, RENAMED } from '../../src/config/ignored-directives.ts';
+import { FOREIGN, RENAMED } from '../../src/config/ignored-directives.ts';
 import * as exported from '../../src/index.ts';
 
 /** The project itself, not the copy of it in which compiled tests run. */
@@ -42,7 +42,7 @@ function unlistedDirectives(): string[] {
     }
   };
   const special = ['include *.conf', 'rename-command get fetch', 'user somebody on'].filter(isAccepted);
-  return [...special.map((line) => line.split(' ')[0]), ...FOREIGN, ...Object.keys({ ...RENAMED, ...DEFAULT_ALONE })];
+  return [...special.map((line) => line.split(' ')[0]), ...FOREIGN, ...Object.keys(RENAMED)];
 }
 
 /** Types leave nothing to ask at run time, so they are read from the source. */

@@ -18,9 +18,12 @@ export interface BenchOptions extends Target {
 const ms = (x: number) => Number(x.toFixed(2));
 
 export async function bench(options: BenchOptions): Promise<void> {
-  const info = await withNode(options, async (node) => infoFields(String(await node.call('INFO', 'cluster'))));
-  // nodes answer CLUSTER SLOTS without `cluster-enabled`, too
-  const isCluster = info['cluster_enabled'] === '1' || Number(info['cluster_size']) > 1;
+  const isCluster = await withNode(options, async (node) => {
+    const info = infoFields(String(await node.call('INFO', 'cluster')));
+    if (info['cluster_enabled'] === '1') return true;
+    // nodes give a map without `cluster-enabled` too, unless `cluster-commands` is off
+    return Number(info['cluster_size']) > 1 && Array.isArray(await node.call('CLUSTER', 'SLOTS').catch(() => null));
+  });
   const [seconds, clients, keys, size, reads] = [
     options.seconds,
     options.clients,

@@ -12,14 +12,14 @@ export const CLUSTER_DIRECTIVES: readonly string[] = [
   ...['write-min-nodes', 'read-min-nodes', 'durable-writes', 'min-replicas-to-write', 'min-replicas-max-lag'],
   ...['notify-keyspace-events', 'cluster-coordinators', 'maxmemory-policy', 'lfu-log-factor', 'lfu-decay-time'],
   ...['tombstone-grace', 'expire-settle', 'expire-wait', 'max-siblings', 'acl-pubsub-default'],
-  ...['stream-idmp-duration', 'stream-idmp-maxsize'],
+  ...['stream-idmp-duration', 'stream-idmp-maxsize', 'locale-collate'],
   ...DIRECTIVES.map(({ name }) => name).filter((name) => ENCODINGS.test(name)),
 ];
 
 /** They differ for a while when an operator changes them node by node. */
 export const ALIKE_DIRECTIVES: readonly string[] = [
   ...['cluster-n', 'cluster-r', 'cluster-w', 'cluster-enabled', 'databases', 'appendfsync', 'engine'],
-  ...['proto-max-bulk-len', 'site-name', 'sentinel-master-name'],
+  ...['proto-max-bulk-len', 'site-name', 'sentinel-master-name', 'cluster-commands'],
 ];
 
 /** Of the cluster's directives, a node of 0.4.0 takes these from another. */

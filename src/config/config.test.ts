@@ -215,7 +215,7 @@ test('CONFIG SET refuses with the texts of Redis', () => {
     ['lazyfree-lazy-expire', 'maybe', "argument must be 'yes' or 'no'"],
     ['save', '900', 'Invalid save parameters'],
     ['save', '0 1', 'Invalid save parameters'],
-    ['notify-keyspace-events', 'Q', "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."],
+    ['notify-keyspace-events', 'Q', "Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'."],
     ['client-output-buffer-limit', 'normal 1 2', 'Wrong number of arguments in buffer limit configuration.'],
     ['client-output-buffer-limit', 'norm 1 2 3', 'Invalid client class specified in buffer limit configuration.'],
     ['latency-tracking-info-percentiles', 'abc', 'Invalid latency-tracking-info-percentiles parameters'],
@@ -348,12 +348,28 @@ test('what later releases say is taken, and told once', () => {
   const config = read(
     'locale-collate ""\nmptcp yes\nHZ 20\ncommandlog-execution-slower-than 7\ntls-auth-clients-user off\n',
   );
-  assert.deepEqual([...config.idle], ['locale-collate', 'mptcp', 'hz', 'tls-auth-clients-user']);
+  assert.deepEqual([...config.idle], ['mptcp', 'hz']);
   assert.equal(config.num('slowlog-log-slower-than'), 7);
-  assert.match(
-    refused(() => read('tls-auth-clients-user CN')),
-    /log in with AUTH/,
+  assert.equal(
+    config.set([
+      ['commandlog-slow-execution-max-len', '9'],
+      ['lookahead', '4'],
+      ['tls-auth-clients-user', 'cn'],
+    ]),
+    null,
   );
+  assert.deepEqual(
+    config.match(['slowlog-max-len', 'lookahead', 'tls-*-user', 'bio-*']).map(([, value]) => value),
+    ['9', '4', 'CN', ''],
+  );
+});
+
+test('a node that says it is a Redis Cluster can not refuse CLUSTER', () => {
+  assert.match(
+    refused(() => read('cluster-commands no\ncluster-enabled yes')),
+    /tells clients to use CLUSTER/,
+  );
+  assert.match(read('cluster-enabled yes').set([['cluster-commands', 'no']])!, /tells clients to use CLUSTER/);
 });
 
 test('files of a byte or two are read', () => {
@@ -388,7 +404,6 @@ test('a guard that can not do its job says so', () => {
   assert.match(weakGuards(read('engine memory\nappendfsync always'), well).join(), /keeps nothing on disk/);
   assert.match(weakGuards(read('bind *'), well).join(), /cluster-secret is not set/);
   assert.deepEqual(weakGuards(read('bind *'), { ...well, hasPeers: false }), []);
-  assert.match(weakGuards(read('tls-auto-reload-interval 60'), well).join(), /SIGHUP/);
 });
 
 test('what is promised about replicas holds for nodes, or is said not to', () => {

@@ -11,7 +11,7 @@ import { splitInline } from '../resp/parser.ts';
 import { splitGroups } from '../ring/key-groups.ts';
 import { DIRECTIVES } from './directives.ts';
 import { textOf, trimBlanks } from './file-text.ts';
-import { DEFAULT_ALONE, FOREIGN, RENAMED, UNSUPPORTED } from './ignored-directives.ts';
+import { FOREIGN, RENAMED, UNSUPPORTED } from './ignored-directives.ts';
 import { type Directive, readValue } from './value-forms.ts';
 
 /** One directive, as it was written in a file or argument. */
@@ -43,7 +43,7 @@ const BY_NAME = new Map<string, Directive>();
 for (const d of DIRECTIVES) for (const name of [d.name, ...d.aliases]) BY_NAME.set(name, d);
 
 /** Names in the order in which `CONFIG GET *` prints them. */
-const NAMES = DIRECTIVES.flatMap((d) => [d.name, ...d.aliases]);
+const NAMES = DIRECTIVES.flatMap((d) => [d.name, ...d.aliases]).concat(Object.keys(RENAMED));
 
 function numberOf(text: string): number {
   return text === 'yes' ? 1 : text === '' ? 0 : Number(text);
@@ -51,6 +51,12 @@ function numberOf(text: string): number {
 
 function problem(where: string, what: string): GrammeError {
   return new GrammeError('CONFIG', `${where}: ${what}`);
+}
+
+function clusterModeConflict(config: Config): string | null {
+  return config.bool('cluster-enabled') && !config.bool('cluster-commands')
+    ? 'cluster-enabled yes tells clients to use CLUSTER'
+    : null;
 }
 
 export class Config {
@@ -88,7 +94,11 @@ export class Config {
       const slot: DirectiveValue = { directive, text: directive.initial, number: numberOf(directive.initial) };
       for (const name of [directive.name, ...directive.aliases]) this.slots.set(name, slot);
     }
+    for (const [later, name] of Object.entries(RENAMED)) this.slots.set(later, this.slot(name));
     for (const setting of settings) this.load(setting);
+    const conflict = clusterModeConflict(this);
+    if (conflict !== null) throw problem('cluster-commands no', conflict);
+    this.onChange('cluster-commands', clusterModeConflict);
     const depths = new Map<string, number>();
     for (const { values, depth = 0 } of this.users)
       depths.set(values[0], Math.min(depth, depths.get(values[0]) ?? depth));
@@ -112,12 +122,10 @@ export class Config {
       return;
     }
     if (directive === undefined) {
-      const fixed = DEFAULT_ALONE[name];
-      if (FOREIGN.has(name) || fixed?.[0] === setting.values.join(' ').toLowerCase()) {
+      if (FOREIGN.has(name)) {
         this.idle.add(name);
         return;
       }
-      if (fixed !== undefined) throw problem(setting.where, fixed[1]);
       throw problem(setting.where, UNSUPPORTED[name] ?? 'Bad directive or wrong number of arguments');
     }
     if (directive.about.startsWith('Accepted')) this.idle.add(name);
@@ -396,7 +404,7 @@ function quotedRule(word: string): string {
 /** Their values are compared with what clients send, so each character is a byte. */
 const BYTES = /^(user|requirepass|majority-keys|site-owner)\b/i;
 /** Errors don't show their values. */
-export const SECRET = /^(user|requirepass|masterauth|cluster-secret|tls-(client-)?key-file-pass)\b/i;
+export const SECRET = /^(user|requirepass|masterauth|primaryauth|cluster-secret|tls-(client-)?key-file-pass)\b/i;
 
 /** A directive with its values, as an error may show it. */
 function shown(line: string): string {

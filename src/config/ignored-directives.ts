@@ -164,6 +164,20 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       'tls-session-cache-size': ['20480', count],
       'tls-session-cache-timeout': ['300', count],
       'tls-session-caching': ['yes', yesNo],
+      // since Redis 7.4
+      'aof-load-corrupt-tail-max-size': ['0', size],
+      'array-slice-size': ['4096', integer(256n, 65536n)],
+      'array-sparse-kmax': ['10', integer(0n, 256n)],
+      'array-sparse-kmin': ['5', integer(0n, 256n)],
+      'cluster-compatibility-sample-ratio': ['0', integer(0n, 100n)],
+      'cluster-slot-migration-handoff-max-lag-bytes': ['1048576', bytes, amount],
+      'cluster-slot-migration-write-pause-timeout': ['10000', size],
+      'key-memory-histograms': ['no', yesNo],
+      lookahead: ['16', integer(1n, INT_MAX)],
+      'max-new-connections-per-cycle': ['10', integer(1n, 1000n)],
+      'max-new-tls-connections-per-cycle': ['1', integer(1n, 1000n)],
+      'replica-full-sync-buffer-limit': ['0', bytes, amount],
+      'vset-force-single-threaded-execution': ['no', yesNo],
     }),
     ...withoutEffect('start', {
       'cluster-config-file': ['nodes.conf', text],
@@ -182,28 +196,18 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
   ],
 };
 
-/** Directives of other releases of Redis, and of Valkey, without an effect here: any value is accepted. */
+/** Directives of earlier releases of Redis, and of Valkey, without an effect here: any value is accepted. */
 export const FOREIGN: ReadonlySet<string> = new Set([
   'active-defrag-cycle-us',
-  'aof-load-corrupt-tail-max-size',
-  'array-slice-size',
-  'array-sparse-kmax',
-  'array-sparse-kmin',
-  'availability-zone',
   'cluster-announce-client-ipv4',
   'cluster-announce-client-ipv6',
   'cluster-announce-client-port',
   'cluster-announce-client-tls-port',
-  'cluster-announce-human-nodename',
   'cluster-blacklist-ttl',
-  'cluster-compatibility-sample-ratio',
   'cluster-config-save-behavior',
   'cluster-databases',
   'cluster-manual-failover-timeout',
-  'cluster-slot-migration-handoff-max-lag-bytes',
   'cluster-slot-migration-log-max-len',
-  'cluster-slot-migration-write-pause-timeout',
-  'cluster-slot-stats-enabled',
   'commandlog-large-reply-max-len',
   'commandlog-large-request-max-len',
   'commandlog-reply-larger-than',
@@ -213,21 +217,15 @@ export const FOREIGN: ReadonlySet<string> = new Set([
   'extended-redis-compatibility',
   'gopher-enabled',
   'hash-seed',
-  'hide-user-data-from-log',
   'import-mode',
   'io-threads-always-active',
-  'key-memory-histograms',
   'list-max-ziplist-entries',
   'list-max-ziplist-value',
-  'locale-collate',
   'log-format',
   'log-timestamp-format',
-  'lookahead',
   'lua-enable-deprecated-api',
   'lua-enable-insecure-api',
   'lua-replicate-commands',
-  'max-new-connections-per-cycle',
-  'max-new-tls-connections-per-cycle',
   'mptcp',
   'prefetch-batch-max-size',
   'rdb-version-check',
@@ -236,13 +234,8 @@ export const FOREIGN: ReadonlySet<string> = new Set([
   'rdma-port',
   'rdma-rx-size',
   'repl-mptcp',
-  'replica-full-sync-buffer-limit',
   'slot-migration-max-failover-repl-bytes',
-  'slowlog-entry-max-argc',
-  'slowlog-entry-max-string-len',
-  'tls-auto-reload-interval',
   'unixsocketgroup',
-  'vset-force-single-threaded-execution',
 ]);
 
 /** Later releases' names for directives that exist here. */
@@ -255,11 +248,6 @@ export const RENAMED: Readonly<Record<string, string>> = {
   primaryauth: 'masterauth',
   primaryuser: 'masteruser',
   'server-cpulist': 'server_cpulist',
-};
-
-/** Directives of later releases of which only the default is accepted, since somebody may rely on other values. */
-export const DEFAULT_ALONE: Readonly<Record<string, [initial: string, why: string]>> = {
-  'tls-auth-clients-user': ['off', 'clients log in with AUTH: a certificate is not taken for a user'],
 };
 
 /** Directives of Redis whose promise can't be kept: refused with the reason. */

@@ -4,6 +4,7 @@
  */
 
 import { joinGroups, KeyGroups } from '../ring/key-groups.ts';
+import { collatorOf } from './collation.ts';
 /** How a value may be written: returns the canonical text, or throws the text of the refusal as a string. */
 export type Form = (text: string) => string;
 
@@ -129,9 +130,9 @@ export const yesNo: Form = (text) => {
 
 export function oneOf(...names: string[]): Form {
   return (text) => {
-    const t = text.toLowerCase();
-    if (!names.includes(t)) throw `argument(s) must be one of the following: ${names.join(', ')}`;
-    return t;
+    const found = names.find((name) => name.toLowerCase() === text.toLowerCase());
+    if (found === undefined) throw `argument(s) must be one of the following: ${names.join(', ')}`;
+    return found;
   };
 }
 
@@ -295,4 +296,25 @@ export const siteOwners: Form = (text) => {
   const words = text.split(' ').filter((word) => word !== '');
   if (words.length % 2 !== 0) throw 'arguments must be pairs of a pattern and the name of a site';
   return words.map((word, i) => (i % 2 === 0 ? word : siteName(word))).join(' ');
+};
+
+export const nodeName: Form = (text) => {
+  if (!/^[\w!#$%&()*+.:;<>?@[\]^{|}~/-]*$/.test(text)) throw 'Announced human node name contained invalid character';
+  return text;
+};
+
+const slotMetricWords = someOf('no', 'yes', 'cpu', 'net', 'mem');
+
+export const slotMetrics: Form = (text) => {
+  const words = slotMetricWords(text).replace(/^no /, '');
+  return words.startsWith('yes') || words === 'cpu net mem' ? 'yes' : words;
+};
+
+export const locale: Form = (text) => {
+  try {
+    collatorOf(text);
+  } catch {
+    throw 'Invalid locale name';
+  }
+  return text;
 };

@@ -58,10 +58,6 @@ function ofAccess(config: Config, { hasPeers, isDefaultOpen }: GuardFacts): stri
       hasPeers && isReachable && config.get('cluster-secret') === '',
       'cluster-secret is not set, so whoever reaches the bus port can join the cluster',
     ),
-    ...when(
-      config.idle.has('tls-auto-reload-interval'),
-      'tls-auto-reload-interval has no effect: send SIGHUP when the certificates are renewed',
-    ),
   ];
 }
 

@@ -31,7 +31,7 @@ export function configOf(...given: readonly Directives[]): Config {
 /** Silent, unless the directives say something about the log. */
 export function logOf(directives: Directives, config: Config): OpenLog {
   const asked = directives.loglevel !== undefined || directives.logfile !== undefined;
-  return openLog(asked ? config.get('loglevel') : 'nothing', config.get('logfile'));
+  return openLog(asked ? config.get('loglevel') : 'nothing', config.get('logfile'), config);
 }
 
 export function urlOf(config: Config, port: number): string {

@@ -34,6 +34,9 @@ class NodeConnection implements Connection {
   get fd(): number {
     return this.inner.fd;
   }
+  get commonName(): string | undefined {
+    return this.inner.commonName;
+  }
   write(buf: Buffer, start: number, end: number): boolean {
     return this.inner.write(buf, start, end);
   }

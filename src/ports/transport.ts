@@ -9,6 +9,8 @@ export interface Connection {
   readonly remote: string;
   readonly local: string;
   readonly fd: number;
+  /** Of an accepted connection: the common name in its verified certificate, a character a byte. */
+  readonly commonName?: string;
   /**
    * Writes a slice. Returns true if the system has taken all of it, so that the buffer may be reused; false if the
    * buffer is still needed and `pending` bytes wait.

@@ -2,10 +2,12 @@
 import type { Config } from '../config/config.ts';
 
 export type Reason = 'command' | 'key' | 'channel' | 'auth';
+/** A certificate that logs nobody in is listed too. */
+type LoggedReason = Reason | 'tls-cert';
 export type Context = 'toplevel' | 'multi' | 'lua';
 
 interface Refusal {
-  readonly reason: Reason;
+  readonly reason: LoggedReason;
   readonly context: Context;
   /** The command, the key or the channel. */
   readonly object: string;
@@ -30,7 +32,7 @@ export class AclLog {
   /** The latest comes first. */
   entries: Entry[] = [];
   /** All refusals, also those that have left the log. */
-  readonly counts: Record<Reason, number> = { auth: 0, command: 0, key: 0, channel: 0 };
+  readonly counts: Record<LoggedReason, number> = { auth: 0, command: 0, key: 0, channel: 0, 'tls-cert': 0 };
   private nextId = 0;
   private readonly config: Config;
 
@@ -60,6 +62,6 @@ export class AclLog {
 
   resetCounts(): void {
     const { counts } = this;
-    counts.auth = counts.command = counts.key = counts.channel = 0;
+    counts.auth = counts.command = counts.key = counts.channel = counts['tls-cert'] = 0;
   }
 }

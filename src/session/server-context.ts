@@ -92,6 +92,7 @@ export interface Server {
   /** CLIENT PAUSE: no commands, or no writes, run until then. 0 ends a pause. */
   pause(untilMs: number, writesOnly: boolean): void;
   waits(): Waits;
+  readonly clientPause: { readonly untilMs: number; readonly writesOnly: boolean };
   /** Clients whose commands wait for the end of a pause. */
   readonly pausedClients: ReadonlySet<Client>;
   /** Counts requests by how long they took. */

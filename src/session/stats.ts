@@ -24,12 +24,21 @@ const SAMPLES = 16;
 /** Further error codes than this are not counted separately: clients' scripts could invent them without end. */
 const MAX_ERROR_CODES = 128;
 
-/** Redis's own figures for the slow log. */
-const SLOWLOG_MAX_ARGS = 32;
-const SLOWLOG_MAX_CHARS = 128;
-
 /** Samples that the latency monitor keeps of each event. */
 const LATENCY_HISTORY = 160;
+
+/** Calls that have gone into the slow log. */
+export class SlowCalls {
+  count = 0;
+  sumMs = 0;
+  maxMs = 0;
+
+  add(ms: number): void {
+    this.count++;
+    this.sumMs += ms;
+    this.maxMs = Math.max(this.maxMs, ms);
+  }
+}
 
 /**
  * Counters of one command. Not every call is timed: untimed calls only add to `calls`, and count as having taken as
@@ -50,6 +59,7 @@ export class CommandStat {
   failed = 0;
   /** Made at the first timed call: most commands are never called. */
   histogram: Uint32Array | null = null;
+  slow: SlowCalls | null = null;
   private usec = 0;
   private worstUsec = 0;
   /** Calls up to the last timed one, and how long that one took. */
@@ -71,7 +81,7 @@ export class CommandStat {
       this.timedCalls =
       this.lastUsec =
         0;
-    this.histogram = null;
+    this.histogram = this.slow = null;
   }
 
   /** Microseconds of all calls. */
@@ -199,6 +209,9 @@ export class Stats {
   readsProcessed = 0;
   writesProcessed = 0;
   peakMemory = 0;
+  /** Wall-clock ms. */
+  peakMemoryAt = 0;
+  slow = new SlowCalls();
 
   // ------------------------------------------------------------------ settings, kept up to date from the configuration
   /** Microseconds; -1 for none. */
@@ -220,6 +233,7 @@ export class Stats {
   readonly events = new Map<string, LatencyEvent>();
 
   private readonly clock: Clock;
+  private readonly config: Config;
   private nextSlowId = 0;
   private readonly operations = new Rate();
   private readonly input = new Rate();
@@ -229,6 +243,7 @@ export class Stats {
 
   constructor(clock: Clock, config: Config) {
     this.clock = clock;
+    this.config = config;
     const settings: [name: string, read: () => void][] = [
       ['slowlog-log-slower-than', () => (this.slowerThan = config.num('slowlog-log-slower-than'))],
       ['slowlog-max-len', () => (this.slowlogMax = config.num('slowlog-max-len'))],
@@ -301,20 +316,21 @@ export class Stats {
   /** Keeps the command if it was slow. */
   recordSlow(usec: number, argv: Argv, client: Client): void {
     if (!this.isSlow(usec)) return;
+    this.slow.add(usec / 1000);
+    const mostArgs = this.config.num('slowlog-entry-max-argc');
+    const mostBytes = this.config.num('slowlog-entry-max-string-len');
     const n = argv.argc;
-    const shown = n > SLOWLOG_MAX_ARGS ? SLOWLOG_MAX_ARGS - 1 : n;
+    const shown = n > mostArgs ? mostArgs - 1 : n;
     const args: string[] = [];
     for (let i = 0; i < shown; i++) {
       const length = argv.len(i);
-      if (length <= SLOWLOG_MAX_CHARS) args.push(argv.str(i));
+      if (length <= mostBytes) args.push(argv.str(i));
       else {
         const start = argv.offsets[2 * i];
-        args.push(
-          `${argv.buf.latin1Slice(start, start + SLOWLOG_MAX_CHARS)}... (${length - SLOWLOG_MAX_CHARS} more bytes)`,
-        );
+        args.push(`${argv.buf.latin1Slice(start, start + mostBytes)}... (${length - mostBytes} more bytes)`);
       }
     }
-    if (n > SLOWLOG_MAX_ARGS) args.push(`... (${n - SLOWLOG_MAX_ARGS + 1} more arguments)`);
+    if (n > mostArgs) args.push(`... (${n - mostArgs + 1} more arguments)`);
     const time = Math.floor(this.clock.now() / 1000);
     const { name, connection } = client;
     this.slowlog.push({ id: this.nextSlowId++, time, usec: Math.round(usec), args, peer: connection.remote, name });
@@ -370,6 +386,7 @@ export class Stats {
     this.tickUsecRate.restart();
     this.ticks = this.tickUsec = this.inputLimitDisconnections = this.outputLimitDisconnections = 0;
     this.errors.clear();
+    this.slow = new SlowCalls();
     this.lazyFreed = 0;
     for (const stat of commands) stat.clear();
   }

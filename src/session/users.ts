@@ -225,8 +225,13 @@ export class Users {
 
   /** False if the user does not exist, is off, or has another password. */
   login(client: Client, name: string, password: string): boolean {
+    return this.byName.get(name)?.isPassword(password) === true && this.loginAs(client, name);
+  }
+
+  /** For a client that has proved who it is. False if the user does not exist or is off. */
+  loginAs(client: Client, name: string): boolean {
     const user = this.byName.get(name);
-    if (user === undefined || !user.isOn || !user.isPassword(password)) return false;
+    if (user === undefined || !user.isOn) return false;
     client.user = user;
     client.isAuthenticated = true;
     this.updateRights(client);

@@ -92,12 +92,16 @@ export class Expiry {
 
   /** Removes what is due, beginning with a slice that has `extra` more keys than usual. */
   private removeDue(extra: number): void {
+    const { stats } = this.keys;
+    const { expired, expiredFields } = stats;
     try {
       this.isSlicing = this.removeSlice(extra);
     } catch (error) {
       this.isSlicing = false;
       this.log.warn({ error: String(error) }, 'expired keys could not be removed');
     }
+    stats.expiredActively += stats.expired - expired;
+    stats.expiredFieldsActively += stats.expiredFields - expiredFields;
     if (!this.isSlicing) return;
     const replicas = this.nextSliceWait();
     const { timingWheel } = this.keys;

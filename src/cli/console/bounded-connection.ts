@@ -23,7 +23,7 @@ export interface BoundedReply {
   isCut: boolean;
 }
 
-const LINES = { '+': 'status', '-': 'error', ':': 'integer' } as const;
+export const LINES = { '+': 'status', '-': 'error', ':': 'integer' } as const;
 
 /** Reads as much of one reply as these bytes have. */
 class ReplyReader {

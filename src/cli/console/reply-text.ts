@@ -3,7 +3,7 @@ import { quote } from '../../session/monitor.ts';
 import type { Value } from './bounded-connection.ts';
 
 /** Commands whose reply is a report for people, which is shown without quotes. */
-const REPORTS =
+export const REPORTS =
   /^(info|lolwut|client (list|info)|cluster (nodes|info)|memory (doctor|malloc-stats)|latency (doctor|graph))( |$)/;
 
 /** Bytes as text, with `\x1b` in place of what can't be seen. */

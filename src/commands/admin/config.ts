@@ -39,7 +39,9 @@ function resetstat(c: CommandContext): void {
   stats.reset(table.all.map((command) => command.stat));
   // the count of events continues, because it tells what is saved
   keys.stats.hits = keys.stats.misses = keys.stats.expired = keys.stats.expiredFields = keys.stats.evicted = 0;
+  keys.stats.expiredActively = keys.stats.expiredFieldsActively = 0;
   keys.stats.siblings.fill(0);
+  c.server.hotKeys.slots?.clear();
   c.server.aclLog.resetCounts();
   c.server.scripts.evicted = 0;
   c.out.ok();
@@ -64,7 +66,7 @@ function rewrite(c: CommandContext): void {
 }
 
 /** Directives whose values are not shown. */
-const SECRET = new Set(['requirepass', 'masteruser', 'masterauth', 'tls-key-file-pass']);
+const SECRET = new Set(['requirepass', 'masteruser', 'masterauth', 'primaryuser', 'primaryauth', 'tls-key-file-pass']);
 const ADMIN = ['admin', 'noscript', 'loading', 'stale'] as const;
 const PER_PARAMETER = 'O(N) when N is the number of configuration parameters provided';
 

@@ -5,17 +5,17 @@
  */
 
 import { REDIS_VERSION, VERSION } from '../../base/version.ts';
-import { countMoving } from '../../cluster/group-status.ts';
-import { SLOTS } from '../../ring/slots.ts';
 import { CHANNEL, PATTERN, SHARD } from '../../session/pubsub.ts';
 import type { Server } from '../../session/server-context.ts';
-import { MOST_SIBLINGS } from '../../store/keyspace/key-stats.ts';
 import { clusterEnabled, clusterSize, knownNodes } from '../cluster/cluster.ts';
-import { groupsOf } from '../cluster/groups.ts';
-import { settingFields } from '../cluster/settings.ts';
 import { watchedBy } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
-import { delayFields, diskFields, eventFields, type Fields, hasSingleCoordinator } from './vitals.ts';
+import { dynamoSection } from './info-dynamo.ts';
+import { keysizesSection } from './info-keysizes.ts';
+import { diskFields, eventFields, type Fields } from './vitals.ts';
+
+/** A client counts as active for so long after it has sent or taken something. */
+const ACTIVE_MS = 512;
 
 /** A number of bytes for people: 1.50M. */
 export function humanBytes(n: number): string {
@@ -33,7 +33,10 @@ export function memoryUse(server: Server): { used: number; rss: number; peak: nu
   const { stats, keys } = server;
   // packed keys are outside of the JavaScript heap
   const used = server.host.heapUsedBytes() + keys.packed.slab.chunkBytes;
-  if (used > stats.peakMemory) stats.peakMemory = used;
+  if (used > stats.peakMemory) {
+    stats.peakMemory = used;
+    stats.peakMemoryAt = server.clock.now();
+  }
   return { used, rss: server.host.residentBytes(), peak: stats.peakMemory, keys: keys.accounts.bytes };
 }
 
@@ -85,11 +88,15 @@ function serverSection({ server, now }: CommandContext): Fields {
     ['config_file', config.file],
     ['start_command', Buffer.from(host.startCommand ?? '').latin1Slice()],
     ['io_threads_active', 0],
+    ['availability_zone', config.get('availability-zone') || config.get('cluster-zone')],
     ...listeners(server),
   ];
 }
 
-function clientsSection({ server }: CommandContext): Fields {
+function clientsSection({ server, now }: CommandContext): Fields {
+  const { untilMs, writesOnly } = server.clientPause;
+  const pausedMs = Math.max(0, Math.ceil(untilMs - now));
+  let active = 0;
   let input = 0;
   let output = 0;
   let blocked = 0;
@@ -104,6 +111,7 @@ function clientsSection({ server }: CommandContext): Fields {
     if (client.suspension.isBlocked && client.suspension.hasTimeout) timed++;
     if (client.subscriptions !== null) subscribed++;
     if (client.watched !== null) watching++;
+    if (now - client.lastMs < ACTIVE_MS) active++;
     for (const name of watchedBy(client)) watched.add(name);
   }
   const waits = server.waits();
@@ -118,9 +126,13 @@ function clientsSection({ server }: CommandContext): Fields {
     ['pubsub_clients', subscribed],
     ['watching_clients', watching],
     ['clients_in_timeout_table', timed],
+    ['active_clients', active],
     ['total_watched_keys', watched.size],
     ['total_blocking_keys', waits.keys],
     ['total_blocking_keys_on_nokey', waits.neededKeys],
+    ['paused_reason', pausedMs === 0 ? 'none' : 'client_pause'],
+    ['paused_actions', pausedMs === 0 ? 'none' : writesOnly ? 'write' : 'all'],
+    ['paused_timeout_milliseconds', pausedMs],
   ];
 }
 
@@ -138,6 +150,7 @@ function memorySection({ server }: CommandContext): Fields {
     ['used_memory_rss_human', humanBytes(rss)],
     ['used_memory_peak', peak],
     ['used_memory_peak_human', humanBytes(peak)],
+    ['used_memory_peak_time', Math.floor(server.stats.peakMemoryAt / 1000)],
     ['used_memory_peak_perc', percent(used, peak)],
     ['used_memory_overhead', overhead],
     ['used_memory_startup', 0],
@@ -223,6 +236,7 @@ function persistenceSection(c: CommandContext): Fields {
     ['rdb_last_bgsave_time_sec', -1],
     ['rdb_current_bgsave_time_sec', -1],
     ['rdb_saves', 0],
+    ['rdb_saves_consecutive_failures', 0],
     ['rdb_last_cow_size', 0],
     ['rdb_last_load_keys_expired', 0],
     ['rdb_last_load_keys_loaded', 0],
@@ -270,7 +284,9 @@ function statsSection({ server, table }: CommandContext): Fields {
     ['sync_partial_ok', 0],
     ['sync_partial_err', 0],
     ['expired_subkeys', keys.stats.expiredFields],
+    ['expired_subkeys_active', keys.stats.expiredFieldsActively],
     ['expired_keys', keys.stats.expired],
+    ['expired_keys_active', keys.stats.expiredActively],
     ['expired_stale_perc', '0.00'],
     ['expired_time_cap_reached_count', 0],
     ['expire_cycle_cpu_milliseconds', 0],
@@ -313,10 +329,14 @@ function statsSection({ server, table }: CommandContext): Fields {
     ['eventloop_duration_cmd_sum', Math.round(commandUsec)],
     ['instantaneous_eventloop_cycles_per_sec', stats.ticksPerSecond()],
     ['instantaneous_eventloop_duration_usec', stats.usecPerTick()],
+    ['slowlog_commands_count', stats.slow.count],
+    ['slowlog_commands_time_ms_max', stats.slow.maxMs.toFixed(2)],
+    ['slowlog_commands_time_ms_sum', stats.slow.sumMs.toFixed(2)],
     ['acl_access_denied_auth', denied.auth],
     ['acl_access_denied_cmd', denied.command],
     ['acl_access_denied_key', denied.key],
     ['acl_access_denied_channel', denied.channel],
+    ['acl_access_denied_tls_cert', denied['tls-cert']],
   ];
 }
 
@@ -355,9 +375,14 @@ function commandstatsSection({ table }: CommandContext): Fields {
     if (stat.calls === 0 && stat.rejected === 0 && stat.failed === 0) continue;
     const usec = Math.round(stat.totalUsec());
     const each = (stat.calls > 0 ? usec / stat.calls : 0).toFixed(2);
+    const { slow } = stat;
+    const slowCalls =
+      slow === null
+        ? ''
+        : `,slowlog_count=${slow.count},slowlog_time_ms_sum=${slow.sumMs.toFixed(2)},slowlog_time_ms_max=${slow.maxMs.toFixed(2)}`;
     fields.push([
       `cmdstat_${stat.name}`,
-      `calls=${stat.calls},usec=${usec},usec_per_call=${each},rejected_calls=${stat.rejected},failed_calls=${stat.failed}`,
+      `calls=${stat.calls},usec=${usec},usec_per_call=${each},rejected_calls=${stat.rejected},failed_calls=${stat.failed}${slowCalls}`,
     ]);
   }
   return fields;
@@ -406,186 +431,10 @@ function keyspaceSection({ server }: CommandContext): Fields {
   const fields: Fields = [];
   server.keys.databasesByNumber.forEach((db, i) => {
     const ttl = db.expires > 0 ? server.store.expiry.averageTtl(db) : 0;
-    if (db.keys > 0) fields.push([`db${i}`, `keys=${db.keys},expires=${db.expires},avg_ttl=${ttl}`]);
+    const hashes = server.keys.accounts.expiringHashes[db.index] ?? 0;
+    if (db.keys > 0)
+      fields.push([`db${i}`, `keys=${db.keys},expires=${db.expires},avg_ttl=${ttl},subexpiry=${hashes}`]);
   });
-  return fields;
-}
-
-/** Fields of a node with peers. */
-function clusterFields(server: Server): Fields {
-  const { routing, nodeId, keys } = server;
-  if (routing === null) return [];
-  const { ring, repair, trees, replicator, reads, fetcher, hints, receiver, stateTransfer, throttle, leases } =
-    routing.cluster;
-  let homes = 0;
-  let coordinated = 0;
-  let tenured = 0;
-  for (let p = 0; p < ring.partitions; p++) {
-    if (ring.homes(p).includes(nodeId)) homes++;
-    if (!routing.cluster.routes.coordinates(p)) continue;
-    coordinated++;
-    if (repair.tenure[p] === 1) tenured++;
-  }
-  const moving = ring.movingPartitions();
-  return [
-    ['layout_version', ring.name.version],
-    ['member', ring.isMember(nodeId) ? 1 : 0],
-    ['partitions_held', homes],
-    ['partitions_coordinated', coordinated],
-    ['single_coordinator', hasSingleCoordinator(server) ? 1 : 0],
-    ['partitions_tenured', tenured],
-    ['partitions_moving', countMoving(routing.cluster, keys.groups)],
-    ['partitions_to_fetch', moving.filter((p) => ring.gainingHomes(p).includes(nodeId)).length],
-    ['partitions_fetched', repair.stats.transferred],
-    ['partitions_stray', repair.strayPartitions],
-    ['trees_ready', `${trees.readyCount}/${keys.partitions}`],
-    ['commands_local', routing.stats.local],
-    ['commands_as_replica', routing.stats.replicaReads],
-    ['commands_forwarded', routing.stats.forwarded],
-    ['commands_served_for_others', routing.stats.served],
-    ['commands_retried', routing.stats.retried],
-    ['commands_answered_by_writes', routing.stats.piggybacked],
-    ['commands_under_way', routing.backpressure.underWay],
-    ['inputs_held', routing.backpressure.timesHeld],
-    ['commands_freshened', routing.stats.freshened],
-    ['commands_borrowing', routing.stats.borrowers],
-    ['commands_waited_for_lend', routing.stats.waitedForLend],
-    ['borrowed_prefixes', leases.prefixes.list().length],
-    ['lends_given', leases.stats.given],
-    ['lends_taken', leases.stats.taken],
-    ['lends_refused', leases.stats.refused],
-    ['lends_recalled', leases.stats.recalled],
-    ['lends_expired', leases.stats.expired],
-    ['lends_late', leases.stats.late],
-    ['commands_in_doubt', routing.stats.inDoubt],
-    ['writes_dropped', routing.stats.dropped],
-    // 0.3.0 and older could run a command twice, and monitors may still ask
-    ['commands_run_twice', 0],
-    ['voids_waiting', 0],
-    ['writes_replicated', replicator.stats.writes],
-    ['writes_degraded', replicator.stats.degraded],
-    ['writes_failed', replicator.stats.failed],
-    ['writes_taken', receiver.stats.writes],
-    ['reads_compared', replicator.stats.compares],
-    ['quorum_reads', reads.stats.reads],
-    ['quorum_reads_hedged', fetcher.stats.hedged],
-    ['quorum_reads_failed', reads.stats.failed],
-    ['hints_added', hints.stats.added],
-    ['states_sent', stateTransfer.stats.sent],
-    ['states_received', stateTransfer.stats.received],
-    ['exchange_rounds', repair.stats.rounds],
-    ['exchanges', repair.stats.exchanges],
-    ['exchange_differences', repair.stats.differences],
-    ['exchange_bytes', repair.stats.bytes],
-    ['keys_damaged_elsewhere', repair.stats.damaged],
-    ['strays_handed_over', repair.stats.strays],
-    ['background_share', throttle.share.toFixed(3)],
-    ['background_rested_ms', Math.round(throttle.stats.restedMs)],
-  ];
-}
-
-/** Nothing without groups, unless the last one has just been removed. */
-function groupFields(server: Server): Fields {
-  const groups = groupsOf(server);
-  const isListChanging = server.routing?.cluster.groups.isListChanging ?? false;
-  if (groups.length === 0 && !isListChanging) return [];
-  return [
-    ['groups', groups.length],
-    ['groups_serving', groups.filter(({ state }) => state === 'serving').length],
-    ['groups_moving', groups.filter(({ isMoving }) => isMoving).length],
-    ['groups_voting', groups.filter(({ isVoter }) => isVoter).length],
-    ['groups_coordinated', groups.filter(({ coordinator }) => coordinator === server.nodeId).length],
-    ['groups_list_changing', isListChanging ? 1 : 0],
-    ['group_ballots', groups.reduce((sum, { ballots }) => sum + ballots, 0)],
-    ['group_commands', server.routing?.stats.logged ?? 0],
-  ];
-}
-
-/** Nothing without other sites. */
-function siteFields({ sites, config }: Server): Fields {
-  if (sites === null || !sites.mayExist) return [];
-  const { links } = sites;
-  const linked = sites.status().filter(({ state }) => state !== 'forgotten');
-  return [
-    ['site_name', config.get('site-name')],
-    ['sites', linked.length],
-    ['sites_in_step', linked.filter(({ state }) => state === 'in-step').length],
-    ['sites_unreachable', linked.filter(({ state }) => state === 'unreachable').length],
-    ['site_nodes_refused', links?.refusals().length ?? 0],
-    ['site_lag_ms', Math.max(0, ...linked.map(({ lagMs }) => lagMs))],
-    ['site_records_sent', links?.sender.stats.sent ?? 0],
-    ['site_records_taken', links?.receiver.stats.taken ?? 0],
-    ['site_records_dropped', links?.sender.stats.dropped ?? 0],
-    ['site_keys_exchanged', links?.bus.stats.keys ?? 0],
-    ['site_bytes_sent', links?.bus.bus.stats.bytesOut ?? 0],
-    ['site_bytes_received', links?.bus.bus.stats.bytesIn ?? 0],
-    ...linked.map(({ name, id, state, nodes, linkedNodes, lagMs }, i): Fields[number] => [
-      `site${i}`,
-      `name=${name},id=${id},state=${state},nodes=${nodes},linked_nodes=${linkedNodes},lag_ms=${lagMs}`,
-    ]),
-  ];
-}
-
-function dynamoSection({ server }: CommandContext): Fields {
-  const { store, keys, config, routing } = server;
-  const cluster = routing === null || routing.cluster.ring.layout === null ? null : routing.cluster;
-  const fields: Fields = [];
-  for (let n = 1; n <= MOST_SIBLINGS; n++) {
-    fields.push([
-      `reads_with_${n}${n === MOST_SIBLINGS ? '_or_more' : ''}_sibling${n === 1 ? '' : 's'}`,
-      keys.stats.siblings[n],
-    ]);
-  }
-  fields.push(
-    ['members', cluster === null ? 1 : cluster.ring.members.length],
-    ['partitions', keys.partitions],
-    ['slots', SLOTS],
-    ['replicas_n', config.num('cluster-n')],
-    ['actor', store.actorHex],
-    ['events', keys.stats.events],
-    ['changes_with_large_contexts', keys.stats.largeContexts],
-    ['acks_with_news', cluster?.replicator.stats.unclean ?? 0],
-    ['writes_undone', routing?.stats.undone ?? 0],
-    ['reruns', routing?.stats.reruns ?? 0],
-    ['read_repairs', cluster?.reads.stats.repairs ?? 0],
-    ['hints_held', cluster?.hints.count ?? 0],
-    ['hints_delivered', cluster?.hints.stats.delivered ?? 0],
-    ['keys_exchanged', cluster?.repair.stats.keys ?? 0],
-    ['tombstones_reaped', cluster?.repair.stats.reaped ?? 0],
-    ...clusterFields(server),
-    ...groupFields(server),
-    ...siteFields(server),
-    ...settingFields(server),
-    ['engine', config.get('engine')],
-    ['journal_policy', store.journal.policy],
-    ['journal_backlog_bytes', store.journal.backlogBytes],
-    ['journal_batches', store.journal.committed],
-    ['journal_fsyncs', store.journal.syncs],
-    ['folded_rows', store.fold.rows],
-    ['fold_last_ms', Math.round(store.fold.lastMs)],
-    ['resident_bytes', keys.accounts.bytes],
-    ['resident_limit_bytes', store.keyCache.limit],
-    ['keys_loaded', store.keyCache.loads],
-    ['keys_unloaded', store.keyCache.evictions],
-    ['leaves_loaded', store.keyCache.leafCache.loads],
-    ['leaves_unloaded', store.keyCache.leafCache.evictions],
-    ['keys_damaged', store.damage.unreplacedRows().length],
-    ['keys_healed', store.damage.healedRows],
-    ['scrubs', store.scrub.passes],
-    ['warming_up', store.keyCache.warming ? 1 : 0],
-    ['integrity_check', store.trouble ?? store.scrub.failure ?? (store.scrub.passes > 0 ? 'ok' : 'running')],
-    ['file_upgrade', store.engine.upgrade?.state ?? 'done'],
-    ['file_upgrade_rows', store.engine.upgrade?.rows ?? 0],
-    ['replayed_events', store.replay.events],
-    ['sla_ms', config.num('sla-ms')],
-    ['sla_requests', server.sla.requests],
-    ['sla_attained', server.sla.percentAttained().toFixed(3)],
-    ['sla_p50_ms', server.sla.percentile(50).toFixed(3)],
-    ['sla_p99_ms', server.sla.percentile(99).toFixed(3)],
-    ['sla_p999_ms', server.sla.percentile(99.9).toFixed(3)],
-    ...delayFields(server),
-    ['history_events', server.history.noted],
-  );
   return fields;
 }
 
@@ -617,28 +466,37 @@ const SECTIONS: Record<string, Section> = {
   events: { title: 'Events', usual: false, onlyByName: true, fields: ({ server }) => eventFields(server) },
 };
 
-/** The text of INFO for these sections; without names the usual ones. */
-export function infoText(c: CommandContext, names: readonly string[]): string {
+/** The texts of these sections; without names the usual ones. */
+function sectionTexts(c: CommandContext, names: readonly string[]): string[] {
   const wanted = new Set<string>();
-  for (const given of names.length === 0 ? ['default'] : names) {
-    const name = given.toLowerCase();
+  for (const name of names.length === 0 ? ['default'] : names) {
     const everything = name === 'all' || name === 'everything';
     for (const [id, section] of Object.entries(SECTIONS)) {
       if ((everything && !section.onlyByName) || id === name || (name === 'default' && section.usual)) wanted.add(id);
     }
   }
-  const texts: string[] = [];
-  for (const [id, section] of Object.entries(SECTIONS)) {
-    if (!wanted.has(id)) continue;
-    let text = `# ${section.title}\r\n`;
-    for (const [name, value] of section.fields(c)) text += `${name}:${String(value).replace(/[\r\n]/g, ' ')}\r\n`;
-    texts.push(text);
-  }
-  return texts.join('\r\n');
+  return Object.entries(SECTIONS)
+    .filter(([id]) => wanted.has(id))
+    .map(([, { title, fields }]) => sectionText(title, fields(c)));
+}
+
+function sectionText(title: string, fields: Fields): string {
+  let text = `# ${title}\r\n`;
+  for (const [name, value] of fields) text += `${name}:${String(value).replace(/[\r\n]/g, ' ')}\r\n`;
+  return text;
 }
 
 function info(c: CommandContext): void {
-  c.out.verbatim(infoText(c, c.argv.strings(1)));
+  const names = c.argv.strings(1).map((name) => name.toLowerCase());
+  const texts = sectionTexts(c, names);
+  // it walks all keys, so it is only given by name, and later
+  if (names.includes('keysizes'))
+    c.defer(
+      keysizesSection(c).then(
+        (fields) => (out) => out.verbatim([...texts, sectionText('Keysizes', fields)].join('\r\n')),
+      ),
+    );
+  else c.out.verbatim(texts.join('\r\n'));
 }
 
 export const infoCommands: CommandSpec[] = [

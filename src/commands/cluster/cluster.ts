@@ -10,21 +10,17 @@ import { ReplyError } from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Connection } from '../../ports/transport.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import { firstPositionOfSlot } from '../../ring/position.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import { type Endpoint, hostAndPort } from '../../session/cluster-wide/endpoints.ts';
 import { masterRanges, type SlotRange, slotRanges } from '../../session/cluster-wide/slot-map.ts';
 import type { Server } from '../../session/server-context.ts';
-import type { Database } from '../../store/keyspace/database.ts';
-import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
+import { countKeysInSlot, getKeysInSlot, slotStats } from './slot-keys.ts';
 
 const DISABLED = new ReplyError('ERR This instance has cluster support disabled');
 const BUS_PORT_OFFSET = 10_000;
 const MAX_PORT = 65_535;
-/** Keys of one slot that one step looks at. */
-const SLOT_STEP_KEYS = 1000;
 /** How long a map waits for a node that starts, and how often it looks, in ms. */
 const START_MS = 2000;
 const LOOK_MS = 20;
@@ -50,6 +46,26 @@ function enabled(c: CommandContext): Cluster {
   return routing.cluster;
 }
 
+function withPeers(handler: CommandSpec['handler']): CommandSpec['handler'] {
+  return (c) => {
+    enabled(c);
+    handler(c);
+  };
+}
+
+/** With `cluster-commands no` it is refused as by a standalone Redis. */
+function unlessTurnedOff(spec: CommandSpec): CommandSpec {
+  const handler = (c: CommandContext) => {
+    if (!c.server.config.bool('cluster-commands')) throw DISABLED;
+    spec.handler(c);
+  };
+  return { ...spec, handler };
+}
+
+function mapOf(server: Server, cluster: Cluster): readonly SlotRange[] {
+  return server.allKeys.scanOwners === null ? slotRanges(cluster) : masterRanges(cluster);
+}
+
 // ---------------------------------------------------------------------- SLOTS, SHARDS, NODES
 
 /** What a reply about the map is made from. */
@@ -73,7 +89,7 @@ function givingMap(reply: (out: ReplyWriter, view: View) => void): (c: CommandCo
     const asker = c.client.connection;
     const { scanOwners } = server.allKeys;
     const give = (out: ReplyWriter) => {
-      const ranges = scanOwners === null ? slotRanges(cluster) : masterRanges(cluster);
+      const ranges = mapOf(server, cluster);
       if (ranges.length > 0)
         scanOwners?.give(hostAndPort(asker.remote).host, [...new Set(ranges.map((r) => r.nodes[0]))]);
       reply(out, { server, cluster, asker, ranges });
@@ -289,43 +305,6 @@ function failureReports(c: CommandContext): void {
   c.out.int(cluster.peers.isHealthy(id) ? 0 : 1);
 }
 
-// ---------------------------------------------------------------------- keys of a slot
-
-async function keysInSlot(server: Server, db: Database, slot: number, limit: number): Promise<string[]> {
-  const { scanner } = server.store;
-  const end = firstPositionOfSlot(slot + 1);
-  const found: string[] = [];
-  let cursor = firstPositionOfSlot(slot);
-  do {
-    const step = await scanner.step(db, cursor, Math.min(SLOT_STEP_KEYS, limit));
-    for (const key of step.keys) if (server.keys.groups.slotOf(key) === slot) found.push(key);
-    cursor = step.cursor;
-  } while (cursor !== 0 && cursor < end && found.length < limit);
-  return found.length > limit ? found.slice(0, limit) : found;
-}
-
-function countKeysInSlot(c: CommandContext): void {
-  enabled(c);
-  const slot = integer(c.argv, 2);
-  if (slot < 0 || slot >= SLOTS) throw new ReplyError('ERR Invalid slot');
-  const found = keysInSlot(c.server, c.db, slot, Number.MAX_SAFE_INTEGER);
-  c.defer(found.then((list) => (out: ReplyWriter) => out.int(list.length)));
-}
-
-function getKeysInSlot(c: CommandContext): void {
-  enabled(c);
-  const slot = integer(c.argv, 2);
-  const count = integer(c.argv, 3);
-  if (slot < 0 || slot >= SLOTS || count < 0) throw new ReplyError('ERR Invalid slot or number of keys');
-  const found = count === 0 ? Promise.resolve([]) : keysInSlot(c.server, c.db, slot, count);
-  c.defer(
-    found.then((list) => (out: ReplyWriter) => {
-      out.array(list.length);
-      for (const key of list) out.bulk(key);
-    }),
-  );
-}
-
 // ---------------------------------------------------------------------- changes
 
 function portOf(c: CommandContext, i: number, which: string): number {
@@ -454,7 +433,7 @@ const subcommands: CommandSpec[] = [
     complexity: 'O(N) where N is the number of keys in the slot',
     syntax: 'slot:integer',
     summary: "Counts this node's keys of a slot.",
-    handler: countKeysInSlot,
+    handler: withPeers(countKeysInSlot),
   }),
   sub({
     name: 'forget',
@@ -472,7 +451,7 @@ const subcommands: CommandSpec[] = [
     complexity: 'O(N) where N is the number of requested keys',
     syntax: 'slot:integer count:integer',
     summary: "Names this node's keys of a slot.",
-    handler: getKeysInSlot,
+    handler: withPeers(getKeysInSlot),
     ...UNTOLD,
   }),
   helpCommand('cluster', '5.0.0'),
@@ -562,6 +541,17 @@ const subcommands: CommandSpec[] = [
     ...UNTOLD,
   }),
   sub({
+    name: 'slot-stats',
+    arity: -4,
+    flags: ['loading', 'stale'],
+    since: '8.2.0',
+    complexity: 'O(N) where N is the number of keys in the slots',
+    syntax: '<SLOTSRANGE start-slot:integer end-slot:integer | ORDERBY metric [LIMIT limit:integer] [ASC | DESC]>',
+    summary: 'Gives the keys, time and traffic of the slots that this node coordinates now.',
+    tips: ['nondeterministic_output', 'request_policy:all_shards'],
+    handler: (c) => slotStats(c, mapOf(c.server, enabled(c))),
+  }),
+  sub({
     name: 'slots',
     arity: 2,
     since: '3.0.0',
@@ -589,7 +579,7 @@ const subcommands: CommandSpec[] = [
 ];
 
 export const clusterCommands: CommandSpec[] = [
-  container('cluster', 'cluster', '3.0.0', 'The cluster that this node is in.', subcommands),
+  container('cluster', 'cluster', '3.0.0', 'The cluster that this node is in.', subcommands.map(unlessTurnedOff)),
   ...(
     [
       ['asking', ['fast'], 'Accepted: every node serves every key, whoever is asked.'],
@@ -598,6 +588,6 @@ export const clusterCommands: CommandSpec[] = [
     ] as const
   ).map(
     ([name, flags, summary]): CommandSpec =>
-      sub({ name, arity: 1, flags, categories: ['connection'], since: '3.0.0', summary, handler: ok }),
+      unlessTurnedOff(sub({ name, arity: 1, flags, categories: ['connection'], since: '3.0.0', summary, handler: ok })),
   ),
 ];

@@ -6,17 +6,10 @@ import { SizeWalk } from '../../session/top/key-sizes.ts';
 import { MOST_DEPTH, MOST_HOT_MS, MOST_ROWS, MOST_SIZES_MS } from '../../session/top/limits.ts';
 import { integerWithin } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { measure } from './measurements.ts';
 import { replyValue, type Value } from './ring.ts';
 
-/** Each takes time from clients, and up to 5 MB. */
-const MOST_AT_ONCE = 8;
-
-const TOO_MANY = new ReplyError(
-  `ERR ${MOST_AT_ONCE} DYNAMO TOP run at this node already: try again when one has ended`,
-);
 const NOT_IN_TRANSACTION = new ReplyError('ERR DYNAMO TOP is not allowed in a transaction');
-
-const running = new WeakMap<Server, number>();
 
 const within = ({ argv }: CommandContext, i: number, what: string, least: number, most: number) =>
   integerWithin(argv, i, least, most, `ERR ${what} must be between ${least} and ${most}`);
@@ -68,11 +61,7 @@ function top(c: CommandContext): void {
   const run = argv.argc === 5 && argv.is(2, 'HOT') ? hot : argv.argc >= 7 && argv.is(2, 'SIZES') ? sizes : null;
   if (run === null) throw SYNTAX_ERROR;
   if (c.whole !== argv) throw NOT_IN_TRANSACTION;
-  const others = running.get(server) ?? 0;
-  if (others >= MOST_AT_ONCE) throw TOO_MANY;
-  const work = run(c).finally(() => running.set(server, running.get(server)! - 1));
-  running.set(server, others + 1);
-  c.defer(work.then((value) => (out) => replyValue(out, value)));
+  c.defer(measure(server, 'DYNAMO TOP', () => run(c)).then((value) => (out) => replyValue(out, value)));
 }
 
 export const topSubcommand: CommandSpec = {

@@ -5,50 +5,39 @@ import { integer, wrongArguments } from '../core/args.ts';
 import { describeClient } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
+import { filterClients } from './client-filters.ts';
 import { BAD_CLIENT_NAME, isClientName } from './connection.ts';
 import { caching, getRedirect, tracking, trackingInfo } from './tracking.ts';
 
 const NO_SUCH_CLIENT = new ReplyError('ERR No such client');
 const BAD_ID = new ReplyError('ERR Invalid client ID');
-const ID_ABOVE_ZERO = new ReplyError('ERR client-id should be greater than 0');
 const PAUSE_MODE = new ReplyError('ERR CLIENT PAUSE mode must be WRITE or ALL');
 const UNBLOCK_REASON = new ReplyError('ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR');
 
 // ------------------------------------------------------------------ describing clients
 
-/** A client's type, for TYPE filters. */
-function classOf(client: Client): string {
-  return client.subscriptions === null ? 'normal' : 'pubsub';
-}
-
-const CLASSES = new Set(['normal', 'master', 'replica', 'pubsub']);
-
-function classArgument(c: CommandContext, i: number): string {
-  const given = c.argv.lower(i);
-  const name = given === 'slave' ? 'replica' : given;
-  if (!CLASSES.has(name)) throw new ReplyError(`ERR Unknown client type '${c.argv.str(i)}'`);
-  return name;
-}
-
 function list(c: CommandContext): void {
+  c.out.verbatim(
+    listed(c)
+      .map((client) => `${describeClient(c, client)}\n`)
+      .join(''),
+  );
+}
+
+function listed(c: CommandContext): Client[] {
   const { argv, server } = c;
-  let chosen: Iterable<Client> = server.clients.values();
-  if (argv.argc === 4 && argv.is(2, 'TYPE')) {
-    const wanted = classArgument(c, 3);
-    chosen = [...chosen].filter((client) => classOf(client) === wanted);
-  } else if (argv.argc > 3 && argv.is(2, 'ID')) {
-    const found: Client[] = [];
-    for (let i = 3; i < argv.argc; i++) {
-      const id = argv.int(i);
-      if (Number.isNaN(id)) throw BAD_ID;
-      const client = server.clients.get(id);
-      if (client !== undefined) found.push(client);
-    }
-    chosen = found;
-  } else if (argv.argc !== 2) throw SYNTAX_ERROR;
-  let text = '';
-  for (const client of chosen) text += `${describeClient(c, client)}\n`;
-  c.out.verbatim(text);
+  if (argv.argc < 4 || !argv.is(2, 'ID')) return filterClients(c, false);
+  // these come in the order of their ids, and other filters may follow
+  const ids: number[] = [];
+  let i = 3;
+  for (; i < argv.argc && !Number.isNaN(argv.int(i)); i++) ids.push(argv.int(i));
+  if (ids.length === 0 || i === argv.argc - 1) throw BAD_ID;
+  return filterClients(
+    c,
+    false,
+    i,
+    ids.flatMap((id) => server.clients.get(id) ?? []),
+  );
 }
 
 function info(c: CommandContext): void {
@@ -57,67 +46,16 @@ function info(c: CommandContext): void {
 
 // ------------------------------------------------------------------ KILL
 
-interface Filter {
-  id?: number;
-  class?: string;
-  user?: string;
-  addr?: string;
-  laddr?: string;
-  maxAge?: number;
-  skipMe: boolean;
-}
-
-function readFilter(c: CommandContext): Filter {
-  const { argv } = c;
-  const filter: Filter = { skipMe: true };
-  for (let i = 2; i < argv.argc; i += 2) {
-    if (i + 1 >= argv.argc) throw SYNTAX_ERROR;
-    if (argv.is(i, 'ID')) {
-      filter.id = argv.int(i + 1);
-      if (!(filter.id > 0)) throw ID_ABOVE_ZERO;
-    } else if (argv.is(i, 'TYPE')) filter.class = classArgument(c, i + 1);
-    else if (argv.is(i, 'ADDR')) filter.addr = argv.str(i + 1);
-    else if (argv.is(i, 'LADDR')) filter.laddr = argv.str(i + 1);
-    else if (argv.is(i, 'USER')) {
-      filter.user = argv.str(i + 1);
-      if (c.server.users.get(filter.user) === undefined) throw new ReplyError(`ERR No such user '${filter.user}'`);
-    } else if (argv.is(i, 'MAXAGE')) {
-      filter.maxAge = argv.int(i + 1);
-      if (Number.isNaN(filter.maxAge)) throw new ReplyError('ERR maxage is not an integer or out of range');
-      if (filter.maxAge <= 0) throw new ReplyError('ERR maxage should be greater than 0');
-    } else if (argv.is(i, 'SKIPME')) {
-      if (argv.is(i + 1, 'YES')) filter.skipMe = true;
-      else if (argv.is(i + 1, 'NO')) filter.skipMe = false;
-      else throw SYNTAX_ERROR;
-    } else throw SYNTAX_ERROR;
-  }
-  return filter;
-}
-
-function matches(c: CommandContext, client: Client, f: Filter): boolean {
-  if (f.id !== undefined && client.id !== f.id) return false;
-  if (f.class !== undefined && classOf(client) !== f.class) return false;
-  if (f.user !== undefined && client.user?.name !== f.user) return false;
-  if (f.addr !== undefined && client.connection.remote !== f.addr) return false;
-  if (f.laddr !== undefined && client.connection.local !== f.laddr) return false;
-  if (f.maxAge !== undefined && c.now - client.createdMs < f.maxAge * 1000) return false;
-  return !(f.skipMe && client === c.client);
-}
-
 function kill(c: CommandContext): void {
   const { argv, out, server } = c;
-  const old = argv.argc === 3;
-  const filter = old ? { addr: argv.str(2), skipMe: false } : readFilter(c);
-  let killed = 0;
-  for (const client of [...server.clients.values()]) {
-    if (!matches(c, client, filter)) continue;
-    killed++;
-    // a client that kills itself still gets the reply
-    server.closeClient(client, client === c.client);
-    if (old) break;
-  }
-  if (!old) out.int(killed);
-  else if (killed === 0) throw NO_SUCH_CLIENT;
+  const isOldForm = argv.argc === 3;
+  const chosen = isOldForm
+    ? [...server.clients.values()].filter((client) => client.connection.remote === argv.str(2)).slice(0, 1)
+    : filterClients(c, true);
+  // a client that kills itself still gets the reply
+  for (const client of chosen) server.closeClient(client, client === c.client);
+  if (!isOldForm) out.int(chosen.length);
+  else if (chosen.length === 0) throw NO_SUCH_CLIENT;
   else out.ok();
 }
 

@@ -4,7 +4,7 @@ import type { Client } from '../../session/client.ts';
 import { CHANNEL, PATTERN, SHARD } from '../../session/pubsub.ts';
 import type { CommandContext } from './command.ts';
 
-function flagsOf(client: Client): string {
+export function flagsOf(client: Client): string {
   let flags = '';
   if (client.isMonitor) flags += 'O';
   if (client.subscriptions !== null) flags += 'P';
@@ -45,14 +45,17 @@ export function describeClient(c: CommandContext, client: Client): string {
   const input = client.input.unreadBytes + (isSelf ? requestBytes(c.argv) : 0);
   const room = client.input.buffer === null ? 0 : client.input.buffer.length - client.input.unreadBytes;
   const argument = isSelf ? c.argv.strings().reduce((n, s) => n + s.length, 0) : 0;
+  const finished = Math.max(0, client.commands - (isSelf || client.suspension.isWaiting ? 1 : 0));
   const seconds = (ms: number) => Math.max(0, Math.floor((c.now - ms) / 1000));
   return (
     `id=${client.id} addr=${connection.remote} laddr=${connection.local} fd=${connection.fd} name=${client.name}` +
     ` age=${seconds(client.createdMs)} idle=${seconds(client.lastMs)} flags=${flagsOf(client)} db=${client.db}` +
     ` sub=${names?.[CHANNEL].size ?? 0} psub=${names?.[PATTERN].size ?? 0} ssub=${names?.[SHARD].size ?? 0} multi=${client.transaction?.commands.length ?? -1} watch=${watchedBy(client).size} qbuf=${input} qbuf-free=${room} argv-mem=${argument} multi-mem=${client.transaction?.bytes ?? 0} rbs=0 rbp=0` +
-    ` obl=0 oll=${unsent > 0 ? 1 : 0} omem=${unsent} tot-mem=${CLIENT_BYTES + input + room + unsent}` +
+    ` obl=0 oll=${unsent > 0 ? 1 : 0} omem=${unsent} omem-shared=0 omem-unshared=${unsent} tot-mem=${CLIENT_BYTES + input + room + unsent}` +
     ` events=${client.input.isPaused ? '' : 'r'}${unsent > 0 ? 'w' : ''} cmd=${client.lastCommand || 'NULL'}` +
-    ` user=${client.user?.name ?? '(superuser)'} redir=${client.tracking?.redirect ?? -1} resp=${client.resp} lib-name=${client.libName} lib-ver=${client.libVersion}`
+    ` user=${client.user?.name ?? '(superuser)'} redir=${client.tracking?.redirect ?? -1} resp=${client.resp} lib-name=${client.libName} lib-ver=${client.libVersion}` +
+    ` io-thread=0 tot-net-in=${client.netIn} tot-net-out=${client.netOut} tot-cmds=${finished}` +
+    ` read-events=${client.reads} avg-pipeline-len-sum=${client.commands} avg-pipeline-len-cnt=${client.reads}`
   );
 }
 

@@ -12,6 +12,7 @@ import { ReplyError, SYNTAX_ERROR, sortsTooMuch, WRONG_TYPE } from '../../base/e
 import { COPY_AT_ONCE, SORT_VALUE_BYTES } from '../../base/limits.ts';
 import { Texts, textsOf } from '../../base/sorting.ts';
 import { atOnce, inSlices, type Work } from '../../base/time-slices.ts';
+import { collate, collatorOf } from '../../config/collation.ts';
 import { loadLeaves } from '../../crdt/batch/build.ts';
 import { itemsShown } from '../../crdt/collections/field-expiry.ts';
 import { hashField } from '../../crdt/collections/hash.ts';
@@ -43,6 +44,8 @@ interface Options {
   /** The elements keep their order. */
   unsorted: boolean;
   alpha: boolean;
+  /** The order of ALPHA; null for that of bytes, which STORE always has, as in Redis. */
+  collator: Intl.Collator | null;
   descending: boolean;
   start: number;
   /** Negative for all. */
@@ -57,6 +60,7 @@ function readOptions(argv: Argv, reads: boolean): Options {
     gets: [],
     unsorted: false,
     alpha: false,
+    collator: null,
     descending: false,
     start: 0,
     count: -1,
@@ -138,13 +142,13 @@ function* sortElements(
   options: Options,
   budget: MemoryBudget,
 ): Generator<(ValueRef | null)[] | undefined, SortResult, Values> {
-  const { by, gets, unsorted, alpha, descending } = options;
+  const { by, gets, unsorted, descending } = options;
   const { count } = elements;
   let order: Uint32Array | null = null;
   if (!unsorted) {
     if (by !== null) budget.charge(count * (SORT_VALUE_BYTES + by.length));
     const weights = by === null ? null : yield Array.from({ length: count }, (_, i) => valueRefOf(by, elements.at(i)));
-    order = yield* orderByWeights(elements, weights, alpha);
+    order = yield* orderByWeights(elements, weights, options);
     if (descending) order.reverse();
   }
   const start = Math.min(Math.max(options.start, 0), count);
@@ -167,7 +171,9 @@ function* sortElements(
 }
 
 /** @param weights null to sort by the elements themselves */
-function* orderByWeights(elements: Texts, weights: Values | null, alpha: boolean): Work<Uint32Array> {
+function* orderByWeights(elements: Texts, weights: Values | null, { alpha, collator }: Options): Work<Uint32Array> {
+  if (collator !== null)
+    return yield* collate(collator, elements.count, (i) => (weights === null ? elements.at(i) : weights[i]));
   if (alpha && weights === null) return yield* elements.orderInSlices();
   const texts = new Texts(elements.count);
   const { w } = texts;
@@ -304,6 +310,7 @@ function sort(reads: boolean): Handler {
   return (c) => {
     const { argv, keys, out, server } = c;
     const options = readOptions(argv, reads);
+    if (options.alpha && options.store === 0) options.collator = collatorOf(server.config.get('locale-collate'));
     const looksUp = options.gets.some((get) => get !== '#') || (options.by !== null && !options.unsorted);
     if (looksUp && !server.allKeys.isAlone && c.whole === argv) {
       c.defer(sortAnywhere(c, options));

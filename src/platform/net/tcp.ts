@@ -82,6 +82,7 @@ class SocketConnection implements Connection {
   remote = '';
   local = '';
   fd = -1;
+  commonName: string | undefined = undefined;
   private readonly socket: net.Socket;
   /** Writes go here; null when they go to the socket's stream. */
   private handle: Handle | null = null;
@@ -217,6 +218,9 @@ function acceptTls(accepted: tls.TLSSocket, port: number, keepAlive: number): Co
   connection.remote = endpoint(accepted.remoteAddress, accepted.remotePort);
   connection.local = endpoint(accepted.localAddress, port);
   connection.fd = fdOf(accepted);
+  const name: unknown = accepted.authorized ? accepted.getPeerCertificate()?.subject?.CN : undefined;
+  // a certificate with several names is nobody's
+  if (typeof name === 'string') connection.commonName = Buffer.from(name).latin1Slice();
   connection.readData();
   return connection;
 }

@@ -1,5 +1,6 @@
 /** The log port over `pino`: JSON lines, or readable ones on a terminal. */
 import pino from 'pino';
+import type { Config } from '../../config/config.ts';
 import type { Log } from '../../ports/log.ts';
 import { LogFile } from './log-file.ts';
 
@@ -31,6 +32,22 @@ export function readable(line: string): string {
   return `${time.slice(11, 19)} ${weight}${msg}${facts.length > 0 ? `: ${facts.join(', ')}` : ''}\n`;
 }
 
+const HIDDEN = '*redacted*';
+
+/** A line's fields as the directives want them. Whoever logs a key's name puts it into `key`. */
+function shownFields(given: object, config: Config): Record<string, unknown> {
+  const fields: Record<string, unknown> = {
+    ...given,
+    nodename: config.get('cluster-announce-human-nodename') || undefined,
+  };
+  if (!config.bool('hide-user-data-from-log')) return fields;
+  if ('key' in fields) fields['key'] = HIDDEN;
+  // the reply to a client whose key is damaged names it
+  if (typeof fields['error'] === 'string')
+    fields['error'] = fields['error'].replace(/(?<=the key ).*(?= is damaged)/s, HIDDEN);
+  return fields;
+}
+
 export interface OpenLog extends Log {
   setLevel(level: string): void;
   /** Opens the log file again, for programs that rotate logs. */
@@ -40,9 +57,10 @@ export interface OpenLog extends Log {
 }
 
 /** @param level Redis's `loglevel`; @param file '' for stdout. Throws CONFIG when the file can't be opened. */
-export function openLog(level: string, file: string): OpenLog {
+export function openLog(level: string, file: string, config: Config): OpenLog {
   const base = { pid: process.pid };
-  const options = { level: LEVELS[level] ?? 'info', base, timestamp: pino.stdTimeFunctions.isoTime };
+  const formatters = { log: (fields: object) => shownFields(fields, config) };
+  const options = { level: LEVELS[level] ?? 'info', base, formatters, timestamp: pino.stdTimeFunctions.isoTime };
   // reading `isTTY` has a useful side effect: it makes a pipe non-blocking
   const forPeople = file === '' && process.stdout.isTTY;
   const shown = (line: string) => (forPeople ? readable(line) : line);

@@ -9,6 +9,7 @@
 import { MAX_STRING_BYTES, OUTPUT_PAUSE_BYTES } from '../../base/limits.ts';
 import { FRAME_HEADER_BYTES, writeFrame } from '../../cluster/bus/frames.ts';
 import { CLOSE_CODES, KIND_CLOSE } from '../../cluster/bus/handshake.ts';
+import { describeClient } from '../../commands/core/client-line.ts';
 import type { Connection } from '../../ports/transport.ts';
 import { Argv } from '../../resp/argv.ts';
 import { BUS, HTTP, INCOMPLETE, INVALID } from '../../resp/parser.ts';
@@ -249,6 +250,8 @@ export class Connections {
   private onInput(client: Client, buf: Buffer, start: number, end: number): void {
     this.dispatch.beginTick();
     this.server.stats.netIn += end - start;
+    client.netIn += end - start;
+    if (client.reads++ === 0) this.logInByCertificate(client);
     client.lastMs = this.dispatch.now;
     if (client.isClosing) return;
     if (client.input.buffer === null && !client.suspension.isWaiting && !client.input.isHeld) {
@@ -258,6 +261,15 @@ export class Connections {
     }
     this.bufferInput(client, buf, start, end);
     this.resumeInput(client);
+  }
+
+  /** Done at the first input: a node that has just started accepts connections before it knows its cluster's users. */
+  private logInByCertificate(client: Client): void {
+    const { config, users, aclLog } = this.server;
+    const user = client.connection.commonName;
+    if (user === undefined || config.get('tls-auth-clients-user') === 'off' || users.loginAs(client, user)) return;
+    const line = describeClient(this.dispatch, client);
+    aclLog.add({ reason: 'tls-cert', context: 'toplevel', object: user, user, client: line }, this.dispatch.now);
   }
 
   /** Copies input that can't be executed yet. */

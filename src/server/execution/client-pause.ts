@@ -15,7 +15,7 @@ export class ClientPause {
   /** Wall-clock ms; 0 while nothing is paused. */
   untilMs = 0;
   readonly waiting = new Set<Client>();
-  private writesOnly = false;
+  writesOnly = false;
   private readonly runner: Runner;
 
   constructor(runner: Runner) {

@@ -10,7 +10,7 @@ import { BODY, execAsSent, partsOf } from '../../commands/scripting/transactions
 import { Argv } from '../../resp/argv.ts';
 import type { Client, Hole } from '../../session/client.ts';
 import { formatMonitorLine } from '../../session/monitor.ts';
-import type { CommandStat } from '../../session/stats.ts';
+import { type CommandStat, SlowCalls } from '../../session/stats.ts';
 import type { Output } from './output.ts';
 
 /** A command with more arguments than this may take long, whatever it does. */
@@ -57,8 +57,9 @@ export class CommandStats {
     // the node that has sent it for its client counts it; but what has kept this node busy must be visible here
     if (client.origin === 'connection') stats.recordCall(command.stat, ms * 1000);
     stats.latency(command.stat.event, ms);
-    if (!command.skipSlowlog && stats.isSlow(ms * 1000))
-      stats.recordSlow(ms * 1000, withoutSecrets(command, argv), client);
+    if (command.skipSlowlog || !stats.isSlow(ms * 1000)) return;
+    (command.stat.slow ??= new SlowCalls()).add(ms);
+    stats.recordSlow(ms * 1000, withoutSecrets(command, argv), client);
   }
 
   /**
@@ -70,11 +71,15 @@ export class CommandStats {
     const { clock, hotKeys } = this.context.server;
     const microseconds = (clock.monotonic() - started) * 1000;
     const sent = command.spec.asSent?.(this.context, argv) ?? argv;
-    const bytes = bytesOnWire(sent) + replyBytes + this.givenBytes;
+    const requestBytes = bytesOnWire(sent);
+    const bytes = requestBytes + replyBytes + this.givenBytes;
     this.givenBytes = 0;
     const positions = this.keysOf(command, sent);
     if (positions.length > 0)
-      hotKeys.add({ argv: sent, positions, db, cost: [1, microseconds, bytes] }, this.context.keys.groups);
+      hotKeys.add(
+        { argv: sent, positions, db, cost: [1, microseconds, bytes], requestBytes },
+        this.context.keys.groups,
+      );
   }
 
   /** The same for a reply that comes after its handler. */
@@ -82,7 +87,8 @@ export class CommandStats {
     const { server, keys } = this.context;
     const sent = command.spec.asSent?.(this.context, argv) ?? argv;
     const positions = this.keysOf(command, sent);
-    if (positions.length > 0) server.hotKeys.add({ argv: sent, positions, db, cost: [0, 0, bytes] }, keys.groups);
+    if (positions.length > 0)
+      server.hotKeys.add({ argv: sent, positions, db, cost: [0, 0, bytes], requestBytes: 0 }, keys.groups);
   }
 
   private keysOf(command: Command, sent: Argv): number[] {

@@ -8,6 +8,7 @@ import type { Clock, Random } from '../../ports/clock.ts';
 import type { Host } from '../../ports/host.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';
+import { SLOTS } from '../../ring/slots.ts';
 import { NAME_BYTES, type Sums, Tally } from './tally.ts';
 
 /** The sums of a key. */
@@ -34,6 +35,8 @@ export interface KeyUse {
   /** The client's number of its database. */
   readonly db: number;
   readonly cost: Readonly<Sums>;
+  /** The part of its bytes that is not its reply. */
+  readonly requestBytes: number;
 }
 
 interface Deps {
@@ -109,6 +112,26 @@ function momentOf({ clock, host }: Deps): Moment {
   return { ms: clock.monotonic(), userMs: user * 1000, systemMs: system * 1000 };
 }
 
+/** What commands have cost, by slot, for `CLUSTER SLOT-STATS`. */
+class SlotCount {
+  readonly microseconds = new Float64Array(SLOTS);
+  readonly bytesIn = new Float64Array(SLOTS);
+  readonly bytesOut = new Float64Array(SLOTS);
+
+  add({ argv, positions, cost, requestBytes }: KeyUse, groups: KeyGroups): void {
+    for (const i of positions) {
+      const slot = argv.slot(i, groups);
+      this.microseconds[slot] += cost[MICROSECONDS] / positions.length;
+      this.bytesIn[slot] += requestBytes / positions.length;
+      this.bytesOut[slot] += (cost[BYTES] - requestBytes) / positions.length;
+    }
+  }
+
+  clear(): void {
+    for (const sums of [this.microseconds, this.bytesIn, this.bytesOut]) sums.fill(0);
+  }
+}
+
 /** What `HOTKEYS START` has begun, and what it was asked to show. */
 export interface HotKeysSession {
   readonly count: KeyCount;
@@ -121,6 +144,7 @@ export class HotKeys {
   /** Some count may be active. This is all that commands look at while none is. */
   isOn = false;
   session: HotKeysSession | null = null;
+  slots: SlotCount | null = null;
   private readonly counts = new Set<KeyCount>();
   private readonly deps: Deps;
 
@@ -141,13 +165,19 @@ export class HotKeys {
     this.dropEnded();
   }
 
+  countSlots(isWanted: boolean): void {
+    this.slots = isWanted ? (this.slots ?? new SlotCount()) : null;
+    this.dropEnded();
+  }
+
   add(use: KeyUse, groups: KeyGroups): void {
+    this.slots?.add(use, groups);
     this.dropEnded();
     for (const count of this.counts) count.add(use, groups);
   }
 
   private dropEnded(): void {
     for (const count of this.counts) if (!count.isActive) this.counts.delete(count);
-    this.isOn = this.counts.size > 0;
+    this.isOn = this.counts.size > 0 || this.slots !== null;
   }
 }

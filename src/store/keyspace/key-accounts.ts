@@ -4,7 +4,14 @@
  */
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { PackedKeys } from '../memory/packed-keys.ts';
-import { COUNTED, COUNTED_EXPIRES, ROW_EXPIRES, ROW_LIVE, type StoredKey } from '../memory/stored-key.ts';
+import {
+  COUNTED,
+  COUNTED_EXPIRES,
+  COUNTED_FIELDS,
+  ROW_EXPIRES,
+  ROW_LIVE,
+  type StoredKey,
+} from '../memory/stored-key.ts';
 import type { Database } from './database.ts';
 import type { KeyspaceListener } from './keyspace-listener.ts';
 
@@ -20,6 +27,8 @@ export class KeyAccounts {
    * is deleted.
    */
   goneBytes = 0;
+  /** By a database's index: the hashes in memory whose fields have deadlines. These are never packed. */
+  readonly expiringHashes: (number | undefined)[] = [];
   private readonly packed: PackedKeys;
   private readonly listener: KeyspaceListener;
 
@@ -44,9 +53,19 @@ export class KeyAccounts {
     o.cost = cost;
   }
 
+  updateExpiringHashes(o: StoredKey): void {
+    if (o.hasExpiringFields !== ((o.flags & COUNTED_FIELDS) !== 0)) this.toggleExpiringHash(o);
+  }
+
+  private toggleExpiringHash(o: StoredKey): void {
+    o.flags ^= COUNTED_FIELDS;
+    this.expiringHashes[o.db] = (this.expiringHashes[o.db] ?? 0) + (o.flags & COUNTED_FIELDS ? 1 : -1);
+  }
+
   /** Called when an object leaves memory, or is packed. */
   releaseBytes(o: StoredKey): void {
     this.objectBytes -= o.cost;
+    if (o.flags & COUNTED_FIELDS) this.toggleExpiringHash(o);
     if (o.cost >= LARGE_KEY_BYTES) this.largeKeys.delete(o);
     if ((o.flags & COUNTED) === 0) this.goneBytes -= o.cost;
   }

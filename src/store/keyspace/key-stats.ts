@@ -10,6 +10,9 @@ export class KeyStats {
   expired = 0;
   /** Fields of hashes. */
   expiredFields = 0;
+  /** Of both, those that were removed in the background, and not by a command. */
+  expiredActively = 0;
+  expiredFieldsActively = 0;
   evicted = 0;
   events = 0;
   /** The number of events when everything was last in rows, or when a client last saved. */

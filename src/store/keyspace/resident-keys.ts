@@ -239,6 +239,7 @@ export class ResidentKeys {
   }
 
   noteDeadline(o: StoredKey): void {
+    this.accounts.updateExpiringHashes(o);
     if (o.deadline === 0 && o.state === null) return;
     const due = o.dueAfter(0);
     if (due !== 0) this.scheduleExpiryCheck(o, due);

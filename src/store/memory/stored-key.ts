@@ -46,6 +46,8 @@ export const COUNTED_EXPIRES = 256;
 /** Eight bits for how often it is used, under an LFU policy (`eviction`). */
 export const USES_SHIFT = 19;
 export const USES = 0xff << USES_SHIFT;
+/** It is counted as a hash whose fields have deadlines. */
+export const COUNTED_FIELDS = 1 << 29;
 
 /** The size of an object without key and value: the object itself, its numbers, its place in the map. */
 export const OBJECT_BYTES = 200;
@@ -175,6 +177,12 @@ export class StoredKey {
   /** The deadlines of the fields of the hash that shows. The state may also have those of a hash that has lost. */
   get fieldDeadlines(): Items | null {
     return this.type === HASH ? (this.state?.deadlines ?? null) : null;
+  }
+
+  /** A field that was made persistent keeps an entry, which is never due. */
+  get hasExpiringFields(): boolean {
+    const { fieldDeadlines } = this;
+    return fieldDeadlines !== null && orNone(byTime(fieldDeadlines).at(0)?.num ?? 0) !== 0;
   }
 
   /** When the next part of it falls due after a time: the key, a sibling, or a field of a hash. 0 for never. */

@@ -1,0 +1,37 @@
+#!/bin/sh
+# The image's entry point. It takes the commands that the images of Redis and Valkey take (docs/DEPLOYING.md).
+set -e
+
+is_program() {
+  found=$(command -v "$1") && { [ -x "$found" ] || [ "${found#*/}" = "$found" ]; }
+}
+
+case "${1--}" in
+  -* | *.conf) set -- redis-server "$@" ;;
+  *)
+    if is_program "$1"; then :
+    elif [ -f "$1" ]; then set -- redis-server "$@"
+    # the first directive may come without its dashes
+    else set -- redis-server --"$@"
+    fi
+    ;;
+esac
+
+case "${1##*/}" in
+  redis-server | valkey-server | gramme-server) ;;
+  *) exec "$@" ;;
+esac
+[ "$(id -u)" = 0 ] && [ "$(pwd)" = /data ] || exec "$@"
+
+# The server becomes the volume's owner, so a volume of Redis stays one that Redis can use.
+user=$(stat -c %u .) group=$(stat -c %g .)
+[ "$user" != 0 ] || user=1000
+[ "$group" != 0 ] || group=$user
+become="setpriv --reuid $user --regid $group --clear-groups"
+if ! $become true 2>/dev/null; then
+  echo "gramme: this container may not change its user, so the server runs as root: start it as user $user:$group" >&2
+  exec "$@"
+fi
+# a file may be mounted read-only; the server tells of any that it needs and can't use
+find . -xdev -name lost+found -prune -o ! -uid "$user" -exec chown -fh "$user" {} + || true
+exec $become "$@"

@@ -1,0 +1,143 @@
+/** What this node has in a slot: `CLUSTER COUNTKEYSINSLOT`, `GETKEYSINSLOT` and `SLOT-STATS`. */
+
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import { firstPositionOfSlot } from '../../ring/position.ts';
+import { SLOTS } from '../../ring/slots.ts';
+import type { SlotRange } from '../../session/cluster-wide/slot-map.ts';
+import type { Server } from '../../session/server-context.ts';
+import type { Database } from '../../store/keyspace/database.ts';
+import { integer, integerWithin } from '../core/args.ts';
+import type { CommandContext } from '../core/command.ts';
+import { measure } from './measurements.ts';
+
+/** Keys of one slot that one step looks at. */
+const SLOT_STEP_KEYS = 1000;
+/** Slots that ORDERBY gives without a LIMIT. */
+const DEFAULT_LIMIT = 16;
+
+async function keysInSlot(server: Server, db: Database, slot: number, limit: number): Promise<string[]> {
+  const { scanner } = server.store;
+  const end = firstPositionOfSlot(slot + 1);
+  const found: string[] = [];
+  let cursor = firstPositionOfSlot(slot);
+  do {
+    const step = await scanner.step(db, cursor, Math.min(SLOT_STEP_KEYS, limit));
+    for (const key of step.keys) if (server.keys.groups.slotOf(key) === slot) found.push(key);
+    cursor = step.cursor;
+  } while (cursor !== 0 && cursor < end && found.length < limit);
+  return found.length > limit ? found.slice(0, limit) : found;
+}
+
+export function countKeysInSlot(c: CommandContext): void {
+  const slot = integer(c.argv, 2);
+  if (slot < 0 || slot >= SLOTS) throw new ReplyError('ERR Invalid slot');
+  const found = keysInSlot(c.server, c.db, slot, Number.MAX_SAFE_INTEGER);
+  c.defer(found.then((list) => (out: ReplyWriter) => out.int(list.length)));
+}
+
+export function getKeysInSlot(c: CommandContext): void {
+  const slot = integer(c.argv, 2);
+  const count = integer(c.argv, 3);
+  if (slot < 0 || slot >= SLOTS || count < 0) throw new ReplyError('ERR Invalid slot or number of keys');
+  const found = count === 0 ? Promise.resolve([]) : keysInSlot(c.server, c.db, slot, count);
+  c.defer(
+    found.then((list) => (out: ReplyWriter) => {
+      out.array(list.length);
+      for (const key of list) out.bulk(key);
+    }),
+  );
+}
+
+// ---------------------------------------------------------------------- SLOT-STATS
+
+/** By their names, each with a number for every slot. */
+type Metrics = Map<string, Float64Array>;
+
+interface Selection {
+  first: number;
+  last: number;
+  arrange: (slots: number[]) => number[];
+}
+
+function metricsOf({ config, hotKeys: { slots } }: Server, keyCounts: Float64Array): Metrics {
+  const metrics: Metrics = new Map([['key-count', keyCounts]]);
+  if (slots === null) return metrics;
+  const counted = config.get('cluster-slot-stats-enabled');
+  if (/yes|cpu/.test(counted)) metrics.set('cpu-usec', slots.microseconds);
+  if (/yes|net/.test(counted)) metrics.set('network-bytes-in', slots.bytesIn).set('network-bytes-out', slots.bytesOut);
+  return metrics;
+}
+
+function readRange(argv: Argv): Selection {
+  if (argv.argc !== 5 || !argv.is(2, 'SLOTSRANGE'))
+    throw new ReplyError(`ERR unknown subcommand or wrong number of arguments for '${argv.str(1)}'. Try CLUSTER HELP.`);
+  const [first, last] = [3, 4].map((i) => integerWithin(argv, i, 0, SLOTS - 1, 'ERR Invalid or out of range slot'));
+  if (first > last) throw new ReplyError(`ERR Start slot number ${first} is greater than end slot number ${last}`);
+  return { first, last, arrange: (slots) => slots };
+}
+
+function readOrder(argv: Argv, metrics: Metrics): Selection {
+  const by = metrics.get(argv.lower(3));
+  if (by === undefined) throw new ReplyError('ERR Unrecognized sort metric for ORDERBY.');
+  const limits: number[] = [];
+  const signs: number[] = [];
+  for (let i = 4; i < argv.argc; i++) {
+    if (argv.is(i, 'LIMIT') && i + 1 < argv.argc)
+      limits.push(
+        integerWithin(argv, ++i, 1, SLOTS, `ERR Limit has to lie in between 1 and ${SLOTS} (maximum number of slots).`),
+      );
+    else if (argv.is(i, 'ASC') || argv.is(i, 'DESC')) signs.push(argv.is(i, 'ASC') ? 1 : -1);
+    else throw SYNTAX_ERROR;
+    if (limits.length > 1 || signs.length > 1)
+      throw new ReplyError('ERR Multiple filters of the same type are disallowed.');
+  }
+  const [limit, sign] = [limits[0] ?? DEFAULT_LIMIT, signs[0] ?? -1];
+  return {
+    first: 0,
+    last: SLOTS - 1,
+    arrange: (slots) => slots.sort((a, b) => sign * (by[a] - by[b])).slice(0, limit),
+  };
+}
+
+/** Adds up the keys of the selected slots. The counts of later slots may be partial. */
+async function countKeys(
+  { server, db, client }: CommandContext,
+  { first, last }: Selection,
+  counts: Float64Array,
+): Promise<void> {
+  let cursor = firstPositionOfSlot(first);
+  do {
+    const step = await server.store.scanner.step(db, cursor, SLOT_STEP_KEYS);
+    for (const key of step.keys) counts[server.keys.groups.slotOf(key)]++;
+    cursor = step.cursor;
+    await new Promise<void>((done) => server.timers.endOfTick(done));
+  } while (cursor !== 0 && cursor < firstPositionOfSlot(last + 1) && !client.isClosed);
+}
+
+/** Tells of the slots whose master this node is in the map. */
+export function slotStats(c: CommandContext, map: readonly SlotRange[]): void {
+  const { argv, server } = c;
+  const keyCounts = new Float64Array(SLOTS);
+  const metrics = metricsOf(server, keyCounts);
+  const selection = argv.is(2, 'ORDERBY') ? readOrder(argv, metrics) : readRange(argv);
+  const own: number[] = [];
+  for (const { start, end } of map.filter(({ nodes }) => nodes[0] === server.nodeId))
+    for (let slot = Math.max(start, selection.first); slot <= Math.min(end, selection.last); slot++) own.push(slot);
+  const counted = measure(server, 'CLUSTER SLOT-STATS and the like', () => countKeys(c, selection, keyCounts));
+  c.defer(counted.then(() => (out) => replySlots(out, selection.arrange(own), metrics)));
+}
+
+function replySlots(out: ReplyWriter, slots: readonly number[], metrics: Metrics): void {
+  out.array(slots.length);
+  for (const slot of slots) {
+    out.array(2);
+    out.int(slot);
+    out.map(metrics.size);
+    for (const [name, values] of metrics) {
+      out.bulk(name);
+      out.int(Math.round(values[slot]));
+    }
+  }
+}

@@ -1,0 +1,70 @@
+/** The `tls-*` directives: a section of the table in `directives`. */
+import { count, file, oneOf, port, type Row, several, text, tlsProtocols, yesNo } from './value-forms.ts';
+
+export const TLS_ROWS: Row[] = [
+  [
+    'tls-port',
+    '0',
+    'start',
+    port,
+    'TCP port for clients that speak TLS; 0 listens on none. With port 0 it is the only one.',
+  ],
+  [
+    'tls-cert-file',
+    '',
+    'run',
+    text,
+    'Certificate that this server shows, to clients and to other nodes; a PEM file.',
+    file,
+  ],
+  ['tls-key-file', '', 'run', text, 'Private key of that certificate; a PEM file.', file],
+  ['tls-key-file-pass', '', 'run', text, 'Passphrase of the key file; empty for none.', file],
+  [
+    'tls-ca-cert-file',
+    '',
+    'run',
+    text,
+    "Certificates of the authorities that others' certificates must come from; a PEM file.",
+    file,
+  ],
+  ['tls-ca-cert-dir', '', 'run', text, 'Directory of such PEM files, beside or instead of that one.', file],
+  [
+    'tls-auth-clients',
+    'yes',
+    'run',
+    oneOf('no', 'yes', 'optional'),
+    'Must clients show a certificate: yes, no, or optional (one that is shown must be good).',
+  ],
+  [
+    'tls-auth-clients-user',
+    'off',
+    'run',
+    oneOf('CN', 'off'),
+    'With CN, a client is logged in as the user whose name is the common name of its certificate.',
+  ],
+  [
+    'tls-cluster',
+    'no',
+    'start',
+    yesNo,
+    'Whether the cluster bus runs over TLS; nodes then always show each other their certificates.',
+  ],
+  [
+    'tls-protocols',
+    '',
+    'run',
+    tlsProtocols,
+    'Versions of TLS to speak, as in "TLSv1.2 TLSv1.3"; empty for those two.',
+    several,
+  ],
+  ['tls-ciphers', '', 'run', text, 'Ciphers up to TLS 1.2, as OpenSSL lists them; empty for the default ones.'],
+  ['tls-ciphersuites', '', 'run', text, 'Ciphersuites of TLS 1.3, as OpenSSL lists them; empty for the default ones.'],
+  ['tls-prefer-server-ciphers', 'no', 'run', yesNo, "Follow this server's order of ciphers and not the client's."],
+  [
+    'tls-auto-reload-interval',
+    '0',
+    'run',
+    count,
+    'Seconds after which the certificates are read again; 0 for only at SIGHUP.',
+  ],
+];

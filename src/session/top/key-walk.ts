@@ -1,0 +1,115 @@
+/**
+ * Goes through this node's live keys, in whichever form they are, for those who measure them.
+ *
+ * It only looks. No key is loaded, unpacked or marked as used. It works for a millisecond at a time, so a key that moves
+ * meanwhile may be missed or met twice.
+ */
+import type { SpreadState } from '../../crdt/state/encoding.ts';
+import type { Clock, Random, Timers } from '../../ports/clock.ts';
+import type { KeyRow } from '../../ports/engine.ts';
+import { firstPositionOfSlot } from '../../ring/position.ts';
+import { SLOTS } from '../../ring/slots.ts';
+import { decodeObject } from '../../store/disk/rows.ts';
+import type { Database } from '../../store/keyspace/database.ts';
+import type { Shard } from '../../store/memory/shard.ts';
+import { StoredKey } from '../../store/memory/stored-key.ts';
+import type { Store } from '../../store/store.ts';
+
+/** It works for this long and then rests as long, in ms. */
+const SLICE_MS = 1;
+/** The clock is read after so many keys in memory. */
+const SLICE_KEYS = 128;
+/** Rows that are read at once; each has at most 8 KiB. */
+const PAGE_ROWS = 128;
+
+export interface WalkDeps {
+  readonly store: Store;
+  readonly clock: Clock;
+  readonly timers: Timers;
+  readonly random: Random;
+}
+
+export abstract class KeyWalk {
+  /** When the time for the present partition ends, and when the next rest is due, in monotonic ms. */
+  protected until = Infinity;
+  private restAt: number;
+  protected readonly deps: WalkDeps;
+
+  constructor(deps: WalkDeps) {
+    this.deps = deps;
+    this.restAt = deps.clock.monotonic() + SLICE_MS;
+  }
+
+  protected abstract addRecord(address: number): void;
+  /** @param row what it was read from, if it is not in memory */
+  protected abstract addObject(o: StoredKey, row: KeyRow | null): void;
+  /** A key on disk whose entries have rows of their own. */
+  protected abstract addSpread(row: KeyRow): Promise<void>;
+
+  /** Returns false if the time was not enough. */
+  protected async walk(db: Database, p: number): Promise<boolean> {
+    const { keys } = this.deps.store;
+    if (db.shards[p].pendingReplay !== null) await keys.catchUp(db, p);
+    const shard = db.shards[p];
+    // a flush replaces the shard, and the records of the old one are void
+    const goesOn = async () => (await this.rest()) && db.shards[p] === shard;
+    let n = 0;
+    for (const address of shard.records.values()) {
+      if (keys.isLiveRecord(address)) this.addRecord(address);
+      if (++n % SLICE_KEYS === 0 && !(await goesOn())) return false;
+    }
+    for (const o of shard.objects.values()) {
+      if (keys.isLive(o)) this.addObject(o, null);
+      if (++n % SLICE_KEYS === 0 && !(await goesOn())) return false;
+    }
+    if (!shard.complete) return this.walkRows(db, p, shard);
+    await this.rest();
+    return true;
+  }
+
+  private async walkRows(db: Database, p: number, shard: Shard): Promise<boolean> {
+    const { keys, engine, damage } = this.deps.store;
+    const [first, end] = [p, p + 1].map((x) => firstPositionOfSlot((x * SLOTS) / keys.partitions));
+    for (let at = first; ; ) {
+      if (damage.fileError !== null) throw damage.fileError;
+      const rows = await engine.range(db.index, at, end, PAGE_ROWS);
+      for (const row of damage.withoutDeletedRows(rows)) {
+        if (db.shards[p] !== shard) return false;
+        if (shard.has(row.key)) continue;
+        if (row.spread) await this.addSpread(row);
+        else this.addRow(row);
+        if (this.deps.clock.monotonic() >= this.restAt && !(await this.rest())) return false;
+      }
+      if (rows.length < PAGE_ROWS) return true;
+      if (!(await this.rest())) return false;
+      at = rows[rows.length - 1].pos + 1;
+    }
+  }
+
+  /** Lets clients have their turn if that is due. Returns false when the time is over. */
+  private async rest(): Promise<boolean> {
+    const { clock, timers } = this.deps;
+    if (clock.monotonic() >= this.restAt) {
+      await new Promise<void>((done) => timers.after(SLICE_MS, done));
+      this.restAt = clock.monotonic() + SLICE_MS;
+    }
+    return clock.monotonic() < this.until;
+  }
+
+  protected addRow(row: KeyRow, entries: SpreadState | null = null): void {
+    const { keys } = this.deps.store;
+    const o = new StoredKey(row.key, 0, row.db);
+    try {
+      decodeObject(keys, o, row.state, entries);
+    } catch {
+      // the scrub tells of damaged rows
+      return;
+    }
+    if (keys.isLive(o)) this.addObject(o, row);
+  }
+}
+
+/** The counts by partition may lag after a start, or lack the rows of an older release. */
+export function mayHaveKeys(db: Database, p: number): boolean {
+  return db.keysByPartition[p] > 0 || db.shards[p].pendingReplay !== null || (db.keys > 0 && !db.shards[p].complete);
+}
