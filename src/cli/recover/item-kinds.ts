@@ -2,7 +2,7 @@
  * What `gramme recover` and `gramme restore` need for each type of collection: how to print an item, what the cluster
  * has in its place, and the command that adds it without replacing anything. For strings that is a sibling.
  */
-import { formatDouble } from '../../base/double.ts';
+import { formatDouble, parseDouble } from '../../base/double.ts';
 import { hash52 } from '../../base/hash.ts';
 import { decodeParts, idIn, idText, makeId } from '../../crdt/collections/stream.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
@@ -77,7 +77,9 @@ export const KINDS: Readonly<Record<number, ItemKind>> = {
     describe: ({ field, num }) => ({ member: nameIn(field), score: Number.isFinite(num) ? num : formatDouble(num) }),
     readFromCluster: async (ask, key) => async (items) => {
       const scores = (await ask('ZMSCORE', key, ...items.map(({ field }) => nameIn(field)))) as Reply[];
-      return items.map(({ num }, i) => compareValues(scores[i], formatDouble(num)));
+      // a node of 0.4.0 prints more digits
+      const texts = scores.map((score) => (score === null ? null : formatDouble(parseDouble(String(score)))));
+      return items.map(({ num }, i) => compareValues(texts[i], formatDouble(num)));
     },
     addCommand: (key, { field, num }) => ['ZADD', key, 'NX', formatDouble(num), nameIn(field)],
   },

@@ -97,6 +97,7 @@ export const configCommands: CommandSpec[] = [
       complexity: 'O(1)',
       syntax: '',
       handler: resetstat,
+      tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
     },
     {
       name: 'rewrite',
@@ -109,6 +110,7 @@ export const configCommands: CommandSpec[] = [
       complexity: 'O(1)',
       syntax: '',
       handler: rewrite,
+      tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
     },
     {
       name: 'set',

@@ -401,7 +401,7 @@ export const monitoringCommands: CommandSpec[] = [
         syntax: '[event [event ...]]',
         summary: 'Forgets the samples of events, all or some.',
         handler: latencyReset,
-        tips: ALL_SUCCEED,
+        tips: ['request_policy:all_nodes', 'response_policy:agg_sum'],
       },
     ]),
     helpCommand('server', '2.8.13'),

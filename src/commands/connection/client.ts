@@ -286,6 +286,7 @@ export const clientCommands: CommandSpec[] = [
       syntax: '<LIB-NAME libname | LIB-VER libver>',
       summary: "Notes the client library's name or version.",
       handler: setinfo,
+      tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
     }),
     sub({
       name: 'setname',
@@ -295,6 +296,7 @@ export const clientCommands: CommandSpec[] = [
       syntax: 'connection-name',
       summary: 'Names this connection.',
       handler: setname,
+      tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
     }),
     sub({
       name: 'tracking',
