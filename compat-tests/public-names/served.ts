@@ -12,6 +12,7 @@ const HOST = '127.0.0.1';
 
 /** Makes the state without which some fields are absent. Arguments are separated by spaces; `~` is one within them. */
 const PREPARE = [
+  'CONFIG SET slowlog-log-slower-than 0',
   'SET k v',
   'SET other v EX 1000',
   'XADD s 1-1 f v',
