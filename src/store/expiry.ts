@@ -103,7 +103,12 @@ export class Expiry {
   private async removeDue(): Promise<void> {
     this.slicingSince = this.clock.monotonic();
     try {
-      while (this.removeSlice()) {
+      for (const { stats } = this.keys; ; ) {
+        const { expired, expiredFields } = stats;
+        const hasMore = this.removeSlice();
+        stats.expiredActively += stats.expired - expired;
+        stats.expiredFieldsActively += stats.expiredFields - expiredFields;
+        if (!hasMore) break;
         await this.nextSliceWait();
         if (this.task.mustYield()) await this.task.turn();
       }

@@ -89,7 +89,9 @@ export class JoinAcceptor {
 
   private admitSoon(): void {
     this.timer ??= this.deps.timers.after(JOIN_BATCH_MS, async () => {
-      await this.admitJoiners().catch((error) => this.deps.log.warn({ error: String(error) }, 'no layout could be made'));
+      await this.admitJoiners().catch((error) =>
+        this.deps.log.warn({ error: String(error) }, 'no layout could be made'),
+      );
       this.timer = null;
       if (this.joiners.size > 0 && !this.isStopped) this.admitSoon();
     });

@@ -1,6 +1,7 @@
 /** A change of members in two steps: a plan that an operator can look at, and its commit. */
-import { atOnce, type Work } from '../../base/time-slices.ts';
+
 import { CATCHING_UP } from '../../background/task.ts';
+import { atOnce, type Work } from '../../base/time-slices.ts';
 import { claiming } from '../../ring/claim.ts';
 import type { Layout, Member } from '../../ring/layout.ts';
 import { type Plan, plan as planMoves } from '../../ring/plan.ts';

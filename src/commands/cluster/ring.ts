@@ -4,11 +4,12 @@
  *
  * A node is named by its id, or by any beginning of the id that only this node has.
  */
-import type { Planned } from '../../cluster/membership/layout-planner.ts';
+
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { type Holding, holdingOf } from '../../cluster/admin-rpc.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Planned } from '../../cluster/membership/layout-planner.ts';
 import { TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
