@@ -17,6 +17,7 @@ export const TASK_NAMES = [
   'trees',
   'repair',
   'transfers',
+  'handoff',
   'hints',
   'tombstones',
   'sites',

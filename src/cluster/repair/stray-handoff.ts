@@ -68,7 +68,7 @@ export class StrayHandoff {
     this.peers = deps.peers;
     this.ring = deps.ring;
     this.trees = deps.trees;
-    this.task = deps.store.scheduler.tasks.transfers;
+    this.task = deps.store.scheduler.tasks.handoff;
     this.rpc = deps.rpc;
     this.stats = stats;
     this.rpc.on(ASK_PARTS_HELD, (_, r, w) => this.onAskBuckets(r, w));
