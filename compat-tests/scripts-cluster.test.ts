@@ -70,9 +70,8 @@ test('scripts see all keys, on whatever nodes they are', async () => {
   assert.equal(await evaluate(any(), count, [], ['listed:*']), 50);
   assert.equal(await evaluate(any(), drop, [], ['listed:*']), 50);
   assert.equal(await evaluate(any(), count, [], ['listed:*']), 0);
-  // KEYS asks other nodes, which would not show the script's own writes
-  const late = "redis.call('SET', KEYS[1], 1) return redis.call('KEYS', '*')";
-  await assert.rejects(evaluate(any(), late, ['late']), /before it writes/);
+  const late = "redis.call('SET', KEYS[1], 1) return redis.call('KEYS', 'l*')";
+  assert.deepEqual(await evaluate(any(), late, ['late']), ['late']);
 });
 
 test('transfers between accounts keep the sum, and nobody sees half of one', async () => {

@@ -4,12 +4,14 @@
  * In Redis the settings of a script also apply to later scripts. Here each run starts with the defaults, so that it
  * makes no difference which node runs a script.
  */
-import { BOOLEAN, type HostFunction, type Machine, NIL, NUMBER, POINTER, STRING, TABLE } from './machine.ts';
+import { BOOLEAN, GLOBALS, type HostFunction, type Machine, NIL, NUMBER, POINTER, STRING, TABLE } from './machine.ts';
 import { formatG, parsed, parseNumber } from './numbers.ts';
 import { Output } from './output.ts';
 
 const MAX_INT = 2 ** 31 - 1;
 const TYPE_NAMES = ['nil', 'boolean', 'userdata', 'number', 'string', 'table', 'function', 'userdata', 'thread'];
+/** A table whose metatable has this field is an array, even if it is empty. */
+const ARRAY_MARK = '__is_cjson_array';
 
 class Settings {
   sparseConvert = 0;
@@ -22,6 +24,7 @@ class Settings {
   decodeInvalid = 1;
   precision = 14;
   keepBuffer = 1;
+  marksArrays = 0;
 }
 
 /** Escapes, for bytes that can't be written as they are. */
@@ -104,6 +107,7 @@ export class Cjson {
     encode_keep_buffer: (L) => this.choice(L, this.arguments(L, 1), 1, 'keepBuffer', ['off', 'on']),
     encode_invalid_numbers: (L) => this.choice(L, this.arguments(L, 1), 1, 'encodeInvalid', ['off', 'on', 'null']),
     decode_invalid_numbers: (L) => this.choice(L, this.arguments(L, 1), 1, 'decodeInvalid', ['off', 'on']),
+    decode_array_with_array_mt: (L) => this.choice(L, this.arguments(L, 1), 1, 'marksArrays', ['off', 'on']),
     new: (L) => this.open(L, this.settings.push(new Settings()) - 1),
   };
 
@@ -205,12 +209,31 @@ export class Cjson {
     else this.encodeTable(L, s, m.word(value), depth + 1);
   }
 
+  private isMarkedArray(table: number): boolean {
+    const { m } = this;
+    const mark = m.metatable(table) === 0 ? 0 : m.field(m.metatable(table), ARRAY_MARK);
+    return mark !== 0 && (m.type(mark) !== BOOLEAN || m.word(mark) !== 0);
+  }
+
+  /** Lua's `#`, which is not exported. */
+  private lengthOf(L: number, table: number): number {
+    const { m } = this;
+    m.ex.T(L, GLOBALS, m.text('table'));
+    m.ex.T(L, -1, m.text('getn'));
+    m.pushObject(L, TABLE, table);
+    if (m.ex.X(L, 1, 1, 0) !== 0) m.raise(L);
+    const n = m.number(m.at(L, -1));
+    m.ex.I(L, -3);
+    return n;
+  }
+
   private encodeTable(L: number, s: Settings, table: number, depth: number): void {
     const { m, out } = this;
     if (depth > s.encodeDepth || depth > MAX_DEPTH) m.fail(L, `Cannot serialise, excessive nesting (${depth})`);
     m.countLoopTurn();
-    const n = this.arrayLength(L, s, table);
-    if (n > 0) {
+    const isMarked = this.isMarkedArray(table);
+    const n = isMarked ? this.lengthOf(L, table) : this.arrayLength(L, s, table);
+    if (n > 0 || isMarked) {
       out.u8(91);
       for (let i = 1; i <= n; i++) {
         if (i > 1) out.u8(44);
@@ -420,8 +443,22 @@ export class Cjson {
     this.depth--;
   }
 
+  /** Marks the table on top of the stack. `lua_setmetatable` is not exported, so this calls Lua's `setmetatable`. */
+  private markArray(L: number): void {
+    const { m } = this;
+    m.reserve(L, 4);
+    m.ex.T(L, GLOBALS, m.text('setmetatable'));
+    m.ex.M(L, -2);
+    m.ex.createtable(L, 0, 1);
+    m.pushBoolean(L, true);
+    m.ex.V(L, -2, m.text(ARRAY_MARK));
+    m.readOnly(m.word(m.at(L, -1)), true);
+    if (m.ex.X(L, 2, 0, 0) !== 0) m.raise(L);
+  }
+
   private array(L: number, s: Settings): void {
     this.descend(L, s);
+    if (s.marksArrays === 1) this.markArray(L);
     let token = this.token(L, s);
     let more = token !== ']';
     for (let i = 1; more; i++) {

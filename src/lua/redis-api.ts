@@ -177,7 +177,8 @@ export class RedisApi {
       const wrong = this.command(L);
       if (wrong !== null) this.raise(L, wrong);
       const may = this.m.leave(() => host.mayCall(this.args));
-      if (may === null) this.raise(L, 'Invalid command passed to redis.acl_check_cmd()');
+      if (may === 'arity') this.raise(L, 'Wrong number of args for redis.acl_check_cmd()');
+      if (may === 'unknown') this.raise(L, 'Invalid command passed to redis.acl_check_cmd()');
       this.m.pushBoolean(L, may === true);
       return 1;
     },

@@ -8,6 +8,7 @@ import {
   GLOBALS,
   type HostFunction,
   type Machine,
+  NIL,
   NUMBER,
   POINTER,
   REGISTRY,
@@ -18,6 +19,8 @@ import {
 import { toInt64, toUint64 } from './numbers.ts';
 
 const REMOVED = ['dofile', 'loadfile', 'print', 'getfenv', 'setfenv', 'newproxy'];
+/** The values that Lua's stack takes from one function. */
+const MAX_RESULTS = 8000;
 const MAX_INT = 2 ** 31 - 1;
 
 export class Sandbox {
@@ -156,7 +159,21 @@ export class Sandbox {
     const tonumber = this.native('', 'tonumber');
     const collect = this.native('', 'collectgarbage');
     const tostring = this.native('', 'tostring');
+    const unpack = this.native('', 'unpack');
+    const getn = this.native('table', 'getn');
     return {
+      // Lua's own count of the results overflows
+      unpack: (L) => {
+        if (m.count(L) < 2 || m.argType(L, 1) !== TABLE) return unpack(L);
+        const bound = (i: number) => (m.count(L) < i || m.argType(L, i) === NIL ? null : this.int(L, i));
+        const from = bound(2) ?? 1;
+        const to = bound(3) ?? m.number(m.at(L, -getn(L)));
+        if (to - from >= MAX_RESULTS) m.fail(L, 'too many results to unpack');
+        ex.I(L, 1);
+        m.pushNumber(L, from);
+        m.pushNumber(L, to);
+        return unpack(L);
+      },
       // scripts compare the text of `cjson.null`
       tostring: (L) => {
         if (m.argType(L, 1) !== POINTER || m.word(m.at(L, 1)) !== 0) return tostring(L);

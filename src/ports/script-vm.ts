@@ -24,8 +24,8 @@ export interface ScriptHost {
    * through the script, which can't catch it, and comes out of `run`.
    */
   call(args: ScriptArguments, resp3: boolean): ScriptBytes;
-  /** Whether the user may run a command; null when there is no such command. */
-  mayCall(args: ScriptArguments): boolean | null;
+  /** Whether the user may run a command, unless there is no such command or it has another number of arguments. */
+  mayCall(args: ScriptArguments): boolean | 'unknown' | 'arity';
   /** `redis.log`: 0 is debug, 3 is a warning. */
   log(level: number, message: string): void;
   /**

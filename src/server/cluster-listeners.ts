@@ -37,6 +37,7 @@ export function listenToCluster({ server, output, blocking }: Runner, routing: C
     (now) => backpressure.sweep(now),
     (now) => blocking.sweep(now),
     (now) => invalidation.sweep(now),
+    () => server.channels.sweep(),
     () => backpressure.onRoom(),
   );
 }

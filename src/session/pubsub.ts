@@ -4,8 +4,9 @@
  * Every node knows how many subscribers each other node has for each name. So a message is sent once to every node that
  * has any, and `PUBLISH` can reply with their number at once. It is sent when its sender's writes stand, so whoever
  * hears of a write can read it. Everything that a connection publishes is sent from the node that it is connected to,
- * wherever its commands have run (`server/forwarding/sender`), and so arrives in order. As in Redis a message is
- * delivered at most once, and not stored.
+ * wherever its commands have run (`server/forwarding/sender`), and so arrives in order. Messages of commands that wrote
+ * the same key are put in order where they arrive (`cluster-wide/message-order`). As in Redis a message is delivered at
+ * most once, and not stored.
  */
 
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
@@ -21,9 +22,11 @@ import { ReplyWriter } from '../resp/reply.ts';
 import { WINDOW_BYTES } from '../sites/feed-sender.ts';
 import type { SiteLinks } from '../sites/site-links.ts';
 import type { Client } from './client.ts';
+import { Announcer } from './cluster-wide/announcer.ts';
+import { MessageOrder } from './cluster-wide/message-order.ts';
 import { isTooSlow } from './output-limit.ts';
 
-type ClusterView = Pick<Cluster, 'messages' | 'status' | 'peers' | 'rpc' | 'ring'>;
+type ClusterView = Pick<Cluster, 'messages' | 'status' | 'peers' | 'rpc' | 'ring' | 'self' | 'leases'>;
 
 /** What a name is: a channel, a pattern for channels, or a sharded channel, which patterns don't match. */
 export const CHANNEL = 0;
@@ -31,6 +34,15 @@ export const PATTERN = 1;
 export const SHARD = 2;
 export type Kind = typeof CHANNEL | typeof PATTERN | typeof SHARD;
 const KINDS: readonly Kind[] = [CHANNEL, PATTERN, SHARD];
+/**
+ * The marks around the messages of an announced command. They travel like messages, with its name for a channel and
+ * the ids of the nodes that expect them for a text.
+ */
+export const BEGIN = 3;
+export const END = 4;
+export type Mark = typeof BEGIN | typeof END;
+/** In place of a connection's id, for what a node publishes itself. */
+export const NO_CONNECTION = 0;
 
 /** A peer that does not confirm a subscription within this time is not waited for, in ms. */
 const CONFIRM_MS = 1000;
@@ -94,6 +106,9 @@ export interface ChannelsDeps {
 }
 
 export class Channels {
+  /** Set in a cluster. */
+  announcer: Announcer | null = null;
+  private readonly order = new MessageOrder();
   private readonly localSubscribers: readonly [
     Map<string, Set<Client>>,
     Map<string, Set<Client>>,
@@ -154,19 +169,50 @@ export class Channels {
     return n;
   }
 
-  publish(kind: Kind, channel: string, message: string): void {
-    this.deliver(kind, channel, message);
+  /** Adds the ids of this site's nodes at which a message would be heard. */
+  addListeners(kind: Kind, channel: string, ids: Set<string>): void {
+    if (this.cluster === null || this.cluster.status.isAlone) return;
+    if (this.countHere(kind, channel) > 0) ids.add(this.cluster.self);
+    for (const [peer, counts] of this.remoteCounts)
+      if (peer.link !== null && !this.sitePeers.has(peer) && heardBy(counts, kind, channel) > 0) ids.add(peer.id);
+  }
+
+  publish(kind: Kind | Mark, channel: string, message: string, connection = NO_CONNECTION): void {
+    const isMark = kind === BEGIN || kind === END;
+    if (!isMark || message.includes(this.cluster!.self)) this.receive('', connection, kind, channel, message);
     let w: ByteWriter | null = null;
     for (const [peer, counts] of this.remoteCounts) {
       // one that does not answer at the moment gets it when it goes on
-      if (peer.link === null || heardBy(counts, kind, channel) === 0) continue;
+      if (peer.link === null || (isMark ? !message.includes(peer.id) : heardBy(counts, kind, channel) === 0)) continue;
       if (this.sitePeers.has(peer) && peer.link.pending() > WINDOW_BYTES) continue;
       if (w === null) {
         w = new ByteWriter(channel.length + message.length + 16);
-        writeMessage(w, kind, channel, message);
+        writeMessage(w, kind, channel, isMark ? '' : message);
+        w.varint(connection);
       }
       peer.link.send(PUBLISHED, w.buf, 0, w.pos);
     }
+  }
+
+  /** @param node that of the connection; empty for this one */
+  private receive(node: string, connection: number, kind: Kind | Mark, channel: string, message: string): void {
+    const { order } = this;
+    if (kind === BEGIN) order.begin(`${node}/${connection}`, channel, this.listeningTime);
+    else if (kind === END) order.inTurn(`${node}/${connection}`, 0, () => order.end(channel));
+    else if (!order.isHolding) this.deliver(kind, channel, message);
+    else
+      order.inTurn(`${node}/${connection}`, channel.length + message.length, () =>
+        this.deliver(kind, channel, message),
+      );
+  }
+
+  private get listeningTime(): number {
+    return this.cluster!.peers.listeningTime(this.deps.monotonic());
+  }
+
+  /** Called every few ms in a cluster. */
+  sweep(): void {
+    this.order.sweep(this.listeningTime);
   }
 
   private deliver(kind: Kind, channel: string, message: string): void {
@@ -226,7 +272,8 @@ export class Channels {
 
   join(cluster: ClusterView): void {
     this.cluster = cluster;
-    cluster.messages.on(PUBLISHED, (_, r) => this.onPublished(r));
+    this.announcer = new Announcer(cluster, this.order, () => this.listeningTime);
+    cluster.messages.on(PUBLISHED, (peer, r) => this.onPublished(peer, r));
     cluster.rpc.on(TELL_SUBSCRIBERS, (peer, r) => this.onCounts(peer, r));
   }
 
@@ -234,7 +281,7 @@ export class Channels {
   joinSites(sites: SiteLinks): void {
     this.sites = sites;
     const { messages, rpc, linkDown } = sites.bus;
-    messages.on(PUBLISHED, (_, r) => this.onPublished(r));
+    messages.on(PUBLISHED, (peer, r) => this.onPublished(peer, r));
     rpc.on(TELL_SUBSCRIBERS, (peer, r) => this.onCounts(peer, r));
     sites.linked.add(({ peer }) => {
       this.sitePeers.add(peer);
@@ -247,17 +294,18 @@ export class Channels {
   }
 
   /** Another node publishes. */
-  onPublished(r: ByteReader): void {
-    const kind = r.u8() as Kind;
+  private onPublished(peer: Peer, r: ByteReader): void {
+    const kind = r.u8() as Kind | Mark;
+    if (kind > END) return;
     const channel = r.str();
-    if (KINDS.includes(kind)) this.deliver(kind, channel, r.str());
+    const message = r.str();
+    this.receive(peer.id, r.done ? NO_CONNECTION : r.varint(), kind, channel, message);
   }
 
-  /** A command of one of this node's clients has published this at another node. */
-  publishFrom(r: ByteReader): void {
-    const kind = r.u8() as Kind;
-    const channel = r.str();
-    if (KINDS.includes(kind)) this.publish(kind, channel, r.str());
+  /** A command of one of this node's connections has published this at another node. */
+  publishFrom(r: ByteReader, connection?: number): void {
+    const kind = r.u8() as Kind | Mark;
+    if (kind <= END) this.publish(kind, r.str(), r.str(), connection);
   }
 
   /** Tells all nodes how many subscribers a name has, together with everything else that has changed in this tick. */
@@ -313,7 +361,7 @@ export class Channels {
   }
 }
 
-export function writeMessage(w: ByteWriter, kind: Kind, channel: string, message: string): void {
+export function writeMessage(w: ByteWriter, kind: Kind | Mark, channel: string, message: string): void {
   w.u8(kind);
   w.str(channel);
   w.str(message);

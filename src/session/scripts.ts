@@ -73,14 +73,6 @@ export function seesAllKeys(source: Buffer): boolean {
   return /['"[](keys|scan|dbsize|randomkey)['"\]]/i.test(source.latin1Slice());
 }
 
-/** What a script has waited for: it is available when the script runs again. */
-export interface ScriptProgress {
-  /** When the script first began, in ms of the monotonic clock. */
-  readonly began: number;
-  /** By the call: its number within the script, and its arguments. */
-  readonly replies: Map<string, Buffer>;
-}
-
 /** A script that takes long and has written nothing. */
 interface PausedScript {
   readonly client: Client;
@@ -104,8 +96,6 @@ export class Scripts {
   busy: PausedScript | null = null;
   /** Set by tests: scripts may run every command. */
   mayRunAll = false;
-  /** By the clients whose scripts have had to wait. */
-  readonly progressByClient = new WeakMap<Client, ScriptProgress>();
   private readonly known = new Map<string, KnownScript>();
   private cluster: ClusterView | null = null;
 

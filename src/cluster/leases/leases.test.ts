@@ -10,7 +10,8 @@ import type { Store } from '../../store/store.ts';
 import type { Link } from '../bus/link.ts';
 import * as m from '../bus/messages.ts';
 import { Peer } from '../bus/peers.ts';
-import { ASK_MS, COMMIT_MS, LEND_MS, type LeaseRequest, Leases, PINNED_MS } from './leases.ts';
+import type { LeaseRequest } from './lease-request.ts';
+import { ASK_MS, COMMIT_MS, LEND_MS, Leases, PINNED_MS } from './leases.ts';
 import { LockTable } from './lock-table.ts';
 
 const DB = { index: 0 };

@@ -35,6 +35,7 @@ import { LEND, LENT, PIN, PINNED, RECALL, RETURN } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import { applyAhead, type Delta, deltaSince, isLong, wholeDelta } from '../replication/delta.ts';
 import { BorrowedPrefixes } from './borrowed-prefixes.ts';
+import { type BorrowCallbacks, type BorrowRequest, LeaseRequest } from './lease-request.ts';
 import { Claim, type LockTable } from './lock-table.ts';
 
 /** A lend that is not pinned ends after this long on the lender's clock, in ms. It should last two round trips. */
@@ -52,10 +53,14 @@ export const COMMIT_MS = 1500;
 export const ASK_MS = 1000;
 /** Lends that a node may have given, or may be asked for, at one time. Beyond that it lends nothing. */
 export const MAX_LENDS = 4096;
+/** Keys of a lend that are read from their replicas at one time. */
+const READS_AT_ONCE = 256;
 
 /** Flags of a LEND: it is pinned as soon as it is given; it has the contexts of the keys, which is always so. */
 const PINS = 1;
 const SEEN = 2;
+/** The bits above these are `LeaseRequest.extraMs`, in seconds. */
+const FLAG_BITS = 2;
 const GRANTED = 0;
 const REFUSED = 1;
 /** What a LENT brings for a key: nothing, its state, or events. */
@@ -71,71 +76,9 @@ interface Lend {
   /** What the borrower has seen of the keys. */
   readonly borrowerContexts: Context[];
   readonly pins: boolean;
+  readonly extraMs: number;
   /** When its time is over, on the listening clock; infinite before it is given. */
   until: number;
-}
-
-/** The keys that a transaction needs. Each key is in one list only. */
-export interface BorrowRequest {
-  /** Keys that this node coordinates itself. */
-  readonly own: readonly KeyPlace[];
-  readonly lent: ReadonlyMap<Peer, readonly KeyPlace[]>;
-  /** Stays the same when the transaction is tried again; 0 for a new one. */
-  readonly age: number;
-  /**
-   * What has to be read from R replicas, as it looks now.
-   * @param unlent keys that nobody has lent
-   */
-  readonly toRead: (unlent: readonly KeyPlace[]) => readonly KeyPlace[];
-  readonly read: (places: readonly KeyPlace[]) => Promise<unknown>;
-}
-
-/** The outcome of a transaction. One of these is called, once, and never from within `borrow`. */
-export interface BorrowCallbacks {
-  /** It has its keys, with everything there is of them: it runs now or not at all. */
-  onReady(t: LeaseRequest): void;
-  /** It has been put back and may be tried again. */
-  onPutBack(t: LeaseRequest): void;
-  /** The keys could not be read. */
-  onError(error: unknown): void;
-}
-
-interface Lender {
-  readonly peer: Peer;
-  readonly places: readonly KeyPlace[];
-  /** What the lender has that was missing here, key by key; null before it has answered. */
-  deltas: (Delta | null)[] | null;
-  /** How the keys are encoded (`Keyspace.encodingFlags`); empty from a lender that does not say. */
-  encodings: number[];
-  isPinned: boolean;
-}
-
-/** A command over keys of several coordinators, at the node that runs it. */
-export class LeaseRequest {
-  readonly number: number;
-  readonly age: number;
-  readonly wish: BorrowRequest;
-  readonly fate: BorrowCallbacks;
-  readonly lenders = new Map<Peer, Lender>();
-  /** Keys that nobody lends. */
-  readonly unlent: KeyPlace[] = [];
-  claim: Claim | null = null;
-  /** It waits for lenders until then, and may run until then. */
-  until: number;
-  isAsked = false;
-  isReady = false;
-  isReading = false;
-  isPinning = false;
-  /** It has run, or was put back. */
-  isOver = false;
-
-  constructor(number: number, wish: BorrowRequest, age: number, fate: BorrowCallbacks, until: number) {
-    this.number = number;
-    this.wish = wish;
-    this.age = age;
-    this.fate = fate;
-    this.until = until;
-  }
 }
 
 export interface LeasesDeps {
@@ -170,6 +113,8 @@ export class Leases {
   readonly prefixes: BorrowedPrefixes;
   private readonly lends = new Map<string, Lend>();
   private readonly transactions = new Map<number, LeaseRequest>();
+  /** The last thing on its way to each peer that must arrive before another node writes to keys of this one. */
+  private readonly underWay = new Map<Peer, Promise<unknown>>();
   private lastNumber = 0;
   private readonly w = new ByteWriter(4096);
   private readonly deps: LeasesDeps;
@@ -193,6 +138,12 @@ export class Leases {
     return this.deps.peers.listeningTime(this.deps.clock.monotonic());
   }
 
+  /** Keys that are asked for or have been written from now on pass to another node only when this has arrived. */
+  keepKeysUntil(peer: Peer, arrived: Promise<unknown>): void {
+    this.underWay.set(peer, arrived);
+    void arrived.then(() => this.underWay.get(peer) === arrived && this.underWay.delete(peer));
+  }
+
   // ------------------------------------------------------------------ the lender
 
   /** Takes a LEND. */
@@ -200,7 +151,9 @@ export class Leases {
     const { keys } = this.deps.store;
     const number = r.u53();
     const age = r.u53();
-    const pins = (r.u8() & PINS) !== 0;
+    const flags = r.u8();
+    const pins = (flags & PINS) !== 0;
+    const extraMs = 1000 * (flags >> FLAG_BITS);
     const places: KeyPlace[] = [];
     const theirs: Context[] = [];
     while (!r.done) {
@@ -226,7 +179,15 @@ export class Leases {
       this.recall(lend);
     };
     const claim = new Claim(name, places, granted, wounded);
-    const lend: Lend = { peer, number, claim, borrowerContexts: theirs, pins, until: Number.POSITIVE_INFINITY };
+    const lend: Lend = {
+      peer,
+      number,
+      claim,
+      borrowerContexts: theirs,
+      pins,
+      extraMs,
+      until: Number.POSITIVE_INFINITY,
+    };
     this.lends.set(nameOf(peer, number), lend);
     this.deps.locks.acquire(claim);
   }
@@ -245,13 +206,18 @@ export class Leases {
     const { store, hasTenure, read, whenDecided, flush } = this.deps;
     const { keys } = store;
     const { claim, peer } = lend;
+    if (this.underWay.size > 0) await Promise.all(this.underWay.values());
     for (const place of claim.places) {
       const open = whenDecided(place.slot);
       if (open !== null) await open;
       if (claim.isOver) return;
-      if (!hasTenure(keys.partitionOf(place.slot))) await read(place);
+    }
+    for (let at = 0; at < claim.places.length; at += READS_AT_ONCE) {
+      const unsure = claim.places.slice(at, at + READS_AT_ONCE).filter((p) => !hasTenure(keys.partitionOf(p.slot)));
+      if (unsure.length > 0) await Promise.all(unsure.map(read));
       if (claim.isOver) return;
     }
+    if (claim.places.some((p) => !keys.isResident(p.db, p.key, p.slot))) await store.keyCache.load([...claim.places]);
     await this.sendLong(lend);
     while (claim.places.some((p) => !keys.isResident(p.db, p.key, p.slot)))
       await store.keyCache.load([...claim.places]);
@@ -275,7 +241,7 @@ export class Leases {
     for (const { slot } of claim.places) peer.noteKey(slot);
     this.stats.given++;
     claim.isPinned = lend.pins;
-    lend.until = this.now + (lend.pins ? PINNED_MS : LEND_MS);
+    lend.until = this.now + (lend.pins ? PINNED_MS : LEND_MS) + lend.extraMs;
     this.send(peer, LENT, w);
   }
 
@@ -306,7 +272,7 @@ export class Leases {
     const holds = lend?.claim.isHeld && !lend.claim.isOver;
     if (holds) {
       lend.claim.isPinned = true;
-      lend.until = this.now + PINNED_MS;
+      lend.until = this.now + PINNED_MS + lend.extraMs;
     }
     const { w } = this;
     w.reset();
@@ -369,11 +335,8 @@ export class Leases {
   }
 
   /** Has a command that will run here borrowed this key, or asked for it? */
-  isBorrowed({ db, key }: KeyPlace): boolean {
-    if (this.transactions.size === 0) return false;
-    const isIt = (p: KeyPlace) => p.key === key && p.db === db;
-    for (const t of this.transactions.values())
-      if (!t.isOver) for (const places of t.wish.lent.values()) if (places.some(isIt)) return true;
+  isBorrowed(place: KeyPlace): boolean {
+    for (const t of this.transactions.values()) if (!t.isOver && t.asksFor(place)) return true;
     return false;
   }
 
@@ -392,7 +355,7 @@ export class Leases {
       w.reset();
       w.u53(t.number);
       w.u53(t.age);
-      w.u8((alone ? PINS : 0) | SEEN);
+      w.u8((alone ? PINS : 0) | SEEN | ((t.extraMs / 1000) << FLAG_BITS));
       for (const { db, key, slot } of places) {
         w.u8(db.index);
         w.str(key);
@@ -400,7 +363,7 @@ export class Leases {
         (o?.context() ?? new Context()).encode(w);
       }
       if (this.send(peer, LEND)) t.lenders.set(peer, { peer, places, deltas: null, encodings: [], isPinned: alone });
-      else t.unlent.push(...places);
+      else for (const place of places) t.unlent.push(place);
     }
     if (alone) this.beginPinning(t);
     t.isAsked = true;
@@ -409,7 +372,7 @@ export class Leases {
 
   /** Asks to pin now; from here on it has this long to write. */
   private beginPinning(t: LeaseRequest): void {
-    t.until = this.now + COMMIT_MS;
+    t.until = this.now + COMMIT_MS + t.extraMs / 2;
   }
 
   /** Takes a LENT. */
@@ -419,7 +382,7 @@ export class Leases {
     if (t === undefined || lender === undefined || t.isOver) return;
     if (r.u8() === REFUSED) {
       t.lenders.delete(peer);
-      t.unlent.push(...lender.places);
+      for (const place of lender.places) t.unlent.push(place);
     } else {
       const lacking: (Delta | null)[] = [];
       for (let n = lender.places.length; n > 0; n--) {
@@ -529,6 +492,12 @@ export class Leases {
       this.send(peer, RETURN);
     }
     if (t.claim !== null) this.deps.locks.release(t.claim);
+  }
+
+  /** The same for one that has written. */
+  giveBackWritten(t: LeaseRequest): void {
+    if (this.underWay.size === 0) this.giveBack(t);
+    else void Promise.all(this.underWay.values()).then(() => this.giveBack(t));
   }
 
   /** Gives its keys back before any effect shows. */

@@ -103,6 +103,8 @@ export interface CommandSpec {
    * is answered.
    */
   follows?: boolean;
+  /** It lists or counts all keys (`commands/keys/listed-keys`). */
+  listsKeys?: true;
   /** It looks at keys without using them, so their idle times continue. */
   looks?: boolean;
   /** It tells others of what its connection has written earlier, and must not be visible before that. */
@@ -280,6 +282,8 @@ export interface CommandContext {
   readonly whole: Argv;
   /** Sends a long reply that is complete. These bytes must not change any more, so that they need not be copied. */
   give(reply: Buffer): void;
+  /** Can all that the whole command has written be undone? Not after a flush or SWAPDB. */
+  readonly mayRunAgain: boolean;
   /** Is it called by a script? */
   readonly isScripted: boolean;
   /** May the present command, which runs here, use a key that it has not named? */

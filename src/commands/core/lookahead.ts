@@ -1,5 +1,5 @@
 /**
- * A run of a script or transaction that has met a key of another node, and goes on only to find more such keys. It is
+ * A run of a script or transaction that has met a key of another node or on disk, and goes on only to find more. It is
  * undone afterwards, and the next run asks for all of them at once. So a script with n such keys runs a few times, not
  * n times.
  *
@@ -11,6 +11,8 @@ import type { Command } from './table.ts';
 /** It may add this many keys, or so many times those that earlier runs have added: a wrong way need not end. */
 const LEAST_KEYS = 128;
 const GROWTH = 4;
+/** Scripts find names in what they read, as in the members of a set: it may add a key for so many bytes of that. */
+const BYTES_PER_KEY = 8;
 /** It ends when it has found no key for this many calls, or ms. */
 const IDLE_CALLS = 1000;
 const IDLE_MS = 50;
@@ -45,6 +47,11 @@ export class Lookahead {
     this.keysLeft -= newKeys;
     this.idleCalls = newKeys > 0 ? 0 : this.idleCalls + 1;
     if (newKeys > 0) this.foundAt = now;
+  }
+
+  /** The script has read a list of so many bytes. */
+  onRead(bytes: number): void {
+    this.keysLeft += bytes / BYTES_PER_KEY;
   }
 
   isOver(now: number): boolean {

@@ -19,6 +19,7 @@ import { type CommandContext, family, type KeySpec, RO, RW_ACCESS_UPDATE } from 
 import { container, helpCommand } from '../core/help.ts';
 import type { CommandTable } from '../core/table.ts';
 import { needKeys } from '../scripting/transactions.ts';
+import { isListed, listSize } from './listed-keys.ts';
 
 const KEYS_RO: KeySpec[] = [{ flags: ['RO'], begin: 1, range: { last: -1, step: 1 } }];
 const SUM_TIPS = ['request_policy:multi_shard', 'response_policy:agg_sum'];
@@ -198,7 +199,7 @@ function dbsize(c: CommandContext): void {
   const { fileError } = c.server.store.damage;
   if (fileError !== null) throw fileError;
   c.keys.requireAllKeys();
-  const count = c.server.allKeys.count(c.db, c.client, c.whole !== c.argv);
+  const count = isListed(c) ? listSize(c) : c.server.allKeys.count(c.db, c.client);
   if (typeof count === 'number') c.out.int(count);
   else c.defer(count.then((n) => (out) => out.int(n)));
 }
@@ -390,6 +391,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
   },
   {
     name: 'dbsize',
+    listsKeys: true,
     arity: 1,
     flags: ['readonly', 'fast'],
     follows: true,

@@ -13,6 +13,7 @@ import { isMasterOf } from '../../session/cluster-wide/slot-map.ts';
 import type { ScanStep } from '../../store/scan.ts';
 import { readCursor, readScanOptions } from '../collections/scan-items.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { isListed, listAll, listRandom, listStep } from './listed-keys.ts';
 
 /**
  * Programs look for the keys of a hash tag at the master of its slot alone. So that node lists them, whether or not
@@ -25,6 +26,12 @@ function withTag({ server }: CommandContext, pattern: string | null): (portion: 
   const slots = [slotOf(tag), ...server.keys.groups.list.map((group) => group.slot)];
   const partitions = slots.map((slot) => server.keys.partitionOf(slot));
   return (portion) => ({ ...portion, has: (p) => partitions.includes(p) || portion.has(p) });
+}
+
+/** Asks which partitions this node lists for the client; null for all. It may be called after the handler. */
+function portionFor(c: CommandContext, pattern: string | null): () => Promise<Portion> | null {
+  const { client, server } = c;
+  return () => (server.allKeys.addsUp(client) ? server.allKeys.portion(client).then(withTag(c, pattern)) : null);
 }
 
 /** A larger COUNT is taken for this many keys. */
@@ -54,6 +61,10 @@ function scan(c: CommandContext): void {
   const options = readScanOptions(argv, 2);
   const { pattern, type } = options;
   const count = Math.min(options.count, MOST_STEP_KEYS);
+  if (isListed(c)) {
+    replyStep(c, listStep(c, { db, pattern, type }, cursor, count, portionFor(c, pattern)), null);
+    return;
+  }
   const { allKeys } = c.server;
   let step: ScanStep | Promise<ScanStep>;
   if (allKeys.addsUp(client)) step = allKeys.scan(client, db, cursor, count, withTag(c, pattern));
@@ -63,36 +74,17 @@ function scan(c: CommandContext): void {
   );
 }
 
-const KEYS_PAGE = 4096;
-
-/** All keys, for a script, while nobody else is served. Null if that needs waiting. */
-function allAtOnce({ db, server }: CommandContext): string[] | null {
-  const found: string[] = [];
-  let cursor = 0;
-  do {
-    const step = server.allKeys.step(db, cursor, KEYS_PAGE);
-    if (step instanceof Promise) {
-      step.catch(() => {});
-      return null;
-    }
-    found.push(...step.keys);
-    cursor = step.cursor;
-  } while (cursor !== 0);
-  return found;
-}
-
 function keysCommand(c: CommandContext): void {
   const pattern = c.argv.str(1);
   const { allKeys } = c.server;
   const { db } = c;
-  const portion = allKeys.addsUp(c.client) ? allKeys.portion(c.client).then(withTag(c, pattern)) : null;
-  const all = c.isScripted && portion === null ? allAtOnce(c) : null;
-  if (all !== null) {
-    const list = all.filter((key) => globMatch(pattern, key));
+  if (isListed(c)) {
+    const list = listAll(c, { db, pattern, type: null }, portionFor(c, pattern));
     c.out.array(list.length);
     for (const key of list) c.out.bulk(key);
     return;
   }
+  const portion = portionFor(c, pattern)();
   const collect = async () => {
     const found: string[] = [];
     // without a portion nothing is awaited first, so the walk begins before the next command of a transaction
@@ -108,13 +100,10 @@ function keysCommand(c: CommandContext): void {
 
 function randomkey(c: CommandContext): void {
   c.keys.requireAllKeys();
-  const found = c.server.allKeys.random(c.db, c.server.random.next(), c.client);
-  c.defer(
-    found.then((key) => (out) => {
-      if (key === null) out.nil();
-      else out.bulk(key);
-    }),
-  );
+  const { client, db, server } = c;
+  const reply = (key: string | null) => (out: ReplyWriter) => (key === null ? out.nil() : out.bulk(key));
+  if (isListed(c)) reply(listRandom(c, () => server.allKeys.randomPortion(client)))(c.out);
+  else c.defer(server.allKeys.random(db, server.random.next(), client).then(reply));
 }
 
 export const scanCommands: CommandSpec[] = [
@@ -123,6 +112,7 @@ export const scanCommands: CommandSpec[] = [
     arity: 2,
     flags: ['readonly'],
     follows: true,
+    listsKeys: true,
     categories: ['keyspace', 'dangerous'],
     tips: ['request_policy:all_shards', 'nondeterministic_output_order'],
     summary: 'Gives all keys that match a pattern.',
@@ -137,6 +127,7 @@ export const scanCommands: CommandSpec[] = [
     arity: 1,
     flags: ['readonly'],
     follows: true,
+    listsKeys: true,
     categories: ['keyspace'],
     tips: ['request_policy:all_shards', 'nondeterministic_output'],
     summary: 'Gives the name of some key.',
@@ -151,6 +142,7 @@ export const scanCommands: CommandSpec[] = [
     arity: -2,
     flags: ['readonly'],
     follows: true,
+    listsKeys: true,
     categories: ['keyspace'],
     tips: ['nondeterministic_output', 'request_policy:special'],
     summary: 'Walks over the keys of the database.',

@@ -1,5 +1,5 @@
 /**
- * EVAL and its relatives, and SCRIPT (https://redis.io/docs/latest/develop/interact/programmability/eval-intro/).
+ * EVAL and its relatives (https://redis.io/docs/latest/develop/interact/programmability/eval-intro/).
  *
  * A script is one command over all keys that it names: it is placed, waits for its keys, and is replicated, refused and
  * undone as one. As with EXEC, another command (`BODY`) runs in its place. Its arguments contain everything that could
@@ -7,31 +7,38 @@
  * however often the script runs.
  */
 
-import { NOT_AN_INTEGER, ReplyError, TooLargeError, writesTooMuch } from '../../base/errors.ts';
+import {
+  errorBytes,
+  NOT_AN_INTEGER,
+  ReplyError,
+  TooLargeError,
+  WAITS_TOO_OFTEN,
+  writesTooMuch,
+} from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
-import { MAX_SCRIPT_WAITS, MAX_UNNAMED_KEYS } from '../../base/limits.ts';
+import { MAX_SCRIPT_WAITS } from '../../base/limits.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { ScriptArguments, ScriptBytes, ScriptHost } from '../../ports/script-vm.ts';
 import { Argv } from '../../resp/argv.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
-import type { KnownScript, ScriptProgress } from '../../session/scripts.ts';
+import type { KnownScript } from '../../session/scripts.ts';
 import { ANY_KEY, widerOf } from '../../session/transaction.ts';
 import type { Rights } from '../../session/users.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
+import { NO_LEAVES } from '../../store/keyspace/database.ts';
 import { denialOf, deniedInScript, optionDenied, remember } from '../core/acl-check.ts';
 import { type CommandContext, type CommandSpec, type NeededKey, RunAgain } from '../core/command.ts';
-import { container, helpCommand } from '../core/help.ts';
 import { CommandNames } from '../core/renamed-commands.ts';
 import type { Command } from '../core/table.ts';
 import { reachOfScript } from './reach.ts';
-import { addKeys, noted } from './transactions.ts';
+import { COMMON, SHA1, scriptCommand } from './script-cache.ts';
+import { noted } from './transactions.ts';
 import { TOO_MANY_KEYS, UnnamedKeys } from './unnamed-keys.ts';
 
 const NO_SCRIPT = new ReplyError('NOSCRIPT No matching script. Please use EVAL.');
 const NO_FUNCTION = new ReplyError('ERR Function not found');
 const TOO_LONG = new ReplyError('ERR the script took too long where it could not be paused, and was ended');
 const KILLED = new ReplyError('ERR Script killed by user with SCRIPT KILL...');
-const SHA1 = /^[0-9a-f]{40}$/;
 /** A long script runs in slices of this many ms. */
 const SLICE_MS = 20;
 /** Beyond `busy-reply-threshold` a script may keep others waiting for this many ms. */
@@ -121,7 +128,6 @@ function keysOfBody(argv: Argv): number[] {
 
 function withKeys(argv: Argv, more: readonly NeededKey[]): Argv {
   const count = argv.int(1) + more.length;
-  if (count > MAX_UNNAMED_KEYS) throw TOO_MANY_KEYS;
   const list: (string | Argv)[] = [argv.str(0), String(count)];
   for (const [db, key] of more) list.push(String(db), key);
   return Argv.join([...list, argv.part(2, argv.argc - 2)]);
@@ -214,15 +220,18 @@ const WRONG_NUMBER = refused('Wrong number of args calling Redis command from sc
 const NOT_ALLOWED = refused('This Redis command is not allowed from script');
 const READ_ONLY = refused('Write commands are not allowed from read-only scripts.');
 const CAN_NOT_WAIT = refused(
-  'This command has to wait for other nodes or for the disk: a script may do so before it writes',
+  'This command has to wait for other nodes or for the disk: call it before a flush or SWAPDB',
 );
+const NO_FLUSH = refused('A script can not flush a cluster: send FLUSHDB or FLUSHALL as a command of its own');
 /** The first character of an error reply: '-'. */
 const ERROR = 45;
 /** The first word of an error is its code, which clients use. A script may raise an error without one. */
 const NAMELESS = '-ERR unknown error';
 const OK = Buffer.from('+OK\r\n', 'latin1');
-/** In a cluster these would have begun before it is known that a script can't wait for them. */
-const BEGUN = new Set(['flushall', 'flushdb']);
+/** These can't be undone, and in a cluster any script may have to run again. */
+const FLUSHES = new Set(['flushall', 'flushdb']);
+
+const hasArity = ({ arity }: Command, { argc }: Argv) => (arity > 0 ? argc === arity : argc >= -arity);
 
 /** One run of a script, with its calls. */
 class Run implements ScriptHost {
@@ -238,13 +247,9 @@ class Run implements ScriptHost {
   /** When it began, and when it continued after a pause, in ms of the monotonic clock. */
   readonly began: number;
   private wentOn: number;
-  /** What earlier runs have waited for. */
-  private readonly waited: ScriptProgress | undefined;
   private hasWritten = false;
   /** The bytes that it has put into the journal, or published. */
   private written = 0;
-  /** The number of flushes and swaps when it first wrote. */
-  private wholeDone = 0;
   /** The number of calls so far. */
   private calls = 0;
   private readonly seed: number;
@@ -270,8 +275,7 @@ class Run implements ScriptHost {
     this.isPart = c.whole !== c.argv;
     this.unnamedKeys = new UnnamedKeys(c);
     this.wentOn = c.server.clock.monotonic();
-    this.waited = c.server.scripts.progressByClient.get(c.client);
-    this.began = before?.began ?? this.waited?.began ?? this.wentOn;
+    this.began = before?.began ?? c.client.progress?.began ?? this.wentOn;
     this.rights = rights === null ? null : c.server.users.decode(rights);
     this.names = names === null ? null : CommandNames.decode(names);
     this.seed = seed;
@@ -300,9 +304,10 @@ class Run implements ScriptHost {
     return this.c.table.resolve(this.part);
   }
 
-  mayCall(args: ScriptArguments): boolean | null {
+  mayCall(args: ScriptArguments): boolean | 'unknown' | 'arity' {
     const command = this.commandOf(args);
-    if (command === null || command.internal) return null;
+    if (command === null || command.internal) return 'unknown';
+    if (!hasArity(command, this.part)) return 'arity';
     return this.rights === null || denialOf(this.rights, command, this.part, this.c.table) === null;
   }
 
@@ -320,23 +325,22 @@ class Run implements ScriptHost {
     const { c, part, reply } = this;
     const command = this.commandOf(args);
     if (command === null || command.internal) return this.answer(UNKNOWN);
-    const { arity, name, spec } = command;
-    if (arity > 0 ? part.argc !== arity : part.argc < -arity) return this.answer(WRONG_NUMBER);
+    const { name, spec } = command;
+    if (!hasArity(command, part)) return this.answer(WRONG_NUMBER);
     if (command.noScript && !c.server.scripts.mayRunAll) return this.answer(NOT_ALLOWED);
     const forbidden = this.forbids(command) ?? c.table.siteOwners?.refusalOf(command, part, c.table) ?? null;
     if (forbidden !== null) return this.answer(Buffer.from(`-${forbidden}\r\n`, 'latin1'));
     if (this.readOnly && (command.write || spec.flags.includes('may_replicate'))) return this.answer(READ_ONLY);
     if (name === 'time') return this.answer(this.time());
     if (name === 'select') return this.answer(this.select());
-    const isInCluster = !c.server.allKeys.isAlone;
-    if (isInCluster && BEGUN.has(name)) return this.answer(CAN_NOT_WAIT);
+    if (!c.server.allKeys.isAlone && FLUSHES.has(name)) return this.answer(NO_FLUSH);
     this.calls++;
-    const mustName = isInCluster || !c.keys.groups.isEmpty;
-    const madeUp = mustName && command.keyed ? this.unnamedKeys.onCall(command, part, this.db) : null;
-    const known = madeUp ?? this.waited?.replies.get(this.nameOf());
+    const madeUp = command.keyed ? this.unnamedKeys.onCall(command, part, this.db) : null;
+    const waitedFor = c.client.progress?.replies;
+    const known = madeUp ?? (waitedFor?.size ? waitedFor.get(this.nameOf()) : undefined);
     if (known !== undefined) return this.answer(known);
     // only what a run does to keys, and its messages, can be taken back
-    if (c.lookahead !== null && !command.keyed && !command.publishes) throw new RunAgain();
+    if (c.lookahead !== null && !command.keyed && !command.publishes && !spec.listsKeys) throw new RunAgain();
     if (command.write || spec.flags.includes('may_replicate')) this.countWrite(command);
     if (command.write) this.hasWritten = true;
     const { out } = c;
@@ -355,6 +359,7 @@ class Run implements ScriptHost {
     out.pos = before;
     out.resp3 = was;
     if (later !== null) return this.wait(later, resp3);
+    this.unnamedKeys.onReply(command, reply);
     if (reply.buf[before] === ERROR) this.counted = out.buf.latin1Slice(before, reply.end - 2);
     return reply;
   }
@@ -365,13 +370,8 @@ class Run implements ScriptHost {
     const most = this.c.server.memory.command;
     let bytes = 0;
     for (let i = 1; i < part.argc; i++) bytes += part.len(i);
-    if (!this.hasWritten) this.wholeDone = this.c.keys.wholeDatabases.flushesAndSwaps;
-    if (this.written + bytes > most && this.mayBeUndone) throw writesTooMuch(most);
+    if (this.written + bytes > most && this.c.mayRunAgain) throw writesTooMuch(most);
     if (!command.write) this.written += bytes;
-  }
-
-  get mayBeUndone(): boolean {
-    return !this.hasWritten || this.wholeDone === this.c.keys.wholeDatabases.flushesAndSwaps;
   }
 
   /** The name of the present call, which is the same in every run of the script. */
@@ -379,19 +379,16 @@ class Run implements ScriptHost {
     return [this.seed, this.calls, ...this.part.strings()].join(' ');
   }
 
-  /**
-   * Waits for a reply. The script then runs again from its start. What it has written would be undone before that, so a
-   * script that has written is refused.
-   */
+  /** Waits for a reply. The script is undone, and then runs again from its start. */
   private wait(later: Promise<(out: ReplyWriter) => void>, resp3: boolean): ScriptBytes {
-    const { client, server } = this.c;
-    const { progressByClient } = server.scripts;
-    const replies = progressByClient.get(client)?.replies ?? new Map<string, Buffer>();
-    if (this.hasWritten || this.isPart || replies.size >= MAX_SCRIPT_WAITS) {
+    const { client, mayRunAgain } = this.c;
+    const progress = client.keepProgress();
+    const { replies } = progress;
+    if (!mayRunAgain || replies.size >= MAX_SCRIPT_WAITS) {
       later.catch(() => {});
-      return this.answer(CAN_NOT_WAIT);
+      return this.answer(mayRunAgain ? errorBytes(WAITS_TOO_OFTEN) : CAN_NOT_WAIT);
     }
-    progressByClient.set(client, { began: this.began, replies });
+    progress.began = this.began;
     const name = this.nameOf();
     const keep = (write: (out: ReplyWriter) => void) => {
       const out = new ReplyWriter(1024);
@@ -476,6 +473,14 @@ function functionNamed(c: CommandContext, name: string): Pick<KnownScript, 'scri
   };
 }
 
+/** The keys that earlier runs have found are read from disk before anything is written. */
+function needUnnamed({ argv, keys }: CommandContext): void {
+  for (let i = 2, end = fixedAt(argv); i < end; i += 2) {
+    const [db, key, slot] = [keys.databasesByNumber[argv.int(i)], argv.str(i + 1), argv.slot(i + 1, keys.groups)];
+    if (!keys.isKnown(db, key, slot)) keys.scope.miss({ db, key, slot, leaves: NO_LEAVES });
+  }
+}
+
 function body(c: CommandContext): void {
   const { argv, keys, out, server } = c;
   const { scripts } = server;
@@ -487,9 +492,8 @@ function body(c: CommandContext): void {
   const known = isFunction ? functionNamed(c, sha) : scripts.get(sha);
   if (known === undefined) {
     const { client } = c;
-    if (scripts.isAlone || client.soughtScripts?.has(sha)) throw NO_SCRIPT;
-    client.soughtScripts ??= new Set();
-    client.soughtScripts.add(sha);
+    if (scripts.isAlone || client.progress?.soughtScripts.has(sha)) throw NO_SCRIPT;
+    client.keepProgress().soughtScripts.add(sha);
     throw new RunAgain(scripts.fetchFromPeers(sha));
   }
   const { flags } = known;
@@ -503,6 +507,7 @@ function body(c: CommandContext): void {
   const nextTick = () => new Promise<void>((resolve) => server.timers.endOfTick(resolve));
   // a script from another node waits for the one that is paused
   if (scripts.busy !== null && scripts.busy.client !== c.client) throw new RunAgain(nextTick());
+  if (scripts.busy === null) needUnnamed(c);
   const paused = scripts.resume(c.client, keys.stats.events);
   if (paused?.isKilled) throw KILLED;
   const before = paused?.run as Run | undefined;
@@ -528,64 +533,17 @@ function body(c: CommandContext): void {
       run.replied(text.trimEnd());
       out.raw(text);
     } else out.rawBytes(reply.buf, reply.start, reply.end);
-    scripts.progressByClient.delete(c.client);
   } catch (error) {
-    // a key that it has needed from disk will be in memory when it runs again
-    if (error === MISS && !keys.scope.missing!.leaves?.length)
-      addKeys(c, [[keys.databasesByNumber.indexOf(keys.scope.missing!.db), keys.scope.missing!.key]]);
-    if ((error === TOO_LONG || (error instanceof TooLargeError && run.mayBeUndone)) && isAlone)
-      keys.undo.undoFailedCommand();
+    if (error === MISS) run.unnamedKeys.onMiss(keys.scope.missing!);
+    const isTooMuch = error === TOO_MANY_KEYS || error instanceof TooLargeError;
+    if ((error === TOO_LONG || (isTooMuch && c.mayRunAgain)) && isAlone) keys.undo.undoFailedCommand();
     throw error;
   } finally {
     run.unnamedKeys.addToArguments();
   }
 }
 
-// ---------------------------------------------------------------------- SCRIPT
-
-function load(c: CommandContext): void {
-  const { buf, offsets } = c.argv;
-  c.out.bulk(c.server.scripts.add(buf.subarray(offsets[4], offsets[5]), true).sha);
-}
-
-function exists(c: CommandContext): void {
-  const { argv, out, server } = c;
-  const { scripts } = server;
-  const list = argv.strings(2);
-  const unknown = scripts.isAlone ? [] : list.filter((sha) => scripts.get(sha) === undefined);
-  const reply = (w: typeof out) => {
-    w.array(list.length);
-    for (const sha of list) w.int(scripts.get(sha) === undefined ? 0 : 1);
-  };
-  if (unknown.length === 0) reply(out);
-  else c.defer(Promise.all(unknown.map((sha) => scripts.fetchFromPeers(sha))).then(() => reply));
-}
-
-function flush(c: CommandContext): void {
-  const { argv, server } = c;
-  if (argv.argc > 3 || (argv.argc === 3 && !argv.is(2, 'SYNC') && !argv.is(2, 'ASYNC')))
-    throw new ReplyError('ERR SCRIPT FLUSH only support SYNC|ASYNC option');
-  c.defer(server.scripts.forgetAll().then(() => (out) => out.ok()));
-}
-
-function debug(c: CommandContext): void {
-  const { argv, out } = c;
-  if (argv.is(2, 'NO')) out.ok();
-  else if (argv.is(2, 'YES') || argv.is(2, 'SYNC')) throw new ReplyError('ERR there is no debugger for scripts');
-  else throw new ReplyError('ERR Use SCRIPT DEBUG YES/SYNC/NO');
-}
-
-function kill(c: CommandContext): void {
-  c.server.scripts.kill(false);
-  c.out.ok();
-}
-
 // ---------------------------------------------------------------------- the table
-
-const COMMON = {
-  categories: ['scripting'],
-  group: 'scripting',
-} as const;
 
 const WHAT = { source: 'a script', sha: 'a script that is known by its SHA1', function: 'a function' };
 const FIRST = { source: 'script', sha: 'sha1', function: 'function' };
@@ -646,68 +604,5 @@ export const scriptingCommands: CommandSpec[] = [
   ...evaluating('evalsha', 'sha', false),
   ...evaluating('eval_ro', 'source', true),
   ...evaluating('evalsha_ro', 'sha', true),
-  container('script', 'scripting', '2.6.0', 'Scripts that the server knows.', [
-    {
-      ...COMMON,
-      name: 'load',
-      arity: 3,
-      flags: ['noscript', 'stale'],
-      summary: 'Keeps a script, and gives its SHA1.',
-      since: '2.6.0',
-      complexity: 'O(N) with N being the length in bytes of the script body.',
-      syntax: 'script',
-      tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
-      handler: load,
-    },
-    {
-      ...COMMON,
-      name: 'exists',
-      arity: -3,
-      flags: ['noscript'],
-      summary: 'Tells which scripts are known.',
-      since: '2.6.0',
-      complexity:
-        'O(N) with N being the number of scripts to check (so checking a single script is an O(1) operation).',
-      syntax: 'sha1 [sha1 ...]',
-      tips: ['request_policy:all_shards', 'response_policy:agg_logical_and'],
-      handler: exists,
-    },
-    {
-      ...COMMON,
-      name: 'flush',
-      arity: -2,
-      flags: ['noscript'],
-      summary: 'Forgets all scripts.',
-      since: '2.6.0',
-      complexity: 'O(N) with N being the number of scripts in cache',
-      syntax: '[ASYNC | SYNC]',
-      tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
-      history: [['6.2.0', 'Added the `ASYNC` and `SYNC` flushing mode modifiers.']],
-      handler: flush,
-    },
-    {
-      ...COMMON,
-      name: 'kill',
-      arity: 2,
-      flags: ['noscript', 'allow_busy'],
-      summary: 'Ends the script that runs.',
-      since: '2.6.0',
-      complexity: 'O(1)',
-      syntax: '',
-      tips: ['request_policy:all_shards', 'response_policy:one_succeeded'],
-      handler: kill,
-    },
-    {
-      ...COMMON,
-      name: 'debug',
-      arity: 3,
-      flags: ['noscript'],
-      summary: 'There is no debugger: NO is all that it takes.',
-      since: '3.2.0',
-      complexity: 'O(1)',
-      syntax: '<YES | SYNC | NO>',
-      handler: debug,
-    },
-    helpCommand('scripting', '5.0.0', ['scripting']),
-  ]),
+  scriptCommand,
 ];

@@ -6,7 +6,7 @@
  * arguments (`BODY`), and can be sent to another node.
  *
  * A watched key has a *mark*: whether it existed, and the hash of its context, which every write changes. EXEC compares
- * the mark when it has all keys to itself. If its own writes had to be undone first, the mark has changed too, and the
+ * the mark when it has all keys to itself. If replicas have refused its own writes, the mark has changed too, and the
  * client is told of a conflict, after which it will try again.
  */
 import { ReplyError, TooLargeError, writesTooMuch } from '../../base/errors.ts';
@@ -198,10 +198,26 @@ function body(c: CommandContext): void {
     try {
       c.inOne(parts, c.server.memory.command);
     } catch (error) {
-      if (error instanceof TooLargeError) keys.undo.undoFailedCommand();
+      if (error === MISS || error instanceof RunAgain) undoUnwatched(c);
+      else if (error instanceof TooLargeError) keys.undo.undoFailedCommand();
       throw error;
     }
+    if (c.lookahead !== null) undoUnwatched(c);
   });
+}
+
+/** Undoes a transaction that begins again. That changes the marks of its watched keys, and is no conflict. */
+function undoUnwatched({ argv, keys, mayRunAgain }: CommandContext): void {
+  keys.undo.undoFailedCommand();
+  if (!mayRunAgain) return;
+  const list: (string | Argv)[] = [argv.part(0, 2)];
+  const renew = (db: number, i: number) => {
+    if (argv.str(i + 1) === ANY_MARK) list.push(argv.part(i - 1, 3));
+    else
+      list.push(argv.part(i - 1, 2), markOf(keys, keys.databasesByNumber[db], argv.str(i), argv.slot(i, keys.groups)));
+  };
+  walk(argv, renew, (_, from, argc) => list.push(argv.part(from - 2, argc + 2)));
+  replaceArguments(argv, Argv.join(list));
 }
 
 /** EXEC as its client has sent it. */
@@ -246,7 +262,10 @@ export function namedBy(whole: Argv, table: CommandTable): Set<string> {
 /** Adds keys to the present command, for this run and later ones. */
 export function addKeys(c: CommandContext, more: readonly NeededKey[]): void {
   const { whole, table } = c;
-  const { buf, offsets, argc } = table.find(whole)!.spec.withKeys!(whole, more);
+  replaceArguments(whole, table.find(whole)!.spec.withKeys!(whole, more));
+}
+
+function replaceArguments(whole: Argv, { buf, offsets, argc }: Argv): void {
   whole.buf = buf;
   whole.offsets = offsets;
   whole.argc = argc;

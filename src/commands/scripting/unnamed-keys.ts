@@ -1,11 +1,13 @@
 /**
- * Keys that a script in a cluster uses without having named them. They are added to its arguments. If this node has
- * them to itself anyway, the script continues. Otherwise it looks ahead for more (`commands/core/lookahead`), and runs
- * again.
+ * Keys that a script uses without having named them. They are added to its arguments; on a single node, only those on
+ * disk. If this node has them in memory and to itself anyway, the script continues. Otherwise it looks ahead for more
+ * (`commands/core/lookahead`), and runs again.
  */
 import { ReplyError } from '../../base/errors.ts';
 import { MAX_UNNAMED_KEYS } from '../../base/limits.ts';
+import type { ScriptBytes } from '../../ports/script-vm.ts';
 import type { Argv } from '../../resp/argv.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { type CommandContext, type NeededKey, RunAgain } from '../core/command.ts';
 import { isStep, Lookahead, NIL } from '../core/lookahead.ts';
 import type { Command } from '../core/table.ts';
@@ -13,29 +15,42 @@ import { addKeys, namedBy } from './transactions.ts';
 
 export const TOO_MANY_KEYS = new ReplyError('ERR the script needs too many keys that it does not name');
 
+/** A script that has begun again so often does not get far with nil for a key that is not here. */
+const RUNS_WITH_NIL = 3;
+/** A reply of so many bytes may be a list of names. */
+const LIST_BYTES = 1024;
+
 /** For one run of a script. */
 export class UnnamedKeys {
   private readonly c: CommandContext;
-  /** The script is part of a transaction. */
-  private readonly isPart: boolean;
+  /** Other nodes or groups have a say in all its keys. */
+  private readonly namesAll: boolean;
   /** The keys that the whole command has named or needed; null until that is asked. */
   private known: Set<string> | null = null;
   /** Those that are not in its arguments yet. */
   private needed: NeededKey[] = [];
   private steps: Set<string> | null = null;
+  /** The bytes of such lists so far. */
+  private readBytes = 0;
+  /** The last reply of each command that reads. It stands in for those about keys that are not here. */
+  private readonly examples: Map<Command, Buffer> | null;
 
   constructor(c: CommandContext) {
     this.c = c;
-    this.isPart = c.whole !== c.argv;
+    this.namesAll = !c.server.allKeys.isAlone || !c.keys.groups.isEmpty;
+    this.examples = (c.client.progress?.runs ?? 0) < RUNS_WITH_NIL ? null : new Map();
   }
 
   /** The script calls a command with keys. Returns a made-up reply if that must not run. */
   onCall(command: Command, part: Argv, db: number): Buffer | null {
     const { c } = this;
+    // a single node pays nothing for this until the script has met a key on disk
+    if (!this.namesAll && c.client.progress === null) return null;
     const before = this.needed.length;
     let step = isStep(command) ? command.name : null;
     let mustAsk = false;
     let isCold = false;
+    let isAbsent = false;
     this.known ??= namedBy(c.whole, c.table);
     for (const i of c.table.keyPositions(command.spec, part) ?? []) {
       const key = part.str(i);
@@ -43,30 +58,58 @@ export class UnnamedKeys {
       const database = c.keys.databasesByNumber[number];
       const name = `${number}:${key}`;
       if (step !== null) step += ` ${key.length}:${name}`;
-      if (!this.known.has(name)) {
+      const slot = part.slot(i, c.keys.groups);
+      const isOnDisk = !c.keys.isKnown(database, key, slot);
+      if ((this.namesAll || isOnDisk) && !this.known.has(name)) {
         this.known.add(name);
         this.needed.push([number, key]);
-        if (!c.mayAlsoUse(database, key, part.slot(i, c.keys.groups))) mustAsk = true;
+        if (!c.mayAlsoUse(database, key, slot) || isOnDisk) mustAsk = true;
       }
-      if (mustAsk || c.lookahead !== null) isCold ||= !c.keys.isResident(database, key, part.slot(i, c.keys.groups));
+      if (mustAsk || c.lookahead !== null) isCold ||= !c.keys.isResident(database, key, slot);
+      if (this.examples !== null && (mustAsk || c.lookahead !== null))
+        isAbsent ||= !c.keys.shard(database, slot).has(key);
     }
     // a script's arguments and a transaction's count such keys in the same place
     const added = c.whole.int(1);
-    if (!this.isPart && added + this.needed.length > MAX_UNNAMED_KEYS) {
-      if (c.lookahead === null) throw TOO_MANY_KEYS;
+    if (this.needed.length > before && added + this.needed.length > MAX_UNNAMED_KEYS) {
       this.needed.length = before;
-      throw new RunAgain();
+      throw c.lookahead === null ? TOO_MANY_KEYS : new RunAgain();
     }
     if (c.lookahead === null && !mustAsk) {
       if (step !== null) (this.steps ??= new Set()).add(step);
       return null;
     }
     const now = c.server.clock.monotonic();
-    c.lookahead ??= new Lookahead(this.steps ?? new Set(), added, now);
+    if (c.lookahead === null) {
+      c.client.keepProgress();
+      c.lookahead = new Lookahead(this.steps ?? new Set(), added, now);
+      c.lookahead.onRead(this.readBytes);
+    }
     c.lookahead.onCall(this.needed.length - before, now);
     if (c.lookahead.isOver(now) || command.follows || command.spec.findsKeys) throw new RunAgain();
     if (command.write) return c.lookahead.replyTo(command, step);
-    return isCold ? NIL : null;
+    return (isAbsent ? this.examples!.get(command) : undefined) ?? (isCold ? NIL : null);
+  }
+
+  /** A call has run. */
+  onReply(command: Command, { buf, start, end }: ScriptBytes): void {
+    const { c, examples } = this;
+    if (end - start >= LIST_BYTES || command.spec.listsKeys) {
+      this.readBytes += end - start;
+      c.lookahead?.onRead(end - start);
+    }
+    if (examples !== null && !command.write && c.lookahead === null)
+      examples.set(command, Buffer.from(buf.subarray(start, end)));
+  }
+
+  /** The script has needed a key from disk. That will be in memory whenever it runs again. */
+  onMiss({ db, key, leaves, needsAllKeys }: KeyPlace): void {
+    const { c } = this;
+    c.client.keepProgress();
+    if (leaves?.length || needsAllKeys) return;
+    const number = c.keys.databasesByNumber.indexOf(db);
+    this.known ??= namedBy(c.whole, c.table);
+    if (!this.known.has(`${number}:${key}`)) this.needed.push([number, key]);
   }
 
   /** A command that the script has called has added keys to the arguments by itself. */

@@ -2,9 +2,11 @@
 import { ReplyError, writesTooMuch } from '../../base/errors.ts';
 import { type CommandContext, RunAgain } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
+import { areAllAtHand } from '../../commands/keys/listed-keys.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
+import type { Progress } from '../../session/client.ts';
 import type { Server } from '../../session/server-context.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import type { CommandStats } from './command-stats.ts';
@@ -33,6 +35,16 @@ export class NestedCommands {
     this.errors = errors;
     this.commandStats = commandStats;
     this.trackedReads = trackedReads;
+  }
+
+  /** A script or transaction runs once more. */
+  beginAgain(progress: Progress, { spec }: Command): void {
+    const c = this.whole;
+    const { listing } = progress;
+    progress.runs++;
+    if (listing === null) return;
+    listing.beginRun();
+    for (const i of c.table.keyPositions(spec, c.argv) ?? []) listing.addOwn(c.dbOf(c.argv, i).index, c.argv.str(i));
   }
 
   /** Runs a script's call. Returns what will write its reply, if that comes later. */
@@ -83,25 +95,42 @@ export class NestedCommands {
     else if (client.origin === 'connection') command.stat.calls++;
   }
 
+  /** Tries a part that lists keys, so that what it needs is fetched before the transaction has done anything. */
+  private listAhead(db: number, part: Argv): void {
+    const c = this.whole;
+    const command = c.table.resolve(part)!;
+    if (command.spec.listsKeys !== true) return;
+    c.argv = part;
+    c.db = c.keys.databasesByNumber[db];
+    if (areAllAtHand(c) && c.server.allKeys.countAtOnce(c.db) !== null) return;
+    const before = c.out.pos;
+    try {
+      command.handler(c);
+    } catch (error) {
+      // it is replied in its turn
+      if (!(error instanceof ReplyError)) throw error;
+    }
+    c.out.pos = before;
+  }
+
   /** Runs a transaction's commands. Their replies follow one another. */
   runTransaction(parts: readonly (readonly [db: number, argv: Argv])[], mostBytes: number): void {
     const c = this.whole;
     const { argv, client, db, out, replyStart } = c;
-    const { journal, wholeDatabases } = c.keys;
-    const { flushesAndSwaps } = wholeDatabases;
+    const { journal } = c.keys;
     const began = journal.w.pos;
     c.parent = argv;
     // later replies are put in their places then
     const pieces: Buffer[] = [];
     const late: Promise<Reply>[] = [];
     try {
+      for (const [number, part] of parts) this.listAhead(number, part);
       for (const [number, part] of parts) {
         const command = c.table.resolve(part)!;
         if (c.lookahead !== null && !command.usesAnyKey) continue;
         if (client.tracking !== null) this.trackedReads.trackNested(client, part, argv);
         this.run(number, command, part);
-        if (journal.w.pos - began > mostBytes && wholeDatabases.flushesAndSwaps === flushesAndSwaps)
-          throw writesTooMuch(mostBytes);
+        if (journal.w.pos - began > mostBytes && c.mayRunAgain) throw writesTooMuch(mostBytes);
         if (c.deferred === null) continue;
         pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
         const started = c.clock.monotonic();

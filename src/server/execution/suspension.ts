@@ -85,6 +85,8 @@ export class Suspension {
   runAgain(client: Client, argv: Argv, after: Promise<unknown> | null): void {
     this.undoWrites();
     this.commandStats.discardLines();
+    // as with work that is done ahead: if it were sent again, listing the keys would take as long
+    if (isInternal(client) && client.progress?.listing) client.deadline = 0;
     this.suspend(client, argv);
     client.suspension.beginsAnew = true;
     const retry = () => this.retry(client);

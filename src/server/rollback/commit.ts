@@ -55,6 +55,8 @@ export class Commit {
   /** A command of this tick has written, or has read a key. */
   private hasUsedStore = false;
   private readonly emptyGroup = emptyGroup();
+  /** For each ticket, what takes back the announcements of its commands whose messages have not left. */
+  private readonly announced = new Map<Ticket, Set<() => void>>();
 
   constructor(runner: Runner, cluster: ClusterView, deps: Deps) {
     this.runner = runner;
@@ -81,13 +83,15 @@ export class Commit {
       cluster.fanOut.flush();
       return;
     }
+    const retract = runner.publisher.announce(changes);
     this.current.effects = runner.effects;
     runner.effects = null;
     if (this.current.effects !== null && breaks.tellsAtOnce) {
       for (const run of this.current.effects) run();
       this.current.effects = null;
     }
-    if (runner.hasPublished && this.current.effects !== null && !breaks.overtakesWrites) this.publishInTurn(client);
+    if (runner.publisher.hasPublished && this.current.effects !== null && !breaks.overtakesWrites)
+      this.publishInTurn(client);
     const request =
       isForwarded(client) && runner.keys.outbox!.count > 0
         ? this.requestOf(client, command, argv, replyBytes(runner.output.w.buf, start, end))
@@ -101,6 +105,7 @@ export class Commit {
       assert(!ticket.isDone, 'the reply to a write waits for its replicas');
       const { lastGroup, moreGroups } = cluster.fanOut;
       const group = lastGroup!;
+      if (retract !== null) this.watchAnnounced(ticket, retract);
       this.operations.record(ticket, wrote, client, argv, start, end, true, group, moreGroups, changes);
       this.order.onRanHere(client, ticket, false, false);
       if (command.usesAnyKey) this.laterCommands.onScriptRan(ticket);
@@ -124,6 +129,19 @@ export class Commit {
     const hole = isInternal(client) ? client.replyHole : client.isBehind ? output.addTurn(client) : null;
     const effects = this.current.effects!;
     if (hole !== null) this.current.effects = [() => output.runInTurn(hole, effects)];
+  }
+
+  private watchAnnounced(ticket: Ticket, retract: () => void): void {
+    const unsent = this.announced.get(ticket) ?? new Set();
+    this.announced.set(ticket, unsent.add(retract));
+    this.current.effects = [...(this.current.effects ?? []), () => unsent.delete(retract)];
+  }
+
+  /** The ticket's replies have gone out. Nobody must wait for the messages of commands that were taken back. */
+  onTicketDone(ticket: Ticket): void {
+    if (this.announced.size === 0) return;
+    for (const retract of this.announced.get(ticket) ?? []) retract();
+    this.announced.delete(ticket);
   }
 
   /** The keys that a write has only read, if they may still change under it: undecided ones, and all for a minimum. */

@@ -8,7 +8,7 @@
 import { assert } from '../../base/assert.ts';
 
 interface Rerun {
-  readonly slots: readonly number[];
+  readonly slots: ReadonlySet<number>;
   /** Null once it has begun. */
   run: (() => void) | null;
 }
@@ -22,14 +22,14 @@ export class Reruns {
    * @param run receives a function to be called when its reply is there
    */
   add(slots: readonly number[], run: (over: () => void) => void): void {
-    const entry: Rerun = { slots, run: () => run(() => this.onRerunOver(entry)) };
+    const entry: Rerun = { slots: new Set(slots), run: () => run(() => this.onRerunOver(entry)) };
     this.queue.push(entry);
     this.startReady();
   }
 
   /** Is something on this slot running again, or waiting to? */
   isBusy(slot: number): boolean {
-    return this.queue.length > 0 && this.queue.some((x) => x.slots.includes(slot));
+    return this.queue.length > 0 && this.queue.some((x) => x.slots.has(slot));
   }
 
   /** Calls back when nothing on the slot is. */
@@ -41,7 +41,7 @@ export class Reruns {
     const busy = new Set<number>();
     for (const entry of this.queue.slice()) {
       const { run, slots } = entry;
-      if (run !== null && !slots.some((slot) => busy.has(slot))) {
+      if (run !== null && ![...slots].some((slot) => busy.has(slot))) {
         entry.run = null;
         run();
       }

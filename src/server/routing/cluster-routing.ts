@@ -4,8 +4,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import type { Client } from '../../session/client.ts';
 import type { Routing } from '../../session/server-context.ts';
 import { Backpressure, weightOf } from '../execution/backpressure.ts';
-import type { CommandRouting } from '../execution/command-routing.ts';
-import type { Runner } from '../execution/runner.ts';
+import type { CommandRouting, Runner } from '../execution/runner.ts';
 import { ForwardReceiver } from '../forwarding/receiver.ts';
 import { ReceiverOrder } from '../forwarding/receiver-order.ts';
 import { ForwardSender } from '../forwarding/sender.ts';
@@ -73,7 +72,10 @@ export class ClusterRouting implements Routing, CommandRouting {
       groupCommands,
       leases: multiKeyLeases,
     });
-    this.replicaAcks.onReleased = (ticket) => multiKeyLeases.onTicketDone(ticket);
+    this.replicaAcks.onReleased = (ticket) => {
+      this.commit.onTicketDone(ticket);
+      multiKeyLeases.onTicketDone(ticket);
+    };
     cluster.messages.onForward = (peer, buf, start, end, inOrder) => {
       forwardReceiver.onForward(peer, buf, start, end, inOrder);
       this.commit.pushIfLarge();

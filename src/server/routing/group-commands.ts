@@ -89,10 +89,12 @@ export class GroupCommands {
     const { output, keys, deferred } = runner;
     if (keys.outbox!.bytes(keys.journal) > MAX_ENTRY_BYTES) this.refuseLarge(start);
     const changes = keys.undoLog.endCommand();
-    const { effects, hasPublished } = runner;
+    const retract = runner.publisher.announce(changes);
+    const { effects } = runner;
     runner.effects = null;
     this.stats.logged++;
     const onDoubt = () => {
+      retract?.();
       if (changes !== null) this.stats.inDoubt++;
       return changes === null ? UNCONFIRMED : MAY_BE_DONE;
     };
@@ -109,7 +111,7 @@ export class GroupCommands {
     output.w.pos = start;
     const hole = output.addHole(client);
     // its messages wait for the replies before its own
-    const turn = !hasPublished ? null : isInternal(client) ? client.replyHole : hole;
+    const turn = !runner.publisher.hasPublished ? null : isInternal(client) ? client.replyHole : hole;
     group.add(changes, (stands) => {
       if (stands && effects !== null) {
         if (turn !== null) output.runInTurn(turn, effects);

@@ -12,7 +12,7 @@ import { KEYS_CONTENDED, ReplyError } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import type { BorrowCallbacks, LeaseRequest } from '../../cluster/leases/leases.ts';
+import type { BorrowCallbacks, LeaseRequest } from '../../cluster/leases/lease-request.ts';
 import type { Ticket } from '../../cluster/quorum/ticket.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -188,7 +188,7 @@ export class MultiKeyLeases {
   private retryBorrowing(client: Client, attempt: Attempt, t: LeaseRequest): void {
     attempt.age = t.age;
     attempt.tries++;
-    if (attempt.tries > MAX_TRIES || this.now - attempt.began > PATIENCE_MS) {
+    if (attempt.tries > MAX_TRIES || this.now - attempt.began > PATIENCE_MS + t.extraMs) {
       this.runner.failWaiting(client, KEYS_CONTENDED);
       return;
     }
@@ -217,7 +217,7 @@ export class MultiKeyLeases {
     if (this.committed.length === 0) return;
     const rest: Committed[] = [];
     for (const c of this.committed) {
-      if (c.ticket === ticket) this.cluster.leases.giveBack(c.transaction);
+      if (c.ticket === ticket) this.cluster.leases.giveBackWritten(c.transaction);
       else rest.push(c);
     }
     this.committed = rest;

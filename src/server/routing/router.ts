@@ -164,7 +164,9 @@ export class Router {
     }
     if (isMixed && this.splitAtBorders(client, command, argv, positions)) return false;
     if (command.usesAnyKey && isRerun(client) && this.refuseOvertaken(client, argv, positions)) return false;
-    if (positions.length === 1) return this.enterOne(client, command, argv, positions[0], fresh);
+    // one that is kept here borrows even a single key
+    if (positions.length === 1 && !client.routing.mustRunHere)
+      return this.enterOne(client, command, argv, positions[0], fresh);
     return this.enterMany(client, command, argv, positions, fresh);
   }
 
@@ -401,6 +403,7 @@ export class Router {
     if (where <= placement.ANSWER_AS_REPLICA && routes.some((route) => this.refuseBelowMinimum(client, command, route)))
       return false;
     if (where === placement.BORROW) {
+      if (command.usesAnyKey && this.forwardReceiver.returnIfTooWide(client, positions.length)) return false;
       if (this.borrowKeys(client, command, argv, positions, routes)) return false;
       // no node can lend: what the others have is read
       where = placementOf(known & ~placement.LACKS_KEYS);

@@ -40,7 +40,7 @@ const BORROWER_MS = SCAN_MS / 2;
 const SCAN_REST_MS = 250;
 /** A smaller database than this is walked if its keys are not counted by partition, in keys. */
 const FEW_KEYS = 10_000;
-const PAGE_KEYS = 4096;
+export const PAGE_KEYS = 4096;
 
 /** A step of a walk, with each key's type. */
 export interface TypedStep extends ScanStep {
@@ -399,12 +399,16 @@ export class AllKeys {
     } while (cursor !== 0);
   }
 
+  /** Nothing is added up for RANDOMKEY, so a node that lists nothing has keys too. */
+  randomPortion(client: Client): Portion | null {
+    return this.addsUp(client) ? this.coordinated : null;
+  }
+
   /** A live key near a random position, or null if there is none. */
   async random(db: Database, fraction: number, client: Client): Promise<string | null> {
     this.mustHaveJoined();
     if (this.isAlone && db.keys === 0) return null;
-    // nothing is added up here, so a node that lists nothing has keys too
-    const portion = this.addsUp(client) ? this.coordinated : null;
+    const portion = this.randomPortion(client);
     return randomKey((cursor) => this.step(db, cursor, 1, portion), fraction);
   }
 
@@ -415,16 +419,17 @@ export class AllKeys {
     return db.expires === 0 ? db.keys : this.store.expiry.countOverdue(db).then((n) => Math.max(0, db.keys - n));
   }
 
-  /**
-   * Keys of the database; for a client that adds up, this node's part of them.
-   * @param isPart of a script or transaction, which must see its own writes
-   */
-  count(db: Database, client: Client, isPart: boolean): number | Promise<number> {
+  /** The same as `count`, for a script or transaction; null if that needs other nodes or the disk. */
+  countAtOnce(db: Database): number | null {
+    return this.isAlone && (db.expires === 0 || !this.cluster?.otherSites.mayExist) ? db.keys : null;
+  }
+
+  /** Keys of the database; for a client that adds up, this node's part of them. */
+  count(db: Database, client: Client): number | Promise<number> {
     this.mustHaveJoined();
     // with other sites even a node that is alone removes expired keys late
     if (this.isAlone) return this.cluster?.otherSites.mayExist ? this.held(db) : db.keys;
     if (this.addsUp(client)) return this.countPortion(db, client);
-    if (isPart && this.holdsAll && this.cluster!.groups.all.every((group) => group.isServing)) return this.held(db);
     return this.countShares(db, null).then((count) => count ?? this.estimate(db));
   }
 

@@ -21,7 +21,7 @@ export interface PendingReplay {
 }
 
 /** The index of the first of these sorted places that is not below `place`. */
-export function firstAt(places: Float64Array, place: number): number {
+export function firstAt(places: ArrayLike<number>, place: number): number {
   let lo = 0;
   let hi = places.length;
   while (lo < hi) {

@@ -242,7 +242,7 @@ export class UndoLog {
   /** Called with an object that has no more noted changes. */
   onFree: (o: StoredKey) => void = () => {};
   /** The latest change of the present command. */
-  private latest: UndoRecord | null = null;
+  latest: UndoRecord | null = null;
 
   begin(): void {
     this.isRecording = true;

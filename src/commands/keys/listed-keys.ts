@@ -1,0 +1,149 @@
+/**
+ * SCAN, KEYS, RANDOMKEY and DBSIZE as parts of a script or transaction. They reply at once, and show what it has written
+ * before them and nothing that it writes after them.
+ *
+ * Where all keys are in this node's memory they are read there. Otherwise the command is undone, their names are fetched
+ * (`session/cluster-wide/key-listing`), and it runs again. Each fetch of a walk goes further than the last, so one step
+ * costs little and a whole walk takes a few runs.
+ */
+import { ReplyError, TooLargeError, WAITS_TOO_OFTEN } from '../../base/errors.ts';
+import { MAX_SCRIPT_WAITS } from '../../base/limits.ts';
+import { TYPE_NAMES } from '../../crdt/core/kinds.ts';
+import { POSITIONS, positionOf } from '../../ring/position.ts';
+import { PAGE_KEYS, type Portion } from '../../session/cluster-wide/all-keys.ts';
+import { isFound, KeyListing, matches, type Search, Stretch } from '../../session/cluster-wide/key-listing.ts';
+import type { Server } from '../../session/server-context.ts';
+import type { ScanStep } from '../../store/scan.ts';
+import { type CommandContext, RunAgain } from '../core/command.ts';
+
+/** The first fetch of a walk passes at least so many keys, and each further one so many times more. */
+const FIRST_KEYS = 512;
+const GROWTH = 16;
+/** What a listed key takes beside its name, in bytes. */
+const LISTED_BYTES = 96;
+const ALL = Number.POSITIVE_INFINITY;
+
+/** The partitions that are listed for the client; null for all. */
+type PortionOf = () => Promise<Portion> | Portion | null;
+
+/** Is every key of the present database in this node's memory? */
+export function areAllAtHand({ client, db, server }: CommandContext): boolean {
+  const areHere = server.allKeys.isAlone || client.progress?.listing?.isFlushed(db) === true;
+  return areHere && db.shards.every((shard) => shard.complete);
+}
+
+/** Is the present command answered here? After a flush or SWAPDB nothing can be fetched, since these are not undone. */
+export function isListed(c: CommandContext): boolean {
+  c.server.allKeys.mustHaveJoined();
+  return c.whole !== c.argv && (c.mayRunAgain || areAllAtHand(c));
+}
+
+/** Undoes the whole command, and runs it again when the listing has more. */
+function fetchAndRunAgain(c: CommandContext, fetch: (listing: KeyListing) => Promise<unknown>): never {
+  const { client, keys, server } = c;
+  const listing = (client.keepProgress().listing ??= new KeyListing(keys));
+  if (listing.failure !== null) throw listing.failure;
+  if (++listing.fetches > MAX_SCRIPT_WAITS) throw WAITS_TOO_OFTEN;
+  // another node would list another portion
+  if (server.allKeys.scanOwners !== null && client.routing.seesMore && keys.groups.isEmpty)
+    client.routing.mustRunHere = true;
+  const fetched = Promise.resolve(listing).then(fetch);
+  throw new RunAgain(
+    fetched.catch((error) => {
+      listing.failure = error instanceof ReplyError ? error : new ReplyError(`ERR ${error}`);
+    }),
+  );
+}
+
+/** Walks from the start of a stretch until it has passed so many keys. */
+async function fill(server: Server, listing: KeyListing, stretch: Stretch, most: number, portion: Portion | null) {
+  const { allKeys, keys, memory } = server;
+  const { search } = stretch;
+  const count = Math.min(most, PAGE_KEYS);
+  let [cursor, passed] = [stretch.from, 0];
+  do {
+    const typed = search.type === null ? null : await allKeys.typed(search.db, cursor, count, portion);
+    const step = typed ?? (await allKeys.step(search.db, cursor, count, portion));
+    for (const [i, key] of step.keys.entries()) {
+      if (!matches(search, key) || (typed !== null && TYPE_NAMES[typed.types[i]] !== search.type)) continue;
+      stretch.add(key, positionOf(keys.groups.slotOf(key), key), passed + i);
+      listing.bytes += key.length + LISTED_BYTES;
+    }
+    if (listing.bytes > memory.objects)
+      throw new TooLargeError('the script or transaction lists more', memory.objects, 'list fewer keys at a time');
+    passed += step.keys.length;
+    cursor = step.cursor;
+  } while (cursor !== 0 && passed < most);
+  stretch.upTo = cursor || POSITIONS;
+  listing.stretches.push(stretch);
+}
+
+/** The stretch with this position. @param least it passes so many keys if it has to be fetched */
+function stretchAt(c: CommandContext, search: Search, cursor: number, least: number, portionOf: PortionOf): Stretch {
+  const known = c.client.progress?.listing?.stretchesOf(search) ?? [];
+  const stretch = known.findLast((one) => one.has(cursor));
+  if (stretch !== undefined) return stretch;
+  const { server } = c;
+  const most = Math.max(least, FIRST_KEYS) * GROWTH ** known.length;
+  return fetchAndRunAgain(c, async (listing) =>
+    fill(server, listing, new Stretch(search, cursor), most, await portionOf()),
+  );
+}
+
+/** The keys that are sought among about `count` from the cursor on. */
+export function listStep(
+  c: CommandContext,
+  search: Search,
+  cursor: number,
+  count: number,
+  portionOf: PortionOf,
+): ScanStep {
+  if (cursor < 0 || cursor >= POSITIONS) return { keys: [], cursor: 0 };
+  if (!areAllAtHand(c)) {
+    const stretch = stretchAt(c, search, cursor, count, portionOf);
+    return c.client.progress!.listing!.step(stretch, cursor, count);
+  }
+  const step = c.server.store.scanner.step(search.db, cursor, count) as ScanStep;
+  const isSought = (key: string) => matches(search, key) && (search.type === null || isFound(c.keys, search, key));
+  return { keys: step.keys.filter(isSought), cursor: step.cursor };
+}
+
+export function listAll(c: CommandContext, search: Search, portionOf: PortionOf): string[] {
+  const pages: string[][] = [];
+  let cursor = 0;
+  do {
+    const step = listStep(c, search, cursor, areAllAtHand(c) ? PAGE_KEYS : ALL, portionOf);
+    pages.push(step.keys);
+    cursor = step.cursor;
+  } while (cursor !== 0);
+  return pages.flat();
+}
+
+/** Some key, or null if there is none. */
+export function listRandom(c: CommandContext, portionOf: PortionOf): string | null {
+  const search: Search = { db: c.db, pattern: null, type: null };
+  const fraction = c.server.random.next();
+  const isAtHand = areAllAtHand(c);
+  let start = Math.floor(fraction * POSITIONS);
+  // all calls of a command choose from the same keys, so that these are fetched once
+  if (!isAtHand) start = (c.client.keepProgress().listing ??= new KeyListing(c.keys)).sampleFrom ??= start;
+  const wanted = isAtHand ? 1 : FIRST_KEYS;
+  const sample = new Set<string>();
+  for (let cursor of [start, 0])
+    while (sample.size < wanted) {
+      const step = listStep(c, search, cursor, wanted, portionOf);
+      for (const key of step.keys) sample.add(key);
+      cursor = step.cursor;
+      if (cursor === 0) break;
+    }
+  return [...sample][Math.floor(c.server.random.next() * sample.size)] ?? null;
+}
+
+/** The number of keys. */
+export function listSize(c: CommandContext): number {
+  const { client, db, server } = c;
+  const known = client.progress?.listing;
+  if (!c.mayRunAgain) return db.keys;
+  const size = known?.sizeOf(db) ?? server.allKeys.countAtOnce(db);
+  return size ?? fetchAndRunAgain(c, async ({ sizes }) => sizes.set(db, await server.allKeys.count(db, client)));
+}

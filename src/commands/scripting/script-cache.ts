@@ -1,0 +1,132 @@
+/** SCRIPT: the commands about the scripts that the server knows (`session/scripts`). */
+import { ReplyError } from '../../base/errors.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import type { CommandContext } from '../core/command.ts';
+import { container, helpCommand } from '../core/help.ts';
+
+export const SHA1 = /^[0-9a-f]{40}$/;
+export const COMMON = { categories: ['scripting'], group: 'scripting' } as const;
+
+function load(c: CommandContext): void {
+  const { buf, offsets } = c.argv;
+  c.out.bulk(c.server.scripts.add(buf.subarray(offsets[4], offsets[5]), true).sha);
+}
+
+function exists(c: CommandContext): void {
+  const { argv, out, server } = c;
+  const { scripts } = server;
+  const list = argv.strings(2);
+  const unknown = scripts.isAlone ? [] : list.filter((sha) => scripts.get(sha) === undefined);
+  const reply = (w: typeof out) => {
+    w.array(list.length);
+    for (const sha of list) w.int(scripts.get(sha) === undefined ? 0 : 1);
+  };
+  if (unknown.length === 0) reply(out);
+  else c.defer(Promise.all(unknown.map((sha) => scripts.fetchFromPeers(sha))).then(() => reply));
+}
+
+function show(c: CommandContext): void {
+  const { scripts } = c.server;
+  const sha = c.argv.lower(2);
+  const reply = (out: ReplyWriter) => {
+    const known = scripts.get(sha);
+    if (known === undefined) out.error('NOSCRIPT No matching script.');
+    else out.bulk(known.source.latin1Slice());
+  };
+  if (scripts.isAlone || scripts.get(sha) !== undefined || !SHA1.test(sha)) reply(c.out);
+  else c.defer(scripts.fetchFromPeers(sha).then(() => reply));
+}
+
+function flush(c: CommandContext): void {
+  const { argv, server } = c;
+  if (argv.argc > 3 || (argv.argc === 3 && !argv.is(2, 'SYNC') && !argv.is(2, 'ASYNC')))
+    throw new ReplyError('ERR SCRIPT FLUSH only support SYNC|ASYNC option');
+  c.defer(server.scripts.forgetAll().then(() => (out) => out.ok()));
+}
+
+function debug(c: CommandContext): void {
+  const { argv, out } = c;
+  if (argv.is(2, 'NO')) out.ok();
+  else if (argv.is(2, 'YES') || argv.is(2, 'SYNC')) throw new ReplyError('ERR there is no debugger for scripts');
+  else throw new ReplyError('ERR Use SCRIPT DEBUG YES/SYNC/NO');
+}
+
+function kill(c: CommandContext): void {
+  c.server.scripts.kill(false);
+  c.out.ok();
+}
+
+export const scriptCommand = container('script', 'scripting', '2.6.0', 'Scripts that the server knows.', [
+  {
+    ...COMMON,
+    name: 'load',
+    arity: 3,
+    flags: ['noscript', 'stale'],
+    summary: 'Keeps a script, and gives its SHA1.',
+    since: '2.6.0',
+    complexity: 'O(N) with N being the length in bytes of the script body.',
+    syntax: 'script',
+    tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
+    handler: load,
+  },
+  {
+    ...COMMON,
+    name: 'exists',
+    arity: -3,
+    flags: ['noscript'],
+    summary: 'Tells which scripts are known.',
+    since: '2.6.0',
+    complexity: 'O(N) with N being the number of scripts to check (so checking a single script is an O(1) operation).',
+    syntax: 'sha1 [sha1 ...]',
+    tips: ['request_policy:all_shards', 'response_policy:agg_logical_and'],
+    handler: exists,
+  },
+  {
+    ...COMMON,
+    name: 'show',
+    arity: 3,
+    flags: ['noscript'],
+    summary: 'Gives the source of a known script.',
+    since: '8.0.0',
+    complexity: 'O(1)',
+    syntax: 'sha1',
+    handler: show,
+  },
+  {
+    ...COMMON,
+    name: 'flush',
+    arity: -2,
+    flags: ['noscript'],
+    summary: 'Forgets all scripts.',
+    since: '2.6.0',
+    complexity: 'O(N) with N being the number of scripts in cache',
+    syntax: '[ASYNC | SYNC]',
+    tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
+    history: [['6.2.0', 'Added the `ASYNC` and `SYNC` flushing mode modifiers.']],
+    handler: flush,
+  },
+  {
+    ...COMMON,
+    name: 'kill',
+    arity: 2,
+    flags: ['noscript', 'allow_busy'],
+    summary: 'Ends the script that runs.',
+    since: '2.6.0',
+    complexity: 'O(1)',
+    syntax: '',
+    tips: ['request_policy:all_shards', 'response_policy:one_succeeded'],
+    handler: kill,
+  },
+  {
+    ...COMMON,
+    name: 'debug',
+    arity: 3,
+    flags: ['noscript'],
+    summary: 'There is no debugger: NO is all that it takes.',
+    since: '3.2.0',
+    complexity: 'O(1)',
+    syntax: '<YES | SYNC | NO>',
+    handler: debug,
+  },
+  helpCommand('scripting', '5.0.0', ['scripting']),
+]);
