@@ -25,6 +25,7 @@ function asServer(nodes: readonly { port: number }[], stop: () => Promise<void>)
 
 const STARTS: Record<string, () => Promise<Started>> = {
   'three embedded nodes': () => startCluster(3).then((cluster) => asServer(cluster.nodes, () => cluster.stop())),
+  'five embedded nodes': () => startCluster(5).then((cluster) => asServer(cluster.nodes, () => cluster.stop())),
   'gramme-server': startGramme,
   'three nodes': () => TestCluster.start(3).then((cluster) => asServer(cluster.members, () => cluster.end())),
   'redis-server': startRedis,
@@ -40,9 +41,12 @@ after(async () => {
   for (const server of running.values()) await (await server).stop();
 });
 
-/** Defines the tests for each server. `body` gets an object whose address is set before the first test runs. */
-export function onEveryServer(program: string, body: (target: Target) => void): void {
-  for (const name of SERVERS) {
+/**
+ * Defines the tests for each server. `body` gets an object whose address is set before the first test runs.
+ * @param more further servers for `npm run test:long`
+ */
+export function onEveryServer(program: string, body: (target: Target) => void, more: string[] = []): void {
+  for (const name of ONLY ? SERVERS : [...SERVERS, ...cases([], more)]) {
     const skip = name === 'redis-server' && !hasRedisServer() && 'no redis-server installed';
     describe(`${program} on ${name}`, { skip, timeout: 120_000 }, () => {
       const target: Target = { host: '127.0.0.1', port: 0, others: [] };

@@ -115,6 +115,8 @@ export class Peers {
   private timer: Timer | null = null;
   /** Bytes that links have been given and not yet told to send. */
   private unsentBytes = 0;
+  /** Until then, on the listening clock, answers may take `MAX_BUSY_MS` longer. */
+  private busyUntil = 0;
 
   constructor(deps: { self: string; clock: Clock; timers: Timers; log: Log }) {
     this.self = deps.self;
@@ -259,8 +261,13 @@ export class Peers {
     for (const { link } of this.byId.values()) link?.send(ROLL_CALL, this.w.buf, 0, 0);
   }
 
+  /** A large command will keep the nodes busy for up to so many ms. Their silence is no failure meanwhile. */
+  expectBusy(ms: number): void {
+    this.busyUntil = Math.max(this.busyUntil, this.listeningTimeAtSweep + Math.min(ms, MAX_BUSY_MS));
+  }
+
   timeoutMs(peer: Peer): number {
-    return this.detector.timeoutMs(peer.id);
+    return this.detector.timeoutMs(peer.id) + (this.listeningTimeAtSweep < this.busyUntil ? MAX_BUSY_MS : 0);
   }
 
   /** Duration of a round trip, in ms; 0 while it is unknown. */
@@ -363,6 +370,8 @@ export class Peers {
 /** Longest time between two sweeps in which this node can have listened, in ms; anything beyond is a stall. */
 const MAX_LISTENED_MS = 3 * SWEEP_MS;
 
+/** Longest silence that is put down to a large command, in ms: less than that after which a link is given up. */
+const MAX_BUSY_MS = 8000;
 /** Signs of life that are closer together than this count as one, in ms. */
 const HEARD_MS = 5;
 

@@ -85,7 +85,7 @@ class Node {
     this.leases = new Leases({
       store: store as unknown as Store,
       self: name,
-      peers: { listeningTime: (x: number) => x },
+      peers: { listeningTime: (x: number) => x, expectBusy: () => {} },
       clock: { now: () => 1_700_000_000_000 + now, monotonic: () => now },
       locks: this.locks,
       mayLend: () => this.serves,

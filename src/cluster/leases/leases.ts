@@ -84,7 +84,7 @@ interface Lend {
 export interface LeasesDeps {
   store: Store;
   self: string;
-  peers: Pick<Peers, 'listeningTime'>;
+  peers: Pick<Peers, 'listeningTime' | 'expectBusy'>;
   clock: Clock;
   locks: LockTable;
   /** May this node lend keys of the partition: is it a home that coordinates, and does it serve? */
@@ -144,6 +144,13 @@ export class Leases {
     void arrived.then(() => this.underWay.get(peer) === arrived && this.underWay.delete(peer));
   }
 
+  /** A step of a transaction begins. One with many keys keeps all its nodes busy, and needs them all in memory. */
+  private allowFor({ extraMs }: Lend | LeaseRequest): void {
+    if (extraMs === 0) return;
+    this.deps.peers.expectBusy(extraMs);
+    this.deps.store.keyCache.unloader.keepAll(extraMs);
+  }
+
   // ------------------------------------------------------------------ the lender
 
   /** Takes a LEND. */
@@ -189,6 +196,7 @@ export class Leases {
       until: Number.POSITIVE_INFINITY,
     };
     this.lends.set(nameOf(peer, number), lend);
+    this.allowFor(lend);
     this.deps.locks.acquire(claim);
   }
 
@@ -271,6 +279,7 @@ export class Leases {
     const lend = this.lends.get(nameOf(peer, number));
     const holds = lend?.claim.isHeld && !lend.claim.isOver;
     if (holds) {
+      this.allowFor(lend);
       lend.claim.isPinned = true;
       lend.until = this.now + PINNED_MS + lend.extraMs;
     }
@@ -323,6 +332,7 @@ export class Leases {
     const age = wish.age || hlcOfMs(this.deps.clock.now());
     const t = new LeaseRequest(++this.lastNumber, wish, age, fate, this.now + ASK_MS);
     this.transactions.set(t.number, t);
+    this.allowFor(t);
     const { keys, keyCache } = this.deps.store;
     const begin = () => {
       if (!t.isOver) this.askLenders(t);
@@ -372,6 +382,7 @@ export class Leases {
 
   /** Asks to pin now; from here on it has this long to write. */
   private beginPinning(t: LeaseRequest): void {
+    this.allowFor(t);
     t.until = this.now + COMMIT_MS + t.extraMs / 2;
   }
 

@@ -21,6 +21,8 @@ const FIRST_KEYS = 512;
 const GROWTH = 16;
 /** What a listed key takes beside its name, in bytes. */
 const LISTED_BYTES = 96;
+/** Lua prints 14 digits of a number, and a cursor has up to 16: those of scripts are multiples of this. */
+export const LUA_ROUNDING = 100;
 const ALL = Number.POSITIVE_INFINITY;
 
 /** The partitions that are listed for the client; null for all. */
@@ -101,7 +103,10 @@ export function listStep(
   if (cursor < 0 || cursor >= POSITIONS) return { keys: [], cursor: 0 };
   if (!areAllAtHand(c)) {
     const stretch = stretchAt(c, search, cursor, count, portionOf);
-    return c.client.progress!.listing!.step(stretch, cursor, count);
+    const made = c.client.progress!.listing!.step(stretch, cursor, count);
+    // a cursor may lie just before the end of a stretch
+    const isAtEnd = made.keys.length === 0 && made.cursor !== 0 && made.cursor - cursor < LUA_ROUNDING;
+    return isAtEnd ? listStep(c, search, made.cursor, count, portionOf) : made;
   }
   const step = c.server.store.scanner.step(search.db, cursor, count) as ScanStep;
   const isSought = (key: string) => matches(search, key) && (search.type === null || isFound(c.keys, search, key));

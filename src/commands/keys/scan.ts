@@ -13,7 +13,7 @@ import { isMasterOf } from '../../session/cluster-wide/slot-map.ts';
 import type { ScanStep } from '../../store/scan.ts';
 import { readCursor, readScanOptions } from '../collections/scan-items.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
-import { isListed, listAll, listRandom, listStep } from './listed-keys.ts';
+import { isListed, LUA_ROUNDING, listAll, listRandom, listStep } from './listed-keys.ts';
 
 /**
  * Programs look for the keys of a hash tag at the master of its slot alone. So that node lists them, whether or not
@@ -55,6 +55,12 @@ export function replyStep<Step extends ScanStep>(
   else reply(c.out, step);
 }
 
+/** Scripts keep cursors with `tostring`. One that Lua rounded up would skip a key, so it is rounded down here. */
+function cursorForLua(from: number, next: number): number {
+  const rounded = next - (next % LUA_ROUNDING);
+  return rounded > from ? rounded : next;
+}
+
 function scan(c: CommandContext): void {
   const { argv, client, db } = c;
   const cursor = readCursor(argv, 1);
@@ -62,7 +68,8 @@ function scan(c: CommandContext): void {
   const { pattern, type } = options;
   const count = Math.min(options.count, MOST_STEP_KEYS);
   if (isListed(c)) {
-    replyStep(c, listStep(c, { db, pattern, type }, cursor, count, portionFor(c, pattern)), null);
+    const { keys, cursor: next } = listStep(c, { db, pattern, type }, cursor, count, portionFor(c, pattern));
+    replyStep(c, { keys, cursor: c.isScripted ? cursorForLua(cursor, next) : next }, null);
     return;
   }
   const { allKeys } = c.server;

@@ -14,11 +14,15 @@ import { Argv } from '../../resp/argv.ts';
 import { RequestParser } from '../../resp/parser.ts';
 import type { Client } from '../../session/client.ts';
 import { DamagedKeyError } from '../../store/disk/damage.ts';
+import type { KeyCache } from '../../store/disk/key-cache.ts';
 import { type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { Runner } from './runner.ts';
 
 /** Keys that are read from disk together for one command. */
 const FETCH_KEYS = 64;
+/** The most that such a read grows to; and for how many ms from each one a script's keys stay in memory. */
+const MAX_FETCH_KEYS = 4096;
+const KEEP_MS = 2000;
 /** A command that has stopped so often gets whole keys. A script or transaction is undone each time, so it has fewer. */
 const MOST_STOPS = 128;
 const MOST_STOPS_OF_MANY = 32;
@@ -32,9 +36,10 @@ function hasParts({ spec }: Command): boolean {
 }
 
 /** Most memory for a command's keys together: MGET replies with all of it, and a deletion must always be possible. */
-function mostBytes({ spec, write }: Command, reply: number, memory: number): number {
-  if (spec.name === 'mget') return reply;
-  return write && spec.name !== BODY ? Number.POSITIVE_INFINITY : memory;
+function mostBytes(command: Command, reply: number, { limit, objectLimit }: KeyCache): number {
+  if (command.spec.name === 'mget') return reply;
+  if (command.spec.name === BODY || !command.write) return limit;
+  return hasParts(command) ? Math.max(limit, objectLimit) : Number.POSITIVE_INFINITY;
 }
 
 function tooMuch(bytes: number): ReplyError {
@@ -106,17 +111,18 @@ export class KeyLoader {
   /** Many keys may take more memory than there is, which is only known when they are loaded: then the command fails. */
   private async fetchMany(command: Command, places: readonly KeyPlace[]): Promise<void> {
     const { output, store } = this.runner;
-    const most = mostBytes(command, output.w.limit, store.keyCache.limit);
+    const most = mostBytes(command, output.w.limit, store.keyCache);
     let bytes = 0;
     let step = FETCH_KEYS;
     for (let at = 0; at < places.length; ) {
       const some = places.slice(at, at + step);
       at += step;
+      if (hasParts(command)) store.keyCache.unloader.keepAll(KEEP_MS);
       await store.keyCache.loadForUse(some, command.write);
       for (const place of some) bytes += this.sizeOf(place);
       if (bytes > most) throw tooMuch(most);
       // small keys are read in larger steps
-      if (bytes < most / 16) step *= 2;
+      if (bytes < most / 16) step = Math.min(2 * step, MAX_FETCH_KEYS);
     }
     // the first ones may have left memory again, and the command needs all of them at once
     await store.keyCache.load([...places]);

@@ -35,12 +35,13 @@ const script = (source: string, ...keys: string[]) => ['EVAL', source, String(ke
 const names = (prefix: string, n: number) => Array.from({ length: n }, (_, i) => prefix + i);
 const fill = (keys: string[]) => keys.map((key) => `SET ${key} 1`);
 
-const DROP_PAGES = `local at, n = '0', 0
+/** Its cursor passes through Lua's way of printing numbers. */
+const DROP_PAGES = `local at, n = 0, 0
   repeat
     local step = redis.call('SCAN', at, 'MATCH', 'page:*')
     for _, key in ipairs(step[2]) do n = n + redis.call('UNLINK', key) end
-    at = step[1]
-  until at == '0'
+    at = tonumber(tostring(tonumber(step[1])))
+  until at == 0
   return n`;
 const DROP_TAGGED = `local pages = redis.call('SMEMBERS', KEYS[1])
   local n = redis.call('DEL', KEYS[1])
@@ -73,26 +74,29 @@ for (const nodes of [1, 3, 5]) {
       assert.deepEqual(flushed, [1, 'OK', 1, ['a'], 1, 1]);
     }));
 
-  test(`${nodes} nodes: a script scans, sorts, adds up and deletes hundreds of keys in a few runs`, () =>
-    play({ seed: nodes, nodes }, async (send, cluster) => {
-      const [pages, items] = [names('page:', 200), names('item:', 600)];
-      await send(...fill([...pages, ...items]), ['SADD', 'tag', ...items]);
-      const began = cluster.time.monotonic();
-      assert.equal(await send(script(DROP_PAGES)), pages.length);
-      const sum = "local n = 0 for i = 0, 599 do n = n + redis.call('GET', 'item:' .. i) end return n";
-      assert.equal(await send(script(sum)), items.length);
-      const sort =
-        "redis.call('DECR', 'item:7') return redis.call('SORT', 'tag', 'BY', '*', 'GET', '*', 'LIMIT', 0, 2)";
-      assert.deepEqual(await send(script(sort)), ['0', '1']);
-      const origin = cluster.machines.findLast((m) => nodes === 1 || m !== cluster.homes('tag')[0])!;
-      const behind = await connect(cluster, origin.index)(
-        script(DROP_TAGGED, 'tag'),
-        'SADD tag item:1',
-        'SMEMBERS tag',
-      );
-      assert.deepEqual([behind, await send('KEYS *')], [['item:1'], ['tag']]);
-      assert.ok(cluster.time.monotonic() - began < 500, `${cluster.time.monotonic() - began} ms`);
-    }));
+  (nodes === 5 ? longTest : test)(
+    `${nodes} nodes: a script scans, sorts, adds up and deletes hundreds of keys in a few runs`,
+    () =>
+      play({ seed: nodes, nodes }, async (send, cluster) => {
+        const [pages, items] = [names('page:', 200), names('item:', 600)];
+        await send(...fill([...pages, ...items]), ['SADD', 'tag', ...items]);
+        const began = cluster.time.monotonic();
+        assert.equal(await send(script(DROP_PAGES)), pages.length);
+        const sum = "local n = 0 for i = 0, 599 do n = n + redis.call('GET', 'item:' .. i) end return n";
+        assert.equal(await send(script(sum)), items.length);
+        const sort =
+          "redis.call('DECR', 'item:7') return redis.call('SORT', 'tag', 'BY', '*', 'GET', '*', 'LIMIT', 0, 2)";
+        assert.deepEqual(await send(script(sort)), ['0', '1']);
+        const origin = cluster.machines.findLast((m) => nodes === 1 || m !== cluster.homes('tag')[0])!;
+        const behind = await connect(cluster, origin.index)(
+          script(DROP_TAGGED, 'tag'),
+          'SADD tag item:1',
+          'SMEMBERS tag',
+        );
+        assert.deepEqual([behind, await send('KEYS *')], [['item:1'], ['tag']]);
+        assert.ok(cluster.time.monotonic() - began < 500, `${cluster.time.monotonic() - began} ms`);
+      }),
+  );
 }
 
 longTest('a script deletes the 11,000 keys that a set names', () =>

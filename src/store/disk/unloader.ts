@@ -37,6 +37,8 @@ export class Unloader {
   evictions = 0;
   /** Eviction continues at the end of the tick. */
   private isEvictionScheduled = false;
+  /** The calls of `keepAll` whose time is not over. */
+  private keepers = 0;
   private hand = 0;
   /** Iterates over the hand's partition: objects, and records of packed keys. */
   private handIterator: IterableIterator<StoredKey | number> | null = null;
@@ -60,6 +62,15 @@ export class Unloader {
     this.timers = timers;
   }
 
+  /**
+   * A command gathers many keys, and needs them all at one moment. For so many ms they may take more than `maxmemory`,
+   * as far as the process has room.
+   */
+  keepAll(ms: number): void {
+    this.keepers++;
+    this.timers.after(ms, () => this.keepers--);
+  }
+
   /** Removes cold keys from memory until the rest fits, or until this step has done its share. */
   evict(): void {
     const { keys, eviction } = this;
@@ -69,6 +80,7 @@ export class Unloader {
       if (this.idleSeconds < 64) this.idleSeconds *= 2;
       return;
     }
+    if (this.keepers > 0 && keys.accounts.bytes <= this.cache.objectLimit) return;
     const { databases } = keys;
     const { evicted } = keys.stats;
     const shards = keys.partitions;
