@@ -19,8 +19,6 @@ export interface KeptDifference {
 
 const ENCODING =
   'Gramme has no encodings of its own; OBJECT ENCODING answers what Redis would most likely have, and does not follow every rewrite';
-const NEWER = 'Gramme has this from Redis 7.2, since client libraries send it when they connect';
-const LATER = 'Gramme knows what came after Redis 7.0 (newer.test.ts says what is expected of it)';
 const IN_SCRIPTS = 'scripts may call commands that wait, as in Redis 7.2; there they do not wait';
 
 export const KEPT_DIFFERENCES: readonly KeptDifference[] = [
@@ -45,16 +43,6 @@ export const KEPT_DIFFERENCES: readonly KeptDifference[] = [
     step: 'XADD k 18446744073709551614-* a 1',
     reason: 'where no higher id is left Redis says that elements are too large; Gramme, that the id is too small',
   },
-  { family: 'connection', step: /^CLIENT (SETINFO|NO-TOUCH)/, reason: NEWER },
-  { family: 'connection', step: /^CLIENT KILL MAXAGE/, reason: NEWER },
-  { family: 'connection', step: /^CLIENT (INFO|LIST)/, reason: NEWER },
-  { family: 'server', step: 'COMMAND INFO client', reason: NEWER },
-  { family: 'strings', step: 'SET k v IFEQ x', reason: LATER },
-  { family: 'scripts', sequence: 'what may wait does not', step: /'BLOCK'/, reason: IN_SCRIPTS },
-  { family: 'server', step: 'COMMAND INFO wait', reason: IN_SCRIPTS },
-  { family: 'hashes', step: 'COMMAND DOCS hscan', reason: LATER },
-  { family: 'zsets', step: /^COMMAND (INFO|DOCS) (zrank|zrevrank|zscan)$/, reason: LATER },
-  { family: 'streams', step: /^(COMMAND DOCS x(add|read|readgroup|trim)|XREAD STREAMS k \+)$/, reason: LATER },
   {
     family: 'server',
     step: 'CONFIG GET appendonly',

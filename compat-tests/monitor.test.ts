@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Redis } from 'ioredis';
 import { type RunningServer, start } from '../src/index.ts';
-import { hasRedisServer, startRedis } from './lib/servers.ts';
+import { noReference, startReference } from './lib/reference.ts';
 
 const GET = 'return redis.call("get", KEYS[1])';
 const UNKNOWN = 'a'.repeat(40);
@@ -64,8 +64,8 @@ before(async () => {
 });
 after(() => ours.stop());
 
-test('monitors see the same as in a redis-server', { skip: !hasRedisServer() && 'no redis-server' }, async () => {
-  const redis = await startRedis();
+test('monitors see the same as in a redis-server', { skip: noReference }, async () => {
+  const redis = await startReference();
   try {
     const [there, here] = [await seen(redis), await seen(ours)];
     // Gramme shows the end of a transaction differently

@@ -1,6 +1,6 @@
 /**
  * Commands and options that are newer than Redis 7.0, except deadlines of hash fields. The expected replies are those
- * of Redis 7.2 to 8.4, or of Valkey for commands that only it has.
+ * of Redis 8.8, or of Valkey for commands that only it has.
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -110,6 +110,20 @@ const SEQUENCES: ExpectedSequences = {
     ['DELIFEQ k 2', 0],
     ['DELIFEQ k 1', 1],
     ['DELIFEQ k 1', 0],
+  ],
+  INCREX: [
+    ['INCREX k BYINT 3 UBOUND 5 EX 100 ENX', [3, 3]],
+    ['INCREX k BYINT 3 UBOUND 5 PERSIST', [3, 0]],
+    ['INCREX k BYINT 3 UBOUND 5 SATURATE EX 500 ENX', [5, 2]],
+    ['TTL k', between(90, 100)],
+    ['INCREX k BYFLOAT 0.5 PERSIST', ['5.5', '0.5']],
+    ['TTL k', -1],
+    ['INCREX k BYFLOAT 0.5 PX 1', ['6', '0.5']],
+    ['PAUSE 30', null],
+    ['INCREX k EX 100 ENX', [1, 1]],
+    ['TTL k', between(90, 100)],
+    ['INCREX k EXAT 1', [2, 1]],
+    ['EXISTS k', 0],
   ],
   MSETEX: [
     ['MSETEX 2 a 1 b 2 NX EX 100', 1],

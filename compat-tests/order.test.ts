@@ -13,7 +13,8 @@ import { printable } from './lib/pretty.ts';
 import { Prng } from './lib/prng.ts';
 import { drawCommand, normaliserFor } from './lib/random-commands.ts';
 import { encodeCommand, RawConnection } from './lib/raw-connection.ts';
-import { hasRedisServer, type RunningServer, startGramme, startRedis } from './lib/servers.ts';
+import { noReference, startReference } from './lib/reference.ts';
+import { type RunningServer, startGramme } from './lib/servers.ts';
 import { TestCluster } from './nemesis/cluster.ts';
 
 const COMMANDS = effort(400, 3000);
@@ -30,7 +31,7 @@ let cluster: TestCluster;
 let single: RunningServer;
 
 before(async () => {
-  single = hasRedisServer() ? await startRedis() : await startGramme();
+  single = noReference ? await startGramme() : await startReference();
   cluster = await TestCluster.start(3);
 });
 after(async () => {

@@ -1,10 +1,11 @@
 /** `rename-command` holds wherever a command can be named, also in a cluster whose nodes differ in it. */
+
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Redis } from 'ioredis';
 import { start as embed } from '../src/index.ts';
 import { freePort } from './lib/ports.ts';
-import { hasRedisServer, startRedis } from './lib/servers.ts';
+import { noReference, startReference } from './lib/reference.ts';
 import { eventually } from './nemesis/cluster.ts';
 
 /** INCR and DECR change places. */
@@ -25,8 +26,8 @@ function ask(redis: Redis, ...[name, ...args]: string[]): Promise<unknown> {
   return redis.call(name, args).catch((error: Error) => error.message);
 }
 
-test('replies are those of Redis', { skip: !hasRedisServer() && 'no redis-server' }, async (t) => {
-  const servers = [await startRedis({ args: FLAGS }), await embed({ 'rename-command': RENAMES.flat() })];
+test('replies are those of Redis', { skip: noReference }, async (t) => {
+  const servers = [await startReference({ args: FLAGS }), await embed({ 'rename-command': RENAMES.flat() })];
   const [theirs, ours] = servers.map(({ port }) => new Redis({ port, protocol: 2 }));
   t.after(() => Promise.all([theirs.disconnect(), ours.disconnect(), ...servers.map((server) => server.stop())]));
   const lines = `SET a 1; GET a; FETCH a; fetch; flushall; spare a; INCR a; DECR a; DECR a; CONFIG GET databases

@@ -45,11 +45,10 @@ export function page(): string {
   const out = [
     '# Commands',
     '',
-    'Made from the command table by `npm run docs`. Replies and error texts are those of Redis 7.0, compared byte for byte',
-    'with a real server by the suite in `compat-tests`, on one node and on three; what differs on purpose is at the end. Of',
-    'what came later, in Redis 7.2 to 8.4 and in Valkey, the commands and options listed here are there. `INFO` and `HELLO`',
-    "report Redis 7.4, so that client libraries use them. Scripts have `os.clock`, and Valkey's name `server` for the table",
-    '`redis`.',
+    'Made from the command table by `npm run docs`. Replies and error texts are those of Redis 8.8, compared byte for byte',
+    'with a real server by the suite in `compat-tests`, on one node and on three; what differs on purpose is at the end.',
+    '`INFO` and `HELLO` report Redis 8.8.0. Its arrays and vector sets are not built, nor are modules such as JSON and search.',
+    "Of Valkey's own commands and options there are those listed here, and in scripts its name `server` for the table `redis`.",
   ];
   for (const [group, title] of Object.entries(TITLES)) {
     const specs = groups.get(group);
@@ -71,7 +70,9 @@ export function page(): string {
     out.push(`| ${where} | ${kept.reason} |`);
   }
   out.push(
-    '| Redis 7.4 | what it has changed, and not added, is as in 7.0: the digits of floating point numbers, error texts, the names that `OBJECT ENCODING` gives, and the format of `DUMP`. `INFO keyspace` has no `subexpiry`, and `CONFIG GET` lists the directives of 7.0 |',
+    '| `DUMP` | it writes the oldest format that holds the value, from that of Redis 7.0 on |',
+    '| scores and coordinates | they have the fewest digits that give the same double. Redis now and then prints another last digit, or one more |',
+    '| keyspace events | `SET` with a time in the past publishes `set`, `expire` and `expired`, and not `del`. A key that `RENAME`, `COPY` or `RESTORE` replaces is not `new` |',
     '| `XREADGROUP`, `XINFO` | a read that finds nothing writes nothing, as in Redis 7.0: it makes no consumer, and `idle` and `seen-time` stay as they are. `DUMP` and exports lack `active-time`: afterwards it is `seen-time` |',
     '| `os.clock` | it counts the time that passes, and not that of the processor |',
     '| random access | `RANDOMKEY` takes a key near a random place on the ring: nearly, not exactly, evenly |',
@@ -87,11 +88,11 @@ export function page(): string {
     '| `HEXPIRE` | a field that has expired is gone for every command; in Redis `HLEN` counts it, and `EXISTS` sees a hash that has no other, until it is removed |',
     '| `SYNC`, `PSYNC`, `REPLICAOF` | no node is the master of another, and nodes speak a protocol of their own; `min-replicas-to-write` raises `write-min-nodes`. A Redis may follow a cluster all the same: `gramme import --follow` |',
     '| `MIGRATE`, `FAILOVER` | failover needs no command, since no node is a leader. `gramme import` takes keys from one server to another, in both directions |',
-    '| hashes and sets | as in Redis 7.0, a small hash gives its fields in the order in which they were added, and a small set of integers is sorted. Small is up to 512 fields, or `hash-max-listpack-entries` if that is more, and up to `set-max-intset-entries` integers. Other hashes and sets are in the order of a hash of the names, which is the same on all nodes |',
+    '| hashes and sets | as in Redis, a small hash gives its fields in the order in which they were added, and a small set of integers is sorted. Small is up to 512 fields, or `hash-max-listpack-entries` if that is more, and up to `set-max-intset-entries` integers. Other hashes and sets, small sets of words too, are in the order of a hash of the names, which is the same on all nodes |',
     '| `WATCH` | a key that was not there, and by `SWAPDB` is an expired one, has changed |',
     '| `SCRIPT KILL` | ends a script that has written nothing and is not within `pcall`; any other is ended by itself five seconds after `busy-reply-threshold`, and what it wrote is taken back |',
     '| `DEBUG` | `SLEEP` stops nobody but the client that asks; of what Redis has for its own tests there is what `DEBUG HELP` lists |',
-    '| `STOREDIST` | distances that are stored have 17 digits, of which the last two may be others: sines are those of V8 |',
+    '| `STOREDIST` | distances that are stored have up to 17 digits, of which the last two may be others: sines are those of V8 |',
     '| `INCRBYFLOAT` | arithmetic is that of a 64-bit mantissa, as on x86; Redis on other processors prints other digits |',
   );
   out.push(

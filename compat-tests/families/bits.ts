@@ -1,5 +1,6 @@
 // Strings as bits: single bits, counting and searching in byte and bit ranges, BITOP, BITFIELD.
 
+import { described } from '../lib/described.ts';
 import { about } from '../lib/normalise.ts';
 import { type Family, on, type StepLike, sequence, step } from '../lib/sequence.ts';
 
@@ -313,6 +314,19 @@ export const bits: Family = {
       'BITFIELD_RO k GET u8 -1',
       'BITFIELD_RO',
       'GET k',
+    ]),
+    sequence('BITOP of the first string with the others', [
+      'MSET a 7q b 1 c 3',
+      ...['DIFF', 'DIFF1', 'ANDOR', 'ONE'].flatMap((op) => [`BITOP ${op} d a`, `BITOP ${op} d a b c`, 'GET d']),
+      ...described('bitop'),
+    ]),
+    sequence('wrong arguments on a missing key', [
+      'BITCOUNT k 1',
+      'BITCOUNT k a b',
+      'BITCOUNT k -1 -2 WORD',
+      'BITPOS k 1 x',
+      'BITPOS k 0 0 1 WORD',
+      'BITPOS k 0 0 1 BIT x',
     ]),
   ],
 };

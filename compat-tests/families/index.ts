@@ -5,6 +5,7 @@ import { bits } from './bits.ts';
 import { blocking } from './blocking.ts';
 import { connection } from './connection.ts';
 import { counters } from './counters.ts';
+import { events } from './events.ts';
 import { functions } from './functions.ts';
 import { geo } from './geo.ts';
 import { hashes } from './hashes.ts';
@@ -41,6 +42,7 @@ export const FAMILIES: readonly Family[] = [
   scripts,
   functions,
   pubsub,
+  events,
   tracking,
   connection,
   server,

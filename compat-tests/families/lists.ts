@@ -241,5 +241,6 @@ export const lists: Family = {
       'LSET l 0 c',
       step('TTL l', about(100, 2)),
     ]),
+    sequence('the lowest RANK', ['LPOS k a RANK -9223372036854775808', 'LPOS k a RANK -9223372036854775807']),
   ],
 };

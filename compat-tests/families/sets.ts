@@ -2,7 +2,7 @@
 // sets.
 
 import { described } from '../lib/described.ts';
-import { about, shape, sorted, typeOnly } from '../lib/normalise.ts';
+import { about, elements, isWhole, shape, sorted, typeOnly } from '../lib/normalise.ts';
 import { type Family, pause, type StepLike, scanned, sequence, step } from '../lib/sequence.ts';
 
 const COMMANDS =
@@ -272,6 +272,16 @@ export const sets: Family = {
       'SADD k c',
       'SMEMBERS k',
       'TTL k',
+    ]),
+    sequence('one SSCAN gives all of a small set of words', [
+      ['SADD', 'k', ...Array.from({ length: 128 }, (_, i) => `word-${i}`)],
+      'OBJECT ENCODING k',
+      step('SSCAN k 0 COUNT 5', elements(undefined, sorted)),
+      'COPY k long',
+      'SREM long word-0',
+      `SADD long ${'x'.repeat(65)}`,
+      'SADD k more',
+      ...['k', 'long'].flatMap((key) => [`OBJECT ENCODING ${key}`, step(`SSCAN ${key} 0 COUNT 5`, isWhole)]),
     ]),
   ],
 };

@@ -1,5 +1,6 @@
 // Strings: SET with every option and error path, its relatives, ranges, LCS.
 
+import { described } from '../lib/described.ts';
 import { about, aboutNow } from '../lib/normalise.ts';
 import { type Family, inTime, pause, sequence, step } from '../lib/sequence.ts';
 
@@ -517,5 +518,26 @@ export const strings: Family = {
       'DEL "\\x00" "\\r\\n"',
       'DBSIZE',
     ]),
+    sequence('conditions on the value', [
+      'SET k hello',
+      'DIGEST k',
+      'SET k a IFEQ x',
+      'SET k a IFDEQ 9555e8555c62dcfd GET',
+      'SET k b IFNE a',
+      'SET k b IFDNE 12',
+      'SET n b IFDNE 12',
+      'DELEX k IFNE a',
+      'DELEX k IFEQ a',
+      'MSETEX 2 a 1 b 2 NX EXAT 4000000000',
+      'MSETEX 2 a 3 c 4 XX',
+      'EXPIRETIME b',
+      'MGET a b c',
+      'COMMAND GETKEYSANDFLAGS SET k v IFEQ x',
+      'COMMAND GETKEYSANDFLAGS SET k v IFDNE x GET',
+      'COMMAND GETKEYSANDFLAGS SET k v IFEQ GET',
+      'COMMAND GETKEYSANDFLAGS DELEX k',
+      'COMMAND GETKEYSANDFLAGS DELEX k IFEQ x',
+    ]),
+    sequence('how commands with conditions are described', described('set delex digest msetex')),
   ],
 };

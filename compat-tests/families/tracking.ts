@@ -13,6 +13,7 @@ import {
   type Step,
   type StepLike,
   sequence,
+  silent,
   step,
   using,
 } from '../lib/sequence.ts';
@@ -385,6 +386,14 @@ export const tracking: Family = {
       on('third', 'CLIENT TRACKING ON BCAST PREFIX x PREFIX y'),
       step('INFO stats', replaced(/^.*(tracking_total_keys:\d+)\r\n(\w+:\d+)\r\n(\w+:\d+).*$/s, '$1 $2 $3')),
       step('INFO clients', replaced(/^.*(tracking_clients:\d+).*$/s, '$1')),
+    ]),
+    told('the target of a BLMOVE that waits', [
+      'CLIENT TRACKING ON',
+      'LLEN to',
+      silent('BLMOVE from to LEFT LEFT 0'),
+      pushed(),
+      other('RPUSH from a'),
+      receive(1),
     ]),
   ],
 };

@@ -1,7 +1,7 @@
 // Users: the effect of rules, the errors for missing rights, and what happens to open connections.
 
-import { anyInteger, each, inOrder, replaced, sorted, valuesOf, withoutFields } from '../lib/normalise.ts';
-import { type Family, on, pipelined, receive, type StepLike, sequence, step } from '../lib/sequence.ts';
+import { anyInteger, each, inOrder, replaced, sorted, typeOnly, valuesOf } from '../lib/normalise.ts';
+import { type Family, on, pause, pipelined, receive, type StepLike, sequence, silent, step } from '../lib/sequence.ts';
 
 /** Makes a user `u` with these rules, plays steps on a connection of this user, and deletes the user. */
 const as = (name: string, rules: string, steps: StepLike[], before: StepLike[] = []) =>
@@ -24,18 +24,18 @@ const dryRuns = (name: string, rules: string, commands: string[]) =>
     'ACL DELUSER u',
   ]);
 
-const entries = inOrder(
-  withoutFields('entry-id', 'timestamp-created', 'timestamp-last-updated'),
-  each(
-    valuesOf({
-      'age-seconds': replaced(/^.*$/, 'some'),
-      'client-info': replaced(/^.* (cmd=\S+ user=\S+).*\n?$/s, '$1'),
-    }),
-  ),
+const entries = each(
+  valuesOf({
+    'entry-id': anyInteger,
+    'timestamp-created': anyInteger,
+    'timestamp-last-updated': anyInteger,
+    'age-seconds': replaced(/^.*$/, 'some'),
+    'client-info': replaced(/^.* (cmd=\S+ user=\S+).*\n?$/s, '$1'),
+  }),
 );
 
-// Gramme names a later release than the one that it is compared with
-const greeting = valuesOf({ id: anyInteger, version: replaced(/^7\.[04]\.\d+$/, '7.0.15') });
+// the reference may be a later patch release, and has vector sets as a module
+const greeting = valuesOf({ id: anyInteger, version: replaced(/\.\d+$/, ''), modules: typeOnly });
 const monitored = replaced(/^\d+\.\d+ \[(\d+) [^\]]+\]/, 'time [$1 address]');
 
 const KEYED = [
@@ -417,5 +417,39 @@ export const users: Family = {
       on('u', pipelined('AUTH and others at once', ['AUTH u x', 'GET k', 'PING', 'AUTH default x', 'PING'])),
       'ACL DELUSER u',
     ]),
+    told(
+      'rules are listed as they were given',
+      '+@read -get +config|get +select|1',
+      '+GET +config',
+      '-@read -select',
+      '%RW',
+      'resetkeys %R',
+      '%',
+      '(+get (+set))',
+      '(+get (+set +del)',
+    ),
+    as('only the last AUTH of HELLO counts', '+@all', [
+      'HELLO 2 AUTH default x AUTH nobody x',
+      'HELLO 2 AUTH default x WHAT',
+      'ACL WHOAMI',
+      step('HELLO 2 AUTH nobody x AUTH default x', greeting),
+      'ACL WHOAMI',
+    ]),
+    ...['resetkeys', '-@list'].map((rule) =>
+      sequence(`a client that waits loses its right: ${rule}`, [
+        'ACL LOG RESET',
+        'ACL SETUSER u reset on nopass ~* +@all',
+        on('u', 'AUTH u x'),
+        on('u', silent('BLPOP l 0')),
+        pause(60),
+        on('next', silent('BLPOP l 0')),
+        `ACL SETUSER u ${rule}`,
+        'RPUSH l a',
+        on('u', receive(1)),
+        on('next', receive(1)),
+        step('ACL LOG', entries),
+        'ACL DELUSER u',
+      ]),
+    ),
   ],
 };

@@ -407,5 +407,12 @@ export const zsets: Family = {
       'TTL k',
       step('ZRANGE k 0 -1', sorted),
     ]),
+    sequence(
+      'where scores begin to have an exponent',
+      ['1', '-1.5', '1.25', '1.2345678', '-1.23456789012', '1.234567890125'].flatMap((digits) => [
+        ['ZADD', digits, ...Array.from({ length: 31 }, (_, i) => [`${digits}e${i - 10}`, `${i}`]).flat()],
+        `ZRANGE ${digits} 0 -1 WITHSCORES`,
+      ]),
+    ),
   ],
 };

@@ -1,7 +1,7 @@
-// How a server describes its commands: COMMAND INFO exactly, and COMMAND DOCS without summaries, which may differ, and
-// without the age of arguments.
+// How a server describes its commands: COMMAND INFO exactly, and COMMAND DOCS without what each server says in its own
+// words: sentences, and the names of arguments.
 
-import { each, type Normaliser, sorted } from './normalise.ts';
+import { anyText, each, elements, type Normaliser, sorted, valuesOf, withoutFields } from './normalise.ts';
 import { blob, isAggregate, type Reply, textOf } from './reply.ts';
 import { type Step, step } from './sequence.ts';
 
@@ -49,7 +49,9 @@ const factsOf: Normaliser = (reply) => {
     if (i % 2 === 0) return item;
     const name = textOf(all[i - 1]);
     if (name === 'subcommands') return inOrder(item);
-    return name === 'summary' ? blob('(a sentence)') : name === 'arguments' ? each(withoutSince)(item) : item;
+    if (name === 'history') return each(elements(undefined, anyText))(item);
+    if (name === 'arguments') return each(argumentFacts)(item);
+    return name === 'summary' || name === 'complexity' ? blob('(a sentence)') : item;
   });
   return { ...reply, items };
 };
@@ -61,15 +63,11 @@ const inOrder: Normaliser = (reply) => {
   return { ...reply, items: pairs.sort((a, b) => (textOf(a[0]) < textOf(b[0]) ? -1 : 1)).flat() };
 };
 
-/** Gramme does not give the release in which an argument was added; the command's history has it. */
-const withoutSince: Normaliser = (reply) => {
-  if (!isAggregate(reply) || !reply.items) return reply;
-  const names = reply.items.map((item, i) => (i % 2 === 0 ? textOf(item) : ''));
-  const items = reply.items
-    .map((item, i) => (names[i - 1] === 'arguments' ? each(withoutSince)(item) : item))
-    .filter((_, i) => names[i] !== 'since' && names[i - 1] !== 'since');
-  return { ...reply, items };
-};
+/** Gramme has no remarks on single arguments; the command's history says when one was added. */
+const argumentFacts: Normaliser = (reply) =>
+  valuesOf({ name: anyText, display_text: anyText, arguments: each(argumentFacts) })(withoutRemarks(reply));
+
+const withoutRemarks = withoutFields('since', 'summary');
 
 /** Descriptions of a family's commands, and their errors without arguments. */
 export function described(names: string): Step[] {

@@ -1,6 +1,5 @@
-// Sequences with expected replies, for commands that are newer than the redis-server of the families. The replies come
-// from Redis's sources and tests. Each sequence is played as it is, in transactions, from a script, and over three
-// nodes in turn.
+// Sequences with expected replies. Each is played as it is, in transactions, from a script, and over three nodes in
+// turn, which those of the families are not.
 
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';

@@ -109,7 +109,7 @@ export function valuesOf(changes: Record<string, Normaliser>): Normaliser {
   });
 }
 
-/** Leaves out fields that later releases have added to maps, at every depth. `newer.test.ts` checks those. */
+/** Leaves out fields of maps, at every depth. */
 export function withoutFields(...names: string[]): Normaliser {
   const change: Normaliser = (reply) => {
     if (!isAggregate(reply) || !reply.items) return reply;

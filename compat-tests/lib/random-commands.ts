@@ -379,8 +379,65 @@ const WAITING: readonly [weight: number, draw: Drawer][] = [
 
 type Drawers = readonly [weight: number, draw: Drawer][];
 
+const maybe = (random: Prng, chance: number, ...words: string[]) => (random.chance(chance) ? words : []);
+
+/** A keyword, the number of things that follow, which is sometimes wrong, and these. */
+function counted(random: Prng, keyword: string, drawer: Drawer): string[] {
+  const things = Array.from({ length: 1 + random.int(3) }, () => drawer(random));
+  return [keyword, random.chance(0.1) ? random.pick(['0', '2', 'x']) : String(things.length), ...things.flat()];
+}
+
+function increxOptions(r: Prng): string[] {
+  const [by, numbers] = r.chance(0.25) ? ['BYFLOAT', FLOATS] : ['BYINT', INTEGERS];
+  return [
+    ...maybe(r, 0.7, by, r.pick(numbers)),
+    ...maybe(r, 0.3, 'LBOUND', r.pick(numbers)),
+    ...maybe(r, 0.3, 'UBOUND', r.pick(numbers)),
+    ...maybe(r, 0.4, 'SATURATE'),
+    ...maybe(r, 0.4, ...expiry(r), ...maybe(r, 0.5, 'ENX')),
+    ...maybe(r, 0.1, r.pick(['PERSIST', 'PERSIST', 'ENX'])),
+  ];
+}
+
+/** The digest is that of `hello`. */
+const condition: Drawer = (r) =>
+  r.chance(0.7) ? [r.pick(['IFEQ', 'IFNE']), ...value(r)] : [r.pick(['IFDEQ', 'IFDNE']), '9555e8555c62dcfd'];
+const fields: Drawer = (r) => counted(r, 'FIELDS', field);
+/** Times of fields are absolute, so that they can be compared as they are. */
+const fieldTime = (r: Prng, other: string) => r.pick([[], [other], ['EXAT', moment(r)], ['PXAT', momentMs(r)]]);
+const references: Drawer = (r) => maybe(r, 0.7, r.pick(['KEEPREF', 'DELREF', 'ACKED']));
+
+/** What came after Redis 7.0. */
+const NEWER: Drawers = [
+  [6, (r) => ['INCREX', ...key(r), ...increxOptions(r)]],
+  [2, (r) => ['SET', ...key(r), ...value(r), ...condition(r), ...setOptions(r)]],
+  [1, (r) => ['DELEX', ...key(r), ...maybe(r, 0.8, ...condition(r))]],
+  [0.5, (r) => ['DIGEST', ...key(r)]],
+  [1, (r) => [...counted(r, 'MSETEX', (x) => [...key(x), ...value(x)]), ...setOptions(r)]],
+  [1, (r) => ['BITOP', r.pick(['DIFF', 'DIFF1', 'ANDOR', 'ONE']), ...key(r), ...some(r, 3, key)]],
+  [2, (r) => ['HEXPIREAT', ...key(r), moment(r), ...flags(r), ...fields(r), ...flags(r)]],
+  [3, (r) => [r.pick(['HEXPIRETIME', 'HPEXPIRETIME', 'HPERSIST', 'HGETDEL']), ...key(r), ...fields(r)]],
+  [1, (r) => ['HGETEX', ...key(r), ...fieldTime(r, 'PERSIST'), ...fields(r)]],
+  [
+    3,
+    (r) => [
+      'HSETEX',
+      ...key(r),
+      ...maybe(r, 0.3, r.pick(['FNX', 'FXX'])),
+      ...fieldTime(r, 'KEEPTTL'),
+      ...counted(r, 'FIELDS', (x) => [...field(x), ...value(x)]),
+    ],
+  ],
+  [1, (r) => [r.pick(['ZRANK', 'ZREVRANK']), ...key(r), ...member(r), 'WITHSCORE']],
+  [1, (r) => [r.pick(['ZUNION', 'ZINTER']), '2', ...key(r), ...key(r), 'AGGREGATE', 'COUNT', 'WITHSCORES']],
+  [1, (r) => ['XDELEX', ...stream(r), ...references(r), ...counted(r, 'IDS', id)]],
+  [1, (r) => ['XACKDEL', ...stream(r), ...group(r), ...references(r), ...counted(r, 'IDS', id)]],
+  [0.5, (r) => ['XTRIM', ...stream(r), ...trim(r), ...references(r)]],
+  [0.5, (r) => ['XREAD', 'STREAMS', ...stream(r), '+']],
+];
+
 const FIRST: Drawers = [...STRINGS_AND_KEYS, ...COLLECTIONS];
-const ALL: Drawers = [...FIRST, ...STREAMS, ...WAITING];
+const ALL: Drawers = [...FIRST, ...STREAMS, ...WAITING, ...NEWER];
 
 function lcsOptions(random: Prng): string[] {
   const options: string[] = [];
@@ -414,7 +471,7 @@ const TOTALS = new Map([FIRST, ALL].map((drawers) => [drawers, total(drawers)]))
 
 /**
  * Arguments are latin1 text, one character a byte: keys and values hold bytes that are not valid UTF-8.
- * @param all false: no streams and no blocking commands, so that old seeds still give the same commands
+ * @param all false: no streams, no blocking commands and none after Redis 7.0, so that old seeds still give the same commands
  */
 export function drawCommand(random: Prng, all = true): Buffer[] {
   const drawers = all ? ALL : FIRST;

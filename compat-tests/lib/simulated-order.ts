@@ -148,7 +148,7 @@ function drawOne(random: Prng, all: boolean): string[] {
   for (;;) {
     const command = drawCommand(random, all).map((argument) => argument.toString('latin1'));
     // the last digits of a float depend on the order of the additions
-    if (!LEFT_OUT.test(command[0]) && !(all && /^H?INCRBYFLOAT$/.test(command[0]))) return command;
+    if (!LEFT_OUT.test(command[0]) && !(all && command.some((word) => word.endsWith('BYFLOAT')))) return command;
   }
 }
 

@@ -1,35 +1,37 @@
-/** Doubles as C reads and prints them: what is expected here was printed by `printf "%.17g"`. */
+/** Doubles as C reads them and Redis 8.8 prints them. */
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { formatDouble, parseDouble, parseShortDecimal } from './double.ts';
 
-test('doubles are printed with up to 17 digits', () => {
+test('doubles are printed with the fewest digits', () => {
   const printed: [number, string][] = [
-    [3.14, '3.1400000000000001'],
-    [0.1, '0.10000000000000001'],
+    [3.14, '3.14'],
+    [0.1, '0.1'],
     [1.5, '1.5'],
     [-0, '-0'],
     [0, '0'],
     [100, '100'],
     [2 ** 56, '72057594037927936'],
-    [1e17, '1e+17'],
-    [1.5e300, '1.5000000000000001e+300'],
+    [1e17, '100000000000000000'],
+    [1.5e300, '1.5e+300'],
     [1e-4, '0.0001'],
-    [1e-5, '1.0000000000000001e-05'],
-    [5e-324, '4.9406564584124654e-324'],
-    // halfway between two numbers of 17 digits: the even one
-    [2 ** -25, '2.9802322387695312e-08'],
-    [2 ** 50 + 0.25, '1125899906842624.2'],
-    [2 ** 50 + 0.75, '1125899906842624.8'],
+    [1e-5, '0.00001'],
+    [5e-324, '5e-324'],
+    [2 ** 63, '9223372036854776000'],
+    [1e19, '1e+19'],
+    [-1e-7, '-1e-7'],
+    [0.0012345678, '0.0012345678'],
+    [0.00012345678, '1.2345678e-4'],
+    [-12345.678901, '-12345.678901'],
+    [12345.6789012, '1.23456789012e+4'],
     [Number.POSITIVE_INFINITY, 'inf'],
     [Number.NEGATIVE_INFINITY, '-inf'],
   ];
   for (const [n, text] of printed) assert.equal(formatDouble(n), text);
 });
 
-test('what is printed is read again, and is what C prints', () => {
+test('what is printed is read again', () => {
   const numbers = fc.oneof(
     fc.double({ noNaN: true }),
     fc.integer().map((n) => n / 2 ** 30),
@@ -37,20 +39,6 @@ test('what is printed is read again, and is what C prints', () => {
   );
   const all = fc.sample(numbers, 2000);
   for (const n of all) assert.ok(Object.is(parseDouble(formatDouble(n)), n), String(n));
-  const finite = all.filter(Number.isFinite);
-  const printf = spawnSync('awk', ['{ printf "%.17g\\n", $1 }'], {
-    input: finite.map((n) => n.toExponential()).join('\n'),
-  });
-  // awk reads what it is given with strtod
-  if (printf.status === 0)
-    assert.deepEqual(
-      finite.map((n) => formatDouble(n).replace(/^-0$/, '0')),
-      printf.stdout
-        .toString()
-        .trim()
-        .split('\n')
-        .map((n) => n.replace(/^-0$/, '0')),
-    );
 });
 
 test('numbers are read as strtod reads them', () => {

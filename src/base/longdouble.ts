@@ -17,6 +17,12 @@ export interface LongDouble {
 }
 
 const ZERO: LongDouble = { mantissa: 0n, exponent: 0 };
+export const MAX_LONG_DOUBLE: LongDouble = {
+  mantissa: (1n << BigInt(MANTISSA_BITS)) - 1n,
+  exponent: MAX_EXPONENT - MANTISSA_BITS,
+};
+/** Stands for infinity in comparisons: no sum of two long doubles reaches it. */
+export const INFINITE_LONG_DOUBLE: LongDouble = { mantissa: 1n, exponent: MAX_EXPONENT + 1 };
 const HEX = /^([+-]?)0[xX]([0-9a-fA-F]*)(?:\.([0-9a-fA-F]*))?(?:[pP]([+-]?\d+))?$/;
 const DECIMAL = /^([+-]?)(\d*)(?:\.(\d*))?(?:[eE]([+-]?\d+))?$/;
 

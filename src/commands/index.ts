@@ -1,4 +1,5 @@
 /** All families of commands. */
+
 import { aclCommands } from './admin/acl.ts';
 import { adminCommands } from './admin/admin.ts';
 import { introspectionCommands } from './admin/command.ts';
@@ -37,7 +38,9 @@ import { streamInfoCommands } from './streams/info.ts';
 import { streamCommands } from './streams/streams.ts';
 import { bitCommands } from './strings/bits.ts';
 import { conditionCommands } from './strings/conditions.ts';
+import { counterCommands } from './strings/counters.ts';
 import { hyperLogLogCommands } from './strings/hyperloglogs.ts';
+import { increxCommand } from './strings/increx.ts';
 import { lcsCommands } from './strings/lcs.ts';
 import { multiStringCommands } from './strings/multi-strings.ts';
 import { stringCommands } from './strings/strings.ts';
@@ -52,6 +55,7 @@ export const COMMANDS: CommandSpec[] = [
   ...conditionCommands,
   ...configCommands,
   ...connectionCommands,
+  ...counterCommands,
   ...debugCommands,
   ...dumpCommands,
   ...dynamoCommands,
@@ -62,6 +66,7 @@ export const COMMANDS: CommandSpec[] = [
   ...hashDeadlineCommands,
   ...hotkeysCommands,
   ...hyperLogLogCommands,
+  increxCommand,
   ...infoCommands,
   ...introspectionCommands,
   ...keyCommands,

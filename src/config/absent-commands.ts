@@ -3,13 +3,16 @@
  * and in `rename-command`, which changes nothing. Any other name is refused: `-flushal` must not leave `FLUSHALL` open.
  */
 
-const COMMANDS = new Set(
-  `failover migrate psync replconf sync
-  arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring
-  arscan arseek arset increx sflush trimslots xcfgset xidmprecord xnack
-  vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim
-  clusterscan commandlog`.split(/\s+/),
-);
+const ARRAYS = `arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext
+  arop arring arscan arseek arset`.split(/\s+/);
+const VECTOR_SETS = `vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr
+  vsim`.split(/\s+/);
+
+const COMMANDS = new Set([
+  ...'clusterscan commandlog failover migrate psync replconf sflush sync trimslots'.split(' '),
+  ...ARRAYS,
+  ...VECTOR_SETS,
+]);
 
 const SUBCOMMANDS = new Set(
   `client|import-source script|show cluster|cancelslotmigrations cluster|flushslot cluster|getslotmigrations
@@ -25,4 +28,10 @@ const CATEGORIES = new Set(['array', 'bloom', 'cms', 'cuckoo', 'json', 'search',
 export function isAbsent(name: string): boolean {
   if (name.startsWith('@')) return CATEGORIES.has(name.slice(1));
   return COMMANDS.has(name.split('|')[0]) || SUBCOMMANDS.has(name) || OF_MODULE.test(name);
+}
+
+/** The type of Redis 8 that a command belongs to, if Gramme lacks it. @param name in lower case */
+export function absentTypeOf(name: string): string | null {
+  if (ARRAYS.includes(name)) return 'arrays';
+  return VECTOR_SETS.includes(name) ? 'vector sets' : null;
 }

@@ -87,23 +87,25 @@ export class Selector {
   allKeys = false;
   allChannels: boolean;
   private readonly catalogue: Catalogue;
-  /** By command; the last one is for commands that don't exist yet. */
+  /** By command. */
   private readonly commands: Uint8Array;
   /** First arguments with which an otherwise denied command may be called. */
   private readonly firstArguments = new Map<number, string[]>();
+  private givenRules: readonly string[] = ['-@all'];
   private keys: KeyPattern[] = [];
   private channels: string[] = [];
 
   constructor(catalogue: Catalogue, allChannels: boolean) {
     this.catalogue = catalogue;
     this.allChannels = allChannels;
-    this.commands = new Uint8Array(catalogue.all.length + 1);
+    this.commands = new Uint8Array(catalogue.all.length);
   }
 
   copy(): Selector {
     const copy = new Selector(this.catalogue, this.allChannels);
     copy.allCommands = this.allCommands;
     copy.allKeys = this.allKeys;
+    copy.givenRules = this.givenRules;
     copy.commands.set(this.commands);
     for (const [id, list] of this.firstArguments) copy.firstArguments.set(id, [...list]);
     copy.keys = this.keys.map((key) => ({ ...key }));
@@ -156,10 +158,17 @@ export class Selector {
     // Valkey writes this for every user; here all have all databases
     else if (word === 'alldbs') return;
     else if (word === 'resetdbs' || word.startsWith('db=')) throw new BadRule(BY_DATABASE);
-    else if (/^[+-]@/.test(rule)) this.setCategory(word.slice(2), word[0] === '+');
-    else if (rule[0] === '+') this.allow(word.slice(1));
-    else if (rule[0] === '-') this.change(this.find(word.slice(1)), false);
+    else if (/^[+-]/.test(rule)) this.setCommands(word);
     else throw new BadRule(SYNTAX);
+  }
+
+  private setCommands(rule: string): void {
+    const name = rule.slice(1);
+    if (name[0] === '@') this.setCategory(name.slice(1), rule[0] === '+');
+    else if (rule[0] === '+') this.allow(name);
+    else this.change(this.find(name), false);
+    const isOverruled = (old: string) => old.slice(1) === name || old.startsWith(`${name}|`, 1);
+    this.givenRules = [...this.givenRules.filter((old) => !isOverruled(old)), rule];
   }
 
   private resetKeys(all: boolean): void {
@@ -176,12 +185,13 @@ export class Selector {
     this.allCommands = all;
     this.commands.fill(all ? 1 : 0);
     this.firstArguments.clear();
+    this.givenRules = [all ? '+@all' : '-@all'];
   }
 
   private addKeys(rule: string): void {
     if (this.allKeys) throw new BadRule(AFTER_ALL_KEYS);
-    const [, marks, pattern] = /^(?:%(R|W|RW|WR))?~(.*)$/is.exec(rule) ?? [];
-    if (pattern === undefined || hasBlanks(pattern)) throw new BadRule(SYNTAX);
+    const [whole, marks, pattern = ''] = /^(?:%(R|W|RW|WR))?(?:~(.*))?$/is.exec(rule) ?? [];
+    if (whole === undefined || hasBlanks(pattern)) throw new BadRule(SYNTAX);
     const may = marks === undefined ? READ | WRITE : (/r/i.test(marks) ? READ : 0) | (/w/i.test(marks) ? WRITE : 0);
     const known = this.keys.find((key) => key.pattern === pattern);
     const prefix = /^([^*?[\\]*)\*$/.exec(pattern)?.[1] ?? null;
@@ -248,46 +258,9 @@ export class Selector {
     return this.allChannels ? ['&*'] : this.channels.map((pattern) => `&${pattern}`);
   }
 
-  /** Few rules with the same result: all commands or none, then the categories that fit best, then single commands. */
-  commandRules(): string[] {
-    const { all, byCategory } = this.catalogue;
-    const adds = this.commands[all.length] === 0;
-    const [sign, opposite] = adds ? '+-' : '-+';
-    const rules = [adds ? '-@all' : '+@all'];
-    const told = new Selector(this.catalogue, false);
-    told.set(rules[0]);
-    const untold = this.copy();
-    const categories = new Set(CATEGORIES);
-    for (;;) {
-      let best: string | null = null;
-      let fewest = Infinity;
-      let most = 0;
-      for (const category of categories) {
-        const members = byCategory.get(category)!;
-        let same = 0;
-        for (const { id } of members) if ((untold.commands[id] === 1) === adds) same++;
-        const others = members.length - same;
-        if (same <= others || others > fewest || (others === fewest && same <= most)) continue;
-        best = category;
-        fewest = others;
-        most = same;
-      }
-      if (best === null) break;
-      categories.delete(best);
-      rules.push(`${sign}@${best}`);
-      told.setCategory(best, adds);
-      untold.set(`${opposite}@${best}`);
-    }
-    for (const command of all) {
-      const allowed = this.commands[command.id] === 1;
-      if (allowed !== (told.commands[command.id] === 1)) {
-        rules.push(`${allowed ? '+' : '-'}${command.fullName}`);
-        told.change(command, allowed);
-      }
-      if (!allowed)
-        for (const first of this.firstArguments.get(command.id) ?? []) rules.push(`+${command.fullName}|${first}`);
-    }
-    return rules;
+  /** All commands or none, and then the rules that were given since. */
+  commandRules(): readonly string[] {
+    return this.givenRules;
   }
 
   /** All its rules: set one after another they make the same selector. */

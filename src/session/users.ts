@@ -37,7 +37,7 @@ export class User implements Rights {
   /** Any password is accepted. */
   noPass = false;
   /** Whether its dumps must be checked when restored. They always are, so this is only reported. */
-  private sanitize = '';
+  private sanitize = 'sanitize-payload';
   /** SHA-256 in hex. */
   passwords: string[] = [];
   /** The first is the user's own; the others are those in parentheses. */
@@ -85,10 +85,8 @@ export class User implements Rights {
     } else if (/^[>#<!]/.test(rule)) this.setPassword(rule);
     else if (rule[0] === '(' && rule.endsWith(')')) this.selectors.push(this.inParentheses(rule.slice(1, -1)));
     else if (word === 'clearselectors') this.selectors.length = 1;
-    else if (word === 'reset') {
-      this.copyFrom(new User('', this.empty));
-      this.sanitize = 'sanitize-payload';
-    } else this.selectors[0].set(rule);
+    else if (word === 'reset') this.copyFrom(new User('', this.empty));
+    else this.selectors[0].set(rule);
   }
 
   private setPassword(rule: string): void {
@@ -145,7 +143,7 @@ function joined(words: readonly string[]): string[] {
   let open: string | null = null;
   let first = '';
   for (const word of words) {
-    if (word.startsWith('(') && !word.endsWith(')')) open = first = word;
+    if (open === null && word.startsWith('(') && !word.endsWith(')')) open = first = word;
     else if (open === null) rules.push(word);
     else {
       open += ` ${word}`;

@@ -5,7 +5,7 @@ import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { BadRule, CATEGORIES, hasBlanks, type Selector } from '../../session/acl-rules.ts';
 import { settingOfUser } from '../../session/cluster-wide/setting-entries.ts';
-import { denialOf } from '../core/acl-check.ts';
+import { denialOf, explained } from '../core/acl-check.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
@@ -115,8 +115,7 @@ function dryrun(c: CommandContext): void {
     throw new ReplyError(`ERR wrong number of arguments for '${fullName}' command`);
   const denial = denialOf(user, command, request, table);
   if (denial === null) out.ok();
-  else if (denial.reason === 'command') out.bulk(`This user has no permissions to run the '${fullName}' command`);
-  else out.bulk(`This user has no permissions to access the '${request.str(denial.at)}' ${denial.reason}`);
+  else out.bulk(explained(denial));
 }
 
 // ------------------------------------------------------------------ their file

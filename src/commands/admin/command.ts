@@ -161,12 +161,16 @@ function replyArgument(out: ReplyWriter, a: Argument): void {
   if (a.optional) flags.push('optional');
   if (a.multiple) flags.push('multiple');
   if (a.multipleToken) flags.push('multiple_token');
-  const more = [a.keySpec !== undefined, a.token !== undefined, flags.length > 0, a.arguments !== undefined];
-  out.map(2 + more.filter(Boolean).length);
+  const more = [a.keySpec !== undefined, a.token !== undefined, flags.length > 0];
+  out.map(3 + more.filter(Boolean).length);
   out.bulk('name');
   out.bulk(a.name);
   out.bulk('type');
   out.bulk(a.type);
+  if (a.arguments === undefined) {
+    out.bulk('display_text');
+    out.bulk(a.name);
+  }
   if (a.keySpec !== undefined) {
     out.bulk('key_spec_index');
     out.int(a.keySpec);

@@ -6,8 +6,8 @@ import { digestOf, digestOfValue } from '../../store/digest.ts';
 import { isAllowed, notAllowed } from '../core/acl-check.ts';
 import { partitionArgument, wrongArguments } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { encodingOf } from '../core/encodings.ts';
 import { replyHelp } from '../core/help.ts';
-import { encodingOf } from '../keys/keys.ts';
 
 const HELP: [string, string][] = [
   ['DIGEST [<partition>]', 'Hashes all live data that this node is a home of, or that of one partition.'],
@@ -78,7 +78,7 @@ function debugObject(c: CommandContext): void {
   const idle = Math.max(0, c.keys.scope.seconds - o.used);
   const lru = o.used & 0xffffff;
   c.out.simple(
-    `Value at:0x0 refcount:1 encoding:${encodingOf(o)} serializedlength:${(o.state?.bytes ?? o.size()) + 1} lru:${lru} lru_seconds_idle:${idle}`,
+    `Value at:0x0 refcount:1 encoding:${encodingOf(o, c.server.config)} serializedlength:${(o.state?.bytes ?? o.size()) + 1} lru:${lru} lru_seconds_idle:${idle}`,
   );
 }
 

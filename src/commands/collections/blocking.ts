@@ -3,7 +3,7 @@
  * when something has arrived. Within a transaction or script commands do not wait, as in Redis.
  */
 
-import { formatDouble } from '../../base/double.ts';
+import { formatDouble, INFINITY, parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { parseLongDouble } from '../../base/longdouble.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
@@ -16,16 +16,16 @@ import { popScored, zmpop } from './zsets.ts';
 
 const NOT_A_FLOAT = new ReplyError('ERR timeout is not a float or out of range');
 const NEGATIVE = new ReplyError('ERR timeout is negative');
-/** Numbers beyond 64 bits count as negative, as in Redis. */
+const OUT_OF_RANGE = new ReplyError('ERR timeout is out of range');
 const TOO_MANY_MS = 2 ** 63;
 
 /** Reads seconds in argument i. Returns ms; 0 means for ever. */
 export function timeoutOf(argv: Argv, i: number): number {
   const text = argv.str(i);
-  const isEndless = /^[-+]?inf(inity)?$/i.test(text);
-  if (!isEndless && parseLongDouble(text) === null) throw NOT_A_FLOAT;
-  const ms = isEndless ? TOO_MANY_MS : Math.ceil(Number(text) * 1000);
-  if (ms < 0 || ms >= TOO_MANY_MS) throw NEGATIVE;
+  if (!INFINITY.test(text) && parseLongDouble(text) === null) throw NOT_A_FLOAT;
+  const ms = Math.ceil(parseDouble(text) * 1000);
+  if (ms < 0) throw NEGATIVE;
+  if (ms >= TOO_MANY_MS) throw OUT_OF_RANGE;
   return ms;
 }
 

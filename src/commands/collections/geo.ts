@@ -1,7 +1,6 @@
 /** Geographical indexes (https://redis.io/docs/latest/commands/?group=geo): sorted sets whose scores are positions. */
 import { formatDouble } from '../../base/double.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { formatLongDouble } from '../../base/longdouble.ts';
 import { isLookupCheaper, MemberCursor, pickMembers } from '../../crdt/batch/set-algebra.ts';
 import { scoredField, scoreOrderOf } from '../../crdt/collections/zset.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
@@ -68,13 +67,9 @@ function formatDistance(n: number): string {
   return `${digits.slice(0, -4)}.${digits.slice(-4)}`;
 }
 
-/** No coordinate needs more bits behind the point. */
-const FRACTION_BITS = 200;
-
 function replyPosition({ out }: CommandContext, position: Position): void {
   out.array(2);
-  for (const n of position)
-    out.double(formatLongDouble({ mantissa: BigInt(n * 2 ** FRACTION_BITS), exponent: -FRACTION_BITS }));
+  for (const n of position) out.double(formatDouble(n));
 }
 
 // ---------------------------------------------------------------------- single members

@@ -10,7 +10,7 @@ import { deadlineOfField, itemsShown } from '../../crdt/collections/field-expiry
 import { HASH } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
-import { invalidExpire } from '../core/args.ts';
+import { integerWithin, invalidExpire } from '../core/args.ts';
 import {
   type CommandContext,
   type CommandSpec,
@@ -25,8 +25,11 @@ import { putField } from './hashes.ts';
 const NEGATIVE = new ReplyError('ERR invalid expire time, must be >= 0');
 const NO_FIELDS = new ReplyError('ERR Mandatory argument FIELDS is missing or not at the right position');
 const WRONG_COUNT = new ReplyError('ERR The `numfields` parameter must match the number of arguments');
-const NOT_POSITIVE = 'ERR Number of fields must be a positive integer';
+const NOT_POSITIVE = new ReplyError('ERR Number of fields must be a positive integer');
 const NOT_ABOVE_ZERO = 'ERR Parameter `numFields` should be greater than 0';
+const FIELDS_TWICE = new ReplyError('ERR FIELDS keyword specified multiple times');
+const FIELDS_MISSING = new ReplyError('ERR missing FIELDS argument');
+const MOST_FIELDS = 2 ** 31 - 1;
 
 // replies for a field
 const MISSING = -2;
@@ -36,12 +39,19 @@ const DONE = 1;
 const DELETED = 2;
 
 /** Reads `FIELDS n field ...` at the end of the arguments. Returns the position of the first field. */
-function readFieldsClause(argv: Argv, i: number, message = NOT_POSITIVE): number {
+function readFieldsClause(argv: Argv, i: number): number {
   if (i >= argv.argc || !argv.is(i, 'FIELDS')) throw NO_FIELDS;
   const count = i + 1 < argv.argc ? parseInt64(argv.str(i + 1)) : null;
-  if (count === null || count < 1n) throw new ReplyError(message);
+  if (count === null || count < 1n) throw NOT_POSITIVE;
   if (count !== BigInt(argv.argc - i - 2)) throw WRONG_COUNT;
   return i + 2;
+}
+
+/** Where `FIELDS n field ...` ends, if it begins at argument i and options may follow. @param per arguments a field */
+function endOfFields(argv: Argv, i: number, per: number, badCount: string): number {
+  const end = i + 2 + per * integerWithin(argv, i + 1, 1, MOST_FIELDS, badCount);
+  if (end > argv.argc) throw new ReplyError('ERR wrong number of arguments');
+  return end;
 }
 
 /** A deadline in wall-clock ms, from argument i. 0 is allowed, as a time in the past. */
@@ -66,7 +76,9 @@ function expireField(c: CommandContext, hash: CollectionChange, field: string, d
 
 // ---------------------------------------------------------------------- HEXPIRE and its kin
 
-const CONDITIONS: Readonly<Record<string, (now: number, wanted: number) => boolean>> = {
+type Condition = (now: number, wanted: number) => boolean;
+
+const CONDITIONS: Readonly<Record<string, Condition>> = {
   NX: (now) => now === 0,
   XX: (now) => now !== 0,
   GT: (now, wanted) => now !== 0 && wanted > now,
@@ -74,25 +86,47 @@ const CONDITIONS: Readonly<Record<string, (now: number, wanted: number) => boole
   LT: (now, wanted) => now === 0 || wanted < now,
 };
 
+/** The condition and the fields, in any order. */
+function readExpireOptions(argv: Argv): { condition: Condition | null; first: number; end: number } {
+  let condition: Condition | null = null;
+  let areSeveral = false;
+  let first = 0;
+  let end = 0;
+  for (let i = 3; i < argv.argc; i++) {
+    const word = argv.str(i).toUpperCase();
+    if (word === 'FIELDS') {
+      if (first !== 0) throw FIELDS_TWICE;
+      first = i + 2;
+      if (first >= argv.argc) throw new ReplyError('ERR FIELDS requires at least numfields and one field argument');
+      end = endOfFields(argv, i, 1, NOT_ABOVE_ZERO);
+      i = end - 1;
+    } else if (Object.hasOwn(CONDITIONS, word)) {
+      areSeveral ||= condition !== null && condition !== CONDITIONS[word];
+      condition = CONDITIONS[word];
+    } else throw new ReplyError(`ERR unknown argument: ${argv.str(i)}`);
+  }
+  if (first === 0) throw FIELDS_MISSING;
+  if (areSeveral) throw new ReplyError('ERR Multiple condition flags specified');
+  return { condition, first, end };
+}
+
 function expireHandler(name: string, seconds: boolean, relative: boolean): Handler {
   return (c) => {
     const { argv, out } = c;
     const hash = c.change(1, HASH);
     const deadline = readDeadline(c, 2, seconds, relative, name);
-    const word = argv.str(3).toUpperCase();
-    const condition = Object.hasOwn(CONDITIONS, word) ? CONDITIONS[word] : null;
-    const first = readFieldsClause(argv, condition === null ? 3 : 4, NOT_ABOVE_ZERO);
+    const { condition, first, end } = readExpireOptions(argv);
     const replies: number[] = [];
-    for (let i = first; i < argv.argc; i++) {
+    for (let i = first; i < end; i++) {
       const field = fieldNamedBy(HASH, argv, i);
       if (hash.get(field) === null) replies.push(MISSING);
       else if (condition !== null && !condition(hash.deadlineOf(field), deadline)) replies.push(REFUSED);
-      else replies.push(expireField(c, hash, field, deadline));
+      else {
+        replies.push(expireField(c, hash, field, deadline));
+        hash.noteField(i);
+      }
     }
-    const events: string[] = [];
-    if (replies.includes(DELETED)) events.push('hdel');
-    if (replies.includes(DONE)) events.push('hexpire');
-    hash.done(...events);
+    hash.done(deadline <= c.now ? 'hdel' : 'hexpire');
     out.array(replies.length);
     for (const reply of replies) out.int(reply);
   };
@@ -132,6 +166,7 @@ function hpersist(c: CommandContext): void {
     else if (hash.deadlineOf(field) === 0) replies.push(NO_DEADLINE);
     else {
       hash.persist(field);
+      hash.noteField(i);
       replies.push(DONE);
     }
   }
@@ -177,13 +212,10 @@ function readOptions(c: CommandContext, name: string, other: 'PERSIST' | 'KEEPTT
   for (let i = 2; i < argv.argc; i++) {
     const word = argv.str(i).toUpperCase();
     if (word === 'FIELDS') {
-      if (options.first !== 0) throw new ReplyError('ERR FIELDS keyword specified multiple times');
+      if (options.first !== 0) throw FIELDS_TWICE;
       if (i + 1 >= argv.argc) throw new ReplyError(`ERR wrong number of arguments for '${name}' command`);
-      const count = parseInt64(argv.str(i + 1));
-      if (count === null || count < 1n || count > 2147483647n) throw new ReplyError('ERR invalid number of fields');
       options.first = i + 2;
-      options.end = options.first + Number(count) * per;
-      if (options.end > argv.argc) throw new ReplyError('ERR wrong number of arguments');
+      options.end = endOfFields(argv, i, per, 'ERR invalid number of fields');
       i = options.end - 1;
     } else if (Object.hasOwn(TIMES, word) || word === other) {
       if (options.deadline !== null || options.hasPersistOrKeepTtl)
@@ -201,7 +233,7 @@ function readOptions(c: CommandContext, name: string, other: 'PERSIST' | 'KEEPTT
       options.keyCondition = word;
     } else throw new ReplyError(`ERR unknown argument: ${argv.str(i)}`);
   }
-  if (options.first === 0) throw new ReplyError('ERR missing FIELDS argument');
+  if (options.first === 0) throw FIELDS_MISSING;
   return options;
 }
 
@@ -223,7 +255,8 @@ function hgetex(c: CommandContext): void {
     else if (hasPersistOrKeepTtl && hash.deadlineOf(field) !== 0) {
       hash.persist(field);
       event = 'hpersist';
-    }
+    } else continue;
+    hash.noteField(i);
   }
   if (event !== '') hash.done(event);
   replyValues(c, values);
@@ -254,6 +287,7 @@ function hsetex(c: CommandContext): void {
   for (let i = first; i < end; i += 2) {
     const field = fieldNamedBy(HASH, argv, i);
     putField(c, hash, field, argv.str(i + 1), hasPersistOrKeepTtl);
+    hash.noteField(i);
     if (deadline !== null) events[1] = expireField(c, hash, field, deadline) === DELETED ? 'hdel' : 'hexpire';
   }
   hash.done(...events);
@@ -267,7 +301,9 @@ function hgetdel(c: CommandContext): void {
   const values: (string | null)[] = [];
   for (let i = first; i < argv.argc; i++) {
     const field = fieldNamedBy(HASH, argv, i);
-    values.push(hash.get(field)?.data ?? null);
+    const item = hash.get(field);
+    values.push(item?.data ?? null);
+    if (item !== null) hash.noteField(i);
     hash.remove(field);
   }
   hash.done('hdel');

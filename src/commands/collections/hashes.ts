@@ -32,7 +32,7 @@ import {
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { ALL_NAMES, byLeaves, FIRST_OF_PAIRS, ONE_NAME } from './by-leaves.ts';
 import { pickCount, pickRanks } from './random-picks.ts';
-import { scanItems } from './scan-items.ts';
+import { isOutgrown, scanItems } from './scan-items.ts';
 
 const NOT_AN_INTEGER = new ReplyError('ERR hash value is not an integer');
 const NOT_A_FLOAT_VALUE = new ReplyError('ERR hash value is not a float');
@@ -81,6 +81,7 @@ function setFields(c: CommandContext, name: string): number {
   for (let i = 2; i < argv.argc; i += 2) {
     const old = hash.find(i) ? hash.foundNum : null;
     hash.setFound(i + 1, prepareFieldWrite(c, hash, old, argv.len(i), argv.len(i + 1)));
+    hash.noteField(i);
   }
   hash.done('hset');
   return hash.size - before;
@@ -102,6 +103,7 @@ function hsetnx(c: CommandContext): void {
   const isNew = hash.get(field) === null;
   if (isNew) {
     putField(c, hash, field, argv.str(3));
+    hash.noteField(2);
     hash.done('hset');
   }
   out.int(isNew ? 1 : 0);
@@ -111,7 +113,11 @@ function hdel(c: CommandContext): void {
   const { argv, out } = c;
   const hash = c.change(1, HASH);
   const before = hash.size;
-  for (let i = 2; i < argv.argc; i++) if (hash.find(i)) hash.removeFound();
+  for (let i = 2; i < argv.argc; i++) {
+    if (!hash.find(i)) continue;
+    hash.removeFound();
+    hash.noteField(i);
+  }
   hash.done('hdel');
   out.int(before - hash.size);
 }
@@ -125,6 +131,7 @@ function hincrby(c: CommandContext): void {
   const result = sumOf(hash.get(field)?.data ?? '0', delta);
   const text = String(result);
   hash.increment(field, String(delta), text, prepareFieldWriteByName(c, hash, field, text.length));
+  hash.noteField(2);
   hash.done('hincrby');
   out.bigint(result);
 }
@@ -153,6 +160,7 @@ function hincrbyfloat(c: CommandContext): void {
   if (isInfinite(sum)) throw WOULD_BE_INFINITE;
   const result = formatLongDouble(sum);
   hash.increment(field, formatLongDouble(delta), result, prepareFieldWriteByName(c, hash, field, result.length));
+  hash.noteField(2);
   hash.done('hincrbyfloat');
   out.bulk(result);
 }
@@ -288,7 +296,7 @@ function hkeysOrVals(pick: (item: Item) => string): Handler {
 }
 
 function hscan(c: CommandContext): void {
-  const all = (items: Items) => fieldsIfCompact(c, items);
+  const all = (items: Items) => (isOutgrown(c) ? null : fieldsIfCompact(c, items));
   scanItems(c, HASH, all, ({ data }) => c.out.bulk(data));
 }
 

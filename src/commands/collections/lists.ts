@@ -4,13 +4,14 @@
 
 import { compareBytes } from '../../base/bytes.ts';
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { INT64_MAX, INT64_MIN } from '../../base/integer.ts';
 import type { MemberSource } from '../../crdt/batch/set-algebra.ts';
 import { isTooDeep, placeBetween, placesAtEnd } from '../../crdt/collections/list.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { LIST } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
-import { integer, integerFrom, readPops, waiterOf } from '../core/args.ts';
+import { integer, integer64, integerFrom, readPops, waiterOf } from '../core/args.ts';
 import {
   type CommandContext,
   family,
@@ -32,6 +33,7 @@ const FROM_TO: KeySpec[] = [
 ];
 
 const OUT_OF_RANGE = new ReplyError('ERR index out of range');
+const RANK_RANGE = new ReplyError(`ERR value is out of range, value must between ${-INT64_MAX} and ${INT64_MAX}`);
 const RANK_ZERO = new ReplyError(
   "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
 );
@@ -212,6 +214,7 @@ function lpos(c: CommandContext): void {
     if (argv.is(i, 'RANK')) {
       rank = integer(argv, i + 1);
       if (rank === 0) throw RANK_ZERO;
+      if (integer64(argv, i + 1) === INT64_MIN) throw RANK_RANGE;
     } else if (argv.is(i, 'COUNT')) count = integerFrom(argv, i + 1, 0, "COUNT can't be negative");
     else if (argv.is(i, 'MAXLEN')) most = integerFrom(argv, i + 1, 0, "MAXLEN can't be negative");
     else throw SYNTAX_ERROR;

@@ -62,8 +62,8 @@ export function readScanOptions(argv: Argv, from: number, type = NONE): ScanOpti
   return options;
 }
 
-/** Has the collection in argument 1 left the compact encoding? It does not return to it when it shrinks. */
-function isOutgrown({ argv, db, keys }: CommandContext): boolean {
+/** Has the collection in argument 1 left its first encoding? It does not return to it when it shrinks. */
+export function isOutgrown({ argv, db, keys }: CommandContext): boolean {
   const address = keys.peekRecord(db, argv.buf, argv.offsets[2], argv.offsets[3]);
   if (address !== NOT_PACKED) return keys.packed.hasOutgrown(address);
   const o = keys.peek(db, argv.str(1), argv.slot(1, keys.groups));
@@ -94,7 +94,7 @@ export function scanItems(
     const take = (item: Item) => {
       if (pattern === null || globMatch(pattern, nameIn(item.field))) found.push(item);
     };
-    const all = isOutgrown(c) ? null : compact(items);
+    const all = compact(items);
     if (all !== null) all.forEach(take);
     else {
       if (cursor >= 2 ** 32) cursor = 0;

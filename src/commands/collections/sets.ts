@@ -32,11 +32,12 @@ import {
   RW_DELETE,
   RW_INSERT,
 } from '../core/command.ts';
+import { isListpackSet } from '../core/encodings.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { checkRepeats } from '../core/size-limits.ts';
 import { ALL_NAMES, byLeaves } from './by-leaves.ts';
 import { pickCount, pickRanks } from './random-picks.ts';
-import { scanItems } from './scan-items.ts';
+import { isOutgrown, scanItems } from './scan-items.ts';
 
 const RO_ALL: KeySpec[] = [{ flags: ['RO', 'access'], begin: 1, range: { last: -1, step: 1 } }];
 
@@ -227,7 +228,9 @@ function srandmember(c: CommandContext): void {
 }
 
 function sscan(c: CommandContext): void {
-  const all = (items: Items) => membersIfIntset(c, items);
+  const all = (items: Items) =>
+    (isOutgrown(c) ? null : membersIfIntset(c, items)) ??
+    (isListpackSet(items, c.server.config) ? membersOf(items) : null);
   scanItems(c, SET, all, null);
 }
 

@@ -32,7 +32,7 @@ import {
 } from '../core/command.ts';
 import { ALL_NAMES, byLeaves, ONE_NAME, SECOND_OF_PAIRS } from './by-leaves.ts';
 import { pickCount, pickRanks } from './random-picks.ts';
-import { scanItems } from './scan-items.ts';
+import { isOutgrown, scanItems } from './scan-items.ts';
 
 const NOT_A_NUMBER = new ReplyError('ERR resulting score is not a number (NaN)');
 const NX_AND_XX = new ReplyError('ERR XX and NX options at the same time are not compatible');
@@ -315,14 +315,9 @@ function zrandmember(c: CommandContext): void {
 }
 
 function zscan(c: CommandContext): void {
-  // the compact encoding of Redis stores integers as such
-  let isCompact = false;
-  const isKeptAsInteger = (n: number) => isCompact && Number.isInteger(n) && Math.abs(n) < 2 ** 62;
-  const compact = (items: Items) => {
-    isCompact = items.size <= c.server.config.num('zset-max-listpack-entries');
-    return isCompact ? scoreOrderOf(items).slice(0, items.size) : null;
-  };
-  scanItems(c, ZSET, compact, ({ num }) => c.out.bulk(isKeptAsInteger(num) ? String(BigInt(num)) : formatDouble(num)));
+  const most = c.server.config.num('zset-max-listpack-entries');
+  const all = (items: Items) => (items.size > most || isOutgrown(c) ? null : scoreOrderOf(items).slice(0, items.size));
+  scanItems(c, ZSET, all, ({ num }) => c.out.bulk(formatDouble(num)));
 }
 
 // ---------------------------------------------------------------------- the table's part

@@ -47,16 +47,18 @@ function hello(c: CommandContext): void {
     if (version !== 2 && version !== 3) throw NO_PROTO;
   }
   let name: string | null = null;
+  let userAt = 0;
   for (let i = 2; i < argv.argc; i++) {
     const more = argv.argc - 1 - i;
     if (argv.is(i, 'AUTH') && more >= 2) {
-      login(c, argv.str(i + 1), argv.str(i + 2));
+      userAt = i + 1;
       i += 2;
     } else if (argv.is(i, 'SETNAME') && more >= 1) {
       name = argv.str(++i);
       if (!isClientName(name)) throw BAD_CLIENT_NAME;
     } else throw new ReplyError(`ERR Syntax error in HELLO option '${argv.str(i)}'`);
   }
+  if (userAt > 0) login(c, argv.str(userAt), argv.str(userAt + 1));
   if (!client.isAuthenticated) throw HELLO_NO_AUTH;
   if (name !== null) client.name = name;
   setProtocol(c, version === 3 ? 3 : 2);

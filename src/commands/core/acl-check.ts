@@ -11,6 +11,7 @@ import { type Command, type CommandTable, type KeyNeeds, needsOf } from './table
 
 /** What is forbidden: the command, or the argument with this number. */
 export interface Denial {
+  readonly user: string;
   readonly reason: Exclude<Reason, 'auth'>;
   readonly command: Command;
   readonly argv: Argv;
@@ -45,7 +46,7 @@ export function denialOf(rights: Rights, found: Command, argv: Argv, table: Comm
     }
     if (reason === null) return null;
     if (worst === null || (ORDER[reason] - ORDER[worst.reason] || at - worst.at) > 0)
-      worst = { reason, command, argv, at };
+      worst = { user: rights.name, reason, command, argv, at };
   }
   return worst;
 }
@@ -82,9 +83,10 @@ export function remember(
   { reason, command, argv, at }: Denial,
   context: Context,
   user: string,
+  client = c.client,
 ): void {
   const object = reason === 'command' ? command.fullName : argv.str(at);
-  c.server.aclLog.add({ reason, context, object, user, client: describeClient(c, c.client) }, c.now);
+  c.server.aclLog.add({ reason, context, object, user, client: describeClient(c, client) }, c.now);
 }
 
 /** Logs a client in. Throws WRONGPASS. */
@@ -98,10 +100,20 @@ export function login(c: CommandContext, user: string, password: string): void {
 
 const WRONG_PASS = new ReplyError('WRONGPASS invalid username-password pair or user is disabled.');
 
+/** What is forbidden, with the name of the key or channel. */
+export function explained({ user, reason, command, argv, at }: Denial): string {
+  const what = reason === 'command' ? `run the '${command.fullName}'` : `access the '${argv.str(at)}'`;
+  return `User ${user} has no permissions to ${what} ${reason}`;
+}
+
+/** The same for errors, which end up in logs: without that name. */
+function inBrief(denial: Denial): string {
+  return denial.reason === 'command' ? explained(denial) : `No permissions to access a ${denial.reason}`;
+}
+
 /** The error for the client. */
-export function denied({ reason, command }: Denial): string {
-  if (reason === 'command') return `NOPERM this user has no permissions to run the '${command.fullName}' command`;
-  return `NOPERM this user has no permissions to access one of the ${reason}s used as arguments`;
+export function denied(denial: Denial): string {
+  return `NOPERM ${inBrief(denial)}`;
 }
 
 const SINCE_QUEUED = {
@@ -115,14 +127,8 @@ export function deniedSince({ reason }: Denial): string {
   return `NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer allowed for the following reason: ${SINCE_QUEUED[reason]}`;
 }
 
-const IN_SCRIPT = {
-  command: "can't run this command or subcommand",
-  key: "can't access at least one of the keys mentioned in the command arguments",
-  channel: "can't publish to the channel mentioned in the command",
-};
-
-export function deniedInScript({ reason }: Denial): string {
-  return `The user executing the script ${IN_SCRIPT[reason]}`;
+export function deniedInScript(denial: Denial): string {
+  return `ACL failure in script: ${inBrief(denial)}`;
 }
 
 /** Does the client run on this machine? */

@@ -24,7 +24,7 @@ export function replyHelp(c: CommandContext, lines: readonly (readonly [usage: s
     out.simple(`    ${about}`);
   }
   out.simple('HELP');
-  out.simple('    Prints this help.');
+  out.simple('    Print this help.');
 }
 
 /** The HELP subcommand of a container. */

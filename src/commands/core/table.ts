@@ -344,17 +344,29 @@ function findKeys(k: KeySpec, argv: Argv, positions: number[]): boolean {
   return true;
 }
 
-/** For SET and BITFIELD the flags of their key depend on options. For others they are fixed. */
+/** For SET, DELEX and BITFIELD the flags of their key depend on options. For others they are fixed. */
 function settledFlags(spec: CommandSpec, argv: Argv, flags: readonly KeyFlag[]): readonly KeyFlag[] {
   if (!flags.includes('variable_flags')) return flags;
-  if (spec.name === 'set' && !asks(argv, 3, 'GET')) return OVERWRITES;
+  if (spec.name === 'delex') return hasCondition(argv, 2) ? COMPARES_AND_DELETES : DELETES;
+  if (spec.name === 'set' && !asks(argv, 3, 'GET')) return hasCondition(argv, 3) ? COMPARES_AND_WRITES : OVERWRITES;
   if (spec.name === 'bitfield' && !asks(argv, 2, 'SET') && !asks(argv, 2, 'INCRBY')) return ONLY_READS;
   return CHANGES;
 }
 
 const OVERWRITES: readonly KeyFlag[] = ['OW', 'update'];
+const COMPARES_AND_WRITES: readonly KeyFlag[] = ['RW', 'update'];
+const DELETES: readonly KeyFlag[] = ['RM', 'delete'];
+const COMPARES_AND_DELETES: readonly KeyFlag[] = ['RW', 'delete'];
 const ONLY_READS: readonly KeyFlag[] = ['RO', 'access'];
 const CHANGES: readonly KeyFlag[] = ['RW', 'access', 'update'];
+
+/** Options that compare a string's present value. */
+export const CONDITION_WORDS = ['IFEQ', 'IFNE', 'IFDEQ', 'IFDNE'];
+
+function hasCondition(argv: Argv, from: number): boolean {
+  for (const word of CONDITION_WORDS) if (asks(argv, from, word)) return true;
+  return false;
+}
 
 function asks(argv: Argv, from: number, word: string): boolean {
   for (let i = from; i < argv.argc; i++) if (argv.is(i, word)) return true;

@@ -1,10 +1,11 @@
 /** DUMP and RESTORE, in Redis's own format. */
+
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { atOnce, type Work } from '../../base/time-slices.ts';
 import { loadLeaves } from '../../crdt/batch/build.ts';
 import { BulkItems, dotOf } from '../../crdt/core/bulk-items.ts';
-import { STRING, ZSET } from '../../crdt/core/kinds.ts';
+import { NONE, STRING, ZSET } from '../../crdt/core/kinds.ts';
 import { type RestoreTarget, verifyDumpInSlices } from '../../rdb/encoding.ts';
 import { dumpValue, type RestoredValue, readValue } from '../../rdb/values.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -105,6 +106,7 @@ function restore(c: CommandContext): void {
     c.out.ok();
     return;
   }
+  const oldType = old?.type ?? NONE;
   let o = keys.objectOf(db, key, slot);
   if ('value' in value) o = keys.strings.set(db, o, key, slot, value.value, deadline);
   else {
@@ -114,6 +116,7 @@ function restore(c: CommandContext): void {
   if (freq >= 0) o.flags = withUses(o.flags, freq);
   if (idle > 0) o.used = keys.scope.seconds - idle;
   keys.listener.notify?.(db, 'restore', key, 'g');
+  keys.listener.notifyOverwrite(db, key, oldType, o.type);
   c.out.ok();
 }
 

@@ -61,7 +61,7 @@ function findForExpire(c: CommandContext): { address: RecordAddress; o: StoredKe
 }
 
 /** @param address the key's record, or 0 if it has an object. @param deadline 0 for never */
-function setDeadline(c: CommandContext, address: RecordAddress, deadline: number): void {
+export function setDeadline(c: CommandContext, address: RecordAddress, deadline: number): void {
   const { keys, db } = c;
   if (address !== NOT_PACKED && keys.writer.setRecordDeadline(db, address, deadline)) return;
   keys.writer.setDeadline(db, keys.peekForWrite(db, c.argv.str(1), c.slot(1))!, deadline);

@@ -4,18 +4,17 @@
 
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
-import { COLLECTIONS } from '../../crdt/collections/index.ts';
-import { NONE, STRING, TYPE_NAMES } from '../../crdt/core/kinds.ts';
+import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { WHOLE_KEYS } from '../../store/keyspace/command-scope.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
-import { RAW, type StoredKey, TEXT } from '../../store/memory/stored-key.ts';
-import { hasOutgrown } from '../../store/write/collections.ts';
+import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
 import { integer32 } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, family, type KeySpec, RO, RW_ACCESS_UPDATE } from '../core/command.ts';
+import { encodingOf } from '../core/encodings.ts';
 import { container, helpCommand } from '../core/help.ts';
 import type { CommandTable } from '../core/table.ts';
 import { needKeys } from '../scripting/transactions.ts';
@@ -110,10 +109,12 @@ function renameHandler(onlyNew: boolean): (c: CommandContext) => void {
       else c.out.ok();
       return;
     }
+    const [oldType, newType] = [target?.type ?? NONE, source.type];
     keys.writer.copyTo(source, db, to, c.slot(2), isStandaloneCommand(c));
     keys.writer.remove(db, source);
     keys.listener.notify?.(db, 'rename_from', from, 'g');
     keys.listener.notify?.(db, 'rename_to', to, 'g');
+    keys.listener.notifyOverwrite(db, to, oldType, newType);
     if (onlyNew) c.out.int(1);
     else c.out.ok();
   };
@@ -154,8 +155,10 @@ function copy(c: CommandContext): void {
     c.out.int(0);
     return;
   }
+  const oldType = old?.type ?? NONE;
   keys.writer.copyTo(source, target, to, c.slot(2), isStandaloneCommand(c));
   keys.listener.notify?.(target, 'copy_to', to, 'g');
+  keys.listener.notifyOverwrite(target, to, oldType, source.type);
   c.out.int(1);
 }
 
@@ -244,17 +247,6 @@ function isPristine(db: Database): boolean {
 
 // ---------------------------------------------------------------------- OBJECT
 
-/** The encoding that Redis would use for this value. */
-export function encodingOf(o: StoredKey): string {
-  if (o.type !== STRING) {
-    if (hasOutgrown(o)) return COLLECTIONS[o.type].encodings[1];
-    return o.fieldDeadlines ? 'listpackex' : COLLECTIONS[o.type].encodings[0];
-  }
-  if (o.flags & RAW) return 'raw';
-  if (!(o.flags & TEXT) && o.size() <= 20 && parseInt64(o.text()) !== null) return 'int';
-  return o.size() <= 44 ? 'embstr' : 'raw';
-}
-
 function objectCommand(reply: (c: CommandContext, o: StoredKey) => void): (c: CommandContext) => void {
   return (c) => {
     const { keys, db } = c;
@@ -285,7 +277,7 @@ const OBJECT_HELP = [
   '    Return the number of references of the value associated with the specified',
   '    <key>.',
   'HELP',
-  '    Prints this help.',
+  '    Print this help.',
 ];
 
 export function helpHandler(lines: readonly string[]): (c: CommandContext) => void {
@@ -311,7 +303,7 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     since: '2.2.3',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: byLeaves(objectCommand((c, o) => c.out.bulk(encodingOf(o)))),
+    handler: byLeaves(objectCommand((c, o) => c.out.bulk(encodingOf(o, c.server.config)))),
   },
   {
     name: 'freq',
@@ -364,7 +356,7 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     complexity: 'O(1)',
     syntax: 'key',
     handler: objectCommand((c, o) => {
-      const n = encodingOf(o) === 'int' ? Number(o.text()) : -1;
+      const n = encodingOf(o, c.server.config) === 'int' ? Number(o.text()) : -1;
       c.out.int(n >= 0 && n < SHARED_INTEGERS ? 2147483647 : 1);
     }),
   },

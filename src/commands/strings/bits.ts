@@ -24,6 +24,7 @@ import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec, KeySpec } from '../core/command.ts';
 import { checkLength, checkRepeats, checkRoom } from '../core/size-limits.ts';
+import { replaceWithString } from './strings.ts';
 
 const BIT_OFFSET = new ReplyError('ERR bit offset is not an integer or out of range');
 const BIT_VALUE = new ReplyError('ERR bit is not an integer or out of range');
@@ -150,24 +151,15 @@ function isBitUnit(argv: Argv, i: number): boolean {
 
 function bitcount(c: CommandContext): void {
   const { argv, out } = c;
-  const o = c.keys.findString(c.db, argv.str(1), c.slot(1));
-  if (o === null) {
-    out.int(0);
-    return;
-  }
-  if (argv.argc === 2) {
-    const all = bytesOf(o);
-    out.int(countOnes(all, 0, all.length));
-    return;
-  }
-  if (argv.argc !== 4 && argv.argc !== 5) throw SYNTAX_ERROR;
-  let start = integer(argv, 2);
-  let end = integer(argv, 3);
-  if (start < 0 && end < 0 && start > end) {
-    out.int(0);
-    return;
-  }
+  if (argv.argc === 3 || argv.argc > 5) throw SYNTAX_ERROR;
+  let start = argv.argc > 2 ? integer(argv, 2) : 0;
+  let end = argv.argc > 2 ? integer(argv, 3) : -1;
   const bits = argv.argc === 5 && isBitUnit(argv, 4);
+  const o = c.keys.findString(c.db, argv.str(1), c.slot(1));
+  if (o === null || (start < 0 && end < 0 && start > end)) {
+    out.int(0);
+    return;
+  }
   const total = o.size() * (bits ? 8 : 1);
   if (start < 0) start = Math.max(0, start + total);
   if (end < 0) end = Math.max(0, end + total);
@@ -209,26 +201,20 @@ function bitpos(c: CommandContext): void {
   const { argv, out } = c;
   const bit = integer(argv, 2);
   if (bit !== 0 && bit !== 1) throw BITPOS_BIT;
+  if (argv.argc > 6) throw SYNTAX_ERROR;
+  let start = argv.argc > 3 ? integer(argv, 3) : 0;
+  const bits = argv.argc === 6 && isBitUnit(argv, 5);
+  const endGiven = argv.argc > 4;
+  let end = endGiven ? integer(argv, 4) : -1;
   const o = c.keys.findString(c.db, argv.str(1), c.slot(1));
   if (o === null) {
     out.int(bit === 1 ? -1 : 0);
     return;
   }
-  const size = o.size();
-  let start = 0;
-  let end = size - 1;
-  let bits = false;
-  const endGiven = argv.argc >= 5;
-  if (argv.argc > 6) throw SYNTAX_ERROR;
-  if (argv.argc >= 4) {
-    start = integer(argv, 3);
-    if (argv.argc === 6) bits = isBitUnit(argv, 5);
-    const total = size * (bits ? 8 : 1);
-    end = endGiven ? integer(argv, 4) : total - 1;
-    if (start < 0) start = Math.max(0, start + total);
-    if (end < 0) end = Math.max(0, end + total);
-    if (end >= total) end = total - 1;
-  }
+  const total = o.size() * (bits ? 8 : 1);
+  if (start < 0) start = Math.max(0, start + total);
+  if (end < 0) end = Math.max(0, end + total);
+  if (end >= total) end = total - 1;
   if (start > end) {
     out.int(-1);
     return;
@@ -308,7 +294,7 @@ function bitop(c: CommandContext): void {
   checkRepeats(c, 3, argv.argc);
   const result = combineBits(operation, sources, length);
   if (result.length > 0) {
-    keys.strings.set(db, target ?? keys.objectOf(db, key, slot), key, slot, result.latin1Slice(), 0).flags |= RAW;
+    replaceWithString(c, key, slot, result.latin1Slice(), 0).flags |= RAW;
     keys.listener.notify?.(db, 'set', key, '$');
   } else if (target !== null) {
     keys.writer.remove(db, target);

@@ -7,9 +7,9 @@ import { xxh3 } from '../../base/xxh3.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
-import { type CommandContext, type CommandSpec, RO_ACCESS, RW_DELETE } from '../core/command.ts';
+import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
+import { CONDITION_WORDS } from '../core/table.ts';
 
-const WORDS = ['IFEQ', 'IFNE', 'IFDEQ', 'IFDNE'];
 const DIGEST_LENGTH = 16;
 
 const NO_DIGEST = new ReplyError(`ERR must be exactly ${DIGEST_LENGTH} hexadecimal characters`);
@@ -19,7 +19,7 @@ const WRONG_COUNT = new ReplyError("ERR wrong number of arguments for 'delex' co
 
 /** The condition in argument i; null for another word. */
 export function conditionAt(argv: Argv, i: number): string | null {
-  for (const word of WORDS) if (argv.is(i, word)) return word;
+  for (const word of CONDITION_WORDS) if (argv.is(i, word)) return word;
   return null;
 }
 
@@ -82,7 +82,7 @@ export const conditionCommands: CommandSpec[] = [
     arity: -2,
     flags: ['write', 'fast'],
     categories: ['string'],
-    keys: RW_DELETE,
+    keys: [{ flags: ['RW', 'delete', 'variable_flags'], begin: 1, range: { last: 0, step: 1 } }],
     summary: 'Deletes a key; a string only where it holds, or does not hold, a value, or one with a digest.',
     since: '8.4.0',
     group: 'string',

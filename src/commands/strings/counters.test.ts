@@ -1,4 +1,4 @@
-/** What counters come to that have left 64 bits: Redis's own words for such a value, whoever looks at it. */
+/** What counters come to when two sides add to them: beyond 64 bits, and beyond the bounds of INCREX. */
 import { test } from 'node:test';
 import { race } from '../../sim/sides.ts';
 
@@ -20,4 +20,31 @@ test('floats that both sides have added do the same, and can be added to', async
     other: ['INCRBYFLOAT k 16'],
     after: { 'DECR k': OUT_OF_RANGE, 'INCRBYFLOAT k 1': '9223372036854775840' },
   });
+});
+
+test('INCREX counts as INCRBY does, with what it has really added', async () => {
+  await race({
+    before: ['SET k 1'],
+    one: ['INCREX k BYINT 100 UBOUND 5 SATURATE', 'INCREX k UBOUND 5'],
+    other: ['INCRBY k 10', 'INCREX k BYFLOAT 0.5'],
+    after: { 'GET k': '15.5' },
+  });
+});
+
+test('each side keeps a bound, and together they may pass it', async () => {
+  const spend = ['INCREX k BYINT 3 UBOUND 4', 'INCREX k BYINT 3 UBOUND 4'];
+  await race({ before: [], one: spend, other: spend, after: { 'INCREX k UBOUND 4': [6, 0] } });
+});
+
+test('a rate limiter that both sides have begun has all steps, and the later TTL', async () => {
+  await race({
+    before: [],
+    one: ['INCREX k EXAT 4000000000 ENX', 'INCREX k EXAT 4000000009 ENX'],
+    other: ['INCREX k EXAT 4000000005 ENX'],
+    after: { 'GET k': '3', 'EXPIRETIME k': 4000000005 },
+  });
+});
+
+test('a DEL takes only the steps of INCREX that it has seen', async () => {
+  await race({ before: ['INCREX k BYINT 5'], one: ['DEL k'], other: ['INCREX k BYINT 2'], after: { 'GET k': '2' } });
 });

@@ -3,7 +3,7 @@ import { ReplyError } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { deadlineArgument } from '../core/args.ts';
 import { type CommandContext, family } from '../core/command.ts';
-import { KEEP, NX, options, readOptions, replyRecord, replyValue, XX } from './strings.ts';
+import { KEEP, NX, options, readOptions, replaceWithString, replyRecord, replyValue, XX } from './strings.ts';
 
 const BAD_COUNT = new ReplyError('ERR invalid numkeys value');
 const TOO_FEW = new ReplyError('ERR wrong number of key-value pairs');
@@ -48,8 +48,7 @@ function setPairs(c: CommandContext, areNew: boolean): void {
   for (let i = 1; i < argv.argc; i += 2) {
     const key = argv.str(i);
     const slot = c.slot(i);
-    if (areNew) keys.strings.setKeepingDeadline(db, key, slot, argv.str(i + 1));
-    else keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(i + 1), 0);
+    replaceWithString(c, key, slot, argv.str(i + 1), areNew ? null : 0);
     if (keys.listener.notify !== null) keys.listener.notify(db, 'set', key, '$');
   }
 }
@@ -75,8 +74,7 @@ function msetex(c: CommandContext): void {
   for (let i = 2; i < end; i += 2) {
     const key = argv.str(i);
     const slot = c.slot(i);
-    if (flags & (KEEP | NX) && given === 0) keys.strings.setKeepingDeadline(db, key, slot, argv.str(i + 1));
-    else keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(i + 1), given);
+    replaceWithString(c, key, slot, argv.str(i + 1), flags & (KEEP | NX) && given === 0 ? null : given);
     // a deadline in the past: the key disappears at once
     if (given !== 0 && given <= c.now) keys.peekForWrite(db, key, slot);
     if (given !== 0) keys.listener.notify?.(db, 'expire', key, 'g');

@@ -1,18 +1,16 @@
 /**
- * Strings and counters (https://redis.io/docs/latest/commands/?group=string).
+ * Strings (https://redis.io/docs/latest/commands/?group=string).
  *
- * Reads return the latest sibling. `SET` and its relatives replace everything seen. Increments are merged by run.
+ * Reads return the latest sibling. `SET` and its relatives replace everything seen.
  */
 
-import { INFINITY } from '../../base/double.ts';
-import { INCR_OVERFLOW, NOT_A_FLOAT, NOT_AN_INTEGER, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { INT64_MAX, INT64_MIN, parseInt64, parseSafeInteger } from '../../base/integer.ts';
-import { addLongDouble, formatLongDouble, isInfinite, parseLongDouble } from '../../base/longdouble.ts';
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { NONE, STRING } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
-import { deadlineArgument, integer, integer64 } from '../core/args.ts';
+import { deadlineArgument, integer } from '../core/args.ts';
 import {
   type CommandContext,
   family,
@@ -126,15 +124,39 @@ function readDeadlineWord(argv: Argv, i: number): boolean {
 
 const DEADLINE_WORDS = ['EX', 'PX', 'EXAT', 'PXAT'];
 
+/** Puts a string in place of whatever a key holds. @param deadline 0 for never; null asks for none */
+export function replaceWithString(
+  { keys, db }: CommandContext,
+  key: string,
+  slot: number,
+  value: string,
+  deadline: number | null,
+): StoredKey {
+  const old = keys.objectOf(db, key, slot);
+  const oldType = old !== null && keys.isLive(old) ? old.type : NONE;
+  const o =
+    deadline === null
+      ? keys.strings.setKeepingDeadline(db, key, slot, value)
+      : keys.strings.set(db, old, key, slot, value, deadline);
+  keys.listener.notifyOverwrite(db, key, oldType, STRING);
+  return o;
+}
+
 /** Sets the key to argument `i` as bytes, and replies. Returns false, with nothing done, if that is not enough. */
 function setBytes(c: CommandContext, slot: number, i: number, deadline: number): boolean {
   const { keys, db } = c;
   const { buf, offsets } = c.argv;
   const [start, end] = [offsets[2 * i], offsets[2 * i + 1]];
-  // listeners must hear at once that a deadline is already past
-  if (keys.listener.notify !== null && deadline !== 0 && deadline <= c.now) return false;
+  let oldType = NONE;
+  if (keys.listener.notify !== null) {
+    // listeners must hear at once that a deadline is already past
+    if (deadline !== 0 && deadline <= c.now) return false;
+    const address = keys.peekRecord(db, buf, offsets[2], offsets[3]);
+    if (address !== NOT_PACKED) oldType = keys.packed.type(address);
+  }
   if (!keys.strings.setBytes(db, buf, offsets[2], offsets[3], slot, start, end, deadline)) return false;
   if (keys.listener.notify !== null) {
+    keys.listener.notifyOverwrite(db, c.argv.str(1), oldType, STRING);
     keys.listener.notify(db, 'set', c.argv.str(1), '$');
     if (deadline !== 0) keys.listener.notify(db, 'expire', c.argv.str(1), 'g');
   }
@@ -155,7 +177,7 @@ function set(c: CommandContext): void {
   if (argv.argc === 3 && setBytes(c, slot, 2, 0)) return;
   const key = argv.str(1);
   if (argv.argc === 3) {
-    keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(2), 0);
+    replaceWithString(c, key, slot, argv.str(2), 0);
     if (keys.listener.notify !== null) keys.listener.notify(db, 'set', key, '$');
     out.ok();
     return;
@@ -179,8 +201,7 @@ function set(c: CommandContext): void {
   if (flags & GET) replyValueOrNil(out, old);
   else if (refused) out.nil();
   if (refused) return;
-  if (flags & (KEEP | NX) && deadline === 0) keys.strings.setKeepingDeadline(db, key, slot, argv.str(2));
-  else keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(2), deadline);
+  replaceWithString(c, key, slot, argv.str(2), flags & (KEEP | NX) && deadline === 0 ? null : deadline);
   // a deadline in the past: the key disappears at once
   if (deadline !== 0 && deadline <= c.now) keys.peekForWrite(db, key, slot);
   if (keys.listener.notify !== null) {
@@ -210,7 +231,7 @@ function setWithDeadline(seconds: boolean, name: string): (c: CommandContext) =>
     const deadline = deadlineArgument(c, 2, seconds, true, name);
     if (setBytes(c, slot, 3, deadline)) return;
     const key = argv.str(1);
-    keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(3), deadline);
+    replaceWithString(c, key, slot, argv.str(3), deadline);
     keys.listener.notify?.(db, 'set', key, '$');
     keys.listener.notify?.(db, 'expire', key, 'g');
     c.out.ok();
@@ -222,7 +243,7 @@ function getset(c: CommandContext): void {
   const slot = c.slot(1);
   const key = argv.str(1);
   replyValueOrNil(out, keys.findString(db, key, slot));
-  keys.strings.set(db, keys.objectOf(db, key, slot), key, slot, argv.str(2), 0);
+  replaceWithString(c, key, slot, argv.str(2), 0);
   keys.listener.notify?.(db, 'set', key, '$');
 }
 
@@ -330,89 +351,6 @@ function getrange(c: CommandContext): void {
   if (o === null || start > end || size === 0) out.bulk('');
   else if (o.value === null) out.bulkBytes(o.bytes!.subarray(start, end + 1));
   else out.bulk(o.text().slice(start, end + 1));
-}
-
-// ---------------------------------------------------------------------- counters
-
-function incrementInteger(c: CommandContext, delta: number): void {
-  const { argv, keys, db, out } = c;
-  const slot = c.slot(1);
-  const { buf, offsets } = argv;
-  const sum = keys.strings.incrementBytes(db, buf, offsets[2], offsets[3], slot, delta);
-  if (!Number.isNaN(sum)) {
-    if (keys.listener.notify !== null) keys.listener.notify(db, 'incrby', argv.str(1), '$');
-    out.int(sum);
-    return;
-  }
-  const key = argv.str(1);
-  const o = keys.findStringForWrite(db, key, slot);
-  let value = 0;
-  if (o !== null) value = typeof o.value === 'number' ? o.value : parseSafeInteger(o.text());
-  const result = value + delta;
-  if (!Number.isSafeInteger(result) || Number.isNaN(value)) {
-    incrementWide(c, o, key, slot, BigInt(delta));
-    return;
-  }
-  keys.strings.increment(db, o ?? keys.objectOf(db, key, slot), key, slot, value, result);
-  if (keys.listener.notify !== null) keys.listener.notify(db, 'incrby', key, '$');
-  out.int(result);
-}
-
-/** For values or steps that a double can't hold. */
-function incrementWide(c: CommandContext, o: StoredKey | null, key: string, slot: number, delta: bigint): void {
-  const { keys, db } = c;
-  const value = o === null ? 0n : parseInt64(o.text());
-  if (value === null) throw NOT_AN_INTEGER;
-  const result = value + delta;
-  if (result > INT64_MAX || result < INT64_MIN) throw INCR_OVERFLOW;
-  keys.strings.incrementBy(db, o ?? keys.objectOf(db, key, slot), key, slot, String(delta), String(result));
-  keys.listener.notify?.(db, 'incrby', key, '$');
-  c.out.bigint(result);
-}
-
-function incrby(c: CommandContext): void {
-  const delta = c.argv.int(2);
-  if (!Number.isNaN(delta)) {
-    incrementInteger(c, delta);
-    return;
-  }
-  const wide = integer64(c.argv, 2);
-  const slot = c.slot(1);
-  const key = c.argv.str(1);
-  incrementWide(c, c.keys.findStringForWrite(c.db, key, slot), key, slot, wide);
-}
-
-function decrby(c: CommandContext): void {
-  const wide = integer64(c.argv, 2);
-  if (wide === INT64_MIN) throw new ReplyError('ERR decrement would overflow');
-  const delta = c.argv.int(2);
-  if (!Number.isNaN(delta)) {
-    incrementInteger(c, -delta);
-    return;
-  }
-  const slot = c.slot(1);
-  const key = c.argv.str(1);
-  incrementWide(c, c.keys.findStringForWrite(c.db, key, slot), key, slot, -wide);
-}
-
-function incrbyfloat(c: CommandContext): void {
-  const { argv, keys, db } = c;
-  const slot = c.slot(1);
-  const key = argv.str(1);
-  const o = keys.findStringForWrite(db, key, slot);
-  const old = o === null ? '0' : o.text();
-  const value = parseLongDouble(old);
-  if (value === null && !INFINITY.test(old)) throw NOT_A_FLOAT;
-  const text = argv.str(2);
-  const delta = parseLongDouble(text);
-  if (delta === null && !INFINITY.test(text)) throw NOT_A_FLOAT;
-  if (value === null || delta === null) throw new ReplyError('ERR increment would produce NaN or Infinity');
-  const sum = addLongDouble(value, delta);
-  if (isInfinite(sum)) throw new ReplyError('ERR increment would produce NaN or Infinity');
-  const result = formatLongDouble(sum);
-  keys.strings.incrementBy(db, o ?? keys.objectOf(db, key, slot), key, slot, formatLongDouble(delta), result, true);
-  keys.listener.notify?.(db, 'incrbyfloat', key, '$');
-  c.out.bulk(result);
 }
 
 /** A SET that does not depend on the old value. */
@@ -601,60 +539,5 @@ export const stringCommands = family({ group: 'string', categories: ['string'] }
     syntax: 'key start end',
     deprecated: { since: '2.0.0', replacedBy: '`GETRANGE`' },
     handler: getrange,
-  },
-  {
-    name: 'incr',
-    arity: 2,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_ACCESS_UPDATE,
-    summary: 'Adds one to a counter.',
-    since: '1.0.0',
-    complexity: 'O(1)',
-    syntax: 'key',
-    handler: (c) => incrementInteger(c, 1),
-  },
-  {
-    name: 'decr',
-    arity: 2,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_ACCESS_UPDATE,
-    summary: 'Takes one from a counter.',
-    since: '1.0.0',
-    complexity: 'O(1)',
-    syntax: 'key',
-    handler: (c) => incrementInteger(c, -1),
-  },
-  {
-    name: 'incrby',
-    arity: 3,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_ACCESS_UPDATE,
-    summary: 'Adds an integer to a counter.',
-    since: '1.0.0',
-    complexity: 'O(1)',
-    syntax: 'key increment',
-    handler: incrby,
-  },
-  {
-    name: 'decrby',
-    arity: 3,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_ACCESS_UPDATE,
-    summary: 'Takes an integer from a counter.',
-    since: '1.0.0',
-    complexity: 'O(1)',
-    syntax: 'key decrement',
-    handler: decrby,
-  },
-  {
-    name: 'incrbyfloat',
-    arity: 3,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_ACCESS_UPDATE,
-    summary: 'Adds a floating point number to a counter.',
-    since: '2.6.0',
-    complexity: 'O(1)',
-    syntax: 'key increment:double',
-    handler: incrbyfloat,
   },
 ]);

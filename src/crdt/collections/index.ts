@@ -8,7 +8,7 @@ import { idIn, idText, isEntry, topId } from './stream.ts';
 import { copiedItem } from './stream-groups.ts';
 import { ScoreOrder } from './zset.ts';
 
-COLLECTIONS[LIST] = { encodings: ['quicklist', 'quicklist'], name: (_, data) => data };
+COLLECTIONS[LIST] = { encodings: ['listpack', 'quicklist'], name: (_, data) => data };
 COLLECTIONS[SET] = { encodings: ['intset', 'hashtable'], name: (field) => nameIn(field) };
 COLLECTIONS[ZSET] = { encodings: ['listpack', 'skiplist'], name: (field) => nameIn(field) };
 COLLECTIONS[HASH] = { encodings: ['listpack', 'hashtable'], name: (field) => nameIn(field) };

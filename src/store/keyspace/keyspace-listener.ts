@@ -3,6 +3,7 @@
  * that a change costs only one comparison then.
  */
 
+import { NONE } from '../../crdt/core/kinds.ts';
 import type { RecordAddress } from '../memory/slab.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import type { Database } from './database.ts';
@@ -15,8 +16,10 @@ export class KeyspaceListener {
    * clients that cache them. Set it with `listenToChanges`.
    */
   onKeyChanged: ChangeCallback | null = null;
-  /** Called for each change of a key, with its name in keyspace notifications. */
-  notify: ((db: Database, event: string, key: string, kind: string) => void) | null = null;
+  /** Called for each change of a key, with its name and class in keyspace notifications, and a hash's changed fields. */
+  notify: ((db: Database, event: string, key: string, kind: string, fields?: readonly string[]) => void) | null = null;
+  /** Are the names of changed fields worth collecting? */
+  wantsFields = false;
   /** Called after a change that no command has made, or that a repeated command has made. */
   onBackgroundWrite: (() => void) | null = null;
   /** A lookup has found an expired key, which must be removed now. */
@@ -29,6 +32,13 @@ export class KeyspaceListener {
   onUnload: ((o: StoredKey) => void) | null = null;
   onUnloadRecord: ((address: RecordAddress) => void) | null = null;
   private readonly changeCallbacks = new Set<ChangeCallback>();
+
+  /** A command has replaced a key as a whole. @param oldType `NONE` if there was no such key */
+  notifyOverwrite(db: Database, key: string, oldType: number, newType: number): void {
+    if (this.notify === null || oldType === NONE) return;
+    this.notify(db, 'overwritten', key, 'o');
+    if (oldType !== newType) this.notify(db, 'type_changed', key, 'c');
+  }
 
   /** Adds a callback to those that `onKeyChanged` calls, or removes it. */
   listenToChanges(callback: ChangeCallback, isWanted: boolean): void {

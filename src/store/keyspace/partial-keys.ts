@@ -75,8 +75,9 @@ export class PartialKeys {
     if (leafUse === WHOLE_KEYS || o.state!.absent!.isDamaged || (isDue && !this.mayExpireUnread(o))) this.miss(o, null);
   }
 
-  /** With other nodes, or with writes that may be undone, an expiry must know what it removes. */
+  /** With other nodes, with writes that may be undone, or to name fields, an expiry must know what it removes. */
   mayExpireUnread(o: StoredKey): boolean {
+    if (this.keys.listener.wantsFields && o.state!.mayHaveFieldDeadlines) return false;
     return this.keys.isSoleMember && o.changes === null;
   }
 

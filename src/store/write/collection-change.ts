@@ -33,6 +33,7 @@ import { type BulkItems, BulkRemovals, dotOf } from '../../crdt/core/bulk-items.
 import type { Entry } from '../../crdt/core/entry.ts';
 import { dataStart, ENTRY_CODEC, plainNumber, type RecordView, readEntries } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
+import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import {
   auxOfIncrement,
   auxOfReset,
@@ -43,7 +44,7 @@ import {
   type Writer,
 } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { DEADLINE, FOUND, HASH, ITEM_KINDS, LIST, ZSET } from '../../crdt/core/kinds.ts';
+import { DEADLINE, FOUND, HASH, ITEM_KINDS, LIST, NONE, ZSET } from '../../crdt/core/kinds.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { LEAVES_AT_HAND, LEAVES_ON_DEMAND } from '../keyspace/command-scope.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
@@ -67,6 +68,8 @@ interface FieldDeadlines {
   readonly found: Set<string>;
   /** Expired fields that may be removed. Any change removes them. */
   expiredCount: number;
+  /** Their names, if keyspace notifications want them. */
+  expiredNames?: string[];
   /** There are more expired fields than this change removes. They stay hidden, and still count. */
   hasMoreExpired: boolean;
   /** The command has not changed anything yet. */
@@ -128,6 +131,7 @@ export class CollectionChange implements KeyPlace {
   private records: Map<string, Addition> | null = null;
   /** Null if no field of the hash has or gets a deadline. */
   private fieldDeadlines: FieldDeadlines | null = null;
+  private notedFields: string[] | undefined = undefined;
 
   /**
    * Removes a key past its deadline first. Throws MISS and WRONGTYPE.
@@ -231,8 +235,10 @@ export class CollectionChange implements KeyPlace {
     const until = keys.isSoleMember ? now : keys.removableUpTo(this.slot);
     let left = EXPIRE_WRITE_FIELDS;
     eachDue(old, until, (field) => {
-      if (left-- > 0) this.remove(field);
-      return left >= 0;
+      if (left-- === 0) return false;
+      if (keys.listener.wantsFields && this.get(field) !== null) (timed.expiredNames ??= []).push(nameIn(field));
+      this.remove(field);
+      return true;
     });
     timed.hasMoreExpired = left < 0 || (until < now && firstDue(old) <= now);
     timed.expiredCount = this.fieldItems?.count ?? 0;
@@ -604,6 +610,11 @@ export class CollectionChange implements KeyPlace {
     return adds;
   }
 
+  /** Keyspace notifications will name the field in argument `i`. */
+  noteField(i: number): void {
+    if (this.keys.listener.wantsFields) (this.notedFields ??= []).push(this.argv.str(i));
+  }
+
   /**
    * Makes the event, if anything has changed. For a partial key it may throw MISS, with nothing changed.
    * @param events its names in keyspace notifications
@@ -620,14 +631,16 @@ export class CollectionChange implements KeyPlace {
     const isIdle =
       fieldDeadlines === null ? this.fieldItems === null && this.argvItems === null : fieldDeadlines.isIdle;
     if (isIdle && this.removals === undefined && this.bulk === null) return;
+    const oldType = replaced?.type ?? NONE;
     if (!this.writeBytes() && !this.writeEvent()) return;
     // the command must not stop for a leaf and run again
     if (keys.scope.leafUse === LEAVES_ON_DEMAND) keys.scope.leafUse = LEAVES_AT_HAND;
     if (itemIncrement !== null) keys.undoLog.noteIncrement(itemIncrement);
     if (keys.listener.notify === null) return;
     const { key } = this;
-    if (fieldDeadlines !== null && fieldDeadlines.expiredCount > 0) keys.listener.notify(db, 'hexpired', key, 'h');
-    for (const event of events) keys.listener.notify(db, event, key, ITEM_KINDS[type].toLowerCase());
+    keys.listener.notifyOverwrite(db, key, oldType, type);
+    if (fieldDeadlines?.expiredCount) keys.listener.notify(db, 'hexpired', key, 'h', fieldDeadlines.expiredNames);
+    for (const event of events) keys.listener.notify(db, event, key, ITEM_KINDS[type].toLowerCase(), this.notedFields);
     if (this.size === 0) keys.listener.notify(db, 'del', key, 'g');
   }
 

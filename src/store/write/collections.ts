@@ -15,6 +15,7 @@ import { BulkItems } from '../../crdt/core/bulk-items.ts';
 import type { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
+import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import {
   auxOfIncrement,
   hasIncrement,
@@ -149,6 +150,11 @@ export function strangersIn(state: KeyState, type: number): Entry[] {
   return found;
 }
 
+/** The names of all fields of a hash, expired or not. */
+export function namesOfFields(o: StoredKey): string[] {
+  return Array.from(o.state!.itemsOf(HASH)!.all(), ({ field }) => nameIn(field));
+}
+
 /**
  * Removes the fields of a hash that were due at `until`. The last field takes the key with it. If there are very many,
  * some are left for the next call.
@@ -160,25 +166,26 @@ export function expireFields(keys: WritableKeyspace, db: Database, o: StoredKey,
   const items = state!.itemsOf(HASH)!;
   const removes: EntryRef[] = [];
   const timed: EntryRef[] = [];
-  let fields = 0;
+  const fields: string[] = [];
   let left = EXPIRE_ROUND_FIELDS;
   eachDue(deadlines, until, (field) => {
     const head = items.entry(field);
-    if (head !== null) fields++;
+    if (head !== null) fields.push(field);
     for (let e = head; e !== null; e = e.next) removes.push(refOf(e));
     for (let e = deadlines.entry(deadlineField(field)); e !== null; e = e.next) timed.push(refOf(e));
     return --left > 0;
   });
-  if (fields === items.size) {
+  if (fields.length === items.size) {
     keys.writer.expire(db, o);
     return;
   }
-  keys.stats.expiredFields += fields;
+  keys.stats.expiredFields += fields.length;
   keys.scope.isExpiring = true;
   keys.writer.commit(db, o, { removes: [...removes, ...timed] });
   keys.scope.isExpiring = false;
   keys.expiredToFold.push(o);
-  if (fields > 0) keys.listener.notify?.(db, 'hexpired', o.key, 'h');
+  const names = keys.listener.wantsFields ? fields.map((field) => nameIn(field)) : undefined;
+  if (fields.length > 0) keys.listener.notify?.(db, 'hexpired', o.key, 'h', names);
 }
 
 /**

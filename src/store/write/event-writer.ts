@@ -25,7 +25,7 @@ import { expandToState, refreshView } from '../memory/simple-forms.ts';
 import type { RecordAddress } from '../memory/slab.ts';
 import { COUNTER, DIRTY, FOLDING, RAW, ROW_EXISTS, type StoredKey } from '../memory/stored-key.ts';
 import type { LazyEntries } from '../memory/undo-log.ts';
-import { copyCollection, deadlineOf, refOf, setCollectionDeadline } from './collections.ts';
+import { copyCollection, deadlineOf, namesOfFields, refOf, setCollectionDeadline } from './collections.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /** For this many seconds after a WATCH, deleted keys leave a trace, at least until the next fold. */
@@ -239,10 +239,11 @@ export class EventWriter {
     const isAnnounced = this.isAnnounced(o);
     // a hash whose last fields have expired
     const fields = o.type === HASH && (own === 0 || own > scope.now) ? o.state!.itemsOf(HASH)!.size : 0;
+    const names = fields > 0 && listener.wantsFields ? namesOfFields(o) : undefined;
     return () => {
       stats.expiredFields += fields;
       if (fields > 0) {
-        listener.notify?.(db, 'hexpired', o.key, 'h');
+        listener.notify?.(db, 'hexpired', o.key, 'h', names);
         listener.notify?.(db, 'del', o.key, 'g');
         return;
       }

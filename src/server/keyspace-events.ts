@@ -1,0 +1,47 @@
+/**
+ * Keyspace notifications: which changes are published on which channels (`notify-keyspace-events`). The node that makes
+ * a change publishes it, once the write stands.
+ */
+
+import { EVENT_CLASSES } from '../config/value-forms.ts';
+import { CHANNEL } from '../session/pubsub.ts';
+import type { Dispatch } from './execution/dispatch.ts';
+
+/** Names may hold any byte, so in a list each comes behind its length. */
+const counted = (name: string) => `${name.length}:${name}`;
+
+/** From now on changes are published as these letters say. */
+export function publishKeyspaceEvents(dispatch: Dispatch, letters: string): void {
+  const { keys, server } = dispatch;
+  const { listener } = keys;
+  const chosen = new Set(letters.replace('A', () => EVENT_CLASSES));
+  const wantsKeys = /[KE]/.test(letters);
+  listener.wantsFields = chosen.has('h') && /[STIV]/.test(letters);
+  if (!wantsKeys && !listener.wantsFields) {
+    listener.notify = null;
+    return;
+  }
+  const publish = (channel: string, message: string) => server.channels.publish(CHANNEL, channel, message);
+
+  function publishFields(db: number, event: string, key: string, fields: readonly string[]): void {
+    const list = fields.map(counted).join();
+    if (chosen.has('S')) publish(`__subkeyspace@${db}__:${key}`, `${event}|${list}`);
+    if (chosen.has('T')) publish(`__subkeyevent@${db}__:${event}`, `${counted(key)}|${list}`);
+    // the first line break in the channel's name is the end of the key
+    if (chosen.has('I') && !key.includes('\n'))
+      for (const field of fields) publish(`__subkeyspaceitem@${db}__:${key}\n${field}`, event);
+    if (chosen.has('V')) publish(`__subkeyspaceevent@${db}__:${event}|${key}`, list);
+  }
+
+  listener.notify = (database, event, key, kind, fields) => {
+    // a key that comes from another node is not new
+    if (!chosen.has(kind) || (kind === 'n' && !dispatch.isRunning)) return;
+    if (!wantsKeys && fields === undefined) return;
+    const db = keys.databasesByNumber.indexOf(database);
+    dispatch.effect(() => {
+      if (chosen.has('K')) publish(`__keyspace@${db}__:${key}`, event);
+      if (chosen.has('E')) publish(`__keyevent@${db}__:${event}`, key);
+      if (fields !== undefined) publishFields(db, event, key, fields);
+    });
+  };
+}
