@@ -1,6 +1,6 @@
 // Users: the effect of rules, the errors for missing rights, and what happens to open connections.
 
-import { anyInteger, each, inOrder, replaced, sorted, typeOnly, valuesOf } from '../lib/normalise.ts';
+import { anyInteger, each, replaced, sorted, typeOnly, valuesOf } from '../lib/normalise.ts';
 import { type Family, on, pause, pipelined, receive, type StepLike, sequence, silent, step } from '../lib/sequence.ts';
 
 /** Makes a user `u` with these rules, plays steps on a connection of this user, and deletes the user. */

@@ -225,7 +225,7 @@ function bitpos(c: CommandContext): void {
   const lastMask = bits ? ~(127 >> (end % 8)) & 255 : 255;
   const found = findBit(bytesOf(o), bit, from, to, firstMask, lastMask);
   // a string is followed by endless zeros, unless the range has an end
-  if (found < 0 && bit === 0 && !endGiven) out.int(size * 8);
+  if (found < 0 && bit === 0 && !endGiven) out.int(o.size() * 8);
   else out.int(found);
 }
 
