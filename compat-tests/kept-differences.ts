@@ -19,6 +19,8 @@ export interface KeptDifference {
 
 const ENCODING =
   'Gramme has no encodings of its own; OBJECT ENCODING answers what Redis would most likely have, and does not follow every rewrite';
+const CURSORS = 'cursors are read as in Redis 7.0: an empty one is 0, and a negative one is taken';
+const VALKEY = 'COMMAND also names options and subcommands that only Valkey has';
 const IN_SCRIPTS = 'scripts may call commands that wait, as in Redis 7.2; there they do not wait';
 
 export const KEPT_DIFFERENCES: readonly KeptDifference[] = [
@@ -33,16 +35,18 @@ export const KEPT_DIFFERENCES: readonly KeptDifference[] = [
     sequence: 'DUMP of a compressible string',
     reason: 'Gramme writes strings plain; RESTORE reads compressed ones too',
   },
-  {
-    family: 'scripts',
-    sequence: 'time stands still',
-    reason: 'TIME is the same throughout a script, and whenever it has to be run again; in Redis 7.0 it goes on',
-  },
-  {
-    family: 'streams',
-    step: 'XADD k 18446744073709551614-* a 1',
-    reason: 'where no higher id is left Redis says that elements are too large; Gramme, that the id is too small',
-  },
+  { family: 'sets', step: 'OBJECT ENCODING m', reason: ENCODING },
+  { family: 'keys', step: /^SCAN (-1|""|" 0")$/, reason: CURSORS },
+  { family: 'hashes', step: /^HSCAN k (-1|"")$/, reason: CURSORS },
+  { family: 'sorting', step: 'SORT f', reason: 'SORT takes an empty text as 0, and blanks before a number, as Redis 7.0 does' },
+  { family: 'keys', step: /^RESTORE unchecked/, reason: 'RESTORE checks every checksum; Redis skips one that is zero' },
+  { family: 'lists', step: /^LSET k 9223372036854775807/, reason: 'an index beyond 32 bits is out of range; Redis cuts it short, and may change another element' },
+  { family: 'users', sequence: 'a key that is forbidden between MULTI and EXEC', step: /EXEC|GET/, reason: 'EXEC checks the keys of each command again; Redis 8.8 may write one that has been forbidden since' },
+  { family: 'server', step: 'COMMAND INFO wait', reason: 'WAIT is not in `@blocking`, as in Redis 7.0, so that users with `-@blocking` keep it' },
+  { family: 'hashes', step: 'COMMAND DOCS hsetex', reason: VALKEY },
+  { family: 'zsets', step: 'COMMAND DOCS zscan', reason: VALKEY },
+  { family: 'server', step: 'COMMAND INFO client', reason: VALKEY },
+  { family: 'server', step: 'MODULE LIST', reason: 'there are no modules; Redis lists its vector sets as one' },
   {
     family: 'server',
     step: 'CONFIG GET appendonly',

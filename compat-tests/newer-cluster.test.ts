@@ -52,6 +52,17 @@ test('clients that wait at any node take nothing once their right is gone', asyn
   assert.equal(await nodes.call(0, 'LLEN', 'jobs'), 1);
 });
 
+test('nor does EXEC write a key that has been forbidden since MULTI, as Redis 8.8 would', async () => {
+  await nodes.call(0, 'ACL', 'SETUSER', 'clerk', 'on', 'nopass', '~*', '+@all');
+  const clerk = await nodes.connect(1);
+  await clerk.auth('clerk', 'x');
+  await clerk.call('MULTI');
+  await clerk.set('ledger', 'v');
+  await nodes.call(0, 'ACL', 'SETUSER', 'clerk', 'resetkeys');
+  assert.match(String(await clerk.call('EXEC')), /NOPERM .* no permission to touch the specified keys/);
+  assert.equal(await nodes.call(0, 'EXISTS', 'ledger'), 0);
+});
+
 test('commands of arrays and vector sets say that these are not built', async () => {
   await assert.rejects(nodes.call(0, 'ARSET', 'k', '0', 'v'), /unknown command 'ARSET': arrays are not built/);
   await assert.rejects(nodes.call(0, 'vcard', 'k'), /unknown command 'vcard': vector sets are not built/);

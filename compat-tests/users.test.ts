@@ -27,7 +27,7 @@ test('ioredis and node-redis log in by options and by URL', async (t) => {
       assert.equal(await redis.set('app:1', 'v'), 'OK');
       await assert.rejects(
         redis.get('other'),
-        /^ReplyError: NOPERM this user has no permissions to access one of the keys/,
+        /^ReplyError: NOPERM No permissions to access a key/,
       );
       await assert.rejects(redis.flushall(), /NOPERM .* run the 'flushall' command/);
     }

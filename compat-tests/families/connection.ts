@@ -1,6 +1,6 @@
 // The connection itself: greetings and passwords, names, CLIENT and its subcommands, RESET and QUIT.
 
-import { anyInteger, anyText, fieldsKept, helpText, type Normaliser, valuesOf } from '../lib/normalise.ts';
+import { anyInteger, anyText, fieldsKept, helpText, type Normaliser, typeOnly, valuesOf } from '../lib/normalise.ts';
 import { textOf } from '../lib/reply.ts';
 import {
   type Family,
@@ -17,7 +17,7 @@ import {
   using,
 } from '../lib/sequence.ts';
 
-const greeting = valuesOf({ id: anyInteger, version: anyText });
+const greeting = valuesOf({ id: anyInteger, version: anyText, modules: typeOnly });
 
 // Fields of a client line whose values don't depend on the machine. Of the others only the names are compared.
 const TELLING = ['name', 'db', 'sub', 'psub', 'ssub', 'multi', 'watch', 'events', 'cmd', 'user', 'resp', 'flags'];

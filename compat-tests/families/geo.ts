@@ -2,7 +2,7 @@
 // and at the edge of the map.
 
 import { described } from '../lib/described.ts';
-import { replaced } from '../lib/normalise.ts';
+import { asDoubles, replaced } from '../lib/normalise.ts';
 import { Prng } from '../lib/prng.ts';
 import { type Family, type StepLike, sequence, step } from '../lib/sequence.ts';
 
@@ -48,13 +48,13 @@ function searches(seed: number, spread: number, radii: readonly string[]): StepL
     steps.push(
       'DEL k',
       `GEOADD k ${members.join(' ')}`,
-      'GEOPOS k m0 m1 m2 m3',
+      step('GEOPOS k m0 m1 m2 m3', asDoubles),
       'GEOHASH k m0 m1 m2 m3',
       'GEODIST k m0 m1 km',
     );
     for (const radius of radii) {
       const place = `FROMLONLAT ${near(longitude, 180)} ${near(latitude, 85)}`;
-      steps.push(`GEOSEARCH k ${place} BYRADIUS ${radius} km ASC WITHDIST WITHHASH WITHCOORD`);
+      steps.push(step(`GEOSEARCH k ${place} BYRADIUS ${radius} km ASC WITHDIST WITHHASH WITHCOORD`, asDoubles));
       steps.push(`GEOSEARCH k FROMMEMBER m1 BYBOX ${radius} ${random.int(1000)} km DESC WITHDIST`);
       steps.push(
         `GEOSEARCH k ${place} BYRADIUS ${radius} mi`,

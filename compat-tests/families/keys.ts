@@ -1,7 +1,7 @@
 // The key space: existence, expiry, renaming and copying, patterns and scans, OBJECT, DUMP and RESTORE,
 // and the sixteen databases.
 
-import { about, anyInteger, hasMembers, helpText, sorted } from '../lib/normalise.ts';
+import { about, anyInteger, hasMembers, helpText, replaced, sorted } from '../lib/normalise.ts';
 import {
   computed,
   type Family,
@@ -139,6 +139,9 @@ const RESTORABLE: [string, StepLike[]][] = [
   ['a key with a TTL', ['SET k v EX 100']],
   ['leading zeros', ['SET k 007']],
 ];
+
+/** A dump ends with the version of its format, which is older in Gramme, and a checksum. `dumps.test.ts` checks those. */
+const withoutFooter = replaced(/.{10}$/s, '');
 
 export const keys: Family = {
   name: 'keys',
@@ -554,7 +557,7 @@ export const keys: Family = {
     ...RESTORABLE.map(([name, setup]) =>
       sequence(`DUMP and RESTORE of ${name}`, [
         ...setup,
-        keep('dump', 'DUMP k'),
+        keep('dump', 'DUMP k', withoutFooter),
         using('RESTORE l 0 {dump}'),
         'GET l',
         'OBJECT ENCODING l',
@@ -568,7 +571,7 @@ export const keys: Family = {
     ),
     sequence('DUMP of a compressible string', [
       ['SET', 'k', 'abc'.repeat(100)],
-      keep('dump', 'DUMP k'),
+      keep('dump', 'DUMP k', withoutFooter),
       using('RESTORE l 0 {dump}'),
       'GET l',
       'DUMP missing',
@@ -577,7 +580,7 @@ export const keys: Family = {
     ]),
     sequence('RESTORE options and errors', [
       'SET k hello',
-      keep('dump', 'DUMP k'),
+      keep('dump', 'DUMP k', withoutFooter),
       using('RESTORE k 0 {dump}'),
       using('RESTORE k x {dump} REPLACE'),
       using('RESTORE k -1 {dump} REPLACE'),
@@ -600,7 +603,7 @@ export const keys: Family = {
       'TTL far',
       'RESTORE bad 0 ""',
       'RESTORE bad 0 abc',
-      'RESTORE bad 0 "\\x00\\x05hello\\x0a\\x00\\x00\\x00\\x00\\x00\\x00\\x00\\x00\\x00"',
+      'RESTORE unchecked 0 "\\x00\\x05hello\\x0a\\x00\\x00\\x00\\x00\\x00\\x00\\x00\\x00\\x00"',
       using('RESTORE bad 0 {dump}x'),
       using('RESTORE k 0 x{dump}'),
       'RESTORE k 0 bad REPLACE',

@@ -285,7 +285,6 @@ export const users: Family = {
       on('u', 'AUTH u x'),
       on('u', 'MULTI'),
       on('u', 'SET a v'),
-      on('u', 'SET b v'),
       on('u', 'INCR a:n'),
       on('u', 'PUBLISH c x'),
       on('u', `EVAL "return redis.call('get', 'b')" 0`),
@@ -294,6 +293,7 @@ export const users: Family = {
       'MGET a b a:n',
       'ACL DELUSER u',
     ]),
+    sequence('a key that is forbidden between MULTI and EXEC', ['ACL SETUSER u reset on nopass +@all ~*', ...['AUTH u x', 'MULTI', 'SET b v'].map((line) => on('u', line)), 'ACL SETUSER u resetkeys', on('u', 'EXEC'), 'GET b', 'ACL DELUSER u']),
     as('within scripts', '+@all -incr ~a* &*', [
       `EVAL "return redis.call('set', 'a', 1)" 0`,
       `EVAL "return redis.call('set', 'b', 1)" 0`,

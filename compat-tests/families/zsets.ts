@@ -2,7 +2,7 @@
 // and operations on several sets.
 
 import { described } from '../lib/described.ts';
-import { about, shape, sorted, typeOnly } from '../lib/normalise.ts';
+import { about, asDoubles, shape, sorted, typeOnly } from '../lib/normalise.ts';
 import { type Family, pause, type StepLike, scanned, sequence, step } from '../lib/sequence.ts';
 
 const COMMANDS =
@@ -113,7 +113,7 @@ export const zsets: Family = {
     sequence('scores as they are read and printed', [
       ...SCORES.flatMap((score) => [`ZADD k "${score}" m`, 'ZSCORE k m', ALL, 'ZSCAN k 0', 'DEL k']),
       ...SCORES.flatMap((score) => [`ZADD k 1 m`, `ZINCRBY k "${score}" m`, 'ZSCORE k m', 'DEL k']),
-    ]),
+    ].map((line) => step(line, asDoubles))),
     sequence('ZINCRBY', [
       'ZINCRBY k 5 a',
       'ZINCRBY k -7 a',
@@ -329,8 +329,8 @@ export const zsets: Family = {
       'ZRANGE k 0 -1 WITHSCORES',
       fill('k', 0, 3000, (i) => i / 7),
       'ZRANGE k 1490 1510 WITHSCORES',
-      scanned('ZSCAN k {cursor} COUNT 333'),
-      scanned('ZSCAN k {cursor} MATCH *77*'),
+      scanned('ZSCAN k {cursor} COUNT 333', asDoubles),
+      scanned('ZSCAN k {cursor} MATCH *77*', asDoubles),
       'ZPOPMAX k 10',
       step('ZRANDMEMBER k 20', shape),
     ]),
@@ -409,7 +409,7 @@ export const zsets: Family = {
     ]),
     sequence(
       'where scores begin to have an exponent',
-      ['1', '-1.5', '1.25', '1.2345678', '-1.23456789012', '1.234567890125'].flatMap((digits) => [
+      ['1', '-1.5', '1.25', '1.2345678', '-1.2345678905', '1.234567890125'].flatMap((digits) => [
         ['ZADD', digits, ...Array.from({ length: 31 }, (_, i) => [`${digits}e${i - 10}`, `${i}`]).flat()],
         `ZRANGE ${digits} 0 -1 WITHSCORES`,
       ]),

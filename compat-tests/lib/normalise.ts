@@ -128,6 +128,17 @@ export function replaced(pattern: RegExp, by: string): Normaliser {
   return change;
 }
 
+/**
+ * Doubles are compared as numbers from 16 digits on. Redis's way to print them (Grisu2) does not always find the fewest
+ * digits, or the nearest last one.
+ */
+export const asDoubles: Normaliser = (reply) => {
+  if (isAggregate(reply)) return { ...reply, items: reply.items?.map(asDoubles) ?? null };
+  const text = textOf(reply);
+  const isLong = reply.type !== ':' && /^-?\d+\.\d/.test(text) && text.length > 16 && !Number.isNaN(Number(text));
+  return isLong ? ({ ...reply, text: text.includes('e') ? Number(text).toExponential() : String(Number(text)) } as Reply) : reply;
+};
+
 /** Applies one rule to each element of an array; `undefined` leaves the element alone. */
 export function elements(...changes: (Normaliser | undefined)[]): Normaliser {
   return unlessError((reply) => {

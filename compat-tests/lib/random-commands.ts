@@ -1,7 +1,7 @@
 // Draws random commands, valid or not. They use few keys and values, because a sequence only tests something when
 // commands work on each other's results.
 
-import { type Normaliser, roundedTo, sorted, sortedPairs, typeOnly } from './normalise.ts';
+import { asDoubles, type Normaliser, replaced, roundedTo, sorted, sortedPairs, typeOnly } from './normalise.ts';
 import type { Prng } from './prng.ts';
 import { textOf } from './reply.ts';
 
@@ -205,6 +205,8 @@ const field: Drawer = (random) => [random.pick(['f', 'g', 'h', '', '\x00\xff', '
 
 /** Elements of lists. There are few, so that commands find them. */
 const element: Drawer = (random) => [random.pick(['a', 'b', 'c', '1', '', 'e'.repeat(70)])];
+/** Redis cuts an index to 32 bits. */
+const index: Drawer = (random) => [random.pick(OFFSETS).slice(0, 9)];
 const ENDS = ['LEFT', 'RIGHT', 'left', 'RIGHT', 'UP'];
 
 function lposOptions(random: Prng): string[] {
@@ -267,8 +269,8 @@ const COLLECTIONS: readonly [weight: number, draw: Drawer][] = [
   [2, (r) => [r.pick(['LPOP', 'RPOP']), ...key(r), ...(r.chance(0.3) ? integer(r) : [])]],
   [2, (r) => ['LRANGE', ...key(r), ...offset(r), ...offset(r)]],
   [0.5, (r) => ['LTRIM', ...key(r), ...offset(r), ...offset(r)]],
-  [1, (r) => ['LINDEX', ...key(r), ...offset(r)]],
-  [1, (r) => ['LSET', ...key(r), ...offset(r), ...element(r)]],
+  [1, (r) => ['LINDEX', ...key(r), ...index(r)]],
+  [1, (r) => ['LSET', ...key(r), ...index(r), ...element(r)]],
   [2, (r) => ['LINSERT', ...key(r), r.pick(['BEFORE', 'AFTER', 'after', 'AT']), ...element(r), ...element(r)]],
   [1, (r) => ['LREM', ...key(r), ...offset(r), ...element(r)]],
   [1, (r) => ['LPOS', ...key(r), ...element(r), ...lposOptions(r)]],
@@ -407,6 +409,11 @@ const fields: Drawer = (r) => counted(r, 'FIELDS', field);
 const fieldTime = (r: Prng, other: string) => r.pick([[], [other], ['EXAT', moment(r)], ['PXAT', momentMs(r)]]);
 const references: Drawer = (r) => maybe(r, 0.7, r.pick(['KEEPREF', 'DELREF', 'ACKED']));
 
+/** Producers can't choose ids, so they have a stream of their own. Its length tells which messages it has taken. */
+const PRODUCED = 'produced';
+/** An id that was made from the time. */
+export const TIMED_ID = /^\d{13}-\d+$/;
+
 /** What came after Redis 7.0. */
 const NEWER: Drawers = [
   [6, (r) => ['INCREX', ...key(r), ...increxOptions(r)]],
@@ -434,6 +441,10 @@ const NEWER: Drawers = [
   [1, (r) => ['XACKDEL', ...stream(r), ...group(r), ...references(r), ...counted(r, 'IDS', id)]],
   [0.5, (r) => ['XTRIM', ...stream(r), ...trim(r), ...references(r)]],
   [0.5, (r) => ['XREAD', 'STREAMS', ...stream(r), '+']],
+  [3, (r) => ['XNACK', ...stream(r), ...group(r), r.pick(['SILENT', 'FAIL', 'FATAL', 'fail', 'NO']), ...counted(r, 'IDS', id), ...maybe(r, 0.2, 'RETRYCOUNT', ...integer(r)), ...maybe(r, 0.3, 'FORCE')]],
+  [3, (r) => ['XADD', PRODUCED, ...r.pick([['IDMP', ...consumer(r), ...member(r)], ['IDMPAUTO', ...consumer(r)]]), r.pick(['*', '*', '*', '1-1']), 'f', ...group(r)]],
+  [1, (r) => ['XCFGSET', r.pick([PRODUCED, PRODUCED, 'a']), ...maybe(r, 0.5, 'IDMP-DURATION', r.pick(['1000', '2000', '0', 'x'])), ...maybe(r, 0.7, 'IDMP-MAXSIZE', ...integer(r))]],
+  [2, () => ['XLEN', PRODUCED]],
 ];
 
 const FIRST: Drawers = [...STRINGS_AND_KEYS, ...COLLECTIONS];
@@ -510,6 +521,7 @@ const NORMALISERS: Record<string, Normaliser> = {
   PTTL: unlessForEver(roundedTo(KILO * KILO)),
   EXPIRETIME: unlessForEver(absolute(1000)),
   PEXPIRETIME: unlessForEver(absolute(1)),
+  XADD: replaced(TIMED_ID, 'some id'),
   KEYS: sorted,
   // a hash that is too large for a listpack has no defined order
   HGETALL: sortedPairs,
@@ -526,5 +538,6 @@ const NORMALISERS: Record<string, Normaliser> = {
 };
 
 export function normaliserFor(command: readonly Buffer[]): Normaliser | undefined {
-  return NORMALISERS[command[0].toString('latin1').toUpperCase()];
+  const name = command[0].toString('latin1').toUpperCase();
+  return /^B?Z/.test(name) ? asDoubles : NORMALISERS[name];
 }

@@ -213,7 +213,7 @@ export function inTime(...lines: string[]): Step {
 }
 
 /** Follows the cursor of a SCAN to its end. Gives the elements sorted, each once. `{cursor}` stands for the cursor. */
-export function scanned(command: string | readonly Argument[]): Step {
+export function scanned(command: string | readonly Argument[], normalise?: Normaliser): Step {
   const template = argumentsOf(command);
   return {
     label: `${printable(template)} (to the end)`,
@@ -228,7 +228,7 @@ export function scanned(command: string | readonly Argument[]): Step {
         const reply = parseReply(bytes);
         if (!('items' in reply) || !reply.items || reply.items.length !== 2) return bytes;
         const [next, page] = reply.items;
-        if ('items' in page) for (const item of page.items ?? []) seen.add(writeReply(item));
+        if ('items' in page) for (const item of page.items ?? []) seen.add(writeReply(normalise?.(item) ?? item));
         cursor = textOf(next);
         if (cursor === '0') return writeReply(array([...seen].sort().map((item) => parseReply(item))));
       }

@@ -7,7 +7,7 @@ import { MAY_HAVE_RUN, STARVED } from '../../src/base/errors.ts';
 import { SimCluster } from '../../src/sim/cluster.ts';
 import { SeededRandom } from '../../src/sim/world/random.ts';
 import { Prng } from './prng.ts';
-import { drawCommand } from './random-commands.ts';
+import { drawCommand, TIMED_ID } from './random-commands.ts';
 
 const WINDOWS = [2, 16, 100];
 const COMMANDS = 3000;
@@ -171,5 +171,6 @@ function textOf(outcome: Outcome): string {
 function normalised(reply: unknown): string {
   if (reply instanceof Error) return reply.message;
   if (Array.isArray(reply)) return `[${reply.map(normalised).sort().join()}]`;
+  if (TIMED_ID.test(String(reply))) return 'some id';
   return reply === '-0' ? '"0"' : JSON.stringify(reply);
 }

@@ -69,7 +69,7 @@ onEveryServer('redis-cli', (target) => {
 
   scaledTest('commands and values from standard input', { skip: noCli }, async () => {
     const outcome = await cli([], 'SET a 1\nINCR a\nGET a\nNOSUCH\n');
-    assert.match(outcome.stdout, /^OK\n2\n2\nERR unknown command 'NOSUCH', with args beginning with: \n/);
+    assert.match(outcome.stdout, /^OK\n2\n2\nERR unknown command 'NOSUCH'\n/);
     await says(['SET', 'k', 'x'], 'OK\n');
     assert.equal((await cli(['-x', 'SET', 'k'], 'from stdin')).stdout, 'OK\n');
     await says(['GET', 'k'], 'from stdin\n');

@@ -197,7 +197,8 @@ export class Tracking {
    * again when the write arrives here.
    */
   writesElsewhere(client: Client, keys: readonly string[]): void {
-    if (!isToldWithReply(client.tracking!)) return;
+    // one that has found nothing, and waits, is told when it writes
+    if (!isToldWithReply(client.tracking!) || client.suspension.isBlocked) return;
     const { prefixes } = client.tracking!;
     const isWatched = (key: string) => [...prefixes!].some((prefix) => key.startsWith(prefix));
     const known = [...new Set(keys)].filter(prefixes === null ? (key) => this.hasRead(client, key) : isWatched);

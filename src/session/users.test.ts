@@ -148,13 +148,13 @@ test('a file with anything wrong in it changes nothing, and tells no passwords',
   assert.deepEqual(users.lines(), before);
   file = '';
   assert.equal(users.load(), null);
-  assert.deepEqual(users.lines(), ['user default on nopass ~* &* +@all']);
+  assert.deepEqual(users.lines(), ['user default on nopass sanitize-payload ~* &* +@all']);
 });
 
 test('files may have comments, and rules about what only Redis or Valkey has', () => {
   const rules = '-@all alldbs +info +arcount +xnack|x +cluster|slot-stats +JSON.GET +@search -@array';
   const users = usersOf('aclfile x', `# the exporter\r\n  #user b on\r\nuser a on nopass ${rules}\r\n`);
-  assert.deepEqual(users.lines(), ['user a on nopass resetchannels -@all +info', 'user default on nopass ~* &* +@all']);
+  assert.deepEqual(users.lines(), ['user a on nopass sanitize-payload resetchannels -@all +info', 'user default on nopass sanitize-payload ~* &* +@all']);
   assert.throws(() => usersOf('user a +@all -flushal'), /Unknown command/);
   assert.throws(() => usersOf('user a +@all db=1'), /can not be restricted to databases/);
 });

@@ -360,7 +360,7 @@ export const introspectionCommands: CommandSpec[] = [
       }),
       sub({
         name: 'getkeys',
-        arity: -4,
+        arity: -3,
         since: '2.8.13',
         syntax: 'command [arg [arg ...]]',
         complexity: PER_ARGUMENT,
@@ -369,7 +369,7 @@ export const introspectionCommands: CommandSpec[] = [
       }),
       sub({
         name: 'getkeysandflags',
-        arity: -4,
+        arity: -3,
         since: '7.0.0',
         syntax: 'command [arg [arg ...]]',
         complexity: PER_ARGUMENT,

@@ -335,7 +335,7 @@ function expireCommand(name: string, time: string, summary: string, seconds: boo
   return fieldCommand({
     name,
     arity: -6,
-    flags: ['write', 'denyoom', 'fast'],
+    flags: ['write', 'fast'],
     keys: RW_UPDATE,
     syntax: `key ${time} ${CONDITION} ${FIELDS}`,
     summary,
@@ -360,11 +360,13 @@ export const hashDeadlineCommands: CommandSpec[] = [
   }),
   fieldCommand({
     name: 'httl',
+    tips: ['nondeterministic_output'],
     summary: 'Gives the time that fields have left, in seconds.',
     handler: ttlHandler(true, false),
   }),
   fieldCommand({
     name: 'hpttl',
+    tips: ['nondeterministic_output'],
     summary: 'Gives the time that fields have left, in milliseconds.',
     handler: ttlHandler(false, false),
   }),

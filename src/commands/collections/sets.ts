@@ -289,8 +289,8 @@ function sintercard(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- the table's part
 
-const STORE = (first: 'RW' | 'OW'): KeySpec[] => [
-  { flags: [first, 'update'], begin: 1, range: { last: 0, step: 1 } },
+const STORE: KeySpec[] = [
+  { flags: ['OW', 'update'], begin: 1, range: { last: 0, step: 1 } },
   { flags: ['RO', 'access'], begin: 2, range: { last: -1, step: 1 } },
 ];
 const INTERSECTING = 'O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets.';
@@ -338,7 +338,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     name: 'sdiffstore',
     arity: -3,
     flags: ['write', 'denyoom'],
-    keys: STORE('OW'),
+    keys: STORE,
     summary: 'Stores the members of the first set that are in none of the others.',
     since: '1.0.0',
     complexity: TOGETHER,
@@ -372,7 +372,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     name: 'sinterstore',
     arity: -3,
     flags: ['write', 'denyoom'],
-    keys: STORE('RW'),
+    keys: STORE,
     summary: 'Stores the members that several sets have in common.',
     since: '1.0.0',
     complexity: INTERSECTING,
@@ -494,7 +494,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     name: 'sunionstore',
     arity: -3,
     flags: ['write', 'denyoom'],
-    keys: STORE('OW'),
+    keys: STORE,
     summary: 'Stores the members of all given sets.',
     since: '1.0.0',
     complexity: TOGETHER,

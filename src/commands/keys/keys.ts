@@ -288,7 +288,6 @@ export function helpHandler(lines: readonly string[]): (c: CommandContext) => vo
   };
 }
 
-const SHARED_INTEGERS = 10_000;
 const UNTRACKED =
   'not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.';
 
@@ -356,10 +355,7 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     since: '2.2.3',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: objectCommand((c, o) => {
-      const n = encodingOf(o, c.server.config) === 'int' ? Number(o.text()) : -1;
-      c.out.int(n >= 0 && n < SHARED_INTEGERS ? 2147483647 : 1);
-    }),
+    handler: objectCommand((c) => c.out.int(1)),
   },
 ]);
 

@@ -6,6 +6,7 @@
  * on any node, and are requested as by a client. Each is read correctly, but not all at the same moment. Within a
  * script or transaction they are treated like its other keys, and it runs again with them.
  */
+import { NONE } from '../../crdt/core/kinds.ts';
 import RedisParser from 'redis-parser';
 import { INFINITY } from '../../base/double.ts';
 import { ReplyError, SYNTAX_ERROR, sortsTooMuch, WRONG_TYPE } from '../../base/errors.ts';
@@ -279,6 +280,7 @@ function storeList(c: CommandContext, i: number, items: BulkItems, to: number): 
     keys.listener.notify?.(db, 'del', key, 'g');
     return;
   }
+  const oldType = old?.type ?? NONE;
   replaceCollection(
     keys,
     db,
@@ -286,6 +288,7 @@ function storeList(c: CommandContext, i: number, items: BulkItems, to: number): 
     { type: LIST, deadline: 0, large: false, items },
     to,
   );
+  keys.listener.notifyOverwrite(db, key, oldType, LIST);
   keys.listener.notify?.(db, 'sortstore', key, 'l');
 }
 

@@ -485,7 +485,7 @@ export const bitCommands: CommandSpec[] = [
     since: '2.6.0',
     group: 'bitmap',
     complexity: 'O(N)',
-    syntax: 'operation destkey key [key ...]',
+    syntax: 'operation:<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]',
     handler: bitop,
   },
   {

@@ -87,7 +87,7 @@ export const conditionCommands: CommandSpec[] = [
     since: '8.4.0',
     group: 'string',
     complexity: 'O(1) for IFEQ/IFNE, O(N) for IFDEQ/IFDNE where N is the length of the string value.',
-    syntax: 'key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]',
+    syntax: 'key [IFEQ value | IFNE value | IFDEQ digest:integer | IFDNE digest:integer]',
     handler: delex,
   },
   {

@@ -120,7 +120,6 @@ export const multiStringCommands = family({ group: 'string', categories: ['strin
     since: '1.0.1',
     complexity: 'O(N) where N is the number of keys to set.',
     syntax: 'key value [key value ...]',
-    tips: ['request_policy:multi_shard', 'response_policy:agg_min'],
     handler: msetnx,
   },
   {

@@ -398,7 +398,7 @@ export const stringCommands = family({ group: 'string', categories: ['string'] }
     since: '1.0.0',
     complexity: 'O(1)',
     syntax:
-      'key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]',
+      'key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest:integer | IFDNE digest:integer] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]',
     history: [
       ['2.6.12', 'Added the `EX`, `PX`, `NX` and `XX` options.'],
       ['6.0.0', 'Added the `KEEPTTL` option.'],

@@ -52,7 +52,7 @@ export class NestedCommands {
     const c = this.whole;
     const { argv, db: ownDb, parent, server } = c;
     const usual = server.random;
-    if (c.client.tracking !== null) this.trackedReads.trackNested(c.client, part, c.whole, argv);
+    if (c.client.tracking !== null) this.trackedReads.trackNested(c.client, part, c.whole);
     c.parent = c.whole;
     server.random = random;
     c.isScripted = true;

@@ -24,19 +24,15 @@ export class TrackedReads {
     if (keeps(client, command)) this.remember(client, command, argv);
   }
 
-  /**
-   * The same for a part of a transaction; or for a script's command, where all keys count that the script has named.
-   */
-  trackNested(client: Client, part: Argv, whole: Argv, script: Argv | null = null): void {
+  /** The same for a part of a transaction, or for a script's command. */
+  trackNested(client: Client, part: Argv, whole: Argv): void {
     const command = this.table.resolve(part)!;
     const tracking = client.tracking!;
     if (tracking.cachesAll && whole.lower(0) === BODY) {
       tracking.cachesAll = false;
       tracking.cachingOf = client.commands;
     }
-    if (!keeps(client, command)) return;
-    this.remember(client, command, part);
-    if (script !== null) this.remember(client, this.table.find(script)!, script);
+    if (keeps(client, command)) this.remember(client, command, part);
   }
 
   /** Another client or node runs it for this client. What a script reads there is not known here. */
