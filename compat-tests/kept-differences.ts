@@ -46,6 +46,10 @@ export const KEPT_DIFFERENCES: readonly KeptDifference[] = [
   { family: 'hashes', step: 'COMMAND DOCS hsetex', reason: VALKEY },
   { family: 'zsets', step: 'COMMAND DOCS zscan', reason: VALKEY },
   { family: 'server', step: 'COMMAND INFO client', reason: VALKEY },
+  { family: 'protocol', sequence: 'bulk length never ends', reason: 'a length of more than 64 KB of digits ends the connection, as in Redis 7.0; Redis 8.8 waits for more' },
+  { family: 'scripts', step: 'COMMAND INFO script', reason: VALKEY },
+  { family: 'streams', step: /^COMMAND DOCS x(info|read|readgroup|trim)$/, reason: 'COMMAND DOCS has its own words and history, and groups some arguments differently' },
+  { family: 'server', step: 'CONFIG SET maxmemory-policy BOGUS', reason: 'the policies `volatile-lrm` and `allkeys-lrm` are not built' },
   { family: 'server', step: 'MODULE LIST', reason: 'there are no modules; Redis lists its vector sets as one' },
   {
     family: 'server',

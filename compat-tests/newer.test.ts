@@ -77,7 +77,7 @@ const SEQUENCES: ExpectedSequences = {
     [`SET none x IFDEQ ${HELLO}`, 'OK'],
     ['SET none x IFDEQ 12', '-ERR must be exactly 16 hexadecimal characters'],
     ['SET k x IFEQ', SYNTAX],
-    ['SET k x IFEQ a NX', SYNTAX],
+    ['SET k x IFEQ a NX', null],
     ['SET k x XX IFNE a', SYNTAX],
     ['SET k x IFEQ a IFNE a', SYNTAX],
     ['RPUSH l a', 1],

@@ -77,6 +77,7 @@ export const lists: Family = {
     sequence('LINDEX and LSET', [
       'RPUSH k a b c d e',
       ...INDEXES.flatMap((i) => [`LINDEX k "${i}"`, `LSET k "${i}" "new ${i}"`]),
+      'LSET k -1 last',
       ALL,
       'LINDEX missing 0',
       'LINDEX missing x',

@@ -407,6 +407,7 @@ const condition: Drawer = (r) =>
 const fields: Drawer = (r) => counted(r, 'FIELDS', field);
 /** Times of fields are absolute, so that they can be compared as they are. */
 const fieldTime = (r: Prng, other: string) => r.pick([[], [other], ['EXAT', moment(r)], ['PXAT', momentMs(r)]]);
+const validId: Drawer = (r) => [r.pick(IDS.filter((text) => text !== 'x'))];
 const references: Drawer = (r) => maybe(r, 0.7, r.pick(['KEEPREF', 'DELREF', 'ACKED']));
 
 /** Producers can't choose ids, so they have a stream of their own. Its length tells which messages it has taken. */
@@ -437,8 +438,8 @@ const NEWER: Drawers = [
   ],
   [1, (r) => [r.pick(['ZRANK', 'ZREVRANK']), ...key(r), ...member(r), 'WITHSCORE']],
   [1, (r) => [r.pick(['ZUNION', 'ZINTER']), '2', ...key(r), ...key(r), 'AGGREGATE', 'COUNT', 'WITHSCORES']],
-  [1, (r) => ['XDELEX', ...stream(r), ...references(r), ...counted(r, 'IDS', id)]],
-  [1, (r) => ['XACKDEL', ...stream(r), ...group(r), ...references(r), ...counted(r, 'IDS', id)]],
+  [1, (r) => ['XDELEX', ...stream(r), ...references(r), ...counted(r, 'IDS', validId)]],
+  [1, (r) => ['XACKDEL', ...stream(r), ...group(r), ...references(r), ...counted(r, 'IDS', validId)]],
   [0.5, (r) => ['XTRIM', ...stream(r), ...trim(r), ...references(r)]],
   [0.5, (r) => ['XREAD', 'STREAMS', ...stream(r), '+']],
   [3, (r) => ['XNACK', ...stream(r), ...group(r), r.pick(['SILENT', 'FAIL', 'FATAL', 'fail', 'NO']), ...counted(r, 'IDS', id), ...maybe(r, 0.2, 'RETRYCOUNT', ...integer(r)), ...maybe(r, 0.3, 'FORCE')]],

@@ -15,8 +15,8 @@ const COMMANDS = new Set([
 ]);
 
 const SUBCOMMANDS = new Set(
-  `client|import-source script|show cluster|cancelslotmigrations cluster|flushslot cluster|getslotmigrations
-  cluster|migrateslots cluster|migration cluster|slot-stats cluster|syncslots`.split(/\s+/),
+  `client|import-source cluster|cancelslotmigrations cluster|flushslot cluster|getslotmigrations
+  cluster|migrateslots cluster|migration cluster|syncslots`.split(/\s+/),
 );
 
 /** How the commands of the modules that come with Redis 8 begin. */
@@ -24,7 +24,7 @@ const OF_MODULE = /^_?(bf|cf|cms|ft|json|search|tdigest|timeseries|topk|ts)\.\w/
 
 const CATEGORIES = new Set(['array', 'bloom', 'cms', 'cuckoo', 'json', 'search', 'tdigest', 'timeseries', 'topk']);
 
-/** @param name in lower case: `psync`, `script|show` or `@json` */
+/** @param name in lower case: `psync`, `cluster|migration` or `@json` */
 export function isAbsent(name: string): boolean {
   if (name.startsWith('@')) return CATEGORIES.has(name.slice(1));
   return COMMANDS.has(name.split('|')[0]) || SUBCOMMANDS.has(name) || OF_MODULE.test(name);

@@ -33,10 +33,17 @@ const FROM_TO: KeySpec[] = [
 ];
 
 const OUT_OF_RANGE = new ReplyError('ERR index out of range');
-const RANK_RANGE = new ReplyError(`ERR value is out of range, value must between ${-INT64_MAX} and ${INT64_MAX}`);
+const NO_OPPOSITE = new ReplyError(`ERR value is out of range, value must between ${-INT64_MAX} and ${INT64_MAX}`);
 const RANK_ZERO = new ReplyError(
   "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
 );
+
+/** A count whose sign says from which end. The lowest integer has no opposite. */
+function directedCount(argv: Argv, i: number): number {
+  const n = integer(argv, i);
+  if (!Number.isSafeInteger(n) && integer64(argv, i) === INT64_MIN) throw NO_OPPOSITE;
+  return n;
+}
 
 // ---------------------------------------------------------------------- both ends
 
@@ -212,9 +219,8 @@ function lpos(c: CommandContext): void {
   for (let i = 3; i < argv.argc; i += 2) {
     if (i + 1 >= argv.argc) throw SYNTAX_ERROR;
     if (argv.is(i, 'RANK')) {
-      rank = integer(argv, i + 1);
+      rank = directedCount(argv, i + 1);
       if (rank === 0) throw RANK_ZERO;
-      if (integer64(argv, i + 1) === INT64_MIN) throw RANK_RANGE;
     } else if (argv.is(i, 'COUNT')) count = integerFrom(argv, i + 1, 0, "COUNT can't be negative");
     else if (argv.is(i, 'MAXLEN')) most = integerFrom(argv, i + 1, 0, "MAXLEN can't be negative");
     else throw SYNTAX_ERROR;
@@ -303,7 +309,7 @@ function insertAt(c: CommandContext, list: CollectionChange, items: Items, rank:
 
 function lrem(c: CommandContext): void {
   const { argv } = c;
-  const count = integer(argv, 2);
+  const count = directedCount(argv, 2);
   const list = c.change(1, LIST);
   const before = list.size;
   const wanted = Math.abs(count) || before;

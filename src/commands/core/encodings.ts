@@ -19,6 +19,8 @@ import { hasOutgrown } from '../../store/write/collections.ts';
 const LISTPACK_BYTES = [4096, 8192, 16384, 32768, 65536];
 /** What a listpack needs beside the text of a short element. */
 const ELEMENT_BYTES = 2;
+/** A key and its string of this length together fit into one cache line. */
+const EMBEDDED_BYTES = 41;
 
 export function isListpackSet(items: Items, config: Config): boolean {
   const longest = config.num('set-max-listpack-value');
@@ -38,7 +40,7 @@ function isListpackList(items: Items, config: Config): boolean {
 function encodingOfString(o: StoredKey): string {
   if (o.flags & RAW) return 'raw';
   if (!(o.flags & TEXT) && o.size() <= 20 && parseInt64(o.text()) !== null) return 'int';
-  return o.size() <= 44 ? 'embstr' : 'raw';
+  return o.key.length + o.size() <= EMBEDDED_BYTES ? 'embstr' : 'raw';
 }
 
 export function encodingOf(o: StoredKey, config: Config): string {

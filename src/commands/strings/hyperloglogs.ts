@@ -279,7 +279,7 @@ export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['
     summary: 'Puts the union of HyperLogLogs into one.',
     since: '2.8.9',
     complexity: 'O(N) to merge N HyperLogLogs, but with high constant times.',
-    syntax: 'destkey sourcekey [sourcekey ...]',
+    syntax: 'destkey [sourcekey [sourcekey ...]]',
     handler: reportingDamage(pfmerge),
   },
   {

@@ -88,9 +88,8 @@ export function readOptions(argv: Argv, from: number, getex: boolean, several = 
   for (let i = from; i < argv.argc; i++) {
     const more = i + 1 < argv.argc;
     const timed = options.deadlineAt > 0;
-    const matches = options.condition !== '';
-    if (!getex && argv.is(i, 'NX') && !(options.flags & XX) && !matches) options.flags |= NX;
-    else if (!getex && argv.is(i, 'XX') && !(options.flags & NX) && !matches) options.flags |= XX;
+    if (!getex && argv.is(i, 'NX') && !(options.flags & XX)) options.flags |= NX;
+    else if (!getex && argv.is(i, 'XX') && !(options.flags & NX)) options.flags |= XX;
     else if (!getex && !several && argv.is(i, 'GET')) options.flags |= GET;
     else if (!getex && argv.is(i, 'KEEPTTL') && !timed) options.flags |= KEEP;
     else if (!getex && !several && more && !(options.flags & (NX | XX)) && readCondition(argv, i))
@@ -192,7 +191,8 @@ function set(c: CommandContext): void {
     out.nil();
     return;
   }
-  const old = flags & GET || condition !== '' ? keys.findString(db, key, slot) : keys.peek(db, key, slot);
+  const readsValue = flags & GET || (condition !== '' && !(flags & NX));
+  const old = readsValue ? keys.findString(db, key, slot) : keys.peek(db, key, slot);
   const refused =
     (flags & NX && old !== null) ||
     (flags & XX && old === null) ||
