@@ -77,6 +77,7 @@ export const lists: Family = {
     sequence('LINDEX and LSET', [
       'RPUSH k a b c d e',
       ...INDEXES.flatMap((i) => [`LINDEX k "${i}"`, `LSET k "${i}" "new ${i}"`]),
+      'LSET k -1 last',
       ALL,
       'LINDEX missing 0',
       'LINDEX missing x',
@@ -241,5 +242,6 @@ export const lists: Family = {
       'LSET l 0 c',
       step('TTL l', about(100, 2)),
     ]),
+    sequence('the lowest RANK', ['LPOS k a RANK -9223372036854775808', 'LPOS k a RANK -9223372036854775807']),
   ],
 };

@@ -1,7 +1,7 @@
 // Draws random commands, valid or not. They use few keys and values, because a sequence only tests something when
 // commands work on each other's results.
 
-import { type Normaliser, roundedTo, sorted, sortedPairs, typeOnly } from './normalise.ts';
+import { asDoubles, type Normaliser, replaced, roundedTo, sorted, sortedPairs, typeOnly } from './normalise.ts';
 import type { Prng } from './prng.ts';
 import { textOf } from './reply.ts';
 
@@ -205,6 +205,8 @@ const field: Drawer = (random) => [random.pick(['f', 'g', 'h', '', '\x00\xff', '
 
 /** Elements of lists. There are few, so that commands find them. */
 const element: Drawer = (random) => [random.pick(['a', 'b', 'c', '1', '', 'e'.repeat(70)])];
+/** Redis cuts an index to 32 bits. */
+const index: Drawer = (random) => [random.pick(OFFSETS).slice(0, 9)];
 const ENDS = ['LEFT', 'RIGHT', 'left', 'RIGHT', 'UP'];
 
 function lposOptions(random: Prng): string[] {
@@ -267,8 +269,8 @@ const COLLECTIONS: readonly [weight: number, draw: Drawer][] = [
   [2, (r) => [r.pick(['LPOP', 'RPOP']), ...key(r), ...(r.chance(0.3) ? integer(r) : [])]],
   [2, (r) => ['LRANGE', ...key(r), ...offset(r), ...offset(r)]],
   [0.5, (r) => ['LTRIM', ...key(r), ...offset(r), ...offset(r)]],
-  [1, (r) => ['LINDEX', ...key(r), ...offset(r)]],
-  [1, (r) => ['LSET', ...key(r), ...offset(r), ...element(r)]],
+  [1, (r) => ['LINDEX', ...key(r), ...index(r)]],
+  [1, (r) => ['LSET', ...key(r), ...index(r), ...element(r)]],
   [2, (r) => ['LINSERT', ...key(r), r.pick(['BEFORE', 'AFTER', 'after', 'AT']), ...element(r), ...element(r)]],
   [1, (r) => ['LREM', ...key(r), ...offset(r), ...element(r)]],
   [1, (r) => ['LPOS', ...key(r), ...element(r), ...lposOptions(r)]],
@@ -379,8 +381,75 @@ const WAITING: readonly [weight: number, draw: Drawer][] = [
 
 type Drawers = readonly [weight: number, draw: Drawer][];
 
+const maybe = (random: Prng, chance: number, ...words: string[]) => (random.chance(chance) ? words : []);
+
+/** A keyword, the number of things that follow, which is sometimes wrong, and these. */
+function counted(random: Prng, keyword: string, drawer: Drawer): string[] {
+  const things = Array.from({ length: 1 + random.int(3) }, () => drawer(random));
+  return [keyword, random.chance(0.1) ? random.pick(['0', '2', 'x']) : String(things.length), ...things.flat()];
+}
+
+function increxOptions(r: Prng): string[] {
+  const [by, numbers] = r.chance(0.25) ? ['BYFLOAT', FLOATS] : ['BYINT', INTEGERS];
+  return [
+    ...maybe(r, 0.7, by, r.pick(numbers)),
+    ...maybe(r, 0.3, 'LBOUND', r.pick(numbers)),
+    ...maybe(r, 0.3, 'UBOUND', r.pick(numbers)),
+    ...maybe(r, 0.4, 'SATURATE'),
+    ...maybe(r, 0.4, ...expiry(r), ...maybe(r, 0.5, 'ENX')),
+    ...maybe(r, 0.1, r.pick(['PERSIST', 'PERSIST', 'ENX'])),
+  ];
+}
+
+/** The digest is that of `hello`. */
+const condition: Drawer = (r) =>
+  r.chance(0.7) ? [r.pick(['IFEQ', 'IFNE']), ...value(r)] : [r.pick(['IFDEQ', 'IFDNE']), '9555e8555c62dcfd'];
+const fields: Drawer = (r) => counted(r, 'FIELDS', field);
+/** Times of fields are absolute, so that they can be compared as they are. */
+const fieldTime = (r: Prng, other: string) => r.pick([[], [other], ['EXAT', moment(r)], ['PXAT', momentMs(r)]]);
+const validId: Drawer = (r) => [r.pick(IDS.filter((text) => text !== 'x'))];
+const references: Drawer = (r) => maybe(r, 0.7, r.pick(['KEEPREF', 'DELREF', 'ACKED']));
+
+/** Producers can't choose ids, so they have a stream of their own. Its length tells which messages it has taken. */
+const PRODUCED = 'produced';
+/** An id that was made from the time. */
+export const TIMED_ID = /^\d{13}-\d+$/;
+
+/** What came after Redis 7.0. */
+const NEWER: Drawers = [
+  [6, (r) => ['INCREX', ...key(r), ...increxOptions(r)]],
+  [2, (r) => ['SET', ...key(r), ...value(r), ...condition(r), ...setOptions(r)]],
+  [1, (r) => ['DELEX', ...key(r), ...maybe(r, 0.8, ...condition(r))]],
+  [0.5, (r) => ['DIGEST', ...key(r)]],
+  [1, (r) => [...counted(r, 'MSETEX', (x) => [...key(x), ...value(x)]), ...setOptions(r)]],
+  [1, (r) => ['BITOP', r.pick(['DIFF', 'DIFF1', 'ANDOR', 'ONE']), ...key(r), ...some(r, 3, key)]],
+  [2, (r) => ['HEXPIREAT', ...key(r), moment(r), ...flags(r), ...fields(r), ...flags(r)]],
+  [3, (r) => [r.pick(['HEXPIRETIME', 'HPEXPIRETIME', 'HPERSIST', 'HGETDEL']), ...key(r), ...fields(r)]],
+  [1, (r) => ['HGETEX', ...key(r), ...fieldTime(r, 'PERSIST'), ...fields(r)]],
+  [
+    3,
+    (r) => [
+      'HSETEX',
+      ...key(r),
+      ...maybe(r, 0.3, r.pick(['FNX', 'FXX'])),
+      ...fieldTime(r, 'KEEPTTL'),
+      ...counted(r, 'FIELDS', (x) => [...field(x), ...value(x)]),
+    ],
+  ],
+  [1, (r) => [r.pick(['ZRANK', 'ZREVRANK']), ...key(r), ...member(r), 'WITHSCORE']],
+  [1, (r) => [r.pick(['ZUNION', 'ZINTER']), '2', ...key(r), ...key(r), 'AGGREGATE', 'COUNT', 'WITHSCORES']],
+  [1, (r) => ['XDELEX', ...stream(r), ...references(r), ...counted(r, 'IDS', validId)]],
+  [1, (r) => ['XACKDEL', ...stream(r), ...group(r), ...references(r), ...counted(r, 'IDS', validId)]],
+  [0.5, (r) => ['XTRIM', ...stream(r), ...trim(r), ...references(r)]],
+  [0.5, (r) => ['XREAD', 'STREAMS', ...stream(r), '+']],
+  [3, (r) => ['XNACK', ...stream(r), ...group(r), r.pick(['SILENT', 'FAIL', 'FATAL', 'fail', 'NO']), ...counted(r, 'IDS', id), ...maybe(r, 0.2, 'RETRYCOUNT', ...integer(r)), ...maybe(r, 0.3, 'FORCE')]],
+  [3, (r) => ['XADD', PRODUCED, ...r.pick([['IDMP', ...consumer(r), ...member(r)], ['IDMPAUTO', ...consumer(r)]]), r.pick(['*', '*', '*', '1-1']), 'f', ...group(r)]],
+  [1, (r) => ['XCFGSET', r.pick([PRODUCED, PRODUCED, 'a']), ...maybe(r, 0.5, 'IDMP-DURATION', r.pick(['1000', '2000', '0', 'x'])), ...maybe(r, 0.7, 'IDMP-MAXSIZE', ...integer(r))]],
+  [2, () => ['XLEN', PRODUCED]],
+];
+
 const FIRST: Drawers = [...STRINGS_AND_KEYS, ...COLLECTIONS];
-const ALL: Drawers = [...FIRST, ...STREAMS, ...WAITING];
+const ALL: Drawers = [...FIRST, ...STREAMS, ...WAITING, ...NEWER];
 
 function lcsOptions(random: Prng): string[] {
   const options: string[] = [];
@@ -414,7 +483,7 @@ const TOTALS = new Map([FIRST, ALL].map((drawers) => [drawers, total(drawers)]))
 
 /**
  * Arguments are latin1 text, one character a byte: keys and values hold bytes that are not valid UTF-8.
- * @param all false: no streams and no blocking commands, so that old seeds still give the same commands
+ * @param all false: no streams, no blocking commands and none after Redis 7.0, so that old seeds still give the same commands
  */
 export function drawCommand(random: Prng, all = true): Buffer[] {
   const drawers = all ? ALL : FIRST;
@@ -453,6 +522,7 @@ const NORMALISERS: Record<string, Normaliser> = {
   PTTL: unlessForEver(roundedTo(KILO * KILO)),
   EXPIRETIME: unlessForEver(absolute(1000)),
   PEXPIRETIME: unlessForEver(absolute(1)),
+  XADD: replaced(TIMED_ID, 'some id'),
   KEYS: sorted,
   // a hash that is too large for a listpack has no defined order
   HGETALL: sortedPairs,
@@ -469,5 +539,6 @@ const NORMALISERS: Record<string, Normaliser> = {
 };
 
 export function normaliserFor(command: readonly Buffer[]): Normaliser | undefined {
-  return NORMALISERS[command[0].toString('latin1').toUpperCase()];
+  const name = command[0].toString('latin1').toUpperCase();
+  return /^B?Z/.test(name) ? asDoubles : NORMALISERS[name];
 }

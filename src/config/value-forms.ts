@@ -4,6 +4,7 @@
  */
 
 import { joinGroups, KeyGroups } from '../ring/key-groups.ts';
+import { collatorOf } from './collation.ts';
 /** How a value may be written: returns the canonical text, or throws the text of the refusal as a string. */
 export type Form = (text: string) => string;
 
@@ -129,9 +130,9 @@ export const yesNo: Form = (text) => {
 
 export function oneOf(...names: string[]): Form {
   return (text) => {
-    const t = text.toLowerCase();
-    if (!names.includes(t)) throw `argument(s) must be one of the following: ${names.join(', ')}`;
-    return t;
+    const found = names.find((name) => name.toLowerCase() === text.toLowerCase());
+    if (found === undefined) throw `argument(s) must be one of the following: ${names.join(', ')}`;
+    return found;
   };
 }
 
@@ -221,18 +222,21 @@ export function mergeOutputLimits(was: string, now: string): string {
   return CLIENT_CLASSES.map((c) => limits.get(c)).join(' ');
 }
 
-const EVENT_CLASSES = 'g$lshzxetd';
+/** What `A` stands for. */
+export const EVENT_CLASSES = 'g$lshzxetda';
+/** Redis leaves n, o and c out when it prints `A`. They stay here, or CONFIG REWRITE and other nodes would lose them. */
+const OTHER_EVENT_FLAGS = 'nocKEmSTIV';
 
 export const keyspaceEvents: Form = (t) => {
   const flags = new Set<string>();
   for (const c of t) {
     if (c === 'A') for (const each of EVENT_CLASSES) flags.add(each);
-    else if (`${EVENT_CLASSES}nKEm`.includes(c)) flags.add(c);
-    else throw "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
+    else if ((EVENT_CLASSES + OTHER_EVENT_FLAGS).includes(c)) flags.add(c);
+    else throw "Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.";
   }
   const all = [...EVENT_CLASSES].every((c) => flags.has(c));
   const classes = all ? 'A' : [...EVENT_CLASSES].filter((c) => flags.has(c)).join('');
-  return classes + [...'nKEm'].filter((c) => flags.has(c)).join('');
+  return classes + [...OTHER_EVENT_FLAGS].filter((c) => flags.has(c)).join('');
 };
 
 export const percentiles: Form = (t) => {
@@ -292,4 +296,25 @@ export const siteOwners: Form = (text) => {
   const words = text.split(' ').filter((word) => word !== '');
   if (words.length % 2 !== 0) throw 'arguments must be pairs of a pattern and the name of a site';
   return words.map((word, i) => (i % 2 === 0 ? word : siteName(word))).join(' ');
+};
+
+export const nodeName: Form = (text) => {
+  if (!/^[\w!#$%&()*+.:;<>?@[\]^{|}~/-]*$/.test(text)) throw 'Announced human node name contained invalid character';
+  return text;
+};
+
+const slotMetricWords = someOf('no', 'yes', 'cpu', 'net', 'mem');
+
+export const slotMetrics: Form = (text) => {
+  const words = slotMetricWords(text).replace(/^no /, '');
+  return words.startsWith('yes') || words === 'cpu net mem' ? 'yes' : words;
+};
+
+export const locale: Form = (text) => {
+  try {
+    collatorOf(text);
+  } catch {
+    throw 'Invalid locale name';
+  }
+  return text;
 };
