@@ -12,9 +12,10 @@ import { Argv } from '../src/resp/argv.ts';
 import { scaled, scaledTest, test } from '../src/sim/effort.ts';
 import { Prng } from './lib/prng.ts';
 import { type Argument, encodeCommand, RawConnection } from './lib/raw-connection.ts';
-import { hasRedisServer, type RunningServer, startRedis } from './lib/servers.ts';
+import { noReference, startReference } from './lib/reference.ts';
+import type { RunningServer } from './lib/servers.ts';
 
-const skip = hasRedisServer() ? false : 'there is no redis-server to compare with';
+const skip = noReference;
 const BATCH = 500;
 const SHOWN = 8;
 
@@ -24,7 +25,7 @@ const vm = new LuaVM(systemClock);
 
 before(async () => {
   if (skip) return;
-  server = await startRedis({ args: ['--enable-debug-command', 'yes'] });
+  server = await startReference({ args: ['--enable-debug-command', 'yes'] });
   connection = await RawConnection.connect(server.host, server.port);
 });
 after(async () => {
@@ -384,10 +385,34 @@ test('errors have the same texts as in Redis', { skip }, async () => {
   );
 });
 
+test('unpack refuses wide ranges, and cjson may keep empty arrays', { skip }, async () => {
+  await compare(
+    scripts(`
+      return {unpack({1}, -40, 2^31 - 41)}
+      return {unpack({1}, -2^31, 2^31 - 1)}
+      return {unpack({1}, -2^31)}
+      return {unpack({1}, 0, 2^31)}
+      return {unpack({1}, 1, 2^32 + 1)}
+      return select('#', unpack({1}, 2^31 - 2, 2^31 - 1))
+      return {unpack({1, 2, 3}, '2')}
+      return {unpack({1, 2, 3}, nil, 2)}
+      return {unpack({1}, 'x')}
+      return {unpack(1, 2)}
+      return cjson.decode_array_with_array_mt()
+      return cjson.decode_array_with_array_mt('x')
+      return cjson.encode{setmetatable({a = 1}, {__is_cjson_array = 1}), setmetatable({}, {__is_cjson_array = false})}
+      local j = cjson.new() j.decode_array_with_array_mt(true) return j.encode(j.decode('{"a":[[],{},[1,null,[]]]}'))
+      local j = cjson.new() j.decode_array_with_array_mt(true) return j.encode(getmetatable(j.decode('[]')))
+      local j = cjson.new() j.decode_array_with_array_mt(true) getmetatable(j.decode('[]')).x = 1
+      return cjson.encode(cjson.decode('[]'))
+    `),
+  );
+});
+
 test("the library has the same functions as Redis's", { skip }, async () => {
-  // `os` and `server` are newer than Redis 7.0: newer.test.ts has them
+  // `server` is Valkey's: newer.test.ts has it
   const names = (table: string) =>
-    `local t = {} for k, v in pairs(${table}) do if k ~= '__redis__err__handler' and k ~= 'os' and k ~= 'server' then t[#t + 1] = k .. ':' .. type(v) end end table.sort(t) return t`;
+    `local t = {} for k, v in pairs(${table}) do if k ~= '__redis__err__handler' and k ~= 'server' then t[#t + 1] = k .. ':' .. type(v) end end table.sort(t) return t`;
   await compare(
     ['_G', 'redis', 'string', 'math', 'table', 'coroutine', 'cjson', 'cmsgpack', 'struct', 'bit'].map((table) => ({
       source: names(table),

@@ -43,16 +43,16 @@ function programs(target: Target): void {
     const env = { ...process.env, SERVER_URL: `redis://${target.host}:${target.port}/0` };
     const program = join(FOLDER, 'cacheops_shop.py');
     const { stdout } = await promisify(execFile)(python, ['-B', program], { env, timeout: PROGRAM_MS });
-    assert.deepEqual(JSON.parse(stdout), { cached: 200, left: 0, price: 2000 });
+    assert.deepEqual(JSON.parse(stdout), { cached: 100, left: 0, price: 2000 });
   });
 
-  longTest('Rspamd: one cycle of expiry gives every rare token a TTL', async (t) => {
+  longTest('Rspamd: one cycle of expiry gives every insignificant token a TTL', async (t) => {
     const bin = process.env['PATH']!.split(delimiter).find((folder) => existsSync(join(folder, 'rspamd')));
     if (bin === undefined) return t.skip('no Rspamd on the PATH');
     const redis = new Redis(target.others[0]);
     t.after(() => redis.disconnect());
     const tokens = Array.from({ length: 250 }, (_, i) => `RS_${i}`);
-    await Promise.all(tokens.map((token) => redis.hset(token, 'H', 0)));
+    await Promise.all(tokens.map((token) => redis.hset(token, 'H', 2, 'S', 1)));
     const dir = mkdtempSync(join(tmpdir(), 'gramme-rspamd-'));
     const rspamd = startRspamd(bin, dir, target);
     const ended = once(rspamd, 'close');

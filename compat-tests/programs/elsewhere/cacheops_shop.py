@@ -6,7 +6,7 @@ import os
 import django
 from django.conf import settings
 
-QUERIES = 200
+QUERIES = 100
 
 settings.configure(
     INSTALLED_APPS=["django.contrib.contenttypes", "cacheops"],

@@ -534,12 +534,15 @@ export class Leases {
 
   /** The peer is not waited for any longer. It may be writing to pinned keys at this moment, so these stay lent. */
   onPeerSuspected(peer: Peer): void {
-    for (const lend of [...this.lends.values()]) if (lend.peer === peer && !lend.claim.isPinned) this.recall(lend);
-    this.dropLender(peer);
+    // a node doubts all peers when it has stood still, which the work on many keys may itself have caused
+    const ends = ({ extraMs }: Lend | LeaseRequest) => extraMs === 0 || peer.state !== 'alive';
+    for (const lend of [...this.lends.values()])
+      if (lend.peer === peer && !lend.claim.isPinned && ends(lend)) this.recall(lend);
+    this.dropLender(peer, [...this.transactions.values()].filter(ends));
   }
 
-  private dropLender(peer: Peer): void {
-    for (const t of [...this.transactions.values()]) if (t.lenders.has(peer) && !t.isReady) this.putBack(t);
+  private dropLender(peer: Peer, from = [...this.transactions.values()]): void {
+    for (const t of from) if (t.lenders.has(peer) && !t.isReady) this.putBack(t);
   }
 
   /** Ends what takes too long. Called every few ms. */
