@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { start } from '../src/index.ts';
-import { withoutFields } from './lib/normalise.ts';
+import { asDoubles, withoutFields } from './lib/normalise.ts';
 import { RawConnection } from './lib/raw-connection.ts';
 import { parseReply, type Reply, textOf } from './lib/reply.ts';
 import { hasRedisServer, startRedis } from './lib/servers.ts';
@@ -76,8 +76,17 @@ function withoutNodes(reply: Reply): Reply {
   return { ...reply, items: reply.items.filter((_, i) => !names[i - 1]?.startsWith('radix-tree')).map(withoutNodes) };
 }
 
-/** Dumps have the format of Redis 7.0, which lacks this time. */
-const withoutActivity = withoutFields('active-time');
+/** Dumps have the format of Redis 7.0, which lacks these, and so may the installed Redis. */
+const withoutLater = withoutFields(
+  'active-time',
+  'nacked-count',
+  'idmp-duration',
+  'idmp-maxsize',
+  'pids-tracked',
+  'iids-tracked',
+  'iids-added',
+  'iids-duplicates',
+);
 
 test('dumps work in both directions', { skip: !hasRedisServer() && 'no redis-server here' }, async (t) => {
   const servers = [await startRedis(), await start()];
@@ -89,7 +98,7 @@ test('dumps work in both directions', { skip: !hasRedisServer() && 'no redis-ser
       for (const [from, to] of [connections, [...connections].reverse(), [connections[1], connections[1]]]) {
         await t.test(`${name} from ${from === connections[0] ? 'redis-server' : 'gramme'}`, async () => {
           const run = async (c: RawConnection, command: Command) =>
-            withoutActivity(withoutNodes(parseReply(await c.send(command))));
+            asDoubles(withoutLater(withoutNodes(parseReply(await c.send(command)))));
           for (const command of [['FLUSHALL'], ...writes]) await from.send(command);
           const dump = Buffer.from(textOf(await run(from, ['DUMP', 'k'])), 'latin1');
           const wanted: Reply[] = [];

@@ -1,6 +1,7 @@
 /**
  * `gramme import` from a real redis-server, by its files and as its replica, during writes; and the way back to Redis.
  */
+
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
@@ -10,6 +11,7 @@ import { after, before, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { Cluster, Redis } from 'ioredis';
+import { parseDouble } from '../src/base/double.ts';
 import { ByteStream } from '../src/cli/redis-files/byte-stream.ts';
 import { readSnapshot } from '../src/cli/redis-files/rdb-reader.ts';
 import { type RunningServer as Embedded, start as embed } from '../src/index.ts';
@@ -80,7 +82,10 @@ async function contentOf(redis: Redis, key: string): Promise<unknown> {
     case 'set':
       return (await redis.smembers(key)).sort();
     case 'zset':
-      return redis.zrange(key, '0', '-1', 'WITHSCORES');
+      // releases print scores with different numbers of digits
+      return (await redis.zrange(key, '0', '-1', 'WITHSCORES')).map((text, i) =>
+        i % 2 === 0 ? text : parseDouble(text),
+      );
     default:
       return [
         await redis.xrange(key, '-', '+'),

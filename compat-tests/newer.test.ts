@@ -274,7 +274,7 @@ const SEQUENCES: ExpectedSequences = {
     ['XADD s 1-0 f v', '1-0'],
     ['XREADGROUP GROUP g c STREAMS s >', has('1-0')],
     ['XINFO STREAM s FULL', matches(/seen-time,(\d+),active-time,\1,/)],
-    ['PAUSE 10', null],
+    ['PAUSE 110', null],
     ['XREADGROUP GROUP g c STREAMS s 0', has('1-0')],
     ['XINFO CONSUMERS s g', (reply) => (reply as number[][]).every((c) => c[7] > c[5])],
     ['XCLAIM s g d 0 1-0 JUSTID', ['1-0']],

@@ -30,7 +30,8 @@ test('replies are those of Redis', { skip: noReference }, async (t) => {
   const servers = [await startReference({ args: FLAGS }), await embed({ 'rename-command': RENAMES.flat() })];
   const [theirs, ours] = servers.map(({ port }) => new Redis({ port, protocol: 2 }));
   t.after(() => Promise.all([theirs.disconnect(), ours.disconnect(), ...servers.map((server) => server.stop())]));
-  const lines = `SET a 1; GET a; FETCH a; fetch; flushall; spare a; INCR a; DECR a; DECR a; CONFIG GET databases
+  // without the PING Redis 8.8 would take DECR for the command before it, whose usual name that is
+  const lines = `SET a 1; GET a; FETCH a; fetch; flushall; spare a; INCR a; PING; DECR a; DECR a; CONFIG GET databases
     cfg GET databases; MULTI; fetch a; decr a; EXEC; MULTI; DEL a; EXEC; COMMAND INFO get flushall config|get
     COMMAND DOCS get del; COMMAND INFO fetch; COMMAND GETKEYS fetch a; COMMAND GETKEYS get a
     COMMAND LIST FILTERBY PATTERN flush*; COMMAND LIST FILTERBY PATTERN get; ACL SETUSER u +fetch

@@ -25,10 +25,7 @@ test('ioredis and node-redis log in by options and by URL', async (t) => {
       t.after(() => redis.disconnect());
       assert.equal(await redis.acl('WHOAMI'), 'app', name);
       assert.equal(await redis.set('app:1', 'v'), 'OK');
-      await assert.rejects(
-        redis.get('other'),
-        /^ReplyError: NOPERM No permissions to access a key/,
-      );
+      await assert.rejects(redis.get('other'), /^ReplyError: NOPERM No permissions to access a key/);
       await assert.rejects(redis.flushall(), /NOPERM .* run the 'flushall' command/);
     }
   }
@@ -60,7 +57,10 @@ test('a file of users is read at the start, written by ACL SAVE, and read again 
   await admin.acl('SETUSER', 'later', 'on', '>p', '+get', '~*');
   assert.equal(await admin.acl('SAVE'), 'OK');
   const written = fs.readFileSync(file, 'latin1');
-  assert.match(written, /^user app on #\w{64} .*\nuser default on nopass .*\nuser j\xfc on nopass .*\nuser later on #/);
+  assert.match(
+    written,
+    /^user app on sanitize-payload #\w{64} .*\nuser default on nopass .*\nuser j\xfc on nopass .*\nuser later on sanitize-payload #/,
+  );
   fs.appendFileSync(file, 'user later off\n');
   await assert.rejects(admin.acl('LOAD'), /Duplicate user 'later' found on line 5/);
   assert.equal(await app.acl('WHOAMI'), 'app');

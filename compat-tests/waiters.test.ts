@@ -160,7 +160,7 @@ test('a consumer is told that its stream was deleted, though it is made again at
   await send(GROUP);
   const consumer = await waiter(IN_GROUP('a'));
   await send('DEL k', GROUP);
-  assert.equal(await next(consumer), '-UNBLOCKED the stream key no longer exists');
+  assert.equal(await next(consumer), "-NOGROUP No such key 'k' or consumer group 'g' in XREADGROUP with GROUP option");
 });
 
 test('no waiter is served in the middle of a transaction', async () => {

@@ -73,7 +73,7 @@ export function page(): string {
     '| `DUMP` | it writes the oldest format that holds the value, from that of Redis 7.0 on |',
     '| scores and coordinates | they have the fewest digits that give the same double. Redis now and then prints another last digit, or one more |',
     '| keyspace events | `SET` with a time in the past publishes `set`, `expire` and `expired`, and not `del`. A key that `RENAME`, `COPY` or `RESTORE` replaces is not `new` |',
-    '| `XREADGROUP`, `XINFO` | a read that finds nothing writes nothing, as in Redis 7.0: it makes no consumer, and `idle` and `seen-time` stay as they are. `DUMP` and exports lack `active-time`: afterwards it is `seen-time` |',
+    '| `XREADGROUP`, `XINFO` | a read that finds nothing new renews `seen-time` at most every 100 ms. A stream takes `stream-idmp-*` at its first idempotent message. `DUMP` and exports lack `active-time`: afterwards it is `seen-time` |',
     '| `os.clock` | it counts the time that passes, and not that of the processor |',
     '| random access | `RANDOMKEY` takes a key near a random place on the ring: nearly, not exactly, evenly |',
     '| timing | of commands that are done in a moment, pipelined ones are not all timed: the others are taken to have taken as long as the next one that is |',

@@ -208,6 +208,7 @@ export const connection: Family = {
       step('CLIENT LIST TYPE pubsub', clientLines),
       step('CLIENT LIST TYPE normal', clientLines),
       on('b', 'PUNSUBSCRIBE'),
+      on('b', 'PING'),
       step('CLIENT LIST TYPE pubsub', clientLines),
       'CLIENT KILL TYPE pubsub',
       step('CLIENT LIST', clientLines),

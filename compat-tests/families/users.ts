@@ -293,7 +293,14 @@ export const users: Family = {
       'MGET a b a:n',
       'ACL DELUSER u',
     ]),
-    sequence('a key that is forbidden between MULTI and EXEC', ['ACL SETUSER u reset on nopass +@all ~*', ...['AUTH u x', 'MULTI', 'SET b v'].map((line) => on('u', line)), 'ACL SETUSER u resetkeys', on('u', 'EXEC'), 'GET b', 'ACL DELUSER u']),
+    sequence('a key that is forbidden between MULTI and EXEC', [
+      'ACL SETUSER u reset on nopass +@all ~*',
+      ...['AUTH u x', 'MULTI', 'SET b v'].map((line) => on('u', line)),
+      'ACL SETUSER u resetkeys',
+      on('u', 'EXEC'),
+      'GET b',
+      'ACL DELUSER u',
+    ]),
     as('within scripts', '+@all -incr ~a* &*', [
       `EVAL "return redis.call('set', 'a', 1)" 0`,
       `EVAL "return redis.call('set', 'b', 1)" 0`,

@@ -110,10 +110,13 @@ export const zsets: Family = {
       'ZCARD k',
       'ZCARD missing',
     ]),
-    sequence('scores as they are read and printed', [
-      ...SCORES.flatMap((score) => [`ZADD k "${score}" m`, 'ZSCORE k m', ALL, 'ZSCAN k 0', 'DEL k']),
-      ...SCORES.flatMap((score) => [`ZADD k 1 m`, `ZINCRBY k "${score}" m`, 'ZSCORE k m', 'DEL k']),
-    ].map((line) => step(line, asDoubles))),
+    sequence(
+      'scores as they are read and printed',
+      [
+        ...SCORES.flatMap((score) => [`ZADD k "${score}" m`, 'ZSCORE k m', ALL, 'ZSCAN k 0', 'DEL k']),
+        ...SCORES.flatMap((score) => [`ZADD k 1 m`, `ZINCRBY k "${score}" m`, 'ZSCORE k m', 'DEL k']),
+      ].map((line) => step(line, asDoubles)),
+    ),
     sequence('ZINCRBY', [
       'ZINCRBY k 5 a',
       'ZINCRBY k -7 a',

@@ -136,7 +136,9 @@ export const asDoubles: Normaliser = (reply) => {
   if (isAggregate(reply)) return { ...reply, items: reply.items?.map(asDoubles) ?? null };
   const text = textOf(reply);
   const isLong = reply.type !== ':' && /^-?\d+\.\d/.test(text) && text.length > 16 && !Number.isNaN(Number(text));
-  return isLong ? ({ ...reply, text: text.includes('e') ? Number(text).toExponential() : String(Number(text)) } as Reply) : reply;
+  return isLong
+    ? ({ ...reply, text: text.includes('e') ? Number(text).toExponential() : String(Number(text)) } as Reply)
+    : reply;
 };
 
 /** Applies one rule to each element of an array; `undefined` leaves the element alone. */

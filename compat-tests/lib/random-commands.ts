@@ -407,7 +407,6 @@ const condition: Drawer = (r) =>
 const fields: Drawer = (r) => counted(r, 'FIELDS', field);
 /** Times of fields are absolute, so that they can be compared as they are. */
 const fieldTime = (r: Prng, other: string) => r.pick([[], [other], ['EXAT', moment(r)], ['PXAT', momentMs(r)]]);
-const validId: Drawer = (r) => [r.pick(IDS.filter((text) => text !== 'x'))];
 const references: Drawer = (r) => maybe(r, 0.7, r.pick(['KEEPREF', 'DELREF', 'ACKED']));
 
 /** Producers can't choose ids, so they have a stream of their own. Its length tells which messages it has taken. */
@@ -438,13 +437,45 @@ const NEWER: Drawers = [
   ],
   [1, (r) => [r.pick(['ZRANK', 'ZREVRANK']), ...key(r), ...member(r), 'WITHSCORE']],
   [1, (r) => [r.pick(['ZUNION', 'ZINTER']), '2', ...key(r), ...key(r), 'AGGREGATE', 'COUNT', 'WITHSCORES']],
-  [1, (r) => ['XDELEX', ...stream(r), ...references(r), ...counted(r, 'IDS', validId)]],
-  [1, (r) => ['XACKDEL', ...stream(r), ...group(r), ...references(r), ...counted(r, 'IDS', validId)]],
+  [1, (r) => ['XDELEX', ...stream(r), ...references(r), ...counted(r, 'IDS', id)]],
+  [1, (r) => ['XACKDEL', ...stream(r), ...group(r), ...references(r), ...counted(r, 'IDS', id)]],
   [0.5, (r) => ['XTRIM', ...stream(r), ...trim(r), ...references(r)]],
   [0.5, (r) => ['XREAD', 'STREAMS', ...stream(r), '+']],
-  [3, (r) => ['XNACK', ...stream(r), ...group(r), r.pick(['SILENT', 'FAIL', 'FATAL', 'fail', 'NO']), ...counted(r, 'IDS', id), ...maybe(r, 0.2, 'RETRYCOUNT', ...integer(r)), ...maybe(r, 0.3, 'FORCE')]],
-  [3, (r) => ['XADD', PRODUCED, ...r.pick([['IDMP', ...consumer(r), ...member(r)], ['IDMPAUTO', ...consumer(r)]]), r.pick(['*', '*', '*', '1-1']), 'f', ...group(r)]],
-  [1, (r) => ['XCFGSET', r.pick([PRODUCED, PRODUCED, 'a']), ...maybe(r, 0.5, 'IDMP-DURATION', r.pick(['1000', '2000', '0', 'x'])), ...maybe(r, 0.7, 'IDMP-MAXSIZE', ...integer(r))]],
+  [
+    3,
+    (r) => [
+      'XNACK',
+      ...stream(r),
+      ...group(r),
+      r.pick(['SILENT', 'FAIL', 'FATAL', 'fail', 'NO']),
+      ...counted(r, 'IDS', id),
+      ...maybe(r, 0.2, 'RETRYCOUNT', ...integer(r)),
+      ...maybe(r, 0.3, 'FORCE'),
+    ],
+  ],
+  [
+    3,
+    (r) => [
+      'XADD',
+      PRODUCED,
+      ...r.pick([
+        ['IDMP', ...consumer(r), ...member(r)],
+        ['IDMPAUTO', ...consumer(r)],
+      ]),
+      r.pick(['*', '*', '*', '1-1']),
+      'f',
+      ...group(r),
+    ],
+  ],
+  [
+    1,
+    (r) => [
+      'XCFGSET',
+      r.pick([PRODUCED, PRODUCED, 'a']),
+      ...maybe(r, 0.5, 'IDMP-DURATION', r.pick(['1000', '2000', '0', 'x'])),
+      ...maybe(r, 0.7, 'IDMP-MAXSIZE', ...integer(r)),
+    ],
+  ],
   [2, () => ['XLEN', PRODUCED]],
 ];
 

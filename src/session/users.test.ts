@@ -90,7 +90,10 @@ test('users of the configuration, and how they are written', () => {
   first.change('c', ['+get']);
   first.remove('b');
   const written = config.rewrite(text);
-  assert.match(written, /^port 7\nuser app on #2bb8\w+ .*\nuser c off resetchannels -@all \+get\n$/);
+  assert.match(
+    written,
+    /^port 7\nuser app on sanitize-payload #2bb8\w+ .*\nuser c off sanitize-payload resetchannels -@all \+get\n$/,
+  );
   assert.deepEqual(usersOf(written).lines(), first.lines());
 });
 
@@ -115,7 +118,7 @@ test('a password of the default user that only requirepass has given is not writ
   assert.equal(config.rewrite('requirepass secret\n'), 'requirepass secret\n');
   users.change('default', ['-flushall']);
   const written = config.rewrite('requirepass secret\n');
-  assert.match(written, /\nuser default on #2bb8\w+ ~\* &\* \+@all -flushall\n$/);
+  assert.match(written, /\nuser default on sanitize-payload #2bb8\w+ ~\* &\* \+@all -flushall\n$/);
   assert.ok(!may(usersOf(written), 'default', 'flushall'));
 });
 
@@ -152,9 +155,12 @@ test('a file with anything wrong in it changes nothing, and tells no passwords',
 });
 
 test('files may have comments, and rules about what only Redis or Valkey has', () => {
-  const rules = '-@all alldbs +info +arcount +xnack|x +cluster|slot-stats +JSON.GET +@search -@array';
+  const rules = '-@all alldbs +info +arcount +arget|x +cluster|migration +JSON.GET +@search -@array';
   const users = usersOf('aclfile x', `# the exporter\r\n  #user b on\r\nuser a on nopass ${rules}\r\n`);
-  assert.deepEqual(users.lines(), ['user a on nopass sanitize-payload resetchannels -@all +info', 'user default on nopass sanitize-payload ~* &* +@all']);
+  assert.deepEqual(users.lines(), [
+    'user a on nopass sanitize-payload resetchannels -@all +info',
+    'user default on nopass sanitize-payload ~* &* +@all',
+  ]);
   assert.throws(() => usersOf('user a +@all -flushal'), /Unknown command/);
   assert.throws(() => usersOf('user a +@all db=1'), /can not be restricted to databases/);
 });

@@ -3,10 +3,10 @@
 import { NO_SUCH_KEY, ReplyError } from '../../base/errors.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import { digestOf, digestOfValue } from '../../store/digest.ts';
+import { encodingOf } from '../collections/encodings.ts';
 import { isAllowed, notAllowed } from '../core/acl-check.ts';
 import { partitionArgument, wrongArguments } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
-import { encodingOf } from '../core/encodings.ts';
 import { replyHelp } from '../core/help.ts';
 
 const HELP: [string, string][] = [

@@ -32,10 +32,10 @@ import {
   RW_DELETE,
   RW_INSERT,
 } from '../core/command.ts';
-import { isListpackSet } from '../core/encodings.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { checkRepeats } from '../core/size-limits.ts';
 import { ALL_NAMES, byLeaves } from './by-leaves.ts';
+import { isListpackSet } from './encodings.ts';
 import { pickCount, pickRanks } from './random-picks.ts';
 import { isOutgrown, scanItems } from './scan-items.ts';
 

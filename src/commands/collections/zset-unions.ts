@@ -159,7 +159,8 @@ const TARGET_AND_SOURCES: KeySpec[] = [
   { flags: ['OW', 'update'], begin: 1, range: { last: 0, step: 1 } },
   { flags: ['RO', 'access'], begin: 2, keynum: { at: 0, first: 1, step: 1 } },
 ];
-const WEIGHED = 'numkeys key [key ...] [WEIGHTS weight:integer [weight:integer ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]';
+const WEIGHED =
+  'numkeys key [key ...] [WEIGHTS weight:integer [weight:integer ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]';
 const COUNTS = [['8.8.0', 'Has `AGGREGATE COUNT`.']] as const;
 const UNITING =
   'O(N)+O(M*log(M)) with N being the sum of the sizes of the input sorted sets, and M being the number of elements in the resulting sorted set.';

@@ -65,6 +65,7 @@ const CHOICES: Record<string, string> = {
   'and|or|xor|not': 'operation',
   'wrap|sat|fail': 'overflow',
   'm|km|ft|mi': 'unit',
+  'sum|min|max': 'aggregate',
   'sum|min|max|count': 'aggregate',
   'timeout|error': 'unblock_type',
   'maxlen|minid': 'strategy',

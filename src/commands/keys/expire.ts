@@ -11,6 +11,7 @@ import { deadlineOf } from '../../store/write/collections.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
 import { clampDeadline, invalidExpire } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO_ACCESS, RW_UPDATE } from '../core/command.ts';
+import { setDeadline } from '../core/deadlines.ts';
 
 const NX = 1;
 const XX = 2;
@@ -58,13 +59,6 @@ function findForExpire(c: CommandContext): { address: RecordAddress; o: StoredKe
   const { buf, offsets } = c.argv;
   const address = keys.peekRecord(db, buf, offsets[2], offsets[3]);
   return { address, o: address !== NOT_PACKED ? null : keys.peekForWrite(db, c.argv.str(1), c.slot(1)) };
-}
-
-/** @param address the key's record, or 0 if it has an object. @param deadline 0 for never */
-export function setDeadline(c: CommandContext, address: RecordAddress, deadline: number): void {
-  const { keys, db } = c;
-  if (address !== NOT_PACKED && keys.writer.setRecordDeadline(db, address, deadline)) return;
-  keys.writer.setDeadline(db, keys.peekForWrite(db, c.argv.str(1), c.slot(1))!, deadline);
 }
 
 /** @param seconds the argument's unit; @param relative it is counted from now */

@@ -6,7 +6,7 @@
  * on any node, and are requested as by a client. Each is read correctly, but not all at the same moment. Within a
  * script or transaction they are treated like its other keys, and it runs again with them.
  */
-import { NONE } from '../../crdt/core/kinds.ts';
+
 import RedisParser from 'redis-parser';
 import { INFINITY } from '../../base/double.ts';
 import { ReplyError, SYNTAX_ERROR, sortsTooMuch, WRONG_TYPE } from '../../base/errors.ts';
@@ -22,7 +22,7 @@ import { ListWriter } from '../../crdt/collections/list.ts';
 import { putScore, scoreOrderOf } from '../../crdt/collections/zset.ts';
 import { type BulkItems, dotOf } from '../../crdt/core/bulk-items.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { HASH, LIST, SET, STRING, ZSET } from '../../crdt/core/kinds.ts';
+import { HASH, LIST, NONE, SET, STRING, ZSET } from '../../crdt/core/kinds.ts';
 import { dumpList } from '../../rdb/values.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';

@@ -21,7 +21,7 @@ const MISSING = -1;
 const DONE = 1;
 const KEPT = 2;
 
-function readArguments(argv: Argv, from: number): { way: string; ids: StreamId[] } {
+function readArguments(argv: Argv, from: number): { way: string; ids: string[] } {
   let way = '';
   let i = from;
   for (; i < argv.argc && !argv.is(i, 'IDS'); i++) {
@@ -34,7 +34,7 @@ function readArguments(argv: Argv, from: number): { way: string; ids: StreamId[]
   if (count === null || count < 1n) throw NO_COUNT;
   const given = BigInt(argv.argc - i - 2);
   if (count !== given) throw count > given ? WRONG_COUNT : SYNTAX_ERROR;
-  return { way, ids: argv.strings(i + 2).map((text) => readId(text)) };
+  return { way, ids: argv.strings(i + 2) };
 }
 
 /** @param group the group that acknowledges them; null for none */
@@ -45,11 +45,14 @@ function deleteEntries(c: CommandContext, from: number, group: string | null): v
   const { items } = stream;
   const groups = items === null ? [] : groupsOf(items).all();
   const gone = new Map<StreamId, Item[]>();
-  const replies = ids.map((id) => {
-    const entries = items === null || gone.has(id) ? [] : entriesAt(items, id);
+  const isMissing = items === null || (group !== null && !groups.some(({ name }) => name === group));
+  const replies = ids.map((text) => {
+    if (isMissing) return MISSING;
+    const id = readId(text);
+    const entries = gone.has(id) ? [] : entriesAt(items, id);
     if (group !== null) {
       const field = pendingField(group, id);
-      if (items === null || stream.get(field) === null) return MISSING;
+      if (stream.get(field) === null) return MISSING;
       stream.remove(field);
     }
     if (way === 'ACKED' && isAwaited(stream, groups, id)) return KEPT;

@@ -24,7 +24,7 @@ import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { deadlineOf } from '../../store/write/collections.ts';
 import { deadlineArgument } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RW_ACCESS_UPDATE } from '../core/command.ts';
-import { setDeadline } from '../keys/expire.ts';
+import { setDeadline } from '../core/deadlines.ts';
 import { addInteger, writeStep } from './counters.ts';
 
 const CROSSED_BOUNDS = new ReplyError("ERR LBOUND can't be greater than UBOUND");
