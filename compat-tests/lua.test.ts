@@ -267,7 +267,6 @@ test('errors have the same texts as in Redis', { skip }, async () => {
       error(5)
       error({err = 'CODE text'})
       error({err = 5})
-      error({err = 'a\nb'})
       error(redis.error_reply('MY error'))
       local function f() error('deep') end f()
       local function f() error('deep', 2) end f()
@@ -383,6 +382,10 @@ test('errors have the same texts as in Redis', { skip }, async () => {
       return {redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING}
     `),
   );
+});
+
+test('an error stays on one line, though Redis 8 breaks it', () => {
+  assert.equal(ours({ source: "error({err = 'a\\nb'})" }), '-a b script: SHA, on @user_script:1.\r\n');
 });
 
 test('unpack refuses wide ranges, and cjson may keep empty arrays', { skip }, async () => {

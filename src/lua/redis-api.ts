@@ -1,11 +1,11 @@
 /** The table `redis` of scripts. */
 import { createHash } from 'node:crypto';
+import { formatDouble } from '../base/double.ts';
 import { LUA_LOG_BYTES } from '../base/limits.ts';
 import { REDIS_VERSION } from '../base/version.ts';
 import type { ScriptBytes, ScriptHost } from '../ports/script-vm.ts';
 import { Argv } from '../resp/argv.ts';
 import { type HostFunction, type Machine, NUMBER, STRING } from './machine.ts';
-import { formatG } from './numbers.ts';
 import { errorText, type Replies } from './replies.ts';
 
 const ERROR = 45;
@@ -61,8 +61,8 @@ export class RedisApi {
     for (let i = 0; i < argc; i++) {
       const value = m.at(L, i + 1);
       if (m.type(value) === NUMBER) {
-        // Lua's own conversion gives only 14 digits
-        m.pushString(L, formatG(m.number(value), 17));
+        // Lua's own conversion gives only 14 digits; adding 0 takes the sign from a zero
+        m.pushString(L, formatDouble(m.number(value) + 0));
         m.ex.L(L, i + 1);
       } else if (m.type(value) !== STRING) return 'Lua redis lib command arguments must be strings or integers';
     }
@@ -128,7 +128,7 @@ export class RedisApi {
       if (argc < 2) this.raise(L, 'redis.log() requires two arguments or more.');
       const level = Math.trunc(m.toNumber(m.at(L, 1)));
       if (Number.isNaN(level)) this.raise(L, 'First argument must be a number (log level).');
-      if (level < 0 || level > LOG_WARNING) this.raise(L, 'Invalid debug level.');
+      if (level < 0 || level > LOG_WARNING) this.raise(L, 'Invalid log level.');
       const words: string[] = [];
       for (let i = 2, left = LUA_LOG_BYTES; i <= argc && left > 0; i++) {
         if (!m.isString(m.at(L, i))) continue;
@@ -159,7 +159,7 @@ export class RedisApi {
     set_repl: (L) => {
       const { m } = this;
       this.currentHost(L, 'set_repl');
-      if (m.count(L) !== 1) this.raise(L, 'redis.set_repl() requires two arguments.');
+      if (m.count(L) !== 1) this.raise(L, 'redis.set_repl() requires one argument.');
       if ((Math.trunc(m.toNumber(m.at(L, 1))) & ~REPL_ALL) !== 0)
         this.raise(L, 'Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.');
       return 0;

@@ -1,9 +1,10 @@
 /** Converts between RESP and Lua's values, in both directions, as Redis does. */
 import { textOf } from '../base/bytes.ts';
+import { formatDouble } from '../base/double.ts';
 import type { ScriptBytes } from '../ports/script-vm.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
 import { BOOLEAN, type Machine, NUMBER, STRING, TABLE } from './machine.ts';
-import { formatG, toInt64 } from './numbers.ts';
+import { toInt64 } from './numbers.ts';
 
 /** The deepest nesting of tables in a reply. Redis stops at the end of Lua's stack. */
 const MAX_NESTING = 1000;
@@ -227,7 +228,7 @@ export class Replies {
       return;
     }
     if ((value = field('ok', STRING)) !== 0) out.simple(text(value).replace(/[\r\n]/g, ' '));
-    else if ((value = field('double', NUMBER)) !== 0) out.double(formatG(m.number(value), 17));
+    else if ((value = field('double', NUMBER)) !== 0) out.double(formatDouble(m.number(value)));
     else if ((value = field('big_number', STRING)) !== 0) out.bigNumber(m.string(value).replace(/[\r\n]/g, ' '));
     else if ((value = field('verbatim_string', TABLE)) !== 0) {
       const format = field('format', STRING, m.word(value));

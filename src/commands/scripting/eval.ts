@@ -248,6 +248,8 @@ class Run implements ScriptHost {
   readonly began: number;
   private wentOn: number;
   private hasWritten = false;
+  /** It has flushed what it may have read, so it must not begin again. */
+  private isLastRun = false;
   /** The bytes that it has put into the journal, or published. */
   private written = 0;
   /** The number of calls so far. */
@@ -334,6 +336,11 @@ class Run implements ScriptHost {
     if (name === 'time') return this.answer(this.time());
     if (name === 'select') return this.answer(this.select());
     if (!c.server.allKeys.isAlone && FLUSHES.has(name)) return this.answer(NO_FLUSH);
+    if (name === 'flushdb' && this.calls > 0) {
+      if (this.unnamedKeys.looksPastFlush(this.db)) return this.answer(OK);
+      this.isLastRun = true;
+    }
+    if (this.isLastRun && this.unnamedKeys.needsDisk(command, part, this.db)) return this.answer(CAN_NOT_WAIT);
     this.calls++;
     const madeUp = command.keyed ? this.unnamedKeys.onCall(command, part, this.db) : null;
     const waitedFor = c.client.progress?.replies;

@@ -80,15 +80,41 @@ export class UnnamedKeys {
       return null;
     }
     const now = c.server.clock.monotonic();
-    if (c.lookahead === null) {
-      c.client.keepProgress();
-      c.lookahead = new Lookahead(this.steps ?? new Set(), added, now);
-      c.lookahead.onRead(this.readBytes);
-    }
+    c.lookahead ??= this.lookAhead();
     c.lookahead.onCall(this.needed.length - before, now);
     if (c.lookahead.isOver(now) || command.follows || command.spec.findsKeys) throw new RunAgain();
     if (command.write) return c.lookahead.replyTo(command, step);
     return (isAbsent ? this.examples!.get(command) : undefined) ?? (isCold ? NIL : null);
+  }
+
+  private lookAhead(): Lookahead {
+    const { client, whole, server } = this.c;
+    client.keepProgress();
+    const lookahead = new Lookahead(this.steps ?? new Set(), whole.int(1), server.clock.monotonic());
+    lookahead.onRead(this.readBytes);
+    return lookahead;
+  }
+
+  /**
+   * The script calls FLUSHDB, after which another run would not find what this one has read. Returns true if the flush
+   * is left out, since this run only looks for the keys of other databases that are on disk.
+   */
+  looksPastFlush(flushed: number): boolean {
+    const { c } = this;
+    if (c.lookahead !== null) return true;
+    const areAtHand = c.keys.databasesByNumber.every((db, n) => n === flushed || db.shards.every((s) => s.complete));
+    if (areAtHand || !c.mayRunAgain || c.client.progress?.hasLookedPastFlush) return false;
+    c.client.keepProgress().hasLookedPastFlush = true;
+    c.lookahead = this.lookAhead();
+    return true;
+  }
+
+  /** Is one of a call's keys on disk? */
+  needsDisk(command: Command, part: Argv, db: number): boolean {
+    const { keys, table } = this.c;
+    return (table.keyPositions(command.spec, part) ?? []).some(
+      (i) => !keys.isResident(keys.databasesByNumber[part.databaseOf(i, db)], part.str(i), part.slot(i, keys.groups)),
+    );
   }
 
   /** A call has run. */

@@ -9,6 +9,7 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Progress } from '../../session/client.ts';
 import type { Server } from '../../session/server-context.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
+import type { Database } from '../../store/keyspace/database.ts';
 import type { CommandStats } from './command-stats.ts';
 import type { ErrorReplies } from './error-replies.ts';
 import type { Runner } from './runner.ts';
@@ -29,6 +30,8 @@ export class NestedCommands {
   private readonly errors: ErrorReplies;
   private readonly commandStats: CommandStats;
   private readonly trackedReads: TrackedReads;
+  /** The databases by number, before the first flush or swap of the last command that had one as a part. */
+  private unswapped: Database[] | null = null;
 
   constructor(whole: OuterCommand, errors: ErrorReplies, commandStats: CommandStats, trackedReads: TrackedReads) {
     this.whole = whole;
@@ -45,6 +48,14 @@ export class NestedCommands {
     if (listing === null) return;
     listing.beginRun();
     for (const i of c.table.keyPositions(spec, c.argv) ?? []) listing.addOwn(c.dbOf(c.argv, i).index, c.argv.str(i));
+  }
+
+  /** The present command begins again. Its next run must not swap its databases back. */
+  undoSwaps(): void {
+    const { keys, mayRunAgain } = this.whole;
+    if (mayRunAgain) return;
+    for (const [number, db] of this.unswapped?.entries() ?? [])
+      if (keys.databasesByNumber[number] !== db) keys.wholeDatabases.swap(number, keys.databasesByNumber.indexOf(db));
   }
 
   /** Runs a script's call. Returns what will write its reply, if that comes later. */
@@ -76,6 +87,8 @@ export class NestedCommands {
     c.argv = part;
     c.db = c.keys.databasesByNumber[db];
     const before = out.pos;
+    // writes without keys are flushes and swaps
+    if (command.write && !command.keyed && c.mayRunAgain) this.unswapped = [...c.keys.databasesByNumber];
     const isTimed = this.commandStats.isTimed(client, command, part);
     const started = isTimed ? c.clock.monotonic() : 0;
     const isSeen = c.server.monitors.size > 0 && client.origin === 'connection';

@@ -1,5 +1,6 @@
 /** Scripts and transactions do what they do on one Redis, whether their keys are at other nodes or on disk. */
 import assert from 'node:assert/strict';
+import { MAX_FORWARDED_KEYS } from '../../server/forwarding/forward-frame.ts';
 import { type ClusterOptions, SimCluster } from '../cluster.ts';
 import { cases, longTest, scaledTest, seeds, test } from '../effort.ts';
 import type { Reply } from '../world/client.ts';
@@ -87,6 +88,8 @@ for (const nodes of [1, 3, 5]) {
         const sort =
           "redis.call('DECR', 'item:7') return redis.call('SORT', 'tag', 'BY', '*', 'GET', '*', 'LIMIT', 0, 2)";
         assert.deepEqual(await send(script(sort)), ['0', '1']);
+        // with so many it goes back to its client's node, and the commands behind it still follow it
+        await send(['SADD', 'tag', ...names('gone:', MAX_FORWARDED_KEYS - items.length)]);
         const origin = cluster.machines.findLast((m) => nodes === 1 || m !== cluster.homes('tag')[0])!;
         const behind = await connect(cluster, origin.index)(
           script(DROP_TAGGED, 'tag'),
@@ -106,6 +109,16 @@ longTest('a script deletes the 11,000 keys that a set names', () =>
     assert.deepEqual([await send(script(DROP_TAGGED, 'tag')), await send('DBSIZE')], [pages.length + 1, 0]);
   }),
 );
+
+test('a swap or flush happens once and in its place, though a key behind it is on disk', () =>
+  play({ seed: 1, nodes: 1, settings: [['databases', '2']] }, async (send) => {
+    await send('SET k zero', 'SELECT 1', 'SET k one');
+    assert.deepEqual(await send('MULTI', 'SWAPDB 0 1', 'GET k', 'EXEC'), ['OK', 'one']);
+    assert.equal(await send(script("redis.call('SWAPDB', 0, 1) return redis.call('GET', 'k')")), 'zero');
+    const save = `local v = redis.call('GET', 'k') redis.call('FLUSHDB')
+      redis.call('SELECT', 1) redis.call('APPEND', 'k', v) return redis.call('GET', 'k')`;
+    assert.deepEqual([await send(script(save)), await send('GET k')], ['onezero', null]);
+  }));
 
 test('a cluster client that sends a script to every node has each key listed once', () =>
   play({ seed: 1, nodes: 3, settings: [['cluster-enabled', 'yes']] }, async (send, cluster) => {

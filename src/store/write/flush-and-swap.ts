@@ -24,7 +24,7 @@ export class WholeDatabases {
   onFlush: (db: Database) => void = () => {};
   onSwap: () => void = () => {};
   readonly onFlushed: ((db: Database) => void)[] = [];
-  /** Counts the flushes and swaps of commands. These can't be undone. */
+  /** Counts the flushes and swaps of commands. The undo log has neither. */
   flushesAndSwaps = 0;
   private readonly keys: WritableKeyspace;
 
