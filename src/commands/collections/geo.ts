@@ -1,7 +1,6 @@
 /** Geographical indexes (https://redis.io/docs/latest/commands/?group=geo): sorted sets whose scores are positions. */
 import { formatDouble } from '../../base/double.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { formatLongDouble } from '../../base/longdouble.ts';
 import { isLookupCheaper, MemberCursor, pickMembers } from '../../crdt/batch/set-algebra.ts';
 import { scoredField, scoreOrderOf } from '../../crdt/collections/zset.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
@@ -68,13 +67,9 @@ function formatDistance(n: number): string {
   return `${digits.slice(0, -4)}.${digits.slice(-4)}`;
 }
 
-/** No coordinate needs more bits behind the point. */
-const FRACTION_BITS = 200;
-
 function replyPosition({ out }: CommandContext, position: Position): void {
   out.array(2);
-  for (const n of position)
-    out.double(formatLongDouble({ mantissa: BigInt(n * 2 ** FRACTION_BITS), exponent: -FRACTION_BITS }));
+  for (const n of position) out.double(formatDouble(n));
 }
 
 // ---------------------------------------------------------------------- single members
@@ -422,7 +417,7 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     summary: 'Gives the places of members as geohashes.',
     since: '3.2.0',
     complexity: 'O(log(N)) for each member requested, where N is the number of elements in the sorted set.',
-    syntax: 'key member [member ...]',
+    syntax: 'key [member [member ...]]',
     handler: geohashCommand,
   },
   {
@@ -433,7 +428,7 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     summary: 'Gives the longitudes and latitudes of members.',
     since: '3.2.0',
     complexity: 'O(N) where N is the number of members requested.',
-    syntax: 'key member [member ...]',
+    syntax: 'key [member [member ...]]',
     handler: geopos,
   },
   {
@@ -445,7 +440,7 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     summary: 'Finds the members within a distance of a place, and may store them.',
     since: '3.2.0',
     complexity: IN_CIRCLE,
-    syntax: `key longitude latitude radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC] [STORE key] [STOREDIST key]`,
+    syntax: `key longitude latitude radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC] [store:<STORE key | STOREDIST key>]`,
     history: [ANY, UPPERCASE],
     deprecated: { since: '6.2.0', replacedBy: '`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument' },
     handler: geosearch({ by: 'position' }),
@@ -459,7 +454,7 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     since: '3.2.10',
     complexity: IN_CIRCLE,
     syntax: `key longitude latitude radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC]`,
-    history: [ANY],
+    history: [ANY, UPPERCASE],
     deprecated: { since: '6.2.0', replacedBy: '`GEOSEARCH` with the `BYRADIUS` argument' },
     handler: geosearch({ by: 'position', readOnly: true }),
   },
@@ -472,8 +467,8 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     summary: 'Finds the members within a distance of another member, and may store them.',
     since: '3.2.0',
     complexity: IN_CIRCLE,
-    syntax: `key member radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC] [STORE key] [STOREDIST key]`,
-    history: [UPPERCASE],
+    syntax: `key member radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC] [store:<STORE key | STOREDIST key>]`,
+    history: [ANY, UPPERCASE],
     deprecated: {
       since: '6.2.0',
       replacedBy: '`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments',
@@ -489,6 +484,7 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     since: '3.2.10',
     complexity: IN_CIRCLE,
     syntax: `key member radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC]`,
+    history: [ANY, UPPERCASE],
     deprecated: { since: '6.2.0', replacedBy: '`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments' },
     handler: geosearch({ by: 'member', readOnly: true }),
   },

@@ -35,8 +35,9 @@ import {
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { checkRepeats } from '../core/size-limits.ts';
 import { ALL_NAMES, byLeaves } from './by-leaves.ts';
+import { isListpackSet } from './encodings.ts';
 import { pickCount, pickRanks } from './random-picks.ts';
-import { scanItems } from './scan-items.ts';
+import { isOutgrown, scanItems } from './scan-items.ts';
 
 const RO_ALL: KeySpec[] = [{ flags: ['RO', 'access'], begin: 1, range: { last: -1, step: 1 } }];
 
@@ -227,7 +228,9 @@ function srandmember(c: CommandContext): void {
 }
 
 function sscan(c: CommandContext): void {
-  const all = (items: Items) => membersIfIntset(c, items);
+  const all = (items: Items) =>
+    (isOutgrown(c) ? null : membersIfIntset(c, items)) ??
+    (isListpackSet(items, c.server.config) ? membersOf(items) : null);
   scanItems(c, SET, all, null);
 }
 
@@ -286,8 +289,8 @@ function sintercard(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- the table's part
 
-const STORE = (first: 'RW' | 'OW'): KeySpec[] => [
-  { flags: [first, 'update'], begin: 1, range: { last: 0, step: 1 } },
+const STORE: KeySpec[] = [
+  { flags: ['OW', 'update'], begin: 1, range: { last: 0, step: 1 } },
   { flags: ['RO', 'access'], begin: 2, range: { last: -1, step: 1 } },
 ];
 const INTERSECTING = 'O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets.';
@@ -335,7 +338,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     name: 'sdiffstore',
     arity: -3,
     flags: ['write', 'denyoom'],
-    keys: STORE('OW'),
+    keys: STORE,
     summary: 'Stores the members of the first set that are in none of the others.',
     since: '1.0.0',
     complexity: TOGETHER,
@@ -369,7 +372,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     name: 'sinterstore',
     arity: -3,
     flags: ['write', 'denyoom'],
-    keys: STORE('RW'),
+    keys: STORE,
     summary: 'Stores the members that several sets have in common.',
     since: '1.0.0',
     complexity: INTERSECTING,
@@ -491,7 +494,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     name: 'sunionstore',
     arity: -3,
     flags: ['write', 'denyoom'],
-    keys: STORE('OW'),
+    keys: STORE,
     summary: 'Stores the members of all given sets.',
     since: '1.0.0',
     complexity: TOGETHER,

@@ -66,6 +66,7 @@ const CHOICES: Record<string, string> = {
   'wrap|sat|fail': 'overflow',
   'm|km|ft|mi': 'unit',
   'sum|min|max': 'aggregate',
+  'sum|min|max|count': 'aggregate',
   'timeout|error': 'unblock_type',
   'maxlen|minid': 'strategy',
   'equal|approximately': 'operator',

@@ -2,11 +2,14 @@
 import { ReplyError, writesTooMuch } from '../../base/errors.ts';
 import { type CommandContext, RunAgain } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
+import { areAllAtHand } from '../../commands/keys/listed-keys.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
+import type { Progress } from '../../session/client.ts';
 import type { Server } from '../../session/server-context.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
+import type { Database } from '../../store/keyspace/database.ts';
 import type { CommandStats } from './command-stats.ts';
 import type { ErrorReplies } from './error-replies.ts';
 import type { Runner } from './runner.ts';
@@ -27,6 +30,8 @@ export class NestedCommands {
   private readonly errors: ErrorReplies;
   private readonly commandStats: CommandStats;
   private readonly trackedReads: TrackedReads;
+  /** The databases by number, before the first flush or swap of the last command that had one as a part. */
+  private unswapped: Database[] | null = null;
 
   constructor(whole: OuterCommand, errors: ErrorReplies, commandStats: CommandStats, trackedReads: TrackedReads) {
     this.whole = whole;
@@ -35,12 +40,30 @@ export class NestedCommands {
     this.trackedReads = trackedReads;
   }
 
+  /** A script or transaction runs once more. */
+  beginAgain(progress: Progress, { spec }: Command): void {
+    const c = this.whole;
+    const { listing } = progress;
+    progress.runs++;
+    if (listing === null) return;
+    listing.beginRun();
+    for (const i of c.table.keyPositions(spec, c.argv) ?? []) listing.addOwn(c.dbOf(c.argv, i).index, c.argv.str(i));
+  }
+
+  /** The present command begins again. Its next run must not swap its databases back. */
+  undoSwaps(): void {
+    const { keys, mayRunAgain } = this.whole;
+    if (mayRunAgain) return;
+    for (const [number, db] of this.unswapped?.entries() ?? [])
+      if (keys.databasesByNumber[number] !== db) keys.wholeDatabases.swap(number, keys.databasesByNumber.indexOf(db));
+  }
+
   /** Runs a script's call. Returns what will write its reply, if that comes later. */
   runScriptCall(db: number, command: Command, part: Argv, random: Random): Promise<Reply> | null {
     const c = this.whole;
     const { argv, db: ownDb, parent, server } = c;
     const usual = server.random;
-    if (c.client.tracking !== null) this.trackedReads.trackNested(c.client, part, c.whole, argv);
+    if (c.client.tracking !== null) this.trackedReads.trackNested(c.client, part, c.whole);
     c.parent = c.whole;
     server.random = random;
     c.isScripted = true;
@@ -64,6 +87,8 @@ export class NestedCommands {
     c.argv = part;
     c.db = c.keys.databasesByNumber[db];
     const before = out.pos;
+    // writes without keys are flushes and swaps
+    if (command.write && !command.keyed && c.mayRunAgain) this.unswapped = [...c.keys.databasesByNumber];
     const isTimed = this.commandStats.isTimed(client, command, part);
     const started = isTimed ? c.clock.monotonic() : 0;
     const isSeen = c.server.monitors.size > 0 && client.origin === 'connection';
@@ -83,25 +108,42 @@ export class NestedCommands {
     else if (client.origin === 'connection') command.stat.calls++;
   }
 
+  /** Tries a part that lists keys, so that what it needs is fetched before the transaction has done anything. */
+  private listAhead(db: number, part: Argv): void {
+    const c = this.whole;
+    const command = c.table.resolve(part)!;
+    if (command.spec.listsKeys !== true) return;
+    c.argv = part;
+    c.db = c.keys.databasesByNumber[db];
+    if (areAllAtHand(c) && c.server.allKeys.countAtOnce(c.db) !== null) return;
+    const before = c.out.pos;
+    try {
+      command.handler(c);
+    } catch (error) {
+      // it is replied in its turn
+      if (!(error instanceof ReplyError)) throw error;
+    }
+    c.out.pos = before;
+  }
+
   /** Runs a transaction's commands. Their replies follow one another. */
   runTransaction(parts: readonly (readonly [db: number, argv: Argv])[], mostBytes: number): void {
     const c = this.whole;
     const { argv, client, db, out, replyStart } = c;
-    const { journal, wholeDatabases } = c.keys;
-    const { flushesAndSwaps } = wholeDatabases;
+    const { journal } = c.keys;
     const began = journal.w.pos;
     c.parent = argv;
     // later replies are put in their places then
     const pieces: Buffer[] = [];
     const late: Promise<Reply>[] = [];
     try {
+      for (const [number, part] of parts) this.listAhead(number, part);
       for (const [number, part] of parts) {
         const command = c.table.resolve(part)!;
         if (c.lookahead !== null && !command.usesAnyKey) continue;
         if (client.tracking !== null) this.trackedReads.trackNested(client, part, argv);
         this.run(number, command, part);
-        if (journal.w.pos - began > mostBytes && wholeDatabases.flushesAndSwaps === flushesAndSwaps)
-          throw writesTooMuch(mostBytes);
+        if (journal.w.pos - began > mostBytes && c.mayRunAgain) throw writesTooMuch(mostBytes);
         if (c.deferred === null) continue;
         pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
         const started = c.clock.monotonic();
