@@ -102,17 +102,14 @@ test('scripts have only the rights of their user, on whatever node they run', as
     // the script runs at its first key's coordinator, and uses another key that it does not declare
     const use = (script: string, ...args: string[]) => app.eval(script, 1, `app:${i}`, ...args);
     assert.equal(await use("return redis.call('get', ARGV[1])", `app:${(i + 1) % 30}`), String((i + 1) % 30));
-    await assert.rejects(
-      use("return redis.call('get', ARGV[1])", `other:${i}`),
-      /can't access at least one of the keys/,
-    );
-    await assert.rejects(use("return redis.call('incr', KEYS[1])"), /can't run this command or subcommand/);
+    await assert.rejects(use("return redis.call('get', ARGV[1])", `other:${i}`), /No permissions to access a key/);
+    await assert.rejects(use("return redis.call('incr', KEYS[1])"), /no permissions to run the 'incr' command/);
     assert.deepEqual(
       await use("return {redis.acl_check_cmd('get', KEYS[1]), redis.acl_check_cmd('get', ARGV[1])}", `other:${i}`),
       [1, null],
     );
     const reply = await app.multi().eval("return redis.pcall('set', ARGV[1], 1)", 1, `app:${i}`, `other:${i}`).exec();
-    assert.match(String(reply?.[0]), /can't access at least one of the keys/);
+    assert.match(String(reply?.[0]), /No permissions to access a key/);
   }
 });
 

@@ -208,7 +208,8 @@ export const connection: Family = {
       step('CLIENT LIST TYPE pubsub', clientLines),
       step('CLIENT LIST TYPE normal', clientLines),
       on('b', 'PUNSUBSCRIBE'),
-      on('b', 'PING'),
+      // in RESP3 it has no reply to wait for
+      pause(60),
       step('CLIENT LIST TYPE pubsub', clientLines),
       'CLIENT KILL TYPE pubsub',
       step('CLIENT LIST', clientLines),

@@ -211,14 +211,14 @@ export const sets: Family = {
     ]),
     sequence('SSCAN', [
       'SADD k a b ab',
-      ...['SSCAN k {cursor}', 'SSCAN k {cursor} COUNT 1', 'SSCAN k {cursor} MATCH a*'].map(scanned),
+      ...['SSCAN k {cursor}', 'SSCAN k {cursor} COUNT 1', 'SSCAN k {cursor} MATCH a*'].map((line) => scanned(line)),
       'SSCAN missing 0',
       'SSCAN k x',
       'SSCAN k 0 COUNT 0',
       'SSCAN k 0 TYPE set',
       'SSCAN k',
       fill('l', 0, 2000, 'member:'),
-      ...['SSCAN l {cursor}', 'SSCAN l {cursor} MATCH *77* COUNT 50'].map(scanned),
+      ...['SSCAN l {cursor}', 'SSCAN l {cursor} MATCH *77* COUNT 50'].map((line) => scanned(line)),
     ]),
     sequence('large ones', [
       fill('k', 0, 512),
