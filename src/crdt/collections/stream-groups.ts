@@ -410,7 +410,7 @@ export function hasUndelivered(items: Items, group: Group): boolean {
 
 /** Changes whenever a waiting reader may find something else: with the entries, and with the groups' progress. */
 export function progressMark(items: Items): string {
-  let mark = `${lengthOf(items)} ${removedCountOf(items)} ${items.at(items.size - 1)?.field}`;
+  let mark = `${lengthOf(items)} ${removedCountOf(items)} ${lengthOf(items) > 0 ? items.at(items.size - 1)!.hlc : 0}`;
   for (const kind of [ORIGIN, GROUP])
     items.walk(items.rank(STREAM_ITEMS + String.fromCharCode(kind)), 1, ({ field, hlc }) => {
       const isOfKind = field.charCodeAt(1) === kind;
