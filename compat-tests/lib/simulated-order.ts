@@ -17,6 +17,11 @@ const LIMIT_MS = 3_000_000;
 /** Left out: commands whose replies differ between nodes, contain the time, or need all nodes. */
 const LEFT_OUT =
   /^(SCAN|[HSZ]SCAN|RANDOMKEY|SPOP|[SHZ]RAND(MEMBER|FIELD)|SWAPDB|OBJECT|FLUSH(ALL|DB)|KEYS|DBSIZE|P?TTL|P?EXPIRETIME)$/i;
+/** Under faults a run takes minutes, and on one node no time: no stream may forget a producer's message meanwhile. */
+const SETTINGS: [string, string][] = [
+  ['databases', '16'],
+  ['stream-idmp-duration', '86400'],
+];
 /** How many earlier commands on the same keys are reported with a wrong reply. */
 const TOLD = 12;
 
@@ -68,7 +73,7 @@ export async function findDisorder(
   const expected = await repliesOfOne(seed, commands);
 
   const chance = new SeededRandom(seed);
-  const cluster = new SimCluster({ seed, nodes, settings: [['databases', '16']] });
+  const cluster = new SimCluster({ seed, nodes, settings: SETTINGS });
   const { machines, time, network } = cluster;
   const events: string[] = [];
   let isOver = false;
@@ -153,7 +158,7 @@ function drawOne(random: Prng, all: boolean): string[] {
 }
 
 async function repliesOfOne(seed: number, commands: string[][]): Promise<string[]> {
-  const single = new SimCluster({ seed, nodes: 1, settings: [['databases', '16']] });
+  const single = new SimCluster({ seed, nodes: 1, settings: SETTINGS });
   const play = async () => {
     if (!(await single.startAll(READY_MS))) throw new Error(`it does not start: ${single.unready()}`);
     return single.client().pipeline(single.machines[0].address, commands, LIMIT_MS);
