@@ -1,6 +1,6 @@
 // The deliberate differences from Redis, each with its reason. A difference listed here does not fail the suite. An
-// entry that no longer matches any difference is reported, so that the list stays true. docs/COMMANDS.md has the same
-// lists.
+// entry that no longer matches any difference is reported, so that the list stays true. docs/COMMANDS.md has its
+// reasons.
 
 import type { Protocol } from './lib/play.ts';
 

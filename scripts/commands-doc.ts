@@ -6,7 +6,7 @@
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { KEPT_DIFFERENCES, KEPT_TESTS } from '../compat-tests/kept-differences.ts';
+import { KEPT_DIFFERENCES } from '../compat-tests/kept-differences.ts';
 import type { CommandSpec } from '../src/commands/core/command.ts';
 import { plainSyntax } from '../src/commands/core/syntax.ts';
 import { COMMANDS } from '../src/commands/index.ts';
@@ -23,42 +23,88 @@ const TITLES: Record<string, string> = {
   stream: 'Streams',
   hyperloglog: 'HyperLogLogs',
   generic: 'Keys',
-  sentinel: 'Sentinel',
-  dynamo: "Dynamo's own",
+  pubsub: 'Pub/sub',
+  transactions: 'Transactions',
+  scripting: 'Scripts',
   connection: 'Connections',
   server: 'Server',
   cluster: 'Cluster',
-  transactions: 'Transactions',
-  scripting: 'Scripts',
+  sentinel: 'Sentinel',
 };
+/** Commands for which Redis's manual would mislead, so the page has their summaries. */
+const EXPLAINED = [
+  /^(BGREWRITEAOF|BGSAVE|LASTSAVE|SAVE|ROLE|REPLICAOF|ASKING|READONLY|UNLINK)$/,
+  /^(ACL LOAD|MEMORY PURGE|OBJECT IDLETIME|SCRIPT DEBUG)$/,
+  /^CLUSTER (COUNT-FAILURE-REPORTS|FORGET|MEET|MYSHARDID|NODES|REPLICAS|SAVECONFIG)$/,
+  /^SENTINEL (CKQUORUM|MASTER|REPLICAS|SENTINELS)$/,
+];
 
-function line(spec: CommandSpec, parent = ''): string {
-  const name = `${parent}${spec.name}`.toUpperCase();
-  const syntax = spec.syntax === '' ? '' : ` ${plainSyntax(spec.syntax)}`;
-  return `| \`${name}${syntax.replaceAll('|', '\\|')}\` | ${spec.summary} |`;
+/** The command, or each of its subcommands, under its full name. */
+function formsOf(spec: CommandSpec): CommandSpec[] {
+  const forms = spec.subcommands?.map((sub) => ({ ...sub, name: `${spec.name} ${sub.name}` })) ?? [spec];
+  return forms.map((form) => ({ ...form, name: form.name.toUpperCase() }));
+}
+
+function isRefused(spec: CommandSpec): boolean {
+  return /^(Refuses|Is refused)/.test(spec.summary);
+}
+
+function nameOf(spec: CommandSpec): string {
+  return `\`${spec.name.toUpperCase()}\``;
+}
+
+function withSubcommands(spec: CommandSpec): string {
+  const served = spec.subcommands?.filter((sub) => !isRefused(sub)) ?? [];
+  return served.length === 0 ? nameOf(spec) : `${nameOf(spec)} (${served.map(nameOf).sort().join(', ')})`;
+}
+
+function table(forms: readonly CommandSpec[]): string[] {
+  const rows = forms.map(({ name, syntax, summary }) => {
+    const usage = `${name} ${plainSyntax(syntax)}`.trimEnd().replaceAll('|', '\\|');
+    return `| \`${usage}\` | ${summary} |`;
+  });
+  return ['', '| command | what it does |', '|---|---|', ...rows];
 }
 
 export function page(): string {
-  const groups = new Map<string, CommandSpec[]>();
-  for (const spec of COMMANDS)
-    if (spec.internal === undefined) groups.set(spec.group, [...(groups.get(spec.group) ?? []), spec]);
+  const specs = COMMANDS.filter((spec) => spec.internal === undefined).sort((a, b) => (a.name < b.name ? -1 : 1));
+  const inGroup = (group: string) => specs.filter((spec) => spec.group === group);
+  const unlisted = specs.find(({ group }) => group !== 'dynamo' && !(group in TITLES));
+  if (unlisted !== undefined) throw new Error(`the group ${unlisted.group} has no title`);
+  const forms = specs.flatMap(formsOf);
+  const refused = specs
+    .filter((spec) => spec.subcommands !== undefined)
+    .flatMap(formsOf)
+    .filter(isRefused);
   const out = [
     '# Commands',
     '',
     'Made from the command table by `npm run docs`. Replies and error texts are those of Redis 8.8, compared byte for byte',
     'with a real server by the suite in `compat-tests`, on one node and on three; what differs on purpose is at the end.',
     '`INFO` and `HELLO` report Redis 8.8.0. Its arrays and vector sets are not built, nor are modules such as JSON and search.',
-    "Of Valkey's own commands and options there are those listed here, and in scripts its name `server` for the table `redis`.",
+    '',
+    "## Redis's commands",
+    '',
+    "Redis's manual applies to these. `COMMAND DOCS name` gives the arguments of each.",
+    '',
+    '| group | commands |',
+    '|---|---|',
+    ...Object.entries(TITLES).map(
+      ([group, title]) => `| ${title} | ${inGroup(group).map(withSubcommands).join(', ')} |`,
+    ),
+    '',
+    'From Valkey come `DELIFEQ`, `SCRIPT SHOW`, `CLIENT CAPA` (without effect), `NX` and `XX` of `HSETEX`, `NOSCORES` of',
+    '`ZSCAN`, more filters of `CLIENT LIST` and `CLIENT KILL`, and in scripts the name `server` for the table `redis`.',
+    '',
+    'Slots and failover are managed by the cluster, and there are no modules. So these are refused:',
+    `${refused.map(nameOf).join(', ')}.`,
+    '',
+    'These have a meaning of their own here:',
+    ...table(forms.filter(({ name }) => EXPLAINED.some((pattern) => pattern.test(name)))),
+    '',
+    "## Dynamo's own",
+    ...table(inGroup('dynamo').flatMap(formsOf)),
   ];
-  for (const [group, title] of Object.entries(TITLES)) {
-    const specs = groups.get(group);
-    if (specs === undefined) continue;
-    out.push('', `## ${title}`, '', '| command | what it does |', '|---|---|');
-    for (const spec of specs.sort((a, b) => (a.name < b.name ? -1 : 1))) {
-      if (spec.subcommands === undefined) out.push(line(spec));
-      else for (const sub of spec.subcommands) out.push(line(sub, `${spec.name} `));
-    }
-  }
   out.push('', '## Differences that are kept on purpose', '', '| where | what Gramme does, and why |', '|---|---|');
   const seen = new Set<string>();
   for (const kept of KEPT_DIFFERENCES) {
@@ -74,9 +120,10 @@ export function page(): string {
     '| scores and coordinates | they have the fewest digits that give the same double. Redis now and then prints another last digit, or one more |',
     '| keyspace events | `SET` with a time in the past publishes `set`, `expire` and `expired`, and not `del`. A key that `RENAME`, `COPY` or `RESTORE` replaces is not `new` |',
     '| `XREADGROUP`, `XINFO` | a read that finds nothing new renews `seen-time` at most every 100 ms. A stream takes `stream-idmp-*` at its first idempotent message. `DUMP` and exports lack `active-time`: afterwards it is `seen-time` |',
+    '| `used_memory`, `CLIENT LIST` | deleted values count until the garbage collector has run. Connections share one query buffer, so none shows its own |',
     '| `os.clock` | it counts the time that passes, and not that of the processor |',
     '| random access | `RANDOMKEY` takes a key near a random place on the ring: nearly, not exactly, evenly |',
-    '| timing | of commands that are done in a moment, pipelined ones are not all timed: the others are taken to have taken as long as the next one that is |',
+    '| timing | not every quick command of a pipeline is timed. The others get the time of the next one that is |',
     '| `maxmemory` | it counts keys, not clients and their output. What no policy deletes and does not fit is on disk, so no write is refused with `OOM`, and the flag `allow-oom` of scripts changes nothing |',
     '| `maxmemory-policy` | keys go soon after the write that was too much (20 ms), and not before it. On a cluster a key is deleted by the node that coordinates it, when that is short of memory |',
     '| `CLIENT TRACKING` | with tens of commands in one write, a client is told of their changes behind all of them. On a cluster a change may be told more than once, and with more nodes than copies also one of its own under `NOLOOP`; of a script at another node only the keys that it names are tracked; `REDIRECT` takes clients of the same node; keys that move to another node may be told though nobody has changed them |',
@@ -89,9 +136,9 @@ export function page(): string {
     '| `SYNC`, `PSYNC`, `REPLICAOF` | no node is the master of another, and nodes speak a protocol of their own; `min-replicas-to-write` raises `write-min-nodes`. A Redis may follow a cluster all the same: `gramme import --follow` |',
     '| `MIGRATE`, `FAILOVER` | failover needs no command, since no node is a leader. `gramme import` takes keys from one server to another, in both directions |',
     '| hashes and sets | as in Redis, a small hash gives its fields in the order in which they were added, and a small set of integers is sorted. Small is up to 512 fields, or `hash-max-listpack-entries` if that is more, and up to `set-max-intset-entries` integers. Other hashes and sets, small sets of words too, are in the order of a hash of the names, which is the same on all nodes |',
-    '| `WATCH` | a key that was not there, and by `SWAPDB` is an expired one, has changed |',
+    '| `WATCH` | a missing key counts as changed when `SWAPDB` puts an expired one in its place |',
     '| `SCRIPT KILL` | ends a script that has written nothing and is not within `pcall`; any other is ended by itself five seconds after `busy-reply-threshold`, and what it wrote is taken back |',
-    '| `DEBUG` | `SLEEP` stops nobody but the client that asks; of what Redis has for its own tests there is what `DEBUG HELP` lists |',
+    '| `DEBUG` | `SLEEP` stops nobody but the client that asks, and a script may call it only before it writes. Of what Redis has for its own tests there is what `DEBUG HELP` lists |',
     '| `STOREDIST` | distances that are stored have up to 17 digits, of which the last two may be others: sines are those of V8 |',
     '| `INCRBYFLOAT` | arithmetic is that of a 64-bit mantissa, as on x86; Redis on other processors prints other digits |',
   );
@@ -114,8 +161,6 @@ export function page(): string {
     '| `-CLUSTERDOWN`, `-LOADING` | no coordinator was found for 5 s, the node was expelled, or the command is for members only; the node has no layout yet |',
     '| `TOUCH`, `SETEX`, `PSETEX`, `RESTORE`, `DSET`, `DDEL`, `MSET`, a plain `SET` | their replies are not corrected when a replica turns out to have seen a later write |',
     '| `WATCH` | a write on the other side of a network partition does not count. Sometimes `EXEC` gives nil though nobody has written, because it had to run again. Retry, as always with `WATCH` |',
-    '| an error within `EXEC` or a script | what came before it stays, as in Redis |',
-    '| a script that needs a key it has not named | is undone and begins again, once or a few times |',
     '| a script or `EXEC` in a pipeline | if it has to run again after a failure, and a later command of its connection may have used one of its keys, it gets `-TRYAGAIN`. A script that calls `KEYS`, `SCAN`, `DBSIZE` or `RANDOMKEY` by a name that is not in its source may miss an earlier write of its connection, while that runs again |',
     '| `BLPOP` and other waiting commands | the longest-waiting client is served first, wherever it is connected. If its node dies, nothing has been taken. It is served soon after the write, so a command right behind that write may take the element first. On a single node the waiter comes first, as in Redis |',
     "| `PUBLISH` | in a healthy cluster it reaches all subscribers. Whoever hears of a write can read it. One connection's messages keep their order |",
@@ -126,18 +171,11 @@ export function page(): string {
     '| `DBSIZE` | it adds up what the coordinators have counted, and is exact. It is an estimate while a node runs 0.4.0, or counts its keys again after an upgrade or a change of `linearizable-keys`. For `cluster-enabled yes` see [CLIENTS.md](CLIENTS.md#which-node-lists-which-keys) |',
     '| `SORT` with `BY` or `GET` | it reads its keys one by one, except within a script or `MULTI` |',
     '| `SWAPDB` | it is refused |',
+    '| `XADD *` | sequence numbers have gaps, so that two sides of a network partition never make the same id |',
+    '| `INFO` | expired and unlinked keys are counted by the node that removes them |',
+    '',
+    "[kept-differences.ts](../compat-tests/kept-differences.ts) names the tests of Redis's own suite that fail here, and why.",
   );
-  out.push(
-    '',
-    "## Redis's own tests that differ",
-    '',
-    "Of those of Redis's tests that can be played against a running server, only Redis passes these.",
-    '',
-    '| test | why |',
-    '|---|---|',
-  );
-  for (const { tests, onCluster, reason } of KEPT_TESTS)
-    out.push(`| ${tests.join('<br>')} | ${onCluster ? 'on a cluster: ' : ''}${reason} |`);
   return `${out.join('\n')}\n`;
 }
 

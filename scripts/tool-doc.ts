@@ -34,7 +34,7 @@ function row(term: string, text: string): string {
 function rowsOf(command: Command): string[] {
   return [
     ...command.registeredArguments
-      .filter((argument) => argument.description !== '')
+      .filter((argument) => argument.description !== '' && argument.name() !== 'server')
       .map((argument) => row(help.argumentTerm(argument), help.argumentDescription(argument))),
     ...command.options
       .filter((option) => !option.hidden)
@@ -66,6 +66,8 @@ export async function toolPage(): Promise<string> {
     '',
     "`bin/gramme` is the operator's tool. It uses the server's own commands (`DYNAMO ...`, [COMMANDS.md](COMMANDS.md)), so",
     'programs can do the same. Exit codes: 0 done, 1 failed, 2 called wrongly.',
+    '',
+    `Unless it says otherwise, a command takes the options for ${shared.map(({ link }) => link).join(' and for\n')}. \`[server]\` is the same as \`--url\`.`,
   ];
   for (const command of commands) {
     const rows = rowsOf(command);
@@ -74,8 +76,9 @@ export async function toolPage(): Promise<string> {
     out.push('', `## gramme ${command.name()}`, '', `${text[0].toUpperCase()}${text.slice(1)}.`);
     out.push('', `    ${help.commandUsage(command)}`);
     out.push(...table(rows.filter((line) => !groups.some((group) => group.rows.includes(line)))));
-    if (groups.length > 0)
-      out.push('', `It takes the options for ${groups.map(({ link }) => link).join(', and for ')}.`);
+    const links = groups.map(({ link }) => link).join(' and for ');
+    if (groups.length === 0) out.push('', 'It takes no other options.');
+    else if (groups.length < shared.length) out.push('', `Besides these it takes only the options for ${links}.`);
   }
   for (const { title, rows } of shared) out.push('', `## ${title}`, ...table(rows));
   return `${out.join('\n')}\n`;
