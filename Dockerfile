@@ -9,7 +9,8 @@ COPY scripts/build.ts scripts/constant-names.ts ./scripts/
 # no C++ is compiled: Node.js brings its own SQLite
 RUN npm ci --ignore-scripts && npm run build && npm prune --omit=dev --omit=optional --ignore-scripts
 
-FROM node:24-bookworm-slim
+# `--target drop-in`: it begins as root in /data, as the images of Redis and Valkey do, and so takes their volumes.
+FROM node:24-bookworm-slim AS drop-in
 ENV NODE_ENV=production PATH=/opt/gramme/bin:$PATH
 WORKDIR /opt/gramme
 COPY package.json LICENSE ./
@@ -26,5 +27,10 @@ WORKDIR /data
 VOLUME /data
 EXPOSE 6379 16379 17379
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["gramme", "ping"]
-# it begins as root, and runs the server as the owner of the volume
 ENTRYPOINT ["docker-entrypoint.sh"]
+
+# The default is never root.
+FROM drop-in
+WORKDIR /opt/gramme
+# the user `node`, by number: Kubernetes can't tell from a name that it is not root
+USER 1000:1000

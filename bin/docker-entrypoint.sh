@@ -6,14 +6,25 @@ is_program() {
   found=$(command -v "$1") && { [ -x "$found" ] || [ "${found#*/}" = "$found" ]; }
 }
 
+# The default image begins in /opt/gramme. Bare directives name paths from there; Redis's commands expect /data.
+began=$(pwd)
+[ "$began" != /opt/gramme ] || cd /data
+
 case "${1--}" in
-  -* | *.conf) set -- redis-server "$@" ;;
+  -*) ;;
+  *.conf) set -- redis-server "$@" ;;
   *)
     if is_program "$1"; then :
     elif [ -f "$1" ]; then set -- redis-server "$@"
     # the first directive may come without its dashes
-    else set -- redis-server --"$@"
+    else set -- --"$@"
     fi
+    ;;
+esac
+case "${1--}" in
+  -*)
+    if [ "$began" = /opt/gramme ]; then cd "$began" && exec gramme-server conf/container.conf "$@"; fi
+    set -- redis-server "$@"
     ;;
 esac
 

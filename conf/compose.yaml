@@ -10,7 +10,7 @@ x-node: &node
   # What all nodes are told. Each adds its name: a node that returns with an empty volume replaces the member of that name.
   entrypoint:
     - gramme-server
-    - /opt/gramme/conf/container.conf
+    - conf/container.conf
     # Clients outside can't reach the addresses that CLUSTER tells, and some libraries ask for them by themselves.
     - --cluster-commands
     - "no"
@@ -39,7 +39,6 @@ x-node: &node
   stop_grace_period: 1m
   # The server fits itself into this. What does not fit is read from the volume.
   mem_limit: 1g
-  user: "1000:1000"
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]

@@ -6,6 +6,7 @@ import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
 import { allIsWell } from './all-is-well.ts';
 import { ComposeProject } from './compose.ts';
 import { CLIENT_PORT, Container, FEWER_PARTITIONS, newVolume } from './container.ts';
+import { buildImage, type Image } from './image.ts';
 import { assertHas, Load, ownCopy, withClient } from './load.ts';
 import { machine, skip } from './machine.ts';
 import { ALL_STEPS, type Story, stepsOf } from './steps.ts';
@@ -35,12 +36,13 @@ const REDIS = '/usr/bin/redis-server';
 
 /** Runs a command on a volume until `use` is over. Its clients have the password `secret`. */
 async function inContainer(
+  image: Image,
   volume: string,
   user: string,
   command: string[],
   use: (container: Container) => Promise<unknown>,
 ): Promise<void> {
-  const { image, network } = machine();
+  const { network } = machine();
   const spec = {
     hostname: 'redis',
     ownNames: ['redis'],
@@ -64,11 +66,14 @@ scaledTest(
   'only the image changes: the volume and the commands of a Redis',
   { skip: skip || !fs.existsSync(REDIS) },
   async () => {
-    const { entrypoint, user } = machine().image;
+    const image = buildImage('drop-in');
+    const { entrypoint, user } = image;
     const volume = newVolume(999, 999, 0o755);
     fs.writeFileSync(`${volume}/redis.conf`, 'dir ./\nappendonly yes\nappendfsync always\nrequirepass secret\n');
     const redis = ['sh', '-c', `umask 077; exec ${REDIS} redis.conf`];
-    await inContainer(volume, '999:999', redis, (container) => container.succeeds('redis-cli', '-e', 'incr', 'visits'));
+    await inContainer(image, volume, '999:999', redis, (container) =>
+      container.succeeds('redis-cli', '-e', 'incr', 'visits'),
+    );
     const commands = cases(
       [['redis-server', '/data/redis.conf', '--save', '60', '1']],
       [
@@ -78,7 +83,7 @@ scaledTest(
       ],
     );
     for (const [i, command] of commands.entries())
-      await inContainer(volume, user, [...entrypoint, ...command], async (container) => {
+      await inContainer(image, volume, user, [...entrypoint, ...command], async (container) => {
         assert.equal(await container.succeeds('valkey-cli', '--raw', 'incr', 'visits'), `${i + 2}\n`);
         assert.equal(await userOfServer(container), command[0] === 'sh' ? '0' : '999');
       });
@@ -87,10 +92,37 @@ scaledTest(
 );
 
 longTest('a directory that Docker has made for root goes to user 1000', { skip }, async () => {
-  const { entrypoint, user } = machine().image;
-  await inContainer(newVolume(0, 0, 0o755), user, [...entrypoint, 'requirepass', 'secret'], async (container) => {
-    assert.equal(await userOfServer(container), '1000');
-  });
+  const image = buildImage('drop-in');
+  const { entrypoint, user } = image;
+  await inContainer(
+    image,
+    newVolume(0, 0, 0o755),
+    user,
+    [...entrypoint, 'requirepass', 'secret'],
+    async (container) => {
+      assert.equal(await userOfServer(container), '1000');
+    },
+  );
+});
+
+scaledTest('the default image is user 1000 and keeps its data in /data, whatever the command', { skip }, async () => {
+  const { image } = machine();
+  const { entrypoint, user } = image;
+  const commands = cases(
+    [[...entrypoint, '--include', 'conf/container.conf']],
+    [[...entrypoint, 'sh', '-c', 'exec redis-server --dir ./ "$@"', 'sh'], ['redis-server']],
+  );
+  for (const command of commands)
+    await inContainer(
+      image,
+      newVolume(...image.volume),
+      user,
+      [...command, '--requirepass', 'secret'],
+      async (container) => {
+        assert.equal(await userOfServer(container), '1000');
+        assert.equal(await container.succeeds('redis-cli', 'config', 'get', 'dir'), 'dir\n/data\n');
+      },
+    );
 });
 
 const STORIES = cases<Story>(

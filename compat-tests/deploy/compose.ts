@@ -17,7 +17,6 @@ export interface ComposeService {
   environment: Record<string, string>;
   networks: { default: { aliases: string[] } };
   healthcheck: { test: string[] };
-  user: string;
   read_only?: boolean;
   tmpfs: string[];
   ports: string[];
@@ -123,7 +122,7 @@ export class ComposeProject {
       resolver: ['options ndots:0'],
       command: [...service.entrypoint, ...service.command, ...this.directives],
       env: service.environment,
-      user: service.user,
+      user: this.image.user,
       isReadOnly: service.read_only === true,
       mounts,
     });

@@ -1,5 +1,5 @@
 /**
- * The image that the Dockerfile's last stage describes, as a directory. The machine's own system and Node.js stand in
+ * An image that the Dockerfile describes, as a directory. The machine's own system and Node.js stand in
  * for the base image, and the checkout's `dist` and `node_modules` for what the first stage builds.
  */
 import assert from 'node:assert/strict';
@@ -66,7 +66,14 @@ function ownerIn(install: string): Image['volume'] {
   return [Number(uid), Number(gid), Number.parseInt(mode, 8)];
 }
 
-export function buildImage(): Image {
+/** The instructions of a stage, after those of the stages that it is made from. The last one has the name ''. */
+function instructionsOf(target: string): [string, string][] {
+  const heads = [...read('Dockerfile').matchAll(/^FROM (\S+)(?: AS (\S+))?$/gm)];
+  const i = heads.findIndex(([, , name = '']) => name === target);
+  return i < 0 ? [] : [...instructionsOf(heads[i][1]), ...stages()[i]];
+}
+
+export function buildImage(target = ''): Image {
   const image: Image = {
     root: baseImage(),
     workdir: '/',
@@ -76,7 +83,7 @@ export function buildImage(): Image {
     healthcheck: [],
     volume: [0, 0, 0o755],
   };
-  for (const [name, rest] of stages().at(-1)!) {
+  for (const [name, rest] of instructionsOf(target)) {
     if (name === 'ENV')
       image.env = Object.fromEntries(rest.split(' ').map((pair) => pair.replace('$PATH', SYSTEM_PATH).split('=')));
     else if (name === 'WORKDIR') image.workdir = rest;
