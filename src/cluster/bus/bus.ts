@@ -97,7 +97,8 @@ export class Bus {
   private readonly complaints: Complaints;
   /** @internal */
   readonly partBytes: number;
-  private readonly options: BusOptions;
+  /** @internal */
+  readonly options: BusOptions;
   /** @internal */
   tls: TlsOptions | null;
   /** @internal the links, by node id */

@@ -4,6 +4,9 @@
  */
 import type { Hello } from './handshake.ts';
 
+/** A message that nobody waits for is kept for at most so long, in ms, so that it may share a write with others. */
+export const LINGER_MS = 2;
+
 export interface Link {
   readonly nodeId: string;
   /** Protocol version negotiated. */
@@ -25,9 +28,10 @@ export interface Link {
    * Queues one message, which is copied before this returns. It goes out at the end of the tick; a large one goes in
    * parts that other messages may overtake (`laneOf` says which may not). Returns false, with nothing queued, if the
    * link is down, its queue is full, or the message is longer than the peer can take.
+   * @param mayLinger it goes with the next message that may not, or after LINGER_MS
    */
-  send(kind: number, buf: Buffer, start: number, end: number): boolean;
-  /** Writes what is queued now; while the peer lags behind, as soon as it has caught up. */
+  send(kind: number, buf: Buffer, start: number, end: number, mayLinger?: boolean): boolean;
+  /** Writes what is queued now, unless all of it may linger; while the peer lags behind, as soon as it has caught up. */
   flush(): void;
   /** Bytes that are queued or that the system has not taken yet. */
   pending(): number;

@@ -28,6 +28,8 @@ export interface UnackedFrame {
   listened: number;
   /** Another peer has been asked to compare the keys in it. */
   hedged: boolean;
+  /** It may have left later than `at`, so its answer says nothing of the peer's latency. */
+  lingers: boolean;
 }
 
 export class Peer {
@@ -40,6 +42,9 @@ export class Peer {
   frame: ByteWriter | null = null;
   /** The frame must be on disk before it is acknowledged. */
   frameNeedsSync = false;
+  /** The frame need not leave with this tick; and when the last one had to (`cluster/replication/lingering`). */
+  frameLingers = false;
+  promptFrameAt = Number.NEGATIVE_INFINITY;
   nextSeq = 1;
   /** It has taken the frames up to this one; and has them on disk, as far as it must. */
   ackedUpTo = 0;

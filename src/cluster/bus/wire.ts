@@ -22,7 +22,7 @@ import {
   writeFrame,
 } from './frames.ts';
 import { type Handshake, type Hello, KIND_CLOSE, KIND_CONFIRM, KIND_PING, KIND_PONG } from './handshake.ts';
-import type { Link } from './link.ts';
+import { LINGER_MS, type Link } from './link.ts';
 import type { Reason } from './link-policy.ts';
 import { isWork } from './messages.ts';
 
@@ -104,6 +104,9 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   private out: Buffer = NO_BUFFER;
   private used = 0;
   private isScheduled = false;
+  /** Something is queued that may not linger, or not any longer. */
+  private isDue = false;
+  private lingerTimer: Timer | null = null;
   /** At least what the connection had not taken at the last look. */
   private unsentBytes = 0;
   /** Buffers that the connection still needs. */
@@ -178,6 +181,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     if (gently && !this.isMuted) this.write();
     this.phase = DOWN;
     this.endDeadline();
+    this.endLingering();
     this.reader.stop();
     this.used = 0;
     this.out = NO_BUFFER;
@@ -189,7 +193,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
 
   // ---------------------------------------------------------------- out
 
-  send(kind: number, buf: Buffer, start: number, end: number): boolean {
+  send(kind: number, buf: Buffer, start: number, end: number, mayLinger = false): boolean {
     if (this.phase !== UP) return false;
     assert(kind >= FIRST_MESSAGE_KIND && kind < 256, 'a message has a kind of its own');
     if (!this.hasCarriedWork && isWork(kind)) {
@@ -215,6 +219,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
       this.appendFrame(kind, buf, start, end);
     }
     stats.framesOut++;
+    if (!mayLinger) this.isDue = true;
     if (!this.isScheduled) this.schedule();
     return true;
   }
@@ -227,10 +232,15 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   /** A frame of the bus's own, at the next flush. */
   queueControlFrame(kind: number, payload: Buffer = NO_PAYLOAD): void {
     if (!this.isMuted) this.appendFrame(kind, payload, 0, payload.length);
+    this.isDue = true;
   }
 
   flush(): void {
     if (this.used === 0 && this.outgoing === null) return;
+    if (!this.isDue && this.outgoing === null) {
+      this.lingerTimer ??= this.bus.options.timers.after(LINGER_MS, this.onLingered);
+      return;
+    }
     if (this.unsentBytes > 0) this.updateUnsent();
     // many small writes would each cost the system more than their bytes: `onDrain` sends them together
     if (this.unsentBytes >= LINK_HOLD_BYTES) return;
@@ -250,6 +260,16 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   onTickEnd(): void {
     this.isScheduled = false;
     this.flush();
+  }
+
+  private readonly onLingered = (): void => {
+    this.isDue = true;
+    this.flush();
+  };
+
+  private endLingering(): void {
+    this.lingerTimer?.cancel();
+    this.lingerTimer = null;
   }
 
   private schedule(): void {
@@ -327,6 +347,8 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     const n = this.used;
     if (n === 0) return;
     this.used = 0;
+    this.isDue = false;
+    this.endLingering();
     this.bus.stats.writes++;
     this.bus.stats.bytesOut += n;
     const buf = this.out;
