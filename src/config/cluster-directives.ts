@@ -19,7 +19,7 @@ export const CLUSTER_DIRECTIVES: readonly string[] = [
 /** They differ for a while when an operator changes them node by node. */
 export const ALIKE_DIRECTIVES: readonly string[] = [
   ...['cluster-n', 'cluster-r', 'cluster-w', 'cluster-enabled', 'databases', 'appendfsync', 'engine'],
-  ...['proto-max-bulk-len', 'site-name', 'sentinel-master-name', 'cluster-commands'],
+  ...['proto-max-bulk-len', 'site-name', 'sentinel-master-name', 'cluster-commands', 'cluster-redirects'],
 ];
 
 /** Of the cluster's directives, a node of 0.4.0 takes these from another. */

@@ -470,6 +470,13 @@ const SECTIONS: Record<string, Row[]> = {
       'With no, CLUSTER is refused as by a standalone Redis: for libraries that take any answer to mean a Redis Cluster.',
     ],
     [
+      'cluster-redirects',
+      'no',
+      'run',
+      yesNo,
+      'Answer MOVED for slots that the ring has taken from this node. Only if all clients are cluster clients.',
+    ],
+    [
       'sentinel-master-name',
       '',
       'run',

@@ -24,7 +24,7 @@ import { formatOf } from '../redis-files/rdb-formats.ts';
 import { readSnapshot, UnknownTypeError } from '../redis-files/rdb-reader.ts';
 import { importFiles } from './aof-reader.ts';
 import { ChangeStream } from './change-stream.ts';
-import { KeyReader, login } from './key-reader.ts';
+import { askForAllKeys, KeyReader, login } from './key-reader.ts';
 import { type Position, RedisReplica, SourceRefusalError } from './redis-replica.ts';
 import { Followers, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
 import { limitsOf, watchEvictions } from './target-limits.ts';
@@ -82,7 +82,11 @@ function expectFile(from: string): void {
   throw new Error(`there is no file ${from}${isAddress ? `; a running server is redis://${from}` : ''}`);
 }
 
-const open = (options: Target) => connectTo(options, undefined, true);
+async function open(options: Target) {
+  const node = await connectTo(options, undefined, true);
+  await askForAllKeys(node);
+  return node;
+}
 
 /** Connects to the importing server, and calls `give` with what writes to it. */
 async function withTargetWriter(

@@ -21,7 +21,7 @@ export async function login(address: Address): Promise<ToolConnection> {
   return ToolConnection.to(address, words, CONNECT_MS, true);
 }
 
-/** Has a node of Gramme list the keys of all nodes on this connection. False if the server does not do that. */
+/** Has a node of Gramme list and serve the keys of all nodes on this connection. False if the server does not do that. */
 export function askForAllKeys(server: Pick<ToolConnection, 'call'>): Promise<boolean> {
   return server.call('DYNAMO', 'ALLKEYS').then(
     () => true,

@@ -4,6 +4,7 @@
  * Everything arrives as new writes, by ordinary commands. So the target may have any number of nodes, a flush or a
  * delete there voids nothing of it, and no identity, address or floor of the original comes along.
  */
+
 import { globMatch } from '../../base/glob.ts';
 import { atOnce } from '../../base/time-slices.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
@@ -15,6 +16,7 @@ import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { connectTo, infoFields, listOf, printProgress, type Target } from '../client/node-options.ts';
 import { partsOfElements } from '../migrate/key-parts.ts';
+import { askForAllKeys } from '../migrate/key-reader.ts';
 import { limitsOf, watchEvictions } from '../migrate/target-limits.ts';
 import { type KeyTarget, keyName, TargetWriter } from '../migrate/target-writer.ts';
 import { verifiedNodeBackups } from './backup-directory.ts';
@@ -183,6 +185,7 @@ async function openTarget(options: RestoreOptions): Promise<{ node: ToolConnecti
         const other = await connectTo(options, address, true);
         await countDatabases(other, true).finally(() => other.close());
       }
+    await askForAllKeys(node);
     await node.call('SELECT', '0');
     return { node, databases };
   } catch (error) {

@@ -24,6 +24,7 @@ import type { Item } from '../../crdt/core/items.ts';
 import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { addressIn, connectTo, listOf, pairs, splitAddress, type Target, targetIn } from '../client/node-options.ts';
+import { askForAllKeys } from '../migrate/key-reader.ts';
 import { type Comparison, KINDS, siblingCommand } from './item-kinds.ts';
 import {
   openSalvage,
@@ -175,7 +176,9 @@ class ClusterConnection {
     const isUrl = addressIn(to) !== null;
     if (!isUrl && (host === '' || port === 0)) throw new Error(`--to takes HOST:PORT or a URL, not '${to}'`);
     const target = { ...options, ...(isUrl ? targetIn(to) : { host, port: String(port) }) };
-    return new ClusterConnection(await connectTo(target, undefined, true));
+    const node = await connectTo(target, undefined, true);
+    await askForAllKeys(node);
+    return new ClusterConnection(node);
   }
 
   async use(db: number): Promise<void> {

@@ -11,7 +11,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import type { Connection } from '../../ports/transport.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { SLOTS } from '../../ring/slots.ts';
-import { type Endpoint, hostAndPort } from '../../session/cluster-wide/endpoints.ts';
+import { hostAndPort, preferredHost } from '../../session/cluster-wide/endpoints.ts';
 import { masterRanges, type SlotRange, slotRanges } from '../../session/cluster-wide/slot-map.ts';
 import type { Server } from '../../session/server-context.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
@@ -108,14 +108,6 @@ function replyFields(out: ReplyWriter, fields: readonly (readonly [string, strin
   }
 }
 
-/**
- * What clients are to connect to, as Redis writes it: `?` for a missing host name, null for the host that was asked.
- */
-function preferred(type: string, { ip, hostname }: Endpoint): string | null {
-  if (type === 'ip') return ip;
-  return type === 'hostname' ? hostname || '?' : null;
-}
-
 function slots(out: ReplyWriter, { server, cluster, asker, ranges }: View): void {
   const type = server.config.get('cluster-preferred-endpoint-type');
   const places = new Map(knownNodes(cluster).map((id) => [id, server.endpoints.of(id, asker)]));
@@ -126,7 +118,7 @@ function slots(out: ReplyWriter, { server, cluster, asker, ranges }: View): void
     out.int(end);
     for (const id of nodes) {
       const place = places.get(id) ?? server.endpoints.of(id, asker);
-      const host = preferred(type, place);
+      const host = preferredHost(type, place);
       out.array(4);
       if (host === null) out.nil();
       else out.bulk(host);
@@ -168,7 +160,7 @@ function shards(out: ReplyWriter, { server, cluster, asker, ranges }: View): voi
       const fields: [string, string | number][] = [['id', id]];
       if (place.plainPort > 0) fields.push(['port', place.plainPort]);
       if (place.tlsPort > 0) fields.push(['tls-port', place.tlsPort]);
-      fields.push(['ip', place.ip], ['endpoint', preferred(type, place) ?? '']);
+      fields.push(['ip', place.ip], ['endpoint', preferredHost(type, place) ?? '']);
       if (place.hostname !== '') fields.push(['hostname', place.hostname]);
       fields.push(['role', i === 0 ? 'master' : 'replica'], ['replication-offset', 0]);
       fields.push(['health', cluster.peers.isHealthy(id) ? 'online' : 'fail']);
@@ -343,6 +335,13 @@ function forget(c: CommandContext): void {
 function saveconfig(c: CommandContext): void {
   const cluster = enabled(c);
   c.defer(cluster.membership.storage.saved().then(() => (out: ReplyWriter) => out.ok()));
+}
+
+function readsReplicas(value: boolean): CommandSpec['handler'] {
+  return (c) => {
+    ok(c);
+    c.client.readsReplicas = value;
+  };
 }
 
 function ok(c: CommandContext): void {
@@ -582,12 +581,12 @@ export const clusterCommands: CommandSpec[] = [
   container('cluster', 'cluster', '3.0.0', 'The cluster that this node is in.', subcommands.map(unlessTurnedOff)),
   ...(
     [
-      ['asking', ['fast'], 'Accepted: every node serves every key, whoever is asked.'],
-      ['readonly', ['fast', 'loading', 'stale'], 'Accepted: replicas serve reads in any case.'],
-      ['readwrite', ['fast', 'loading', 'stale'], 'Accepted: replicas serve reads in any case.'],
+      ['asking', ['fast'], 'Accepted: every node serves every key, whoever is asked.', ok],
+      ['readonly', ['fast', 'loading', 'stale'], 'Accepted: replicas serve reads in any case.', readsReplicas(true)],
+      ['readwrite', ['fast', 'loading', 'stale'], 'Accepted: replicas serve reads in any case.', readsReplicas(false)],
     ] as const
   ).map(
-    ([name, flags, summary]): CommandSpec =>
-      unlessTurnedOff(sub({ name, arity: 1, flags, categories: ['connection'], since: '3.0.0', summary, handler: ok })),
+    ([name, flags, summary, handler]): CommandSpec =>
+      unlessTurnedOff(sub({ name, arity: 1, flags, categories: ['connection'], since: '3.0.0', summary, handler })),
   ),
 ];

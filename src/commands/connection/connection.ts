@@ -127,6 +127,7 @@ function reset(c: CommandContext): void {
   client.name = '';
   client.noEvict = false;
   client.noTouch = false;
+  client.readsReplicas = false;
   client.replyMode = REPLY_ON;
   server.users.beginAsDefault(client);
   setProtocol(c, 2);

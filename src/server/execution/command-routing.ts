@@ -1,15 +1,17 @@
 /**
  * What running a command needs of a cluster. The folders that decide where a command runs come after this one, so
- * `dispatch` and `admission` know them by these six methods alone.
+ * `dispatch` and `admission` know them by these methods alone.
  */
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
+import type { Redirects } from '../../session/cluster-wide/redirects.ts';
 import type { Kind } from '../../session/pubsub.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 
 export interface CommandRouting {
+  readonly redirects: Redirects;
   readonly router: {
     /** May the command run here and now? If not, it has been taken care of. */
     enter(client: Client, command: Command, argv: Argv): boolean;

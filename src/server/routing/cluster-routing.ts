@@ -2,6 +2,7 @@
 
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Client } from '../../session/client.ts';
+import { Redirects } from '../../session/cluster-wide/redirects.ts';
 import type { Routing } from '../../session/server-context.ts';
 import { Backpressure, weightOf } from '../execution/backpressure.ts';
 import type { CommandRouting } from '../execution/command-routing.ts';
@@ -27,6 +28,7 @@ const DRAIN_LOOK_MS = 5;
 
 export class ClusterRouting implements Routing, CommandRouting {
   readonly cluster: Cluster;
+  readonly redirects: Redirects;
   readonly router: Router;
   readonly commit: Commit;
   readonly order: ConnectionOrder;
@@ -41,6 +43,7 @@ export class ClusterRouting implements Routing, CommandRouting {
 
   constructor(runner: Runner, cluster: Cluster) {
     this.cluster = cluster;
+    this.redirects = new Redirects(runner.server, cluster);
     const call = new CurrentCommand(cluster.routes);
     const operations = new Operations(runner.store, runner.table, call);
     const receiverOrder = new ReceiverOrder();

@@ -148,3 +148,11 @@ export class Endpoints {
     return { ip, plainPort, tlsPort, busPort, hostname, port, host: byName ? hostname : ip };
   }
 }
+
+/**
+ * What clients are to connect to, as Redis writes it: `?` for a missing host name, null for the host that was asked.
+ */
+export function preferredHost(type: string, { ip, hostname }: Endpoint): string | null {
+  if (type === 'ip') return ip;
+  return type === 'hostname' ? hostname || '?' : null;
+}
