@@ -42,7 +42,7 @@ export class Peer {
   frame: ByteWriter | null = null;
   /** The frame must be on disk before it is acknowledged. */
   frameNeedsSync = false;
-  /** The frame need not leave with this tick; and when the last one had to (`cluster/replication/lingering`). */
+  /** The frame need not leave with this tick; and when the last one had to (`cluster/quorum/lingering`). */
   frameLingers = false;
   promptFrameAt = Number.NEGATIVE_INFINITY;
   nextSeq = 1;

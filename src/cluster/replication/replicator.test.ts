@@ -43,6 +43,7 @@ class World {
       byId: this.byId,
       listeningTime: (now: number) => now,
       timeoutMs: () => TIMEOUT_MS,
+      latencyMs: () => 0,
       detector: { hedgeMs: () => HEDGE_MS },
       onAnswer() {},
       onTimeout() {},

@@ -6,12 +6,15 @@ import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
-import type { Redirects } from '../../session/cluster-wide/redirects.ts';
 import type { Kind } from '../../session/pubsub.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 
 export interface CommandRouting {
-  readonly redirects: Redirects;
+  readonly redirects: {
+    readonly isOn: boolean;
+    /** MOVED for a command whose first key is argument i, or null if it is served. */
+    errorFor(client: Client, argv: Argv, i: number, isWrite: boolean): string | null;
+  };
   readonly router: {
     /** May the command run here and now? If not, it has been taken care of. */
     enter(client: Client, command: Command, argv: Argv): boolean;

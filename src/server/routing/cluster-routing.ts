@@ -2,7 +2,6 @@
 
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Client } from '../../session/client.ts';
-import { Redirects } from '../../session/cluster-wide/redirects.ts';
 import type { Routing } from '../../session/server-context.ts';
 import { Backpressure, weightOf } from '../execution/backpressure.ts';
 import type { CommandRouting } from '../execution/command-routing.ts';
@@ -19,6 +18,7 @@ import { ReplicaAcks } from '../rollback/replica-acks.ts';
 import { ConnectionOrder } from './connection-order.ts';
 import { GroupCommands } from './group-commands.ts';
 import { MultiKeyLeases } from './multi-key-leases.ts';
+import { Redirects } from './redirects.ts';
 import { Router } from './router.ts';
 import { WaitForReplicas } from './wait-for-replicas.ts';
 

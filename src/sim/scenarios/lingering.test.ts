@@ -1,4 +1,4 @@
-/** The replica that no reply waits for is sent fewer and fuller writes (`cluster/replication/lingering`). */
+/** The replica that no reply waits for is sent fewer and fuller writes (`cluster/quorum/lingering`). */
 import assert from 'node:assert/strict';
 import { LINGER_MS } from '../../cluster/bus/link.ts';
 import { SimCluster } from '../cluster.ts';

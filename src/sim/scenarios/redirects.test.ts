@@ -1,4 +1,4 @@
-/** Cluster clients follow the ring (`session/cluster-wide/redirects`). */
+/** Cluster clients follow the ring (`server/routing/redirects`). */
 import assert from 'node:assert/strict';
 import { slotOf } from '../../ring/slots.ts';
 import { type Machine, SimCluster } from '../cluster.ts';
