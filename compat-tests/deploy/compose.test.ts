@@ -120,7 +120,7 @@ scaledTest('the default image is user 1000 and keeps its data in /data, whatever
       [...command, '--requirepass', 'secret'],
       async (container) => {
         assert.equal(await userOfServer(container), '1000');
-        assert.equal(await container.succeeds('redis-cli', 'config', 'get', 'dir'), 'dir\n/data\n');
+        await container.succeeds('ls', '/data/data.db');
       },
     );
 });
