@@ -20,7 +20,7 @@ export const TASK_NAMES = [
   'handoff',
   'hints',
   'tombstones',
-  'sites',
+  'feed',
   'layout',
 ] as const;
 export type TaskName = (typeof TASK_NAMES)[number];

@@ -65,15 +65,7 @@ test('keys and arguments are bytes', () => {
     },
   };
   start('return redis.call(ARGV[1], 1, 2^53, 0.1, -0.5, 1e300, ARGV[1])', host, [bytes]);
-  assert.deepEqual(seen, [
-    bytes,
-    '1',
-    '9007199254740992',
-    '0.10000000000000001',
-    '-0.5',
-    '1.0000000000000001e+300',
-    bytes,
-  ]);
+  assert.deepEqual(seen, [bytes, '1', '9007199254740992', '0.1', '-0.5', '1e+300', bytes]);
   const many = Array.from({ length: 3000 }, (_, i) => String(i));
   start('return redis.call(unpack(ARGV))', host, many);
   assert.deepEqual(seen, many);

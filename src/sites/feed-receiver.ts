@@ -33,7 +33,7 @@ export class FeedReceiver {
   constructor(deps: SiteDeps) {
     this.deps = deps;
     // the other site drops what is not taken in time, and comparing costs more
-    deps.store.scheduler.tasks.sites.backlog = () => 1;
+    deps.store.scheduler.tasks.feed.backlog = () => 1;
   }
 
   onFeed(node: RemoteNode, frame: Buffer): void {
@@ -76,7 +76,7 @@ export class FeedReceiver {
       keyCache.loadForUse(cold, true).then(again, (error) => this.fail(node, error));
       return false;
     }
-    const task = store.scheduler.tasks.sites;
+    const task = store.scheduler.tasks.feed;
     for (; at < buf.length; at = record.end) {
       if (at - from > STEP_BYTES && task.mustYield()) {
         void task.turn().then(again);

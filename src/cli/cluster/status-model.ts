@@ -3,7 +3,6 @@
 import type { GroupState, VoterState } from '../../cluster/group-status.ts';
 import type { DiskRoom } from '../../commands/admin/vitals.ts';
 import type { Cause, Lately } from '../../session/vitals/delays.ts';
-import type { Background } from './background.ts';
 import type { Reason } from './reachability.ts';
 
 /** What is wrong, and what to do about it. */
@@ -149,4 +148,13 @@ export interface ClusterStatus {
   /** This site's name, and the other sites. Both are absent without sites. */
   site?: string;
   sites?: OtherSite[];
+}
+
+export interface Background {
+  /** The share of the time that it may take now. */
+  share: number;
+  /** Since the start, by the kind of work. Empty for a node of 0.4.0. */
+  workedMs: Record<string, number>;
+  /** How much of its coordination the node has taken over. */
+  takeoverPercent: number;
 }

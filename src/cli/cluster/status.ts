@@ -19,7 +19,6 @@ import {
   table,
   withNode,
 } from '../client/node-options.ts';
-import { backgroundLines, backgroundOf } from './background.ts';
 import { diskFindings, fullestDisks, roomOf } from './disks.ts';
 import { askEvents, eventTime, eventWords, mergeEvents, type NodeEvents } from './events.ts';
 import { groupAdviceOf, prefixWord } from './group-advice.ts';
@@ -30,7 +29,7 @@ import { askChangedSettings, settingFindingsOf, settingLines } from './settings.
 import { lagWords, siteProblemsOf, siteWarningsOf } from './site-problems.ts';
 import { askSites, type SiteView, worstOf } from './sites.ts';
 import type { ClusterStatus, ListedGroup, NodeStatus } from './status-model.ts';
-import { largestWaits, waitsOf } from './waits.ts';
+import { backgroundLines, backgroundOf, largestWaits, waitsOf } from './waits.ts';
 
 /** How long a node has for each answer, in ms. */
 const ANSWER_MS = 3000;

@@ -1,7 +1,7 @@
-/** Why is it slow? What commands have waited for lately, for `gramme status` and the console. */
+/** Why is it slow? What commands have waited for lately and what background work takes, for `gramme status`. */
 import { CAUSES, type Cause, LATELY_MINUTES, type Lately } from '../../session/vitals/delays.ts';
 import { count } from '../../status/health.ts';
-import type { NodeStatus, Wait } from './status-model.ts';
+import type { Background, NodeStatus, Wait } from './status-model.ts';
 
 /** Less than this in all of the last minutes is not worth a line. */
 const NAMED_FROM_MS = 250;
@@ -41,7 +41,7 @@ export function waitsOf(info: Record<string, string>): Partial<Record<Cause, Lat
   return waits;
 }
 
-export const duration = (ms: number) => (ms < 1000 ? `${ms} ms` : `${(ms / 1000).toFixed(1)} s`);
+const time = (ms: number) => (ms < 1000 ? `${ms} ms` : `${(ms / 1000).toFixed(1)} s`);
 
 /** For each cause the node that has waited longest. The largest comes first. */
 export function largestWaits(nodes: readonly NodeStatus[]): Wait[] {
@@ -51,9 +51,35 @@ export function largestWaits(nodes: readonly NodeStatus[]): Wait[] {
     if (node === undefined || msOf(node) < NAMED_FROM_MS) return [];
     const { count: n, ms, longestMs } = node.waits[cause]!;
     const { did, counted, advice } = WORDS[cause];
-    const detail = `${count(n)} ${counted[n === 1 ? 0 : 1]}, at most ${duration(longestMs)}`;
-    const what = `${node.address} ${did} for ${duration(ms)} of the last ${LATELY_MINUTES} minutes (${detail})`;
+    const detail = `${count(n)} ${counted[n === 1 ? 0 : 1]}, at most ${time(longestMs)}`;
+    const what = `${node.address} ${did} for ${time(ms)} of the last ${LATELY_MINUTES} minutes (${detail})`;
     return [{ cause, address: node.address, ms, what, advice }];
   });
   return worst.sort((a, b) => b.ms - a.ms);
+}
+
+/** So many kinds of work are named for a node. */
+const MOST_NAMED = 4;
+
+export function backgroundOf(info: Record<string, string>): Background {
+  const worked = [...(info['background_worked_ms'] ?? '').matchAll(/(\w+)=(\d+)/g)];
+  return {
+    share: Number(info['background_share'] ?? 1),
+    workedMs: Object.fromEntries(worked.map(([, name, ms]) => [name, Number(ms)])),
+    takeoverPercent: Number(info['takeover_percent'] ?? 100),
+  };
+}
+
+export function backgroundLines(address: string, { share, workedMs, takeoverPercent }: Background): string[] {
+  const largest = Object.entries(workedMs)
+    .filter(([, ms]) => ms >= NAMED_FROM_MS)
+    .sort((a, b) => b[1] - a[1])
+    .slice(0, MOST_NAMED)
+    .map(([name, ms]) => `${name} ${time(ms)}`);
+  return [
+    ...(largest.length > 0
+      ? [`${address} may use ${Math.round(100 * share)} % of its time; so far ${largest.join(', ')}`]
+      : []),
+    ...(takeoverPercent < 100 ? [`${address} is a learner, and has taken over ${takeoverPercent} % of its keys`] : []),
+  ];
 }

@@ -17,6 +17,7 @@ import { ReplicaAcks } from '../rollback/replica-acks.ts';
 import { ConnectionOrder } from './connection-order.ts';
 import { GroupCommands } from './group-commands.ts';
 import { MultiKeyLeases } from './multi-key-leases.ts';
+import { Redirects } from './redirects.ts';
 import { Router } from './router.ts';
 import { WaitForReplicas } from './wait-for-replicas.ts';
 
@@ -26,6 +27,7 @@ const DRAIN_LOOK_MS = 5;
 
 export class ClusterRouting implements Routing, CommandRouting {
   readonly cluster: Cluster;
+  readonly redirects: Redirects;
   readonly router: Router;
   readonly commit: Commit;
   readonly order: ConnectionOrder;
@@ -40,6 +42,7 @@ export class ClusterRouting implements Routing, CommandRouting {
 
   constructor(runner: Runner, cluster: Cluster) {
     this.cluster = cluster;
+    this.redirects = new Redirects(runner.server, cluster);
     const call = new CurrentCommand(cluster.routes);
     const operations = new Operations(runner.store, runner.table, call);
     const receiverOrder = new ReceiverOrder();

@@ -28,7 +28,9 @@ export const KEY_KINDS: Readonly<Record<string, KeyKind>> = {
   counter: {
     make: 'SET K 30 & INCRBY K 12',
     source: 'SET K 9000',
-    writes: lines('INCRBY K #00, INCR K, DECR K, DECRBY K #, INCRBYFLOAT K 0.#, SET K #000, SET K #000 KEEPTTL'),
+    writes: lines(
+      'INCRBY K #00, INCR K, INCREX K BYINT #0, DECR K, DECRBY K #, INCRBYFLOAT K 0.#, SET K #000, SET K #000 KEEPTTL',
+    ),
   },
   bits: {
     make: 'SETBIT K 1 1 & SETBIT K 2 1 & SETBIT K 3 1 & SETBIT K 47 1',
