@@ -17,6 +17,7 @@ import { ownStartCommand } from './platform/os/start-command.ts';
 import {
   inlineMore,
   keepHeapTight,
+  putCompilerBehind,
   systemClock,
   systemHost,
   systemRandom,
@@ -188,6 +189,7 @@ async function untilStopped(config: Config, log: OpenLog, signals: Signals): Pro
     );
     const serving = await listening;
     inlineMore();
+    if (serving.server.routing !== null) putCompilerBehind();
     void done.then(() => serving.pages?.close());
     const pidFile = config.get('pidfile');
     if (pidFile !== '') removePidFile = writePidFile(path.resolve(config.get('dir'), pidFile), log);

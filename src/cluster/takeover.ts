@@ -77,7 +77,8 @@ export class Takeover {
   }
 
   onStall(): void {
-    if (!this.isWanted) return;
+    // a large command has to find its keys where they were
+    if (!this.isWanted || this.cluster.peers.expectsBusy) return;
     this.isLearner = true;
     this.waits = 0;
     this.moveTo(0);

@@ -271,8 +271,12 @@ export class Peers {
     this.busyUntil = Math.max(this.busyUntil, this.listeningTimeAtSweep + Math.min(ms, MAX_BUSY_MS));
   }
 
+  get expectsBusy(): boolean {
+    return this.listeningTimeAtSweep < this.busyUntil;
+  }
+
   timeoutMs(peer: Peer): number {
-    return this.detector.timeoutMs(peer.id) + (this.listeningTimeAtSweep < this.busyUntil ? MAX_BUSY_MS : 0);
+    return this.detector.timeoutMs(peer.id) + (this.expectsBusy ? MAX_BUSY_MS : 0);
   }
 
   /** Duration of a round trip, in ms; 0 while it is unknown. */

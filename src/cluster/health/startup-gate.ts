@@ -42,7 +42,8 @@ export class StartupGate {
 
   onStall(now: number): void {
     this.stalledAt ??= now;
-    this.isStarved = now - this.stalledAt >= STARVED_MS;
+    // a large command would take as long at any other node
+    this.isStarved = now - this.stalledAt >= STARVED_MS && !this.peers.expectsBusy;
     this.close(now);
   }
 

@@ -20,6 +20,33 @@ export function inlineMore(): void {
   v8.setFlagsFromString('--max-inlined-bytecode-size=700 --max-inlined-bytecode-size-cumulative=2000');
 }
 
+/** Linux: the threads of this process, oldest first. Node starts V8's workers as the third to the sixth. */
+const THREADS = '/proc/self/task';
+const V8_WORKERS = [2, 6];
+/** More would let a collection of garbage wait too long for a worker, on a machine that is full. */
+const V8_NICENESS = 6;
+
+/**
+ * Lets commands go before V8's compiler. When a node joins or leaves, all nodes compile for seconds, on four threads
+ * each. The young generation is then collected without these threads, since that must not wait for them.
+ */
+export function putCompilerBehind(): void {
+  if (/v8.pool.size/.test(`${process.execArgv} ${process.env['NODE_OPTIONS']}`)) return;
+  try {
+    const threads: number[] = [];
+    const directory = fs.opendirSync(THREADS);
+    for (let entry = directory.readSync(); entry !== null; entry = directory.readSync()) threads.push(Number(entry.name));
+    directory.closeSync();
+    // otherwise these are the numbers of another namespace
+    if (threads[0] !== process.pid) return;
+    const niceness = Math.min(os.constants.priority.PRIORITY_LOW, os.getPriority() + V8_NICENESS);
+    for (const thread of threads.slice(...V8_WORKERS)) os.setPriority(thread, niceness);
+    v8.setFlagsFromString('--no-parallel-scavenge');
+  } catch {
+    // other systems have no priorities of threads
+  }
+}
+
 export const systemClock: Clock = {
   now: () => Date.now(),
   monotonic: () => performance.now(),
