@@ -24,7 +24,7 @@ export function inlineMore(): void {
 const THREADS = '/proc/self/task';
 const V8_WORKERS = [2, 6];
 /** More would let a collection of garbage wait too long for a worker, on a machine that is full. */
-const V8_NICENESS = 6;
+const V8_NICENESS = 10;
 
 /**
  * Lets commands go before V8's compiler. When a node joins or leaves, all nodes compile for seconds, on four threads
@@ -35,7 +35,8 @@ export function putCompilerBehind(): void {
   try {
     const threads: number[] = [];
     const directory = fs.opendirSync(THREADS);
-    for (let entry = directory.readSync(); entry !== null; entry = directory.readSync()) threads.push(Number(entry.name));
+    for (let entry = directory.readSync(); entry !== null; entry = directory.readSync())
+      threads.push(Number(entry.name));
     directory.closeSync();
     // otherwise these are the numbers of another namespace
     if (threads[0] !== process.pid) return;
