@@ -3,9 +3,11 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { Redis } from 'ioredis';
 import { start } from '../src/index.ts';
 import { asDoubles, withoutFields } from './lib/normalise.ts';
 import { RawConnection } from './lib/raw-connection.ts';
+import { noReference, startReference } from './lib/reference.ts';
 import { parseReply, type Reply, textOf } from './lib/reply.ts';
 import { hasRedisServer, startRedis } from './lib/servers.ts';
 
@@ -113,4 +115,26 @@ test('dumps work in both directions', { skip: !hasRedisServer() && 'no redis-ser
     for (const c of connections) await c.close();
     for (const s of servers) await s.stop();
   }
+});
+
+test('producers and entries that were given back go to Redis 8 and return', { skip: noReference }, async (t) => {
+  const servers = [await start({ port: 0 }), await startReference()];
+  const [ours, theirs] = servers.map(({ port }) => new Redis(port));
+  t.after(() => Promise.all([ours.disconnect(), theirs.disconnect(), ...servers.map((server) => server.stop())]));
+  const add = (to: Redis, name: string) => to.call('XADD', 'k', 'IDMP', 'p', name, '*', 'f', 'v') as Promise<string>;
+  await ours.call('XGROUP', 'CREATE', 'k', 'g', '0', 'MKSTREAM');
+  await ours.call('XCFGSET', 'k', 'IDMP-DURATION', 900);
+  const ids = [await add(ours, 'a'), await add(ours, 'b'), await add(ours, 'c')];
+  await ours.call('XREADGROUP', 'GROUP', 'g', 'me', 'STREAMS', 'k', '>');
+  await ours.call('XNACK', 'k', 'g', 'FATAL', 'IDS', 2, ids[2], ids[0]);
+  for (const [from, to] of [
+    [ours, theirs],
+    [theirs, ours],
+  ]) {
+    await to.restore('k', 0, await from.dumpBuffer('k'), 'REPLACE');
+    assert.deepEqual(await to.call('XINFO', 'STREAM', 'k', 'FULL'), await from.call('XINFO', 'STREAM', 'k', 'FULL'));
+    assert.equal(await add(to, 'b'), ids[1]);
+  }
+  const claimed = await ours.call('XREADGROUP', 'GROUP', 'g', 'you', 'CLAIM', 60_000, 'STREAMS', 'k', '>');
+  assert.deepEqual(JSON.stringify(claimed).match(/\d+-\d+/g), [ids[2], ids[0]]);
 });

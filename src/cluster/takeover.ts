@@ -11,7 +11,7 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import type { Peer } from './bus/peers.ts';
-import { TELL_TAKEOVER } from './bus/rpc.ts';
+import { CallError, TELL_TAKEOVER } from './bus/rpc.ts';
 import type { Cluster, ClusterDeps } from './cluster.ts';
 
 type ClusterView = Pick<
@@ -50,6 +50,9 @@ export class Takeover {
   private waits = 0;
   private nextStepAt = 0;
   private readonly answers = new Map<Peer, number>();
+  /** Peers that may not have heard the latest step. */
+  private readonly untold = new Set<Peer>();
+  private readonly partitions: number;
   private readonly learners: Map<string, number>;
   private readonly cluster: ClusterView;
   private readonly deps: ClusterDeps;
@@ -58,13 +61,14 @@ export class Takeover {
   constructor(cluster: ClusterView, deps: ClusterDeps, learners: Map<string, number>) {
     this.cluster = cluster;
     this.deps = deps;
+    this.partitions = deps.store.keys.partitions;
     this.learners = learners;
     cluster.rpc.on(TELL_TAKEOVER, (peer, r, w) => this.onTold(peer, r, w));
   }
 
   /** This node coordinates its partitions below this one. */
   get upTo(): number {
-    return this.learners.get(this.cluster.self) ?? this.cluster.ring.partitions;
+    return this.learners.get(this.cluster.self) ?? this.partitions;
   }
 
   onLinkUp(peer: Peer): void {
@@ -85,9 +89,10 @@ export class Takeover {
   }
 
   sweep(now: number): void {
+    for (const peer of [...this.untold]) if (peer.isHealthy) void this.tell(peer);
     if (!this.isLearner || now < this.nextStepAt) return;
     const { ring, self, status, startupGate, laggingPeers, trees } = this.cluster;
-    const all = ring.partitions;
+    const all = this.partitions;
     const serves = ring.isMember(self) && !startupGate.isClosed && !status.isFetching && !laggingPeers.has(self);
     if (!serves) this.holdBackIfWanted();
     if (this.upTo < all) {
@@ -126,7 +131,7 @@ export class Takeover {
   }
 
   private holdBackIfWanted(): void {
-    if (this.isLearner && this.upTo === this.cluster.ring.partitions && this.isWanted) this.moveTo(0);
+    if (this.isLearner && this.upTo === this.partitions && this.isWanted) this.moveTo(0);
   }
 
   private moveTo(upTo: number): void {
@@ -138,19 +143,21 @@ export class Takeover {
   }
 
   private note(id: string, upTo: number): void {
-    const { ring, peers, events } = this.cluster;
-    if (upTo === (this.learners.get(id) ?? ring.partitions)) return;
-    if (upTo < ring.partitions) this.learners.set(id, upTo);
+    const { peers, events } = this.cluster;
+    if (upTo === (this.learners.get(id) ?? this.partitions)) return;
+    if (upTo < this.partitions) this.learners.set(id, upTo);
     else this.learners.delete(id);
     peers.epoch++;
     events.routesChanged.emit();
   }
 
   private async tell(peer: Peer, upTo = this.upTo): Promise<void> {
+    this.untold.delete(peer);
     try {
       this.answers.set(peer, (await this.cluster.rpc.call(peer, TELL_TAKEOVER, (w) => w.varint(upTo), ANSWER_MS)).u8());
-    } catch {
-      // it runs 0.4.0, or is told again with its next link
+    } catch (error) {
+      // a node of 0.4.0 refuses, and a new link begins without learners
+      if (error instanceof CallError && !error.isRefused && peer.link !== null) this.untold.add(peer);
       this.answers.delete(peer);
     }
   }

@@ -151,9 +151,9 @@ export class StateTransfer {
     this.uncommitted = deps.uncommitted;
   }
 
-  /** Keys that wait to be sent or confirmed. */
+  /** Keys that wait to be sent or confirmed, and frames that are being read. */
   get outstanding(): number {
-    let n = this.abandonedFrames.size;
+    let n = this.abandonedFrames.size + this.reading.size;
     for (const q of this.queues.values()) n += q.waitingKeys.size + q.underWay.size;
     return n;
   }

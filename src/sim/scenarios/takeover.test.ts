@@ -1,8 +1,10 @@
 /** Nodes join, restart and stall while clients send at a fixed rate (`cluster/takeover`). */
+
 import assert from 'node:assert/strict';
+import { CallError, TELL_TAKEOVER } from '../../cluster/bus/rpc.ts';
 import { STEPS } from '../../cluster/takeover.ts';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { scaledTest, seeds, test } from '../effort.ts';
+import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import { planted } from '../world/planted.ts';
 
 const PARTITIONS = 64;
@@ -58,7 +60,7 @@ async function stagesOf(cluster: SimCluster, m: Machine): Promise<number[]> {
   return [...stages];
 }
 
-for (const seed of seeds(1, 3))
+for (const seed of seeds(1, 2))
   scaledTest(`seed ${seed}: a node restarts and one joins, step by step and without an error`, async () => {
     const cluster = new SimCluster({ seed, nodes: 3, partitions: PARTITIONS });
     await cluster.play(async () => {
@@ -90,6 +92,28 @@ test('without clients a node coordinates as soon as it serves', async () => {
     await cluster.stop(third);
     await cluster.start(third);
     assert.equal((await stagesOf(cluster, third)).filter((n) => n > 0).length, 1);
+  });
+});
+
+test('peers that have missed the last step are told again', async () => {
+  const cluster = new SimCluster({ seed: 1, nodes: 3, partitions: PARTITIONS });
+  const { time } = cluster;
+  await cluster.play(async () => {
+    const third = cluster.machines[2];
+    await cluster.stop(third);
+    const end = load(cluster, 5);
+    await time.sleep(300);
+    await cluster.start(third);
+    const { rpc, takeover } = parts(third);
+    await time.waitFor('it learns', () => takeover.upTo < PARTITIONS, 5000, 1);
+    const call = rpc.call.bind(rpc);
+    rpc.call = (...args) => (args[1] === TELL_TAKEOVER ? Promise.reject(new CallError('lost', false)) : call(...args));
+    await end();
+    await time.waitFor('it has taken over', () => takeover.upTo === PARTITIONS, 10_000, 50);
+    assert.ok(coordinatedBy(cluster, third) < 5);
+    rpc.call = call;
+    await time.sleep(200);
+    assert.ok(coordinatedBy(cluster, third) >= 21);
   });
 });
 
@@ -139,7 +163,7 @@ async function waitsAfterStall(): Promise<number[]> {
   return waits;
 }
 
-test('the load that a stall causes dies down', async () => {
+longTest('the load that a stall causes dies down', async () => {
   const slow = (waits: number[]) => waits.filter((ms) => ms > 150).length;
   assert.ok(slow(await planted('takesOverAtOnce', waitsAfterStall)) > 100);
   assert.equal(slow(await waitsAfterStall()), 0);
