@@ -69,7 +69,9 @@ onEveryServer('redis-cli', (target) => {
 
   scaledTest('commands and values from standard input', { skip: noCli }, async () => {
     const outcome = await cli([], 'SET a 1\nINCR a\nGET a\nNOSUCH\n');
-    assert.match(outcome.stdout, /^OK\n2\n2\nERR unknown command 'NOSUCH'\n/);
+    const isRedis7 = (await cli(['INFO', 'server'])).stdout.includes('redis_version:7.');
+    const error = `ERR unknown command 'NOSUCH'${isRedis7 ? ', with args beginning with: ' : ''}`;
+    assert.deepEqual(outcome.stdout.split('\n', 4), ['OK', '2', '2', error]);
     await says(['SET', 'k', 'x'], 'OK\n');
     assert.equal((await cli(['-x', 'SET', 'k'], 'from stdin')).stdout, 'OK\n');
     await says(['GET', 'k'], 'from stdin\n');

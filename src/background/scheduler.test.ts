@@ -157,7 +157,12 @@ async function comeback(thresholdMs: number, busy: boolean) {
         await time.sleep(10);
       }
     });
-    await time.sleep(10_000);
+    await time.sleep(3000);
+    // simulated work takes no time, so the clock of this task runs ahead for each key that is sent
+    for (const m of [a, b]) {
+      const monotonic = () => time.monotonic() + STEP_MS * parts(m).stateTransfer.stats.sent;
+      Object.assign(m.server!.store.scheduler.tasks.hints, { clock: { monotonic } });
+    }
     found.share = a.server!.store.scheduler.share;
     const began = time.monotonic();
     // while it has missed much it coordinates nothing (`behind`)
@@ -184,14 +189,8 @@ longTest('hints wait for slow clients and for nobody else; tenure waits for nobo
   const held = await comeback(1, true);
   const calm = await comeback(1, false);
   assert.deepEqual([free.share, held.share, calm.share], [1, MIN_SHARE, 1]);
-  assert.ok(
-    held.hintsMs > 2 * free.hintsMs,
-    `${held.hintsMs} ms with slow clients, ${free.hintsMs} without a governor`,
-  );
+  assert.ok(held.hintsMs > 2 * free.hintsMs, `${held.hintsMs} ms with slow clients, ${free.hintsMs} without rests`);
   // it is looked at each 20 ms
-  assert.ok(
-    calm.hintsMs <= free.hintsMs + 20,
-    `${calm.hintsMs} ms without clients, ${free.hintsMs} without a governor`,
-  );
+  assert.ok(calm.hintsMs <= free.hintsMs + 20, `${calm.hintsMs} ms without clients, ${free.hintsMs} without rests`);
   for (const { tenureMs } of [held, calm]) assert.ok(tenureMs <= free.tenureMs + 50, `${tenureMs}, ${free.tenureMs}`);
 });

@@ -3,17 +3,18 @@
  * and some checker must say so; with the rule in place the same history passes. Where chance brings the bug out soon,
  * it is a seed; elsewhere a scene.
  */
+
 import assert from 'node:assert/strict';
 import type { Break } from '../../base/planted-bugs.ts';
 import { SILENT_MS } from '../../cluster/bus/failure-detector.ts';
 import { KeyState } from '../../crdt/state/state.ts';
-import type { Op } from '../checkers/history.ts';
+import type { FamilyOp, Op } from '../checkers/history.ts';
+import { checkIsolation } from '../checkers/isolation.ts';
 import { problemsOf, type Verdict } from '../checkers/verdict.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';
 import { longTest, test } from '../effort.ts';
 import { type RunOptions, runSeed } from '../run.ts';
 import { Scene } from '../scene.ts';
-import type { WorkloadOptions } from '../workload.ts';
 import { SLOW_DISK } from '../world/disk.ts';
 import { planted } from '../world/planted.ts';
 
@@ -120,7 +121,7 @@ test('a coordinator without tenure', () =>
   ));
 
 longTest('a reply that goes out despite news', () =>
-  findsAmong('repliesDespiteNews', ['order when calm'], [36, 31, 35, 41, 44, 45, 47, 48], {
+  findsAmong('repliesDespiteNews', ['order when calm'], [35, 36, 31, 41, 44, 45, 47, 48], {
     nodes: 3,
     seconds: 6,
     faults: ['slow', 'pause'],
@@ -128,21 +129,41 @@ longTest('a reply that goes out despite news', () =>
   }),
 );
 
-/** A crowd at commands over several keys of several coordinators. */
-const FAMILIES: Partial<WorkloadOptions> = { clients: 20, thinkMs: 1, classes: { m: 50, t: 50 }, direct: 1 };
+/** While a lent key is on its way to a COPY, a client changes it, and then finds that the copy is not there yet. */
+async function copyOfLentKey(): Promise<Verdict[]> {
+  const history: FamilyOp[] = [];
+  const verdicts = await scene({ nodes: 3 }, 'a', async (s, [lender]) => {
+    const { cluster, time } = s;
+    const target = [...'bcdefghij'].find((key) => cluster.homes(key)[0] !== lender)!;
+    const [borrower] = cluster.homes(target);
+    const ask = async (at: Machine, ...args: string[]) => {
+      // commands that touch in time count as concurrent
+      await s.sleep(1);
+      const invokeMs = time.monotonic();
+      const outcome = await cluster.client().call(at.address, args, 8000);
+      assert.equal(outcome.kind, 'ok');
+      const reply = outcome.reply === null ? null : String(outcome.reply);
+      const who = { id: history.length + 1, client: history.length, node: at.index };
+      history.push({ ...who, family: 'f', args, invokeMs, respondMs: time.monotonic(), result: 'ok', reply });
+    };
+    await s.sleep(2000);
+    await ask(lender, 'set', 'a', 'old');
+    await s.sleep(100);
+    const { network } = cluster;
+    network.setFaults(lender.host, borrower.host, { ...network.faults, delay: { kind: 'fixed', ms: 150 } });
+    const copying = ask(borrower, 'copy', 'a', target);
+    await s.until('it is lent', () => s.parts(lender).leases.stats.given > 0);
+    await ask(lender, 'set', 'a', 'new');
+    await ask(borrower, 'get', target);
+    await copying;
+    await ask(borrower, 'get', target);
+  })();
+  history.sort((a, b) => a.invokeMs - b.invokeMs);
+  return [...verdicts, checkIsolation(history, [{ fromMs: 0, toMs: Number.POSITIVE_INFINITY }])];
+}
 
 longTest('a lender that goes on serving what it has lent', () =>
-  findsAmong(
-    'servesLent',
-    ['isolation when calm'],
-    Array.from({ length: 30 }, (_, i) => i + 24),
-    {
-      nodes: 3,
-      seconds: 1,
-      faults: [],
-      workload: FAMILIES,
-    },
-  ),
+  finds('servesLent', ['isolation when calm'], copyOfLentKey),
 );
 
 /** Clients that tell of what they write. */
