@@ -440,7 +440,7 @@ const subcommands: CommandSpec[] = [
     flags: CHANGES,
     since: '3.0.0',
     syntax: 'node-id',
-    summary: 'Has all nodes look no longer for one that is no member.',
+    summary: 'Makes all nodes stop looking for a node that is not a member.',
     handler: forget,
   }),
   sub({
