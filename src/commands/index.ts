@@ -8,6 +8,7 @@ import { debugCommands } from './admin/debug.ts';
 import { hotkeysCommands } from './admin/hotkeys.ts';
 import { infoCommands } from './admin/info.ts';
 import { monitoringCommands } from './admin/monitoring.ts';
+import { bloomCommands } from './bloom/bloom.ts';
 import { clusterCommands } from './cluster/cluster.ts';
 import { dynamoCommands } from './cluster/dynamo.ts';
 import { sentinelCommands } from './cluster/sentinel.ts';
@@ -24,6 +25,7 @@ import { clientCommands } from './connection/client.ts';
 import { connectionCommands } from './connection/connection.ts';
 import { pubsubCommands } from './connection/pubsub.ts';
 import type { CommandSpec } from './core/command.ts';
+import { jsonCommands } from './json/json.ts';
 import { dumpCommands } from './keys/dump.ts';
 import { expireCommands } from './keys/expire.ts';
 import { keyCommands } from './keys/keys.ts';
@@ -32,6 +34,7 @@ import { sortCommands } from './keys/sort.ts';
 import { scriptingCommands } from './scripting/eval.ts';
 import { functionCommands } from './scripting/functions.ts';
 import { transactionCommands } from './scripting/transactions.ts';
+import { searchCommands } from './search/search.ts';
 import { streamDeletionCommands } from './streams/deletions.ts';
 import { streamGroupCommands } from './streams/groups.ts';
 import { streamInfoCommands } from './streams/info.ts';
@@ -52,6 +55,7 @@ export const COMMANDS: CommandSpec[] = [
   ...adminCommands,
   ...bitCommands,
   ...blockingCommands,
+  ...bloomCommands,
   ...clientCommands,
   ...clusterCommands,
   ...conditionCommands,
@@ -71,6 +75,7 @@ export const COMMANDS: CommandSpec[] = [
   increxCommand,
   ...infoCommands,
   ...introspectionCommands,
+  ...jsonCommands,
   ...keyCommands,
   ...lcsCommands,
   ...listCommands,
@@ -78,6 +83,7 @@ export const COMMANDS: CommandSpec[] = [
   ...multiStringCommands,
   ...pubsubCommands,
   ...scanCommands,
+  ...searchCommands,
   ...sortCommands,
   ...setCommands,
   ...streamCommands,

@@ -22,7 +22,7 @@ const SUBCOMMANDS = new Set(
 /** How the commands of the modules that come with Redis 8 begin. */
 const OF_MODULE = /^_?(bf|cf|cms|ft|json|search|tdigest|timeseries|topk|ts)\.\w/;
 
-const CATEGORIES = new Set(['array', 'bloom', 'cms', 'cuckoo', 'json', 'search', 'tdigest', 'timeseries', 'topk']);
+const CATEGORIES = new Set(['array', 'cms', 'cuckoo', 'tdigest', 'timeseries', 'topk']);
 
 /** @param name in lower case: `psync`, `cluster|migration` or `@json` */
 export function isAbsent(name: string): boolean {

@@ -31,6 +31,9 @@ export const CATEGORIES = [
   'connection',
   'transaction',
   'scripting',
+  'json',
+  'bloom',
+  'search',
 ];
 
 /** A command, as far as rules see it. */

@@ -172,6 +172,9 @@ export interface CommandSpec {
     | 'stream'
     | 'geo'
     | 'hyperloglog'
+    | 'json'
+    | 'bf'
+    | 'search'
     | 'sentinel'
     | 'dynamo';
   complexity: string;

@@ -2,7 +2,19 @@
  * Fills the tables of `crdt/core/kinds` with what each type of collection does, so that `core` need not import them.
  */
 import { nameIn } from '../core/hashed-fields.ts';
-import { COLLECTIONS, FIELD_DEADLINE, HASH, LIST, ORDERS, SET, STREAM, ZSET, ZSET_ITEMS } from '../core/kinds.ts';
+import {
+  BLOOM,
+  COLLECTIONS,
+  DOCUMENT,
+  FIELD_DEADLINE,
+  HASH,
+  LIST,
+  ORDERS,
+  SET,
+  STREAM,
+  ZSET,
+  ZSET_ITEMS,
+} from '../core/kinds.ts';
 import { FieldExpiryIndex } from './field-expiry-index.ts';
 import { idIn, idText, isEntry, topId } from './stream.ts';
 import { copiedItem } from './stream-groups.ts';
@@ -18,6 +30,8 @@ COLLECTIONS[STREAM] = {
   hasVisibleItems: (items) => topId(items) !== null,
   copiedContent: copiedItem,
 };
+COLLECTIONS[DOCUMENT] = { encodings: ['raw', 'raw'], name: () => null };
+COLLECTIONS[BLOOM] = { encodings: ['raw', 'raw'], name: () => null };
 
 ORDERS.set(ZSET_ITEMS, () => new ScoreOrder());
 ORDERS.set(FIELD_DEADLINE, () => new FieldExpiryIndex());

@@ -18,9 +18,21 @@ export const SET = 3;
 export const ZSET = 4;
 export const HASH = 5;
 export const STREAM = 6;
+export const DOCUMENT = 7;
+export const BLOOM = 8;
 
 /** The words of `TYPE`, by type. */
-export const TYPE_NAMES = ['none', 'string', 'list', 'set', 'zset', 'hash', 'stream'] as const;
+export const TYPE_NAMES = [
+  'none',
+  'string',
+  'list',
+  'set',
+  'zset',
+  'hash',
+  'stream',
+  'ReJSON-RL',
+  'MBbloom--',
+] as const;
 
 /**
  * The whole value of a string, with its own deadline (payload: data = bytes, num = deadline in ms or 0). Siblings share
@@ -84,12 +96,14 @@ export const FIELD_DEADLINE = 'X';
  */
 export const ITEM_RECORDS = 'R';
 
-/** The kinds of the items of collections. Each is also the letter of its class of keyspace notifications. */
+/** The kinds of the items of collections. */
 export const LIST_ITEMS = 'L';
 export const SET_ITEMS = 'S';
 export const ZSET_ITEMS = 'Z';
 export const HASH_ITEMS = 'H';
 export const STREAM_ITEMS = 'T';
+export const DOCUMENT_ITEMS = 'J';
+export const BLOOM_ITEMS = 'F';
 
 /** The same by type. */
 export const ITEM_KINDS: Readonly<Record<number, string>> = {
@@ -98,7 +112,15 @@ export const ITEM_KINDS: Readonly<Record<number, string>> = {
   [ZSET]: ZSET_ITEMS,
   [HASH]: HASH_ITEMS,
   [STREAM]: STREAM_ITEMS,
+  [DOCUMENT]: DOCUMENT_ITEMS,
+  [BLOOM]: BLOOM_ITEMS,
 };
+
+/** In Redis a module has this type. 0.4.0 does not know it. */
+export const isModuleType = (type: number) => type > STREAM;
+
+/** The letter of the keyspace notifications of a collection. */
+export const eventClassOf = (type: number) => (isModuleType(type) ? 'd' : ITEM_KINDS[type].toLowerCase());
 
 export const COLLECTION_TYPES: readonly number[] = Object.keys(ITEM_KINDS).map(Number);
 

@@ -44,7 +44,7 @@ import {
   type Writer,
 } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { DEADLINE, FOUND, HASH, ITEM_KINDS, LIST, NONE, ZSET } from '../../crdt/core/kinds.ts';
+import { DEADLINE, eventClassOf, FOUND, HASH, ITEM_KINDS, LIST, NONE, ZSET } from '../../crdt/core/kinds.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { LEAVES_AT_HAND, LEAVES_ON_DEMAND } from '../keyspace/command-scope.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
@@ -640,7 +640,7 @@ export class CollectionChange implements KeyPlace {
     const { key } = this;
     keys.listener.notifyOverwrite(db, key, oldType, type);
     if (fieldDeadlines?.expiredCount) keys.listener.notify(db, 'hexpired', key, 'h', fieldDeadlines.expiredNames);
-    for (const event of events) keys.listener.notify(db, event, key, ITEM_KINDS[type].toLowerCase(), this.notedFields);
+    for (const event of events) keys.listener.notify(db, event, key, eventClassOf(type), this.notedFields);
     if (this.size === 0) keys.listener.notify(db, 'del', key, 'g');
   }
 

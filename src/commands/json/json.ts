@@ -1,0 +1,4 @@
+/** The commands of JSON documents. */
+import { family } from '../core/command.ts';
+
+export const jsonCommands = family({ group: 'json', categories: ['json'] }, []);
