@@ -14,8 +14,11 @@ type ClusterView = Pick<Cluster, 'ring' | 'peers' | 'otherSites' | 'self'>;
 const META = 'upgraded';
 
 export class Releases {
-  /** The ids of the nodes that read the new forms. */
+  /** The ids of the nodes that read the new forms. This node's own is among them once that has been true of all. */
   private readonly upgraded = new Set<string>();
+  /** Those whose links have said that they don't. */
+  private readonly older = new Set<string>();
+  private isLoaded = false;
   private readonly cluster: ClusterView;
   private readonly deps: ClusterDeps;
 
@@ -27,31 +30,42 @@ export class Releases {
   async load(): Promise<void> {
     const bytes = await this.deps.store.engine.getMeta(META);
     if (bytes !== null) for (const id of parseMeta<string[]>(META, bytes)) this.upgraded.add(id);
+    this.isLoaded = true;
   }
 
   /** Takes note of a link with a member, or with a node of another site. */
   onLink(id: string, version: number): void {
     const { upgraded } = this;
     const isUpgraded = version >= NEW_FORMS_VERSION;
-    if (!isUpgraded && this.deps.store.keys.writesChanges && upgraded.size > 0)
+    if (!isUpgraded && this.deps.store.keys.writesChanges && [...upgraded].some((other) => other !== this.cluster.self))
       this.deps.log.warn(
         { node: id.slice(0, 8) },
         'a node of an older release has come: it may show wrong values until it is upgraded',
       );
-    if (isUpgraded !== upgraded.has(id)) {
-      if (isUpgraded) upgraded.add(id);
-      else upgraded.delete(id);
-      this.deps.store.engine
-        .setMeta(META, Buffer.from(JSON.stringify([...upgraded])))
-        .catch((error) => this.deps.log.warn({ error: String(error) }, 'the releases of other nodes were not saved'));
-    }
+    if (isUpgraded) this.older.delete(id);
+    else this.older.add(id);
+    this.note(id, isUpgraded);
     this.update();
+  }
+
+  private note(id: string, isUpgraded: boolean): void {
+    const { upgraded } = this;
+    if (isUpgraded === upgraded.has(id)) return;
+    if (isUpgraded) upgraded.add(id);
+    else upgraded.delete(id);
+    this.deps.store.engine
+      .setMeta(META, Buffer.from(JSON.stringify([...upgraded])))
+      .catch((error) => this.deps.log.warn({ error: String(error) }, 'the releases of other nodes were not saved'));
   }
 
   /** Called when the members or the sites may have changed. */
   update(): void {
     const { ring, otherSites, self } = this.cluster;
-    const isUpgraded = (id: string) => id === self || this.upgraded.has(id);
-    this.deps.store.keys.areAllUpgraded = [...ring.owners].every(isUpgraded) && otherSites.members.every(isUpgraded);
+    const { keys } = this.deps.store;
+    const others = [...ring.owners, ...otherSites.members].filter((id) => id !== self);
+    keys.areAllUpgraded = others.every((id) => this.upgraded.has(id));
+    if (this.isLoaded && keys.areAllUpgraded && ring.owners.has(self)) this.note(self, true);
+    else if (others.some((id) => this.older.has(id))) this.note(self, false);
+    keys.mayHaveOldNodes = !keys.areAllUpgraded && !this.upgraded.has(self);
   }
 }

@@ -2,6 +2,7 @@
  * Running the server: TIME, SHUTDOWN, and Redis's commands for persistence, replication and modules, as far as they
  * make sense here. Everything is on disk already, and there are no masters or replicas.
  */
+
 import { IN_MEMORY, ReplyError, SYNTAX_ERROR, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER } from '../../base/errors.ts';
 import { REDIS_VERSION, VERSION } from '../../base/version.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -9,6 +10,7 @@ import { notAllowed } from '../core/acl-check.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
+import { replyModules } from '../core/modules.ts';
 import { lastSave } from './info.ts';
 
 const NO_SHUTDOWN = new ReplyError('ERR No shutdown in progress.');
@@ -176,7 +178,7 @@ function waitaof(c: CommandContext): void {
 // ------------------------------------------------------------------ modules
 
 function moduleList(c: CommandContext): void {
-  c.out.array(0);
+  replyModules(c.out);
 }
 
 function moduleRefused(): void {
@@ -325,7 +327,7 @@ export const adminCommands: CommandSpec[] = [
     ],
     'generic',
   ),
-  container('module', 'server', '4.0.0', 'Modules, of which there are none.', [
+  container('module', 'server', '4.0.0', 'Modules. Three are built in, and no other can be loaded.', [
     helpCommand('server', '5.0.0'),
     ...specs([
       {
@@ -334,7 +336,7 @@ export const adminCommands: CommandSpec[] = [
         flags: ['admin', 'noscript'],
         since: '4.0.0',
         complexity: 'O(N) where N is the number of loaded modules.',
-        summary: 'Lists the modules: none.',
+        summary: 'Lists the modules that are built in.',
         handler: moduleList,
         tips: ['nondeterministic_output_order'],
       },

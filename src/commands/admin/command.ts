@@ -1,4 +1,5 @@
 /** COMMAND: describes the command table to clients. Everything is derived from the entries. */
+
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
 import { Argv } from '../../resp/argv.ts';
@@ -6,6 +7,7 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import { CATEGORIES } from '../../session/acl-rules.ts';
 import type { CommandContext, CommandSpec, KeySpec } from '../core/command.ts';
 import { helpCommand } from '../core/help.ts';
+import { MODULES } from '../core/modules.ts';
 import { type Argument, parseSyntax } from '../core/syntax.ts';
 
 const INVALID_COMMAND = new ReplyError('ERR Invalid command specified');
@@ -274,7 +276,7 @@ function list(c: CommandContext): void {
   let chosen = allCommands(c);
   if (argv.argc === 5 && argv.is(2, 'FILTERBY')) {
     const wanted = argv.str(4);
-    if (argv.is(3, 'MODULE')) chosen = [];
+    if (argv.is(3, 'MODULE')) chosen = chosen.filter((s) => s.group === MODULES.get(wanted));
     else if (argv.is(3, 'ACLCAT')) chosen = chosen.filter((s) => table.categoriesOf(s).includes(wanted.toLowerCase()));
     else if (argv.is(3, 'PATTERN')) chosen = chosen.filter((s) => globMatch(wanted, table.fullName(s), true));
     else throw SYNTAX_ERROR;

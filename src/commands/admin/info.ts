@@ -10,6 +10,7 @@ import type { Server } from '../../session/server-context.ts';
 import { clusterEnabled, clusterSize, knownNodes } from '../cluster/cluster.ts';
 import { watchedBy } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { MODULE_VERSION, MODULES } from '../core/modules.ts';
 import { dynamoSection } from './info-dynamo.ts';
 import { keysizesSection } from './info-keysizes.ts';
 import { diskFields, eventFields, type Fields } from './vitals.ts';
@@ -456,7 +457,15 @@ const SECTIONS: Record<string, Section> = {
   stats: { title: 'Stats', usual: true, fields: statsSection },
   replication: { title: 'Replication', usual: true, fields: replicationSection },
   cpu: { title: 'CPU', usual: true, fields: cpuSection },
-  modules: { title: 'Modules', usual: true, fields: () => [] },
+  modules: {
+    title: 'Modules',
+    usual: true,
+    fields: () =>
+      [...MODULES.keys()].map((name) => [
+        'module',
+        `name=${name},ver=${MODULE_VERSION},api=1,filters=0,usedby=[],using=[],options=[]`,
+      ]),
+  },
   commandstats: { title: 'Commandstats', usual: false, fields: commandstatsSection },
   errorstats: { title: 'Errorstats', usual: true, fields: errorstatsSection },
   latencystats: { title: 'Latencystats', usual: false, fields: latencystatsSection },

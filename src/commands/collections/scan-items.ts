@@ -4,7 +4,7 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
 import { firstFieldOfHash, hashIn, nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { HASH, ITEM_KINDS, NONE, ZSET } from '../../crdt/core/kinds.ts';
+import { HASH, ITEM_KINDS, NONE, TYPE_NAMES, ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { hasOutgrown } from '../../store/write/collections.ts';
@@ -55,7 +55,8 @@ export function readScanOptions(argv: Argv, from: number, type = NONE): ScanOpti
       options.count = integer(argv, i + 1);
       if (options.count < 1) throw SYNTAX_ERROR;
     } else if (argv.is(i, 'MATCH')) options.pattern = argv.str(i + 1);
-    else if (type === NONE && argv.is(i, 'TYPE')) options.type = argv.lower(i + 1);
+    else if (type === NONE && argv.is(i, 'TYPE'))
+      options.type = TYPE_NAMES.find((name) => name.toLowerCase() === argv.lower(i + 1)) ?? argv.lower(i + 1);
     else throw SYNTAX_ERROR;
   }
   if (options.pattern === '*') options.pattern = null;

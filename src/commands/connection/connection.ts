@@ -1,4 +1,5 @@
 /** Commands about the connection itself: user, protocol, database, and its end. */
+
 import { REBUILDING, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { REDIS_VERSION } from '../../base/version.ts';
 import { REPLY_ON } from '../../session/client.ts';
@@ -6,6 +7,7 @@ import { clusterEnabled } from '../cluster/cluster.ts';
 import { login } from '../core/acl-check.ts';
 import { integer32 } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { replyModules } from '../core/modules.ts';
 import { endTransaction } from '../scripting/transactions.ts';
 
 const NO_PASSWORD_SET = new ReplyError(
@@ -76,7 +78,7 @@ function hello(c: CommandContext): void {
   out.bulk('role');
   out.bulk('master');
   out.bulk('modules');
-  out.array(0);
+  replyModules(out);
 }
 
 /** This reply already uses the new protocol. */

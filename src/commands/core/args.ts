@@ -124,9 +124,9 @@ export function waiterOf(c: CommandContext): Waiter | null {
 /**
  * Does a command's work on the collection in argument i, for a large one in slices. Throws MISS until it is finished.
  */
-export function workOutOf<T>(c: CommandContext, i: number, items: Items, begin: () => Work<T>): T {
+export function workOutOf<T>(c: CommandContext, i: number, items: Items, begin: () => Work<T>, most = items.size): T {
   const place = { db: c.db, key: c.argv.str(i), slot: c.slot(i) };
-  return runSliced(c.keys, place, { waiter: waiterOf(c), most: items.size, sources: items.sources, begin });
+  return runSliced(c.keys, place, { waiter: waiterOf(c), most, sources: items.sources, begin });
 }
 
 /** Reads `numkeys key [key ...] <end> [COUNT count]`. The keys come before argument `where`, which names the end. */

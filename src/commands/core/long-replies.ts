@@ -22,15 +22,22 @@ export function isLong(c: CommandContext, count: number): boolean {
 /**
  * Replies with the parts that `make` returns, about the collection in argument i. Throws MISS until the reply is ready.
  * @param make must read everything that it needs before it first yields
+ * @param most the work, as a number of short items
  */
-export function replyParts(c: CommandContext, i: number, items: Items, make: () => Work<readonly Buffer[]>): void {
+export function replyParts(
+  c: CommandContext,
+  i: number,
+  items: Items,
+  make: () => Work<readonly Buffer[]>,
+  most = items.size,
+): void {
   const { argv, client, db, keys } = c;
   const begin = function* () {
     return yield* concatInSlices(yield* make());
   };
   // other nodes may have a newer copy, and a client that caches was told of changes meanwhile
   if (!keys.isSoleMember || client.tracking !== null) {
-    c.give(workOutOf(c, i, items, begin));
+    c.give(workOutOf(c, i, items, begin, most));
     return;
   }
   const made = client.suspension.ahead as SlicedWork<Buffer> | null;

@@ -84,8 +84,20 @@ export function shownType(state: KeyState): number {
   if (state.itemsOfKind(EDITS)?.size) return STRING;
   // a stream's bookkeeping does not make it exist
   const exists = (type: number) =>
-    state.fields.has(headField(type)) ? state.itemsOf(type) !== null : hasOwnContent(state.itemsOf(type), type);
+    state.fields.has(headField(type))
+      ? rootedItems(state, type) !== null
+      : hasOwnContent(rootedItems(state, type), type);
   return COLLECTION_TYPES.find(exists) ?? NONE;
+}
+
+/** What was written into a document whose root is gone does not count. */
+function rootedItems(state: KeyState, type: number): Items | null {
+  const items = state.itemsOf(type);
+  const { root } = COLLECTIONS[type];
+  if (items === null || root === undefined) return items;
+  // a leaf knows its first field also while it is on disk
+  const leaf = items.leaves.leafFor(root);
+  return leaf.count > 0 && leaf.firstField() === root ? items : null;
 }
 
 function hasOwnContent(items: Items | null, type: number): boolean {
@@ -93,7 +105,7 @@ function hasOwnContent(items: Items | null, type: number): boolean {
 }
 
 function hasVisibleItems(state: KeyState, type: number): boolean {
-  const items = state.itemsOf(type);
+  const items = rootedItems(state, type);
   // a collection that is alone shows in any case, and its leaves may be on disk
   return items !== null && (state.isOneCollection || hasOwnContent(items, type));
 }

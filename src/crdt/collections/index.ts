@@ -1,6 +1,7 @@
 /**
  * Fills the tables of `crdt/core/kinds` with what each type of collection does, so that `core` need not import them.
  */
+
 import { nameIn } from '../core/hashed-fields.ts';
 import {
   BLOOM,
@@ -15,6 +16,8 @@ import {
   ZSET,
   ZSET_ITEMS,
 } from '../core/kinds.ts';
+import { ROOT } from '../documents/layout.ts';
+import { copiedNumber } from '../documents/leftovers.ts';
 import { FieldExpiryIndex } from './field-expiry-index.ts';
 import { idIn, idText, isEntry, topId } from './stream.ts';
 import { copiedItem } from './stream-groups.ts';
@@ -24,13 +27,18 @@ COLLECTIONS[LIST] = { encodings: ['listpack', 'quicklist'], name: (_, data) => d
 COLLECTIONS[SET] = { encodings: ['intset', 'hashtable'], name: (field) => nameIn(field) };
 COLLECTIONS[ZSET] = { encodings: ['listpack', 'skiplist'], name: (field) => nameIn(field) };
 COLLECTIONS[HASH] = { encodings: ['listpack', 'hashtable'], name: (field) => nameIn(field) };
+COLLECTIONS[DOCUMENT] = {
+  encodings: ['raw', 'raw'],
+  name: (field) => (field === ROOT ? '$' : null),
+  root: ROOT,
+  copiedContent: copiedNumber,
+};
 COLLECTIONS[STREAM] = {
   encodings: ['stream', 'stream'],
   name: (field) => (isEntry(field) ? idText(idIn(field)) : null),
   hasVisibleItems: (items) => topId(items) !== null,
   copiedContent: copiedItem,
 };
-COLLECTIONS[DOCUMENT] = { encodings: ['raw', 'raw'], name: () => null };
 COLLECTIONS[BLOOM] = { encodings: ['raw', 'raw'], name: () => null };
 
 ORDERS.set(ZSET_ITEMS, () => new ScoreOrder());

@@ -14,6 +14,9 @@
  *   streams.
  *
  * The values of a sorted set are its scores. They are in `num`, and are added as doubles.
+ *
+ * A document adds as JSON does. It has two weaker bases, which give way to any value: the number in its text, and above
+ * that the mark of a removed member, which counts as 0 (`crdt/documents/layout`).
  */
 
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
@@ -22,11 +25,12 @@ import { parseLongDouble } from '../../base/longdouble.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import type { Context } from '../../causality/context.ts';
 import { laterDot } from '../../causality/dot.ts';
+import { addNumbers, isNumber, subtractNumbers, within64Bits } from '../../json/numbers.ts';
 import { addDecimals, subtractDecimals } from './decimals.ts';
 import { compareWrites, Entry } from './entry.ts';
 import type { Addition } from './event.ts';
 import type { Item, ShownItem } from './items.ts';
-import { FIELD_DEADLINE, FOUND, ZSET_ITEMS } from './kinds.ts';
+import { DOCUMENT_ITEMS, FIELD_DEADLINE, FOUND, SIBLING_RULES, ZSET_ITEMS } from './kinds.ts';
 
 interface Run {
   /** The time of the last increment, and the sum. */
@@ -78,6 +82,34 @@ function isScored(field: string): boolean {
   return field.charCodeAt(0) === SCORED;
 }
 
+const DECIMALS = {
+  add: addDecimals,
+  subtract: subtractDecimals,
+  isNumber: (text: string) => parseLongDouble(text) !== null,
+};
+const JSON_NUMBERS = { add: addNumbers, subtract: subtractNumbers, isNumber };
+
+const isInDocument = (field: string) => field.startsWith(DOCUMENT_ITEMS);
+const numbersOf = (field: string) => (isInDocument(field) ? JSON_NUMBERS : DECIMALS);
+const isMark = ({ field, data }: Entry) => data === '' && isInDocument(field);
+
+/** The stamps that a document's weaker bases count as. */
+const TEXT_STAMP = 1;
+const MARK_STAMP = 2;
+
+/** The entries of a field, with one for the number that the document's text has there. */
+export function withTextBase(field: string, number: string, head: Entry | null): Entry {
+  const base = new Entry(field, 0, TEXT_STAMP, number);
+  base.next = head;
+  return base;
+}
+
+/** Does none of them know of increments? */
+export function hasOnlyPlainEntries(head: Entry | null): boolean {
+  for (let e = head; e !== null; e = e.next) if (e.aux !== '') return false;
+  return true;
+}
+
 export function isOnlyRecords({ aux }: { aux: string }): boolean {
   return aux.charCodeAt(0) === ONLY_RECORDS;
 }
@@ -121,6 +153,7 @@ function decodeSums(e: Entry): Sums {
   const { actor, hlc } = e;
   const base = isScored(e.field) ? String(e.num) : e.data;
   const sums: Sums = isOnlyRecords(e) || isBound(e) ? noSums() : { actor, hlc, base, runs: new Map() };
+  if (isMark(e) && !isOnlyRecords(e)) sums.hlc = MARK_STAMP;
   if (e.aux === '') return sums;
   const r = ByteReader.latin1(e.aux);
   if (r.u8() === GIVEN_BASE) {
@@ -165,11 +198,13 @@ function mergeSiblings(head: Entry): Sums {
 /** What a field's entries show. */
 export function shownOf(head: Entry): ShownItem {
   if (head.next === null) return head;
-  const all = listOf(head);
   const { field } = head;
+  const own = SIBLING_RULES.get(field.charAt(0))?.(head) ?? null;
+  if (own !== null) return own;
+  const all = listOf(head);
   const latest =
     all
-      .filter((e) => !isOnlyRecords(e))
+      .filter((e) => !isOnlyRecords(e) && !isMark(e))
       .sort(compareWrites)
       .at(-1) ?? head;
   if (all.every((e) => e.aux === '' && !isBound(e)))
@@ -203,10 +238,13 @@ function sumOf(head: Entry, all: readonly Entry[]): string {
       score = (data === RAISES ? Math.max : Math.min)(score ?? num, num);
     return String(inOrder.reduce((n, { sum, seen }) => n + (Number(sum) - Number(seen)), score ?? 0));
   }
-  // if the base is no number, increments are kept and not shown
-  if (parseLongDouble(base) === null) return base;
+  const { add, subtract, isNumber } = numbersOf(head.field);
+  const isMarked = hlc === MARK_STAMP;
   const counting = inOrder.filter(({ at, seenAt }) => at > seenAt);
-  return counting.reduce((n, { sum, seen }) => subtractDecimals(addDecimals(n, sum), seen), base);
+  // if the base is no number, increments are kept and not shown
+  if (isMarked ? counting.length === 0 : !isNumber(base)) return base;
+  if (!isInDocument(head.field)) return counting.reduce((n, { sum, seen }) => subtract(add(n, sum), seen), base);
+  return within64Bits(counting.reduce((n, { sum, seen }) => add(n, subtract(sum, seen)), isMarked ? '0' : base));
 }
 
 /** Of the deadlines of a field the latest applies that was asked for; failing that, the latest that was found. */
@@ -233,8 +271,8 @@ export function withoutIncrement(
   by: string,
 ): { delta: string; data: string; num: number } {
   if (isScored(field)) return { delta: String(-Number(by)), data, num: num - Number(by) };
-  const delta = subtractDecimals('0', by);
-  return { delta, data: parseLongDouble(data) === null ? data : subtractDecimals(data, by), num };
+  const { subtract, isNumber } = numbersOf(field);
+  return { delta: subtract('0', by), data: isNumber(data) ? subtract(data, by) : data, num };
 }
 
 /** No increment of the run lies before this stamp. */
@@ -244,9 +282,7 @@ function startOf(name: string): number {
 
 /** What a plain write over these entries records beside results: all increments that it has seen. */
 export function auxOfWrite(head: Entry | null): string {
-  let plain = true;
-  for (let e = head; e !== null; e = e.next) if (e.aux !== '') plain = false;
-  if (head === null || plain) return '';
+  if (head === null || hasOnlyPlainEntries(head)) return '';
   const sums = mergeSiblings(head);
   for (const run of sums.runs.values()) [run.seenAt, run.seen] = [run.at, run.sum];
   return encodeSums(sums, OWN_BASE);
@@ -264,7 +300,7 @@ export interface Writer extends Author {
 /** The records that a reset of these entries leaves. */
 function recordsOf(head: Entry | null, { actor, hlc, since, context, isOld }: Writer): Map<string, Run> {
   const records = new Map<string, Run>();
-  if (head === null || listOf(head).every((e) => e.aux === '')) return records;
+  if (head === null || hasOnlyPlainEntries(head)) return records;
   const { runs } = mergeSiblings(head);
   const me = actorName(actor);
   for (const [name, run] of runs) {
@@ -324,7 +360,11 @@ export function stepOf(
   const name = sums.step?.run ?? runName(by.actor, by.hlc);
   const before = sums.runs.get(name)?.sum ?? '0';
   const isAlone = others.length === 0 && sums.runs.size <= (own === null ? 0 : 1);
-  const sum = isAlone ? shown : isScored(field) ? String(Number(before) + Number(delta)) : addDecimals(before, delta);
+  const sum = isAlone
+    ? shown
+    : isScored(field)
+      ? String(Number(before) + Number(delta))
+      : numbersOf(field).add(before, delta);
   for (const [other, { born }] of sums.runs) if (other !== name && by.isOld(born)) sums.runs.delete(other);
   sums.runs.set(name, { at: by.hlc, sum, seenAt: 0, seen: '0', born: 0 });
   sums.step = { run: name, basis: basisOf(others), result: others.length === 0 ? '' : shown };
@@ -349,7 +389,9 @@ export function liveRunsOf(head: Entry, actor: number): { entry: Entry; start: n
     const name = decodeSums(entry).step?.run;
     if (!name?.startsWith(actorName(actor))) return [];
     const { at, sum, seen } = runs.get(name)!;
-    const added = isScored(entry.field) ? String(Number(sum) - Number(seen)) : subtractDecimals(sum, seen);
+    const added = isScored(entry.field)
+      ? String(Number(sum) - Number(seen))
+      : numbersOf(entry.field).subtract(sum, seen);
     return [{ entry, start: startOf(name), at, sum: added }];
   });
 }
@@ -391,7 +433,7 @@ export function auxOfIncrement(field: string, head: Entry | null, delta: string,
     seen: '0',
     born: by.hlc,
   };
-  const sum = isScored(field) ? String(Number(run.sum) + Number(delta)) : addDecimals(run.sum, delta);
+  const sum = isScored(field) ? String(Number(run.sum) + Number(delta)) : numbersOf(field).add(run.sum, delta);
   sums.runs.set(name, { ...run, at: by.hlc, sum });
   return encodeSums(sums, GIVEN_BASE);
 }

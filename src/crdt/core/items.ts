@@ -93,6 +93,13 @@ export class Items {
     return [this];
   }
 
+  /** A copy for reading, which shares the leaves until they change. */
+  snapshot(): Items {
+    const copy = new Items(this.kind);
+    copy.tree.adoptLeaves(Array.from(this.tree.leaves(), (leaf) => leaf.share()));
+    return copy;
+  }
+
   get(field: string): ShownItem | null {
     const e = this.tree.get(field);
     return e === null ? null : shownOf(e);

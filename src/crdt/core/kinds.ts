@@ -8,7 +8,8 @@
  */
 import { assert } from '../../base/assert.ts';
 import type { Context } from '../../causality/context.ts';
-import type { Item, Items, Order } from './items.ts';
+import type { Entry } from './entry.ts';
+import type { Item, Items, Order, ShownItem } from './items.ts';
 
 /** The types of keys. 0 stands for no value: a missing key, or a tombstone. */
 export const NONE = 0;
@@ -132,9 +133,11 @@ export interface Collection {
   name: (field: string, data: string) => string | null;
   /** Tells whether these items are enough for the key to have this type, if it has content of another type too. */
   hasVisibleItems?: (items: Items) => boolean;
+  /** The field of its first item, if it does not exist without that. */
+  root?: string;
   /**
-   * Returns an item's content in a copy if it contains the key's context, which `seen` replaces there. Null for other
-   * items.
+   * Returns an item's content in a copy if it depends on other items, or on the key's context, which `seen` replaces
+   * there. Null for other items.
    */
   copiedContent?: (item: Item, items: Items, seen: Context) => string | null;
 }
@@ -144,6 +147,12 @@ export const COLLECTIONS: Record<number, Collection> = {};
 
 /** Builds the other order in which items of a kind are kept, by that kind. It is filled with `COLLECTIONS`. */
 export const ORDERS = new Map<string, () => Order>();
+
+/** What the siblings of an item show, for kinds with a rule of their own; null for the usual. Filled like `ORDERS`. */
+export const SIBLING_RULES = new Map<string, (head: Entry) => ShownItem | null>();
+
+/** The types whose increments of items are written as steps (`item-counter`). */
+export const COUNTING_TYPES: readonly number[] = [HASH, ZSET, DOCUMENT];
 
 /** Character codes of the kinds of items, by type. */
 export const KIND_CODES: number[] = [];

@@ -4,7 +4,7 @@ import type { Context } from '../../causality/context.ts';
 import { ENTRY_CODEC, type Entry, plainNumber } from '../../crdt/core/entry.ts';
 import type { Addition } from '../../crdt/core/event.ts';
 import { recordsOfRemoval, type Writer } from '../../crdt/core/item-counter.ts';
-import { HASH, ZSET } from '../../crdt/core/kinds.ts';
+import { COUNTING_TYPES } from '../../crdt/core/kinds.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { Keyspace } from './keyspace.ts';
 
@@ -27,7 +27,7 @@ export function recordsOfAllItems(keys: Keyspace, state: KeyState, stamp: number
   if (!keys.writesChanges || isOwn || state.absent !== null) return [];
   const by = writerOf(keys, stamp, context);
   const records: Addition[] = [];
-  for (const items of [state.itemsOf(HASH), state.itemsOf(ZSET), removedItems])
+  for (const items of [...COUNTING_TYPES.map((type) => state.itemsOf(type)), removedItems])
     items?.leaves.visit(0, 1, (leaf) => {
       const left = plainNumber(leaf) === null ? recordsOfRemoval(ENTRY_CODEC.read(leaf, null), by) : null;
       if (left !== null) records.push(left);

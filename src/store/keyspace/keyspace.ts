@@ -84,6 +84,8 @@ export class Keyspace {
   isSoleMember = true;
   /** Every member of every site reads the forms of schema 6 (`cluster/releases`). */
   areAllUpgraded = true;
+  /** The opposite, except that a newcomer to an upgraded cluster counts as new until its link says otherwise. */
+  mayHaveOldNodes = false;
   /** This node's own stamps up to this one come from an earlier process. */
   chainStart = 0;
   /** Runs of increments that began up to this stamp do not go on (`store/write/flush-survivors`). */

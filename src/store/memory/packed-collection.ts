@@ -19,7 +19,7 @@ import { headField, isLarge, makeHead } from '../../crdt/collections/head.ts';
 import { COLLECTIONS } from '../../crdt/collections/index.ts';
 import { countEntries, Entry, HLC_BYTES } from '../../crdt/core/entry.ts';
 import { Items } from '../../crdt/core/items.ts';
-import { HASH, ITEM_KINDS, ZSET } from '../../crdt/core/kinds.ts';
+import { COUNTING_TYPES, ITEM_KINDS } from '../../crdt/core/kinds.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import type { StoredKey } from './stored-key.ts';
 import type { LazyEntries } from './undo-log.ts';
@@ -141,7 +141,7 @@ export function canPackCollection({ type, state, deadline }: StoredKey): boolean
   if (state.rememberedRemovals !== null || state.rowChanges !== null || state.bytes > INLINE_STATE_BYTES) return false;
   const items = state.itemsOf(type);
   if (items === null || items.leaves.onlyLeaf === null || state.get(headField(type))?.next !== null) return false;
-  if (state.count !== items.size + 1 && type !== HASH && type !== ZSET) return false;
+  if (state.count !== items.size + 1 && !COUNTING_TYPES.includes(type)) return false;
   return state.context.size <= MOST_PACKED_INTERVALS && state.get(headField(type))?.num === deadline;
 }
 

@@ -99,8 +99,8 @@ export class UndoRecord {
   run = 0;
   /** The step before it: its entry, or only its stamp if the key has nothing else; 0 if there is none. */
   previousStep: Entry | number = 0;
-  /** The same for an item of a collection. */
-  item: ItemIncrement | null = null;
+  /** The same for items of a collection. */
+  increments: readonly ItemIncrement[] = NOTHING;
   /** Other increments of its run are forgotten and stay. */
   runHasFinalSteps = false;
   /** Entries that it added, that were removed, and that were restored under these names. */
@@ -249,8 +249,8 @@ export class UndoLog {
   }
 
   /** The event that was noted last adds to an item. */
-  noteIncrement(item: ItemIncrement): void {
-    if (this.isRecording && this.latest !== null) this.latest.item = item;
+  noteIncrements(increments: readonly ItemIncrement[]): void {
+    if (this.isRecording && this.latest !== null) this.latest.increments = increments;
   }
 
   /** Ends the present command. Returns its changes, the latest first. */

@@ -42,9 +42,20 @@ import {
   shownOf,
   stepOf,
   type Writer,
+  withTextBase,
 } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { DEADLINE, eventClassOf, FOUND, HASH, ITEM_KINDS, LIST, NONE, ZSET } from '../../crdt/core/kinds.ts';
+import {
+  COUNTING_TYPES,
+  DEADLINE,
+  eventClassOf,
+  FOUND,
+  HASH,
+  ITEM_KINDS,
+  isModuleType,
+  LIST,
+  NONE,
+} from '../../crdt/core/kinds.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { LEAVES_AT_HAND, LEAVES_ON_DEMAND } from '../keyspace/command-scope.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
@@ -54,7 +65,7 @@ import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts'
 import { RAW, type StoredKey } from '../memory/stored-key.ts';
 import type { ItemIncrement } from '../memory/undo-log.ts';
 import { ArgvItems, FieldItems } from './changed-items.ts';
-import { overwriteWithItems, refOf, strangersIn } from './collections.ts';
+import { checkTypeIsKnown, overwriteWithItems, refOf, strangersIn } from './collections.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 const EMPTY_CONTEXT = new Context();
@@ -124,9 +135,9 @@ export class CollectionChange implements KeyPlace {
   private bulk: BulkItems | null = null;
   private removals: BulkRemovals | undefined = undefined;
   private to = 0;
-  private itemIncrement: ItemIncrement | null = null;
-  /** The entries that its step replaces, if others stay beside it; otherwise null. */
-  private stepReplaces: Entry[] | null = null;
+  private increments: ItemIncrement[] | null = null;
+  /** The entries that a step replaces, by field, if others stay beside it. */
+  private stepReplaces: Map<string, Entry[]> | null = null;
   /** What removed items leave of their increments, by field. */
   private records: Map<string, Addition> | null = null;
   /** Null if no field of the hash has or gets a deadline. */
@@ -139,6 +150,7 @@ export class CollectionChange implements KeyPlace {
    * @param anew replace whatever the key holds, with its deadline
    */
   constructor(keys: WritableKeyspace, db: Database, argv: Arguments, i: number, type: number, anew = false) {
+    checkTypeIsKnown(keys, type);
     const { packed } = keys;
     const found = packed.find(db.index, argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1]);
     this.keys = keys;
@@ -349,6 +361,10 @@ export class CollectionChange implements KeyPlace {
     this.size = size;
   }
 
+  hasWritten(field: string): boolean {
+    return this.indexOf(field) >= 0;
+  }
+
   /** The index of a field among the written ones; -1 if it is not among them. */
   private indexOf(field: string): number {
     this.materializeFields();
@@ -389,8 +405,8 @@ export class CollectionChange implements KeyPlace {
 
   /** The event removes all entries of a field, hidden siblings too. A step only removes the one before it. */
   private removeEntriesOf(field: string): void {
-    if (this.stepReplaces !== null && field === this.itemIncrement!.field)
-      this.removes.push(...this.stepReplaces.map(refOf));
+    const replaced = this.stepReplaces?.get(field);
+    if (replaced !== undefined) this.removes.push(...replaced.map(refOf));
     else for (let e = this.entry(field); e !== null; e = e.next) this.removes.push(refOf(e));
   }
 
@@ -448,7 +464,8 @@ export class CollectionChange implements KeyPlace {
 
   /** Are increments of items written as steps? */
   private get hasSteps(): boolean {
-    return this.keys.writesChanges && (this.type === HASH || this.type === ZSET);
+    const { keys, type } = this;
+    return COUNTING_TYPES.includes(type) && (isModuleType(type) ? !keys.isSoleMember : keys.writesChanges);
   }
 
   private get writer(): Writer {
@@ -485,18 +502,21 @@ export class CollectionChange implements KeyPlace {
   }
 
   /**
-   * Adds to a number. Concurrent increments count as well. `result` is the sum. A change has one increment at most,
-   * because an increment is undone by itself.
+   * Adds to a number. Concurrent increments count as well. `result` is the sum. Call it once for a field.
+   * @param base the number that a document's text has there
    */
-  increment(field: string, delta: string, result: string, num = 0): void {
+  increment(field: string, delta: string, result: string, num = 0, base: string | null = null): void {
     const { keys } = this;
-    assert(this.itemIncrement === null, 'a second increment needs a change of its own');
     const isNew = this.get(field) === null;
-    this.itemIncrement = { field, by: delta, isNew };
+    const increment = { field, by: delta, isNew };
+    if (this.increments === null) this.increments = [increment];
+    else this.increments.push(increment);
     const head = keys.isSoleMember ? null : this.entry(field);
     if (this.hasSteps) {
-      const { step, replaces } = stepOf({ field, data: result, num }, head, delta, this.writer, isNew);
-      if (!isNew && (replaces.length === 0 || head!.next !== null)) this.stepReplaces = replaces;
+      const all = base === null ? head : withTextBase(field, base, head);
+      const { step, replaces } = stepOf({ field, data: result, num }, all, delta, this.writer, isNew && base === null);
+      if (!isNew && (replaces.length === 0 || head!.next !== null))
+        (this.stepReplaces ??= new Map()).set(field, replaces);
       this.add(field, step.data, step.num, step.aux, true);
     } else if (keys.isSoleMember) this.add(field, result, num, '', true);
     else {
@@ -620,7 +640,7 @@ export class CollectionChange implements KeyPlace {
    * @param events its names in keyspace notifications
    */
   done(...events: string[]): void {
-    const { keys, db, type, replaced, fieldDeadlines, itemIncrement } = this;
+    const { keys, db, type, replaced, fieldDeadlines, increments } = this;
     assert(this.isLarge || !this.wasLarge, 'a large collection does not return to the compact encoding');
     if (replaced !== null && this.size === 0) {
       keys.writer.remove(db, replaced);
@@ -635,7 +655,7 @@ export class CollectionChange implements KeyPlace {
     if (!this.writeBytes() && !this.writeEvent()) return;
     // the command must not stop for a leaf and run again
     if (keys.scope.leafUse === LEAVES_ON_DEMAND) keys.scope.leafUse = LEAVES_AT_HAND;
-    if (itemIncrement !== null) keys.undoLog.noteIncrement(itemIncrement);
+    if (increments !== null) keys.undoLog.noteIncrements(increments);
     if (keys.listener.notify === null) return;
     const { key } = this;
     keys.listener.notifyOverwrite(db, key, oldType, type);
@@ -655,14 +675,17 @@ export class CollectionChange implements KeyPlace {
     const { keys, db, argv, keyAt, slot, record, o } = this;
     const { edits } = keys;
     if (this.fieldDeadlines !== null || this.records?.size) return false;
+    if (this.stepReplaces !== null && this.fieldItems!.count > 1) return false;
     edits.setKey(argv.buf, argv.offsets[2 * keyAt], argv.offsets[2 * keyAt + 1]);
     if (!this.isPacked) {
       if (o === null || !this.changesOnlyItems || !edits.beginInObject(db, o, this.to || this.drawStamp()))
         return false;
     } else if (this.size === 0) return record !== NOT_PACKED && keys.writer.removeRecord(db, record);
     else edits.begin(db, slot, record, this.type, this.to || this.drawStamp(), this.isLarge, null);
-    if (this.stepReplaces !== null)
-      return edits.writeStep(this.fieldItems!.itemAt(0)!, this.stepReplaces[0] ?? null) && edits.done();
+    if (this.stepReplaces !== null) {
+      const step = this.fieldItems!.itemAt(0)!;
+      return edits.writeStep(step, this.stepReplaces.get(step.field)![0] ?? null) && edits.done();
+    }
     this.fieldItems?.writeTo(edits);
     this.argvItems?.writeTo(edits, argv, this.type);
     return edits.done();

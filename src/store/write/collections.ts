@@ -3,7 +3,7 @@
  * single items.
  */
 
-import { WRONG_TYPE } from '../../base/errors.ts';
+import { ReplyError, WRONG_TYPE } from '../../base/errors.ts';
 import { COPY_AT_ONCE, COPY_PASSES, EXPIRE_ROUND_FIELDS } from '../../base/limits.ts';
 import { Context } from '../../causality/context.ts';
 import { SlicedCopy } from '../../crdt/batch/copy.ts';
@@ -25,7 +25,7 @@ import {
   withoutIncrement,
 } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { FIELD_DEADLINE, HASH, ITEM_KINDS, ITEM_RECORDS, RECORD } from '../../crdt/core/kinds.ts';
+import { FIELD_DEADLINE, HASH, ITEM_KINDS, ITEM_RECORDS, isModuleType, RECORD } from '../../crdt/core/kinds.ts';
 import { askedDeadline } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { Database } from '../keyspace/database.ts';
@@ -234,6 +234,15 @@ export function undoItemIncrement(
   return true;
 }
 
+const OLD_NODES = new ReplyError(
+  'ERR JSON and Bloom filters need 0.5.0 or later on every node of every site; see gramme status',
+);
+
+/** Throws if a node may be there that would take a key of this type for deleted. */
+export function checkTypeIsKnown(keys: WritableKeyspace, type: number): void {
+  if (isModuleType(type) && keys.mayHaveOldNodes) throw OLD_NODES;
+}
+
 /** A complete new value for a collection. */
 export interface CollectionValue {
   type: number;
@@ -253,6 +262,7 @@ export function replaceCollection(
   to: number,
 ): void {
   const { type, deadline, large, items, fieldDeadlines = [] } = whole;
+  checkTypeIsKnown(keys, type);
   const adds =
     items instanceof BulkItems ? items : items.map(({ field, data, num }) => ({ field, data, num, aux: '' }));
   overwriteWithItems(keys, db, o, [makeHead(type, deadline, large)], adds, to);

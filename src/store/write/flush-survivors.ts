@@ -12,7 +12,7 @@ import { subtractDecimals } from '../../crdt/core/decimals.ts';
 import { ENTRY_CODEC, type Entry, plainNumber } from '../../crdt/core/entry.ts';
 import type { Addition } from '../../crdt/core/event.ts';
 import { liveRunsOf, stepBeside } from '../../crdt/core/item-counter.ts';
-import { HASH, INCREMENT, NONE, ZSET } from '../../crdt/core/kinds.ts';
+import { COUNTING_TYPES, INCREMENT, NONE } from '../../crdt/core/kinds.ts';
 import { NO_RESULT, recordedSum, runField, runStart, sumPayload, sumText } from '../../crdt/state/counter.ts';
 import { foundDeadline } from '../../crdt/state/key-deadline.ts';
 import type { Database } from '../keyspace/database.ts';
@@ -40,8 +40,8 @@ export class FlushSurvivor {
     for (const e of s.nonItemEntries())
       if (e.field.charAt(0) === INCREMENT && e.actor === keys.actor && e.hlc > late && runStart(e.field) <= floor)
         this.stringSum = subtractDecimals(sumText(e), recordedSum(s, e.field.slice(1)) ?? '0');
-    for (const items of [s.itemsOf(HASH), s.itemsOf(ZSET)])
-      items?.leaves.visit(0, 1, (leaf) => {
+    for (const type of COUNTING_TYPES)
+      s.itemsOf(type)?.leaves.visit(0, 1, (leaf) => {
         if (plainNumber(leaf) !== null) return;
         for (const { entry, start, at, sum } of liveRunsOf(ENTRY_CODEC.read(leaf, null), keys.actor))
           if (start <= floor && at > late) this.itemSums.push({ entry, sum });

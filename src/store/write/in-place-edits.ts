@@ -59,7 +59,7 @@ import {
 import { PREFIX_BYTES, putNamedField } from '../../crdt/core/hashed-fields.ts';
 import { ItemSteps, NO_STEP } from '../../crdt/core/item-steps.ts';
 import { type Items, unlink } from '../../crdt/core/items.ts';
-import { HASH, HEAD, KIND_CODES, LIST, NONE, STRING, ZSET } from '../../crdt/core/kinds.ts';
+import { COUNTING_TYPES, HEAD, KIND_CODES, LIST, NONE, STRING } from '../../crdt/core/kinds.ts';
 import { PLACE_BYTES, PLACED_ACTOR, stampAt } from '../../crdt/core/list-position.ts';
 import { beginKeyRecord, CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
@@ -696,7 +696,7 @@ export class InPlaceEdits {
 
   /** Applies the event buf[start, end) if it is a step beside other entries. Otherwise it is open again afterwards. */
   private applyStep(buf: Buffer, start: number, end: number): boolean {
-    if (this.type !== HASH && this.type !== ZSET) return false;
+    if (!COUNTING_TYPES.includes(this.type)) return false;
     const step = this.readStep(buf);
     if (step !== null && this.writeStep(step.added, step.before)) return true;
     this.event.open(buf, start, end);

@@ -7,7 +7,16 @@ import { assert } from '../../base/assert.ts';
 import { subtractDecimals } from '../../crdt/core/decimals.ts';
 import { Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
-import { DEADLINE, FOUND, INCREMENT, NONE, RECORD, REGISTER, typeOfField } from '../../crdt/core/kinds.ts';
+import {
+  DEADLINE,
+  FOUND,
+  INCREMENT,
+  isModuleType,
+  NONE,
+  RECORD,
+  REGISTER,
+  typeOfField,
+} from '../../crdt/core/kinds.ts';
 import { isVoid } from '../../crdt/flush-floor.ts';
 import { runField, sumPayload, sumText } from '../../crdt/state/counter.ts';
 import { registerName } from '../../crdt/state/key-deadline.ts';
@@ -49,13 +58,16 @@ export class Undo {
     change.undone = true;
     if (change.isPreparation && o.type !== NONE) return true;
     if (change.run !== 0) return this.undoIncrement(db, o, change);
-    if (change.item !== null && undoItemIncrement(keys, db, o, change, change.item, isLatest)) return true;
+    const subtracted = new Set<string>();
+    for (const x of change.increments) if (undoItemIncrement(keys, db, o, change, x, isLatest)) subtracted.add(x.field);
+    // in other types, what comes with an increment is housekeeping, and stays
+    if (subtracted.size > 0 && !isModuleType(typeOfField(change.increments[0].field))) return true;
     const me = keys.actor;
     const s = o.toState();
     const removes: EntryRef[] = [];
     for (const field of change.fields)
       for (let e = s.get(field); e !== null; e = e.next)
-        if (change.hasAdded(e, me)) removes.push({ field, actor: e.actor, hlc: e.hlc });
+        if (change.hasAdded(e, me) && !subtracted.has(field)) removes.push({ field, actor: e.actor, hlc: e.hlc });
     // nothing is restored below a value that is newer
     const isCovered = (e: Entry) => {
       if (e.field === REGISTER || e.field.charAt(0) === INCREMENT) return false;
@@ -67,8 +79,8 @@ export class Undo {
     // a tombstone's deadline must not apply to what has been written since
     const wasTombstone = change.replacedAll && released.every((e) => typeOfField(e.field) === NONE);
     const isStale = (e: Entry) => isVoid(e, e.hlc, db.floor) || (wasTombstone && e.field === DEADLINE);
-    const back = released.filter((e) => !isCovered(e) && !isStale(e));
-    const isAdded = removes.length > 0;
+    const back = released.filter((e) => !isCovered(e) && !isStale(e) && !subtracted.has(e.field));
+    const isAdded = removes.length > 0 || subtracted.size > 0;
     // the key was not made anew after all
     if (back.some((e) => e.field === DEADLINE && !isLeftByRemoval(e)))
       removes.push(...s.siblings(DEADLINE).filter((e) => isMarkOfNewKey(e) && !change.hasAdded(e, me)));

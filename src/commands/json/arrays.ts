@@ -1,0 +1,62 @@
+/** The JSON commands that add elements to arrays, or take them away. */
+import type { Value } from '../../crdt/documents/value.ts';
+import { integer } from '../core/args.ts';
+import type { CommandContext } from '../core/command.ts';
+import { checkReply } from '../core/size-limits.ts';
+import { inputsIn } from './input.ts';
+import { changeEach, LEGACY_ROOT, OUT_OF_BOUNDS, pathIn, replyEach } from './matches.ts';
+
+/** Inserts the arguments from `first` on. @param index null for the end */
+function insert(c: CommandContext, first: number, index: number | null): void {
+  const path = first === 2 ? LEGACY_ROOT : pathIn(c, 2);
+  const inputs = inputsIn(c, first, c.argv.argc);
+  const results = changeEach(c, path, 'array', (editor, array) => {
+    const { length, at } = editor.document.elements(array);
+    const i = index === null ? length : index < 0 ? length + index : index;
+    if (i < 0 || i > length) throw OUT_OF_BOUNDS;
+    editor.insert(array, i > 0 ? at(i - 1) : null, i < length ? at(i) : null, inputs);
+    return length + inputs.length;
+  });
+  replyEach(c, path, results);
+}
+
+export function jsonArrAppend(c: CommandContext): void {
+  insert(c, c.argv.argc === 3 ? 2 : 3, null);
+}
+
+export function jsonArrInsert(c: CommandContext): void {
+  insert(c, 4, integer(c.argv, 3));
+}
+
+export function jsonArrPop(c: CommandContext): void {
+  const path = pathIn(c, 2, 4);
+  const index = c.argv.argc > 3 ? integer(c.argv, 3) : -1;
+  let bytes = 0;
+  const results = changeEach(c, path, 'array', (editor, array) => {
+    const { length, at } = editor.document.elements(array);
+    if (length === 0) return null;
+    const element = at(index < 0 ? Math.max(0, length + index) : Math.min(index, length - 1));
+    const text = editor.document.print(element);
+    checkReply(c, (bytes += text.length));
+    editor.remove([element]);
+    return text;
+  });
+  replyEach(c, path, results);
+}
+
+export function jsonArrTrim(c: CommandContext): void {
+  const path = pathIn(c, 2);
+  const ends = [integer(c.argv, 3), integer(c.argv, 4)];
+  const results = changeEach(c, path, 'array', (editor, array) => {
+    const { length, at } = editor.document.elements(array);
+    const [start, stop] = ends.map((i) => (i < 0 ? Math.max(0, length + i) : i));
+    const from = Math.min(start, length);
+    const to = Math.max(from, Math.min(stop + 1, length));
+    const removed: Value[] = [];
+    for (let i = 0; i < from; i++) removed.push(at(i));
+    for (let i = to; i < length; i++) removed.push(at(i));
+    editor.remove(removed);
+    return to - from;
+  });
+  replyEach(c, path, results);
+}

@@ -1,0 +1,215 @@
+/**
+ * Turns what a command does to a document into items (`crdt/documents/layout`). All of it is one event. Values are those
+ * of the document before the command, and nothing is written until `done`.
+ */
+import { ReplyError } from '../../base/errors.ts';
+import { DOCUMENT } from '../../crdt/core/kinds.ts';
+import { Document } from '../../crdt/documents/document.ts';
+import {
+  END,
+  itemsOf,
+  MARK,
+  MEMBER,
+  PART,
+  PREFIX_BYTES,
+  ROOT,
+  sharedId,
+  uniqueId,
+} from '../../crdt/documents/layout.ts';
+import { orphansOf } from '../../crdt/documents/leftovers.ts';
+import { type Part, Value } from '../../crdt/documents/value.ts';
+import { MOST_LEVELS, TOO_DEEP } from '../../json/scanner.ts';
+import { isContainer, isObject } from '../../json/text.ts';
+import type { CollectionChange } from '../../store/write/collection-change.ts';
+import type { CommandContext } from '../core/command.ts';
+import { type Input, inputOf } from './input.ts';
+import { fieldsBetween } from './places.ts';
+
+/** What a path with several matches may write beyond its arguments, counting this much for each item. */
+const MOST_MULTIPLIED_BYTES = 64 * 1024 * 1024;
+const ITEM_BYTES = 256;
+const TOO_MUCH = new ReplyError('ERR the path has too many matches for one write; use several commands');
+/** One write in so many for each item looks for orphans, in documents of up to so many items. */
+const WRITES_PER_SWEPT_ITEM = 8;
+const MOST_SWEPT_ITEMS = 8192;
+
+export class Editor {
+  /** The key had a document before the command. */
+  readonly exists: boolean;
+  private readonly c: CommandContext;
+  private readonly change: CollectionChange;
+  private known: Document | null = null;
+  /** The fields of containers that this command has removed or replaced. */
+  private gone: Set<string> | null = null;
+  private writtenBytes = 0;
+
+  /** @param i the argument with the key. @param anew it has a document without a deadline, which `setRoot` replaces */
+  constructor(c: CommandContext, i: number, anew = false) {
+    this.c = c;
+    this.change = c.change(i, DOCUMENT, anew);
+    this.exists = anew || this.change.size > 0;
+  }
+
+  get itemCount(): number {
+    return this.change.size;
+  }
+
+  /** The key must exist. */
+  get document(): Document {
+    return (this.known ??= new Document(this.change.items!));
+  }
+
+  /** A path may match a container, and also what is inside it. */
+  private isGone(value: Value | null): boolean {
+    return value !== null && this.gone !== null && (this.gone.has(value.field) || this.isGone(value.parent));
+  }
+
+  /** Runs a write for each match, and refuses if they add up to too much. @param bytes of text that each goes through */
+  forEach<T>(matches: readonly Value[], write: (value: Value) => T, bytes = 0): T[] {
+    if ((matches.length - 1) * (ITEM_BYTES + bytes) > MOST_MULTIPLIED_BYTES) throw TOO_MUCH;
+    let most = Number.POSITIVE_INFINITY;
+    return matches.map((value) => {
+      if (this.writtenBytes > most) throw TOO_MUCH;
+      const result = write(value);
+      most = Math.min(most, this.writtenBytes + MOST_MULTIPLIED_BYTES);
+      return result;
+    });
+  }
+
+  /** Replaces everything but the key's deadline. Returns the new root. */
+  setRoot(input: Input): Value {
+    const { change, exists } = this;
+    for (let rank = change.size - 1; rank > 0; rank--) change.remove(change.items!.fieldAt(rank)!);
+    return this.write(null, ROOT, 0, input, !exists);
+  }
+
+  replace(value: Value, input: Input): void {
+    if (this.isGone(value)) return;
+    if (value.parent === null) this.setRoot(input);
+    else {
+      this.discard(value);
+      this.write(value.parent, value.field, numOf(value), input, false);
+    }
+  }
+
+  /** Adds a member behind the others, and returns it. @param name a canonical string that the object lacks */
+  add(object: Value, name: string, input: Input): Value {
+    return this.write(object, object.prefix + MEMBER + name, this.change.drawStamp(), input, true);
+  }
+
+  /** Adds elements between two neighbours; null stands for an end of the array. */
+  insert(array: Value, before: Value | null, after: Value | null, inputs: readonly Input[]): void {
+    const fieldOf = fieldsBetween(array, before, after, this.c.keys.actor, this.change.drawStamp());
+    for (const [k, input] of inputs.entries()) this.write(array, fieldOf(k), 0, input, false);
+  }
+
+  increment(number: Value, by: string, result: string): void {
+    const { field, parent } = number;
+    this.writtenBytes += ITEM_BYTES;
+    const base = this.c.keys.isSoleMember ? null : this.document.baseOf(parent, field);
+    this.change.increment(field, by, result, numOf(number), base);
+  }
+
+  /** @param members of one container, each once, and all that the command removes from it */
+  remove(members: readonly Value[]): void {
+    const { change, document } = this;
+    const byPart = new Map<number, { part: Part; ordinals: Set<number> }>();
+    for (const member of members) {
+      if (this.isGone(member)) continue;
+      this.discard(member);
+      const { part, position } = (member.part === null && document.beneath(member.parent!, member.field)) || member;
+      if (part === null) change.remove(member.field);
+      else if (!byPart.get(part.first)?.ordinals.add(position))
+        byPart.set(part.first, { part, ordinals: new Set([position]) });
+    }
+    for (const { part, ordinals } of byPart.values())
+      if (part.field !== null && this.isEmptied(part, ordinals)) {
+        change.remove(part.field);
+        for (let ordinal = part.first; ordinal < part.end; ordinal++) change.remove(part.at(ordinal).field);
+      } else for (const ordinal of ordinals) change.put(part.at(ordinal).field, MARK);
+  }
+
+  /** Are all its other members marked? A part then goes, with its marks. */
+  private isEmptied(part: Part, removed: Set<number>): boolean {
+    const isRemoved = (ordinal: number) =>
+      removed.has(ordinal) || this.change.get(part.at(ordinal).field)?.data === MARK;
+    // a queue is emptied from one end, so the other one tells at once
+    if (!isRemoved(part.end - 1)) return false;
+    for (let ordinal = part.first; ordinal < part.end; ordinal++) if (!isRemoved(ordinal)) return false;
+    return true;
+  }
+
+  /** The container itself stays, for what others add to it meanwhile. */
+  clear(container: Value): void {
+    const [from, to] = this.document.texts.ranks(container.prefix + PART, container.prefix + END);
+    if (this.c.keys.isSoleMember) this.replace(container, inputOf(isObject(container.text) ? '{}' : '[]'));
+    else if (from < to) this.removeItemsWithin(container);
+    else this.remove(this.document.list(container));
+  }
+
+  /** @param isNew nothing was there */
+  private write(parent: Value | null, field: string, num: number, input: Input, isNew: boolean): Value {
+    const { change } = this;
+    const { text, depth } = input;
+    if (parent !== null && parent.depth + 1 + depth > MOST_LEVELS) throw TOO_DEEP;
+    const isShared = isNew && (text === '{}' || text === '[]');
+    const id = isShared
+      ? sharedId(field, text)
+      : isContainer(text)
+        ? uniqueId(this.c.keys.actor, change.drawStamp())
+        : '';
+    const [own, ...parts] = itemsOf(input, id, field, num);
+    const value = Value.ofItem(field, own.data, parent, '', num);
+    // what a racing write has left in an earlier container of this id
+    if (isShared && change.items !== null) this.removeItemsWithin(value);
+    change.put(field, own.data, num);
+    for (const part of parts) change.insert(part.field, part.data);
+    this.writtenBytes += ITEM_BYTES + field.length + input.bytes;
+    return value;
+  }
+
+  private discard(value: Value): void {
+    if (!isContainer(value.text)) return;
+    (this.gone ??= new Set()).add(value.field);
+    this.removeItemsWithin(value);
+  }
+
+  private removeItemsWithin(container: Value): void {
+    const { items } = this.document;
+    const [from, to] = this.document.ranksWithin(container);
+    for (let rank = from; rank < to; rank++) {
+      const field = items.fieldAt(rank)!;
+      this.change.remove(field);
+      for (let e = field[PREFIX_BYTES] === PART ? null : items.entry(field); e !== null; e = e.next) {
+        const inner = Value.ofItem(field, e.data, null, '', 0);
+        if (inner.id !== '') this.removeItemsWithin(inner);
+      }
+    }
+  }
+
+  /** @param event its name in keyspace notifications */
+  done(event: string): void {
+    if (this.known !== null && this.writtenBytes > 0) this.sweepOrphans(this.known);
+    this.change.done(event);
+  }
+
+  private sweepOrphans(document: Document): void {
+    const { change } = this;
+    const { keys, server } = this.c;
+    const { size } = document.items;
+    if (
+      keys.isSoleMember ||
+      size === 1 ||
+      size > MOST_SWEPT_ITEMS ||
+      server.random.next() * WRITES_PER_SWEPT_ITEM * size > 1
+    )
+      return;
+    for (const field of orphansOf(document, (stamp) => keys.isBehindHorizon(stamp)))
+      if (!change.hasWritten(field)) change.remove(field);
+  }
+}
+
+/** An element's field says where it stands. */
+function numOf({ name, position }: Value): number {
+  return name === '' ? 0 : position;
+}

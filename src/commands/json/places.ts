@@ -1,0 +1,42 @@
+/** The places of elements that are added to an array. They are those of lists (`crdt/collections/list`). */
+import { ReplyError } from '../../base/errors.ts';
+import { ACTOR_BYTES, actorNumber } from '../../causality/actors.ts';
+import { placeBetween, placeOf } from '../../crdt/collections/list.ts';
+import { numberAt } from '../../crdt/core/list-position.ts';
+import { isInserted } from '../../crdt/documents/document.ts';
+import { INSERTED, PLACE_GAP, PREFIX_BYTES } from '../../crdt/documents/layout.ts';
+import type { Value } from '../../crdt/documents/value.ts';
+
+/** A place grows by about a byte with each element that is put between the two newest. */
+const MOST_PLACE_BYTES = 4096;
+const CROWDED = new ReplyError('ERR too many elements were inserted at this place; write the array anew with JSON.SET');
+
+/** In the places of a text's elements. It sorts before all others. */
+const FIRST_ACTOR = '\0'.repeat(ACTOR_BYTES);
+
+/** Like a list's, it begins with one byte that does not count. */
+function placeIn({ field, position }: Value): string {
+  return isInserted(field)
+    ? field.slice(PREFIX_BYTES)
+    : placeOf((position + 1) * PLACE_GAP, actorNumber(FIRST_ACTOR), 0);
+}
+
+/**
+ * Returns the field of the k-th new element. It has the stamp, so that it is never that of a removed element, which
+ * another side may still write to.
+ */
+export function fieldsBetween(
+  array: Value,
+  before: Value | null,
+  after: Value | null,
+  actor: number,
+  stamp: number,
+): (k: number) => string {
+  let path = '';
+  let n = stamp;
+  if (before !== null && after !== null) path = placeBetween(placeIn(before), placeIn(after), actor).slice(1);
+  else if (before !== null) n = Math.max(stamp, numberAt(placeIn(before), 1) + 1);
+  else if (after !== null) n = Math.min(-stamp, numberAt(placeIn(after), 1) - 1);
+  if (path.length > MOST_PLACE_BYTES) throw CROWDED;
+  return (k) => array.prefix + INSERTED + path + placeOf(n, actor, k).slice(1);
+}

@@ -1,0 +1,106 @@
+/** What JSON commands on two sides of a cut come to: the table of docs/JSON.md, in short and in long containers. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { DOCUMENT } from '../../crdt/core/kinds.ts';
+import { race, Side } from '../../sim/sides.ts';
+import { VirtualTime } from '../../sim/world/time.ts';
+
+const MEMBERS = '"a":0,"n":10,"f":0.5,"s":"x","t":true,"l":[10,11,12],"o":{"p":1}';
+const FILLING = Array.from({ length: 600 }, (_, i) => `"m${i}":${i}`).join();
+const commands = (list: string) => list.split('; ').map((line) => `JSON.${line.replace(/ |$/, ' k ').trim()}`);
+
+/** One side, the other side, a path, and what it then matches. */
+const ROWS = [
+  ['SET $.a 1', 'SET $.b 2', '$["a","b"]', '[1,2]'],
+  ['SET $.a 1', 'SET $.a [2]', '$.a', '[[2]]'],
+  ['SET $.a {"x":1}', 'SET $.a {"y":2}', '$.a', '[{"y":2}]'],
+  ['SET $ {"x":1}', 'SET $ [2]', '$', '[[2]]'],
+  ['ARRAPPEND $.l 1 2', 'ARRAPPEND $.l 3 4', '$.l', '[[10,11,12,1,2,3,4]]'],
+  ['SET $.q [] NX; ARRAPPEND $.q 1', 'SET $.q [] NX; ARRAPPEND $.q 2', '$.q', '[[1,2]]'],
+  ['MERGE $ {"o":{"p":null,"x":1}}', 'MERGE $ {"o":{"y":2}}', '$.o', '[{"x":1,"y":2}]'],
+  ['MERGE $ {"new":{"x":1}}', 'MERGE $ {"new":{"y":2}}', '$.new', '[{"x":1,"y":2}]'],
+  ['STRAPPEND $.s "a"', 'STRAPPEND $.s "b"', '$.s', '["xb"]'],
+  ['NUMMULTBY $.n 2', 'NUMMULTBY $.n 3', '$.n', '[30]'],
+];
+/** It does not matter which is the later one. */
+const IN_ANY_ORDER = [
+  ['SET $.a 1', 'DEL $.a', '$.a', '[1]'],
+  ['SET $ {"x":1}', 'DEL', '$', '[{"x":1}]'],
+  ['NUMINCRBY $.n 5', 'NUMINCRBY $.n 3', '$.n', '[18]'],
+  ['NUMINCRBY $.f 0.25', 'NUMINCRBY $.f 1.25', '$.f', '[2.0]'],
+  ['NUMINCRBY $.l[*] 5; NUMINCRBY $.l[*] 1', 'NUMINCRBY $.l[1:] 3', '$.l', '[[16,20,21]]'],
+  ['NUMINCRBY $.a -9223372036854775807', 'NUMINCRBY $.a -9223372036854775807', '$.a', '[-1.8446744073709552e19]'],
+  ['NUMINCRBY $.f 1e308', 'NUMINCRBY $.f 1e308', '$.f', '[1.7976931348623157e308]'],
+  ['SET $.n 100', 'NUMINCRBY $.n 5', '$.n', '[105]'],
+  ['SET $.n {"x":1}', 'NUMINCRBY $.n 5', '$.n', '[{"x":1}]'],
+  ['DEL $.n', 'NUMINCRBY $.n 5', '$.n', '[5]'],
+  ['CLEAR $.n', 'NUMINCRBY $.n 5', '$.n', '[5]'],
+  ['CLEAR $', 'NUMINCRBY $.n 5', '$', '[{"n":5}]'],
+  ['ARRPOP $.l 0', 'SET $.l[2] 7', '$.l', '[[11,7]]'],
+  ['ARRPOP $.l 0', 'ARRINSERT $.l 2 7 8', '$.l', '[[11,7,8,12]]'],
+  ['ARRPOP $.l', 'ARRPOP $.l', '$.l', '[[10,11]]'],
+  ['CLEAR $.o', 'SET $.o.x 1', '$.o', '[{"x":1}]'],
+  ['CLEAR $', 'SET $.x 1', '$', '[{"x":1}]'],
+  ['ARRTRIM $.l 1 1', 'ARRAPPEND $.l 7', '$.l', '[[11,7]]'],
+  ['DEL $.o', 'SET $.o.x 1', '$.o', '[]'],
+  ['SET $.o {}', 'SET $.o.x 1', '$.o', '[{}]'],
+  ['SET $ {"o":{}}', 'SET $.o.x 1', '$', '[{"o":{}}]'],
+  ['DEL', 'SET $.o.x 1', '$', null],
+  ['TOGGLE $.t', 'TOGGLE $.t', '$.t', '[false]'],
+];
+
+for (const [one, other, path, shown] of [...ROWS, ...IN_ANY_ORDER, ...IN_ANY_ORDER.map(([a, b, ...rest]) => [b, a, ...rest])])
+  test(`${one} beside ${other}`, async () => {
+    const after = { [`JSON.GET k ${path}`]: shown, 'COPY k copy': Number(shown !== null), [`JSON.GET copy ${path}`]: shown };
+    const beginnings = [
+      `SET $ {${MEMBERS}}`,
+      `SET $ {${FILLING},${MEMBERS}}`,
+      `MERGE $ {${MEMBERS}}`,
+      `SET $ {${MEMBERS.replace(':10', ':3')}}; NUMINCRBY $.n 7`,
+    ];
+    for (const before of beginnings) await race({ before: commands(before), one: commands(one), other: commands(other), after });
+  });
+
+test('two sides that make an empty document fill the same one', () =>
+  race({ one: commands('SET $ {} NX; SET $.a 1'), other: commands('SET $ {} NX; SET $.b 2'), after: { 'JSON.GET k': '{"a":1,"b":2}' } }));
+
+test('a key without its root does not exist, though it has a TTL, and a new document has nothing of it', () =>
+  race({
+    before: commands('SET $ {}'),
+    one: ['DEL k'],
+    other: ['JSON.SET k $.a 1', 'EXPIRE k 100'],
+    after: { 'TYPE k': 'none', 'JSON.GET k': null, 'JSON.SET k $ {} NX': 'OK', 'JSON.GET k $': '[{}]', 'TTL k': -1 },
+  }));
+
+test('setting the root keeps the TTL, and does not hold it against EXPIRE', async () => {
+  for (const text of ['[1]', `[${'1,'.repeat(50_000)}1]`])
+    await race({ before: ['JSON.SET k $ {}', 'EXPIRE k 900'], one: ['EXPIRE k 100'], other: [`JSON.SET k $ ${text}`], after: { 'TTL k': 100, 'JSON.GET k': text } });
+});
+
+test('a new element does not take the place of a removed one', () =>
+  race({
+    before: commands('SET $ [1,3]; ARRINSERT $ 1 2'),
+    one: commands('ARRPOP $ 1; ARRINSERT $ 1 "new"'),
+    other: commands('SET $[1] "set"'),
+    after: { 'JSON.GET k': '[1,"set","new",3]' },
+  }));
+
+test('an orphan stays until it is behind the horizon, and then goes with a later write', async () => {
+  const time = new VirtualTime();
+  const [a, b] = [await Side.open(1, time), await Side.open(2, time)];
+  a.run(`JSON.SET k $ {${MEMBERS}}`);
+  b.join('k', a.state('k'));
+  a.run('JSON.DEL k $.o');
+  a.run('JSON.ARRAPPEND k $.l {}');
+  a.run('JSON.SET k $.l[3].x 1');
+  b.run('JSON.SET k $.o.x 1');
+  a.join('k', b.state('k'));
+  const shown = a.run('JSON.GET k');
+  await time.advance(5);
+  for (const [horizon, items] of [[0, 6], [time.now(), 5]]) {
+    a.store.keys.removalRules = { ...a.store.keys.removalRules, horizon: () => horizon };
+    for (let i = 0; i < 500; i++) a.run('JSON.SET k $.a 0');
+    assert.equal(a.state('k').itemsOf(DOCUMENT).size, items);
+    assert.equal(a.run('JSON.GET k'), shown);
+  }
+});

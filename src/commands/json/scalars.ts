@@ -1,0 +1,79 @@
+/** The JSON commands that change numbers, strings and booleans. Only increments add up when two sides make them. */
+import { ReplyError } from '../../base/errors.ts';
+import { INT64_MAX, INT64_MIN } from '../../base/integer.ts';
+import { floatText, isFloat, isNumber } from '../../json/numbers.ts';
+import { canonical } from '../../json/scanner.ts';
+import { isString, kindOf, unquote } from '../../json/text.ts';
+import type { CommandContext, Handler } from '../core/command.ts';
+import { checkLength } from '../core/size-limits.ts';
+import { scalarInput } from './input.ts';
+import { replyNumber } from './inspect.ts';
+import { changeEach, LEGACY_ROOT, pathIn, replyEach } from './matches.ts';
+
+const NOT_A_NUMBER = new ReplyError('ERR bad input number');
+const NOT_FINITE = new ReplyError('ERR result is not a number');
+const OVERFLOW = new ReplyError('ERR numeric overflow');
+
+type Operator = '+' | '*' | '**';
+
+function calculate(a: string, operator: Operator, b: string): string {
+  if (isFloat(a) || isFloat(b) || (operator === '**' && b.startsWith('-'))) {
+    const [x, y] = [Number(a), Number(b)];
+    const n = operator === '+' ? x + y : operator === '*' ? x * y : x ** y;
+    if (!Number.isFinite(n)) throw NOT_FINITE;
+    return floatText(n);
+  }
+  const [x, y] = [BigInt(a), BigInt(b)];
+  // only 0, 1 and -1 have a power of 64 or more that fits
+  const n = operator === '+' ? x + y : operator === '*' ? x * y : x ** (y < 64n ? y : 64n + (y % 2n));
+  if (n < INT64_MIN || n > INT64_MAX) throw OVERFLOW;
+  return String(n);
+}
+
+export function numberCommand(operator: Operator): Handler {
+  return (c) => {
+    const { out } = c;
+    const path = pathIn(c, 2);
+    const by = canonical(c.argv.str(3));
+    if (!isNumber(by)) throw NOT_A_NUMBER;
+    const results = changeEach(c, path, 'number', (editor, number) => {
+      const result = calculate(number.text, operator, by);
+      if (operator === '+') editor.increment(number, by, result);
+      else editor.replace(number, scalarInput(result));
+      return result;
+    });
+    if (!out.resp3) {
+      out.bulk(path.isLegacy ? results[0]! : `[${results.map(String).join()}]`);
+      return;
+    }
+    out.array(results.length);
+    for (const result of results)
+      if (result === null) out.nil();
+      else replyNumber(out, result);
+  };
+}
+
+export function jsonToggle(c: CommandContext): void {
+  const path = pathIn(c, 2, 3);
+  const results = changeEach(c, path, 'boolean', (editor, value) => {
+    const result = value.text === 'false';
+    editor.replace(value, scalarInput(String(result)));
+    return path.isLegacy ? String(result) : Number(result);
+  });
+  replyEach(c, path, results);
+}
+
+export function jsonStrAppend(c: CommandContext): void {
+  const { argv } = c;
+  const path = argv.argc === 3 ? LEGACY_ROOT : pathIn(c, 2, 4);
+  const tail = canonical(argv.str(argv.argc - 1));
+  if (!isString(tail))
+    throw new ReplyError(`WRONGTYPE wrong type of value - expected string but found ${kindOf(tail)}`);
+  const results = changeEach(c, path, 'string', (editor, string) => {
+    checkLength(c, string.text.length, string.text.length + tail.length - 2);
+    const text = string.text.slice(0, -1) + tail.slice(1);
+    editor.replace(string, scalarInput(text));
+    return unquote(text).length;
+  });
+  replyEach(c, path, results);
+}

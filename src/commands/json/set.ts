@@ -1,0 +1,178 @@
+/** The JSON commands that write or remove values of any kind. */
+import { ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
+import { DOCUMENT, eventClassOf } from '../../crdt/core/kinds.ts';
+import type { Value } from '../../crdt/documents/value.ts';
+import { isNumber } from '../../json/numbers.ts';
+import { isStatic, type Path } from '../../json/path.ts';
+import { canonical } from '../../json/scanner.ts';
+import { isArray, isContainer, isObject, membersOf } from '../../json/text.ts';
+import type { CommandContext } from '../core/command.ts';
+import { Editor } from './editor.ts';
+import { type Input, inputOf, inputsIn } from './input.ts';
+import { NO_KEY, OUT_OF_BOUNDS, outermost, pathIn, select } from './matches.ts';
+
+const NOT_AT_ROOT = new ReplyError('ERR new objects must be created at the root');
+const NOT_STATIC = new ReplyError('ERR wrong static path');
+const NO_PARENT = new ReplyError('ERR a path of JSON.MSET does not exist, and no object is there to add it to');
+const NO_FPHA = new ReplyError('ERR FPHA is not supported: numbers are kept as doubles');
+/** From this many items on, it is cheaper to replace the key than its items. */
+const MANY_ITEMS = 64;
+const EMPTY_OBJECT = inputOf('{}');
+const ZERO = inputOf('0');
+
+/** Where a path without matches would add a member; null if it leads to no object. */
+function placeToAdd({ document }: Editor, { steps }: Path): { object: Value; name: string } | null {
+  if (!steps.every(isStatic)) throw NOT_STATIC;
+  const [last] = steps.at(-1)!.selectors;
+  const [parent] = select(document, steps.slice(0, -1));
+  if (parent === undefined) return null;
+  if (last.is === 'name') return isObject(parent.text) ? { object: parent, name: last.name } : null;
+  if (isArray(parent.text)) throw OUT_OF_BOUNDS;
+  return null;
+}
+
+/** Returns whether it has written. @param i the argument with the key. @param only 'nx', 'xx' or '' */
+function set(c: CommandContext, i: number, path: Path, input: Input, only: string, event: string): boolean {
+  let editor = new Editor(c, i);
+  if (path.steps.length === 0) {
+    if (only === (editor.exists ? 'nx' : 'xx')) return false;
+    const isLarge = editor.exists && editor.itemCount + input.parts.length >= MANY_ITEMS;
+    if (isLarge && c.keys.peek(c.db, c.argv.str(i), c.slot(i))!.deadline === 0) editor = new Editor(c, i, true);
+    editor.setRoot(input);
+  } else if (!editor.exists) {
+    if (only === 'xx') return false;
+    throw NOT_AT_ROOT;
+  } else {
+    const matches = outermost(select(editor.document, path.steps));
+    if (only === (matches.length > 0 ? 'nx' : 'xx')) return false;
+    editor.forEach(matches, (value) => editor.replace(value, input), input.bytes);
+    if (matches.length === 0) {
+      const place = placeToAdd(editor, path);
+      if (place === null) return false;
+      editor.add(place.object, place.name, input);
+    }
+  }
+  editor.done(event);
+  return true;
+}
+
+export function jsonSet(c: CommandContext): void {
+  const { argv } = c;
+  let only = '';
+  for (let i = 4; i < argv.argc; i++) {
+    if (argv.is(i, 'FPHA')) throw NO_FPHA;
+    if (only !== '' || !(argv.is(i, 'NX') || argv.is(i, 'XX'))) throw SYNTAX_ERROR;
+    only = argv.lower(i);
+  }
+  if (set(c, 1, pathIn(c, 2), inputsIn(c, 3, 4)[0], only, 'json.set')) c.out.ok();
+  else c.out.nil();
+}
+
+export function jsonMset(c: CommandContext): void {
+  const { argv, keys, db } = c;
+  if (argv.argc % 3 !== 1) throw wrongArity('json.mset');
+  // nothing may be missing once the first is written
+  for (let i = 1; i < argv.argc; i += 3) keys.peekForWrite(db, argv.str(i), c.slot(i));
+  const inputs = inputsIn(c, 3, argv.argc, 3);
+  const { notify } = keys.listener;
+  const events: Parameters<NonNullable<typeof notify>>[] = [];
+  // a later path may lead into an earlier value, so they can't all be checked first
+  if (notify !== null) keys.listener.notify = (...event) => void events.push(event);
+  try {
+    keys.undo.allOrNothing(() => {
+      for (const [k, input] of inputs.entries())
+        if (!set(c, 1 + 3 * k, pathIn(c, 2 + 3 * k), input, '', 'json.mset')) throw NO_PARENT;
+    });
+  } finally {
+    keys.listener.notify = notify;
+  }
+  for (const event of events) notify!(...event);
+  c.out.ok();
+}
+
+// ---------------------------------------------------------------------- merge patches (RFC 7396)
+
+function withoutNulls(patch: string): string {
+  if (!isObject(patch) || !patch.includes(':null')) return patch;
+  const kept = [...membersOf(patch)].filter(([, value]) => value !== 'null');
+  return `{${kept.map(([name, value]) => `${name}:${withoutNulls(value)}`).join()}}`;
+}
+
+/** Writes a value where none was. In a cluster an object is written member by member, so that two merges both count. */
+function create(c: CommandContext, editor: Editor, text: string, write: (input: Input) => Value): void {
+  if (c.keys.isSoleMember || !isObject(text)) {
+    write(inputOf(text));
+    return;
+  }
+  const object = write(EMPTY_OBJECT);
+  for (const [name, value] of membersOf(text)) create(c, editor, value, (input) => editor.add(object, name, input));
+}
+
+function merge(c: CommandContext, editor: Editor, target: Value, patch: string): void {
+  if (!isObject(patch) || !isObject(target.text)) {
+    editor.replace(target, inputOf(withoutNulls(patch)));
+    return;
+  }
+  const removed: Value[] = [];
+  for (const [name, value] of membersOf(patch)) {
+    const member = editor.document.member(target, name);
+    if (value === 'null') {
+      if (member !== null) removed.push(member);
+    } else if (member !== null) merge(c, editor, member, value);
+    else create(c, editor, withoutNulls(value), (input) => editor.add(target, name, input));
+  }
+  editor.remove(removed);
+}
+
+export function jsonMerge(c: CommandContext): void {
+  const path = pathIn(c, 2);
+  const editor = new Editor(c, 1);
+  const patch = canonical(c.argv.str(3));
+  const matches = editor.exists ? outermost(select(editor.document, path.steps)) : [];
+  if (matches.length > 0) editor.forEach(matches, (value) => merge(c, editor, value, patch), patch.length);
+  else if (path.steps.length === 0) create(c, editor, patch, (input) => editor.setRoot(input));
+  else if (!editor.exists) throw NOT_AT_ROOT;
+  else {
+    const place = placeToAdd(editor, path);
+    if (place === null) {
+      c.out.nil();
+      return;
+    }
+    create(c, editor, patch, (input) => editor.add(place.object, place.name, input));
+  }
+  editor.done('json.merge');
+  c.out.ok();
+}
+
+// ---------------------------------------------------------------------- removals
+
+export function jsonDel(c: CommandContext): void {
+  const { argv, keys, db } = c;
+  const { steps } = pathIn(c, 2, 3);
+  const editor = new Editor(c, 1);
+  const matches = editor.exists ? outermost(select(editor.document, steps)) : [];
+  if (steps.length > 0) {
+    const byParent = new Map<string, Value[]>();
+    for (const value of matches)
+      if (!byParent.get(value.parent!.prefix)?.push(value)) byParent.set(value.parent!.prefix, [value]);
+    for (const members of byParent.values()) editor.remove(members);
+    editor.done('json.del');
+  } else if (editor.exists) {
+    keys.writer.remove(db, keys.peekForWrite(db, argv.str(1), c.slot(1))!);
+    keys.listener.notify?.(db, 'json.del', argv.str(1), eventClassOf(DOCUMENT));
+  } else keys.writer.removeHidden(db, keys.objectOf(db, argv.str(1), c.slot(1)));
+  c.out.int(matches.length);
+}
+
+export function jsonClear(c: CommandContext): void {
+  const { steps } = pathIn(c, 2, 3);
+  const editor = new Editor(c, 1);
+  if (!editor.exists) throw NO_KEY;
+  const { document } = editor;
+  const cleared = outermost(select(document, steps)).filter((value) =>
+    isContainer(value.text) ? document.lengthOf(value) > 0 : isNumber(value.text) && Number(value.text) !== 0,
+  );
+  editor.forEach(cleared, (value) => (isNumber(value.text) ? editor.replace(value, ZERO) : editor.clear(value)));
+  editor.done('json.clear');
+  c.out.int(cleared.length);
+}

@@ -1,0 +1,235 @@
+/** What a JSON document shows: its texts with the items that lie over them (`layout`). No tree is kept in memory. */
+import { AHEAD_ITEMS } from '../../base/limits.ts';
+import { atOnce, type Work } from '../../base/time-slices.ts';
+import { isNumber } from '../../json/numbers.ts';
+import type { Tree } from '../../json/select.ts';
+import { isContainer, isObject } from '../../json/text.ts';
+import type { Entry } from '../core/entry.ts';
+import { hasOnlyPlainEntries, shownOf, withTextBase } from '../core/item-counter.ts';
+import type { Items } from '../core/items.ts';
+import { numberAt } from '../core/list-position.ts';
+import {
+  INSERTED,
+  isStub,
+  lengthOf,
+  MARK,
+  MEMBER,
+  PART,
+  PLACE_GAP,
+  PREFIX_BYTES,
+  prefixOf,
+  ROOT,
+  SUFFIX_AT,
+  u32,
+  u32At,
+} from './layout.ts';
+import { Texts } from './texts.ts';
+import { Part, Value } from './value.ts';
+
+/** Printing a value takes about as long as copying this much text. */
+const VALUE_BYTES = 256;
+const PRINTED_SLICE_BYTES = 256 * 1024;
+
+export const isInserted = (field: string) => field[PREFIX_BYTES] === INSERTED;
+
+/** How many elements of the text come before an inserted one, removed or not. */
+const ordinalsBefore = (field: string) => Math.floor(numberAt(field, SUFFIX_AT) / PLACE_GAP);
+
+export interface Elements {
+  readonly length: number;
+  at(i: number): Value;
+}
+
+/** Takes the pieces of a text. `cost` is the work since others had their turn, in bytes. */
+export interface Printer {
+  write(piece: string): void;
+  cost: number;
+}
+
+export class Document implements Tree<Value> {
+  readonly items: Items;
+  readonly texts: Texts;
+  readonly root: Value;
+  private knownBytes = 0;
+
+  constructor(items: Items) {
+    this.items = items;
+    this.texts = new Texts(items);
+    this.root = Value.ofItem(ROOT, items.at(0)!.data, null, '', 0);
+  }
+
+  get bytes(): number {
+    if (this.knownBytes === 0) for (const leaf of this.items.leaves.leaves()) this.knownBytes += leaf.size;
+    return this.knownBytes;
+  }
+
+  /** The ranks of the items of the containers in a value's or a part's text. */
+  ranksWithin(x: Value | Part): [from: number, to: number] {
+    const [id, length] = x instanceof Part ? [x.container.id, x.text.length] : [x.id, lengthOf(x.text)];
+    return this.texts.ranks(prefixOf(id, x.offset), prefixOf(id, x.offset + length));
+  }
+
+  /** Does it show its text as that stands? */
+  isUntouched(x: Value | Part): boolean {
+    if (x instanceof Part && x.count === 1) return this.isUntouched(x.at(x.first));
+    if (x instanceof Value && (!isContainer(x.text) || isStub(x.text))) return !isStub(x.text);
+    if (this.items.size === 1) return true;
+    const [from, to] = this.ranksWithin(x);
+    return from === to;
+  }
+
+  /** What the container's text has where the item with this field stands. */
+  beneath(container: Value, field: string): Value | null {
+    if (isInserted(field)) return null;
+    if (isObject(container.text)) return this.texts.named(container, field.slice(SUFFIX_AT));
+    const ordinal = u32At(field, SUFFIX_AT);
+    return this.texts.partWith(container, ordinal)?.at(ordinal) ?? null;
+  }
+
+  /** The same if it is a number, to which increments add until an item replaces it. */
+  baseOf(container: Value | null, field: string): string | null {
+    const text = container === null ? '' : (this.beneath(container, field)?.text ?? '');
+    return isNumber(text) ? text : null;
+  }
+
+  /** Null for a mark. */
+  private shown(container: Value, head: Entry): Value | null {
+    const { field } = head;
+    const base = hasOnlyPlainEntries(head) ? null : this.baseOf(container, field);
+    const { data, num } = shownOf(base === null ? head : withTextBase(field, base, head));
+    if (data === MARK) return null;
+    if (isObject(container.text)) return Value.ofItem(field, data, container, field.slice(SUFFIX_AT), num);
+    return Value.ofItem(
+      field,
+      data,
+      container,
+      '',
+      isInserted(field) ? ordinalsBefore(field) - 0.5 : u32At(field, SUFFIX_AT),
+    );
+  }
+
+  private entry(container: Value, suffix: string): Entry | null {
+    return this.items.size === 1 ? null : this.items.entry(container.prefix + MEMBER + suffix);
+  }
+
+  member(object: Value, name: string): Value | null {
+    const head = this.entry(object, name);
+    return head === null ? this.texts.named(object, name) : this.shown(object, head);
+  }
+
+  elements(array: Value): Elements {
+    const { items, texts } = this;
+    const left = texts.ordinalsLeft(array);
+    const inText = left.countBelow(Number.POSITIVE_INFINITY);
+    const [from, to] = texts.ranks(array.prefix + INSERTED, array.prefix + MEMBER);
+    const indexOfInserted = (k: number) => k + left.countBelow(ordinalsBefore(items.fieldAt(from + k)!));
+    const at = (i: number) => {
+      // the number of inserted elements before it
+      let k = Math.max(0, i - inText);
+      for (let most = Math.min(i, to - from); k < most; ) {
+        const middle = (k + most) >>> 1;
+        if (indexOfInserted(middle) < i) k = middle + 1;
+        else most = middle;
+      }
+      if (from + k < to && indexOfInserted(k) === i) return this.shown(array, items.leaves.at(from + k)!)!;
+      const ordinal = left.at(i - k);
+      const head = this.entry(array, u32(ordinal));
+      return head === null ? texts.partWith(array, ordinal)!.at(ordinal) : this.shown(array, head)!;
+    };
+    return { length: inText + to - from, at };
+  }
+
+  /** The members that have items, by their positions, and the ordinals of the text that items hide. */
+  private *written(container: Value): Work<{ values: Value[]; hidden: Uint32Array }> {
+    const [from, to] = this.texts.ranks(container.prefix, container.prefix + PART);
+    const values: Value[] = [];
+    const hidden: number[] = [];
+    for (let rank = from; rank < to; rank++) {
+      const head = this.items.leaves.at(rank)!;
+      const value = this.shown(container, head);
+      const beneath = this.beneath(container, head.field);
+      if (value !== null) values.push(value);
+      if (beneath !== null) hidden.push(beneath.position);
+      if ((rank - from + 1) % AHEAD_ITEMS === 0) yield;
+    }
+    return { values: values.sort((a, b) => a.position - b.position), hidden: Uint32Array.from(hidden).sort() };
+  }
+
+  /** Like `children`, with untouched parts in place of their members. */
+  *pieces(container: Value): Generator<Value | Part | undefined> {
+    const { values, hidden } = yield* this.written(container);
+    let v = 0;
+    let h = 0;
+    const hasValueBefore = (position: number) => v < values.length && values[v].position < position;
+    for (const part of this.texts.parts(container)) {
+      while (hasValueBefore(part.first)) yield values[v++];
+      if (part.count === 0) continue;
+      if (!hasValueBefore(part.end - 1) && !(hidden[h] < part.end) && this.isUntouched(part)) yield part;
+      else
+        for (let ordinal = part.first; ordinal < part.end; ordinal++) {
+          while (hasValueBefore(ordinal)) yield values[v++];
+          if (hidden[h] === ordinal) h++;
+          else yield part.at(ordinal);
+        }
+    }
+    while (v < values.length) yield values[v++];
+  }
+
+  *children(container: Value): Generator<Value | undefined> {
+    for (const piece of this.isUntouched(container) ? [new Part(container, null)] : this.pieces(container))
+      if (piece instanceof Part)
+        for (let ordinal = piece.first; ordinal < piece.end; ordinal++) yield piece.at(ordinal);
+      else yield piece;
+  }
+
+  /** The same at once. */
+  list(container: Value): Value[] {
+    return [...this.children(container)].filter((child) => child !== undefined);
+  }
+
+  lengthOf(container: Value): number {
+    if (!isObject(container.text)) return this.elements(container).length;
+    let length = 0;
+    for (const piece of this.pieces(container))
+      if (piece !== undefined) length += piece instanceof Part ? piece.count : 1;
+    return length;
+  }
+
+  *printTo(printer: Printer, x: Value | Part): Work<void> {
+    if (printer.cost > PRINTED_SLICE_BYTES) {
+      printer.cost = 0;
+      yield;
+    }
+    printer.cost += VALUE_BYTES + x.text.length;
+    if (x instanceof Part || this.isUntouched(x)) {
+      printer.write(x.text);
+      return;
+    }
+    printer.write(x.text[0]);
+    let comma = '';
+    for (const piece of this.pieces(x)) {
+      if (piece === undefined) {
+        yield;
+        continue;
+      }
+      printer.write(piece instanceof Part || piece.name === '' ? comma : `${comma}${piece.name}:`);
+      yield* this.printTo(printer, piece);
+      comma = ',';
+    }
+    printer.write(isObject(x.text) ? '}' : ']');
+  }
+
+  print(value: Value): string {
+    if (this.isUntouched(value)) return value.text;
+    const pieces: string[] = [];
+    atOnce(this.printTo({ write: (piece) => pieces.push(piece), cost: 0 }, value));
+    return pieces.join('');
+  }
+
+  /** Visits the values that have items, and the containers that lead to items. */
+  eachWritten(visit: (value: Value) => void, from = this.root): void {
+    const isUntouched = this.isUntouched(from);
+    if (from.part === null || !isUntouched) visit(from);
+    if (!isUntouched) for (const piece of this.pieces(from)) if (piece instanceof Value) this.eachWritten(visit, piece);
+  }
+}
