@@ -100,11 +100,14 @@ export async function startRedis(options: RedisOptions = {}, program = 'redis-se
   return { ...(await start('redis-server', program, args, dir, port)), password: options.password };
 }
 
+/** For a server whose replies are compared with those of Redis 8. */
+export const AS_REDIS_8 = ['--shortest-doubles', 'yes'];
+
 export async function startGramme(options: { args?: string[] } = {}): Promise<RunningServer> {
   const port = await freePort();
   const dir = mkdtempSync(join(tmpdir(), 'compat-gramme-'));
   const server = join(ROOT, 'bin/gramme-server');
   const args = [...NODE_FLAGS, server, '--port', String(port), '--save', '', '--dir', dir];
-  args.push(...FEW_PARTITIONS, ...(options.args ?? []));
+  args.push(...FEW_PARTITIONS, ...AS_REDIS_8, ...(options.args ?? []));
   return start('gramme-server', process.execPath, args, dir, port);
 }

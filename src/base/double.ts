@@ -7,6 +7,9 @@ const INFINITE = /^[+-]?inf(inity)?$/i;
 const MINUS = 45;
 const POINT = 46;
 const ZERO = 48;
+const DIGITS = 17;
+/** A double exactly halfway between two numbers of 17 digits is a multiple of this. */
+const HALFWAY_STEP = 2 ** -25;
 /** Integers up to this are printed with all their digits. */
 const MOST_PRINTED_WHOLE = 2 ** 62;
 
@@ -52,6 +55,35 @@ export function formatDouble(n: number): string {
   // Redis spells out up to seven zeros at the end and up to six decimals; any number of them from 0.001 to 10,000
   if (decimals <= 0) return decimals >= -7 ? digits + '0'.repeat(-decimals) : scientific;
   return decimals <= 6 || Math.abs(exponent) <= 3 ? String(n) : scientific;
+}
+
+/** C's `%.17g`, as Redis printed doubles up to 7.0. */
+export function formatAllDigits(n: number): string {
+  if (Number.isSafeInteger(n)) return Object.is(n, -0) ? '-0' : String(n);
+  if (!Number.isFinite(n)) return n > 0 ? 'inf' : n < 0 ? '-inf' : 'nan';
+  const text = Math.abs(n).toExponential(DIGITS - 1);
+  const e = text.indexOf('e');
+  let digits = text[0] + text.slice(2, e);
+  // halfway JavaScript takes the larger one, and C the even one
+  if (digits.charCodeAt(DIGITS - 1) % 2 === 1 && Number.isInteger(n / HALFWAY_STEP)) {
+    const exact = Math.abs(n).toExponential(2 * DIGITS);
+    if (/^\d\.\d{16}50*e/.test(exact)) digits = exact[0] + exact.slice(2, DIGITS + 1);
+  }
+  digits = digits.replace(/0+$/, '');
+  const exponent = Number(text.slice(e + 1));
+  return (n < 0 ? '-' : '') + place(digits, exponent);
+}
+
+/** Digits of which the first counts 10^exponent, as `%g` writes them. */
+function place(digits: string, exponent: number): string {
+  if (exponent < -4 || exponent >= DIGITS) {
+    const sign = exponent < 0 ? '-' : '+';
+    const fraction = digits.length > 1 ? `.${digits.slice(1)}` : '';
+    return `${digits[0]}${fraction}e${sign}${String(Math.abs(exponent)).padStart(2, '0')}`;
+  }
+  if (exponent < 0) return `0.${'0'.repeat(-exponent - 1)}${digits}`;
+  if (digits.length <= exponent + 1) return digits.padEnd(exponent + 1, '0');
+  return `${digits.slice(0, exponent + 1)}.${digits.slice(exponent + 1)}`;
 }
 
 /** What Redis accepts as an infinite number. */

@@ -463,6 +463,13 @@ const SECTIONS: Record<string, Row[]> = {
       'Answer as a Redis Cluster does, for clients that ask every node for SCAN, KEYS, DBSIZE and PUBSUB: each node then reports only its own part. Every node serves every key in any case.',
     ],
     [
+      'shortest-doubles',
+      'no',
+      'run',
+      yesNo,
+      'With yes, scores, coordinates and the numbers of scripts are printed as by Redis 8: 0.1, and not 0.10000000000000001.',
+    ],
+    [
       'cluster-commands',
       'yes',
       'run',

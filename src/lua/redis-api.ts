@@ -1,6 +1,5 @@
 /** The table `redis` of scripts. */
 import { createHash } from 'node:crypto';
-import { formatDouble } from '../base/double.ts';
 import { LUA_LOG_BYTES } from '../base/limits.ts';
 import { REDIS_VERSION } from '../base/version.ts';
 import type { ScriptBytes, ScriptHost } from '../ports/script-vm.ts';
@@ -62,7 +61,7 @@ export class RedisApi {
       const value = m.at(L, i + 1);
       if (m.type(value) === NUMBER) {
         // Lua's own conversion gives only 14 digits; adding 0 takes the sign from a zero
-        m.pushString(L, formatDouble(m.number(value) + 0));
+        m.pushString(L, this.replies.doubleText(m.number(value) + 0));
         m.ex.L(L, i + 1);
       } else if (m.type(value) !== STRING) return 'Lua redis lib command arguments must be strings or integers';
     }

@@ -4,7 +4,7 @@ import { formatDouble } from '../base/double.ts';
 import type { ScriptBytes } from '../ports/script-vm.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
 import { BOOLEAN, type Machine, NUMBER, STRING, TABLE } from './machine.ts';
-import { toInt64 } from './numbers.ts';
+import { formatG, toInt64 } from './numbers.ts';
 
 /** The deepest nesting of tables in a reply. Redis stops at the end of Lua's stack. */
 const MAX_NESTING = 1000;
@@ -34,6 +34,8 @@ export function errorText(reply: string): string {
 }
 
 export class Replies {
+  /** See `ScriptRun`. */
+  shortestDoubles = false;
   private readonly m: Machine;
   private buf!: Buffer;
   private at = 0;
@@ -190,6 +192,10 @@ export class Replies {
     }
   }
 
+  doubleText(n: number): string {
+    return this.shortestDoubles ? formatDouble(n) : formatG(n, 17);
+  }
+
   /** Writes a value as a reply. @param resp3 what the script has set: it decides how false is written */
   write(out: ReplyWriter, value: number, resp3: boolean, depth = 0): void {
     const { m } = this;
@@ -228,7 +234,7 @@ export class Replies {
       return;
     }
     if ((value = field('ok', STRING)) !== 0) out.simple(text(value).replace(/[\r\n]/g, ' '));
-    else if ((value = field('double', NUMBER)) !== 0) out.double(formatDouble(m.number(value)));
+    else if ((value = field('double', NUMBER)) !== 0) out.double(this.doubleText(m.number(value)));
     else if ((value = field('big_number', STRING)) !== 0) out.bigNumber(m.string(value).replace(/[\r\n]/g, ' '));
     else if ((value = field('verbatim_string', TABLE)) !== 0) {
       const format = field('format', STRING, m.word(value));

@@ -223,6 +223,7 @@ export class LuaVM implements ScriptVM {
     this.name = run.name;
     this.out.resp3 = run.resp3;
     api.host = host;
+    place.replies.shortestDoubles = run.shortestDoubles === true;
     api.resp3 = false;
     place.random.seed(run.seed);
     place.cjson.begin();

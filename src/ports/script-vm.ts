@@ -46,6 +46,8 @@ export interface ScriptRun {
   seed: number;
   /** The client's protocol. */
   resp3: boolean;
+  /** Numbers that leave the script have as few digits as possible, and not 17. */
+  shortestDoubles?: boolean;
 }
 
 /** A script that does not compile, with Lua's message. */

@@ -3,7 +3,7 @@
  * when something has arrived. Within a transaction or script commands do not wait, as in Redis.
  */
 
-import { formatDouble, INFINITY, parseDouble } from '../../base/double.ts';
+import { INFINITY, parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { parseLongDouble } from '../../base/longdouble.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
@@ -12,6 +12,7 @@ import { Argv } from '../../resp/argv.ts';
 import type { Blocks, CommandContext, CommandSpec } from '../core/command.ts';
 import { byLeaves } from './by-leaves.ts';
 import { lmove, lmpop, popFrom, rpoplpush } from './lists.ts';
+import { scoreText } from './score-text.ts';
 import { popScored, zmpop } from './zsets.ts';
 
 const NOT_A_FLOAT = new ReplyError('ERR timeout is not a float or out of range');
@@ -71,7 +72,7 @@ const popScore = (max: boolean) => (c: CommandContext) => {
     out.array(3);
     out.bulk(argv.str(i));
     out.bulk(nameIn(member.field));
-    out.double(formatDouble(member.num));
+    out.double(scoreText(c, member.num));
     return;
   }
   out.nilArray();

@@ -1,6 +1,8 @@
 /** Geographical indexes (https://redis.io/docs/latest/commands/?group=geo): sorted sets whose scores are positions. */
+
 import { formatDouble } from '../../base/double.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { formatLongDouble } from '../../base/longdouble.ts';
 import { isLookupCheaper, MemberCursor, pickMembers } from '../../crdt/batch/set-algebra.ts';
 import { scoredField, scoreOrderOf } from '../../crdt/collections/zset.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
@@ -67,9 +69,17 @@ function formatDistance(n: number): string {
   return `${digits.slice(0, -4)}.${digits.slice(-4)}`;
 }
 
-function replyPosition({ out }: CommandContext, position: Position): void {
+/** No coordinate needs more bits behind the point. */
+const FRACTION_BITS = 200;
+
+function withAllDecimals(n: number): string {
+  return formatLongDouble({ mantissa: BigInt(n * 2 ** FRACTION_BITS), exponent: -FRACTION_BITS });
+}
+
+function replyPosition({ out, server }: CommandContext, position: Position): void {
   out.array(2);
-  for (const n of position) out.double(formatDouble(n));
+  const format = server.config.bool('shortest-doubles') ? formatDouble : withAllDecimals;
+  for (const n of position) out.double(format(n));
 }
 
 // ---------------------------------------------------------------------- single members

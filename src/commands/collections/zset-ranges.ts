@@ -3,7 +3,7 @@
  * alike.
  */
 
-import { formatDouble, parseDouble } from '../../base/double.ts';
+import { parseDouble } from '../../base/double.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { orderOf } from '../../base/sorting.ts';
 import { MemberCursor, membersInRange } from '../../crdt/batch/set-algebra.ts';
@@ -18,6 +18,7 @@ import { integer, waiterOf } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO_ACCESS, RW_DELETE } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { byLeaves } from './by-leaves.ts';
+import { scoreText } from './score-text.ts';
 import { memberWriter, ranksOf, readOrder } from './zsets.ts';
 
 const NOT_A_SCORE = new ReplyError('ERR min or max is not a float');
@@ -130,13 +131,8 @@ function selectRanks(order: ScoreOrder, range: Range, { by, reverse, offset, lim
   return [from, to];
 }
 
-function replyRange(
-  { out }: CommandContext,
-  order: ScoreOrder | null,
-  from: number,
-  to: number,
-  query: RangeQuery,
-): void {
+function replyRange(c: CommandContext, order: ScoreOrder | null, from: number, to: number, query: RangeQuery): void {
+  const { out } = c;
   const { withScores, reverse } = query;
   const nested = withScores && out.resp3;
   const count = Math.max(0, to - from);
@@ -144,7 +140,7 @@ function replyRange(
   const write = (score: number, buf: Buffer, start: number, end: number) => {
     if (nested) out.array(2);
     out.bulkFrom(buf, start, end);
-    if (withScores) out.double(formatDouble(score));
+    if (withScores) out.double(scoreText(c, score));
   };
   order?.walkNames(from, to, write, reverse);
 }
@@ -161,7 +157,7 @@ function zrange(form: RangeForm): Handler {
     if (isLong(c, to - from)) (items as Items).requireAllLeaves();
     if (!form.store && isLong(c, to - from))
       replyLong(c, source, items as Items, (out) =>
-        order!.each(memberWriter(out, to - from, query.withScores), query.reverse, from, to),
+        order!.each(memberWriter(c, out, to - from, query.withScores), query.reverse, from, to),
       );
     else if (!form.store) replyRange(c, order, from, to, query);
     else {

@@ -3,7 +3,6 @@
  * ranges, and `zset-unions` has commands on several sets.
  */
 
-import { formatDouble } from '../../base/double.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { INT64_MAX } from '../../base/integer.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
@@ -33,6 +32,7 @@ import {
 import { ALL_NAMES, byLeaves, ONE_NAME, SECOND_OF_PAIRS } from './by-leaves.ts';
 import { pickCount, pickRanks } from './random-picks.ts';
 import { isOutgrown, scanItems } from './scan-items.ts';
+import { scoreText } from './score-text.ts';
 
 const NOT_A_NUMBER = new ReplyError('ERR resulting score is not a number (NaN)');
 const NX_AND_XX = new ReplyError('ERR XX and NX options at the same time are not compatible');
@@ -123,7 +123,7 @@ export function addScores(c: CommandContext, flags: number, members: readonly Sc
     scoreOrderOf(set.items);
   if (!incr) out.int(flags & CH ? added + updated : added);
   else if (result === null) out.nil();
-  else out.double(formatDouble(result));
+  else out.double(scoreText(c, result));
 }
 
 function zadd(given: number): Handler {
@@ -209,17 +209,18 @@ export function zmpop(c: CommandContext, at = 1, checkLast?: (argv: Argv) => unk
 
 /** Replies with members in order, with their scores if wanted. `nested` puts each pair into an array. */
 export function replyMembers(
-  { out }: CommandContext,
+  c: CommandContext,
   members: readonly Item[],
   withScores: boolean,
-  nested = out.resp3,
+  nested = c.out.resp3,
 ): void {
-  const write = memberWriter(out, members.length, withScores, nested);
+  const write = memberWriter(c, c.out, members.length, withScores, nested);
   for (const member of members) write(member);
 }
 
 /** Writes the number of members. Returns the function that writes each of them. */
 export function memberWriter(
+  c: CommandContext,
   out: ReplyWriter,
   count: number,
   withScores: boolean,
@@ -229,7 +230,7 @@ export function memberWriter(
   return ({ field, num }) => {
     if (withScores && nested) out.array(2);
     out.bulk(nameIn(field));
-    if (withScores) out.double(formatDouble(num));
+    if (withScores) out.double(scoreText(c, num));
   };
 }
 
@@ -253,10 +254,11 @@ function zcard(c: CommandContext): void {
   c.out.int(c.look(1, ZSET)?.size ?? 0);
 }
 
-function replyScore({ argv, out }: CommandContext, items: ItemLookup | null, i: number): void {
+function replyScore(c: CommandContext, items: ItemLookup | null, i: number): void {
+  const { argv, out } = c;
   const item = items?.get(fieldNamedBy(ZSET, argv, i)) ?? null;
   if (item === null) out.nil();
-  else out.double(formatDouble(item.num));
+  else out.double(scoreText(c, item.num));
 }
 
 function zscore(c: CommandContext): void {
@@ -286,7 +288,7 @@ function zrank(reverse: boolean): Handler {
     const rank = ranksOf(c, 1, items!).rank(item);
     if (withScore) out.array(2);
     out.int(reverse ? items!.size - 1 - rank : rank);
-    if (withScore) out.double(formatDouble(item.num));
+    if (withScore) out.double(scoreText(c, item.num));
   };
 }
 
@@ -310,14 +312,14 @@ function zrandmember(c: CommandContext): void {
     return;
   }
   const ranks = pickRanks(random, order.size, Number(count));
-  const write = memberWriter(out, ranks.length, withScores);
+  const write = memberWriter(c, out, ranks.length, withScores);
   for (const rank of ranks) write(order.at(rank)!);
 }
 
 function zscan(c: CommandContext): void {
   const most = c.server.config.num('zset-max-listpack-entries');
   const all = (items: Items) => (items.size > most || isOutgrown(c) ? null : scoreOrderOf(items).slice(0, items.size));
-  scanItems(c, ZSET, all, ({ num }) => c.out.bulk(formatDouble(num)));
+  scanItems(c, ZSET, all, ({ num }) => c.out.bulk(scoreText(c, num)));
 }
 
 // ---------------------------------------------------------------------- the table's part

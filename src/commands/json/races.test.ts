@@ -58,7 +58,7 @@ for (const [one, other, path, shown] of [...ROWS, ...IN_ANY_ORDER, ...IN_ANY_ORD
       `MERGE $ {${MEMBERS}}`,
       `SET $ {${MEMBERS.replace(':10', ':3')}}; NUMINCRBY $.n 7`,
     ];
-    for (const before of beginnings) await race({ before: commands(before), one: commands(one), other: commands(other), after });
+    for (const before of beginnings) await race({ before: commands(before), one: commands(one!), other: commands(other!), after });
   });
 
 test('two sides that make an empty document fill the same one', () =>
@@ -100,7 +100,7 @@ test('an orphan stays until it is behind the horizon, and then goes with a later
   for (const [horizon, items] of [[0, 6], [time.now(), 5]]) {
     a.store.keys.removalRules = { ...a.store.keys.removalRules, horizon: () => horizon };
     for (let i = 0; i < 500; i++) a.run('JSON.SET k $.a 0');
-    assert.equal(a.state('k').itemsOf(DOCUMENT).size, items);
+    assert.equal(a.state('k').itemsOf(DOCUMENT)!.size, items);
     assert.equal(a.run('JSON.GET k'), shown);
   }
 });
