@@ -12,8 +12,8 @@ import { runOperators } from './operators.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
 import { USUAL, type WorkloadOptions, withShare } from './workload.ts';
 
-const USAGE = `Usage: npm run sim -- --seed N [--nodes M | --sites M,M,...] [--seconds S] [--faults a,b,...|none|all] [--strict] [--linearizable] [--mixed] [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--parts BYTES] [--trace] [--history KEY]
-       npm run sim:soak -- --seeds A-B [--nodes M,... | --sites M,M,... ...] [--seconds S] [--faults ...] [--linearizable] [--mixed] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--parts BYTES]
+const USAGE = `Usage: npm run sim -- --seed N [--nodes M | --sites M,M,...] [--seconds S] [--faults a,b,...|none|all] [--strict] [--linearizable] [--mixed] [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--json SHARE] [--parts BYTES] [--trace] [--history KEY]
+       npm run sim:soak -- --seeds A-B [--nodes M,... | --sites M,M,... ...] [--seconds S] [--faults ...] [--linearizable] [--mixed] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--json SHARE] [--parts BYTES]
        npm run sim -- --operators ACTIONS (--seed N | --seeds A-B) [--trace]
 Faults: ${NAMED_FAULTS.join(' ')}
 `;
@@ -23,6 +23,8 @@ const MAX_PROBLEMS_SHOWN = 12;
 const CLASSES = [
   ['multi', 'm'],
   ['transfers', 't'],
+  ['json', 'n'],
+  ['json', 'u'],
   ['messages', 'p'],
   ['jobs', 'j'],
   ['groups', 'g'],
@@ -66,6 +68,7 @@ function read(argv: string[]): Asked | null {
       direct: { type: 'string' },
       bursts: { type: 'string' },
       multi: { type: 'string' },
+      json: { type: 'string' },
       transfers: { type: 'string' },
       messages: { type: 'string' },
       jobs: { type: 'string' },

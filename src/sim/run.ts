@@ -168,7 +168,7 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
     );
     const of = (kind: string) => past.filter((o) => o.key.startsWith(kind) && final.has(o.key));
     verdicts.push(checkNothingLost(of('r'), final));
-    verdicts.push(checkIncrements([...of('c'), ...of('h'), ...of('z')], final));
+    verdicts.push(checkIncrements([...of('c'), ...of('h'), ...of('z'), ...of('n')], final));
     verdicts.push(checkSiblings(of('d'), final));
     if (options.faults.length === 0) verdicts.push(checkAppends(of('a'), final));
     const added = past.filter((o) => isAddedTo(o.key) && final.has(o.key));

@@ -122,6 +122,16 @@ for (const faults of [['kill', 'power'], ['cut'], ['pause', 'slow'], ['join', 'l
     }
   });
 
+scaledTest('JSON, whatever happens: numbers count exactly, and every element is there once', async () => {
+  const workload = { classes: { n: 50, u: 50 }, hotShare: 0.6, coldKeys: 20 };
+  for (const seed of seeds(1, 2, 60)) {
+    const result = await runSeed({ seed, nodes: seed % 2 === 0 ? 5 : 3, seconds: 4, faults: FAULTS, workload });
+    assert.ok(result.passed, explain(result));
+    for (const name of ['pushes', 'increments'])
+      assert.ok(result.verdicts.find((v) => v.checker === name)!.judged > 20);
+  }
+});
+
 longTest('fields with deadlines, whatever happens: none is back after its time', async () => {
   const workload = { classes: { f: 60, h: 20, r: 10 }, hotShare: 0.6, thinkMs: 10 };
   for (const seed of seeds(0, 2)) {

@@ -10,7 +10,7 @@
  *   `h` and `z` counters that are fields of hashes and scores, `f` fields with short deadlines, `l`, `s` and `o` lists,
  *   sets and streams that are added to, `t` accounts between which transactions and scripts move amounts, `q` queues
  *   that some push to and others wait at, `p` numbers that others are told of (`messages`), `j` queues of jobs that
- *   are moved to a second list, `g` streams that a group reads.
+ *   are moved to a second list, `g` streams that a group reads, `n` and `u` JSON (`documents`).
  *
  * A few keys of each class are hot.
  */
@@ -19,6 +19,7 @@ import type { FamilyOp, Op, OpName } from './checkers/history.ts';
 import { NO_SUCH_KEY } from './checkers/isolation.ts';
 import { DELIVERED_AT_ONCE } from './checkers/jobs.ts';
 import { type Ground, type Machine, mix } from './cluster.ts';
+import { addElement, HOT_DOCUMENT, increment, readDocument } from './documents.ts';
 import { Messages, readNumber } from './messages.ts';
 import type { Outcome, Reply, SimClient } from './world/client.ts';
 import { SeededRandom } from './world/random.ts';
@@ -41,7 +42,9 @@ export type KeyClass =
   | 'o'
   | 'p'
   | 'j'
-  | 'g';
+  | 'g'
+  | 'n'
+  | 'u';
 
 export interface WorkloadOptions {
   clients: number;
@@ -126,6 +129,7 @@ export class Workload {
   private nextId = 1;
   private stopped = false;
   private groups: Promise<void> | null = null;
+  private documents: Promise<void> | null = null;
   private running: Promise<void>[] = [];
 
   constructor(cluster: Ground, seed: number, options: WorkloadOptions) {
@@ -150,6 +154,7 @@ export class Workload {
     this.stopped = false;
     if (this.generation++ === 0 && this.options.classes.p) this.messages.listen();
     if (classes.g) this.groups ??= this.makeGroups();
+    if (classes.n || classes.u) this.documents ??= this.makeDocuments();
     this.running = this.clients.map((c) => this.client(c, classes, readOnly));
   }
 
@@ -168,6 +173,7 @@ export class Workload {
 
   private async client(c: Client, classes: WorkloadOptions['classes'], readOnly: readonly KeyClass[]): Promise<void> {
     const { cluster, options } = this;
+    if (this.documents !== null) await this.documents;
     while (!this.stopped) {
       await cluster.time.sleep(-Math.log(1 - c.random.next()) * options.thinkMs);
       if (this.stopped) return;
@@ -233,8 +239,13 @@ export class Workload {
       if (readOnly || dice < 0.4) return this.run(c, 'get', key, ['ZSCORE', key, 'n']);
       return this.run(c, 'incr', key, ['ZINCRBY', key, '1', 'n']);
     }
+    if (kind === 'n') {
+      if (readOnly || dice < 0.4) return this.run(c, 'get', key, readDocument(key));
+      return this.run(c, 'incr', key, increment(key, dice));
+    }
     if (isAddedTo(key)) {
       const text = `<${id}>`;
+      if (kind === 'u') return this.run(c, 'append', key, addElement(key, text, dice), { value: text });
       const [name, ...rest] =
         kind === 's' ? ['SADD'] : kind === 'o' ? ['XADD', '*', 't'] : [dice < 0.5 ? 'LPUSH' : 'RPUSH'];
       return this.run(c, 'append', key, [name, key, ...rest, text], { value: text });
@@ -282,6 +293,13 @@ export class Workload {
     if (dice < 0.8) return this.run(c, 'move', key, [`${b}LMOVE`, key, secondOf(key), 'LEFT', 'RIGHT', ...wait]);
     const list = dice < 0.88 ? key : secondOf(key);
     return this.run(c, 'pop', list, [`${b}LPOP`, list, ...wait]);
+  }
+
+  private async makeDocuments(): Promise<void> {
+    const { cluster } = this;
+    for (let i = 0; i < this.options.hotKeys; i++)
+      for (const key of [`nh${i}`, `uh${i}`])
+        await cluster.sites[0].ask(cluster.machines[0], ['JSON.SET', key, '$', HOT_DOCUMENT]);
   }
 
   private async makeGroups(): Promise<void> {
@@ -475,6 +493,8 @@ export class Workload {
       else if (o.name === 'deliver') o.values = valuesOf(o.key, (reply as Reply[][] | null)?.[0][1] ?? []);
       else if (o.name === 'pending') o.values = (reply as string[][]).map(([id]) => id);
       else if (o.name === 'setnx') o.reply = reply === null ? '0' : '1';
+      // to the checkers a counter does not exist before its first increment
+      else if (o.key.startsWith('nh') && reply === '0') o.reply = null;
       else {
         // of commands about fields there is a list
         const [first] = Array.isArray(reply) ? reply : [reply];
@@ -501,7 +521,7 @@ export class Workload {
 
 /** Is it a collection that has only been added to? */
 export function isAddedTo(key: string): boolean {
-  return /^[lso]/.test(key);
+  return /^[lsou]/.test(key);
 }
 
 /** Where a queue's jobs are moved to. For every other queue that is in the same slot. */
@@ -522,6 +542,7 @@ function unpadded(text: string): string {
 /** The command that tells all there is of a key, and what its reply comes to. */
 function readAll(key: string): string[] {
   if (key.startsWith('p')) return readNumber(key);
+  if (/^[nu]/.test(key)) return readDocument(key);
   if (/^[hf]/.test(key)) return ['HGET', key, 'n'];
   if (key.startsWith('z')) return ['ZSCORE', key, 'n'];
   if (key.startsWith('s')) return ['SMEMBERS', key];
@@ -530,7 +551,7 @@ function readAll(key: string): string[] {
 }
 
 function valuesOf(key: string, reply: unknown): string[] {
-  if (/^[hfzp]/.test(key)) return reply === null ? [] : [String(reply)];
+  if (/^[hfzpn]/.test(key)) return reply === null ? [] : [String(reply)];
   if (isAddedTo(key)) return [String(reply)];
   if (/^[qj]/.test(key)) return (reply as string[]).map(unpadded);
   if (key.startsWith('g')) return (reply as [string, string[]][]).map(([id, [, job]]) => `${id}=${unpadded(job)}`);

@@ -32,7 +32,7 @@ test('every command says what COMMAND needs', () => {
     const name = table.fullName(spec);
     assert.ok(!names.has(name), `${name} is there twice`);
     names.add(name);
-    assert.match(spec.name, /^[a-z0-9_-]+$/);
+    assert.match(spec.name, /^([a-z]+\.)?[a-z0-9_-]+$/);
     assert.ok(spec.summary.endsWith('.') && spec.complexity !== '' && spec.arity !== 0, name);
     assert.match(spec.since, /^\d+\.\d+\.\d+$/, name);
     for (const category of table.categoriesOf(spec)) {

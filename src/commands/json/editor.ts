@@ -15,6 +15,7 @@ import {
   ROOT,
   sharedId,
   uniqueId,
+  weakened,
 } from '../../crdt/documents/layout.ts';
 import { orphansOf } from '../../crdt/documents/leftovers.ts';
 import { type Part, Value } from '../../crdt/documents/value.ts';
@@ -36,6 +37,8 @@ const MOST_SWEPT_ITEMS = 8192;
 export class Editor {
   /** The key had a document before the command. */
   readonly exists: boolean;
+  /** The command would have kept a container that it does not see: `NX`, or a merge. */
+  makesWeak = false;
   private readonly c: CommandContext;
   private readonly change: CollectionChange;
   private known: Document | null = null;
@@ -162,7 +165,7 @@ export class Editor {
     const value = Value.ofItem(field, own.data, parent, '', num);
     // what a racing write has left in an earlier container of this id
     if (isShared && change.items !== null) this.removeItemsWithin(value);
-    change.put(field, own.data, num);
+    change.put(field, isShared && this.makesWeak ? weakened(own.data) : own.data, num);
     for (const part of parts) change.insert(part.field, part.data);
     this.writtenBytes += ITEM_BYTES + field.length + input.bytes;
     return value;

@@ -24,6 +24,8 @@ const ROWS = [
 ];
 /** It does not matter which is the later one. */
 const IN_ANY_ORDER = [
+  ['SET $.q [1]', 'SET $.q [] NX', '$.q', '[[1]]'],
+  ['SET $.q {"x":1}', 'MERGE $.q {"y":2}', '$.q', '[{"x":1}]'],
   ['SET $.a 1', 'DEL $.a', '$.a', '[1]'],
   ['SET $ {"x":1}', 'DEL', '$', '[{"x":1}]'],
   ['NUMINCRBY $.n 5', 'NUMINCRBY $.n 3', '$.n', '[18]'],
@@ -49,20 +51,33 @@ const IN_ANY_ORDER = [
   ['TOGGLE $.t', 'TOGGLE $.t', '$.t', '[false]'],
 ];
 
-for (const [one, other, path, shown] of [...ROWS, ...IN_ANY_ORDER, ...IN_ANY_ORDER.map(([a, b, ...rest]) => [b, a, ...rest])])
+for (const [one, other, path, shown] of [
+  ...ROWS,
+  ...IN_ANY_ORDER,
+  ...IN_ANY_ORDER.map(([a, b, ...rest]) => [b, a, ...rest]),
+])
   test(`${one} beside ${other}`, async () => {
-    const after = { [`JSON.GET k ${path}`]: shown, 'COPY k copy': Number(shown !== null), [`JSON.GET copy ${path}`]: shown };
+    const after = {
+      [`JSON.GET k ${path}`]: shown,
+      'COPY k copy': Number(shown !== null),
+      [`JSON.GET copy ${path}`]: shown,
+    };
     const beginnings = [
       `SET $ {${MEMBERS}}`,
       `SET $ {${FILLING},${MEMBERS}}`,
       `MERGE $ {${MEMBERS}}`,
       `SET $ {${MEMBERS.replace(':10', ':3')}}; NUMINCRBY $.n 7`,
     ];
-    for (const before of beginnings) await race({ before: commands(before), one: commands(one!), other: commands(other!), after });
+    for (const before of beginnings)
+      await race({ before: commands(before), one: commands(one!), other: commands(other!), after });
   });
 
 test('two sides that make an empty document fill the same one', () =>
-  race({ one: commands('SET $ {} NX; SET $.a 1'), other: commands('SET $ {} NX; SET $.b 2'), after: { 'JSON.GET k': '{"a":1,"b":2}' } }));
+  race({
+    one: commands('SET $ {} NX; SET $.a 1'),
+    other: commands('SET $ {} NX; SET $.b 2'),
+    after: { 'JSON.GET k': '{"a":1,"b":2}' },
+  }));
 
 test('a key without its root does not exist, though it has a TTL, and a new document has nothing of it', () =>
   race({
@@ -74,7 +89,12 @@ test('a key without its root does not exist, though it has a TTL, and a new docu
 
 test('setting the root keeps the TTL, and does not hold it against EXPIRE', async () => {
   for (const text of ['[1]', `[${'1,'.repeat(50_000)}1]`])
-    await race({ before: ['JSON.SET k $ {}', 'EXPIRE k 900'], one: ['EXPIRE k 100'], other: [`JSON.SET k $ ${text}`], after: { 'TTL k': 100, 'JSON.GET k': text } });
+    await race({
+      before: ['JSON.SET k $ {}', 'EXPIRE k 900'],
+      one: ['EXPIRE k 100'],
+      other: [`JSON.SET k $ ${text}`],
+      after: { 'TTL k': 100, 'JSON.GET k': text },
+    });
 });
 
 test('a new element does not take the place of a removed one', () =>
@@ -97,7 +117,10 @@ test('an orphan stays until it is behind the horizon, and then goes with a later
   a.join('k', b.state('k'));
   const shown = a.run('JSON.GET k');
   await time.advance(5);
-  for (const [horizon, items] of [[0, 6], [time.now(), 5]]) {
+  for (const [horizon, items] of [
+    [0, 6],
+    [time.now(), 5],
+  ]) {
     a.store.keys.removalRules = { ...a.store.keys.removalRules, horizon: () => horizon };
     for (let i = 0; i < 500; i++) a.run('JSON.SET k $.a 0');
     assert.equal(a.state('k').itemsOf(DOCUMENT)!.size, items);

@@ -34,6 +34,7 @@ function placeToAdd({ document }: Editor, { steps }: Path): { object: Value; nam
 /** Returns whether it has written. @param i the argument with the key. @param only 'nx', 'xx' or '' */
 function set(c: CommandContext, i: number, path: Path, input: Input, only: string, event: string): boolean {
   let editor = new Editor(c, i);
+  editor.makesWeak = only === 'nx';
   if (path.steps.length === 0) {
     if (only === (editor.exists ? 'nx' : 'xx')) return false;
     const isLarge = editor.exists && editor.itemCount + input.parts.length >= MANY_ITEMS;
@@ -127,6 +128,7 @@ function merge(c: CommandContext, editor: Editor, target: Value, patch: string):
 export function jsonMerge(c: CommandContext): void {
   const path = pathIn(c, 2);
   const editor = new Editor(c, 1);
+  editor.makesWeak = true;
   const patch = canonical(c.argv.str(3));
   const matches = editor.exists ? outermost(select(editor.document, path.steps)) : [];
   if (matches.length > 0) editor.forEach(matches, (value) => merge(c, editor, value, patch), patch.length);

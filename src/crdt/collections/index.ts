@@ -12,12 +12,13 @@ import {
   LIST,
   ORDERS,
   SET,
+  SIBLING_RULES,
   STREAM,
   ZSET,
   ZSET_ITEMS,
 } from '../core/kinds.ts';
 import { ROOT } from '../documents/layout.ts';
-import { copiedNumber } from '../documents/leftovers.ts';
+import { copiedValue, shownBesideWeak } from '../documents/leftovers.ts';
 import { FieldExpiryIndex } from './field-expiry-index.ts';
 import { idIn, idText, isEntry, topId } from './stream.ts';
 import { copiedItem } from './stream-groups.ts';
@@ -31,8 +32,9 @@ COLLECTIONS[DOCUMENT] = {
   encodings: ['raw', 'raw'],
   name: (field) => (field === ROOT ? '$' : null),
   root: ROOT,
-  copiedContent: copiedNumber,
+  copiedContent: copiedValue,
 };
+SIBLING_RULES.set(ROOT, shownBesideWeak);
 COLLECTIONS[STREAM] = {
   encodings: ['stream', 'stream'],
   name: (field) => (isEntry(field) ? idText(idIn(field)) : null),

@@ -216,7 +216,7 @@ export function shownOf(head: Entry): ShownItem {
   return { field, data: '', num: Number.isNaN(Number(value)) ? latest.num : Number(value), actor, hlc };
 }
 
-function listOf(head: Entry | null): Entry[] {
+export function listOf(head: Entry | null): Entry[] {
   const all: Entry[] = [];
   for (let e = head; e !== null; e = e.next) all.push(e);
   return all;

@@ -1,7 +1,7 @@
 /**
  * The items of a JSON document. A document is text, with later writes laid over it.
  *
- * What one command writes at one place is one item. If it holds a container, its data is a zero byte, an *id* and the
+ * What one command writes at one place is one item. If it holds a container, its data is a byte of 0 or 1, an *id* and the
  * text. A container is named by that id and its offset in the text, and the fields of its items begin with that name:
  *
  * | then come | the item is |
@@ -58,9 +58,14 @@ export function sharedId(field: string, text: string): string {
     .latin1Slice(0, ID_BYTES);
 }
 
-export const dataOf = (text: string, id: string) => (isContainer(text) ? `\0${id}${text}` : text);
-export const idIn = (data: string) => (data[0] === '\0' ? data.slice(1, 1 + ID_BYTES) : '');
-export const textIn = (data: string) => (data[0] === '\0' ? data.slice(1 + ID_BYTES) : data);
+/** A container that a command has only made because nothing was there is *weak*: it gives way to a value beside it. */
+const [PLAIN, WEAK] = '\0\x01';
+
+export const isWeak = (data: string) => data[0] === WEAK;
+export const weakened = (data: string) => WEAK + data.slice(1);
+export const withoutWeakness = (data: string) => PLAIN + data.slice(1);
+export const idIn = (data: string) => (data[0] <= WEAK ? data.slice(1, 1 + ID_BYTES) : '');
+export const textIn = (data: string) => (data[0] <= WEAK ? data.slice(1 + ID_BYTES) : data);
 
 export const isStub = (text: string) => text[1] === '\0';
 /** The length that it had when it was written. */
@@ -123,7 +128,7 @@ export function* cut(text: string): Work<CutText> {
 
 /** The items of a value at a field. */
 export function itemsOf({ text, parts }: CutText, id: string, field: string, num: number): Item[] {
-  const items = [{ field, data: dataOf(text, id), num }];
+  const items = [{ field, data: isContainer(text) ? PLAIN + id + text : text, num }];
   for (const part of parts) items.push({ field: ROOT + id + part.field, data: part.data, num: 0 });
   return items;
 }

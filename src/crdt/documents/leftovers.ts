@@ -1,16 +1,27 @@
-/** What writes in a cluster leave in a document: numbers that are sums, and items whose containers are gone. */
+/** What writes in a cluster leave in a document: weak containers, numbers that are sums, and items whose containers are gone. */
 import { isNumber } from '../../json/numbers.ts';
 import type { Entry } from '../core/entry.ts';
-import { hasOnlyPlainEntries } from '../core/item-counter.ts';
-import type { Item, Items } from '../core/items.ts';
+import { hasOnlyPlainEntries, listOf, shownOf } from '../core/item-counter.ts';
+import type { Item, Items, ShownItem } from '../core/items.ts';
+import { copyEntry } from '../state/state.ts';
 import { Document } from './document.ts';
-import { idIn, PREFIX_BYTES, ROOT } from './layout.ts';
+import { idIn, isWeak, MARK, PART, PREFIX_BYTES, ROOT, withoutWeakness } from './layout.ts';
+
+/** What siblings show if a weak container stands beside a value; otherwise null. */
+export function shownBesideWeak(head: Entry): ShownItem | null {
+  if (head.field[PREFIX_BYTES] === PART) return null;
+  const all = listOf(head);
+  const others = all.filter(({ data }) => !isWeak(data));
+  if (others.length === all.length || others.every(({ data }) => data === MARK)) return null;
+  return shownOf(others.map(copyEntry).reduce((next, e) => Object.assign(e, { next })));
+}
 
 /** The numbers of documents that are being copied, by field. Only a walk from the root leads to an item's text. */
 const copiedNumbers = new WeakMap<Items, { version: number; numbers: Map<string, string> }>();
 
-/** A copy has no increments, so it gets their sum with the number in the text. */
-export function copiedNumber({ field, data }: Item, items: Items): string | null {
+/** A copy has no increments, so it gets their sum with the number in the text. Its root is set, so it is not weak. */
+export function copiedValue({ field, data }: Item, items: Items): string | null {
+  if (field === ROOT && isWeak(data)) return withoutWeakness(data);
   if (!isNumber(data) || hasOnlyPlainEntries(items.entry(field))) return null;
   let known = copiedNumbers.get(items);
   if (known?.version !== items.version) {
@@ -32,8 +43,7 @@ export function orphansOf(document: Document, isOld: (stamp: number) => boolean)
   document.eachWritten(({ prefix }) => shown.add(prefix));
   const orphans: string[] = [];
   for (const head of document.items.all()) {
-    const entries: Entry[] = [];
-    for (let e: Entry | null = head; e !== null; e = e.next) entries.push(e);
+    const entries = listOf(head);
     if (entries.every(({ hlc }) => isOld(hlc))) {
       if (!shown.has(head.field.slice(0, PREFIX_BYTES))) orphans.push(head.field);
     }

@@ -77,6 +77,15 @@ export const KEY_KINDS: Readonly<Record<string, KeyKind>> = {
       XGROUP CREATE K h 0, XGROUP SETID K g 0, XGROUP DESTROY K g, XGROUP CREATECONSUMER K g ?
       XGROUP DELCONSUMER K g p, XNACK K g FAIL IDS 1 1-1`),
   },
+  document: {
+    make: 'JSON.SET K $ {"s":"was","m":5,"n":30,"t":true,"l":["x","y","z"],"o":{"p":1}} & JSON.NUMINCRBY K n 12',
+    source: 'JSON.SET K $ {"source":1}',
+    writes: lines(`
+      JSON.MERGE K $ {"?":1}, JSON.SET K $ {"n":#000}, JSON.SET K n #000, JSON.MSET K o.? 1, JSON.SET K o {}, JSON.DEL K
+      JSON.DEL K n, JSON.FORGET K o, JSON.CLEAR K o, JSON.CLEAR K n, JSON.NUMINCRBY K m #00, JSON.NUMMULTBY K n #
+      JSON.NUMPOWBY K n #, JSON.TOGGLE K t, JSON.STRAPPEND K s "?", JSON.ARRAPPEND K l "?", JSON.ARRINSERT K l 1 "?"
+      JSON.ARRPOP K l, JSON.ARRTRIM K l 1 1, JSON.SET K n 0 NX & JSON.NUMINCRBY K n #00`),
+  },
 };
 
 const FOR_ANY_KIND = lines(`

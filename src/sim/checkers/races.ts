@@ -18,7 +18,8 @@ export interface RaceOutcomes {
 }
 
 /** These decide by what they see, and are replicated as plain writes of the result. */
-const CHOOSES = /POP|MOVE|RENAME|STORE|[NX]X\b|PUSHX|LINSERT|LSET|LTRIM|ZREMRANGE|XREADGROUP|CLAIM|XNACK|XTRIM|IFEQ/;
+const CHOOSES =
+  /POP|MOVE|RENAME|STORE|[NX]X\b|PUSHX|LINSERT|LSET|LTRIM|ZREMRANGE|XREADGROUP|CLAIM|XNACK|XTRIM|IFEQ|CLEAR|ARRTRIM|MULTBY|POWBY|TOGGLE|STRAPPEND/;
 /** These take away what they see. */
 const REMOVES = /DEL|UNLINK|REM|RENAME|COPY|STORE|BITOP|SET(EX)? |XACK/;
 

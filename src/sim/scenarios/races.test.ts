@@ -83,6 +83,7 @@ class Script {
     if (type === 'set') return (await read('SMEMBERS K')).map((member) => [member, 'there']);
     if (type === 'list') return (await read('LRANGE K 0 -1')).map((element) => [element, 'there']);
     if (type === 'zset') return pairs(await read('ZRANGE K 0 -1 WITHSCORES'));
+    if (type === 'ReJSON-RL') return leavesOf('$', JSON.parse(String(await read('JSON.GET K'))));
     if (type === 'hash') {
       const fields = pairs(await read('HGETALL K'));
       const ends = await read(`HPEXPIRETIME K FIELDS ${fields.length} ${fields.map(([field]) => field).join(' ')}`);
@@ -107,6 +108,13 @@ class Script {
     );
     return [...bits, ['field', field]];
   }
+}
+
+/** The facts of a JSON value. As in a list, an element is named by itself. */
+function leavesOf(path: string, value: unknown): unknown[][] {
+  if (Array.isArray(value)) return value.map((element) => [`${path} ${element}`, 'there']);
+  if (typeof value !== 'object') return [[path, value]];
+  return Object.entries(value!).flatMap(([name, inner]) => leavesOf(`${path}.${name}`, inner));
 }
 
 /** All orders of the writers' commands that keep those of each writer in order. */
