@@ -79,7 +79,11 @@ export const KEPT_DIFFERENCES: readonly KeptDifference[] = [
     step: 'CONFIG SET maxmemory-policy BOGUS',
     reason: 'the policies `volatile-lrm` and `allkeys-lrm` are not built',
   },
-  { family: 'server', step: 'MODULE LIST', reason: 'there are no modules; Redis lists its vector sets as one' },
+  {
+    family: 'server',
+    step: 'MODULE LIST',
+    reason: 'JSON, Bloom filters and search are listed as modules, and vector sets are not',
+  },
   {
     family: 'server',
     step: 'CONFIG GET appendonly',

@@ -138,6 +138,7 @@ test('errors in files name the line', () => {
     refused(() => read('loadmodule /x.so')),
     /there are no modules/,
   );
+  assert.deepEqual([...read('loadmodule /usr/lib/redis/modules/rejson.so').idle], ['loadmodule']);
   assert.match(
     refused(() => read('include other.conf')),
     /can't read it: no other.conf/,

@@ -11,7 +11,7 @@ import { splitInline } from '../resp/parser.ts';
 import { splitGroups } from '../ring/key-groups.ts';
 import { DIRECTIVES } from './directives.ts';
 import { textOf, trimBlanks } from './file-text.ts';
-import { FOREIGN, RENAMED, UNSUPPORTED } from './ignored-directives.ts';
+import { BUILT_IN_MODULE, FOREIGN, RENAMED, UNSUPPORTED } from './ignored-directives.ts';
 import { type Directive, readValue } from './value-forms.ts';
 
 /** One directive, as it was written in a file or argument. */
@@ -122,7 +122,7 @@ export class Config {
       return;
     }
     if (directive === undefined) {
-      if (FOREIGN.has(name)) {
+      if (FOREIGN.has(name) || (name === 'loadmodule' && BUILT_IN_MODULE.test(setting.values[0] ?? ''))) {
         this.idle.add(name);
         return;
       }

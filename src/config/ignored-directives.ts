@@ -250,8 +250,11 @@ export const RENAMED: Readonly<Record<string, string>> = {
   'server-cpulist': 'server_cpulist',
 };
 
+/** The files of modules whose commands are built in. A line that loads one has no effect. */
+export const BUILT_IN_MODULE = /(^|\/)(lib)?(rejson|redisbloom|redisearch)\.so$/;
+
 /** Directives of Redis whose promise can't be kept: refused with the reason. */
 export const UNSUPPORTED: Readonly<Record<string, string>> = {
-  loadmodule: 'there are no modules',
+  loadmodule: 'there are no modules to load; JSON, Bloom filters and search are built in',
   sentinel: 'this is not a Sentinel, but answers as one: see sentinel-master-name',
 };

@@ -300,6 +300,9 @@ export class Workload {
     for (let i = 0; i < this.options.hotKeys; i++)
       for (const key of [`nh${i}`, `uh${i}`])
         await cluster.sites[0].ask(cluster.machines[0], ['JSON.SET', key, '$', HOT_DOCUMENT]);
+    // a write into a document that has not arrived is an error
+    for (const { machines } of cluster.sites.slice(1))
+      await cluster.client().call(machines[0].address, ['DYNAMO', 'SITES', 'SYNC', '0'], this.options.timeoutMs);
   }
 
   private async makeGroups(): Promise<void> {

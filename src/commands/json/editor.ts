@@ -155,7 +155,9 @@ export class Editor {
     const { change } = this;
     const { text, depth } = input;
     if (parent !== null && parent.depth + 1 + depth > MOST_LEVELS) throw TOO_DEEP;
-    const isShared = isNew && (text === '{}' || text === '[]');
+    const isWeak = isNew && this.makesWeak && isContainer(text);
+    // of a container that is cut, one side's parts would bring back what the other has removed
+    const isShared = isWeak ? input.parts.length === 0 : isNew && (text === '{}' || text === '[]');
     const id = isShared
       ? sharedId(field, text)
       : isContainer(text)
@@ -165,7 +167,7 @@ export class Editor {
     const value = Value.ofItem(field, own.data, parent, '', num);
     // what a racing write has left in an earlier container of this id
     if (isShared && change.items !== null) this.removeItemsWithin(value);
-    change.put(field, isShared && this.makesWeak ? weakened(own.data) : own.data, num);
+    change.put(field, isWeak ? weakened(own.data) : own.data, num);
     for (const part of parts) change.insert(part.field, part.data);
     this.writtenBytes += ITEM_BYTES + field.length + input.bytes;
     return value;

@@ -24,6 +24,7 @@ const ROWS = [
 ];
 /** It does not matter which is the later one. */
 const IN_ANY_ORDER = [
+  ['SET $.q {"n":1} NX; NUMINCRBY $.q.n 2', 'SET $.q {"n":1} NX; NUMINCRBY $.q.n 4', '$.q', '[{"n":7}]'],
   ['SET $.q [1]', 'SET $.q [] NX', '$.q', '[[1]]'],
   ['SET $.q {"x":1}', 'MERGE $.q {"y":2}', '$.q', '[{"x":1}]'],
   ['SET $.a 1', 'DEL $.a', '$.a', '[1]'],

@@ -50,7 +50,7 @@ export function uniqueId(actor: number, stamp: number): string {
   return actorName(actor) + u32(stamp / 2 ** 32).slice(1) + u32(stamp);
 }
 
-/** For an empty container where nothing was. Two sides that both make it then fill the same one. */
+/** For an empty or weak container where nothing was. Two sides that write the same text then fill the same one. */
 export function sharedId(field: string, text: string): string {
   return createHash('sha256')
     .update(field + text, 'latin1')
