@@ -133,7 +133,7 @@ test('what is too deep, or multiplies, is refused and changes nothing', () =>
     await call('JSON.SET', 'k', '$', deep);
     await assert.rejects(call('JSON.ARRAPPEND', 'k', '$..*', '[]'), /128 levels/);
     await assert.rejects(call('JSON.DEL', 'k', `$${'..*'.repeat(6)}`), /too many values/);
-    await assert.rejects(call('JSON.GET', 'k', '$..[?($..[?($..*)])]'), /too many values/);
+    await assert.rejects(call('JSON.GET', 'k', '$..[?(@..[?(@..*)])]'), /too many values/);
     await assert.rejects(call('JSON.GET', 'k', `$[?${'('.repeat(9999)}`), /32 levels/);
     await assert.rejects(call('JSON.SET', 'k', '$..[0]', `"${'x'.repeat(1e6)}"`), /too many matches/);
     assert.equal(await call('JSON.GET', 'k', '$..[?(@=~"^(a+)+$")]'), '[]');

@@ -5,10 +5,11 @@ import { atOnce, type Work } from '../base/time-slices.ts';
 import { type Comparison, isStatic, type Operand, type Selector, type Step, type Test } from './path.ts';
 import { compare, isArray, isContainer, isEqual, isObject, isString, unquote } from './text.ts';
 
-/** The paths of a command may look at values this many times, and once more for each byte of the document ... */
+/** The paths of a command may look at values this many times, and so many more for each byte of the document ... */
 const FREE_VISITS = 200_000;
+const VISITS_PER_BYTE = 1.25;
 /** ... up to this. */
-const MOST_VISITS = 20_000_000;
+const MOST_VISITS = 5_000_000;
 /** Reading this much text counts as a visit. */
 const VISIT_BYTES = 64;
 const SHORT_VALUE_BYTES = 8;
@@ -33,6 +34,8 @@ export interface Tree<N extends Node> {
   readonly root: N;
   /** Roughly the length of its text. */
   readonly bytes: number;
+  /** How often it has searched its storage. Each counts as a visit. */
+  readonly looks: number;
   member(object: N, name: string): N | null;
   elements(array: N): { readonly length: number; at(i: number): N };
   /** In their order. Undefined stands for a moment at which others may have their turn. */
@@ -47,6 +50,8 @@ export class Selection<N extends Node> {
   private readonly tree: Tree<N>;
   private visits = 0;
   private rested = 0;
+  /** What filters find from the root is the same for all values that they test. */
+  private fromRoot: Map<Operand, N[]> | null = null;
   private patterns: Map<string, RE2JS | null> | null = null;
 
   constructor(tree: Tree<N>) {
@@ -73,9 +78,10 @@ export class Selection<N extends Node> {
   /** Counts work. Returns whether a slice is over. */
   private spend(visits: number): boolean {
     this.visits += visits;
-    if (this.visits > FREE_VISITS && this.visits > Math.min(MOST_VISITS, FREE_VISITS + this.tree.bytes))
+    const all = this.visits + this.tree.looks;
+    if (all > FREE_VISITS && all > Math.min(MOST_VISITS, FREE_VISITS + VISITS_PER_BYTE * this.tree.bytes))
       throw TOO_MUCH_WORK;
-    return this.visits - this.rested > SLICE_VISITS;
+    return all - this.rested > SLICE_VISITS;
   }
 
   /** Counts text that was gone through value by value. */
@@ -89,7 +95,7 @@ export class Selection<N extends Node> {
 
   private *rest(found: N[]): Work<void> {
     if (found.length > MOST_MATCHES) throw TOO_MANY_MATCHES;
-    this.rested = this.visits;
+    this.rested = this.visits + this.tree.looks;
     yield;
   }
 
@@ -154,10 +160,13 @@ export class Selection<N extends Node> {
     }
   }
 
-  /** A literal is never a container, so the tree is not asked about it. */
   private valuesOf(operand: Operand, node: N): N[] {
+    // a literal is never a container, so the tree is not asked about it
     if (typeof operand === 'string') return [{ text: operand } as N];
-    return this.all(operand.steps, operand.isFromRoot ? this.tree.root : node);
+    if (!operand.isFromRoot) return this.all(operand.steps, node);
+    this.fromRoot ??= new Map();
+    if (!this.fromRoot.has(operand)) this.fromRoot.set(operand, this.all(operand.steps));
+    return this.fromRoot.get(operand)!;
   }
 
   private compares(a: N, by: Comparison, b: N): boolean {
@@ -169,7 +178,7 @@ export class Selection<N extends Node> {
   }
 
   private isEqual(a: N, b: N): boolean {
-    if (!isContainer(a.text) || a.text[0] !== b.text[0]) return a.text === b.text;
+    if (a === b || !isContainer(a.text) || a.text[0] !== b.text[0]) return a.text === b.text;
     const [x, y] = [this.tree.print(a), this.tree.print(b)];
     this.countText(x.length + y.length);
     return isEqual(x, y);

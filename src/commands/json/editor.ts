@@ -14,6 +14,7 @@ import {
   PREFIX_BYTES,
   ROOT,
   sharedId,
+  u32,
   uniqueId,
   weakened,
 } from '../../crdt/documents/layout.ts';
@@ -32,7 +33,8 @@ const ITEM_BYTES = 256;
 const TOO_MUCH = new ReplyError('ERR the path has too many matches for one write; use several commands');
 /** One write in so many for each item looks for orphans, in documents of up to so many items. */
 const WRITES_PER_SWEPT_ITEM = 8;
-const MOST_SWEPT_ITEMS = 8192;
+const MOST_SWEPT_ITEMS = 4096;
+const SWEPT_ITEM_BYTES = 1024;
 
 export class Editor {
   /** The key had a document before the command. */
@@ -128,8 +130,19 @@ export class Editor {
     for (const { part, ordinals } of byPart.values())
       if (part.field !== null && this.isEmptied(part, ordinals)) {
         change.remove(part.field);
-        for (let ordinal = part.first; ordinal < part.end; ordinal++) change.remove(part.at(ordinal).field);
+        for (const field of this.fieldsOver(part)) change.remove(field);
       } else for (const ordinal of ordinals) change.put(part.at(ordinal).field, MARK);
+  }
+
+  /** Where items may lie over its members. */
+  private *fieldsOver(part: Part): Generator<string> {
+    const { container, first, end } = part;
+    if (isObject(container.text)) for (let ordinal = first; ordinal < end; ordinal++) yield part.at(ordinal).field;
+    else {
+      const { texts, items } = this.document;
+      const [from, to] = texts.ranks(container.prefix + MEMBER + u32(first), container.prefix + MEMBER + u32(end));
+      for (let rank = from; rank < to; rank++) yield items.fieldAt(rank)!;
+    }
   }
 
   /** Are all its other members marked? A part then goes, with its marks. */
@@ -202,13 +215,10 @@ export class Editor {
     const { change } = this;
     const { keys, server } = this.c;
     const { size } = document.items;
-    if (
-      keys.isSoleMember ||
-      size === 1 ||
-      size > MOST_SWEPT_ITEMS ||
-      server.random.next() * WRITES_PER_SWEPT_ITEM * size > 1
-    )
-      return;
+    if (keys.isSoleMember || size === 1 || size > MOST_SWEPT_ITEMS) return;
+    const dice = server.random.next() * WRITES_PER_SWEPT_ITEM;
+    // a long text counts as many items
+    if (dice * size > 1 || dice * document.bytes > SWEPT_ITEM_BYTES) return;
     for (const field of orphansOf(document, (stamp) => keys.isBehindHorizon(stamp)))
       if (!change.hasWritten(field)) change.remove(field);
   }

@@ -63,6 +63,10 @@ export class Document implements Tree<Value> {
     return this.knownBytes;
   }
 
+  get looks(): number {
+    return this.texts.looks;
+  }
+
   /** The ranks of the items of the containers in a value's or a part's text. */
   ranksWithin(x: Value | Part): [from: number, to: number] {
     const [id, length] = x instanceof Part ? [x.container.id, x.text.length] : [x.id, lengthOf(x.text)];
@@ -73,7 +77,7 @@ export class Document implements Tree<Value> {
   isUntouched(x: Value | Part): boolean {
     if (x instanceof Part && x.count === 1) return this.isUntouched(x.at(x.first));
     if (x instanceof Value && (!isContainer(x.text) || isStub(x.text))) return !isStub(x.text);
-    if (this.items.size === 1) return true;
+    if (this.items.size === 1 || (x instanceof Value && x.part?.isBare)) return true;
     const [from, to] = this.ranksWithin(x);
     return from === to;
   }
@@ -109,7 +113,9 @@ export class Document implements Tree<Value> {
   }
 
   private entry(container: Value, suffix: string): Entry | null {
-    return this.items.size === 1 ? null : this.items.entry(container.prefix + MEMBER + suffix);
+    return this.items.size === 1 || container.part?.isBare
+      ? null
+      : this.items.entry(container.prefix + MEMBER + suffix);
   }
 
   member(object: Value, name: string): Value | null {
@@ -142,6 +148,7 @@ export class Document implements Tree<Value> {
   /** The members that have items, by their positions, and the ordinals of the text that items hide. */
   private *written(container: Value): Work<{ values: Value[]; hidden: Uint32Array }> {
     const [from, to] = this.texts.ranks(container.prefix, container.prefix + PART);
+    this.texts.looks += to - from;
     const values: Value[] = [];
     const hidden: number[] = [];
     for (let rank = from; rank < to; rank++) {
@@ -177,9 +184,10 @@ export class Document implements Tree<Value> {
 
   *children(container: Value): Generator<Value | undefined> {
     for (const piece of this.isUntouched(container) ? [new Part(container, null)] : this.pieces(container))
-      if (piece instanceof Part)
+      if (piece instanceof Part) {
+        piece.isBare = true;
         for (let ordinal = piece.first; ordinal < piece.end; ordinal++) yield piece.at(ordinal);
-      else yield piece;
+      } else yield piece;
   }
 
   /** The same at once. */

@@ -24,7 +24,7 @@ import { DOCUMENT_ITEMS } from '../core/kinds.ts';
 
 /** A container of this length is cut, into parts of the other. A longer member has a part of its own. */
 const CUT_BYTES = 4096;
-export const PART_BYTES = 1024;
+const PART_BYTES = 1024;
 
 export const ROOT = DOCUMENT_ITEMS;
 export const [INSERTED, MEMBER, PART, END] = 'impq';

@@ -1,5 +1,5 @@
 /**
- * What is remembered of a container that is cut, so that a path need not go through its parts: which part has a name,
+ * What is remembered of a container that is cut or has many items, so that a path need not go through them: which part has a name,
  * and which elements of the text are left. It is derived from the items when it is first needed.
  */
 import { hash32 } from '../../base/hash.ts';
@@ -11,42 +11,50 @@ import type { Part } from './value.ts';
 /** After this many changes without a reader, it is cheaper to begin anew. */
 const MOST_STALE = 256;
 
+/** How many of these sorted numbers are below n. */
+function rankIn(sorted: readonly number[], n: number): number {
+  let low = 0;
+  for (let high = sorted.length; low < high; ) {
+    const middle = (low + high) >>> 1;
+    if (sorted[middle] < n) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
 /** A set of ordinals. */
 export class Spans {
   /** Where each span begins and ends. */
   private readonly bounds: number[] = [];
+  private readonly knownSums = [0];
 
   /** Adds or removes [from, to). */
   set(from: number, to: number, isIn: boolean): void {
-    if (from >= to) return;
-    const [i, j] = [this.boundsBelow(from), this.boundsBelow(to + 1)];
+    const { bounds, knownSums } = this;
+    const [i, j] = [rankIn(bounds, from), rankIn(bounds, to + 1)];
     const turns = (k: number) => (k % 2 === 0) === isIn;
-    this.bounds.splice(i, j - i, ...(turns(i) ? [from] : []), ...(turns(j) ? [to] : []));
+    if (from < to) bounds.splice(i, j - i, ...(turns(i) ? [from] : []), ...(turns(j) ? [to] : []));
+    knownSums.length = Math.min(knownSums.length, (i >> 1) + 1);
   }
 
-  private boundsBelow(n: number): number {
-    let low = 0;
-    for (let high = this.bounds.length; low < high; ) {
-      const middle = (low + high) >>> 1;
-      if (this.bounds[middle] < n) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+  /** The number of ordinals before each span, and that of all. */
+  private get sums(): readonly number[] {
+    const { bounds, knownSums } = this;
+    for (let k = knownSums.length - 1; 2 * k < bounds.length; k++)
+      knownSums.push(knownSums[k] + bounds[2 * k + 1] - bounds[2 * k]);
+    return knownSums;
   }
 
   countBelow(limit: number): number {
-    const { bounds } = this;
-    let n = 0;
-    for (let i = 0; i < bounds.length && bounds[i] < limit; i += 2) n += Math.min(limit, bounds[i + 1]) - bounds[i];
-    return n;
+    const i = rankIn(this.bounds, limit);
+    return this.sums[i >> 1] + (i % 2 === 0 ? 0 : limit - this.bounds[i - 1]);
   }
 
   /** The ordinal that has n others below it. */
   at(n: number): number {
-    const { bounds } = this;
-    let i = 0;
-    for (; n >= bounds[i + 1] - bounds[i]; i += 2) n -= bounds[i + 1] - bounds[i];
-    return bounds[i] + n;
+    const { sums } = this;
+    const k = rankIn(sums, n + 1) - 1;
+    return this.bounds[2 * k] + n - sums[k];
   }
 }
 
@@ -87,7 +95,8 @@ export class Names {
 }
 
 export interface Outline {
-  parts: number;
+  /** Its parts, and the items over its members. It goes with the last of them. */
+  items: number;
   names: Names | null;
   spans: Spans | null;
   /** The ordinals whose items have changed since `spans` was read. */
@@ -105,7 +114,8 @@ export class Outlines implements Index {
     const prefix = field.slice(0, PREFIX_BYTES);
     const outline = this.byPrefix.get(prefix);
     if (outline === undefined || field[PREFIX_BYTES] === INSERTED) return;
-    if (field[PREFIX_BYTES] === PART && (after !== null || --outline.parts === 0)) this.byPrefix.delete(prefix);
+    outline.items += Number(before === null) - Number(after === null);
+    if (outline.items === 0 || (field[PREFIX_BYTES] === PART && after !== null)) this.byPrefix.delete(prefix);
     else if (outline.spans !== null && outline.stale.push(ordinalsOf(field)) > MOST_STALE) outline.spans = null;
   }
 }

@@ -60,6 +60,8 @@ export class Part {
   readonly offset: number;
   /** The ordinal of the first. */
   readonly first: number;
+  /** It has been found that no item lies over its members, or over anything inside them. */
+  isBare = false;
   private knownCount: number;
   private readonly starts = [0];
 
