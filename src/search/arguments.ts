@@ -1,0 +1,52 @@
+/** Reads the arguments of `FT.CREATE` and `FT.SEARCH`. They are texts, since other nodes read the same ones. */
+import { ReplyError } from '../base/errors.ts';
+
+/** So many bytes of a client's text are repeated in an error. */
+const SHOWN_BYTES = 64;
+
+export const shown = (text: string) => text.slice(0, SHOWN_BYTES).replace(/[\r\n]/g, ' ');
+export const notBuilt = (what: string) => new ReplyError(`ERR ${what} is not built into Gramme's search`);
+export const badValue = (what: string, value: string) => new ReplyError(`ERR bad value for ${what}: '${shown(value)}'`);
+
+export function wholeNumber(what: string, text: string, least: number, most: number): number {
+  if (/^\d+$/.test(text) && Number(text) >= least && Number(text) <= most) return Number(text);
+  throw new ReplyError(`ERR ${what} must be a whole number from ${least} to ${most}`);
+}
+
+export class Arguments {
+  private readonly list: readonly string[];
+  private at = 0;
+
+  constructor(list: readonly string[]) {
+    this.list = list;
+  }
+
+  get isDone(): boolean {
+    return this.at === this.list.length;
+  }
+
+  next(what: string): string {
+    if (this.isDone) throw new ReplyError(`ERR an argument is missing for ${what}`);
+    return this.list[this.at++];
+  }
+
+  keyword(what: string): string {
+    return shown(this.next(what)).toUpperCase();
+  }
+
+  /** Takes the next argument if it is this keyword. */
+  take(keyword: string): boolean {
+    if (this.isDone || shown(this.list[this.at]).toUpperCase() !== keyword) return false;
+    this.at++;
+    return true;
+  }
+
+  integer(what: string, least: number, most: number): number {
+    return wholeNumber(what, this.next(what), least, most);
+  }
+
+  /** A count, and so many arguments. */
+  counted(what: string, most: number): string[] {
+    return Array.from({ length: this.integer(`the count of ${what}`, 0, most) }, () => this.next(what));
+  }
+}

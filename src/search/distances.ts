@@ -1,0 +1,62 @@
+/** Vectors and places on the earth, and how far apart they are. */
+
+export type Vector = Float32Array | Float64Array;
+export const VECTOR_TYPES = { FLOAT32: Float32Array, FLOAT64: Float64Array };
+export const METRICS = ['L2', 'IP', 'COSINE'] as const;
+
+export interface VectorSpace {
+  readonly algorithm: string;
+  readonly type: keyof typeof VECTOR_TYPES;
+  readonly dimensions: number;
+  readonly metric: (typeof METRICS)[number];
+}
+
+/** Null unless the bytes are one vector of finite numbers. */
+export function vectorOfBytes({ type, dimensions }: VectorSpace, bytes: string): Vector | null {
+  if (bytes.length !== dimensions * VECTOR_TYPES[type].BYTES_PER_ELEMENT) return null;
+  const vector = new VECTOR_TYPES[type](dimensions);
+  Buffer.from(vector.buffer).write(bytes, 'latin1');
+  return vector.every(Number.isFinite) ? vector : null;
+}
+
+function distanceAt({ metric }: VectorSpace, query: Vector, vectors: Vector, at: number): number {
+  let sum = 0;
+  if (metric === 'L2') {
+    for (let i = 0; i < query.length; i++) sum += (query[i] - vectors[at + i]) * (query[i] - vectors[at + i]);
+    return sum;
+  }
+  let querySquare = 0;
+  let square = 0;
+  for (let i = 0; i < query.length; i++) {
+    const a = query[i];
+    const b = vectors[at + i];
+    sum += a * b;
+    querySquare += a * a;
+    square += b * b;
+  }
+  return 1 - (metric === 'IP' || sum === 0 ? sum : sum / Math.sqrt(querySquare * square));
+}
+
+/** To the nearest of a document's vectors, which follow one another. As in Redis, L2 is the square of the distance. */
+export function vectorDistance(space: VectorSpace, query: Vector, vectors: Vector): number {
+  let least = Infinity;
+  for (let at = 0; at < vectors.length; at += query.length) {
+    const distance = distanceAt(space, query, vectors, at);
+    if (distance < least) least = distance;
+  }
+  return space.type === 'FLOAT32' ? Math.fround(least) : least;
+}
+
+/** As for `GEODIST`. */
+const EARTH_RADIUS_METERS = 6372797.560856;
+const MOST_LATITUDE = 85.05112878;
+const RADIANS = Math.PI / 180;
+export const METERS_PER_DEGREE = EARTH_RADIUS_METERS * RADIANS;
+
+export const isPlace = (lon: number, lat: number) => Math.abs(lon) <= 180 && Math.abs(lat) <= MOST_LATITUDE;
+
+export function metersBetween(lon1: number, lat1: number, lon2: number, lat2: number): number {
+  const haversine = (degrees: number) => Math.sin((degrees * RADIANS) / 2) ** 2;
+  const h = haversine(lat2 - lat1) + Math.cos(lat1 * RADIANS) * Math.cos(lat2 * RADIANS) * haversine(lon2 - lon1);
+  return 2 * EARTH_RADIUS_METERS * Math.asin(Math.min(1, Math.sqrt(h)));
+}

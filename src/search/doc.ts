@@ -1,0 +1,164 @@
+/** What an index keeps of one version of a key: enough to test and to sort it while the key is on disk. */
+import { parseDouble } from '../base/double.ts';
+import { ReplyError } from '../base/errors.ts';
+import { hashField } from '../crdt/collections/hash.ts';
+import type { Items } from '../crdt/core/items.ts';
+import { textsAt } from '../crdt/documents/print.ts';
+import { isArray, isString, membersOf, unquote } from '../json/text.ts';
+import { isPlace, VECTOR_TYPES, type Vector, vectorOfBytes } from './distances.ts';
+import type { Field, Schema, Source } from './schema.ts';
+import { lowerCase, trimmed, wordsOf } from './words.ts';
+
+/** The indexed fields of one key together. A key is indexed in one step, while nobody else is served. */
+export const MAX_INDEXED_BYTES = 1024 * 1024;
+
+/** A word, a tag, a number or a latitude. */
+export type Term = string | number;
+/** Stands between the texts of an array, so that no phrase runs from one into the next. No word has a capital. */
+const GAP = 'G';
+export const isGap = (field: Field, term: Term) => term === GAP && field.type === 'TEXT';
+
+/** A single term stands for itself, which saves an array. */
+type Cell = Term | Term[] | Vector | undefined;
+const NO_TERMS: readonly Term[] = [];
+
+/** A value has not the type of its field, so the key is left out, as in Redis; or it is beyond our limits. */
+export type Failure = 'mistyped' | 'too large';
+
+export class Doc {
+  readonly key: string;
+  readonly slot: number;
+  /** When the key or one of its fields expires; 0 for never. */
+  readonly due: number;
+  /** Two for each field: its terms or vectors; and what it sorts by, or its longitudes. */
+  cells: Cell[];
+  failure: Failure | null = null;
+  /** A small number while it is in an index, otherwise -1. */
+  id = -1;
+  /** The versions of the index that have added it and removed it; 0 for none. */
+  added = 0;
+  removed = 0;
+
+  constructor(key: string, slot: number, due: number, fields: number) {
+    this.key = key;
+    this.slot = slot;
+    this.due = due;
+    this.cells = new Array(2 * fields);
+  }
+
+  has({ number }: Field): boolean {
+    return this.cells[2 * number] !== undefined;
+  }
+
+  terms({ number }: Field): readonly Term[] {
+    const cell = this.cells[2 * number];
+    return Array.isArray(cell) ? cell : cell === undefined || typeof cell === 'object' ? NO_TERMS : [cell];
+  }
+
+  setTerms({ number }: Field, terms: Term[]): void {
+    this.cells[2 * number] = terms.length === 1 ? terms[0] : terms;
+  }
+
+  vectors({ number }: Field): Vector | undefined {
+    return this.cells[2 * number] as Vector | undefined;
+  }
+
+  longitudes({ number }: Field): number[] {
+    return this.cells[2 * number + 1] as number[];
+  }
+
+  sortKey(field: Field): Term | null {
+    return (this.cells[2 * field.number + 1] as Term | undefined) ?? this.terms(field)[0] ?? null;
+  }
+}
+
+/** The value of a hash's field, or the JSON text of each match of a path. */
+export function valuesAt(items: Items, { identifier, path }: Source): string[] {
+  if (path !== null) return textsAt(items, path);
+  const item = items.get(hashField(identifier));
+  return item === null ? [] : [item.data];
+}
+
+const elementsOf = (array: string) => Array.from(membersOf(array), ([, value]) => value);
+
+/** JSON values as a hash would have them; null if one has the wrong type. */
+function plainValues({ type }: Field, texts: string[]): string[] | null {
+  const values = texts.flatMap((text) => (isArray(text) ? elementsOf(text) : text)).filter((text) => text !== 'null');
+  if (type === 'NUMERIC') return values;
+  const fits = (text: string) => isString(text) || (type === 'TAG' && (text === 'true' || text === 'false'));
+  return values.every(fits) ? values.map((text) => (isString(text) ? unquote(text) : text)) : null;
+}
+
+function vectorsOf({ space, path }: Field, values: string[]): Vector | null {
+  if (path === null) return vectorOfBytes(space!, values[0]);
+  const lists = values.every(isArray) ? values.map((text) => JSON.parse(text) as number[]) : [values.map(Number)];
+  if (!lists.every((list) => list.length === space!.dimensions && list.every(Number.isFinite))) return null;
+  const vectors = new VECTOR_TYPES[space!.type](lists.length * space!.dimensions);
+  for (const [i, list] of lists.entries()) vectors.set(list, i * list.length);
+  return vectors.every(Number.isFinite) ? vectors : null;
+}
+
+export const tagOf = ({ flags }: Field, text: string) => (flags.has('CASESENSITIVE') ? text : lowerCase(text));
+
+function termsOf(field: Field, value: string, { stopWords }: Schema): string[] {
+  const keepsEmpty = field.flags.has('INDEXEMPTY');
+  if (field.type === 'TEXT') return value === '' && keepsEmpty ? [''] : wordsOf(value, stopWords);
+  const tags = field.separator === '' ? [value] : value.split(field.separator).map(trimmed);
+  return tags.filter((tag) => keepsEmpty || tag !== '').map((tag) => tagOf(field, tag));
+}
+
+/** Returns false if a value has the wrong type. */
+function fill(doc: Doc, field: Field, found: string[], schema: Schema): boolean {
+  const { type, flags, path, number } = field;
+  let values: string[] | null = found;
+  if (path !== null) values = type === 'VECTOR' ? found.filter((text) => text !== 'null') : plainValues(field, found);
+  if (values === null) return false;
+  if (values.length === 0) return true;
+  if (type === 'VECTOR') {
+    doc.cells[2 * number] = vectorsOf(field, values) ?? undefined;
+    return doc.has(field);
+  }
+  if (type === 'NUMERIC') {
+    doc.setTerms(field, values.map(parseDouble));
+    return !doc.terms(field).some(Number.isNaN);
+  }
+  if (type === 'GEO') {
+    const places = values.map((value) => value.split(/, ?| /, 3).map(parseDouble));
+    doc.cells[2 * number] = places.map(([, lat]) => lat);
+    doc.cells[2 * number + 1] = places.map(([lon]) => lon);
+    return places.every((place) => place.length === 2 && isPlace(place[0], place[1]));
+  }
+  const lists = values.map((value) => termsOf(field, value, schema));
+  const terms = lists.length === 1 ? lists[0] : lists.flatMap((list) => (type === 'TEXT' ? [...list, GAP] : list));
+  doc.setTerms(field, terms);
+  const sortKey = flags.has('SORTABLE') && !flags.has('UNF') ? tagOf(field, values[0]) : values[0];
+  if (sortKey !== terms[0]) doc.cells[2 * number + 1] = sortKey;
+  return true;
+}
+
+/** A live key of an index's type. Its items are valid until the next write. */
+export interface LiveKey {
+  readonly key: string;
+  readonly slot: number;
+  readonly due: number;
+  readonly items: Items;
+}
+
+export function docOf(schema: Schema, { key, slot, due, items }: LiveKey): Doc {
+  const doc = new Doc(key, slot, due, schema.fields.length);
+  const failed = (failure: Failure) => Object.assign(doc, { failure, cells: [] });
+  let bytes = 0;
+  try {
+    for (const field of schema.fields) {
+      const values = valuesAt(items, field);
+      for (const value of values) bytes += value.length;
+      if (bytes > MAX_INDEXED_BYTES) return failed('too large');
+      if (!fill(doc, field, values, schema)) return failed('mistyped');
+    }
+  } catch (error) {
+    // a path needs too much work
+    if (error instanceof ReplyError) return failed('too large');
+    throw error;
+  }
+  return doc;
+}

@@ -1,0 +1,192 @@
+/**
+ * Keeps one index in step with the keys of this node.
+ *
+ * A write only notes its key's name. A *pass* then reads the noted keys as they are, so it does not matter what has
+ * changed them, or how often. The first pass also walks over all keys. Passes run one after the other in the background,
+ * and a query waits for one that begins after it has come.
+ */
+import { ReplyError } from '../base/errors.ts';
+import type { Timer, Timers } from '../ports/clock.ts';
+import type { Database } from '../store/keyspace/database.ts';
+import type { Store } from '../store/store.ts';
+import { docOf } from './doc.ts';
+import { InvertedIndex, isIn, type Snapshot } from './inverted-index.ts';
+import type { KeyReader } from './key-reader.ts';
+import type { Schema } from './schema.ts';
+
+/** A pass begins so long after a write, since the key may be written again; and so long after one that has failed. */
+const PASS_DELAY_MS = 50;
+const RETRY_MS = 5000;
+/** Keys that are listed or read in one step. */
+const STEP_KEYS = 512;
+/** The size of the indexes is checked whenever this one has grown by so much. */
+const CHECK_BYTES = 256 * 1024;
+/** With more noted keys than this, it forgets them and begins anew. */
+const MAX_NOTED_KEYS = 2_000_000;
+/** A clock that goes back further than this shows keys again that were left out as expired. */
+const CLOCK_SLACK_MS = 1000;
+
+/** The index has been dropped or is being built anew. Whoever waits for it asks again. */
+export const REPLACED = new ReplyError('TRYAGAIN the index is being built');
+
+export interface IndexerDeps {
+  readonly store: Store;
+  readonly timers: Timers;
+  readonly reader: KeyReader;
+  onGrown(): void;
+  /** This indexer can't go on, and a new one must take its place. */
+  onSpoiled(indexer: Indexer): void;
+}
+
+export class Indexer {
+  readonly db: Database;
+  readonly schema: Schema;
+  index: InvertedIndex;
+  /** Why it has stopped for good; null while it runs. */
+  stopped: ReplyError | null = null;
+  /** Queries that wait for a pass. */
+  waiting = 0;
+  private readonly deps: IndexerDeps;
+  private noted = new Set<string>();
+  /** The noted keys that the present pass has taken and not indexed yet. */
+  private taken = new Set<string>();
+  /** Where the walk over all keys goes on; null when it is over. */
+  private cursor: number | null = 0;
+  private lastPass: Promise<unknown> = Promise.resolve();
+  private nextPass: Promise<void> | null = null;
+  private timer: Timer | null = null;
+  private latestNow = 0;
+  private checkedBytes = 0;
+
+  constructor(deps: IndexerDeps, db: Database, schema: Schema) {
+    this.deps = deps;
+    this.db = db;
+    this.schema = schema;
+    this.index = new InvertedIndex(schema);
+    this.planPass(PASS_DELAY_MS);
+  }
+
+  get isBuilding(): boolean {
+    return this.cursor !== null && this.stopped === null;
+  }
+
+  get backlogKeys(): number {
+    return this.noted.size + this.taken.size;
+  }
+
+  covers(key: string): boolean {
+    for (const prefix of this.schema.prefixes) if (key.startsWith(prefix)) return true;
+    return false;
+  }
+
+  /** A key that it covers has changed, and has this type now. */
+  note(key: string, slot: number, type: number): void {
+    if (this.stopped !== null) return;
+    if (type !== this.schema.keyType && !this.taken.has(key) && this.index.get(key, slot) === undefined) return;
+    if (this.noted.add(key).size > MAX_NOTED_KEYS) this.deps.onSpoiled(this);
+    else this.planPass(PASS_DELAY_MS);
+  }
+
+  /** Is the key still as that snapshot has it? */
+  isUnchanged(key: string, slot: number, snapshot: Snapshot): boolean {
+    const doc = this.index.get(key, slot);
+    if (doc === undefined || !isIn(snapshot, doc) || this.noted.has(key) || this.taken.has(key)) return false;
+    return doc.due === 0 || doc.due > this.deps.store.keys.scope.now;
+  }
+
+  /** Resolves when the index has all that has happened to its keys until now. */
+  async catchUp(): Promise<void> {
+    this.waiting++;
+    this.deps.store.scheduler.tasks.search.endRest();
+    try {
+      await this.requestPass();
+    } finally {
+      this.waiting--;
+    }
+  }
+
+  stop(why: ReplyError): void {
+    this.stopped = why;
+    this.timer?.cancel();
+    this.index = new InvertedIndex(this.schema);
+    this.noted.clear();
+    this.taken.clear();
+  }
+
+  mustRun(): void {
+    if (this.stopped !== null) throw this.stopped;
+  }
+
+  private planPass(ms: number): void {
+    if (this.timer !== null || this.stopped !== null) return;
+    this.timer = this.deps.timers.after(ms, () => {
+      this.timer = null;
+      void this.requestPass();
+    });
+  }
+
+  private requestPass(): Promise<void> {
+    if (this.nextPass !== null) return this.nextPass;
+    this.nextPass = this.lastPass.then(() => {
+      this.nextPass = null;
+      return this.pass();
+    });
+    // queries get the error, and the store logs what is wrong with its disk
+    this.lastPass = this.nextPass.catch(() => this.planPass(RETRY_MS));
+    return this.nextPass;
+  }
+
+  private async pass(): Promise<void> {
+    const { keys, scanner, scheduler, time } = this.deps.store;
+    const task = scheduler.tasks.search;
+    this.mustRun();
+    // a query of another node comes without a command, which would have set it
+    keys.scope.now = time.now();
+    if (keys.scope.now < this.latestNow - CLOCK_SLACK_MS) this.deps.onSpoiled(this);
+    while (this.cursor !== null) {
+      await task.turn();
+      this.mustRun();
+      const step = await scanner.step(this.db, this.cursor, STEP_KEYS);
+      for (const key of step.keys) if (this.covers(key)) this.noted.add(key);
+      this.cursor = step.cursor || null;
+      await this.indexNoted();
+    }
+    for (const key of this.index.dueKeys(keys.scope.now)) {
+      this.noted.add(key);
+      if (task.mustYield()) await task.turn();
+    }
+    await this.indexNoted();
+    await task.runInSlices(this.index.sweep());
+    this.mustRun();
+  }
+
+  private async indexNoted(): Promise<void> {
+    const { db, schema } = this;
+    const { store, reader } = this.deps;
+    // what a failed pass has left
+    for (const key of this.taken) this.noted.add(key);
+    [this.taken, this.noted] = [this.noted, new Set()];
+    const names = [...this.taken];
+    for (let at = 0; at < names.length; at += STEP_KEYS)
+      await reader.read(names.slice(at, at + STEP_KEYS), {
+        db,
+        keyType: schema.keyType,
+        pace: store.scheduler.tasks.search,
+        look: (live) => docOf(schema, live),
+        use: ({ key, slot }, doc) => {
+          this.mustRun();
+          this.index.put(key, slot, doc);
+          this.taken.delete(key);
+          this.checkGrowth();
+        },
+      });
+    this.latestNow = Math.max(this.latestNow, store.keys.scope.now);
+  }
+
+  private checkGrowth(): void {
+    const bytes = this.index.heapBytes + this.index.vectorBytes;
+    if (Math.abs(bytes - this.checkedBytes) < CHECK_BYTES) return;
+    this.checkedBytes = bytes;
+    this.deps.onGrown();
+  }
+}

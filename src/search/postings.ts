@@ -1,0 +1,88 @@
+/**
+ * The terms of one field in order, each with the docs that have it.
+ *
+ * A list of docs only grows, and is replaced when half of it is dead. So a query may go on reading one while the index
+ * changes, and a doc is removed without being searched for.
+ */
+import sortedBtree from 'sorted-btree';
+import type { Doc, Term } from './doc.ts';
+import { detached } from './words.ts';
+
+/** Terms that are taken from the tree at once. It may change between two such steps. */
+const STEP_TERMS = 64;
+/** What a term takes beside its text, and what its list takes beside the docs, in bytes. */
+const TERM_BYTES = 48;
+const LIST_BYTES = 160;
+
+export class PostingList {
+  docs: Doc[];
+  /** Its docs share this copy. */
+  readonly term: Term;
+  private dead = 0;
+
+  constructor(term: Term, docs: Doc[]) {
+    this.term = term;
+    this.docs = docs;
+  }
+
+  /** One of its docs has left the index. */
+  countDead(): void {
+    if (2 * ++this.dead < this.docs.length) return;
+    this.docs = this.docs.filter((doc) => doc.id >= 0);
+    this.dead = 0;
+  }
+}
+
+const bytesOf = (term: Term) => TERM_BYTES + (typeof term === 'string' ? term.length : 0);
+const docsOf = (found: Doc | PostingList) => (found instanceof PostingList ? found.docs : [found]);
+export const compareTerms = (a: Term, b: Term) => (a < b ? -1 : a === b ? 0 : 1);
+
+export class Postings {
+  bytes = 0;
+  /** Most ids and times belong to one doc, which needs no list. */
+  private readonly tree = new sortedBtree.default<Term, Doc | PostingList>(undefined, compareTerms);
+
+  get size(): number {
+    return this.tree.size;
+  }
+
+  /** Returns the copy of the term that the doc should keep. All terms of a doc are added before those of the next. */
+  add(term: Term, doc: Doc): Term {
+    const found = this.tree.get(term);
+    if (found instanceof PostingList) {
+      if (found.docs[found.docs.length - 1] !== doc) found.docs.push(doc);
+      return found.term;
+    }
+    const own = typeof term === 'string' ? detached(term) : term;
+    this.tree.set(own, found === undefined ? doc : new PostingList(own, found === doc ? [doc] : [found, doc]));
+    this.bytes += found === undefined ? bytesOf(term) : LIST_BYTES;
+    return own;
+  }
+
+  /** A doc with this term has left the index. */
+  remove(term: Term): void {
+    const found = this.tree.get(term);
+    if (found instanceof PostingList) {
+      found.countDead();
+      if (found.docs.length > 0) return;
+      this.bytes -= LIST_BYTES;
+    }
+    this.tree.delete(term);
+    this.bytes -= bytesOf(term);
+  }
+
+  docsWith(term: Term): readonly Doc[] {
+    const found = this.tree.get(term);
+    return found === undefined ? [] : docsOf(found);
+  }
+
+  /** From one term to another, with both. */
+  *range(low: Term, high: Term): Generator<[Term, readonly Doc[]]> {
+    for (let from: Term | undefined = low; from !== undefined && from <= high; ) {
+      const pairs = this.tree.getRange(from, high, true, STEP_TERMS);
+      for (const [term, found] of pairs) yield [term, docsOf(found)];
+      if (pairs.length < STEP_TERMS) return;
+      from = this.tree.nextHigherKey(pairs[pairs.length - 1][0]);
+    }
+  }
+}

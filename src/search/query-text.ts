@@ -1,0 +1,81 @@
+/** The text of a query while it is read, with its parameters and its limits. */
+import { parseDouble } from '../base/double.ts';
+import { ReplyError } from '../base/errors.ts';
+import { shown } from './arguments.ts';
+import { isBlank } from './words.ts';
+
+/** A query, with the parameters that it uses for words, tags and numbers. */
+const MAX_QUERY_BYTES = 256 * 1024;
+/** A word counts once for each field in which it is sought, and a list of whole tags once. */
+const MAX_CONDITIONS = 4096;
+
+export class QueryText {
+  readonly dialect: number;
+  private readonly text: string;
+  private readonly parameters: ReadonlyMap<string, string>;
+  private at = 0;
+  private bytes = 0;
+  private conditions = 0;
+
+  constructor(text: string, dialect: number, parameters: ReadonlyMap<string, string>) {
+    this.text = text;
+    this.dialect = dialect;
+    this.parameters = parameters;
+    this.countBytes(text);
+  }
+
+  /** Does this come next, behind blanks? @param pattern is sticky, like all that are given here */
+  sees(pattern: RegExp): RegExpExecArray | null {
+    while (this.at < this.text.length && isBlank(this.text[this.at])) this.at++;
+    pattern.lastIndex = this.at;
+    return pattern.exec(this.text);
+  }
+
+  take(pattern: RegExp): RegExpExecArray | null {
+    const match = this.sees(pattern);
+    this.at += match?.[0].length ?? 0;
+    return match;
+  }
+
+  expect(pattern: RegExp, what: string): RegExpExecArray {
+    return this.take(pattern) ?? this.fail(`expected ${what}`);
+  }
+
+  fail(why: string): never {
+    throw new ReplyError(`Syntax error at offset ${this.at} near '${shown(this.text.slice(this.at))}': ${why}`);
+  }
+
+  needDialect2(what: string): void {
+    if (this.dialect === 1) this.fail(`${what} needs DIALECT 2`);
+  }
+
+  parameter(name: string): string {
+    this.needDialect2('a parameter');
+    const value = this.parameters.get(name);
+    if (value === undefined) throw new ReplyError(`No such parameter \`${shown(name)}\``);
+    return value;
+  }
+
+  /** The value of `$name`; any other token stands for itself. */
+  resolve(token: string): string {
+    return token.startsWith('$') ? this.countBytes(this.parameter(token.slice(1))) : token;
+  }
+
+  number(): number {
+    const [, sign, token] = this.expect(/([-+]?)(\$\w+|[\w.][-+\w.]*)/y, 'a number');
+    const n = parseDouble(this.resolve(token));
+    if (Number.isNaN(n)) this.fail(`${shown(token)} is not a number`);
+    return sign === '-' ? -n : n;
+  }
+
+  countConditions(more: number): void {
+    this.conditions += more;
+    if (this.conditions > MAX_CONDITIONS) throw new ReplyError(`ERR a query has at most ${MAX_CONDITIONS} terms`);
+  }
+
+  private countBytes(text: string): string {
+    this.bytes += text.length;
+    if (this.bytes > MAX_QUERY_BYTES) throw new ReplyError(`ERR a query has at most ${MAX_QUERY_BYTES} bytes`);
+    return text;
+  }
+}
