@@ -22,6 +22,7 @@ export const TASK_NAMES = [
   'tombstones',
   'feed',
   'layout',
+  'search',
 ] as const;
 export type TaskName = (typeof TASK_NAMES)[number];
 

@@ -8,6 +8,9 @@ const ARRAYS = `arcount ardel ardelrange arget argetrange argrep arinfo arinsert
 const VECTOR_SETS = `vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr
   vsim`.split(/\s+/);
 
+const SEARCH =
+  /^ft\.(aggregate|alias|alter|config|cursor|dict|drop$|explain|hybrid|profile|spellcheck|sug|syn|tagvals)/;
+
 const COMMANDS = new Set([
   ...'clusterscan commandlog failover migrate psync replconf sflush sync trimslots'.split(' '),
   ...ARRAYS,
@@ -33,5 +36,6 @@ export function isAbsent(name: string): boolean {
 /** The type of Redis 8 that a command belongs to, if Gramme lacks it. @param name in lower case */
 export function absentTypeOf(name: string): string | null {
   if (ARRAYS.includes(name)) return 'arrays';
+  if (SEARCH.test(name)) return 'these parts of search';
   return VECTOR_SETS.includes(name) ? 'vector sets' : null;
 }

@@ -105,7 +105,12 @@ export function hasOneOf(field: Field, terms: readonly Term[]): Condition {
 }
 
 /** Has a term that fits. All of these are from `low` to `high`. */
-function hasFitting<T extends Term>(field: Field, low: T, high: T, fits: (term: T, meter: Meter) => boolean): Condition {
+function hasFitting<T extends Term>(
+  field: Field,
+  low: T,
+  high: T,
+  fits: (term: T, meter: Meter) => boolean,
+): Condition {
   return {
     test: (doc, meter) => termsIn(doc, field, meter).some((term) => !isGap(field, term) && fits(term as T, meter)),
     *candidates(index, meter) {

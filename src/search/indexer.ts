@@ -26,8 +26,8 @@ const MAX_NOTED_KEYS = 2_000_000;
 /** A clock that goes back further than this shows keys again that were left out as expired. */
 const CLOCK_SLACK_MS = 1000;
 
-/** The index has been dropped or is being built anew. Whoever waits for it asks again. */
-export const REPLACED = new ReplyError('TRYAGAIN the index is being built');
+/** A query that gets this asks again, and finds the indexer that is there then. */
+export const BUILDING = new ReplyError('TRYAGAIN the index is being built');
 
 export interface IndexerDeps {
   readonly store: Store;

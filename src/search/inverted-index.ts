@@ -4,7 +4,7 @@
  * A long query runs in slices, and reads the index as it was when it began: a doc never changes, and one that is
  * replaced stays in the lists until the queries that may see it have ended.
  */
-import { Doc, type Failure } from './doc.ts';
+import type { Doc, Failure } from './doc.ts';
 import { PostingList, Postings } from './postings.ts';
 import type { Field, Schema } from './schema.ts';
 import { detached } from './words.ts';

@@ -110,8 +110,8 @@ export class LocalSearch implements Pace {
       total++;
       top.offer(hit);
     };
+    // an empty list takes a round too
     for (const docs of named ? [named] : request.condition.candidates(index, meter))
-      // an empty list takes a round too
       for (let i = 0, { length } = docs; i < length || i === 0; i++) {
         if (i < length) visit(docs[i]);
         meter.steps += DOC_STEPS;

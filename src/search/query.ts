@@ -7,8 +7,8 @@
  */
 import { ReplyError } from '../base/errors.ts';
 import { notBuilt, shown, wholeNumber } from './arguments.ts';
-import * as is from './conditions.ts';
 import type { Bound, Condition } from './conditions.ts';
+import * as is from './conditions.ts';
 import { isPlace, type Vector, vectorOfBytes } from './distances.ts';
 import { tagOf } from './doc.ts';
 import type { QueryText } from './query-text.ts';

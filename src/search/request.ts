@@ -9,7 +9,7 @@ import { type Field, MAX_FIELDS, type Schema, type Source, skipLanguage } from '
 
 const DEFAULT_HITS = 10;
 const MAX_PARAMETERS = 4096;
-const MAX_NAMED_KEYS = 10_000;
+export const MAX_NAMED_KEYS = 10_000;
 const LAST_DIALECT = 4;
 /** How long a node works on a query, unless `TIMEOUT` says otherwise; and at most. */
 const DEFAULT_TIMEOUT_MS = 10_000;

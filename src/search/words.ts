@@ -1,7 +1,8 @@
 /** How texts become words and tags, in documents and in queries alike. A text has one character for each UTF-8 byte. */
 import { isUtf8 } from 'node:buffer';
 
-export const STOP_WORDS = `a an and are as at be but by for if in into is it no not of on or such that the their then there
+export const STOP_WORDS =
+  `a an and are as at be but by for if in into is it no not of on or such that the their then there
   these they this to was will with`.split(/\s+/);
 
 /** Letters, digits, the underscore, all that is not ASCII, and any character behind a backslash. */

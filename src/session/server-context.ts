@@ -22,6 +22,7 @@ import type { Flushes } from './flushes.ts';
 import type { Functions } from './functions.ts';
 import type { Channels } from './pubsub.ts';
 import type { Scripts } from './scripts.ts';
+import type { Searches } from './search/searches.ts';
 import type { Sla } from './sla.ts';
 import type { Stats } from './stats.ts';
 import type { HotKeys } from './top/hot-keys.ts';
@@ -71,6 +72,7 @@ export interface Server {
   readonly tracking: Tracking;
   readonly scripts: Scripts;
   readonly functions: Functions;
+  readonly searches: Searches;
   readonly users: Users;
   readonly aclLog: AclLog;
   /** Connected clients by id, in order of arrival. */

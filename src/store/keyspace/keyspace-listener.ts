@@ -10,7 +10,15 @@ import type { Database } from './database.ts';
 
 export type ChangeCallback = (db: number, key: string) => void;
 
+/** Hears of every change of what this node holds of a key, also of one that is none for clients. */
+export interface KeyWatcher {
+  onKey(db: number, key: string, slot: number, type: number): void;
+  onRecord(address: RecordAddress): void;
+}
+
 export class KeyspaceListener {
+  /** Set while there are indexes. */
+  watcher: KeyWatcher | null = null;
   /**
    * A key has changed, whether through a command, its deadline or another node. Clients that wait for keys listen, and
    * clients that cache them. Set it with `listenToChanges`.

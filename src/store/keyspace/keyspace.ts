@@ -529,6 +529,7 @@ export class Keyspace {
     this.residents.noteDeadline(o);
     this.listener.onKeyChanged?.(o.db, o.key);
     this.dirtyLists.markObject(o);
+    this.listener.watcher?.onKey(o.db, o.key, o.slot, o.type);
   }
 
   /** Like `afterChange`, for a packed key. */
@@ -537,5 +538,6 @@ export class Keyspace {
     if (flags & COUNTED_EXPIRES) this.residents.scheduleExpiryCheck(address, this.packed.deadline(address));
     this.listener.onKeyChanged?.(this.packed.db(address), this.packed.key(address));
     this.dirtyLists.markRecord(address, flags);
+    this.listener.watcher?.onRecord(address);
   }
 }

@@ -373,6 +373,7 @@ export class EventWriter {
     if (flags & (ROW_EXISTS | FOLDING | HAS_UNDO_RECORDS) || packed.hasOlderIntervals(address)) return false;
     const key = packed.key(address);
     this.recordRemoval(db, key, packed.from(address), packed.to(address));
+    keys.listener.watcher?.onKey(db.index, key, packed.slot(address), NONE);
     keys.residents.forgetRecord(db, address);
     keys.listener.onKeyChanged?.(db.index, key);
     keys.stats.events++;

@@ -1,0 +1,134 @@
+/** The indexes of this node: tells each of its keys' changes, and keeps all of them within their memory. */
+import { CATCHING_UP } from '../../background/task.ts';
+import { ReplyError } from '../../base/errors.ts';
+import type { Timers } from '../../ports/clock.ts';
+import type { Host } from '../../ports/host.ts';
+import type { Log } from '../../ports/log.ts';
+import { BUILDING, Indexer, type IndexerDeps } from '../../search/indexer.ts';
+import { KeyReader } from '../../search/key-reader.ts';
+import { parseSchema } from '../../search/schema.ts';
+import type { KeyWatcher } from '../../store/keyspace/keyspace-listener.ts';
+import type { RecordAddress } from '../../store/memory/slab.ts';
+import type { Store } from '../../store/store.ts';
+import { databaseOfId, nameOfId } from './definitions.ts';
+
+/** Indexes may fill this share of the heap, and with their vectors this share of the machine's memory. */
+const HEAP_SHARE = 1 / 4;
+const MEMORY_SHARE = 1 / 4;
+/** An index that did not fit is built again by a query after so long. */
+const REBUILD_MS = 60_000;
+/** With so many keys to index, the work no longer rests. */
+const FULL_BACKLOG_KEYS = 100_000;
+const NO_ROOM = new ReplyError('OOM the index does not fit into the memory of a node: index fewer keys or fields');
+
+export interface IndexesDeps {
+  readonly store: Store;
+  readonly timers: Timers;
+  readonly host: Host;
+  readonly log: Log;
+}
+
+export class Indexes implements IndexerDeps, KeyWatcher {
+  readonly store: Store;
+  readonly timers: Timers;
+  readonly reader: KeyReader;
+  private readonly deps: IndexesDeps;
+  private readonly byId = new Map<string, Indexer>();
+  private all: Indexer[] = [];
+  /** The prefixes of all indexes by their first byte. The empty one is in each list. */
+  private prefixes: string[][] = [];
+  /** In monotonic ms. */
+  private rebuildAt = 0;
+  private isStopped = false;
+
+  constructor(deps: IndexesDeps) {
+    this.deps = deps;
+    this.store = deps.store;
+    this.timers = deps.timers;
+    this.reader = new KeyReader(deps.store);
+    deps.store.scheduler.tasks.search.backlog = () => this.backlog();
+    deps.store.keys.wholeDatabases.onFlushed.push((db) => {
+      for (const indexer of this.all) if (indexer.db === db) this.onSpoiled(indexer);
+    });
+  }
+
+  get ids(): string[] {
+    return [...this.byId.keys()];
+  }
+
+  get(id: string): Indexer | undefined {
+    const indexer = this.byId.get(id);
+    if (indexer?.stopped === NO_ROOM && this.store.time.monotonic() >= this.rebuildAt) this.onSpoiled(indexer);
+    return this.byId.get(id);
+  }
+
+  /** @param value as `Definitions` has it */
+  define(id: string, value: string | null): void {
+    const db = this.store.keys.databases[databaseOfId(id)];
+    try {
+      this.put(id, value === null ? null : new Indexer(this, db, parseSchema(JSON.parse(value))));
+    } catch (error) {
+      this.put(id, null);
+      this.deps.log.error({ index: nameOfId(id), error: (error as Error).message }, 'an index can not be built');
+    }
+  }
+
+  stop(): void {
+    this.isStopped = true;
+    for (const indexer of this.all) indexer.stop(BUILDING);
+  }
+
+  onKey(db: number, key: string, slot: number, type: number): void {
+    if (key !== '' && this.prefixes[key.charCodeAt(0)].length === 0) return;
+    for (const indexer of this.all) if (indexer.db.index === db && indexer.covers(key)) indexer.note(key, slot, type);
+  }
+
+  /** Compares bytes first, so that nothing is allocated for a key without an index. */
+  onRecord(address: RecordAddress): void {
+    const { packed } = this.store.keys;
+    const bytes = packed.bytes(address);
+    const start = packed.keyStart(address);
+    for (const prefix of this.prefixes[bytes[start] ?? 0]) {
+      let same = 0;
+      while (same < prefix.length && bytes[start + same] === prefix.charCodeAt(same)) same++;
+      if (same < prefix.length) continue;
+      this.onKey(packed.db(address), packed.key(address), packed.slot(address), packed.type(address));
+      return;
+    }
+  }
+
+  onSpoiled(indexer: Indexer): void {
+    for (const [id, one] of this.byId) if (one === indexer) this.put(id, new Indexer(this, one.db, one.schema));
+  }
+
+  /** Gives up the largest index if they take too much. */
+  onGrown(): void {
+    const { host, log } = this.deps;
+    const bytesOf = ({ index }: Indexer) => index.heapBytes + index.vectorBytes;
+    const heapBytes = this.all.reduce((sum, { index }) => sum + index.heapBytes, 0);
+    const bytes = this.all.reduce((sum, indexer) => sum + bytesOf(indexer), 0);
+    if (heapBytes <= host.heapLimitBytes() * HEAP_SHARE && bytes <= host.totalMemoryBytes() * MEMORY_SHARE) return;
+    const [id, largest] = [...this.byId].reduce((a, b) => (bytesOf(b[1]) > bytesOf(a[1]) ? b : a));
+    log.warn({ index: nameOfId(id), bytes }, 'the indexes do not fit into memory: queries of the largest one fail');
+    largest.stop(NO_ROOM);
+    this.rebuildAt = this.store.time.monotonic() + REBUILD_MS;
+  }
+
+  private put(id: string, indexer: Indexer | null): void {
+    this.byId.get(id)?.stop(BUILDING);
+    if (indexer === null) this.byId.delete(id);
+    else this.byId.set(id, indexer);
+    if (this.isStopped) indexer?.stop(BUILDING);
+    this.all = [...this.byId.values()];
+    const prefixes = new Set(this.all.flatMap(({ schema }) => schema.prefixes));
+    this.prefixes = Array.from({ length: 256 }, () => (prefixes.has('') ? [''] : []));
+    for (const prefix of prefixes) if (prefix !== '') this.prefixes[prefix.charCodeAt(0)].push(prefix);
+    this.store.keys.listener.watcher = this.all.length === 0 ? null : this;
+  }
+
+  private backlog(): number {
+    if (this.all.some(({ waiting }) => waiting > 0)) return 1;
+    const keys = this.all.reduce((sum, { backlogKeys }) => sum + backlogKeys, 0);
+    return Math.min(1, keys / FULL_BACKLOG_KEYS + (this.all.some(({ isBuilding }) => isBuilding) ? CATCHING_UP : 0));
+  }
+}
