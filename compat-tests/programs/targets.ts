@@ -2,7 +2,7 @@
 // three processes of Gramme, and against a real Redis, which shows that the program itself is right.
 
 import { after, before, beforeEach, describe } from 'node:test';
-import { startCluster } from '../../src/index.ts';
+import { start, startCluster } from '../../src/index.ts';
 import { cases } from '../../src/sim/effort.ts';
 import { emptied } from '../lib/play.ts';
 import { hasRedisServer, type RunningServer, startGramme, startRedis } from '../lib/servers.ts';
@@ -26,6 +26,9 @@ function asServer(nodes: readonly { port: number }[], stop: () => Promise<void>)
 const STARTS: Record<string, () => Promise<Started>> = {
   'three embedded nodes': () => startCluster(3).then((cluster) => asServer(cluster.nodes, () => cluster.stop())),
   'five embedded nodes': () => startCluster(5).then((cluster) => asServer(cluster.nodes, () => cluster.stop())),
+  'one embedded node': () => start().then((server) => asServer([server, server], () => server.stop())),
+  'one of two sites': () =>
+    startCluster({ nodes: 3, sites: 2 }).then((all) => asServer(all.nodes.slice(0, 3), () => all.stop())),
   'gramme-server': startGramme,
   'three nodes': () => TestCluster.start(3).then((cluster) => asServer(cluster.members, () => cluster.end())),
   'redis-server': startRedis,
@@ -46,7 +49,18 @@ after(async () => {
  * @param more further servers for `npm run test:long`
  */
 export function onEveryServer(program: string, body: (target: Target) => void, more: string[] = []): void {
-  for (const name of ONLY ? SERVERS : [...SERVERS, ...cases([], more)]) {
+  onServers([...SERVERS, ...cases([], more)], program, body);
+}
+
+/** The same for a program that needs JSON or search, which the Redis of the tests lacks. */
+export function onEveryShape(program: string, body: (target: Target) => void): void {
+  onServers(cases(['one embedded node'], ['three nodes', 'five embedded nodes', 'one of two sites']), program, body);
+}
+
+export const urlOf = ({ host, port }: Target['others'][number]) => `redis://${host}:${port}`;
+
+function onServers(names: string[], program: string, body: (target: Target) => void): void {
+  for (const name of ONLY ? [ONLY] : names) {
     const skip = name === 'redis-server' && !hasRedisServer() && 'no redis-server installed';
     describe(`${program} on ${name}`, { skip, timeout: 120_000 }, () => {
       const target: Target = { host: '127.0.0.1', port: 0, others: [] };

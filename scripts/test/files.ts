@@ -65,7 +65,7 @@ export const TOGETHER = new RegExp(
  */
 export const SIMULATED = new RegExp(
   [
-    '^src/(base|causality|commands|crdt|merkle|rdb|resp|ring|server|session|sim|sites|status|store)/',
+    '^src/(base|causality|commands|crdt|merkle|rdb|resp|ring|search|server|session|sim|sites|status|store)/',
     '^src/cluster/(?!bus/bus|repair/hinted)',
     '^compat-tests/simulated-order',
   ].join('|'),

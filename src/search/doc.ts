@@ -3,7 +3,8 @@ import { parseDouble } from '../base/double.ts';
 import { ReplyError } from '../base/errors.ts';
 import { hashField } from '../crdt/collections/hash.ts';
 import type { Items } from '../crdt/core/items.ts';
-import { textsAt } from '../crdt/documents/print.ts';
+import { Document } from '../crdt/documents/document.ts';
+import { Selection } from '../json/select.ts';
 import { isArray, isString, membersOf, unquote } from '../json/text.ts';
 import { isPlace, VECTOR_TYPES, type Vector, vectorOfBytes } from './distances.ts';
 import type { Field, Schema, Source } from './schema.ts';
@@ -21,6 +22,11 @@ export const isGap = (field: Field, term: Term) => term === GAP && field.type ==
 /** A single term stands for itself, which saves an array. */
 type Cell = Term | Term[] | Vector | undefined;
 const NO_TERMS: readonly Term[] = [];
+
+function isSameCell(a: Cell, b: Cell): boolean {
+  if (typeof a !== 'object' || typeof b !== 'object') return a === b;
+  return a.length === b.length && a.every((x, i) => x === b[i]);
+}
 
 /** A value has not the type of its field, so the key is left out, as in Redis; or it is beyond our limits. */
 export type Failure = 'mistyped' | 'too large';
@@ -44,6 +50,12 @@ export class Doc {
     this.slot = slot;
     this.due = due;
     this.cells = new Array(2 * fields);
+  }
+
+  equals({ due, failure, cells }: Doc): boolean {
+    if (due !== this.due || failure !== this.failure) return false;
+    for (let i = 0; i < cells.length; i++) if (!isSameCell(cells[i], this.cells[i])) return false;
+    return true;
   }
 
   has({ number }: Field): boolean {
@@ -72,11 +84,35 @@ export class Doc {
   }
 }
 
-/** The value of a hash's field, or the JSON text of each match of a path. */
-export function valuesAt(items: Items, { identifier, path }: Source): string[] {
-  if (path !== null) return textsAt(items, path);
-  const item = items.get(hashField(identifier));
-  return item === null ? [] : [item.data];
+/** Reads the values of one key. All its paths together may take as much work as those of one command. */
+export class Values {
+  private readonly items: Items;
+  private json: ReturnType<typeof openDocument> | null = null;
+
+  constructor(items: Items) {
+    this.items = items;
+  }
+
+  /** The value of a hash's field, or the JSON text of each match of a path. It stops when they have more bytes. */
+  at({ identifier, path }: Source, mostBytes: number): string[] {
+    if (path === null) {
+      const item = this.items.get(hashField(identifier));
+      return item === null ? [] : [item.data];
+    }
+    const { document, selection } = (this.json ??= openDocument(this.items));
+    const texts: string[] = [];
+    let bytes = 0;
+    for (const value of selection.all(path.steps)) {
+      if (bytes > mostBytes) break;
+      bytes += texts[texts.push(document.print(value)) - 1].length;
+    }
+    return texts;
+  }
+}
+
+function openDocument(items: Items) {
+  const document = new Document(items);
+  return { document, selection: new Selection(document) };
 }
 
 const elementsOf = (array: string) => Array.from(membersOf(array), ([, value]) => value);
@@ -146,11 +182,12 @@ export interface LiveKey {
 
 export function docOf(schema: Schema, { key, slot, due, items }: LiveKey): Doc {
   const doc = new Doc(key, slot, due, schema.fields.length);
+  const all = new Values(items);
   const failed = (failure: Failure) => Object.assign(doc, { failure, cells: [] });
   let bytes = 0;
   try {
     for (const field of schema.fields) {
-      const values = valuesAt(items, field);
+      const values = all.at(field, MAX_INDEXED_BYTES);
       for (const value of values) bytes += value.length;
       if (bytes > MAX_INDEXED_BYTES) return failed('too large');
       if (!fill(doc, field, values, schema)) return failed('mistyped');

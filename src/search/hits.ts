@@ -9,7 +9,7 @@ import { parsePath } from '../json/path.ts';
 import { isString, unquote } from '../json/text.ts';
 import type { Meter } from './conditions.ts';
 import { vectorDistance } from './distances.ts';
-import { type Doc, type Term, valuesAt } from './doc.ts';
+import { type Doc, type Term, Values } from './doc.ts';
 import { compareTerms } from './postings.ts';
 import type { Request } from './request.ts';
 import type { Schema, Source } from './schema.ts';
@@ -113,7 +113,7 @@ export class TopHits {
 }
 
 /** The names and values that the reply shows of a key. */
-export function* contentOf(request: Request, { keyType }: Schema, hit: Hit, items: Items): Generator<[string, string]> {
+export function* contentOf(request: Request, { keyType }: Schema, hit: Hit, items: Items, mostBytes: number): Generator<[string, string]> {
   const { knn, returned, sortBy, dialect } = request;
   const isDistance = ({ identifier }: Source) => identifier === knn?.name;
   for (const { name } of returned?.filter(isDistance) ?? (knn === null ? [] : [knn]))
@@ -122,9 +122,10 @@ export function* contentOf(request: Request, { keyType }: Schema, hit: Hit, item
     for (const { field, data } of inOrderOfArrival(items)) if (nameIn(field) !== knn?.name) yield [nameIn(field), data];
     return;
   }
+  const all = new Values(items);
   for (const source of returned ?? (sortBy === null ? [ROOT] : [sortBy, ROOT])) {
     if (isDistance(source) || (keyType !== HASH && source.path === null)) continue;
-    const values = valuesAt(items, source);
+    const values = all.at(source, dialect >= 3 ? mostBytes : 0);
     if (values.length === 0) continue;
     if (keyType === HASH) yield [source.name, values[0]];
     else if (dialect >= 3) yield [source.name, `[${values.join()}]`];

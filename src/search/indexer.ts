@@ -33,6 +33,8 @@ export interface IndexerDeps {
   readonly store: Store;
   readonly timers: Timers;
   readonly reader: KeyReader;
+  /** Queries that wait for their next slice. */
+  longQueries: number;
   onGrown(): void;
   /** This indexer can't go on, and a new one must take its place. */
   onSpoiled(indexer: Indexer): void;

@@ -69,6 +69,7 @@ export class InvertedIndex {
   put(key: string, slot: number, doc: Doc | null): void {
     const docs = (this.byKey[slot % KEY_MAPS] ??= new Map());
     const old = docs.get(key);
+    if (doc !== null && old?.equals(doc)) return;
     this.version++;
     if (old !== undefined) {
       docs.delete(key);

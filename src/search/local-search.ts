@@ -17,7 +17,7 @@ import type { Request } from './request.ts';
 
 /** The spare hits of each try. */
 const SPARE_HITS = [16, 1024, 65_536];
-/** A query works for so long before others have their turn, and looks at the clock after so many steps. */
+/** Long queries together work for about so long before others have their turn. Each looks at the clock after so many steps. */
 const SLICE_MS = 2;
 const CLOCK_STEPS = 8192;
 /** The steps for a doc, beside those of the query's conditions. */
@@ -60,11 +60,13 @@ export class LocalSearch implements Pace {
   }
 
   async turn(): Promise<void> {
+    this.deps.longQueries++;
     await new Promise<void>((resolve) => this.deps.timers.endOfTick(resolve));
+    const sliceMs = SLICE_MS / this.deps.longQueries--;
     this.indexer.mustRun();
     const now = this.deps.store.time.monotonic();
     if (now > this.deadline) throw TIMED_OUT;
-    this.sliceEnd = now + SLICE_MS;
+    this.sliceEnd = now + sliceMs;
   }
 
   /** The indexer must have caught up. */
@@ -158,7 +160,7 @@ export class LocalSearch implements Pace {
     const hit = isUnchanged ? old : hitOf(request, docOf(schema, live), new Meter());
     if (hit === null) return null;
     hit.content = [];
-    for (const [name, value] of contentOf(request, schema, hit, live.items)) {
+    for (const [name, value] of contentOf(request, schema, hit, live.items, this.sought.mostBytes)) {
       this.count(name, value);
       hit.content.push(name, value);
     }

@@ -13,6 +13,8 @@ const STEP_TERMS = 64;
 /** What a term takes beside its text, and what its list takes beside the docs, in bytes. */
 const TERM_BYTES = 48;
 const LIST_BYTES = 160;
+/** A term with so many docs is frequent. */
+const FREQUENT_DOCS = 8;
 
 export class PostingList {
   docs: Doc[];
@@ -41,6 +43,8 @@ export class Postings {
   bytes = 0;
   /** Most ids and times belong to one doc, which needs no list. */
   private readonly tree = new sortedBtree.default<Term, Doc | PostingList>(undefined, compareTerms);
+  /** Finds most words of a text several times faster than the tree. */
+  private readonly frequent = new Map<Term, PostingList>();
 
   get size(): number {
     return this.tree.size;
@@ -48,9 +52,10 @@ export class Postings {
 
   /** Returns the copy of the term that the doc should keep. All terms of a doc are added before those of the next. */
   add(term: Term, doc: Doc): Term {
-    const found = this.tree.get(term);
+    const found = this.find(term);
     if (found instanceof PostingList) {
       if (found.docs[found.docs.length - 1] !== doc) found.docs.push(doc);
+      if (found.docs.length === FREQUENT_DOCS) this.frequent.set(found.term, found);
       return found.term;
     }
     const own = typeof term === 'string' ? detached(term) : term;
@@ -61,18 +66,23 @@ export class Postings {
 
   /** A doc with this term has left the index. */
   remove(term: Term): void {
-    const found = this.tree.get(term);
+    const found = this.find(term);
     if (found instanceof PostingList) {
       found.countDead();
       if (found.docs.length > 0) return;
       this.bytes -= LIST_BYTES;
+      this.frequent.delete(term);
     }
     this.tree.delete(term);
     this.bytes -= bytesOf(term);
   }
 
+  private find(term: Term): Doc | PostingList | undefined {
+    return this.frequent.get(term) ?? this.tree.get(term);
+  }
+
   docsWith(term: Term): readonly Doc[] {
-    const found = this.tree.get(term);
+    const found = this.find(term);
     return found === undefined ? [] : docsOf(found);
   }
 

@@ -10,7 +10,6 @@ export function listenToCluster({ server, output, blocking }: Runner, routing: C
   events.reminderDue.add(
     (peer) => server.flushes.sendFloors(peer),
     (peer) => server.functions.remindPeer(peer),
-    (peer) => server.searches.definitions.remindPeer(peer),
     (peer) => server.sharedSettings!.remindPeer(peer),
     (peer) => server.endpoints.announceTo(peer),
     (peer) => server.allKeys.scanOwners?.met(peer),

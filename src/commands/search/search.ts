@@ -70,6 +70,8 @@ function create(c: CommandContext): void {
   const { allKeys, routing, searches, keys } = c.server;
   const args = argumentsOf(c, MAX_DEFINITION_BYTES);
   const [id, by] = [indexId(c.db, c.argv.str(1)), whoIs(c.client)];
+  // some programs try this before each write
+  if (searches.indexes.ids.includes(id)) throw EXISTS;
   parseSchema(args);
   allKeys.mustHaveJoined();
   routing?.cluster.status.mustBeMember();

@@ -63,6 +63,7 @@ export class Definitions {
 
   join(cluster: Cluster): void {
     this.cluster = cluster;
+    cluster.events.reminderDue.add((peer) => this.remindPeer(peer));
     cluster.rpc.on(TELL_INDEXES, (_, r) => this.take(readEntries(r)));
   }
 

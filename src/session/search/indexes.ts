@@ -32,6 +32,7 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   readonly store: Store;
   readonly timers: Timers;
   readonly reader: KeyReader;
+  longQueries = 0;
   private readonly deps: IndexesDeps;
   private readonly byId = new Map<string, Indexer>();
   private all: Indexer[] = [];

@@ -15,7 +15,6 @@ import { BUILDING, type Indexer } from '../../search/indexer.ts';
 import { LocalSearch } from '../../search/local-search.ts';
 import { MAX_NAMED_KEYS, parseRequest, type Request } from '../../search/request.ts';
 import { readEntries, writeEntries } from '../cluster-wide/setting-entries.ts';
-import type { Users } from '../users.ts';
 import { Definitions, nameOfId } from './definitions.ts';
 import { Indexes, type IndexesDeps } from './indexes.ts';
 import {
@@ -54,7 +53,7 @@ const is = (error: unknown, known: ReplyError) => error instanceof ReplyError &&
 
 interface Deps extends IndexesDeps {
   readonly config: Config;
-  readonly users: Users;
+  readonly users: { decode(text: string): { selectors: readonly { mayUse(key: string, needs: number): boolean }[] } };
   readonly memory: { readonly reply: number };
 }
 
