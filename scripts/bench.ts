@@ -5,7 +5,7 @@
  *   npm run bench                       everything (about 20 minutes); `npm run build` comes first
  *   npm run bench -- --quick            about a minute: fewer requests, one round, no long runs
  *   npm run bench -- --only set,get     some of: set get incr mix costs sizes always programs collections cold
- *                                       sustained restart cluster-costs cold-costs room sites search
+ *                                       sustained restart cluster-costs cold-costs room sites json search
  *   npm run bench -- --rounds 5         rounds of the rate rows (default 3)
  *   npm run bench -- --sustained 60     seconds of the sustained run
  *   npm run bench -- --cold-mb 1000     size of the data that doesn't fit into memory
@@ -19,6 +19,7 @@ import { type Server, sleep } from '../compat-tests/durability/server.ts';
 import { clusterCostTable } from './bench/cluster-costs.ts';
 import { coldTable } from './bench/cold.ts';
 import { costTable } from './bench/costs.ts';
+import { jsonTable } from './bench/json.ts';
 import { fill, filled, type LoadOptions, type Measured, OWN_TESTS, run, runOwn, type Workload } from './bench/load.ts';
 import { PROGRAMS } from './bench/programs.ts';
 import { roomTable } from './bench/room.ts';
@@ -414,6 +415,7 @@ await ownTable('cluster-costs', () => clusterCostTable(quick ? 2000 : undefined)
 await ownTable('cold-costs', () => coldTable(quick ? 10_000 : undefined));
 await ownTable('room', () => roomTable(quick ? 10_000 : undefined));
 await ownTable('sites', () => sitesTable(quick));
+await ownTable('json', () => jsonTable(quick ? 5000 : undefined));
 await ownTable('search', () => searchTable(quick ? 20_000 : undefined));
 
 notes.push(

@@ -1,8 +1,8 @@
 // Redis OM: objects as JSON documents or hashes, found by their fields.
 
 import assert from 'node:assert/strict';
-import { type RedisConnection, Repository, Schema, type Search } from 'redis-om';
 import { createClient as createLatest } from 'redis';
+import { type RedisConnection, Repository, Schema, type Search } from 'redis-om';
 import { createClient } from 'redis4';
 import { scaledTest } from '../../src/sim/effort.ts';
 import { onEveryShape, urlOf } from './targets.ts';

@@ -113,7 +113,13 @@ export class TopHits {
 }
 
 /** The names and values that the reply shows of a key. */
-export function* contentOf(request: Request, { keyType }: Schema, hit: Hit, items: Items, mostBytes: number): Generator<[string, string]> {
+export function* contentOf(
+  request: Request,
+  { keyType }: Schema,
+  hit: Hit,
+  items: Items,
+  mostBytes: number,
+): Generator<[string, string]> {
   const { knn, returned, sortBy, dialect } = request;
   const isDistance = ({ identifier }: Source) => identifier === knn?.name;
   for (const { name } of returned?.filter(isDistance) ?? (knn === null ? [] : [knn]))

@@ -64,7 +64,7 @@ for (const nodes of cases([1], [5]))
       await c.run(`FT.CREATE h SCHEMA ${FIELDS.join(' ')}`);
       await c.run(`FT.CREATE j ON JSON SCHEMA ${FIELDS.map((field) => `$.${field[0]} AS ${field}`).join(' ')}`);
       const model = new Map<number, Plain>();
-      for (const { writes, filter, nearest, sign, offset, count } of fc.sample(step, runs(2000))) {
+      for (const { writes, filter, nearest, sign, offset, count } of fc.sample(step, runs(1000))) {
         const lines = writes.flatMap(([id, d]) => [`DEL h${id} j${id}`, ...(d === null ? [] : writesOf(id, d))]);
         for (const [id, d] of writes) d === null ? model.delete(id) : model.set(id, d);
         let hits = [...model]

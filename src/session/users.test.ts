@@ -155,7 +155,7 @@ test('a file with anything wrong in it changes nothing, and tells no passwords',
 });
 
 test('files may have comments, and rules about what only Redis or Valkey has', () => {
-  const rules = '-@all alldbs +info +arcount +arget|x +cluster|migration +JSON.GET +@search -@array';
+  const rules = '-@all alldbs +info +arcount +arget|x +cluster|migration +TS.GET +@timeseries -@array';
   const users = usersOf('aclfile x', `# the exporter\r\n  #user b on\r\nuser a on nopass ${rules}\r\n`);
   assert.deepEqual(users.lines(), [
     'user a on nopass sanitize-payload resetchannels -@all +info',

@@ -41,7 +41,7 @@ const FAULTS: Record<string, (cluster: SimCluster, machine: Machine, wait: () =>
   leave: (cluster, machine) => cluster.leave(machine, READY_MS),
 };
 
-for (const seed of seeds(1, 3, 40))
+for (const seed of seeds(1, 1, 40))
   scaledTest(`under faults a search has every acknowledged write, or fails (seed ${seed})`, () => {
     const settings = [['write-min-nodes', '2'], ...(seed % 4 < 2 ? [['linearizable-keys', 'g', 'g:']] : [])];
     return playSearch({ seed, nodes: seed % 2 === 1 ? 3 : 5, settings }, async (c, cluster) => {

@@ -28,7 +28,7 @@ import {
 } from './messages.ts';
 import { Shares } from './shares.ts';
 
-/** A query waits so long for indexes that are being built, and so long for nodes that are away or not sure of their keys. */
+/** A query waits so long for nodes that build their indexes or catch up, and so long while too many are away. */
 const BUILD_PATIENCE_MS = 60_000;
 const NODES_PATIENCE_MS = 5000;
 /** A node waits so long for its index before it says that it is being built. */
@@ -40,7 +40,7 @@ const REST_MS = 50;
 /** From this offset on the keys of a page are found first, so that the hits before it are not read. */
 const FAR_OFFSET = 64;
 
-const INCOMPLETE = new ReplyError('TRYAGAIN too few nodes answer to be sure that the search finds all keys');
+const INCOMPLETE = new ReplyError('TRYAGAIN nodes are away or catching up, so the search might not find all keys');
 export const OLD_RELEASE = new ReplyError('ERR search needs every node to run release 0.5.0 or later');
 export const noSuchIndex = (name: string) => new ReplyError(`ERR ${shown(name)}: no such index`);
 
@@ -97,8 +97,8 @@ export class Searches {
         return await this.searchOnce(question);
       } catch (error) {
         const now = time.monotonic();
-        if (is(error, BUILDING)) heardAt = now;
-        else if (!is(error, INCOMPLETE)) throw error;
+        if (!is(error, BUILDING) && !is(error, INCOMPLETE)) throw error;
+        if (this.shares?.reachesHomes(this.deps.config.num('cluster-r')) ?? true) heardAt = now;
         if (this.isStopped || now - began > BUILD_PATIENCE_MS || now - heardAt > NODES_PATIENCE_MS) throw error;
       }
       await new Promise<void>((resolve) => this.deps.timers.after(REST_MS, resolve));

@@ -54,6 +54,16 @@ export class Shares {
     );
   }
 
+  /** Has each partition so many healthy homes? Then its coordinator will be sure of it sooner or later. */
+  reachesHomes(count: number): boolean {
+    const { ring, peers } = this.cluster;
+    for (let p = 0; p < ring.partitions; p++) {
+      const homes = ring.homes(p);
+      if (homes.filter((id) => peers.isHealthy(id)).length < Math.min(count, homes.length)) return false;
+    }
+    return true;
+  }
+
   has(share: Buffer, slot: number): boolean {
     const { keys } = this.store;
     const group = keys.groups.at(slot);
