@@ -217,9 +217,10 @@ function flushHandler(all: boolean): (c: CommandContext) => void {
     c.server.allKeys.mustHaveJoined();
     c.server.routing?.cluster.status.mustBeMember();
     const { server, client } = c;
+    const isUsed = (db: Database) => !isPristine(db) || server.searches.indexes.namesIn(db).length > 0;
     const flush = () => {
       server.tracking.invalidateAll();
-      return server.flushes.flush(alone ? databases.filter((db) => !isPristine(db)) : databases, whoIs(client));
+      return server.flushes.flush(alone ? databases.filter(isUsed) : databases, whoIs(client));
     };
     const done = server.routing === null || c.keys.groups.isEmpty ? flush() : flushThroughLogs(c, flush);
     if (done === null) c.out.ok();

@@ -7,7 +7,7 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Indexer } from '../../search/indexer.ts';
 import { parseSchema } from '../../search/schema.ts';
 import { READ, WRITE } from '../../session/acl-rules.ts';
-import { databaseOfId, indexId, nameOfId } from '../../session/search/definitions.ts';
+import { indexId, nameOfId } from '../../session/search/definitions.ts';
 import type { Access, Question } from '../../session/search/messages.ts';
 import { noSuchIndex, OLD_RELEASE } from '../../session/search/searches.ts';
 import type { Server } from '../../session/server-context.ts';
@@ -108,9 +108,9 @@ function list(c: CommandContext): void {
   const { db, server } = c;
   server.allKeys.mustHaveJoined();
   replyInformed(c, (out) => {
-    const ids = server.searches.indexes.ids.filter((id) => databaseOfId(id) === db.index).sort();
-    out.set(ids.length);
-    for (const id of ids) out.bulk(nameOfId(id));
+    const names = server.searches.indexes.namesIn(db).sort();
+    out.set(names.length);
+    for (const name of names) out.bulk(name);
   });
 }
 

@@ -7,6 +7,7 @@ import type { Log } from '../../ports/log.ts';
 import { BUILDING, Indexer, type IndexerDeps } from '../../search/indexer.ts';
 import { KeyReader } from '../../search/key-reader.ts';
 import { parseSchema } from '../../search/schema.ts';
+import type { Database } from '../../store/keyspace/database.ts';
 import type { KeyWatcher } from '../../store/keyspace/keyspace-listener.ts';
 import type { RecordAddress } from '../../store/memory/slab.ts';
 import type { Store } from '../../store/store.ts';
@@ -55,6 +56,10 @@ export class Indexes implements IndexerDeps, KeyWatcher {
 
   get ids(): string[] {
     return [...this.byId.keys()];
+  }
+
+  namesIn({ index }: Database): string[] {
+    return this.ids.filter((id) => databaseOfId(id) === index).map(nameOfId);
   }
 
   get(id: string): Indexer | undefined {
