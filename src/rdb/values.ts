@@ -4,6 +4,7 @@
  *
  * Input may be hostile. Anything unexpected throws TruncatedError.
  */
+
 import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.ts';
 import { INFINITY } from '../base/double.ts';
 import { parseInt64 } from '../base/integer.ts';
@@ -17,9 +18,12 @@ import { scoreOrderOf } from '../crdt/collections/zset.ts';
 import { BulkCollector } from '../crdt/core/bulk-items.ts';
 import { namedField, nameIn } from '../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../crdt/core/items.ts';
-import { HASH, ITEM_KINDS, LIST, SET, STREAM, STRING, ZSET } from '../crdt/core/kinds.ts';
+import { BLOOM, DOCUMENT, HASH, ITEM_KINDS, LIST, SET, STREAM, STRING, ZSET } from '../crdt/core/kinds.ts';
+import { cut, itemsOf, ROOT, uniqueId } from '../crdt/documents/layout.ts';
+import { printDocument } from '../crdt/documents/print.ts';
 import type { StoredKey } from '../store/memory/stored-key.ts';
 import { type CollectionValue, hasOutgrown } from '../store/write/collections.ts';
+import { readDocument, writeDocument } from './documents.ts';
 import {
   framePayloadInSlices,
   LATEST_RDB_VERSION,
@@ -35,6 +39,7 @@ import {
   writeLength,
   writeString,
 } from './encoding.ts';
+import { itemsOfFilter, readFilter, writeFilter } from './filters.ts';
 import {
   hasAmbiguousLength,
   intsetOf,
@@ -44,6 +49,7 @@ import {
   readListpack,
   readZiplist,
 } from './listpack.ts';
+import { OF_MODULE, readModuleType } from './modules.ts';
 import { hasProducers, readStream, writeStream } from './streams.ts';
 
 /** The format's numbers for types and their encodings. */
@@ -122,6 +128,8 @@ export function dumpValue(o: StoredKey, mostIntegers: number, now: number): Work
       else if (o.type === SET) yield* writeSet(w, items, mostIntegers);
       else if (o.type === ZSET) yield* writeSortedSet(w, items, large);
       else if (o.type === HASH) yield* writeHash(w, items, large);
+      else if (o.type === DOCUMENT) yield* writeDocument(w, yield* printDocument(items));
+      else if (o.type === BLOOM) yield* writeFilter(w, items);
       else {
         w.u8(isLatest ? RDB.stream5 : RDB.stream2);
         writeStream(w, items);
@@ -297,9 +305,19 @@ function* readTyped(r: ByteReader, kind: number, place: RestoreTarget): Work<Res
     case RDB.stream4:
     case RDB.stream5:
       return collectionValue(STREAM, readStream(r, STREAMS.indexOf(kind))(place));
+    case OF_MODULE:
+      return yield* readModuleValue(r, place);
     default:
       throw new TruncatedError();
   }
+}
+
+function* readModuleValue(r: ByteReader, { actor, to, mostBytes }: RestoreTarget): Work<CollectionValue> {
+  const { type, version } = readModuleType(r);
+  if (type === BLOOM) return collectionValue(type, yield* itemsOfFilter(readFilter(r, to)));
+  if (type !== DOCUMENT) throw new TruncatedError();
+  const text = yield* readDocument(r, version, mostBytes);
+  return collectionValue(type, itemsOf(yield* cut(text), uniqueId(actor, to), ROOT, 0));
 }
 
 /** The number of values, and a function that returns the next one. */

@@ -4,8 +4,9 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { atOnce, type Work } from '../../base/time-slices.ts';
 import { loadLeaves } from '../../crdt/batch/build.ts';
+import { bytesOf, layersOf } from '../../crdt/collections/bloom.ts';
 import { BulkItems, dotOf } from '../../crdt/core/bulk-items.ts';
-import { NONE, STRING, ZSET } from '../../crdt/core/kinds.ts';
+import { BLOOM, isModuleType, NONE, STRING, ZSET } from '../../crdt/core/kinds.ts';
 import { type RestoreTarget, verifyDumpInSlices } from '../../rdb/encoding.ts';
 import { dumpValue, type RestoredValue, readValue } from '../../rdb/values.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -16,6 +17,7 @@ import { ranksOf } from '../collections/zsets.ts';
 import { clampDeadline, integer, integer64, waiterOf } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
 import { isLong, replyParts } from '../core/long-replies.ts';
+import { checkRoom } from '../core/size-limits.ts';
 
 /** The usual minimum size of an item in a payload. */
 const ITEM_BYTES = 16;
@@ -29,15 +31,20 @@ function dump(c: CommandContext): void {
   const write = () => dumpValue(o, c.server.config.num('set-max-intset-entries'), c.now);
   const items = o.type === STRING ? null : o.state!.itemsOf(o.type)!;
   if (o.type === ZSET) ranksOf(c, 1, items!);
-  if (items === null || !isLong(c, items.size) || o.fieldDeadlines !== null) {
+  // a filter's empty pages take room only in its dump
+  const bytes = o.type === BLOOM ? bytesOf(layersOf(items!)) : (o.state?.bytes ?? 0);
+  if (o.type === BLOOM) checkRoom(c, bytes);
+  const work = isModuleType(o.type) ? bytes / ITEM_BYTES : (items?.size ?? 0);
+  if (items === null || !isLong(c, work) || o.fieldDeadlines !== null) {
     c.out.bulkBytes(Buffer.concat(atOnce(write())));
     return;
   }
-  replyParts(c, 1, items, function* () {
+  function* reply() {
     const parts = yield* write();
     const length = parts.reduce((sum, part) => sum + part.length, 0);
     return [Buffer.from(`$${length}\r\n`), ...parts, Buffer.from('\r\n')];
-  });
+  }
+  replyParts(c, 1, items, reply, work);
 }
 
 interface Payload {

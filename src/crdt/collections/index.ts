@@ -5,6 +5,7 @@
 import { nameIn } from '../core/hashed-fields.ts';
 import {
   BLOOM,
+  BLOOM_ITEMS,
   COLLECTIONS,
   DOCUMENT,
   FIELD_DEADLINE,
@@ -19,6 +20,7 @@ import {
 } from '../core/kinds.ts';
 import { ROOT } from '../documents/layout.ts';
 import { copiedValue, shownBesideWeak } from '../documents/leftovers.ts';
+import { hasLayers, shownInFilter } from './bloom.ts';
 import { FieldExpiryIndex } from './field-expiry-index.ts';
 import { idIn, idText, isEntry, topId } from './stream.ts';
 import { copiedItem } from './stream-groups.ts';
@@ -41,7 +43,8 @@ COLLECTIONS[STREAM] = {
   hasVisibleItems: (items) => topId(items) !== null,
   copiedContent: copiedItem,
 };
-COLLECTIONS[BLOOM] = { encodings: ['raw', 'raw'], name: () => null };
+COLLECTIONS[BLOOM] = { encodings: ['raw', 'raw'], name: () => null, hasVisibleItems: hasLayers };
+SIBLING_RULES.set(BLOOM_ITEMS, shownInFilter);
 
 ORDERS.set(ZSET_ITEMS, () => new ScoreOrder());
 ORDERS.set(FIELD_DEADLINE, () => new FieldExpiryIndex());

@@ -5,7 +5,9 @@
  * A register holds the longest run of zeros in the hashes of its elements. So the union of two HyperLogLogs has the
  * higher value of each register. If both versions of a string are HyperLogLogs, their union is shown (`crdt/view`).
  */
+
 import { compareBytes, copyBytes, copyOf } from '../../base/bytes.ts';
+import { hashHigh, hashLow, murmur64 } from './murmur.ts';
 
 export const REGISTERS = 16384;
 const HEADER_BYTES = 16;
@@ -25,62 +27,7 @@ const STALE = 0x80;
 
 // ---------------------------------------------------------------------- hashing
 
-/** The last hash, as two words. They are signed, as the engine allocates larger numbers. */
-let hashHigh = 0;
-let hashLow = 0;
-
-/** Multiplies by the constant of MurmurHash64A, 0xc6a4a7935bd1e995. */
-function multiply(): void {
-  const a = hashLow & 0xffff;
-  const b = hashLow >>> 16;
-  const c = 0xe995;
-  const d = 0x5bd1;
-  const middle = b * c + ((a * c) >>> 16);
-  const other = a * d + (middle & 0xffff);
-  const carry = b * d + (middle >>> 16) + (other >>> 16);
-  hashHigh = (carry + Math.imul(hashHigh, 0x5bd1e995) + Math.imul(hashLow, 0xc6a4a793)) | 0;
-  hashLow = Math.imul(hashLow, 0x5bd1e995);
-}
-
-/** h ^= h >>> 47 */
-function xorShift(): void {
-  hashLow = hashLow ^ (hashHigh >>> 15);
-}
-
-/** Reads bytes as a number, the lowest first. */
-function wordAt(buf: Uint8Array, from: number, end: number): number {
-  let word = 0;
-  for (let i = Math.min(end, from + 4) - 1; i >= from; i--) word = (word << 8) | buf[i];
-  return word;
-}
-
-/** MurmurHash64A of buf[start, end), with Redis's seed. */
-function hash(buf: Uint8Array, start: number, end: number): void {
-  hashHigh = 0;
-  hashLow = end - start;
-  multiply();
-  let resultLow = hashLow ^ 0xadc83b19;
-  let resultHigh = hashHigh;
-  let at = start;
-  for (; at + 8 <= end; at += 8) {
-    hashLow = wordAt(buf, at, end);
-    hashHigh = wordAt(buf, at + 4, end);
-    multiply();
-    xorShift();
-    multiply();
-    hashLow = hashLow ^ resultLow;
-    hashHigh = hashHigh ^ resultHigh;
-    multiply();
-    resultLow = hashLow;
-    resultHigh = hashHigh;
-  }
-  hashLow = resultLow ^ wordAt(buf, at, end);
-  hashHigh = resultHigh ^ wordAt(buf, at + 4, end);
-  if (at < end) multiply();
-  xorShift();
-  multiply();
-  xorShift();
-}
+const SEED = 0xadc83b19 | 0;
 
 /** The number of zeros at the end of the rest of the hash, plus one: 51 at the most. */
 function runLength(): number {
@@ -146,7 +93,7 @@ export function isDense(byteAt: ByteAt, length: number): boolean {
 
 /** Would adding the element buf[start, end) leave a dense one as it is? For most elements it does. */
 export function hasCounted(byteAt: ByteAt, buf: Uint8Array, start: number, end: number): boolean {
-  hash(buf, start, end);
+  murmur64(buf, start, end, 0, SEED);
   const bit = (hashLow & (REGISTERS - 1)) * 6;
   const at = HEADER_BYTES + (bit >> 3);
   const next = at + 1 < DENSE_BYTES ? byteAt(at + 1) : 0;
@@ -179,7 +126,7 @@ export class HyperLogLog {
 
   /** Adds the element buf[start, end). Returns whether anything has changed. */
   add(buf: Uint8Array, start: number, end: number): boolean {
-    hash(buf, start, end);
+    murmur64(buf, start, end, 0, SEED);
     return this.raise(hashLow & (REGISTERS - 1), runLength());
   }
 

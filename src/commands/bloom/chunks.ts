@@ -1,0 +1,105 @@
+/**
+ * `BF.SCANDUMP` and `BF.LOADCHUNK`: a filter as a header and chunks of its bits. The header's cursor is 1, and a chunk's
+ * is 1 more than the bytes of all layers up to its end.
+ */
+import { TruncatedError } from '../../base/bytes.ts';
+import { ReplyError } from '../../base/errors.ts';
+import {
+  bitsOf,
+  eachPage,
+  type Layer,
+  layersOf,
+  NOBODY,
+  PAGE_BYTES,
+  pageField,
+  tallyOf,
+  unionOf,
+} from '../../crdt/collections/bloom.ts';
+import type { Items } from '../../crdt/core/items.ts';
+import { BLOOM } from '../../crdt/core/kinds.ts';
+import { headerOf, readHeader } from '../../rdb/filters.ts';
+import type { CollectionChange } from '../../store/write/collection-change.ts';
+import type { CommandContext } from '../core/command.ts';
+import { NOT_FOUND, requireFields } from './filter.ts';
+import { wholeNumber } from './settings.ts';
+
+/** What is given at once, so that nobody waits long; and what is taken, which is what Redis gives. */
+const CHUNK_BYTES = 128 * 1024;
+const MOST_CHUNK_BYTES = 16 * 1024 * 1024;
+
+const BAD_DATA = new ReplyError('ERR received bad data');
+
+/** The layer with a byte of the filter, and the byte's offset there. */
+function locate(layers: readonly Layer[], offset: number): [layer: Layer, from: number] | null {
+  let from = offset;
+  for (const layer of layers) {
+    if (from >= 0 && from < layer.shape.bytes) return [layer, from];
+    from -= layer.shape.bytes;
+  }
+  return null;
+}
+
+function requireBytes(items: Items, layer: Layer, from: number, to: number): void {
+  requireFields(items, (add) => {
+    for (let page = Math.floor(from / PAGE_BYTES); page * PAGE_BYTES <= to; page++) add(pageField(layer, page));
+  });
+}
+
+function chunkAt(items: Items, cursor: number): [next: number, chunk: string] {
+  const layers = layersOf(items);
+  if (cursor === 0) return [1, headerOf(layers)];
+  const place = locate(layers, cursor - 1);
+  if (place === null) return [0, ''];
+  const [layer, from] = place;
+  const to = Math.min(layer.shape.bytes, from + CHUNK_BYTES);
+  requireBytes(items, layer, from, to);
+  return [cursor + to - from, bitsOf(items, layer, from, to).latin1Slice()];
+}
+
+export function scandump(c: CommandContext): void {
+  const items = c.read(1, BLOOM);
+  if (items === null) throw NOT_FOUND;
+  const [next, chunk] = chunkAt(items, wholeNumber(c.argv, 2, 'Second argument must be numeric'));
+  c.out.array(2);
+  c.out.int(next);
+  c.out.bulk(chunk);
+}
+
+function loadHeader(change: CollectionChange, header: string): void {
+  try {
+    for (const layer of readHeader(header, change.drawStamp())) {
+      const { field, data, num } = tallyOf(layer, NOBODY);
+      change.put(field, data, num);
+    }
+  } catch (error) {
+    throw error instanceof TruncatedError ? BAD_DATA : error;
+  }
+}
+
+/** Bits that are set stay so. No tally is written: a part of a filter must not outlive a concurrent `DEL`. */
+function loadBits(change: CollectionChange, items: Items, cursor: number, bits: string): void {
+  if (cursor <= 0 || cursor < bits.length) throw BAD_DATA;
+  const place = locate(layersOf(items), cursor - bits.length - 1);
+  if (place === null) throw new ReplyError('ERR invalid offset - no link found');
+  const [layer, from] = place;
+  if (from + bits.length > layer.shape.bytes) throw new ReplyError('ERR invalid chunk - Too big for current filter');
+  requireBytes(items, layer, from, from + bits.length);
+  eachPage(bits, from, (page, data) => {
+    const field = pageField(layer, page);
+    const old = items.get(field);
+    if (old === null) change.insert(field, data);
+    else change.put(field, unionOf(old.data, data));
+  });
+}
+
+export function loadchunk(c: CommandContext): void {
+  const { argv } = c;
+  const cursor = wholeNumber(argv, 2, 'ERR Second argument must be numeric');
+  if (argv.len(3) > MOST_CHUNK_BYTES) throw new ReplyError(`ERR a chunk has at most ${MOST_CHUNK_BYTES} bytes`);
+  const change = c.change(1, BLOOM);
+  if (change.items !== null) loadBits(change, change.items, cursor, argv.str(3));
+  else if (cursor === 1) loadHeader(change, argv.str(3));
+  else throw NOT_FOUND;
+  change.done();
+  c.out.ok();
+}

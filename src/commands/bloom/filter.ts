@@ -1,0 +1,199 @@
+/**
+ * A Bloom filter while one command asks it or adds to it.
+ *
+ * If two sides of a cut filled the same layers, the merged ones would be overfull. So a layer that a node adds is its
+ * own, and a node that is apart from others takes only its share of the room that was left.
+ */
+import { ReplyError } from '../../base/errors.ts';
+import { actorName } from '../../causality/actors.ts';
+import { msOfHlc } from '../../causality/clock.ts';
+import type { Leaf } from '../../crdt/btree/leaf.ts';
+import {
+  bytesOf,
+  EMPTY_PAGE,
+  hasBit,
+  type Layer,
+  latestOf,
+  layersOf,
+  makeLayer,
+  NOBODY,
+  PAGE_BITS,
+  pageField,
+  tallyOf,
+  withBit,
+} from '../../crdt/collections/bloom.ts';
+import {
+  FILTER_TOO_LARGE,
+  firstShape,
+  ItemHashes,
+  MOST_FILTER_BYTES,
+  MOST_LAYERS,
+  nextShape,
+  type Settings,
+} from '../../crdt/collections/bloom-shape.ts';
+import type { Items } from '../../crdt/core/items.ts';
+import type { CollectionChange } from '../../store/write/collection-change.ts';
+import type { CommandContext } from '../core/command.ts';
+
+/** The bits that one command may look at, and the memory that a page takes while it is written, in bytes. */
+const MOST_PROBES = 2 ** 23;
+const WRITTEN_PAGE_BYTES = 256;
+
+export const NOT_FOUND = new ReplyError('ERR not found');
+export const FULL = new ReplyError('ERR non scaling filter is full');
+const CANNOT_GROW = new ReplyError('ERR problem inserting into filter');
+const TOO_MANY_ITEMS = new ReplyError('ERR too many items at once for this Bloom filter: send fewer in each command');
+
+const hashes = new ItemHashes();
+
+/** Throws MISS for all absent leaves with these fields together. */
+export function requireFields({ leaves }: Items, each: (add: (field: string) => void) => void): void {
+  if (leaves.absent === null) return;
+  const needed = new Set<Leaf>();
+  each((field) => needed.add(leaves.leafFor(field)));
+  if ([...needed].some((leaf) => leaf.absentFrom !== null)) leaves.absent.miss([...needed]);
+}
+
+export class Filter {
+  private readonly c: CommandContext;
+  private readonly items: Items | null;
+  private readonly writer: string;
+  private readonly layers: Layer[];
+  /** What the command has written. */
+  private readonly pages = new Map<string, string>();
+  private readonly tallies = new Set<Layer>();
+  private probes = 0;
+
+  /** @param first the first argument that is an item */
+  constructor(c: CommandContext, items: Items | null, first: number) {
+    this.c = c;
+    this.items = items;
+    this.writer = actorName(c.keys.actor);
+    this.layers = items === null ? [] : layersOf(items, this.writer);
+    if (items?.isPartial) this.requirePages(items, first);
+  }
+
+  private requirePages(items: Items, first: number): void {
+    requireFields(items, (add) => {
+      for (const { name } of this.layers) add(name);
+      for (let i = first; i < this.c.argv.argc; i++) {
+        this.hash(i);
+        for (const layer of this.layers)
+          for (let k = 0; k < layer.shape.hashes; k++) add(fieldOf(layer, this.bit(layer, k)));
+      }
+    });
+    this.probes = 0;
+  }
+
+  create(settings: Settings, stamp: number): void {
+    const shape = firstShape(settings);
+    if (shape.bytes > MOST_FILTER_BYTES) throw FILTER_TOO_LARGE;
+    this.layers.push(makeLayer(0, shape, NOBODY, stamp));
+    this.tallies.add(this.layers[0]);
+  }
+
+  /** May the item in argument i have been added? */
+  has(i: number): boolean {
+    this.hash(i);
+    // the later layers have most items
+    for (let k = this.layers.length - 1; k >= 0; k--) if (this.isIn(this.layers[k])) return true;
+    return false;
+  }
+
+  /** Returns whether the item in argument i is new, or why there is no room for it. */
+  add(i: number): boolean | ReplyError {
+    if (this.has(i)) return false;
+    const layer = this.layerWithRoom();
+    if (layer instanceof ReplyError) return layer;
+    for (let k = 0; k < layer.shape.hashes; k++) {
+      const bit = this.bit(layer, k);
+      const field = fieldOf(layer, bit);
+      this.pages.set(field, withBit(this.page(field), bit % PAGE_BITS));
+    }
+    if (this.pages.size * WRITTEN_PAGE_BYTES > this.c.server.memory.command) throw TOO_MANY_ITEMS;
+    layer.count++;
+    layer.own++;
+    this.tallies.add(layer);
+    return true;
+  }
+
+  writeTo(change: CollectionChange): void {
+    for (const layer of this.tallies) {
+      const { field, data, num } = tallyOf(layer, this.writer);
+      change.put(field, data, num);
+    }
+    for (const [field, data] of this.pages) change.put(field, data);
+    change.done();
+  }
+
+  private hash(i: number): void {
+    const { buf, offsets } = this.c.argv;
+    hashes.of(buf, offsets[2 * i], offsets[2 * i + 1]);
+  }
+
+  private bit({ shape }: Layer, k: number): number {
+    if (++this.probes > MOST_PROBES) throw TOO_MANY_ITEMS;
+    return hashes.bit(k, shape);
+  }
+
+  private page(field: string): string {
+    return this.pages.get(field) ?? this.items?.get(field)?.data ?? EMPTY_PAGE;
+  }
+
+  private isIn(layer: Layer): boolean {
+    for (let k = 0; k < layer.shape.hashes; k++) {
+      const bit = this.bit(layer, k);
+      if (!hasBit(this.page(fieldOf(layer, bit)), bit % PAGE_BITS)) return false;
+    }
+    return true;
+  }
+
+  private layerWithRoom(): Layer | ReplyError {
+    const { layers } = this;
+    const found = layers.find((layer) => hasRoom(layer) && layer.count < this.limitOf(layer)) ?? this.grow();
+    // a filter that can't grow takes more than its share
+    return found instanceof ReplyError ? (layers.find(hasRoom) ?? found) : found;
+  }
+
+  /** Has somebody been lost since this node last had everybody's writes? The keys of a group have one writer. */
+  private get isApart(): boolean {
+    const { keys } = this.c;
+    return (
+      keys.writesChanges &&
+      msOfHlc(keys.runsSince) > keys.removalRules.exchangedUpTo() &&
+      !keys.isLogged(this.c.slot(1))
+    );
+  }
+
+  /** The count up to which this node fills a layer. */
+  private limitOf(layer: Layer): number {
+    const { keys, now, server } = this.c;
+    const { count, shape, share } = layer;
+    if (!this.isApart) layer.share = null;
+    else if (share === null || share.at <= keys.removalRules.exchangedUpTo()) {
+      const sides = Math.max(2, 1 + (server.sites?.apart.length ?? 0));
+      layer.share = { limit: count + Math.floor((shape.capacity - count) / sides), at: now };
+    }
+    return layer.share?.limit ?? shape.capacity;
+  }
+
+  private grow(): Layer | ReplyError {
+    const { layers } = this;
+    const { shape: settings, stamp } = latestOf(layers);
+    if (!settings.isScaling) return FULL;
+    const shape = nextShape(
+      settings,
+      layers.map((layer) => layer.shape),
+    );
+    if (shape.error === 0 || layers.length >= MOST_LAYERS) return CANNOT_GROW;
+    if (bytesOf(layers) + shape.bytes > MOST_FILTER_BYTES) return FILTER_TOO_LARGE;
+    const layer = makeLayer(layers.at(-1)!.position + 1, shape, this.writer, stamp);
+    // the other sides do not know of it
+    if (this.isApart) layer.share = { limit: shape.capacity, at: this.c.now };
+    layers.push(layer);
+    return layer;
+  }
+}
+
+const hasRoom = ({ count, shape }: Layer) => count < shape.capacity;
+const fieldOf = (layer: Layer, bit: number) => pageField(layer, Math.floor(bit / PAGE_BITS));

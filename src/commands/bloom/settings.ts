@@ -1,0 +1,71 @@
+/** The arguments with which `BF.RESERVE` and `BF.INSERT` make a filter. Each has errors of its own, as in Redis. */
+
+import { parseDouble } from '../../base/double.ts';
+import { ReplyError } from '../../base/errors.ts';
+import { parseInt64 } from '../../base/integer.ts';
+import { type Settings, USUAL_SETTINGS } from '../../crdt/collections/bloom-shape.ts';
+import type { Argv } from '../../resp/argv.ts';
+import { wrongArguments } from '../core/args.ts';
+import type { CommandContext } from '../core/command.ts';
+
+const MOST_CAPACITY = 2 ** 30;
+const MOST_EXPANSION = 32_768;
+/** A higher error counts as this. */
+const MOST_ERROR = 0.25;
+const MOST_RESERVE_ARGUMENTS = 7;
+
+export function wholeNumber(argv: Argv, i: number, bad: string): number {
+  const n = parseInt64(argv.str(i));
+  if (n === null) throw new ReplyError(bad);
+  return Number(n);
+}
+
+function within(argv: Argv, i: number, least: number, most: number, bad: string, name?: string): number {
+  const n = wholeNumber(argv, i, bad);
+  if (n >= least && n <= most) return n;
+  throw new ReplyError(name === undefined ? bad : `ERR ${name} must be in the range [${least}, ${most}]`);
+}
+
+function errorRate(argv: Argv, i: number, bad: string, outside = bad): number {
+  const error = parseDouble(argv.str(i));
+  if (!(error > 0 && error < 1)) throw new ReplyError(Number.isNaN(error) ? bad : outside);
+  return Math.min(error, MOST_ERROR);
+}
+
+/** Unknown words are ignored, as by Redis. */
+export function reserveSettings(c: CommandContext): Settings {
+  const { argv } = c;
+  if (argv.argc > MOST_RESERVE_ARGUMENTS) throw wrongArguments(c);
+  const error = errorRate(argv, 2, 'ERR bad error rate', 'ERR error rate must be in the range (0.000000, 1.000000)');
+  const capacity = within(argv, 3, 1, MOST_CAPACITY, 'ERR bad capacity', 'capacity');
+  const find = (word: string) => [4, 5, 6].find((i) => i < argv.argc && argv.is(i, word));
+  const isScaling = find('NONSCALING') === undefined;
+  const at = find('EXPANSION');
+  if (at === undefined) return { ...USUAL_SETTINGS, capacity, error, isScaling };
+  if (at + 1 === argv.argc) throw new ReplyError('ERR no expansion');
+  const expansion = within(argv, at + 1, 0, MOST_EXPANSION, 'ERR bad expansion', 'expansion');
+  if (expansion > 0 && !isScaling) throw new ReplyError('Nonscaling filters cannot expand');
+  return { capacity, error, expansion, isScaling: expansion > 0 };
+}
+
+/** The settings are null with `NOCREATE`. */
+export function insertSettings(c: CommandContext): [settings: Settings | null, firstItem: number] {
+  const { argv } = c;
+  const settings = { ...USUAL_SETTINGS };
+  let creates = true;
+  let i = 1;
+  const next = () => {
+    if (++i === argv.argc) throw wrongArguments(c);
+    return i;
+  };
+  while (!argv.is(next(), 'ITEMS')) {
+    if (argv.is(i, 'NOCREATE')) creates = false;
+    else if (argv.is(i, 'NONSCALING')) settings.isScaling = false;
+    else if (argv.is(i, 'ERROR')) settings.error = errorRate(argv, next(), 'Bad error rate');
+    else if (argv.is(i, 'CAPACITY')) settings.capacity = within(argv, next(), 1, MOST_CAPACITY, 'Bad capacity');
+    else if (argv.is(i, 'EXPANSION')) settings.expansion = within(argv, next(), 0, MOST_EXPANSION, 'Bad expansion');
+    else throw new ReplyError('Unknown argument received');
+  }
+  if (settings.expansion === 0) settings.isScaling = false;
+  return [creates ? settings : null, next()];
+}

@@ -1,0 +1,43 @@
+/** JSON documents as values of a module (`modules`): one string, which is the text, or since Redis 8.8 CBOR. */
+import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.ts';
+import { ReplyError } from '../base/errors.ts';
+import { AHEAD_BYTES } from '../base/limits.ts';
+import type { Work } from '../base/time-slices.ts';
+import { DOCUMENT } from '../crdt/core/kinds.ts';
+import { scan, TOO_DEEP } from '../json/scanner.ts';
+import { textOfCbor } from './cbor.ts';
+import { readString, writeLength } from './encoding.ts';
+import { atElement, ELEMENT, writeModuleType } from './modules.ts';
+
+const CBOR_VERSION = 4;
+
+/** @param pieces of its text */
+export function* writeDocument(w: ByteWriter, pieces: readonly string[]): Work<void> {
+  writeModuleType(w, DOCUMENT);
+  w.u8(ELEMENT.string);
+  writeLength(
+    w,
+    pieces.reduce((sum, piece) => sum + piece.length, 0),
+  );
+  let bytes = 0;
+  for (const piece of pieces) {
+    w.rawStr(piece);
+    bytes += piece.length;
+    if (bytes < AHEAD_BYTES) continue;
+    bytes = 0;
+    yield;
+  }
+  w.u8(ELEMENT.end);
+}
+
+/** The canonical text. @param r stands behind the type @param mostBytes that CBOR may become */
+export function* readDocument(r: ByteReader, version: number, mostBytes = Number.POSITIVE_INFINITY): Work<string> {
+  const given = readString(atElement(r, ELEMENT.string));
+  atElement(r, ELEMENT.end);
+  const text = version === CBOR_VERSION ? yield* textOfCbor(given, mostBytes) : given;
+  try {
+    return (yield* scan(text)).text;
+  } catch (error) {
+    throw error instanceof ReplyError && error !== TOO_DEEP ? new TruncatedError() : error;
+  }
+}
