@@ -287,6 +287,10 @@ export interface CommandContext {
   give(reply: Buffer): void;
   /** Can all that the whole command has written be undone? Not after a flush or SWAPDB. */
   readonly mayRunAgain: boolean;
+  /** A part of it has flushed, so it never begins again. */
+  readonly hasFlushed: boolean;
+  /** This run leaves flushes out, and is undone (`commands/scripting/rehearsal`). */
+  isRehearsal: boolean;
   /** Is it called by a script? */
   readonly isScripted: boolean;
   /** May the present command, which runs here, use a key that it has not named? */

@@ -31,8 +31,9 @@ import { type CommandContext, type CommandSpec, type NeededKey, RunAgain } from 
 import { CommandNames } from '../core/renamed-commands.ts';
 import type { Command } from '../core/table.ts';
 import { reachOfScript } from './reach.ts';
+import { isFlush, needsRehearsal, WAITS_AFTER_FLUSH } from './rehearsal.ts';
 import { COMMON, SHA1, scriptCommand } from './script-cache.ts';
-import { noted } from './transactions.ts';
+import { isTentative, noted } from './transactions.ts';
 import { TOO_MANY_KEYS, UnnamedKeys } from './unnamed-keys.ts';
 
 const NO_SCRIPT = new ReplyError('NOSCRIPT No matching script. Please use EVAL.');
@@ -219,17 +220,13 @@ const UNKNOWN = refused('Unknown Redis command called from script');
 const WRONG_NUMBER = refused('Wrong number of args calling Redis command from script');
 const NOT_ALLOWED = refused('This Redis command is not allowed from script');
 const READ_ONLY = refused('Write commands are not allowed from read-only scripts.');
-const CAN_NOT_WAIT = refused(
-  'This command has to wait for other nodes or for the disk: call it before a flush or SWAPDB',
-);
+const CAN_NOT_WAIT = errorBytes(WAITS_AFTER_FLUSH);
 const NO_FLUSH = refused('A script can not flush a cluster: send FLUSHDB or FLUSHALL as a command of its own');
 /** The first character of an error reply: '-'. */
 const ERROR = 45;
 /** The first word of an error is its code, which clients use. A script may raise an error without one. */
 const NAMELESS = '-ERR unknown error';
 const OK = Buffer.from('+OK\r\n', 'latin1');
-/** These can't be undone, and in a cluster any script may have to run again. */
-const FLUSHES = new Set(['flushall', 'flushdb']);
 
 const hasArity = ({ arity }: Command, { argc }: Argv) => (arity > 0 ? argc === arity : argc >= -arity);
 
@@ -248,8 +245,6 @@ class Run implements ScriptHost {
   readonly began: number;
   private wentOn: number;
   private hasWritten = false;
-  /** It has flushed what it may have read, so it must not begin again. */
-  private isLastRun = false;
   /** The bytes that it has put into the journal, or published. */
   private written = 0;
   /** The number of calls so far. */
@@ -335,12 +330,12 @@ class Run implements ScriptHost {
     if (this.readOnly && (command.write || spec.flags.includes('may_replicate'))) return this.answer(READ_ONLY);
     if (name === 'time') return this.answer(this.time());
     if (name === 'select') return this.answer(this.select());
-    if (!c.server.allKeys.isAlone && FLUSHES.has(name)) return this.answer(NO_FLUSH);
-    if (name === 'flushdb' && this.calls > 0) {
-      if (this.unnamedKeys.looksPastFlush(this.db)) return this.answer(OK);
-      this.isLastRun = true;
+    if (command.write && !command.keyed && isFlush(command)) {
+      if (!c.server.allKeys.isAlone) return this.answer(NO_FLUSH);
+      this.hasWritten = true;
+      c.isRehearsal ||= needsRehearsal(c, command, c.keys.databasesByNumber[this.db]);
+      if (c.isRehearsal) return this.answer(OK);
     }
-    if (this.isLastRun && this.unnamedKeys.needsDisk(command, part, this.db)) return this.answer(CAN_NOT_WAIT);
     this.calls++;
     const madeUp = command.keyed ? this.unnamedKeys.onCall(command, part, this.db) : null;
     const waitedFor = c.client.progress?.replies;
@@ -388,7 +383,9 @@ class Run implements ScriptHost {
 
   /** Waits for a reply. The script is undone, and then runs again from its start. */
   private wait(later: Promise<(out: ReplyWriter) => void>, resp3: boolean): ScriptBytes {
-    const { client, mayRunAgain } = this.c;
+    const { client } = this.c;
+    // a reply from a rehearsal would not show the flush
+    const mayRunAgain = this.c.mayRunAgain && !this.c.isRehearsal;
     const progress = client.keepProgress();
     const { replies } = progress;
     if (!mayRunAgain || replies.size >= MAX_SCRIPT_WAITS) {
@@ -424,7 +421,7 @@ class Run implements ScriptHost {
   }
 
   log(level: number, message: string): void {
-    if (this.c.lookahead !== null) return;
+    if (isTentative(this.c)) return;
     const { log } = this.c.server;
     const write = [log.debug, log.debug, log.info, log.warn][level];
     write.call(log, {}, message);
@@ -533,7 +530,7 @@ function body(c: CommandContext): void {
       scripts.pause(c.client, run, call, run.began, keys.stats.events);
       throw new RunAgain(nextTick());
     }
-    if (c.lookahead !== null) return;
+    if (isTentative(c)) return;
     if (reply.buf[reply.start] === ERROR) {
       let text = reply.buf.latin1Slice(reply.start, reply.end);
       if (text[1] === ' ') text = NAMELESS + text.slice(1);

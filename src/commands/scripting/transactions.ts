@@ -14,7 +14,7 @@ import { addHash, hash52 } from '../../base/hash.ts';
 import { NONE, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
-import { Transaction, type Watched, widerOf } from '../../session/transaction.ts';
+import { ANY_KEY, Transaction, type Watched, widerOf } from '../../session/transaction.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { type Database, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
@@ -25,6 +25,7 @@ import { denialOf, deniedSince, optionDenied, remember, withRights } from '../co
 import { type CommandContext, family, type NeededKey, RunAgain } from '../core/command.ts';
 import type { Command, CommandTable } from '../core/table.ts';
 import { reachOf } from './reach.ts';
+import { isFlush, transactionNeedsRehearsal, WAITS_AFTER_FLUSH } from './rehearsal.ts';
 
 const NESTED = new ReplyError('ERR MULTI calls can not be nested');
 const WATCH_INSIDE = new ReplyError('ERR WATCH inside MULTI is not allowed');
@@ -110,6 +111,24 @@ function asAllowed(c: CommandContext, part: Argv): Argv {
   return option === null ? withRights(client, command, part) : refusedPart(option);
 }
 
+/**
+ * A forwarded command may come back and be sent again as it was. By then it may have flushed, or a run that found more
+ * keys may have changed the marks of the watched ones. Neither happens in a group.
+ */
+function canNotBeSentTwice(
+  { keys, table }: CommandContext,
+  { reach, commands }: Transaction,
+  watched: Watched[] | null,
+): boolean {
+  if (reach !== ANY_KEY) return false;
+  const { groups } = keys;
+  const isWatching = watched?.every(({ key }) => groups.at(groups.slotOf(key)) === null) ?? false;
+  return commands.some(({ argv }) => {
+    const command = table.resolve(argv)!;
+    return isFlush(command) ? groups.isEmpty : isWatching && (command.usesAnyKey || command.spec.findsKeys);
+  });
+}
+
 /** Combines the queued commands into the arguments of one command. Throws if it may not run. */
 export function takeTransaction(c: CommandContext): Argv {
   const { client } = c;
@@ -124,7 +143,7 @@ export function takeTransaction(c: CommandContext): Argv {
     list.push(String(db), String(part.argc), part);
   }
   client.isInExec = true;
-  client.routing.mustRunHere = transaction.concernsConnection;
+  client.routing.mustRunHere = transaction.concernsConnection || canNotBeSentTwice(c, transaction, watched);
   client.routing.seesMore = transaction.seesMore;
   client.routing.reach = transaction.reach;
   return Argv.join(list);
@@ -194,27 +213,30 @@ function body(c: CommandContext): void {
     c.inOne(parts, Number.POSITIVE_INFINITY);
     return;
   }
+  const databases = [...keys.databasesByNumber];
+  c.isRehearsal = transactionNeedsRehearsal(c, parts);
   noted(c, () => {
     try {
       c.inOne(parts, c.server.memory.command);
     } catch (error) {
-      if (error === MISS || error instanceof RunAgain) undoUnwatched(c);
+      if (error === MISS || error instanceof RunAgain || isTentative(c)) undoUnwatched(c, databases);
       else if (error instanceof TooLargeError) keys.undo.undoFailedCommand();
       throw error;
     }
-    if (c.lookahead !== null) undoUnwatched(c);
+    if (isTentative(c)) undoUnwatched(c, databases);
   });
 }
 
-/** Undoes a transaction that begins again. That changes the marks of its watched keys, and is no conflict. */
-function undoUnwatched({ argv, keys, mayRunAgain }: CommandContext): void {
+/**
+ * Undoes a transaction that begins again. That changes the marks of its watched keys, and is no conflict.
+ * @param databases by the numbers that they had at its start
+ */
+function undoUnwatched({ argv, keys }: CommandContext, databases: readonly Database[]): void {
   keys.undo.undoFailedCommand();
-  if (!mayRunAgain) return;
   const list: (string | Argv)[] = [argv.part(0, 2)];
   const renew = (db: number, i: number) => {
     if (argv.str(i + 1) === ANY_MARK) list.push(argv.part(i - 1, 3));
-    else
-      list.push(argv.part(i - 1, 2), markOf(keys, keys.databasesByNumber[db], argv.str(i), argv.slot(i, keys.groups)));
+    else list.push(argv.part(i - 1, 2), markOf(keys, databases[db], argv.str(i), argv.slot(i, keys.groups)));
   };
   walk(argv, renew, (_, from, argc) => list.push(argv.part(from - 2, argc + 2)));
   replaceArguments(argv, Argv.join(list));
@@ -281,11 +303,18 @@ export function needKeys(c: CommandContext, keys: Iterable<string>, database = c
   const named = namedBy(c.whole, c.table);
   const more = [...new Set(keys)].filter((key) => !named.has(`${db}:${key}`));
   if (more.length === 0) return;
+  const mustAsk = !more.every((key) => c.mayAlsoUse(database, key, c.keys.groups.slotOf(key)));
+  if (mustAsk && c.hasFlushed) throw WAITS_AFTER_FLUSH;
   addKeys(
     c,
     more.map((key) => [db, key]),
   );
-  if (!more.every((key) => c.mayAlsoUse(database, key, c.keys.groups.slotOf(key)))) throw new RunAgain();
+  if (mustAsk) throw new RunAgain();
+}
+
+/** Will the present run be undone, however it ends? */
+export function isTentative(c: CommandContext): boolean {
+  return c.lookahead !== null || c.isRehearsal;
 }
 
 /** A single node only notes a command's changes if the command may fail halfway. */
@@ -300,10 +329,10 @@ export function noted(c: CommandContext, run: () => void): void {
     run();
   } catch (error) {
     // if the command runs again, everything is undone
-    if (error !== MISS && !(error instanceof RunAgain) && c.lookahead === null) undoLog.forget(undoLog.endCommand());
+    if (error !== MISS && !(error instanceof RunAgain) && !isTentative(c)) undoLog.forget(undoLog.endCommand());
     throw error;
   }
-  if (c.lookahead === null) undoLog.forget(undoLog.endCommand());
+  if (!isTentative(c)) undoLog.forget(undoLog.endCommand());
 }
 
 /**

@@ -3,7 +3,7 @@
  * disk. If this node has them in memory and to itself anyway, the script continues. Otherwise it looks ahead for more
  * (`commands/core/lookahead`), and runs again.
  */
-import { ReplyError } from '../../base/errors.ts';
+import { errorBytes, ReplyError } from '../../base/errors.ts';
 import { MAX_UNNAMED_KEYS } from '../../base/limits.ts';
 import type { ScriptBytes } from '../../ports/script-vm.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -11,6 +11,7 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { type CommandContext, type NeededKey, RunAgain } from '../core/command.ts';
 import { isStep, Lookahead, NIL } from '../core/lookahead.ts';
 import type { Command } from '../core/table.ts';
+import { WAITS_AFTER_FLUSH } from './rehearsal.ts';
 import { addKeys, namedBy } from './transactions.ts';
 
 export const TOO_MANY_KEYS = new ReplyError('ERR the script needs too many keys that it does not name');
@@ -61,9 +62,10 @@ export class UnnamedKeys {
       const slot = part.slot(i, c.keys.groups);
       const isOnDisk = !c.keys.isKnown(database, key, slot);
       if ((this.namesAll || isOnDisk) && !this.known.has(name)) {
+        if (!c.mayAlsoUse(database, key, slot) || isOnDisk) mustAsk = true;
+        if (mustAsk && c.hasFlushed) return errorBytes(WAITS_AFTER_FLUSH);
         this.known.add(name);
         this.needed.push([number, key]);
-        if (!c.mayAlsoUse(database, key, slot) || isOnDisk) mustAsk = true;
       }
       if (mustAsk || c.lookahead !== null) isCold ||= !c.keys.isResident(database, key, slot);
       if (this.examples !== null && (mustAsk || c.lookahead !== null))
@@ -93,28 +95,6 @@ export class UnnamedKeys {
     const lookahead = new Lookahead(this.steps ?? new Set(), whole.int(1), server.clock.monotonic());
     lookahead.onRead(this.readBytes);
     return lookahead;
-  }
-
-  /**
-   * The script calls FLUSHDB, after which another run would not find what this one has read. Returns true if the flush
-   * is left out, since this run only looks for the keys of other databases that are on disk.
-   */
-  looksPastFlush(flushed: number): boolean {
-    const { c } = this;
-    if (c.lookahead !== null) return true;
-    const areAtHand = c.keys.databasesByNumber.every((db, n) => n === flushed || db.shards.every((s) => s.complete));
-    if (areAtHand || !c.mayRunAgain || c.client.progress?.hasLookedPastFlush) return false;
-    c.client.keepProgress().hasLookedPastFlush = true;
-    c.lookahead = this.lookAhead();
-    return true;
-  }
-
-  /** Is one of a call's keys on disk? */
-  needsDisk(command: Command, part: Argv, db: number): boolean {
-    const { keys, table } = this.c;
-    return (table.keyPositions(command.spec, part) ?? []).some(
-      (i) => !keys.isResident(keys.databasesByNumber[part.databaseOf(i, db)], part.str(i), part.slot(i, keys.groups)),
-    );
   }
 
   /** A call has run. */

@@ -3,6 +3,8 @@ import { ReplyError, writesTooMuch } from '../../base/errors.ts';
 import { type CommandContext, RunAgain } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { areAllAtHand } from '../../commands/keys/listed-keys.ts';
+import { isRehearsed, WAITS_AFTER_FLUSH } from '../../commands/scripting/rehearsal.ts';
+import { isTentative } from '../../commands/scripting/transactions.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -32,6 +34,8 @@ export class NestedCommands {
   private readonly trackedReads: TrackedReads;
   /** The databases by number, before the first flush or swap of the last command that had one as a part. */
   private unswapped: Database[] | null = null;
+  /** Their floors at that time, by index. */
+  private floors: number[] = [];
 
   constructor(whole: OuterCommand, errors: ErrorReplies, commandStats: CommandStats, trackedReads: TrackedReads) {
     this.whole = whole;
@@ -56,6 +60,11 @@ export class NestedCommands {
     if (mayRunAgain) return;
     for (const [number, db] of this.unswapped?.entries() ?? [])
       if (keys.databasesByNumber[number] !== db) keys.wholeDatabases.swap(number, keys.databasesByNumber.indexOf(db));
+  }
+
+  /** Has a part of the present command flushed this database? */
+  hasFlushed(db: Database): boolean {
+    return !this.whole.mayRunAgain && db.floor !== this.floors[db.index];
   }
 
   /** Runs a script's call. Returns what will write its reply, if that comes later. */
@@ -88,7 +97,10 @@ export class NestedCommands {
     c.db = c.keys.databasesByNumber[db];
     const before = out.pos;
     // writes without keys are flushes and swaps
-    if (command.write && !command.keyed && c.mayRunAgain) this.unswapped = [...c.keys.databasesByNumber];
+    if (command.write && !command.keyed && c.mayRunAgain) {
+      this.unswapped = [...c.keys.databasesByNumber];
+      this.floors = c.keys.databases.map(({ floor }) => floor);
+    }
     const isTimed = this.commandStats.isTimed(client, command, part);
     const started = isTimed ? c.clock.monotonic() : 0;
     const isSeen = c.server.monitors.size > 0 && client.origin === 'connection';
@@ -97,8 +109,9 @@ export class NestedCommands {
     try {
       command.handler(c);
     } catch (error) {
-      if (error === MISS || error instanceof RunAgain) throw error;
-      this.errors.replyThrown(client, command, out, before, error);
+      const waits = error === MISS || error instanceof RunAgain;
+      if (waits && !c.hasFlushed) throw error;
+      this.errors.replyThrown(client, command, out, before, waits ? WAITS_AFTER_FLUSH : error);
     }
     if (isSeen) this.commandStats.addMonitorLine(client, command, part, from);
     if (isTimed && from === undefined && c.server.hotKeys.isOn)
@@ -141,6 +154,7 @@ export class NestedCommands {
       for (const [number, part] of parts) {
         const command = c.table.resolve(part)!;
         if (c.lookahead !== null && !command.usesAnyKey) continue;
+        if (c.isRehearsal && !isRehearsed(command)) continue;
         if (client.tracking !== null) this.trackedReads.trackNested(client, part, argv);
         this.run(number, command, part);
         if (journal.w.pos - began > mostBytes && c.mayRunAgain) throw writesTooMuch(mostBytes);
@@ -161,7 +175,7 @@ export class NestedCommands {
       c.db = db;
       c.parent = null;
     }
-    if (late.length === 0 || c.lookahead !== null) return;
+    if (late.length === 0 || isTentative(c)) return;
     pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
     out.pos = replyStart;
     c.deferred = Promise.all(late).then((writers) => (w) => {

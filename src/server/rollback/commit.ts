@@ -20,6 +20,7 @@ import { type InternalClient, isForwarded, isInternal } from '../execution/inter
 import type { Runner } from '../execution/runner.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 import type { CurrentCommand } from './current-command.ts';
+import { LateReply } from './late-reply.ts';
 import type { LaterCommands } from './later-commands.ts';
 import type { Operations } from './operations.ts';
 
@@ -83,6 +84,8 @@ export class Commit {
       cluster.fanOut.flush();
       return;
     }
+    // it can't run again, and replicas that are still flushing would refuse it
+    if (command.usesAnyKey && runner.hasFlushed) this.current.firm = false;
     const retract = runner.publisher.announce(changes);
     this.current.effects = runner.effects;
     runner.effects = null;
@@ -106,7 +109,11 @@ export class Commit {
       const { lastGroup, moreGroups } = cluster.fanOut;
       const group = lastGroup!;
       if (retract !== null) this.watchAnnounced(ticket, retract);
-      this.operations.record(ticket, wrote, client, argv, start, end, true, group, moreGroups, changes);
+      const op = this.operations.record(ticket, wrote, client, argv, start, end, true, group, moreGroups, changes);
+      if (runner.deferred !== null) {
+        op.lateReply = new LateReply(runner.deferred);
+        runner.deferred = op.lateReply.final;
+      }
       this.order.onRanHere(client, ticket, false, false);
       if (command.usesAnyKey) this.laterCommands.onScriptRan(ticket);
       if (this.current.timeoutMs > 0) cluster.replicator.limitWait(ticket, group, this.current.timeoutMs);

@@ -29,6 +29,7 @@ import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import type { Store } from '../../store/store.ts';
 import { type InternalClient, isInternal, isRerun } from '../execution/internal-client.ts';
 import type { CurrentCommand, Effects } from './current-command.ts';
+import type { LateReply } from './late-reply.ts';
 
 const SPARE_OPERATIONS = 65_536;
 const SPARE_TABLES = 4096;
@@ -75,6 +76,8 @@ export interface Operation {
   /** Its reply is bytes [start, end) of the tick's output. */
   start: number;
   end: number;
+  /** In place of these, if a part of it answers later. */
+  lateReply: LateReply | null;
   /** Position of its arguments in the table's bytes; negative if nobody will ask for them. */
   argsAt: number;
   group: Group;
@@ -175,7 +178,7 @@ export class Operations {
     group: Group,
     groups: readonly Group[] | null,
     changes: UndoRecord | null,
-  ): void {
+  ): Operation {
     const { current, store } = this;
     let table = ticket.table as Table | null;
     if (table === null) {
@@ -213,6 +216,7 @@ export class Operations {
     if (op.kind === COPIED_WRITE) ticket.mayDrop = true;
     op.reruns = internal ? client.reruns : 0;
     table.ops[n] = op;
+    return op;
   }
 
   /** Nobody asks for the ticket's operations any more. */
@@ -226,6 +230,8 @@ export class Operations {
       op.changes = null;
       if (op.state !== WAITING) continue;
       transition(op, ANSWERED);
+      op.lateReply?.confirm();
+      op.lateReply = null;
       if (this.spareOps.length < SPARE_OPERATIONS) this.spareOps.push(op);
     }
     table.ops.length = 0;
@@ -254,6 +260,7 @@ function blankOperation(): Operation {
     client: null as unknown as Client,
     start: 0,
     end: 0,
+    lateReply: null,
     argsAt: -1,
     group: null as unknown as Group,
     groups: null,

@@ -205,7 +205,7 @@ export class ReplicaAcks implements TicketOwner {
   /** There are too few copies for a group's operations: an error goes out in place of their replies. */
   onTooFewCopies(ticket: Ticket, group: Group): void {
     for (const op of operationsOf(ticket)) {
-      if (op?.state !== WAITING || op.end <= op.start) continue;
+      if (op?.state !== WAITING || (op.end <= op.start && op.lateReply === null)) continue;
       if (op.group !== group && !op.groups?.includes(group)) continue;
       const hole = this.patch(ticket, op);
       transition(op, FAILED);
@@ -477,6 +477,7 @@ export class ReplicaAcks implements TicketOwner {
 
   /** Something else is sent in place of an operation's reply. */
   private patch(ticket: Ticket, op: Operation): Hole | null {
+    if (op.lateReply !== null) return op.lateReply.replace(this.output, this.internalClients);
     const hole = this.output.patch(ticket, op.client, op.start, op.end);
     // the node that has forwarded it must hear that from here
     if (hole !== null && isInternal(op.client)) {

@@ -512,8 +512,11 @@ export class Router {
     return { r: this.cluster.options.r, min: this.current.routes.readMin(), timeoutMs: 0 };
   }
 
-  /** May the present command use a key that it has not named? Only if no other node has to be asked about it. */
-  mayAlsoUse(client: Client, place: KeyPlace): boolean {
+  /**
+   * May the present command use a key that it has not named? Only if no other node has to be asked about it.
+   * @param isFlushed the command has made void whatever others have of it
+   */
+  mayAlsoUse(client: Client, place: KeyPlace, isFlushed: boolean): boolean {
     const { key, slot } = place;
     const { cluster, reruns } = this;
     this.waitForReplicas.unnamedKeyUsedAt = this.runner.clock.monotonic();
@@ -521,9 +524,13 @@ export class Router {
     if (this.current.logged !== null) return this.groupCommands.mayAlsoUse(place);
     const partition = this.runner.keys.partitionOf(slot);
     const { coordinator, isUnreachable } = cluster.routes.of(partition);
-    if (coordinator !== null || isUnreachable || client.routing.needsQuorumRead) return false;
     // replicas check only the keys that a command names
     if (cluster.majorityKeys.routesOf(key).writeMin() > 1) return false;
+    if (isFlushed) {
+      this.current.partition = -1;
+      return true;
+    }
+    if (coordinator !== null || isUnreachable || client.routing.needsQuorumRead) return false;
     if (cluster.repair.tenure[partition] !== 1 || !cluster.locks.isFree(slot)) return false;
     if (cluster.uncommitted.isDoubtful(slot) || reruns.isBusy(slot)) return false;
     if (this.laterCommands.hasOvertaken(client, place, partition)) return false;

@@ -1,0 +1,55 @@
+/**
+ * A flush can't be undone, so a script or transaction that has flushed never begins again. What it needs behind the
+ * flush from disk or from other nodes must be here before. A *rehearsal* finds that: a run that leaves flushes out,
+ * waits for keys like any other, and is undone. When one has come to its end, the next run is in earnest.
+ *
+ * A rehearsal sees the data that the flush would have removed, and may take another way. A part that lacks something
+ * after the real flush gets an error.
+ */
+import { ReplyError } from '../../base/errors.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { Database } from '../../store/keyspace/database.ts';
+import type { CommandContext } from '../core/command.ts';
+import type { Command } from '../core/table.ts';
+
+export const WAITS_AFTER_FLUSH = new ReplyError(
+  'ERR This command has to wait for other nodes or for the disk: call it before a flush or SWAPDB',
+);
+
+export function isFlush({ name }: Command): boolean {
+  return name === 'flushdb' || name === 'flushall';
+}
+
+/** May it use other keys than its transaction names, or lead later parts to them? */
+function findsKeys({ name, usesAnyKey, spec }: Command): boolean {
+  return usesAnyKey || spec.findsKeys === true || name === 'swapdb';
+}
+
+/** Does a part of a transaction run in a rehearsal? What the others do could not be undone. */
+export function isRehearsed(command: Command): boolean {
+  return command.keyed || findsKeys(command);
+}
+
+/** Must the present command be rehearsed before this flush? @param db the one that FLUSHDB empties, if that is known */
+export function needsRehearsal(c: CommandContext, flush: Command, db: Database | null): boolean {
+  const { client, keys, server } = c;
+  if (c.hasFlushed || client.progress?.isRehearsed) return false;
+  // with groups the flush is refused
+  if (server.routing !== null && !keys.groups.isEmpty) return false;
+  if (!server.allKeys.isAlone) return true;
+  if (flush.name === 'flushall') return false;
+  return (
+    keys.databases.some((other) => other !== db && other.shards.some((shard) => !shard.complete)) ||
+    keys.partialKeys.list().some((o) => o.db !== db?.index)
+  );
+}
+
+/** The same for a transaction that is about to begin. The keys that it names are here already. */
+export function transactionNeedsRehearsal(c: CommandContext, parts: readonly [db: number, part: Argv][]): boolean {
+  const at = parts.findIndex(([, part]) => isFlush(c.table.resolve(part)!));
+  if (at < 0) return false;
+  const commands = parts.map(([, part]) => c.table.resolve(part)!);
+  const maySwap = commands.slice(0, at).some(findsKeys);
+  const db = maySwap ? null : c.keys.databasesByNumber[parts[at][0]];
+  return at < parts.length - 1 && commands.some(findsKeys) && needsRehearsal(c, commands[at], db);
+}
