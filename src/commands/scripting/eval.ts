@@ -522,7 +522,8 @@ function body(c: CommandContext): void {
   const isAlone = c.whole === argv;
   try {
     const firstArg = firstKey + argv.int(fixed + KEYS);
-    const how = { name: sha, args: argv, firstKey, firstArg, seed, resp3: out.resp3 };
+    const shortestDoubles = server.config.bool('shortest-doubles');
+    const how = { name: sha, args: argv, firstKey, firstArg, seed, resp3: out.resp3, shortestDoubles };
     if (run === before) run.goesOn();
     const reply = paused?.isFresh ? scripts.vm.resume() : scripts.vm.run(known.script, how, run);
     if (reply === null) {
