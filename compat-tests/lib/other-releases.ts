@@ -2,7 +2,7 @@
  * Servers of other releases than the installed `redis-server`, such as Redis 8 and Valkey 9. Tests that move data to
  * and from them use the paths in `OTHER_SERVERS`, separated by colons, and are skipped if there are none. From
  * conda-forge:
- *   micromamba create -p /tmp/redis8 -c conda-forge redis-server=8
+ *   micromamba create -p /tmp/redis8 -c conda-forge redis-server=8.8
  *   micromamba create -p /tmp/valkey9 -c conda-forge valkey-server=9
  *   OTHER_SERVERS=/tmp/redis8/bin/redis-server:/tmp/valkey9/bin/valkey-server npm test -- releases
  */
