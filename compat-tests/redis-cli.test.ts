@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import * as fs from 'node:fs';
+import { createServer } from 'node:net';
 import { PassThrough } from 'node:stream';
 import { buffer, text } from 'node:stream/consumers';
 import { after, before, test } from 'node:test';
@@ -84,6 +85,17 @@ test('health checks and scripts get what they get from the real one', { skip: !h
 test('nothing runs in another database than the one that was asked for', async () => {
   assert.equal((await ours('-n 99 set stray 1')).code, 1);
   assert.equal((await ours('exists stray')).out, '0\n');
+});
+
+test('with -c a command follows MOVED, and logs in again', async (t) => {
+  const port = await freePort();
+  const answer = (data: Buffer) => (/AUTH|multi/.test(String(data)) ? '+OK\r\n' : `-MOVED 1 :${node.port}\r\n`);
+  const former = createServer((client) => client.on('data', (data: Buffer) => client.write(answer(data))));
+  await once(former.listen(port, '127.0.0.1'), 'listening');
+  t.after(() => former.close());
+  assert.match((await ours(`-p ${port} incr moved`)).out, /^MOVED/);
+  assert.match((await ours(`-p ${port} -c`, AUTH, 'multi\nincr moved')).out, /^OK\nMOVED/);
+  assert.equal((await ours(`-p ${port} -c incr moved`)).out, '1\n');
 });
 
 test('a subscriber prints messages until the server stops', async () => {

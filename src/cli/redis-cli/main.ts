@@ -26,6 +26,8 @@ const PASSWORD_WARNING =
   "Warning: Using a password with '-a' or '-u' option on the command line interface may not be safe.\n";
 /** Commands after which the server goes on sending. */
 const LISTENS = /^(monitor|[ps]?subscribe)( |$)/;
+const MOVED = /^MOVED \d+ (.*):(\d+)$/;
+const MOST_REDIRECTS = 16;
 
 const bytesOf = (text: string) => Buffer.from(text).latin1Slice();
 
@@ -36,9 +38,10 @@ function rawText(value: Value, between: string): string {
 }
 
 class Session {
-  private readonly connection: CliConnection;
-  private readonly options: Options;
+  private connection: CliConnection;
+  private options: Options;
   private readonly terminal: Terminal;
+  private isInTransaction = false;
 
   constructor(connection: CliConnection, options: Options, terminal: Terminal) {
     this.connection = connection;
@@ -81,9 +84,31 @@ class Session {
     return ['EVAL', readFileSync(script, 'latin1'), String(keys), ...args.filter((_, i) => i !== keys)];
   }
 
+  /** With `-c` the session moves to the node that a reply names. */
+  private async call(args: readonly string[]): Promise<Value> {
+    for (let redirects = 0; ; redirects++) {
+      const reply = await this.connection.call(args);
+      const moved = this.options.followsRedirects && reply.kind === 'error' ? MOVED.exec(reply.text) : null;
+      // at another node the rest of a transaction would run by itself
+      if (moved === null || this.isInTransaction || redirects === MOST_REDIRECTS) {
+        if (/^(exec|discard|reset)$/i.test(args[0])) this.isInTransaction = false;
+        else if (/^multi$/i.test(args[0]) && reply.kind !== 'error') this.isInTransaction = true;
+        return reply;
+      }
+      this.close();
+      this.options = { ...this.options, socket: undefined, host: moved[1] || this.options.host, port: moved[2] };
+      this.connection = await CliConnection.open(this.options);
+      await this.logIn();
+    }
+  }
+
+  close(): void {
+    this.connection.close();
+  }
+
   private async runCommand(args: readonly string[]): Promise<void> {
     const name = args.slice(0, 2).join(' ').toLowerCase();
-    const reply = await this.connection.call(args).catch((error) => {
+    const reply = await this.call(args).catch((error) => {
       if (args[0].toLowerCase() !== 'shutdown') throw error;
       return null;
     });
@@ -153,8 +178,8 @@ export async function main(argv: readonly string[], terminal: Terminal = process
       return 0;
     }
     if (options.password !== undefined && !options.hidesWarning) stderr.write(PASSWORD_WARNING);
-    const connection = await CliConnection.open(options);
-    await new Session(connection, options, terminal).run().finally(() => connection.close());
+    const session = new Session(await CliConnection.open(options), options, terminal);
+    await session.run().finally(() => session.close());
     return 0;
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException;

@@ -9,6 +9,7 @@ Gramme's stand-in for redis-cli. Without a command it reads commands, one a line
   --tls, --cacert, --cacertdir, --cert, --key, --sni, --insecure, --tls-ciphers, --tls-ciphersuites
   --raw, --no-raw         replies for programs, or as on a terminal
   -d text, -D text        what stands between raw values, and after a reply
+  -c                      follow MOVED to another node
   -e                      exit code 1 if a reply is an error
   -x                      standard input is the last argument
   -r times, -i seconds    repeat the command; -1 for ever
@@ -50,6 +51,7 @@ export interface Options extends TlsChoices, Partial<Record<(typeof WITH_VALUE)[
   isRaw?: boolean;
   failsOnError?: boolean;
   readsArgument?: boolean;
+  followsRedirects?: boolean;
   hidesWarning?: boolean;
 }
 
@@ -66,8 +68,8 @@ const SWITCHES: Record<string, Partial<Options>> = {
   '--no-auth-warning': { hidesWarning: true },
   '-e': { failsOnError: true },
   '-x': { readsArgument: true },
-  // no node redirects, RESP2 is spoken anyway, and all addresses of a name are tried
-  '-c': {},
+  '-c': { followsRedirects: true },
+  // RESP2 is spoken anyway, and all addresses of a name are tried
   '-2': {},
   '-4': {},
   '-6': {},
