@@ -71,6 +71,27 @@ async function browsesAndMakesKeys(tab: Page): Promise<void> {
   await tab.locator('a[aria-current]', { hasText: /^likeshash.*expires in 10 h/ }).waitFor();
 }
 
+async function makesAndEditsADocument(tab: Page): Promise<void> {
+  const text = `{"b":9007199254740993,"1":["${EVIL}ü"]}`;
+  await tab.getByRole('button', { name: 'New key …' }).click();
+  const dialog = tab.getByRole('dialog');
+  await dialog.getByLabel('Name').fill('order');
+  await dialog.getByLabel('Type').selectOption('JSON');
+  await dialog.getByLabel('Document').fill(text);
+  await dialog.getByRole('button', { name: 'Create' }).click();
+  await tab.locator('a[aria-current]', { hasText: /^orderJSON/ }).waitFor();
+  const card = tab.getByRole('region', { name: 'Document' });
+  const shown = `{\n  "b": 9007199254740993,\n  "1": [\n    "${EVIL}ü"\n  ]\n}`;
+  assert.equal(await card.locator('pre').textContent(), shown);
+  await card.getByRole('button', { name: 'Edit' }).click();
+  await card.getByLabel('New document').fill(shown.replace('993', '995'));
+  await card.getByRole('button', { name: 'Save' }).click();
+  await card.locator('pre', { hasText: '995' }).waitFor();
+  await card.getByLabel('Path').fill('$.b');
+  await card.getByRole('button', { name: 'Show' }).click();
+  await card.locator('pre', { hasText: /^\[\s+9007199254740995\s+]$/ }).waitFor();
+}
+
 /** One node is down, and the page has a phone's size. */
 async function findsTheLargestKey(tab: Page): Promise<void> {
   await nodes.call(0, 'SET', `${EVIL}:large`, 'x'.repeat(50_000));
@@ -159,6 +180,7 @@ test('a person looks after a cluster', { skip: program === '' && 'there is no ch
     await tab.getByText('No key has siblings.').waitFor();
 
     await browsesAndMakesKeys(tab);
+    await makesAndEditsADocument(tab);
     await typesCommands(tab);
     await findsTheLargestKey(tab);
 

@@ -7,6 +7,7 @@ import { promisify } from 'node:util';
 import { Redis } from 'ioredis';
 import type { Ran } from '../src/cli/console/command-line.ts';
 import { type Console, startConsole } from '../src/cli/console/console.ts';
+import type { ShownDocument } from '../src/cli/console/documents.ts';
 import type { Found } from '../src/cli/console/search.ts';
 import { type RunningServer, start } from '../src/index.ts';
 import { hasTool } from './lib/servers.ts';
@@ -254,6 +255,31 @@ test('a key of each type is made, and never in place of another', async () => {
 const run = (page: Console, line: string, db = 0) =>
   ask<Ran>(page, 'run', { node: `127.0.0.1:${server.port}`, db, line });
 
+test('a document is read and changed as text, and a large one by its parts', async () => {
+  const page = await consoleFor();
+  const place = { db: 0, key: 'document' };
+  const read = (path = '$') => ask<ShownDocument>(page, 'document', { ...place, path });
+  const set = (value: string, old: string) =>
+    ask(page, 'change', { ...place, change: { do: 'set-document', value, old } });
+  const text = '{"b":9223372036854775807,"1":"\xc3\xbc"}';
+  await ask(page, 'create', { ...place, type: 'json', name: '', value: text, seconds: 100 });
+  await assert.rejects(set('{"b":', text));
+  await assert.rejects(set('1', '{}'), /somebody else has changed it/);
+  await assert.rejects(read('$['));
+  assert.deepEqual(await read(), { text, isCut: false });
+  await set('{\n  "b": 2\n}', text);
+  assert.ok((await redis.ttl('document')) > 0);
+
+  await redis.call('JSON.SET', 'document', '$.long', `"${'x'.repeat(5_000_000)}"`);
+  assert.deepEqual((await read()).outline, { type: 'object', names: ['b', 'long'] });
+  assert.equal((await read('$.b')).text, '[2]');
+  const long = await read('$.long');
+  assert.ok(long.isCut && long.text!.startsWith('["xx') && long.text!.length < 300_000);
+  assert.equal((await web('words')).indented('["a ]], b'), '[\n  "a ]], b');
+  await redis.del('document');
+  await assert.rejects(read(), /the key is gone/);
+});
+
 test('a typed line is read and answered as in redis-cli', async () => {
   const page = await consoleFor();
   const replies = [
@@ -312,7 +338,14 @@ test('users have the buttons for what they may do, and the server checks all the
   await redis.set('k', 'v');
   const page = await consoleFor('reader', 'secret');
   const { rights } = await ask<{ rights: object }>(page, 'about');
-  assert.deepEqual(rights, { user: 'reader', write: false, remove: false, settle: false, members: false });
+  assert.deepEqual(rights, {
+    user: 'reader',
+    write: false,
+    documents: false,
+    remove: false,
+    settle: false,
+    members: false,
+  });
   assert.equal((await ask<ShownKey>(page, 'read', { db: 0, key: 'k' })).versions[0].value, 'v');
   await assert.rejects(ask(page, 'change', { db: 0, key: 'k', change: { do: 'remove' } }), /NOPERM/);
   const { refused } = await ask<{ refused: string[] }>(page, 'activity');

@@ -4,6 +4,7 @@ import { RING_STYLE } from '../../status/ring-svg.ts';
 import type { Address } from '../client/node-options.ts';
 import { activity, topKeys } from './activity.ts';
 import { runLine } from './command-line.ts';
+import { readDocument, readFilter } from './documents.ts';
 import { type Answer, ConsoleServer, Refused } from './http.ts';
 import { aboutKeys, type Change, change, create, databases, pageOf } from './keys.ts';
 import { MembershipSteps, type ShownPlan, type Step } from './membership.ts';
@@ -40,9 +41,10 @@ const CHANGE = z.discriminatedUnion('do', [
   z.object({ ...named('set-element'), value: bytes, old: bytes }),
   z.object({ do: z.literal('add-element'), value: bytes }),
   z.object(named('remove-entry')),
+  z.object({ do: z.literal('set-document'), value: bytes, old: bytes }),
 ]);
 const NEW_KEY = {
-  type: z.enum(['string', 'hash', 'list', 'set', 'zset', 'stream']),
+  type: z.enum(['string', 'hash', 'list', 'set', 'zset', 'stream', 'json']),
   name: bytes,
   value: bytes,
   seconds: z.number().int().min(0).max(MOST_TTL_SECONDS),
@@ -101,6 +103,8 @@ export async function startConsole(address: Address, port: number | null = null)
     page: question(z.object({ ...key, match: bytes, from: z.string() }), (q) =>
       pageOf(nodes, q.db, q.key, q.match, q.from),
     ),
+    document: question(z.object({ ...key, path: bytes }), (q) => readDocument(nodes, q.db, q.key, q.path)),
+    filter: question(z.object(key), (q) => readFilter(nodes, q.db, q.key)),
     change: question(z.object({ ...key, change: CHANGE }), async (q) => {
       await change(nodes, q.db, q.key, q.change as Change);
       return {};

@@ -173,10 +173,14 @@ export type Change =
   | { do: 'remove-scored'; name: string }
   | { do: 'set-element'; name: string; value: string; old: string }
   | { do: 'add-element'; value: string }
-  | { do: 'remove-entry'; name: string };
+  | { do: 'remove-entry'; name: string }
+  | { do: 'set-document'; value: string; old: string };
 
 export async function change(nodes: Nodes, db: number, key: string, what: Change): Promise<void> {
   const node = await nodes.database(db);
+  // WATCH holds for a whole connection, so no other question may share it
+  const replace = (read: string[], old: string | null, write: string[]) =>
+    nodes.alone(nodes.entry, db, forBytes, (own) => unlessChanged(own, key, read, old, write));
   switch (what.do) {
     case 'remove':
       await ask(node, 'UNLINK', key);
@@ -186,7 +190,7 @@ export async function change(nodes: Nodes, db: number, key: string, what: Change
       else await ask(node, 'PEXPIREAT', key, String(what.deadline));
       return;
     case 'set-field':
-      return unlessChanged(node, key, ['HGET', key, what.name], what.old, ['HSET', key, what.name, what.value]);
+      return replace(['HGET', key, what.name], what.old, ['HSET', key, what.name, what.value]);
     case 'remove-field':
       return done(await ask(node, 'HDEL', key, what.name));
     case 'add-member':
@@ -200,12 +204,14 @@ export async function change(nodes: Nodes, db: number, key: string, what: Change
     case 'remove-scored':
       return done(await ask(node, 'ZREM', key, what.name));
     case 'set-element':
-      return unlessChanged(node, key, ['LINDEX', key, what.name], what.old, ['LSET', key, what.name, what.value]);
+      return replace(['LINDEX', key, what.name], what.old, ['LSET', key, what.name, what.value]);
     case 'add-element':
       await ask(node, 'RPUSH', key, what.value);
       return;
     case 'remove-entry':
       return done(await ask(node, 'XDEL', key, what.name));
+    case 'set-document':
+      return replace(['JSON.GET', key], what.old, ['JSON.SET', key, '$', what.value]);
   }
 }
 
@@ -224,20 +230,23 @@ async function unlessChanged(
   write: string[],
 ): Promise<void> {
   await ask(node, 'WATCH', key);
-  if ((await ask(node, ...read)) !== old) {
-    await ask(node, 'UNWATCH');
+  if ((await ask(node, ...read)) !== old)
     throw new Refused(old === null ? 'there is one of that name already: change that' : CHANGED);
-  }
-  // sent in one go, so that nothing else of this connection gets between them
-  const replies = await Promise.allSettled([ask(node, 'MULTI'), ask(node, ...write), ask(node, 'EXEC')]);
-  const failed = replies.find((r) => r.status === 'rejected');
-  if (failed !== undefined) throw failed.reason;
-  if ((replies[2] as PromiseFulfilledResult<Reply>).value === null) throw new Refused(CHANGED);
+  await transact(node, [write], CHANGED);
+}
+
+/** @param conflict the words for a watched key that has changed */
+async function transact(node: ToolConnection, commands: string[][], conflict: string): Promise<void> {
+  for (const command of [['MULTI'], ...commands]) await ask(node, ...command);
+  const replies = (await ask(node, 'EXEC')) as Reply[] | null;
+  if (replies === null) throw new Refused(conflict);
+  const failed = replies.find((reply) => reply instanceof Error);
+  if (failed !== undefined) throw new Refused(failed.message);
 }
 
 /** A key that is to be made, with its value or its first item. */
 export interface NewKey {
-  type: 'string' | 'hash' | 'list' | 'set' | 'zset' | 'stream';
+  type: 'string' | 'hash' | 'list' | 'set' | 'zset' | 'stream' | 'json';
   /** A field, or the score of a member. */
   name: string;
   value: string;
@@ -261,15 +270,10 @@ export function create(nodes: Nodes, db: number, key: string, { type, name, valu
       set: ['SADD', key, value],
       zset: ['ZADD', key, name, value],
       stream: ['XADD', key, '*', name, value],
+      json: ['JSON.SET', key, '$', value],
     }[type];
     await ask(node, 'WATCH', key);
     if ((await ask(node, 'EXISTS', key)) !== 0) throw new Refused(EXISTS);
-    await ask(node, 'MULTI');
-    await ask(node, ...write);
-    if (seconds > 0) await ask(node, 'EXPIRE', key, String(seconds));
-    const replies = (await ask(node, 'EXEC')) as Reply[] | null;
-    if (replies === null) throw new Refused(EXISTS);
-    const failed = replies.find((reply) => reply instanceof Error);
-    if (failed !== undefined) throw new Refused(failed.message);
+    await transact(node, seconds > 0 ? [write, ['EXPIRE', key, String(seconds)]] : [write], EXISTS);
   });
 }

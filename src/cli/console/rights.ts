@@ -8,8 +8,9 @@ import { ask } from './nodes.ts';
 
 export interface Rights {
   user: string;
-  /** Values of all types. */
+  /** Values of Redis's own types. */
   write: boolean;
+  documents: boolean;
   remove: boolean;
   settle: boolean;
   /** Plans, commits and leaves. */
@@ -27,14 +28,15 @@ export async function rightsOf(node: ToolConnection, user: string): Promise<Righ
       return tried(node, command);
     }
   };
-  const [set, hset, remove, settle, members] = await Promise.all([
+  const [set, hset, documents, remove, settle, members] = await Promise.all([
     may('SET', key, 'x', 'XX'),
     may('HDEL', key, 'x'),
+    may('JSON.SET', key, '$', '0', 'XX'),
     may('UNLINK', key),
     may('DSET', key, 'x', 'CONTEXT', 'none'),
     may('DYNAMO', 'PLAN', 'REMOVE', 'none'),
   ]);
-  return { user, write: set && hset, remove, settle, members };
+  return { user, write: set && hset, documents, remove, settle, members };
 }
 
 /** Who may not ask about rights finds out: by commands that have nothing to change. */

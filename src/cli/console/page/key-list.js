@@ -2,7 +2,7 @@
 import { api } from './api.js';
 import { el } from './dom.js';
 import { contentOf } from './tree.js';
-import { count, lasts, shortName, size } from './words.js';
+import { count, lasts, shortName, size, typeName } from './words.js';
 
 /** @typedef {import('./tree.js').Folder} Folder */
 /** @typedef {{type: string, deadline: number, bytes: number | null}} Facts */
@@ -27,7 +27,7 @@ function inWords(facts) {
   if (facts === null) return '';
   const { type, bytes, deadline } = facts;
   if (type === 'none') return 'gone';
-  return [type, bytes === null ? '' : size(bytes), deadline === 0 ? '' : lasts(deadline)].filter((x) => x).join(' · ');
+  return [typeName(type), bytes === null ? '' : size(bytes), deadline === 0 ? '' : lasts(deadline)].filter((x) => x).join(' · ');
 }
 
 export class KeyList {

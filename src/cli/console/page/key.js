@@ -1,9 +1,11 @@
 // One key: what it is, where it is, and what can be done with all of it.
 import { api } from './api.js';
+import { showFilter } from './bloom.js';
+import { showDocument } from './document.js';
 import { showCollection } from './collection.js';
 import { ask, el, table } from './dom.js';
 import { showString } from './string.js';
-import { count, lasts, moment, shortName, size } from './words.js';
+import { count, lasts, moment, shortName, size, typeName, DOCUMENT, FILTER } from './words.js';
 
 /** The key that is shown: an answer for another one comes too late. */
 let current = null;
@@ -44,10 +46,10 @@ function render(place, found) {
     section.replaceChildren(el('div', { class: 'card' }, heading, el('p', {}, 'There is no such key any more.')));
     return;
   }
-  const items = found.type === 'string' ? size(found.size) : `${count(found.size)} ${ITEMS[found.type] ?? 'items'}`;
+  const items = ITEMS[found.type] ? `${count(found.size)} ${ITEMS[found.type]}` : null;
   const facts = [
-    TYPES[found.type] ?? found.type,
-    items,
+    TYPES[found.type] ?? typeName(found.type),
+    found.type === 'string' ? size(found.size) : items,
     found.bytes === null ? null : `${size(found.bytes)} of memory`,
     lasts(found.deadline),
   ];
@@ -78,6 +80,8 @@ function render(place, found) {
   if (found.type === 'string')
     showString(body, { db, key, rights, found, render: (next, notice) => settled(place, next, notice) });
   else if (ITEMS[found.type]) showCollection(body, { db, key, type: found.type, rights, change, again });
+  else if (found.type === DOCUMENT) showDocument(body, { db, key, rights, change, again });
+  else if (found.type === FILTER) void showFilter(body, { db, key });
   else body.append(el('p', { class: 'card' }, `The page can't show a ${found.type}.`));
 }
 

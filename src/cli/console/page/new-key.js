@@ -14,6 +14,7 @@ const TYPES = {
   set: { label: 'set', value: 'First member' },
   zset: { label: 'sorted set', name: 'Score', value: 'First member' },
   stream: { label: 'stream', name: 'First field', value: 'Value' },
+  json: { label: 'JSON', value: 'Document' },
 };
 
 /**

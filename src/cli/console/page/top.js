@@ -1,7 +1,7 @@
 // Hot keys, large keys and sizes by prefix of the whole cluster. The nodes work for it, so it is only asked for by a click.
 import { api } from './api.js';
 import { el, table } from './dom.js';
-import { count, moment, shortName, size } from './words.js';
+import { count, moment, shortName, size, typeName } from './words.js';
 
 export function showTop(section) {
   if (section.hasChildNodes()) return;
@@ -59,7 +59,7 @@ function largeCard({ keys, measuredKeys, bytes, largest }) {
     'Large keys',
     `${measuredKeys < keys ? 'About ' : ''}${count(keys)} keys take ${size(bytes)} for each replica`,
     ['Key', '#Database', 'Type', '#Size', '#In memory'],
-    largest.map((x) => [keyCell(x), n(String(x.db)), cell(x.type || '?'), n(size(x.bytes)), n(size(x.memoryBytes))]),
+    largest.map((x) => [keyCell(x), n(String(x.db)), cell(typeName(x.type) || '?'), n(size(x.bytes)), n(size(x.memoryBytes))]),
   );
 }
 

@@ -75,12 +75,12 @@ export function formattedJson(text) {
   return indented(text);
 }
 
-/** Sets valid JSON out again without reading its values, so that nothing of them is lost. */
-function indented(text) {
+/** Sets valid JSON, or its beginning, out again without reading its values, so that nothing of them is lost. */
+export function indented(text) {
   let out = '';
   let depth = 0;
   const line = () => `\n${'  '.repeat(depth)}`;
-  const tokens = text.match(/"(?:[^"\\]|\\.)*"|[[\]{},:]|[^\s[\]{},:"]+/g) ?? [];
+  const tokens = text.match(/"(?:[^"\\]|\\.)*"?|[[\]{},:]|[^\s[\]{},:"]+/g) ?? [];
   tokens.forEach((token, i) => {
     if (token === '{' || token === '[') {
       const isEmpty = tokens[i + 1] === (token === '{' ? '}' : ']');
@@ -94,6 +94,12 @@ function indented(text) {
   });
   return out;
 }
+
+export const DOCUMENT = 'ReJSON-RL';
+export const FILTER = 'MBbloom--';
+
+/** What TYPE says, in words that people know. */
+export const typeName = (type) => ({ [DOCUMENT]: 'JSON', [FILTER]: 'Bloom filter' })[type] ?? type;
 
 export const count = (n) => Math.round(n).toLocaleString('en');
 

@@ -1,0 +1,56 @@
+/**
+ * JSON documents and Bloom filters for the page. A document stays text all the way, so that its long integers and the
+ * order of its members are kept. Of a large one only the parts are read that somebody asks for.
+ */
+import type { Socket } from 'node:net';
+import type { Reply, ToolConnection } from '../client/connection.ts';
+import { pairs } from '../client/node-options.ts';
+import { BoundedConnection } from './bounded-connection.ts';
+import { Refused } from './http.ts';
+import { ask, type Nodes } from './nodes.ts';
+
+/** A document that takes more memory than this is shown by its parts only, in bytes. */
+const WHOLE_BYTES = 4 * 1024 * 1024;
+/** Its members are named if there are no more than this. */
+const MOST_NAMES = 1000;
+const READ_MS = 10_000;
+const ROOT = '$';
+
+export interface ShownDocument {
+  /** Of the root, or a list of what another path matches. Null for the root of a large document. */
+  text: string | null;
+  /** It is only the beginning. */
+  isCut: boolean;
+  /** In place of a text: the root's type, and the names of its members. */
+  outline?: { type: string; names: string[] };
+}
+
+export async function readDocument(nodes: Nodes, db: number, key: string, path: string): Promise<ShownDocument> {
+  const node = await nodes.database(db);
+  const readBeginning = async (...command: string[]) => {
+    const over = (socket: Socket) => new BoundedConnection(socket);
+    const { value, isCut } = await nodes.alone(nodes.entry, db, over, (own) => own.send(READ_MS, command));
+    if (value.kind === 'nil') throw new Refused('the key is gone');
+    if (value.kind === 'error') throw new Refused(value.text);
+    const texts = (value.kind === 'array' ? value.items : [value]).flatMap((x) => ('text' in x ? x.text : []));
+    return { texts, isCut };
+  };
+  if (path === ROOT && (await memoryOf(node, key)) > WHOLE_BYTES) {
+    const type = String(await ask(node, 'JSON.TYPE', key));
+    const hasFew = type === 'object' && Number(await ask(node, 'JSON.OBJLEN', key)) <= MOST_NAMES;
+    const names = hasFew ? (await readBeginning('JSON.OBJKEYS', key)).texts : [];
+    return { text: null, isCut: true, outline: { type, names } };
+  }
+  const { texts, isCut } = await readBeginning('JSON.GET', key, ...(path === ROOT ? [] : [path]));
+  return { text: texts[0], isCut };
+}
+
+/** 0 where the user may not ask. */
+function memoryOf(node: ToolConnection, key: string): Promise<number> {
+  return ask(node, 'JSON.DEBUG', 'MEMORY', key).then(Number, () => 0);
+}
+
+/** What BF.INFO says, by its own names. */
+export async function readFilter(nodes: Nodes, db: number, key: string): Promise<Record<string, Reply>> {
+  return pairs(await ask(await nodes.database(db), 'BF.INFO', key));
+}
