@@ -42,7 +42,6 @@ function outline({ type, names }) {
   );
 }
 
-/** @param {Shown} shown */
 function view({ text, isCut }, isRoot, body, shown) {
   const edit = () => {
     body.replaceChildren(editor(text, shown));
@@ -58,7 +57,6 @@ function view({ text, isCut }, isRoot, body, shown) {
   );
 }
 
-/** @param {Shown} shown */
 function editor(old, { change, again }) {
   const value = setOut(old);
   const rows = Math.min(24, Math.max(4, value.split('\n').length + 1));
