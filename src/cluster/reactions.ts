@@ -64,6 +64,7 @@ export class Reactions {
       (now) => cluster.clockVote.sweep(now),
       (now) => this.checkOwnState(now),
       (now) => cluster.takeover.sweep(now),
+      (now) => cluster.handover.sweep(now),
     );
   }
 

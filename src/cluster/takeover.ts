@@ -6,13 +6,14 @@
  * others, it takes a few partitions at a time. Each step waits for the tenure of the last, so only few commands at once
  * have to read before they run. Without clients, and beside a node of 0.4.0, it takes all at once.
  *
- * This only moves work. Nodes may disagree about it for a moment, as they do when one suspects another.
+ * This only moves work. Nodes may disagree about it for a moment: `handover` keeps that from clients.
  */
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import type { Peer } from './bus/peers.ts';
 import { CallError, TELL_TAKEOVER } from './bus/rpc.ts';
 import type { Cluster, ClusterDeps } from './cluster.ts';
+import { HANDOVER_MS } from './handover.ts';
 
 type ClusterView = Pick<
   Cluster,
@@ -27,6 +28,7 @@ type ClusterView = Pick<
   | 'startupGate'
   | 'laggingPeers'
   | 'events'
+  | 'handover'
   | 'flushWrites'
 >;
 
@@ -108,11 +110,22 @@ export class Takeover {
   /** Before a stop. Resolves when the peers send their commands elsewhere, and those sent before have arrived. */
   async handOver(): Promise<void> {
     const { laggingPeers, events, peers } = this.cluster;
+    const tellAll = () => Promise.all([...peers.byId.values()].filter((x) => x.isHealthy).map((x) => this.tell(x)));
+    // all expect the change before any of them acts on it
+    await tellAll();
     this.isLeaving = true;
     this.cluster.flushWrites();
     laggingPeers.sweep();
     events.routesChanged.emit();
-    await Promise.all([...peers.byId.values()].filter((peer) => peer.isHealthy).map((peer) => this.tell(peer)));
+    await tellAll();
+  }
+
+  /** Resolves when the peer has released these partitions (`Handover.release`). */
+  askToRelease(peer: Peer, partitions: readonly number[]): Promise<unknown> {
+    const fill = (w: ByteWriter) => {
+      for (const n of [this.upTo, ...partitions]) w.varint(n);
+    };
+    return this.cluster.rpc.call(peer, TELL_TAKEOVER, fill, HANDOVER_MS);
   }
 
   /** Would clients feel it if this node took everything at once, and do all nodes know of learners? */
@@ -153,6 +166,7 @@ export class Takeover {
 
   private async tell(peer: Peer, upTo = this.upTo): Promise<void> {
     this.untold.delete(peer);
+    this.cluster.handover.expect();
     try {
       this.answers.set(peer, (await this.cluster.rpc.call(peer, TELL_TAKEOVER, (w) => w.varint(upTo), ANSWER_MS)).u8());
     } catch (error) {
@@ -162,10 +176,14 @@ export class Takeover {
     }
   }
 
-  private onTold(peer: Peer, r: ByteReader, w: ByteWriter): void {
-    const { peers } = this.cluster;
+  private async onTold(peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
+    const { peers, handover } = this.cluster;
+    handover.expect();
     this.cluster.flushWrites();
     this.note(peer.id, r.varint());
+    const wanted: number[] = [];
+    while (!r.done && wanted.length < this.partitions) wanted.push(r.varint());
+    if (wanted.length > 0) await handover.release(wanted.filter((p) => p < this.partitions));
     const others = [...peers.byId.values()].filter((x) => x !== peer && x.isHealthy);
     const isSlow =
       others.length > 0 && others.every((x) => peers.latencyMs(peer) > SLOW_FACTOR * peers.latencyMs(x) + SLOW_MS);

@@ -15,6 +15,8 @@ export interface BorrowRequest {
   readonly lent: ReadonlyMap<Peer, readonly KeyPlace[]>;
   /** Stays the same when the transaction is tried again; 0 for a new one. */
   readonly age: number;
+  /** If a lend is refused it is put back, since another node is about to lend the key (`cluster/handover`). */
+  readonly needsAllLends?: boolean;
   /**
    * What has to be read from R replicas, as it looks now.
    * @param unlent keys that nobody has lent

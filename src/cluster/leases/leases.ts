@@ -134,6 +134,14 @@ export class Leases {
     return new Set([...this.lends.values()].filter(({ claim }) => claim.isPinned).map(({ peer }) => peer));
   }
 
+  /** Does a command here or elsewhere have such a key from this node, or wait for it? */
+  hasClaimOn(isMeant: (place: KeyPlace) => boolean): boolean {
+    return (
+      [...this.lends.values()].some(({ claim }) => claim.places.some(isMeant)) ||
+      [...this.transactions.values()].some(({ wish }) => wish.own.some(isMeant))
+    );
+  }
+
   private get now(): number {
     return this.deps.peers.listeningTime(this.deps.clock.monotonic());
   }
@@ -394,6 +402,7 @@ export class Leases {
     if (r.u8() === REFUSED) {
       t.lenders.delete(peer);
       for (const place of lender.places) t.unlent.push(place);
+      if (t.wish.needsAllLends) this.putBack(t);
     } else {
       const lacking: (Delta | null)[] = [];
       for (let n = lender.places.length; n > 0; n--) {

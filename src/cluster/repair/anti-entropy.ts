@@ -103,8 +103,8 @@ export class AntiEntropy {
   // ------------------------------------------------------------------ what others ask and tell
 
   /** Something may have been missed. */
-  loseTenure(): void {
-    this.tenures.lose();
+  loseTenure(p?: number): void {
+    this.tenures.lose(p);
   }
 
   /** Has this node compared the partition with enough homes, and not just with stand-ins? */

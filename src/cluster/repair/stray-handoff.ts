@@ -8,7 +8,7 @@
  * nothing in it has changed here.
  */
 
-import type { Task } from '../../background/task.ts';
+import { CATCHING_UP, type Task } from '../../background/task.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { subtractHash } from '../../base/hash.ts';
 import { breaks } from '../../base/planted-bugs.ts';
@@ -69,6 +69,8 @@ export class StrayHandoff {
     this.ring = deps.ring;
     this.trees = deps.trees;
     this.task = deps.store.scheduler.tasks.handoff;
+    // a node that has left can't be stopped before this is done
+    this.task.backlog = () => (this.ring.isMember(this.peers.self) ? 0 : 2 * CATCHING_UP);
     this.rpc = deps.rpc;
     this.stats = stats;
     this.rpc.on(ASK_PARTS_HELD, (_, r, w) => this.onAskBuckets(r, w));

@@ -96,8 +96,10 @@ export class ClusterRouting implements Routing, CommandRouting {
       replicator.unfinishedTickets().length +
       this.forwardSender.pending.count +
       fetcher.outstanding +
+      this.multiKeyLeases.pausing +
       leases.outstanding;
     for (let ms = 0; ms < DRAIN_MS && underWay() > 0; ms += DRAIN_LOOK_MS) await this.cluster.sleep(DRAIN_LOOK_MS);
+    this.router.hasStopped = true;
   }
 
   /** Number of replicas of each key. */

@@ -12,6 +12,7 @@ import { KEYS_CONTENDED, ReplyError } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { HANDOVER_MS } from '../../cluster/handover.ts';
 import type { BorrowCallbacks, LeaseRequest } from '../../cluster/leases/lease-request.ts';
 import type { Ticket } from '../../cluster/quorum/ticket.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
@@ -21,12 +22,14 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isInternal } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
 
-type ClusterView = Pick<Cluster, 'singleCoordinator' | 'locks' | 'leases' | 'repair' | 'peers'>;
+type ClusterView = Pick<Cluster, 'singleCoordinator' | 'locks' | 'leases' | 'repair' | 'peers' | 'handover'>;
 
 /** A command whose keys are taken away, or whose lenders fail, is tried again for this long, in ms, ... */
 const PATIENCE_MS = 5000;
 /** ... and this often. */
 const MAX_TRIES = 64;
+/** After a refused lend it waits for so many ms, times its tries. */
+const REFUSED_PAUSE_MS = 4;
 
 /** A command that waits for its keys. */
 interface Attempt {
@@ -46,6 +49,8 @@ interface Committed {
 export class MultiKeyLeases {
   /** Commands that ran with borrowed keys; that waited for a lent key; that gave up. */
   readonly stats = { borrowers: 0, waitedForLend: 0 };
+  /** Commands that will ask again for a lend that was refused. */
+  pausing = 0;
   private readonly runner: Runner;
   private readonly cluster: ClusterView;
   /** The transaction and the attempt of the command that is running, and its client. */
@@ -131,6 +136,7 @@ export class MultiKeyLeases {
       };
     const { delays } = runner.server;
     const since = delays.now();
+    const needsAllLends = cluster.handover.isExpected && this.now - attempt.began < HANDOVER_MS;
     const fate: BorrowCallbacks = {
       onReady: (t) => {
         delays.waited(delays.borrowing, since);
@@ -138,14 +144,15 @@ export class MultiKeyLeases {
       },
       onPutBack: (t) => {
         delays.waited(delays.borrowing, since);
-        this.retryBorrowing(client, attempt, t);
+        if (needsAllLends && t.unlent.length > 0) this.retryAfterPause(client, attempt, t);
+        else this.retryBorrowing(client, attempt, t);
       },
       onError: (error) =>
         runner.failWaiting(client, error instanceof ReplyError ? error : new ReplyError(`ERR ${String(error)}`)),
     };
     if (isInternal(client)) client.askedAt = runner.clock.monotonic();
     runner.suspend(client, argv);
-    cluster.leases.borrow({ own, lent, age: attempt.age, toRead, read }, fate);
+    cluster.leases.borrow({ own, lent, age: attempt.age, needsAllLends, toRead, read }, fate);
     return true;
   }
 
@@ -181,6 +188,14 @@ export class MultiKeyLeases {
     this.runner.timers.endOfTick(() => {
       this.restartedAttempts.delete(client);
       leases.giveBack(t);
+    });
+  }
+
+  private retryAfterPause(client: Client, attempt: Attempt, t: LeaseRequest): void {
+    this.pausing++;
+    this.runner.timers.after(REFUSED_PAUSE_MS * (attempt.tries + 1), () => {
+      this.pausing--;
+      this.retryBorrowing(client, attempt, t);
     });
   }
 

@@ -69,6 +69,8 @@ interface Deps {
 export class Router {
   /** Commands that ran here as coordinator, read here as a replica, were read from R replicas first. */
   readonly stats = { local: 0, replicaReads: 0, freshened: 0 };
+  /** This node is closing its links. A command that began now would reach no replica. */
+  hasStopped = false;
   private readonly runner: Runner;
   private readonly cluster: Cluster;
   private readonly current: CurrentCommand;
@@ -122,6 +124,11 @@ export class Router {
       return false;
     }
     if (isForwarded(client) && !this.forwardReceiver.mayBegin(client)) return false;
+    if (this.hasStopped) {
+      if (isForwarded(client) && client.peer !== null) this.forwardReceiver.sendBack(client);
+      else this.runner.suspend(client, argv);
+      return false;
+    }
     if (cluster.status.isExpelled) {
       this.runner.refuseNow(client, cluster.membership.hasGivenWay ? DUPLICATE_NODE : EXPELLED);
       return false;
@@ -241,6 +248,10 @@ export class Router {
     client.underWay.noteLane(route.coordinator, command.write);
     if (command.write) this.noteWrite(client, command, partition);
     this.current.partition = partition;
+    if (command.write) {
+      if (this.borrowsOnlyKey(client, command, route)) return this.enterMany(client, command, argv, [i], fresh);
+      if (route.coordinator === null && this.waitForRelease(client, argv, partition)) return false;
+    }
     let known = this.factsOf(client, fresh) | placement.TOGETHER;
     if (route.coordinator === null && !route.isUnreachable) known |= placement.OWN;
     if (this.hasTenure(partition)) known |= placement.TENURE;
@@ -273,6 +284,22 @@ export class Router {
         this.forwardSender.send(client, command, argv, route);
         return false;
     }
+  }
+
+  /** A write that has come here while its key changes hands must not run beside those of the key's coordinator. */
+  private borrowsOnlyKey(client: Client, { spec }: Command, { coordinator }: Route): boolean {
+    if (this.multiKeyLeases.hasKeys(client)) return true;
+    if (coordinator === null || !isPinned(client) || !this.cluster.handover.isExpected) return false;
+    return spec.quorumAt === undefined && spec.databaseAt === undefined;
+  }
+
+  /** Suspends a write if the partition's last coordinator may still be writing to it. */
+  private waitForRelease(client: Client, argv: Argv, partition: number): boolean {
+    const { handover } = this.cluster;
+    if (!handover.isAwaited(partition)) return false;
+    this.runner.suspend(client, argv);
+    handover.whenReleased(partition, () => this.runner.retry(client));
+    return true;
   }
 
   private waitIfLent(client: Client, { spec }: Command, argv: Argv, i: number): boolean {
@@ -386,7 +413,7 @@ export class Router {
     const together = routes.every(
       (r) => r.coordinator === first.coordinator && r.isUnreachable === first.isUnreachable,
     );
-    const inParts = command.isKeyByKey;
+    const inParts = command.isKeyByKey && positions.length > 1;
     const hasKeys = this.multiKeyLeases.hasKeys(client);
     client.underWay.noteLane(together ? first.coordinator : SEVERAL, command.write);
     if (command.write) for (const slot of slots) this.noteWrite(client, command, keys.partitionOf(slot));
@@ -402,6 +429,8 @@ export class Router {
     let where = placementOf(known);
     if (where <= placement.ANSWER_AS_REPLICA && routes.some((route) => this.refuseBelowMinimum(client, command, route)))
       return false;
+    const writesHere = command.write && where <= placement.BORROW;
+    if (writesHere && slots.some((slot) => this.waitForRelease(client, argv, keys.partitionOf(slot)))) return false;
     if (where === placement.BORROW) {
       if (command.usesAnyKey && this.forwardReceiver.returnIfTooWide(client, positions.length)) return false;
       if (this.borrowKeys(client, command, argv, positions, routes)) return false;
@@ -532,6 +561,7 @@ export class Router {
     }
     if (coordinator !== null || isUnreachable || client.routing.needsQuorumRead) return false;
     if (cluster.repair.tenure[partition] !== 1 || !cluster.locks.isFree(slot)) return false;
+    if (cluster.handover.isAwaited(partition)) return false;
     if (cluster.uncommitted.isDoubtful(slot) || reruns.isBusy(slot)) return false;
     if (this.laterCommands.hasOvertaken(client, place, partition)) return false;
     this.current.partition = -1;
