@@ -121,8 +121,13 @@ export class StrayHandoff {
     for (let i = 0; i < list.length; i += ASKED_PARTITIONS) {
       const some = list.slice(i, i + ASKED_PARTITIONS);
       await this.task.runPiece(() => this.askBuckets(some));
-      for (const s of some) await this.handOver(s);
+      while (some.length > 0) await Promise.all(some.splice(0, this.sideBySide).map((s) => this.handOver(s)));
     }
+  }
+
+  /** While clients are asking, pieces are small and each waits for a turn and for the disks of the homes. */
+  private get sideBySide(): number {
+    return this.ring.isMember(this.peers.self) ? 1 : Math.floor(STRAY_KEYS / this.task.pieceOf(STRAY_KEYS));
   }
 
   /** Is what was found out about a partition still valid? */
