@@ -32,3 +32,14 @@ test('one that stands still again and again waits for longer: it has not listene
   assert.ok(!startupGate.hasWaited(5000));
   assert.ok(startupGate.hasWaited(8000));
 });
+
+test('clients are turned away after a second of stalls, but a start gets longer', () => {
+  const { startupGate } = start(1);
+  const isStarvedAt = (now: number) => {
+    startupGate.onStall(now);
+    return startupGate.isStarved;
+  };
+  assert.deepEqual([0, 2000, 6000].map(isStarvedAt), [false, false, true]);
+  startupGate.open();
+  assert.deepEqual([7000, 8100].map(isStarvedAt), [false, true]);
+});

@@ -10,6 +10,8 @@ import type { Ring } from '../membership/ring-state.ts';
 export const START_MS = 1500;
 /** A node that stalls again and again for so long, and never gets to serve in between, is starved. */
 const STARVED_MS = 1000;
+/** The same before it has ever served: cold code stalls a start on a busy machine, and that passes. */
+const STARVED_AT_START_MS = 5000;
 
 export class StartupGate {
   /** Is this node waiting? */
@@ -20,6 +22,7 @@ export class StartupGate {
   readonly opened: Promise<void>;
   private resolveOpened: () => void = () => {};
   private since = 0;
+  private starvedMs = STARVED_AT_START_MS;
   /** The end of the first stall since it last served, in monotonic ms. */
   private stalledAt: number | null = null;
   /** Work in progress that must be finished first. */
@@ -43,7 +46,7 @@ export class StartupGate {
   onStall(now: number): void {
     this.stalledAt ??= now;
     // a large command would take as long at any other node
-    this.isStarved = now - this.stalledAt >= STARVED_MS && !this.peers.expectsBusy;
+    this.isStarved = now - this.stalledAt >= this.starvedMs && !this.peers.expectsBusy;
     this.close(now);
   }
 
@@ -73,6 +76,7 @@ export class StartupGate {
   open(): void {
     this.isClosed = this.isStarved = false;
     this.stalledAt = null;
+    this.starvedMs = STARVED_MS;
     this.resolveOpened();
   }
 }

@@ -1,5 +1,6 @@
 /** Pipelines in a cluster: how many round trips they take, and that their commands and messages keep their order. */
 import assert from 'node:assert/strict';
+import { HANDOVER_MS } from '../../cluster/handover.ts';
 import { Argv } from '../../resp/argv.ts';
 import { type ClusterOptions, type Machine, mix, SimCluster } from '../cluster.ts';
 import { longTest, scaledTest, seeds, test } from '../effort.ts';
@@ -57,6 +58,8 @@ function runAt({ server }: Machine, command: string[]): Promise<void> {
 
 /** The replicas of a counter get a step of it that its coordinator lacks: they will refuse its next write. */
 async function outrun(cluster: SimCluster, key: string): Promise<() => void> {
+  // soon after a start the second node would borrow the key
+  await cluster.time.sleep(HANDOVER_MS);
   const [first, second] = cluster.homes(key);
   cluster.network.clog(second.host, first.host);
   await runAt(second, ['INCR', key]);
