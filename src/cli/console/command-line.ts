@@ -6,7 +6,7 @@
  * make sense on a connection that stays are refused with the reason; the server judges all others.
  */
 import { splitInline } from '../../resp/parser.ts';
-import { BoundedConnection } from './bounded-connection.ts';
+import { BoundedConnection } from '../client/bounded-connection.ts';
 import { Refused } from './http.ts';
 import type { Nodes } from './nodes.ts';
 import { replyText } from './reply-text.ts';

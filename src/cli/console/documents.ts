@@ -3,9 +3,9 @@
  * order of its members are kept. Of a large one only the parts are read that somebody asks for.
  */
 import type { Socket } from 'node:net';
+import { BoundedConnection } from '../client/bounded-connection.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { pairs } from '../client/node-options.ts';
-import { BoundedConnection } from './bounded-connection.ts';
 import { Refused } from './http.ts';
 import { ask, type Nodes } from './nodes.ts';
 

@@ -1,6 +1,6 @@
 /** A reply as `redis-cli` shows it on a terminal. No control character of a value gets into the text. */
 import { quote } from '../../session/monitor.ts';
-import type { Value } from './bounded-connection.ts';
+import type { Value } from '../client/bounded-connection.ts';
 
 /** Commands whose reply is a report for people, which is shown without quotes. */
 export const REPORTS =

@@ -2,8 +2,8 @@
 import { once } from 'node:events';
 import * as net from 'node:net';
 import { type ByteReader, TruncatedError } from '../../base/bytes.ts';
+import { LINES, type Value } from '../client/bounded-connection.ts';
 import { dial, inWords } from '../client/dial.ts';
-import { LINES, type Value } from '../console/bounded-connection.ts';
 import { ByteStream, EarlyEndError } from '../redis-files/byte-stream.ts';
 import type { Options } from './options.ts';
 

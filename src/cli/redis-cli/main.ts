@@ -9,7 +9,7 @@ import { buffer } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { REDIS_VERSION, VERSION } from '../../base/version.ts';
 import { splitInline } from '../../resp/parser.ts';
-import type { Value } from '../console/bounded-connection.ts';
+import type { Value } from '../client/bounded-connection.ts';
 import { REPORTS, replyText } from '../console/reply-text.ts';
 import { CliConnection, placeOf } from './connection.ts';
 import { type Options, parseOptions, USAGE } from './options.ts';

@@ -12,7 +12,13 @@ const setOut = (bytes) => indented(new TextDecoder().decode(Uint8Array.from(byte
 
 /** @param {Shown} shown */
 export function showDocument(section, shown) {
-  const path = el('input', { id: 'path', value: ROOT, autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' });
+  const path = el('input', {
+    id: 'path',
+    value: ROOT,
+    autocomplete: 'off',
+    autocapitalize: 'off',
+    spellcheck: 'false',
+  });
   const body = el('div', {});
   let latest = 0;
   const read = async () => {
@@ -27,7 +33,13 @@ export function showDocument(section, shown) {
     event.preventDefault();
     void read();
   };
-  const form = el('form', { class: 'path', onsubmit }, el('label', { for: 'path' }, 'Path'), path, el('button', {}, 'Show'));
+  const form = el(
+    'form',
+    { class: 'path', onsubmit },
+    el('label', { for: 'path' }, 'Path'),
+    path,
+    el('button', {}, 'Show'),
+  );
   section.append(el('section', { class: 'card', 'aria-label': 'Document' }, form, body));
   void read();
 }
@@ -47,13 +59,17 @@ function view({ text, isCut }, isRoot, body, shown) {
     body.replaceChildren(editor(text, shown));
     body.querySelector('textarea').focus();
   };
-  const words = isCut ? `The first ${size(text.length)}: it is too long to be changed here.` : `${size(text.length)} of text`;
+  const words = isCut
+    ? `The first ${size(text.length)}: it is too long to be changed here.`
+    : `${size(text.length)} of text`;
   return el(
     'div',
     {},
     el('p', { class: 'muted' }, words),
     el('pre', { tabindex: 0, 'aria-label': 'Value' }, setOut(text)),
-    isRoot && !isCut && shown.rights.documents ? el('p', { class: 'buttons' }, el('button', { type: 'button', onclick: edit }, 'Edit')) : null,
+    isRoot && !isCut && shown.rights.documents
+      ? el('p', { class: 'buttons' }, el('button', { type: 'button', onclick: edit }, 'Edit'))
+      : null,
   );
 }
 
@@ -74,5 +90,12 @@ function editor(old, { change, again }) {
   };
   const button = el('button', { type: 'button', class: 'main', onclick: save }, 'Save');
   const cancel = el('button', { type: 'button', onclick: again }, 'Cancel');
-  return el('div', {}, el('label', { for: 'edited' }, 'New document'), box, problem, el('p', { class: 'buttons' }, button, cancel));
+  return el(
+    'div',
+    {},
+    el('label', { for: 'edited' }, 'New document'),
+    box,
+    problem,
+    el('p', { class: 'buttons' }, button, cancel),
+  );
 }

@@ -27,7 +27,9 @@ function inWords(facts) {
   if (facts === null) return '';
   const { type, bytes, deadline } = facts;
   if (type === 'none') return 'gone';
-  return [typeName(type), bytes === null ? '' : size(bytes), deadline === 0 ? '' : lasts(deadline)].filter((x) => x).join(' · ');
+  return [typeName(type), bytes === null ? '' : size(bytes), deadline === 0 ? '' : lasts(deadline)]
+    .filter((x) => x)
+    .join(' · ');
 }
 
 export class KeyList {

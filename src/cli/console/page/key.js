@@ -1,11 +1,11 @@
 // One key: what it is, where it is, and what can be done with all of it.
 import { api } from './api.js';
 import { showFilter } from './bloom.js';
-import { showDocument } from './document.js';
 import { showCollection } from './collection.js';
+import { showDocument } from './document.js';
 import { ask, el, table } from './dom.js';
 import { showString } from './string.js';
-import { count, lasts, moment, shortName, size, typeName, DOCUMENT, FILTER } from './words.js';
+import { count, DOCUMENT, FILTER, lasts, moment, shortName, size, typeName } from './words.js';
 
 /** The key that is shown: an answer for another one comes too late. */
 let current = null;

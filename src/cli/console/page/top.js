@@ -59,7 +59,13 @@ function largeCard({ keys, measuredKeys, bytes, largest }) {
     'Large keys',
     `${measuredKeys < keys ? 'About ' : ''}${count(keys)} keys take ${size(bytes)} for each replica`,
     ['Key', '#Database', 'Type', '#Size', '#In memory'],
-    largest.map((x) => [keyCell(x), n(String(x.db)), cell(typeName(x.type) || '?'), n(size(x.bytes)), n(size(x.memoryBytes))]),
+    largest.map((x) => [
+      keyCell(x),
+      n(String(x.db)),
+      cell(typeName(x.type) || '?'),
+      n(size(x.bytes)),
+      n(size(x.memoryBytes)),
+    ]),
   );
 }
 

@@ -3,8 +3,8 @@
  * one, and then ends. It also keeps a status apart from a string, and all digits of an integer, as `redis-cli` shows them.
  */
 import type { Socket } from 'node:net';
-import type { Reply } from '../client/connection.ts';
-import { inWords } from '../client/dial.ts';
+import type { Reply } from './connection.ts';
+import { inWords } from './dial.ts';
 
 /** How much of a reply is read: bytes, values in it, and arrays within one another. */
 const MOST_REPLY_BYTES = 256 * 1024;
