@@ -1,6 +1,6 @@
 /** JSON as clients see it, on real sockets. The replies are those of Redis's manual; no server with its module is at hand. */
 import assert from 'node:assert/strict';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createClient } from 'redis';
@@ -193,3 +193,16 @@ test('documents come back from disk, with what was written into them', async (t)
     }
   }
 });
+
+test('the example of docs/JSON.md', () =>
+  withServer(1, async (call) => {
+    const page = readFileSync(
+      join(realpathSync(join(import.meta.dirname, '..', 'package.json')), '../docs/JSON.md'),
+      'utf8',
+    );
+    const steps = /```console\n> (.*?)\n```/s.exec(page)![1].split('\n> ');
+    for (const [line, ...printed] of steps.map((step) => step.split('\n'))) {
+      const words = [...line.matchAll(/'([^']*)'|\S+/g)].map(([word, quoted]) => quoted ?? word);
+      assert.deepEqual([await call(...words)].flat(2).map(String), printed, line);
+    }
+  }));

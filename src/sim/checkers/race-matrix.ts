@@ -98,6 +98,13 @@ export const WITHOUT_EXAMPLES: Readonly<Record<string, readonly string[]>> = {
   'a pop that may wait': ['blpop', 'brpop', 'blmove', 'brpoplpush', 'blmpop', 'bzpopmin', 'bzpopmax', 'bzmpop'],
   'writes as ZADD or ZRANGESTORE does': ['geoadd', 'georadius', 'georadiusbymember', 'geosearchstore'],
   'writes as COPY or RENAME does': ['restore', 'restore-asking', 'move'],
+  'a filter may show more than was added, and has races of its own': [
+    'bf.add',
+    'bf.madd',
+    'bf.insert',
+    'bf.reserve',
+    'bf.loadchunk',
+  ],
   'keeps siblings on purpose': ['dset', 'ddel'],
   'changes no contents': ['pfdebug', 'xcfgset', 'xidmprecord'],
 };
