@@ -6,7 +6,8 @@ import { machine, markdown, median, type Row, thousands } from './table.ts';
 
 const DEPTH = 500;
 const DIMENSIONS = 384;
-const QUERY_ROUNDS = 15;
+const QUERY_ROUNDS = 9;
+const RETRIES = 3;
 /** So many documents have the same tag. */
 const MATCHES = 100;
 
@@ -15,7 +16,7 @@ async function call(port: number, ...args: (string | Buffer)[]): Promise<{ ms: n
   const began = performance.now();
   let reply = await client.call(...args);
   // on a slow machine, building takes longer than one query waits
-  if (reply.startsWith('-TRYAGAIN')) reply = await client.call(...args);
+  for (let i = 0; i < RETRIES && reply.startsWith('-TRYAGAIN'); i++) reply = await client.call(...args);
   const ms = performance.now() - began;
   client.close();
   if (reply.startsWith('-')) throw new Error(`${args[0]} was answered ${reply}`);

@@ -149,7 +149,9 @@ export class Indexer {
       await task.turn();
       this.mustRun();
       const step = await scanner.step(this.db, this.cursor, STEP_KEYS);
-      for (const key of step.keys) if (this.covers(key)) this.noted.add(key);
+      // a write or the replay of the journal may have brought it already
+      for (const key of step.keys)
+        if (this.covers(key) && this.index.get(key, keys.groups.slotOf(key)) === undefined) this.noted.add(key);
       this.cursor = step.cursor || null;
       await this.indexNoted();
     }
