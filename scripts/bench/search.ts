@@ -115,8 +115,8 @@ async function vectorRows(count: number): Promise<Row[]> {
   }
 }
 
-export async function searchTable(count = 1_000_000): Promise<string> {
-  const rows = [...(await hashRows(count)), ...(await vectorRows(count / 20))];
+export async function searchTable(count = 250_000): Promise<string> {
+  const rows = [...(await hashRows(count)), ...(await vectorRows(count / 10))];
   const note = `${machine()}; ${thousands(count)} hashes with a tag, a number and three words; writes in processor time of the main thread; memory as \`FT.INFO\` estimates it`;
   return markdown(rows, [note], ['search at one node', '']);
 }
