@@ -80,6 +80,7 @@ async function fill(redis: Redis): Promise<void> {
     ['XGROUP', 'CREATE', 'stream', 'workers', 0],
     ['XREADGROUP', 'GROUP', 'workers', 'ann', 'COUNT', 1, 'STREAMS', 'stream', '>'],
     ['FUNCTION', 'LOAD', library('grüß')],
+    ['FT.CREATE', 'wörter', 'PREFIX', 1, 'word:', 'SCHEMA', 'text', 'TEXT'],
     ['SELECT', 3],
     ['SET', 'elsewhere', 'three'],
     ['SELECT', 0],
@@ -106,6 +107,7 @@ async function expectAll(redis: Redis): Promise<void> {
     [false, true],
   );
   assert.equal(await redis.call('FCALL', 'word', 0), 'grüß');
+  assert.deepEqual(await redis.call('FT._LIST'), ['wörter']);
 }
 
 const portOf = (i: number) => String(cluster.members[i].port);

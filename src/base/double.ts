@@ -1,7 +1,7 @@
 /** Doubles as text, as C's `strtod` reads them and Redis prints them. */
 import { parseLongDouble } from './longdouble.ts';
 
-const DECIMAL = /^[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?$/i;
+const DECIMAL = /^[+-]?(\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?$/i;
 const HEXADECIMAL = /^[+-]?0x/i;
 const INFINITE = /^[+-]?inf(inity)?$/i;
 const MINUS = 45;

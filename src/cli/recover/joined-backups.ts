@@ -23,6 +23,7 @@ import { decodeObject, readEntries } from '../../store/disk/rows.ts';
 import { refreshView } from '../../store/memory/simple-forms.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
 import { groupsOfRows } from '../../store/regroup.ts';
+import { indexesOf, type SavedIndex } from './restored-indexes.ts';
 import { openCopy } from './salvage.ts';
 
 /** The size of a page of one backup's rows. Larger collections have rows of their own, and are read one at a time. */
@@ -109,6 +110,10 @@ export class JoinedBackups {
     }
     for (const [name, { source }] of functions.libraries) all.libraries.set(name, source.latin1Slice());
     return all;
+  }
+
+  indexes(): Promise<SavedIndex[]> {
+    return indexesOf(this.nodes);
   }
 
   /** The ids of members whose backups are not among these. */

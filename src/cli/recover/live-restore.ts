@@ -23,6 +23,7 @@ import { verifiedNodeBackups } from './backup-directory.ts';
 import { clusterViewOf } from './cluster-backup.ts';
 import { siblingCommand } from './item-kinds.ts';
 import { JoinedBackups } from './joined-backups.ts';
+import { createIndexes } from './restored-indexes.ts';
 import { type SalvagedCollection, type SalvagedString, salvageKey } from './salvage.ts';
 
 /** Sets of up to this many integers are written compactly, as by a server with the usual configuration. */
@@ -140,6 +141,8 @@ export async function restoreLive(
       if (choice.isAll && backups.databases > databases)
         throw new Error(`the backup needs ${backups.databases} databases, and the target has ${databases}`);
       const libraries = choice.isAll ? await librariesToLoad(node, backups.libraries, options) : [];
+      const fail = (what: string, why: string) => targetWriter.reportFailure(what, why);
+      if (choice.isAll) await createIndexes(node, await backups.indexes(), options.replace === true, fail);
       for (const code of libraries) await targetWriter.library(code);
       const writer = new KeyWriter(targetWriter);
       const damaged = (key: string, why: string) => targetWriter.reportFailure(keyName(key), why);
@@ -149,7 +152,7 @@ export async function restoreLive(
         else targetWriter.reportFailure(keyName(o.key), `the target has no database ${db}`);
       }
       await targetWriter.idle();
-      choice.reportUnmatched((what, why) => targetWriter.reportFailure(what, why));
+      choice.reportUnmatched(fail);
       const evicted = await evictions();
       if (evicted !== null) targetWriter.reportFailure('the target', evicted);
       if (targetWriter.there > 0 && !options.keep)

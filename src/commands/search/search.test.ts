@@ -77,6 +77,7 @@ test('what is not built, wrong or too much gets an error that names it', () =>
       ['@v:[VECTOR_RANGE 1 $v]', /VECTOR_RANGE/],
       ['@n:{1}', /NUMERIC field/],
       ['@n:[1 x]', /not a number/],
+      [`@n:[${'1'.repeat(250_000)}x]`, /not a number/],
       ['@no:x', /Unknown field/],
       ['$p', /No such parameter/],
       ['(x', /expected \)/],

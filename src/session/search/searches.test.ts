@@ -151,3 +151,21 @@ test('sites share definitions, and DD leaves the keys of another site', () => {
     await scene.expectEverywhere(1, 'EXISTS', 'own');
   });
 });
+
+longTest('a node that joins neither drops nor replaces an index of the cluster', () =>
+  playSearch({ nodes: 2 }, async (c, cluster) => {
+    await c.run(CREATE, 'FT.CREATE j SCHEMA t TAG', 'HSET k t a');
+    const machine = cluster.addMachine();
+    cutOff(cluster, machine);
+    await cluster.start(machine);
+    const { definitions } = machine.server!.searches;
+    await definitions.change('0 i', '["SCHEMA","u","TAG"]', 'its past');
+    await definitions.change('0 j', null, 'its past');
+    await cluster.stop(machine);
+    await cluster.start(machine);
+    cluster.network.healAll();
+    assert.ok(await cluster.ready(READY_MS));
+    await new SearchClient(cluster, machine).finds('@t:{a}', 'k');
+    assert.deepEqual(await c.run('FT._LIST'), ['i', 'j']);
+  }),
+);
