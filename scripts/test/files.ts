@@ -53,6 +53,7 @@ export const TOGETHER = new RegExp(
     PROGRAMS.source,
     '^src/(cli|config|lua|platform)/',
     '^compat-tests/(backup|blocking|browsers|certificates|compat|console|console-browser|docs|dumps|embedding)\\.test',
+    '^compat-tests/(bloom|module-files)\\.test',
     '^compat-tests/(first-minutes|following|import|isolation|lua|metrics|monitor|moving-in|newer|newer-[a-z]+)\\.test',
     '^compat-tests/(node-versions|process|pubsub|recover|releases|renamed|scripts|sentinel|slices|tls-only)\\.test',
     '^compat-tests/(hotkeys|on-call|operators|prometheus|redis-cli|top|users|waiters|lib/(lib|tool))\\.test',

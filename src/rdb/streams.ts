@@ -319,9 +319,13 @@ export function readProducers(r: ByteReader): ProducerFacts | null {
     for (let n = number(); n > 0; n--) messages.push({ producer, name: readString(r), id: readId(r) });
   }
   expectDistinct(messages.map((message) => ({ name: itemsOfMessage(message)[0].field })));
-  const counts = { added: number(), duplicates: number() };
-  const isUnused = counts.added + messages.length === 0 && names.every((name) => limits[name] === USUAL_LIMITS[name]);
-  return isUnused ? null : { limits, counts, messages };
+  return unlessUnused({ limits, counts: { added: number(), duplicates: number() }, messages });
+}
+
+export function unlessUnused(producers: ProducerFacts): ProducerFacts | null {
+  const { limits, counts, messages } = producers;
+  const areUsual = limits.seconds === USUAL_LIMITS.seconds && limits.most === USUAL_LIMITS.most;
+  return areUsual && counts.added + messages.length === 0 ? null : producers;
 }
 
 function readGroup(r: ByteReader, edition: number): GroupFacts {

@@ -8,13 +8,7 @@ import { type ByteReader, TruncatedError } from '../../base/bytes.ts';
 import { ByteStream, EarlyEndError } from '../redis-files/byte-stream.ts';
 import { repeatedIn } from '../redis-files/duplicate-keys.ts';
 import type { RedisFile } from '../redis-files/manifest.ts';
-import {
-  HEAD_BYTES,
-  readSnapshot,
-  type SnapshotKey,
-  type SnapshotLibrary,
-  versionIn,
-} from '../redis-files/rdb-reader.ts';
+import { HEAD_BYTES, readSnapshot, type SnapshotPart, versionIn } from '../redis-files/rdb-reader.ts';
 import type { TargetWriter } from './target-writer.ts';
 
 const READ_BYTES = 1024 * 1024;
@@ -40,7 +34,7 @@ interface TruncatedTail {
 }
 
 /** A command that stands alone, or those between MULTI and EXEC. */
-type AofItem = SnapshotKey | SnapshotLibrary | { command: string[] } | { transaction: string[][] } | TruncatedTail;
+type AofItem = SnapshotPart | { command: string[] } | { transaction: string[][] } | TruncatedTail;
 
 /** Sends the content of these files to a server. Throws before that if one of them is damaged. */
 export async function importFiles(
@@ -76,7 +70,7 @@ async function check(one: RedisFile, how: AofOptions, isLast: boolean): Promise<
 async function importFile(one: RedisFile, targetWriter: TargetWriter, how: AofOptions): Promise<void> {
   let hasBegun = false;
   for await (const part of partsOf(one, how)) {
-    if ('key' in part || 'code' in part) await targetWriter.writeItem(part);
+    if ('key' in part || 'code' in part || 'index' in part) await targetWriter.writeItem(part);
     else if ('cutAt' in part)
       targetWriter.say(
         `${one.file} ends in the middle of a command or transaction: its last ${part.size - part.cutAt} bytes are left out, as Redis would`,

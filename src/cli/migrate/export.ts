@@ -1,10 +1,20 @@
 /**
  * `gramme export`: writes the keys of a server or a cluster to a snapshot that Redis and Valkey load at their start.
  */
+
 import { RDB_VERSION } from '../../rdb/encoding.ts';
+import { OF_MODULE } from '../../rdb/modules.ts';
 import { hasFieldDeadlines, kindOf } from '../../rdb/values.ts';
 import { connectTo, infoFields, print, printProgress, type Target } from '../client/node-options.ts';
-import { fitToFormat, formatNamed, repackValue, withoutProducers } from '../redis-files/rdb-formats.ts';
+import { keyName, Omissions } from '../redis-files/omissions.ts';
+import {
+  fitToFormat,
+  formatNamed,
+  NO_PRODUCERS,
+  repackValue,
+  whyUnfit,
+  withoutProducers,
+} from '../redis-files/rdb-formats.ts';
 import { SnapshotFile } from '../redis-files/rdb-writer.ts';
 import { askForAllKeys, KeyReader } from './key-reader.ts';
 
@@ -21,6 +31,9 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   let timed = 0;
   let padded = 0;
   let idempotent = 0;
+  let ofModules = 0;
+  let failed = 0;
+  const omissions = new Omissions(printProgress);
   let isPart = false;
   try {
     const { cluster_enabled } = infoFields(String(await node.call('INFO', 'cluster')));
@@ -32,12 +45,28 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
           file.library(read.code);
           continue;
         }
-        const part = withoutProducers(read);
-        if (part !== read) idempotent++;
+        if ('index' in read) {
+          omissions.noteIndex(read.index);
+          continue;
+        }
+        const unfit = format === null ? null : whyUnfit(read, format);
+        if (unfit !== null) {
+          failed++;
+          printProgress(`${keyName(read.key)}: ${unfit}`);
+          continue;
+        }
+        // a stream has the latest form only if it needs that
+        const plain = withoutProducers(read);
+        const hasProducers = plain.whyNoProducers === NO_PRODUCERS;
+        const part = hasProducers ? read : plain;
+        if (hasProducers) idempotent++;
+        if (part.value?.[0] === OF_MODULE) ofModules++;
         if (part.value !== null && hasFieldDeadlines(kindOf(part.value[0], part.version))) timed++;
         const value = format === null && part.value !== null ? repackValue(part.value, true) : null;
         if (value !== null) padded++;
-        await file.key(format === null ? { ...part, value: value ?? part.value } : fitToFormat(part, format).key);
+        const fits = format === null ? { ...part, value: value ?? part.value } : fitToFormat(part, format).key;
+        if (fits.whyNoProducers !== undefined) omissions.noteProducers(fits.db, fits.key, fits.whyNoProducers);
+        await file.key(fits);
         keys++;
       }
       await file.finish();
@@ -52,17 +81,24 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
     printProgress(
       `${timed} hashes have fields with TTLs, which only Redis 7.4 and later can read: for others use --for 7.0`,
     );
+  if (idempotent > 0 && format === null)
+    printProgress(
+      `${idempotent} streams have idempotent producers, which only Redis 8.8 can read: for others use --for`,
+    );
+  if (ofModules > 0)
+    printProgress(`${ofModules} keys need modules, such as JSON and Bloom: a server without them refuses the file`);
   if (padded > 0)
     printProgress(`${padded} keys have values that crash Redis 8.8 and Valkey 9.1 in this form: for these use --for`);
   const lost = format !== null && format.timed === null && timed > 0;
   print(options, {
     keys,
     ...(lost ? { 'hashes without the deadlines of their fields': timed } : {}),
-    ...(idempotent > 0 ? { 'streams without their idempotent producers': idempotent } : {}),
+    ...omissions.counts(),
     seconds: ((performance.now() - began) / 1000).toFixed(1),
   });
   if (isPart)
     throw new Error(
       'this node of a cluster lists only its part of the keys, and refuses DYNAMO ALLKEYS: the others are left out',
     );
+  if (failed > 0) throw new Error(`${failed} keys are left out`);
 }

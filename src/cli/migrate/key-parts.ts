@@ -10,9 +10,11 @@ import { shownCount, UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-gr
 import { HASH, LIST, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { type Element, type Elements, readElements } from '../../rdb/elements.ts';
 import { readLength, readString, skipString, writeLength, writeString } from '../../rdb/encoding.ts';
+import { OF_MODULE } from '../../rdb/modules.ts';
 import { streamEntries } from '../../rdb/stream-nodes.ts';
 import { EMPTY_STREAM, readStreamEnd, withReleased, writeStreamEnd } from '../../rdb/streams.ts';
 import { kindOf, RDB, STREAMS } from '../../rdb/values.ts';
+import { partsOfModuleValue } from './module-parts.ts';
 
 /** The most elements in one command, and what each takes there beside its bytes. */
 const MOST_ELEMENTS = 2000;
@@ -21,7 +23,11 @@ const WORD_BYTES = 16;
 export interface KeyParts {
   /** What `RESTORE` makes the key of, without its frame. */
   seed: Buffer;
+  /** Makes the key anew, if the seed has only taken its name. */
+  create?: string[];
   commands: Iterable<string[]>;
+  /** Of a stream. */
+  hasLostProducers?: boolean;
   /** Of a string. */
   length?: number;
 }
@@ -30,8 +36,8 @@ export interface PartRules {
   key: string;
   /** About the size of a command. */
   partBytes: number;
-  /** Other servers are only sent what Redis 7.0 knows of streams. */
-  isForGramme: boolean;
+  /** Otherwise the server is only sent what Redis 7.0 knows of streams. */
+  hasLatestStreams: boolean;
   /** The deadline to write for that of a field; 0 for none. */
   fieldDeadline(deadline: number): number;
 }
@@ -48,6 +54,7 @@ export function partsOfValue(value: Buffer, version: number, rules: PartRules): 
   const r = new ByteReader(value, 1);
   const kind = kindOf(value[0], version);
   if (kind === RDB.string) return partsOfString(readString(r), rules);
+  if (kind === OF_MODULE) return partsOfModuleValue(value, rules);
   if (STREAMS.includes(kind)) return partsOfStream(value, STREAMS.indexOf(kind), rules);
   return partsOfElements(readElements(r, kind), rules);
 }
@@ -132,7 +139,7 @@ function* expireFields(key: string, batch: readonly Element[]): Generator<string
  * `XCLAIM` only makes an entry pending that is there. So a pending entry that was deleted is added without its content,
  * and deleted again.
  */
-function partsOfStream(value: Buffer, edition: number, { key, isForGramme }: PartRules): KeyParts {
+function partsOfStream(value: Buffer, edition: number, { key, hasLatestStreams }: PartRules): KeyParts {
   const behind = new ByteReader(value, 1);
   for (let n = 2 * readLength(behind); n > 0; n--) skipString(behind);
   const { length, last, deleted, added, groups, producers } = readStreamEnd(behind, edition);
@@ -161,14 +168,14 @@ function partsOfStream(value: Buffer, edition: number, { key, isForGramme }: Par
     for (const facts of groups) {
       const { name: group, last, consumers, released } = facts;
       yield ['XGROUP', 'CREATE', key, group, idText(last)];
-      for (const { name, pending } of isForGramme ? consumers : withReleased(facts)) {
+      for (const { name, pending } of hasLatestStreams ? consumers : withReleased(facts)) {
         yield ['XGROUP', 'CREATECONSUMER', key, group, name];
         for (const { id, at, count } of pending) {
           const how = ['TIME', String(at), 'RETRYCOUNT', String(shownCount(count)), 'FORCE', 'JUSTID'];
           yield ['XCLAIM', key, group, name, '0', idText(id), ...how];
         }
       }
-      if (isForGramme)
+      if (hasLatestStreams)
         for (const { id, count } of released)
           yield ['XNACK', key, group, 'FAIL', 'IDS', '1', idText(id), 'RETRYCOUNT', String(shownCount(count)), 'FORCE'];
     }
@@ -182,10 +189,10 @@ function partsOfStream(value: Buffer, edition: number, { key, isForGramme }: Par
       if (read !== null && read !== UNKNOWN_READ_COUNT)
         yield ['XGROUP', 'SETID', key, name, idText(last), 'ENTRIESREAD', String(read)];
   }
-  const kept = isForGramme ? producers : null;
+  const kept = hasLatestStreams ? producers : null;
   const seed = seedOf(kept === null ? RDB.stream2 : RDB.stream5, (w) => {
     writeLength(w, 0);
     writeStreamEnd(w, { ...EMPTY_STREAM, producers: kept });
   });
-  return { seed, commands: commands() };
+  return { seed, commands: commands(), hasLostProducers: kept !== producers };
 }

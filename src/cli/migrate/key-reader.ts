@@ -1,8 +1,9 @@
 /** Reads the keys of a running server with ordinary commands, so any server that speaks Redis's protocol will do. */
+import { BLOOM, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { FRAME_BYTES, RDB_VERSION, versionOf } from '../../rdb/encoding.ts';
 import { type Reply, ToolConnection } from '../client/connection.ts';
 import { type Address, CONNECT_MS, infoFields, printProgress } from '../client/node-options.ts';
-import type { SnapshotKey, SnapshotLibrary } from '../redis-files/rdb-reader.ts';
+import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
 import { readLargeValue } from './large-values.ts';
 
 const SCAN_KEYS = 500;
@@ -77,13 +78,15 @@ export class KeyReader {
   }
 
   /** All libraries and keys. This is no snapshot: a key that changes meanwhile is given in its old or its new state. */
-  async *readAll(): AsyncGenerator<SnapshotKey | SnapshotLibrary> {
+  async *readAll(): AsyncGenerator<SnapshotPart> {
     const libraries = await this.server.call('FUNCTION', 'LIST', 'WITHCODE').catch((error: Error) => {
       // FUNCTION exists since Redis 7.0
       if (!/unknown command/i.test(error.message)) printProgress(`functions are left out: ${error.message}`);
       return [];
     });
     for (const library of libraries as Reply[][]) yield { code: String(library[library.indexOf('library_code') + 1]) };
+    // most servers have no search
+    for (const index of (await this.server.call('FT._LIST').catch(() => [])) as string[]) yield { index };
     for (const db of await this.databases())
       for await (const names of this.names(db))
         for await (const key of this.values(db, names)) if (key.value !== null) yield key;
@@ -119,6 +122,15 @@ export class KeyReader {
 
   /** About; 0 if the server does not tell. */
   private async sizeOf(key: string): Promise<number> {
+    const [usage, type] = await Promise.all([
+      this.usageOf(key),
+      this.isOurs && this.server.call('TYPE', key).catch(() => null),
+    ]);
+    // the empty pages of our filters take no memory, but are in their dumps
+    return type === TYPE_NAMES[BLOOM] ? this.server.call('BF.INFO', key, 'SIZE').then(Number, () => usage) : usage;
+  }
+
+  private async usageOf(key: string): Promise<number> {
     if (!this.tellsSizes) return 0;
     return this.server.call('MEMORY', 'USAGE', key).then(Number, (error: Error) => {
       if (/^NOPERM|unknown command/i.test(error.message)) this.tellsSizes = false;

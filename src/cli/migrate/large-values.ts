@@ -5,17 +5,23 @@
  * `WATCH` shows that the pages are of one moment.
  */
 
-import { ByteWriter } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { parseDouble } from '../../base/double.ts';
+import { atOnce } from '../../base/time-slices.ts';
+import { bytesOf as bytesOfLayers } from '../../crdt/collections/bloom.ts';
 import { encodeParts, entryField, makeId, type StreamId } from '../../crdt/collections/stream.ts';
 import { storedCount, UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-groups.ts';
+import { BLOOM, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Element } from '../../rdb/elements.ts';
-import { RDB_VERSION, TIMED_RDB_VERSION, writeLength } from '../../rdb/encoding.ts';
+import { LATEST_RDB_VERSION, RDB_VERSION, TIMED_RDB_VERSION, writeLength } from '../../rdb/encoding.ts';
+import { readHeader, writeLayers } from '../../rdb/filters.ts';
 import { nodesOf, writeNode } from '../../rdb/stream-nodes.ts';
 import {
   type ConsumerFacts,
   type GroupFacts,
   type PendingFacts,
+  type ProducerFacts,
+  unlessUnused,
   writeStreamEnd,
   writeTime,
 } from '../../rdb/streams.ts';
@@ -44,6 +50,7 @@ export interface DumpedValue {
   /** Without its frame. */
   value: Buffer;
   version: number;
+  whyNoProducers?: string;
 }
 
 /** Null if it is no collection, or keeps changing. @param bytes about its size */
@@ -53,11 +60,14 @@ export async function readLargeValue(call: Call, key: string, bytes: number): Pr
     let found: DumpedValue | null;
     try {
       const type = String(await call('TYPE', key));
-      const length = LENGTHS[type] === undefined ? 0 : Number(await call(LENGTHS[type], key));
-      if (length === 0) return null;
-      const count = Math.max(1, Math.min(PAGE_ELEMENTS, Math.floor((PAGE_BYTES * length) / bytes)));
-      const pages = new Pages(call, key, length, count);
-      found = await (type === 'stream' ? pages.stream() : pages.collection(type));
+      if (type === TYPE_NAMES[BLOOM]) found = await readChunks(call, key);
+      else {
+        const length = LENGTHS[type] === undefined ? 0 : Number(await call(LENGTHS[type], key));
+        if (length === 0) return null;
+        const count = Math.max(1, Math.min(PAGE_ELEMENTS, Math.floor((PAGE_BYTES * length) / bytes)));
+        const pages = new Pages(call, key, length, count);
+        found = await (type === 'stream' ? pages.stream() : pages.collection(type));
+      }
       await call('MULTI');
       if ((await call('EXEC')) !== null && found !== null) return found;
     } finally {
@@ -65,6 +75,33 @@ export async function readLargeValue(call: Call, key: string, bytes: number): Pr
     }
   }
   return null;
+}
+
+/** A Bloom filter; null if its chunks do not add up. */
+async function readChunks(call: Call, key: string): Promise<DumpedValue | null> {
+  const chunkAt = (cursor: number) => call('BF.SCANDUMP', key, String(cursor)) as Promise<[number, string]>;
+  const layers = readHeader((await chunkAt(0))[1]);
+  const bits = Buffer.alloc(bytesOfLayers(layers));
+  for (let at = 0; at < bits.length; ) {
+    const [next, chunk] = await chunkAt(at + 1);
+    at += bits.write(chunk, at, 'latin1');
+    if (chunk === '' || next !== at + 1) return null;
+  }
+  const r = new ByteReader(bits);
+  const value = bytesOf((w) =>
+    atOnce(writeLayers(w, layers, (_, from, to) => bits.subarray(r.skip(to - from), r.pos))),
+  );
+  return { value, version: RDB_VERSION };
+}
+
+/** What `XINFO STREAM` tells of idempotent producers. Only `DUMP` gives their messages. */
+function producersIn(info: Record<string, Reply>): ProducerFacts | null {
+  if (info['idmp-duration'] === undefined) return null;
+  return unlessUnused({
+    limits: { seconds: Number(info['idmp-duration']), most: Number(info['idmp-maxsize']) },
+    counts: { added: Number(info['iids-added']), duplicates: Number(info['iids-duplicates']) },
+    messages: [],
+  });
 }
 
 function idOf(text: Reply): StreamId {
@@ -181,13 +218,17 @@ class Pages {
       deleted: idOf(info['max-deleted-entry-id'] ?? '0-0'),
       added: BigInt(String(info['entries-added'] ?? length)),
       groups,
-      producers: null,
+      producers: producersIn(info),
     };
     const head = bytesOf((w) => {
-      w.u8(RDB.stream2);
+      w.u8(end.producers === null ? RDB.stream2 : RDB.stream5);
       writeLength(w, nodes.length);
     });
-    return { value: Buffer.concat([head, ...nodes, bytesOf((w) => writeStreamEnd(w, end))]), version: RDB_VERSION };
+    return {
+      value: Buffer.concat([head, ...nodes, bytesOf((w) => writeStreamEnd(w, end))]),
+      version: end.producers === null ? RDB_VERSION : LATEST_RDB_VERSION,
+      ...(Number(info['iids-tracked']) > 0 && { whyNoProducers: 'it is read in pages, which lack their messages' }),
+    };
   }
 
   private async consumersOf(group: string): Promise<Pick<GroupFacts, 'consumers' | 'released'>> {

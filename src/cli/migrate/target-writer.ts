@@ -5,15 +5,21 @@
  * A key in parts is written in its place: a RENAME would copy it in one piece, on each replica. So that it is never left
  * looking whole, it has a short TTL until its last part is there, and is removed if a part fails.
  */
+
 import { TruncatedError } from '../../base/bytes.ts';
+import { ReplyError } from '../../base/errors.ts';
 import { MIN_COMMAND_BYTES } from '../../base/limits.ts';
+import { FULL } from '../../commands/bloom/filter.ts';
+import { DOCUMENT } from '../../crdt/core/kinds.ts';
 import { FRAME_BYTES, framePayload, RDB_VERSION } from '../../rdb/encoding.ts';
+import { moduleTypeOf } from '../../rdb/modules.ts';
 import { RDB } from '../../rdb/values.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { printProgress } from '../client/node-options.ts';
-import { type Format, fitToFormat } from '../redis-files/rdb-formats.ts';
-import type { SnapshotKey, SnapshotLibrary } from '../redis-files/rdb-reader.ts';
-import { forClients } from './command-rewrites.ts';
+import { forClients, isOfSearch, makesIndex, makesValkeyFilter, messageIn } from '../redis-files/command-rewrites.ts';
+import { keyName, Omissions } from '../redis-files/omissions.ts';
+import { type Format, fitToFormat, NO_PRODUCERS, takesProducers, whyUnfit } from '../redis-files/rdb-formats.ts';
+import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
 import { type KeyParts, type PartRules, partsOfValue } from './key-parts.ts';
 import { KeyReader } from './key-reader.ts';
 import { exceeds, NO_LIMITS, type TargetLimits } from './target-limits.ts';
@@ -47,9 +53,10 @@ export type CommandSink = Pick<ToolConnection, 'call' | 'failure'>;
 export class NoDatabaseError extends Error {}
 
 /** Where a key goes, and its deadline in ms since 1970; 0 for none. */
-export type KeyTarget = Pick<SnapshotKey, 'db' | 'key' | 'deadline'>;
+export type KeyTarget = Pick<SnapshotKey, 'db' | 'key' | 'deadline' | 'whyNoProducers'>;
 
-export const keyName = (key: string) => JSON.stringify(Buffer.from(key, 'latin1').toString());
+/** A command, and what reports its failure. */
+type Change = [args: string[], failed: (why: string) => void];
 
 const bytesOf = (args: readonly string[]) => args.reduce((sum, a) => sum + a.length + WORD_BYTES, WORD_BYTES);
 
@@ -69,6 +76,9 @@ export class TargetWriter {
   failed = 0;
   /** Hashes that lost the deadlines of their fields, because the server does not know such deadlines. */
   private lostFieldTtls = 0;
+  private readonly omissions = new Omissions((line) => this.say(line));
+  /** Keys that have not arrived, each behind its database. `BF.ADD` would make a filter there that misses items. */
+  private readonly leftOut = new Set<string>();
   readonly ttlShift = new TtlShift();
   private readonly node: CommandSink;
   /** Replace keys that exist already? */
@@ -173,6 +183,17 @@ export class TargetWriter {
     if (this.failed === MOST_COMPLAINTS) this.say('... further failures are only counted');
   }
 
+  private leaveOut({ db, key }: Pick<KeyTarget, 'db' | 'key'>, why: string): void {
+    this.leftOut.add(`${db} ${key}`);
+    this.reportFailure(keyName(key), why);
+  }
+
+  private countKey({ db, key, whyNoProducers }: KeyTarget): void {
+    this.keys++;
+    this.leftOut.delete(`${db} ${key}`);
+    if (whyNoProducers !== undefined) this.omissions.noteProducers(db, key, whyNoProducers);
+  }
+
   private async select(db: number): Promise<void> {
     if (db !== this.db) await this.selectAgain(db);
   }
@@ -191,12 +212,14 @@ export class TargetWriter {
 
   async key(given: SnapshotKey): Promise<void> {
     const { key, value, version } = given;
-    if (value === null) return this.reportFailure(keyName(key), given.why ?? 'it has no value');
+    if (value === null) return this.leaveOut(given, given.why ?? 'it has no value');
+    const unfit = whyUnfit(given, this.format);
+    if (unfit !== null) return this.leaveOut(given, unfit);
     const inParts = (refusal?: string) =>
       this.keyInParts(given, (rules) => partsOfValue(value, version, rules), refusal);
-    // a server must hold a string in one piece anyway
-    if (value.length > (value[0] === RDB.string ? this.mostPayloadBytes(key) : this.mostWholeBytes(key)))
-      return inParts();
+    // a server must hold a string in one piece anyway, and a document takes less room if it comes so
+    const isText = value[0] === RDB.string || moduleTypeOf(value)?.type === DOCUMENT;
+    if (value.length > (isText ? this.mostPayloadBytes(key) : this.mostWholeBytes(key))) return inParts();
     const { format, ttlShift } = this;
     const { key: fits, lost } =
       format === null && !ttlShift.isOn
@@ -205,11 +228,11 @@ export class TargetWriter {
     await this.select(given.db);
     const args = this.restoreCommand(key, fits.value!, fits.version, String(ttlShift.of(given.deadline)), 'ABSTTL');
     if (this.whyTooLong(args) !== null) return inParts();
-    const failed = (why: string) => (why.startsWith('BUSYKEY') ? this.there++ : this.reportFailure(keyName(key), why));
-    if (isSurelyTaken(value)) await this.send(args, failed, () => this.keys++);
+    const failed = (why: string) => (why.startsWith('BUSYKEY') ? this.there++ : this.leaveOut(given, why));
+    if (isSurelyTaken(value)) await this.send(args, failed, () => this.countKey(fits));
     else {
       const reply = await this.ask(...args);
-      if (!(reply instanceof Error)) this.keys++;
+      if (!(reply instanceof Error)) this.countKey(fits);
       else if (TOO_LARGE.test(reply.message)) return inParts(reply.message);
       else if (reply.message.startsWith('BUSYKEY')) await this.keepLargeKey(key);
       else failed(reply.message);
@@ -255,10 +278,12 @@ export class TargetWriter {
     const partBytes = Math.floor(Math.min(PART_BYTES, limits.input.bytes / 8, limits.argument.bytes));
     await this.select(db);
     let isMade = false;
+    let written = target;
     let why: string | null;
     try {
-      const parts = make({ key, partBytes, fieldDeadline, isForGramme: this.format === null });
+      const parts = make({ key, partBytes, fieldDeadline, hasLatestStreams: takesProducers(format) });
       if (parts === null) return await this.remove(db, this.replaces ? [key] : []);
+      if (parts.hasLostProducers) written = { ...target, whyNoProducers: NO_PRODUCERS };
       const made =
         this.whyNoString(parts, refusal) ??
         (await this.ask(...this.restoreCommand(key, parts.seed, RDB_VERSION, String(UNFINISHED_MS))));
@@ -268,17 +293,17 @@ export class TargetWriter {
     } catch (error) {
       if (this.isGone && isMade)
         this.say(`${keyName(key)} is unfinished, and expires within ${UNFINISHED_MS / 1000} s`);
-      if (!(error instanceof TruncatedError)) throw error;
-      why = 'ERR Bad data format';
+      if (!(error instanceof TruncatedError || error instanceof ReplyError)) throw error;
+      why = error instanceof ReplyError ? error.message : 'ERR Bad data format';
     }
     if (why === null) {
-      this.keys++;
+      this.countKey(written);
       if (hasLostTtls) this.lostFieldTtls++;
       return;
     }
     // a key of another type is somebody else's
     if (isMade && !why.startsWith('WRONGTYPE')) await this.ask('UNLINK', key);
-    this.reportFailure(keyName(key), isMade ? `${why}; the unfinished key is removed` : why);
+    this.leaveOut(target, isMade ? `${why}; the unfinished key is removed` : why);
   }
 
   /** A string that the server can't hold must not cost it the value that it has. */
@@ -292,7 +317,7 @@ export class TargetWriter {
   /** Resolves with null when the key is whole and has its own deadline; otherwise with the reason. */
   private async addParts(
     { key, deadline }: KeyTarget,
-    { commands }: KeyParts,
+    { create, commands }: KeyParts,
     partBytes: number,
   ): Promise<string | null> {
     let failure: string | null = null;
@@ -302,6 +327,13 @@ export class TargetWriter {
       if (reply !== 1) failure ??= reply instanceof Error ? reply.message : VANISHED;
     };
     const renew = () => confirm('PEXPIRE', key, String(UNFINISHED_MS), 'XX');
+    if (create !== undefined) {
+      const replacement = [['MULTI'], ['UNLINK', key], create, ['PEXPIRE', key, String(UNFINISHED_MS)], ['EXEC']];
+      for (const args of replacement) {
+        const reply = await this.ask(...args);
+        failure ??= errorIn(reply)?.message ?? null;
+      }
+    }
     let [bytes, count] = [0, 0];
     for (const args of commands) {
       await this.send(args, (why) => (failure ??= why));
@@ -360,8 +392,15 @@ export class TargetWriter {
       this.changes++;
       return;
     }
-    const known = this.toSend(args);
-    if (known !== null) await this.send(known, this.failureReporter(args), () => this.changes++);
+    for (const change of this.toSend(args)) await this.sendChange(change);
+  }
+
+  private sendChange([args, failed]: Change): Promise<void> {
+    return this.send(args, failed, (reply) => {
+      const error = errorIn(reply);
+      if (error === undefined) this.changes++;
+      else failed(error.message);
+    });
   }
 
   /** Runs the commands that the other server has run between MULTI and EXEC. */
@@ -383,32 +422,50 @@ export class TargetWriter {
       return;
     }
     await this.change(['MULTI']);
-    const sent: string[][] = [];
+    const sent: Change[] = [];
     for (const args of commands) {
       if (isSelect(args)) this.db = Number(args[1]);
-      const known = this.toSend(args);
-      if (known === null) continue;
-      sent.push(args);
-      await this.send(known, this.failureReporter(args), () => this.changes++);
+      for (const change of this.toSend(args)) {
+        sent.push(change);
+        await this.sendChange(change);
+      }
     }
     await this.send(['EXEC'], this.failureReporter(['EXEC']), (replies) => {
       this.changes++;
       if (!Array.isArray(replies)) return;
-      for (const [i, reply] of replies.entries())
-        if (reply instanceof Error) this.failureReporter(sent[i])(reply.message);
+      for (const [i, error] of replies.map(errorIn).entries()) if (error !== undefined) sent[i][1](error.message);
     });
     // if the transaction is refused, its SELECT is too
     if (commands.some(isSelect)) await this.selectAgain(this.db);
   }
 
-  /** Null for nothing. */
-  private toSend(args: string[]): string[] | null {
+  private toSend(args: string[]): Change[] {
+    const { db, format, omissions } = this;
+    const [name, key] = args;
+    if (makesIndex(args)) omissions.noteIndex(key);
+    if (isOfSearch(args)) return [];
+    if ((makesValkeyFilter(args) && !format?.isValkey) || (/^bf\./i.test(name) && this.leftOut.has(`${db} ${key}`))) {
+      this.leaveOut({ db, key: key ?? '' }, `${name} is left out, since its Bloom filter can't be copied`);
+      return [];
+    }
     const known = forClients(args);
-    return known === null ? null : this.ttlShift.command(known);
+    if (known === null) return [];
+    const changes: Change[] = [[this.ttlShift.command(known), this.failureReporter(args)]];
+    const message = messageIn(args);
+    if (message === null) return changes;
+    const lost = (why: string) => omissions.noteProducers(db, key, why);
+    if (!takesProducers(format)) lost(NO_PRODUCERS);
+    else if (message.isAuto && format !== null) lost('the names that Redis gives with IDMPAUTO are unknown');
+    else changes.push([message.record, lost]);
+    return changes;
   }
 
   private failureReporter(args: readonly string[]): (why: string) => void {
-    return (why) => this.reportFailure(`${args[0]} ${args[1] ?? ''}`.trimEnd(), why);
+    const { db } = this;
+    return (why) =>
+      why === FULL.message
+        ? this.omissions.noteFullFilter(db, args[1])
+        : this.reportFailure(`${args[0]} ${args[1] ?? ''}`.trimEnd(), why);
   }
 
   /** The past is over, and nothing more is sent: keys get their real deadlines. */
@@ -426,19 +483,23 @@ export class TargetWriter {
       ...(libraries > 0 ? { libraries } : {}),
       ...(changes > 0 ? { changes } : {}),
       ...(lostFieldTtls > 0 ? { 'hashes without the deadlines of their fields': lostFieldTtls } : {}),
+      ...this.omissions.counts(),
       failed,
     };
   }
 
   /** Takes this, unless it is a key that has expired for good. */
-  async writeItem(part: SnapshotKey | SnapshotLibrary): Promise<void> {
+  async writeItem(part: SnapshotPart): Promise<void> {
     if ('code' in part) await this.library(part.code);
+    else if ('index' in part) this.omissions.noteIndex(part.index);
     else if (part.deadline === 0 || part.deadline > (this.ttlShift.isOn ? 0 : Date.now())) await this.key(part);
   }
 
-  async writeAll(parts: AsyncIterable<SnapshotKey | SnapshotLibrary>): Promise<void> {
+  async writeAll(parts: AsyncIterable<SnapshotPart>): Promise<void> {
     for await (const part of parts) await this.writeItem(part);
   }
 }
 
 const isSelect = (args: readonly string[]) => args[0].toLowerCase() === 'select';
+/** `EXEC` and `BF.MADD` have their errors among their replies. */
+const errorIn = (reply: Reply) => (Array.isArray(reply) ? reply : [reply]).find((x) => x instanceof Error);

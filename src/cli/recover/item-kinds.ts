@@ -7,7 +7,7 @@ import { hash52 } from '../../base/hash.ts';
 import { decodeParts, idIn, idText, makeId } from '../../crdt/collections/stream.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Item } from '../../crdt/core/items.ts';
-import { HASH, LIST, SET, STREAM, ZSET } from '../../crdt/core/kinds.ts';
+import { BLOOM, DOCUMENT, HASH, LIST, SET, STREAM, ZSET } from '../../crdt/core/kinds.ts';
 import type { Reply } from '../client/connection.ts';
 import { pairs } from '../client/node-options.ts';
 
@@ -82,6 +82,19 @@ export const KINDS: Readonly<Record<number, ItemKind>> = {
       return items.map(({ num }, i) => compareValues(texts[i], formatDouble(num)));
     },
     addCommand: (key, { field, num }) => ['ZADD', key, 'NX', formatDouble(num), nameIn(field)],
+  },
+
+  // these two are a single item
+  [DOCUMENT]: {
+    describe: ({ data }) => ({ value: data }),
+    readFromCluster: async (ask, key) => async (items) => [compareValues(await ask('JSON.GET', key), items[0].data)],
+    addCommand: (key, { data }) => ['JSON.SET', key, '$', data, 'NX'],
+  },
+
+  [BLOOM]: {
+    describe: ({ data }) => ({ dump: data }),
+    readFromCluster: async (ask, key) => async (items) => [compareValues(await ask('DUMP', key), items[0].data)],
+    addCommand: (key, { data }) => ['RESTORE', key, '0', data],
   },
 
   // an element has no name and its position is unknown, so it can't be added to a list that has others

@@ -8,7 +8,7 @@
 import { globMatch } from '../../base/glob.ts';
 import { atOnce } from '../../base/time-slices.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
-import { HASH, LIST, STREAM, ZSET } from '../../crdt/core/kinds.ts';
+import { HASH, isModuleType, LIST, STREAM, ZSET } from '../../crdt/core/kinds.ts';
 import type { Element } from '../../rdb/elements.ts';
 import { FRAME_BYTES, framePayload, versionOf, writeString } from '../../rdb/encoding.ts';
 import { dumpValue, RDB } from '../../rdb/values.ts';
@@ -18,7 +18,8 @@ import { connectTo, infoFields, listOf, printProgress, type Target } from '../cl
 import { partsOfElements } from '../migrate/key-parts.ts';
 import { askForAllKeys } from '../migrate/key-reader.ts';
 import { limitsOf, watchEvictions } from '../migrate/target-limits.ts';
-import { type KeyTarget, keyName, TargetWriter } from '../migrate/target-writer.ts';
+import { type KeyTarget, TargetWriter } from '../migrate/target-writer.ts';
+import { keyName } from '../redis-files/omissions.ts';
 import { verifiedNodeBackups } from './backup-directory.ts';
 import { clusterViewOf } from './cluster-backup.ts';
 import { siblingCommand } from './item-kinds.ts';
@@ -246,7 +247,7 @@ class KeyWriter {
     const k = salvageKey(o, db)!;
     if ('siblings' in k) await this.writeString(k);
     // its payload would only take memory
-    else if (k.type !== STREAM && o.state!.bytes > targetWriter.mostWholeBytes(k.key))
+    else if (k.type !== STREAM && !isModuleType(k.type) && o.state!.bytes > targetWriter.mostWholeBytes(k.key))
       await targetWriter.keyInParts(k, (rules) => partsOfElements({ type: k.type, all: elementsOf(k) }, rules));
     else await this.restore(k, Buffer.concat(atOnce(dumpValue(o, MOST_INTEGERS, Date.now()))));
   }

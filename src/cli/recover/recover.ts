@@ -421,8 +421,10 @@ class Recovery {
     const dated = deadline === 0 ? [] : [['PEXPIREAT', k.key, String(deadline), 'NX']];
     try {
       const replies = await this.cluster!.transact([...commands, ...dated]);
-      // 0: another client has written a value there meanwhile
-      this.written += replies.slice(0, commands.length).filter((r) => r !== 0 && !(r instanceof Error)).length;
+      // 0 or null: another client has written a value there meanwhile
+      this.written += replies
+        .slice(0, commands.length)
+        .filter((r) => r !== 0 && r !== null && !(r instanceof Error)).length;
       const error = replies.find((r) => r instanceof Error);
       if (error !== undefined) throw error;
     } catch (error) {

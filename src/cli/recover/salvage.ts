@@ -5,21 +5,24 @@
  * journal changes the store, but the original must stay as it was found. Of damaged files it gives what can be read,
  * and reports the rest.
  */
+
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { ByteReader } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
 import { MOST_SHARDS } from '../../base/limits.ts';
+import { atOnce } from '../../base/time-slices.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import type { Dot } from '../../causality/dot.ts';
 import { LogFile } from '../../cluster/groups/log-file.ts';
 import { deadlineOfField } from '../../crdt/collections/field-expiry.ts';
 import { firstRank } from '../../crdt/collections/stream.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
-import { shownOf } from '../../crdt/core/item-counter.ts';
+import { listOf, shownOf } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { INCREMENT, NONE, RAISED, STREAM, STRING } from '../../crdt/core/kinds.ts';
+import { BLOOM, BLOOM_ITEMS, INCREMENT, isModuleType, NONE, RAISED, STREAM, STRING } from '../../crdt/core/kinds.ts';
+import { documentText } from '../../crdt/documents/print.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import { HIGH_WATER_SUFFIX } from '../../platform/os/high-water.ts';
 import { readLosses } from '../../platform/os/loss-file.ts';
@@ -28,6 +31,8 @@ import { isInUse, SqliteEngine } from '../../platform/sqlite/engine.ts';
 import { GROUPS } from '../../platform/sqlite/files.ts';
 import { longSuffixes } from '../../platform/sqlite/long-batches.ts';
 import type { Log } from '../../ports/log.ts';
+import { framePayload } from '../../rdb/encoding.ts';
+import { writeFilter } from '../../rdb/filters.ts';
 import { POSITIONS } from '../../ring/position.ts';
 import { readRecord } from '../../store/journal/records.ts';
 import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
@@ -345,12 +350,28 @@ export function salvageKey(o: StoredKey, db: number): SalvagedKey | null {
     const state = o.state!;
     const items = state.itemsOf(o.type)!;
     const isLarge = items.size > BATCH_ITEMS || state.bytes > BATCH_BYTES;
+    // a filter's dump may be far larger than its items
+    if (isModuleType(o.type))
+      return {
+        ...key,
+        type: o.type,
+        isLarge: isLarge || o.type === BLOOM,
+        batches: () => asOneItem(items, key.deadline),
+      };
     // the items before a stream's entries describe the stream itself
     const first = o.type === STREAM ? firstRank(items) : 0;
     return { ...key, type: o.type, isLarge, batches: () => batchesOf(items, first, key.deadline, o.fieldDeadlines) };
   }
   const { counter, siblings } = siblingsOf(o);
   return siblings.length === 0 ? null : { ...key, type: STRING, counter, siblings };
+}
+
+/** The items of a document or a filter mean nothing singly. So its text or its dump stands for all. */
+function* asOneItem(items: Items, deadline: number): Generator<SalvagedItem[]> {
+  const data =
+    items.kind === BLOOM_ITEMS ? framePayload((w) => atOnce(writeFilter(w, items))).latin1Slice() : documentText(items);
+  const entries = [...items.all()].flatMap(listOf);
+  yield [{ item: { field: '', data, num: 0 }, ownDeadline: 0, ...writeInfoOf(entries, deadline) }];
 }
 
 function writeInfoOf(entries: readonly Entry[], deadline: number): WriteInfo {

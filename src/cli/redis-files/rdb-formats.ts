@@ -1,11 +1,13 @@
 /**
- * Which form of Redis's format a server reads. Releases differ in hashes whose fields have deadlines, and in listpacks
- * with elements of three lengths (`hasAmbiguousLength`). All other values are written as in Redis 7.0, which later
- * releases and Valkey read.
+ * Which form of Redis's format a server reads. Releases differ in hashes whose fields have deadlines, in the
+ * idempotent producers of streams, and in listpacks with elements of three lengths (`hasAmbiguousLength`).
+ * All other values are written as in Redis 7.0, which later releases and Valkey read.
  */
 
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { BLOOM } from '../../crdt/core/kinds.ts';
 import {
+  LATEST_RDB_VERSION,
   RDB_VERSION,
   readLength,
   readString,
@@ -16,6 +18,7 @@ import {
   writeString,
 } from '../../rdb/encoding.ts';
 import { hasAmbiguousLength, listpackOf, readListpack } from '../../rdb/listpack.ts';
+import { moduleTypeOf, whyUnreadable } from '../../rdb/modules.ts';
 import { readStreamEnd, writeStreamEnd, writeTime } from '../../rdb/streams.ts';
 import { hasFieldDeadlines, kindOf, PACKED, RDB, readTimedFields, STREAMS } from '../../rdb/values.ts';
 import type { SnapshotKey } from './rdb-reader.ts';
@@ -27,18 +30,22 @@ export interface Format {
   timed: typeof RDB.timedFields | typeof RDB.valkeyTimedFields | null;
   /** The form of its listpacks. */
   isPadded: boolean;
+  /** It reads streams as Redis 8.8 writes them. */
+  hasProducers?: true;
+  isValkey?: true;
 }
 
 const REDIS_7: Format = { version: RDB_VERSION, timed: null, isPadded: true };
 const REDIS_7_4: Format = { version: TIMED_RDB_VERSION, timed: RDB.timedFields, isPadded: true };
+const REDIS_8_8: Format = { version: LATEST_RDB_VERSION, timed: RDB.timedFields, isPadded: false, hasProducers: true };
 const VALKEY_9: Format = { version: VALKEY_RDB_VERSION, timed: RDB.valkeyTimedFields, isPadded: true };
 
 function formatFor(name: string, release: string): Format {
   const [major, minor = 0] = release.split('.').map(Number);
   const isSince = (a: number, b: number) => major > a || (major === a && minor >= b);
   if (major < 7) throw new Error(`${name} ${release} can't read this format: Redis 7.0 and later can, and Valkey`);
-  if (name === 'valkey') return isSince(9, 0) ? { ...VALKEY_9, isPadded: !isSince(9, 1) } : REDIS_7;
-  return isSince(7, 4) ? { ...REDIS_7_4, isPadded: !isSince(8, 8) } : REDIS_7;
+  if (name === 'valkey') return { ...(isSince(9, 0) ? VALKEY_9 : REDIS_7), isPadded: !isSince(9, 1), isValkey: true };
+  return isSince(8, 8) ? REDIS_8_8 : isSince(7, 4) ? REDIS_7_4 : REDIS_7;
 }
 
 /** @param text `7.0`, `redis-8.8`, `valkey-9` */
@@ -54,6 +61,19 @@ export function formatOf(info: Record<string, string>): Format | null {
   if (info['gramme_version'] !== undefined) return null;
   const valkey = info['valkey_version'];
   return formatNamed(valkey === undefined ? `redis-${info['redis_version']}` : `valkey-${valkey}`);
+}
+
+export const NO_PRODUCERS = 'only Redis 8.8 and Gramme take producers';
+export const takesProducers = (format: Format | null) => format === null || format.hasProducers === true;
+
+/** Why a server can't take a key; null if it may. Redis and Valkey may have any module. */
+export function whyUnfit({ value }: SnapshotKey, format: Format | null): string | null {
+  const module = moduleTypeOf(value);
+  if (module === null) return null;
+  if (format === null) return whyUnreadable(module);
+  return format.isValkey && module.type === BLOOM
+    ? 'it is a Bloom filter, and those of Valkey have other hashes'
+    : null;
 }
 
 const ONE_LISTPACK: readonly number[] = [RDB.hashListpack, RDB.zsetListpack, RDB.setListpack];
@@ -97,9 +117,11 @@ export function withoutProducers(key: SnapshotKey): SnapshotKey {
   for (let n = 2 * readLength(r); n > 0; n--) skipString(r);
   const entries = value.subarray(1, r.pos);
   const w = new ByteWriter(value.length - r.pos);
-  writeStreamEnd(w, { ...readStreamEnd(r, STREAMS.indexOf(value[0])), producers: null });
+  const end = readStreamEnd(r, STREAMS.indexOf(value[0]));
+  writeStreamEnd(w, { ...end, producers: null });
   return {
     ...key,
+    ...(end.producers !== null && { whyNoProducers: NO_PRODUCERS }),
     value: Buffer.concat([Buffer.of(RDB.stream2), entries, w.buf.subarray(0, w.pos)]),
     version: RDB_VERSION,
   };
@@ -111,11 +133,12 @@ export function withoutProducers(key: SnapshotKey): SnapshotKey {
  * @param moved gives the deadline to write for that of a field
  */
 export function fitToFormat(
-  key: SnapshotKey,
+  given: SnapshotKey,
   wanted: Format | null,
   moved = (deadline: number) => deadline,
 ): { key: SnapshotKey; lost: boolean } {
-  const { value, version } = wanted === null ? key : withoutProducers(key);
+  const key = takesProducers(wanted) ? given : withoutProducers(given);
+  const { value, version } = key;
   const kind = value === null ? RDB.string : kindOf(value[0], version);
   if (value === null || !hasFieldDeadlines(kind)) {
     const packed = value === null || wanted === null ? null : repackValue(value, wanted.isPadded);

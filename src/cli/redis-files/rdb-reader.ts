@@ -4,6 +4,7 @@
  * Values are skipped and not decoded: `RESTORE` takes the same bytes in a frame. So the server decodes each value once,
  * and also reports those that are damaged.
  */
+
 import type { ByteReader } from '../../base/bytes.ts';
 import {
   type Crc,
@@ -15,6 +16,7 @@ import {
   skipString,
   VALKEY_RDB_VERSION,
 } from '../../rdb/encoding.ts';
+import { ELEMENT, OF_MODULE, readModuleType, whyUnreadable } from '../../rdb/modules.ts';
 import { readProducers } from '../../rdb/streams.ts';
 import { kindOf, RDB } from '../../rdb/values.ts';
 import type { ByteStream } from './byte-stream.ts';
@@ -36,8 +38,8 @@ export const END = 255;
 /** Snapshots end with a checksum since this version. */
 const CHECKSUM_VERSION = 5;
 
-/** Values that only a module understands. */
-const OF_MODULE = 7;
+/** The types under which Redis and Valkey keep the definitions of search indexes. */
+const INDEX_TYPES = ['ft_index0', 'Vk-Search'];
 /** Small hashes of Redis 2.4 and before. */
 const ZIPMAP = 9;
 /** Arrays of Redis 8.8: numbered elements, with gaps. */
@@ -55,6 +57,8 @@ export interface SnapshotKey {
   version: number;
   /** Why there is no value. */
   why?: string;
+  /** Of a stream: why the value lacks the messages of its idempotent producers. */
+  whyNoProducers?: string;
 }
 
 /** The length of a value of an unknown type is unknown, so nothing behind it can be read. */
@@ -69,6 +73,13 @@ export interface SnapshotLibrary {
   code: string;
 }
 
+/** A search index, which is not copied. Null stands for all of a snapshot. */
+export interface SnapshotIndex {
+  index: string | null;
+}
+
+export type SnapshotPart = SnapshotKey | SnapshotLibrary | SnapshotIndex;
+
 /** The version in the first bytes of a snapshot; null when this is no snapshot. */
 export function versionIn(head: string): number | null {
   const found = /^(?:REDIS(\d{4})|VALKEY(\d{3}))$/.exec(head);
@@ -79,7 +90,7 @@ export function versionIn(head: string): number | null {
 export const HEAD_BYTES = 9;
 
 /** Gives all keys and libraries. @param input starts at the snapshot, and is right behind it afterwards */
-export async function* readSnapshot(input: ByteStream): AsyncGenerator<SnapshotKey | SnapshotLibrary> {
+export async function* readSnapshot(input: ByteStream): AsyncGenerator<SnapshotPart> {
   const head = await input.parse((r) => r.rawStr(HEAD_BYTES));
   const version = versionIn(head);
   if (version === null) throw new Error('this is not a snapshot of a Redis or Valkey server');
@@ -102,7 +113,7 @@ export async function* readSnapshot(input: ByteStream): AsyncGenerator<SnapshotK
     }
     if ('db' in part) db = part.db;
     else if ('deadline' in part) deadline = part.deadline;
-    else if ('code' in part) yield part;
+    else if ('code' in part || 'index' in part) yield part;
     else if ('key' in part) {
       yield { db, deadline, version: Math.max(version, RDB_VERSION), ...part };
       deadline = 0;
@@ -121,6 +132,7 @@ type RdbItem =
   | { db: number }
   | { deadline: number }
   | { code: string }
+  | SnapshotIndex
   | { key: string; value: Buffer | null; why?: string }
   | Record<never, never>;
 
@@ -153,10 +165,11 @@ function readPart(r: ByteReader, version: number): RdbItem | null {
     case FREQUENCY:
       r.skip(1);
       return NOTHING;
-    case MODULE:
-      repeat(3, () => readNumber(r));
-      skipModule(r);
-      return NOTHING;
+    case MODULE: {
+      const { name } = readModuleType(r);
+      // an index has at least a name
+      return skipModule(r) > 0 && INDEX_TYPES.includes(name) ? { index: null } : NOTHING;
+    }
     case KEY_NOTES:
       // Valkey uses this opcode for something else, which it only sends to nodes of its own cluster
       if (version >= VALKEY_RDB_VERSION) throw new UnknownTypeError('', kind);
@@ -227,10 +240,11 @@ function skipValue(r: ByteReader, kind: number, key: string): string | null {
     case RDB.stream5:
       skipStream(r, kind);
       return null;
-    case OF_MODULE:
-      readNumber(r);
+    case OF_MODULE: {
+      const type = readModuleType(r);
       skipModule(r);
-      return 'its value belongs to a module';
+      return whyUnreadable(type);
+    }
     case ARRAY:
       skipArray(r);
       return 'it is an array, which only Redis 8.8 has';
@@ -296,13 +310,17 @@ function skipArray(r: ByteReader): void {
   });
 }
 
-/** Skips a module's data: before each element a number gives its type. */
-function skipModule(r: ByteReader): void {
-  for (let what = readNumber(r); what !== 0n; what = readNumber(r)) {
-    if (what === 1n || what === 2n) readNumber(r);
-    else if (what === 3n) r.skip(4);
-    else if (what === 4n) r.skip(8);
-    else if (what === 5n) skipString(r);
-    else throw new Error('the data of a module is damaged');
+/** Skips a module's data. Returns how many strings it has. */
+function skipModule(r: ByteReader): number {
+  for (let strings = 0; ; ) {
+    const what = Number(readNumber(r));
+    if (what === ELEMENT.end) return strings;
+    if (what === ELEMENT.signed || what === ELEMENT.unsigned) readNumber(r);
+    else if (what === ELEMENT.float) r.skip(4);
+    else if (what === ELEMENT.double) r.skip(8);
+    else if (what === ELEMENT.string) {
+      skipString(r);
+      strings++;
+    } else throw new Error('the data of a module is damaged');
   }
 }

@@ -1,11 +1,10 @@
 /** The commands of Bloom filters. As in Redis, they have no keyspace notifications of their own. */
-import { ReplyError, WRONG_TYPE } from '../../base/errors.ts';
+import { ReplyError, WRONG_TYPE, wrongArity } from '../../base/errors.ts';
 import { bytesOf, countOf, type Layer, latestOf, layersOf } from '../../crdt/collections/bloom.ts';
 import { type Settings, USUAL_SETTINGS } from '../../crdt/collections/bloom-shape.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { BLOOM } from '../../crdt/core/kinds.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
-import { wrongArguments } from '../core/args.ts';
 import { type CommandContext, family, RO, RO_ACCESS, RW_INSERT } from '../core/command.ts';
 import { loadchunk, scandump } from './chunks.ts';
 import { Filter, FULL, NOT_FOUND } from './filter.ts';
@@ -89,7 +88,7 @@ const expansionOf = ({ isScaling, expansion }: Settings) => (isScaling ? expansi
 
 function info(c: CommandContext): void {
   const { argv, out } = c;
-  if (argv.argc > 3) throw wrongArguments(c);
+  if (argv.argc > 3) throw wrongArity('bf.info');
   const items = c.read(1, BLOOM);
   if (items === null) throw NOT_FOUND;
   const layers = layersOf(items);

@@ -160,6 +160,7 @@ export class Filter {
     const { keys } = this.c;
     return (
       keys.writesChanges &&
+      keys.runsSince > 0 &&
       msOfHlc(keys.runsSince) > keys.removalRules.exchangedUpTo() &&
       !keys.isLogged(this.c.slot(1))
     );

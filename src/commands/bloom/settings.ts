@@ -1,11 +1,10 @@
 /** The arguments with which `BF.RESERVE` and `BF.INSERT` make a filter. Each has errors of its own, as in Redis. */
 
 import { parseDouble } from '../../base/double.ts';
-import { ReplyError } from '../../base/errors.ts';
+import { ReplyError, wrongArity } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { type Settings, USUAL_SETTINGS } from '../../crdt/collections/bloom-shape.ts';
 import type { Argv } from '../../resp/argv.ts';
-import { wrongArguments } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
 
 const MOST_CAPACITY = 2 ** 30;
@@ -35,7 +34,7 @@ function errorRate(argv: Argv, i: number, bad: string, outside = bad): number {
 /** Unknown words are ignored, as by Redis. */
 export function reserveSettings(c: CommandContext): Settings {
   const { argv } = c;
-  if (argv.argc > MOST_RESERVE_ARGUMENTS) throw wrongArguments(c);
+  if (argv.argc > MOST_RESERVE_ARGUMENTS) throw wrongArity('bf.reserve');
   const error = errorRate(argv, 2, 'ERR bad error rate', 'ERR error rate must be in the range (0.000000, 1.000000)');
   const capacity = within(argv, 3, 1, MOST_CAPACITY, 'ERR bad capacity', 'capacity');
   const find = (word: string) => [4, 5, 6].find((i) => i < argv.argc && argv.is(i, word));
@@ -55,7 +54,7 @@ export function insertSettings(c: CommandContext): [settings: Settings | null, f
   let creates = true;
   let i = 1;
   const next = () => {
-    if (++i === argv.argc) throw wrongArguments(c);
+    if (++i === argv.argc) throw wrongArity('bf.insert');
     return i;
   };
   while (!argv.is(next(), 'ITEMS')) {

@@ -17,10 +17,13 @@ import { ranksOf } from '../collections/zsets.ts';
 import { clampDeadline, integer, integer64, waiterOf } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
 import { isLong, replyParts } from '../core/long-replies.ts';
-import { checkRoom } from '../core/size-limits.ts';
 
 /** The usual minimum size of an item in a payload. */
 const ITEM_BYTES = 16;
+
+/** The tools ask for a dump up to this size, and read a larger key in pages. */
+const SURELY_DUMPED_BYTES = 32 * 1024 * 1024;
+const LONG_FILTER = new ReplyError('ERR there is no memory for a dump of this Bloom filter: use BF.SCANDUMP');
 
 function dump(c: CommandContext): void {
   const o = c.keys.find(c.db, c.argv.str(1), c.slot(1));
@@ -33,7 +36,7 @@ function dump(c: CommandContext): void {
   if (o.type === ZSET) ranksOf(c, 1, items!);
   // a filter's empty pages take room only in its dump
   const bytes = o.type === BLOOM ? bytesOf(layersOf(items!)) : (o.state?.bytes ?? 0);
-  if (o.type === BLOOM) checkRoom(c, bytes);
+  if (o.type === BLOOM && bytes > Math.max(c.server.memory.command, SURELY_DUMPED_BYTES)) throw LONG_FILTER;
   const work = isModuleType(o.type) ? bytes / ITEM_BYTES : (items?.size ?? 0);
   if (items === null || !isLong(c, work) || o.fieldDeadlines !== null) {
     c.out.bulkBytes(Buffer.concat(atOnce(write())));

@@ -1,7 +1,9 @@
 /**
  * Commands on streams that servers pass on in forms that only a master may use, as commands that leave the same
- * entries. The names of idempotent messages are left out.
+ * entries; and the commands of modules that are not passed on.
  */
+import { nameOfContent } from '../../commands/streams/producers.ts';
+import { Argv } from '../../resp/argv.ts';
 
 /** The length of the option of XADD or XTRIM that begins at `i`. */
 function wordsOfOption(args: readonly string[], i: number): number {
@@ -19,6 +21,36 @@ function plainAdd(args: string[]): string[] | null {
   }
   return plain !== args && plain[i] === '*' ? null : plain;
 }
+
+export interface PassedMessage {
+  /** The `XIDMPRECORD` that says which message the entry is. */
+  record: string[];
+  /** Its content names it, which Redis does in another way. */
+  isAuto: boolean;
+}
+
+/** What `plainAdd` leaves out of a command; null for nothing. */
+export function messageIn(args: string[]): PassedMessage | null {
+  if (!/^xadd$/i.test(args[0])) return null;
+  let [at, i] = [0, 2];
+  for (; i < args.length && !/^[\d*]/.test(args[i]); i += wordsOfOption(args, i))
+    if (/^idmp(auto)?$/i.test(args[i])) at = i;
+  const parts = args.length - i - 1;
+  if (at === 0 || parts <= 0 || parts % 2 === 1 || args[i] === '*') return null;
+  const isAuto = /auto$/i.test(args[at]);
+  const name = isAuto ? nameOfContent(Argv.from(args), i + 1) : args[at + 2];
+  return { record: ['XIDMPRECORD', args[1], args[at + 1], name, args[i]], isAuto };
+}
+
+/** Valkey passes a new Bloom filter on with the seed of its hashes, or whole. */
+export function makesValkeyFilter(args: readonly string[]): boolean {
+  if (!/^bf\.insert$/i.test(args[0])) return /^bf\.load$/i.test(args[0]);
+  return /^seed$/i.test(args.slice(2).find((word) => /^(seed|items)$/i.test(word)) ?? '');
+}
+
+/** The commands of search only define indexes. */
+export const isOfSearch = (args: readonly string[]) => /^_?ft\./i.test(args[0]);
+export const makesIndex = (args: readonly string[]) => args.length > 1 && /^_?ft\._?create/i.test(args[0]);
 
 /**
  * Redis passes `MAXLEN ~ n LIMIT m` on as `MAXLEN = n LIMIT m`, with the length that was left. It ignores that limit,

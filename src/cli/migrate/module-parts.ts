@@ -1,0 +1,72 @@
+/** A JSON document or a Bloom filter that is too large for one command, in parts (`key-parts`). */
+import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { atOnce } from '../../base/time-slices.ts';
+import { BLOOM, DOCUMENT } from '../../crdt/core/kinds.ts';
+import { isArray, isContainer, membersOf } from '../../json/text.ts';
+import { readDocument, writeDocument } from '../../rdb/documents.ts';
+import { type DumpedFilter, headerOf, readFilter } from '../../rdb/filters.ts';
+import { readModuleType } from '../../rdb/modules.ts';
+import { RDB } from '../../rdb/values.ts';
+import type { KeyParts, PartRules } from './key-parts.ts';
+
+/** What an element takes in a command beside its bytes, and the most elements in one. */
+const WORD_BYTES = 16;
+const MOST_ELEMENTS = 2000;
+
+export function partsOfModuleValue(value: Buffer, rules: PartRules): KeyParts {
+  const r = new ByteReader(value, 1);
+  const { type, version } = readModuleType(r);
+  if (type === BLOOM) return partsOfFilter(readFilter(r), rules);
+  if (type === DOCUMENT) return partsOfDocument(atOnce(readDocument(r, version)), rules);
+  throw new TruncatedError();
+}
+
+/** Even an empty filter has all its bits in a dump. So an empty string takes the key first. */
+function partsOfFilter({ layers, bits }: DumpedFilter, { key, partBytes }: PartRules): KeyParts {
+  function* commands() {
+    let cursor = 1;
+    for (const all of bits)
+      for (let at = 0; at < all.length; at += partBytes) {
+        const chunk = all.slice(at, at + partBytes);
+        cursor += chunk.length;
+        if (/[^\0]/.test(chunk)) yield ['BF.LOADCHUNK', key, String(cursor), chunk];
+      }
+  }
+  return { seed: Buffer.of(RDB.string, 0), create: ['BF.LOADCHUNK', key, '1', headerOf(layers)], commands: commands() };
+}
+
+function partsOfDocument(whole: string, { key, partBytes }: PartRules): KeyParts {
+  const isLong = (text: string) => text.length > partBytes && isContainer(text);
+  /** A long container is written empty, and then filled. */
+  const begun = (text: string) => (isLong(text) ? text[0] + text.at(-1) : text);
+
+  function* fill(path: string, text: string): Generator<string[]> {
+    if (!isLong(text)) return;
+    if (isArray(text)) yield* append(path, text);
+    let index = 0;
+    for (const [name, value] of membersOf(text)) {
+      const inner = `${path}[${name || index++}]`;
+      if (name !== '') yield ['JSON.SET', key, inner, begun(value)];
+      yield* fill(inner, value);
+    }
+  }
+
+  function* append(path: string, array: string): Generator<string[]> {
+    let batch: string[] = [];
+    let bytes = 0;
+    for (const [, value] of membersOf(array)) {
+      const element = begun(value);
+      if (batch.length === MOST_ELEMENTS || (batch.length > 0 && bytes + element.length > partBytes)) {
+        yield ['JSON.ARRAPPEND', key, path, ...batch];
+        [batch, bytes] = [[], 0];
+      }
+      batch.push(element);
+      bytes += element.length + WORD_BYTES;
+    }
+    yield ['JSON.ARRAPPEND', key, path, ...batch];
+  }
+
+  const w = new ByteWriter(64);
+  atOnce(writeDocument(w, [begun(whole)]));
+  return { seed: w.toBuffer(), commands: fill('$', whole) };
+}
