@@ -38,6 +38,8 @@ import type { CommandContext } from '../core/command.ts';
 /** The bits that one command may look at, and the memory that a page takes while it is written, in bytes. */
 const MOST_PROBES = 2 ** 23;
 const WRITTEN_PAGE_BYTES = 256;
+/** Two sites can each fill a layer of this capacity before they hear of each other, or notice a cut. */
+const QUICKLY_FILLED_ITEMS = 10_000;
 
 export const NOT_FOUND = new ReplyError('ERR not found');
 export const FULL = new ReplyError('ERR non scaling filter is full');
@@ -150,9 +152,16 @@ export class Filter {
 
   private layerWithRoom(): Layer | ReplyError {
     const { layers } = this;
-    const found = layers.find((layer) => hasRoom(layer) && layer.count < this.limitOf(layer)) ?? this.grow();
+    const found =
+      layers.find((layer) => hasRoom(layer) && !this.hasFilledHalf(layer) && layer.count < this.limitOf(layer)) ??
+      this.grow();
     // a filter that can't grow takes more than its share
     return found instanceof ReplyError ? (layers.find(hasRoom) ?? found) : found;
+  }
+
+  /** Half of a small layer is always left to other sites. */
+  private hasFilledHalf({ own, shape: { capacity } }: Layer): boolean {
+    return capacity <= QUICKLY_FILLED_ITEMS && 2 * own >= capacity && this.c.server.sites?.mayExist === true;
   }
 
   /** Has somebody been lost since this node last had everybody's writes? The keys of a group have one writer. */

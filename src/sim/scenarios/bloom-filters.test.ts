@@ -34,7 +34,6 @@ async function fillApart(call: Call, sides: Machine[], cut: () => Promise<void>,
   await heal();
   for (const side of sides) assert.equal(await countFound(call, side, all), all.length);
   const percent = (await countFound(call, sides[0], names('never', 5000))) / 50;
-  console.log('PERCENT', percent);
   assert.ok(percent < 1 + sides.length / 2, `${percent} % false positives`);
 }
 
@@ -42,10 +41,8 @@ test('4,000 items on each side of a cut: none is missed, and less than 2 % are f
   const cluster = new SimCluster({ seed: 1, nodes: 3 });
   const { machines, network, time } = cluster;
   const cut = () => {
-    for (const { name } of machines.slice(1)) {
-      network.cut(machines[0].name, name);
-      network.cut(name, machines[0].name);
-    }
+    const [first, ...others] = machines.map(({ host }) => host);
+    network.partition([first], others);
     return time.sleep(5000);
   };
   const heal = () => {
@@ -83,6 +80,11 @@ const fillSites = (...sites: number[]) =>
   );
 
 test('the same in two sites', () => fillSites(1, 1));
+longTest('the same before the sites notice the cut', () =>
+  inSites([1, 1], (scene, _, heal) =>
+    fillApart(scene.call.bind(scene), scene.machines, async () => scene.cut(scene.sites[0]), heal),
+  ),
+);
 longTest('three sites take a third each', () => fillSites(3, 1, 1));
 
 for (const [removal, kept] of [
@@ -93,7 +95,7 @@ for (const [removal, kept] of [
   test(`an addition outlives ${removal} in another site, and a restart`, () =>
     inSites([1, 1], async (scene, cut, heal) => {
       const [a, b] = scene.sites;
-      await scene.call(b, 'BF.INSERT', 'k', 'CAPACITY', 2000, 'ITEMS', ...names('old', 1900));
+      await scene.call(b, 'BF.INSERT', 'k', 'CAPACITY', 4000, 'ITEMS', ...names('old', 1900));
       assert.deepEqual(await scene.call(b, 'BF.INFO', 'k', 'FILTERS'), [1]);
       await cut();
       await scene.call(a, ...removal.split(' '));
