@@ -92,6 +92,13 @@ async function makesAndEditsADocument(tab: Page): Promise<void> {
   await card.locator('pre', { hasText: /^\[\s+9007199254740995\s+]$/ }).waitFor();
 }
 
+async function looksAtABloomFilter(tab: Page): Promise<void> {
+  await nodes.call(0, 'BF.MADD', 'seen', 'a', 'b');
+  await tab.getByRole('button', { name: 'Find', exact: true }).click();
+  await tab.getByRole('link', { name: /^seen Bloom filter/ }).click();
+  await tab.getByRole('row', { name: 'Number of items inserted 2' }).waitFor();
+}
+
 /** One node is down, and the page has a phone's size. */
 async function findsTheLargestKey(tab: Page): Promise<void> {
   await nodes.call(0, 'SET', `${EVIL}:large`, 'x'.repeat(50_000));
@@ -181,6 +188,7 @@ test('a person looks after a cluster', { skip: program === '' && 'there is no ch
 
     await browsesAndMakesKeys(tab);
     await makesAndEditsADocument(tab);
+    await looksAtABloomFilter(tab);
     await typesCommands(tab);
     await findsTheLargestKey(tab);
 
