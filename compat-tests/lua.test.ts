@@ -67,7 +67,7 @@ function ours({ source, args = [] }: Case, resp3 = false): string {
   } catch (error) {
     return `-ERR Error compiling script (new function): ${(error as Error).message}\r\n`;
   }
-  const run = { name: 'SHA', args: Argv.from(args), firstKey: 0, firstArg: 0, seed: 0, resp3 };
+  const run = { name: 'SHA', args: Argv.from(args), firstKey: 0, firstArg: 0, seed: 0, resp3, shortestDoubles: true };
   const reply = vm.run(script, run, host);
   vm.drop(script);
   assert.ok(reply !== null);

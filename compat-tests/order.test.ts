@@ -14,7 +14,7 @@ import { Prng } from './lib/prng.ts';
 import { drawCommand, normaliserFor } from './lib/random-commands.ts';
 import { encodeCommand, RawConnection } from './lib/raw-connection.ts';
 import { noReference, startReference } from './lib/reference.ts';
-import { type RunningServer, startGramme } from './lib/servers.ts';
+import { AS_REDIS_8, type RunningServer, startGramme } from './lib/servers.ts';
 import { TestCluster } from './nemesis/cluster.ts';
 
 const COMMANDS = effort(400, 3000);
@@ -32,7 +32,7 @@ let single: RunningServer;
 
 before(async () => {
   single = noReference ? await startGramme() : await startReference();
-  cluster = await TestCluster.start(3);
+  cluster = await TestCluster.start(3, ...AS_REDIS_8);
 });
 after(async () => {
   await cluster?.end();

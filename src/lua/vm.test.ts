@@ -37,7 +37,11 @@ const impatient = (points: number): ScriptHost => ({
 function start(source: string, host = quiet, args: string[] = [], keys = 0, seed = 0): string | null {
   const script = vm.compile(Buffer.from(source, 'latin1'));
   const argv = Argv.from(args);
-  const reply = vm.run(script, { name: 'test', args: argv, firstKey: 0, firstArg: keys, seed, resp3: false }, host);
+  const reply = vm.run(
+    script,
+    { name: 'test', args: argv, firstKey: 0, firstArg: keys, seed, resp3: false, shortestDoubles: true },
+    host,
+  );
   vm.drop(script);
   return reply === null ? null : Buffer.from(reply.buf.subarray(reply.start, reply.end)).latin1Slice();
 }

@@ -3,10 +3,10 @@
  * than a message takes, and whatever has happened, nobody has one for good.
  */
 import assert from 'node:assert/strict';
-import { CachingClient } from '../caching-client.ts';
 import { SimCluster } from '../cluster.ts';
 import { cases, scaledTest } from '../effort.ts';
 import { SeededRandom } from '../world/random.ts';
+import { CachingClient } from './caching-client.ts';
 
 const KEYS = 16;
 /** More than a message takes here, in ms. */

@@ -4,8 +4,8 @@
  * invalidates it.
  */
 
-import type { Machine, SimCluster } from './cluster.ts';
-import type { Reply, SimClient } from './world/client.ts';
+import type { Machine, SimCluster } from '../cluster.ts';
+import type { Reply, SimClient } from '../world/client.ts';
 
 const TIMEOUT_MS = 8000;
 
