@@ -1,7 +1,7 @@
 /** Nodes restart, join and leave while pipelines contend for a few keys, alone and in pairs (`cluster/handover`). */
 import assert from 'node:assert/strict';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { longTest, scaledTest, seeds } from '../effort.ts';
+import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import { CALM } from '../world/network.ts';
 import { SeededRandom } from '../world/random.ts';
 
@@ -80,3 +80,21 @@ longTest('a node joins and one leaves without an error', () =>
     assert.ok(await cluster.leave(last, 30_000));
   }),
 );
+
+test('replicas take a command over two keys whose write has reached them in a state before', () => {
+  const cluster = new SimCluster({ seed: 1, nodes: 3, partitions: 1 });
+  return cluster.play(async () => {
+    await cluster.time.sleep(2000);
+    const [first, ...others] = cluster.homes('a');
+    for (const { host } of others)
+      cluster.network.setFaults(first.host, host, { ...CALM, delay: { kind: 'uniform', min: 50, max: 50 } });
+    const outcome = cluster.ask(first, ['EVAL', INCR_BOTH, '2', 'a', 'b']);
+    const placeAt = ({ server }: Machine) => server!.store.placeOf(server!.store.keys.databases[0], 'a');
+    const { db, key, slot } = placeAt(first);
+    const written = () => first.server!.store.keys.peek(db, key, slot);
+    await cluster.time.waitFor('it has run', () => written() !== null, 1000, 1);
+    for (const m of others) m.server!.routing!.cluster.fetcher.merge(placeAt(m), written()!.copyState());
+    assert.deepEqual(await outcome, { kind: 'ok', reply: [1, 1] });
+    assert.equal(first.server!.routing!.stats.reruns, 0);
+  });
+});

@@ -17,7 +17,7 @@ import type { KeyEvent } from '../../crdt/core/event.ts';
 import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { leavesNeededBy } from '../../crdt/state/needed-leaves.ts';
 import { KeyState } from '../../crdt/state/state.ts';
-import { CompactRecord, OVERWRITE, overwriteEvent, readRecord, stepEvent } from '../journal/records.ts';
+import { CompactRecord, eventOf, OVERWRITE, overwriteEvent, readRecord, stepEvent } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import { COUNTER } from '../memory/stored-key.ts';
@@ -113,6 +113,14 @@ export function isStale(keys: WritableKeyspace, { db, key, slot }: RecordKey, ba
   const name = Buffer.from(key, 'latin1');
   if (keys.contextHashOf(db, name, 0, name.length, slot, false) === basis.hash()) return false;
   return exactly || !basis.covers(keys.objectOf(db, key, slot)?.context() ?? NOTHING_SEEN);
+}
+
+/** Has the write of the record at `start` come here already, in a state from a replica that has taken it? */
+export function hasArrived(keys: WritableKeyspace, { db, key, slot }: RecordKey, buf: Buffer, start: number): boolean {
+  const record = readRecord(new ByteReader(buf, start, start + 4 + buf.readUInt32LE(start)));
+  if (record?.kind !== 'event' && record?.kind !== 'overwrite' && record?.kind !== 'step') return false;
+  const { actor, to } = eventOf(record);
+  return keys.objectOf(db, key, slot)?.context().has(actor, to) ?? false;
 }
 
 /** One object serves all records. Each is used before the next is read. */
