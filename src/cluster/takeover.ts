@@ -34,6 +34,8 @@ type ClusterView = Pick<
 
 export const STEPS = 16;
 export const STEP_MS = 200;
+/** Peers are asked again so long before a step: their answers to the last one can't show what it has caused. */
+const ASK_AHEAD_MS = 50;
 /** A learner that has caught up waits for so many steps in all. It may be slower for good, or further away. */
 const MOST_WAITS = 100;
 /** A node is slow if its answers take so many times as long as those of the slowest other one, and this much more. */
@@ -51,6 +53,7 @@ export class Takeover {
   private isLearner = true;
   private waits = 0;
   private nextStepAt = 0;
+  private nextAskAt = Number.POSITIVE_INFINITY;
   private readonly answers = new Map<Peer, number>();
   /** Peers that may not have heard the latest step. */
   private readonly untold = new Set<Peer>();
@@ -92,6 +95,10 @@ export class Takeover {
 
   sweep(now: number): void {
     for (const peer of [...this.untold]) if (peer.isHealthy) void this.tell(peer);
+    if (this.isLearner && now >= this.nextAskAt) {
+      this.nextAskAt = Number.POSITIVE_INFINITY;
+      this.moveTo(this.upTo);
+    }
     if (!this.isLearner || now < this.nextStepAt) return;
     const { ring, self, status, startupGate, laggingPeers, trees } = this.cluster;
     const all = this.partitions;
@@ -99,6 +106,7 @@ export class Takeover {
     if (!serves) this.holdBackIfWanted();
     if (this.upTo < all) {
       this.nextStepAt = now + STEP_MS;
+      this.nextAskAt = this.nextStepAt - ASK_AHEAD_MS;
       const mayGoOn = serves && trees.readyCount === all && (this.keepsUp || ++this.waits > MOST_WAITS);
       // one coordinator has all keys or none
       const step = !this.isWanted ? all : !mayGoOn ? 0 : ring.hasLead ? all : Math.ceil(all / STEPS);

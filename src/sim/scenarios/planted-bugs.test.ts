@@ -89,7 +89,7 @@ longTest('contexts that one node shortens by itself', () =>
 );
 
 longTest('a forwarded command that is sent again whatever has become of it', () =>
-  findsAmong('resendsBlindly', ['order when calm'], [23, 27, 29, 37, 30, 34], {
+  findsAmong('resendsBlindly', ['order when calm'], [8, 13, 23, 27, 29, 37, 30, 34], {
     nodes: 3,
     seconds: 2,
     faults: ['pause'],
