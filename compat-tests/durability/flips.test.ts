@@ -128,3 +128,14 @@ for (const [what, file, share] of [
     assert.deepEqual(wrong, []);
     assert.ok(outcomes.refused + outcomes.errors > 0, 'some flip was noticed');
   });
+
+longTest("a flip that turns a batch's checksum into that of an old release is noticed", async (t) => {
+  const dir = freshDirectory();
+  t.after(() => removeDirectory(dir));
+  await run(dir, [['SET', 'the only key', 'v']]);
+  const bytes = readFileSync(join(dir, 'journal.db'));
+  // batch 1 begins with the record's length, its kind, its database and the length of its key
+  bytes[bytes.indexOf('the only key') - 7] ^= 1;
+  writeFileSync(join(dir, 'journal.db'), bytes);
+  await assert.rejects(run(dir, [['PING']]), /batch 1 fails its checksum/);
+});

@@ -79,6 +79,17 @@ const REWRITTEN_PAGES = 5000;
 /** Batches of the journal that are read at once. */
 const JOURNAL_PAGE_BATCHES = 16;
 
+/**
+ * Before schema 4 the checksum did not cover the number. A batch whose first length has flipped by its number passes for
+ * such an old one, so the lengths of an old one's records must add up.
+ */
+function isSoundBatch(seq: number, crc: number, bytes: Buffer): boolean {
+  if (crc32(bytes, seq >>> 0) === crc) return true;
+  let at = 0;
+  while (at + 4 <= bytes.length) at += 4 + bytes.readUInt32LE(at);
+  return at === bytes.length && crc32(bytes) === crc;
+}
+
 const JOURNAL_SCHEMA = `CREATE TABLE IF NOT EXISTS batches (seq INTEGER PRIMARY KEY, crc INTEGER NOT NULL, bytes BLOB NOT NULL);`;
 
 export interface SqliteOptions {
@@ -431,8 +442,7 @@ export class SqliteEngine implements Engine {
       // `each` may throw before the next page is awaited
       next.catch(() => {});
       for (const { seq, crc, bytes, place } of batches) {
-        // before schema 4 the checksum did not cover the number
-        if (!Buffer.isBuffer(bytes) || (crc32(bytes, seq >>> 0) !== crc && crc32(bytes) !== crc)) {
+        if (!Buffer.isBuffer(bytes) || !isSoundBatch(seq, crc, bytes)) {
           await next.catch(() => {});
           if (place !== null && !(await this.wasSynced(seq))) {
             await this.endBefore(seq);
