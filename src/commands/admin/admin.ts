@@ -364,7 +364,7 @@ export const adminCommands: CommandSpec[] = [
         flags: SAVING,
         since: '4.0.0',
         syntax: 'name',
-        summary: 'Is refused: there are no modules.',
+        summary: 'Is refused: the modules are built in.',
         handler: moduleRefused,
       },
     ]),
