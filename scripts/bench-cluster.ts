@@ -14,8 +14,8 @@
  */
 
 import { parseArgs } from 'node:util';
-import { sendAll } from '../compat-tests/durability/pipeline.ts';
 import { killLeftovers, sleep } from '../compat-tests/durability/server.ts';
+import { sendAll } from '../compat-tests/harness/pipeline.ts';
 import { converged } from '../compat-tests/nemesis/check.ts';
 import { TestCluster } from '../compat-tests/nemesis/cluster.ts';
 import { Crowd, type Stretch } from './bench/crowd.ts';

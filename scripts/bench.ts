@@ -14,8 +14,8 @@
  */
 
 import { parseArgs } from 'node:util';
-import { info, Pipeline, text } from '../compat-tests/durability/pipeline.ts';
 import { type Server, sleep } from '../compat-tests/durability/server.ts';
+import { info, Pipeline, text } from '../compat-tests/harness/pipeline.ts';
 import { clusterCostTable } from './bench/cluster-costs.ts';
 import { coldTable } from './bench/cold.ts';
 import { costTable } from './bench/costs.ts';

@@ -6,7 +6,7 @@
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { KEPT_DIFFERENCES } from '../compat-tests/kept-differences.ts';
+import { KEPT_DIFFERENCES } from '../compat-tests/redis/kept-differences.ts';
 import type { CommandSpec } from '../src/commands/core/command.ts';
 import { plainSyntax } from '../src/commands/core/syntax.ts';
 import { COMMANDS } from '../src/commands/index.ts';
@@ -178,7 +178,7 @@ export function page(): string {
     '| `XADD *` | sequence numbers have gaps, so that two sides of a network partition never make the same id |',
     '| `INFO` | expired and unlinked keys are counted by the node that removes them |',
     '',
-    "[kept-differences.ts](../compat-tests/kept-differences.ts) names the tests of Redis's own suite that fail here, and why.",
+    "[kept-differences.ts](../compat-tests/redis/kept-differences.ts) names the tests of Redis's own suite that fail here, and why.",
   );
   return `${out.join('\n')}\n`;
 }

@@ -11,7 +11,7 @@ import { once } from 'node:events';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
-import { freePort } from '../compat-tests/lib/ports.ts';
+import { freePort } from '../compat-tests/harness/ports.ts';
 
 const ROOT = path.join(import.meta.dirname, '..');
 const PORT = await freePort();

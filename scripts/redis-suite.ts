@@ -1,6 +1,6 @@
 /**
  * Runs Redis's own test suite against a real redis-server and against Gramme, and lists the tests that only Redis
- * passes. Those that differ on purpose (`compat-tests/kept-differences.ts`) count as failures too. They are not played
+ * passes. Those that differ on purpose (`compat-tests/redis/kept-differences.ts`) count as failures too. They are not played
  * with Gramme, as they would leave the server or their connection in a state that the next tests don't expect.
  *
  *   npm run redis-suite -- --redis ~/redis                    a checkout of github.com/redis/redis at 7.0; all units below
@@ -17,9 +17,9 @@ import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { parseArgs } from 'node:util';
-import { KEPT_TESTS } from '../compat-tests/kept-differences.ts';
-import { type RunningServer, startGramme, startRedis } from '../compat-tests/lib/servers.ts';
+import { type RunningServer, startGramme, startRedis } from '../compat-tests/harness/servers.ts';
 import { TestCluster } from '../compat-tests/nemesis/cluster.ts';
+import { KEPT_TESTS } from '../compat-tests/redis/kept-differences.ts';
 
 /** The units that are played. */
 const UNITS = [

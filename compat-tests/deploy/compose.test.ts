@@ -1,3 +1,4 @@
+// @isolation process
 /** The image by itself, and a cluster from conf/compose.yaml under a load whose acknowledged writes are checked. */
 
 import assert from 'node:assert/strict';

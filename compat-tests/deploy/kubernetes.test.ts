@@ -1,3 +1,4 @@
+// @isolation process
 /**
  * The life of a cluster that is started from conf/kubernetes.yaml and looked after as docs/DEPLOYING.md says. Clients
  * write all the while, and after each step every acknowledged write is read at every pod.

@@ -1,3 +1,4 @@
+// @isolation process
 /**
  * The files to deploy with are valid by the word of their own tools: Compose, and a real API server of Kubernetes on
  * loopback. Without these on the PATH the tests are skipped; conda-forge has them as docker-compose, kubernetes-server,
@@ -14,8 +15,8 @@ import * as path from 'node:path';
 import { after, type TestContext } from 'node:test';
 import { promisify } from 'node:util';
 import { longTest, test } from '../../src/sim/effort.ts';
-import { freePort } from '../lib/ports.ts';
-import { hasTool } from '../lib/servers.ts';
+import { freePort } from '../harness/ports.ts';
+import { hasTool } from '../harness/servers.ts';
 import { COMPOSE_FILE, newVariables, servicesWith } from './compose.ts';
 import { copiesOf, stages } from './image.ts';
 import { MANIFEST, objectsOf, type StatefulSet } from './manifest.ts';

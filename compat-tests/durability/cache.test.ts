@@ -1,3 +1,4 @@
+// @isolation process
 /**
  * Gramme as a cache: `maxmemory-policy allkeys-lru` with many times the data that fits. Memory and disk stay bounded,
  * keys that are read stay, also over a restart, and the hit rate is that of a real redis-server with as many keys.
@@ -9,10 +10,10 @@ import { join } from 'node:path';
 import { after } from 'node:test';
 import { Redis } from 'ioredis';
 import { longTest, test } from '../../src/sim/effort.ts';
-import { Prng } from '../lib/prng.ts';
-import { hasRedisServer, startRedis } from '../lib/servers.ts';
+import { info, Pipeline, sendAll } from '../harness/pipeline.ts';
+import { Prng } from '../harness/prng.ts';
+import { hasRedisServer, startRedis } from '../harness/servers.ts';
 import { eventually } from '../nemesis/cluster.ts';
-import { info, Pipeline, sendAll } from './pipeline.ts';
 import { freshDirectory, killLeftovers, sleep, start } from './server.ts';
 
 after(killLeftovers);

@@ -1,3 +1,4 @@
+// @isolation process
 /**
  * Damaged files: a server never starts on them as if nothing were missing. It names the files that it sets aside, and
  * keeps them on disk. A damaged row is an error for its own key only.
@@ -8,7 +9,7 @@ import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } 
 import { join } from 'node:path';
 import { after } from 'node:test';
 import { cases, longTest, scaledTest, test } from '../../src/sim/effort.ts';
-import { info, Pipeline, sendAll, text } from './pipeline.ts';
+import { info, Pipeline, sendAll, text } from '../harness/pipeline.ts';
 import { freshDirectory, killLeftovers, refused, type Server, sleep, start } from './server.ts';
 
 after(killLeftovers);

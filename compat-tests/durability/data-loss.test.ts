@@ -1,3 +1,4 @@
+// @isolation process
 /** A node that has lost data serves nothing, however often it is started, until it is healed or a person says so. */
 
 import assert from 'node:assert/strict';
@@ -8,8 +9,8 @@ import { Redis } from 'ioredis';
 import { type Directives, start as embed } from '../../src/index.ts';
 import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
 import { until } from '../../src/sim/world/until.ts';
-import { inStep, nodePort, siteAddressOf, startSite } from '../lib/sites.ts';
-import { runHere } from '../lib/tool-here.ts';
+import { inStep, nodePort, siteAddressOf, startSite } from '../harness/sites.ts';
+import { runHere } from '../harness/tool-here.ts';
 import { type Member, PAGES, TestCluster } from '../nemesis/cluster.ts';
 import { freshDirectory, killLeftovers, sleep, start } from './server.ts';
 

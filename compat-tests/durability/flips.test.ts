@@ -1,3 +1,4 @@
+// @isolation process
 /**
  * One bit flips, anywhere in any file of a server that was stopped. It then refuses to start and says why, or each
  * command gives the right reply or an error that names the damage.
@@ -10,7 +11,7 @@ import { before } from 'node:test';
 import { start } from '../../src/index.ts';
 import { effort, longTest, SEED } from '../../src/sim/effort.ts';
 import { SeededRandom } from '../../src/sim/world/random.ts';
-import { Pipeline } from './pipeline.ts';
+import { Pipeline } from '../harness/pipeline.ts';
 import { freshDirectory, removeDirectory } from './server.ts';
 
 /** How many bits are flipped in a file, one at a time: this many times its share. */

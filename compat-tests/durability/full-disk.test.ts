@@ -1,3 +1,4 @@
+// @isolation process
 /**
  * A full disk: the server refuses writes with an error that says so, answers reads, loses nothing that it acknowledged,
  * and takes writes again when there is room. The disk is a small tmpfs. The tests are skipped if mounting it is not
@@ -9,8 +10,8 @@ import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after } from 'node:test';
 import { longTest, test } from '../../src/sim/effort.ts';
-import { Prng } from '../lib/prng.ts';
-import { info, Pipeline, sendAll, text } from './pipeline.ts';
+import { info, Pipeline, sendAll, text } from '../harness/pipeline.ts';
+import { Prng } from '../harness/prng.ts';
 import { killLeftovers, launch, type Server, sleep, start } from './server.ts';
 import { mount, unmount } from './small-disk.ts';
 

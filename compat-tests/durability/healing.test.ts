@@ -1,3 +1,4 @@
+// @isolation process
 /** A damaged row is replaced: by what a client writes over it, from memory, or from the key's other homes. */
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
@@ -8,8 +9,8 @@ import { configOf, logOf } from '../../src/embed/directives.ts';
 import { HostedNode } from '../../src/embed/hosted-node.ts';
 import type { SqliteEngine } from '../../src/platform/sqlite/engine.ts';
 import { engineOf } from '../../src/serve.ts';
+import { info, Pipeline, text } from '../harness/pipeline.ts';
 import { eventually, TestCluster } from '../nemesis/cluster.ts';
-import { info, Pipeline, text } from './pipeline.ts';
 import { freshDirectory, killLeftovers, start } from './server.ts';
 
 after(killLeftovers);

@@ -1,3 +1,4 @@
+// @isolation exclusive
 /**
  * kill -9 at random moments under load. After the restart all acknowledged writes are there under `always`, and those
  * older than 50 ms under `everysec`. Values that were never written never appear.
@@ -8,10 +9,10 @@ import { readdirSync } from 'node:fs';
 import { after } from 'node:test';
 import { Redis } from 'ioredis';
 import { cases, effort, longTest, SEED, scaledTest } from '../../src/sim/effort.ts';
-import { Prng } from '../lib/prng.ts';
+import { info, Pipeline, sendAll } from '../harness/pipeline.ts';
+import { Prng } from '../harness/prng.ts';
 import { eventually } from '../nemesis/cluster.ts';
 import { Ledger } from './ledger.ts';
-import { info, Pipeline, sendAll } from './pipeline.ts';
 import { freshDirectory, killLeftovers, removeDirectory, sleep, start } from './server.ts';
 
 after(killLeftovers);

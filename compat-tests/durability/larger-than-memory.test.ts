@@ -1,3 +1,4 @@
+// @isolation process
 /**
  * Several times as much data as `maxmemory`. Memory is only a cache, so all replies are as on a server with enough
  * memory, and the process stays within bounds.
@@ -6,9 +7,9 @@
 import assert from 'node:assert/strict';
 import { after } from 'node:test';
 import { cases, effort, SEED, scaledTest } from '../../src/sim/effort.ts';
-import { Prng } from '../lib/prng.ts';
-import { parseReply, textOf } from '../lib/reply.ts';
-import { info, Pipeline, sendAll } from './pipeline.ts';
+import { info, Pipeline, sendAll } from '../harness/pipeline.ts';
+import { Prng } from '../harness/prng.ts';
+import { parseReply, textOf } from '../harness/reply.ts';
 import { freshDirectory, killLeftovers, type Server, start } from './server.ts';
 
 after(killLeftovers);

@@ -3,8 +3,8 @@
  * writes must be there, which may be, and which values must never appear.
  */
 import assert from 'node:assert/strict';
-import { parseReply, textOf } from '../lib/reply.ts';
-import { Pipeline, sendAll } from './pipeline.ts';
+import { Pipeline, sendAll } from '../harness/pipeline.ts';
+import { parseReply, textOf } from '../harness/reply.ts';
 
 const SIBLINGS_PER_KEY = 20;
 const DEPTH = 40;

@@ -1,3 +1,4 @@
+// @isolation process
 /**
  * A data directory is deleted or moved while the server runs: it must stop acknowledging writes, as they would be lost.
  */

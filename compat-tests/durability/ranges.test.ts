@@ -1,3 +1,4 @@
+// @isolation process
 /** A number that a directive accepts must work: all of them at both ends of their ranges, through restarts. */
 
 import assert from 'node:assert/strict';

@@ -8,7 +8,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { freePort } from '../lib/ports.ts';
+import { freePort } from '../harness/ports.ts';
 
 const ROOT = fileURLToPath(new URL('../../', import.meta.url));
 const READY = 'Ready to accept connections';

@@ -1,3 +1,4 @@
+// @isolation process
 /**
  * SIGTERM under load, a second server on the same directory, and a backup of a running node, all while clients write.
  */
@@ -8,9 +9,9 @@ import { join } from 'node:path';
 import { after } from 'node:test';
 import { Redis } from 'ioredis';
 import { cases, longTest, SEED, scaledTest, test } from '../../src/sim/effort.ts';
-import { Prng } from '../lib/prng.ts';
+import { info, Pipeline, sendAll } from '../harness/pipeline.ts';
+import { Prng } from '../harness/prng.ts';
 import { contentOf, Ledger } from './ledger.ts';
-import { info, Pipeline, sendAll } from './pipeline.ts';
 import { freshDirectory, killLeftovers, refused, sleep, start } from './server.ts';
 
 after(killLeftovers);

@@ -7,7 +7,7 @@
 import { existsSync, renameSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { Pipeline, sendAll } from './pipeline.ts';
+import { Pipeline, sendAll } from '../harness/pipeline.ts';
 import { launch, type Server, sleep } from './server.ts';
 import { mount, unmount } from './small-disk.ts';
 

@@ -4,7 +4,7 @@
  */
 import type { Redis } from 'ioredis';
 import { sleep } from '../durability/server.ts';
-import { Prng } from '../lib/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { connectTo, type Member, reasonOf, usable } from '../nemesis/cluster.ts';
 import { type Remains, Tally } from './tally.ts';
 

@@ -14,7 +14,7 @@
  */
 import { parseArgs } from 'node:util';
 import { sleep } from '../durability/server.ts';
-import { Prng } from '../lib/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { converged } from '../nemesis/check.ts';
 import { reasonOf, TestCluster } from '../nemesis/cluster.ts';
 import { disturb, type PassingFault } from '../nemesis/faults.ts';

@@ -4,8 +4,8 @@
  */
 import assert from 'node:assert/strict';
 import { connect, type Socket } from 'node:net';
-import { Pipeline } from '../durability/pipeline.ts';
 import { type Server, sleep } from '../durability/server.ts';
+import { Pipeline } from '../harness/pipeline.ts';
 
 export const MB = 1024 * 1024;
 

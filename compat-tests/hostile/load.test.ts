@@ -1,3 +1,4 @@
+// @isolation exclusive
 /**
  * Slow, silent and many clients: their cost is limited, they get all their replies in the end, and others don't wait
  * for them.
@@ -7,9 +8,9 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, afterEach, before, describe } from 'node:test';
 import { cases, scaledTest, test } from '../../src/sim/effort.ts';
-import { info, Pipeline } from '../durability/pipeline.ts';
 import { freshDirectory, type Server, sleep, start } from '../durability/server.ts';
-import { encodeCommand } from '../lib/raw-connection.ts';
+import { info, Pipeline } from '../harness/pipeline.ts';
+import { encodeCommand } from '../harness/raw-connection.ts';
 import { Attacker, isServed, MB } from './attacker.ts';
 
 const VALUE = 'v'.repeat(10_000);

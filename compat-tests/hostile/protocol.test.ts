@@ -1,3 +1,4 @@
+// @isolation exclusive
 /**
  * Invalid or incomplete requests: each gets an error or a closed connection, and none takes memory or time from other
  * clients.
@@ -5,8 +6,8 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { freshDirectory, type Server, sleep, start } from '../durability/server.ts';
-import { Prng } from '../lib/prng.ts';
-import { encodeCommand } from '../lib/raw-connection.ts';
+import { Prng } from '../harness/prng.ts';
+import { encodeCommand } from '../harness/raw-connection.ts';
 import { Attacker, isServed, MB } from './attacker.ts';
 
 describe('hostile bytes', () => {

@@ -1,6 +1,6 @@
 /** A client of the load: a connection to a node, which records the outcome of its commands. */
 import type { Redis } from 'ioredis';
-import { Prng } from '../lib/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { connectTo, type Member, reasonOf } from './cluster.ts';
 import type { Ledger } from './ledger.ts';
 

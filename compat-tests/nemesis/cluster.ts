@@ -7,7 +7,7 @@ import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { Redis } from 'ioredis';
 import { FEW_PARTITIONS, freshDirectory, NODE_FLAGS, removeDirectory, Server, sleep } from '../durability/server.ts';
-import { BUS_OFFSET, freePort } from '../lib/ports.ts';
+import { BUS_OFFSET, freePort } from '../harness/ports.ts';
 
 const ROOT = fileURLToPath(new URL('../../', import.meta.url));
 /** The program under test. `GRAMME_SERVER` can name another build. */

@@ -4,7 +4,7 @@
  * agree, as an operator would.
  */
 import { sleep } from '../durability/server.ts';
-import type { Prng } from '../lib/prng.ts';
+import type { Prng } from '../harness/prng.ts';
 import { converged } from './check.ts';
 import type { Member, TestCluster } from './cluster.ts';
 import type { Load } from './load.ts';

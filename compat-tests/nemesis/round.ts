@@ -1,6 +1,6 @@
 /** One round of the nemesis: it starts a cluster with a load, causes faults for a time, and checks the result. */
 import { sleep } from '../durability/server.ts';
-import { Prng } from '../lib/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { converged, differingKeys, violations } from './check.ts';
 import { reasonOf, TestCluster } from './cluster.ts';
 import { type Fault, inflict, STRICT_FAULTS } from './faults.ts';

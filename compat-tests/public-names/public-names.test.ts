@@ -1,3 +1,4 @@
+// @isolation process
 /** No name that programs may rely on goes unnoticed, and every new one is recorded. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

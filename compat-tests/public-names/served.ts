@@ -3,9 +3,9 @@ import * as os from 'node:os';
 import * as path from 'node:path';
 import { type Directives, type RunningServer, start } from '../../src/index.ts';
 import { until } from '../../src/sim/world/until.ts';
-import { freePort } from '../lib/ports.ts';
-import { encodeCommand, RawConnection } from '../lib/raw-connection.ts';
-import { isAggregate, parseReply, type Reply, textOf } from '../lib/reply.ts';
+import { freePort } from '../harness/ports.ts';
+import { encodeCommand, RawConnection } from '../harness/raw-connection.ts';
+import { isAggregate, parseReply, type Reply, textOf } from '../harness/reply.ts';
 
 const WAIT_MS = 30_000;
 const HOST = '127.0.0.1';

@@ -5,7 +5,7 @@
 
 import { Redis } from 'ioredis';
 import { sleep } from '../durability/server.ts';
-import { Prng } from '../lib/prng.ts';
+import { Prng } from '../harness/prng.ts';
 
 export interface Pace {
   /** Units of work a second, of two or three commands each. */

@@ -10,7 +10,7 @@
 
 import { parseArgs } from 'node:util';
 import { sleep } from '../durability/server.ts';
-import { hasRedisServer } from '../lib/servers.ts';
+import { hasRedisServer } from '../harness/servers.ts';
 import { type Pace, SESSION_SECONDS } from './load.ts';
 import { Target } from './target.ts';
 

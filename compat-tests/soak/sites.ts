@@ -1,5 +1,5 @@
 /** Linked sites of real processes, for the soak test. */
-import { BUS_OFFSET, freePort } from '../lib/ports.ts';
+import { BUS_OFFSET, freePort } from '../harness/ports.ts';
 import { eventually, Member } from '../nemesis/cluster.ts';
 
 /** A node has two ports in a row: one for clients, and one for other sites. */

@@ -4,7 +4,7 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { Redis } from 'ioredis';
 import { freshDirectory, Server, sleep, start } from '../durability/server.ts';
-import { freePort } from '../lib/ports.ts';
+import { freePort } from '../harness/ports.ts';
 import { type Member, TestCluster } from '../nemesis/cluster.ts';
 import { COUNTERS, LASTING_KEYS, Load, type Pace, type Wait } from './load.ts';
 import { areInStep, startSites } from './sites.ts';

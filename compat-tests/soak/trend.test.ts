@@ -1,3 +1,4 @@
+// @isolation process
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { growth } from './trend.ts';

@@ -3,8 +3,8 @@
  * and the round trips between nodes that a hundred operations in one pipeline take in the simulator.
  */
 import { createHash } from 'node:crypto';
-import { info, Pipeline } from '../../compat-tests/durability/pipeline.ts';
 import { sleep } from '../../compat-tests/durability/server.ts';
+import { info, Pipeline } from '../../compat-tests/harness/pipeline.ts';
 import { TestCluster } from '../../compat-tests/nemesis/cluster.ts';
 import { SimCluster } from '../../src/sim/cluster.ts';
 import { type Operation, operate, processorUs } from './processes.ts';

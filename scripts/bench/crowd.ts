@@ -2,7 +2,7 @@
  * Clients that send one command at a time, as most programs do, with measurements for each period. A client that is
  * waiting when a period ends counts with its wait so far.
  */
-import { Pipeline } from '../../compat-tests/durability/pipeline.ts';
+import { Pipeline } from '../../compat-tests/harness/pipeline.ts';
 import { percentile } from './paced.ts';
 
 const KEYS = 100_000;

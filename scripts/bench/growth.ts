@@ -11,8 +11,8 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { parseArgs } from 'node:util';
-import { Pipeline } from '../../compat-tests/durability/pipeline.ts';
 import { freshDirectory, launch, removeDirectory, type Server, sleep } from '../../compat-tests/durability/server.ts';
+import { Pipeline } from '../../compat-tests/harness/pipeline.ts';
 
 const { values: flags } = parseArgs({
   options: { keys: { type: 'string', default: '1000000,10000000' }, count: { type: 'string', default: '10' } },

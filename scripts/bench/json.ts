@@ -1,6 +1,7 @@
 /** What JSON documents of several shapes cost on one node: room, processor time, and how long others wait. */
-import { Pipeline } from '../../compat-tests/durability/pipeline.ts';
+
 import { sleep } from '../../compat-tests/durability/server.ts';
+import { Pipeline } from '../../compat-tests/harness/pipeline.ts';
 import { operate, processorUs } from './processes.ts';
 import { endServer, startServer } from './servers.ts';
 import { machine, markdown, type Row, thousands } from './table.ts';

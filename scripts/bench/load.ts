@@ -2,7 +2,7 @@
  * Loads for the benchmarks: `redis-benchmark`, and a steady writer of unique keys, which `redis-benchmark` can't do.
  */
 import { spawn } from 'node:child_process';
-import { Pipeline } from '../../compat-tests/durability/pipeline.ts';
+import { Pipeline } from '../../compat-tests/harness/pipeline.ts';
 
 /** The commands of a row of the table. redis-benchmark replaces `__rand_int__`. */
 export const WORKLOADS = {

@@ -2,7 +2,7 @@
  * A load with a fixed rate. Commands are sent when they are due, even if earlier ones have no reply yet, and their time
  * counts from that moment. So a stall counts for all commands that it delays.
  */
-import { Pipeline } from '../../compat-tests/durability/pipeline.ts';
+import { Pipeline } from '../../compat-tests/harness/pipeline.ts';
 
 const TICK_MS = 1;
 const CONNECTIONS = 50;

@@ -1,6 +1,6 @@
 /** What processes have used so far, by Linux's own counts; and a load of operations that are several commands each. */
 import { readFileSync } from 'node:fs';
-import { Pipeline } from '../../compat-tests/durability/pipeline.ts';
+import { Pipeline } from '../../compat-tests/harness/pipeline.ts';
 
 /** The kernel counts in hundredths of a second. */
 const TICK_US = 10_000;

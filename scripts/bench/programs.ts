@@ -1,8 +1,8 @@
 /** Workloads of programs beyond reading and writing keys: scripts, messages, and a common job queue. */
 import { connect } from 'node:net';
 import { Queue, Worker } from 'bullmq';
-import { Pipeline, text } from '../../compat-tests/durability/pipeline.ts';
 import { sleep } from '../../compat-tests/durability/server.ts';
+import { Pipeline, text } from '../../compat-tests/harness/pipeline.ts';
 import { runCommand } from './load.ts';
 
 /** Returns the rate per second. */

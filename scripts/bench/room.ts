@@ -1,8 +1,8 @@
 /** The memory and the disk that keys take at a member of three, which holds them all; and the memory in a Redis. */
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
-import { info, Pipeline } from '../../compat-tests/durability/pipeline.ts';
 import { sleep } from '../../compat-tests/durability/server.ts';
+import { info, Pipeline } from '../../compat-tests/harness/pipeline.ts';
 import { TestCluster } from '../../compat-tests/nemesis/cluster.ts';
 import { operate } from './processes.ts';
 import { endServer, startServer } from './servers.ts';

@@ -1,5 +1,5 @@
 /** What an index costs at one node: memory, time for each write and at a start, and queries among many documents. */
-import { Pipeline } from '../../compat-tests/durability/pipeline.ts';
+import { Pipeline } from '../../compat-tests/harness/pipeline.ts';
 import { type Operation, operate, processorUs } from './processes.ts';
 import { endServer, startServer } from './servers.ts';
 import { machine, markdown, median, type Row, thousands } from './table.ts';

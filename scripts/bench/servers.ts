@@ -4,7 +4,7 @@
  */
 import { spawnSync } from 'node:child_process';
 import { freshDirectory, launch, removeDirectory, Server } from '../../compat-tests/durability/server.ts';
-import { freePort } from '../../compat-tests/lib/ports.ts';
+import { freePort } from '../../compat-tests/harness/ports.ts';
 
 export type Who = 'gramme' | 'redis';
 /** Valkey's server, where it is installed: `VALKEY_SERVER` says where, unless it is found by its name. */

@@ -1,8 +1,8 @@
 /** Two linked nodes behind a slow link, beside a node that is alone: what does a second site cost? */
 
-import { info, Pipeline } from '../../compat-tests/durability/pipeline.ts';
 import { sleep } from '../../compat-tests/durability/server.ts';
-import { freePort } from '../../compat-tests/lib/ports.ts';
+import { info, Pipeline } from '../../compat-tests/harness/pipeline.ts';
+import { freePort } from '../../compat-tests/harness/ports.ts';
 import { Relay } from '../../src/cli/relay.ts';
 import { fill, run } from './load.ts';
 import { endServer, type Started, startServer } from './servers.ts';

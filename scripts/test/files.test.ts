@@ -1,16 +1,14 @@
+// @isolation process
 /** Every test is in `npm test` or in `npm run test:long`, and only in one of them. */
 import assert from 'node:assert/strict';
-import * as fs from 'node:fs';
 import { test } from 'node:test';
-import { SIMULATED, testFiles } from './files.ts';
+import { type Isolation, testFiles } from './files.ts';
 
-const texts = testFiles()
-  .filter((file) => !file.startsWith('scripts/'))
-  .map((file) => ({ file, text: fs.readFileSync(file, 'utf8') }));
+const texts = testFiles().filter(({ path }) => !path.startsWith('scripts/'));
 
-function filesWhere(isWrong: (text: string, file: string) => boolean): string[] {
+function filesWhere(isWrong: (text: string, isolation: Isolation) => boolean): string[] {
   assert.ok(texts.length > 200);
-  return texts.filter(({ text, file }) => isWrong(text, file)).map(({ file }) => file);
+  return texts.filter(({ text, isolation }) => isWrong(text, isolation)).map(({ path }) => path);
 }
 
 /** What a file takes from a module, apart from types. */
@@ -34,7 +32,7 @@ test('a file with `cases`, `seeds` or `scaled` has a `scaledTest` or a `longTest
 });
 
 test('files that share a process have no suites and no hooks', () => {
-  const leavesTraces = (text: string, file: string) =>
-    SIMULATED.test(file) && importsFrom('node:test', text).some((name) => name !== 'test');
+  const leavesTraces = (text: string, isolation: Isolation) =>
+    isolation === 'simulated' && importsFrom('node:test', text).some((name) => name !== 'test');
   assert.deepEqual(filesWhere(leavesTraces), []);
 });

@@ -1,73 +1,60 @@
-/** The test files: which of them a run takes, and what each needs of the machine. */
+/**
+ * Finds the test files, and reads what each of them declares. The first line of a test file names its isolation, and may
+ * add the file to `npm run test:quick`:
+ *
+ *     // @isolation simulated @quick
+ */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 
 export type Effort = 'usual' | 'long' | 'search';
 
-export function testFiles(): string[] {
+/**
+ * - `simulated`: the file runs in simulated time, or in none. It shares a process of the lowest priority with other
+ *   files, and can't use `describe` or hooks.
+ * - `shared`: the file runs in real time, as a suite in a process that it shares with other files. Servers and clients
+ *   are then loaded and optimised once. It must leave nothing behind.
+ * - `process`: the file has a process of its own, beside other files.
+ * - `exclusive`: the file has a process of its own, and nothing else runs meanwhile.
+ */
+const ISOLATIONS = ['simulated', 'shared', 'process', 'exclusive'] as const;
+export type Isolation = (typeof ISOLATIONS)[number];
+
+export interface TestFile {
+  path: string;
+  isolation: Isolation;
+  isQuick: boolean;
+  /** Its source, with that of the files that it includes by `import './part.ts'`. */
+  text: string;
+}
+
+const DECLARATION = new RegExp(`^// @isolation (${ISOLATIONS.join('|')})( @quick)?\r?\n`);
+
+/** Throws if the file declares no isolation. */
+export function readTestFile(file: string): TestFile {
+  const own = fs.readFileSync(file, 'utf8');
+  const declared = DECLARATION.exec(own);
+  if (declared === null)
+    throw new Error(`${file} must begin with "// @isolation" and one of: ${ISOLATIONS.join(', ')} (CONTRIBUTING.md)`);
+  const parts = [...own.matchAll(/^import '(\.[^']+)';/gm)].map(([, part]) => path.join(path.dirname(file), part));
+  const text = [own, ...parts.map((part) => fs.readFileSync(part, 'utf8'))].join('\n');
+  return { path: file, isolation: declared[1] as Isolation, isQuick: declared[2] !== undefined, text };
+}
+
+export function testFiles(): TestFile[] {
   const below = (directory: string) =>
     (fs.readdirSync(directory, { recursive: true }) as string[]).map((file) => path.join(directory, file)).sort();
-  return ['src', 'compat-tests', 'scripts'].flatMap(below).filter((file) => file.endsWith('.test.ts'));
+  const all = ['src', 'compat-tests', 'scripts'].flatMap(below);
+  return all.filter((file) => file.endsWith('.test.ts')).map(readTestFile);
 }
 
-const textOf = (file: string) => fs.readFileSync(file, 'utf8');
+export const hasProperties = ({ text }: TestFile) => text.includes("from 'fast-check'");
 
-export const hasProperties = (file: string) => textOf(file).includes("from 'fast-check'");
-
-/** Has the file anything for a run of this effort (`src/sim/effort.ts`)? */
-export function belongsTo(effort: Effort, file: string): boolean {
-  const text = textOf(file);
+/** Says whether the file has any test for a run of this effort (`src/sim/effort.ts`). */
+export function belongsTo(effort: Effort, file: TestFile): boolean {
+  const { text } = file;
   if (effort === 'long') return /\b(longTest|scaledTest)\b/.test(text);
   if (effort === 'search') return hasProperties(file) || /\b(seeds|scaled|effort)\(/.test(text);
-  // the hooks of a file that has only long tests would start servers for nothing
+  // The hooks of a file that has only long tests would start servers for nothing.
   return !/\blongTest\b/.test(text) || /^import .*\b(test|scaledTest)\b.*effort\.ts/m.test(text);
 }
-
-/** Tests that start servers, simulate clusters or search for long: `--quick` leaves them out. */
-export const SLOW = new RegExp(
-  [
-    '^(compat-tests|scripts|src/(sim|embed|lua|platform/sqlite|crdt/batch|store/write))/',
-    '/(bus|scheduler|partition-transfer|streams|btree|state|hyperloglog|diff|claim|pubsub-functions)\\.test',
-    '/(store|eviction|restarts|expiry|packed-keys|simple-forms|slab)\\.test',
-  ].join('|'),
-);
-
-/** Tests that judge how long something takes, or keep both cores busy by themselves. They run one after the other. */
-export const ALONE = new RegExp(
-  [
-    '^src/cluster/bus/bus\\.test',
-    '^compat-tests/(cluster-clients|cut|join|large|nemesis|order|overload|quorum|tracking)\\.test',
-    '^compat-tests/(hostile/|durability/kill\\.|programs/failover)',
-  ].join('|'),
-);
-
-/** Programs that share their servers, and so run as one file (`compat-tests/programs/targets`). */
-export const PROGRAMS = /^compat-tests\/programs\/(?!failover)/;
-
-/**
- * Tests in real time that share a process, so that servers, clients and the tool are loaded and optimised once. Each
- * file is a suite there, and may have hooks. It must leave nothing that a later file would meet.
- */
-export const TOGETHER = new RegExp(
-  [
-    PROGRAMS.source,
-    '^src/(cli|config|lua|platform)/',
-    '^compat-tests/(backup|blocking|browsers|certificates|compat|console|console-browser|docs|dumps|embedding)\\.test',
-    '^compat-tests/(bloom|module-files)\\.test',
-    '^compat-tests/(first-minutes|following|import|isolation|lua|metrics|monitor|moving-in|newer|newer-[a-z]+)\\.test',
-    '^compat-tests/(node-versions|process|pubsub|recover|releases|renamed|scripts|sentinel|slices|tls-only)\\.test',
-    '^compat-tests/(hotkeys|on-call|operators|prometheus|redis-cli|top|users|waiters|lib/(lib|tool))\\.test',
-  ].join('|'),
-);
-
-/**
- * Tests that live in simulated time or in none, and so may wait for the processor. They share processes, and must not
- * use `describe`, hooks around all tests of a file, or anything that a later file would meet.
- */
-export const SIMULATED = new RegExp(
-  [
-    '^src/(base|causality|commands|crdt|merkle|rdb|resp|ring|search|server|session|sim|sites|status|store)/',
-    '^src/cluster/(?!bus/bus|repair/hinted)',
-    '^compat-tests/simulated-order',
-  ].join('|'),
-);

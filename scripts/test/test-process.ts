@@ -13,13 +13,15 @@ export interface Result {
   processorSeconds: number;
 }
 
+export const hasFailed = ({ failure, tests }: Result) => failure !== null || tests.some((t) => t.outcome === 'failed');
+
 const newResult = (): Result => ({ tests: [], output: '', failure: null, processorSeconds: 0 });
 
 export interface ProcessOptions {
   /** It gets the processor time that others leave. */
   hasLowPriority: boolean;
   /** A file that takes longer than this hangs. */
-  mostMs: number;
+  timeoutMs: number;
 }
 
 export class TestProcess {
@@ -63,11 +65,11 @@ export class TestProcess {
   private async nextResult(): Promise<Result> {
     const { result, options } = this;
     const limit = setTimeout(() => {
-      result.failure = `it has not ended within ${options.mostMs / 60_000} minutes`;
+      result.failure = `it has not ended within ${options.timeoutMs / 60_000} minutes`;
       this.child.kill('SIGKILL');
       // its servers may keep the pipes open
       for (const stream of [this.child.stdout, this.child.stderr]) stream.destroy();
-    }, options.mostMs);
+    }, options.timeoutMs);
     if (!this.hasEnded) await new Promise<void>((resolve) => (this.onResult = resolve));
     clearTimeout(limit);
     this.result = newResult();

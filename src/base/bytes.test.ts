@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** The codec's two ends: what is written is read back, and what is cut short is never read as something else. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Doubles as C reads them and Redis 8.8 prints them. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Hashes: keys that differ little must be spread as if they had nothing in common, for rings and ranges alike. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

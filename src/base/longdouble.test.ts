@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * Long doubles against a real server: each sum was read off Redis 7.0.15 on x86-64 (`SET k a`, `INCRBYFLOAT k b`),
  * whose `long double` has the 64-bit mantissa that replicas must agree on. To add a line, ask Redis, not this code.

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Strings are in the order in which a comparison of each pair puts them. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Against the digests that the original gives (xxHash 0.8) of bytes (7 i + i / 251) mod 256. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

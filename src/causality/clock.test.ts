@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** The hybrid clock under a wall clock that does as it likes. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

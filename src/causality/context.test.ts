@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Contexts against plain sets of numbers. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Tokens: whole ones come back as they went, and nothing else is taken. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation process
 /** Servers and clusters within this process: apart from one another, and gone when they are stopped. */
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';

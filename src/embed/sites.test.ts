@@ -1,3 +1,4 @@
+// @isolation process
 /** Linked sites within this process, and the link between them. */
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';

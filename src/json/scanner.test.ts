@@ -1,3 +1,4 @@
+// @isolation process @quick
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { ReplyError } from '../base/errors.ts';

@@ -1,3 +1,4 @@
+// @isolation shared
 /** Limits for hostile scripts, and pauses and exceptions of the host in the middle of a script. */
 import assert from 'node:assert/strict';
 import { LUA_CALL_MS, LUA_KEPT_BYTES } from '../base/limits.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Exchanges: equal trees cost one root, all differences are found and nothing else, and few bytes are spent. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** The tree against plain sums over its keys. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Documents in the form of Redis 8.8. The bytes are made by hand, after RFC 8949 and RFC 8746. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Arguments on their way through a frame. */
 
 import assert from 'node:assert/strict';

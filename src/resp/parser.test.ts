@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * The request parser: whatever way the bytes are cut up, the same commands come out; whatever the bytes are, it ends;
  * and a header's claim costs nothing. `redis-parser`, which reads RESP for Redis's own clients, is the oracle.

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Replies: the bytes of each type in both protocols, growth of the buffer, and `redis-parser` reading them back. */
 import assert from 'node:assert/strict';
 import { createRequire } from 'node:module';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Claim: proportional tokens, balanced replicas, little movement, the same on every node. The table at the end runs
  * over 1 to 64 nodes and prints what it measured.

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Which group a key is in, which slot it has, and how `linearizable-keys` is read. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Layouts: canonical bytes, refusal of what cannot be, and one winner of two that were committed at once. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Places: a slot's keys lie together, slots follow one another, and every place is an exact number. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

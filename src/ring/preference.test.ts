@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Preference lists: every member once, distinct hosts first, then distinct zones, by the walk of the ring. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * Slots against `cluster-key-slot`, which Redis Cluster's own clients use, and against Redis itself where the two
  * differ: after an empty tag the package looks for another one, Redis hashes the whole key.

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Queries beside a plain filter over all documents; the work that they take; and texts that are no queries. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as os from 'node:os';

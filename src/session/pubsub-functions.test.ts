@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * What nodes tell each other of subscribers and functions: a client hears of all of it, also while a node stands still.
  */

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Rules and what follows from them: told again they make the same user, whatever they were. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Whole runs: a seed is a history, real nodes pass, and faults that the settings don't cover are found. */
 import assert from 'node:assert/strict';
 import { checkConvergence } from './checkers/convergence.ts';

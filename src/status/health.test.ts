@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** The sentence that tells whether all is well, for clusters of all sizes and in trouble. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** The page in the browser, from facts made by hand: what it says, and that what other nodes say stays text. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

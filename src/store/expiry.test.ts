@@ -1,3 +1,4 @@
+// @isolation simulated
 /** What falls due is gone soon after: from memory, from disk and from the counts, however far off its deadline was. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

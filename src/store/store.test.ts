@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * One node's data over the memory engine and virtual time: the fast paths against the general rules, replay, fold,
  * eviction, deadlines, scans. What a real disk does is in `platform/sqlite/engine.test.ts` and the black-box tests.

@@ -1,3 +1,4 @@
+// @isolation shared @quick
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import * as net from 'node:net';

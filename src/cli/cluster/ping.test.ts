@@ -1,3 +1,4 @@
+// @isolation shared @quick
 import assert from 'node:assert/strict';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation shared @quick
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { problemsOf } from './problems.ts';

@@ -1,3 +1,4 @@
+// @isolation exclusive
 /** The bus over real sockets: one link a pair whatever happens, frames whole and in order, and strangers kept out. */
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** The failure detector: who counts as failed, for how long one waits, how often one tries again. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Messages cut into parts and put together again: all of them, in the order of their lanes, whatever is cut where. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * Framing: whatever way a stream is cut up, the same frames come out, and nothing is allocated on a stranger's word.
  */

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** The handshake as a state machine: who gets through, and every way not to. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Messages and saves of a group are read as they were written, and other bytes give nothing but `TruncatedError`. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';

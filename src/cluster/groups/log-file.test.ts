@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** A log is read back from its steps as it was last saved, and steps that it no longer needs go. */
 import assert from 'node:assert/strict';
 import type { LogStep } from '../../ports/engine.ts';

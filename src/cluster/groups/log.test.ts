@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * The log of a group by itself: under random faults (`sim/world/voters`), where a checker watches each step, and in
  * scenes. All times are simulated.

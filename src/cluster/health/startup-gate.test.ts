@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** How long a node waits for the others before it serves. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

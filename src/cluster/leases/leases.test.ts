@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Both ends of a lend over links and a clock made by hand: how it goes, and every way in which it ends. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Who gets a key: all of a claim's keys or none, the older before the younger, and nobody waits in a circle. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Gossip: a join that has the laws, exchanges that spread everything, and what must never be forgotten. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

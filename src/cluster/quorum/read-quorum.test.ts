@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * Quorum reads, exhaustively: every order in which results can come, for small clusters, against what the rules
  * promise.

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Every case of who has acknowledged what, and what that comes to. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** A node counts as behind while any other node keeps many hints for it, until these are few. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * Trees that are kept while keys are written, packed and unpacked, folded, evicted, loaded again and flushed: their
  * sums are those of trees that are made anew of the same keys.

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * What moving ranges costs: that no more travels than what moves, whether anybody writes meanwhile or not, and that
  * former homes do not send what their successors have.

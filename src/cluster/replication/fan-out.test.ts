@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * What a node has written itself goes to its replicas, wherever in the journal it lies; what comes from others does not
  * go out as its own, and neither does what it wrote while it was alone.

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * Which acknowledgements let an operation go, which do not, and who is asked instead: tickets, groups and peers alone,
  * with links that only note what they are given.

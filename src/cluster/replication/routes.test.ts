@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Who does what for a partition: over a ring and opinions of peers alone. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** When one node comes to coordinate all keys. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** When a key may be built on: tickets are numbers here, and done when the test says so. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

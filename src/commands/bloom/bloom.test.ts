@@ -1,4 +1,5 @@
-/** Bloom filters when two sides write, and against hostile input. `compat-tests/bloom.test` has Redis's replies. */
+// @isolation simulated @quick
+/** Bloom filters when two sides write, and against hostile input. `compat-tests/redis/bloom.test` has Redis's replies. */
 import assert from 'node:assert/strict';
 import { firstShape, ItemHashes, USUAL_SETTINGS } from '../../crdt/collections/bloom-shape.ts';
 import { hashHigh, hashLow, murmur64 } from '../../crdt/strings/murmur.ts';

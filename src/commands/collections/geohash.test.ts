@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Places as numbers: known ones, there and back, and that a search looks where it must. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

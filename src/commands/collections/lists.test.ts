@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** What lists come to when two sides of a cut have written to them. */
 import { test } from 'node:test';
 import { race } from '../../sim/sides.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** What sets come to when two sides of a cut have written to them. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

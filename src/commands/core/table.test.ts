@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** What a cluster has to know of commands: whether a reply rests on what was there, and which may run in parts. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * Random commands with random paths, beside a plain object and a plain walk. On three sides that meet now and then, each
  * command must do to its side's document what it does to that object, and all must end alike.

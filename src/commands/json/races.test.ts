@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** What JSON commands on two sides of a cut come to: the table of docs/JSON.md, in short and in long containers. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * What a script may raise that a redis-server 7.0 can't be asked about: it ends over it. Redis 8 and Valkey 9 say the
  * same.

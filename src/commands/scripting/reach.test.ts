@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** What the source of a script shows of the keys that it can use. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * Transactions that find out halfway that something of what they need is still on disk: all of it begins anew, and is
  * done once.

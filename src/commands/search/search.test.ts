@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** The commands of search at one node: replies, syntax, limits, rights, and each way in which a key can change. */
 import assert from 'node:assert/strict';
 import { test } from '../../sim/effort.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** What streams come to when two sides of a cut have written to them. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** What counters come to when two sides add to them: beyond 64 bits, and beyond the bounds of INCREX. */
 import { test } from 'node:test';
 import { race } from '../../sim/sides.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** A set that is made a slice at a time is the one that is made at once, or is given up. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * A copy that is made while its source changes is what the source is when it is taken; and nobody waits for many items.
  */

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** What sets have together, by one walk over their leaves, is what plain sets of names have together. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** The ordered structure against a plain array that is kept in order. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';

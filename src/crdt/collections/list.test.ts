@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Places of elements: always between their neighbours, whoever gives them, and short for as long as can be. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Ids as bytes: they sort as pairs of numbers do, and none is the beginning of another. */
 
 import assert from 'node:assert/strict';

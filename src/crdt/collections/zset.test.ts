@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** The order of a sorted set, against a plain array that is sorted anew each time. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

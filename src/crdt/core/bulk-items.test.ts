@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Items that come all at once make the same state as those that come one by one. */
 import '../collections/index.ts';
 import assert from 'node:assert/strict';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * Items that are set, added to and removed by three replicas, which lose, double and reorder each other's events, join,
  * and crash: afterwards all show what was set last, and every increment that no overwrite saw.

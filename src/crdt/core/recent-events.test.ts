@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * What a large collection remembers of its latest events: bounded, nothing where there is little, and enough for who
  * lacks a few.

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Whoever replaces one of two runs of a write replaces the other, whatever is heard of first. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * The laws of `crdt/state/state`, over random histories with loss, duplication, reordering, crash, restart and
  * hand-over: same context, same state; join is idempotent, commutative and associative; nothing lost, nothing undead.

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Both forms of a HyperLogLog say the same, and versions that were made apart show their union. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';

@@ -1,3 +1,4 @@
+// @isolation shared @quick
 /** TLS for clients and for the bus, with a temporary CA made by `openssl`. */
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';

@@ -1,3 +1,4 @@
+// @isolation shared @quick
 /** The form of the log on a terminal. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

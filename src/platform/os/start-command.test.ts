@@ -1,3 +1,4 @@
+// @isolation shared @quick
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';

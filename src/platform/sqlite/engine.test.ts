@@ -1,3 +1,4 @@
+// @isolation shared
 /**
  * The `engine` engine: data is read back as it was written, also after a restart. Files that are damaged, newer than
  * this release, or in use by another server are refused with a clear error.

@@ -1,3 +1,4 @@
+// @isolation shared
 /**
  * `groups.db` gives all steps or none. With none a node draws a new disk, which has no vote; with some it would vote
  * without its latest promises.

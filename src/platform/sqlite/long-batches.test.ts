@@ -1,3 +1,4 @@
+// @isolation shared
 /**
  * Long batches of the journal are in files of their own: they are read in order with the others, are complete after a
  * crash, are reported when damaged, and are removed when no longer needed.

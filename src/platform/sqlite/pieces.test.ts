@@ -1,3 +1,4 @@
+// @isolation shared
 /**
  * Long values: they are read back as they were written, make a small file, and leave nothing behind. Those of earlier
  * releases are moved in steps, and no step changes what is read.

@@ -1,3 +1,4 @@
+// @isolation shared
 /** `store/regroup` with real files: when the list of groups changes, each row moves with all that it has. */
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';

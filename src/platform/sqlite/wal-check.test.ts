@@ -1,3 +1,4 @@
+// @isolation shared
 /**
  * A write-ahead log counts as damaged only when committed transactions can't be read. The logs are real: copying the
  * files of an open database gives what a crash leaves.

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Buffers for commands in pieces: as long as is needed, used again, and let go when nobody needs them. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** A command that fails has written nothing, even if the error comes between its two keys. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

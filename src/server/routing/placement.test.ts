@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Where commands run: the cases that there are, and what holds in every other. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** The limits of the order of messages; `sim/scenarios/scripts.test` has the order itself. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

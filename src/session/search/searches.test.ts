@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** Search in a cluster and in sites: under faults its answer is complete or an error, and definitions reach everybody. */
 import assert from 'node:assert/strict';
 import { MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';

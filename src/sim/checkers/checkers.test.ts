@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Each checker on histories made by hand: it accepts what is right and names what is wrong. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** The checkers of jobs and groups on histories made by hand, each judged as calm and as cut in two. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** A member that is away holds back the tombstones of which it may have a copy, and no others. */
 import assert from 'node:assert/strict';
 import { LEDGER_MS } from '../../cluster/repair/stray-ledger.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Commands about all keys return all of them or an error, while nodes pause, die or are suspected. */
 import assert from 'node:assert/strict';
 import { type Machine, SimCluster } from '../cluster.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Every message that can remove data, sent by a member, by a stranger, by former members and by a copy. Only the
  * member's has an effect. docs/BUS.md lists the same messages.

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Bloom filters in clusters: how exact they are after a cut, that no item is missed, and what is read from disk. */
 import assert from 'node:assert/strict';
 import { isLeafRow } from '../../store/disk/leaf-rows.ts';

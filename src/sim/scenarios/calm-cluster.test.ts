@@ -1,3 +1,4 @@
+// @isolation simulated
 /** A calm cluster gives the answers of one node, and sends no more than it must. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

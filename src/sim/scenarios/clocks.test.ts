@@ -1,3 +1,4 @@
+// @isolation simulated
 /** One wrong clock destroys nothing, and is named. */
 import assert from 'node:assert/strict';
 import { msOfHlc } from '../../causality/clock.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Somebody copies a node's data directory and starts a server on the copy, in the same cluster. One of the two gives
  * way for good; the other, and the clients of all others, notice nothing.

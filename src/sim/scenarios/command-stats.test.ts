@@ -1,3 +1,4 @@
+// @isolation simulated
 /** What the operator of a node sees of its clients' commands, when other nodes run them. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Commands that write to another database than their client's: of two who want the same new key there, one gets it. */
 import assert from 'node:assert/strict';
 import { longTest, test } from '../effort.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * A node that has left, and is still up with what it could not hand over yet.
  */

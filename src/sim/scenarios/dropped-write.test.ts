@@ -1,3 +1,4 @@
+// @isolation simulated
 /** A dropped write is lost as in a crash. If it was the first of its key, nothing is left of that key. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

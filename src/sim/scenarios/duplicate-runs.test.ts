@@ -1,3 +1,4 @@
+// @isolation simulated
 /** A coordinator runs a forwarded command as it is cut off, and drops that run: only the next one counts. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

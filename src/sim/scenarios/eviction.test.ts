@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Three nodes that are a cache: keys go while clients write, and while one of the nodes is cut off and comes back. What
  * was just written is there, and in the end all nodes hold the same.

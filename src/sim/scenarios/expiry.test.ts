@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Expired keys disappear from all nodes soon, whichever node coordinates them, and leave nothing behind. */
 
 import assert from 'node:assert/strict';

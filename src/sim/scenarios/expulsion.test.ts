@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Members that stay away for longer than `tombstone-grace`: the others expel them and go on, and nothing that was
  * deleted meanwhile comes back with them. And deadlines: what is past its own is hidden at once and removed

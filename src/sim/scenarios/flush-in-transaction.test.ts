@@ -1,3 +1,4 @@
+// @isolation simulated
 /** A script or transaction that does what can't be undone does it once, and its client gets the replies of that run. */
 import assert from 'node:assert/strict';
 import { MAX_FORWARDED_KEYS } from '../../server/forwarding/forward-frame.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** A flush while the cluster is written to: nothing of what was there before is seen again, and all replicas agree. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

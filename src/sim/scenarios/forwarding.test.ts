@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Commands that another node has sent: ones that take long, and ones whose node stands still or dies in the middle.
  */

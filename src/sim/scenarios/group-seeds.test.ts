@@ -1,3 +1,4 @@
+// @isolation simulated
 /** With all keys in one group, a cluster is judged as one Redis is: under every fault, and whatever `appendfsync` says. */
 import assert from 'node:assert/strict';
 import { problemsOf } from '../checkers/verdict.ts';

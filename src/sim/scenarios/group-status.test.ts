@@ -1,6 +1,7 @@
+// @isolation simulated
 /** What an operator sees of groups of keys, and does about them: `gramme status` asks the nodes of the simulator. */
 import assert from 'node:assert/strict';
-import { Operator } from '../../../compat-tests/lib/simulated-operator.ts';
+import { Operator } from '../../../compat-tests/harness/simulated-operator.ts';
 import { listOf } from '../../cli/client/node-options.ts';
 import type { Metrics, Sample } from '../../ports/metrics.ts';
 import { registerGroupMetrics } from '../../status/group-metrics.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Groups of keys (`linearizable-keys`): their borders, what else writes to them, and how soon they answer after a fault. */
 
 import assert from 'node:assert/strict';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Nodes restart, join and leave while pipelines contend for a few keys, alone and in pairs (`cluster/handover`). */
 import assert from 'node:assert/strict';
 import { type Machine, SimCluster } from '../cluster.ts';

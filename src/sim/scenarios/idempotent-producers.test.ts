@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Producers that send again whenever they have no reply, while the stream's coordinator fails; and idle consumers. */
 import assert from 'node:assert/strict';
 import { SimCluster } from '../cluster.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Queues of jobs and groups of streams in whole runs: with one link down, and across cuts. */
 import assert from 'node:assert/strict';
 import { cases, scaledTest } from '../effort.ts';

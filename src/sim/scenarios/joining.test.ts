@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Which nodes become one cluster and which stay apart, and whose place a node takes. */
 import assert from 'node:assert/strict';
 import { FALL_BACK_MS } from '../../cluster/discovery/address-book.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Sliding sessions in whole clusters: a key lives until its last acknowledged deadline, with its contents. */
 import assert from 'node:assert/strict';
 import { LARGE_BYTES } from '../../crdt/core/recent-events.ts';

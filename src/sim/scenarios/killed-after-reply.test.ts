@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * A node is killed in the moment in which its client has a reply, while the other replicas are away. Under `everysec`
  * its journal is then the only place where the write can be.

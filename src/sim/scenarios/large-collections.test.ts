@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * A large collection that is written to while nodes stand still again and again: what they send one another is as large
  * as what they have missed, and not as large as the collection. Bytes are counted and not ms: in the simulator nothing

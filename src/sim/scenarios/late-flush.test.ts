@@ -1,3 +1,4 @@
+// @isolation simulated
 /** A flush that reaches a site late: what that site has written since stays, and nothing that the flush has seen. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** The replica that no reply waits for is sent fewer and fuller writes (`cluster/quorum/lingering`). */
 import assert from 'node:assert/strict';
 import { LINGER_MS } from '../../cluster/bus/link.ts';

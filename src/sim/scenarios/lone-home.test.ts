@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Five nodes are cut into three and two, and a key has a single home on one side. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** What `gramme status` tells of a night in the simulator: what has happened, and what commands have waited for. */
 import assert from 'node:assert/strict';
 import type { Reply } from '../../cli/client/connection.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Busy connections at every node, and one fault at a time. A single pause, kill or dead link costs no error and
  * little time; and under any fault a command takes effect once at most.

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Whatever operators do in whatever order (`sim/operators`), no acknowledged write is lost while a copy of it exists.
  */

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * A coordinator that stands still in the middle of a forwarded command. Another node runs that command, and later ones.
  * When the first goes on, its run must not hide them.

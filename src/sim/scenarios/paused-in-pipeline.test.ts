@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * A coordinator runs some pipelined commands and stands still before it has told anybody. Another node runs them, and
  * the first goes on at any moment of that. No client gets a wrong result.

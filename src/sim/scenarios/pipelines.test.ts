@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Pipelines in a cluster: how many round trips they take, and that their commands and messages keep their order. */
 import assert from 'node:assert/strict';
 import { HANDOVER_MS } from '../../cluster/handover.ts';

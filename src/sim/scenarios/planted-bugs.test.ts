@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Do the checkers see what they are for? Each rule that the design stands on is left out in turn (`base/planted-bugs`),
  * and some checker must say so; with the rule in place the same history passes. Where chance brings the bug out soon,

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * A replica that lacks a write answers all the same, and the others compare what they have.
  */

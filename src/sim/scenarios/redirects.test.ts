@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Cluster clients follow the ring (`server/routing/redirects`). */
 import assert from 'node:assert/strict';
 import { slotOf } from '../../ring/slots.ts';

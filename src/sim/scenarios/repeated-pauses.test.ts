@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Nodes that stand still for a moment, again and again, as those do that have just started or share a processor. They
  * suspect one another, so that several run commands on a key at once; and nobody is told what another has been told.

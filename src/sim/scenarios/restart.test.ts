@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * A node is down while clients extend TTLs, and starts when the old deadlines have passed. However slowly it starts, it
  * removes nothing before it knows who else has its keys.

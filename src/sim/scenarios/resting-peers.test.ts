@@ -1,3 +1,4 @@
+// @isolation simulated
 /** In a large cluster most idle peers get no heartbeats, and failures are noticed all the same. */
 import assert from 'node:assert/strict';
 import { TURN_MS, WATCH_MS } from '../../cluster/bus/watch-list.ts';

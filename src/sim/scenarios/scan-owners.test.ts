@@ -1,3 +1,4 @@
+// @isolation simulated
 /** With `cluster-enabled`, what the masters of a client's map list adds up to all keys, or the client gets an error. */
 import assert from 'node:assert/strict';
 import { slotOf } from '../../ring/slots.ts';

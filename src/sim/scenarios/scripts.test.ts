@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Scripts and transactions do what they do on one Redis, whether their keys are at other nodes or on disk. */
 import assert from 'node:assert/strict';
 import { MAX_FORWARDED_KEYS } from '../../server/forwarding/forward-frame.ts';

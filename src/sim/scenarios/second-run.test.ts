@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * A forwarded command gets no answer, and is tried elsewhere. Whatever has become of its first run, one run counts: the
  * one whose reply the client got. Nothing that was written afterwards goes with the other.

@@ -1,6 +1,7 @@
+// @isolation simulated
 /** Settings and users belong to the cluster: through restarts, joins and cuts all nodes come to the same. */
 import assert from 'node:assert/strict';
-import { Operator } from '../../../compat-tests/lib/simulated-operator.ts';
+import { Operator } from '../../../compat-tests/harness/simulated-operator.ts';
 import { listOf } from '../../cli/client/node-options.ts';
 import type { Machine } from '../cluster.ts';
 import { longTest, scaledTest, seeds, test } from '../effort.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** DYNAMO SIBLINGS lists exactly the keys of which DGET gives several values, or gives an error. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Linked sites while they change: one is forgotten, two clusters of one merge, a cut ends under load, a fault lasts. */
 import assert from 'node:assert/strict';
 import type { Machine } from '../cluster.ts';

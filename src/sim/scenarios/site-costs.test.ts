@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Keys that two sites write stay small, however long that goes on. */
 import assert from 'node:assert/strict';
 import { slotOf } from '../../ring/slots.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Rate limiters as people write them, on one key that two sites use without a pause. Every reset then meets writes
  * that are under way. The windows must still begin anew, and the key must not grow.

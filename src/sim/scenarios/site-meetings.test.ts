@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Linking sites destroys nothing: a first meeting that could is refused, and says why. */
 import assert from 'node:assert/strict';
 import type { SimCluster } from '../cluster.ts';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** The planted bugs of sites (`planted-bugs.test.ts`): each story holds with its rule, and fails without. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Several sites under random faults. */
 import assert from 'node:assert/strict';
 import { op } from '../checkers/history.ts';

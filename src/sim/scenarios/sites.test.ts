@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Linked sites: each answers by itself, and all come to hold the same keys. */
 
 import assert from 'node:assert/strict';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Nodes join, restart and stall while clients send at a fixed rate (`cluster/takeover`). */
 
 import assert from 'node:assert/strict';

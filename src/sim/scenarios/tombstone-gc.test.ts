@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Deleted keys leave nothing behind in a cluster: whatever their type, however busy it is, and from disk too. */
 import assert from 'node:assert/strict';
 import { REAP_AGE_MS } from '../../cluster/repair/tombstone-gc.ts';

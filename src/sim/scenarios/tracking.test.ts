@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Clients that cache, while nodes are killed, paused and cut off: in a calm cluster nobody has an old value for longer
  * than a message takes, and whatever has happened, nobody has one for good.

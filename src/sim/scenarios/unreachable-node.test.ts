@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Nodes that are cut off or stand still, as clients of the others feel it: a short wait, and then it is as it was. Time
  * is the simulator's, so what is measured is who waits for whom, and not this machine.

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** WAIT and WAITAOF in a cluster: they count the homes that have a connection's writes, and never more. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Single steps of withdrawing and dropping. With a write goes everything that has seen it, and nothing that came before
  * it.

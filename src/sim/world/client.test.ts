@@ -1,3 +1,4 @@
+// @isolation simulated
 /** What a client may conclude from what it hears, or doesn't. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** The simulated disk: what survives a kill, a power cut and a full disk. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

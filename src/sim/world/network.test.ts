@@ -1,3 +1,4 @@
+// @isolation simulated
 /** The simulated network: the same seed is the same history, and each fault does what its name says. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

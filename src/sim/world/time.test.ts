@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Virtual time: order, promises between steps, and processes that stand still or die. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

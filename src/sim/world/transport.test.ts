@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Sockets of simulated processes: what TCP promises and not more. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * A node that is a cache: with each policy it stays within its memory, and what goes is gone from the disk as well. The
  * black-box test beside a real Redis is `compat-tests/eviction.test.ts`, the cluster's

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** A fold that keeps failing is reported, refuses writes instead of holding all input, and ends by itself. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

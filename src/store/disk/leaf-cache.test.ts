@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * Large collections of which only some leaves are in memory: what a command reads from disk, that clients see the same
  * as from a server that has everything, and damage.

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * Leaves of large collections in rows: those of 0.1.0, orders beside the items, and rows that are not the
  * right ones.

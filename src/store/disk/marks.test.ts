@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** A row's mark divides the records that it has from those that it lacks, whatever becomes of the journal. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

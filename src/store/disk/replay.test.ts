@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /**
  * Serving while the journal is replayed: nobody sees a partition that is behind, whatever is asked for first, and the
  * journal stays until all of it has been applied.

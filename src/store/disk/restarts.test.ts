@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * A start shows what was shown before it, however far the rows are ahead of the journal's beginning. Under load they
  * always are: a fold takes keys as they are by then, and drops only the batches from before it began. Keys here come

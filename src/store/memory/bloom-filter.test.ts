@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** The filter forgets nothing, and is seldom wrong about strangers. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** `KeyMap` beside a `Map`: the same after any sequence of steps, in the same order. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

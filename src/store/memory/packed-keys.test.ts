@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Packed keys: what a record holds is what was put in, a table of records is a map in order of coming, and a record's
  * memory is free when it has left its key and no list names it any more, and not before.

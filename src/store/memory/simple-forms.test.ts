@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Keys that change between packed and not while they are written, folded, evicted and flushed: with folds that stop
  * halfway, or fail and are tried again. A plain map says what clients must see; sums over everything in memory and all

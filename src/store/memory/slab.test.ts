@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Memory for records: no two of them share a byte, what is given can be taken again, and chunks that are mostly empty
  * can be emptied and are given back.

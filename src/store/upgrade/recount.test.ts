@@ -1,3 +1,4 @@
+// @isolation simulated @quick
 /** The first start after an upgrade counts the rows anew. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

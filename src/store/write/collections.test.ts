@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Hashes and lists that are written while they are folded, evicted, flushed and brought back after crashes: with folds
  * that stop halfway, or fail and are tried again. Plain arrays and maps say what clients must see.

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Three stores that exchange events, late, twice and out of order: after healing they hold the same states, no write is
  * lost, and a counter is its base and every increment that no overwrite saw.

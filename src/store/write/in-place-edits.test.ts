@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Small collections that are written as bytes: commands reply what they reply in the general way, and their records
  * bring another store, which applies them as events, to the very same states and checksums.

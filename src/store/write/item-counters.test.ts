@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Counters in hashes and sorted sets, through the real handlers: each shows the latest base that no reset has seen,
  * plus every increment that no reset has seen.

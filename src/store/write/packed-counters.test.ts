@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Counters that are changed as bytes. Each writer has a twin with the same actor and clock, which changes them as
  * objects. Both must give the same replies, write the same records and hold the same states.

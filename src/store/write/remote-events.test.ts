@@ -1,3 +1,4 @@
+// @isolation simulated
 /** What a node does with the events that it has missed. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

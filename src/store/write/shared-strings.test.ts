@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Keys that several actors write as bytes, in turn and at the same time. Each writer has a mirror, which is given the
  * same writes as events, and must hold the very same state after each.

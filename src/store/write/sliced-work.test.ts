@@ -1,3 +1,4 @@
+// @isolation simulated
 /** What a command works on ahead: it comes to an end though memory is so short that everything leaves at once. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /** Edits of strings: all of them take effect, in the order of their stamps, whoever folds them and when. */
 
 import assert from 'node:assert/strict';

@@ -1,3 +1,4 @@
+// @isolation simulated
 /**
  * Undoing what this node wrote to a key: it is as if that had never been, whatever was written before, between and
  * since.

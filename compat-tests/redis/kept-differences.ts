@@ -1,0 +1,275 @@
+// The deliberate differences from Redis, each with its reason. A difference listed here does not fail the suite. An
+// entry that no longer matches any difference is reported, so that the list stays true. docs/COMMANDS.md has its
+// reasons.
+
+import type { Protocol } from '../harness/sequences/play.ts';
+
+export interface KeptDifference {
+  /** The family's name; `random` for the random sequences. */
+  family: string;
+  /** The sequence's name; left out, every sequence of the family. */
+  sequence?: string | RegExp;
+  /** The step's label as the report prints it; left out, every step of the sequence. */
+  step?: string | RegExp;
+  /** Left out, both protocols. */
+  protocol?: Protocol;
+  /** Why Gramme answers something else on purpose. */
+  reason: string;
+}
+
+const ENCODING =
+  'Gramme has no encodings of its own; OBJECT ENCODING answers what Redis would most likely have, and does not follow every rewrite';
+const CURSORS = 'cursors are read as in Redis 7.0: an empty one is 0, and a negative one is taken';
+const VALKEY = 'COMMAND also names options and subcommands that only Valkey has';
+const IN_SCRIPTS = 'scripts may call commands that wait, as in Redis 7.2; there they do not wait';
+
+export const KEPT_DIFFERENCES: readonly KeptDifference[] = [
+  { family: 'strings', step: /^OBJECT ENCODING/, reason: ENCODING },
+  {
+    family: 'strings',
+    step: /^PEXPIRETIME/,
+    reason: 'times of expiry are kept up to 2^53 ms, 285,000 years from 1970; later ones are that',
+  },
+  {
+    family: 'keys',
+    sequence: 'DUMP of a compressible string',
+    reason: 'Gramme writes strings plain; RESTORE reads compressed ones too',
+  },
+  { family: 'sets', step: 'OBJECT ENCODING m', reason: ENCODING },
+  { family: 'keys', step: /^SCAN (-1|""|" 0")$/, reason: CURSORS },
+  { family: 'hashes', step: /^HSCAN k (-1|"")$/, reason: CURSORS },
+  {
+    family: 'sorting',
+    step: 'SORT f',
+    reason: 'SORT takes an empty text as 0, and blanks before a number, as Redis 7.0 does',
+  },
+  { family: 'keys', step: /^RESTORE unchecked/, reason: 'RESTORE checks every checksum; Redis skips one that is zero' },
+  {
+    family: 'lists',
+    step: /^LSET k 9223372036854775807/,
+    reason: 'an index beyond 32 bits is out of range; Redis cuts it short, and may change another element',
+  },
+  {
+    family: 'users',
+    sequence: 'a key that is forbidden between MULTI and EXEC',
+    step: /EXEC|GET/,
+    reason: 'EXEC checks the keys of each command again; Redis 8.8 may write one that has been forbidden since',
+  },
+  {
+    family: 'server',
+    step: 'COMMAND INFO wait',
+    reason: 'WAIT is not in `@blocking`, as in Redis 7.0, so that users with `-@blocking` keep it',
+  },
+  { family: 'hashes', step: 'COMMAND DOCS hsetex', reason: VALKEY },
+  { family: 'zsets', step: 'COMMAND DOCS zscan', reason: VALKEY },
+  { family: 'server', step: 'COMMAND INFO client', reason: VALKEY },
+  {
+    family: 'protocol',
+    sequence: 'bulk length never ends',
+    reason: 'a length of more than 64 KB of digits ends the connection, as in Redis 7.0; Redis 8.8 waits for more',
+  },
+  { family: 'scripts', step: 'COMMAND INFO script', reason: VALKEY },
+  {
+    family: 'streams',
+    step: /^COMMAND DOCS x(info|read|readgroup|trim)$/,
+    reason: 'COMMAND DOCS has its own words and history, and groups some arguments differently',
+  },
+  {
+    family: 'server',
+    step: 'CONFIG SET maxmemory-policy BOGUS',
+    reason: 'the policies `volatile-lrm` and `allkeys-lrm` are not built',
+  },
+  {
+    family: 'server',
+    step: 'MODULE LIST',
+    reason: 'JSON, Bloom filters and search are listed as modules, and vector sets are not',
+  },
+  {
+    family: 'server',
+    step: 'CONFIG GET appendonly',
+    reason: 'Gramme always has its journal; appendonly is yes and stays so',
+  },
+  { family: 'server', step: 'CONFIG SET port x', reason: 'listening addresses are fixed while the server runs' },
+  {
+    family: 'protocol',
+    sequence: 'inline: unknown and wrong',
+    step: /silence/,
+    reason: 'a zero byte in an inline command keeps Redis from seeing the end of the line; Gramme sees it',
+  },
+];
+
+/** Tests of Redis's own suite that only Redis passes (`npm run redis-suite`), and why. */
+export interface KeptTests {
+  tests: readonly string[];
+  /** They pass on a node that is alone. */
+  onCluster?: true;
+  reason: string;
+}
+
+export const KEPT_TESTS: readonly KeptTests[] = [
+  {
+    tests: [
+      'Script - disallow write on OOM',
+      'allow-oom shebang flag',
+      'FUNCTION - deny oom',
+      'FUNCTION - verify OOM on function load and function restore',
+      'EXEC fails if there are errors while queueing commands #2',
+      'EXEC with at least one use-memory command should fail',
+      'DISCARD should not fail during OOM',
+      'reject script do not cause a Lua stack leak',
+      'Consistent eval error reporting',
+    ],
+    reason: 'no write is refused for lack of memory: what does not fit is on disk',
+  },
+  {
+    tests: ['Tracking invalidation message of eviction keys should be before response'],
+    reason: 'keys are evicted soon after the write that was too much, and not before the next command',
+  },
+  {
+    tests: [
+      'SCAN: Lazy-expire should not be wrapped in MULTI/EXEC',
+      'RANDOMKEY: Lazy-expire should not be wrapped in MULTI/EXEC',
+      'SWAPDB wants to wake blocked client, but the key already expired',
+      'MULTI + LPUSH + EXPIRE + DEBUG SLEEP on blocked client, key already expired',
+    ],
+    reason: 'they read what a master sends to its replicas, and there is no SYNC',
+  },
+  {
+    tests: ['not enough good replicas'],
+    reason: '`min-replicas-to-write` raises `write-min-nodes`, which asks for no more copies than a key has replicas',
+  },
+  {
+    tests: ['Timedout read-only scripts can be killed by SCRIPT KILL even when use pcall'],
+    reason:
+      'within pcall a script can not be paused, so it is ended by itself five seconds after `busy-reply-threshold`',
+  },
+  {
+    tests: ['Script block the time during execution'],
+    reason: 'DEBUG SLEEP stops nobody else, so a script can only call it before it writes',
+  },
+  {
+    tests: [
+      ...['blpop', 'brpop', 'brpoplpush', 'blmove', 'bzpopmin', 'bzpopmax'].map(
+        (name) => `EVAL - Scripts can't run ${name} command`,
+      ),
+      "EVAL - Scripts can't run XREAD and XREADGROUP with BLOCK option",
+    ],
+    reason: IN_SCRIPTS,
+  },
+  {
+    tests: ['CLIENT LIST', 'CLIENT INFO'],
+    reason: 'a line has the field `watch`, as in Redis 7.4',
+  },
+  {
+    tests: ['MIGRATE command is marked with movablekeys'],
+    reason: 'there is no MIGRATE; `gramme import` takes keys from one server to another',
+  },
+  {
+    tests: ['CONFIG SET rollback on apply error'],
+    reason: 'it changes the port, and listening addresses are fixed while the server runs',
+  },
+  {
+    tests: ['EXPIRES after AOF reload (without rewrite)'],
+    reason: 'it turns the append-only file off and on again, and the journal is always on',
+  },
+  {
+    tests: ['SWAPDB does not touch non-existing key replaced with stale key'],
+    reason: 'a watched key that was not there, and by SWAPDB is an expired one, has changed',
+  },
+  {
+    tests: ['query buffer resized correctly', 'query buffer resized correctly when not idle'],
+    reason: 'connections share one buffer for what they read, so CLIENT LIST shows none of their own',
+  },
+  {
+    tests: ['trim on SET with big value'],
+    reason: 'it is only played where `mem_allocator` is jemalloc',
+  },
+  {
+    tests: ['UNLINK can reclaim memory in background', 'FLUSHDB ASYNC can reclaim memory in background'],
+    reason: 'used_memory counts what is deleted until the JavaScript engine collects it, which may be later',
+  },
+  {
+    tests: [
+      'CONFIG GET hidden configs',
+      'FUNCTION - test debug reload different options',
+      'FUNCTION - test debug reload with nosave and noflush',
+      'Regression test for #11715',
+      'SRANDMEMBER with a dict containing long chain',
+      'verify reply buffer limits',
+    ],
+    reason: "they need directives and parts of DEBUG that show or change Redis's own inside",
+  },
+  {
+    tests: [
+      'SWAPDB is able to touch the watched keys that exist',
+      'SWAPDB is able to touch the watched keys that do not exist',
+      'SWAPDB does not touch watched stale keys',
+      'SWAPDB does not touch stale key replaced with another stale key',
+      'SWAPDB awakes blocked client',
+    ],
+    onCluster: true,
+    reason: 'SWAPDB is for a node that is alone: the members of a cluster can not change names at once',
+  },
+  {
+    tests: [
+      'MONITOR can log commands issued by the scripting engine',
+      'MONITOR can log commands issued by functions',
+      'command stats for scripts',
+    ],
+    onCluster: true,
+    reason: 'what a script calls at another node is neither shown nor counted',
+  },
+  {
+    tests: [
+      'SLOWLOG - Rewritten commands are logged as their original command',
+      'SLOWLOG - commands with too many arguments are trimmed',
+      'SLOWLOG - too long arguments are trimmed',
+      'SLOWLOG - get all slow logs',
+    ],
+    onCluster: true,
+    reason: 'a command is in the slow log of the node that has run it',
+  },
+  {
+    tests: ['Keyspace notifications: evicted events'],
+    onCluster: true,
+    reason: 'each node has a maxmemory of its own, and the test sets that of one',
+  },
+  {
+    tests: [
+      'Test both active and passive expires are skipped during client pause',
+      'lazy free a stream with all types of metadata',
+    ],
+    onCluster: true,
+    reason: 'expired and unlinked keys are counted by the node that removes them',
+  },
+  {
+    tests: ['LATENCY of expire events are correctly collected'],
+    onCluster: true,
+    reason: 'its script writes a million times, which on a busy machine takes longer than a script may',
+  },
+  {
+    tests: ['Redis should lazy expire keys'],
+    onCluster: true,
+    reason: 'DBSIZE leaves out expired keys that are still there',
+  },
+  {
+    tests: ['Tracking only occurs for scripts when a command calls a read-only command'],
+    onCluster: true,
+    reason: 'a script that runs at another node counts as reading and writing all keys that it names',
+  },
+  {
+    tests: [
+      'XADD auto-generated sequence is incremented for last ID',
+      'XADD auto-generated sequence is zero for future timestamp ID',
+      'XADD 0-* should succeed',
+      'XADD streamID edge',
+    ],
+    onCluster: true,
+    reason: 'sequence numbers have gaps, so that two sides of a network partition never make the same id',
+  },
+  {
+    tests: ['Circular BRPOPLPUSH'],
+    onCluster: true,
+    reason: 'a client that waits is served soon after the write that it waits for, and not before the next command',
+  },
+];

@@ -1,0 +1,182 @@
+// @isolation shared
+// Nodes that speak only TLS: what they tell clients of their addresses, and that the tool reaches all of them.
+
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { after, before, describe, test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+import { Cluster } from 'ioredis';
+import { connectTo, listOf, pairs, placeOf, type Target, withNode } from '../../src/cli/client/node-options.ts';
+import { startConsole } from '../../src/cli/console/console.ts';
+import { start as embed } from '../../src/index.ts';
+import { freshDirectory, killLeftovers, start } from '../durability/server.ts';
+import { Certificates, hasOpenssl } from '../harness/certificates.ts';
+import { BUS_OFFSET, freePort } from '../harness/ports.ts';
+import { runHere } from '../harness/tool-here.ts';
+import { eventually } from '../nemesis/cluster.ts';
+
+const TOOL = fileURLToPath(new URL('../../bin/gramme', import.meta.url));
+const WAIT_MS = 20_000;
+
+/** The tool in a process of its own, with this environment. */
+function gramme(args: string[], env: Record<string, string>): Promise<{ code: unknown; said: string }> {
+  return new Promise((resolve) =>
+    execFile(process.execPath, [TOOL, ...args], { env: { ...process.env, ...env } }, (error, out, err) =>
+      resolve({ code: error?.code ?? 0, said: out + err }),
+    ),
+  );
+}
+
+after(killLeftovers);
+
+describe('nodes with TLS', { skip: !hasOpenssl() && 'no openssl' }, () => {
+  let files: { cacert: string; cert: string; key: string };
+  let flags: string[];
+  let directives: string[];
+  let ports: number[];
+  const at = (port: number): Target => ({
+    host: '127.0.0.1',
+    port: String(port),
+    password: 'a b',
+    tls: true,
+    ...files,
+  });
+  const url = (port: number) => `rediss://:a%20b@127.0.0.1:${port}`;
+  const ask = (target: Target, ...args: string[]) => withNode(target, (node) => node.call(...args));
+  const masters = async (target: Target) =>
+    ((await ask(target, 'CLUSTER', 'SLOTS')) as unknown[][][]).map(([, , [host, port, , more]]) => [host, port, more]);
+
+  before(async () => {
+    const certificates = new Certificates(freshDirectory());
+    certificates.make('node', 'localhost');
+    const [cacert, cert, key] = ['ca.crt', 'node.crt', 'node.key'].map((name) => certificates.file(name));
+    files = { cacert, cert, key };
+    flags = ['--cacert', cacert, '--cert', cert, '--key', key];
+    directives = ['--tls-cert-file', cert, '--tls-key-file', key, '--tls-ca-cert-file', cacert, '--requirepass', 'a b'];
+    ports = [await freePort(), await freePort()];
+    const common = [...directives, '--port', '0', '--tls-cluster', 'yes', '--cluster-partitions', '16'];
+    common.push('--cluster-seeds', ports.map((port) => `127.0.0.1:${port + BUS_OFFSET}`).join(' '));
+    common.push('--cluster-auto-join', 'yes', '--cluster-enabled', 'yes', '--sentinel-master-name', 'm');
+    const own = (port: number) => ['--tls-port', String(port), '--cluster-port', String(port + BUS_OFFSET)];
+    await Promise.all(ports.map((port) => start(freshDirectory(), ...common, ...own(port))));
+    const isSettled = async (port: number) =>
+      /cluster_size:2\r.*partitions_moving:0\r/s.test(String(await ask(at(port), 'INFO', 'cluster', 'dynamo')));
+    assert.ok(await eventually(WAIT_MS, async () => (await isSettled(ports[0])) && isSettled(ports[1])));
+  });
+
+  test('CLUSTER, SENTINEL and DYNAMO RING name the TLS ports of all nodes', async () => {
+    const [own, other] = ports;
+    const target = at(own);
+    assert.deepEqual(new Set((await masters(target)).map(([, port]) => port)), new Set(ports));
+    const shards = listOf(await ask(target, 'CLUSTER', 'SHARDS')).flatMap((shard) => listOf(shard['nodes']));
+    assert.deepEqual(shards.map((node) => [node['tls-port'], node['port']]).sort(), [
+      [own, undefined],
+      [other, undefined],
+    ]);
+    for (const port of ports)
+      assert.match(String(await ask(target, 'CLUSTER', 'NODES')), new RegExp(`1:${port}@${port + BUS_OFFSET} `));
+    assert.deepEqual(await ask(target, 'SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'm'), ['127.0.0.1', String(own)]);
+    assert.equal(listOf(await ask(target, 'SENTINEL', 'SENTINELS', 'm'))[0]['port'], String(other));
+    const ring = listOf(pairs(await ask(target, 'DYNAMO', 'RING'))['nodes']);
+    assert.deepEqual(ring.map((node) => node['address']).sort(), [`127.0.0.1:${own}`, `127.0.0.1:${other}`]);
+  });
+
+  test('a cluster client, and the commands of the tool, reach every node', async (t) => {
+    const [ca, cert, key] = [files.cacert, files.cert, files.key].map((file) => readFileSync(file));
+    const redisOptions = { password: 'a b', tls: { ca, cert, key, servername: 'localhost' } };
+    const client = new Cluster([{ host: '127.0.0.1', port: ports[0] }], { redisOptions });
+    await Promise.all(Array.from({ length: 50 }, (_, i) => client.set(`k${i}`, i))).finally(() => client.disconnect());
+    const file = `${freshDirectory()}/dump.rdb`;
+    const status = await runHere('status', url(ports[0]), '--json', ...flags);
+    const exported = await runHere('export', file, '-u', url(ports[1]), '--json', ...flags);
+    assert.equal(JSON.parse(status.said).up, 2);
+    assert.equal(JSON.parse(exported.said).keys, 50);
+    const plain = await embed();
+    t.after(() => plain.stop());
+    const imported = await runHere('import', url(ports[0]), '--port', String(plain.port), ...flags);
+    const bench = await runHere(
+      'bench',
+      '--tls',
+      '-p',
+      String(ports[0]),
+      '-a',
+      'a b',
+      '--seconds',
+      '0.2',
+      '--reads',
+      '100',
+      ...flags,
+    );
+    assert.equal(await ask({ host: '127.0.0.1', port: String(plain.port) }, 'DBSIZE'), 50, imported.said);
+    assert.match(bench.said, /mode +cluster\ncommands +[1-9]\d*\nerrors +0\n/);
+  });
+
+  test('the console reaches every node', async () => {
+    const page = await startConsole({ ...placeOf(at(ports[0])), user: '', password: 'a b' }, 0);
+    try {
+      const isThere = async (port: number) => String(await ask(at(port), 'CLIENT', 'LIST')).includes('gramme-console');
+      assert.ok(await eventually(WAIT_MS, () => isThere(ports[1])));
+    } finally {
+      page.stop();
+    }
+  });
+
+  test('a health check takes everything from the environment, and options go before that', async () => {
+    const { cacert, cert, key } = files;
+    const env = { GRAMME_URL: url(ports[0]), GRAMME_CACERT: cacert, GRAMME_CERT: cert, GRAMME_KEY: key };
+    const nowhere = await freePort();
+    const [alive, ready, elsewhere] = await Promise.all([
+      gramme(['ping'], env),
+      gramme(['ping', '--ready'], env),
+      gramme(['ping', '--port', String(nowhere)], env),
+    ]);
+    assert.deepEqual([alive.code, ready.code, elsewhere.code], [0, 0, 1], alive.said + ready.said);
+    assert.match(elsewhere.said, new RegExp(`can't connect to 127.0.0.1:${nowhere}`));
+  });
+
+  test('a certificate is checked unless that is turned off, and errors say what is missing', async () => {
+    const target = at(ports[0]);
+    await assert.rejects(connectTo({ ...target, cacert: undefined }), /--cacert names the authority/);
+    await assert.rejects(connectTo({ ...target, cacert: files.key }), /--cacert .* holds no certificate/);
+    await assert.rejects(connectTo({ ...target, cert: undefined, key: undefined }), /wants a certificate|closed/);
+    assert.equal(await ask({ ...target, cacert: undefined, insecure: true }, 'PING'), 'PONG');
+    // an authority of the system signs for anybody, so the name counts
+    const ping = ['ping', url(ports[0]), '--cert', files.cert, '--key', files.key];
+    const env = { NODE_EXTRA_CA_CERTS: files.cacert };
+    const [unnamed, named] = await Promise.all([gramme(ping, env), gramme([...ping, '--sni', 'localhost'], env)]);
+    assert.match(unnamed.said, /--sni gives the name/);
+    assert.equal(named.code, 0, named.said);
+  });
+
+  test('a host name and another TLS port reach the other nodes as soon as they are set', async () => {
+    const [asked, named] = ports.map(at);
+    await ask(named, 'CONFIG', 'SET', 'cluster-announce-hostname', 'b.example', 'cluster-announce-tls-port', '6400');
+    const told = async () => (await masters(asked)).find(([, port]) => port === 6400);
+    assert.ok(await eventually(WAIT_MS, async () => (await told()) !== undefined));
+    assert.deepEqual(await told(), ['127.0.0.1', 6400, ['hostname', 'b.example']]);
+    assert.match(String(await ask(asked, 'CLUSTER', 'NODES')), /127\.0\.0\.1:6400@\d+,b\.example master/);
+    await ask(asked, 'CONFIG', 'SET', 'cluster-preferred-endpoint-type', 'hostname');
+    assert.deepEqual(await told(), ['b.example', 6400, ['ip', '127.0.0.1']]);
+    assert.equal((await masters(asked)).find(([, port]) => port === ports[0])?.[0], '?');
+    assert.equal(listOf(await ask(asked, 'SENTINEL', 'SENTINELS', 'm'))[0]['ip'], 'b.example');
+    await ask(asked, 'CONFIG', 'SET', 'cluster-preferred-endpoint-type', 'unknown-endpoint');
+    assert.deepEqual(await told(), [null, 6400, ['ip', '127.0.0.1', 'hostname', 'b.example']]);
+    await assert.rejects(ask(named, 'CONFIG', 'SET', 'cluster-announce-hostname', 'a,b'), /may only contain/);
+  });
+
+  test('a node with both ports names the one that the client speaks, and an IPv6 address as Redis does', async () => {
+    const secure = await freePort();
+    const more = ['--cluster-enabled', 'yes', '--cluster-announce-ip', '::1', '--sentinel-master-name', 'm'];
+    const { port: plain } = await start(freshDirectory(), ...directives, '--tls-port', String(secure), ...more);
+    for (const port of [secure, plain]) {
+      const target = { ...at(port), tls: port === secure };
+      assert.deepEqual(await masters(target), [['::1', port, []]]);
+      assert.ok(String(await ask(target, 'CLUSTER', 'NODES')).includes(` ::1:${port}@${plain + BUS_OFFSET} `));
+      const [node] = listOf(listOf(await ask(target, 'CLUSTER', 'SHARDS'))[0]['nodes']);
+      assert.deepEqual([node['ip'], node['endpoint'], node['port'], node['tls-port']], ['::1', '::1', plain, secure]);
+      assert.deepEqual(await ask(target, 'SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'm'), ['::1', String(port)]);
+      assert.equal(listOf(pairs(await ask(target, 'DYNAMO', 'RING'))['nodes'])[0]['address'], `[::1]:${port}`);
+    }
+  });
+});

@@ -1,0 +1,120 @@
+// @isolation shared
+/** Programs log in as users, on one node and on three. */
+import assert from 'node:assert/strict';
+import * as fs from 'node:fs';
+import * as os from 'node:os';
+import * as path from 'node:path';
+import { after, before, type TestContext, test } from 'node:test';
+import type { Redis } from 'ioredis';
+import { createClient } from 'redis';
+import { type Directives, type RunningCluster, start, startCluster } from '../../src/index.ts';
+import { IOREDIS } from '../clients/programs/clients.ts';
+
+const RULES = 'on >secret ~app:* &app:* +@all -@dangerous +info'.split(' ');
+
+async function serve(t: TestContext, directives: Directives) {
+  const server = await start(directives);
+  t.after(() => server.stop());
+  return server;
+}
+
+test('ioredis and node-redis log in by options and by URL', async (t) => {
+  const { port } = await serve(t, { user: ['app', ...RULES] });
+  const url = `redis://app:secret@127.0.0.1:${port}`;
+  for (const [name, AnyRedis] of IOREDIS) {
+    for (const redis of [new AnyRedis({ port, username: 'app', password: 'secret' }), new AnyRedis(url)]) {
+      t.after(() => redis.disconnect());
+      assert.equal(await redis.acl('WHOAMI'), 'app', name);
+      assert.equal(await redis.set('app:1', 'v'), 'OK');
+      await assert.rejects(redis.get('other'), /^ReplyError: NOPERM No permissions to access a key/);
+      await assert.rejects(redis.flushall(), /NOPERM .* run the 'flushall' command/);
+    }
+  }
+  const client = await createClient({ url }).connect();
+  t.after(() => client.destroy());
+  assert.equal(await client.aclWhoAmI(), 'app');
+  assert.equal(await client.get('app:1'), 'v');
+  await assert.rejects(client.get('other'), /NOPERM/);
+  const stranger = createClient({ url: url.replace('secret', 'wrong'), socket: { reconnectStrategy: false } });
+  stranger.on('error', () => {});
+  await assert.rejects(stranger.connect(), /WRONGPASS/);
+});
+
+test('a file of users is read at the start, written by ACL SAVE, and read again by ACL LOAD', async (t) => {
+  const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'users-'));
+  t.after(() => fs.rmSync(dir, { recursive: true }));
+  const file = path.join(dir, 'users.acl');
+  fs.writeFileSync(file, `user app ${RULES.join(' ')}\nuser j\xfc on nopass +ping\n`, 'latin1');
+  const { port } = await serve(t, { dir, aclfile: 'users.acl' });
+  const [, AnyRedis] = IOREDIS[0];
+  const connect = (username?: string) => {
+    const redis = new AnyRedis({ port, username, password: username && 'secret', retryStrategy: () => null });
+    redis.on('error', () => {});
+    t.after(() => redis.disconnect());
+    return redis;
+  };
+  const [admin, app] = [connect(), connect('app')];
+  assert.equal(await app.acl('WHOAMI'), 'app');
+  await admin.acl('SETUSER', 'later', 'on', '>p', '+get', '~*');
+  assert.equal(await admin.acl('SAVE'), 'OK');
+  const written = fs.readFileSync(file, 'latin1');
+  assert.match(
+    written,
+    /^user app on sanitize-payload #\w{64} .*\nuser default on nopass .*\nuser j\xfc on nopass .*\nuser later on sanitize-payload #/,
+  );
+  fs.appendFileSync(file, 'user later off\n');
+  await assert.rejects(admin.acl('LOAD'), /Duplicate user 'later' found on line 5/);
+  assert.equal(await app.acl('WHOAMI'), 'app');
+  fs.writeFileSync(file, written.replace(/^user later.*\n/m, ''), 'latin1');
+  const closed = new Promise((resolve) => app.once('end', resolve));
+  assert.equal(await admin.acl('LOAD'), 'OK');
+  await closed;
+  assert.equal((await admin.acl('USERS')).length, 3);
+});
+
+// ---------------------------------------------------------------------- three nodes
+
+let cluster: RunningCluster;
+let app: Redis;
+const KEYS = Array.from({ length: 30 }, (_, i) => i);
+
+before(async () => {
+  cluster = await startCluster(3);
+  const [, AnyRedis] = IOREDIS[0];
+  const admin = new AnyRedis(cluster.nodes[0].url);
+  await admin.acl('SETUSER', 'app', ...RULES, '-incr');
+  await Promise.all(KEYS.map((i) => admin.set(`other:${i}`, 'theirs')));
+  admin.disconnect();
+  app = new AnyRedis({ port: cluster.nodes[0].port, username: 'app', password: 'secret' });
+});
+after(async () => {
+  app?.disconnect();
+  await cluster?.stop();
+});
+
+test('a user of one node may use the keys of all nodes', async () => {
+  await Promise.all(KEYS.map((i) => app.set(`app:${i}`, i)));
+  assert.deepEqual(await app.mget(KEYS.map((i) => `app:${i}`)), KEYS.map(String));
+  for (const i of KEYS) await assert.rejects(app.get(`other:${i}`), /NOPERM/);
+});
+
+test('scripts have only the rights of their user, on whatever node they run', async () => {
+  for (const i of KEYS) {
+    // the script runs at its first key's coordinator, and uses another key that it does not declare
+    const use = (script: string, ...args: string[]) => app.eval(script, 1, `app:${i}`, ...args);
+    assert.equal(await use("return redis.call('get', ARGV[1])", `app:${(i + 1) % 30}`), String((i + 1) % 30));
+    await assert.rejects(use("return redis.call('get', ARGV[1])", `other:${i}`), /No permissions to access a key/);
+    await assert.rejects(use("return redis.call('incr', KEYS[1])"), /no permissions to run the 'incr' command/);
+    assert.deepEqual(
+      await use("return {redis.acl_check_cmd('get', KEYS[1]), redis.acl_check_cmd('get', ARGV[1])}", `other:${i}`),
+      [1, null],
+    );
+    const reply = await app.multi().eval("return redis.pcall('set', ARGV[1], 1)", 1, `app:${i}`, `other:${i}`).exec();
+    assert.match(String(reply?.[0]), /No permissions to access a key/);
+  }
+});
+
+test('within MULTI, rights are checked at the node of the connection', async () => {
+  for (const i of KEYS.slice(0, 10))
+    assert.deepEqual((await app.multi().set(`app:${i}`, 'v').acl('WHOAMI').exec())?.[1], [null, 'app']);
+});

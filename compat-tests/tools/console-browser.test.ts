@@ -1,0 +1,209 @@
+// @isolation shared
+/**
+ * The console's page in a real browser, beside three nodes: one is killed and comes back, and somebody finds and
+ * settles two versions, makes a key and types commands, also on a phone.
+ * The browser is the `chromium` that is found on PATH, or the program that GRAMME_BROWSER names; without one this is
+ * skipped.
+ */
+import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
+import { test } from 'node:test';
+import { chromium, type Page } from 'playwright-core';
+import { startConsole } from '../../src/cli/console/console.ts';
+import { ThreeNodes } from '../harness/three-nodes.ts';
+import { eventually } from '../nemesis/cluster.ts';
+
+const EVIL = '<img src=x onerror=alert(1)>';
+/** How long anything may take to come true on a busy machine, in ms. */
+const WAIT_MS = 60_000;
+const DESKTOP = { width: 1280, height: 800 };
+const PHONE = { width: 360, height: 740 };
+
+function browser(): string {
+  const named = process.env['GRAMME_BROWSER'] ?? '';
+  if (named !== '') return named;
+  return spawnSync('sh', ['-c', 'command -v chromium'], { encoding: 'utf8' }).stdout.trim();
+}
+
+const program = browser();
+const nodes = new ThreeNodes();
+
+async function says(page: Page, text: RegExp): Promise<void> {
+  await page.locator('h1', { hasText: text }).waitFor();
+}
+
+async function hasNoSideScroll(tab: Page): Promise<void> {
+  assert.equal(await tab.evaluate('document.documentElement.scrollWidth'), PHONE.width);
+}
+
+async function readsTheNodesOnAPhone(tab: Page, down: string): Promise<void> {
+  await tab.setViewportSize(PHONE);
+  const row = tab.locator('#cluster tr', { hasText: down });
+  await row.getByRole('button', { name: /Remove/ }).waitFor();
+  const state = row.locator('[data-label=State]');
+  // this fails if something else lies over it
+  await state.click({ trial: true });
+  const [words, button] = [(await state.boundingBox())!, (await row.getByRole('button').boundingBox())!];
+  assert.ok(words.x + words.width <= PHONE.width && button.y >= words.y + words.height);
+  await hasNoSideScroll(tab);
+  await tab.setViewportSize(DESKTOP);
+}
+
+/** There are 150 keys `user:N:name`, and nothing else with a separator. */
+async function browsesAndMakesKeys(tab: Page): Promise<void> {
+  await tab.getByLabel('Only keys with siblings').uncheck();
+  await tab.locator('summary', { hasText: 'user: 150 keys' }).click();
+  await tab.getByRole('button', { name: 'Show more (50 left)' }).click();
+  await tab.getByRole('link', { name: /^149:name string/ }).click();
+  await tab.getByRole('heading', { name: 'user:149:name' }).waitFor();
+
+  await tab.getByRole('button', { name: 'New key …' }).click();
+  const dialog = tab.getByRole('dialog');
+  await dialog.getByLabel('Name').fill('user:1:name');
+  await dialog.getByLabel('Type').selectOption('hash');
+  await dialog.getByLabel('First field').fill('colour');
+  await dialog.getByLabel('Value').fill(EVIL);
+  await dialog.getByLabel('Seconds to live').fill('36000');
+  await dialog.getByRole('button', { name: 'Create' }).click();
+  await dialog.getByText('there is a key of that name already').waitFor();
+  await dialog.getByLabel('Name').fill('user:1:likes');
+  await dialog.getByRole('button', { name: 'Create' }).click();
+  await tab.getByRole('cell', { name: EVIL, exact: true }).waitFor();
+  await tab.locator('a[aria-current]', { hasText: /^likeshash.*expires in 10 h/ }).waitFor();
+}
+
+async function makesAndEditsADocument(tab: Page): Promise<void> {
+  const text = `{"b":9007199254740993,"1":["${EVIL}ü"]}`;
+  await tab.getByRole('button', { name: 'New key …' }).click();
+  const dialog = tab.getByRole('dialog');
+  await dialog.getByLabel('Name').fill('order');
+  await dialog.getByLabel('Type').selectOption('JSON');
+  await dialog.getByLabel('Document').fill(text);
+  await dialog.getByRole('button', { name: 'Create' }).click();
+  await tab.locator('a[aria-current]', { hasText: /^orderJSON/ }).waitFor();
+  const card = tab.getByRole('region', { name: 'Document' });
+  const shown = `{\n  "b": 9007199254740993,\n  "1": [\n    "${EVIL}ü"\n  ]\n}`;
+  assert.equal(await card.locator('pre').textContent(), shown);
+  await card.getByRole('button', { name: 'Edit' }).click();
+  await card.getByLabel('New document').fill(shown.replace('993', '995'));
+  await card.getByRole('button', { name: 'Save' }).click();
+  await card.locator('pre', { hasText: '995' }).waitFor();
+  await card.getByLabel('Path').fill('$.b');
+  await card.getByRole('button', { name: 'Show' }).click();
+  await card.locator('pre', { hasText: /^\[\s+9007199254740995\s+]$/ }).waitFor();
+}
+
+async function looksAtABloomFilter(tab: Page): Promise<void> {
+  await nodes.call(0, 'BF.MADD', 'seen', 'a', 'b');
+  await tab.getByRole('button', { name: 'Find', exact: true }).click();
+  await tab.getByRole('link', { name: /^seen Bloom filter/ }).click();
+  await tab.getByRole('row', { name: 'Number of items inserted 2' }).waitFor();
+}
+
+/** One node is down, and the page has a phone's size. */
+async function findsTheLargestKey(tab: Page): Promise<void> {
+  await nodes.call(0, 'SET', `${EVIL}:large`, 'x'.repeat(50_000));
+  await tab.getByRole('link', { name: 'Top' }).click();
+  await tab.getByRole('button', { name: 'Measure' }).click();
+  await tab.getByText(/ is left out: /).waitFor();
+  await tab.getByRole('row', { name: /^user: 151 / }).waitFor();
+  await hasNoSideScroll(tab);
+  await tab.getByRole('region', { name: 'Large keys' }).getByRole('link').first().click();
+  await tab.getByRole('heading', { name: `${EVIL}:large` }).waitFor();
+}
+
+async function typesCommands(tab: Page): Promise<void> {
+  await tab.setViewportSize(PHONE);
+  await tab.getByRole('link', { name: 'Commands' }).click();
+  const line = tab.getByLabel('Command', { exact: true });
+  const lines = ['HGETALL "user:1:likes"', 'SELECT 1', 'EXISTS user:1:likes', 'SUBSCRIBE news'];
+  for (const text of lines) {
+    await line.fill(text);
+    await line.press('Enter');
+  }
+  await tab.getByText(/SUBSCRIBE is for a connection that keeps listening/).waitFor();
+  const replies = await tab.getByRole('log').locator('pre').allTextContents();
+  assert.deepEqual(replies.slice(0, 3), [`1) "colour"\n2) "${EVIL}"`, 'OK', '(integer) 0']);
+  await line.fill('half typed');
+  const brought: string[] = [];
+  for (const key of ['ArrowUp', 'ArrowUp', 'ArrowDown', 'ArrowDown']) {
+    await line.press(key);
+    brought.push(await line.inputValue());
+  }
+  assert.deepEqual(brought, [lines[3], lines[2], lines[3], 'half typed']);
+  await hasNoSideScroll(tab);
+}
+
+test('a person looks after a cluster', { skip: program === '' && 'there is no chromium' }, async () => {
+  const page = await startConsole(
+    { host: '127.0.0.1', port: nodes.ports[0], user: '', password: '', isSecure: false },
+    0,
+  );
+  const window = await chromium.launch({ executablePath: program, args: ['--disable-background-networking'] });
+  try {
+    const tab = await window.newPage({ viewport: DESKTOP });
+    tab.setDefaultTimeout(WAIT_MS);
+    const wrong: string[] = [];
+    tab.on('pageerror', (error) => wrong.push(String(error)));
+    // the browser reports each question that the console refuses
+    tab.on(
+      'console',
+      (line) => line.type() === 'error' && !/status of 400/.test(line.text()) && wrong.push(line.text()),
+    );
+    tab.on('dialog', (dialog) => {
+      wrong.push(`it ran what a key holds: ${dialog.message()}`);
+      void dialog.dismiss();
+    });
+    await tab.goto(page.url);
+    await says(tab, /All 3 nodes are up and every key has its copies/);
+    await tab.locator('.chart canvas').nth(6).waitFor();
+
+    nodes.cluster.kill(2);
+    await says(tab, /1 of 3 nodes has been down since \d\d:\d\d/);
+    for (const value of ['<script>alert(1)</script> pen', '<script>alert(1)</script> cup'])
+      await nodes.call(0, 'DSET', EVIL, value);
+    await says(tab, /1 key is waiting for it; nothing is lost/);
+    assert.match((await tab.locator('.ring .mark').allTextContents()).join(' '), /node \d is down/);
+    await readsTheNodesOnAPhone(tab, `:${nodes.ports[2]}`);
+
+    await nodes.call(0, 'MSET', ...Array.from({ length: 150 }, (_, i) => [`user:${i}:name`, 'Ada']).flat());
+    await tab.getByRole('link', { name: 'Keys' }).click();
+    await tab.getByLabel('Only keys with siblings').check();
+    await tab.getByText('1 key with siblings', { exact: true }).waitFor();
+    await tab.getByRole('link', { name: EVIL }).click();
+    await tab.getByRole('heading', { name: 'Version 2' }).waitFor();
+    assert.deepEqual(await tab.locator('mark').allTextContents(), ['cup', 'pen']);
+    await tab.getByRole('button', { name: 'Where is it?' }).click();
+    await tab.getByText(/keeps a hint for/).waitFor();
+
+    // somebody else is faster
+    await nodes.call(0, 'DSET', EVIL, 'hat');
+    await tab.getByLabel('Or write what is to stand in their place').fill('pen, cup');
+    await tab.getByRole('button', { name: 'Save in place of all' }).click();
+    await tab.getByText(/Somebody else was faster/).waitFor();
+    assert.deepEqual(await tab.locator('.version pre').allTextContents(), ['pen, cup', 'hat']);
+    await tab.getByRole('button', { name: 'Keep this one' }).first().click();
+    await tab.getByText('Saved.').waitFor();
+    assert.deepEqual(((await nodes.call(0, 'DGET', EVIL)) as unknown[])[1], ['pen, cup']);
+    await tab.getByText('No key has siblings.').waitFor();
+
+    await browsesAndMakesKeys(tab);
+    await makesAndEditsADocument(tab);
+    await looksAtABloomFilter(tab);
+    await typesCommands(tab);
+    await findsTheLargestKey(tab);
+
+    await nodes.cluster.restart(2);
+    await says(tab, /All 3 nodes are up and every key has its copies/);
+    assert.ok(
+      await eventually(
+        WAIT_MS,
+        async () => ((await nodes.call(2, 'DYNAMO', 'PEEK', EVIL)) as string[][])[1][0] === 'pen, cup',
+      ),
+    );
+    assert.deepEqual(wrong, []);
+  } finally {
+    await window.close();
+    page.stop();
+  }
+});

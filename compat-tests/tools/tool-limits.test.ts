@@ -1,0 +1,235 @@
+// @isolation process
+/** The tools against the limits of a server: all keys arrive, in parts if need be, or the tool fails and says why. */
+
+import assert from 'node:assert/strict';
+import * as net from 'node:net';
+import { join } from 'node:path';
+import { after } from 'node:test';
+import { Redis } from 'ioredis';
+import { ToolConnection } from '../../src/cli/client/connection.ts';
+import { KeyReader } from '../../src/cli/migrate/key-reader.ts';
+import { TargetWriter } from '../../src/cli/migrate/target-writer.ts';
+import { type Directives, start } from '../../src/index.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
+import { freshDirectory, killLeftovers } from '../durability/server.ts';
+import { contents } from '../harness/contents.ts';
+import { hasRedisServer, startRedis } from '../harness/servers.ts';
+import { runHere, succeeds } from '../harness/tool-here.ts';
+
+const FAR = Date.now() + 3_600_000;
+const ends: (() => unknown)[] = [killLeftovers];
+after(async () => {
+  for (const end of ends.reverse()) await end();
+});
+
+interface Node {
+  redis: Redis;
+  port: string;
+}
+
+function connected(server: { port: number; stop(): unknown }): Node {
+  const redis = new Redis(server.port);
+  ends.push(
+    () => server.stop(),
+    () => redis.disconnect(),
+  );
+  return { redis, port: String(server.port) };
+}
+
+const node = async (more: Directives = {}) => connected(await start({ 'cluster-partitions': 4, ...more }));
+const onDisk = (more: Directives = {}) => node({ engine: 'sqlite', dir: freshDirectory(), ...more });
+
+async function run(redis: Redis, commands: (string | number | Buffer)[][]): Promise<void> {
+  await Promise.all(commands.map(([name, ...args]) => redis.call(String(name), ...args)));
+}
+
+/** Keys of all types, each of which has about `count` times `bytes`. */
+async function fill(redis: Redis, count: number, bytes: number, hasFieldTtls = true): Promise<void> {
+  const words = Array.from({ length: count }, (_, i) => `${i}`.padEnd(bytes, '\xfc'));
+  await run(redis, [
+    ['SET', 'string', words.join(''), 'PXAT', FAR],
+    ['RPUSH', 'list', ...words, words[0]],
+    ['PEXPIREAT', 'list', FAR],
+    ['SADD', 'set', ...words],
+    ['ZADD', 'zset', '-inf', 'low', ...words.flatMap((word, i) => [i / 3, word])],
+    ['HSET', 'hash', ...words.flatMap((word, i) => [i, word])],
+    ...(hasFieldTtls ? [['HPEXPIREAT', 'hash', FAR, 'FIELDS', count - 1, ...[...words.keys()].slice(1)]] : []),
+    ...words.map((word, i) => ['XADD', 'stream', `${i + 1}-1`, 'f', word]),
+    ['XGROUP', 'CREATE', 'stream', 'workers', 0],
+    ['XGROUP', 'CREATE', 'stream', 'late', '$'],
+    ['XGROUP', 'CREATECONSUMER', 'stream', 'late', 'idle'],
+    ['XREADGROUP', 'GROUP', 'workers', 'ann', 'COUNT', 3, 'STREAMS', 'stream', '>'],
+    ['XREADGROUP', 'GROUP', 'workers', 'bob', 'COUNT', 3, 'STREAMS', 'stream', '>'],
+    ['XCLAIM', 'stream', 'workers', 'ann', 0, '6-1'],
+    // these stay pending
+    ['XTRIM', 'stream', 'MINID', '2-1'],
+    ['XDEL', 'stream', '4-1', `${count}-1`],
+  ]);
+}
+
+/** With what the stream would deliver next. */
+async function allOf({ redis }: Node): Promise<unknown> {
+  const info = (await redis.xinfo('STREAM', 'stream')) as string[];
+  const facts = ['last-generated-id', 'max-deleted-entry-id', 'entries-added'].map((x) => info[info.indexOf(x) + 1]);
+  await redis.copy('stream', 'next');
+  const next = await redis.xreadgroup('GROUP', 'workers', 'cy', 'COUNT', 1, 'STREAMS', 'next', '>');
+  await redis.del('next');
+  return [await contents(redis), facts, next];
+}
+
+async function fails(why: RegExp, ...args: string[]): Promise<void> {
+  const { code, said } = await runHere(...args);
+  assert.match(said, why);
+  assert.notEqual(code, 0);
+}
+
+/** Paths of a backup and of a snapshot. */
+async function saved({ port }: Node): Promise<{ backup: string; snapshot: string }> {
+  const [backup, snapshot] = ['backup', 'dump.rdb'].map((name) => join(freshDirectory(), name));
+  await succeeds('backup', backup, '--port', port);
+  await succeeds('export', snapshot, '--port', port);
+  return { backup, snapshot };
+}
+
+/** Reads each collection in pages, and writes it in parts. */
+async function copyInParts(from: Node, to: Node): Promise<void> {
+  const open = ({ port }: Node) => ToolConnection.open('127.0.0.1', Number(port), undefined, 0, true);
+  const [source, target] = [await open(from), await open(to)];
+  const call = (...args: string[]) => {
+    assert.ok(args[0] !== 'DUMP' || args[1] === 'string', `DUMP ${args[1]}`);
+    return source.call(...args);
+  };
+  try {
+    const writer = new TargetWriter(target, false, null, assert.fail);
+    writer.wholeBytes = 0;
+    await writer.writeAll(new KeyReader({ call }, 0).readAll());
+    await writer.idle();
+  } finally {
+    source.close();
+    target.close();
+  }
+}
+
+test('keys of all types are read in pages and written in parts', async () => {
+  const [from, to] = [await node(), await node()];
+  await fill(from.redis, 40, 8);
+  await copyInParts(from, to);
+  assert.deepEqual(await allOf(to), await allOf(from));
+});
+
+test('restore --match brings back the keys that match, and fails if there is none', async () => {
+  const { redis, port } = await onDisk();
+  const binary = Buffer.from([255, 42]);
+  await redis.mset('user:7', 'old', 'user:8', 'old', 'grüß', 'x', 'other', 'x', binary, 'x', Buffer.of(255, 1), 'x');
+  const backup = join(freshDirectory(), 'backup');
+  await succeeds('backup', backup, '--port', port);
+  await run(redis, [['FLUSHALL'], ['SET', 'user:8', 'new']]);
+  const restore = ['restore', backup, '--port', port];
+  await succeeds(...restore, '--match', 'user:*', '--match', 'grü*', '--match', '\\xff\\x2a');
+  assert.deepEqual(await redis.mget('user:7', 'user:8', 'grüß', binary), ['old', 'new', 'x', 'x']);
+  assert.equal(await redis.dbsize(), 4);
+  await fails(/--match "nobody": no key/, ...restore, '--replace', '--match', 'user:8', '--match', 'nobody');
+  assert.equal(await redis.get('user:8'), 'old');
+});
+
+longTest('so are those of Redis, and back', { skip: !hasRedisServer() && 'no redis-server' }, async () => {
+  const [from, ours, back] = [connected(await startRedis()), await node(), connected(await startRedis())];
+  await fill(from.redis, 2100, 70, false);
+  await copyInParts(from, ours);
+  await copyInParts(ours, back);
+  for (const copy of [ours, back]) assert.deepEqual(await allOf(copy), await allOf(from));
+});
+
+longTest('keys go into a server that takes only short commands', async () => {
+  const from = await onDisk();
+  await fill(from.redis, 1200, 500);
+  await from.redis.append('string', 'x'.repeat(1_000_000));
+  const { backup, snapshot } = await saved(from);
+  const expected = await allOf(from);
+  const limits: Directives[] = [
+    { 'client-query-buffer-limit': '1mb' },
+    { 'maxmemory-clients': '1mb' },
+    { 'client-query-buffer-limit': '1mb', 'linearizable-keys': 'all s l h z' },
+  ];
+  for (const limit of limits)
+    for (const tool of [
+      ['restore', backup],
+      ['import', snapshot],
+      ['import', `redis://127.0.0.1:${from.port}`],
+    ]) {
+      const to = await node(limit);
+      await succeeds(...tool, '--port', to.port);
+      await to.redis.config('SET', 'maxmemory-clients', '0');
+      if (limit['linearizable-keys'] === undefined) assert.deepEqual(await allOf(to), expected);
+      else assert.deepEqual(await contents(to.redis), await contents(from.redis));
+    }
+});
+
+longTest('a limit that keys can not pass is named, and nothing is left in part', async () => {
+  const from = await onDisk();
+  const long = 'x'.repeat(1_100_000);
+  await run(from.redis, [
+    ['SET', 'string', long],
+    ['RPUSH', 'list', 'a', 'b', long],
+    ...['one', 'two', 'three'].map((value) => ['DSET', 'cart', value]),
+    ...Array.from({ length: 3000 }, (_, i) => ['SET', `key:${i}`, 'x'.repeat(1000)]),
+    ['SELECT', 3],
+    ['SET', 'far', 'x'],
+  ]);
+  const { backup, snapshot } = await saved(from);
+  const login = ['--user', 'tool', '--password', 'pw'];
+  for (const tool of [
+    ['restore', backup, '--replace'],
+    ['import', snapshot, '--replace'],
+  ]) {
+    const refuses = async (why: RegExp, limit: Directives, setUp: string[][] = [], ...more: string[]) => {
+      const to = await onDisk(limit);
+      await run(to.redis, [['SET', 'string', 'mine'], ...setUp]);
+      await fails(why, ...tool, '--port', to.port, ...more);
+      return to.redis;
+    };
+    const short = await refuses(/"list": a value has 1100000 .* proto-max-bulk-len/, { 'proto-max-bulk-len': '1mb' });
+    assert.deepEqual([await short.exists('list'), await short.get('string')], [0, 'mine']);
+    await refuses(/"list": a command .* client-query-buffer-limit/, { 'client-query-buffer-limit': '1mb' });
+    await refuses(/evict.*maxmemory/, { maxmemory: '1mb', 'maxmemory-policy': 'allkeys-lru' });
+    await refuses(/database/, { databases: 2 });
+    await refuses(/"list": NOPERM/, {}, [['ACL', 'SETUSER', 'tool', 'on', '>pw', '~key:*', '+@all']], ...login);
+    const blind = [['ACL', 'SETUSER', 'tool', 'on', '>pw', '~*', '+@all', '-config']];
+    await refuses(/client-query-buffer-limit/, { 'client-query-buffer-limit': '1mb' }, blind, ...login);
+  }
+  const few = await node({ 'max-siblings': 2 });
+  await fails(/DSET cart: .*siblings/, 'restore', backup, '--port', few.port);
+  assert.equal(await few.redis.get('cart'), 'three');
+  await from.redis.call('ACL', 'SETUSER', 'tool', 'on', '>pw', '~key:*', '+@all');
+  await fails(/NOPERM/, 'export', snapshot, '--port', from.port, ...login);
+});
+
+longTest('a key whose parts break off expires, and is not kept as if it were whole', async () => {
+  const [from, to] = [await onDisk(), await node({ 'client-query-buffer-limit': '1mb' })];
+  await from.redis.rpush('list', ...Array.from({ length: 3000 }, (_, i) => `${i}`.padEnd(1000)));
+  const { backup } = await saved(from);
+  const breaking = net.createServer((client) => {
+    const server = net.connect(Number(to.port), '127.0.0.1');
+    client.pipe(server).pipe(client);
+    client.on('data', () => client.bytesRead > 1_000_000 && client.destroy());
+    client.on('close', () => server.destroy());
+    for (const socket of [client, server]) socket.on('error', () => {});
+  });
+  await new Promise<void>((resolve) => breaking.listen(0, '127.0.0.1', resolve));
+  ends.push(() => breaking.close());
+  await fails(
+    /"list" is unfinished/,
+    'restore',
+    backup,
+    '--port',
+    String((breaking.address() as net.AddressInfo).port),
+  );
+  const ttl = await to.redis.ttl('list');
+  assert.ok(ttl > 0 && ttl <= 60 && (await to.redis.llen('list')) < 3000);
+  await fails(/"list": .* interrupted/, 'restore', backup, '--port', to.port, '--keep');
+  await succeeds('restore', backup, '--port', to.port, '--replace');
+  assert.deepEqual([await to.redis.llen('list'), await to.redis.ttl('list')], [3000, -1]);
+  await to.redis.lpop('list');
+  await succeeds('restore', backup, '--port', to.port, '--keep');
+  assert.equal(await to.redis.llen('list'), 2999);
+});

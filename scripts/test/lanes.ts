@@ -1,0 +1,110 @@
+/**
+ * Runs test files with the isolation that each declares (`files.ts`). A lane runs one file at a time.
+ *
+ * Exclusive files come first, while nothing else runs. Then two lanes run the other files in real time. These mostly
+ * wait, so two more lanes of the lowest priority give the spare processor time to the files in simulated time.
+ */
+import { pathToFileURL } from 'node:url';
+import { compiled } from './compile.ts';
+import { type Effort, hasProperties, type Isolation, type TestFile } from './files.ts';
+import { END_OF_FILE } from './reports.ts';
+import { hasFailed, type Result, TestProcess } from './test-process.ts';
+
+/** A file that takes more minutes than this hangs. A file in a shared process has twice as long. */
+const MAX_MINUTES = { usual: 10, long: 15, search: 120 };
+/** Simulated clusters make much garbage that dies young, and other files need the second core. */
+const SIMULATOR_FLAGS = ['--min-semi-space-size=32', '--max-semi-space-size=64', '--single-threaded-gc'];
+/** In short tests, optimising large functions costs more processor time than it saves. */
+const BRIEF_FLAGS = ['--no-turbo-inlining'];
+
+export interface RunOptions {
+  effort: Effort;
+  /** Only tests whose name contains this text run. */
+  name?: string;
+}
+
+export interface RunListener {
+  onStart(file: string): void;
+  /** It is called a second time for a file if the shared process fails after it. */
+  onResult(file: string, result: Result): void;
+}
+
+const moduleOf = (name: string) => pathToFileURL(compiled(`scripts/test/${name}.ts`)).href;
+const patternOf = (text: string) => `--test-name-pattern=${text.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&')}`;
+
+class Lanes {
+  private readonly options: RunOptions;
+  private readonly listener: RunListener;
+  private readonly timeoutMs: number;
+
+  constructor(options: RunOptions, listener: RunListener) {
+    this.options = options;
+    this.listener = listener;
+    this.timeoutMs = MAX_MINUTES[options.effort] * 60_000;
+  }
+
+  /** The arguments of Node.js. @param preloads modules of this folder that are loaded before the tests */
+  private argsOf(file: string, preloads: readonly string[]): string[] {
+    const { effort, name } = this.options;
+    return [
+      '--enable-source-maps',
+      ...(effort === 'usual' ? BRIEF_FLAGS : []),
+      ...(name === undefined ? [] : [name, END_OF_FILE].map(patternOf)),
+      ...preloads.map((preload) => `--import=${moduleOf(preload)}`),
+      `--test-reporter=${moduleOf('reporter')}`,
+      compiled(file),
+    ];
+  }
+
+  private async report(file: TestFile, run: () => Promise<Result>): Promise<Result> {
+    this.listener.onStart(file.path);
+    const result = await run();
+    this.listener.onResult(file.path, result);
+    return result;
+  }
+
+  /** Takes files from the queue, and runs each in a process of its own. */
+  async apart(queue: TestFile[]): Promise<void> {
+    for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
+      const args = this.argsOf(file.path, hasProperties(file) ? ['left-open', 'fixed-seed'] : ['left-open']);
+      await this.report(file, () => new TestProcess(args, { hasLowPriority: false, timeoutMs: this.timeoutMs }).end());
+    }
+  }
+
+  /** Takes files from the queue, and runs them in one process. After a failure the next file gets a new process. */
+  async together(queue: TestFile[], isSimulated: boolean): Promise<void> {
+    const common = this.argsOf('scripts/test/shared-process.ts', ['untracked', 'fixed-seed']);
+    const args = isSimulated ? [...SIMULATOR_FLAGS, ...common] : ['--max-semi-space-size=32', ...common, '--suites'];
+    while (queue.length > 0) {
+      const shared = new TestProcess(args, { hasLowPriority: isSimulated, timeoutMs: 2 * this.timeoutMs });
+      let file: TestFile;
+      let result: Result;
+      do {
+        file = queue.shift()!;
+        result = await this.report(file, () => shared.run(compiled(file.path)));
+      } while (queue.length > 0 && !hasFailed(result));
+      const { failure, output } = await shared.end();
+      if (failure === null || hasFailed(result)) continue;
+      const why = `${failure} after its last file; an earlier file of that process may be the cause`;
+      this.listener.onResult(file.path, { ...result, failure: why, output: result.output + output });
+    }
+  }
+}
+
+export async function runFiles(files: readonly TestFile[], options: RunOptions, listener: RunListener): Promise<void> {
+  const lanes = new Lanes(options, listener);
+  const queueOf = (isolation: Isolation) => files.filter((file) => file.isolation === isolation);
+  await lanes.apart(queueOf('exclusive'));
+
+  // Whole clusters take longest, so they begin first.
+  const isCluster = (file: TestFile) => Number(file.path.startsWith('src/sim/'));
+  const simulated = queueOf('simulated').sort((a, b) => isCluster(b) - isCluster(a));
+  const shared = queueOf('shared');
+  const apart = queueOf('process');
+  await Promise.all([
+    lanes.together(simulated, true),
+    lanes.together(simulated, true),
+    lanes.together(shared, false).then(() => lanes.apart(apart)),
+    lanes.apart(apart).then(() => lanes.together(shared, false)),
+  ]);
+}
