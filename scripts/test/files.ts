@@ -10,7 +10,7 @@ import * as path from 'node:path';
 export type Effort = 'usual' | 'long' | 'search';
 
 /**
- * - `simulated`: the file runs in simulated time, or in none. It shares a process of the lowest priority with other
+ * - `simulated`: the file runs in simulated time, or in none. It shares a process of a lower priority with other
  *   files, and can't use `describe` or hooks.
  * - `shared`: the file runs in real time, as a suite in a process that it shares with other files. Servers and clients
  *   are then loaded and optimised once. It must leave nothing behind.

@@ -2,7 +2,7 @@
  * Runs test files with the isolation that each declares (`files.ts`). A lane runs one file at a time.
  *
  * Exclusive files come first, while nothing else runs. Then two lanes run the other files in real time. These mostly
- * wait, so two more lanes of the lowest priority give the spare processor time to the files in simulated time.
+ * wait, so two more lanes of a lower priority give the spare processor time to the files in simulated time.
  */
 import { pathToFileURL } from 'node:url';
 import { compiled } from './compile.ts';
@@ -72,11 +72,11 @@ class Lanes {
   }
 
   /** Takes files from the queue, and runs them in one process. After a failure the next file gets a new process. */
-  async together(queue: TestFile[], isSimulated: boolean): Promise<void> {
+  async together(queue: TestFile[], isSimulated: boolean, hasLowPriority = false): Promise<void> {
     const common = this.argsOf('scripts/test/shared-process.ts', ['untracked', 'fixed-seed']);
     const args = isSimulated ? [...SIMULATOR_FLAGS, ...common] : ['--max-semi-space-size=32', ...common, '--suites'];
     while (queue.length > 0) {
-      const shared = new TestProcess(args, { hasLowPriority: isSimulated, timeoutMs: 2 * this.timeoutMs });
+      const shared = new TestProcess(args, { hasLowPriority, timeoutMs: 2 * this.timeoutMs });
       let file: TestFile;
       let result: Result;
       do {
@@ -101,9 +101,10 @@ export async function runFiles(files: readonly TestFile[], options: RunOptions, 
   const simulated = queueOf('simulated').sort((a, b) => isCluster(b) - isCluster(a));
   const shared = queueOf('shared');
   const apart = queueOf('process');
+  const hasRealTime = shared.length + apart.length > 0;
   await Promise.all([
-    lanes.together(simulated, true),
-    lanes.together(simulated, true),
+    lanes.together(simulated, true, hasRealTime),
+    lanes.together(simulated, true, hasRealTime),
     lanes.together(shared, false).then(() => lanes.apart(apart)),
     lanes.apart(apart).then(() => lanes.together(shared, false)),
   ]);

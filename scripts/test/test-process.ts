@@ -18,7 +18,7 @@ export const hasFailed = ({ failure, tests }: Result) => failure !== null || tes
 const newResult = (): Result => ({ tests: [], output: '', failure: null, processorSeconds: 0 });
 
 export interface ProcessOptions {
-  /** It gets the processor time that others leave. */
+  /** It yields to other processes. The lowest priority would starve it on a machine that has other work. */
   hasLowPriority: boolean;
   /** A file that takes longer than this hangs. */
   timeoutMs: number;
@@ -36,7 +36,7 @@ export class TestProcess {
   constructor(args: readonly string[], options: ProcessOptions) {
     this.options = options;
     this.child = spawn(process.execPath, args);
-    if (options.hasLowPriority) os.setPriority(this.child.pid!, os.constants.priority.PRIORITY_LOW);
+    if (options.hasLowPriority) os.setPriority(this.child.pid!, os.constants.priority.PRIORITY_BELOW_NORMAL);
     for (const input of [this.child.stdout, this.child.stderr])
       createInterface({ input }).on('line', (line) => this.onLine(line));
     // the end of the process is reported below
