@@ -39,6 +39,8 @@ for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => 
 export interface ChildOptions extends Pick<SpawnOptions, 'env' | 'cwd'> {
   /** What failures call it. */
   name?: string;
+  /** Gives it a pipe as its standard input (`process.stdin`). */
+  hasInput?: boolean;
 }
 
 export class Child {
@@ -51,10 +53,11 @@ export class Child {
   readonly ended: Promise<number | null>;
 
   /** @param command the program and its arguments */
-  constructor(scope: Scope, command: readonly string[], { name, ...options }: ChildOptions = {}) {
+  constructor(scope: Scope, command: readonly string[], { name, hasInput, ...options }: ChildOptions = {}) {
     const [program, ...args] = command;
     this.name = name ?? basename(program);
-    this.process = spawn(program, args, { cwd: ROOT, ...options, stdio: ['ignore', 'pipe', 'pipe'] });
+    this.process = spawn(program, args, { cwd: ROOT, ...options, stdio: [hasInput ? 'pipe' : 'ignore', 'pipe', 'pipe'] });
+    this.process.stdin?.on('error', () => {});
     running.add(this.process);
     const append = (text: string) => {
       this.log += text;
