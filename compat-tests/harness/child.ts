@@ -56,7 +56,11 @@ export class Child {
   constructor(scope: Scope, command: readonly string[], { name, hasInput, ...options }: ChildOptions = {}) {
     const [program, ...args] = command;
     this.name = name ?? basename(program);
-    this.process = spawn(program, args, { cwd: ROOT, ...options, stdio: [hasInput ? 'pipe' : 'ignore', 'pipe', 'pipe'] });
+    this.process = spawn(program, args, {
+      cwd: ROOT,
+      ...options,
+      stdio: [hasInput ? 'pipe' : 'ignore', 'pipe', 'pipe'],
+    });
     this.process.stdin?.on('error', () => {});
     running.add(this.process);
     const append = (text: string) => {

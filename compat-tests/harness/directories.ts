@@ -2,6 +2,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { atEnd, type Scope } from './scope.ts';
 
 const directories = new Set<string>();
 
@@ -15,6 +16,13 @@ export function removeDirectory(directory: string): void {
   directories.delete(directory);
   // A process that has just been killed may still add a file.
   rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
+}
+
+/** Makes a directory that is removed when the scope ends, after the servers that are started later. */
+export function temporaryDirectory(scope: Scope): string {
+  const directory = freshDirectory();
+  atEnd(scope, () => removeDirectory(directory));
+  return directory;
 }
 
 process.once('exit', () => {

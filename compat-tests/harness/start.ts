@@ -14,7 +14,7 @@ import type { RedisOptions } from 'ioredis';
 import { type Directives, start, startCluster } from '../../src/index.ts';
 import { IS_THRIFTY, NODE_FLAGS } from './child.ts';
 import { EmbeddedCluster, ProcessCluster, type TestCluster } from './cluster.ts';
-import { freshDirectory, removeDirectory } from './directories.ts';
+import { temporaryDirectory } from './directories.ts';
 import { showOnFailure } from './logs.ts';
 import {
   busAddressOf,
@@ -77,12 +77,6 @@ export const nodePort = () => freePort(NODE_PORTS);
 
 function clientOptionsOf({ directives, client }: Omit<EmbeddedOptions, 'mode'>): RedisOptions {
   return { password: directives?.requirepass, ...client };
-}
-
-function temporaryDirectory(scope: Scope): string {
-  const directory = freshDirectory();
-  atEnd(scope, () => removeDirectory(directory));
-  return directory;
 }
 
 /** Returns the directive that makes embedded nodes log to a file, which failures show. */
