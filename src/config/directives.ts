@@ -432,7 +432,7 @@ const SECTIONS: Record<string, Row[]> = {
       '0',
       'run',
       integer(0n, 16n),
-      'Other nodes that must have a write on disk before it is acknowledged, whatever their appendfsync says; fewer if fewer are healthy.',
+      'Other nodes that must have a write on disk before it is acknowledged, whatever their appendfsync says. A write gets NOREPLICAS if fewer of its replicas can store it.',
     ],
     [
       'tombstone-grace',

@@ -58,6 +58,8 @@ test('groups keep their majority, and a cluster that is too small is not waited 
   assert.match(why({}, { n: 1 }).join(), /^cluster-n is 1.*!$/);
   assert.deepEqual(why({}, {}, 'ab'), []);
   assert.match(why({}, {}, 'ab', { 'majority-keys': 'x*' }).join(), /^majority-keys.*!$/);
+  assert.deepEqual(why({}, {}, 'abc', { 'durable-writes': '1' }), []);
+  assert.deepEqual(why({}, {}, 'abcd', { 'durable-writes': '2' }), ['durable-writes needs all 3 replicas of a key!']);
   assert.deepEqual(why({}, {}, 'abc', { 'write-min-nodes': '3', 'read-min-nodes': '2' }), [
     'write-min-nodes needs 3 nodes, and 2 would be left!',
   ]);

@@ -29,6 +29,7 @@ export const QUORUM_SETTINGS = [
   'majority-keys',
   'read-min-nodes',
   'write-min-nodes',
+  'durable-writes',
   'min-replicas-to-write',
   'min-replicas-max-lag',
 ];
@@ -76,6 +77,8 @@ function ofSize(others: number, { status, settings }: StopFacts): string[] {
   const reasons = needs
     .filter(([, nodes]) => Math.min(nodes, replicas) > others)
     .map(([setting, nodes]) => `${setting} needs ${nodes} nodes, and ${others} would be left`);
+  // Only a key's own replicas make durable copies, so further members do not help.
+  if (number('durable-writes') >= replicas - 1) reasons.push(`durable-writes needs all ${replicas} replicas of a key`);
   if (settings['majority-keys'] && replicas < 3) reasons.push('majority-keys need both of their 2 replicas');
   return reasons;
 }

@@ -102,6 +102,12 @@ export function lacksDurable(t: Ticket, group: Group): boolean {
   return group.quotas.some(({ peers, need, durable }) => durable && peers.filter((x) => hasStored(t, x)).length < need);
 }
 
+/** Would an operation of the ticket fail if this peer were not given the time to store what it has taken? */
+export function dependsOnDisk(t: Ticket, peer: Peer): boolean {
+  const isRequired = ({ quotas, min }: Group) => quotas.some((q) => (q.durable || min > 1) && q.peers.includes(peer));
+  return hasAcked(t, peer) && t.groups.some((group) => isRequired(group) && countCopies(t, group, true) === WAITS);
+}
+
 /** Will this peer never acknowledge what it was sent of the ticket? Also true if it was sent nothing. */
 function hasFailed(t: Ticket, peer: Peer): boolean {
   const k = t.peers.indexOf(peer);

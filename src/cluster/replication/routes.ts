@@ -54,7 +54,7 @@ export interface Route {
   isHome: boolean;
   /** There are two homes at least, so a forwarded write does not stand alone. */
   isReplicated: boolean;
-  /** The homes other than this node, if too few of them are healthy for a minimum; otherwise null. */
+  /** The homes other than this node, if too few are healthy for a minimum or for `durable-writes`; otherwise null. */
   homesIfTooFew: readonly Peer[] | null;
   write: Group;
   /** For writes that replicas may refuse. The same as `write` if all are healthy. */
@@ -189,18 +189,17 @@ export class Routes {
     }
     const { r, w, writeMin, readMin } = this.options;
     const homes = ring.homes(p);
+    const min = Math.max(writeMin(), readMin());
     const isShort =
-      homes.filter((id) => peers.isHealthy(id)).length < Math.min(homes.length, Math.max(writeMin(), readMin()));
+      (min > 1 && homes.filter((id) => peers.isHealthy(id)).length < Math.min(homes.length, min)) ||
+      this.healthyHomes(p).length < this.durableCopies(p);
     const route: Route = {
       epoch: this.epoch,
       coordinator,
       isUnreachable,
       isHome: homes.includes(self),
       isReplicated: Math.min(homes.length, ring.targetHomes(p).length) > 1,
-      homesIfTooFew:
-        isShort && Math.max(writeMin(), readMin()) > 1
-          ? homes.filter((id) => id !== self).map((id) => peers.get(id))
-          : null,
+      homesIfTooFew: isShort ? this.otherHomes(p) : null,
       write: this.writeGroup(p, w, writeMin(), false),
       firmWrite: this.writeGroup(p, w, writeMin(), true),
       forwardedWrite: this.writeGroup(p, Math.max(2, w), writeMin(), true),
@@ -260,7 +259,11 @@ export class Routes {
     // others, a suspected node is not, nor the other end of a dead link (`cluster/health/dead-links`)
     const answers = (id: string) =>
       id === self || (peers.isHealthy(id) && !(laggingPeers.has(self) && laggingPeers.has(id)));
-    const isAmongHealthy = firm && homes.filter(answers).length >= Math.max(2, Math.min(w, homes.length));
+    const syncing = this.durableHomes(p);
+    const isAmongHealthy =
+      firm &&
+      homes.filter(answers).length >= Math.max(2, Math.min(w, homes.length)) &&
+      syncing.every(({ id }) => answers(id));
     for (const id of this.inOrder([...homes, ...gaining])) {
       const peer = peers.get(id);
       if (peer.link === null || peer.state === 'down' || (isAmongHealthy && !answers(id))) absent.push(id);
@@ -300,11 +303,10 @@ export class Routes {
       const need = Math.max(0, Math.min(w, target.length) - own);
       quotas.push({ peers: fresh, need, standsFor: fresh.map(() => null), durable: false });
     }
-    // always the same nodes, and those that are asked last to compare reads: an fsync then delays the fewest
-    const wanted = this.options.durable();
-    const durable = wanted === 0 ? NO_PEERS : this.healthyHomes(p).slice(-wanted);
-    if (durable.length > 0)
-      quotas.push({ peers: durable, need: durable.length, standsFor: durable.map(() => null), durable: true });
+    // Only a replica that is sent the write can count, but the number that is needed stays the same.
+    const durable = syncing.filter((peer) => targets.includes(peer));
+    if (syncing.length > 0)
+      quotas.push({ peers: durable, need: this.durableCopies(p), standsFor: durable.map(() => null), durable: true });
     return this.intern({
       targets,
       spares: [],
@@ -326,12 +328,30 @@ export class Routes {
     return [...ids.filter((id) => id > self).sort(), ...ids.filter((id) => id < self).sort()];
   }
 
+  private otherHomes(p: number): Peer[] {
+    return this.inOrder(this.ring.homes(p)).map((id) => this.peers.get(id));
+  }
+
   /** The other healthy homes in that order; those that are not ready come last. */
   private healthyHomes(p: number): Peer[] {
-    const well = this.inOrder(this.ring.homes(p))
-      .map((id) => this.peers.get(id))
-      .filter((x) => x.isHealthy);
+    const well = this.otherHomes(p).filter((x) => x.isHealthy);
     return well.sort((a, b) => this.unreadiness(a.id, p) - this.unreadiness(b.id, p));
+  }
+
+  /** The number of other replicas that must fsync a write: `durable-writes`, or all of them if there are fewer. */
+  private durableCopies(p: number): number {
+    return Math.min(this.options.durable(), this.ring.homes(p).filter((id) => id !== this.self).length);
+  }
+
+  /**
+   * The replicas that are asked to fsync a write. Normally these are the ones that are asked last to compare reads, so
+   * that an fsync delays the fewest commands. If too few replicas are in good health, all of them are asked.
+   */
+  private durableHomes(p: number): readonly Peer[] {
+    const need = this.durableCopies(p);
+    if (need === 0) return NO_PEERS;
+    const fit = this.healthyHomes(p).filter((x) => x.refusesUntil === 0 && !this.laggingPeers.has(x.id));
+    return fit.length >= need ? fit.slice(-need) : this.otherHomes(p);
   }
 
   /** @param first is asked before others */
@@ -340,12 +360,7 @@ export class Routes {
     const homes = ring.homes(p);
     const healthy = this.healthyHomes(p);
     // for a minimum a suspicion is not enough: it may be wrong
-    const suspected =
-      min > 1
-        ? this.inOrder(homes)
-            .map((id) => this.peers.get(id))
-            .filter((x) => !x.isHealthy)
-        : [];
+    const suspected = min > 1 ? this.otherHomes(p).filter((x) => !x.isHealthy) : [];
     const all = [...healthy, ...suspected];
     const well = first !== null && all.includes(first) ? [first, ...all.filter((x) => x !== first)] : all;
     const copies = homes.includes(self) ? 1 : 0;
@@ -388,8 +403,8 @@ export class Routes {
 }
 
 /** Are too few homes left that may answer for this group of the route? */
-export function lacksHomes({ homesIfTooFew, isHome }: Route, { min }: Group): boolean {
-  return (
-    homesIfTooFew !== null && min > 1 && homesIfTooFew.filter((peer) => peer.mayAnswer).length + (isHome ? 1 : 0) < min
-  );
+export function lacksHomes({ homesIfTooFew, isHome }: Route, { min, quotas }: Group): boolean {
+  if (homesIfTooFew === null) return false;
+  const others = homesIfTooFew.filter((peer) => peer.mayAnswer).length;
+  return (min > 1 && others + (isHome ? 1 : 0) < min) || quotas.some(({ durable, need }) => durable && others < need);
 }
