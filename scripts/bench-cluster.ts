@@ -14,15 +14,14 @@
  */
 
 import { parseArgs } from 'node:util';
-import { killLeftovers, sleep } from '../compat-tests/durability/server.ts';
+import type { ProcessCluster } from '../compat-tests/harness/cluster.ts';
 import { sendAll } from '../compat-tests/harness/pipeline.ts';
-import { converged } from '../compat-tests/nemesis/check.ts';
-import { TestCluster } from '../compat-tests/nemesis/cluster.ts';
+import { sleep } from '../compat-tests/harness/waiting.ts';
 import { Crowd, type Stretch } from './bench/crowd.ts';
 import { fill, type Measured, run, type Workload } from './bench/load.ts';
 import { paced } from './bench/paced.ts';
 import { scaleTable } from './bench/scale.ts';
-import { endServer, isInstalled, startServer } from './bench/servers.ts';
+import { endServer, isInstalled, startProcesses, startServer } from './bench/servers.ts';
 import { machine, markdown, median, middleRound, type Row, thousands, updatePage, withP99 } from './bench/table.ts';
 import { tailTable } from './bench/tail.ts';
 
@@ -120,20 +119,20 @@ async function redisTurn(): Promise<Measured[]> {
   }
 }
 
-async function withCluster<T>(use: (cluster: TestCluster) => Promise<T>, nodes = NODES): Promise<T> {
-  const cluster = await TestCluster.start(nodes, ...POLICY);
+async function withCluster<T>(use: (cluster: ProcessCluster) => Promise<T>, nodes = NODES): Promise<T> {
+  const cluster = await startProcesses(nodes, ...POLICY);
   try {
     return await use(cluster);
   } finally {
-    await cluster.end();
+    await cluster.stop();
   }
 }
 
-const grammeTurn = (nodes: number) =>
-  withCluster(async ({ members }) => {
-    const ports = members.map((m) => m.port);
+const grammeTurn = (count: number) =>
+  withCluster(async ({ nodes }) => {
+    const ports = nodes.map((m) => m.port);
     await prefill(ports[0]);
-    return allSteps(ports.slice(0, nodes));
+    return allSteps(ports.slice(0, count));
   });
 
 /** The rate of three nodes together, in commands per second. The latency row uses half of it as its load. */
@@ -169,13 +168,13 @@ const SIZE_FLOOR = 0.25;
 async function sizes(): Promise<void> {
   const redis = await startServer('redis', 'everysec');
   try {
-    await withCluster(async ({ members }) => {
+    await withCluster(async ({ nodes }) => {
       for (const kb of [10, 100, 1000]) {
         const size = { requests: Math.ceil((quick ? 50_000 : 200_000) / kb), keyspace: 1000, valueBytes: kb * 1000 };
         const ours: Measured[] = [];
         const theirs: Measured[] = [];
         for (let i = 0; i < rounds; i++) {
-          ours.push(await run(members[0].port, 'set', size));
+          ours.push(await run(nodes[0].port, 'set', size));
           theirs.push(await run(redis.server.port, 'set', size));
         }
         const [a, b, ratio] = middleRound(ours, theirs, (m) => m.perSecond);
@@ -195,16 +194,16 @@ async function latency(): Promise<void> {
   const seconds = quick ? 10 : 30;
   const warmUp = 3;
   if (grammeRate === 0) {
-    grammeRate = await withCluster(async ({ members }) => {
-      await prefill(members[0].port);
-      const ports = members.map((m) => m.port);
+    grammeRate = await withCluster(async ({ nodes }) => {
+      await prefill(nodes[0].port);
+      const ports = nodes.map((m) => m.port);
       const [set, get] = [await spread(ports, STEPS[0], REQUESTS), await spread(ports, STEPS[1], REQUESTS)];
       return (set.perSecond + get.perSecond) / 2;
     });
   }
   const rate = Math.round(grammeRate / 2);
-  const ours = await withCluster(async ({ members }) => {
-    const ports = members.map((m) => m.port);
+  const ours = await withCluster(async ({ nodes }) => {
+    const ports = nodes.map((m) => m.port);
     await prefill(ports[0]);
     await paced(ports, rate, warmUp);
     return paced(ports, rate, seconds);
@@ -237,9 +236,9 @@ async function latency(): Promise<void> {
 /** Writes half of the keys on a node that is cut off and half on the others, then heals the links. */
 const converge = () =>
   withCluster(async (cluster) => {
-    const [alone, ...others] = cluster.members;
+    const [alone, ...others] = cluster.nodes;
     await fill(others[0].port, quick ? 20_000 : 100_000, 100);
-    await converged(cluster, CONVERGE_LIMIT_MS);
+    await cluster.converged(CONVERGE_LIMIT_MS);
     const began = performance.now();
     for (const m of others) await alone.call('DYNAMO', 'LINKS', 'CUT', m.id);
     const half = Array.from({ length: DIVERGENT_KEYS / 2 }, (_, i) => i);
@@ -259,7 +258,9 @@ const converge = () =>
     }
     await sleep(CUT_MS - (performance.now() - began));
     for (const m of others) await alone.call('DYNAMO', 'LINKS', 'HEAL', m.id);
-    const ms = await converged(cluster, CONVERGE_LIMIT_MS);
+    const healedAt = performance.now();
+    await cluster.agreed(CONVERGE_LIMIT_MS);
+    const ms = performance.now() - healedAt;
     const what = `agreed after a ${CUT_MS / 1000} s network partition with ${thousands(DIVERGENT_KEYS)} divergent keys`;
     row(what, `${thousands(ms)} ms`, '', '');
     if (ms > CONVERGE_FLOOR_MS)
@@ -278,10 +279,10 @@ function stretchRow(what: string, { perSecond, p99, worst, errors }: Stretch, ca
 /** Measures clients of the other nodes while a node is cut off, is killed, comes back and catches up. */
 const faults = () =>
   withCluster(async (cluster) => {
-    const [lost, ...others] = cluster.members;
+    const [lost, ...others] = cluster.nodes;
     const ports = others.map((m) => m.port);
     await fill(ports[0], 100_000, 100);
-    await converged(cluster, CONVERGE_LIMIT_MS);
+    await cluster.converged(CONVERGE_LIMIT_MS);
     const crowd = await Crowd.start(ports, CROWD);
     const alone = await Crowd.start([lost.port], CROWD / 2);
     const hinted = async () => {
@@ -340,7 +341,7 @@ const SPLIT_CLIENTS_PER_NODE = 4;
 const SPLIT_MS = quick ? 4000 : 8000;
 
 /** Processor time in us that these nodes have used so far, and the messages that they have sent. */
-async function effortOf(side: TestCluster['members']): Promise<{ us: number; messages: number }> {
+async function effortOf(side: ProcessCluster['nodes']): Promise<{ us: number; messages: number }> {
   const each = await Promise.all(side.map((m) => m.info('everything')));
   const sum = (name: string) => each.reduce((all, fields) => all + Number(fields.get(name) ?? Number.NaN), 0);
   return { us: (sum('used_cpu_user') + sum('used_cpu_sys')) * 1e6, messages: sum('bus_frames_out') };
@@ -349,7 +350,7 @@ async function effortOf(side: TestCluster['members']): Promise<{ us: number; mes
 /** Measures the clients of each side, before and after the links between the sides are cut. */
 const split = () =>
   withCluster(async (cluster) => {
-    const sides = [cluster.members.slice(0, 3), cluster.members.slice(3)];
+    const sides = [cluster.nodes.slice(0, 3), cluster.nodes.slice(3)];
     const ports = sides.map((side) => side.map((m) => m.port));
     const crowds = await Promise.all(ports.map((x) => Crowd.start(x, x.length * SPLIT_CLIENTS_PER_NODE)));
     const measure = async (i: number) => {
@@ -380,8 +381,8 @@ const split = () =>
 // ---------------------------------------------------------------------- a fourth node
 
 /** Bytes that the nodes have sent to each other. Only received bytes are counted, so each counts once. */
-async function busBytes(cluster: TestCluster): Promise<number> {
-  const each = await Promise.all(cluster.members.map((m) => m.info('cluster')));
+async function busBytes(cluster: ProcessCluster): Promise<number> {
+  const each = await Promise.all(cluster.nodes.map((m) => m.info('cluster')));
   return each.reduce((sum, fields) => sum + Number(fields.get('bus_bytes_in') ?? Number.NaN), 0);
 }
 
@@ -389,7 +390,7 @@ const join = () =>
   withCluster(async (cluster) => {
     const keys = quick ? 100_000 : 1_000_000;
     const valueBytes = 100;
-    await fill(cluster.members[0].port, keys, valueBytes);
+    await fill(cluster.nodes[0].port, keys, valueBytes);
     // the writes must be finished before the measurement starts
     await sleep(5000);
     const before = await busBytes(cluster);
@@ -420,19 +421,15 @@ for (const tool of ['redis-server', 'redis-benchmark']) {
   }
 }
 console.log(machine());
-try {
-  if (wants('rates')) await rates();
-  if (wants('sizes')) await sizes();
-  if (wants('latency')) await latency();
-  if (wants('converge')) await converge();
-  if (wants('faults')) await faults();
-  if (wants('split')) await split();
-  if (wants('join')) await join();
-  if (wants('tail')) showTable('tail', await tailTable(quick ? 15 : 40));
-  if (wants('scale')) showTable('scale', await scaleTable());
-} finally {
-  await killLeftovers();
-}
+if (wants('rates')) await rates();
+if (wants('sizes')) await sizes();
+if (wants('latency')) await latency();
+if (wants('converge')) await converge();
+if (wants('faults')) await faults();
+if (wants('split')) await split();
+if (wants('join')) await join();
+if (wants('tail')) showTable('tail', await tailTable(quick ? 15 : 40));
+if (wants('scale')) showTable('scale', await scaleTable());
 const notes = [
   `${machine()}; redis-benchmark -c ${CLIENTS} -d 100 -r 1000000, the middle of ${rounds} rounds, servers in turn, AOF \`everysec\``,
 ];

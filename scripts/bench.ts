@@ -14,8 +14,9 @@
  */
 
 import { parseArgs } from 'node:util';
-import { type Server, sleep } from '../compat-tests/durability/server.ts';
+import type { ProcessNode } from '../compat-tests/harness/node.ts';
 import { info, Pipeline, text } from '../compat-tests/harness/pipeline.ts';
+import { sleep } from '../compat-tests/harness/waiting.ts';
 import { clusterCostTable } from './bench/cluster-costs.ts';
 import { coldTable } from './bench/cold.ts';
 import { costTable } from './bench/costs.ts';
@@ -178,7 +179,7 @@ async function largeHash(who: Who): Promise<{ ms: number; askedMs: number }> {
   }
   await client.drained();
   client.close();
-  await server.stop();
+  await server.terminate();
   const began = performance.now();
   const again = await startServer(who, 'everysec', directory);
   const asked = performance.now();
@@ -213,7 +214,7 @@ async function cold(): Promise<void> {
     let most = 0;
     const began = performance.now();
     const watch = setInterval(() => {
-      most = Math.max(most, server.rss());
+      most = Math.max(most, server.child.rss());
     }, 200);
     await fill(server.port, keys, valueBytes);
     const writes = keys / ((performance.now() - began) / 1000);
@@ -248,7 +249,7 @@ async function sustained(
     const began = performance.now();
     const seconds = () => (performance.now() - began) / 1000;
     const watch = setInterval(async () => {
-      rss = Math.max(rss, server.rss());
+      rss = Math.max(rss, server.child.rss());
       if (atBurst === 0 && seconds() >= burstSeconds) atBurst = done / seconds();
       if (who === 'redis') return;
       // the run may end before the reply comes
@@ -307,7 +308,11 @@ async function sustainedRows(): Promise<void> {
 // ---------------------------------------------------------------------- restart
 
 /** Time until a key is read correctly, in ms: start of the process, replay, and the first read. */
-async function untilFirstAnswer(who: Who, directory: string, key: number): Promise<{ ms: number; server: Server }> {
+async function untilFirstAnswer(
+  who: Who,
+  directory: string,
+  key: number,
+): Promise<{ ms: number; server: ProcessNode }> {
   const began = performance.now();
   const { server } = await startServer(who, 'everysec', directory);
   const name = `key:${String(key).padStart(12, '0')}`;
@@ -325,7 +330,7 @@ async function restart(who: Who): Promise<{ clean: number; killed: number }> {
   const first = await startServer(who, 'everysec');
   const { directory } = first;
   await fill(first.server.port, restartKeys, 100);
-  await first.server.stop();
+  await first.server.terminate();
   const clean = await untilFirstAnswer(who, directory, restartKeys >> 1);
   // a burst of writes right before the kill gives a journal to replay
   await fill(clean.server.port, Math.floor(restartKeys / 10), 100);

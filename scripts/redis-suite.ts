@@ -17,8 +17,9 @@ import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { parseArgs } from 'node:util';
-import { type RunningServer, startGramme, startRedis } from '../compat-tests/harness/servers.ts';
-import { TestCluster } from '../compat-tests/nemesis/cluster.ts';
+import type { ProcessNode } from '../compat-tests/harness/node.ts';
+import { ManualScope, type Scope } from '../compat-tests/harness/scope.ts';
+import { AS_REDIS_8, startNode, startNodes, startRedis } from '../compat-tests/harness/start.ts';
 import { KEPT_TESTS } from '../compat-tests/redis/kept-differences.ts';
 
 /** The units that are played. */
@@ -77,7 +78,7 @@ function workspace(checkout: string, server: string): string {
   return dir;
 }
 
-function play(dir: string, server: RunningServer, unit: string, skipped: string[]): Promise<string> {
+function play(dir: string, server: ProcessNode, unit: string, skipped: string[]): Promise<string> {
   const args = ['tests/test_helper.tcl', '--host', server.host, '--port', String(server.port), '--single', unit];
   args.push('--tags', '-needs:repl', '--durable', '--timeout', String(SILENCE_S), '--baseport', String(BASE_PORT));
   for (const name of skipped) args.push('--skiptest', name);
@@ -103,18 +104,16 @@ function read(output: string, unit: string, outcome: Outcome): void {
   }
 }
 
-async function startOurs({ args }: { args: string[] }): Promise<RunningServer> {
-  const nodes = Number(flags.nodes);
-  if (nodes === 1) return startGramme({ args });
-  const cluster = await TestCluster.start(nodes, ...args);
-  return { name: 'gramme-server', host: '127.0.0.1', port: cluster.members[0].port, stop: () => cluster.end() };
+async function startOurs(scope: Scope, { args }: { args: string[] }): Promise<ProcessNode> {
+  const count = Number(flags.nodes);
+  if (count === 1) return startNode(scope, { mode: 'process', args, directives: { save: '', ...AS_REDIS_8 } });
+  return (await startNodes(scope, { count, mode: 'process', args })).node(0);
 }
 
-/** Runs a unit against one server. If a test hangs, the unit starts again without it. */
-async function outcomeOf(dir: string, server: RunningServer, unit: string): Promise<Outcome> {
+/** Runs a unit against one server, without the tests in `kept`. If a test hangs, the unit starts again without it. */
+async function outcomeOf(dir: string, server: ProcessNode, unit: string, kept: string[]): Promise<Outcome> {
   const outcome: Outcome = { passed: new Set(), failed: new Map() };
   const hung: string[] = [];
-  const kept = server.name === 'gramme-server' ? [...KEPT.keys()] : [];
   for (;;) {
     const output = await play(dir, server, unit, [...kept, ...hung]);
     read(output, unit, outcome);
@@ -137,8 +136,10 @@ async function main(): Promise<void> {
     for (const unit of units) {
       const outcomes: Outcome[] = [];
       for (const [i, start] of [startRedis, startOurs].entries()) {
-        const server = await start({ args: ALLOWED });
-        outcomes.push(await outcomeOf(dirs[i], server, unit).finally(() => server.stop()));
+        const scope = new ManualScope();
+        const server = await start(scope, { args: ALLOWED });
+        const kept = start === startOurs ? [...KEPT.keys()] : [];
+        outcomes.push(await outcomeOf(dirs[i], server, unit, kept).finally(() => scope.end()));
       }
       const [redis, ours] = outcomes;
       if (redis.passed.size === 0) console.log(`${unit}: NOT PLAYED, as Redis itself passes none of its tests`);

@@ -112,7 +112,13 @@ export abstract class TestCluster<Node extends TestNode = TestNode> {
   }
 
   /** Waits until the cluster has settled and all replicas hold the same data. Clients must have stopped writing. */
-  abstract converged(timeoutMs?: number): Promise<void>;
+  async converged(timeoutMs?: number): Promise<void> {
+    await this.settled(timeoutMs);
+    await this.agreed(timeoutMs);
+  }
+
+  /** Waits only until all replicas hold the same data. */
+  abstract agreed(timeoutMs?: number): Promise<void>;
 }
 
 export class EmbeddedCluster extends TestCluster<EmbeddedNode> {
@@ -132,8 +138,7 @@ export class EmbeddedCluster extends TestCluster<EmbeddedNode> {
     this.running.heal();
   }
 
-  async converged(timeoutMs?: number): Promise<void> {
-    await this.settled(timeoutMs);
+  async agreed(timeoutMs?: number): Promise<void> {
     await eventually(() => this.running.settled(), timeoutMs);
   }
 }
@@ -182,8 +187,7 @@ export class ProcessCluster extends TestCluster<ProcessNode> {
     await node.kill();
   }
 
-  async converged(timeoutMs?: number): Promise<void> {
-    await this.settled(timeoutMs);
+  async agreed(timeoutMs?: number): Promise<void> {
     const sites = [...new Set(this.nodes.map(({ site }) => site))];
     await eventually(() => Promise.all(sites.map((site) => assertSameData(this.site(site)))), timeoutMs);
   }

@@ -3,13 +3,12 @@
  * and the round trips between nodes that a hundred operations in one pipeline take in the simulator.
  */
 import { createHash } from 'node:crypto';
-import { sleep } from '../../compat-tests/durability/server.ts';
 import { info, Pipeline } from '../../compat-tests/harness/pipeline.ts';
-import { TestCluster } from '../../compat-tests/nemesis/cluster.ts';
+import { sleep } from '../../compat-tests/harness/waiting.ts';
 import { SimCluster } from '../../src/sim/cluster.ts';
 import { type Operation, operate, processorUs } from './processes.ts';
 import { someJobs } from './programs.ts';
-import { endServer, isInstalled, type Started, startServer, VALKEY } from './servers.ts';
+import { endServer, isInstalled, type Started, startProcesses, startServer, VALKEY } from './servers.ts';
 import { machine, markdown, median, type Row, thousands } from './table.ts';
 
 const NODES = 3;
@@ -128,11 +127,11 @@ async function roundTrips(coordinators: Coordinators): Promise<Map<string, numbe
 }
 
 export async function clusterCostTable(count = 20_000): Promise<string> {
-  const cluster = await TestCluster.start(NODES, '--appendfsync', 'everysec');
+  const cluster = await startProcesses(NODES, '--appendfsync', 'everysec');
   const peers = await startPeers();
   const both: Servers[] = [
-    { pids: cluster.members.map(({ server }) => server.pid), ports: cluster.members.map(({ port }) => port) },
-    { pids: peers.map(({ server }) => server.pid), ports: [peers[0].server.port] },
+    { pids: cluster.nodes.map(({ child }) => child.pid), ports: cluster.nodes.map(({ port }) => port) },
+    { pids: peers.map(({ server }) => server.child.pid), ports: [peers[0].server.port] },
   ];
   const rows: Row[] = [];
   const ratios: number[] = [];
@@ -159,7 +158,7 @@ export async function clusterCostTable(count = 20_000): Promise<string> {
     const jobs = Math.ceil(count / OPERATIONS_A_JOB);
     await measure('a BullMQ job', undefined, ([port]) => someJobs(port, jobs).then(() => jobs));
   } finally {
-    await cluster.end();
+    await cluster.stop();
     for (const peer of peers.reverse()) await endServer(peer);
   }
   rows.push(['median', '', '', median(ratios).toFixed(2), '']);

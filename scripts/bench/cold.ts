@@ -4,7 +4,7 @@
  */
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
-import { sleep } from '../../compat-tests/durability/server.ts';
+import { sleep } from '../../compat-tests/harness/waiting.ts';
 import { bytesRead, type Operation, operate, processorUs } from './processes.ts';
 import { endServer, isInstalled, KVROCKS, type Started, startKvrocks, startServer } from './servers.ts';
 import { machine, markdown, type Row, thousands } from './table.ts';
@@ -34,7 +34,8 @@ interface Cost {
 
 const ask = ({ server }: Started, line: string) => operate([server.port], () => [line.split(' ')], 1, 1);
 
-async function costOf({ server: { pid } }: Started, count: number, work: () => Promise<void>): Promise<Cost> {
+async function costOf({ server }: Started, count: number, work: () => Promise<void>): Promise<Cost> {
+  const { pid } = server.child;
   const [us, bytes] = [processorUs(pid), bytesRead(pid)];
   await work();
   return { us: (processorUs(pid) - us) / count, kb: (bytesRead(pid) - bytes) / count / 1000 };
@@ -68,7 +69,7 @@ async function stringRows(keys: number, bytes: number): Promise<Row[]> {
   const mb = Math.max(LEAST_MEMORY_MB, Math.round((keys * bytes) / TIMES_MEMORY / 2 ** 20));
   const gramme = await startServer('gramme', 'everysec', undefined, '--maxmemory', `${mb}mb`, ...DEBUG);
   const ours = await stringCosts(gramme, 'DEBUG RELOAD', keys, bytes);
-  await gramme.server.stop();
+  await gramme.server.terminate();
   const times = statSync(join(gramme.directory, 'data.db')).size / keys / bytes;
   await endServer(gramme);
   const kvrocks = isInstalled(KVROCKS) ? await startKvrocks(mb) : null;
@@ -90,10 +91,10 @@ async function collectionRows(items: number): Promise<Row[]> {
     const some = (n: number) => Array.from({ length: ITEMS_A_COMMAND }, (_, i) => item(n * ITEMS_A_COMMAND + i));
     await operate([gramme.server.port], (n) => [[...add.split(' '), ...some(n).flat()]], items / ITEMS_A_COMMAND, 1);
     await settle(gramme, 'DEBUG RELOAD');
-    const before = bytesRead(gramme.server.pid);
+    const before = bytesRead(gramme.server.child.pid);
     const began = performance.now();
     await ask(gramme, one);
-    const [ms, kb] = [performance.now() - began, (bytesRead(gramme.server.pid) - before) / 1000];
+    const [ms, kb] = [performance.now() - began, (bytesRead(gramme.server.child.pid) - before) / 1000];
     const name = `the first \`${one.split(' ')[0]}\` on ${thousands(items)} items`;
     rows.push([name, `${thousands(ms)} ms in all, ${thousands(kb)} KB`, '', '']);
   }

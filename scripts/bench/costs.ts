@@ -48,9 +48,9 @@ DEL h:__rand_int__`;
 type Peer = 'gramme' | 'redis' | 'valkey';
 
 async function cost(started: Started, command: string, requests: number): Promise<number> {
-  const before = processorUs(started.server.pid, 'main');
+  const before = processorUs(started.server.child.pid, 'main');
   await runCommand(started.server.port, command, requests, 16);
-  return (processorUs(started.server.pid, 'main') - before) / requests;
+  return (processorUs(started.server.child.pid, 'main') - before) / requests;
 }
 
 /** A table of what commands cost, with Valkey where that is installed. */

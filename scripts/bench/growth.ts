@@ -11,8 +11,12 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { connect } from 'node:net';
 import { parseArgs } from 'node:util';
-import { freshDirectory, launch, removeDirectory, type Server, sleep } from '../../compat-tests/durability/server.ts';
+import { freshDirectory, removeDirectory } from '../../compat-tests/harness/directories.ts';
+import type { ProcessNode } from '../../compat-tests/harness/node.ts';
 import { Pipeline } from '../../compat-tests/harness/pipeline.ts';
+import { UNTIL_EXIT } from '../../compat-tests/harness/scope.ts';
+import { launchNode } from '../../compat-tests/harness/start.ts';
+import { sleep } from '../../compat-tests/harness/waiting.ts';
 
 const { values: flags } = parseArgs({
   options: { keys: { type: 'string', default: '1000000,10000000' }, count: { type: 'string', default: '10' } },
@@ -25,7 +29,7 @@ const START_MS = 600_000;
 const TICKS = 100;
 
 /** CPU time of a process with all of its threads, in s. */
-function processorTime({ pid }: Server): number {
+function processorTime({ child: { pid } }: ProcessNode): number {
   const fields = readFileSync(`/proc/${pid}/stat`, 'latin1').split(') ')[1].split(' ');
   return (Number(fields[11]) + Number(fields[12])) / TICKS;
 }
@@ -72,7 +76,7 @@ interface Took {
   processor: number;
 }
 
-async function timed(server: Server, work: () => Promise<unknown>): Promise<Took> {
+async function timed(server: ProcessNode, work: () => Promise<unknown>): Promise<Took> {
   const [from, before] = [performance.now(), processorTime(server)];
   await work();
   const took = { seconds: (performance.now() - from) / 1000, processor: processorTime(server) - before };
@@ -83,12 +87,12 @@ async function timed(server: Server, work: () => Promise<unknown>): Promise<Took
 async function measure(keys: number): Promise<Record<string, Took>> {
   const directory = freshDirectory('growth-');
   const took: Record<string, Took> = {};
-  const first = await (await launch(directory)).ready();
+  const first = await (await launchNode(UNTIL_EXIT, { directory })).ready();
   took.load = await timed(first, () => load(first.port, keys));
   // after this time all acknowledged writes are in the journal
   await sleep(100);
   await first.kill();
-  const second = await launch(directory);
+  const second = await launchNode(UNTIL_EXIT, { directory });
   let size = '';
   took['first `DBSIZE` after `kill -9`'] = await timed(second, async () => {
     const client = await Pipeline.connect((await second.ready(START_MS)).port);
@@ -108,9 +112,9 @@ async function measure(keys: number): Promise<Record<string, Took>> {
   const look = setInterval(() => {
     processor = processorTime(second);
   }, 20);
-  second.child.once('exit', () => clearInterval(look));
-  second.child.kill('SIGTERM');
-  await second.ended;
+  second.child.process.once('exit', () => clearInterval(look));
+  second.child.signal('SIGTERM');
+  await second.child.ended;
   took['clean stop'] = { seconds: (performance.now() - from) / 1000, processor: processor - before };
   removeDirectory(directory);
   return took;

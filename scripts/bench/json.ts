@@ -1,7 +1,7 @@
 /** What JSON documents of several shapes cost on one node: room, processor time, and how long others wait. */
 
-import { sleep } from '../../compat-tests/durability/server.ts';
 import { Pipeline } from '../../compat-tests/harness/pipeline.ts';
+import { sleep } from '../../compat-tests/harness/waiting.ts';
 import { operate, processorUs } from './processes.ts';
 import { endServer, startServer } from './servers.ts';
 import { machine, markdown, type Row, thousands } from './table.ts';
@@ -48,7 +48,8 @@ async function othersWait(client: Pipeline, other: Pipeline, command: string[]):
 
 export async function jsonTable(count = 50_000): Promise<string> {
   const started = await startServer('gramme', 'everysec');
-  const { port, pid } = started.server;
+  const { port } = started.server;
+  const { pid } = started.server.child;
   const [client, other] = [await Pipeline.connect(port), await Pipeline.connect(port)];
   const cost = async (command: (n: number) => string[], n: number) => {
     const run = (most: number) => operate([port], (i) => [command(i)], most, n < 1000 ? 1 : DEPTH);

@@ -1,8 +1,8 @@
 /** Workloads of programs beyond reading and writing keys: scripts, messages, and a common job queue. */
 import { connect } from 'node:net';
 import { Queue, Worker } from 'bullmq';
-import { sleep } from '../../compat-tests/durability/server.ts';
 import { Pipeline, text } from '../../compat-tests/harness/pipeline.ts';
+import { sleep } from '../../compat-tests/harness/waiting.ts';
 import { runCommand } from './load.ts';
 
 /** Returns the rate per second. */

@@ -1,11 +1,10 @@
 /** The memory and the disk that keys take at a member of three, which holds them all; and the memory in a Redis. */
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
-import { sleep } from '../../compat-tests/durability/server.ts';
 import { info, Pipeline } from '../../compat-tests/harness/pipeline.ts';
-import { TestCluster } from '../../compat-tests/nemesis/cluster.ts';
+import { sleep } from '../../compat-tests/harness/waiting.ts';
 import { operate } from './processes.ts';
-import { endServer, startServer } from './servers.ts';
+import { endServer, startProcesses, startServer } from './servers.ts';
 import { machine, markdown, type Row, thousands } from './table.ts';
 
 const DEPTH = 200;
@@ -23,17 +22,17 @@ const KINDS: [what: string, write: (i: number) => string[]][] = [
 
 /** In bytes. */
 async function inGramme(fill: (port: number) => Promise<void>): Promise<{ memory: number; disk: number }> {
-  const cluster = await TestCluster.start(3);
+  const cluster = await startProcesses(3);
   try {
-    const [member] = cluster.members;
+    const [member] = cluster.nodes;
     await fill(member.port);
     await sleep(SETTLE_MS);
     const memory = Number((await member.info('dynamo')).get('resident_bytes'));
     await operate([member.port], () => [['DEBUG', 'RELOAD']], 1, 1);
-    await member.server.stop();
+    await member.terminate();
     return { memory, disk: statSync(join(member.directory, 'data.db')).size };
   } finally {
-    await cluster.end();
+    await cluster.stop();
   }
 }
 

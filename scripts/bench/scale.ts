@@ -3,11 +3,12 @@
  * node. Sharing distorts that too, so messages between nodes are counted beside it.
  */
 import { Redis } from 'ioredis';
-import { sleep } from '../../compat-tests/durability/server.ts';
-import { TestCluster } from '../../compat-tests/nemesis/cluster.ts';
+import type { ProcessCluster } from '../../compat-tests/harness/cluster.ts';
+import { sleep } from '../../compat-tests/harness/waiting.ts';
 import { slotOf } from '../../src/ring/slots.ts';
 import { ask, LIMIT, shaOf } from './cluster-costs.ts';
 import { operate, processorUs } from './processes.ts';
+import { startProcesses } from './servers.ts';
 import { machine, markdown, thousands } from './table.ts';
 
 const KEYS = 20_000;
@@ -36,27 +37,27 @@ interface Cost {
 }
 
 /** For each member, the keys that such clients send to it. */
-async function sharesOf({ members }: TestCluster, clients: (typeof CLIENTS)[number], prefix: string) {
+async function sharesOf({ nodes }: ProcessCluster, clients: (typeof CLIENTS)[number], prefix: string) {
   const keys = Array.from({ length: KEYS }, (_, i) => `${prefix}:${i}`);
-  if (clients === 'plain') return members.map((_, m) => keys.filter((_, i) => i % members.length === m));
-  const client = new Redis(members[0].port, '127.0.0.1');
+  if (clients === 'plain') return nodes.map((_, m) => keys.filter((_, i) => i % nodes.length === m));
+  const client = new Redis(nodes[0].port, '127.0.0.1');
   const map = await client.cluster('SLOTS').finally(() => client.disconnect());
   const ports: number[] = [];
   for (const [start, end, [, port]] of map) for (let slot = start; slot <= end; slot++) ports[slot] = port;
-  return members.map(({ port }) => keys.filter((key) => ports[slotOf(key)] === port));
+  return nodes.map(({ port }) => keys.filter((key) => ports[slotOf(key)] === port));
 }
 
-async function messagesSent({ members }: TestCluster): Promise<number> {
-  const each = await Promise.all(members.map((m) => m.info('everything')));
+async function messagesSent({ nodes }: ProcessCluster): Promise<number> {
+  const each = await Promise.all(nodes.map((m) => m.info('everything')));
   return each.reduce((sum, fields) => sum + Number(fields.get('bus_frames_out')), 0);
 }
 
 /** Sends each member its commands, again and again for so long. */
-async function costOf(cluster: TestCluster, commands: string[][][], ms: number): Promise<Cost> {
-  const { members } = cluster;
-  const used = () => members.map(({ server }) => processorUs(server.pid, 'main'));
+async function costOf(cluster: ProcessCluster, commands: string[][][], ms: number): Promise<Cost> {
+  const { nodes } = cluster;
+  const used = () => nodes.map(({ child }) => processorUs(child.pid, 'main'));
   const send = (own: string[][], m: number) =>
-    operate(new Array(CONNECTIONS_PER_NODE).fill(members[m].port), (n) => [own[n]], own.length, DEPTH);
+    operate(new Array(CONNECTIONS_PER_NODE).fill(nodes[m].port), (n) => [own[n]], own.length, DEPTH);
   const [messages, before, began] = [await messagesSent(cluster), used(), performance.now()];
   let count = 0;
   for (; performance.now() - began < ms; count += KEYS) await Promise.all(commands.map(send));
@@ -66,9 +67,9 @@ async function costOf(cluster: TestCluster, commands: string[][][], ms: number):
 
 /** By kind of client, and by workload. */
 async function costsOf(nodes: number): Promise<Cost[][]> {
-  const cluster = await TestCluster.start(nodes, '--appendfsync', 'everysec', '--cluster-coordinators', 'each');
+  const cluster = await startProcesses(nodes, '--appendfsync', 'everysec', '--cluster-coordinators', 'each');
   try {
-    for (const { port } of cluster.members) await ask(port, 'SCRIPT', 'LOAD', LIMIT);
+    for (const { port } of cluster.nodes) await ask(port, 'SCRIPT', 'LOAD', LIMIT);
     await sleep(SETTLE_MS);
     const costs = CLIENTS.map((): Cost[] => []);
     for (const [, prefix, command] of WORKLOADS)
@@ -79,7 +80,7 @@ async function costsOf(nodes: number): Promise<Cost[][]> {
       }
     return costs;
   } finally {
-    await cluster.end();
+    await cluster.stop();
   }
 }
 

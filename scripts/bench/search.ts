@@ -41,7 +41,8 @@ async function bytesEach(port: number, index: string, count: number): Promise<st
 async function hashRows(count: number): Promise<Row[]> {
   let started = await startServer('gramme', 'everysec');
   try {
-    const { port, pid } = started.server;
+    const { port } = started.server;
+    const { pid } = started.server.child;
     const write =
       (prefix: string, from = 0): Operation =>
       (i) => [
@@ -81,7 +82,7 @@ async function hashRows(count: number): Promise<Row[]> {
       ['`HSET` of a key outside of the index', await writeTime('other:')],
       ['`HSET` of a key in the index', await writeTime('doc:', untilIndexed)],
     ];
-    await started.server.stop();
+    await started.server.terminate();
     started = await startServer('gramme', 'everysec', started.directory);
     return [...rows, ['first answer after a start', `${thousands((await untilIndexed(started.server.port)).ms)} ms`]];
   } finally {

@@ -3,8 +3,11 @@
  * time, as on a small machine even the timers of an idle server reduce the rate of the other.
  */
 import { spawnSync } from 'node:child_process';
-import { freshDirectory, launch, removeDirectory, Server } from '../../compat-tests/durability/server.ts';
-import { freePort } from '../../compat-tests/harness/ports.ts';
+import type { ProcessCluster } from '../../compat-tests/harness/cluster.ts';
+import { freshDirectory, removeDirectory } from '../../compat-tests/harness/directories.ts';
+import type { ProcessNode } from '../../compat-tests/harness/node.ts';
+import { UNTIL_EXIT } from '../../compat-tests/harness/scope.ts';
+import { startNode, startNodes, startRedis } from '../../compat-tests/harness/start.ts';
 
 export type Who = 'gramme' | 'redis';
 /** Valkey's server, where it is installed: `VALKEY_SERVER` says where, unless it is found by its name. */
@@ -14,7 +17,7 @@ export const KVROCKS = process.env.KVROCKS ?? 'kvrocks';
 export type Policy = 'always' | 'everysec' | 'no';
 
 export interface Started {
-  server: Server;
+  server: ProcessNode;
   directory: string;
 }
 
@@ -25,42 +28,27 @@ export async function startServer(
   directory = freshDirectory('bench-'),
   ...directives: string[]
 ): Promise<Started> {
-  if (who === 'gramme') {
-    const server = await launch(directory, '--appendfsync', policy, ...directives);
-    return { server: await server.ready(), directory };
-  }
-  const port = await freePort();
-  const args = [
-    '--port',
-    String(port),
-    '--bind',
-    '127.0.0.1',
-    '--save',
-    '',
-    '--appendonly',
-    'yes',
-    '--appendfsync',
-    policy,
-  ];
-  const server = new Server(
-    who === 'redis' ? 'redis-server' : VALKEY,
-    [...args, '--dir', directory, ...directives],
-    port,
-  );
-  return { server: await server.ready(), directory };
+  const options = { directory, args: ['--appendfsync', policy, ...directives] };
+  if (who === 'gramme') return { server: await startNode(UNTIL_EXIT, { mode: 'process', ...options }), directory };
+  const program = who === 'redis' ? 'redis-server' : VALKEY;
+  return { server: await startRedis(UNTIL_EXIT, { program, directives: { appendonly: true }, ...options }), directory };
+}
+
+/** Starts a cluster of processes. The caller stops it. */
+export function startProcesses(count: number, ...args: string[]): Promise<ProcessCluster> {
+  return startNodes(UNTIL_EXIT, { count, mode: 'process', args });
 }
 
 /** Starts Kvrocks with one worker and no compression, which would make nothing of the benchmark's values. */
 export async function startKvrocks(cacheMb: number): Promise<Started> {
-  const [port, directory] = [await freePort(), freshDirectory('bench-')];
-  const rocksdb = { compression: 'no', block_cache_size: cacheMb, write_buffer_size: 8 };
-  const args = ['--port', String(port), '--bind', '127.0.0.1', '--dir', directory, '--workers', '1'];
-  for (const [name, value] of Object.entries(rocksdb)) args.push(`--rocksdb.${name}`, String(value));
-  return { server: await new Server(KVROCKS, args, port).ready(), directory };
+  const directory = freshDirectory('bench-');
+  const rocksdb = { 'rocksdb.compression': 'no', 'rocksdb.block_cache_size': cacheMb, 'rocksdb.write_buffer_size': 8 };
+  const options = { command: [KVROCKS], directory, directives: { workers: 1, ...rocksdb } };
+  return { server: await startNode(UNTIL_EXIT, { mode: 'process', ...options }), directory };
 }
 
 export async function endServer({ server, directory }: Started): Promise<void> {
-  await server.stop();
+  await server.terminate();
   removeDirectory(directory);
 }
 

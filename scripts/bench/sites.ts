@@ -1,8 +1,8 @@
 /** Two linked nodes behind a slow link, beside a node that is alone: what does a second site cost? */
 
-import { sleep } from '../../compat-tests/durability/server.ts';
 import { info, Pipeline } from '../../compat-tests/harness/pipeline.ts';
 import { freePort } from '../../compat-tests/harness/ports.ts';
+import { sleep } from '../../compat-tests/harness/waiting.ts';
 import { Relay } from '../../src/cli/relay.ts';
 import { fill, run } from './load.ts';
 import { endServer, type Started, startServer } from './servers.ts';

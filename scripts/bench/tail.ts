@@ -1,10 +1,9 @@
 /** The slowest replies under a modest, fixed load: in calm, and while a node restarts or joins. */
-import { sleep } from '../../compat-tests/durability/server.ts';
-import { TestCluster } from '../../compat-tests/nemesis/cluster.ts';
+import { sleep } from '../../compat-tests/harness/waiting.ts';
 import { startPeers } from './cluster-costs.ts';
 import { type Paced, paced } from './paced.ts';
 import { operate } from './processes.ts';
-import { endServer, isInstalled, type Started, startServer, VALKEY } from './servers.ts';
+import { endServer, isInstalled, type Started, startProcesses, startServer, VALKEY } from './servers.ts';
 import { machine, markdown, type Row, thousands } from './table.ts';
 
 const KEYS = 200_000;
@@ -52,22 +51,22 @@ export async function tailTable(seconds: number): Promise<string> {
     await ofFirst([await startServer(peer, 'everysec')]),
   );
   const replicated = await ofFirst(await startPeers());
-  const cluster = await TestCluster.start(3, '--appendfsync', 'everysec');
+  const cluster = await startProcesses(3, '--appendfsync', 'everysec');
   try {
-    const ports = cluster.members.map(({ port }) => port);
+    const ports = cluster.nodes.map(({ port }) => port);
     const during = async (doors: number[], change: () => Promise<unknown>) =>
       (await Promise.all([paced(doors, CHANGE_RATE, seconds, mixed), sleep(1000).then(change)]))[0];
     add('three nodes', await calm(ports), replicated);
-    const last = cluster.members[2];
+    const last = cluster.nodes[2];
     const restart = () =>
-      last.server
-        .stop()
+      last
+        .terminate()
         .then(() => sleep(DOWN_MS))
         .then(() => last.restart());
     add('one of them restarts', await during(ports.slice(0, 2), restart));
     add('a fourth joins', await during(ports, () => cluster.add()));
   } finally {
-    await cluster.end();
+    await cluster.stop();
   }
   const head = [
     'p99, p99.9 and the longest, in ms',
