@@ -1,8 +1,8 @@
-// @isolation process
+// @isolation simulated
 /** Every test is in `npm test` or in `npm run test:long`, and only in one of them. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
-import { type Isolation, testFiles } from './files.ts';
+import { test } from '../../src/sim/effort.ts';
+import { type Isolation, readTestFile, testFiles } from './files.ts';
 
 const texts = testFiles().filter(({ path }) => !path.startsWith('scripts/'));
 
@@ -31,8 +31,13 @@ test('a file with `cases`, `seeds` or `scaled` has a `scaledTest` or a `longTest
   assert.deepEqual(filesWhere(neverRuns), []);
 });
 
-test('files that share a process have no suites and no hooks', () => {
+test('files in simulated time have no suites and no hooks', () => {
   const leavesTraces = (text: string, isolation: Isolation) =>
     isolation === 'simulated' && importsFrom('node:test', text).some((name) => name !== 'test');
   assert.deepEqual(filesWhere(leavesTraces), []);
+});
+
+test('a file that declares no isolation is refused', () => {
+  assert.throws(() => readTestFile('scripts/test.ts'), /scripts\/test.ts must begin with "\/\/ @isolation"/);
+  assert.equal(readTestFile('scripts/test/files.test.ts').isolation, 'simulated');
 });

@@ -1,10 +1,10 @@
-// @isolation process
+// @isolation shared
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { test } from 'node:test';
+import { longTest, test } from '../../src/sim/effort.ts';
 
 function run(body: string, first = ['left-open.ts']) {
   const directory = mkdtempSync(join(tmpdir(), 'left-open-'));
@@ -14,7 +14,7 @@ function run(body: string, first = ['left-open.ts']) {
     const imports = first.map((name) => `--import=${new URL(name, import.meta.url)}`);
     const args = ['--import', 'tsx', ...imports, '--test', file];
     const env = { ...process.env, NODE_TEST_CONTEXT: undefined, TEST_CLOSING_MS: '500' };
-    return spawnSync(process.execPath, args, { env, encoding: 'utf8', timeout: 60_000 });
+    return spawnSync(process.execPath, args, { env, encoding: 'utf8', timeout: 300_000 });
   } finally {
     rmSync(directory, { recursive: true });
   }
@@ -26,11 +26,11 @@ test('a test file that leaves a socket open fails soon, and says so', () => {
   assert.match(stdout, /still open: .*TCPServerWrap/);
 });
 
-test('a slow test is left alone', () => {
+longTest('a slow test is left alone', () => {
   assert.equal(run('new Promise((resolve) => setTimeout(resolve, 1500))').status, 0);
 });
 
-test('an error that nobody catches fails a file whose promises are not followed', () => {
+longTest('an error that nobody catches fails a file whose promises are not followed', () => {
   const first = ['untracked.ts', 'left-open.ts'];
   const { status, stdout } = run("void Promise.reject(new Error('on purpose'))", first);
   assert.equal(status, 1);

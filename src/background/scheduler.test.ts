@@ -1,4 +1,4 @@
-// @isolation process
+// @isolation simulated
 import assert from 'node:assert/strict';
 import { type Machine, SimCluster } from '../sim/cluster.ts';
 import { longTest, test } from '../sim/effort.ts';

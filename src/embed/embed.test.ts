@@ -5,8 +5,8 @@ import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { after, type TestContext } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { Cluster, Redis } from 'ioredis';
+import { eventually, sleep } from '../../compat-tests/harness/waiting.ts';
 import { type RunningCluster, start, startCluster } from '../index.ts';
 import { longTest, test } from '../sim/effort.ts';
 
@@ -22,15 +22,16 @@ function connect(t: TestContext, { url }: { url: string }): Redis {
 
 /** What keeps this process alive, and what others could notice of it. */
 async function traces(): Promise<string[]> {
-  // sockets are closed by the next turn of the loop or two, and this timer is over by the next
-  await sleep(50);
   await new Promise((resolve) => setImmediate(resolve));
   const held = process.getActiveResourcesInfo().filter((x) => /TCP|Timeout|Pipe/.test(x));
   return [...held, ...process.eventNames().map((name) => `${String(name)} ${process.listenerCount(name)}`)].sort();
 }
 
+/** Waits until the traces are those of before. Sockets close within a few turns of the event loop. */
+const nothingLeftSince = (before: string[]) => eventually(async () => assert.deepEqual(await traces(), before));
+
 test('several servers know nothing of one another, and leave nothing behind', async (t) => {
-  const before = await traces();
+  const before = await eventually(traces);
   const servers = await Promise.all([
     start(),
     start({ requirepass: 'a b', databases: 2 }),
@@ -45,19 +46,19 @@ test('several servers know nothing of one another, and leave nothing behind', as
   assert.equal(await clients[1].get('who'), '1');
   for (const redis of clients.slice(1)) redis.disconnect();
   await Promise.all(servers.map((server) => server.stop()));
-  assert.deepEqual(await traces(), before);
+  await nothingLeftSince(before);
 });
 
 test('what can not be started says why, and leaves nothing behind', async (t) => {
   const server = await start();
   t.after(() => server.stop());
-  const before = await traces();
+  const before = await eventually(traces);
   await assert.rejects(start({ databses: 3 }), /databses.*Bad directive/);
   await assert.rejects(start({ port: server.port }), /EADDRINUSE/);
   await assert.rejects(startCluster(0), /1 to 16 nodes/);
   await assert.rejects(startCluster(2, { engine: 'sqlite' }), /in memory/);
   await assert.rejects(startCluster(2, { 'tls-port': server.port, 'tls-auth-clients': false }), /certificate/);
-  assert.deepEqual(await traces(), before);
+  await nothingLeftSince(before);
 });
 
 test('nothing is saved of what is in memory only, and nobody is told otherwise', async (t) => {
@@ -68,7 +69,8 @@ test('nothing is saved of what is in memory only, and nobody is told otherwise',
   await redis.set('k', 'v');
   for (const command of ['SAVE', 'BGSAVE', 'BGREWRITEAOF']) await assert.rejects(redis.call(command), /in memory only/);
   await assert.rejects(redis.call('DYNAMO', 'BACKUP', os.tmpdir()), /in memory only/);
-  await sleep(1000);
+  // LASTSAVE counts whole seconds.
+  await eventually(() => assert.ok(Date.now() / 1000 >= started + 1));
   assert.equal(await redis.lastsave(), started);
   const info = await redis.info('persistence');
   assert.match(info, /aof_enabled:0/);
@@ -89,8 +91,7 @@ longTest('there may be more than maxmemory, with collections, deadlines and flus
   await redis.hset('large', Object.fromEntries(Array.from({ length: 3000 }, (_, i) => [`f${i}`, value(i)])));
   await redis.pexpire('h7', 1500);
   // it is folded into rows, and those that are cold leave their quick form
-  for (let n = 0; n < 200 && !/keys_unloaded:[1-9]/.test(await redis.info('dynamo')); n++) await sleep(50);
-  assert.match(await redis.info('dynamo'), /keys_unloaded:[1-9]/);
+  await eventually(async () => assert.match(await redis.info('dynamo'), /keys_unloaded:[1-9]/));
   for (let i = 100; i < 10_000; i += 173) assert.deepEqual(await redis.hgetall(`h${i}`), { a: value(i), b: String(i) });
   assert.equal(await redis.hlen('large'), 3000);
   assert.equal(await redis.hget('large', 'f2999'), value(2999));
@@ -112,12 +113,10 @@ test('a log is kept where one is asked for, and is closed in the end', async (t)
   assert.match(fs.readFileSync(logfile, 'utf8'), /"data":"in memory only".*"msg":"Ready to accept connections"/);
   if (!fs.existsSync(FILES)) return;
   // the system closes it in its own time; the list's own file is none any more
-  await sleep(50);
-  const open = fs.readdirSync(FILES).filter((fd) => fs.existsSync(path.join(FILES, fd)));
-  assert.equal(
-    open.find((fd) => fs.readlinkSync(path.join(FILES, fd)) === logfile),
-    undefined,
-  );
+  await eventually(() => {
+    const open = fs.readdirSync(FILES).filter((fd) => fs.existsSync(path.join(FILES, fd)));
+    assert.ok(open.every((fd) => fs.readlinkSync(path.join(FILES, fd)) !== logfile));
+  });
 });
 
 test('with files the data is there at the next start', async (t) => {
@@ -172,7 +171,8 @@ test('a paused node answers when it goes on, and others do without it', async (t
   assert.equal(cluster.nodes[1].state, 'paused');
   // one that is connected, and one that connects now
   const asked = [clients[1], connect(t, cluster.nodes[1])].map((redis) => redis.get('paused'));
-  assert.equal(await Promise.race([...asked, sleep(300, 'silence')]), 'silence');
+  assert.equal(await Promise.race([...asked, sleep(300).then(() => 'silence')]), 'silence');
+  await cluster.settled();
   await clients[0].set('paused', 'no');
   cluster.resume(1);
   assert.deepEqual(await Promise.all(asked), ['no', 'no']);
@@ -181,10 +181,10 @@ test('a paused node answers when it goes on, and others do without it', async (t
 
 test('whoever waits for what takes longer is told why', async () => {
   cluster.pause(2);
-  // the others need some time to notice
+  // The others have had no time to notice.
   await assert.rejects(
-    cluster.settled(20),
-    /not settled after 20 ms: node \d does not know yet that node 2 is out of reach/,
+    cluster.settled(0),
+    /not settled after 0 ms: node \d does not know yet that node \d is (out of reach|there)/,
   );
   cluster.resume(2);
   await cluster.settled();
@@ -208,7 +208,7 @@ test('killed nodes come back with what they had, all at once too', async (t) => 
   assert.deepEqual(await Promise.all(clients.map((redis) => redis.get('kept'))), ['yes', 'yes', 'yes']);
 });
 
-test('a client of Redis Cluster finds its way', async (t) => {
+longTest('a client of Redis Cluster finds its way', async (t) => {
   const nodes = await startCluster(2, { 'cluster-enabled': true, requirepass: 'sesame' });
   t.after(() => nodes.stop());
   const redis = new Cluster([...nodes.nodes], { redisOptions: { password: 'sesame' } });

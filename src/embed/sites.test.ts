@@ -1,9 +1,10 @@
-// @isolation process
+// @isolation shared
 /** Linked sites within this process, and the link between them. */
 import assert from 'node:assert/strict';
-import { type TestContext, test } from 'node:test';
+import type { TestContext } from 'node:test';
 import { Redis } from 'ioredis';
 import { type RunningNode, startCluster } from '../index.ts';
+import { longTest, test } from '../sim/effort.ts';
 
 function connect(t: TestContext, { url }: RunningNode): Redis {
   const redis = new Redis(url, { retryStrategy: () => 20, maxRetriesPerRequest: null });
@@ -40,7 +41,7 @@ test('sites are cut, healed and slowed down, and a node of one is restarted', as
   assert.equal(await west.get('n'), '12');
 });
 
-test('of three sites one is cut off, and the others go on together', async (t) => {
+longTest('of three sites one is cut off, and the others go on together', async (t) => {
   const cluster = await startCluster({ nodes: 1, sites: 3 });
   t.after(() => cluster.stop());
   const clients = cluster.nodes.map((node) => connect(t, node));

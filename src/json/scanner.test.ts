@@ -1,4 +1,4 @@
-// @isolation process @quick
+// @isolation simulated @quick
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { ReplyError } from '../base/errors.ts';

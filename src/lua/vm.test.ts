@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { LUA_CALL_MS, LUA_KEPT_BYTES } from '../base/limits.ts';
 import { type ScriptArguments, ScriptError, type ScriptHost } from '../ports/script-vm.ts';
 import { Argv } from '../resp/argv.ts';
-import { cases, scaledTest, test } from '../sim/effort.ts';
+import { cases, longTest, scaledTest, test } from '../sim/effort.ts';
 import { Machine } from './machine.ts';
 import { Random } from './sandbox.ts';
 import { LuaVM } from './vm.ts';
@@ -76,28 +76,32 @@ test('keys and arguments are bytes', () => {
   assert.deepEqual(seen, many);
 });
 
-test('an endless loop is ended wherever it is, and a script cannot catch that', () => {
-  for (const source of [
-    'while true do end',
-    'repeat until false',
-    'local function f() return f() end f()',
-    'pcall(function() while true do end end)',
-    'while true do pcall(function() while true do end end) end',
-    'while true do pcall(error) end',
-    'coroutine.wrap(function() while true do end end)()',
-    'while true do coroutine.wrap(function() end)() end',
-    'while true do pcall(coroutine.wrap(function() while true do end end)) end',
-    'return setmetatable({}, {__index = function() while true do end end}).x',
-    "string.gsub('a', 'a', function() while true do end end)",
-    'table.sort({1, 2, 3}, function() while true do end end)',
-    "xpcall(function() error('x') end, function() while true do end end)",
-    'load(function() while true do end end)',
-    "while true do redis.call('ping') end",
-    "while true do pcall(redis.call, 'ping') end",
-    "local s = string.rep('a', 3e7) while true do local t = s .. 'b' end",
-    "local a, b = string.rep('a', 2e7) .. 'b', string.rep('a', 2e7) .. 'c' while a < b do end",
-    "local s = string.rep('a', 1e7) while true do redis.sha1hex(s) end",
-  ]) {
+scaledTest('an endless loop is ended wherever it is, and a script cannot catch that', () => {
+  for (const source of cases(
+    [
+      'while true do end',
+      'repeat until false',
+      'local function f() return f() end f()',
+      'pcall(function() while true do end end)',
+      'while true do pcall(function() while true do end end) end',
+      'while true do pcall(error) end',
+      'coroutine.wrap(function() while true do end end)()',
+      'while true do coroutine.wrap(function() end)() end',
+      'while true do pcall(coroutine.wrap(function() while true do end end)) end',
+      'return setmetatable({}, {__index = function() while true do end end}).x',
+      "string.gsub('a', 'a', function() while true do end end)",
+      'table.sort({1, 2, 3}, function() while true do end end)',
+      "xpcall(function() error('x') end, function() while true do end end)",
+      'load(function() while true do end end)',
+      "while true do redis.call('ping') end",
+      "while true do pcall(redis.call, 'ping') end",
+    ],
+    [
+      "local s = string.rep('a', 3e7) while true do local t = s .. 'b' end",
+      "local a, b = string.rep('a', 2e7) .. 'b', string.rep('a', 2e7) .. 'c' while a < b do end",
+      "local s = string.rep('a', 1e7) while true do redis.sha1hex(s) end",
+    ],
+  )) {
     assert.throws(
       () => start(source, impatient(3)),
       (error) => error === TIME_OVER,
@@ -141,7 +145,8 @@ scaledTest('memory is limited, and freed afterwards', () => {
     ],
   ))
     assert.match(start(source) ?? '', /not enough memory/, source);
-  assert.match(start("local s = 'x' return pcall(function() while true do s = s .. s end end)") ?? '', /\$-1/);
+  for (const caught of cases([], ["local s = 'x' return pcall(function() while true do s = s .. s end end)"]))
+    assert.match(start(caught) ?? '', /\$-1/);
   assertClean();
   const { place } = vm as unknown as { place: { m: Machine } };
   assert.ok(place.m.size <= LUA_KEPT_BYTES);
@@ -220,7 +225,7 @@ test('random numbers depend only on the seed', () => {
   assert.deepEqual([random.next(), random.next(), random.next()], [89400484, 976015093, 1792756325]);
 });
 
-test('exceptions of the host pass through scripts ten thousand times and leave nothing behind', () => {
+longTest('exceptions of the host pass through scripts ten thousand times and leave nothing behind', () => {
   const MISS = { miss: true };
   let n = 0;
   const host: ScriptHost = {

@@ -1,162 +1,52 @@
-// @isolation exclusive
-/** The bus over real sockets: one link a pair whatever happens, frames whole and in order, and strangers kept out. */
+// @isolation simulated
+/**
+ * The bus on a simulated network: a pair of nodes has one link whatever happens, dead links are replaced in time, and
+ * strangers are kept out. `bus-sockets.test.ts` has what depends on real sockets.
+ */
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { test as define } from 'node:test';
 import { TruncatedError } from '../../base/bytes.ts';
-import { TcpTransport } from '../../platform/net/tcp.ts';
-import { systemClock, systemRandom, systemTimers } from '../../platform/os/system.ts';
-import type { Clock, Timers } from '../../ports/clock.ts';
-import type { Connection, ConnectOptions, Listener, ListenOptions, Transport } from '../../ports/transport.ts';
-import { QuietLog } from '../../sim/world/quiet-log.ts';
+import { PausableTime } from '../../ports/pausable-time.ts';
+import type { Connection, Listener, Transport } from '../../ports/transport.ts';
+import { areLinked, BusNode, type BusNodeOptions, idOf, send } from '../../sim/bus-node.ts';
+import { SimNetwork } from '../../sim/world/network.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
-import { until } from '../../sim/world/until.ts';
-import { Bus, type BusOptions, LINK_DEAD_MS } from './bus.ts';
+import { VirtualTime } from '../../sim/world/time.ts';
+import { SimTransport } from '../../sim/world/transport.ts';
+import { LINK_DEAD_MS } from './bus.ts';
 import { FRAME_HEADER_BYTES, FrameReader, MAX_FRAME_BYTES, writeFrame } from './frames.ts';
-import { BUS_VERSION, encodeHello, type Hello, KIND_CLOSE, KIND_HELLO, KIND_PROOF } from './handshake.ts';
-import type { Link } from './link.ts';
+import { BUS_VERSION, encodeHello, KIND_CLOSE, KIND_HELLO, KIND_PROOF } from './handshake.ts';
 import { CHALLENGE_MS, HANDSHAKE_MS, MAX_UNPROVEN_CONNECTIONS } from './link-setup.ts';
-import { MAX_LINK_QUEUE_BYTES, type Wire } from './wire.ts';
+import type { Wire } from './wire.ts';
 
-const tcp = new TcpTransport();
-const idOf = (i: number) => i.toString(16).padStart(40, '0');
+const TEST_MS = 600_000;
 
-interface Node {
-  id: string;
-  bus: Bus;
-  address: string;
-  log: QuietLog;
-  /** What has happened, in order: `up 2`, `down 2`, `2: 16 payload`. */
-  events: string[];
-  refusals: string[];
-  hello: Hello;
-}
+/** The world of the test that is running. All its nodes are on one host. */
+let time: VirtualTime;
+let random: SeededRandom;
+let transport: Transport;
 
-type Extra = Partial<BusOptions> & { hi?: Partial<Hello>; announce?: string };
-
-const opened: Bus[] = [];
-after(() => Promise.all(opened.map((b) => b.close())));
-
-async function node(i: number, extra: Extra = {}): Promise<Node> {
-  const { hi, announce, ...options } = extra;
-  const log = new QuietLog();
-  const n: Node = {
-    id: idOf(i),
-    address: '',
-    log,
-    events: [],
-    refusals: [],
-    hello: { nodeId: idOf(i), clusterId: '', session: 1, run: 0, bus: '', client: `client:${i}`, ...hi },
-    bus: null as unknown as Bus,
-  };
-  n.bus = new Bus({
-    transport: tcp,
-    clock: systemClock,
-    timers: systemTimers,
-    random: systemRandom,
-    log,
-    hello: () => n.hello,
-    secret: 'sesame',
-    tls: null,
-    ...options,
+function test(name: string, body: () => Promise<void>): void {
+  define(name, () => {
+    time = new VirtualTime();
+    random = new SeededRandom(11);
+    const host = new SimTransport(new SimNetwork(time, 1), '127.0.0.1', new PausableTime(time), random);
+    let lastPort = 1000;
+    transport = {
+      connect: (options) => host.connect(options),
+      listen: (options, accept) => host.listen({ ...options, port: ++lastPort }, accept),
+    };
+    return time.until(body(), TEST_MS);
   });
-  opened.push(n.bus);
-  n.bus.onUp = (l) => n.events.push(`up ${Number.parseInt(l.nodeId, 16)}`);
-  n.bus.onDown = (l) => n.events.push(`down ${Number.parseInt(l.nodeId, 16)}`);
-  n.bus.onFrame = (l, kind, buf, start, end) =>
-    n.events.push(`${Number.parseInt(l.nodeId, 16)}: ${kind} ${buf.latin1Slice(start, end)}`);
-  n.bus.onRefused = (_address, why) => n.refusals.push(why);
-  n.address = await n.bus.listen('127.0.0.1', 0);
-  n.hello = { ...n.hello, bus: announce ?? n.address };
-  return n;
 }
 
-const soon = (what: string, holds: () => boolean, limitMs = 5000) => until(what, holds, limitMs);
-
-const linked = (a: Node, b: Node) => soon(`${a.id} and ${b.id} linked`, () => !!a.bus.link(b.id) && !!b.bus.link(a.id));
-const send = (link: Link | null, text: string, kind = 16) => {
-  const bytes = Buffer.from(text, 'latin1');
-  return link!.send(kind, bytes, 0, bytes.length);
-};
-const close = (...nodes: Node[]) => Promise.all(nodes.map((n) => n.bus.close()));
-const count = (n: Node, event: string) => n.events.filter((e) => e === event).length;
-
-/** Time that runs `factor` times as fast. */
-function fast(factor: number): { clock: Clock; timers: Timers } {
-  return {
-    clock: { now: () => systemClock.now(), monotonic: () => systemClock.monotonic() * factor },
-    timers: {
-      after: (ms, run) => systemTimers.after(ms / factor, run),
-      every: (ms, run) => systemTimers.every(ms / factor, run),
-      endOfTick: systemTimers.endOfTick,
-    },
-  };
-}
-
-/** Hands input over in random pieces, late, in a buffer that is overwritten at once. */
-class Choppy implements Transport {
-  private readonly random: SeededRandom;
-
-  constructor(seed: number) {
-    this.random = new SeededRandom(seed);
-  }
-
-  private chop(connection: Connection): Connection {
-    const { random } = this;
-    const queue: Buffer[] = [];
-    let pouring = false;
-    let closed = false;
-    let inner = connection.handler;
-    const pour = () => {
-      pouring = false;
-      const bytes = Buffer.concat(queue.splice(0));
-      for (let at = 0; at < bytes.length && !closed; ) {
-        const n = Math.min(bytes.length - at, 1 + random.int(random.int(2) === 0 ? 9 : 5000));
-        const shared = Buffer.concat([Buffer.alloc(3), bytes.subarray(at, at + n)]);
-        at += n;
-        inner.onData(shared, 3, shared.length);
-        shared.fill(0xee);
-      }
-    };
-    connection.handler = {
-      onData(buf, start, end) {
-        queue.push(Buffer.from(buf.subarray(start, end)));
-        if (!pouring) setTimeout(pour, random.int(3));
-        pouring = true;
-      },
-      onEnd: () => {
-        pour();
-        inner.onEnd();
-      },
-      onDrain: () => inner.onDrain(),
-      onClose: () => {
-        pour();
-        closed = true;
-        inner.onClose();
-      },
-    };
-    return new Proxy(connection, {
-      set: (target, name, value) => {
-        if (name === 'handler') inner = value;
-        else Reflect.set(target, name, value);
-        return true;
-      },
-      get: (target, name) => {
-        const value = Reflect.get(target, name);
-        return typeof value === 'function' ? value.bind(target) : value;
-      },
-    });
-  }
-
-  async connect(options: ConnectOptions): Promise<Connection> {
-    await sleep(this.random.int(3));
-    return this.chop(await tcp.connect(options));
-  }
-
-  listen(options: ListenOptions, accept: (connection: Connection) => void): Promise<Listener> {
-    return tcp.listen(options, (connection) => accept(this.chop(connection)));
-  }
-}
+const node = (i: number, options: BusNodeOptions = {}) =>
+  new BusNode(i, { transport, clock: time, timers: time, random, ...options }).listen();
+const sleep = (ms: number) => time.sleep(ms);
+const soon = (what: string, holds: () => boolean, limitMs = 5000) => time.waitFor(what, holds, limitMs, 1);
+const linked = (a: BusNode, b: BusNode) => soon(`${a.id} and ${b.id} are linked`, () => areLinked(a, b));
+const close = (...nodes: BusNode[]) => Promise.all(nodes.map(({ bus }) => bus.close()));
+const count = ({ events }: BusNode, event: string) => events.filter((e) => e === event).length;
 
 /** Something in between that passes bytes on, until it stops passing them without a word. */
 class Middle {
@@ -167,7 +57,7 @@ class Middle {
 
   async open(to: string): Promise<this> {
     const [host, port] = to.split(':');
-    this.listener = await tcp.listen({ host: '127.0.0.1', port: 0 }, (near) => {
+    this.listener = await transport.listen({ host: '127.0.0.1', port: 0 }, (near) => {
       const pass = { open: true, ends: [near] };
       this.passing.push(pass);
       const early: Buffer[] = [];
@@ -189,7 +79,7 @@ class Middle {
           else out(b);
         },
       );
-      void tcp.connect({ host, port: Number(port), timeoutMs: 1000 }).then((connection) => {
+      void transport.connect({ host, port: Number(port), timeoutMs: 1000 }).then((connection) => {
         far = connection;
         pass.ends.push(far);
         far.handler = handler(
@@ -243,7 +133,7 @@ class Raw {
 
   static async dial(address: string): Promise<Raw> {
     const [host, port] = address.split(':');
-    return new Raw(await tcp.connect({ host, port: Number(port), timeoutMs: 1000 }));
+    return new Raw(await transport.connect({ host, port: Number(port), timeoutMs: 1000 }));
   }
 
   write(bytes: Buffer): void {
@@ -259,65 +149,9 @@ class Raw {
 
 // ---------------------------------------------------------------------- links
 
-test('a link comes up at both ends, and each knows the other', async () => {
-  const [a, b] = [await node(1), await node(2, { hi: { clusterId: 'c1', session: 7 } })];
-  a.bus.dialer.want(b.address);
-  a.bus.dialer.want(b.address);
-  await linked(a, b);
-  const [ab, ba] = [a.bus.link(b.id)!, b.bus.link(a.id)!];
-  assert.deepEqual({ ...ab.hello, run: 0 }, b.hello);
-  assert.deepEqual({ ...ba.hello, run: 0 }, a.hello);
-  assert.equal(ab.address, b.address);
-  assert.deepEqual([ab.version, ba.version], [BUS_VERSION, BUS_VERSION]);
-  assert.deepEqual([...a.bus.links()], [ab]);
-  assert.ok(send(ab, 'to b') && send(ba, 'to a', 255) && send(ba, ''));
-  await soon('frames', () => a.events.length === 3 && b.events.length === 2);
-  assert.deepEqual(a.events, ['up 2', '2: 255 to a', '2: 16 ']);
-  assert.deepEqual(b.events, ['up 1', '1: 16 to b']);
-  assert.equal(ab.pending(), 0);
-  assert.deepEqual([a.bus.stats.framesIn, a.bus.stats.framesOut, a.bus.stats.links], [2, 1, 1]);
-  await close(a, b);
-  assert.equal(send(ab, 'late'), false);
-});
-
-test('frames come whole through every split, of every size, and those of a kind in order', async () => {
-  const [a, b] = [await node(1, { transport: new Choppy(1) }), await node(2, { transport: new Choppy(2) })];
-  const sizes = new SeededRandom(3);
-  const noise = systemRandom.bytes(400_000);
-  const got: Record<string, number> = { a: 0, b: 0 };
-  const plan = Array.from({ length: 3000 }, (_, i) =>
-    i % 500 === 499 ? 300_000 : sizes.int(i % 50 === 0 ? 20_000 : 90),
-  );
-  const check = (who: string) => {
-    const next = Array.from({ length: 240 }, (_, i) => i);
-    return (_l: Link, kind: number, buf: Buffer, start: number, end: number) => {
-      const i = next[kind - 16];
-      next[kind - 16] += 240;
-      got[who]++;
-      assert.equal(end - start, plan[i]);
-      assert.ok(buf.subarray(start, end).equals(noise.subarray(i, i + plan[i])), `frame ${i}`);
-    };
-  };
-  a.bus.onFrame = check('a');
-  b.bus.onFrame = check('b');
-  a.bus.dialer.want(b.address);
-  await linked(a, b);
-  for (let i = 0; i < plan.length; i++) {
-    for (const link of [a.bus.link(b.id)!, b.bus.link(a.id)!])
-      assert.ok(link.send(16 + (i % 240), noise, i, i + plan[i]));
-    if (i % 100 === 0) await sleep(1);
-  }
-  await soon('all frames', () => got.a === plan.length && got.b === plan.length, 15_000);
-  await close(a, b);
-});
-
 test('two that dial each other at once have one link, and lose nothing', async () => {
   for (let round = 0; round < 150; round++) {
-    const choppy = round % 3 === 2;
-    const [a, b] = await Promise.all([
-      node(round % 2 === 0 ? 1 : 3, { transport: choppy ? new Choppy(round) : tcp }),
-      node(2, { transport: choppy ? new Choppy(round + 1000) : tcp }),
-    ]);
+    const [a, b] = await Promise.all([node(round % 2 === 0 ? 1 : 3), node(2)]);
     for (const n of [a, b]) {
       const { onUp } = n.bus;
       n.bus.onUp = (l) => {
@@ -408,9 +242,9 @@ test('a link that ends is made again, from either end, and by whoever dials; a f
 test('a link ends with a message that can not be decoded, or a frame that has no place on it', async () => {
   const taken: Connection[] = [];
   const noting: Transport = {
-    listen: (o, accept) => tcp.listen(o, accept),
+    listen: (o, accept) => transport.listen(o, accept),
     connect: async (o) => {
-      const connection = await tcp.connect(o);
+      const connection = await transport.connect(o);
       taken.push(connection);
       return connection;
     },
@@ -439,23 +273,6 @@ test('a link ends with a message that can not be decoded, or a frame that has no
   await close(a, b);
 });
 
-test('an address where nobody is yet is dialled until somebody is', async () => {
-  const b = await node(2);
-  const { address } = b;
-  await b.bus.close();
-  const a = await node(1);
-  a.bus.dialer.want(address);
-  a.bus.dialer.want('nonsense');
-  a.bus.dialer.want('host:99999');
-  await soon('refusals', () => a.refusals.length >= 4);
-  assert.equal(a.refusals.filter((r) => /not an address/.test(r)).length, 2);
-  assert.ok(a.refusals.some((r) => /ECONNREFUSED/.test(r)));
-  const c = await node(3);
-  await c.bus.listen('127.0.0.1', Number(address.split(':')[1]));
-  await linked(a, c);
-  await close(a, c);
-});
-
 // ---------------------------------------------------------------------- dead connections
 
 for (const [i, j] of [
@@ -470,9 +287,9 @@ for (const [i, j] of [
     const old = a.bus.link(b.id);
     middle.blackhole();
     b.bus.link(a.id)!.destroy();
-    const started = Date.now();
+    const started = time.monotonic();
     await soon('replaced', () => a.bus.link(b.id) !== old && b.bus.link(a.id) !== null);
-    assert.ok(Date.now() - started < CHALLENGE_MS + 1000);
+    assert.ok(time.monotonic() - started < CHALLENGE_MS + 1000);
     assert.deepEqual(a.events, [`up ${j}`, `down ${j}`, `up ${j}`]);
     send(b.bus.link(a.id), 'hello');
     await soon('a frame', () => a.events.at(-1) === `${j}: 16 hello`);
@@ -489,10 +306,10 @@ for (const [i, j] of [
     middle.blackhole();
     await b.bus.close();
     const again = await node(j, { hi: { session: 2 } });
-    const started = Date.now();
+    const started = time.monotonic();
     again.bus.dialer.want(middle.address);
     await soon('replaced', () => a.bus.link(b.id)?.hello.session === 2);
-    assert.ok(Date.now() - started < CHALLENGE_MS + 1000);
+    assert.ok(time.monotonic() - started < CHALLENGE_MS + 1000);
     assert.deepEqual(a.events, [`up ${j}`, `down ${j}`, `up ${j}`]);
     middle.destroy();
     await close(a, again);
@@ -522,18 +339,17 @@ for (const [i, j] of [
 }
 
 test('a link that has gone silent is given up, one that is only idle is not', async () => {
-  const factor = 20;
-  const [a, b, c] = [await node(1, fast(factor)), await node(2, fast(factor)), await node(3, fast(factor))];
+  const [a, b, c] = [await node(1), await node(2), await node(3)];
   const middle = await new Middle().open(a.address);
   b.bus.dialer.want(middle.address);
   c.bus.dialer.want(a.address);
   await linked(a, b);
   await linked(a, c);
-  await sleep((LINK_DEAD_MS / factor) * 1.5);
+  await sleep(LINK_DEAD_MS * 1.5);
   assert.ok(a.bus.link(b.id) !== null && a.bus.link(c.id) !== null);
   middle.blackhole();
   await middle.shut();
-  await soon('given up', () => a.bus.link(b.id) === null && b.bus.link(a.id) === null);
+  await soon('given up', () => a.bus.link(b.id) === null && b.bus.link(a.id) === null, LINK_DEAD_MS + 2000);
   assert.deepEqual([count(a, 'down 2'), count(a, 'down 3')], [1, 0]);
   middle.destroy();
   await close(a, b, c);
@@ -615,50 +431,7 @@ test('cut at both ends, and before they ever met', async () => {
   await close(a, b);
 });
 
-// ---------------------------------------------------------------------- backpressure
-
-test('a peer that takes nothing has a bounded queue, and gets all of it in the end', async () => {
-  const held: Connection[] = [];
-  const slow: Transport = {
-    connect: (o) => tcp.connect(o),
-    listen: (o, accept) =>
-      tcp.listen(o, (connection) => {
-        held.push(connection);
-        accept(connection);
-      }),
-  };
-  const [a, b] = [await node(1), await node(2, { transport: slow })];
-  const got: number[] = [];
-  b.bus.onFrame = (_l, _kind, buf, start) => void got.push(buf.readUInt32LE(start));
-  a.bus.dialer.want(b.address);
-  await linked(a, b);
-  held[0].pause();
-  const link = a.bus.link(b.id)!;
-  const payload = Buffer.alloc(200_000);
-  let sent = 0;
-  const more = (size: number) => {
-    payload.writeUInt32LE(sent);
-    if (!link.send(20, payload, 0, size)) return false;
-    sent++;
-    return true;
-  };
-  for (let i = 0; i < 2000; i++) {
-    if (!more(i % 10 === 0 ? 200_000 : 500)) break;
-    if (i % 50 === 0) await sleep(1);
-    assert.ok(link.pending() <= MAX_LINK_QUEUE_BYTES);
-  }
-  while (more(200_000)) assert.ok(link.pending() <= MAX_LINK_QUEUE_BYTES);
-  assert.ok(link.pending() > MAX_LINK_QUEUE_BYTES - 300_000, `${link.pending()}`);
-  assert.equal(link.send(20, payload, 0, 200_000), false);
-  assert.ok(a.bus.stats.full > 1);
-  held[0].resume();
-  await soon('all of it', () => got.length === sent, 15_000);
-  assert.ok(got.every((n, i) => n === i));
-  await soon('an empty queue', () => link.pending() === 0);
-  assert.ok(more(500));
-  await soon('one more', () => got.length === sent);
-  await close(a, b);
-});
+// ---------------------------------------------------------------------- large messages
 
 test('a message of any size arrives; meanwhile others pass it, but not those of its kind', async () => {
   const [a, b] = [await node(1), await node(2)];
@@ -688,52 +461,10 @@ test('a message of any size arrives; meanwhile others pass it, but not those of 
   await close(a, b);
 });
 
-test('small frames for a peer that lags are gathered, not piled up one by one', async () => {
-  const held: Connection[] = [];
-  let writes = 0;
-  const slow: Transport = {
-    listen: (o, accept) =>
-      tcp.listen(o, (connection) => {
-        held.push(connection);
-        accept(connection);
-      }),
-    connect: async (o) => {
-      const connection = await tcp.connect(o);
-      const write = connection.write.bind(connection);
-      connection.write = (buf, start, end) => {
-        writes++;
-        return write(buf, start, end);
-      };
-      return connection;
-    },
-  };
-  const [a, b] = [await node(1, { transport: slow }), await node(2, { transport: slow })];
-  const got: string[] = [];
-  b.bus.onFrame = (_l, _kind, buf, start, end) => void got.push(buf.latin1Slice(start, end));
-  a.bus.dialer.want(b.address);
-  await linked(a, b);
-  held[0].pause();
-  const link = a.bus.link(b.id)!;
-  const big = Buffer.alloc(8_000_000);
-  assert.ok(link.send(16, big, 0, big.length));
-  for (let before = -1; writes !== before; await sleep(20)) before = writes;
-  assert.ok(link.pending() > 0);
-  writes = 0;
-  for (let i = 0; i < 30_000; i++) {
-    assert.ok(send(link, `${i}`));
-    link.flush();
-  }
-  assert.ok(writes <= 6, `${writes} writes`);
-  held[0].resume();
-  await soon('all of it', () => got.length === 30_001);
-  assert.ok(got.slice(1).every((t, i) => t === `${i}`));
-  await close(a, b);
-});
-
 // ---------------------------------------------------------------------- who gets in
 
 test('another secret is refused, and logged once', async () => {
-  const [a, b] = [await node(1, fast(10)), await node(2, { ...fast(10), secret: 'other' })];
+  const [a, b] = [await node(1), await node(2, { secret: 'other' })];
   a.bus.dialer.want(b.address);
   await soon('refusals', () => a.refusals.length >= 3 && b.refusals.length >= 3);
   assert.ok(a.refusals.every((r) => /cluster-secret/.test(r)));
@@ -773,7 +504,7 @@ test('versions: an old and a new node speak the older; two with none in common d
   late.bus.dialer.want(both.address);
   late.bus.dialer.want(old.address);
   await Promise.all([linked(old, both), linked(both2, both), linked(late, both)]);
-  const version = (x: Node, y: Node) => [x.bus.link(y.id)!.version, y.bus.link(x.id)!.version];
+  const version = (x: BusNode, y: BusNode) => [x.bus.link(y.id)!.version, y.bus.link(x.id)!.version];
   assert.deepEqual(
     [version(old, both), version(both2, both), version(late, both)],
     [
@@ -833,7 +564,7 @@ test('a node that is told its own words back is not convinced', async () => {
   const a = await node(1);
   let proofs = 0;
   // an acceptor without the secret: says hello as somebody, and gives the proof back that it gets
-  const listener = await tcp.listen({ host: '127.0.0.1', port: 0 }, (connection) => {
+  const listener = await transport.listen({ host: '127.0.0.1', port: 0 }, (connection) => {
     const raw = new Raw(connection);
     const onFrame = raw.frames.push.bind(raw.frames);
     raw.frames.push = (...frames) => {
@@ -853,17 +584,17 @@ test('a node that is told its own words back is not convinced', async () => {
     };
   });
   // with our own nonce it ends even before; so one that draws its own
-  const honest = await tcp.listen({ host: '127.0.0.1', port: 0 }, (connection) => {
+  const honest = await transport.listen({ host: '127.0.0.1', port: 0 }, (connection) => {
     const raw = new Raw(connection);
     const hello = { nodeId: idOf(8), clusterId: '', session: 1, run: 0, bus: '', client: '' };
-    raw.frame(KIND_HELLO, encodeHello([BUS_VERSION, BUS_VERSION], systemRandom.bytes(32), hello));
-    const timer = setInterval(() => {
+    raw.frame(KIND_HELLO, encodeHello([BUS_VERSION, BUS_VERSION], random.bytes(32), hello));
+    const timer = time.every(1, () => {
       const proof = raw.frames.find((f) => f.kind === KIND_PROOF);
-      if (raw.closed || proof !== undefined) clearInterval(timer);
+      if (raw.closed || proof !== undefined) timer.cancel();
       if (proof === undefined) return;
       proofs++;
       raw.frame(KIND_PROOF, proof.payload);
-    }, 1);
+    });
   });
   a.bus.dialer.want(listener.address);
   a.bus.dialer.want(honest.address);
@@ -878,9 +609,8 @@ test('a node that is told its own words back is not convinced', async () => {
 test('strangers with random bytes, huge lengths and bits of handshakes get nowhere', async () => {
   const a = await node(1);
   const b = await node(2);
-  const random = new SeededRandom(11);
-  const hello = encodeHello([BUS_VERSION, BUS_VERSION], systemRandom.bytes(32), { ...b.hello, nodeId: idOf(5) });
-  const before = process.memoryUsage().external;
+  const hello = encodeHello([BUS_VERSION, BUS_VERSION], random.bytes(32), { ...b.hello, nodeId: idOf(5) });
+  const before = process.memoryUsage().arrayBuffers;
   const raws: Raw[] = [];
   for (let i = 0; i < 120; i++) {
     const raw = await Raw.dial(a.address);
@@ -910,7 +640,7 @@ test('strangers with random bytes, huge lengths and bits of handshakes get nowhe
   await soon('closed', () => raws.filter((r) => !r.closed).length <= 5);
   // some random bytes promise a frame of a size that is allowed, and are waited for
   for (const r of raws) r.connection.destroy();
-  assert.ok(process.memoryUsage().external - before < 8 * 1024 * 1024);
+  assert.ok(process.memoryUsage().arrayBuffers - before < 8 * 1024 * 1024);
   b.bus.dialer.want(a.address);
   await linked(a, b);
   assert.deepEqual(a.events, ['up 2']);
@@ -920,8 +650,7 @@ test('strangers with random bytes, huge lengths and bits of handshakes get nowhe
 });
 
 test('strangers who say nothing are few and soon gone', async () => {
-  const factor = 5;
-  const a = await node(1, fast(factor));
+  const a = await node(1);
   const raws: Raw[] = [];
   for (let i = 0; i < MAX_UNPROVEN_CONNECTIONS + 50; i++) raws.push(await Raw.dial(a.address));
   await soon('the oldest are closed', () => raws.filter((r) => r.closed).length >= 50);
@@ -929,17 +658,21 @@ test('strangers who say nothing are few and soon gone', async () => {
   const b = await node(2);
   b.bus.dialer.want(a.address);
   await linked(a, b);
-  await soon('all gone', () => raws.every((r) => r.closed), HANDSHAKE_MS / factor + 1000);
+  await soon('all gone', () => raws.every((r) => r.closed), HANDSHAKE_MS + 1000);
   await close(a, b);
 });
 
 test('a dialler is not kept waiting for ever either', async () => {
-  const silent = await tcp.listen({ host: '127.0.0.1', port: 0 }, (c) => void new Raw(c));
-  const rude = await tcp.listen({ host: '127.0.0.1', port: 0 }, (c) => c.destroy());
-  const a = await node(1, fast(20));
+  const silent = await transport.listen({ host: '127.0.0.1', port: 0 }, (c) => void new Raw(c));
+  const rude = await transport.listen({ host: '127.0.0.1', port: 0 }, (c) => c.destroy());
+  const a = await node(1);
   a.bus.dialer.want(silent.address);
   a.bus.dialer.want(rude.address);
-  await soon('both', () => a.refusals.some((r) => /took too long/.test(r)) && a.refusals.some((r) => /closed/.test(r)));
+  await soon(
+    'both',
+    () => a.refusals.some((r) => /took too long/.test(r)) && a.refusals.some((r) => /closed/.test(r)),
+    HANDSHAKE_MS + 2000,
+  );
   await close(a);
   await silent.close();
   await rude.close();

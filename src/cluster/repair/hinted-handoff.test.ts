@@ -1,4 +1,4 @@
-// @isolation process @quick
+// @isolation shared @quick
 /**
  * Hints by themselves: counted once a key, kept in their file until the owner has the key on disk, and gone with the
  * owner. What whole clusters do with them is in `sim`.

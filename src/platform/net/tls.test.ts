@@ -1,24 +1,24 @@
 // @isolation shared @quick
 /** TLS for clients and for the bus, with a temporary CA made by `openssl`. */
 import assert from 'node:assert/strict';
-import { execFileSync, spawnSync } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import * as fs from 'node:fs';
 import * as net from 'node:net';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { after, test } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
 import * as tls from 'node:tls';
+import { needs } from '../../../compat-tests/harness/programs.ts';
+import { DEADLINE_MS, eventually, sleep } from '../../../compat-tests/harness/waiting.ts';
 import { GrammeError } from '../../base/errors.ts';
 import { Bus } from '../../cluster/bus/bus.ts';
 import type { Connection, TlsOptions } from '../../ports/transport.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
-import { until } from '../../sim/world/until.ts';
 import { systemClock, systemRandom, systemTimers } from '../os/system.ts';
 import { TcpTransport } from './tcp.ts';
 
-const skip = spawnSync('openssl', ['version']).status === 0 ? false : 'there is no openssl here';
+const skip = needs('openssl');
 const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-tls-'));
 after(() => fs.rmSync(dir, { recursive: true, force: true }));
 const file = (name: string) => path.join(dir, name);
@@ -110,7 +110,7 @@ test('client certificates are required, not asked for, or optional', { skip }, a
   });
 });
 
-test('a connection counts from its first moment, also before its handshake', { skip, timeout: 20_000 }, async () => {
+test('a connection counts from its first moment, also before its handshake', { skip }, async () => {
   let places = 2;
   const served = new Set<Connection>();
   const options = { host: '127.0.0.1', port: 0, tls: of('server'), room: () => places };
@@ -132,8 +132,7 @@ test('a connection counts from its first moment, also before its handshake', { s
     for (let i = 0; i < 20; i++) assert.match(await ping(port, identity('client')), /^ping/);
     places = 1;
     for (const socket of silent) socket.destroy();
-    await sleep(100);
-    assert.match(await ping(port, identity('client')), /^ping/);
+    await eventually(async () => assert.match(await ping(port, identity('client')), /^ping/));
   } finally {
     for (const socket of silent) socket.destroy();
     for (const connection of served) connection.destroy();
@@ -196,7 +195,7 @@ test('an outgoing connection loses no early bytes, and checks the other end', { 
   });
   const port = Number(listener.address.split(':')[1]);
   for (let i = 0; i < 10; i++) {
-    const c = await transport.connect({ host: '127.0.0.1', port, timeoutMs: 2000, tls: of('client') });
+    const c = await transport.connect({ host: '127.0.0.1', port, timeoutMs: DEADLINE_MS, tls: of('client') });
     const got = await new Promise<string>((resolve) => {
       c.handler = {
         onData: (buf, start, end) => resolve(buf.latin1Slice(start, end)),
@@ -210,7 +209,10 @@ test('an outgoing connection loses no early bytes, and checks the other end', { 
     c.destroy();
   }
   const wrong = of('client', { caFile: file('stranger-ca.crt') });
-  await assert.rejects(transport.connect({ host: '127.0.0.1', port, timeoutMs: 2000, tls: wrong }), /certificate/);
+  await assert.rejects(
+    transport.connect({ host: '127.0.0.1', port, timeoutMs: DEADLINE_MS, tls: wrong }),
+    /certificate/,
+  );
   await listener.close();
   // a server that never answers in TLS
   const plain = await transport.listen({ host: '127.0.0.1', port: 0 }, () => {});
@@ -248,32 +250,30 @@ test('the bus over TLS carries frames, and refuses nodes without a certificate',
     const b = await make(2, of('client', { authClients: 'no' }));
     a.bus.dialer.want(b.address);
     b.bus.dialer.want(a.address);
-    await until('a link', () => a.bus.link(b.id) !== null && b.bus.link(a.id) !== null, 5000);
+    await eventually(() => assert.ok(a.bus.link(b.id) !== null && b.bus.link(a.id) !== null, 'a link'));
     const payload = Buffer.alloc(300_000, 7);
     const sizes = Array.from({ length: 600 }, (_, i) => (i % 100 === 0 ? 300_000 : 1 + i));
     for (const n of sizes) {
       assert.ok(a.bus.link(b.id)!.send(33, payload, 0, n));
       if (n % 7 === 0) await sleep(0);
     }
-    await until('all frames', () => b.got.length === sizes.length, 5000);
+    await eventually(() => assert.ok(b.got.length === sizes.length, 'all frames'));
     assert.deepEqual(
       b.got,
       sizes.map((n) => `33 ${n} 7 7`),
     );
-    await until('an empty queue', () => a.bus.link(b.id)!.pending() === 0, 5000);
+    await eventually(() => assert.ok(a.bus.link(b.id)!.pending() === 0, 'an empty queue'));
     const stranger = await make(3, of('stranger'));
     const plain = await make(4, null);
     stranger.bus.dialer.want(a.address);
     plain.bus.dialer.want(a.address);
     a.bus.dialer.want(plain.address);
-    await until(
-      'the refusals',
-      () => stranger.refusals.length > 1 && plain.refusals.length > 1 && a.refusals.length > 1,
-      5000,
+    await eventually(() =>
+      assert.ok(stranger.refusals.length > 1 && plain.refusals.length > 1 && a.refusals.length > 1, 'the refusals'),
     );
     assert.equal([...a.bus.links()].length, 1);
     a.bus.dialer.want(stranger.address);
-    await until('the trouble is known', () => a.bus.dialer.troubleWith(stranger.address) !== null, 5000);
+    await eventually(() => assert.ok(a.bus.dialer.troubleWith(stranger.address) !== null, 'the trouble is known'));
     assert.match(a.bus.dialer.troubleWith(stranger.address)!, /^its certificate is not accepted here: /);
   } finally {
     await Promise.all(opened.map((bus) => bus.close()));

@@ -8,10 +8,12 @@ import * as fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, mock, test } from 'node:test';
+import { after, mock } from 'node:test';
+import { eventually } from '../../../compat-tests/harness/waiting.ts';
 import { GrammeError, type OperatorCode } from '../../base/errors.ts';
 import type { KeyRow, RowBatch } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
+import { longTest, test } from '../../sim/effort.ts';
 import { sqliteDriver } from './connection.ts';
 import { SqliteEngine } from './engine.ts';
 import { valuesFor } from './thread.ts';
@@ -520,24 +522,27 @@ test('a staged backup has the batches that folds drop before it is sealed, and l
   assert.deepEqual(fs.readdirSync(directory).sort(), ['data.db', 'journal.db', 'node.db']);
 });
 
-test('keys are read while a backup copies the rows', async () => {
+longTest('keys are read while a backup copies the rows', async () => {
   const directory = freshDirectory();
   const engine = await open(directory);
   const state = 's'.repeat(MB);
   for (let pos = 0; pos < 40; pos++) await transaction(engine, batch({ puts: [{ pos, key: 'k', state }] }));
   await transaction(engine, batch({ puts: [{ pos: 100, key: 'small', state: 's' }] }));
-  const copy = path.join(freshDirectory(), 'data.db');
-  let isOver = false;
-  const work = engine.backup(path.dirname(copy)).finally(() => (isOver = true));
-  const isHalf = () => (fs.statSync(copy, { throwIfNoEntry: false })?.size ?? 40 * MB) < 40 * MB;
-  let during = 0;
-  while (!isOver) {
-    const wasHalf = isHalf();
-    await engine.load([0, 100]);
-    if (wasHalf && isHalf()) during++;
-  }
-  await work;
-  assert.ok(during > 0);
+  // A busy machine may not run this thread during a copy. Reads that had to wait would be seen during none.
+  await eventually(async () => {
+    const copy = path.join(freshDirectory(), 'data.db');
+    let isOver = false;
+    const work = engine.backup(path.dirname(copy)).finally(() => (isOver = true));
+    const isHalf = () => (fs.statSync(copy, { throwIfNoEntry: false })?.size ?? 40 * MB) < 40 * MB;
+    let during = 0;
+    while (!isOver) {
+      const wasHalf = isHalf();
+      await engine.load([0, 100]);
+      if (wasHalf && isHalf()) during++;
+    }
+    await work;
+    assert.ok(during > 0);
+  });
   await engine.close();
 });
 

@@ -7,9 +7,11 @@ import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, mock, test } from 'node:test';
+import { after, mock } from 'node:test';
 import { GrammeError } from '../../base/errors.ts';
 import { JOURNAL_FILE_BYTES, JOURNAL_LONG_BYTES } from '../../base/limits.ts';
+import type { SyncPolicy } from '../../ports/engine.ts';
+import { cases, longTest, scaledTest, test } from '../../sim/effort.ts';
 import { SqliteEngine } from './engine.ts';
 import { longSuffixes } from './long-batches.ts';
 
@@ -49,36 +51,39 @@ function killed(directory: string): string {
   return copy;
 }
 
-for (const policy of ['always', 'everysec', 'no'] as const) {
-  test(`long and short batches are read in order after a crash, and removed when dropped: ${policy}`, async () => {
-    const directory = freshDirectory();
-    const engine = await open(directory);
-    await engine.setSync(policy);
-    for (let seq = 1; seq <= 40; seq++) await put(engine, seq, seq % 3 === 0 ? short(seq) : long(seq));
-    const copy = killed(directory);
-    // a file whose row was never written
-    fs.writeFileSync(path.join(copy, 'journal.db-41'), 'x');
-    let other = await open(copy);
-    const all = Array.from({ length: 40 }, (_, i) => i + 1);
-    assert.deepEqual(await read(other), all);
-    assert.deepEqual(files(copy), ['-1']);
-    await put(other, 41, long(41));
-    await other.syncJournal();
-    await other.dropJournal(39);
-    assert.deepEqual(files(copy), ['-1', '-41']);
-    await other.dropJournal(40);
-    assert.deepEqual(files(copy), ['-41']);
-    await other.close();
-    other = await open(copy);
-    assert.deepEqual(await read(other), [41]);
-    await other.dropJournal(41);
-    assert.deepEqual(files(copy), []);
-    await other.close();
-    await engine.close();
-  });
+for (const policy of cases<SyncPolicy>(['everysec'], ['always', 'no'])) {
+  scaledTest(
+    `long and short batches are read in order after a crash, and removed when dropped: ${policy}`,
+    async () => {
+      const directory = freshDirectory();
+      const engine = await open(directory);
+      await engine.setSync(policy);
+      for (let seq = 1; seq <= 40; seq++) await put(engine, seq, seq % 3 === 0 ? short(seq) : long(seq));
+      const copy = killed(directory);
+      // a file whose row was never written
+      fs.writeFileSync(path.join(copy, 'journal.db-41'), 'x');
+      let other = await open(copy);
+      const all = Array.from({ length: 40 }, (_, i) => i + 1);
+      assert.deepEqual(await read(other), all);
+      assert.deepEqual(files(copy), ['-1']);
+      await put(other, 41, long(41));
+      await other.syncJournal();
+      await other.dropJournal(39);
+      assert.deepEqual(files(copy), ['-1', '-41']);
+      await other.dropJournal(40);
+      assert.deepEqual(files(copy), ['-41']);
+      await other.close();
+      other = await open(copy);
+      assert.deepEqual(await read(other), [41]);
+      await other.dropJournal(41);
+      assert.deepEqual(files(copy), []);
+      await other.close();
+      await engine.close();
+    },
+  );
 }
 
-test('a file takes batches up to its size limit', async () => {
+longTest('a file takes batches up to its size limit', async () => {
   const directory = freshDirectory();
   const engine = await open(directory);
   const bytes = Buffer.alloc(JOURNAL_FILE_BYTES / 2, 'x');

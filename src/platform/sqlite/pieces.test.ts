@@ -9,9 +9,10 @@ import * as os from 'node:os';
 import * as path from 'node:path';
 import { after } from 'node:test';
 import { crc32 } from 'node:zlib';
+import { eventually } from '../../../compat-tests/harness/waiting.ts';
 import type { Engine, RowBatch } from '../../ports/engine.ts';
 import { POSITIONS } from '../../ring/position.ts';
-import { scaled, scaledTest, test } from '../../sim/effort.ts';
+import { cases, longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { MemoryEngine } from '../../store/engine/memory-engine.ts';
@@ -246,46 +247,51 @@ const longRowsIn = (directory: string) =>
     ),
   );
 
-for (const [schema, canShrink] of [
-  [1, false],
-  [3, true],
-  [4, true],
-] as const)
-  test(`rows of schema ${schema} are moved between writes, kills and a backup, and their room is returned`, async () => {
-    let { directory, model } = await oldDirectory(schema, canShrink);
-    const random = new SeededRandom(schema);
-    let engine = await open(directory);
-    if (!canShrink) await engine['data'].exec('DROP TABLE ballast');
-    assert.deepEqual(await contents(engine), await contents(model));
-    let steps = 0;
-    for (; engine.upgrade.state !== 'done'; steps++) {
-      // they take turns
-      const batch = randomBatch(random);
-      await Promise.all([engine.upgrade.step(), write(engine, batch), write(model, batch)]);
-      if (steps < 3) {
-        const copy = freshDirectory();
-        if (steps === 1) await engine.backup(copy);
-        else fs.cpSync(directory, copy, { recursive: true });
-        await engine.close();
-        engine = await open((directory = copy));
-        assert.equal(engine.upgrade.state, 'running');
-      }
+for (const [schema, canShrink] of cases<[number, boolean]>(
+  [[4, true]],
+  [
+    [1, false],
+    [3, true],
+  ],
+))
+  scaledTest(
+    `rows of schema ${schema} are moved between writes, kills and a backup, and their room is returned`,
+    async () => {
+      let { directory, model } = await oldDirectory(schema, canShrink);
+      const random = new SeededRandom(schema);
+      let engine = await open(directory);
+      if (!canShrink) await engine['data'].exec('DROP TABLE ballast');
       assert.deepEqual(await contents(engine), await contents(model));
-    }
-    assert.ok(steps > 5);
-    assert.equal(await engine.verify(), null);
-    await engine.close();
-    assert.deepEqual(await longRowsIn(directory), []);
-    const [{ bytes }] = await withFile(directory, (file) =>
-      file.all<{ bytes: number }>('SELECT total(length(bytes)) AS bytes FROM pieces'),
-    );
-    assert.ok(sizeOf(directory) < 1.4 * bytes, `${sizeOf(directory)} bytes for ${bytes}`);
-    engine = await open(directory);
-    assert.equal(engine.upgrade.state, 'done');
-    await engine.close();
-  });
+      let steps = 0;
+      for (; engine.upgrade.state !== 'done'; steps++) {
+        // they take turns
+        const batch = randomBatch(random);
+        await Promise.all([engine.upgrade.step(), write(engine, batch), write(model, batch)]);
+        if (steps < 3) {
+          const copy = freshDirectory();
+          if (steps === 1) await engine.backup(copy);
+          else fs.cpSync(directory, copy, { recursive: true });
+          await engine.close();
+          engine = await open((directory = copy));
+          assert.equal(engine.upgrade.state, 'running');
+        }
+        assert.deepEqual(await contents(engine), await contents(model));
+      }
+      assert.ok(steps > 5);
+      assert.equal(await engine.verify(), null);
+      await engine.close();
+      assert.deepEqual(await longRowsIn(directory), []);
+      const [{ bytes }] = await withFile(directory, (file) =>
+        file.all<{ bytes: number }>('SELECT total(length(bytes)) AS bytes FROM pieces'),
+      );
+      assert.ok(sizeOf(directory) < 1.4 * bytes, `${sizeOf(directory)} bytes for ${bytes}`);
+      engine = await open(directory);
+      assert.equal(engine.upgrade.state, 'done');
+      await engine.close();
+    },
+  );
 
-test("a file that can't shrink is rewritten in the end, and goes on taking writes", async () => {
+longTest("a file that can't shrink is rewritten in the end, and goes on taking writes", async () => {
   const { directory, model } = await oldDirectory(1, false);
   const engine = await open(directory);
   await engine['data'].exec('DROP TABLE ballast');
@@ -298,7 +304,7 @@ test("a file that can't shrink is rewritten in the end, and goes on taking write
   await engine.close();
 });
 
-test('damaged rows stay damaged when they are moved, and a full disk only makes the move wait', async (t) => {
+longTest('damaged rows stay damaged when they are moved, and a full disk only makes the move wait', async (t) => {
   const { directory } = await oldDirectory(4, true);
   await withFile(directory, (file) =>
     file.exec(`UPDATE keys SET crc = crc + 1 WHERE key = x'6b31'; UPDATE keys SET deadline = 1 WHERE key = x'6b32';
@@ -341,17 +347,22 @@ test('rows that are out of order are not moved', async () => {
   await engine.close();
 });
 
-test('the upgrade goes on by itself, leaves a huge value where it is, and the log tells of its start and its end', async () => {
-  const { directory } = await oldDirectory(4, true);
-  const log = new QuietLog();
-  const engine = await open(directory, log);
-  await engine['data'].exec(`INSERT INTO entries VALUES (0, 9, x'6b', x'', zeroblob(8), 1, zeroblob(${9 * MB}), NULL)`);
-  engine.upgrade.start();
-  while (engine.upgrade.state === 'running') await new Promise((resolve) => setTimeout(resolve, 20));
-  assert.equal(engine.upgrade.state, 'done');
-  assert.ok(engine.upgrade.rows > 400);
-  assert.match(JSON.stringify(log.lines), /upgraded in the background.*are upgraded/);
-  assert.equal((await engine.entries(0, 9, 'k'))[0].payload.length, 9 * MB);
-  await engine.close();
-  assert.deepEqual(await longRowsIn(directory), [{ key: Buffer.from('k') }]);
-});
+longTest(
+  'the upgrade goes on by itself, leaves a huge value where it is, and the log tells of its start and its end',
+  async () => {
+    const { directory } = await oldDirectory(4, true);
+    const log = new QuietLog();
+    const engine = await open(directory, log);
+    await engine['data'].exec(
+      `INSERT INTO entries VALUES (0, 9, x'6b', x'', zeroblob(8), 1, zeroblob(${9 * MB}), NULL)`,
+    );
+    engine.upgrade.start();
+    await eventually(() => assert.notEqual(engine.upgrade.state, 'running'));
+    assert.equal(engine.upgrade.state, 'done');
+    assert.ok(engine.upgrade.rows > 400);
+    assert.match(JSON.stringify(log.lines), /upgraded in the background.*are upgraded/);
+    assert.equal((await engine.entries(0, 9, 'k'))[0].payload.length, 9 * MB);
+    await engine.close();
+    assert.deepEqual(await longRowsIn(directory), [{ key: Buffer.from('k') }]);
+  },
+);
