@@ -8,20 +8,20 @@
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import { longTest } from '../../src/sim/effort.ts';
-import { sleep } from '../durability/server.ts';
-import { eventually, type Member } from '../nemesis/cluster.ts';
-import { sharedCluster } from '../nemesis/shared-cluster.ts';
+import type { TestNode } from '../harness/node.ts';
+import { sharedNodes } from '../harness/start.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
 import { type Lap, type Watch, watch } from '../nemesis/steady.ts';
 
-const RAMP_UP_MS = 2000;
+const RAMP_UP_MS = 1500;
 const LAP_MS = 1000;
 const LAPS = 2;
 /** Least share of the calm rate, after the first second of a fault; it is about a half on an idle machine. */
 const RATE_SHARE = 0.35;
 /**
- * The longest wait allowed: this many ms, plus this many times the calm one. A client that waits until a node is
- * suspected waits for several things in turn, and each takes longer on a busy machine. `src/sim/scenarios/unreachable-node.test.ts` is
- * strict.
+ * The longest wait allowed: this many ms, plus `TURNS` times the calm one. A client that waits until a node is suspected
+ * waits for several things in turn, and each takes longer on a busy machine. The simulator has stricter limits
+ * (`src/sim/scenarios/unreachable-node.test.ts`).
  */
 const FIRST_WAIT_MS = 900;
 const P99_MS = 150;
@@ -29,7 +29,7 @@ const TURNS = 4;
 /** If calm clients wait longer than this, in ms, the machine is too busy and the test is skipped. */
 const CALM_P99_MS = 250;
 
-const fiveNodes = sharedCluster(5, '--cluster-partitions', '64');
+const fiveNodes = sharedNodes({ count: 5, mode: 'process', directives: { 'cluster-partitions': 64 } });
 
 async function laps(clients: Watch, count: number): Promise<Lap[]> {
   const list: Lap[] = [];
@@ -47,15 +47,16 @@ const shown = (list: readonly Lap[]) =>
   list.map((x) => `${x.rate.toFixed(0)}/s p99 ${x.p99.toFixed(0)} ms, longest ${x.longest.toFixed(0)} ms`).join('; ');
 
 /** Measures clients of some nodes before and during a fault, for several sides at once. */
-async function compare(t: TestContext, sides: readonly Member[][], wrong: () => Promise<unknown>): Promise<void> {
-  const watches = await Promise.all(sides.map((members) => watch(members)));
+async function compare(t: TestContext, sides: readonly TestNode[][], wrong: () => Promise<unknown>): Promise<void> {
+  const watches = await Promise.all(sides.map((nodes) => watch(nodes)));
   let calm: Lap[][];
   let then: Lap[][];
   try {
     await sleep(RAMP_UP_MS);
     calm = await Promise.all(watches.map((w) => laps(w, LAPS)));
     if (calm.some((list) => median(list.map((x) => x.p99)) > CALM_P99_MS)) {
-      t.skip(`the machine is too busy: ${calm.map(shown).join('; ')}`);
+      t.diagnostic(calm.map(shown).join('; '));
+      t.skip('needs a machine that is less busy');
       return;
     }
     await wrong();
@@ -63,9 +64,9 @@ async function compare(t: TestContext, sides: readonly Member[][], wrong: () => 
   } finally {
     await Promise.all(watches.map((w) => w.stop()));
   }
-  for (const [i, members] of sides.entries()) {
+  for (const [i, nodes] of sides.entries()) {
     const [before, [first, ...later]] = [calm[i], then[i]];
-    const story = `${members.length} nodes: before ${shown(before)}; then ${shown(then[i])}`;
+    const story = `${nodes.length} nodes: before ${shown(before)}; then ${shown(then[i])}`;
     const usual = Math.max(...before.map((x) => x.longest));
     assert.ok(first.longest <= FIRST_WAIT_MS + TURNS * usual, `a long wait. ${story}`);
     assert.ok(mean(later.map((x) => x.rate)) >= RATE_SHARE * mean(before.map((x) => x.rate)), `slow. ${story}`);
@@ -76,26 +77,17 @@ async function compare(t: TestContext, sides: readonly Member[][], wrong: () => 
 
 longTest('five nodes cut into three and two: both sides are as fast as before', async (t) => {
   const cluster = await fiveNodes();
-  const [few, many] = [cluster.members.slice(0, 2), cluster.members.slice(2)];
-  const links = (what: string) =>
-    Promise.all(few.flatMap((a) => many.map((b) => a.call('DYNAMO', 'LINKS', what, b.id))));
-  try {
-    await compare(t, [few, many], () => links('CUT'));
-  } finally {
-    await links('HEAL');
-  }
+  const [few, many] = [cluster.nodes.slice(0, 2), cluster.nodes.slice(2)];
+  await compare(t, [few, many], () => cluster.cut(few, many));
 });
 
 longTest('two of five nodes are paused: the others are as fast as before', async (t) => {
   const cluster = await fiveNodes();
-  const [still, others] = [cluster.members.slice(0, 2), cluster.members.slice(2)];
-  await cluster.settled();
-  try {
-    await compare(t, [others], async () => still.forEach((m) => void m.pause()));
-    await others[0].call('SET', 'meanwhile', 'written');
-  } finally {
-    for (const m of still) m.resume();
-  }
-  for (const m of still)
-    assert.ok(await eventually(10_000, async () => (await m.call('GET', 'meanwhile')) === 'written'), m.name);
+  const [still, others] = [cluster.nodes.slice(0, 2), cluster.nodes.slice(2)];
+  await compare(t, [others], async () => {
+    for (const node of still) node.pause();
+  });
+  await others[0].call('SET', 'meanwhile', 'written');
+  await cluster.recover();
+  for (const node of still) await eventually(async () => assert.equal(await node.call('GET', 'meanwhile'), 'written'));
 });

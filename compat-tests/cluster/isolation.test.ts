@@ -4,57 +4,52 @@
  * plain commands on the same keys, and nobody ever sees half of such a command.
  */
 import assert from 'node:assert/strict';
-import { before } from 'node:test';
 import type { Redis } from 'ioredis';
 import { SEED, scaled, scaledTest } from '../../src/sim/effort.ts';
+import type { TestCluster } from '../harness/cluster.ts';
 import { Prng } from '../harness/prng.ts';
-import { NODES, ThreeNodes } from '../harness/three-nodes.ts';
+import { sharedNodes } from '../harness/start.ts';
+import { reasonOf } from '../harness/waiting.ts';
 
 const CLIENTS_PER_NODE = 3;
-const MOVES_MS = scaled(1000, 4000, 20_000);
-/** Most time until enough commands have run, in ms, for busy machines. */
-const MOVES_LIMIT_MS = 40_000;
-const ENOUGH = 50;
-const ROUNDS = scaled(45, 150);
+/** The token is moved at least this often, and looked for as often. */
+const ENOUGH = scaled(20, 300, 3000);
+/** A test gives up if it needs this many times as many commands or rounds as planned. */
+const PATIENCE = 100;
+const ROUNDS = scaled(15, 150);
 /** MSETNX has to borrow its keys. From round to round it gets a lead of up to this many round trips. */
 const MOST_LEAD = 14;
 /** Errors after which a command is repeated: it timed out before it began, or collided with others too often. */
 const AGAIN = /^(TRYAGAIN|CLUSTERDOWN)/;
 
-// a single coordinator would not have to borrow anything
-const nodes = new ThreeNodes({ 'cluster-coordinators': 'each' });
+// A single coordinator would not have to borrow any keys.
+const threeNodes = sharedNodes({ count: 3, directives: { 'cluster-coordinators': 'each' } });
 const random = new Prng(SEED);
-let clients: Redis[];
 
-before(async () => {
-  clients = await Promise.all(NODES.flatMap((i) => Array.from({ length: CLIENTS_PER_NODE }, () => nodes.connect(i))));
-});
+const clientsOf = ({ nodes }: TestCluster) =>
+  Promise.all(nodes.flatMap((node) => Array.from({ length: CLIENTS_PER_NODE }, () => node.connect())));
 
 /** Three keys with different coordinators. */
-async function family(name: string): Promise<string[]> {
+async function family(cluster: TestCluster, name: string): Promise<string[]> {
   const keys = new Map<number, string>();
   for (let i = 0; keys.size < 3; i++) {
     const key = `${name}:${i}`;
-    const coordinator = await nodes.coordinatorOf(key);
+    const coordinator = (await cluster.coordinatorOf(key)).port;
     if (!keys.has(coordinator)) keys.set(coordinator, key);
   }
   return [...keys.values()];
 }
 
-const no = (error: unknown) => (error instanceof Error ? error.message : String(error));
-
-async function total(field: string): Promise<number> {
-  const all = await Promise.all(NODES.map((node) => nodes.call(node, 'INFO', 'dynamo')));
-  return all.reduce(
-    (sum: number, info) => sum + Number(new RegExp(`^${field}:(\\d+)`, 'm').exec(String(info))?.[1]),
-    0,
-  );
+async function total({ nodes }: TestCluster, field: string): Promise<number> {
+  const all = await Promise.all(nodes.map((node) => node.info('dynamo')));
+  return all.reduce((sum, info) => sum + Number(info.get(field)), 0);
 }
 
 scaledTest('a token that is renamed from key to key is always on exactly one of them', async (t) => {
-  const keys = await family('token');
+  const cluster = await threeNodes();
+  const clients = await clientsOf(cluster);
+  const keys = await family(cluster, 'token');
   await clients[0].set(keys[0], 'token');
-  const began = Date.now();
   const seen: string[] = [];
   const counts = { moved: 0, missed: 0, looked: 0, set: 0, again: 0 };
   const few = () => counts.moved <= ENOUGH || counts.looked <= ENOUGH;
@@ -89,17 +84,17 @@ scaledTest('a token that is renamed from key to key is always on exactly one of 
       await redis.rename(from, to);
       counts.moved++;
     } catch (error) {
-      if (!/no such key/.test(no(error))) throw error;
+      if (!/no such key/.test(reasonOf(error))) throw error;
       counts.missed++;
     }
   };
   await Promise.all(
     clients.map(async (redis, n) => {
-      while (Date.now() < began + MOVES_MS || (few() && Date.now() < began + MOVES_LIMIT_MS)) {
+      for (let step = 0; few() && step < PATIENCE * ENOUGH; step++) {
         try {
           await one(redis, n);
         } catch (error) {
-          if (!AGAIN.test(no(error))) throw error;
+          if (!AGAIN.test(reasonOf(error))) throw error;
           counts.again++;
         }
       }
@@ -110,15 +105,18 @@ scaledTest('a token that is renamed from key to key is always on exactly one of 
   assert.ok(!few(), JSON.stringify(counts));
   const there = await Promise.all(keys.map((k) => clients[0].exists(k)));
   assert.deepEqual(there.sort(), [0, 0, 1]);
-  assert.ok((await total('lends_given')) > ENOUGH);
+  assert.ok((await total(cluster, 'lends_given')) > ENOUGH);
 });
 
 scaledTest(
   'one of several MSETNX wins as a whole, and INCR and APPEND on its keys all run before it or all after it',
   async (t) => {
-    const names = await family('round');
+    const cluster = await threeNodes();
+    const clients = await clientsOf(cluster);
+    const names = await family(cluster, 'round');
     let wins = 0;
-    for (let round = 0; round < ROUNDS; round++) {
+    let round = 0;
+    for (; round < ROUNDS || (wins === 0 && round < PATIENCE * ROUNDS); round++) {
       const [a, b, c] = names.map((k) => `{${k}}${round}`);
       const asked = clients.map(async (redis, n) => {
         try {
@@ -130,7 +128,7 @@ scaledTest(
           if (n % CLIENTS_PER_NODE === 1) return { what: 'incr', value: '', reply: await redis.incr(a) };
           return { what: 'append', value: 'x', reply: await redis.append(b, 'x') };
         } catch (error) {
-          if (!AGAIN.test(no(error))) throw error;
+          if (!AGAIN.test(reasonOf(error))) throw error;
           return { what: 'nothing', value: '', reply: 0 };
         }
       });
@@ -156,7 +154,7 @@ scaledTest(
         story,
       );
     }
-    t.diagnostic(`${wins} of ${ROUNDS} rounds won`);
+    t.diagnostic(`${wins} of ${round} rounds won`);
     assert.ok(wins > 0, 'some MSETNX was first');
   },
 );

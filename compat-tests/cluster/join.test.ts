@@ -1,27 +1,27 @@
 // @isolation exclusive
-/** A node joins while clients write. Their commands may take longer, but none fails. */
+/**
+ * A process joins while clients write. Their commands may take longer, but none fails. In `npm test` the simulator covers
+ * this (`src/sim/scenarios/joining.test.ts`).
+ */
 
 import assert from 'node:assert/strict';
-import { after } from 'node:test';
-import { cases, effort, scaledTest } from '../../src/sim/effort.ts';
-import { killLeftovers, sleep } from '../durability/server.ts';
+import { effort, longTest } from '../../src/sim/effort.ts';
+import type { ProcessCluster } from '../harness/cluster.ts';
 import { Pipeline } from '../harness/pipeline.ts';
-import { converged } from '../nemesis/check.ts';
-import { eventually, TestCluster } from '../nemesis/cluster.ts';
+import { AS_REDIS_8, startNodes } from '../harness/start.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
+import { ABOUT_ALL, differences, startSingle } from './differences.ts';
 
 const WRITERS = 6;
 const SETTLE_MS = 120_000;
 /** Commands that a writer has under way, and that it sends between two rests. */
 const DEPTH = 20;
 
-after(killLeftovers);
-
 /** @param restMs without rests the writers take all the time that the nodes have */
-async function join(cluster: TestCluster, keys: number, restMs: number): Promise<void> {
-  const { members } = cluster;
+async function join(cluster: ProcessCluster, keys: number, restMs: number): Promise<void> {
   const wrong = new Map<string, number>();
   const not = (reply: unknown) => wrong.set(String(reply), (wrong.get(String(reply)) ?? 0) + 1);
-  const connect = (i: number) => Pipeline.connect(members[i % 3].port);
+  const connect = (i: number) => Pipeline.connect(cluster.node(i % 3).port);
   const clients = await Promise.all(Array.from({ length: WRITERS }, (_, i) => connect(i)));
   const value = 'v'.repeat(100);
   const written: number[] = new Array(WRITERS).fill(0);
@@ -38,19 +38,20 @@ async function join(cluster: TestCluster, keys: number, restMs: number): Promise
   await Promise.all(clients.map((_, c) => write(c, () => written[c] >= keys / WRITERS)));
   let over = false;
   const writers = clients.map((_, c) => write(c, () => over, restMs));
-  await cluster.add();
-  await cluster.settled(SETTLE_MS);
-  // former homes hand over the keys that they no longer own
-  const strays = async () => {
-    const left = await Promise.all(members.map((m) => m.info('dynamo')));
-    return left.reduce((n, info) => n + Number(info.get('partitions_stray')), 0);
-  };
-  assert.ok(await eventually(SETTLE_MS, async () => (await strays()) === 0));
-  over = true;
-  await Promise.all(writers);
+  try {
+    await cluster.add();
+    await cluster.settled(SETTLE_MS);
+    // Former replicas hand over the keys that they no longer own.
+    await eventually(async () => {
+      for (const node of cluster.nodes) assert.equal((await node.info('dynamo')).get('partitions_stray'), '0');
+    }, SETTLE_MS);
+  } finally {
+    over = true;
+    await Promise.all(writers);
+  }
   assert.deepEqual([...wrong], []);
-  for (const m of cluster.members) assert.equal(/"level":[56]0/.exec(m.server.output)?.input ?? null, null);
-  await converged(cluster, SETTLE_MS);
+  for (const node of cluster.nodes) assert.doesNotMatch(node.log, /"level":[56]0/);
+  await cluster.converged(SETTLE_MS);
   for (const c of written.keys()) {
     for (let i = 0; i < written[c]; i++)
       clients[c].send(
@@ -67,15 +68,35 @@ async function join(cluster: TestCluster, keys: number, restMs: number): Promise
   assert.deepEqual([...wrong], []);
 }
 
-for (const { partitions, keys, restMs } of cases<{ partitions: number; keys: number; restMs: number }>(
-  [{ partitions: 32, keys: 600, restMs: 150 }],
-  [{ partitions: 1024, keys: effort(12_000, 60_000), restMs: effort(50, 0) }],
-))
-  scaledTest(
-    `no command fails, and nothing is lost, while a fourth node joins: ${partitions} partitions`,
-    async (t) => {
-      const cluster = await TestCluster.start(3, '--cluster-partitions', String(partitions));
-      t.after(() => cluster.end());
-      await join(cluster, keys, restMs);
-    },
-  );
+for (const { partitions, keys, restMs } of [
+  { partitions: 32, keys: 600, restMs: 150 },
+  { partitions: 1024, keys: effort(12_000, 60_000), restMs: effort(150, 0) },
+])
+  longTest(`no command fails, and nothing is lost, while a fourth node joins: ${partitions} partitions`, async (t) => {
+    const cluster = await startNodes(t, {
+      count: 3,
+      mode: 'process',
+      directives: { 'cluster-partitions': partitions },
+    });
+    await join(cluster, keys, restMs);
+  });
+
+longTest(
+  'pipelines get the replies of a single server while a node joins, at an old node and the new one',
+  async (t) => {
+    const cluster = await startNodes(t, { count: 3, mode: 'process', directives: AS_REDIS_8 });
+    const single = await startSingle(t);
+    const meanwhile = async () => {
+      await cluster.add();
+      await cluster.settled();
+    };
+    assert.deepEqual(
+      await differences(cluster.node(0), single, { seed: 41, window: 16, without: ABOUT_ALL, meanwhile }),
+      [],
+    );
+    // With more nodes than replicas DBSIZE is an estimate.
+    const without = new Set(['DBSIZE']);
+    for (const node of [cluster.node(0), cluster.node(3)])
+      assert.deepEqual(await differences(node, single, { seed: 42, window: 16, without }), [], node.name);
+  },
+);

@@ -1,47 +1,31 @@
-// @isolation process
+// @isolation shared
 /** With more nodes than copies no node has all keys, but each answers for the whole cluster. */
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
-import * as fs from 'node:fs';
-import * as os from 'node:os';
-import * as path from 'node:path';
-import { after, before } from 'node:test';
-import { Redis } from 'ioredis';
+import { join } from 'node:path';
 import { longTest } from '../../src/sim/effort.ts';
-import { killLeftovers, sleep } from '../durability/server.ts';
-import { TestCluster } from '../nemesis/cluster.ts';
+import { freshDirectory, removeDirectory } from '../harness/directories.ts';
+import { sharedNodes } from '../harness/start.ts';
+import { runHere } from '../harness/tool-here.ts';
+import { sleep } from '../harness/waiting.ts';
 
-const TOOL = path.join(import.meta.dirname, '..', '..', 'bin', 'gramme');
 const IDLE_SECONDS = 3;
 
-let cluster: TestCluster;
-let clients: Redis[];
-before(async () => {
-  // without eviction a key's coordinator does not learn of every read
-  cluster = await TestCluster.start(4, '--maxmemory-policy', 'allkeys-lru');
-  clients = cluster.members.map((m) => new Redis(m.port));
-});
-after(async () => {
-  for (const client of clients) client.disconnect();
-  await cluster.end();
-  await killLeftovers();
-});
+// Without eviction a key's coordinator does not learn of every read.
+const fourNodes = sharedNodes({ count: 4, directives: { 'maxmemory-policy': 'allkeys-lru' } });
 
-longTest('an export from any node includes databases of which that node has no keys', async () => {
-  const client = new Redis(cluster.members[0].port, { db: 3 });
-  await client.set('only', 'here');
-  client.disconnect();
-  const file = path.join(os.tmpdir(), `gramme-export-${process.pid}.rdb`);
-  for (const { port } of cluster.members) {
-    const { stdout } = spawnSync(process.execPath, [TOOL, 'export', file, '--port', String(port)], {
-      encoding: 'utf8',
-    });
-    assert.match(stdout, /^keys +1$/m);
+longTest('an export from any node includes databases of which that node has no keys', async (t) => {
+  const { nodes } = await fourNodes();
+  await (await nodes[0].connect({ db: 3 })).set('only', 'here');
+  const directory = freshDirectory();
+  t.after(() => removeDirectory(directory));
+  for (const node of nodes) {
+    const { out, said } = await runHere('export', join(directory, 'export.rdb'), ...node.at);
+    assert.match(out, /^keys +1$/m, said);
   }
-  fs.rmSync(file);
 });
 
 longTest('commands that only look at a key leave it idle, at any node', async () => {
+  const clients = await Promise.all((await fourNodes()).nodes.map((node) => node.connect()));
   await clients[0].set('text', 'value');
   await clients[0].hset('hash', 'field', 'value');
   const read = Array.from({ length: 50 }, (_, i) => `read:${i}`);
@@ -63,7 +47,10 @@ longTest('commands that only look at a key leave it idle, at any node', async ()
   for (const key of ['text', 'hash'])
     for (const seconds of await idle(key)) assert.ok(seconds >= IDLE_SECONDS - 1, `${key}: ${seconds} s`);
   for (const [i, key] of read.entries()) {
+    const readAt = performance.now();
     await clients[i % clients.length].get(key);
-    assert.ok(Math.max(...(await idle(key))) < IDLE_SECONDS, `${key}: a read is a use`);
+    const longest = Math.max(...(await idle(key)));
+    const secondsSince = Math.floor((performance.now() - readAt) / 1000);
+    assert.ok(longest < IDLE_SECONDS + secondsSince, `${key}: a read is a use`);
   }
 });

@@ -2,16 +2,20 @@
 /** What Redis 8 has brought, where three nodes could make a difference: bounds, events, and the rights of a waiter. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NODES, ThreeNodes } from '../harness/three-nodes.ts';
-import { eventually } from '../nemesis/cluster.ts';
+import { sharedNodes } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
 
-const nodes = new ThreeNodes({ 'notify-keyspace-events': 'EShoc', 'linearizable-keys': ['limits', 'strict:'] });
+const threeNodes = sharedNodes({
+  count: 3,
+  directives: { 'notify-keyspace-events': 'EShoc', 'linearizable-keys': ['limits', 'strict:'] },
+});
 
 test('pipelines at all nodes get exactly what the bound of INCREX allows', async () => {
-  const clients = await Promise.all(NODES.map((node) => nodes.connect(node)));
+  const { nodes } = await threeNodes();
+  const clients = await Promise.all(nodes.map((node) => node.connect()));
   for (const key of ['limit', 'strict:limit']) {
     const asked = Array.from({ length: 300 }, (_, i) =>
-      clients[i % 3].call('INCREX', key, 'UBOUND', 200, 'EX', 100, 'ENX'),
+      clients[i % 3].call('INCREX', key, 'UBOUND', 200, 'EX', 100_000, 'ENX'),
     );
     const granted = ((await Promise.all(asked)) as number[][]).filter(([, added]) => added === 1).map(([sum]) => sum);
     assert.deepEqual(
@@ -23,48 +27,57 @@ test('pipelines at all nodes get exactly what the bound of INCREX allows', async
 });
 
 test('subscribers of every node hear once of fields and of overwritten keys', async () => {
-  const heard = NODES.map((): string[] => []);
-  for (const node of NODES) {
-    const listener = await nodes.connect(node);
-    listener.on('message', (channel, message) => heard[node].push(message === 'h' ? channel.split(':')[1] : message));
+  const { nodes } = await threeNodes();
+  const heard = nodes.map((): string[] => []);
+  for (const [i, node] of nodes.entries()) {
+    const listener = await node.connect();
+    listener.on('message', (channel, message) => heard[i].push(message === 'h' ? channel.split(':')[1] : message));
     await listener.subscribe('__subkeyspace@0__:h', '__keyevent@0__:overwritten', '__keyevent@0__:type_changed');
   }
-  await nodes.call(0, 'HSET', 'h', 'a', '1', 'b', '2');
-  await nodes.call(1, 'EVAL', "redis.call('HDEL', KEYS[1], 'a', 'z')", '1', 'h');
-  await nodes.call(2, 'SET', 'h', '1');
-  await nodes.call(0, 'SET', 'h', '2');
+  await nodes[0].call('HSET', 'h', 'a', '1', 'b', '2');
+  await nodes[1].call('EVAL', "redis.call('HDEL', KEYS[1], 'a', 'z')", '1', 'h');
+  await nodes[2].call('SET', 'h', '1');
+  await nodes[0].call('SET', 'h', '2');
   const expected = ['hset|1:a,1:b', 'hdel|1:a', 'overwritten', 'type_changed', 'overwritten'];
-  await eventually(5000, async () => heard.every((list) => list.length >= expected.length));
+  await eventually(() =>
+    assert.ok(
+      heard.every((list) => list.length >= expected.length),
+      JSON.stringify(heard),
+    ),
+  );
   assert.deepEqual(heard, [expected, expected, expected]);
 });
 
 test('clients that wait at any node take nothing once their right is gone', async () => {
-  await nodes.call(0, 'ACL', 'SETUSER', 'worker', 'on', 'nopass', '~jobs', '+@all');
+  const { nodes } = await threeNodes();
+  await nodes[0].call('ACL', 'SETUSER', 'worker', 'on', 'nopass', '~jobs', '+@all');
   const refusals: Promise<void>[] = [];
-  for (const node of NODES) {
-    const worker = await nodes.connect(node, 20_000);
+  for (const node of nodes) {
+    const worker = await node.connect();
     await worker.auth('worker', 'x');
     refusals.push(assert.rejects(worker.blpop('jobs', 0), /NOPERM No permissions to access a key/));
-    assert.ok(await eventually(5000, async () => /blocked_clients:1/.test(String(await nodes.call(node, 'INFO')))));
+    await eventually(async () => assert.equal((await node.info('clients')).get('blocked_clients'), '1'));
   }
-  await nodes.call(1, 'ACL', 'SETUSER', 'worker', 'resetkeys');
-  await nodes.call(2, 'RPUSH', 'jobs', 'a');
+  await nodes[1].call('ACL', 'SETUSER', 'worker', 'resetkeys');
+  await nodes[2].call('RPUSH', 'jobs', 'a');
   await Promise.all(refusals);
-  assert.equal(await nodes.call(0, 'LLEN', 'jobs'), 1);
+  assert.equal(await nodes[0].call('LLEN', 'jobs'), 1);
 });
 
 test('nor does EXEC write a key that has been forbidden since MULTI, as Redis 8.8 would', async () => {
-  await nodes.call(0, 'ACL', 'SETUSER', 'clerk', 'on', 'nopass', '~*', '+@all');
-  const clerk = await nodes.connect(1);
+  const { nodes } = await threeNodes();
+  await nodes[0].call('ACL', 'SETUSER', 'clerk', 'on', 'nopass', '~*', '+@all');
+  const clerk = await nodes[1].connect();
   await clerk.auth('clerk', 'x');
   await clerk.call('MULTI');
   await clerk.set('ledger', 'v');
-  await nodes.call(0, 'ACL', 'SETUSER', 'clerk', 'resetkeys');
+  await nodes[0].call('ACL', 'SETUSER', 'clerk', 'resetkeys');
   assert.match(String(await clerk.call('EXEC')), /NOPERM .* no permission to touch the specified keys/);
-  assert.equal(await nodes.call(0, 'EXISTS', 'ledger'), 0);
+  assert.equal(await nodes[0].call('EXISTS', 'ledger'), 0);
 });
 
 test('commands of arrays and vector sets say that these are not built', async () => {
-  await assert.rejects(nodes.call(0, 'ARSET', 'k', '0', 'v'), /unknown command 'ARSET': arrays are not built/);
-  await assert.rejects(nodes.call(0, 'vcard', 'k'), /unknown command 'vcard': vector sets are not built/);
+  const { nodes } = await threeNodes();
+  await assert.rejects(nodes[0].call('ARSET', 'k', '0', 'v'), /unknown command 'ARSET': arrays are not built/);
+  await assert.rejects(nodes[0].call('vcard', 'k'), /unknown command 'vcard': vector sets are not built/);
 });

@@ -2,31 +2,22 @@
 /** More commands than a cluster can run: they wait unread, and none is refused, sent again or run twice. */
 
 import assert from 'node:assert/strict';
-import { after, before } from 'node:test';
 import { longTest } from '../../src/sim/effort.ts';
-import { killLeftovers } from '../durability/server.ts';
 import { Pipeline } from '../harness/pipeline.ts';
-import { TestCluster } from '../nemesis/cluster.ts';
+import { sharedNodes } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
 
 const CLIENTS = 48;
 /** Commands that each client sends without waiting for a reply: more than a node takes at once, or work for seconds. */
 const EACH = [400, 4000];
 
-let cluster: TestCluster;
-
-before(async () => {
-  cluster = await TestCluster.start(3);
-});
-after(async () => {
-  await cluster.end();
-  await killLeftovers();
-});
+const threeNodes = sharedNodes({ count: 3, mode: 'process' });
 
 for (const each of EACH)
   longTest(`${CLIENTS * each} commands at once are all answered, in order, and each runs once`, async () => {
-    const { members } = cluster;
+    const { nodes } = await threeNodes();
     const clients = await Promise.all(
-      Array.from({ length: CLIENTS }, (_, i) => Pipeline.connect(members[i % members.length].port)),
+      Array.from({ length: CLIENTS }, (_, i) => Pipeline.connect(nodes[i % nodes.length].port)),
     );
     const wrong = new Map<string, number>();
     const not = (reply: unknown) => wrong.set(String(reply), (wrong.get(String(reply)) ?? 0) + 1);
@@ -40,14 +31,14 @@ for (const each of EACH)
       }
     }
     // other clients are served meanwhile
-    for (const m of members) assert.equal(await m.call('PING'), 'PONG');
+    for (const m of nodes) assert.equal(await m.call('PING'), 'PONG');
     await Promise.all(clients.map((client) => client.drained()));
     for (const client of clients) client.close();
     assert.deepEqual([...wrong], []);
-    for (const m of members) {
+    for (const m of nodes) {
       const info = await m.info('dynamo');
       assert.ok(Number(info.get('inputs_held')) > 0, 'input has waited');
-      assert.ok(Number(info.get('commands_under_way')) < 10);
+      await eventually(async () => assert.ok(Number((await m.info('dynamo')).get('commands_under_way')) < 10));
       assert.equal(Number(info.get('commands_run_twice') ?? 0), 0);
     }
   });

@@ -5,15 +5,16 @@
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ThreeNodes } from '../harness/three-nodes.ts';
-import { eventually } from '../nemesis/cluster.ts';
+import { sharedNodes } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
 
 const MESSAGES = 500;
 
-const nodes = new ThreeNodes();
+const threeNodes = sharedNodes({ count: 3 });
 
 test('a client that hears of a write can read it, at any node', async () => {
-  const [publisher, reader, listener] = [await nodes.connect(0), await nodes.connect(2), await nodes.connect(2)];
+  const { nodes } = await threeNodes();
+  const [publisher, reader, listener] = [await nodes[0].connect(), await nodes[2].connect(), await nodes[2].connect()];
   const heard: string[] = [];
   const stale: string[] = [];
   const reads: Promise<void>[] = [];
@@ -31,7 +32,7 @@ test('a client that hears of a write can read it, at any node', async () => {
     replies.push(publisher.set(`job:${i}`, `data ${i}`), publisher.publish('jobs', `${i}`));
   const counts = (await Promise.all(replies)).filter((_, i) => i % 2 === 1);
   assert.deepEqual([...new Set(counts)], [1]);
-  assert.ok(await eventually(5000, async () => heard.length === MESSAGES), `${heard.length} were heard`);
+  await eventually(() => assert.equal(heard.length, MESSAGES));
   await Promise.all(reads);
   assert.deepEqual(
     heard,
@@ -41,18 +42,19 @@ test('a client that hears of a write can read it, at any node', async () => {
 });
 
 test('a subscription works as soon as it is answered, and survives the loss of another node', async () => {
-  const [publisher, listener] = [await nodes.connect(0), await nodes.connect(1)];
+  const cluster = await threeNodes();
+  const { nodes } = cluster;
+  const [publisher, listener] = [await nodes[0].connect(), await nodes[1].connect()];
   const heard: string[] = [];
   listener.on('pmessage', (_, channel: string, message: string) => heard.push(`${channel} ${message}`));
   for (let i = 0; i < 20; i++) {
     await listener.psubscribe(`p${i}:*`);
     assert.equal(await publisher.publish(`p${i}:x`, 'hello'), 1);
   }
-  assert.ok(await eventually(2000, async () => heard.length === 20));
+  await eventually(() => assert.equal(heard.length, 20));
   assert.equal(await publisher.call('PUBSUB', 'NUMPAT'), 20);
-  nodes.cluster.kill(0);
-  await nodes.cluster.restart(0);
-  const back = await nodes.connect(0);
-  assert.ok(await eventually(5000, async () => (await back.publish('p3:y', 'again')) === 1));
-  assert.ok(await eventually(2000, async () => heard.includes('p3:y again')));
+  await nodes[0].restart();
+  await cluster.settled();
+  await eventually(async () => assert.equal(await nodes[0].call('PUBLISH', 'p3:y', 'again'), 1));
+  await eventually(() => assert.ok(heard.includes('p3:y again')));
 });

@@ -1,47 +1,44 @@
-// @isolation process
+// @isolation shared
 /**
  * Scripts on three nodes: they use keys of any node, named or not, take effect as a whole, and are known at all nodes.
  */
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
 import type { Redis } from 'ioredis';
-import { SEED } from '../../src/sim/effort.ts';
-import { killLeftovers } from '../durability/server.ts';
+import { SEED, scaled, scaledTest, test } from '../../src/sim/effort.ts';
+import type { TestNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
-import { connectTo, eventually, type Member, TestCluster, usable } from '../nemesis/cluster.ts';
+import { sharedNodes } from '../harness/start.ts';
+import { eventually, reasonOf } from '../harness/waiting.ts';
 
-let cluster: TestCluster;
-let members: readonly Member[];
+/** The transfers of each of four clients. */
+const TRANSFERS = scaled(6, 60);
+/** The clients give up after this many transfers have failed. */
+const MOST_ERRORS = 100;
+const JOBS = scaled(12, 60);
 
-before(async () => {
-  cluster = await TestCluster.start(3, '--cluster-coordinators', 'each');
-  members = cluster.members;
-});
-after(async () => {
-  await cluster.end();
-  await killLeftovers();
-});
+const threeNodes = sharedNodes({ count: 3, directives: { 'cluster-coordinators': 'each' } });
 
 const random = new Prng(SEED);
-const any = () => random.pick(members);
-const evaluate = (to: Pick<Member | Redis, 'call'>, script: string, keys: string[] = [], args: string[] = []) =>
+const evaluate = (to: TestNode | Redis, script: string, keys: string[] = [], args: string[] = []) =>
   (to as Redis).call('EVAL', script, String(keys.length), ...keys, ...args);
 
+/** Returns the cluster, and a function that picks one of its nodes at random. */
+async function started() {
+  const cluster = await threeNodes();
+  return { cluster, nodes: cluster.nodes, any: () => random.pick(cluster.nodes) };
+}
+
 /** Connects to each node. `work` gets a function that returns a random one of these connections. */
-async function withConnections(work: (any: () => Redis) => Promise<void>): Promise<void> {
-  const list = members.map((m) => connectTo(m.port, 20_000));
-  await Promise.all(list.map((redis) => usable(redis)));
-  try {
-    await work(() => random.pick(list));
-  } finally {
-    for (const redis of list) redis.disconnect();
-  }
+async function withConnections(nodes: readonly TestNode[], work: (any: () => Redis) => Promise<void>): Promise<void> {
+  const list = await Promise.all(nodes.map((node) => node.connect()));
+  await work(() => random.pick(list));
 }
 
 test('scripts use keys of several nodes, from every node', async () => {
+  const { nodes, any } = await started();
   const keys = Array.from({ length: 12 }, (_, i) => `several:${i}`);
-  for (const m of members) {
+  for (const m of nodes) {
     const script =
       "for i, k in ipairs(KEYS) do redis.call('INCRBY', k, ARGV[1]) end return redis.call('MGET', unpack(KEYS))";
     await evaluate(m, script, keys, ['5']);
@@ -50,6 +47,7 @@ test('scripts use keys of several nodes, from every node', async () => {
 });
 
 test('scripts use keys that they do not declare', async () => {
+  const { any } = await started();
   const script = `
     local n = redis.call('INCR', KEYS[1])
     for i = 1, 8 do redis.call('SET', 'unnamed:' .. n .. ':' .. i, i) end
@@ -62,6 +60,7 @@ test('scripts use keys that they do not declare', async () => {
 });
 
 test('scripts see all keys, on whatever nodes they are', async () => {
+  const { any } = await started();
   for (let i = 0; i < 50; i++) await any().call('SET', `listed:${i}`, '1');
   const count = "return #redis.call('KEYS', ARGV[1])";
   const drop = `
@@ -75,7 +74,8 @@ test('scripts see all keys, on whatever nodes they are', async () => {
   assert.deepEqual(await evaluate(any(), late, ['late']), ['late']);
 });
 
-test('transfers between accounts keep the sum, and nobody sees half of one', async () => {
+scaledTest('transfers between accounts keep the sum, and nobody sees half of one', async (t) => {
+  const { nodes, any } = await started();
   const accounts = Array.from({ length: 10 }, (_, i) => `account:${i}`);
   for (const a of accounts) await any().call('SET', a, '100');
   const named = "redis.call('DECRBY', KEYS[1], ARGV[1]) redis.call('INCRBY', KEYS[2], ARGV[1]) return 'done'";
@@ -84,24 +84,28 @@ test('transfers between accounts keep the sum, and nobody sees half of one', asy
   await any().call('RPUSH', 'accounts', ...accounts.map((_, i) => String(i)));
   const sort = ['accounts', 'BY', 'account:*', 'GET', 'account:*'];
   const sumOfSorted = "local n = 0 for _, v in ipairs(redis.call('SORT', unpack(ARGV))) do n = n + v end return n";
-  let done = 0;
+  const errors: string[] = [];
   const worker = async (any: () => Redis) => {
-    for (let i = 0; i < 60; i++) {
+    for (let i = 0, done = 0; done < TRANSFERS; i++) {
       const from = random.pick(accounts);
       const to = random.pick(accounts);
       if (from === to) continue;
       const transfer =
         i % 2 === 0 ? evaluate(any(), named, [from, to], ['3']) : evaluate(any(), unnamed, [], ['3', from, to]);
-      // on a busy machine a transfer may time out: then all of it is done, or nothing
-      const reply = await transfer.catch((error) => assert.match(String(error), /NOREPLICAS|TRYAGAIN|CLUSTERDOWN/));
+      // A transfer that times out has taken effect as a whole, or not at all.
+      const reply = await transfer.catch((error) => {
+        errors.push(reasonOf(error));
+        assert.match(reasonOf(error), /NOREPLICAS|TRYAGAIN|CLUSTERDOWN/);
+        assert.ok(errors.length < MOST_ERRORS, errors.join('\n'));
+      });
       if (reply === 'done') done++;
     }
   };
   const reader = async (any: () => Redis) => {
-    for (let i = 0; i < 30; i++) assert.equal(await evaluate(any(), sum, accounts), 1000);
+    for (let i = 0; i < TRANSFERS / 2; i++) assert.equal(await evaluate(any(), sum, accounts), 1000);
   };
   const sorter = async (any: () => Redis) => {
-    for (let i = 0; i < 10; i++) {
+    for (let i = 0; i < TRANSFERS / 6; i++) {
       assert.equal(await evaluate(any(), sumOfSorted, [], sort), 1000);
       const [[, found]] = (await any()
         .multi()
@@ -113,13 +117,16 @@ test('transfers between accounts keep the sum, and nobody sees half of one', asy
       );
     }
   };
-  await Promise.all([worker, worker, worker, worker, reader, reader, sorter].map(withConnections));
-  assert.ok(done > 100, `${done} transfers`);
+  await Promise.all(
+    [worker, worker, worker, worker, reader, reader, sorter].map((work) => withConnections(nodes, work)),
+  );
+  for (const error of errors) t.diagnostic(error);
   assert.equal(await evaluate(any(), sum, accounts), 1000);
 });
 
-test('workers take each job from a list once, although each job has its own key', async () => {
-  const jobs = Array.from({ length: 60 }, (_, i) => String(i));
+scaledTest('workers take each job from a list once, although each job has its own key', async () => {
+  const { nodes, any } = await started();
+  const jobs = Array.from({ length: JOBS }, (_, i) => String(i));
   for (const id of jobs) await any().call('HSET', `job:${id}`, 'state', 'waits');
   await any().call('RPUSH', 'jobs', ...jobs);
   const take = `
@@ -136,38 +143,42 @@ test('workers take each job from a list once, although each job has its own key'
       taken.push(String(id));
     }
   };
-  await Promise.all(['a', 'b', 'c', 'd', 'e', 'f'].map((name) => withConnections(worker(name))));
+  await Promise.all(['a', 'b', 'c', 'd', 'e', 'f'].map((name) => withConnections(nodes, worker(name))));
   assert.deepEqual(taken.sort(), jobs.slice().sort());
   for (const id of jobs.slice(0, 10)) assert.equal(await any().call('HGET', `job:${id}`, 'state'), 'taken');
 });
 
 test('a script is known at all nodes until SCRIPT FLUSH', async () => {
-  const sha = String(await members[0].call('SCRIPT', 'LOAD', "return redis.call('INCR', KEYS[1])"));
-  for (const [i, m] of members.entries()) assert.equal(await m.call('EVALSHA', sha, '1', 'known'), i + 1);
-  for (const m of members) assert.deepEqual(await m.call('SCRIPT', 'EXISTS', sha, 'f'.repeat(40)), [1, 0]);
-  await members[1].call('SCRIPT', 'FLUSH');
-  for (const m of members) await assert.rejects(m.call('EVALSHA', sha, '1', 'known'), /NOSCRIPT/);
+  const { nodes } = await started();
+  const sha = String(await nodes[0].call('SCRIPT', 'LOAD', "return redis.call('INCR', KEYS[1])"));
+  for (const [i, m] of nodes.entries()) assert.equal(await m.call('EVALSHA', sha, '1', 'known'), i + 1);
+  for (const m of nodes) assert.deepEqual(await m.call('SCRIPT', 'EXISTS', sha, 'f'.repeat(40)), [1, 0]);
+  await nodes[1].call('SCRIPT', 'FLUSH');
+  for (const m of nodes) await assert.rejects(m.call('EVALSHA', sha, '1', 'known'), /NOSCRIPT/);
 });
 
 test('functions are known at all nodes, also at one that was away', async () => {
+  const { cluster, nodes } = await started();
   const code = (by: number) =>
     `#!lua name=lib\nredis.register_function('add', function(keys) return redis.call('INCRBY', keys[1], ${by}) end)`;
-  await members[0].call('FUNCTION', 'LOAD', code(1));
-  for (const [i, m] of members.entries()) assert.equal(await m.call('FCALL', 'add', '1', 'by function'), i + 1);
-  await members[2].kill();
-  await members[1].call('FUNCTION', 'LOAD', 'REPLACE', code(10));
-  await members[2].restart();
-  const isThere = async () => {
-    await members[2].call('DEL', 'at last');
-    return (await members[2].call('FCALL', 'add', '1', 'at last')) === 10;
-  };
-  assert.ok(await eventually(10_000, isThere));
-  await members[2].call('FUNCTION', 'DELETE', 'lib');
-  for (const m of members) await assert.rejects(m.call('FCALL', 'add', '1', 'by function'), /Function not found/);
+  await nodes[0].call('FUNCTION', 'LOAD', code(1));
+  for (const [i, m] of nodes.entries()) assert.equal(await m.call('FCALL', 'add', '1', 'by function'), i + 1);
+  await nodes[2].kill();
+  await cluster.settled();
+  await nodes[1].call('FUNCTION', 'LOAD', 'REPLACE', code(10));
+  await nodes[2].restart();
+  await cluster.settled();
+  await eventually(async () => {
+    await nodes[2].call('DEL', 'at last');
+    assert.equal(await nodes[2].call('FCALL', 'add', '1', 'at last'), 10);
+  });
+  await nodes[2].call('FUNCTION', 'DELETE', 'lib');
+  for (const m of nodes) await assert.rejects(m.call('FCALL', 'add', '1', 'by function'), /Function not found/);
 });
 
 test('several unknown scripts in one transaction: each gets an error', async () => {
-  await withConnections(async (any) => {
+  const { nodes } = await started();
+  await withConnections(nodes, async (any) => {
     const [a, b] = ['a', 'b'].map((x) => x.repeat(40));
     const asked = any().multi();
     for (const sha of [a, a, b, a, b]) asked.evalsha(sha, 1, 'sought');
@@ -180,12 +191,11 @@ test('several unknown scripts in one transaction: each gets an error', async () 
 });
 
 test('scripts run within MULTI', async () => {
+  const { nodes } = await started();
   const script = "return redis.call('INCR', 'multi:' .. redis.call('INCR', KEYS[1]))";
-  for (const [i, m] of members.entries()) {
-    const redis = connectTo(m.port);
-    await usable(redis);
+  for (const [i, m] of nodes.entries()) {
+    const redis = await m.connect();
     const replies = await redis.multi().set('multi', '1').eval(script, 1, 'multi').get('multi').exec();
-    redis.disconnect();
     assert.deepEqual(replies, [
       [null, 'OK'],
       [null, i + 1],

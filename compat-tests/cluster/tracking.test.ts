@@ -1,238 +1,208 @@
-// @isolation exclusive
+// @isolation shared
 /**
  * Caching clients (`CLIENT TRACKING`) at every node of clusters of three and five. Whichever node takes a write, no
- * client keeps the old value for longer than a message takes. This also holds when nodes lose their links, and when one
- * dies.
+ * client keeps the old value. This also holds while two nodes have no link, and while a node is dead.
+ *
+ * The simulator checks how soon clients are told, also of keys that expire: see `tracking.test.ts` and
+ * `tracking-delays.test.ts` in `src/sim/scenarios`.
  */
 
 import assert from 'node:assert/strict';
-import { after, before, describe } from 'node:test';
+import { describe, type TestContext } from 'node:test';
 import { createClient } from 'redis';
-import { cases, SEED, scaledTest } from '../../src/sim/effort.ts';
-import { killLeftovers, sleep } from '../durability/server.ts';
+import { cases, SEED, scaled, scaledTest } from '../../src/sim/effort.ts';
+import type { TestCluster } from '../harness/cluster.ts';
+import type { TestNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
 import { encodeCommand, RawConnection } from '../harness/raw-connection.ts';
-import { eventually, TestCluster } from '../nemesis/cluster.ts';
+import { sharedNodes } from '../harness/start.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
 
 const KEYS = 24;
-/** How long a message may take on a busy machine, in ms. */
-const MESSAGE_MS = 500;
-/** Time until a lost link is noticed and all clients have been told, in ms. */
-const FOUND_OUT_MS = 2500;
-/** Between two turns of a client, in ms. It is short beside the times that are judged. */
+/** How often each key is written while clients read it. */
+const WRITES = scaled(2, 6);
+/** A client rests for up to this many ms after each turn, so that writes meet reads at different stages. */
 const REST_MS = 20;
 
 const random = new Prng(SEED);
 
-const connect = async (port: number, caches: boolean) => {
+async function cachingClient(t: TestContext, { host, port }: TestNode) {
   const client = createClient({
     RESP: 3,
-    socket: { port, reconnectStrategy: 50 },
+    socket: { host, port, reconnectStrategy: 50, connectTimeout: 0 },
     disableOfflineQueue: true,
-    ...(caches && { clientSideCache: { ttl: 0, maxEntries: 0 } }),
+    clientSideCache: { ttl: 0, maxEntries: 0 },
   });
   client.on('error', () => {});
   await client.connect();
+  t.after(() => client.destroy());
   return client;
-};
-type Client = Awaited<ReturnType<typeof connect>>;
-
-/** The writes of a key, with the times of their acknowledgements. */
-interface Written {
-  version: number;
-  at: number;
 }
+type Client = Awaited<ReturnType<typeof cachingClient>>;
 
-/** Writers and caching readers at some nodes. Collects values of the readers that were too old. */
+/** A writer and a caching reader at each of some nodes. Each value of a key is one higher than the last. */
 class Traffic {
-  readonly stale: string[] = [];
-  reads = 0;
-  private readonly written: Written[][] = Array.from({ length: KEYS }, () => [{ version: 0, at: 0 }]);
-  private readonly last = new Array<number>(KEYS).fill(0);
-  private readonly writers: Client[];
-  private readonly readers: Client[];
-  private stopping = false;
-  private readonly loops: Promise<void>[] = [];
+  private readonly written = new Array<number>(KEYS).fill(0);
+  private readonly prefix: string;
+  private readonly nodes: readonly TestNode[];
+  private readonly readers: readonly Client[];
 
-  constructor(writers: Client[], readers: Client[]) {
-    this.writers = writers;
+  private constructor(prefix: string, nodes: readonly TestNode[], readers: readonly Client[]) {
+    this.prefix = prefix;
+    this.nodes = nodes;
     this.readers = readers;
   }
 
-  static async at(ports: readonly number[], writers = ports): Promise<Traffic> {
-    const all = (list: readonly number[], caches: boolean) => Promise.all(list.map((port) => connect(port, caches)));
-    return new Traffic(await all(writers, false), await all(ports, true));
+  static async at(t: TestContext, nodes: readonly TestNode[], prefix: string): Promise<Traffic> {
+    return new Traffic(prefix, nodes, await Promise.all(nodes.map((node) => cachingClient(t, node))));
   }
 
-  /** Strings may be read from any replica, hashes only from their coordinator. */
-  private async read(reader: Client, i: number): Promise<number> {
-    return Number((await (i % 2 === 0 ? reader.get(`k${i}`) : reader.hGet(`k${i}`, 'f'))) ?? 0);
+  /** Half of the keys are strings, which any replica may read. The others are hashes, which the coordinator reads. */
+  private readAll(reader: Client): Promise<number[]> {
+    const read = (i: number) => (i % 2 === 0 ? reader.get(this.prefix + i) : reader.hGet(this.prefix + i, 'f'));
+    return Promise.all(this.written.map((_, i) => read(i).then(Number)));
   }
 
   private async write(i: number): Promise<void> {
-    const versions = this.written[i];
-    // a write without an answer may have happened
-    const version = ++this.last[i];
-    const writer = this.writers[(i + version) % this.writers.length];
-    const value = `${version}`;
-    await (i % 2 === 0 ? writer.set(`k${i}`, value) : writer.hSet(`k${i}`, 'f', value));
-    versions.push({ version, at: performance.now() });
+    const value = ++this.written[i];
+    const node = this.nodes[(i + value) % this.nodes.length];
+    await (i % 2 === 0 ? node.call('SET', this.prefix + i, value) : node.call('HSET', this.prefix + i, 'f', value));
   }
 
-  /** @param slack how many ms a value may be behind the last acknowledged one */
-  start(slack = MESSAGE_MS): void {
-    this.stopping = false;
-    const loop = async (turn: () => Promise<void>) => {
-      while (!this.stopping) {
-        await turn().catch(() => sleep(20));
-        await sleep(REST_MS);
+  /** Writes every key a few times, at changing nodes, while all readers keep reading. */
+  async run(): Promise<void> {
+    let isOver = false;
+    const writers = this.written.map(async (_, i) => {
+      for (let n = 0; n < WRITES; n++) {
+        await this.write(i);
+        await sleep(random.int(REST_MS));
       }
-    };
-    for (let i = 0; i < KEYS; i++)
-      this.loops.push(
-        loop(async () => {
-          await this.write(i);
-          await sleep(random.int(300));
-        }),
-      );
-    for (const [n, reader] of this.readers.entries())
-      this.loops.push(
-        loop(async () => {
-          for (let i = 0; i < KEYS; i++) {
-            const since = performance.now() - slack;
-            const least = this.written[i].findLast((x) => x.at < since)!;
-            const found = await this.read(reader, i);
-            this.reads++;
-            const told = `reader ${n} had ${found} of k${i}, which was ${slack} ms old`;
-            if (found < least.version && !this.stale.includes(told)) this.stale.push(told);
-          }
-        }),
-      );
+    });
+    const readers = this.readers.map(async (reader) => {
+      for (; !isOver; await sleep(random.int(REST_MS))) await this.readAll(reader);
+    });
+    await Promise.all([Promise.all(writers).finally(() => (isOver = true)), ...readers]);
   }
 
-  async stop(): Promise<void> {
-    this.stopping = true;
-    await Promise.all(this.loops.splice(0));
+  /**
+   * Waits until all readers have the last value of every key in their caches. A cache drops a value only when the server
+   * invalidates it, so a missing invalidation fails this wait.
+   */
+  async cachesAreFresh(): Promise<void> {
+    await eventually(async () => {
+      const hits = this.hits;
+      for (const [n, reader] of this.readers.entries())
+        assert.deepEqual(await this.readAll(reader), this.written, `reader ${n} keeps an old value`);
+      assert.equal(this.hits - hits, KEYS * this.readers.length, 'not all values are cached');
+    });
   }
 
-  /** Readers whose value is not the last one that was written. */
-  async old(): Promise<string[]> {
-    const old: string[] = [];
-    for (const [n, reader] of this.readers.entries())
-      for (let i = 0; i < KEYS; i++) {
-        const found = await this.read(reader, i);
-        const { version } = this.written[i].at(-1)!;
-        if (found < version) old.push(`reader ${n} keeps ${found} of k${i}, it is ${version}`);
-      }
-    return old;
-  }
-
-  /** Reads that were answered from the clients' caches. */
-  get hits(): number {
+  /** The number of reads that the clients have answered from their caches. */
+  private get hits(): number {
     return this.readers.reduce((sum, reader) => sum + reader.clientSideCache!.stats().hitCount, 0);
-  }
-
-  end(): void {
-    for (const client of [...this.writers, ...this.readers]) client.destroy();
   }
 }
 
-for (const nodes of cases([3], [5]))
-  describe(`${nodes} nodes`, () => {
-    let cluster: TestCluster;
-    let traffic: Traffic;
-    before(async () => {
-      cluster = await TestCluster.start(nodes);
-      traffic = await Traffic.at(cluster.members.map((m) => m.port));
-    });
-    after(async () => {
-      traffic?.end();
-      await cluster?.end();
-      await killLeftovers();
-    });
+const twenty = (name: string) => Array.from({ length: 20 }, (_, i) => `${name}:${i}`).sort();
+
+interface Script {
+  /** The options of `CLIENT TRACKING`. */
+  tracking: string;
+  /** Lines that the tracking client sends at once, with `%` for the key. */
+  own?: string[];
+  /** A line that a client of another node sends afterwards. */
+  other?: string;
+}
+
+/**
+ * Plays a script for each of the keys `twenty(name)`, and returns the keys that the tracking client is told of.
+ * @param expected keys whose invalidation it waits for
+ */
+async function told(cluster: TestCluster, name: string, script: Script, expected = twenty(name)): Promise<string[]> {
+  const { tracking, own = [], other } = script;
+  const client = await RawConnection.connect(cluster.node(0).host, cluster.node(0).port);
+  const keysTold = () => client.pushes.flatMap((push) => push.match(/\w+:\d+/g) ?? []).sort();
+  try {
+    await client.send(['HELLO', '3']);
+    assert.equal(await client.send(`CLIENT TRACKING ${tracking}`.split(' ')), '+OK\r\n');
+    for (const key of twenty(name)) {
+      const wordsOf = (line: string) => line.replace('%', key).split(' ') as [string, ...string[]];
+      client.write(Buffer.concat(own.map((line) => encodeCommand(wordsOf(line)))));
+      for (const _ of own) assert.doesNotMatch(await client.next(), /^[-<]/m);
+      if (other !== undefined) await cluster.node(1).call(...wordsOf(other));
+    }
+    await eventually(() =>
+      assert.deepEqual(
+        expected.filter((key) => !keysTold().includes(key)),
+        [],
+      ),
+    );
+    // Once all replicas have all writes, a surplus invalidation would come before that of one more key.
+    await cluster.converged();
+    const last = `${name}:last`;
+    await client.send(['GET', last]);
+    await cluster.node(1).call('SET', last, 1);
+    await eventually(() => assert.ok(client.pushes.some((push) => push.includes(last))));
+    return keysTold();
+  } finally {
+    await client.close();
+  }
+}
+
+for (const count of cases([3], [5]))
+  describe(`${count} nodes`, () => {
+    const started = sharedNodes({ count });
 
     scaledTest('values are cached, and old ones are dropped', async (t) => {
-      traffic.start();
-      await sleep(2000);
-      await traffic.stop();
-      await sleep(MESSAGE_MS);
-      assert.deepEqual(traffic.stale, []);
-      assert.deepEqual(await traffic.old(), []);
-      t.diagnostic(`${traffic.reads} reads, ${traffic.hits} of them answered by the clients themselves`);
-      const { hits } = traffic;
-      assert.deepEqual(await traffic.old(), []);
-      assert.equal(traffic.hits - hits, KEYS * nodes);
+      const traffic = await Traffic.at(t, (await started()).nodes, 'calm');
+      await traffic.cachesAreFresh();
+      await traffic.run();
+      await traffic.cachesAreFresh();
     });
 
-    scaledTest('each change is announced once, after the reply', async () => {
-      const [a, b] = await Promise.all([0, 1].map((i) => RawConnection.connect('127.0.0.1', cluster.members[i].port)));
-      const say = (line: string, to = a) => to.send(line.split(' '));
-      await say('HELLO 3');
-      assert.equal(await say('CLIENT TRACKING ON BCAST PREFIX once:'), '+OK\r\n');
-      for (let i = 0; i < 20; i++) await say(`SET once:${i} 1`, b);
-      await sleep(MESSAGE_MS);
-      const told = a.pushes.flatMap((push) => push.match(/once:\d+/g) ?? []);
-      assert.deepEqual(told.sort(), Array.from({ length: 20 }, (_, i) => `once:${i}`).sort());
-      await Promise.all([a.close(), b.close()]);
+    scaledTest('each change is announced once', async () => {
+      const script = { tracking: 'ON BCAST PREFIX once:', other: 'SET % 1' };
+      assert.deepEqual(await told(await started(), 'once', script), twenty('once'));
     });
-
-    /** A client with these options sends lines at once for each of 20 keys. Returns the keys that it is told of. */
-    async function told(options: string, name: string, lines: string[], other?: string): Promise<string[]> {
-      const [a, b] = await Promise.all([0, 1].map((i) => RawConnection.connect('127.0.0.1', cluster.members[i].port)));
-      await a.send(['HELLO', '3']);
-      assert.equal(await a.send(`CLIENT TRACKING ${options}`.split(' ')), '+OK\r\n');
-      for (const key of twenty(name)) {
-        a.write(Buffer.concat(lines.map((line) => encodeCommand(line.replace('%', key).split(' ')))));
-        for (const _ of lines) assert.doesNotMatch(await a.next(), /^-/m);
-        if (other !== undefined) await b.send(other.replace('%', key).split(' '));
-      }
-      await sleep(MESSAGE_MS);
-      await Promise.all([a.close(), b.close()]);
-      return a.pushes.flatMap((push) => push.match(/\w+:\d+/g) ?? []).sort();
-    }
-    const twenty = (name: string) => Array.from({ length: 20 }, (_, i) => `${name}:${i}`).sort();
 
     scaledTest('a client is told of its own writes once, and with NOLOOP of those of others', async () => {
-      const again = await told('ON NOLOOP', 'again', ['GET %', 'INCR %', 'GET %'], 'INCR %');
+      const cluster = await started();
+      const again = await told(cluster, 'again', {
+        tracking: 'ON NOLOOP',
+        own: ['GET %', 'INCR %', 'GET %'],
+        other: 'INCR %',
+      });
       assert.deepEqual([...new Set(again)], twenty('again'));
-      assert.deepEqual(await told('ON', 'own', ['GET %', 'INCR %']), twenty('own'));
-      assert.deepEqual(await told('ON', 'read', ['MULTI', 'GET %', 'EXEC']), []);
-      // a node that is no home of a key does not learn who has changed it
-      if (nodes > 3) return;
-      assert.deepEqual(await told('ON BCAST PREFIX all:', 'all', ['INCR %']), twenty('all'));
-      assert.deepEqual(await told('ON NOLOOP', 'quiet', ['GET %', 'INCR %']), []);
+      assert.deepEqual(await told(cluster, 'own', { tracking: 'ON', own: ['GET %', 'INCR %'] }), twenty('own'));
+      assert.deepEqual(await told(cluster, 'read', { tracking: 'ON', own: ['MULTI', 'GET %', 'EXEC'] }, []), []);
+      // A node that is no replica of a key does not learn who has changed it.
+      if (count > 3) return;
+      assert.deepEqual(
+        await told(cluster, 'all', { tracking: 'ON BCAST PREFIX all:', own: ['INCR %'] }),
+        twenty('all'),
+      );
+      assert.deepEqual(await told(cluster, 'quiet', { tracking: 'ON NOLOOP', own: ['GET %', 'INCR %'] }, []), []);
     });
 
     scaledTest('what a script reads within a transaction is tracked', async () => {
-      const lines = ['MULTI', "EVAL return(redis.call('get',KEYS[1])) 1 %", 'EXEC'];
-      assert.deepEqual(await told('ON', 'script', lines, 'SET % 1'), twenty('script'));
+      const own = ['MULTI', "EVAL return(redis.call('get',KEYS[1])) 1 %", 'EXEC'];
+      assert.deepEqual(
+        await told(await started(), 'script', { tracking: 'ON', own, other: 'SET % 1' }),
+        twenty('script'),
+      );
     });
 
-    scaledTest('clients drop an expired key before it is removed', async () => {
-      const client = await connect(cluster.members[0].port, true);
-      const began = performance.now();
-      for (let i = 0; i < 6; i++) await client.set(`short:${i}`, 'v', { expiration: { type: 'PX', value: 1000 } });
-      const read = () => Promise.all(Array.from({ length: 6 }, (_, i) => client.get(`short:${i}`)));
-      while ((await read()).some((value) => value !== null)) await sleep(20);
-      const ms = performance.now() - began;
-      assert.ok(ms >= 1000 && ms < 2000 + MESSAGE_MS, `${ms} ms`);
-      assert.ok(client.clientSideCache!.stats().hitCount > 0);
-      client.destroy();
-    });
-
-    scaledTest(nodes === 3 ? 'two nodes lose their link' : 'a node dies', async () => {
-      const [a, b] = cluster.members;
-      const dies = cluster.members.at(-1)!;
-      if (nodes === 3) await a.call('DYNAMO', 'LINKS', 'CUT', b.id);
-      else await dies.kill();
-      traffic.start(FOUND_OUT_MS);
-      await sleep(FOUND_OUT_MS + 2000);
-      await traffic.stop();
-      assert.deepEqual(traffic.stale, []);
-      if (nodes === 3) await a.call('DYNAMO', 'LINKS', 'HEAL', b.id);
-      else await dies.restart();
-      let old: string[] = [];
-      await eventually(FOUND_OUT_MS, async () => (old = await traffic.old()).length === 0);
-      assert.deepEqual(old, []);
+    scaledTest(count === 3 ? 'two nodes lose their link' : 'a node dies', async (t) => {
+      const cluster = await started();
+      const traffic = await Traffic.at(t, cluster.nodes.slice(0, 4), 'fault');
+      await traffic.cachesAreFresh();
+      if (count === 3) await cluster.cut([cluster.node(0)], [cluster.node(1)]);
+      else await cluster.node(4).kill();
+      await cluster.settled();
+      await traffic.run();
+      await traffic.cachesAreFresh();
+      await cluster.recover();
+      await traffic.run();
+      await traffic.cachesAreFresh();
     });
   });

@@ -3,9 +3,10 @@
  * and do not wait for replies: otherwise a node that keeps them waiting would hardly show in the counts.
  */
 import type { Redis } from 'ioredis';
-import { sleep } from '../durability/server.ts';
+import { connected, connectTo } from '../harness/clients.ts';
+import type { TestNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
-import { connectTo, type Member, reasonOf, usable } from '../nemesis/cluster.ts';
+import { eventually, reasonOf } from '../harness/waiting.ts';
 import { type Remains, Tally } from './tally.ts';
 
 /** Each client sends a command this often, and waits so long for its reply, in ms. */
@@ -30,17 +31,17 @@ export class Clients {
   private timer: NodeJS.Timeout | undefined;
   private jobs = 0;
 
-  constructor(members: readonly Member[], prefix: string, seed: number) {
+  constructor(nodes: readonly TestNode[], prefix: string, seed: number) {
     this.prefix = prefix;
     this.prng = new Prng(seed);
-    this.connections = members.map(({ port }) => connectTo(port, REPLY_MS));
+    this.connections = nodes.map(({ port }) => connectTo(port, { commandTimeout: REPLY_MS }));
   }
 
   /** Begins when the keys are served: a new group needs a moment for its first term. */
   async start(): Promise<void> {
     for (const redis of this.connections) {
-      if (!(await usable(redis))) throw new Error('a node can not be reached');
-      await this.patiently(() => redis.get(`${this.prefix}counter`));
+      await connected(redis);
+      await eventually(() => redis.get(`${this.prefix}counter`));
     }
     this.timer = setInterval(() => {
       for (const node of this.connections.keys()) {
@@ -125,21 +126,11 @@ export class Clients {
 
   remains(): Promise<Remains> {
     const { prefix } = this;
-    return this.patiently(async () => {
+    return eventually(async () => {
       const redis = this.connectionFor(0);
       const lists = await Promise.all(['waiting', 'done'].map((list) => redis.lrange(prefix + list, 0, -1)));
       const [counter, ...balances] = (await redis.mget(`${prefix}counter`, ...this.accounts)).map(Number);
       return { counter, jobs: lists.flat(), sum: balances.reduce((a, b) => a + b, 0) };
     });
-  }
-
-  private async patiently<T>(read: () => Promise<T>): Promise<T> {
-    for (const until = Date.now() + REPLY_MS; ; await sleep(PACE_MS)) {
-      try {
-        return await read();
-      } catch (error) {
-        if (Date.now() > until) throw error;
-      }
-    }
   }
 }

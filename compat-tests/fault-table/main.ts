@@ -13,11 +13,11 @@
  * a group has answered as one Redis would not.
  */
 import { parseArgs } from 'node:util';
-import { sleep } from '../durability/server.ts';
 import { Prng } from '../harness/prng.ts';
-import { converged } from '../nemesis/check.ts';
-import { reasonOf, TestCluster } from '../nemesis/cluster.ts';
-import { disturb, type PassingFault } from '../nemesis/faults.ts';
+import { UNTIL_EXIT } from '../harness/scope.ts';
+import { startNodes } from '../harness/start.ts';
+import { reasonOf, sleep } from '../harness/waiting.ts';
+import { disturb, type PassingFault, timeToAgree } from '../nemesis/faults.ts';
 import { Clients } from './clients.ts';
 
 const KINDS = new Map<string, PassingFault>([
@@ -33,7 +33,6 @@ const KEYS = [
 const SHORTEST_MS = 1000;
 const LONGEST_MS = 4000;
 const REST_MS = 3000;
-const CONVERGE_MS = 30_000;
 const HEADER = [
   '| faults | keys | commands | refused | in doubt | lost or false | given twice | stale reads |',
   '|---|---|---:|---:|---:|---:|---:|---:|',
@@ -64,24 +63,25 @@ interface Row {
 async function measure(kind: string): Promise<Row[]> {
   const prng = new Prng(seed);
   // with more nodes than copies, replicas are compared partition by partition
-  const partitions = nodes > 3 ? ['--cluster-partitions', '64'] : [];
-  const cluster = await TestCluster.start(nodes, '--linearizable-keys', 'group', 'group:', ...partitions);
-  const all = KEYS.map(({ prefix }) => new Clients(cluster.members, prefix, seed));
+  const partitions = nodes > 3 ? { 'cluster-partitions': 64 } : {};
+  const directives = { 'linearizable-keys': ['group', 'group:'], ...partitions };
+  const cluster = await startNodes(UNTIL_EXIT, { count: nodes, mode: 'process', directives });
+  const all = KEYS.map(({ prefix }) => new Clients(cluster.nodes, prefix, seed));
   try {
     await Promise.all(all.map((clients) => clients.start()));
     await sleep(REST_MS);
     let faults = 0;
     for (const until = performance.now() + seconds * 1000; performance.now() < until; faults++) {
       const holdMs = SHORTEST_MS + prng.int(LONGEST_MS - SHORTEST_MS);
-      console.error(await disturb(KINDS.get(kind)!, cluster.members[faults % nodes], holdMs, { cluster, prng }));
+      console.error(await disturb(KINDS.get(kind)!, cluster.nodes[faults % nodes], holdMs, { cluster, prng }));
       await sleep(REST_MS);
     }
     await Promise.all(all.map((clients) => clients.stop()));
-    console.error(`  all replicas agree after ${Math.round(await converged(cluster, CONVERGE_MS))} ms`);
+    console.error(`  all replicas agree after ${await timeToAgree(cluster)} ms`);
     return await Promise.all(all.map((clients, i) => rowOf(`${faults} ${kind}`, KEYS[i], clients)));
   } finally {
     for (const clients of all) clients.close();
-    await cluster.end();
+    await cluster.stop();
   }
 }
 

@@ -1,4 +1,4 @@
-// @isolation process
+// @isolation simulated
 // The counts of the README's table: each kind of wrong reply is seen, and a command in doubt is not one.
 
 import assert from 'node:assert/strict';

@@ -1,50 +1,12 @@
-/** Checks a cluster after the faults: the replicas must agree, and on values that the ledger allows. */
-import { connectTo, eventually, type Member, reasonOf, type TestCluster, usable } from './cluster.ts';
+/** Checks a cluster after the faults: it must hold values that the ledger allows. */
+import { connected, connectTo } from '../harness/clients.ts';
+import type { TestCluster } from '../harness/cluster.ts';
+import type { TestNode } from '../harness/node.ts';
 import { CollectionsCheck } from './collections-check.ts';
 import { itemsOf, type Ledger, type Versions } from './ledger.ts';
 
-const SLOTS = 16_384;
 const REPLICAS = 3;
 const BATCH = 200;
-const READ_TIMEOUT_MS = 20_000;
-
-type SlotRange = [start: number, end: number, ...nodes: [host: string, port: number, id: string][]];
-
-/** '' when all replicas have the same data, else what differs. */
-export async function disagreement(cluster: TestCluster): Promise<string> {
-  const { members } = cluster;
-  if (members.length <= REPLICAS) {
-    const digests = await Promise.all(members.map((m) => m.call('DEBUG', 'DIGEST')));
-    return new Set(digests).size === 1 ? '' : `digests ${digests.map((d) => String(d).slice(0, 8)).join(' ')}`;
-  }
-  const asked = members[0];
-  const partitions = Number((await asked.info('dynamo')).get('partitions'));
-  const ranges = (await asked.call('CLUSTER', 'SLOTS')) as SlotRange[];
-  const byPort = new Map(members.map((m) => [m.port, m]));
-  const differing: number[] = [];
-  for (const [start, end, ...nodes] of ranges) {
-    const homes = nodes.map(([, port]) => byPort.get(port)).filter((m) => m !== undefined);
-    if (homes.length < REPLICAS) return `slots ${start}-${end} are served by ${homes.length} nodes`;
-    const width = SLOTS / partitions;
-    for (let p = Math.floor(start / width); p * width <= end; p++) {
-      const digests = await Promise.all(homes.map((m) => m.call('DEBUG', 'DIGEST', String(p))));
-      if (new Set(digests).size > 1) differing.push(p);
-    }
-  }
-  return differing.length === 0 ? '' : `partitions ${differing.slice(0, 20).join(' ')} differ`;
-}
-
-/** Waits until all replicas agree. Returns how long it took, in ms; throws after the timeout. */
-export async function converged(cluster: TestCluster, timeoutMs: number): Promise<number> {
-  const began = performance.now();
-  let last = '';
-  const ok = await eventually(timeoutMs, async () => {
-    last = await disagreement(cluster).catch(reasonOf);
-    return last === '';
-  });
-  if (!ok) throw new Error(`no agreement after ${timeoutMs} ms: ${last}`);
-  return performance.now() - began;
-}
 
 /** A few keys of the ledger that differ between nodes, with both values, for a report. */
 export async function differingKeys(ledger: Ledger, cluster: TestCluster, most = 5): Promise<string[]> {
@@ -56,10 +18,10 @@ export async function differingKeys(ledger: Ledger, cluster: TestCluster, most =
   for (let at = 0; at < keys.length && found.length < most; at += BATCH) {
     const part = keys.slice(at, at + BATCH);
     const shown = await Promise.all(
-      cluster.members.map(async (m) => {
-        const redis = connectTo(m.port, READ_TIMEOUT_MS);
+      cluster.nodes.map(async (m) => {
+        const redis = connectTo(m.port);
         try {
-          await usable(redis);
+          await connected(redis);
           const pipeline = redis.pipeline();
           for (const key of part) pipeline.call('DYNAMO', 'PEEK', key);
           const answers = (await pipeline.exec()) ?? [];
@@ -73,9 +35,9 @@ export async function differingKeys(ledger: Ledger, cluster: TestCluster, most =
     part.forEach((key, i) => {
       const each = shown.map((s) => s[i]);
       // with five nodes some don't hold the key, and show nothing
-      const held = cluster.members.length > REPLICAS ? each.filter((s) => s !== '') : each;
+      const held = cluster.nodes.length > REPLICAS ? each.filter((s) => s !== '') : each;
       if (new Set(held).size > 1 && found.length < most)
-        found.push(`${key}: ${each.map((s, n) => `${cluster.members[n].name} has [${s}]`).join(', ')}`);
+        found.push(`${key}: ${each.map((s, n) => `${cluster.nodes[n].name} has [${s}]`).join(', ')}`);
     });
   }
   return found;
@@ -83,16 +45,16 @@ export async function differingKeys(ledger: Ledger, cluster: TestCluster, most =
 
 /** Reads many keys, through all nodes in turn. */
 async function ask<T>(
-  members: readonly Member[],
+  nodes: readonly TestNode[],
   keys: readonly string[],
   command: readonly string[],
   each: (key: string, reply: T) => void,
 ): Promise<void> {
-  const connections = members.map((m) => connectTo(m.port, READ_TIMEOUT_MS));
+  const connections = nodes.map((m) => connectTo(m.port));
   try {
     for (let at = 0; at < keys.length; at += BATCH) {
       const redis = connections[(at / BATCH) % connections.length];
-      if (!(await usable(redis))) throw new Error('a node can not be reached');
+      await connected(redis);
       const part = keys.slice(at, at + BATCH);
       const pipeline = redis.pipeline();
       for (const key of part) pipeline.call(command[0], key, ...command.slice(1));
@@ -125,25 +87,25 @@ function checkVersions(key: string, { writes }: Versions, values: readonly strin
 export async function violations(ledger: Ledger, cluster: TestCluster, strict: boolean): Promise<string[]> {
   const found: string[] = strict ? [...ledger.surprises] : [];
   const wrong = (text: string) => found.push(text);
-  const members = cluster.up;
+  const nodes = cluster.up;
 
-  await ask<string | null>(members, [...ledger.singles.keys()], ['GET'], (key, value) => {
+  await ask<string | null>(nodes, [...ledger.singles.keys()], ['GET'], (key, value) => {
     const { value: written, set, deleted } = ledger.singles.get(key)!;
     if (value !== null && value !== written) wrong(`${key} is ${value}, which nobody wrote`);
     if (value === null && set === 'acked' && deleted === 'no') wrong(`${key} is lost`);
     if (value !== null && deleted === 'acked') wrong(`${key} is there again, though it was deleted`);
   });
-  await ask<string | null>(members, [...ledger.counters.keys()], ['GET'], (key, value) => {
+  await ask<string | null>(nodes, [...ledger.counters.keys()], ['GET'], (key, value) => {
     const { acked, unknown } = ledger.counters.get(key)!;
     const n = Number(value);
     if (n < acked || n > acked + unknown) wrong(`${key} is ${n}: ${acked} acknowledged, ${unknown} unknown`);
   });
-  await ask<string | null>(members, [...ledger.rising.keys()], ['GET'], (key, value) => {
+  await ask<string | null>(nodes, [...ledger.rising.keys()], ['GET'], (key, value) => {
     const { acked, unknown } = ledger.rising.get(key)!;
     const n = Number(value);
     if (n !== acked && !unknown.has(n)) wrong(`${key} is ${n}, and ${acked} was acknowledged last`);
   });
-  await ask<string | null>(members, [...ledger.races.keys()], ['GET'], (key, value) => {
+  await ask<string | null>(nodes, [...ledger.races.keys()], ['GET'], (key, value) => {
     const { winners, unknown, losers } = ledger.races.get(key)!;
     if (strict && winners.length > 1) wrong(`${key} was won by ${winners.join(' and ')}`);
     if (value === null) {
@@ -152,13 +114,13 @@ export async function violations(ledger: Ledger, cluster: TestCluster, strict: b
       else if (strict && losers > 0) wrong(`${key} was won by nobody, though ${losers} were told that it was`);
     } else if (![...winners, ...unknown].includes(value)) wrong(`${key} is ${value}, won by ${winners.join()}`);
   });
-  await ask<[string, string[]]>(members, [...ledger.blind.keys()], ['DGET'], (key, [, values]) => {
+  await ask<[string, string[]]>(nodes, [...ledger.blind.keys()], ['DGET'], (key, [, values]) => {
     const versions = ledger.blind.get(key)!;
     checkVersions(key, versions, values, wrong);
     for (const [value, { outcome }] of versions.writes)
       if (outcome === 'acked' && !values.includes(value)) wrong(`${key} has lost the sibling ${value}`);
   });
-  await ask<[string, string[]]>(members, [...ledger.baskets.keys()], ['DGET'], (key, [, values]) => {
+  await ask<[string, string[]]>(nodes, [...ledger.baskets.keys()], ['DGET'], (key, [, values]) => {
     const versions = ledger.baskets.get(key)!;
     checkVersions(key, versions, values, wrong);
     const items = new Set(values.flatMap(itemsOf));
@@ -168,6 +130,6 @@ export async function violations(ledger: Ledger, cluster: TestCluster, strict: b
       if (outcome === 'acked' && !items.has(own)) wrong(`${key} has lost the item ${own}`);
     }
   });
-  await new CollectionsCheck(ledger, members, wrong).run();
+  await new CollectionsCheck(ledger, nodes, wrong).run();
   return found;
 }

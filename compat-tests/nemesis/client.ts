@@ -1,14 +1,20 @@
 /** A client of the load: a connection to a node, which records the outcome of its commands. */
 import type { Redis } from 'ioredis';
+import { connectTo } from '../harness/clients.ts';
+import type { TestNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
-import { connectTo, type Member, reasonOf } from './cluster.ts';
+import { reasonOf } from '../harness/waiting.ts';
 import type { Ledger } from './ledger.ts';
 
 /** How many replies are kept for a report. */
 const LAST_ANSWERS = 6;
+/** A client gives up on a reply after this many ms. The ledger then records the outcome of the command as unknown. */
+const REPLY_MS = 5000;
+
+export const connectForLoad = ({ port }: TestNode) => connectTo(port, { commandTimeout: REPLY_MS });
 
 export class Client {
-  readonly member: Member;
+  readonly node: TestNode;
   readonly redis: Redis;
   readonly name: string;
   readonly prng: Prng;
@@ -16,9 +22,9 @@ export class Client {
   /** The last replies, which help to explain a wrong one. */
   readonly last: string[] = [];
 
-  constructor(member: Member, name: string, seed: number, ledger: Ledger) {
-    this.member = member;
-    this.redis = connectTo(member.port);
+  constructor(node: TestNode, name: string, seed: number, ledger: Ledger) {
+    this.node = node;
+    this.redis = connectForLoad(node);
     this.name = name;
     this.prng = new Prng(seed);
     this.ledger = ledger;
@@ -35,7 +41,7 @@ export class Client {
     } catch (error) {
       this.last.push(`${what} -> ${reasonOf(error)}`);
       this.ledger.unknown++;
-      this.ledger.error(`${this.member.name}: ${what.split(' ')[0]}`, reasonOf(error));
+      this.ledger.error(`${this.node.name}: ${what.split(' ')[0]}`, reasonOf(error));
       return null;
     }
   }

@@ -1,5 +1,5 @@
 /** Compares collections, queues, streams and accounts with the replies that clients got. */
-import type { Member } from './cluster.ts';
+import type { TestNode } from '../harness/node.ts';
 import type { Collection, Ledger, Stream } from './ledger.ts';
 import { GROUP } from './queues.ts';
 
@@ -15,13 +15,13 @@ function pairs(list: readonly string[]): [string, string][] {
 
 export class CollectionsCheck {
   private readonly ledger: Ledger;
-  private readonly members: readonly Member[];
+  private readonly nodes: readonly TestNode[];
   private readonly wrong: (text: string) => void;
   private asked = 0;
 
-  constructor(ledger: Ledger, members: readonly Member[], wrong: (text: string) => void) {
+  constructor(ledger: Ledger, nodes: readonly TestNode[], wrong: (text: string) => void) {
     this.ledger = ledger;
-    this.members = members;
+    this.nodes = nodes;
     this.wrong = wrong;
   }
 
@@ -40,7 +40,7 @@ export class CollectionsCheck {
 
   /** Sends a command to the nodes in turn. */
   private ask<T>(command: string, ...args: string[]): Promise<T> {
-    return this.members[this.asked++ % this.members.length].call(command, ...args) as Promise<T>;
+    return this.nodes[this.asked++ % this.nodes.length].call(command, ...args) as Promise<T>;
   }
 
   /** The items of a set, a hash or a sorted set. */

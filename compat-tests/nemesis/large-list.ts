@@ -11,8 +11,11 @@
  */
 import { readFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
-import { sleep } from '../durability/server.ts';
-import { connectTo, type Member, reasonOf, TestCluster, usable } from './cluster.ts';
+import { connected, connectTo } from '../harness/clients.ts';
+import type { ProcessNode } from '../harness/node.ts';
+import { UNTIL_EXIT } from '../harness/scope.ts';
+import { startNodes } from '../harness/start.ts';
+import { reasonOf, sleep } from '../harness/waiting.ts';
 
 const { values: flags } = parseArgs({
   options: {
@@ -42,9 +45,8 @@ let done = 0;
 let stopping = false;
 const errors = new Map<string, number>();
 
-async function work(member: Member, i: number): Promise<void> {
-  const redis = connectTo(member.port, TIMEOUT_MS);
-  await usable(redis);
+async function work(node: ProcessNode, i: number): Promise<void> {
+  const redis = await connected(connectTo(node.port, { commandTimeout: TIMEOUT_MS }));
   for (let n = i; !stopping; n++) {
     try {
       if (n % 2 === 0) {
@@ -68,21 +70,20 @@ async function work(member: Member, i: number): Promise<void> {
 }
 
 /** Bytes that a process has written to files and sockets. */
-function written(member: Member): number {
-  const io = readFileSync(`/proc/${member.server.pid}/io`, 'latin1');
+function written(node: ProcessNode): number {
+  const io = readFileSync(`/proc/${node.child.pid}/io`, 'latin1');
   return Number(/wchar: (\d+)/.exec(io)?.[1] ?? 0);
 }
 
 /** CPU time of a process, in ms. */
-function worked(member: Member): number {
-  const stat = readFileSync(`/proc/${member.server.pid}/stat`, 'latin1').split(') ')[1].split(' ');
+function worked(node: ProcessNode): number {
+  const stat = readFileSync(`/proc/${node.child.pid}/stat`, 'latin1').split(') ')[1].split(' ');
   return (Number(stat[11]) + Number(stat[12])) * 10;
 }
 
-const cluster = await TestCluster.start(3);
-const [paused] = cluster.members;
-const filling = connectTo(cluster.members[1].port, TIMEOUT_MS);
-await usable(filling);
+const cluster = await startNodes(UNTIL_EXIT, { count: 3, mode: 'process' });
+const [paused] = cluster.nodes;
+const filling = await connected(connectTo(cluster.nodes[1].port, { commandTimeout: TIMEOUT_MS }));
 for (let n = 0; n < Number(flags.items); n += PUSHED_AT_ONCE) {
   const some = Array.from({ length: PUSHED_AT_ONCE }, (_, i) => item(`first.${n + i}`));
   await filling.rpush(KEY, ...some);
@@ -90,20 +91,20 @@ for (let n = 0; n < Number(flags.items); n += PUSHED_AT_ONCE) {
 }
 filling.disconnect();
 
-const clients = Array.from({ length: Number(flags.clients) }, (_, i) => work(cluster.members[i % 3], i));
+const clients = Array.from({ length: Number(flags.clients) }, (_, i) => work(cluster.nodes[i % 3], i));
 
 /** Prints the commands of each second. Returns the mean of the last third. */
 async function watch(what: string, seconds: number): Promise<number> {
   const rates: number[] = [];
   for (let i = 0; i < seconds; i++) {
-    const [then, before, at] = [done, cluster.members.map(written), performance.now()];
-    const busy = cluster.members.map(worked);
+    const [then, before, at] = [done, cluster.nodes.map(written), performance.now()];
+    const busy = cluster.nodes.map(worked);
     await sleep(1000);
     const s = (performance.now() - at) / 1000;
     rates.push((done - then) / s);
-    const wrote = cluster.members.map((m, k) => ((written(m) - before[k]) / s / MB).toFixed(1));
-    const takes = cluster.members.map((m) => (m.server.rss() / MB).toFixed(0));
-    const shares = cluster.members.map((m, k) => `${((worked(m) - busy[k]) / s / 10).toFixed(0)}%`);
+    const wrote = cluster.nodes.map((m, k) => ((written(m) - before[k]) / s / MB).toFixed(1));
+    const takes = cluster.nodes.map((m) => (m.child.rss() / MB).toFixed(0));
+    const shares = cluster.nodes.map((m, k) => `${((worked(m) - busy[k]) / s / 10).toFixed(0)}%`);
     const rate = `${rates[i].toFixed(0)} commands/s`;
     console.log(`${what} ${i + 1}: ${rate}, MB/s ${wrote.join(' ')}, MB ${takes.join(' ')}, busy ${shares.join(' ')}`);
   }
@@ -118,18 +119,17 @@ paused.resume();
 const rate = await watch('after', Number(flags.after));
 stopping = true;
 for (const [reason, n] of errors) console.log(`${n} x ${reason}`);
-for (const m of cluster.members)
-  for (const [, ms] of m.server.output.matchAll(/"ms":(\d+)[^\n]*stalled/g))
+for (const m of cluster.nodes)
+  for (const [, ms] of m.log.matchAll(/"ms":(\d+)[^\n]*stalled/g))
     if (Number(ms) > 2000) console.log(`${m.name} stood still for ${ms} ms`);
 await Promise.race([Promise.all(clients), sleep(20_000)]);
-const reader = connectTo(cluster.members[1].port, TIMEOUT_MS);
-await usable(reader);
+const reader = await connected(connectTo(cluster.nodes[1].port, { commandTimeout: TIMEOUT_MS }));
 const left = new Set(await reader.lrange(KEY, 0, -1));
 reader.disconnect();
 for (const one of left) if (popped.has(one)) wrong.push(`popped, and still there: ${one.slice(0, 20)}`);
 const lost = [...pushed].filter((one) => !popped.has(one) && !left.has(one));
 if (lost.length > unknown) wrong.push(`${lost.length} lost, with ${unknown} commands of unknown outcome`);
 for (const text of wrong.slice(0, 10)) console.log(`WRONG: ${text}`);
-await cluster.end();
+await cluster.stop();
 console.log(`${calm.toFixed(0)} commands a second before the pause, ${rate.toFixed(0)} at the end`);
 process.exit(rate < LEAST_RATE || wrong.length > 0 ? 1 : 0);

@@ -2,11 +2,12 @@
  * Clients at every node, on several connections each, some with pipelines. They write all kinds of data that the ledger
  * can check. They can be held while the cluster is examined, and are told about nodes that come and go.
  */
+import assert from 'node:assert/strict';
 import type { Redis } from 'ioredis';
-import { sleep } from '../durability/server.ts';
+import type { TestNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
-import { Client } from './client.ts';
-import { connectTo, type Member, reasonOf, usable } from './cluster.ts';
+import { eventually, reasonOf, sleep } from '../harness/waiting.ts';
+import { Client, connectForLoad } from './client.ts';
 import { Collector } from './collections.ts';
 import { itemsOf, type Ledger, type Single } from './ledger.ts';
 import { Worker } from './queues.ts';
@@ -34,8 +35,8 @@ export class Load {
   private readonly ledger: Ledger;
   private readonly prng: Prng;
   private readonly restMs: number;
-  private readonly running = new Map<Member, { stop: boolean; ended: Promise<unknown> }>();
-  private readonly racers = new Map<Member, Redis>();
+  private readonly running = new Map<TestNode, { stop: boolean; ended: Promise<unknown> }>();
+  private readonly racers = new Map<TestNode, Redis>();
   private racing: Promise<void> | null = null;
   private stopping = false;
   private held = false;
@@ -51,10 +52,9 @@ export class Load {
   }
 
   /** Starts clients of a node. */
-  attach(member: Member): void {
+  attach(node: TestNode): void {
     const state = { stop: false, ended: Promise.resolve() as Promise<unknown> };
-    const identity = () =>
-      [member, `${member.name}.${this.clients++}`, this.prng.int(0x7fff_ffff), this.ledger] as const;
+    const identity = () => [node, `${node.name}.${this.clients++}`, this.prng.int(0x7fff_ffff), this.ledger] as const;
     const loops = Array.from({ length: CONNECTIONS }, () => {
       const c = new Writer(...identity());
       return this.run(c, () => this.one(c), state);
@@ -64,26 +64,26 @@ export class Load {
     for (const c of [new Collector(...identity()), new Worker(...identity()), new Transferrer(...identity())])
       loops.push(this.run(c, () => c.step().then(() => true), state));
     state.ended = Promise.all(loops);
-    this.running.set(member, state);
-    this.racers.set(member, connectTo(member.port));
+    this.running.set(node, state);
+    this.racers.set(node, connectForLoad(node));
     this.racing ??= this.race();
   }
 
   /** Stops the clients of a node. */
-  async detach(member: Member): Promise<void> {
-    const state = this.running.get(member);
+  async detach(node: TestNode): Promise<void> {
+    const state = this.running.get(node);
     if (state === undefined) return;
     state.stop = true;
-    this.racers.get(member)?.disconnect();
-    this.racers.delete(member);
+    this.racers.get(node)?.disconnect();
+    this.racers.delete(node);
     await state.ended;
-    this.running.delete(member);
+    this.running.delete(node);
   }
 
   /** Stops sending commands. Resolves when all have their replies. */
   async hold(): Promise<void> {
     this.held = true;
-    while (this.busy > 0) await sleep(5);
+    await eventually(() => assert.equal(this.busy, 0, 'commands are under way'));
   }
 
   release(): void {
@@ -99,12 +99,10 @@ export class Load {
   /** Runs a client step by step. A step returns whether the client should rest now. */
   private async run(c: Client, step: () => Promise<boolean>, state: { stop: boolean }): Promise<void> {
     while (!state.stop) {
-      if (this.held || !(await usable(c.redis, 100))) {
+      if (this.held || c.redis.status !== 'ready') {
         await sleep(10);
         continue;
       }
-      // the load may have been held while this client was connecting
-      if (this.held) continue;
       this.busy++;
       try {
         if (await step()) await sleep(RESTING_MS);
@@ -164,7 +162,7 @@ export class Load {
     single.deleted = 'unknown';
     const answer = await c.ask(`DEL ${key}`, c.redis.del(key));
     if (answer?.reply === 1) single.deleted = 'acked';
-    else if (answer !== null) this.ledger.surprise(`DEL of ${key} on ${c.member.name} found nothing there`);
+    else if (answer !== null) this.ledger.surprise(`DEL of ${key} on ${c.node.name} found nothing there`);
     return answer === null;
   }
 
@@ -174,7 +172,7 @@ export class Load {
     const { value } = this.ledger.singles.get(key)!;
     const answer = await c.ask(`GET ${key}`, c.redis.get(key));
     if (answer !== null && answer.reply !== value)
-      this.ledger.surprise(`GET ${key} on ${c.member.name} gave ${answer.reply}`);
+      this.ledger.surprise(`GET ${key} on ${c.node.name} gave ${answer.reply}`);
     return answer === null;
   }
 
@@ -237,7 +235,7 @@ export class Load {
       }
     }
     const answers = await pipeline.exec().catch((error) => {
-      this.ledger.error(c.member.name, reasonOf(error));
+      this.ledger.error(c.node.name, reasonOf(error));
       return null;
     });
     let failed = false;
@@ -249,7 +247,7 @@ export class Load {
       } else {
         failed = true;
         this.ledger.unknown++;
-        if (answers !== null) this.ledger.error(c.member.name, error.message);
+        if (answers !== null) this.ledger.error(c.node.name, error.message);
       }
     });
     return failed;
@@ -258,24 +256,24 @@ export class Load {
   /** One client at each node tries to get the same lock at the same moment. */
   private async race(): Promise<void> {
     for (let n = 0; !this.stopping; n++) {
-      await sleep(RACE_EVERY_MS);
+      await sleep(Math.max(RACE_EVERY_MS, this.restMs));
       if (this.held) continue;
       this.busy++;
       const key = `race:${n}`;
       const race = { winners: [] as string[], unknown: [] as string[], losers: 0 };
       this.ledger.races.set(key, race);
       await Promise.all(
-        [...this.racers].map(async ([member, redis]) => {
+        [...this.racers].map(async ([node, redis]) => {
           if (redis.status !== 'ready') return;
           try {
-            const reply = await redis.set(key, member.name, 'NX');
-            if (reply === 'OK') race.winners.push(member.name);
+            const reply = await redis.set(key, node.name, 'NX');
+            if (reply === 'OK') race.winners.push(node.name);
             else race.losers++;
             this.ledger.acks++;
           } catch (error) {
-            race.unknown.push(member.name);
+            race.unknown.push(node.name);
             this.ledger.unknown++;
-            this.ledger.error(member.name, reasonOf(error));
+            this.ledger.error(node.name, reasonOf(error));
           }
         }),
       );

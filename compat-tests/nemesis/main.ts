@@ -10,6 +10,8 @@
  * It stops at the first round that fails, with exit code 1.
  */
 import { parseArgs } from 'node:util';
+import { UNTIL_EXIT } from '../harness/scope.ts';
+import { startNodes } from '../harness/start.ts';
 import { FAULTS, type Fault } from './faults.ts';
 import { round } from './round.ts';
 
@@ -36,15 +38,16 @@ for (let i = 0; i === 0 || Date.now() < until; i++, seed++) {
   // in every other round the cluster must answer like a single server
   const chosen = flags.faults === undefined && i % 4 >= 2 ? (['kill', 'pause'] as const) : faults;
   console.log(`round ${i + 1}: ${nodes} nodes, seed ${seed}, ${chosen.join(' ')}`);
-  const directives = nodes > 3 ? ['--cluster-partitions', '64'] : [];
-  const result = await round({
-    nodes,
+  // With more nodes than copies, replicas are compared partition by partition.
+  const directives = nodes > 3 ? { 'cluster-partitions': 64 } : {};
+  const cluster = await startNodes(UNTIL_EXIT, { count: nodes, mode: 'process', directives });
+  const result = await round(cluster, {
     seed,
     seconds: Number(flags.seconds),
     faults: chosen,
-    directives,
     say: (text) => console.log(`  ${text}`),
   });
+  await cluster.stop();
   console.log(`  ${result.faults} faults, ${result.acks} commands answered, ${result.unknown} not`);
   for (const [text, n] of result.errors) console.log(`  ${n} x ${text}`);
   for (const text of result.violations.slice(0, SHOWN)) console.log(`  WRONG: ${text}`);

@@ -2,14 +2,13 @@
  * Clients that send one command after another and measure the time between replies. It shows what a client notices when
  * a node that it is not connected to goes away.
  */
-import { sleep } from '../durability/server.ts';
-import { connectTo, type Member, reasonOf, usable } from './cluster.ts';
+import { connected, connectTo } from '../harness/clients.ts';
+import type { TestNode } from '../harness/node.ts';
+import { reasonOf, sleep } from '../harness/waiting.ts';
 
 const CLIENTS_PER_NODE = 4;
-/** Longer than any pause, so that a lost command shows as a gap, and not as a shorter gap and an error. */
-const TIMEOUT_MS = 30_000;
-/** Pause between commands, in ms. On two cores busy clients would slow down the servers that they measure. */
-const REST_MS = 2;
+/** The rest after every fourth command, in ms. On two cores busy clients would slow down the servers that they measure. */
+const REST_MS = 20;
 
 /** Measurements since the last call of `lap`. */
 export interface Lap {
@@ -32,7 +31,7 @@ export interface Watch {
 }
 
 /** Keeps clients of some nodes busy with writes, reads and increments of keys all over the ring. */
-export async function watch(members: readonly Member[]): Promise<Watch> {
+export async function watch(nodes: readonly TestNode[]): Promise<Watch> {
   let stopping = false;
   const clients: { last: number; longest: number; waiting: boolean }[] = [];
   const errors: string[] = [];
@@ -63,20 +62,19 @@ export async function watch(members: readonly Member[]): Promise<Watch> {
       await ended;
     },
   };
-  const loop = async (member: Member, n: number) => {
-    const redis = connectTo(member.port, TIMEOUT_MS);
-    await usable(redis);
+  const loop = async (node: TestNode, n: number) => {
+    const redis = await connected(connectTo(node.port));
     const client = { last: performance.now(), longest: 0, waiting: false };
     clients.push(client);
     for (let i = 0; !stopping; i++) {
-      const key = `steady:${member.port}:${n}:${i % 1000}`;
+      const key = `steady:${node.port}:${n}:${i % 1000}`;
       client.waiting = true;
       try {
         if (i % 4 < 2) await redis.set(key, String(i));
-        else if (i % 4 === 2) await redis.get(`steady:${member.port}:${n}:${(i * 7) % 1000}`);
+        else if (i % 4 === 2) await redis.get(`steady:${node.port}:${n}:${(i * 7) % 1000}`);
         else await redis.incr(`steady-count:${i % 100}`);
       } catch (error) {
-        errors.push(`${member.name}: ${reasonOf(error)}`);
+        errors.push(`${node.name}: ${reasonOf(error)}`);
         await sleep(REST_MS);
       }
       const now = performance.now();
@@ -92,6 +90,6 @@ export async function watch(members: readonly Member[]): Promise<Watch> {
     }
     redis.disconnect();
   };
-  const ended = Promise.all(members.flatMap((m) => Array.from({ length: CLIENTS_PER_NODE }, (_, n) => loop(m, n))));
+  const ended = Promise.all(nodes.flatMap((m) => Array.from({ length: CLIENTS_PER_NODE }, (_, n) => loop(m, n))));
   return result;
 }

@@ -42,9 +42,7 @@ export class Transferrer extends Client {
     if (answer === null) return false;
     const failed = answer.reply?.find(([error]) => error !== null);
     if (answer.reply === null || failed !== undefined)
-      this.ledger.surprise(
-        `EXEC at ${this.member.name} gave ${failed?.[0]?.message ?? 'nil, and nothing was watched'}`,
-      );
+      this.ledger.surprise(`EXEC at ${this.node.name} gave ${failed?.[0]?.message ?? 'nil, and nothing was watched'}`);
     return answer.reply !== null && failed === undefined;
   }
 

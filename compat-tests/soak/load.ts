@@ -4,8 +4,9 @@
  */
 
 import { Redis } from 'ioredis';
-import { sleep } from '../durability/server.ts';
+import { HOST } from '../harness/clients.ts';
 import { Prng } from '../harness/prng.ts';
+import { arrival, reasonOf, sleep } from '../harness/waiting.ts';
 
 export interface Pace {
   /** Units of work a second, of two or three commands each. */
@@ -20,8 +21,8 @@ const USERS = 20_000;
 const PLAYERS = 5000;
 const KEPT = 200;
 export const COUNTERS = Array.from({ length: KEPT }, (_, i) => `kept:${i}`);
-/** Keys without a deadline. The queue, the leaderboard and the stream have none either. */
-export const LASTING_KEYS = KEPT + 3;
+/** The keys without a TTL: the counters, the queue, the leaderboard and the stream. */
+export const LASTING_KEYS: ReadonlySet<string> = new Set([...COUNTERS, 'jobs', 'board', 'events']);
 const STREAM_ENTRIES = 2000;
 const LIMITER = `local n = redis.call('INCR', KEYS[1])
 if n == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end
@@ -74,7 +75,7 @@ export class Load {
   }
 
   private connect(port = this.ports[random(this.ports.length)]): Redis {
-    const redis = new Redis({ port, retryStrategy: () => 200, maxRetriesPerRequest: null });
+    const redis = new Redis({ host: HOST, port, retryStrategy: () => 200, maxRetriesPerRequest: null });
     redis.on('error', (error) => this.failed(error));
     this.clients.add(redis);
     return redis;
@@ -191,12 +192,12 @@ export class Load {
     return waits;
   }
 
-  /** Ends the load. Resolves with the acknowledged writes that are missing. */
+  /** Ends the load. Resolves with the replies and the acknowledged writes that are missing. */
   async stop(): Promise<string[]> {
     this.running = false;
-    await Promise.race([Promise.all(this.loops), sleep(20_000)]);
-    const redis = this.connect();
     const lost: string[] = [];
+    await arrival('the last replies', Promise.all(this.loops)).catch((error) => lost.push(reasonOf(error)));
+    const redis = this.connect();
     for (const [key, value] of this.kept) {
       const now = Number(await redis.get(key));
       if (now < value) lost.push(`${key} is ${now}, ${value} was acknowledged`);

@@ -9,8 +9,9 @@
  */
 
 import { parseArgs } from 'node:util';
-import { sleep } from '../durability/server.ts';
-import { hasRedisServer } from '../harness/servers.ts';
+import { noRedis } from '../harness/releases.ts';
+import { type Scope, UNTIL_EXIT } from '../harness/scope.ts';
+import { sleep } from '../harness/waiting.ts';
 import { type Pace, SESSION_SECONDS } from './load.ts';
 import { Target } from './target.ts';
 
@@ -26,12 +27,12 @@ export interface SoakOptions extends Pace {
 }
 
 /** Resolves with the faults that were found, and with the waits that were too long. */
-export async function soak(options: SoakOptions): Promise<{ faults: string[]; waits: string[] }> {
+export async function soak(scope: Scope, options: SoakOptions): Promise<{ faults: string[]; waits: string[] }> {
   const { minutes, nodes, redis, print } = options;
   const targets: Target[] = [];
-  for (const n of nodes) targets.push(await Target.gramme(n, options));
-  if (options.sites !== undefined) targets.push(await Target.sites(options.sites, options));
-  if (redis) targets.push(await Target.redis(options));
+  for (const n of nodes) targets.push(await Target.gramme(scope, n, options));
+  if (options.sites !== undefined) targets.push(await Target.sites(scope, options.sites, options));
+  if (redis) targets.push(await Target.redis(scope, options));
   const until = Date.now() + minutes * 60_000;
   let printed = Date.now();
   while (Date.now() < until) {
@@ -57,13 +58,13 @@ if (process.argv[1] === import.meta.filename) {
       'no-redis': { type: 'boolean', default: false },
     },
   });
-  const { faults, waits } = await soak({
+  const { faults, waits } = await soak(UNTIL_EXIT, {
     minutes: Number(values.minutes),
     nodes: values.sites === undefined ? values.nodes.split(',').map(Number) : [],
     sites: values.sites?.split(',').map(Number),
     rate: Number(values.rate),
     sessionSeconds: SESSION_SECONDS,
-    redis: !values['no-redis'] && hasRedisServer(),
+    redis: !values['no-redis'] && !noRedis,
     print: console.log,
   });
   const wrong = [...faults, ...waits];

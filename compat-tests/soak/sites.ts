@@ -1,29 +1,35 @@
 /** Linked sites of real processes, for the soak test. */
-import { BUS_OFFSET, freePort } from '../harness/ports.ts';
-import { eventually, Member } from '../nemesis/cluster.ts';
+import assert from 'node:assert/strict';
+import { busAddressOf, type ProcessNode, siteAddressOf, sitePortOf } from '../harness/node.ts';
+import type { Scope } from '../harness/scope.ts';
+import { nodePort, startNode } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
 
-/** A node has two ports in a row: one for clients, and one for other sites. */
-const NODE_PORTS = 2;
-const IN_STEP_MS = 60_000;
-
-/** @param sizes the number of nodes of each site */
-export async function startSites(sizes: readonly number[]): Promise<Member[][]> {
-  const ports: number[][] = sizes.map(() => []);
-  for (const [i, size] of sizes.entries()) for (let n = 0; n < size; n++) ports[i].push(await freePort(NODE_PORTS));
-  const at = (list: number[], offset: number) => list.map((port) => `127.0.0.1:${port + offset}`).join(' ');
-  const sites = ports.map((own, i) => {
-    const cluster = own.length === 1 ? [] : ['--cluster-seeds', at(own, BUS_OFFSET), '--cluster-auto-join', 'yes'];
-    const directives = [...cluster, '--site-name', `site${i + 1}`, '--site-seeds', at(ports.flat(), 1)];
-    return own.map((port) => new Member(port, [...directives, '--site-port', String(port + 1)]));
-  });
-  await Promise.all(sites.flat().map((member) => member.ready()));
-  if (!(await areInStep(sites))) throw new Error('the sites do not come into step');
+/**
+ * Unlike `startNodes`, this starts sites of different sizes, and a site of one node has no cluster bus.
+ * @param sizes the number of nodes of each site
+ */
+export async function startSites(scope: Scope, sizes: readonly number[]): Promise<ProcessNode[][]> {
+  const ports = await Promise.all(sizes.map((length) => Promise.all(Array.from({ length }, nodePort))));
+  const startSite = (own: number[], i: number) => {
+    const cluster = own.length === 1 ? {} : { 'cluster-seeds': own.map(busAddressOf), 'cluster-auto-join': true };
+    const site = { ...cluster, 'site-name': `site${i + 1}`, 'site-seeds': ports.flat().map(siteAddressOf) };
+    const start = (port: number) =>
+      startNode(scope, { mode: 'process', port, directives: { ...site, 'site-port': sitePortOf(port) } });
+    return Promise.all(own.map(start));
+  };
+  const sites = await Promise.all(ports.map(startSite));
+  await inStep(sites);
   return sites;
 }
 
-export function areInStep(sites: readonly Member[][]): Promise<boolean> {
-  return eventually(IN_STEP_MS, async () => {
-    const infos = await Promise.all(sites.flat().map((member) => member.info('dynamo')));
-    return infos.every((x) => x.get('sites_in_step') === String(sites.length - 1) && x.get('site_lag_ms') === '0');
+/** Waits until every node is in step with all other sites. */
+export async function inStep(sites: readonly ProcessNode[][]): Promise<void> {
+  await eventually(async () => {
+    for (const node of sites.flat()) {
+      const info = await node.info('dynamo');
+      const state = [info.get('sites_in_step'), info.get('site_lag_ms')];
+      assert.deepEqual(state, [String(sites.length - 1), '0'], `node ${node.name} is not in step with the other sites`);
+    }
   });
 }

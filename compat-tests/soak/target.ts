@@ -1,13 +1,14 @@
 /** A server or a cluster under the soak test's load, with measurements from outside, as an operator has them. */
 
+import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { Redis } from 'ioredis';
-import { freshDirectory, Server, sleep, start } from '../durability/server.ts';
-import { freePort } from '../harness/ports.ts';
-import { type Member, TestCluster } from '../nemesis/cluster.ts';
+import type { ProcessNode } from '../harness/node.ts';
+import type { Scope } from '../harness/scope.ts';
+import { startNode, startNodes, startRedis } from '../harness/start.ts';
+import { eventually, reasonOf, sleep } from '../harness/waiting.ts';
 import { COUNTERS, LASTING_KEYS, Load, type Pace, type Wait } from './load.ts';
-import { areInStep, startSites } from './sites.ts';
+import { inStep, startSites } from './sites.ts';
 import { growth, type Series } from './trend.ts';
 
 const MB = 1024 * 1024;
@@ -17,16 +18,8 @@ const PAUSE_MS = 5000;
 const SITE_PAUSE_MS = 15_000;
 /** How long after a pause waits are expected, as the node catches up, in ms. */
 const EXPLAINED_MS = 5000;
-/** Most time between a key's deadline and its removal, in s. */
-const EXPIRY_SECONDS = 5;
 /** Longer waits than this are reported, unless a pause explains them. */
 const LONG_WAIT_MS = 1000;
-
-interface Process {
-  name: string;
-  pid: number;
-  directory: string;
-}
 
 function directoryBytes(directory: string): number {
   let sum = 0;
@@ -37,7 +30,6 @@ function directoryBytes(directory: string): number {
   return sum;
 }
 
-const memoryOf = (pid: number) => Number(fs.readFileSync(`/proc/${pid}/statm`, 'latin1').split(' ')[1]) * 4096;
 const descriptorsOf = (pid: number) => fs.readdirSync(`/proc/${pid}/fd`).length;
 
 export class Target {
@@ -47,14 +39,12 @@ export class Target {
   /** Waits that are too long, possibly because of a busy machine. */
   readonly waits: string[] = [];
   private readonly series = new Map<string, Series>();
-  private readonly processes: Process[];
-  private readonly members: Member[];
+  private readonly nodes: ProcessNode[];
   /** One for each site. */
   private readonly loads: Load[];
-  private readonly sites: Member[][];
+  /** The nodes of each site. A server or a cluster without links is one site. */
+  private readonly sites: ProcessNode[][];
   private readonly pace: Pace;
-  private readonly admin: Redis;
-  private readonly end: () => Promise<unknown>;
   private readonly pauses: { from: number; to: number }[] = [];
   private nextPause = Date.now() + PAUSE_EVERY_MS / 2;
   private commands = 0;
@@ -62,73 +52,34 @@ export class Target {
   private longestMs = 0;
   private sampledAt = Date.now();
 
-  private constructor(deps: {
-    name: string;
-    ports: number[];
-    processes: Process[];
-    members?: Member[];
-    sites?: Member[][];
-    pace: Pace;
-    end: () => Promise<unknown>;
-  }) {
-    this.name = deps.name;
-    this.processes = deps.processes;
-    this.members = deps.members ?? [];
-    this.pace = deps.pace;
-    this.end = deps.end;
-    this.admin = new Redis(deps.ports[0], { maxRetriesPerRequest: null });
-    this.admin.on('error', () => {});
-    this.sites = deps.sites ?? [];
-    const portsOfLoads = deps.sites?.map((site) => site.map((member) => member.port)) ?? [deps.ports];
-    this.loads = portsOfLoads.map(
-      (ports) => new Load(ports, { ...deps.pace, rate: deps.pace.rate / portsOfLoads.length }),
+  private constructor(name: string, sites: ProcessNode[][], pace: Pace) {
+    this.name = name;
+    this.sites = sites;
+    this.nodes = sites.flat();
+    this.pace = pace;
+    const share = { ...pace, rate: pace.rate / sites.length };
+    this.loads = sites.map(
+      (site) =>
+        new Load(
+          site.map(({ port }) => port),
+          share,
+        ),
     );
   }
 
-  static async redis(pace: Pace): Promise<Target> {
-    const port = await freePort();
-    const directory = freshDirectory('soak-redis-');
-    const args = ['--port', String(port), '--dir', directory, '--appendonly', 'yes', '--save', ''];
-    const server = await new Server('redis-server', args, port).ready();
-    return Target.single('redis-server', server, directory, pace);
+  static async redis(scope: Scope, pace: Pace): Promise<Target> {
+    return new Target('redis-server', [[await startRedis(scope, { directives: { appendonly: true } })]], pace);
   }
 
-  private static single(name: string, server: Server, directory: string, pace: Pace): Target {
-    const processes = [{ name, pid: server.pid, directory }];
-    return new Target({ name, ports: [server.port], processes, pace, end: () => server.stop() });
-  }
-
-  static async gramme(nodes: number, pace: Pace): Promise<Target> {
-    if (nodes === 1) {
-      const directory = freshDirectory('soak-gramme-');
-      return Target.single('one node', await start(directory), directory, pace);
-    }
-    const cluster = await TestCluster.start(nodes);
-    const processes = cluster.members.map((m, i) => ({
-      name: `node ${i + 1} of ${nodes}`,
-      pid: m.server.pid,
-      directory: m.directory,
-    }));
-    const ports = cluster.members.map((m) => m.port);
-    const name = `${nodes} nodes`;
-    return new Target({ name, ports, processes, members: cluster.members, pace, end: () => cluster.end() });
+  static async gramme(scope: Scope, count: number, pace: Pace): Promise<Target> {
+    if (count === 1) return new Target('one node', [[await startNode(scope, { mode: 'process' })]], pace);
+    const { nodes } = await startNodes(scope, { count, mode: 'process' });
+    return new Target(`${count} nodes`, [nodes], pace);
   }
 
   /** Linked sites, each with its share of the load. */
-  static async sites(sizes: readonly number[], pace: Pace): Promise<Target> {
-    const sites = await startSites(sizes);
-    const members = sites.flat();
-    const processes = members.map((m, i) => ({ name: `node ${i + 1}`, pid: m.server.pid, directory: m.directory }));
-    const end = () => Promise.all(members.map((m) => m.end()));
-    return new Target({
-      name: `sites ${sizes.join('+')}`,
-      ports: [members[0].port],
-      processes,
-      members,
-      sites,
-      pace,
-      end,
-    });
+  static async sites(scope: Scope, sizes: readonly number[], pace: Pace): Promise<Target> {
+    return new Target(`sites ${sizes.join('+')}`, await startSites(scope, sizes), pace);
   }
 
   private add(name: string, unit: string, slack: number, value: number): void {
@@ -139,14 +90,14 @@ export class Target {
 
   /** Pauses one of several nodes for a while, from time to time. */
   async disturb(): Promise<void> {
-    if (this.members.length < 2 || Date.now() < this.nextPause) return;
+    if (this.nodes.length < 2 || Date.now() < this.nextPause) return;
     this.nextPause = Date.now() + PAUSE_EVERY_MS;
-    const member = this.members[1 + (this.pauses.length % (this.members.length - 1))];
+    const node = this.nodes[1 + (this.pauses.length % (this.nodes.length - 1))];
     const pause = { from: Date.now(), to: Number.POSITIVE_INFINITY };
     this.pauses.push(pause);
-    member.pause();
-    await sleep(this.sites.length > 0 ? SITE_PAUSE_MS : PAUSE_MS);
-    member.resume();
+    node.pause();
+    await sleep(this.sites.length > 1 ? SITE_PAUSE_MS : PAUSE_MS);
+    node.resume();
     pause.to = Date.now();
   }
 
@@ -155,30 +106,23 @@ export class Target {
   }
 
   /** Repeats a command until it succeeds: while a node is paused, commands about all keys fail. */
-  private async ask<T>(question: () => Promise<T>): Promise<T> {
-    for (const until = Date.now() + PAUSE_MS + EXPLAINED_MS; ; await sleep(100)) {
-      try {
-        return await question();
-      } catch (error) {
-        if (Date.now() > until) throw error;
-      }
-    }
+  private ask<T>(command: string, ...args: (string | number)[]): Promise<T> {
+    return eventually(() => this.nodes[0].call(command, ...args) as Promise<T>);
   }
 
   /** Compares DBSIZE with the keys of a full SCAN. Gives the difference beyond what may change meanwhile. */
-  async count(): Promise<{ keys: number; scanned: number; gap: number }> {
-    const before = await this.ask(() => this.admin.dbsize());
+  private async count(): Promise<{ keys: number; found: Set<string>; gap: number }> {
+    const before = await this.ask<number>('DBSIZE');
     const found = new Set<string>();
     let cursor = '0';
     do {
-      const [next, keys] = await this.ask(() => this.admin.scan(cursor, 'COUNT', 1000));
+      const [next, keys] = await this.ask<[string, string[]]>('SCAN', cursor, 'COUNT', 1000);
       for (const key of keys) found.add(key);
       cursor = next;
     } while (cursor !== '0');
-    const after = await this.ask(() => this.admin.dbsize());
-    const scanned = found.size;
-    const gap = Math.max(0, Math.min(before, after) - scanned, scanned - Math.max(before, after));
-    return { keys: after, scanned, gap };
+    const after = await this.ask<number>('DBSIZE');
+    const gap = Math.max(0, Math.min(before, after) - found.size, found.size - Math.max(before, after));
+    return { keys: after, found, gap };
   }
 
   /** Takes all measurements once. Returns a line to print. */
@@ -190,11 +134,13 @@ export class Target {
     this.sampledAt = now;
     let memory = 0;
     let files = 0;
-    for (const { name, pid, directory } of this.processes) {
-      const bytes = { memory: memoryOf(pid), files: directoryBytes(directory) };
+    for (const [i, { child, directory }] of this.nodes.entries()) {
+      const name = `node ${i + 1}`;
+      if (child.hasEnded) throw new Error(`${this.name}: ${name} has ended:\n${child.log}`);
+      const bytes = { memory: child.rss(), files: directoryBytes(directory) };
       this.add(`memory of ${name}`, 'MB', 30, bytes.memory / MB);
       this.add(`files of ${name}`, 'MB', 30, bytes.files / MB);
-      this.add(`descriptors of ${name}`, '', 20, descriptorsOf(pid));
+      this.add(`descriptors of ${name}`, '', 20, descriptorsOf(child.pid));
       memory += bytes.memory;
       files += bytes.files;
     }
@@ -204,35 +150,37 @@ export class Target {
     this.longestMs = Math.max(this.longestMs, longest?.ms ?? 0);
     if (longest !== null && longest.ms > LONG_WAIT_MS)
       this.waits.push(`a client waited for ${longest.ms} ms at ${new Date(longest.end).toISOString().slice(11, 19)}`);
-    const { keys, scanned, gap } = await this.count();
+    const { keys, found, gap } = await this.count();
     this.add('gap between DBSIZE and SCAN', 'keys', 100, gap);
-    return `${this.name.padEnd(12)} ${Math.round(rate)} units/s, ${Math.round(memory / MB)} MB of memory, ${Math.round(files / MB)} MB of files, longest wait so far ${this.longestMs} ms, DBSIZE ${keys}, SCAN ${scanned}`;
+    return `${this.name.padEnd(12)} ${Math.round(rate)} units/s, ${Math.round(memory / MB)} MB of memory, ${Math.round(files / MB)} MB of files, longest wait so far ${this.longestMs} ms, DBSIZE ${keys}, SCAN ${found.size}`;
   }
 
-  /** Some seconds after the last deadline only keys without a deadline may be left, and all counts must agree. */
+  /** After the last TTL has run out only the keys without one may be left, and DBSIZE must agree with SCAN. */
   private async expectExpiry(): Promise<void> {
-    await sleep((this.pace.sessionSeconds[1] + EXPIRY_SECONDS) * 1000);
-    const { keys, scanned } = await this.count();
-    if (keys !== scanned || keys > LASTING_KEYS)
-      this.faults.push(`DBSIZE is ${keys} and SCAN finds ${scanned}; ${LASTING_KEYS} keys at most have no deadline`);
+    await sleep(this.pace.sessionSeconds[1] * 1000);
+    await eventually(async () => {
+      const { keys, found } = await this.count();
+      const left = [...found].filter((key) => !LASTING_KEYS.has(key));
+      assert.equal(left.length, 0, `${left.length} keys have not expired, such as ${left[0]}`);
+      assert.equal(keys, found.size, `DBSIZE is ${keys} and SCAN finds ${found.size}`);
+    }).catch((error) => this.faults.push(reasonOf(error)));
   }
 
   /** Each site has the increments of all. One that got an error may have counted. */
   private async expectSums(): Promise<void> {
-    if (!(await areInStep(this.sites))) this.faults.push('the sites do not come into step');
+    await inStep(this.sites).catch((error) => this.faults.push(reasonOf(error)));
     const least = this.loads.reduce((sum, load) => sum + load.increments, 0);
     const most = this.loads.reduce((sum, load) => sum + load.errors.length, least);
-    for (const [member] of this.sites) {
-      const sum = ((await member.call('MGET', ...COUNTERS)) as string[]).reduce((all, x) => all + Number(x), 0);
-      if (sum < least || sum > most)
-        this.faults.push(`the counters of ${member.name} add up to ${sum}, not to ${least}`);
+    for (const [node] of this.sites) {
+      const sum = ((await node.call('MGET', ...COUNTERS)) as string[]).reduce((all, x) => all + Number(x), 0);
+      if (sum < least || sum > most) this.faults.push(`the counters of ${node.name} add up to ${sum}, not to ${least}`);
     }
   }
 
   /** Ends the load and the servers. Then `faults` is complete. */
   async finish(): Promise<void> {
     this.faults.push(...(await Promise.all(this.loads.map((load) => load.stop()))).flat());
-    if (this.sites.length > 0) await this.expectSums();
+    if (this.sites.length > 1) await this.expectSums();
     for (const series of this.series.values()) {
       const grown = growth(series);
       if (grown === null) continue;
@@ -245,7 +193,7 @@ export class Target {
     for (const { text } of errors) texts.set(text, (texts.get(text) ?? 0) + 1);
     for (const [text, times] of texts) this.faults.push(`${times} times: ${text}`);
     await this.expectExpiry();
-    this.admin.disconnect();
-    await this.end();
+    for (const node of this.nodes) node.disconnect();
+    await Promise.all(this.nodes.map((node) => node.kill()));
   }
 }

@@ -1,4 +1,4 @@
-// @isolation process
+// @isolation simulated
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { growth } from './trend.ts';
