@@ -2,10 +2,9 @@
 /** A command that fails has written nothing, even if the error comes between its two keys. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Redis } from 'ioredis';
 import type { CommandContext } from '../../commands/core/command.ts';
 import { COMMANDS } from '../../commands/index.ts';
-import { start, startCluster } from '../../index.ts';
+import { SimCluster } from '../../sim/cluster.ts';
 
 const CASES: [command: string, before: string[][], args: string[]][] = [
   [
@@ -61,38 +60,47 @@ function failing(name: string): () => void {
   };
 }
 
+const ANSWER_MS = 20_000;
+
+async function expectNothingWritten(cluster: SimCluster): Promise<void> {
+  assert.ok(await cluster.startAll());
+  const client = cluster.client();
+  /** Sends the commands at once, and returns the last reply or the text of its error. */
+  const ask = async (...commands: string[][]) => {
+    const last = (await client.pipeline(cluster.machines[0].address, commands, ANSWER_MS)).at(-1)!;
+    return last.kind === 'ok' ? last.reply : last.message;
+  };
+  const content = async () => [await ask(['SORT', 'a', 'ALPHA']), await ask(['SORT', 'b', 'ALPHA'])];
+  for (const [name, before, args] of CASES) {
+    assert.equal(await ask(['FLUSHALL']), 'OK');
+    await ask(...before);
+    const was = before.map((command) => command.slice(2));
+    assert.deepEqual(await content(), was);
+    assert.match(String(await ask([name, ...args])), /on purpose/);
+    assert.deepEqual(await content(), was, name);
+
+    // The other writes of a transaction or script stay.
+    const replies = (await ask(['MULTI'], ['INCR', 'n'], [name, ...args], ['INCR', 'n'], ['EXEC'])) as unknown[];
+    assert.match(String(replies[1]), /on purpose/);
+    assert.deepEqual(await content(), was, `${name} in a transaction`);
+    const script = "redis.call('incr', KEYS[3]); return redis.call(unpack(ARGV))";
+    assert.match(String(await ask(['EVAL', script, '3', 'a', 'b', 'n', name, ...args])), /on purpose/);
+    assert.deepEqual(await content(), was, `${name} in a script`);
+    assert.equal(await ask(['GET', 'n']), '3');
+  }
+}
+
 for (const nodes of [1, 3])
   test(`${nodes} node${nodes > 1 ? 's' : ''}`, async () => {
     const restore = CASES.map(([name]) => failing(name));
-    const server = nodes === 1 ? await start() : await startCluster(nodes);
-    const port = 'nodes' in server ? server.nodes[0].port : server.port;
-    const redis = new Redis(port);
     try {
-      for (const [name, before, args] of CASES) {
-        await redis.flushall();
-        for (const [command, ...rest] of before) await redis.call(command, ...rest);
-        const content = () => Promise.all(['a', 'b'].map((key) => redis.sort(key, 'ALPHA')));
-        const was = await content();
-        await assert.rejects(redis.call(name, ...args), /on purpose/);
-        assert.deepEqual(await content(), was, name);
-
-        // as a part of another command, whose other writes stay
-        const replies = await redis
-          .multi()
-          .incr('n')
-          .call(name, ...args)
-          .incr('n')
-          .exec();
-        assert.match(String(replies![1][0]), /on purpose/);
-        assert.deepEqual(await content(), was, `${name} in a transaction`);
-        const script = "redis.call('incr', KEYS[3]); return redis.call(unpack(ARGV))";
-        await assert.rejects(redis.eval(script, 3, 'a', 'b', 'n', name, ...args), /on purpose/);
-        assert.deepEqual(await content(), was, `${name} in a script`);
-        assert.equal(await redis.get('n'), '3');
-      }
+      const cluster = new SimCluster({ seed: 1, nodes, partitions: 16 });
+      await cluster.time.until(expectNothingWritten(cluster), 3_600_000);
+      assert.deepEqual(
+        cluster.problems.filter((problem) => !problem.includes('on purpose')),
+        [],
+      );
     } finally {
-      redis.disconnect();
-      await server.stop();
       for (const put of restore) put();
     }
   });
