@@ -6,12 +6,12 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { hash52 } from '../base/hash.ts';
-import { longTest, runs, scaledTest, test } from '../sim/effort.ts';
+import { cases, longTest, scaled, scaledTest, test } from '../sim/effort.ts';
 import { balance, fairShares, IMBALANCE_LIMIT } from './balance.ts';
 import { claim } from './claim.ts';
 import { type Layout, layoutHash, type Member } from './layout.ts';
 import { formatPlan, plan } from './plan.ts';
-import { Preferences } from './preference.ts';
+import { Preferences, RingWalk } from './preference.ts';
 
 const N = 3;
 
@@ -68,7 +68,7 @@ scaledTest('any history of members: tokens by weight, N distinct hosts, every re
         for (const x of moved.nodes) assert.equal(x.replicasBefore + x.gains - x.loses, x.replicasAfter);
       }
     }),
-    { numRuns: runs(25) },
+    { numRuns: scaled(1, 11, 25) },
   );
 });
 
@@ -82,18 +82,15 @@ scaledTest('the order in which members are named does not matter, and claiming a
       assert.equal(again.version, a.version + 1);
       if (balance(a, N).imbalance <= 0.1) assert.deepEqual(again.owners, a.owners);
     }),
-    { numRuns: runs(25) },
+    { numRuns: scaled(1, 11, 25) },
   );
 });
 
-test('weights: replicas follow them as far as a node can hold each partition once', () => {
-  for (const weights of [
-    [3, 1],
-    [5, 1, 1, 1],
-    [2, 1, 1, 1],
-    [1, 2, 3, 4, 5, 6, 7],
-    Array.from({ length: 20 }, (_, i) => i + 1),
-  ]) {
+scaledTest('weights: replicas follow them as far as a node can hold each partition once', () => {
+  for (const weights of cases(
+    [[3, 1]],
+    [[5, 1, 1, 1], [2, 1, 1, 1], [1, 2, 3, 4, 5, 6, 7], Array.from({ length: 20 }, (_, i) => i + 1)],
+  )) {
     const layout = claim(
       null,
       weights.map((w, i) => member(i, w)),
@@ -106,7 +103,7 @@ test('weights: replicas follow them as far as a node can hold each partition onc
   );
 });
 
-test('a weight that changes moves the difference and little more', () => {
+longTest('a weight that changes moves the difference and little more', () => {
   const before = equals(8);
   const layout = claim(null, before);
   const next = claim(
@@ -117,15 +114,17 @@ test('a weight that changes moves the difference and little more', () => {
   assert.ok(moved.tokensMoved <= 1024 * (2 / 9 - 1 / 8) * 1.4, `${moved.tokensMoved} tokens`);
 });
 
-test('zones: replicas stand in distinct zones, and are balanced within what the zones allow', () => {
-  for (const [zones, count] of [
-    [2, 6],
-    [2, 20],
-    [3, 6],
-    [3, 21],
-    [4, 64],
-    [5, 23],
-  ]) {
+scaledTest('zones: replicas stand in distinct zones, and are balanced within what the zones allow', () => {
+  for (const [zones, count] of cases(
+    [[3, 6]],
+    [
+      [2, 6],
+      [2, 20],
+      [3, 21],
+      [4, 64],
+      [5, 23],
+    ],
+  )) {
     const list = Array.from({ length: count }, (_, i) => member(i, 1, `z${i % zones}`));
     const layout = claim(null, list);
     const grown = claim(layout, [...list, member(count, 1, `z${count % zones}`)]);
@@ -180,21 +179,34 @@ test('the plan can be read', () => {
   assert.match(formatPlan(plan(null, layout, N)), /layout 0 -> 1/);
 });
 
-/** Of this process: others may be busy. */
-const cpuMs = () => process.cpuUsage().user / 1000;
+/** Equal nodes are easy to balance, so their claims must stay far below `MAX_SPREAD_STEPS` of `claim.ts`. */
+const MOST_TOKENS_LOOKED_AT = 1_000_000;
+
+/** Returns a claim's layout, and the number of tokens that its walks around the ring have looked at. */
+function countedClaim(old: Layout | null, now: Member[]): [Layout, number] {
+  const { fill } = RingWalk.prototype;
+  let total = 0;
+  RingWalk.prototype.fill = function (owners, p, n, out, at, reach) {
+    const looked = fill.call(this, owners, p, n, out, at, reach);
+    total += looked;
+    return looked;
+  };
+  try {
+    return [claim(old, now), total];
+  } finally {
+    RingWalk.prototype.fill = fill;
+  }
+}
 
 longTest('table: 1 to 64 equal nodes, imbalance and movement', (t) => {
   const rows: string[] = [];
   let grown: Layout | null = null;
-  let slowest = 0;
+  let mostWork = 0;
   for (let s = 1; s <= 64; s++) {
     const list = equals(s);
-    const t0 = cpuMs();
-    const fresh = claim(null, list);
-    const t1 = cpuMs();
-    const wider = claim(fresh, equals(s + 1));
-    const t2 = cpuMs();
-    slowest = Math.max(slowest, t1 - t0, t2 - t1);
+    const [fresh, freshWork] = countedClaim(null, list);
+    const [wider, widerWork] = countedClaim(fresh, equals(s + 1));
+    mostWork = Math.max(mostWork, freshWork, widerWork);
     grown = claim(grown, list);
     const add = plan(fresh, wider, N);
     const ideal = 1 / (s + 1);
@@ -219,6 +231,5 @@ longTest('table: 1 to 64 equal nodes, imbalance and movement', (t) => {
   const heads = ['fresh %', 'grown %', 'add mv %', 'ideal %', 'after %', 'rem mv %', 'after %'];
   t.diagnostic(`nodes ${heads.map((h) => h.padStart(9)).join('')}`);
   for (const row of rows) t.diagnostic(row);
-  t.diagnostic(`slowest claim ${slowest.toFixed(0)} ms`);
-  assert.ok(slowest < 1000, `${slowest} ms`);
+  assert.ok(mostWork > 0 && mostWork < MOST_TOKENS_LOOKED_AT, `one claim has looked at ${mostWork} tokens`);
 });

@@ -5,11 +5,13 @@
  */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import { ByteReader } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
+import { Leaf } from '../../crdt/btree/leaf.ts';
 import { deadlineField } from '../../crdt/collections/field-expiry.ts';
 import { hashField } from '../../crdt/collections/hash.ts';
+import { EventCursor } from '../../crdt/core/event.ts';
 import { HASH, LIST, NONE, STRING } from '../../crdt/core/kinds.ts';
 import { runField } from '../../crdt/state/counter.ts';
 import { fingerprint } from '../../crdt/state/encoding.ts';
@@ -17,7 +19,7 @@ import { KeyState } from '../../crdt/state/state.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { longTest, runs, scaledTest, test } from '../../sim/effort.ts';
+import { longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -194,7 +196,7 @@ scaledTest('what is undone, in whatever order, might as well never have been', a
       assert.deepEqual(real.shown(), oracle.shown());
     }),
     {
-      numRuns: runs(3000),
+      numRuns: scaled(25, 1275, 3000),
       examples: [
         [RENAMED_TWICE, false],
         [DELETED_TWICE, true],
@@ -269,7 +271,7 @@ scaledTest('all that has been done to a collection since some moment is undone, 
       for (const c of changes) undo(c);
       assert.deepEqual(shown(), expected);
     }),
-    { numRuns: runs(1000) },
+    { numRuns: scaled(15, 419, 1000) },
   );
 });
 
@@ -295,6 +297,46 @@ test('many items that went at once come back where nobody has written since', as
   assert.equal(items().get(fields[599])!.data, 'before');
 });
 
+/** Counts the calls of all methods of these classes during `work`. Unlike a duration, this is the same on any machine. */
+function countCalls(classes: readonly { prototype: object }[], work: () => void): number {
+  let calls = 0;
+  const originals = classes.map(({ prototype }) => [prototype, Object.getOwnPropertyDescriptors(prototype)] as const);
+  for (const [prototype, members] of originals)
+    for (const [name, { value: method }] of Object.entries(members)) {
+      if (name === 'constructor' || typeof method !== 'function') continue;
+      Object.defineProperty(prototype, name, {
+        value(this: unknown, ...args: unknown[]) {
+          calls++;
+          return method.apply(this, args);
+        },
+      });
+    }
+  try {
+    work();
+  } finally {
+    for (const [prototype, members] of originals) Object.defineProperties(prototype, members);
+  }
+  return calls;
+}
+
+/** Throws as soon as the links between these undo records have been followed more than `most` times. */
+function limitWalks(latest: UndoRecord | null, most: number): void {
+  let steps = 0;
+  for (let record = latest; record !== null; record = record.next)
+    for (const link of ['earlier', 'later'] as const) {
+      let target = record[link];
+      Object.defineProperty(record, link, {
+        get() {
+          if (++steps > most) assert.fail('the work grows with the square of the number of writes');
+          return target;
+        },
+        set(value: UndoRecord | null) {
+          target = value;
+        },
+      });
+    }
+}
+
 longTest('a script that has done a hundred thousand things to a key is taken back at once', async () => {
   const { keys, db, object } = await setUp(true);
   const put = (field: string, value: string) => {
@@ -305,9 +347,8 @@ longTest('a script that has done a hundred thousand things to a key is taken bac
   for (let i = 0; i < 50_000; i++) put(String(i), 'before');
   keys.undoLog.begin();
   for (let i = 0; i < 100_000; i++) put(String(i), 'after');
-  const began = process.cpuUsage();
+  limitWalks(keys.undoLog.latest, 20 * 100_000);
   keys.undo.undoFailedCommand();
-  assert.ok(process.cpuUsage(began).user < 10_000_000, 'what it takes grows with the square');
   const items = object()!.state!.itemsOf(HASH)!;
   assert.equal(items.size, 50_000);
   assert.equal(items.get(hashField('49999'))!.data, 'before');
@@ -365,7 +406,7 @@ scaledTest(
         const isBackwards = gone.every((m, i) => i === 0 || made.indexOf(m) < made.indexOf(gone[i - 1]));
         if (isNew && left.length === 0 && isBackwards) assert.equal(value(), null);
       }),
-      { numRuns: runs(1000) },
+      { numRuns: scaled(15, 419, 1000) },
     );
   },
 );
@@ -497,7 +538,7 @@ scaledTest(
         await next.time.until(next.store.keyCache.load([{ db: next.db, key: 'k', slot: SLOT }]), 1000);
         assert.equal(fingerprint(next.object()!.toState()), fingerprint(expected));
       }),
-      { numRuns: runs(600) },
+      { numRuns: scaled(10, 250, 600) },
     );
   },
 );
@@ -696,7 +737,7 @@ scaledTest(
           }
         }
       }),
-      { numRuns: runs(600) },
+      { numRuns: scaled(10, 250, 600) },
     );
     assert.ok(erasures > 0);
   },
@@ -716,20 +757,21 @@ test('if the journal has lost its end, nothing that was popped after an erasure 
   assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
 });
 
-longTest('to erase or drop a pop of a long list costs about what the pop costs, here and at a replica', async () => {
+/** Erases and drops pops of a list, and checks what that writes. Returns the calls that 100 of them take. */
+async function erasePops(length: number): Promise<number> {
   const node = await setUp();
   const { keys, db } = node;
   const list = new CollectionChange(
     keys,
     db,
-    Argv.from(['k', ...Array.from({ length: 1e6 }, (_, i) => String(i))]),
+    Argv.from(['k', ...Array.from({ length }, (_, i) => String(i))]),
     0,
     LIST,
   );
   list.push(1, false);
   list.done();
   keys.outbox = new Outbox();
-  for (let i = 0; i < 50_000; i++) writeTo(node, LIST, 1);
+  for (let i = 0; i < length / 20; i++) writeTo(node, LIST, 1);
   for (const drops of [false, true]) {
     const replica = stateOf(node);
     const changes = [node.noted(() => writeTo(node, LIST, 2))!];
@@ -743,14 +785,21 @@ longTest('to erase or drop a pop of a long list costs about what the pop costs, 
     assert.ok(replica.context.equals(node.object()!.context()));
     assert.equal(replica.checksum(), node.object()!.state!.checksum());
   }
-  const began = process.cpuUsage();
-  for (let i = 0; i < 500; i++) {
-    const change = node.noted(() => writeTo(node, LIST, 2))!;
-    assert.ok(erase(keys, [change], i % 2 === 0 ? 'drop' : 'erase'));
-    keys.undoLog.forget(change);
-  }
-  assert.ok(process.cpuUsage(began).user < 1_000_000, 'what it takes grows with the list');
-  assert.equal(node.object()!.state!.itemsOf(LIST)!.size, 1_050_000);
+  // Any pass over the list or over its recent events calls one of these classes for each leaf or event.
+  const calls = countCalls([Leaf, EventCursor, ByteWriter], () => {
+    for (let i = 0; i < 100; i++) {
+      const change = node.noted(() => writeTo(node, LIST, 2))!;
+      assert.ok(erase(keys, [change], i % 2 === 0 ? 'drop' : 'erase'));
+      keys.undoLog.forget(change);
+    }
+  });
+  assert.equal(node.object()!.state!.itemsOf(LIST)!.size, length + length / 20);
+  return calls;
+}
+
+longTest('to erase or drop a pop costs no more in a long list than in a short one, here and at a replica', async () => {
+  const [short, long] = [await erasePops(5000), await erasePops(100_000)];
+  assert.ok(short > 0 && long < 1.5 * short, `${long} calls for the long list, and ${short} for the short one`);
 });
 
 test('a write is not erased from under a later one', async () => {
